@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
 )
 
 // inContainerEnv is set for a daemon started by runInit. The container stops when that daemon shuts down.
@@ -35,9 +37,9 @@ func runInit(errOut io.Writer) error {
 		status, stopRequested := supervise(daemon, requests, ended)
 		if stopRequested || time.Since(started) < minUptime {
 			if status.Signaled() {
-				return exitCode(128 + int(status.Signal()))
+				return ctl.ExitStatus(128 + int(status.Signal()))
 			}
-			return exitCode(status.ExitStatus())
+			return ctl.ExitStatus(status.ExitStatus())
 		}
 		fmt.Fprintf(errOut, "pgregent: the agent exited (exit status %d, signal %d); restarting it\n",
 			status.ExitStatus(), status.Signal())

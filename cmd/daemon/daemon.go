@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/dns"
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/cmd/internal/spans"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha"
@@ -70,7 +71,7 @@ func (d *daemon) logFatal(err error) error {
 	}
 	d.log.Log(context.Background(), levelCritical, message, "error", err)
 	if d.config.Log.Dir == "" {
-		return exitCode(1) // the log is standard error, so do not print it twice
+		return ctl.ExitStatus(1) // the log is standard error, so do not print it twice
 	}
 	return err
 }

@@ -52,7 +52,7 @@ func Main(o Options) {
 	}
 	root.SetArgs(args)
 	err := root.ExecuteContext(context.Background())
-	var code exitCode
+	var code ctl.ExitStatus
 	switch {
 	case err == nil:
 	case errors.As(err, &code):
@@ -76,11 +76,6 @@ func translatePatroniArgs(args []string) []string {
 	}
 	return args
 }
-
-// exitCode is an error that makes Main exit with that status and print nothing.
-type exitCode int
-
-func (e exitCode) Error() string { return fmt.Sprintf("exit %d", int(e)) }
 
 // commands returns the root command: patronictl's if patronictl is set, otherwise pgregent's.
 func (o Options) commands(patronictl bool, in io.Reader, out, errOut io.Writer) *cobra.Command {

@@ -74,6 +74,10 @@ func Commands(env Env, classic bool) []*cobra.Command {
 		a.flags(c)
 		c.SetFlagErrorFunc(FlagError)
 	}
+	for _, c := range []*cobra.Command{a.check(), a.supportBundle()} { // patronictl has neither
+		a.flags(c)
+		cmds = append(cmds, c)
+	}
 	return cmds
 }
 

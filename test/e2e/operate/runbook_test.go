@@ -50,13 +50,25 @@ func TestRunbook(t *testing.T) {
 func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 	c.T = t
 	workDir := t.TempDir()
-	run := func(line string) {
+	command := func(line string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
 		cmd.Dir, cmd.Stdin = workDir, strings.NewReader("y\n")
 		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+c.Nodes[0].File,
 			"PATH="+filepath.Dir(rig.Program("pgregent"))+":"+os.Getenv("PATH"))
-		out, err := cmd.CombinedOutput()
+		return cmd
+	}
+	run := func(line string) {
+		out, err := command(line).CombinedOutput()
 		require.NoError(t, err, "%s\n%s", line, out)
+	}
+	if strings.HasPrefix(line, "pgregent check") {
+		// The test cluster runs with fsync off, so the best verdict is WARNING. A usage error has the status 3.
+		rig.Eventually(t, 2*time.Minute, line+" exits with status 1", func() bool {
+			cmd := command(line)
+			out, _ := cmd.Output()
+			return cmd.ProcessState.ExitCode() == 1 && strings.Contains(string(out), "fsync")
+		})
+		return
 	}
 	lead := func(name string) {
 		c.AwaitHealthy(time.Minute)

@@ -1,0 +1,252 @@
+// Package bundle implements `pgregent report`, which writes a support bundle: one archive with the state of a cluster
+// and without its secrets.
+//
+// Secrets are removed in two steps. Configuration is redacted by the names of its settings. Every file then passes
+// through a scrubber, which removes the redacted values wherever else they appear, and text that looks like a secret.
+package bundle
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"path"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/check"
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// Input is what a bundle is made from.
+type Input struct {
+	Version string // of this program
+	Config  *config.Config
+	Environ []string // not included; its secrets are removed from the other files
+	Facts   check.Facts
+	Client  *rest.Client
+	Logs    []string // log files to include in addition to those of the local member
+}
+
+// bundle collects the files of the archive. Only addText and addJSON add one, and both scrub it.
+type bundle struct {
+	scrubber scrubber
+	files    []file
+	omitted  []string
+}
+
+type file struct {
+	name    string
+	content []byte
+}
+
+// Write writes a gzip-compressed tar archive with the single directory dir to w. It queries the members until ctx is
+// done. The result omitted explains each part that is unavailable, and is also in the archive.
+func Write(ctx context.Context, w io.Writer, dir string, in Input) (omitted []string, err error) {
+	b := &bundle{}
+	local := in.Config.Redacted()
+	b.scrubber.addRemoved(in.Config.Tree(), local)
+	for _, secret := range in.Config.FileSecrets() {
+		b.scrubber.addWithWords(secret)
+	}
+	for _, variable := range in.Environ {
+		name, value, _ := strings.Cut(variable, "=")
+		if name != "PWD" && !strings.HasSuffix(name, "_COMMAND") { // the shell's, although their names look secret
+			original := map[string]any{name: value}
+			b.scrubber.addRemoved(original, cluster.Redact(original))
+		}
+	}
+	keys := b.redactKeys(in.Facts.Snapshot) // the scrubber now knows all secrets
+
+	result := check.Evaluate(in.Facts, check.DefaultOptions())
+	var text strings.Builder
+	_ = result.WriteText(&text) // a strings.Builder does not fail
+	b.addText("check.txt", text.String())
+	b.addJSON("check.json", result)
+	b.addJSON("versions.json", versions(in))
+	b.addJSON("config.json", local)
+	b.addJSON("dcs.json", keys)
+	if err := in.Facts.DCSErr; err != nil {
+		b.omit("current DCS state", err)
+	}
+	b.addMembers(ctx, in)
+	b.addLogs(in)
+	b.addText("omitted.txt", strings.Join(append(b.omitted, ""), "\n"))
+	return b.omitted, b.writeArchive(w, dir, in.Facts.At)
+}
+
+func (b *bundle) addText(name, text string) {
+	b.files = append(b.files, file{name, []byte(b.scrubber.text(text))})
+}
+
+func (b *bundle) addJSON(name string, v any) {
+	content, err := b.scrubber.json(v)
+	if err != nil {
+		b.omit(name, err)
+		return
+	}
+	b.files = append(b.files, file{name, content})
+}
+
+func (b *bundle) omit(what string, err error) {
+	b.omitted = append(b.omitted, b.scrubber.text(fmt.Sprintf("%s: %v", what, err)))
+}
+
+// redactKeys decodes and redacts the keys of the DCS, and registers their secrets with the scrubber.
+func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
+	keys := map[string]any{}
+	for _, item := range snapshot.Items {
+		decoded, _ := decodeJSON(item.Value)
+		object, isObject := decoded.(map[string]any)
+		switch {
+		case item.Key == cluster.KeyConfigAuthor: // it has a digest of the unredacted configuration
+		case isObject:
+			redacted := cluster.Redact(object)
+			if item.Key == lease.KeyLease {
+				redacted["nonce"] = cluster.Redacted
+			}
+			b.scrubber.addRemoved(object, redacted)
+			keys[item.Key] = redacted
+		case item.Key == cluster.KeyConfig: // secrets cannot be located in invalid JSON
+			keys[item.Key] = cluster.Redacted
+		case item.Key == cluster.KeyHistory && decoded != nil:
+			keys[item.Key] = decoded
+		default:
+			keys[item.Key] = string(item.Value)
+		}
+	}
+	return keys
+}
+
+func versions(in Input) map[string]any {
+	members := map[string]any{}
+	for _, m := range in.Facts.Members {
+		if m.Err == nil {
+			members[m.Name] = map[string]string{"agent": m.AgentVersion(), "postgresql": m.PostgresVersion()}
+		}
+	}
+	return map[string]any{
+		"pgregent": in.Version, "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
+		"dcs": in.Config.Store(), "members": members,
+	}
+}
+
+// document is the response of one endpoint of a member.
+type document struct {
+	name string
+	body any
+	err  error
+}
+
+func (b *bundle) addMembers(ctx context.Context, in Input) {
+	documents := make([][]document, len(in.Facts.Members))
+	var wg sync.WaitGroup
+	for i, m := range in.Facts.Members {
+		wg.Go(func() { documents[i] = fetchDocuments(ctx, in.Client, m) })
+	}
+	wg.Wait()
+	for i, m := range in.Facts.Members {
+		for _, d := range documents[i] {
+			// The name comes from the DCS and must not lead out of the directory.
+			name := "members/" + strings.ReplaceAll(url.PathEscape(m.Name), "..", "%2E%2E") + "/" + d.name
+			if d.err != nil {
+				b.omit(name, d.err)
+			} else {
+				b.addJSON(name, cluster.Redact(map[string]any{"": d.body})[""])
+			}
+		}
+	}
+}
+
+func fetchDocuments(ctx context.Context, client *rest.Client, m check.Member) []document {
+	if m.Err != nil {
+		return []document{{name: "status.json", err: m.Err}}
+	}
+	get := func(name, endpoint string) document {
+		body, err := fetchJSON(ctx, client, m.APIURL, endpoint)
+		return document{name, body, err}
+	}
+	documents := []document{get("status.json", "/patroni")}
+	if m.Status.Pgregent == nil { // Patroni has none of the other endpoints
+		return documents
+	}
+	documents = append(documents, document{"diagnostics.json", m.Diagnostics, m.DiagnosticsErr}, get("decisions.json", "/decisions"))
+	lines, err := client.Events(ctx, m.APIURL, time.Time{}, 0)
+	events := []any{}
+	for line := range bytes.Lines(lines) {
+		event, _ := decodeJSON(line) // the client has validated it
+		events = append(events, event)
+	}
+	return append(documents, document{"events.json", events, err})
+}
+
+func fetchJSON(ctx context.Context, client *rest.Client, apiURL, endpoint string) (any, error) {
+	u, err := api.EndpointURL(apiURL, endpoint)
+	if err != nil {
+		return nil, err
+	}
+	text, code, err := client.Do(ctx, http.MethodGet, u, nil)
+	if err != nil {
+		return nil, err
+	}
+	body, err := decodeJSON([]byte(text))
+	if err != nil {
+		return nil, fmt.Errorf("status %d: %w", code, err)
+	}
+	return body, nil
+}
+
+// addLogs adds the logs of the member that the configuration describes, and those that the user has named.
+func (b *bundle) addLogs(in Input) {
+	add := func(name, path string, filter func(string) string) {
+		text, err := readTail(path)
+		if err != nil {
+			b.omit(name, err)
+			return
+		}
+		b.addText(name, filter(text))
+	}
+	whole := func(text string) string { return text }
+	if dir := in.Config.Log.Dir; dir != "" {
+		add("logs/pgregent.log", filepath.Join(dir, "pgregent.log"), whole)
+	} else if len(in.Logs) == 0 {
+		b.omit("logs/pgregent.log", errors.New("log.dir is not set; save the journal to a file and pass it with --log"))
+	}
+	if pg := in.Config.PostgreSQL; pg.DataDir != "" {
+		stateDir := cmp.Or(pg.StateDir, filepath.Clean(pg.DataDir)+".pgregent")
+		add("logs/guard.log", filepath.Join(stateDir, "guard.log"), whole)
+		add("logs/postgresql.log", filepath.Join(stateDir, "postgresql.log"), filterServerLog)
+	}
+	for i, path := range in.Logs {
+		add(fmt.Sprintf("logs/%d-%s", i+1, filepath.Base(path)), path, whole)
+	}
+}
+
+func (b *bundle) writeArchive(w io.Writer, dir string, at time.Time) error {
+	compressed := gzip.NewWriter(w)
+	archive := tar.NewWriter(compressed)
+	for _, f := range b.files {
+		header := &tar.Header{Name: path.Join(dir, f.name), Mode: 0o600, Size: int64(len(f.content)), ModTime: at.Truncate(time.Second)}
+		if err := archive.WriteHeader(header); err != nil {
+			return err
+		}
+		if _, err := archive.Write(f.content); err != nil {
+			return err
+		}
+	}
+	return errors.Join(archive.Close(), compressed.Close())
+}

@@ -1,0 +1,197 @@
+package bundle
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// scrubber removes secrets from text. It recognizes the values that it has been given, wherever they appear, and
+// common forms of other secrets, such as the passwords of other members or those that were replaced since.
+type scrubber struct {
+	known map[string]bool
+	match *regexp.Regexp // matches the known values; nil until it is needed
+}
+
+// secretForms match secrets by their context. If a pattern has a group, only that is the secret.
+var secretForms = []*regexp.Regexp{
+	regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)`),
+	// name=value or "name": value, where the value is bare, quoted, or quoted inside a quoted string
+	regexp.MustCompile(`(?i)(?:passwd|password|passphrase|secrets?|token|[_-]key|_pass)(?:\s*=\s*|\\?"\s*:\s*)` +
+		`(\\"(?:[^"\\]|\\[^"])*\\"|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s"]+)`),
+	regexp.MustCompile(`(?i)--[\w-]*(?:passwd|password|secret|token|key) +([^\s"]+)`),
+	regexp.MustCompile(`(?i)\bpassword\s+E?('(?:[^']|'')*')`),
+	regexp.MustCompile(`(?i)(?:\bbearer +|\bauthorization: *\w+ +)([^\s"]+)`),
+	regexp.MustCompile(`://[^/:@\s"]*:([^/\s"]+)@`),
+	regexp.MustCompile(`SCRAM-SHA-256\$[^\s"']+|\bmd5[0-9a-f]{32}\b`),
+}
+
+// add registers a secret, also in the forms that it takes in quoted strings and URLs.
+func (s *scrubber) add(secret string) {
+	if strings.TrimSpace(secret) == "" {
+		return
+	}
+	if s.known == nil {
+		s.known = map[string]bool{}
+	}
+	quoted := strconv.Quote(secret)
+	encoded, _ := json.Marshal(secret)
+	for _, form := range []string{
+		secret, quoted[1 : len(quoted)-1], string(encoded[1 : len(encoded)-1]), url.QueryEscape(secret), url.PathEscape(secret),
+	} {
+		s.known[form] = true
+	}
+	s.match = nil
+}
+
+// minWordLength is the length from which a word of a redacted value counts as a secret of its own.
+const minWordLength = 8
+
+// addRemoved registers the values that redaction has removed from a configuration.
+func (s *scrubber) addRemoved(original, redacted any) {
+	switch r := redacted.(type) {
+	case map[string]any:
+		o, _ := original.(map[string]any)
+		for name := range r {
+			s.addRemoved(o[name], r[name])
+		}
+	case []any:
+		o, _ := original.([]any)
+		for i := range min(len(o), len(r)) {
+			s.addRemoved(o[i], r[i])
+		}
+	case string:
+		if !strings.Contains(r, cluster.Redacted) {
+			return
+		}
+		removed := regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(strings.ToValidUTF8(r, "")), cluster.Redacted, "(.*)") + "$")
+		if parts := removed.FindStringSubmatch(fmt.Sprint(original)); parts != nil {
+			for _, part := range parts[1:] {
+				s.addWithWords(strings.Trim(part, `"'`))
+			}
+		}
+	}
+}
+
+// addWithWords registers a value and its longer words, because a command appears in logs with its placeholders filled
+// in, and a key of the form name:secret may appear without its name. Paths and names are not secrets.
+func (s *scrubber) addWithWords(value string) {
+	s.add(value)
+	if decoded, err := url.PathUnescape(value); err == nil {
+		s.add(decoded)
+	}
+	for _, word := range wordPattern.FindAllString(assignedName.ReplaceAllString(value, " "), -1) {
+		if len(word) >= minWordLength && word[0] != '/' && !strings.HasPrefix(word, "--") {
+			s.add(word)
+		}
+	}
+}
+
+var (
+	wordPattern = regexp.MustCompile(`[^\s"'=:@;]+`)
+	// assignedName matches the name in name=value, but not base64 text that ends in padding.
+	assignedName = regexp.MustCompile(`(?:^|\s)[\w.-]+=(?:\b|["'])`)
+)
+
+// text returns text without secrets. All patterns are matched against the original, because one replacement could
+// remove the context by which another secret is recognized.
+func (s *scrubber) text(text string) string {
+	patterns := secretForms
+	if len(s.known) > 0 {
+		if s.match == nil {
+			s.match = matchAny(slices.Collect(maps.Keys(s.known)))
+		}
+		patterns = append(slices.Clip(patterns), s.match)
+	}
+	secret := make([]bool, len(text))
+	for _, pattern := range patterns {
+		for _, match := range pattern.FindAllStringSubmatchIndex(text, -1) {
+			start, end := match[0], match[1]
+			if pattern.NumSubexp() > 0 {
+				start, end = match[2], match[3]
+			}
+			for i := start; i < end; i++ {
+				secret[i] = true
+			}
+		}
+	}
+	var b strings.Builder
+	for i := range len(text) {
+		switch {
+		case !secret[i]:
+			b.WriteByte(text[i])
+		case i == 0 || !secret[i-1]:
+			b.WriteString(cluster.Redacted)
+		}
+	}
+	return b.String()
+}
+
+// matchAny returns an expression that matches the longest of the values. A short value matches only as a whole word;
+// otherwise it would make all text unreadable.
+func matchAny(values []string) *regexp.Regexp {
+	slices.SortFunc(values, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(a, b)) })
+	shortWord := regexp.MustCompile(`^\w{1,5}$`)
+	for i, value := range values {
+		values[i] = regexp.QuoteMeta(strings.ToValidUTF8(value, "\uFFFD"))
+		if shortWord.MatchString(value) {
+			values[i] = `\b` + value + `\b`
+		}
+	}
+	return regexp.MustCompile(strings.Join(values, "|"))
+}
+
+// json encodes v as indented JSON without secrets. It scrubs the decoded strings, so the result is always valid.
+func (s *scrubber) json(v any) ([]byte, error) {
+	encoded, err := json.Marshal(v)
+	if err != nil {
+		return nil, err
+	}
+	decoded, err := decodeJSON(encoded)
+	if err != nil {
+		return nil, err
+	}
+	var out bytes.Buffer
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false)
+	encoder.SetIndent("", "  ")
+	err = encoder.Encode(s.value(decoded))
+	return out.Bytes(), err
+}
+
+// value scrubs the strings of a decoded JSON value in place.
+func (s *scrubber) value(value any) any {
+	switch v := value.(type) {
+	case string:
+		return s.text(v)
+	case []any:
+		for i := range v {
+			v[i] = s.value(v[i])
+		}
+	case map[string]any:
+		for name := range v {
+			v[name] = s.value(v[name])
+		}
+	}
+	return value
+}
+
+// decodeJSON decodes one JSON value and keeps the precision of its numbers.
+func decodeJSON(text []byte) (value any, err error) {
+	if !json.Valid(text) {
+		return nil, fmt.Errorf("not valid JSON (%d bytes)", len(text))
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	err = decoder.Decode(&value)
+	return value, err
+}

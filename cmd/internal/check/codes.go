@@ -1,0 +1,40 @@
+package check
+
+import "github.com/pgregent/pgregent/problem"
+
+// The codes of conditions that only a check detects. The others are in package problem. Scripts depend on the codes, so
+// they never change.
+const (
+	codeCheckFailed        problem.Code = "check_failed"
+	codeClusterNotFound    problem.Code = "cluster_not_found"
+	codeDCSSlow            problem.Code = "dcs_slow"
+	codeDCSReadFailed      problem.Code = "dcs_read_failed"
+	codeClusterPaused      problem.Code = "cluster_paused"
+	codeLeaderNotWritable  problem.Code = "leader_not_writable"
+	codeFailoverImpossible problem.Code = "failover_impossible"
+	codeFailoverBlocks     problem.Code = "failover_blocks_writes"
+	codeTooFewSyncStandbys problem.Code = "too_few_sync_standbys"
+
+	codeMemberUnreachable      problem.Code = "member_unreachable"
+	codeMemberMissing          problem.Code = "member_missing"
+	codeMemberAccessDenied     problem.Code = "member_access_denied"
+	codeDiagnosticsUnavailable problem.Code = "diagnostics_unavailable"
+	codePostgresUnavailable    problem.Code = "postgres_unavailable"
+	codeReplicaLagging         problem.Code = "replica_lagging"
+	codeRestartPending         problem.Code = "restart_pending"
+
+	codeSlotRetainsWAL      problem.Code = "slot_retains_wal"
+	codeSlotInvalidated     problem.Code = "slot_invalidated"
+	codeArchiveStalled      problem.Code = "archive_stalled"
+	codeDiskLow             problem.Code = "disk_low"
+	codeCertificateExpiring problem.Code = "certificate_expiring"
+	codeCertificateExpired  problem.Code = "certificate_expired"
+	codeAPIUnauthenticated  problem.Code = "api_unauthenticated"
+	codeAPIUnencrypted      problem.Code = "api_unencrypted"
+
+	codePostgresVersionDiffers problem.Code = "postgres_version_differs"
+	codeAgentVersionDiffers    problem.Code = "agent_version_differs"
+	codeExtensionsDiffer       problem.Code = "extensions_differ"
+	codeChecksumsDiffer        problem.Code = "checksums_differ"
+	codeCollationDiffers       problem.Code = "collation_version_differs"
+)

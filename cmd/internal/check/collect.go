@@ -1,0 +1,153 @@
+package check
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// Facts is everything that a check knows about a cluster.
+type Facts struct {
+	Cluster string
+	At      time.Time
+	// Snapshot is the content of the DCS. If DCSErr is set, it is the content of Copy, or empty.
+	Snapshot   dcs.Snapshot
+	DCSErr     error
+	DCSLatency time.Duration // of one read over an established connection
+	// Copy is a member's cached copy of the DCS. It is nil if the DCS responded or no member has one.
+	Copy    *rest.DCSSnapshot
+	Members []Member
+}
+
+// Member holds the responses of one member.
+type Member struct {
+	Name, APIURL string
+	// Status is valid if Err is nil.
+	Status rest.Status
+	Err    error
+	// Diagnostics is zero if Err or DiagnosticsErr is set.
+	Diagnostics    rest.Diagnostics
+	DiagnosticsErr error
+}
+
+// Source tells Collect how to reach a cluster.
+type Source struct {
+	Cluster string
+	OpenDCS func(context.Context) (dcs.Store, error)
+	Client  *rest.Client
+	// LocalName and LocalURL identify the member that the configuration file describes, if there is one. It is queried
+	// even if the DCS does not list it, and is the way into the cluster if the DCS is unreachable.
+	LocalName, LocalURL string
+}
+
+// Collect queries the DCS and all members, and returns within the timeout. The DCS gets the first half of it. Failures
+// are recorded in the facts.
+func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	facts := Facts{Cluster: source.Cluster}
+	read := readDCS(ctx, source.OpenDCS, timeout/2)
+	facts.Snapshot = read.snapshot
+	facts.DCSLatency = read.latency
+	facts.DCSErr = read.err
+	if read.err != nil && source.LocalURL != "" {
+		if facts.Copy = fetchCopy(ctx, source, timeout/8); facts.Copy != nil {
+			facts.Snapshot = facts.Copy.Snapshot()
+		}
+	}
+
+	state := ha.Decode(facts.Snapshot)
+	for _, m := range state.Known(state.Config.FailsafeMode) {
+		facts.Members = append(facts.Members, Member{Name: m.Name, APIURL: m.APIURL})
+	}
+	listed := slices.ContainsFunc(facts.Members, func(m Member) bool { return m.Name == source.LocalName })
+	if !listed && source.LocalName != "" && source.LocalURL != "" {
+		facts.Members = append(facts.Members, Member{Name: source.LocalName, APIURL: source.LocalURL})
+	}
+	var wg sync.WaitGroup
+	for i := range facts.Members {
+		wg.Go(func() { facts.Members[i].query(ctx, source.Client) })
+	}
+	wg.Wait()
+	facts.At = time.Now()
+	return facts
+}
+
+type dcsRead struct {
+	snapshot dcs.Snapshot
+	latency  time.Duration
+	err      error
+}
+
+// readDCS connects to the DCS and reads the cluster's keys. It does not wait for a backend that ignores its context.
+func readDCS(ctx context.Context, open func(context.Context) (dcs.Store, error), timeout time.Duration) dcsRead {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	done := make(chan dcsRead, 1)
+	go func() {
+		store, err := open(ctx)
+		if err != nil {
+			done <- dcsRead{err: err}
+			return
+		}
+		defer func() { _ = store.Close() }()
+		snapshot, err := store.Read(ctx)
+		if err != nil {
+			done <- dcsRead{err: err}
+			return
+		}
+		// The first read may include connecting and authenticating, so a second one is timed.
+		began := time.Now()
+		_, _ = store.Read(ctx)
+		done <- dcsRead{snapshot: snapshot, latency: time.Since(began)}
+	}()
+	select {
+	case read := <-done:
+		return read
+	case <-time.After(timeout + timeout/8): // a backend's own error says more than the context's
+		return dcsRead{err: context.DeadlineExceeded}
+	}
+}
+
+// fetchCopy returns the local member's copy of the DCS, or nil. If that copy is stale, the local member may be the only
+// one that is cut off, so a current copy from another member is preferred. Each of the two steps takes at most timeout.
+func fetchCopy(ctx context.Context, source Source, timeout time.Duration) *rest.DCSSnapshot {
+	fetch := func(apiURL string) *rest.DCSSnapshot {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		cached, err := source.Client.DCSSnapshot(ctx, apiURL)
+		if err != nil || cached.By == "" { // Patroni serves an unknown path as a health check
+			return nil
+		}
+		return &cached
+	}
+	local := fetch(source.LocalURL)
+	if local == nil || !local.Stale {
+		return local
+	}
+	members := ha.Decode(local.Snapshot()).Members
+	copies := make([]*rest.DCSSnapshot, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() { copies[i] = fetch(m.APIURL) })
+	}
+	wg.Wait()
+	for _, other := range copies {
+		if other != nil && !other.Stale {
+			return other
+		}
+	}
+	return local
+}
+
+func (m *Member) query(ctx context.Context, client *rest.Client) {
+	m.Status, m.Err = client.Status(ctx, m.APIURL)
+	if m.Err == nil {
+		m.Diagnostics, m.DiagnosticsErr = client.Diagnostics(ctx, m.APIURL)
+	}
+}

@@ -1,0 +1,69 @@
+package check
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// network serves each host with a copy of the DCS. A request to any other host hangs.
+type network map[string]rest.DCSSnapshot
+
+func (n network) RoundTrip(r *http.Request) (*http.Response, error) {
+	cached, ok := n[r.URL.Host]
+	if !ok {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	w := httptest.NewRecorder()
+	if r.URL.Path != "/store" {
+		fmt.Fprint(w, `{"state":"running"}`)
+		return w.Result(), nil
+	}
+	err := json.NewEncoder(w).Encode(cached)
+	return w.Result(), err
+}
+
+// The DCS backend ignores its context, pg1 has a stale copy, pg2 has a current one, and pg3 hangs.
+func TestCollectWithoutDCS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var keys []rest.DCSKey
+		for _, name := range []string{"pg1", "pg2", "pg3"} {
+			keys = append(keys, rest.DCSKey{Key: "members/" + name, Value: `{"api_url":"http://` + name + `/patroni"}`, Version: 1})
+		}
+		members := network{"pg1": {By: "pg1", Stale: true, Keys: keys}, "pg2": {By: "pg2", Keys: keys}}
+		source := Source{
+			Cluster: "demo", LocalName: "pg1", LocalURL: "http://pg1/patroni",
+			Client: rest.NewClient(rest.ClientOptions{Transport: members}),
+			OpenDCS: func(context.Context) (dcs.Store, error) {
+				<-t.Context().Done()
+				return nil, errRefused
+			},
+		}
+		const timeout = 8 * time.Second
+		began := time.Now()
+		facts := Collect(t.Context(), source, timeout)
+		require.LessOrEqual(t, time.Since(began), timeout)
+		require.ErrorIs(t, facts.DCSErr, context.DeadlineExceeded)
+		require.Equal(t, "pg2", facts.Copy.By)
+		require.Len(t, facts.Members, 3)
+		require.NoError(t, facts.Members[1].Err)
+		require.ErrorIs(t, facts.Members[2].Err, context.DeadlineExceeded)
+
+		clear(members)
+		began = time.Now()
+		facts = Collect(t.Context(), source, timeout)
+		require.LessOrEqual(t, time.Since(began), timeout)
+		require.Equal(t, Unknown, Evaluate(facts, DefaultOptions()).Verdict)
+	})
+}

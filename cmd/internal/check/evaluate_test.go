@@ -1,0 +1,332 @@
+package check
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// fixture holds the facts of a cluster of three members, with pg1 as the leader.
+type fixture struct {
+	Facts
+	keys          map[string]string
+	options       Options
+	pg1, pg2, pg3 *Member
+}
+
+func healthy() *fixture {
+	f := &fixture{options: DefaultOptions(), keys: map[string]string{
+		"initialize": "7712020754714095450",
+		"leader":     "pg1",
+		"lease":      `{"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":"s","state":"held"}`,
+		"status":     `{"optime":5000,"retain_slots":["pg1","pg2","pg3"]}`,
+	}}
+	f.Cluster = "demo"
+	f.At = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	f.configure("")
+	for _, name := range []string{"pg1", "pg2", "pg3"} {
+		f.keys["members/"+name] = `{"conn_url":"postgres://h:5432/","state":"running","version":"4.1.0","pgregent":"1"}`
+		f.Members = append(f.Members, Member{
+			Name: name, APIURL: "http://127.0.0.1:8008/patroni",
+			Status: rest.Status{
+				State: cluster.StateRunning, Role: cluster.RoleReplica, InRecovery: true, HasPosition: true, Timeline: 1,
+				Received: 4000, ReplicationState: cluster.ReplicationStreaming, ServerVersion: 170002,
+				Pgregent: &rest.PgregentStatus{Version: "1"},
+			},
+			Diagnostics: rest.Diagnostics{
+				Member: name, DataChecksums: new(true),
+				Disks:             []postgres.Disk{{Path: "/data", Free: 50 << 30, Size: 100 << 30}},
+				CertificateExpiry: map[string]time.Time{"restapi.certfile": f.At.AddDate(0, 1, 0)},
+				Inspection: &postgres.Inspection{
+					Extensions: map[string]string{"postgis": "3.4"}, Collations: map[string]string{"libc": "2.36"},
+				},
+			},
+		})
+	}
+	f.pg1, f.pg2, f.pg3 = &f.Members[0], &f.Members[1], &f.Members[2]
+	f.pg1.Status = rest.Status{
+		State: cluster.StateRunning, Role: cluster.RolePrimary, HasPosition: true, Timeline: 1, Location: 5000,
+		ServerVersion: 170002, Pgregent: &rest.PgregentStatus{Version: "1", Epoch: 1, Writable: true},
+	}
+	return f
+}
+
+// configure sets the dynamic configuration. Each of the settings starts with a comma.
+func (f *fixture) configure(settings string) {
+	f.keys["config"] = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":false` + settings + `}`
+}
+
+func (f *fixture) synchronous(settings string) {
+	f.configure(`,"synchronous_mode":true` + settings)
+	f.keys["sync"] = `{"leader":"pg1","sync_standby":"pg2"}`
+}
+
+// shrink removes all but the first n members.
+func (f *fixture) shrink(n int) {
+	for _, m := range f.Members[n:] {
+		delete(f.keys, "members/"+m.Name)
+	}
+	f.Members = f.Members[:n]
+	f.keys["status"] = `{"optime":5000}`
+}
+
+func (f *fixture) evaluate() Result {
+	for _, key := range slices.Sorted(maps.Keys(f.keys)) {
+		f.Snapshot.Items = append(f.Snapshot.Items, dcs.Item{Key: key, Value: []byte(f.keys[key]), Version: 1, Session: "s"})
+	}
+	return Evaluate(f.Facts, f.options)
+}
+
+var errRefused = errors.New("connection refused")
+
+func fail(m *Member, err error) { *m = Member{Name: m.Name, APIURL: m.APIURL, Err: err} }
+
+func report(m *Member, code problem.Code) {
+	details := []problem.Problem{{Code: code, Cause: "the cause", Remedy: "the remedy"}}
+	m.Status.Pgregent.ProblemDetails = details
+	m.Status.Pgregent.Problems = problem.Texts(details)
+}
+
+func noFailover(members ...*Member) {
+	for _, m := range members {
+		m.Status.Tags = cluster.Tags{"nofailover": true}
+	}
+}
+
+var evaluateTests = []struct {
+	name    string
+	change  func(*fixture)
+	verdict Severity
+	want    string // the findings, as code or code:member
+}{
+	{"healthy", func(*fixture) {}, OK, ""},
+	{"healthy and synchronous", func(f *fixture) { f.synchronous("") }, OK, ""},
+	{"healthy standby cluster", func(f *fixture) {
+		f.configure(`,"standby_cluster":{"host":"remote"}`)
+		f.pg1.Status = f.pg2.Status
+	}, OK, ""},
+
+	{"nothing responds", func(f *fixture) {
+		f.DCSErr, f.keys, f.Members = errRefused, nil, nil
+	}, Unknown, "dcs_unreachable"},
+	{"only this host is cut off from the DCS", func(f *fixture) {
+		f.DCSErr, f.Copy = errRefused, &rest.DCSSnapshot{By: "pg1"}
+	}, Warning, "dcs_unreachable"},
+	{"DCS outage", func(f *fixture) {
+		f.DCSErr, f.Copy = errRefused, &rest.DCSSnapshot{By: "pg1", Stale: true}
+		f.pg2.Status.Pgregent.DCSReadError = "timeout"
+	}, Critical, "dcs_unreachable"},
+	{"a member has waited for the DCS since it started", func(f *fixture) {
+		f.DCSErr, f.keys, f.Members = errRefused, nil, f.Members[1:2]
+		f.pg2.Status.Pgregent.DCSReadError = "timeout"
+	}, Critical, "dcs_unreachable"},
+	{"wrong cluster name", func(f *fixture) { f.keys, f.Members = nil, nil }, Unknown, "cluster_not_found"},
+	{"slow DCS", func(f *fixture) { f.DCSLatency = 2 * time.Second }, Warning, "dcs_slow"},
+	{"a replica is cut off from the DCS", func(f *fixture) {
+		f.pg3.Status.Pgregent.DCSReadError = "timeout"
+	}, Warning, "dcs_read_failed:pg3"},
+
+	{"paused", func(f *fixture) { f.configure(`,"pause":true`) }, Warning, "cluster_paused"},
+	{"election", func(f *fixture) {
+		delete(f.keys, "leader")
+		fail(f.pg1, errRefused)
+	}, Critical, "no_leader member_unreachable:pg1"},
+	{"no candidate", func(f *fixture) {
+		delete(f.keys, "leader")
+		fail(f.pg1, errRefused)
+		noFailover(f.pg2, f.pg3)
+		report(f.pg2, problem.NoLeader)
+	}, Critical, "no_leader member_unreachable:pg1"},
+	{"leader unreachable", func(f *fixture) { fail(f.pg1, errRefused) }, Critical, "member_unreachable:pg1"},
+	{"leader stopped", func(f *fixture) {
+		f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
+	}, Critical, "leader_not_writable:pg1"},
+	{"all replicas tagged nofailover", func(f *fixture) { noFailover(f.pg2, f.pg3) }, Critical, "failover_impossible"},
+	{"one replica tagged nofailover", func(f *fixture) { noFailover(f.pg2) }, OK, ""},
+	{"single member", func(f *fixture) { f.shrink(1) }, Warning, "failover_impossible"},
+	{"strict mode with one standby", func(f *fixture) {
+		f.synchronous(`,"synchronous_mode_strict":true`)
+		f.shrink(2)
+	}, Warning, "failover_blocks_writes"},
+	{"strict mode without standbys", func(f *fixture) {
+		f.synchronous(`,"synchronous_mode_strict":true`)
+		fail(f.pg2, errRefused)
+		fail(f.pg3, errRefused)
+	}, Critical, "commits_blocked:pg1 failover_impossible member_unreachable:pg2 member_unreachable:pg3"},
+	{"too few synchronous standbys", func(f *fixture) {
+		f.synchronous(`,"synchronous_node_count":2`)
+	}, Warning, "too_few_sync_standbys:pg1"},
+	{"commits blocked by nosync tags", func(f *fixture) {
+		f.synchronous(`,"synchronous_mode_strict":true`)
+		f.keys["sync"] = `{"leader":"pg1"}`
+		f.pg2.Status.Tags, f.pg3.Status.Tags = cluster.Tags{"nosync": true}, cluster.Tags{"nosync": true}
+		report(f.pg1, problem.CommitsBlocked)
+	}, Critical, "commits_blocked:pg1 failover_impossible too_few_sync_standbys:pg1"},
+
+	{"replica unreachable", func(f *fixture) { fail(f.pg3, errRefused) }, Warning, "member_unreachable:pg3"},
+	{"replica gone", func(f *fixture) {
+		delete(f.keys, "members/pg3")
+		f.Members = f.Members[:2]
+	}, Warning, "member_missing:pg3"},
+	{"replica not registered", func(f *fixture) { delete(f.keys, "members/pg3") }, Warning, "member_missing:pg3"},
+	{"status denied", func(f *fixture) { fail(f.pg2, rest.ErrNoStatus) }, Unknown, "member_access_denied:pg2"},
+	{"diagnostics denied", func(f *fixture) { f.pg2.DiagnosticsErr = errRefused }, Unknown, "diagnostics_unavailable:pg2"},
+	{"inspection failed", func(f *fixture) {
+		f.pg2.Diagnostics.Inspection, f.pg2.Diagnostics.InspectionError = nil, "timeout"
+	}, Warning, "diagnostics_unavailable:pg2"},
+	{"replica stopped", func(f *fixture) { f.pg3.Status.State = cluster.StateStopped }, Warning, "postgres_unavailable:pg3"},
+	{"replica stopped for a known cause", func(f *fixture) {
+		f.pg3.Status.State = cluster.StateStopped
+		report(f.pg3, problem.DataDirIncomplete)
+	}, Warning, "data_dir_incomplete:pg3"},
+	{"critical problem", func(f *fixture) { report(f.pg3, problem.DiskFull) }, Critical, "disk_full:pg3"},
+	{"problem of an earlier version", func(f *fixture) {
+		f.pg3.Status.Pgregent.Problems = []string{"fsync is off"}
+	}, Warning, "unclassified:pg3"},
+	{"not streaming", func(f *fixture) { f.pg3.Status.ReplicationState = "" }, Warning, "not_streaming:pg3"},
+	{"tagged nostream", func(f *fixture) {
+		f.pg3.Status.ReplicationState, f.pg3.Status.Tags = cluster.ReplicationFromArchive, cluster.Tags{"nostream": true}
+	}, OK, ""},
+	{"lag", func(f *fixture) {
+		f.pg1.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg2", FlushBytes: 1 << 30}}
+		f.pg2.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg3", ReplayBytes: 1 << 30}}
+	}, Warning, "replica_lagging:pg2 replica_lagging:pg3"},
+	{"delayed replica", func(f *fixture) {
+		f.pg1.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg3", ReplayBytes: 1 << 30}}
+		noFailover(f.pg3)
+	}, OK, ""},
+	{"pending restart", func(f *fixture) {
+		f.keys["members/pg2"] = strings.Replace(f.keys["members/pg2"], "{", `{"pending_restart":true,`, 1)
+	}, Warning, "restart_pending:pg2"},
+
+	{"slots", func(f *fixture) {
+		f.pg1.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", RetainedBytes: 2 << 30}, {Name: "pg2", RetainedBytes: 1 << 30}}
+		f.pg2.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", RetainedBytes: 2 << 30}}
+		f.pg3.Diagnostics.Slots = []rest.SlotUsage{{Name: "own", WALStatus: "lost"}}
+	}, Warning, "slot_retains_wal:pg1 slot_invalidated:pg3"},
+	{"archiving fails", func(f *fixture) {
+		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At, FailedFile: "1"}
+	}, Warning, "archive_failing:pg1"},
+	{"archiving hangs", func(f *fixture) {
+		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At.Add(-time.Hour)}
+	}, Warning, "archive_stalled:pg1"},
+	{"archiving is busy", func(f *fixture) {
+		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 3, PendingSince: f.At.Add(-time.Second)}
+	}, OK, ""},
+	{"disks", func(f *fixture) {
+		f.pg1.Diagnostics.Disks[0].Free = 5 << 30
+		f.pg2.Diagnostics.Disks[0].Size = 10 << 40 // a small share, but plenty of space
+	}, Warning, "disk_low:pg1"},
+	{"certificates", func(f *fixture) {
+		f.pg1.Diagnostics.CertificateExpiry["ssl_cert_file"] = f.At.AddDate(0, 0, 13)
+		f.pg2.Diagnostics.CertificateExpiry["ssl_cert_file"] = f.At
+	}, Critical, "certificate_expired:pg2 certificate_expiring:pg1"},
+	{"open API", func(f *fixture) { f.pg1.APIURL = "http://10.0.0.1:8008/patroni" }, Warning, "api_unauthenticated:pg1"},
+	{"API as in the guide to a first cluster", func(f *fixture) {
+		f.pg1.APIURL, f.pg1.Diagnostics.Authentication = "http://10.0.0.1:8008/patroni", true
+	}, OK, "api_unencrypted:pg1"},
+
+	{"minor version", func(f *fixture) { f.pg3.Status.ServerVersion++ }, Warning, "postgres_version_differs:pg3"},
+	{"Patroni member", func(f *fixture) {
+		f.pg3.Status.Pgregent, f.pg3.Diagnostics, f.pg3.DiagnosticsErr = nil, rest.Diagnostics{}, rest.ErrNoDiagnostics
+	}, Warning, "agent_version_differs:pg3 diagnostics_unavailable:pg3"},
+	{"extensions", func(f *fixture) {
+		f.pg2.Diagnostics.Inspection.Extensions = nil
+		f.pg3.Diagnostics.Inspection.Extensions["postgis"] = "3.3"
+	}, Warning, "extensions_differ:pg2 extensions_differ:pg3"},
+	{"checksums", func(f *fixture) { f.pg2.Diagnostics.DataChecksums = new(false) }, Warning, "checksums_differ:pg2"},
+	{"collation", func(f *fixture) {
+		f.pg2.Diagnostics.Inspection.Collations["libc"] = "2.17"
+	}, Warning, "collation_version_differs:pg2"},
+	{"ignored finding", func(f *fixture) {
+		f.pg3.Status.ServerVersion++
+		f.options.Ignore = []string{"postgres_version_differs"}
+	}, OK, ""},
+}
+
+func TestEvaluate(t *testing.T) {
+	for _, test := range evaluateTests {
+		t.Run(test.name, func(t *testing.T) {
+			f := healthy()
+			test.change(f)
+			result := f.evaluate()
+			var got []string
+			for _, finding := range result.Findings {
+				got = append(got, strings.TrimSuffix(fmt.Sprintf("%s:%s", finding.Code, finding.Member), ":"))
+				require.NotEmpty(t, finding.Cause)
+				require.NotEmpty(t, finding.Remedy)
+			}
+			require.Equal(t, test.want, strings.Join(got, " "), "%+v", result.Findings)
+			require.Equal(t, test.verdict, result.Verdict)
+		})
+	}
+}
+
+func TestFailoverForecast(t *testing.T) {
+	f := healthy()
+	require.Equal(t, &Failover{Possible: true, Candidate: "pg2", OutageSeconds: 8.5, MayLoseCommits: true, LagBytes: 1000},
+		f.evaluate().Failover)
+
+	f = healthy()
+	f.synchronous("")
+	failover := f.evaluate().Failover
+	require.Equal(t, "pg2", failover.Candidate)
+	require.False(t, failover.MayLoseCommits)
+
+	f = healthy()
+	f.configure(`,"pause":true`)
+	require.False(t, f.evaluate().Failover.Possible)
+
+	f = healthy()
+	fail(f.pg2, rest.ErrNoStatus)
+	require.Nil(t, f.evaluate().Failover)
+}
+
+func TestWriteText(t *testing.T) {
+	f := healthy()
+	for _, m := range []*Member{f.pg2, f.pg3} {
+		m.Status.Pgregent.ProblemDetails = []problem.Problem{{Code: "custom", Cause: "a|b\nOK:\x1b[2J", Remedy: "fix it"}}
+	}
+	var out strings.Builder
+	require.NoError(t, f.evaluate().WriteText(&out))
+	require.Equal(t, `WARNING: cluster demo: custom (pg2, pg3)
+Failover: pg2 would take over within 8.5 s; commits that have not reached it would be lost (now 1000 bytes of WAL)
+Members:  pg1 (leader), pg2, pg3
+
+WARNING custom (pg2, pg3)
+  Cause:  a/b OK: [2J
+  Remedy: fix it
+`, out.String())
+}
+
+// Every code of this package is in the guide and is produced by a test.
+func TestCodes(t *testing.T) {
+	source, err := os.ReadFile("codes.go")
+	require.NoError(t, err)
+	guide, err := os.ReadFile("../../../docs/tasks/check.md")
+	require.NoError(t, err)
+	tested := string(Failure(errRefused, time.Time{}).Findings[0].Code)
+	for _, test := range evaluateTests {
+		tested += " " + test.want
+	}
+	codes := regexp.MustCompile(`problem\.Code = "(\w+)"`).FindAllStringSubmatch(string(source), -1)
+	require.NotEmpty(t, codes)
+	for _, code := range codes {
+		require.Contains(t, string(guide), "| `"+code[1]+"` |")
+		require.Contains(t, tested, code[1])
+	}
+}

@@ -1,0 +1,45 @@
+package check
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/pgregent/pgregent/problem"
+)
+
+// checkProblems turns the problems that a member reports into findings.
+func (e *evaluation) checkProblems(m Member) {
+	for _, p := range e.problems(m) {
+		remedy := cmp.Or(p.Remedy, "follow the advice in the cause, or read the member's log")
+		e.add(severityOf(p.Code), p.Code, m.Name, p.Cause, remedy)
+	}
+}
+
+// problems returns a member's problems. For an unreachable member they come from its key, which may be out of date.
+func (e *evaluation) problems(m Member) []problem.Problem {
+	if m.Err != nil {
+		key, _ := e.state.Member(m.Name)
+		return problem.Merge(nil, key.Problems)
+	}
+	return problem.Merge(m.agent().ProblemDetails, m.agent().Problems)
+}
+
+// reports returns whether a member reports a problem with one of the codes. A check does not add a finding for a
+// symptom whose cause the member has named.
+func (e *evaluation) reports(m Member, codes ...problem.Code) bool {
+	return slices.ContainsFunc(e.problems(m), func(p problem.Problem) bool { return slices.Contains(codes, p.Code) })
+}
+
+// severityOf ranks a member's problem. Most are warnings, because the check judges their effect on writes and on
+// failover separately.
+func severityOf(code problem.Code) Severity {
+	switch code {
+	case problem.NoLeader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.DCSWriteFailed,
+		problem.DiskFull, problem.WALRolledBack, problem.AheadOfPrimary, problem.RemotePrimaryWritable,
+		problem.DuplicateMember:
+		return Critical
+	case problem.RestartDropped, problem.ReinitDropped: // the outcome of a past request
+		return OK
+	}
+	return Warning
+}

@@ -1,0 +1,197 @@
+// Package check implements `pgregent check`, which reduces the state of a cluster to one verdict and a list of findings.
+//
+// [Collect] gathers [Facts] from the DCS and the members within a deadline. [Evaluate] is a pure function of those
+// facts. docs/tasks/check.md describes the finding codes.
+package check
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Severity ranks a finding. The verdict is the highest severity among the findings.
+type Severity string
+
+// Severities, in ascending order.
+const (
+	OK       Severity = "ok"       // as the severity of a finding: advice that does not affect the verdict
+	Warning  Severity = "warning"  // an operator should act, but writes and failover work
+	Unknown  Severity = "unknown"  // the state of the cluster could not be determined
+	Critical Severity = "critical" // writes or failover do not work
+)
+
+func (s Severity) rank() int { return slices.Index([]Severity{OK, Warning, Unknown, Critical}, s) }
+
+// ExitStatus returns the exit status of a Nagios plugin for the verdict s.
+func (s Severity) ExitStatus() int {
+	return slices.Index([]Severity{OK, Warning, Critical, Unknown}, s)
+}
+
+// Finding is one condition that needs attention.
+type Finding struct {
+	Code     problem.Code `json:"code"`
+	Severity Severity     `json:"severity"`
+	Member   string       `json:"member,omitempty"` // empty if it concerns the whole cluster
+	Cause    string       `json:"cause"`
+	Remedy   string       `json:"remedy"`
+}
+
+// Failover is the forecast for a failure of the leader's machine or, if there is no leader, for the current election.
+type Failover struct {
+	Possible  bool   `json:"possible"`
+	Candidate string `json:"candidate,omitempty"`
+	// OutageSeconds is the approximate longest interruption of writes.
+	OutageSeconds float64 `json:"outage_seconds,omitempty"`
+	// MayLoseCommits reports whether acknowledged commits can be lost. LagBytes is the WAL that Candidate lacks now.
+	MayLoseCommits bool  `json:"may_lose_commits"`
+	LagBytes       int64 `json:"lag_bytes"`
+	// Obstacle explains why there would be no leader, or why Candidate would not accept writes.
+	Obstacle string `json:"obstacle,omitempty"`
+}
+
+// Result is the outcome of a check. Its JSON form is the output of `pgregent check --format json`.
+type Result struct {
+	Verdict Severity  `json:"verdict"`
+	Cluster string    `json:"cluster"`
+	At      time.Time `json:"at"`
+	Leader  string    `json:"leader,omitempty"`
+	// Members lists the members that were queried, whether or not they responded.
+	Members []string `json:"members"`
+	// Failover is nil if the facts do not allow a forecast.
+	Failover *Failover `json:"failover"`
+	Findings []Finding `json:"findings"` // by descending severity
+}
+
+// Failure returns the result of a check that could not be run, for example because of an invalid option.
+func Failure(err error, at time.Time) Result {
+	finding := Finding{Code: codeCheckFailed, Severity: Unknown, Cause: oneLine(err.Error()),
+		Remedy: "correct the command line or the configuration file; see `pgregent check --help`"}
+	return Result{Verdict: Unknown, At: at, Members: []string{}, Findings: []Finding{finding}}
+}
+
+// WriteText writes the result for people. The first line is the verdict, which monitoring systems show as the status.
+func (r Result) WriteText(w io.Writer) error {
+	var b strings.Builder
+	line := func(format string, args ...any) {
+		// In the output of a Nagios plugin, a vertical bar starts the performance data.
+		b.WriteString(strings.ReplaceAll(printable(fmt.Sprintf(format, args...)), "|", "/") + "\n")
+	}
+	groups := groupFindings(r.Findings)
+	line("%s: %s", strings.ToUpper(string(r.Verdict)), r.summary(groups))
+	line("Failover: %s", r.describeFailover())
+	if len(r.Members) > 0 {
+		members := slices.Clone(r.Members)
+		if i := slices.Index(members, r.Leader); i >= 0 {
+			members[i] += " (leader)"
+		}
+		line("Members:  %s", strings.Join(members, ", "))
+	}
+	for _, g := range groups {
+		label := strings.ToUpper(string(g.Severity))
+		if g.Severity == OK {
+			label = "NOTE"
+		}
+		line("")
+		line("%s %s", label, g.title())
+		line("  Cause:  %s", g.Cause)
+		line("  Remedy: %s", g.Remedy)
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// maxSummarized is the number of findings that the first line names.
+const maxSummarized = 4
+
+func (r Result) summary(groups []Finding) string {
+	var titles []string
+	for _, g := range groups {
+		if g.Severity != OK && !slices.Contains(titles, g.title()) {
+			titles = append(titles, g.title())
+		}
+	}
+	if more := len(titles) - maxSummarized; more > 0 {
+		titles = append(titles[:maxSummarized], fmt.Sprintf("and %d more", more))
+	}
+	switch {
+	case r.Cluster == "":
+		return r.Findings[0].Cause
+	case len(titles) == 0:
+		return "cluster " + r.Cluster + " is healthy"
+	}
+	return "cluster " + r.Cluster + ": " + strings.Join(titles, ", ")
+}
+
+func (f Finding) title() string {
+	if f.Member == "" {
+		return string(f.Code)
+	}
+	return fmt.Sprintf("%s (%s)", f.Code, f.Member)
+}
+
+// groupFindings merges findings that differ only in their member. Member is then a list.
+func groupFindings(findings []Finding) (groups []Finding) {
+	for _, f := range findings {
+		i := slices.IndexFunc(groups, func(g Finding) bool {
+			g.Member = f.Member
+			return g == f
+		})
+		if i < 0 {
+			groups = append(groups, f)
+		} else {
+			groups[i].Member += ", " + f.Member
+		}
+	}
+	return groups
+}
+
+func (r Result) describeFailover() string {
+	f := r.Failover
+	switch {
+	case f == nil:
+		return "unknown"
+	case !f.Possible:
+		for _, finding := range r.Findings { // do not repeat a long explanation
+			if finding.Code == codeFailoverImpossible || finding.Code == problem.NoLeader {
+				return fmt.Sprintf("not possible; see %s below", finding.Code)
+			}
+		}
+		return "not possible: " + f.Obstacle
+	case f.Obstacle != "":
+		return f.Candidate + " would take over but not accept writes: " + f.Obstacle
+	}
+	loss := "no acknowledged commit would be lost"
+	if f.MayLoseCommits {
+		loss = fmt.Sprintf("commits that have not reached it would be lost (now %s of WAL)", formatBytes(uint64(f.LagBytes)))
+	}
+	return fmt.Sprintf("%s would take over within %.1f s; %s", f.Candidate, f.OutageSeconds, loss)
+}
+
+// formatBytes formats a size in PostgreSQL's units, which are powers of 1024.
+func formatBytes(n uint64) string {
+	units := []string{"bytes", "kB", "MB", "GB", "TB"}
+	for n >= 10<<10 && len(units) > 1 {
+		n >>= 10
+		units = units[1:]
+	}
+	return fmt.Sprintf("%d %s", n, units[0])
+}
+
+// oneLine joins the lines of an error message.
+func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
+
+// printable replaces control characters, which text from the DCS or a member could use to forge output.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, text)
+}
