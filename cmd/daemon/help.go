@@ -52,6 +52,16 @@ pgregent list --verbose
 # Refresh every 5 seconds.
 pgregent list --watch 5`,
 
+	"pgregent check": `
+pgregent check
+# For a script that accepts pending restarts.
+pgregent check --format json --ignore restart_pending`,
+
+	"pgregent report": `
+pgregent report
+# Include the agent's log, saved from the journal.
+pgregent report --output incident.tar.gz --log agent.log`,
+
 	"pgregent explain": `
 pgregent explain
 # Explain one member.

@@ -73,9 +73,7 @@ func Write(ctx context.Context, w io.Writer, dir string, in Input) (omitted []st
 	keys := b.redactKeys(in.Facts.Snapshot) // the scrubber now knows all secrets
 
 	result := check.Evaluate(in.Facts, check.DefaultOptions())
-	var text strings.Builder
-	_ = result.WriteText(&text) // a strings.Builder does not fail
-	b.addText("check.txt", text.String())
+	b.addText("check.txt", result.Text())
 	b.addJSON("check.json", result)
 	b.addJSON("versions.json", versions(in))
 	b.addJSON("config.json", local)

@@ -296,13 +296,11 @@ func TestFailoverForecast(t *testing.T) {
 	require.Nil(t, f.evaluate().Failover)
 }
 
-func TestWriteText(t *testing.T) {
+func TestText(t *testing.T) {
 	f := healthy()
 	for _, m := range []*Member{f.pg2, f.pg3} {
 		m.Status.Pgregent.ProblemDetails = []problem.Problem{{Code: "custom", Cause: "a|b\nOK:\x1b[2J", Remedy: "fix it"}}
 	}
-	var out strings.Builder
-	require.NoError(t, f.evaluate().WriteText(&out))
 	require.Equal(t, `WARNING: cluster demo: custom (pg2, pg3)
 Failover: pg2 would take over within 8.5 s; commits that have not reached it would be lost (now 1000 bytes of WAL)
 Members:  pg1 (leader), pg2, pg3
@@ -310,7 +308,7 @@ Members:  pg1 (leader), pg2, pg3
 WARNING custom (pg2, pg3)
   Cause:  a/b OK: [2J
   Remedy: fix it
-`, out.String())
+`, f.evaluate().Text())
 }
 
 // Every code of this package is in the guide and is produced by a test.

@@ -6,7 +6,6 @@ package check
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -75,8 +74,8 @@ func Failure(err error, at time.Time) Result {
 	return Result{Verdict: Unknown, At: at, Members: []string{}, Findings: []Finding{finding}}
 }
 
-// WriteText writes the result for people. The first line is the verdict, which monitoring systems show as the status.
-func (r Result) WriteText(w io.Writer) error {
+// Text formats the result for people. The first line is the verdict, which monitoring systems show as the status.
+func (r Result) Text() string {
 	var b strings.Builder
 	line := func(format string, args ...any) {
 		// In the output of a Nagios plugin, a vertical bar starts the performance data.
@@ -102,8 +101,7 @@ func (r Result) WriteText(w io.Writer) error {
 		line("  Cause:  %s", g.Cause)
 		line("  Remedy: %s", g.Remedy)
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	return b.String()
 }
 
 // maxSummarized is the number of findings that the first line names.

@@ -1,10 +1,12 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -42,7 +44,6 @@ func (a *app) check() *cobra.Command {
 		Long: "Check the health of the cluster and whether a failover would work.\n\n" +
 			"The first line is the verdict. Each finding has a code, a cause and a remedy.\n" +
 			"The exit status is 0 for OK, 1 for WARNING, 2 for CRITICAL and 3 for UNKNOWN.",
-		Example: "  pgregent check\n  pgregent check --format json --ignore restart_pending",
 		RunE: func(c *cobra.Command, args []string) error {
 			result, err := k.run(c.Context(), args)
 			if err != nil {
@@ -62,7 +63,7 @@ func (a *app) check() *cobra.Command {
 	f.Uint32Var(&k.maxRetainedMB, "max-retained-wal", uint32(k.options.MaxRetainedWAL>>20),
 		"warn if a replication slot retains more `MB` of WAL")
 	f.Uint64Var(&k.options.MinFreePercent, "min-free-disk", k.options.MinFreePercent,
-		"warn if a file system has less than this `percentage` and less than 20 GB free")
+		"warn if free disk space is below this `percentage` and below 20 GB")
 	f.Uint16Var(&k.certificateDays, "min-certificate-days", uint16(k.options.MinCertificateValidity.Hours()/24),
 		"warn if a certificate expires in fewer `days`")
 	return c
@@ -94,7 +95,9 @@ func (k *checkCommand) print(result check.Result) error {
 		encoder.SetIndent("", "  ")
 		err = encoder.Encode(result)
 	} else {
-		err = result.WriteText(k.app.Out)
+		colors := map[check.Severity]color{check.OK: green, check.Warning: yellow, check.Critical: red}
+		verdict, rest, _ := strings.Cut(result.Text(), " ")
+		_, err = fmt.Fprint(k.app.Out, k.app.paint(cmp.Or(colors[result.Verdict], bold), verdict), " ", rest)
 	}
 	switch {
 	case err != nil:

@@ -23,7 +23,6 @@ func (a *app) supportBundle() *cobra.Command {
 		Long: "Write a support bundle: one archive with versions, configuration, DCS state, the status and events of\n" +
 			"each member, the result of `pgregent check`, and the recent logs of the local member.\n\n" +
 			"Passwords, keys, tokens and commands are removed. Host names, addresses and paths are not.",
-		Example: "  pgregent report\n  pgregent report --output incident.tar.gz --log agent.log",
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx, cancel := context.WithTimeout(c.Context(), timeout)
 			defer cancel()
@@ -39,7 +38,7 @@ func (a *app) supportBundle() *cobra.Command {
 	c.SetFlagErrorFunc(FlagError)
 	f := c.Flags()
 	f.StringVarP(&output, "output", "o", "", "`file` to create (default pgregent-report-TIME.tar.gz)")
-	f.StringArrayVar(&logs, "log", nil, "another log `file` to include, such as the saved journal of the agent; may be repeated")
+	f.StringArrayVar(&logs, "log", nil, "another log `file` to include, such as the saved journal; may be repeated")
 	f.DurationVar(&timeout, "timeout", 20*time.Second, "maximum `time` to wait for the DCS and the members")
 	return c
 }
