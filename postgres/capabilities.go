@@ -100,8 +100,8 @@ type Rewinder interface {
 	PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (DivergedWAL, error)
 
 	// Rewind runs pg_rewind against from. The server must be stopped. After ErrRewindImpossible the caller should clone
-	// instead.
-	Rewind(ctx context.Context, from Source) error
+	// instead. progress may be nil.
+	Rewind(ctx context.Context, from Source, progress func(Progress)) error
 }
 
 // SlotManager maintains replication slots. A Controller that has it also applies Upstream.Slot and

@@ -100,7 +100,7 @@ func Options(v any) []string {
 	return out
 }
 
-// Progress reports the progress of a clone or restore.
+// Progress reports the progress of a clone, restore or rewind.
 type Progress struct {
 	DoneBytes  uint64 `json:"done"`
 	TotalBytes uint64 `json:"total,omitempty"`  // 0 when unknown

@@ -179,8 +179,8 @@ func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Positio
 		return err
 	}
 	note, _ := n.lease.Metadata()
-	n.tasks.start(ctx, policy.TaskRewind, a.Member, func(ctx context.Context, _ *task) error {
-		return n.rewind(ctx, src, a.Fork, end, note)
+	n.tasks.start(ctx, policy.TaskRewind, a.Member, func(ctx context.Context, t *task) error {
+		return n.rewind(ctx, t, src, a.Fork, end, note)
 	})
 	return nil
 }

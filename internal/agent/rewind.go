@@ -12,7 +12,8 @@ import (
 )
 
 // rewind preserves the WAL that would be lost and then runs pg_rewind.
-func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Position, note cluster.LeaseMetadata) error {
+func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork, end wal.Position,
+	note cluster.LeaseMetadata) error {
 	was := n.peers.LastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.Lock()()
 	n.trace.Step(journal.StepSetAside)
@@ -25,7 +26,7 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 	n.eventLog.RecordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
 	n.trace.Step(journal.StepRewind)
-	if err := n.postgres.Rewind(ctx, src); err != nil {
+	if err := n.postgres.Rewind(ctx, src, func(p postgres.Progress) { t.progress.Store(&p) }); err != nil {
 		return err
 	}
 	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and

@@ -22,11 +22,11 @@ type idleRewind struct {
 
 func (r *idleRewind) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(r) }
 
-func (r *idleRewind) Rewind(ctx context.Context, from postgres.Source) error {
+func (r *idleRewind) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if r.idle--; r.idle >= 0 {
 		return nil
 	}
-	return r.Fake.Rewind(ctx, from)
+	return r.Fake.Rewind(ctx, from, progress)
 }
 
 // A rewind that changed nothing counts as failed, because the WAL still diverges.

@@ -136,11 +136,11 @@ func (p *Postgres) PreserveDivergedWAL(ctx context.Context, fork, end wal.Positi
 }
 
 // Rewind is the method of postgres.Rewinder.
-func (p *Postgres) Rewind(ctx context.Context, from postgres.Source) error {
+func (p *Postgres) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if p.caps.Rewind == nil {
 		return unsupported("Rewind")
 	}
-	return CallErr(p.host, func() error { return p.caps.Rewind.Rewind(ctx, from) })
+	return CallErr(p.host, func() error { return p.caps.Rewind.Rewind(ctx, from, progress) })
 }
 
 // SyncSlots is the method of postgres.SlotManager.

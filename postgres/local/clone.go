@@ -239,7 +239,7 @@ func (s *Server) verifyBackup(ctx context.Context, dir string) error {
 	return nil
 }
 
-// progressReader parses pg_basebackup's progress lines: "12345/67890 kB (18%), 0/1 tablespace".
+// progressReader parses the progress lines of pg_basebackup and pg_rewind, which begin with "12345/67890 kB".
 func progressReader(progress func(postgres.Progress)) func(string) {
 	if progress == nil {
 		return nil

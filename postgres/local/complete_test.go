@@ -97,7 +97,7 @@ func TestUnmountedTablespace(t *testing.T) {
 	b.must(b.Checkpoint(ctx))
 
 	mount = unmount(t, tsB)
-	err = a.Rewind(ctx, b.source())
+	err = a.Rewind(ctx, b.source(), nil)
 	require.ErrorIs(t, err, postgres.ErrIncomplete)
 	require.NotErrorIs(t, err, postgres.ErrRewindImpossible)
 	require.ErrorIs(t, a.CheckClone(ctx, b.source()), postgres.ErrIncomplete)
@@ -111,7 +111,7 @@ func TestUnmountedTablespace(t *testing.T) {
 	require.Equal(t, postgres.DataEmpty, c.Observe(ctx).Data)
 	mount()
 
-	a.must(a.Rewind(ctx, b.source()))
+	a.must(a.Rewind(ctx, b.source(), nil))
 	a.start(postgres.RoleReplica, a.settings(), b.asUpstream())
 	require.Equal(t, "1000", a.sql("SELECT count(*) FROM public.t"))
 

@@ -192,7 +192,7 @@ func TestConfigDir(t *testing.T) {
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
 	b.must(b.Promote(t.Context()))
 	b.must(b.Checkpoint(t.Context()))
-	a.must(a.Rewind(t.Context(), b.source()))
+	a.must(a.Rewind(t.Context(), b.source(), nil))
 	a.start(postgres.RoleReplica, a.settings(), postgres.Upstream{Name: "b", Host: "127.0.0.1", Port: b.port})
 	a.waitRows(b)
 	if got := a.sql("SELECT count(*) FROM pg_class WHERE relname = 'lost'"); got != "0" {

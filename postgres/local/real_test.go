@@ -93,7 +93,7 @@ func TestMarkers(t *testing.T) {
 		if _, err := r.Command(ctx, postgres.RoleReplica); !errors.Is(err, postgres.ErrDataDir) {
 			t.Errorf("with marker %s a server may be started: %v", name, err)
 		}
-		if err := r.Rewind(ctx, source.source()); !errors.Is(err, postgres.ErrRewindImpossible) {
+		if err := r.Rewind(ctx, source.source(), nil); !errors.Is(err, postgres.ErrRewindImpossible) {
 			t.Errorf("with marker %s: rewind: %v", name, err)
 		}
 		r.must(os.MkdirAll(r.cfg.DataDir+".new-0123456789ab", 0o700)) // as a killed process leaves it

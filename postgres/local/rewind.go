@@ -22,7 +22,7 @@ import (
 // starts writing leaves the directory unchanged; a later one leaves it DataInterrupted.
 //
 // Rewind cannot distinguish two promotions to the same timeline number. The caller must detect that and clone.
-func (s *Server) Rewind(ctx context.Context, from postgres.Source) (err error) {
+func (s *Server) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
 	defer wrap(&err, "rewind to "+from.Name)
 	if err := s.mustBeStopped(); err != nil {
 		return err
@@ -64,7 +64,7 @@ func (s *Server) Rewind(ctx context.Context, from postgres.Source) (err error) {
 		return err
 	}
 	s.archiveReady(ctx, c, fork)
-	return s.rewind(ctx, from, c)
+	return s.rewind(ctx, from, c, progress)
 }
 
 // checkpointTimeout is how long a source may take to complete a checkpoint on its new timeline.
@@ -148,7 +148,7 @@ func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo)
 }
 
 // rewind brings the directory to a clean state and runs pg_rewind.
-func (s *Server) rewind(ctx context.Context, from postgres.Source, c control) error {
+func (s *Server) rewind(ctx context.Context, from postgres.Source, c control, progress func(postgres.Progress)) error {
 	env, remove, err := s.toolPassFile(s.credentials(rewind), from.Host, from.Port)
 	if err != nil {
 		return err
@@ -172,8 +172,12 @@ func (s *Server) rewind(ctx context.Context, from postgres.Source, c control) er
 	args = append(args, s.restoreOptions(ctx)...)
 	args = append(args, s.cfg.RewindOptions...)
 	writing := false
+	readProgress := progressReader(progress)
 	out, err := s.run(ctx, tool{program: "pg_rewind", args: args, env: env, lines: func(line string) {
 		writing = writing || strings.Contains(line, "need to copy")
+		if readProgress != nil {
+			readProgress(line)
+		}
 	}})
 	if err == nil {
 		if err := s.checkRewound(c, strings.Contains(strings.Join(args, " "), "--restore-target-wal")); err != nil {

@@ -46,7 +46,7 @@ func TestArchiveBeforeRewind(t *testing.T) {
 	b.must(b.Promote(t.Context()))
 	b.must(b.Checkpoint(t.Context()))
 	a.must(os.WriteFile(gate, nil, 0o600))
-	a.must(a.Rewind(t.Context(), b.source()))
+	a.must(a.Rewind(t.Context(), b.source(), nil))
 	if !exists(filepath.Join(archive, first)) {
 		t.Errorf("%s is not in the archive", first)
 	}
@@ -117,7 +117,7 @@ func TestRewindImpossible(t *testing.T) {
 	a.must(a.PrepareCluster(t.Context()))
 	b := newRig(t, "15", nil).follow(a)
 	a.proc.Stop(syscall.SIGINT)
-	if err := a.Rewind(t.Context(), b.source()); !errors.Is(err, postgres.ErrRewindImpossible) ||
+	if err := a.Rewind(t.Context(), b.source(), nil); !errors.Is(err, postgres.ErrRewindImpossible) ||
 		!strings.Contains(err.Error(), "wal_log_hints") {
 		t.Errorf("a rewind without checksums and hints: %v", err)
 	}
@@ -131,7 +131,7 @@ func TestRewindImpossible(t *testing.T) {
 	b.must(b.Checkpoint(t.Context()))
 	a.cfg.RewindOptions = []string{"--no-such-option"}
 	before := a.Observe(t.Context())
-	err := a.Rewind(t.Context(), b.source())
+	err := a.Rewind(t.Context(), b.source(), nil)
 	after := a.Observe(t.Context())
 	if !errors.Is(err, postgres.ErrRewindImpossible) || after.Data != postgres.DataReady ||
 		!after.Control.SignalStandby {
@@ -140,10 +140,14 @@ func TestRewindImpossible(t *testing.T) {
 	a.cfg.RewindOptions = nil
 	gone := b.source()
 	gone.Port = postgrestest.FreePort(t)
-	if err := a.Rewind(t.Context(), gone); err == nil || errors.Is(err, postgres.ErrRewindImpossible) {
+	if err := a.Rewind(t.Context(), gone, nil); err == nil || errors.Is(err, postgres.ErrRewindImpossible) {
 		t.Errorf("a rewind to a server that is not there: %v", err)
 	}
-	a.must(a.Rewind(t.Context(), b.source()))
+	var progress postgres.Progress
+	a.must(a.Rewind(t.Context(), b.source(), func(p postgres.Progress) { progress = p }))
+	if progress.DoneBytes == 0 || progress.TotalBytes == 0 {
+		t.Errorf("last progress of the rewind = %+v, want byte counts", progress)
+	}
 }
 
 // stoppedRewind runs a rewind, cancels it when until returns, and checks the resulting state of the directory.
@@ -151,7 +155,7 @@ func (r *rig) stoppedRewind(from *rig, until func(context.Context)) (left postgr
 	ctx, cancel := context.WithCancel(r.t.Context())
 	defer cancel()
 	go func() { until(ctx); cancel() }()
-	err = r.Rewind(ctx, from.source())
+	err = r.Rewind(ctx, from.source(), nil)
 	st := r.Observe(r.t.Context())
 	impossible := errors.Is(err, postgres.ErrRewindImpossible)
 	if st.Data != postgres.DataReady && st.Data != postgres.DataInterrupted ||
@@ -238,7 +242,7 @@ func TestRewindWithoutWAL(t *testing.T) {
 		b.must(b.Checkpoint(t.Context()))
 		b.sql("SELECT pg_switch_wal()")
 	}
-	err := a.Rewind(t.Context(), b.source())
+	err := a.Rewind(t.Context(), b.source(), nil)
 	st := a.Observe(t.Context())
 	if !errors.Is(err, postgres.ErrRewindImpossible) || !strings.Contains(err.Error(), "recovery needs WAL") ||
 		st.Data != postgres.DataInterrupted {

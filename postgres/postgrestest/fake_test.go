@@ -75,7 +75,7 @@ func TestFakeLife(t *testing.T) {
 		if end.LSN-fork.LSN != 50 || line.Position.Timeline != 2 {
 			t.Errorf("end %+v, line %+v", end, line)
 		}
-		if err := a.Rewind(ctx, postgres.Source{Name: "b"}); err != nil {
+		if err := a.Rewind(ctx, postgres.Source{Name: "b"}, nil); err != nil {
 			t.Fatal(err)
 		}
 		launch(t, a, postgres.RoleReplica, "b")

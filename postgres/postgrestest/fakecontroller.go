@@ -305,7 +305,7 @@ func (f *Fake) Clone(ctx context.Context, from postgres.Source, progress func(po
 }
 
 // Rewind implements postgres.Rewinder.
-func (f *Fake) Rewind(ctx context.Context, from postgres.Source) error {
+func (f *Fake) Rewind(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
 	return f.copyFrom(ctx, "Rewind", from, nil)
 }
 

@@ -25,7 +25,7 @@ func testDiverged(t *testing.T, h Harness) {
 	if none, err := a.caps.Rewind.PreserveDivergedWAL(a.ctx(), fork, fork); err != nil || none.SavedTo != "" || none.Bytes != 0 {
 		t.Errorf("setting nothing aside: %+v, %v", none, err)
 	}
-	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source()))
+	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source(), nil))
 	if !a.exists("standby.signal") {
 		t.Error("a rewound directory has no standby.signal")
 	}
@@ -77,7 +77,7 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 				}
 			}()
 		}
-		err := a.caps.Rewind.Rewind(ctx, b.source())
+		err := a.caps.Rewind.Rewind(ctx, b.source(), nil)
 		cancel()
 		if err == nil {
 			t.Logf("%s: the rewind was quicker", wait)
@@ -97,7 +97,7 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 		if _, err := a.ctl.Command(a.ctx(), postgres.RoleReplica); !errors.Is(err, postgres.ErrDataDir) {
 			t.Errorf("an interrupted rewind may be started: %v", err)
 		}
-		if err := a.caps.Rewind.Rewind(a.ctx(), b.source()); !errors.Is(err, postgres.ErrRewindImpossible) {
+		if err := a.caps.Rewind.Rewind(a.ctx(), b.source(), nil); !errors.Is(err, postgres.ErrRewindImpossible) {
 			t.Errorf("a rewind of an interrupted rewind: %v", err)
 		}
 	}
@@ -117,7 +117,7 @@ func testRewindOfNothing(t *testing.T, h Harness) {
 	b.must("checkpoint", b.ctl.Checkpoint(b.ctx()))
 	b.createSlots("a")
 	before := a.ctl.Observe(a.ctx()).Control
-	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source()))
+	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source(), nil))
 	if after := a.ctl.Observe(a.ctx()).Control; after.State != before.State || after.Checkpoint != before.Checkpoint {
 		t.Errorf("a rewind of nothing changed the directory: %+v, before %+v", after, before)
 	}
@@ -148,7 +148,7 @@ func testSameTimeline(t *testing.T, h Harness) {
 	if end.Timeline != 2 || line.Position.Timeline != 2 || line.Position.LSN >= end.LSN {
 		t.Fatalf("here the WAL ends at %+v, the other server is at %+v", end, line.Position)
 	}
-	if err := c.caps.Rewind.Rewind(c.ctx(), b.source()); !errors.Is(err, postgres.ErrRewindImpossible) {
+	if err := c.caps.Rewind.Rewind(c.ctx(), b.source(), nil); !errors.Is(err, postgres.ErrRewindImpossible) {
 		t.Errorf("a rewind between two servers of one timeline: %v", err)
 	}
 	if st := c.ctl.Observe(c.ctx()); st.Data != postgres.DataReady {
@@ -170,7 +170,7 @@ func testRewindForeignCluster(t *testing.T, h Harness) {
 	x := newPrimary(t, h, "x")
 	x.stop()
 	before := x.ctl.Observe(x.ctx()).Control.SystemID
-	if err := x.caps.Rewind.Rewind(x.ctx(), a.source()); !errors.Is(err, postgres.ErrSystemID) {
+	if err := x.caps.Rewind.Rewind(x.ctx(), a.source(), nil); !errors.Is(err, postgres.ErrSystemID) {
 		t.Errorf("a rewind to another cluster: %v", err)
 	}
 	if after := x.ctl.Observe(x.ctx()); after.Data != postgres.DataReady || after.Control.SystemID != before {

@@ -78,7 +78,7 @@ func (s *session) phases(ctx context.Context, format string) error {
 
 func (a *app) version() *cobra.Command {
 	c := &cobra.Command{Use: "version [CLUSTER] [MEMBER...]",
-		Short: "Show the version of this program and, if a cluster is named, of its members"}
+		Short: "Show the version of pgregent and, if a cluster is named, of its members"}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		a.result = versions{Pgregent: a.Version}
 		if a.classic {

@@ -266,6 +266,20 @@ func TestColors(t *testing.T) {
 	}
 }
 
+func TestListShowsRewindProgress(t *testing.T) {
+	f := newFixture(t)
+	f.put("members/pg2", strings.Replace(f.get("members/pg2"), "running", "stopped", 1))
+	f.respond = func(member, _ string) (int, string) {
+		if member == "pg2" {
+			return http.StatusOK, `{"state":"stopped","pgregent":{"task":"rewind","task_progress":{"done":1048576,"total":2097152}}}`
+		}
+		return 0, ""
+	}
+	out, err := f.run("list")
+	require.NoError(t, err)
+	require.Contains(t, out, " Progress on pg2: rewind, 1 of 2 MB (50%)\n")
+}
+
 func TestReinitShowsProgress(t *testing.T) {
 	for terminal, want := range map[bool]string{
 		true:  "pg2: basebackup [#####               ] 1 of 4 MB (25%)\n\x1b[1A\r\x1b[J",

@@ -27,10 +27,11 @@ func (s *session) fetchTasks(ctx context.Context, members []cluster.Member) (tas
 	return tasks
 }
 
-// printProgress prints the progress of members that are being initialized or cloned.
+// printProgress prints the progress of members that are being initialized, cloned or rewound.
 func (s *session) printProgress(ctx context.Context) {
 	busy := slices.DeleteFunc(slices.Clone(s.state.Members), func(m cluster.Member) bool {
-		return m.State != cluster.StateCreatingReplica && m.State != cluster.StateInitializing
+		return !slices.Contains([]string{cluster.StateCreatingReplica, cluster.StateInitializing, cluster.StateStopped,
+			cluster.StateCrashed}, m.State)
 	})
 	for _, t := range s.fetchTasks(ctx, busy) {
 		if t.progress == nil {

@@ -335,7 +335,7 @@ func (c *controller) PreserveDivergedWAL(_ context.Context, fork, end wal.Positi
 }
 
 // Rewind simulates pg_rewind, which trusts timeline IDs.
-func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
+func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
 	c.a.checkYields("Controller.Rewind")
 	n, w := c.n, c.n.w
 	src, err := c.source(from)
