@@ -26,12 +26,12 @@ linters:
             - { pkg: github.com/pgregent/pgregent/dcs, desc: "the controller knows nothing of a DCS" }
             - { pkg: github.com/pgregent/pgregent/ha, desc: "the HA loop depends on the controller, not the reverse" }
         loop:
-          files: ["**/ha/*.go", "**/ha/rest/*.go", "**/internal/agent/**", "!$test"]
+          files: ["**/ha/*.go", "**/ha/api/*.go", "**/ha/rest/*.go", "**/internal/agent/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
         agent:
-          files: ["**/internal/agent/**", "!$test"]
+          files: ["**/internal/agent/**", "**/ha/api/*.go", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop takes its types from ha/api" }
             - { pkg: net/http, desc: "the HA loop reaches other members through peers.Client" }

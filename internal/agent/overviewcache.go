@@ -81,6 +81,7 @@ func (c *overviewCache) expire() {
 	}
 }
 
+// compute reads the DCS, polls the members and builds an overview.
 func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error) {
 	limit := overviewReadTimeout
 	if c.store.Err != nil {
@@ -89,11 +90,11 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 	call, cancel := c.host.Within(ctx, limit)
 	defer cancel()
 	snap, err := c.store.Read(call)
-	silent := err != nil
-	if silent && !c.store.Seen {
+	dcsDown := err != nil
+	if dcsDown && !c.store.Seen {
 		return o, fmt.Errorf("cannot read the DCS: %w", err)
 	}
-	if silent {
+	if dcsDown {
 		snap = c.store.Snap
 	}
 	state := dcsstate.Decode(snap)
@@ -101,13 +102,13 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 	c.fetchEvents(ctx, state.Known(true), answers)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
 	now, past, cached := c.host.Date(), c.eventCache.Last, c.eventCache.Clone()
-	news := c.eventCache.Changed || past.Outages == nil
+	rebuild := c.eventCache.Changed || past.Outages == nil
 	err = sched.CallErr(c.host, func() error {
 		return sched.RecoverPanic(func() error {
-			if news {
+			if rebuild {
 				past = journal.NewReport(cached.All(), now)
 			}
-			o = forecast.LocalOverview(c.self, snap, answers, silent, &past, now)
+			o = forecast.LocalOverview(c.self, snap, answers, dcsDown, &past, now)
 			return nil
 		})
 	})
@@ -126,7 +127,7 @@ func (c *overviewCache) pollAll(ctx context.Context, state cluster.Cluster) []ap
 	return append(c.peers.Poll(ctx, others), own)
 }
 
-// eventSource is implemented by Peers that can fetch a member's events, such as rest.Client.
+// eventSource is implemented by a peers.Client that can fetch a member's events, such as rest.Client.
 type eventSource interface {
 	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
 }

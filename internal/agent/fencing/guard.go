@@ -49,9 +49,9 @@ func New(env component.Env, writeTracker *journal.WriteTracker, machine Machine,
 
 // Connect connects to the guard for the first time.
 func (g *Guard) Connect(ctx, runCtx context.Context, noticed func(fence.Event)) error {
-	to, err := g.machine.OpenGuard(ctx)
+	client, err := g.machine.OpenGuard(ctx)
 	if err == nil {
-		g.attach(runCtx, to, noticed)
+		g.attach(runCtx, client, noticed)
 		g.State, err = g.Client.State(ctx)
 	}
 	if err != nil {
@@ -62,29 +62,29 @@ func (g *Guard) Connect(ctx, runCtx context.Context, noticed func(fence.Event)) 
 }
 
 // Probe connects to a guard briefly, which makes it terminate what its predecessor left, before the agent waits for the
-// DCS. It reports whether a server is running or an epoch is open. If to is not nil, it is asked instead, and stays
-// connected.
-func (g *Guard) Probe(ctx context.Context, to Client) (busy bool) {
+// DCS. It reports whether a server is running or an epoch is open. If client is not nil, Probe uses it instead
+// and leaves it connected.
+func (g *Guard) Probe(ctx context.Context, client Client) (busy bool) {
 	call, cancel := g.host.Within(ctx, CallTimeout)
 	defer cancel()
-	if to == nil {
+	if client == nil {
 		var err error
-		if to, err = g.machine.OpenGuard(call); err != nil {
+		if client, err = g.machine.OpenGuard(call); err != nil {
 			return false // Connect reports the error.
 		}
-		defer func() { _ = to.Close() }()
+		defer func() { _ = client.Close() }()
 	}
-	s, err := to.State(call)
+	s, err := client.State(call)
 	return err == nil && (s.Open || s.Postmaster.Running)
 }
 
-// attach makes to the node's guard and listens to its events until runCtx is done. Events from earlier guards are
+// attach makes client the node's guard and listens to its events until runCtx is done. Events from earlier guards are
 // dropped.
-func (g *Guard) attach(runCtx context.Context, to Client, noticed func(fence.Event)) {
-	g.Client = to
+func (g *Guard) attach(runCtx context.Context, client Client, noticed func(fence.Event)) {
+	g.Client = client
 	g.generation++
 	nth := g.generation
-	g.machine.Listen(runCtx, to, func(e fence.Event) {
+	g.machine.Listen(runCtx, client, func(e fence.Event) {
 		g.host.Do(func() {
 			if g.generation != nth {
 				return

@@ -77,7 +77,7 @@ func (w *simulation) commits(leader string) commitStall {
 	return commitStall{}
 }
 
-// wanted is the simulated counterpart of syncReplication.wanted.
+// wanted is the simulated counterpart of replication.Sync.wanted.
 func (w *simulation) wanted(leader string) syncrep.Target {
 	d := w.rules.Dynamic
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,

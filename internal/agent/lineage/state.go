@@ -151,7 +151,7 @@ type Intent struct {
 	Epoch uint64       `json:"epoch"`
 	ID    string       `json:"id"`
 	From  wal.Position `json:"from"`
-	// Postmaster identifies the postmaster to be promoted; see lineage.postmaster. Earlier versions left it empty.
+	// Postmaster identifies the postmaster to be promoted; see Tracker.postmaster. Earlier versions left it empty.
 	Postmaster string `json:"postmaster,omitempty"`
 }
 

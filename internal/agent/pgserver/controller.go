@@ -117,7 +117,7 @@ func (p *Controller) Reconcile(ctx context.Context, settings postgres.Settings, 
 		done, err := p.Apply(ctx, wanted, role, up)
 		p.failed = err != nil
 		switch {
-		case err != nil && errors.Is(ctx.Err(), context.Canceled): // preempted by lock
+		case err != nil && errors.Is(ctx.Err(), context.Canceled): // preempted by Lock
 			p.due = true
 			return err
 		case err != nil:
@@ -214,7 +214,7 @@ func (p *Controller) Lock() (done func()) {
 }
 
 const (
-	// ApplyTimeout leaves time to find the invalid setting among many. lock cancels the call earlier.
+	// ApplyTimeout leaves time to find the invalid setting among many. Lock cancels the call earlier.
 	ApplyTimeout = 30 * time.Second
 	// refusedRetryInterval is the time between attempts to apply rejected settings.
 	refusedRetryInterval = 30 * time.Second
