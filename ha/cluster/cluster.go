@@ -218,8 +218,7 @@ func (a Archive) Gap() string {
 	if len(a.Missing) == 0 {
 		return ""
 	}
-	return "WAL from before the last change of the leader (" + strings.Join(a.Missing, " to ") + ") is neither here nor, as " +
-		"far as is known, in the archive: no restore gets beyond it from an earlier backup, so make a new one"
+	return "the archive lacks WAL from before the last leader change (" + strings.Join(a.Missing, " to ") + "), and the leader does not have it either; earlier backups cannot be restored past this gap, so take a new backup"
 }
 
 // HistoryEntry is one timeline switch in the `history` key.

@@ -37,7 +37,7 @@ func parse[T any](value []byte) (v T, err error) {
 func object(value []byte) (map[string]any, error) {
 	m, err := parse[map[string]any](value)
 	if err == nil && m == nil {
-		err = errors.New("it is null")
+		err = errors.New("the value is null")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("not a JSON object: %w", err)
@@ -55,7 +55,7 @@ func (k *Key) object(name string, value []byte) map[string]any {
 }
 
 func (k Key) withError(name string, err error) Key {
-	k.Err = fmt.Errorf("cluster: the key %s cannot be read: %w", name, err)
+	k.Err = fmt.Errorf("cluster: cannot parse the %s key: %w", name, err)
 	return k
 }
 
@@ -137,7 +137,7 @@ func ParseTime(s string) (time.Time, error) {
 			}
 		}
 	}
-	return time.Time{}, fmt.Errorf("%q is not a time with its zone, such as 2036-01-01T00:00:00+00:00", s)
+	return time.Time{}, fmt.Errorf("%q is not a timestamp with a time zone, such as 2036-01-01T00:00:00+00:00", s)
 }
 
 // decodeSync ignores the listed standbys if there is no leader, because synchronous replication is then inactive.
@@ -205,7 +205,7 @@ func decodeEmbedded(v any) any {
 func decodeHistory(k Key, value []byte) History {
 	lines, err := parse[[][]any](value)
 	if err == nil && lines == nil {
-		err = errors.New("null is no list")
+		err = errors.New("expected a list, got null")
 	}
 	if err != nil {
 		return History{Key: k.withError(KeyHistory, err)}

@@ -133,14 +133,14 @@ func (p *dynamicParser) memberSlotsTTL() time.Duration {
 func (p *dynamicParser) timing(d *Dynamic) {
 	clamp := func(key string, v, minimum int64) int64 {
 		if v < minimum {
-			p.warn("%s is %d; %d is used, the least allowed", key, v, minimum)
+			p.warn("%s is %d; using the minimum, %d", key, v, minimum)
 			return minimum
 		}
 		return min(v, math.MaxInt32)
 	}
 	ttl := clamp("ttl", p.int("ttl", 30), minTTL)
 	if maximum := int64(MaxTTL / time.Second); ttl > maximum {
-		p.warn("ttl is %d; %d is used, the most allowed: a lost leader is replaced after this time", ttl, maximum)
+		p.warn("ttl is %d; using the maximum, %d", ttl, maximum)
 		ttl = maximum
 	}
 	loop := clamp("loop_wait", p.int("loop_wait", 10), minLoopWait)
@@ -152,15 +152,16 @@ func (p *dynamicParser) timing(d *Dynamic) {
 	switch {
 	case minLoopWait+2*retry > ttl:
 		newRetry := (ttl - minLoopWait) / 2
-		p.warn("loop_wait %d and retry_timeout %d do not fit into ttl %d (loop_wait + 2*retry_timeout <= ttl); %d and %d are used",
+		p.warn("loop_wait %d and retry_timeout %d are too large for ttl %d (loop_wait + 2*retry_timeout must not "+
+			"exceed ttl); using %d and %d",
 			loop, retry, ttl, minLoopWait, newRetry)
 		loop, retry = minLoopWait, newRetry
 	case loop+2*retry > ttl:
-		p.warn("loop_wait %d does not fit into ttl %d with retry_timeout %d; %d is used", loop, ttl, retry, ttl-2*retry)
+		p.warn("loop_wait %d is too large for ttl %d with retry_timeout %d; using %d", loop, ttl, retry, ttl-2*retry)
 		loop = ttl - 2*retry
 	}
 	if ttl < fastTTL {
-		p.warn("ttl is %d: the store's own elections must be over in 300 ms, or each of them demotes a healthy primary",
+		p.warn("ttl is %d; a DCS leader election that takes longer than 300 ms will demote a healthy primary",
 			ttl)
 	}
 	d.TTL, d.LoopWait, d.RetryTimeout = time.Duration(ttl)*time.Second, time.Duration(loop)*time.Second,
@@ -175,7 +176,7 @@ func unsupported(raw map[string]any, d Dynamic) []string {
 		out = append(out, fmt.Sprintf("%s = %v is not supported yet: %s", key, redact([]string{key}, raw[key]), why))
 	}
 	if truthy(raw["citus"]) {
-		no("citus", "a Citus cluster needs its metadata kept in step with a failover")
+		no("citus", "pgregent does not update Citus metadata after a failover")
 	}
 	return out
 }

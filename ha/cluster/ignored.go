@@ -31,7 +31,7 @@ func (p *dynamicParser) warnUnimplemented(pg map[string]any) {
 		switch {
 		case pg[name] == nil:
 		case isPatroniOnly(name):
-			p.warn("postgresql.%s is ignored in the dynamic configuration: set it in each member's file", name)
+			p.warn("postgresql.%s is ignored in the dynamic configuration; set it in each member's configuration file", name)
 		case name == "pg_ctl_timeout":
 			p.warn("postgresql.pg_ctl_timeout is ignored: pg_ctl is not used; see primary_start_timeout and primary_stop_timeout")
 		case name == "remove_data_directory_on_rewind_failure", name == "remove_data_directory_on_diverged_timelines":
@@ -176,7 +176,7 @@ func (t Tags) Warnings() []string {
 			warn("tags.replicatefrom is ignored: expected a member name in quotes")
 		case !slices.Contains(known, name):
 			if near := Nearest(name, known); near != "" {
-				warn("tags.%s is a custom tag without an effect; did you mean %s?", sanitize(name), near)
+				warn("tags.%s is a custom tag and has no effect; did you mean %s?", sanitize(name), near)
 			}
 		}
 	}

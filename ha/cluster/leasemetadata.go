@@ -13,7 +13,7 @@ func ParseLeaseMetadata(b []byte) (LeaseMetadata, error) {
 		return n, nil
 	}
 	if err := json.Unmarshal(b, &n); err != nil {
-		return LeaseMetadata{}, fmt.Errorf("cluster: the lease note cannot be read: %w", err)
+		return LeaseMetadata{}, fmt.Errorf("cluster: cannot parse the lease metadata: %w", err)
 	}
 	return n, nil
 }

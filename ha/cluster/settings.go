@@ -35,61 +35,83 @@ type Setting struct {
 // as the `config` key is written.
 func Settings() []Setting {
 	return []Setting{
-		{"ttl", TypeSeconds, "30", false, "How long the lease of a leader that is silent lasts. From 3 on; below 7 the store's own elections must be over in 300 ms. A cluster that pgregent creates begins with 8."},
-		{"loop_wait", TypeSeconds, "10", false, "How often a member looks when nothing happens. A cluster that pgregent creates begins with 2."},
+		{"ttl", TypeSeconds, "30", false, "Duration of the leader's lease. If the leader does not renew it within " +
+			"this time, another member can take over. The minimum is 3. Below 7, the DCS's own leader elections must " +
+			"finish within 300 ms. New clusters start with 8."},
+		{"loop_wait", TypeSeconds, "10", false, "Maximum time between two HA cycles. New clusters start with 2."},
 		{"retry_timeout", TypeSeconds, "10", false,
-			"How long the store may be silent before it counts as lost. loop_wait + 2 * retry_timeout fits into ttl, or is made to fit. A cluster that pgregent creates begins with 3."},
+			"How long the DCS may be unresponsive before it counts as unreachable. The values are lowered if " +
+				"loop_wait + 2 * retry_timeout exceeds ttl. New clusters start with 3."},
 		{"maximum_lag_on_failover", TypeBytes, "1048576", false,
-			"A replica that is further behind is not promoted, unless a request names it."},
+			"A replica that lags by more than this is not promoted, unless a failover request names it."},
 		{"maximum_lag_on_syncnode", TypeBytes, "-1", false,
-			"A standby that is further behind the best one does not become synchronous; -1: any does."},
+			"A standby that lags behind the most advanced one by more than this does not become synchronous. -1 " +
+				"disables the limit."},
 		{"max_timelines_history", TypeNumber, "0", false,
-			"How many changes of timeline the key history keeps; 0: all."},
+			"Maximum number of timeline switches kept in the history key. 0 keeps all."},
 		{"primary_start_timeout", TypeSeconds, "300", false,
-			"How long a leader's PostgreSQL may be down, or take to start, before another member is preferred; 0: at once. Also master_start_timeout. pre_promote has to end within it."},
+			"How long the leader's PostgreSQL may be down or starting before the cluster fails over. 0 fails over " +
+				"immediately. It also limits pre_promote. Alias: master_start_timeout."},
 		{"primary_stop_timeout", TypeSeconds, "0", false,
-			"How long a planned stop of the primary may take before it is forced; 0: 30. Also master_stop_timeout."},
+			"How long a planned shutdown of the primary may take before it is forced. 0 means 30. Alias: master_stop_timeout."},
 		{"failsafe_mode", TypeBool, "off", false,
-			"A leader that loses the store goes on while enough members promise that they follow. A cluster that pgregent creates begins with on."},
+			"Keeps the leader running during a DCS outage, as long as enough members give it a failsafe grant. New " +
+				"clusters start with it on."},
 		{"early_failover", TypeBool, "on", false,
-			"Where commits wait for standbys, a leader whose machine is lost is replaced at once, and not only when its lease has run out. Off: it is waited for, so that nobody reads old data there meanwhile."},
+			"With synchronous replication, fails over as soon as the leader's host is unreachable, without waiting " +
+				"for the lease to expire. Turn it off if clients must never read stale data from a partitioned former leader."},
 		{"check_timeline", TypeBool, "off", false,
-			"Accepted: timelines are always compared, by the identity of each promotion."},
-		{"pause", TypeBool, "off", false, "Nothing is promoted, fenced or started without a request that names the member."},
+			"Has no effect. Timelines are always compared, including the promotion that created each."},
+		{"pause", TypeBool, "off", false, "Maintenance mode. PostgreSQL is not promoted, fenced or started, except " +
+			"by a request that names the member."},
 		{"member_slots_ttl", TypeDuration, "30min", false,
-			"How long the slot of a member that is away is kept; 0: not at all."},
-		{"postgresql", TypeMapping, "", false, "What PostgreSQL is given on every member. Where a member's own file says something else, the file wins."},
+			"How long the replication slot of an absent member is kept. 0 drops it immediately."},
+		{"postgresql", TypeMapping, "", false, "PostgreSQL settings for all members. A member's configuration file " +
+			"takes precedence."},
 		{"postgresql.parameters", TypeParameters, "", false,
-			"Parameters of PostgreSQL. Also parameters_primary, parameters_replica, parameters_standby_leader: for one role."},
-		{"postgresql.pg_hba", TypeList, "", false, "The lines of pg_hba.conf. Also pg_hba_primary and so on."},
-		{"postgresql.pg_ident", TypeList, "", false, "The lines of pg_ident.conf. Also pg_ident_primary and so on."},
+			"PostgreSQL parameters. Use parameters_primary, parameters_replica or parameters_standby_leader for a single role."},
+		{"postgresql.pg_hba", TypeList, "", false, "The lines of pg_hba.conf. Role-specific variants such as " +
+			"pg_hba_primary are supported."},
+		{"postgresql.pg_ident", TypeList, "", false, "The lines of pg_ident.conf. Role-specific variants such as " +
+			"pg_ident_primary are supported."},
 		{"postgresql.recovery_conf", TypeParameters, "", false,
-			"Parameters of a replica's recovery, such as restore_command."},
-		{"postgresql.use_slots", TypeBool, "on", false, "Each member has a replication slot."},
+			"Recovery parameters for replicas, such as restore_command."},
+		{"postgresql.use_slots", TypeBool, "on", false, "Maintains a replication slot for each member."},
 		{"postgresql.use_pg_rewind", TypeBool, "off", false,
-			"A member that has left the leader's history is rewound, where that is possible, and not copied anew."},
-		{"postgresql.callbacks", TypeMapping, "", false, "Command lines by action, as in the local file."},
-		{"postgresql.pre_promote", TypeText, "", false, "As in the local file."},
-		{"postgresql.before_stop", TypeText, "", false, "As in the local file."},
+			"Uses pg_rewind, where possible, instead of reinitializing a member whose WAL has diverged."},
+		{"postgresql.callbacks", TypeMapping, "", false, "Callback commands by action. See the local setting of the same name."},
+		{"postgresql.pre_promote", TypeText, "", false, "See the local setting of the same name."},
+		{"postgresql.before_stop", TypeText, "", false, "See the local setting of the same name."},
 		{"postgresql.create_replica_methods", TypeMethods, "basebackup", false,
-			"How replicas get their data, in the order in which it is tried: basebackup, pgbackrest, or names of sections with a command. See the local file."},
+			"Methods for creating a replica, tried in order: basebackup, pgbackrest, or the name of a section that " +
+				"defines a command. See the local setting of the same name."},
 		{"synchronous_mode", TypeSync, "off", false,
-			"A commit is acknowledged when standbys have it, so that a failover loses none: on, the synchronous standbys all have it, and any of them is promoted; quorum, so many of all standbys that an election finds one of them."},
+			"Enables synchronous replication, so that a failover loses no acknowledged commits. With on, commits " +
+				"wait for all synchronous standbys. With quorum, they wait for any synchronous_node_count of them."},
 		{"synchronous_mode_strict", TypeBool, "off", false,
-			"Commits wait when no standby is left; otherwise they go on without one."},
-		{"synchronous_node_count", TypeNumber, "1", false, "How many standbys must have a commit."},
-		{"standby_cluster", TypeMapping, "", false, "This cluster follows another one: its leader is a replica of a server outside, and the members are replicas of the leader. It takes effect when host, port or restore_command is there: a running primary is stopped in order and follows; when it goes, the leader is promoted."},
-		{"standby_cluster.host", TypeText, "", false, "Where the other cluster is reached: an address, or several with commas, of which the one is followed that takes writes. Without it WAL comes through restore_command alone."},
-		{"standby_cluster.port", TypeNumber, "5432", false, "Its port."},
-		{"standby_cluster.primary_slot_name", TypeText, "", false, "A replication slot that exists there, for the leader here."},
-		{"standby_cluster.restore_command", TypeText, "", false, "How members fetch WAL from the other cluster's archive, in the place of their own restore_command."},
-		{"standby_cluster.archive_cleanup_command", TypeText, "", false, "The same for archive_cleanup_command."},
-		{"standby_cluster.recovery_min_apply_delay", TypeDuration, "", false, "The leader applies changes so much later. The other members get them when it has them, and delay nothing more."},
-		{"standby_cluster.create_replica_methods", TypeMethods, "basebackup", false, "How the leader is made, as postgresql.create_replica_methods says of replicas."},
+			"Blocks commits if no synchronous standby is available, instead of falling back to asynchronous replication."},
+		{"synchronous_node_count", TypeNumber, "1", false, "Number of standbys that must acknowledge each commit."},
+		{"standby_cluster", TypeMapping, "", false, "Makes this a standby cluster, whose leader replicates from a " +
+			"remote cluster. It takes effect if host, port or restore_command is set; a running primary is then " +
+			"demoted. Removing the section promotes the leader."},
+		{"standby_cluster.host", TypeText, "", false, "Address of the remote cluster. Given several, separated by " +
+			"commas, the leader follows the one that accepts writes. If it is not set, WAL comes only from restore_command."},
+		{"standby_cluster.port", TypeNumber, "5432", false, "Port of the remote cluster."},
+		{"standby_cluster.primary_slot_name", TypeText, "", false, "An existing replication slot in the remote " +
+			"cluster for the standby leader to use."},
+		{"standby_cluster.restore_command", TypeText, "", false, "Command that fetches WAL from the remote cluster's " +
+			"archive. It replaces the members' own restore_command."},
+		{"standby_cluster.archive_cleanup_command", TypeText, "", false, "Replaces the members' own archive_cleanup_command."},
+		{"standby_cluster.recovery_min_apply_delay", TypeDuration, "", false, "Delays replay on the standby leader. " +
+			"The other members add no further delay."},
+		{"standby_cluster.create_replica_methods", TypeMethods, "basebackup", false, "Methods for creating the " +
+			"standby leader; see postgresql.create_replica_methods."},
 		{"slots", TypeMapping, "", false,
-			"Replication slots that are there whether anybody uses them or not, and survive a failover, by name: {type: physical} or {type: logical, database: ..., plugin: ...}. Also permanent_slots, permanent_replication_slots."},
+			"Permanent replication slots, which survive a failover, by name: {type: physical} or {type: logical, " +
+				"database: ..., plugin: ...}. Aliases: permanent_slots, permanent_replication_slots."},
 		{"ignore_slots", TypeMappings, "", false,
-			"Slots that are left alone: those that have the name, type, database and plugin that an entry gives. Others that nobody asks for are dropped, on a primary after they went unused for member_slots_ttl."},
+			"Slots that pgregent does not manage, matched by name, type, database and plugin. Other unknown slots " +
+				"are dropped; on a primary, only after they have been unused for member_slots_ttl."},
 		{"citus", TypeMapping, "", true, "Citus."},
 	}
 }

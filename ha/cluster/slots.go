@@ -39,10 +39,10 @@ func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignore
 			slot, ok := permanentSlot(all[name])
 			switch {
 			case !IsSlotName(name):
-				p.warn("%s: %s is no name for a slot: it has 1 to 63 of a-z, 0-9 and _", key, sanitize(name))
+				p.warn("%s: %s is not a valid slot name; use 1 to 63 characters from a-z, 0-9 and _", key, sanitize(name))
 			case !ok:
 				ignored = append(ignored, SlotMatch{Name: name})
-				p.warn("%s.%s is left out: a physical slot is {type: physical}, a logical one {type: logical, database: ..., plugin: ...}", key, name)
+				p.warn("%s.%s is ignored: expected {type: physical} or {type: logical, database: ..., plugin: ...}", key, name)
 			default:
 				out[name] = slot
 			}

@@ -97,13 +97,13 @@ func unknownKeyWarnings(parent, name string, in map[string]any) []string {
 	case parent != "" && (isPatroniOnly(name) || isCustomMethod(in, name)):
 		return nil
 	case isLocalOnly(parent, name):
-		return []string{path + " is ignored: it counts in each member's own file alone"}
+		return []string{path + " is ignored in the dynamic configuration; set it in each member's configuration file"}
 	case parent == "" && (inside || isPatroniOnly(name)):
-		return []string{msg + "; it belongs into postgresql"}
+		return []string{msg + "; move it to the postgresql section"}
 	case parent == "" && settingTypes[name] != "": // a dotted name such as postgresql.parameters used as one key
-		return []string{msg + "; it belongs into postgresql, as " + strings.TrimPrefix(name, "postgresql.")}
+		return []string{msg + "; move it to the postgresql section, as " + strings.TrimPrefix(name, "postgresql.")}
 	case parent != "" && settingTypes[name] != "":
-		return []string{msg + "; it belongs to the top, not into " + parent}
+		return []string{msg + "; move it to the top level, out of " + parent}
 	}
 	if near := Nearest(path, names); near != "" {
 		msg += "; did you mean " + near + "?"
@@ -136,12 +136,13 @@ func (t Type) validate(path []string, v any) []InvalidValue {
 		at, full := append(slices.Clone(path), p), name+"."+sanitize(p)
 		switch _, isMap := m[p].(map[string]any); {
 		case len(p) > 127 || !parameterName.MatchString(p):
-			out = append(out, InvalidValue{at, full + " is not the name of a parameter"})
+			out = append(out, InvalidValue{at, full + " is not a valid parameter name"})
 		case isMap || isList(m[p]):
-			out = append(out, InvalidValue{at, fmt.Sprintf("%s is %s, expected a text, a number or a switch", full,
+			out = append(out, InvalidValue{at, fmt.Sprintf("%s is %s, expected a string, a number or a boolean", full,
 				t.describe(m[p]))})
 		case strings.EqualFold(p, "promote_trigger_file") && m[p] != nil:
-			out = append(out, InvalidValue{at, full + " would promote every replica beside the leader; ask for a switchover instead"})
+			out = append(out, InvalidValue{at, full + " is not allowed because it would promote every replica; use a " +
+				"switchover instead"})
 		}
 	}
 	return out
@@ -157,7 +158,7 @@ func (t Type) expects(name string, v any) string {
 		return t.expectsNumber(name, v)
 	case TypeDuration:
 		if s, ok := ParseSeconds(v); !ok || s > math.MaxInt32 {
-			return "seconds, or a duration as 30min"
+			return "seconds, or a duration such as 30min"
 		}
 	case TypeBool:
 		if _, ok := ParseBoolStrict(v); !ok {
@@ -169,7 +170,7 @@ func (t Type) expects(name string, v any) string {
 		}
 	case TypeText:
 		if !isText {
-			return "a text"
+			return "a string"
 		}
 	case TypeMapping:
 		if !isMap {
@@ -177,11 +178,11 @@ func (t Type) expects(name string, v any) string {
 		}
 	case TypeParameters:
 		if !isMap {
-			return "a mapping of parameters to values, as work_mem: 8MB"
+			return "a mapping of parameters to values, such as work_mem: 8MB"
 		}
 	case TypeList:
 		if !isList || slices.ContainsFunc(list, func(e any) bool { _, text := e.(string); return !text }) {
-			return "a list of texts, one for each line"
+			return "a list of strings, one per line"
 		}
 	case TypeMappings:
 		if !isList || slices.ContainsFunc(list, func(e any) bool { _, m := e.(map[string]any); return !m }) {
@@ -208,10 +209,10 @@ func (t Type) expectsNumber(name string, v any) string {
 		want += " of " + string(t) + " without a unit"
 	}
 	if ok && n < minimum {
-		return fmt.Sprintf("%s from %d on", want, minimum)
+		return fmt.Sprintf("%s, at least %d", want, minimum)
 	}
 	if ok {
-		return fmt.Sprintf("%s up to %d", want, maximum)
+		return fmt.Sprintf("%s, at most %d", want, maximum)
 	}
 	suggested, ok := ParseSeconds(v)
 	if t == TypeBytes {
@@ -246,19 +247,19 @@ func (t Type) describe(v any) string {
 		return "a mapping"
 	case []any:
 		if t == TypeList || t == TypeMappings {
-			return "a list with something else in it"
+			return "a list with an element of another type"
 		}
 		return "a list"
 	}
 	switch t {
 	case TypeMapping, TypeParameters, TypeList, TypeMappings, TypeMethods, TypeText:
 		if _, ok := v.(string); ok {
-			return "a text"
+			return "a string"
 		}
 		return "a single value"
 	}
 	if s, ok := v.(string); ok && !harmless.MatchString(s) {
-		return "a text"
+		return "a string"
 	} else if ok {
 		return strconv.Quote(s)
 	}

@@ -11,7 +11,7 @@ import (
 
 // thirdPerson rewrites a member's own message, replacing "this node" with its name.
 func thirdPerson(member, text string) string {
-	return strings.NewReplacer("this node is", member+" was", "this node", member).Replace(text)
+	return strings.NewReplacer("this node is", member+" was", "this node has", member+" had", "this node", member).Replace(text)
 }
 
 // whyDeferredTo explains the choice of a leader that left no record, from the decision of a member that deferred to it.
@@ -20,7 +20,7 @@ func whyDeferredTo(next term, notes []Decision) (why string) {
 	for _, n := range notes {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
 		if n.Reason == notBest && n.Member != next.member && slices.Contains(words, next.member) {
-			why = fmt.Sprintf("%s left it the lease: %s", n.Member, thirdPerson(n.Member, n.Detail))
+			why = fmt.Sprintf("%s deferred to it (%s)", n.Member, thirdPerson(n.Member, n.Detail))
 		}
 	}
 	return why
@@ -28,6 +28,14 @@ func whyDeferredTo(next term, notes []Decision) (why string) {
 
 // notBest is the reason code of a member that defers to a better candidate (policy.ReasonNotBest).
 const notBest = "not-best"
+
+// times formats a number of occurrences.
+func times(n int) string {
+	if n == 1 {
+		return "once"
+	}
+	return fmt.Sprintf("%d times", n)
+}
 
 func clock(t time.Time) string { return t.Format(time.TimeOnly) }
 
@@ -37,16 +45,16 @@ func (h *history) cause(t term) string {
 		return thirdPerson(t.member, e.Detail)
 	}
 	if h.gap(t.member, t.until.earliest(), t.until.at.Add(1)) != nil {
-		return fmt.Sprintf("not known: %s was not heard of any more after %s, and its records of that time are missing",
+		return fmt.Sprintf("unknown; %s was last seen at %s, and its event log for that time is missing",
 			t.member, clock(t.until.earliest()))
 	}
 	for e := range h.from(t.until.after, Started) {
 		if e.Member == t.member && e.Last != nil && e.At.After(t.until.after) {
-			return fmt.Sprintf("%s was lost without a word: its machine, or all processes there; its agent was back at %s",
+			return fmt.Sprintf("the host of %s failed, or all of its processes were killed; its agent restarted at %s",
 				t.member, clock(e.At))
 		}
 	}
-	return fmt.Sprintf("%s was not heard of any more after %s, and has left no word on why", t.member, clock(t.until.earliest()))
+	return fmt.Sprintf("%s became unreachable and recorded no cause; it was last seen at %s", t.member, clock(t.until.earliest()))
 }
 
 // nextRoleEvent returns the member's first role event after the term, or nil if that is unknown.
@@ -88,18 +96,20 @@ func (h *history) after(last, next term) string {
 		return ""
 	case e == nil:
 		if e := h.rejoinAfterGap(last); e != nil {
-			return fmt.Sprintf("%s follows %s since %s; what became of WAL that only it had is not known, because its records of the time before are missing",
+			return fmt.Sprintf("%s rejoined as a replica of %s at %s; whether it had diverged WAL is unknown, "+
+				"because its earlier events are missing",
 				e.Member, e.Other, clock(e.At))
 		}
-		return fmt.Sprintf("%s has not followed again, as far as the members tell", last.member)
+		return fmt.Sprintf("%s is not known to have rejoined", last.member)
 	case e.Aside.Copied:
-		return fmt.Sprintf("%s follows %s since %s; its data was copied anew, and the old data is kept beside it", e.Member,
+		return fmt.Sprintf("%s rejoined as a replica of %s at %s; it was reinitialized, and its old data directory "+
+			"was preserved", e.Member,
 			e.Other, clock(e.At))
 	case e.Aside.Bytes > 0:
-		return fmt.Sprintf("%s follows %s since %s; %d bytes of WAL that only it had were set aside in %s", e.Member,
+		return fmt.Sprintf("%s rejoined as a replica of %s at %s; %d bytes of diverged WAL were saved in %s", e.Member,
 			e.Other, clock(e.At), e.Aside.Bytes, e.Aside.SavedTo)
 	}
-	return fmt.Sprintf("%s follows %s since %s, and had nothing that was to be set aside", e.Member, e.Other, clock(e.At))
+	return fmt.Sprintf("%s rejoined as a replica of %s at %s, with no diverged WAL", e.Member, e.Other, clock(e.At))
 }
 
 // beyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It returns
@@ -119,22 +129,22 @@ func rollbackLoss(last, next term) (Loss, bool) {
 	case l.RolledBack == "" || l.Kept || l.Complete:
 		return Loss{}, false
 	case l.Lacked > 0:
-		return Loss{Bytes: l.Lacked, Text: fmt.Sprintf("at least %d bytes of WAL, with the commits in them: the data "+
-			"directory of %s was rolled back", l.Lacked, l.RolledBack)}, true
+		return Loss{Bytes: l.Lacked, Text: fmt.Sprintf("at least %d bytes of WAL, because the data directory of %s "+
+			"was rolled back", l.Lacked, l.RolledBack)}, true
 	}
-	return Loss{Text: fmt.Sprintf("not known: the data directory of %s was rolled back", l.RolledBack)}, true
+	return Loss{Text: fmt.Sprintf("unknown; the data directory of %s was rolled back", l.RolledBack)}, true
 }
 
 // loss describes the commits that the next leader lacked.
 func (h *history) loss(last, next term) Loss {
 	if n := h.unrecordedLeaders(last, next); n > 0 {
-		return Loss{Text: fmt.Sprintf("not known: the lease was taken %d times in between, by members that have left no word of it", n)}
+		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", times(n))}
 	}
 	if loss, ok := rollbackLoss(last, next); ok {
 		return loss
 	}
 	if last.member == next.member {
-		return Loss{Certain: true, Text: fmt.Sprintf("nothing: %s went on with its own data", next.member)}
+		return Loss{Certain: true, Text: fmt.Sprintf("none; %s continued with its own data", next.member)}
 	}
 	l, rejoin := predecessorInfo(last, next), h.rejoinEvent(last)
 	from := l.From
@@ -143,35 +153,38 @@ func (h *history) loss(last, next term) Loss {
 	}
 	switch {
 	case l.Complete:
-		return Loss{Certain: true, Text: fmt.Sprintf("nothing: %s was stopped in order, and %s had all of its WAL",
+		return Loss{Certain: true, Text: fmt.Sprintf("none; %s shut down cleanly, and %s had all of its WAL",
 			last.member, next.member)}
 	case l.Kept:
-		return Loss{Certain: true, Text: fmt.Sprintf("nothing that was acknowledged: %s was a synchronous standby (synchronous_mode: %s)",
+		return Loss{Certain: true, Text: fmt.Sprintf("no acknowledged commits; %s was a synchronous standby "+
+			"(synchronous_mode: %s)",
 			next.member, l.Synchronous)}
 	// A Patroni leader is excluded: Patroni may have rewound the data without a record.
 	case rejoin != nil && !rejoin.Aside.Copied && rejoin.Aside.Bytes == 0 && next.first != 0 && rejoin.Epoch != 0:
-		return Loss{Certain: true, Text: fmt.Sprintf("nothing: %s came back, and %s had all that was written there",
+		return Loss{Certain: true, Text: fmt.Sprintf("none; %s rejoined, and %s had all of its WAL",
 			last.member, next.member)}
 	case rejoin != nil && rejoin.Aside.beyond(from) > 0:
 		bytes := rejoin.Aside.beyond(from)
-		where := "beside the data directory of " + last.member
+		where := "next to the data directory of " + last.member
 		if !rejoin.Aside.Copied {
-			where = fmt.Sprintf("at %s in %s", last.member, rejoin.Aside.SavedTo)
+			where = fmt.Sprintf("on %s in %s", last.member, rejoin.Aside.SavedTo)
 		}
-		return Loss{Certain: true, Bytes: bytes, Text: fmt.Sprintf("%d bytes of WAL that %s had written and %s had not received, with the commits in them; they are kept %s",
+		return Loss{Certain: true, Bytes: bytes, Text: fmt.Sprintf("%d bytes of WAL that %s had written and %s had "+
+			"not received; the WAL is saved %s",
 			bytes, last.member, next.member, where)}
 	case l.Lacked > 0:
-		return Loss{Bytes: l.Lacked, Text: fmt.Sprintf("at least %d bytes of WAL that %s had written and %s had not received; how much it was shows when %s is back",
+		return Loss{Bytes: l.Lacked, Text: fmt.Sprintf("at least %d bytes of WAL that %s had written and %s had not "+
+			"received; the exact amount will be known when %s rejoins",
 			l.Lacked, last.member, next.member, last.member)}
 	}
 	if rejoin != nil {
-		return Loss{Text: fmt.Sprintf("not known: %s is back, and nothing tells any more which of its commits %s lacked",
+		return Loss{Text: fmt.Sprintf("unknown; %s rejoined, but there is no record of which of its commits %s lacked",
 			last.member, next.member)}
 	}
 	if h.rejoinAfterGap(last) != nil {
-		return Loss{Text: fmt.Sprintf("not known: whether %s had commits that never reached %s stood in its records, which are missing",
+		return Loss{Text: fmt.Sprintf("unknown; the events of %s that would show whether %s lacked any commits are missing",
 			last.member, next.member)}
 	}
-	return Loss{Text: fmt.Sprintf("not known: whether %s had commits that never reached %s shows when it is back",
+	return Loss{Text: fmt.Sprintf("unknown until %s rejoins and its WAL is compared with that of %s",
 		last.member, next.member)}
 }

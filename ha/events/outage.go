@@ -12,7 +12,7 @@ func (h *history) outage(last term, next *term) Outage {
 	if next == nil {
 		o.Patroni = last.withPatroni
 		o.AtMost, o.Between = o.AtMost || o.Patroni, unrecordedText(o)
-		o.Loss = Loss{Text: "not known yet: nobody has taken over"}
+		o.Loss = Loss{Text: "unknown until a member is promoted"}
 		o.Notes = h.notes(o.Began, h.now)
 		o.Cause += h.obstacles(o, h.now)
 		return o
@@ -31,7 +31,7 @@ func (h *history) outage(last term, next *term) Outage {
 	o.Loss, o.After = h.loss(last, *next), h.after(last, *next)
 	if why := h.whyLeaderUnknown(last, *next, o); why != "" {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
-		o.Loss = Loss{Text: "not known: " + why}
+		o.Loss = Loss{Text: "unknown; " + why}
 	}
 	o.Notes = h.notes(o.Began, o.Ended)
 	if next.begin == nil && o.Kind != KindRestart {
@@ -58,9 +58,9 @@ func (h *history) whyLeaderUnknown(last, next term, o Outage) string {
 	switch {
 	case last.last != 0 && next.first != 0:
 	case h.gap("", o.Began, o.Ended) != nil:
-		return "records of that time are missing"
+		return "the event logs for that time are missing"
 	case last.member == next.member:
-		return fmt.Sprintf("%s led before, and another member may have done so in between", last.member)
+		return fmt.Sprintf("%s was the leader before, but another member may have been the leader in between", last.member)
 	}
 	return ""
 }
@@ -121,9 +121,9 @@ func patroniMayHaveLed(last, next term) bool {
 func unrecordedText(o Outage) string {
 	switch {
 	case o.Unknown > 0:
-		return fmt.Sprintf("others had the lease %d times, and have left no word of it", o.Unknown)
+		return fmt.Sprintf("the lease was acquired %s by members that did not record it", times(o.Unknown))
 	case o.Patroni:
-		return "somebody may have taken writes for a moment: members that run Patroni leave no word of that"
+		return "a Patroni member may have accepted writes briefly; Patroni members keep no event log"
 	}
 	return ""
 }

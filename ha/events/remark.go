@@ -41,20 +41,20 @@ func Remarks(all []Event, now time.Time) (remarks []Remark) {
 			when = between(e.Since, e.At)
 		}
 		remarks = append(remarks, Remark{Kind: RemarkLost, Members: []string{e.Member}, From: e.Since, Until: e.At,
-			Text: fmt.Sprintf("the records of %s %s are lost or damaged, so what it did then may be missing here", e.Member, when)})
+			Text: fmt.Sprintf("the events of %s %s are lost or corrupt, so this report may be incomplete", e.Member, when)})
 	}
 	for _, a := range h.spans(MemberAbsent, func(e *Event) string { return e.Other }, true) {
-		a.Text = fmt.Sprintf("%s was not there %s", a.Members[0], between(a.From, a.Until))
+		a.Text = fmt.Sprintf("%s was absent %s", a.Members[0], between(a.From, a.Until))
 		remarks = append(remarks, a)
 	}
 	for _, s := range h.dcsDown {
-		s.Text = fmt.Sprintf("the store did not answer %s %s", strings.Join(s.Members, ", "), between(s.From, s.Until))
+		s.Text = fmt.Sprintf("%s could not reach the DCS %s", strings.Join(s.Members, ", "), between(s.From, s.Until))
 		remarks = append(remarks, s)
 	}
 	for _, p := range h.paused {
 		p.Text = "the cluster was paused " + between(p.From, p.Until)
 		if p.Until.IsZero() {
-			p.Text = "the cluster is paused since " + date(p.From)
+			p.Text = "the cluster has been paused since " + date(p.From)
 		}
 		remarks = append(remarks, p)
 	}
@@ -159,12 +159,12 @@ func (h *history) pauses() (all []Remark) {
 func (h *history) obstacles(o Outage, until time.Time) (text string) {
 	for _, p := range h.paused {
 		if o.Kind != KindSwitchover && p.overlap(o.Began, until) >= outageMargin {
-			text += "; the cluster was paused " + p.timeRange() + ", in which nobody starts PostgreSQL again or takes over"
+			text += "; the cluster was paused " + p.timeRange() + ", which disables automatic restart and failover"
 		}
 	}
 	for _, s := range h.dcsDown {
 		if o.Kind != KindSwitchover && s.overlap(o.Began.Add(-outageMargin), until) >= outageMargin {
-			text += fmt.Sprintf("; the store did not answer %s %s", strings.Join(s.Members, ", "), s.timeRange())
+			text += fmt.Sprintf("; %s could not reach the DCS %s", strings.Join(s.Members, ", "), s.timeRange())
 		}
 	}
 	return text
@@ -172,7 +172,7 @@ func (h *history) obstacles(o Outage, until time.Time) (text string) {
 
 func (r Remark) timeRange() string {
 	if r.Until.IsZero() {
-		return "from " + clock(r.From) + " on"
+		return "from " + clock(r.From) + " until now"
 	}
 	return "from " + clock(r.From) + " to " + clock(r.Until)
 }

@@ -31,9 +31,9 @@ func (u UnreachableLeader) Presume(leaderships []Leadership, outages []Outage, n
 		leaderships = append([]Leadership{last}, leaderships[1:]...)
 	}
 	o := Outage{Kind: KindVacancy, Began: u.Heard, AtMost: true, By: u.By, From: u.Leader, Between: u.caveats(now),
-		Cause: fmt.Sprintf("not known: %s does not answer %s, and was last heard of at %s; the store has not answered %s since %s",
+		Cause: fmt.Sprintf("unknown; %s is unreachable from %s and was last seen at %s; %s has not reached the DCS since %s",
 			u.Leader, u.By, date(u.Heard), u.By, date(u.Store)),
-		Loss: Loss{Text: "not known yet: nobody has taken over, as far as " + u.By + " knows"}}
+		Loss: Loss{Text: "unknown; " + u.By + " knows of no new leader"}}
 	return leaderships, append([]Outage{o}, outages...)
 }
 
@@ -42,13 +42,14 @@ func (u UnreachableLeader) caveats(now time.Time) string {
 	var may []string
 	switch {
 	case u.Lease.IsZero():
-		may = append(may, u.Leader+" may still take writes if it is only cut off: nothing ends that")
+		may = append(may, u.Leader+" may still accept writes if it is only partitioned, because nothing fences it")
 	case now.Before(u.Lease):
-		may = append(may, fmt.Sprintf("%s may still take writes if it is only cut off, until its lease ends at %s", u.Leader,
+		may = append(may, fmt.Sprintf("%s may still accept writes if it is only partitioned, until its lease expires at %s",
+			u.Leader,
 			clock(u.Lease)))
 	}
 	if len(u.Mute) > 0 {
-		may = append(may, fmt.Sprintf("%s may be the one that is cut off: %s may know more", u.By, strings.Join(u.Mute, ", ")))
+		may = append(may, fmt.Sprintf("%s itself may be partitioned; check %s", u.By, strings.Join(u.Mute, ", ")))
 	}
 	return strings.Join(may, "; ")
 }

@@ -18,10 +18,12 @@ func bootstrap(v View, c Config) Decision {
 	case v.Self.Session != "" && key.Session == v.Self.Session && key.SystemID == "":
 		return bootstrapping(v, c)
 	case key.SystemID == "":
-		return Decision{Reason: ReasonWaitBootstrap, Detail: "another member creates the cluster", Wake: time.Second}
+		return Decision{Reason: ReasonWaitBootstrap, Detail: "waiting for another member to finish bootstrapping the cluster",
+			Wake: time.Second}
 	}
 	return Decision{Reason: ReasonDataProblem, Wake: c.Dynamic.LoopWait,
-		Detail: fmt.Sprintf("the key initialize holds %q, which is not a system identifier: write the cluster's there, or delete the key", key.SystemID)}
+		Detail: fmt.Sprintf("the initialize key in the DCS holds %q, which is not a system identifier; write the "+
+			"cluster's system identifier to it or delete it", key.SystemID)}
 }
 
 // uninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the cluster. An
@@ -30,37 +32,39 @@ func uninitialized(v View, c Config) Decision {
 	switch {
 	case v.Lease.Present && v.Lease.Held && !v.Lease.Acquirable:
 		return Decision{Reason: ReasonWaitLease,
-			Detail: "the key initialize is gone, but a lease is held: waiting for its holder", Wake: time.Second}
+			Detail: "the initialize key is missing from the DCS, but the lease is held; waiting for its holder",
+			Wake:   time.Second}
 	case v.Self.BootstrapFailed != "":
 		return Decision{Reason: ReasonWaitBootstrap,
-			Detail: "this node does not create the cluster again before it is restarted: " + v.Self.BootstrapFailed,
+			Detail: "bootstrap failed and is not retried until the agent is restarted: " + v.Self.BootstrapFailed,
 			Wake:   time.Second}
 	case v.Server.Data == DataReady:
 		return adopting(v, c)
 	case v.Server.Data != DataEmpty && v.Server.Data != DataInterrupted:
-		return Decision{Reason: ReasonDataProblem, Detail: "the data directory cannot be used: " + v.Server.Problem,
+		return Decision{Reason: ReasonDataProblem, Detail: "the data directory is unusable: " + v.Server.Problem,
 			Wake: c.Dynamic.LoopWait}
 	case memberWithData(v) != "":
 		return Decision{Reason: ReasonWaitBootstrap, Wake: time.Second, Detail: fmt.Sprintf(
-			"the key initialize is missing, but %s has data: it is to lead, and no other cluster is created beside it",
+			"not bootstrapping although the initialize key is missing, because %s has data; waiting for it to become the leader",
 			memberWithData(v))}
 	case !v.Self.Bootstrap || v.Self.Tags.NoFailover() || v.Self.Ineligible != "" || v.Self.StepDown != "":
 		return Decision{Reason: ReasonWaitBootstrap,
-			Detail: "this node may not create the cluster: waiting for another member to do it", Wake: time.Second}
+			Detail: "waiting for another member to bootstrap the cluster, because this node is not allowed to", Wake: time.Second}
 	}
 	if lacksRemoteSource(v, c) { // checked before claiming, to avoid a claim and release loop
 		return Decision{Reason: ReasonDataProblem, Detail: textNoRemoteSource, Wake: 5 * time.Second}
 	}
 	if wait := retryIn(v, bootstrapTask(c)); wait > 0 { // the key stays free for other members meanwhile
 		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
-			Detail: fmt.Sprintf("the cluster could not be created here (%s): the next try begins in %v",
+			Detail: fmt.Sprintf("bootstrap failed (%s); retrying in %v",
 				v.Retries.of(bootstrapTask(c)).Failed, round(wait))}
 	}
-	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster does not exist yet: claiming to create it",
+	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster is not initialized; trying to claim the initialize key",
 		Actions: []Action{RaceInitialize{}}, Wake: shortInterval}
 }
 
-const textNoRemoteSource = "this cluster is to follow another one, and standby_cluster names neither a host to copy it from nor a method that needs none (no_leader): name one, or put a backup into the data directory"
+const textNoRemoteSource = "cannot bootstrap the standby cluster because it has no data source; set " +
+	"standby_cluster.host, configure a replica creation method with no_leader, or restore a backup into the data directory"
 
 // lacksRemoteSource reports whether a standby cluster has no source for its initial data.
 func lacksRemoteSource(v View, c Config) bool {
@@ -87,21 +91,21 @@ func memberWithData(v View) string {
 
 // bootstrapping decides for the node that has claimed the initialize key.
 func bootstrapping(v View, c Config) Decision {
-	d := Decision{Reason: ReasonBootstrapping, Detail: "creating the cluster", Wake: shortInterval}
+	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: shortInterval}
 	switch v.Server.Data {
 	case DataReady:
 		if v.Lease.NeedVotes {
-			return requestVotes(v, "the cluster is created")
+			return requestVotes(v)
 		}
 		if !v.Lease.Acquirable {
 			return waitForLease(v) // the leader of an earlier cluster may still be running
 		}
-		d.Detail = "the cluster is created: taking the lease"
+		d.Detail = "acquiring the lease of the new cluster"
 		d.Actions = []Action{Acquire{Bootstrap: true}}
 		return d
 	case DataEmpty, DataInterrupted:
 		if retryIn(v, bootstrapTask(c)) > 0 {
-			d.Detail = fmt.Sprintf("the cluster could not be created (%s): the claim goes back",
+			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
 				v.Retries.of(bootstrapTask(c)).Failed)
 			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
 			return d
@@ -112,15 +116,15 @@ func bootstrapping(v View, c Config) Decision {
 			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
 			return d
 		case c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "":
-			d.Detail = "this cluster is to follow the archive of another one: getting its data from a backup"
+			d.Detail = "bootstrapping the standby cluster from a backup"
 			return attempt(v, TaskClone, d, Clone{Member: cluster.RemotePrimary})
 		case c.Dynamic.StandbyCluster:
-			return cloning(v, c, cluster.RemotePrimary, "this cluster is to follow another one", false)
+			return cloning(v, c, cluster.RemotePrimary, "bootstrapping the standby cluster", false)
 		}
 		d.Actions = []Action{Initdb{}}
 		return d
 	}
-	d.Reason, d.Detail = ReasonDataProblem, "the data directory cannot be used: "+v.Server.Problem
+	d.Reason, d.Detail = ReasonDataProblem, "the data directory is unusable: "+v.Server.Problem
 	d.Actions = []Action{DropInitialize{}}
 	return d
 }
@@ -138,20 +142,22 @@ func adopting(v View, c Config) Decision {
 	wasLeader := v.Server.WasPrimary || v.Store.LastHolder == v.Self.Name
 	if !wasLeader && !v.Server.Restore.Present && !c.Dynamic.StandbyCluster {
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second,
-			Detail: "the key initialize is missing and this directory is a replica's: start the member whose directory is the primary's first"}
+			Detail: "the initialize key is missing from the DCS, and this node has a replica's data directory; start " +
+				"the former primary first"}
 	}
 	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Present
 	if superseded && c.Dynamic.SynchronousMode != "" && !explicitlyChosen(v) {
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
-			"the DCS has lost its keys, and %s was the last leader and may have acknowledged commits that are missing here: "+
-				"start it, or accept the loss with pgregent failover --candidate %s --force", v.Store.LastHolder, v.Self.Name)}
+			"the DCS has lost its keys, and this node may lack commits that the previous leader, %s, acknowledged; "+
+				"start that member, or accept the loss with pgregent failover --candidate %s --force",
+			v.Store.LastHolder, v.Self.Name)}
 	}
 	if why := whySelfIneligible(v, c, false); why != "" {
 		if why == v.Failsafe.whyNoVote(v.Self.Name, v.Failsafe.VoterStateLost) {
 			why += "; " + emptyDCSRemedy
 		}
 		return Decision{Reason: ReasonNotEligible,
-			Detail: "the key initialize is missing, and this node cannot adopt its data: " + why, Wake: time.Second}
+			Detail: "the initialize key is missing from the DCS, and this node cannot become the leader: " + why, Wake: time.Second}
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
@@ -166,9 +172,9 @@ func adopting(v View, c Config) Decision {
 	}
 	d := leaderRace(v, c, v.Server.Restore.Present && explicitlyChosen(v))
 	if d.Reason == ReasonAcquiring {
-		d.Detail = "the store is empty and this directory was a primary's: adopting it"
+		d.Detail = "the DCS is empty, and this node has the former primary's data directory; initializing the DCS from it"
 		if v.Server.Restore.Present {
-			d.Detail = "the store is empty and this node has restored data: adopting it"
+			d.Detail = "the DCS is empty, and this node has a restored backup; initializing the DCS from it"
 		}
 		d.Actions = []Action{Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && requestDue(v)}}
 	}

@@ -20,24 +20,26 @@ func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 			b := v.Server.Branch
 			newer := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions, "") == "" // than the leader's WAL
 			if !newer && idleFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
-				return cloning(v, c, name, d.Detail+"; "+name+" receives nothing from the other cluster", true)
+				return cloning(v, c, name, d.Detail+"; "+name+" is not streaming from the remote cluster", true)
 			}
-			d.Detail += "; waiting until that receives from the other cluster"
+			d.Detail += "; waiting for the standby leader to stream from the remote cluster"
 			return d
 		}
 	}
 	switch {
 	case v.Server.Reconnected:
-		return cloning(v, c, name, d.Detail+"; PostgreSQL has received from there by itself, which pg_rewind cannot undo", false)
+		return cloning(v, c, name, d.Detail+"; pg_rewind cannot be used because PostgreSQL has already reconnected "+
+			"to its upstream and received WAL", false)
 	case !v.Self.CanRewind:
-		return cloning(v, c, name, d.Detail+"; pg_rewind is not possible (use_pg_rewind, and checksums or wal_log_hints)", false)
+		return cloning(v, c, name, d.Detail+"; pg_rewind cannot be used (it requires use_pg_rewind, and data "+
+			"checksums or wal_log_hints)", false)
 	case v.LastTask.Kind == TaskRewind && v.LastTask.Failed != "" && (v.LastTask.Permanent || v.LastTask.Failures >= 2):
 		return cloning(v, c, name, "pg_rewind failed: "+v.LastTask.Failed, false)
 	case v.LastTask.Kind == TaskRewind && v.LastTask.Member == a.Member && v.LastTask.Failed == "" && v.LastTask.Ago < time.Minute:
-		return cloning(v, c, name, "pg_rewind saw nothing to do, and "+d.Detail, false)
+		return cloning(v, c, name, "pg_rewind found nothing to rewind, but "+d.Detail, false)
 	case !m.CheckpointAfterPromo:
 		// Its control file still shows the timeline from before the promotion.
-		d.Detail += "; waiting for its checkpoint before the rewind"
+		d.Detail += "; waiting for the leader's checkpoint before running pg_rewind"
 		return d
 	}
 	return attempt(v, TaskRewind, d, a)
@@ -57,7 +59,7 @@ func idleFor(v View) time.Duration {
 func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: shortInterval}
 	if ok, reason := leaderTimelineKnown(v, name); !ok {
-		d.Probe, d.Detail = name, why+"; "+name+": "+reason
+		d.Probe, d.Detail = name, why+"; "+reason
 		if v.Timeline.Member == name && !v.Timeline.Known {
 			d.Wake = time.Second
 		}
@@ -80,7 +82,7 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 	if wait, ok := awaitSource(v, source, why); ok {
 		return wait
 	}
-	d.Detail = fmt.Sprintf("%s; copying %s", why, source)
+	d.Detail = fmt.Sprintf("%s; cloning from %s", why, source)
 	// Data that does not start, or whose next WAL is unavailable, may have come from a backup. Do not use backups
 	// again.
 	plain := fromLeader || v.Server.MissingWAL != "" || v.Retries.of(TaskStartReplica).Damaged

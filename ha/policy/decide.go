@@ -45,8 +45,8 @@ func backOffAcquire(v View, d Decision) Decision {
 		return d
 	}
 	d.Reason, d.Actions, d.Wake = ReasonWaitLease, d.Actions[:i], v.Lease.AcquireBackoff
-	d.Detail = fmt.Sprintf("%s; but taking the lease has failed again and again (%s): the next try begins in %v",
-		d.Detail, v.Lease.AcquireError, round(v.Lease.AcquireBackoff))
+	d.Detail = fmt.Sprintf("acquiring the lease failed repeatedly (%s); retrying in %v",
+		v.Lease.AcquireError, round(v.Lease.AcquireBackoff))
 	return d
 }
 
@@ -115,7 +115,8 @@ func decideByState(v View, c Config) Decision {
 // this is the graceful path.
 func fenceFirst(v View, c Config) (Decision, bool) {
 	if v.Task.Kind == TaskFence {
-		return Decision{Reason: ReasonFencing, Detail: fmt.Sprintf("fencing for %v", round(v.Task.For)),
+		return Decision{Reason: ReasonFencing, Detail: fmt.Sprintf("fencing of PostgreSQL has been in progress for %v",
+			round(v.Task.For)),
 			Wake: 100 * time.Millisecond}, true
 	}
 	fence := func(reason Reason, format string, args ...any) (Decision, bool) {
@@ -130,49 +131,50 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 	pause := c.Dynamic.Pause
 	switch {
 	case v.Lease.Verdict == VerdictLost && (!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
-		return fence(ReasonLeaseLost, "the lease record is no longer this node's (holder %q): epoch %d ends",
+		return fence(ReasonLeaseLost, "lost the lease: the lease record changed (holder %q, local epoch %d)",
 			v.Lease.Holder, v.Lease.Epoch)
 	case v.Lease.Verdict == VerdictLeaderForeign && !pause:
-		return fence(ReasonLeaseLost, "the key leader is held by %q while this node holds the lease: epoch %d ends",
+		return fence(ReasonLeaseLost, "lost the lease: %q holds the leader key (local epoch %d)",
 			v.Cluster.Leader.Name, v.Lease.Epoch)
 	case v.Lease.Open && !pause && v.Lease.Remaining <= v.Self.FenceHeadStart:
 		since := fmt.Sprintf("for %v", round(v.Lease.SinceRenewal))
 		if v.Lease.SinceRenewal > v.Lease.EpochAge { // the agent has restarted and has not renewed the lease since
 			since = "in time"
 		}
-		return fence(ReasonDeadline, "the lease was not renewed %s and %v are left, which the fence needs", since,
+		return fence(ReasonDeadline, "the lease is about to expire: it was not renewed %s (%v left)", since,
 			round(v.Lease.Remaining))
 	case !pause && whyPrimaryLostWAL(v) != "":
 		return fence(ReasonRolledBack, "%s", whyPrimaryLostWAL(v))
 	case primary && v.Self.Unfenced != "" && !pause:
-		return fence(ReasonIneligibleLeader, "PostgreSQL runs as primary and must not: %s", v.Self.Unfenced)
+		return fence(ReasonIneligibleLeader, "PostgreSQL must not run as primary on this node: %s", v.Self.Unfenced)
 	case primary && !v.Lease.Open && v.Task.Kind != TaskDemote &&
 		(!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
-		return fence(ReasonNoLease, "PostgreSQL runs as primary and this node holds no lease")
+		return fence(ReasonNoLease, "PostgreSQL is running as primary, but this node does not hold the lease")
 	case v.Server.Process == ProcessOrphans && !v.Lease.Open && v.Task.Kind != TaskDemote && v.Task.Kind != TaskStop &&
 		(v.Task.Kind != TaskRestart || v.Task.Member == "") && !pause: // restarting a replica kills the orphans
-		return fence(ReasonOrphans, "processes of a postmaster that is gone are left, and could still acknowledge a write")
+		return fence(ReasonOrphans, "the postmaster has exited, but some of its backends are still running and could "+
+			"acknowledge commits")
 	}
 	return Decision{}, false
 }
 
 // busy decides while a task is running. The task continues unless there is a reason to cancel it.
 func busy(v View) Decision {
-	d := refuseBusy(v, Decision{Reason: ReasonBusy, Detail: fmt.Sprintf("%s is running", taskName(v.Task))})
+	d := refuseBusy(v, Decision{Reason: ReasonBusy, Detail: fmt.Sprintf("task in progress: %s", taskName(v.Task))})
 	if v.Stopping && (v.Task.Kind == TaskClone || v.Task.Kind == TaskInitdb || v.Task.Kind == TaskFindWALEnd ||
 		v.Task.Kind == TaskRewind) {
-		d.Actions = append(d.Actions, Cancel{Why: "this node is stopping"})
+		d.Actions = append(d.Actions, Cancel{Why: "the agent is shutting down"})
 	}
 	if v.Task.Kind == TaskStartReplica && v.Server.Starting && (v.Stopping || startsWithOldUpstream(v)) {
 		// Recovery may take hours, or wait for WAL that only the new leader has. Only the task is canceled; the server
 		// keeps running until the next decision.
-		d.Actions = append(d.Actions, Cancel{Why: "PostgreSQL is still recovering"})
+		d.Actions = append(d.Actions, Cancel{Why: "PostgreSQL is still in recovery"})
 	}
 	if v.Stopping && v.Task.Kind == TaskStartPrimary && !v.Lease.Open && (v.Store.Failed || !v.Lease.Unreleased) {
 		// The epoch is closed, so the guard starts nothing more. The task only has to record a failed bootstrap in the
 		// DCS, which is either done or impossible now. While it is possible, the task continues: a plain release would
 		// leave the initialize key naming a cluster whose data no member has.
-		d.Actions = append(d.Actions, Cancel{Why: "this node is stopping, and its epoch is closed"})
+		d.Actions = append(d.Actions, Cancel{Why: "the agent is shutting down and is no longer the leader"})
 	}
 	if v.Store.Failed {
 		d.Wake = dcsRetryInterval
@@ -213,11 +215,12 @@ func foreignData(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	d := Decision{Reason: ReasonForeignData, Detail: fmt.Sprintf(
-		"the data directory has the system identifier %s, the cluster has %s: this node does not join; move the directory away, or correct the scope",
+		"the data directory belongs to another cluster (system identifier %s, expected %s); move the directory away "+
+			"or correct the scope setting",
 		v.Server.SystemID, id.SystemID)}
 	switch {
 	case c.Dynamic.Pause && v.Server.Process != ProcessNone:
-		d.Detail = "in pause: " + d.Detail
+		d.Detail = "the cluster is paused; " + d.Detail
 	case v.Lease.Open && v.Server.Process != ProcessNone:
 		d.Actions = []Action{Fence{Why: "the data directory belongs to another cluster"}}
 	case v.Lease.Open || v.Lease.Unreleased:
@@ -240,11 +243,11 @@ func cleanUpLease(v View) (Decision, bool) {
 		}
 		if demotedToStandby(v) {
 			return Decision{Reason: ReasonAcquiring, Wake: shortInterval, Actions: []Action{Acquire{}},
-				Detail: "PostgreSQL is shut down to follow another cluster: this node takes the lease again, and leads on"}, true
+				Detail: "acquiring the lease as standby leader after the primary was shut down"}, true
 		}
-		r, detail := releaseAction(v), "the epoch is closed and nothing of it runs: the lease goes back"
+		r, detail := releaseAction(v), "releasing the lease because this node no longer runs a primary"
 		if r.Target != "" {
-			detail = fmt.Sprintf("PostgreSQL is shut down: the lease goes to %s", r.Target)
+			detail = fmt.Sprintf("releasing the lease to %s after shutting down PostgreSQL", r.Target)
 		}
 		d := Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: shortInterval}
 		if demotionFailed(v) {
@@ -254,7 +257,7 @@ func cleanUpLease(v View) (Decision, bool) {
 	// A Patroni member acquires the key as soon as it is free, so no process may be unaccounted for.
 	case v.Lease.Orphan && v.Server.Process != ProcessUnknown && v.Server.Process != ProcessOrphans:
 		return Decision{Reason: ReasonOrphanKey,
-			Detail:  "the key leader is bound to this node's session, but the lease is not this node's",
+			Detail:  "deleting a leftover leader key, because this node does not hold the lease",
 			Actions: []Action{DropOrphan{}}, Wake: shortInterval}, true
 	}
 	return Decision{}, false
@@ -277,12 +280,12 @@ func reacquireInPlace(v View, d *Decision) {
 		t.ClearFailover, t.Why = true, why
 	}
 	d.Reason, d.Detail, d.Actions = ReasonAcquiring,
-		why+"; this node takes the lease again, and starts PostgreSQL in place", []Action{t}
+		why+"; acquiring the lease again to restart PostgreSQL on this node", []Action{t}
 }
 
 func orAnyone(name string) string {
 	if name == "" {
-		return "whoever is best"
+		return "any eligible member"
 	}
 	return name
 }

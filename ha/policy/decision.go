@@ -191,54 +191,54 @@ func (Refuse) action()           {}
 func (StartWhilePaused) action() {}
 
 func (a Acquire) String() string {
-	s := "take the lease"
+	s := "acquire lease"
 	if a.Bootstrap {
 		s += " (bootstrap)"
 	}
 	if a.ClearFailover {
-		s += " (clear the request)"
+		s += " (clear failover request)"
 	}
 	return s
 }
 
 func (a Renew) String() string {
 	if a.Announce.ID != "" {
-		return "renew, announcing the promotion " + a.Announce.ID
+		return "renew and announce promotion " + a.Announce.ID
 	}
 	return "renew"
 }
 
 func (a Release) String() string {
 	if a.Target != "" {
-		return "release the lease to " + a.Target
+		return "release lease to " + a.Target
 	}
-	return "release the lease"
+	return "release lease"
 }
 
-func (DropOrphan) String() string        { return "delete our orphaned key leader" }
-func (RaceInitialize) String() string    { return "claim initialize" }
-func (DropInitialize) String() string    { return "give the claim on initialize back" }
-func (a WriteInitialize) String() string { return "write initialize " + a.SystemID }
-func (a ClearFailover) String() string   { return "clear the request" }
-func (a Follow) String() string          { return "follow " + orNobody(a.Member) }
-func (a Cancel) String() string          { return "cancel the task" }
+func (DropOrphan) String() string        { return "delete orphaned leader key" }
+func (RaceInitialize) String() string    { return "claim initialize key" }
+func (DropInitialize) String() string    { return "release initialize key" }
+func (a WriteInitialize) String() string { return "write initialize key " + a.SystemID }
+func (a ClearFailover) String() string   { return "clear failover request" }
+func (a Follow) String() string          { return "set upstream to " + upstreamName(a.Member) }
+func (a Cancel) String() string          { return "cancel task" }
 func (Initdb) String() string            { return "initdb" }
-func (a Clone) String() string           { return "clone " + cmp.Or(a.Member, "without a leader") }
-func (FindWALEnd) String() string        { return "measure the WAL" }
-func (a Rewind) String() string          { return fmt.Sprintf("rewind to %s, fork %v", a.Member, a.Fork) }
+func (a Clone) String() string           { return "clone from " + cmp.Or(a.Member, "a backup") }
+func (FindWALEnd) String() string        { return "find WAL end" }
+func (a Rewind) String() string          { return fmt.Sprintf("rewind from %s, fork %v", a.Member, a.Fork) }
 func (StartPrimary) String() string      { return "start as primary" }
-func (a StartReplica) String() string    { return "start as a replica of " + orNobody(a.Member) }
+func (a StartReplica) String() string    { return "start as replica " + withUpstream(a.Member) }
 func (Promote) String() string           { return "promote" }
-func (a Demote) String() string          { return "demote for " + orAnyone(a.Target) }
+func (a Demote) String() string          { return "demote in favor of " + orAnyone(a.Target) }
 func (Fence) String() string             { return "fence" }
 func (Stop) String() string              { return "stop" }
-func (Disconnect) String() string        { return "receive nothing more" }
-func (StartWhilePaused) String() string  { return "bring PostgreSQL back" }
-func (a Refuse) String() string          { return fmt.Sprintf("refuse the %s: %s", a.Request, a.Why) }
+func (Disconnect) String() string        { return "disconnect from leader" }
+func (StartWhilePaused) String() string  { return "start while paused" }
+func (a Refuse) String() string          { return "refuse " + string(a.Request) }
 
 func (a Restart) String() string {
 	if a.Primary {
 		return "restart as primary"
 	}
-	return "restart as a replica of " + orNobody(a.Member)
+	return "restart as replica " + withUpstream(a.Member)
 }

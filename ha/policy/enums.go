@@ -39,7 +39,7 @@ func (v *Verdict) UnmarshalText(b []byte) error { return parse(v, verdictNames()
 func parse[T ~int](into *T, names []string, b []byte) error {
 	i := slices.Index(names, string(b))
 	if i < 0 {
-		return fmt.Errorf("%q is none of %q", b, names)
+		return fmt.Errorf("invalid value %q, expected one of %q", b, names)
 	}
 	*into = T(i)
 	return nil

@@ -41,8 +41,9 @@ type Failsafe struct {
 type Refusal struct{ Member, Why string }
 
 // emptyDCSRemedy is the remedy for missing votes while the DCS has no configuration in which to turn failsafe mode off.
-const emptyDCSRemedy = "start the other members, or, if it is certain that none of them is running as a primary, " +
-	"stop this agent, delete dcs-state.json in its state directory, and start it again: commits that are missing here are then lost"
+const emptyDCSRemedy = "start the other members, or, only if you are certain that none of them is running as " +
+	"primary, stop this agent, delete dcs-state.json in its state directory and start it again (this discards any " +
+	"commits that this node lacks)"
 
 // voteInterval is the time between two rounds of vote requests.
 const voteInterval = 500 * time.Millisecond
@@ -54,10 +55,11 @@ func (f Failsafe) whyNoVote(member string, lost bool) string {
 	case len(f.Voters) == 0:
 		return ""
 	case !slices.Contains(f.Voters, member):
-		return fmt.Sprintf("it is not in the failsafe list (%s), and the last holder may go on without the store",
+		return fmt.Sprintf("it is not in the failsafe member list (%s), and the previous leader may still be running "+
+			"in failsafe mode",
 			strings.Join(f.Voters, ", "))
 	case lost:
-		return "it lost its memory of promises and must be taken into the failsafe list anew"
+		return "it lost its failsafe voter state, and a leader must add it to the failsafe member list again"
 	}
 	return ""
 }
@@ -157,24 +159,25 @@ func followGrantee(v View, c Config) (Decision, bool) {
 	if d.Reason == ReasonFollower {
 		d.Reason = ReasonFailsafeGranted
 	}
-	d.Detail = fmt.Sprintf("%s leads without the store, and this node has promised to leave it alone for another %v: %s", leader, round(f.GrantRemaining), d.Detail)
+	d.Detail = fmt.Sprintf("%s is the leader in failsafe mode (this node's grant expires in %v); %s",
+		leader, round(f.GrantRemaining), d.Detail)
 	d.Wake = shorter(d.Wake, max(f.GrantRemaining, 5*time.Millisecond))
 	return d, true
 }
 
 // requestVotes requests votes from the failsafe list (R13) for this node, the best candidate. If they are refused, the
 // decision includes the remedy for the operator.
-func requestVotes(v View, why string) Decision {
+func requestVotes(v View) Decision {
 	f := v.Failsafe
-	d := Decision{Reason: ReasonNoLeader, Detail: "asking the failsafe list for votes", Wake: voteInterval}
+	d := Decision{Reason: ReasonNoLeader, Detail: "no leader; requesting failsafe votes", Wake: voteInterval}
 	d.RequestVotes = !f.Voting && (!f.Polled || f.SinceVoteRequest >= voteInterval)
 	if !f.Polled {
 		return d
 	}
-	d.Reason, d.Detail = ReasonWaitVotes, why+"; "+v.Lease.AcquireDetail
+	d.Reason, d.Detail = ReasonWaitVotes, "this node lacks the failsafe votes to become the leader: "+v.Lease.AcquireDetail
 	holder := v.Lease.Holder
 	if holder == "" {
-		holder = "the last holder"
+		holder = "the previous leader"
 	}
 	var no []string
 	for _, r := range f.Refused {
@@ -187,7 +190,7 @@ func requestVotes(v View, why string) Decision {
 		d.Detail += "; " + emptyDCSRemedy
 		return d
 	}
-	d.Detail += fmt.Sprintf("; a member that is missing has to come back, or the operator states that %s is gone for certain, by setting failsafe_mode to false:"+
-		" if it is not, both take writes, and those of one are lost", holder)
+	d.Detail += fmt.Sprintf("; start the missing members, or set failsafe_mode to false if you are certain that %s "+
+		"is down (otherwise there will be two primaries)", holder)
 	return d
 }

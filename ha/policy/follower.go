@@ -18,9 +18,9 @@ func follower(v View, c Config) Decision { return follow(v, c, v.Cluster.Leader.
 func follow(v View, c Config, name string) Decision {
 	switch v.Server.Data {
 	case DataEmpty, DataInterrupted:
-		return cloning(v, c, name, "the data directory is empty or a copy of it was interrupted", false)
+		return cloning(v, c, name, "the data directory is empty or was left by an interrupted clone", false)
 	case DataInvalid, DataUnknown:
-		return Decision{Reason: ReasonDataProblem, Detail: "the data directory cannot be used: " + v.Server.Problem,
+		return Decision{Reason: ReasonDataProblem, Detail: "the data directory is unusable: " + v.Server.Problem,
 			Wake: c.Dynamic.LoopWait}
 	}
 	if d, ok := holdRestored(v, name); ok {
@@ -31,9 +31,9 @@ func follow(v View, c Config, name string) Decision {
 		return rejoining(v, c, name)
 	case ProcessForeign:
 		return Decision{Reason: ReasonForeignServer, Actions: []Action{Stop{}}, Wake: time.Second,
-			Detail: "a postmaster that this node did not start runs in the data directory: it is stopped, and started again under the guard"}
+			Detail: "PostgreSQL was started outside pgregent; restarting it under the guard process"}
 	case ProcessUnknown:
-		d := Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard does not answer", Wake: time.Second}
+		d := Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
 		if v.Server.Responsive && v.Server.Role == RoleReplica { // detaching does not need the guard
 			d = detach(v, d, upstream(v, name))
 		}
@@ -63,7 +63,7 @@ func following(v View, c Config, name string) Decision {
 	rest := c.Dynamic.LoopWait + 500*time.Millisecond // the leader's renewal normally wakes this node earlier
 	if v.Server.ParameterTooLow != "" && v.Server.ReplayPaused && !c.Dynamic.Pause {
 		// PostgreSQL 14 and later pause replay instead of exiting. A restart takes the value from pg_control.
-		d, _ := restart(v, c, Restart{}, "the replay waits for a restart: "+v.Server.ParameterTooLow)
+		d, _ := restart(v, c, Restart{}, "restarting PostgreSQL because replay is paused: "+v.Server.ParameterTooLow)
 		d.Reason = ReasonParameters
 		if wait := retryIn(v, TaskRestart); wait > 0 {
 			d.Actions, d.Wake = nil, wait
@@ -74,14 +74,14 @@ func following(v View, c Config, name string) Decision {
 		return walUnavailable(v, c, name)
 	}
 	if v.Server.Upstream == want && v.Server.Streaming && v.Server.Slots != "" && !c.Dynamic.Pause {
-		d, _ := restart(v, c, Restart{}, "logical slots are copied from the leader, or dropped, which takes a restart: "+
+		d, _ := restart(v, c, Restart{}, "restarting PostgreSQL to copy or drop logical replication slots: "+
 			v.Server.Slots)
 		d.Reason = ReasonSlots
 		return d
 	}
 	if v.Server.Upstream == want && (v.Server.Streaming && !v.Server.Reconnected || want == "") {
 		d := Decision{Reason: ReasonFollower, Wake: rest,
-			Detail: fmt.Sprintf("following %s at %v", orNobody(want), v.Server.Branch.End)}
+			Detail: fmt.Sprintf("this node is a replica %s, at %v", withUpstream(want), v.Server.Branch.End)}
 		if want != name && timelineUnverified(v, name) {
 			d.Probe = name
 		}
@@ -99,7 +99,8 @@ func following(v View, c Config, name string) Decision {
 		return d
 	}
 	if timelineUnverified(v, name) {
-		d.Detail, d.Probe, d.Wake = d.Detail+": finding out whether it has made the timeline here", name, time.Second
+		d.Detail, d.Probe, d.Wake = d.Detail+"; verifying that the local timeline comes from the leader's promotion",
+			name, time.Second
 		return detach(v, d, want)
 	}
 	switch rel, fork := compareWithLeader(v); rel {
@@ -109,7 +110,7 @@ func following(v View, c Config, name string) Decision {
 		}
 		d.Actions = []Action{Follow{Member: want}} // also cuts the WAL receiver's retry delay short
 	case cluster.RelationDiverged, cluster.RelationOtherPromotion, cluster.RelationRestored:
-		d.Reason, d.Detail = ReasonDiverged, divergence(v, name, rel, fork)+": PostgreSQL is stopped first"
+		d.Reason, d.Detail = ReasonDiverged, divergence(v, name, rel, fork)+"; stopping PostgreSQL first"
 		d.Actions = []Action{Stop{}}
 	default:
 		return detach(v, awaitHistory(v, d, name), want)
@@ -123,12 +124,12 @@ func notFollowing(v View, name, want string) Decision {
 	switch {
 	case v.Server.Upstream != want:
 		d.Reason, d.Wake = ReasonRepointing, shortInterval
-		d.Detail = fmt.Sprintf("%s leads: following it instead of %s", name, orNobody(v.Server.Upstream))
+		d.Detail = fmt.Sprintf("switching to the leader %s (current upstream: %s)", name, upstreamName(v.Server.Upstream))
 	case v.Server.Streaming:
 		d.Reason = ReasonFollower
-		d.Detail = fmt.Sprintf("PostgreSQL has found %s again by itself: comparing with what %s has now", want, name)
+		d.Detail = fmt.Sprintf("PostgreSQL reconnected to %s; comparing the local WAL with that of %s", want, name)
 	default:
-		d.Detail = fmt.Sprintf("%s leads, and nothing is received from it", name)
+		d.Detail = fmt.Sprintf("not streaming from the leader %s", name)
 	}
 	return d
 }
@@ -153,10 +154,10 @@ func walUnavailable(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonWALMissing, Detail: v.Server.MissingWAL, Wake: c.Dynamic.LoopWait}
 	switch {
 	case c.Dynamic.Pause:
-		d.Detail += ": it is copied anew after the pause"
+		d.Detail += "; this replica will be reinitialized when the cluster is resumed"
 		return d
 	case v.Server.CloneBlocked != "":
-		d.Detail += ", and it cannot be copied anew: " + v.Server.CloneBlocked
+		d.Detail += "; this replica cannot be reinitialized: " + v.Server.CloneBlocked
 		return d
 	}
 	if ok, why := leaderTimelineKnown(v, name); !ok {
@@ -169,12 +170,12 @@ func walUnavailable(v View, c Config, name string) Decision {
 	if rel, fork := compareWithLeader(v); rel != cluster.RelationBehind {
 		d.Detail = divergence(v, name, rel, fork)
 		if rel != cluster.RelationUnknown {
-			d.Reason, d.Detail, d.Actions = ReasonDiverged, d.Detail+": PostgreSQL is stopped first", []Action{Stop{}}
+			d.Reason, d.Detail, d.Actions = ReasonDiverged, d.Detail+"; stopping PostgreSQL first", []Action{Stop{}}
 			return d
 		}
 		return awaitHistory(v, d, name)
 	}
-	d.Detail += ": PostgreSQL is stopped for a new copy"
+	d.Detail += "; stopping PostgreSQL to reinitialize this replica"
 	return attempt(v, TaskStop, d, Stop{})
 }
 
@@ -194,12 +195,12 @@ func stillPromoting(v View, leader string) bool {
 // backend there just when all clients are waiting, and would only show that the promotion is unfinished.
 func probeLeader(v View, d Decision, leader, why string) Decision {
 	if stillPromoting(v, leader) {
-		why, d.Wake = "it is not promoted yet", time.Second
+		why, d.Wake = "waiting for "+leader+" to be promoted", time.Second
 	} else {
 		d.Probe = leader
 	}
 	if why != "" {
-		d.Detail += ": " + why
+		d.Detail += "; " + why
 	}
 	return d
 }
@@ -233,7 +234,7 @@ func oldUpstreamStopped(v View) bool {
 // awaitHistory waits until the leader's history can be compared. The response to a probe starts an HA cycle, so probes
 // are rate limited.
 func awaitHistory(v View, d Decision, name string) Decision {
-	d.Detail += ": the two histories cannot be compared yet"
+	d.Detail += "; the timeline histories cannot be compared yet"
 	d.Wake = time.Second
 	if v.Timeline.Age > d.Wake/2 {
 		d.Probe = name
@@ -271,12 +272,21 @@ func branches(v View) (mine, theirs cluster.Branch) {
 	return mine, theirs
 }
 
-func orNobody(name string) string {
+// withUpstream returns the phrase that follows "replica" in a message.
+func withUpstream(name string) string {
+	if name == "" {
+		return "without an upstream"
+	}
+	return "of " + upstreamName(name)
+}
+
+// upstreamName formats a value of Server.Upstream for a message.
+func upstreamName(name string) string {
 	switch name {
 	case "":
-		return "nobody"
+		return "none"
 	case "?":
-		return "a server that is no member"
+		return "a server outside the cluster"
 	}
 	return name
 }
@@ -286,7 +296,7 @@ func orNobody(name string) string {
 func followerUnresponsive(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonStarting, Detail: "PostgreSQL is starting up", Wake: time.Second}
 	if !v.Server.Starting {
-		d.Reason, d.Detail = ReasonUnresponsive, "PostgreSQL runs and does not answer"
+		d.Reason, d.Detail = ReasonUnresponsive, "PostgreSQL is running but not responding"
 		if v.Server.LockedOut != "" {
 			d.Detail = "PostgreSQL rejects the agent's login: " + v.Server.LockedOut
 		}
@@ -294,8 +304,8 @@ func followerUnresponsive(v View, c Config, name string) Decision {
 	}
 	want := upstream(v, name)
 	if v.LastTask.Kind == TaskStartReplica && v.LastTask.Member != want && v.LastTask.Ago > 5*time.Second {
-		d.Detail = fmt.Sprintf("PostgreSQL is starting up and waits for %s, but %s leads: it is started anew",
-			orNobody(v.LastTask.Member), name)
+		d.Detail = fmt.Sprintf("restarting PostgreSQL because it is waiting for WAL from an old upstream (%s); the leader is %s",
+			upstreamName(v.LastTask.Member), name)
 		d.Actions = []Action{Stop{}}
 	}
 	return d
@@ -309,17 +319,18 @@ func leaderTimelineKnown(v View, name string) (ok bool, why string) {
 	earlier := v.Lease.Held && v.Lease.Holder == name && l.Age > v.Lease.EpochAge
 	switch {
 	case l.Member != name || l.Age > maxProbeAge || earlier:
-		return false, "asking it for its timeline"
+		return false, "requesting the timeline history of " + name
 	case !l.Known:
-		return false, "it does not answer: " + l.Problem
+		return false, "cannot query " + name + ": " + l.Problem
 	case l.Replica && !v.Cluster.Config.StandbyCluster:
-		return false, "it is not promoted yet"
+		return false, "waiting for " + name + " to be promoted"
 	case l.Replica && leaderBehind(v) && !localWALAbandoned(v, name):
-		return false, "it has not received all yet that is here"
+		return false, "waiting for " + name + " to catch up with this node"
 	case l.Replica && name == cluster.RemotePrimary && mustReplaceWAL(v):
-		return false, "it takes no writes, and has other WAL: what is here is replaced by a primary's only"
+		return false, "the remote server has different WAL but is in recovery; waiting for it to become a primary " +
+			"before replacing local data"
 	case v.Cluster.Initialize.Valid() && l.SystemID != v.Cluster.Initialize.SystemID:
-		return false, fmt.Sprintf("it has the system identifier %s, the cluster has %s", l.SystemID,
+		return false, fmt.Sprintf("%s belongs to another cluster (system identifier %s, expected %s)", name, l.SystemID,
 			v.Cluster.Initialize.SystemID)
 	}
 	return true, ""
@@ -331,12 +342,12 @@ func rejoining(v View, c Config, name string) Decision {
 	if v.Server.Incomplete != "" {
 		return awaitComplete(v)
 	}
-	d := Decision{Reason: ReasonRejoining, Detail: fmt.Sprintf("PostgreSQL is stopped and %s leads", name),
+	d := Decision{Reason: ReasonRejoining, Detail: fmt.Sprintf("preparing to rejoin as a replica of %s", name),
 		Wake: shortInterval}
 	if v.Server.Branch.End.LSN == 0 {
-		d.Detail += ": finding out where the local WAL ends"
+		d.Detail += "; finding the end of the local WAL"
 		if e := v.Retries.of(TaskFindWALEnd); e.Failures >= 3 {
-			return cloning(v, c, name, "where the local WAL ends cannot be found out: "+e.Failed, false)
+			return cloning(v, c, name, "cannot find the end of the local WAL: "+e.Failed, false)
 		}
 		return attempt(v, TaskFindWALEnd, probeLeader(v, d, name, ""), FindWALEnd{})
 	}
@@ -355,13 +366,13 @@ func rejoining(v View, c Config, name string) Decision {
 		if v.Retries.needsClone(v.Now) { // a clone would not fix other causes, such as a full disk or a missing binary
 			return cloning(v, c, name, v.Retries.of(TaskStartReplica).Failed, false)
 		}
-		d.Detail = fmt.Sprintf("starting as a replica of %s at %v", orNobody(upstream(v, name)), v.Server.Branch.End)
+		d.Detail = fmt.Sprintf("starting PostgreSQL as a replica %s, at %v", withUpstream(upstream(v, name)), v.Server.Branch.End)
 		return attempt(v, TaskStartReplica, d, StartReplica{Member: upstream(v, name)})
 	case cluster.RelationDiverged:
 		d.Reason, d.Detail = ReasonDiverged, divergence(v, name, rel, fork)
 		return rewinding(v, c, d, name, Rewind{Member: name, Fork: fork})
 	case cluster.RelationOtherPromotion:
-		return cloning(v, c, name, divergence(v, name, rel, fork)+", which pg_rewind cannot tell apart", false)
+		return cloning(v, c, name, divergence(v, name, rel, fork)+", which pg_rewind cannot repair", false)
 	case cluster.RelationRestored:
 		return cloning(v, c, name, divergence(v, name, rel, fork), mayHaveOtherVersion(v))
 	}
@@ -375,9 +386,9 @@ func divergence(v View, name string, rel cluster.Relation, fork any) string {
 	}
 	switch rel {
 	case cluster.RelationRestored:
-		return fmt.Sprintf("%s was restored to a point in time, and the local data is not from after that", name)
+		return fmt.Sprintf("%s was restored to a point in time, and the local data predates the restore", name)
 	case cluster.RelationOtherPromotion:
-		return fmt.Sprintf("this node and %s were promoted apart to the same timeline number", name)
+		return fmt.Sprintf("this node and %s were promoted independently to the same timeline ID", name)
 	}
-	return fmt.Sprintf("the local WAL ends at %v and leaves the history of %s at %v", v.Server.Branch.End, name, fork)
+	return fmt.Sprintf("the local WAL (ending at %v) diverged from the history of %s at %v", v.Server.Branch.End, name, fork)
 }

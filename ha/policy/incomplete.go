@@ -38,7 +38,7 @@ func incompleteLeader(v View, c Config) Decision {
 	}
 	overdue := v.Server.DownFor > startTimeout(v, c)
 	if best, ok := replacement(v, c, overdue); ok {
-		d.Detail = incompleteDetail(v) + "; releasing the lease for " + best
+		d.Detail = incompleteDetail(v) + "; releasing the lease so that " + best + " can take over"
 		d.Actions = []Action{Release{Unable: true}}
 	}
 	return d
@@ -51,5 +51,5 @@ func awaitSource(v View, source, why string) (Decision, bool) {
 		return Decision{}, false
 	}
 	return Decision{Reason: ReasonDataIncomplete, Wake: time.Second,
-		Detail: why + "; not copying from " + source + " while its data directory is incomplete"}, true
+		Detail: why + "; not cloning or rewinding from " + source + " while its data directory is incomplete"}, true
 }

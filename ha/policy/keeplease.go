@@ -129,20 +129,20 @@ func requestGrants(v View, c Config, d Decision) Decision {
 	}
 	d.RequestGrants = !f.RoundActive && (len(f.Granted) == 0 || f.SinceRound >= pause)
 	d.Wake = shorter(d.Wake, max(min(dcsRetryInterval, (v.Lease.Remaining-v.Self.FenceHeadStart)/3), 5*time.Millisecond))
-	why := fmt.Sprintf("the lease has not been renewed for %v although the store answers", round(v.Lease.SinceRenewal))
+	why := fmt.Sprintf("the DCS is reachable, but the lease has not been renewed for %v", round(v.Lease.SinceRenewal))
 	if v.Store.Failed {
-		why = fmt.Sprintf("the store has been silent for %v", round(v.Store.SinceRead))
+		why = fmt.Sprintf("the DCS has been unreachable for %v", round(v.Store.SinceRead))
 	}
 	switch {
 	case len(f.Granted) == 0:
 	case f.Extended && (d.Reason == ReasonLeader || d.Reason == ReasonDCSUnreachable):
-		d.Reason, d.Detail = ReasonFailsafe, fmt.Sprintf("%s: going on with the promises of %s", why,
+		d.Reason, d.Detail = ReasonFailsafe, fmt.Sprintf("%s; this node remains the leader on failsafe grants from %s", why,
 			strings.Join(f.Granted, ", "))
 	case !f.Extended:
 		if d.Reason != ReasonDCSUnreachable {
 			d.Detail += "; " + why
 		}
-		d.Detail += fmt.Sprintf("; failsafe mode: %d promises of %d needed (%s), none of %s", len(f.Granted), f.GrantsNeeded,
+		d.Detail += fmt.Sprintf("; too few failsafe grants (%d of %d; granted: %s; missing: %s)", len(f.Granted), f.GrantsNeeded,
 			strings.Join(f.Granted, ", "), strings.Join(f.NotGranted, ", "))
 	}
 	return d

@@ -95,7 +95,8 @@ func mayResume(v View) bool {
 func awaitLastLeader(v View, last string) Decision {
 	n := v.Lease.Metadata
 	d := Decision{Reason: ReasonWaitTarget, Wake: shortInterval, Detail: fmt.Sprintf(
-		"the WAL of %s ends at %v, this node's at %v: only a member that has it all may lead while %s is here; if it cannot come back, stop its agent, or ask for a failover",
+		"waiting for a member that has all WAL of the previous leader, %s (it ends at %v, the local WAL at %v); if "+
+			"%s cannot resume, stop its agent or run pgregent failover",
 		last, n.End, v.Server.Branch.End, last)}
 	if n.Target == v.Self.Name && v.Lease.VersionAge < time.Second {
 		d.Wake = 10 * time.Millisecond // the remaining WAL is in transit, and clients are waiting
@@ -110,9 +111,10 @@ func whySwitchoverFailed(v View) string {
 	}
 	n := v.Lease.Metadata
 	if p, ok := peer(v, n.Target); ok && p.Reachable && p.End.LSN < n.End.LSN {
-		return fmt.Sprintf("%s has received the WAL up to %v only, and that of %s ends at %v; %s goes on, and nothing is lost", n.Target, p.End, v.Self.Name, n.End, v.Self.Name)
+		return fmt.Sprintf("%s received WAL only up to %v, but the WAL of %s ends at %v; %s remains the leader, and "+
+			"no data is lost", n.Target, p.End, v.Self.Name, n.End, v.Self.Name)
 	}
-	return fmt.Sprintf("%s did not take over; %s goes on", n.Target, v.Self.Name)
+	return fmt.Sprintf("%s did not take over; %s remains the leader", n.Target, v.Self.Name)
 }
 
 // describeLoss returns a suffix for Decision.Detail that describes the WAL lost by an acquisition, or "" if no loss is
@@ -122,5 +124,5 @@ func describeLoss(v View) string {
 	if lag == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; this gives up %d bytes of WAL that the last leader had and this node has not", lag)
+	return fmt.Sprintf("; %d bytes of the previous leader's WAL did not reach this node and are lost", lag)
 }

@@ -12,7 +12,7 @@ import (
 // leader decides for the node that holds the lease.
 func leader(v View, c Config) Decision {
 	if v.Lease.Verdict != VerdictMine {
-		return Decision{Reason: ReasonLeaseUnclear, Detail: "the lease record was not read since the epoch was opened",
+		return Decision{Reason: ReasonLeaseUnclear, Detail: "waiting to read the lease record after acquiring the lease",
 			Wake: shortInterval}
 	}
 	s := v.Server
@@ -21,10 +21,11 @@ func leader(v View, c Config) Decision {
 	}
 	switch {
 	case s.Process == ProcessOrphans:
-		return Decision{Reason: ReasonOrphans, Detail: "the postmaster is gone, and the guard ends what is left of it",
+		return Decision{Reason: ReasonOrphans, Detail: "the postmaster has exited; the guard is terminating its " +
+			"remaining processes",
 			Wake: 20 * time.Millisecond}
 	case s.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard does not answer", Wake: shortInterval}
+		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: shortInterval}
 	case s.Incomplete != "" && s.Process == ProcessNone:
 		return incompleteLeader(v, c)
 	case c.Dynamic.StandbyCluster:
@@ -33,8 +34,8 @@ func leader(v View, c Config) Decision {
 		return leaderDown(v, c)
 	case s.Process == ProcessForeign:
 		return Decision{Reason: ReasonForeignServer, Wake: time.Second,
-			Actions: []Action{Fence{Why: "the postmaster is not this node's guard's child"}},
-			Detail:  "a postmaster that this node did not start runs in the data directory: it is stopped, and started again under the guard"}
+			Actions: []Action{Fence{Why: "PostgreSQL was started outside pgregent"}},
+			Detail:  "PostgreSQL was started outside pgregent; restarting it under the guard process"}
 	case !s.Responsive:
 		return leaderUnresponsive(v, c)
 	case s.Role == RoleReplica:
@@ -51,7 +52,7 @@ func leading(v View, c Config) Decision {
 		}
 		return d
 	}
-	d := Decision{Reason: ReasonLeader, Detail: fmt.Sprintf("leader of epoch %d at %v", v.Lease.Epoch,
+	d := Decision{Reason: ReasonLeader, Detail: fmt.Sprintf("this node is the leader (epoch %d, WAL position %v)", v.Lease.Epoch,
 		v.Server.Branch.End)}
 	if v.Self.Ineligible != "" || v.Self.StepDown != "" {
 		return ineligibleLeader(v, c)
@@ -65,25 +66,25 @@ func leading(v View, c Config) Decision {
 
 // ineligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than none.
 func ineligibleLeader(v View, c Config) Decision {
-	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not lead: " + v.Self.Ineligible, PollPeers: !peersFresh(v),
+	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not be the leader: " + v.Self.Ineligible, PollPeers: !peersFresh(v),
 		Wake: c.Dynamic.LoopWait}
 	if v.Self.Ineligible == "" {
-		d.Detail = "another member is to lead: " + v.Self.StepDown
+		d.Detail = "this node should step down as leader: " + v.Self.StepDown
 	}
 	if d.PollPeers {
 		return d
 	}
 	if best := first(Promotable(v, c)); mayHandOver(v, best) {
-		d.Detail += "; " + best.Name + " takes over"
+		d.Detail += "; switching over to " + best.Name
 		return attempt(v, TaskDemote, d, handOver(v, best))
 	}
-	d.Detail += "; no other member can"
+	d.Detail += "; it remains the leader because no other member can take over"
 	return d
 }
 
 // lostData gives up the lease because the leader has no usable data directory.
 func lostData(v View) Decision {
-	d := Decision{Reason: ReasonDataLost, Detail: "the data directory is empty or cannot be used: " + v.Server.Problem,
+	d := Decision{Reason: ReasonDataLost, Detail: "the leader's data directory is empty or unusable: " + v.Server.Problem,
 		Wake: shortInterval}
 	if v.Server.Process == ProcessNone {
 		d.Actions = []Action{Release{}}
@@ -98,7 +99,7 @@ func promoting(v View, c Config) Decision {
 	if d, ok := releaseRolledBack(v, c); ok {
 		return d
 	}
-	d := Decision{Reason: ReasonPromoting, Detail: fmt.Sprintf("this node took the lease (epoch %d): promoting from %v",
+	d := Decision{Reason: ReasonPromoting, Detail: fmt.Sprintf("acquired the lease (epoch %d); promoting PostgreSQL at %v",
 		v.Lease.Epoch, v.Server.Branch.End)}
 	// The ID distinguishes this promotion from others to the same timeline ID. It is written to the lease record before
 	// the promotion. Otherwise a primary that failed before publishing it would leave WAL that is indistinguishable
@@ -125,12 +126,12 @@ func promoting(v View, c Config) Decision {
 			d.PollPeers, d.Wake = true, shortInterval // see effectiveMetadata
 			return d
 		}
-		d.Reason, d.Detail = ReasonNotEligible, "this node took the lease but must not lead: "+why
+		d.Reason, d.Detail = ReasonNotEligible, "releasing the lease because this node cannot be promoted: "+why
 		d.Actions = []Action{Release{}}
 		return d
 	}
 	if v.Lease.Remaining <= 2*v.Self.FenceHeadStart {
-		d.Detail = "promotion waits for a renewal: too little of the lease is left"
+		d.Detail = "waiting for a lease renewal before promoting, because the lease expires too soon"
 		d.Wake = shortInterval
 		return d
 	}
@@ -138,13 +139,14 @@ func promoting(v View, c Config) Decision {
 		return d
 	}
 	if !announced {
-		d.Detail = fmt.Sprintf("%s: announcing it first", d.Detail)
+		d.Detail = fmt.Sprintf("%s after recording the promotion in the DCS", d.Detail)
 		d.Actions, d.Wake = []Action{Renew{Announce: p}}, shortInterval
 		return d
 	}
 	d = attempt(v, TaskPromote, d, Promote{Promotion: p})
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Failed != "" && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
-		d.Detail = fmt.Sprintf("promotion failed %d times (%s): another member should try", v.LastTask.Failures, v.LastTask.Failed)
+		d.Detail = fmt.Sprintf("promotion failed %d times (%s); stepping down so that another member can try",
+			v.LastTask.Failures, v.LastTask.Failed)
 		d.Actions = []Action{Fence{Why: d.Detail, StepDown: "its promotion failed: " + v.LastTask.Failed}}
 		return d
 	}
@@ -161,7 +163,7 @@ func nextPromotion(v View) cluster.Promotion {
 // complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster is
 // paused.
 func refusedPromotion(v View, c Config, d Decision) Decision {
-	d.Reason, d.Detail = ReasonNotEligible, "the lease goes back: "+v.LastTask.Failed
+	d.Reason, d.Detail = ReasonNotEligible, "releasing the lease instead of promoting: "+v.LastTask.Failed
 	switch {
 	case v.Server.StartedAs != RolePrimary:
 		d.Actions = []Action{Release{}}
@@ -170,7 +172,7 @@ func refusedPromotion(v View, c Config, d Decision) Decision {
 		d.Actions = []Action{Fence{Why: d.Detail}}
 		return d
 	}
-	d.Detail = "in pause: the lease is kept, because an earlier promotion may still come about: " + v.LastTask.Failed
+	d.Detail = "keeping the lease while the cluster is paused, because an earlier promotion may still complete: " + v.LastTask.Failed
 	return d
 }
 
@@ -181,7 +183,7 @@ const unresponsiveTimeout = 10 * time.Second
 // leaderUnresponsive waits up to primary_start_timeout for a server that runs but does not respond.
 func leaderUnresponsive(v View, c Config) Decision {
 	limit := startTimeout(v, c)
-	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not answered for %v (limit %v)",
+	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not responded for %v (timeout %v)",
 		round(v.Server.DownFor), limit), Wake: time.Second}
 	if v.Server.LockedOut != "" {
 		d.Reason = ReasonUnresponsive
@@ -192,18 +194,18 @@ func leaderUnresponsive(v View, c Config) Decision {
 	if overdue || v.Self.StepDown != "" && v.Server.DownFor > unresponsiveTimeout {
 		d.Reason = ReasonStartTimeout
 		if v.Self.StepDown != "" { // with a full disk, a server may start but reject all connections
-			d.Reason, d.Detail = ReasonIneligibleLeader, "PostgreSQL does not answer, and "+v.Self.StepDown
+			d.Reason, d.Detail = ReasonIneligibleLeader, "PostgreSQL is not responding, and "+v.Self.StepDown
 		}
 		if !peersFresh(v) {
 			d.PollPeers = true
 			return d
 		}
 		if best, ok := replacement(v, c, overdue); ok {
-			d.Detail += "; " + best + " can take over"
+			d.Detail += "; stopping PostgreSQL so that " + best + " can take over"
 			d.Actions = []Action{Fence{Why: d.Detail}}
 			return d
 		}
-		d.Detail += "; no other member can take over, so it goes on"
+		d.Detail += "; still waiting because no other member can take over"
 	}
 	return d
 }
@@ -229,7 +231,7 @@ func leaderDown(v View, c Config) Decision {
 	overdue := v.Server.DownFor > limit && v.Server.WasPrimary
 	if overdue || broken != "" {
 		d := Decision{Reason: ReasonStartTimeout,
-			Detail: fmt.Sprintf("PostgreSQL is down for %v (limit %v)", round(v.Server.DownFor), limit)}
+			Detail: fmt.Sprintf("PostgreSQL has been down for %v (timeout %v)", round(v.Server.DownFor), limit)}
 		if broken != "" {
 			d.Reason, d.Detail = ReasonStartFailed, broken
 		}
@@ -238,12 +240,12 @@ func leaderDown(v View, c Config) Decision {
 			return d
 		}
 		if best, ok := replacement(v, c, overdue); ok {
-			d.Detail += "; " + best + " can lead: the lease is given back"
+			d.Detail += "; releasing the lease so that " + best + " can take over"
 			d.Actions = []Action{Release{Unable: true}}
 			return d
 		}
 		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && retryIn(v, TaskFindWALEnd) == 0 {
-			d.Detail += "; finding out where the local WAL ends, to compare it with that of the others"
+			d.Detail += "; finding the end of the local WAL"
 			d.Actions = []Action{FindWALEnd{}}
 			return d
 		}
@@ -258,10 +260,10 @@ func startLeader(v View, c Config) Decision {
 		d.Reason = ReasonStartFailed
 	}
 	if mayContinueTimeline(v) {
-		d.Detail = fmt.Sprintf("PostgreSQL is down: starting it as primary on timeline %d", localTimeline(v))
+		d.Detail = fmt.Sprintf("PostgreSQL is down; starting it as primary on timeline %d", localTimeline(v))
 		return attempt(v, TaskStartPrimary, d, StartPrimary{})
 	}
-	d.Detail = "this node leads, and its PostgreSQL is down: starting it as a replica to promote it"
+	d.Detail = "this node is the leader, but PostgreSQL is down; starting it as a replica to promote it"
 	return attempt(v, TaskStartReplica, d, StartReplica{})
 }
 

@@ -69,12 +69,14 @@ func noMemberOnHistory(v View) bool {
 func whyOffHistory(lines []cluster.HistoryEntry, h wal.History, end wal.Position) string {
 	for _, l := range lines {
 		if end.Timeline == l.Timeline && end.LSN > l.LSN {
-			return fmt.Sprintf("its WAL on timeline %d ends at %v, beyond %v, where the key history says that the timeline ended", end.Timeline, end.LSN, l.LSN)
+			return fmt.Sprintf("its WAL has diverged: timeline %d ends at %v there, but at %v according to the history key",
+				end.Timeline, end.LSN, l.LSN)
 		}
 		if end.Timeline > l.Timeline && h.Known() {
 			i := slices.IndexFunc(h.Switches, func(s wal.Switch) bool { return s.Timeline == l.Timeline })
 			if i < 0 || h.Switches[i].LSN != l.LSN {
-				return fmt.Sprintf("its timeline %d did not branch off timeline %d where the key history says",
+				return fmt.Sprintf("its WAL has diverged: timeline %d did not fork from timeline %d at the position "+
+					"in the history key",
 					end.Timeline, l.Timeline)
 			}
 		}
@@ -158,26 +160,31 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 		}
 		if end.Timeline < p.Timeline {
 			if end.LSN > p.LSN {
-				return fmt.Sprintf("its WAL on timeline %d ends at %v, beyond %v, where timeline %d begins",
+				return fmt.Sprintf("its WAL has diverged: timeline %d ends at %v, past %v, where the cluster "+
+					"switched to timeline %d",
 					end.Timeline, end.LSN, p.LSN, p.Timeline)
 			}
 			continue
 		}
 		if begin, on := h.Begin(p.Timeline); h.Known() && (!on || begin != p.LSN) {
-			return fmt.Sprintf("its timeline %d did not come from the cluster's timeline %d", end.Timeline, p.Timeline)
+			return fmt.Sprintf("its WAL has diverged: timeline %d does not descend from the cluster's timeline %d",
+				end.Timeline, p.Timeline)
 		}
 		switch id := promotionID(mine, p.Timeline); {
 		case id != "":
-			return fmt.Sprintf("its timeline %d was made by another promotion than the cluster's", p.Timeline)
+			return fmt.Sprintf("its WAL has diverged: its timeline %d comes from a different promotion than the cluster's",
+				p.Timeline)
 		case p.Member() != "" && p.Member() != from:
-			return fmt.Sprintf("it is not known which promotion made its timeline %d, and it does not follow %s, which made the cluster's", p.Timeline, p.Member())
+			return fmt.Sprintf("its WAL may have diverged: the origin of its timeline %d is unknown, and it does not "+
+				"follow %s, which created the cluster's timeline", p.Timeline, p.Member())
 		}
 	}
 	for _, p := range meta.RemotePromotions {
 		begin, on := h.Begin(p.Timeline)
 		if p.Timeline > confirmed && (end.Timeline < p.Timeline && end.LSN > p.LSN ||
 			end.Timeline >= p.Timeline && h.Known() && (!on || begin != p.LSN)) {
-			return fmt.Sprintf("its data is from before the cluster followed another one, and left that one's line at %v", p.LSN)
+			return fmt.Sprintf("its WAL diverged from the remote cluster's history at %v, before this became a standby cluster",
+				p.LSN)
 		}
 	}
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was

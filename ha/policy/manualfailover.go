@@ -43,7 +43,7 @@ func failoverObstacle(v View, c Config, d Decision) string {
 		for i, r := range f.Refused {
 			refusals[i] = r.Member + ": " + r.Why
 		}
-		return fmt.Sprintf("votes of the failsafe list are missing (%s); %s", strings.Join(refusals, "; "),
+		return fmt.Sprintf("failsafe votes are missing (%s); %s", strings.Join(refusals, "; "),
 			FailsafeRemedy)
 	}
 	// A grant to a leader that has died expires within a ttl, like its lease. One that lasts longer was renewed.

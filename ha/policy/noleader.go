@@ -16,7 +16,7 @@ func noLeader(v View, c Config) Decision {
 		v.Cluster.Initialize.Valid() {
 		// Restored data becomes the leader automatically only if no other member can have data; see restored.
 		return attempt(v, TaskClone, Decision{Reason: ReasonCloning, Wake: shortInterval,
-			Detail: "nobody leads, and this node has no data: getting it from a backup"}, Clone{})
+			Detail: "no leader, and this node has no data; restoring from a backup"}, Clone{})
 	}
 	if RolledBack(v) && (!v.Server.Restore.Present || v.Server.Process == ProcessNone) {
 		return rolledBack(v, c)
@@ -30,13 +30,13 @@ func noLeader(v View, c Config) Decision {
 		return awaitLastLeader(v, last)
 	}
 	if why := whySelfIneligible(v, c, overrule || targeted || mayResume(v)); why != "" {
-		return stayOut(v, ReasonNotEligible, "nobody leads, and this node cannot: "+why)
+		return stayOut(v, ReasonNotEligible, "no leader, and this node cannot be promoted: "+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
 	}
 	if targeted {
-		return acquire(v, "the lease was released for this node")
+		return acquire(v, "the previous leader handed over to this node")
 	}
 	if d, ok := honorRelease(v, c); ok && !overrule {
 		return d
@@ -56,16 +56,16 @@ func prepareForRace(v View, c Config) (Decision, bool) {
 	d := Decision{Reason: ReasonNoLeader, Wake: shortInterval}
 	switch {
 	case v.Server.Data == DataReady && v.Server.Process == ProcessForeign:
-		d.Detail = "nobody leads, and a postmaster that this node did not start runs in the data directory: it is stopped first"
+		d.Detail = "no leader; stopping a PostgreSQL server that was started outside pgregent"
 		d.Actions = []Action{Stop{}}
 		return d, true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Restore.Prepared:
 		return recovering(v, d), true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Branch.End.LSN == 0:
-		d.Detail = "nobody leads: finding out where the local WAL ends"
+		d.Detail = "no leader; finding the end of the local WAL"
 		return attempt(v, TaskFindWALEnd, d, FindWALEnd{}), true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && historyIncomplete(v) && whyDiverged(v) != "":
-		d.Detail = "no leader: starting PostgreSQL read-only to read the history of its latest timeline"
+		d.Detail = "no leader; starting PostgreSQL read-only to read the history of its latest timeline"
 		return attempt(v, TaskStartReplica, d, StartReplica{}), true
 	}
 	return d, false
@@ -81,7 +81,7 @@ func historyIncomplete(v View) bool {
 // waitForLease waits until rule R4 allows an acquisition. It polls the peers shortly before, so that the poll does not
 // delay the failover.
 func waitForLease(v View) Decision {
-	d := Decision{Reason: ReasonWaitLease, Detail: "nobody leads, and the lease may not be taken yet: " +
+	d := Decision{Reason: ReasonWaitLease, Detail: "no leader, and the lease is not available yet: " +
 		v.Lease.AcquireDetail, Wake: shortInterval}
 	if in := v.Lease.AcquirableIn; in > 0 {
 		d.Wake = in
@@ -120,10 +120,11 @@ func honorRelease(v View, c Config) (Decision, bool) {
 		} else {
 			d.Wake = min(d.Wake, max(maxPeerAge-v.Lease.VersionAge, shortInterval))
 		}
-		d.Detail = fmt.Sprintf("the lease was released for %s, which has %v to take it", n.Target, round(left))
+		d.Detail = fmt.Sprintf("waiting for the switchover candidate %s to acquire the lease (%v left)", n.Target, round(left))
 		return d, true
 	case n.End.LSN > v.Server.Branch.End.LSN:
-		d.Detail = fmt.Sprintf("the last leader's WAL ends at %v, this node's at %v: a member that has it all has %v to take the lease", n.End, v.Server.Branch.End, round(left))
+		d.Detail = fmt.Sprintf("waiting for a member that has all of the previous leader's WAL (it ends at %v, the "+
+			"local WAL at %v; %v left)", n.End, v.Server.Branch.End, round(left))
 		d.Wake = min(d.Wake, shortInterval)
 		return d, true
 	}
@@ -134,9 +135,9 @@ func honorRelease(v View, c Config) (Decision, bool) {
 // overrule set, the request wins regardless of WAL positions.
 func leaderRace(v View, c Config, overrule bool) Decision {
 	if !peersFresh(v) {
-		d := Decision{Reason: ReasonNoLeader, Detail: "nobody leads: asking the members", PollPeers: true, Wake: time.Second}
+		d := Decision{Reason: ReasonNoLeader, Detail: "no leader; polling the other members", PollPeers: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
-			d = requestVotes(v, "nobody leads") // votes are still missing
+			d = requestVotes(v) // votes are still missing
 			d.PollPeers = true
 		}
 		return d
@@ -144,7 +145,7 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 	all, r, mine := Promotable(v, c), v.Cluster.Failover, v.Server.Branch.End
 	if i := slices.IndexFunc(all, positionPending(v, c)); i >= 0 && !overrule {
 		return Decision{Reason: ReasonNoLeader, Detail: fmt.Sprintf(
-			"nobody leads: %s is finding out where its WAL ends", all[i].Name), PollPeers: true, Wake: positionTimeout / 50}
+			"no leader; waiting for %s to report its WAL position", all[i].Name), PollPeers: true, Wake: positionTimeout / 50}
 	}
 	lost := func(to Candidate, why string) Decision {
 		// Check again soon: the positions were read at different times, and the other member may not act.
@@ -152,28 +153,28 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 	}
 	if p := named(all, r.Candidate); p.Eligible && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
 		(requestOverrules(v, c) || p.End.LSN >= mine.LSN) {
-		return lost(p, fmt.Sprintf("a request names %s, which is healthy", p.Name))
+		return lost(p, fmt.Sprintf("%s is the requested candidate and is healthy", p.Name))
 	}
 	me := thisNode(v)
 	for _, p := range all {
 		switch {
 		case p.Patroni && p.Reachable && p.Running && !p.InRecovery:
 			// As in Patroni, do not promote while a Patroni primary has not yet noticed that it lost the leader key.
-			return lost(p, fmt.Sprintf("another member is to lead: %s (a Patroni member) still runs as primary",
+			return lost(p, fmt.Sprintf("not promoting because %s (a Patroni member) is still running as primary",
 				p.Name))
 		case !p.Eligible, overrule, compareCandidates(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= mine.LSN,
 			lacksQuorum(v, c, p.Peer):
 		case p.Patroni && (p.End == mine || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
 			// A Patroni member defers to any member with more WAL, on any branch, so do not wait for it indefinitely.
 		default:
-			return lost(p, "another member is to lead: "+describePreference(p.Peer, me, "this node"))
+			return lost(p, "another member is a better candidate: "+describePreference(p.Peer, me, "this node"))
 		}
 	}
 	if why := whyNoQuorum(v, c); why != "" && !overrule {
-		return Decision{Reason: ReasonNotEligible, Detail: "nobody leads, and this node cannot: " + why, PollPeers: true,
+		return Decision{Reason: ReasonNotEligible, Detail: "no leader, and this node cannot be promoted: " + why, PollPeers: true,
 			Wake: shortInterval / 2} // a response may have been too old
 	}
-	return acquire(v, fmt.Sprintf("this node is the best of %d candidates that answer, at %v", 1+reachablePeers(v), mine))
+	return acquire(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRank(v), mine))
 }
 
 // positionPending returns a predicate for members that have data and are about to know the end of their WAL. Without
@@ -201,6 +202,14 @@ func thisNode(v View) Peer {
 		Replayed: s.Replayed, InRecovery: s.Process == ProcessRunning || !s.WasPrimary}
 }
 
+// describeRank describes the winner of the leader race.
+func describeRank(v View) string {
+	if n := reachablePeers(v); n > 0 {
+		return fmt.Sprintf("the best candidate among %d reachable members", n+1)
+	}
+	return "the only reachable member"
+}
+
 func reachablePeers(v View) int {
 	n := 0
 	for _, p := range v.Peers {
@@ -213,7 +222,7 @@ func reachablePeers(v View) int {
 
 func acquire(v View, why string) Decision {
 	if v.Lease.NeedVotes {
-		return requestVotes(v, why)
+		return requestVotes(v)
 	}
 	r := v.Cluster.Failover
 	t := Acquire{}

@@ -45,7 +45,7 @@ func refuseBusy(v View, d Decision) Decision {
 	if r := v.Reinit; r != nil && r.Force && !r.CloneStarted && !v.Lease.Open {
 		switch v.Task.Kind {
 		case TaskClone, TaskRewind, TaskFindWALEnd, TaskStartReplica, TaskRestart:
-			d.Actions = append(d.Actions, Cancel{Why: "an operator asked to make this replica anew"})
+			d.Actions = append(d.Actions, Cancel{Why: "reinitialization was requested"})
 		}
 	}
 	return d
@@ -56,11 +56,11 @@ func restartRequested(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Reinit != nil:
 		return refuse(RequestRestart, string(RequestReinit)+textInProgress,
-			"a restart was asked for while this replica is made anew"), true
+			"restart refused: this replica is being reinitialized"), true
 	case unmetCondition(v, *v.Restart) != "":
-		return refuse(RequestRestart, textUnmet, "a restart was asked for: "+unmetCondition(v, *v.Restart)), true
+		return refuse(RequestRestart, textUnmet, "restart refused: "+unmetCondition(v, *v.Restart)), true
 	}
-	return restart(v, c, Restart{}, "an operator asked for a restart")
+	return restart(v, c, Restart{}, "a restart was requested")
 }
 
 // restart starts a restart of PostgreSQL, or refuses it.
@@ -91,9 +91,9 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	case s.Incomplete != "":
 		return no("%s", incompleteDetail(v))
 	case s.Process == ProcessForeign:
-		return no("the postmaster is not this node's guard's child")
+		return no("PostgreSQL was started outside pgregent")
 	case s.Process != ProcessRunning:
-		return no("PostgreSQL does not run")
+		return no("PostgreSQL is not running")
 	case !primary && v.Lease.Open && !c.Dynamic.StandbyCluster:
 		return refuse(request, string(TaskPromote)+textInProgress, why+", but this node is about to be promoted"), true
 	case !primary:
@@ -103,9 +103,9 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 		d.Actions = []Action{a}
 		return d, true
 	case !v.Lease.Open || v.Lease.Verdict != VerdictMine || s.Role == RoleReplica:
-		return no("PostgreSQL runs as primary without the lease, and a primary starts only under one")
+		return no("PostgreSQL is running as primary without the lease and could not be started again")
 	case v.Lease.Remaining <= 2*v.Self.FenceHeadStart && !c.Dynamic.Pause:
-		d.Detail, d.Wake = why+": waiting for a renewal, too little of the lease is left", shortInterval
+		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", shortInterval
 		return d, true
 	}
 	a.Primary = true
@@ -122,11 +122,11 @@ func startWhilePaused(v View, why string) (Decision, bool) {
 	}
 	leader := v.Cluster.Leader.Name
 	if v.Server.Data != DataReady || leader == "" || leader == v.Self.Name || v.Lease.Open {
-		detail := "PostgreSQL does not run, and no other member leads that it could follow"
+		detail := "PostgreSQL is not running, and there is no leader for it to follow"
 		return refuse(RequestRestart, textNotRestart+": "+detail, why+", but "+detail), true
 	}
 	return Decision{Reason: ReasonRestartRequested,
-		Detail: "in pause: " + why + ", and PostgreSQL does not run: it is started", Actions: []Action{StartWhilePaused{}},
+		Detail: "the cluster is paused; " + why + "; starting PostgreSQL", Actions: []Action{StartWhilePaused{}},
 		Wake: shortInterval}, true
 }
 
@@ -140,13 +140,14 @@ func unmetCondition(v View, r RestartRequest) string {
 	}
 	switch {
 	case r.Role != "" && r.Role != role:
-		return fmt.Sprintf("only as %s, and this is a %s", r.Role, role)
+		return fmt.Sprintf("the request applies to role %s, but this node's role is %s", r.Role, role)
 	case r.BelowVersion != 0 && s.Version == 0:
-		return "only of an older version, and the server does not tell its version"
+		return "the request applies to older PostgreSQL versions, but the server's version is unknown"
 	case r.BelowVersion != 0 && s.Version >= r.BelowVersion:
-		return fmt.Sprintf("only below version %d, and this is %d", r.BelowVersion, s.Version)
+		return fmt.Sprintf("the request applies to PostgreSQL versions below %d, but the server's version is %d",
+			r.BelowVersion, s.Version)
 	case r.Pending && !s.PendingRestart:
-		return "only when a parameter waits for it, and none does"
+		return "the request applies only if a restart is pending, and none is"
 	}
 	return ""
 }
@@ -166,12 +167,12 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 	late := -r.In
 	switch {
 	case r.AlreadyRestarted:
-		return forget("PostgreSQL was started anew since it was scheduled")
+		return forget("PostgreSQL has been restarted since the restart was scheduled")
 	case r.In > 0:
 		d.Wake = shorter(d.Wake, r.In)
 		return d
 	case late > time.Duration(staleAfterLoops*float64(c.Dynamic.LoopWait)):
-		return forget(fmt.Sprintf("it was due %v ago and is stale", late.Round(time.Second)))
+		return forget(fmt.Sprintf("it is %v overdue", late.Round(time.Second)))
 	case unmetCondition(v, *r) != "":
 		return forget(textUnmet + ": " + unmetCondition(v, *r))
 	}
@@ -184,26 +185,27 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 // needed.
 func reinitRequested(v View, c Config) (Decision, bool) {
 	name := v.Cluster.Leader.Name
-	why := "an operator asked to make this replica anew"
+	why := "reinitialization was requested"
 	primary := v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary && v.Server.Process == ProcessRunning
 	switch {
 	case v.Lease.Open || name == v.Self.Name:
-		return refuse(RequestReinit, textLeader, why+", but this node leads"), true
+		return refuse(RequestReinit, textLeader, why+", but this node is the leader"), true
 	case name == "" || v.Lease.mayAcquire():
-		return refuse(RequestReinit, textNoLeader, why+", but nobody leads"), true
+		return refuse(RequestReinit, textNoLeader, why+", but the cluster has no leader"), true
 	case primary:
-		return refuse(RequestReinit, "PostgreSQL runs as primary, can not reinitialize",
-			why+", but PostgreSQL runs as primary"), true
+		return refuse(RequestReinit, "PostgreSQL is running as primary, can not reinitialize",
+			why+", but PostgreSQL is running as primary"), true
 	case v.Server.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardUnresponsive, Detail: why + ": the guard does not answer", Wake: shortInterval}, true
+		return Decision{Reason: ReasonGuardUnresponsive, Detail: why + ", but the guard process is not responding",
+			Wake: shortInterval}, true
 	case v.Server.Process == ProcessNone:
 		return cloning(v, c, name, why, v.Reinit.FromLeader), true
 	}
 	d := Decision{Reason: ReasonReinit, Detail: why, Wake: shortInterval}
 	if ok, reason := leaderTimelineKnown(v, name); !ok {
-		d.Probe, d.Detail = name, why+"; "+name+": "+reason
+		d.Probe, d.Detail = name, why+"; "+reason
 		return d, true
 	}
-	d.Detail += ": PostgreSQL is stopped first"
+	d.Detail += "; stopping PostgreSQL first"
 	return attempt(v, TaskStop, d, Stop{}), true
 }

@@ -9,19 +9,20 @@ func dcsOutage(v View, c Config) Decision {
 	d := Decision{Reason: ReasonDCSUnreachable, Wake: dcsRetryInterval}
 	switch {
 	case !v.Store.Known:
-		d.Detail = "the store has not answered since this process started: waiting for it"
+		d.Detail = "the DCS has been unreachable since the agent started"
 		return d
 	case v.Lease.Open:
 		left := v.Lease.Remaining - v.Self.FenceHeadStart
-		d.Detail = fmt.Sprintf("the store has been silent for %v: still leading for %v", round(v.Store.SinceRead),
+		d.Detail = fmt.Sprintf("the DCS has been unreachable for %v; this node remains the leader for another %v",
+			round(v.Store.SinceRead),
 			round(left))
 		d.Wake = min(dcsRetryInterval, max(left, 0)/3)
 		return d
 	}
-	d.Detail = fmt.Sprintf("the store has been silent for %v", round(v.Store.SinceRead))
+	d.Detail = fmt.Sprintf("the DCS has been unreachable for %v", round(v.Store.SinceRead))
 	startable := v.Server.Data == DataReady && v.Server.Incomplete == ""
 	if v.Server.Process == ProcessNone && startable && v.LastTask.Kind == TaskFence && !c.Dynamic.Pause {
-		d.Detail += ": starting read-only, without an upstream"
+		d.Detail += "; starting PostgreSQL read-only, without an upstream"
 		return attempt(v, TaskStartReplica, d, StartReplica{})
 	}
 	return d

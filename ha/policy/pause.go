@@ -12,7 +12,7 @@ func paused(v View, c Config) Decision {
 	switch {
 	case v.Lease.Open && v.Lease.Verdict == VerdictMine && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
 		d := standbyLeader(v, c)
-		d.Detail = "in pause: " + d.Detail
+		d.Detail = "the cluster is paused; " + d.Detail
 		if d.Reason == ReasonDiverged || d.Reason == ReasonWALMissing {
 			d.Actions = nil
 		}
@@ -22,31 +22,32 @@ func paused(v View, c Config) Decision {
 	case v.Server.StartPending && v.Server.Process == ProcessNone && v.Cluster.Leader.Name != "" &&
 		v.Cluster.Leader.Name != v.Self.Name:
 		d := follower(v, c)
-		d.Detail = "in pause, as an operator asked for it: " + d.Detail
+		d.Detail = "starting PostgreSQL on request while the cluster is paused; " + d.Detail
 		return d
 	case v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone && v.Cluster.Leader.Name != "" &&
 		v.Cluster.Leader.Name != v.Self.Name,
 		v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind:
 		d := follower(v, c)
-		d.Detail = "in pause, after a switchover: " + d.Detail
+		d.Detail = "completing a switchover while the cluster is paused; " + d.Detail
 		return d
 	case mayResume(v) && v.Cluster.Leader.Name == "" && v.Server.Process == ProcessNone:
 		d := noLeader(v, c)
-		d.Detail = "in pause, after a switchover: " + d.Detail
+		d.Detail = "completing a switchover while the cluster is paused; " + d.Detail
 		return d
 	case namesThisNode(v) && v.Cluster.Leader.Name == "" && v.Lease.mayAcquire():
 		if last := awaitedLeader(v, c); missingBytes(v) > 0 && last != "" && !requestOverrules(v, c) {
 			return awaitLastLeader(v, last)
 		}
 		if why := whySelfIneligible(v, c, missingBytes(v) == 0 || requestOverrules(v, c)); why != "" {
-			return stayOut(v, ReasonNotEligible, "in pause: a request names this node, but it cannot lead: "+why)
+			return stayOut(v, ReasonNotEligible, "the cluster is paused, and this node is the requested candidate "+
+				"but cannot be promoted: "+why)
 		}
-		return acquire(v, "in pause: a request names this node")
+		return acquire(v, "this node is the requested candidate in a paused cluster")
 	}
 	if v.Server.Role == RoleReplica && v.Server.Process == ProcessRunning && v.Cluster.Leader.Name != "" &&
 		v.Cluster.Leader.Name != v.Self.Name {
 		d := following(v, c, v.Cluster.Leader.Name)
-		d.Detail = "in pause: " + d.Detail
+		d.Detail = "the cluster is paused; " + d.Detail
 		if d.Reason == ReasonDiverged {
 			d.Actions = nil
 		}
@@ -58,14 +59,15 @@ func paused(v View, c Config) Decision {
 	} else if v.Server.Process == ProcessNone {
 		what = "stopped"
 	}
-	return Decision{Reason: ReasonPaused, Detail: fmt.Sprintf("in pause: PostgreSQL is left as it is (%s)", what)}
+	return Decision{Reason: ReasonPaused, Detail: fmt.Sprintf("the cluster is paused; PostgreSQL is not managed (%s)", what)}
 }
 
 // pausedLeader keeps the lease while the cluster is paused. It releases the lease if PostgreSQL is no longer the
 // primary or pre_promote refused the promotion, so that a request can name another member. A promotion that failed for
 // another reason is retried. The lease is not released while a server runs whose promotion the guard has authorized.
 func pausedLeader(v View, c Config) Decision {
-	d := Decision{Reason: ReasonPausedLeader, Detail: fmt.Sprintf("in pause: leader of epoch %d", v.Lease.Epoch)}
+	d := Decision{Reason: ReasonPausedLeader, Detail: fmt.Sprintf("the cluster is paused; this node is the leader (epoch %d)",
+		v.Lease.Epoch)}
 	switch {
 	case v.Server.Role == RolePrimary:
 		if s, ok := switchover(v, c); ok {
@@ -73,18 +75,19 @@ func pausedLeader(v View, c Config) Decision {
 		}
 	case v.Server.Process == ProcessRunning && v.Server.Role == RoleReplica && v.Server.Upstream == "?" &&
 		v.Lease.Metadata.Promotion.ID == "":
-		d.Detail += ", which follows no other cluster any more: it is promoted after the pause"
+		d.Detail += " and will be promoted when the cluster is resumed, because standby_cluster was removed"
 	case v.Server.Process == ProcessRunning && v.Server.Role == RoleReplica &&
 		(v.LastTask.Kind != TaskPromote || v.LastTask.Failed != ""):
 		return promoting(v, c)
 	case v.Server.Process == ProcessForeign && v.Server.Role == RoleReplica:
-		d.Reason, d.Detail = ReasonReleasing, "in pause: a replica that this node did not start runs, so the lease is given back"
+		d.Reason, d.Detail = ReasonReleasing, "the cluster is paused; releasing the lease because PostgreSQL was "+
+			"started as a replica outside pgregent"
 		d.Actions = []Action{Release{}}
 		return d
 	case v.Server.Process == ProcessNone && (v.Server.StartPending || stoppedBySwitchover(v)):
 		return leader(v, c)
 	case v.Server.Process == ProcessNone:
-		d.Reason, d.Detail = ReasonReleasing, "in pause: PostgreSQL does not run, so the lease is given back"
+		d.Reason, d.Detail = ReasonReleasing, "the cluster is paused; releasing the lease because PostgreSQL is not running"
 		d.Actions = []Action{Release{}}
 		return d
 	}

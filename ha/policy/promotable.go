@@ -42,7 +42,7 @@ func Promotable(v View, c Config) []Candidate {
 		switch p := &all[i]; {
 		case !p.Eligible:
 		case runsPrimary(v) && !p.Connected:
-			p.Why = "it does not stream from the leader"
+			p.Why = "it is not streaming from the leader"
 		case i > 0:
 			p.Why = describePreference(all[0].Peer, p.Peer, "it")
 		}
@@ -78,30 +78,30 @@ func runsPrimary(v View) bool {
 // seconds. Only a running replica can replace a running primary. If no primary is running, a member whose server is
 // down also qualifies, and is started first.
 func whyIneligible(v View, c Config, p Peer) (why string, soon bool) {
-	planned, says := runsPrimary(v), ""
+	planned, detail := runsPrimary(v), ""
 	if p.Detail != "" {
-		says = ": " + p.Detail
+		detail = " (" + p.Detail + ")"
 	}
 	switch {
 	case !p.Polled || !p.Reachable:
-		return "it does not answer" + says, false
+		return "it is unreachable" + detail, false
 	case p.Tags.NoFailover():
 		return "it is tagged nofailover", false
 	// If this node is also degraded, WAL positions decide as usual.
 	case p.Ineligible && !(v.Self.StepDown != "" && !v.Lease.Open && withinYieldPeriod(v, c)):
-		return "it says that it must not lead" + says, false
+		return "it reports itself as ineligible" + detail, false
 	case !p.Running && (planned || p.Patroni):
-		return "its PostgreSQL does not answer", false
+		return "its PostgreSQL is not responding", false
 	case !p.InRecovery && planned:
 		return "its PostgreSQL is not a replica", false
 	case !p.Patroni && p.StoreAge > c.Dynamic.TTL:
-		return fmt.Sprintf("it has not heard from the store for %v", round(p.StoreAge)), true
+		return fmt.Sprintf("it has not reached the DCS for %v", round(p.StoreAge)), true
 	case p.End.LSN == 0:
-		return "its position is not known", true
+		return "its WAL position is unknown", true
 	}
 	mine, r := v.Server.Branch.End.Timeline, v.Cluster.Failover
 	if v.Server.Role == RolePrimary && p.End.Timeline != 0 && mine != 0 && p.End.Timeline != mine {
-		return fmt.Sprintf("it is on timeline %d, not on %d", p.End.Timeline, mine), true
+		return fmt.Sprintf("it is on timeline %d, but the leader is on timeline %d", p.End.Timeline, mine), true
 	}
 	if why := v.Failsafe.whyNoVote(p.Name, p.VoterStateLost); why != "" {
 		return why, false
@@ -115,14 +115,14 @@ func whyIneligible(v View, c Config, p Peer) (why string, soon bool) {
 	// A switchover, or a failover that was requested before the leader was lost, must not lose commits.
 	accepted := asked && r.Leader == "" && (planned || requestOverrules(v, c))
 	if p.RolledBack && !accepted {
-		return "it has lost WAL that it had flushed, and has not received it again", true
+		return "it has lost WAL that it had flushed and has not caught up yet", true
 	}
 	if why := whyAsync(v, c, p.Name, p.End.LSN); why != "" && !accepted {
 		return why, false
 	}
 	if lack := missingBytesAt(v, p.End.LSN); lack > 0 && missingBytes(v) == 0 && !asked {
 		// This holds on any timeline, and that member waits as well.
-		return fmt.Sprintf("it lacks %d bytes of the last leader's WAL, which this node has", lack), false
+		return fmt.Sprintf("it lacks %d bytes of the previous leader's WAL, which this node has", lack), false
 	}
 	if lag := lagBehind(v, p.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
 		return fmt.Sprintf("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag,
@@ -168,16 +168,22 @@ func describePreference(a, b Peer, called string) string {
 	samePriority := a.Tags.FailoverPriority() == b.Tags.FailoverPriority()
 	switch {
 	case a.Connected && !b.Connected:
-		return fmt.Sprintf("%s streams from the leader, and %s does not", a.Name, called)
+		return fmt.Sprintf("%s is streaming from the leader, and %s is not", a.Name, called)
 	case a.End == b.End && a.Running && !b.Running:
-		return fmt.Sprintf("%s is as far (%v) and its PostgreSQL runs", a.Name, a.End)
+		return fmt.Sprintf("%s has the same WAL position (%v), and its PostgreSQL is running", a.Name, a.End)
 	case (a.End == b.End || b.Connected) && samePriority && a.Replayed > b.Replayed:
 		return fmt.Sprintf("%s has replayed more WAL (%v) than %s (%v)", a.Name, a.Replayed, called, b.Replayed)
 	case a.End == b.End && samePriority && a.InRecovery == b.InRecovery:
-		return fmt.Sprintf("%s is as far (%v), and the first by name", a.Name, a.End)
+		return fmt.Sprintf("%s has the same WAL position (%v), and its name sorts first", a.Name, a.End)
 	}
-	return fmt.Sprintf("%s is at %v with priority %d, %s at %v with priority %d",
-		a.Name, a.End, a.Tags.FailoverPriority(), called, b.End, b.Tags.FailoverPriority())
+	priorityA, priorityB := a.Tags.FailoverPriority(), b.Tags.FailoverPriority()
+	switch {
+	case priorityA > priorityB && (a.End == b.End || b.Connected):
+		return fmt.Sprintf("%s has a higher failover priority (%d) than %s (%d)", a.Name, priorityA, called, priorityB)
+	case a.End.Compare(b.End) > 0:
+		return fmt.Sprintf("%s has more WAL (%v) than %s (%v)", a.Name, a.End, called, b.End)
+	}
+	return fmt.Sprintf("%s has the same WAL position (%v) and was a primary", a.Name, a.End)
 }
 
 // describeRejections lists why each of the other members is not promoted.
@@ -213,13 +219,13 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 	case v.Self.Tags.NoFailover() && !asked:
 		return "it is tagged nofailover"
 	case s.Data != DataReady:
-		return "its data directory is empty or cannot be used"
+		return "its data directory is empty or unusable"
 	case s.Process == ProcessRunning && !s.Responsive:
-		return "its PostgreSQL does not answer"
+		return "its PostgreSQL is not responding"
 	case s.Process != ProcessRunning && s.Process != ProcessNone:
-		return "its PostgreSQL does not run under the guard"
+		return "its PostgreSQL is not running under pgregent's guard process"
 	case s.Branch.End.LSN == 0:
-		return "where its WAL ends is not known"
+		return "its WAL position is unknown"
 	}
 	if why := v.Failsafe.whyNoVote(v.Self.Name, v.Failsafe.VoterStateLost); why != "" {
 		return why

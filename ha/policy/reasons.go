@@ -76,65 +76,116 @@ type Explanation struct {
 // Explain returns a description of every Reason, in the order of the constants.
 func Explain() []Explanation {
 	return []Explanation{
-		{ReasonLeader, "This node holds the lease, its key leader, and its PostgreSQL answers as primary. It renews, and has nothing else to do."},
-		{ReasonStandbyLeader, "This cluster follows another one, and this node holds the lease: its PostgreSQL is a replica of the primary outside, and the other members follow it. Where WAL comes from the archive alone, or the other cluster does not answer, it stays readable and waits."},
-		{ReasonFollower, "Another member leads, and this node's PostgreSQL streams from where it should. Nothing is done."},
-		{ReasonBusy, "A long action is running. It is left to run; a leader goes on renewing meanwhile."},
-		{ReasonPromoting, "This node has just taken the lease and its PostgreSQL is a replica. It is promoted once enough of the lease is left; after three failures the lease goes back."},
-		{ReasonPromoteTimeout, "The promotion has made no replay progress for a ttl (at least 10 seconds, at most primary_start_timeout). If another member can take over, PostgreSQL is stopped and the lease is released. Otherwise that happens after primary_start_timeout."},
-		{ReasonRestarting, "This node leads and its PostgreSQL is down. It is started again in place: as primary when the directory is certainly the cluster's last primary, else as a replica to be promoted."},
-		{ReasonStarting, "PostgreSQL runs and is starting up or recovering. It is waited for; on the leader up to primary_start_timeout."},
-		{ReasonStartTimeout, "The leader's PostgreSQL has been down or silent for longer than primary_start_timeout. If another member can lead, the lease is given up; if none can, it goes on."},
-		{ReasonStartFailed, "This node leads, and its PostgreSQL does not start for a reason that does not pass by itself. The lease is given back at once if another member can lead; if none can, starting it is tried again after growing pauses."},
-		{ReasonUnresponsive, "PostgreSQL is running but rejects the agent's login or, on a replica, does not respond. A replica is left alone and reported. A leader keeps the lease for up to primary_start_timeout."},
-		{ReasonIneligibleLeader, "This node must not lead, because it does not support a setting that changes safety, or is to leave that to others, because its disk is full. A leader hands over as soon as another member can."},
-		{ReasonSwitchover, "The key failover holds a request and this node leads. The members are asked, the target is chosen, and PostgreSQL is checkpointed and stopped for it."},
-		{ReasonScheduled, "A switchover is scheduled and not due yet."},
-		{ReasonRequestRefused, "A request, in the key failover or to this node, cannot be carried out. It is cleared; the detail says why."},
-		{ReasonReleasing, "The epoch is closed and nothing of it runs. The lease is given back with the proof, and to the target if there is one."},
-		{ReasonOrphanKey, "The key leader is bound to this node's session while the lease is not this node's: a late write landed. It is deleted at its version."},
-		{ReasonLeaseLost, "The lease record, or the key leader, is another's although this node's epoch is open. PostgreSQL is fenced and the epoch closed."},
-		{ReasonLeaseUnclear, "An epoch is open, but the store was not read since. Nothing is done before it is."},
-		{ReasonDeadline, "The lease could not be renewed, and what is left of it is what the fence needs. PostgreSQL is fenced before a taker may act."},
-		{ReasonNoLease, "PostgreSQL runs as primary and this node has no open epoch. It is fenced."},
-		{ReasonOrphans, "The postmaster is gone and some of its processes are not. They can still acknowledge a write, so they are killed before anything else happens; a leader then starts PostgreSQL again in place."},
-		{ReasonFencing, "The fence is under way: fast shutdown, then immediate, then SIGKILL, until nothing is left."},
-		{ReasonDataLost, "The leader's data directory is empty or unusable. The lease goes back; nothing is created in its place."},
-		{ReasonDataProblem, "The data directory, or the key initialize, cannot be used as it is. Nothing is changed; the detail says what to do."},
-		{ReasonDataIncomplete, "A tablespace or another linked part of the data directory is unavailable, here or on the member to copy from. Nothing is started, promoted or copied until it is back."},
-		{ReasonForeignData, "The data directory belongs to another cluster. It is not started, joined or deleted."},
-		{ReasonForeignServer, "A postmaster that the guard did not start runs in the data directory. It is stopped, and PostgreSQL is started again under the guard."},
-		{ReasonGuardUnresponsive, "The guard does not answer, so what runs is not known. Nothing is started."},
-		{ReasonRepointing, "Another member leads now. This replica follows it as soon as it is a primary and the two histories were compared."},
-		{ReasonNotStreaming, "This replica is configured for the leader and receives nothing. The leader's history is compared, in case the WAL has diverged."},
-		{ReasonRevoking, "The leader's machine answers nothing. Its synchronous standbys agree on that, stop receiving from it, so that it cannot acknowledge a commit any more, and replace it without waiting for its lease. If it answers meanwhile they follow it again."},
-		{ReasonWALMissing, "The WAL that this replica needs next is removed from its leader, and does not come from an archive. It is copied anew while a leader is there that can be copied; the old data is kept aside. In pause that waits."},
-		{ReasonDiverged, "The local WAL has left the leader's history. PostgreSQL is stopped, what would be lost is set aside, and pg_rewind runs; where that cannot help a new copy is made."},
-		{ReasonRejoining, "PostgreSQL is stopped and another member leads. The end of the local WAL is measured and compared before it starts."},
-		{ReasonCloning, "The data directory must be made anew from the leader, which has to answer first. What is there is renamed aside."},
-		{ReasonRestartRequested, "An operator asked for a restart of PostgreSQL, now or at a time that has come, and its conditions are satisfied. It is stopped in order and started again as what it was; a primary keeps its epoch, its lease and its timeline."},
-		{ReasonReinit, "An operator asked to make this replica anew. Once the leader has answered, PostgreSQL is stopped and a new copy is made; the old data is kept aside."},
-		{ReasonParameters, "The replay of this standby is paused because a parameter is lower than on the primary. PostgreSQL is restarted with the value that pg_control demands."},
-		{ReasonSlots, "Logical replication slots of the leader are missing on this replica. Before PostgreSQL 17 they are copied as files, which takes a restart; the replicas do it one after the other, and never in pause."},
-		{ReasonNoLeader, "Nobody leads. Positions are measured and the members asked."},
-		{ReasonWaitLease, "Nobody leads, but the last holder's lease has not run out on this node's clock. It may still be serving."},
-		{ReasonWaitTarget, "The lease was released for another member, or the last leader's WAL ends beyond this node's. Who has all of it may lead, the last leader included."},
-		{ReasonNotEligible, "This node must not lead; the detail says why."},
-		{ReasonRestored, "The data directory holds a backup that was restored, and only an operator can say whether the cluster is to go on with it. The detail says how."},
+		{ReasonLeader, "This node holds the lease and the leader key, and PostgreSQL is running as primary. The " +
+			"agent renews the lease."},
+		{ReasonStandbyLeader, "This node holds the lease in a standby cluster. PostgreSQL replicates from the remote " +
+			"cluster, and the other members replicate from this node. It stays readable if the remote cluster is unreachable."},
+		{ReasonFollower, "Another member is the leader, and PostgreSQL is streaming from its upstream. No action is needed."},
+		{ReasonBusy, "A long-running task, such as a start or a clone, is in progress. A leader keeps renewing its " +
+			"lease meanwhile."},
+		{ReasonPromoting, "This node has acquired the lease and is promoting PostgreSQL. After three failed " +
+			"attempts, it releases the lease."},
+		{ReasonPromoteTimeout, "The promotion has made no replay progress for one ttl (at least 10 seconds, at most " +
+			"primary_start_timeout). If another member can take over, the agent stops PostgreSQL and releases the " +
+			"lease. Otherwise it waits for primary_start_timeout first."},
+		{ReasonRestarting, "This node is the leader, and PostgreSQL is down. The agent starts it as primary if the " +
+			"data directory is known to be that of the last primary. Otherwise it starts it as a replica and promotes it."},
+		{ReasonStarting, "PostgreSQL is starting up or recovering. The agent waits; on the leader, for at most " +
+			"primary_start_timeout."},
+		{ReasonStartTimeout, "The leader's PostgreSQL has been down or unresponsive for longer than " +
+			"primary_start_timeout. The leader releases the lease if another member can be promoted, and keeps " +
+			"waiting otherwise."},
+		{ReasonStartFailed, "The leader's PostgreSQL fails to start with a persistent error. The leader releases the " +
+			"lease immediately if another member can be promoted, and retries with backoff otherwise."},
+		{ReasonUnresponsive, "PostgreSQL is running but rejects the agent's login or, on a replica, does not " +
+			"respond. On a replica, the agent only reports this. A leader keeps the lease for up to primary_start_timeout."},
+		{ReasonIneligibleLeader, "This node should not be the leader, for example because its disk is full or it " +
+			"does not support a safety-related setting. It switches over as soon as another member can be promoted."},
+		{ReasonSwitchover, "The failover key holds a request, and this node is the leader. It polls the members, " +
+			"chooses the candidate, runs a checkpoint and shuts down PostgreSQL."},
+		{ReasonScheduled, "A switchover is scheduled and is not due yet."},
+		{ReasonRequestRefused, "A switchover, failover, restart or reinitialize request cannot be carried out and is " +
+			"cleared. The detail gives the cause."},
+		{ReasonReleasing, "This node no longer runs a primary. It releases the lease, and names the candidate if " +
+			"this is a switchover."},
+		{ReasonOrphanKey, "A delayed write created the leader key for this node, which does not hold the lease. The " +
+			"agent deletes the key."},
+		{ReasonLeaseLost, "This node was the leader, but the lease record or the leader key is no longer its own. " +
+			"The agent fences PostgreSQL."},
+		{ReasonLeaseUnclear, "This node has acquired the lease but has not read the DCS since. It waits for the next read."},
+		{ReasonDeadline, "The lease could not be renewed and is about to expire. The agent fences PostgreSQL before " +
+			"another member can acquire the lease."},
+		{ReasonNoLease, "PostgreSQL is running as primary, but this node does not hold the lease. The agent fences it."},
+		{ReasonOrphans, "The postmaster has exited, but some of its backends are still running. They could " +
+			"acknowledge commits, so they are killed first. A leader then restarts PostgreSQL."},
+		{ReasonFencing, "Fencing is in progress. It escalates from a fast shutdown to an immediate shutdown to " +
+			"SIGKILL, until no process is left."},
+		{ReasonDataLost, "The leader's data directory is empty or unusable. The leader releases the lease and does " +
+			"not create a new database."},
+		{ReasonDataProblem, "The data directory or the initialize key is unusable. The agent changes nothing. The " +
+			"detail gives the cause."},
+		{ReasonDataIncomplete, "A tablespace or another linked part of the data directory is unavailable, on this " +
+			"node or on the member to copy from. The agent does not start, promote or clone until it is available again."},
+		{ReasonForeignData, "The data directory belongs to another cluster. The agent does not start or delete it."},
+		{ReasonForeignServer, "PostgreSQL was started outside pgregent. The agent stops it and starts it again under the guard."},
+		{ReasonGuardUnresponsive, "The guard process is not responding, so the state of PostgreSQL is unknown. The " +
+			"agent starts nothing."},
+		{ReasonRepointing, "The leader has changed. This replica follows the new leader after its promotion, once " +
+			"their timeline histories have been compared."},
+		{ReasonNotStreaming, "This replica is configured to follow the leader but is not streaming. The agent " +
+			"compares the timeline histories to detect diverged WAL."},
+		{ReasonRevoking, "The leader's host is unreachable. Its synchronous standbys disconnect from it, so that it " +
+			"cannot acknowledge commits, and fail over without waiting for the lease to expire. They reconnect if " +
+			"the leader responds first."},
+		{ReasonWALMissing, "This replica needs WAL that is available neither from the leader nor from the archive. " +
+			"The agent reinitializes it from the leader, unless the cluster is paused. The old data directory is preserved."},
+		{ReasonDiverged, "The local WAL has diverged from the leader's. The agent stops PostgreSQL, preserves the " +
+			"diverged WAL and runs pg_rewind. If pg_rewind cannot be used, it reinitializes the member."},
+		{ReasonRejoining, "PostgreSQL is stopped, and another member is the leader. The agent compares the local WAL " +
+			"with the leader's before it starts PostgreSQL as a replica."},
+		{ReasonCloning, "The data directory is being cloned, which starts once the leader responds. Existing data is " +
+			"preserved under another name."},
+		{ReasonRestartRequested, "An immediate or scheduled restart is due, and its conditions are satisfied. The " +
+			"agent performs a fast shutdown and starts PostgreSQL in the same role. A primary keeps its lease and its timeline."},
+		{ReasonReinit, "An operator requested reinitialization of this replica. Once the leader responds, the agent " +
+			"stops PostgreSQL and clones the data directory. The old one is preserved."},
+		{ReasonParameters, "PostgreSQL paused replay because a parameter is lower than on the primary. The agent " +
+			"restarts it with the value from pg_control."},
+		{ReasonSlots, "This replica lacks logical replication slots that the leader has. Before PostgreSQL 17, " +
+			"copying them requires a restart. Replicas restart one at a time, and not while the cluster is paused."},
+		{ReasonNoLeader, "The cluster has no leader. The agent determines the local WAL position and polls the other members."},
+		{ReasonWaitLease, "The cluster has no leader, but this node cannot acquire the lease yet. Usually it has not " +
+			"expired, so the previous leader may still accept writes."},
+		{ReasonWaitTarget, "The lease was released to another member, or this node lacks some of the previous " +
+			"leader's WAL. This node waits for a member that has all of it, which may be the previous leader."},
+		{ReasonNotEligible, "This node cannot be promoted. The detail gives the cause."},
+		{ReasonRestored, "The data directory holds a restored backup. An operator must decide whether the cluster " +
+			"continues from it. The detail gives the command."},
 		{ReasonRolledBack, "The local WAL ends before a position that this member had already flushed, for example after a rollback to a disk snapshot. The member releases the lease and runs read-only. It becomes the primary only by a forced failover, on a new timeline."},
-		{ReasonAheadOfPrimary, "This standby has more WAL than its primary on the same timeline, which proves that the primary has lost WAL. The standby disconnects, keeps its data, and tells the leader to step down."},
-		{ReasonNotBest, "Another member that can act has more WAL, a higher priority, or is named by a request. It is to take the lease; if it does not, the next look decides anew."},
-		{ReasonAcquiring, "This node is the best candidate and rule R4 allows it: it takes the lease."},
-		{ReasonBootstrapRace, "The cluster does not exist. This node claims to create it; one claim wins."},
-		{ReasonBootstrapping, "The claim is this node's: initdb, then the lease, then the start as primary."},
-		{ReasonWaitBootstrap, "Another member creates the cluster, or must."},
-		{ReasonPaused, "The cluster is in pause. PostgreSQL is left as it is."},
-		{ReasonPausedLeader, "The cluster is in pause and this node leads: it renews, and carries out requests that name a candidate."},
-		{ReasonDCSUnreachable, "The store does not answer. A leader serves until the fence, unless failsafe mode keeps it; a replica goes on; nothing is promoted."},
-		{ReasonFailsafe, "The store does not answer, and enough members of the failsafe list have promised to let nobody else take the lease: this node goes on leading. It asks again all the time."},
-		{ReasonFailsafeGranted, "The leader goes on without the store, and this node has promised to let it. It follows, and neither takes the lease nor votes before the promise has run out."},
-		{ReasonWaitVotes, "This node is the best candidate and has waited long enough, but the last holder may be going on without the store: votes of the failsafe list are needed. The detail says whose are missing, and what an operator can do."},
-		{ReasonStopping, "The process was asked to end. The leadership is handed over, then PostgreSQL stops."},
-		{ReasonStopped, "Everything is down, or left as it is in pause. The process ends."},
+		{ReasonAheadOfPrimary, "This standby has more WAL than its primary on the same timeline, which proves that " +
+			"the primary has lost WAL. The standby disconnects, keeps its data, and signals the leader to step down."},
+		{ReasonNotBest, "Another eligible member has more WAL or a higher priority, or is the requested candidate. " +
+			"This node leaves the lease to it, and evaluates the candidates again in the next HA cycle."},
+		{ReasonAcquiring, "This node is the best candidate and the lease is available, so it acquires the lease."},
+		{ReasonBootstrapRace, "The cluster is not initialized. This node tries to claim the initialize key; only one " +
+			"member succeeds."},
+		{ReasonBootstrapping, "This node has claimed the initialize key. It runs initdb, acquires the lease and " +
+			"starts PostgreSQL as primary."},
+		{ReasonWaitBootstrap, "This node is waiting for another member to bootstrap the cluster."},
+		{ReasonPaused, "The cluster is paused. The agent does not start, stop or promote PostgreSQL."},
+		{ReasonPausedLeader, "The cluster is paused, and this node is the leader. It renews the lease and carries " +
+			"out switchover requests that name a candidate."},
+		{ReasonDCSUnreachable, "The DCS is unreachable. The leader is fenced when its lease is about to expire, " +
+			"unless failsafe mode keeps it running. Replicas keep running and are not promoted."},
+		{ReasonFailsafe, "The leader cannot renew its lease in the DCS, but enough members have given it a failsafe " +
+			"grant. It remains the leader as long as they renew their grants."},
+		{ReasonFailsafeGranted, "This node has given a failsafe grant to a leader that cannot reach the DCS. It " +
+			"follows that leader, and neither acquires the lease nor votes until the grant expires."},
+		{ReasonWaitVotes, "This node is the best candidate and the lease has expired, but the previous leader may " +
+			"still be running in failsafe mode. Failover needs votes from more members. The detail lists the missing " +
+			"votes and the remedy."},
+		{ReasonStopping, "The agent is shutting down. A leader switches over to another member first. PostgreSQL is " +
+			"then stopped."},
+		{ReasonStopped, "The agent is exiting. PostgreSQL is stopped, unless the cluster is paused."},
 	}
 }

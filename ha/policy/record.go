@@ -236,7 +236,7 @@ func fillComposite(v reflect.Value, from any) error {
 			list = append(list, entry)
 		}
 	case v.Kind() != reflect.Slice || !listed:
-		return fmt.Errorf("%T is no %v", from, v.Type())
+		return fmt.Errorf("cannot decode %T into %v", from, v.Type())
 	}
 	v.Set(reflect.MakeSlice(v.Type(), len(list), len(list)))
 	for i, value := range list {

@@ -57,7 +57,7 @@ func full(t *testing.T, v reflect.Value) {
 	case reflect.Interface:
 		v.Set(reflect.ValueOf("any"))
 	default:
-		t.Fatalf("%v: say here how it is set, and see whether a record keeps it", v.Type())
+		t.Fatalf("%v: unsupported type; add it to this function", v.Type())
 	}
 }
 

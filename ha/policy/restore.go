@@ -24,9 +24,9 @@ type Restore struct {
 
 // recovering starts a backup read-only while the cluster has no leader, so that it recovers as configured.
 func recovering(v View, d Decision) Decision {
-	d.Detail = "nobody leads: recovering the backup that is in the data directory"
+	d.Detail = "no leader; recovering the backup in the data directory"
 	if v.Server.Restore.Target != "" {
-		d.Detail += ", to " + v.Server.Restore.Target
+		d.Detail += " to " + v.Server.Restore.Target
 	}
 	return attempt(v, TaskStartReplica, d, StartReplica{})
 }
@@ -37,7 +37,7 @@ func restored(v View, c Config) Decision {
 		return stayOut(v, ReasonRestored, why)
 	}
 	if why := whySelfIneligible(v, c, false); why != "" {
-		return stayOut(v, ReasonNotEligible, "nobody leads, and this node cannot: "+why)
+		return stayOut(v, ReasonNotEligible, "no leader, and this node cannot be promoted: "+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
@@ -56,19 +56,19 @@ func explicitlyChosen(v View) bool {
 // history of the data matters.
 func whyRestoredWaits(v View) string {
 	r := v.Server.Restore
-	byRequest := fmt.Sprintf("to lead with it: pgregent failover --candidate %s --force", v.Self.Name)
+	byRequest := fmt.Sprintf("to promote it, run pgregent failover --candidate %s --force", v.Self.Name)
 	switch {
 	case r.Prepared && r.Target != "" && !v.Server.ReplayPaused:
 		parameter, _, _ := strings.Cut(r.Target, " =")
-		return fmt.Sprintf("its data is being restored to %s, which the recovery has not reached: if it goes no further, "+
-			"the archive ends before; to lead with what is there: stop the agent, add \"%s = ''\" to postgresql.auto.conf, "+
-			"make an empty recovery.signal, and start it", r.Target, parameter)
+		return fmt.Sprintf("recovery from a backup has not reached its target (%s); if it makes no more progress, "+
+			"the archive ends before the target. To promote it as it is, stop the agent, add \"%s = ''\" to "+
+			"postgresql.auto.conf, create an empty recovery.signal and start the agent", r.Target, parameter)
 	case explicitlyChosen(v):
 		return ""
 	case r.Prepared && r.Target != "" && r.Action != "promote":
-		return fmt.Sprintf("its data was restored to %s, where the recovery is paused as it was prepared: have a look; %s", r.Target, byRequest)
+		return fmt.Sprintf("recovery from a backup is paused at its target (%s); check the data; %s", r.Target, byRequest)
 	case mayHaveData(v) != "":
-		return fmt.Sprintf("its data was restored from a backup, and %s may have newer data: %s", mayHaveData(v),
+		return fmt.Sprintf("this node was restored from a backup, and %s may have newer data; %s", mayHaveData(v),
 			byRequest)
 	}
 	return ""
@@ -104,7 +104,7 @@ func holdRestored(v View, leader string) (Decision, bool) {
 		return Decision{}, false
 	}
 	return Decision{Reason: ReasonRestored, Detail: fmt.Sprintf(
-		"the data directory was prepared for a recovery to %s, and %s leads: nothing is touched; "+
-			"to go back to that point, stop the agents of all other members; to make a replica of it: pgregent reinit %s",
+		"this node is prepared for point-in-time recovery (%s) and does not follow the leader %s; to return the "+
+			"cluster to that point, stop all other agents; to make this node a replica, run pgregent reinit %s",
 		v.Server.Restore.Target, leader, v.Self.Name)}, true
 }

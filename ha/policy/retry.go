@@ -73,7 +73,7 @@ func (t Retries) Crashed(why string, at time.Duration) Retries {
 	if e.SucceededAt == 0 || at-e.SucceededAt >= minUptime {
 		return t
 	}
-	return t.failed(e, Outcome{Failed: "PostgreSQL ended by itself right after its start: " + why}, at)
+	return t.failed(e, Outcome{Failed: "PostgreSQL exited right after starting: " + why}, at)
 }
 
 // Responded records that the server responds. Its start may already have been counted as failed because it timed out.
@@ -136,7 +136,7 @@ func retryIn(v View, kind TaskKind) time.Duration {
 // attempt adds an action that starts a task to d, unless that kind of task is backing off after a failure.
 func attempt(v View, kind TaskKind, d Decision, a Action) Decision {
 	if wait := retryIn(v, kind); wait > 0 {
-		d.Detail = fmt.Sprintf("%s; the last try failed (%s), the next one begins in %v", d.Detail,
+		d.Detail = fmt.Sprintf("%s; the last attempt failed (%s); retrying in %v", d.Detail,
 			v.Retries.of(kind).Failed, round(wait))
 		d.Wake = max(wait, 5*time.Millisecond)
 		return d

@@ -24,7 +24,7 @@ func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
 	case !c.Dynamic.EarlyFailover:
 		return "early_failover is off"
 	case !strings.EqualFold(s.Leader, leader):
-		return "the leader has not said yet which standbys acknowledge its commits"
+		return "the leader has not published its synchronous standbys yet"
 	}
 	return ""
 }
@@ -107,30 +107,30 @@ func revoke(v View, c Config) (Decision, bool) {
 	d := Decision{Reason: ReasonRevoking, Wake: min(max(minRevokeInterval, unreachable/20), maxRevokeInterval), PollPeers: unreachable > 0}
 	switch {
 	case v.Server.Disconnected && unreachable == 0:
-		d.Detail = fmt.Sprintf("%s answers again: this node follows it when it has renewed its lease", holder)
+		d.Detail = fmt.Sprintf("the leader %s is reachable again; waiting for it to renew its lease before reconnecting", holder)
 		return d, true
 	case unreachable == 0:
 		return Decision{}, false
 	}
-	d.Detail = fmt.Sprintf("%s has answered nothing for %v", holder, round(unreachable))
+	d.Detail = fmt.Sprintf("the leader %s has been unreachable for %v", holder, round(unreachable))
 	for _, p := range v.Peers {
 		if p.Reachable && p.Age <= shortInterval && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
-			d.Detail += fmt.Sprintf(", but %s hears from it", p.Name)
+			d.Detail += fmt.Sprintf(", but %s can still reach it", p.Name)
 			return d, true
 		}
 	}
 	switch {
 	case v.Server.Disconnected:
-		d.Detail += ": waiting until enough of its standbys receive nothing from it"
+		d.Detail += "; waiting for enough synchronous standbys to disconnect from it"
 	case revokeBackingOff(v) && v.LastTask.Failed != "":
-		d.Detail += ", but disconnecting from it failed (" + v.LastTask.Failed + "): trying again later"
+		d.Detail += ", but disconnecting from it failed (" + v.LastTask.Failed + "); retrying later"
 	case revokeBackingOff(v):
-		d.Detail += ", but it renews its lease: trying again later"
+		d.Detail += ", but it is still renewing its lease; retrying later"
 	case !isolated(v) && hasQuorum(v.Cluster.Sync, v, cannotReachLeader):
-		d.Detail += ", and its other standbys say so, too: receiving nothing from it any more"
+		d.Detail += "; disconnecting from it to start an early failover"
 		d = attempt(v, TaskDisconnect, d, Disconnect{})
 	default:
-		d.Detail += ": asking its other standbys"
+		d.Detail += "; checking whether the other synchronous standbys can reach it"
 	}
 	return d, true
 }

@@ -149,7 +149,7 @@ func rolledBack(v View, c Config) Decision {
 	}
 	if v.Server.ReplayingLocalWAL && !explicitlyChosen(v) {
 		return Decision{Reason: ReasonNoLeader, Wake: shortInterval,
-			Detail: "no leader: waiting for PostgreSQL to replay its local WAL"}
+			Detail: "no leader; waiting for PostgreSQL to replay its local WAL"}
 	}
 	if !acceptsLoss(v) {
 		if v.Lease.SoleCandidate && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
@@ -158,7 +158,7 @@ func rolledBack(v View, c Config) Decision {
 		return stayOut(v, ReasonRolledBack, RollbackProblem(v))
 	}
 	if why := whySelfIneligible(v, c, true); why != "" {
-		return stayOut(v, ReasonNotEligible, "no leader, and this node is ineligible: "+why)
+		return stayOut(v, ReasonNotEligible, "no leader, and this node cannot be promoted: "+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
@@ -169,14 +169,14 @@ func rolledBack(v View, c Config) Decision {
 // acquireToRelease acquires a record that this node renewed in a pause, which no other member can acquire by waiting
 // (rule R4b). It announces no promotion, so the recorded positions remain and releaseRolledBack releases the lease.
 func acquireToRelease(v View, why string) Decision {
-	why += "; this member held the lease in a pause, and acquires it only to release it"
+	why += "; this node held the lease while the cluster was paused, and acquires it only to release it"
 	switch {
 	case !v.Lease.mayAcquire():
 		d := waitForLease(v)
 		d.Reason, d.Detail = ReasonRolledBack, why
 		return d
 	case v.Lease.NeedVotes:
-		return requestVotes(v, why)
+		return requestVotes(v)
 	}
 	return Decision{Reason: ReasonAcquiring, Detail: why, Wake: shortInterval, Actions: []Action{Acquire{}}}
 }

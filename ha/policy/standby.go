@@ -31,7 +31,7 @@ func demotedToStandby(v View) bool {
 func standbyLeader(v View, c Config) Decision {
 	if runsPrimary(v) {
 		return attempt(v, TaskDemote, Decision{Reason: ReasonStandbyLeader, Wake: shortInterval,
-			Detail: "this cluster is to follow another one: PostgreSQL is stopped in order, and what it has written is sent"},
+			Detail: "converting to a standby cluster; shutting down the primary and sending its remaining WAL"},
 			Demote{Target: cluster.RemotePrimary, Force: true})
 	}
 	for _, other := range []func() (Decision, bool){
@@ -61,22 +61,23 @@ func followRemote(v View, c Config) Decision {
 	known, why := leaderTimelineKnown(v, cluster.RemotePrimary)
 	asked := v.Timeline.Member == cluster.RemotePrimary && v.Timeline.Age <= maxProbeAge
 	if c.Dynamic.Remote.Host == "" {
-		known, asked, why = false, true, "WAL comes from its archive"
+		known, asked, why = false, true, "WAL is restored from the remote cluster's archive"
 	}
 	switch s := v.Server; {
 	case known || !asked:
 		d = follow(v, c, cluster.RemotePrimary)
 		if d.Reason == ReasonFollower {
-			d.Reason, d.Detail = ReasonStandbyLeader, fmt.Sprintf("standby leader of epoch %d at %v", v.Lease.Epoch,
+			d.Reason, d.Detail = ReasonStandbyLeader, fmt.Sprintf("this node is the standby leader (epoch %d, WAL position %v)",
+				v.Lease.Epoch,
 				s.Branch.End)
 		}
 	case s.Process == ProcessNone:
-		d.Detail = "this node leads a cluster that follows another one: starting as a replica; " + why
+		d.Detail = "starting PostgreSQL as the standby leader; " + why
 		return attempt(v, TaskStartReplica, d, StartReplica{})
 	case s.Process == ProcessForeign:
 		return follow(v, c, cluster.RemotePrimary)
 	default:
-		d.Detail = fmt.Sprintf("standby leader of epoch %d at %v; the other cluster: %s", v.Lease.Epoch, s.Branch.End,
+		d.Detail = fmt.Sprintf("this node is the standby leader (epoch %d, WAL position %v); %s", v.Lease.Epoch, s.Branch.End,
 			why)
 		if s.Responsive && s.Upstream != "" && s.Upstream != cluster.RemotePrimary {
 			d.Actions = []Action{Follow{}}
@@ -126,7 +127,7 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 	}
 	if l.Member != cluster.RemotePrimary {
 		d.Probe, d.Wake = cluster.RemotePrimary, shortInterval
-		d.Detail = "promoting once the other cluster has said how far its WAL is"
+		d.Detail = "requesting the remote cluster's WAL position before promoting"
 		return d, true
 	}
 	rel, _ := compareWithLeader(v)
@@ -138,7 +139,8 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 	if l.Age > reconnectTimeout {
 		d.Wake = shortInterval
 	}
-	d.Detail = fmt.Sprintf("promoting once the rest of the other cluster's WAL is here: it ends at %v, here at %v",
+	d.Detail = fmt.Sprintf("waiting for the remote cluster's remaining WAL before promoting (it ends at %v, the "+
+		"local WAL at %v)",
 		l.Branch.End, mine)
 	return d, true
 }

@@ -20,24 +20,24 @@ func switchover(v View, c Config) (Decision, bool) {
 	scheduled := !r.ScheduledAt.IsZero()
 	switch {
 	case r.Leader != "" && r.Leader != v.Self.Name:
-		return drop("the request is for the leader %q, but %q leads", r.Leader, v.Self.Name)
+		return drop("the request names %q as the leader, but the leader is %q", r.Leader, v.Self.Name)
 	case r.Candidate == v.Self.Name:
-		return drop("the request names %q, who leads already", r.Candidate)
+		return drop("the candidate %q is already the leader", r.Candidate)
 	case scheduled && c.Dynamic.Pause:
 		return Decision{}, false
 	case scheduled && v.ScheduledIn > 0:
 		return Decision{Reason: ReasonScheduled,
-			Detail: fmt.Sprintf("leader; a switchover is due in %v", v.ScheduledIn.Round(time.Second)),
+			Detail: fmt.Sprintf("this node is the leader; a switchover is scheduled in %v", v.ScheduledIn.Round(time.Second)),
 			Wake:   min(v.ScheduledIn, c.Dynamic.LoopWait)}, true
 	case scheduled && v.ScheduledIn < -c.Dynamic.LoopWait*3/2:
-		return drop("the switchover was due %v ago and is stale", (-v.ScheduledIn).Round(time.Second))
+		return drop("the scheduled switchover is %v overdue", (-v.ScheduledIn).Round(time.Second))
 	case r.Candidate == "" && c.Dynamic.Pause:
-		return drop("in pause a switchover needs a candidate")
+		return drop("a switchover needs a candidate while the cluster is paused")
 	case v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < dueFor(v):
 		return drop("the demotion failed: %s", v.LastTask.Failed)
 	}
 	if !peersFresh(v) {
-		return Decision{Reason: ReasonSwitchover, Detail: "a switchover is requested: asking the members", PollPeers: true,
+		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested; polling the other members", PollPeers: true,
 			Wake: time.Second}, true
 	}
 	all := Promotable(v, c)
@@ -47,16 +47,16 @@ func switchover(v View, c Config) (Decision, bool) {
 	}
 	switch {
 	case mayHandOver(v, to):
-		return Decision{Reason: ReasonSwitchover, Detail: "a switchover is requested: handing over to " + to.Name,
+		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested; handing over to " + to.Name,
 			Actions: []Action{handOver(v, to)}}, true
 	case (to.Eligible || to.Transient && r.Candidate != "") && dueFor(v) <= connectTimeout:
 		return awaitConnection(to.Name), true
 	case r.Candidate == "":
-		return drop("no other member can lead: %s", describeRejections(all))
+		return drop("no other member can be promoted: %s", describeRejections(all))
 	case to.Name == "":
 		return drop("the candidate %q is not a member", r.Candidate)
 	}
-	return drop("the candidate %q cannot lead: %s", r.Candidate, to.Why)
+	return drop("the candidate %q cannot be promoted: %s", r.Candidate, to.Why)
 }
 
 // connectTimeout is how long a planned leader change waits for its target to stream from the leader.
@@ -66,6 +66,6 @@ const connectTimeout = 5 * time.Second
 // connected standbys, so handing over to any other member would lose acknowledged writes.
 func awaitConnection(target string) Decision {
 	return Decision{Reason: ReasonSwitchover,
-		Detail: fmt.Sprintf("a switchover is requested: %s does not stream from this node yet", target), PollPeers: true,
+		Detail: fmt.Sprintf("switchover requested; waiting for %s to stream from this node", target), PollPeers: true,
 		Wake: shortInterval}
 }

@@ -59,7 +59,7 @@ func whyAsync(v View, c Config, name string, at wal.LSN) string {
 		return ""
 	}
 	return fmt.Sprintf(
-		"it is not a synchronous standby of %s, so commits that were acknowledged may be missing",
+		"it is not a synchronous standby of %s, so it may lack acknowledged commits",
 		s.Leader)
 }
 
@@ -88,7 +88,8 @@ func whyNoQuorum(v View, c Config) string {
 	if have >= s.Quorum {
 		return ""
 	}
-	return fmt.Sprintf("%d of the other synchronous standbys must answer and be no further than this node, and %d are: commits that were acknowledged may be missing",
+	return fmt.Sprintf("it may lack acknowledged commits; too few other synchronous standbys are reachable and not "+
+		"ahead of it (need %d, have %d)",
 		s.Quorum, have)
 }
 

@@ -35,7 +35,7 @@ func awaitConfirmation(v View, d Decision) Decision {
 		return d
 	}
 	d.Reason = ReasonWaitLease
-	d.Detail = fmt.Sprintf("no leader: waiting up to %v in case the DCS was restored from a backup: %s",
+	d.Detail = fmt.Sprintf("no leader; waiting up to %v in case the DCS was restored from a backup (%s)",
 		round(u.Remaining), why)
 	d.Actions = d.Actions[:i]
 	d.PollPeers = true
@@ -47,7 +47,7 @@ func awaitConfirmation(v View, d Decision) Decision {
 func whyUnconfirmed(v View) string {
 	names := slices.Clone(v.Lease.Unconfirmed.Members)
 	if len(names) == 0 {
-		return "this member has no saved state"
+		return "this node has no saved state"
 	}
 	names = append(names, v.Lease.Holder)
 	for _, p := range v.Peers {

@@ -305,9 +305,9 @@ const (
 	TaskDemote       TaskKind = "demote"
 	TaskFence        TaskKind = "fence"
 	TaskStop         TaskKind = "stop"
-	TaskFindWALEnd   TaskKind = "measure wal"
+	TaskFindWALEnd   TaskKind = "find WAL end"
 	TaskRestart      TaskKind = "restart"
-	TaskDisconnect   TaskKind = "stop receiving"
+	TaskDisconnect   TaskKind = "disconnect"
 )
 
 // Task is a long-running action that runs concurrently with the HA loop.

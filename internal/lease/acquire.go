@@ -20,7 +20,7 @@ func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Durati
 	last := max(l.record.Stamp().Epoch, l.newest.Epoch)
 	if last == math.MaxUint64 {
 		// The epoch must not wrap around.
-		return Step{}, fmt.Errorf("%w: there is no later epoch than %d", ErrMayNotAcquire, uint64(math.MaxUint64))
+		return Step{}, fmt.Errorf("%w: epoch %d is the highest possible", ErrMayNotAcquire, uint64(math.MaxUint64))
 	}
 	r := Record{
 		Epoch: last + 1, Holder: l.id.Name, Instance: l.id.Instance, Nonce: l.id.Nonce,
@@ -51,37 +51,40 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 	fresh = l.isNew(fresh)
 	switch {
 	case !l.read:
-		return AcquireCheck{Why: "the store was not read yet"}
+		return AcquireCheck{Why: "the DCS has not been read yet"}
 	case l.open:
-		return AcquireCheck{Why: "this node's own epoch is open"}
+		return AcquireCheck{Why: "this node already holds the lease"}
 	case l.reported.Compare(l.newest) > 0:
-		return AcquireCheck{Why: "another member knows of a newer lease record than the one that was read last"}
+		return AcquireCheck{Why: "another member has seen a newer lease record than this node"}
 	case l.leader.Version != dcs.Absent && !l.leaderRemovable():
-		return AcquireCheck{Why: fmt.Sprintf("the key leader is held by %q", l.leader.Value)}
+		return AcquireCheck{Why: fmt.Sprintf("%q holds the leader key", l.leader.Value)}
 	case l.item.Version == dcs.Absent || l.recordErr != nil:
 		if fresh && l.item.Version == dcs.Absent {
 			return AcquireCheck{Allowed: true, Why: "the cluster is new"}
 		}
-		why := "the lease record is absent or unreadable"
+		why := "the lease record is missing or unreadable"
 		if errors.Is(l.recordErr, errStaleRecord) {
 			why = l.recordErr.Error()
 		}
 		if l.ttls.longest() == 0 {
-			return AcquireCheck{Why: why + ", and no ttl is known to wait for"}
+			return AcquireCheck{Why: why + ", and the ttl is unknown"}
 		}
 		return l.withVotes(l.waited(now, l.ttls.longest(), why), fresh)
 	case l.record.State == Released:
-		return AcquireCheck{Allowed: true, Why: "released with proof " + l.record.Proof}
+		return AcquireCheck{Allowed: true, Why: "the lease was released by " + l.record.Holder}
 	case l.record.Nonce == l.id.Nonce:
-		return AcquireCheck{Allowed: true, Why: "held under this node's own guard, whose epoch is closed"}
+		return AcquireCheck{Allowed: true, Why: "this node was the last lease holder and no longer runs a primary"}
 	case l.record.Paused && !l.acquirePaused && !slices.Contains(l.id.PreviousNonces, l.record.Nonce):
 		return AcquireCheck{Why: fmt.Sprintf(
-			"held by %q, whose guard holds no deadline since a pause: waiting proves nothing; start its agent again, or, if you know that what it ran is gone, name a member in a failover request", l.record.Holder)}
+			"the lease of %s does not expire because it was last renewed while the cluster was paused; start its "+
+				"agent, or, if you are certain that its PostgreSQL is down, run pgregent failover with a candidate",
+			l.record.Holder)}
 	case l.revoked == l.item.Version && !l.record.Paused:
 		return AcquireCheck{Allowed: true, Why: fmt.Sprintf(
-			"held by %q, which acknowledges nothing any more", l.record.Holder)}
+			"the lease of %s was revoked by its synchronous standbys", l.record.Holder)}
 	default:
-		t := l.withVotes(l.waited(now, time.Duration(l.record.TTL), fmt.Sprintf("held by %q", l.record.Holder)), fresh)
+		t := l.withVotes(l.waited(now, time.Duration(l.record.TTL), fmt.Sprintf("the last lease holder is %s",
+			l.record.Holder)), fresh)
 		t.SoleCandidate = l.record.Paused && !l.acquirePaused
 		return t
 	}
@@ -105,10 +108,10 @@ func (l *Lease) isNew(fresh bool) bool { return fresh && !l.seen }
 func (l *Lease) waited(now, ttl time.Duration, what string) AcquireCheck {
 	left := l.since + ttl - now
 	if left > 0 {
-		return AcquireCheck{In: left, Why: fmt.Sprintf("%s, unchanged for %v of %v", what,
+		return AcquireCheck{In: left, Why: fmt.Sprintf("%s; the record has not changed for %v of the %v ttl", what,
 			(now - l.since).Round(time.Millisecond), ttl)}
 	}
-	return AcquireCheck{Allowed: true, Why: fmt.Sprintf("%s, unchanged for %v", what, ttl)}
+	return AcquireCheck{Allowed: true, Why: fmt.Sprintf("%s; the record has not changed for the full %v ttl", what, ttl)}
 }
 
 // leaderRemovable implements rule R5. It reports whether the leader key names the previous holder and is bound to the

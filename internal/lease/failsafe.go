@@ -111,10 +111,10 @@ type Round struct {
 }
 
 // ErrNotRenewed indicates that this process has not yet successfully written the record in the current epoch.
-var ErrNotRenewed = errors.New("no renewal of this process has counted yet")
+var ErrNotRenewed = errors.New("this process has not renewed the lease yet")
 
 // ErrNoList indicates that the record has no failsafe list, so grants have no effect.
-var ErrNoList = errors.New("the lease record has no failsafe list")
+var ErrNoList = errors.New("the lease record has no failsafe member list")
 
 // patroniMinTTL is the minimum time for which a Patroni member honors its consent. Patroni uses the configured ttl
 // instead of the requested one, and accepts no ttl below this value. The configuration may have changed since the
@@ -293,7 +293,7 @@ func (l *Lease) count(b *Ballot, lists []List) {
 	}
 	slices.Sort(b.Have)
 	if len(lists) == 0 {
-		b.Missing = "no failsafe list is known that could vote"
+		b.Missing = "the failsafe member list is unknown"
 	}
 	for _, list := range lists {
 		have := 0
@@ -307,12 +307,12 @@ func (l *Lease) count(b *Ballot, lists []List) {
 		}
 		b.Need = max(b.Need, list.VoteQuorum())
 		if have < list.VoteQuorum() || list.Has(l.id.Name) && !l.votes[l.id.Name] {
-			b.Missing = fmt.Sprintf("%d of %d votes of the failsafe list (%v)", have, list.VoteQuorum(), list)
+			b.Missing = fmt.Sprintf("only %d of %d required votes from %v", have, list.VoteQuorum(), list)
 		}
 	}
 	slices.Sort(b.Members)
 	if len(lists) > 0 && !slices.Contains(b.Members, l.id.Name) {
-		b.Missing = fmt.Sprintf("this node is not in the failsafe list (%s)", strings.Join(b.Members, ", "))
+		b.Missing = fmt.Sprintf("this node is not in the failsafe member list (%s)", strings.Join(b.Members, ", "))
 	}
 }
 
@@ -336,8 +336,8 @@ func (l *Lease) withVotes(t AcquireCheck, fresh bool) AcquireCheck {
 		return t
 	}
 	if b.Missing != "" {
-		return AcquireCheck{NeedVotes: true, Why: fmt.Sprintf("%s; %s", t.Why, b.Missing)}
+		return AcquireCheck{NeedVotes: true, Why: b.Missing}
 	}
-	t.Why = fmt.Sprintf("%s; votes of %s", t.Why, strings.Join(b.Have, ", "))
+	t.Why = fmt.Sprintf("%s; failsafe votes from %s", t.Why, strings.Join(b.Have, ", "))
 	return t
 }

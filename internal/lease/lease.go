@@ -141,11 +141,11 @@ func (l *Lease) setRecord(item dcs.Item) {
 
 // Errors returned by the methods that create a Step, if the protocol forbids it. Nothing has been sent.
 var (
-	ErrNotHeld       = errors.New("the lease is not held here")
-	ErrMayNotAcquire = errors.New("the lease may not be taken")
-	ErrForeignKey    = errors.New("the key leader is another's")
+	ErrNotHeld       = errors.New("this node does not hold the lease")
+	ErrMayNotAcquire = errors.New("the lease cannot be acquired")
+	ErrForeignKey    = errors.New("another member holds the leader key")
 	ErrNotClosed     = errors.New("the epoch is still open")
-	ErrNotObserved   = errors.New("the store was not read yet")
+	ErrNotObserved   = errors.New("the DCS has not been read yet")
 )
 
 // stepKind identifies the operation of a Step.
@@ -224,7 +224,7 @@ func (s Step) Members() []string { return s.record.Members }
 func (s *Step) fill(lease, leader dcs.Version, name string) error {
 	value, err := s.record.Value()
 	if err != nil {
-		return fmt.Errorf("lease: the record: %w", err)
+		return fmt.Errorf("lease: cannot encode the record: %w", err)
 	}
 	s.Txn.If = []dcs.Cond{{Key: KeyLease, Version: lease}, {Key: KeyLeader, Version: leader}}
 	s.Txn.Then = []dcs.Op{dcs.Put(KeyLease, value)}
@@ -247,7 +247,7 @@ func (s *Step) SetMetadata(meta json.RawMessage) error {
 func (s *Step) rewrite() error {
 	value, err := s.record.Value()
 	if err != nil {
-		return fmt.Errorf("lease: the record: %w", err)
+		return fmt.Errorf("lease: cannot encode the record: %w", err)
 	}
 	i := slices.IndexFunc(s.Txn.Then, func(o dcs.Op) bool { return o.Key == KeyLease })
 	s.Txn.Then[i].Value = value
@@ -285,7 +285,7 @@ func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	step := Step{kind: stepRelease, record: r}
 	value, err := r.Value()
 	if err != nil {
-		return Step{}, fmt.Errorf("lease: the record: %w", err)
+		return Step{}, fmt.Errorf("lease: cannot encode the record: %w", err)
 	}
 	step.Txn.If = []dcs.Cond{{Key: KeyLease, Version: l.item.Version}}
 	step.Txn.Then = []dcs.Op{dcs.Put(KeyLease, value)}

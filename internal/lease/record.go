@@ -83,7 +83,7 @@ type Record struct {
 func ParseRecord(b []byte) (Record, error) {
 	var r Record
 	if err := json.Unmarshal(b, &r); err != nil {
-		return Record{}, fmt.Errorf("lease: key %q holds no lease record: %w", KeyLease, err)
+		return Record{}, fmt.Errorf("lease: key %q does not hold a valid lease record: %w", KeyLease, err)
 	}
 	switch {
 	case r.Epoch == 0:
@@ -93,7 +93,7 @@ func ParseRecord(b []byte) (Record, error) {
 	case r.State == Held && (r.Nonce == "" || r.TTL <= 0):
 		return Record{}, errors.New(`lease: key "lease": a held record needs a nonce and a ttl`)
 	case r.State == Released && r.Proof != ProofEmpty && r.Proof != ProofShutdown:
-		return Record{}, fmt.Errorf("lease: key %q: released without a proof that is known (%q)", KeyLease, r.Proof)
+		return Record{}, fmt.Errorf("lease: key %q: unknown release proof %q", KeyLease, r.Proof)
 	}
 	r.TTL = min(r.TTL, Seconds(MaxTTL))
 	return r, nil

@@ -10,13 +10,13 @@ import (
 
 // errStaleRecord marks a record from a backup of the DCS. Its holder might release it while the actual leader still
 // accepts writes, so it is treated like an unreadable record (R4d).
-var errStaleRecord = errors.New("the lease record is an old one, from a backup of the store")
+var errStaleRecord = errors.New("the lease record is outdated, probably because the DCS was restored from a backup")
 
 // ParseStamp parses the output of Stamp.String.
 func ParseStamp(s string) (Stamp, error) {
 	var out Stamp
 	if _, err := fmt.Sscanf(s, "%d.%d", &out.Epoch, &out.Counter); err != nil {
-		return Stamp{}, fmt.Errorf("lease: %q is no epoch.counter: %w", s, err)
+		return Stamp{}, fmt.Errorf("lease: invalid stamp %q, expected epoch.counter: %w", s, err)
 	}
 	return out, nil
 }
@@ -85,9 +85,10 @@ func (l *Lease) evaluateRecord() {
 	}
 	l.seen = true
 	if s := l.record.Stamp(); s.Compare(l.newest) < 0 && !l.wrote(l.record) {
-		l.recordErr = fmt.Errorf("%w: it is of epoch %d, and epoch %d is known", errStaleRecord, s.Epoch, l.newest.Epoch)
+		l.recordErr = fmt.Errorf("%w (it has epoch %d, but epoch %d was already seen)", errStaleRecord, s.Epoch, l.newest.Epoch)
 		if s.Epoch == l.newest.Epoch {
-			l.recordErr = fmt.Errorf("%w: it is renewal %d, and renewal %d is known", errStaleRecord, s.Counter, l.newest.Counter)
+			l.recordErr = fmt.Errorf("%w (it has renewal %d, but renewal %d was already seen)",
+				errStaleRecord, s.Counter, l.newest.Counter)
 		}
 		l.record = Record{}
 		return

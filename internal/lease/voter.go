@@ -118,17 +118,18 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 	case q.TTL <= 0 || q.Nonce == "":
 		return v.refuse(0, "the request has no nonce or no ttl")
 	case !v.s.Joined:
-		return v.refuse(0, "this member lost its memory of promises and must be taken into the list anew")
+		return v.refuse(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
 	case !closed:
-		return v.refuse(0, "this member's own epoch is open")
+		return v.refuse(0, "this member is the leader")
 	case q.Stamp.Compare(v.s.Closed) <= 0:
-		return v.refuse(0, fmt.Sprintf("this member voted for a taker of %v, and the holder knows no later write of its own than %v", v.s.Closed, q.Stamp))
+		return v.refuse(0, fmt.Sprintf("this member has voted to replace the holder of lease version %v, and the "+
+			"request's version (%v) is not newer", v.s.Closed, q.Stamp))
 	case left > 0 && v.s.Grant.Nonce != q.Nonce:
-		return v.refuse(left, fmt.Sprintf("a promise to %s stands", to))
+		return v.refuse(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	case v.whyImplausible(q.Stamp) != "":
 		return v.refuse(0, v.whyImplausible(q.Stamp))
 	case q.Stamp.Epoch < v.s.Known.Epoch:
-		return v.refuse(0, fmt.Sprintf("a later epoch is known (%v)", v.s.Known))
+		return v.refuse(0, fmt.Sprintf("this member has seen a later epoch (lease version %v)", v.s.Known))
 	}
 	v.s.Known = newer(v.s.Known, q.Stamp)
 	v.give(now, q.Holder, q.Nonce, time.Duration(q.TTL))
@@ -139,7 +140,7 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 func (v *Voter) whyImplausible(s Stamp) string {
 	known := max(v.s.Known.Epoch, v.s.Closed.Epoch)
 	if s.Epoch > known && s.Epoch-known > maxEpochJump {
-		return fmt.Sprintf("epoch %d is beyond all that this member knows of (%d)", s.Epoch, known)
+		return fmt.Sprintf("epoch %d is implausibly far ahead of the last epoch that this member has seen (%d)", s.Epoch, known)
 	}
 	return ""
 }
@@ -160,9 +161,9 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 	nonce := patroniNoncePrefix + leader
 	switch to, left := v.ActiveGrant(now); {
 	case !closed:
-		return v.refuse(0, "this member's own epoch is open")
+		return v.refuse(0, "this member is the leader")
 	case left > 0 && v.s.Grant.Nonce != nonce:
-		return v.refuse(left, fmt.Sprintf("a promise to %s stands", to))
+		return v.refuse(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	}
 	v.give(now, leader, nonce, ttl)
 	return VoterResponse{Yes: true, Known: v.s.Known}
@@ -174,15 +175,15 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterResponse {
 	switch to, left := v.ActiveGrant(now); {
 	case !v.s.Joined:
-		return v.refuse(0, "this member lost its memory of promises and must be taken into the list anew")
+		return v.refuse(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
 	case !closed:
-		return v.refuse(0, "this member's own epoch is open")
+		return v.refuse(0, "this member is the leader")
 	case left > 0:
-		return v.refuse(left, fmt.Sprintf("a promise to %s stands", to))
+		return v.refuse(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	case v.whyImplausible(q.Stamp) != "":
 		return v.refuse(0, v.whyImplausible(q.Stamp))
 	case q.Stamp.Compare(v.s.Known) < 0:
-		return v.refuse(0, fmt.Sprintf("a later write is known (%v)", v.s.Known))
+		return v.refuse(0, fmt.Sprintf("this member has seen a newer lease record (version %v)", v.s.Known))
 	}
 	v.s.Closed = newer(v.s.Closed, q.Stamp)
 	return VoterResponse{Yes: true, Known: v.s.Known}

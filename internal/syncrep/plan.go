@@ -20,7 +20,7 @@ func Plan(s State, w Target) ([]Step, error) {
 }
 
 // ErrState indicates a state from which there is no safe step.
-var ErrState = errors.New("the state of synchronous replication makes no sense")
+var ErrState = errors.New("inconsistent synchronous replication state")
 
 type planner struct {
 	State
@@ -55,7 +55,7 @@ func (p *planner) fail(format string, args ...any) {
 func (p *planner) vote(quorum int, voters Names, pending bool) {
 	switch {
 	case quorum < 0 || quorum > 0 && quorum >= len(voters):
-		p.fail("a quorum of %d among %d voters", quorum, len(voters))
+		p.fail("quorum %d is invalid for %d voters", quorum, len(voters))
 		return
 	case p.confirmed == 0 && len(p.Votes.Voters) == 0:
 		quorum, voters = 0, nil // no standby is confirmed, so there are no voters
@@ -96,7 +96,7 @@ func (p *planner) acknowledge(count int, members Names) {
 		return
 	}
 	if count < 0 || count > len(members) {
-		p.fail("%d acknowledgements of %d standbys", count, len(members))
+		p.fail("cannot require %d acknowledgments from %d standbys", count, len(members))
 		return
 	}
 	p.Acks = Acks{Count: count, Members: members}
@@ -150,7 +150,7 @@ func (p *planner) finishInterrupted() {
 		p.finishGrowth()
 	}
 	if p.err == nil && !p.Acks.Members.Equal(p.Votes.Voters) {
-		p.fail("%v acknowledge commits and %v vote", p.Acks.Members, p.Votes.Voters)
+		p.fail("synchronous_standby_names has %v, but the sync key has %v", p.Acks.Members, p.Votes.Voters)
 	}
 }
 

@@ -58,7 +58,7 @@ func ParseAcks(text string) (Acks, error) {
 		if m[2] >= 0 {
 			name = strings.ReplaceAll(text[m[2]:m[3]], `""`, `"`)
 		} else if name = text[m[4]:m[5]]; name == "*" {
-			return Acks{}, errors.New("synchronous_standby_names is *, which is anybody")
+			return Acks{}, errors.New("synchronous_standby_names contains *, which matches any standby")
 		}
 		names = append(names, name)
 		text = text[m[1]:]

@@ -74,11 +74,11 @@ func (s State) Safe(leader string) error {
 	voters, members := s.Votes.Voters.plus(s.Votes.Leader), s.Acks.Members.plus(leader)
 	all := len(voters.plus(members...))
 	if len(s.Votes.Voters) > 0 && all > s.Votes.Quorum+s.Acks.Count+1 {
-		return fmt.Errorf("%d of %v acknowledge a commit, and %d of %v promote another leader without any of them",
+		return fmt.Errorf("commits need %d of %v and promotion needs %d of %v, so the two sets may not overlap",
 			s.Acks.Count, s.Acks.Members, s.Votes.Quorum+1, voters)
 	}
 	if !voters.SubsetOf(members) && !members.SubsetOf(voters) {
-		return fmt.Errorf("%v acknowledge commits, and %v vote: neither has the other's members",
+		return fmt.Errorf("synchronous_standby_names has %v and the sync key has %v; neither is a subset of the other",
 			slices.Clone(members), voters)
 	}
 	return nil
