@@ -29,8 +29,8 @@ func TestPermanentSlots(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(`{"slots":{"a":{"type":"logical"},"B":null},"ignore_slots":[{"name":"x","type":"logical"},{"plugin":"p","database":null}]}`), &raw))
 	d := ParseDynamic(raw)
 	require.Len(t, d.Warnings, 2)
-	require.Contains(t, d.Warnings[0], "B is no name for a slot")
-	require.Contains(t, d.Warnings[1], "slots.a is left out")
+	require.Contains(t, d.Warnings[0], "B is not a valid slot name")
+	require.Contains(t, d.Warnings[1], "slots.a is ignored")
 	require.Equal(t, []SlotMatch{{Name: "a"}, {Name: "x", Type: "logical"}, {Plugin: "p"}}, d.IgnoreSlots,
 		"a slot is not dropped for a slip")
 }

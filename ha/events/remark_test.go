@@ -25,7 +25,7 @@ func TestReportWithLogGap(t *testing.T) {
 	require.True(t, leaders[0].About, "when it began to lead is lost")
 	require.Len(t, outages, 2)
 	require.True(t, outages[0].AtMost)
-	require.Equal(t, "not known: a was not heard of any more after 03:03:40, and its records of that time are missing",
+	require.Equal(t, "unknown; a was last seen at 03:03:40, and its event log for that time is missing",
 		outages[1].Cause)
 	require.False(t, outages[1].Loss.Certain)
 
@@ -33,8 +33,7 @@ func TestReportWithLogGap(t *testing.T) {
 	remarks := events.Remarks([]events.Event{forgot, forgot}, at(200))
 	require.Len(t, remarks, 1)
 	require.Contains(t, remarks, events.Remark{Kind: events.RemarkLost, Members: []string{"a"}, From: at(60),
-		Until: at(150), Text: "the records of a from 2026-05-04 03:03:00 UTC to 2026-05-04 03:04:30 UTC are lost or " +
-			"damaged, so what it did then may be missing here"})
+		Until: at(150), Text: "the events of a from 2026-05-04 03:03:00 UTC to 2026-05-04 03:04:30 UTC are lost or corrupt, so this report may be incomplete"})
 }
 
 // If a member rejoins after losing its log, the loss is reported as unknown, not as pending.
@@ -47,9 +46,9 @@ func TestLossWithGap(t *testing.T) {
 		{At: at(151), Member: "a", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
 	}, at(200))
 	require.Len(t, outages, 1)
-	require.Equal(t, "not known: whether a had commits that never reached b stood in its records, which are missing",
+	require.Equal(t, "unknown; the events of a that would show whether b lacked any commits are missing",
 		outages[0].Loss.Text)
-	require.Contains(t, outages[0].After, "a follows b since 03:04:31; what became of WAL that only it had is not known")
+	require.Contains(t, outages[0].After, "a rejoined as a replica of b at 03:04:31; whether it had diverged WAL is unknown")
 }
 
 // The members' events about DCS outages and pauses are merged.
@@ -75,11 +74,11 @@ func TestRemarks(t *testing.T) {
 		texts = append(texts, r.Text)
 	}
 	require.Equal(t, []string{
-		"the cluster is paused since 2026-05-04 03:08:40 UTC",
+		"the cluster has been paused since 2026-05-04 03:08:40 UTC",
 		"the cluster was paused from 2026-05-04 03:05:20 UTC to 2026-05-04 03:06:20 UTC",
-		"the store did not answer a from 2026-05-04 03:03:40 UTC to 2026-05-04 03:03:50 UTC",
-		"the store did not answer a, b from 2026-05-04 03:02:10 UTC to 2026-05-04 03:02:31 UTC",
-		"a was not there from 2026-05-04 03:02:03 UTC to 2026-05-04 03:02:07 UTC",
-		"c was not there from 2026-05-04 03:02:01 UTC to 2026-05-04 03:02:05 UTC",
+		"a could not reach the DCS from 2026-05-04 03:03:40 UTC to 2026-05-04 03:03:50 UTC",
+		"a, b could not reach the DCS from 2026-05-04 03:02:10 UTC to 2026-05-04 03:02:31 UTC",
+		"a was absent from 2026-05-04 03:02:03 UTC to 2026-05-04 03:02:07 UTC",
+		"c was absent from 2026-05-04 03:02:01 UTC to 2026-05-04 03:02:05 UTC",
 	}, texts)
 }

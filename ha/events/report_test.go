@@ -54,7 +54,7 @@ func TestReportOfFailedSuccessor(t *testing.T) {
 	all := []events.Event{
 		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
 		{At: at(108), Member: "c", What: events.Decided, Reason: "not-best",
-			Detail: "another member is to lead: b is at 1@0/500, this node at 1@0/400"},
+			Detail: "b has more WAL than this node"},
 		{At: at(109), Member: "c", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109)},
 		{At: at(120), Member: "a", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109),
 			Aside: &events.Divergence{Fork: position(0x500), End: position(0x600), Bytes: 0x100, SavedTo: "there"}},
@@ -62,13 +62,13 @@ func TestReportOfFailedSuccessor(t *testing.T) {
 	_, outages := events.Reconstruct(all, at(200))
 	require.Len(t, outages, 1)
 	o := outages[0]
-	require.Equal(t, "c left it the lease: another member is to lead: b is at 1@0/500, c at 1@0/400", o.Why)
+	require.Equal(t, "c deferred to it (b has more WAL than c)", o.Why)
 	require.Equal(t, events.Loss{Certain: true, Bytes: 256, Text: "256 bytes of WAL that a had written and b had not " +
-		"received, with the commits in them; they are kept at a in there"}, o.Loss)
+		"received; the WAL is saved on a in there"}, o.Loss)
 
 	all[3].Other, all[3].Epoch, all[3].Timeline = "c", 3, 3 // it rejoined even later
 	_, outages = events.Reconstruct(all, at(200))
-	require.NotContains(t, outages[len(outages)-1].Loss.Text, "when it is back")
+	require.Contains(t, outages[len(outages)-1].Loss.Text, "unknown; a rejoined")
 }
 
 // Reports are less certain with Patroni members, which record no events.

@@ -22,7 +22,7 @@ func TestDataWithoutALeader(t *testing.T) {
 	d := policy.Decide(v, c)
 	require.Equal(t, []policy.Action{policy.Clone{}}, d.Actions, d.Detail)
 	v.Retries = v.Retries.TaskFinished(policy.Outcome{Kind: policy.TaskClone, Failed: "no backup"}, v.Now)
-	require.Empty(t, policy.Decide(v, c).Actions, "the next try has to wait")
+	require.Empty(t, policy.Decide(v, c).Actions, "the retry must back off")
 }
 
 // Damaged data that may have come from a backup is replaced with a base backup.
@@ -33,8 +33,8 @@ func TestDamagedDataUsesBaseBackup(t *testing.T) {
 	v.Server = policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone}
 	v.Timeline = policy.TimelineInfo{Member: "b", Known: true, SystemID: v.Cluster.Initialize.SystemID}
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b"}}, policy.Decide(v, c).Actions)
-	spoilt := policy.Outcome{Kind: policy.TaskStartReplica, Failed: "no checkpoint", Damaged: true}
-	v.Retries = v.Retries.TaskFinished(spoilt, v.Now)
+	damaged := policy.Outcome{Kind: policy.TaskStartReplica, Failed: "no checkpoint", Damaged: true}
+	v.Retries = v.Retries.TaskFinished(damaged, v.Now)
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b", BaseBackup: true}}, policy.Decide(v, c).Actions)
 }
 

@@ -66,11 +66,11 @@ func (q Input) Apply(text string) (next Input, err error) {
 	return next, json.Unmarshal(b, &next)
 }
 
-// String formats the decision as in scenario files: the reason and the detail, then one line per action.
+// String returns the reason and the detail, if any, followed by one line per action.
 func (d Decision) String() string {
-	text := string(d.Reason) + ": " + d.Detail
-	for strings.Contains(text, "\n\n") { // an empty line would end the block
-		text = strings.ReplaceAll(text, "\n\n", "\n")
+	text := string(d.Reason)
+	if d.Detail != "" {
+		text += ": " + d.Detail
 	}
 	for _, a := range d.Actions {
 		text += "\n  " + a.String()

@@ -47,15 +47,15 @@ func TestEveryDecisionOfAHolderRenews(t *testing.T) {
 			v.Task = policy.Task{Kind: policy.TaskRestart}
 		},
 		"a full disk": func(v *policy.View, _ *policy.Config) { v.Self.StepDown = "its disk is full" },
-		"the end":     func(v *policy.View, _ *policy.Config) { v.Stopping = true },
+		"shutdown":    func(v *policy.View, _ *policy.Config) { v.Stopping = true },
 		"a pause":     func(_ *policy.View, c *policy.Config) { c.Dynamic.Pause = true },
 		"a server that is down": func(v *policy.View, _ *policy.Config) {
 			v.Server.Process, v.Server.Responsive = policy.ProcessNone, false
 		},
-		"a store that refuses": func(v *policy.View, _ *policy.Config) {
+		"a failed DCS read": func(v *policy.View, _ *policy.Config) {
 			v.Store.Failed, v.Store.Refused = true, true
 		},
-		"and a task meanwhile": func(v *policy.View, _ *policy.Config) {
+		"a failed DCS read during a task": func(v *policy.View, _ *policy.Config) {
 			v.Store.Failed, v.Store.Refused, v.Task = true, true, policy.Task{Kind: policy.TaskRestart}
 		},
 	} {
@@ -67,8 +67,8 @@ func TestEveryDecisionOfAHolderRenews(t *testing.T) {
 		require.NotContains(t, d.Actions[1:], policy.Action(policy.Renew{}), name)
 		v.Lease.SinceRenewal = 500 * time.Millisecond
 		d = policy.Decide(v, c)
-		require.NotContains(t, d.Actions, policy.Action(policy.Renew{}), "%s: it is not due", name)
-		require.LessOrEqual(t, d.Wake, 1500*time.Millisecond, "%s: it looks again in time", name)
+		require.NotContains(t, d.Actions, policy.Action(policy.Renew{}), "%s: renewed too early", name)
+		require.LessOrEqual(t, d.Wake, 1500*time.Millisecond, "%s: the next cycle is too late", name)
 	}
 }
 
@@ -78,12 +78,12 @@ func TestNoRenewalAtTheEnd(t *testing.T) {
 		"no data": func(v *policy.View, _ *policy.Config) {
 			v.Server.Data, v.Server.Process = policy.DataEmpty, policy.ProcessNone
 		},
-		"another one's data": func(v *policy.View, _ *policy.Config) { v.Server.SystemID = "8" },
-		"too little left":    func(v *policy.View, _ *policy.Config) { v.Lease.Remaining = time.Second },
-		"a guard that does not answer": func(v *policy.View, _ *policy.Config) {
+		"another cluster's data": func(v *policy.View, _ *policy.Config) { v.Server.SystemID = "8" },
+		"an expiring lease":      func(v *policy.View, _ *policy.Config) { v.Lease.Remaining = time.Second },
+		"an unresponsive guard": func(v *policy.View, _ *policy.Config) {
 			v.Server.Process = policy.ProcessUnknown
 		},
-		"the end in pause": func(v *policy.View, c *policy.Config) { v.Stopping, c.Dynamic.Pause = true, true },
+		"shutdown while paused": func(v *policy.View, c *policy.Config) { v.Stopping, c.Dynamic.Pause = true, true },
 	} {
 		v, c := leaderView()
 		change(&v, &c)

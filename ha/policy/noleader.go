@@ -30,7 +30,7 @@ func noLeader(v View, c Config) Decision {
 		return awaitLastLeader(v, last)
 	}
 	if why := whySelfIneligible(v, c, overrule || targeted || mayResume(v)); why != "" {
-		return stayOut(v, ReasonNotEligible, "no leader, and this node cannot be promoted: "+why)
+		return stayOut(v, ReasonNotEligible, textIneligible+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
@@ -43,6 +43,8 @@ func noLeader(v View, c Config) Decision {
 	}
 	return leaderRace(v, c, overrule)
 }
+
+const textIneligible = "no leader, and this node cannot be promoted: "
 
 // stayOut leaves the lease to other members. It still polls them, because their responses may show that the promotion
 // that disqualifies this node never happened (see effectiveMetadata).
@@ -171,7 +173,7 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 		}
 	}
 	if why := whyNoQuorum(v, c); why != "" && !overrule {
-		return Decision{Reason: ReasonNotEligible, Detail: "no leader, and this node cannot be promoted: " + why, PollPeers: true,
+		return Decision{Reason: ReasonNotEligible, Detail: textIneligible + why, PollPeers: true,
 			Wake: shortInterval / 2} // a response may have been too old
 	}
 	return acquire(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRank(v), mine))

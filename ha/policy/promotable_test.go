@@ -26,7 +26,7 @@ func TestHandoverGoesByPriority(t *testing.T) {
 	require.Equal(t, "d", Promotable(v, c)[0].Name)
 
 	v.Peers[0].Connected, v.Peers[1].Connected, v.Peers[2].Connected = false, false, false
-	require.Equal(t, "b", Promotable(v, c)[0].Name, "who does not stream from it gets nothing more")
+	require.Equal(t, "b", Promotable(v, c)[0].Name, "a member that is not streaming receives no more WAL")
 }
 
 // Promotable orders the members by preference, and gives a reason for all but the best.
@@ -61,19 +61,19 @@ func TestPromotableSaysWhy(t *testing.T) {
 	}
 	require.Equal(t, []string{
 		"i true false ",
-		"i2 true false i is as far (2@0/3000000), and the first by name",
-		"h true false i is at 2@0/3000000 with priority 1, it at 2@0/2FFFFF0 with priority 1",
-		"g true false it does not stream from the leader",
-		"b false false it does not answer: no route",
+		"i2 true false i has the same WAL position (2@0/3000000), and its name sorts first",
+		"h true false i has more WAL (2@0/3000000) than it (2@0/2FFFFF0)",
+		"g true false it is not streaming from the leader",
+		"b false false it is unreachable (no route)",
 		"c false false it is tagged nofailover",
-		"d false false it says that it must not lead: its disk is full",
+		"d false false it reports itself as ineligible (its disk is full)",
 		"e false true it lags by 33554432 bytes, more than maximum_lag_on_failover (1048576)",
-		"f false true it is on timeline 1, not on 2",
-		"j false false its PostgreSQL does not answer",
+		"f false true it is on timeline 1, but the leader is on timeline 2",
+		"j false false its PostgreSQL is not responding",
 	}, got)
 
 	v.Cluster.Failover = cluster.Failover{Candidate: "e"}
-	require.True(t, named(Promotable(v, c), "e").Eligible, "an operator who asks for a failover to a member takes the loss")
+	require.True(t, named(Promotable(v, c), "e").Eligible, "a manual failover accepts the lag")
 	v.Server = Server{}
 	require.True(t, named(Promotable(v, c), "j").Eligible, "a server that is down is started when there is no primary")
 }
@@ -88,10 +88,10 @@ func TestTheLastLeadersWALComesBeforeTimelines(t *testing.T) {
 	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20}}
 	a := Promotable(v, c)[0]
 	require.False(t, a.Eligible)
-	require.Equal(t, "it lacks 24 bytes of the last leader's WAL, which this node has", a.Why)
+	require.Equal(t, "it lacks 24 bytes of the previous leader's WAL, which this node has", a.Why)
 
 	v.Cluster.Failover.Candidate = "a"
-	require.True(t, Promotable(v, c)[0].Eligible, "an operator who asks for a failover takes the loss")
+	require.True(t, Promotable(v, c)[0].Eligible, "a manual failover accepts the loss")
 }
 
 // The history key may be older than all remaining data. It disqualifies diverged members only if some member matches
@@ -103,11 +103,11 @@ func TestHistoryKeyNeedsMatchingMember(t *testing.T) {
 	v.Cluster.History.Lines = lines
 	v.Server.Branch.End = off
 	v.Peers = []Peer{{Name: "b", Reachable: true, End: off}, {Name: "c", Reachable: true, End: on}}
-	require.Contains(t, whyDiverged(v), "beyond 0/3000100, where the key history says that the timeline ended")
+	require.Contains(t, whyDiverged(v), "at 0/3000100 according to the history key")
 	v.Peers[1].End = off
 	require.Empty(t, whyDiverged(v))
 	v.Peers[1].Reachable = false
-	require.NotEmpty(t, whyDiverged(v), "who does not answer may be on it")
+	require.NotEmpty(t, whyDiverged(v), "an unreachable member may have the recorded WAL")
 }
 
 // A standby that crashed soon after a timeline switch appears to contradict the history key until it runs again.
@@ -141,8 +141,8 @@ func TestLostLineageIsIgnored(t *testing.T) {
 		change(&v)
 		return whyDiverged(v)
 	}
-	require.NotEmpty(t, without(func(v *View) { v.Lease.Metadata.StandbyLeader = false }), "a primary's line is some server's")
-	require.NotEmpty(t, without(func(v *View) { v.Peers[1].Reachable = false }), "who does not answer may be on it")
-	require.NotEmpty(t, without(func(v *View) { v.Peers[1].End.LSN = 0x2000000 }), "it is on it")
-	require.NotEmpty(t, without(func(v *View) { v.Peers = v.Peers[1:] }), "whoever wrote it may have it")
+	require.NotEmpty(t, without(func(v *View) { v.Lease.Metadata.StandbyLeader = false }), "a primary's lineage always applies")
+	require.NotEmpty(t, without(func(v *View) { v.Peers[1].Reachable = false }), "an unreachable member may have the recorded WAL")
+	require.NotEmpty(t, without(func(v *View) { v.Peers[1].End.LSN = 0x2000000 }), "a member has the recorded WAL")
+	require.NotEmpty(t, without(func(v *View) { v.Peers = v.Peers[1:] }), "the record's writer may have the recorded WAL")
 }

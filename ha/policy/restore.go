@@ -37,7 +37,7 @@ func restored(v View, c Config) Decision {
 		return stayOut(v, ReasonRestored, why)
 	}
 	if why := whySelfIneligible(v, c, false); why != "" {
-		return stayOut(v, ReasonNotEligible, "no leader, and this node cannot be promoted: "+why)
+		return stayOut(v, ReasonNotEligible, textIneligible+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)

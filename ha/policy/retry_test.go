@@ -12,7 +12,7 @@ import (
 // A server that comes up after its start timed out counts as started. A healthy leader must not step down because of
 // it, and unrelated slow recoveries must not add up to a persistent failure.
 func TestLateStartIsAStart(t *testing.T) {
-	late := policy.Outcome{Kind: policy.TaskStartPrimary, Failed: "it does not answer within its limit"}
+	late := policy.Outcome{Kind: policy.TaskStartPrimary, Failed: "start timed out"}
 	var tries policy.Retries
 	now := time.Duration(0)
 	for range 4 {

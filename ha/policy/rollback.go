@@ -90,8 +90,8 @@ func RollbackProblem(v View) string {
 	if why == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s. Start the members that have the newer data; one of them takes over or says why not. To give "+
-		"that data up instead: pgregent failover --candidate %s --force", why, v.Self.Name)
+	return fmt.Sprintf("%s. Start the members that have the newer data; one of them will take over or report why it cannot. "+
+		"To discard that data instead, run pgregent failover --candidate %s --force", why, v.Self.Name)
 }
 
 // whyPrimaryLostWAL returns the evidence that the running primary has lost WAL, or "" if there is none.
@@ -158,7 +158,7 @@ func rolledBack(v View, c Config) Decision {
 		return stayOut(v, ReasonRolledBack, RollbackProblem(v))
 	}
 	if why := whySelfIneligible(v, c, true); why != "" {
-		return stayOut(v, ReasonNotEligible, "no leader, and this node cannot be promoted: "+why)
+		return stayOut(v, ReasonNotEligible, textIneligible+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
@@ -202,7 +202,7 @@ func aheadOfPrimary(v View, leader string) (Decision, bool) {
 	}
 	d := Decision{Reason: ReasonAheadOfPrimary, Wake: maxProbeAge / 2, Detail: fmt.Sprintf(
 		"this standby has WAL on timeline %d that the primary %s has lost, so it does not stream from it. If %s stays "+
-			"the leader, stop it, or give up the local data with: pgregent reinit %s",
+			"the leader, stop it, or discard the local data with pgregent reinit %s",
 		timeline, leader, leader, v.Self.Name)}
 	if v.Timeline.Age > d.Wake/2 {
 		d.Probe = leader

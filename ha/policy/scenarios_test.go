@@ -11,11 +11,11 @@ import (
 )
 
 // The rewrite flag updates the recorded outputs. Package simcluster looks it up by name.
-var _ = flag.Bool("rewrite", false, "record the outputs of the stories")
+var _ = flag.Bool("rewrite", false, "update the recorded outputs of the scenarios")
 
-// TestStories runs the specification: each file in testdata is a scenario for a model cluster. Update the outputs with
+// TestScenarios runs the specification: each file in testdata is a scenario for a model cluster. Update the outputs with
 // -rewrite, and commit a rewritten file only if you understand every change.
-func TestStories(t *testing.T) {
+func TestScenarios(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, len(files), 30)

@@ -54,8 +54,8 @@ func TestVotesOfStandbys(t *testing.T) {
 			v.Lease.Holder, c.Reachable = holder, false
 		}
 	}
-	require.Equal(t, policy.ReasonAcquiring, elect(alone("b")), "it led last, and has everything")
-	require.Equal(t, policy.ReasonNotEligible, elect(alone("a")), "another led, and was lost before it could say who votes")
+	require.Equal(t, policy.ReasonAcquiring, elect(alone("b")), "the last leader needs no quorum")
+	require.Equal(t, policy.ReasonNotEligible, elect(alone("a")), "a later leader failed before it updated the sync key")
 	require.Equal(t, policy.ReasonAcquiring, elect(func(_ *policy.View, c *policy.Peer) { c.Running = false }))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
 		c.EndAge, c.Running = 11*time.Second, false // it may have received more before it exited

@@ -362,7 +362,7 @@ func TestSwitchover(t *testing.T) {
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {
 			n.answers = map[string]PollResult{"b": {Err: errors.New("no route")},
 				"c": {Status: Status{HasPosition: true, WatchdogFailed: true}}}
-		}, 412, "found (b: it does not answer: no route; c: it says that it must not lead: its watchdog failed)", 0},
+		}, 412, "found (b: it is unreachable (no route); c: it reports itself as ineligible (its watchdog failed))", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {
 			n.report.Paused = true
 		}, 400, "only to a specific candidate in a paused state", 0},

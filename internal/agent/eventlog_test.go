@@ -37,7 +37,7 @@ func TestEventsOfSwitchover(t *testing.T) {
 			require.Equal(t, next.name, leaders[len(leaders)-2].Member)
 			o := outages[len(outages)-1]
 			require.Equal(t, []string{events.KindSwitchover, old.name, next.name}, []string{o.Kind, o.From, o.To})
-			require.Equal(t, "a switchover is requested: handing over to "+next.name, o.Cause)
+			require.Equal(t, "switchover requested; handing over to "+next.name, o.Cause)
 			require.True(t, o.Loss.Certain && o.Loss.Bytes == 0, o.Loss.Text)
 			require.False(t, o.AtMost)
 			require.WithinRange(t, o.Began, asked, o.Ended)

@@ -161,7 +161,7 @@ func TestOverviewWithoutMember(t *testing.T) {
 		o, err = b.leader().node.Overview(t.Context())
 		require.NoError(t, err)
 		require.Len(t, o.Remarks, 1)
-		require.Contains(t, o.Remarks[0].Text, gone.name+" was not there from ")
+		require.Contains(t, o.Remarks[0].Text, gone.name+" was absent from ")
 	})
 }
 
@@ -192,6 +192,6 @@ func TestOverviewWithoutRecords(t *testing.T) {
 		require.Len(t, o.Remarks, 1)
 		require.Equal(t, []string{old.name}, o.Remarks[0].Members)
 		require.WithinDuration(t, time.Now(), o.Remarks[0].Until, 20*time.Second)
-		require.Contains(t, o.Outages[0].Cause, "its records of that time are missing")
+		require.Contains(t, o.Outages[0].Cause, "its event log for that time is missing")
 	})
 }

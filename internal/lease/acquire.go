@@ -83,8 +83,7 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		return AcquireCheck{Allowed: true, Why: fmt.Sprintf(
 			"the lease of %s was revoked by its synchronous standbys", l.record.Holder)}
 	default:
-		t := l.withVotes(l.waited(now, time.Duration(l.record.TTL), fmt.Sprintf("the last lease holder is %s",
-			l.record.Holder)), fresh)
+		t := l.withVotes(l.waited(now, time.Duration(l.record.TTL), l.record.Holder+" has not renewed its lease"), fresh)
 		t.SoleCandidate = l.record.Paused && !l.acquirePaused
 		return t
 	}
@@ -108,10 +107,10 @@ func (l *Lease) isNew(fresh bool) bool { return fresh && !l.seen }
 func (l *Lease) waited(now, ttl time.Duration, what string) AcquireCheck {
 	left := l.since + ttl - now
 	if left > 0 {
-		return AcquireCheck{In: left, Why: fmt.Sprintf("%s; the record has not changed for %v of the %v ttl", what,
+		return AcquireCheck{In: left, Why: fmt.Sprintf("%s; waited %v of the %v ttl", what,
 			(now - l.since).Round(time.Millisecond), ttl)}
 	}
-	return AcquireCheck{Allowed: true, Why: fmt.Sprintf("%s; the record has not changed for the full %v ttl", what, ttl)}
+	return AcquireCheck{Allowed: true, Why: fmt.Sprintf("%s; waited the full %v ttl", what, ttl)}
 }
 
 // leaderRemovable implements rule R5. It reports whether the leader key names the previous holder and is bound to the

@@ -218,7 +218,7 @@ func TestVotesForAcquisition(t *testing.T) {
 	got := k.lease.CheckAcquire(clock.Now(), false)
 	require.False(t, got.Allowed)
 	require.True(t, got.NeedVotes)
-	require.Contains(t, got.Why, "0 of 2 votes of the failsafe list (c, h, k)")
+	require.Contains(t, got.Why, "0 of 2 required votes from c, h, k")
 	b, needed := k.lease.Ballot(false)
 	require.True(t, needed)
 	require.Equal(t, []string{"c", "h", "k"}, b.Members)
@@ -279,9 +279,9 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	fresh.lease.SetFailsafe(true, 0)
 	fresh.look()
 	clock.Advance(ttl)
-	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "no failsafe list is known")
+	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "the failsafe member list is unknown")
 	fresh.lease.SetListCopy([]string{"c", "h", "k"})
-	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "this node is not in the failsafe list (c, h, k)")
+	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "this node is not in the failsafe member list (c, h, k)")
 }
 
 // When an operator turns failsafe mode off, no votes are needed but the waiting time restarts.

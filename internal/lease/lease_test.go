@@ -188,7 +188,7 @@ func TestNoEpochAfterTheLast(t *testing.T) {
 	require.NoError(t, err)
 	b.look()
 	clock.Advance(ttl)
-	require.ErrorContains(t, b.take(false), "there is no later epoch than 18446744073709551615")
+	require.ErrorContains(t, b.take(false), "epoch 18446744073709551615 is the highest possible")
 }
 
 // A stamp that another member reports is accepted unless it is implausible.

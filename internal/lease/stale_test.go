@@ -32,7 +32,7 @@ func TestStaleRecord(t *testing.T) {
 	clock.Advance(time.Second)
 	b.look()
 	require.Equal(t, newest, b.lease.Outdated())
-	require.ErrorContains(t, b.take(false), "it is renewal 1, and renewal 4 is known, unchanged for 0s of 8s")
+	require.ErrorContains(t, b.take(false), "it has renewal 1, but renewal 4 was already seen); waited 0s of the 8s ttl")
 	clock.Advance(ttl)
 	require.NoError(t, b.take(false))
 	require.Equal(t, "2.1", b.stamp().String())

@@ -42,7 +42,7 @@ func TestVoter(t *testing.T) {
 		{"a promise to another", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Grant(s, true, ask("b", 2, 1))
-		}, "a promise to h-a stands"},
+		}, "this member's failsafe grant to h-a has not expired"},
 		{"a promise to another, later", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Grant(8*s, true, ask("b", 2, 1))
@@ -50,21 +50,21 @@ func TestVoter(t *testing.T) {
 		{"a promise to an earlier epoch", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("b", 2, 1))
 			return v.Grant(9*s, true, ask("a", 1, 7))
-		}, "a later epoch is known (2.1)"},
+		}, "this member has seen a later epoch (lease version 2.1)"},
 		{"a promise of a holder", func(v *lease.Voter) lease.VoterResponse {
 			return v.Grant(0, false, ask("a", 1, 1))
-		}, "this member's own epoch is open"},
+		}, "this member is the leader"},
 		{"a promise to an epoch that cannot be", func(v *lease.Voter) lease.VoterResponse {
 			return v.Grant(0, true, ask("a", math.MaxUint64, 1))
 		},
-			"epoch 18446744073709551615 is beyond all that this member knows of (0)"},
+			"epoch 18446744073709551615 is implausibly far ahead of the last epoch that this member has seen (0)"},
 		{"a promise far ahead", func(v *lease.Voter) lease.VoterResponse {
 			return v.Grant(0, true, ask("a", 1<<20, 1))
 		}, ""},
 		{"a promise too far ahead", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 5, 1))
 			return v.Grant(9*s, true, ask("a", 1<<20+6, 1))
-		}, "epoch 1048582 is beyond all that this member knows of (5)"},
+		}, "epoch 1048582 is implausibly far ahead of the last epoch that this member has seen (5)"},
 		{"no nonce", func(v *lease.Voter) lease.VoterResponse {
 			return v.Grant(0, true, ask("", 1, 1))
 		}, "the request has no nonce or no ttl"},
@@ -72,14 +72,14 @@ func TestVoter(t *testing.T) {
 		{"a vote on an epoch that cannot be", func(v *lease.Voter) lease.VoterResponse {
 			return v.Vote(0, true, ballot(math.MaxUint64, 1))
 		},
-			"epoch 18446744073709551615 is beyond all that this member knows of (0)"},
+			"epoch 18446744073709551615 is implausibly far ahead of the last epoch that this member has seen (0)"},
 		{"a vote of a holder", func(v *lease.Voter) lease.VoterResponse {
 			return v.Vote(0, false, ballot(1, 1))
-		}, "this member's own epoch is open"},
+		}, "this member is the leader"},
 		{"a vote under a promise", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Vote(8*s-1, true, ballot(1, 1))
-		}, "a promise to h-a stands"},
+		}, "this member's failsafe grant to h-a has not expired"},
 		{"a vote after a promise", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Vote(8*s, true, ballot(1, 1))
@@ -87,11 +87,11 @@ func TestVoter(t *testing.T) {
 		{"a vote for a version that is gone", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 5))
 			return v.Vote(8*s, true, ballot(1, 4))
-		}, "a later write is known (1.5)"},
+		}, "this member has seen a newer lease record (version 1.5)"},
 		{"a vote binds", func(v *lease.Voter) lease.VoterResponse {
 			v.Vote(0, true, ballot(1, 3))
 			return v.Grant(s, true, ask("a", 1, 3))
-		}, "this member voted for a taker of 1.3, and the holder knows no later write of its own than 1.3"},
+		}, "this member has voted to replace the holder of lease version 1.3, and the request's version (1.3) is not newer"},
 		{"a renewal lifts a vote", func(v *lease.Voter) lease.VoterResponse {
 			v.Vote(0, true, ballot(1, 3))
 			return v.Grant(s, true, ask("a", 1, 4))
@@ -99,15 +99,15 @@ func TestVoter(t *testing.T) {
 		{"an accepted leader stops votes", func(v *lease.Voter) lease.VoterResponse {
 			v.GrantToPatroni(0, true, "p", 8*s)
 			return v.Vote(s, true, ballot(1, 3))
-		}, "a promise to p stands"},
+		}, "this member's failsafe grant to p has not expired"},
 		{"an accepted leader stops promises", func(v *lease.Voter) lease.VoterResponse {
 			v.GrantToPatroni(0, true, "p", 8*s)
 			return v.Grant(s, true, ask("a", 1, 4))
-		}, "a promise to p stands"},
+		}, "this member's failsafe grant to p has not expired"},
 		{"a promise stops acceptance", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 4))
 			return v.GrantToPatroni(s, true, "p", 8*s)
-		}, "a promise to h-a stands"},
+		}, "this member's failsafe grant to h-a has not expired"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := c.do(joined())

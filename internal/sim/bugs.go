@@ -14,22 +14,22 @@ type BugCase struct {
 // Bugs returns the table of injected bugs.
 func Bugs() []BugCase {
 	return []BugCase{
-		{Options: Options{Mistake: simcluster.BugNoGuard}, Expect: []string{"I1", "I2", "I12", "I3"}},
-		{Options: Options{Mistake: simcluster.BugNameOnly, Twin: true}, Expect: []string{"I1", "I3", "I2", "I4"}},
-		{Options: Options{Mistake: simcluster.BugOrphans, Focus: []string{"kill-postmaster"}},
+		{Options: Options{Bug: simcluster.BugNoGuard}, Expect: []string{"I1", "I2", "I12", "I3"}},
+		{Options: Options{Bug: simcluster.BugNameOnly, Duplicate: true}, Expect: []string{"I1", "I3", "I2", "I4"}},
+		{Options: Options{Bug: simcluster.BugOrphans, Focus: []string{"kill-postmaster"}},
 			Expect: []string{"I13", "I1", "I2"}},
-		{Options: Options{Mistake: simcluster.BugLeftovers, Focus: []string{"freeze-postmaster", "kill-guard"}},
+		{Options: Options{Bug: simcluster.BugLeftovers, Focus: []string{"freeze-postmaster", "kill-guard"}},
 			Expect: []string{"I1", "I2", "I3"}, From: 230},
-		{Options: Options{Mistake: simcluster.BugNoKernelTimer, Focus: []string{"freeze-guard"}},
+		{Options: Options{Bug: simcluster.BugNoKernelTimer, Focus: []string{"freeze-guard"}},
 			Expect: []string{"I1", "I2", "I3"}},
-		{Options: Options{Mistake: simcluster.BugNoDeathSignal, Focus: []string{"kill-guard", "kill-agent"}},
+		{Options: Options{Bug: simcluster.BugNoDeathSignal, Focus: []string{"kill-guard", "kill-agent"}},
 			Expect: []string{"I1", "I2", "I3"}},
-		{Options: Options{Mistake: simcluster.BugNoSignal, Focus: []string{"start-by-hand"}},
+		{Options: Options{Bug: simcluster.BugNoSignal, Focus: []string{"start-manually"}},
 			Expect: []string{"I14", "I1"}},
-		{Options: Options{Mistake: simcluster.BugKeepsStreaming, Synchronous: "synchronous_mode=quorum early=on",
-			Plain: true, Only: true, Honest: true, Focus: []string{"freeze", "cut-pair"}},
+		{Options: Options{Bug: simcluster.BugKeepsStreaming, Synchronous: "synchronous_mode=quorum early=on",
+			NoFailsafe: true, Only: true, ReliableDCS: true, Focus: []string{"freeze", "cut-pair"}},
 			Expect: []string{"I3", "I1", "I5"}, From: 700},
-		{Options: Options{Mistake: simcluster.BugEarlyRelease, Focus: []string{"kill-agent"}},
+		{Options: Options{Bug: simcluster.BugEarlyRelease, Focus: []string{"kill-agent"}},
 			Expect: []string{"I13", "I1"}},
 	}
 }

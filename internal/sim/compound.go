@@ -52,24 +52,24 @@ func (g *generator) follow() {
 		if g.primary() == "" { // the remote cluster would get a different system identifier
 			return
 		}
-		g.do("outside o")
+		g.do("add-remote o")
 		g.do("run %v", between(r, 0, 3*time.Second))
 	}
 	if r.IntN(3) == 0 {
-		g.do("promote-outside o") // unplanned: both clusters accept writes
+		g.do("promote-remote o") // unplanned: both clusters accept writes
 		g.do("run %v", between(r, 0, 3*time.Second))
 	}
 	g.do("standby-cluster o")
 	g.do("run %v", between(r, 0, 10*time.Second))
 	if r.IntN(3) > 0 {
-		g.do("promote-outside o")
+		g.do("promote-remote o")
 		g.do("run %v", between(r, 0, 10*time.Second))
 	}
 	// An operator would not hand over to a site without a running server, or leave two sites following each other.
 	to := pick(r, g.scenario.World().Nodes()...)
 	swap := r.IntN(2) == 0 && !to.Stopped()
 	if swap {
-		g.do("demote-outside o %s", to.Host())
+		g.do("demote-remote o %s", to.Host())
 		g.do("run %v", between(r, 0, 3*time.Second))
 	}
 	if r.IntN(3) > 0 || swap {

@@ -15,7 +15,7 @@ const failsafeStream = 0x6661696c73616665
 // drawFailsafe enables failsafe mode in a third of the seeds, and adds the faults that exercise it.
 func (p *profile) drawFailsafe(seed uint64, o Options) {
 	r := rand.New(rand.NewPCG(seed, failsafeStream))
-	if o.Plain || !o.Failsafe && r.IntN(3) != 0 || o.Twin {
+	if o.NoFailsafe || !o.Failsafe && r.IntN(3) != 0 || o.Duplicate {
 		return // the protocol cannot tell which of two hosts with the same name gave a grant
 	}
 	p.cluster += " failsafe=on"
@@ -24,8 +24,8 @@ func (p *profile) drawFailsafe(seed uint64, o Options) {
 		p.names = append(p.names, "d", "e")
 	}
 	for _, k := range []kind{
-		{"store-silent", 4}, {"holder-cut", 3}, {"voter-restart", 3}, {"voter-flip", 2}, {"list-lost", 2},
-		{"forget", 1},
+		{"dcs-outage", 4}, {"holder-cut", 3}, {"voter-restart", 3}, {"voter-flip", 2}, {"list-lost", 2},
+		{"lose-voter-state", 1},
 	} {
 		played := o.Failsafe || r.IntN(2) == 0
 		if o.Only && !slices.Contains(o.Focus, k.name) {
@@ -51,9 +51,9 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 		}
 	}
 	switch kind {
-	case "store-silent": // a DCS outage for all members, combined with another fault
+	case "dcs-outage": // a DCS outage for all members, combined with another fault
 		for _, m := range g.scenario.World().Nodes() {
-			g.do("cut %s store", m.Host())
+			g.do("cut %s dcs", m.Host())
 		}
 		g.do("run %v", between(r, time.Second, 3*ttl))
 		switch r.IntN(4) {
@@ -67,13 +67,13 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 			g.do("heal")
 		}
 	case "holder-cut":
-		g.do("cut %s store", p)
+		g.do("cut %s dcs", p)
 		g.do("run %v", between(r, ttl/2, 3*ttl))
 		if r.IntN(2) == 0 {
 			g.do("cut %s %s", p, q)
 		}
 	case "voter-restart": // a member that gave a grant loses its in-memory state
-		g.do("cut %s store", p)
+		g.do("cut %s dcs", p)
 		g.do("cut %s %s", p, s)
 		g.do("run %v", between(r, ttl, 3*ttl))
 		g.do("%s %s", pick(r, "kill-agent", "kill-agent", "kill"), q)
@@ -86,11 +86,11 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 		g.flip(p)
 	case "list-lost": // a renewal that changes the list is applied, but its response is lost
 		g.loseList(p, q, s, ttl)
-	case "forget": // once, and not on the leader: a list in which half lost their state cannot elect a leader
+	case "lose-voter-state": // once, and not on the leader: a list in which half lost their state cannot elect a leader
 		if !g.forgot && g.scenario.World().Healthy() && !n.RunsPatroni() && !n.Writable() {
 			g.forgot = true
 			g.do("kill %s", n.Host())
-			g.do("forget %s", n.Host())
+			g.do("lose-voter-state %s", n.Host())
 			g.do("restart %s", n.Host())
 		}
 	default:
@@ -100,7 +100,7 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 }
 
 func (g *generator) loseList(p, q, s string, ttl time.Duration) {
-	g.do("cut %s store", s)
+	g.do("cut %s dcs", s)
 	g.do("run %v", between(g.r, ttl/2, ttl*3/2))
 	if g.r.IntN(3) == 0 {
 		g.do("run %v", ttl)
@@ -108,7 +108,7 @@ func (g *generator) loseList(p, q, s string, ttl time.Duration) {
 	}
 	g.do("lose-reply %s", p)
 	g.do("run %v", between(g.r, 0, 3*time.Second))
-	g.do("cut %s store", p)
+	g.do("cut %s dcs", p)
 	g.do("cut %s %s", p, q)
 	g.do("run %v", between(g.r, ttl, 3*ttl))
 }
@@ -126,7 +126,7 @@ func (g *generator) flip(p string) {
 	for _, lost := range [][]string{others[most+1:],
 		append([]string{others[most]}, others[min(most+2, len(others)):]...)} {
 		g.do("heal %s", p)
-		g.do("cut %s store", p)
+		g.do("cut %s dcs", p)
 		for _, o := range lost {
 			g.do("cut %s %s", p, o)
 		}

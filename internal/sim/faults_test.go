@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/internal/sim"
 )
 
-// fault is a bug to inject into a production file by replacing old with new. The simulation must detect it.
-type fault struct {
+// codeBug is a bug to inject into a production file by replacing old with new. The simulation must detect it.
+type codeBug struct {
 	what, file, old, new string
 	play                 sim.Options // the options that are needed to trigger it
 }
@@ -21,120 +21,120 @@ type fault struct {
 // root is the module's directory.
 const root = "../.."
 
-func faults() []fault {
-	honest := func(focus ...string) sim.Options { return sim.Options{Honest: true, Focus: focus} }
-	patroni := func(focus ...string) sim.Options { return sim.Options{Honest: true, Patroni: true, Focus: focus} }
+func codeBugs() []codeBug {
+	reliableDCS := func(focus ...string) sim.Options { return sim.Options{ReliableDCS: true, Focus: focus} }
+	patroni := func(focus ...string) sim.Options { return sim.Options{ReliableDCS: true, Patroni: true, Focus: focus} }
 	failsafe := func(focus ...string) sim.Options {
 		return sim.Options{Failsafe: true, Focus: focus, Only: len(focus) > 0}
 	}
-	early := sim.Options{Synchronous: "synchronous_mode=quorum early=on", Honest: true, Plain: true, Only: true,
+	early := sim.Options{Synchronous: "synchronous_mode=quorum early=on", ReliableDCS: true, NoFailsafe: true, Only: true,
 		Focus: []string{"cut", "cut-pair", "freeze", "kill"}}
 	again := early
 	again.Focus = []string{"cut", "cut-pair", "kill-agent", "kill"}
 	behind := early
-	behind.Focus = []string{"cut-members", "slow-store"}
+	behind.Focus = []string{"cut-members", "slow-dcs"}
 	soon := early
-	soon.Focus = []string{"back-soon"}
-	rollback := sim.Options{Synchronous: "synchronous_mode=on synchronous_mode_strict=true", Honest: true, Plain: true,
+	soon.Focus = []string{"brief-partition"}
+	rollback := sim.Options{Synchronous: "synchronous_mode=on synchronous_mode_strict=true", ReliableDCS: true, NoFailsafe: true,
 		Only: true, Focus: []string{"roll-back"}}
-	return []fault{
-		{"no second look before data is replaced", "internal/agent/node.go",
-			"(destructive(d) && !once ||", "(false && !once ||", honest("cut", "kill-new")},
+	return []codeBug{
+		{"the DCS is not read again before data is replaced", "internal/agent/node.go",
+			"(destructive(d) && !once ||", "(false && !once ||", reliableDCS("cut", "kill-new")},
 		{"the lease is renewed without its session", "internal/agent/leaseholder/holder.go", "err := l.session.Renew(call)\n",
 			"err := error(nil)\n", patroni()},
-		{"a late reply is taken for a new deadline", "internal/agent/renew.go",
+		{"the deadline is computed from the time of the response", "internal/agent/renew.go",
 			"deadline := n.lease.Settle(step, res, err)\n",
 			"step.Sent = n.host.Now()\n\tdeadline := n.lease.Settle(step, res, err)\n",
 			sim.Options{Focus: []string{"slow-cut"}}},
-		{"the intent of a promotion is forgotten", "internal/agent/lineage/state.go",
+		{"the saved promotion intent is ignored", "internal/agent/lineage/state.go",
 			"if in == nil || h.Tip <= in.From.Timeline || s.named(h.Tip) {", "if true {",
-			sim.Options{Honest: true, Focus: []string{"kill-new"}, Only: true}},
+			sim.Options{ReliableDCS: true, Focus: []string{"kill-new"}, Only: true}},
 		{"a primary restarts without checking its WAL", "internal/agent/start.go", "if err := n.rollback.CheckWAL(ctx); err != nil {",
 			"if err := error(nil); err != nil {", rollback},
 		{"a primary ignores the positions of its standbys", "internal/agent/lineage/rollback.go", "standbys := r.standbyPositions(ctx)",
 			"var standbys []standbyPosition", rollback},
 		{"a rolled-back synchronous standby is promoted", "ha/policy/rollback.go", "(wasPrimary || synchronous) &&",
 			"(wasPrimary || synchronous && false) &&", rollback},
-		{"a promotion is not announced", "internal/agent/renew.go", "if announce.ID != \"\" {", "if false {", honest("kill-new")},
+		{"a promotion is not announced", "internal/agent/renew.go", "if announce.ID != \"\" {", "if false {", reliableDCS("kill-new")},
 		{"a DCS read does not yield the scheduler", "internal/agent/adapters.go",
 			"return sched.Call(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })",
-			"return s.client.Read(ctx)", honest()},
-		{"a vote does not bind", "internal/lease/voter.go", "v.s.Closed = newer(v.s.Closed, q.Stamp)\n", "",
+			"return s.client.Read(ctx)", reliableDCS()},
+		{"a vote is not binding", "internal/lease/voter.go", "v.s.Closed = newer(v.s.Closed, q.Stamp)\n", "",
 			failsafe("voter-flip")},
-		{"a promise is not written down", "internal/agent/failsafe/voter.go", "if a.Yes {\n\t\tif err := v.save(); err != nil {",
+		{"a grant is not saved to disk", "internal/agent/failsafe/voter.go", "if a.Yes {\n\t\tif err := v.save(); err != nil {",
 			"if a.Yes {\n\t\tif err := error(nil); err != nil {", failsafe()},
-		{"one promise too few is enough", "internal/lease/list.go", "return len(l.Members)/2 + 1",
+		{"the grant quorum is too small by one", "internal/lease/list.go", "return len(l.Members)/2 + 1",
 			"return len(l.Members) / 2", failsafe()},
-		{"the lease is taken without waiting", "internal/lease/acquire.go", "left := l.since + ttl - now\n",
+		{"the lease is acquired before it expires", "internal/lease/acquire.go", "left := l.since + ttl - now\n",
 			"left := l.since + ttl/2 - now\n", sim.Options{}},
-		{"old data of the store counts", "internal/lease/stale.go", "s.Compare(l.newest) < 0 && !l.wrote(l.record)", "false",
-			sim.Options{Honest: true, Focus: []string{"restore-lease"}, Only: true}},
+		{"a stale lease record is trusted", "internal/lease/stale.go", "s.Compare(l.newest) < 0 && !l.wrote(l.record)", "false",
+			sim.Options{ReliableDCS: true, Focus: []string{"restore-lease"}, Only: true}},
 		{"a ttl is lowered in one phase", "internal/lease/lease.go", "if ttl < old || pauseEnds {", "if pauseEnds {",
 			sim.Options{Focus: []string{"ttl-lost"}}},
-		{"an orphaned leader key stays", "internal/agent/leaseholder/holder.go", "step, err := l.DropOrphan(l.SessionID())\n\tif err != nil {",
-			"step, err := l.DropOrphan(l.SessionID())\n\tif true {", honest()},
-		{"a refused renewal is taken for a lost lease", "internal/agent/renew.go", "-sent, err)\n\tif err != nil {\n\t\treturn err",
-			"-sent, err)\n\tif err != nil {\n\t\tn.lease.Close()\n\t\treturn err", sim.Options{Honest: true, Late: true}},
-		{"whom a release names takes, whatever it lacks", "ha/policy/lastleader.go",
+		{"an orphaned leader key is not deleted", "internal/agent/leaseholder/holder.go", "step, err := l.DropOrphan(l.SessionID())\n\tif err != nil {",
+			"step, err := l.DropOrphan(l.SessionID())\n\tif true {", reliableDCS()},
+		{"a failed renewal is treated as a lost lease", "internal/agent/renew.go", "-sent, err)\n\tif err != nil {\n\t\treturn err",
+			"-sent, err)\n\tif err != nil {\n\t\tn.lease.Close()\n\t\treturn err", sim.Options{ReliableDCS: true, Late: true}},
+		{"a switchover candidate takes over with missing WAL", "ha/policy/lastleader.go",
 			"if v.Lease.Held || !v.Lease.Present || end <= at {", "if true {",
-			honest("switchover", "freeze-receiver")},
-		{"a Patroni member gets the lease, whatever it lacks", "internal/agent/stop.go",
+			reliableDCS("switchover", "freeze-receiver")},
+		{"a Patroni member takes over with missing WAL", "internal/agent/stop.go",
 			"if proof == fence.ProofShutdown && clean && kept == nil &&", "if proof == fence.ProofShutdown && clean &&",
-			sim.Options{Honest: true, Patroni: true, Focus: []string{"switchover", "freeze-receiver", "slow-wal"},
+			sim.Options{ReliableDCS: true, Patroni: true, Focus: []string{"switchover", "freeze-receiver", "slow-wal"},
 				Only: true}},
-		{"a promotion goes past its guard", "internal/agent/promote.go", "if err := n.guard.AllowPromote(ctx, epoch); err != nil {",
+		{"a promotion bypasses the guard", "internal/agent/promote.go", "if err := n.guard.AllowPromote(ctx, epoch); err != nil {",
 			"if err := error(nil); err != nil {", sim.Options{}},
-		{"a promotion brings no deadline", "internal/fencerules/machine.go",
+		{"a promoted server has no deadline", "internal/fencerules/machine.go",
 			"m.state.Postmaster.Primary = true\n\tm.state.Postmaster.Epoch = epoch\n",
 			"m.state.Postmaster.Epoch = epoch\n",
-			sim.Options{Focus: []string{"cut-store"}}},
-		{"a lease is given back that was taken anew", "internal/agent/guardrelease.go",
+			sim.Options{Focus: []string{"cut-dcs"}}},
+		{"the guard releases a lease that was acquired again", "internal/agent/guardrelease.go",
 			"if !l.Unreleased() || record.Epoch != ended.Epoch {", "if !l.Unreleased() {",
-			sim.Options{Honest: true, Focus: []string{"kill-agent"}, Only: true}},
-		{"an epoch is over before its orphans are", "internal/fencerules/stop.go", "if m.occupied && !m.Busy() {",
+			sim.Options{ReliableDCS: true, Focus: []string{"kill-agent"}, Only: true}},
+		{"an epoch is closed while orphaned backends run", "internal/fencerules/stop.go", "if m.occupied && !m.Busy() {",
 			"if m.occupied && !m.state.Postmaster.Running {",
 			sim.Options{Focus: []string{"kill-postmaster"}}},
-		{"one standby too few receives nothing", "ha/policy/revoke.go", "return have > s.Quorum",
+		{"the revocation quorum is too small by one", "ha/policy/revoke.go", "return have > s.Quorum",
 			"return have >= s.Quorum", early},
-		{"a standby forgets whom it receives nothing from", "internal/agent/follow.go", "n.host.Call(func() { err = n.failsafe.Voter().Disconnect(stamp) })\n", "",
+		{"a standby does not save its disconnection", "internal/agent/follow.go", "n.host.Call(func() { err = n.failsafe.Voter().Disconnect(stamp) })\n", "",
 			again},
-		{"an answer about an earlier record counts", "internal/agent/peers/revocation.go",
+		{"a disconnection from an older record is counted", "internal/agent/peers/revocation.go",
 			"p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) == record.Stamp()",
 			"p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) != (lease.Stamp{})", behind},
-		{"a standby receives again before the record has changed", "internal/agent/follow.go",
+		{"a standby reconnects before the record has changed", "internal/agent/follow.go",
 			"member == r.Holder && n.failsafe.Voter().MustNotStream(r.Stamp()) {", "r.Epoch == 0 && r.Holder != \"\" {", soon},
-		{"an early take ignores a change of who votes", "internal/agent/acquire.go",
+		{"an early failover ignores a change of the sync key", "internal/agent/acquire.go",
 			"step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})\n",
 			"", early},
-		{"a leader that was replaced changes who votes", "internal/agent/publish.go", "res, err := n.lease.Send(ctx, txn)\n",
+		{"a deposed leader updates the sync key", "internal/agent/publish.go", "res, err := n.lease.Send(ctx, txn)\n",
 			"txn.If = txn.If[1:]\n\t_ = record\n\tres, err := n.lease.Send(ctx, txn)\n", early},
 	}
 }
 
-// TestFaultsCanBePlanted checks that the text that each fault replaces occurs exactly once in the current code.
-func TestFaultsCanBePlanted(t *testing.T) {
-	for _, f := range faults() {
+// TestCodeBugsApply checks that the text that each bug replaces occurs exactly once in the current code.
+func TestCodeBugsApply(t *testing.T) {
+	for _, f := range codeBugs() {
 		text, err := os.ReadFile(filepath.Join(root, f.file))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if n := strings.Count(string(text), f.old); n != 1 {
-			t.Errorf("%s: what %s is to have instead of %q stands there %d times: plant the fault anew", f.what, f.file,
+			t.Errorf("%s: %s contains %q %d times, want once; update the injected bug", f.what, f.file,
 				f.old, n)
 		}
 	}
 }
 
-// TestPlantedFaults injects each fault into the production code and requires the simulation to detect it within 2,000
-// seeds. Each fault needs its own build, so only PROVE=full runs all of them.
-func TestPlantedFaults(t *testing.T) {
-	all := faults()
+// TestCodeBugs injects each bug into the production code and requires the simulation to detect it within 2,000
+// seeds. Each bug needs its own build, so only PROVE=full runs all of them.
+func TestCodeBugs(t *testing.T) {
+	all := codeBugs()
 	if !full() {
 		all = all[:1]
 	}
 	if only := os.Getenv("FAULT"); only != "" {
 		all = nil
-		for _, f := range faults() {
+		for _, f := range codeBugs() {
 			if strings.Contains(f.what, only) {
 				all = append(all, f)
 			}
@@ -149,14 +149,14 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
-// TestWithoutFaults runs the same options without the faults, to show that the violations come from the faults.
-func TestWithoutFaults(t *testing.T) {
+// TestWithoutCodeBugs runs the same options without the bugs, to show that the violations come from the bugs.
+func TestWithoutCodeBugs(t *testing.T) {
 	seeds := uint64(10)
 	if full() {
 		seeds = 1000
 	}
 	played := map[string]bool{}
-	for _, f := range faults() {
+	for _, f := range codeBugs() {
 		name := fmt.Sprintf("%+v", f.play)
 		if played[name] {
 			continue
@@ -166,8 +166,8 @@ func TestWithoutFaults(t *testing.T) {
 	}
 }
 
-// hunt builds the simulation with the fault, and runs it until the fault is detected.
-func (f fault) hunt(dir string) (string, error) {
+// hunt builds the simulation with the bug, and runs it until the bug is detected.
+func (f codeBug) hunt(dir string) (string, error) {
 	path, err := filepath.Abs(filepath.Join(root, f.file))
 	if err != nil {
 		return "", err
@@ -177,7 +177,7 @@ func (f fault) hunt(dir string) (string, error) {
 		return "", err
 	}
 	if strings.Count(string(text), f.old) != 1 {
-		return "", fmt.Errorf("the text to be replaced is there %d times: plant the fault anew",
+		return "", fmt.Errorf("the text to replace occurs %d times, want once; update the injected bug",
 			strings.Count(string(text), f.old))
 	}
 	bad, overlay, program := filepath.Join(dir, "bad.go"), filepath.Join(dir, "overlay.json"),
@@ -204,7 +204,7 @@ func (f fault) hunt(dir string) (string, error) {
 	run.Env = append(os.Environ(), "HUNT="+string(play))
 	out, err := run.Output()
 	if err != nil {
-		return "-", fmt.Errorf("nothing was noticed: %w: %s", err, out)
+		return "-", fmt.Errorf("the bug was not detected: %w: %s", err, out)
 	}
 	found := strings.TrimSpace(string(out))
 	var id string
@@ -213,7 +213,7 @@ func (f fault) hunt(dir string) (string, error) {
 		return found, err
 	}
 	if control := sim.Run(seed, f.play); len(control.Violations) > 0 {
-		return found, fmt.Errorf("the seed shows %v without the fault, too", control.Violations)
+		return found, fmt.Errorf("the seed violates %v even without the bug", control.Violations)
 	}
 	return found, nil
 }
@@ -241,6 +241,6 @@ func hunting(options string) error {
 		fmt.Println(what)
 		return nil
 	default:
-		return fmt.Errorf("no seed of 2000 shows it")
+		return fmt.Errorf("no violation in 2000 seeds")
 	}
 }

@@ -28,7 +28,7 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 		if r.IntN(3) == 0 { // end the epoch immediately afterwards
 			g.do("%s", pick(r, "stop ", "switchover ", "kill-guard ")+a)
 		}
-	case "lose-both": // agent and guard, and possibly the postmaster
+	case "kill-agent-and-guard": // agent and guard, and possibly the postmaster
 		busy()
 		if r.IntN(2) == 0 {
 			g.do("%s %s", pick(r, "kill-postmaster", "kill-agent"), a)
@@ -37,7 +37,7 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 		}
 		g.do("kill-agent %s", a)
 		g.do("kill-guard %s", a)
-	case "still": // freeze two or all three of the processes
+	case "freeze-several": // freeze two or all three of the processes
 		busy()
 		not := r.IntN(4)
 		for i, what := range [...]string{"freeze", "freeze-guard", "freeze-postmaster"} {
@@ -48,11 +48,11 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 	case "lose-events": // only a restarted agent notices
 		g.do("%s %s", pick(r, "kill-agent", "kill", "stop"), a)
 		g.do("lose-events %s", a)
-	case "start-by-hand": // after a power cycle, by an administrator or a systemd unit
+	case "start-manually": // after a power cycle, by an administrator or a systemd unit
 		if !n.Stopped() {
 			g.do("kill %s", a)
 			g.do("run %v", between(r, 0, time.Duration(g.p.ttl)*2*time.Second))
 		}
-		g.do("start-by-hand %s", a)
+		g.do("start-manually %s", a)
 	}
 }

@@ -30,13 +30,13 @@ type kind struct {
 
 func allKinds() []kind {
 	return []kind{
-		{"kill", 3}, {"kill-agent", 2}, {"kill-postgres", 2}, {"freeze", 3}, {"pause-node", 1}, {"cut", 2},
-		{"cut-store", 3}, {"cut-pair", 2}, {"slow-store", 2}, {"slow-wal", 2}, {"lose-reply", 3}, {"drift", 1},
+		{"kill", 3}, {"kill-agent", 2}, {"kill-postgres", 2}, {"freeze", 3}, {"freeze-node", 1}, {"cut", 2},
+		{"cut-dcs", 3}, {"cut-pair", 2}, {"slow-dcs", 2}, {"slow-wal", 2}, {"lose-reply", 3}, {"drift", 1},
 		{"switchover", 4}, {"failover", 1}, {"schedule", 1}, {"pause", 1}, {"ttl", 2}, {"delete-leader", 1},
-		{"delete-lease", 1}, {"delete-initialize", 1}, {"end-session", 1}, {"swap", 2}, {"wipe", 1}, {"stop", 2},
+		{"delete-lease", 1}, {"delete-initialize", 1}, {"expire-session", 1}, {"swap", 2}, {"wipe", 1}, {"stop", 2},
 		{"fail", 2}, {"tag", 1}, {"garbage", 1}, {"ttl-lost", 1}, {"slow-cut", 1}, {"kill-new", 1},
 		{"kill-guard", 1}, {"freeze-guard", 2}, {"kill-postmaster", 2}, {"freeze-postmaster", 2}, {"busy", 1},
-		{"lose-both", 1}, {"still", 1}, {"start-by-hand", 1},
+		{"kill-agent-and-guard", 1}, {"freeze-several", 1}, {"start-manually", 1},
 	}
 }
 
@@ -44,7 +44,7 @@ func allKinds() []kind {
 // still holds the lease.
 func breaksLeaderKey(name string) bool {
 	switch name {
-	case "delete-leader", "end-session", "delete-lease", "garbage", "restore-lease", "restore-dcs":
+	case "delete-leader", "expire-session", "delete-lease", "garbage", "restore-lease", "restore-dcs":
 		return true
 	}
 	return false
@@ -66,13 +66,13 @@ func draw(r *rand.Rand, seed uint64, o Options) profile {
 	}
 	p.model = drawModel(r, seed, p.ttl, p.early, o.Late)
 	if seed%3 == 0 {
-		p.model += fmt.Sprintf(" hold=%v", time.Duration(seed%7)*time.Second+50*time.Millisecond)
+		p.model += fmt.Sprintf(" drain=%v", time.Duration(seed%7)*time.Second+50*time.Millisecond)
 	}
 	if seed%2 == 1 {
-		p.model += " return=1s"
+		p.model += " agent-grace=1s"
 	}
-	if o.Mistake != "" {
-		p.model += " mistake=" + strings.ReplaceAll(string(o.Mistake), " ", "_")
+	if o.Bug != "" {
+		p.model += " bug=" + strings.ReplaceAll(string(o.Bug), " ", "_")
 	}
 	p.drawNodes(r, o)
 	p.drawFailsafe(seed, o)
@@ -83,18 +83,18 @@ func draw(r *rand.Rand, seed uint64, o Options) profile {
 // through Options.Focus, so that they do not change the schedules of other runs.
 func operatorKinds() []string {
 	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
-		"freeze-receiver", "break", "follow", "lose-events", "cut-members", "back-soon", "restore-lease", "restore-dcs", "roll-back"}
+		"freeze-receiver", "break", "standby-cluster", "lose-events", "cut-members", "brief-partition", "restore-lease", "restore-dcs", "roll-back"}
 }
 
 func drawKinds(r *rand.Rand, o Options) []string {
 	var kinds []string
-	honest := o.Honest || r.IntN(2) == 0
+	reliableDCS := o.ReliableDCS || r.IntN(2) == 0
 	for _, k := range allKinds() {
 		played := r.IntN(3) == 0 && !o.Only
 		for _, f := range o.Focus {
 			played = played || f == k.name
 		}
-		if !played || honest && breaksLeaderKey(k.name) {
+		if !played || reliableDCS && breaksLeaderKey(k.name) {
 			continue
 		}
 		for range k.weight {
@@ -116,7 +116,7 @@ func drawKinds(r *rand.Rand, o Options) []string {
 	return kinds
 }
 
-func drawModel(r *rand.Rand, seed uint64, ttl int, dishonest, late bool) string {
+func drawModel(r *rand.Rand, seed uint64, ttl int, earlyExpiry, late bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "model seed=%d writes=%v", seed, between(r, 300*time.Millisecond, 2*time.Second))
 	slowest := pick(r, 5*time.Millisecond, 50*time.Millisecond, 200*time.Millisecond)
@@ -128,7 +128,7 @@ func drawModel(r *rand.Rand, seed uint64, ttl int, dishonest, late bool) string 
 		fmt.Fprintf(&b, " fence-lag=%v", between(r, 0, simcluster.MaxFenceLag))
 	}
 	if r.IntN(2) == 0 {
-		fmt.Fprintf(&b, " slack=%v", between(r, 0, 3*time.Second))
+		fmt.Fprintf(&b, " expiry-delay=%v", between(r, 0, 3*time.Second))
 	}
 	for _, fault := range []string{"lose-request", "lose-reply"} {
 		if r.IntN(3) == 0 {
@@ -138,11 +138,11 @@ func drawModel(r *rand.Rand, seed uint64, ttl int, dishonest, late bool) string 
 	if late || r.IntN(3) == 0 {
 		fmt.Fprintf(&b, " late=%.3f late-by=%v", pick(r, 0.005, 0.02, 0.1), between(r, time.Second, 25*time.Second))
 	}
-	if dishonest {
-		b.WriteString(" dishonest")
+	if earlyExpiry {
+		b.WriteString(" early-expiry")
 	}
 	if seed%3 == 0 {
-		b.WriteString(" follows")
+		b.WriteString(" watch-cache")
 	}
 	return b.String()
 }

@@ -11,29 +11,29 @@ import (
 	"github.com/pgregent/pgregent/internal/sim"
 )
 
-// TestAccount simulates hundreds of outages and compares the members' incident reports with what clients experienced:
+// TestIncidentReports simulates hundreds of outages and compares the members' incident reports with what clients experienced:
 // who accepted writes when, the start, end and kind of each outage, and whether writes were lost. No statement may be
 // wrong, and unknown facts must be reported as unknown. With Patroni members, which keep no event log, one outage in a
 // thousand may be misreported.
-func TestAccount(t *testing.T) {
+func TestIncidentReports(t *testing.T) {
 	outages, wrong := 0, 0
-	for _, o := range accounted() {
-		told, mistakes := account(t, o)
-		if outages, wrong = outages+told, wrong+len(mistakes); o.Patroni && len(mistakes) <= told/1000 {
+	for _, o := range reportConfigs() {
+		reported, errs := checkReports(t, o)
+		if outages, wrong = outages+reported, wrong+len(errs); o.Patroni && len(errs) <= reported/1000 {
 			continue
 		}
-		for _, text := range mistakes {
+		for _, text := range errs {
 			t.Error(text)
 		}
 	}
-	t.Logf("%d outages were told of, %d statements were wrong", outages, wrong)
+	t.Logf("%d outages reported, %d errors", outages, wrong)
 	if outages < 500 {
-		t.Error("that is too few")
+		t.Errorf("only %d outages were reported, want at least 500", outages)
 	}
 }
 
-// account returns the number of reported outages and the errors in the reports.
-func account(t *testing.T, o sim.Options) (outages int, wrong []string) {
+// checkReports returns the number of reported outages and the errors in the reports.
+func checkReports(t *testing.T, o sim.Options) (outages int, wrong []string) {
 	var mu sync.Mutex
 	seeds := failedSeeds(t)
 	for i := range count(t, 40, 2000) {
@@ -47,7 +47,7 @@ func account(t *testing.T, o sim.Options) (outages int, wrong []string) {
 		mu.Lock()
 		defer mu.Unlock()
 		outages += r.Outages
-		for _, text := range r.Misstatements {
+		for _, text := range r.ReportErrors {
 			wrong = append(wrong, fmt.Sprintf("seed %d, %s %v: %s", seed, o.Synchronous, o.Focus, text))
 		}
 		return len(wrong) < 20 || o.Patroni
@@ -55,50 +55,50 @@ func account(t *testing.T, o sim.Options) (outages int, wrong []string) {
 	return outages, wrong
 }
 
-// accounted returns the cluster configurations whose reports are checked.
-func accounted() []sim.Options {
-	faults := []string{"kill", "kill-agent", "kill-postgres", "freeze", "pause-node", "cut", "cut-store", "cut-pair",
+// reportConfigs returns the cluster configurations whose reports are checked.
+func reportConfigs() []sim.Options {
+	faults := []string{"kill", "kill-agent", "kill-postgres", "freeze", "freeze-node", "cut", "cut-dcs", "cut-pair",
 		"slow-wal", "switchover", "stop", "kill-guard", "kill-postmaster", "lose-reply"}
 	return []sim.Options{
-		{Account: true, Synchronous: "synchronous_mode=off", Only: true, Honest: true, Focus: faults},
-		{Account: true, Synchronous: "synchronous_mode=on", Only: true, Honest: true, Plain: true, Focus: faults},
-		{Account: true, Synchronous: "synchronous_mode=quorum early=on", Only: true, Honest: true, Focus: faults},
-		{Account: true, Synchronous: "synchronous_mode=off", Only: true, Honest: true, Focus: []string{"break",
+		{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, Focus: faults},
+		{CheckReports: true, Synchronous: "synchronous_mode=on", Only: true, ReliableDCS: true, NoFailsafe: true, Focus: faults},
+		{CheckReports: true, Synchronous: "synchronous_mode=quorum early=on", Only: true, ReliableDCS: true, Focus: faults},
+		{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, Focus: []string{"break",
 			"kill-postgres", "switchover", "restart-postgres", "reinit"}},
-		{Account: true, Synchronous: "synchronous_mode=off", Only: true, Honest: true, Focus: []string{"lose-events",
+		{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, Focus: []string{"lose-events",
 			"kill", "kill-postgres", "switchover"}},
-		{Account: true, Synchronous: "synchronous_mode=off", Only: true, Honest: true, Patroni: true, Focus: faults},
+		{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, Patroni: true, Focus: faults},
 	}
 }
 
 // Each kind of wrong statement is detected.
-func TestMisstatements(t *testing.T) {
+func TestReportErrorsAreDetected(t *testing.T) {
 	type leadership = events.Leadership
 	type outage = events.Outage
-	for name, lie := range map[string]func(*leadership, *outage){
-		"who led":              func(l *leadership, _ *outage) { l.Member = "x" },
-		"when it began":        func(l *leadership, _ *outage) { l.From = l.From.Add(-time.Minute) },
-		"when it ended":        func(l *leadership, _ *outage) { l.Until = l.From.Add(10 * time.Minute) },
-		"an outage's begin":    func(_ *leadership, o *outage) { o.AtMost, o.Began = false, o.Began.Add(-time.Minute) },
-		"an outage's end":      func(_ *leadership, o *outage) { o.AtMost, o.Ended = false, o.Ended.Add(time.Minute) },
-		"who led before":       func(_ *leadership, o *outage) { o.From = "x" },
-		"who took over":        func(_ *leadership, o *outage) { o.To = "x" },
-		"its kind":             func(_ *leadership, o *outage) { o.Kind = otherKind(o.Kind) },
-		"that nothing is lost": func(_ *leadership, o *outage) { o.Loss = events.Loss{Certain: true} },
-		"that something is":    func(_ *leadership, o *outage) { o.Loss = events.Loss{Certain: true, Bytes: 1} },
+	for name, falsify := range map[string]func(*leadership, *outage){
+		"leader":                func(l *leadership, _ *outage) { l.Member = "x" },
+		"start of a leadership": func(l *leadership, _ *outage) { l.From = l.From.Add(-time.Minute) },
+		"end of a leadership":   func(l *leadership, _ *outage) { l.Until = l.From.Add(10 * time.Minute) },
+		"start of an outage":    func(_ *leadership, o *outage) { o.AtMost, o.Began = false, o.Began.Add(-time.Minute) },
+		"end of an outage":      func(_ *leadership, o *outage) { o.AtMost, o.Ended = false, o.Ended.Add(time.Minute) },
+		"previous leader":       func(_ *leadership, o *outage) { o.From = "x" },
+		"next leader":           func(_ *leadership, o *outage) { o.To = "x" },
+		"kind of outage":        func(_ *leadership, o *outage) { o.Kind = otherKind(o.Kind) },
+		"claim of no loss":      func(_ *leadership, o *outage) { o.Loss = events.Loss{Certain: true} },
+		"claim of loss":         func(_ *leadership, o *outage) { o.Loss = events.Loss{Certain: true, Bytes: 1} },
 	} {
 		noticed := 0
 		for seed := uint64(1); seed <= 30 && noticed == 0; seed++ {
-			r := sim.Run(seed, sim.Options{Account: true, Synchronous: "synchronous_mode=off", Only: true, Honest: true,
+			r := sim.Run(seed, sim.Options{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true,
 				Focus: []string{"kill", "switchover", "slow-wal"}, Tamper: func(leaders []leadership, outages []outage) {
 					for i := range outages {
-						lie(&leaders[min(i+1, len(leaders)-1)], &outages[i])
+						falsify(&leaders[min(i+1, len(leaders)-1)], &outages[i])
 					}
 				}})
-			noticed += len(r.Misstatements)
+			noticed += len(r.ReportErrors)
 		}
 		if noticed == 0 {
-			t.Errorf("nobody notices a lie about %s", name)
+			t.Errorf("a wrong %s was not detected", name)
 		}
 	}
 }

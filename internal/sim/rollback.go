@@ -42,7 +42,7 @@ func (g *generator) rollBack(n *simcluster.Node) {
 		g.do("run %v", between(r, 0, 3*time.Duration(g.p.ttl)*time.Second))
 	}
 	// One rollback at a time: the member has its data back before the next one.
-	g.do("calm")
+	g.do("end-faults")
 	for range 4 {
 		if g.failed() || w.Healthy() {
 			break

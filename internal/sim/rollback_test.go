@@ -18,7 +18,7 @@ func TestRollback(t *testing.T) {
 		"synchronous_mode=off",
 	} {
 		t.Run(mode, func(t *testing.T) {
-			o := sim.Options{Synchronous: mode, Only: true, Honest: true, Plain: true, Focus: []string{"roll-back"}}
+			o := sim.Options{Synchronous: mode, Only: true, ReliableDCS: true, NoFailsafe: true, Focus: []string{"roll-back"}}
 			holds(t, seeds, o)
 			o.Focus = []string{"roll-back", "kill-postgres", "kill-agent", "cut-pair", "slow-wal", "switchover", "stop"}
 			holds(t, seeds, o)

@@ -13,36 +13,36 @@ import (
 
 // Options restricts the schedules that seeds generate. The zero value allows the default faults and injects no bug.
 type Options struct {
-	Mistake simcluster.Bug
-	Focus   []string // kinds of faults that every seed includes
-	Only    bool     // exclude all kinds that are not in Focus
-	Patroni bool     // every seed has a Patroni member
-	Honest  bool     // no early session expiry, and no keys deleted by operators
-	Late    bool     // requests may be applied late in every seed
-	Twin    bool     // a second host runs under the name of an existing member
+	Bug         simcluster.Bug
+	Focus       []string // kinds of faults that every seed includes
+	Only        bool     // exclude all kinds that are not in Focus
+	Patroni     bool     // every seed has a Patroni member
+	ReliableDCS bool     // no early session expiry, and no keys deleted by operators
+	Late        bool     // requests may be applied late in every seed
+	Duplicate   bool     // a second host runs under the name of an existing member
 	// Failsafe enables failsafe mode and its faults in every seed, instead of in a third of them.
-	Failsafe bool
-	Plain    bool // disable failsafe mode in every seed
+	Failsafe   bool
+	NoFailsafe bool // disable failsafe mode in every seed
 	// Synchronous holds synchronous replication settings, in the syntax of the cluster command.
 	Synchronous string
-	// Account compares the members' incident reports at the end of the run with what actually happened. Tamper, if not
+	// CheckReports compares the members' incident reports at the end of the run with what actually happened. Tamper, if not
 	// nil, modifies the reports first.
-	Account bool
-	Tamper  func([]events.Leadership, []events.Outage) `json:"-"`
+	CheckReports bool
+	Tamper       func([]events.Leadership, []events.Outage) `json:"-"`
 }
 
 // Result is the outcome of one seed.
 type Result struct {
-	Seed          uint64
-	Violations    []simcluster.Violation
-	Hash          uint64        // digest of all events
-	Events        uint64        // number of events
-	Time          time.Duration // simulated
-	Commands      []string      // the schedule, as scenario commands without output
-	Outages       int           // number of outages that the members report
-	Misstatements []string      // errors in the members' reports
-	Stuck         bool          // a cluster with Patroni members did not recover; counted, but not a violation
-	Err           error         // a command of the schedule was invalid, which is a bug in this package
+	Seed         uint64
+	Violations   []simcluster.Violation
+	Hash         uint64        // digest of all events
+	Events       uint64        // number of events
+	Time         time.Duration // simulated
+	Commands     []string      // the schedule, as scenario commands without output
+	Outages      int           // number of outages that the members report
+	ReportErrors []string      // errors in the members' reports
+	Stuck        bool          // a cluster with Patroni members did not recover; counted, but not a violation
+	Err          error         // a command of the schedule was invalid, which is a bug in this package
 }
 
 // scheduleStream separates the schedule's random stream from the model's.
@@ -59,8 +59,8 @@ func Run(seed uint64, o Options) Result {
 	g := &generator{r: r, p: p, o: o, scenario: simcluster.NewScenario(simcluster.Options{}, true)}
 	g.do("%s", p.model)
 	g.do("%s", strings.TrimSpace(p.cluster+" "+o.Synchronous))
-	if o.Twin {
-		g.do("twin z %s", pick(r, p.names...))
+	if o.Duplicate {
+		g.do("duplicate z %s", pick(r, p.names...))
 	}
 	if g.err == nil {
 		g.play()
@@ -72,13 +72,13 @@ func Run(seed uint64, o Options) Result {
 	defer w.Close()
 	var wrong []string
 	outages := 0
-	if o.Account && len(w.Violations()) == 0 {
+	if o.CheckReports && len(w.Violations()) == 0 {
 		wrong, outages = w.CheckReports(o.Tamper)
 	}
 	return Result{
-		Outages: outages, Misstatements: wrong,
+		Outages: outages, ReportErrors: wrong,
 		Seed: seed, Violations: w.Violations(), Hash: w.Hash(), Events: w.Events(), Time: w.Now(),
-		Commands: g.commands, Err: g.err, Stuck: w.Mixed() && !w.Healthy() && !o.Twin,
+		Commands: g.commands, Err: g.err, Stuck: w.Mixed() && !w.Healthy() && !o.Duplicate,
 	}
 }
 
@@ -137,10 +137,10 @@ func (g *generator) play() {
 	if g.failed() {
 		return
 	}
-	if o := g.o; o.Twin {
+	if o := g.o; o.Duplicate {
 		return // a cluster with two hosts under one name never stabilizes
 	}
-	g.do("calm")
+	g.do("end-faults")
 	g.do("settle %v", settle+3*time.Duration(g.p.ttl)*time.Second)
 	if !g.failed() {
 		g.do("run 5s")
@@ -169,23 +169,23 @@ func (g *generator) inject(kind string, n, m *simcluster.Node) {
 		return
 	}
 	switch kind {
-	case "kill", "kill-agent", "kill-guard", "kill-postgres", "stop", "lose-reply", "end-session":
+	case "kill", "kill-agent", "kill-guard", "kill-postgres", "stop", "lose-reply", "expire-session":
 		g.do("%s %s", kind, a)
-	case "freeze", "freeze-guard", "freeze-postmaster", "pause-node":
+	case "freeze", "freeze-guard", "freeze-postmaster", "freeze-node":
 		g.do("%s %s %v", kind, a, between(r, 100*time.Millisecond, time.Duration(g.p.ttl)*2*time.Second))
-	case "kill-postmaster", "busy", "lose-both", "still", "start-by-hand", "lose-events":
+	case "kill-postmaster", "busy", "kill-agent-and-guard", "freeze-several", "start-manually", "lose-events":
 		g.processes(kind, n)
 	case "cut":
 		g.do("cut %s", a)
-	case "cut-store":
-		g.do("cut %s store", a)
+	case "cut-dcs":
+		g.do("cut %s dcs", a)
 	case "cut-pair":
 		if a != b {
 			g.do("cut %s %s", a, b)
 		}
-	case "cut-members", "back-soon":
+	case "cut-members", "brief-partition":
 		g.isolatePrimary(kind)
-	case "slow-store", "slow-wal":
+	case "slow-dcs", "slow-wal":
 		g.do("%s %s %v", kind, a, between(r, 100*time.Millisecond, 4*time.Second))
 	case "drift":
 		g.do("drift %s %.3f", a, 0.9+0.2*r.Float64())
@@ -198,7 +198,7 @@ func (g *generator) inject(kind string, n, m *simcluster.Node) {
 	case "fail":
 		g.do("fail %s %s", a, pick(r, "promote", "start", "stop", "clone", "rewind"))
 	case "break":
-		g.do(pick(r, "break %s", "break %s soon", "fill %s", "mend %s"), a)
+		g.do(pick(r, "break %s", "break %s soon", "fill-disk %s", "repair %s"), a)
 	case "tag":
 		g.do("tag %s %s", a, pick(r, "replicatefrom="+b, "nofailover=true", "nofailover=false", "failover_priority=2",
 			"failover_priority=0"))
@@ -229,7 +229,7 @@ func (g *generator) operate(kind, a, b string) {
 		g.do("restart-postgres %s", a)
 	case "freeze-receiver":
 		g.freezeReceiver(b)
-	case "follow":
+	case "standby-cluster":
 		g.follow()
 	case "schedule-restart":
 		g.do("schedule-restart %v %s", between(r, 0, 10*time.Second), a)
@@ -249,9 +249,9 @@ func (g *generator) operate(kind, a, b string) {
 		g.loseTTL()
 	case "slow-cut": // the DCS becomes slow, then unreachable
 		if p := g.primary(); p != "" {
-			g.do("slow-store %s %v", p, between(r, 500*time.Millisecond, 3*time.Second))
+			g.do("slow-dcs %s %v", p, between(r, 500*time.Millisecond, 3*time.Second))
 			g.do("run %v", between(r, time.Second, 6*time.Second))
-			g.do("cut %s store", p)
+			g.do("cut %s dcs", p)
 		}
 	case "kill-new": // a primary dies right after its promotion
 		g.killNew()
@@ -277,7 +277,7 @@ func (g *generator) loseTTL() {
 	g.do("set ttl=%d", pick(g.r, 4, 8))
 	g.do("lose-reply %s", p)
 	g.do("run %v", between(g.r, 0, 4*time.Second))
-	g.do("cut %s store", p)
+	g.do("cut %s dcs", p)
 	g.do("run %v", between(g.r, 5*time.Second, 20*time.Second))
 }
 
@@ -353,7 +353,7 @@ func Shorten(commands []string, id string) []string {
 	}
 	for size := max(1, (len(commands)-2)/2); size >= 1; size /= 2 {
 		for i := 2; i+size <= len(commands); {
-			if slices.Contains(commands[i:i+size], "calm") {
+			if slices.Contains(commands[i:i+size], "end-faults") {
 				i += size
 				continue
 			}

@@ -53,8 +53,8 @@ func TestSynchronous(t *testing.T) {
 	for _, mode := range []string{"synchronous_mode=quorum", "synchronous_mode=on",
 		"synchronous_mode=quorum synchronous_mode_strict=true synchronous_node_count=2",
 		"synchronous_mode=on synchronous_mode_strict=true"} {
-		o := sim.Options{Synchronous: mode, Only: true, Honest: true, Plain: true, Focus: []string{"kill", "kill-agent",
-			"kill-postgres", "freeze", "pause-node", "cut", "cut-store", "cut-pair", "slow-wal", "switchover", "stop",
+		o := sim.Options{Synchronous: mode, Only: true, ReliableDCS: true, NoFailsafe: true, Focus: []string{"kill", "kill-agent",
+			"kill-postgres", "freeze", "freeze-node", "cut", "cut-dcs", "cut-pair", "slow-wal", "switchover", "stop",
 			"kill-guard", "kill-postmaster", "lose-reply"}}
 		holds(t, seeds, o)
 	}
@@ -66,8 +66,8 @@ func TestEarlyFailover(t *testing.T) {
 	for _, mode := range []string{"synchronous_mode=quorum", "synchronous_mode=on",
 		"synchronous_mode=quorum synchronous_node_count=2",
 		"synchronous_mode=quorum synchronous_mode_strict=true"} {
-		o := sim.Options{Synchronous: mode + " early=on", Only: true, Honest: true, Focus: []string{"kill", "kill-agent",
-			"kill-postgres", "freeze", "pause-node", "cut", "cut-store", "cut-pair", "slow-store", "slow-wal",
+		o := sim.Options{Synchronous: mode + " early=on", Only: true, ReliableDCS: true, Focus: []string{"kill", "kill-agent",
+			"kill-postgres", "freeze", "freeze-node", "cut", "cut-dcs", "cut-pair", "slow-dcs", "slow-wal",
 			"switchover", "stop", "kill-guard", "kill-postmaster", "lose-reply", "drift", "ttl"}}
 		holds(t, seeds, o)
 	}
@@ -76,12 +76,12 @@ func TestEarlyFailover(t *testing.T) {
 // TestStandbyClusters turns clusters into standby clusters for a while, planned and unplanned.
 func TestStandbyClusters(t *testing.T) {
 	seeds := count(t, 200, 10_000)
-	o := sim.Options{Synchronous: "synchronous_mode=off", Only: true, Honest: true, Plain: true, Focus: []string{"follow",
-		"kill", "kill-agent", "kill-postgres", "freeze", "cut", "cut-store", "cut-pair", "switchover", "stop", "pause",
+	o := sim.Options{Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, NoFailsafe: true, Focus: []string{"standby-cluster",
+		"kill", "kill-agent", "kill-postgres", "freeze", "cut", "cut-dcs", "cut-pair", "switchover", "stop", "pause",
 		"restart-postgres", "lose-reply"}}
 	holds(t, seeds, o)
 	o.Synchronous = "synchronous_mode=on"
-	o.Focus = []string{"follow", "freeze"}
+	o.Focus = []string{"standby-cluster", "freeze"}
 	holds(t, count(t, 30, 2500), o)
 }
 
@@ -110,7 +110,7 @@ func show(t *testing.T, r sim.Result, always bool) {
 	} else if !always {
 		return
 	}
-	text, violations, err := simcluster.Play(sim.Text(r), simcluster.Options{})
+	text, violations, err := simcluster.Play(sim.Text(r), simcluster.Options{Details: true})
 	if err != nil {
 		t.Errorf("seed %d: %v", r.Seed, err)
 		return
@@ -119,7 +119,7 @@ func show(t *testing.T, r sim.Result, always bool) {
 		t.Errorf("seed %d: %v\n%s", r.Seed, r.Violations, text)
 		return
 	}
-	t.Logf("seed %d holds\n%s", r.Seed, text)
+	t.Logf("seed %d passed\n%s", r.Seed, text)
 }
 
 // TestDeterminism runs seeds twice and compares the digests of all events.
@@ -136,18 +136,18 @@ func TestDeterminism(t *testing.T) {
 // TestReplay checks that a seed's scenario has the same violations as the seed.
 func TestReplay(t *testing.T) {
 	for seed := uint64(1); seed <= 20; seed++ {
-		r := sim.Run(seed, sim.Options{Mistake: simcluster.BugNoGuard})
+		r := sim.Run(seed, sim.Options{Bug: simcluster.BugNoGuard})
 		again := sim.Replay(r.Commands)
 		if fmt.Sprint(r.Violations) != fmt.Sprint(again) {
-			t.Errorf("seed %d: %v as a seed, %v as a story", seed, r.Violations, again)
+			t.Errorf("seed %d: %v as a seed, %v as a scenario", seed, r.Violations, again)
 		}
 	}
 }
 
-// TestMistakes runs each injected bug until an invariant detects it, and prints a table. The short run starts a rare
+// TestModelBugs runs each injected bug until an invariant detects it, and prints a table. The short run starts a rare
 // bug near a seed that is known to trigger it (the field From). If a change of the rules invalidates that seed,
 // PROVE=full finds a new one.
-func TestMistakes(t *testing.T) {
+func TestModelBugs(t *testing.T) {
 	limit := uint64(600)
 	if full() {
 		limit = 5000
@@ -161,24 +161,24 @@ func TestMistakes(t *testing.T) {
 			slots <- struct{}{}
 			defer func() { <-slots }()
 			id, seeds := find(row, limit)
-			row.Mistake = ""
+			row.Bug = ""
 			if control := play(row, seeds); id != "" && len(control.Violations) > 0 {
-				t.Errorf("seed %d shows %v without the mistake %q, too", seeds, control.Violations, rows[i].Mistake)
+				t.Errorf("seed %d violates %v even without the injected bug %q", seeds, control.Violations, rows[i].Bug)
 			}
-			row.Mistake = rows[i].Mistake
+			row.Bug = rows[i].Bug
 			if id == "" {
-				t.Errorf("the mistake %q was not noticed in %d seeds; expected: %v", row.Mistake, limit, row.Expect)
+				t.Errorf("the injected bug %q was not detected in %d seeds; expected: %v", row.Bug, limit, row.Expect)
 				id = "-"
 			}
-			lines[i] = fmt.Sprintf("| %-62s | %-4s | %5d |", row.Mistake, id, seeds)
+			lines[i] = fmt.Sprintf("| %-62s | %-4s | %5d |", row.Bug, id, seeds)
 		})
 	}
 	wg.Wait()
-	t.Logf("\n| %-62s | %-4s | %5s |\n%s", "mistake", "by", "seed", strings.Join(lines, "\n"))
+	t.Logf("\n| %-62s | %-4s | %5s |\n%s", "injected bug", "rule", "seed", strings.Join(lines, "\n"))
 }
 
 func play(row sim.BugCase, seed uint64) sim.Result {
-	row.Plain = !row.Failsafe
+	row.NoFailsafe = !row.Failsafe
 	return sim.Run(seed, row.Options)
 }
 
@@ -203,7 +203,7 @@ func find(row sim.BugCase, limit uint64) (id string, seed uint64) {
 // TestMain makes garbage collection less frequent, because the tests create thousands of small worlds.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800)
-	if play := os.Getenv("HUNT"); play != "" { // see TestPlantedFaults
+	if play := os.Getenv("HUNT"); play != "" { // see TestCodeBugs
 		if err := hunting(play); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)

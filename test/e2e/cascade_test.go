@@ -38,7 +38,7 @@ func TestPrivilegedCascade(t *testing.T) {
 	west.notCopied(data)
 	log, err := os.ReadFile(last.Log())
 	require.NoError(t, err)
-	require.NotContains(t, string(log), "promoted apart")
+	require.NotContains(t, string(log), "promoted independently")
 }
 
 // streams returns the entries of a node's "replication" list with the given application_name.

@@ -151,7 +151,7 @@ func TestRestore(t *testing.T) {
 		r.restore(second, "recovery_target_name = 'before'")
 		second.Start()
 		paused := func() bool {
-			return strings.Contains(problems(second), "where the recovery is paused as it was prepared")
+			return strings.Contains(problems(second), "is paused at its target")
 		}
 		rig.Eventually(t, 40*time.Second, "it says that it is paused", paused)
 		second.Stop() // restart again, after a graceful shutdown and after a crash of all members
@@ -180,7 +180,7 @@ func TestRestore(t *testing.T) {
 		r.restore(d, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		d.Start()
 		rig.Eventually(t, 40*time.Second, "it is left alone", func() bool {
-			return strings.Contains(problems(d), "nothing is touched")
+			return strings.Contains(problems(d), "does not follow the leader")
 		})
 		require.FileExists(t, filepath.Join(d.Data, "recovery.signal"))
 		require.Zero(t, d.Postmaster())

@@ -61,7 +61,7 @@ func TestSwitchoverReceiverFrozenLate(t *testing.T) {
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 	t.Logf("answered %d after %v: %s", code, time.Since(began), text)
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
-	require.Contains(t, text, target.Name+" has received the WAL up to")
+	require.Regexp(t, target.Name+" (has )?received (the )?WAL (only )?up to", text)
 	outage := w.Outage(began, 30*time.Second)
 	t.Logf("outage %v", outage)
 	require.Less(t, outage, 12*time.Second)

@@ -22,7 +22,7 @@ func TestValidateNamesEachLine(t *testing.T) {
 	require.Len(t, lines, 7)
 	for _, l := range lines {
 		require.Regexp(t, `(?m)^bootstrap\.dcs\.(postgresql\.)?`+l[1]+
-			` .*(did you mean|expected a whole number|expected an integer|belongs into postgresql)`, said)
+			` .*(did you mean|expected a whole number|expected an integer|move it to the postgresql section)`, said)
 	}
 	_, _, err = Load("testdata/dcs-typos.yml", nil)
 	require.NoError(t, err, "a node of a cluster that exists does not need the section")

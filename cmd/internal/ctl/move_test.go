@@ -73,9 +73,9 @@ func TestDryRunOfMoves(t *testing.T) {
 		return "  " + text
 	}
 	require.Equal(t, `  c: selected (priority 5, WAL received up to 0/2FFFFD0)
-  b: eligible, but c is at 2@0/2FFFFD0 with priority 5, it at 2@0/3000000 with priority 1
-  e: not eligible: it does not stream from the leader
-  d: not eligible: it says that it must not lead: its watchdog failed
+  b: eligible, but c has a higher failover priority (5) than it (1)
+  e: not eligible: it is not streaming from the leader
+  d: not eligible: it reports itself as ineligible (its watchdog failed)
 Would shut down a, promote c, and restart a as a replica
 `, call("a", "switchover"))
 	require.Contains(t, call("a", "switchover", "--candidate", "d"),

@@ -88,7 +88,7 @@ func TestUnusableSettings(t *testing.T) {
 	_, said, err := call(false, stored, "edit-config", "--force", "-s", "ttll=30", "-s", "pg_hba=[a]", "-s", "ttl=1")
 	require.NoError(t, err)
 	for _, w := range []string{"did you mean ttl?",
-		"pg_hba is not a known setting and is ignored; it belongs into postgresql", "ttl is 1; 3 is used"} {
+		"pg_hba is not a known setting and is ignored; move it to the postgresql section", "ttl is 1; using the minimum, 3"} {
 		require.Contains(t, said, w)
 	}
 	value, _, err := call(false, `{"ttl":"30s"}`, "edit-config", "--force", "-s", "pause=true")

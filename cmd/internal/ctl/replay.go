@@ -57,7 +57,7 @@ func (a *app) replay() *cobra.Command {
 		return a.writeScenario(scenario, records)
 	}
 	f := c.Flags()
-	f.StringVar(&scenario, "story", "", "write the incident to this `file` as a test scenario for ha/policy/testdata")
+	f.StringVar(&scenario, "scenario", "", "write the incident to this `file` as a test scenario for ha/policy/testdata")
 	f.StringVar(&from, "from", "", "ignore decisions before this `time`, such as \"2026-12-24 08:07\"")
 	f.StringVar(&to, "to", "", "ignore decisions after this `time`")
 	return a.withJSON(c)
@@ -201,6 +201,7 @@ func (a *app) writeScenario(file string, records []record) error {
 			return err
 		}
 		last[r.member()] = q
+		now.Detail = "" // Scenarios do not record messages.
 		fmt.Fprintf(&text, "\n# After %.2f s", r.At.Sub(began).Seconds())
 		if r.Reason != string(now.Reason) {
 			fmt.Fprintf(&text, "; the recorded reason was %s", r.Reason)

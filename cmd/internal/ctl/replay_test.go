@@ -40,7 +40,7 @@ func decided(t *testing.T) (all []rest.DecisionRecord) {
 // Decision records from a user can be turned into a regression scenario.
 func TestReplay(t *testing.T) {
 	records, dir, run := decided(t), t.TempDir(), program(t, nil)
-	file, scenario := filepath.Join(dir, "decisions.json"), filepath.Join(dir, "story.txt")
+	file, scenario := filepath.Join(dir, "decisions.json"), filepath.Join(dir, "scenario.txt")
 	write := func() {
 		b, err := json.Marshal(records)
 		require.NoError(t, err)
@@ -54,7 +54,7 @@ func TestReplay(t *testing.T) {
 	i := len(records) - 2
 	records[i].Reason, records[i].Actions = "not-best", nil
 	write()
-	said := run("replay", file, "--story", scenario)
+	said := run("replay", file, "--scenario", scenario)
 	t.Log(said)
 	require.Contains(t, said, ": this version makes 1 of them differently.\n")
 	require.Contains(t, said, " b decided\n  not-best: ")
@@ -66,7 +66,7 @@ func TestReplay(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, string(text), again)
 
-	require.Contains(t, run("replay", file, "--story", scenario), "file exists")
+	require.Contains(t, run("replay", file, "--scenario", scenario), "file exists")
 	for _, late := range []string{"2030-01-01T00:00:00Z", "2030-01-01", "2030-01-01 10:00", "2030-01-01 10:00:00 UTC"} {
 		require.Contains(t, run("replay", file, "--from", late), "no decisions in that time range; the records are from 2026-")
 	}

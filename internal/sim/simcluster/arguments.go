@@ -10,7 +10,7 @@ import (
 
 var (
 	errUsage   = errors.New("wrong arguments; see the package documentation")
-	errNoWorld = errors.New("the story must begin with the command cluster")
+	errNoWorld = errors.New("a scenario must begin with the cluster command")
 )
 
 // arguments holds the unparsed arguments of a command. If one is missing or invalid, the methods panic with a
@@ -104,7 +104,7 @@ func (a *arguments) add(isPatroni bool) {
 func (a *arguments) newName() string {
 	name := a.next()
 	if a.w.Node(name) != nil {
-		panic(commandError{fmt.Errorf("there is a node %q already", name)})
+		panic(commandError{fmt.Errorf("node %q already exists", name)})
 	}
 	return name
 }

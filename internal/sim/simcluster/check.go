@@ -151,7 +151,7 @@ func (n *Node) paused() bool { return n.guard != nil && n.guard.open() && n.guar
 func (w *World) checkRenewalCovers(n *Node) {
 	epoch, g := n.serving()
 	if n.entitled.epoch != epoch || n.clock() > n.entitled.until+n.bound() {
-		w.violate("I2", "%s can acknowledge writes in epoch %d at %v on its clock, no counted renewal reaches further than %v",
+		w.violate("I2", "%s can acknowledge writes in epoch %d at %v on its clock, but its renewals only last until %v",
 			n.host, epoch, n.clock()-n.base, n.entitled.until-n.base)
 	}
 	if g == nil {
@@ -178,7 +178,7 @@ func (w *World) checkPatroniLeader(n *Node) {
 	}
 	it := w.store.item(lease.KeyLeader)
 	if se := w.store.sessions[it.Session]; se != nil && se.patroni && se.host != n && !n.patroniMayIgnoreGrants(se.host) {
-		w.violate("G2", "%s accepts writes while the Patroni member %s rightly holds leader", n.host, se.host.host)
+		w.violate("G2", "%s accepts writes while the Patroni member %s legitimately holds the leader key", n.host, se.host.host)
 	}
 }
 
@@ -224,7 +224,7 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 	key, _ := old.Item(lease.KeyLeader)
 	if key.Version != w.store.item(lease.KeyLeader).Version && by != nil && !by.isPatroni {
 		if se := w.store.sessions[key.Session]; se != nil && se.patroni && se.host != by {
-			w.violate("G4", "%s removed the leader key of %s, whose session lives", by.host, se.host.host)
+			w.violate("G4", "%s removed the leader key of %s, whose session is still valid", by.host, se.host.host)
 		}
 	}
 }
@@ -272,7 +272,7 @@ func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
 		to.disk.tip == nil || to.disk.tip.lsn >= note.End.LSN {
 		return
 	}
-	w.violate("I15", "%s releases the lease for %s, a Patroni member at %s, although its own WAL ends at %v", by.host,
+	w.violate("I15", "%s releases the lease to %s, a Patroni member at %s, although its own WAL ends at %v", by.host,
 		to.host, position(to.disk.tip), note.End)
 }
 
@@ -288,7 +288,7 @@ func (w *World) checkAcquire(s *sentStep, before dcs.Snapshot, old lease.Record,
 		t.nonces = append(t.nonces, "")
 	}
 	if had := t.nonces[rec.Epoch]; had != "" && had != rec.Nonce && !t.deleted {
-		w.violate("I4", "epoch %d was taken by %s and by %s", rec.Epoch, had, rec.Nonce)
+		w.violate("I4", "epoch %d was acquired by both %s and %s", rec.Epoch, had, rec.Nonce)
 	}
 	t.nonces[rec.Epoch] = rec.Nonce
 	delete(t.released, rec.Epoch)
@@ -304,17 +304,17 @@ func (w *World) checkAcquire(s *sentStep, before dcs.Snapshot, old lease.Record,
 		t.revoked[old.Epoch] = true
 	case known && waited:
 	case known:
-		w.violate("I3", "%s took epoch %d from %s without a release and before its ttl had passed", s.n.host, rec.Epoch,
+		w.violate("I3", "%s acquired epoch %d before the lease of %s was released or expired", s.n.host, rec.Epoch,
 			old.Holder)
 	case t.highest == 0 || w.newCluster(s.n, before):
 	case s.obs.read && s.obs.version == was.Version && now-s.obs.since >= s.obs.waitsFor():
 	default:
-		w.violate("I3", "%s took an absent or unreadable record without waiting", s.n.host)
+		w.violate("I3", "%s replaced a missing or unreadable lease record without waiting", s.n.host)
 	}
 	t.highest = max(t.highest, rec.Epoch)
 	for _, n := range w.nodes {
 		if n != s.n && n.mayAcknowledge() && !n.isPatroni && !n.paused() && !n.exempt() && !n.isRevoked() {
-			w.violate("I3", "%s took epoch %d while %s can acknowledge writes", s.n.host, rec.Epoch, n.host)
+			w.violate("I3", "%s acquired epoch %d while %s can acknowledge writes", s.n.host, rec.Epoch, n.host)
 		}
 	}
 }
@@ -344,7 +344,7 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 		w.nodeOf(old.Holder).tags.NoFailover() {
 		return
 	}
-	w.violate("I15", "%s takes over at %s although the WAL of %s, who is there, ends at %v", n.host,
+	w.violate("I15", "%s takes over at %s although %s is available and its WAL ends at %v", n.host,
 		position(n.disk.tip), old.Holder, end)
 }
 

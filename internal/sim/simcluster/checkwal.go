@@ -23,7 +23,7 @@ func (w *World) openedPrimary(n *Node) {
 	t.openedEpoch = max(t.openedEpoch, n.pg.epoch)
 	t.lineage, t.opened, t.lineageNode, t.patroniLineage = n.disk.tip, n.disk.tip, n, n.isPatroni
 	if n.disk.mixed && !n.isPatroni {
-		w.violate("I10", "%s is opened for clients with WAL of two promotions mixed", n.host)
+		w.violate("I10", "%s accepts connections with WAL mixed from two promotions", n.host)
 	}
 }
 
@@ -43,7 +43,7 @@ func (w *World) checkEpoch(n *Node, does string) {
 	w.checkStandbyCluster(n, does)
 	g := n.guard
 	if g == nil || g.dead || !g.open() || n.clock() >= g.deadline() {
-		w.violate("I12", "%s %s without an open epoch that has time left", n.host, does)
+		w.violate("I12", "%s %s without an open, unexpired epoch", n.host, does)
 		return
 	}
 	if nonce, ok := w.truth.released[g.epoch()]; ok && nonce == g.nonce {
@@ -53,7 +53,7 @@ func (w *World) checkEpoch(n *Node, does string) {
 		w.violate("I4", "%s %s in epoch %d after it saw epoch %d", n.host, does, g.epoch(), a.store.seen.epoch)
 	}
 	if n.entitled.epoch != g.epoch() || n.clock() > n.entitled.until && !g.paused() {
-		w.violate("I18", "%s %s in epoch %d on a write whose success it never learned", n.host, does, g.epoch())
+		w.violate("I18", "%s %s in epoch %d without a confirmed write of the lease", n.host, does, g.epoch())
 	}
 }
 
@@ -68,7 +68,7 @@ func (w *World) checkLineage(n *Node) {
 		return
 	}
 	if !t.lineage.contains(n.disk.tip) && !n.disk.tip.contains(t.lineage) {
-		w.violate("I12", "%s promotes at %s, which is not on the line of the last primary, at %s",
+		w.violate("I12", "%s promotes at %s, which has diverged from the last primary's WAL at %s",
 			n.host, position(n.disk.tip), position(t.lineage))
 	}
 }
@@ -82,7 +82,7 @@ func (w *World) checkStartPrimary(n *Node, s start) {
 	if s.parent == nil {
 		if g := n.guard; !n.disk.signalMissed && (g == nil || g.dead || !g.open() || g.epoch() != s.epoch ||
 			n.clock() >= g.deadline()) {
-			w.violate("I14", "PostgreSQL of %s is started past its guard as primary, without an open epoch that has time left", n.host)
+			w.violate("I14", "PostgreSQL on %s is started as primary outside its guard, without an open, unexpired epoch", n.host)
 		}
 		return
 	}
@@ -119,7 +119,7 @@ func (w *World) checkStream(n, up *Node) {
 		return
 	}
 	n.disk.mixed = true
-	w.violate("I10", "%s at %s streams from %s at %s, which has other WAL under the same numbers",
+	w.violate("I10", "%s at %s streams from %s at %s, which has different WAL at the same positions",
 		n.host, position(n.disk.tip), up.host, position(up.disk.tip))
 }
 
@@ -151,7 +151,7 @@ func (w *World) checkRewind(n, src *Node, safe bool) {
 		w.patroniForked(n.disk.tip, src.disk.tip) {
 		return
 	}
-	w.violate("I11", "%s at %s is rewound onto %s at %s, which shares its timeline number and not its WAL",
+	w.violate("I11", "%s at %s is rewound from %s at %s, which has the same timeline ID but different WAL",
 		n.host, position(n.disk.tip), src.host, position(src.disk.tip))
 }
 
@@ -167,7 +167,7 @@ func (w *World) checkDestroy(n, src *Node) {
 			return
 		}
 	}
-	w.violate("I16", "%s at %s is replaced from %s at %s, and nobody else has the WAL of the last primary up to %s",
+	w.violate("I16", "%s at %s is overwritten from %s at %s, and no other member has the last primary's WAL up to %s",
 		n.host, position(n.disk.tip), src.host, position(src.disk.tip), position(t.opened))
 }
 
@@ -196,7 +196,7 @@ func (w *World) checkFence(a *agent, why string) {
 		return
 	}
 	if left := g.deadline() - n.clock(); left > max(g.rules.State().HeadStart, time.Second)+100*time.Millisecond {
-		w.violate("L4", "%s fences a healthy primary whose lease is good for %v (%s)", n.host, left, why)
+		w.violate("L4", "%s fences a healthy primary whose lease is valid for another %v (%s)", n.host, left, why)
 	}
 }
 
@@ -209,6 +209,6 @@ func (a *agent) checkBusyLoop() {
 	}
 	a.cycles++
 	if a.cycles == busyLoopCycles {
-		a.w.violate("HOT", "%s looks more than %d times in a second: %s", a.n.host, busyLoopCycles, a.reason)
+		a.w.violate("HOT", "%s ran more than %d HA cycles in one second: %s", a.n.host, busyLoopCycles, a.reason)
 	}
 }

@@ -45,40 +45,40 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"roll-back":         rollBack,
 		"restore-backup":    restoreBackup,
 		"lose-state":        each(func(n *Node) { clear(n.files) }),
-		"forget":            each(func(n *Node) { delete(n.files, "voter.json") }),
+		"lose-voter-state":  each(func(n *Node) { delete(n.files, "voter.json") }),
 		"lose-events":       each((*Node).LoseEvents),
 		"freeze":            lasting((*Node).Freeze),
 		"freeze-guard":      lasting((*Node).FreezeGuard),
 		"freeze-postmaster": lasting((*Node).FreezePostmaster),
-		"pause-node":        lasting((*Node).Pause),
+		"freeze-node":       lasting((*Node).Pause),
 		"freeze-receiver":   lasting((*Node).FreezeReceiver),
 		"block-replay":      each(func(n *Node) { n.holdReplay(replayBlocked) }),
 		"slow-replay":       each(func(n *Node) { n.holdReplay(replaySlow) }),
 		"hang-replay":       each(func(n *Node) { n.holdReplay(replayHung) }),
 		"break-checkpoints": each(func(n *Node) { n.checkpointPanics = true }),
-		"slow-store":        lasting(func(n *Node, d time.Duration) { n.slowStore = d }),
+		"slow-dcs":          lasting(func(n *Node, d time.Duration) { n.slowStore = d }),
 		"slow-wal":          lasting(func(n *Node, d time.Duration) { n.walDelay = d }),
 		"lose-reply":        each(func(n *Node) { n.loseReply++ }),
 		"write":             s.write,
 		"busy":              lasting(s.busy),
-		"start-by-hand":     each(s.startByHand),
+		"start-manually":    each(s.startByHand),
 		"drift":             func(a *arguments) { a.node().drift(a.rate()) },
 		"cut":               cut,
 		"heal":              heal,
 		"tag":               tag,
 		"fail":              fail,
 		"break":             breakServer,
-		"mend":              each(mend),
-		"fill":              each(func(n *Node) { n.broken = brokenFull; n.wake() }),
+		"repair":            each(repair),
+		"fill-disk":         each(func(n *Node) { n.broken = brokenFull; n.wake() }),
 		"unmount":           each(func(n *Node) { n.unmounted = true; n.wake() }),
 		"mount":             each(func(n *Node) { n.unmounted = false; n.wake() }),
 		"swap":              swap,
 		"patroni":           func(a *arguments) { a.add(true) },
 		"join":              func(a *arguments) { a.add(false) },
-		"twin":              func(a *arguments) { a.w.AddNode(a.newName(), a.next(), false).Start() },
-		"outside":           addRemote,
-		"promote-outside":   each(promoteRemote),
-		"demote-outside":    demoteRemote,
+		"duplicate":         func(a *arguments) { a.w.AddNode(a.newName(), a.next(), false).Start() },
+		"add-remote":        addRemote,
+		"promote-remote":    each(promoteRemote),
+		"demote-remote":     demoteRemote,
 		"restart-postgres":  restartPostgres,
 		"schedule-restart":  scheduleRestart,
 		"forge":             s.forge,
@@ -113,7 +113,7 @@ func (n *Node) Stop() {
 
 // Wipe deletes the data directory, which crashes a server that is running in it.
 func (n *Node) Wipe() {
-	n.pgKill("crashed: the data directory is gone")
+	n.pgKill("crashed: the data directory was deleted")
 	n.disk = disk{data: postgres.DataEmpty}
 }
 
@@ -151,7 +151,7 @@ func cut(a *arguments) {
 	n := a.node()
 	n.isolated = n.isolated || !a.more()
 	for a.more() {
-		if a.left[0] == "store" {
+		if a.left[0] == "dcs" {
 			n.cutStore = a.next() != ""
 			continue
 		}
@@ -210,8 +210,8 @@ func fail(a *arguments) {
 	n.fail = append(n.fail, a.all()...)
 }
 
-// mend ends the faults of break, fill and break-checkpoints.
-func mend(n *Node) {
+// repair ends the faults of break, fill-disk and break-checkpoints.
+func repair(n *Node) {
 	n.broken = 0
 	n.checkpointPanics = false
 }

@@ -85,7 +85,7 @@ func (n *Node) observe(silent error) postgres.Status {
 	return s
 }
 
-var errUnresponsive = errors.New("the server does not answer")
+var errUnresponsive = errors.New("the server is not responding")
 
 // control returns the contents of pg_control. After a crash it has the last checkpoint, not the end of the WAL. The
 // timeline history is current even then: a promotion records it before accepting writes, and a replica during replay.
@@ -331,7 +331,7 @@ func (c *controller) copy(ctx context.Context, src *Node, d time.Duration, done 
 
 func (c *controller) PreserveDivergedWAL(_ context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
 	c.a.checkYields("Controller.PreserveDivergedWAL")
-	return postgres.DivergedWAL{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "the folder aside"}, nil
+	return postgres.DivergedWAL{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "diverged-wal"}, nil
 }
 
 // Rewind simulates pg_rewind, which trusts timeline IDs.

@@ -47,27 +47,29 @@
 //	kill a
 //	run 12s
 //	----
-//	   0.00s a postgres: killed
+//	   0.00s a postgres: host failure
 //	   ...
 //
 // Commands that advance time print one line per event, "TIME NODE WHAT", where TIME counts
 // from the end of the command cluster and WHAT is one of
 //
-//	REASON: DETAIL             a decision whose reason differs from the node's last one
+//	REASON                     a decision whose reason differs from the node's last one
 //	  ACTION -> done           an action that was carried out, or a task that was started (renewals are left out)
-//	  ACTION -> ERROR          an action that failed; the decision ends there
-//	  TASK failed: ERROR       a task that failed
+//	  ACTION -> failed         an action that failed; the decision ends there
+//	  TASK failed              a task that failed
 //	postgres: WHAT             the server: started, promoted, stopped, killed, and what a busy backend acknowledges
 //	guard: WHAT                the guard: an epoch opened, a fence, an epoch closed with its proof, orphans, its own end
 //	patroni: WHAT              a Patroni member's decision, when it changes
 //	!! ID violated at ...      an invariant violation; the test fails, also with -rewrite
+//
+// The text of decisions and errors is not recorded, so that messages can be reworded. A failing test logs it.
 //
 // `pgregent replay` creates scenarios from the decisions that a member recorded on real servers. Such a scenario has
 // only this command, and no cluster:
 //
 //	decide pg2                 runs the policy for pg2. The lines below are the policy's input as JSON: all non-zero
 //	{"View": ...}              values the first time, and afterwards the changes since that member's last input, where
-//	                           null removes a value. The output is "REASON: DETAIL", and a line for each action.
+//	                           null removes a value. The output is the reason, and a line for each action.
 //
 // Commands that create the cluster
 //
@@ -78,13 +80,14 @@
 //	                           failsafe=off and early=off, unlike the product)
 //	join d                     adds a node with an empty data directory and starts it
 //	patroni p                  adds a node that runs Patroni
-//	twin a2 a                  adds a machine a2 whose member name is a
+//	duplicate a2 a             adds a machine a2 whose member name is a
 //
 //	model seed=7 jitter=20ms lose-reply=0.05 ...
 //	                           before cluster: draws durations and delays from a seed, as a simulation does. Further:
-//	                           latency, late, late-by, lose-request, fence-lag (at most 100ms), writes, slack, dishonest,
-//	                           hold: how long clients take to drain before a demotion; return: how long a guard waits for
-//	                           another agent when one was killed
+//	                           latency, late, late-by, lose-request, fence-lag (at most 100ms), writes, expiry-delay,
+//	                           early-expiry, watch-cache, bug;
+//	                           drain: how long clients take to drain before a demotion; agent-grace: how long a guard
+//	                           waits for a new agent after one was killed
 //
 // Commands that advance time
 //
@@ -92,7 +95,7 @@
 //	advance 10s                servers, guards, sessions and requests in flight continue; no agent's loop runs
 //	tick a b                   after advance: these agents, or all, run one HA cycle each, in this order
 //	stabilize                  runs until nothing was printed for 12 s, at most two minutes
-//	calm                       ends all faults, starts stopped processes, reverts tags, requests and pause
+//	end-faults                 ends all faults, starts stopped processes, reverts tags, requests and pause
 //	settle 90s                 runs until the cluster is healthy; when it is not by then, L1 is violated
 //	                           (not guaranteed once a Patroni member was promoted, or if only Patroni members are left and wait
 //	                           for each other)
@@ -106,7 +109,7 @@
 //	kill-postmaster a          the postmaster alone: busy backends continue and acknowledge
 //	lose-events a              deletes a's event log
 //	restart a                  starts stopped processes: guard and agent after kill, the agent after kill-agent
-//	start-by-hand a            an administrator starts PostgreSQL, without the guard
+//	start-manually a           an administrator starts PostgreSQL, without the guard
 //	stop a                     asks the agent to hand over and exit (SIGTERM)
 //	freeze a 5s                the agent is frozen
 //	freeze-guard a 5s          the guard is frozen; the kernel's timer works
@@ -115,7 +118,7 @@
 //	block-replay a             a query blocks a's WAL replay until a promotion terminates it
 //	slow-replay a              a's replay falls behind; a promotion then replays 100 bytes per second
 //	hang-replay a              a's replay hangs, and so does a promotion, until PostgreSQL is restarted
-//	pause-node a 5s            agent, guard and the whole server are frozen; the kernel's timer works
+//	freeze-node a 5s           agent, guard and the whole server are frozen; the kernel's timer works
 //	busy a 2s                  a client's statement is in flight at a, and acknowledged in two seconds
 //	wipe a                     the data directory is lost
 //	restore-backup a 0/3000064 pause
@@ -124,16 +127,16 @@
 //	snapshot a                 an atomic snapshot of a's data directory and state directory is taken
 //	roll-back a                the data directory returns to the snapshot, and PostgreSQL crashes; roll-back a state: the machine
 //	                           is lost and both directories return; roll-back a running: the WAL returns and the primary keeps running
-//	forget a                   after kill: the failsafe voter state is lost
+//	lose-voter-state a         after kill: the failsafe voter state is lost
 //	lose-state a               after kill or stop: all files that the agent keeps are lost
 //	swap a patroni             the other program is started on the node's data directory, under its name (or pgregent)
 //	drift a 1.1                the node's clock runs at this rate from now on
 //	tag a nofailover=true      sets tags
 //	fail a promote             the next operation of this kind fails: initdb, start, promote, stop (in a demotion), clone, rewind
 //	break a                    a's PostgreSQL cannot be started from now on; break a soon: it crashes now, and soon after each
-//	                           start; mend a ends that
-//	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; mend a ends that
-//	fill a                     a's disk is nearly full; mend a makes room
+//	                           start; repair a ends that
+//	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; repair a ends that
+//	fill-disk a                a's disk is nearly full; repair a makes room
 //	unmount a                  a tablespace of a is unavailable until mount a
 //	write a 100                a client writes 100 bytes of WAL at a; prints "a acknowledges 1@0/30000C4", "a waits for a
 //	                           standby with 1@0/30000C4", or "a refuses the write"
@@ -152,18 +155,18 @@
 //
 // Commands for a standby cluster, which follows a remote cluster
 //
-//	outside r                  adds a server of a remote cluster: a copy of the primary here, which it follows; where there is
+//	add-remote r               adds a server of a remote cluster: a copy of the primary here, which it follows; where there is
 //	                           none, the primary of a new cluster
-//	promote-outside r          promotes the remote server
-//	demote-outside r a         it is shut down cleanly, and started as a replica of a
+//	promote-remote r           promotes the remote server
+//	demote-remote r a          it is shut down cleanly, and started as a replica of a
 //	standby-cluster r          sets standby_cluster in the dynamic configuration; off removes it
 //
 // Commands that affect the network
 //
 //	cut a                      a is cut from everything; heal a, or heal for all, ends every fault of this kind
-//	cut a store                from the DCS; requests that had left arrive
+//	cut a dcs                  from the DCS; requests that had left arrive
 //	cut a b                    from another node
-//	slow-store a 3s            every request of a takes this much longer
+//	slow-dcs a 3s              every request of a takes this much longer
 //	slow-wal a 3s              WAL reaches a this much later
 //	lose-reply a               the next write of a is applied, but its response is lost
 //
@@ -182,6 +185,6 @@
 //	back-up-dcs                takes a snapshot of all keys that are not bound to a session
 //	restore-dcs                replaces all keys by that snapshot, with their old versions, and expires all sessions
 //	empty-dcs                  the same with an empty snapshot
-//	end-session a              the DCS expires the session of a early
-//	store                      prints "KEY = VALUE" for every key, " (session)" after those bound to one
+//	expire-session a           the DCS expires the session of a early
+//	show-dcs                   prints "KEY = VALUE" for every key, " (session)" after those bound to one
 package simcluster

@@ -61,7 +61,7 @@ func fenceOnce(t *testing.T, o Options, states [3]state, left time.Duration) []s
 		}
 	}
 	do("cluster a b")
-	do("cut a store")
+	do("cut a dcs")
 	w := s.World()
 	n := w.Node("a")
 	deadline := n.entitled.until

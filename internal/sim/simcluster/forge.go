@@ -38,7 +38,7 @@ func (s *Scenario) forge(a *arguments) {
 	if answer.Yes {
 		s.print("%s accepts", n.host)
 	} else {
-		s.print("%s refuses: %s", n.host, answer.Why)
+		s.print("%s refuses%s", n.host, s.w.detail(answer.Why))
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 func TestOutstandingGrant(t *testing.T) {
 	const ttl = 45 * time.Second
 	begin := func(t *testing.T, s situation) *Scenario {
-		s.story = "cluster a b c failsafe=on; kill b"
+		s.setup = "cluster a b c failsafe=on; kill b"
 		play := s.begin(t)
 		files := play.World().Node("b").files
 		var file struct {

@@ -50,7 +50,7 @@ func (n *Node) openGuard() {
 		return
 	}
 	if n.pg.state != pgStopped && n.pg.parent != nil {
-		n.pgKill("killed: an earlier guard left it")
+		n.pgKill("killed as a leftover of the previous guard")
 	}
 	n.endOrphans()
 	if n.pg.state == pgStopped {
@@ -109,7 +109,7 @@ func (g *guard) do(effects []fencerules.Effect) {
 			if e.Mode == fencerules.ModeFast {
 				n.pgFast(g.server)
 			} else {
-				n.pgQuit(g.server, "stopped at once")
+				n.pgQuit(g.server, "immediate shutdown")
 			}
 		case fencerules.Kill:
 			g.kill(e)
@@ -162,7 +162,7 @@ func (g *guard) kill(e fencerules.Kill) {
 	}
 	g.killing = server
 	if left := n.orphansOf(g); n.pg.state == pgStopped && left > 0 {
-		n.w.logf(n, "guard: the postmaster is gone and %d of its processes are left: they are killed", left)
+		n.w.logf(n, "guard: the postmaster has exited; killing its %d remaining processes", left)
 	}
 	n.w.after(killDelay+n.w.lag(), func() {
 		switch {
@@ -183,7 +183,7 @@ func (g *guard) setKernelTimer(at time.Duration) {
 	}
 	n.w.schedule(event{at: n.realAt(at), live: func() bool { return !g.dead && g.kernel == at }, do: func() {
 		if n.clock() >= at {
-			g.die("killed by the kernel's timer")
+			g.die("killed by the kernel timer")
 		}
 	}})
 }
@@ -218,7 +218,7 @@ func (g *guard) step() {
 	before := g.rules.Ending()
 	effects := g.rules.Step(g.n.clock(), 0)
 	if !before && g.rules.Ending() {
-		g.n.w.logf(g.n, "guard: fence (the lease runs out)")
+		g.n.w.logf(g.n, "guard: fencing because the lease is about to expire")
 	}
 	g.iterate(effects)
 }
@@ -235,7 +235,7 @@ func (g *guard) die(why string) {
 	g.dead = true
 	n.w.logf(n, "guard: %s", why)
 	if n.pg.parent == g && !n.w.broken(BugNoDeathSignal) {
-		n.pgQuit(n.pg.generation, "ended with its guard")
+		n.pgQuit(n.pg.generation, "stopped by the parent death signal")
 	}
 	n.notifyAgent(fence.Event{Kind: fence.EventGuardLost})
 }

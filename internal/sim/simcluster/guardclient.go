@@ -48,7 +48,7 @@ func (m machine) FindPostmaster() (int, bool) {
 
 func (m machine) KillAll() error {
 	m.a.checkYields("Machine.KillAll")
-	m.a.n.pgKill("killed past the guard")
+	m.a.n.pgKill("killed by the agent")
 	return nil
 }
 

@@ -133,7 +133,7 @@ func (h *host) block(ctx context.Context, limit time.Duration, done func() bool)
 	case h.p.dead:
 		panic(errDied)
 	case k == nil:
-		panic("simcluster: something waits that runs outside of a coroutine")
+		panic("simcluster: blocking call outside a coroutine")
 	}
 	k.ctx, k.done = ctx, done
 	for at := min(add(h.Now(), limit), deadline(ctx)); !k.ready(); {

@@ -78,9 +78,9 @@ func (n *Node) startAgent() {
 	a.host.Go(func() {
 		err := a.node.Run(context.Background())
 		if err != nil {
-			n.w.logf(n, "agent fails: %v", err)
+			n.w.logf(n, "agent fails%s", n.w.detail(err.Error()))
 		} else {
-			n.w.logf(n, "agent ends")
+			n.w.logf(n, "agent exits")
 		}
 		a.post(0, n.KillAgent)
 	})
@@ -138,7 +138,7 @@ func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 	}
 	if d.Reason != a.reason {
 		a.reason = d.Reason
-		a.w.logf(a.n, "%s: %s", d.Reason, d.Detail)
+		a.w.logf(a.n, "%s%s", d.Reason, a.w.detail(d.Detail))
 	}
 	for _, act := range d.Actions {
 		if f, ok := act.(policy.Fence); ok {
@@ -159,8 +159,16 @@ func replacesData(a policy.Action) bool {
 // checkDecidedTwice checks that a destructive action was decided on two separate DCS reads.
 func (a *agent) checkDecidedTwice(does string) {
 	if a.store.reads == a.decidedAtRead {
-		a.w.violate("I11", "%s %s its data on the word of one look", a.n.host, does)
+		a.w.violate("I11", "%s %s its data after only one DCS read", a.n.host, does)
 	}
+}
+
+// detail formats a message as a suffix for an output line. It returns "" unless Options.Details is set.
+func (w *World) detail(message string) string {
+	if !w.opt.Details {
+		return ""
+	}
+	return ": " + message
 }
 
 // actionLog is a slog.Handler that writes a member's actions to the scenario output.
@@ -186,9 +194,9 @@ func (j *actionLog) Handle(_ context.Context, r slog.Record) error {
 		}
 		line = "  " + action + " -> done"
 	case action != "":
-		line = "  " + action + " -> " + attrs["error"]
+		line = "  " + action + " -> failed" + j.a.w.detail(attrs["error"])
 	case task != "" && failed:
-		line = "  " + task + " failed: " + attrs["error"]
+		line = "  " + task + " failed" + j.a.w.detail(attrs["error"])
 	default:
 		return nil
 	}

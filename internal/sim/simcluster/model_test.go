@@ -177,7 +177,7 @@ func TestClockRates(t *testing.T) {
 
 func TestStoryText(t *testing.T) {
 	for text, want := range map[string]string{
-		"run 1s\n----\n":                     "must begin with the command cluster",
+		"run 1s\n----\n":                     "must begin with the cluster command",
 		"cluster empty a\n----\n\nfly\n----": "line 4",
 		"cluster empty a\n\n----\n":          "needs ----",
 		"cluster empty a\nkill b\n----\n":    `no node "b"`,

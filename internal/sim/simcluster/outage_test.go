@@ -25,10 +25,10 @@ func TestOutageWithoutStore(t *testing.T) {
 		"the others are lost, too":          {"failsafe=on", "run 20s", "kill a;kill c", true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := situation{story: "cluster a b c " + c.cluster}
+			s := situation{setup: "cluster a b c " + c.cluster}
 			play := NewScenario(Options{}, true)
 			defer func() { play.World().Close() }()
-			s.do(t, play, "model writes=500ms;"+s.story+"; run 30s;cut a store;cut b store;cut c store;"+c.before+";"+c.lost)
+			s.do(t, play, "model writes=500ms;"+s.setup+"; run 30s;cut a dcs;cut b dcs;cut c dcs;"+c.before+";"+c.lost)
 			w := play.World()
 			lost, first := w.now, time.Duration(0)
 			for w.now < lost+40*time.Second {
@@ -51,7 +51,7 @@ func TestOutageWithoutStore(t *testing.T) {
 				if now.By != "" {
 					require.Equal(t, []any{"b", "a", ""}, []any{now.By, now.From, o.Leader})
 					require.Equal(t, o.Leaderships[0].Until, now.Began)
-					require.Contains(t, now.Cause, "a does not answer b, and was last heard of at ")
+					require.Contains(t, now.Cause, "a is unreachable from b and was last seen at ")
 				}
 			}
 			if !c.ends {
@@ -75,7 +75,7 @@ func TestOutageWithoutStore(t *testing.T) {
 func TestOverviewOfMemberWithoutStore(t *testing.T) {
 	play := NewScenario(Options{}, true)
 	defer func() { play.World().Close() }()
-	situation{}.do(t, play, "cluster a b c; run 30s; cut b store; run 5s; kill a; run 30s")
+	situation{}.do(t, play, "cluster a b c; run 30s; cut b dcs; run 5s; kill a; run 30s")
 	require.True(t, play.World().Node("c").Writable())
 	o := overviewBy(t, play.World().Node("b"))
 	require.Contains(t, o.Summary, "b cannot confirm this")
@@ -93,10 +93,10 @@ func TestOverviewOfMemberWithoutStore(t *testing.T) {
 func TestOverviewOfStandbyClusterWithoutStore(t *testing.T) {
 	play := NewScenario(Options{}, true)
 	defer func() { play.World().Close() }()
-	situation{}.do(t, play, "cluster a b c; outside r; standby-cluster r; run 40s")
+	situation{}.do(t, play, "cluster a b c; add-remote r; standby-cluster r; run 40s")
 	o := overviewBy(t, play.World().Node("b"))
 	require.Equal(t, "No action is needed. This is a standby cluster, which does not accept writes.", o.Outages[0].Advice)
-	situation{}.do(t, play, "cut a store; cut b store; cut c store; run 20s; kill a; run 40s")
+	situation{}.do(t, play, "cut a dcs; cut b dcs; cut c dcs; run 20s; kill a; run 40s")
 	o = overviewBy(t, play.World().Node("b"))
 	require.Contains(t, o.Summary, "a is the standby leader")
 	require.Contains(t, o.Summary, "no response from a")

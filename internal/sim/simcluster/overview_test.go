@@ -50,8 +50,8 @@ func follow(t *testing.T, name, next string) (commands []string, ok bool) {
 		c := map[string]string{
 			"wait for the leader to add it to the failsafe member list":    "run 1s",
 			"remove its nofailover tag":                                    "tag " + name + " nofailover=false",
-			"resolve that problem":                                         "mend " + name,
-			"start its PostgreSQL":                                         "mend " + name,
+			"resolve that problem":                                         "repair " + name,
+			"start its PostgreSQL":                                         "repair " + name,
 			"make it a synchronous standby (remove its nosync tag)":        "set synchronous_node_count=9;tag " + name + " nosync=false",
 			"make it a synchronous standby (raise synchronous_node_count)": "set synchronous_node_count=9",
 			"reinitialize it (pgregent reinit " + name + ")":               "reinit " + name,
@@ -86,10 +86,10 @@ func TestOverviewAtRandom(t *testing.T) {
 			}
 		}
 		if leader != "" && o.Leader != leader { // a leader does not always accept writes
-			t.Errorf("seed %d: %s: %q leads, not %q\n%s", seed, s.story, leader, o.Leader, w.Status())
+			t.Errorf("seed %d: %s: %q leads, not %q\n%s", seed, s.setup, leader, o.Leader, w.Status())
 		}
 		if writes := leader != "" && w.Node(leader).Writable(); strings.Contains(o.Summary, "is the leader and accepts writes") != writes {
-			t.Errorf("seed %d: %s: %s\n%s", seed, s.story, o.Summary, w.Status())
+			t.Errorf("seed %d: %s: %s\n%s", seed, s.setup, o.Summary, w.Status())
 		}
 		for _, m := range o.Members {
 			if strings.HasPrefix(m.Next, "would be promoted") {
@@ -101,7 +101,7 @@ func TestOverviewAtRandom(t *testing.T) {
 				s.do(t, again, strings.Join(commands, ";")+"; run 60s")
 				if later := overview(t, again.World()); later.Leader != m.Name && !slices.ContainsFunc(later.Members,
 					func(o rest.MemberOverview) bool { return o.Name == m.Name && o.Eligible }) {
-					t.Errorf("seed %d: %s: %s %s; that was done, and it still cannot:\n%+v\n%s", seed, s.story, m.Name, m.Next,
+					t.Errorf("seed %d: %s: %s %s; that was done, and it still cannot:\n%+v\n%s", seed, s.setup, m.Name, m.Next,
 						later.Members, again.World().Status())
 				}
 			}
@@ -112,7 +112,7 @@ func TestOverviewAtRandom(t *testing.T) {
 		s.lost = leader
 		s.lose(t, play)
 		if after, _, _ := w.writes(60 * time.Second); after != heir {
-			t.Errorf("seed %d: %s: %q leads after the loss of %s, not %q\n%+v", seed, s.story, after, leader, heir, o.Members)
+			t.Errorf("seed %d: %s: %q leads after the loss of %s, not %q\n%+v", seed, s.setup, after, leader, heir, o.Members)
 		}
 	}
 	require.NotEmpty(t, advised, "no remedy was tested")
@@ -149,7 +149,7 @@ func TestOverviewWithoutStore(t *testing.T) {
 		"on":  "the DCS is unreachable, and a remains the leader",
 		"off": "the DCS is unreachable, and a will be demoted",
 	} {
-		s := situation{story: "cluster a b c failsafe=" + failsafe, lost: forecast.LostStore}
+		s := situation{setup: "cluster a b c failsafe=" + failsafe, lost: forecast.LostStore}
 		play := s.begin(t)
 		s.lose(t, play)
 		s.do(t, play, "run 1s")

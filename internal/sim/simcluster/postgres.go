@@ -80,12 +80,12 @@ func (n *Node) accepts() bool {
 }
 
 var (
-	errPortInUse   = errors.New("a postmaster runs already")
+	errPortInUse   = errors.New("a postmaster is already running")
 	errNoData      = errors.New("the data directory cannot be started")
 	errGone        = errors.New("the postmaster exited")
-	errInjected    = errors.New("failed as the story says")
-	errUnreachable = errors.New("the member cannot be reached")
-	errOrphans     = errors.New("processes of the last postmaster are left")
+	errInjected    = errors.New("injected failure")
+	errUnreachable = errors.New("the member is unreachable")
+	errOrphans     = errors.New("processes of the previous postmaster are still running")
 	errBroken      = errors.New("PostgreSQL cannot be started: no space left on device")
 )
 
@@ -179,7 +179,7 @@ func (n *Node) exitUnexpectedly(gen int) {
 		return
 	}
 	n.ended = errBroken
-	n.pgCrash("ended by itself")
+	n.pgCrash("exited unexpectedly")
 }
 
 // finishTask reports the result of a start or promotion to its caller.
@@ -386,7 +386,7 @@ func position(r *record) string {
 
 func of(upstream string) string {
 	if upstream == "" {
-		return ", following nobody"
+		return ", no upstream"
 	}
 	return ", following " + upstream
 }

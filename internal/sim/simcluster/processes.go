@@ -15,7 +15,7 @@ func (n *Node) Kill() {
 	n.endReleaser()
 	why := "killed"
 	if n.endGuard() {
-		why = "the machine is lost"
+		why = "host failure"
 	}
 	n.pgKill(why)
 	n.lost = true
@@ -71,7 +71,7 @@ func (n *Node) KillPostmaster() {
 		s.unacknowledged = n.pg.acks.Count > 0
 	}
 	n.orphans = append(n.orphans, n.pg.busy...)
-	n.exit("the postmaster is killed")
+	n.exit("postmaster killed")
 }
 
 // StartByHand starts PostgreSQL without the guard, as an administrator or a systemd unit would. It reports whether a
@@ -84,7 +84,7 @@ func (n *Node) StartByHand() bool {
 	if !s.primary {
 		s.upstream = n.disk.upstream
 	}
-	n.w.logf(n, "postgres: started by hand")
+	n.w.logf(n, "postgres: started manually")
 	n.pgStart(s, func(error) {})
 	return true
 }

@@ -24,7 +24,7 @@ func TestRecordsReplay(t *testing.T) {
 		}
 		text, err := os.ReadFile(f)
 		require.NoError(t, err)
-		last, said, again := map[string]policy.Input{}, map[string]policy.Reason{}, &Scenario{}
+		last, said, again := map[string]policy.Input{}, map[string]policy.Reason{}, NewScenario(Options{Details: true}, false)
 		decide := func(v policy.View, c policy.Config) policy.Decision {
 			d, name := policy.Decide(v, c), v.Self.Name
 			if d.Reason == said[name] {

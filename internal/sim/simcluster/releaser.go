@@ -43,7 +43,7 @@ func (g *guard) release(e fencerules.Release) {
 			call, _ := a.host.Within(gen, 3*time.Second)
 			err := ha.Release(call, a.store, n.control(), ended)
 			if err == nil {
-				w.logf(n, "guard: the lease of epoch %d is given back, or not this guard's any more", ended.Epoch)
+				w.logf(n, "guard: released the lease of epoch %d, if it still held it", ended.Epoch)
 				return
 			}
 		}

@@ -57,7 +57,7 @@ func standbyCluster(a *arguments) {
 func (w *World) checkStandbyCluster(n *Node, does string) {
 	const task = 2 * time.Second // allows for a promotion that had already begun
 	if a := n.agent; w.standbySince != 0 && a != nil && a.store.lastRead > w.standbySince && w.now-w.standbySince > task {
-		w.violate("I12", "%s %s although its cluster has followed another one for %v", n.host, does, w.now-w.standbySince)
+		w.violate("I12", "%s %s although the cluster has been a standby cluster for %v", n.host, does, w.now-w.standbySince)
 	}
 }
 

@@ -144,7 +144,7 @@ func (p *writeHistory) checkLeadership(l events.Leadership, say func(string, ...
 		return a.n.name == l.Member && (a.at-until).Abs() < startTime // other members may have seen the write later
 	})
 	if !began {
-		say("%s did not take writes from %.3fs on", l.Member, from.Seconds())
+		say("%s did not start accepting writes at %.3fs", l.Member, from.Seconds())
 	}
 	if !ended {
 		say("%s did not stop at %.3fs (presumed: %v)", l.Member, until.Seconds(), l.Presumed)
@@ -237,11 +237,11 @@ func (p *writeHistory) checkOutage(o events.Outage, say func(string, ...any)) {
 		return
 	}
 	if before == nil || before.n.name != o.From {
-		say("%s it was not %s who took writes before", of, o.From)
+		say("%s the previous primary was not %s", of, o.From)
 		return
 	}
 	if o.To != "" && (after == nil || after.n.name != o.To) {
-		say("%s it was not %s who took writes after", of, o.To)
+		say("%s the next primary was not %s", of, o.To)
 		return
 	}
 	if !o.AtMost && !near(before.until, from) && !p.twoWritersAt(after.from) {
@@ -257,7 +257,7 @@ func (p *writeHistory) checkOutage(o events.Outage, say func(string, ...any)) {
 	if restart := before.n == after.n; restart != (o.Kind == events.KindRestart) ||
 		o.Kind == events.KindSwitchover && !orderly ||
 		o.Kind == events.KindFailover && before.planned && before.clean && !o.AtMost {
-		say("%s planned: %v, in order: %v", of, before.planned, before.clean)
+		say("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.planned, before.clean)
 	}
 	p.checkLoss(o, before, after, of, say)
 }

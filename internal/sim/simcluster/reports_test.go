@@ -22,19 +22,19 @@ func TestOutageDelayCauses(t *testing.T) {
 	}
 	o := told("cluster a b c", "run 20s", "pause on", "run 5s", "kill-postgres a", "run 60s", "pause off", "run 40s")
 	require.Len(t, o.Outages, 1)
-	require.Regexp(t, "; the cluster was paused from .* to .*, in which nobody starts PostgreSQL again or takes over$",
+	require.Regexp(t, "; the cluster was paused from .* to .*, which disables automatic restart and failover$",
 		o.Outages[0].Cause)
 	require.Regexp(t, `^60\.\d s while the cluster was paused, `, o.Outages[0].Spent)
 	require.Equal(t, events.RemarkPaused, o.Remarks[0].Kind)
 
-	cut := []string{"run 20s", "cut a store", "cut b store", "cut c store", "run 60s", "heal", "run 40s"}
+	cut := []string{"run 20s", "cut a dcs", "cut b dcs", "cut c dcs", "run 60s", "heal", "run 40s"}
 	o = told(append([]string{"cluster a b c"}, cut...)...)
 	require.Len(t, o.Outages, 1)
-	require.Contains(t, o.Outages[0].Cause, "; the store did not answer a, b, c from ")
+	require.Contains(t, o.Outages[0].Cause, "; a, b, c could not reach the DCS from ")
 	require.Contains(t, o.Outages[0].Spent, " while the DCS was unreachable")
 
 	o = told(append([]string{"cluster a b c failsafe=on"}, cut...)...)
 	require.Empty(t, o.Outages)
 	require.Equal(t, []string{"a", "b", "c"}, o.Remarks[0].Members)
-	require.Contains(t, o.Remarks[0].Text, "the store did not answer a, b, c from ")
+	require.Contains(t, o.Remarks[0].Text, "a, b, c could not reach the DCS from ")
 }

@@ -12,7 +12,7 @@ import (
 func restoreBackup(a *arguments) {
 	n := a.node()
 	if n.pg.state != pgStopped || n.disk.tip == nil {
-		panic(commandError{fmt.Errorf("%s has to be stopped, and to have data", n.host)})
+		panic(commandError{fmt.Errorf("%s must be stopped and have data", n.host)})
 	}
 	r := postgres.Restore{Prepared: true}
 	tip := n.disk.tip

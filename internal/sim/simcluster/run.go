@@ -24,7 +24,7 @@ func Run(t *testing.T, path string) {
 	}
 	files, err := filepath.Glob(filepath.Join(path, "*.txt"))
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no stories in %s (%v)", path, err)
+		t.Fatalf("no scenarios in %s (%v)", path, err)
 	}
 	for _, f := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(f), ".txt"), func(t *testing.T) { runFile(t, f) })
@@ -60,6 +60,8 @@ func runFile(t *testing.T, path string) {
 	}
 	t.Errorf("%s: %s\nrun the test with -rewrite to record it, and commit it only if you understand every change",
 		path, firstDifference(string(text), got))
+	detailed, _, _ := Play(string(text), Options{Details: true})
+	t.Logf("output with details:\n%s", detailed)
 }
 
 func firstDifference(want, got string) string {
@@ -69,7 +71,7 @@ func firstDifference(want, got string) string {
 	for i < min(len(w), len(g))-1 && w[i] == g[i] {
 		i++
 	}
-	return fmt.Sprintf("line %d differs\nrecorded: %s\nhappened: %s", i+1, w[i], g[i])
+	return fmt.Sprintf("line %d differs\nwant: %s\ngot:  %s", i+1, w[i], g[i])
 }
 
 // Play runs a scenario. It returns text with the actual outputs, and the invariant violations. An error means that the

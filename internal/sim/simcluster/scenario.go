@@ -73,7 +73,11 @@ func (s *Scenario) decide(member, changes string) (string, error) {
 		s.asked = map[string]policy.Input{}
 	}
 	s.asked[member] = q
-	return q.Decide().String() + "\n", nil
+	d := q.Decide()
+	if !s.opt.Details {
+		d.Detail = ""
+	}
+	return d.String() + "\n", nil
 }
 
 func (s *Scenario) print(format string, args ...any) {
@@ -94,7 +98,7 @@ func (s *Scenario) command(name string) func(*arguments) {
 			return do
 		}
 	}
-	panic(commandError{errors.New("unknown command")})
+	panic(commandError{errors.New("unknown command; see the package documentation")})
 }
 
 // cluster creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a b c`
@@ -136,7 +140,7 @@ func (s *Scenario) cluster(a *arguments) {
 	s.w.opt.Net.LoseReply, s.w.opt.Net.LoseRequest, s.w.opt.Net.Late = 0, 0, 0
 	defer func() { s.w.opt.Net = odds }()
 	if !s.w.Bootstrap() {
-		panic(commandError{fmt.Errorf("the cluster does not come up:\n%s", s.w.Status())})
+		panic(commandError{fmt.Errorf("the cluster did not become healthy:\n%s", s.w.Status())})
 	}
 	s.w.zero = s.w.now
 }
@@ -146,17 +150,17 @@ func (s *Scenario) model(a *arguments) {
 	o := &s.opt
 	spans := map[string]*time.Duration{
 		"latency": &o.Net.Latency, "jitter": &o.Net.Jitter, "late-by": &o.Net.LateBy, "fence-lag": &o.FenceLag,
-		"writes": &o.Writes, "slack": &o.MaxExpiryDelay, "hold": &o.DrainTime, "return": &o.AgentGracePeriod,
+		"writes": &o.Writes, "expiry-delay": &o.MaxExpiryDelay, "drain": &o.DrainTime, "agent-grace": &o.AgentGracePeriod,
 	}
 	odds := map[string]*float64{"lose-request": &o.Net.LoseRequest, "lose-reply": &o.Net.LoseReply, "late": &o.Net.Late}
 	for a.more() {
 		k, v, _ := strings.Cut(a.next(), "=")
 		switch {
-		case k == "dishonest":
+		case k == "early-expiry":
 			o.EarlyExpiry = true
-		case k == "follows":
+		case k == "watch-cache":
 			o.WatchCache = true
-		case k == "mistake":
+		case k == "bug":
 			o.Bug = Bug(strings.ReplaceAll(v, "_", " "))
 		case k == "seed":
 			o.Rand = rand.New(rand.NewPCG(must(strconv.ParseUint(v, 10, 64)), worldStream))
@@ -202,10 +206,10 @@ func (s *Scenario) timeCommands() map[string]func(*arguments) {
 			s.w.hold(true)
 			s.w.Run(d)
 		},
-		"tick":      s.tick,
-		"stabilize": s.stabilize,
-		"calm":      s.calm,
-		"settle":    s.settle,
+		"tick":       s.tick,
+		"stabilize":  s.stabilize,
+		"end-faults": s.endFaults,
+		"settle":     s.settle,
 	}
 }
 
@@ -237,9 +241,9 @@ func (s *Scenario) stabilize(*arguments) {
 	}
 }
 
-// calm ends all faults: it heals the network, starts stopped processes, and reverts tags, requests and configuration
+// endFaults ends all faults: it heals the network, starts stopped processes, and reverts tags, requests and configuration
 // changes.
-func (s *Scenario) calm(*arguments) {
+func (s *Scenario) endFaults(*arguments) {
 	w := s.w
 	w.opt.Net.LoseReply, w.opt.Net.LoseRequest, w.opt.Net.Late = 0, 0, 0
 	for _, n := range w.nodes {
@@ -268,7 +272,7 @@ func (s *Scenario) settle(a *arguments) {
 	switch {
 	case w.RunUntil(d, w.Healthy) || len(w.violations) > 0:
 	case w.Mixed():
-		w.logf(nil, "not healthy %v after the last fault; beside Patroni members that is not promised", d)
+		w.logf(nil, "not healthy %v after the last fault, which is allowed with Patroni members", d)
 	default:
 		w.violate("L1", "not healthy %v after the last fault:\n%s", d, w.Status())
 	}

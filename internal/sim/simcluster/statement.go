@@ -53,7 +53,7 @@ func (s *statement) finish() {
 		n.disk.tip = n.disk.tip.append(100)
 		n.w.history.walEnded(n, false)
 		n.w.walAdvanced(n)
-		n.w.logf(n, "postgres: a busy backend ends at %s, and tells nobody", position(n.disk.tip))
+		n.w.logf(n, "postgres: a busy backend exits at %s without acknowledging", position(n.disk.tip))
 		return
 	}
 	n.acknowledge(100, s.epoch)

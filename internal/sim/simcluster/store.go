@@ -57,7 +57,7 @@ func (s *store) find(key string) (int, bool) {
 // commit applies a transaction with the semantics of dcs.Store.Commit.
 func (s *store) commit(by *Node, txn dcs.Txn) (dcs.Result, error) {
 	if err := txn.Validate(); err != nil { // no retry can succeed
-		s.w.violate("L1", "no store performs this: %v", err)
+		s.w.violate("L1", "invalid DCS transaction: %v", err)
 		return dcs.Result{}, err
 	}
 	for _, op := range txn.Then {
@@ -220,7 +220,7 @@ func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 			switch {
 			case n.loseReply > 0 && r.result.Versions != nil:
 				n.loseReply--
-				w.logf(n, "the store's reply is lost")
+				w.logf(n, "DCS response lost")
 			case n.storeLink() && !w.chance(w.opt.Net.LoseReply):
 				s.a.post(back, func() {
 					got = r

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"regexp"
 	"strings"
 	"time"
 
@@ -11,6 +12,11 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 )
+
+// messageFields matches the JSON fields in the DCS that hold messages, which scenarios do not record.
+var messageFields = regexp.MustCompile(`"(refused|problems)":(` + jsonString + `|\[(` + jsonString + `,?)*\])`)
+
+const jsonString = `"(?:[^"\\]|\\.)*"`
 
 func (s *Scenario) storeCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
@@ -35,8 +41,8 @@ func (s *Scenario) storeCommands() map[string]func(*arguments) {
 		"restore-dcs":     func(*arguments) { s.w.restoreDCS(s.w.dcsBackup) },
 		"empty-dcs":       func(*arguments) { s.w.restoreDCS(nil) },
 		"standby-cluster": standbyCluster,
-		"end-session":     each((*Node).EndSession),
-		"store":           s.showStore,
+		"expire-session":  each((*Node).EndSession),
+		"show-dcs":        s.showStore,
 		"status": func(*arguments) {
 			s.lines = append(s.lines, strings.Split(strings.TrimRight(s.w.Status(), "\n"), "\n")...)
 		},
@@ -107,7 +113,7 @@ func (s *Scenario) showStore(*arguments) {
 		if it.Session != "" {
 			bound = " (session)"
 		}
-		s.print("%s%s = %s", it.Key, bound, it.Value)
+		s.print("%s%s = %s", it.Key, bound, messageFields.ReplaceAll(it.Value, []byte(`"$1":...`)))
 	}
 }
 
@@ -121,11 +127,11 @@ func (w *World) Status() string {
 	key := w.store.item(lease.KeyLeader)
 	switch {
 	case w.store.item(lease.KeyLease).Version == dcs.Absent:
-		b.WriteString("store: no lease")
+		b.WriteString("dcs: no lease")
 	case err != nil:
-		b.WriteString("store: the lease is unreadable")
+		b.WriteString("dcs: unreadable lease")
 	default:
-		fmt.Fprintf(&b, "store: epoch %d %s by %s", rec.Epoch, rec.State, rec.Holder)
+		fmt.Fprintf(&b, "dcs: epoch %d %s by %s", rec.Epoch, rec.State, rec.Holder)
 		if rec.Proof != "" {
 			fmt.Fprintf(&b, " (%s)", rec.Proof)
 		}
@@ -158,10 +164,10 @@ func (n *Node) describe() string {
 		parts = append(parts, "down")
 	}
 	if left := len(n.orphans); left > 0 {
-		parts = append(parts, fmt.Sprintf("with %d busy", left))
+		parts = append(parts, fmt.Sprintf("with %d orphaned backends", left))
 	}
 	if n.pg.state != pgStopped && n.pg.parent == nil && !n.isPatroni {
-		parts = append(parts, "by hand")
+		parts = append(parts, "started manually")
 	}
 	parts = append(parts, position(n.disk.tip))
 	switch {

@@ -123,7 +123,7 @@ func (n *Node) legitimate() bool {
 // checkDurability checks that a new primary has every commit that was acknowledged or visible to clients.
 func (w *World) checkDurability(n *Node) {
 	if r := w.truth.durable; r != nil && !n.disk.tip.contains(r) {
-		w.violate("I5", "%s takes writes at %s and lacks the commit at %s, which was acknowledged or read", n.host,
+		w.violate("I5", "%s accepts writes at %s but lacks the commit at %s, which was acknowledged or read", n.host,
 			position(n.disk.tip), position(r))
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // situation is a cluster and the members that fail in it.
-type situation struct{ name, story, lost string }
+type situation struct{ name, setup, lost string }
 
 func situations() []situation {
 	return []situation{
@@ -56,8 +56,8 @@ func situations() []situation {
 		{"synchronous, early, failsafe", "cluster a b c synchronous_mode=on failsafe=on early=on; run 10s", "a"},
 		{"pause", "cluster a b c; pause on; run 5s", "a"},
 		{"after a failover", "cluster a b c; kill a; run 20s; restart a; run 20s", "b"},
-		{"full disk", "cluster a b c; fill b; run 5s", "a"},
-		{"all disks full", "cluster a b c; fill b; fill c; run 5s", "a"},
+		{"full disk", "cluster a b c; fill-disk b; run 5s", "a"},
+		{"all disks full", "cluster a b c; fill-disk b; fill-disk c; run 5s", "a"},
 		{"the store", "cluster a b c", "store"},
 		{"failsafe, the store", "cluster a b c failsafe=on", "store"},
 		{"failsafe, the store and one", "cluster a b c failsafe=on", "store b"},
@@ -68,7 +68,7 @@ func situations() []situation {
 		{"pause, the store", "cluster a b c; pause on; run 5s", "store"},
 		{"Patroni's leader", "cluster a b:patroni c; switchover a b; run 60s", "b"},
 		{"Patroni alone is left", "cluster a b:patroni", "a"},
-		{"standby cluster", "cluster a b c; outside r; standby-cluster r; run 30s", "a"},
+		{"standby cluster", "cluster a b c; add-remote r; standby-cluster r; run 30s", "a"},
 		{"its server is down", "cluster a b; break b; kill-postgres b; run 5s", "a"},
 	}
 }
@@ -78,7 +78,7 @@ func (s situation) begin(t *testing.T) *Scenario {
 	t.Helper()
 	play := NewScenario(Options{}, true)
 	t.Cleanup(func() { play.World().Close() })
-	s.do(t, play, s.story)
+	s.do(t, play, s.setup)
 	return play
 }
 
@@ -98,7 +98,7 @@ func (s situation) lose(t *testing.T, play *Scenario) {
 			continue
 		}
 		for _, n := range play.World().nodes {
-			s.do(t, play, "cut "+n.host+" store")
+			s.do(t, play, "cut "+n.host+" dcs")
 		}
 	}
 }
@@ -205,20 +205,20 @@ func atRandom(seed uint64) (s situation) {
 	pick := func(all ...string) string { return all[r.IntN(len(all))] }
 	names := strings.Fields("a b c d e")[:1+r.IntN(5)]
 	s.name = fmt.Sprint(seed)
-	s.story = "cluster " + strings.Join(names, " ") + pick("", " failsafe=on")
+	s.setup = "cluster " + strings.Join(names, " ") + pick("", " failsafe=on")
 	kinds := []string{"tag %s nofailover=true", "tag %s failover_priority=3", "tag %s nosync=true", "kill %s",
 		"switchover %s", "break %s", "kill-postgres %s", "wipe %s"}
 	if r.IntN(2) == 0 {
-		s.story += pick(" synchronous_mode=on", " synchronous_mode=quorum",
+		s.setup += pick(" synchronous_mode=on", " synchronous_mode=quorum",
 			" synchronous_mode=quorum synchronous_node_count=2") + pick("", " synchronous_mode_strict=true")
 	} else { // in sync mode a slow standby delays commits, and a full leader hands over once a standby is synchronous
-		kinds = append(kinds, "fill %s", "slow-wal %s 5s; write a 1000")
+		kinds = append(kinds, "fill-disk %s", "slow-wal %s 5s; write a 1000")
 	}
-	s.story += "; run 10s"
+	s.setup += "; run 10s"
 	for range r.IntN(3) {
-		s.story += "; " + fmt.Sprintf(pick(kinds...), pick(names...)) + "; run " + pick("1s", "5s", "30s")
+		s.setup += "; " + fmt.Sprintf(pick(kinds...), pick(names...)) + "; run " + pick("1s", "5s", "30s")
 	}
-	s.story += "; run 40s"
+	s.setup += "; run 40s"
 	if s.lost = pick(names...); r.IntN(3) == 0 {
 		if other := pick(names...); other != s.lost {
 			s.lost += " " + other
@@ -248,7 +248,7 @@ func TestWhatIfAtRandom(t *testing.T) {
 		leader, first, writes := w.writes(60 * time.Second)
 		if leader != f.Leader || writes != f.Writes || first > f.Outage+100*time.Millisecond {
 			t.Errorf("seed %d: %s; lose %s\nforecast: %+v\nhappened: %q leads, the first write after %v, writes go on: %v\n%s",
-				seed, s.story, s.lost, f, leader, first, writes, w.Status())
+				seed, s.setup, s.lost, f, leader, first, writes, w.Status())
 		}
 	}
 }

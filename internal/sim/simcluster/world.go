@@ -21,6 +21,9 @@ type Options struct {
 	Rand *rand.Rand
 	// Out, if not nil, receives one line for each logged event.
 	Out func(line string)
+	// Details adds the text of decisions and errors to the output. Recorded scenarios omit it, so that they do not
+	// depend on wording.
+	Details bool
 	// Decide, if not nil, replaces policy.Decide.
 	Decide func(policy.View, policy.Config) policy.Decision
 	// Bug disables one safety mechanism.

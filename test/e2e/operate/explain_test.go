@@ -59,9 +59,9 @@ func TestExplain(t *testing.T) {
 
 	file := filepath.Join(c.Root, "decisions.json")
 	require.NoError(t, os.WriteFile(file, decisions(t, next), 0o600))
-	said := pgregent(t, next, "replay", file, "--story", filepath.Join(c.Root, "story.txt"))
+	said := pgregent(t, next, "replay", file, "--scenario", filepath.Join(c.Root, "scenario.txt"))
 	require.Contains(t, said, ": this version makes the same decisions.")
-	report, err := os.ReadFile(filepath.Join(c.Root, "story.txt"))
+	report, err := os.ReadFile(filepath.Join(c.Root, "scenario.txt"))
 	require.NoError(t, err)
 	require.NotContains(t, string(report), "secret") // all test passwords contain this
 	t.Logf("%s\n%s", said, report)
