@@ -15,7 +15,7 @@
 //	dcs                    the Store interface
 //	dcs/etcd               a Store on etcd; likewise dcs/consul, dcs/zookeeper and dcs/kubernetes
 //
-//	postgres               the Controller interface
+//	postgres               the Controller interface and its optional capabilities
 //	postgres/local         a Controller for a local data directory
 //	postgres/wal           LSNs, timelines and timeline histories
 //

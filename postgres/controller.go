@@ -40,9 +40,9 @@ type Controller interface {
 	// Configure writes the configuration files for the settings and the role, and reloads a running server. up is
 	// ignored for a primary. If nothing has changed, it neither writes nor reloads.
 	//
-	// A setting that would prevent the server from starting, or lock the agent out, is rejected, and its last working
-	// value is used instead. The rejection clears when the setting is no longer requested. Configure works even if the
-	// server does not respond.
+	// A setting that would prevent the server from starting, or lock the agent out, should be rejected, and its last
+	// working value used instead. The rejection clears when the setting is no longer requested. Configure works even if
+	// the server does not respond.
 	Configure(ctx context.Context, s Settings, role Role, up Upstream) (ConfigureResult, error)
 
 	// Command returns the command that starts the server in the role, and creates or removes standby.signal

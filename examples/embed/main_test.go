@@ -2,16 +2,11 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 
-	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/examples/internal/program"
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -30,7 +25,7 @@ func TestKilled(t *testing.T) {
 	first.Await("pg1 is primary now (epoch 1)")
 	second := program.Member(t, "pg2", endpoint)
 	program.Until(t, "pg2 streams", second.IsStreaming)
-	awaitSuccessor(t, endpoint, "pg2")
+	program.AwaitFailsafeMember(t, endpoint, "pg2")
 
 	first.Kill()
 	program.Until(t, "the lease is released", func() bool {
@@ -39,26 +34,6 @@ func TestKilled(t *testing.T) {
 	})
 	second.Await("pg2 is primary now (epoch 2)")
 	program.Start(t, args...).Await("pg1 is replica now")
-}
-
-// awaitSuccessor waits until the leader has renewed a lease that lists the member. Only then does its guard know that
-// another member can take over.
-func awaitSuccessor(t *testing.T, endpoint, name string) {
-	store, err := etcd.Open(t.Context(), etcd.Config{Endpoints: []string{endpoint}, Prefix: "/service/orders"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
-	versions := map[dcs.Version]bool{}
-	program.Until(t, "the lease lists "+name, func() bool {
-		snapshot, _ := store.Read(t.Context())
-		item, _ := snapshot.Item(lease.KeyLease)
-		var record lease.Record
-		if json.Unmarshal(item.Value, &record) == nil && slices.Contains(record.Members, name) {
-			versions[item.Version] = true
-		}
-		return len(versions) > 1
-	})
 }
 
 // TestEmbed checks that the replica takes over when the primary is stopped.

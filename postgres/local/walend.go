@@ -18,11 +18,10 @@ import (
 
 // Sizes in the WAL format, in bytes. They are the same in every supported build.
 const (
-	pageSize        = 8192
-	pageHeader      = 24
-	segmentHeader   = 40 // of the first page of a segment
-	recordHeader    = 24
-	recordAlignment = 8
+	pageSize      = 8192
+	pageHeader    = 24
+	segmentHeader = 40 // of the first page of a segment
+	recordHeader  = 24
 )
 
 // WALEnd implements postgres.Controller. It runs pg_waldump from the last checkpoint, on the newest timeline in pg_wal,
@@ -143,7 +142,7 @@ func (s *Server) scan(ctx context.Context, c control, t wal.Timeline, start wal.
 		if lsn, length, isSwitch, ok := lastRecord(out.stdout); ok && isSwitch {
 			return lsn - lsn%wal.LSN(c.segmentSize) + wal.LSN(c.segmentSize), nil // the rest of the segment is unused
 		} else if ok {
-			return recordEnd(lsn, length, c.segmentSize), nil
+			return wal.RecordEnd(lsn, length, c.segmentSize), nil
 		}
 	}
 	return 0, fmt.Errorf("no valid WAL record at or after %s: %s", start, lastLines(out.stderr, 2))
@@ -205,26 +204,6 @@ func lastRecord(stdout string) (lsn wal.LSN, length uint64, isSwitch, ok bool) {
 	length, err1 := strconv.ParseUint(m[2], 10, 32)
 	lsn, err2 := wal.ParseLSN(m[3])
 	return lsn, length, m[1] == "XLOG" && m[4] == "SWITCH", err1 == nil && err2 == nil
-}
-
-// recordEnd returns the aligned end of a record of the given length at lsn, accounting for page headers.
-func recordEnd(lsn wal.LSN, length, segmentSize uint64) wal.LSN {
-	at := uint64(lsn)
-	for {
-		left := pageSize - at%pageSize
-		if length <= left {
-			at += length
-			break
-		}
-		length -= left
-		at += left
-		if at%segmentSize == 0 {
-			at += segmentHeader
-		} else {
-			at += pageHeader
-		}
-	}
-	return wal.LSN((at + recordAlignment - 1) / recordAlignment * recordAlignment)
 }
 
 // walFile returns the path of a file in pg_wal.

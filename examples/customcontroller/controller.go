@@ -1,0 +1,181 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Controller implements the core of postgres.Controller for a data directory that already exists. It keeps no state in
+// memory, so all methods are safe for concurrent use as far as the interface requires.
+type Controller struct {
+	Name        string // of the member
+	BinDir      string // holds postgres, pg_controldata and pg_waldump
+	DataDir     string // absolute
+	Host        string // the address that PostgreSQL listens on
+	Port        int
+	Superuser   Account
+	Replication Account
+}
+
+// Account is a PostgreSQL role and its password.
+type Account struct{ User, Password string }
+
+var _ postgres.Controller = (*Controller)(nil)
+
+// Capabilities implements postgres.Controller. There are none.
+func (c *Controller) Capabilities() postgres.Capabilities { return postgres.Capabilities{} }
+
+// Paths implements postgres.Controller.
+func (c *Controller) Paths() postgres.Paths {
+	return postgres.Paths{
+		DataDir:  c.DataDir,
+		StateDir: c.DataDir + ".state",
+		ConnURL:  "postgres://" + net.JoinHostPort(c.Host, strconv.Itoa(c.Port)) + "/postgres",
+	}
+}
+
+// Close implements postgres.Controller. No connection outlives a call.
+func (c *Controller) Close() error { return nil }
+
+// Command implements postgres.Controller.
+func (c *Controller) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
+	control, err := c.readControl(ctx)
+	if err != nil {
+		return postgres.Command{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
+	}
+	inRecovery := control.State == postgres.ControlInArchiveRecovery || control.State == postgres.ControlShutDownInRecovery
+	if role == postgres.RolePrimary && inRecovery {
+		// It would continue the leader's timeline with different WAL.
+		return postgres.Command{}, fmt.Errorf("%w: a replica becomes a primary only by promotion", postgres.ErrDataDir)
+	}
+
+	// After a reboot, another process may have the PID in postmaster.pid, which would keep PostgreSQL from starting.
+	env := os.Environ()
+	pid, err := c.lockFilePID()
+	if err != nil {
+		return postgres.Command{}, err
+	}
+	if pid != 0 && !c.running() {
+		env = append(env, "PG_GRANDPARENT_PID="+strconv.Itoa(pid))
+	}
+
+	args := []string{"-D", c.DataDir, "--config_file=" + c.path(settingsFile)}
+	for _, p := range postgres.ForcedParameters() {
+		if control.CatalogMajor >= p.Since {
+			args = append(args, "--"+p.Name+"="+p.Value)
+		}
+	}
+
+	if role == postgres.RoleReplica {
+		_, err = c.writeFile("standby.signal", "")
+	} else {
+		err = os.RemoveAll(c.path("standby.signal"))
+	}
+	return postgres.Command{Path: filepath.Join(c.BinDir, "postgres"), Args: args, Env: env, Dir: c.DataDir}, err
+}
+
+// lockFileGrace is how long a new postmaster may take to create postmaster.pid.
+const lockFileGrace = 5 * time.Second
+
+// WaitAccepting implements postgres.Controller.
+func (c *Controller) WaitAccepting(ctx context.Context) error {
+	for began := time.Now(); ; {
+		err := c.exec(ctx, "SELECT")
+		mayStart := errors.Is(err, postgres.ErrNotRunning) && time.Since(began) < lockFileGrace
+		if !mayStart && !errors.Is(err, postgres.ErrStarting) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
+// Promote implements postgres.Controller.
+func (c *Controller) Promote(ctx context.Context) error {
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	for promoted := false; !promoted && err == nil; { // pg_promote returns false after a minute
+		err = conn.QueryRow(ctx, "SELECT CASE WHEN pg_is_in_recovery() THEN pg_promote() ELSE true END").Scan(&promoted)
+	}
+	return err
+}
+
+// Checkpoint implements postgres.Controller.
+func (c *Controller) Checkpoint(ctx context.Context) error { return c.exec(ctx, "CHECKPOINT") }
+
+// Reload implements postgres.Controller. A signal also reaches a server that does not accept connections yet.
+func (c *Controller) Reload(context.Context) error {
+	pid, ok := fence.FindPostmaster(c.DataDir)
+	if !ok {
+		return postgres.ErrNotRunning
+	}
+	postmaster, err := os.FindProcess(pid)
+	if err != nil {
+		return err
+	}
+	defer postmaster.Release()
+	return postmaster.Signal(syscall.SIGHUP)
+}
+
+func (c *Controller) running() bool {
+	_, ok := fence.FindPostmaster(c.DataDir)
+	return ok
+}
+
+func (c *Controller) path(name string) string { return filepath.Join(c.DataDir, name) }
+
+func (c *Controller) exec(ctx context.Context, statement string) error {
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	_, err = conn.Exec(ctx, statement)
+	return err
+}
+
+// connect opens a superuser session. Its error tells a stopped server from one that is starting and one that hangs.
+func (c *Controller) connect(ctx context.Context) (*pgx.Conn, error) {
+	if !c.running() {
+		return nil, postgres.ErrNotRunning
+	}
+	conn, err := pgx.Connect(ctx, c.Superuser.url(c.Host, c.Port, ""))
+	var pgErr *pgconn.PgError
+	cannotConnectNow := errors.As(err, &pgErr) && pgErr.Code == "57P03"
+	if cannotConnectNow || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) {
+		return nil, fmt.Errorf("%w: %w", postgres.ErrStarting, err)
+	}
+	return conn, err
+}
+
+// url returns a connection string for the account.
+func (a Account) url(host string, port int, query string) string {
+	u := url.URL{
+		Scheme:   "postgres",
+		User:     url.UserPassword(a.User, a.Password),
+		Host:     net.JoinHostPort(host, strconv.Itoa(port)),
+		Path:     "/postgres",
+		RawQuery: query,
+	}
+	return u.String()
+}
