@@ -135,6 +135,9 @@ func testFollow(t *testing.T, h Harness) {
 		t.Errorf("a replica's directory may be started as a primary without a promotion: %v", err)
 	}
 	// The old primary shut down cleanly and the new one has all its WAL, so it rejoins without a rewind.
+	if end, err := a.ctl.WALEnd(a.ctx()); err != nil || end != st.History.From(2) {
+		t.Errorf("WALEnd of the old primary is %v, %v; the new timeline begins at %v", end, err, st.History.From(2))
+	}
 	a.start(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
 }
@@ -166,17 +169,18 @@ func diverge(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 // testCrash checks that WALEnd and Identify reveal that a killed primary has diverged from its successor.
 func testCrash(t *testing.T, h Harness) {
 	a, b, flushed := diverge(t, h)
-	findFork(t, a, b, flushed)
+	// The server may have written a few more records before it was killed.
+	if _, end := findFork(a, b); end.Timeline != 1 || end.LSN < flushed || end.LSN > flushed+1<<16 {
+		t.Errorf("the WAL of the killed primary ends at %v, it had flushed %v", end, flushed)
+	}
 }
 
 // findFork returns where the WAL of a, which diverge has killed, leaves the history of b, and where it ends.
-func findFork(t *testing.T, a, b *node, flushed wal.LSN) (fork, end wal.Position) {
+func findFork(a, b *node) (fork, end wal.Position) {
+	t := a.t
 	t.Helper()
 	end, err := a.ctl.WALEnd(a.ctx())
 	a.must("end of WAL", err)
-	if end.Timeline != 1 || end.LSN != flushed {
-		t.Errorf("the WAL of the killed primary ends at %+v, it had flushed %X", end, uint64(flushed))
-	}
 	line, err := a.ctl.Identify(a.ctx(), b.source())
 	a.must("identify", err)
 	st := b.ctl.Observe(b.ctx())

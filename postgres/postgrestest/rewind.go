@@ -14,7 +14,10 @@ import (
 // testDiverged checks that a killed primary's diverged WAL is found, preserved and rewound.
 func testDiverged(t *testing.T, h Harness) {
 	a, b, flushed := diverge(t, h)
-	fork, end := findFork(t, a, b, flushed)
+	fork, end := findFork(a, b)
+	if end.Timeline != 1 || end.LSN != flushed {
+		t.Errorf("the WAL of the killed primary ends at %+v, it had flushed %X", end, uint64(flushed))
+	}
 	loss, err := a.caps.Rewind.PreserveDivergedWAL(a.ctx(), fork, end)
 	a.must("set aside", err)
 	checkDivergedWAL(t, a, loss, uint64(end.LSN-fork.LSN))

@@ -35,7 +35,9 @@ func (n *node) createSlots(members ...string) {
 func testSlots(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newReplica(t, h, "b", a)
-	sender := a.ctl.Observe(a.ctx())
+	sender := a.waitFor("streaming from the slot", func(st postgres.Status) bool {
+		return len(st.Slots) > 0 && st.Slots[0].Active
+	})
 	if len(sender.Slots) != 1 || sender.Slots[0].Name != "b" || !sender.Slots[0].Active ||
 		sender.Slots[0].Type != "physical" {
 		t.Errorf("the slot is seen as %+v", sender.Slots)
