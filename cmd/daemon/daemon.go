@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/cmd/internal/spans"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha"
@@ -45,12 +46,12 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(25) // keeps the heap small; an idle member collects about twice a minute
 	}
-	logs, err := newLogs(c.Log, errOut)
+	logs, err := logging.Open(c.Log, errOut)
 	if err != nil {
 		return err
 	}
-	defer logs.close()
-	log := logs.log
+	defer logs.Flush()
+	log := logs.Logger
 	for _, w := range append(warnings, c.SecurityWarnings()...) {
 		log.Warn("questionable setting in local configuration", "warning", w)
 	}
@@ -69,7 +70,7 @@ func (d *daemon) logFatal(err error) error {
 	if errors.Is(err, ha.ErrNameTaken) { // Patroni's message, which monitoring may match
 		message = fmt.Sprintf("Can't start; there is already a node named '%s' running", d.config.Name)
 	}
-	d.log.Log(context.Background(), levelCritical, message, "error", err)
+	d.log.Log(context.Background(), logging.LevelCritical, message, "error", err)
 	if d.config.Log.Dir == "" {
 		return ctl.ExitStatus(1) // the log is standard error, so do not print it twice
 	}
@@ -94,7 +95,7 @@ type daemon struct {
 	log     *slog.Logger
 
 	// Components that a reload reconfigures.
-	logs          *logs
+	logs          *logging.Log
 	scripts       *scripts
 	peers         peers
 	store         *connectingStore

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -15,7 +16,7 @@ import (
 
 // reloadable holds everything that a reload applies. Every setting marked config.ChangeReload must be represented here.
 type reloadable struct {
-	log     config.Log
+	log     logging.Config
 	ctl     config.Ctl
 	api     config.RestAPI
 	scripts config.Scripts
@@ -50,7 +51,7 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
-	logs, err := d.logs.prepare(r.log)
+	logs, err := d.logs.Prepare(r.log)
 	if err != nil {
 		return ha.Reloaded{}, err
 	}

@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/logging"
 )
 
 // settingsFile writes a minimal configuration overlaid with settings, keyed by dotted path, and returns its path.
@@ -190,9 +191,9 @@ func newReloadableDaemon(t *testing.T, path string) (*daemon, *bytes.Buffer) {
 	c, _, err := config.Load(path, nil)
 	require.NoError(t, err)
 	out := &bytes.Buffer{}
-	logs, err := newLogs(c.Log, out)
+	logs, err := logging.Open(c.Log, out)
 	require.NoError(t, err)
-	d := &daemon{config: c, path: path, log: logs.log, logs: logs, scripts: newScripts(c.Scripts)}
+	d := &daemon{config: c, path: path, log: logs.Logger, logs: logs, scripts: newScripts(c.Scripts)}
 	applyPeers, err := d.peers.prepare(c.Ctl)
 	require.NoError(t, err)
 	applyPeers()
@@ -217,7 +218,7 @@ func TestReloadOfTheLog(t *testing.T) {
 	}
 	change(map[string]any{"level": "DEBUG", "type": "json"})
 	part.Debug("fine enough")
-	require.Contains(t, out.String(), `"msg":"fine enough","member":"pg1"`)
+	require.Contains(t, out.String(), `"message":"fine enough","member":"pg1"`)
 	change(map[string]any{"dir": dir})
 	part.Info("elsewhere")
 	part.Debug("too fine")

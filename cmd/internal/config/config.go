@@ -10,7 +10,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -21,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/dns"
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
 	"github.com/pgregent/pgregent/callbacks/vip"
+	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -43,7 +43,7 @@ type Config struct {
 	VIP                    []vip.Options
 	Poolers                *pgbouncer.Poolers // nil if none are configured
 	DNS                    []dns.Options
-	Log                    Log
+	Log                    logging.Config
 	ForbidDCSCommands      bool
 
 	tree     Section
@@ -51,13 +51,6 @@ type Config struct {
 	warnings []string // collected by build
 
 	weaknesses []weakness
-}
-
-// Log holds the supported settings of the log section.
-type Log struct {
-	Level slog.Level
-	JSON  bool
-	Dir   string // log directory; empty means standard error
 }
 
 // Ctl holds the client settings that members and tools use to call the REST API.
@@ -244,8 +237,7 @@ func build(tree map[string]any, custom []CustomSection) (*Config, []error) {
 		},
 		Tags: cluster.Tags(r.table("tags")), ProxyAddress: r.Text("postgresql.proxy_address"),
 		Bootstrap: r.table("bootstrap.dcs"), HasBootstrap: r.table("bootstrap") != nil,
-		GuardProgram: r.Text("pgregent.guard"), Log: Log{Level: level(r.Text("log.level")),
-			JSON: r.Text("log.type") == "json", Dir: r.Text("log.dir")},
+		GuardProgram: r.Text("pgregent.guard"), Log: r.log(),
 	}
 	switch {
 	case c.Namespace != "":
@@ -305,18 +297,6 @@ func (r *reader) checkAddress(path, addr string) {
 	if err != nil {
 		r.errorf("%s is %q, expected host:port: %w", path, addr, err)
 	}
-}
-
-func level(s string) slog.Level {
-	switch strings.ToUpper(s) {
-	case "DEBUG":
-		return slog.LevelDebug
-	case "WARN", "WARNING":
-		return slog.LevelWarn
-	case "ERROR", "FATAL", "CRITICAL":
-		return slog.LevelError
-	}
-	return slog.LevelInfo
 }
 
 // rejectUnsupported returns an error for each unsupported setting that affects safety. Ignoring one would be dangerous,

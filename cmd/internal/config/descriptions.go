@@ -7,7 +7,7 @@ scope | a string | aq | - | The cluster name. It is also used as PostgreSQL's cl
 namespace | a string | a | service | The first component of the key prefix in the DCS: /namespace/scope/.
 thread_pool_size | an integer | i | - | It applies only to Patroni's threads.
 thread_stack_size | anything | i | - | It applies only to Patroni's threads.
-log | a mapping | r | - | Logging: type (plain or json), level (DEBUG, INFO, WARNING or ERROR) and dir (the directory for pgregent.log; by default the log goes to standard error). Patroni's other log settings are ignored with a warning.
+log | a mapping | r | - | Logging, as in Patroni: type (plain or json), level (DEBUG, INFO, WARNING or ERROR), format, dateformat and static_fields. With dir, the log goes to pgregent.log in that directory instead of standard error. The file has the permissions mode (0640) and is rotated at file_size bytes (25000000), keeping file_num previous files (4). loggers and max_queue_size are ignored with a warning. traceback_level and deduplicate_heartbeat_logs have no effect, because neither tracebacks nor heartbeats are logged.
 tags | a mapping | r | - | Member tags: nofailover, failover_priority, noloadbalance, clonefrom, replicatefrom, nosync, sync_priority, nostream, and any custom tags.
 bootstrap.dcs | a mapping | b | ttl 8, loop_wait 2, retry_timeout 3, failsafe_mode on | The initial dynamic configuration of a new cluster.
 bootstrap.method | a string | b | initdb | How a new cluster is created: initdb, pgbackrest, or the name of a section under bootstrap whose command restores a backup into the data directory. See docs/operating.md.

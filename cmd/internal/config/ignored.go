@@ -47,33 +47,7 @@ func warnIgnored(r *reader) {
 			}
 		}
 	}
-	warnIgnoredLog(r)
 	checkParameters(r)
-}
-
-// warnIgnoredLog warns about the log section, of which the schema checks only that it is a mapping.
-func warnIgnoredLog(r *reader) {
-	levels := []string{"DEBUG", "INFO", "WARN", "WARNING", "ERROR", "FATAL", "CRITICAL"}
-	var unused []string
-	for _, name := range slices.Sorted(maps.Keys(r.table("log"))) {
-		value := r.Text("log." + name)
-		switch {
-		case value == "", name == "dir":
-		case name == "level":
-			if !slices.Contains(levels, strings.ToUpper(value)) {
-				r.warnf("log.level is %q, expected DEBUG, INFO, WARNING or ERROR; using INFO", value)
-			}
-		case name == "type":
-			if value != "plain" && value != "json" {
-				r.warnf("log.type is %q, expected plain or json; using plain", value)
-			}
-		default:
-			unused = append(unused, "log."+name)
-		}
-	}
-	if len(unused) > 0 {
-		r.warnf("ignoring %s: only log.type, log.level and log.dir are supported", strings.Join(unused, ", "))
-	}
 }
 
 // checkParameters checks the PostgreSQL parameters of the local file.

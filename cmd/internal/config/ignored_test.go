@@ -32,7 +32,7 @@ func TestIgnoredSettingsAreNamed(t *testing.T) {
 		"  authentication: {superuser: {username: postgres, password: 0123}}": "superuser.password",
 		"log: {level: VERBOSE}":                                               "log.level",
 		"log: {type: JSON}":                                                   "log.type",
-		"log: {file_size: 1000}":                                              "log.file_size",
+		"log: {file_size: many}":                                              "log.file_size",
 		"tags: {nofailover: 'no'}":                                            "tags.nofailover",
 		"bootstrap: {post_bootstrap: a, post_init: b}":                        "bootstrap.post_init",
 		"bootstrap: {users: {admin: {}}}":                                     "bootstrap.users",

@@ -1,0 +1,90 @@
+package config
+
+import (
+	"cmp"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/cmd/internal/logging"
+)
+
+var logLevels = map[string]slog.Level{
+	"DEBUG":    slog.LevelDebug,
+	"INFO":     slog.LevelInfo,
+	"WARN":     slog.LevelWarn,
+	"WARNING":  slog.LevelWarn,
+	"ERROR":    slog.LevelError,
+	"FATAL":    slog.LevelError,
+	"CRITICAL": slog.LevelError,
+}
+
+// log parses the log section. As in Patroni, an invalid setting falls back to its default, because it must not keep
+// the database from starting.
+func (r *reader) log() logging.Config {
+	section := r.table("log")
+	c := logging.Config{
+		DateFormat:   r.Text("log.dateformat"),
+		StaticFields: r.table("log.static_fields"),
+		Dir:          r.Text("log.dir"),
+		FileSize:     r.logNumber("log.file_size", 25_000_000),
+		FileNum:      int(r.logNumber("log.file_num", 4)),
+	}
+
+	level := cmp.Or(r.Text("log.level"), "INFO")
+	var known bool
+	if c.Level, known = logLevels[strings.ToUpper(level)]; !known {
+		r.warnf("log.level is %q, expected DEBUG, INFO, WARNING or ERROR; using INFO", level)
+	}
+	switch kind := r.Text("log.type"); kind {
+	case "", "plain":
+	case "json":
+		c.JSON = true
+	default:
+		r.warnf("log.type is %q, expected plain or json; using plain", kind)
+	}
+	if format := section["format"]; format != nil {
+		var err error
+		if c.Format, err = logging.ParseFormat(format); err != nil {
+			r.warnf("log.format: %v; using the default format", err)
+		} else if _, isList := format.([]any); isList && !c.JSON {
+			r.warnf("log.format is a list, which requires log.type json; using the default format")
+		}
+	}
+	if mode := r.logNumber("log.mode", 0); mode > 0o777 {
+		r.warnf("log.mode is %#o, expected permissions such as 0644; using 0640", mode)
+	} else {
+		c.Mode = fs.FileMode(mode)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(section)) {
+		switch name {
+		case "level", "type", "format", "dateformat", "static_fields", "dir", "mode", "file_size", "file_num":
+		case "traceback_level", "deduplicate_heartbeat_logs": // pgregent logs neither tracebacks nor heartbeats.
+		case "loggers":
+			r.warnf("ignoring log.loggers: it names Python modules; use log.level")
+		case "max_queue_size":
+			r.warnf("ignoring log.max_queue_size: the queue holds 4096 records")
+		default:
+			r.warnf("ignoring log.%s: unknown setting", name)
+		}
+	}
+	return c
+}
+
+// logNumber returns a non-negative integer setting. A leading zero makes it octal.
+func (r *reader) logNumber(path string, byDefault int64) int64 {
+	text := r.Text(path)
+	if text == "" {
+		return byDefault
+	}
+	n, err := strconv.ParseInt(text, 0, 64)
+	if err != nil || n < 0 {
+		r.warnf("%s is %q, expected a non-negative integer; using the default", path, text)
+		return byDefault
+	}
+	return n
+}

@@ -1,0 +1,66 @@
+// Package logging writes the daemon's log as Patroni's log section describes it: plain text or JSON with Python's
+// format strings, on standard error or in a file that is rotated by size.
+package logging
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/logqueue"
+)
+
+// LevelCritical is Patroni's CRITICAL level, for fatal errors.
+const LevelCritical = slog.LevelError + 4
+
+// Config holds the settings of the log section. The zero value writes plain text at level INFO.
+type Config struct {
+	Level        slog.Level
+	JSON         bool
+	Format       Format         // the zero value is Patroni's default
+	DateFormat   string         // strftime format of asctime; the default is "2006-01-02 15:04:05,000"
+	StaticFields map[string]any // added to every JSON record
+
+	Dir      string      // directory of pgregent.log; empty selects the writer passed to Open
+	Mode     fs.FileMode // permissions of the file; 0 means 0640, subject to the umask
+	FileSize int64       // size in bytes at which the file is rotated; 0 disables rotation
+	FileNum  int         // number of rotated files to keep; 0 disables rotation
+}
+
+// Log is the daemon's log. It is safe for concurrent use, and logging never blocks on the destination.
+type Log struct {
+	*slog.Logger
+	fallback io.Writer
+	out      *output
+}
+
+// Open opens the log. fallback receives it while Config.Dir is empty.
+func Open(c Config, fallback io.Writer) (*Log, error) {
+	l := &Log{fallback: fallback, out: new(output)}
+	apply, err := l.Prepare(c)
+	if err != nil {
+		return nil, err
+	}
+	apply()
+	l.Logger = logqueue.New(slog.New(newHandler(l.out)))
+	return l, nil
+}
+
+// Prepare opens the log file again, so that logrotate can be used too. Calling apply puts c into effect. The garbage
+// collector closes the previous file after its last write.
+func (l *Log) Prepare(c Config) (apply func(), err error) {
+	to := l.fallback
+	if c.Dir != "" {
+		to, err = openFile(filepath.Join(c.Dir, "pgregent.log"), c)
+		if err != nil {
+			return nil, fmt.Errorf("log.dir: %w", err)
+		}
+	}
+	return func() { l.out.destination.Store(&destination{c, to}) }, nil
+}
+
+// Flush waits at most a second for queued records to be written.
+func (l *Log) Flush() { logqueue.Flush(l.Logger, time.Second) }
