@@ -2,13 +2,11 @@ package zookeeper
 
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/pgregent/pgregent/dcs/internal/settings"
+	"github.com/pgregent/pgregent/internal/pemkey"
 )
 
 // tlsConfig returns the configuration for a new TLS connection. It reads the files each time.
@@ -23,25 +21,12 @@ func (c Config) tlsConfig() (*tls.Config, error) {
 
 // decrypt decrypts the key in a PEM file, if it is encrypted.
 func decrypt(text []byte, password string) ([]byte, error) {
-	for rest := text; ; {
-		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
-			return text, nil
-		}
-		switch {
-		case block.Type == "ENCRYPTED PRIVATE KEY":
-			return nil, errors.New("the key is encrypted in PKCS #8 format, which is not supported; " +
-				"convert it with openssl rsa -traditional -aes256")
-		case !strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED"):
-			continue
-		case password == "":
-			return nil, errors.New("the key is encrypted, but key_password is empty")
-		}
-		//nolint:staticcheck // Deprecated, but needed: the only encryption that Patroni's users have
-		der, err := x509.DecryptPEMBlock(block, []byte(password))
-		if err != nil {
-			return nil, fmt.Errorf("cannot decrypt the key with key_password: %w", err)
-		}
-		return pem.EncodeToMemory(&pem.Block{Type: block.Type, Bytes: der}), nil
+	key, err := pemkey.Decrypt(text, password)
+	switch {
+	case err == nil:
+		return key, nil
+	case password == "":
+		return nil, errors.New("the key is encrypted, but key_password is empty")
 	}
+	return nil, fmt.Errorf("cannot decrypt the key with key_password: %w", err)
 }

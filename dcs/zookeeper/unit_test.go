@@ -236,7 +236,7 @@ func TestDecrypt(t *testing.T) {
 		t.Fatal(err)
 	}
 	der := x509.MarshalPKCS1PrivateKey(key)
-	//nolint:staticcheck // Deprecated, but needed: see decrypt
+	//nolint:staticcheck // Deprecated, but needed: see pemkey.Decrypt
 	block, err := x509.EncryptPEMBlock(rand.Reader, "RSA PRIVATE KEY", der, []byte("canary"), x509.PEMCipherAES256)
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"os"
 	"sync/atomic"
+
+	"github.com/pgregent/pgregent/internal/pemkey"
 )
 
 // TLSOptions holds the TLS settings of the restapi section.
@@ -71,7 +73,7 @@ func LoadKeyPair(section, certFile, keyFile, password string) (tls.Certificate, 
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("%s.keyfile: %w", section, err)
 	}
-	if key, err = decryptKey(key, password); err != nil {
+	if key, err = pemkey.Decrypt(key, password); err != nil {
 		return tls.Certificate{}, fmt.Errorf("%s.keyfile_password: failed to decrypt %s: %w", section, keyFile, err)
 	}
 	pair, err := tls.X509KeyPair(cert, key)

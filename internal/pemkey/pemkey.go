@@ -1,4 +1,5 @@
-package rest
+// Package pemkey decrypts password-protected private keys, which crypto/tls cannot load.
+package pemkey
 
 import (
 	"bytes"
@@ -19,9 +20,9 @@ import (
 	"strings"
 )
 
-// decryptKey decrypts the private keys in a PEM file. It supports legacy PEM encryption and PKCS #8 with PBES2, PBKDF2
+// Decrypt decrypts the private keys in a PEM file. It supports legacy PEM encryption and PKCS #8 with PBES2, PBKDF2
 // and AES or triple DES, as written by OpenSSL. Unencrypted blocks are left unchanged.
-func decryptKey(file []byte, password string) ([]byte, error) {
+func Decrypt(file []byte, password string) ([]byte, error) {
 	var out bytes.Buffer
 	for rest := file; ; {
 		var b *pem.Block
@@ -41,6 +42,10 @@ func decryptKey(file []byte, password string) ([]byte, error) {
 		}
 		if err != nil {
 			return nil, err
+		}
+		// With a wrong password, the padding is valid by chance for about one key in 256.
+		if rest, err := asn1.Unmarshal(der, new(asn1.RawValue)); der != nil && (err != nil || len(rest) > 0) {
+			return nil, errors.New("incorrect password")
 		}
 		if err := pem.Encode(&out, b); err != nil {
 			return nil, err
