@@ -39,6 +39,7 @@ type kubeconfig struct {
 			CertData  string `yaml:"client-certificate-data"`
 			Key       string `yaml:"client-key"`
 			KeyData   string `yaml:"client-key-data"`
+			Exec      *execPlugin
 		}
 	}
 }
@@ -91,6 +92,9 @@ func (f kubeconfig) configure(k *kubernetes.Config, dir, cluster, user string) e
 			continue
 		}
 		k.Token, k.TokenFile = u.User.Token, u.User.TokenFile
+		if u.User.Exec != nil {
+			k.TokenSource = u.User.Exec.tokenSource(dir)
+		}
 		cert, err := dataOrFile(dir, u.User.Cert, u.User.CertData)
 		if err != nil {
 			return err

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"encoding/base64"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -101,4 +102,38 @@ users:
 	require.Len(t, k.TLS.Certificates, 1)
 	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "three"), `cluster "none" is not defined`)
 	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "four"), `no context "four"`)
+}
+
+func TestExecCredentials(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("KUBECONFIG", filepath.Join(dir, "config"))
+	// tokens returns the results of two requests. The plugin's token is the number of its run.
+	tokens := func(expires string) (all []string, err error) {
+		script := `echo >>"$RUNS"; printf '{"status":{"token":"%s","expirationTimestamp":"%s"}}' $(wc -l <"$RUNS") $0`
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "config"), fmt.Appendf(nil, `
+current-context: x
+contexts: [{name: x, context: {cluster: c, user: u}}]
+clusters: [{name: c, cluster: {server: 'https://a:6443'}}]
+users: [{name: u, user: {exec: {command: sh, args: [-c, %q, %q], env: [{name: RUNS, value: %q}]}}}]
+`, script, expires, filepath.Join(t.TempDir(), "runs")), 0o600))
+		var k kubernetes.Config
+		require.NoError(t, loadKubeconfig(&k, ""))
+		for range 2 {
+			token, err := k.TokenSource(t.Context())
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, token)
+		}
+		return all, nil
+	}
+
+	got, err := tokens("2200-01-01T00:00:00Z")
+	require.NoError(t, err)
+	require.Equal(t, []string{"1", "1"}, got, "a valid token is reused")
+	got, err = tokens("2000-01-01T00:00:00Z")
+	require.NoError(t, err)
+	require.Equal(t, []string{"1", "2"}, got, "an expired token is replaced")
+	_, err = tokens("never")
+	require.ErrorContains(t, err, "returned no token")
 }

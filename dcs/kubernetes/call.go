@@ -135,7 +135,7 @@ func (s *Store) send(ctx context.Context, by *http.Client, e *endpoint, r reques
 		}
 		body = bytes.NewReader(text)
 	}
-	token, err := s.config.token()
+	token, err := s.config.token(ctx)
 	if err != nil {
 		return nil, err
 	}

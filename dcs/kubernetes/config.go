@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -38,6 +39,9 @@ type Config struct {
 	// Token is a bearer token. TokenFile is a file that contains one; it is read for each request, because Kubernetes
 	// rotates the token.
 	Token, TokenFile string
+
+	// TokenSource, if not nil, is called for each request instead, possibly concurrently, and returns the bearer token.
+	TokenSource func(context.Context) (string, error)
 
 	// UseEndpoints stores the keys in Endpoints, whose subsets direct the cluster's Service, instead of ConfigMaps. All
 	// members of a cluster must use the same setting.
@@ -156,7 +160,10 @@ func (c Config) tlsConfig() (*tls.Config, error) {
 }
 
 // token returns the bearer token, or "" if none is configured.
-func (c Config) token() (string, error) {
+func (c Config) token(ctx context.Context) (string, error) {
+	if c.TokenSource != nil {
+		return c.TokenSource(ctx)
+	}
 	if c.TokenFile == "" {
 		return c.Token, nil
 	}
