@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
+	"github.com/aymanbagabas/go-udiff"
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/cluster"
@@ -135,7 +135,9 @@ func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]
 
 // showDiff prints a unified diff of two texts, in color on a terminal.
 func (a *app) showDiff(before, after string) {
-	for _, l := range unified(lines(before), lines(after)) {
+	terminated := func(text string) string { return strings.TrimRight(text, "\n") + "\n" }
+	for l := range strings.Lines(udiff.Unified("", "", terminated(before), terminated(after))) {
+		l = strings.TrimSuffix(l, "\n")
 		switch {
 		case strings.HasPrefix(l, "+"):
 			l = a.paint(green, l)
@@ -144,86 +146,4 @@ func (a *app) showDiff(before, after string) {
 		}
 		fmt.Fprintln(a.Out, l)
 	}
-}
-
-func lines(text string) []string { return strings.Split(strings.TrimRight(text, "\n"), "\n") }
-
-// unified returns a unified diff with three lines of context. The texts are small, so a quadratic longest common
-// subsequence algorithm is sufficient.
-func unified(a, b []string) []string {
-	common := make([][]int, len(a)+1)
-	for i := range common {
-		common[i] = make([]int, len(b)+1)
-	}
-	for i := len(a) - 1; i >= 0; i-- {
-		for j := len(b) - 1; j >= 0; j-- {
-			if a[i] == b[j] {
-				common[i][j] = common[i+1][j+1] + 1
-			} else {
-				common[i][j] = max(common[i+1][j], common[i][j+1])
-			}
-		}
-	}
-	var ops []diffOp
-	for i, j := 0, 0; i < len(a) || j < len(b); {
-		switch {
-		case i < len(a) && j < len(b) && a[i] == b[j]:
-			ops = append(ops, diffOp{" " + a[i], i, j})
-			i, j = i+1, j+1
-		case i < len(a) && (j == len(b) || common[i+1][j] >= common[i][j+1]):
-			ops = append(ops, diffOp{"-" + a[i], i, j})
-			i++
-		default:
-			ops = append(ops, diffOp{"+" + b[j], i, j})
-			j++
-		}
-	}
-	return hunks(append(ops, diffOp{" ", len(a), len(b)}))
-}
-
-// diffOp is one line of a diff. i and j are the offsets in the old and new text before that line.
-type diffOp struct {
-	text string
-	i, j int
-}
-
-// hunks groups the changed lines and their context into hunks. The last op marks the end of both texts.
-func hunks(ops []diffOp) (out []string) {
-	const context = 3
-	end := len(ops) - 1
-	near := make([]bool, len(ops)) // whether the line is within context of a change
-	for k, o := range ops {
-		if strings.HasPrefix(o.text, " ") {
-			continue
-		}
-		for n := max(k-context, 0); n < min(k+context+1, end); n++ {
-			near[n] = true
-		}
-	}
-	for from := 0; from < end; from++ {
-		if !near[from] {
-			continue
-		}
-		if out == nil {
-			out = []string{"--- ", "+++ "}
-		}
-		to := from + slices.Index(near[from:], false)
-		begin, after := ops[from], ops[to]
-		out = append(out, "@@ -"+span(begin.i, after.i-begin.i)+" +"+span(begin.j, after.j-begin.j)+" @@")
-		for _, o := range ops[from:to] {
-			out = append(out, o.text)
-		}
-		from = to
-	}
-	return out
-}
-
-func span(at, n int) string {
-	switch n {
-	case 0:
-		return fmt.Sprintf("%d,0", at)
-	case 1:
-		return fmt.Sprint(at + 1)
-	}
-	return fmt.Sprintf("%d,%d", at+1, n)
 }
