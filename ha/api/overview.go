@@ -59,6 +59,8 @@ type MemberOverview struct {
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	LSN      wal.LSN      `json:"lsn,omitempty"`
 	Lag      *int64       `json:"lag,omitempty"` // bytes not yet received; nil if unknown or for the leader
+	// Upstream is the member that reports streaming WAL to this one. It is empty if no reachable member does.
+	Upstream string `json:"upstream,omitempty"`
 	// LeaseLeft is the number of seconds for which the leader may keep running without a renewal. It is 0 for other
 	// members.
 	LeaseLeft float64 `json:"lease_left,omitempty"`

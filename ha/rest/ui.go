@@ -9,21 +9,30 @@ import (
 	"sync"
 )
 
-// page is the web UI: a single HTML file with inline style and script and no external resources.
-//
-//go:embed ui.html
-var page []byte
+// The sources of the status page.
+var (
+	//go:embed ui/index.html
+	pageHTML string
+	//go:embed ui/style.css
+	pageStyle string
+	//go:embed ui/app.js
+	pageScript string
+)
+
+// page returns the status page as a single document with inline style and script.
+var page = sync.OnceValue(func() []byte {
+	inline := strings.NewReplacer("<style>", "<style>"+pageStyle, "<script>", "<script>"+pageScript)
+	return []byte(inline.Replace(pageHTML))
+})
 
 // pagePolicy returns the page's Content-Security-Policy. It allows only the page's own style and script, whatever a
 // member name or an error message contains.
 var pagePolicy = sync.OnceValue(func() string {
-	hash := func(tag string) string {
-		_, text, _ := strings.Cut(string(page), "<"+tag+">")
-		text, _, _ = strings.Cut(text, "</"+tag+">")
+	hash := func(text string) string {
 		sum := sha256.Sum256([]byte(text))
 		return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 	}
-	return "default-src 'none'; script-src " + hash("script") + "; style-src " + hash("style") +
+	return "default-src 'none'; script-src " + hash(pageScript) + "; style-src " + hash(pageStyle) +
 		"; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 })
 
@@ -41,5 +50,5 @@ func (a *API) ui(x *exchange) *textResponse {
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-cache")
 	h.Set("Vary", "Accept")
-	return x.write(http.StatusOK, "text/html; charset=utf-8", page)
+	return x.write(http.StatusOK, "text/html; charset=utf-8", page())
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"reflect"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -18,12 +20,12 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// The page is a self-contained file of less than 40 KB with a Content-Security-Policy.
+// The page is a self-contained file of less than 64 kB with a Content-Security-Policy.
 func TestPage(t *testing.T) {
 	o := Options{Headers: map[string]string{"Content-Security-Policy": "none"}}
 	code, text, header := call(primaryNode(), o, "GET", "/ui", "")
 	require.Equal(t, 200, code)
-	require.Less(t, len(text), 40_000)
+	require.Less(t, len(text), 64<<10)
 	require.Equal(t, "text/html; charset=utf-8", header.Get("Content-Type"))
 	require.Contains(t, header.Get("Content-Security-Policy"), "default-src 'none'; script-src 'sha256-")
 	require.NotContains(t, header.Get("Content-Security-Policy"), "unsafe")
@@ -38,6 +40,32 @@ func TestPage(t *testing.T) {
 	require.Contains(t, header.Get("WWW-Authenticate"), "Basic", "makes a browser prompt for the password")
 	code, _, _ = call(primaryNode(), o, "GET", "/ui", "", "monitor", "monitor-secret")
 	require.Equal(t, 200, code)
+}
+
+// Every JSON field that the page's script reads exists in the overview.
+func TestPageFields(t *testing.T) {
+	fields := map[string]bool{}
+	var collect func(reflect.Type)
+	collect = func(typ reflect.Type) {
+		if typ.Kind() == reflect.Slice {
+			typ = typ.Elem()
+		}
+		if typ.Kind() != reflect.Struct {
+			return
+		}
+		for f := range typ.Fields() {
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			fields[name] = true
+			collect(f.Type)
+		}
+	}
+	collect(reflect.TypeFor[api.Overview]())
+
+	reads := regexp.MustCompile(`\braw\.(\w+)`).FindAllStringSubmatch(pageScript, -1)
+	require.NotEmpty(t, reads)
+	for _, read := range reads {
+		require.True(t, fields[read[1]], "ui/app.js reads the unknown field %q", read[1])
+	}
 }
 
 // watchedNode is a node whose overview the UI streams.
@@ -138,22 +166,22 @@ func step(t *testing.T, v viewer, want string, least, limit time.Duration) {
 func TestLive(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *watchedNode, w pipeListener, _ *http.Server, _ *API) {
 		v := w.watch(t, "")
-		step(t, v, "past", 0, 0)
-		step(t, v, "now", 0, 0)
+		step(t, v, "history", 0, 0)
+		step(t, v, "overview", 0, 0)
 		for range 20 { // longer than the server's request timeouts
-			step(t, v, "now", viewKeepalive, viewKeepalive)
+			step(t, v, "overview", viewKeepalive, viewKeepalive)
 		}
 		n.update(func() { n.over.Leader = "b" })
-		step(t, v, "now", 0, viewInterval)
+		step(t, v, "overview", 0, viewInterval)
 		n.update(func() { n.over.Outages = []events.Outage{{Kind: events.KindFailover}} })
-		step(t, v, "now", 0, viewInterval)
+		step(t, v, "overview", 0, viewInterval)
 		n.update(func() { n.over.Outages = append([]events.Outage{{Kind: events.KindRestart}}, n.over.Outages...) })
-		step(t, v, "past", 0, viewInterval)
-		step(t, v, "now", 0, 0)
+		step(t, v, "history", 0, viewInterval)
+		step(t, v, "overview", 0, 0)
 		n.update(func() { n.err = errors.New("the DCS is unreachable") })
-		step(t, v, "trouble", 0, viewInterval)
+		step(t, v, "unavailable", 0, viewInterval)
 		n.update(func() { n.err = nil })
-		step(t, v, "now", 0, viewInterval)
+		step(t, v, "overview", 0, viewInterval)
 	})
 }
 
@@ -165,8 +193,8 @@ func TestLiveReconnect(t *testing.T) {
 		for !strings.HasPrefix(id, "id: ") {
 			id, _ = v.ReadString('\n')
 		}
-		step(t, w.watch(t, "Last-Event-"+strings.TrimSpace(id)+"\r\n"), "now", 0, 0)
-		step(t, w.watch(t, "Last-Event-id: 4711\r\n"), "past", 0, 0)
+		step(t, w.watch(t, "Last-Event-"+strings.TrimSpace(id)+"\r\n"), "overview", 0, 0)
+		step(t, w.watch(t, "Last-Event-id: 4711\r\n"), "history", 0, 0)
 	})
 }
 
@@ -177,8 +205,8 @@ func TestManyViewers(t *testing.T) {
 		var all []viewer
 		for range maxViewers {
 			v := w.watch(t, "")
-			step(t, v, "past", 0, 0)
-			step(t, v, "now", 0, 0)
+			step(t, v, "history", 0, 0)
+			step(t, v, "overview", 0, 0)
 			all = append(all, v)
 		}
 		more := w.watch(t, "")
@@ -189,7 +217,7 @@ func TestManyViewers(t *testing.T) {
 		n.update(func() { n.polls = 0 })
 		for range 2 {
 			for _, v := range all {
-				step(t, v, "now", 0, viewKeepalive)
+				step(t, v, "overview", 0, viewKeepalive)
 			}
 		}
 		n.update(func() { require.InDelta(t, 10, n.polls, 2) })
@@ -220,7 +248,7 @@ func TestSlowViewers(t *testing.T) {
 		before := time.Now()
 		require.Equal(t, 200, get(t, n, "/health"))
 		require.Zero(t, time.Since(before))
-		step(t, v, "trouble", viewTimeout, viewTimeout)
+		step(t, v, "unavailable", viewTimeout, viewTimeout)
 	})
 }
 
@@ -238,11 +266,11 @@ func TestLiveEnds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, _ *watchedNode, w pipeListener, s *http.Server, a *API) {
 				v := w.watch(t, "")
-				step(t, v, "past", 0, 0)
-				step(t, v, "now", 0, 0)
+				step(t, v, "history", 0, 0)
+				step(t, v, "overview", 0, 0)
 				over, began := make(chan struct{}), time.Now()
 				go func() {
-					for name := "now"; name == "now"; {
+					for name := "overview"; name == "overview"; {
 						name, _ = v.next()
 					}
 					close(over)

@@ -87,7 +87,7 @@ func writeEach[T any](b *bufio.Writer, all []T) error {
 
 // writeEvent writes p as a server-sent event.
 func (p *uiHistory) writeEvent(to io.Writer) {
-	_, _ = fmt.Fprintf(to, "id: %s\nevent: past\ndata: ", p.id) // the caller's Flush detects a disconnect
+	_, _ = fmt.Fprintf(to, "id: %s\nevent: history\ndata: ", p.id) // the caller's Flush detects a disconnect
 	_ = p.write(to)
 	_, _ = io.WriteString(to, "\n\n")
 }
@@ -107,7 +107,7 @@ func (v *views) current(ctx context.Context, n Node) *view {
 	}
 	if err != nil {
 		text, _ := marshal(err.Error())
-		v.last = &view{now: event("trouble", text), fingerprint: err.Error()}
+		v.last = &view{now: event("unavailable", text), fingerprint: err.Error()}
 	}
 	v.last.at = time.Now()
 	return v.last
@@ -136,7 +136,7 @@ func (v *views) view(o Overview) (*view, error) {
 		o.Members[i].LeaseLeft = 0
 	}
 	still, err := marshal(o)
-	return &view{now: event("now", now), history: v.history, fingerprint: sum(still) + v.history.id}, err
+	return &view{now: event("overview", now), history: v.history, fingerprint: sum(still) + v.history.id}, err
 }
 
 // equal reports whether p and next have the same content.

@@ -35,7 +35,9 @@ func TestOverview(t *testing.T) {
 				require.Equal(t, "would be promoted if the leader failed now", m.Next)
 				require.Equal(t, leader+" remains the leader, and writes are not interrupted", m.IfLost)
 				require.NotNil(t, m.Lag)
+				require.Equal(t, leader, m.Upstream)
 			} else {
+				require.Empty(t, m.Upstream)
 				require.Positive(t, m.LeaseLeft)
 				require.Contains(t, m.IfLost, " is promoted within ")
 			}

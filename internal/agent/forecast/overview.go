@@ -132,6 +132,7 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 	if host, port := m.HostPort(); host != "" {
 		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
+	o.Upstream = s.upstream(m.Name)
 	if m.Pgregent != "" { // Patroni has no status page.
 		o.Page = api.UIURL(m.APIURL)
 	}
@@ -170,6 +171,16 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 		o.IfLost = describeForecast(f, s.Leader.Name)
 	}
 	return o
+}
+
+// upstream returns the member whose pg_stat_replication shows the given member as streaming, or "".
+func (s *clusterView) upstream(member string) string {
+	for _, a := range s.answers {
+		if a.Err == nil && slices.Contains(a.Status.Streams, member) {
+			return a.Member
+		}
+	}
+	return ""
 }
 
 // unreachableState returns the state to show for a member without a status. Its state in the DCS may be long outdated.

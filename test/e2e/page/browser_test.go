@@ -18,31 +18,31 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-var shots = flag.String("shots", "", "a folder for pictures of the page, which the user postgres may write")
+var shots = flag.String("shots", "", "directory for screenshots; must be writable by the user postgres")
 
 // node is a fake rest.Node that serves a fixed Overview.
 type node struct {
 	rest.Node
 	mu   sync.Mutex
-	over rest.Overview
+	over api.Overview
 	err  error
 }
 
 func (n *node) Report() *rest.Report { return &rest.Report{} }
 
-func (n *node) Overview(context.Context) (rest.Overview, error) {
+func (n *node) Overview(context.Context) (api.Overview, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.over.At = time.Now()
 	return n.over, n.err
 }
 
 // setOverview replaces the result of Overview.
-func (n *node) setOverview(o rest.Overview, err error) {
+func (n *node) setOverview(o api.Overview, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.over, n.err = o, err
@@ -70,7 +70,7 @@ type tab struct {
 func startBrowser(t *testing.T) tab {
 	program := os.Getenv("PGREGENT_CHROMIUM")
 	if program == "" {
-		postgrestest.Require(t, "Chromium is not installed: set PGREGENT_CHROMIUM to the program")
+		postgrestest.Require(t, "Chromium is not installed: set PGREGENT_CHROMIUM to its path")
 	}
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]),
 		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.NoSandbox)...)
@@ -91,6 +91,8 @@ func startBrowser(t *testing.T) tab {
 			b.mu.Unlock()
 		}
 	}()
+	b.setTimeZone("UTC")
+	b.setViewport(1200, "light")
 	return b
 }
 
@@ -134,6 +136,22 @@ func (b tab) until(expression string) {
 // text returns the page's visible text.
 func (b tab) text() string { return js[string](b, "document.body.innerText") }
 
+// textOf returns the visible text of the first element that matches a CSS selector.
+func (b tab) textOf(selector string) string {
+	b.t.Helper()
+	return js[string](b, fmt.Sprintf(`document.querySelector(%q).innerText`, selector))
+}
+
+// untilText waits until the visible text of an element contains want.
+func (b tab) untilText(selector, want string) {
+	b.t.Helper()
+	b.until(fmt.Sprintf(`document.querySelector(%q)?.innerText.includes(%q) ?? false`, selector, want))
+}
+
+func (b tab) setTimeZone(name string) {
+	call(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: name})
+}
+
 // setViewport sets the viewport width and the color scheme.
 func (b tab) setViewport(width int64, scheme string) {
 	do(b, chromedp.EmulateViewport(width, 900))
@@ -143,11 +161,11 @@ func (b tab) setViewport(width int64, scheme string) {
 }
 
 // open loads the status page for a cluster overview.
-func (b tab) open(o rest.Overview) *node {
+func (b tab) open(o api.Overview) *node {
 	n := &node{over: o}
 	_, at := serve(b.t, n, rest.Options{}, "127.0.0.1:0")
 	do(b, chromedp.Navigate("http://"+at+"/ui"))
-	do(b, chromedp.WaitVisible("#all"))
+	b.until(`!$('content').hidden`)
 	return n
 }
 

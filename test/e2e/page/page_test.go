@@ -17,49 +17,125 @@ import (
 	"github.com/chromedp/chromedp/kb"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// answers lists the questions of an on-call engineer and where the page answers them.
-var answers = []struct{ question, where, answer string }{
-	{"who leads, since when?", "#state", "pg-fra-1 leads and takes writes"},
-	{"who leads, since when?", "#state", "for 2 days"},
-	{"who led when it happened?", "#outage", "pg-fra-2 → pg-ams-1.database.internal.example.com"},
-	{"when did it begin and end, how long could nobody write?", "#outage", "nobody could write for at most 6.4 s"},
-	{"what was the cause?", "#outage", "the machine of pg-fra-2 answered nobody any more"},
-	{"why did this node take over, not that one?", "#outage", "the only one that could lead: pg-fra-1 was being copied"},
-	{"was anything lost, and what?", "#outage", "80 kB of WAL that only pg-fra-2 had; they are kept there in"},
-	{"where did the time go?", "#outage", "wait-lease\n3.9 s"},
-	{"what became of the old leader?", "#outage", "pg-fra-2 came back after 18 min, was rewound"},
-	{"will it happen again, what should I do?", "#outage", "have commits wait for a standby (synchronous_mode: quorum)"},
-	{"what if the present leader is lost now?", "#facts", "replaced by pg-fra-2 after about 1.5s"},
-	{"what if the present leader is lost now?", "#members", "pg-fra-2 takes over after 1.5s at most, and no acknowledged"},
+// TestHealth checks the verdict for each state of the cluster.
+func TestHealth(t *testing.T) {
+	b := startBrowser(t)
+	n := b.open(healthy())
+	for _, c := range []struct {
+		verdict string
+		change  func(o *api.Overview)
+	}{
+		{"Degraded", func(o *api.Overview) { o.Healthy = false }},
+		{"Paused", func(o *api.Overview) { o.Healthy, o.Paused = false, true }},
+		{"Not accepting writes", func(o *api.Overview) { o.Healthy, o.AcceptsWrites = false, false }},
+		{"Healthy standby cluster", func(o *api.Overview) { o.AcceptsWrites, o.Members[0].Role = false, "standby leader" }},
+		{"Leader unreachable", func(o *api.Overview) { o.AcceptsWrites, o.Members[0].Reachable = false, false }},
+		{"No leader for 4 min", func(o *api.Overview) { *o = down() }},
+	} {
+		o := healthy()
+		c.change(&o)
+		n.setOverview(o, nil)
+		b.untilText("h1", c.verdict)
+	}
+	require.Contains(t, b.textOf("#problems"), fra1+": "+down().Members[0].Problems[0])
+	require.Empty(t, b.consoleMessages())
 }
 
-// outageButton returns the XPath of the button that selects the newest outage of a kind.
-func outageButton(kind string) string { return `//td[contains(., "` + kind + `")]/../td/button` }
-
-// TestIncidentDetails selects an incident and checks that the page answers every question about it.
-func TestIncidentDetails(t *testing.T) {
+// TestMembers checks that the verdict and the member table fit on the first screen, and that details open on demand.
+func TestMembers(t *testing.T) {
 	b := startBrowser(t)
-	b.setViewport(1200, "light")
-	b.open(healthy(time.Now()))
-	b.screenshot("light", true)
-	do(b, chromedp.Click(outageButton("Failover")))
-	b.until(`document.querySelector('#o').textContent.startsWith('Failover')`)
-	for _, a := range answers {
-		text := js[string](b, `document.querySelector('`+a.where+`').innerText`)
-		require.Contains(t, text, a.answer, a.question)
+	o := healthy()
+	b.open(o)
+	require.Equal(t, "Healthy", b.textOf("h1"))
+	require.Contains(t, b.textOf("#verdict"), o.Summary)
+	require.Regexp(t, `Quorum standby\s+Streaming\s+10.8.0.7:5432\s+9\s+2B/5CEF0000\s+1.1 MB\s+Eligible`, b.textOf("#members"))
+	for _, width := range []int64{360, 1200} {
+		b.setViewport(width, "light")
+		require.True(t, js[bool](b, `$('members').getBoundingClientRect().bottom < innerHeight`), "width %d", width)
 	}
-	b.press("Zoom to it")
+
+	forecast := o.Members[0].IfLost
+	require.NotContains(t, b.text(), forecast)
+	b.press(fra1)
+	b.untilText("#members", forecast)
+	require.Contains(t, b.textOf("#safety"), o.LostLeader)
+	require.Empty(t, b.consoleMessages())
+}
+
+// TestTopology checks cascading replication, a disconnected replica and a replication cycle.
+func TestTopology(t *testing.T) {
+	b := startBrowser(t)
+	n := b.open(healthy())
+	for _, c := range []struct {
+		upstreams [2]string // of fra2 and ams1
+		edges     int
+		want      string
+	}{
+		{[2]string{fra1, fra2}, 2, ams1 + ": Quorum standby, streaming from " + fra2},
+		{[2]string{fra1, ""}, 1, ams1 + ": Not streaming"},
+		{[2]string{ams1, fra2}, 1, ams1 + ": Quorum standby, streaming from " + fra2},
+	} {
+		o := healthy()
+		o.Members[1].Upstream, o.Members[2].Upstream = c.upstreams[0], c.upstreams[1]
+		n.setOverview(o, nil)
+		b.until(fmt.Sprintf(`$('topology').ariaLabel.includes(%q)`, c.want))
+		require.Equal(t, 3, js[int](b, `document.querySelectorAll('#topology .node').length`))
+		require.Equal(t, c.edges, js[int](b, `document.querySelectorAll('#topology path').length`))
+	}
+	require.Empty(t, b.consoleMessages())
+}
+
+// TestLagChart checks that the chart connects consecutive samples, leaves gaps open and drops old samples.
+func TestLagChart(t *testing.T) {
+	b := startBrowser(t)
+	n := b.open(healthy())
+	for _, c := range []struct {
+		after     time.Duration
+		megabytes int64
+		commands  string // of the SVG path: M starts a line and L continues it
+	}{
+		{time.Second, 8, "ML"},
+		{time.Minute, 4, "MLM"},
+		{time.Hour, 2, "M"},
+	} {
+		o := healthy()
+		o.At, o.Members[1].Lag = now.Add(c.after), new(c.megabytes<<20)
+		n.setOverview(o, nil)
+		b.untilText("#lag-legend", fmt.Sprintf("%s %d MB", fra2, c.megabytes))
+		require.Equal(t, c.commands, js[string](b, `document.querySelector('#lag .series').getAttribute('d').replace(/[^ML]/g, '')`))
+	}
+	require.Empty(t, b.consoleMessages())
+}
+
+// TestOutageDetails selects a failover and checks that the page explains it.
+func TestOutageDetails(t *testing.T) {
+	b := startBrowser(t)
+	b.open(healthy())
+	b.screenshot("light", true)
+	require.True(t, js[bool](b, `$('outage').hidden`))
+	b.press("2026-06-12 12:00:00")
+	b.untilText("#outage-title", "Failover: no writes for at most 6.4 s")
+	f := healthy().Outages[1]
+	text := b.textOf("#outage")
+	for _, want := range []string{fra2 + " → " + ams1, f.Cause, f.Why, f.Loss.Text, f.Spent, f.After, f.Advice, "wait-lease\n3.9 s"} {
+		require.Contains(t, text, want)
+	}
+	b.press("Zoom to outage")
+	b.until(`document.querySelectorAll('#timeline .phase').length === 4`)
 	b.screenshot("failover", true)
+	b.press("Close")
+	b.until(`$('outage').hidden`)
 	require.Empty(t, b.consoleMessages())
 }
 
 // TestText checks that untrusted data is rendered as text, and that injected scripts would be blocked anyway.
 func TestText(t *testing.T) {
 	const evil = `<img src=x onerror="document.title='got in'"><script>alert(1)</script>`
-	o := down(time.Now())
+	o := down()
 	o.Scope, o.Summary, o.Members[0].Name, o.Members[0].Problems = evil, evil, evil, []string{evil}
 	o.Outages[0].Cause, o.Outages[0].Kind, o.Outages[0].Notes[0].Detail = evil, evil, evil
 	o.Leaderships[0].Member = evil
@@ -70,16 +146,18 @@ func TestText(t *testing.T) {
 	require.GreaterOrEqual(t, strings.Count(b.text(), evil), 6)
 	require.Empty(t, b.consoleMessages())
 
-	js[any](b, `document.body.insertAdjacentHTML('beforeend', '<img src=data: onerror="document.title=1">')`)
-	b.until(`document.images[0].complete`)
-	b.until(`document.title.includes('no leader')`)
-	require.Contains(t, strings.Join(b.consoleMessages(), "\n"), "Content Security Policy")
+	blocked := js[string](b, `new Promise(resolve => {
+		document.addEventListener('securitypolicyviolation', event => resolve(event.effectiveDirective))
+		document.body.insertAdjacentHTML('beforeend', '<img src=data: onerror="window.injected = true">')
+	})`)
+	require.Equal(t, "script-src-attr", blocked)
+	require.False(t, js[bool](b, `'injected' in window`))
 }
 
 // TestKeyboard checks that the page is fully usable by keyboard and keeps the focus across updates.
 func TestKeyboard(t *testing.T) {
 	b := startBrowser(t)
-	overview := healthy(time.Now())
+	overview := healthy()
 	b.open(overview)
 	focus := func() string { return js[string](b, `document.activeElement.innerText`) }
 	to := func(part string) {
@@ -90,20 +168,24 @@ func TestKeyboard(t *testing.T) {
 				return
 			}
 		}
-		t.Fatalf("no way to %q with the tabulator", part)
+		t.Fatalf("cannot reach %q with the Tab key", part)
 	}
-	to("month")
+	to(fra2)
 	do(b, chromedp.KeyEvent(kb.Enter))
-	b.until(`document.querySelectorAll('#list tr').length === 4`)
-	require.Equal(t, "month", focus())
-	failover := overview.Outages[1].Began.UnixMilli()
-	to(js[string](b, fmt.Sprintf(`new Date(%d).getDate() + ' ' + new Date(%[1]d).toLocaleString('en', {month: 'short'})`, failover)))
+	b.untilText("#members", overview.Members[1].Next)
+	require.Equal(t, fra2, focus())
+	to("30d")
 	do(b, chromedp.KeyEvent(kb.Enter))
-	require.Contains(t, focus(), "nobody could write for", "who chooses an outage is taken to its story")
-	to("Earlier")
+	b.until(`document.querySelectorAll('#outages tbody tr').length === 3`)
+	require.Equal(t, "30d", focus())
+	to("2026-06-12")
+	do(b, chromedp.KeyEvent(kb.Enter))
+	b.untilText("#outage-title", "Failover")
+	require.Contains(t, focus(), "Failover", "selecting an outage moves the focus to its details")
+	to("Older")
 	do(b, chromedp.KeyEvent(" "))
-	b.until(`document.querySelector('#o').textContent.startsWith('Restart')`)
-	require.Contains(t, focus(), "Earlier")
+	b.untilText("#outage-title", "Restart")
+	require.Equal(t, "Older", focus())
 	require.Empty(t, b.consoleMessages())
 }
 
@@ -111,28 +193,30 @@ func TestKeyboard(t *testing.T) {
 // and zooms the chart.
 func TestChart(t *testing.T) {
 	b := startBrowser(t)
-	b.setViewport(1200, "light")
-	b.open(healthy(time.Now()))
-	b.press("year")
-	b.until(`document.querySelectorAll('#drawing .glyph').length === 3`) // two are merged because they are too close
-	at := js[[]float64](b, `(() => { const r = [...document.querySelectorAll('#drawing .glyph')].at(-1).getBoundingClientRect()
-		return [r.x + r.width / 2, r.y + r.height / 2] })()`)
+	b.open(healthy())
+	b.press("1y")
+	b.until(`document.querySelectorAll('#timeline .marker').length === 3`) // Two outages share a marker.
+	at := js[[]float64](b, `(() => {
+		$('timeline').scrollIntoView({ block: 'center' })
+		const r = [...document.querySelectorAll('#timeline .marker')].at(-1).getBoundingClientRect()
+		return [r.x + r.width / 2, r.y + r.height / 2]
+	})()`)
 	do(b, chromedp.MouseClickXY(at[0], at[1]))
-	b.until(`document.querySelector('#outage').textContent.includes('an operator asked for a switchover to pg-fra-2')`)
-	require.Contains(t, js[string](b, `document.querySelector('#o').textContent`), "nobody could write for 0.3 s")
-	require.NotEmpty(t, js[string](b, `location.hash`), "others can be sent there")
+	b.untilText("#outage", healthy().Outages[3].Cause)
+	require.Equal(t, "Switchover: no writes for 0.3 s", b.textOf("#outage-title"))
+	require.Equal(t, "#2026-05-13T12:00:00.000Z", js[string](b, `location.hash`), "the URL identifies the outage")
 
-	do(b, chromedp.DragAndDropXY(at[0], at[1], at[0]+200, at[1]))
-	b.until(`end > 0 && end < clock() - 60 * DAY`)
-	js[any](b, `$('drawing').dispatchEvent(new WheelEvent('wheel', { ctrlKey: true, deltaY: -200, clientX: 600, cancelable: true }))`)
-	b.until(`span < 150 * DAY`)
+	do(b, chromedp.DragAndDropXY(at[0]-200, at[1], at[0], at[1]))
+	b.until(`view.end > 0 && view.end < clock() - 45 * DAY`)
+	js[any](b, `$('timeline').dispatchEvent(new WheelEvent('wheel', { ctrlKey: true, deltaY: -200, clientX: 600, cancelable: true }))`)
+	b.until(`view.span < 150 * DAY`)
 	require.Empty(t, b.consoleMessages())
 }
 
 // TestScreenReader checks screen reader support: named regions, named controls, and a table equivalent of the chart.
 func TestScreenReader(t *testing.T) {
 	b := startBrowser(t)
-	b.open(healthy(time.Now()))
+	b.open(healthy())
 	tree := call(b, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
 	all := map[string][]string{}
 	for _, n := range tree.Nodes {
@@ -146,15 +230,15 @@ func TestScreenReader(t *testing.T) {
 		role := strings.Trim(string(n.Role.Value), `"`)
 		all[role] = append(all[role], name)
 	}
-	for _, role := range []string{"button", "link", "region", "heading", "table"} {
+	for _, role := range []string{"button", "image", "link", "region", "heading", "table"} {
 		require.NotEmpty(t, all[role], role)
 		require.NotContains(t, all[role], "", role)
 	}
 	for _, role := range []string{"banner", "main", "contentinfo", "status"} {
 		require.Len(t, all[role], 1, role)
 	}
-	require.Subset(t, all["button"], []string{"Back in time", "Zoom in", "week"})
-	require.Equal(t, []string{"When", "What", "No writes for", "Leader", "Lost"}, all["columnheader"])
+	require.Subset(t, all["button"], []string{"Earlier", "Zoom in", "7d"})
+	require.Subset(t, all["columnheader"], []string{"Member", "Role", "State", "Lag", "Start", "Downtime", "Data loss"})
 }
 
 // contrast is a script that finds text below the WCAG AA contrast ratio.
@@ -174,19 +258,18 @@ const contrast = `(() => {
 // TestLayoutAndContrast checks that the page fits every screen width and is legible in both color schemes.
 func TestLayoutAndContrast(t *testing.T) {
 	b := startBrowser(t)
-	long := healthy(time.Now())
+	long := healthy()
 	long.Members[1].Name = strings.Repeat("x", 200)
-	nine := func(now time.Time) rest.Overview { return year(now, 60) }
-	for name, o := range map[string]rest.Overview{"healthy": healthy(time.Now()), "down": down(time.Now()),
-		"unheard": isolated(time.Now()),
-		"empty":   empty(time.Now()), "nine": nine(time.Now()), "long": long} {
+	for name, o := range map[string]api.Overview{"healthy": healthy(), "down": down(), "isolated": isolated(),
+		"empty": empty(), "nine": year(60), "long": long} {
 		b.open(o)
+		b.press(o.Members[1].Name)
 		for _, scheme := range []string{"light", "dark"} {
 			for _, width := range []int64{360, 700, 1200} {
 				b.setViewport(width, scheme)
 				b.screenshot(name+"-"+scheme+map[int64]string{360: "-phone", 700: "-tablet", 1200: ""}[width], width > 360)
 				require.LessOrEqual(t, js[int64](b, `document.documentElement.scrollWidth`), width, name)
-				require.Empty(t, js[[]string](b, contrast), "%s, %s: too little contrast", name, scheme)
+				require.Empty(t, js[[]string](b, contrast), "%s, %s: insufficient contrast", name, scheme)
 			}
 		}
 	}
@@ -197,64 +280,58 @@ func TestLayoutAndContrast(t *testing.T) {
 // shows since when and reconnects by itself.
 func TestLive(t *testing.T) {
 	b := startBrowser(t)
-	now := time.Now()
-	n := &node{over: healthy(now)}
+	n := &node{over: healthy()}
 	s, at := serve(t, n, rest.Options{}, "127.0.0.1:0")
 	do(b, chromedp.Navigate("http://"+at+"/ui"))
-	do(b, chromedp.WaitVisible("#all"))
-	require.Empty(t, js[string](b, `document.querySelector('#say').textContent`))
+	b.until(`!$('content').hidden`)
+	require.Empty(t, b.textOf("#announcement"))
 
-	quiet := healthy(now)
-	quiet.Members[0].Reachable, quiet.Members[0].State, quiet.AcceptsWrites, quiet.Healthy = false, "does not answer", false, false
-	n.setOverview(quiet, nil)
-	b.until(`document.querySelector('#drawing').textContent.includes('does not answer')`)
-	require.Contains(t, js[string](b, `document.querySelector('#state').textContent`), "? pg-fra-1 does not answer")
-	require.NotZero(t, js[int64](b, `answered`), "nobody knows whether it takes writes still")
+	o := healthy()
+	o.Members[0].Reachable, o.Members[0].State, o.AcceptsWrites, o.Healthy = false, "unreachable", false, false
+	n.setOverview(o, nil)
+	b.untilText("#members", "Unreachable")
+	require.NotZero(t, js[int64](b, `data.leaderLastSeen`), "the leader's bar ends at the last contact")
 
-	n.setOverview(isolated(time.Now()), nil)
-	b.until(`/No writes, as far as pg-fra-2 knows, for [45]\d s/.test(document.querySelector('#state').textContent)`)
-	b.until(`/^Nobody leads: nobody could write for about [45]\d s, as far as pg-fra-2 knows$/.test($('o').textContent)`)
-	require.Contains(t, b.text(), "pg-fra-1 may still take writes if it is only cut off, until its lease ends at ")
-	require.Contains(t, js[string](b, `document.title`), "no leader")
+	o = isolated()
+	n.setOverview(o, nil)
+	b.untilText("h1", "according to "+fra2)
+	require.Regexp(t, `^No leader: no writes for about .*, according to pg-fra-2$`, b.textOf("#outage-title"),
+		"an ongoing outage opens automatically")
+	require.Contains(t, b.textOf("#outage"), "Uncertainty\n"+o.Outages[0].Between)
 
-	n.setOverview(down(now), nil)
-	b.until(`document.querySelector('#state').textContent.includes('Nobody leads')`)
-	b.until(`document.querySelector('#o').textContent.startsWith('Nobody leads: nobody could write for 4 min')`)
-	require.Equal(t, "Nobody leads, and nobody takes writes", js[string](b, `document.querySelector('#say').textContent`))
-	require.Contains(t, js[string](b, `document.title`), "no leader")
-	require.Contains(t, b.text(), "The records of pg-fra-2 are lost.")
-	require.Regexp(t, `does not answer since .*\d`, js[string](b, `document.querySelector('#members').innerText`))
+	o = down()
+	n.setOverview(o, nil)
+	b.untilText("#announcement", o.Summary)
+	require.Contains(t, js[string](b, `document.title`), "No leader")
+	require.Contains(t, b.textOf("#outages"), o.Remarks[0].Text)
+	b.press(ams1)
+	b.untilText("#members", "Last seen\n2026-06-15 11:57:00")
 
-	n.setOverview(rest.Overview{}, errors.New("the store does not answer"))
-	old := func(why string) {
-		b.until("document.querySelector('#old').innerText.startsWith('" + why + ". What you see is from ')")
-	}
-	old("the store does not answer")
-	n.setOverview(healthy(now), nil)
-	b.until(`document.querySelector('#old').hidden`)
+	n.setOverview(api.Overview{}, errors.New("the DCS is unreachable"))
+	b.untilText("#stale", "The DCS is unreachable. Showing data from 2026-06-15 12:00:00")
+	require.Equal(t, "Unknown last known state: No leader", b.textOf("h1"))
+	n.setOverview(healthy(), nil)
+	b.untilText("h1", "Healthy")
 
 	require.NoError(t, s.Shutdown(context.Background()))
-	old("No connection to this member")
-	require.Contains(t, b.text(), "Ask another member: pg-fra-1, pg-ams-1")
-	b.screenshot("lost", false)
+	b.untilText("#stale", "No connection to this member")
+	require.Contains(t, b.textOf("#stale"), "Try another member: pg-fra-1, pg-ams-1")
+	b.screenshot("disconnected", false)
 	serve(t, n, rest.Options{}, at)
-	b.until(`document.querySelector('#old').hidden`)
+	b.until(`$('stale').hidden`)
 }
 
 // TestTimes checks that times are shown in the browser's time zone, with full precision on request.
 func TestTimes(t *testing.T) {
 	b := startBrowser(t)
-	call(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Asia/Kolkata"})
-	o := healthy(time.Now())
-	b.open(o)
-	there := o.Outages[0].Began.In(time.FixedZone("", 19800))
-	require.Contains(t, b.text(), there.Format("2 Jan, 15:04:05"))
-	require.Contains(t, b.text(), "Times are those of Asia/")
+	b.setTimeZone("Asia/Kolkata")
+	b.open(healthy())
+	require.Contains(t, b.text(), "2026-06-13 15:30:00")
+	require.Contains(t, b.text(), "Time zone: Asia/")
 	b.press("Exact values")
-	b.until(`document.querySelector('#exact').ariaPressed === 'true'`)
-	text := strings.ReplaceAll(b.text(), "\u00a0", " ")
-	for _, exact := range []string{there.Format("2006-01-02 15:04:05.000 -07:00"), "0.281 s", "1,198,304 bytes"} {
-		require.Contains(t, text, exact)
+	b.until(`$('exact').ariaPressed === 'true'`)
+	for _, exact := range []string{"2026-06-13 15:30:00.000 +05:30", "0.281 s", "1,198,304 B"} {
+		require.Contains(t, b.text(), exact)
 	}
 }
 
@@ -264,40 +341,41 @@ func TestProtected(t *testing.T) {
 	b := startBrowser(t)
 	eve := rest.Credential{Name: "eve", Password: "secret", Role: rest.RoleRead}
 	o := rest.Options{ProtectReads: true, Credentials: []rest.Credential{eve}}
-	_, at := serve(t, &node{over: healthy(time.Now())}, o, "127.0.0.1:0")
+	_, at := serve(t, &node{over: healthy()}, o, "127.0.0.1:0")
 	do(b, chromedp.Navigate("http://eve:secret@"+at+"/ui"))
-	do(b, chromedp.WaitVisible("#all"))
-	require.Contains(t, b.text(), "pg-fra-1 leads")
+	b.until(`!$('content').hidden`)
+	require.Contains(t, b.text(), healthy().Summary)
 
 	call(b, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
 	do(b, chromedp.Reload())
-	require.Contains(t, do(b, chromedp.Text("main")), "This page needs JavaScript. /overview says the same as JSON")
+	require.Contains(t, do(b, chromedp.Text("main")), "This page requires JavaScript. The same information is available from /overview")
 }
 
-// TestStories checks that the page's descriptions of 500 outages match the incident reports.
-func TestStories(t *testing.T) {
+// TestAllOutages checks that the page's descriptions of 500 outages match the incident reports.
+func TestAllOutages(t *testing.T) {
 	b := startBrowser(t)
-	all := year(time.Now(), 500)
+	all := year(500)
 	b.open(all)
 	b.press("Exact values")
-	stories := js[[]string](b, `past.outages.map(o => h('div', null, story(o)).textContent)`)
-	require.Len(t, stories, 500)
+	b.until(`view.exact`)
+	details := js[[]string](b, `data.outages.map(o => h('div', null, outageDetails(o)).textContent)`)
+	require.Len(t, details, 500)
 	for i, o := range all.Outages {
-		exactly := func(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05.000 -07:00") }
+		exactly := func(t time.Time) string { return t.Format("2006-01-02 15:04:05.000 -07:00") }
 		leaders := map[bool]string{true: o.To, false: o.From + " → " + o.To}[o.From == o.To]
 		most := map[bool]string{true: "at most "}[o.AtMost]
-		want := []string{fmt.Sprintf("nobody could write for %s%.3f s", most, o.Ended.Sub(o.Began).Seconds()),
+		want := []string{fmt.Sprintf("no writes for %s%.3f s", most, o.Ended.Sub(o.Began).Seconds()),
 			exactly(o.Began) + " to " + exactly(o.Ended), leaders, o.Cause, o.Why, o.Loss.Text, o.After, o.Advice}
 		for _, p := range o.Phases {
 			want = append(want, fmt.Sprintf("%s%.3f s", p.Name, time.Duration(p.Took).Seconds()))
 		}
 		for _, n := range o.Notes {
-			want = append(want, exactly(n.At)+n.Member+" "+n.Detail+" "+n.Reason)
+			want = append(want, exactly(n.At)+n.Member+n.Detail+" "+n.Reason)
 		}
-		rest := stories[i]
+		rest := details[i]
 		for _, w := range want {
 			_, after, found := strings.Cut(rest, w)
-			require.True(t, found, "%q is not where it should be in %q", w, stories[i])
+			require.True(t, found, "%q is missing or out of order in %q", w, details[i])
 			rest = after
 		}
 	}
@@ -306,25 +384,25 @@ func TestStories(t *testing.T) {
 // TestYear checks that the page draws and zooms 6,000 outages without a script error, and logs the CPU time it takes.
 func TestYear(t *testing.T) {
 	b := startBrowser(t)
-	b.setViewport(1200, "light")
-	b.open(year(time.Now(), 6000))
-	b.press("year")
+	b.open(year(6000))
+	b.press("1y")
 	b.screenshot("year", true)
-	call(b, performance.Enable, performance.EnableParams{})
+	b.until(`document.querySelectorAll('#timeline .column').length > 50`)
 	js[any](b, `fetch('/overview').then(r => r.text()).then(text => { window.text = text })`)
-	shown := b.cpuTime(`(() => {
-		const { leaderships, outages, ...now } = JSON.parse(text)
-		learn({ leaderships, outages })
-		see({ ...now, outages: [] })
+	call(b, performance.Enable, performance.EnableParams{})
+	loaded := b.cpuTime(`(() => {
+		const { leaderships, outages, ...overview } = JSON.parse(text)
+		onHistory({ leaderships, outages })
+		onOverview(overview)
 		document.body.offsetHeight
 	})()`)
-	const moves = 100
-	moved := b.cpuTime(`for (let i = 0; i < 100; i++) {
-		zoom(i % 50 < 25 ? .8 : 1.25, .5)
-		axis()
+	zoomed := b.cpuTime(`for (let i = 0; i < 100; i++) {
+		zoomTimeline(i % 50 < 25 ? .8 : 1.25, .5)
+		renderTimeline()
 		document.body.offsetHeight
-	}`) / moves
-	t.Logf("shown after %v, moved in %v", shown, moved)
+	}`) / 100
+	t.Logf("CPU time: %v to load, %v per zoom step", loaded, zoomed)
+	require.Empty(t, b.consoleMessages())
 }
 
 // cpuTime returns the CPU time that the page's thread spends on an expression.
