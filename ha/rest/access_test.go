@@ -229,28 +229,28 @@ func TestAudit(t *testing.T) {
 	require.Len(t, got, 1)
 	require.Equal(t, "abc-1", got[0].Request)
 	got[0].Time, got[0].Seconds = "", 0
-	require.Equal(t, auditLine{Request: "abc-1", Who: "ops", Role: "operator", From: "192.0.2.1:1234",
-		What: "POST /switchover",
-		With: map[string]any{"leader": "a", "candidate": "b"}, Outcome: "accepted", Code: 200,
-		Answer: `Successfully switched over to "b"`}, got[0])
+	require.Equal(t, auditLine{Request: "abc-1", User: "ops", Role: "operator", From: "192.0.2.1:1234",
+		Endpoint: "POST /switchover",
+		Details:  map[string]any{"leader": "a", "candidate": "b"}, Outcome: "accepted", Code: 200,
+		Response: `Successfully switched over to "b"`}, got[0])
 
 	got = lines("PATCH", "/config", `{"ttl":30,"postgresql":{"parameters":{"x.password":"canary"}}}`, "ops",
 		"not sane\"")
 	require.Len(t, got, 1)
 	require.Len(t, got[0].Request, 16)
 	require.Equal(t, map[string]any{"ttl": 30.0, "postgresql": "changed", "postgresql.parameters": "changed",
-		"postgresql.parameters.x.password": "changed"}, got[0].With)
+		"postgresql.parameters.x.password": "changed"}, got[0].Details)
 
 	got = lines("POST", "/restart", `{}`, "monitor", "")
 	require.Equal(t, "refused", got[0].Outcome)
-	require.Equal(t, "monitor", got[0].Who)
+	require.Equal(t, "monitor", got[0].User)
 	got = lines("POST", "/restart", `{}`, "", "")
-	require.Equal(t, []any{"refused", "", 401}, []any{got[0].Outcome, got[0].Who, got[0].Code})
+	require.Equal(t, []any{"refused", "", 401}, []any{got[0].Outcome, got[0].User, got[0].Code})
 	got = lines("POST", "/restart", `{"x":1}`, "ops", "")
 	require.Equal(t, "refused", got[0].Outcome)
 	n.failWith = &Refusal{Text: "restart conditions are not satisfied"}
 	got = lines("POST", "/restart", `{}`, "ops", "")
-	require.Equal(t, []any{"failed", "restart conditions are not satisfied"}, []any{got[0].Outcome, got[0].Answer})
+	require.Equal(t, []any{"failed", "restart conditions are not satisfied"}, []any{got[0].Outcome, got[0].Response})
 
 	require.Empty(t, lines("GET", "/patroni", "", "", ""), "reads are not audited")
 	require.Empty(t, lines("POST", "/pgregent/vote", goodVote, "ops", ""), "accepted requests between members are not audited")

@@ -9,18 +9,18 @@ import (
 // auditLine is one entry of the audit log. It contains nothing that could be a password: only the names of
 // authenticated users, and only numeric and boolean setting values.
 type auditLine struct {
-	Time    string  `json:"time"` // arrival time in UTC
-	Request string  `json:"request_id"`
-	Who     string  `json:"who"`  // user name or certificate common name; empty if anonymous
-	Role    string  `json:"role"` // the caller's role
-	Cert    string  `json:"certificate,omitempty"`
-	From    string  `json:"from"` // address and port
-	What    string  `json:"what"` // method and endpoint
-	With    any     `json:"with,omitempty"`
-	Outcome string  `json:"outcome"` // accepted, refused, or failed
-	Code    int     `json:"code"`
-	Answer  string  `json:"answer,omitempty"`
-	Seconds float64 `json:"seconds"`
+	Time     string  `json:"time"` // arrival time in UTC
+	Request  string  `json:"request_id"`
+	User     string  `json:"user"` // user name or certificate common name; empty if anonymous
+	Role     string  `json:"role"` // the caller's role
+	Cert     string  `json:"certificate,omitempty"`
+	From     string  `json:"from"`     // address and port
+	Endpoint string  `json:"endpoint"` // method and endpoint
+	Details  any     `json:"details,omitempty"`
+	Outcome  string  `json:"outcome"` // accepted, refused, or failed
+	Code     int     `json:"code"`
+	Response string  `json:"response,omitempty"`
+	Seconds  float64 `json:"seconds"`
 }
 
 // record writes the request to the audit log and to the regular log. Requests between members are recorded only if they
@@ -42,9 +42,9 @@ func (x *exchange) record() {
 		return
 	}
 	line, err := marshal(auditLine{
-		Time: x.now.UTC().Format(time.RFC3339Nano), Request: x.id, Who: x.caller.name, Role: x.caller.role.String(),
+		Time: x.now.UTC().Format(time.RFC3339Nano), Request: x.id, User: x.caller.name, Role: x.caller.role.String(),
 		Cert: x.caller.cert,
-		From: x.req.RemoteAddr, What: what, With: x.auditDetails, Outcome: outcome, Code: x.code, Answer: truncate(x.responseText),
+		From: x.req.RemoteAddr, Endpoint: what, Details: x.auditDetails, Outcome: outcome, Code: x.code, Response: truncate(x.responseText),
 		Seconds: time.Since(x.now).Round(time.Microsecond).Seconds(),
 	})
 	if err == nil {
