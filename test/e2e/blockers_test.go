@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -45,9 +46,10 @@ func awaitSQL(t *testing.T, conn *pgx.Conn, condition string) {
 	})
 }
 
+// requireLogged waits for a warning that matches pattern, which names attributes or values rather than wording.
 func requireLogged(t *testing.T, node *rig.Node, pattern string) {
 	t.Helper()
-	rig.Eventually(t, time.Minute, "the log of "+node.Name+" names "+pattern, func() bool {
+	rig.Eventually(t, time.Minute, node.Name+" logs a warning with "+pattern, func() bool {
 		log, _ := os.ReadFile(node.Log())
 		return regexp.MustCompile("WARN.*" + pattern).Match(log)
 	})
@@ -61,16 +63,16 @@ func TestReportBlocksReplay(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    synchronous_mode: on",
 		Parameters: []string{"max_standby_streaming_delay: -1"}})
 	c.StartAll()
-	primary := c.Leader()
+	primary := c.AwaitReady()
 	standby := c.Others(primary)[0]
 	admin := openSession(t, primary, "")
 	report := openSession(t, standby, "application_name=report")
-	awaitSQL(t, admin, "EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')")
 	w := c.StartWriter()
 	runSQL(t, admin, "CREATE TABLE sales (i int)")
 	awaitSQL(t, report, "to_regclass('sales') IS NOT NULL")
 	runSQL(t, report, "BEGIN; SELECT * FROM sales")
 	runSQL(t, admin, "ALTER TABLE sales ADD j int")
+	awaitSQL(t, report, "EXISTS (SELECT FROM pg_locks WHERE NOT granted)") // Replay waits for the report's lock.
 
 	code, text := primary.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, standby.Name))
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
@@ -105,7 +107,7 @@ func TestLeaderWithoutInodes(t *testing.T) {
 	primary.Start()
 	rig.Eventually(t, time.Minute, "pg1 is the primary", primary.Primary)
 	standby.Start()
-	c.AwaitHealthy(time.Minute)
+	c.AwaitReady()
 
 	var err error
 	for i := 0; err == nil; i++ {
@@ -113,7 +115,7 @@ func TestLeaderWithoutInodes(t *testing.T) {
 	}
 	require.ErrorIs(t, err, syscall.ENOSPC)
 	t.Logf("the standby is promoted after %v", rig.Eventually(t, time.Minute, "the standby is promoted", standby.Primary))
-	rig.Eventually(t, time.Minute, "the cause is reported", func() bool { return says(primary, "inodes") })
+	rig.Eventually(t, time.Minute, "the cause is reported", func() bool { return primary.Reports(problem.DiskFull, "inodes") })
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "junk")))
 	c.AwaitHealthy(90 * time.Second)
 }
@@ -128,7 +130,7 @@ func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
 		node.Replace("parameters: {max_connections:", "parameters: {wal_level: logical, max_connections:")
 	}
 	c.StartAll()
-	primary := c.Leader()
+	primary := c.AwaitReady()
 	standby := c.Others(primary)[0]
 	w := c.StartWriter()
 	hangConsumer := func(name string) {
@@ -151,7 +153,7 @@ func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
 	perform("/restart", "{}")
 	requireLogged(t, primary, "application_name=first")
 
-	c.AwaitHealthy(time.Minute)
+	require.Same(t, primary, c.AwaitReady())
 	hangConsumer("second")
 	stopped := int(openSession(t, primary, "").PgConn().PID())
 	require.NoError(t, syscall.Kill(stopped, syscall.SIGSTOP))

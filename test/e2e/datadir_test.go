@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -22,7 +23,12 @@ func onPrimary(t *testing.T, c *rig.Cluster, statement string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	conn, err := pgx.Connect(ctx, c.DSN())
+	var conn *pgx.Conn
+	var err error
+	rig.Await(time.Minute, func() bool { // The DSN has a short connect_timeout.
+		conn, err = pgx.Connect(ctx, c.DSN())
+		return err == nil
+	})
 	require.NoError(t, err)
 	defer func() { _ = conn.Close(ctx) }()
 	results, err := conn.PgConn().Exec(ctx, statement).ReadAll()
@@ -33,10 +39,7 @@ func onPrimary(t *testing.T, c *rig.Cluster, statement string) string {
 	return string(results[0].Rows[0][0])
 }
 
-func hasSyncStandby(leader *rig.Node) bool {
-	_, body := leader.Get("/cluster")
-	return strings.Contains(fmt.Sprint(body["members"]), "role:sync_standby")
-}
+func hasSyncStandby(c *rig.Cluster) bool { return len(c.State().Sync.Standbys) > 0 }
 
 // TestStandbyIdentity checks that a standby with a name that PostgreSQL would truncate becomes synchronous, and that
 // it is not synchronous while another client streams under its name.
@@ -53,7 +56,7 @@ func TestStandbyIdentity(t *testing.T) {
 	standby := c.Add("pg2")
 	standby.Replace("name: pg2", "name: "+name)
 	standby.Start()
-	rig.Eventually(t, wait, "the standby is synchronous", func() bool { return hasSyncStandby(leader) })
+	rig.Eventually(t, wait, "the standby is synchronous", func() bool { return hasSyncStandby(c) })
 	onPrimary(t, c, "CREATE TABLE t (i int)")
 
 	other := exec.Command(filepath.Join(c.Bin, "pg_receivewal"), "--synchronous", "--directory="+t.TempDir(),
@@ -66,13 +69,13 @@ func TestStandbyIdentity(t *testing.T) {
 	}
 	t.Cleanup(stopOther)
 	rig.Eventually(t, wait, "the name is reported and no longer counts", func() bool {
-		return says(leader, "confirmed to be "+name) && !hasSyncStandby(leader) &&
+		return leader.Reports(problem.SyncStandbyUnverified, name) && !hasSyncStandby(c) &&
 			!strings.Contains(onPrimary(t, c, "SHOW synchronous_standby_names"), "orders-db-2")
 	})
 
 	stopOther()
 	rig.Eventually(t, wait, "the standby is synchronous again", func() bool {
-		return hasSyncStandby(leader) && !says(leader, "confirmed to be")
+		return hasSyncStandby(c) && leader.Cleared(problem.SyncStandbyUnverified)
 	})
 	onPrimary(t, c, "INSERT INTO t VALUES (1)")
 }
@@ -97,16 +100,21 @@ func TestStandbyWithoutTablespace(t *testing.T) {
 	onPrimary(t, c, "CREATE TABLESPACE ts LOCATION '"+source+"'")
 
 	standby.Start()
-	rig.Eventually(t, wait, "the failed clone is reported", func() bool { return says(standby, mountPoint) })
+	rig.Eventually(t, wait, "the failed clone is reported", func() bool {
+		return standby.Reports(problem.CloneFailed, mountPoint)
+	})
 	require.NoError(t, os.Remove(obstacle))
-	inService := func() bool { return standby.Streaming() && hasSyncStandby(leader) && !says(standby, mountPoint) }
+	inService := func() bool {
+		cleared := standby.Cleared(problem.CloneFailed) && standby.Cleared(problem.DataDirIncomplete)
+		return cleared && standby.Streaming() && hasSyncStandby(c)
+	}
 	rig.Eventually(t, wait, "the standby is in service", inService)
 
 	require.NoError(t, os.Rename(mountPoint, mountPoint+".disk"))
 	rig.Eventually(t, wait, "the standby is stopped and reported", func() bool {
-		return says(standby, mountPoint) && len(standby.Servers()) == 0 && !hasSyncStandby(leader)
+		return standby.Reports(problem.DataDirIncomplete, mountPoint) && len(standby.Servers()) == 0 && !hasSyncStandby(c)
 	})
 	require.NoError(t, os.Rename(mountPoint+".disk", mountPoint))
 	rig.Eventually(t, wait, "the standby is in service again", inService)
-	require.NoDirExists(t, standby.Data+".old", "it was not reinitialized")
+	require.NoDirExists(t, standby.Data+".old", "the standby must not be reinitialized")
 }

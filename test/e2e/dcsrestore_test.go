@@ -16,17 +16,12 @@ import (
 func TestDCSRestoredFromSnapshot(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()
+	c.AwaitReady()
 	restore := c.Store.(interface{ Snapshot(int) func() }).Snapshot(0)
 
 	value := func(key string) string {
 		k, _ := c.Store.Get(key)
 		return k.Value
-	}
-	synchronous := func() bool {
-		var sync struct {
-			Standby string `json:"sync_standby"`
-		}
-		return json.Unmarshal([]byte(value("sync")), &sync) == nil && sync.Standby != ""
 	}
 	var edited map[string]any
 	require.NoError(t, json.Unmarshal([]byte(value("config")), &edited))
@@ -34,7 +29,7 @@ func TestDCSRestoredFromSnapshot(t *testing.T) {
 	config, err := json.Marshal(edited)
 	require.NoError(t, err)
 	require.NoError(t, c.Store.Put("config", string(config)))
-	rig.Eventually(t, 60*time.Second, "there is a synchronous standby", synchronous)
+	c.AwaitReady() // It now includes the synchronous standby.
 
 	// The lease record dates the other keys, so it has to advance beyond the snapshot.
 	record := value("lease")
@@ -45,5 +40,5 @@ func TestDCSRestoredFromSnapshot(t *testing.T) {
 		return value("config") == string(config)
 	})
 	c.AwaitHealthy(60 * time.Second)
-	rig.Eventually(t, 60*time.Second, "there is a synchronous standby again", synchronous)
+	rig.Eventually(t, 60*time.Second, "there is a synchronous standby again", func() bool { return hasSyncStandby(c) })
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -57,10 +58,6 @@ func fill(t *testing.T, dir string, leave uint64) (ballast string) {
 	return ballast
 }
 
-func says(n *rig.Node, text string) bool {
-	return strings.Contains(problems(n), text)
-}
-
 // TestFullDisk fills the primary's disk, gradually and at once. Each time a replica takes over, the affected member
 // reports the cause and does not enter a restart loop, and it recovers automatically once space is freed.
 func TestFullDisk(t *testing.T) {
@@ -78,18 +75,18 @@ func TestFullDisk(t *testing.T) {
 	a.Start()
 	rig.Eventually(t, 60*time.Second, "it leads", a.Primary)
 	b.Start()
-	c.AwaitHealthy(60 * time.Second)
+	c.AwaitReady()
 	for _, leave := range []uint64{24 << 20, 0} {
 		if !a.Primary() {
 			code, text := b.Post("/switchover", `{"leader":"pg2","candidate":"pg1"}`)
 			require.Equal(t, 200, code, text)
-			c.AwaitHealthy(60 * time.Second)
+			c.AwaitReady()
 			require.True(t, a.Primary())
 		}
 		ballast := fill(t, disk, leave)
 		took := rig.Eventually(t, 60*time.Second, "the one with room leads", b.Primary)
 		t.Logf("%d bytes left: another leads after %v", leave, took)
-		rig.Eventually(t, 20*time.Second, "it says why", func() bool { return says(a, "is full") })
+		rig.Eventually(t, 20*time.Second, "it says why", func() bool { return a.Reports(problem.DiskFull) })
 		require.NoError(t, os.Remove(ballast))
 		t.Logf("with room all is well after %v", c.AwaitHealthy(90*time.Second))
 		rig.Eventually(t, 20*time.Second, "nothing is wrong any more", func() bool { return problems(a) == "" })

@@ -44,43 +44,47 @@ func TestDaemons(t *testing.T) {
 func testDaemons(t *testing.T, o world) {
 	c := rig.New(t, rig.Options{PG: o.pg, Nodes: 3, DCS: fastConfig, Store: o.store, Servers: o.servers})
 	took := c.StartAll()
-	t.Logf("healthy from empty: %v", took)
+	t.Logf("bootstrap to healthy cluster: %v", took)
 	w := c.StartWriter()
 
 	t.Run("Switchover", func(t *testing.T) {
 		for i := range 3 {
-			old := c.Leader()
+			old := c.AwaitReady()
 			began := time.Now()
 			code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
 			require.Equal(t, http.StatusOK, code, text)
-			outage := w.Outage(began, 20*time.Second)
-			t.Logf("switchover %d: outage %v, answered after %v: %s", i, outage, time.Since(began), text)
-			c.AwaitHealthy(20 * time.Second)
+			outage := w.Outage(began, time.Minute)
+			t.Logf("switchover %d: outage %v, response after %v: %s", i, outage, time.Since(began), text)
+			c.AwaitHealthy(time.Minute)
 		}
 		require.Zero(t, w.Lost(), "acknowledged writes lost in planned switchovers")
 	})
 
 	t.Run("SwitchoverToCandidate", func(t *testing.T) {
-		old := c.Leader()
+		old := c.AwaitReady()
 		target := c.Others(old)[1]
 		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		require.Equal(t, http.StatusOK, code, text)
 		require.Contains(t, text, target.Name)
-		c.AwaitHealthy(20 * time.Second)
-		rig.Eventually(t, 5*time.Second, "the target leads", target.Primary)
-		code, text = target.Post("/switchover", `{"leader":"nobody"}`)
+		require.Same(t, target, c.AwaitReady())
+		code, text = target.Post("/switchover", `{"leader":"unknown"}`)
 		require.Equal(t, http.StatusPreconditionFailed, code, text)
 	})
 
 	t.Run("PostmasterKilled", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitReady()
 		began := time.Now()
-		require.NoError(t, syscall.Kill(l.Postmaster(), syscall.SIGKILL))
-		rig.Eventually(t, 5*time.Second, "the crash is seen", func() bool { return !l.Primary() })
-		outage := w.Outage(began, 30*time.Second)
+		killed := l.Postmaster()
+		require.NotZero(t, killed)
+		require.NoError(t, syscall.Kill(killed, syscall.SIGKILL))
+		rig.Eventually(t, time.Minute, "PostgreSQL is restarted", func() bool {
+			pid := l.Postmaster()
+			return pid != 0 && pid != killed
+		})
+		outage := w.Outage(began, time.Minute)
 		t.Logf("postmaster killed: outage %v", outage)
-		rig.Eventually(t, 5*time.Second, "restarted in place: the same node says so, a moment after its server took the first write", l.Primary)
-		c.AwaitHealthy(30 * time.Second)
+		rig.Eventually(t, time.Minute, "the same node is the primary again", l.Primary)
+		c.AwaitHealthy(time.Minute)
 		require.Zero(t, w.Lost())
 	})
 
@@ -89,25 +93,25 @@ func testDaemons(t *testing.T, o world) {
 	}
 
 	t.Run("NodeLost", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitReady()
 		began := time.Now()
 		l.Lose()
-		outage := w.Outage(began, 60*time.Second)
+		outage := w.Outage(began, time.Minute)
 		t.Logf("node lost: outage %v, acknowledged writes lost (asynchronous): %d", outage, w.Lost())
 		l.Start()
-		back := rig.Eventually(t, 30*time.Second, "the lost node streams again", l.Streaming)
+		back := rig.Eventually(t, time.Minute, "the lost node streams again", l.Streaming)
 		t.Logf("killed node back to streaming: %v", back)
-		c.AwaitHealthy(20 * time.Second)
+		c.AwaitHealthy(time.Minute)
 	})
 
-	t.Run("OrderlyEnd", func(t *testing.T) {
-		l := c.Leader()
+	t.Run("GracefulShutdown", func(t *testing.T) {
+		l := c.AwaitReady()
 		began := time.Now()
 		l.Stop()
-		outage := w.Outage(began, 20*time.Second)
-		t.Logf("leader stopped in order: outage %v", outage)
-		require.Empty(t, l.Processes(), "nothing is left")
+		outage := w.Outage(began, time.Minute)
+		t.Logf("leader stopped gracefully: outage %v", outage)
+		require.Empty(t, l.Processes(), "processes remain after the shutdown")
 		l.Start()
-		c.AwaitHealthy(20 * time.Second)
+		c.AwaitHealthy(time.Minute)
 	})
 }

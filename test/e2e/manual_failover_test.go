@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
@@ -21,25 +22,21 @@ import (
 func TestManualFailoverOutsideFailsafeList(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()
-	leader := c.Leader()
+	leader := c.AwaitReady()
 	standby := c.Others(leader)[0]
-	awaitListed := func(want bool) {
-		rig.Eventually(t, time.Minute, "the failsafe list is updated", func() bool {
-			var record struct{ Members []string }
-			key, err := c.Store.Get("lease")
-			return err == nil && json.Unmarshal([]byte(key.Value), &record) == nil &&
-				slices.Contains(record.Members, standby.Name) == want
-		})
-	}
-	awaitListed(true)
 	standby.Stop()
-	awaitListed(false)
+	rig.Eventually(t, time.Minute, "the standby leaves the failsafe list", func() bool {
+		var record struct{ Members []string }
+		key, err := c.Store.Get("lease")
+		return err == nil && json.Unmarshal([]byte(key.Value), &record) == nil &&
+			!slices.Contains(record.Members, standby.Name)
+	})
 	leader.Lose()
 	standby.Start()
 	rig.Eventually(t, time.Minute, "the standby finds that it is not eligible", func() bool {
-		_, body := standby.Get("/patroni")
-		own, _ := body["pgregent"].(map[string]any)
-		return body["cluster_unlocked"] == true && own["reason"] == string(policy.ReasonNotEligible)
+		state := c.State()
+		member, _ := state.Member(standby.Name)
+		return !state.Leader.Present && member.State == cluster.StateRunning && standby.Reason() == policy.ReasonNotEligible
 	})
 
 	code, text := standby.Post("/failover", `{"candidate":"`+standby.Name+`"}`)

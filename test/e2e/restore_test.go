@@ -62,7 +62,7 @@ func (r restorer) restore(d *rig.Node, lines ...string) {
 
 func (r restorer) stopAll() {
 	r.t.Helper()
-	l := r.Leader()
+	l := r.AwaitLeader()
 	for _, d := range append(r.Others(l), l) {
 		d.Stop()
 	}
@@ -82,12 +82,12 @@ func (r restorer) same(want string) {
 	r.t.Helper()
 	r.AwaitHealthy(60 * time.Second)
 	const content = "SELECT what, count(*), sum(hashtext(t::text)) FROM t GROUP BY what ORDER BY what"
-	l := r.Leader()
+	l := r.AwaitLeader()
 	r.sql(l, "SELECT pg_switch_wal()")
 	end := r.sql(l, "SELECT pg_current_wal_lsn()::text")
 	have := r.sql(l, content)
 	for _, d := range r.Others(l) {
-		rig.Eventually(r.t, 20*time.Second, d.Name+" has replayed everything", func() bool {
+		rig.Eventually(r.t, time.Minute, d.Name+" has replayed everything", func() bool {
 			return r.sql(d, "SELECT pg_last_wal_replay_lsn() >= '"+end+"'") == "true"
 		})
 		require.Equal(r.t, have, r.sql(d, content), d.Name)
@@ -104,7 +104,7 @@ func TestRestore(t *testing.T) {
 	r.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig, Parameters: []string{
 		`archive_mode: "on"`, `archive_command: "test -f ` + r.archive + `/%f || cp %p ` + r.archive + `/%f"`}})
 	r.StartAll()
-	l := r.Leader()
+	l := r.AwaitReady()
 	r.sql(l, "CREATE TABLE t AS SELECT 'first' AS what, g AS n FROM generate_series(1, 1000) g")
 	r.run("pg_basebackup", "-D", r.backup, "-c", "fast", "-d",
 		fmt.Sprintf("host=127.0.0.1 port=%d user=replicator", l.PGPort))
@@ -115,7 +115,7 @@ func TestRestore(t *testing.T) {
 	r.sql(l, "SELECT pg_switch_wal()")
 	switchTo(t, l, r.Others(l)[0]) // a timeline switch after the recovery target
 	r.AwaitHealthy(30 * time.Second)
-	l = r.Leader()
+	l = r.AwaitLeader()
 	r.sql(l, "INSERT INTO t SELECT 'later', g FROM generate_series(1, 1000) g")
 	r.sql(l, "SELECT pg_switch_wal()")
 
@@ -174,7 +174,7 @@ func TestRestore(t *testing.T) {
 
 	t.Run("BesideLeader", func(t *testing.T) {
 		r.t = t
-		l := r.Leader()
+		l := r.AwaitLeader()
 		d := r.Others(l)[0]
 		d.Stop()
 		r.restore(d, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
@@ -198,7 +198,7 @@ func TestRestore(t *testing.T) {
 
 	t.Run("NothingElseLeft", func(t *testing.T) {
 		r.t = t
-		l := r.Leader()
+		l := r.AwaitLeader()
 		r.sql(l, "SELECT pg_switch_wal()")
 		rig.Eventually(t, 20*time.Second, "everything is archived", func() bool {
 			return r.sql(l, "SELECT last_archived_wal >= pg_walfile_name(pg_current_wal_lsn() - 1) FROM pg_stat_archiver") == "true"

@@ -7,7 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -16,7 +18,7 @@ import (
 //
 //make:ci
 func TestRollback(t *testing.T) {
-	const patience = 2 * time.Minute
+	const wait = 2 * time.Minute
 	r := restorer{t: t}
 	r.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: true"})
 	r.StartAll()
@@ -27,27 +29,19 @@ func TestRollback(t *testing.T) {
 		return r.sql(n, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)")
 	}
 
-	primary := r.Leader()
+	primary := r.AwaitReady()
 	r.sql(primary, "CREATE TABLE t (what text, n int)")
 	insert(primary, "a")
 	snapshot := primary.Snapshot()
-	rig.Eventually(t, patience, "there is a synchronous standby", func() bool {
-		for _, n := range r.Others(primary) {
-			if code, _ := n.Get("/synchronous"); code == 200 {
-				return true
-			}
-		}
-		return false
-	})
 	insert(primary, "b")
 	snapshot.RollBackData()
-	rig.Eventually(t, patience, "a standby takes over", func() bool {
+	rig.Eventually(t, wait, "a standby takes over", func() bool {
 		leader := r.Leader()
 		return leader != nil && leader != primary
 	})
 	r.same("a b")
 
-	primary = r.Leader()
+	primary = r.AwaitReady()
 	before := timeline(primary)
 	snapshot = primary.Snapshot()
 	insert(primary, "mistake")
@@ -55,23 +49,32 @@ func TestRollback(t *testing.T) {
 	r.stopAll()
 	snapshot.RollBackMachine()
 	primary.Start()
-	rig.Eventually(t, patience, "the rolled-back member runs read-only and reports why", func() bool {
-		_, body := primary.Get("/patroni")
-		own, _ := body["pgregent"].(map[string]any)
-		return own["reason"] == string(policy.ReasonRolledBack) && body["state"] == "running" &&
-			strings.Contains(problems(primary), "failover --candidate "+primary.Name)
+	rig.Eventually(t, wait, "the rolled-back member runs read-only and reports why", func() bool {
+		member, _ := r.State().Member(primary.Name)
+		return member.State == cluster.StateRunning && primary.Reason() == policy.ReasonRolledBack &&
+			primary.Reports(problem.WALRolledBack, "failover --candidate "+primary.Name)
 	})
 	require.False(t, primary.Primary())
-	// A request overrides WAL positions only if the agent sees it at least 250 ms after the release; see
-	// policy.requestOverrules. This agent first read the release when it started, possibly just now.
-	rig.Sleep(t.Context(), time.Second)
-	rig.Pgregent(t).Must(primary, "failover", "--candidate", primary.Name, "--force")
-	rig.Eventually(t, patience, "it is the primary", primary.Primary)
+	// A request overrides WAL positions only if the agent sees it at least 250 ms after the release (see
+	// policy.explicitlyChosen), and this agent first read the release when it started. An earlier request has no effect
+	// and times out. Only then is the command repeated; a refusal fails the test.
+	rig.Eventually(t, wait, "the failover takes effect", func() bool {
+		if primary.Primary() {
+			return true
+		}
+		out := rig.Pgregent(t).Run(primary, "failover", "--candidate", primary.Name, "--force")
+		if strings.Contains(out.Text, "status unknown") {
+			return false
+		}
+		require.Zero(t, out.Code, out.Text)
+		return true
+	})
+	rig.Eventually(t, wait, "the rolled-back member is the primary", primary.Primary)
 	require.Greater(t, timeline(primary), before)
 	for _, n := range r.Others(primary) {
 		n.Start()
 	}
-	r.AwaitHealthy(patience)
+	r.AwaitHealthy(wait)
 	insert(primary, "c")
 	r.same("a b c")
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -113,5 +114,5 @@ func TestRotation(t *testing.T) {
 
 // problems returns the problems that a member reports.
 func problems(n *rig.Node) string {
-	return strings.Join(n.Problems(), "; ")
+	return strings.Join(problem.Texts(n.Problems()), "; ")
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -32,7 +33,7 @@ func TestHungRestoreCommand(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig,
 		Extra: "  recovery_conf: {restore_command: 'test -e ../hang && sleep 600; exit 1'}\n"})
 	c.StartAll()
-	primary := c.Leader()
+	primary := c.AwaitReady()
 	standbys := c.Others(primary)
 	for _, node := range standbys {
 		runSQL(t, openSession(t, node, ""), "COPY (SELECT 1) TO PROGRAM 'cat >../hang'")
@@ -43,12 +44,12 @@ func TestHungRestoreCommand(t *testing.T) {
 	})
 	t.Logf("promoted after %v", took)
 	promoted, other := standbys[0], standbys[1]
-	if other.Primary() {
+	if c.AwaitLeader() == other {
 		promoted, other = other, promoted
 	}
-	requireLogged(t, promoted, "restore_command hung")
+	requireLogged(t, promoted, string(problem.RestoreCommandHung))
 	rig.Eventually(t, time.Minute, "the problem clears", func() bool {
-		return !says(promoted, "restore_command hung") && !says(other, "restore_command hung")
+		return promoted.Cleared(problem.RestoreCommandHung) && other.Cleared(problem.RestoreCommandHung)
 	})
 }
 
@@ -60,15 +61,11 @@ func TestStoppedProcesses(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: on",
 		Parameters: []string{"wal_sender_timeout: 0"}})
 	c.StartAll()
-	primary := c.Leader()
+	primary := c.AwaitReady()
 	admin := openSession(t, primary, "")
 	const synchronous = "(SELECT string_agg(application_name, ',') FROM pg_stat_replication WHERE sync_state = 'sync')"
-	var name string
-	rig.Eventually(t, time.Minute, "a standby is synchronous", func() bool {
-		return admin.QueryRow(t.Context(), "SELECT "+synchronous).Scan(&name) == nil
-	})
 	stalled, healthy := c.Others(primary)[0], c.Others(primary)[1]
-	if healthy.Name == name {
+	if c.State().Sync.IsVoter(healthy.Name) {
 		stalled, healthy = healthy, stalled
 	}
 	w := c.StartWriter()
@@ -77,9 +74,12 @@ func TestStoppedProcesses(t *testing.T) {
 	resume := suspendProcess(t, stalled, "walreceiver")
 	awaitSQL(t, admin, synchronous+" = '"+healthy.Name+"'")
 	t.Logf("stopped WAL receiver: outage %v", w.Outage(began, time.Minute))
-	rig.Eventually(t, time.Minute, "the standby is reported", func() bool { return says(primary, "confirm no WAL") })
+	rig.Eventually(t, time.Minute, "the standby is reported", func() bool {
+		return primary.Reports(problem.SyncStandbyStalled, stalled.Name)
+	})
 	resume()
-	rig.Eventually(t, time.Minute, "the problem clears", func() bool { return !says(primary, "confirm no WAL") })
+	rig.Eventually(t, time.Minute, "the problem clears", func() bool { return primary.Cleared(problem.SyncStandbyStalled) })
+	c.AwaitReady() // The switchover needs the candidate in the sync key.
 
 	suspendProcess(t, primary, "checkpointer")
 	code, text := primary.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, healthy.Name))

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -23,7 +25,10 @@ func TestDaemonWaitsForDCS(t *testing.T) {
 	c.Store.Kill(0)
 	startAndAwaitProblem := func() {
 		node.Start()
-		rig.Eventually(t, time.Minute, "the outage is reported", func() bool { return len(node.Problems()) == 1 })
+		rig.Eventually(t, time.Minute, "the outage is reported", func() bool {
+			all := node.Problems()
+			return len(all) == 1 && all[0].Code == problem.DCSUnreachable
+		})
 	}
 
 	startAndAwaitProblem()
@@ -81,7 +86,9 @@ func TestLockedOutAgent(t *testing.T) {
 	runSQL(t, session, "SELECT pg_reload_conf()")
 	rig.Eventually(t, time.Minute, "the agent is locked out", func() bool {
 		runSQL(t, session, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'")
-		return len(node.Problems()) > 0
+		return slices.ContainsFunc(node.Problems(), func(p problem.Problem) bool {
+			return strings.Contains(p.Cause, "pg_hba.conf")
+		})
 	})
 	awaitListed("pg_hba.conf rejects connection")
 	rig.Eventually(t, time.Minute, "/primary responds with 200", node.Primary)

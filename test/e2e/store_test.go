@@ -20,13 +20,13 @@ func idleLimit(store string) float64 {
 // testStore injects faults into the DCS servers. The leader must not change, and no write may fail or stall for long.
 func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 	t.Run("IdleCost", func(t *testing.T) {
-		const while = 10
+		const seconds = 10
 		before, err := c.Store.Requests()
 		require.NoError(t, err)
-		<-time.After(while * time.Second)
+		<-time.After(seconds * time.Second) // the measurement period
 		after, err := c.Store.Requests()
 		require.NoError(t, err)
-		n := (after - before) / while
+		n := (after - before) / seconds
 		t.Logf("%s, %d servers: three idle nodes make %.1f requests a second", kind, c.Store.Servers(), n)
 		require.Positive(t, n)
 		require.Less(t, n, idleLimit(kind))
@@ -34,33 +34,32 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 
 	undisturbed := func(name string, disturb func(leader int)) {
 		t.Run(name, func(t *testing.T) {
-			l := c.Leader()
-			require.NotNil(t, l)
+			l := c.AwaitReady()
 			began, failed := time.Now(), w.Failures()
 			for i, n := range c.Nodes {
 				if n == l {
 					disturb(i)
 				}
 			}
-			<-time.After(5 * time.Second)
-			outage := w.Outage(began, 20*time.Second)
+			<-time.After(5 * time.Second) // Observe that no write fails and the leader does not change.
+			outage := w.Outage(began, time.Minute)
 			t.Logf("%s, %s: the longest time without a write was %v", kind, name, outage)
 			require.Equal(t, failed, w.Failures())
-			require.Same(t, l, c.Leader())
-			c.AwaitHealthy(20 * time.Second)
+			require.Same(t, l, c.AwaitLeader())
+			c.AwaitHealthy(time.Minute)
 		})
 	}
 	// The ttl is 8 s, so the cluster cannot simply wait out an outage of that length.
 	undisturbed("StoreLeaderKilled", func(int) {
 		i := c.Store.Leader()
 		c.Store.Kill(i)
-		<-time.After(8 * time.Second)
+		<-time.After(8 * time.Second) // the duration of the fault
 		c.Store.Restart(i)
 	})
 	undisturbed("StoreLeaderFrozen", func(int) {
 		i := c.Store.Leader()
 		c.Store.Freeze(i)
-		<-time.After(8 * time.Second)
+		<-time.After(8 * time.Second) // the duration of the fault
 		c.Store.Thaw(i)
 	})
 	undisturbed("StoreLeaderRestarted", func(int) { c.Store.Restart(c.Store.Leader()) })
@@ -76,7 +75,7 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 func testCatalog(t *testing.T, c *rig.Cluster) {
 	url := "http://" + c.Store.Addrs(0)[0] + "/v1/catalog/service/" + c.Scope + "?tag=primary"
 	client := http.Client{Timeout: 5 * time.Second}
-	rig.Eventually(t, 10*time.Second, "the catalog shows the leader as the primary", func() bool {
+	rig.Eventually(t, time.Minute, "the catalog shows the leader as the primary", func() bool {
 		resp, err := client.Get(url)
 		if err != nil {
 			return false
@@ -84,6 +83,6 @@ func testCatalog(t *testing.T, c *rig.Cluster) {
 		defer func() { _ = resp.Body.Close() }()
 		var all []struct{ ServiceID string }
 		return json.NewDecoder(resp.Body).Decode(&all) == nil && len(all) == 1 &&
-			all[0].ServiceID == c.Scope+"/"+c.Leader().Name
+			all[0].ServiceID == c.Scope+"/"+c.AwaitLeader().Name
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -80,7 +81,7 @@ func TestStandbyLost(t *testing.T) {
 			t.Logf("both lost: writes stop for %v", took)
 			require.Less(t, took, 4*time.Second)
 			rig.Eventually(t, 10*time.Second, "it says so", func() bool {
-				return says(l, "commits exist only on this member")
+				return l.Reports(problem.NoSyncStandby)
 			})
 		} else {
 			rig.Eventually(t, 10*time.Second, "writes fail", func() bool { return w.Failures() > 0 })

@@ -90,7 +90,10 @@ func newTestbed(t *testing.T, patroni bool, mode string) *testbed {
 		f.program(n)
 	}
 	f.c.StartAll()
-	conn, err := superuser(t.Context(), f.c.Leader())
+	if !f.patroni {
+		f.c.AwaitReady()
+	}
+	conn, err := superuser(t.Context(), f.c.AwaitLeader())
 	require.NoError(t, err)
 	_, err = conn.Exec(t.Context(), `create role app login password 'super-secret'; create table acked(id bigint primary key);
 		grant select, insert on acked to app`).ReadAll()
@@ -135,8 +138,7 @@ func (f *testbed) synchronous() bool {
 func (f *testbed) round(number int, rng *rand.Rand) {
 	f.t.Helper()
 	all := slices.DeleteFunc(faults(), func(one fault) bool { return one.own && f.patroni })
-	what, leader, from := pick(rng, all), f.c.Leader(), f.load.next()
-	require.NotNil(f.t, leader)
+	what, leader, from := pick(rng, all), f.c.AwaitLeader(), f.load.next()
 	n := leader
 	if what.lasts && rng.IntN(2) == 0 || what.own {
 		n = pick(rng, f.c.Nodes)
@@ -170,18 +172,16 @@ func (f *testbed) round(number int, rng *rand.Rand) {
 	f.t.Logf("%d. %s (%s), %v: well after %v, at most %v without a write, %d written", number, name,
 		strings.Join(f.notes, ", "), lasts.Round(time.Millisecond), healed.Round(time.Millisecond),
 		silence.Round(time.Millisecond), f.load.count())
-	f.check(f.c.Leader(), max(from-again, 1))
+	f.check(f.c.AwaitLeader(), max(from-again, 1))
 }
 
 // check records the rows that are missing on a node, starting at the ID from.
 func (f *testbed) check(n *rig.Node, from int) {
 	f.t.Helper()
 	var gone []absent
-	err := fmt.Errorf("nobody leads")
+	var err error
 	rig.Await(time.Minute, func() bool {
-		if n != nil {
-			gone, err = f.load.missing(f.t.Context(), n, from)
-		}
+		gone, err = f.load.missing(f.t.Context(), n, from)
 		return err == nil
 	})
 	require.NoError(f.t, err)
@@ -221,8 +221,9 @@ func (f *testbed) everywhere() {
 func (f *testbed) awaitReplay() {
 	f.t.Helper()
 	f.c.AwaitHealthy(time.Minute)
-	end := ask(f.t, f.c.Leader(), "select pg_current_wal_lsn()")
-	for _, n := range f.c.Others(f.c.Leader()) {
+	leader := f.c.AwaitLeader()
+	end := ask(f.t, leader, "select pg_current_wal_lsn()")
+	for _, n := range f.c.Others(leader) {
 		rig.Eventually(f.t, time.Minute, n.Name+" has replayed everything", func() bool {
 			return ask(f.t, n, "select pg_last_wal_replay_lsn() >= '"+end+"'") == "t"
 		})
@@ -243,8 +244,8 @@ func ask(t *testing.T, n *rig.Node, query string) string {
 // control is the positive control: it deletes a row and checks that the loss is detected.
 func (f *testbed) control() {
 	f.t.Helper()
-	id := ask(f.t, f.c.Leader(), "delete from acked where id = (select min(id) from acked) returning id")
-	gone, err := f.load.missing(f.t.Context(), f.c.Leader(), 1)
+	id := ask(f.t, f.c.AwaitLeader(), "delete from acked where id = (select min(id) from acked) returning id")
+	gone, err := f.load.missing(f.t.Context(), f.c.AwaitLeader(), 1)
 	require.NoError(f.t, err)
 	require.Len(f.t, gone, 1)
 	require.Equal(f.t, id, fmt.Sprint(gone[0].id))

@@ -278,7 +278,7 @@ func (l *load) missing(ctx context.Context, n *rig.Node, from int) ([]absent, er
 }
 
 func superuser(ctx context.Context, n *rig.Node) (*pgconn.PgConn, error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	return pgconn.Connect(ctx, fmt.Sprintf(
 		"host=127.0.0.1 port=%d user=postgres password=super-secret dbname=postgres sslmode=disable", n.PGPort))

@@ -62,5 +62,5 @@ func (f *testbed) rollBack(round int, rng *rand.Rand) {
 	f.longest = max(f.longest, f.load.silence())
 	f.t.Logf("%d. %s (%s, after %v): healthy after %v, %d written", round, name, n.Name, age.Round(time.Millisecond),
 		healed.Round(time.Millisecond), f.load.count())
-	f.check(f.c.Leader(), max(from-again, 1))
+	f.check(f.c.AwaitLeader(), max(from-again, 1))
 }

@@ -64,7 +64,7 @@ func (f *testbed) handOver(patroni, all bool) {
 		}
 	}
 	f.awaitWell()
-	f.check(f.c.Leader(), 1)
+	f.check(f.c.AwaitLeader(), 1)
 }
 
 // swap switches a replica to the other daemon and checks that clients are unaffected.
@@ -188,7 +188,7 @@ func (f *testbed) loseLeader() {
 	}
 	old.Start()
 	f.awaitWell()
-	f.check(f.c.Leader(), max(from-again, 1))
+	f.check(f.c.AwaitLeader(), max(from-again, 1))
 	if len(f.absent) > 0 && old.IsPatroni() {
 		// The other members followed the sync key, which only Patroni had written.
 		f.t.Logf("%d rows were lost by Patroni alone, which let a standby be promoted that lacked them: see %s",

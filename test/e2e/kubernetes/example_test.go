@@ -90,10 +90,11 @@ func TestExample(t *testing.T) {
 		_, _ = io.Copy(io.Discard, res.Body)
 		_ = res.Body.Close()
 		return res.StatusCode == http.StatusOK &&
-			api.Try(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &slice) == nil
+			api.Try(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &slice) == nil &&
+			strings.Contains(fmt.Sprint(slice["endpoints"]), podIP)
 	})
 	require.Equal(t, []any{podIP}, at(slice, "endpoints", 0, "addresses"))
-	rig.Eventually(t, 10*time.Second, "its Pod is labelled", func() bool {
+	rig.Eventually(t, time.Minute, "its Pod is labelled", func() bool {
 		api.Do(http.MethodGet, "namespaces/demo/pods/demo-0", nil, &pod)
 		return at(pod, "metadata", "labels", "role") == "primary"
 	})

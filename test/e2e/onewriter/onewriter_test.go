@@ -17,8 +17,12 @@ import (
 // clusters is the number of clusters that run in parallel. A run mostly waits.
 const clusters = 2
 
-// tries limits how often an invalid run is repeated.
-const tries = 3
+// maxRepeats limits how often an invalid run is repeated. A run is invalid if no write was in progress at the fault,
+// which can happen several times in a row on a busy machine.
+const maxRepeats = 10
+
+// maxErrors is the number of failed runs after which a scenario is abandoned.
+const maxErrors = 3
 
 // TestOneWriter checks that no scenario has an overlap, apart from the in-flight exception.
 //
@@ -98,7 +102,7 @@ func (f *testbed) runs(t *testing.T, s scenario, r *row, runs int) {
 	t.Helper()
 	began := time.Now()
 	rng := newRand(s.name)
-	for len(r.outcomes) < runs && r.repeated < tries*runs && len(r.errors) < tries {
+	for len(r.outcomes) < runs && r.repeated < maxRepeats*runs && len(r.errors) < maxErrors {
 		out, err := f.runOnce(s, rng)
 		switch {
 		case err != nil:

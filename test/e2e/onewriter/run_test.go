@@ -53,7 +53,7 @@ type outcome struct {
 var errNoLeader = errors.New("the cluster is not healthy before the fault")
 
 // failoverTimeout is how long a run waits for a new leader. It is a test timeout, not a guarantee.
-const failoverTimeout = 25 * time.Second
+const failoverTimeout = time.Minute
 
 // runOnce runs a scenario once.
 func (f *testbed) runOnce(s scenario, rng *rand.Rand) (outcome, error) {
@@ -64,7 +64,7 @@ func (f *testbed) runOnce(s scenario, rng *rand.Rand) (outcome, error) {
 	r := &run{testbed: f, rng: rng}
 	from := f.load.reset()
 	rig.Sleep(context.Background(), 250*time.Millisecond+rig.RandomDuration(rng, 0, loopWait))
-	if r.old = f.c.Leader(); r.old == nil {
+	if r.old = f.leader(60 * time.Second); r.old == nil {
 		return outcome{}, errNoLeader
 	}
 	offsets := f.logSizes()

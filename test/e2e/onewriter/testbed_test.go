@@ -126,7 +126,11 @@ func newTestbed(t *testing.T, o rig.Options, f variant) *testbed {
 	t.Helper()
 	c := rig.New(t, o)
 	c.StartAll()
-	conn, _, err := connect(t.Context(), dsn(c.Root, c.Leader().PGPort), c.Leader())
+	leader := c.AwaitReady()
+	conn, _, err := connect(t.Context(), dsn(c.Root, leader.PGPort), leader)
+	for attempt := 0; err != nil && attempt < 30; attempt++ { // A busy server may miss the 1 s connect timeout.
+		conn, _, err = connect(t.Context(), dsn(c.Root, leader.PGPort), leader)
+	}
 	require.NoError(t, err)
 	_, err = conn.Exec(t.Context(), "create table acked(id bigint primary key)").ReadAll()
 	require.NoError(t, err)

@@ -24,6 +24,7 @@ func TestMembersGuide(t *testing.T) {
 	require.NoError(t, err)
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastTimes, Extra: fastCopy})
 	c.StartAll()
+	c.AwaitReady()
 	others, pg3 := slices.Clone(c.Nodes), c.Add("pg3")
 	c.Nodes = append(c.Nodes, pg3)
 
@@ -55,7 +56,7 @@ func TestMembersGuide(t *testing.T) {
 		switch line := m[1]; line {
 		case "systemctl enable --now pgregent@pg3":
 			pg3.Start()
-			c.AwaitHealthy(2 * stateTimeout)
+			c.AwaitReady()
 			awaitSlots("1")
 			rig.Eventually(t, stateTimeout, "the leader retains the slot", retained)
 		case "systemctl disable --now pgregent@pg3":

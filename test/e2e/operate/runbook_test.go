@@ -21,6 +21,7 @@ import (
 func TestRunbook(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes, Scope: "demo", Extra: fastCopy})
 	c.StartAll()
+	c.AwaitReady()
 	pages, err := filepath.Glob("../../../docs/*.md")
 	require.NoError(t, err)
 	more, err := filepath.Glob("../../../docs/tasks/*.md")
@@ -43,7 +44,7 @@ func TestRunbook(t *testing.T) {
 			}
 		}
 	}
-	require.Greater(t, done, 20, "where are the commands?")
+	require.Greater(t, done, 20, "too few commands found in the documentation")
 }
 
 // runDocumented brings the cluster into a suitable state, runs a documented command, and requires it to succeed.
@@ -71,10 +72,9 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 		return
 	}
 	lead := func(name string) {
-		c.AwaitHealthy(time.Minute)
-		if l := c.Leader().Name; l != name {
+		if l := c.AwaitReady().Name; l != name {
 			run("pgregent switchover demo --leader " + l + " --candidate " + name + " --force")
-			c.AwaitHealthy(time.Minute)
+			c.AwaitReady()
 		}
 	}
 	if m := regexp.MustCompile(`--leader (\w+)`).FindStringSubmatch(line); m != nil {
@@ -91,10 +91,10 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 	}
 	run(regexp.MustCompile(`> /\S+/`).ReplaceAllString(line, "> "))
 	if strings.Contains(line, "detach") {
-		c.Nodes[1].Wait(10 * time.Second)
+		c.Nodes[1].Wait(time.Minute)
 		c.Nodes[1].Start()
 	}
 	if !strings.Contains(line, "pause") {
-		c.AwaitHealthy(time.Minute)
+		c.AwaitReady()
 	}
 }

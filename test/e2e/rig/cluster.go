@@ -114,7 +114,8 @@ func (c *Cluster) Healthy() bool {
 	return primaries == 1 && replicas == len(c.Nodes)-1
 }
 
-// Leader returns the node that reports being the primary, or nil.
+// Leader returns the node that reports being the primary, or nil. On a busy machine the result can be nil even in a
+// healthy cluster, so use AwaitLeader except in a polled condition.
 func (c *Cluster) Leader() *Node {
 	for _, d := range c.Nodes {
 		if d.Primary() {
@@ -124,13 +125,13 @@ func (c *Cluster) Leader() *Node {
 	return nil
 }
 
-// StartAll starts all nodes and waits until the cluster is healthy.
+// StartAll starts all nodes and waits until the cluster is healthy. Call AwaitReady before a failover or switchover.
 func (c *Cluster) StartAll() time.Duration {
 	c.T.Helper()
 	for _, d := range c.Nodes {
 		d.Start()
 	}
-	return c.AwaitHealthy(60 * time.Second)
+	return c.AwaitHealthy(settleTimeout)
 }
 
 // AwaitHealthy waits until the cluster is healthy, and returns how long that took.
@@ -155,7 +156,7 @@ func Eventually(t testing.TB, within time.Duration, what string, ok func() bool)
 	t.Helper()
 	began := time.Now()
 	if !Await(within, ok) {
-		t.Fatalf("%s: not within %v", what, within)
+		t.Fatalf("timed out after %v waiting for: %s", within, what)
 	}
 	return time.Since(began)
 }

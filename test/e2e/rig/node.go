@@ -20,6 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Node is one daemon with its configuration file, process and ports.
@@ -176,7 +178,7 @@ func (d *Node) Wait(limit time.Duration) {
 	select {
 	case <-d.Done:
 	case <-time.After(limit):
-		d.C.T.Fatalf("%s does not end within %v\n%s", d.Name, limit, d.Tail())
+		d.C.T.Fatalf("%s did not exit within %v\n%s", d.Name, limit, d.Tail())
 	}
 }
 
@@ -317,12 +319,17 @@ func parent(pid int) int {
 	return 0
 }
 
-// Get sends a GET request to the REST API. code is 0 if the request failed.
+// Get sends a GET request to the REST API and decodes the JSON response. code is 0 if the request failed.
 func (d *Node) Get(path string) (code int, body map[string]any) {
+	code, text := d.get(path)
+	_ = json.Unmarshal(text, &body)
+	return code, body
+}
+
+func (d *Node) get(path string) (code int, body []byte) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.api()+path,
-		nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.api()+path, nil)
 	if err != nil {
 		return 0, nil
 	}
@@ -331,24 +338,43 @@ func (d *Node) Get(path string) (code int, body map[string]any) {
 		return 0, nil
 	}
 	defer func() { _ = res.Body.Close() }()
-	_ = json.NewDecoder(res.Body).Decode(&body)
+	body, _ = io.ReadAll(res.Body)
 	return res.StatusCode, body
 }
 
-// Problems returns the problems that the member reports, except those that the test setup causes.
-func (d *Node) Problems() (all []string) {
-	_, body := d.Get("/patroni")
-	own, _ := body["pgregent"].(map[string]any)
-	list, _ := own["problems"].([]any)
-	for _, p := range list {
-		text := fmt.Sprint(p)
-		// Members in network namespaces listen on addresses other than loopback, and most tests set no password.
-		openAPI := d.place != nil && strings.Contains(text, "without authentication")
-		if !strings.HasPrefix(text, "fsync is off") && !openAPI {
-			all = append(all, text)
-		}
+// Reason returns the reason code of the member's last decision, or "" if it does not respond.
+func (d *Node) Reason() policy.Reason {
+	s, _ := d.status()
+	return policy.Reason(s.Pgregent.Reason)
+}
+
+// Problems returns the problems that the member reports, except those that the test setup causes. If the member does
+// not respond, the result is one problem with the code [problem.APIUnreachable].
+func (d *Node) Problems() []problem.Problem {
+	s, ok := d.status()
+	if !ok {
+		return []problem.Problem{{Code: problem.APIUnreachable, Cause: "no response to the test's request"}}
 	}
-	return all
+	return slices.DeleteFunc(problem.Merge(s.Pgregent.ProblemDetails, s.Pgregent.Problems), func(p problem.Problem) bool {
+		// Members in network namespaces listen on addresses other than loopback, and most tests set no password.
+		openAPI := d.place != nil && p.Code == problem.InsecureConfig && strings.Contains(p.Cause, "REST API")
+		return openAPI || strings.HasPrefix(p.Cause, "fsync ")
+	})
+}
+
+// Reports reports whether the member has a problem with the code whose text contains all of values. Values are names,
+// paths and commands; tests do not depend on the wording around them.
+func (d *Node) Reports(code problem.Code, values ...string) bool {
+	return slices.ContainsFunc(d.Problems(), func(p problem.Problem) bool {
+		lacks := func(value string) bool { return !strings.Contains(p.String(), value) }
+		return p.Code == code && !slices.ContainsFunc(values, lacks)
+	})
+}
+
+// Cleared reports whether the member responds and has no problem with the code.
+func (d *Node) Cleared(code problem.Code) bool {
+	s, ok := d.status()
+	return ok && !slices.ContainsFunc(s.Pgregent.ProblemDetails, func(p problem.Problem) bool { return p.Code == code })
 }
 
 // Post sends a POST request to the REST API and returns the status code and body.

@@ -56,7 +56,7 @@ func (c *Cluster) StartWriterOn(nodes []*Node) *Writer {
 		cancel: cancel}
 	w.done.Go(func() { w.run(ctx) })
 	c.T.Cleanup(w.Stop)
-	Eventually(c.T, 40*time.Second, "writes flow", func() bool {
+	Eventually(c.T, settleTimeout, "writes succeed", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return len(w.acks) > 20
@@ -129,7 +129,7 @@ func (w *Writer) Failures() int {
 func (w *Writer) Outage(since time.Time, within time.Duration) time.Duration {
 	w.t.Helper()
 	called := time.Now()
-	Eventually(w.t, within, "writes flow again", func() bool {
+	Eventually(w.t, within, "writes succeed again", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		n := len(w.acks)
@@ -152,10 +152,10 @@ func (w *Writer) Lost() int {
 	w.mu.Lock()
 	acked := slices.Clone(w.acked)
 	w.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
 	var conn *pgx.Conn
-	Eventually(w.t, 20*time.Second, "the primary takes a connection", func() (ok bool) {
+	Eventually(w.t, settleTimeout, "the primary accepts a connection", func() (ok bool) {
 		var err error
 		conn, err = pgx.Connect(ctx, w.dsn)
 		return err == nil

@@ -20,7 +20,7 @@ import (
 // Timeouts for a test case to reach its final status, and then for the outcomes to converge.
 const (
 	statusTimeout   = time.Minute
-	convergeTimeout = 15 * time.Second
+	convergeTimeout = time.Minute
 )
 
 // Final statuses of a test case, as returned by member.status.

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -62,7 +63,7 @@ func patch(t *testing.T, c *rig.Cluster, section map[string]any) {
 func awaitProblem(t *testing.T, n *rig.Node, setting string) {
 	t.Helper()
 	rig.Eventually(t, 30*time.Second, n.Name+" says what is wrong with "+setting, func() bool {
-		return slices.ContainsFunc(n.Problems(), func(p string) bool { return strings.Contains(p, setting) })
+		return slices.ContainsFunc(n.Problems(), func(p problem.Problem) bool { return strings.Contains(p.Cause, setting) })
 	})
 }
 
