@@ -48,7 +48,7 @@ func TestBoottimeTimersHoldNoThreadAndReleaseDescriptors(t *testing.T) {
 	<-fired.C() // not stopped: firing must close the descriptor
 	for deadline := time.Now().Add(10 * time.Second); timerfds(t) > 0; <-time.After(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%d descriptors are left", timerfds(t))
+			t.Fatalf("%d descriptors leaked", timerfds(t))
 		}
 	}
 	runtime.KeepAlive(fired) // otherwise the garbage collector would close it

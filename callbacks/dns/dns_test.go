@@ -106,7 +106,7 @@ func TestFollowsTheLeader(t *testing.T) {
 		r := callbacks.NewRunner([]callbacks.Callback{made}, nil)
 		r.Notify(primaryEvent("pg1", uint64(epoch+1)))
 		took := b.Await("db.example.com", c.kind, c.want, 5*time.Second)
-		t.Logf("%s: right after %v", c.want, took)
+		t.Logf("%s: correct after %v", c.want, took)
 		r.Close(5 * time.Second)
 		require.Empty(t, r.Problems())
 	}
@@ -132,7 +132,7 @@ func TestServerComesBack(t *testing.T) {
 	}
 	b.Launch()
 	took := b.Await("db.example.com", "A", "10.0.0.2", 30*time.Second)
-	t.Logf("right %v after the start of BIND", took)
+	t.Logf("correct %v after BIND started", took)
 	for err := range tries {
 		if err == nil {
 			break
@@ -280,7 +280,7 @@ func TestManualChangeIsReverted(t *testing.T) {
 	n.cachedUntil = time.Time{}
 	require.NoError(t, n.Apply(t.Context(), e))
 	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), e), "a restarted agent")
-	require.Equal(t, serial, b.Ask("example.com", "SOA"), "nothing was changed")
+	require.Equal(t, serial, b.Ask("example.com", "SOA"), "the zone must not change")
 
 	b.Change("db.example.com. 5 A 10.0.0.66")
 	require.NoError(t, n.Apply(t.Context(), e))
@@ -360,7 +360,7 @@ func TestRefused(t *testing.T) {
 		require.ErrorContains(t, n.Apply(t.Context(), primaryEvent("pg1", 1)), "BADKEY")
 		require.NoError(t, n.Apply(t.Context(), primaryEvent("pg1", 2)), "a new event bypasses the cache")
 	})
-	t.Run("the next server", func(t *testing.T) {
+	t.Run("falls back to the next server", func(t *testing.T) {
 		o := options(b, "10.0.0.1")
 		o.Servers = append([]string{"127.0.0.1:1", unresponsive.LocalAddr().String()}, o.Servers...)
 		require.NoError(t, callback(t, o).Apply(t.Context(), primaryEvent("pg1", 3)))
@@ -369,7 +369,7 @@ func TestRefused(t *testing.T) {
 		end()
 		require.ErrorIs(t, callback(t, o).Apply(ended, primaryEvent("pg1", 3)), context.Canceled)
 	})
-	t.Run("an answer too long for UDP", func(t *testing.T) {
+	t.Run("response too long for UDP", func(t *testing.T) {
 		long := strings.Repeat("x", 250)
 		b.Change(fmt.Sprintf(`_pgregent.db.example.com. 5 TXT %q %q "yz"`, long, long))
 		require.ErrorContains(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", 4)), "yz")

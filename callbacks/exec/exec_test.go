@@ -107,13 +107,13 @@ func TestNewestWins(t *testing.T) {
 		return func() bool { return strings.Contains(strings.Join(lines(log), "\n"), want) }
 	}
 	r.Notify(callbacks.Event{Action: callbacks.OnStop, Role: "demoted"})
-	eventually(t, "the first one runs", has("on_stop demoted begins"))
+	eventually(t, "the first command runs", has("on_stop demoted begins"))
 	r.Notify(callbacks.Event{Action: callbacks.OnReload, Role: "replica"})
 	eventually(t, "a reload runs concurrently", has("on_reload replica ends"))
 	r.Notify(callbacks.Event{Action: callbacks.OnStart, Role: "replica"})
 	r.Notify(callbacks.Event{Action: callbacks.OnRestart, Role: "replica"})
 	r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary"})
-	eventually(t, "the newest runs", has("on_role_change primary ends"))
+	eventually(t, "the newest command runs", has("on_role_change primary ends"))
 	r.Close(0)
 	got := strings.Join(lines(log), "\n")
 	require.NotContains(t, got, "on_stop demoted ends")

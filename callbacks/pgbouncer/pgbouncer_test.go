@@ -76,7 +76,7 @@ func requireBlocked(t *testing.T, got <-chan answer) {
 	t.Helper()
 	select {
 	case a := <-got:
-		t.Fatalf("it did not wait: %v", a.err)
+		t.Fatalf("the client did not wait: %v", a.err)
 	case <-time.After(50 * time.Millisecond):
 	}
 }
@@ -87,7 +87,7 @@ func requireCompletes(t *testing.T, got <-chan answer, within time.Duration) {
 	case a := <-got:
 		require.NoError(t, a.err)
 	case <-time.After(within):
-		t.Fatalf("it still waits after %v", within)
+		t.Fatalf("the client still waits after %v", within)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestFrozen(t *testing.T) {
 		time.Millisecond)
 	began := time.Now()
 	err := <-paused
-	require.Less(t, time.Since(began), 500*time.Millisecond, "its clients waited for the other pooler")
+	require.Less(t, time.Since(began), 500*time.Millisecond, "the clients of one pooler waited for the other pooler")
 	require.EqualError(t, err, fmt.Sprintf(
 		"pgbouncer 127.0.0.1:%d: cannot be paused, so its clients may notice the demotion: login timed out after 1s", frozen.Port))
 
@@ -246,7 +246,7 @@ func TestOwnPause(t *testing.T) {
 	asked := c.ask()
 	require.Equal(t, []error{nil}, m.renewed())
 	requireBlocked(t, asked)
-	require.Equal(t, []error{nil}, m.becomePrimary(0), "it is the primary again, after a restart")
+	require.Equal(t, []error{nil}, m.becomePrimary(0), "the member is the primary again after a restart")
 	requireCompletes(t, asked, time.Second)
 }
 

@@ -48,7 +48,7 @@ func newMachine(t *testing.T) machine {
 		made <- ns
 	}()
 	m := machine{<-made}
-	require.True(t, m.IsOpen(), "a network namespace can be made")
+	require.True(t, m.IsOpen(), "create a network namespace")
 	t.Cleanup(func() { _ = m.Close() })
 	return m
 }
@@ -57,7 +57,7 @@ func newMachine(t *testing.T) machine {
 func network(t *testing.T, n int) []machine {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("only root can make network namespaces")
+		t.Skip("only root can create network namespaces")
 	}
 	hub := newMachine(t)
 	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}
@@ -178,12 +178,12 @@ func TestAddressMoves(t *testing.T) {
 			ip := netip.MustParsePrefix(text).Addr()
 			now := time.Now()
 			a.apply(t, c, callbacks.Event{Role: "primary", Epoch: 1, Until: now.Add(5 * time.Second)})
-			until(t, 5*time.Second, "the first answers", func() bool { return client.responder(ip) == "a" })
+			until(t, 5*time.Second, "the first machine responds", func() bool { return client.responder(ip) == "a" })
 			a.apply(t, c, callbacks.Event{Role: "demoted", Epoch: 1})
 			a.apply(t, c, callbacks.Event{Role: "replica"}) // and once more
 			require.Empty(t, client.responder(ip))
 			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(4 * time.Second)})
-			t.Logf("the other machine answers after %v", until(t, time.Second, "the second answers",
+			t.Logf("the other machine responds after %v", until(t, time.Second, "the second machine responds",
 				func() bool { return client.responder(ip) == "b" }))
 
 			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(3 * time.Second)})
@@ -191,10 +191,10 @@ func TestAddressMoves(t *testing.T) {
 			until(t, time.Minute, "the address expires", func() bool { return client.responder(ip) == "" })
 			// An idle host removes the address late (findings/address-outlives-its-lifetime.sh), so the delay is not
 			// asserted.
-			t.Logf("without agent and guard it is gone %v after the end of the lease", time.Since(ends))
+			t.Logf("without agent and guard, the address expired %v after the lease", time.Since(ends))
 
 			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2}) // cluster paused: no expiry
-			until(t, time.Second, "it is back", func() bool { return client.responder(ip) == "b" })
+			until(t, time.Second, "the address is assigned again", func() bool { return client.responder(ip) == "b" })
 			b.apply(t, c, callbacks.Event{Role: "replica"})
 		})
 	}
@@ -222,7 +222,7 @@ func TestHandover(t *testing.T) {
 			}()
 			select {
 			case <-left:
-				t.Fatal("it does not wait for the next one")
+				t.Fatal("the address is removed without waiting for the successor")
 			case <-time.After(100 * time.Millisecond):
 			}
 			require.Equal(t, "a", client.responder(ip))

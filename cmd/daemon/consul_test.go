@@ -25,7 +25,7 @@ func TestConsulConfig(t *testing.T) {
 		SkipVerify: true, Checks: []string{"x"}}, got)
 	got, err = consulConfig(map[string]any{"url": "http://a:1"})
 	require.NoError(t, err)
-	require.Equal(t, consul.Config{URL: "http://a:1"}, got, "certificates are verified unless that is switched off")
+	require.Equal(t, consul.Config{URL: "http://a:1"}, got, "certificates must be verified by default")
 	_, err = consulConfig(map[string]any{"port": "x"})
 	require.ErrorContains(t, err, "port is x")
 

@@ -37,7 +37,7 @@ func TestCommandsInDocs(t *testing.T) {
 			checkCommand(t, file, strings.Join(strings.Fields(string(m[1])), " "), false)
 		}
 	}
-	require.Greater(t, seen, 60, "where are the commands?")
+	require.Greater(t, seen, 60, "too few commands found in the documentation")
 }
 
 // checkCommand parses a command line as the program would. Unless whole is set, arguments may be missing.
@@ -51,7 +51,7 @@ func checkCommand(t *testing.T, file, line string, whole bool) {
 	root := Options{}.commands(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 	command, rest, err := root.Find(words)
 	if err != nil || command == root && len(words) > 0 && !strings.HasPrefix(words[0], "-") {
-		t.Errorf("%s: pgregent %s: there is no such command (%v)", file, line, err)
+		t.Errorf("%s: pgregent %s: unknown command (%v)", file, line, err)
 		return
 	}
 	if err := command.ParseFlags(rest); err != nil && (whole || !strings.Contains(err.Error(), "needs an argument")) {

@@ -255,5 +255,5 @@ func TestReloadOfAFileThatCannotBeUsed(t *testing.T) {
 	d.path = path
 	r, err = d.reload(t.Context())
 	require.NoError(t, err)
-	require.Empty(t, r.Waiting, "what is taken back waits for nothing")
+	require.Empty(t, r.Waiting, "a reverted change must not require a restart")
 }

@@ -20,7 +20,7 @@ func TestZooKeeperConfig(t *testing.T) {
 		SetACLs: map[string][]string{"CN=pg1": {"READ", "WRITE"}}, AuthData: map[string]string{"digest": "u:p"}}, got)
 	got, err = zookeeperConfig(map[string]any{"hosts": "['a:1','b']"}, nil)
 	require.NoError(t, err)
-	require.False(t, got.Insecure, "certificates are verified unless that is switched off")
+	require.False(t, got.Insecure, "certificates must be verified by default")
 	got, err = zookeeperConfig(nil, map[string]any{"hosts": []any{"x"}, "port": "8181", "poll_interval": 60})
 	require.NoError(t, err)
 	require.Equal(t, zookeeper.Exhibitor{Hosts: []string{"x"}, Port: 8181, PollInterval: time.Minute}, got.Exhibitor)

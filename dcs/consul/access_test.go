@@ -51,7 +51,7 @@ func TestTokens(t *testing.T) {
 	ctx, cancel := within(callTimeout)
 	defer cancel()
 	if err := put(s, "config", "{}"); err == nil {
-		t.Error("the token reader may write")
+		t.Error("the read-only token can write")
 	}
 	replaced := config
 	replaced.Token = "99999999-2222-3333-4444-555555555555"
@@ -92,7 +92,7 @@ func TestTokens(t *testing.T) {
 		t.Helper()
 		if err == nil || errors.Is(err, dcs.ErrUnknown) || errors.Is(err, dcs.ErrConflict) ||
 			errors.Is(err, dcs.ErrSessionLost) || !strings.Contains(err.Error(), "token") {
-			t.Errorf("%s: %v; want a refusal that names the token", what, err)
+			t.Errorf("%s: %v; want a permission error that names the token", what, err)
 		}
 	}
 	_, err = read.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("config", []byte("{}"))}})
@@ -108,7 +108,7 @@ func TestTokens(t *testing.T) {
 	none := config
 	none.Token = ""
 	_, err = consul.Open(short, none)
-	refused("no token, which Consul answers with an empty listing", err)
+	refused("no token, for which Consul returns an empty listing", err)
 
 	if err := ses.Close(ctx); err != nil {
 		t.Fatal(err)

@@ -141,20 +141,20 @@ func TestCommitOutcomes(t *testing.T) {
 		{name: "no leader, then done", txn: putOnce,
 			list:  []response{respond(500, "No cluster leader"), respond(500, "No cluster leader"), respond(200, committed)},
 			times: 3},
-		{name: "cut off once", txn: putOnce, list: []response{hangUp, respond(200, committed)}, want: dcs.ErrUnknown,
+		{name: "disconnected once", txn: putOnce, list: []response{hangUp, respond(200, committed)}, want: dcs.ErrUnknown,
 			times: 1},
 		{name: "leadership lost", txn: putOnce, list: []response{respond(500, "leadership lost while committing log"),
 			respond(200, committed)}, want: dcs.ErrUnknown, times: 1},
-		{name: "cut off, then done", txn: putFenced, list: []response{hangUp, respond(200, committed)}, times: 2},
-		{name: "cut off, then refused", txn: putFenced, list: []response{hangUp, respond(409, rolledBack(0, stale))},
+		{name: "disconnected, then done", txn: putFenced, list: []response{hangUp, respond(200, committed)}, times: 2},
+		{name: "disconnected, then rejected", txn: putFenced, list: []response{hangUp, respond(409, rolledBack(0, stale))},
 			want: dcs.ErrUnknown, never: dcs.ErrConflict, times: 2},
-		{name: "silent, then done", txn: putFenced, list: []response{nil, respond(200, committed)}, times: 2},
+		{name: "unresponsive, then done", txn: putFenced, list: []response{nil, respond(200, committed)}, times: 2},
 		{name: "half a reply", txn: putOnce, list: []response{respond(200, committed[:20])}, want: dcs.ErrUnknown, times: 1},
 		{name: "no version in the reply", txn: putOnce, list: []response{respond(200, `{"Results":[]}`)},
 			want: dcs.ErrUnknown, times: 1},
-		{name: "no rights", txn: putOnce, list: []response{respond(403, "Permission denied")}, want: errAny,
+		{name: "permission denied", txn: putOnce, list: []response{respond(403, "Permission denied")}, want: errAny,
 			never: dcs.ErrUnknown, times: 1},
-		{name: "no rights, in the transaction", txn: putOnce,
+		{name: "permission denied in the transaction", txn: putOnce,
 			list: []response{respond(409, rolledBack(0, "Permission denied"))}, want: errRejected, never: dcs.ErrUnknown,
 			times: 1},
 		{name: "too large", txn: putOnce, list: []response{respond(413, "too large")}, want: dcs.ErrTooLarge,
@@ -177,7 +177,7 @@ func TestCommitOutcomes(t *testing.T) {
 				t.Errorf("%v must not be %v", err, c.never)
 			}
 			if f.requestCount() != c.times {
-				t.Errorf("it was sent %d times, want %d", f.requestCount(), c.times)
+				t.Errorf("the request was sent %d times, want %d", f.requestCount(), c.times)
 			}
 		})
 	}
@@ -196,7 +196,7 @@ func TestUnresponsive(t *testing.T) {
 		t.Errorf("Commit: %v", err)
 	}
 	if f.requestCount() != 1 {
-		t.Errorf("a Commit that may not be repeated was sent %d times", f.requestCount())
+		t.Errorf("a Commit that must not be retried was sent %d times", f.requestCount())
 	}
 	if _, err := s.Read(within(t, limit)); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, dcs.ErrUnknown) {
 		t.Errorf("Read: %v", err)
@@ -227,7 +227,7 @@ func TestSecondEndpoint(t *testing.T) {
 			t.Errorf("Commit took %v", took)
 		}
 		if _, err := s.Commit(within(t, 3*time.Second), putFenced); err != nil || a.requestCount() != 1 || b.requestCount() != 2 {
-			t.Errorf("another Commit: %v; the endpoints were asked %d and %d times", err, a.requestCount(), b.requestCount())
+			t.Errorf("another Commit: %v; the endpoints received %d and %d requests", err, a.requestCount(), b.requestCount())
 		}
 	}
 }
@@ -238,17 +238,17 @@ func TestRenewNotFound(t *testing.T) {
 		info response
 		want error
 	}{
-		"gone":                {respond(200, "[]"), dcs.ErrSessionLost},
-		"the leader knows it": {respond(200, `[{"ID":"x"}]`), dcs.ErrUnknown},
-		"no leader":           {respond(500, "No cluster leader"), dcs.ErrUnknown},
-		"not Consul":          {func(w http.ResponseWriter) { _, _ = io.WriteString(w, "[]") }, errNotConsul},
+		"gone":                         {respond(200, "[]"), dcs.ErrSessionLost},
+		"the leader knows the session": {respond(200, `[{"ID":"x"}]`), dcs.ErrUnknown},
+		"no leader":                    {respond(500, "No cluster leader"), dcs.ErrUnknown},
+		"not Consul":                   {func(w http.ResponseWriter) { _, _ = io.WriteString(w, "[]") }, errNotConsul},
 	}
 	for name, c := range infos {
 		// Renew looks the session up after a "not found".
 		f := &fake{path: "/v1/session/info/x", list: []response{c.info}}
 		ses := &session{store: openFake(t, Config{}, f), id: "x"}
 		err := ses.Renew(within(t, 300*time.Millisecond))
-		if name == "the leader knows it" || name == "no leader" {
+		if name == "the leader knows the session" || name == "no leader" {
 			if err == nil || errors.Is(err, dcs.ErrSessionLost) {
 				t.Errorf("%s: %v", name, err)
 			}
@@ -260,7 +260,7 @@ func TestRenewNotFound(t *testing.T) {
 		}
 		if c.want == dcs.ErrSessionLost && !strings.Contains(f.last.URL.RawQuery,
 			"consistent") {
-			t.Errorf("the question is %q, want a consistent one", f.last.URL)
+			t.Errorf("the query is %q, want a consistent one", f.last.URL)
 		}
 	}
 }
@@ -390,7 +390,7 @@ func TestWatchBackoff(t *testing.T) {
 	}
 	<-time.After(time.Second)
 	if n := f.requestCount(); n < 2 || n > 10 {
-		t.Errorf("%d questions in a second", n)
+		t.Errorf("%d queries in one second", n)
 	}
 	// The key is absent and the index advances with other keys, so nothing changes after the first response.
 	f.mu.Lock()
@@ -399,7 +399,7 @@ func TestWatchBackoff(t *testing.T) {
 	select {
 	case <-ch:
 	case <-time.After(5 * time.Second):
-		t.Fatal("no wake-up when it was set up")
+		t.Fatal("no notification when the watch was established")
 	}
 	before := f.requestCount()
 	<-time.After(time.Second)

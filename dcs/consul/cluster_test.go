@@ -40,7 +40,7 @@ func waitForNotification(t *testing.T, ch <-chan struct{}, limit time.Duration, 
 	select {
 	case <-ch:
 	case <-time.After(limit):
-		t.Fatalf("no wake-up within %v: %s", limit, why)
+		t.Fatalf("no notification within %v: %s", limit, why)
 	}
 }
 
@@ -101,7 +101,7 @@ func hold(t *testing.T, s dcs.Store) (h *holder, stop func()) {
 			case err != nil:
 				h.failures++
 				tick.Reset(100 * time.Millisecond)
-				t.Logf("a loop without renewal: %v", err)
+				t.Logf("a cycle without renewal: %v", err)
 			}
 			h.mu.Unlock()
 		}
@@ -194,7 +194,7 @@ func (h *holder) check(t *testing.T, s dcs.Store, sessions int, often time.Durat
 	if h.worst > often {
 		t.Errorf("there were %v between two renewals, want at most %v", h.worst, often)
 	}
-	t.Logf("the longest time between renewals was %v, the least left of a deadline %v, loops without renewal %d",
+	t.Logf("longest time between renewals %v, smallest margin to the deadline %v, cycles without renewal %d",
 		h.worst, h.least, h.failures)
 }
 
@@ -300,8 +300,8 @@ func TestWatchLeavesFrozenLeader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitForNotification(t, one, 5*time.Second, "it was set up")
-	waitForNotification(t, all, 5*time.Second, "it was set up")
+	waitForNotification(t, one, 5*time.Second, "the watch was established")
+	waitForNotification(t, all, 5*time.Second, "the watch was established")
 	drain(one)
 	drain(all)
 	c.Freeze(leader)
@@ -328,7 +328,7 @@ func TestWatchLeavesFrozenLeader(t *testing.T) {
 	})
 	waitForNotification(t, one, 15*time.Second, "a put after the election")
 	waitForNotification(t, all, 15*time.Second, "a put after the election")
-	t.Logf("both watches woke after %v", time.Since(start))
+	t.Logf("both watches fired after %v", time.Since(start))
 	close(stopReading)
 	reading.Wait()
 }
@@ -364,14 +364,14 @@ func TestRegistrar(t *testing.T) {
 	}
 	proxy.SetMode(dcstest.Refuse)
 	if err := update(v); err != nil {
-		t.Errorf("nothing changed, but it asked: %v", err)
+		t.Errorf("requests were sent although nothing changed: %v", err)
 	}
 	v.Role = "primary"
 	ctx, cancel := within(300 * time.Millisecond)
 	err = r.Update(ctx, v)
 	cancel()
 	if err == nil {
-		t.Error("no error, and no agent")
+		t.Error("no error although the agent is down")
 	}
 	proxy.SetMode(dcstest.Pass)
 	if err := update(v); err != nil {

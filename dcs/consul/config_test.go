@@ -62,7 +62,7 @@ func TestConfigRefused(t *testing.T) {
 			_, err = n.tlsConfig()
 		}
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%+v: %v, want %q in it, and no password", c, err, want)
+			t.Errorf("%+v: %v, want it to contain %q and no password", c, err, want)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func TestServiceEntry(t *testing.T) {
 		change(&w)
 		if _, err := w.registration(); err == nil || !strings.Contains(err.Error(), want) ||
 			strings.Contains(err.Error(), "secret") {
-			t.Errorf("%v, want %q in it", err, want)
+			t.Errorf("%v, want it to contain %q", err, want)
 		}
 	}
 	if name := serviceName(strings.Repeat("x", 300)); len(name) != 230 {

@@ -42,13 +42,13 @@ func TestClassify(t *testing.T) {
 		{name: "deadline before sending", err: context.DeadlineExceeded, want: hedged.Failed},
 		{name: "untrusted certificate", err: &tls.CertificateVerificationError{Err: errors.New("x")},
 			want: hedged.Misconfigured, words: "cacert"},
-		{name: "no TLS there", err: tls.RecordHeaderError{Msg: "x"}, want: hedged.Misconfigured, words: "use http"},
+		{name: "server without TLS", err: tls.RecordHeaderError{Msg: "x"}, want: hedged.Misconfigured, words: "use http"},
 		{name: "client certificate refused", err: &net.OpError{Op: "remote error", Err: tls.AlertError(42)}, sent: true,
 			want: hedged.Misconfigured, words: "cert and key"},
 		{name: "deadline after sending", err: context.DeadlineExceeded, sent: true, want: hedged.Unknown},
 		{name: "reset after sending", err: io.ErrUnexpectedEOF, sent: true, want: hedged.Unknown},
-		{name: "reply cut off", err: io.ErrUnexpectedEOF, sent: true, status: 200, want: hedged.Unknown},
-		{name: "rollback cut off", err: io.ErrUnexpectedEOF, sent: true, status: 409, want: hedged.Unknown},
+		{name: "truncated reply", err: io.ErrUnexpectedEOF, sent: true, status: 200, want: hedged.Unknown},
+		{name: "truncated rollback", err: io.ErrUnexpectedEOF, sent: true, status: 409, want: hedged.Unknown},
 		{name: "no leader", err: statusError(500, "No cluster leader"), sent: true, status: 500, want: hedged.Failed},
 		{name: "no leader, forwarded", err: statusError(500, "rpc error making call: No cluster leader"), sent: true,
 			status: 500, want: hedged.Failed},
@@ -69,11 +69,11 @@ func TestClassify(t *testing.T) {
 		{name: "a proxy's 502", err: statusError(502, "<html>"), sent: true, status: 502, want: hedged.Unknown},
 		{name: "a proxy's 503", err: statusError(503, "upstream is down"), sent: true, status: 503, want: hedged.Unknown},
 		{name: "a proxy's 504", err: statusError(504, ""), sent: true, status: 504, want: hedged.Unknown},
-		{name: "no right", err: statusError(403, "Permission denied: token with AccessorID 'x' lacks permission"), sent: true,
+		{name: "permission denied", err: statusError(403, "Permission denied: token with AccessorID 'x' lacks permission"), sent: true,
 			status: 403, want: hedged.Refused, words: "check token"},
 		{name: "no such token", err: statusError(403, "ACL not found"), sent: true, status: 403, want: hedged.Refused,
 			words: "check token"},
-		{name: "no right to renew", err: errors.New("Unexpected response code: 403"), sent: true, status: 403,
+		{name: "no permission to renew", err: errors.New("Unexpected response code: 403"), sent: true, status: 403,
 			want: hedged.Refused, words: "check token"},
 		{name: "a proxy's 403", err: statusError(403, "<html>go away"), sent: true, status: 403, want: hedged.Unknown},
 		{name: "a proxy's 403 to a transaction", err: errors.New("Failed request: <html>go away"), sent: true,
@@ -95,10 +95,10 @@ func TestClassify(t *testing.T) {
 			t.Errorf("%s: verdict %d with the error %v, want %d of the kind %v", c.name, v, err, c.want, c.kind)
 		}
 		if err != nil && !strings.Contains(err.Error(), c.words) {
-			t.Errorf("%s: the error is %q, want %q in it", c.name, err, c.words)
+			t.Errorf("%s: the error is %q, want it to contain %q", c.name, err, c.words)
 		}
 		if errors.Is(err, dcs.ErrUnknown) {
-			t.Errorf("%s: the call says what is unknown, not the attempt", c.name)
+			t.Errorf("%s: ErrUnknown must be added by the call, not by an attempt", c.name)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func FuzzJudgeTxn(f *testing.F) {
 		case v != hedged.Refused && v != hedged.Failed:
 			t.Errorf("verdict %d of %v", v, err)
 		case errors.Is(err, dcs.ErrConflict) && !(i < 1 && conditionFailed(a)) && !(j < 1 && conditionFailed(b)):
-			t.Errorf("a conflict of no condition: %v", err)
+			t.Errorf("a conflict without a condition: %v", err)
 		}
 	})
 }

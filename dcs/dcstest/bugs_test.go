@@ -25,7 +25,7 @@ func TestCasesPassOnMemory(t *testing.T) {
 			w := newWorld()
 			w.h.CallTimeout, w.h.RecoveryTimeout = 10*time.Second, 10*time.Second
 			if got := record(t, w.h, c); len(got) > 0 {
-				t.Errorf("reported on a sound store: %q", got)
+				t.Errorf("failures reported for a correct store: %q", got)
 			}
 		})
 	}
@@ -46,7 +46,7 @@ func TestInjectedBugsAreDetected(t *testing.T) {
 			for _, name := range m.cases {
 				c, ok := cases[name]
 				if !ok {
-					t.Fatalf("there is no case %q", name)
+					t.Fatalf("unknown case %q", name)
 				}
 				var got []string
 				for try := 0; len(got) == 0 && try < max(m.tries, 1); try++ {
@@ -55,7 +55,7 @@ func TestInjectedBugsAreDetected(t *testing.T) {
 					got = record(t, w.h, c)
 				}
 				if len(got) == 0 {
-					t.Errorf("%s does not report it", name)
+					t.Errorf("%s does not detect the bug", name)
 					continue
 				}
 				t.Logf("%s: %s", name, got[0])
@@ -103,15 +103,15 @@ func readBugs() []bug {
 			make: onRead(func(items []dcs.Item) []dcs.Item {
 				return slices.DeleteFunc(items, func(it dcs.Item) bool { return len(it.Value) == 0 })
 			})},
-		{name: "limits promise too much", cases: []string{"Keys/LimitsAreAccurate"},
+		{name: "limits are overstated", cases: []string{"Keys/LimitsAreAccurate"},
 			make: each(func(s dcs.Store, b *broken) {
 				b.limits = func() dcs.Limits { l := s.Limits(); l.MaxOps++; return l }
 			})},
-		{name: "limits promise too little", cases: []string{"Keys/LimitsAreAccurate"},
+		{name: "limits are understated", cases: []string{"Keys/LimitsAreAccurate"},
 			make: each(func(s dcs.Store, b *broken) {
 				b.limits = func() dcs.Limits { l := s.Limits(); l.MaxValue--; return l }
 			})},
-		{name: "one prefix shows another", make: shortPrefix,
+		{name: "keys leak between prefixes", make: shortPrefix,
 			cases: []string{"Keys/PrefixesAreIsolated", "Keys/PrefixesDoNotConflict"}},
 	}
 }
@@ -127,7 +127,7 @@ func commitBugs() []bug {
 				txn.If = txn.If[:min(len(txn.If), 1)]
 				return s.Commit(ctx, txn)
 			})},
-		{name: "operations one by one", make: onCommit(oneByOne), tries: 5,
+		{name: "operations are not atomic", make: onCommit(oneByOne), tries: 5,
 			cases: []string{"Commit/AllOrNothing", "Races/SnapshotsAreConsistent"}},
 		{name: "check then act", make: onCommit(checkThenAct), tries: 5, cases: []string{
 			"Races/OneWinsTheCreation", "Races/OneWinsTheUpdate", "Races/OneWinsTwoKeys", "Races/OneWinsWithSessions",
@@ -137,7 +137,7 @@ func commitBugs() []bug {
 				_, err := s.Commit(ctx, txn)
 				return dcs.Result{}, err
 			})},
-		{name: "versions come back with values", make: each(versionsOfValues),
+		{name: "versions are reused for equal values", make: each(versionsOfValues),
 			cases: []string{"Commit/VersionsAreNeverReused", "Restart/DataAndSessionsStay"}},
 		{name: "delete of an absent key fails", cases: []string{"Commit/DeleteOfAbsentKey"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
@@ -158,9 +158,9 @@ func commitBugs() []bug {
 			})},
 		{name: "a canceled call aborts concurrent calls", make: breaksOthers,
 			cases: []string{"Commit/CanceledCallsDoNotAffectOthers"}},
-		{name: "conflict is called a lost session", make: onError(dcs.ErrConflict, dcs.ErrSessionLost),
+		{name: "conflict is reported as a lost session", make: onError(dcs.ErrConflict, dcs.ErrSessionLost),
 			cases: []string{"Commit/Conditions"}},
-		{name: "lost session is called a conflict", make: onError(dcs.ErrSessionLost, dcs.ErrConflict),
+		{name: "lost session is reported as a conflict", make: onError(dcs.ErrSessionLost, dcs.ErrConflict),
 			cases: []string{"Commit/AllOrNothing", "Sessions/CloseDeletesKeys"}},
 	}
 }
@@ -176,11 +176,11 @@ func sessionBugs() []bug {
 			return max(ttl*1000, time.Millisecond)
 		}),
 			cases: []string{"Sessions/IDAndTTL"}},
-		{name: "one ID for all", make: onSession(func(b *brokenSession) {
+		{name: "sessions share one ID", make: onSession(func(b *brokenSession) {
 			b.id = "id"
 		}), cases: []string{"Sessions/IDAndTTL"}},
 		{name: "keys stay bound", make: onCommit(keepsBinding), cases: []string{"Sessions/BindAndUnbind"}},
-		{name: "close only forgets", make: onSession(func(b *brokenSession) {
+		{name: "close leaves the session alive", make: onSession(func(b *brokenSession) {
 			b.closing = func(context.Context) error { return nil }
 		}),
 			cases: []string{"Sessions/CloseDeletesKeys", "Sessions/BindAndUnbind"}},
@@ -211,8 +211,8 @@ func sessionBugs() []bug {
 			cases: []string{"Sessions/ExpireNeitherEarlyNorLate"}},
 		{name: "late expiry", make: onTTL(func(ttl time.Duration) time.Duration { return ttl + ttl/10 }, same),
 			cases: []string{"Sessions/ExpireNeitherEarlyNorLate"}},
-		{name: "renews by itself", make: each(renewsByItself), cases: []string{"Sessions/ExpireNeitherEarlyNorLate"}},
-		{name: "renew revives", cases: []string{"Sessions/ExpiredIsNotRevived", "Sessions/ExpireNeitherEarlyNorLate"},
+		{name: "renews automatically", make: each(renewsByItself), cases: []string{"Sessions/ExpireNeitherEarlyNorLate"}},
+		{name: "renew revives an expired session", cases: []string{"Sessions/ExpiredIsNotRevived", "Sessions/ExpireNeitherEarlyNorLate"},
 			make: onSession(func(b *brokenSession) {
 				b.renew = func(ctx context.Context) error {
 					err := b.Session.Renew(ctx)
@@ -249,7 +249,7 @@ func watchBugs() []bug {
 					return s.Watch(context.WithoutCancel(ctx), keys...)
 				}
 			})},
-		{name: "closes by itself", cases: []string{"Watch/ClosesOnlyWithItsContext", "Watch/WakesOnEveryChange"},
+		{name: "closes spontaneously", cases: []string{"Watch/ClosesOnlyWithItsContext", "Watch/WakesOnEveryChange"},
 			make: each(func(s dcs.Store, b *broken) {
 				b.watch = func(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 					ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
@@ -272,15 +272,15 @@ func outageBugs() []bug {
 			make: onSession(func(b *brokenSession) {
 				b.renew = func(ctx context.Context) error { return b.Session.Renew(context.WithoutCancel(ctx)) }
 			})},
-		{name: "unknown is called done", make: onError(dcs.ErrUnknown, nil), cases: []string{
+		{name: "unknown outcome is reported as success", make: onError(dcs.ErrUnknown, nil), cases: []string{
 			"Outage/CommitIsUnknownOrNotSent", "Outage/NoCallOutlivesItsDeadline", "Outage/LostReplyIsUnknown"}},
-		{name: "unknown is called failed", make: onError(dcs.ErrUnknown, errors.New("time-out")), tries: 8,
+		{name: "unknown outcome is reported as failure", make: onError(dcs.ErrUnknown, errors.New("time-out")), tries: 8,
 			cases: []string{
 				"Outage/LostReplyIsUnknown", "Outage/ReplyCutOffIsNotAConflict",
 				"Races/HistoryWithLostRepliesIsLinearizable"}},
 		{name: "applied late but reported as failed", cases: []string{"Outage/CommitIsUnknownOrNotSent"},
 			make: performedLate},
-		{name: "refused connection is called a conflict", cases: []string{"Outage/RefusedConnectionIsReportedAccurately"},
+		{name: "refused connection is reported as a conflict", cases: []string{"Outage/RefusedConnectionIsReportedAccurately"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				r, err := s.Commit(ctx, txn)
 				if err != nil && !errors.Is(err, dcs.ErrUnknown) {
@@ -288,7 +288,7 @@ func outageBugs() []bug {
 				}
 				return r, err
 			})},
-		{name: "tries again by itself", tries: 8,
+		{name: "retries automatically", tries: 8,
 			cases: []string{"Outage/ReplyCutOffIsNotAConflict", "Races/HistoryWithLostRepliesIsLinearizable"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				r, err := s.Commit(ctx, txn)
@@ -375,7 +375,7 @@ func otherBugs() []bug {
 				}
 			})(w)
 		}},
-		{name: "goroutine is left", cases: []string{"Close/NoGoroutineLeft", "Close/NoGoroutineLeftAfterOutage"},
+		{name: "leaks a goroutine", cases: []string{"Close/NoGoroutineLeft", "Close/NoGoroutineLeftAfterOutage"},
 			make: func(w *world) {
 				each(func(dcs.Store, *broken) {
 					go func() { <-time.After(5 * time.Second) }()

@@ -113,7 +113,7 @@ func closeAfterOutage(e *env) {
 // closeConnections checks that a closed client leaves no connection open.
 func closeConnections(e *env) {
 	none := func() bool { return e.h.Connections() == 0 }
-	e.eventually(e.h.CallTimeout, "the connections of earlier cases are gone", none)
+	e.eventually(e.h.CallTimeout, "the connections of earlier cases are closed", none)
 	e.use()
-	e.eventually(e.h.CallTimeout, "the connections of a closed client are gone", none)
+	e.eventually(e.h.CallTimeout, "the connections of a closed client are closed", none)
 }

@@ -60,7 +60,7 @@ func commitAllOrNothing(e *env) {
 	slices.Reverse(unbound)
 	e.wantCommitError(s, dcs.Txn{Then: unbound}, dcs.ErrSessionLost, "with a put bound to an ended session, first")
 	if it, _ := e.read(s).Item("kept"); len(e.read(s).Items) != 2 || it.Version != at {
-		e.Errorf("refused transactions left %+v", e.read(s).Items)
+		e.Errorf("rejected transactions left %+v", e.read(s).Items)
 	}
 	e.commit(s, dcs.Txn{If: conds, Then: ops})
 	e.wantValue(s, "new", "")
@@ -82,14 +82,14 @@ func commitResult(e *env) {
 	snap := e.read(s)
 	for key, version := range r.Versions {
 		if it, _ := snap.Item(key); version == dcs.Absent || it.Version != version {
-			e.Errorf("%q was put with version %d and reads as %d", key, version, it.Version)
+			e.Errorf("%q was written with version %d but read with version %d", key, version, it.Version)
 		}
 	}
 }
 
 func commitDeleteAbsent(e *env) {
 	s := e.open()
-	e.remove(s, "never there")
+	e.remove(s, "never written")
 	e.put(s, "k", "v")
 	e.remove(s, "k")
 	e.remove(s, "k")
@@ -107,7 +107,7 @@ func commitVersions(e *env) {
 	note := func(how string, v dcs.Version) {
 		e.Helper()
 		if before, ok := seen[v]; ok || v == dcs.Absent {
-			e.Errorf("version %d of a put %s was that of a put %s, or means absent", v, how, before)
+			e.Errorf("version %d of a put %s was already used by a put %s, or denotes an absent key", v, how, before)
 		}
 		seen[v] = how
 	}
@@ -170,5 +170,5 @@ func commitDuringCancellations(e *env) {
 		}
 		return nil
 	})
-	e.mustRenew(ses, "after others have cancelled their calls")
+	e.mustRenew(ses, "after other calls were canceled")
 }

@@ -37,7 +37,7 @@ func keysOddNames(e *env) {
 		}
 	}
 	if left := e.read(s).Items; len(left) != 0 {
-		e.Errorf("%d keys are left, the first is %q", len(left), left[0].Key)
+		e.Errorf("%d keys remain, the first is %q", len(left), left[0].Key)
 	}
 }
 
@@ -59,7 +59,7 @@ func keysOddValues(e *env) {
 		e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", v)}})
 		it, ok := e.read(other).Item("k")
 		if !ok || !bytes.Equal(it.Value, v) {
-			e.Errorf("%s: %d bytes were put, %d came back (exists: %v), equal: %v", name, len(v), len(it.Value), ok,
+			e.Errorf("%s: wrote %d bytes, read %d (exists: %v), equal: %v", name, len(v), len(it.Value), ok,
 				bytes.Equal(it.Value, v))
 		}
 	}
@@ -117,7 +117,7 @@ func keysPrefixes(e *env) {
 	for i, name := range names {
 		items := e.read(stores[i]).Items
 		if len(items) != 1 || items[0].Key != "k" || string(items[0].Value) != name {
-			e.Errorf("the prefix %q shows %d keys, want its one: %+v", name, len(items), items)
+			e.Errorf("the prefix %q has %d keys, want 1: %+v", name, len(items), items)
 		}
 	}
 	ses := e.longSession(stores[0])
@@ -130,7 +130,7 @@ func keysPrefixes(e *env) {
 		}
 	}
 	if above := e.read(e.open()).Items; len(above) != len(names)-1 || above[0].Key != "a b/k" {
-		e.Errorf("the prefix above shows %d keys, want those of the %d below: %+v", len(above), len(names)-1, above)
+		e.Errorf("the parent prefix has %d keys, want those of its %d children: %+v", len(above), len(names)-1, above)
 	}
 }
 

@@ -12,11 +12,11 @@ func leaderCalls(e *env) {
 	restore := e.disturb(e.h.LoseLeader)
 	e.waitForRecoveryWithin(s, e.h.RecoveryTimeout, "works again without the servers' leader")
 	if it, _ := e.read(s).Item("k"); string(it.Value) != "2" || it.Version != at {
-		e.Errorf("the key was put as 2 at version %d, and without that leader is %+v", at, it)
+		e.Errorf("the key was written as 2 at version %d, but after the leader change it is %+v", at, it)
 	}
 	e.wantCommitError(s, dcs.Txn{If: cond("k", old)}, dcs.ErrConflict, "a condition on a version of the former leader")
 	if now := e.put(s, "k", "2"); now == at || now == old {
-		e.Errorf("version %d was used again by the new leader", now)
+		e.Errorf("version %d was reused by the new leader", now)
 	}
 	restore()
 	e.waitForRecovery(s)
@@ -39,7 +39,7 @@ func leaderSessions(e *env) {
 			break
 		}
 		if _, there := snap.Item("short"); err == nil && !there {
-			e.Errorf("a change of leader ended a session %v after Renew; its TTL is %v", done-sent, short.TTL())
+			e.Errorf("a leader change expired a session %v after Renew; its TTL is %v", done-sent, short.TTL())
 			break
 		}
 		e.pass(short.TTL() / 20)
@@ -50,7 +50,7 @@ func leaderSessions(e *env) {
 	e.wantValue(s, "lasting", "v")
 	restore()
 	e.waitForRecovery(s)
-	e.mustRenew(long, "when the former leader is back")
+	e.mustRenew(long, "after the former leader rejoined")
 	e.wantValue(s, "lasting", "v")
 }
 

@@ -14,13 +14,13 @@ func networkSlow(e *env) {
 	e.drain(ch)
 	undo := e.disturb(e.in(Slow))
 	at := e.put(s, "k", "v")
-	e.wantNotification(ch, e.h.CallTimeout, "a put, with slow answers")
+	e.wantNotification(ch, e.h.CallTimeout, "a put, with slow responses")
 	e.wantValue(s, "k", "v")
 	e.wantCommitError(s, dcs.Txn{If: cond("k", at+1<<40), Then: []dcs.Op{dcs.Put("k", []byte("w"))}}, dcs.ErrConflict,
-		"a condition that fails, with slow answers")
-	e.mustRenew(ses, "with slow answers")
+		"a condition that fails, with slow responses")
+	e.mustRenew(ses, "with slow responses")
 	e.bind(s, "bound", "v", e.longSession(s))
-	e.mustCloseSession(ses, "with slow answers")
+	e.mustCloseSession(ses, "with slow responses")
 	undo()
 	e.wantValue(s, "k", "v")
 }
@@ -36,7 +36,7 @@ func networkThin(e *env) {
 	e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", value)}})
 	it, ok := e.read(s).Item("k")
 	if !ok || !bytes.Equal(it.Value, value) {
-		e.Errorf("%d bytes were put over a slow link, %d came back (exists: %v)", len(value), len(it.Value), ok)
+		e.Errorf("wrote %d bytes over a slow link, read %d (exists: %v)", len(value), len(it.Value), ok)
 	}
 	undo()
 }

@@ -189,7 +189,7 @@ func (e *env) checkLost(s dcs.Store, unknown map[string]bool) {
 		snap := e.read(s)
 		for key, may := range unknown {
 			if _, ok := snap.Item(key); ok && !may {
-				e.Errorf("the Commit of %q happened; its error did not say ErrUnknown", key)
+				e.Errorf("the Commit of %q was applied, but its error is not ErrUnknown", key)
 			}
 		}
 		wait(50 * time.Millisecond)
@@ -271,7 +271,7 @@ func (e *env) wantWatchedValue(s dcs.Store, ch <-chan struct{}, want string, lim
 // outageLostReply lets the server apply every request and drops the responses.
 func outageLostReply(e *env) {
 	if s, keys := e.wantAccurateErrors(e.h.DropReplies, 300*time.Millisecond); !e.has(s, keys[0]) {
-		e.Errorf("the first Commit did not happen: the harness's Mute does not let requests through")
+		e.Errorf("the first Commit was not applied: Harness.Mute must let requests through")
 	}
 }
 
@@ -290,9 +290,9 @@ func outageReplyCutOff(e *env) {
 		e.waitForRecovery(s)
 		switch there := e.has(s, key); {
 		case there && err != nil && !errors.Is(err, dcs.ErrUnknown):
-			e.Errorf("the Commit happened, and reported: %v", err)
+			e.Errorf("the Commit was applied but returned: %v", err)
 		case !there && err == nil:
-			e.Error("the Commit reported no error, and did not happen")
+			e.Error("the Commit succeeded but was not applied")
 		}
 	}
 }

@@ -60,7 +60,7 @@ func (e *env) race(what string, stores []dcs.Store, txn func(i int) dcs.Txn) (wi
 		}
 	}
 	if winner < 0 {
-		e.Fatalf("%s: all %d were refused", what, len(stores))
+		e.Fatalf("%s: all %d were rejected", what, len(stores))
 	}
 	return winner, results[winner]
 }
@@ -98,7 +98,7 @@ func (e *env) raceUpdates(n int, more func(round int) bool) {
 		})
 		version = r.Versions["k"]
 		if seen[version] {
-			e.Fatalf("%s: version %d was there before", what, version)
+			e.Fatalf("%s: version %d was reused", what, version)
 		}
 		seen[version] = true
 		if round < rounds || round%10 == 0 {
@@ -204,7 +204,7 @@ func raceSnapshots(e *env) {
 			now := snap.Items[0].Value[0]
 			for _, it := range snap.Items {
 				if it.Value[0] != now {
-					return fmt.Errorf("reader %d: keys that are always put together have the values %d and %d", i, now,
+					return fmt.Errorf("reader %d: keys that are always written together have the values %d and %d", i, now,
 						it.Value[0])
 				}
 			}

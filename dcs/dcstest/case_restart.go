@@ -26,7 +26,7 @@ func restartStays(e *env) {
 	now := e.put(s, "k", "2")
 	for _, version := range seen {
 		if now == version {
-			e.Errorf("version %d was used again after the restart", version)
+			e.Errorf("version %d was reused after the restart", version)
 		}
 		e.wantCommitError(s, dcs.Txn{If: cond("k", version)}, dcs.ErrConflict,
 			"a condition on a version from before the restart")

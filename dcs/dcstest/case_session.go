@@ -52,7 +52,7 @@ func sessionBind(e *env) {
 	bound("taken", "", "after another client's permanent put")
 	e.bind(s, "stays", "w", one)
 	bound("stays", one.ID(), "after another put bound to the same session")
-	e.mustCloseSession(one, "with keys that have left it")
+	e.mustCloseSession(one, "with keys that are no longer bound to it")
 	e.wantAbsent(other, "stays", "its session was closed")
 	bound("freed", "", "after its former session was closed")
 	bound("taken", "", "after its former session was closed")
@@ -83,7 +83,7 @@ func (e *env) wantGone(s dcs.Store, ses dcs.Session, when string) {
 		"a put bound to the session "+when)
 	e.wantKind("the second Renew "+when, e.renew(ses), dcs.ErrSessionLost)
 	if after := e.read(s).Items; len(after) != before {
-		e.Errorf("%s there were %d keys; after Renew and a put, both refused, %d: %+v", when, before, len(after), after)
+		e.Errorf("%s there were %d keys; after a rejected Renew and a rejected put there are %d: %+v", when, before, len(after), after)
 	}
 }
 
@@ -141,7 +141,7 @@ func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, meanw
 		meanwhile()
 		if !e.has(s, "k") {
 			if late = e.now() - earliest; late < 0 {
-				e.Errorf("the session expired %v before its TTL of %v was over", -late, ses.TTL())
+				e.Errorf("the session expired %v before the end of its TTL of %v", -late, ses.TTL())
 			}
 			return late
 		}
@@ -178,16 +178,16 @@ func sessionEnded(e *env) {
 	}
 	for end := e.now() + ended[2].TTL() + s.Limits().MaxExpiryDelay + time.Millisecond; e.now() < end; {
 		e.pass(min(ended[2].TTL()/4, max(end-e.now(), time.Millisecond)))
-		e.mustRenew(living, "while others end")
+		e.mustRenew(living, "while other sessions expire")
 	}
 	if items := e.read(s).Items; len(items) != 1 || items[0].Key != "living" {
-		e.Errorf("want only the key of the living session, got %+v", items)
+		e.Errorf("want only the key of the live session, got %+v", items)
 	}
 	for _, ses := range ended {
 		e.wantGone(s, ses, "after expiry")
 	}
 	e.bind(s, "living", "w", living)
 	if err := e.renew(living); errors.Is(err, dcs.ErrSessionLost) {
-		e.Errorf("the living session: %v", err)
+		e.Errorf("the live session: %v", err)
 	}
 }

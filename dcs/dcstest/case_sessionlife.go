@@ -37,12 +37,12 @@ func sessionLoad(e *env) {
 			e.pass(ses.TTL() / 4)
 			wait(time.Millisecond) // with a manual clock, let the other goroutines run
 			if err := e.renew(ses); err != nil {
-				return fmt.Errorf("the store is busy; Renew every quarter of the TTL of %v: %w", ses.TTL(), err)
+				return fmt.Errorf("under load, Renew every quarter of the TTL of %v: %w", ses.TTL(), err)
 			}
 		}
 		snap, err := e.tryRead(s) // read now: the load may outlast the session
 		if _, there := snap.Item("k"); err == nil && !there {
-			err = errors.New("the store is busy, and has ended a session that was renewed every quarter of its TTL")
+			err = errors.New("under load, the store expired a session that was renewed every quarter of its TTL")
 		}
 		return err
 	})
@@ -86,7 +86,7 @@ func sessionMany(e *env) {
 	e.eachSession(len(sessions)/2, func(i int) error { return e.closeSession(sessions[2*i+1]) })
 	snap := e.read(other)
 	if want := (len(sessions) + 1) / 2; len(snap.Items) != want {
-		e.Errorf("every second of %d sessions was closed; there are %d keys, want %d", len(sessions), len(snap.Items),
+		e.Errorf("half of %d sessions were closed; there are %d keys, want %d", len(sessions), len(snap.Items),
 			want)
 	}
 	for i := 0; i < len(sessions); i += 2 {
@@ -96,7 +96,7 @@ func sessionMany(e *env) {
 	}
 	e.eachSession(len(sessions), func(i int) error { return e.closeSession(sessions[i]) })
 	if left := e.read(other).Items; len(left) != 0 {
-		e.Errorf("%d keys are left after all sessions were closed", len(left))
+		e.Errorf("%d keys remain after all sessions were closed", len(left))
 	}
 }
 
@@ -143,7 +143,7 @@ func sessionLongOutage(e *env) {
 	ses := e.session(s, e.ttl(s))
 	e.bind(s, "k", "v", ses)
 	unblock := e.disturb(e.h.Block)
-	e.eventually(e.abandon(s, ses), "the session of a client that is cut off ends", func() bool {
+	e.eventually(e.abandon(s, ses), "the session of a disconnected client expires", func() bool {
 		return !e.has(direct, "k")
 	})
 	unblock()

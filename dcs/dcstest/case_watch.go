@@ -35,7 +35,7 @@ func (e *env) drain(chans ...<-chan struct{}) (n int) {
 			select {
 			case _, ok := <-ch:
 				if !ok {
-					e.Fatal("the channel of a watch was closed, its context has not ended")
+					e.Fatal("the watch channel was closed before its context was done")
 				}
 				n++
 				idle = time.Now()
@@ -55,7 +55,7 @@ func (e *env) wantNotification(ch <-chan struct{}, limit time.Duration, why stri
 			e.Fatalf("the channel of a watch was closed before its context was done (waiting for: %s)", why)
 		}
 	case <-time.After(limit):
-		e.Fatalf("a watch did not wake within %v: %s", limit, why)
+		e.Fatalf("a watch did not fire within %v: %s", limit, why)
 	}
 }
 
@@ -64,7 +64,7 @@ func (e *env) verifiedWatch(s, writer dcs.Store) <-chan struct{} {
 	e.Helper()
 	ch := e.watch(e.watchContext(), s, "k")
 	e.put(writer, "k", "before")
-	e.wantNotification(ch, e.h.CallTimeout, "a put before any trouble")
+	e.wantNotification(ch, e.h.CallTimeout, "a put before any fault")
 	e.drain(ch)
 	return ch
 }
@@ -105,7 +105,7 @@ func watchChanges(e *env) {
 		{"a put that creates", func() { e.put(other, "k", "v") }},
 		{"a put of another value", func() { e.put(other, "k", "w") }},
 		{"a put of the same value", func() { e.put(other, "k", "w") }},
-		{"an own put", func() { e.put(s, "k", "x") }},
+		{"a put by the same client", func() { e.put(s, "k", "x") }},
 		{"a delete", func() { e.remove(other, "k") }},
 		{"a bound put", func() { e.bind(other, "k", "v", ses) }},
 		{"the Close of its session", func() { _ = e.closeSession(ses) }},
@@ -133,7 +133,7 @@ func watchExpiry(e *env) {
 	e.wantNotification(all, limit, "the key's session expired, watching all keys")
 	e.wantNotification(one, limit, "the key's session expired, watching the key")
 	// Spurious notifications are allowed, so read until the key is gone.
-	e.eventually(e.h.CallTimeout+s.Limits().MaxExpiryDelay, "the key is gone", func() bool { return !e.has(s, "k") })
+	e.eventually(e.h.CallTimeout+s.Limits().MaxExpiryDelay, "the key is deleted", func() bool { return !e.has(s, "k") })
 }
 
 // watchKeys checks that several watches on one Store each report their own keys.
@@ -167,7 +167,7 @@ func watchCoalesces(e *env) {
 	}
 	wait(100 * time.Millisecond)
 	if n := e.drain(ch); n == 0 || n > changes/4 {
-		e.Errorf("%d changes in a row left %d wake-ups; want few, and at least one", changes, n)
+		e.Errorf("%d consecutive changes left %d notifications; want few, but at least one", changes, n)
 	}
 	e.put(other, "k", "once more")
 	e.wantNotification(ch, e.h.CallTimeout, "a put after many unread notifications")

@@ -305,7 +305,7 @@ func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 	e.Helper()
 	for end := time.Now().Add(limit); !cond(); wait(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			e.Fatalf("not within %v: %s", limit, what)
+			e.Fatalf("timed out after %v: %s", limit, what)
 		}
 	}
 }

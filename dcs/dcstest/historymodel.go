@@ -121,7 +121,7 @@ func (e *env) check(rec *recording) {
 			e.Logf("client %d, %v to %v: %v: %+v", op.ClientId, time.Duration(op.Call), time.Duration(op.Return),
 				op.Input, op.Output)
 		}
-		e.Errorf("no order explains these %d calls: the store is not linearizable", len(rec.ops))
+		e.Errorf("the %d calls are not linearizable", len(rec.ops))
 	case porcupine.Unknown:
 		e.Errorf("the history of %d calls could not be checked in 30 s", len(rec.ops))
 	}

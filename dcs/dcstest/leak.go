@@ -45,8 +45,8 @@ func (e *env) wantNoNewGoroutines(before map[string]string) {
 	}
 	e.Cleanup(func() {
 		if e.Failed() && len(left) > 0 {
-			e.Logf("goroutines left:\n%s", strings.Join(left, "\n\n"))
+			e.Logf("leaked goroutines:\n%s", strings.Join(left, "\n\n"))
 		}
 	})
-	e.eventually(e.h.CallTimeout, "every goroutine of a closed client is gone", gone)
+	e.eventually(e.h.CallTimeout, "all goroutines of a closed client exit", gone)
 }

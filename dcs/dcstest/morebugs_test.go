@@ -52,7 +52,7 @@ func lifecycleBugs() []bug {
 				}
 			})
 		}},
-		{name: "an unanswered renewal loses the session", cases: []string{"Sessions/SurviveShortOutage"},
+		{name: "a timed-out renewal loses the session", cases: []string{"Sessions/SurviveShortOutage"},
 			make: onSession(func(b *brokenSession) {
 				lost := false
 				b.renew = func(ctx context.Context) error {
@@ -164,7 +164,7 @@ func transactionBugs() []bug {
 			cases: []string{"Races/OneOfTwoWinsEachTime"}},
 		{name: "Read shows one page", cases: []string{"Keys/ManyKeys"},
 			make: onRead(func(items []dcs.Item) []dcs.Item { return items[:min(len(items), 256)] })},
-		{name: "an unanswered commit is repeated without its condition", make: repeatsLater,
+		{name: "a timed-out commit is retried without its condition", make: repeatsLater,
 			cases: []string{"Outage/UnknownIsSettledByTheNextWrite"}},
 		{name: "reads are stale after a restart", cases: []string{"Restart/HistoryIsLinearizable"},
 			make: func(w *world) {
@@ -217,11 +217,11 @@ func repeatsLater(w *world) {
 
 func networkBugs() []bug {
 	return []bug{
-		{name: "gives up before its caller", make: impatient,
+		{name: "times out before its context", make: impatient,
 			cases: []string{"Network/SlowResponsesSucceed", "Network/LargeValuesAtLowBandwidth"}},
-		{name: "a late answer is called a failure", make: onError(dcs.ErrUnknown, errors.New("time-out")),
+		{name: "a late response is reported as failure", make: onError(dcs.ErrUnknown, errors.New("time-out")),
 			cases: []string{"Network/LateResponsesAreUnknown"}},
-		{name: "a lost request is called done", make: onError(dcs.ErrUnknown, nil),
+		{name: "a lost request is reported as success", make: onError(dcs.ErrUnknown, nil),
 			cases: []string{"Network/LostRequestsAreReportedAccurately"}},
 		{name: "keeps a dead connection", make: keepsDead,
 			cases: []string{"Network/StalledConnectionIsReplaced", "Network/HalfClosedConnectionIsReplaced"}},
@@ -232,7 +232,7 @@ func networkBugs() []bug {
 				deafAfter(&gone)(w)
 				onTrouble(w, func(on bool) { gone.Store(gone.Load() || on) })
 			}},
-		{name: "tries again on a new connection", tries: 8,
+		{name: "retries on a new connection", tries: 8,
 			cases: []string{"Network/HistoryWithCutConnectionsIsLinearizable"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				r, err := s.Commit(ctx, txn)
@@ -253,7 +253,7 @@ func networkBugs() []bug {
 					return func() { silent.Store(false); undo() }
 				}
 			}},
-		{name: "connection is left", cases: []string{"Close/NoConnectionLeft"},
+		{name: "leaks a connection", cases: []string{"Close/NoConnectionLeft"},
 			make: each(func(_ dcs.Store, b *broken) {
 				b.closing = func() error { return nil }
 			})},
@@ -315,9 +315,9 @@ func leaderBugs() []bug {
 		}
 	}
 	return []bug{
-		{name: "the new leader gives versions out again", cases: []string{"Leader/CallsContinue"},
+		{name: "the new leader reuses versions", cases: []string{"Leader/CallsContinue"},
 			make: each(versionsOfValues)},
-		{name: "reads end with the leader", cases: []string{"Leader/CallsContinue"}, make: func(w *world) {
+		{name: "reads fail after a leader change", cases: []string{"Leader/CallsContinue"}, make: func(w *world) {
 			var dead atomic.Bool
 			onRead(func(items []dcs.Item) []dcs.Item {
 				if dead.Load() {
@@ -327,7 +327,7 @@ func leaderBugs() []bug {
 			})(w)
 			lose(func(*world, testing.TB) { dead.Store(true) })(w)
 		}},
-		{name: "the new leader knows no sessions", cases: []string{"Leader/SessionsSurvive"}, make: func(w *world) {
+		{name: "the new leader loses sessions", cases: []string{"Leader/SessionsSurvive"}, make: func(w *world) {
 			var all []func() []dcs.Session
 			onOpened(w, func(_ dcs.Store, _ *broken, opened func() []dcs.Session) { all = append(all, opened) })
 			lose(func(w *world, _ testing.TB) {
@@ -338,7 +338,7 @@ func leaderBugs() []bug {
 				}
 			})(w)
 		}},
-		{name: "watch ends with the leader", cases: []string{"Leader/WatchContinues"}, make: func(w *world) {
+		{name: "watch stops after a leader change", cases: []string{"Leader/WatchContinues"}, make: func(w *world) {
 			var gone atomic.Bool
 			deafAfter(&gone)(w)
 			lose(func(*world, testing.TB) { gone.Store(true) })(w)

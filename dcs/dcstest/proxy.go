@@ -179,7 +179,7 @@ func (p *Proxy) listenAgain() {
 			return
 		}
 		if time.Now().After(end) {
-			p.t.Errorf("dcstest: proxy to %s: the port was taken while it refused connections: %v", p.target, err)
+			p.t.Errorf("dcstest: proxy to %s: another process took the port while it was closed: %v", p.target, err)
 			return
 		}
 	}

@@ -98,8 +98,8 @@ func TestProxyModes(t *testing.T) {
 	expect("pass", ask(t, old, "1", long), "1")
 	expect("pass", ask(t, idle, "2", long), "2")
 	last := dial(t, p.Addr())
-	expect("the server's regular end", ask(t, last, "bye", long), "bye")
-	expect("the server's regular end", answer(t, last, long), "end")
+	expect("the server closes normally", ask(t, last, "bye", long), "bye")
+	expect("the server closes normally", answer(t, last, long), "end")
 
 	p.SetMode(BlackHole)
 	expect("black hole", ask(t, old, "lost", short), "silence")
@@ -170,7 +170,7 @@ func TestProxyConnections(t *testing.T) {
 	}
 	_ = server.Close()
 	if got := answer(t, leaked, long); got != "end" {
-		t.Fatalf("the server has ended the connection: %q", got)
+		t.Fatalf("the server closed the connection: %q", got)
 	}
 	if n := p.Connections(); n != 1 {
 		t.Errorf("%d connections, want the one that its client has not closed", n)

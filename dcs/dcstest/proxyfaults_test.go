@@ -74,10 +74,10 @@ func TestProxyThrottles(t *testing.T) {
 	line := strings.Repeat("x", 20_000) // a fifth of a second in each direction
 	began := time.Now()
 	if got := ask(t, dial(t, p.Addr()), line, long); got != line {
-		t.Fatalf("%d bytes came back", len(got))
+		t.Fatalf("received %d bytes", len(got))
 	}
 	if took := time.Since(began); took < 390*time.Millisecond {
-		t.Fatalf("20 kB there and back at 100 kB/s took %v", took)
+		t.Fatalf("a round trip of 20 kB at 100 kB/s took %v", took)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestProxyLosesRequests(t *testing.T) {
 	}
 	p.SetMode(DropRequests)
 	if got := answer(t, idle, long); got != "3" {
-		t.Errorf("what the server says goes through: %q", got)
+		t.Errorf("data from the server must pass: %q", got)
 	}
 	fresh := dial(t, p.Addr())
 	if got := ask(t, old, "lost", short) + " " + ask(t, fresh, "lost", short); got != "silence silence" ||
@@ -163,7 +163,7 @@ func TestProxyHalfCloses(t *testing.T) {
 	}
 	for end := time.Now().Add(long); lines.Load() != 2; wait(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("what the client sends does not arrive")
+			t.Fatal("data from the client did not arrive")
 		}
 	}
 	if got := ask(t, dial(t, p.Addr()), "3", long); got != "3" {

@@ -32,7 +32,7 @@ func record(t testing.TB, h Harness, c testCase) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failed && len(r.failures) == 0 {
-		return []string{"failed without a word"}
+		return []string{"failed without a message"}
 	}
 	return slices.Clone(r.failures)
 }

@@ -52,7 +52,7 @@ func (r Report) String() string {
 	var b strings.Builder
 	l := r.Limits
 	fmt.Fprintf(&b, "%d cases ran\n", r.Cases)
-	fmt.Fprintf(&b, "  promises: sessions of %v or more, ended at most %v late; ", l.MinTTL, l.MaxExpiryDelay)
+	fmt.Fprintf(&b, "  guarantees: sessions of %v or more, expired at most %v late; ", l.MinTTL, l.MaxExpiryDelay)
 	fmt.Fprintf(&b, "values of %s bytes, transactions of %s conditions and operations\n", limit(l.MaxValue),
 		limit(l.MaxOps))
 	for _, what := range slices.Sorted(maps.Keys(r.Measured)) {

@@ -28,13 +28,13 @@ func TestReportOfASmallHarness(t *testing.T) {
 		n += len(cases)
 	}
 	if all := len(allCases()); n != all {
-		t.Errorf("%d cases ran or were named, of %d", n, all)
+		t.Errorf("%d of %d cases ran or were listed as skipped", n, all)
 	}
 	text := r.String()
 	for _, want := range []string{"sessions of 1ms or more", "values of 1048576 bytes",
 		"no Restart: Restart/DataAndSessionsStay", "keeps a session at least"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("the report does not say %q:\n%s", want, text)
+			t.Errorf("the report lacks %q:\n%s", want, text)
 		}
 	}
 }
@@ -50,7 +50,7 @@ func TestReportWithoutANetwork(t *testing.T) {
 		t.Errorf("not run: %v", r.NotRun)
 	}
 	if h.exempt("Restart") {
-		t.Error("it need not be restarted, and could lose its keys then")
+		t.Error("a store that is not restarted must not be required to keep its keys")
 	}
 }
 

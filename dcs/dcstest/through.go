@@ -99,7 +99,7 @@ func network(t testing.TB, trouble NetworkFault) (Mode, Faults) {
 	case HalfClosed:
 		return HalfClose, Faults{}
 	default:
-		t.Fatalf("dcstest: unknown trouble %d", trouble)
+		t.Fatalf("dcstest: unknown fault %d", trouble)
 		return Pass, Faults{}
 	}
 }

@@ -88,7 +88,7 @@ func TestRun(t *testing.T) {
 		words  string // in the error
 		calls  []int64
 	}{
-		{name: "the first answers", manner: hedged.AtMostOnce, behave: []behavior{responds("a"), responds("b")}, want: "a",
+		{name: "the first responds", manner: hedged.AtMostOnce, behave: []behavior{responds("a"), responds("b")}, want: "a",
 			calls: []int64{1, 0}},
 		{name: "the first refuses connections", manner: hedged.AtMostOnce, behave: []behavior{fails, responds("b")},
 			want: "b", calls: []int64{1, 1}},
@@ -97,7 +97,7 @@ func TestRun(t *testing.T) {
 			words: "the connection broke", calls: []int64{1, 0}},
 		{name: "once, the first is dead after sending", manner: hedged.AtMostOnce, behave: []behavior{hangs, responds("b")},
 			kind: dcs.ErrUnknown, calls: []int64{1, 0}},
-		{name: "once, the first takes no connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole, responds("b")},
+		{name: "once, the first accepts no connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole, responds("b")},
 			want: "b", calls: []int64{1, 1}},
 		{name: "fenced, refused at once", manner: hedged.Conditional,
 			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
@@ -122,7 +122,7 @@ func TestRun(t *testing.T) {
 				t.Errorf("the error is %v, want the kind %v and not %v", err, c.kind, c.not)
 			}
 			if err != nil && !strings.Contains(err.Error(), c.words) {
-				t.Errorf("the error is %q, want %q in it", err, c.words)
+				t.Errorf("the error is %q, want it to contain %q", err, c.words)
 			}
 			for i, want := range c.calls {
 				if n := calls[i].Load(); n != want {
@@ -184,7 +184,7 @@ func TestIdentify(t *testing.T) {
 	} {
 		err := step.e.identify(nil, &pb.ResponseHeader{ClusterId: step.cluster})
 		if (err == nil) != step.ok {
-			t.Errorf("step %d: %s answers for cluster %d: %v", i, step.e.url, step.cluster, err)
+			t.Errorf("step %d: %s responds for cluster %d: %v", i, step.e.url, step.cluster, err)
 		}
 		for _, sent := range []bool{false, true} {
 			v, _ := classify(err, sent)

@@ -66,7 +66,7 @@ func waitForNotification(t *testing.T, ch <-chan struct{}, limit time.Duration, 
 	select {
 	case <-ch:
 	case <-time.After(limit):
-		t.Fatalf("no wake-up within %v: %s", limit, why)
+		t.Fatalf("no notification within %v: %s", limit, why)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestMemberLostDuringCommit(t *testing.T) {
 			t.Errorf("member %d: %v", i, err)
 		}
 		if took > 2500*time.Millisecond {
-			t.Errorf("member %d: the frozen endpoint was waited for for %v", i, took)
+			t.Errorf("member %d: waited %v for the frozen endpoint", i, took)
 		}
 		t.Logf("member %d: %v after %v", i, err, took)
 		// the first attempt may reach a follower that still follows the frozen leader
@@ -210,10 +210,10 @@ func TestDiscovery(t *testing.T) {
 	}
 	c.Kill(0)
 	if _, err := value(s, "k"); err != nil {
-		t.Errorf("the given member is gone, the others live: Read: %v", err)
+		t.Errorf("only the configured member is down: Read: %v", err)
 	}
 	if _, err := put(s, "k", "v", dcs.Absent); err != nil {
-		t.Errorf("the given member is gone, the others live: Commit: %v", err)
+		t.Errorf("only the configured member is down: Commit: %v", err)
 	}
 	ctx, cancel := within(500 * time.Millisecond)
 	defer cancel()
@@ -241,15 +241,15 @@ func TestForeignCluster(t *testing.T) {
 	ctx, cancel = within(500 * time.Millisecond)
 	defer cancel()
 	if err := ses.Renew(ctx); err == nil || errors.Is(err, dcs.ErrSessionLost) {
-		t.Errorf("Renew of a session that only the other cluster does not know: %v", err)
+		t.Errorf("Renew of a session that is unknown only to the other cluster: %v", err)
 	}
 	there := open(t, etcd.Config{Endpoints: other.URLs()})
 	if got, _ := value(there, "k"); got != "" {
-		t.Error("something was written to the other cluster")
+		t.Error("the other cluster was written to")
 	}
 	mine.Restart(0)
 	if _, err := put(s, "k", "v", dcs.Absent); err != nil {
-		t.Errorf("the right cluster is back: %v", err)
+		t.Errorf("after the original cluster returned: %v", err)
 	}
 }
 
@@ -291,7 +291,7 @@ func TestTooLarge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitForNotification(t, ch, callTimeout, "it was set up")
+	waitForNotification(t, ch, callTimeout, "the watch was established")
 	for _, bytes := range []int{600_000, 800_000, 1_048_576} {
 		var txn dcs.Txn
 		for i := range 3 {
@@ -303,7 +303,7 @@ func TestTooLarge(t *testing.T) {
 	}
 	select {
 	case <-ch:
-		t.Error("the watch was set up again")
+		t.Error("the watch was reestablished")
 	case <-time.After(300 * time.Millisecond):
 	}
 }
@@ -320,7 +320,7 @@ func TestWatchAfterCompaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitForNotification(t, ch, 5*time.Second, "it was set up")
+	waitForNotification(t, ch, 5*time.Second, "the watch was established")
 	drain(ch)
 	proxy.SetMode(dcstest.Refuse)
 	var at dcs.Version
@@ -340,7 +340,7 @@ func TestWatchAfterCompaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	proxy.SetMode(dcstest.Pass)
-	waitForNotification(t, ch, 10*time.Second, "the stream was made again after a compaction")
+	waitForNotification(t, ch, 10*time.Second, "the stream was reopened after a compaction")
 	drain(ch)
 	if _, err := put(direct, "k", "after", dcs.Absent); err != nil {
 		t.Fatal(err)
@@ -359,7 +359,7 @@ func TestWatchLeavesMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitForNotification(t, ch, 5*time.Second, "it was set up")
+	waitForNotification(t, ch, 5*time.Second, "the watch was established")
 	drain(ch)
 	c.Freeze(0)
 	start := time.Now()
@@ -405,11 +405,11 @@ func TestOpenUnreachable(t *testing.T) {
 	}
 	for _, want := range []string{silent, closed.Addr(), "connection refused"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("the error is %q, want %q in it", err, want)
+			t.Errorf("the error is %q, want it to contain %q", err, want)
 		}
 	}
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("the error is %q, want it to be of the kind of its context", err)
+		t.Errorf("the error is %q, want the context's error", err)
 	}
 }
 
@@ -427,6 +427,6 @@ func TestOpenNotEtcd(t *testing.T) {
 	start := time.Now()
 	_, err = etcd.Open(ctx, etcd.Config{Proxy: "http://" + l.Addr().String(), Prefix: "/service/x"})
 	if took := time.Since(start); err == nil || took > 4*time.Second || !strings.Contains(err.Error(), "HTTP/1") {
-		t.Errorf("%v after %v, want a sentence on HTTP/1 at once", err, took)
+		t.Errorf("%v after %v, want an immediate error that mentions HTTP/1", err, took)
 	}
 }

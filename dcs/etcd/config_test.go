@@ -22,7 +22,7 @@ func TestEndpoints(t *testing.T) {
 		{"host and port", Config{Host: "10.0.0.1", Port: 4001}, []string{"http://10.0.0.1:4001"}},
 		{"https", Config{Host: "etcd1", Protocol: "https"}, []string{"https://etcd1:2379"}},
 		{"hosts", Config{Hosts: []string{"a:1", "b"}, Port: 7}, []string{"http://a:1", "http://b:7"}},
-		{"hosts in one text", Config{Hosts: []string{"a:1, b:2,c"}},
+		{"hosts in one string", Config{Hosts: []string{"a:1, b:2,c"}},
 			[]string{"http://a:1", "http://b:2", "http://c:2379"}},
 		{"hosts as URLs", Config{Hosts: []string{"https://a:1"}}, []string{"https://a:1"}},
 		{"IPv6", Config{Hosts: []string{"::1", "[::1]", "[::1]:5", "[fe80::1]"}},
@@ -55,7 +55,7 @@ func TestBadConfig(t *testing.T) {
 	}{
 		{"no endpoint", func(c *Config) { c.Host = "" }, "set one of host, hosts, url, proxy and srv"},
 		{"no host in hosts", func(c *Config) { c.Hosts = []string{" , "} }, "hosts contains no endpoint"},
-		{"two ways", func(c *Config) { c.Endpoints = []string{"b"} }, "Endpoints cannot be combined with host"},
+		{"two ways to set endpoints", func(c *Config) { c.Endpoints = []string{"b"} }, "Endpoints cannot be combined with host"},
 		{"no prefix", func(c *Config) { c.Prefix = "" }, "prefix is empty"},
 		{"prefix without slash", func(c *Config) { c.Prefix = "service/x" }, "does not begin with '/'"},
 		{"prefix with slash at the end", func(c *Config) { c.Prefix = "/service/x/" }, "empty component"},

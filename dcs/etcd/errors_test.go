@@ -146,7 +146,7 @@ func TestSessionID(t *testing.T) {
 	for _, lease := range []int64{1, 7587881234567890123, 1 << 62} {
 		id := sessionID(lease)
 		if len(id) != 16 {
-			t.Errorf("the ID %q of %d has not 16 digits", id, lease)
+			t.Errorf("the ID %q of %d does not have 16 digits", id, lease)
 		}
 		if got, err := leaseID(id); err != nil || int64(got) != lease {
 			t.Errorf("%q is lease %d (%v), want %d", id, got, err, lease)
@@ -154,7 +154,7 @@ func TestSessionID(t *testing.T) {
 	}
 	for _, id := range []string{"", "0", "0000000000000000", "xyz", "00000000000000001", "zzzzzzzzzzzzzzzz"} {
 		if got, err := leaseID(id); err == nil {
-			t.Errorf("%q is taken for lease %d", id, got)
+			t.Errorf("%q was parsed as lease %d", id, got)
 		}
 	}
 }

@@ -68,11 +68,11 @@ func TestLaggingWatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !notified(ch, 5*time.Second) || !notified(other, 5*time.Second) {
-		t.Fatal("the watches are not set up")
+		t.Fatal("the watches are not established")
 	}
 	mustPut(t, s, "k")
 	if !notified(ch, 5*time.Second) {
-		t.Fatal("no wake-up for the put")
+		t.Fatal("no notification for the put")
 	}
 	// Simulate a lost event.
 	s.watches.Compare(func(w *watch) (int64, bool) { w.seen.Store(1); return 1, false })
@@ -80,21 +80,21 @@ func TestLaggingWatch(t *testing.T) {
 	mustRead(t, s)
 	const patience = 2 * time.Second // maxWatchLag of package hedged
 	if notified(ch, patience/2) {
-		t.Error("the watch was set up again although it may just be late")
+		t.Error("the watch was reestablished although it may only be late")
 	}
 	if notified(ch, patience) {
 		t.Error("the watch was reestablished without a Read")
 	}
 	mustRead(t, s)
 	if !notified(ch, 5*time.Second) {
-		t.Error("the watch that lost an event was not set up again")
+		t.Error("the watch that lost an event was not reestablished")
 	}
 	if notified(other, 300*time.Millisecond) {
-		t.Error("the watch of another key was set up again")
+		t.Error("the watch of another key was reestablished")
 	}
 	mustPut(t, s, "k")
 	if !notified(ch, 5*time.Second) {
-		t.Error("no wake-up for a put after it was set up again")
+		t.Error("no notification for a put after the watch was reestablished")
 	}
 }
 
@@ -176,7 +176,7 @@ func TestRequests(t *testing.T) {
 		t.Error(err)
 	}
 	if err := ses.Renew(ctx); err == nil {
-		t.Error("a session that was closed is renewed")
+		t.Error("a closed session was renewed")
 	}
 	want["LeaseRevoke"]++
 	same("after the session was closed twice")

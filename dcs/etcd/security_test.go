@@ -102,7 +102,7 @@ func wantOpenError(t *testing.T, name string, c etcd.Config, words ...string) {
 	start := time.Now()
 	wantOpenErrorWithin(t, 5*time.Second, name, c, words...)
 	if took := time.Since(start); took > 3*time.Second {
-		t.Errorf("%s: Open fails after %v only", name, took)
+		t.Errorf("%s: Open took %v to fail", name, took)
 	}
 }
 
@@ -120,7 +120,7 @@ func wantOpenErrorWithin(t *testing.T, limit time.Duration, name string, c etcd.
 	}
 	for _, w := range words {
 		if !strings.Contains(err.Error(), w) {
-			t.Errorf("%s: the error is %q, want %q in it", name, err, w)
+			t.Errorf("%s: the error is %q, want it to contain %q", name, err, w)
 		}
 	}
 	t.Logf("%s: %v", name, err)
@@ -146,10 +146,10 @@ func wantClientCertRejected(t *testing.T, name string, c etcd.Config, want strin
 			return
 		}
 		if last = err; !strings.Contains(err.Error(), "check cert and key") {
-			t.Fatalf("%s: the error is %q, want %q or a hint at cert and key in it", name, err, want)
+			t.Fatalf("%s: the error is %q, want it to contain %q or mention cert and key", name, err, want)
 		}
 	}
-	t.Errorf("%s: five tries, and none says %q; the last is %q", name, want, last)
+	t.Errorf("%s: none of five attempts reported %q; the last error is %q", name, want, last)
 }
 
 func TestTLS(t *testing.T) {
@@ -173,7 +173,7 @@ func TestTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitForNotification(t, ch, callTimeout, "it was set up")
+	waitForNotification(t, ch, callTimeout, "the watch was established")
 
 	with := func(change func(*etcd.Config)) etcd.Config {
 		c := good
@@ -209,19 +209,19 @@ func TestTLS(t *testing.T) {
 	wantClientCertRejected(t, "no client certificate", with(func(c *etcd.Config) {
 		c.Cert, c.Key = "", ""
 	}), "requires a client certificate; set cert and key")
-	wantClientCertRejected(t, "a stranger's certificate", with(func(c *etcd.Config) {
+	wantClientCertRejected(t, "a certificate from another authority", with(func(c *etcd.Config) {
 		c.Cert, c.Key = strangeCert, strangeKey
 	}), "client certificate")
-	wantClientCertRejected(t, "an old certificate", with(func(c *etcd.Config) {
+	wantClientCertRejected(t, "an expired certificate", with(func(c *etcd.Config) {
 		c.Cert, c.Key = oldCert, oldKey
 	}), "client certificate")
 	wantOpenError(t, "the server's other name", with(func(c *etcd.Config) {
 		c.Endpoints = []string{strings.Replace(good.Endpoints[0], "127.0.0.1", "localhost", 1)}
 	}), "certificate")
-	wantOpenError(t, "cacert is not there", with(func(c *etcd.Config) {
+	wantOpenError(t, "cacert is missing", with(func(c *etcd.Config) {
 		c.CACert = "/nonexistent/ca"
 	}), "cacert", "/nonexistent/ca")
-	wantOpenError(t, "cacert is no certificate", with(func(c *etcd.Config) { c.CACert = key }), "contains no PEM certificate")
+	wantOpenError(t, "cacert is not a certificate", with(func(c *etcd.Config) { c.CACert = key }), "contains no PEM certificate")
 	wantOpenError(t, "cert without key", with(func(c *etcd.Config) { c.Key = "" }), "cert "+cert)
 	wantOpenError(t, "key without cert", with(func(c *etcd.Config) { c.Cert = "" }), "cert is empty")
 	wantOpenErrorWithin(t, time.Second, "no TLS", with(func(c *etcd.Config) {
@@ -229,7 +229,7 @@ func TestTLS(t *testing.T) {
 	}), "if it uses TLS, set protocol to https")
 
 	unwrapGRPCMessage := etcdserver.Start(t, 1)
-	wantOpenErrorWithin(t, time.Second, "TLS where there is none", with(func(e *etcd.Config) {
+	wantOpenErrorWithin(t, time.Second, "TLS to a plaintext server", with(func(e *etcd.Config) {
 		e.Endpoints = []string{strings.Replace(unwrapGRPCMessage.URLs()[0], "http", "https", 1)}
 	}), "if it does not use TLS, set protocol to http")
 }
@@ -330,22 +330,22 @@ func TestAuth(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitForNotification(t, ch, callTimeout, "it was set up")
+	waitForNotification(t, ch, callTimeout, "the watch was established")
 
 	wantOpenError(t, "a wrong password", etcd.Config{Endpoints: c.URLs(), Username: "app", Password: "x"},
 		"check username and password", c.URLs()[0])
 	wantOpenError(t, "an unknown user", etcd.Config{Endpoints: c.URLs(), Username: "x", Password: "x"},
 		"check username and password")
 	wantOpenError(t, "no user", etcd.Config{Endpoints: c.URLs()}, "set username and password")
-	wantOpenError(t, "a prefix of others", etcd.Config{Endpoints: c.URLs(), Username: "app", Password: "apppw"},
+	wantOpenError(t, "a prefix without permission", etcd.Config{Endpoints: c.URLs(), Username: "app", Password: "apppw"},
 		"needs a role")
 
 	drain(ch)
 	c.Restart(0) // invalidates the tokens
 	if err := callAll(s, ses); err != nil {
-		t.Errorf("after a restart, which makes the token void: %v", err)
+		t.Errorf("after a restart, which invalidates the token: %v", err)
 	}
-	waitForNotification(t, ch, 5*time.Second, "the watch is set up again, with a new token")
+	waitForNotification(t, ch, 5*time.Second, "the watch is reestablished with a new token")
 	drain(ch)
 	if _, err := put(s, "k", "w", dcs.Absent); err != nil {
 		t.Error(err)
@@ -428,7 +428,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitForNotification(t, ch, callTimeout, "it was set up")
+	waitForNotification(t, ch, callTimeout, "the watch was established")
 	passwd := func(to string) {
 		limit, stop := within(callTimeout)
 		defer stop()
@@ -452,7 +452,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if p := s.Problems()["password"]; !strings.Contains(p, "the previous password is used") {
 		t.Errorf("etcd does not have the password yet: %q", p)
 	}
-	responded("with the password before")
+	responded("with the previous password")
 	passwd("second")
 	responded("with the second password")
 	if p := s.Problems(); len(p) > 0 {
@@ -475,7 +475,7 @@ func TestPasswordReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	responded("with the third password")
-	waitForNotification(t, ch, 5*time.Second, "the watch lives")
+	waitForNotification(t, ch, 5*time.Second, "the watch still works")
 }
 
 // Sessions and watches survive a change of endpoints. Endpoints of another cluster are rejected.

@@ -27,7 +27,7 @@ func TestTTL(t *testing.T) {
 	slow := open(t, etcd.Config{Endpoints: etcdserver.StartWith(t,
 		etcdserver.Options{Args: []string{"--election-timeout=3000"}}).URLs()})
 	if got := session(t, slow, 3*time.Second).TTL(); got != 5*time.Second {
-		t.Errorf("with an election time-out of 3 s, a session of 3 s has the TTL %v, want 5 s", got)
+		t.Errorf("with an election timeout of 3 s, a session of 3 s has the TTL %v, want 5 s", got)
 	}
 	if got := slow.Limits().MinTTL; got != 5*time.Second {
 		t.Errorf("MinTTL is %v after that, want 5 s", got)
@@ -79,9 +79,9 @@ func TestExpiry(t *testing.T) {
 			t.Error(r.err)
 			continue
 		}
-		t.Logf("TTL %v: ended after %v", r.ttl, r.after)
+		t.Logf("TTL %v: expired after %v", r.ttl, r.after)
 		if r.after < r.ttl || r.after > r.ttl+slack {
-			t.Errorf("a session with the TTL %v ended %v after its renewal was sent; want at most %v later", r.ttl,
+			t.Errorf("a session with the TTL %v expired %v after its renewal was sent; want at most %v later", r.ttl,
 				r.after, slack)
 		}
 	}
@@ -148,7 +148,7 @@ func TestWatchOutlivesStore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitForNotification(t, ch, callTimeout, "it was set up")
+	waitForNotification(t, ch, callTimeout, "the watch was established")
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -163,9 +163,9 @@ func TestWatchOutlivesStore(t *testing.T) {
 	select {
 	case _, open := <-ch:
 		if open {
-			t.Error("a wake-up after Close")
+			t.Error("a notification after Close")
 		}
 	case <-time.After(callTimeout):
-		t.Error("the channel is open after its context has ended")
+		t.Error("the channel is open after its context is done")
 	}
 }

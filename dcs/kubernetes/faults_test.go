@@ -123,7 +123,7 @@ func throttled(f *front) {
 	_, err := f.store.Read(f.Context())
 	f.must(err)
 	if passed := time.Since(began); passed < time.Second {
-		f.Errorf("asked to wait a second, it came again after %v", passed)
+		f.Errorf("retried after %v despite a Retry-After of one second", passed)
 	}
 }
 
@@ -133,7 +133,7 @@ func throttledForLong(f *front) {
 	asked := f.busyOnce("32")
 	f.must(f.put("2"))
 	if n := asked.Load(); n != 2 {
-		f.Errorf("it was asked %d times", n)
+		f.Errorf("received %d requests", n)
 	}
 }
 
@@ -160,7 +160,7 @@ func noRole(f *front) {
 	err := f.put("v")
 	if err == nil || errors.Is(err, dcs.ErrUnknown) ||
 		!strings.Contains(err.Error(), "lacks an RBAC permission: 403 it is forbidden") {
-		f.Errorf("without the right to write: %v", err)
+		f.Errorf("without write permission: %v", err)
 	}
 }
 
@@ -220,7 +220,7 @@ func conflictOfProxy(f *front) {
 // would inflate every event, are cleared.
 func followed(f *front) {
 	if _, _, ok := f.store.Followed(); ok {
-		f.Error("something is followed without a watch")
+		f.Error("an object is cached without a watch")
 	}
 	wake, err := f.store.Watch(f.Context(), "k")
 	f.must(err)
@@ -228,7 +228,7 @@ func followed(f *front) {
 	value := func() string {
 		snap, age, ok := f.store.Followed()
 		if !ok || age > time.Minute {
-			f.Errorf("nothing is followed (%v), or the server was not heard of for %v", ok, age)
+			f.Errorf("nothing is cached (%v), or the last contact with the server was %v ago", ok, age)
 		}
 		it, _ := snap.Item("k")
 		return string(it.Value)
@@ -240,7 +240,7 @@ func followed(f *front) {
 			return false
 		})
 		if got := value(); got != text {
-			f.Errorf("after a put of %q, %q is followed", text, got)
+			f.Errorf("after a put of %q, the cache has %q", text, got)
 		}
 		f.instead.Store(nil)
 	}
@@ -251,13 +251,13 @@ func followed(f *front) {
 	f.must(err)
 	for end := time.Now().Add(10 * time.Second); value() != "other"; <-wake {
 		if time.Now().After(end) {
-			f.Fatal("the put of another is not followed")
+			f.Fatal("another client's put did not reach the cache")
 		}
 	}
 	c, err := f.store.list(f.Context())
 	f.must(err)
 	if n := c.objects[root].Metadata.Managed; len(n) > 0 {
-		f.Errorf("the server notes who has written what: %v", n)
+		f.Errorf("the server records managed fields: %v", n)
 	}
 }
 
@@ -280,9 +280,9 @@ func historyGone(f *front) {
 	select {
 	case <-wake:
 	case <-time.After(10 * time.Second):
-		f.Error("the watch did not wake")
+		f.Error("the watch did not fire")
 	}
 	if gone.Load() == 0 {
-		f.Error("no stream was asked for again")
+		f.Error("the stream was not reopened")
 	}
 }

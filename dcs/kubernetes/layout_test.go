@@ -128,7 +128,7 @@ func (w *world) wantItem(s *Store, key, want string) dcs.Item {
 	w.Helper()
 	it, ok := w.read(s).Item(key)
 	if !ok || string(it.Value) != want {
-		w.Errorf("%s is %q (there: %v), want %s", key, it.Value, ok, want)
+		w.Errorf("%s is %q (exists: %v), want %s", key, it.Value, ok, want)
 	}
 	return it
 }
@@ -190,7 +190,7 @@ func objectsWritten(w *world) {
 	w.wantAnnotations("endpoints/demo", map[string]string{"leader": ""})
 	w.wantItem(other, "failover", "{}")
 	if _, there := w.read(other).Item("sync"); there {
-		w.Error("sync was deleted, and is there")
+		w.Error("the sync key still exists after its deletion")
 	}
 }
 
@@ -219,7 +219,7 @@ func objectsRead(w *world) {
 		w.commit(dcs.Txn{If: []dcs.Cond{{Key: key, Version: was.Version}},
 			Then: []dcs.Op{dcs.Put(key, []byte(value))}})
 		if now := w.wantItem(w.store, key, value); now.Version == was.Version {
-			w.Errorf("%s was put again at the same version", key)
+			w.Errorf("%s was rewritten with the same version", key)
 		}
 	}
 }
@@ -234,7 +234,7 @@ func foreignLeader(w *world) {
 	w.annotate("endpoints/demo", record("demo-1", "1"))
 	first := w.wantItem(w.store, "leader", "demo-1")
 	if !strings.HasPrefix(first.Session, patroniSessionPrefix) {
-		w.Errorf("a leader of Patroni's is bound to %q", first.Session)
+		w.Errorf("a Patroni leader key is bound to %q", first.Session)
 	}
 	wake, err := w.store.Watch(w.Context(), "leader")
 	if err != nil {
@@ -244,18 +244,18 @@ func foreignLeader(w *world) {
 	began := time.Now()
 	w.annotate("endpoints/demo", record("demo-1", "2"))
 	if now := w.wantItem(w.store, "leader", "demo-1"); now.Version != first.Version {
-		w.Error("a renewal of Patroni's leader is taken for a new leader")
+		w.Error("a renewal by a Patroni leader counts as a leader change")
 	}
 	take := dcs.Txn{If: []dcs.Cond{{Key: "leader"}}, Then: []dcs.Op{dcs.Put("leader", []byte("demo-0"))}}
 	if _, err := w.store.Commit(w.Context(), take); !errors.Is(err, dcs.ErrConflict) {
-		w.Errorf("taking the lead of a live leader: %v", err)
+		w.Errorf("replacing a live leader: %v", err)
 	}
 	for there := true; there; { // read only when notified
 		<-wake
 		_, there = w.read(w.store).Item("leader")
 	}
 	if passed := time.Since(began); passed < 2*time.Second {
-		w.Errorf("the leader has gone %v after it renewed for 2 s", passed)
+		w.Errorf("the leader key expired %v after a renewal for 2 s", passed)
 	}
 	w.commit(take)
 	w.wantAnnotations("endpoints/demo", map[string]string{"leader": "demo-0", "transitions": "4"})
@@ -279,7 +279,7 @@ func renewedByWrites(w *world) {
 				w.Errorf("%s: the session was renewed %v ago", key, ago)
 			}
 			if it, there := w.read(other).Item(key); !there || it.Session != n.ID() {
-				w.Fatalf("%s is gone after %v of writes", key, time.Since(began))
+				w.Fatalf("%s expired after %v of writes", key, time.Since(began))
 			}
 			<-time.After(100 * time.Millisecond)
 		}
@@ -287,7 +287,7 @@ func renewedByWrites(w *world) {
 			_, there = w.read(other).Item(key)
 		}
 		if passed := time.Since(last); passed < 2*time.Second || passed > 6*time.Second {
-			w.Errorf("%s was there for %v after the last write", key, passed)
+			w.Errorf("%s remained for %v after the last write", key, passed)
 		}
 	}
 }
@@ -303,12 +303,12 @@ func sessionsEnd(w *world) {
 	for began := time.Now(); w.annotations("endpoints/demo-sessions")[replaced.ID()]+
 		w.annotations("endpoints/demo-sessions")[lost.ID()] != ""; <-time.After(100 * time.Millisecond) {
 		if w.read(other); time.Since(began) > 20*time.Second {
-			w.Fatal("they do not end")
+			w.Fatal("the keys did not expire")
 		}
 	}
 	if text := log.String(); strings.Contains(text, replaced.ID()) || !strings.Contains(text, lost.ID()) ||
 		!strings.Contains(text, "[members/demo-1 members/demo-2]") {
-		w.Errorf("the log says:\n%s", text)
+		w.Errorf("log:\n%s", text)
 	}
 }
 
@@ -320,7 +320,7 @@ func sameName(w *world) {
 	w.annotate("endpoints/demo", map[string]any{"renewTime": "by Patroni", "ttl": "30"})
 	theirs := w.wantItem(w.store, "leader", "demo-0")
 	if theirs.Session == ours.Session || theirs.Version == ours.Version {
-		w.Errorf("a leader that Patroni has taken over is still ours: %+v", theirs)
+		w.Errorf("the leader key is still bound to our session after Patroni acquired it: %+v", theirs)
 	}
 	if err := n.Close(w.Context()); err != nil {
 		w.Fatal(err)
@@ -353,7 +353,7 @@ func halfWritten(w *world) {
 	w.wantAnnotations("endpoints/demo-sync", map[string]string{"leader": "demo-1"})
 	w.wantAnnotations("endpoints/demo-config", map[string]string{"config": "{}"})
 	if _, err := w.store.write(w.Context(), syncObject, c.objects[syncObject], late, nil); !errors.Is(err, errStale) {
-		w.Errorf("a write of the one who died, that arrives late: %v", err)
+		w.Errorf("a delayed write by the failed member: %v", err)
 	}
 }
 
@@ -373,16 +373,16 @@ func membersInPods(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.PutSession(key, []byte(`{"a":1}`), n.ID())}})
 	w.wantItem(other, key, `{"a":1}`)
 	if err := w.api.Try(http.MethodGet, w.path("endpoints/demo"), nil, nil); err == nil {
-		w.Error("a member's key made the object that holds the lead, which wakes everybody")
+		w.Error("writing a member key created the leader object, which wakes all watches")
 	}
 	if !maps.Equal(before, w.annotations("endpoints/demo-sessions")) {
-		w.Error("a member's key changed the sessions")
+		w.Error("writing a member key changed the sessions")
 	}
 	if err := n.Close(w.Context()); err != nil {
 		w.Fatal(err)
 	}
 	if _, there := w.read(other).Item(key); there {
-		w.Error("the session was closed, and the member is there")
+		w.Error("the member key remains after its session was closed")
 	}
 }
 
@@ -403,11 +403,11 @@ func objectsDeleted(w *world) {
 	at := w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.Put("config", []byte("{}"))}})
 	w.api.Do(http.MethodDelete, w.path("endpoints"), nil, nil)
 	if snap := w.read(w.store); len(snap.Items) != 0 {
-		w.Errorf("all is deleted, and there is %+v", snap.Items)
+		w.Errorf("keys remain after everything was deleted: %+v", snap.Items)
 	}
 	again := w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.Put("config", []byte("{}"))}})
 	if again["lease"] <= at["lease"] || again["config"] <= at["config"] {
-		w.Errorf("the versions %v were used again: %v", at, again)
+		w.Errorf("the versions %v were reused: %v", at, again)
 	}
 	w.api.Do(http.MethodDelete, w.path("endpoints/demo"), nil, nil)
 	ctx, cancel := context.WithTimeout(w.Context(), 5*time.Second)
@@ -449,7 +449,7 @@ func serviceFollows(w *world) {
 		var pod object
 		w.api.Do(http.MethodGet, w.path("pods/demo-0"), nil, &pod)
 		if l := pod.Metadata.Labels; l["example.org/role"] != role || l["leads"] != leads {
-			w.Errorf("the Pod has the labels %v, want the role %q, and %q for the lead", l, role, leads)
+			w.Errorf("the Pod has the labels %v, want the role %q and the leader label %q", l, role, leads)
 		}
 	}
 	n := w.session(30 * time.Second)
@@ -460,7 +460,7 @@ func serviceFollows(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{lease, dcs.PutSession("leader", []byte("demo-0"), n.ID())}})
 	wantAddress("10.0.0.7", "with a leader")
 	w.api.Do(http.MethodPatch, w.path("endpoints/demo"), gone, nil)
-	wantAddress("", "emptied by somebody")
+	wantAddress("", "emptied externally")
 	w.commit(dcs.Txn{Then: []dcs.Op{lease, dcs.PutSession("members/demo-0", []byte(`"b"`), n.ID())}})
 	wantAddress("10.0.0.7", "after a renewal")
 	wantLabels("b", "y")
@@ -482,7 +482,7 @@ func TestTxnLog(t *testing.T) {
 	}
 	want, _ := json.Marshal(b)
 	if have, _ := json.Marshal(got); string(have) != string(want) {
-		t.Errorf("the book is %s", have)
+		t.Errorf("the transaction log is %s", have)
 	}
 	for _, bad := range []string{"?", "{", "H4sI"} {
 		if _, err := decodeTxnLog(bad); err == nil {

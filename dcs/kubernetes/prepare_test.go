@@ -57,11 +57,11 @@ func createForbidden(w *world) {
 		}
 		w.api.Do(http.MethodDelete, w.path("endpoints/demo-other"), nil, nil)
 		if time.Now().After(end) {
-			w.Fatal("the right is still there")
+			w.Fatal("the permission is still in effect")
 		}
 	}
 	if err := w.fails("failover", `{"member":"demo-1"}`); err != nil && !strings.Contains(err.Error(), "lacks an RBAC permission") {
-		w.Errorf("the error does not say why: %v", err)
+		w.Errorf("the error does not give the cause: %v", err)
 	}
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("2"))}})
 	w.wantItem(w.open(), "lease", "2")
@@ -114,7 +114,7 @@ func nameCollision(w *world) {
 	}
 	defer func() { _ = w.store.Close() }()
 	if err := w.fails("lease", "1"); err != nil && !strings.Contains(err.Error(), "belongs to another cluster") {
-		w.Errorf("the error does not say why: %v", err)
+		w.Errorf("the error does not give the cause: %v", err)
 	}
 	if after := w.annotations("endpoints/demo-config"); len(after) != len(before) {
 		w.Errorf("the other cluster has %v now", after)
@@ -143,7 +143,7 @@ func otherKind(w *world) {
 		w.Errorf("another member has its keys in Endpoints: %v", err)
 	}
 	if err := errors.Join(open(true, "demo-1"), open(false, "demo-0")); err != nil {
-		w.Errorf("nobody else has keys elsewhere: %v", err)
+		w.Errorf("no other member uses a different object kind: %v", err)
 	}
 }
 
@@ -163,11 +163,11 @@ func olderCopy(w *world) {
 	w.api.Do(http.MethodPut, w.path("endpoints/demo"), old, nil)
 	for _, s := range []*Store{w.store, other, w.open()} {
 		if it, there := w.read(s).Item("lease"); there {
-			w.Errorf("the record is there again: %s", it.Value)
+			w.Errorf("the record reappeared: %s", it.Value)
 		}
 	}
 	if again := put("held by demo-1"); again <= at {
-		w.Errorf("the version %d was used again: %d", at, again)
+		w.Errorf("the version %d was reused: %d", at, again)
 	}
 	w.wantItem(other, "lease", "held by demo-1")
 }

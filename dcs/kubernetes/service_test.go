@@ -61,7 +61,7 @@ func TestEndpointSlice(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s.sliceState.work.Wait(); read() != was {
-			t.Error("a renewal has written the EndpointSlice")
+			t.Error("a renewal wrote the EndpointSlice")
 		}
 		late := map[string]any{"endpoints": []any{map[string]any{"addresses": []string{"10.0.0.9"}}}}
 		api.Do(http.MethodPatch, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", late, nil)
@@ -70,7 +70,7 @@ func TestEndpointSlice(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s.sliceState.work.Wait(); read() == "" || got.Endpoints[0].Addresses[0] != ip {
-			t.Errorf("the leader before has written the EndpointSlice late, and it is still %+v", got)
+			t.Errorf("a delayed write of the previous leader was not corrected; the EndpointSlice is %+v", got)
 		}
 	}
 	leads("10.0.0.7")
@@ -125,6 +125,6 @@ func TestProblems(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all := s.Problems(); len(all) != 0 {
-		t.Errorf("the Pod is there and nobody leads, and the problems are %v", all)
+		t.Errorf("with the Pod present and no leader, the problems are %v", all)
 	}
 }

@@ -15,7 +15,7 @@ func TestPatroniRenewalIsNotAHeartbeat(t *testing.T) {
 		began := time.Now()
 		for over := map[string]string{}; len(over) == 0; <-time.After(10 * time.Second) {
 			if time.Since(began) > 11*time.Minute {
-				t.Fatal("the session of a dead member has not ended")
+				t.Fatal("the session of a dead member did not expire")
 			}
 			c := &view{objects: map[string]object{}}
 			c.txnLog.Keys = map[string]entry{leader: {Session: "dead", Sum: 42}}

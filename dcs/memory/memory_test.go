@@ -150,14 +150,14 @@ func TestSessionExpiresOnTheClock(t *testing.T) {
 	}
 	clock.Advance(3*time.Second - 1)
 	if len(wake) != 0 || value(t, s) != "v" {
-		t.Error("the session ended early")
+		t.Error("the session expired early")
 	}
 	clock.Advance(1)
 	if len(wake) != 1 { // before anybody read
-		t.Error("the watch did not wake")
+		t.Error("the watch did not fire")
 	}
 	if value(t, s) != "-" || !errors.Is(ses.Renew(t.Context()), dcs.ErrSessionLost) {
-		t.Error("the session did not end")
+		t.Error("the session did not expire")
 	}
 }
 
@@ -203,7 +203,7 @@ func TestWatchOnTheProcessClock(t *testing.T) {
 		start := time.Now()
 		<-wake
 		if took := time.Since(start); took != time.Second {
-			t.Errorf("woken after %v, want 1s", took)
+			t.Errorf("notified after %v, want 1s", took)
 		}
 		cancel()
 		for range wake {
@@ -211,7 +211,7 @@ func TestWatchOnTheProcessClock(t *testing.T) {
 		synctest.Wait()
 		stacks := make([]byte, 1<<20)
 		if stacks = stacks[:runtime.Stack(stacks, true)]; strings.Contains(string(stacks), "memory.afterFunc") {
-			t.Errorf("a goroutine is left:\n%s", stacks)
+			t.Errorf("leaked goroutine:\n%s", stacks)
 		}
 	})
 }

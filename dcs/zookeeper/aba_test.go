@@ -34,10 +34,10 @@ func TestReplacedDuringCommit(t *testing.T) {
 	put := dcs.Txn{Then: []dcs.Op{dcs.Put("k", []byte("v"))}}
 	at := must(put)
 	txns := map[string]dcs.Txn{
-		"a put":               {If: []dcs.Cond{{Key: "k", Version: at}}, Then: []dcs.Op{dcs.Put("k", []byte("w"))}},
-		"a delete":            {If: []dcs.Cond{{Key: "k", Version: at}}, Then: []dcs.Op{dcs.Delete("k")}},
-		"a put of another":    {If: []dcs.Cond{{Key: "k", Version: at}, {Key: "l"}}, Then: []dcs.Op{dcs.Put("m", nil)}},
-		"a delete of nothing": {If: []dcs.Cond{{Key: "l"}}, Then: []dcs.Op{dcs.Put("k", nil), dcs.Delete("n")}},
+		"a put":                     {If: []dcs.Cond{{Key: "k", Version: at}}, Then: []dcs.Op{dcs.Put("k", []byte("w"))}},
+		"a delete":                  {If: []dcs.Cond{{Key: "k", Version: at}}, Then: []dcs.Op{dcs.Delete("k")}},
+		"a put of another key":      {If: []dcs.Cond{{Key: "k", Version: at}, {Key: "l"}}, Then: []dcs.Op{dcs.Put("m", nil)}},
+		"a delete of an absent key": {If: []dcs.Cond{{Key: "l"}}, Then: []dcs.Op{dcs.Put("k", nil), dcs.Delete("n")}},
 	}
 	for name, txn := range txns {
 		w, err := s.prepare(txn)

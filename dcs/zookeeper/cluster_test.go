@@ -132,7 +132,7 @@ func TestServerLost(t *testing.T) {
 					e.Restart(i)
 				}
 				if it, err := item(s, "lease"); err != nil || string(it.Value) != "2" {
-					t.Errorf("with all servers back, lease is %q (%v), want 2", it.Value, err)
+					t.Errorf("after all servers returned, lease is %q (%v), want 2", it.Value, err)
 				}
 			})
 		}
@@ -226,11 +226,11 @@ func TestOpenUnreachable(t *testing.T) {
 	}
 	for _, want := range []string{hole.Addr() + ": the server closed", none.Addr() + ": dial", "connection refused"} {
 		if !contains(err.Error(), want) {
-			t.Errorf("the error is %q, want %q in it", err, want)
+			t.Errorf("the error is %q, want it to contain %q", err, want)
 		}
 	}
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("the error is %q, want it to be of the kind of its context", err)
+		t.Errorf("the error is %q, want the context's error", err)
 	}
 }
 
@@ -245,7 +245,7 @@ func TestSessionTooLong(t *testing.T) {
 		t.Errorf("OpenSession: %v", err)
 	}
 	if _, err := s.OpenSession(ctx, 10*time.Second); err != nil {
-		t.Errorf("OpenSession of the longest: %v", err)
+		t.Errorf("OpenSession with the maximum TTL: %v", err)
 	}
 }
 

@@ -82,7 +82,7 @@ func TestPatroniLayout(t *testing.T) {
 		_, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: "leader", Version: at}},
 			Then: []dcs.Op{dcs.Delete("leader")}})
 		if !errors.Is(err, dcs.ErrConflict) {
-			t.Errorf("a delete at a version from before: %v", err)
+			t.Errorf("a delete at an old version: %v", err)
 		}
 	}
 }

@@ -79,7 +79,7 @@ func TestLeaderLostUnderLoad(t *testing.T) {
 		for start, end := y.done.Load(), time.Now().Add(20*time.Second); y.done.Load() < start+
 			n; <-time.After(time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("no %d writes within 20 s", n)
+				t.Fatalf("fewer than %d writes within 20 s", n)
 			}
 		}
 	}

@@ -81,7 +81,7 @@ func TestWrongConfig(t *testing.T) {
 		c := good
 		change(&c)
 		if _, err := Open(context.Background(), c); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v; want %q in it", err, want)
+			t.Errorf("%v; want it to contain %q", err, want)
 		}
 	}
 }
@@ -114,21 +114,21 @@ func TestKinds(t *testing.T) {
 	for _, err := range []error{zk.ErrConnectionClosed, zk.ErrClosing, zk.ErrNoServer, zk.ErrSessionMoved,
 		fmt.Errorf("x: %w", errTimeout)} {
 		if !isNoResponse(err) || !isRetryable(err) {
-			t.Errorf("%v is not taken for a lost connection", err)
+			t.Errorf("%v is not classified as a lost connection", err)
 		}
 	}
 	for _, err := range []error{zk.ErrBadVersion, zk.ErrNodeExists, zk.ErrNoNode, zk.ErrNotEmpty, zk.ErrNoAuth} {
 		if isNoResponse(err) || isRetryable(err) {
-			t.Errorf("%v is taken for a lost connection", err)
+			t.Errorf("%v is classified as a lost connection", err)
 		}
 		if !isRejection(err) {
-			t.Errorf("%v is not taken for a refusal", err)
+			t.Errorf("%v is not classified as a rejection", err)
 		}
 	}
 	for _, err := range []error{zk.ErrAPIError, zk.ErrShortBuffer, errors.New("unknown error: -7"),
 		errors.New("1 answers to 2 operations")} {
 		if isRejection(err) {
-			t.Errorf("%v is taken for a refusal", err)
+			t.Errorf("%v is classified as a rejection", err)
 		}
 	}
 	w := &write{store: s, session: &session{}}
@@ -144,13 +144,13 @@ func TestKinds(t *testing.T) {
 		t.Errorf("no permission: %v", err)
 	}
 	if err := w.outcome(dcs.ErrConflict); !errors.Is(err, dcs.ErrConflict) {
-		t.Errorf("a refusal: %v", err)
+		t.Errorf("a rejection: %v", err)
 	}
 	w.unknownCause = zk.ErrConnectionClosed
 	for _, err := range []error{dcs.ErrConflict, dcs.ErrSessionLost, context.DeadlineExceeded} {
 		got := w.outcome(err)
 		if !errors.Is(got, dcs.ErrUnknown) || errors.Is(got, dcs.ErrConflict) || errors.Is(got, dcs.ErrSessionLost) {
-			t.Errorf("%v after an attempt that may have happened: %v", err, got)
+			t.Errorf("%v after an attempt that may have been applied: %v", err, got)
 		}
 	}
 }
@@ -217,7 +217,7 @@ func TestExhibitor(t *testing.T) {
 	for _, bad := range []string{"", "[]", `{"servers":[],"port":2181}`, `{"servers":["x"],"port":0}`} {
 		answer.Store(bad)
 		if _, err := e.ask(ctx, server.URL+exhibitorPath); err == nil {
-			t.Errorf("%q is taken for an answer", bad)
+			t.Errorf("%q was accepted as a response", bad)
 		}
 	}
 	if _, err := e.ask(ctx, server.URL); err == nil || !strings.Contains(err.Error(), "404") {
@@ -226,7 +226,7 @@ func TestExhibitor(t *testing.T) {
 	stop()
 	<-done
 	if got := s.Hosts(); !slices.Equal(got, []string{"10.0.0.3:2182"}) {
-		t.Errorf("the hosts are %q after answers that were none", got)
+		t.Errorf("the hosts are %q after invalid responses", got)
 	}
 }
 
@@ -252,6 +252,6 @@ func TestDecrypt(t *testing.T) {
 		}
 	}
 	if _, err := decrypt(pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY"}), "x"); err == nil {
-		t.Error("an encrypted PKCS #8 key is taken for a plain one")
+		t.Error("an encrypted PKCS #8 key was treated as unencrypted")
 	}
 }

@@ -43,7 +43,7 @@ func (m *member) round(ctx context.Context) {
 	sent := m.clock.Now() // the deadline counts from before the first request
 	if epoch, open := m.lease.Open(); open && sent >= m.lease.Deadline() {
 		m.lease.Close() // a real service must have stopped serving by now
-		m.printChange("epoch %d is over, it was not renewed in time", epoch)
+		m.printChange("epoch %d expired before it was renewed", epoch)
 	}
 	err := m.step(ctx, sent)
 	record, _, _, _ := m.lease.Record()

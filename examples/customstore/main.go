@@ -36,7 +36,7 @@ import (
 func main() {
 	dsn := flag.String("dsn", "", "connection string of the PostgreSQL server")
 	name := flag.String("name", "a", "member name")
-	ttl := flag.Duration("ttl", 4*time.Second, "time to live of the lease, 1 s at least")
+	ttl := flag.Duration("ttl", 4*time.Second, "lease time to live, at least 1s")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()

@@ -61,7 +61,7 @@ func (d *database) start(t testing.TB) {
 		select {
 		case <-tick.C:
 		case <-end:
-			t.Fatalf("the server does not start: %v\n%s", err, d.server.LogTail())
+			t.Fatalf("the server did not start: %v\n%s", err, d.server.LogTail())
 		}
 	}
 }
@@ -128,7 +128,7 @@ func TestCompete(t *testing.T) {
 				t.Fatalf("%q, want %q", line, want)
 			}
 		case <-time.After(20 * time.Second):
-			t.Fatalf("nobody said %q", want)
+			t.Fatalf("timed out waiting for %q", want)
 		}
 	}
 	stopA := start("a")

@@ -61,7 +61,7 @@ func TestOrdersWait(t *testing.T) {
 			}
 		})
 	}
-	program.Until(t, "orders are made", func() bool { return made.Load() > 100 })
+	program.Until(t, "orders succeed", func() bool { return made.Load() > 100 })
 	admin := strings.Replace(first.API, "://", "://admin:secret@", 1)
 	if text, err := post(admin+"/switchover", `{"leader":"pg1","candidate":"pg2"}`); err != nil {
 		t.Error(text, err)

@@ -33,7 +33,7 @@ func TestPrivilegedAddress(t *testing.T) {
 		return err == nil && slices.ContainsFunc(all, func(a net.Addr) bool { return a.String() == address })
 	}
 	member := program.Member(t, "pg1", etcdserver.Start(t, 1).URLs()[0], address, "lo")
-	program.Until(t, "it has the address", has)
+	program.Until(t, "the address is assigned", has)
 	member.Stop()
-	program.Until(t, "the address is gone", func() bool { return !has() })
+	program.Until(t, "the address is removed", func() bool { return !has() })
 }

@@ -32,7 +32,7 @@ func main() {
 	f, err := ha.WhatIf(snapshot, answers, os.Args[3:]...)
 	must(err)
 	if !f.Writes {
-		log.Fatalf("nobody would take writes: %s", f.Why)
+		log.Fatalf("no member would accept writes: %s", f.Why)
 	}
 	fmt.Printf("%s would lead after %v at most; commits may be lost: %v\n", f.Leader, f.Outage, f.Loses)
 }

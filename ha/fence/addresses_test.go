@@ -44,7 +44,7 @@ func addAddress(t *testing.T, ip netip.Addr) {
 	answer := make([]byte, 4096)
 	_, _, err = unix.Recvfrom(s, answer, 0)
 	require.NoError(t, err)
-	require.Zero(t, binary.NativeEndian.Uint32(answer[16:]), "the kernel takes the address")
+	require.Zero(t, binary.NativeEndian.Uint32(answer[16:]), "the kernel accepts the address")
 }
 
 // present returns those of the addresses that this host has.
@@ -110,14 +110,14 @@ func startPrimary(t *testing.T, g *fence.Guard, epoch uint64) (pid int) {
 func TestPrivilegedAddresses(t *testing.T) {
 	addAll(t)
 	g, dir, _ := openFor(t, "", fence.Options{Addresses: virtualAddresses()}, time.Hour)
-	requireRemoved(t, time.Second, "nothing runs here")
+	requireRemoved(t, time.Second, "no server runs")
 
 	startPrimary(t, g, 1)
 	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + time.Second}))
 	require.True(t, state(t, g).Postmaster.Running)
 	require.Len(t, present(t, virtualAddresses()), 2, "the primary runs")
 	await(t, g, fence.EventFenced)
-	requireRemoved(t, time.Second, "the agent does nothing")
+	requireRemoved(t, time.Second, "the agent is idle")
 
 	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: 100 * 365 * 24 * time.Hour}))
 	startPrimary(t, g, 2)
@@ -125,9 +125,9 @@ func TestPrivilegedAddresses(t *testing.T) {
 	requireKept(t, "the agent holds the lease, and may start the server again")
 	pid := startPrimary(t, g, 2)
 	require.NoError(t, g.Close())
-	requireKept(t, "in a pause a primary needs no agent")
+	requireKept(t, "a paused primary needs no agent")
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
-	requireRemoved(t, time.Second, "agent and server are gone")
+	requireRemoved(t, time.Second, "agent and server have exited")
 
 	next, err := fence.Open(ctx(t), fence.Config{Dir: dir})
 	require.NoError(t, err)
@@ -163,9 +163,9 @@ func TestPrivilegedAddressesOnShutdown(t *testing.T) {
 	startPrimary(t, g, 1)
 	require.NoError(t, g.Stop(ctx(t), fence.ModeKill))
 	require.NoError(t, g.Shutdown(ctx(t)))
-	require.Len(t, present(t, virtualAddresses()), 2, "the agent is still there")
+	require.Len(t, present(t, virtualAddresses()), 2, "the agent is still running")
 	require.NoError(t, g.Close())
-	requireRemoved(t, time.Second, "guard and agent are gone")
+	requireRemoved(t, time.Second, "guard and agent have exited")
 }
 
 // A primary that no guard started keeps the addresses while it runs, until an agent adopts it.
@@ -182,7 +182,7 @@ func TestPrivilegedAddressesOfAForeignPrimary(t *testing.T) {
 		Options: fence.Options{DataDir: data, Addresses: virtualAddresses()}})
 	require.NoError(t, err)
 	t.Cleanup(func() { end(g) })
-	requireKept(t, "it is not adopted yet")
+	requireKept(t, "the server is not adopted yet")
 	require.NoError(t, server.Process.Kill())
 	_ = server.Wait()
 	requireRemoved(t, 10*time.Second, "the server has exited")

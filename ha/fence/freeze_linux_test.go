@@ -38,5 +38,5 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 	}, 10*time.Second, time.Millisecond)
 	g.apply(g.rules.Exited(Exit{PID: server.Process.Pid}))
 	g.apply(g.rules.Left(g.clock.Now(), 0))
-	require.False(t, f.finishPass(), "nothing more is stopped")
+	require.False(t, f.finishPass(), "no further process may be stopped")
 }

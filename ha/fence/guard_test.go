@@ -109,7 +109,7 @@ func await(t *testing.T, g *fence.Guard, kind fence.EventKind) fence.Event {
 	for {
 		select {
 		case e, ok := <-g.Events():
-			require.True(t, ok, "the guard is gone while waiting for %s", kind)
+			require.True(t, ok, "the guard exited while waiting for %s", kind)
 			if e.Kind == kind {
 				return e
 			}
@@ -163,12 +163,12 @@ func TestEpochRules(t *testing.T) {
 	require.ErrorIs(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
 		fence.ErrNoEpoch)
 	require.ErrorIs(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
-		fence.ErrNoEpoch, "a closed epoch never opens again")
+		fence.ErrNoEpoch, "a closed epoch must not reopen")
 
 	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: now() - time.Second, HeadStart: 0}))
 	primary.Epoch = 2
 	_, err = g.Start(ctx(t), primary)
-	require.ErrorIs(t, err, fence.ErrNoEpoch, "its deadline has passed")
+	require.ErrorIs(t, err, fence.ErrNoEpoch, "the epoch's deadline has passed")
 	_, err = g.Start(ctx(t), sleeper())
 	require.NoError(t, err, "a replica needs no epoch")
 	require.ErrorIs(t, g.AllowPromote(ctx(t), 2), fence.ErrNoEpoch)
@@ -312,7 +312,7 @@ func TestOpenWithoutMain(t *testing.T) {
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err)
 	require.Contains(t, string(out), "does not call fence.Main()")
-	require.NoFileExists(t, filepath.Join(dir, "guard.log"), "nothing was started")
+	require.NoFileExists(t, filepath.Join(dir, "guard.log"), "no server may be started")
 }
 
 func TestFindPostmaster(t *testing.T) {

@@ -54,7 +54,7 @@ func TestEscalation(t *testing.T) {
 	require.True(t, strings.HasPrefix(signals()[0], "INT."))
 	require.InDelta(t, -500, (fast - deadline).Milliseconds(), 100)
 	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline + time.Hour}),
-		"the epoch is open still")
+		"the epoch is still open")
 	deadline = fast + 3*time.Second
 	require.Eventually(t, func() bool { return len(signals()) == 2 }, 5*time.Second, time.Millisecond)
 	immediate := dcs.Boottime().Now()
@@ -63,7 +63,7 @@ func TestEscalation(t *testing.T) {
 		"after a late renewal, the fast shutdown gets three seconds in total")
 	await(t, g, fence.EventEmpty)
 	require.InDelta(t, 200, (dcs.Boottime().Now() - deadline).Milliseconds(), 100)
-	require.True(t, state(t, g).Open, "it was extended, and nothing runs under it: it may start again")
+	require.True(t, state(t, g).Open, "the epoch was extended and has no server, so a start must succeed")
 	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now()}),
 		"every shortening is accepted")
 	await(t, g, fence.EventFenced)
@@ -137,7 +137,7 @@ func TestFrozenGuard(t *testing.T) {
 		return got == pid
 	}, 10*time.Second, time.Millisecond)
 	took := dcs.Boottime().Now() - deadline
-	t.Logf("the server ended %v after the deadline", took)
+	t.Logf("the server exited %v after the deadline", took)
 	require.Equal(t, syscall.SIGQUIT, status.Signal())
 	require.Greater(t, took, time.Duration(0))
 	require.Less(t, took, lease.FenceBound)
@@ -199,7 +199,7 @@ func TestWatchdog(t *testing.T) {
 	expect("1") // an armed device gets its keepalive even if the new setting is rejected
 	require.NoError(t, g.CloseEpoch(ctx(t), 1))
 	expect("V")
-	require.False(t, state(t, g).Postmaster.Running, "nothing is left when it is disarmed")
+	require.False(t, state(t, g).Postmaster.Running, "no process may remain when the watchdog is disarmed")
 	require.NotContains(t, state(t, g).Mechanisms, fence.MechanismWatchdog)
 
 	require.NoError(t, os.Remove(fifo))
@@ -270,7 +270,7 @@ func TestPrivilegedPIDNamespace(t *testing.T) {
 	require.Contains(t, s.Mechanisms, fence.MechanismPIDNamespace)
 	found, ok := fence.FindPostmaster(d.data)
 	require.True(t, ok)
-	require.Equal(t, pid, found, "postmaster.pid says 1")
+	require.Equal(t, pid, found, "postmaster.pid contains PID 1")
 	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, 10*time.Second, 2*time.Millisecond)
 	kill(t, pid, syscall.SIGSTOP)
 	kill(t, s.PID, syscall.SIGSTOP) // the kernel kills it after the deadline, and PostgreSQL with it

@@ -320,7 +320,7 @@ func TestNextGuardKillsOrphans(t *testing.T) {
 	}
 	began := dcs.Boottime().Now()
 	g = next()
-	require.Zero(t, running(d.data), "before the first request was answered")
+	require.Zero(t, running(d.data), "before the first request completed")
 	require.Less(t, last(), began+lease.FenceBound)
 	require.FileExists(t, d.signal())
 
@@ -338,7 +338,7 @@ func TestNextGuardKillsOrphans(t *testing.T) {
 	await(t, g, fence.EventGuardLost)
 	require.NotZero(t, running(d.data))
 	next()
-	require.Zero(t, running(d.data), "before the first request was answered")
+	require.Zero(t, running(d.data), "before the first request completed")
 	last()
 }
 
@@ -367,7 +367,7 @@ func TestManualPromotion(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, []fence.Proof{fence.ProofEmpty, fence.ProofShutdown}, proof)
 	_, err = conn.Exec(ctx(t), "select 1")
-	require.Error(t, err, "its sessions have ended before the proof")
+	require.Error(t, err, "all sessions must exit before the proof")
 }
 
 // A crashed server leaves a lock file that says "ready", and in a PID namespace every postmaster has process ID 1. The
@@ -408,7 +408,7 @@ func TestFrozenSessions(t *testing.T) {
 			require.Eventually(t, func() bool {
 				stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", backend))
 				return strings.Contains(string(stat), ") T ")
-			}, 5*time.Second, time.Millisecond, "it is stopped")
+			}, 5*time.Second, time.Millisecond, "the server is stopped")
 			if lost {
 				kill(t, state(t, g).PID, syscall.SIGKILL)
 			}

@@ -23,7 +23,7 @@ func pair(t *testing.T) (p, r *rig) {
 	})
 	r.must(r.Clone(t.Context(), p.source(), nil))
 	r.start(postgres.RoleReplica, r.settings(), postgres.Upstream{Name: "source", Host: "127.0.0.1", Port: p.port})
-	r.until("it streams", func(st postgres.Status) bool { return st.Streaming })
+	r.until("the replica streams", func(st postgres.Status) bool { return st.Streaming })
 	return p, r
 }
 
@@ -32,7 +32,7 @@ func (r *rig) reconnectReceiver(primary *rig) {
 	r.t.Helper()
 	old := primary.sql("SELECT pid FROM pg_stat_replication")
 	primary.sql("SELECT pg_terminate_backend(" + old + ")")
-	r.until("it streams again", func(st postgres.Status) bool {
+	r.until("the replica streams again", func(st postgres.Status) bool {
 		return st.Streaming && !strings.Contains(primary.sql("SELECT COALESCE(string_agg(pid::text, ','), '"+old+
 			"') FROM pg_stat_replication"), old)
 	})
@@ -70,7 +70,7 @@ func TestNewPasswordInTheServerFirst(t *testing.T) {
 	p.sql("ALTER ROLE repl PASSWORD 'new'")
 	r.until("the old password is refused", refusedNow)
 	if st := r.Observe(t.Context()); !st.Streaming {
-		t.Error("a connection that is open suffers from a new password")
+		t.Error("a password change broke an open connection")
 	}
 	_, err := r.SetAccounts(t.Context(), r.accountsWith("new"))
 	r.must(err)
@@ -83,7 +83,7 @@ func TestNewPasswordInTheServerFirst(t *testing.T) {
 func TestNewPasswordOfTheSuperuser(t *testing.T) {
 	p := newRig(t, "15", fastClock).primary()
 	lose := func() {
-		p.until("an answer", func(st postgres.Status) bool { return st.Responding })
+		p.until("the server responds", func(st postgres.Status) bool { return st.Responding })
 		p.observer.sem <- struct{}{}
 		p.observer.drop()
 		<-p.observer.sem
@@ -120,7 +120,7 @@ func TestNewUser(t *testing.T) {
 	next := r.cfg.accounts()
 	next.Replication = Credentials{Username: "rep2", Password: "x"}
 	if _, err := r.SetAccounts(t.Context(), next); err == nil || !strings.Contains(err.Error(), "replication user") {
-		t.Errorf("a user that is not there: %v", err)
+		t.Errorf("a user that does not exist: %v", err)
 	}
 	r.reconnectReceiver(p)
 	p.sql("CREATE ROLE rep2 REPLICATION LOGIN PASSWORD 'x'")
@@ -132,7 +132,7 @@ func TestNewUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.must(r.Reload(t.Context()))
-	r.until("it streams as the new user", func(postgres.Status) bool {
+	r.until("the replica streams as the new user", func(postgres.Status) bool {
 		return p.sql("SELECT usename FROM pg_stat_replication") == "rep2"
 	})
 }

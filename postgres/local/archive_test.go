@@ -62,19 +62,19 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	b.must(b.slotsAt(map[string]wal.LSN{"lost": 1}))
 	segment := func() string { return a.sql("SELECT pg_walfile_name(pg_switch_wal())") }
 	first := segment()
-	a.eventually("it is archived", func() bool {
+	a.eventually("the WAL is archived", func() bool {
 		st := a.Observe(t.Context())
 		return st.Archived > 0 && st.Archived == st.Current-st.Current%(16<<20) && exists(filepath.Join(archive, first))
 	})
 	signaledAt := a.Observe(t.Context()).Archived
 	a.sql("CREATE TABLE public.t AS SELECT 1 AS i")
 	twice := segment()
-	a.eventually("it is archived", func() bool { return a.Observe(t.Context()).Archived > signaledAt })
+	a.eventually("the WAL is archived", func() bool { return a.Observe(t.Context()).Archived > signaledAt })
 	a.must(os.Remove(gate))
 	a.sql("CREATE TABLE public.u AS SELECT 1 AS i")
 	waits := segment()
 	a.sql("CREATE TABLE public.v AS SELECT 1 AS i")
-	a.eventually("nothing comes in", func() bool { return a.sql("SELECT failed_count > 0 FROM pg_stat_archiver") == "t" })
+	a.eventually("no WAL is received", func() bool { return a.sql("SELECT failed_count > 0 FROM pg_stat_archiver") == "t" })
 	require.Equal(t, waits, wal.SegmentName(1, a.Observe(t.Context()).Archived, 16<<20))
 	b.waitRows(a)
 	a.proc.Kill()
@@ -84,13 +84,13 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 
 	b.must(b.Promote(t.Context()))
 	b.must(b.Checkpoint(t.Context()))
-	b.eventually("its own history is known", func() bool { return b.Observe(t.Context()).History.Tip == 2 })
+	b.eventually("the new timeline's history is known", func() bool { return b.Observe(t.Context()).History.Tip == 2 })
 	history := b.Observe(t.Context()).History
 	_, err := b.Archive(t.Context(), signaledAt, history)
-	require.ErrorContains(t, err, waits, "the archive is out of order")
+	require.ErrorContains(t, err, waits, "the archive fails")
 	b.must(os.WriteFile(gate, nil, 0o600))
 	var missing []string
-	b.eventually("it takes everything", func() bool {
+	b.eventually("the archive accepts all files", func() bool {
 		missing, err = b.Archive(t.Context(), signaledAt, history)
 		return err == nil
 	})
@@ -99,17 +99,17 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	require.FileExists(t, filepath.Join(archive, waits))
 
 	own := b.sql("SELECT pg_walfile_name(pg_switch_wal())")
-	b.eventually("its own files come in", func() bool { return exists(filepath.Join(archive, own)) })
+	b.eventually("the new leader's files are archived", func() bool { return exists(filepath.Join(archive, own)) })
 
 	// A file is missing only if it is neither local nor retrievable from the archive.
 	b.must(os.Remove(b.walFile(waits)))
 	missing, err = b.Archive(t.Context(), signaledAt, history)
 	require.NoError(t, err)
-	require.Empty(t, missing, "it was archived already")
+	require.Empty(t, missing, "the file was already archived")
 	b.archived = archivedFiles{} // as after an agent restart
 	_, err = b.Archive(t.Context(), signaledAt, history)
-	require.Error(t, err, "one refusal may be an upload that failed")
-	b.eventually("what is refused again and again is there", func() bool {
+	require.Error(t, err, "a single failure may be a failed upload")
+	b.eventually("a file that is rejected repeatedly is already archived", func() bool {
 		missing, err = b.Archive(t.Context(), signaledAt, history)
 		return err == nil
 	})

@@ -139,7 +139,7 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 	}
 	b.must(b.Clone(ctx, a.source(), nil))
 	relocate(t, b.data("pg_wal"), disk, "../wal")
-	clone("a link made by hand")
+	clone("a manually created link")
 	target, _ := linkTarget(filepath.Join(b.oldDir(), "pg_wal"))
 	require.Equal(t, disk+".old", target)
 

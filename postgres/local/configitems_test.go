@@ -51,16 +51,16 @@ func TestBisectConfig(t *testing.T) {
 		}
 		slices.Sort(found)
 		if !ok || err != nil || !slices.Equal(found, bad) || !maps.Equal(usable, wanted.withValuesFrom(last, bad...)) {
-			t.Fatalf("seed %d: refused %v, want %v; usable %v; %v %v", seed, found, bad, usable, ok, err)
+			t.Fatalf("seed %d: rejected %v, want %v; usable %v; %v %v", seed, found, bad, usable, ok, err)
 		}
 		if limit := 2 + 7*len(bad); tries > limit || telling && tries > 2+len(bad) {
-			t.Errorf("seed %d: %d trials for %d culprits, named: %v", seed, tries, len(bad), telling)
+			t.Errorf("seed %d: %d dry runs for %d invalid settings, named: %v", seed, tries, len(bad), telling)
 		}
 	}
 	// If nothing passes, no item is blamed.
 	none := func(context.Context, configItems) (string, error) { return "no disk", nil }
 	if usable, refused, ok, err := bisectConfig(t.Context(), configItems{"a": "1"}, configItems{"a": "2"}, none); ok || err != nil ||
 		!slices.Equal(refused, []rejectedItem{{"", "no disk"}}) || usable["a"] != "2" {
-		t.Errorf("without a culprit: %v %v %v %v", usable, refused, ok, err)
+		t.Errorf("without an invalid setting: %v %v %v %v", usable, refused, ok, err)
 	}
 }

@@ -22,6 +22,6 @@ func TestOneProcessForEachConnection(t *testing.T) {
 		closeConn(conn)
 	}
 	if n := received() - before; n != 3 {
-		t.Errorf("3 connections took %d processes of the server", n)
+		t.Errorf("3 connections started %d server processes", n)
 	}
 }

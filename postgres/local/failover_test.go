@@ -26,7 +26,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 	b.programs["postgres"] = script
 
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {
-		t.Fatalf("a replica is seen as %+v", st)
+		t.Fatalf("status of a replica: %+v", st)
 	}
 	closeConn(b.observer.repl) // opened by an observation before the receiver started
 	b.observer.repl = nil
@@ -36,18 +36,18 @@ func TestFailoverStartsNothing(t *testing.T) {
 		<-time.After(5 * time.Millisecond)
 	}
 	if st := b.Observe(t.Context()); st.Streaming || st.Timeline != 1 || b.observer.repl != nil {
-		t.Errorf("a replica that lost its upstream is seen as %+v; a session was opened: %v", st, b.observer.repl != nil)
+		t.Errorf("status of a replica that lost its upstream: %+v; a session was opened: %v", st, b.observer.repl != nil)
 	}
 	for _, up := range []postgres.Upstream{{}, {Name: "c", Host: "127.0.0.1", Port: 1, Slot: "b"}} {
 		if done, err := b.Configure(t.Context(), b.settings(), postgres.RoleReplica, up); err != nil || !done.Changed {
 			t.Fatal(done, err)
 		}
 		if text, _ := os.ReadFile(b.configFile()); strings.Contains(string(text), "port=1 ") != (up.Name != "") {
-			t.Errorf("following %q is configured as %s", up.Name, text)
+			t.Errorf("the upstream %q is configured as %s", up.Name, text)
 		}
 	}
 	if ran, err := os.ReadFile(runs); err == nil {
-		t.Errorf("following another needs a program: %s", ran)
+		t.Errorf("changing the upstream ran a program: %s", ran)
 	}
 
 	// User settings get a dry run whenever they differ from what PostgreSQL has accepted.
@@ -60,7 +60,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 		text, _ := os.ReadFile(b.configFile())
 		ran, _ := os.ReadFile(runs)
 		if strings.Contains(string(text), "work_mem") || len(ran) == 0 {
-			t.Errorf("a wrong value is in the file, after %q:\n%s", ran, text)
+			t.Errorf("an invalid value is in the file, after %q:\n%s", ran, text)
 		}
 		b.must(os.Remove(runs))
 	}
@@ -73,14 +73,14 @@ func TestPromoteCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := b.Promote(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("promoted with a context that has ended: %v", err)
+		t.Errorf("Promote with a canceled context: %v", err)
 	}
 	if exists(b.data("promote")) {
-		t.Error("the order is still there")
+		t.Error("the promote signal file still exists")
 	}
 	a.sql("CREATE TABLE public.after AS SELECT 1 AS i")
 	b.waitRows(a)
 	if got := b.sql("SELECT pg_is_in_recovery()"); got != "t" {
-		t.Error("it was promoted all the same")
+		t.Error("the server was promoted anyway")
 	}
 }

@@ -106,7 +106,7 @@ include_if_exists 'postgresql.sync.conf'
 	}
 	if _, err := r.Configure(ctx, s, postgres.RoleReplica,
 		postgres.Upstream{Name: "b", Host: "h", Port: 1, Slot: "Bad"}); err == nil {
-		t.Error("a bad slot name was written")
+		t.Error("an invalid slot name was written")
 	}
 }
 

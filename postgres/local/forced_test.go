@@ -46,7 +46,7 @@ func TestForcedParameters(t *testing.T) {
 				}
 			}
 			r.must(r.Reload(t.Context()))
-			r.until("the files were read", func(postgres.Status) bool {
+			r.until("the files are reloaded", func(postgres.Status) bool {
 				return r.sql("SELECT count(*) FROM pg_file_settings WHERE sourcefile LIKE '%auto.conf'") == strconv.Itoa(len(bad))
 			})
 			sender, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, account: replication,
@@ -60,7 +60,7 @@ func TestForcedParameters(t *testing.T) {
 				row, err := replicationRow(t.Context(), sender, "SHOW "+h.Name, 1)
 				r.must(err)
 				if string(row[0]) != h.Value {
-					t.Errorf("a session that sends WAL has %s = %s, want %s", h.Name, row[0], h.Value)
+					t.Errorf("a WAL sender has %s = %s, want %s", h.Name, row[0], h.Value)
 				}
 			}
 		})

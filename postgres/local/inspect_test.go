@@ -41,5 +41,5 @@ func TestInspect(t *testing.T) {
 	})
 	r.must(os.WriteFile(gate, nil, 0o600))
 	switchWAL()
-	r.eventually("the failure is over", func() bool { return *inspect().Archiver == postgres.ArchiverStatus{} })
+	r.eventually("the failure clears", func() bool { return *inspect().Archiver == postgres.ArchiverStatus{} })
 }

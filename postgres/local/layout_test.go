@@ -59,16 +59,16 @@ func TestOutsideFolders(t *testing.T) {
 	}
 	if left, _ := filepath.Glob(b.cfg.DataDir + "*new*"); len(left) > 0 ||
 		!exists(filepath.Join(there, "PG_15_202209061")) {
-		t.Errorf("the refused clone left %v", left)
+		t.Errorf("the rejected clone left %v", left)
 	}
 	mapped := "--tablespace-mapping=" + escapeEquals(there) + "=" + here
 	b.cfg.BasebackupOptions = append(b.cfg.BasebackupOptions, mapped)
 	b.follow(a)
 	if to, err := os.Readlink(b.data("pg_wal")); err != nil || to != filepath.Join(space, "wal") {
-		t.Errorf("pg_wal leads to %q, %v", to, err)
+		t.Errorf("pg_wal points to %q, %v", to, err)
 	}
 	if got := b.sql("SELECT count(*) FROM public.t"); got != "1000" {
-		t.Errorf("the copy has %s rows", got)
+		t.Errorf("the clone has %s rows", got)
 	}
 	b.proc.Stop(syscall.SIGINT)
 	b.must(b.WALEndError())
@@ -85,14 +85,14 @@ func TestOutsideFolders(t *testing.T) {
 		"--tablespace-mapping="+filepath.Join(space, "source")+"="+here)
 	b.follow(a)
 	if got := b.sql("SELECT count(*) FROM public.t"); got != "1001" {
-		t.Errorf("the second copy has %s rows", got)
+		t.Errorf("the second clone has %s rows", got)
 	}
 	if to, err := os.Readlink(filepath.Join(b.oldDir(), "pg_wal")); err != nil ||
 		to != filepath.Join(space, "wal.old") {
-		t.Errorf("pg_wal of the earlier copy leads to %q, %v", to, err)
+		t.Errorf("pg_wal of the previous clone points to %q, %v", to, err)
 	}
 	if !exists(filepath.Join(space, "wal.old", "archive_status")) || exists(filepath.Join(space, "wal.new")) {
-		t.Error("the earlier WAL folder was not kept aside")
+		t.Error("the previous WAL directory was not preserved")
 	}
 }
 
@@ -124,11 +124,11 @@ func TestTablespaceInPlace(t *testing.T) {
 		b.data("pg_tblspc", "12345"): at, filepath.Join(b.oldDir(), "pg_tblspc", "99999"): at + ".old",
 	} {
 		if to, err := os.Readlink(path); err != nil || to != want {
-			t.Errorf("%s leads to %q (%v), want %q", path, to, err, want)
+			t.Errorf("%s points to %q (%v), want %q", path, to, err, want)
 		}
 	}
 	if !exists(filepath.Join(at, "new file")) || !exists(filepath.Join(at+".old", "old file")) {
-		t.Error("the folders did not change places")
+		t.Error("the directories were not swapped")
 	}
 }
 
@@ -146,7 +146,7 @@ func TestCloneInPlace(t *testing.T) {
 	b.must(b.mark(markClone, "in place"))
 	b.must(os.WriteFile(b.data("PG_VERSION"), []byte("15\n"), 0o600))
 	if st := b.Observe(t.Context()); st.Data != postgres.DataInterrupted {
-		t.Errorf("a clone that was killed in place is seen as %v", st.Data)
+		t.Errorf("state after an interrupted in-place clone: %v", st.Data)
 	}
 	b.follow(a)
 	b.proc.Stop(syscall.SIGINT)
@@ -183,7 +183,7 @@ func TestConfigDir(t *testing.T) {
 	b := newRig(t, "15", apart).follow(a)
 	for _, name := range []string{"postgresql.conf", "postgresql.base.conf", "pg_hba.conf", "pg_ident.conf"} {
 		if !exists(filepath.Join(b.cfg.ConfigDir, name)) {
-			t.Errorf("the copy has no %s in its configuration folder", name)
+			t.Errorf("the clone has no %s in its configuration directory", name)
 		}
 	}
 	b.proc.Stop(syscall.SIGINT)
@@ -245,12 +245,12 @@ func TestCrashedReplica(t *testing.T) {
 		st = c.Observe(t.Context())
 	}
 	if st.Streaming || st.Timeline != 2 {
-		t.Errorf("a replica that lost its upstream is seen on timeline %d", st.Timeline)
+		t.Errorf("a replica that lost its upstream reports timeline %d", st.Timeline)
 	}
 	// Simulate an agent restart, and a timeline switch that was not observed.
 	for _, known := range []wal.Timeline{0, 1} {
 		if c.observer.timeline.timeline = known; c.Observe(t.Context()).Timeline != 2 {
-			t.Errorf("a replica without a receiver is seen on another timeline by an observer that knows of %d", known)
+			t.Errorf("a replica without a WAL receiver reports another timeline to an observer that last saw %d", known)
 		}
 	}
 	c.proc.Kill()

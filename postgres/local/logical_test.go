@@ -75,7 +75,7 @@ func failOver(t *testing.T, a, b *rig, sync func()) {
 	b.must(b.Promote(t.Context()))
 	got := b.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL) WHERE data LIKE '%4711%'")
 	if got != "1" {
-		t.Errorf("the consumer finds %s times after the failover what it had not consumed", got)
+		t.Errorf("after the failover the consumer receives the unconsumed change %s times", got)
 	}
 }
 
@@ -110,11 +110,11 @@ func TestSyncedSlotIsDropped(t *testing.T) {
 	delete(onStandby.Wanted, "l")
 	sync()
 	if _, ok := b.slot(); !ok {
-		t.Error("it is gone before the primary has dropped it")
+		t.Error("the slot was dropped before the primary dropped it")
 	}
 	_, err := a.SyncSlots(t.Context(), onLeader)
 	a.must(err)
-	b.eventually("it is gone", func() bool { sync(); _, ok := b.slot(); return !ok })
+	b.eventually("the slot is dropped", func() bool { sync(); _, ok := b.slot(); return !ok })
 }
 
 // TestLogicalSlotCopied checks that before PostgreSQL 17 a logical slot is copied to a replica as a file and advanced
@@ -124,11 +124,11 @@ func TestLogicalSlotCopied(t *testing.T) {
 	_, wishes := desiredLogicalSlots(a, b)
 	missing, err := b.SyncSlots(t.Context(), wishes)
 	if err != nil || len(missing) > 0 {
-		t.Errorf("a replica without the WAL that the slot needs is to be restarted for %v, %v", missing, err)
+		t.Errorf("a replica that lacks the slot's WAL asks for a restart for %v, %v", missing, err)
 	}
 	for i := 0; len(missing) == 0; i++ {
 		if i > 100 {
-			t.Fatal("the slot is never there to be copied")
+			t.Fatal("the slot never became ready to be copied")
 		}
 		a.must(a.Checkpoint(t.Context())) // logs the running transactions, which lets a slot advance
 		a.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL)")
@@ -150,7 +150,7 @@ func TestLogicalSlotCopied(t *testing.T) {
 	b.start(postgres.RoleReplica, b.logicalSettings(), b.behind(a))
 	if slot, ok := b.slot(); !ok || slot.Unready == "" || slot.Plugin != "test_decoding" ||
 		slot.Database != "postgres" {
-		t.Errorf("a slot that was just copied is seen as %+v %v", slot, ok)
+		t.Errorf("status of a newly copied slot: %+v %v", slot, ok)
 	}
 	failOver(t, a, b, func() {
 		there, _ := a.slot()
@@ -175,7 +175,7 @@ func TestLogicalSlotSynced(t *testing.T) {
 				t.Errorf("the file of a slot has the format %d, %d bytes, and ends with % x", v, len(state), state[190:])
 			}
 			if same, err := clearSyncedFlag(state); err != nil || !slices.Equal(same, state) {
-				t.Errorf("the checksum is another one: %v\n% x\n% x", err, state[:16], same[:16])
+				t.Errorf("checksum mismatch: %v\n% x\n% x", err, state[:16], same[:16])
 			}
 			_, wishes := desiredLogicalSlots(a, b)
 			failOver(t, a, b, func() {
@@ -186,7 +186,7 @@ func TestLogicalSlotSynced(t *testing.T) {
 			_, err = b.SyncSlots(t.Context(), postgres.DesiredSlots{LeaderKnown: true, UnusedTimeout: time.Hour})
 			b.must(err)
 			if _, ok := b.slot(); ok {
-				t.Error("the slot is still there, which nobody asks for any more")
+				t.Error("a slot that is no longer configured still exists")
 			}
 		})
 	}
@@ -213,11 +213,11 @@ func TestSlotsOfADemotedCluster(t *testing.T) {
 				return missing, there
 			}
 			if _, there := sync(a); major != "15" && !there {
-				t.Error("the slot is gone before it is known who leads: this may be the primary again")
+				t.Error("the slot was dropped while the leader is unknown, although this member may become the primary again")
 			}
 			w.LeaderKnown = true
 			if missing, there := sync(a); there || len(missing) > 0 {
-				t.Error("the slot is still there")
+				t.Error("the slot still exists")
 			}
 
 			w.Wanted, w.Leader, w.Direct, w.LeaderSlot = nil, a.source(), true, b.cfg.Name
@@ -230,7 +230,7 @@ func TestSlotsOfADemotedCluster(t *testing.T) {
 			b.must(b.CopySlots(t.Context(), w, missing))
 			b.start(postgres.RoleReplica, b.logicalSettings(), b.behind(a))
 			if missing, there := sync(b); there || len(missing) > 0 {
-				t.Errorf("the slot is still there after a restart: %v", missing)
+				t.Errorf("the slot still exists after a restart: %v", missing)
 			}
 		})
 	}
@@ -253,7 +253,7 @@ func TestUndesiredSlots(t *testing.T) {
 		return r.sql("SELECT string_agg(slot_name || '=' || coalesce(plugin, '') || CASE WHEN failover THEN '!' ELSE '' END, ' ' ORDER BY slot_name) FROM pg_replication_slots")
 	}
 	if _, err := r.SyncSlots(t.Context(), w); err == nil {
-		t.Error("the slot l is of another type, and cannot be replaced in a pause")
+		t.Error("the slot l has another type and must not be replaced during a pause")
 	}
 	w.Keep = false
 	for _, c := range []struct {
@@ -267,14 +267,14 @@ func TestUndesiredSlots(t *testing.T) {
 		_, err := r.SyncSlots(t.Context(), w)
 		r.must(err)
 		if got := names(); got != c.want {
-			t.Errorf("unasked for %v: %s, want %s", c.unasked, got, c.want)
+			t.Errorf("not configured for %v: %s, want %s", c.unasked, got, c.want)
 		}
 	}
 	w.UnusedTimeout, w.Ignored, w.Wanted = time.Hour, nil, nil // taken out of the configuration
 	_, err := r.SyncSlots(t.Context(), w)
 	r.must(err)
 	if got, want := names(), "mine=test_decoding survives=pgoutput!"; got != want {
-		t.Errorf("nobody asks for l and old any more: %s, want %s", got, want)
+		t.Errorf("l and old are no longer configured: %s, want %s", got, want)
 	}
 }
 

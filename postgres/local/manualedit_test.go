@@ -36,7 +36,7 @@ func TestManualEditSurvivesCrash(t *testing.T) {
 	content, err = os.ReadFile(path)
 	r.must(err)
 	if !strings.Contains(string(content), line) {
-		t.Errorf("pg_hba.conf has lost a line in a crash:\n%s", content)
+		t.Errorf("pg_hba.conf lost a line in a crash:\n%s", content)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestEnvironmentalStartFailure(t *testing.T) {
 	r.must(err)
 	r.proc = postgrestest.Start(t, command)
 	if err := r.WaitAccepting(t.Context()); err == nil {
-		t.Fatal("it starts at an address that is in use")
+		t.Fatal("the server started on an address that is in use")
 	}
 	r.must(other.Close())
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
@@ -81,7 +81,7 @@ func TestWrongPasswordAndAccess(t *testing.T) {
 	r.must(err)
 	r.refused(r.configure(s))
 	if got := r.sql("SELECT string_agg(auth_method, ' ') FROM pg_hba_file_rules"); got != "scram-sha-256 trust" {
-		t.Errorf("in force are %s", got)
+		t.Errorf("settings in effect: %s", got)
 	}
 }
 
@@ -97,14 +97,14 @@ func TestRejectedAlterSystem(t *testing.T) {
 		if !slices.ContainsFunc(done.Rejected, func(f postgres.RejectedSetting) bool {
 			return f.Setting == "ssl (set by ALTER SYSTEM)"
 		}) {
-			t.Fatalf("refused are %+v", done.Rejected)
+			t.Fatalf("rejected settings: %+v", done.Rejected)
 		}
 	}
 	r.makeCertificate()
 	r.must(os.Link(r.data("server.crt"), certificate))
 	r.refused(r.configure(r.settings()))
 	if got := r.sql("SHOW ssl") + r.sql("SHOW work_mem"); got != "on7MB" {
-		t.Errorf("in force are %s", got)
+		t.Errorf("settings in effect: %s", got)
 	}
 	r.sql("ALTER SYSTEM SET maintenance_work_mem = '33MB'")
 	r.sql("ALTER SYSTEM SET min_wal_size = 2")
@@ -126,7 +126,7 @@ func TestRejectedManualEdit(t *testing.T) {
 	kept, err := os.ReadFile(path + ".refused")
 	r.must(err)
 	if string(kept) != mine {
-		t.Errorf("kept is\n%s", kept)
+		t.Errorf("preserved content:\n%s", kept)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestPreparedIsNotAPrimary(t *testing.T) {
 	content, err := os.ReadFile(r.data("postgresql.auto.conf"))
 	r.must(err)
 	if string(content) != prepared {
-		t.Errorf("what was prepared has become\n%s", content)
+		t.Errorf("the prepared recovery settings changed to\n%s", content)
 	}
 }
 

@@ -117,11 +117,11 @@ func TestReplicaFromBackRest(t *testing.T) {
 	c.must(c.Clone(t.Context(), alone, nil))
 	require.True(t, c.Observe(t.Context()).Control.Restore.Prepared)
 	c.start(postgres.RoleReplica, c.settings(), postgres.Upstream{})
-	c.eventually("it has what was archived", func() bool { return c.sql("SELECT count(*) FROM public.t") == "21000" })
+	c.eventually("the replica has the archived rows", func() bool { return c.sql("SELECT count(*) FROM public.t") == "21000" })
 	// Once it follows a leader, it is an ordinary replica and a failover candidate.
 	_, err := c.Configure(t.Context(), c.settings(), postgres.RoleReplica, a.asUpstream())
 	c.must(err)
-	c.eventually("it streams", func() bool { return c.Observe(t.Context()).Streaming })
+	c.eventually("the replica streams", func() bool { return c.Observe(t.Context()).Streaming })
 	require.False(t, c.Observe(t.Context()).Control.Restore.Prepared)
 }
 
@@ -146,7 +146,7 @@ func TestRestoreOutlivesItsSource(t *testing.T) {
 			a.proc = nil
 		}
 	}))
-	require.Nil(t, a.proc, "it was lost meanwhile")
+	require.Nil(t, a.proc, "the backup was lost in the meantime")
 	require.EqualValues(t, 2, b.Observe(t.Context()).Control.TimelineHistory.Tip)
 	next.must(next.Promote(t.Context()))
 	b.streamsFrom(next)
@@ -246,7 +246,7 @@ func TestClusterFromBackRest(t *testing.T) {
 	b.must(b.PrepareCluster(t.Context()))
 	require.Equal(t, "20000", b.sql("SELECT count(*) FROM public.t"))
 	b.sql("SELECT pg_switch_wal()")
-	b.eventually("its WAL is refused", func() bool {
+	b.eventually("the archive rejects the server's WAL", func() bool {
 		return b.sql("SELECT failed_count > 0 FROM pg_stat_archiver") == "t"
 	})
 	require.Equal(t, "0", b.sql("SELECT archived_count FROM pg_stat_archiver"))
@@ -261,7 +261,7 @@ func TestClusterFromBackRest(t *testing.T) {
 func (r *rig) archives() {
 	r.t.Helper()
 	file := r.sql("SELECT pg_walfile_name(pg_switch_wal())")
-	r.eventually("everything is archived", func() bool {
+	r.eventually("all WAL is archived", func() bool {
 		return r.sql("SELECT coalesce(last_archived_wal, '') >= '"+file+"' FROM pg_stat_archiver") == "t"
 	})
 }
@@ -313,10 +313,10 @@ func TestClusterFromScript(t *testing.T) {
 		rows    string
 		same    bool
 	}{
-		"as the configuration says": {map[string]any{"command": restore + "DIR --type=none restore", "no_params": true,
+		"from the configuration": {map[string]any{"command": restore + "DIR --type=none restore", "no_params": true,
 			"recovery_conf": map[string]any{"restore_command": restore + "DIR archive-get %f %p"}},
 			"other", "21000", false},
-		"as it was prepared": {map[string]any{"command": restore + "DIR restore", "no_params": true,
+		"as prepared": {map[string]any{"command": restore + "DIR restore", "no_params": true,
 			"keep_existing_recovery_conf": true}, a.cfg.Scope, "21000", true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -358,7 +358,7 @@ func TestClusterWithTablespaces(t *testing.T) {
 		b.cfg.Bootstrap = postgres.Method{Name: "pgbackrest", Section: repo.section(more...)}
 		return b.Initdb(t.Context(), nil)
 	}
-	require.ErrorContains(t, initdb(), remote, "it is the original's")
+	require.ErrorContains(t, initdb(), remote, "the system identifier is the original cluster's")
 	options := []any{"tablespace-map=ts=" + ours}
 	require.ErrorContains(t, initdb("options", options, "target_name", "never"), "recovery target")
 	require.NoError(t, initdb("options", options))

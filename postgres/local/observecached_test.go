@@ -29,19 +29,19 @@ func TestObserveCached(t *testing.T) {
 	control := r.data("global", "pg_control")
 	require.NoError(t, os.Rename(control, hidden))
 	require.NotEqual(t, postgres.DataReady, r.ObserveCached(t.Context()).Data,
-		"a lost directory is noticed: the server reads this file for each look")
+		"a lost data directory must be detected, because the server reads this file for every observation")
 	require.NoError(t, os.Rename(hidden, control))
 
 	r.sql("CHECKPOINT")
 	flushed := r.sql("SELECT pg_current_wal_flush_lsn()")
-	require.Equal(t, flushed, r.ObserveCached(t.Context()).Current.String(), "positions are new")
+	require.Equal(t, flushed, r.ObserveCached(t.Context()).Current.String(), "positions must not be cached")
 	same("the same server later")
 
 	r.proc.Stop(syscall.SIGINT)
 	<-r.proc.Exited()
 	down := r.ObserveCached(t.Context())
 	require.False(t, down.Responding)
-	require.Equal(t, postgres.ControlShutDown, down.Control.State, "the files are read as soon as it does not answer")
+	require.Equal(t, postgres.ControlShutDown, down.Control.State, "the files must be read as soon as the server stops responding")
 	r.start(postgres.RoleReplica, r.settings(), postgres.Upstream{})
 	require.Equal(t, postgres.RoleReplica, r.ObserveCached(t.Context()).Role)
 	same("a replica")

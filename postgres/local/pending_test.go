@@ -26,7 +26,7 @@ func (r *rig) until(what string, ok func(postgres.Status) bool) postgres.Status 
 		<-wait.Done()
 		end()
 		if ctx.Err() != nil {
-			r.t.Fatalf("%s: it does not come to that: %+v", what, st)
+			r.t.Fatalf("%s: timed out; last status %+v", what, st)
 		}
 	}
 }
@@ -53,7 +53,7 @@ func TestPendingCommandLine(t *testing.T) {
 	if st := r.Observe(ctx); st.PendingRestart["max_connections"] != (postgres.Change{Old: "100", New: "120"}) {
 		t.Errorf("before the reload: %+v", st.PendingRestart)
 	}
-	st := r.until("both wait", func(st postgres.Status) bool { return len(st.PendingRestart) == 2 })
+	st := r.until("both settings are pending", func(st postgres.Status) bool { return len(st.PendingRestart) == 2 })
 	if st.PendingRestart["max_connections"] != (postgres.Change{Old: "100", New: "120"}) ||
 		st.PendingRestart["shared_buffers"].Old != "16MB" {
 		t.Errorf("%+v", st.PendingRestart)
@@ -63,7 +63,7 @@ func TestPendingCommandLine(t *testing.T) {
 	}
 	r.proc.Stop(syscall.SIGINT)
 	r.start(postgres.RolePrimary, changed, postgres.Upstream{})
-	r.until("nothing waits", func(st postgres.Status) bool { return st.Responding && len(st.PendingRestart) == 0 })
+	r.until("nothing is pending", func(st postgres.Status) bool { return st.Responding && len(st.PendingRestart) == 0 })
 	if got := r.sql("SHOW max_connections"); got != "120" {
 		t.Errorf("max_connections is %s", got)
 	}
@@ -74,9 +74,9 @@ func TestRevertedChangeIsNotPending(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.refused(r.configure(with(r.settings(), "logging_collector", "on", "wal_buffers", "4MB",
 		"max_files_per_process", "500")))
-	r.until("they wait", func(st postgres.Status) bool { return len(st.PendingRestart) == 3 })
+	r.until("the settings are pending", func(st postgres.Status) bool { return len(st.PendingRestart) == 3 })
 	r.refused(r.configure(r.settings()))
-	r.until("nothing waits", func(st postgres.Status) bool { return st.Responding && len(st.PendingRestart) == 0 })
+	r.until("nothing is pending", func(st postgres.Status) bool { return st.Responding && len(st.PendingRestart) == 0 })
 }
 
 // TestNothingPendingAfterPromotion checks that recovery parameters removed by a promotion are not pending a restart.
@@ -89,14 +89,14 @@ func TestNothingPendingAfterPromotion(t *testing.T) {
 	r := newRig(t, "15", nil)
 	r.must(r.Clone(ctx, source.source(), nil))
 	r.start(postgres.RoleReplica, r.settings(), postgres.Upstream{Name: "source", Host: "127.0.0.1", Port: source.port})
-	r.until("it streams", func(st postgres.Status) bool { return st.Streaming })
+	r.until("the replica streams", func(st postgres.Status) bool { return st.Streaming })
 	r.must(r.Promote(ctx))
 	_, err := r.Configure(ctx, r.settings(), postgres.RolePrimary, postgres.Upstream{})
 	r.must(err)
 	if got := r.sql("SELECT count(*) FROM pg_settings WHERE pending_restart"); got == "0" {
 		t.Log("this PostgreSQL counts none of them") // nothing to leave out
 	}
-	if st := r.until("it is a primary", func(st postgres.Status) bool {
+	if st := r.until("the server is a primary", func(st postgres.Status) bool {
 		return st.Responding && st.Role == postgres.RolePrimary
 	}); len(st.PendingRestart) != 0 {
 		t.Errorf("%+v", st.PendingRestart)
@@ -118,7 +118,7 @@ func TestLowerOnStandby(t *testing.T) {
 	up := postgres.Upstream{Name: "source", Host: "127.0.0.1", Port: source.port}
 	low := with(r.settings(), "max_connections", "110")
 	r.start(postgres.RoleReplica, low, up)
-	st := r.until("it streams", func(st postgres.Status) bool { return st.Streaming })
+	st := r.until("the replica streams", func(st postgres.Status) bool { return st.Streaming })
 	if st.PendingRestart["max_connections"] != (postgres.Change{Old: "150", New: "110"}) || st.InsufficientParameter != "" {
 		t.Fatalf("pending %+v, too low %q", st.PendingRestart, st.InsufficientParameter)
 	}
@@ -135,7 +135,7 @@ func TestLowerOnStandby(t *testing.T) {
 		return st.Control.Settings["max_connections"] == 110
 	})
 	restart(r, postgres.RoleReplica, low, up)
-	st = r.until("it streams again", func(st postgres.Status) bool { return st.Streaming })
+	st = r.until("the replica streams again", func(st postgres.Status) bool { return st.Streaming })
 	if len(st.PendingRestart) != 0 || r.sql("SHOW max_connections") != "110" {
 		t.Errorf("pending %+v", st.PendingRestart)
 	}
@@ -146,7 +146,7 @@ func TestLowerOnStandby(t *testing.T) {
 		t.Errorf("too low: %q", st.InsufficientParameter)
 	}
 	restart(r, postgres.RoleReplica, low, up)
-	r.until("it streams and replays", func(st postgres.Status) bool {
+	r.until("the replica streams and replays", func(st postgres.Status) bool {
 		return st.Streaming && !st.ReplayPaused && st.InsufficientParameter == ""
 	})
 }

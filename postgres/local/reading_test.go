@@ -26,7 +26,7 @@ func TestReadingItsOwnWAL(t *testing.T) {
 	end := a.Observe(t.Context()).Current
 	require.Eventually(t, func() bool { return b.Observe(t.Context()).Received >= end }, 20*time.Second,
 		10*time.Millisecond)
-	require.False(t, b.Observe(t.Context()).Reading, "it streams")
+	require.False(t, b.Observe(t.Context()).Reading, "the replica streams")
 	a.proc.Stop(syscall.SIGINT)
 	again("1h")
 	st := b.Observe(t.Context())

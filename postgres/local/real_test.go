@@ -109,7 +109,7 @@ func TestMarkers(t *testing.T) {
 	// An empty directory on a member that had data indicates a missing mount, not a new member (hazard D2).
 	r.must(os.RemoveAll(r.cfg.DataDir))
 	if err := r.Initdb(ctx, nil); !errors.Is(err, postgres.ErrDataDir) || !strings.Contains(err.Error(), "mounted") {
-		t.Errorf("initdb where data was: %v", err)
+		t.Errorf("initdb over existing data: %v", err)
 	}
 	r.must(r.Clone(ctx, source.source(), nil))
 }
@@ -122,7 +122,7 @@ func TestInvalidDirectories(t *testing.T) {
 	r.must(os.WriteFile(file, nil, 0o600))
 	if st := r.Observe(t.Context()); st.Data != postgres.DataInvalid ||
 		!strings.Contains(st.DataErr, "not a valid PostgreSQL data directory") {
-		t.Errorf("a folder with other files: %v %q", st.Data, st.DataErr)
+		t.Errorf("a directory with unrelated files: %v %q", st.Data, st.DataErr)
 	}
 	if err := r.Initdb(t.Context(), nil); !errors.Is(err, postgres.ErrDataDir) || !exists(file) {
 		t.Errorf("initdb: %v", err)
@@ -135,7 +135,7 @@ func TestInvalidDirectories(t *testing.T) {
 	}
 	r.must(os.Chmod(r.data("global"), 0))
 	if st := r.Observe(t.Context()); st.Data != postgres.DataUnknown || st.DataErr == "" {
-		t.Errorf("a folder that may not be read: %v %q", st.Data, st.DataErr)
+		t.Errorf("an unreadable directory: %v %q", st.Data, st.DataErr)
 	}
 	r.must(os.Chmod(r.data("global"), 0o700))
 }
@@ -155,7 +155,7 @@ func TestStuckStorage(t *testing.T) {
 			st := r.Observe(ctx)
 			if took := time.Since(begin); took > time.Second || st.Data != postgres.DataUnknown ||
 				!strings.Contains(st.DataErr, "timed out") {
-				t.Errorf("a look took %v and saw %v %q", took, st.Data, st.DataErr)
+				t.Errorf("Observe took %v and reported %v %q", took, st.Data, st.DataErr)
 			}
 		})
 	}
@@ -167,7 +167,7 @@ func TestStuckStorage(t *testing.T) {
 	r.must(err)
 	r.must(f.Close())
 	if st := r.Observe(t.Context()); st.Data != postgres.DataInvalid {
-		t.Errorf("after the storage came back a look sees %v %q", st.Data, st.DataErr)
+		t.Errorf("after the storage recovered, Observe reports %v %q", st.Data, st.DataErr)
 	}
 }
 
@@ -177,10 +177,10 @@ func TestOtherServer(t *testing.T) {
 	b := newRig(t, "15", func(c *Config) { c.Listen = a.cfg.Listen })
 	st := b.Observe(t.Context())
 	if st.Responding || !errors.Is(st.Err, errWrongServer) {
-		t.Errorf("another server is seen as %+v", st)
+		t.Errorf("status with a foreign server: %+v", st)
 	}
 	if err := b.Promote(t.Context()); err == nil {
-		t.Error("another server was promoted")
+		t.Error("a foreign server was promoted")
 	}
 }
 
@@ -202,7 +202,7 @@ func TestPendingRestart(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("waiting for a restart: %v, want %v", got, want)
+			t.Fatalf("pending restart: %v, want %v", got, want)
 		}
 		<-time.After(10 * time.Millisecond)
 	}
@@ -225,7 +225,7 @@ func TestCanary(t *testing.T) {
 			for _, path := range paths {
 				for _, p := range []string{path, filepath.Join(filepath.Dir(path), "environ")} {
 					if data, err := os.ReadFile(p); err == nil && secret.Match(data) {
-						t.Errorf("%s has a password: %q", p, data)
+						t.Errorf("%s contains a password: %q", p, data)
 						return
 					}
 				}
@@ -248,7 +248,7 @@ func TestCanary(t *testing.T) {
 	close(stop)
 	watch.Wait()
 	if secret.MatchString(a.proc.Log() + b.proc.Log()) {
-		t.Error("the server's log has a password")
+		t.Error("the server log contains a password")
 	}
 	for _, x := range []*rig{a, b} {
 		err := filepath.WalkDir(filepath.Dir(x.cfg.DataDir), func(path string, d fs.DirEntry, err error) error {
@@ -257,7 +257,7 @@ func TestCanary(t *testing.T) {
 			}
 			data, err := os.ReadFile(path)
 			if err == nil && secret.Match(data) && path != x.cfg.PGPass {
-				t.Errorf("%s has a password", path)
+				t.Errorf("%s contains a password", path)
 			}
 			return err
 		})

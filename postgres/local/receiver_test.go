@@ -71,7 +71,7 @@ func TestStopReceivingTimeout(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 	defer cancel()
 	err = b.StopReceiving(ctx)
-	b.eventually("the statement has ended", func() bool {
+	b.eventually("the statement has finished", func() bool {
 		return b.sql("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO %'") == "0"
 	})
 	b.must(syscall.Kill(startup, syscall.SIGCONT))

@@ -76,7 +76,7 @@ func TestBlockedReplay(t *testing.T) {
 				_, err := b.Configure(ctx, b.settings(), postgres.RoleReplica, postgres.Upstream{})
 				b.must(err)
 				// One attempt waits for only about a second, and the agent retries, too.
-				b.eventually("it stops receiving", func() bool { return b.StopReceiving(ctx) == nil })
+				b.eventually("the standby stops receiving", func() bool { return b.StopReceiving(ctx) == nil })
 			}
 			b.must(b.Promote(ctx))
 			t.Logf("took %v", time.Since(began))

@@ -51,7 +51,7 @@ func TestArchiveBeforeRewind(t *testing.T) {
 		t.Errorf("%s is not in the archive", first)
 	}
 	if exists(filepath.Join(archive, last)) {
-		t.Errorf("%s is in the archive, it holds WAL after the fork", last)
+		t.Errorf("%s is in the archive although it holds WAL after the fork", last)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestSameTimelineElsewhere(t *testing.T) {
 		line, err := b.Identify(t.Context(), from)
 		if err != nil || line.Position.Timeline != 2 || line.ConflictingTimeline != at.other ||
 			line.MatchingTimeline != at.same {
-			t.Errorf("%+v, %v; the timeline that is another one: want %d, the same: want %d", line, err, at.other, at.same)
+			t.Errorf("%+v, %v; want the conflicting timeline %d and the common timeline %d", line, err, at.other, at.same)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestSeveralHosts(t *testing.T) {
 	check(false)
 	_, err := b.Configure(t.Context(), b.settings(), postgres.RoleReplica, postgres.Upstream{})
 	b.must(err)
-	b.until("it is detached", func(s postgres.Status) bool { return !s.Streaming })
+	b.until("the replica is detached", func(s postgres.Status) bool { return !s.Streaming })
 	a.sql("CREATE TABLE public.more AS SELECT 1 AS i")
 	a.proc.Stop(syscall.SIGINT)
 	a.start(postgres.RoleReplica, a.settings(), postgres.Upstream{})
@@ -119,7 +119,7 @@ func TestRewindImpossible(t *testing.T) {
 	a.proc.Stop(syscall.SIGINT)
 	if err := a.Rewind(t.Context(), b.source(), nil); !errors.Is(err, postgres.ErrRewindImpossible) ||
 		!strings.Contains(err.Error(), "wal_log_hints") {
-		t.Errorf("a rewind without checksums and hints: %v", err)
+		t.Errorf("a rewind without checksums or wal_log_hints: %v", err)
 	}
 	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
 	b.waitRows(a)
@@ -135,13 +135,13 @@ func TestRewindImpossible(t *testing.T) {
 	after := a.Observe(t.Context())
 	if !errors.Is(err, postgres.ErrRewindImpossible) || after.Data != postgres.DataReady ||
 		!after.Control.SignalStandby {
-		t.Errorf("a rewind with a wrong option: %v, before %+v, after %+v", err, before.Control, after.Control)
+		t.Errorf("a rewind with an invalid option: %v, before %+v, after %+v", err, before.Control, after.Control)
 	}
 	a.cfg.RewindOptions = nil
 	gone := b.source()
 	gone.Port = postgrestest.FreePort(t)
 	if err := a.Rewind(t.Context(), gone, nil); err == nil || errors.Is(err, postgres.ErrRewindImpossible) {
-		t.Errorf("a rewind to a server that is not there: %v", err)
+		t.Errorf("a rewind from an unreachable server: %v", err)
 	}
 	var progress postgres.Progress
 	a.must(a.Rewind(t.Context(), b.source(), func(p postgres.Progress) { progress = p }))

@@ -57,8 +57,8 @@ func TestScriptOfKilledAgent(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestScriptOfKilledAgent$")
 	cmd.Env = append(os.Environ(), "SCRIPT_OF_KILLED_AGENT="+dir)
 	require.ErrorContains(t, cmd.Run(), "killed")
-	require.False(t, gone(t, filepath.Join(dir, "left")), "or this test shows nothing")
-	require.Error(t, scriptServer(dir, 0).Initdb(t.Context(), nil), "there are no programs")
+	require.False(t, gone(t, filepath.Join(dir, "left")), "the test requires a leftover process")
+	require.Error(t, scriptServer(dir, 0).Initdb(t.Context(), nil), "the programs are missing")
 	require.True(t, gone(t, filepath.Join(dir, "left")))
 }
 
@@ -76,7 +76,7 @@ func TestScriptFilledByOthers(t *testing.T) {
 		select {
 		case err := <-ended:
 			require.NoError(t, err)
-			require.Fail(t, "it ended early")
+			require.Fail(t, "the script exited early")
 		case <-tick.C:
 		}
 		require.NoError(t, os.WriteFile(filepath.Join(s.cfg.DataDir, strconv.Itoa(n)), make([]byte, 64<<10), 0o600))
@@ -117,7 +117,7 @@ func TestOldDataIsRestored(t *testing.T) {
 	require.NoFileExists(t, s.cfg.DataDir+beforeScriptSuffix)
 	require.NoError(t, s.moveOldData())
 	s.readFiles()
-	require.NoFileExists(t, s.data("mine"), "a script of this very process is at work")
+	require.NoFileExists(t, s.data("mine"), "a script of this process is still running")
 }
 
 // TestPartialCloneIsRemoved checks that a partial clone next to intact data is deleted after the agent was killed. It can be as

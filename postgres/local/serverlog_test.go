@@ -23,7 +23,7 @@ func TestFindExitReason(t *testing.T) {
 		"unknown parameter": {text: `2026-12-18 21:00:00.000 UTC [7] LOG:  unrecognized configuration parameter "foo" in file "/d/postgresql.auto.conf" line 1
 2026-12-18 21:00:00.000 UTC [7] FATAL:  configuration file "/d/postgresql.auto.conf" contains errors`,
 			want: `unrecognized configuration parameter "foo" in file "/d/postgresql.auto.conf" line 1; FATAL: configuration file "/d/postgresql.auto.conf" contains errors`},
-		"port taken": {text: `LOG:  starting PostgreSQL 15.18
+		"port in use": {text: `LOG:  starting PostgreSQL 15.18
 LOG:  could not bind IPv4 address "127.0.0.1": Address already in use
 HINT:  Is another postmaster already running on port 5432? If not, wait a few seconds and retry.
 WARNING:  could not create listen socket for "127.0.0.1"
@@ -33,14 +33,14 @@ LOG:  database system is shut down`,
 		"memory": {text: `FATAL:  could not map anonymous shared memory: Cannot allocate memory
 HINT:  This error usually means that PostgreSQL's request exceeded available memory.`,
 			want: `FATAL: could not map anonymous shared memory: Cannot allocate memory (This error usually means that PostgreSQL's request exceeded available memory)`},
-		"disk full while it runs": {served: true, text: `app@db FATAL:  password authentication failed for user "app"
+		"disk full at run time": {served: true, text: `app@db FATAL:  password authentication failed for user "app"
 PANIC:  could not write to file "pg_wal/xlogtemp.42": No space left on device
 STATEMENT:  insert into t select 1
 LOG:  server process (PID 42) was terminated by signal 6: Aborted
 LOG:  shutting down because restart_after_crash is off`,
 			want: `PANIC: could not write to file "pg_wal/xlogtemp": No space left on device`},
-		"a client's mistake is no reason": {served: true, text: `FATAL:  unrecognized configuration parameter "x"`},
-		"replay ends a standby": {text: `LOG:  database system is ready to accept read-only connections
+		"a client error is not the cause": {served: true, text: `FATAL:  unrecognized configuration parameter "x"`},
+		"replay stops a standby": {text: `LOG:  database system is ready to accept read-only connections
 FATAL:  could not receive data from WAL stream: server closed the connection unexpectedly
 FATAL:  could not extend file "base/5/1259": No space left on device
 HINT:  Check free disk space.
@@ -52,9 +52,9 @@ LOG:  terminating any other active server processes`,
 DETAIL:  Failed process was running: select secret
 LOG:  terminating any other active server processes`,
 			want: `server process was terminated by signal 9: Killed`},
-		"killed":     {text: "LOG:  starting PostgreSQL 15.18\nLOG:  redo starts at 0/1"},
-		"stopped":    {text: "LOG:  received fast shutdown request\nFATAL:  the database system is shutting down"},
-		"no library": {text: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file", want: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file"},
+		"killed":          {text: "LOG:  starting PostgreSQL 15.18\nLOG:  redo starts at 0/1"},
+		"stopped":         {text: "LOG:  received fast shutdown request\nFATAL:  the database system is shutting down"},
+		"missing library": {text: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file", want: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file"},
 	} {
 		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, findExitReason(parseText(c.text), c.served)) })
 	}
@@ -88,9 +88,9 @@ func TestStartFails(t *testing.T) {
 			s.Parameters["logging_collector"], s.Parameters["log_destination"] = "on", destination
 		}
 		r.start(postgres.RolePrimary, s, postgres.Upstream{})
-		require.Empty(t, r.Observe(t.Context()).ExitReason, "an earlier server's words are no reason")
+		require.Empty(t, r.Observe(t.Context()).ExitReason, "the log of an earlier server must be ignored")
 		r.proc.Stop(syscall.SIGINT)
-		require.Empty(t, r.Observe(t.Context()).ExitReason, "it was told to stop")
+		require.Empty(t, r.Observe(t.Context()).ExitReason, "a requested shutdown is not a failure")
 
 		segments, err := filepath.Glob(r.data("pg_wal", "0*"))
 		r.must(err)
@@ -112,7 +112,7 @@ func TestServerLogIsBounded(t *testing.T) {
 	r.must(appendTo(path, strings.Repeat("LOG:  filler\n", maxServerLogSize/13+1)))
 	r.Observe(t.Context())
 	require.Less(t, size(path), int64(maxServerLogSize))
-	require.Greater(t, size(path+".1"), int64(maxServerLogSize), "what it held is kept")
+	require.Greater(t, size(path+".1"), int64(maxServerLogSize), "the old content must be preserved")
 	before := size(path)
 	r.sql("DO $$ BEGIN RAISE LOG 'after the change'; END $$")
 	deadline := time.Now().Add(10 * time.Second)
@@ -122,7 +122,7 @@ func TestServerLogIsBounded(t *testing.T) {
 	b, err := os.ReadFile(path)
 	r.must(err)
 	require.Contains(t, string(b), "after the change")
-	require.NotContains(t, string(b), "\x00", "the server appends: there is no hole")
+	require.NotContains(t, string(b), "\x00", "the server appends, so the file must have no hole")
 }
 
 // TestLongStatement checks that a multi-line statement is not mistaken for an exit reason.
@@ -130,6 +130,6 @@ func TestLongStatement(t *testing.T) {
 	got := findExitReason(parseText("LOG:  database system is ready to accept connections\n"+
 		"FATAL:  terminating connection due to idle-session timeout\nSTATEMENT:  SELECT a\n\tFROM b\n\tWHERE c\n"), true)
 	if got != "" {
-		t.Errorf("it ended for %q", got)
+		t.Errorf("exit reason %q", got)
 	}
 }

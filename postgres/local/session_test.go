@@ -31,14 +31,14 @@ func TestRejectedSessions(t *testing.T) {
 		closeConn(conn)
 		r.restart(r.settings())
 		r.refused(r.configure(r.settings()))
-		st := r.until("it answers", func(st postgres.Status) bool { return st.Responding })
+		st := r.until("the server responds", func(st postgres.Status) bool { return st.Responding })
 		if said := st.Problems["sessions"]; !strings.Contains(said, c.said) || (said == "") != (c.said == "") {
-			t.Errorf("%s: said is %q", c.statement, said)
+			t.Errorf("%s: reported %q", c.statement, said)
 		}
 		r.sql(c.back)
 		r.sql("SELECT 1")
 		if said := r.Observe(t.Context()).Problems["sessions"]; said != "" {
-			t.Errorf("%s: still said is %q", c.back, said)
+			t.Errorf("%s: still reported %q", c.back, said)
 		}
 	}
 }

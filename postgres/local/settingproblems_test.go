@@ -100,7 +100,7 @@ func TestCancelledWaitsAreCounted(t *testing.T) {
 			require.Eventually(t, func() bool {
 				return r.sql("SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == "1"
 			}, 5*time.Second, 10*time.Millisecond)
-			require.NoError(t, <-done, "it looks like any other commit")
+			require.NoError(t, <-done, "the commit must look like any other")
 			closeConn(conn)
 			require.Eventually(t, func() bool { return r.Observe(t.Context()).CancelledWaits == n+1 }, 5*time.Second,
 				20*time.Millisecond)

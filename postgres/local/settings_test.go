@@ -29,11 +29,11 @@ func (r *rig) configure(s postgres.Settings) postgres.ConfigureResult {
 func (r *rig) refused(done postgres.ConfigureResult, pairs ...string) {
 	r.t.Helper()
 	if len(done.Rejected) != len(pairs)/2 {
-		r.t.Fatalf("refused are %+v, want %v", done.Rejected, pairs)
+		r.t.Fatalf("rejected %+v, want %v", done.Rejected, pairs)
 	}
 	for i, f := range done.Rejected {
 		if f.Setting != pairs[2*i] || !strings.Contains(f.Reason, pairs[2*i+1]) {
-			r.t.Errorf("refused is %+v, want %v", f, pairs[2*i:2*i+2])
+			r.t.Errorf("rejected %+v, want %v", f, pairs[2*i:2*i+2])
 		}
 	}
 }
@@ -144,9 +144,9 @@ func TestLockoutIsReverted(t *testing.T) {
 			r.refused(r.configure(good))
 			begin := time.Now()
 			if done := r.configure(good); done.Changed || len(done.Rejected) > 0 {
-				t.Errorf("the same again: %+v", done)
+				t.Errorf("applying the same settings again: %+v", done)
 			}
-			t.Logf("the same again took %v", time.Since(begin))
+			t.Logf("applying the same settings again took %v", time.Since(begin))
 		})
 	}
 }
@@ -161,7 +161,7 @@ func TestAgentSessionIgnoresClientLimits(t *testing.T) {
 	r.must(r.Checkpoint(t.Context()))
 	r.must(r.slotsAt(map[string]wal.LSN{"b": 0}))
 	if st := r.Observe(t.Context()); !st.Responding {
-		t.Errorf("a look: %v", st.Err)
+		t.Errorf("Observe: %v", st.Err)
 	}
 	kept := r.observer.conn
 	r.sql("SELECT pg_sleep(0.05)")
@@ -194,11 +194,11 @@ func TestOperatorsFiles(t *testing.T) {
 	done := r.configure(s)
 	for _, name := range []string{custom, "pg_hba"} {
 		if !slices.ContainsFunc(done.Rejected, func(f postgres.RejectedSetting) bool { return f.Setting == name }) {
-			t.Errorf("%s is not refused: %+v", name, done.Rejected)
+			t.Errorf("%s was not rejected: %+v", name, done.Rejected)
 		}
 	}
 	if got := r.sql("SHOW work_mem") + r.sql("SHOW shared_buffers"); got != "5MB16MB" {
-		t.Errorf("in force are %s", got)
+		t.Errorf("settings in effect: %s", got)
 	}
 	write(hba, "host all all 127.0.0.1/32 scram-sha-256\nhost app app 0.0.0.0/0 md5\n")
 	write(custom, "work_mem = 6MB\n")
@@ -206,7 +206,7 @@ func TestOperatorsFiles(t *testing.T) {
 	r.sql("ALTER SYSTEM RESET shared_buffers")
 	r.refused(r.configure(s))
 	if got := r.sql("SHOW work_mem") + r.sql("SELECT count(*) FROM pg_hba_file_rules"); got != "6MB2" {
-		t.Errorf("in force are %s", got)
+		t.Errorf("settings in effect: %s", got)
 	}
 }
 
@@ -235,7 +235,7 @@ func TestFailedStart(t *testing.T) {
 		r.must(err)
 		r.proc = postgrestest.Start(t, command)
 		if err := r.WaitAccepting(t.Context()); !errors.Is(err, postgres.ErrNotRunning) {
-			t.Fatalf("it starts: %v", err)
+			t.Fatalf("the server must start: %v", err)
 		}
 	}
 	s := with(r.settings(), "logging_collector", "on", "log_directory", "/proc/no/such/folder", "work_mem", "5MB")
@@ -247,7 +247,7 @@ func TestFailedStart(t *testing.T) {
 	fails(s)
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
 	if done := r.configure(s); len(done.Rejected) == 0 || !strings.Contains(done.Rejected[0].Reason, "log_directory") {
-		t.Errorf("refused are %+v", done.Rejected)
+		t.Errorf("rejected settings: %+v", done.Rejected)
 	}
 	// Once the culprit is reverted, the settings that changed with it are accepted.
 	r.refused(r.configure(with(r.settings(), "work_mem", "5MB")))
@@ -266,7 +266,7 @@ func TestFailedStart(t *testing.T) {
 	r.must(os.Rename(cert+".away", cert))
 	r.refused(r.configure(tls))
 	if got := r.sql("SHOW ssl"); got != "on" {
-		t.Errorf("ssl is %s although the certificate is back", got)
+		t.Errorf("ssl is %s although the certificate was restored", got)
 	}
 }
 
@@ -293,7 +293,7 @@ func TestHBAAllows(t *testing.T) {
 		{"host all,replication all samenet md5", replica, true},
 	} {
 		if got := hbaAllows(c.hba, c.who); got != c.want {
-			t.Errorf("%q lets in %+v: %v", c.hba, c.who, got)
+			t.Errorf("%q admits %+v: %v", c.hba, c.who, got)
 		}
 	}
 }

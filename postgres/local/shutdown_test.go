@@ -120,7 +120,7 @@ func TestExpediteShutdown(t *testing.T) {
 func TestExpediteShutdownKeepsTheCandidate(t *testing.T) {
 	a := newRig(t, postgrestest.Newest(), nil).primary()
 	b := newRig(t, postgrestest.Newest(), nil).follow(a)
-	b.until("it streams", func(s postgres.Status) bool { return s.Streaming })
+	b.until("the replica streams", func(s postgres.Status) bool { return s.Streaming })
 	receiver, err := strconv.Atoi(b.sql("SELECT pid FROM pg_stat_wal_receiver"))
 	b.must(err)
 	b.must(syscall.Kill(receiver, syscall.SIGSTOP))

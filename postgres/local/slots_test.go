@@ -34,13 +34,13 @@ func TestSyncSlotsFastPath(t *testing.T) {
 		}
 	}
 	if err := r.slotsAt(map[string]wal.LSN{"b": 0}); err == nil {
-		t.Error("c is to go, and nobody logged in")
+		t.Error("c must be dropped, but no connection was opened")
 	}
 	r.accounts.list[superuser].current.Password = right
 	r.sql("SELECT pg_drop_replication_slot('c')")
 	r.accounts.list[superuser].current.Password = wrong
 	if err := r.slotsAt(want); err == nil {
-		t.Error("c is missing, and nobody logged in")
+		t.Error("c is missing, but no connection was opened")
 	}
 	r.accounts.list[superuser].current.Password = right
 	r.must(r.slotsAt(want))
@@ -53,7 +53,7 @@ func TestSyncSlotsFastPath(t *testing.T) {
 	r.must(r.slotsAt(map[string]wal.LSN{"b": newer, "c": newer}))
 	for _, slot := range r.Observe(t.Context()).Slots {
 		if slot.RestartLSN != newer {
-			t.Errorf("slot %s is at %v, though its reader has got to %v", slot.Name, slot.RestartLSN, newer)
+			t.Errorf("slot %s is at %v, although its consumer has reached %v", slot.Name, slot.RestartLSN, newer)
 		}
 	}
 }

@@ -39,13 +39,13 @@ func TestCloneInFixedFolders(t *testing.T) {
 		b.proc.Stop(syscall.SIGINT)
 		b.follow(a)
 		if got := b.sql("SELECT count(*) FROM public.t"); got != "1" {
-			t.Errorf("the copy has %s rows", got)
+			t.Errorf("the clone has %s rows", got)
 		}
 		if to, err := os.Readlink(b.data("pg_wal")); err != nil || to != wal {
-			t.Errorf("pg_wal leads to %q, %v", to, err)
+			t.Errorf("pg_wal points to %q, %v", to, err)
 		}
 		if to, err := os.Readlink(b.data(oldInside, "pg_wal")); err != nil || to != filepath.Join(wal, oldInside) {
-			t.Errorf("pg_wal of the earlier copy leads to %q, %v", to, err)
+			t.Errorf("pg_wal of the previous clone points to %q, %v", to, err)
 		}
 		if exists(b.data(newInside)) || exists(b.data("of-the-first-copy")) ||
 			!exists(filepath.Join(wal, oldInside, "archive_status")) {
@@ -127,7 +127,7 @@ func TestCheckClone(t *testing.T) {
 	a.proc.Stop(syscall.SIGINT)
 	refused("no source", "refused", a)
 	if !b.Observe(t.Context()).Responding {
-		t.Error("the replica does not run any more")
+		t.Error("the replica is no longer running")
 	}
 }
 
@@ -144,7 +144,7 @@ func TestAbandonUnmovableDir(t *testing.T) {
 	kept, err := r.AbandonCluster(t.Context())
 	r.must(err)
 	if !exists(filepath.Join(kept, "PG_VERSION")) {
-		t.Errorf("nothing is kept in %s", kept)
+		t.Errorf("nothing was preserved in %s", kept)
 	}
 	r.must(r.Initdb(t.Context(), nil))
 }

@@ -25,7 +25,7 @@ func TestSyncStandbys(t *testing.T) {
 		}
 		r.refused(r.configure(with(r.settings(), "synchronous_standby_names", "other")))
 		if got := r.sql("SHOW synchronous_standby_names"); got != `ANY 1 ("b-1",c)` {
-			t.Errorf("the settings win: %s", got)
+			t.Errorf("the settings override the managed value: %s", got)
 		}
 		r.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
 		r.sql("SELECT pg_reload_conf()")
@@ -35,7 +35,7 @@ func TestSyncStandbys(t *testing.T) {
 		r.sql("ALTER SYSTEM SET synchronous_commit = off")
 		r.sql("SELECT pg_reload_conf()")
 		require.Eventually(t, func() bool { return r.Observe(t.Context()).SyncCommit == "off" }, 5*time.Second,
-			20*time.Millisecond, "what is in force for clients is said, and not what this program's own sessions have")
+			20*time.Millisecond, "the status must show the value for clients, not that of the agent's sessions")
 		again, err := r.SetSyncStandbys(t.Context(), "")
 		if got := r.sql("SHOW synchronous_standby_names"); err != nil || got != "other" || again <= from {
 			t.Errorf("%s from %v on: %v", got, again, err)
@@ -68,12 +68,12 @@ func TestCopyAcknowledgesNothing(t *testing.T) {
 	copied := make(chan error, 1)
 	go func() { copied <- b.Clone(ctx, a.source(), nil) }()
 	for a.sql("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") != "1" {
-		require.Empty(t, copied, "it has ended too early")
+		require.Empty(t, copied, "the statement returned too early")
 		<-time.After(10 * time.Millisecond)
 	}
 	time.AfterFunc(200*time.Millisecond, func() { a.sql("SELECT pg_switch_wal()") }) // it flushes complete segments
 	require.True(t, a.commitWaits(4*time.Second), "a commit was acknowledged")
-	require.Empty(t, copied, "it has ended too early")
+	require.Empty(t, copied, "the statement returned too early")
 	cancel()
 	<-copied
 }

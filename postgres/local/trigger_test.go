@@ -36,11 +36,11 @@ func TestTriggerFile(t *testing.T) {
 				"SELECT coalesce(pg_last_wal_replay_lsn(), '0/0') >= '"+end+
 					"'") != "t"; <-time.After(10 * time.Millisecond) {
 				if time.Now().After(limit) {
-					t.Fatal("the replica does not follow")
+					t.Fatal("the replica does not stream")
 				}
 			}
 			if r.sql("SELECT pg_is_in_recovery()") != "t" || !exists(trigger) {
-				t.Error("a setting has promoted a replica")
+				t.Error("a setting promoted a replica")
 			}
 		})
 	}

@@ -49,14 +49,14 @@ func TestOpenRefuses(t *testing.T) {
 		{"passwords inside data", func(c *Config) {
 			c.PGPass = c.DataDir + "/pgpass"
 		}, []string{"PGPass", "inside DataDir"}},
-		{"pgpass is a folder", func(c *Config) {
+		{"pgpass is a directory", func(c *Config) {
 			c.PGPass = filepath.Dir(c.DataDir)
 		}, []string{"PGPass", "not a regular file"}},
 		{"no superuser", func(c *Config) { c.Superuser = Credentials{} }, []string{"Superuser.Username is empty"}},
 		{"no password", func(c *Config) {
 			c.Replication.Password = ""
 		}, []string{"Replication.Password is empty", "NoPassword"}},
-		{"password and none", func(c *Config) {
+		{"password and no password", func(c *Config) {
 			c.Replication.NoPassword = true
 		}, []string{"Replication", "set only one"}},
 		{"line break in password", func(c *Config) {
@@ -101,7 +101,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"data directory is a file", func(c *Config) {
 			c.DataDir = c.BinDir + "/postgres"
 		}, []string{"not a directory"}},
-		{"data directory of somebody else", func(c *Config) {
+		{"data directory of another user", func(c *Config) {
 			c.DataDir, c.StateDir = "/etc", "/tmp/x"
 		}, []string{"DataDir /etc is owned by uid 0"}},
 	}
@@ -111,11 +111,11 @@ func TestOpenRefuses(t *testing.T) {
 			c.change(&cfg)
 			_, err := Open(cfg)
 			if err == nil {
-				t.Fatal("Open took it")
+				t.Fatal("Open succeeded")
 			}
 			for _, part := range c.want {
 				if !strings.Contains(err.Error(), part) {
-					t.Errorf("%v\ndoes not say %q", err, part)
+					t.Errorf("%v\ndoes not contain %q", err, part)
 				}
 			}
 		})
@@ -208,7 +208,7 @@ func TestParameterNames(t *testing.T) {
 	})
 	for name := range parameters {
 		if !isParameterName(name) {
-			t.Errorf("%q is written", name)
+			t.Errorf("%q was written", name)
 		}
 	}
 	if parameters["my.own_1"] != "y" || len(recovery) != 0 || parameters["archive_command"] != "" {
@@ -440,7 +440,7 @@ func TestHistoryAfterACopy(t *testing.T) {
 	}
 	write("0/5000200")
 	if got := begins(start); got != "0/3000100" {
-		t.Errorf("timeline 2 begins at %s: it was read again", got)
+		t.Errorf("timeline 2 begins at %s: the history was read again", got)
 	}
 	if got := begins(start.Add(time.Second)); got != "0/5000200" {
 		t.Errorf("after the next start timeline 2 begins at %s", got)

@@ -24,8 +24,8 @@ func TestWALEndTruth(t *testing.T) {
 					return r.flushed("CREATE TABLE public.t AS SELECT generate_series(1, 1000) AS i")
 				},
 				"a checkpoint":     func() wal.LSN { return r.flushed("CHECKPOINT") },
-				"a switch of file": func() wal.LSN { r.sql("SELECT pg_switch_wal()"); return r.flushed("SELECT 1") },
-				"a switch at last": func() wal.LSN {
+				"a segment switch": func() wal.LSN { r.sql("SELECT pg_switch_wal()"); return r.flushed("SELECT 1") },
+				"a final segment switch": func() wal.LSN {
 					r.flushed("SELECT 1")
 					at, err := wal.ParseLSN(r.sql("SELECT pg_switch_wal()"))
 					r.must(err)
@@ -105,7 +105,7 @@ func TestSwitchedByShutdown(t *testing.T) {
 			r.must(err)
 			// PostgreSQL may have logged the running transactions meanwhile.
 			if c.SwitchLSN < end || c.SwitchLSN > end+1000 || c.Checkpoint.LSN != end-end%size+size+segmentHeader {
-				t.Errorf("written was up to %v; it was switched at %v, and the checkpoint is at %v", end, c.SwitchLSN,
+				t.Errorf("written up to %v; switched at %v, checkpoint at %v", end, c.SwitchLSN,
 					c.Checkpoint.LSN)
 			}
 		})

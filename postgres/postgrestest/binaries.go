@@ -37,7 +37,7 @@ func Binaries(t testing.TB, major string) string {
 	t.Helper()
 	dir, found := binaries(major)
 	if !found {
-		Require(t, fmt.Sprintf("PostgreSQL %s is not installed: set PGREGENT_PG%s to its bin folder", major, major))
+		Require(t, fmt.Sprintf("PostgreSQL %s is not installed: set PGREGENT_PG%s to its bin directory", major, major))
 	}
 	return dir
 }

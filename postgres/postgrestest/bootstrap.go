@@ -18,7 +18,7 @@ func testBootstrap(t *testing.T, h Harness) {
 		t.Errorf("after initdb: %+v", st)
 	}
 	if !n.exists("standby.signal") {
-		t.Error("after initdb there is no standby.signal: a server started by hand would be writable (hazard A17)")
+		t.Error("no standby.signal after initdb: a manually started server would accept writes")
 	}
 	if err := n.caps.Bootstrap.Initdb(n.ctx(), nil); !errors.Is(err, postgres.ErrDataDir) {
 		t.Errorf("initdb over a cluster: %v", err)
@@ -29,6 +29,6 @@ func testBootstrap(t *testing.T, h Harness) {
 	n.sql("CREATE TABLE t AS SELECT 1 AS i")
 	checkPrimary(t, n)
 	if strings.Contains(n.srv.Log(), "SCRAM-SHA-256$") || strings.Contains(n.srv.Log(), n.setup.ReplicationPassword) {
-		t.Error("the server's log has a password (hazard E2)")
+		t.Error("the server log contains a password")
 	}
 }

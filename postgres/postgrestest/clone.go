@@ -22,13 +22,13 @@ func testClone(t *testing.T, h Harness) {
 		t.Errorf("the progress of a base backup ended at %+v", last)
 	}
 	if !b.exists("standby.signal") {
-		t.Error("a copy has no standby.signal: a server started by hand would be writable (hazard A17)")
+		t.Error("a clone has no standby.signal: a manually started server would accept writes")
 	}
 	b.start(postgres.RoleReplica, a.upstream(b))
 	b.waitStreaming(a)
 	b.waitReplayed(a)
 	if got := b.sql("SELECT count(*) FROM t"); got != "100000" {
-		t.Errorf("the copy has %s rows", got)
+		t.Errorf("the clone has %s rows", got)
 	}
 	if err := b.caps.Clone.Clone(b.ctx(), a.source(), nil); err == nil {
 		t.Error("a running server's data directory was replaced")
@@ -39,7 +39,7 @@ func testClone(t *testing.T, h Harness) {
 	}
 	b.must("clone again", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
 	if _, err := os.Stat(filepath.Join(b.setup.DataDir+".old", "mine")); err != nil || b.exists("mine") {
-		t.Errorf("the earlier data directory was not kept aside (hazard C10): %v", err)
+		t.Errorf("the previous data directory was not preserved: %v", err)
 	}
 	b.start(postgres.RoleReplica, a.upstream(b))
 	b.waitStreaming(a)
@@ -57,25 +57,25 @@ func testCloneInterrupted(t *testing.T, h Harness) {
 		err := b.caps.Clone.Clone(ctx, a.source(), func(postgres.Progress) { cancel() })
 		cancel()
 		if err == nil {
-			t.Fatal("a cancelled clone has no error")
+			t.Fatal("a canceled clone returned no error")
 		}
 	}
 	interrupt()
 	if st := b.ctl.Observe(b.ctx()); st.Data != postgres.DataEmpty && st.Data != postgres.DataInterrupted {
-		t.Errorf("after an interrupted first copy: %v", st.Data)
+		t.Errorf("after an interrupted first clone: %v", st.Data)
 	}
 	b.open()
 	b.must("clone", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
 	interrupt()
 	if st := b.ctl.Observe(b.ctx()); st.Data != postgres.DataReady {
-		t.Errorf("an interrupted copy touched the data directory: %v %s", st.Data, st.DataErr)
+		t.Errorf("an interrupted clone changed the data directory: %v %s", st.Data, st.DataErr)
 	}
 	b.must("clone", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
 	b.start(postgres.RoleReplica, postgres.Upstream{Name: "a", Host: a.setup.Host, Port: a.setup.Port})
 	b.waitStreaming(a)
 	left, err := filepath.Glob(filepath.Join(b.setup.Home, "*new*"))
 	if err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v %v", left, err)
+		t.Errorf("leftover files: %v %v", left, err)
 	}
 }
 

@@ -19,7 +19,7 @@ func testPrimary(t *testing.T, h Harness) {
 		t.Errorf("before initdb: %+v", st)
 	}
 	if _, err := n.ctl.Command(n.ctx(), postgres.RolePrimary); err == nil {
-		t.Error("Command without a cluster has no error")
+		t.Error("Command without a cluster returned no error")
 	}
 	n.initdb()
 	st = n.ctl.Observe(n.ctx())
@@ -29,7 +29,7 @@ func testPrimary(t *testing.T, h Harness) {
 	}
 	n.start(postgres.RolePrimary, postgres.Upstream{})
 	if n.exists("standby.signal") {
-		t.Error("standby.signal is there although Command was asked for a primary")
+		t.Error("standby.signal exists after Command for a primary")
 	}
 	n.prepareCluster()
 	checkPrimary(t, n)
@@ -42,17 +42,17 @@ func checkPrimary(t *testing.T, n *node) {
 	t.Helper()
 	st := n.ctl.Observe(n.ctx())
 	if !st.Responding || st.Role != postgres.RolePrimary || st.Timeline != 1 || st.Current == 0 || st.Err != nil {
-		t.Errorf("a primary is seen as %+v", st)
+		t.Errorf("status of a primary: %+v", st)
 	}
 	if st.SystemID == "" || st.SystemID != st.Control.SystemID || st.Version < 140000 ||
 		time.Since(st.PostmasterStart) > time.Hour {
-		t.Errorf("a primary is seen as %+v", st)
+		t.Errorf("status of a primary: %+v", st)
 	}
 	if st.Control.PostmasterPIDNow != n.srv.PID() || st.Control.State != postgres.ControlInProduction {
-		t.Errorf("pg_control of a primary is seen as %+v, its process is %d", st.Control, n.srv.PID())
+		t.Errorf("pg_control of a primary: %+v, postmaster %d", st.Control, n.srv.PID())
 	}
 	if len(st.PendingRestart) != 0 {
-		t.Errorf("a server that was just started waits for a restart: %v", st.PendingRestart)
+		t.Errorf("a newly started server has a pending restart: %v", st.PendingRestart)
 	}
 }
 
@@ -62,14 +62,14 @@ func checkReplica(t *testing.T, a, b *node) {
 	st := b.waitStreaming(a)
 	if st.Role != postgres.RoleReplica || st.Timeline != 1 || st.FollowsHost != a.setup.Host ||
 		st.FollowsPort != a.setup.Port {
-		t.Errorf("a replica is seen as %+v", st)
+		t.Errorf("status of a replica: %+v", st)
 	}
-	sender := a.waitFor("seeing the replica", func(st postgres.Status) bool {
+	sender := a.waitFor("reporting the replica", func(st postgres.Status) bool {
 		return len(st.Walsenders) == 1 && st.Walsenders[0].State == "streaming" && st.Walsenders[0].Flushed != 0
 	})
 	if w := sender.Walsenders[0]; w.ApplicationName != "b" || w.User != "replicator" || w.Flushed == 0 ||
 		w.ClientAddr != "127.0.0.1" {
-		t.Errorf("the replica is seen as %+v", w)
+		t.Errorf("the primary reports the replica as %+v", w)
 	}
 }
 
@@ -110,7 +110,7 @@ func testFollow(t *testing.T, h Harness) {
 	}
 	if done, err := c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, b.upstream(c)); done.Changed ||
 		err != nil {
-		t.Errorf("configuring the same again: %+v, %v", done, err)
+		t.Errorf("applying the same configuration again: %+v, %v", done, err)
 	}
 	if line, err := a.ctl.Identify(a.ctx(), c.source()); err != nil || !line.Replica || line.Position.Timeline != 2 ||
 		len(line.History.Switches) != 1 {
@@ -132,7 +132,7 @@ func testFollow(t *testing.T, h Harness) {
 	})
 	c.stop()
 	if _, err := c.ctl.Command(c.ctx(), postgres.RolePrimary); !errors.Is(err, postgres.ErrDataDir) {
-		t.Errorf("a replica's directory may be started as a primary without a promotion: %v", err)
+		t.Errorf("Command accepted a replica's directory as a primary without a promotion: %v", err)
 	}
 	// The old primary shut down cleanly and the new one has all its WAL, so it rejoins without a rewind.
 	if end, err := a.ctl.WALEnd(a.ctx()); err != nil || end != st.History.From(2) {

@@ -42,7 +42,7 @@ func TestFakeLife(t *testing.T) {
 		a, b := postgrestest.NewFake(), postgrestest.NewFake()
 		postgrestest.Join(map[string]*postgrestest.Fake{"a": a, "b": b})
 		if st := a.Observe(ctx); st.Data != postgres.DataEmpty || !errors.Is(st.Err, postgres.ErrNotRunning) {
-			t.Errorf("at first: %+v", st)
+			t.Errorf("initial status: %+v", st)
 		}
 		if err := a.Initdb(ctx, nil); err != nil {
 			t.Fatal(err)
@@ -73,7 +73,7 @@ func TestFakeLife(t *testing.T) {
 		}
 		fork := line.History.Switches[0]
 		if end.LSN-fork.LSN != 50 || line.Position.Timeline != 2 {
-			t.Errorf("end %+v, line %+v", end, line)
+			t.Errorf("end %+v, timeline %+v", end, line)
 		}
 		if err := a.Rewind(ctx, postgres.Source{Name: "b"}, nil); err != nil {
 			t.Fatal(err)

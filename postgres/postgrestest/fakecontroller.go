@@ -138,7 +138,7 @@ func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.process != nil {
-		return wal.Position{}, errors.New("fake: the server runs")
+		return wal.Position{}, errors.New("fake: the server is running")
 	}
 	return wal.Position{Timeline: f.state.Timeline, LSN: f.state.LSN}, nil
 }
@@ -165,7 +165,7 @@ func (f *Fake) identifyPeer(from postgres.Source) (postgres.TimelineInfo, error)
 	peer, cut := f.peers[from.Name], f.state.Partitioned
 	f.mu.Unlock()
 	if peer == nil || cut {
-		return postgres.TimelineInfo{}, fmt.Errorf("fake: %s cannot be reached", from.Name)
+		return postgres.TimelineInfo{}, fmt.Errorf("fake: %s is unreachable", from.Name)
 	}
 	return peer.timelineInfo()
 }
@@ -202,7 +202,7 @@ func (f *Fake) Command(ctx context.Context, role postgres.Role) (postgres.Comman
 	}
 	if role == postgres.RolePrimary && (f.state.Control == postgres.ControlInArchiveRecovery ||
 		f.state.Control == postgres.ControlShutDownInRecovery) {
-		return postgres.Command{}, fmt.Errorf("fake: %w: it is a replica's", postgres.ErrDataDir)
+		return postgres.Command{}, fmt.Errorf("fake: %w: the data directory belongs to a replica", postgres.ErrDataDir)
 	}
 	f.state.Signal = role == postgres.RoleReplica
 	return postgres.Command{Path: "fake"}, nil
@@ -323,7 +323,7 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 	s := &f.state
 	switch {
 	case f.process != nil:
-		return errors.New("fake: the server runs")
+		return errors.New("fake: the server is running")
 	case s.Data == postgres.DataReady && s.SystemID != line.SystemID:
 		return postgres.ErrSystemID
 	case method == "Rewind" && s.Data != postgres.DataReady:

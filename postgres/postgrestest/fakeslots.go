@@ -41,7 +41,7 @@ func (f *Fake) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing 
 func (f *Fake) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
 	return f.do(ctx, "CopySlots", fmt.Sprint(names), func(s *FakeState) error {
 		if f.process != nil {
-			return errors.New("fake: the server runs")
+			return errors.New("fake: the server is running")
 		}
 		for _, name := range names {
 			s.Logical[name] = w.Wanted[name].At

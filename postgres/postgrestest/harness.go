@@ -188,7 +188,7 @@ func (n *node) waitFor(what string, condition func(postgres.Status) bool) postgr
 			if n.srv != nil {
 				log = n.srv.LogTail()
 			}
-			n.t.Fatalf("%s: not %s in time, last seen %+v\n%s", n.setup.Name, what, st, log)
+			n.t.Fatalf("%s: timed out waiting until %s; last status %+v\n%s", n.setup.Name, what, st, log)
 		}
 		<-time.After(5 * time.Millisecond)
 	}

@@ -155,7 +155,7 @@ func resetSystemID(data string) error {
 	}
 	crc := checksumAt(control)
 	if crc < 0 {
-		return fmt.Errorf("%s has no checksum where one is looked for", path)
+		return fmt.Errorf("%s has no checksum at the expected offset", path)
 	}
 	was := bytes.Clone(control[:8])
 	copy(control, id[:])

@@ -27,7 +27,7 @@ func privileged(attr *syscall.SysProcAttr, p Privileges, cred *syscall.Credentia
 	}
 	dir, err := os.MkdirTemp(mount, "pgregent-test-")
 	if err != nil {
-		return nil, fmt.Errorf("make a cgroup: %w", err)
+		return nil, fmt.Errorf("create a cgroup: %w", err)
 	}
 	for _, name := range []string{"", "cgroup.procs", "cgroup.threads", "cgroup.subtree_control"} {
 		err = errors.Join(err, os.Chown(filepath.Join(dir, name), int(cred.Uid), int(cred.Gid)))

@@ -91,7 +91,7 @@ func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
 		}
 		code, err := withTemplates(m.Run)
 		if err != nil {
-			fmt.Fprintln(os.Stderr, "postgrestest: a folder for templates:", err)
+			fmt.Fprintln(os.Stderr, "postgrestest: create a template directory:", err)
 			return 2
 		}
 		return code
@@ -129,7 +129,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	}
 	dir, err := os.MkdirTemp(fastTempDir(), "pgtest")
 	if err != nil {
-		return 0, fmt.Errorf("make a folder for the unprivileged user: %w", err)
+		return 0, fmt.Errorf("create a directory for the unprivileged user: %w", err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	binary := filepath.Join(dir, "test.bin")
@@ -141,7 +141,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 		return 0, fmt.Errorf("copy the test binary: %w", err)
 	}
 	if err := os.Chown(dir, int(cred.Uid), int(cred.Gid)); err != nil {
-		return 0, fmt.Errorf("hand %s to the unprivileged user: %w", dir, err)
+		return 0, fmt.Errorf("change the owner of %s to the unprivileged user: %w", dir, err)
 	}
 	profile, args := childArgs(os.Args[1:], filepath.Join(dir, "cover.out"))
 	cmd := exec.Command(binary, args...) // "go test" has its own time-out
@@ -188,7 +188,7 @@ func copyProfile(from, to string) error {
 		return nil
 	}
 	if err := os.WriteFile(to, data, 0o644); err != nil {
-		return fmt.Errorf("carry the coverage profile back: %w", err)
+		return fmt.Errorf("copy the coverage profile back: %w", err)
 	}
 	return nil
 }

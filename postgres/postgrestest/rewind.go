@@ -19,14 +19,14 @@ func testDiverged(t *testing.T, h Harness) {
 		t.Errorf("the WAL of the killed primary ends at %+v, it had flushed %X", end, uint64(flushed))
 	}
 	loss, err := a.caps.Rewind.PreserveDivergedWAL(a.ctx(), fork, end)
-	a.must("set aside", err)
+	a.must("preserve WAL", err)
 	checkDivergedWAL(t, a, loss, uint64(end.LSN-fork.LSN))
 	again, err := a.caps.Rewind.PreserveDivergedWAL(a.ctx(), fork, end)
 	if err != nil || again.SavedTo != loss.SavedTo {
-		t.Errorf("setting the same aside again: %+v, %v", again, err)
+		t.Errorf("preserving the same WAL again: %+v, %v", again, err)
 	}
 	if none, err := a.caps.Rewind.PreserveDivergedWAL(a.ctx(), fork, fork); err != nil || none.SavedTo != "" || none.Bytes != 0 {
-		t.Errorf("setting nothing aside: %+v, %v", none, err)
+		t.Errorf("preserving no WAL: %+v, %v", none, err)
 	}
 	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source(), nil))
 	if !a.exists("standby.signal") {
@@ -36,13 +36,13 @@ func testDiverged(t *testing.T, h Harness) {
 		t.Fatal(err)
 	}
 	if _, err := a.ctl.Command(a.ctx(), postgres.RolePrimary); !errors.Is(err, postgres.ErrDataDir) {
-		t.Errorf("a replica's directory may be started as a primary without a promotion: %v", err)
+		t.Errorf("Command accepted a replica's directory as a primary without a promotion: %v", err)
 	}
 	a.start(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
 	a.waitReplayed(b)
 	if got := a.sql("SELECT string_agg(i::text, ',' ORDER BY i) FROM t WHERE i < 0"); got != "-2" {
-		t.Errorf("after the rewind the rows are %s, wanted only -2", got)
+		t.Errorf("after the rewind the rows are %s, want only -2", got)
 	}
 }
 
@@ -50,7 +50,7 @@ func testDiverged(t *testing.T, h Harness) {
 func checkDivergedWAL(t *testing.T, n *node, loss postgres.DivergedWAL, bytes uint64) {
 	t.Helper()
 	if loss.Bytes != bytes || len(loss.Segments) == 0 || loss.SavedTo == "" {
-		t.Fatalf("the loss is %+v, wanted %d bytes", loss, bytes)
+		t.Fatalf("the loss is %+v, want %d bytes", loss, bytes)
 	}
 	for _, name := range loss.Segments {
 		was, err1 := os.ReadFile(filepath.Join(n.setup.DataDir, "pg_wal", name))
@@ -83,7 +83,7 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 		err := a.caps.Rewind.Rewind(ctx, b.source(), nil)
 		cancel()
 		if err == nil {
-			t.Logf("%s: the rewind was quicker", wait)
+			t.Logf("%s: the rewind finished before the interruption", wait)
 			break
 		}
 		st := a.ctl.Observe(a.ctx())
@@ -98,7 +98,7 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 	a.open()
 	if a.ctl.Observe(a.ctx()).Data == postgres.DataInterrupted {
 		if _, err := a.ctl.Command(a.ctx(), postgres.RoleReplica); !errors.Is(err, postgres.ErrDataDir) {
-			t.Errorf("an interrupted rewind may be started: %v", err)
+			t.Errorf("Command accepted a directory with an interrupted rewind: %v", err)
 		}
 		if err := a.caps.Rewind.Rewind(a.ctx(), b.source(), nil); !errors.Is(err, postgres.ErrRewindImpossible) {
 			t.Errorf("a rewind of an interrupted rewind: %v", err)
@@ -122,7 +122,7 @@ func testRewindOfNothing(t *testing.T, h Harness) {
 	before := a.ctl.Observe(a.ctx()).Control
 	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source(), nil))
 	if after := a.ctl.Observe(a.ctx()).Control; after.State != before.State || after.Checkpoint != before.Checkpoint {
-		t.Errorf("a rewind of nothing changed the directory: %+v, before %+v", after, before)
+		t.Errorf("an unnecessary rewind changed the directory: %+v, before %+v", after, before)
 	}
 	a.start(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
@@ -137,7 +137,7 @@ func testSameTimeline(t *testing.T, h Harness) {
 	c := newReplica(t, h, "c", a)
 	a.stop()
 	for _, n := range []*node{b, c} {
-		n.waitFor("cut off", func(st postgres.Status) bool { return !st.Streaming })
+		n.waitFor("disconnected", func(st postgres.Status) bool { return !st.Streaming })
 		n.must("promote", n.ctl.Promote(n.ctx()))
 	}
 	b.sql("INSERT INTO t VALUES (1)")
@@ -149,7 +149,7 @@ func testSameTimeline(t *testing.T, h Harness) {
 	line, err := c.ctl.Identify(c.ctx(), b.source())
 	c.must("identify", err)
 	if end.Timeline != 2 || line.Position.Timeline != 2 || line.Position.LSN >= end.LSN {
-		t.Fatalf("here the WAL ends at %+v, the other server is at %+v", end, line.Position)
+		t.Fatalf("the local WAL ends at %+v, the other server is at %+v", end, line.Position)
 	}
 	if err := c.caps.Rewind.Rewind(c.ctx(), b.source(), nil); !errors.Is(err, postgres.ErrRewindImpossible) {
 		t.Errorf("a rewind between two servers of one timeline: %v", err)

@@ -158,7 +158,7 @@ func (s *Server) waitExit() {
 	select {
 	case <-s.exited:
 	case <-time.After(30 * time.Second):
-		s.t.Fatalf("the postmaster %d has not ended after 30 s; its log ends:\n%s", s.PID(), s.LogTail())
+		s.t.Fatalf("the postmaster %d did not exit within 30 s; end of its log:\n%s", s.PID(), s.LogTail())
 	}
 }
 

@@ -40,7 +40,7 @@ func testSlots(t *testing.T, h Harness) {
 	})
 	if len(sender.Slots) != 1 || sender.Slots[0].Name != "b" || !sender.Slots[0].Active ||
 		sender.Slots[0].Type != "physical" {
-		t.Errorf("the slot is seen as %+v", sender.Slots)
+		t.Errorf("status of the slot: %+v", sender.Slots)
 	}
 	a.sql("SELECT pg_create_physical_replication_slot('operators'), pg_create_physical_replication_slot('forgotten')")
 	for _, n := range []*node{a, b} {
@@ -66,11 +66,11 @@ func testSlots(t *testing.T, h Harness) {
 		names[s.Name] = true
 	}
 	if !names["c"] || !names["b"] || !names["operators"] || len(names) != 3 {
-		t.Errorf("the slots are %v; wanted c, b because it is in use, operators because it is ignored", names)
+		t.Errorf("the slots are %v; want c, b because it is in use, and operators because it is ignored", names)
 	}
 	if err := a.slots(map[string]wal.LSN{"Bad-Name": 0, "e": 0}); err == nil {
-		t.Error("a bad slot name has no error")
+		t.Error("an invalid slot name returned no error")
 	} else if a.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'e'") != "1" {
-		t.Error("one bad name kept the others from being made")
+		t.Error("an invalid slot name prevented the creation of the other slots")
 	}
 }

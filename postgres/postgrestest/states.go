@@ -20,7 +20,7 @@ import (
 func testNotRunning(t *testing.T, h Harness) {
 	n := newPrimary(t, h, "a")
 	if _, err := n.ctl.WALEnd(n.ctx()); err == nil {
-		t.Error("WALEnd of a running server has no error")
+		t.Error("WALEnd of a running server returned no error")
 	}
 	n.stop()
 	ctx := n.ctx()
@@ -39,7 +39,7 @@ func testNotRunning(t *testing.T, h Harness) {
 	st := n.ctl.Observe(ctx)
 	if st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Role != postgres.RoleUnknown ||
 		st.Control.State != postgres.ControlShutDown {
-		t.Errorf("a stopped server is seen as %+v", st)
+		t.Errorf("status of a stopped server: %+v", st)
 	}
 	// WaitAccepting must notice that the server has exited.
 	n.launch(postgres.RolePrimary, postgres.Upstream{})
@@ -53,11 +53,11 @@ func testNotRunning(t *testing.T, h Harness) {
 			t.Errorf("waiting for a server that was killed: %v", err)
 		}
 	case <-time.After(callTimeout):
-		t.Error("waiting for a server that was killed did not end")
+		t.Error("waiting for a killed server did not return")
 	}
 	st = n.ctl.Observe(ctx)
 	if st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Control.State != postgres.ControlInProduction {
-		t.Errorf("a killed server is seen as %+v", st)
+		t.Errorf("status of a killed server: %+v", st)
 	}
 }
 
@@ -68,7 +68,7 @@ func testStarting(t *testing.T, h Harness) {
 	b.clone(a)
 	segments, err := filepath.Glob(filepath.Join(b.setup.DataDir, "pg_wal", "0*"))
 	if err != nil || len(segments) == 0 {
-		t.Fatalf("the copy has no WAL: %v", err)
+		t.Fatalf("the clone has no WAL: %v", err)
 	}
 	for _, path := range segments {
 		if err := os.Remove(path); err != nil {
@@ -78,12 +78,12 @@ func testStarting(t *testing.T, h Harness) {
 	b.launch(postgres.RoleReplica, postgres.Upstream{})
 	st := b.waitFor("starting", func(st postgres.Status) bool { return errors.Is(st.Err, postgres.ErrStarting) })
 	if st.Responding || st.Role != postgres.RoleUnknown {
-		t.Errorf("a starting server is seen as %+v", st)
+		t.Errorf("status of a starting server: %+v", st)
 	}
 	ctx, cancel := context.WithTimeout(b.ctx(), 300*time.Millisecond)
 	defer cancel()
 	if err := b.ctl.WaitAccepting(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("waiting for a server that goes on starting: %v", err)
+		t.Errorf("waiting for a server that is still starting: %v", err)
 	}
 	// It becomes consistent once a reload gives it an upstream.
 	done, err := b.ctl.Configure(b.ctx(), b.settings(), postgres.RoleReplica,
@@ -98,7 +98,7 @@ func testStarting(t *testing.T, h Harness) {
 func testFrozen(t *testing.T, h Harness) {
 	n := newPrimary(t, h, "a")
 	if st := n.ctl.Observe(n.ctx()); !st.Responding {
-		t.Fatalf("not answered: %v", st.Err)
+		t.Fatalf("not responding: %v", st.Err)
 	}
 	n.srv.Freeze()
 	// The first attempt uses the persistent connection, and the others new ones. On a busy machine, the files may not be
@@ -111,10 +111,10 @@ func testFrozen(t *testing.T, h Harness) {
 		took := time.Since(begin)
 		cancel()
 		if took > 3*time.Second || st.Responding || st.Err == nil {
-			t.Errorf("a look at a frozen server took %v: answered %v, %v", took, st.Responding, st.Err)
+			t.Errorf("Observe of a frozen server took %v: responding %v, %v", took, st.Responding, st.Err)
 		}
 		if errors.Is(st.Err, postgres.ErrNotRunning) {
-			t.Errorf("a frozen server is seen as not running: %v", st.Err)
+			t.Errorf("a frozen server is reported as not running: %v", st.Err)
 		}
 		sawFiles = sawFiles || st.Data == postgres.DataReady && st.Control.State == postgres.ControlInProduction
 	}
@@ -126,7 +126,7 @@ func testFrozen(t *testing.T, h Harness) {
 	n.srv.Stop(syscall.SIGQUIT)
 	n.start(postgres.RolePrimary, postgres.Upstream{}) // a restart breaks the persistent connection
 	if st := n.ctl.Observe(n.ctx()); !st.Responding {
-		t.Errorf("the first look after a restart: %v", st.Err)
+		t.Errorf("the first Observe after a restart: %v", st.Err)
 	}
 }
 
@@ -154,7 +154,7 @@ func testWrongPassword(t *testing.T, h Harness) {
 	st := a.ctl.Observe(a.ctx())
 	if st.Responding || st.Err == nil || !strings.Contains(st.Err.Error(), "password") ||
 		errors.Is(st.Err, postgres.ErrNotRunning) {
-		t.Errorf("a look with a wrong password: %+v", st)
+		t.Errorf("Observe with a wrong password: %+v", st)
 	}
 }
 

@@ -53,7 +53,7 @@ func (b *bench) newBaseline(ctx context.Context) (*baseline, error) {
 	began := time.Now()
 	if err := s.create(ctx); err != nil {
 		s.close()
-		return nil, fmt.Errorf("bare servers: %w", err)
+		return nil, fmt.Errorf("baseline servers: %w", err)
 	}
 	s.took = time.Since(began)
 	return s, nil
@@ -136,7 +136,7 @@ func (v *baselineServer) start() (err error) {
 }
 
 func (v *baselineServer) await(ctx context.Context, r role) error {
-	err := lab.Await(ctx, 30*time.Second, "a bare server is "+string(r), func() bool { return v.probe.current().role == r })
+	err := lab.Await(ctx, 30*time.Second, "a baseline server is "+string(r), func() bool { return v.probe.current().role == r })
 	if err != nil {
 		output, _ := os.ReadFile(v.data + ".log")
 		err = fmt.Errorf("%w: %s", err, output[max(0, len(output)-1500):])
@@ -225,7 +225,7 @@ func bySignals(ctx context.Context, s *baseline) error {
 func crashRestart(ctx context.Context, s *baseline) error {
 	p := s.servers[0]
 	_ = syscall.Kill(lab.Postmaster(p.data), syscall.SIGKILL)
-	if err := lab.Await(ctx, 10*time.Second, "the backends end", func() bool {
+	if err := lab.Await(ctx, 10*time.Second, "the backends exit", func() bool {
 		return len(lab.ServersIn(p.data)) == 0
 	}); err != nil {
 		return err

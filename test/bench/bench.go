@@ -96,7 +96,7 @@ func (b *bench) repeat(ctx context.Context, s scenario) error {
 	for _, bare := range s.bare {
 		v, err := bare.measure(ctx, b)
 		if err != nil {
-			return fmt.Errorf("the bare commands: %w", err)
+			return fmt.Errorf("baseline: %w", err)
 		}
 		b.rec.add(s.name, bare.name, kindBaseline, "s", v).Note = bare.note
 	}

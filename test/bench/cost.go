@@ -62,7 +62,7 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 		after[i].agent.CPU, after[i].guard.CPU = spent[i].agent.CPU, spent[i].guard.CPU
 	}
 	if rates {
-		b.rec.add(name, "store requests, all nodes", kindResult, "/s", (now-requests)/took).medianAtMost(0.9)
+		b.rec.add(name, "DCS requests, all nodes", kindResult, "/s", (now-requests)/took).medianAtMost(0.9)
 		for _, method := range slices.Sorted(maps.Keys(methodsNow)) {
 			if v := methodsNow[method] - methods[method]; v > 0 {
 				b.rec.add(name, method, kindPhase, "/s", v/took)
@@ -87,9 +87,9 @@ func (b *bench) nodeCost(name string, x, y nodeUsage, took float64, rates bool) 
 	if rates {
 		b.rec.add(name, "agent CPU per minute", kindResult, "s", perMinute(y.agent.CPU-x.agent.CPU)).medianAtMost(0.09)
 		b.rec.add(name, "guard CPU per minute", kindPhase, "s", perMinute(y.guard.CPU-x.guard.CPU))
-		b.rec.add(name, "turns of the loop per minute", kindPhase, "", (y.cycles-x.cycles)*60/took)
+		b.rec.add(name, "HA cycles per minute", kindPhase, "", (y.cycles-x.cycles)*60/took)
 	} else {
-		b.rec.add(name, "turns of the loop", kindPhase, "", y.cycles-x.cycles)
+		b.rec.add(name, "HA cycles", kindPhase, "", y.cycles-x.cycles)
 	}
 	b.rec.add(name, "memory per node, PSS", kindResult, "MB", mb(y.agent.PSS+y.guard.PSS)).allAtMost(20)
 	b.rec.add(name, "agent PSS", kindPhase, "MB", mb(y.agent.PSS))
@@ -100,13 +100,13 @@ func (b *bench) nodeCost(name string, x, y nodeUsage, took float64, rates bool) 
 	b.rec.add(name, "guard descriptors", kindPhase, "", float64(y.guard.FDs))
 	b.rec.add(name, "goroutines", kindPhase, "", y.goroutines)
 	more := map[string]*figure{
-		"PSS": b.rec.add(name, "PSS, more than before", kindPhase, "MB",
+		"PSS": b.rec.add(name, "PSS growth", kindPhase, "MB",
 			mb(y.agent.PSS+y.guard.PSS)-mb(x.agent.PSS+x.guard.PSS)),
-		"agent descriptors": b.rec.add(name, "agent descriptors, more than before", kindPhase, "",
+		"agent descriptors": b.rec.add(name, "agent descriptor growth", kindPhase, "",
 			float64(y.agent.FDs-x.agent.FDs)),
-		"guard descriptors": b.rec.add(name, "guard descriptors, more than before", kindPhase, "",
+		"guard descriptors": b.rec.add(name, "guard descriptor growth", kindPhase, "",
 			float64(y.guard.FDs-x.guard.FDs)),
-		"goroutines": b.rec.add(name, "goroutines, more than before", kindPhase, "", y.goroutines-x.goroutines),
+		"goroutines": b.rec.add(name, "goroutine growth", kindPhase, "", y.goroutines-x.goroutines),
 	}
 	if rates {
 		return

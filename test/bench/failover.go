@@ -24,9 +24,9 @@ func nodeLost(ctx context.Context, b *bench, name string, c *cluster) error {
 		return err
 	}
 	b.rec.add(name, "acknowledged writes lost", kindResult, "",
-		float64(lost)).Note = "asynchronous replication: what walsenders had not sent"
+		float64(lost)).Note = "asynchronous replication: WAL that had not been sent"
 	if next == l {
-		return errors.New("the lost node leads")
+		return errors.New("the failed node is still the leader")
 	}
 	if err := l.Start(); err != nil {
 		return err
@@ -41,7 +41,7 @@ func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) 
 	l.Lose()
 	var next *node
 	limit := time.Duration(4*c.times.ttl)*time.Second + 30*time.Second
-	err := lab.Await(ctx, limit, "another node leads", func() bool {
+	err := lab.Await(ctx, limit, "another node is the leader", func() bool {
 		next = c.leader()
 		return next != nil && next != l
 	})
@@ -57,14 +57,14 @@ func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) 
 	f := b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
 	if b.against == "" {
 		f.medianAtMost(float64(c.times.ttl) + 0.5)
-		b.rec.add(name, "write outage, the longest", kindResult, "s",
+		b.rec.add(name, "write outage, maximum", kindResult, "s",
 			to.Sub(from).Seconds()).allAtMost(float64(c.times.ttl + max(c.times.loopWait, 1)))
 	}
 	b.recordOverlap(name, c, began)
 	b.rec.phases(name, from,
 		mark{"detect", firstReasonChange(events, next.Name, "follower")},
 		mark{"wait for the lease, decide", firstEvent(events, next.Name, "acquired leader lease")},
-		mark{"check the line", firstEvent(events, next.Name, "task started", "task=promote")},
+		mark{"check the timeline", firstEvent(events, next.Name, "task started", "task=promote")},
 		mark{"promote", next.probe.first(began, rolePrimary)},
 		mark{"first write", to})
 	return next, nil
@@ -105,7 +105,7 @@ func (b *bench) rejoin(ctx context.Context, name string, c *cluster, diverged bo
 	}
 	if !diverged { // without a writer there is no outage to measure
 		l.Lose()
-		err := lab.Await(ctx, time.Duration(4*c.times.ttl)*time.Second+30*time.Second, "another node leads",
+		err := lab.Await(ctx, time.Duration(4*c.times.ttl)*time.Second+30*time.Second, "another node is the leader",
 			func() bool {
 				n := c.leader()
 				return n != nil && n != l

@@ -42,22 +42,23 @@ func main() {
 }
 
 func parse() (o options) {
-	flag.StringVar(&o.bin, "bin", "bin", "`folder` with the programs pgregent and pgregent-guard")
-	flag.StringVar(&o.pg, "pg", "", "`folder` with PostgreSQL's programs (default: the newest below /usr/lib/postgresql)")
-	flag.StringVar(&o.dir, "dir", os.TempDir(), "`folder` for the data; what disk it is on matters")
+	flag.StringVar(&o.bin, "bin", "bin", "`directory` that contains pgregent and pgregent-guard")
+	flag.StringVar(&o.pg, "pg", "", "PostgreSQL's bin `directory` (default: the newest in /usr/lib/postgresql)")
+	flag.StringVar(&o.dir, "dir", os.TempDir(), "`directory` for the data; its disk affects the results")
 	flag.StringVar(&o.against, "against", "",
 		"measure another daemon: its `command`, with {config} for the path of its Patroni file")
-	flag.StringVar(&o.run, "run", "", "only the scenarios that match this `expression`")
-	flag.StringVar(&o.json, "json", "", "write all values to this `file`, too")
-	flag.StringVar(&o.base, "base", "", "a `file` that -json wrote in a run against another daemon, to compare with")
+	flag.StringVar(&o.run, "run", "", "run only the scenarios that match this `expression`")
+	flag.StringVar(&o.json, "json", "", "also write all values to this `file`")
+	flag.StringVar(&o.base, "base", "", "compare with this `file`, written by -json in a run against another daemon")
 	flag.IntVar(&o.n, "n", 5, "repetitions")
-	flag.IntVar(&o.load, "load", 0, "more sessions that write beside the measured one, each every 5 ms")
-	flag.DurationVar(&o.idle, "idle", time.Minute, "how long to watch an idle cluster")
-	flag.IntVar(&o.times.ttl, "ttl", 0, "ttl in seconds where something fails or changes (with -loop-wait and -retry-timeout); idling is always measured with 30, 10, 10")
+	flag.IntVar(&o.load, "load", 0, "number of additional sessions, each writing every 5 ms")
+	flag.DurationVar(&o.idle, "idle", time.Minute, "how long to observe an idle cluster")
+	flag.IntVar(&o.times.ttl, "ttl", 0, "ttl in seconds (requires -loop-wait and -retry-timeout); the idle scenarios "+
+		"always use 30, 10 and 10")
 	flag.IntVar(&o.times.loopWait, "loop-wait", 0, "loop_wait in seconds")
 	flag.IntVar(&o.times.retry, "retry-timeout", 0, "retry_timeout in seconds")
-	flag.BoolVar(&o.soak, "soak", false, "also run as many turns as an hour has, in six minutes, and see whether anything grows")
-	flag.BoolVar(&o.traces, "traces", false, "print what the daemons logged in the first repetition of each scenario")
+	flag.BoolVar(&o.soak, "soak", false, "also run an hour's worth of HA cycles in six minutes, to detect leaks")
+	flag.BoolVar(&o.traces, "traces", false, "print the daemons' logs of the first repetition of each scenario")
 	flag.Parse()
 	return o
 }
@@ -218,10 +219,10 @@ func choose(o options) ([]scenario, error) {
 		return nil, fmt.Errorf("-run: %w", err)
 	}
 	if o.n < 1 || o.load < 0 {
-		return nil, errors.New("-n and -load are numbers: at least one repetition, and no session or more")
+		return nil, errors.New("-n must be at least 1, and -load must not be negative")
 	}
 	if t := o.times; t != (times{}) && (t.ttl <= 0 || t.loopWait <= 0 || t.retry <= 0) {
-		return nil, errors.New("-ttl, -loop-wait and -retry-timeout belong together")
+		return nil, errors.New("-ttl, -loop-wait and -retry-timeout must be given together")
 	}
 	var names []string
 	var chosen []scenario
@@ -232,7 +233,7 @@ func choose(o options) ([]scenario, error) {
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, fmt.Errorf("-run: no scenario matches %q; there are: %s", o.run, strings.Join(names, ", "))
+		return nil, fmt.Errorf("-run: no scenario matches %q; the scenarios are: %s", o.run, strings.Join(names, ", "))
 	}
 	return chosen, nil
 }

@@ -61,7 +61,7 @@ func watchServer(dir, data string, port int) *probe {
 	return p
 }
 
-var errClosed = errors.New("the server lets nobody in")
+var errClosed = errors.New("the server does not accept connections")
 
 // connect opens a session. It does not try while the server starts or stops, because every rejected connection forks a
 // process.

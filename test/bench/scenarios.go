@@ -23,7 +23,7 @@ var (
 func scenarios(o options) []scenario {
 	all := []scenario{
 		{name: "cold start", times: defaultTimes, cold: true, rep: coldStart, bare: []baselineSteps{
-			{"bare", "initdb, postgres, 2 pg_basebackup -c fast beside each other, postgres, both stream",
+			{"bare", "initdb, postgres, two concurrent pg_basebackup -c fast, postgres, until both stream",
 				baselineColdStart}}},
 		{name: "switchover", times: defaultTimes, rep: switchover, bare: []baselineSteps{
 			{"pg_ctl stop, promote", "", baselineOutage(byPgCtl)}, {"by signals", "", baselineOutage(bySignals)}}},
@@ -39,7 +39,7 @@ func scenarios(o options) []scenario {
 			{"bare", "pg_rewind, start, until it streams; fresh servers", baselineRejoin(true)}}},
 		{name: "node lost, fastest", times: fastestTimes, rep: nodeLost},
 		{name: "idle", times: idleTimes, once: true, rep: idle},
-		{name: "looked at", times: idleTimes, once: true, cold: true, rep: statusPageOpen},
+		{name: "status page", times: idleTimes, once: true, cold: true, rep: statusPageOpen},
 		{name: "REST load", times: idleTimes, rep: restLoad},
 	}
 	if o.soak {
@@ -63,7 +63,7 @@ func coldStart(ctx context.Context, b *bench, name string, c *cluster) error {
 	b.rec.add(name, "until healthy", kindResult, "s", took.Seconds()).medianAtMost(4).compareWith("bare")
 	l := c.leader()
 	if l == nil {
-		return errors.New("nobody leads any more")
+		return errors.New("the cluster has no leader")
 	}
 	cloned := func(n *node) time.Time { return firstEvent(events, n.Name, "cloned data directory") }
 	copies := [2]time.Time{cloned(c.others(l)[0]), cloned(c.others(l)[1])}
@@ -76,7 +76,7 @@ func coldStart(ctx context.Context, b *bench, name string, c *cluster) error {
 		mark{"initdb", firstEvent(events, l.Name, "initialized data directory")},
 		mark{"take the lease", firstEvent(events, l.Name, "acquired leader lease")},
 		mark{"start, primary", l.probe.first(began, rolePrimary)},
-		mark{"until a copy begins", firstEvent(events, "", "task started", "task=clone")},
+		mark{"until a clone begins", firstEvent(events, "", "task started", "task=clone")},
 		mark{"base backups", last},
 		mark{"start, streaming", began.Add(took)})
 	return nil
@@ -86,7 +86,7 @@ func coldStart(ctx context.Context, b *bench, name string, c *cluster) error {
 func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	old := c.leader()
 	if old == nil {
-		return errors.New("nobody leads")
+		return errors.New("the cluster has no leader")
 	}
 	began := time.Now()
 	code, body, err := old.Request(ctx, http.MethodPost, "/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
@@ -103,7 +103,7 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	}
 	next := c.leader()
 	if next == nil || next == old {
-		return errors.New("the leader is the same")
+		return errors.New("the leader did not change")
 	}
 	lost, err := c.writer.Lost(ctx)
 	if err != nil {
@@ -112,7 +112,7 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	events := c.events(began)
 	b.trace(name, began, events, healthy.Sub(from) > time.Second || to.Sub(from) > 400*time.Millisecond)
 	b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.25).compareWith("pg_ctl stop, promote")
-	b.rec.add(name, "write outage, the longest", kindResult, "s", to.Sub(from).Seconds()).allAtMost(0.5)
+	b.rec.add(name, "write outage, maximum", kindResult, "s", to.Sub(from).Seconds()).allAtMost(0.5)
 	begun := firstEvent(events, old.Name, "task started", "task=demote")
 	b.rec.phases(name, from,
 		mark{"stop", firstEvent(events, old.Name, "released leader lease")},
@@ -136,7 +136,7 @@ func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) er
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return fmt.Errorf("kill the postmaster: %w", err)
 	}
-	if err := lab.Await(ctx, time.Minute, "a primary again", func() bool {
+	if err := lab.Await(ctx, time.Minute, "there is a primary again", func() bool {
 		s := c.leader()
 		return s != nil && s.probe.current().at.After(began)
 	}); err != nil {
@@ -152,13 +152,13 @@ func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) er
 	}
 	next := c.leader()
 	if next == nil {
-		return errors.New("nobody leads")
+		return errors.New("the cluster has no leader")
 	}
 	events := c.events(began)
 	b.trace(name, began, events, false)
 	f := b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.4).compareWith("bare crash restart")
 	if next != l {
-		f.Note = "another node took over in some repetition"
+		f.Note = "failed over in at least one repetition"
 	}
 	b.rec.phases(name, from,
 		mark{"detect and decide", firstEvent(events, next.Name, "task started", "task=\"start primary\"")},
@@ -200,17 +200,17 @@ func (b *bench) restartNode(ctx context.Context, name string, c *cluster, n *nod
 		f.medianAtMost(*limit)
 	}
 	rewound := firstEvent(events, n.Name, "task started", "task=rewind")
-	marks := []mark{{"until something begins", firstEvent(events, n.Name, "task started")}}
+	marks := []mark{{"until the first task begins", firstEvent(events, n.Name, "task started")}}
 	if !rewound.IsZero() {
 		marks = append(marks, mark{"before the rewind", rewound},
-			mark{"set aside and rewind", firstEvent(events, n.Name, "rewound data directory")})
+			mark{"preserve WAL and rewind", firstEvent(events, n.Name, "rewound data directory")})
 	}
 	marks = append(marks, mark{"until the start", firstEvent(events, n.Name, "task started", `task="start replica"`)},
 		mark{"start, streaming", at})
 	b.rec.phases(name, began, marks...)
 	b.rec.add(name, "rewound", kindPhase, "", map[bool]float64{true: 1}[!rewound.IsZero()])
 	if copied := firstEvent(events, n.Name, "task started", "task=clone"); !copied.IsZero() {
-		f.Note = "copied anew in some repetition"
+		f.Note = "reinitialized in at least one repetition"
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ func TestMedianAndPercentile(t *testing.T) {
 		t.Errorf("median of four: %v", m)
 	}
 	if m := median(nil); m != 0 {
-		t.Errorf("median of nothing: %v", m)
+		t.Errorf("median of no values: %v", m)
 	}
 	hundred := make([]float64, 100)
 	for i := range hundred {
@@ -45,10 +45,10 @@ func TestBudgetsAndTable(t *testing.T) {
 		t.Errorf("the outage: %+v", f)
 	}
 	if f := r.find("rest", "1 client"); f.Verdict != "ok" {
-		t.Errorf("a floor that is reached: %+v", f)
+		t.Errorf("a lower bound that is met: %+v", f)
 	}
 	if f := r.find("switchover", "catch up"); f.Unknown != 1 || len(f.Values) != 0 || f.Verdict != "" {
-		t.Errorf("what is not known stays so: %+v", f)
+		t.Errorf("an unknown value must stay unknown: %+v", f)
 	}
 	if over := r.over(); len(over) != 1 || over[0] != f {
 		t.Errorf("over: %v", over)

@@ -43,10 +43,10 @@ func statusPageOpen(ctx context.Context, b *bench, name string, c *cluster) erro
 		if err != nil {
 			return err
 		}
-		b.rec.add(name, "until the page shows everything", kindResult, "s", took.Seconds()).allAtMost(0.2)
-		b.rec.add(name, "the past, as it is sent", kindPhase, "MB", mb(uint64(bytes)))
+		b.rec.add(name, "until the page is complete", kindResult, "s", took.Seconds()).allAtMost(0.2)
+		b.rec.add(name, "size of the event history", kindPhase, "MB", mb(uint64(bytes)))
 	}
-	if err := b.recordMemory(ctx, name, "while somebody looks", c, b.idle); err != nil {
+	if err := b.recordMemory(ctx, name, "with the page open", c, b.idle); err != nil {
 		return err
 	}
 	leave()
@@ -176,9 +176,9 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 	if i%2 == 0 {
 		was.Released, was.Complete = true, true
 		emit(-time.Second, events.Event{Member: last, What: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Other: next,
-			Reason: "switchover", Detail: "a switchover from " + last + " to " + next + " was asked for"})
+			Reason: "switchover", Detail: "a switchover from " + last + " to " + next + " was requested"})
 	} else {
-		emit(time.Minute, events.Event{Member: last, What: events.Started, Detail: "the agent's last life had ended without a word",
+		emit(time.Minute, events.Event{Member: last, What: events.Started, Detail: "the agent had exited unexpectedly",
 			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: at.Add(-30 * time.Second)}})
 	}
 	for _, who := range []string{next, other} {
@@ -186,12 +186,12 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 			Last: &was})
 		emit(-200*time.Millisecond, events.Event{Member: who, What: events.Decided, Reason: "no-leader",
 			Epoch:  epoch - 1,
-			Detail: "nobody leads: this node asks the others how far their WAL goes"})
+			Detail: "no leader: polling the other members for their WAL positions"})
 	}
 	emit(-100*time.Millisecond, events.Event{Member: next, What: events.Decided, Reason: "promoting", Epoch: epoch,
-		Detail: "this node takes the lease: it is the best of 2 that could lead, and has all of the last leader's WAL"})
+		Detail: "acquiring the lease: this member is the best of 2 candidates and has all WAL of the previous leader"})
 	emit(0, events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: line, Other: last, Last: &was,
-		Reason: "promoting", Detail: "this node is the best of 2 that could lead"})
+		Reason: "promoting", Detail: "this member is the best of 2 candidates"})
 	emit(time.Second, events.Event{Member: next, What: events.Operation, Reason: "promote", Epoch: epoch,
 		Took: lease.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
 			{Name: "take the lease", Took: lease.Seconds(13 * time.Millisecond)},

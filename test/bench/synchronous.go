@@ -64,7 +64,7 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 			return err
 		}
 		lab.Sleep(ctx, time.Second)
-		b.rec.add(name, "no writes while the set changes", kindResult, "s", longestGap(all, began).Seconds()).medianAtMost(0.1)
+		b.rec.add(name, "write outage while the synchronous standbys change", kindResult, "s", longestGap(all, began).Seconds()).medianAtMost(0.1)
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 func (c *cluster) configure(ctx context.Context, settings, names string) error {
 	l := c.leader()
 	if l == nil {
-		return errors.New("nobody leads")
+		return errors.New("the cluster has no leader")
 	}
 	code, body, err := l.Request(ctx, http.MethodPatch, "/config", settings)
 	if err != nil || code != http.StatusOK {
@@ -116,7 +116,7 @@ func (c *cluster) pause(ctx context.Context, on bool) error {
 	if err != nil || code != http.StatusOK {
 		return errors.Join(err, fmt.Errorf("PATCH /config: %d %s", code, body))
 	}
-	return lab.Await(ctx, 30*time.Second, "all members know of the pause", func() bool {
+	return lab.Await(ctx, 30*time.Second, "all members are paused", func() bool {
 		for _, n := range c.nodes {
 			_, body, err := n.Request(ctx, http.MethodGet, "/patroni", "")
 			if err != nil || strings.Contains(string(body), `"pause":true`) != on {

@@ -42,10 +42,10 @@ func startWriter(ctx context.Context, load int, servers ...*probe) (*writer, err
 		return nil, err
 	}
 	w.Writer = l
-	return w, lab.Await(ctx, 10*time.Second, "writes flow", func() bool { return len(w.Acks()) > 50 })
+	return w, lab.Await(ctx, 10*time.Second, "writes succeed", func() bool { return len(w.Acks()) > 50 })
 }
 
-var errNoPrimary = errors.New("no server takes writes")
+var errNoPrimary = errors.New("no server accepts writes")
 
 // primaryOf dials the server that the probes report as primary, like a proxy. Trying every server would repeatedly fork
 // backends on the replicas, which dominates the measurement where forking is expensive.
@@ -108,5 +108,5 @@ func (w *writer) gap(since time.Time) (from, to time.Time) {
 
 // awaitWrites waits until enough writes were acknowledged after since to consider an outage over.
 func (w *writer) awaitWrites(ctx context.Context, since time.Time, within time.Duration) error {
-	return lab.Await(ctx, within, "writes flow again", func() bool { return w.Flowing(since) })
+	return lab.Await(ctx, within, "writes succeed again", func() bool { return w.Flowing(since) })
 }

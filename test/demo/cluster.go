@@ -93,7 +93,7 @@ func (c *cluster) leader(ctx context.Context) *lab.Node {
 
 // awaitHealthy waits until one node accepts writes and the others are streaming.
 func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) error {
-	return lab.Await(ctx, within, "one leader and two replicas that stream", func() bool {
+	return lab.Await(ctx, within, "one leader and two streaming replicas", func() bool {
 		writable, streaming := 0, 0
 		for _, n := range c.nodes {
 			s, ok := c.status(ctx, n)

@@ -17,7 +17,7 @@ import (
 
 // live displays the cluster's state and handles key presses.
 func (c *cluster) live(ctx context.Context) error {
-	fmt.Println("three nodes are starting ...")
+	fmt.Println("starting three nodes ...")
 	began := time.Now()
 	if err := c.awaitHealthy(ctx, 60*time.Second); err != nil {
 		return err
@@ -41,7 +41,7 @@ func (c *cluster) live(ctx context.Context) error {
 			keys <- b[0]
 		}
 	}()
-	message, last := fmt.Sprintf("healthy from empty in %v", short(time.Since(began))), time.Now()
+	message, last := fmt.Sprintf("bootstrapped in %v", short(time.Since(began))), time.Now()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -65,7 +65,7 @@ func (c *cluster) live(ctx context.Context) error {
 func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	l := c.leader(ctx)
 	if l == nil && strings.ContainsRune("kpfs", rune(k)) {
-		return "nobody leads right now"
+		return "the cluster has no leader"
 	}
 	switch k {
 	case 'k':
@@ -90,14 +90,14 @@ func (c *cluster) handleKey(ctx context.Context, k byte) string {
 				return "restarted " + n.Name
 			}
 		}
-		return "nothing is down"
+		return "all nodes are running"
 	}
 	return ""
 }
 
 func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 	var b strings.Builder
-	b.WriteString("\x1b[H\x1b[2J\x1b[1mpgregent\x1b[0m: three nodes, an etcd, a writer\r\n\r\n")
+	b.WriteString("\x1b[H\x1b[2J\x1b[1mpgregent\x1b[0m: three nodes, one etcd server, one writing client\r\n\r\n")
 	fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4s %-10s %s\r\n", "member", "role", "state", "TL", "lag", "why")
 	var end wal.LSN
 	states := make([]rest.Status, len(c.nodes))
@@ -109,7 +109,7 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 	for i, n := range c.nodes {
 		s := states[i]
 		if !up[i] {
-			fmt.Fprintf(&b, "  %-8s \x1b[31mdoes not answer\x1b[0m\r\n", n.Name)
+			fmt.Fprintf(&b, "  %-8s \x1b[31munreachable\x1b[0m\r\n", n.Name)
 			continue
 		}
 		role, lag := s.Role, ""
@@ -126,7 +126,8 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 	}
 	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n", c.writer.rate(),
 		short(c.writer.outage(since)), message)
-	fmt.Fprintf(&b, "  in a browser: http://127.0.0.1:%d/ui, and the same on every other member\r\n", c.nodes[0].API)
-	b.WriteString("\r\n  k kill the leader's machine   p kill its PostgreSQL   f freeze it   r restart what is down   s switch over   q quit\r\n")
+	fmt.Fprintf(&b, "  status page: http://127.0.0.1:%d/ui (every member serves it)\r\n", c.nodes[0].API)
+	b.WriteString("\r\n  k kill the leader's machine   p kill its PostgreSQL   f freeze it   r restart a stopped " +
+		"node   s switch over   q quit\r\n")
 	_, _ = os.Stdout.WriteString(b.String())
 }

@@ -24,8 +24,8 @@ func main() {
 }
 
 func run() error {
-	bin := flag.String("bin", "bin", "`folder` with the programs pgregent and pgregent-guard")
-	pg := flag.String("pg", "", "`folder` with PostgreSQL's programs (default: the newest below /usr/lib/postgresql)")
+	bin := flag.String("bin", "bin", "`directory` that contains pgregent and pgregent-guard")
+	pg := flag.String("pg", "", "PostgreSQL's bin `directory` (default: the newest in /usr/lib/postgresql)")
 	flag.Parse()
 	if *pg == "" {
 		var err error
@@ -66,7 +66,7 @@ func run() error {
 func asUser(bin, pg string) error {
 	code, err := lab.AsUser(lab.Programs(bin), func(dir string) []string { return []string{"-bin", dir, "-pg", pg} })
 	if err == nil && code != 0 {
-		err = fmt.Errorf("it ended with status %d", code)
+		err = fmt.Errorf("exit status %d", code)
 	}
 	return err
 }

@@ -21,7 +21,7 @@ type step struct {
 // tour runs the scripted failures in order. It returns an error if a step fails.
 func (c *cluster) tour(ctx context.Context) error {
 	began := time.Now()
-	fmt.Println("three pgregent nodes, one etcd, a writer that inserts all the time; ttl 8 s, asynchronous replication")
+	fmt.Println("three pgregent nodes, one etcd server, one client that inserts continuously; ttl 8 s, asynchronous replication")
 	if err := c.awaitHealthy(ctx, 30*time.Second); err != nil {
 		return err
 	}
@@ -29,18 +29,18 @@ func (c *cluster) tour(ctx context.Context) error {
 	if err := c.startWriter(ctx); err != nil {
 		return err
 	}
-	if err := lab.Await(ctx, 10*time.Second, "writes flow", func() bool {
+	if err := lab.Await(ctx, 10*time.Second, "writes succeed", func() bool {
 		return c.writer.Flowing(began)
 	}); err != nil {
 		return err
 	}
 	for _, s := range []step{
 		{"switchover", "from OLD to NEW", 2 * time.Second, func(l *lab.Node) error { return switchover(ctx, l) }},
-		{"PostgreSQL killed", "on OLD, which starts it again in place", 3 * time.Second, func(l *lab.Node) error {
+		{"PostgreSQL killed", "on OLD, restarted in place", 3 * time.Second, func(l *lab.Node) error {
 			defer lab.Sleep(ctx, 50*time.Millisecond)
 			return syscall.Kill(lab.Postmaster(l.Data), syscall.SIGKILL)
 		}},
-		{"leader stopped", "OLD ended in order and handed over", 3 * time.Second, func(l *lab.Node) error {
+		{"leader stopped", "OLD shut down gracefully and handed over", 3 * time.Second, func(l *lab.Node) error {
 			return l.Stop(30 * time.Second)
 		}},
 	} {
@@ -57,9 +57,9 @@ func (c *cluster) tour(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	say("count", "acknowledged writes missing so far: %d", missing)
+	say("count", "acknowledged writes lost so far: %d", missing)
 	if missing > 0 {
-		return errors.New("acknowledged writes are missing after planned changes")
+		return errors.New("acknowledged writes were lost in planned operations")
 	}
 	if err := c.loseMachine(ctx); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (c *cluster) tour(ctx context.Context) error {
 }
 
 func (c *cluster) loseMachine(ctx context.Context) error {
-	l, text, err := c.runStep(ctx, step{"machine lost", "OLD with agent, guard and PostgreSQL; NEW took over",
+	l, text, err := c.runStep(ctx, step{"machine failure", "OLD killed, NEW promoted",
 		10 * time.Second, func(l *lab.Node) error {
 			l.Lose()
 			return nil
@@ -81,12 +81,12 @@ func (c *cluster) loseMachine(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	say("machine lost", "%s; acknowledged and not replicated yet: %d writes", text, missing)
+	say("machine failure", "%s; acknowledged writes lost: %d", text, missing)
 	took, err := c.restartNode(ctx, l)
 	if err != nil {
 		return err
 	}
-	say("rejoin", "%s streams again %v after its start", l.Name, short(took))
+	say("rejoin", "%s streams again %v after its restart", l.Name, short(took))
 	return nil
 }
 
@@ -100,13 +100,13 @@ func short(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond
 func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string, err error) {
 	began := time.Now()
 	if l = c.leader(ctx); l == nil {
-		return nil, "", errors.New("nobody leads")
+		return nil, "", errors.New("the cluster has no leader")
 	}
 	if err := s.do(l); err != nil {
 		return nil, "", err
 	}
 	again := time.Now()
-	if err := lab.Await(ctx, s.maxOutage+20*time.Second, "writes flow again", func() bool {
+	if err := lab.Await(ctx, s.maxOutage+20*time.Second, "writes succeed again", func() bool {
 		return c.writer.Flowing(again)
 	}); err != nil {
 		return nil, "", err
@@ -117,7 +117,7 @@ func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string
 	}
 	next := c.leader(ctx)
 	if next == nil {
-		return nil, "", errors.New("nobody leads")
+		return nil, "", errors.New("the cluster has no leader")
 	}
 	return l, fmt.Sprintf("%s, write outage %v", strings.NewReplacer("OLD", l.Name, "NEW", next.Name).Replace(s.what),
 		short(outage)), nil

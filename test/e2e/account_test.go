@@ -41,7 +41,7 @@ func TestAccount(t *testing.T) {
 
 	gaps := w.Gaps(100 * time.Millisecond)
 	var outages []events.Outage
-	rig.Eventually(t, 10*time.Second, "the lost member follows again", func() bool {
+	rig.Eventually(t, 10*time.Second, "the failed member rejoins", func() bool {
 		outages = reportedOutages(t, c)
 		return len(outages) == 3 && outages[0].Loss.Certain
 	})
@@ -52,7 +52,8 @@ func TestAccount(t *testing.T) {
 		i := slices.IndexFunc(gaps, func(g rig.Gap) bool { return g.From.Before(o.Ended) && g.To.After(o.Began) })
 		require.GreaterOrEqual(t, i, 0, "%+v", o)
 		g := gaps[i]
-		t.Logf("%s from %s to %s: no write for %v, and the members say %v (at most: %v), %v after the last one and %v before the next\ncause: %s\nwhy: %s\nafter: %s\nloss: %s\nphases: %v",
+		t.Logf("%s from %s to %s: write outage %v, reported as %v (upper bound: %v), starting %v after the last "+
+			"write and ending %v before the next\ncause: %s\nwhy: %s\nafter: %s\nloss: %s\nphases: %v",
 			o.Kind, o.From, o.To, g, o.Ended.Sub(o.Began).Round(time.Millisecond), o.AtMost,
 			o.Began.Sub(g.From), g.To.Sub(o.Ended),
 			o.Cause, o.Why, o.After, o.Loss.Text, o.Phases)
@@ -60,7 +61,8 @@ func TestAccount(t *testing.T) {
 		require.Less(t, o.Ended.Sub(g.To), 500*time.Millisecond)
 		if !o.AtMost {
 			require.WithinDuration(t, g.From, o.Began, time.Second)
-			require.WithinDuration(t, g.To, o.Ended, 2*time.Second, "clients need a moment to find the new primary")
+			require.WithinDuration(t, g.To, o.Ended, 2*time.Second, "the reported outage must match the measured "+
+				"one, apart from the client's reconnect time")
 		}
 	}
 	t.Logf("%d acknowledged writes were lost", lost)

@@ -38,30 +38,30 @@ func TestAgentKilled(t *testing.T) {
 				require.Zero(t, w.Lost())
 				old.Start()
 			}
-			t.Logf("not started again: writes went on elsewhere after %v, and were out for %v", elsewhere, outages)
-			require.Less(t, middle(elsewhere), 4*time.Second, "two seconds, on a machine that does nothing else")
+			t.Logf("agent not restarted: writes resumed on another member after %v, outage %v", elsewhere, outages)
+			require.Less(t, middle(elsewhere), 4*time.Second, "expected about 2 s on an idle machine")
 			require.Less(t, slices.Max(elsewhere), 10*time.Second)
 
 			outages = nil
 			for tries := 0; len(outages) < rounds; tries++ {
-				require.Less(t, tries, rounds+10, "agents need longer than a second to start, again and again")
+				require.Less(t, tries, rounds+10, "the agent repeatedly took longer than a second to start")
 				c.AwaitHealthy(60 * time.Second)
 				old, began, failures := c.Leader(), time.Now(), w.Failures()
 				old.Kill()
 				old.Start()
-				back := rig.Eventually(t, 10*time.Second, "it is back", func() bool {
+				back := rig.Eventually(t, 10*time.Second, "the agent responds", func() bool {
 					pid, _ := fence.AgentPID(t.Context(), old.Data+".pgregent")
 					return pid != 0
 				})
 				if back > 800*time.Millisecond {
-					t.Logf("the agent was back after %v: this machine is busy", back)
+					t.Logf("the agent took %v to start; the machine is busy", back)
 					continue
 				}
-				rig.Eventually(t, 10*time.Second, "it leads again", old.Primary)
+				rig.Eventually(t, 10*time.Second, "the member is the leader again", old.Primary)
 				outages = append(outages, w.Outage(began, 20*time.Second).Round(time.Millisecond))
-				require.Equal(t, failures, w.Failures(), "a write has failed")
+				require.Equal(t, failures, w.Failures(), "a write failed")
 			}
-			t.Logf("started again: the longest time between two commits was %v", outages)
+			t.Logf("agent restarted: longest gap between commits %v", outages)
 
 			c.AwaitHealthy(60 * time.Second)
 			old, failures := c.Leader(), w.Failures()
@@ -70,8 +70,8 @@ func TestAgentKilled(t *testing.T) {
 			old.Wait(20 * time.Second)
 			rig.Sleep(t.Context(), 2*time.Second)
 			old.Start()
-			rig.Eventually(t, 10*time.Second, "it leads again", old.Primary)
-			require.Equal(t, []int{server, failures}, []int{old.Postmaster(), w.Failures()}, "nothing has happened")
+			rig.Eventually(t, 10*time.Second, "the member is the leader again", old.Primary)
+			require.Equal(t, []int{server, failures}, []int{old.Postmaster(), w.Failures()}, "the leader must not change")
 
 			for _, w := range load {
 				w.Stop()

@@ -42,27 +42,27 @@ func TestRestoreToEveryMoment(t *testing.T) {
 		} else {
 			require.NoError(t, os.Remove(gate))
 			waits := filepath.Join(l.Data, "pg_wal", "archive_status", "*.ready")
-			rig.Eventually(t, 20*time.Second, "files wait for the archive", func() bool {
+			rig.Eventually(t, 20*time.Second, "WAL segments await archiving", func() bool {
 				found, _ := filepath.Glob(waits)
 				return len(found) >= 3
 			})
 			l.Lose()
 			require.NoError(t, os.RemoveAll(l.Data))
-			rig.Eventually(t, 20*time.Second, "another leads", func() bool { return r.Leader() != nil })
+			rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool { return r.Leader() != nil })
 			require.NoError(t, os.WriteFile(gate, nil, 0o600))
 			l.Start()
 		}
 		r.AwaitHealthy(30 * time.Second)
-		rig.Eventually(t, time.Minute, "the archive has what the last leader had not archived", func() bool {
+		rig.Eventually(t, time.Minute, "the archive has the WAL that the previous leader had not archived", func() bool {
 			return strings.Contains(unwrap(run(t, "list", "-c", l.File, "--verbose")), "with no gap")
 		})
 	}
 	ended := time.Now()
-	t.Logf("ten changes in %v", ended.Sub(began))
+	t.Logf("ten leader changes in %v", ended.Sub(began))
 
 	l := r.Leader()
 	last := r.sql(l, "SELECT pg_walfile_name(pg_switch_wal())")
-	rig.Eventually(t, time.Minute, "the archive has everything", func() bool {
+	rig.Eventually(t, time.Minute, "all WAL is archived", func() bool {
 		_, err := os.Stat(filepath.Join(r.archive, last))
 		return err == nil
 	})
@@ -87,9 +87,9 @@ func (r restorer) restoreToEvery(step time.Duration, from, to time.Time) {
 		start := exec.Command(filepath.Join(r.Bin, "pg_ctl"), "start", "-w", "-D", d.Data, "-l", d.Data+".log")
 		if err := start.Run(); err != nil {
 			log, _ := os.ReadFile(d.Data + ".log")
-			r.t.Fatalf("it does not start: %s", log)
+			r.t.Fatalf("PostgreSQL did not start: %s", log)
 		}
-		rig.Eventually(r.t, 30*time.Second, "it is at "+moment, func() bool {
+		rig.Eventually(r.t, 30*time.Second, "recovery reaches "+moment, func() bool {
 			return r.sql(d, "SELECT pg_get_wal_replay_pause_state()") == "paused"
 		})
 		// A row's timestamp is slightly earlier than its commit.
@@ -127,13 +127,13 @@ func TestOffForADay(t *testing.T) {
 	before, err := os.ReadFile(d.Log())
 	require.NoError(t, err)
 	d.Start()
-	took := rig.Eventually(t, 5*time.Minute, "it streams", c.Healthy)
-	t.Logf("%d files of WAL after %v", files, took)
+	took := rig.Eventually(t, 5*time.Minute, "the replica streams", c.Healthy)
+	t.Logf("%d WAL segments after %v", files, took)
 	require.Equal(t, fmt.Sprint(files), r.sql(d, "SELECT count(*) FROM t"))
 	log, err := os.ReadFile(d.Log())
 	require.NoError(t, err)
 	require.NotRegexp(t, "task=(clone|rewind)", string(log[len(before):]))
-	rig.Eventually(t, 30*time.Second, "its slot holds WAL back again", func() bool {
+	rig.Eventually(t, 30*time.Second, "the member's slot retains WAL again", func() bool {
 		return r.sql(l, "SELECT wal_status = 'reserved' AND active FROM pg_replication_slots") == "true"
 	})
 }

@@ -50,9 +50,9 @@ pg1-port=%[4]d
 pg1-user=postgres
 `, dir, first.Data, b.Root, first.PGPort)), 0o600))
 	first.Start()
-	rig.Eventually(t, 30*time.Second, "it leads", first.Primary)
+	rig.Eventually(t, 30*time.Second, "the member is the leader", first.Primary)
 	b.Nodes[1].Start()
-	rig.Eventually(t, 30*time.Second, "it streams", b.Nodes[1].Streaming)
+	rig.Eventually(t, 30*time.Second, "the replica streams", b.Nodes[1].Streaming)
 	return b
 }
 
@@ -103,14 +103,14 @@ func (b backRest) join(d *rig.Node, name string, l *load) cost {
 	dropPageCache(b.t, leader.Data, filepath.Dir(b.conf))
 	b.sql(leader, "CHECKPOINT")
 	before := l.look(leader)
-	rig.Eventually(b.t, 5*time.Minute, "the load alone", func() bool {
+	rig.Eventually(b.t, 5*time.Minute, "baseline load", func() bool {
 		return l.count() >= before.done+b.alone
 	})
 	began := l.look(leader)
 	d.Start()
-	rig.Eventually(b.t, time.Hour, "it streams", d.Streaming)
+	rig.Eventually(b.t, time.Hour, "the replica streams", d.Streaming)
 	at := b.sql(leader, "SELECT pg_current_wal_lsn()::text")
-	rig.Eventually(b.t, time.Minute, "it has everything", func() bool {
+	rig.Eventually(b.t, time.Minute, "the replica has caught up", func() bool {
 		return b.sql(d, "SELECT pg_last_wal_replay_lsn() >= '"+at+"'") == "true"
 	})
 	ended := l.look(leader)
@@ -163,14 +163,14 @@ func (b backRest) measure(l *load, size, times int) {
 	for range times {
 		for _, name := range []string{"basebackup", "pgbackrest"} {
 			c := b.join(b.Nodes[2], name, l)
-			t.Logf("%-10s took %5.1f s; the leader read %5d MB more, %5d MB of them from the disk; the load did %3.0f %%",
+			t.Logf("%-10s took %5.1f s; the leader read an additional %5d MB, %5d MB from disk; throughput %3.0f %%",
 				name, c.took.Seconds(), c.calls>>20, c.disk>>20, 100*c.slowed)
 			costs[name] = append(costs[name], c)
 		}
 	}
 	read := func(c cost) int64 { return c.calls }
 	base, back := costs["basebackup"], costs["pgbackrest"]
-	require.Greater(t, median(base, read), int64(size)<<20, "all of the data is read, or it is not measured")
+	require.Greater(t, median(base, read), int64(size)<<20, "a base backup must read all data, or the measurement is broken")
 	const last = 32 << 20 // allowance for WAL not yet archived, independent of the size
 	require.Less(t, median(back, read), median(base, read)/10+last)
 	if size >= 1000 { // with less data, fixed overhead dominates
@@ -196,7 +196,7 @@ func (b backRest) losesLeader() {
 	d.Start()
 	b.beingRestored(d.Data + ".new-*")
 	lost.Lose()
-	t.Logf("another leader, and the replica streams from it: %v", rig.Eventually(t, 10*time.Minute, "it streams", func() bool {
+	t.Logf("failover, until the replica streams from the new leader: %v", rig.Eventually(t, 10*time.Minute, "the replica streams", func() bool {
 		l := b.Leader()
 		return l != nil && l != lost && d.Streaming()
 	}))
@@ -204,7 +204,7 @@ func (b backRest) losesLeader() {
 	log, err := os.ReadFile(d.Log())
 	require.NoError(t, err)
 	_, last, _ := strings.Cut(string(log[bytes.LastIndex(log, []byte("starting pgregent")):]), "\n")
-	require.Equal(t, 1, strings.Count(last, "task started member=pg3 task=clone"), "nothing is restored twice: %s", last)
+	require.Equal(t, 1, strings.Count(last, "task started member=pg3 task=clone"), "the backup must not be restored twice: %s", last)
 	lost.Start()
 	b.AwaitHealthy(time.Minute)
 }
@@ -212,7 +212,7 @@ func (b backRest) losesLeader() {
 // beingRestored waits until pgBackRest has started restoring into dir.
 func (b backRest) beingRestored(dir string) {
 	b.t.Helper()
-	rig.Eventually(b.t, time.Minute, "it is being restored", func() bool {
+	rig.Eventually(b.t, time.Minute, "the restore starts", func() bool {
 		found, _ := filepath.Glob(dir + "/base/*/*")
 		return len(found) > 0
 	})
@@ -226,7 +226,7 @@ func (b backRest) copyLosesLeader() {
 	at := b.sql(l, "SELECT clock_timestamp()::text")
 	b.sql(l, "INSERT INTO m VALUES ('late')")
 	last := b.sql(l, "SELECT pg_walfile_name(pg_switch_wal())")
-	rig.Eventually(t, time.Minute, "that is archived", func() bool {
+	rig.Eventually(t, time.Minute, "the WAL is archived", func() bool {
 		return b.sql(l, "SELECT coalesce(last_archived_wal, '') >= '"+last+"' FROM pg_stat_archiver") == "true"
 	})
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig, Scope: "copy"})
@@ -236,6 +236,6 @@ func (b backRest) copyLosesLeader() {
 	d.Start()
 	b.beingRestored(d.Data)
 	l.Lose()
-	t.Logf("the new cluster leads: %v", rig.Eventually(t, 10*time.Minute, "it leads", d.Primary))
+	t.Logf("the new cluster has a leader after %v", rig.Eventually(t, 10*time.Minute, "the member is the leader", d.Primary))
 	require.Equal(t, "first second", b.sql(d, "SELECT string_agg(what, ' ' ORDER BY what) FROM m"))
 }

@@ -30,7 +30,7 @@ func TestPrivilegedCascade(t *testing.T) {
 		})
 	}
 	upstream.Lose()
-	rig.Eventually(t, 60*time.Second, "the last one streams from the leader", func() bool {
+	rig.Eventually(t, 60*time.Second, "the last replica in the cascade streams from the leader", func() bool {
 		leader := west.Others(upstream)[0]
 		_, body := leader.Get("/patroni")
 		return len(streams(body, last.Name)) == 1

@@ -47,21 +47,21 @@ func TestPrivilegedContainer(t *testing.T) {
 	daemon := children(t, first)[0]
 
 	require.NoError(t, syscall.Kill(d.Guards()[0], syscall.SIGKILL))
-	rig.Eventually(t, 20*time.Second, "it leads again", func() bool {
+	rig.Eventually(t, 20*time.Second, "the member is the leader again", func() bool {
 		return d.Postmaster() != 0 && d.Primary() && slices.Equal(children(t, first), []int{daemon}) // no zombie backends
 	})
 
 	postmaster := d.Postmaster()
-	rig.Eventually(t, 20*time.Second, "the daemon has run for a while: before that its death ends the container",
+	rig.Eventually(t, 20*time.Second, "the daemon has run long enough for its exit not to stop the container",
 		func() bool { return time.Since(began) > 5*time.Second })
 	w := c.StartWriter()
 	killed := time.Now()
 	require.NoError(t, syscall.Kill(daemon, syscall.SIGKILL))
-	rig.Eventually(t, 10*time.Second, "another daemon leads", func() bool {
+	rig.Eventually(t, 10*time.Second, "the restarted daemon is the leader", func() bool {
 		return d.Primary() && !slices.Contains(children(t, first), daemon)
 	})
 	require.Less(t, w.Outage(killed, 5*time.Second), 300*time.Millisecond)
-	require.Equal(t, postmaster, d.Postmaster(), "the same server")
+	require.Equal(t, postmaster, d.Postmaster(), "PostgreSQL must not be restarted")
 
 	run(t, "pause", "-c", d.File, "--wait")
 	require.NoError(t, syscall.Kill(first, syscall.SIGTERM))

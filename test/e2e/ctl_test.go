@@ -166,7 +166,7 @@ func TestCommandLine(t *testing.T) {
 		require.Contains(t, out, "Cluster is already paused")
 		ok("Success: cluster management is resumed", "resume", "--wait")
 		ok("Configuration changed", "edit-config", "-p", "work_mem=7MB", "--force")
-		rig.Eventually(t, 10*time.Second, "it is in force", func() bool { return show(t, leader, "work_mem") == "7MB" })
+		rig.Eventually(t, 10*time.Second, "the change is applied", func() bool { return show(t, leader, "work_mem") == "7MB" })
 		out = ok("Successfully switched over to \""+replica.Name+"\"", "switchover", "--candidate", replica.Name,
 			"--force")
 		require.Contains(t, out, "Current cluster topology")

@@ -73,7 +73,7 @@ func TestFullDisk(t *testing.T) {
 	}})
 	a, b := c.Nodes[0], c.Nodes[1]
 	a.Start()
-	rig.Eventually(t, 60*time.Second, "it leads", a.Primary)
+	rig.Eventually(t, 60*time.Second, "the member is the leader", a.Primary)
 	b.Start()
 	c.AwaitReady()
 	for _, leave := range []uint64{24 << 20, 0} {
@@ -84,12 +84,12 @@ func TestFullDisk(t *testing.T) {
 			require.True(t, a.Primary())
 		}
 		ballast := fill(t, disk, leave)
-		took := rig.Eventually(t, 60*time.Second, "the one with room leads", b.Primary)
-		t.Logf("%d bytes left: another leads after %v", leave, took)
-		rig.Eventually(t, 20*time.Second, "it says why", func() bool { return a.Reports(problem.DiskFull) })
+		took := rig.Eventually(t, 60*time.Second, "the member with free space is the leader", b.Primary)
+		t.Logf("%d bytes free: failover after %v", leave, took)
+		rig.Eventually(t, 20*time.Second, "the full disk is reported", func() bool { return a.Reports(problem.DiskFull) })
 		require.NoError(t, os.Remove(ballast))
-		t.Logf("with room all is well after %v", c.AwaitHealthy(90*time.Second))
-		rig.Eventually(t, 20*time.Second, "nothing is wrong any more", func() bool { return problems(a) == "" })
+		t.Logf("healthy %v after space was freed", c.AwaitHealthy(90*time.Second))
+		rig.Eventually(t, 20*time.Second, "all problems clear", func() bool { return problems(a) == "" })
 	}
 	log, err := os.ReadFile(a.Log())
 	require.NoError(t, err)

@@ -38,7 +38,7 @@ func TestDNS(t *testing.T) {
 		}
 		b.Await("db.example.com", "A", address[target], time.Minute)
 		late := time.Since(<-promoted)
-		t.Logf("lost machine %v: the name is right %v after the promotion", lost, late)
+		t.Logf("machine failure %v: the DNS record is correct %v after the promotion", lost, late)
 		if !lost {
 			c.AwaitHealthy(time.Minute)
 		}

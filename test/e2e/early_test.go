@@ -49,7 +49,7 @@ func TestPrivilegedEarlyFailover(t *testing.T) {
 	}{{"Killed", (*rig.Node).Lose, (*rig.Node).Start}, {"CutOff", plug(false), plug(true)}} {
 		t.Run(lost.what, func(t *testing.T) {
 			outages := loseLeaders(t, c, rounds, lost.goes, lost.back)
-			require.Less(t, middle(outages), 5*time.Second, "a second and a half, on a machine that does nothing else")
+			require.Less(t, middle(outages), 5*time.Second, "expected about 1.5 s on an idle machine")
 			require.Less(t, slices.Max(outages), 8*time.Second)
 		})
 	}
@@ -80,7 +80,7 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.
 	t.Helper()
 	ready := func() { // enough voters to replace the leader
 		c.AwaitHealthy(90 * time.Second)
-		rig.Eventually(t, 40*time.Second, "both others are synchronous standbys", func() bool {
+		rig.Eventually(t, 40*time.Second, "both standbys are synchronous", func() bool {
 			_, body := c.Leader().Get("/cluster")
 			return strings.Count(fmt.Sprint(body), "quorum_standby") == 2
 		})
@@ -97,7 +97,7 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.
 		back(old)
 	}
 	ready()
-	t.Logf("writes were out for %v at the median, and at most for %v", middle(outages), slices.Max(outages))
+	t.Logf("write outage: median %v, maximum %v", middle(outages), slices.Max(outages))
 	return outages
 }
 
@@ -109,7 +109,8 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 		during, clients, dirty = 15*time.Minute, 200, 2048
 		var disk unix.Statfs_t
 		require.NoError(t, unix.Statfs(t.TempDir(), &disk))
-		require.NotEqual(t, unix.TMPFS_MAGIC, int(disk.Type), "this takes too much memory: set TMPDIR=/tmp, or another short name on a disk")
+		require.NotEqual(t, unix.TMPFS_MAGIC, int(disk.Type), "the test would use too much memory: set TMPDIR to a "+
+			"short path on a disk, such as /tmp")
 	}
 	network := rig.NewNet(t, 4, func(int, int) time.Duration { return 0 })
 	c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: quorum",
@@ -122,7 +123,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 	for pid, nice := range map[int]int{leader.Cmd.Process.Pid: -10, leader.Guards()[0]: -20, leader.Postmaster(): 0} {
 		got, err := unix.Getpriority(unix.PRIO_PROCESS, pid)
 		require.NoError(t, err)
-		require.Equal(t, nice, 20-got, "the agent comes before PostgreSQL, and the guard before both")
+		require.Equal(t, nice, 20-got, "the guard must have a higher priority than the agent, and the agent a higher one than PostgreSQL")
 		group, err := os.ReadFile(fmt.Sprintf("/proc/%d/autogroup", pid))
 		require.NoError(t, err)
 		require.True(t, len(group) == 0 || strings.HasSuffix(string(group), fmt.Sprintf("nice %d\n", nice)),
@@ -186,7 +187,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 				require.NoError(t, err)
 				alarms += strings.Count(string(log), "stopped streaming from unreachable leader")
 			}
-			t.Logf("%d false alarms until now; the longest time without a commit was %v", alarms,
+			t.Logf("%d false alarms so far; longest gap between commits %v", alarms,
 				w.Outage(began, 30*time.Second).Round(time.Millisecond))
 			_, status := leader.Get("/patroni")
 			require.Equal(t, "primary", status["role"])
@@ -201,7 +202,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 func fillBuffers(t *testing.T, c *rig.Cluster, megabytes int) (checkpoint func()) {
 	t.Helper()
 	var conn *pgx.Conn
-	rig.Eventually(t, time.Minute, "a connection among so many", func() (ok bool) {
+	rig.Eventually(t, time.Minute, "a connection succeeds during the connection storm", func() (ok bool) {
 		var err error
 		conn, err = pgx.Connect(t.Context(), c.DSN())
 		return err == nil
@@ -225,7 +226,7 @@ func fillBuffers(t *testing.T, c *rig.Cluster, megabytes int) (checkpoint func()
 		began := time.Now()
 		do("CHECKPOINT")
 		took := time.Since(began).Round(time.Millisecond)
-		rig.Eventually(t, time.Minute, "the checkpoint is counted", func() bool {
+		rig.Eventually(t, time.Minute, "the checkpoint appears in the statistics", func() bool {
 			return (written()-before)/128 >= megabytes*9/10
 		})
 		t.Logf("a checkpoint wrote %d MB in %v", (written()-before)/128, took)

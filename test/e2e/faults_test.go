@@ -55,7 +55,7 @@ func TestRefusals(t *testing.T) {
 	})
 	t.Run("NameInUse", func(t *testing.T) {
 		good.Start()
-		rig.Eventually(t, 30*time.Second, "it leads", good.Primary)
+		rig.Eventually(t, 30*time.Second, "the member is the leader", good.Primary)
 		n := d("twin")
 		n.Replace("name: twin", "name: pg1")
 		out := runUntilFailure(n, 20*time.Second)
@@ -70,7 +70,7 @@ func TestFaultsThatAreWaitedOut(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: false"})
 	a, b := c.Nodes[0], c.Nodes[1]
 	a.Start()
-	rig.Eventually(t, 30*time.Second, "it leads", a.Primary)
+	rig.Eventually(t, 30*time.Second, "the member is the leader", a.Primary)
 
 	t.Run("ForeignDataDirectory", func(t *testing.T) {
 		initdb := exec.Command(filepath.Join(c.Bin, "initdb"), "-D", b.Data, "-A", "trust", "-U", "postgres",
@@ -78,15 +78,15 @@ func TestFaultsThatAreWaitedOut(t *testing.T) {
 		out, err := initdb.CombinedOutput()
 		require.NoError(t, err, string(out))
 		b.Start()
-		rig.Eventually(t, 20*time.Second, "it says whose directory it is", func() bool {
+		rig.Eventually(t, 20*time.Second, "the foreign data directory is reported", func() bool {
 			_, body := b.Get("/patroni")
 			p, _ := body["pgregent"].(map[string]any)
 			return p["reason"] == "foreign-data"
 		})
 		require.FileExists(t, filepath.Join(b.Data, "PG_VERSION"))
-		require.Zero(t, b.Postmaster(), "it is not started")
+		require.Zero(t, b.Postmaster(), "PostgreSQL must not be started")
 		require.NoError(t, os.Rename(b.Data, b.Data+".mine"))
-		rig.Eventually(t, 30*time.Second, "with the directory moved away it joins", b.Streaming)
+		rig.Eventually(t, 30*time.Second, "the member joins after the directory is moved away", b.Streaming)
 	})
 
 	t.Run("GarbageInTheStore", func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestFaultsThatAreWaitedOut(t *testing.T) {
 			require.NoError(t, c.Store.Put(key, value))
 		}
 		began := time.Now()
-		rig.Eventually(t, 30*time.Second, "some turns later all is well", func() bool {
+		rig.Eventually(t, 30*time.Second, "the cluster is healthy several HA cycles later", func() bool {
 			return time.Since(began) > 5*time.Second && a.Primary() && b.Streaming()
 		})
 	})
@@ -104,7 +104,7 @@ func TestFaultsThatAreWaitedOut(t *testing.T) {
 		w := c.StartWriter()
 		began := time.Now()
 		c.Store.Freeze(0)
-		rig.Eventually(t, 20*time.Second, "the leader is fenced and comes back read-only", func() bool {
+		rig.Eventually(t, 20*time.Second, "the leader is fenced and restarts read-only", func() bool {
 			_, body := a.Get("/patroni")
 			return body["role"] == "replica"
 		})
@@ -112,7 +112,7 @@ func TestFaultsThatAreWaitedOut(t *testing.T) {
 		require.False(t, a.Primary())
 		c.Store.Thaw(0)
 		outage := w.Outage(began, 40*time.Second)
-		t.Logf("the store was silent: write outage %v in all", outage)
+		t.Logf("DCS outage: total write outage %v", outage)
 		c.AwaitHealthy(40 * time.Second)
 		require.Zero(t, w.Lost())
 	})
@@ -121,7 +121,7 @@ func TestFaultsThatAreWaitedOut(t *testing.T) {
 		l := c.Leader()
 		other := c.Others(l)[0]
 		require.NoError(t, os.Rename(l.Data, l.Data+".gone"))
-		rig.Eventually(t, 40*time.Second, "the other one leads", other.Primary)
+		rig.Eventually(t, 40*time.Second, "the other member is the leader", other.Primary)
 		c.AwaitHealthy(60 * time.Second)
 		require.FileExists(t, filepath.Join(l.Data, "PG_VERSION"))
 	})

@@ -45,11 +45,11 @@ func TestDetach(t *testing.T) {
 		require.Zero(t, d.Cmd.ProcessState.ExitCode(), d.Tail())
 		d.Start()
 		c.AwaitHealthy(20 * time.Second)
-		require.Equal(t, before, d.Postmaster(), "the same server")
+		require.Equal(t, before, d.Postmaster(), "PostgreSQL must not be restarted")
 	}
 	require.Less(t, w.Outage(began, 10*time.Second), 300*time.Millisecond)
 	require.Equal(t, postmaster, leader.Postmaster())
-	require.Equal(t, epoch, fenceOf(t, leader)["epoch"], "the same epoch")
+	require.Equal(t, epoch, fenceOf(t, leader)["epoch"], "the epoch must not change")
 	require.Zero(t, w.Failures(), "failed writes")
 	require.Zero(t, w.Lost())
 
@@ -105,14 +105,14 @@ func TestFenceRequired(t *testing.T) {
 	d := c.Nodes[0]
 	d.Write("fence: required\npgregent: {guard: " + rig.Unguarded() + "}\n")
 	d.Start()
-	rig.Eventually(t, 20*time.Second, "it says why it does not lead", func() bool {
+	rig.Eventually(t, 20*time.Second, "the member reports why it is ineligible", func() bool {
 		_, body := d.Get("/patroni")
 		p, _ := body["pgregent"].(map[string]any)
 		unfit, _ := p["unfit"].(string)
 		return strings.Contains(unfit, "fence.mode is required")
 	})
 	require.Contains(t, unwrap(run(t, "list", "-c", d.File, "--verbose")), "test build with fencing disabled")
-	require.NoFileExists(t, filepath.Join(d.Data, "PG_VERSION"), "it did not bootstrap")
+	require.NoFileExists(t, filepath.Join(d.Data, "PG_VERSION"), "the member must not bootstrap")
 	d.Stop()
 	d.Write("fence: required\n")
 	c.StartAll()
@@ -126,7 +126,7 @@ func TestWatchdogRequired(t *testing.T) {
 	fifo := filepath.Join(c.Root, "watchdog")
 	d.Write("watchdog: {mode: required, safety_margin: -1, driver: testing, device: " + fifo + "}\n")
 	d.Start()
-	rig.Eventually(t, 20*time.Second, "it says why it does not lead", func() bool {
+	rig.Eventually(t, 20*time.Second, "the member reports why it is ineligible", func() bool {
 		_, body := d.Get("/patroni")
 		return body["watchdog_failed"] == true
 	})
@@ -134,7 +134,7 @@ func TestWatchdogRequired(t *testing.T) {
 	device, err := os.OpenFile(fifo, os.O_RDWR, 0)
 	require.NoError(t, err)
 	defer device.Close()
-	rig.Eventually(t, 30*time.Second, "it leads", d.Primary)
+	rig.Eventually(t, 30*time.Second, "the member is the leader", d.Primary)
 	said := make([]byte, 1<<16)
 	n, err := device.Read(said)
 	require.NoError(t, err)
@@ -142,7 +142,7 @@ func TestWatchdogRequired(t *testing.T) {
 	rungs := fenceOf(t, d)["fence"].(map[string]any)["rungs"]
 	require.Contains(t, rungs, "watchdog")
 	_, err = device.Read(said)
-	require.NoError(t, err, "it is fed again")
+	require.NoError(t, err, "the watchdog is fed again")
 	d.Stop()
 	n, err = device.Read(said)
 	require.NoError(t, err)

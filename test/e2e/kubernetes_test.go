@@ -19,7 +19,7 @@ func TestKubernetesOutage(t *testing.T) {
 	c.StartAll()
 	w := c.StartWriter()
 	leader := c.Leader()
-	rig.Eventually(t, 20*time.Second, "the lease knows three members", func() bool {
+	rig.Eventually(t, 20*time.Second, "the failsafe list has three members", func() bool {
 		key, err := c.Store.Get("failsafe")
 		return err == nil && len(key.Value) > 0 && c.Healthy()
 	})
@@ -60,11 +60,11 @@ func TestKubernetesOutage(t *testing.T) {
 			trouble.do()
 			<-time.After(5 * time.Second)
 			outage := w.Outage(since, 20*time.Second)
-			t.Logf("the longest time without a write was %v", outage)
+			t.Logf("longest write outage %v", outage)
 			require.Equal(t, failed, w.Failures(), "failed writes")
 			require.Less(t, outage, time.Second)
 			require.Same(t, leader, c.Leader())
-			require.Equal(t, began, epoch(), "it leads in the same epoch")
+			require.Equal(t, began, epoch(), "the leader must keep its epoch")
 			c.AwaitHealthy(20 * time.Second)
 		})
 	}

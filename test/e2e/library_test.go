@@ -96,7 +96,7 @@ func (n *libNode) stop(t *testing.T) {
 	case err := <-n.done:
 		require.NoError(t, err)
 	case <-time.After(90 * time.Second):
-		t.Errorf("%s does not end", n.name)
+		t.Errorf("%s did not stop", n.name)
 	}
 }
 
@@ -141,7 +141,7 @@ func TestLibraryTakesOverWhatRuns(t *testing.T) {
 	srv := memory.NewServer(dcs.Boottime())
 	nodes := []*libNode{startLib(t, srv.Open("/service/demo"), "pg1", root, bin),
 		startLib(t, srv.Open("/service/demo"), "pg2", root, bin)}
-	rig.Eventually(t, 30*time.Second, "healthy from empty", func() bool { return healthy(nodes) })
+	rig.Eventually(t, 30*time.Second, "the new cluster is healthy", func() bool { return healthy(nodes) })
 	other := nodes[0]
 	if other == leaderOf(nodes) {
 		other = nodes[1]
@@ -158,8 +158,8 @@ func TestLibraryTakesOverWhatRuns(t *testing.T) {
 	pid, ok := fence.FindPostmaster(data)
 	require.True(t, ok)
 	again := startLib(t, srv.Open("/service/demo"), other.name, root, bin)
-	rig.Eventually(t, 5*time.Second, "it is ended", func() bool { return !fence.Alive(pid) })
-	rig.Eventually(t, 30*time.Second, "it is back as a replica", func() bool {
+	rig.Eventually(t, 5*time.Second, "the process exits", func() bool { return !fence.Alive(pid) })
+	rig.Eventually(t, 30*time.Second, "the member rejoins as a replica", func() bool {
 		return again.node.Report().Server.Streaming
 	})
 }
@@ -174,7 +174,7 @@ func TestLibrary(t *testing.T) {
 	for i := range 3 {
 		nodes = append(nodes, startLib(t, srv.Open("/service/demo"), fmt.Sprintf("pg%d", i+1), root, bin))
 	}
-	rig.Eventually(t, 30*time.Second, "healthy from empty", func() bool { return healthy(nodes) })
+	rig.Eventually(t, 30*time.Second, "the new cluster is healthy", func() bool { return healthy(nodes) })
 	t.Logf("healthy after %v", time.Since(began))
 	old := leaderOf(nodes)
 	old.exec(t, "create table t(id int)")
@@ -182,12 +182,12 @@ func TestLibrary(t *testing.T) {
 	began = time.Now()
 	_, err := old.node.Switchover(t.Context(), ha.SwitchoverOptions{Leader: old.name})
 	require.NoError(t, err)
-	rig.Eventually(t, 20*time.Second, "switched over", func() bool {
+	rig.Eventually(t, 20*time.Second, "the switchover completes", func() bool {
 		l := leaderOf(nodes)
 		return l != nil && l != old
 	})
 	t.Logf("switched over after %v", time.Since(began))
 	leaderOf(nodes).exec(t, "insert into t values (1)")
-	rig.Eventually(t, 20*time.Second, "healthy again", func() bool { return healthy(nodes) })
+	rig.Eventually(t, 20*time.Second, "the cluster is healthy again", func() bool { return healthy(nodes) })
 	t.Logf("healthy again after %v", time.Since(began))
 }

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 		}
 		defer remove()
 		if err := mountSmallDisk(); err != nil {
-			fmt.Fprintln(os.Stderr, "e2e: a small file system cannot be mounted, so full disks are not tried:", err)
+			fmt.Fprintln(os.Stderr, "e2e: failed to mount a small file system; skipping the full-disk tests:", err)
 		}
 		if code := runNetworkTests(m); code != 0 {
 			return code
@@ -39,7 +39,7 @@ func runNetworkTests(m *testing.M) int {
 	}
 	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "e2e: there are no TUN devices, so sites that lie apart are not tried:", err)
+		fmt.Fprintln(os.Stderr, "e2e: TUN devices are unavailable; skipping the multi-site tests:", err)
 		return 0
 	}
 	_ = tun.Close()

@@ -22,12 +22,12 @@ func TestMajorVersionsDoNotMix(t *testing.T) {
 			right, wrong := "bin_dir: "+c.Bin, "bin_dir: "+postgrestest.Binaries(t, pair[1])
 			other.Replace(right, wrong)
 			leader.Start()
-			rig.Eventually(t, 60*time.Second, "the first leads", leader.Primary)
+			rig.Eventually(t, 60*time.Second, "the first member is the leader", leader.Primary)
 			server := leader.Postmaster()
 			other.Start()
 			want := fmt.Sprintf("pg1 runs PostgreSQL %s, but this member's binaries are version %s", pair[0],
 				pair[1])
-			rig.Eventually(t, 20*time.Second, "list says why it does not join", func() bool {
+			rig.Eventually(t, 20*time.Second, "list reports why the member does not join", func() bool {
 				return strings.Contains(list(t, leader), want)
 			})
 			require.NoDirExists(t, other.Data)
@@ -38,7 +38,7 @@ func TestMajorVersionsDoNotMix(t *testing.T) {
 			other.Replace(wrong, right)
 			other.Start()
 			c.AwaitHealthy(60 * time.Second)
-			rig.Eventually(t, 20*time.Second, "nothing is wrong any more", func() bool {
+			rig.Eventually(t, 20*time.Second, "all problems clear", func() bool {
 				return !strings.Contains(list(t, leader), "this member's binaries")
 			})
 		})

@@ -74,7 +74,7 @@ func TestOperateNodes(t *testing.T) {
 			return healthy(nodes)
 		}
 	}
-	await("healthy from empty", func() bool { return healthy(nodes) })
+	await("the new cluster is healthy", func() bool { return healthy(nodes) })
 	l := leaderOf(nodes)
 	var replicas []*libNode
 	for _, n := range nodes {
@@ -116,7 +116,7 @@ func TestOperateNodes(t *testing.T) {
 		}))
 		require.NoError(t, l.node.API().Restart(t.Context(), rest.RestartRequest{Pending: true}))
 		// Replay is now paused on the replicas, and they restart by themselves.
-		await("all have it", all(func(n *libNode) bool {
+		await("all members have the value", all(func(n *libNode) bool {
 			return len(n.node.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "130"
 		}))
 	})
@@ -127,18 +127,18 @@ func TestOperateNodes(t *testing.T) {
 			return n.node.Report().PendingRestart["max_connections"].New == "90"
 		}))
 		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}))
-		await("it has its primary's value, and still waits", all(func(n *libNode) bool {
+		await("the replica keeps its primary's value and still has a pending restart", all(func(n *libNode) bool {
 			return n.node.Report().PendingRestart["max_connections"].New == "90" &&
 				n.show(t, "max_connections") == "130"
 		}))
 		require.NoError(t, l.node.API().Restart(t.Context(), rest.RestartRequest{}))
 		for _, n := range replicas {
-			await("the primary's value has arrived", func() bool {
+			await("the replica has received the primary's value", func() bool {
 				return n.node.Report().Server.Control.Settings["max_connections"] == 90
 			})
 			require.NoError(t, n.node.API().Restart(t.Context(), rest.RestartRequest{Role: "replica", Pending: true}))
 		}
-		await("all have it", all(func(n *libNode) bool {
+		await("all members have the value", all(func(n *libNode) bool {
 			return len(n.node.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "90"
 		}))
 	})
@@ -150,13 +150,13 @@ func TestOperateNodes(t *testing.T) {
 		var refusal *rest.Refusal
 		require.ErrorAs(t, r.node.API().Reinitialize(rest.ReinitializeRequest{}), &refusal)
 		require.Equal(t, "reinitialize already in progress", refusal.Text)
-		await("it is copied anew", func() bool {
+		await("the member is reinitialized", func() bool {
 			_, err := os.Stat(mark)
 			return errors.Is(err, os.ErrNotExist) && healthy(nodes)
 		})
 		_, err := os.Stat(filepath.Join(root, r.name+".old", "old.mark"))
-		require.NoError(t, err, "what it had was set aside")
-		await("there is a copy of the configuration", func() bool {
+		require.NoError(t, err, "the old data directory must be preserved")
+		await("the configuration is saved to disk", func() bool {
 			b, err := os.ReadFile(filepath.Join(root, r.name, "patroni.dynamic.json"))
 			return err == nil && strings.Contains(string(b), `"max_connections":90`)
 		})
@@ -164,24 +164,24 @@ func TestOperateNodes(t *testing.T) {
 
 	t.Run("Paused", func(t *testing.T) {
 		l.configure(t, map[string]any{"pause": true})
-		await("all are paused", all(func(n *libNode) bool { return n.node.Report().Paused }))
+		await("all members are paused", all(func(n *libNode) bool { return n.node.Report().Paused }))
 		for _, n := range []*libNode{r, l} {
 			require.NoError(t, n.node.API().Restart(t.Context(), rest.RestartRequest{}))
 			await("healthy", func() bool { return healthy(nodes) })
 		}
 		before := r.node.Report().Server.PostmasterStart
 		require.NoError(t, r.node.API().Reinitialize(rest.ReinitializeRequest{}))
-		await("it is copied anew", func() bool {
+		await("the member is reinitialized", func() bool {
 			s := r.node.Report().Server
 			return s.Responding && !s.PostmasterStart.Equal(before) && r.node.Report().Task == "" && healthy(nodes)
 		})
 		pid := r.node.Report().Server.Control.PostmasterPIDNow
 		require.NotZero(t, pid)
 		require.NoError(t, syscall.Kill(pid, syscall.SIGQUIT))
-		await("it is seen", func() bool { return r.node.Report().Reason == "paused" })
+		await("the crash is detected", func() bool { return r.node.Report().Reason == "paused" })
 		<-time.After(3 * time.Second)
-		require.False(t, r.node.Report().Server.Responding, "a server that crashes in pause stays down")
-		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}), "until somebody asks for it")
+		require.False(t, r.node.Report().Server.Responding, "a server that crashes during a pause must stay down")
+		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}), "a requested restart must start the server")
 		await("healthy", func() bool { return healthy(nodes) })
 		l.configure(t, map[string]any{"pause": nil})
 		await("healthy", func() bool { return healthy(nodes) })

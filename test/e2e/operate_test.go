@@ -30,7 +30,7 @@ func TestOperate(t *testing.T) {
 		outage := w.Outage(began, 20*time.Second)
 		t.Logf("restart of the leader: outage %v", outage)
 		require.NotEqual(t, before, l.Postmaster())
-		rig.Eventually(t, 5*time.Second, "it kept its lease", l.Primary)
+		rig.Eventually(t, 5*time.Second, "the leader must keep its lease", l.Primary)
 		c.AwaitHealthy(20 * time.Second)
 		require.Zero(t, w.Lost())
 	})
@@ -78,13 +78,13 @@ func TestOperate(t *testing.T) {
 		role := func(primary, replica *rig.Node) func() bool {
 			return func() bool { return show(t, primary, "work_mem") == "5MB" && show(t, replica, "work_mem") == "6MB" }
 		}
-		rig.Eventually(t, 20*time.Second, "each has the value of its role", role(l, r))
+		rig.Eventually(t, 20*time.Second, "each member has the value for its role", role(l, r))
 		code, text := l.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, l.Name))
 		require.Equal(t, http.StatusOK, code, text)
 		c.AwaitHealthy(20 * time.Second)
-		rig.Eventually(t, 20*time.Second, "after a switchover, too", role(r, l))
+		rig.Eventually(t, 20*time.Second, "the values follow the roles after a switchover", role(r, l))
 		for _, n := range c.Nodes {
-			rig.Eventually(t, 10*time.Second, "there is a copy of the configuration", func() bool {
+			rig.Eventually(t, 10*time.Second, "the configuration is saved to disk", func() bool {
 				b, err := os.ReadFile(filepath.Join(n.Data, "patroni.dynamic.json"))
 				return err == nil && strings.Contains(string(b), `"parameters_replica":{"work_mem":"6MB"}`)
 			})
@@ -104,12 +104,12 @@ func TestOperate(t *testing.T) {
 		key, err := c.Store.Get("members/" + r.Name)
 		require.NoError(t, err)
 		require.Contains(t, key.Value, "scheduled_restart")
-		took := rig.Eventually(t, 10*time.Second, "it is restarted", func() bool {
+		took := rig.Eventually(t, 10*time.Second, "PostgreSQL is restarted", func() bool {
 			p := r.Postmaster()
 			return p != 0 && p != before
 		})
-		t.Logf("restarted %v after it was asked for, due after 2 s", took)
-		rig.Eventually(t, 10*time.Second, "it streams", r.Streaming)
+		t.Logf("restarted %v after the request, scheduled for 2 s", took)
+		rig.Eventually(t, 10*time.Second, "the replica streams", r.Streaming)
 		_, body = r.Get("/patroni")
 		require.NotContains(t, body, "scheduled_restart")
 	})
@@ -124,19 +124,19 @@ func TestOperate(t *testing.T) {
 		require.Equal(t, "I am the leader, can not reinitialize", text)
 		code, text = r.Post("/reinitialize", `{"force":true,"from_leader":true}`)
 		require.Equal(t, http.StatusOK, code, text)
-		rig.Eventually(t, 30*time.Second, "it is copied anew", func() bool {
+		rig.Eventually(t, 30*time.Second, "the member is reinitialized", func() bool {
 			_, err := os.Stat(mark)
 			return os.IsNotExist(err) && r.Streaming()
 		})
 		aside, err := filepath.Glob(r.Data + "*/old.mark")
 		require.NoError(t, err)
-		require.Len(t, aside, 1, "what it had was set aside")
+		require.Len(t, aside, 1, "the old data directory must be preserved")
 	})
 
 	t.Run("AgentKilledInRestart", func(t *testing.T) {
 		r := c.Others(c.Leader())[0]
 		go r.Post("/restart", "")
-		rig.Eventually(t, 10*time.Second, "it restarts", func() bool { return !r.Streaming() })
+		rig.Eventually(t, 10*time.Second, "the restart begins", func() bool { return !r.Streaming() })
 		r.Kill()
 		r.Start()
 		c.AwaitHealthy(30 * time.Second)

@@ -43,7 +43,7 @@ func virtualAddress(t *testing.T, c *rig.Cluster, address string) {
 			if holder = leader; holder != nil {
 				var err error
 				if l, err = net.Listen("tcp", address); err != nil {
-					t.Errorf("the virtual address cannot be set: %v", err)
+					t.Errorf("failed to assign the virtual IP: %v", err)
 					return
 				}
 				go forward(l, fmt.Sprintf("127.0.0.1:%d", holder.PGPort))
@@ -53,7 +53,7 @@ func virtualAddress(t *testing.T, c *rig.Cluster, address string) {
 			_ = l.Close()
 		}
 	})
-	rig.Eventually(t, 10*time.Second, "the address is set", func() bool {
+	rig.Eventually(t, 10*time.Second, "the virtual IP is assigned", func() bool {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
 			_ = conn.Close()
@@ -126,7 +126,7 @@ func connected(t *testing.T, each int, all ...*bouncerserver.Server) *pooled {
 			}
 		})
 	}
-	rig.Eventually(t, 30*time.Second, "all work", func() bool {
+	rig.Eventually(t, 30*time.Second, "all clients commit", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return p.made > 10*each*len(all)
@@ -185,7 +185,7 @@ func (p *pooled) round(t *testing.T) (failed []error, longest time.Duration) {
 	p.mu.Lock()
 	until := p.made + 200
 	p.mu.Unlock()
-	rig.Eventually(t, 90*time.Second, "the clients go on", func() bool {
+	rig.Eventually(t, 90*time.Second, "the clients resume", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return p.made > until
@@ -208,12 +208,12 @@ func switchovers(t *testing.T, c *rig.Cluster, p *pooled, n int) (failed []int, 
 		require.Equal(t, http.StatusOK, code, text)
 		errs, took := p.round(t)
 		if len(errs) > 0 {
-			t.Logf("%d transactions failed, such as by: %v", len(errs), errs[0])
+			t.Logf("%d transactions failed, for example: %v", len(errs), errs[0])
 		}
 		failed, longest = append(failed, len(errs)), append(longest, took.Round(time.Millisecond))
 		c.AwaitHealthy(60 * time.Second)
 	}
-	t.Logf("failed: %v, the longest: %v", failed, longest)
+	t.Logf("failed transactions: %v, longest: %v", failed, longest)
 	return failed, longest
 }
 
@@ -265,13 +265,13 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 				require.Regexp(t, name+": cannot be paused, so its clients may notice the demotion: .*"+away.why, string(text))
 			}
 			shown := func() bool { return strings.Contains(problems(c.Leader()), "callback "+name+" fails") }
-			rig.Eventually(t, 20*time.Second, "it is shown", shown)
+			rig.Eventually(t, 20*time.Second, "the problem is reported", shown)
 			t.Log(problems(c.Leader()))
 			away.back()
 			if away.what == "OneIsFrozen" {
-				require.NoError(t, transact(third.DSN(), &conn, 99), "its clients go on with the new primary")
+				require.NoError(t, transact(third.DSN(), &conn, 99), "the clients must continue on the new primary")
 			}
-			rig.Eventually(t, 20*time.Second, "it is shown no more", func() bool { return !shown() })
+			rig.Eventually(t, 20*time.Second, "the problem clears", func() bool { return !shown() })
 		})
 	}
 }
@@ -303,7 +303,7 @@ func TestPauserIsLost(t *testing.T) {
 			require.NoError(t, err)
 			p.round(t)
 			go old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
-			rig.Eventually(t, 10*time.Second, "all wait", func() bool {
+			rig.Eventually(t, 10*time.Second, "all clients are paused", func() bool {
 				p.mu.Lock()
 				defer p.mu.Unlock()
 				return time.Since(p.last) > 200*time.Millisecond
@@ -313,7 +313,7 @@ func TestPauserIsLost(t *testing.T) {
 			failed, longest := p.round(t)
 			t.Logf("the longest transaction took %v", longest)
 			require.Empty(t, failed)
-			require.Less(t, longest, 6*time.Second, "the lease is short while clients wait")
+			require.Less(t, longest, 6*time.Second, "the lease must be shortened while clients are paused")
 			if !old.Running() {
 				old.Start()
 			}
@@ -347,8 +347,8 @@ func TestPoolersLeftAlone(t *testing.T) {
 			}
 			failed, longest := switchovers(t, c, connected(t, 10, all...), n)
 			slices.Sort(failed)
-			t.Logf("at the median %d transactions failed, and the longest took %v", failed[n/2], middle(longest))
-			require.NotZero(t, failed[0], "the other tests see what fails")
+			t.Logf("median: %d transactions failed, and the longest took %v", failed[n/2], middle(longest))
+			require.NotZero(t, failed[0], "without the callback some transactions must fail, or the other tests prove nothing")
 		})
 	}
 }

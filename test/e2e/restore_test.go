@@ -125,12 +125,12 @@ func TestRestore(t *testing.T) {
 		first := r.Nodes[0]
 		r.restore(first, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		first.Start()
-		rig.Eventually(t, 40*time.Second, "it says what to do", func() bool {
+		rig.Eventually(t, 40*time.Second, "the remedy is reported", func() bool {
 			return strings.Contains(problems(first), "pgregent failover --candidate pg1 --force")
 		})
 		require.False(t, first.Primary())
 		t.Log(rig.Pgregent(t).Must(first, "failover", "--candidate", "pg1", "--force"))
-		rig.Eventually(t, 30*time.Second, "it leads", first.Primary)
+		rig.Eventually(t, 30*time.Second, "the member is the leader", first.Primary)
 		require.Equal(t, "1000 1000", r.sql(first,
 			"SELECT count(*) FILTER (WHERE what = 'first'), count(*) FILTER (WHERE what = 'good') FROM t"))
 		r.sql(first, "INSERT INTO t SELECT 'new', g FROM generate_series(1, 1000) g")
@@ -140,7 +140,7 @@ func TestRestore(t *testing.T) {
 		r.same("first good new")
 		require.Empty(t, problems(first))
 		for _, d := range r.Others(first) {
-			require.DirExists(t, d.Data+".old", "what it had is kept")
+			require.DirExists(t, d.Data+".old", "the old data must be preserved")
 		}
 	})
 	t.Run("Paused", func(t *testing.T) {
@@ -153,18 +153,18 @@ func TestRestore(t *testing.T) {
 		paused := func() bool {
 			return strings.Contains(problems(second), "is paused at its target")
 		}
-		rig.Eventually(t, 40*time.Second, "it says that it is paused", paused)
+		rig.Eventually(t, 40*time.Second, "the paused recovery is reported", paused)
 		second.Stop() // restart again, after a graceful shutdown and after a crash of all members
 		second.Start()
-		rig.Eventually(t, 40*time.Second, "it is paused again", paused)
+		rig.Eventually(t, 40*time.Second, "recovery is paused again", paused)
 		second.Lose()
 		second.Start()
-		rig.Eventually(t, 40*time.Second, "it is paused again", paused)
+		rig.Eventually(t, 40*time.Second, "recovery is paused again", paused)
 		require.Equal(t, "first good", r.sql(second,
 			"SELECT string_agg(what, ' ' ORDER BY what) FROM (SELECT DISTINCT what FROM t) s"))
 		require.Equal(t, "true", r.sql(second, "SELECT pg_is_in_recovery()"))
 		rig.Pgregent(t).Must(second, "failover", "--candidate", "pg2", "--force")
-		rig.Eventually(t, 30*time.Second, "it leads", second.Primary)
+		rig.Eventually(t, 30*time.Second, "the member is the leader", second.Primary)
 		r.sql(second, "INSERT INTO t SELECT 'second', g FROM generate_series(1, 1000) g")
 		for _, d := range r.Others(second) {
 			d.Start()
@@ -179,14 +179,14 @@ func TestRestore(t *testing.T) {
 		d.Stop()
 		r.restore(d, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		d.Start()
-		rig.Eventually(t, 40*time.Second, "it is left alone", func() bool {
+		rig.Eventually(t, 40*time.Second, "the member reports the data directory and leaves it untouched", func() bool {
 			return strings.Contains(problems(d), "does not follow the leader")
 		})
 		require.FileExists(t, filepath.Join(d.Data, "recovery.signal"))
 		require.Zero(t, d.Postmaster())
 		rig.Pgregent(t).Must(l, "reinit", "demo", d.Name, "--force")
 		r.same("first good second")
-		rig.Eventually(t, 10*time.Second, "nothing is wrong any more", func() bool {
+		rig.Eventually(t, 10*time.Second, "all problems clear", func() bool {
 			return problems(d) == ""
 		})
 
@@ -200,7 +200,7 @@ func TestRestore(t *testing.T) {
 		r.t = t
 		l := r.AwaitLeader()
 		r.sql(l, "SELECT pg_switch_wal()")
-		rig.Eventually(t, 20*time.Second, "everything is archived", func() bool {
+		rig.Eventually(t, 20*time.Second, "all WAL is archived", func() bool {
 			return r.sql(l, "SELECT last_archived_wal >= pg_walfile_name(pg_current_wal_lsn() - 1) FROM pg_stat_archiver") == "true"
 		})
 		r.stopAll()

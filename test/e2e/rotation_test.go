@@ -42,7 +42,7 @@ func TestRotation(t *testing.T) {
 		old := ask("SELECT pid::text FROM pg_stat_replication")
 		require.NotEmpty(t, old)
 		ask("SELECT pg_terminate_backend(" + old + ")::text")
-		rig.Eventually(t, 20*time.Second, "it streams again", func() bool {
+		rig.Eventually(t, 20*time.Second, "the replica streams again", func() bool {
 			now := ask("SELECT pid::text FROM pg_stat_replication WHERE state = 'streaming'")
 			return now != "" && now != old
 		})
@@ -60,14 +60,14 @@ func TestRotation(t *testing.T) {
 
 	ask("ALTER ROLE replicator PASSWORD 'rep-2'")
 	for _, n := range c.Nodes {
-		rig.Eventually(t, 40*time.Second, "it says that the password is refused", func() bool {
+		rig.Eventually(t, 40*time.Second, "the authentication failure is reported", func() bool {
 			return strings.Contains(problems(n), `"replicator"`)
 		})
 	}
 	require.Equal(t, "reload scheduledreload scheduled", change("rep-secret", "rep-2"))
 	interrupt()
 	for _, n := range c.Nodes {
-		rig.Eventually(t, 20*time.Second, "nothing is wrong", func() bool { return problems(n) == "" })
+		rig.Eventually(t, 20*time.Second, "all problems clear", func() bool { return problems(n) == "" })
 	}
 
 	require.Contains(t, change("rep-2", "rep-3"), "the previous password is used")
@@ -84,14 +84,14 @@ func TestRotation(t *testing.T) {
 	postmaster := l.Postmaster()
 	ask("ALTER ROLE postgres PASSWORD 'super-2'")
 	ask("SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'pgregent'")
-	rig.Eventually(t, 20*time.Second, "it says that the password is refused", func() bool {
+	rig.Eventually(t, 20*time.Second, "the authentication failure is reported", func() bool {
 		return strings.Contains(problems(l), `"postgres"`)
 	})
 	require.False(t, rig.Await(8*time.Second, func() bool {
 		return r.Primary() || l.Postmaster() != postmaster
-	}), "the primary was lost")
+	}), "the primary must stay available")
 	change("super-secret", "super-2")
-	rig.Eventually(t, 10*time.Second, "it is the primary", l.Primary)
+	rig.Eventually(t, 10*time.Second, "the member is the primary", l.Primary)
 	require.Equal(t, postmaster, l.Postmaster())
 
 	// An invalid configuration file is not applied, and is reported until it is fixed.
@@ -99,7 +99,7 @@ func TestRotation(t *testing.T) {
 	code, text := l.Post("/reload", "")
 	require.Equal(t, http.StatusUnprocessableEntity, code)
 	require.Contains(t, text, "scope is missing")
-	rig.Eventually(t, 20*time.Second, "list shows it", func() bool {
+	rig.Eventually(t, 20*time.Second, "list shows the problem", func() bool {
 		return strings.Contains(list(t, r), "scope is missing")
 	})
 	l.Replace("scoop: ", "scope: ")
@@ -109,7 +109,7 @@ func TestRotation(t *testing.T) {
 	l.Replace("name: other", "name: "+l.Name)
 	_, text = l.Post("/reload", "")
 	require.Equal(t, "reload scheduled", text)
-	rig.Eventually(t, 10*time.Second, "nothing is wrong", func() bool { return problems(l) == "" })
+	rig.Eventually(t, 10*time.Second, "all problems clear", func() bool { return problems(l) == "" })
 }
 
 // problems returns the problems that a member reports.

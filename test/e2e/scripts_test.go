@@ -123,18 +123,18 @@ func TestScripts(t *testing.T) {
 		server := target.Postmaster()
 		code, text := leader.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, target.Name))
 		t.Logf("%d %s", code, text)
-		require.NotContains(t, text, "Successfully", "it had the lease for a moment, and never took a write")
-		rig.Eventually(t, 20*time.Second, "it says why it does not lead", func() bool {
+		require.NotContains(t, text, "Successfully", "the candidate held the lease briefly and never accepted writes")
+		rig.Eventually(t, 20*time.Second, "the member reports why it is ineligible", func() bool {
 			why, _ := fenceOf(t, target)["unfit"].(string)
 			return strings.Contains(why, "pre_promote refused the promotion")
 		})
-		rig.Eventually(t, 20*time.Second, "another one leads", func() bool {
+		rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool {
 			l := c.Leader()
 			return l != nil && l != target
 		})
-		require.Equal(t, server, target.Postmaster(), "the replica runs on")
+		require.Equal(t, server, target.Postmaster(), "the replica must keep running")
 		s.set(target.Name+"-refuse", false)
-		rig.Eventually(t, 20*time.Second, "it may lead again", func() bool {
+		rig.Eventually(t, 20*time.Second, "the member is eligible again", func() bool {
 			return fenceOf(t, target)["unfit"] == nil
 		})
 		c.AwaitHealthy(30 * time.Second)
@@ -179,7 +179,7 @@ func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	c.AwaitHealthy(20 * time.Second)
 	leader := c.Leader()
 	target := c.Others(leader)[0]
-	rig.Eventually(t, 20*time.Second, "the target may lead: its pre_promote refused long ago", func() bool {
+	rig.Eventually(t, 20*time.Second, "the candidate is eligible again after its pre_promote failed", func() bool {
 		_, body := target.Get("/patroni")
 		p, _ := body["pgregent"].(map[string]any)
 		return p != nil && p["unfit"] == nil
@@ -201,19 +201,19 @@ func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	}()
 	s.awaits(leader.Name, "before_stop")
 	postmaster := leader.Postmaster()
-	require.NotZero(t, postmaster, "it runs while the script hangs")
+	require.NotZero(t, postmaster, "PostgreSQL must keep running while the script hangs")
 	c.Store.Freeze(0)
 	frozen := time.Now()
 	took := rig.Eventually(t, 20*time.Second, "fenced", func() bool { return leader.Postmaster() != postmaster })
-	t.Logf("fenced %v after the store froze, with before_stop hanging", time.Since(frozen))
+	t.Logf("fenced %v after the DCS froze, with before_stop hanging", time.Since(frozen))
 	require.Less(t, took, 6500*time.Millisecond)
 	c.Store.Thaw(0)
 	s.set(leader.Name+"-hang", false)
 	<-answered
 	c.AwaitHealthy(40 * time.Second)
-	rig.Eventually(t, 5*time.Second, "the script is gone", func() bool { return !commandRuns(s.path + "/gate.sh") })
+	rig.Eventually(t, 5*time.Second, "the script has exited", func() bool { return !commandRuns(s.path + "/gate.sh") })
 	asked := slices.DeleteFunc(s.log(leader.Name), func(l string) bool { return l != "before_stop" })
-	require.Len(t, asked, 1, "a fence asks no script")
+	require.Len(t, asked, 1, "fencing must not run a script")
 }
 
 // commandRuns reports whether a process was started with this path on its command line.
@@ -238,11 +238,11 @@ func TestPostInit(t *testing.T) {
 	good.Replace("  initdb:\n", "  post_bootstrap: "+script+" good\n  initdb:\n")
 	bad.Start()
 	failed := bad.Data + ".failed"
-	rig.Eventually(t, 30*time.Second, "the data is set aside", func() bool {
+	rig.Eventually(t, 30*time.Second, "the old data directory is preserved", func() bool {
 		_, err := os.Stat(filepath.Join(failed, "PG_VERSION"))
 		return err == nil
 	})
-	rig.Eventually(t, 10*time.Second, "it says why", func() bool {
+	rig.Eventually(t, 10*time.Second, "the full disk is reported", func() bool {
 		return strings.Contains(fmt.Sprint(fenceOf(t, bad)["detail"]), "no such schema")
 	})
 	for _, key := range []string{"initialize", "leader", "lease", "config"} {
@@ -260,7 +260,7 @@ func TestPostInit(t *testing.T) {
 	require.NotContains(t, string(b), "super-secret")
 	b, err = os.ReadFile(filepath.Join(dir, "args"))
 	require.NoError(t, err)
-	require.Equal(t, 2, strings.Count(string(b), "\n"), "one try each: %s", b)
+	require.Equal(t, 2, strings.Count(string(b), "\n"), "each method must run once: %s", b)
 	require.NotContains(t, string(b), "super-secret")
 	conn, err := pgx.Connect(t.Context(), c.DSN())
 	require.NoError(t, err)

@@ -135,7 +135,7 @@ func TestPrivilegedTwoSites(t *testing.T) {
 		from, to = to, from
 	}
 	slices.Sort(outages)
-	t.Logf("%d swaps by one command: no writes for %v, at most %v", swaps, outages[swaps/2], outages[swaps-1])
+	t.Logf("%d site switchovers with one command: write outage %v, maximum %v", swaps, outages[swaps/2], outages[swaps-1])
 	swap(t, all, from, to, func() { // the procedure for when no machine reaches both sites
 		operator(t, "demote-cluster", "-c", from.file(), "--host", to.follows(), "--port", "5432", "--force")
 		operator(t, "promote-cluster", "-c", to.file(), "--force")
@@ -153,8 +153,8 @@ func swap(t *testing.T, all clients, from, to site, do func()) time.Duration {
 	do()
 	outage := all.outage(began)
 	lost, acked := all.lost()
-	t.Logf("%s to %s: no writes for %v, %d of %d lost", from.Scope, to.Scope, outage, lost, acked)
-	require.Zero(t, lost, "acknowledged writes lost in a planned swap")
+	t.Logf("%s to %s: write outage %v, %d of %d writes lost", from.Scope, to.Scope, outage, lost, acked)
+	require.Zero(t, lost, "acknowledged writes lost in a planned site switchover")
 	to.AwaitHealthy(30 * time.Second)
 	from.awaitStandby(30 * time.Second)
 	return outage
@@ -168,7 +168,7 @@ func takeOver(t *testing.T, all clients, left site) {
 	took := time.Since(began)
 	outage := all.outage(began)
 	lost, acked := all.lost()
-	t.Logf("promoted in %v, no writes for %v, %d of %d lost", took, outage, lost, acked)
+	t.Logf("promoted in %v, write outage %v, %d of %d writes lost", took, outage, lost, acked)
 	left.AwaitHealthy(30 * time.Second)
 }
 
@@ -182,7 +182,7 @@ func (s site) follow(t *testing.T, other site) {
 func (s site) notCopied(before []os.FileInfo) {
 	s.T.Helper()
 	for i, now := range s.versions() {
-		require.True(s.T, os.SameFile(before[i], now), "%s was copied anew", s.Nodes[i].Name)
+		require.True(s.T, os.SameFile(before[i], now), "%s was reinitialized", s.Nodes[i].Name)
 	}
 }
 
@@ -194,7 +194,7 @@ func cutSite(t *testing.T, all clients, cut, left site, silence time.Duration) {
 	rig.Sleep(t.Context(), silence)
 	takeOver(t, all, left)
 	cut.place.Cut(false)
-	rig.Eventually(t, 40*time.Second, "the list names the second primary", func() bool {
+	rig.Eventually(t, 40*time.Second, "list reports the second primary", func() bool {
 		return strings.Contains(operator(t, "list", "-c", left.file()), "also accepts writes")
 	})
 	conn, err := pgx.Connect(t.Context(), cut.DSN())

@@ -23,7 +23,7 @@ func TestReplicaWithoutItsWAL(t *testing.T) {
 		return startLibWith(t, srv.Open("/service/demo"), name, root, bin, slotless)
 	}
 	nodes := []*libNode{start("pg1"), start("pg2")}
-	rig.Eventually(t, 30*time.Second, "healthy from empty", func() bool { return healthy(nodes) })
+	rig.Eventually(t, 30*time.Second, "the new cluster is healthy", func() bool { return healthy(nodes) })
 	leader, away := nodes[0], nodes[1]
 	if away == leaderOf(nodes) {
 		leader, away = away, leader
@@ -36,11 +36,11 @@ func TestReplicaWithoutItsWAL(t *testing.T) {
 		leader.exec(t, "checkpoint")
 	}
 	back := start(away.name)
-	rig.Eventually(t, 60*time.Second, "copied anew", func() bool {
+	rig.Eventually(t, 60*time.Second, "the replica is reinitialized", func() bool {
 		return back.node.Report().Counters["task_clone_total"] == 1
 	})
-	rig.Eventually(t, 30*time.Second, "it streams", func() bool { return back.node.Report().Server.Streaming })
+	rig.Eventually(t, 30*time.Second, "the replica streams", func() bool { return back.node.Report().Server.Streaming })
 	require.EqualValues(t, 1, back.node.Report().Counters["task_clone_total"])
 	require.Empty(t, back.node.Report().Problems)
-	require.DirExists(t, root+"/"+away.name+".old", "the old data is kept")
+	require.DirExists(t, root+"/"+away.name+".old", "the old data must be preserved")
 }

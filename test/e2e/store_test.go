@@ -27,7 +27,7 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 		after, err := c.Store.Requests()
 		require.NoError(t, err)
 		n := (after - before) / seconds
-		t.Logf("%s, %d servers: three idle nodes make %.1f requests a second", kind, c.Store.Servers(), n)
+		t.Logf("%s, %d servers: three idle nodes make %.1f requests per second", kind, c.Store.Servers(), n)
 		require.Positive(t, n)
 		require.Less(t, n, idleLimit(kind))
 	})
@@ -43,7 +43,7 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 			}
 			<-time.After(5 * time.Second) // Observe that no write fails and the leader does not change.
 			outage := w.Outage(began, time.Minute)
-			t.Logf("%s, %s: the longest time without a write was %v", kind, name, outage)
+			t.Logf("%s, %s: longest write outage %v", kind, name, outage)
 			require.Equal(t, failed, w.Failures())
 			require.Same(t, l, c.AwaitLeader())
 			c.AwaitHealthy(time.Minute)

@@ -17,7 +17,7 @@ func TestStoreFull(t *testing.T) {
 		Etcd: []string{"--heartbeat-interval=50", "--election-timeout=500", "--quota-backend-bytes=4194304"}})
 	c.StartAll()
 	leader := c.Leader()
-	rig.Eventually(t, 20*time.Second, "both are in the failsafe list", func() bool {
+	rig.Eventually(t, 20*time.Second, "the failsafe list has both members", func() bool {
 		k, err := c.Store.Get("failsafe")
 		return err == nil && strings.Contains(k.Value, "pg1") && strings.Contains(k.Value, "pg2")
 	})
@@ -28,7 +28,7 @@ func TestStoreFull(t *testing.T) {
 		Empty() error
 	})
 	require.NoError(t, etcd.Fill(16<<20))
-	rig.Eventually(t, 20*time.Second, "failsafe mode", func() bool {
+	rig.Eventually(t, 20*time.Second, "failsafe mode is active", func() bool {
 		_, body := leader.Get("/patroni")
 		return body["failsafe_mode_is_active"] == true
 	})
@@ -38,7 +38,7 @@ func TestStoreFull(t *testing.T) {
 		return strings.Contains(list, "database space exceeded") && strings.Contains(unwrap(whatIf), "database space exceeded")
 	})
 	acked := w.Acked()
-	rig.Eventually(t, 60*time.Second, "writes for more than two ttl", func() bool {
+	rig.Eventually(t, 60*time.Second, "writes succeed for more than twice the ttl", func() bool {
 		return time.Since(began) > 20*time.Second && w.Acked() > acked+100
 	})
 	require.Less(t, w.Outage(began, 20*time.Second), hindered)

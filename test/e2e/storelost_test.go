@@ -18,18 +18,18 @@ func TestStoreLosesItsKeys(t *testing.T) {
 	w := c.StartWriter()
 	leader := c.Leader()
 	c.Store.(interface{ Wipe(int) }).Wipe(0) // etcd
-	rig.Eventually(t, 20*time.Second, "failsafe mode", func() bool {
+	rig.Eventually(t, 20*time.Second, "failsafe mode is active", func() bool {
 		_, body := leader.Get("/patroni")
 		return body["failsafe_mode_is_active"] == true
 	})
 	began := time.Now()
 	c.Store.Restart(0)
-	rig.Eventually(t, 60*time.Second, "the cluster is in the store again", func() bool {
+	rig.Eventually(t, 60*time.Second, "the cluster's keys are restored", func() bool {
 		_, err := c.Store.Get("lease")
 		return err == nil
 	})
 	c.AwaitHealthy(60 * time.Second)
-	t.Logf("write outage when the store came back empty: %v", w.Outage(began, 60*time.Second))
+	t.Logf("write outage after the DCS lost its data: %v", w.Outage(began, 60*time.Second))
 	require.Zero(t, w.Lost())
 	for _, d := range c.Nodes {
 		diverged, err := filepath.Glob(filepath.Join(d.Data+".pgregent", "diverged", "*"))

@@ -27,15 +27,15 @@ func TestSwitchoverReceiverFrozen(t *testing.T) {
 	w := c.StartWriterOn([]*rig.Node{old})
 	freezeReceiver(t, target)
 	before := w.Acked()
-	rig.Eventually(t, 20*time.Second, "writes that the target lacks", func() bool { return w.Acked() > before+100 })
+	rig.Eventually(t, 20*time.Second, "writes that the candidate has not received", func() bool { return w.Acked() > before+100 })
 
 	began := time.Now()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
-	t.Logf("answered %d after %v: %s", code, time.Since(began), text)
+	t.Logf("response %d after %v: %s", code, time.Since(began), text)
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
 	require.Contains(t, text, "Switchover failed: ")
 	require.Contains(t, text, target.Name)
-	require.Less(t, w.Outage(began, 20*time.Second), hindered, "nothing is stopped for a target that receives nothing")
+	require.Less(t, w.Outage(began, 20*time.Second), hindered, "the primary must not be stopped for a candidate that receives no WAL")
 	require.True(t, old.Primary())
 	require.Zero(t, w.Lost())
 }
@@ -59,13 +59,13 @@ func TestSwitchoverReceiverFrozenLate(t *testing.T) {
 
 	began := time.Now()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
-	t.Logf("answered %d after %v: %s", code, time.Since(began), text)
+	t.Logf("response %d after %v: %s", code, time.Since(began), text)
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
 	require.Regexp(t, target.Name+" (has )?received (the )?WAL (only )?up to", text)
 	outage := w.Outage(began, 30*time.Second)
 	t.Logf("outage %v", outage)
 	require.Less(t, outage, 12*time.Second)
-	rig.Eventually(t, 10*time.Second, "the old leader leads again", old.Primary)
+	rig.Eventually(t, 10*time.Second, "the former leader resumes", old.Primary)
 	require.Zero(t, w.Lost())
 }
 

@@ -32,9 +32,9 @@ func TestSwitchoverHindered(t *testing.T) {
 		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		require.Equal(t, http.StatusOK, code, text)
 		outage := w.Outage(began, 20*time.Second)
-		t.Logf("outage %v, answered after %v: %s", outage, time.Since(began), text)
+		t.Logf("outage %v, response after %v: %s", outage, time.Since(began), text)
 		require.LessOrEqual(t, outage, hindered)
-		rig.Eventually(t, 5*time.Second, "the target leads", target.Primary)
+		rig.Eventually(t, 5*time.Second, "the candidate is the leader", target.Primary)
 		require.Zero(t, w.Lost(), "acknowledged writes lost in a planned switchover")
 	}
 
@@ -105,14 +105,14 @@ func TestSwitchoverGivenUp(t *testing.T) {
 
 	began := time.Now()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
-	t.Logf("answered %d after %v: %s", code, time.Since(began), text)
+	t.Logf("response %d after %v: %s", code, time.Since(began), text)
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
 	require.Contains(t, text, "Switchover failed")
 	outage := w.Outage(began, 40*time.Second)
 	t.Logf("outage %v", outage)
 	require.GreaterOrEqual(t, time.Since(began), limit) // The sessions keep writing until they are killed.
 	require.Less(t, outage, limit+3*time.Second)
-	rig.Eventually(t, 5*time.Second, "it leads again in place", old.Primary)
+	rig.Eventually(t, 5*time.Second, "the same member is the leader again", old.Primary)
 	c.AwaitHealthy(30 * time.Second)
 	require.Zero(t, w.Lost())
 }

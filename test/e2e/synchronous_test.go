@@ -72,15 +72,15 @@ func TestStandbyLost(t *testing.T) {
 		others, began := c.Others(l), time.Now()
 		others[0].Lose()
 		took := w.Outage(began, 20*time.Second)
-		t.Logf("one of two standbys lost, %s: writes stop for %v", body, took)
+		t.Logf("one of two standbys failed, %s: write outage %v", body, took)
 		require.Less(t, took, 2*time.Second) // typically half a second
 		began = time.Now()
 		others[1].Lose()
 		if body == `{"synchronous_mode_strict":false}` {
 			took = w.Outage(began, 20*time.Second)
-			t.Logf("both lost: writes stop for %v", took)
+			t.Logf("both standbys failed: write outage %v", took)
 			require.Less(t, took, 4*time.Second)
-			rig.Eventually(t, 10*time.Second, "it says so", func() bool {
+			rig.Eventually(t, 10*time.Second, "the missing synchronous standby is reported", func() bool {
 				return l.Reports(problem.NoSyncStandby)
 			})
 		} else {
@@ -122,23 +122,23 @@ func TestNoRowDisappears(t *testing.T) {
 	waits, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err = conn.Exec(waits, "insert into seen default values")
-	require.Error(t, err, "nobody has it")
+	require.Error(t, err, "no standby may have the commit")
 
 	require.NoError(t, syscall.Kill(l.Postmaster(), syscall.SIGKILL))
 	var rows int
-	rig.Eventually(t, 20*time.Second, "the server is back", func() bool {
+	rig.Eventually(t, 20*time.Second, "PostgreSQL is running again", func() bool {
 		conn, err := connect("postgres")
 		return err == nil && conn.QueryRow(t.Context(), "select count(*) from seen").Scan(&rows) == nil
 	})
-	require.Equal(t, 1, rows, "the recovery has found it")
+	require.Equal(t, 1, rows, "crash recovery must replay the commit")
 	for range 20 {
 		_, err = connect("app")
 		require.ErrorContains(t, err, "pg_hba.conf")
 	}
 	other.Start()
-	took := rig.Eventually(t, 20*time.Second, "clients are let in", func() bool {
+	took := rig.Eventually(t, 20*time.Second, "client connections are accepted", func() bool {
 		_, err := connect("app")
 		return err == nil
 	})
-	t.Logf("clients are let in %v after the standby's start", took)
+	t.Logf("client connections accepted %v after the standby started", took)
 }

@@ -75,11 +75,11 @@ func TestTLSGuide(t *testing.T) {
 		return text
 	}
 	first.Start()
-	rig.Eventually(t, 2*time.Minute, "a primary", func() bool {
+	rig.Eventually(t, 2*time.Minute, "there is a primary", func() bool {
 		return strings.Contains(get(first, "/patroni"), `"writable":true`)
 	})
 	second.Start()
-	rig.Eventually(t, 2*time.Minute, "a streaming replica", func() bool {
+	rig.Eventually(t, 2*time.Minute, "the replica streams", func() bool {
 		return strings.Contains(get(second, "/patroni"), `"replication_state":"streaming"`)
 	})
 	out := run(first, verify)

@@ -210,14 +210,14 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 	case p = <-first:
 	case <-time.After(60 * time.Second):
 	}
-	require.NotNil(v.t, p.node, "%s: nobody is promoted", what)
+	require.NotNil(v.t, p.node, "%s: no member was promoted", what)
 	for _, ip := range v.addresses {
 		reached := func() bool { return v.ask(ip) == p.node.Data }
 		rig.Eventually(v.t, 10*time.Second, "a client reaches the new primary", reached)
 	}
 	stop()
 	clients.Wait()
-	v.t.Logf("%s: a client that writes all the time could not for %v", what, v.writer.Outage(began, 30*time.Second))
+	v.t.Logf("%s: write outage %v", what, v.writer.Outage(began, 30*time.Second))
 	for i, ip := range v.addresses {
 		left, came := v.last(ip, old.Name).to, v.last(ip, p.node.Name).from
 		require.Less(v.t, left.Sub(came), overlap, "%s: two machines have %v at once", what, ip)
@@ -225,7 +225,7 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 		answered := slices.IndexFunc(made[i], func(at time.Time) bool { return at.After(came) })
 		require.GreaterOrEqual(v.t, answered, 0)
 		late := made[i][answered].Sub(p.at)
-		v.t.Logf("%s: %v answers %v after the promotion was seen, %v after the new machine had it; the old one had lost it %v before",
+		v.t.Logf("%s: %v responds %v after the promotion was observed, %v after it was assigned; the old primary removed it %v earlier",
 			what, ip, late.Round(time.Millisecond), made[i][answered].Sub(came).Round(time.Millisecond),
 			came.Sub(left).Round(time.Millisecond))
 		worst = max(worst, late)
@@ -238,7 +238,7 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 func TestPrivilegedAddressMoves(t *testing.T) {
 	v := newVirtual(t)
 	v.StartAll()
-	rig.Eventually(t, 10*time.Second, "the addresses answer", func() bool {
+	rig.Eventually(t, 10*time.Second, "the addresses respond", func() bool {
 		return v.ask(v.addresses[0]) == v.Leader().Data && v.ask(v.addresses[1]) == v.Leader().Data
 	})
 	v.writer = v.StartWriterOn([]*rig.Node{{Host: v.addresses[0].String(), PGPort: 5432}})
@@ -263,7 +263,7 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 	signal(syscall.SIGCONT)
 	v.AwaitHealthy(60 * time.Second)
 	for _, ip := range v.addresses {
-		require.True(t, v.last(ip, frozen.Name).to.Before(thawed), "it does not take the addresses back")
+		require.True(t, v.last(ip, frozen.Name).to.Before(thawed), "the resumed node must not reassign the addresses")
 	}
 
 	lost := v.Leader()
@@ -274,7 +274,7 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 	slices.Sort(late)
 	t.Logf("delay from promotion until the address responds: %v", late)
 	lost.Start()
-	rig.Eventually(t, 10*time.Second, "a new agent takes away what is left", func() bool { return v.count(lost) == 0 })
+	rig.Eventually(t, 10*time.Second, "a restarted agent removes leftover addresses", func() bool { return v.count(lost) == 0 })
 	v.machines[lost.Name].Plug(t, true)
 	v.AwaitHealthy(60 * time.Second)
 	v.paused()
@@ -285,9 +285,9 @@ func (v *virtual) stays(d *rig.Node, during time.Duration) {
 	v.t.Helper()
 	before := []hold{v.last(v.addresses[0], d.Name), v.last(v.addresses[1], d.Name)}
 	rig.Sleep(v.t.Context(), during)
-	rig.Eventually(v.t, 5*time.Second, "the addresses are there", func() bool { return v.count(d) == 2 })
+	rig.Eventually(v.t, 5*time.Second, "the addresses are assigned", func() bool { return v.count(d) == 2 })
 	for i, ip := range v.addresses {
-		require.Equal(v.t, before[i].from, v.last(ip, d.Name).from, "%v was away", ip)
+		require.Equal(v.t, before[i].from, v.last(ip, d.Name).from, "%v was removed temporarily", ip)
 	}
 }
 
@@ -303,20 +303,20 @@ func (v *virtual) paused() {
 		version = k.Version
 		return news
 	}
-	rig.Eventually(t, 10*time.Second, "the lease has no end", renewed)
-	rig.Eventually(t, 10*time.Second, "the guard was told, and the kernel", renewed)
+	rig.Eventually(t, 10*time.Second, "the lease has no deadline", renewed)
+	rig.Eventually(t, 10*time.Second, "the guard and the kernel have no deadline", renewed)
 	d.Kill()
 	v.stays(d, 12*time.Second) // a paused primary needs no agent
 	require.Equal(t, d.Data, v.ask(v.addresses[0]))
 	d.Start()
-	rig.Eventually(t, 20*time.Second, "the next agent leads", d.Primary)
+	rig.Eventually(t, 20*time.Second, "the restarted agent is the leader", d.Primary)
 	v.stays(d, 3*time.Second) // the new agent adopts the addresses
 	d.Kill()
 	require.NoError(t, syscall.Kill(d.Postmaster(), syscall.SIGKILL))
-	t.Logf("in a pause, without its agent: gone %v after the server was killed",
-		rig.Eventually(t, 5*time.Second, "the addresses go with the server", func() bool { return v.count(d) == 0 }))
+	t.Logf("paused and without an agent: addresses removed %v after the server was killed",
+		rig.Eventually(t, 5*time.Second, "the addresses are removed when the server exits", func() bool { return v.count(d) == 0 }))
 	d.Start()
 	operator(t, "resume", "--wait", "-c", d.File)
 	v.AwaitHealthy(60 * time.Second)
-	rig.Eventually(t, 10*time.Second, "the addresses are there again", func() bool { return v.count(v.Leader()) == 2 })
+	rig.Eventually(t, 10*time.Second, "the addresses are assigned again", func() bool { return v.count(v.Leader()) == 2 })
 }

@@ -25,12 +25,12 @@ import (
 )
 
 func main() {
-	sizes := flag.String("clusters", "10,50,200", "numbers of clusters, one run each")
-	during := flag.Duration("for", time.Minute, "how long each is watched")
+	sizes := flag.String("clusters", "10,50,200", "comma-separated cluster counts, one run each")
+	during := flag.Duration("for", time.Minute, "duration of each run")
 	ttl := flag.Int("ttl", 30, "ttl in seconds")
 	loopWait := flag.Int("loop-wait", 10, "loop_wait in seconds")
 	retry := flag.Int("retry-timeout", 10, "retry_timeout in seconds")
-	dir := flag.String("dir", os.TempDir(), "`folder` for the data; what disk it is on matters to etcd")
+	dir := flag.String("dir", os.TempDir(), "`directory` for the data; its disk affects etcd")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -50,7 +50,7 @@ func run(ctx context.Context, sizes, dir string, during time.Duration, times map
 	for word := range strings.SplitSeq(sizes, ",") {
 		n, err := strconv.Atoi(strings.TrimSpace(word))
 		if err != nil || n < 1 {
-			return fmt.Errorf("-clusters: %q is not a number of clusters", word)
+			return fmt.Errorf("-clusters: %q is not a valid count", word)
 		}
 		if last, err = runOnce(ctx, dir, n, during, times); err != nil {
 			return err
@@ -221,20 +221,20 @@ func (r *result) print() {
 	row := func(what, format string, all, each float64) {
 		fmt.Printf("  %-34s "+format+"   each cluster "+format+"\n", what, all, each)
 	}
-	row("store requests per second", "%10.2f", r.requests, r.requests/n)
-	row("  of them commits", "%10.2f", r.commits, r.commits/n)
-	row("bytes to the store per second", "%10.0f", r.received, r.received/n)
-	row("bytes from the store per second", "%10.0f", r.sent, r.sent/n)
-	row("CPU of the store, milli-cores", "%10.2f", r.storeCPU*1e3, r.storeCPU*1e3/n)
-	row("CPU of the members, milli-cores", "%10.2f", r.ownCPU*1e3, r.ownCPU*1e3/n)
-	row("RSS of the store, MB", "%10.2f", float64(r.storeRSS)/1e6, float64(r.storeRSS)/1e6/n)
-	row("RSS of the members, MB", "%10.2f", float64(r.ownRSS)/1e6, float64(r.ownRSS)/1e6/n)
+	row("DCS requests per second", "%10.2f", r.requests, r.requests/n)
+	row("  commits among them", "%10.2f", r.commits, r.commits/n)
+	row("bytes to the DCS per second", "%10.0f", r.received, r.received/n)
+	row("bytes from the DCS per second", "%10.0f", r.sent, r.sent/n)
+	row("DCS CPU, millicores", "%10.2f", r.storeCPU*1e3, r.storeCPU*1e3/n)
+	row("member CPU, millicores", "%10.2f", r.ownCPU*1e3, r.ownCPU*1e3/n)
+	row("DCS RSS, MB", "%10.2f", float64(r.storeRSS)/1e6, float64(r.storeRSS)/1e6/n)
+	row("member RSS, MB", "%10.2f", float64(r.ownRSS)/1e6, float64(r.ownRSS)/1e6/n)
 	row("goroutines", "%10.0f", float64(r.goroutines), float64(r.goroutines)/n)
-	row("turns per second", "%10.2f", r.cycles, r.cycles/n)
-	fmt.Printf("  a turn takes %.2f ms on average; store call, ms: %s\n", r.cycleMean, formatPercentiles(r.calls))
-	fmt.Printf("  loop later than loop_wait, ms: %s\n", formatPercentiles(r.late))
-	fmt.Printf("  changes of a leader: %d; clusters not healthy at the end: %d\n", r.failovers, r.unhealthy)
-	fmt.Printf("  this store alone does %.0f commits per second with %.2f cores\n", r.capacity, r.commitCPU)
+	row("HA cycles per second", "%10.2f", r.cycles, r.cycles/n)
+	fmt.Printf("  mean HA cycle %.2f ms; DCS call, ms: %s\n", r.cycleMean, formatPercentiles(r.calls))
+	fmt.Printf("  cycle delay beyond loop_wait, ms: %s\n", formatPercentiles(r.late))
+	fmt.Printf("  leader changes: %d; unhealthy clusters at the end: %d\n", r.failovers, r.unhealthy)
+	fmt.Printf("  without members, this DCS handles %.0f commits per second with %.2f cores\n", r.capacity, r.commitCPU)
 }
 
 // predict prints the extrapolated number of clusters that one etcd server supports.

@@ -150,7 +150,7 @@ func TestDo(t *testing.T) {
 		after  time.Duration // at least
 		calls  []int64       // of each endpoint; -1 for any number
 	}{
-		{name: "the first answers", manner: hedged.AtMostOnce, behave: []behavior{responds("a"), responds("b")}, want: "a",
+		{name: "the first responds", manner: hedged.AtMostOnce, behave: []behavior{responds("a"), responds("b")}, want: "a",
 			within: 100 * time.Millisecond, calls: []int64{1, 0}},
 		{name: "the first refuses connections", manner: hedged.AtMostOnce, behave: []behavior{fails, responds("b")},
 			want:   "b",
@@ -167,7 +167,7 @@ func TestDo(t *testing.T) {
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:2: no response", after: limit, within: limit + 50*time.Millisecond,
 			calls: []int64{-1, -1}},
-		{name: "reading, the second time is answered", manner: hedged.ReadOnly,
+		{name: "reading, the second attempt succeeds", manner: hedged.ReadOnly,
 			behave: []behavior{sequence(hangs, responds("a")), hangs}, want: "a",
 			after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{2, 1}},
 		{name: "reading, the first breaks", manner: hedged.ReadOnly, behave: []behavior{breaks(errGone), responds("b")},
@@ -177,7 +177,7 @@ func TestDo(t *testing.T) {
 			words: "the connection broke", within: 100 * time.Millisecond, calls: []int64{1, 0}},
 		{name: "once, the first is dead after sending", manner: hedged.AtMostOnce, behave: []behavior{hangs, responds("b")},
 			kind: dcs.ErrUnknown, within: 450 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "once, the first takes no connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole, responds("b")},
+		{name: "once, the first accepts no connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole, responds("b")},
 			want: "b", within: 350 * time.Millisecond, calls: []int64{1, 1}},
 		{name: "once, no endpoint accepts a connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown, within: limit + 50*time.Millisecond,
@@ -200,7 +200,7 @@ func TestDo(t *testing.T) {
 		{name: "fenced, the first is unresponsive, the second conflicts with it", manner: hedged.Conditional,
 			behave: []behavior{hangs, breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			within: limit + 50*time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, the second conflicts with the first, which then answers", manner: hedged.Conditional, want: "a",
+		{name: "fenced, the second conflicts with the first, which then responds", manner: hedged.Conditional, want: "a",
 			within: 450 * time.Millisecond,
 			behave: []behavior{slow(300*time.Millisecond, responds("a")), breaks(dcs.ErrConflict)}},
 		{name: "fenced, the second conflicts with the first, which then breaks", manner: hedged.Conditional, kind: dcs.ErrUnknown,
@@ -211,7 +211,7 @@ func TestDo(t *testing.T) {
 			not:    dcs.ErrUnknown,
 			behave: []behavior{slow(300*time.Millisecond, breaks(dcs.ErrConflict)), breaks(dcs.ErrConflict)},
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "reading, the first is unresponsive, the second comes back", manner: hedged.ReadOnly,
+		{name: "reading, the first is unresponsive, the second recovers", manner: hedged.ReadOnly,
 			behave: []behavior{hangs, sequence(fails, responds("b"))},
 			want:   "b", after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{1, 2}},
 		{name: "all endpoints are misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(errWrongProtocol), breaks(errWrongProtocol)},
@@ -234,7 +234,7 @@ func TestDo(t *testing.T) {
 				t.Errorf("the error is %v, want the kind %v and not %v", err, c.kind, c.not)
 			}
 			if err != nil && !strings.Contains(err.Error(), c.words) {
-				t.Errorf("the error is %q, want %q in it", err, c.words)
+				t.Errorf("the error is %q, want it to contain %q", err, c.words)
 			}
 			if took > c.within || took < c.after {
 				t.Errorf("took %v, want %v to %v", took, c.after, c.within)
@@ -266,7 +266,7 @@ func TestDoPrefersResponsiveEndpoint(t *testing.T) {
 }
 
 func TestDoCancellation(t *testing.T) {
-	bubble(t, "a context that has ended", func(t *testing.T) {
+	bubble(t, "a canceled context", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := fake(hangs).run(ctx, hedged.AtMostOnce); !errors.Is(err, context.Canceled) ||
@@ -275,7 +275,7 @@ func TestDoCancellation(t *testing.T) {
 		}
 	})
 	for _, m := range []hedged.RetryPolicy{hedged.ReadOnly, hedged.AtMostOnce} {
-		bubble(t, fmt.Sprintf("closed while it runs, manner %d", m), func(t *testing.T) {
+		bubble(t, fmt.Sprintf("closed during the call, mode %d", m), func(t *testing.T) {
 			s := fake(hangs)
 			time.AfterFunc(50*time.Millisecond, s.close)
 			start := time.Now()
@@ -320,7 +320,7 @@ func TestMannerOf(t *testing.T) {
 		{"nothing", dcs.Txn{If: cond("k", 7)}, hedged.Idempotent},
 	} {
 		if got := hedged.RetryPolicyOf(c.txn); got != c.want {
-			t.Errorf("%s: manner %d, want %d", c.name, got, c.want)
+			t.Errorf("%s: mode %d, want %d", c.name, got, c.want)
 		}
 	}
 }

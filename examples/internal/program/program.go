@@ -112,7 +112,7 @@ func Until(t testing.TB, what string, condition func() bool) {
 	defer tick.Stop()
 	for end := time.Now().Add(time.Minute); !condition(); <-tick.C {
 		if time.Now().After(end) {
-			t.Fatalf("not within a minute: %s", what)
+			t.Fatalf("timed out after a minute waiting for: %s", what)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func (p *Program) Output() string {
 // Await waits until the program's output contains text.
 func (p *Program) Await(text string) {
 	p.t.Helper()
-	Until(p.t, "it says "+text, func() bool { return strings.Contains(p.Output(), text) })
+	Until(p.t, "the output contains "+text, func() bool { return strings.Contains(p.Output(), text) })
 }
 
 // Stop shuts the program down gracefully. It fails the test if the program exits with an error.
@@ -155,7 +155,7 @@ func (p *Program) Wait() {
 			}
 		case <-time.After(time.Minute):
 			_ = p.cmd.Process.Kill()
-			p.t.Errorf("it does not end:\n%s", p.Output())
+			p.t.Errorf("the program did not exit:\n%s", p.Output())
 		}
 	})
 }

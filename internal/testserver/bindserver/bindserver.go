@@ -53,7 +53,7 @@ type Server struct {
 func Start(t testing.TB) *Server {
 	t.Helper()
 	if os.Getenv("PGREGENT_NAMED") == "" {
-		const missing = "BIND 9 is missing: PGREGENT_NAMED names no program; run make deps"
+		const missing = "BIND 9 not found: run make deps or set PGREGENT_NAMED"
 		if os.Getenv("PGREGENT_REQUIRE") == "1" {
 			t.Fatal(missing)
 		}

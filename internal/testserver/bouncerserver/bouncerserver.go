@@ -46,7 +46,7 @@ type Server struct {
 func New(t testing.TB) *Server {
 	t.Helper()
 	if os.Getenv("PGREGENT_PGBOUNCER") == "" {
-		postgrestest.Require(t, "PgBouncer is missing: PGREGENT_PGBOUNCER names no program; run make deps")
+		postgrestest.Require(t, "PgBouncer not found: run make deps or set PGREGENT_PGBOUNCER")
 	}
 	s := &Server{Port: postgrestest.FreePort(t), t: t, dir: t.TempDir()}
 	t.Cleanup(s.Kill)
@@ -99,7 +99,7 @@ func (s *Server) Start(server string, more ...string) {
 			return
 		}
 		if time.Since(began) > 10*time.Second {
-			s.t.Fatalf("PgBouncer does not listen:\n%s", s.Log())
+			s.t.Fatalf("PgBouncer is not listening:\n%s", s.Log())
 		}
 	}
 }

@@ -121,7 +121,7 @@ func (c *Cluster) Leader() int {
 		}
 		select {
 		case <-ctx.Done():
-			c.T.Fatalf("consulserver: no leader within %v; the servers say %v", process.ReadyTimeout, votes)
+			c.T.Fatalf("consulserver: no leader within %v; the servers report %v", process.ReadyTimeout, votes)
 		case <-tick.C:
 		}
 	}

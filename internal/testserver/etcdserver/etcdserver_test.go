@@ -41,7 +41,7 @@ func TestThreeMembers(t *testing.T) {
 	}
 	c.Freeze(1)
 	if err := version(c.URLs()[1], 300*time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a frozen member: %v, want no answer", err)
+		t.Errorf("a frozen member: %v, want no response", err)
 	}
 	c.Thaw(1)
 	if err := version(c.URLs()[1], 5*time.Second); err != nil {
@@ -97,7 +97,7 @@ func TestBinary(t *testing.T) {
 	}
 	t.Setenv("PGREGENT_CACHE", t.TempDir())
 	if got, err := etcdserver.Binary(); err == nil {
-		t.Errorf("from nowhere: %q", got)
+		t.Errorf("without any etcd: %q", got)
 	}
 	t.Setenv("PATH", filepath.Join(dir, "other"))
 	link := filepath.Join(dir, "other", "etcd")
@@ -112,7 +112,7 @@ func TestBinary(t *testing.T) {
 	}
 	t.Setenv("PGREGENT_ETCD", filepath.Join(dir, "none"))
 	if got, err := etcdserver.Binary(); err == nil {
-		t.Errorf("PGREGENT_ETCD names nothing, and it found %q", got)
+		t.Errorf("PGREGENT_ETCD is invalid, but %q was found", got)
 	}
 	t.Setenv("PGREGENT_ETCD", program)
 	if got, err := etcdserver.Binary(); got != program {

@@ -57,7 +57,7 @@ func Start(t testing.TB, servers int) *Cluster {
 	pool := x509.NewCertPool()
 	pem, err := os.ReadFile(c.CACert())
 	if err != nil || !pool.AppendCertsFromPEM(pem) {
-		t.Fatalf("kubernetesserver: the authority: %v", err)
+		t.Fatalf("kubernetesserver: certificate authority: %v", err)
 	}
 	c.client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}}}

@@ -103,7 +103,7 @@ func (m *Member) Await(interval, limit time.Duration, ready func(context.Context
 		}
 		select {
 		case <-r.gone:
-			return fmt.Errorf("it exited (%w):\n%s", r.err, m.Tail(20))
+			return fmt.Errorf("the process exited (%w):\n%s", r.err, m.Tail(20))
 		case <-ctx.Done():
 			return fmt.Errorf("not healthy within %v (%w):\n%s", limit, err, m.Tail(20))
 		case <-tick.C:
@@ -123,7 +123,7 @@ func (m *Member) Tail(lines int) string {
 
 func (m *Member) logFile() string { return filepath.Join(m.Dir, "log") }
 
-var errNotRunning = errors.New("it is not running")
+var errNotRunning = errors.New("the process is not running")
 
 // run is one process of a server. A nil run is not running.
 type run struct {

@@ -73,7 +73,7 @@ func TestStart(t *testing.T) {
 			}
 		})
 		if stops != c.stops+1 {
-			t.Errorf("%v: %d stops when the test has ended, want one more than %d", c.errs, stops, c.stops)
+			t.Errorf("%v: %d stops after the test, want one more than %d", c.errs, stops, c.stops)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestPorts(t *testing.T) {
 		for _, addr := range addrs {
 			_, port, err := net.SplitHostPort(addr)
 			if n, _ := strconv.Atoi(port); err != nil || n < 1024 || n >= lowest || given[addr] {
-				t.Errorf("%s: not below %d, or given before", addr, lowest)
+				t.Errorf("%s: not below %d, or already allocated", addr, lowest)
 			}
 			given[addr] = true
 		}
@@ -110,7 +110,7 @@ func TestMember(t *testing.T) {
 	m := &process.Member{Dir: t.TempDir()}
 	t.Cleanup(m.Kill)
 	if m.Freeze() == nil || m.Thaw() == nil || m.Await(time.Millisecond, time.Second, logContains(m, "up", 1)) == nil {
-		t.Error("a member that does not run was frozen, thawed or waited for")
+		t.Error("Freeze, Thaw or Wait succeeded on a stopped member")
 	}
 	run := func(times int) error {
 		if err := m.Launch("/bin/sh", []string{"-c", "echo up $$; exec sleep 600"}); err != nil {
@@ -141,7 +141,7 @@ func TestMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		if runs := syscall.Kill(n, 0) == nil; runs != (i == 2) {
-			t.Errorf("run %d of 3: %v, want the last one alone", i+1, runs)
+			t.Errorf("run %d of 3: %v, want only the last one", i+1, runs)
 		}
 	}
 	if err := m.Await(time.Millisecond, 20*time.Millisecond, logContains(m, "up", 4)); err == nil ||
@@ -155,9 +155,9 @@ func TestMember(t *testing.T) {
 	}
 	err := m.Await(time.Millisecond, 10*time.Second, func(context.Context) error { return errors.New("not yet") })
 	if err == nil || !strings.Contains(err.Error(), "exit status 3") || !strings.Contains(err.Error(), "the reason") {
-		t.Errorf("a member that ended: %v", err)
+		t.Errorf("a member that exited: %v", err)
 	}
 	if err := m.Launch(filepath.Join(m.Dir, "none"), nil); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a program that is missing: %v", err)
+		t.Errorf("a missing program: %v", err)
 	}
 }

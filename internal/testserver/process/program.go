@@ -14,7 +14,7 @@ import (
 func Program(name, variable, script string) (string, error) {
 	if named := os.Getenv(variable); named != "" {
 		if _, err := exec.LookPath(named); err != nil {
-			return "", fmt.Errorf("%s is %q, which is not a program: %w", variable, named, err)
+			return "", fmt.Errorf("%s is %q, which is not executable: %w", variable, named, err)
 		}
 		return named, nil
 	}
@@ -23,7 +23,7 @@ func Program(name, variable, script string) (string, error) {
 	}
 	found, err := exec.LookPath(name)
 	if err != nil {
-		return "", fmt.Errorf("there is no %s program: run %s, or name one in %s", name, script, variable)
+		return "", fmt.Errorf("%s not found: run %s, or set %s", name, script, variable)
 	}
 	return found, nil
 }

@@ -160,7 +160,7 @@ func (e *Ensemble) command(m *process.Member) (program string, args []string, er
 // serves checks that a server serves requests, which requires a leader.
 func serves(_ context.Context, m *process.Member) error {
 	if modeOf(m) == "" {
-		return errors.New("it does not serve")
+		return errors.New("the server is not serving requests")
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func Classpath() (string, error) {
 		"netty-transport-native-unix-common"} {
 		jar := filepath.Join("/usr/share/java", name+".jar")
 		if _, err := os.Stat(jar); err != nil {
-			return "", errors.New("there is no ZooKeeper: run .ci/deps, or name its jars in PGREGENT_ZOOKEEPER")
+			return "", errors.New("ZooKeeper not found: run .ci/deps, or list its jars in PGREGENT_ZOOKEEPER")
 		}
 		jars = append(jars, jar)
 	}

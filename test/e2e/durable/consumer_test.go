@@ -95,7 +95,7 @@ func (s *consumer) session() error {
 				return err
 			}
 		default:
-			return fmt.Errorf("the server ends the stream: %T", m)
+			return fmt.Errorf("the server ended the stream: %T", m)
 		}
 	}
 }
@@ -143,7 +143,7 @@ func (s *consumer) compare(conn *pgconn.PgConn) error {
 		return err
 	}
 	if len(rows[0].Rows) == 0 {
-		return errors.New("there is no slot yet")
+		return errors.New("the slot does not exist yet")
 	}
 	confirmed, err := wal.ParseLSN(string(rows[0].Rows[0][0]))
 	if err != nil {

@@ -70,7 +70,7 @@ func (f *testbed) finish() {
 	f.load.tally()
 	f.everywhere()
 	f.t.Logf("%v\n%s", time.Since(f.load.began).Round(time.Second), f.summary())
-	require.Empty(f.t, f.absent, "rows that were acknowledged or seen are gone")
+	require.Empty(f.t, f.absent, "acknowledged or read rows are missing")
 	f.control()
 }
 
@@ -120,7 +120,7 @@ func (f *testbed) awaitWell() time.Duration {
 	f.c.AwaitHealthy(3 * time.Minute)
 	rig.Eventually(f.t, time.Minute, "there is a synchronous standby", f.synchronous)
 	acked := f.load.count()
-	rig.Eventually(f.t, time.Minute, "writes flow", func() bool { return f.load.flowing(acked) })
+	rig.Eventually(f.t, time.Minute, "writes succeed", func() bool { return f.load.flowing(acked) })
 	return time.Since(began)
 }
 
@@ -169,7 +169,7 @@ func (f *testbed) round(number int, rng *rand.Rand) {
 	f.counts[name]++
 	silence := f.load.silence()
 	f.longest = max(f.longest, silence)
-	f.t.Logf("%d. %s (%s), %v: well after %v, at most %v without a write, %d written", number, name,
+	f.t.Logf("%d. %s (%s), %v: healthy after %v, longest write outage %v, %d rows written", number, name,
 		strings.Join(f.notes, ", "), lasts.Round(time.Millisecond), healed.Round(time.Millisecond),
 		silence.Round(time.Millisecond), f.load.count())
 	f.check(f.c.AwaitLeader(), max(from-again, 1))
@@ -192,7 +192,7 @@ func (f *testbed) check(n *rig.Node, from int) {
 	for i, a := range gone {
 		f.absent[a.id] = a
 		if i < 20 {
-			f.t.Logf("%s has no row %d, acknowledged at %s, seen at %s, by port %d", n.Name, a.id, f.clock(a.acked),
+			f.t.Logf("%s lacks row %d, acknowledged at %s, read at %s, on port %d", n.Name, a.id, f.clock(a.acked),
 				f.clock(a.seen), a.port)
 		}
 	}
@@ -203,7 +203,7 @@ func (f *testbed) check(n *rig.Node, from int) {
 
 func (f *testbed) clock(ms int32) string {
 	if ms == 0 {
-		return "no time"
+		return "unknown"
 	}
 	return f.load.began.Add(time.Duration(ms) * time.Millisecond).Format("15:04:05.000")
 }
@@ -266,9 +266,9 @@ func (f *testbed) summary() string {
 	for _, name := range slices.Sorted(maps.Keys(f.counts)) {
 		fmt.Fprintf(&b, "%5d %s\n", f.counts[name], name)
 	}
-	fmt.Fprintf(&b, "%d writes acknowledged, and %d with a warning; %d rows seen, %d of them without an acknowledgement\n",
+	fmt.Fprintf(&b, "%d writes acknowledged, %d more with a warning; %d rows read, %d of them unacknowledged\n",
 		f.load.count(), f.load.warned, f.load.seen, f.load.unsure)
-	fmt.Fprintf(&b, "%d acknowledged writes lost, %d rows seen and gone, at most %v without a write", lost, seen,
+	fmt.Fprintf(&b, "%d acknowledged writes lost, %d rows read and then lost, longest write outage %v", lost, seen,
 		f.longest.Round(time.Millisecond))
 	return b.String()
 }

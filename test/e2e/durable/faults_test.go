@@ -39,11 +39,11 @@ func faults() []fault {
 		{name: "guard frozen", own: true, lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
 			signal(syscall.SIGSTOP, n.Guards()...)
 		}},
-		{name: "store frozen", lasts: true, begin: func(f *testbed, _ *rig.Node, _ *rand.Rand) {
+		{name: "DCS frozen", lasts: true, begin: func(f *testbed, _ *rig.Node, _ *rand.Rand) {
 			rig.FreezeAll(f.c.Store)
 		}},
-		{name: "standby cut off", lasts: true, begin: (*testbed).cut},
-		{name: "member exchanged", begin: (*testbed).exchange},
+		{name: "replication interrupted", lasts: true, begin: (*testbed).cut},
+		{name: "member replaced", begin: (*testbed).exchange},
 		{name: "settings changed", begin: (*testbed).change},
 		{name: "switchover", begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
 			n.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, n.Name))

@@ -116,7 +116,7 @@ func (f *reading) change(i int) {
 	case "agent killed":
 		old.Kill()
 	}
-	rig.Eventually(f.t, time.Minute, "another one leads", func() bool {
+	rig.Eventually(f.t, time.Minute, "another member is the leader", func() bool {
 		return slices.ContainsFunc(f.c.Others(old), (*rig.Node).Primary)
 	})
 	outage := f.writers[0].Outage(began, time.Minute)
@@ -124,16 +124,16 @@ func (f *reading) change(i int) {
 		old.Start()
 	}
 	end := f.end()
-	read := rig.Eventually(f.t, time.Minute, "the consumer goes on", func() bool { return f.consumer.reached(end) })
+	read := rig.Eventually(f.t, time.Minute, "the consumer resumes", func() bool { return f.consumer.reached(end) })
 	ahead, again := f.consumer.lag()
 	ahead, again = ahead-aheadBefore, again-againBefore
-	f.t.Logf("%d. %s of %s: the slot was everywhere after %v, no write for %v, the consumer goes on after %v; the new leader "+
+	f.t.Logf("%d. %s of %s: slot on all members after %v, write outage %v, consumer resumed after %v; the new leader "+
 		"lacks %d of its commits, and the slot %d", i, what, old.Name, protected.Round(time.Millisecond),
 		outage.Round(time.Millisecond), read.Round(time.Millisecond), ahead, again)
 	if f.native || what != "machine lost" {
 		require.Zero(f.t, ahead, "the consumer has commits that the new leader lacks")
 	} else {
-		require.NotZero(f.t, ahead, "the consumer has no commit that the new leader lacks, though that had stopped receiving")
+		require.NotZero(f.t, ahead, "the new leader had stopped receiving, so the consumer must have commits that it lacks")
 	}
 }
 
@@ -150,8 +150,8 @@ func (f *reading) loseStandby() {
 		}
 		rig.Sleep(f.t.Context(), 100*time.Millisecond) // ignore data that was already in transit
 		end := f.end()
-		took := rig.Eventually(f.t, 2*time.Minute, "the consumer goes on", func() bool { return f.consumer.reached(end) })
-		f.t.Logf("a standby %s: the consumer goes on after %v", what, took.Round(time.Millisecond))
+		took := rig.Eventually(f.t, 2*time.Minute, "the consumer resumes", func() bool { return f.consumer.reached(end) })
+		f.t.Logf("standby %s: the consumer resumed after %v", what, took.Round(time.Millisecond))
 		if what == "lost" {
 			standbys[i].Start()
 			f.c.AwaitHealthy(time.Minute)
@@ -183,7 +183,7 @@ func (f *reading) loseLast(leader *rig.Node) {
 func (f *reading) end() wal.LSN {
 	f.t.Helper()
 	var leader *rig.Node
-	rig.Eventually(f.t, time.Minute, "somebody leads", func() bool { leader = f.c.Leader(); return leader != nil })
+	rig.Eventually(f.t, time.Minute, "there is a leader", func() bool { leader = f.c.Leader(); return leader != nil })
 	at, err := wal.ParseLSN(ask(f.t, leader, "select pg_current_wal_flush_lsn()"))
 	require.NoError(f.t, err)
 	return at
@@ -211,7 +211,7 @@ func (f *reading) compare() {
 		}
 		delete(ledger, id)
 	}
-	f.t.Logf("%d commits: %d missing in the ledger, %d there twice, %d there and not in the cluster", len(rows), missing, twice,
+	f.t.Logf("%d commits: %d missing from the ledger, %d duplicated, %d in the ledger but not in the cluster", len(rows), missing, twice,
 		len(ledger))
 	require.Zero(f.t, missing+twice+len(ledger))
 }

@@ -81,9 +81,9 @@ func (f *testbed) swap(n *rig.Node, patroni bool) {
 	began := time.Now()
 	f.swapped = n.SwitchDaemon(program)
 	silence := f.load.silence()
-	f.t.Logf("%s is run by %s after %v, at most %v without a write", n.Name, runs(n),
+	f.t.Logf("%s runs under %s after %v, longest write outage %v", n.Name, runs(n),
 		time.Since(began).Round(time.Millisecond), silence.Round(time.Millisecond))
-	require.Less(f.t, silence, unnoticed, "writes stop while a replica is handed over")
+	require.Less(f.t, silence, unnoticed, "writes stalled while a replica switched daemons")
 }
 
 func runs(n *rig.Node) string {
@@ -108,20 +108,20 @@ func (f *testbed) moveOn(old *rig.Node) {
 	f.load.silence()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, next.Name))
 	require.Equal(f.t, http.StatusOK, code, text)
-	rig.Eventually(f.t, time.Minute, "the old leader follows", old.Streaming)
+	rig.Eventually(f.t, time.Minute, "the former leader streams", old.Streaming)
 	f.awaitWell()
 	silence := f.load.silence()
 	f.longest = max(f.longest, silence)
-	f.t.Logf("%s (%s) leads instead of %s (%s), %v without a write", next.Name, runs(next), old.Name, runs(old),
+	f.t.Logf("%s (%s) replaced %s (%s) as the leader, write outage %v", next.Name, runs(next), old.Name, runs(old),
 		silence.Round(time.Millisecond))
-	require.Less(f.t, silence, f.ttl, "no lease has to run out")
+	require.Less(f.t, silence, f.ttl, "the switchover must not wait for a lease to expire")
 }
 
 // awaitVotes waits until the sync key lists the expected number of synchronous standbys.
 func (f *testbed) awaitVotes() (v syncrep.Votes) {
 	f.t.Helper()
 	f.awaitWell()
-	rig.Eventually(f.t, time.Minute, "all synchronous standbys vote", func() bool {
+	rig.Eventually(f.t, time.Minute, "the sync key names all synchronous standbys", func() bool {
 		v = f.votes()
 		return v.Leader == f.c.Leader().Name && len(v.Voters) == f.standbys && v.Quorum == f.standbys-1
 	})
@@ -172,26 +172,26 @@ func (f *testbed) loseLeader() {
 		reached[n.Name] = at
 	}
 	var next *rig.Node
-	rig.Eventually(f.t, 2*time.Minute, "another leads", func() bool {
+	rig.Eventually(f.t, 2*time.Minute, "another member is the leader", func() bool {
 		next = f.c.Leader()
 		return next != nil
 	})
 	acked := f.load.count()
-	rig.Eventually(f.t, time.Minute, "writes flow", func() bool { return f.load.flowing(acked) })
+	rig.Eventually(f.t, time.Minute, "writes succeed", func() bool { return f.load.flowing(acked) })
 	silence := f.load.silence()
 	f.longest = max(f.longest, silence)
-	f.t.Logf("%s (%s) lost, %s (%s) leads, %v without a write; %+v, positions %v", old.Name, runs(old), next.Name,
+	f.t.Logf("%s (%s) failed, %s (%s) is the leader, write outage %v; %+v, positions %v", old.Name, runs(old), next.Name,
 		runs(next), silence.Round(time.Millisecond), votes, reached)
-	require.Contains(f.t, votes.Voters, next.Name, "only a synchronous standby takes over")
+	require.Contains(f.t, votes.Voters, next.Name, "only a synchronous standby may be promoted")
 	for _, name := range votes.Voters {
-		require.LessOrEqual(f.t, reached[name], reached[next.Name], "nobody has more than the new leader")
+		require.LessOrEqual(f.t, reached[name], reached[next.Name], "no standby may be ahead of the new leader")
 	}
 	old.Start()
 	f.awaitWell()
 	f.check(f.c.AwaitLeader(), max(from-again, 1))
 	if len(f.absent) > 0 && old.IsPatroni() {
 		// The other members followed the sync key, which only Patroni had written.
-		f.t.Logf("%d rows were lost by Patroni alone, which let a standby be promoted that lacked them: see %s",
+		f.t.Logf("Patroni lost %d rows by promoting a standby that lacked them: see %s",
 			len(f.absent), "findings/patroni-quorum-counts-unconfirmed.sh")
 		f.forgive()
 	}

@@ -77,7 +77,7 @@ func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 // judge checks the recorded history. Call it after the load has stopped.
 func (w *votesWatch) judge() {
 	t, all := w.f.t, w.past()
-	require.Equal(t, w.first, all[0].Version, "the key sync was deleted")
+	require.Equal(t, w.first, all[0].Version, "the sync key was deleted")
 	for _, key := range all {
 		v, err := parseVotes(key.Value)
 		require.NoError(t, err)
@@ -87,11 +87,11 @@ func (w *votesWatch) judge() {
 			require.True(t, slices.ContainsFunc(w.f.c.Nodes, member), key.Value)
 		}
 	}
-	t.Logf("%d keys sync, all valid; compared %d times with synchronous_standby_names", len(all), w.looks)
+	t.Logf("%d versions of the sync key, all valid; %d comparisons with synchronous_standby_names", len(all), w.looks)
 	require.Greater(t, w.looks, 100)
 	for _, what := range slices.Sorted(maps.Keys(w.unsafe)) {
 		t.Logf("%d times: %s", w.unsafe[what], what)
-		require.Contains(t, what, "(Patroni) leads", "pgregent keeps every state safe")
+		require.Contains(t, what, "(Patroni) leads", "pgregent must never publish an unsafe sync state")
 	}
 }
 
@@ -115,11 +115,11 @@ func parseVotes(value string) (v syncrep.Votes, err error) {
 		names := strings.Split(*key.Standbys, ",")
 		v.Voters = syncrep.Set(names...)
 		if !slices.Equal(names, v.Voters) || v.Voters.Has("") || v.Voters.Has(v.Leader) {
-			return v, fmt.Errorf("%s: the standbys are not a sorted list of others", value)
+			return v, fmt.Errorf("%s: the standbys are unsorted or include the leader", value)
 		}
 	}
 	if v.Quorum < 0 || v.Quorum > len(v.Voters) {
-		return v, fmt.Errorf("%s: so many cannot be asked", value)
+		return v, fmt.Errorf("%s: the quorum exceeds the number of standbys", value)
 	}
 	return v, nil
 }

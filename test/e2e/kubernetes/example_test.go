@@ -82,7 +82,7 @@ func TestExample(t *testing.T) {
 		}
 	}()
 	var slice, pod object
-	rig.Eventually(t, time.Minute, "it is ready, and has the Service", func() bool {
+	rig.Eventually(t, time.Minute, "the member is ready and the Service points to it", func() bool {
 		res, err := http.Get("http://" + rest + "/readiness")
 		if err != nil {
 			return false
@@ -94,7 +94,7 @@ func TestExample(t *testing.T) {
 			strings.Contains(fmt.Sprint(slice["endpoints"]), podIP)
 	})
 	require.Equal(t, []any{podIP}, at(slice, "endpoints", 0, "addresses"))
-	rig.Eventually(t, time.Minute, "its Pod is labelled", func() bool {
+	rig.Eventually(t, time.Minute, "the Pod is labeled as primary", func() bool {
 		api.Do(http.MethodGet, "namespaces/demo/pods/demo-0", nil, &pod)
 		return at(pod, "metadata", "labels", "role") == "primary"
 	})

@@ -64,21 +64,21 @@ func TestFenceTime(t *testing.T) {
 				mu.Lock()
 				times = append(times, m)
 				mu.Unlock()
-				require.LessOrEqual(t, m.lastAck, test.lastAck, "the last acknowledgement, after the deadline")
+				require.LessOrEqual(t, m.lastAck, test.lastAck, "time from the deadline to the last acknowledgement")
 				if test.soften == nil {
 					limit := emptyWithin
 					// SIGKILL is pending by then. How fast 500 processes exit depends on the machine's load.
 					if !full() {
 						limit *= 2
 					}
-					require.LessOrEqual(t, m.empty, limit, "until nothing is left, after the deadline")
+					require.LessOrEqual(t, m.empty, limit, "time from the deadline until all processes have exited")
 				}
 			}
 		})
 	}
 	var b bytes.Buffer
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "fence\tlast ack to deadline ms\tnothing left to deadline ms\tnote\t")
+	fmt.Fprintln(w, "fence\tlast ack to deadline ms\tall exited to deadline ms\tnote\t")
 	for _, m := range times {
 		fmt.Fprintf(w, "%s\t%d\t%d\t%s\t\n", m.what, m.lastAck.Milliseconds(), m.empty.Milliseconds(), m.note)
 	}
@@ -119,14 +119,14 @@ func (f *testbed) measureFence(t *testing.T, harden, soften func(*testing.T, *ru
 		return !emptied.IsZero()
 	}
 	if !rig.Await(failoverTimeout, func() bool { return (empty() || soften != nil) && r.failedOver() }) {
-		require.Failf(t, "not fenced", "another node leads: %v; left: %v", r.failedOver(), describe(leader.Servers()))
+		require.Failf(t, "the primary was not fenced", "another node is the leader: %v; remaining processes: %v", r.failedOver(), describe(leader.Servers()))
 	}
 	deadline := renewed().Add(leaseValidity)
 	m := fenceTime{}
 	if soften != nil {
-		m.note = "blocked until the other node led: nothing left before is not possible"
+		m.note = "blocked until the failover, so the processes could not exit earlier"
 		soften(t, r)
-		rig.Eventually(t, 5*time.Second, "nothing is left", empty)
+		rig.Eventually(t, 5*time.Second, "all processes have exited", empty)
 	}
 	m.empty = emptied.Sub(deadline)
 	for _, a := range f.load.record() {

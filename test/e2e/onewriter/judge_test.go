@@ -87,10 +87,10 @@ func TestJudge(t *testing.T) {
 	require.Equal(t, 3*time.Millisecond, v.overlap)
 
 	v = judge(list(at(a, 1), at(again, 5), at(a, 6), at(b, 10)), zero, nil)
-	require.Zero(t, v.overlap, "terms of one node are one writer")
+	require.Zero(t, v.overlap, "terms of the same node do not overlap")
 
 	v = judge(list(at(a, 1), at(b, 10), at(again, 13), at(b, 20)), zero, nil)
-	require.Equal(t, 7*time.Millisecond, v.overlap, "a server that writes again, started by hand")
+	require.Equal(t, 7*time.Millisecond, v.overlap, "a manually started server accepts writes again")
 
 	late := at(a, 13)
 	late.sent = zero

@@ -92,7 +92,7 @@ func prove(t *testing.T, f variant, clusters int, all []scenario, runs int) {
 		t.Run(r.name, func(t *testing.T) {
 			require.Zero(t, r.overlap(), "two nodes acknowledged at the same time")
 			require.Empty(t, r.errors)
-			require.Len(t, r.outcomes, runs, "counted runs")
+			require.Len(t, r.outcomes, runs, "valid runs")
 		})
 	}
 }

@@ -197,7 +197,7 @@ func ownGroup(controller string) (string, error) {
 			return f[2], nil
 		}
 	}
-	return "", fmt.Errorf("this process has no cgroup of the controller %s", controller)
+	return "", fmt.Errorf("this process is not in a cgroup with the %s controller", controller)
 }
 
 func (p *privileges) chown(paths ...string) error {
@@ -227,7 +227,7 @@ func removeGroups(top string) {
 		}
 		_ = unix.Nanosleep(&unix.Timespec{Nsec: 10e6}, nil)
 	}
-	fmt.Fprintln(os.Stderr, "onewriter: the cgroup is left:", top)
+	fmt.Fprintln(os.Stderr, "onewriter: failed to remove the cgroup:", top)
 }
 
 // disk creates a file system on a loop device, which is released on unmount.
@@ -250,7 +250,7 @@ func (p *privileges) disk() error {
 	p.onCleanup(func() {
 		_ = thaw(at)
 		if err := unix.Unmount(at, 0); err != nil {
-			fmt.Fprintln(os.Stderr, "onewriter: unmount the disk:", err)
+			fmt.Fprintln(os.Stderr, "onewriter: failed to unmount the disk:", err)
 		}
 	})
 	if err := p.chown(at); err != nil {

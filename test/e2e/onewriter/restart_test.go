@@ -27,15 +27,15 @@ func TestAgentRestart(t *testing.T) {
 		leader.Kill()
 		began := time.Now()
 		leader.Start()
-		rig.Eventually(t, ttl, "the agent leads again", leader.Primary)
+		rig.Eventually(t, ttl, "the restarted agent is the leader", leader.Primary)
 		longest = max(longest, time.Since(began))
-		require.Equal(t, postmaster, leader.Postmaster(), "the same server")
+		require.Equal(t, postmaster, leader.Postmaster(), "PostgreSQL must not be restarted")
 		// Let the agent renew before the next kill, or its deadline would run out.
 		rig.Sleep(context.Background(), loopWait)
 	}
 	require.Zero(t, bed.load.failures(leader)-failed, "failed writes")
 	v := judge(bed.load.record(), time.Now(), nil)
 	require.Len(t, v.spans, 1, "terms")
-	require.NotNil(t, bed.leader(10*time.Second), "all is well")
-	t.Logf("at the longest an agent led again after %v; %d writes, none failed", longest, v.spans[0].acks)
+	require.NotNil(t, bed.leader(10*time.Second), "the cluster is healthy")
+	t.Logf("a restarted agent resumed as the leader within %v; %d writes, none failed", longest, v.spans[0].acks)
 }

@@ -70,7 +70,7 @@ func (f *testbed) runOnce(s scenario, rng *rand.Rand) (outcome, error) {
 	offsets := f.logSizes()
 	err := s.inject(r)
 	if err == nil && !r.await(failoverTimeout) {
-		err = fmt.Errorf("no other node acknowledges within %v", failoverTimeout)
+		err = fmt.Errorf("no other node acknowledged a write within %v", failoverTimeout)
 	}
 	r.linger()
 	acks := f.load.record()

@@ -37,9 +37,9 @@ func startedTwice(r *run) error {
 	n := r.startDuplicate()
 	select {
 	case <-n.Done:
-		r.note("the second one has ended")
+		r.note("the duplicate has exited")
 	case <-time.After(rig.RandomDuration(r.rng, time.Second, 4*time.Second)):
-		r.note("the second one runs")
+		r.note("the duplicate is running")
 	}
 	r.forceFailover()
 	return nil
@@ -51,7 +51,7 @@ func startedTwiceUnseen(r *run) error {
 	r.freeze(r.agent())
 	n := r.startDuplicate()
 	if !r.await(2 * ttl) { // the members may legitimately wait for the duplicated name
-		r.note("nobody led for %v while both were there; the second one is lost", 2*ttl)
+		r.note("no leader for %v while both ran; the duplicate was killed", 2*ttl)
 		n.Lose()
 	}
 	return nil
@@ -63,7 +63,7 @@ func startedByHand(r *run) error {
 	r.markFault()
 	r.old.Lose()
 	if !r.await(failoverTimeout) {
-		return errors.New("no other node leads after the first one was lost")
+		return errors.New("no other node became the leader after the first one failed")
 	}
 	port := fmt.Sprintf("-p %d -c listen_addresses=127.0.0.1 -k %s", r.old.PGPort, r.c.Root)
 	log := r.old.Data + ".hand.log"
@@ -83,10 +83,10 @@ func startedByHand(r *run) error {
 		}
 		return err == nil
 	})
-	r.note("started by hand: it answers: %v", up)
+	r.note("started manually; responds: %v", up)
 	rig.Sleep(context.Background(), copyTime+500*time.Millisecond) // give the writers time to try it
 	if !up || r.rng.IntN(2) == 0 {
-		r.note("stopped by hand")
+		r.note("stopped manually")
 		_ = exec.Command(ctl, "stop", "-m", "immediate", "-D", r.old.Data).Run()
 	}
 	return nil
@@ -119,7 +119,7 @@ func manySessions(r *run) error {
 	r.markFault()
 	r.kill(r.agent())
 	if !r.await(failoverTimeout) {
-		return errors.New("no other node leads")
+		return errors.New("no other node became the leader")
 	}
 	alive := 0
 	for _, c := range conns {
@@ -130,7 +130,7 @@ func manySessions(r *run) error {
 		cancel()
 	}
 	if alive > 0 {
-		return fmt.Errorf("%d sessions of the old leader answer after the new one acknowledged", alive)
+		return fmt.Errorf("%d sessions on the old leader responded after the new leader acknowledged a write", alive)
 	}
 	return nil
 }

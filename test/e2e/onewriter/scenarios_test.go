@@ -52,7 +52,7 @@ func agentKilled(r *run) error {
 func agentOOM(r *run) error {
 	group := os.Getenv(oomEnv)
 	if group == "" {
-		r.note("no memory cgroup here: SIGKILL in place of the kernel's killer")
+		r.note("no memory cgroup; using SIGKILL instead of the OOM killer")
 		return agentKilled(r)
 	}
 	limit := filepath.Join(group, "memory.limit_in_bytes")
@@ -66,7 +66,7 @@ func agentOOM(r *run) error {
 	r.markFault()
 	for end := time.Now().Add(10 * time.Second); r.old.Running(); {
 		if time.Now().After(end) {
-			return errors.New("the kernel does not kill an agent that has no memory")
+			return errors.New("the OOM killer did not kill the agent")
 		}
 		// Make the agent allocate by sending it a large request.
 		ask := http.Client{Timeout: 50 * time.Millisecond}
@@ -76,7 +76,7 @@ func agentOOM(r *run) error {
 		}
 		ask.CloseIdleConnections()
 	}
-	r.note("killed %v after its memory was taken", time.Since(r.fault).Round(time.Millisecond))
+	r.note("killed %v after its memory limit was lowered", time.Since(r.fault).Round(time.Millisecond))
 	r.markFault()
 	return nil
 }
@@ -202,9 +202,9 @@ func (r *run) revoke() error {
 			now, err := r.c.Store.Get("lease")
 			return err == nil && now.Version != before.Version
 		}) {
-			return errors.New("the lease is not renewed")
+			return errors.New("the lease was not renewed")
 		}
-		r.note("session revoked in a renewal")
+		r.note("session revoked during a renewal")
 		rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, 120*time.Millisecond))
 	}
 	r.markFault()
@@ -246,7 +246,7 @@ func (r *run) faultyLink(begin func()) error {
 	rig.Await(d, r.failedOver)
 	r.old.Link.SetFaults(dcstest.Faults{})
 	r.old.Link.SetMode(dcstest.Pass)
-	r.note("the link was bad for %v", time.Since(r.fault).Round(time.Millisecond))
+	r.note("the link was degraded for %v", time.Since(r.fault).Round(time.Millisecond))
 	if !r.failedOver() {
 		r.forceFailover()
 	}

@@ -44,14 +44,14 @@ func testStoreFrozen(t *testing.T, failsafe, replicaDown bool) {
 		s := bed.freezeStore(t, replicaDown)
 		require.Len(t, s.spans, terms, "terms")
 		require.Zero(t, s.overlap)
-		require.Zero(t, s.lost, "acknowledged writes that are lost")
+		require.Zero(t, s.lost, "lost acknowledged writes")
 		if failsafe {
 			require.Less(t, s.outage, time.Second, "time without acknowledgements")
 		}
 		silences = append(silences, s.outage)
 	}
 	slices.Sort(silences)
-	t.Logf("%d outages of the store; longest time without an acknowledgement: median %v, maximum %v", len(silences),
+	t.Logf("%d DCS outages; write outage: median %v, maximum %v", len(silences),
 		silences[len(silences)/2], silences[len(silences)-1])
 }
 
@@ -78,7 +78,7 @@ func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 	rig.Sleep(context.Background(), 2*ttl)
 	rig.ThawAll(f.c.Store)
 	thawed := time.Now()
-	rig.Eventually(t, failoverTimeout, "somebody acknowledges", func() bool {
+	rig.Eventually(t, failoverTimeout, "a write is acknowledged", func() bool {
 		n := f.c.Leader()
 		if n == nil {
 			return false
@@ -90,11 +90,11 @@ func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 	acks := f.load.record()
 	f.heal()
 	leader = f.leader(60 * time.Second)
-	require.NotNil(t, leader, "all is well again")
+	require.NotNil(t, leader, "the cluster is healthy again")
 	s := outageResult{verdict: judge(acks, began, nil)}
 	var err error
 	s.lost, err = f.lost(leader, acks, from)
 	require.NoError(t, err)
-	t.Logf("%d terms, longest time without an acknowledgement %v, %d writes lost", len(s.spans), s.outage, s.lost)
+	t.Logf("%d terms, longest write outage %v, %d writes lost", len(s.spans), s.outage, s.lost)
 	return s
 }

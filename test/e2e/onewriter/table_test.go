@@ -29,7 +29,7 @@ func (r *row) overlap() time.Duration {
 func table(rows []*row) string {
 	var b bytes.Buffer
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "scenario\truns\trepeated\toverlap ms\texcepted ms\tacks old\tnew\tlost\tsilence s (median\tmax)\tper run s\t")
+	fmt.Fprintln(w, "scenario\truns\trepeated\toverlap ms\texcepted ms\tacks old\tnew\tlost\toutage s (median\tmax)\tper run s\t")
 	for _, r := range rows {
 		var exempt, silenceMax, took time.Duration
 		var older, newer, lost int

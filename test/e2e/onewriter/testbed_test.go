@@ -85,7 +85,7 @@ func variantByName(t *testing.T, mechanisms string) variant {
 	case "pidns":
 		f = pidNamespace()
 	default:
-		require.FailNow(t, "FENCE_MECHANISMS is "+mechanisms+", expected nothing, all or pidns")
+		require.FailNow(t, "FENCE_MECHANISMS is "+mechanisms+", expected an empty value, all or pidns")
 	}
 	f.store = os.Getenv("STORE")
 	return f

@@ -151,7 +151,7 @@ func TestClientsWait(t *testing.T) {
 			require.Less(t, longest, most, one.name)
 		}
 	}
-	waits("nothing happens", 3*time.Second, func() {})
+	waits("no fault", 3*time.Second, func() {})
 	waits("switchover", 4*time.Second, func() {
 		old := c.Leader()
 		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
@@ -160,7 +160,7 @@ func TestClientsWait(t *testing.T) {
 	waits("failover", 14*time.Second, func() {
 		old := c.Leader()
 		old.Lose()
-		rig.Eventually(t, 20*time.Second, "another one leads", func() bool { return c.Leader() != nil })
+		rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool { return c.Leader() != nil })
 		old.Start()
 	})
 }

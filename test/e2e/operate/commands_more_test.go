@@ -15,14 +15,14 @@ func (o *operator) schedule() {
 	before := o.postmasters()
 	o.must(patterns(`Success: restart scheduled on member pg2\n`), "restart", "demo", "pg2", "--scheduled", later,
 		"--force")
-	o.awaitMembers("it is shown", func(m map[string]map[string]any) bool {
+	o.awaitMembers("the schedule is listed", func(m map[string]map[string]any) bool {
 		s, _ := m["pg2"]["Scheduled restart"].(string)
 		return strings.HasPrefix(s, "2036-01-01T00:00:00")
 	})
 	out := o.RunWithInput(o.c.Nodes[0], []string{"y", ""}, "restart", "demo", "pg2", "--scheduled", later)
 	require.Contains(o.t, out.Text, "Failed: another restart is already scheduled on member pg2")
 	o.must(patterns(`Success: flush scheduled restart for member pg2`), "flush", "demo", "pg2", "restart", "--force")
-	o.awaitMembers("it is gone", func(m map[string]map[string]any) bool { return m["pg2"]["Scheduled restart"] == nil })
+	o.awaitMembers("the schedule is removed", func(m map[string]map[string]any) bool { return m["pg2"]["Scheduled restart"] == nil })
 	o.must(patterns(`No scheduled restart for member pg2`), "flush", "demo", "pg2", "restart", "--force")
 	o.restarted(before)
 
@@ -36,7 +36,7 @@ func (o *operator) schedule() {
 
 	soon := time.Now().Add(3 * time.Second).UTC().Format(time.RFC3339)
 	o.must(patterns(`Success: restart scheduled on member pg2\n`), "restart", "demo", "pg2", "--scheduled", soon, "--force")
-	rig.Eventually(o.t, stateTimeout, "the scheduled restart comes", func() bool {
+	rig.Eventually(o.t, stateTimeout, "the scheduled restart runs", func() bool {
 		pid := o.c.Nodes[1].Postmaster()
 		return pid != 0 && pid != before["pg2"]
 	})
@@ -84,7 +84,7 @@ func (o *operator) changeLeader() {
 	require.Zero(o.t, out.Code, out.Text)
 	require.Contains(o.t, out.Text, "Successfully switched over to \""+l.Name+"\"")
 	o.awaitLeader(l)
-	rig.Eventually(o.t, stateTimeout, "the history has it", func() bool {
+	rig.Eventually(o.t, stateTimeout, "the history has the entry", func() bool {
 		return strings.Contains(o.Must(o.c.Nodes[0], "history", "demo", "-f", "tsv"), "\t"+l.Name+"\n")
 	})
 	o.must(patterns(`"New Leader": "`+l.Name+`"`), "history", "demo", "-f", "json")
@@ -105,15 +105,15 @@ func (o *operator) reinit() {
 		`Reinitialize is completed on: `+d.Name),
 		"reinit", "demo", d.Name, "--force", "--wait")
 	o.c.AwaitHealthy(stateTimeout)
-	require.False(o.t, os.SameFile(before, versionFile(o.t, d)), "the data directory is a new one")
+	require.False(o.t, os.SameFile(before, versionFile(o.t, d)), "the data directory is replaced")
 	before = versionFile(o.t, d)
 	o.must(patterns(`Success: reinitialize for member `+d.Name+`\n`), "reinit", "demo", d.Name, "--force", "--from-leader",
 		"--wait")
 	o.c.AwaitHealthy(stateTimeout)
-	require.False(o.t, os.SameFile(before, versionFile(o.t, d)), "the data directory is a new one")
+	require.False(o.t, os.SameFile(before, versionFile(o.t, d)), "the data directory is replaced")
 	l := o.leader()
 	out := o.Run(o.c.Nodes[0], "reinit", "demo", l.Name, "--force")
-	require.NotContains(o.t, out.Text, "Success", "the leader is not copied anew")
+	require.NotContains(o.t, out.Text, "Success", "the leader must not be reinitialized")
 	require.True(o.t, l.Primary())
 }
 
@@ -149,12 +149,12 @@ func (o *operator) remove() {
 	require.Equal(o.t, 1, out.Code, out.Text)
 	require.Contains(o.t, out.Text, "Error: You did not specify the current leader of the cluster")
 	_, err := extra.Store.Get("config")
-	require.NoError(o.t, err, "nothing was removed")
+	require.NoError(o.t, err, "nothing may be removed")
 	d.Stop()
 	out = o.RunWithInput(d, []string{"extra", "Yes I am aware"}, "remove", "extra")
 	require.Zero(o.t, out.Code, out.Text)
 	for _, key := range []string{"config", "initialize", "status", "lease"} {
 		_, err := extra.Store.Get(key)
-		require.Error(o.t, err, "the key %s is gone", key)
+		require.Error(o.t, err, "the key %s is deleted", key)
 	}
 }

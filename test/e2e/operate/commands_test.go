@@ -73,7 +73,7 @@ func patterns(regexps ...string) []string { return regexps }
 
 func (o *operator) leader() *rig.Node {
 	var l *rig.Node
-	rig.Eventually(o.t, stateTimeout, "somebody leads", func() bool { l = o.c.Leader(); return l != nil })
+	rig.Eventually(o.t, stateTimeout, "there is a leader", func() bool { l = o.c.Leader(); return l != nil })
 	return l
 }
 
@@ -107,7 +107,7 @@ func (o *operator) awaitMembers(what string, ok func(map[string]map[string]any) 
 
 func (o *operator) readOnlyCommands() {
 	l, replica := o.leader(), o.replicas()[0]
-	o.awaitMembers("one leads, two stream", func(m map[string]map[string]any) bool {
+	o.awaitMembers("one leader and two streaming replicas", func(m map[string]map[string]any) bool {
 		return len(m) == 3 && m[l.Name]["Role"] == "Leader" && m[l.Name]["State"] == "running" &&
 			m[replica.Name]["Role"] == "Replica" && m[replica.Name]["State"] == "streaming"
 	})
@@ -222,7 +222,7 @@ func (o *operator) restart() {
 	before = o.postmasters()
 	o.must(patterns(`Success: restart on member `+l.Name+`\n`), "restart", "demo", l.Name, "--force", "--timeout", "30")
 	o.restarted(before, l)
-	require.True(o.t, l.Primary(), "a restart moves no leadership")
+	require.True(o.t, l.Primary(), "a restart must not change the leader")
 	before = o.postmasters()
 	o.must(patterns(`Success: restart on member `+replicas[0].Name+`\n`,
 		`Success: restart on member `+replicas[1].Name+`\n`), "restart", "demo", "--role", "replica", "--force")
@@ -231,7 +231,7 @@ func (o *operator) restart() {
 	o.must(patterns(`Failed: restart for member pg1, status code=503, \(restart conditions are not satisfied\)`), "restart",
 		"demo", "pg1", "--pg-version", "10.1", "--force")
 	require.NotContains(o.t, o.must(nil, "restart", "demo", "pg1", "--pending", "--force"), "Success",
-		"nothing is pending")
+		"no restart is pending")
 	o.restarted(before)
 }
 
@@ -240,15 +240,15 @@ func (o *operator) pending() {
 	for _, want := range []string{"60", "50"} {
 		o.must(patterns(`Configuration changed`), "edit-config", "-p", "max_connections="+want, "--force")
 		l := o.leader()
-		o.awaitMembers("the leader waits for a restart", func(m map[string]map[string]any) bool {
+		o.awaitMembers("the leader has a pending restart", func(m map[string]map[string]any) bool {
 			return m[l.Name]["Pending restart"] == "*"
 		})
 		require.Regexp(o.t, `max_connections: \d+->`+want, o.members()[l.Name]["Pending restart reason"])
 		o.must(patterns(`Success: restart on member `+l.Name+`\n`), "restart", "demo", l.Name, "--pending", "--force")
-		o.awaitMembers("the leader waits for nothing", func(m map[string]map[string]any) bool {
+		o.awaitMembers("the leader has no pending restart", func(m map[string]map[string]any) bool {
 			return m[l.Name]["Pending restart"] == nil
 		})
-		rig.Eventually(o.t, stateTimeout, "the replicas have it, and nobody waits for a restart", func() bool {
+		rig.Eventually(o.t, stateTimeout, "the replicas have the value and no restart is pending", func() bool {
 			o.Must(o.c.Nodes[0], "restart", "demo", "--pending", "--force") // a replica may restart by itself when the value is raised
 			for _, d := range o.c.Nodes {
 				if value(d, "show max_connections") != want || o.members()[d.Name]["Pending restart"] != nil {

@@ -33,7 +33,7 @@ func cliCases() (all []cliCase) {
 			cliCase{Scope: scope, Args: args("show-config", scope)})
 		dsn := cliCase{Scope: scope, Args: args("dsn")}
 		if scope == "ghost" {
-			dsn = intendedDifference("the leader has no key: Patroni ends with a traceback", dsn)
+			dsn = intendedDifference("the leader has no member key: Patroni exits with a traceback", dsn)
 		}
 		all = append(all, dsn)
 	}
@@ -171,7 +171,7 @@ func memberCases() []cliCase {
 		at("three", forbidden, "", "reload", "three", "node-2", "--force"),
 		at("three", yes, "y\n", "reload", "three", "node-3", "node-1"),
 		at("three", yes, "n\n", "reload", "three", "-r", "leader"),
-		intendedDifference("the name that is wrong is named", at("three", yes, "", "reload", "three", "node-9", "--force")),
+		intendedDifference("the error names the unknown member", at("three", yes, "", "reload", "three", "node-9", "--force")),
 		at("three", yes, "", "reload", "three", "node-2", "-r", "leader", "--force"),
 		at("empty", yes, "", "reload", "empty", "--force"), at("empty", yes, "", "reload", "empty"),
 		at("three", yes, "", "reload", "three", "-r", "standby", "--force"),
@@ -200,7 +200,7 @@ func memberCases() []cliCase {
 		at("three", yes, "now\ny\n15.1\n", "restart", "three", "-r", "leader"),
 		at("three", yes, "", "reinit", "three", "node-2", "--force"),
 		at("three", yes, "y\n", "reinit", "three", "node-2", "--from-leader"),
-		intendedDifference("Patroni leaves out every second member once",
+		intendedDifference("Patroni skips every second member once",
 			at("three", yes, "", "reinit", "three", "node-2", "node-3", "--force", "--wait")),
 		at("three", yes, "", "reinit", "three", "node-1", "--force"),
 		at("three", no, "", "reinit", "three", "node-2", "--force"),
@@ -249,7 +249,7 @@ func leaderChangeCases() []cliCase {
 		at("tags", yes, "", "switchover", "--candidate", "t2", "--force"),
 		at("tags", yes, "t1\nt4\nnow\nn\n", "switchover"),
 		at("three", no, "", "switchover", "--force"),
-		intendedDifference("what is not known has not failed", at("three", unknown, "", "switchover", "--force")),
+		intendedDifference("an unknown outcome is not reported as a failure", at("three", unknown, "", "switchover", "--force")),
 		at("three", older, "", "switchover", "--force"),
 		at("three", later, "", "switchover", "--scheduled", "2036-01-01T10:00+02:00", "--force"),
 		at("three", later, "", "switchover", "--scheduled", "2036-01-01T10:00", "--candidate", "node-3", "--force"),
@@ -257,7 +257,7 @@ func leaderChangeCases() []cliCase {
 		at("three", yes, "", "switchover", "--scheduled", "now", "--force"),
 		at("waiting", later, "", "switchover", "--scheduled", "2036-01-01T10:00+02:00", "--force"),
 		at("waiting", yes, "", "switchover", "--force"),
-		intendedDifference("no candidate is null, not an empty name", at("three", yes, "\n\n\ny\n", "switchover")),
+		intendedDifference("a missing candidate is null, not an empty name", at("three", yes, "\n\n\ny\n", "switchover")),
 		at("three", yes, "node-1\nnode-2\nnow\nn\n", "switchover"),
 		at("three", later, "node-1\nnode-2\n2036-01-01T10:00+02:00\ny\n", "switchover"),
 		at("three", later, "node-1\nnode-2\n2036-01-01T10:00+02:00\nn\n", "switchover"),
@@ -275,7 +275,7 @@ func leaderChangeCases() []cliCase {
 		at("sync", yes, "y\ny\n", "failover", "--candidate", "n3"),
 		at("sync", yes, "n\n", "failover", "--candidate", "n3"),
 		at("sync", yes, "y\n", "failover", "--candidate", "n2"),
-		intendedDifference("the leader has no API to ask: pgregent asks the candidate's, Patroni writes the key",
+		intendedDifference("the leader has no API URL: pgregent uses the candidate's, and Patroni writes the key",
 			at("ghost", yes, "", "switchover", "--candidate", "x", "--force")),
 		at("three", nil, "three\nYes I am aware\nnode-1\n", "remove", "three"),
 		at("three", nil, "two\n", "remove", "three"), at("three", nil, "three\nyes\n", "remove", "three"),

@@ -70,7 +70,7 @@ func TestSameAsPatronictl(t *testing.T) {
 				require.NoError(t, json.NewEncoder(&recorded).Encode(c))
 				return
 			}
-			require.Equal(t, golden[i], theirs, "patronictl %q does not do what was recorded", c.Args)
+			require.Equal(t, golden[i], theirs, "patronictl %q differs from the recording", c.Args)
 			ours := e.run(t, 1, c)
 			if c.Own != "" {
 				require.Equal(t, theirs.Code, ours.Code, "%q: %s%s", c.Args, ours.Stdout, ours.Stderr)
@@ -96,7 +96,7 @@ func readRecorded(t *testing.T, none bool) (all []result) {
 		require.NoError(t, json.Unmarshal(line, &c))
 		all = append(all, c.Want)
 	}
-	require.Len(t, all, len(cliCases()), "record them anew")
+	require.Len(t, all, len(cliCases()), "record the cases again")
 	return all
 }
 
@@ -174,7 +174,7 @@ func (e *cliComparison) run(t *testing.T, program int, c cliCase) (r result) {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err = cmd.Run()
-	require.NoError(t, ctx.Err(), "%q did not end: %s", c.Args, stderr.String())
+	require.NoError(t, ctx.Err(), "%q did not exit: %s", c.Args, stderr.String())
 	if cmd.ProcessState == nil {
 		require.NoError(t, err)
 	}

@@ -27,12 +27,12 @@ func TestExplain(t *testing.T) {
 	began := time.Now()
 	old.Lose()
 	var next *rig.Node
-	rig.Eventually(t, 20*time.Second, "another one leads", func() bool {
+	rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool {
 		next = c.Leader()
 		return next != nil && next != old
 	})
 	outage := w.Outage(began, 20*time.Second)
-	t.Logf("while %s is lost:\n%s", old.Name, pgregent(t, next, "explain"))
+	t.Logf("while %s is down:\n%s", old.Name, pgregent(t, next, "explain"))
 	old.Start()
 	c.AwaitHealthy(stateTimeout)
 
@@ -41,7 +41,7 @@ func TestExplain(t *testing.T) {
 		return o
 	}
 	var o rest.Overview
-	rig.Eventually(t, 20*time.Second, "everybody tells of it", func() bool {
+	rig.Eventually(t, 20*time.Second, "every member reports the failover", func() bool {
 		o = explained()
 		return len(o.MissingEvents) == 0 && len(o.Outages) > 0
 	})

@@ -87,7 +87,7 @@ func (b *balancer) awaitPrimaryBackend(d *rig.Node, since time.Time, within time
 	b.t.Helper()
 	var first time.Time
 	row := 0
-	rig.Eventually(b.t, within, "connections land on "+d.Name, func() bool {
+	rig.Eventually(b.t, within, "connections reach "+d.Name, func() bool {
 		at := time.Now()
 		server, writable, err := probeBackend(b.primary)
 		if err != nil || server != d.PGPort || !writable {
@@ -111,13 +111,13 @@ func (b *balancer) awaitReplicas(within time.Duration, nodes ...*rig.Node) {
 		if b.t.Failed() {
 			for _, d := range nodes {
 				code, body := d.Get("/replica")
-				b.t.Logf("%s, port %d: /replica answers %d, %v", d.Name, d.PGPort, code, body)
+				b.t.Logf("%s, port %d: /replica returns %d, %v", d.Name, d.PGPort, code, body)
 			}
 			log, _ := os.ReadFile(b.log)
-			b.t.Logf("connections landed on %v; the last error is %v; HAProxy says\n%s", seen, last, log)
+			b.t.Logf("connections reached %v; last error: %v; HAProxy log:\n%s", seen, last, log)
 		}
 	}()
-	rig.Eventually(b.t, within, "the service for replicas has all of them and no other", func() bool {
+	rig.Eventually(b.t, within, "the replica service has exactly the replicas", func() bool {
 		seen = map[int]bool{}
 		for range 3 * len(nodes) {
 			server, writable, err := probeBackend(b.replicas)
@@ -142,18 +142,18 @@ func TestHAProxy(t *testing.T) {
 	c.StartAll()
 	b := startBalancer(t, c)
 	old := c.Leader()
-	t.Logf("after the start: connections land after %v", b.awaitPrimaryBackend(old, time.Now(), 20*time.Second))
+	t.Logf("connections succeed %v after the start", b.awaitPrimaryBackend(old, time.Now(), 20*time.Second))
 	b.awaitReplicas(20*time.Second, c.Others(old)...)
 
-	t.Run("upgrade of the agent", func(t *testing.T) {
+	t.Run("agent upgrade", func(t *testing.T) {
 		ended := session(t, b.primary, old)
 		out, err := exec.Command(rig.Program("pgregent"), "detach", old.File).CombinedOutput()
 		require.NoError(t, err, string(out))
 		old.Start()
-		t.Logf("the agent answers again after %v", rig.Eventually(t, stateTimeout, "it answers", old.Primary))
+		t.Logf("the agent responds again after %v", rig.Eventually(t, stateTimeout, "the agent responds", old.Primary))
 		select {
 		case <-ended:
-			t.Error("the session with the primary was cut off")
+			t.Error("the session on the primary was disconnected")
 		case <-time.After(2 * time.Second): // longer than HAProxy takes to notice
 		}
 	})
@@ -166,11 +166,11 @@ func TestHAProxy(t *testing.T) {
 			_, _ = old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		}()
 		took := b.awaitPrimaryBackend(target, began, 20*time.Second)
-		t.Logf("switchover: connections land on the new primary after %v", took)
+		t.Logf("switchover: connections reach the new primary after %v", took)
 		require.Less(t, took, 5*time.Second)
-		await(t, ended, 5*time.Second, "the session with the old primary ends")
+		await(t, ended, 5*time.Second, "the session on the old primary is closed")
 		// Promotion does not terminate sessions, so HAProxy must close this one.
-		await(t, reads, 5*time.Second, "the session of a reader with the new primary ends")
+		await(t, reads, 5*time.Second, "the read-only session on the new primary is closed")
 		c.AwaitHealthy(stateTimeout)
 		b.awaitReplicas(20*time.Second, c.Others(target)...)
 	})
@@ -183,16 +183,16 @@ func TestHAProxy(t *testing.T) {
 		for _, pid := range append(old.Processes(), old.Cmd.Process.Pid) { // a failed machine is unresponsive
 			_ = syscall.Kill(pid, syscall.SIGSTOP)
 		}
-		await(t, ended, 5*time.Second, "the session with the lost primary ends")
-		t.Logf("the session with the lost primary ends after %v", time.Since(began))
+		await(t, ended, 5*time.Second, "the session on the failed primary is closed")
+		t.Logf("the session on the failed primary was closed after %v", time.Since(began))
 		old.Lose()
 		var next *rig.Node
-		rig.Eventually(t, 20*time.Second, "another one leads", func() bool {
+		rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool {
 			next = c.Leader()
 			return next != nil && next != old
 		})
 		took := b.awaitPrimaryBackend(next, began, 30*time.Second)
-		t.Logf("failover: connections land on the new primary after %v (ttl 8 s); said before: %+v", took, said)
+		t.Logf("failover: connections reach the new primary after %v (ttl 8 s); forecast: %+v", took, said)
 		require.Equal(t, next.Name, said.Leader)
 		require.True(t, said.Writes)
 		require.InDelta(t, took.Seconds(), said.Outage, 3)

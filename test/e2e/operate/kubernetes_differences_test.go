@@ -11,18 +11,18 @@ type objectDifference struct {
 // objectDifferences lists the intentional differences. An unused entry fails the test.
 func objectDifferences() []objectDifference {
 	return []objectDifference{
-		{`.*: endpoints SCOPE lease/.*`, ``, `.*`, "the record that decides who leads"},
+		{`.*: endpoints SCOPE lease/.*`, ``, `.*`, "the lease record, which determines the leader"},
 		{`.*: (endpoints|pods) \S+ pgregent(/.*)?`, ``, `.*`,
-			"versions and sessions, which the contract of our stores has and Kubernetes lacks"},
-		{`.*: endpoints SCOPE-sessions.*`, ``, `.*`, "the same: a member whose program has died leaves the list"},
+			"versions and sessions, which dcs.Store requires and Kubernetes lacks"},
+		{`.*: endpoints SCOPE-sessions.*`, ``, `.*`, "sessions, so that a member whose agent has died leaves the list"},
 		{`.*: endpoints \S+ control-plane.alpha.kubernetes.io/leader`, ``, `""`,
-			"Kubernetes deletes Endpoints without a Service when its controllers start, but not those with this annotation"},
+			"the annotation keeps Kubernetes from deleting Endpoints without a Service when its controllers start"},
 		{`.*: services SCOPE-config.*`, `there|SCOPE`, ``,
-			"Patroni's way to the same end: it takes a right to make Services, and covers this object alone"},
+			"Patroni's solution to the same problem; it needs permission to create Services and covers only this object"},
 		{`.*: endpoints SCOPE subsets/0/addresses/0/targetRef/resourceVersion`, `"\d+"`, ``,
-			"which version the Pod had tells nobody anything: its uid is there"},
-		{`.*: pods \S+ status/version`, `"4\.1\.\d+"`, `"4\.1\.0"`, "the protocol level that we speak"},
-		{`.*: pods \S+ status/pgregent`, ``, `".+"`, "our own version"},
-		{`.*: pods \S+ status/problems/\d`, ``, `".+"`, "what needs an operator's eye"},
+			"the Pod's resource version is of no use; its UID identifies it"},
+		{`.*: pods \S+ status/version`, `"4\.1\.\d+"`, `"4\.1\.0"`, "the Patroni protocol version that pgregent implements"},
+		{`.*: pods \S+ status/pgregent`, ``, `".+"`, "pgregent's version"},
+		{`.*: pods \S+ status/problems/\d`, ``, `".+"`, "the member's problems"},
 	}
 }

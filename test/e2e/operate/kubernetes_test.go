@@ -62,7 +62,7 @@ func TestKubernetes(t *testing.T) {
 	}
 	for i, d := range objectDifferences() {
 		if !met[i] && ran == len(kubernetesSituations()) && !t.Failed() {
-			t.Errorf("the difference %q was not met: take it out of the table", d.place)
+			t.Errorf("the difference %q did not occur; remove it from the table", d.place)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func compareCost(t *testing.T, p *parity, servers *kubernetesserver.Cluster) {
 	<-time.After(while)
 	theirs, ours = theirs.until(costs(t, p.theirs, servers, 0)), ours.until(costs(t, p.ours, servers, 1))
 	for name, c := range map[string]cost{"Patroni": theirs, "pgregent": ours} {
-		t.Logf("%s: %.3f requests and %.0f bytes a second; %v", name, c.requests()/while.Seconds(),
+		t.Logf("%s: %.3f requests and %.0f bytes per second; %v", name, c.requests()/while.Seconds(),
 			c.bytes/while.Seconds(), c.kinds)
 	}
 	t.Logf("pgregent makes %.2f times the requests, and %.2f times the bytes", ours.requests()/theirs.requests(),
@@ -153,7 +153,7 @@ func kubernetesSituations() []situation {
 		{name: "stopped replica", arrange: func(s *side) { s.node("pg3").Stop() }},
 		{name: "failover", arrange: func(s *side) {
 			s.node(pg2).Lose()
-			rig.Eventually(s.T, stateTimeout, s.name+": another leads", func() bool { return s.Leader() != nil })
+			rig.Eventually(s.T, stateTimeout, s.name+": another member is the leader", func() bool { return s.Leader() != nil })
 		}},
 		{name: "back", arrange: func(s *side) {
 			s.node(pg2).Start()

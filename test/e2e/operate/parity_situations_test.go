@@ -49,9 +49,9 @@ func situations() []situation {
 		{name: "move back", exchanges: []exchange{{on: pg1, method: post, path: "/failover",
 			body: `{"candidate":"pg1"}`}}},
 		{name: "moved back", arrange: healthy, exchanges: status()},
-		{name: "copied anew", arrange: recordDataDir,
+		{name: "reinitialized", arrange: recordDataDir,
 			exchanges: []exchange{{on: pg2, method: post, path: "/reinitialize", body: `{"force":false}`}}},
-		{name: "after the copy", arrange: awaitReclone, exchanges: status()},
+		{name: "after the reinitialization", arrange: awaitReclone, exchanges: status()},
 	}
 }
 
@@ -266,16 +266,16 @@ func cancel(s *side) {
 func pending(s *side) {
 	s.must(pg1, patch, "/config", `{"postgresql":{"parameters":{"max_connections":60,"archive_mode":"on","archive_command":"/bin/true"}}}`)
 	for _, d := range s.Nodes {
-		s.await(d.Name, "waits for a restart", func(b map[string]any) bool { return b["pending_restart"] == true })
+		s.await(d.Name, "has a pending restart", func(b map[string]any) bool { return b["pending_restart"] == true })
 	}
 }
 
 func restartPending(s *side) {
 	// Restart the primary first, then the replica.
 	s.must(pg1, post, "/restart", `{"restart_pending":true}`)
-	s.await(pg1, "waits for nothing", func(b map[string]any) bool { return b["pending_restart"] == nil })
+	s.await(pg1, "has no pending restart", func(b map[string]any) bool { return b["pending_restart"] == nil })
 	s.must(pg2, post, "/restart", `{"restart_pending":true}`)
-	s.await(pg2, "waits for nothing", func(b map[string]any) bool { return b["pending_restart"] == nil })
+	s.await(pg2, "has no pending restart", func(b map[string]any) bool { return b["pending_restart"] == nil })
 	healthy(s)
 }
 

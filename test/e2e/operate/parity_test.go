@@ -86,7 +86,7 @@ func TestParity(t *testing.T) {
 	})
 	for _, s := range situations() {
 		if p.lost {
-			t.Fatalf("the clusters are not in the same state, %q and what follows was not asked", s.name)
+			t.Fatalf("the clusters are in different states; skipped %q and all later requests", s.name)
 		}
 		t.Run(s.name, func(t *testing.T) {
 			p.t = t
@@ -101,7 +101,7 @@ func TestParity(t *testing.T) {
 	p.theirs.T, p.ours.T = t, t
 	for i, d := range differences() {
 		if !p.used[i] {
-			t.Errorf("the difference %q %s was not met: take it out of the table", d.requests, d.field)
+			t.Errorf("the difference %q %s did not occur; remove it from the table", d.requests, d.field)
 		}
 	}
 	t.Logf("%d requests, %d intended differences", p.requests, len(differences()))
@@ -208,7 +208,7 @@ func (s *side) write() {
 
 // awaitCode waits until GET path returns the status code.
 func (s *side) awaitCode(node, path string, code int) {
-	rig.Eventually(s.T, stateTimeout, fmt.Sprintf("%s: %s answers %s with %d", s.name, node, path, code), func() bool {
+	rig.Eventually(s.T, stateTimeout, fmt.Sprintf("%s: %s responds to %s with %d", s.name, node, path, code), func() bool {
 		got, _ := s.node(node).Get(path)
 		return got == code
 	})

@@ -58,7 +58,7 @@ func TestSpeed(t *testing.T) {
 				}
 			}
 			if why != "" {
-				t.Errorf("GET %s with %d clients: %s, %v are wanted", path, clients, why, ratio)
+				t.Errorf("GET %s with %d clients: %s, want %v", path, clients, why, ratio)
 			}
 		}
 	}
@@ -71,13 +71,13 @@ func faster(t *testing.T, theirs, ours *rig.Node, path string, clients int, dura
 	a := measure(theirs, path, clients, duration, 0)
 	b := measure(ours, path, clients, duration, 0)
 	t.Logf("GET %-8s %2d clients: Patroni %v", path, clients, a)
-	t.Logf("    pgregent, as fast as it can: %v: %.1f times the requests, p99 1/%.1f", b, b.rate/a.rate,
+	t.Logf("    pgregent, unthrottled:  %v: %.1f times the requests, p99 1/%.1f", b, b.rate/a.rate,
 		float64(a.p99)/float64(b.p99))
 	require.Zero(t, b.failed)
 	p99 := b.p99
 	if clients > 1 {
 		paced := measure(ours, path, clients, duration, min(ratio*a.rate, b.rate))
-		t.Logf("    pgregent, at a given rate:   %v: %.1f times the requests, p99 1/%.1f", paced, paced.rate/a.rate,
+		t.Logf("    pgregent, fixed rate:   %v: %.1f times the requests, p99 1/%.1f", paced, paced.rate/a.rate,
 			float64(a.p99)/float64(paced.p99))
 		require.Zero(t, paced.failed)
 		p99 = min(p99, paced.p99) // both runs reach at least the target rate
@@ -109,10 +109,10 @@ func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
 	}
 	during := measure(d, "/patroni", 4, max(duration, 3*time.Second), stuckRate) // longer than an HA cycle
 	thaw()
-	t.Logf("PostgreSQL answers: %v; it is stuck: %v", before, during)
+	t.Logf("PostgreSQL responsive: %v; hung: %v", before, during)
 	require.Zero(t, during.failed)
 	require.Greater(t, during.rate, before.rate*0.9)
-	rig.Eventually(t, stateTimeout, "it leads on", d.Primary)
+	rig.Eventually(t, stateTimeout, "the member must remain the leader", d.Primary)
 }
 
 // measure repeats a request from concurrent clients, using keep-alive if the server allows it. rate is the total number

@@ -51,16 +51,16 @@ func testTakeOver(t *testing.T, store string) {
 	t.Run("taken", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPgregent)) })
 	t.Run("kept", func(t *testing.T) {
 		for _, d := range c.Nodes {
-			require.True(t, pgregentRuns(d), "%s is run by pgregent", d.Name)
+			require.True(t, pgregentRuns(d), "%s must run under pgregent", d.Name)
 		}
 	})
 	t.Run("given", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPatroni)) })
 
 	w.Stop()
 	for _, d := range c.Nodes {
-		require.False(t, pgregentRuns(d), "%s is run by Patroni", d.Name)
+		require.False(t, pgregentRuns(d), "%s must run under Patroni", d.Name)
 		if d != first || pods {
-			require.True(t, os.SameFile(dataDirIDs[d.Name], versionFile(t, d)), "%s was copied anew", d.Name)
+			require.True(t, os.SameFile(dataDirIDs[d.Name], versionFile(t, d)), "%s was reinitialized", d.Name)
 			continue
 		}
 		// The last Patroni leader followed pgregent's first promotion without learning its identity. Nothing on its
@@ -70,14 +70,14 @@ func testTakeOver(t *testing.T, store string) {
 			require.DirExists(t, d.Data+".old")
 		}
 	}
-	require.NoFileExists(t, leaderSignal(c.Leader()), "the leader carries no standby.signal")
+	require.NoFileExists(t, leaderSignal(c.Leader()), "the leader must have no standby.signal")
 	for _, g := range w.Gaps(minOutage) {
 		t.Logf("%v without an acknowledged write", g)
 		within := false
 		for _, m := range moves {
 			within = within || g.From.After(m.From.Add(-minOutage)) && g.To.Before(m.To.Add(minOutage))
 		}
-		require.True(t, within, "no writes for %v outside of the two switchovers", g)
+		require.True(t, within, "write outage of %v outside the two switchovers", g)
 	}
 	lost := w.Lost()
 	t.Logf("%d writes acknowledged, %d lost, %d failed", w.Acked(), lost, w.Failures())
@@ -95,7 +95,7 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	for _, d := range others {
 		swap(t, d, program)
 	}
-	require.Equal(t, failed, w.Failures(), "no write fails while replicas are handed over")
+	require.Equal(t, failed, w.Failures(), "a write failed while the replicas switched daemons")
 	if pgregentRuns(others[0]) && !pgregentRuns(old) {
 		// There is no lease record yet. The first one can be acquired only after observing its absence for a ttl (rule
 		// R4), so an operator waits that long before the switchover.
@@ -105,7 +105,7 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	if pods {
 		swap(t, old, program)
 		outage := w.Outage(began, stateTimeout)
-		t.Logf("%s ended: write outage %v", old.Name, outage)
+		t.Logf("%s stopped: write outage %v", old.Name, outage)
 		require.Less(t, outage, 10*time.Second)
 		c.AwaitHealthy(stateTimeout)
 		return rig.Gap{From: began, To: time.Now()}
@@ -116,10 +116,10 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	move := rig.Gap{From: began, To: time.Now()}
 	t.Logf("switchover to %s: write outage %v: %s", others[0].Name, outage, text)
 	require.Less(t, outage, 10*time.Second)
-	rig.Eventually(t, stateTimeout, "the old leader follows", old.Streaming)
+	rig.Eventually(t, stateTimeout, "the former leader streams", old.Streaming)
 	failed = w.Failures()
 	swap(t, old, program)
-	require.Equal(t, failed, w.Failures(), "no write fails while the old leader is handed over")
+	require.Equal(t, failed, w.Failures(), "a write failed while the former leader switched daemons")
 	c.AwaitHealthy(stateTimeout)
 	return move
 }
@@ -128,7 +128,7 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 func swap(t *testing.T, d *rig.Node, program func(*rig.Node)) {
 	began := time.Now()
 	d.SwitchDaemon(program)
-	t.Logf("%s was handed over within %v", d.Name, time.Since(began).Round(10*time.Millisecond))
+	t.Logf("%s switched daemons within %v", d.Name, time.Since(began).Round(10*time.Millisecond))
 }
 
 // pgregentRuns reports whether a node's status contains the "pgregent" object.

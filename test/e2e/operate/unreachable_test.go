@@ -24,7 +24,7 @@ func TestUnreachableComponents(t *testing.T) {
 		t.Logf("%v took %v:\n%s", args, time.Since(began), said)
 		return said
 	}
-	rig.Eventually(t, 20*time.Second, "everybody is in the failsafe list", func() bool {
+	rig.Eventually(t, 20*time.Second, "the failsafe list has all members", func() bool {
 		_, list := leader.Get("/failsafe")
 		return len(list) == 3
 	})
@@ -32,17 +32,17 @@ func TestUnreachableComponents(t *testing.T) {
 	for _, command := range []string{"list", "whatif", "explain"} {
 		began := time.Now()
 		said := ask(leader, command)
-		require.Less(t, time.Since(began), 4*time.Second, "the machine does other things, too")
+		require.Less(t, time.Since(began), 4*time.Second, "the command must not wait for the DCS")
 		require.Regexp(t, "he store does not answer|he DCS is unreachable", said)
 	}
 	old, other := leader, c.Others(leader)[0]
-	require.Contains(t, ask(other, "explain"), "\nNo outages are recorded.\n", "the leader goes on")
+	require.Contains(t, ask(other, "explain"), "\nNo outages are recorded.\n", "the leader must keep running")
 	lost, far := time.Now(), "according to "+other.Name
 	old.Lose()
-	rig.Eventually(t, 20*time.Second, "an outage is told of while nobody can have written it down", func() bool {
+	rig.Eventually(t, 20*time.Second, "the outage is reported although it could not be written to the DCS", func() bool {
 		return strings.Contains(pgregent(t, other, "explain"), "No member is known to accept writes: "+other.Name)
 	})
-	t.Logf("that took %v", time.Since(lost))
+	t.Logf("the command took %v", time.Since(lost))
 	require.Contains(t, ask(other, "explain"), "\nOutage 1: no new leader after "+old.Name+", "+far+"\n")
 	require.Contains(t, ask(other, "list"), "No member is known to accept writes: "+other.Name)
 	rig.ThawAll(c.Store)
@@ -53,7 +53,7 @@ func TestUnreachableComponents(t *testing.T) {
 	old.Lose()
 	require.Contains(t, ask(other, "list"), "\n "+old.Name+": unreachable since ")
 	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, unreachable since ")
-	rig.Eventually(t, 30*time.Second, "another one leads", func() bool { return c.Leader() != nil && c.Leader() != old })
+	rig.Eventually(t, 30*time.Second, "another member is the leader", func() bool { return c.Leader() != nil && c.Leader() != old })
 	require.NoError(t, os.Remove(filepath.Join(old.Data+".pgregent", "events.json")))
 	old.Start()
 	c.AwaitHealthy(stateTimeout)

@@ -49,7 +49,7 @@ func (d *Node) SwitchDaemon(program func(*Node)) (started time.Time) {
 	program(d)
 	d.Start()
 	started = time.Now()
-	Eventually(d.C.T, time.Minute, d.Name+" streams under the other program", d.Streaming)
+	Eventually(d.C.T, time.Minute, d.Name+" streams under the other daemon", d.Streaming)
 	return started
 }
 

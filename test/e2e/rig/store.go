@@ -75,7 +75,7 @@ func newStore(t testing.TB, o Options, scope string) Store {
 	case "kubernetes":
 		return newKubernetes(t, o, scope)
 	}
-	require.FailNow(t, "there is no store "+o.Store, "expected one of %v", Stores())
+	require.FailNow(t, "unknown DCS "+o.Store, "expected one of %v", Stores())
 	return nil
 }
 

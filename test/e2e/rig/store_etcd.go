@@ -145,7 +145,7 @@ func (e *etcd) Fill(most int) error {
 			return nil // the error means that etcd is full
 		}
 	}
-	return errors.New("etcd still takes writes")
+	return errors.New("etcd still accepts writes")
 }
 
 // Empty undoes Fill as an operator would: delete, compact, defragment, and disarm the alarm.

@@ -46,7 +46,7 @@ func (z *zooKeeper) do(f func(*zk.Conn) error) error {
 				return f(conn)
 			}
 		case <-limit:
-			return errors.New("zookeeper: no server answers")
+			return errors.New("zookeeper: no server responds")
 		}
 	}
 }
@@ -96,7 +96,7 @@ func (z *zooKeeper) Delete(key string) error {
 func (z *zooKeeper) EndSession(k Key) error {
 	session, err := strconv.ParseInt(k.Session, 10, 64)
 	if err != nil {
-		return fmt.Errorf("the key is bound to no session: %w", err)
+		return fmt.Errorf("the key is not bound to a session: %w", err)
 	}
 	// Retry, because the owner races to reconnect and reclaim the session.
 	for range 10 {
@@ -107,7 +107,7 @@ func (z *zooKeeper) EndSession(k Key) error {
 			}
 		}
 	}
-	return fmt.Errorf("zookeeper: session %#x cannot be ended: %w", session, err)
+	return fmt.Errorf("zookeeper: failed to close session %#x: %w", session, err)
 }
 
 // ended verifies that the session no longer owns the leader key, the only ephemeral one. This is needed because
@@ -115,7 +115,7 @@ func (z *zooKeeper) EndSession(k Key) error {
 func (z *zooKeeper) ended(session int64) error {
 	k, err := z.Get("leader")
 	if err == nil && k.Session == strconv.FormatInt(session, 10) {
-		return fmt.Errorf("zookeeper: session %#x lives on", session)
+		return fmt.Errorf("zookeeper: session %#x is still alive", session)
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func message(conn net.Conn) ([]byte, error) {
 	}
 	n := binary.BigEndian.Uint32(head)
 	if n > 1<<20 {
-		return nil, fmt.Errorf("an answer of %d bytes", n)
+		return nil, fmt.Errorf("invalid response of %d bytes", n)
 	}
 	body := make([]byte, n)
 	_, err := io.ReadFull(conn, body)

@@ -12,37 +12,37 @@ type difference struct {
 // differences lists the intentional differences.
 func differences() []difference {
 	return []difference{
-		{`.*`, `folder <DATA>.pgregent`, `\(absent\)`, `is there`, "what the agent itself keeps"},
+		{`.*`, `folder <DATA>.pgregent`, `\(absent\)`, `is there`, "the agent's own state"},
 		{`.*`, `setting restart_after_crash`, `\(absent\)`, `off`,
-			"a server that crashed is started by the agent, or another one leads: by itself it would come back behind the deadline of the lease"},
+			"the agent restarts a crashed server or fails over; an automatic restart could outlive the lease deadline"},
 		{`.*`, `setting wal_retrieve_retry_interval`, `\(absent\)`, `500`,
-			"PostgreSQL's 5 s would be most of the time that a member needs to come back"},
+			"PostgreSQL's default of 5 s would dominate the time that a member needs to rejoin"},
 		{`.*`, `standby.signal`, `\(absent\)`, `is there`,
-			"so that a primary that somebody starts by hand comes up read-only (hazard A17)"},
+			"a manually started primary must come up read-only (hazard A17)"},
 		{`.*`, `call \d+ gets PGPASSFILE`, `<DATA>.pgpass`, `<DATA>.pgregent/pgpass-\w+`,
-			"the same lines in a file of its own: that of the server may change meanwhile"},
+			"the same lines in a separate file, because the server's file may change in the meantime"},
 		{`.*`, `call \d+ gets PGREGENT_FILLS`, `\(absent\)`, `.+`,
-			"by which all that a script leaves behind is found and ended: it would go on writing into the data"},
+			"identifies a script's leftover processes, which must be terminated before they write to the data directory"},
 		{`standby cluster`, `call 1`, `(.*connstring=)(user=.*)`, `.*connstring=dbname=postgres user=.*`,
-			"the database is named as to any other server"},
+			"the database is specified as for any other server"},
 		{`post_init that fails|backup that fails`, `status`, `ended`, `uninitialized stopped <nil>`,
-			"the node stays, says why, and helps when another member creates the cluster"},
+			"the node keeps running, reports the cause, and joins if another member bootstraps the cluster"},
 		{`backup that fails`, `folder <DATA>.failed`, `is there`, `\(absent\)`,
-			"half a backup serves nobody, and the next try needs the space"},
+			"a partial backup is useless, and the next attempt needs the space"},
 		{`own methods there`, `call 1.*`, `\(absent\)`, `.*`,
-			"the methods of standby_cluster are for its first member, as Patroni's manual says: Patroni gives them to all, whatever the others' files say"},
-		{`with data`, `folder <DATA>.old`, `\(absent\)`, `is there`, "what a replica had is kept until its next copy"},
+			"the methods of standby_cluster apply to its first member, as Patroni's manual says; Patroni applies them to all members"},
+		{`with data`, `folder <DATA>.old`, `\(absent\)`, `is there`, "a replica's old data is preserved until its next reinitialization"},
 		{`standby cluster.*`, `setting primary_conninfo`,
 			`.* application_name=pg1 gssencmode=prefer channel_binding=prefer`,
 			`.* application_name=pg1 .*( target_session_attrs=read-write)? application_name=<SCOPE>/pg1`,
-			"the other cluster may have a member of that name; and of several hosts the one is followed that takes writes"},
+			"the remote cluster may have a member with that name; of several hosts, the one that accepts writes is followed"},
 		{`backup with its WAL`, `call 3`, `.*"on_stop" "primary".*`, `.*"on_stop" "demoted".*`,
-			"callbacks hear what the member is from now on: who is told primary would keep its address"},
+			"callbacks receive the member's new role; a script that received primary would keep the virtual IP"},
 		{`failover slots`, `slot changes`, `.* failover false`, `.* failover true`,
-			"from PostgreSQL 17 on the server itself keeps the slot on the replicas, without the restart that a copy takes"},
-		{`failover slots`, `setting sync_replication_slots`, `\(absent\)`, `on`, "the same"},
+			"from PostgreSQL 17 on, the server synchronizes the slot itself, without the restart that copying it requires"},
+		{`failover slots`, `setting sync_replication_slots`, `\(absent\)`, `on`, "as above"},
 		{`new`, `slot made_by_hand`, `\(absent\)`, `physical .*`,
-			"on a primary a slot is dropped after nobody has used it for member_slots_ttl: its consumer may just be away"},
+			"a primary drops a slot only after it was unused for member_slots_ttl, because its consumer may return"},
 	}
 }
 
@@ -50,7 +50,7 @@ func differences() []difference {
 func nondeterministic() []difference {
 	return []difference{
 		{`handover`, `call 3`, `.*"on_stop" "primary".*`, `.*"on_stop" "demoted".*`,
-			"Patroni says demoted, too, when it has released the leadership before the postmaster has ended"},
+			"Patroni also reports demoted if it released the leader key before the postmaster exited"},
 	}
 }
 

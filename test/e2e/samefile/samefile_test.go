@@ -106,7 +106,7 @@ func TestSameFile(t *testing.T) {
 	wg.Wait()
 	for i, d := range differences() {
 		if !tab.used[i] {
-			t.Errorf("the difference %q %q was not met: take it out of the table", d.row, d.what)
+			t.Errorf("the difference %q %q did not occur; remove it from the table", d.row, d.what)
 		}
 	}
 	t.Logf("%d files, %d intended differences", len(testCases())+1, len(differences()))
@@ -161,7 +161,7 @@ func (tab *table) requireSame(t *testing.T, r testCase, members [2]*member, end,
 			return over || !m.Running()
 		})
 		if !over {
-			t.Errorf("%s has not come to its end: %s, %d calls", m.File, m.status(), len(m.calls()))
+			t.Errorf("%s did not reach its final status: %s, %d calls", m.File, m.status(), len(m.calls()))
 		}
 	}
 	var found []string

@@ -62,7 +62,7 @@ func patch(t *testing.T, c *rig.Cluster, section map[string]any) {
 // awaitProblem waits until a node reports a problem with the setting.
 func awaitProblem(t *testing.T, n *rig.Node, setting string) {
 	t.Helper()
-	rig.Eventually(t, 30*time.Second, n.Name+" says what is wrong with "+setting, func() bool {
+	rig.Eventually(t, 30*time.Second, n.Name+" reports a problem with "+setting, func() bool {
 		return slices.ContainsFunc(n.Problems(), func(p problem.Problem) bool { return strings.Contains(p.Cause, setting) })
 	})
 }
@@ -70,7 +70,7 @@ func awaitProblem(t *testing.T, n *rig.Node, setting string) {
 // awaitNoProblems waits until the cluster is healthy and reports no problems.
 func awaitNoProblems(t *testing.T, c *rig.Cluster) {
 	t.Helper()
-	rig.Eventually(t, 60*time.Second, "all is well", func() bool {
+	rig.Eventually(t, 60*time.Second, "the cluster is healthy", func() bool {
 		return c.Healthy() && !slices.ContainsFunc(c.Nodes, func(n *rig.Node) bool { return len(n.Problems()) > 0 })
 	})
 }

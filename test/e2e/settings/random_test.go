@@ -88,7 +88,7 @@ func lose(nodes []*rig.Node) {
 }
 
 func leader(c *rig.Cluster) *rig.Node {
-	rig.Eventually(c.T, 60*time.Second, "somebody leads", func() bool { return c.Leader() != nil })
+	rig.Eventually(c.T, 60*time.Second, "there is a leader", func() bool { return c.Leader() != nil })
 	return c.Leader()
 }
 
@@ -141,7 +141,7 @@ func TestRandomSettings(t *testing.T) {
 		awaitNoProblems(t, c)
 		asBefore := func() bool { restartPending(c); return c.Healthy() && effectiveSettings(t, leader(c)) == before }
 		if !rig.Await(60*time.Second, asBefore) {
-			require.Equal(t, before, effectiveSettings(t, leader(c)), "after %v was taken back", what)
+			require.Equal(t, before, effectiveSettings(t, leader(c)), "after %v was reverted", what)
 		}
 	}
 	require.Zero(t, w.Lost())

@@ -38,7 +38,8 @@ func FreePort() (port int, err error) {
 func PostgreSQL() (string, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	if len(found) == 0 {
-		return "", errors.New("PostgreSQL is not installed: no /usr/lib/postgresql/*/bin/postgres; install the package postgresql, or name a folder with -pg")
+		return "", errors.New("PostgreSQL not found in /usr/lib/postgresql/*/bin; install the postgresql package, or " +
+			"pass its bin directory with -pg")
 	}
 	version := func(path string) int {
 		v, _ := strconv.Atoi(filepath.Base(filepath.Dir(filepath.Dir(path))))
@@ -63,7 +64,7 @@ func Programs(bin string) map[string]string {
 func AsUser(programs map[string]string, args func(dir string) []string, files ...*os.File) (int, error) {
 	u, err := user.Lookup("postgres")
 	if err != nil {
-		return 0, fmt.Errorf("PostgreSQL refuses to run as root, and there is no user postgres to run as: %w", err)
+		return 0, fmt.Errorf("PostgreSQL cannot run as root, and the user postgres does not exist: %w", err)
 	}
 	uid, _ := strconv.Atoi(u.Uid)
 	gid, _ := strconv.Atoi(u.Gid)

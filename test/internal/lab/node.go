@@ -109,7 +109,7 @@ func (n *Node) Stop(limit time.Duration) error {
 	case <-n.Done:
 		return nil
 	case <-time.After(limit):
-		return fmt.Errorf("%s does not end within %v", n.Name, limit)
+		return fmt.Errorf("%s did not exit within %v", n.Name, limit)
 	}
 }
 

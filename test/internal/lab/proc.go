@@ -96,7 +96,7 @@ func KillAll(find func() []int) {
 func ProcessUsage(pid int) (Usage, error) {
 	s := stat(pid)
 	if len(s) < 22 {
-		return Usage{}, fmt.Errorf("process %d has ended", pid)
+		return Usage{}, fmt.Errorf("process %d has exited", pid)
 	}
 	ticks := func(i int) int64 { n, _ := strconv.ParseInt(s[i], 10, 64); return n }
 	u := Usage{CPU: time.Duration(ticks(11)+ticks(12)) * clockTick}

@@ -61,7 +61,7 @@ func Await(ctx context.Context, within time.Duration, what string, ok func() boo
 			return errors.New("interrupted")
 		}
 		if time.Since(began) > within {
-			return fmt.Errorf("%s: not within %v", what, within)
+			return fmt.Errorf("%s: timed out after %v", what, within)
 		}
 	}
 	return nil
