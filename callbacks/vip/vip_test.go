@@ -222,7 +222,7 @@ func TestHandover(t *testing.T) {
 			}()
 			select {
 			case <-left:
-				t.Fatal("the address is removed without waiting for the successor")
+				t.Fatal("the address was removed without waiting for the successor")
 			case <-time.After(100 * time.Millisecond):
 			}
 			require.Equal(t, "a", client.responder(ip))

@@ -50,7 +50,7 @@ func TestReportWithoutANetwork(t *testing.T) {
 		t.Errorf("not run: %v", r.NotRun)
 	}
 	if h.exempt("Restart") {
-		t.Error("a store that is not restarted must not be required to keep its keys")
+		t.Error("a harness must not be exempt from the restart cases")
 	}
 }
 

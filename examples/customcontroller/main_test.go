@@ -64,6 +64,7 @@ func TestFailover(t *testing.T) {
 	pg1.await("INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING")
 	pg2.await("SELECT FROM t WHERE i = 1")
 	program.Until(t, "pg2 streams", pg2.IsStreaming)
+	program.AwaitFailsafeMember(t, endpoint, "pg2")
 
 	pg1.Stop()
 	program.Until(t, "pg2 is the primary", pg2.IsPrimary)

@@ -50,6 +50,7 @@ func (m *member) round(ctx context.Context) {
 	switch {
 	case err == nil:
 		m.printChange("holds the lease, epoch %d", record.Epoch)
+	case ctx.Err() != nil: // shutting down
 	case errors.Is(err, lease.ErrMayNotAcquire):
 		m.printChange("waits, %s holds the lease", record.Holder)
 	default:

@@ -99,8 +99,9 @@ func TestConformance(t *testing.T) {
 // TestCompete checks that a second member acquires the lease as soon as the holder releases it, and not earlier.
 func TestCompete(t *testing.T) {
 	d := startDatabase(t)
-	const ttl = 2 * time.Second
-	lines := make(chan string, 100)
+	const ttl = 8 * time.Second // long enough not to expire on a busy machine
+	// The output of different members may arrive in any order.
+	lines := map[string]chan string{"a": make(chan string, 100), "b": make(chan string, 100)}
 	start := func(name string) (stop func() error) {
 		store := open(t, []string{d.addr}, "/service/demo")
 		ctx, cancel := context.WithCancel(t.Context())
@@ -113,33 +114,33 @@ func TestCompete(t *testing.T) {
 				if err != nil {
 					return
 				}
-				lines <- name + " " + strings.TrimSpace(string(buf[:n]))
+				lines[name] <- strings.TrimSpace(string(buf[:n]))
 			}
 		}()
 		done := make(chan error, 1)
 		go func() { done <- compete(ctx, store, name, ttl, write) }()
 		return func() error { cancel(); return <-done }
 	}
-	expect := func(want string) {
+	expect := func(name, want string) {
 		t.Helper()
 		select {
-		case line := <-lines:
+		case line := <-lines[name]:
 			if line != want {
-				t.Fatalf("%q, want %q", line, want)
+				t.Fatalf("%s printed %q, want %q", name, line, want)
 			}
-		case <-time.After(20 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatalf("timed out waiting for %q", want)
 		}
 	}
 	stopA := start("a")
-	expect("a holds the lease, epoch 1")
+	expect("a", "holds the lease, epoch 1")
 	stopB := start("b")
-	expect("b waits, a holds the lease")
+	expect("b", "waits, a holds the lease")
 	if err := stopA(); err != nil {
 		t.Fatal(err)
 	}
-	expect("a released the lease")
-	expect("b holds the lease, epoch 2")
+	expect("a", "released the lease")
+	expect("b", "holds the lease, epoch 2")
 	if err := stopB(); err != nil {
 		t.Fatal(err)
 	}

@@ -43,6 +43,8 @@ func TestEmbed(t *testing.T) {
 	first.Await("pg1 is primary now (epoch 1)")
 	second := program.Member(t, "pg2", endpoint)
 	second.Await("pg2 is replica now")
+	program.Until(t, "pg2 streams", second.IsStreaming)
+	program.AwaitFailsafeMember(t, endpoint, "pg2")
 	first.Stop()
 	second.Await("pg2 is primary now (epoch 2)")
 }

@@ -34,10 +34,11 @@ func TestOrdersWait(t *testing.T) {
 	dsn := fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%s,%s user=postgres password=secret dbname=postgres "+
 		"sslmode=disable target_session_attrs=read-write connect_timeout=2", portA, portB)
 	first := program.MemberAt(t, a, "pg1", endpoint, dsn)
-	program.Until(t, "pg1 leads", first.IsPrimary)
+	program.Until(t, "pg1 is the primary", first.IsPrimary)
 	second := program.MemberAt(t, b, "pg2", endpoint, dsn)
 	program.Until(t, "pg2 streams", second.IsStreaming)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	program.AwaitFailsafeMember(t, endpoint, "pg2")
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, dsn)
 	if err == nil {

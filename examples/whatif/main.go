@@ -34,7 +34,7 @@ func main() {
 	if !f.Writes {
 		log.Fatalf("no member would accept writes: %s", f.Why)
 	}
-	fmt.Printf("%s would lead after %v at most; commits may be lost: %v\n", f.Leader, f.Outage, f.Loses)
+	fmt.Printf("%s would be the leader within %v; commits may be lost: %v\n", f.Leader, f.Outage, f.Loses)
 }
 
 func must(err error) {

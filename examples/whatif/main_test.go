@@ -27,11 +27,12 @@ func TestMain(m *testing.M) {
 func TestWhatIf(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
 	first := program.Member(t, "pg1", endpoint)
-	program.Until(t, "pg1 leads", first.IsPrimary)
+	program.Until(t, "pg1 is the primary", first.IsPrimary)
 	program.Until(t, "pg2 streams", program.Member(t, "pg2", endpoint).IsStreaming)
+	program.AwaitFailsafeMember(t, endpoint, "pg2")
 	for lost, want := range map[string]string{
-		"pg2": "pg1 would lead after 0s at most; commits may be lost: false\n",
-		"pg1": "pg2 would lead after 8.5s at most; commits may be lost: true\n",
+		"pg2": "pg1 would be the leader within 0s; commits may be lost: false\n",
+		"pg1": "pg2 would be the leader within 8.5s; commits may be lost: true\n",
 	} {
 		asked := program.Start(t, endpoint, "/service/orders", lost)
 		if asked.Wait(); asked.Output() != want {

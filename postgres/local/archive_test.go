@@ -74,7 +74,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	a.sql("CREATE TABLE public.u AS SELECT 1 AS i")
 	waits := segment()
 	a.sql("CREATE TABLE public.v AS SELECT 1 AS i")
-	a.eventually("no WAL is received", func() bool { return a.sql("SELECT failed_count > 0 FROM pg_stat_archiver") == "t" })
+	a.eventually("archiving fails", func() bool { return a.sql("SELECT failed_count > 0 FROM pg_stat_archiver") == "t" })
 	require.Equal(t, waits, wal.SegmentName(1, a.Observe(t.Context()).Archived, 16<<20))
 	b.waitRows(a)
 	a.proc.Kill()
@@ -87,7 +87,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	b.eventually("the new timeline's history is known", func() bool { return b.Observe(t.Context()).History.Tip == 2 })
 	history := b.Observe(t.Context()).History
 	_, err := b.Archive(t.Context(), signaledAt, history)
-	require.ErrorContains(t, err, waits, "the archive fails")
+	require.ErrorContains(t, err, waits, "the archive is still unavailable")
 	b.must(os.WriteFile(gate, nil, 0o600))
 	var missing []string
 	b.eventually("the archive accepts all files", func() bool {

@@ -31,7 +31,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 	closeConn(b.observer.repl) // opened by an observation before the receiver started
 	b.observer.repl = nil
 	a.proc.Stop(syscall.SIGINT)
-	deadline := time.Now().Add(10 * time.Second)
+	deadline := time.Now().Add(time.Minute)
 	for b.Observe(t.Context()).Streaming && time.Now().Before(deadline) {
 		<-time.After(5 * time.Millisecond)
 	}

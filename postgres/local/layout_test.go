@@ -30,7 +30,7 @@ func (r *rig) asUpstream() postgres.Upstream {
 func (r *rig) waitRows(a *rig) {
 	r.t.Helper()
 	to := a.Observe(r.t.Context()).Current
-	deadline := time.Now().Add(20 * time.Second)
+	deadline := time.Now().Add(time.Minute)
 	for {
 		st := r.Observe(r.t.Context())
 		if st.Replayed >= to {

@@ -146,7 +146,7 @@ func TestRestoreOutlivesItsSource(t *testing.T) {
 			a.proc = nil
 		}
 	}))
-	require.Nil(t, a.proc, "the backup was lost in the meantime")
+	require.Nil(t, a.proc, "the source must fail during the clone")
 	require.EqualValues(t, 2, b.Observe(t.Context()).Control.TimelineHistory.Tip)
 	next.must(next.Promote(t.Context()))
 	b.streamsFrom(next)
@@ -358,7 +358,7 @@ func TestClusterWithTablespaces(t *testing.T) {
 		b.cfg.Bootstrap = postgres.Method{Name: "pgbackrest", Section: repo.section(more...)}
 		return b.Initdb(t.Context(), nil)
 	}
-	require.ErrorContains(t, initdb(), remote, "the system identifier is the original cluster's")
+	require.ErrorContains(t, initdb(), remote, "the tablespace belongs to the original cluster")
 	options := []any{"tablespace-map=ts=" + ours}
 	require.ErrorContains(t, initdb("options", options, "target_name", "never"), "recovery target")
 	require.NoError(t, initdb("options", options))

@@ -28,9 +28,9 @@ func TestBlockedReplay(t *testing.T) {
 		primary   []string
 		waitEvent string // pattern for that of the startup process
 		frozen    bool   // the session is stopped with SIGSTOP
-		bar       bool   // StopReceiving comes first
+		stopFirst bool   // StopReceiving comes first
 	}{
-		{name: "lock", standby: []string{read}, primary: []string{alter}, waitEvent: "relation", bar: true},
+		{name: "lock", standby: []string{read}, primary: []string{alter}, waitEvent: "relation", stopFirst: true},
 		{name: "stopped backend", standby: []string{read}, primary: []string{alter}, waitEvent: "relation", frozen: true},
 		{name: "snapshot", standby: []string{"BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"},
 			primary: []string{"DELETE FROM public.t", "VACUUM public.t"}, waitEvent: "RecoveryConflictSnapshot"},
@@ -42,6 +42,8 @@ func TestBlockedReplay(t *testing.T) {
 			"SELECT pg_reload_conf()"}, primary: []string{insert}, waitEvent: "RecoveryApplyDelay"},
 	}
 	a := newRig(t, postgrestest.Newest(), nil).primary()
+	a.sql("ALTER SYSTEM SET autovacuum = off") // A worker's snapshot would keep VACUUM from removing rows.
+	a.sql("SELECT pg_reload_conf()")
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			a.sql("DROP TABLE IF EXISTS public.t")
@@ -72,7 +74,7 @@ func TestBlockedReplay(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			began := time.Now()
-			if c.bar {
+			if c.stopFirst {
 				_, err := b.Configure(ctx, b.settings(), postgres.RoleReplica, postgres.Upstream{})
 				b.must(err)
 				// One attempt waits for only about a second, and the agent retries, too.

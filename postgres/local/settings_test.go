@@ -235,7 +235,7 @@ func TestFailedStart(t *testing.T) {
 		r.must(err)
 		r.proc = postgrestest.Start(t, command)
 		if err := r.WaitAccepting(t.Context()); !errors.Is(err, postgres.ErrNotRunning) {
-			t.Fatalf("the server must start: %v", err)
+			t.Fatalf("WaitAccepting returned %v, want ErrNotRunning", err)
 		}
 	}
 	s := with(r.settings(), "logging_collector", "on", "log_directory", "/proc/no/such/folder", "work_mem", "5MB")

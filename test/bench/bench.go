@@ -123,7 +123,7 @@ func (b *bench) ready(ctx context.Context, t times) (*cluster, error) {
 			c.writer.Stop()
 		}
 		if _, err := c.awaitHealthy(ctx, 30*time.Second); err == nil {
-			return c, c.startWriter(ctx)
+			return c, errors.Join(c.startWriter(ctx), c.awaitFailsafeList(ctx))
 		}
 	}
 	b.release()
@@ -135,8 +135,8 @@ func (b *bench) ready(ctx context.Context, t times) (*cluster, error) {
 	if _, err := c.start(ctx); err != nil {
 		return nil, err
 	}
-	lab.Sleep(ctx, time.Second) // let the cluster settle
-	return c, nil
+	lab.Sleep(ctx, time.Second) // Keep the I/O that follows the base backups out of the measurement.
+	return c, c.awaitFailsafeList(ctx)
 }
 
 // release shuts down the cluster that was kept for reuse.

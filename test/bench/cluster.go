@@ -148,6 +148,15 @@ func (b *bench) recordOverlap(name string, c *cluster, since time.Time) {
 	b.rec.add(name, "two primaries at the same time", kindResult, "s", c.overlap(since).Seconds()).allAtMost(0)
 }
 
+// awaitFailsafeList waits until every standby can be a candidate.
+func (c *cluster) awaitFailsafeList(ctx context.Context) error {
+	var nodes []*lab.Node
+	for _, n := range c.nodes {
+		nodes = append(nodes, n.Node)
+	}
+	return lab.AwaitFailsafeList(ctx, nodes)
+}
+
 // awaitHealthy waits until the cluster is healthy and returns the time at which it became healthy.
 func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) (at time.Time, err error) {
 	err = lab.Await(ctx, within, "one primary and two streaming replicas", func() (ok bool) {

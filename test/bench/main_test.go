@@ -77,7 +77,7 @@ func TestOneSwitchover(t *testing.T) {
 	if err := json.Unmarshal(b, &d); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"write outage", "pg_ctl stop, promote", "by signals", "stop", "take the lease",
+	for _, name := range []string{"write outage", "pg_ctl stop, promote", "by signals", "stop", "acquire the lease",
 		"promote", "first write"} {
 		if f := d.find("switchover", name); f == nil || len(f.Values) != 1 || f.Values[0] < 0 {
 			t.Errorf("%s was not measured:\n%s", name, output)

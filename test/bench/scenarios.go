@@ -74,7 +74,7 @@ func coldStart(ctx context.Context, b *bench, name string, c *cluster) error {
 	b.rec.phases(name, began,
 		mark{"until initdb begins", firstEvent(events, l.Name, "task started", "task=initdb")},
 		mark{"initdb", firstEvent(events, l.Name, "initialized data directory")},
-		mark{"take the lease", firstEvent(events, l.Name, "acquired leader lease")},
+		mark{"acquire the lease", firstEvent(events, l.Name, "acquired leader lease")},
 		mark{"start, primary", l.probe.first(began, rolePrimary)},
 		mark{"until a clone begins", firstEvent(events, "", "task started", "task=clone")},
 		mark{"base backups", last},
@@ -116,7 +116,7 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	begun := firstEvent(events, old.Name, "task started", "task=demote")
 	b.rec.phases(name, from,
 		mark{"stop", firstEvent(events, old.Name, "released leader lease")},
-		mark{"take the lease", firstEvent(events, next.Name, "acquired leader lease")},
+		mark{"acquire the lease", firstEvent(events, next.Name, "acquired leader lease")},
 		mark{"catch up and decide", firstEvent(events, next.Name, "task started", "task=promote")},
 		mark{"promote", next.probe.first(began, rolePrimary)},
 		mark{"first write", to})

@@ -98,7 +98,7 @@ func (c *cluster) handleKey(ctx context.Context, k byte) string {
 func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 	var b strings.Builder
 	b.WriteString("\x1b[H\x1b[2J\x1b[1mpgregent\x1b[0m: three nodes, one etcd server, one writing client\r\n\r\n")
-	fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4s %-10s %s\r\n", "member", "role", "state", "TL", "lag", "why")
+	fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4s %-10s %s\r\n", "member", "role", "state", "TL", "lag", "reason")
 	var end wal.LSN
 	states := make([]rest.Status, len(c.nodes))
 	up := make([]bool, len(c.nodes))

@@ -37,7 +37,7 @@ func (c *cluster) tour(ctx context.Context) error {
 	for _, s := range []step{
 		{"switchover", "from OLD to NEW", 2 * time.Second, func(l *lab.Node) error { return switchover(ctx, l) }},
 		{"PostgreSQL killed", "on OLD, restarted in place", 3 * time.Second, func(l *lab.Node) error {
-			defer lab.Sleep(ctx, 50*time.Millisecond)
+			defer lab.Sleep(ctx, 50*time.Millisecond) // Backends briefly outlive the postmaster and still commit.
 			return syscall.Kill(lab.Postmaster(l.Data), syscall.SIGKILL)
 		}},
 		{"leader stopped", "OLD shut down gracefully and handed over", 3 * time.Second, func(l *lab.Node) error {
@@ -98,6 +98,9 @@ func short(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond
 
 // runStep runs a step and waits until writes resume. It returns the previous leader and a description of the outcome.
 func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string, err error) {
+	if err := lab.AwaitFailsafeList(ctx, c.nodes); err != nil {
+		return nil, "", err
+	}
 	began := time.Now()
 	if l = c.leader(ctx); l == nil {
 		return nil, "", errors.New("the cluster has no leader")

@@ -61,8 +61,7 @@ func TestAccount(t *testing.T) {
 		require.Less(t, o.Ended.Sub(g.To), 500*time.Millisecond)
 		if !o.AtMost {
 			require.WithinDuration(t, g.From, o.Began, time.Second)
-			require.WithinDuration(t, g.To, o.Ended, 2*time.Second, "the reported outage must match the measured "+
-				"one, apart from the client's reconnect time")
+			require.WithinDuration(t, g.To, o.Ended, 2*time.Second, "the client needs a moment to reconnect")
 		}
 	}
 	t.Logf("%d acknowledged writes were lost", lost)

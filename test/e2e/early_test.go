@@ -123,7 +123,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 	for pid, nice := range map[int]int{leader.Cmd.Process.Pid: -10, leader.Guards()[0]: -20, leader.Postmaster(): 0} {
 		got, err := unix.Getpriority(unix.PRIO_PROCESS, pid)
 		require.NoError(t, err)
-		require.Equal(t, nice, 20-got, "the guard must have a higher priority than the agent, and the agent a higher one than PostgreSQL")
+		require.Equal(t, nice, 20-got, "scheduling priority: guard, then agent, then PostgreSQL")
 		group, err := os.ReadFile(fmt.Sprintf("/proc/%d/autogroup", pid))
 		require.NoError(t, err)
 		require.True(t, len(group) == 0 || strings.HasSuffix(string(group), fmt.Sprintf("nice %d\n", nice)),

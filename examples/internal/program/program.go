@@ -63,7 +63,7 @@ func Start(t testing.TB, args ...string) *Program {
 	t.Cleanup(func() {
 		p.Stop()
 		if t.Failed() {
-			t.Logf("%v said:\n%s", args, p.Output())
+			t.Logf("output of %v:\n%s", args, p.Output())
 		}
 	})
 	return p

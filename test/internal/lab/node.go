@@ -3,11 +3,13 @@ package lab
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -140,6 +142,24 @@ func (n *Node) Tail(lines int) string {
 	b, _ := os.ReadFile(n.LogFile())
 	all := strings.Split(strings.TrimSpace(string(b)), "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
+}
+
+// AwaitFailsafeList waits until every node has read a failsafe list that names all of them. Until then a standby may be
+// refused as a candidate. Nodes that run another daemon are not checked.
+func AwaitFailsafeList(ctx context.Context, nodes []*Node) error {
+	pending := func(n *Node) bool {
+		var status struct {
+			Pgregent *struct{ Failsafe struct{ List []string } }
+		}
+		_, body, err := n.Request(ctx, http.MethodGet, "/patroni", "")
+		if err != nil || json.Unmarshal(body, &status) != nil {
+			return true
+		}
+		return status.Pgregent != nil && len(status.Pgregent.Failsafe.List) != len(nodes)
+	}
+	return Await(ctx, time.Minute, "the failsafe list has all members", func() bool {
+		return !slices.ContainsFunc(nodes, pending)
+	})
 }
 
 // Request sends a request to the node's REST API and returns the status code and body.
