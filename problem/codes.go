@@ -36,6 +36,7 @@ const (
 
 // Problems of replication.
 const (
+	CannotJoin               Code = "cannot_join"
 	NotStreaming             Code = "not_streaming"
 	ReplicationRefused       Code = "replication_refused"
 	LeaderCertificateInvalid Code = "leader_certificate_invalid"

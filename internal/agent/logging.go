@@ -124,8 +124,28 @@ var taskMessages = map[policy.TaskKind]string{
 	policy.TaskRestart:      "restarted PostgreSQL",
 }
 
+// taskAttrs returns the log attributes of a task, beginning with its kind.
+func taskAttrs(t *task) []any {
+	role := "upstream"
+	switch t.kind {
+	case policy.TaskClone, policy.TaskRewind:
+		role = "source"
+	case policy.TaskDemote:
+		role = "candidate"
+	}
+	return component.WithoutEmpty("task", string(t.kind), role, t.member)
+}
+
+func (t *tasks) logTaskStart(started *task) {
+	if taskMessages[started.kind] == "" {
+		t.log.Debug("task started", taskAttrs(started)...)
+		return
+	}
+	t.log.Info("task started", taskAttrs(started)...)
+}
+
 func (t *tasks) logTaskResult(ended *task, took time.Duration, err error) {
-	args := component.WithoutEmpty("task", string(ended.kind), "source", ended.member, "duration", took.Round(time.Millisecond))
+	args := append(taskAttrs(ended), "duration", took.Round(time.Millisecond))
 	switch message := taskMessages[ended.kind]; {
 	case errors.Is(err, context.Canceled):
 		t.log.Info("task canceled", append(args, "error", err)...)

@@ -316,10 +316,8 @@ func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 	}
 	n.store.AllowCache(isPassive(d)) // A failed write disallows it again.
 	n.report.logDecision(v, d)
-	n.reportRestore(v, d)
 	n.rollback.Record(v, d)
-	n.report.reportNoLeader(d, n.store.Seen && n.store.Err == nil, n.store.Leader.Name != "" || n.config.Pause,
-		n.config.TTL)
+	n.report.blocked.update(n.problems, v, rules, d)
 	ended := n.traceDecision(v, d)
 	n.recordEvents(ctx, v, d, ended)
 	last := n.tasks.Current

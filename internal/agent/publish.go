@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
@@ -323,7 +324,8 @@ func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
 		n.store.ForceRead()
 		return
 	}
-	n.log.Info("updated sync state in DCS", "sync", cmp.Or(string(op.Value), "(deleted)"))
 	n.applySnapshot(n.store.Snap.Apply(txn, res), sent)
+	n.log.Info("updated sync state in DCS", "sync_standby", cmp.Or(strings.Join(n.store.Sync.Standbys, ","), "(none)"),
+		"quorum", n.store.Sync.Quorum)
 	n.inbox.Wake()
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -31,7 +32,7 @@ type report struct {
 	atomic.Pointer[api.Report]
 	ring
 	decision policy.Decision // the last one
-	vacancy  vacancy
+	blocked  decisionProblems
 }
 
 func newReport(env component.Env) *report {
@@ -73,6 +74,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	n.problems.Replace(component.SourceDCS, component.FromTexts(n.store.Problems()))
 	n.problems.Replace(component.SourceCallbacks, component.FromTexts(n.publisher.callbackProblems()))
 	n.config.ReportWarnings()
+	n.problems.Set(problem.FenceDegraded, n.guard.Unfenced(), fencing.Remedy)
 	n.problems.Set(problem.LogBlocked, logProblem(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
 	n.failsafe.ReportUnexpectedGrant(v.Failsafe)
@@ -218,48 +220,6 @@ func (r *ring) all() []api.DecisionRecord {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.records)
-}
-
-// reportRestore reports restored data that needs an operator's action.
-func (n *Node) reportRestore(v policy.View, d policy.Decision) {
-	r := v.Server.Restore
-	switch {
-	case d.Reason == policy.ReasonRestored:
-		n.problems.Set(problem.BackupRestored, d.Detail, "see docs/tasks/restore.md")
-		n.problems.Clear(problem.RecoveryFailed)
-	case v.LastTask.Kind == policy.TaskStartReplica && v.LastTask.Failed != "" && r.Present && r.Prepared:
-		n.problems.Set(problem.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,
-			"check the PostgreSQL log, restore_command and the recovery target")
-		n.problems.Clear(problem.BackupRestored)
-	case !r.Present || d.Reason == policy.ReasonAcquiring:
-		n.problems.Clear(problem.BackupRestored, problem.RecoveryFailed)
-	}
-}
-
-// vacancy tracks since when the cluster has had no leader, and when that was last reported.
-type vacancy struct {
-	since, reportedAt time.Duration
-	reason            policy.Reason
-}
-
-// reportNoLeader reports why this node does not take over once the cluster has had no leader for longer than a failover
-// takes. An operator has to act then, and problems are the only place that shows the reasons of all members.
-func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time.Duration) {
-	now, vacant := r.host.Now(), &r.vacancy
-	switch {
-	case !known:
-	case settled:
-		*vacant = vacancy{}
-		r.problems.Clear(problem.NoLeader)
-	case vacant.since == 0:
-		vacant.since = now
-	case now-vacant.since < 2*ttl, d.Reason != policy.ReasonNotEligible && d.Reason != policy.ReasonWaitVotes,
-		// The numbers in the detail may change in every cycle.
-		d.Reason == vacant.reason && now-vacant.reportedAt < component.RepeatInterval:
-	default:
-		vacant.reason, vacant.reportedAt = d.Reason, now
-		r.problems.Set(problem.NoLeader, d.Detail, "run `pgregent explain`")
-	}
 }
 
 // waitingForDCS logs and reports that the node cannot start because the DCS is unavailable. The first HA cycle

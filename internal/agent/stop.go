@@ -154,7 +154,7 @@ func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
 		_ = n.inbox.InLoop(ctx, func() error { n.server.ExpectExit(false); return nil })
 		return why
 	case why != nil:
-		n.log.Warn("candidate is behind; any member with all WAL may acquire the lease", "candidate", d.target, "cause", why)
+		n.log.Warn("candidate is behind; any member with all WAL may acquire the lease", "candidate", d.target)
 		d.target, d.waits = "", cluster.Member{}
 	}
 	n.trace.Step(journal.StepBeforeStop)

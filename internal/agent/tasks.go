@@ -97,7 +97,7 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	next := &task{kind: kind, member: member, since: t.host.Now(), cancel: cancel}
 	t.Current = next
 	t.trace.Step(string(kind))
-	t.log.Info("task started", component.WithoutEmpty("task", string(kind), "source", member)...)
+	t.logTaskStart(next)
 	t.host.Go(func() {
 		err := f(call, next)
 		cancel()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/problem"
@@ -47,6 +48,28 @@ func (p *Problems) Set(code problem.Code, cause, remedy string) {
 		return
 	}
 	p.raise(sourceNone, problem.Problem{Code: code, Cause: cause, Remedy: remedy})
+}
+
+// SetExplained is like Set for an explanation that ends with its remedy.
+func (p *Problems) SetExplained(code problem.Code, explanation string) {
+	cause, remedy := SplitRemedy(explanation)
+	p.Set(code, cause, remedy)
+}
+
+// SplitRemedy splits an explanation of the form "cause; remedy" at the first semicolon outside parentheses.
+func SplitRemedy(explanation string) (cause, remedy string) {
+	depth := 0
+	for i, r := range explanation {
+		switch {
+		case r == '(':
+			depth++
+		case r == ')':
+			depth--
+		case r == ';' && depth <= 0:
+			return explanation[:i], strings.TrimSpace(explanation[i+1:])
+		}
+	}
+	return explanation, ""
 }
 
 // Clear clears all problems that have one of the codes.

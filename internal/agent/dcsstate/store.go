@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Store is the DCS client and the result of the last read.
@@ -107,7 +108,8 @@ func (s *Store) Refresh(ctx context.Context, limit, fresh time.Duration) (snap d
 	snap, err := s.readRepaired(call)
 	if err != nil {
 		if s.Err == nil && ctx.Err() == nil {
-			s.log.Warn("DCS is unreachable", "error", err)
+			s.log.Warn("DCS is unreachable", "condition", string(problem.DCSUnreachable), "cause", component.OneLine(err.Error()),
+				"remedy", "check the DCS servers, the network and this member's DCS credentials")
 		}
 		s.Err, s.Refused, s.Closed = err, s.host.Now()-sent < refusedWithin, errors.Is(err, dcs.ErrClosed)
 		return snap, 0, false

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Guard is the connection to the guard and its last known state. The loop may replace a dead guard while tasks still
@@ -212,13 +213,16 @@ func (g *Guard) SetDeadline(ctx context.Context, t fence.Term) error {
 	return sched.WithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
 }
 
+// Remedy is the remedy for problem.FenceDegraded.
+const Remedy = "provide the missing prerequisite (see docs/safety.md) and restart the agent and PostgreSQL"
+
 // logFence logs the active fencing mechanisms and their guarantee.
 func (g *Guard) logFence(st fence.State) {
 	g.log.Info("fencing is active", component.WithoutEmpty("mechanisms", strings.Join(mechanismNames(st), ","),
 		"guarantee", st.Guarantee, "inactive", st.Problem, "guard_pid", st.PID)...)
 	if !st.Bounded {
-		g.log.Warn("fencing cannot guarantee that a primary stops by its lease deadline",
-			"cause", cmp.Or(st.Problem, st.Guarantee))
+		g.log.Warn("fencing cannot guarantee that a primary stops by its lease deadline", component.WithoutEmpty(
+			"condition", string(problem.FenceDegraded), "cause", cmp.Or(st.Problem, st.Guarantee), "remedy", Remedy)...)
 	}
 }
 

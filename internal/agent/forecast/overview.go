@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // clusterView holds the inputs of an overview.
@@ -146,9 +147,14 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 			o.Version, o.Detail, o.Problems = p.Version, p.Detail, p.Problems
 			o.ProblemDetails = p.ProblemDetails
 			if p.DCSReadError != "" && !s.dcsDown {
-				o.Problems = append(slices.Clone(o.Problems), "this member cannot read the DCS ("+p.DCSReadError+
-					"), so it cannot renew or acquire the lease, and its member key is out of date; check its "+
-					"connection to the DCS and its permissions")
+				unreachable := problem.Problem{
+					Code: problem.DCSUnreachable,
+					Cause: "this member cannot read the DCS (" + p.DCSReadError + "), so it cannot renew or acquire the lease, " +
+						"and its member key is out of date",
+					Remedy: "check its connection to the DCS and its permissions",
+				}
+				o.Problems = append(slices.Clone(o.Problems), unreachable.String())
+				o.ProblemDetails = append(slices.Clone(o.ProblemDetails), unreachable)
 			}
 			o.LeaseLeft, o.Bounded, o.Mechanisms = p.LeaseLeft, p.Fence.Bounded && !s.Config.Pause, p.Fence.Mechanisms
 		}

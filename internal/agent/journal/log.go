@@ -92,7 +92,11 @@ func (d *Log) RecordCycle(ctx context.Context, m Cycle) {
 	m.changes = d.writeTracker.drain()
 	m.unseen = d.writeTracker.unseen
 	m.alive = d.before.Alive
-	if all := d.recorder.cycle(m); len(all) > 0 {
+	all := d.recorder.cycle(m)
+	for _, e := range all {
+		logLeaderChange(d.log, e, d.takeover)
+	}
+	if len(all) > 0 {
 		d.add(now, all...)
 	}
 	d.reconcile(ctx, now, steady(m.Decision.Reason))

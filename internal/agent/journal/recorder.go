@@ -22,6 +22,7 @@ type recorder struct {
 
 	leader      seenLeader        // the last leader seen
 	acquisition *events.Event     // why the current lease was acquired
+	takeover    takeover          // how the current lease was acquired
 	stopCause   *events.Event     // why the local server is about to be stopped
 	follows     events.Event      // the last Follows event
 	changes     []writeTransition // not yet recorded
@@ -215,6 +216,7 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 		last.Patroni = m.date.Sub(r.Patroni) < time.Hour
 		order.Last, order.Other, order.Epoch = &last, last.Member, m.Record.Epoch
 		r.acquisition = order
+		r.takeover = classifyTakeover(m, last)
 	case policy.Promote:
 		if r.acquisition != nil {
 			r.acquisition.Last.From = m.Server.Branch.End

@@ -138,7 +138,7 @@ func (r *Rollback) Record(v policy.View, d policy.Decision) {
 		if v.Server.Role == policy.RolePrimary {
 			r.lineage.markOverwritten(timeline)
 		} else {
-			r.problems.Set(problem.WALRolledBack, policy.RollbackProblem(v), "")
+			r.problems.SetExplained(problem.WALRolledBack, policy.RollbackProblem(v))
 			r.problems.Clear(problem.AheadOfPrimary)
 		}
 	case policy.ReasonAheadOfPrimary:
@@ -146,7 +146,7 @@ func (r *Rollback) Record(v policy.View, d policy.Decision) {
 			r.AheadOfEpoch = record.Epoch
 		}
 		r.lineage.markAhead(timeline)
-		r.problems.Set(problem.AheadOfPrimary, d.Detail, "")
+		r.problems.SetExplained(problem.AheadOfPrimary, d.Detail)
 		r.problems.Clear(problem.WALRolledBack)
 	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonDCSUnreachable:
 	default:

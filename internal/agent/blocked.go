@@ -1,0 +1,173 @@
+package agent
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// decisionProblems raises the problems that follow from the policy's decisions: data that needs an operator, a cluster
+// that stays without a leader, and a member that stays unable to join.
+type decisionProblems struct {
+	noLeader   stuckState
+	cannotJoin stuckState
+}
+
+// stuckState tracks a state that is normal for a short time and a problem if it lasts.
+type stuckState struct {
+	since      time.Duration // 0 if the member is not in the state
+	reportedAt time.Duration
+	reason     policy.Reason // of the decision last reported
+}
+
+// due records that the member is in the state, and reports whether to raise or update the problem. That is first the
+// case after two ttls, which is longer than a failover takes. Updates are rate-limited, because the numbers in a
+// decision's detail may change in every cycle.
+func (s *stuckState) due(reason policy.Reason, now, ttl time.Duration) bool {
+	if s.since == 0 {
+		s.since = max(now, 1)
+	}
+	interval := component.RepeatInterval
+	if reason != s.reason {
+		interval = min(ttl, interval)
+	}
+	if now-s.since < 2*ttl || s.reason != "" && now-s.reportedAt < interval {
+		return false
+	}
+	s.reason = reason
+	s.reportedAt = now
+	return true
+}
+
+const (
+	remedyOtherMembers = "start the members that are down, and read their logs if they do not take over"
+	remedyDataDir      = "correct the data directory or the setting that the cause names"
+	remedyReachLeader  = "check that the leader's PostgreSQL is running and that this member can reach its " +
+		"postgresql.connect_address"
+	remedyGuard = "check guard.log in the state directory, and whether the guard process is stopped or starved"
+)
+
+// noLeaderRemedies holds the remedy for each reason that can keep a cluster without a leader.
+var noLeaderRemedies = map[policy.Reason]string{
+	policy.ReasonNotEligible: "correct the cause, or start a member that is eligible; if none is left, " +
+		"`pgregent failover --candidate NAME` promotes a member and gives up the commits that it lacks",
+	policy.ReasonWaitTarget: "start the member that has all WAL; if it is lost, " +
+		"`pgregent failover --candidate NAME` promotes another member and gives up the commits that it lacks",
+	policy.ReasonWaitVotes:         remedyOtherMembers,
+	policy.ReasonWaitLease:         "check that the DCS accepts writes, and start the members that are down",
+	policy.ReasonNotBest:           "read that member's log to find out why it does not take over, or stop its agent",
+	policy.ReasonNoLeader:          "correct the cause; `pgregent explain` shows the state of all members",
+	policy.ReasonWaitBootstrap:     remedyOtherMembers,
+	policy.ReasonDataProblem:       remedyDataDir,
+	policy.ReasonDataIncomplete:    "mount the missing file system, or start another member",
+	policy.ReasonGuardUnresponsive: remedyGuard,
+	policy.ReasonForeignData:       remedyOtherMembers,
+	policy.ReasonRestored:          remedyOtherMembers,
+	policy.ReasonRolledBack:        remedyOtherMembers,
+}
+
+// joinRemedies holds the remedy for each reason that can keep a member from following the leader.
+var joinRemedies = map[policy.Reason]string{
+	policy.ReasonRejoining:         remedyReachLeader,
+	policy.ReasonRepointing:        remedyReachLeader,
+	policy.ReasonCloning:           remedyReachLeader,
+	policy.ReasonDiverged:          "correct what prevents the rewind, or run `pgregent reinit` for this member",
+	policy.ReasonGuardUnresponsive: remedyGuard,
+	policy.ReasonDataProblem:       remedyDataDir,
+}
+
+// joinCauses are the problems that already explain why a member does not follow the leader.
+var joinCauses = []problem.Code{
+	problem.CloneFailed, problem.DataDirIncomplete, problem.LeaderCertificateInvalid, problem.MajorVersionMismatch,
+	problem.NotStreaming, problem.PostgresNotRunning, problem.ReplicationRefused, problem.RewindFailed, problem.WALRemoved,
+}
+
+// update raises and clears the problems for one decision. While the DCS is unreachable, they stay as they are.
+func (b *decisionProblems) update(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
+	reportRestore(p, v, d)
+	if !v.Store.Known || v.Store.Failed {
+		return
+	}
+	if d.Reason == policy.ReasonForeignData {
+		p.SetExplained(problem.SystemIDMismatch, d.Detail)
+	} else if d.Reason != policy.ReasonBusy {
+		p.Clear(problem.SystemIDMismatch)
+	}
+	b.reportNoLeader(p, v, c, d)
+	b.reportCannotJoin(p, v, c, d)
+}
+
+// reportNoLeader reports why this member does not take over. Every member does so, because the reasons differ.
+func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
+	claim := v.Cluster.Initialize
+	bootstrapping := claim.Present && claim.SystemID == ""
+	if v.Cluster.Leader.Name != "" || c.Dynamic.Pause || bootstrapping {
+		b.noLeader = stuckState{}
+		p.Clear(problem.NoLeader)
+		return
+	}
+	if b.noLeader.since == 0 {
+		b.noLeader.since = max(v.Now, 1)
+	}
+	remedy, stuck := noLeaderRemedies[d.Reason]
+	// Members poll each other between two more informative decisions.
+	polling := d.Reason == policy.ReasonNoLeader && d.PollPeers
+	leaderInFailsafe := v.Failsafe.GrantedTo != "" && v.Server.Streaming
+	if !stuck || polling || leaderInFailsafe || !b.noLeader.due(d.Reason, v.Now, c.Dynamic.TTL) {
+		return
+	}
+	cause := d.Detail
+	switch d.Reason {
+	case policy.ReasonWaitVotes: // The cause has several clauses, and the remedy is the last one.
+		if i := strings.LastIndex(d.Detail, "; "); i >= 0 {
+			cause, remedy = d.Detail[:i], d.Detail[i+2:]
+		}
+	case policy.ReasonForeignData, policy.ReasonRestored, policy.ReasonRolledBack:
+		var specific string
+		cause, specific = component.SplitRemedy(d.Detail)
+		remedy = cmp.Or(specific, remedy)
+	}
+	p.Set(problem.NoLeader, cause, remedy)
+}
+
+// reportCannotJoin reports why this member does not follow the leader, unless a more specific problem does.
+func (b *decisionProblems) reportCannotJoin(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
+	leader := v.Cluster.Leader.Name
+	remedy, stuck := joinRemedies[d.Reason]
+	shouldFollow := leader != "" && leader != v.Self.Name
+	if !stuck || !shouldFollow || v.Server.Streaming || slices.ContainsFunc(joinCauses, p.Has) {
+		b.cannotJoin = stuckState{}
+		p.Clear(problem.CannotJoin, problem.DataDirUnusable)
+		return
+	}
+	if !b.cannotJoin.due(d.Reason, v.Now, c.Dynamic.TTL) {
+		return
+	}
+	code, other := problem.CannotJoin, problem.DataDirUnusable
+	if d.Reason == policy.ReasonDataProblem {
+		code, other = other, code
+	}
+	p.Clear(other)
+	p.Set(code, d.Detail, remedy)
+}
+
+// reportRestore reports restored data that needs an operator's action.
+func reportRestore(p *component.Problems, v policy.View, d policy.Decision) {
+	r := v.Server.Restore
+	switch {
+	case d.Reason == policy.ReasonRestored:
+		p.SetExplained(problem.BackupRestored, d.Detail)
+		p.Clear(problem.RecoveryFailed)
+	case v.LastTask.Kind == policy.TaskStartReplica && v.LastTask.Failed != "" && r.Present && r.Prepared:
+		p.Set(problem.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,
+			"check the PostgreSQL log, restore_command and the recovery target")
+		p.Clear(problem.BackupRestored)
+	case !r.Present || d.Reason == policy.ReasonAcquiring:
+		p.Clear(problem.BackupRestored, problem.RecoveryFailed)
+	}
+}

@@ -1,0 +1,74 @@
+package journal
+
+import (
+	"fmt"
+	"log/slog"
+
+	"github.com/pgregent/pgregent/ha/events"
+)
+
+// takeover describes why this node acquired the lease from another member.
+type takeover struct {
+	switchover bool
+	cause      string
+}
+
+// classifyTakeover classifies an acquisition from what the DCS shows of the previous leader. Only that member's own log
+// says why it stopped.
+func classifyTakeover(m Cycle, last events.PreviousLeader) takeover {
+	request := m.Cluster.Failover
+	requested := request.Requested() && request.ScheduledAt.Before(m.date)
+	// A Patroni leader does not record the end of its WAL, so its missing key is the only sign of a handover.
+	handedOver := last.Complete || last.Epoch == 0 && requested && request.Leader == last.Member
+	switch {
+	case handedOver && requested:
+		return takeover{switchover: true, cause: "requested by an operator"}
+	case handedOver:
+		return takeover{switchover: true, cause: "the old leader shut down PostgreSQL and released the lease"}
+	case requested && request.Candidate == m.Self.Name:
+		return takeover{cause: "requested by an operator"}
+	case last.Released:
+		return takeover{cause: "the old leader released the lease without handing over all of its WAL"}
+	case last.Epoch == 0:
+		return takeover{cause: "the leader key expired or was deleted"}
+	case m.Lease.VersionAge < m.Lease.TTL:
+		return takeover{cause: "the old leader was unreachable and its synchronous standbys revoked the lease"}
+	}
+	return takeover{cause: "the old leader stopped renewing its lease"}
+}
+
+// logLeaderChange logs a failover or a switchover if e records that this node accepts writes in place of another member.
+//
+// The outage is measured from the old leader's last lease renewal or replicated commit, so it is an upper bound.
+// `pgregent explain` narrows it with the old leader's events.
+func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
+	if e.What != events.BecamePrimary || e.Last == nil || e.Last.Member == "" || e.Last.Member == e.Member {
+		return
+	}
+	var outage any = "unknown"
+	if !e.Last.Heard.IsZero() {
+		outage = max(e.At.Sub(e.Last.Heard), 0)
+	}
+	args := []any{
+		"old_leader", e.Last.Member, "new_leader", e.Member, "cause", t.cause, "max_outage", outage,
+		"data_loss", describeDataLoss(*e.Last), "timeline", uint32(e.Timeline), "epoch", e.Epoch,
+	}
+	if t.switchover {
+		log.Info("switchover completed", args...)
+	} else {
+		log.Warn("failover completed", args...)
+	}
+}
+
+// describeDataLoss returns what a new leader knows about lost commits at the time of its promotion.
+func describeDataLoss(last events.PreviousLeader) string {
+	switch {
+	case last.RolledBack != "":
+		return "possible: the data directory of " + last.RolledBack + " was rolled back"
+	case last.Complete, last.Kept:
+		return "none"
+	case last.Lacked > 0:
+		return fmt.Sprintf("at least %d bytes of WAL", last.Lacked)
+	}
+	return "unknown until the old leader rejoins"
+}
