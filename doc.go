@@ -19,6 +19,7 @@
 //	postgres/local         a Controller for a local data directory
 //	postgres/wal           LSNs, timelines and timeline histories
 //
+//	problem                the codes, causes and remedies of conditions that need an operator
 //	callbacks              the Callback interface; implementations in exec, dns, vip and pgbouncer
 //	cmd/daemon             the daemon as a library, for binaries with their own callbacks or DCS backends
 //

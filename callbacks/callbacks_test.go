@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // A callback that panics or ignores its context blocks neither the other callbacks nor shutdown.
@@ -81,8 +82,10 @@ func TestRetriesUntilSuccess(t *testing.T) {
 			}), callbacks.Options{Name: "dns"})}, nil)
 		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		synctest.Wait()
-		require.Equal(t, map[string]string{"dns": "callback dns failed for role primary and will be retried: SERVFAIL"},
-			r.Problems())
+		require.Len(t, r.Problems(), 1)
+		failed := problem.Find(r.Problems(), problem.CallbackFailed)
+		require.Equal(t, "dns", failed.Subject)
+		require.Contains(t, failed.Cause, "SERVFAIL")
 		<-time.After(time.Hour)
 		require.Empty(t, r.Problems())
 		require.Equal(t, []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second}, at)
@@ -140,8 +143,8 @@ func TestCallTimeout(t *testing.T) {
 		}, nil)
 		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		<-time.After(11 * time.Second)
-		require.Contains(t, r.Problems()["slow"], "timed out after 2s")
-		require.Contains(t, r.Problems()["deaf"], "has been running since")
+		require.Contains(t, problem.Find(r.Problems(), problem.CallbackFailed).Cause, "timed out after 2s")
+		require.Equal(t, "deaf", problem.Find(r.Problems(), problem.CallbackStalled).Subject)
 		r.Close(0)
 		close(release)
 	})
@@ -195,7 +198,7 @@ func TestSameProblem(t *testing.T) {
 		r.Notify(callbacks.Event{Role: "primary", Epoch: 3})
 		synctest.Wait()
 		first := r.Problems()
-		require.Contains(t, first["dns"], "read udp 10.0.0.9:53: connection refused")
+		require.Contains(t, problem.Find(first, problem.CallbackFailed).Cause, "read udp 10.0.0.9:53: connection refused")
 		<-time.After(time.Minute)
 		synctest.Wait()
 		require.Greater(t, tries, 2)

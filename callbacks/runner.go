@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Runner delivers events to callbacks asynchronously. Callbacks are isolated: one that fails, hangs or panics does not
@@ -214,37 +216,41 @@ func applyWithRecover(ctx context.Context, w *worker, e Event, log *slog.Logger)
 	return w.callback.Apply(ctx, e)
 }
 
-// Problems returns a description of each failing or stalled callback, keyed by callback name.
-func (r *Runner) Problems() map[string]string {
+// Problems returns a problem for each failing or stalled callback. Its subject is the callback's name.
+func (r *Runner) Problems() []problem.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var all map[string]string
+	var all []problem.Problem
 	for _, w := range r.workers {
-		text := w.problem()
-		if text == "" {
-			continue
+		if p := w.problem(); p.Code != "" {
+			all = append(all, p)
 		}
-		if all == nil {
-			all = map[string]string{}
-		}
-		all[w.Name] = text
 	}
 	return all
 }
 
-// problem explains why the newest event has not been applied. It returns "" if it has been, or if it is too early to
-// tell. A callback with Options.Once has no desired state, so it never has a problem.
-func (w *worker) problem() string {
+// problem explains why the newest event has not been applied. It returns the zero value if it has been, or if it is too
+// early to tell. A callback with Options.NoRetry has no desired state, so it never has a problem.
+func (w *worker) problem() problem.Problem {
 	switch {
 	case w.NoRetry || w.event == nil:
-		return ""
 	case w.lastError != "":
-		return fmt.Sprintf("callback %s failed for role %s and will be retried: %s", w.Name, w.event.Role, w.lastError)
+		return problem.Problem{
+			Code:    problem.CallbackFailed,
+			Subject: w.Name,
+			Cause:   fmt.Sprintf("callback %s failed for role %s: %s", w.Name, w.event.Role, w.lastError),
+			Remedy:  "correct the error, because clients may still be routed by the previous role; pgregent keeps retrying",
+		}
 	case w.busy && time.Since(w.startedAt) > stalledAfter:
-		return fmt.Sprintf("callback %s for role %s has been running since %s", w.Name, w.event.Role,
-			w.startedAt.Format(time.TimeOnly))
+		return problem.Problem{
+			Code:    problem.CallbackStalled,
+			Subject: w.Name,
+			Cause: fmt.Sprintf("callback %s for role %s has been running since %s", w.Name, w.event.Role,
+				w.startedAt.Format(time.TimeOnly)),
+			Remedy: "check the system that the callback updates",
+		}
 	}
-	return ""
+	return problem.Problem{}
 }
 
 // closeGrace is how long Close waits for a callback to return after canceling its context.
@@ -265,8 +271,8 @@ func (r *Runner) Close(grace time.Duration) {
 			r.logAbandoned()
 		}
 	}
-	for _, text := range r.Problems() {
-		r.log.Error("callback did not complete before shutdown", "problem", text)
+	for _, p := range r.Problems() {
+		r.log.Error("callback did not complete before shutdown", "callback", p.Subject, "cause", p.Cause)
 	}
 }
 

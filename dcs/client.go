@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Client wraps a Store and adds what every caller needs, so that backends do not have to implement it:
@@ -205,10 +207,10 @@ func (c *Client) Followed() (snap Snapshot, age time.Duration, ok bool) {
 // Backend returns the wrapped Store, for access to backend-specific methods.
 func (c *Client) Backend() Store { return c.store }
 
-// Problems returns the conditions that need an operator's attention, keyed by subject. It forwards to the backend's
+// Problems returns the conditions that need an operator's attention. It forwards to the backend's
 // Problems method, and returns nil if there is none.
-func (c *Client) Problems() map[string]string {
-	if s, ok := c.store.(interface{ Problems() map[string]string }); ok {
+func (c *Client) Problems() []problem.Problem {
+	if s, ok := c.store.(interface{ Problems() []problem.Problem }); ok {
 		return s.Problems()
 	}
 	return nil

@@ -96,7 +96,8 @@ type Config struct {
 	Log *slog.Logger
 	// Version is the program's version, as published in the DCS and the REST API. It defaults to "dev".
 	Version string
-	// Warnings describe weaknesses of the local configuration. They are reported in [Status.Problems].
+	// Warnings describe weaknesses of the local configuration, each as "cause; remedy". They are reported in
+	// [Status.Problems] with the code insecure_config.
 	Warnings []string
 	// CertificateExpiry maps the names of the program's certificates to their expiry, for the metrics.
 	CertificateExpiry map[string]time.Time

@@ -7,6 +7,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Role is the role of a member's PostgreSQL server. The values are Patroni's.
@@ -60,8 +61,8 @@ type Status struct {
 	// Reason is the reason code of the node's latest decision (see docs/reference/reasons.md). Detail explains it in a
 	// sentence whose wording may change between releases.
 	Reason, Detail string
-	// Problems lists the conditions that need an operator's attention, one sentence each.
-	Problems []string
+	// Problems lists the conditions that need an operator's attention.
+	Problems []problem.Problem
 }
 
 // Status returns the node's status. It never blocks. IsLeader and Writable become false at the lease deadline even if
@@ -82,7 +83,7 @@ func (n *Node) Status() Status {
 		PendingRestart: len(r.PendingRestart) > 0,
 		Reason:         r.Reason,
 		Detail:         r.Detail,
-		Problems:       slices.Clone(r.Problems),
+		Problems:       slices.Clone(r.ProblemDetails),
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Role is the role of a server, as determined by SQL or from its files.
@@ -120,9 +121,8 @@ type Status struct {
 	// runs, after a requested shutdown, and if no reason was logged.
 	ExitReason string
 
-	// Problems lists, by subject, conditions that need an operator's attention but do not stop the server. Each value
-	// is one sentence that includes the remedy and stays constant while the problem persists.
-	Problems map[string]string
+	// Problems lists the conditions that need an operator's attention but do not stop the server.
+	Problems []problem.Problem
 
 	// CertificateExpiry maps the names of the server's TLS certificates to their expiry. It is empty if ssl is off.
 	CertificateExpiry map[string]time.Time

@@ -18,6 +18,13 @@ const (
 // Problems of PostgreSQL and its data directory.
 const (
 	PostgresNotRunning   Code = "postgres_not_running"
+	PostgresUnresponsive Code = "postgres_unresponsive"
+	PostmasterSuspended  Code = "postmaster_suspended"
+	LoginFailed          Code = "login_failed"
+	SessionRejected      Code = "session_rejected"
+	PasswordRejected     Code = "password_rejected"
+	TLSFilesInvalid      Code = "tls_files_invalid"
+	CertificateExpired   Code = "certificate_expired"
 	DataDirIncomplete    Code = "data_dir_incomplete"
 	DataDirUnusable      Code = "data_dir_unusable"
 	SystemIDMismatch     Code = "system_id_mismatch"
@@ -36,20 +43,22 @@ const (
 
 // Problems of replication.
 const (
-	CannotJoin               Code = "cannot_join"
-	NotStreaming             Code = "not_streaming"
-	ReplicationRefused       Code = "replication_refused"
-	LeaderCertificateInvalid Code = "leader_certificate_invalid"
-	WALRemoved               Code = "wal_removed"
-	ReplayPaused             Code = "replay_paused"
-	ReplayBlocked            Code = "replay_blocked"
-	NoSyncStandby            Code = "no_sync_standby"
-	CommitsBlocked           Code = "commits_blocked"
-	SyncStandbyIrreplaceable Code = "sync_standby_irreplaceable"
-	SyncStandbyStalled       Code = "sync_standby_stalled"
-	SyncStandbyUnverified    Code = "sync_standby_unverified"
-	SyncStandbyNameInvalid   Code = "sync_standby_name_invalid"
-	SynchronousCommitOff     Code = "synchronous_commit_off"
+	CannotJoin                  Code = "cannot_join"
+	NotStreaming                Code = "not_streaming"
+	ReplicationRefused          Code = "replication_refused"
+	LeaderCertificateInvalid    Code = "leader_certificate_invalid"
+	WALRemoved                  Code = "wal_removed"
+	ReplayPaused                Code = "replay_paused"
+	ReplayBlocked               Code = "replay_blocked"
+	NoSyncStandby               Code = "no_sync_standby"
+	CommitsBlocked              Code = "commits_blocked"
+	SyncStandbyIrreplaceable    Code = "sync_standby_irreplaceable"
+	SyncStandbyStalled          Code = "sync_standby_stalled"
+	SyncStandbyUnverified       Code = "sync_standby_unverified"
+	SyncStandbyNameInvalid      Code = "sync_standby_name_invalid"
+	SynchronousCommitOff        Code = "synchronous_commit_off"
+	SynchronousCommitOverridden Code = "synchronous_commit_overridden"
+	SyncStandbyNamesUnmet       Code = "sync_standby_names_unmet"
 )
 
 // Problems of replication slots.
@@ -62,15 +71,21 @@ const (
 
 // Problems of the DCS.
 const (
-	DCSUnreachable Code = "dcs_unreachable"
-	DCSWriteFailed Code = "dcs_write_failed"
-	TTLTooLong     Code = "ttl_too_long"
+	DCSUnreachable      Code = "dcs_unreachable"
+	DCSWriteFailed      Code = "dcs_write_failed"
+	DCSPasswordRejected Code = "dcs_password_rejected"
+	PodLabelsMissing    Code = "pod_labels_missing"
+	ServiceNotUpdated   Code = "service_not_updated"
+	TTLTooLong          Code = "ttl_too_long"
 )
 
 // Problems of configuration.
 const (
 	SettingsRejected       Code = "settings_rejected"
 	SettingsNotApplied     Code = "settings_not_applied"
+	FsyncOff               Code = "fsync_off"
+	FullPageWritesOff      Code = "full_page_writes_off"
+	DefaultReadOnly        Code = "default_read_only"
 	DynamicConfigInvalid   Code = "dynamic_config_invalid"
 	BootstrapConfigInvalid Code = "bootstrap_config_invalid"
 	LocalConfigInvalid     Code = "local_config_invalid"
@@ -86,6 +101,7 @@ const (
 	DuplicateMember Code = "duplicate_member"
 	ScriptsFailed   Code = "scripts_failed"
 	CallbackFailed  Code = "callback_failed"
+	CallbackStalled Code = "callback_stalled"
 	RestartDropped  Code = "restart_dropped"
 	ReinitDropped   Code = "reinit_dropped"
 	LogBlocked      Code = "log_blocked"

@@ -32,6 +32,14 @@ func (p Problem) String() string {
 	return p.Cause + "; " + p.Remedy
 }
 
+// Find returns the first problem that has the code, or the zero Problem.
+func Find(problems []Problem, code Code) Problem {
+	if i := slices.IndexFunc(problems, func(p Problem) bool { return p.Code == code }); i >= 0 {
+		return problems[i]
+	}
+	return Problem{}
+}
+
 // Texts returns the String of each problem.
 func Texts(problems []Problem) []string {
 	var texts []string

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/problem"
 )
 
 const (
@@ -204,7 +205,7 @@ func (s *connectingStore) Followed() (snap dcs.Snapshot, age time.Duration, ok b
 }
 
 // Problems returns the problems that the backend reports.
-func (s *connectingStore) Problems() map[string]string {
+func (s *connectingStore) Problems() []problem.Problem {
 	if client := s.connected(); client != nil {
 		return client.Problems()
 	}

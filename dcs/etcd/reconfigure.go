@@ -8,6 +8,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/pgregent/pgregent/problem"
 )
 
 // reconfigureTimeout limits the test connection of Reconfigure.
@@ -59,25 +61,25 @@ func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 	return nil
 }
 
-// Problems returns the authentication problems that need an operator's attention, keyed by subject.
-func (s *Store) Problems() map[string]string {
+// Problems returns the authentication problems that need an operator's attention.
+func (s *Store) Problems() []problem.Problem {
 	t := s.pool.tokens
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.problem == "" {
+	if t.problem.Code == "" {
 		return nil
 	}
-	return map[string]string{"password": t.problem}
+	return []problem.Problem{t.problem}
 }
 
 // copyStateFrom copies the problem and the previous password from another instance for the same user.
 func (t *tokens) copyStateFrom(from *tokens) {
 	from.mu.Lock()
-	problem, previous := from.problem, from.previous
+	found, previous := from.problem, from.previous
 	from.mu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.problem, t.previous = problem, previous
+	t.problem, t.previous = found, previous
 }
 
 // discoveryDisabled reports whether only the configured endpoints are used.

@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // authority signs certificates.
@@ -449,7 +450,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if err := s.Reconfigure(t.Context(), app); err != nil {
 		t.Fatal(err)
 	}
-	if p := s.Problems()["password"]; !strings.Contains(p, "the previous password is used") {
+	if p := problem.Find(s.Problems(), problem.DCSPasswordRejected).Remedy; !strings.Contains(p, "the previous password is used") {
 		t.Errorf("etcd does not have the password yet: %q", p)
 	}
 	responded("with the previous password")
@@ -463,7 +464,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if _, err := value(s, "k"); err == nil {
 		t.Error("a password that was replaced still works")
 	}
-	if p := s.Problems()["password"]; !strings.Contains(p, "correct it in the configuration and reload") {
+	if p := problem.Find(s.Problems(), problem.DCSPasswordRejected).Remedy; !strings.Contains(p, "correct it in the configuration and reload") {
 		t.Errorf("etcd has another password: %q", p)
 	}
 	app.Password = "wrong"

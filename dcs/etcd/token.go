@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/credentials"
+
+	"github.com/pgregent/pgregent/problem"
 )
 
 // tokens caches the authentication token, which is valid on all members. The etcd client would request a new token,
@@ -20,7 +22,7 @@ type tokens struct {
 	mu        sync.Mutex
 	user      login
 	previous  login // the same user's password before the last Reconfigure; zero if none
-	problem   string
+	problem   problem.Problem
 	token     string
 	responses int // see generation
 }
@@ -86,7 +88,7 @@ func (t *tokens) replace(user login) {
 	default:
 		t.previous, t.token, t.responses = login{}, "", 0
 	}
-	t.user, t.problem = user, ""
+	t.user, t.problem = user, problem.Problem{}
 }
 
 // authenticate requests a token. An operator cannot change a password in etcd and in the configuration at once, so it
@@ -96,22 +98,24 @@ func (t *tokens) authenticate(ctx context.Context, cl *clientv3.Client) (string,
 	user, previous := t.user, t.previous
 	t.mu.Unlock()
 	resp, err := cl.Authenticate(ctx, user.name, user.password)
-	problem := ""
+	var rejected problem.Problem
 	if errors.Is(err, rpctypes.ErrAuthFailed) {
-		problem = fmt.Sprintf("etcd rejects the configured password of user %q: correct it in the configuration and "+
-			"reload, or set it in etcd", user.name)
+		rejected = problem.Problem{
+			Code:   problem.DCSPasswordRejected,
+			Cause:  fmt.Sprintf("etcd rejects the configured password of user %q", user.name),
+			Remedy: "correct it in the configuration and reload, or set it in etcd",
+		}
 		if previous != (login{}) {
 			if again, formerErr := cl.Authenticate(ctx, previous.name, previous.password); formerErr == nil {
 				resp, err = again, nil
-				problem = fmt.Sprintf("etcd rejects the new password of user %q: the previous password is used until you "+
-					"set the new one in etcd", user.name)
+				rejected.Remedy = "the previous password is used until you set the new one in etcd"
 			}
 		}
 	}
-	if err == nil || problem != "" {
+	if err == nil || rejected.Code != "" {
 		t.mu.Lock()
 		if t.user == user {
-			t.problem = problem
+			t.problem = rejected
 		}
 		t.mu.Unlock()
 	}

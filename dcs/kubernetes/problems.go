@@ -1,11 +1,15 @@
 package kubernetes
 
-import "fmt"
+import (
+	"fmt"
 
-// Problems returns the conditions that keep clients from reaching this member and need an operator's attention, keyed
-// by subject. It sends no request.
-func (s *Store) Problems() map[string]string {
-	v, all := s.config.Service, make(map[string]string)
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Problems returns the conditions that keep clients from reaching this member and need an operator's attention. It
+// sends no request.
+func (s *Store) Problems() []problem.Problem {
+	v := s.config.Service
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if v == nil || s.last == nil {
@@ -19,13 +23,21 @@ func (s *Store) Problems() map[string]string {
 		}
 		f.mu.Unlock()
 	}
+	var all []problem.Problem
 	if _, there := c.pods[v.Pod]; !there && s.inPod {
-		all["pod"] = fmt.Sprintf("no Pod %s has the labels %s, so its role label is not set and Services that select by "+
-			"role omit this member; add these labels to the Pod template of the StatefulSet, or correct the kubernetes section",
-			v.Pod, s.config.selector().Get("labelSelector"))
+		all = append(all, problem.Problem{
+			Code: problem.PodLabelsMissing,
+			Cause: fmt.Sprintf("no Pod %s has the labels %s, so its role label is not set and Services that select by "+
+				"role omit this member", v.Pod, s.config.selector().Get("labelSelector")),
+			Remedy: "add these labels to the Pod template of the StatefulSet, or correct the kubernetes section",
+		})
 	}
 	if err := s.sliceState.err; err != nil && s.ownSessions[c.txnLog.Keys[leader].Session] != nil {
-		all["service"] = fmt.Sprintf("the Service %s does not route clients to this member, which is the leader: %v", v.Name, err)
+		all = append(all, problem.Problem{
+			Code:   problem.ServiceNotUpdated,
+			Cause:  fmt.Sprintf("the Service %s does not route clients to this member, which is the leader: %v", v.Name, err),
+			Remedy: "check the permissions of the service account and the Kubernetes API server",
+		})
 	}
 	return all
 }

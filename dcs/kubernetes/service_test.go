@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // later is a clock that is one HA cycle ahead.
@@ -112,7 +113,8 @@ func TestProblems(t *testing.T) {
 	}
 	s.sliceState.work.Wait()
 	all := s.Problems()
-	if !strings.Contains(all["pod"], "cluster-name=demo") || !strings.Contains(all["service"], "lacks an RBAC permission") {
+	if !strings.Contains(problem.Find(all, problem.PodLabelsMissing).Cause, "cluster-name=demo") ||
+		!strings.Contains(problem.Find(all, problem.ServiceNotUpdated).Cause, "lacks an RBAC permission") {
 		t.Errorf("the problems are %v", all)
 	}
 	api.Do(http.MethodPost, "namespaces/demo/pods", map[string]any{

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // The adapters in this file wrap a node's dependencies so that every blocking call goes through Host.Call, which lets
@@ -65,7 +66,7 @@ func (s storeAdapter) Limits() dcs.Limits { return s.client.Limits() }
 
 func (s storeAdapter) Stats() dcs.Stats { return s.client.Stats() }
 
-func (s storeAdapter) Problems() map[string]string { return s.client.Problems() }
+func (s storeAdapter) Problems() []problem.Problem { return s.client.Problems() }
 
 func (s storeAdapter) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
 	return s.client.Followed()

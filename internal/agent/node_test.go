@@ -546,7 +546,7 @@ func TestCallbacksAreTriedAgain(t *testing.T) {
 			}), callbacks.Options{Name: "dns", ReapplyOnRenewal: true})}
 		b.start("a")
 		b.until("healthy", 20*time.Second, b.healthy)
-		shown := func() bool { return b.nodes["a"].reports(problem.Unclassified, "dns") }
+		shown := func() bool { return b.nodes["a"].reports(problem.CallbackFailed, "dns") }
 		b.until("the problem is reported", 10*time.Second, shown)
 		broken.Store(false)
 		b.until("the callback succeeds", time.Minute, func() bool { return !shown() })

@@ -123,7 +123,7 @@ func (t *publisher) released(epoch uint64) {
 }
 
 // callbackProblems returns the callbacks' failures.
-func (t *publisher) callbackProblems() map[string]string { return t.callbacks.Problems() }
+func (t *publisher) callbackProblems() []problem.Problem { return t.callbacks.Problems() }
 
 // close waits up to callbackGrace for running callbacks.
 func (t *publisher) close() { t.callbacks.Close(callbackGrace) }

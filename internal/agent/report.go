@@ -71,8 +71,8 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	state, role := n.stateAndRole()
 	s := n.server.Status
 	n.lease.ReportWrites()
-	n.problems.Replace(component.SourceDCS, component.FromTexts(n.store.Problems()))
-	n.problems.Replace(component.SourceCallbacks, component.FromTexts(n.publisher.callbackProblems()))
+	n.problems.Replace(component.SourceDCS, n.store.Problems())
+	n.problems.Replace(component.SourceCallbacks, n.publisher.callbackProblems())
 	n.config.ReportWarnings()
 	n.problems.Set(problem.FenceDegraded, n.guard.Unfenced(), fencing.Remedy)
 	n.problems.Set(problem.LogBlocked, logProblem(n.log),

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // accountKind identifies one of the accounts in Config.
@@ -125,26 +125,26 @@ func (a *accounts) recordLogin(t target, c Credentials, r rejection) {
 	}
 }
 
-// problems describes the rejected passwords, by subject.
-func (a *accounts) problems() map[string]string {
+// problems describes the rejected passwords.
+func (a *accounts) problems() []problem.Problem {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	var out map[string]string
+	var out []problem.Problem
 	for w, is := range a.list {
 		if is.rejection.address == "" {
 			continue
 		}
-		text := fmt.Sprintf("the configured password of user %q (%v) is rejected by PostgreSQL at %s: ",
-			is.current.Username, accountKind(w), is.rejection.address)
+		p := problem.Problem{
+			Code:    problem.PasswordRejected,
+			Subject: accountKind(w).String(),
+			Cause: fmt.Sprintf("the configured password of user %q (%v) is rejected by PostgreSQL at %s",
+				is.current.Username, accountKind(w), is.rejection.address),
+			Remedy: "correct it in the configuration and reload, or set it on that server with ALTER ROLE",
+		}
 		if is.rejection.previousWorks {
-			text += "the previous password is used until you set the new one on that server with ALTER ROLE"
-		} else {
-			text += "correct it in the configuration and reload, or set it on that server with ALTER ROLE"
+			p.Remedy = "the previous password is used until you set the new one on that server with ALTER ROLE"
 		}
-		if out == nil {
-			out = map[string]string{}
-		}
-		out["password of the "+accountKind(w).String()] = text
+		out = append(out, p)
 	}
 	return out
 }
@@ -171,11 +171,7 @@ func (s *Server) SetAccounts(ctx context.Context, next Accounts) (warnings []str
 			return nil, fmt.Errorf("local: cannot log in as the new %v: %w", w, err)
 		}
 	}
-	found := s.accounts.problems()
-	for _, subject := range slices.Sorted(maps.Keys(found)) {
-		warnings = append(warnings, found[subject])
-	}
-	return warnings, nil
+	return append(warnings, problem.Texts(s.accounts.problems())...), nil
 }
 
 // replace installs new credentials and remembers the previous ones.

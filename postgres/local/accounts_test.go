@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // fastClock makes the clock for password checks run ten times as fast.
@@ -103,7 +104,7 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 	p.sql("ALTER ROLE admin PASSWORD 'newer'")
 	lose()
 	if st := p.Observe(t.Context()); st.Responding ||
-		!strings.Contains(st.Problems["password of the superuser"], "correct it in the configuration") {
+		!strings.Contains(problem.Find(st.Problems, problem.PasswordRejected).Remedy, "correct it in the configuration") {
 		t.Errorf("with an old password: %v, %v", st.Err, st.Problems)
 	}
 	next.Superuser.Password, next.Rewind.Password = "newer", "newer"

@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 const (
@@ -134,16 +135,22 @@ func (w *certificateWatcher) report(st *postgres.Status, now time.Time) {
 	if !w.expiry.IsZero() {
 		st.CertificateExpiry = map[string]time.Time{"ssl_cert_file": w.expiry}
 	}
-	if !st.Responding || st.Problems == nil { // a stopped server reports its own error when it is started
+	if !st.Responding || st.Data != postgres.DataReady { // a stopped server reports its own error when it is started
 		return
 	}
 	switch {
 	case w.unusable != nil:
-		st.Problems["certificate"] = fmt.Sprintf("PostgreSQL cannot load its TLS files: %v; "+
-			"it keeps the previous certificate but would fail to restart, so correct the files", w.unusable)
+		st.Problems = append(st.Problems, problem.Problem{
+			Code:   problem.TLSFilesInvalid,
+			Cause:  fmt.Sprintf("PostgreSQL cannot load its TLS files: %v", w.unusable),
+			Remedy: "correct the files; PostgreSQL keeps the previous certificate but would fail to restart",
+		})
 	case !w.expiry.IsZero() && now.After(w.expiry):
-		st.Problems["certificate"] = fmt.Sprintf("PostgreSQL's certificate %s expired on %s; replace it",
-			w.files.Cert, w.expiry.UTC().Format(time.DateOnly))
+		st.Problems = append(st.Problems, problem.Problem{
+			Code:   problem.CertificateExpired,
+			Cause:  fmt.Sprintf("PostgreSQL's certificate %s expired on %s", w.files.Cert, w.expiry.UTC().Format(time.DateOnly)),
+			Remedy: "replace the certificate",
+		})
 	}
 }
 

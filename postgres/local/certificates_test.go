@@ -40,7 +40,7 @@ func TestCertificateWatcher(t *testing.T) {
 	check := func(step string, reload, problem bool, expiry time.Time) {
 		t.Helper()
 		w.update(files, readTLSFiles(dir, files), now)
-		st := postgres.Status{Responding: true, Problems: map[string]string{}}
+		st := postgres.Status{Responding: true, Data: postgres.DataReady}
 		w.report(&st, now)
 		require.Equal(t, reload, w.takeChange(), step)
 		require.Equal(t, problem, len(st.Problems) > 0, step)

@@ -1,38 +1,27 @@
 package local
 
-import "github.com/pgregent/pgregent/postgres"
+import (
+	"slices"
 
-// Subjects of the problems that describe a failing connection.
-const (
-	subjectConnection = "connection"
-	subjectStreaming  = "streaming"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // addConnectionProblems adds the failures of the agent's own connection and of the WAL receiver to st.Problems, unless
 // a more specific problem already names their cause.
 func (s *Server) addConnectionProblems(st *postgres.Status) {
-	add := func(subject, text string, explainedBy ...string) {
-		for _, other := range explainedBy {
-			if st.Problems[other] != "" {
-				return
-			}
-		}
-		if text == "" {
-			return
-		}
-		if st.Problems == nil {
-			st.Problems = map[string]string{}
-		}
-		st.Problems[subject] = text
+	passwordBlocks := func(account accountKind) bool {
+		rejection := s.accounts.get(account).rejection
+		reported := slices.ContainsFunc(st.Problems, func(p problem.Problem) bool {
+			return p.Code == problem.PasswordRejected && p.Subject == account.String()
+		})
+		return reported && rejection.address != "" && !rejection.previousWorks
 	}
-	add(subjectConnection, s.lockout.current(), "sessions", s.accounts.blockingSubject(superuser))
-	add(subjectStreaming, s.streamError.problem(), s.accounts.blockingSubject(replication))
-}
-
-// blockingSubject returns the subject of the problem that no known password of an account is accepted, or "".
-func (a *accounts) blockingSubject(w accountKind) string {
-	if refusal := a.get(w).rejection; refusal.address == "" || refusal.previousWorks {
-		return ""
+	sessionRejected := problem.Find(st.Problems, problem.SessionRejected).Code != ""
+	if p := s.lockout.current(); p.Code != "" && !sessionRejected && !passwordBlocks(superuser) {
+		st.Problems = append(st.Problems, p)
 	}
-	return "password of the " + w.String()
+	if p := s.streamError.problem(); p.Code != "" && !passwordBlocks(replication) {
+		st.Problems = append(st.Problems, p)
+	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // awaitStatus observes the server with a new connection each time until the condition holds.
@@ -105,7 +106,7 @@ func TestLockoutDuringBootstrapIsReported(t *testing.T) {
 	r.must(err)
 	postgrestest.Start(t, command)
 	r.awaitStatus("reported", func(st postgres.Status) bool {
-		return strings.Contains(st.Problems[subjectConnection], "refused TLS")
+		return strings.Contains(problem.Find(st.Problems, problem.LoginFailed).Cause, "refused TLS")
 	})
 }
 
@@ -120,7 +121,7 @@ func TestStreamErrorIsReported(t *testing.T) {
 		postgres.Upstream{Name: "source", Host: "127.0.0.1", Port: primary.port, Slot: "replica"})
 	reports := func(want string) {
 		replica.awaitStatus(want, func(st postgres.Status) bool {
-			return strings.Contains(st.Problems[subjectStreaming], want)
+			return strings.Contains(problem.Find(st.Problems, problem.NotStreaming).String(), want)
 		})
 	}
 

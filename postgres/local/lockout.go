@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // unreachableGrace is how long the agent's connection may fail for an unclear reason before that is reported. Such
@@ -22,7 +23,7 @@ const unreachableGrace = 5 * time.Second
 type lockout struct {
 	mu      sync.Mutex
 	since   time.Duration // first failure of the current series; 0: none
-	problem string
+	problem problem.Problem
 }
 
 // noteLockout sets st.LockedOut and records the problem, based on st.Err.
@@ -34,7 +35,7 @@ func (s *Server) noteLockout(st *postgres.Status, ready bool) {
 	stopped := errors.Is(st.Err, postgres.ErrNotRunning) || errors.Is(st.Err, errStopping)
 	if st.Err == nil || starting || stopped || !ready {
 		l.since = 0
-		l.problem = ""
+		l.problem = problem.Problem{}
 		return
 	}
 	if l.since == 0 {
@@ -45,14 +46,22 @@ func (s *Server) noteLockout(st *postgres.Status, ready bool) {
 	switch {
 	case rejected && (lasting || st.Data == postgres.DataReady):
 		st.LockedOut = cause
-		l.problem = fmt.Sprintf("PostgreSQL is running, but the agent cannot log in as user %q (%s): %s",
-			s.credentials(superuser).Username, cause, remedy)
-	case lasting && l.problem == "": // the text of a network error varies; the first one is kept
-		l.problem = fmt.Sprintf("PostgreSQL is running, but does not respond to the agent (%s): %s", cause, remedy)
+		l.problem = problem.Problem{
+			Code: problem.LoginFailed,
+			Cause: fmt.Sprintf("PostgreSQL is running, but the agent cannot log in as user %q (%s)",
+				s.credentials(superuser).Username, cause),
+			Remedy: remedy,
+		}
+	case lasting && l.problem.Code == "": // the text of a network error varies; the first one is kept
+		l.problem = problem.Problem{
+			Code:   problem.PostgresUnresponsive,
+			Cause:  "PostgreSQL is running, but does not respond to the agent (" + cause + ")",
+			Remedy: remedy,
+		}
 	}
 }
 
-func (l *lockout) current() string {
+func (l *lockout) current() problem.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.problem

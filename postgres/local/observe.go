@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -207,10 +206,9 @@ func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (
 	}
 	l.pollPasswordChanges(ctx, s)
 	s.certificates.poll(ctx, s, l.conn)
-	problems := row.durabilityProblems()
-	maps.Copy(problems, l.writeBlockers(ctx, s, row))
-	if text := l.suspended.check(ctx, s); text != "" {
-		problems[subjectSuspended] = text
+	problems := append(row.durabilityProblems(), l.writeBlockers(ctx, s, row)...)
+	if p := l.suspended.check(ctx, s); p.Code != "" {
+		problems = append(problems, p)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

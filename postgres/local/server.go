@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // The range of supported PostgreSQL major versions.
@@ -65,7 +66,7 @@ type Server struct {
 	archived        archivedFiles     // progress of Archive
 	listing         atomic.Bool       // archive_status is being read
 	replicas        []string          // addresses from which replicas stream
-	settingProblems map[string]string // the last result of statusRow.durabilityProblems
+	settingProblems []problem.Problem // the last result of statusRow.durabilityProblems
 	sessionProblem  string            // why the agent's regular session is rejected
 	syncVerifiedPID int               // PID of the postmaster under which a commit was seen waiting for a standby
 	stale           bool              // the running server may not have loaded the current files

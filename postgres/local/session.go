@@ -48,12 +48,12 @@ func (s *Server) connectLocal(ctx context.Context, params map[string]string) (*p
 	}
 	session := map[string]string{"session_preload_libraries": "", "local_preload_libraries": ""}
 	maps.Copy(session, params)
-	text := fmt.Sprintf("PostgreSQL rejects sessions of user %q in database %q (%s): correct the ALTER ROLE or ALTER "+
-		"DATABASE setting or the login trigger that causes this", s.credentials(superuser).Username, s.cfg.Database, why.Message)
+	text := fmt.Sprintf("PostgreSQL rejects sessions of user %q in database %q (%s)",
+		s.credentials(superuser).Username, s.cfg.Database, why.Message)
 	for _, database := range []string{s.cfg.Database, "template1"} {
 		if conn, again := s.connectRegular(ctx, database, session); again == nil {
 			if database != s.cfg.Database {
-				text += "; until then the agent connects to " + database + ", which can make CREATE DATABASE fail"
+				text += ", so the agent connects to " + database + ", which can make CREATE DATABASE fail"
 			}
 			s.setSessionProblem(text)
 			return conn, nil

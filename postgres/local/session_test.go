@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // TestRejectedSessions covers catalog settings that block sessions, which a dry run cannot see. They must not prevent the
@@ -23,7 +24,7 @@ func TestRejectedSessions(t *testing.T) {
 		{"postgres", "ALTER DATABASE postgres SET session_preload_libraries = 'nosuch'",
 			"ALTER DATABASE postgres RESET session_preload_libraries", "nosuch"},
 		{"template1", "ALTER DATABASE postgres ALLOW_CONNECTIONS false",
-			"ALTER DATABASE postgres ALLOW_CONNECTIONS true", "template1 is used"},
+			"ALTER DATABASE postgres ALLOW_CONNECTIONS true", "template1"},
 	} {
 		conn, err := r.connectRegular(t.Context(), c.in, map[string]string{"search_path": "public"})
 		r.must(err)
@@ -32,12 +33,12 @@ func TestRejectedSessions(t *testing.T) {
 		r.restart(r.settings())
 		r.refused(r.configure(r.settings()))
 		st := r.until("the server responds", func(st postgres.Status) bool { return st.Responding })
-		if said := st.Problems["sessions"]; !strings.Contains(said, c.said) || (said == "") != (c.said == "") {
+		if said := problem.Find(st.Problems, problem.SessionRejected).Cause; !strings.Contains(said, c.said) || (said == "") != (c.said == "") {
 			t.Errorf("%s: reported %q", c.statement, said)
 		}
 		r.sql(c.back)
 		r.sql("SELECT 1")
-		if said := r.Observe(t.Context()).Problems["sessions"]; said != "" {
+		if said := problem.Find(r.Observe(t.Context()).Problems, problem.SessionRejected).Cause; said != "" {
 			t.Errorf("%s: still reported %q", c.back, said)
 		}
 	}

@@ -3,13 +3,13 @@ package local
 import (
 	"context"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // exemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both fields
@@ -33,15 +33,22 @@ func (e exemption) String() string {
 // maxListedExemptions is the maximum number of exemptions that a message lists.
 const maxListedExemptions = 5
 
-// durabilityProblems describes, by subject, the effective settings that can lose acknowledged commits (hazards B5 and B15).
-func (r statusRow) durabilityProblems() map[string]string {
-	found := map[string]string{}
+// durabilityProblems describes the effective settings that can lose acknowledged commits (hazards B5 and B15).
+func (r statusRow) durabilityProblems() []problem.Problem {
+	var found []problem.Problem
 	if r.Fsync == "off" {
-		found["fsync"] = "fsync is off: a machine crash can lose acknowledged commits or corrupt the database; set it to on"
+		found = append(found, problem.Problem{
+			Code:   problem.FsyncOff,
+			Cause:  "fsync is off, so a machine crash can lose acknowledged commits or corrupt the database",
+			Remedy: "set fsync to on",
+		})
 	}
 	if r.FullPageWrites == "off" {
-		found["full_page_writes"] = "full_page_writes is off: a machine crash can leave torn pages, unless the file system " +
-			"writes pages atomically; set it to on"
+		found = append(found, problem.Problem{
+			Code:   problem.FullPageWritesOff,
+			Cause:  "full_page_writes is off, so a machine crash can leave torn pages",
+			Remedy: "set full_page_writes to on, unless the file system writes pages atomically",
+		})
 	}
 	if all := r.Exempt; len(all) > 0 {
 		var names []string
@@ -51,29 +58,39 @@ func (r statusRow) durabilityProblems() map[string]string {
 		if more := len(all) - maxListedExemptions; more > 0 {
 			names = append(names, fmt.Sprintf("%d more", more))
 		}
-		found["synchronous_commit"] = "synchronous_commit is off or local for " + strings.Join(names, ", ") +
-			": these commits do not wait for a standby, so a failover can lose them; if that is not intended, run ALTER " +
-			"ROLE or ALTER DATABASE ... RESET synchronous_commit"
+		found = append(found, problem.Problem{
+			Code: problem.SynchronousCommitOverridden,
+			Cause: "synchronous_commit is off or local for " + strings.Join(names, ", ") +
+				": these commits do not wait for a standby, so a failover can lose them",
+			Remedy: "if that is not intended, run ALTER ROLE or ALTER DATABASE ... RESET synchronous_commit",
+		})
 	}
 	return found
 }
 
-// writeBlockers returns the settings in effect that keep every client from writing on a primary, by subject. It uses
+// writeBlockers returns the settings in effect that keep every client from writing on a primary. It uses
 // the server's values, because ALTER SYSTEM and pg_reload_conf change them without the agent.
-func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRow) map[string]string {
-	found := map[string]string{}
+func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRow) []problem.Problem {
+	var found []problem.Problem
 	if row.Recovery {
 		return found
 	}
 	if row.ReadOnly && l.sourceFile(ctx, "default_transaction_read_only") != "" {
-		found["default_transaction_read_only"] = "default_transaction_read_only is on: clients cannot write unless they " +
-			"override it; turn it off if that is not intended"
+		found = append(found, problem.Problem{
+			Code:   problem.DefaultReadOnly,
+			Cause:  "default_transaction_read_only is on, so clients cannot write unless they override it",
+			Remedy: "turn it off if that is not intended",
+		})
 	}
 	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
 		// The caller of SetSyncStandbys reports on its own value.
 		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.syncFile() {
-			found["synchronous_standby_names"] = fmt.Sprintf("all commits are blocked: synchronous_standby_names is %q in "+
-				"%s, and too few of these standbys are streaming; correct it, or remove it and use synchronous_mode", row.SyncNames, file)
+			found = append(found, problem.Problem{
+				Code: problem.SyncStandbyNamesUnmet,
+				Cause: fmt.Sprintf("all commits are blocked: synchronous_standby_names is %q in %s, "+
+					"and too few of these standbys are streaming", row.SyncNames, file),
+				Remedy: "correct the setting, or remove it and use synchronous_mode",
+			})
 		}
 	}
 	return found
@@ -110,16 +127,17 @@ func lacksSyncStandbys(names string, senders []postgres.Walsender) bool {
 var syncNumber = regexp.MustCompile(`(?i)^\s*(?:first\s+|any\s+)?(\d+)\s*\(`)
 
 // problems returns the problems with passwords, sessions and the last observed settings.
-func (s *Server) problems() map[string]string {
+func (s *Server) problems() []problem.Problem {
 	all := s.accounts.problems()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if all == nil {
-		all = map[string]string{}
-	}
-	maps.Copy(all, s.settingProblems)
+	all = append(all, s.settingProblems...)
 	if s.sessionProblem != "" {
-		all["sessions"] = s.sessionProblem
+		all = append(all, problem.Problem{
+			Code:   problem.SessionRejected,
+			Cause:  s.sessionProblem,
+			Remedy: "correct the ALTER ROLE or ALTER DATABASE setting or the login trigger that causes this",
+		})
 	}
 	return all
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // TestWeaknessesAreShown checks that settings that can lose acknowledged commits are reported (hazards B5 and B15).
@@ -29,7 +30,7 @@ func TestWeaknessesAreShown(t *testing.T) {
 		r.must(err)
 		found := r.Observe(t.Context()).Problems
 		require.Len(t, found, 1)
-		text := found["synchronous_commit"]
+		text := problem.Find(found, problem.SynchronousCommitOverridden).Cause
 		for _, want := range []string{"role loader,", "database template1", "role app in database postgres"} {
 			require.Contains(t, text, want)
 		}
@@ -44,8 +45,8 @@ func TestWeaknessesAreShown(t *testing.T) {
 		r.must(err)
 		found = r.Observe(t.Context()).Problems
 		require.Len(t, found, 2)
-		require.Contains(t, found["fsync"], "fsync is off: ")
-		require.Contains(t, found["full_page_writes"], "full_page_writes is off: ")
+		require.NotZero(t, problem.Find(found, problem.FsyncOff))
+		require.NotZero(t, problem.Find(found, problem.FullPageWritesOff))
 	}
 }
 
@@ -59,8 +60,8 @@ func TestWriteBlockers(t *testing.T) {
 	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 2 }, 10*time.Second,
 		20*time.Millisecond)
 	found := r.Observe(t.Context()).Problems
-	require.Contains(t, found["synchronous_standby_names"], "all commits are blocked")
-	require.Contains(t, found["default_transaction_read_only"], "clients cannot write")
+	require.NotZero(t, problem.Find(found, problem.SyncStandbyNamesUnmet))
+	require.NotZero(t, problem.Find(found, problem.DefaultReadOnly))
 	r.sql("ALTER SYSTEM RESET default_transaction_read_only")
 	r.refused(r.configure(r.settings()))
 	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 0 }, 10*time.Second,
@@ -73,7 +74,7 @@ func TestWriteBlockers(t *testing.T) {
 
 func TestManyExemptionsAreNotAllNamed(t *testing.T) {
 	all := []exemption{{}, {Role: "a"}, {Role: "b"}, {Role: "c"}, {Role: "d"}, {Role: "e"}, {Role: "f"}}
-	text := statusRow{Exempt: all}.durabilityProblems()["synchronous_commit"]
+	text := statusRow{Exempt: all}.durabilityProblems()[0].Cause
 	require.Contains(t, text, "for all roles, role a, role b, role c, role d, 2 more: ")
 }
 
@@ -114,7 +115,9 @@ func TestCancelledWaitsAreCounted(t *testing.T) {
 func TestWriteBlockersFollowAlterSystem(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	for name, value := range map[string]string{"synchronous_standby_names": "gone", "default_transaction_read_only": "on"} {
-		reported := func() bool { return r.Observe(t.Context()).Problems[name] != "" }
+		reported := func() bool {
+			return strings.Contains(strings.Join(problem.Texts(r.Observe(t.Context()).Problems), "\n"), name)
+		}
 		r.sql("ALTER SYSTEM SET " + name + " = '" + value + "'")
 		r.sql("SELECT pg_reload_conf()")
 		require.Eventually(t, reported, 10*time.Second, 20*time.Millisecond, name)

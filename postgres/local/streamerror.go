@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 const (
@@ -83,17 +84,20 @@ func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
 	}
 }
 
-// problem returns the text for Status.Problems, or "".
-func (e *streamError) problem() string {
+// problem returns the entry for Status.Problems, or the zero value.
+func (e *streamError) problem() problem.Problem {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	remedy := "check the upstream server and the network"
 	switch {
 	case e.message == "" && e.idle:
-		return "this replica does not stream, and no error was found in PostgreSQL's log: check for a restore_command " +
-			"or WAL receiver process that hangs, and check the network"
+		return problem.Problem{
+			Code:   problem.NotStreaming,
+			Cause:  "this replica does not stream, and no error was found in PostgreSQL's log",
+			Remedy: "check for a restore_command or WAL receiver process that hangs, and check the network",
+		}
 	case e.message == "", strings.Contains(e.message, "has already been removed"): // the HA loop reports missing WAL
-		return ""
+		return problem.Problem{}
 	case strings.Contains(e.message, "pg_hba.conf"), strings.Contains(e.message, "authentication failed"):
 		remedy = "check pg_hba on the upstream server and postgresql.authentication.replication"
 	case strings.Contains(e.message, "max_wal_senders"):
@@ -105,7 +109,7 @@ func (e *streamError) problem() string {
 	case strings.Contains(e.message, "timeline"), strings.Contains(e.message, "identifier differs"):
 		remedy = "if it persists, run `pgregent reinit`"
 	}
-	return "this replica cannot stream (" + e.message + "): " + remedy
+	return problem.Problem{Code: problem.NotStreaming, Cause: "this replica cannot stream (" + e.message + ")", Remedy: remedy}
 }
 
 // sizes returns the current size of each file that the server logs to.

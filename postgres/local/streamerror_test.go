@@ -17,7 +17,7 @@ func TestIdleReplicaWithoutLoggedError(t *testing.T) {
 	problemAfter := func(d time.Duration) string {
 		st.At += d
 		r.noteStreaming(t.Context(), st)
-		return r.streamError.problem()
+		return r.streamError.problem().String()
 	}
 	require.Empty(t, problemAfter(time.Hour))
 	st.Replayed++

@@ -6,23 +6,22 @@ import (
 	"fmt"
 	"os"
 	"time"
+
+	"github.com/pgregent/pgregent/problem"
 )
 
-const (
-	subjectSuspended = "postmaster"
-	// suspendedInterval is the time between two checks of the postmaster's process state.
-	suspendedInterval = 5 * time.Second
-)
+// suspendedInterval is the time between two checks of the postmaster's process state.
+const suspendedInterval = 5 * time.Second
 
 // suspension detects a postmaster that was suspended by a signal or a debugger. Existing sessions, including the
 // agent's, keep working then, while every new connection hangs.
 type suspension struct {
 	nextCheck time.Duration
-	problem   string
+	problem   problem.Problem
 }
 
-// check returns the problem to report, or "" if the postmaster is running.
-func (w *suspension) check(ctx context.Context, s *Server) string {
+// check returns the problem to report, or the zero value if the postmaster is running.
+func (w *suspension) check(ctx context.Context, s *Server) problem.Problem {
 	now := s.cfg.Now()
 	if now < w.nextCheck {
 		return w.problem
@@ -30,18 +29,21 @@ func (w *suspension) check(ctx context.Context, s *Server) string {
 	w.nextCheck = now + suspendedInterval
 	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
-	problem, ok := runCancellable(ctx, func() string {
+	found, ok := runCancellable(ctx, func() problem.Problem {
 		p, _ := readPID(s.cfg.DataDir)
 		stat, _ := os.ReadFile(procFile(p.pid, "stat"))
 		state := stat[bytes.LastIndexByte(stat, ')')+1:]
 		if !bytes.HasPrefix(state, []byte(" T")) && !bytes.HasPrefix(state, []byte(" t")) {
-			return ""
+			return problem.Problem{}
 		}
-		return fmt.Sprintf("the postmaster is suspended by a signal or a debugger, so new connections hang: "+
-			"run `kill -CONT %d` or detach the debugger", p.pid)
+		return problem.Problem{
+			Code:   problem.PostmasterSuspended,
+			Cause:  "the postmaster is suspended by a signal or a debugger, so new connections hang",
+			Remedy: fmt.Sprintf("run `kill -CONT %d` or detach the debugger", p.pid),
+		}
 	})
 	if ok {
-		w.problem = problem
+		w.problem = found
 	}
 	return w.problem
 }

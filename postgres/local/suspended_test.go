@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func TestSuspendedPostmasterIsReported(t *testing.T) {
@@ -15,7 +16,9 @@ func TestSuspendedPostmasterIsReported(t *testing.T) {
 	require.Empty(t, r.Observe(t.Context()).Problems)
 	pid, err := r.postmaster()
 	r.must(err)
-	reported := func() bool { return r.Observe(t.Context()).Problems[subjectSuspended] != "" }
+	reported := func() bool {
+		return problem.Find(r.Observe(t.Context()).Problems, problem.PostmasterSuspended).Code != ""
+	}
 
 	r.must(syscall.Kill(pid, syscall.SIGSTOP))
 	defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()

@@ -264,7 +264,7 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 				require.NoError(t, err)
 				require.Regexp(t, name+": cannot be paused, so its clients may notice the demotion: .*"+away.why, string(text))
 			}
-			shown := func() bool { return strings.Contains(problems(c.Leader()), "callback "+name+" fails") }
+			shown := func() bool { return strings.Contains(problems(c.Leader()), "callback "+name+" failed") }
 			rig.Eventually(t, 20*time.Second, "the problem is reported", shown)
 			t.Log(problems(c.Leader()))
 			away.back()

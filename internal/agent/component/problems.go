@@ -133,12 +133,3 @@ func (p *Problems) All() []problem.Problem {
 	}
 	return all
 }
-
-// FromTexts converts problems that a component reports as text, keyed by subject.
-func FromTexts(texts map[string]string) []problem.Problem {
-	var all []problem.Problem
-	for subject, text := range texts {
-		all = append(all, problem.Problem{Code: problem.Unclassified, Subject: subject, Cause: text})
-	}
-	return all
-}

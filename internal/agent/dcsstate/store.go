@@ -238,8 +238,8 @@ type Client interface {
 	Limits() dcs.Limits
 	// Stats returns the client's counters.
 	Stats() dcs.Stats
-	// Problems returns the current DCS problems by subject, one sentence each.
-	Problems() map[string]string
+	// Problems returns the problems that the DCS backend reports.
+	Problems() []problem.Problem
 }
 
 // UnknownSuccessor is the result of successor while the DCS is unreachable.

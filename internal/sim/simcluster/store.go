@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // store models the DCS: a linearizable map of versioned keys, with sessions. Every request is applied atomically.
@@ -294,7 +295,7 @@ func (s *storeClient) Limits() (l dcs.Limits) {
 func (s *storeClient) Stats() dcs.Stats { return dcs.Stats{} }
 
 // Problems implements ha.Store.
-func (s *storeClient) Problems() map[string]string { return nil }
+func (s *storeClient) Problems() []problem.Problem { return nil }
 
 type storeSession struct {
 	store *storeClient
