@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"go/ast"
 	"go/token"
+	"maps"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,19 +15,60 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+var testCode = regexp.MustCompile(`_test\.go$|^(examples|test|internal/(sim|testserver))/|test/[^/]*$`)
+
+// firstColumn returns the code spans in the first column of the tables in a section of docs/errors.md.
+func firstColumn(t *testing.T, tr tree, heading string) map[string]bool {
+	t.Helper()
+	_, section, found := strings.Cut(tr.text["docs/errors.md"], "\n## "+heading+"\n")
+	require.True(t, found, "docs/errors.md has no section %q", heading)
+	section, _, _ = strings.Cut(section, "\n## ")
+	spans := map[string]bool{}
+	for _, cell := range regexp.MustCompile(`(?m)^\| ([^|]+) \|`).FindAllStringSubmatch(section, -1) {
+		for _, span := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(cell[1], -1) {
+			spans[span[1]] = true
+		}
+	}
+	return spans
+}
+
+// TestProblemCodesAreDocumented checks that docs/errors.md lists exactly the codes of package problem, and that the
+// production code uses each of them.
+func TestProblemCodesAreDocumented(t *testing.T) {
+	tr := load(t)
+	var production strings.Builder
+	for file := range tr.code {
+		if !testCode.MatchString(file) {
+			production.WriteString(tr.text[file])
+		}
+	}
+	used := map[string]bool{"Unclassified": true} // by package problem itself
+	for _, use := range regexp.MustCompile(`\bproblem\.(\w+)`).FindAllStringSubmatch(production.String(), -1) {
+		used[use[1]] = true
+	}
+
+	var declared []string
+	ast.Inspect(tr.code["problem/codes.go"], func(n ast.Node) bool {
+		if spec, ok := n.(*ast.ValueSpec); ok {
+			code := literal(spec.Values[0])
+			declared = append(declared, code)
+			assert.Regexp(t, `^[a-z]+(_[a-z]+)*$`, code)
+			assert.True(t, used[spec.Names[0].Name], "nothing raises %s", code)
+		}
+		return true
+	})
+	require.NotEmpty(t, declared)
+	assert.ElementsMatch(t, declared, slices.Collect(maps.Keys(firstColumn(t, tr, "Problem codes"))),
+		"list A is problem/codes.go, list B is docs/errors.md")
+}
+
 // TestMessagesAreDocumented checks that docs/errors.md explains every warning and error that a node logs, and lists no
 // message that the code has lost.
 func TestMessagesAreDocumented(t *testing.T) {
 	tr := load(t)
-	// The sections before this heading explain PostgreSQL's own messages.
-	_, page, found := strings.Cut(tr.text["docs/errors.md"], "\n## Nobody leads")
-	require.True(t, found)
-	documented := map[string]bool{}
-	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(page, -1) {
-		documented[row[1]] = true
-	}
+	documented := firstColumn(t, tr, "Log messages")
+	maps.Copy(documented, firstColumn(t, tr, "Command errors"))
 
-	testCode := regexp.MustCompile(`_test\.go$|^(examples|test|internal/(sim|testserver))/|test/[^/]*$`)
 	var literals strings.Builder
 	for file, syntax := range tr.code {
 		if testCode.MatchString(file) {
