@@ -90,8 +90,8 @@ func RollbackProblem(v View) string {
 	if why == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s. Start the members that have the newer data; one of them will take over or report why it cannot. "+
-		"To discard that data instead, run pgregent failover --candidate %s --force", why, v.Self.Name)
+	return fmt.Sprintf("%s; start the members that have the newer data, or discard that data with "+
+		"pgregent failover --candidate %s --force", why, v.Self.Name)
 }
 
 // whyPrimaryLostWAL returns the evidence that the running primary has lost WAL, or "" if there is none.
@@ -201,7 +201,7 @@ func aheadOfPrimary(v View, leader string) (Decision, bool) {
 		return Decision{}, false // Another promotion to the same timeline number.
 	}
 	d := Decision{Reason: ReasonAheadOfPrimary, Wake: maxProbeAge / 2, Detail: fmt.Sprintf(
-		"this standby has WAL on timeline %d that the primary %s has lost, so it does not stream from it. If %s stays "+
+		"this standby has WAL on timeline %d that the primary %s has lost, so it does not stream from it; if %s stays "+
 			"the leader, stop it, or discard the local data with pgregent reinit %s",
 		timeline, leader, leader, v.Self.Name)}
 	if v.Timeline.Age > d.Wake/2 {

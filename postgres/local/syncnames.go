@@ -58,7 +58,7 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 		if err != nil {
 			return 0, err
 		}
-		s.log.Warn("ALTER SYSTEM has set what commits wait for, which synchronous_mode does: that is reset",
+		s.log.Warn("resetting synchronous_standby_names that was set with ALTER SYSTEM",
 			"synchronous_standby_names", now)
 		if _, err := queryText(ctx, conn, "ALTER SYSTEM RESET synchronous_standby_names"); err != nil {
 			return 0, err

@@ -28,7 +28,6 @@ const (
 	codeArchiveStalled      problem.Code = "archive_stalled"
 	codeDiskLow             problem.Code = "disk_low"
 	codeCertificateExpiring problem.Code = "certificate_expiring"
-	codeCertificateExpired  problem.Code = "certificate_expired"
 	codeAPIUnauthenticated  problem.Code = "api_unauthenticated"
 	codeAPIUnencrypted      problem.Code = "api_unencrypted"
 

@@ -116,7 +116,7 @@ func (e *evaluation) checkCertificates(m Member) {
 		date := expiry.UTC().Format("2006-01-02 15:04 MST")
 		switch left := expiry.Sub(e.At); {
 		case left <= 0:
-			e.add(Critical, codeCertificateExpired, m.Name, fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
+			e.add(Critical, problem.CertificateExpired, m.Name, fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
 		case left < e.options.MinCertificateValidity:
 			e.add(Warning, codeCertificateExpiring, m.Name, fmt.Sprintf("the certificate in %s expires on %s", setting, date), remedy)
 		}
