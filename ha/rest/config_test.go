@@ -45,7 +45,7 @@ func TestConfig(t *testing.T) {
 		{"PATCH", `{"ttl":30}`, `{"postgresql":{"recovery_conf":{" restore_command":"x"}}}`, 400,
 			"is not a valid parameter name"},
 		{"PATCH", `{"ttl":30}`, `{"postgresql":{"parameters":{"promote_trigger_file":"PG_VERSION"}}}`, 400,
-			"postgresql.parameters.promote_trigger_file would promote"},
+			"postgresql.parameters.promote_trigger_file is not allowed"},
 		{"PATCH", `{"ttl":30}`, `{"postgresql":{"recovery_conf":{"Promote_Trigger_File":"x"}}}`, 400, "would promote"},
 		{"PUT", stored, `{"postgresql":{"parameters_replica":{"promote_trigger_file":"x"}}}`, 400, "would promote"},
 		{"PATCH", `{"ttl":30,"postgresql":{"parameters":{"promote_trigger_file":"x"}}}`,
