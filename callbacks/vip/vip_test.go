@@ -268,7 +268,7 @@ func TestStalledPrimaryDoesNotAnnounce(t *testing.T) {
 			}()
 			<-stalled
 			require.Equal(t, "a", client.responder(ip))
-			<-time.After(time.Until(ends))
+			<-time.After(time.Until(ends)) // until the lease of the stalled primary expires
 			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(time.Minute)})
 			require.Equal(t, "b", client.responder(ip))
 			close(resume)

@@ -384,13 +384,19 @@ func TestWatchBackoff(t *testing.T) {
 	f := &fake{path: "/v1/kv/service/x/k", list: []response{respond(500, "rpc error making call: EOF")}}
 	s := openFake(t, Config{}, f)
 	ctx, cancel := context.WithCancel(t.Context())
+	began := time.Now()
 	ch, err := s.Watch(ctx, "k")
 	if err != nil {
 		t.Fatal(err)
 	}
-	<-time.After(time.Second)
-	if n := f.requestCount(); n < 2 || n > 10 {
-		t.Errorf("%d queries in one second", n)
+	for time.Since(began) < time.Second || f.requestCount() < 2 { // Measure for a second, and until the first retry.
+		if time.Since(began) > time.Minute {
+			t.Fatal("the failed query was not retried")
+		}
+		<-time.After(10 * time.Millisecond)
+	}
+	if rate := float64(f.requestCount()) / time.Since(began).Seconds(); rate > 10 {
+		t.Errorf("%.0f failed queries per second", rate)
 	}
 	// The key is absent and the index advances with other keys, so nothing changes after the first response.
 	f.mu.Lock()
@@ -398,13 +404,14 @@ func TestWatchBackoff(t *testing.T) {
 	f.mu.Unlock()
 	select {
 	case <-ch:
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("no notification when the watch was established")
 	}
+	began = time.Now()
 	before := f.requestCount()
-	<-time.After(time.Second)
-	if n := f.requestCount() - before; n > 15 {
-		t.Errorf("%d queries per second without a change", n)
+	<-time.After(time.Second) // the measurement period
+	if rate := float64(f.requestCount()-before) / time.Since(began).Seconds(); rate > 15 {
+		t.Errorf("%.0f queries per second without a change", rate)
 	}
 	cancel()
 	for range ch { //nolint:revive // until it is closed

@@ -66,6 +66,7 @@ type holder struct {
 
 	mu       sync.Mutex
 	sessions int
+	renewals int
 	failures int           // cycles without a renewal
 	least    time.Duration // minimum time left until the deadline at a renewal
 	worst    time.Duration // the longest time between two renewals
@@ -141,6 +142,7 @@ func (h *holder) step() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if now := h.clock.Now(); err == nil && open {
+		h.renewals++
 		h.least, h.worst = min(h.least, before-now), max(h.worst, now-last)
 	}
 	return err
@@ -198,8 +200,29 @@ func (h *holder) check(t *testing.T, s dcs.Store, sessions int, often time.Durat
 		h.worst, h.least, h.failures)
 }
 
-// waits lets the holder run for d.
-func waits(d time.Duration) { <-time.After(d) }
+// await waits until a condition on the holder's counters is true.
+func (h *holder) await(what string, condition func() bool) {
+	h.t.Helper()
+	met := func() bool {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		return condition()
+	}
+	for deadline := time.Now().Add(time.Minute); !met(); <-time.After(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			h.t.Fatalf("timed out waiting for: %s", what)
+		}
+	}
+}
+
+// awaitRenewals waits until the holder has renewed the lease n more times.
+func (h *holder) awaitRenewals(n int) {
+	h.t.Helper()
+	h.mu.Lock()
+	want := h.renewals + n
+	h.mu.Unlock()
+	h.await("the lease is renewed", func() bool { return h.renewals >= want })
+}
 
 // Sessions and the lease survive when the Consul leader is killed, frozen or restarted. The Store uses a single
 // follower, as it would use a local agent.
@@ -212,7 +235,7 @@ func TestServerLeaderLost(t *testing.T) {
 			local := (leader + 1) % 3
 			s := open(t, consul.Config{Addresses: c.URLs()[local : local+1]})
 			h, stop := hold(t, s)
-			waits(2 * loopWait)
+			h.awaitRenewals(1)
 			switch how {
 			case "killed":
 				c.Kill(leader)
@@ -221,14 +244,14 @@ func TestServerLeaderLost(t *testing.T) {
 			default:
 				c.Restart(leader)
 			}
-			waits(8 * time.Second)
+			<-time.After(8 * time.Second) // the duration of the fault
 			switch how {
 			case "killed":
 				c.Restart(leader)
 			case "frozen":
 				c.Thaw(leader)
 			}
-			waits(3 * time.Second)
+			h.awaitRenewals(2)
 			stop()
 			h.check(t, s, 1, ttl)
 		})
@@ -243,11 +266,11 @@ func TestServerLost(t *testing.T) {
 		urls := append(append([]string{}, c.URLs()[i:]...), c.URLs()[:i]...)
 		s := open(t, consul.Config{Addresses: urls, Prefix: fmt.Sprintf("/service/lost%d", i)})
 		h, stop := hold(t, s)
-		waits(2 * loopWait)
+		h.awaitRenewals(1)
 		c.Freeze(i)
-		waits(5 * time.Second)
+		<-time.After(5 * time.Second) // the duration of the fault
 		c.Thaw(i)
-		waits(2 * time.Second)
+		h.awaitRenewals(2)
 		stop()
 		h.check(t, s, 1, ttl)
 	}
@@ -262,7 +285,7 @@ func TestSessionInvalidated(t *testing.T) {
 	direct := open(t, consul.Config{Addresses: c.URLs()})
 	s := open(t, consul.Config{Addresses: []string{c.Addr(agent)}})
 	h, stop := hold(t, s)
-	waits(2 * loopWait)
+	h.awaitRenewals(1)
 	raw, err := api.NewClient(&api.Config{Address: c.Addr(0)})
 	if err != nil {
 		t.Fatal(err)
@@ -273,12 +296,14 @@ func TestSessionInvalidated(t *testing.T) {
 	if _, err := raw.Session().Destroy(id, nil); err != nil {
 		t.Fatal(err)
 	}
-	waits(3 * time.Second)
+	h.await("a second session", func() bool { return h.sessions >= 2 })
+	h.awaitRenewals(2)
 	h.check(t, direct, 2, maxUnnoticedGap())
 	start := time.Now()
 	c.Restart(agent)
 	t.Logf("the agent was restarted in %v", time.Since(start))
-	waits(5 * time.Second)
+	h.await("a third session", func() bool { return h.sessions >= 3 })
+	h.awaitRenewals(2)
 	stop()
 	h.check(t, direct, 3, maxUnnoticedGap())
 }

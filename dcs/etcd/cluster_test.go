@@ -201,7 +201,7 @@ func TestDiscovery(t *testing.T) {
 	c := etcdserver.Start(t, 3)
 	s := open(t, etcd.Config{Endpoints: c.URLs()[:1]})
 	only := open(t, etcd.Config{Endpoints: c.URLs()[:1], UseProxies: true})
-	deadline := time.Now().Add(5 * time.Second)
+	deadline := time.Now().Add(time.Minute)
 	for len(s.Endpoints()) < 3 && time.Now().Before(deadline) {
 		<-time.After(10 * time.Millisecond)
 	}

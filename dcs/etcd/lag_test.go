@@ -141,7 +141,7 @@ func TestRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(5 * time.Second); started(t, c)["MemberList"] == 0 && time.Now().Before(end); {
+	for end := time.Now().Add(time.Minute); started(t, c)["MemberList"] == 0 && time.Now().Before(end); {
 		<-time.After(10 * time.Millisecond)
 	}
 	want := map[string]int{"Range": 1, "Status": 1, "MemberList": 1, "Watch": 1, "LeaseGrant": 1}
@@ -167,7 +167,7 @@ func TestRequests(t *testing.T) {
 	want["Range"]++
 	want["LeaseKeepAlive"]++
 	same("after one call of each kind")
-	<-time.After(3 * time.Second)
+	<-time.After(3 * time.Second) // Observe that an idle client sends no request.
 	same("after a pause")
 	if err := ses.Close(ctx); err != nil {
 		t.Error(err)

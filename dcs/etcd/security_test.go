@@ -381,7 +381,7 @@ func TestTokenExpires(t *testing.T) {
 	s := open(t, etcd.Config{Endpoints: c.URLs(), Prefix: "/service/app", Username: "app", Password: "apppw"})
 	ses := session(t, s, 60*time.Second)
 	for range 2 {
-		<-time.After(3 * time.Second)
+		<-time.After(3 * time.Second) // longer than the lifetime of the token
 		if err := callAll(s, ses); err != nil {
 			t.Errorf("after a pause: %v", err)
 		}

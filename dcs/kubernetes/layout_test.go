@@ -281,7 +281,7 @@ func renewedByWrites(w *world) {
 			if it, there := w.read(other).Item(key); !there || it.Session != n.ID() {
 				w.Fatalf("%s expired after %v of writes", key, time.Since(began))
 			}
-			<-time.After(100 * time.Millisecond)
+			<-time.After(100 * time.Millisecond) // paces the writes
 		}
 		for there := true; there; <-time.After(100 * time.Millisecond) {
 			_, there = w.read(other).Item(key)
@@ -423,9 +423,9 @@ func objectsDeleted(w *world) {
 func serviceFollows(w *world) {
 	w.store = w.openWith(Config{
 		Service: &Service{Pod: "demo-0", IP: "10.0.0.7", Ports: []Port{{Name: "postgresql", Port: 5432}}},
-		Label: func(member []byte, leads bool) map[string]string {
-			return map[string]string{"example.org/role": strings.Trim(string(member), `"`), "leads": strings.Repeat("y",
-				map[bool]int{true: 1}[leads])}
+		Label: func(member []byte, isLeader bool) map[string]string {
+			return map[string]string{"example.org/role": strings.Trim(string(member), `"`), "is-leader": strings.Repeat("y",
+				map[bool]int{true: 1}[isLeader])}
 		},
 	})
 	wantAddress := func(want, when string) {
@@ -444,12 +444,12 @@ func serviceFollows(w *world) {
 			w.Errorf("%s the Service has the addresses %q, want %q", when, all, want)
 		}
 	}
-	wantLabels := func(role, leads string) {
+	wantLabels := func(role, isLeader string) {
 		w.Helper()
 		var pod object
 		w.api.Do(http.MethodGet, w.path("pods/demo-0"), nil, &pod)
-		if l := pod.Metadata.Labels; l["example.org/role"] != role || l["leads"] != leads {
-			w.Errorf("the Pod has the labels %v, want the role %q and the leader label %q", l, role, leads)
+		if l := pod.Metadata.Labels; l["example.org/role"] != role || l["is-leader"] != isLeader {
+			w.Errorf("the Pod has the labels %v, want the role %q and the leader label %q", l, role, isLeader)
 		}
 	}
 	n := w.session(30 * time.Second)

@@ -30,7 +30,7 @@ func TestEndpointSlice(t *testing.T) {
 		Endpoints []struct{ Addresses []string }
 		Ports     []Port
 	}
-	leads := func(ip string) {
+	setLeader := func(ip string) {
 		t.Helper()
 		s, err := Open(t.Context(), Config{Prefix: "/demo/demo", Addresses: api.URLs(), CACert: api.CACert(),
 			Token: kubernetesserver.Admin, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
@@ -74,8 +74,8 @@ func TestEndpointSlice(t *testing.T) {
 			t.Errorf("a delayed write of the previous leader was not corrected; the EndpointSlice is %+v", got)
 		}
 	}
-	leads("10.0.0.7")
-	leads("10.0.0.8")
+	setLeader("10.0.0.7")
+	setLeader("10.0.0.8")
 }
 
 // labelRefused checks that an invalid label fails immediately with the server's message, without retries.

@@ -19,10 +19,10 @@ func TestPatroniRenewalIsNotAHeartbeat(t *testing.T) {
 			}
 			c := &view{objects: map[string]object{}}
 			c.txnLog.Keys = map[string]entry{leader: {Session: "dead", Sum: 42}}
-			var leads, all object
-			leads.Metadata.Annotations = map[string]string{leader: "patroni-1", renewed: time.Now().String()}
+			var leaderObject, all object
+			leaderObject.Metadata.Annotations = map[string]string{leader: "patroni-1", renewed: time.Now().String()}
 			all.Metadata.Annotations = map[string]string{"dead": "600000 1"}
-			c.objects[root], c.objects[sessions] = leads, all
+			c.objects[root], c.objects[sessions] = leaderObject, all
 			over, _ = s.due(c)
 		}
 	})

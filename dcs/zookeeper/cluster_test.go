@@ -286,7 +286,7 @@ func TestConcurrentSessionClose(t *testing.T) {
 	ctx, cancel := within(2 * time.Second)
 	defer cancel()
 	go func() { first <- ses.Close(ctx) }()
-	<-time.After(100 * time.Millisecond) // the first has begun
+	<-time.After(100 * time.Millisecond) // Make it likely that this call is the first; the assertions hold in any order.
 	for range 2 {
 		brief, cancel := within(200 * time.Millisecond)
 		start := time.Now()

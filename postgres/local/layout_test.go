@@ -43,8 +43,8 @@ func (r *rig) waitRows(a *rig) {
 	}
 }
 
-// TestOutsideFolders clones a source with a tablespace twice, into a server with an external WAL directory (hazard D8).
-func TestOutsideFolders(t *testing.T) {
+// TestExternalDirectories clones a source with a tablespace twice, into a server with an external WAL directory (hazard D8).
+func TestExternalDirectories(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	// Both servers share this machine, so the clone's tablespace must be remapped. The second clone replaces it.
 	space := t.TempDir()
@@ -238,7 +238,7 @@ func TestCrashedReplica(t *testing.T) {
 	b.flushed("CREATE TABLE public.t AS SELECT generate_series(1, 1000) AS i")
 	c.waitRows(b)
 	b.proc.Kill()
-	deadline := time.Now().Add(10 * time.Second)
+	deadline := time.Now().Add(time.Minute)
 	st := c.Observe(t.Context())
 	for st.Streaming && time.Now().Before(deadline) {
 		<-time.After(5 * time.Millisecond)

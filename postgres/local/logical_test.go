@@ -34,8 +34,8 @@ func logicalPair(t *testing.T, major string) (a, b *rig) {
 	a.must(a.Initdb(t.Context(), nil))
 	a.start(postgres.RolePrimary, a.logicalSettings(), postgres.Upstream{})
 	a.must(a.PrepareCluster(t.Context()))
-	wishes, _ := desiredLogicalSlots(a, b)
-	missing, err := a.SyncSlots(t.Context(), wishes)
+	plan, _ := desiredLogicalSlots(a, b)
+	missing, err := a.SyncSlots(t.Context(), plan)
 	if err != nil || len(missing) > 0 {
 		t.Fatal(missing, err)
 	}
@@ -121,8 +121,8 @@ func TestSyncedSlotIsDropped(t *testing.T) {
 // there, and that a failover loses no changes.
 func TestLogicalSlotCopied(t *testing.T) {
 	a, b := logicalPair(t, "15")
-	_, wishes := desiredLogicalSlots(a, b)
-	missing, err := b.SyncSlots(t.Context(), wishes)
+	_, plan := desiredLogicalSlots(a, b)
+	missing, err := b.SyncSlots(t.Context(), plan)
 	if err != nil || len(missing) > 0 {
 		t.Errorf("a replica that lacks the slot's WAL asks for a restart for %v, %v", missing, err)
 	}
@@ -132,21 +132,21 @@ func TestLogicalSlotCopied(t *testing.T) {
 		}
 		a.must(a.Checkpoint(t.Context())) // logs the running transactions, which lets a slot advance
 		a.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL)")
-		missing, err = b.SyncSlots(t.Context(), wishes)
+		missing, err = b.SyncSlots(t.Context(), plan)
 		b.must(err)
 	}
 	// An unreadable state file must not cause repeated restarts of the replica.
 	rights := "EXECUTE ON FUNCTION pg_catalog.pg_read_binary_file(text) "
 	a.sql("REVOKE " + rights + "FROM " + a.credentials(rewind).Username)
-	if missing, err := b.SyncSlots(t.Context(), wishes); err == nil || len(missing) > 0 {
+	if missing, err := b.SyncSlots(t.Context(), plan); err == nil || len(missing) > 0 {
 		t.Errorf("a slot that cannot be copied: %v, %v", missing, err)
 	}
 	a.sql("GRANT " + rights + "TO " + a.credentials(rewind).Username)
-	if err := b.CopySlots(t.Context(), wishes, missing); err == nil {
+	if err := b.CopySlots(t.Context(), plan, missing); err == nil {
 		t.Error("slots were copied into a running server")
 	}
 	b.proc.Stop(syscall.SIGINT)
-	b.must(b.CopySlots(t.Context(), wishes, append(missing, "none")))
+	b.must(b.CopySlots(t.Context(), plan, append(missing, "none")))
 	b.start(postgres.RoleReplica, b.logicalSettings(), b.behind(a))
 	if slot, ok := b.slot(); !ok || slot.Unready == "" || slot.Plugin != "test_decoding" ||
 		slot.Database != "postgres" {
@@ -154,10 +154,10 @@ func TestLogicalSlotCopied(t *testing.T) {
 	}
 	failOver(t, a, b, func() {
 		there, _ := a.slot()
-		desired := wishes.Wanted["l"]
+		desired := plan.Wanted["l"]
 		desired.At = there.Confirmed
-		wishes.Wanted["l"] = desired
-		if missing, err := b.SyncSlots(t.Context(), wishes); err != nil || len(missing) > 0 {
+		plan.Wanted["l"] = desired
+		if missing, err := b.SyncSlots(t.Context(), plan); err != nil || len(missing) > 0 {
 			t.Fatal(missing, err)
 		}
 	})
@@ -177,9 +177,9 @@ func TestLogicalSlotSynced(t *testing.T) {
 			if same, err := clearSyncedFlag(state); err != nil || !slices.Equal(same, state) {
 				t.Errorf("checksum mismatch: %v\n% x\n% x", err, state[:16], same[:16])
 			}
-			_, wishes := desiredLogicalSlots(a, b)
+			_, plan := desiredLogicalSlots(a, b)
 			failOver(t, a, b, func() {
-				if missing, err := b.SyncSlots(t.Context(), wishes); err != nil || len(missing) > 0 {
+				if missing, err := b.SyncSlots(t.Context(), plan); err != nil || len(missing) > 0 {
 					t.Fatal(missing, err)
 				}
 			})

@@ -15,9 +15,9 @@ func TestObserveCached(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	same := func(what string) {
 		t.Helper()
-		look, glance := r.Observe(t.Context()), r.ObserveCached(t.Context())
-		look.At, glance.At = 0, 0
-		require.Equal(t, look, glance, what)
+		fresh, cached := r.Observe(t.Context()), r.ObserveCached(t.Context())
+		fresh.At, cached.At = 0, 0
+		require.Equal(t, fresh, cached, what)
 	}
 	same("a primary")
 	version, hidden := r.data("PG_VERSION"), r.data("hidden")

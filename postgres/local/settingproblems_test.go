@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// TestWeaknessesAreShown checks that settings that can lose acknowledged commits are reported (hazards B5 and B15).
-func TestWeaknessesAreShown(t *testing.T) {
+// TestDurabilityRisksAreReported checks that settings that can lose acknowledged commits are reported (hazards B5 and B15).
+func TestDurabilityRisksAreReported(t *testing.T) {
 	for _, major := range []string{"15", postgrestest.Newest()} {
 		r := newRig(t, major, nil).primary()
 		for _, sql := range []string{

@@ -50,9 +50,9 @@ func (r *rig) restart(s postgres.Settings) {
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
 }
 
-// TestTimeBombs covers settings that a reload accepts but that would prevent the next start. They are rejected by name,
+// TestSettingsThatBreakTheNextStart covers settings that a reload accepts but that would prevent the next start. They are rejected by name,
 // the rest of the change is applied, a crash is harmless, and reverting them leaves no trace.
-func TestTimeBombs(t *testing.T) {
+func TestSettingsThatBreakTheNextStart(t *testing.T) {
 	bombs := []struct{ name, value, reason string }{
 		{"min_wal_size", "2", "wal_segment_size"},
 		{"shared_buffers", "1TB", "which this machine cannot allocate"},

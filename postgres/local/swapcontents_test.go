@@ -21,7 +21,7 @@ func locked(t *testing.T, dir string) {
 }
 
 // A data directory and a WAL directory that cannot be renamed are still cloned, and keep their old contents inside.
-func TestCloneInFixedFolders(t *testing.T) {
+func TestCloneInFixedDirectories(t *testing.T) {
 	a := newRig(t, postgrestest.Newest(), nil).primary()
 	outer, state := t.TempDir(), t.TempDir()
 	data, wal := filepath.Join(outer, "data"), filepath.Join(outer, "wal")

@@ -68,12 +68,12 @@ func TestCopyAcknowledgesNothing(t *testing.T) {
 	copied := make(chan error, 1)
 	go func() { copied <- b.Clone(ctx, a.source(), nil) }()
 	for a.sql("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") != "1" {
-		require.Empty(t, copied, "the statement returned too early")
+		require.Empty(t, copied, "the clone finished too early")
 		<-time.After(10 * time.Millisecond)
 	}
 	time.AfterFunc(200*time.Millisecond, func() { a.sql("SELECT pg_switch_wal()") }) // it flushes complete segments
 	require.True(t, a.commitWaits(4*time.Second), "a commit was acknowledged")
-	require.Empty(t, copied, "the statement returned too early")
+	require.Empty(t, copied, "the clone finished too early")
 	cancel()
 	<-copied
 }

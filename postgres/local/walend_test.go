@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestWALEndTruth kills servers whose WAL ends in awkward places, and compares with what they had flushed.
-func TestWALEndTruth(t *testing.T) {
+// TestWALEndMatchesFlushPosition kills servers whose WAL ends in awkward places, and compares with what they had flushed.
+func TestWALEndMatchesFlushPosition(t *testing.T) {
 	for _, major := range postgrestest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			r := newRig(t, major, func(c *Config) {

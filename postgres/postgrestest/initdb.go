@@ -66,7 +66,7 @@ func withTemplates(f func() int) (code int, err error) {
 // initdbOrCopy is the main function of the initdb replacement.
 func initdbOrCopy(program string, args []string) int {
 	initdb := exec.Command(filepath.Join(filepath.Dir(program), "real"),
-		args...) // whoever started this program ends it
+		args...) // the caller stops it
 	if target, err := os.Readlink(initdb.Path); err == nil {
 		initdb.Path = target
 	}

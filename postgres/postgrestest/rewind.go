@@ -69,9 +69,9 @@ func checkDivergedWAL(t *testing.T, n *node, loss postgres.DivergedWAL, bytes ui
 // (hazard D5).
 func testRewindInterrupted(t *testing.T, h Harness) {
 	a, b, _ := diverge(t, h)
-	for _, wait := range []string{"at once", "on the way"} {
+	for _, wait := range []string{"immediately", "midway"} {
 		ctx, cancel := context.WithCancel(a.ctx())
-		if wait == "at once" {
+		if wait == "immediately" {
 			cancel()
 		} else {
 			go func() { // cancel as soon as the marker exists or the rewind has finished

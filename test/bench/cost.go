@@ -30,7 +30,7 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2)
+	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2) // excludes the last writes from the measurement
 	before, err := c.usage(ctx)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 		return err
 	}
 	began := time.Now()
-	lab.Sleep(ctx, during)
+	lab.Sleep(ctx, during) // the measurement period
 	took := time.Since(began).Seconds()
 	now, methodsNow, err := c.etcd.Requests(ctx)
 	if err != nil {
@@ -143,7 +143,7 @@ func (c *cluster) usage(ctx context.Context) ([]nodeUsage, error) {
 			}
 			out[i] = u
 		}
-		lab.Sleep(ctx, 200*time.Millisecond)
+		lab.Sleep(ctx, 200*time.Millisecond) // the sampling interval
 	}
 	return out, nil
 }

@@ -174,7 +174,7 @@ func replicaLost(ctx context.Context, b *bench, name string, c *cluster) error {
 	r := c.others(c.leader())[0]
 	began := time.Now()
 	r.Lose()
-	lab.Sleep(ctx, 3*time.Second)
+	lab.Sleep(ctx, 3*time.Second) // the duration of the fault
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}

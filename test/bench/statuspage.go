@@ -32,7 +32,7 @@ func statusPageOpen(ctx context.Context, b *bench, name string, c *cluster) erro
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2)
+	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2) // excludes the last writes from the measurement
 	if err := b.recordMemory(ctx, name, "before", c, time.Second); err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func statusPageOpen(ctx context.Context, b *bench, name string, c *cluster) erro
 		return err
 	}
 	leave()
-	lab.Sleep(ctx, b.idle)
+	lab.Sleep(ctx, b.idle) // the measurement period
 	return b.recordMemory(ctx, name, "afterwards", c, time.Second)
 }
 

@@ -47,7 +47,7 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 		}
 		all = append(all, w)
 	}
-	lab.Sleep(ctx, time.Second)
+	lab.Sleep(ctx, time.Second) // warm-up
 	var with, alone float64
 	for range sampleRounds {
 		with += rate(ctx, all)
@@ -63,7 +63,7 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 		if err := c.configure(ctx, `{"synchronous_node_count":`+count+`}`, "ANY "+count+" ("); err != nil {
 			return err
 		}
-		lab.Sleep(ctx, time.Second)
+		lab.Sleep(ctx, time.Second) // the measurement period
 		b.rec.add(name, "write outage while the synchronous standbys change", kindResult, "s", longestGap(all, began).Seconds()).medianAtMost(0.1)
 	}
 	return nil

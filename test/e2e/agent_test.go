@@ -24,12 +24,12 @@ func TestAgentKilled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + mode, Scope: name})
 			c.StartAll()
+			c.AwaitReady()
 			load := []*rig.Writer{c.StartWriter(), c.StartWriter(), c.StartWriter()}
 			w := load[0]
 			var outages, elsewhere []time.Duration
 			for range rounds {
-				c.AwaitHealthy(60 * time.Second)
-				old, began := c.Leader(), time.Now()
+				old, began := c.AwaitReady(), time.Now()
 				old.Kill()
 				other := c.StartWriterOn(c.Others(old))
 				elsewhere = append(elsewhere, other.First().Sub(began).Round(time.Millisecond))
@@ -45,8 +45,7 @@ func TestAgentKilled(t *testing.T) {
 			outages = nil
 			for tries := 0; len(outages) < rounds; tries++ {
 				require.Less(t, tries, rounds+10, "the agent repeatedly took longer than a second to start")
-				c.AwaitHealthy(60 * time.Second)
-				old, began, failures := c.Leader(), time.Now(), w.Failures()
+				old, began, failures := c.AwaitReady(), time.Now(), w.Failures()
 				old.Kill()
 				old.Start()
 				back := rig.Eventually(t, 10*time.Second, "the agent responds", func() bool {
@@ -63,12 +62,11 @@ func TestAgentKilled(t *testing.T) {
 			}
 			t.Logf("agent restarted: longest gap between commits %v", outages)
 
-			c.AwaitHealthy(60 * time.Second)
-			old, failures := c.Leader(), w.Failures()
+			old, failures := c.AwaitReady(), w.Failures()
 			server := old.Postmaster()
 			require.NoError(t, old.Cmd.Process.Signal(syscall.SIGUSR2)) // detach: an announced exit
 			old.Wait(20 * time.Second)
-			rig.Sleep(t.Context(), 2*time.Second)
+			rig.Sleep(t.Context(), 2*time.Second) // how long the agent is down
 			old.Start()
 			rig.Eventually(t, 10*time.Second, "the member is the leader again", old.Primary)
 			require.Equal(t, []int{server, failures}, []int{old.Postmaster(), w.Failures()}, "the leader must not change")

@@ -15,10 +15,10 @@ import (
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
-// TestRestoreToEveryMoment changes the leader ten times, every second time by losing it with its disk while archiving
+// TestRestoreToAnyPointInTime changes the leader ten times, every second time by losing it with its disk while archiving
 // is broken. An earlier backup must be recoverable to any point in time since (hazard B12). EVERY sets the interval
 // between the recovery targets, in seconds.
-func TestRestoreToEveryMoment(t *testing.T) {
+func TestRestoreToAnyPointInTime(t *testing.T) {
 	dir := t.TempDir()
 	r := restorer{t: t, archive: filepath.Join(dir, "archive"), backup: filepath.Join(dir, "backup")}
 	require.NoError(t, os.Mkdir(r.archive, 0o700))
@@ -29,14 +29,15 @@ func TestRestoreToEveryMoment(t *testing.T) {
 		Parameters: []string{`archive_mode: "on"`,
 			fmt.Sprintf(`archive_command: "test -f %s && test ! -f %[2]s/%%f && cp %%p %[2]s/%%f"`, gate, r.archive)}})
 	r.StartAll()
-	r.sql(r.Leader(), "CREATE TABLE t (at timestamptz DEFAULT clock_timestamp())")
+	r.AwaitReady()
+	r.sql(r.AwaitLeader(), "CREATE TABLE t (at timestamptz DEFAULT clock_timestamp())")
 	r.run("pg_basebackup", "-D", r.backup, "-c", "fast", "-d",
-		fmt.Sprintf("host=127.0.0.1 port=%d user=replicator", r.Leader().PGPort))
+		fmt.Sprintf("host=127.0.0.1 port=%d user=replicator", r.AwaitLeader().PGPort))
 	startLoad(r.Cluster, 1, "INSERT INTO t DEFAULT VALUES")
 	startLoad(r.Cluster, 1, "SELECT pg_switch_wal(), pg_sleep(0.5)")
 	began := time.Now()
 	for change := range 10 {
-		l := r.Leader()
+		l := r.AwaitLeader()
 		if change%2 == 0 {
 			switchTo(t, l, r.Others(l)[0])
 		} else {
@@ -60,7 +61,7 @@ func TestRestoreToEveryMoment(t *testing.T) {
 	ended := time.Now()
 	t.Logf("ten leader changes in %v", ended.Sub(began))
 
-	l := r.Leader()
+	l := r.AwaitLeader()
 	last := r.sql(l, "SELECT pg_walfile_name(pg_switch_wal())")
 	rig.Eventually(t, time.Minute, "all WAL is archived", func() bool {
 		_, err := os.Stat(filepath.Join(r.archive, last))
@@ -73,7 +74,7 @@ func TestRestoreToEveryMoment(t *testing.T) {
 // each point.
 func (r restorer) restoreToEvery(step time.Duration, from, to time.Time) {
 	r.t.Helper()
-	l := r.Leader()
+	l := r.AwaitLeader()
 	d := &rig.Node{C: r.Cluster, Data: filepath.Join(filepath.Dir(r.backup), "restored"),
 		PGPort: postgrestest.FreePort(r.t)}
 	r.restore(d, "recovery_target_action = 'pause'", fmt.Sprintf("port = %d", d.PGPort), "archive_mode = off")
@@ -104,16 +105,17 @@ func stopServer(r restorer, d *rig.Node) error {
 	return exec.Command(filepath.Join(r.Bin, "pg_ctl"), "stop", "-w", "-m", "fast", "-D", d.Data).Run()
 }
 
-// TestOffForADay stops a replica while far more WAL is written than its slot retains. The replica must catch up from
+// TestMemberDownForADay stops a replica while far more WAL is written than its slot retains. The replica must catch up from
 // the archive automatically, without being re-cloned.
-func TestOffForADay(t *testing.T) {
+func TestMemberDownForADay(t *testing.T) {
 	archive := t.TempDir()
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Parameters: []string{`archive_mode: "on"`,
 		"archive_command: cp %p " + archive + "/%f", "max_slot_wal_keep_size: 32MB", "min_wal_size: 32MB"},
 		Extra: "  recovery_conf: {restore_command: cp " + archive + "/%f %p}\n"})
 	c.StartAll()
+	c.AwaitReady()
 	r := restorer{Cluster: c, t: t, archive: archive}
-	l := c.Leader()
+	l := c.AwaitLeader()
 	d := c.Others(l)[0]
 	r.sql(l, "CREATE TABLE t (what int)")
 	d.Stop()

@@ -74,7 +74,7 @@ func (b backRest) archiveFromNow() {
 func (b backRest) fill(size int) {
 	b.t.Helper()
 	const seeds = 10000 // rows of 1 kB
-	l := b.Leader()
+	l := b.AwaitLeader()
 	b.sql(l, "CREATE TABLE t (id int PRIMARY KEY, n int, fill text) WITH (fillfactor = 90, autovacuum_enabled = off)")
 	b.sql(l, "ALTER TABLE t ALTER fill SET STORAGE PLAIN")
 	b.sql(l, fmt.Sprintf(`CREATE TABLE seed AS SELECT g AS id, (SELECT string_agg(md5(g::text || i), '') FROM generate_series(1, 31) i)
@@ -98,7 +98,7 @@ type cost struct {
 // join creates a replica with the named method under load, measures the cost, and removes the replica again.
 func (b backRest) join(d *rig.Node, name string, l *load) cost {
 	b.t.Helper()
-	leader := b.Leader()
+	leader := b.AwaitLeader()
 	b.methods(d, name)
 	dropPageCache(b.t, leader.Data, filepath.Dir(b.conf))
 	b.sql(leader, "CHECKPOINT")
@@ -190,7 +190,7 @@ func median(all []cost, of func(cost) int64) int64 {
 
 // losesLeader kills the leader while a replica is being restored.
 func (b backRest) losesLeader() {
-	t, lost, d := b.t, b.Leader(), b.Nodes[2]
+	t, lost, d := b.t, b.AwaitLeader(), b.Nodes[2]
 	b.sql(lost, "CREATE TABLE m AS SELECT 'first' AS what")
 	b.methods(d, "pgbackrest")
 	d.Start()
@@ -221,7 +221,7 @@ func (b backRest) beingRestored(dir string) {
 // copyLosesLeader bootstraps a new cluster by point-in-time recovery to after the first failover, and kills the
 // source's new leader meanwhile.
 func (b backRest) copyLosesLeader() {
-	t, l := b.t, b.Leader()
+	t, l := b.t, b.AwaitLeader()
 	b.sql(l, "INSERT INTO m VALUES ('second')")
 	at := b.sql(l, "SELECT clock_timestamp()::text")
 	b.sql(l, "INSERT INTO m VALUES ('late')")

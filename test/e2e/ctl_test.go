@@ -39,7 +39,7 @@ func TestCommandLine(t *testing.T) {
 	ours := filepath.Join(t.TempDir(), "patronictl")
 	require.NoError(t, os.Symlink(rig.Program("pgregent"), ours))
 	file := c.Nodes[0].File
-	leader := c.Leader()
+	leader := c.AwaitLeader()
 	replica := c.Others(leader)[0]
 	var code int
 	var text string
@@ -111,7 +111,7 @@ func TestCommandLine(t *testing.T) {
 		return out
 	}
 
-	t.Run("NobodyAnswers", func(t *testing.T) {
+	t.Run("NoConfirmation", func(t *testing.T) {
 		for _, args := range [][]string{{"restart"}, {"reload"}, {"reinit", replica.Name}, {"switchover"},
 			{"failover", "--candidate", replica.Name}, {"edit-config", "-s", "ttl=9"}, {"remove", c.Scope}} {
 			out, err := run("", args...)

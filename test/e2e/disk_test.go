@@ -89,7 +89,7 @@ func TestFullDisk(t *testing.T) {
 		rig.Eventually(t, 20*time.Second, "the full disk is reported", func() bool { return a.Reports(problem.DiskFull) })
 		require.NoError(t, os.Remove(ballast))
 		t.Logf("healthy %v after space was freed", c.AwaitHealthy(90*time.Second))
-		rig.Eventually(t, 20*time.Second, "all problems clear", func() bool { return problems(a) == "" })
+		rig.Eventually(t, 20*time.Second, "all problems clear", func() bool { return len(a.Problems()) == 0 })
 	}
 	log, err := os.ReadFile(a.Log())
 	require.NoError(t, err)

@@ -23,10 +23,11 @@ func TestDNS(t *testing.T) {
 			b.Addr, address[d], bindserver.Key))
 	}
 	c.StartAll()
-	b.Await("db.example.com", "A", address[c.Leader()], 10*time.Second)
+	c.AwaitReady()
+	b.Await("db.example.com", "A", address[c.AwaitLeader()], 10*time.Second)
 
 	for _, lost := range []bool{false, true} {
-		old := c.Leader()
+		old := c.AwaitLeader()
 		target := c.Others(old)[0]
 		conn := session(t.Context(), t, target)
 		promoted := make(chan time.Time, 1)

@@ -81,14 +81,14 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.
 	ready := func() { // enough voters to replace the leader
 		c.AwaitHealthy(90 * time.Second)
 		rig.Eventually(t, 40*time.Second, "both standbys are synchronous", func() bool {
-			_, body := c.Leader().Get("/cluster")
+			_, body := c.AwaitLeader().Get("/cluster")
 			return strings.Count(fmt.Sprint(body), "quorum_standby") == 2
 		})
 		awaitRenewals(t, c) // A member that has just started has to see one before it fails over early (rule R17).
 	}
 	for range rounds {
 		ready()
-		old, began := c.Leader(), time.Now()
+		old, began := c.AwaitLeader(), time.Now()
 		goes(old)
 		w := c.StartWriterOn(c.Others(old)) // connections to the old leader may hang
 		outages = append(outages, w.First().Sub(began).Round(time.Millisecond))
@@ -101,9 +101,9 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.
 	return outages
 }
 
-// TestPrivilegedNoLeaderIsReplacedForNothing checks that there is no failover when the leader is busy, briefly stalled,
+// TestPrivilegedNoNeedlessFailover checks that there is no failover when the leader is busy, briefly stalled,
 // hard to reach, or briefly without the DCS. With PROVE=full it needs an hour and 30 GB.
-func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
+func TestPrivilegedNoNeedlessFailover(t *testing.T) {
 	during, clients, dirty := 3*time.Second, 20, 8 // MB that a checkpoint has to write
 	if os.Getenv("PROVE") == "full" {
 		during, clients, dirty = 15*time.Minute, 200, 2048
@@ -119,7 +119,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 		d.Replace("shared_buffers: 16MB", fmt.Sprintf("shared_buffers: %dMB\n    max_wal_size: 8GB", dirty*5/4+16))
 	}
 	c.StartAll()
-	w, leader := c.StartWriter(), c.Leader()
+	w, leader := c.StartWriter(), c.AwaitLeader()
 	for pid, nice := range map[int]int{leader.Cmd.Process.Pid: -10, leader.Guards()[0]: -20, leader.Postmaster(): 0} {
 		got, err := unix.Getpriority(unix.PRIO_PROCESS, pid)
 		require.NoError(t, err)
@@ -150,9 +150,9 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 				for range clients {
 					all = append(all, c.StartWriterOn([]*rig.Node{leader}))
 				}
-				rig.Sleep(t.Context(), during/6)
+				rig.Sleep(t.Context(), during/6) // the duration of the load
 				checkpoint()
-				rig.Sleep(t.Context(), during/6)
+				rig.Sleep(t.Context(), during/6) // the duration of the load
 				for _, w := range all {
 					w.Stop()
 				}
@@ -161,19 +161,19 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 		{"Pauses", func() {
 			every(time.Second, func() {
 				signal(syscall.SIGSTOP)
-				rig.Sleep(t.Context(), 300*time.Millisecond)
+				rig.Sleep(t.Context(), 300*time.Millisecond) // the duration of the fault
 				signal(syscall.SIGCONT)
 			})
 		}},
 		{"Loss", func() {
 			network.SetPacketLoss(100)
 			defer network.SetPacketLoss(0)
-			rig.Sleep(t.Context(), during)
+			rig.Sleep(t.Context(), during) // the duration of the fault
 		}},
 		{"Elections", func() {
 			every(min(during/2, time.Minute), func() {
 				rig.FreezeAll(c.Store)
-				rig.Sleep(t.Context(), 1500*time.Millisecond)
+				rig.Sleep(t.Context(), 1500*time.Millisecond) // the duration of the fault
 				rig.ThawAll(c.Store)
 			})
 		}},

@@ -23,8 +23,8 @@ func runUntilFailure(d *rig.Node, within time.Duration) string {
 	return d.Tail()
 }
 
-// TestRefusals checks that fatal errors stop the daemon with one message that gives the cause, location and remedy.
-func TestRefusals(t *testing.T) {
+// TestFatalStartupErrors checks that fatal errors stop the daemon with one message that gives the cause, location and remedy.
+func TestFatalStartupErrors(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
 	good := c.Nodes[0]
 	d := func(name string) *rig.Node {
@@ -64,9 +64,9 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// TestFaultsThatAreWaitedOut checks that on recoverable faults the daemon neither deletes data nor exits, and continues
+// TestRecoverableFaults checks that on recoverable faults the daemon neither deletes data nor exits, and continues
 // once the fault is cleared.
-func TestFaultsThatAreWaitedOut(t *testing.T) {
+func TestRecoverableFaults(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: false"})
 	a, b := c.Nodes[0], c.Nodes[1]
 	a.Start()
@@ -89,7 +89,7 @@ func TestFaultsThatAreWaitedOut(t *testing.T) {
 		rig.Eventually(t, 30*time.Second, "the member joins after the directory is moved away", b.Streaming)
 	})
 
-	t.Run("GarbageInTheStore", func(t *testing.T) {
+	t.Run("GarbageInTheDCS", func(t *testing.T) {
 		for key, value := range map[string]string{"failover": "{{{", "history": "[[]]", "sync": "x", "status": "?",
 			"members/zzz": "7", "config": `{"ttl":`} {
 			require.NoError(t, c.Store.Put(key, value))
@@ -118,7 +118,7 @@ func TestFaultsThatAreWaitedOut(t *testing.T) {
 	})
 
 	t.Run("DataDirectoryLost", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		other := c.Others(l)[0]
 		require.NoError(t, os.Rename(l.Data, l.Data+".gone"))
 		rig.Eventually(t, 40*time.Second, "the other member is the leader", other.Primary)

@@ -31,7 +31,7 @@ func TestDetach(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
 	c.StartAll()
 	w := c.StartWriter()
-	leader := c.Leader()
+	leader := c.AwaitLeader()
 	postmaster, epoch := leader.Postmaster(), fenceOf(t, leader)["epoch"]
 	began := time.Now()
 	for i, d := range []*rig.Node{leader, c.Others(leader)[0], leader} {
@@ -68,12 +68,12 @@ func fenceOf(t *testing.T, d *rig.Node) map[string]any {
 	return p
 }
 
-// TestFenceIsTold checks that the active fencing mechanisms and their guarantee are reported in the startup log,
+// TestFenceIsReported checks that the active fencing mechanisms and their guarantee are reported in the startup log,
 // /patroni, the metrics and the member list.
-func TestFenceIsTold(t *testing.T) {
+func TestFenceIsReported(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
 	c.StartAll()
-	d := c.Leader()
+	d := c.AwaitLeader()
 	f, ok := fenceOf(t, d)["fence"].(map[string]any)
 	require.True(t, ok)
 	require.Equal(t, true, f["bounded"])
@@ -108,8 +108,8 @@ func TestFenceRequired(t *testing.T) {
 	rig.Eventually(t, 20*time.Second, "the member reports why it is ineligible", func() bool {
 		_, body := d.Get("/patroni")
 		p, _ := body["pgregent"].(map[string]any)
-		unfit, _ := p["unfit"].(string)
-		return strings.Contains(unfit, "fence.mode is required")
+		why, _ := p["unfit"].(string)
+		return strings.Contains(why, "fence.mode is required")
 	})
 	require.Contains(t, unwrap(run(t, "list", "-c", d.File, "--verbose")), "test build with fencing disabled")
 	require.NoFileExists(t, filepath.Join(d.Data, "PG_VERSION"), "the member must not bootstrap")
@@ -139,8 +139,8 @@ func TestWatchdogRequired(t *testing.T) {
 	n, err := device.Read(said)
 	require.NoError(t, err)
 	require.True(t, strings.HasPrefix(string(said[:n]), "Ctimeout=7\n1"), "%q", said[:n])
-	rungs := fenceOf(t, d)["fence"].(map[string]any)["rungs"]
-	require.Contains(t, rungs, "watchdog")
+	mechanisms := fenceOf(t, d)["fence"].(map[string]any)["rungs"]
+	require.Contains(t, mechanisms, "watchdog")
 	_, err = device.Read(said)
 	require.NoError(t, err, "the watchdog is fed again")
 	d.Stop()

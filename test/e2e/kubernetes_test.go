@@ -18,7 +18,7 @@ func TestKubernetesOutage(t *testing.T) {
 		Links: true})
 	c.StartAll()
 	w := c.StartWriter()
-	leader := c.Leader()
+	leader := c.AwaitLeader()
 	rig.Eventually(t, 20*time.Second, "the failsafe list has three members", func() bool {
 		key, err := c.Store.Get("failsafe")
 		return err == nil && len(key.Value) > 0 && c.Healthy()
@@ -45,25 +45,25 @@ func TestKubernetesOutage(t *testing.T) {
 	}{
 		{"killed", func() {
 			c.Store.Kill(0)
-			<-time.After(away)
+			<-time.After(away) // the duration of the fault
 			c.Store.Restart(0)
 		}},
 		{"restarted", func() { c.Store.Restart(0) }},
 		{"slow", func() {
 			late(2 * time.Second)
-			<-time.After(slow)
+			<-time.After(slow) // the duration of the fault
 			late(0)
 		}},
 	} {
 		t.Run(trouble.name, func(t *testing.T) {
 			since, failed := time.Now(), w.Failures()
 			trouble.do()
-			<-time.After(5 * time.Second)
+			<-time.After(5 * time.Second) // Observe that no write fails and the leader does not change.
 			outage := w.Outage(since, 20*time.Second)
 			t.Logf("longest write outage %v", outage)
 			require.Equal(t, failed, w.Failures(), "failed writes")
 			require.Less(t, outage, time.Second)
-			require.Same(t, leader, c.Leader())
+			require.Same(t, leader, c.AwaitLeader())
 			require.Equal(t, began, epoch(), "the leader must keep its epoch")
 			c.AwaitHealthy(20 * time.Second)
 		})

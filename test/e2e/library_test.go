@@ -133,9 +133,9 @@ func (n *libNode) exec(t *testing.T, sql string) {
 	require.NoError(t, err)
 }
 
-// TestLibraryTakesOverWhatRuns checks that the guard adopts and fences a manually started primary, even with a wrapped
+// TestLibraryAdoptsRunningServer checks that the guard adopts and fences a manually started primary, even with a wrapped
 // Controller.
-func TestLibraryTakesOverWhatRuns(t *testing.T) {
+func TestLibraryAdoptsRunningServer(t *testing.T) {
 	bin := postgrestest.Binaries(t, "15")
 	root := t.TempDir()
 	srv := memory.NewServer(dcs.Boottime())

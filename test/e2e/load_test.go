@@ -36,7 +36,7 @@ func startLoad(c *rig.Cluster, sessions int, sql string) *load {
 		all.Go(func() {
 			for ctx.Err() == nil {
 				l.run(ctx, c.DSN())
-				rig.Sleep(ctx, 5*time.Millisecond)
+				rig.Sleep(ctx, 5*time.Millisecond) // retry backoff
 			}
 		})
 	}
@@ -60,7 +60,7 @@ func (l *load) run(ctx context.Context, dsn string) {
 		if _, err = conn.Exec(ctx, l.sql); err == nil {
 			l.done.Add(1)
 		}
-		rig.Sleep(ctx, 2*time.Millisecond)
+		rig.Sleep(ctx, 2*time.Millisecond) // paces the load
 	}
 }
 

@@ -179,7 +179,7 @@ func TestOperateNodes(t *testing.T) {
 		require.NotZero(t, pid)
 		require.NoError(t, syscall.Kill(pid, syscall.SIGQUIT))
 		await("the crash is detected", func() bool { return r.node.Report().Reason == "paused" })
-		<-time.After(3 * time.Second)
+		<-time.After(3 * time.Second) // Observe that the server is not restarted.
 		require.False(t, r.node.Report().Server.Responding, "a server that crashes during a pause must stay down")
 		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}), "a requested restart must start the server")
 		await("healthy", func() bool { return healthy(nodes) })

@@ -19,10 +19,11 @@ import (
 func TestOperate(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
 	c.StartAll()
+	c.AwaitReady()
 	w := c.StartWriter()
 
 	t.Run("RestartLeader", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		before, began := l.Postmaster(), time.Now()
 		code, text := l.Post("/restart", `{"role":"primary"}`)
 		require.Equal(t, http.StatusOK, code, text)
@@ -36,7 +37,7 @@ func TestOperate(t *testing.T) {
 	})
 
 	t.Run("RestartRefused", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		before := l.Postmaster()
 		for body, want := range map[string]string{
 			`{"role":"replica"}`:          "restart conditions are not satisfied",
@@ -51,7 +52,7 @@ func TestOperate(t *testing.T) {
 	})
 
 	t.Run("PendingRestart", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		patch(t, l, `{"postgresql":{"parameters":{"max_connections":60}}}`)
 		for _, n := range c.Nodes {
 			rig.Eventually(t, 20*time.Second, "a restart is pending", func() bool {
@@ -72,7 +73,7 @@ func TestOperate(t *testing.T) {
 	})
 
 	t.Run("ByRole", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		r := c.Others(l)[0]
 		patch(t, l, `{"postgresql":{"parameters_primary":{"work_mem":"5MB"},"parameters_replica":{"work_mem":"6MB"}}}`)
 		role := func(primary, replica *rig.Node) func() bool {
@@ -92,7 +93,7 @@ func TestOperate(t *testing.T) {
 	})
 
 	t.Run("Scheduled", func(t *testing.T) {
-		r := c.Others(c.Leader())[0]
+		r := c.Others(c.AwaitLeader())[0]
 		before := r.Postmaster()
 		at := time.Now().Add(2 * time.Second)
 		code, text := r.Post("/restart", fmt.Sprintf(`{"schedule":%q}`, at.Format(time.RFC3339Nano)))
@@ -115,7 +116,7 @@ func TestOperate(t *testing.T) {
 	})
 
 	t.Run("Reinitialize", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		r := c.Others(l)[0]
 		mark := filepath.Join(r.Data, "old.mark")
 		require.NoError(t, os.WriteFile(mark, nil, 0o600))
@@ -134,7 +135,7 @@ func TestOperate(t *testing.T) {
 	})
 
 	t.Run("AgentKilledInRestart", func(t *testing.T) {
-		r := c.Others(c.Leader())[0]
+		r := c.Others(c.AwaitLeader())[0]
 		go r.Post("/restart", "")
 		rig.Eventually(t, 10*time.Second, "the restart begins", func() bool { return !r.Streaming() })
 		r.Kill()

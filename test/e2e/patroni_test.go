@@ -42,7 +42,7 @@ func testMixed(t *testing.T, store string) {
 	c.AwaitHealthy(20 * time.Second)
 
 	t.Run("PatroniTakesOver", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		require.NotEqual(t, pat, l)
 		began := time.Now()
 		l.Stop()
@@ -55,7 +55,7 @@ func testMixed(t *testing.T, store string) {
 		require.Zero(t, w.Lost())
 	})
 
-	t.Run("AndBack", func(t *testing.T) {
+	t.Run("SwitchoverBack", func(t *testing.T) {
 		target := c.Nodes[0]
 		began := time.Now()
 		code, text := pat.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, pat.Name, target.Name))
@@ -67,7 +67,7 @@ func testMixed(t *testing.T, store string) {
 	})
 
 	t.Run("PatroniIsLost", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		code, text := l.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, l.Name, pat.Name))
 		require.Equal(t, http.StatusOK, code, text)
 		c.AwaitHealthy(40 * time.Second)
@@ -80,7 +80,7 @@ func testMixed(t *testing.T, store string) {
 	})
 
 	t.Run("SwapProgram", func(t *testing.T) {
-		l := c.Leader()
+		l := c.AwaitLeader()
 		d := c.Others(l)[0]
 		if d == pat {
 			d = c.Others(l)[1]

@@ -19,6 +19,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/testserver/bouncerserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -33,7 +34,7 @@ func virtualAddress(t *testing.T, c *rig.Cluster, address string) {
 		var holder *rig.Node
 		var l net.Listener
 		for ; ctx.Err() == nil; rig.Sleep(ctx, 5*time.Millisecond) {
-			leader := c.Leader()
+			leader := c.AwaitLeader()
 			if leader == holder {
 				continue
 			}
@@ -202,7 +203,7 @@ func switchovers(t *testing.T, c *rig.Cluster, p *pooled, n int) (failed []int, 
 	t.Helper()
 	p.round(t)
 	for range n {
-		old := c.Leader()
+		old := c.AwaitLeader()
 		target := c.Others(old)[0]
 		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		require.Equal(t, http.StatusOK, code, text)
@@ -222,9 +223,9 @@ func middle(all []time.Duration) time.Duration {
 	return all[len(all)/2]
 }
 
-// TestPooledClientsNoticeNothing checks that with the pgbouncer section a switchover fails no pooled transaction, and
+// TestPooledClientsSurviveSwitchover checks that with the pgbouncer section a switchover fails no pooled transaction, and
 // that a pooler that does not take part has no effect on the clients of the others.
-func TestPooledClientsNoticeNothing(t *testing.T) {
+func TestPooledClientsSurviveSwitchover(t *testing.T) {
 	all, address, section := poolers(t, 3)
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Extra: section})
 	c.StartAll()
@@ -237,12 +238,12 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 	if os.Getenv("PROVE") == "full" {
 		n = 20
 	}
-	noticeNothing := func(t *testing.T) {
+	requireNoFailures := func(t *testing.T) {
 		t.Helper()
 		failed, _ := switchovers(t, c, p, n)
 		require.Zero(t, slices.Max(failed))
 	}
-	t.Run("AllThere", noticeNothing)
+	t.Run("AllMembersUp", requireNoFailures)
 
 	third := all[2]
 	for _, away := range []struct {
@@ -257,16 +258,16 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 			var conn *pgx.Conn
 			require.NoError(t, transact(third.DSN(), &conn, 99))
 			away.goes()
-			noticeNothing(t)
+			requireNoFailures(t)
 			name := fmt.Sprintf("pgbouncer 127.0.0.1:%d", third.Port)
 			for _, d := range c.Nodes { // each has been the leader
 				text, err := os.ReadFile(d.Log())
 				require.NoError(t, err)
 				require.Regexp(t, name+": cannot be paused, so its clients may notice the demotion: .*"+away.why, string(text))
 			}
-			shown := func() bool { return strings.Contains(problems(c.Leader()), "callback "+name+" failed") }
+			shown := func() bool { return c.AwaitLeader().Reports(problem.CallbackFailed, name) }
 			rig.Eventually(t, 20*time.Second, "the problem is reported", shown)
-			t.Log(problems(c.Leader()))
+			t.Log(c.AwaitLeader().Problems())
 			away.back()
 			if away.what == "OneIsFrozen" {
 				require.NoError(t, transact(third.DSN(), &conn, 99), "the clients must continue on the new primary")
@@ -276,9 +277,9 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 	}
 }
 
-// TestPauserIsLost kills the member that paused the poolers. The clients must continue with the next leader and see
+// TestAgentFailsWhilePoolersArePaused kills the member that paused the poolers. The clients must continue with the next leader and see
 // only a delay.
-func TestPauserIsLost(t *testing.T) {
+func TestAgentFailsWhilePoolersArePaused(t *testing.T) {
 	all, address, section := poolers(t, 2)
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Extra: section})
 	c.StartAll()
@@ -296,7 +297,7 @@ func TestPauserIsLost(t *testing.T) {
 		{"Machine", (*rig.Node).Lose},
 	} {
 		t.Run(lost.what, func(t *testing.T) {
-			old := c.Leader()
+			old := c.AwaitLeader()
 			conn, err := pgx.Connect(t.Context(), all[0].DSN())
 			require.NoError(t, err)
 			_, err = conn.Exec(t.Context(), "BEGIN") // the pause cannot complete until this transaction ends
@@ -322,10 +323,10 @@ func TestPauserIsLost(t *testing.T) {
 	}
 }
 
-// TestPoolersLeftAlone is the baseline without the pgbouncer section, in which switchovers fail transactions. The
+// TestPoolersWithoutCallback is the baseline without the pgbouncer section, in which switchovers fail transactions. The
 // poolers retry a failed login after one second. PROVE=full runs more switchovers and adds Patroni and PgBouncer's
 // default of 15 seconds.
-func TestPoolersLeftAlone(t *testing.T) {
+func TestPoolersWithoutCallback(t *testing.T) {
 	cases, n := []string{"Pgregent1"}, 1
 	if os.Getenv("PROVE") == "full" {
 		cases, n = []string{"Pgregent15", "Pgregent1", "Patroni15", "Patroni1"}, 10

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -126,7 +127,7 @@ func TestRestore(t *testing.T) {
 		r.restore(first, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		first.Start()
 		rig.Eventually(t, 40*time.Second, "the remedy is reported", func() bool {
-			return strings.Contains(problems(first), "pgregent failover --candidate pg1 --force")
+			return first.Reports(problem.BackupRestored, "pgregent failover --candidate pg1 --force")
 		})
 		require.False(t, first.Primary())
 		t.Log(rig.Pgregent(t).Must(first, "failover", "--candidate", "pg1", "--force"))
@@ -138,7 +139,7 @@ func TestRestore(t *testing.T) {
 			d.Start()
 		}
 		r.same("first good new")
-		require.Empty(t, problems(first))
+		require.Empty(t, first.Problems())
 		for _, d := range r.Others(first) {
 			require.DirExists(t, d.Data+".old", "the old data must be preserved")
 		}
@@ -151,7 +152,7 @@ func TestRestore(t *testing.T) {
 		r.restore(second, "recovery_target_name = 'before'")
 		second.Start()
 		paused := func() bool {
-			return strings.Contains(problems(second), "is paused at its target")
+			return second.Reports(problem.BackupRestored, "paused", "failover --candidate "+second.Name)
 		}
 		rig.Eventually(t, 40*time.Second, "the paused recovery is reported", paused)
 		second.Stop() // restart again, after a graceful shutdown and after a crash of all members
@@ -172,7 +173,7 @@ func TestRestore(t *testing.T) {
 		r.same("first good second")
 	})
 
-	t.Run("BesideLeader", func(t *testing.T) {
+	t.Run("WhileLeaderRuns", func(t *testing.T) {
 		r.t = t
 		l := r.AwaitLeader()
 		d := r.Others(l)[0]
@@ -180,14 +181,14 @@ func TestRestore(t *testing.T) {
 		r.restore(d, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		d.Start()
 		rig.Eventually(t, 40*time.Second, "the member reports the data directory and leaves it untouched", func() bool {
-			return strings.Contains(problems(d), "does not follow the leader")
+			return d.Reports(problem.BackupRestored)
 		})
 		require.FileExists(t, filepath.Join(d.Data, "recovery.signal"))
 		require.Zero(t, d.Postmaster())
 		rig.Pgregent(t).Must(l, "reinit", "demo", d.Name, "--force")
 		r.same("first good second")
 		rig.Eventually(t, 10*time.Second, "all problems clear", func() bool {
-			return problems(d) == ""
+			return len(d.Problems()) == 0
 		})
 
 		d.Stop()
@@ -196,7 +197,7 @@ func TestRestore(t *testing.T) {
 		r.same("first good second")
 	})
 
-	t.Run("NothingElseLeft", func(t *testing.T) {
+	t.Run("OnlyCopy", func(t *testing.T) {
 		r.t = t
 		l := r.AwaitLeader()
 		r.sql(l, "SELECT pg_switch_wal()")

@@ -19,8 +19,9 @@ import (
 func TestRotation(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
 	c.StartAll()
+	c.AwaitReady()
 	w := c.StartWriter()
-	l := c.Leader()
+	l := c.AwaitLeader()
 	r := c.Others(l)[0]
 	ask := func(sql string) string { // over the Unix socket, which needs no password
 		conn, err := pgx.Connect(t.Context(), fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.Root,
@@ -61,20 +62,20 @@ func TestRotation(t *testing.T) {
 	ask("ALTER ROLE replicator PASSWORD 'rep-2'")
 	for _, n := range c.Nodes {
 		rig.Eventually(t, 40*time.Second, "the authentication failure is reported", func() bool {
-			return strings.Contains(problems(n), `"replicator"`)
+			return n.Reports(problem.PasswordRejected, "replicator")
 		})
 	}
 	require.Equal(t, "reload scheduledreload scheduled", change("rep-secret", "rep-2"))
 	interrupt()
 	for _, n := range c.Nodes {
-		rig.Eventually(t, 20*time.Second, "all problems clear", func() bool { return problems(n) == "" })
+		rig.Eventually(t, 20*time.Second, "all problems clear", func() bool { return len(n.Problems()) == 0 })
 	}
 
 	require.Contains(t, change("rep-2", "rep-3"), "the previous password is used")
 	interrupt()
 	ask("ALTER ROLE replicator PASSWORD 'rep-3'")
 	for _, n := range c.Nodes {
-		rig.Eventually(t, 40*time.Second, "the new password is used", func() bool { return problems(n) == "" })
+		rig.Eventually(t, 40*time.Second, "the new password is used", func() bool { return len(n.Problems()) == 0 })
 	}
 	interrupt()
 	require.Zero(t, w.Failures())
@@ -85,7 +86,7 @@ func TestRotation(t *testing.T) {
 	ask("ALTER ROLE postgres PASSWORD 'super-2'")
 	ask("SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'pgregent'")
 	rig.Eventually(t, 20*time.Second, "the authentication failure is reported", func() bool {
-		return strings.Contains(problems(l), `"postgres"`)
+		return l.Reports(problem.PasswordRejected, `"postgres"`)
 	})
 	require.False(t, rig.Await(8*time.Second, func() bool {
 		return r.Primary() || l.Postmaster() != postmaster
@@ -109,10 +110,5 @@ func TestRotation(t *testing.T) {
 	l.Replace("name: other", "name: "+l.Name)
 	_, text = l.Post("/reload", "")
 	require.Equal(t, "reload scheduled", text)
-	rig.Eventually(t, 10*time.Second, "all problems clear", func() bool { return problems(l) == "" })
-}
-
-// problems returns the problems that a member reports.
-func problems(n *rig.Node) string {
-	return strings.Join(problem.Texts(n.Problems()), "; ")
+	rig.Eventually(t, 10*time.Second, "all problems clear", func() bool { return len(l.Problems()) == 0 })
 }

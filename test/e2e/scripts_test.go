@@ -100,7 +100,7 @@ func TestScripts(t *testing.T) {
 		s.use(d, "pgregent: {timeouts: {before_stop: 300}}\n")
 	}
 	c.StartAll()
-	leader := c.Leader()
+	leader := c.AwaitLeader()
 	s.awaits(leader.Name, "on_start primary demo")
 	for _, d := range c.Others(leader) {
 		s.awaits(d.Name, "on_start replica demo")
@@ -117,7 +117,7 @@ func TestScripts(t *testing.T) {
 	})
 
 	t.Run("Refused", func(t *testing.T) {
-		leader := c.Leader()
+		leader := c.AwaitLeader()
 		target := c.Others(leader)[0]
 		s.set(target.Name+"-refuse", true)
 		server := target.Postmaster()
@@ -141,7 +141,7 @@ func TestScripts(t *testing.T) {
 	})
 
 	t.Run("Reload", func(t *testing.T) {
-		d := c.Others(c.Leader())[0]
+		d := c.Others(c.AwaitLeader())[0]
 		s.forget()
 		d.Replace("shared_buffers: 16MB", "shared_buffers: 16MB\n    work_mem: 7MB")
 		require.NoError(t, d.Cmd.Process.Signal(syscall.SIGHUP))
@@ -149,7 +149,7 @@ func TestScripts(t *testing.T) {
 	})
 
 	t.Run("Detach", func(t *testing.T) {
-		d := c.Leader()
+		d := c.AwaitLeader()
 		run(t, "detach", d.File)
 		d.Wait(10 * time.Second)
 		s.forget()
@@ -160,7 +160,7 @@ func TestScripts(t *testing.T) {
 	t.Run("HungBeforeStop", func(t *testing.T) { hungBeforeStop(t, c, s) })
 
 	t.Run("Stop", func(t *testing.T) {
-		d := c.Others(c.Leader())[0]
+		d := c.Others(c.AwaitLeader())[0]
 		s.forget()
 		d.Stop()
 		s.awaits(d.Name, "before_stop", "on_stop replica demo")
@@ -177,7 +177,7 @@ func switchTo(t *testing.T, leader, target *rig.Node) {
 // group must be gone by the deadline, 6.1 s after the last renewal at ttl 8 (hazard E4).
 func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	c.AwaitHealthy(20 * time.Second)
-	leader := c.Leader()
+	leader := c.AwaitLeader()
 	target := c.Others(leader)[0]
 	rig.Eventually(t, 20*time.Second, "the candidate is eligible again after its pre_promote failed", func() bool {
 		_, body := target.Get("/patroni")
@@ -189,15 +189,12 @@ func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		for range 20 { // the restarted agent may not know its replicas yet
+		rig.Await(time.Minute, func() bool { // The restarted agent may not know its replicas yet.
 			code, text := leader.Post("/switchover",
 				fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, target.Name))
 			t.Logf("%d %s", code, text)
-			if code != http.StatusPreconditionFailed {
-				return
-			}
-			<-time.After(100 * time.Millisecond)
-		}
+			return code != http.StatusPreconditionFailed
+		})
 	}()
 	s.awaits(leader.Name, "before_stop")
 	postmaster := leader.Postmaster()

@@ -191,7 +191,7 @@ func (s site) notCopied(before []os.FileInfo) {
 func cutSite(t *testing.T, all clients, cut, left site, silence time.Duration) {
 	data := cut.versions()
 	cut.place.Cut(true)
-	rig.Sleep(t.Context(), silence)
+	rig.Sleep(t.Context(), silence) // the duration of the fault
 	takeOver(t, all, left)
 	cut.place.Cut(false)
 	rig.Eventually(t, 40*time.Second, "list reports the second primary", func() bool {

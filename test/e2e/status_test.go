@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -86,9 +85,7 @@ func TestLockedOutAgent(t *testing.T) {
 	runSQL(t, session, "SELECT pg_reload_conf()")
 	rig.Eventually(t, time.Minute, "the agent is locked out", func() bool {
 		runSQL(t, session, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'")
-		return slices.ContainsFunc(node.Problems(), func(p problem.Problem) bool {
-			return strings.Contains(p.Cause, "pg_hba.conf")
-		})
+		return node.Reports(problem.LoginFailed, "pg_hba.conf")
 	})
 	awaitListed("pg_hba.conf rejects connection")
 	rig.Eventually(t, time.Minute, "/primary responds with 200", node.Primary)

@@ -16,7 +16,7 @@ func TestStoreFull(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true",
 		Etcd: []string{"--heartbeat-interval=50", "--election-timeout=500", "--quota-backend-bytes=4194304"}})
 	c.StartAll()
-	leader := c.Leader()
+	leader := c.AwaitReady()
 	rig.Eventually(t, 20*time.Second, "the failsafe list has both members", func() bool {
 		k, err := c.Store.Get("failsafe")
 		return err == nil && strings.Contains(k.Value, "pg1") && strings.Contains(k.Value, "pg2")

@@ -15,8 +15,9 @@ import (
 func TestStoreLosesItsKeys(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()
+	c.AwaitReady()
 	w := c.StartWriter()
-	leader := c.Leader()
+	leader := c.AwaitLeader()
 	c.Store.(interface{ Wipe(int) }).Wipe(0) // etcd
 	rig.Eventually(t, 20*time.Second, "failsafe mode is active", func() bool {
 		_, body := leader.Get("/patroni")

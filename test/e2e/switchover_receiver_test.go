@@ -22,7 +22,7 @@ const anyLag = fastConfig + "\n    maximum_lag_on_failover: 1000000000000"
 func TestSwitchoverReceiverFrozen(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: anyLag, Parameters: []string{"wal_sender_timeout: 8s"}})
 	c.StartAll()
-	old := c.Leader()
+	old := c.AwaitReady()
 	target := c.Others(old)[0]
 	w := c.StartWriterOn([]*rig.Node{old})
 	freezeReceiver(t, target)
@@ -52,7 +52,7 @@ func TestSwitchoverReceiverFrozenLate(t *testing.T) {
 		") && sleep 1\nexit 0\n"), 0o755))
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: anyLag, Extra: "  before_stop: " + script + "\n"})
 	c.StartAll()
-	old := c.Leader()
+	old := c.AwaitReady()
 	target := c.Others(old)[0]
 	w := c.StartWriter()
 	require.NoError(t, os.WriteFile(pid, []byte(fmt.Sprint(target.Receiver())), 0o600))
@@ -61,7 +61,7 @@ func TestSwitchoverReceiverFrozenLate(t *testing.T) {
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 	t.Logf("response %d after %v: %s", code, time.Since(began), text)
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
-	require.Regexp(t, target.Name+" (has )?received (the )?WAL (only )?up to", text)
+	require.Regexp(t, target.Name+" (has )?received WAL only up to", text)
 	outage := w.Outage(began, 30*time.Second)
 	t.Logf("outage %v", outage)
 	require.Less(t, outage, 12*time.Second)

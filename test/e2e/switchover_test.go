@@ -21,11 +21,12 @@ import (
 // 500 ms (hazard A19), which the benchmark measures.
 const hindered = 1500 * time.Millisecond
 
-// TestSwitchoverHindered checks that slow components that are not involved in a switchover do not delay it.
-func TestSwitchoverHindered(t *testing.T) {
+// TestSwitchoverWithObstacles checks that slow components that are not involved in a switchover do not delay it.
+func TestSwitchoverWithObstacles(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig,
 		Parameters: []string{"archive_mode: on", `archive_command: "test ! -e ../slow || sleep 5"`}})
 	c.StartAll()
+	c.AwaitReady()
 	switchover := func(t *testing.T, w *rig.Writer, old, target *rig.Node) {
 		t.Helper()
 		began := time.Now()
@@ -39,7 +40,7 @@ func TestSwitchoverHindered(t *testing.T) {
 	}
 
 	t.Run("ReplicaFrozen", func(t *testing.T) {
-		old := c.Leader()
+		old := c.AwaitLeader()
 		target, frozen := c.Others(old)[0], c.Others(old)[1]
 		signalAll := func(signal syscall.Signal) {
 			for _, pid := range frozen.Servers() {
@@ -57,7 +58,7 @@ func TestSwitchoverHindered(t *testing.T) {
 	})
 
 	t.Run("SlowArchiving", func(t *testing.T) {
-		old := c.Leader()
+		old := c.AwaitLeader()
 		require.NoError(t, os.WriteFile(filepath.Join(c.Root, "slow"), nil, 0o600))
 		archive(t, old)
 		w := c.StartWriter()
@@ -86,10 +87,10 @@ func session(ctx context.Context, t *testing.T, d *rig.Node) *pgx.Conn {
 	return conn
 }
 
-// TestSwitchoverGivenUp suspends the postmaster so that it ignores the shutdown request. After primary_stop_timeout
+// TestSwitchoverAbandoned suspends the postmaster so that it ignores the shutdown request. After primary_stop_timeout
 // PostgreSQL is killed and restarted in place as the primary, because its unsent WAL must not be lost. The request
 // fails.
-func TestSwitchoverGivenUp(t *testing.T) {
+func TestSwitchoverAbandoned(t *testing.T) {
 	const limit = 2 * time.Second
 	dir := t.TempDir()
 	pid := filepath.Join(dir, "pid")
@@ -99,8 +100,9 @@ func TestSwitchoverGivenUp(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    primary_stop_timeout: 2",
 		Extra: "  before_stop: " + script + "\n"})
 	c.StartAll()
+	c.AwaitReady()
 	w := c.StartWriter()
-	old := c.Leader()
+	old := c.AwaitLeader()
 	require.NoError(t, os.WriteFile(pid, []byte(fmt.Sprint(old.Postmaster())), 0o600))
 
 	began := time.Now()

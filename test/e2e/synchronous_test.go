@@ -24,6 +24,7 @@ func TestSynchronous(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + mode, Scope: name})
 			c.StartAll()
+			c.AwaitReady()
 			synchronous := func() bool { // a standby can be promoted
 				_, body := c.Nodes[0].Get("/cluster")
 				members, _ := body["members"].([]any)
@@ -41,14 +42,14 @@ func TestSynchronous(t *testing.T) {
 				writers = append(writers, c.StartWriter())
 			}
 			for round := range 3 {
-				old, began := c.Leader(), time.Now()
+				old, began := c.AwaitLeader(), time.Now()
 				old.Lose()
 				t.Logf("leader lost %d: outage %v", round, writers[0].Outage(began, 40*time.Second))
 				old.Start()
 				c.AwaitHealthy(40 * time.Second)
 				rig.Eventually(t, 20*time.Second, "there is a synchronous standby again", synchronous)
 			}
-			old := c.Leader()
+			old := c.AwaitLeader()
 			code, text := old.Post("/switchover", `{"leader":"`+old.Name+`"}`)
 			require.Equal(t, 200, code, text)
 			c.AwaitHealthy(40 * time.Second)
@@ -64,11 +65,12 @@ func TestSynchronous(t *testing.T) {
 func TestStandbyLost(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: true"})
 	c.StartAll()
+	c.AwaitReady()
 	w := c.StartWriter()
 	for _, body := range []string{`{"synchronous_mode_strict":false}`, `{"synchronous_mode_strict":true}`} {
-		patch(t, c.Leader(), body)
+		patch(t, c.AwaitLeader(), body)
 		c.AwaitHealthy(20 * time.Second)
-		l := c.Leader()
+		l := c.AwaitLeader()
 		others, began := c.Others(l), time.Now()
 		others[0].Lose()
 		took := w.Outage(began, 20*time.Second)
@@ -102,7 +104,7 @@ func TestNoRowDisappears(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "18", Nodes: 2, DCS: fastConfig +
 		"\n    synchronous_mode: true\n    synchronous_mode_strict: true"})
 	c.StartAll()
-	l, other := c.Leader(), c.Others(c.Leader())[0]
+	l, other := c.AwaitReady(), c.Others(c.AwaitLeader())[0]
 	connect := func(user string) (*pgx.Conn, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()

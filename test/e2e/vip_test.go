@@ -194,7 +194,7 @@ func (v *virtual) connections(ctx context.Context, ip netip.Addr) (all []time.Ti
 // primary. Both machines may have an address for at most overlap.
 func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Node)) (worst time.Duration) {
 	v.t.Helper()
-	old := v.Leader()
+	old := v.AwaitLeader()
 	first := v.promotions(v.Others(old))
 	made := make([][]time.Time, len(v.addresses))
 	ctx, stop := context.WithCancel(v.t.Context())
@@ -238,8 +238,9 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 func TestPrivilegedAddressMoves(t *testing.T) {
 	v := newVirtual(t)
 	v.StartAll()
+	v.AwaitReady()
 	rig.Eventually(t, 10*time.Second, "the addresses respond", func() bool {
-		return v.ask(v.addresses[0]) == v.Leader().Data && v.ask(v.addresses[1]) == v.Leader().Data
+		return v.ask(v.addresses[0]) == v.AwaitLeader().Data && v.ask(v.addresses[1]) == v.AwaitLeader().Data
 	})
 	v.writer = v.StartWriterOn([]*rig.Node{{Host: v.addresses[0].String(), PGPort: 5432}})
 	var late []time.Duration
@@ -251,12 +252,11 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 		v.AwaitHealthy(60 * time.Second)
 	}
 
-	killed := v.Leader()
+	killed := v.AwaitLeader()
 	late = append(late, v.move("agent killed", 0, (*rig.Node).Kill))
 	killed.Start()
-	v.AwaitHealthy(60 * time.Second)
 
-	frozen := v.Leader()
+	frozen := v.AwaitReady()
 	signal := func(sig syscall.Signal) { require.NoError(t, frozen.Cmd.Process.Signal(sig)) }
 	late = append(late, v.move("agent frozen", 0, func(*rig.Node) { signal(syscall.SIGSTOP) }))
 	thawed := time.Now()
@@ -266,7 +266,7 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 		require.True(t, v.last(ip, frozen.Name).to.Before(thawed), "the resumed node must not reassign the addresses")
 	}
 
-	lost := v.Leader()
+	lost := v.AwaitLeader()
 	late = append(late, v.move("machine lost", time.Hour, func(old *rig.Node) {
 		v.machines[old.Name].Plug(t, false)
 		old.Lose()
@@ -284,7 +284,7 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 func (v *virtual) stays(d *rig.Node, during time.Duration) {
 	v.t.Helper()
 	before := []hold{v.last(v.addresses[0], d.Name), v.last(v.addresses[1], d.Name)}
-	rig.Sleep(v.t.Context(), during)
+	rig.Sleep(v.t.Context(), during) // Observe that the addresses are not removed.
 	rig.Eventually(v.t, 5*time.Second, "the addresses are assigned", func() bool { return v.count(d) == 2 })
 	for i, ip := range v.addresses {
 		require.Equal(v.t, before[i].from, v.last(ip, d.Name).from, "%v was removed temporarily", ip)
@@ -294,7 +294,7 @@ func (v *virtual) stays(d *rig.Node, during time.Duration) {
 // paused checks that in maintenance mode an address stays on a primary whose agent has exited, is adopted by the next
 // agent, and is removed when the primary stops.
 func (v *virtual) paused() {
-	t, d := v.t, v.Leader()
+	t, d := v.t, v.AwaitLeader()
 	operator(t, "pause", "--wait", "-c", d.File)
 	var version uint64
 	renewed := func() bool { // with a lease that does not expire
@@ -317,6 +317,6 @@ func (v *virtual) paused() {
 		rig.Eventually(t, 5*time.Second, "the addresses are removed when the server exits", func() bool { return v.count(d) == 0 }))
 	d.Start()
 	operator(t, "resume", "--wait", "-c", d.File)
-	v.AwaitHealthy(60 * time.Second)
-	rig.Eventually(t, 10*time.Second, "the addresses are assigned again", func() bool { return v.count(v.Leader()) == 2 })
+	v.AwaitReady()
+	rig.Eventually(t, 10*time.Second, "the addresses are assigned again", func() bool { return v.count(v.AwaitLeader()) == 2 })
 }

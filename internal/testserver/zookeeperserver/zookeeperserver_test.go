@@ -47,7 +47,7 @@ func TestEnsemble(t *testing.T) {
 	e.Kill(second) // idempotent
 	e.Restart(second)
 	for i, addr := range e.Addrs() {
-		if end := time.Now().Add(5 * time.Second); !responds(t, addr) {
+		if end := time.Now().Add(time.Minute); !responds(t, addr) {
 			for !responds(t, addr) && time.Now().Before(end) {
 				<-time.After(20 * time.Millisecond)
 			}

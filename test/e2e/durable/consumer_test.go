@@ -49,7 +49,7 @@ func newConsumer(c *rig.Cluster) *consumer {
 				s.mu.Lock()
 				s.open = nil
 				s.mu.Unlock()
-				rig.Sleep(s.ctx, refused)
+				rig.Sleep(s.ctx, refused) // retry backoff
 			}
 		}
 	})

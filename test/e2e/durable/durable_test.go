@@ -155,7 +155,7 @@ func (f *testbed) round(number int, rng *rand.Rand) {
 	what.begin(f, n, rng)
 	if rng.IntN(2) == 0 {
 		name += " + leader lost"
-		rig.Sleep(context.Background(), before)
+		rig.Sleep(context.Background(), before) // varies the timing of the fault
 		if l := f.c.Leader(); l != nil {
 			leader = l
 		}
@@ -163,7 +163,7 @@ func (f *testbed) round(number int, rng *rand.Rand) {
 		f.notes = append(f.notes, fmt.Sprintf("%s lost after %v", leader.Name, before.Round(time.Millisecond)))
 		lasts = max(lasts-before, rig.RandomDuration(rng, 0, f.ttl+f.ttl/2))
 	}
-	rig.Sleep(context.Background(), lasts)
+	rig.Sleep(context.Background(), lasts) // the duration of the fault
 	f.heal()
 	healed := f.awaitWell()
 	f.counts[name]++

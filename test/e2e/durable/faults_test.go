@@ -71,7 +71,7 @@ func (f *testbed) loseTwo(_ *rig.Node, rng *rand.Rand) {
 	if !rig.Await(3*f.ttl, func() bool { return f.load.count() > acked+sessions }) {
 		return // strict mode with no standby left
 	}
-	rig.Sleep(f.t.Context(), rig.RandomDuration(rng, 0, time.Second))
+	rig.Sleep(f.t.Context(), rig.RandomDuration(rng, 0, time.Second)) // varies the timing of the fault
 	if next := f.c.Leader(); next != nil {
 		next.Lose()
 		f.notes = append(f.notes, "then "+next.Name)

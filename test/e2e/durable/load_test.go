@@ -91,7 +91,7 @@ func (l *load) repeat(do func(conn *pgconn.PgConn, warned *bool) error) {
 		warned := false
 		conn, err := connect(l.hard, address, &warned)
 		if err != nil {
-			rig.Sleep(l.soft, refused)
+			rig.Sleep(l.soft, refused) // retry backoff
 			continue
 		}
 		for err == nil && l.soft.Err() == nil {
@@ -187,7 +187,7 @@ func (l *load) read() {
 		}
 		l.mu.Unlock()
 		from = settled
-		rig.Sleep(l.soft, readInterval)
+		rig.Sleep(l.soft, readInterval) // paces the load
 		return nil
 	})
 }

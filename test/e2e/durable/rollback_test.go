@@ -39,7 +39,7 @@ func (f *testbed) rollBack(round int, rng *rand.Rand) {
 	f.t.Helper()
 	f.awaitWell()
 	from := f.load.next()
-	n, name := f.c.Leader(), "primary"
+	n, name := f.c.AwaitLeader(), "primary"
 	if rng.IntN(3) == 0 {
 		n, name = pick(rng, f.c.Others(n)), "standby"
 	}
@@ -47,14 +47,14 @@ func (f *testbed) rollBack(round int, rng *rand.Rand) {
 	// The snapshot suspends PostgreSQL, which can cost a standby its place in synchronous_standby_names.
 	f.awaitWell()
 	age := rig.RandomDuration(rng, 0, pick(rng, []time.Duration{300 * time.Millisecond, 5 * time.Second}))
-	rig.Sleep(f.t.Context(), age)
+	rig.Sleep(f.t.Context(), age) // the age of the snapshot
 	if rng.IntN(2) == 0 {
 		name += ": data directory rolled back"
 		snapshot.RollBackData()
 	} else {
 		name += ": machine rolled back"
 		snapshot.RollBackMachine()
-		rig.Sleep(f.t.Context(), rig.RandomDuration(rng, 0, 2*time.Second))
+		rig.Sleep(f.t.Context(), rig.RandomDuration(rng, 0, 2*time.Second)) // how long the machine is down
 		n.Start()
 	}
 	healed := f.awaitWell()

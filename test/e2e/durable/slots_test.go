@@ -60,7 +60,7 @@ func newReading(t *testing.T, major string) *reading {
 		n.Replace("{max_connections: 50}", "{max_connections: 50, wal_level: logical}")
 	}
 	f.c.StartAll()
-	rig.Eventually(t, 30*time.Second, "there is a logical slot", func() bool { return f.ready(f.c.Leader()) })
+	rig.Eventually(t, 30*time.Second, "there is a logical slot", func() bool { return f.ready(f.c.AwaitLeader()) })
 	f.consumer = newConsumer(f.c)
 	t.Cleanup(f.consumer.stop)
 	for range 4 {
@@ -80,7 +80,7 @@ func (f *reading) snapshot() {
 		_, _ = conn.Exec(f.t.Context(), "checkpoint").ReadAll()
 		closeConn(conn)
 	}
-	rig.Sleep(f.t.Context(), 500*time.Millisecond)
+	rig.Sleep(f.t.Context(), 500*time.Millisecond) // paces the checkpoints of a caller that polls
 }
 
 // ready reports whether the consumer could resume on a member.
@@ -104,7 +104,7 @@ func (f *reading) change(i int) {
 		f.snapshot()
 		return false
 	})
-	old, began := f.c.Leader(), time.Now()
+	old, began := f.c.AwaitLeader(), time.Now()
 	aheadBefore, againBefore := f.consumer.lag()
 	what := []string{"machine lost", "switchover", "agent killed"}[i%3]
 	switch what {
@@ -141,7 +141,7 @@ func (f *reading) change(i int) {
 func (f *reading) loseStandby() {
 	f.t.Helper()
 	f.c.AwaitHealthy(time.Minute)
-	standbys := f.c.Others(f.c.Leader())
+	standbys := f.c.Others(f.c.AwaitLeader())
 	for i, what := range []string{"lost", "hangs"} {
 		if what == "lost" {
 			standbys[i].Lose()
@@ -168,7 +168,7 @@ func (f *reading) loseLast(leader *rig.Node) {
 		receivers = append(receivers, n.Receiver())
 	}
 	signal(syscall.SIGSTOP, receivers...)
-	rig.Sleep(f.t.Context(), 100*time.Millisecond)
+	rig.Sleep(f.t.Context(), 100*time.Millisecond) // the leader writes WAL that the standbys do not receive
 	end, patience := f.end(), 10*time.Second
 	if f.native { // the consumer will not receive these commits
 		patience = 300 * time.Millisecond
@@ -198,7 +198,7 @@ func (f *reading) compare() {
 	end := f.end()
 	rig.Eventually(f.t, time.Minute, "the consumer has read everything", func() bool { return f.consumer.reached(end) })
 	ledger, missing, twice := f.consumer.counts(), 0, 0
-	rows := strings.Fields(ask(f.t, f.c.Leader(), "select string_agg(id::text, ' ') from acked"))
+	rows := strings.Fields(ask(f.t, f.c.AwaitLeader(), "select string_agg(id::text, ' ') from acked"))
 	for _, row := range rows {
 		id := 0
 		_, err := fmt.Sscan(row, &id)

@@ -53,7 +53,7 @@ func TestTakeOver(t *testing.T) {
 // handOver switches the replicas to the other daemon. If the leader is switched too, it is last, after a switchover.
 func (f *testbed) handOver(patroni, all bool) {
 	f.t.Helper()
-	old := f.c.Leader()
+	old := f.c.AwaitLeader()
 	for _, n := range f.c.Others(old) {
 		f.swap(n, patroni)
 	}
@@ -123,7 +123,7 @@ func (f *testbed) awaitVotes() (v syncrep.Votes) {
 	f.awaitWell()
 	rig.Eventually(f.t, time.Minute, "the sync key names all synchronous standbys", func() bool {
 		v = f.votes()
-		return v.Leader == f.c.Leader().Name && len(v.Voters) == f.standbys && v.Quorum == f.standbys-1
+		return v.Leader == f.c.AwaitLeader().Name && len(v.Voters) == f.standbys && v.Quorum == f.standbys-1
 	})
 	return v
 }
@@ -141,15 +141,15 @@ func (f *testbed) votes() syncrep.Votes {
 // loseLeaders kills the leader in each mix of the two daemons. It starts and ends with Patroni on all members.
 func (f *testbed) loseLeaders() {
 	f.t.Helper()
-	for _, n := range f.c.Others(f.c.Leader()) {
+	for _, n := range f.c.Others(f.c.AwaitLeader()) {
 		f.swap(n, false)
 	}
 	f.loseLeader() // Patroni leader, two pgregent replicas
 	f.loseLeader() // pgregent leader, mixed replicas
-	if l := f.c.Leader(); l.IsPatroni() {
+	if l := f.c.AwaitLeader(); l.IsPatroni() {
 		f.moveOn(l)
 	}
-	for _, n := range f.c.Others(f.c.Leader()) {
+	for _, n := range f.c.Others(f.c.AwaitLeader()) {
 		f.swap(n, true)
 	}
 	f.loseLeader() // pgregent leader, two Patroni replicas
@@ -162,11 +162,15 @@ func (f *testbed) loseLeader() {
 	f.t.Helper()
 	f.awaitVotes()
 	f.load.silence()
-	old, from := f.c.Leader(), f.load.next()
+	old, from := f.c.AwaitLeader(), f.load.next()
 	old.Lose()
 	votes, reached := f.votes(), map[string]int{}
-	rig.Sleep(f.t.Context(), time.Second) // let the standbys write what they received
 	for _, n := range f.c.Others(old) {
+		// A WAL receiver writes everything that it has received before it notices the closed connection.
+		rig.Eventually(f.t, time.Minute, n.Name+" stops streaming from "+old.Name, func() bool {
+			return ask(f.t, n, "select count(*) from pg_stat_wal_receiver where status = 'streaming' and sender_port = "+
+				strconv.Itoa(old.PGPort)) == "0"
+		})
 		at, err := strconv.Atoi(ask(f.t, n, "select pg_last_wal_receive_lsn() - '0/0'"))
 		require.NoError(f.t, err)
 		reached[n.Name] = at

@@ -43,7 +43,7 @@ func (w *votesWatch) past() []rig.Key {
 
 // look compares the sync key with synchronous_standby_names, unless the key changed during the query.
 func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
-	rig.Sleep(w.f.load.soft, 20*time.Millisecond)
+	rig.Sleep(w.f.load.soft, 20*time.Millisecond) // the polling interval
 	key, err := w.f.c.Store.Get("sync")
 	if err != nil {
 		return nil // judge checks the key's history
@@ -66,7 +66,7 @@ func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 	for _, n := range w.f.c.Nodes {
 		if n.PGPort == int(port(conn)) {
 			if err = errors.Join(err, syncrep.State{Acks: acks, Votes: votes}.Safe(n.Name)); err != nil {
-				w.unsafe[fmt.Sprintf("%s (%s) leads, %s, synchronous_standby_names = '%s': %v", n.Name, runs(n),
+				w.unsafe[fmt.Sprintf("%s (%s) is the leader, %s, synchronous_standby_names = '%s': %v", n.Name, runs(n),
 					key.Value, names, err)]++
 			}
 		}
@@ -91,7 +91,7 @@ func (w *votesWatch) judge() {
 	require.Greater(t, w.looks, 100)
 	for _, what := range slices.Sorted(maps.Keys(w.unsafe)) {
 		t.Logf("%d times: %s", w.unsafe[what], what)
-		require.Contains(t, what, "(Patroni) leads", "pgregent must never publish an unsafe sync state")
+		require.Contains(t, what, "(Patroni) is the leader", "pgregent must never publish an unsafe sync state")
 	}
 }
 

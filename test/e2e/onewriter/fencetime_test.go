@@ -103,7 +103,7 @@ func (f *testbed) measureFence(t *testing.T, harden, soften func(*testing.T, *ru
 	r := &run{testbed: f, old: leader, rng: newRand(t.Name())}
 	f.load.reset()
 	renewed := f.watchRenewals()
-	rig.Sleep(context.Background(), loopWait+rig.RandomDuration(r.rng, 0, loopWait))
+	rig.Sleep(context.Background(), loopWait+rig.RandomDuration(r.rng, 0, loopWait)) // varies the timing of the fault
 	harden(t, r)
 	r.markFault()
 	leader.Kill()
@@ -172,7 +172,7 @@ func (f *testbed) watchRenewals() (renewed func() time.Time) {
 				}
 				version, last = k.Version, time.Now()
 			}
-			rig.Sleep(ctx, 3*time.Millisecond)
+			rig.Sleep(ctx, 3*time.Millisecond) // the polling interval
 		}
 	}()
 	return func() time.Time {

@@ -193,7 +193,7 @@ func (s *session) write(ctx context.Context, conn *pgconn.PgConn, t term) error 
 	var answer *pgconn.PgError
 	switch {
 	case err == nil && s.copier < 0:
-		rig.Sleep(ctx, insertInterval)
+		rig.Sleep(ctx, insertInterval) // paces the load
 	case err == nil:
 	case !errors.As(err, &answer) || conn.IsClosed():
 		return err

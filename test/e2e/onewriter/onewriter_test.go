@@ -193,7 +193,7 @@ func (f *testbed) untilOverlap(s scenario) *row {
 func agentFrozenLong(r *run) error {
 	r.markFault()
 	r.freeze(r.agent())
-	rig.Sleep(context.Background(), 2*ttl)
+	rig.Sleep(context.Background(), 2*ttl) // the duration of the fault
 	r.thaw(r.agent())
 	return nil
 }

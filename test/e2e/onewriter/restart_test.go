@@ -1,7 +1,6 @@
 package onewriter
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -23,15 +22,22 @@ func TestAgentRestart(t *testing.T) {
 	failed, postmaster := bed.load.failures(leader), leader.Postmaster()
 	var longest time.Duration
 	for range requiredRuns(t, 20, 3) {
-		rig.Sleep(t.Context(), rig.RandomDuration(rng, 0, loopWait))
+		rig.Sleep(t.Context(), rig.RandomDuration(rng, 0, loopWait)) // varies the timing of the fault
 		leader.Kill()
 		began := time.Now()
 		leader.Start()
 		rig.Eventually(t, ttl, "the restarted agent is the leader", leader.Primary)
 		longest = max(longest, time.Since(began))
 		require.Equal(t, postmaster, leader.Postmaster(), "PostgreSQL must not be restarted")
-		// Let the agent renew before the next kill, or its deadline would run out.
-		rig.Sleep(context.Background(), loopWait)
+		// The agent must renew before the next kill, or its deadline would pass. The second new version shows that it
+		// has also passed the first renewal on to the guard.
+		versions := map[uint64]bool{}
+		rig.Eventually(t, time.Minute, "the lease is renewed", func() bool {
+			if key, err := bed.c.Store.Get("lease"); err == nil {
+				versions[key.Version] = true
+			}
+			return len(versions) > 2
+		})
 	}
 	require.Zero(t, bed.load.failures(leader)-failed, "failed writes")
 	v := judge(bed.load.record(), time.Now(), nil)

@@ -63,7 +63,7 @@ func (f *testbed) runOnce(s scenario, rng *rand.Rand) (outcome, error) {
 	}
 	r := &run{testbed: f, rng: rng}
 	from := f.load.reset()
-	rig.Sleep(context.Background(), 250*time.Millisecond+rig.RandomDuration(rng, 0, loopWait))
+	rig.Sleep(context.Background(), 250*time.Millisecond+rig.RandomDuration(rng, 0, loopWait)) // varies the timing of the fault
 	if r.old = f.leader(60 * time.Second); r.old == nil {
 		return outcome{}, errNoLeader
 	}

@@ -109,7 +109,7 @@ func (r *run) frozenFor(pids ...int) error {
 	r.note("frozen for %v", d.Round(time.Millisecond))
 	r.markFault()
 	r.freeze(pids...)
-	rig.Sleep(context.Background(), d)
+	rig.Sleep(context.Background(), d) // the duration of the fault
 	r.thaw(pids...)
 	// The resumed processes act on stale state. This is when they could cause harm.
 	rig.Sleep(context.Background(), 300*time.Millisecond)
@@ -166,7 +166,7 @@ func postmasterFrozenAndCut(r *run) error {
 	}
 	r.markFault()
 	r.freeze(pid)
-	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, 300*time.Millisecond))
+	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, 300*time.Millisecond)) // varies the timing of the fault
 	r.old.Link.SetMode(mode)
 	return nil
 }
@@ -205,7 +205,7 @@ func (r *run) revoke() error {
 			return errors.New("the lease was not renewed")
 		}
 		r.note("session revoked during a renewal")
-		rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, 120*time.Millisecond))
+		rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, 120*time.Millisecond)) // varies the timing of the fault
 	}
 	r.markFault()
 	return r.c.Store.EndSession(key)
@@ -224,7 +224,7 @@ func revokedAndCut(r *run) error {
 	if err := r.revoke(); err != nil {
 		return err
 	}
-	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, loopWait/2))
+	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, loopWait/2)) // varies the timing of the fault
 	r.old.Link.SetMode(dcstest.BlackHole)
 	return nil
 }

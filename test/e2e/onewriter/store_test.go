@@ -68,14 +68,15 @@ func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 	leader := f.leader(30 * time.Second)
 	require.NotNil(t, leader)
 	from := f.load.reset()
+	// Vary the timing of the fault within the HA cycle.
 	rig.Sleep(context.Background(), rig.RandomDuration(rng, 500*time.Millisecond, 500*time.Millisecond+loopWait))
 	if replicaDown {
 		f.c.Others(leader)[0].Lose()
-		rig.Sleep(context.Background(), rig.RandomDuration(rng, 0, ttl))
+		rig.Sleep(context.Background(), rig.RandomDuration(rng, 0, ttl)) // varies the timing of the fault
 	}
 	began := time.Now()
 	rig.FreezeAll(f.c.Store)
-	rig.Sleep(context.Background(), 2*ttl)
+	rig.Sleep(context.Background(), 2*ttl) // the duration of the fault
 	rig.ThawAll(f.c.Store)
 	thawed := time.Now()
 	rig.Eventually(t, failoverTimeout, "a write is acknowledged", func() bool {
@@ -86,7 +87,7 @@ func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 		a, ok := f.load.last(n)
 		return ok && a.at.After(thawed)
 	})
-	rig.Sleep(context.Background(), ttl) // let the cluster settle after the DCS recovers
+	rig.Sleep(context.Background(), ttl) // Observe that the recovery of the DCS causes no overlap.
 	acks := f.load.record()
 	f.heal()
 	leader = f.leader(60 * time.Second)

@@ -120,7 +120,8 @@ func startPooler(t *testing.T, c *rig.Cluster, server int) int {
 func TestClientsWait(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
 	c.StartAll()
-	sql(t, c.Leader(), "CREATE TABLE written (at timestamptz)")
+	c.AwaitReady()
+	sql(t, c.AwaitLeader(), "CREATE TABLE written (at timestamptz)")
 	b := startBalancer(t, c)
 	const login = " user=postgres password=super-secret dbname=postgres sslmode=disable"
 	hosts := strings.TrimSpace(generatedConfig(t, c, "dsn")) + login
@@ -153,12 +154,12 @@ func TestClientsWait(t *testing.T) {
 	}
 	waits("no fault", 3*time.Second, func() {})
 	waits("switchover", 4*time.Second, func() {
-		old := c.Leader()
+		old := c.AwaitLeader()
 		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
 		require.Equal(t, http.StatusOK, code, text)
 	})
 	waits("failover", 14*time.Second, func() {
-		old := c.Leader()
+		old := c.AwaitLeader()
 		old.Lose()
 		rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool { return c.Leader() != nil })
 		old.Start()

@@ -93,9 +93,9 @@ func (o *operator) changeLeader() {
 // awaitLeader waits until d is the primary, which may be shortly after the command returned, and the cluster is healthy.
 func (o *operator) awaitLeader(d *rig.Node) {
 	o.t.Helper()
-	rig.Eventually(o.t, stateTimeout, d.Name+" leads", d.Primary)
+	rig.Eventually(o.t, stateTimeout, d.Name+" is the leader", d.Primary)
 	o.c.AwaitHealthy(stateTimeout)
-	require.True(o.t, d.Primary(), "%s leads", d.Name)
+	require.True(o.t, d.Primary(), "%s is the leader", d.Name)
 }
 
 func (o *operator) reinit() {

@@ -23,7 +23,8 @@ import (
 func TestExplain(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
 	c.StartAll()
-	w, old := c.StartWriter(), c.Leader()
+	c.AwaitReady()
+	w, old := c.StartWriter(), c.AwaitLeader()
 	began := time.Now()
 	old.Lose()
 	var next *rig.Node

@@ -140,8 +140,9 @@ func (b *balancer) awaitReplicas(within time.Duration, nodes ...*rig.Node) {
 func TestHAProxy(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
 	c.StartAll()
+	c.AwaitReady()
 	b := startBalancer(t, c)
-	old := c.Leader()
+	old := c.AwaitLeader()
 	t.Logf("connections succeed %v after the start", b.awaitPrimaryBackend(old, time.Now(), 20*time.Second))
 	b.awaitReplicas(20*time.Second, c.Others(old)...)
 
@@ -176,7 +177,7 @@ func TestHAProxy(t *testing.T) {
 	})
 
 	t.Run("failover", func(t *testing.T) {
-		old := c.Leader()
+		old := c.AwaitLeader()
 		ended := session(t, b.primary, old)
 		said := whatIf(t, old)
 		began := time.Now()

@@ -45,7 +45,7 @@ func TestKubernetes(t *testing.T) {
 	}
 	p.both(func(s *side) {
 		s.Nodes[0].Start()
-		rig.Eventually(t, stateTimeout, s.name+": pg1 leads", s.Nodes[0].Primary)
+		rig.Eventually(t, stateTimeout, s.name+": pg1 is the leader", s.Nodes[0].Primary)
 		s.Nodes[1].Start()
 		s.Nodes[2].Start()
 		s.AwaitHealthy(stateTimeout)
@@ -74,9 +74,9 @@ func compareCost(t *testing.T, p *parity, servers *kubernetesserver.Cluster) {
 	if full() {
 		settled, while = time.Minute, 10*time.Minute
 	}
-	<-time.After(settled)
+	<-time.After(settled) // excludes the startup from the measurement
 	theirs, ours := costs(t, p.theirs, servers, 0), costs(t, p.ours, servers, 1)
-	<-time.After(while)
+	<-time.After(while) // the measurement period
 	theirs, ours = theirs.until(costs(t, p.theirs, servers, 0)), ours.until(costs(t, p.ours, servers, 1))
 	for name, c := range map[string]cost{"Patroni": theirs, "pgregent": ours} {
 		t.Logf("%s: %.3f requests and %.0f bytes per second; %v", name, c.requests()/while.Seconds(),
@@ -135,7 +135,7 @@ func (c cost) until(then cost) cost {
 // kubernetesSituations returns the situations that both clusters go through, in order.
 func kubernetesSituations() []situation {
 	settings := func(patch string) func(*side) {
-		return func(s *side) { s.must(s.Leader().Name, http.MethodPatch, "/config", patch) }
+		return func(s *side) { s.must(s.AwaitLeader().Name, http.MethodPatch, "/config", patch) }
 	}
 	return []situation{
 		{name: "bootstrap", arrange: func(*side) {}},

@@ -15,7 +15,7 @@ func TestMixed(t *testing.T) {
 	patroni := c.Nodes[2]
 	patroni.RunPatroni()
 	c.Nodes[0].Start()
-	rig.Eventually(t, stateTimeout, "pg1 leads", c.Nodes[0].Primary)
+	rig.Eventually(t, stateTimeout, "pg1 is the leader", c.Nodes[0].Primary)
 	c.Nodes[1].Start()
 	patroni.Start()
 	c.AwaitHealthy(stateTimeout)

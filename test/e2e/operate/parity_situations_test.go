@@ -45,7 +45,7 @@ func situations() []situation {
 		{name: "failsafe", arrange: failsafe, exchanges: failsafeCalls()},
 		{name: "move", exchanges: []exchange{{on: pg1, method: post, path: "/switchover",
 			body: `{"leader":"pg1","candidate":"pg2"}`}}},
-		{name: "pg2 leads", arrange: healthy, exchanges: append(readOnlyRequests(), status()...)},
+		{name: "pg2 is the leader", arrange: healthy, exchanges: append(readOnlyRequests(), status()...)},
 		{name: "move back", exchanges: []exchange{{on: pg1, method: post, path: "/failover",
 			body: `{"candidate":"pg1"}`}}},
 		{name: "moved back", arrange: healthy, exchanges: status()},

@@ -79,7 +79,7 @@ func TestParity(t *testing.T) {
 	}
 	p.both(func(s *side) {
 		s.Nodes[0].Start()
-		rig.Eventually(t, stateTimeout, s.name+": pg1 leads", s.Nodes[0].Primary)
+		rig.Eventually(t, stateTimeout, s.name+": pg1 is the leader", s.Nodes[0].Primary)
 		s.Nodes[1].Start()
 		s.AwaitHealthy(stateTimeout)
 		s.write()
@@ -195,7 +195,7 @@ func (s *side) must(node, method, path, body string) string {
 
 // write advances the WAL position on both nodes.
 func (s *side) write() {
-	l := s.Leader()
+	l := s.AwaitLeader()
 	require.NotNil(s.T, l)
 	sql(s.T, l, "create table if not exists moved(i int)", "insert into moved values (1)")
 	for _, d := range s.Others(l) {

@@ -19,7 +19,7 @@ import (
 type credential string
 
 const (
-	noCredentials credential = " (nobody)"
+	noCredentials credential = " (anonymous)"
 	wrongPassword credential = " (wrong password)"
 )
 

@@ -62,7 +62,7 @@ func TestSpeed(t *testing.T) {
 			}
 		}
 	}
-	t.Run("stuck", func(t *testing.T) { stuck(t, ours.Nodes[0], duration) })
+	t.Run("HungPostgreSQL", func(t *testing.T) { stuck(t, ours.Nodes[0], duration) })
 }
 
 // faster runs one comparison and describes any missed target.

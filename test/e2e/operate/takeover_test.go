@@ -35,7 +35,7 @@ func testTakeOver(t *testing.T, store string) {
 		d.RunPatroni()
 	}
 	c.Nodes[0].Start()
-	rig.Eventually(t, stateTimeout, "pg1 leads", c.Nodes[0].Primary)
+	rig.Eventually(t, stateTimeout, "pg1 is the leader", c.Nodes[0].Primary)
 	c.Nodes[1].Start()
 	c.Nodes[2].Start()
 	c.AwaitHealthy(stateTimeout)
@@ -44,17 +44,17 @@ func testTakeOver(t *testing.T, store string) {
 		dataDirIDs[d.Name] = versionFile(t, d)
 	}
 	w := c.StartWriter()
-	first := c.Leader()
+	first := c.AwaitLeader()
 
 	var moves []rig.Gap
 	pods := store == "kubernetes"
-	t.Run("taken", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPgregent)) })
-	t.Run("kept", func(t *testing.T) {
+	t.Run("ToPgregent", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPgregent)) })
+	t.Run("UnderPgregent", func(t *testing.T) {
 		for _, d := range c.Nodes {
 			require.True(t, pgregentRuns(d), "%s must run under pgregent", d.Name)
 		}
 	})
-	t.Run("given", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPatroni)) })
+	t.Run("BackToPatroni", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPatroni)) })
 
 	w.Stop()
 	for _, d := range c.Nodes {
@@ -70,7 +70,7 @@ func testTakeOver(t *testing.T, store string) {
 			require.DirExists(t, d.Data+".old")
 		}
 	}
-	require.NoFileExists(t, leaderSignal(c.Leader()), "the leader must have no standby.signal")
+	require.NoFileExists(t, leaderSignal(c.AwaitLeader()), "the leader must have no standby.signal")
 	for _, g := range w.Gaps(minOutage) {
 		t.Logf("%v without an acknowledged write", g)
 		within := false
@@ -88,7 +88,7 @@ func testTakeOver(t *testing.T, store string) {
 // switches over first, unless pods is set: then the leader is simply stopped, as when its Pod is deleted, and restarts
 // without having followed another leader.
 func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program func(*rig.Node)) rig.Gap {
-	old := c.Leader()
+	old := c.AwaitLeader()
 	require.NotNil(t, old)
 	failed := w.Failures()
 	others := c.Others(old)

@@ -17,23 +17,19 @@ import (
 func TestUnreachableComponents(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes + "\n    failsafe_mode: true"})
 	c.StartAll()
-	leader := c.Leader()
+	leader := c.AwaitReady()
 	ask := func(d *rig.Node, args ...string) string {
 		began := time.Now()
-		said := pgregent(t, d, args...)
-		t.Logf("%v took %v:\n%s", args, time.Since(began), said)
-		return said
+		out := pgregent(t, d, args...)
+		t.Logf("%v took %v:\n%s", args, time.Since(began), out)
+		return out
 	}
-	rig.Eventually(t, 20*time.Second, "the failsafe list has all members", func() bool {
-		_, list := leader.Get("/failsafe")
-		return len(list) == 3
-	})
 	rig.FreezeAll(c.Store)
 	for _, command := range []string{"list", "whatif", "explain"} {
 		began := time.Now()
-		said := ask(leader, command)
+		out := ask(leader, command)
 		require.Less(t, time.Since(began), 4*time.Second, "the command must not wait for the DCS")
-		require.Regexp(t, "he store does not answer|he DCS is unreachable", said)
+		require.Contains(t, out, "DCS is unreachable")
 	}
 	old, other := leader, c.Others(leader)[0]
 	require.Contains(t, ask(other, "explain"), "\nNo outages are recorded.\n", "the leader must keep running")
@@ -47,9 +43,8 @@ func TestUnreachableComponents(t *testing.T) {
 	require.Contains(t, ask(other, "list"), "No member is known to accept writes: "+other.Name)
 	rig.ThawAll(c.Store)
 	old.Start()
-	c.AwaitHealthy(stateTimeout)
 
-	old, other = c.Leader(), c.Others(c.Leader())[0]
+	old, other = c.AwaitReady(), c.Others(c.AwaitLeader())[0]
 	old.Lose()
 	require.Contains(t, ask(other, "list"), "\n "+old.Name+": unreachable since ")
 	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, unreachable since ")

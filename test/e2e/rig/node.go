@@ -358,7 +358,7 @@ func (d *Node) Problems() []problem.Problem {
 	return slices.DeleteFunc(problem.Merge(s.Pgregent.ProblemDetails, s.Pgregent.Problems), func(p problem.Problem) bool {
 		// Members in network namespaces listen on addresses other than loopback, and most tests set no password.
 		openAPI := d.place != nil && p.Code == problem.InsecureConfig && strings.Contains(p.Cause, "REST API")
-		return openAPI || strings.HasPrefix(p.Cause, "fsync ")
+		return openAPI || p.Code == problem.FsyncOff
 	})
 }
 

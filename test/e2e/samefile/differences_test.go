@@ -12,12 +12,12 @@ type difference struct {
 // differences lists the intentional differences.
 func differences() []difference {
 	return []difference{
-		{`.*`, `folder <DATA>.pgregent`, `\(absent\)`, `is there`, "the agent's own state"},
+		{`.*`, `directory <DATA>.pgregent`, `\(absent\)`, `exists`, "the agent's own state"},
 		{`.*`, `setting restart_after_crash`, `\(absent\)`, `off`,
 			"the agent restarts a crashed server or fails over; an automatic restart could outlive the lease deadline"},
 		{`.*`, `setting wal_retrieve_retry_interval`, `\(absent\)`, `500`,
 			"PostgreSQL's default of 5 s would dominate the time that a member needs to rejoin"},
-		{`.*`, `standby.signal`, `\(absent\)`, `is there`,
+		{`.*`, `standby.signal`, `\(absent\)`, `exists`,
 			"a manually started primary must come up read-only (hazard A17)"},
 		{`.*`, `call \d+ gets PGPASSFILE`, `<DATA>.pgpass`, `<DATA>.pgregent/pgpass-\w+`,
 			"the same lines in a separate file, because the server's file may change in the meantime"},
@@ -27,11 +27,11 @@ func differences() []difference {
 			"the database is specified as for any other server"},
 		{`post_init that fails|backup that fails`, `status`, `ended`, `uninitialized stopped <nil>`,
 			"the node keeps running, reports the cause, and joins if another member bootstraps the cluster"},
-		{`backup that fails`, `folder <DATA>.failed`, `is there`, `\(absent\)`,
+		{`backup that fails`, `directory <DATA>.failed`, `exists`, `\(absent\)`,
 			"a partial backup is useless, and the next attempt needs the space"},
 		{`own methods there`, `call 1.*`, `\(absent\)`, `.*`,
 			"the methods of standby_cluster apply to its first member, as Patroni's manual says; Patroni applies them to all members"},
-		{`with data`, `folder <DATA>.old`, `\(absent\)`, `is there`, "a replica's old data is preserved until its next reinitialization"},
+		{`with data`, `directory <DATA>.old`, `\(absent\)`, `exists`, "a replica's old data is preserved until its next reinitialization"},
 		{`standby cluster.*`, `setting primary_conninfo`,
 			`.* application_name=pg1 gssencmode=prefer channel_binding=prefer`,
 			`.* application_name=pg1 .*( target_session_attrs=read-write)? application_name=<SCOPE>/pg1`,

@@ -119,19 +119,19 @@ func (m *member) outcome(r testCase) outcome {
 	out := outcome{"status": m.status()}
 	for _, file := range []string{"standby.signal", "recovery.signal"} {
 		if _, err := os.Stat(filepath.Join(m.Data, file)); err == nil {
-			out[file] = "is there"
+			out[file] = "exists"
 		}
 	}
 	siblings, _ := filepath.Glob(m.Data + ".*")
 	for _, path := range siblings {
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
-			out["folder "+m.normalize(path)] = "is there"
+			out["directory "+m.normalize(path)] = "exists"
 		}
 	}
 	if !r.joins {
 		for _, key := range []string{"initialize", "config", "leader"} {
 			if k, err := m.C.Store.Get(key); err == nil && k.Value != "" {
-				out["key "+key] = "is there"
+				out["key "+key] = "exists"
 			}
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // and that correcting it clears the problem.
 func TestLockedOut(t *testing.T) {
 	c := newCluster(t, "15", 2)
-	l := c.Leader()
+	l := c.AwaitLeader()
 	before := effectiveSettings(t, l)
 	for name, bad := range map[string]map[string]any{
 		"pg_hba":                    {"pg_hba": []string{"host app app 0.0.0.0/0 scram-sha-256"}},

@@ -15,24 +15,24 @@ import (
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
-// TestAccount checks that the members' incident reports of a switchover, a crash and a machine failure match the
+// TestOutageReport checks that the members' incident reports of a switchover, a crash and a machine failure match the
 // outages that a continuously writing client observed.
-func TestAccount(t *testing.T) {
+func TestOutageReport(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig})
 	c.StartAll()
+	c.AwaitReady()
 	w := c.StartWriter()
-	old := c.Leader()
+	old := c.AwaitLeader()
 	began := time.Now()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
 	require.Equal(t, http.StatusOK, code, text)
 	w.Outage(began, 20*time.Second)
-	c.AwaitHealthy(20 * time.Second)
-	crashed := c.Leader()
+	crashed := c.AwaitReady()
 	require.NoError(t, syscall.Kill(crashed.Postmaster(), syscall.SIGKILL))
 	w.Outage(time.Now(), 30*time.Second)
 	c.AwaitHealthy(30 * time.Second)
 	awaitRenewals(t, c) // A leader that is lost milliseconds after its restart has not saved that event yet.
-	c.Leader().Lose()
+	c.AwaitLeader().Lose()
 	w.Outage(time.Now(), 60*time.Second)
 	crashed.Start()
 	c.AwaitHealthy(40 * time.Second)
