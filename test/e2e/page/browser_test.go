@@ -73,7 +73,7 @@ func startBrowser(t *testing.T) tab {
 		postgrestest.Require(t, "Chromium is not installed: set PGREGENT_CHROMIUM to its path")
 	}
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]),
-		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.NoSandbox)...)
+		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.NoSandbox, chromedp.WSURLReadTimeout(2*time.Minute))...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)

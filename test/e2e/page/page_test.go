@@ -19,6 +19,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // TestHealth checks the verdict for each state of the cluster.
@@ -281,7 +282,8 @@ func TestLayoutAndContrast(t *testing.T) {
 func TestLive(t *testing.T) {
 	b := startBrowser(t)
 	n := &node{over: healthy()}
-	s, at := serve(t, n, rest.Options{}, "127.0.0.1:0")
+	// The port is bound twice, so it must not be an ephemeral one that a connection could take in between.
+	s, at := serve(t, n, rest.Options{}, fmt.Sprintf("127.0.0.1:%d", postgrestest.FreePort(t)))
 	do(b, chromedp.Navigate("http://"+at+"/ui"))
 	b.until(`!$('content').hidden`)
 	require.Empty(t, b.textOf("#announcement"))
