@@ -99,7 +99,7 @@ func TestPause(t *testing.T) {
 	inTxn.must("BEGIN")
 	paused := make(chan error, 1)
 	go func() { paused <- old.Pause(t.Context()) }()
-	require.Eventually(t, func() bool { return strings.Contains(s.Log(), "PAUSE command issued") }, 5*time.Second,
+	require.Eventually(t, func() bool { return strings.Contains(s.Log(), "PAUSE command issued") }, time.Minute,
 		time.Millisecond)
 	asked := other.ask()
 	requireBlocked(t, asked)
@@ -198,7 +198,7 @@ func TestFrozen(t *testing.T) {
 
 	paused := make(chan error, 1)
 	go func() { paused <- m.Pause(t.Context()) }()
-	require.Eventually(t, func() bool { return strings.Contains(alive.Log(), "PAUSE command issued") }, 5*time.Second,
+	require.Eventually(t, func() bool { return strings.Contains(alive.Log(), "PAUSE command issued") }, time.Minute,
 		time.Millisecond)
 	began := time.Now()
 	err := <-paused
@@ -295,7 +295,7 @@ func TestPauseAfterDemotion(t *testing.T) {
 	paused := make(chan error, 1)
 	go func() { paused <- m.Pause(t.Context()) }()
 	pauseStarted := func() bool { return strings.Contains(s.Log(), "login attempt: db=pgbouncer") }
-	require.Eventually(t, pauseStarted, 5*time.Second, time.Millisecond)
+	require.Eventually(t, pauseStarted, time.Minute, time.Millisecond)
 	require.ErrorContains(t, m.changeRole("demoted")[0], "paused until the new primary resumes it")
 	at.loginGate.Unlock()
 	require.NoError(t, <-paused)

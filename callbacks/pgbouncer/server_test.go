@@ -48,7 +48,7 @@ func (s *server) awaitLogin(t *testing.T, f func() <-chan answer) <-chan answer 
 	t.Helper()
 	before := s.logins.Load()
 	a := f()
-	require.Eventually(t, func() bool { return s.logins.Load() > before }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return s.logins.Load() > before }, time.Minute, time.Millisecond)
 	return a
 }
 

@@ -45,7 +45,11 @@ name: pg1
 restapi: {listen: "127.0.0.1:8008"}
 postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
 			require.NoError(t, err)
-			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			timeout := time.Minute // A configuration error must not race with the timeout.
+			if unavailable {
+				timeout = 200 * time.Millisecond
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
 			_, err = Options{}.openStore(ctx, c, true, slog.New(slog.DiscardHandler))
 			require.Error(t, err)

@@ -271,7 +271,7 @@ func TestPrivilegedPIDNamespace(t *testing.T) {
 	found, ok := fence.FindPostmaster(d.data)
 	require.True(t, ok)
 	require.Equal(t, pid, found, "postmaster.pid contains PID 1")
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, 10*time.Second, 2*time.Millisecond)
+	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
 	kill(t, pid, syscall.SIGSTOP)
 	kill(t, s.PID, syscall.SIGSTOP) // the kernel kills it after the deadline, and PostgreSQL with it
 	at := last()

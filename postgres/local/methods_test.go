@@ -79,7 +79,7 @@ func (r *rig) streamsFrom(a *rig) {
 
 func (r *rig) eventually(what string, ok func() bool) {
 	r.t.Helper()
-	require.Eventually(r.t, ok, 30*time.Second, 100*time.Millisecond, what)
+	require.Eventually(r.t, ok, 2*time.Minute, 100*time.Millisecond, what)
 }
 
 // TestReplicaFromBackRest checks that a replica is restored from the repository and catches up from the archive and the

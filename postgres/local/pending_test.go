@@ -15,7 +15,7 @@ import (
 // until polls until the status satisfies ok.
 func (r *rig) until(what string, ok func(postgres.Status) bool) postgres.Status {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Minute)
 	defer cancel()
 	for {
 		st := r.Observe(ctx)

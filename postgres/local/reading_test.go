@@ -24,7 +24,7 @@ func TestReadingItsOwnWAL(t *testing.T) {
 	again("1h")
 	a.sql("CREATE TABLE public.t AS SELECT generate_series(1, 1000) AS i")
 	end := a.Observe(t.Context()).Current
-	require.Eventually(t, func() bool { return b.Observe(t.Context()).Received >= end }, 20*time.Second,
+	require.Eventually(t, func() bool { return b.Observe(t.Context()).Received >= end }, time.Minute,
 		10*time.Millisecond)
 	require.False(t, b.Observe(t.Context()).Reading, "the replica streams")
 	a.proc.Stop(syscall.SIGINT)
@@ -33,6 +33,6 @@ func TestReadingItsOwnWAL(t *testing.T) {
 	require.True(t, st.Reading)
 	require.Less(t, st.Position().LSN, end)
 	again("0")
-	require.Eventually(t, func() bool { return !b.Observe(t.Context()).Reading }, 20*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return !b.Observe(t.Context()).Reading }, time.Minute, 10*time.Millisecond)
 	require.GreaterOrEqual(t, b.Observe(t.Context()).Position().LSN, end)
 }

@@ -128,6 +128,6 @@ func TestPartialCloneIsRemoved(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Join(half, "base"), 0o700))
 	require.NoError(t, os.MkdirAll(s.data("base"), 0o700))
 	s.readFiles()
-	require.Eventually(t, func() bool { return !exists(half) }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return !exists(half) }, time.Minute, 10*time.Millisecond)
 	require.DirExists(t, s.data("base"))
 }

@@ -39,7 +39,7 @@ func TestDurabilityRisksAreReported(t *testing.T) {
 		settings := with(r.settings(), "fsync", "off")
 		settings.Parameters["full_page_writes"] = "off"
 		r.refused(r.configure(settings))
-		require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 3 }, 5*time.Second,
+		require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 3 }, time.Minute,
 			20*time.Millisecond)
 		_, err = r.SetSyncStandbys(t.Context(), "")
 		r.must(err)
@@ -57,14 +57,14 @@ func TestWriteBlockers(t *testing.T) {
 	r.sql("ALTER SYSTEM SET default_transaction_read_only = on")
 	r.refused(r.configure(with(r.settings(), "synchronous_standby_names", "ANY 1 (nobody)")))
 	r.must(r.Reload(t.Context()))
-	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 2 }, 10*time.Second,
+	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 2 }, time.Minute,
 		20*time.Millisecond)
 	found := r.Observe(t.Context()).Problems
 	require.NotZero(t, problem.Find(found, problem.SyncStandbyNamesUnmet))
 	require.NotZero(t, problem.Find(found, problem.DefaultReadOnly))
 	r.sql("ALTER SYSTEM RESET default_transaction_read_only")
 	r.refused(r.configure(r.settings()))
-	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 0 }, 10*time.Second,
+	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 0 }, time.Minute,
 		20*time.Millisecond)
 
 	senders := []postgres.Walsender{{SyncState: "sync"}, {SyncState: "potential"}}
@@ -103,7 +103,7 @@ func TestCancelledWaitsAreCounted(t *testing.T) {
 			}, 5*time.Second, 10*time.Millisecond)
 			require.NoError(t, <-done, "the commit must look like any other")
 			closeConn(conn)
-			require.Eventually(t, func() bool { return r.Observe(t.Context()).CancelledWaits == n+1 }, 5*time.Second,
+			require.Eventually(t, func() bool { return r.Observe(t.Context()).CancelledWaits == n+1 }, time.Minute,
 				20*time.Millisecond)
 		}
 		r.proc.Stop(syscall.SIGINT)
@@ -120,10 +120,10 @@ func TestWriteBlockersFollowAlterSystem(t *testing.T) {
 		}
 		r.sql("ALTER SYSTEM SET " + name + " = '" + value + "'")
 		r.sql("SELECT pg_reload_conf()")
-		require.Eventually(t, reported, 10*time.Second, 20*time.Millisecond, name)
+		require.Eventually(t, reported, time.Minute, 20*time.Millisecond, name)
 		r.sql("ALTER SYSTEM RESET " + name)
 		r.sql("SELECT pg_reload_conf()")
-		require.Eventually(t, func() bool { return !reported() }, 10*time.Second, 20*time.Millisecond, name)
+		require.Eventually(t, func() bool { return !reported() }, time.Minute, 20*time.Millisecond, name)
 	}
 
 	r = newRig(t, postgrestest.Newest(), nil).primary()

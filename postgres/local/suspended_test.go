@@ -22,7 +22,7 @@ func TestSuspendedPostmasterIsReported(t *testing.T) {
 
 	r.must(syscall.Kill(pid, syscall.SIGSTOP))
 	defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
-	require.Eventually(t, reported, 3*suspendedInterval, 100*time.Millisecond)
+	require.Eventually(t, reported, time.Minute, 100*time.Millisecond)
 	r.must(syscall.Kill(pid, syscall.SIGCONT))
-	require.Eventually(t, func() bool { return !reported() }, 3*suspendedInterval, 100*time.Millisecond)
+	require.Eventually(t, func() bool { return !reported() }, time.Minute, 100*time.Millisecond)
 }

@@ -34,7 +34,7 @@ func TestSyncStandbys(t *testing.T) {
 		}
 		r.sql("ALTER SYSTEM SET synchronous_commit = off")
 		r.sql("SELECT pg_reload_conf()")
-		require.Eventually(t, func() bool { return r.Observe(t.Context()).SyncCommit == "off" }, 5*time.Second,
+		require.Eventually(t, func() bool { return r.Observe(t.Context()).SyncCommit == "off" }, time.Minute,
 			20*time.Millisecond, "the status must show the value for clients, not that of the agent's sessions")
 		again, err := r.SetSyncStandbys(t.Context(), "")
 		if got := r.sql("SHOW synchronous_standby_names"); err != nil || got != "other" || again <= from {

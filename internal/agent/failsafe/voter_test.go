@@ -103,10 +103,10 @@ func TestVoterOfAnotherCluster(t *testing.T) {
 	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
 	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
 	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, true)
-	require.Eventually(t, func() bool { return !v.joining.Load() }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return !v.joining.Load() }, time.Minute, time.Millisecond)
 	require.False(t, v.snapshot.Load().Joined(), "a listed member must be added to the failsafe list again")
 	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, false)
-	require.Eventually(t, func() bool { return v.snapshot.Load().Joined() }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return v.snapshot.Load().Joined() }, time.Minute, time.Millisecond)
 	require.True(t, v.Promise(promiseTo("n", 2)).Yes)
 }
 

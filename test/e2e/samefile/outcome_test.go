@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -54,7 +53,7 @@ func (m *member) describe(out outcome, r testCase) {
 		}
 		out[what+" in"], out[what+" finds data"] = m.normalize(c.dir), m.normalize(c.data)
 		if strings.Contains(string(log), "heard: "+c.argv[0]) {
-			out[what+" prints"] = "into the log"
+			out[what+" prints"] = "to the log"
 		}
 		if !strings.Contains(c.pass, "No such file") {
 			out[what+" password file"] = m.normalize(c.pass)
@@ -147,7 +146,7 @@ func (m *member) outcome(r testCase) outcome {
 
 // query adds the query results to out. It adds nothing if the server is unreachable.
 func (m *member) query(out outcome, queries []string) {
-	ctx, cancel := context.WithTimeout(m.t.Context(), 2*time.Second)
+	ctx, cancel := context.WithTimeout(m.t.Context(), statusTimeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, m.dsn())
 	if err != nil {
