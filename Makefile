@@ -81,8 +81,10 @@ scale: ## measure how many clusters one etcd can serve
 endif
 
 .PHONY: lint
-lint: ## golangci-lint, API compatibility, tidy go.mod files
+lint: ## golangci-lint, go vet of the library for macOS and Windows, API compatibility, tidy go.mod files
 	.ci/tool golangci-lint run $$(go list -m -f '{{.Dir}}/...')
+	GOOS=darwin GOARCH=arm64 go vet ./... ./ha/metrics/...
+	GOOS=windows GOARCH=amd64 go vet ./... ./ha/metrics/...
 	.ci/api
 	.ci/tidy -check
 

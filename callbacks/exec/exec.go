@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // Scripts is a Callback that runs the command line configured for an event's action. It is safe for concurrent use.
@@ -84,12 +85,14 @@ func Run(ctx context.Context, line string, args ...string) error {
 	cmd := exec.CommandContext(ctx, words[0], append(words[1:], args...)...)
 	cmd.Env = environment(os.Environ())
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.SysProcAttr = osproc.Attr{NewGroup: true}.SysProcAttr()
+	if osproc.Supported { // Other systems kill only the program itself, not its children.
+		cmd.Cancel = func() error { return osproc.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	}
 	cmd.WaitDelay = time.Second
 	err = cmd.Start()
 	if err == nil {
-		_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, 0) // do not inherit the agent's raised priority
+		osproc.ResetPriority(cmd.Process.Pid)
 		err = cmd.Wait()
 	}
 	if err != nil {

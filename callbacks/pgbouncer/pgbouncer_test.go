@@ -3,7 +3,6 @@ package pgbouncer_test
 import (
 	"fmt"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/internal/testserver/bouncerserver"
 )
 
@@ -194,7 +194,7 @@ func TestFrozen(t *testing.T) {
 	alive, frozen := start(t, at), start(t, at)
 	m := join(t, 0, alive, frozen)
 	theirs := dial(t, frozen.DSN())
-	frozen.Signal(syscall.SIGSTOP)
+	frozen.Signal(osproc.SIGSTOP)
 
 	paused := make(chan error, 1)
 	go func() { paused <- m.Pause(t.Context()) }()
@@ -209,7 +209,7 @@ func TestFrozen(t *testing.T) {
 	errs := m.becomePrimary(0)
 	require.NoError(t, errs[0])
 	require.ErrorContains(t, errs[1], "this member cannot resume the pooler")
-	frozen.Signal(syscall.SIGCONT)
+	frozen.Signal(osproc.SIGCONT)
 	require.Equal(t, []error{nil, nil}, m.renewed())
 	requireCompletes(t, theirs.ask(), time.Second)
 }

@@ -1,3 +1,5 @@
+//go:build linux
+
 package vip
 
 import (
@@ -17,6 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // machine is a network namespace with one interface, eth0, on a common switch.
@@ -48,7 +51,9 @@ func newMachine(t *testing.T) machine {
 		made <- ns
 	}()
 	m := machine{<-made}
-	require.True(t, m.IsOpen(), "create a network namespace")
+	if !m.IsOpen() {
+		postgrestest.Require(t, "cannot create a network namespace: CAP_SYS_ADMIN is required")
+	}
 	t.Cleanup(func() { _ = m.Close() })
 	return m
 }

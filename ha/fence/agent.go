@@ -15,8 +15,9 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // Config specifies the guard's directory and how to start it.
@@ -59,8 +60,12 @@ type Guard struct {
 //
 // A guard serves one agent at a time; a second agent gets ErrInUse with the process ID of the first. Open returns
 // ErrVersion if a guard from another version, with an incompatible protocol, is still running PostgreSQL. It returns
-// ErrNoMain if c.Program is empty and Main was not called.
+// ErrNoMain if c.Program is empty and Main was not called. On systems other than Linux, the error matches
+// [errors.ErrUnsupported].
 func Open(ctx context.Context, c Config) (*Guard, error) {
+	if !osproc.Supported {
+		return nil, fmt.Errorf("fence: start a guard: %w", osproc.ErrUnsupported)
+	}
 	if len(c.Program) == 0 && !mainCalled.Load() {
 		return nil, ErrNoMain // otherwise the program would start itself recursively
 	}
@@ -143,7 +148,7 @@ func spawn(c Config) error {
 	cmd := exec.Command(program[0], program[1:]...) // it outlives every context of the agent
 	cmd.Env = append(withoutSecrets(os.Environ()), guardEnv+"="+c.Dir)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = out, out, "/"
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.SysProcAttr = osproc.Attr{NewSession: true}.SysProcAttr()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("fence: start the guard %s: %w", program[0], err)
 	}

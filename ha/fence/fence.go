@@ -129,6 +129,13 @@ type Watchdog struct {
 	Testing bool `json:"testing,omitempty"`
 }
 
+// Values of Watchdog.Mode.
+const (
+	WatchdogOff       = "off"
+	WatchdogAutomatic = "automatic"
+	WatchdogRequired  = "required"
+)
+
 // State is the status that the guard reports.
 type State struct {
 	Version int    `json:"version"` // protocol version

@@ -22,13 +22,6 @@ type watchdog struct {
 
 const defaultWatchdog = "/dev/watchdog"
 
-// Values of Watchdog.Mode.
-const (
-	WatchdogOff       = "off"
-	WatchdogAutomatic = "automatic"
-	WatchdogRequired  = "required"
-)
-
 func newWatchdog(c Watchdog) *watchdog {
 	if c.Mode == "" || c.Mode == WatchdogOff {
 		return nil

@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -240,8 +239,7 @@ func checkKeyPair(cert, key []byte, keyInfo os.FileInfo) error {
 }
 
 func ownedByRoot(info os.FileInfo) bool {
-	stat, ok := info.Sys().(*syscall.Stat_t)
-	return ok && stat.Uid == 0
+	return ownerOf(info) == 0
 }
 
 // CertificateExpiry returns the time at which a PEM certificate chain expires, which is the earliest expiry among its

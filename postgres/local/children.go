@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // childProcess is a process below the postmaster. It is read from /proc, because a server that is shutting down
@@ -79,9 +81,9 @@ func (c childProcess) is(types ...string) bool {
 // terminate does what pg_terminate_backend does, and also kills the programs that the process may be waiting for.
 // It never sends SIGKILL to a server process: the postmaster would treat that as a crash.
 func (c childProcess) terminate() {
-	_ = syscall.Kill(c.pid, syscall.SIGTERM)
+	_ = osproc.Kill(c.pid, syscall.SIGTERM)
 	for _, pid := range c.programs {
-		_ = syscall.Kill(pid, syscall.SIGKILL)
+		_ = osproc.Kill(pid, syscall.SIGKILL)
 	}
 }
 
@@ -96,7 +98,7 @@ func resumeStopped(children []childProcess) []childProcess {
 		return nil
 	}
 	for _, c := range stopped {
-		_ = syscall.Kill(c.pid, syscall.SIGCONT)
+		_ = osproc.Kill(c.pid, osproc.SIGCONT)
 	}
 	return stopped
 }

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"syscall"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -284,7 +282,7 @@ func (s *Server) installClone(w stagingDir, external externalDirs) error {
 	if err := syncDir(parent); err != nil {
 		return err
 	}
-	err := unix.Renameat2(unix.AT_FDCWD, s.oldDir(), unix.AT_FDCWD, s.cfg.DataDir, unix.RENAME_EXCHANGE)
+	err := exchange(s.oldDir(), s.cfg.DataDir)
 	if err != nil {
 		err = s.swapByRename()
 	}

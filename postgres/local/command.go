@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -104,7 +105,7 @@ func (s *Server) commandEnv() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !isPostmaster(p.pid, s.cfg.DataDir) && p.pid > 0 && syscall.Kill(p.pid, 0) != syscall.ESRCH {
+	if !isPostmaster(p.pid, s.cfg.DataDir) && p.pid > 0 && osproc.Kill(p.pid, 0) != syscall.ESRCH {
 		env = append(env, "PG_GRANDPARENT_PID="+strconv.Itoa(p.pid))
 	}
 	return env, nil

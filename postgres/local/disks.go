@@ -1,14 +1,6 @@
 package local
 
-import (
-	"cmp"
-	"os"
-	"syscall"
-
-	"golang.org/x/sys/unix"
-
-	"github.com/pgregent/pgregent/postgres"
-)
+import "github.com/pgregent/pgregent/postgres"
 
 // minFreeInodes is the number of free inodes below which a file system counts as full. Every checkpoint creates files
 // and panics if it cannot, so a primary must hand over while some are left. The margin also covers the few files that
@@ -40,28 +32,4 @@ func (s *Server) disks(segment uint64) []postgres.Disk {
 	}
 	data.Need, wal.Need = min(data.Need, 16<<20), data.Need
 	return []postgres.Disk{data, wal}
-}
-
-// onDifferentFileSystems reports whether two directories are on different file systems.
-func onDifferentFileSystems(a, b string) bool {
-	one, err1 := os.Stat(a)
-	other, err2 := os.Stat(b)
-	return err1 == nil && err2 == nil && one.Sys().(*syscall.Stat_t).Dev != other.Sys().(*syscall.Stat_t).Dev
-}
-
-// diskOf inspects the file system that contains path.
-func diskOf(name, path string) (postgres.Disk, bool) {
-	var st unix.Statfs_t
-	if err := unix.Statfs(path, &st); err != nil {
-		return postgres.Disk{}, false
-	}
-	block := uint64(cmp.Or(st.Frsize, st.Bsize))
-	limited := st.Files > 0 // Some file systems have no inode limit.
-	return postgres.Disk{
-		Name: name, Path: path, Free: st.Bavail * block, Size: st.Blocks * block,
-		ReadOnly:  st.Flags&unix.ST_RDONLY != 0,
-		NoFiles:   limited && st.Ffree < minFreeInodes,
-		FewFiles:  limited && st.Ffree < 2*minFreeInodes,
-		Exhausted: limited && st.Ffree < promotionInodes || st.Blocks > 0 && st.Bfree == 0,
-	}, true
 }

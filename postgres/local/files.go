@@ -161,9 +161,8 @@ const smallFile = 16 << 10
 // readHead reads up to limit bytes of a file. It is on the polling path and avoids os.Open, which makes six extra
 // system calls to find out that a regular file is not pollable.
 func readHead(path string, limit int64) ([]byte, error) {
-	var fd int
-	var err error
-	for fd, err = -1, syscall.EINTR; errors.Is(err, syscall.EINTR); {
+	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	for errors.Is(err, syscall.EINTR) {
 		fd, err = syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
 	}
 	if err != nil {

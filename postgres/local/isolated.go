@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -88,7 +89,7 @@ func (s *Server) stopWhenReady(ended <-chan struct{}) {
 		}
 		p, err := readPID(s.cfg.DataDir)
 		if err == nil && p.status == "ready" && isPostmaster(p.pid, s.cfg.DataDir) {
-			_ = syscall.Kill(p.pid, syscall.SIGINT) // it may have exited
+			_ = osproc.Kill(p.pid, syscall.SIGINT) // it may have exited
 			return
 		}
 	}

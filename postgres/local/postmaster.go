@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -98,7 +99,7 @@ func isPostmaster(pid int, dataDir string) bool {
 
 // isGone reports whether a process has definitely exited.
 func isGone(pid int) bool {
-	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
+	if errors.Is(osproc.Kill(pid, 0), syscall.ESRCH) {
 		return true
 	}
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
@@ -149,7 +150,7 @@ func (s *Server) Reload(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
+	if err := osproc.Kill(pid, syscall.SIGHUP); err != nil {
 		return fmt.Errorf("signal process %d: %w", pid, err)
 	}
 	s.mu.Lock()

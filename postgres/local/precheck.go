@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"syscall"
 
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -121,23 +119,6 @@ func (s *Server) checkFreeSpace(need uint64, what string) error {
 			"the copy is complete", what, need>>20, place, free>>20)
 	}
 	return nil
-}
-
-// File systems that may compress data, which makes their capacity unpredictable.
-const (
-	zfsMagic   = 0x2fc12fc1
-	btrfsMagic = 0x9123683e
-)
-
-func freeSpace(dir string) (uint64, error) {
-	var st syscall.Statfs_t
-	if err := syscall.Statfs(dir, &st); err != nil {
-		return 0, fmt.Errorf("free space of %s: %w", dir, err)
-	}
-	if kind := uint32(st.Type); kind == zfsMagic || kind == btrfsMagic {
-		return math.MaxUint64, nil
-	}
-	return st.Bavail * uint64(st.Bsize), nil // its type differs between systems
 }
 
 // sizeOf returns the total size of the readable files under dir.

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -82,7 +82,7 @@ func (s *Server) requestPromotion(ctx context.Context, pid int) error {
 	if !isPostmaster(pid, s.cfg.DataDir) {
 		return postgres.ErrNotRunning
 	}
-	return syscall.Kill(pid, syscall.SIGUSR1)
+	return osproc.Kill(pid, osproc.SIGUSR1)
 }
 
 // isPrimary reports whether the running server has left recovery and accepts writes. Until the postmaster reports that

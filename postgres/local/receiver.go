@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // StopReceiving implements postgres.SyncReplicator.
@@ -78,7 +80,7 @@ func terminateReceivers(pids string) error {
 	for text := range strings.FieldsSeq(pids) {
 		pid, err := strconv.Atoi(text)
 		if err == nil {
-			err = syscall.Kill(pid, syscall.SIGTERM)
+			err = osproc.Kill(pid, syscall.SIGTERM)
 		}
 		if err != nil && !errors.Is(err, syscall.ESRCH) {
 			return err

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // tool describes one run of an external program. Arguments and environment must not contain passwords, which are passed
@@ -63,8 +65,8 @@ func (s *Server) run(ctx context.Context, t tool) (output, error) {
 	if t.echoOutput {
 		cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, os.Stderr), io.MultiWriter(&stderr, os.Stderr)
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.SysProcAttr = osproc.Attr{NewGroup: true, DieWithParent: true}.SysProcAttr()
+	cmd.Cancel = func() error { return osproc.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second
 	if t.server { // SIGQUIT makes it terminate its children
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
@@ -96,7 +98,7 @@ func runLocked(cmd *exec.Cmd, started func()) error {
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
 		if err == nil {
-			_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, 0) // do not inherit the agent's raised priority
+			osproc.ResetPriority(cmd.Process.Pid)
 			started()
 			err = cmd.Wait()
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -335,7 +336,7 @@ func (s *Server) killScripts() error {
 			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
 			if slices.Contains(strings.Split(string(environ), "\x00"), s.scriptTagEnv()) {
 				left = pid
-				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
+				_ = osproc.Kill(pid, syscall.SIGKILL) // it may have exited
 			}
 		}
 		if left == 0 {

@@ -16,9 +16,9 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -87,8 +87,11 @@ var _ postgres.Controller = (*Server)(nil)
 
 // Open validates the configuration and the PostgreSQL programs, and returns a Server. It changes nothing, and the data
 // directory may be missing. It runs "postgres --version" and returns within seconds. Errors name the Config field and
-// the remedy.
+// the remedy. On systems other than Linux, the error matches [errors.ErrUnsupported].
 func Open(cfg Config) (*Server, error) {
+	if !osproc.Supported {
+		return nil, fmt.Errorf("local: manage a PostgreSQL server: %w", osproc.ErrUnsupported)
+	}
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
@@ -202,7 +205,7 @@ func (s *Server) checkDataDir() error {
 	if !info.IsDir() {
 		return fmt.Errorf("DataDir %s is not a directory", s.cfg.DataDir)
 	}
-	if uid := int(info.Sys().(*syscall.Stat_t).Uid); uid != os.Geteuid() {
+	if uid := ownerOf(info); uid != os.Geteuid() {
 		return fmt.Errorf("DataDir %s is owned by uid %d, but pgregent runs as uid %d: run it as the owner",
 			s.cfg.DataDir, uid, os.Geteuid())
 	}

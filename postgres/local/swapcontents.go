@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 )
 
 // If a directory cannot be renamed, because it is a mount point or its parent is not writable, its contents are swapped
@@ -27,9 +26,6 @@ const (
 func isUnmovable(dir string) bool {
 	return exists(dir) && (isMountPoint(dir) || !writable(filepath.Dir(dir)))
 }
-
-// writable reports whether this process can create files in dir.
-func writable(dir string) bool { return syscall.Access(dir, 0x2|0x1) == nil }
 
 // stagingPaths returns where the replacement for dir is staged and where the old contents are kept.
 func stagingPaths(dir string) (fresh, old string) {

@@ -1,3 +1,5 @@
+//go:build linux
+
 //make:test
 
 package local

@@ -12,9 +12,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
@@ -221,15 +218,6 @@ func checkAddresses(c *Config) error {
 		return fmt.Errorf("Config.Connect is %q: %w", c.Connect, err)
 	}
 	return nil
-}
-
-// bootTime reads CLOCK_BOOTTIME, which cannot be set and keeps counting during suspend (hazard A6).
-func bootTime() time.Duration {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		return 0
-	}
-	return time.Duration(ts.Nano())
 }
 
 // Port returns the port of a Config.Listen value, or 0 if the value is invalid.

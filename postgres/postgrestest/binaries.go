@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // Versions returns the PostgreSQL major versions to test: 15, and each of 14 to 19 whose programs are in
@@ -35,6 +37,7 @@ func Newest() string {
 // PGREGENT_REQUIRE is 1.
 func Binaries(t testing.TB, major string) string {
 	t.Helper()
+	requireLinux(t)
 	dir, found := binaries(major)
 	if !found {
 		Require(t, fmt.Sprintf("PostgreSQL %s is not installed: set PGREGENT_PG%s to its bin directory", major, major))
@@ -46,10 +49,19 @@ func Binaries(t testing.TB, major string) string {
 // "make test" sets it.
 func Require(t testing.TB, missing string) {
 	t.Helper()
-	if os.Getenv("PGREGENT_REQUIRE") == "1" {
+	if required() {
 		t.Fatal(missing)
 	}
 	t.Skip(missing)
+}
+
+func required() bool { return os.Getenv("PGREGENT_REQUIRE") == "1" }
+
+func requireLinux(t testing.TB) {
+	t.Helper()
+	if !osproc.Supported {
+		Require(t, "real PostgreSQL servers are supported only on Linux")
+	}
 }
 
 func binaries(major string) (dir string, found bool) {
@@ -69,6 +81,7 @@ func binaries(major string) (dir string, found bool) {
 // port reserves it against other test processes until this process exits.
 func FreePort(t testing.TB) int {
 	t.Helper()
+	requireLinux(t)
 	const from, to = 10240, 32768
 	var err error
 	for range 100 {

@@ -1,3 +1,5 @@
+//go:build linux
+
 package postgrestest_test
 
 import (

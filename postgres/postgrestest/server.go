@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -30,6 +31,7 @@ type Server struct {
 // shown when the test fails. The server need not accept connections yet when Start returns.
 func Start(t testing.TB, command postgres.Command) *Server {
 	t.Helper()
+	requireLinux(t)
 	s := &Server{t: t, log: command.Log, exited: make(chan struct{})}
 	if s.log == "" {
 		s.log = filepath.Join(t.TempDir(), "server.log")
@@ -42,7 +44,7 @@ func Start(t testing.TB, command postgres.Command) *Server {
 	s.cmd = exec.Command(command.Path, command.Args...) // it ends by the methods below, or with the test
 	s.cmd.Env, s.cmd.Dir = command.Env, command.Dir
 	s.cmd.Stdout, s.cmd.Stderr = out, out
-	s.cmd.SysProcAttr = serverAttr()
+	s.cmd.SysProcAttr = osproc.Attr{NewSession: true, DieWithParent: true}.SysProcAttr()
 	started := make(chan error)
 	go func() {
 		// Pdeathsig fires when the forking thread exits, so keep the thread until the server has exited.
@@ -93,7 +95,7 @@ func (s *Server) Kill() {
 	default:
 	}
 	pid := s.PID()
-	_ = syscall.Kill(pid, syscall.SIGSTOP) // prevent it from forking more children
+	_ = osproc.Kill(pid, osproc.SIGSTOP) // prevent it from forking more children
 	for end := time.Now().Add(10 * time.Second); !isStopped(pid) && time.Now().Before(end); {
 		<-time.After(time.Millisecond) // on a busy machine the signal takes effect later
 	}
@@ -101,7 +103,7 @@ func (s *Server) Kill() {
 	all := append([]int{pid}, children...)
 	memory := sharedMemory(all)
 	for _, p := range all {
-		_ = syscall.Kill(p, syscall.SIGKILL)
+		_ = osproc.Kill(p, syscall.SIGKILL)
 	}
 	s.waitExit()
 	for _, child := range children {
@@ -116,7 +118,7 @@ func (s *Server) Kill() {
 func (s *Server) KillPostmaster() {
 	s.t.Helper()
 	children := childrenOf(s.PID())
-	_ = syscall.Kill(s.PID(), syscall.SIGKILL)
+	_ = osproc.Kill(s.PID(), syscall.SIGKILL)
 	s.waitExit()
 	for _, child := range children {
 		reap(child)
@@ -124,15 +126,15 @@ func (s *Server) KillPostmaster() {
 }
 
 // Freeze stops the postmaster and all its children with SIGSTOP.
-func (s *Server) Freeze() { s.signalAll(syscall.SIGSTOP) }
+func (s *Server) Freeze() { s.signalAll(osproc.SIGSTOP) }
 
 // Thaw undoes Freeze.
-func (s *Server) Thaw() { s.signalAll(syscall.SIGCONT) }
+func (s *Server) Thaw() { s.signalAll(osproc.SIGCONT) }
 
 func (s *Server) signalAll(sig syscall.Signal) {
 	s.t.Helper()
 	for _, p := range append([]int{s.PID()}, childrenOf(s.PID())...) {
-		if err := syscall.Kill(p, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
+		if err := osproc.Kill(p, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
 			s.t.Fatalf("signal process %d: %v", p, err)
 		}
 	}

@@ -3,6 +3,7 @@
 package bindserver
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -10,11 +11,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/testserver/process"
 )
 
 const (
@@ -52,13 +55,11 @@ type Server struct {
 // the environment variable PGREGENT_REQUIRE is 1.
 func Start(t testing.TB) *Server {
 	t.Helper()
+	var missing error
 	if os.Getenv("PGREGENT_NAMED") == "" {
-		const missing = "BIND 9 not found: run make deps or set PGREGENT_NAMED"
-		if os.Getenv("PGREGENT_REQUIRE") == "1" {
-			t.Fatal(missing)
-		}
-		t.Skip(missing)
+		missing = errors.New("BIND 9 is not installed: run make deps or set PGREGENT_NAMED")
 	}
+	process.Require(t, "bindserver", missing)
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +89,7 @@ func (s *Server) Launch() {
 	defer func() { _ = log.Close() }()
 	s.cmd = exec.Command(os.Getenv("PGREGENT_NAMED"), "-g", "-n", "1", "-c", filepath.Join(s.dir, "named.conf"))
 	s.cmd.Stderr = log
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	s.cmd.SysProcAttr = osproc.Attr{DieWithParent: true}.SysProcAttr()
 	if err := s.cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -86,7 +87,7 @@ func (s *Server) Start(server string, more ...string) {
 	defer func() { _ = log.Close() }()
 	s.cmd = exec.Command(os.Getenv("PGREGENT_PGBOUNCER"), "ini")
 	s.cmd.Dir, s.cmd.Stdout, s.cmd.Stderr = s.dir, log, log
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	s.cmd.SysProcAttr = osproc.Attr{DieWithParent: true}.SysProcAttr()
 	if err := s.cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}

@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // Member is one server. Dir stays the same across restarts. The methods are safe for concurrent use, except that calls
@@ -61,7 +63,7 @@ func (m *Member) Freeze() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.run.Load()
-	if err := r.signal(syscall.SIGSTOP); err != nil {
+	if err := r.signal(osproc.SIGSTOP); err != nil {
 		return err
 	}
 	return r.stopped(5 * time.Second)
@@ -71,7 +73,7 @@ func (m *Member) Freeze() error {
 func (m *Member) Thaw() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.run.Load().signal(syscall.SIGCONT)
+	return m.run.Load().signal(osproc.SIGCONT)
 }
 
 // Restart stops the server with SIGTERM, or SIGKILL after limit, and calls start, which must Launch it and may Await
@@ -142,7 +144,7 @@ func launch(program string, args []string, logFile string, enter func() error) (
 	}
 	cmd := exec.Command(program, args...) // stopped by the methods below, or when the test exits
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+	cmd.SysProcAttr = osproc.Attr{DieWithParent: true, NewGroup: true}.SysProcAttr()
 	r := &run{gone: make(chan struct{})}
 	started := make(chan error)
 	go func() {

@@ -14,12 +14,17 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // Require skips the test if err, the reason why a server is unavailable, is not nil. If PGREGENT_REQUIRE is 1, as under
 // "make test", it fails the test instead. name is the calling package.
 func Require(t testing.TB, name string, err error) {
 	t.Helper()
+	if !osproc.Supported {
+		err = osproc.ErrUnsupported
+	}
 	switch {
 	case err == nil:
 	case os.Getenv("PGREGENT_REQUIRE") == "1":

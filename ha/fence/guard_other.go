@@ -1,0 +1,35 @@
+//go:build !linux
+
+package fence
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+)
+
+// Main does nothing, because the guard runs only on Linux.
+func Main() {}
+
+// Prioritize does nothing on this system.
+func Prioritize() {}
+
+// FindPostmaster finds no postmaster on this system.
+func FindPostmaster(dataDir string) (pid int, ok bool) { return 0, false }
+
+// Alive reports false, because this system runs no guard.
+func Alive(pid int) bool { return false }
+
+// KillAll returns an error that matches [errors.ErrUnsupported].
+func KillAll(dataDir, program string) error {
+	return fmt.Errorf("fence: kill PostgreSQL: %w", osproc.ErrUnsupported)
+}
+
+// Usable returns an error that matches [errors.ErrUnsupported].
+func (Watchdog) Usable(ttl, loopWait time.Duration) error {
+	return fmt.Errorf("use a watchdog: %w", osproc.ErrUnsupported)
+}
+
+func claim(context.Context, string) (release func(), err error) { return nil, osproc.ErrUnsupported }

@@ -1,0 +1,22 @@
+// Package osproc wraps Linux's process control, so that its callers compile on every system. Code that manages real
+// servers checks Supported at its entry point and returns ErrUnsupported.
+package osproc
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+)
+
+// Supported reports whether this system can run a guard and a managed PostgreSQL server.
+const Supported = runtime.GOOS == "linux"
+
+// ErrUnsupported is the error of an operation that needs Linux. It matches errors.ErrUnsupported.
+var ErrUnsupported = fmt.Errorf("%w on %s: supported only on Linux", errors.ErrUnsupported, runtime.GOOS)
+
+// Attr describes how a child process relates to its parent.
+type Attr struct {
+	NewSession    bool // the child leads a new session
+	NewGroup      bool // the child leads a new process group
+	DieWithParent bool // the child receives SIGKILL when the thread that started it exits
+}

@@ -1,0 +1,21 @@
+//go:build !linux
+
+package osproc
+
+import "syscall"
+
+// Placeholders for signals that package syscall does not define on every system.
+const (
+	SIGSTOP syscall.Signal = -1 - iota
+	SIGCONT
+	SIGUSR1
+)
+
+// Kill returns ErrUnsupported.
+func Kill(int, syscall.Signal) error { return ErrUnsupported }
+
+// ResetPriority does nothing.
+func ResetPriority(int) {}
+
+// SysProcAttr returns nil, which selects the defaults.
+func (Attr) SysProcAttr() *syscall.SysProcAttr { return nil }

@@ -1,0 +1,19 @@
+//go:build !linux
+
+package postgrestest
+
+import (
+	"os/exec"
+	"testing"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+)
+
+func mainAs(m *testing.M, _ Privileges, _ func(*exec.Cmd)) int { return m.Run() }
+
+func mainPrivileged(*testing.M, Privileges) int { return 0 }
+
+func reap(int) {}
+
+// LoopbackUp returns an error that matches [errors.ErrUnsupported].
+func LoopbackUp() error { return osproc.ErrUnsupported }
