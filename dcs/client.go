@@ -196,25 +196,14 @@ func (c *Client) Close() error {
 // Stats returns a snapshot of the counters.
 func (c *Client) Stats() Stats { return c.stats.snapshot() }
 
-// Followed implements Follower. ok is false if the backend is not a Follower.
-func (c *Client) Followed() (snap Snapshot, age time.Duration, ok bool) {
-	if f, follows := c.store.(Follower); follows {
-		return f.Followed()
-	}
-	return snap, 0, false
-}
+// Cached implements Store.
+func (c *Client) Cached() (snap Snapshot, age time.Duration, ok bool) { return c.store.Cached() }
 
 // Backend returns the wrapped Store, for access to backend-specific methods.
 func (c *Client) Backend() Store { return c.store }
 
-// Problems returns the conditions that need an operator's attention. It forwards to the backend's
-// Problems method, and returns nil if there is none.
-func (c *Client) Problems() []problem.Problem {
-	if s, ok := c.store.(interface{ Problems() []problem.Problem }); ok {
-		return s.Problems()
-	}
-	return nil
-}
+// Problems implements Store.
+func (c *Client) Problems() []problem.Problem { return c.store.Problems() }
 
 // clientSession applies the Client's timeout, error handling and counters to a Session.
 type clientSession struct {
@@ -230,13 +219,6 @@ func (s *clientSession) Renew(ctx context.Context) error {
 	return err
 }
 
-// Renewed implements RenewedByWrites. ok is false if the backend's session does not implement it.
-func (s *clientSession) Renewed() (ago time.Duration, ok bool) {
-	if r, by := s.Session.(RenewedByWrites); by {
-		return r.Renewed()
-	}
-	return 0, false
-}
 
 // Close implements Session.
 func (s *clientSession) Close(ctx context.Context) error {

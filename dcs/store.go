@@ -16,12 +16,16 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Store gives access to the keys under one prefix of a DCS. Keys are relative to the prefix: "leader", "members/pg1".
 //
 // Implementations must be safe for concurrent use. Because the caller's lease is running out, every method must return
 // by the deadline of its context, even if the server accepts the connection and never responds.
+//
+// Store and Session have no optional methods, so a wrapper that embeds one of them keeps all its behavior.
 //
 // Errors fall into three classes, distinguished with errors.Is:
 //   - ErrConflict and ErrSessionLost: the server rejected the request, and nothing changed.
@@ -53,6 +57,16 @@ type Store interface {
 	// Limits returns the backend's limits. MinTTL may increase when the server turns out to enforce a higher minimum.
 	Limits() Limits
 
+	// Cached returns the keys as known from the backend's watches, and the time since the last message from the server,
+	// so that a caller can check for changes without a request. The snapshot may lag behind Read, but is never older
+	// than an earlier response to this Store. ok is false while no watch is established, and always for a backend that
+	// keeps no cache. Cached must not block.
+	Cached() (snap Snapshot, age time.Duration, ok bool)
+
+	// Problems returns the conditions that need an operator's attention, such as an expiring certificate. Most
+	// backends return nil. Problems must not block.
+	Problems() []problem.Problem
+
 	// Close releases local resources. It does not close sessions and may be called more than once. Read, Commit, Watch
 	// and OpenSession return ErrClosed after Close, and never before.
 	Close() error
@@ -67,20 +81,17 @@ type Session interface {
 	TTL() time.Duration
 
 	// Renew keeps the session alive. It returns ErrSessionLost if the session has expired or was closed, and never
-	// revives one. Nothing else may renew a session, except as described by RenewedByWrites: a backend whose client
+	// revives one. Nothing else may renew a session, except as reported by Renewed: a backend whose client
 	// library sends its own keepalives must close the session if Renew is not called for one TTL.
 	Renew(ctx context.Context) error
 
+	// Renewed supports backends where renewals are expensive (see Limits.PreferredTTL) and some of the owner's writes
+	// renew the session as a side effect. It returns the time since the last renewing call, a Renew or a Commit, was
+	// sent. ok is false if only Renew renews the session, as in most backends. Renewed must not block.
+	Renewed() (ago time.Duration, ok bool)
+
 	// Close terminates the session and deletes its keys immediately. It may be called more than once.
 	Close(ctx context.Context) error
-}
-
-// RenewedByWrites is implemented by a Session that some of its owner's writes renew as a side effect, so that a busy
-// session needs no Renew. It is meant for backends where renewals are expensive (see Limits.PreferredTTL).
-type RenewedByWrites interface {
-	// Renewed returns the time since the last renewing call, a Renew or a Commit, was sent. ok is false if only Renew
-	// renews the session.
-	Renewed() (ago time.Duration, ok bool)
 }
 
 // Version identifies one value of a key. It changes with every put and is never reused, even after the key is deleted
@@ -194,14 +205,6 @@ type Limits struct {
 	// PreferredTTL is the recommended session TTL for a backend where renewals are expensive. A caller that can tolerate
 	// its keys outliving it by this long should use this TTL and renew rarely. Zero means no recommendation.
 	PreferredTTL time.Duration
-}
-
-// Follower is implemented by a Store that maintains a cache from its watches, so that a caller can check for changes
-// without a request to the server.
-type Follower interface {
-	// Followed returns the cached keys and the time since the last message from the server. The snapshot may lag behind
-	// Read, but is never older than an earlier response to this Store. ok is false while no watch is established.
-	Followed() (snap Snapshot, age time.Duration, ok bool)
 }
 
 // Errors returned by a Store or Session. See Store for their classification.

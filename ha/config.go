@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
@@ -111,14 +112,15 @@ type Config struct {
 // Guard is the part of [fence.Guard] that a node uses. Package fencetest implements it for tests.
 type Guard = fencing.Client
 
-// Peers sends requests to other members. [rest.Client] implements it. If the value also has that type's Events method,
-// the cluster overview includes the events of all members. Methods are called concurrently and must return when their
-// context is done.
+// Peers sends requests to other members. [rest.Client] implements it. Methods are called concurrently and must
+// return when their context is done.
 type Peers interface {
 	// Poster sends the requests for failsafe grants and votes.
 	rest.Poster
 	// Status fetches the status of the member whose REST API is at apiURL.
 	Status(ctx context.Context, apiURL string) (rest.Status, error)
+	// Events fetches the newest events of the member at apiURL since the given time, for the cluster overview.
+	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
 }
 
 // Scripts runs the hooks that precede a promotion and a graceful stop. Fencing does not wait for a hook; it cancels the

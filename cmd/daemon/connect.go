@@ -41,7 +41,7 @@ type connectingStore struct {
 	attempt chan struct{} // closed when the current attempt has finished
 }
 
-var _ dcs.Follower = (*connectingStore)(nil)
+var _ dcs.Store = (*connectingStore)(nil)
 
 // connectStore starts connecting and returns immediately. Close stops it.
 func connectStore(open func(context.Context) (*dcs.Client, error), log *slog.Logger) *connectingStore {
@@ -196,15 +196,15 @@ func (s *connectingStore) Limits() dcs.Limits {
 	return dcs.Limits{}
 }
 
-// Followed implements dcs.Follower.
-func (s *connectingStore) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
+// Cached implements dcs.Store.
+func (s *connectingStore) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) {
 	if client := s.connected(); client != nil {
-		return client.Followed()
+		return client.Cached()
 	}
 	return snap, 0, false
 }
 
-// Problems returns the problems that the backend reports.
+// Problems implements dcs.Store.
 func (s *connectingStore) Problems() []problem.Problem {
 	if client := s.connected(); client != nil {
 		return client.Problems()

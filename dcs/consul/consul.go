@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Store is a dcs.Store on Consul. It is safe for concurrent use.
@@ -87,6 +88,12 @@ func (s *Store) Limits() dcs.Limits {
 	minTTL := time.Duration(s.minTTL.Load())
 	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxOps: maxOps, MaxExpiryDelay: minTTL + sessionSlack}
 }
+
+// Cached implements dcs.Store. This backend keeps no cache.
+func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) { return snap, 0, false }
+
+// Problems implements dcs.Store. This backend reports none.
+func (s *Store) Problems() []problem.Problem { return nil }
 
 // Read implements dcs.Store with one recursive listing in consistent mode, in which the leader confirms its leadership
 // before it responds.

@@ -127,6 +127,9 @@ func (n *session) Renew(ctx context.Context) error {
 	return err
 }
 
+// Renewed implements dcs.Session. Only Renew renews the session.
+func (n *session) Renewed() (ago time.Duration, ok bool) { return 0, false }
+
 // Close implements dcs.Session.
 func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {

@@ -113,6 +113,9 @@ func (s *Store) Limits() dcs.Limits {
 		MaxExpiryDelay: sessionSlack}
 }
 
+// Cached implements dcs.Store. This backend keeps no cache.
+func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) { return snap, 0, false }
+
 // Read implements dcs.Store with one linearizable range request.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	resp, err := run(ctx, s, hedged.ReadOnly,

@@ -26,5 +26,5 @@
 // # Limitations
 //
 // The package does not use client-go, which is larger than all of pgregent. Sessions are not renewed in the background.
-// Read never uses the watch cache; call Followed for that.
+// Read never uses the watch cache; call Cached for that.
 package kubernetes

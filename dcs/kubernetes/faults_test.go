@@ -219,14 +219,14 @@ func conflictOfProxy(f *front) {
 // followed checks that the watch cache shows own writes immediately and others' soon, and that managedFields, which
 // would inflate every event, are cleared.
 func followed(f *front) {
-	if _, _, ok := f.store.Followed(); ok {
+	if _, _, ok := f.store.Cached(); ok {
 		f.Error("an object is cached without a watch")
 	}
 	wake, err := f.store.Watch(f.Context(), "k")
 	f.must(err)
 	<-wake
 	value := func() string {
-		snap, age, ok := f.store.Followed()
+		snap, age, ok := f.store.Cached()
 		if !ok || age > time.Minute {
 			f.Errorf("nothing is cached (%v), or the last contact with the server was %v ago", ok, age)
 		}

@@ -68,10 +68,10 @@ func notify(ch chan struct{}) {
 	}
 }
 
-// Followed implements dcs.Follower. It returns the keys as known from the watch streams and this Store's own calls, and
+// Cached implements dcs.Store. It returns the keys as known from the watch streams and this Store's own calls, and
 // the time since the last message from the server. The snapshot may lag behind Read, but includes all writes of this
 // Store. ok is false while no stream is running.
-func (s *Store) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
+func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) {
 	s.mu.Lock()
 	f := s.follower
 	s.mu.Unlock()

@@ -275,7 +275,7 @@ func renewedByWrites(w *world) {
 				op.Session = n.ID()
 			}
 			w.commit(dcs.Txn{Then: []dcs.Op{op}})
-			if ago, ok := n.(dcs.RenewedByWrites).Renewed(); !ok || ago > time.Since(last) {
+			if ago, ok := n.Renewed(); !ok || ago > time.Since(last) {
 				w.Errorf("%s: the session was renewed %v ago", key, ago)
 			}
 			if it, there := w.read(other).Item(key); !there || it.Session != n.ID() {

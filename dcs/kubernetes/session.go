@@ -29,10 +29,7 @@ type session struct {
 	sent  time.Duration // when the last successful renewal or heartbeat was sent; see heartbeats
 }
 
-var _ interface {
-	dcs.Session
-	dcs.RenewedByWrites
-} = (*session)(nil)
+var _ dcs.Session = (*session)(nil)
 
 // OpenSession implements dcs.Store. An unknown outcome leaves at most a session without keys, which expires.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
@@ -156,7 +153,7 @@ func (n *session) Renew(ctx context.Context) error {
 	return dcs.ErrSessionLost
 }
 
-// Renewed implements dcs.RenewedByWrites.
+// Renewed implements dcs.Session.
 func (n *session) Renewed() (ago time.Duration, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

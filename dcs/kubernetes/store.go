@@ -161,7 +161,7 @@ func (s *Store) look(ctx context.Context) (*view, error) {
 	}
 }
 
-// remember merges a view into the cache for the next transaction and for Followed. Calls may finish out of order, so
+// remember merges a view into the cache for the next transaction and for Cached. Calls may finish out of order, so
 // newer data is never overwritten.
 func (s *Store) remember(c *view) {
 	s.mu.Lock()

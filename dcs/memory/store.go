@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Store is a client of a Server, with its own prefix and faults. It is safe for concurrent use.
@@ -129,6 +130,12 @@ func (s *Store) Limits() dcs.Limits {
 	return s.server.limits
 }
 
+// Cached implements dcs.Store. This backend keeps no cache.
+func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) { return snap, 0, false }
+
+// Problems implements dcs.Store. This backend reports none.
+func (s *Store) Problems() []problem.Problem { return nil }
+
 // Close implements dcs.Store. Watches continue until their contexts are done.
 func (s *Store) Close() error {
 	s.server.mu.Lock()
@@ -156,6 +163,9 @@ func (s *Session) TTL() time.Duration { return s.ttl }
 func (s *Session) Renew(ctx context.Context) error {
 	return s.store.do(ctx, dcs.CallRenew, func() error { return s.store.server.renew(s.id) }, nil)
 }
+
+// Renewed implements dcs.Session. Only Renew renews the session.
+func (s *Session) Renewed() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session.
 func (s *Session) Close(ctx context.Context) error {

@@ -148,6 +148,9 @@ func (n *session) Renew(ctx context.Context) error {
 	return err
 }
 
+// Renewed implements dcs.Session. Only Renew renews the session.
+func (n *session) Renewed() (ago time.Duration, ok bool) { return 0, false }
+
 func (n *session) renew(ctx context.Context) error {
 	ctx, cancel := n.store.withTimeout(ctx)
 	defer cancel()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Store is a dcs.Store on a ZooKeeper ensemble. It is safe for concurrent use.
@@ -151,6 +152,12 @@ func (s *Store) Limits() dcs.Limits {
 	return dcs.Limits{MinTTL: shortest, MaxTTL: time.Duration(s.maxTTL.Load()), MaxValue: maxValue, MaxOps: maxOps,
 		MaxExpiryDelay: max(sessionSlack, shortest)}
 }
+
+// Cached implements dcs.Store. This backend keeps no cache.
+func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) { return snap, 0, false }
+
+// Problems implements dcs.Store. This backend reports none.
+func (s *Store) Problems() []problem.Problem { return nil }
 
 // withTimeout applies Config.Timeout to a context without a deadline.
 func (s *Store) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -57,6 +57,9 @@ func (s *session) Renew(ctx context.Context) error {
 	return s.store.call(ctx, &id, sql, s.id)
 }
 
+// Renewed implements dcs.Session. Only Renew renews the session.
+func (s *session) Renewed() (ago time.Duration, ok bool) { return 0, false }
+
 // Close implements dcs.Session.
 func (s *session) Close(ctx context.Context) error {
 	return s.store.call(ctx, nil, "SELECT pgregent_store.end_session($1)", s.id)

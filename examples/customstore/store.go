@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/problem"
 )
 
 //go:embed schema.sql
@@ -140,6 +141,12 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 func (s *Store) Limits() dcs.Limits {
 	return dcs.Limits{MinTTL: time.Second, MaxValue: 1 << 20, MaxOps: 256, MaxExpiryDelay: 2 * time.Second}
 }
+
+// Cached implements dcs.Store. This backend keeps no cache.
+func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) { return snap, 0, false }
+
+// Problems implements dcs.Store. This backend reports none.
+func (s *Store) Problems() []problem.Problem { return nil }
 
 // Close implements dcs.Store.
 func (s *Store) Close() error {

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -68,8 +67,8 @@ func (s storeAdapter) Stats() dcs.Stats { return s.client.Stats() }
 
 func (s storeAdapter) Problems() []problem.Problem { return s.client.Problems() }
 
-func (s storeAdapter) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
-	return s.client.Followed()
+func (s storeAdapter) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) {
+	return s.client.Cached()
 }
 
 type sessionAdapter struct {
@@ -89,12 +88,7 @@ func (s sessionAdapter) Renew(ctx context.Context) error {
 	return sched.CallErr(s.host, func() error { return s.session.Renew(ctx) })
 }
 
-func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) {
-	if r, by := s.session.(dcs.RenewedByWrites); by {
-		return r.Renewed()
-	}
-	return 0, false
-}
+func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) { return s.session.Renewed() }
 
 // peersGrace replaces sched.UserCodeGrace for requests to members, because elections wait for them.
 const peersGrace = 20 * time.Millisecond
@@ -111,15 +105,10 @@ func (p peersAdapter) Status(ctx context.Context, apiURL string) (api.Status, er
 	})
 }
 
-// Events fetches a member's events if the client supports that. Only overviews wait for it.
 func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time,
 	newest int) (events.Lines, error) {
-	able, ok := p.peers.(eventSource)
-	if !ok {
-		return nil, errors.ErrUnsupported
-	}
 	return callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (events.Lines, error) {
-		return able.Events(ctx, apiURL, since, newest)
+		return p.peers.Events(ctx, apiURL, since, newest)
 	})
 }
 

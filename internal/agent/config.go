@@ -143,6 +143,10 @@ func (noPeers) Post(context.Context, string, []byte) (string, int, error) {
 	return "", 0, errors.ErrUnsupported
 }
 
+func (noPeers) Events(context.Context, string, time.Time, int) (events.Lines, error) {
+	return nil, errors.ErrUnsupported
+}
+
 // New validates c and returns a Node. Nothing is contacted until Run. The error lists every missing or contradictory
 // field.
 func New(c Config) (*Node, error) {

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -127,11 +126,6 @@ func (c *overviewCache) pollAll(ctx context.Context, state cluster.Cluster) []ap
 	return append(c.peers.Poll(ctx, others), own)
 }
 
-// eventSource is implemented by a peers.Client that can fetch a member's events, such as rest.Client.
-type eventSource interface {
-	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
-}
-
 // fetchEvents fetches the members' events concurrently, each within component.PeerTimeout. It sets Events to a non-nil
 // value in the answers of those that responded.
 func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Member, answers []api.PollResult) {
@@ -165,8 +159,5 @@ func (c *overviewCache) memberEvents(ctx context.Context, m cluster.Member,
 	if m.Name == c.self.Name {
 		return sched.CallUserCode(ctx, c.host, 0, func() (events.Lines, error) { return c.eventLog.Since(since, newest), nil })
 	}
-	if able, ok := c.peers.Client.(eventSource); ok {
-		return able.Events(ctx, m.APIURL, since, newest)
-	}
-	return nil, errors.ErrUnsupported
+	return c.peers.Client.Events(ctx, m.APIURL, since, newest)
 }

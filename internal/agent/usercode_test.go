@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/settings"
@@ -30,6 +31,10 @@ func (p blockingPeers) Status(context.Context, string) (rest.Status, error) {
 func (p blockingPeers) Post(context.Context, string, []byte) (string, int, error) {
 	<-p.end
 	return "", 0, errors.New("too late")
+}
+
+func (blockingPeers) Events(context.Context, string, time.Time, int) (events.Lines, error) {
+	return nil, errors.ErrUnsupported
 }
 
 // Peers that ignore their context do not prevent a failover.

@@ -29,7 +29,7 @@ type watchCacheStore struct {
 	last  *countedSession
 }
 
-func (s *watchCacheStore) Followed() (dcs.Snapshot, time.Duration, bool) {
+func (s *watchCacheStore) Cached() (dcs.Snapshot, time.Duration, bool) {
 	if old := s.old.Load(); old != nil {
 		return *old, 0, true
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/fence/fencetest"
 	"github.com/pgregent/pgregent/ha/rest"
@@ -218,4 +219,8 @@ func (c network) Post(ctx context.Context, to string, body []byte) (string, int,
 	w := httptest.NewRecorder()
 	rest.Handler(n.API()).ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body)))
 	return w.Body.String(), cmp.Or(w.Code, http.StatusOK), nil
+}
+
+func (network) Events(context.Context, string, time.Time, int) (events.Lines, error) {
+	return nil, errors.ErrUnsupported
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence/fencetest"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
@@ -113,6 +114,10 @@ func (w *world) Post(ctx context.Context, to string, body []byte) (string, int, 
 	rec := httptest.NewRecorder()
 	rest.Handler(m.node).ServeHTTP(rec, req)
 	return rec.Body.String(), rec.Code, nil
+}
+
+func (*world) Events(context.Context, string, time.Time, int) (events.Lines, error) {
+	return nil, errors.ErrUnsupported
 }
 
 // leader returns the member that accepts writes, or nil.

@@ -94,10 +94,10 @@ func (s *Store) Refresh(ctx context.Context, limit, fresh time.Duration) (snap d
 		s.Err = context.DeadlineExceeded
 		return snap, 0, false
 	}
-	if f, follows := s.Client.(dcs.Follower); follows && s.cacheAllowed && s.Seen && s.Err == nil {
+	if s.cacheAllowed && s.Seen && s.Err == nil {
 		// Only passive decisions are based on the cache; see agent.Node.cycle. If the lease is not renewed in time, the
 		// DCS is read.
-		if shown, age, up := f.Followed(); up && age < fresh && s.Tracker.planRepair(shown) == nil {
+		if shown, age, up := s.Client.Cached(); up && age < fresh && s.Tracker.planRepair(shown) == nil {
 			s.FromCache = true
 			return shown, s.host.Now() - age, true
 		}
@@ -226,8 +226,8 @@ func (s *Store) ClearFailoverTxn(why string) dcs.Txn {
 
 // Client is the part of dcs.Client that the node uses.
 type Client interface {
-	// Follower provides the snapshot that the client's watch maintains.
-	dcs.Follower
+	// Cached is dcs.Store.Cached.
+	Cached() (snap dcs.Snapshot, age time.Duration, ok bool)
 	// Read is dcs.Store.Read.
 	Read(ctx context.Context) (dcs.Snapshot, error)
 	// Commit is dcs.Store.Commit.

@@ -305,8 +305,8 @@ func (l *Holder) SessionLasts() bool {
 // sessionAge returns the time since the session was last renewed, explicitly or by a write.
 func (l *Holder) sessionAge() time.Duration {
 	since := l.host.Now() - l.sessionRenewedAt
-	if s, ok := l.session.(dcs.RenewedByWrites); ok && l.sessionRenewedAt >= 0 {
-		if ago, by := s.Renewed(); by {
+	if l.session != nil && l.sessionRenewedAt >= 0 {
+		if ago, by := l.session.Renewed(); by {
 			since = min(since, ago)
 		}
 	}

@@ -42,7 +42,7 @@ type state struct {
 	// Outside reports whether the data was cloned from or rewound to a remote cluster and has seen no local promotion
 	// since. The lease metadata must say so.
 	Outside bool `json:"outside,omitempty"`
-	// Followed is the remote cluster that this one follows or last followed, if any.
+	// Cached is the remote cluster that this one follows or last followed, if any.
 	Followed followed `json:"followed,omitzero"`
 	// Due reports whether PostgreSQL was stopped for an operator's request and has not been started again.
 	Due bool `json:"due,omitempty"`

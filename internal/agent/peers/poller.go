@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
@@ -198,6 +199,8 @@ type Client interface {
 	failsaferpc.Poster
 	// Status fetches the status of the member at apiURL. It returns when ctx is done at the latest.
 	Status(ctx context.Context, apiURL string) (api.Status, error)
+	// Events fetches the newest events of the member at apiURL since the given time, for the cluster overview.
+	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
 }
 
 // AwaitPatroniCandidate waits up to limit until a Patroni candidate has received all WAL. Patroni acquires the leader

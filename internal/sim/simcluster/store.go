@@ -178,8 +178,8 @@ func (s *storeClient) updateCache(now storeState) {
 	}
 }
 
-// Followed implements dcs.Follower.
-func (s *storeClient) Followed() (dcs.Snapshot, time.Duration, bool) {
+// Cached implements dcs.Store.
+func (s *storeClient) Cached() (dcs.Snapshot, time.Duration, bool) {
 	if !s.a.w.opt.WatchCache || s.cached.revision == 0 {
 		return dcs.Snapshot{}, 0, false
 	}
@@ -314,6 +314,8 @@ func (s *storeSession) Renew(ctx context.Context) error {
 	s.store.kept = s.store.a.n.clock()
 	return s.store.call(ctx, func() reply { return reply{err: s.store.a.w.store.renew(s.se.id)} }).err
 }
+
+func (s *storeSession) Renewed() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session.
 func (s *storeSession) Close(context.Context) error {
