@@ -9,6 +9,8 @@ package callbacks
 import (
 	"context"
 	"net/netip"
+	"reflect"
+	"slices"
 	"time"
 )
 
@@ -24,10 +26,21 @@ const (
 	OnRoleChange Action = "on_role_change"
 )
 
+// Role is the role of a member's PostgreSQL server. The values are Patroni's.
+type Role string
+
+// The roles that an Event reports.
+const (
+	RolePrimary       Role = "primary"
+	RoleReplica       Role = "replica"
+	RoleStandbyLeader Role = "standby_leader" // the leader of a standby cluster
+	RoleDemoted       Role = "demoted"        // a former primary that is not a replica yet
+)
+
 // Event describes a change of a member's role or state.
 type Event struct {
 	Action Action
-	Role   string // primary, replica, standby_leader, demoted; see Primary
+	Role   Role
 	Scope  string // the cluster's name
 	Member string
 	// Epoch is the lease epoch in which the member is the primary or, for the role demoted, was the primary. It is 0
@@ -41,10 +54,10 @@ type Event struct {
 }
 
 // Primary reports whether the member accepts writes.
-func (e Event) Primary() bool { return e.Role == "primary" }
+func (e Event) Primary() bool { return e.Role == RolePrimary }
 
 // Callback applies a member's role and state to an external system. Calls to one Callback do not overlap, except for
-// reloads with Options.NoRetry.
+// reloads with Options.NoRetry. A wrapper that embeds a Callback keeps its options.
 type Callback interface {
 	// Apply brings the external system in line with e. It must be idempotent and must not depend on earlier events.
 	// After an error or a panic it is retried until it succeeds.
@@ -52,14 +65,9 @@ type Callback interface {
 	// ctx is canceled when a newer event replaces e, when the call times out, or when the node stops. Apply should then
 	// return promptly: this Callback receives no further events until it does. Other callbacks are not affected.
 	Apply(ctx context.Context, e Event) error
-}
 
-// AddressOwner is a Callback that assigns IP addresses to the primary's host. The node passes the addresses to its guard,
-// which removes them if the host no longer runs a primary and the agent cannot do so.
-type AddressOwner interface {
-	Callback
-	// Addresses returns the addresses that the callback manages. The result must not change.
-	Addresses() []netip.Addr
+	// Options returns how the node calls Apply. The zero value selects the defaults. The result must not change.
+	Options() Options
 }
 
 // Func adapts a function to the Callback interface.
@@ -68,15 +76,18 @@ type Func func(ctx context.Context, e Event) error
 // Apply calls f.
 func (f Func) Apply(ctx context.Context, e Event) error { return f(ctx, e) }
 
+// Options returns the zero Options. Use [With] to set others.
+func (Func) Options() Options { return Options{} }
+
 // Options control how a node calls a Callback. The zero value selects the defaults.
 type Options struct {
 	// Name identifies the callback in logs, the REST API and "pgregent list". The default is its position in the list
 	// of callbacks.
 	Name string
-	// Timeout is the timeout of one call. Zero means 30 seconds, or no timeout if Once is set.
+	// Timeout is the timeout of one call. Zero means 30 seconds, or no timeout if NoRetry is set.
 	Timeout time.Duration
 	// MaxBackoff is the maximum backoff between retries. Zero means one minute. The backoff starts at one second, or at
-	// Pause if that is shorter, and doubles with each retry.
+	// MaxBackoff if that is shorter, and doubles with each retry.
 	MaxBackoff time.Duration
 	// ReapplyOnRenewal reapplies the last event after each lease renewal, with a later Event.Until. Use it for resources that must
 	// expire if the agent dies.
@@ -84,16 +95,24 @@ type Options struct {
 	// NoRetry delivers each event once, without retries, the way Patroni runs its callback scripts. Reload events are
 	// delivered too; they neither cancel other events nor wait for them.
 	NoRetry bool
+	// Addresses are the IP addresses that the callback assigns to the primary's host. The node passes them to its guard,
+	// which removes them if the host no longer runs a primary and the agent cannot do so.
+	Addresses []netip.Addr
 }
 
-// With returns c with the options o. It must be the outermost wrapper. Any other wrapper of an Addressed callback must
-// implement Addressed too.
-func With(c Callback, o Options) Callback { return withOptions{c, o} }
+// With returns c with its options replaced by o. The addresses of c are kept in addition to those of o, because the guard
+// must still remove them. If c is nil or holds a nil value, With returns nil, which a node rejects.
+func With(c Callback, o Options) Callback {
+	if v := reflect.ValueOf(c); !v.IsValid() || (v.Kind() == reflect.Pointer || v.Kind() == reflect.Func) && v.IsNil() {
+		return nil
+	}
+	o.Addresses = slices.Concat(c.Options().Addresses, o.Addresses)
+	return withOptions{c, o}
+}
 
 type withOptions struct {
 	Callback
-	Options
+	options Options
 }
 
-// Unwrap returns the Callback that was passed to With.
-func (o withOptions) Unwrap() Callback { return o.Callback }
+func (w withOptions) Options() Options { return w.options }

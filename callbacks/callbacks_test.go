@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -113,7 +114,7 @@ func TestNewerReplacesFailing(t *testing.T) {
 		var received []string
 		r := callbacks.NewRunner([]callbacks.Callback{callbacks.Func(func(_ context.Context,
 			e callbacks.Event) error {
-			if received = append(received, e.Role); e.Role == "primary" {
+			if received = append(received, string(e.Role)); e.Role == "primary" {
 				return errors.New("no")
 			}
 			return nil
@@ -247,5 +248,21 @@ func TestCloseLogsAbandonedCallbacks(t *testing.T) {
 		require.Contains(t, log.String(), "callback=deaf")
 		require.NotContains(t, log.String(), "fine")
 		close(release)
+	})
+}
+
+// A wrapper that embeds a Callback keeps its options: the failed call is not retried.
+func TestWrapperKeepsOptions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int32
+		inner := callbacks.With(callbacks.Func(func(context.Context, callbacks.Event) error {
+			calls.Add(1)
+			return errors.New("failed")
+		}), callbacks.Options{Name: "inner", NoRetry: true})
+		r := callbacks.NewRunner([]callbacks.Callback{struct{ callbacks.Callback }{inner}}, nil)
+		defer r.Close(time.Second)
+		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: callbacks.RolePrimary})
+		<-time.After(time.Hour)
+		require.EqualValues(t, 1, calls.Load())
 	})
 }

@@ -30,7 +30,7 @@ type Runner struct {
 	workers []*worker
 }
 
-// worker delivers events to one callback, in order. A callback with Options.Once has a second worker for reloads, as in
+// worker delivers events to one callback, in order. A callback with Options.NoRetry has a second worker for reloads, as in
 // Patroni (reference section 5.23).
 type worker struct {
 	Options
@@ -63,10 +63,7 @@ func NewRunner(all []Callback, log *slog.Logger) *Runner {
 	}
 	r := &Runner{log: log}
 	for i, c := range all {
-		w := worker{callback: c}
-		if with, ok := c.(withOptions); ok {
-			w.Options = with.Options
-		}
+		w := worker{callback: c, Options: c.Options()}
 		if w.Name == "" {
 			w.Name = strconv.Itoa(i + 1)
 		}
@@ -97,7 +94,7 @@ func (r *Runner) Notify(e Event) {
 }
 
 // LeaseRenewed reports a lease renewal: the member remains the primary until the given time, or indefinitely if it is zero.
-// Callbacks with Options.Renew reapply the last event.
+// Callbacks with Options.ReapplyOnRenewal reapply the last event.
 func (r *Runner) LeaseRenewed(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -181,7 +178,7 @@ func (r *Runner) finishCall(w *worker, err error) {
 var localEndpoint = regexp.MustCompile(`\S+:[0-9]+->`)
 
 func (r *Runner) apply(ctx context.Context, w *worker, e Event) error {
-	log := r.log.With("callback", w.Name, "action", string(e.Action), "role", e.Role)
+	log := r.log.With("callback", w.Name, "action", string(e.Action), "role", string(e.Role))
 	returned := make(chan struct{})
 	defer close(returned)
 	defer context.AfterFunc(ctx, func() {

@@ -219,7 +219,6 @@ func (s *clientSession) Renew(ctx context.Context) error {
 	return err
 }
 
-
 // Close implements Session.
 func (s *clientSession) Close(ctx context.Context) error {
 	_, err := run(ctx, s.client, CallCloseSession, subject{text: s.ID()}, func(ctx context.Context) (struct{}, error) {

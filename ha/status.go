@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -11,15 +12,15 @@ import (
 )
 
 // Role is the role of a member's PostgreSQL server. The values are Patroni's.
-type Role string
+type Role = callbacks.Role
 
 // Roles.
 const (
 	RoleUninitialized Role = cluster.RoleUninitialized // the data directory is empty
-	RolePrimary       Role = cluster.RolePrimary
-	RoleReplica       Role = cluster.RoleReplica
-	RoleStandbyLeader Role = cluster.RoleStandbyLeader // the leader of a standby cluster
-	RoleDemoted       Role = cluster.RoleDemoted       // a former primary that is not a replica yet
+	RolePrimary       Role = callbacks.RolePrimary
+	RoleReplica       Role = callbacks.RoleReplica
+	RoleStandbyLeader Role = callbacks.RoleStandbyLeader // the leader of a standby cluster
+	RoleDemoted       Role = callbacks.RoleDemoted       // a former primary that is not a replica yet
 )
 
 // State is the state of a member's PostgreSQL server. The values are Patroni's.

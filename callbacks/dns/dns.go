@@ -47,18 +47,13 @@ const (
 	claimLabel      = "_pgregent."           // prefix of the TXT record that holds the claim
 )
 
-// callbackOptions returns the options with which a node calls the Callback.
-func callbackOptions() callbacks.Options {
-	return callbacks.Options{Name: "dns", ReapplyOnRenewal: true, MaxBackoff: retryBackoff}
-}
-
 // New returns a Callback that manages one DNS name. If o is invalid, the error names the field.
 func New(o Options) (callbacks.Callback, error) {
 	n, err := newUpdater(o)
 	if err != nil {
 		return nil, fmt.Errorf("dns: %w", err)
 	}
-	return callbacks.With(n, callbackOptions()), nil
+	return n, nil
 }
 
 // newUpdater validates the options and builds the desired records.
@@ -197,6 +192,11 @@ func (n *updater) Apply(ctx context.Context, e callbacks.Event) error {
 		n.result, n.cachedUntil = failed, time.Now().Add(refusalBackoff)
 	}
 	return failed
+}
+
+// Options implements callbacks.Callback.
+func (*updater) Options() callbacks.Options {
+	return callbacks.Options{Name: "dns", ReapplyOnRenewal: true, MaxBackoff: retryBackoff}
 }
 
 // pointAtSelf points the name at this member through one server, and verifies the result.

@@ -124,7 +124,7 @@ func TestServerComesBack(t *testing.T) {
 			err := n.Apply(ctx, e)
 			tries <- err
 			return err
-		}), callbackOptions())}, nil)
+		}), new(updater).Options())}, nil)
 	defer r.Close(time.Second)
 	r.Notify(primaryEvent("pg2", 2))
 	for range 6 {

@@ -52,7 +52,7 @@ func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 	}
 	call, cancel := WithTimeout(ctx, limit)
 	defer cancel()
-	err := Run(call, line, string(e.Action), e.Role, e.Scope)
+	err := Run(call, line, string(e.Action), string(e.Role), e.Scope)
 	switch {
 	case err == nil:
 		return nil
@@ -60,6 +60,11 @@ func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 		return fmt.Errorf("exec: callback %s was canceled by a newer event: %w", e.Action, ctx.Err())
 	}
 	return fmt.Errorf("exec: callback %s: %w", e.Action, err)
+}
+
+// Options implements callbacks.Callback. As in Patroni, a script runs once for each event, including reloads.
+func (s *Scripts) Options() callbacks.Options {
+	return callbacks.Options{Name: "scripts", NoRetry: true}
 }
 
 // WithTimeout is like context.WithTimeout, with a cause that states the timeout. A limit of 0 or less disables the timeout.

@@ -267,7 +267,7 @@ func TestLostPrimary(t *testing.T) {
 
 // changeRole delivers a role change.
 func (m *member) changeRole(role string) []error {
-	m.event = callbacks.Event{Action: callbacks.OnRoleChange, Role: role, At: time.Now()}
+	m.event = callbacks.Event{Action: callbacks.OnRoleChange, Role: callbacks.Role(role), At: time.Now()}
 	return m.renewed()
 }
 

@@ -34,8 +34,7 @@ func New(o Options) (callbacks.Callback, error) {
 	if o.Interface == "" {
 		return nil, errors.New("vip: the interface is missing: specify the network interface for the address, such as eth0")
 	}
-	return callbacks.With(&address{prefix, o.Interface}, callbacks.Options{Name: "vip " + prefix.Addr().String(),
-		Timeout: callTimeout, ReapplyOnRenewal: true}), nil
+	return &address{prefix, o.Interface}, nil
 }
 
 // address is one address on one interface.
@@ -44,8 +43,15 @@ type address struct {
 	link   string
 }
 
-// Addresses implements callbacks.Addressed.
-func (a *address) Addresses() []netip.Addr { return []netip.Addr{a.prefix.Addr()} }
+// Options implements callbacks.Callback.
+func (a *address) Options() callbacks.Options {
+	return callbacks.Options{
+		Name:             "vip " + a.prefix.Addr().String(),
+		Timeout:          callTimeout,
+		ReapplyOnRenewal: true,
+		Addresses:        []netip.Addr{a.prefix.Addr()},
+	}
+}
 
 // lifetime returns the address lifetime in whole seconds, rounded down so that it never exceeds the lease.
 func lifetime(e callbacks.Event, now time.Time) (seconds int, err error) {

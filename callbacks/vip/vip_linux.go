@@ -22,7 +22,7 @@ func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 	ip := a.prefix.Addr()
 	addr := &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(a.prefix.Bits(), ip.BitLen())}}
 	if !e.Primary() {
-		if e.Role == "demoted" {
+		if e.Role == callbacks.RoleDemoted {
 			awaitTakeover(ctx, link.Attrs(), ip)
 		}
 		return a.remove(link, addr)

@@ -190,7 +190,7 @@ func (d *daemon) exportSpans(ctx context.Context, node *ha.Node) (end func()) {
 
 // callbacks returns the configured callbacks: scripts, virtual IPs, poolers, DNS names and extensions.
 func (d *daemon) callbacks() ([]callbacks.Callback, error) {
-	all := []callbacks.Callback{callbacks.With(d.scripts.callbacks, callbacks.Options{Name: "scripts", NoRetry: true})}
+	all := []callbacks.Callback{d.scripts.callbacks}
 	for _, o := range d.config.VIP {
 		address, err := vip.New(o)
 		if err != nil {

@@ -20,10 +20,12 @@ type recorder struct {
 	events []string
 }
 
+func (*recorder) Options() callbacks.Options { return callbacks.Options{} }
+
 func (r *recorder) Apply(_ context.Context, e callbacks.Event) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.events = append(r.events, e.Member+" "+e.Role)
+	r.events = append(r.events, e.Member+" "+string(e.Role))
 	return nil
 }
 

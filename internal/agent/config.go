@@ -222,13 +222,10 @@ func (c *Config) check() error {
 		refuse("invalid Config.StateDir %q: must be an absolute path outside the data directory", c.StateDir)
 	}
 	for i, f := range c.Callbacks {
-		if with, ok := f.(interface{ Unwrap() callbacks.Callback }); ok {
-			f = with.Unwrap()
-		}
 		if isNil(f) {
 			refuse("Config.Callbacks[%d] is nil: remove it", i)
-		} else if a, ok := f.(callbacks.AddressOwner); ok {
-			c.Fence.Addresses = slices.Concat(c.Fence.Addresses, a.Addresses())
+		} else {
+			c.Fence.Addresses = slices.Concat(c.Fence.Addresses, f.Options().Addresses)
 		}
 	}
 	for field, v := range map[string]any{"Guard": c.Guard, "Peers": c.Peers, "Scripts": c.Scripts, "Clock": c.Clock} {

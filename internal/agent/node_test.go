@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/cluster"
@@ -332,7 +333,7 @@ func TestBootstrapAndSwitchover(t *testing.T) {
 		for e.Action != callbacks.OnRoleChange {
 			e = <-b.leader().events
 		}
-		require.Equal(t, "primary", e.Role)
+		require.Equal(t, callbacks.RolePrimary, e.Role)
 		require.EqualValues(t, 2, e.Epoch)
 	})
 }
@@ -436,21 +437,18 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// virtualIP is a Callback that manages a virtual IP.
-type virtualIP struct{ netip.Addr }
-
-func (virtualIP) Apply(context.Context, callbacks.Event) error { return nil }
-func (m virtualIP) Addresses() []netip.Addr                    { return []netip.Addr{m.Addr} }
-
-// The addresses of callbacks are passed to the guard automatically.
+// The addresses of callbacks are passed to the guard automatically, also through wrappers.
 func TestGuardReceivesAddresses(t *testing.T) {
 	own, theirs := netip.MustParseAddr("10.0.0.4"), netip.MustParseAddr("10.0.0.5")
+	address, err := vip.New(vip.Options{Address: "10.0.0.5/24", Interface: "eth0"})
+	require.NoError(t, err)
+	wrapped := struct{ callbacks.Callback }{address}
 	fake := postgrestest.NewFake()
 	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})
 	node, err := agent.New(agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
 		Postgres: fake, Fence: fence.Options{Addresses: []netip.Addr{own}},
-		Callbacks: []callbacks.Callback{callbacks.With(virtualIP{theirs}, callbacks.Options{ReapplyOnRenewal: true})}})
+		Callbacks: []callbacks.Callback{callbacks.With(wrapped, callbacks.Options{ReapplyOnRenewal: true})}})
 	require.NoError(t, err)
 	require.Equal(t, []netip.Addr{own, theirs}, node.FenceOptions().Addresses)
 }

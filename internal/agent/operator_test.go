@@ -87,7 +87,7 @@ func TestRestartPrimary(t *testing.T) {
 		for e.Action != callbacks.OnRestart {
 			e = <-l.events
 		}
-		require.Equal(t, "primary", e.Role)
+		require.Equal(t, callbacks.RolePrimary, e.Role)
 	})
 }
 

@@ -72,7 +72,8 @@ func (t *publisher) notify(action callbacks.Action, role string, epoch uint64) {
 		t.role = role
 		t.WasPrimary = role == cluster.RolePrimary || role == cluster.RoleDemoted
 	}
-	t.callbacks.Notify(callbacks.Event{Action: action, Role: role, Scope: t.self.Scope, Member: t.self.Name, Epoch: epoch})
+	t.callbacks.Notify(callbacks.Event{Action: action, Role: callbacks.Role(role), Scope: t.self.Scope,
+		Member: t.self.Name, Epoch: epoch})
 }
 
 // dataCopied records that this process cloned the data from a remote cluster.

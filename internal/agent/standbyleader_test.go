@@ -103,7 +103,7 @@ func TestStandbyLeaderCallbacks(t *testing.T) {
 				b.until("the callback is notified", time.Minute, func() bool {
 					select {
 					case e := <-b.nodes["a"].events:
-						told = append(told, string(e.Action)+" "+e.Role)
+						told = append(told, string(e.Action)+" "+string(e.Role))
 					default:
 					}
 					return len(told) == len(want)
