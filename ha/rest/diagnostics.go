@@ -112,7 +112,7 @@ func newDiagnostics(r *Report) Diagnostics {
 		})
 	}
 	for _, sender := range server.Walsenders {
-		if !sender.Logical {
+		if !sender.Logical && sender.Flushed != 0 { // a base backup reports no position
 			d.Standbys = append(d.Standbys, StandbyLag{
 				ApplicationName: sender.ApplicationName, FlushBytes: behind(sender.Flushed), ReplayBytes: behind(sender.Replayed),
 			})

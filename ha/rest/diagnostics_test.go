@@ -19,7 +19,7 @@ func TestDiagnostics(t *testing.T) {
 	server := &n.report.Server
 	server.Slots = []postgres.Slot{{Name: "old", RestartLSN: 400}, {Name: "lost", WALStatus: "lost"}}
 	server.Walsenders = []postgres.Walsender{
-		{ApplicationName: "b", Flushed: 900, Replayed: 700}, {ApplicationName: "backup"}, {ApplicationName: "cdc", Logical: true},
+		{ApplicationName: "b", Flushed: 900, Replayed: 700}, {ApplicationName: "backup"}, {ApplicationName: "cdc", Flushed: 1, Logical: true},
 	}
 	inspection := postgres.Inspection{Extensions: map[string]string{"plpgsql": "1.0"}}
 	o := roles()
@@ -32,7 +32,7 @@ func TestDiagnostics(t *testing.T) {
 	require.Equal(t, Diagnostics{
 		Member: "a", Authentication: true, Inspection: &inspection,
 		Slots:    []SlotUsage{{Name: "old", RetainedBytes: 600}, {Name: "lost", WALStatus: "lost"}},
-		Standbys: []StandbyLag{{ApplicationName: "b", FlushBytes: 100, ReplayBytes: 300}, {ApplicationName: "backup"}},
+		Standbys: []StandbyLag{{ApplicationName: "b", FlushBytes: 100, ReplayBytes: 300}},
 	}, got)
 
 	_, err = NewClient(ClientOptions{}).Diagnostics(t.Context(), api.URL)

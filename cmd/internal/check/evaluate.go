@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -218,10 +219,23 @@ func (e *evaluation) forecast(failed string) ha.Forecast {
 	}
 	var statuses []rest.PollResult
 	for _, m := range e.Members {
-		statuses = append(statuses, rest.PollResult{Member: m.Name, Status: m.Status, Err: m.Err})
+		statuses = append(statuses, rest.PollResult{Member: m.Name, Status: e.alignedStatus(m), Err: m.Err})
 	}
 	forecast, _ := ha.WhatIf(e.Snapshot, statuses, lost...) // it fails only for a name that is not a member
 	return forecast
+}
+
+// alignedStatus returns a member's status with its position advanced to the one that the leader has seen it confirm.
+// Members observe PostgreSQL at different moments. Under load, an older observation would make a replica appear to lag
+// by more than maximum_lag_on_failover.
+func (e *evaluation) alignedStatus(m Member) rest.Status {
+	status := m.Status
+	leader, _ := e.member(e.state.Leader.Name)
+	lag, streams := leader.lagOf(m)
+	if end := leader.Status.Location; streams && status.HasPosition && uint64(end) >= lag.FlushBytes {
+		status.Received = max(status.Received, end-wal.LSN(lag.FlushBytes))
+	}
+	return status
 }
 
 func (e *evaluation) reportNoLeader(forecast ha.Forecast) {

@@ -75,6 +75,12 @@ func (f *fixture) synchronous(settings string) {
 	f.keys["sync"] = `{"leader":"pg1","sync_standby":"pg2"}`
 }
 
+// burst puts the leader 10 MB ahead of the replicas' own observations.
+func (f *fixture) burst() {
+	f.pg1.Status.Location = 10 << 20
+	f.keys["status"] = fmt.Sprintf(`{"optime":%d}`, 10<<20)
+}
+
 // shrink removes all but the first n members.
 func (f *fixture) shrink(n int) {
 	for _, m := range f.Members[n:] {
@@ -205,6 +211,14 @@ var evaluateTests = []struct {
 		f.pg1.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg2", FlushBytes: 1 << 30}}
 		f.pg2.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg3", ReplayBytes: 1 << 30}}
 	}, Warning, "replica_lagging:pg2 replica_lagging:pg3"},
+	{"replicas were observed before a burst of writes", func(f *fixture) {
+		f.burst()
+		f.pg1.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg2", FlushBytes: 100}}
+	}, OK, ""},
+	{"replicas have not received a burst of writes", func(f *fixture) {
+		f.burst()
+		f.pg1.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg2", FlushBytes: 5 << 20}}
+	}, Critical, "failover_impossible"},
 	{"delayed replica", func(f *fixture) {
 		f.pg1.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg3", ReplayBytes: 1 << 30}}
 		noFailover(f.pg3)

@@ -29,6 +29,16 @@ func (m Member) describeState() string {
 	return fmt.Sprintf("its state is %q", m.Status.State)
 }
 
+// lagOf returns how far a standby is behind m, and reports whether it streams from m.
+func (m Member) lagOf(standby Member) (lag rest.StandbyLag, streams bool) {
+	for _, lag := range m.Diagnostics.Standbys {
+		if lag.ApplicationName == postgres.ApplicationName(standby.Name) {
+			return lag, true
+		}
+	}
+	return rest.StandbyLag{}, false
+}
+
 func (e *evaluation) checkMember(m Member) {
 	if m.Err != nil {
 		e.reportNoStatus(m)
@@ -113,13 +123,8 @@ func (e *evaluation) shouldStream(m Member) bool {
 // checkLag compares a replica with the member that it streams from.
 func (e *evaluation) checkLag(m Member) {
 	for _, upstream := range e.Members {
-		i := slices.IndexFunc(upstream.Diagnostics.Standbys, func(s rest.StandbyLag) bool {
-			return s.ApplicationName == postgres.ApplicationName(m.Name)
-		})
-		if i < 0 {
-			continue
-		}
-		switch lag := upstream.Diagnostics.Standbys[i]; {
+		switch lag, streams := upstream.lagOf(m); {
+		case !streams:
 		case lag.FlushBytes > e.options.MaxLag:
 			e.add(Warning, codeReplicaLagging, m.Name,
 				fmt.Sprintf("the replica has not received %s of WAL from %s", formatBytes(lag.FlushBytes), upstream.Name),
