@@ -14,8 +14,8 @@ import (
 // dataTaskProblems maps the tasks that create or repair the data directory to the problems that their failures raise.
 var dataTaskProblems = map[policy.TaskKind]problem.Problem{
 	policy.TaskClone: {Code: problem.CloneFailed, Cause: "clone",
-		Remedy: "check the source's pg_hba and max_wal_senders, the replication credentials and free disk space; " +
-			"pgregent keeps retrying"},
+		Remedy: "correct the error; if it names no cause, check the source's pg_hba and max_wal_senders, the " +
+			"replication credentials and free disk space; pgregent keeps retrying"},
 	policy.TaskRewind: {Code: problem.RewindFailed, Cause: "rewind",
 		Remedy: "correct the error, or run `pgregent reinit` for this member; pgregent keeps retrying"},
 	policy.TaskInitdb: {Code: problem.InitdbFailed, Cause: "bootstrap",

@@ -100,6 +100,8 @@ func (e *streamError) problem() problem.Problem {
 		return problem.Problem{}
 	case strings.Contains(e.message, "pg_hba.conf"), strings.Contains(e.message, "authentication failed"):
 		remedy = "check pg_hba on the upstream server and postgresql.authentication.replication"
+	case strings.Contains(e.message, "is not permitted to log in"):
+		remedy = "run ALTER ROLE ... LOGIN for the replication user on the primary"
 	case strings.Contains(e.message, "max_wal_senders"):
 		remedy = "raise max_wal_senders"
 	case strings.Contains(e.message, "replication slot"):
