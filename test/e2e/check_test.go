@@ -29,7 +29,7 @@ const checkWait = 2 * time.Minute
 // brokenCluster is a fault that lasts until an operator acts.
 type brokenCluster struct {
 	cause, remedy string // for the samples
-	// A finding must have the code, if that is set, and a cause that contains evidence.
+	// A finding must have the code, and a cause that contains evidence.
 	code, evidence string
 	// inject breaks the cluster and returns the function that repairs it.
 	inject func() (repair func())
@@ -53,7 +53,7 @@ func TestCheckBrokenClusters(t *testing.T) {
 		repair := fault.inject()
 		c.await("the finding for: "+fault.cause, func(status int, findings []checkFinding) bool {
 			return status != 0 && slices.ContainsFunc(findings, func(f checkFinding) bool {
-				return (fault.code == "" || f.Code == fault.code) && strings.Contains(f.Cause, fault.evidence) && f.Remedy != ""
+				return f.Code == fault.code && strings.Contains(f.Cause, fault.evidence) && f.Remedy != ""
 			})
 		})
 		if dir := os.Getenv(checkSamplesEnv); dir != "" {
@@ -141,9 +141,9 @@ func (c *checkedCluster) faults() []brokenCluster {
 		code:   "data_dir_incomplete", evidence: c.tablespace(c.pg2),
 		inject: func() func() { return unmount(c.tablespace(c.pg2)) },
 	}, {
-		cause:    "pg_hba.conf on the replica pg3 was edited by hand and rejects the agent's superuser login",
-		remedy:   "correct pg_hba.conf, for example with pgregent reload",
-		evidence: "pg_hba.conf rejects",
+		cause:  "pg_hba.conf on the replica pg3 was edited by hand and rejects the agent's superuser login",
+		remedy: "correct pg_hba.conf, for example with pgregent reload",
+		code:   "login_failed", evidence: "pg_hba.conf rejects",
 		inject: func() func() {
 			conn := c.connect(c.pg3)
 			require.NoError(t, os.WriteFile(filepath.Join(c.pg3.Data, "pg_hba.conf"), []byte("host all all all reject\n"), 0o600))
@@ -152,14 +152,14 @@ func (c *checkedCluster) faults() []brokenCluster {
 			rig.Eventually(t, checkWait, "the agent is locked out", func() bool {
 				_, err := conn.Exec(t.Context(), "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'")
 				require.NoError(t, err)
-				return !c.pg3.Streaming()
+				return says(c.pg3, "pg_hba.conf rejects")
 			})
 			return func() { c.run("reload", c.Scope, "pg3", "--force") }
 		},
 	}, {
-		cause:    "the replication role has lost its LOGIN attribute, so the replicas cannot stream",
-		remedy:   "ALTER ROLE replicator LOGIN",
-		evidence: "is not permitted to log in",
+		cause:  "the replication role has lost its LOGIN attribute, so the replicas cannot stream",
+		remedy: "ALTER ROLE replicator LOGIN",
+		code:   "not_streaming", evidence: "is not permitted to log in",
 		inject: func() func() {
 			onPrimary(t, c.Cluster, "ALTER ROLE replicator NOLOGIN")
 			onPrimary(t, c.Cluster, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication")
@@ -189,7 +189,9 @@ func (c *checkedCluster) faults() []brokenCluster {
 		code:   "cluster_paused",
 		inject: func() func() {
 			c.run("pause", "--wait")
-			require.NoError(t, syscall.Kill(c.pg2.Postmaster(), syscall.SIGINT))
+			postmaster := c.pg2.Postmaster()
+			require.NotZero(t, postmaster)
+			require.NoError(t, syscall.Kill(postmaster, syscall.SIGINT))
 			return func() { c.run("resume") }
 		},
 	}, {
@@ -215,7 +217,7 @@ func (c *checkedCluster) faults() []brokenCluster {
 	}, {
 		cause:  "two of three machines, including the leader's, have failed, and the third lacks the failsafe votes to take over",
 		remedy: "start another member, or turn off failsafe_mode after making sure that the old leader is down",
-		code:   "no_leader", evidence: "vote",
+		code:   "no_leader", evidence: "failsafe",
 		inject: func() func() {
 			// The check uses pg1's configuration file, and must not depend on pg1.
 			lost := []*rig.Node{c.pg1, c.pg2}

@@ -164,10 +164,30 @@ func (b *bundle) addMembers(ctx context.Context, in Input) {
 			if d.err != nil {
 				b.omit(name, d.err)
 			} else {
-				b.addJSON(name, cluster.Redact(map[string]any{"": d.body})[""])
+				b.addJSON(name, redactByName(d.body))
 			}
 		}
 	}
+}
+
+// redactByName redacts the settings in a member's response, such as the old value of a parameter, in place.
+func redactByName(value any) any {
+	switch v := value.(type) {
+	case []any:
+		for i := range v {
+			v[i] = redactByName(v[i])
+		}
+	case map[string]any:
+		for name, inner := range v {
+			secret := cluster.Redact(map[string]any{name: "value"})[name] == cluster.Redacted
+			if secret && name != "Key" { // a cluster.Key in a decision holds the version of a DCS key
+				v[name] = cluster.Redact(map[string]any{name: inner})[name]
+			} else {
+				v[name] = redactByName(inner)
+			}
+		}
+	}
+	return value
 }
 
 func fetchDocuments(ctx context.Context, client *rest.Client, m check.Member) []document {

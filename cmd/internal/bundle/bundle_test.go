@@ -119,7 +119,8 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	write("data.pgregent/guard.log", leak)
 	write("data.pgregent/postgresql.log", serverLog+"FATAL:  "+known+"\n")
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var body any = []any{map[string]any{"member": leak, "config": map[string]any{"archive_command": "canary-view"}}}
+		var body any = []any{map[string]any{"member": leak, "config": map[string]any{"archive_command": "canary-view"},
+			"Key": map[string]any{"Version": 7}}}
 		if r.URL.Path == "/patroni" {
 			body = map[string]any{"detail": leak, "pending_restart_reason": map[string]any{
 				"ext.secret": map[string]any{"old_value": "canary-old"}}}
@@ -147,7 +148,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 		"check.txt": "pg3", "check.json": "member_unreachable", "versions.json": "etcd3", "config.json": "16MB",
 		"dcs.json": `"holder": "pg1"`, "omitted.txt": "members/pg3/status.json",
 		"members/pg1/status.json": "marker", "members/pg1/diagnostics.json": "marker", "members/pg1/events.json": "marker",
-		"members/pg1/decisions.json": "marker", "members/%2E%2E%2Fpg2/status.json": "marker",
+		"members/pg1/decisions.json": `"Version": 7`, "members/%2E%2E%2Fpg2/status.json": "marker",
 		"logs/pgregent.log": "marker", "logs/guard.log": "marker", "logs/1-journal": "marker",
 		"logs/postgresql.log": "ready to accept connections",
 	}

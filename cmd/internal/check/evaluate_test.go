@@ -249,6 +249,10 @@ var evaluateTests = []struct {
 		f.pg1.Diagnostics.CertificateExpiry["ssl_cert_file"] = f.At.AddDate(0, 0, 13)
 		f.pg2.Diagnostics.CertificateExpiry["ssl_cert_file"] = f.At
 	}, Critical, "certificate_expired:pg2 certificate_expiring:pg1"},
+	{"expired certificate that the member reports", func(f *fixture) {
+		f.pg2.Diagnostics.CertificateExpiry["ssl_cert_file"] = f.At
+		report(f.pg2, problem.CertificateExpired)
+	}, Critical, "certificate_expired:pg2"},
 	{"open API", func(f *fixture) { f.pg1.APIURL = "http://10.0.0.1:8008/patroni" }, Warning, "api_unauthenticated:pg1"},
 	{"API as in the guide to a first cluster", func(f *fixture) {
 		f.pg1.APIURL, f.pg1.Diagnostics.Authentication = "http://10.0.0.1:8008/patroni", true

@@ -87,7 +87,8 @@ func (e *evaluation) checkReplication(m Member) {
 	explained := e.reports(m, problem.PostgresNotRunning, problem.DataDirIncomplete, problem.DataDirUnusable,
 		problem.SystemIDMismatch, problem.MajorVersionMismatch, problem.CloneFailed, problem.RewindFailed,
 		problem.NotStreaming, problem.ReplicationRefused, problem.LeaderCertificateInvalid, problem.WALRemoved,
-		problem.ReplayBlocked, problem.AheadOfPrimary, problem.DCSUnreachable, problem.CannotJoin)
+		problem.ReplayBlocked, problem.AheadOfPrimary, problem.DCSUnreachable, problem.LoginFailed,
+		problem.PostgresUnresponsive, problem.PostmasterSuspended, problem.CannotJoin)
 	switch {
 	case isLeader && !e.state.Config.StandbyCluster: // see checkWrites
 	case isLeader && !running:

@@ -36,7 +36,7 @@ func severityOf(code problem.Code) Severity {
 	switch code {
 	case problem.NoLeader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.DCSWriteFailed,
 		problem.DiskFull, problem.WALRolledBack, problem.AheadOfPrimary, problem.RemotePrimaryWritable,
-		problem.DuplicateMember:
+		problem.DuplicateMember, problem.SyncStandbyNamesUnmet, problem.DefaultReadOnly, problem.CertificateExpired:
 		return Critical
 	case problem.RestartDropped, problem.ReinitDropped: // the outcome of a past request
 		return OK

@@ -115,6 +115,7 @@ func (e *evaluation) checkCertificates(m Member) {
 		expiry := m.Diagnostics.CertificateExpiry[setting]
 		date := expiry.UTC().Format("2006-01-02 15:04 MST")
 		switch left := expiry.Sub(e.At); {
+		case left <= 0 && setting == "ssl_cert_file" && e.reports(m, problem.CertificateExpired):
 		case left <= 0:
 			e.add(Critical, problem.CertificateExpired, m.Name, fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
 		case left < e.options.MinCertificateValidity:
