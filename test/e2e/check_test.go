@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
@@ -152,7 +153,7 @@ func (c *checkedCluster) faults() []brokenCluster {
 			rig.Eventually(t, checkWait, "the agent is locked out", func() bool {
 				_, err := conn.Exec(t.Context(), "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'")
 				require.NoError(t, err)
-				return says(c.pg3, "pg_hba.conf rejects")
+				return c.pg3.Reports(problem.LoginFailed)
 			})
 			return func() { c.run("reload", c.Scope, "pg3", "--force") }
 		},
