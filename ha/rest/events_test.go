@@ -14,10 +14,10 @@ func TestEvents(t *testing.T) {
 	server := httptest.NewServer(Handler(primaryNode()))
 	defer server.Close()
 	client := NewClient(ClientOptions{})
-	told, err := client.Events(t.Context(), server.URL+"/patroni", time.Time{}, 0)
+	lines, err := client.Events(t.Context(), server.URL+"/patroni", time.Time{}, 0)
 	require.NoError(t, err)
-	require.Equal(t, primaryNode().Events(time.Time{}, 0), told)
-	all := told.Parse()
+	require.Equal(t, primaryNode().Events(time.Time{}, 0), lines)
+	all := lines.Parse()
 	require.Len(t, all, 2)
 	zone := time.FixedZone("+02", 7200) // a plus sign in a query is a space
 	some, err := client.Events(t.Context(), server.URL+"/patroni", all[1].At.In(zone), 0)

@@ -71,7 +71,7 @@ func checkRoles(r *Report, query url.Values, now time.Time) roleChecks {
 	s := r.Server
 	j.sync, j.quorum = syncRole(r)
 	standby := r.Cluster.Config.StandbyCluster
-	leads := r.IsLeader && now.Before(r.LeaderUntil)
+	isLeader := r.IsLeader && now.Before(r.LeaderUntil)
 	isPrimary := s.RunsAsPrimary()
 	isReplica := s.Responding && s.Role == postgres.RoleReplica
 	switch {
@@ -79,15 +79,15 @@ func checkRoles(r *Report, query url.Values, now time.Time) roleChecks {
 		// The DCS is unavailable and the cluster is paused, so the leader cannot change: trust the local role.
 		j.primary = isPrimary
 		j.standbyLeader = isReplica && standby && r.Role == cluster.RoleStandbyLeader
-		leads = j.primary || j.standbyLeader
+		isLeader = j.primary || j.standbyLeader
 	case standby:
-		j.standbyLeader = leads && isReplica
+		j.standbyLeader = isLeader && isReplica
 	default:
-		j.primary = leads && isPrimary
+		j.primary = isLeader && isPrimary
 	}
-	j.leader = leads
+	j.leader = isLeader
 	want := query.Get("replication_state")
-	j.replica = !leads && isReplica && r.State == cluster.StateRunning &&
+	j.replica = !isLeader && isReplica && r.State == cluster.StateRunning &&
 		!(standby && r.Role == cluster.RoleStandbyLeader) &&
 		!r.Tags.NoLoadBalance() && !lagging(r, query.Get("lag")) && (want == "" || want == r.ReplicationState())
 	return j

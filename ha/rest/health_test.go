@@ -22,9 +22,9 @@ func TestHealthChecksOfModes(t *testing.T) {
 			r.Cluster.Sync = cluster.Sync{Leader: "a", Standbys: []string{"B"}} // names are case-insensitive
 		}
 	}
-	standby := func(role string, leads bool) func(*Report) {
+	standby := func(role string, isLeader bool) func(*Report) {
 		return func(r *Report) {
-			r.Cluster.Config.StandbyCluster, r.Role, r.IsLeader = true, role, leads
+			r.Cluster.Config.StandbyCluster, r.Role, r.IsLeader = true, role, isLeader
 		}
 	}
 	silent := func(r *Report) { r.ClusterFresh = false }

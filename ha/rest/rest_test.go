@@ -149,15 +149,15 @@ func (n *fakeNode) Accept(leader string) (wal.LSN, error) {
 func (n *fakeNode) Overview(context.Context) (Overview, error) {
 	return Overview{Scope: "demo", Summary: "a is the leader and accepts writes"}, n.failWith
 }
-func (n *fakeNode) Events(since time.Time, newest int) (told events.Lines) {
+func (n *fakeNode) Events(since time.Time, newest int) (lines events.Lines) {
 	all := []events.Event{{At: time.Unix(100, 0).UTC(), Member: "a", What: events.Started},
 		{At: time.Unix(200, 0).UTC(), Member: "a", What: events.BecamePrimary, Epoch: 3}}
 	all = slices.DeleteFunc(all, func(e events.Event) bool { return e.At.Before(since) })
 	for _, e := range all[max(0, len(all)-cmp.Or(newest, 2)):] {
 		line, _ := json.Marshal(e)
-		told = append(append(told, line...), '\n')
+		lines = append(append(lines, line...), '\n')
 	}
-	return told
+	return lines
 }
 func (n *fakeNode) Decisions() []DecisionRecord { return []DecisionRecord{{Reason: "leader"}} }
 
