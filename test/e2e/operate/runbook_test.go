@@ -30,8 +30,8 @@ func TestRunbook(t *testing.T) {
 	typed := regexp.MustCompile(`(?m)^ {4,}(?:[$#] )?(pgregent .+?)(?: +#.*)?$`)
 	done := 0
 	for _, page := range append(pages, more...) {
-		if filepath.Base(page) == "members.md" { // covered by TestMembersGuide
-			continue
+		if name := filepath.Base(page); name == "members.md" || name == "standalone.md" {
+			continue // covered by TestMembersGuide and TestStandaloneGuide
 		}
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
