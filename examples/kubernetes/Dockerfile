@@ -7,13 +7,13 @@ RUN make -C /src build && mkdir /programs && cp /src/bin/pgregent /src/bin/pgreg
 	&& ln -s pgregent /programs/patroni && ln -s pgregent /programs/patronictl
 
 # docker build -f examples/kubernetes/Dockerfile --target takeover --build-arg IMAGE=... -t ... .
-# An image of a Patroni cluster, with pgregent in Patroni's place: what starts it finds the first in the PATH.
+# Replaces Patroni in an existing image. /usr/local/sbin precedes Patroni's directory in PATH.
 FROM $IMAGE AS takeover
 COPY --from=build /programs/ /usr/local/sbin/
 
 FROM debian:trixie-slim
 ARG POSTGRES=17
-# Kubernetes tells only by a number that a user is not root, and volumes belong to a number.
+# runAsNonRoot requires a numeric user ID, and the ownership of volumes requires a stable one.
 RUN groupadd --gid 999 postgres && useradd --uid 999 --gid 999 --home-dir /data postgres \
 	&& mkdir /etc/postgresql-common && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
 	&& apt-get update && apt-get install -y --no-install-recommends postgresql-$POSTGRES && rm -rf /var/lib/apt/lists/*

@@ -1,4 +1,4 @@
-# What a member may do with the API server.
+# The members' permissions on the API server.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: demo}
@@ -11,10 +11,10 @@ rules:
   resources: [configmaps] # the cluster's state
   verbs: [get, list, watch, create, patch]
 - apiGroups: ['']
-  resources: [pods] # labels, and what a member says of itself
+  resources: [pods] # role labels and member keys
   verbs: [get, list, watch, patch]
 - apiGroups: [discovery.k8s.io]
-  resources: [endpointslices] # where the Service of the primary leads to
+  resources: [endpointslices] # the endpoint of the primary's Service
   verbs: [create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -3,5 +3,5 @@ resources: [access.yaml, services.yaml, members.yaml]
 configMapGenerator:
 - name: demo-settings
   files: [pgregent.yml]
-  # Without a sum in its name: a changed file reaches the members without a restart, and counts after a reload.
+  # Without a hash suffix, a changed file reaches the Pods without a restart. It takes effect on reload.
   options: {disableNameSuffixHash: true}

@@ -5,13 +5,13 @@ spec:
   replicas: 3
   serviceName: demo
   selector: {matchLabels: {cluster-name: demo}}
-  # All at once: only the member with the newest data can lead, and that need not be the first.
+  # Start all Pods at once, because the member with the newest data may not be the first.
   podManagementPolicy: Parallel
   template:
     metadata: {labels: {cluster-name: demo}}
     spec:
       serviceAccountName: demo
-      # A leader hands over and stops within a minute.
+      # A leader switches over and stops within a minute.
       terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
@@ -23,7 +23,7 @@ spec:
       securityContext:
         runAsNonRoot: true
         fsGroup: 999
-        fsGroupChangePolicy: OnRootMismatch # PostgreSQL refuses data that the group may write
+        fsGroupChangePolicy: OnRootMismatch # PostgreSQL refuses a group-writable data directory
         seccompProfile: {type: RuntimeDefault}
       containers:
       - name: postgres
@@ -39,19 +39,19 @@ spec:
         - {name: PATRONI_REPLICATION_PASSWORD, valueFrom: {secretKeyRef: {name: demo, key: replication}}}
         - {name: PATRONI_RESTAPI_PASSWORD, valueFrom: {secretKeyRef: {name: demo, key: restapi}}}
         ports: [{name: postgresql, containerPort: 5432}, {name: rest, containerPort: 8008}]
-        # A member that starts while the API server is away waits for it, for an hour.
+        # Let a starting member wait up to an hour for an unreachable API server.
         startupProbe:
           httpGet: {path: /liveness, port: rest}
           periodSeconds: 2
           failureThreshold: 1800
-        # Whether the agent's loop turns, and nothing else: a primary without store or replicas is not killed.
+        # Checks only that the HA loop runs, so a primary is not killed for losing the DCS or its replicas.
         livenessProbe:
           httpGet: {path: /liveness, port: rest}
           failureThreshold: 6
         readinessProbe:
           httpGet: {path: /readiness, port: rest}
           periodSeconds: 5
-        # No limit for the processor: an agent that is held back misses its deadline.
+        # No CPU limit, because a throttled agent can miss its lease deadline.
         resources: {requests: {cpu: 250m, memory: 512Mi}}
         securityContext:
           allowPrivilegeEscalation: false
@@ -65,14 +65,14 @@ spec:
       volumes:
       - {name: settings, configMap: {name: demo-settings}}
       - {name: sockets, emptyDir: {medium: Memory}}
-      - {name: shared, emptyDir: {medium: Memory}} # for parallel queries, which 64 MB are too little for
+      - {name: shared, emptyDir: {medium: Memory}} # the default of 64 MB is too small for parallel queries
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:
-      accessModes: [ReadWriteOncePod] # no second Pod beside one that only seems to be gone
+      accessModes: [ReadWriteOncePod] # keeps a second Pod off the volume while the first may still run
       resources: {requests: {storage: 10Gi}}
 ---
-# One at a time is moved to another node.
+# Evict one member at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: demo}

@@ -1,4 +1,4 @@
-# What all members have in common. Names, addresses and passwords come from the StatefulSet.
+# Settings that all members share. Names, addresses and passwords come from the StatefulSet.
 scope: demo
 kubernetes:
   service: demo
@@ -10,7 +10,7 @@ bootstrap:
     postgresql:
       use_pg_rewind: true
   initdb:
-  # PostgreSQL's own order of texts: that of the C library changes with the image, and damages indexes.
+  # Use the built-in collation. The C library's can change with the image, which corrupts indexes.
   - locale-provider: builtin
   - builtin-locale: C.UTF-8
   - encoding: UTF8

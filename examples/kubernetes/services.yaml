@@ -1,11 +1,11 @@
-# The primary. It has no selector: who leads writes its EndpointSlice, which has a port without a name, too.
+# The primary. There is no selector, because the leader writes the EndpointSlice. The port is unnamed in both.
 apiVersion: v1
 kind: Service
 metadata: {name: demo}
 spec:
   ports: [{port: 5432}]
 ---
-# Replicas that are not too far behind.
+# The replicas that pass the readiness probe.
 apiVersion: v1
 kind: Service
 metadata: {name: demo-replicas}

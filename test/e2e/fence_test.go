@@ -149,7 +149,7 @@ func TestWatchdogRequired(t *testing.T) {
 	require.Equal(t, byte('V'), said[n-1], "%q", said[:n])
 }
 
-// TestSystemdUnit checks that systemd accepts the shipped unit file.
+// TestSystemdUnit checks that systemd accepts the shipped unit file, and the drop-in of docs/tasks/replace-patroni.md.
 func TestSystemdUnit(t *testing.T) {
 	text, err := os.ReadFile("../../docs/systemd/pgregent@.service")
 	require.NoError(t, err)
@@ -161,6 +161,14 @@ func TestSystemdUnit(t *testing.T) {
 	program := filepath.Join(os.Getenv(rig.ProgramsEnv), "pgregent")
 	require.NoError(t, os.WriteFile(unit, []byte(strings.ReplaceAll(string(text), "/usr/bin/pgregent", program)),
 		0o600))
+	guide, err := os.ReadFile("../../docs/tasks/replace-patroni.md")
+	require.NoError(t, err)
+	_, dropIn, found := strings.Cut(string(guide), "```ini\n")
+	require.True(t, found)
+	dropIn, _, _ = strings.Cut(dropIn, "```")
+	dropIns := filepath.Join(filepath.Dir(unit), "pgregent@.service.d")
+	require.NoError(t, os.Mkdir(dropIns, 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(dropIns, "patroni.conf"), []byte(dropIn), 0o600))
 	verify := exec.Command("systemd-analyze", "verify", "--man=no", unit)
 	out, err := verify.CombinedOutput()
 	require.NoError(t, err, string(out))

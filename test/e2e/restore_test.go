@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
-// restorer performs the restore procedure of docs/operating.md with PostgreSQL's own tools.
+// restorer performs the restore procedure of docs/tasks/restore.md with PostgreSQL's own tools.
 type restorer struct {
 	*rig.Cluster
 	t               *testing.T
@@ -96,7 +96,7 @@ func (r restorer) same(want string) {
 	require.Equal(r.t, want, r.sql(l, "SELECT string_agg(what, ' ' ORDER BY what) FROM (SELECT DISTINCT what FROM t) s"))
 }
 
-// TestRestore performs point-in-time recovery to before a mistake, as in docs/operating.md, while the DCS still holds
+// TestRestore performs point-in-time recovery to before a mistake, as in docs/tasks/restore.md, while the DCS still holds
 // the cluster's later state.
 func TestRestore(t *testing.T) {
 	dir := t.TempDir()

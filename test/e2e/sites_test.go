@@ -114,7 +114,7 @@ func (c clients) lost() (lost, acked int) {
 	return lost, acked
 }
 
-// TestPrivilegedTwoSites runs the two-site runbook of docs/operating.md verbatim. With PROVE=full the roles are swapped
+// TestPrivilegedTwoSites runs the two-site runbook of docs/tasks/two-sites.md verbatim. With PROVE=full the roles are swapped
 // 20 times, one site is unreachable for three minutes before the operator acts, and one site loses its machines.
 func TestPrivilegedTwoSites(t *testing.T) {
 	east, west := twoSites(t, postgrestest.Newest())

@@ -17,7 +17,7 @@ import (
 )
 
 // This file generates proxy and client configuration from the member keys. The timeouts are tuned for a leader change
-// that takes less than a second; docs/operating.md gives the resulting client wait times.
+// that takes less than a second; docs/tasks/clients.md gives the resulting client wait times.
 
 func (a *app) configHAProxy() *cobra.Command {
 	var primary, replicas string
