@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
 // AbandonCluster implements postgres.Bootstrapper. It moves the data of a failed bootstrap to DataDir + ".failed", or
@@ -14,7 +17,7 @@ import (
 //
 // The server must be stopped. Use it only for a cluster whose PrepareCluster never finished.
 func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
-	defer wrap(&err, "abandon cluster")
+	defer op.Wrap(&err, "abandon cluster")
 	if err := s.mustBeStopped(); err != nil {
 		return "", err
 	}
@@ -22,7 +25,7 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 	if err := os.RemoveAll(kept); err != nil {
 		return "", err
 	}
-	if isUnmovable(s.cfg.DataDir) { // a new cluster is small enough to copy
+	if fsutil.IsUnmovable(s.cfg.DataDir) { // a new cluster is small enough to copy
 		kept = filepath.Join(s.cfg.StateDir, "failed")
 		if err := os.RemoveAll(kept); err != nil {
 			return "", err
@@ -30,7 +33,7 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 		if err := os.CopyFS(kept, os.DirFS(s.cfg.DataDir)); err != nil {
 			return "", err
 		}
-		err = removeContent(s.cfg.DataDir)
+		err = fsutil.RemoveContent(s.cfg.DataDir)
 	} else {
 		err = os.Rename(s.cfg.DataDir, kept)
 	}
@@ -45,7 +48,7 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 		}
 	}
 	// Forget the abandoned cluster, so that another one can be bootstrapped here.
-	return kept, errors.Join(s.unmark(systemIDFile), syncDir(filepath.Dir(kept)))
+	return kept, errors.Join(s.unmark(systemIDFile), fsutil.Sync(filepath.Dir(kept)))
 }
 
 // moveWAL renames the external WAL directory, creates an empty one in its place, and points link to the renamed one.

@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -229,7 +231,7 @@ func (s *Server) verifyLogins(ctx context.Context) map[accountKind]error {
 		if err != nil {
 			failed[t.account] = err
 		}
-		closeConn(conn)
+		pgsql.Close(conn)
 	}
 	if err := s.writeReceiverPassFile(); err != nil {
 		s.log.WarnContext(ctx, "failed to update the password file of the WAL receiver", "error", err)
@@ -251,7 +253,7 @@ func (s *Server) writeReceiverPassFile() error {
 	if len(lines) == 0 {
 		return nil
 	}
-	if _, err := writeFile(s.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+	if _, err := fsutil.WriteFile(s.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return fmt.Errorf("write password file: %w", err)
 	}
 	return nil
@@ -321,7 +323,7 @@ func (l *sqlObserver) pollPasswordChanges(ctx context.Context, s *Server) {
 	if !due {
 		return
 	}
-	digest, err := queryText(ctx, l.conn, `SELECT hashtextextended(string_agg(concat_ws(' ', rolname, rolpassword, rolcanlogin, rolvaliduntil), ',' ORDER BY rolname), 0)
+	digest, err := pgsql.QueryText(ctx, l.conn, `SELECT hashtextextended(string_agg(concat_ws(' ', rolname, rolpassword, rolcanlogin, rolvaliduntil), ',' ORDER BY rolname), 0)
 		FROM pg_authid WHERE rolname IN ($1, $2, $3)`, names[:]...)
 	if err != nil {
 		s.log.DebugContext(ctx, "failed to check for password changes", "error", err)

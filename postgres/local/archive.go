@@ -10,9 +10,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres/wal"
-
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Suffixes of the files in archive_status.
@@ -30,14 +32,14 @@ func (s *Server) archiveReady(ctx context.Context, c control, fork wal.Position)
 	if command == "" {
 		return
 	}
-	waiting, err := filepath.Glob(filepath.Join(globEscape(s.data("pg_wal")), "archive_status", "*"+dotReady))
+	waiting, err := filepath.Glob(filepath.Join(fsutil.GlobEscape(s.data("pg_wal")), "archive_status", "*"+dotReady))
 	if err != nil {
 		return
 	}
 	failed := 0
 	for _, path := range waiting {
 		file := strings.TrimSuffix(filepath.Base(path), dotReady)
-		if isAfterFork(file, fork, c.segmentSize) || !exists(s.walFile(file)) {
+		if isAfterFork(file, fork, c.segmentSize) || !fsutil.Exists(s.walFile(file)) {
 			continue
 		}
 		if err = s.archive(ctx, command, file); err != nil && s.inArchive(ctx, file) {
@@ -80,7 +82,7 @@ func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.
 	if !s.listing.CompareAndSwap(false, true) {
 		return 0, errors.New("a previous read of pg_wal/archive_status has not finished")
 	}
-	first, ok := runCancellable(ctx, func() wal.LSN {
+	first, ok := op.RunCancellable(ctx, func() wal.LSN {
 		defer s.listing.Store(false)
 		first := end - end%wal.LSN(size)
 		entries, err := os.ReadDir(s.data("pg_wal", "archive_status"))
@@ -102,7 +104,7 @@ func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.
 // Archive implements postgres.Archiver. A standby marks all received WAL as archived, so PostgreSQL does not archive
 // it after promotion, even if the old primary never did.
 func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
-	defer wrap(&err, "archive WAL of previous primaries")
+	defer op.Wrap(&err, "archive WAL of previous primaries")
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil {
 		return nil, err
@@ -120,7 +122,7 @@ func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History)
 		s.mu.Unlock()
 	}
 	for _, file := range s.withoutArchived(history.Tip, inheritedWALFiles(history, from, c.segmentSize)) {
-		here := exists(s.walFile(file))
+		here := fsutil.Exists(s.walFile(file))
 		if here && library != "" { // an archive library compares the file with an existing one
 			err = errors.Join(err, s.setArchiveStatus(file, dotDone, dotReady))
 			s.mu.Lock()
@@ -210,7 +212,7 @@ func (s *Server) setArchiveStatus(file, from, to string) error {
 	status := s.data("pg_wal", "archive_status", file)
 	err := os.Rename(status+from, status+to)
 	if errors.Is(err, os.ErrNotExist) {
-		_, err = writeFile(status+to, nil, s.fileMode())
+		_, err = fsutil.WriteFile(status+to, nil, s.fileMode())
 	}
 	return err
 }
@@ -232,7 +234,7 @@ func (s *Server) inArchive(ctx context.Context, file string) bool {
 	const fetched = "pg_wal/RECOVERYXLOG"
 	defer os.Remove(s.data(fetched))
 	err := s.shell(ctx, s.cfg.DataDir, command, "%p", fetched, "%f", file, "%r", file)
-	return err == nil && exists(s.data(fetched))
+	return err == nil && fsutil.Exists(s.data(fetched))
 }
 
 // archiveAcceptsOthers reports whether the archive accepts files other than the rejected ones, which implies that it already has
@@ -243,8 +245,8 @@ func (s *Server) archiveAcceptsOthers(ctx context.Context, refused []string) boo
 	if err != nil {
 		return false
 	}
-	defer closeConn(conn)
-	takes, err := queryText(ctx, conn, `SELECT coalesce(last_archived_time > pg_postmaster_start_time() AND
+	defer pgsql.Close(conn)
+	takes, err := pgsql.QueryText(ctx, conn, `SELECT coalesce(last_archived_time > pg_postmaster_start_time() AND
 		(coalesce(last_failed_time < last_archived_time, true) OR last_failed_wal IN ('`+strings.Join(refused, "', '")+`')), false)
 		FROM pg_stat_archiver`)
 	return err == nil && takes == "t"

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -66,7 +67,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	first := segment()
 	a.eventually("the WAL is archived", func() bool {
 		st := a.Observe(t.Context())
-		return st.Archived > 0 && st.Archived == st.Current-st.Current%(16<<20) && exists(filepath.Join(archive, first))
+		return st.Archived > 0 && st.Archived == st.Current-st.Current%(16<<20) && fsutil.Exists(filepath.Join(archive, first))
 	})
 	signaledAt := a.Observe(t.Context()).Archived
 	a.sql("CREATE TABLE public.t AS SELECT 1 AS i")
@@ -101,7 +102,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	require.FileExists(t, filepath.Join(archive, waits))
 
 	own := b.sql("SELECT pg_walfile_name(pg_switch_wal())")
-	b.eventually("the new leader's files are archived", func() bool { return exists(filepath.Join(archive, own)) })
+	b.eventually("the new leader's files are archived", func() bool { return fsutil.Exists(filepath.Join(archive, own)) })
 
 	// A file is missing only if it is neither local nor retrievable from the archive.
 	b.must(os.Remove(b.walFile(waits)))

@@ -8,6 +8,9 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // disabledPrefix is the prefix that comments out an unusable ALTER SYSTEM setting in postgresql.auto.conf. PostgreSQL drops
@@ -23,8 +26,8 @@ func (s *Server) alterSystemParameters() (map[string]string, error) {
 	effective, aside := map[string]string{}, map[string]string{}
 	for text := range strings.Lines(string(content)) {
 		text, isAside := strings.CutPrefix(text, disabledPrefix)
-		if line, ok := parseConfLine(text); ok && !isRecoveryParameter(line.name) {
-			map[bool]map[string]string{false: effective, true: aside}[isAside][line.name] = line.value
+		if line, ok := pgconf.ParseLine(text); ok && !pgconf.IsRecoveryParameter(line.Name) {
+			map[bool]map[string]string{false: effective, true: aside}[isAside][line.Name] = line.Value
 		}
 	}
 	maps.Copy(effective, aside)
@@ -71,29 +74,29 @@ func (s *Server) writeAutoConf(wanted, usable map[string]string) (changed bool, 
 	var removed []string
 	for text := range strings.Lines(string(content)) {
 		text = strings.TrimRight(text, "\r\n") + "\n" // the last line may lack a newline
-		line, ok := parseConfLine(text)
-		value, use := usable[line.name]
-		if ok && isRecoveryParameter(line.name) {
-			removed = append(removed, line.name)
+		line, ok := pgconf.ParseLine(text)
+		value, use := usable[line.Name]
+		if ok && pgconf.IsRecoveryParameter(line.Name) {
+			removed = append(removed, line.Name)
 		}
-		if !ok && !strings.HasPrefix(text, disabledPrefix) || ok && use && value == line.value {
+		if !ok && !strings.HasPrefix(text, disabledPrefix) || ok && use && value == line.Value {
 			b.WriteString(text)
-			kept[line.name] = true
+			kept[line.Name] = true
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(usable)) {
 		if !kept[name] {
-			b.WriteString(formatAutoConf(map[string]string{name: usable[name]}))
+			b.WriteString(pgconf.FormatAutoConf(map[string]string{name: usable[name]}))
 		}
 	}
 	var aside []string
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		if value, use := usable[name]; !use || value != wanted[name] {
-			fmt.Fprint(&b, disabledPrefix, formatAutoConf(map[string]string{name: wanted[name]}))
+			fmt.Fprint(&b, disabledPrefix, pgconf.FormatAutoConf(map[string]string{name: wanted[name]}))
 			aside = append(aside, name)
 		}
 	}
-	if changed, err = writeFile(path, []byte(b.String()), s.fileMode()); changed && len(aside) > 0 {
+	if changed, err = fsutil.WriteFile(path, []byte(b.String()), s.fileMode()); changed && len(aside) > 0 {
 		s.log.Warn("commented out rejected settings in postgresql.auto.conf", "names", aside)
 	}
 	if changed && len(removed) > 0 {

@@ -3,7 +3,6 @@
 package local
 
 import (
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -58,30 +57,6 @@ func TestSuspectsAreNamed(t *testing.T) {
 	require.Equal(t, map[string]itemFailure{
 		itemAlterSystem + "jit": {Value: "off", Reason: want}, itemHBA: {Value: "x", Reason: want},
 	}, s.history.Failures)
-}
-
-// TestWriteErrorIsStable checks that the error for an unwritable file is the same each time.
-func TestWriteErrorIsStable(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "missing", "file")
-	_, first := writeFile(path, nil, 0o600)
-	_, second := writeFile(path, nil, 0o600)
-	require.ErrorIs(t, first, fs.ErrNotExist)
-	require.Equal(t, first.Error(), second.Error())
-}
-
-// TestNoSecretsInReasons checks that published reasons omit the LDAP and RADIUS passwords that PostgreSQL quotes from
-// pg_hba.conf.
-func TestNoSecretsInReasons(t *testing.T) {
-	for _, message := range []string{
-		`authentication option not in name=value format: hunter2 and more hunter2`,
-		`could not parse RADIUS secret list "hunter2"`,
-	} {
-		said := "LOG:  " + message + "\nCONTEXT:  line 3 of configuration file \"/x/pg_hba.conf\"\nFATAL:  could not load pg_hba.conf\n"
-		for _, reason := range []string{startupError(said), findExitReason(parseText(said), false)} {
-			require.NotContains(t, reason, "hunter2")
-			require.Contains(t, reason, message[:20])
-		}
-	}
 }
 
 func TestAlterSystemDuringDryRunIsPreserved(t *testing.T) {

@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // fromBackup is the text of markInitdb while a cluster is bootstrapped from a backup directly in the data directory.
@@ -25,7 +27,7 @@ const fromBackup = "from a backup"
 //
 // A cluster that is restored under another name gets a new identity; see resetClusterIdentity.
 func (s *Server) restoreCluster(ctx context.Context, m postgres.Method, progress func(postgres.Progress)) error {
-	ownConfig := exists(s.configFile()) || exists(s.baseConfigFile()) // user-provided, in a separate ConfigDir
+	ownConfig := fsutil.Exists(s.configFile()) || fsutil.Exists(s.baseConfigFile()) // user-provided, in a separate ConfigDir
 	if err := errors.Join(s.removeUnfinished(), s.mark(markInitdb, fromBackup)); err != nil {
 		return err
 	}
@@ -41,7 +43,7 @@ func (s *Server) restoreCluster(ctx context.Context, m postgres.Method, progress
 	}
 	if err != nil {
 		err = errors.Join(err, external.remove())
-		if empty := removeContent(s.cfg.DataDir); !errors.Is(empty, fs.ErrNotExist) {
+		if empty := fsutil.RemoveContent(s.cfg.DataDir); !errors.Is(empty, fs.ErrNotExist) {
 			err = errors.Join(err, empty)
 		}
 	}
@@ -81,12 +83,12 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 		return err
 	}
 	// Disable ALTER SYSTEM settings during recovery: they may require resources that this machine lacks.
-	set := readAutoConf(s.cfg.DataDir)
+	set := pgconf.ReadAutoConf(s.cfg.DataDir)
 	maps.DeleteFunc(set, func(name, _ string) bool {
-		return isRecoveryParameter(name) || other && strings.HasPrefix(name, "archive_")
+		return pgconf.IsRecoveryParameter(name) || other && strings.HasPrefix(name, "archive_")
 	})
 	auto := s.data("postgresql.auto.conf")
-	if _, err := writeFile(auto, nil, s.fileMode()); err != nil {
+	if _, err := fsutil.WriteFile(auto, nil, s.fileMode()); err != nil {
 		return err
 	}
 	if err := s.recoverIsolated(ctx, c, recovery); err != nil {
@@ -100,12 +102,12 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 	if err := s.resetSuperuser(ctx, other); err != nil {
 		return err
 	}
-	if _, err := writeFile(auto, []byte(formatAutoConf(set)), s.fileMode()); err != nil {
+	if _, err := fsutil.WriteFile(auto, []byte(pgconf.FormatAutoConf(set)), s.fileMode()); err != nil {
 		return err
 	}
 	// The new cluster has its own dynamic configuration, and this server never ran with the old settings.
 	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts"} {
-		if err := removeFile(s.data(name)); err != nil {
+		if err := fsutil.RemoveFile(s.data(name)); err != nil {
 			return err
 		}
 	}
@@ -115,10 +117,10 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 		}
 	}
 	hba := filepath.Join(s.cfg.ConfigDir, "pg_hba.conf")
-	if !exists(hba) {
+	if !fsutil.Exists(hba) {
 		return nil // the settings must provide pg_hba
 	}
-	return appendLines(hba, s.cfg.BootstrapHBA...)
+	return fsutil.AppendLines(hba, s.cfg.BootstrapHBA...)
 }
 
 // adoptAccessFiles makes the backup's pg_hba.conf and pg_ident.conf the new cluster's originals, which apply when the
@@ -127,18 +129,18 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 func (s *Server) adoptAccessFiles() error {
 	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
 		path := filepath.Join(s.cfg.ConfigDir, name)
-		err := errors.Join(removeFile(path+originalSuffix), removeFile(s.data(name+originalSuffix+".backup")))
+		err := errors.Join(fsutil.RemoveFile(path+originalSuffix), fsutil.RemoveFile(s.data(name+originalSuffix+".backup")))
 		if err != nil {
 			return err
 		}
 		content, err := os.ReadFile(path)
-		if err != nil || !isGenerated(string(content)) {
+		if err != nil || !pgconf.IsGenerated(string(content)) {
 			continue // it is user-written, or the settings must provide it
 		}
 		lines := slices.DeleteFunc(strings.SplitAfter(string(content), "\n"), func(line string) bool {
 			return strings.HasPrefix(line, "#")
 		})
-		if _, err := writeFile(path, []byte(strings.Join(lines, "")), s.fileMode()); err != nil {
+		if _, err := fsutil.WriteFile(path, []byte(strings.Join(lines, "")), s.fileMode()); err != nil {
 			return err
 		}
 	}
@@ -186,7 +188,7 @@ func (s *Server) restoreWithScript(ctx context.Context, m postgres.Method) (map[
 	if err := s.runUserCommand(ctx, m.Command(), args, nil); err != nil {
 		return nil, err
 	}
-	prepared := exists(s.data("recovery.signal")) || exists(s.data("standby.signal"))
+	prepared := fsutil.Exists(s.data("recovery.signal")) || fsutil.Exists(s.data("standby.signal"))
 	switch conf, given := m.Section["recovery_conf"].(map[string]any); {
 	case given:
 		out := map[string]string{}
@@ -217,8 +219,8 @@ func (s *Server) needsNewIdentity(m postgres.Method) bool {
 		if err != nil {
 			continue
 		}
-		for _, line := range parseConf(string(content)) {
-			if line.name == "cluster_name" && line.value == s.cfg.Scope {
+		for _, line := range pgconf.Parse(string(content)) {
+			if line.Name == "cluster_name" && line.Value == s.cfg.Scope {
 				return false
 			}
 		}
@@ -247,14 +249,14 @@ func (s *Server) resetClusterIdentity(ctx context.Context, ownConfig bool) error
 	order.PutUint32(data[atTimeline:], 1)
 	order.PutUint32(data[atTimeline+4:], 1)
 	order.PutUint32(data[at.crc:], crc32.Checksum(data[:at.crc], crc32.MakeTable(crc32.Castagnoli)))
-	if _, err := writeFile(path, data, s.fileMode()); err != nil {
+	if _, err := fsutil.WriteFile(path, data, s.fileMode()); err != nil {
 		return err
 	}
-	histories, _ := filepath.Glob(filepath.Join(globEscape(s.data("pg_wal")), "*.history"))
+	histories, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(s.data("pg_wal")), "*.history"))
 	for _, file := range histories {
 		err = errors.Join(err, os.Remove(file))
 	}
-	if err = errors.Join(err, removeContent(s.data("pg_replslot"))); err != nil {
+	if err = errors.Join(err, fsutil.RemoveContent(s.data("pg_replslot"))); err != nil {
 		return err
 	}
 	// WAL pages contain the system identifier too.
@@ -267,16 +269,16 @@ func (s *Server) resetClusterIdentity(ctx context.Context, ownConfig bool) error
 		return nil
 	}
 	file := s.baseConfigFile()
-	if !exists(file) {
+	if !fsutil.Exists(file) {
 		file = s.configFile()
 	}
-	archives := func(l confLine) bool {
-		return strings.HasPrefix(l.name, "archive_") || strings.HasPrefix(l.name, "include")
+	archives := func(l pgconf.Line) bool {
+		return strings.HasPrefix(l.Name, "archive_") || strings.HasPrefix(l.Name, "include")
 	}
-	if content, err := os.ReadFile(file); err != nil || !slices.ContainsFunc(parseConf(string(content)), archives) {
+	if content, err := os.ReadFile(file); err != nil || !slices.ContainsFunc(pgconf.Parse(string(content)), archives) {
 		return nil
 	}
-	return appendLines(file, "# Archiving is disabled so that this cluster does not write to the archive of the cluster "+
+	return fsutil.AppendLines(file, "# Archiving is disabled so that this cluster does not write to the archive of the cluster "+
 		"that it was restored from.",
 		"archive_mode = off", "archive_command = ''")
 }

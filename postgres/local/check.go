@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // CheckPrograms checks that the PostgreSQL programs that cfg names exist and have a supported version. It also returns
@@ -25,20 +26,15 @@ func CheckPrograms(ctx context.Context, cfg Config, parameters []string) (unknow
 	listed := "\n" + strings.ToLower(described.stdout)
 	for _, name := range parameters {
 		lower := strings.ToLower(name)
-		translated := lower == "wal_keep_segments" || isRecoveryParameter(lower) // see serverParameters
+		translated := lower == "wal_keep_segments" || pgconf.IsRecoveryParameter(lower) // see serverParameters
 		if translated || strings.Contains(name, ".") || strings.Contains(listed, "\n"+lower+"\t") {
 			continue
 		}
 		// The list is incomplete. The server rejects an unknown option before it looks for its data directory.
 		out, _ := s.run(ctx, tool{program: "postgres", args: []string{"-C", "port", "-D", os.DevNull, "-c", lower + "=0"}})
-		if isUnknownParameter(lower, out.stderr) && !slices.Contains(unknown, name) {
+		if pgconf.IsUnknownParameter(lower, out.stderr) && !slices.Contains(unknown, name) {
 			unknown = append(unknown, name)
 		}
 	}
 	return unknown, ctx.Err()
-}
-
-// isUnknownParameter reports whether a message of PostgreSQL says that it has no parameter of that name.
-func isUnknownParameter(name, message string) bool {
-	return strings.Contains(message, `unrecognized configuration parameter "`+name+`"`)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -27,7 +28,7 @@ func (s *Server) CheckWAL(ctx context.Context, from postgres.Source, at wal.Posi
 func (s *Server) walFrom(ctx context.Context, from postgres.Source, at wal.Position) (piece []byte, err error) {
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: replication, replication: true})
 	if err == nil {
-		defer closeConn(conn)
+		defer pgsql.Close(conn)
 		piece, err = firstWALChunk(ctx, conn, at)
 	}
 	var pgErr *pgconn.PgError

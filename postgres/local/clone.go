@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
 // Clone implements postgres.Cloner. Built-in methods build the copy next to the data directory, verify it, and swap
@@ -20,7 +22,7 @@ import (
 // The previous data is kept as DataDir + ".old". An earlier ".old" is deleted if a complete cluster takes its place.
 // Clone returns ErrSystemID if the source belongs to a different cluster than the local data.
 func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
-	defer wrap(&err, "clone from "+cmp.Or(from.Name, "a backup"))
+	defer op.Wrap(&err, "clone from "+cmp.Or(from.Name, "a backup"))
 	if err := s.mustBeStopped(); err != nil {
 		return err
 	}
@@ -151,13 +153,13 @@ func (s *Server) prepareClone() error {
 		return err
 	}
 	if text, found := s.marked(markClone); found && text == "in place" {
-		return removeContent(s.cfg.DataDir)
+		return fsutil.RemoveContent(s.cfg.DataDir)
 	}
 	if state, _, _ := s.dataState(); state != postgres.DataReady {
 		return nil // not a complete cluster: the earlier copy may be better
 	}
 	for _, old := range []string{s.oldDir(), s.data(oldInside)} {
-		if exists(old) {
+		if fsutil.Exists(old) {
 			s.log.Info("removing the previous copy of the data directory to free disk space", "path", old)
 			if err := os.RemoveAll(old); err != nil {
 				return err
@@ -204,7 +206,7 @@ func (s *Server) basebackup(ctx context.Context, from postgres.Source, dir strin
 	if err := s.verifyBackup(ctx, dir); err != nil {
 		return external, err
 	}
-	if err := removeFile(filepath.Join(dir, "recovery.signal")); err != nil {
+	if err := fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")); err != nil {
 		return external, err
 	}
 	return external, writeStandbySignal(dir, copiedMarker)
@@ -254,7 +256,7 @@ func progressReader(progress func(postgres.Progress)) func(string) {
 // external directories must be swapped too, a marker records that the swap may be incomplete.
 func (s *Server) installClone(w stagingDir, external externalDirs) error {
 	if w.inPlace {
-		return errors.Join(external.swap(s, w.path), syncDir(w.path))
+		return errors.Join(external.swap(s, w.path), fsutil.Sync(w.path))
 	}
 	parent := filepath.Dir(s.cfg.DataDir)
 	if len(external) > 0 {
@@ -268,7 +270,7 @@ func (s *Server) installClone(w stagingDir, external externalDirs) error {
 	if isInside(w.path) {
 		return s.replaceContent()
 	}
-	if empty, err := isEmptyDir(s.cfg.DataDir); err != nil {
+	if empty, err := fsutil.IsEmptyDir(s.cfg.DataDir); err != nil {
 		return err
 	} else if empty {
 		return w.moveInto(s)
@@ -279,10 +281,10 @@ func (s *Server) installClone(w stagingDir, external externalDirs) error {
 	if err := os.Rename(w.path, s.oldDir()); err != nil {
 		return fmt.Errorf("install the new data directory: %w", err)
 	}
-	if err := syncDir(parent); err != nil {
+	if err := fsutil.Sync(parent); err != nil {
 		return err
 	}
-	err := exchange(s.oldDir(), s.cfg.DataDir)
+	err := fsutil.Exchange(s.oldDir(), s.cfg.DataDir)
 	if err != nil {
 		err = s.swapByRename()
 	}
@@ -290,7 +292,7 @@ func (s *Server) installClone(w stagingDir, external externalDirs) error {
 		return fmt.Errorf("install the new data directory: %w", err)
 	}
 	s.log.Info("replaced the data directory", "previous_copy", s.oldDir())
-	return syncDir(parent)
+	return fsutil.Sync(parent)
 }
 
 // swapByRename emulates RENAME_EXCHANGE with three renames, for file systems that lack it.

@@ -11,13 +11,16 @@ import (
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
 // Command implements postgres.Controller. Protected and forced parameters are passed on the command line, so that no
 // file can override them. For example, with restart_after_crash a primary would find standby.signal and come back as a
 // replica.
 func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Command, err error) {
-	defer wrap(&err, "command")
+	defer op.Wrap(&err, "command")
 	if err := ctx.Err(); err != nil {
 		return postgres.Command{}, err
 	}
@@ -60,12 +63,12 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	}
 	parameters := conf.parameters
 	if role == postgres.RoleReplica {
-		parameters = raiseToPrimary(parameters, control.Settings)
+		parameters = pgconf.RaiseToPrimary(parameters, control.Settings)
 	}
 	if err := s.setStandbySignal(role == postgres.RoleReplica); err != nil {
 		return postgres.Command{}, err
 	}
-	s.serverLog.begin(role)
+	s.serverLog.Begin(role)
 	return postgres.Command{Path: s.programs["postgres"],
 		Args: s.commandArgs(s.cfg.DataDir, s.configFile(), parameters), Env: env, Dir: s.cfg.DataDir,
 		Log: s.cfg.ServerLog}, nil
@@ -97,16 +100,16 @@ func (s *Server) commandEnv() ([]string, error) {
 	if s.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+s.cfg.KerberosService)
 	}
-	p, err := readPID(s.cfg.DataDir)
-	if errors.Is(err, errPIDGarbage) {
+	p, err := pgproc.ReadPID(s.cfg.DataDir)
+	if errors.Is(err, pgproc.ErrInvalidPID) {
 		return nil, fmt.Errorf("%w: %s contains no valid PID; remove the file if PostgreSQL is not running in that directory",
 			postgres.ErrDataDir, s.data("postmaster.pid"))
 	}
 	if err != nil {
 		return nil, err
 	}
-	if !isPostmaster(p.pid, s.cfg.DataDir) && p.pid > 0 && osproc.Kill(p.pid, 0) != syscall.ESRCH {
-		env = append(env, "PG_GRANDPARENT_PID="+strconv.Itoa(p.pid))
+	if !pgproc.IsPostmaster(p.PID, s.cfg.DataDir) && p.PID > 0 && osproc.Kill(p.PID, 0) != syscall.ESRCH {
+		env = append(env, "PG_GRANDPARENT_PID="+strconv.Itoa(p.PID))
 	}
 	return env, nil
 }

@@ -2,16 +2,15 @@ package local
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // A data directory is incomplete when a part of it that lives on another file system is unavailable, usually because
@@ -24,7 +23,7 @@ const dropTablespaceDelay = 200 * time.Millisecond
 // missingParts describes the unavailable parts of the data directory dir. It returns "" if there are none.
 func missingParts(dir string, c control) string {
 	missing := missingTablespaces(dir, c)
-	if len(missing) > 0 && exists(filepath.Join(dir, "postmaster.pid")) {
+	if len(missing) > 0 && fsutil.Exists(filepath.Join(dir, "postmaster.pid")) {
 		time.Sleep(dropTablespaceDelay)
 		missing = missingTablespaces(dir, c)
 	}
@@ -37,13 +36,13 @@ func missingParts(dir string, c control) string {
 			missing = append(missing, why)
 		}
 	}
-	for _, name := range symlinksIn(filepath.Join(dir, "base")) {
+	for _, name := range fsutil.SymlinksIn(filepath.Join(dir, "base")) {
 		mayBeEmpty := name == "pgsql_tmp"
 		if why := brokenLink(dir, filepath.Join("base", name), mayBeEmpty); why != "" {
 			missing = append(missing, why)
 		}
 	}
-	if base := filepath.Join(dir, "base"); !isSymlink(base) && exists(base) && hasNoContent(base) {
+	if base := filepath.Join(dir, "base"); !fsutil.IsSymlink(base) && fsutil.Exists(base) && fsutil.HasNoContent(base) {
 		missing = append(missing, base+" is empty")
 	}
 	return strings.Join(missing, "; ")
@@ -53,16 +52,16 @@ func missingParts(dir string, c control) string {
 func missingTablespaces(dir string, c control) []string {
 	var missing []string
 	version := fmt.Sprintf("PG_%d_%d", c.CatalogMajor, c.catalogVersion)
-	for _, oid := range symlinksIn(filepath.Join(dir, "pg_tblspc")) {
+	for _, oid := range fsutil.SymlinksIn(filepath.Join(dir, "pg_tblspc")) {
 		link := filepath.Join(dir, "pg_tblspc", oid)
-		location, ok := linkTarget(link)
+		location, ok := fsutil.LinkTarget(link)
 		isOID := strings.Trim(oid, "0123456789") == ""
 		if !ok || !isOID {
 			continue
 		}
 		if _, err := os.Stat(filepath.Join(link, version)); err != nil {
 			missing = append(missing, fmt.Sprintf("tablespace %s: %s: %v", oid, filepath.Join(location, version),
-				causeOfFile(err)))
+				fsutil.Cause(err)))
 		}
 	}
 	return missing
@@ -78,59 +77,17 @@ func missingWAL(dir string, c control) string {
 // anything that is not a link.
 func brokenLink(dir, name string, mayBeEmpty bool) string {
 	link := filepath.Join(dir, name)
-	target, ok := linkTarget(link)
+	target, ok := fsutil.LinkTarget(link)
 	if !ok {
 		return ""
 	}
 	if _, err := os.Stat(link); err != nil {
-		return fmt.Sprintf("%s: %s: %v", name, target, causeOfFile(err))
+		return fmt.Sprintf("%s: %s: %v", name, target, fsutil.Cause(err))
 	}
-	if !mayBeEmpty && hasNoContent(link) {
+	if !mayBeEmpty && fsutil.HasNoContent(link) {
 		return fmt.Sprintf("%s: %s is empty", name, target)
 	}
 	return ""
-}
-
-// linkTarget returns the absolute target of a symbolic link, and false if path is not one.
-func linkTarget(path string) (string, bool) {
-	target, err := os.Readlink(path)
-	if err != nil {
-		return "", false
-	}
-	if !filepath.IsAbs(target) {
-		return filepath.Join(filepath.Dir(path), target), true
-	}
-	return filepath.Clean(target), true
-}
-
-func isSymlink(path string) bool {
-	_, ok := linkTarget(path)
-	return ok
-}
-
-// symlinksIn returns the names of the symbolic links in dir.
-func symlinksIn(dir string) []string {
-	entries, _ := os.ReadDir(dir)
-	var names []string
-	for _, e := range entries {
-		if e.Type()&fs.ModeSymlink != 0 {
-			names = append(names, e.Name())
-		}
-	}
-	return names
-}
-
-// hasNoContent reports whether dir is missing or holds nothing but lost+found and the ignored names.
-func hasNoContent(dir string, ignored ...string) bool {
-	d, err := os.Open(dir)
-	if err != nil {
-		return errors.Is(err, fs.ErrNotExist)
-	}
-	defer func() { _ = d.Close() }()
-	names, _ := d.Readdirnames(len(ignored) + 2)
-	return !slices.ContainsFunc(names, func(name string) bool {
-		return name != "lost+found" && !slices.Contains(ignored, name)
-	})
 }
 
 // mustBeComplete returns ErrIncomplete if a part of the data directory dir is unavailable.
@@ -156,8 +113,8 @@ func (s *Server) checkSourceComplete(ctx context.Context, from postgres.Source) 
 	if err != nil {
 		return fmt.Errorf("check the tablespaces of %s: %w", from.Name, err)
 	}
-	defer closeConn(conn)
-	missing, err := queryText(ctx, conn, missingTablespacesSQL)
+	defer pgsql.Close(conn)
+	missing, err := pgsql.QueryText(ctx, conn, missingTablespacesSQL)
 	if err != nil {
 		return fmt.Errorf("check the tablespaces of %s: %w", from.Name, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -135,18 +136,18 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 	clone := func(why string) {
 		t.Helper()
 		require.NoError(t, b.Clone(ctx, a.source(), nil), why)
-		target, _ := linkTarget(b.data("pg_wal"))
+		target, _ := fsutil.LinkTarget(b.data("pg_wal"))
 		require.Equal(t, disk, target, why)
 		require.Empty(t, b.Observe(ctx).Incomplete, why)
 	}
 	b.must(b.Clone(ctx, a.source(), nil))
 	relocate(t, b.data("pg_wal"), disk, "../wal")
 	clone("a manually created link")
-	target, _ := linkTarget(filepath.Join(b.oldDir(), "pg_wal"))
+	target, _ := fsutil.LinkTarget(filepath.Join(b.oldDir(), "pg_wal"))
 	require.Equal(t, disk+".old", target)
 
 	b.must(os.WriteFile(filepath.Join(disk, "leftover"), nil, 0o600))
-	b.must(removeContent(b.cfg.DataDir))
+	b.must(fsutil.RemoveContent(b.cfg.DataDir))
 	clone("the data directory was emptied")
 	preserved, _ := filepath.Glob(disk + ".old-*/leftover")
 	require.Len(t, preserved, 1)
@@ -157,7 +158,7 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 		"command": "sh -c '" + b.programs["pg_basebackup"] + " -c fast -D " + b.cfg.DataDir + " -d \"" +
 			b.scriptConnInfo(b.credentials(replication), script.Host, script.Port) + "\"'"}}}
 	b.must(b.Clone(ctx, script, nil))
-	target, _ = linkTarget(b.data("pg_wal"))
+	target, _ = fsutil.LinkTarget(b.data("pg_wal"))
 	require.Equal(t, disk, target, "after a script")
 
 	b.start(postgres.RoleReplica, b.settings(), a.asUpstream())

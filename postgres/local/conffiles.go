@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // confFiles holds the inputs for postgresql.conf.
@@ -21,11 +23,11 @@ type confFiles struct {
 // confContent renders postgresql.conf.
 func (s *Server) confContent(f confFiles) string {
 	var b strings.Builder
-	b.WriteString(header)
+	b.WriteString(pgconf.Header)
 	if f.include != "" {
-		fmt.Fprintf(&b, "include '%s'\n\n", quoteConf(f.include))
+		fmt.Fprintf(&b, "include '%s'\n\n", pgconf.Quote(f.include))
 	}
-	write := func(name, value string) { fmt.Fprintf(&b, "%s = '%s'\n", name, quoteConf(value)) }
+	write := func(name, value string) { fmt.Fprintf(&b, "%s = '%s'\n", name, pgconf.Quote(value)) }
 	for _, name := range slices.Sorted(maps.Keys(f.parameters)) {
 		if name != "hba_file" && name != "ident_file" {
 			write(name, f.parameters[name])
@@ -80,7 +82,7 @@ func (s *Server) recoverySection(user map[string]string, settings postgres.Setti
 	up postgres.Upstream) (map[string]string, error) {
 	// The included base file may name an upstream from an earlier manual setup.
 	out := map[string]string{"recovery_target_timeline": "latest", "primary_conninfo": "", "primary_slot_name": ""}
-	for _, name := range targetParameters() {
+	for _, name := range pgconf.TargetParameters() {
 		out[name] = ""
 	}
 	if s.version < 16 { // also overrides the base file
@@ -89,9 +91,9 @@ func (s *Server) recoverySection(user map[string]string, settings postgres.Setti
 	maps.Copy(out, user)
 	if up.Keep {
 		content, err := os.ReadFile(s.configFile())
-		for _, line := range parseConf(string(content)) {
-			if line.name == "primary_conninfo" || line.name == "primary_slot_name" {
-				out[line.name] = line.value
+		for _, line := range pgconf.Parse(string(content)) {
+			if line.Name == "primary_conninfo" || line.Name == "primary_slot_name" {
+				out[line.Name] = line.Value
 			}
 		}
 		return out, err
@@ -128,29 +130,24 @@ func (s *Server) ensureBaseConfig() error {
 		return err
 	}
 	// Without this file, the server would log its absence at every reload.
-	if path := s.inConfigDir(s.syncFile()); !exists(path) {
-		if _, err := writeFile(path, []byte(header), s.fileMode()); err != nil {
+	if path := s.inConfigDir(s.syncFile()); !fsutil.Exists(path) {
+		if _, err := fsutil.WriteFile(path, []byte(pgconf.Header), s.fileMode()); err != nil {
 			return err
 		}
 	}
-	if s.cfg.CustomConf != "" || exists(s.baseConfigFile()) {
+	if s.cfg.CustomConf != "" || fsutil.Exists(s.baseConfigFile()) {
 		return nil
 	}
 	content, err := os.ReadFile(s.configFile())
-	if err == nil && !isGenerated(string(content)) {
+	if err == nil && !pgconf.IsGenerated(string(content)) {
 		if err := os.Rename(s.configFile(), s.baseConfigFile()); err != nil {
 			return fmt.Errorf("preserve the original configuration file: %w", err)
 		}
-		return syncDir(s.cfg.ConfigDir)
+		return fsutil.Sync(s.cfg.ConfigDir)
 	}
 	s.log.Warn("base configuration file is missing; creating an empty one", "file", s.baseConfigFile())
-	_, err = writeFile(s.baseConfigFile(), nil, s.fileMode())
+	_, err = fsutil.WriteFile(s.baseConfigFile(), nil, s.fileMode())
 	return err
-}
-
-// isGenerated reports whether pgregent or Patroni wrote the content.
-func isGenerated(content string) bool {
-	return strings.Contains(content[:min(len(content), 200)], "# It will be overwritten by ")
 }
 
 // configNames returns the files that are kept as .backup copies in the data directory.
@@ -167,7 +164,7 @@ func (s *Server) saveConfigs() error {
 			continue
 		}
 		if err == nil {
-			_, err = writeFile(s.data(name+".backup"), content, s.fileMode())
+			_, err = fsutil.WriteFile(s.data(name+".backup"), content, s.fileMode())
 		}
 		if err != nil {
 			return err
@@ -184,7 +181,7 @@ func (s *Server) restoreConfigs() error {
 	}
 	for _, name := range s.configNames() {
 		path := filepath.Join(s.cfg.ConfigDir, name)
-		if exists(path) {
+		if fsutil.Exists(path) {
 			continue
 		}
 		for _, from := range []string{s.data(name + ".backup"), s.data(name)} {
@@ -192,7 +189,7 @@ func (s *Server) restoreConfigs() error {
 			if err != nil {
 				continue
 			}
-			if _, err := writeFile(path, content, s.fileMode()); err != nil {
+			if _, err := fsutil.WriteFile(path, content, s.fileMode()); err != nil {
 				return err
 			}
 			break

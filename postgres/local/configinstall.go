@@ -10,6 +10,9 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // layout holds the paths of the configuration items that are whole files.
@@ -37,7 +40,7 @@ func (s *Server) requestedItems(c *configChange) (configItems, []rejectedItem, e
 	if content, err := os.ReadFile(c.layout.base); err == nil {
 		p[itemBase] = string(content)
 	} else { // let the server report the error
-		p[itemBase] = fmt.Sprintf("include '%s'\n", quoteConf(c.layout.base))
+		p[itemBase] = fmt.Sprintf("include '%s'\n", pgconf.Quote(c.layout.base))
 	}
 	if c.role == postgres.RoleReplica {
 		for name, value := range userRecoveryParameters(recovery) {
@@ -79,7 +82,7 @@ func (s *Server) wantedAccess(p configItems, part string, lines []string) (path 
 	}
 	delete(p, parameter)
 	if path == own && len(lines) > 0 {
-		p[part] = header + strings.Join(lines, "\n") + "\n"
+		p[part] = pgconf.Header + strings.Join(lines, "\n") + "\n"
 		return path, nil
 	}
 	content, err := os.ReadFile(path)
@@ -87,7 +90,7 @@ func (s *Server) wantedAccess(p configItems, part string, lines []string) (path 
 		return path, nil // let the server report the error
 	}
 	p[part] = string(content)
-	if path == own && isGenerated(p[part]) {
+	if path == own && pgconf.IsGenerated(p[part]) {
 		if original, err := os.ReadFile(own + originalSuffix); err == nil {
 			p[part] = string(original)
 		}
@@ -119,7 +122,7 @@ func (s *Server) install(c *configChange, p configItems) (changed bool, err erro
 		f.include = c.layout.include
 		if now, e := os.ReadFile(c.layout.base); e != nil || string(now) != base {
 			f.include = s.cfg.ConfigBaseName + ".base.last.conf"
-			note(writeFile(s.inConfigDir(f.include), []byte(base), s.fileMode()))
+			note(fsutil.WriteFile(s.inConfigDir(f.include), []byte(base), s.fileMode()))
 		}
 	}
 	note(s.installAutoConf(c, p.withPrefix(itemAlterSystem)))
@@ -132,7 +135,7 @@ func (s *Server) install(c *configChange, p configItems) (changed bool, err erro
 	if err != nil {
 		return changed, err
 	}
-	note(writeFile(s.configFile(), []byte(s.confContent(f)), s.fileMode()))
+	note(fsutil.WriteFile(s.configFile(), []byte(s.confContent(f)), s.fileMode()))
 	return changed, err
 }
 
@@ -156,8 +159,8 @@ func (s *Server) installAccess(p configItems, part, path string, note func(bool,
 	same := err == nil && string(now) == content
 	if path != own {
 		instead := filepath.Join(s.cfg.ConfigDir, "pg_"+parameter+".last.conf")
-		if !same || exists(instead) {
-			note(writeFile(instead, []byte(content), s.fileMode()))
+		if !same || fsutil.Exists(instead) {
+			note(fsutil.WriteFile(instead, []byte(content), s.fileMode()))
 		}
 		if !same {
 			return instead
@@ -167,17 +170,17 @@ func (s *Server) installAccess(p configItems, part, path string, note func(bool,
 	if same {
 		return path
 	}
-	if err == nil && !isGenerated(string(now)) {
+	if err == nil && !pgconf.IsGenerated(string(now)) {
 		suffix := originalSuffix
-		if !isGenerated(content) { // the file is not being replaced by the settings, but reverted
+		if !pgconf.IsGenerated(content) { // the file is not being replaced by the settings, but reverted
 			suffix = refusedSuffix
 		}
-		if _, err := writeFile(own+suffix, now, s.fileMode()); err != nil {
+		if _, err := fsutil.WriteFile(own+suffix, now, s.fileMode()); err != nil {
 			note(false, err)
 			return own
 		}
 	}
-	note(writeFile(own, []byte(content), s.fileMode()))
+	note(fsutil.WriteFile(own, []byte(content), s.fileMode()))
 	return own
 }
 
@@ -185,7 +188,7 @@ func (s *Server) installAccess(p configItems, part, path string, note func(bool,
 // best guess at the last working configuration if none is recorded.
 func (s *Server) itemsOnDisk(c *configChange) configItems {
 	content, err := os.ReadFile(s.configFile())
-	if err != nil || !isGenerated(string(content)) || !exists(s.data("postmaster.opts")) {
+	if err != nil || !pgconf.IsGenerated(string(content)) || !fsutil.Exists(s.data("postmaster.opts")) {
 		return nil
 	}
 	p, _, err := s.requestedItems(&configChange{role: postgres.RolePrimary})
@@ -193,23 +196,23 @@ func (s *Server) itemsOnDisk(c *configChange) configItems {
 		return nil
 	}
 	maps.DeleteFunc(p, func(name, _ string) bool { return !strings.HasPrefix(name, "file:") })
-	for name, value := range readAutoConf(s.cfg.DataDir) {
-		if !isRecoveryParameter(name) {
+	for name, value := range pgconf.ReadAutoConf(s.cfg.DataDir) {
+		if !pgconf.IsRecoveryParameter(name) {
 			p[itemAlterSystem+name] = value
 		}
 	}
 	recovery := map[string]string{}
-	for _, line := range parseConf(string(content)) {
+	for _, line := range pgconf.Parse(string(content)) {
 		switch {
-		case line.name == "include" || line.name == "include_if_exists":
-		case line.name == "hba_file" || line.name == "ident_file":
-			if text, err := os.ReadFile(line.value); err == nil {
-				p[map[string]string{"hba_file": itemHBA, "ident_file": itemIdent}[line.name]] = string(text)
+		case line.Name == "include" || line.Name == "include_if_exists":
+		case line.Name == "hba_file" || line.Name == "ident_file":
+			if text, err := os.ReadFile(line.Value); err == nil {
+				p[map[string]string{"hba_file": itemHBA, "ident_file": itemIdent}[line.Name]] = string(text)
 			}
-		case isRecoveryParameter(line.name):
-			recovery[line.name] = line.value
+		case pgconf.IsRecoveryParameter(line.Name):
+			recovery[line.Name] = line.Value
 		default:
-			p[line.name] = line.value
+			p[line.Name] = line.Value
 		}
 	}
 	if c.role == postgres.RoleReplica {
@@ -245,11 +248,11 @@ func (s *Server) fallbacks(c *configChange) []configItems {
 // minimalHBA returns a pg_hba.conf that allows only password logins by the cluster's own accounts.
 func (s *Server) minimalHBA() string {
 	var b strings.Builder
-	b.WriteString(header)
+	b.WriteString(pgconf.Header)
 	for _, a := range []Credentials{s.credentials(superuser), s.credentials(rewind)} {
-		fmt.Fprintf(&b, "local all %s scram-sha-256\nhost all %[1]s all scram-sha-256\n", quoteIdent(a.Username))
+		fmt.Fprintf(&b, "local all %s scram-sha-256\nhost all %[1]s all scram-sha-256\n", pgsql.QuoteIdent(a.Username))
 	}
 	fmt.Fprintf(&b, "local replication %s scram-sha-256\nhost replication %[1]s all scram-sha-256\n",
-		quoteIdent(s.credentials(replication).Username))
+		pgsql.QuoteIdent(s.credentials(replication).Username))
 	return b.String()
 }

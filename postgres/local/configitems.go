@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // configItems is a server's configuration, split into items that can be accepted or rejected individually. A parameter is
@@ -85,7 +87,7 @@ func (p configItems) parameters() map[string]string {
 // setting returns the value of a parameter. ALTER SYSTEM takes precedence.
 func (p configItems) setting(name string) string {
 	if value, altered := p[itemAlterSystem+name]; altered {
-		return unquoteConf(value)
+		return pgconf.Unquote(value)
 	}
 	return p[name]
 }

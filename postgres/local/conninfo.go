@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // keyword is one entry of a libpq connection string.
@@ -138,7 +139,7 @@ func (s *Server) secretFile(content string) (path string, remove func(), err err
 
 // removeStalePassFiles deletes the temporary password files left by a killed agent.
 func (s *Server) removeStalePassFiles() {
-	left, _ := filepath.Glob(filepath.Join(globEscape(s.cfg.StateDir), "*pgpass-*"))
+	left, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(s.cfg.StateDir), "*pgpass-*"))
 	for _, path := range left {
 		_ = os.Remove(path) // the next call tries again
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -81,7 +82,7 @@ func TestLockoutIsReported(t *testing.T) {
 			})
 			return func() {
 				for _, conn := range sessions {
-					closeConn(conn)
+					pgsql.Close(conn)
 				}
 			}
 		},

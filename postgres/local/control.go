@@ -10,6 +10,8 @@ import (
 	"strconv"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -42,7 +44,7 @@ const (
 // controlLayout holds the version-dependent offsets in pg_control.
 type controlLayout struct {
 	minRecovery int // the LSN, followed by the timeline
-	settings    int // standbyParameters, preceded by wal_log_hints
+	settings    int // pgconf.StandbyParameters, preceded by wal_log_hints
 	segmentSize int
 	checksums   int
 	crc         int // covers everything before it
@@ -78,7 +80,7 @@ func readControl(dataDir string) (control, error) {
 	path := filepath.Join(dataDir, "global", "pg_control")
 	var torn error
 	for range 5 {
-		data, err := readHead(path, controlSize)
+		data, err := fsutil.ReadHead(path, controlSize)
 		if err != nil {
 			return control{}, err
 		}
@@ -120,7 +122,7 @@ func parseControl(data []byte) (control, error) {
 	c.WALLogHints = data[at.settings-4] != 0
 	c.DataChecksums = u32(at.checksums) == checksumsOn
 	c.Settings = map[string]int{}
-	for i, name := range standbyParameters() {
+	for i, name := range pgconf.StandbyParameters() {
 		c.Settings[name] = int(int32(u32(at.settings + 4*i)))
 	}
 	if n := c.segmentSize; n < 1<<20 || n > 1<<30 || n&(n-1) != 0 {

@@ -10,6 +10,9 @@ import (
 	"path/filepath"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -18,7 +21,7 @@ type fileState struct {
 	data       postgres.DataState
 	problem    string // why data is unknown, invalid or interrupted
 	control    control
-	pid        postmasterPID
+	pid        pgproc.PIDFile
 	exitReason string // why the server last exited
 	disks      []postgres.Disk
 	missing    string // see postgres.Status.Incomplete
@@ -36,7 +39,7 @@ type fileObserver struct {
 func (f *fileObserver) observe(ctx context.Context) fileState {
 	select {
 	case f.sem <- struct{}{}:
-		seen, ok := runCancellable(ctx, func() fileState {
+		seen, ok := op.RunCancellable(ctx, func() fileState {
 			defer func() { <-f.sem }()
 			return f.s.readFiles()
 		})
@@ -60,12 +63,12 @@ func (s *Server) readFiles() fileState {
 	if seen.data == postgres.DataReady && seen.missing == "" {
 		s.recordLinks()
 	}
-	seen.pid, _ = readPID(s.cfg.DataDir)
-	seen.control.PostmasterPIDNow = seen.pid.pid
+	seen.pid, _ = pgproc.ReadPID(s.cfg.DataDir)
+	seen.control.PostmasterPIDNow = seen.pid.PID
 	seen.disks = s.disks(seen.control.segmentSize)
-	s.serverLog.maintain()
-	if !isPostmaster(seen.pid.pid, s.cfg.DataDir) {
-		seen.exitReason = s.serverLog.exitReason()
+	s.serverLog.Maintain()
+	if !pgproc.IsPostmaster(seen.pid.PID, s.cfg.DataDir) {
+		seen.exitReason = s.serverLog.ExitReason()
 	}
 	return seen
 }
@@ -91,7 +94,7 @@ func (s *Server) dataState() (postgres.DataState, string, control) {
 	if err == nil {
 		return postgres.DataReady, "", c
 	}
-	empty, unread := isEmptyDir(s.cfg.DataDir)
+	empty, unread := fsutil.IsEmptyDir(s.cfg.DataDir)
 	var pathErr *fs.PathError
 	switch {
 	case unread == nil && empty:
@@ -119,9 +122,9 @@ func (s *Server) controlOf(dir string) (control, error) {
 		return control{}, err
 	}
 	c.CatalogMajor = major
-	c.SignalStandby = exists(filepath.Join(dir, "standby.signal"))
-	c.SignalRecovery = exists(filepath.Join(dir, "recovery.signal"))
-	c.BackupLabel = exists(filepath.Join(dir, "backup_label"))
+	c.SignalStandby = fsutil.Exists(filepath.Join(dir, "standby.signal"))
+	c.SignalRecovery = fsutil.Exists(filepath.Join(dir, "recovery.signal"))
+	c.BackupLabel = fsutil.Exists(filepath.Join(dir, "backup_label"))
 	c.Restore = restoreOf(dir, c)
 	if c.BackupLabel && (c.Restore.Prepared || c.Checkpoint.LSN == noCheckpoint) {
 		applyBackupLabel(dir, &c)

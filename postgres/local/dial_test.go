@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // A server without TLS forks one process for each connection with sslmode "prefer", not two.
@@ -21,7 +22,7 @@ func TestOneProcessForEachConnection(t *testing.T) {
 	for range 3 {
 		conn, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, account: superuser})
 		r.must(err)
-		closeConn(conn)
+		pgsql.Close(conn)
 	}
 	if n := received() - before; n != 3 {
 		t.Errorf("3 connections started %d server processes", n)

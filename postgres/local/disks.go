@@ -1,6 +1,9 @@
 package local
 
-import "github.com/pgregent/pgregent/postgres"
+import (
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+)
 
 // minFreeInodes is the number of free inodes below which a file system counts as full. Every checkpoint creates files
 // and panics if it cannot, so a primary must hand over while some are left. The margin also covers the few files that
@@ -16,14 +19,14 @@ func (s *Server) disks(segment uint64) []postgres.Disk {
 	if segment == 0 {
 		segment = 16 << 20
 	}
-	dir := nearestExisting(s.cfg.DataDir) // a clone would be created there
+	dir := fsutil.NearestExisting(s.cfg.DataDir) // a clone would be created there
 	data, ok := diskOf("data", dir)
 	if !ok {
 		return nil
 	}
 	data.Need = 2 * segment // the next segment, plus concurrent writes
 	pgWAL := s.data("pg_wal")
-	if !onDifferentFileSystems(pgWAL, dir) {
+	if !fsutil.OnDifferentFileSystems(pgWAL, dir) {
 		return []postgres.Disk{data}
 	}
 	wal, ok := diskOf("wal", pgWAL)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -33,7 +35,7 @@ type divergenceReport struct {
 // PreserveDivergedWAL implements postgres.Rewinder. It copies the WAL to StateDir/diverged/<UTC time>-<fork>, which pgregent
 // never cleans up. A repeated call for the same WAL, for example after a failed rewind, returns the existing copy.
 func (s *Server) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (loss postgres.DivergedWAL, err error) {
-	defer wrap(&err, "preserve diverged WAL")
+	defer op.Wrap(&err, "preserve diverged WAL")
 	loss = postgres.DivergedWAL{Fork: fork, End: end}
 	if end.LSN <= fork.LSN {
 		return loss, nil
@@ -74,7 +76,7 @@ func (s *Server) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position
 
 // sameReport looks for a directory that already holds the same WAL.
 func sameReport(root string, want divergenceReport) (dir string, found divergenceReport, ok bool) {
-	paths, _ := filepath.Glob(filepath.Join(globEscape(root), "*", "report.json"))
+	paths, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(root), "*", "report.json"))
 	for _, path := range paths {
 		data, err := os.ReadFile(path)
 		if err != nil || json.Unmarshal(data, &found) != nil {
@@ -109,7 +111,7 @@ func (s *Server) divergedFiles(c control, fork, end wal.Position) (files, missin
 		}
 	}
 	for t := fork.Timeline + 1; t <= end.Timeline; t++ {
-		if name := wal.HistoryName(t); exists(s.walFile(name)) {
+		if name := wal.HistoryName(t); fsutil.Exists(s.walFile(name)) {
 			files = append(files, name)
 		}
 	}
@@ -132,7 +134,7 @@ func (s *Server) saveDiverged(ctx context.Context, root, name string, rep diverg
 			return err
 		}
 		to := filepath.Join(temp, file)
-		if err := errors.Join(copyFile(to, s.walFile(file)), syncDir(to)); err != nil {
+		if err := errors.Join(fsutil.CopyFile(to, s.walFile(file)), fsutil.Sync(to)); err != nil {
 			return err
 		}
 	}
@@ -140,11 +142,11 @@ func (s *Server) saveDiverged(ctx context.Context, root, name string, rep diverg
 	if err != nil {
 		return err
 	}
-	if _, err := writeFile(filepath.Join(temp, "report.json"), append(data, '\n'), 0o600); err != nil {
+	if _, err := fsutil.WriteFile(filepath.Join(temp, "report.json"), append(data, '\n'), 0o600); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, filepath.Join(root, name)); err != nil {
 		return err
 	}
-	return syncDir(root)
+	return fsutil.Sync(root)
 }

@@ -16,6 +16,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
 // dryRunTimeout bounds one PostgreSQL invocation of a dry run. A library that hangs on load would hang the server too.
@@ -55,7 +58,7 @@ func (s *Server) newDryRun(c *configChange) (*dryRun, error) {
 			return nil, err
 		}
 	}
-	if _, err := writeFile(filepath.Join(r.dir, s.syncFile()), nil, 0o600); err != nil {
+	if _, err := fsutil.WriteFile(filepath.Join(r.dir, s.syncFile()), nil, 0o600); err != nil {
 		return nil, err
 	}
 	return r, r.linkUserFiles()
@@ -105,7 +108,7 @@ func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err err
 		if err != nil {
 			return "", err
 		}
-		parameters = raiseToPrimary(parameters, c.Settings)
+		parameters = pgconf.RaiseToPrimary(parameters, c.Settings)
 	}
 	if err := r.write(p); err != nil {
 		return "", err
@@ -190,7 +193,7 @@ func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters
 		return cmp.Or(reason, "PostgreSQL exited during startup"), nil
 	}
 	if found := identErrorPattern.FindStringSubmatch(out.stderr); found != nil {
-		return "pg_ident.conf: " + cleanMessage(found[1]), nil
+		return "pg_ident.conf: " + serverlog.CleanMessage(found[1]), nil
 	}
 	if why := r.s.checkHBALockout(p[itemHBA]); why != "" {
 		return why, nil
@@ -223,48 +226,9 @@ func (r *dryRun) postgres(ctx context.Context, parameters map[string]string, mor
 		r.timeout = min(r.timeout, bisectTimeout)
 		return out, reason, nil
 	case errors.As(err, &exit):
-		return out, startupError(out.stderr), nil
+		return out, serverlog.StartupError(out.stderr), nil
 	}
 	return out, "", err
-}
-
-var (
-	logPrefix  = regexp.MustCompile(`^.*?\b(LOG|ERROR|FATAL|PANIC|CONTEXT|WARNING|DETAIL|HINT):\s+`)
-	fileAndRow = regexp.MustCompile(` (in|of configuration) file "[^"]*"( line \d+)?`)
-)
-
-func cleanMessage(line string) string {
-	return withoutSecrets(strings.TrimSpace(fileAndRow.ReplaceAllString(strings.TrimPrefix(line, "postgres: "), "")))
-}
-
-// startupError extracts the cause of a failed start from the server's output. If the last line only says that a file has
-// errors, the details come from earlier lines.
-func startupError(stderr string) string {
-	var last, before string
-	for line := range strings.Lines(stderr) {
-		level := ""
-		if found := logPrefix.FindStringSubmatch(line); found != nil {
-			level = found[1]
-		}
-		text := cleanMessage(logPrefix.ReplaceAllString(strings.TrimSpace(line), ""))
-		switch {
-		case text == "" || level == "HINT" || level == "DETAIL" || strings.HasPrefix(text, "starting PostgreSQL"),
-			strings.HasPrefix(text, "listening on"),
-			strings.HasPrefix(text, "could not open directory"),
-			strings.HasPrefix(text, "database system is shut down"),
-			strings.Contains(text, "record cannot match because"):
-		case level == "CONTEXT":
-			before = strings.TrimSpace(before + " (" + text + ")")
-		case strings.Contains(text, "contains errors") || strings.HasPrefix(text, "could not load /") ||
-			text == "could not load pg_hba.conf":
-			last = cmp.Or(before, text)
-		case level == "FATAL" || level == "PANIC" || level == "":
-			last = text
-		case before == "" || level == "ERROR":
-			before = text
-		}
-	}
-	return cmp.Or(last, before, "PostgreSQL exited without an error message")
 }
 
 // write writes the configuration files for the dry run.
@@ -280,7 +244,7 @@ func (r *dryRun) write(p configItems) error {
 	if f.ident, err = r.place(p, itemIdent, r.layout.ident, r.accessFilePath("pg_ident.conf")); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(formatAutoConf(p.withPrefix(itemAlterSystem))),
+	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(p.withPrefix(itemAlterSystem))),
 		0o600); err != nil {
 		return err
 	}

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // externalDir is a directory outside the data directory that belongs to it: a tablespace or an external pg_wal (hazard
@@ -79,11 +81,11 @@ func (s *Server) planExternalDirs(dirs []externalDir, systemID string) (external
 	ours := s.linkTargets()
 	for i := range plan {
 		d := &plan[i]
-		if _, err := isEmptyDir(d.at); err != nil {
+		if _, err := fsutil.IsEmptyDir(d.at); err != nil {
 			return nil, err
 		}
 		// An interrupted clone may have left its own directory inside.
-		unlinked := !ours[d.at] && !hasNoContent(d.at, newInside, oldInside)
+		unlinked := !ours[d.at] && !fsutil.HasNoContent(d.at, newInside, oldInside)
 		if unlinked && !s.isLeftover(d.at, systemID) {
 			return nil, fmt.Errorf(
 				"clone target %s is not empty and does not belong to %s: empty it, or choose another directory with the "+
@@ -99,7 +101,7 @@ func (s *Server) planExternalDirs(dirs []externalDir, systemID string) (external
 			d.old = leftoverName(d.old)
 			d.leftover = true
 		}
-		if !writable(d.at) && (exists(d.at) || !writable(nearestExisting(filepath.Dir(d.at)))) {
+		if !fsutil.Writable(d.at) && (fsutil.Exists(d.at) || !fsutil.Writable(fsutil.NearestExisting(filepath.Dir(d.at)))) {
 			return nil, fmt.Errorf(
 				"clone target %s is not writable: make the user that runs PostgreSQL its owner", d.at)
 		}
@@ -136,7 +138,7 @@ func (s *Server) tablespaces(ctx context.Context, from postgres.Source) (map[str
 	if err != nil {
 		return nil, err
 	}
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	result := conn.ExecParams(ctx, "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%' ORDER BY 1", nil, nil, nil, nil).Read()
 	if result.Err != nil {
 		return nil, result.Err
@@ -221,7 +223,7 @@ func (d externalDir) swap(s *Server) error {
 	if err := os.RemoveAll(gone); err != nil {
 		return err
 	}
-	if exists(d.at) {
+	if fsutil.Exists(d.at) {
 		if err := os.Rename(d.at, d.old); err != nil {
 			return fmt.Errorf("preserve %s: %w", d.at, err)
 		}
@@ -229,22 +231,22 @@ func (d externalDir) swap(s *Server) error {
 	if err := os.Rename(d.new, d.at); err != nil {
 		return fmt.Errorf("install %s: %w", d.at, err)
 	}
-	return syncDir(filepath.Dir(d.at))
+	return fsutil.Sync(filepath.Dir(d.at))
 }
 
 // relink redirects the links in dataDir that point to from, so that they point to to.
 func relink(dataDir, from, to string) error {
-	links, err := filepath.Glob(filepath.Join(globEscape(dataDir), "pg_tblspc", "*"))
+	links, err := filepath.Glob(filepath.Join(fsutil.GlobEscape(dataDir), "pg_tblspc", "*"))
 	if err != nil {
 		return err
 	}
 	for _, link := range append(links, filepath.Join(dataDir, "pg_wal")) {
-		if target, ok := linkTarget(link); !ok || target != from {
+		if target, ok := fsutil.LinkTarget(link); !ok || target != from {
 			continue
 		}
 		temp := filepath.Join(filepath.Dir(link), ".relink.tmp")
-		if err := errors.Join(removeFile(temp), os.Symlink(to, temp), os.Rename(temp, link),
-			syncDir(filepath.Dir(link))); err != nil {
+		if err := errors.Join(fsutil.RemoveFile(temp), os.Symlink(to, temp), os.Rename(temp, link),
+			fsutil.Sync(filepath.Dir(link))); err != nil {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // touch creates an empty file and its parent directories.
@@ -89,7 +90,7 @@ func TestScriptRollbackWithDanglingLink(t *testing.T) {
 			touch(t, at, "partial")
 			require.NoError(t, s.rollBackScript())
 
-			target, _ := linkTarget(s.data(name))
+			target, _ := fsutil.LinkTarget(s.data(name))
 			require.Equal(t, at, target)
 			require.NoDirExists(t, at)
 			require.FileExists(t, filepath.Join(at+".old", "earlier"))
@@ -111,7 +112,7 @@ func TestScriptRollbackOfExternalDir(t *testing.T) {
 			}
 			require.NoError(t, s.rollBackScript())
 
-			target, _ := linkTarget(s.data("pg_wal"))
+			target, _ := fsutil.LinkTarget(s.data("pg_wal"))
 			require.Equal(t, at, target)
 			require.FileExists(t, filepath.Join(at, "original"))
 			require.NoFileExists(t, filepath.Join(at, "partial"))

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // TestFailoverStartsNothing checks that observing a replica and changing its upstream need no new process or session.
@@ -30,7 +32,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {
 		t.Fatalf("status of a replica: %+v", st)
 	}
-	closeConn(b.observer.repl) // opened by an observation before the receiver started
+	pgsql.Close(b.observer.repl) // opened by an observation before the receiver started
 	b.observer.repl = nil
 	a.proc.Stop(syscall.SIGINT)
 	deadline := time.Now().Add(time.Minute)
@@ -77,7 +79,7 @@ func TestPromoteCancelled(t *testing.T) {
 	if err := b.Promote(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("Promote with a canceled context: %v", err)
 	}
-	if exists(b.data("promote")) {
+	if fsutil.Exists(b.data("promote")) {
 		t.Error("the promote signal file still exists")
 	}
 	a.sql("CREATE TABLE public.after AS SELECT 1 AS i")

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // TestConfigurationFiles checks the files after each kind of Configure.
@@ -81,7 +83,7 @@ include_if_exists 'postgresql.sync.conf'
 	}
 	r.checkFile(r.baseConfigFile(), string(original), 0o600)
 	r.checkFile(r.data("postgresql.auto.conf"), "# Do not edit\nwork_mem = '5MB'\n", 0o600)
-	r.checkFile(r.data("pg_hba.conf"), header+"host all all 127.0.0.1/32 trust\n", 0o600)
+	r.checkFile(r.data("pg_hba.conf"), pgconf.Header+"host all all 127.0.0.1/32 trust\n", 0o600)
 	r.checkFile(r.cfg.PGPass, `\:\:1:5433:*:repl:canary-4712`+"\n", 0o600)
 	before, err := os.Stat(r.configFile())
 	r.must(err)
@@ -137,7 +139,7 @@ func TestFromPatroni(t *testing.T) {
 	if info, err := os.Stat(r.configFile()); err != nil || info.Mode().Perm() != 0o640 {
 		t.Errorf("postgresql.conf does not follow the directory's group access: %v %v", info.Mode(), err)
 	}
-	if !exists(r.data("postgresql.base.conf.backup")) {
+	if !fsutil.Exists(r.data("postgresql.base.conf.backup")) {
 		t.Error("no .backup copies after the start")
 	}
 	r.proc.Stop(syscall.SIGINT)
@@ -147,7 +149,7 @@ func TestFromPatroni(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.checkFile(r.baseConfigFile(), string(base), 0o640)
-	if !exists(r.data("pg_ident.conf")) {
+	if !fsutil.Exists(r.data("pg_ident.conf")) {
 		t.Error("pg_ident.conf was not restored from its .backup copy")
 	}
 }
@@ -180,7 +182,7 @@ func TestCommandLine(t *testing.T) {
 	}
 	command, err = r.Command(t.Context(), postgres.RolePrimary)
 	r.must(err)
-	if !strings.Contains(strings.Join(command.Args, " "), "--max_connections=30 ") || exists(r.data("standby.signal")) {
+	if !strings.Contains(strings.Join(command.Args, " "), "--max_connections=30 ") || fsutil.Exists(r.data("standby.signal")) {
 		t.Errorf("a primary is started with %v", command.Args)
 	}
 }

@@ -8,19 +8,21 @@ import (
 	"io/fs"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // FlushEnd implements postgres.WALInspector.
 func (s *Server) FlushEnd(ctx context.Context, end wal.Position) (_ wal.LSN, err error) {
-	defer wrap(&err, "find the end of flushed WAL")
+	defer op.Wrap(&err, "find the end of flushed WAL")
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
 	return flushEnd(ctx, end.LSN, func(at wal.LSN, n int) ([]byte, error) {
 		file := s.walFile(wal.SegmentName(end.Timeline, at, c.segmentSize))
-		return readAt(file, int64(uint64(at)%c.segmentSize), n)
+		return fsutil.ReadAt(file, int64(uint64(at)%c.segmentSize), n)
 	})
 }
 

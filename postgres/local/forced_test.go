@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -54,12 +56,12 @@ func TestForcedParameters(t *testing.T) {
 			sender, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, account: replication,
 				replication: true})
 			r.must(err)
-			defer closeConn(sender)
+			defer pgsql.Close(sender)
 			for _, h := range postgres.ForcedParameters() {
 				if bad[h.Name] == "" {
 					continue
 				}
-				row, err := replicationRow(t.Context(), sender, "SHOW "+h.Name, 1)
+				row, err := pgsql.ReplicationRow(t.Context(), sender, "SHOW "+h.Name, 1)
 				r.must(err)
 				if string(row[0]) != h.Value {
 					t.Errorf("a WAL sender has %s = %s, want %s", h.Name, row[0], h.Value)
@@ -87,7 +89,7 @@ func TestOtherMajor(t *testing.T) {
 					t.Errorf("%s: %v", what, err)
 				}
 			}
-			if exists(r.cfg.DataDir) {
+			if fsutil.Exists(r.cfg.DataDir) {
 				t.Error("a data directory was left behind")
 			}
 		})

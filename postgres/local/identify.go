@@ -7,9 +7,9 @@ import (
 	"io/fs"
 	"strings"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -47,16 +47,16 @@ func (s *Server) Identify(ctx context.Context, from postgres.Source) (line postg
 }
 
 func (s *Server) identify(ctx context.Context, from postgres.Source) (line postgres.TimelineInfo, err error) {
-	defer wrap(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
+	defer op.Wrap(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: replication, replication: true})
 	if err != nil {
 		return line, err
 	}
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	// The server reports this setting at the start of a session (PostgreSQL 14 and later), and again after a promotion.
 	// It is read first, so that a standby's position is never taken for that of a primary.
 	replica := conn.ParameterStatus("in_hot_standby") == "on"
-	if line, err = identifySystem(ctx, conn); err != nil {
+	if line, err = pgsql.IdentifySystem(ctx, conn); err != nil {
 		return line, err
 	}
 	if err := s.sameMajor(from.Name, conn.ParameterStatus("server_version")); err != nil {
@@ -65,7 +65,7 @@ func (s *Server) identify(ctx context.Context, from postgres.Source) (line postg
 	line.Replica = replica
 	line.History = wal.History{Tip: line.Position.Timeline}
 	if line.Position.Timeline > 1 {
-		row, err := replicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", line.Position.Timeline), 2)
+		row, err := pgsql.ReplicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", line.Position.Timeline), 2)
 		if err != nil {
 			return line, err
 		}
@@ -96,33 +96,4 @@ func (s *Server) sameMajor(name, version string) error {
 	}
 	return fmt.Errorf("%w: %s runs PostgreSQL %d, but this member's binaries are version %d", postgres.ErrMajor,
 		name, major, s.version)
-}
-
-// identifySystem runs IDENTIFY_SYSTEM. A standby reports its flush or replay position.
-func identifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.TimelineInfo, error) {
-	row, err := replicationRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
-	if err != nil {
-		return postgres.TimelineInfo{}, err
-	}
-	timeline, err := wal.ParseTimeline(string(row[1]))
-	if err != nil {
-		return postgres.TimelineInfo{}, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
-	}
-	lsn, err := wal.ParseLSN(string(row[2]))
-	if err != nil {
-		return postgres.TimelineInfo{}, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
-	}
-	return postgres.TimelineInfo{SystemID: string(row[0]), Position: wal.Position{Timeline: timeline, LSN: lsn}}, nil
-}
-
-// replicationRow runs a replication command that returns one row.
-func replicationRow(ctx context.Context, conn *pgconn.PgConn, command string, columns int) ([][]byte, error) {
-	results, err := conn.Exec(ctx, command).ReadAll()
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", command, err)
-	}
-	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < columns {
-		return nil, fmt.Errorf("%s: unexpected result: expected one row of %d columns", command, columns)
-	}
-	return results[0].Rows[0], nil
 }

@@ -13,18 +13,20 @@ import (
 	"syscall"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
 // Initdb implements postgres.Bootstrapper. It builds the cluster next to the data directory and renames it into place, so
 // the data directory never holds a partial cluster. It appends BootstrapHBA to pg_hba.conf and creates standby.signal,
 // which every stopped data directory has so that it cannot start as a primary by accident.
 func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) (err error) {
-	defer wrap(&err, cmp.Or(s.cfg.Bootstrap.Name, "initdb"))
+	defer op.Wrap(&err, cmp.Or(s.cfg.Bootstrap.Name, "initdb"))
 	if err := s.killScripts(); err != nil {
 		return err
 	}
 	if text, found := s.marked(markInitdb); found && text == fromBackup && s.mustBeStopped() == nil {
-		if err := removeContent(s.cfg.DataDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := fsutil.RemoveContent(s.cfg.DataDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -62,7 +64,7 @@ func (s *Server) checkInitdb() error {
 	if err := s.mustBeStopped(); err != nil {
 		return err
 	}
-	empty, err := isEmptyDir(s.cfg.DataDir)
+	empty, err := fsutil.IsEmptyDir(s.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -96,22 +98,14 @@ func (s *Server) emptyWALDir(waldir string) error {
 	if waldir == "" {
 		return nil
 	}
-	empty, err := isEmptyDir(waldir)
+	empty, err := fsutil.IsEmptyDir(waldir)
 	if err != nil || empty {
 		return err
 	}
 	if left, found := s.marked(markInitdb); !found || left != waldir {
 		return fmt.Errorf("the waldir directory %s is not empty", waldir)
 	}
-	return removeContent(waldir)
-}
-
-func removeContent(dir string) error {
-	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
-	}
-	return err
+	return fsutil.RemoveContent(waldir)
 }
 
 func optionValue(options []string, name string) string {
@@ -146,18 +140,10 @@ func (s *Server) runInitdb(ctx context.Context, dir string) error {
 	if _, err := s.run(ctx, tool{program: "initdb", args: args, locale: true}); err != nil {
 		return err
 	}
-	if err := appendLines(filepath.Join(dir, "pg_hba.conf"), hba...); err != nil {
+	if err := fsutil.AppendLines(filepath.Join(dir, "pg_hba.conf"), hba...); err != nil {
 		return err
 	}
 	return writeStandbySignal(dir, "")
-}
-
-// appendLines durably appends lines to an existing file.
-func appendLines(path string, lines ...string) error {
-	if len(lines) == 0 {
-		return nil
-	}
-	return errors.Join(appendTo(path, "\n"+strings.Join(lines, "\n")+"\n"), syncDir(path))
 }
 
 // writeStandbySignal writes standby.signal in dir. content is copiedMarker, an encoded restoreFile, or empty.
@@ -166,7 +152,7 @@ func writeStandbySignal(dir, content string) error {
 	if err != nil {
 		return err
 	}
-	_, err = writeFile(filepath.Join(dir, "standby.signal"), []byte(content), info.Mode().Perm())
+	_, err = fsutil.WriteFile(filepath.Join(dir, "standby.signal"), []byte(content), info.Mode().Perm())
 	return err
 }
 
@@ -184,28 +170,25 @@ func (s *Server) newStagingDir() (stagingDir, error) {
 	if err == nil {
 		err = os.Mkdir(path, 0o700)
 	}
-	if err == nil && !isMountPoint(s.cfg.DataDir) {
+	if err == nil && !fsutil.IsMountPoint(s.cfg.DataDir) {
 		return stagingDir{path: path}, nil
 	}
 	_ = os.Remove(path) // it may not exist
-	if !exists(s.cfg.DataDir) {
+	if !fsutil.Exists(s.cfg.DataDir) {
 		return stagingDir{}, fmt.Errorf("cannot create %s because its parent directory is not writable: %w",
 			s.cfg.DataDir, cmp.Or(err, errors.New("mount point")))
 	}
-	if empty, _ := isEmptyDir(s.cfg.DataDir); !empty {
+	if empty, _ := fsutil.IsEmptyDir(s.cfg.DataDir); !empty {
 		path := s.data(newInside)
 		return stagingDir{path: path}, errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700))
 	}
 	return stagingDir{path: s.cfg.DataDir, inPlace: true}, os.Chmod(s.cfg.DataDir, 0o700)
 }
 
-// isMountPoint reports whether dir is on a different file system than its parent.
-func isMountPoint(dir string) bool { return onDifferentFileSystems(dir, filepath.Dir(dir)) }
-
 // remove deletes the staged files.
 func (w stagingDir) remove() error {
 	if w.inPlace {
-		return removeContent(w.path)
+		return fsutil.RemoveContent(w.path)
 	}
 	return os.RemoveAll(w.path)
 }
@@ -213,13 +196,13 @@ func (w stagingDir) remove() error {
 // moveInto renames the finished directory to the data directory, which must be empty or missing.
 func (w stagingDir) moveInto(s *Server) error {
 	if w.inPlace {
-		return syncDir(w.path)
+		return fsutil.Sync(w.path)
 	}
 	// The system call can replace an empty directory; os.Rename cannot.
 	if err := syscall.Rename(w.path, s.cfg.DataDir); err != nil {
 		return errors.Join(fmt.Errorf("install the new data directory: %w", err), w.remove())
 	}
-	return syncDir(filepath.Dir(s.cfg.DataDir))
+	return fsutil.Sync(filepath.Dir(s.cfg.DataDir))
 }
 
 // removeUnfinished deletes the staging directories and password files of an interrupted initdb or base backup (hazard
@@ -231,8 +214,8 @@ func (s *Server) removeUnfinished() error {
 }
 
 func (s *Server) unfinished() []string {
-	left, _ := filepath.Glob(globEscape(s.cfg.DataDir) + ".new-????????????")
-	if exists(s.data(newInside)) {
+	left, _ := filepath.Glob(fsutil.GlobEscape(s.cfg.DataDir) + ".new-????????????")
+	if fsutil.Exists(s.data(newInside)) {
 		left = append(left, s.data(newInside))
 	}
 	return left
@@ -244,9 +227,4 @@ func (s *Server) removeAll(left []string) (err error) {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	return err
-}
-
-// globEscape escapes the glob metacharacters in path.
-func globEscape(path string) string {
-	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -30,8 +31,8 @@ func TestRemoteSessionIgnoresPublicSchema(t *testing.T) {
 	from := r.source()
 	conn, err := r.connect(t.Context(), target{host: from.Host, port: from.Port, account: rewind})
 	require.NoError(t, err)
-	defer closeConn(conn)
-	size, err := queryText(t.Context(), conn, "SELECT pg_tablespace_size('pg_default')::text")
+	defer pgsql.Close(conn)
+	size, err := pgsql.QueryText(t.Context(), conn, "SELECT pg_tablespace_size('pg_default')::text")
 	require.NoError(t, err)
 	require.NotEqual(t, "-1", size)
 }

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // inspectSQL returns a postgres.Inspection as JSON. One collation stands for its provider: glibc reports its own
@@ -25,14 +27,14 @@ const inspectSQL = `SELECT json_build_object(
 // Inspect queries the running server over a connection of its own. It is safe for concurrent use. Pass it as
 // rest.Options.Inspect to make the result available to `pgregent check`.
 func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, err error) {
-	defer wrap(&err, "inspect")
+	defer op.Wrap(&err, "inspect")
 	// The server cancels the query even if the client has given up.
 	conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "10s"})
 	if err != nil {
 		return inspection, err
 	}
-	defer closeConn(conn)
-	text, err := queryText(ctx, conn, inspectSQL)
+	defer pgsql.Close(conn)
+	text, err := pgsql.QueryText(ctx, conn, inspectSQL)
 	if err != nil {
 		return inspection, err
 	}

@@ -13,6 +13,11 @@ import (
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
 // recoverIsolated runs PostgreSQL until the backup in the data directory is recovered, then performs a fast shutdown. The
@@ -34,12 +39,12 @@ func (s *Server) recoverIsolated(ctx context.Context, c control, recovery map[st
 	for name, value := range c.Settings {
 		parameters[name] = strconv.Itoa(value)
 	}
-	if err := errors.Join(removeFile(s.data("standby.signal")), removeFile(s.data("recovery.signal"))); err != nil {
+	if err := errors.Join(fsutil.RemoveFile(s.data("standby.signal")), fsutil.RemoveFile(s.data("recovery.signal"))); err != nil {
 		return err
 	}
 	if recovery != nil {
 		maps.Copy(parameters, bootstrapRecoveryParameters(recovery))
-		if _, err := writeFile(s.data("recovery.signal"), nil, s.fileMode()); err != nil {
+		if _, err := fsutil.WriteFile(s.data("recovery.signal"), nil, s.fileMode()); err != nil {
 			return err
 		}
 	}
@@ -58,7 +63,7 @@ func (s *Server) recoverIsolated(ctx context.Context, c control, recovery map[st
 	}
 	now, readErr := readControl(s.cfg.DataDir)
 	if err != nil || readErr != nil || now.State != postgres.ControlShutDown {
-		return fmt.Errorf("recovery of the backup failed: %s", startupError(out.stderr))
+		return fmt.Errorf("recovery of the backup failed: %s", serverlog.StartupError(out.stderr))
 	}
 	return nil
 }
@@ -69,7 +74,7 @@ func bootstrapRecoveryParameters(recovery map[string]string) map[string]string {
 	out, without := maps.Clone(recovery), []string{"primary_conninfo", "primary_slot_name", "standby_mode",
 		"trigger_file", "promote_trigger_file", "archive_cleanup_command"}
 	maps.DeleteFunc(out, func(name, value string) bool {
-		return !isRecoveryParameter(name) || value == "" || slices.Contains(without, name)
+		return !pgconf.IsRecoveryParameter(name) || value == "" || slices.Contains(without, name)
 	})
 	// PostgreSQL requires a restore_command. Reaching the target must end the recovery, whatever was configured.
 	out["restore_command"] = cmp.Or(out["restore_command"], "false")
@@ -87,9 +92,9 @@ func (s *Server) stopWhenReady(ended <-chan struct{}) {
 			return
 		case <-tick.C:
 		}
-		p, err := readPID(s.cfg.DataDir)
-		if err == nil && p.status == "ready" && isPostmaster(p.pid, s.cfg.DataDir) {
-			_ = osproc.Kill(p.pid, syscall.SIGINT) // it may have exited
+		p, err := pgproc.ReadPID(s.cfg.DataDir)
+		if err == nil && p.Status == "ready" && pgproc.IsPostmaster(p.PID, s.cfg.DataDir) {
+			_ = osproc.Kill(p.PID, syscall.SIGINT) // it may have exited
 			return
 		}
 	}
@@ -108,7 +113,7 @@ func (s *Server) isolatedArgs(parameters map[string]string) (args []string, remo
 	}
 	parameters = maps.Clone(parameters)
 	parameters["hba_file"], parameters["ident_file"] = hba, ident
-	conf, removeConf, err := s.secretFile(formatAutoConf(parameters))
+	conf, removeConf, err := s.secretFile(pgconf.FormatAutoConf(parameters))
 	remove = func() { removeHBA(); removeIdent(); removeConf() }
 	if err != nil {
 		removeHBA()
@@ -124,12 +129,12 @@ func (s *Server) isolatedArgs(parameters map[string]string) (args []string, remo
 func (s *Server) resetSuperuser(ctx context.Context, other bool) error {
 	a := s.credentials(superuser)
 	create := fmt.Sprintf("BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = %s) THEN CREATE ROLE %s; END IF; END",
-		quoteLiteral(a.Username), quoteIdent(a.Username))
-	alter := "ALTER ROLE " + quoteIdent(a.Username) + " WITH SUPERUSER LOGIN"
+		pgsql.QuoteLiteral(a.Username), pgsql.QuoteIdent(a.Username))
+	alter := "ALTER ROLE " + pgsql.QuoteIdent(a.Username) + " WITH SUPERUSER LOGIN"
 	if a.Password != "" {
-		alter += " PASSWORD " + quoteLiteral(a.Password)
+		alter += " PASSWORD " + pgsql.QuoteLiteral(a.Password)
 	}
-	sql := "DO " + quoteLiteral(create) + ";\n" + alter + ";\n"
+	sql := "DO " + pgsql.QuoteLiteral(create) + ";\n" + alter + ";\n"
 	if other {
 		sql += "UPDATE pg_catalog.pg_subscription SET subenabled = false WHERE subenabled;\n"
 	}
@@ -142,7 +147,7 @@ func (s *Server) resetSuperuser(ctx context.Context, other bool) error {
 	out, err := s.run(ctx, tool{program: "postgres", dir: s.cfg.DataDir, stdin: sql,
 		args: append(append([]string{"--single", "-D", s.cfg.DataDir}, args...), "template1")})
 	if err != nil && ctx.Err() == nil {
-		return fmt.Errorf("set the superuser's password: %s", startupError(out.stderr))
+		return fmt.Errorf("set the superuser's password: %s", serverlog.StartupError(out.stderr))
 	}
 	return err
 }

@@ -3,7 +3,6 @@ package local
 import (
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -24,12 +24,12 @@ const linksFile = "links.json"
 // path relative to dir. Relative links that stay inside dir are left out.
 func externalLinks(dir string) map[string]string {
 	names := []string{"pg_wal"}
-	for _, oid := range symlinksIn(filepath.Join(dir, "pg_tblspc")) {
+	for _, oid := range fsutil.SymlinksIn(filepath.Join(dir, "pg_tblspc")) {
 		names = append(names, filepath.Join("pg_tblspc", oid))
 	}
 	links := map[string]string{}
 	for _, name := range names {
-		if target, ok := linkTarget(filepath.Join(dir, name)); ok && !strings.HasPrefix(target, dir+"/") {
+		if target, ok := fsutil.LinkTarget(filepath.Join(dir, name)); ok && !strings.HasPrefix(target, dir+"/") {
 			links[name] = target
 		}
 	}
@@ -43,7 +43,7 @@ func (s *Server) recordLinks() {
 		s.files.links = s.recordedLinks()
 	}
 	// A data directory that is being deleted must not erase the record.
-	intact := exists(s.data("pg_wal")) && exists(s.data("pg_tblspc"))
+	intact := fsutil.Exists(s.data("pg_wal")) && fsutil.Exists(s.data("pg_tblspc"))
 	if maps.Equal(links, s.files.links) || !intact {
 		return
 	}
@@ -68,11 +68,11 @@ func (s *Server) recordedLinks() map[string]string {
 // ownLocation returns the external directory where this member keeps pg_wal or pg_tblspc/OID, or "" if it has none.
 func (s *Server) ownLocation(name string) string {
 	_, swapping := s.marked(markClone)
-	if exists(s.data(name)) && !swapping {
+	if fsutil.Exists(s.data(name)) && !swapping {
 		return externalLinks(s.cfg.DataDir)[name]
 	}
 	// The link is gone, or an interrupted clone has pointed it at the preserved copy.
-	if target := s.recordedLinks()[name]; exists(target) || swapping {
+	if target := s.recordedLinks()[name]; fsutil.Exists(target) || swapping {
 		return target
 	}
 	return ""
@@ -94,7 +94,7 @@ func holdsWALOf(dir, systemID string) bool {
 			return false
 		}
 		// The system identifier follows the standard header on the first page (XLogLongPageHeaderData).
-		header, err := readHead(filepath.Join(dir, e.Name()), segmentHeader)
+		header, err := fsutil.ReadHead(filepath.Join(dir, e.Name()), segmentHeader)
 		return err == nil && len(header) == segmentHeader &&
 			strconv.FormatUint(binary.NativeEndian.Uint64(header[pageHeader:]), 10) == systemID
 	})
@@ -105,7 +105,7 @@ func holdsWALOf(dir, systemID string) bool {
 func usedByRunningServer(dir string) bool {
 	pidFiles, _ := filepath.Glob("/proc/[0-9]*/cwd/postmaster.pid")
 	return slices.ContainsFunc(pidFiles, func(pidFile string) bool {
-		dataDir, ok := linkTarget(filepath.Dir(pidFile))
+		dataDir, ok := fsutil.LinkTarget(filepath.Dir(pidFile))
 		return ok && externalTargets(dataDir)[dir]
 	})
 }
@@ -113,7 +113,7 @@ func usedByRunningServer(dir string) bool {
 // leftoverName returns the name under which a leftover directory is preserved, given the usual name old. An existing
 // directory of that name belongs to the preserved data directory, and is not replaced.
 func leftoverName(old string) string {
-	if !exists(old) || filepath.Base(old) == oldInside {
+	if !fsutil.Exists(old) || filepath.Base(old) == oldInside {
 		return old
 	}
 	return old + "-" + time.Now().UTC().Format("20060102T150405.000Z")
@@ -123,38 +123,17 @@ func leftoverName(old string) string {
 // script made a link itself, or if location is not empty.
 func (s *Server) restoreWALLink(location string) error {
 	pgWAL := s.data("pg_wal")
-	if location == "" || isSymlink(pgWAL) {
+	if location == "" || fsutil.IsSymlink(pgWAL) {
 		return nil
 	}
-	if !hasNoContent(location) {
+	if !fsutil.HasNoContent(location) {
 		s.log.Warn("pg_wal stays in the data directory because its former location is not empty", "location", location)
 		return nil
 	}
-	if err := moveAndLink(pgWAL, location); err != nil {
+	if err := fsutil.MoveAndLink(pgWAL, location); err != nil {
 		return fmt.Errorf("move pg_wal to %s: %w", location, err)
 	}
 	return nil
-}
-
-// moveAndLink durably moves the content of dir to target, which may be on another file system, and replaces dir by a
-// link to target.
-func moveAndLink(dir, target string) error {
-	if err := os.CopyFS(target, os.DirFS(dir)); err != nil {
-		return err
-	}
-	err := filepath.WalkDir(target, func(path string, e os.DirEntry, err error) error {
-		if e != nil && e.Name() == "lost+found" {
-			return filepath.SkipDir
-		}
-		if err != nil {
-			return err
-		}
-		return syncDir(path)
-	})
-	if err := errors.Join(err, os.Chmod(target, 0o700)); err != nil {
-		return err
-	}
-	return errors.Join(os.RemoveAll(dir), os.Symlink(target, dir), syncDir(filepath.Dir(dir)))
 }
 
 // relocatedDirs returns the names of the directories in the data directory that are links or mount points.
@@ -163,7 +142,7 @@ func (s *Server) relocatedDirs() []string {
 	var names []string
 	for _, e := range entries {
 		path := s.data(e.Name())
-		if info, err := os.Stat(path); err == nil && info.IsDir() && (isSymlink(path) || isMountPoint(path)) {
+		if info, err := os.Stat(path); err == nil && info.IsDir() && (fsutil.IsSymlink(path) || fsutil.IsMountPoint(path)) {
 			names = append(names, e.Name())
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -60,7 +61,7 @@ func TestExternalDirectories(t *testing.T) {
 		t.Fatalf("a clone into the source's own tablespace: %v", err)
 	}
 	if left, _ := filepath.Glob(b.cfg.DataDir + "*new*"); len(left) > 0 ||
-		!exists(filepath.Join(there, "PG_15_202209061")) {
+		!fsutil.Exists(filepath.Join(there, "PG_15_202209061")) {
 		t.Errorf("the rejected clone left %v", left)
 	}
 	mapped := "--tablespace-mapping=" + escapeEquals(there) + "=" + here
@@ -93,7 +94,7 @@ func TestExternalDirectories(t *testing.T) {
 		to != filepath.Join(space, "wal.old") {
 		t.Errorf("pg_wal of the previous clone points to %q, %v", to, err)
 	}
-	if !exists(filepath.Join(space, "wal.old", "archive_status")) || exists(filepath.Join(space, "wal.new")) {
+	if !fsutil.Exists(filepath.Join(space, "wal.old", "archive_status")) || fsutil.Exists(filepath.Join(space, "wal.new")) {
 		t.Error("the previous WAL directory was not preserved")
 	}
 }
@@ -129,7 +130,7 @@ func TestTablespaceInPlace(t *testing.T) {
 			t.Errorf("%s points to %q (%v), want %q", path, to, err, want)
 		}
 	}
-	if !exists(filepath.Join(at, "new file")) || !exists(filepath.Join(at+".old", "old file")) {
+	if !fsutil.Exists(filepath.Join(at, "new file")) || !fsutil.Exists(filepath.Join(at+".old", "old file")) {
 		t.Error("the directories were not swapped")
 	}
 }
@@ -156,7 +157,7 @@ func TestCloneInPlace(t *testing.T) {
 		t.Errorf("after a clone in place: %v %s", st.Data, st.DataErr)
 	}
 	b.must(b.Clone(t.Context(), a.source(), nil))
-	if st := b.Observe(t.Context()); st.Data != postgres.DataReady || !exists(b.data(oldInside, "PG_VERSION")) {
+	if st := b.Observe(t.Context()); st.Data != postgres.DataReady || !fsutil.Exists(b.data(oldInside, "PG_VERSION")) {
 		t.Errorf("after a clone over data that cannot be renamed: %v %s", st.Data, st.DataErr)
 	}
 }
@@ -184,7 +185,7 @@ func TestConfigDir(t *testing.T) {
 	a := newRig(t, "15", apart).primary()
 	b := newRig(t, "15", apart).follow(a)
 	for _, name := range []string{"postgresql.conf", "postgresql.base.conf", "pg_hba.conf", "pg_ident.conf"} {
-		if !exists(filepath.Join(b.cfg.ConfigDir, name)) {
+		if !fsutil.Exists(filepath.Join(b.cfg.ConfigDir, name)) {
 			t.Errorf("the clone has no %s in its configuration directory", name)
 		}
 	}

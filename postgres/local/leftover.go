@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -13,7 +14,7 @@ import (
 func isLeftoverTarget(dir string, c control, parameters map[string]string) bool {
 	// pgregent and Patroni pass cluster_name on the command line, so the server last ran as an ordinary member.
 	// Backups omit postmaster.opts, and a restore that pgregent runs is recorded in standby.signal.
-	options, _ := readHead(filepath.Join(dir, "postmaster.opts"), smallFile)
+	options, _ := fsutil.ReadHead(filepath.Join(dir, "postmaster.opts"), fsutil.SmallFile)
 	if bytes.Contains(options, []byte(`"--cluster_name=`)) {
 		return true
 	}

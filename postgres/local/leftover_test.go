@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -20,14 +22,14 @@ func TestLeftoverRecoverySettings(t *testing.T) {
 	ctx := t.Context()
 	major := postgrestest.Newest()
 	a := newRig(t, major, nil).primary()
-	leftovers := formatAutoConf(map[string]string{
+	leftovers := pgconf.FormatAutoConf(map[string]string{
 		"recovery_target_lsn":      a.sql("SELECT pg_current_wal_lsn()"),
 		"recovery_target_action":   "promote",
 		"recovery_target_timeline": "1",
 		"recovery_min_apply_delay": "1h",
 		"primary_conninfo":         "host=127.0.0.1 port=1",
 	})
-	leave := func(r *rig, settings string) { r.must(appendTo(r.data("postgresql.auto.conf"), settings)) }
+	leave := func(r *rig, settings string) { r.must(fsutil.AppendTo(r.data("postgresql.auto.conf"), settings)) }
 	follows := func(standby, primary *rig, why string) {
 		t.Helper()
 		require.False(t, standby.Observe(ctx).Control.Restore.Prepared, why)

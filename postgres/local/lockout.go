@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -113,9 +115,9 @@ func explainLoginError(err error) (cause, remedy string, rejected bool) {
 func (s *Server) isReady(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
-	ready, read := runCancellable(ctx, func() bool {
-		p, _ := readPID(s.cfg.DataDir)
-		return p.status == "ready" && isPostmaster(p.pid, s.cfg.DataDir)
+	ready, read := op.RunCancellable(ctx, func() bool {
+		p, _ := pgproc.ReadPID(s.cfg.DataDir)
+		return p.Status == "ready" && pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
 	})
 	return ready || !read
 }

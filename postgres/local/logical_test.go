@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -289,9 +290,9 @@ func TestSlotsDuringLongTransaction(t *testing.T) {
 	a.must(a.PrepareCluster(t.Context()))
 	conn, err := a.connectLocal(t.Context(), nil)
 	a.must(err)
-	defer closeConn(conn)
-	a.must(execute(t.Context(), conn, "BEGIN"))
-	a.must(execute(t.Context(), conn, "CREATE TABLE public.t ()"))
+	defer pgsql.Close(conn)
+	a.must(pgsql.Exec(t.Context(), conn, "BEGIN"))
+	a.must(pgsql.Exec(t.Context(), conn, "CREATE TABLE public.t ()"))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	_, err = a.SyncSlots(ctx, postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{

@@ -15,6 +15,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -68,8 +71,8 @@ func (l *sqlObserver) close() {
 }
 
 func (l *sqlObserver) drop() {
-	closeConn(l.conn)
-	closeConn(l.repl)
+	pgsql.Close(l.conn)
+	pgsql.Close(l.repl)
 	l.conn, l.repl = nil, nil
 }
 
@@ -96,9 +99,9 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 			st.Slots[i].Unready = s.unready(slot.Name)
 		}
 	}
-	s.certificates.report(&st, time.Now())
+	s.certificates.Report(&st, time.Now())
 	st.RecoveryCommandIdle = s.recoveryCommandIdle.Load()
-	st.CancelledWaits = s.serverLog.cancelled.Load()
+	st.CancelledWaits = s.serverLog.CancelledWaits()
 	return st
 }
 
@@ -154,7 +157,7 @@ func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Statu
 	s.noteLockout(&st, true)
 	s.noteStreaming(ctx, st)
 	if st.Role == postgres.RoleReplica {
-		st.InsufficientParameter = insufficientParameter(effective, st.Control.Settings)
+		st.InsufficientParameter = pgconf.InsufficientParameter(effective, st.Control.Settings)
 	}
 	if st.Role == postgres.RoleReplica && st.Timeline == 0 {
 		st.Timeline = max(st.Control.Checkpoint.Timeline, st.Control.MinRecovery.Timeline)
@@ -166,7 +169,7 @@ func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Statu
 }
 
 // sql runs the status query, reconnecting once if the persistent connection is dead. It also returns the effective
-// values of standbyParameters.
+// values of pgconf.StandbyParameters.
 func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (effective map[string]int, err error) {
 	if err := l.acquire(ctx); err != nil {
 		return nil, err
@@ -189,7 +192,7 @@ func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (
 	if st.Role == postgres.RoleReplica {
 		l.replicaTimeline(ctx, s, st)
 	} else {
-		closeConn(l.repl)
+		pgsql.Close(l.repl)
 		l.repl = nil
 	}
 	if err := l.pending(ctx, row.Pending, st); err != nil {
@@ -205,7 +208,7 @@ func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (
 		st.Archived = l.archived
 	}
 	l.pollPasswordChanges(ctx, s)
-	s.certificates.poll(ctx, s, l.conn)
+	s.certificates.Poll(ctx, l.conn)
 	problems := append(row.durabilityProblems(), l.writeBlockers(ctx, s, row)...)
 	if p := l.suspended.check(ctx, s); p.Code != "" {
 		problems = append(problems, p)
@@ -220,7 +223,7 @@ func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (
 		}
 	}
 	if s.configured != nil {
-		st.PendingRestart = addRaisedToPending(st.PendingRestart, row.Standby, s.configured.parameters)
+		st.PendingRestart = pgconf.AddRaisedToPending(st.PendingRestart, row.Standby, s.configured.parameters)
 	}
 	return row.Standby, nil
 }
@@ -252,7 +255,7 @@ func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
 			return statusRow{}, err
 		}
 		if _, err := conn.Prepare(ctx, "look", statusSQL, nil); err != nil {
-			closeConn(conn)
+			pgsql.Close(conn)
 			return statusRow{}, s.classify(err)
 		}
 		l.conn = conn
@@ -303,7 +306,7 @@ func (l *sqlObserver) replicaTimeline(ctx context.Context, s *Server, st *postgr
 
 // hasNoLaterTimeline reports whether pg_wal definitely has no history file of a later timeline.
 func hasNoLaterTimeline(ctx context.Context, dataDir string, than wal.Timeline) bool {
-	none, _ := runCancellable(ctx, func() bool {
+	none, _ := op.RunCancellable(ctx, func() bool {
 		entries, err := os.ReadDir(filepath.Join(dataDir, "pg_wal"))
 		return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
 			tl, ok := wal.ParseHistoryName(e.Name())
@@ -311,18 +314,6 @@ func hasNoLaterTimeline(ctx context.Context, dataDir string, than wal.Timeline) 
 		})
 	})
 	return none
-}
-
-// runCancellable runs read in a goroutine, so that the caller can return when ctx ends even if storage hangs.
-func runCancellable[T any](ctx context.Context, read func() T) (found T, ok bool) {
-	done := make(chan T, 1)
-	go func() { done <- read() }()
-	select {
-	case found = <-done:
-		return found, true
-	case <-ctx.Done():
-		return found, false
-	}
 }
 
 func (l *sqlObserver) identify(ctx context.Context, s *Server) (wal.Timeline, error) {
@@ -336,7 +327,7 @@ func (l *sqlObserver) identify(ctx context.Context, s *Server) (wal.Timeline, er
 		}
 		l.repl = conn
 	}
-	line, err := identifySystem(ctx, l.repl)
+	line, err := pgsql.IdentifySystem(ctx, l.repl)
 	return line.Position.Timeline, err
 }
 
@@ -346,7 +337,7 @@ func (l *sqlObserver) pending(ctx context.Context, names map[string]string, st *
 	if len(names) == 0 {
 		return nil
 	}
-	text, err := queryText(ctx, l.conn, `SELECT json_object_agg(s.name, COALESCE(f.setting, s.boot_val)) FROM pg_settings s
+	text, err := pgsql.QueryText(ctx, l.conn, `SELECT json_object_agg(s.name, COALESCE(f.setting, s.boot_val)) FROM pg_settings s
 		LEFT JOIN (SELECT DISTINCT ON (name) name, setting FROM pg_file_settings ORDER BY name, seqno DESC) f ON lower(f.name) = lower(s.name)
 		WHERE s.pending_restart AND (f.name IS NOT NULL OR s.setting <> COALESCE(s.boot_val, '') AND s.source NOT IN ('default', 'override'))`)
 	if err != nil {
@@ -361,7 +352,7 @@ func (l *sqlObserver) pending(ctx context.Context, names map[string]string, st *
 	st.PendingRestart = map[string]postgres.Change{}
 	for name, old := range names {
 		// PostgreSQL flags the recovery parameters that were removed after a promotion. Patroni skips them too.
-		if isRecoveryParameter(name) || name == "hot_standby" {
+		if pgconf.IsRecoveryParameter(name) || name == "hot_standby" {
 			continue
 		}
 		v, waits := values[name]
@@ -386,7 +377,7 @@ func (l *sqlObserver) historyOf(ctx context.Context, s *Server, started time.Tim
 	if l.history.history.Tip == tip && l.history.started == started.UnixMicro() {
 		return l.history.history
 	}
-	history, ok := runCancellable(ctx, func() wal.History {
+	history, ok := op.RunCancellable(ctx, func() wal.History {
 		h, err := readHistory(s.cfg.DataDir, tip)
 		if err != nil {
 			s.log.WarnContext(ctx, "failed to read the timeline history file", "timeline", uint32(tip), "error", err)

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // backRest holds the settings of the pgbackrest method (`postgresql.pgbackrest`, or `bootstrap.pgbackrest` for a new
@@ -284,7 +285,7 @@ func (o externalDirs) moveWAL(dir string) error {
 		if d.option != "" {
 			continue // a tablespace
 		}
-		if err := moveAndLink(filepath.Join(dir, "pg_wal"), d.new); err != nil {
+		if err := fsutil.MoveAndLink(filepath.Join(dir, "pg_wal"), d.new); err != nil {
 			return err
 		}
 	}

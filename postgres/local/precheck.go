@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // CheckClone implements postgres.Cloner. It succeeds if at least one method passes its checks.
@@ -41,7 +42,7 @@ func (s *Server) checkCopy(ctx context.Context, from postgres.Source) error {
 		}
 	}
 	for dir, what := range map[string]string{s.cfg.StateDir: "the state directory", s.cfg.DataDir: "the data directory"} {
-		if !writable(nearestExisting(dir)) {
+		if !fsutil.Writable(fsutil.NearestExisting(dir)) {
 			return fmt.Errorf("%s %s is not writable", what, dir)
 		}
 	}
@@ -73,14 +74,6 @@ func (s *Server) checkMethod(ctx context.Context, m postgres.Method, from postgr
 	return s.checkSpace(ctx, from)
 }
 
-// nearestExisting returns dir or its nearest existing ancestor.
-func nearestExisting(dir string) string {
-	for !exists(dir) && dir != "/" {
-		dir = filepath.Dir(dir)
-	}
-	return dir
-}
-
 // checkSpace compares the size of the source's data directory with the local free space. It succeeds if the size cannot
 // be queried.
 func (s *Server) checkSpace(ctx context.Context, from postgres.Source) error {
@@ -93,8 +86,8 @@ func (s *Server) checkSpace(ctx context.Context, from postgres.Source) error {
 		s.log.DebugContext(ctx, "failed to query the size of the source", "source", from.Name, "error", err)
 		return nil
 	}
-	defer closeConn(conn)
-	text, err := queryText(ctx, conn, "SELECT (pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global'))::text")
+	defer pgsql.Close(conn)
+	text, err := pgsql.QueryText(ctx, conn, "SELECT (pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global'))::text")
 	need, parseErr := strconv.ParseUint(text, 10, 63)
 	if err := errors.Join(err, parseErr); err != nil {
 		s.log.DebugContext(ctx, "failed to query the size of the source", "source", from.Name, "error", err)
@@ -106,32 +99,17 @@ func (s *Server) checkSpace(ctx context.Context, from postgres.Source) error {
 // checkFreeSpace checks the free space for a new data directory. An earlier copy counts as free, since it is deleted first.
 func (s *Server) checkFreeSpace(need uint64, what string) error {
 	place := filepath.Dir(s.cfg.DataDir)
-	if isUnmovable(s.cfg.DataDir) {
+	if fsutil.IsUnmovable(s.cfg.DataDir) {
 		place = s.cfg.DataDir
 	}
-	free, err := freeSpace(nearestExisting(place))
+	free, err := fsutil.FreeSpace(fsutil.NearestExisting(place))
 	if err != nil || free >= need {
 		return err
 	}
-	free += sizeOf(s.oldDir()) + sizeOf(s.data(oldInside))
+	free += fsutil.TreeSize(s.oldDir()) + fsutil.TreeSize(s.data(oldInside))
 	if free < need {
 		return fmt.Errorf("not enough disk space: %s needs %d MB, but %s has %d MB free; the existing data is kept until "+
 			"the copy is complete", what, need>>20, place, free>>20)
 	}
 	return nil
-}
-
-// sizeOf returns the total size of the readable files under dir.
-func sizeOf(dir string) uint64 {
-	var sum uint64
-	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
-		if err != nil {
-			return nil // what cannot be read does not count
-		}
-		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
-			sum += uint64(info.Size()) // no file has a negative size
-		}
-		return nil
-	})
-	return sum
 }

@@ -8,18 +8,20 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // PrepareCluster implements postgres.Bootstrapper. In the same order as Patroni, it sets the superuser's password, runs
 // PostBootstrap, creates the replication user, and creates the rewind user with access to the four functions that
 // pg_rewind calls. Each step can be repeated. It returns when everything is committed.
 func (s *Server) PrepareCluster(ctx context.Context) (err error) {
-	defer wrap(&err, "prepare cluster")
+	defer op.Wrap(&err, "prepare cluster")
 	conn, err := s.connectLocal(ctx, quietSession())
 	if err != nil {
 		return err
 	}
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	if err := s.setRole(ctx, conn, s.credentials(superuser), "SUPERUSER LOGIN"); err != nil {
 		return fmt.Errorf("superuser: %w", err)
 	}
@@ -52,20 +54,20 @@ func quietSession() map[string]string {
 
 // setRole creates a role or sets its password and attributes.
 func (s *Server) setRole(ctx context.Context, conn *pgconn.PgConn, a Credentials, attributes string) error {
-	found, err := queryText(ctx, conn, "SELECT 1 FROM pg_roles WHERE rolname = $1", a.Username)
+	found, err := pgsql.QueryText(ctx, conn, "SELECT 1 FROM pg_roles WHERE rolname = $1", a.Username)
 	if err != nil {
 		return err
 	}
-	statement := "CREATE ROLE " + quoteIdent(a.Username)
+	statement := "CREATE ROLE " + pgsql.QuoteIdent(a.Username)
 	if found != "" {
-		statement = "ALTER ROLE " + quoteIdent(a.Username)
+		statement = "ALTER ROLE " + pgsql.QuoteIdent(a.Username)
 	}
 	statement += " WITH " + attributes
 	if a.Password != "" {
-		statement += " PASSWORD " + quoteLiteral(a.Password)
+		statement += " PASSWORD " + pgsql.QuoteLiteral(a.Password)
 	}
 	// Extensions that log statements have their own settings. Setting them is harmless if they are not loaded.
-	return execute(ctx, conn, `BEGIN; SET LOCAL "pg_stat_statements.track_utility" = off; SET LOCAL "pgaudit.log" = 'none'; `+statement+`; COMMIT`)
+	return pgsql.Exec(ctx, conn, `BEGIN; SET LOCAL "pg_stat_statements.track_utility" = off; SET LOCAL "pgaudit.log" = 'none'; `+statement+`; COMMIT`)
 }
 
 // prepareRewindUser creates the rewind user and grants it the functions that pg_rewind calls. If it is also the
@@ -82,10 +84,10 @@ func (s *Server) prepareRewindUser(ctx context.Context, conn *pgconn.PgConn) err
 		"pg_ls_dir(text, boolean, boolean)", "pg_stat_file(text, boolean)",
 		"pg_read_binary_file(text)", "pg_read_binary_file(text, bigint, bigint, boolean)",
 	} {
-		fmt.Fprintf(&b, "GRANT EXECUTE ON FUNCTION pg_catalog.%s TO %s;", function, quoteIdent(s.credentials(rewind).Username))
+		fmt.Fprintf(&b, "GRANT EXECUTE ON FUNCTION pg_catalog.%s TO %s;", function, pgsql.QuoteIdent(s.credentials(rewind).Username))
 	}
 	b.WriteString("COMMIT")
-	return execute(ctx, conn, b.String())
+	return pgsql.Exec(ctx, conn, b.String())
 }
 
 // runPostBootstrap runs the operator's script with a connection string, without a password, as its last argument.

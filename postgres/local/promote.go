@@ -10,6 +10,11 @@ import (
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
 const (
@@ -30,7 +35,7 @@ const (
 // SQL, because a session would cost a new backend at a critical moment and may be refused by max_connections. Once
 // requested, the promotion can happen at any time, so Promote keeps waiting until the server exits or ctx ends.
 func (s *Server) Promote(ctx context.Context) (err error) {
-	defer wrap(&err, "promote")
+	defer op.Wrap(&err, "promote")
 	pid, err := s.postmaster()
 	if err != nil {
 		return err
@@ -55,10 +60,10 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	defer stopWatching()
 	go s.watchRecoveryCommand(watch, pid)
 	for again := time.Now().Add(promoteRetryInterval); !s.isPrimary(); {
-		if isGone(pid) {
+		if pgproc.IsGone(pid) {
 			return postgres.ErrNotRunning
 		}
-		if err := sleep(ctx, promotePoll); err != nil {
+		if err := op.Sleep(ctx, promotePoll); err != nil {
 			return err
 		}
 		if time.Now().After(again) {
@@ -79,7 +84,7 @@ func (s *Server) requestPromotion(ctx context.Context, pid int) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if !isPostmaster(pid, s.cfg.DataDir) {
+	if !pgproc.IsPostmaster(pid, s.cfg.DataDir) {
 		return postgres.ErrNotRunning
 	}
 	return osproc.Kill(pid, osproc.SIGUSR1)
@@ -88,28 +93,16 @@ func (s *Server) requestPromotion(ctx context.Context, pid int) error {
 // isPrimary reports whether the running server has left recovery and accepts writes. Until the postmaster reports that
 // it has started, pg_control may still be a copy of another primary's.
 func (s *Server) isPrimary() bool {
-	if p, _ := readInnerPID(s.cfg.DataDir); p.status != "ready" && p.status != "standby" {
+	if p, _ := pgproc.ReadInnerPID(s.cfg.DataDir); p.Status != "ready" && p.Status != "standby" {
 		return false
 	}
 	c, err := readControl(s.cfg.DataDir)
 	return err == nil && c.State == postgres.ControlInProduction
 }
 
-// sleep sleeps for d. If ctx ends first, it returns the cause.
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
 // Checkpoint implements postgres.Controller.
 func (s *Server) Checkpoint(ctx context.Context) (err error) {
-	defer wrap(&err, "checkpoint")
+	defer op.Wrap(&err, "checkpoint")
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go s.resumeCheckpointer(ctx)
@@ -117,8 +110,8 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	defer closeConn(conn)
-	if err = execute(ctx, conn, "CHECKPOINT"); err != nil {
+	defer pgsql.Close(conn)
+	if err = pgsql.Exec(ctx, conn, "CHECKPOINT"); err != nil {
 		err = s.classify(err)
 	}
 	return err
@@ -126,14 +119,14 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 
 // resumeCheckpointer resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
 func (s *Server) resumeCheckpointer(ctx context.Context) {
-	for sleep(ctx, shutdownGrace) == nil {
+	for op.Sleep(ctx, shutdownGrace) == nil {
 		postmaster, err := s.postmaster()
 		if err != nil {
 			return
 		}
-		checkpointers := slices.DeleteFunc(childrenOf(postmaster), func(c childProcess) bool { return !c.is("checkpointer") })
-		for _, c := range resumeStopped(checkpointers) {
-			s.log.WarnContext(ctx, "resumed the stopped checkpointer", "pid", c.innerPID)
+		checkpointers := slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.Is("checkpointer") })
+		for _, c := range pgproc.ResumeStopped(checkpointers) {
+			s.log.WarnContext(ctx, "resumed the stopped checkpointer", "pid", c.InnerPID)
 		}
 	}
 }
@@ -157,20 +150,20 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 	begin := time.Now()
 	seen := false
 	for {
-		p, _ := readPID(s.cfg.DataDir)
-		lives := isPostmaster(p.pid, s.cfg.DataDir)
+		p, _ := pgproc.ReadPID(s.cfg.DataDir)
+		lives := pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
 		seen = seen || lives
 		if !lives && (seen || time.Since(begin) > acceptGrace) {
-			why := s.serverLog.exitReason()
-			if ctx.Err() == nil && !exists(s.data("postmaster.pid")) { // a killed postmaster leaves the file behind
+			why := s.serverLog.ExitReason()
+			if ctx.Err() == nil && !fsutil.Exists(s.data("postmaster.pid")) { // a killed postmaster leaves the file behind
 				s.recordStartFailure(why)
 			}
 			if why != "" {
-				return &postgres.StartError{Err: errors.New(why), Damaged: dataDamagedPattern.MatchString(why)}
+				return &postgres.StartError{Err: errors.New(why), Damaged: serverlog.IsDataDamage(why)}
 			}
 			return fmt.Errorf("local: wait for PostgreSQL to start: %w", postgres.ErrNotRunning)
 		}
-		if lives && (p.status == "ready" || p.status == "standby") {
+		if lives && (p.Status == "ready" || p.Status == "standby") {
 			conn, err := s.connectRegular(ctx, s.cfg.Database, nil)
 			soon := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
 			if err != nil && !soon && !s.revertLockout(ctx) {
@@ -179,12 +172,12 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 				}
 			}
 			if err == nil {
-				closeConn(conn)
+				pgsql.Close(conn)
 				s.afterStart(ctx)
 				return nil
 			}
 		}
-		if err := sleep(ctx, acceptPoll); err != nil {
+		if err := op.Sleep(ctx, acceptPoll); err != nil {
 			return fmt.Errorf("local: wait for PostgreSQL to start: %w", err)
 		}
 	}

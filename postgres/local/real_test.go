@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -104,7 +105,7 @@ func TestMarkers(t *testing.T) {
 		if st := r.Observe(ctx); st.Data != postgres.DataReady {
 			t.Errorf("after a clone: %v %s", st.Data, st.DataErr)
 		}
-		if exists(r.cfg.DataDir+".new-0123456789ab") || exists(filepath.Join(r.cfg.StateDir, "pgpass-left")) {
+		if fsutil.Exists(r.cfg.DataDir+".new-0123456789ab") || fsutil.Exists(filepath.Join(r.cfg.StateDir, "pgpass-left")) {
 			t.Error("an unfinished directory or a password file was left")
 		}
 	}
@@ -126,7 +127,7 @@ func TestInvalidDirectories(t *testing.T) {
 		!strings.Contains(st.DataErr, "not a valid PostgreSQL data directory") {
 		t.Errorf("a directory with unrelated files: %v %q", st.Data, st.DataErr)
 	}
-	if err := r.Initdb(t.Context(), nil); !errors.Is(err, postgres.ErrDataDir) || !exists(file) {
+	if err := r.Initdb(t.Context(), nil); !errors.Is(err, postgres.ErrDataDir) || !fsutil.Exists(file) {
 		t.Errorf("initdb: %v", err)
 	}
 	r.must(os.WriteFile(r.data("PG_VERSION"), []byte("15\n"), 0o600))

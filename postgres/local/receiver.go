@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // StopReceiving implements postgres.SyncReplicator.
@@ -18,13 +20,13 @@ import (
 // a reload before accepting another connection, and it confirms a replay pause only after it has reloaded. After that
 // confirmation it requests no receiver for the old upstream, although one requested just before may still appear.
 func (s *Server) StopReceiving(ctx context.Context) (err error) {
-	defer wrap(&err, "stop the WAL receiver")
+	defer op.Wrap(&err, "stop the WAL receiver")
 	conn, err := s.afterReload(ctx)
 	if err != nil {
 		return err
 	}
-	defer closeConn(conn)
-	to, err := queryText(ctx, conn, "SHOW primary_conninfo")
+	defer pgsql.Close(conn)
+	to, err := pgsql.QueryText(ctx, conn, "SHOW primary_conninfo")
 	if err != nil {
 		return err
 	}
@@ -32,17 +34,17 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 		return errors.New("primary_conninfo is still set")
 	}
 	defer s.startUnblockingReplay(ctx)()
-	if _, err := queryText(ctx, conn, pauseAndResumeSQL); err != nil {
+	if _, err := pgsql.QueryText(ctx, conn, pauseAndResumeSQL); err != nil {
 		return fmt.Errorf("confirm that the startup process has reloaded its settings: %w", err)
 	}
 	for quiet := 0; quiet < 2; quiet++ {
-		pids, err := queryText(ctx, conn, receiverPIDsSQL)
+		pids, err := pgsql.QueryText(ctx, conn, receiverPIDsSQL)
 		if err == nil && pids != "" {
 			quiet = -1
 			err = terminateReceivers(pids)
 		}
 		if err == nil && quiet < 1 {
-			err = sleep(ctx, 10*time.Millisecond)
+			err = op.Sleep(ctx, 10*time.Millisecond)
 		}
 		if err != nil {
 			return err

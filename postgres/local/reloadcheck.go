@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 const (
@@ -43,7 +45,7 @@ func (s *Server) reloadAndCheckLogin(ctx context.Context) (reason string, err er
 		default:
 			return "the agent could no longer log in: " + strings.ReplaceAll(err.Error(), "\n", " "), nil
 		}
-		if err := sleep(ctx, acceptPoll/2); err != nil {
+		if err := op.Sleep(ctx, acceptPoll/2); err != nil {
 			return "", err
 		}
 	}
@@ -56,8 +58,8 @@ func (s *Server) hasReloaded(ctx context.Context, since time.Time) (bool, error)
 	if err != nil {
 		return false, err
 	}
-	defer closeConn(conn)
-	text, err := queryText(ctx, conn, "SELECT pg_conf_load_time() >= $1::timestamptz", since.Format(time.RFC3339Nano))
+	defer pgsql.Close(conn)
+	text, err := pgsql.QueryText(ctx, conn, "SELECT pg_conf_load_time() >= $1::timestamptz", since.Format(time.RFC3339Nano))
 	return text == "t", err
 }
 

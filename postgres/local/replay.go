@@ -7,6 +7,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 const (
@@ -43,14 +47,14 @@ SELECT pid, usename, datname, application_name, client, wait_event FROM blockers
 func (s *Server) UnblockReplay(ctx context.Context) {
 	reported := map[int]bool{}
 	warned := false
-	for sleep(ctx, unblockDelay) == nil {
+	for op.Sleep(ctx, unblockDelay) == nil {
 		conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "2000"})
 		for err == nil {
 			if err = s.terminateReplayBlockers(ctx, conn, reported); err == nil {
-				err = sleep(ctx, unblockPoll)
+				err = op.Sleep(ctx, unblockPoll)
 			}
 		}
-		closeConn(conn)
+		pgsql.Close(conn)
 		if ctx.Err() == nil && !warned {
 			warned = true
 			s.log.WarnContext(ctx, "failed to check for sessions that block WAL replay", "error", err)
@@ -91,12 +95,12 @@ func (s *Server) terminateReplayBlockers(ctx context.Context, conn *pgconn.PgCon
 	if err != nil {
 		return err
 	}
-	blockers := slices.DeleteFunc(childrenOf(postmaster), func(c childProcess) bool {
-		return !slices.Contains(survivors, c.innerPID)
+	blockers := slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool {
+		return !slices.Contains(survivors, c.InnerPID)
 	})
 	for _, c := range blockers {
-		c.terminate()
+		c.Terminate()
 	}
-	resumeStopped(blockers)
+	pgproc.ResumeStopped(blockers)
 	return result.Err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -50,7 +51,7 @@ func TestBlockedReplay(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			a.sql("DROP TABLE IF EXISTS public.t")
 			a.sql("CREATE TABLE public.t WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 10) AS i")
-			a.must(execute(t.Context(), a.openSession(nil), "BEGIN; "+insert+"; ROLLBACK")) // a dead row to vacuum
+			a.must(pgsql.Exec(t.Context(), a.openSession(nil), "BEGIN; "+insert+"; ROLLBACK")) // a dead row to vacuum
 			b := newRig(t, postgrestest.Newest(), nil).follow(a)
 			b.sql("ALTER SYSTEM SET max_standby_streaming_delay = -1")
 			b.sql("ALTER SYSTEM SET max_standby_archive_delay = -1")
@@ -59,7 +60,7 @@ func TestBlockedReplay(t *testing.T) {
 			idle := b.openSession(nil)
 			report := b.openSession(map[string]string{"application_name": "report"})
 			for _, statement := range c.standby {
-				b.must(execute(t.Context(), report, statement))
+				b.must(pgsql.Exec(t.Context(), report, statement))
 			}
 			for _, statement := range c.primary {
 				a.sql(statement)
@@ -67,7 +68,7 @@ func TestBlockedReplay(t *testing.T) {
 			b.eventually("replay waits", func() bool {
 				a.sql("SELECT pg_current_xact_id(), pg_logical_emit_message(true, 'p', 'flush')")
 				return b.sql("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event LIKE "+
-					quoteLiteral(c.waitEvent)) == "1"
+					pgsql.QuoteLiteral(c.waitEvent)) == "1"
 			})
 			if c.frozen {
 				b.must(syscall.Kill(int(report.PID()), syscall.SIGSTOP))
@@ -84,7 +85,7 @@ func TestBlockedReplay(t *testing.T) {
 			}
 			b.must(b.Promote(ctx))
 			t.Logf("took %v", time.Since(began))
-			require.NoError(t, execute(ctx, idle, insert))
+			require.NoError(t, pgsql.Exec(ctx, idle, insert))
 		})
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -47,7 +49,7 @@ func (s *Server) makeReplica(ctx context.Context, dir string, from postgres.Sour
 	if err := writeStandbySignal(dir, string(content)+"\n"); err != nil {
 		return err
 	}
-	return errors.Join(removeFile(filepath.Join(dir, "recovery.signal")), syncDir(dir), restrictMode(dir))
+	return errors.Join(fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")), fsutil.Sync(dir), restrictMode(dir))
 }
 
 // restrictMode fixes the mode of a data directory created by a script. PostgreSQL rejects a world-accessible one.
@@ -67,7 +69,7 @@ func restrictMode(dir string) error {
 func (s *Server) checkBackupHistory(ctx context.Context, dir string, c control, from postgres.Source, restore string) error {
 	name := wal.HistoryName(c.Checkpoint.Timeline)
 	path := filepath.Join(dir, "pg_wal", name)
-	known := c.Checkpoint.Timeline == 1 || exists(path)
+	known := c.Checkpoint.Timeline == 1 || fsutil.Exists(path)
 	line, err := s.Identify(ctx, from)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, postgres.ErrMajor) && (known || restore != "") {
 		s.log.WarnContext(ctx, "source became unreachable during the restore; keeping the restored data without checking its timeline",
@@ -99,11 +101,11 @@ func (s *Server) checkBackupHistory(ctx context.Context, dir string, c control, 
 	if err != nil {
 		return err
 	}
-	defer closeConn(conn)
-	row, err := replicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", c.Checkpoint.Timeline), 2)
+	defer pgsql.Close(conn)
+	row, err := pgsql.ReplicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", c.Checkpoint.Timeline), 2)
 	if err != nil {
 		return err
 	}
-	_, err = writeFile(path, row[1], s.fileMode())
+	_, err = fsutil.WriteFile(path, row[1], s.fileMode())
 	return err
 }

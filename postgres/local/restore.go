@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -39,20 +41,8 @@ type restoreFile struct {
 	Replica bool `json:"replica,omitempty"`
 }
 
-// restoreParameters returns the parameters that define an archive recovery.
-func restoreParameters() []string {
-	return append(targetParameters(), "restore_command", "archive_cleanup_command", "recovery_end_command",
-		"recovery_target_inclusive", "recovery_target_timeline", "recovery_target_action")
-}
-
-// targetParameters returns the recovery target parameters, of which at most one may be set.
-func targetParameters() []string {
-	return []string{"recovery_target", "recovery_target_time", "recovery_target_name", "recovery_target_lsn",
-		"recovery_target_xid"}
-}
-
 func (r restoreFile) target() string {
-	for _, name := range targetParameters() {
+	for _, name := range pgconf.TargetParameters() {
 		if value := r.Recovery[name]; value != "" {
 			return name + " = '" + value + "'"
 		}
@@ -73,7 +63,7 @@ func readRestoreFile(dir string) (r restoreFile, content string, ok bool) {
 	if info, err := os.Lstat(path); err != nil || info.Size() == 0 {
 		return r, "", false
 	}
-	data, err := readHead(path, smallFile)
+	data, err := fsutil.ReadHead(path, fsutil.SmallFile)
 	if err != nil {
 		return r, "", false
 	}
@@ -86,31 +76,18 @@ func restoreOf(dir string, c control) postgres.Restore {
 	if ok && !c.SignalRecovery {
 		return kept.restore()
 	}
-	if !c.SignalRecovery && (content == copiedMarker || exists(filepath.Join(dir, "postmaster.pid"))) {
+	if !c.SignalRecovery && (content == copiedMarker || fsutil.Exists(filepath.Join(dir, "postmaster.pid"))) {
 		return postgres.Restore{}
 	}
 	begun := c.State == postgres.ControlInArchiveRecovery || c.State == postgres.ControlShutDownInRecovery
 	if !c.SignalRecovery && !c.BackupLabel && !(c.SignalStandby && begun) {
 		return postgres.Restore{}
 	}
-	seen := restoreFile{Recovery: readAutoConf(dir)}
+	seen := restoreFile{Recovery: pgconf.ReadAutoConf(dir)}
 	if !c.SignalRecovery && !c.BackupLabel && (seen.target() == "" || isLeftoverTarget(dir, c, seen.Recovery)) {
 		return postgres.Restore{} // an ordinary stopped standby
 	}
 	return seen.restore()
-}
-
-// readAutoConf reads postgresql.auto.conf, where restore tools put the recovery parameters.
-func readAutoConf(dir string) map[string]string {
-	data, err := os.ReadFile(filepath.Join(dir, "postgresql.auto.conf"))
-	if err != nil {
-		return nil
-	}
-	all := map[string]string{}
-	for _, line := range parseConf(string(data)) {
-		all[line.name] = line.value
-	}
-	return all
 }
 
 // noCheckpoint is the invalid checkpoint location that pgBackRest writes to pg_control until recovery starts.
@@ -118,7 +95,7 @@ const noCheckpoint = 0xDEAD
 
 // applyBackupLabel replaces the positions in c with those from backup_label.
 func applyBackupLabel(dir string, c *control) {
-	data, err := readHead(filepath.Join(dir, "backup_label"), smallFile)
+	data, err := fsutil.ReadHead(filepath.Join(dir, "backup_label"), fsutil.SmallFile)
 	if err != nil {
 		return
 	}
@@ -190,8 +167,8 @@ func (s *Server) pendingRestoreParameters(ctx context.Context, c *configChange) 
 // PostgreSQL rejects a second target even if it is empty.
 func withPrepared(recovery, prepared map[string]string) map[string]string {
 	set := func(name string) bool { return prepared[name] != "" }
-	if slices.ContainsFunc(targetParameters(), set) {
-		for _, name := range targetParameters() {
+	if slices.ContainsFunc(pgconf.TargetParameters(), set) {
+		for _, name := range pgconf.TargetParameters() {
 			delete(recovery, name)
 		}
 	}
@@ -213,7 +190,7 @@ func (s *Server) saveRestoreFile(r restoreFile) error {
 	if err := writeStandbySignal(s.cfg.DataDir, string(data)+"\n"); err != nil {
 		return err
 	}
-	return removeFile(s.data("recovery.signal"))
+	return fsutil.RemoveFile(s.data("recovery.signal"))
 }
 
 // readRecoveryParameters asks PostgreSQL for the recovery parameters in the existing configuration files.
@@ -226,7 +203,7 @@ func (s *Server) readRecoveryParameters(ctx context.Context) (map[string]string,
 		file = s.baseConfigFile()
 	}
 	all := map[string]string{}
-	for _, name := range restoreParameters() {
+	for _, name := range pgconf.RestoreParameters() {
 		value, err := s.setting(ctx, file, name)
 		if err != nil {
 			return nil, err

@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -23,7 +26,7 @@ import (
 //
 // Rewind cannot distinguish two promotions to the same timeline number. The caller must detect that and clone.
 func (s *Server) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
-	defer wrap(&err, "rewind to "+from.Name)
+	defer op.Wrap(&err, "rewind to "+from.Name)
 	if err := s.mustBeStopped(); err != nil {
 		return err
 	}
@@ -78,11 +81,11 @@ func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl w
 	if err != nil {
 		return fmt.Errorf("query the last checkpoint of %s: %w", from.Name, err)
 	}
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
 	defer cancel()
 	for asked := false; ; {
-		at, err := queryText(ctx, conn, "SELECT timeline_id::text FROM pg_catalog.pg_control_checkpoint()")
+		at, err := pgsql.QueryText(ctx, conn, "SELECT timeline_id::text FROM pg_catalog.pg_control_checkpoint()")
 		seen, parseErr := strconv.ParseUint(at, 10, 32)
 		switch {
 		case ctx.Err() != nil:
@@ -94,11 +97,11 @@ func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl w
 		case wal.Timeline(seen) >= tl:
 			return nil
 		case !asked: // requires a superuser or pg_checkpoint; otherwise wait for a regular checkpoint
-			err := execute(ctx, conn, "CHECKPOINT")
+			err := pgsql.Exec(ctx, conn, "CHECKPOINT")
 			asked = true
 			s.log.DebugContext(ctx, "requested a checkpoint on the rewind source", "source", from.Name, "error", err)
 		default:
-			_ = sleep(ctx, 200*time.Millisecond)
+			_ = op.Sleep(ctx, 200*time.Millisecond)
 		}
 	}
 }
@@ -253,10 +256,10 @@ func (s *Server) classifyRewindError(ctx context.Context, from postgres.Source, 
 // might not find the configuration file.
 func (s *Server) recoverSingleUser(ctx context.Context) error {
 	args := []string{"--single", "-D", s.cfg.DataDir}
-	if !isMountPoint(s.data("pg_wal")) { // PostgreSQL finds other file systems only through symbolic links
+	if !fsutil.IsMountPoint(s.data("pg_wal")) { // PostgreSQL finds other file systems only through symbolic links
 		args = append(args, "-c", "recovery_init_sync_method=syncfs") // one sync instead of one for each file
 	}
-	if exists(s.configFile()) {
+	if fsutil.Exists(s.configFile()) {
 		args = append(args, "-c", "config_file="+s.configFile(), "-c", "archive_mode=on", "-c", "archive_command=false")
 	}
 	args = append(args, "template1")
@@ -268,7 +271,7 @@ func (s *Server) recoverSingleUser(ctx context.Context) error {
 
 // restoreOptions lets pg_rewind fetch WAL from the archive when there is a restore_command that it can find.
 func (s *Server) restoreOptions(ctx context.Context) []string {
-	if s.cfg.ConfigDir != s.cfg.DataDir && s.version < 15 || !exists(s.configFile()) {
+	if s.cfg.ConfigDir != s.cfg.DataDir && s.version < 15 || !fsutil.Exists(s.configFile()) {
 		return nil
 	}
 	var args []string

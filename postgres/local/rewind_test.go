@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -49,10 +51,10 @@ func TestArchiveBeforeRewind(t *testing.T) {
 	b.must(b.Checkpoint(t.Context()))
 	a.must(os.WriteFile(gate, nil, 0o600))
 	a.must(a.Rewind(t.Context(), b.source(), nil))
-	if !exists(filepath.Join(archive, first)) {
+	if !fsutil.Exists(filepath.Join(archive, first)) {
 		t.Errorf("%s is not in the archive", first)
 	}
-	if exists(filepath.Join(archive, last)) {
+	if fsutil.Exists(filepath.Join(archive, last)) {
 		t.Errorf("%s is in the archive although it holds WAL after the fork", last)
 	}
 }
@@ -196,15 +198,15 @@ func TestRewindKilled(t *testing.T) {
 	seen := map[postgres.DataState]int{}
 	for _, later := range []time.Duration{0, 20 * time.Millisecond} { // while it writes
 		left, _ := a.stoppedRewind(b, func(ctx context.Context) {
-			for !exists(big) && sleep(ctx, time.Millisecond) == nil {
+			for !fsutil.Exists(big) && op.Sleep(ctx, time.Millisecond) == nil {
 			}
-			_ = sleep(ctx, later)
+			_ = op.Sleep(ctx, later)
 		})
 		seen[left]++
 		restore()
 	}
 	for delay := 20 * time.Millisecond; ; delay += delay / 2 {
-		left, err := a.stoppedRewind(b, func(ctx context.Context) { _ = sleep(ctx, delay) })
+		left, err := a.stoppedRewind(b, func(ctx context.Context) { _ = op.Sleep(ctx, delay) })
 		if err == nil {
 			break
 		}

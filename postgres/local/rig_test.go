@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -93,8 +94,8 @@ func (r *rig) sql(statement string) string {
 	r.t.Helper()
 	conn, err := r.connectLocal(r.t.Context(), nil)
 	r.must(err)
-	defer closeConn(conn)
-	value, err := queryText(r.t.Context(), conn, statement)
+	defer pgsql.Close(conn)
+	value, err := pgsql.QueryText(r.t.Context(), conn, statement)
 	r.must(err)
 	return value
 }

@@ -18,6 +18,8 @@ import (
 	"github.com/pgregent/pgregent/callbacks/exec"
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // Replica creation scripts often ignore --datadir and write where their own configuration says. They therefore get the
@@ -40,7 +42,7 @@ const (
 
 // cloneWithScript clones with a user's script.
 func (s *Server) cloneWithScript(ctx context.Context, m postgres.Method, from postgres.Source) error {
-	empty, err := isEmptyDir(s.cfg.DataDir)
+	empty, err := fsutil.IsEmptyDir(s.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -62,7 +64,7 @@ func (s *Server) cloneWithScript(ctx context.Context, m postgres.Method, from po
 		err = s.runMethod(ctx, m, from)
 	}
 	if err == nil {
-		err = s.makeReplica(ctx, s.cfg.DataDir, from, readAutoConf(s.cfg.DataDir)["restore_command"])
+		err = s.makeReplica(ctx, s.cfg.DataDir, from, pgconf.ReadAutoConf(s.cfg.DataDir)["restore_command"])
 	}
 	if err == nil {
 		err = s.checkCopyComplete(s.cfg.DataDir)
@@ -85,7 +87,7 @@ func (s *Server) cloneWithScript(ctx context.Context, m postgres.Method, from po
 		return err
 	}
 	s.log.InfoContext(ctx, "replaced the data directory", "method", m.Name, "previous_copy", s.oldDir())
-	return syncDir(filepath.Dir(s.cfg.DataDir))
+	return fsutil.Sync(filepath.Dir(s.cfg.DataDir))
 }
 
 // CheckMethod validates the configuration of a method without running it.
@@ -106,11 +108,11 @@ func (s *Server) checkScript(m postgres.Method) error {
 	if err := CheckMethod(m); err != nil {
 		return err
 	}
-	if empty, err := isEmptyDir(s.cfg.DataDir); err != nil || empty || m.Has("keep_data") {
+	if empty, err := fsutil.IsEmptyDir(s.cfg.DataDir); err != nil || empty || m.Has("keep_data") {
 		return err
 	}
 	for dir := range s.linkTargets() {
-		if isUnmovable(dir) {
+		if fsutil.IsUnmovable(dir) {
 			return fmt.Errorf("%s cannot be renamed, so its contents cannot be preserved while a replica creation script runs", dir)
 		}
 	}
@@ -122,7 +124,7 @@ func (s *Server) checkScript(m postgres.Method) error {
 			return err
 		}
 	}
-	if isUnmovable(s.cfg.DataDir) {
+	if fsutil.IsUnmovable(s.cfg.DataDir) {
 		return fmt.Errorf("%s cannot be renamed, so its contents cannot be preserved while a replica creation script runs; "+
 			"use basebackup or pgbackrest, or set keep_data",
 			s.cfg.DataDir)
@@ -147,13 +149,13 @@ func (s *Server) moveOldData() error {
 			return errors.Join(fmt.Errorf("preserve %s: %w", link, err), s.rollBackScript())
 		}
 	}
-	return syncDir(filepath.Dir(s.cfg.DataDir))
+	return fsutil.Sync(filepath.Dir(s.cfg.DataDir))
 }
 
 // moveExternalDir renames the external directory at of dataDir. The link changes first, so that it tells
 // restoreExternalDir what to undo after an interruption.
 func moveExternalDir(dataDir, at string) error {
-	if !exists(at) {
+	if !fsutil.Exists(at) {
 		return relink(dataDir, at, at+missingSuffix)
 	}
 	old := at + ".old"
@@ -171,7 +173,7 @@ func (s *Server) restoreExternalDir(dataDir, target string) error {
 	if at, wasMissing := strings.CutSuffix(target, missingSuffix); wasMissing {
 		// The old data must not use a script's partial output. It is not deleted, because it could also be the
 		// original, on a file system that was mounted in the meantime.
-		if exists(at) {
+		if fsutil.Exists(at) {
 			kept := at + ".failed-" + rand.Text()[:12]
 			if err := os.Rename(at, kept); err != nil {
 				return err
@@ -184,7 +186,7 @@ func (s *Server) restoreExternalDir(dataDir, target string) error {
 	if !moved {
 		return nil
 	}
-	if exists(target) {
+	if fsutil.Exists(target) {
 		if err := os.RemoveAll(at); err != nil {
 			return err
 		}
@@ -209,10 +211,10 @@ func externalTargets(dir string) map[string]bool {
 func (s *Server) rollBackScript() error {
 	switch text, _ := s.marked(markClone); text {
 	case scriptIntoEmpty:
-		if err := removeContent(s.cfg.DataDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := fsutil.RemoveContent(s.cfg.DataDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		return errors.Join(syncDir(filepath.Dir(s.cfg.DataDir)), s.unmark(markClone))
+		return errors.Join(fsutil.Sync(filepath.Dir(s.cfg.DataDir)), s.unmark(markClone))
 	case scriptOldMoved:
 		return errors.Join(s.restoreOldData(), s.removeUnfinished())
 	}
@@ -239,7 +241,7 @@ func (s *Server) cleanUpAfterCrash() {
 // restoreOldData restores the data that was moved away. The next clone deletes the script's partial output.
 func (s *Server) restoreOldData() error {
 	aside, half := s.cfg.DataDir+beforeScriptSuffix, s.cfg.DataDir+".new-"+rand.Text()[:12]
-	if !exists(aside) { // it was never moved, or the new data is installed
+	if !fsutil.Exists(aside) { // it was never moved, or the new data is installed
 		return s.unmark(markClone)
 	}
 	if err := os.Rename(s.cfg.DataDir, half); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -254,7 +256,7 @@ func (s *Server) restoreOldData() error {
 		return err
 	}
 	s.log.Info("restored the previous data directory after a replica creation script did not finish", "partial_output", half)
-	return errors.Join(syncDir(filepath.Dir(s.cfg.DataDir)), s.unmark(markClone))
+	return errors.Join(fsutil.Sync(filepath.Dir(s.cfg.DataDir)), s.unmark(markClone))
 }
 
 // preserveBeforeOverwrite preserves diverged WAL before a script overwrites the data.

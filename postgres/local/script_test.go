@@ -16,12 +16,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
 // scriptServer returns a server for running scripts that fill dir.
 func scriptServer(dir string, idle time.Duration) *Server {
 	return &Server{cfg: Config{DataDir: filepath.Join(dir, "data"), StateDir: dir, CopyIdle: idle},
-		log: slog.New(slog.DiscardHandler)}
+		log: slog.New(slog.DiscardHandler), serverLog: serverlog.New("", "")}
 }
 
 // gone reports whether the process whose PID is in file has exited.
@@ -130,6 +132,6 @@ func TestPartialCloneIsRemoved(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Join(half, "base"), 0o700))
 	require.NoError(t, os.MkdirAll(s.data("base"), 0o700))
 	s.readFiles()
-	require.Eventually(t, func() bool { return !exists(half) }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return !fsutil.Exists(half) }, time.Minute, 10*time.Millisecond)
 	require.DirExists(t, s.data("base"))
 }

@@ -20,6 +20,9 @@ import (
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/certs"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -51,9 +54,9 @@ type Server struct {
 	crashCleanup sync.Once      // runs cleanUpAfterCrash
 	removing     sync.WaitGroup // background deletions started by cleanUpAfterCrash
 
-	certificates certificateWatcher
+	certificates *certs.Watcher
 
-	serverLog serverLog
+	serverLog *serverlog.Log
 	slots     slotState
 
 	lockout     lockout
@@ -100,7 +103,7 @@ func Open(cfg Config) (*Server, error) {
 		return nil, errors.New("local: PostgreSQL cannot run as root: run pgregent as the user that owns the data directory")
 	}
 	s := &Server{cfg: cfg, log: cfg.Log, stale: true, programs: map[string]string{}, dryRunTimeout: dryRunTimeout}
-	s.streamGrace = streamGrace
+	s.streamGrace = serverlog.StreamGrace
 	s.hosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has validated both
 	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
 	if err := s.findPrograms(); err != nil {
@@ -112,7 +115,8 @@ func Open(cfg Config) (*Server, error) {
 	s.accounts.replace(cfg.accounts())
 	s.observer.init()
 	s.files = fileObserver{s: s, sem: make(chan struct{}, 1)}
-	s.serverLog.path, s.serverLog.dataDir = cfg.ServerLog, cfg.DataDir
+	s.serverLog = serverlog.New(cfg.ServerLog, cfg.DataDir)
+	s.certificates = certs.NewWatcher(cfg.DataDir, cfg.Now, cfg.Log)
 	return s, nil
 }
 
@@ -186,13 +190,6 @@ func parseMajor(text string) (major int, err error) {
 	return major, nil
 }
 
-// wrap prefixes a non-nil *err with the name of the operation. Call it with defer.
-func wrap(err *error, what string) {
-	if *err != nil {
-		*err = fmt.Errorf("local: %s: %w", what, *err)
-	}
-}
-
 // checkDataDir rejects a data directory of another major version or another owner.
 func (s *Server) checkDataDir() error {
 	info, err := os.Stat(s.cfg.DataDir)
@@ -205,7 +202,7 @@ func (s *Server) checkDataDir() error {
 	if !info.IsDir() {
 		return fmt.Errorf("DataDir %s is not a directory", s.cfg.DataDir)
 	}
-	if uid := ownerOf(info); uid != os.Geteuid() {
+	if uid := fsutil.OwnerOf(info); uid != os.Geteuid() {
 		return fmt.Errorf("DataDir %s is owned by uid %d, but pgregent runs as uid %d: run it as the owner",
 			s.cfg.DataDir, uid, os.Geteuid())
 	}
@@ -225,7 +222,7 @@ func (s *Server) checkDataDir() error {
 
 // readMajor reads PG_VERSION.
 func readMajor(dir string) (int, error) {
-	data, err := readHead(filepath.Join(dir, "PG_VERSION"), smallFile)
+	data, err := fsutil.ReadHead(filepath.Join(dir, "PG_VERSION"), fsutil.SmallFile)
 	if err != nil {
 		return 0, err
 	}

@@ -8,6 +8,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // sessionRetryInterval is the interval at which a regular session is retried while the fallback is in use.
@@ -88,7 +92,7 @@ func (s *Server) hasSessionProblem() bool {
 // connectRegular is connectLocal without the fallbacks.
 func (s *Server) connectRegular(ctx context.Context, database string, params map[string]string) (*pgconn.PgConn,
 	error) {
-	if p, _ := readInnerPID(s.cfg.DataDir); p.status == "stopping" {
+	if p, _ := pgproc.ReadInnerPID(s.cfg.DataDir); p.Status == "stopping" {
 		return nil, s.classify(errStopping) // a rejected connection forks a process that delays the shutdown
 	}
 	host, port := s.localAddress(s.cfg.UseUnixSocket)
@@ -99,13 +103,13 @@ func (s *Server) connectRegular(ctx context.Context, database string, params map
 	if err != nil {
 		return nil, s.classify(err)
 	}
-	dir, err := queryText(ctx, conn, "SELECT pg_catalog.current_setting('data_directory')")
+	dir, err := pgsql.QueryText(ctx, conn, "SELECT pg_catalog.current_setting('data_directory')")
 	if err != nil {
-		closeConn(conn)
+		pgsql.Close(conn)
 		return nil, s.classify(err)
 	}
-	if !sameFile(dir, s.cfg.DataDir) {
-		closeConn(conn)
+	if !fsutil.SameFile(dir, s.cfg.DataDir) {
+		pgsql.Close(conn)
 		return nil, fmt.Errorf("%w: the server at %s port %d has the data directory %s, expected %s", errWrongServer, host, port, dir,
 			s.cfg.DataDir)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -30,8 +31,8 @@ func TestRejectedSessions(t *testing.T) {
 	} {
 		conn, err := r.connectRegular(t.Context(), c.in, map[string]string{"search_path": "public"})
 		r.must(err)
-		r.must(execute(t.Context(), conn, c.statement))
-		closeConn(conn)
+		r.must(pgsql.Exec(t.Context(), conn, c.statement))
+		pgsql.Close(conn)
 		r.restart(r.settings())
 		r.refused(r.configure(r.settings()))
 		st := r.until("the server responds", func(st postgres.Status) bool { return st.Responding })

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -99,7 +100,7 @@ func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRo
 // sourceFile returns the base name of the configuration file that sets a parameter. It returns "" if the value has
 // another source, such as ALTER ROLE, or if the query fails.
 func (l *sqlObserver) sourceFile(ctx context.Context, name string) string {
-	path, err := queryText(ctx, l.conn, "SELECT sourcefile FROM pg_settings WHERE name = $1", name)
+	path, err := pgsql.QueryText(ctx, l.conn, "SELECT sourcefile FROM pg_settings WHERE name = $1", name)
 	if err != nil || path == "" {
 		return ""
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -97,14 +98,14 @@ func TestCancelledWaitsAreCounted(t *testing.T) {
 			r.must(err)
 			done := make(chan error, 1)
 			go func() {
-				_, err := queryText(t.Context(), conn, emitMessageSQL)
+				_, err := pgsql.QueryText(t.Context(), conn, emitMessageSQL)
 				done <- err
 			}()
 			require.Eventually(t, func() bool {
 				return r.sql("SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == "1"
 			}, 5*time.Second, 10*time.Millisecond)
 			require.NoError(t, <-done, "the commit must look like any other")
-			closeConn(conn)
+			pgsql.Close(conn)
 			require.Eventually(t, func() bool { return r.Observe(t.Context()).CancelledWaits == n+1 }, time.Minute,
 				20*time.Millisecond)
 		}

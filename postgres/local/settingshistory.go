@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // settingsHistoryFile is the name of the settings history in StateDir. Losing it only costs time: the current settings are read
@@ -144,7 +145,7 @@ func (s *Server) reportRejected(c *configChange, refused []rejectedItem) []postg
 			r.Reason += "; your edited file is saved as " + own + refusedSuffix
 		}
 		out = append(out, postgres.RejectedSetting{Setting: s.displayName(r.Item), Reason: r.Reason,
-			Unknown: isUnknownParameter(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
+			Unknown: pgconf.IsUnknownParameter(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
 	}
 	return out
 }

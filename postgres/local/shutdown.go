@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
 const (
@@ -41,7 +43,7 @@ func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) [
 	e := expediter{server: s, plan: plan, reported: map[int]bool{}}
 	phase := phaseRunning
 	since := time.Now()
-	for sleep(ctx, shutdownPoll) == nil {
+	for op.Sleep(ctx, shutdownPoll) == nil {
 		current, children := e.observe()
 		if current != phase {
 			phase = current
@@ -56,16 +58,16 @@ func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) [
 		case phaseWalsenders:
 			e.disconnectWalsenders(ctx, children)
 		case phaseDraining:
-			archiving := slices.ContainsFunc(children, func(c childProcess) bool { return c.is("archiver") })
+			archiving := slices.ContainsFunc(children, func(c pgproc.Child) bool { return c.Is("archiver") })
 			if archiving && time.Since(since) < archiverGrace {
 				break
 			}
-			idle := func(c childProcess) bool { return c.is("logger", "checkpointer", "io worker") && !c.stopped }
+			idle := func(c pgproc.Child) bool { return c.Is("logger", "checkpointer", "io worker") && !c.Stopped }
 			if lingering := slices.DeleteFunc(children, idle); len(lingering) > 0 {
 				return e.describe(lingering)
 			}
 		}
-		e.report(ctx, "resumed stopped processes that delay the shutdown", resumeStopped(children))
+		e.report(ctx, "resumed stopped processes that delay the shutdown", pgproc.ResumeStopped(children))
 	}
 	return nil
 }
@@ -81,17 +83,17 @@ type expediter struct {
 
 // observe returns the phase of the shutdown and the children that also existed at the previous poll. That leaves out
 // the short-lived processes that reject new connections.
-func (e *expediter) observe() (shutdownPhase, []childProcess) {
+func (e *expediter) observe() (shutdownPhase, []pgproc.Child) {
 	dir := e.server.cfg.DataDir
-	postmaster, _ := readPID(dir)
-	if postmaster.status != "stopping" || !isPostmaster(postmaster.pid, dir) {
+	postmaster, _ := pgproc.ReadPID(dir)
+	if postmaster.Status != "stopping" || !pgproc.IsPostmaster(postmaster.PID, dir) {
 		return phaseRunning, nil
 	}
-	var children []childProcess
+	var children []pgproc.Child
 	current := map[int]bool{}
-	for _, c := range childrenOf(postmaster.pid) {
-		current[c.pid] = true
-		if e.previous == nil || e.previous[c.pid] {
+	for _, c := range pgproc.Children(postmaster.PID) {
+		current[c.PID] = true
+		if e.previous == nil || e.previous[c.PID] {
 			children = append(children, c)
 		}
 	}
@@ -110,17 +112,17 @@ func (e *expediter) observe() (shutdownPhase, []childProcess) {
 }
 
 // isBackend reports whether the postmaster tells a process to exit at the start of a fast shutdown.
-func (e *expediter) isBackend(c childProcess) bool {
+func (e *expediter) isBackend(c pgproc.Child) bool {
 	if _, known := e.walsender(c); known {
 		return false
 	}
-	return !c.is("walsender", "checkpointer", "archiver", "logger", "io worker", "stats collector")
+	return !c.Is("walsender", "checkpointer", "archiver", "logger", "io worker", "stats collector")
 }
 
 // walsender returns the row of pg_stat_replication that belongs to a process.
-func (e *expediter) walsender(c childProcess) (postgres.Walsender, bool) {
+func (e *expediter) walsender(c pgproc.Child) (postgres.Walsender, bool) {
 	for _, w := range slices.Concat(e.plan.Protected, e.plan.Expendable) {
-		if w.PID == c.innerPID {
+		if w.PID == c.InnerPID {
 			return w, true
 		}
 	}
@@ -129,11 +131,11 @@ func (e *expediter) walsender(c childProcess) (postgres.Walsender, bool) {
 
 // terminateBackends repeats the postmaster's SIGTERM. A process that is blocked while sending the resulting error to
 // its client exits only on a second signal.
-func (e *expediter) terminateBackends(ctx context.Context, children []childProcess) {
-	var backends []childProcess
+func (e *expediter) terminateBackends(ctx context.Context, children []pgproc.Child) {
+	var backends []pgproc.Child
 	for _, c := range children {
 		if e.isBackend(c) {
-			c.terminate()
+			c.Terminate()
 			backends = append(backends, c)
 		}
 	}
@@ -142,8 +144,8 @@ func (e *expediter) terminateBackends(ctx context.Context, children []childProce
 
 // disconnectWalsenders terminates the expendable WAL senders that delay the shutdown checkpoint: every logical one, and
 // each physical one whose client has stopped reading. Healthy standbys stay connected and receive the checkpoint.
-func (e *expediter) disconnectWalsenders(ctx context.Context, children []childProcess) {
-	var blockers []childProcess
+func (e *expediter) disconnectWalsenders(ctx context.Context, children []pgproc.Child) {
+	var blockers []pgproc.Child
 	queues := map[int]uint64{}
 	for _, c := range children {
 		w, known := e.walsender(c)
@@ -151,14 +153,14 @@ func (e *expediter) disconnectWalsenders(ctx context.Context, children []childPr
 			continue
 		}
 		if !w.Logical {
-			queued, isTCP := c.sendQueue()
-			queues[c.pid] = queued
-			stalled := queued > 0 && queued == e.queues[c.pid]
+			queued, isTCP := c.SendQueue()
+			queues[c.PID] = queued
+			stalled := queued > 0 && queued == e.queues[c.PID]
 			if isTCP && !stalled {
 				continue
 			}
 		}
-		c.terminate()
+		c.Terminate()
 		blockers = append(blockers, c)
 	}
 	e.queues = queues
@@ -166,11 +168,11 @@ func (e *expediter) disconnectWalsenders(ctx context.Context, children []childPr
 }
 
 // report logs the processes that have not been logged before.
-func (e *expediter) report(ctx context.Context, message string, processes []childProcess) {
-	var unreported []childProcess
+func (e *expediter) report(ctx context.Context, message string, processes []pgproc.Child) {
+	var unreported []pgproc.Child
 	for _, c := range processes {
-		if !e.reported[c.pid] {
-			e.reported[c.pid] = true
+		if !e.reported[c.PID] {
+			e.reported[c.PID] = true
 			unreported = append(unreported, c)
 		}
 	}
@@ -180,10 +182,10 @@ func (e *expediter) report(ctx context.Context, message string, processes []chil
 }
 
 // describe names up to maxNamed processes for the log.
-func (e *expediter) describe(processes []childProcess) []string {
+func (e *expediter) describe(processes []pgproc.Child) []string {
 	var names []string
 	for _, c := range processes[:min(len(processes), maxNamed)] {
-		name := fmt.Sprintf("pid %d (%s)", c.innerPID, c.title)
+		name := fmt.Sprintf("pid %d (%s)", c.InnerPID, c.Title)
 		if w, ok := e.walsender(c); ok {
 			name += " application_name=" + w.ApplicationName
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -138,8 +139,8 @@ func TestExpediteShutdownKeepsTheCandidate(t *testing.T) {
 	}
 
 	a.fastShutdown(t.Context(), plan)
-	a.eventually("the other standby is disconnected", func() bool { return isGone(plan.Expendable[0].PID) })
-	require.False(t, isGone(plan.Protected[0].PID))
+	a.eventually("the other standby is disconnected", func() bool { return pgproc.IsGone(plan.Expendable[0].PID) })
+	require.False(t, pgproc.IsGone(plan.Protected[0].PID))
 	b.must(syscall.Kill(receiver, syscall.SIGCONT))
 	a.eventually("the shutdown is clean", func() bool { return a.controlState() == postgres.ControlShutDown })
 	control, err := readControl(a.cfg.DataDir)

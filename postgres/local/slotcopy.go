@@ -15,6 +15,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -145,11 +148,11 @@ func (s *Server) hasWAL(from wal.LSN) bool {
 // leaderSlots queries the leader's slots. Reading their state files requires a superuser or the rewind user.
 func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bool,
 	names []string) (map[string]*leaderSlot, error) {
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind, params: untilDeadline(ctx)})
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind, params: pgsql.UntilDeadline(ctx)})
 	if err != nil {
 		return nil, err
 	}
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	state := "NULL"
 	if files {
 		state = "encode(pg_catalog.pg_read_binary_file('pg_replslot/' || slot_name || '/state'), 'base64')"
@@ -158,14 +161,14 @@ func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bo
 	if err != nil {
 		return nil, err
 	}
-	text, err := queryText(ctx, conn, `SELECT json_agg(json_build_object('Name', slot_name, 'Type', slot_type, 'Database', database, 'Plugin', plugin, 'RestartLSN', restart_lsn,
+	text, err := pgsql.QueryText(ctx, conn, `SELECT json_agg(json_build_object('Name', slot_name, 'Type', slot_type, 'Database', database, 'Plugin', plugin, 'RestartLSN', restart_lsn,
 		'catalog_xmin', catalog_xmin::text::bigint, 'failover', (to_jsonb(s)->>'failover')::bool, 'state', translate(`+state+`, E'\n', '')))
 		FROM pg_catalog.pg_replication_slots s WHERE NOT pg_catalog.pg_is_in_recovery() AND NOT temporary
 		AND slot_name IN (SELECT json_array_elements_text($1::json))`, string(list))
 	var denied *pgconn.PgError
 	if files && errors.As(err, &denied) && denied.Code == "42501" {
 		return nil, fmt.Errorf("%w: to allow copying logical slots, run GRANT EXECUTE ON FUNCTION "+
-			"pg_read_binary_file(text) TO %s on the leader", err, quoteIdent(s.credentials(rewind).Username))
+			"pg_read_binary_file(text) TO %s on the leader", err, pgsql.QuoteIdent(s.credentials(rewind).Username))
 	}
 	if err != nil {
 		return nil, err
@@ -185,7 +188,7 @@ func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bo
 
 // CopySlots implements postgres.SlotManager.
 func (s *Server) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) (err error) {
-	defer wrap(&err, "copy slots")
+	defer op.Wrap(&err, "copy slots")
 	if err := s.mustBeStopped(); err != nil {
 		return err
 	}
@@ -241,7 +244,7 @@ func (s *Server) putSlot(name string, state []byte) error {
 	if err := os.Mkdir(temp, info.Mode().Perm()); err != nil {
 		return err
 	}
-	if _, err := writeFile(filepath.Join(temp, "state"), state, s.fileMode()); err != nil {
+	if _, err := fsutil.WriteFile(filepath.Join(temp, "state"), state, s.fileMode()); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(final); err != nil {
@@ -250,7 +253,7 @@ func (s *Server) putSlot(name string, state []byte) error {
 	if err := os.Rename(temp, final); err != nil {
 		return err
 	}
-	return syncDir(all)
+	return fsutil.Sync(all)
 }
 
 // Offsets in a slot's state file (ReplicationSlotOnDisk in the PostgreSQL source).
@@ -289,6 +292,6 @@ func (s *Server) markFailover(ctx context.Context, database, name string) error 
 	if err != nil {
 		return err
 	}
-	defer closeConn(conn)
-	return execute(ctx, conn, "ALTER_REPLICATION_SLOT "+name+" (FAILOVER)")
+	defer pgsql.Close(conn)
+	return pgsql.Exec(ctx, conn, "ALTER_REPLICATION_SLOT "+name+" (FAILOVER)")
 }

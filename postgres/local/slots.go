@@ -11,12 +11,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -42,15 +43,15 @@ type slotIdleState struct {
 // Most calls only advance slots or do nothing, and use the persistent status connection. A new connection, whose
 // password hashing costs more than everything else, is opened only for other changes.
 func (s *Server) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
-	defer wrap(&err, "slots")
+	defer op.Wrap(&err, "slots")
 	if s.advanceSlots(ctx, w) {
 		return nil, nil
 	}
-	conn, err := s.connectLocal(ctx, untilDeadline(ctx))
+	conn, err := s.connectLocal(ctx, pgsql.UntilDeadline(ctx))
 	if err != nil {
 		return nil, err
 	}
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	v, err := s.viewSlots(ctx, conn, w)
 	if err != nil {
 		return nil, err
@@ -83,16 +84,6 @@ func (s *Server) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missin
 	errs = append(errs, s.saveOwnedSlots(before, v.owned))
 	missing, err = s.checkLeaderSlots(ctx, v, missing)
 	return missing, errors.Join(append(errs, err)...)
-}
-
-// untilDeadline returns a statement_timeout that matches ctx. The server keeps running a statement after its client
-// disconnects.
-func untilDeadline(ctx context.Context) map[string]string {
-	limit := 5 * time.Second
-	if at, ok := ctx.Deadline(); ok {
-		limit = max(time.Until(at), time.Millisecond)
-	}
-	return map[string]string{"statement_timeout": strconv.FormatInt(limit.Milliseconds()+1, 10)}
 }
 
 // walIsGone reports whether err indicates that a slot's WAL has been removed.
@@ -134,7 +125,7 @@ func (s *Server) advanceSlots(ctx context.Context, w postgres.DesiredSlots) (don
 
 // viewSlots queries the existing slots.
 func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (*slotView, error) {
-	text, err := queryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
+	text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
 		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL, 'WALStatus', wal_status,
 		'Database', database, 'Plugin', plugin, 'Confirmed', confirmed_flush_lsn, 'temporary', temporary, 'catalog_xmin', catalog_xmin::text::bigint,
 		'failover', (to_jsonb(s)->>'failover')::bool, 'synced', (to_jsonb(s)->>'synced')::bool)) FROM pg_replication_slots s))`)
@@ -196,12 +187,12 @@ func (s *Server) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slot
 	case desired.Logical():
 		return s.applyLogicalStep(ctx, v, step)
 	case step.action == slotAdvance:
-		_, err = queryText(ctx, conn, advanceSQL, step.name, desired.At.String(), v.existing[step.name].RestartLSN.String())
+		_, err = pgsql.QueryText(ctx, conn, advanceSQL, step.name, desired.At.String(), v.existing[step.name].RestartLSN.String())
 		return err
 	}
-	from, err := queryText(ctx, conn, "SELECT lsn FROM pg_create_physical_replication_slot($1, true)", step.name)
+	from, err := pgsql.QueryText(ctx, conn, "SELECT lsn FROM pg_create_physical_replication_slot($1, true)", step.name)
 	if err == nil && !desired.Used && desired.At != 0 { // a new slot starts at the last checkpoint
-		_, err = queryText(ctx, conn, advanceSQL, step.name, desired.At.String(), from)
+		_, err = pgsql.QueryText(ctx, conn, advanceSQL, step.name, desired.At.String(), from)
 	}
 	return err
 }
@@ -214,15 +205,15 @@ const advanceSQL = `SELECT end_lsn FROM (SELECT LEAST($2::pg_lsn,
 // applyLogicalStep creates or advances a logical slot, which requires a connection to its database.
 func (s *Server) applyLogicalStep(ctx context.Context, v *slotView, step slotStep) error {
 	desired := v.Wanted[step.name]
-	conn, err := s.connectRegular(ctx, desired.Database, untilDeadline(ctx))
+	conn, err := s.connectRegular(ctx, desired.Database, pgsql.UntilDeadline(ctx))
 	if err != nil {
 		return err
 	}
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	if step.action == slotAdvance {
 		at := v.existing[step.name].Confirmed
 		for _, next := range advanceSteps(at, desired.At) {
-			if _, err := queryText(ctx, conn, advanceSQL, step.name, next.String(), at.String()); err != nil {
+			if _, err := pgsql.QueryText(ctx, conn, advanceSQL, step.name, next.String(), at.String()); err != nil {
 				return err
 			}
 			at = next
@@ -233,7 +224,7 @@ func (s *Server) applyLogicalStep(ctx context.Context, v *slotView, step slotSte
 	if v.major >= 17 {
 		failover = ", failover => true"
 	}
-	_, err = queryText(ctx, conn, "SELECT pg_create_logical_replication_slot($1, $2"+failover+")", step.name,
+	_, err = pgsql.QueryText(ctx, conn, "SELECT pg_create_logical_replication_slot($1, $2"+failover+")", step.name,
 		desired.Plugin)
 	return err
 }
@@ -250,10 +241,10 @@ func advanceSteps(from, to wal.LSN) (all []wal.LSN) {
 
 // dropSlot drops a slot unless it is active. gone reports whether the slot no longer exists.
 func dropSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool, err error) {
-	if _, err := queryText(ctx, conn, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND NOT active", name); err != nil {
+	if _, err := pgsql.QueryText(ctx, conn, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND NOT active", name); err != nil {
 		return false, err
 	}
-	left, err := queryText(ctx, conn, "SELECT 1 FROM pg_replication_slots WHERE slot_name = $1", name)
+	left, err := pgsql.QueryText(ctx, conn, "SELECT 1 FROM pg_replication_slots WHERE slot_name = $1", name)
 	return err == nil && left == "", err
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
 // Connection timeouts, in addition to the caller's context. When all clients reconnect at once, the server forks a
@@ -166,58 +167,13 @@ func (s *Server) classify(err error) error {
 		}
 		return err
 	}
-	p, _ := readPID(s.cfg.DataDir)
-	if !isPostmaster(p.pid, s.cfg.DataDir) {
+	p, _ := pgproc.ReadPID(s.cfg.DataDir)
+	if !pgproc.IsPostmaster(p.PID, s.cfg.DataDir) {
 		return fmt.Errorf("%w: %w", postgres.ErrNotRunning, err)
 	}
 	refused := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
-	if p.status == "starting" || refused && p.status == "" {
+	if p.Status == "starting" || refused && p.Status == "" {
 		return fmt.Errorf("%w: %w", postgres.ErrStarting, err)
 	}
 	return err
-}
-
-// closeConn closes conn, which may be nil, with a short timeout.
-func closeConn(conn *pgconn.PgConn) {
-	if conn == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(),
-		time.Second) // also after the caller's has ended
-	defer cancel()
-	_ = conn.Close(ctx) // a lost Terminate message is harmless
-}
-
-// queryText runs a statement and returns the first column of its first row; empty without a row or for NULL.
-func queryText(ctx context.Context, conn *pgconn.PgConn, sql string, args ...string) (string, error) {
-	values := make([][]byte, len(args))
-	for i, arg := range args {
-		values[i] = []byte(arg)
-	}
-	result := conn.ExecParams(ctx, sql, values, nil, nil, nil).Read()
-	if result.Err != nil {
-		return "", result.Err
-	}
-	if len(result.Rows) == 0 || len(result.Rows[0]) == 0 {
-		return "", nil
-	}
-	return string(result.Rows[0][0]), nil
-}
-
-// execute runs statements with the simple query protocol. The caller must quote all values.
-func execute(ctx context.Context, conn *pgconn.PgConn, sql string) error {
-	return conn.Exec(ctx, sql).Close()
-}
-
-// quoteIdent quotes a name for SQL.
-func quoteIdent(name string) string {
-	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
-}
-
-// quoteLiteral quotes a string literal, independently of standard_conforming_strings.
-func quoteLiteral(text string) string {
-	if strings.ContainsRune(text, '\\') {
-		return ` E'` + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(text) + `'`
-	}
-	return `'` + strings.ReplaceAll(text, `'`, `''`) + `'`
 }

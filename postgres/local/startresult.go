@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
 // recordWorking records p as working. Unless the server was started with p, items that need a restart keep their old values.
@@ -45,7 +47,7 @@ func (s *Server) recordStartFailure(why string) {
 		return
 	}
 	l := s.loadHistory()
-	passing := dataDamagedPattern.MatchString(why) || environmentErrorPattern.MatchString(why)
+	passing := serverlog.IsDataDamage(why) || serverlog.IsEnvironmental(why)
 	if passing && !l.StartFailed {
 		l.StartFailed = true
 		s.saveHistory()

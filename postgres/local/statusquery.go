@@ -61,7 +61,7 @@ type statusRow struct {
 	LastReplay *int64            `json:"replayed_at"` // microseconds since 1970
 	File       string            `json:"file"`
 	ConnInfo   string            `json:"conninfo"`
-	Standby    map[string]int    `json:"standby"` // effective values of standbyParameters
+	Standby    map[string]int    `json:"standby"` // effective values of pgconf.StandbyParameters
 	Pending    map[string]string `json:"pending"`
 
 	Segment uint64 `json:"segment"` // WAL segment size; set only on a primary that archives

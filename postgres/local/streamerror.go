@@ -2,36 +2,16 @@ package local
 
 import (
 	"context"
-	"io"
-	"os"
-	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
-
-const (
-	// streamGrace is how long a replica may be disconnected before that is reported. A restart or promotion of its
-	// upstream usually takes less.
-	streamGrace = 10 * time.Second
-	// streamIdleGrace is how long a disconnected replica may have nothing to replay before that is reported without an
-	// error from the log.
-	streamIdleGrace = 30 * time.Second
-	// streamLogTail is how much of a log file is searched for the WAL receiver's error, in bytes.
-	streamLogTail = 64 << 10
-)
-
-// receiverError matches the messages with which PostgreSQL gives up an attempt to stream.
-var receiverError = regexp.MustCompile(`^(streaming replication receiver .*could not connect|` +
-	`could not connect to the primary server|could not start WAL streaming|could not receive (data from WAL stream|` +
-	`database system identifier|timeline history)|database system identifier differs|highest timeline |` +
-	`terminating walreceiver due to timeout|new timeline \d+ (forked off|is not a child))`)
 
 // streamError finds out why a replica does not stream. PostgreSQL reports that only in its log.
 type streamError struct {
@@ -43,7 +23,7 @@ type streamError struct {
 	message   string           // the last error that was logged since
 	replayed  wal.LSN          // at the previous observation
 	activeAt  time.Duration    // when the replica last streamed or had WAL to replay
-	idle      bool             // activeAt is at least streamIdleGrace ago
+	idle      bool             // activeAt is at least serverlog.StreamIdleGrace ago
 }
 
 type upstreamAddress struct {
@@ -65,7 +45,7 @@ func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
 		e.activeAt = st.At
 	}
 	e.replayed = st.Replayed
-	e.idle = st.At-e.activeAt >= streamIdleGrace
+	e.idle = st.At-e.activeAt >= serverlog.StreamIdleGrace
 	if !expected || steady || upstream != e.upstream {
 		e.upstream = upstream
 		e.offsets = nil
@@ -75,10 +55,10 @@ func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
 	case !expected || st.Streaming:
 	case e.offsets == nil:
 		e.since = st.At
-		e.offsets, _ = runCancellable(ctx, s.serverLog.sizes)
+		e.offsets, _ = op.RunCancellable(ctx, s.serverLog.Sizes)
 	case st.At-e.since >= s.streamGrace:
 		offsets := e.offsets
-		if message, _ := runCancellable(ctx, func() string { return s.serverLog.lastReceiverError(offsets) }); message != "" {
+		if message, _ := op.RunCancellable(ctx, func() string { return s.serverLog.LastReceiverError(offsets) }); message != "" {
 			e.message = message
 		}
 	}
@@ -112,53 +92,4 @@ func (e *streamError) problem() problem.Problem {
 		remedy = "if it persists, run `pgregent reinit`"
 	}
 	return problem.Problem{Code: problem.NotStreaming, Cause: "this replica cannot stream (" + e.message + ")", Remedy: remedy}
-}
-
-// sizes returns the current size of each file that the server logs to.
-func (l *serverLog) sizes() map[string]int64 {
-	sizes := map[string]int64{l.path: size(l.path)}
-	for _, file := range l.collectorFiles() {
-		sizes[file] = size(file)
-	}
-	return sizes
-}
-
-// lastReceiverError returns the last error of the WAL receiver that was logged after the offsets, or "".
-func (l *serverLog) lastReceiverError(offsets map[string]int64) string {
-	for _, file := range append(l.collectorFiles(), l.path) {
-		parse := parseText
-		switch filepath.Ext(file) {
-		case ".csv":
-			parse = parseCSV
-		case ".json":
-			parse = parseJSON
-		}
-		for _, entry := range slices.Backward(parse(readTail(file, offsets[file]))) {
-			if entry.Severity != "" && receiverError.MatchString(entry.Message) {
-				entry.Message, _, _ = strings.Cut(entry.Message, "\n")
-				return entry.text()
-			}
-		}
-	}
-	return ""
-}
-
-// readTail returns the complete lines of a file after an offset, at most the last streamLogTail bytes.
-func readTail(path string, offset int64) string {
-	f, err := os.Open(path)
-	if err != nil {
-		return ""
-	}
-	defer func() { _ = f.Close() }()
-	end := size(path)
-	if offset > end { // the file was truncated
-		offset = 0
-	}
-	start := max(offset, end-streamLogTail)
-	b, _ := io.ReadAll(io.NewSectionReader(f, start, end-start))
-	text := string(b)
-	if start > offset {
-		_, text, _ = strings.Cut(text, "\n")
-	}
-	return text[:strings.LastIndexByte(text, '\n')+1]
 }

@@ -7,6 +7,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -29,9 +31,9 @@ func (w *suspension) check(ctx context.Context, s *Server) problem.Problem {
 	w.nextCheck = now + suspendedInterval
 	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
-	found, ok := runCancellable(ctx, func() problem.Problem {
-		p, _ := readPID(s.cfg.DataDir)
-		stat, _ := os.ReadFile(procFile(p.pid, "stat"))
+	found, ok := op.RunCancellable(ctx, func() problem.Problem {
+		p, _ := pgproc.ReadPID(s.cfg.DataDir)
+		stat, _ := os.ReadFile(pgproc.File(p.PID, "stat"))
 		state := stat[bytes.LastIndexByte(stat, ')')+1:]
 		if !bytes.HasPrefix(state, []byte(" T")) && !bytes.HasPrefix(state, []byte(" t")) {
 			return problem.Problem{}
@@ -39,7 +41,7 @@ func (w *suspension) check(ctx context.Context, s *Server) problem.Problem {
 		return problem.Problem{
 			Code:   problem.PostmasterSuspended,
 			Cause:  "the postmaster is suspended by a signal or a debugger, so new connections hang",
-			Remedy: fmt.Sprintf("run `kill -CONT %d` or detach the debugger", p.pid),
+			Remedy: fmt.Sprintf("run `kill -CONT %d` or detach the debugger", p.PID),
 		}
 	})
 	if ok {

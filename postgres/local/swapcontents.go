@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // If a directory cannot be renamed, because it is a mount point or its parent is not writable, its contents are swapped
@@ -22,14 +24,9 @@ const (
 	movingIn  = "moving in"
 )
 
-// isUnmovable reports whether dir exists and cannot be renamed.
-func isUnmovable(dir string) bool {
-	return exists(dir) && (isMountPoint(dir) || !writable(filepath.Dir(dir)))
-}
-
 // stagingPaths returns where the replacement for dir is staged and where the old contents are kept.
 func stagingPaths(dir string) (fresh, old string) {
-	if isUnmovable(dir) || isSymlink(dir) { // Renaming a link would move the directory off its file system.
+	if fsutil.IsUnmovable(dir) || fsutil.IsSymlink(dir) { // Renaming a link would move the directory off its file system.
 		return filepath.Join(dir, newInside), filepath.Join(dir, oldInside)
 	}
 	return dir + ".new", dir + ".old"
@@ -51,7 +48,7 @@ func moveAll(from, to string) error {
 			err = errors.Join(err, os.Rename(filepath.Join(from, name), filepath.Join(to, name)))
 		}
 	}
-	return errors.Join(err, syncDir(to), syncDir(from))
+	return errors.Join(err, fsutil.Sync(to), fsutil.Sync(from))
 }
 
 // swapInside replaces the contents of dir with those staged inside it. It calls between after moving the old ones out.
@@ -115,7 +112,7 @@ func (s *Server) recoverContentSwap() error {
 	case movingOut:
 		err = moveAll(s.data(oldInside), s.cfg.DataDir)
 	case movingIn:
-		if exists(s.data(newInside)) {
+		if fsutil.Exists(s.data(newInside)) {
 			err = errors.Join(moveAll(s.data(newInside), s.cfg.DataDir), os.Remove(s.data(newInside)))
 		}
 	default:

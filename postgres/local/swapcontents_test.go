@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -49,8 +50,8 @@ func TestCloneInFixedDirectories(t *testing.T) {
 		if to, err := os.Readlink(b.data(oldInside, "pg_wal")); err != nil || to != filepath.Join(wal, oldInside) {
 			t.Errorf("pg_wal of the previous clone points to %q, %v", to, err)
 		}
-		if exists(b.data(newInside)) || exists(b.data("of-the-first-copy")) ||
-			!exists(filepath.Join(wal, oldInside, "archive_status")) {
+		if fsutil.Exists(b.data(newInside)) || fsutil.Exists(b.data("of-the-first-copy")) ||
+			!fsutil.Exists(filepath.Join(wal, oldInside, "archive_status")) {
 			t.Error("old and new are mixed")
 		}
 	}
@@ -145,7 +146,7 @@ func TestAbandonUnmovableDir(t *testing.T) {
 	r.must(r.Initdb(t.Context(), nil))
 	kept, err := r.AbandonCluster(t.Context())
 	r.must(err)
-	if !exists(filepath.Join(kept, "PG_VERSION")) {
+	if !fsutil.Exists(filepath.Join(kept, "PG_VERSION")) {
 		t.Errorf("nothing was preserved in %s", kept)
 	}
 	r.must(r.Initdb(t.Context(), nil))

@@ -10,6 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -32,11 +36,11 @@ func (s *Server) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 }
 
 func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
-	content := header
+	content := pgconf.Header
 	if names != "" {
-		content += "synchronous_standby_names = '" + quoteConf(names) + "'\n"
+		content += "synchronous_standby_names = '" + pgconf.Quote(names) + "'\n"
 	}
-	if _, err := writeFile(s.inConfigDir(s.syncFile()), []byte(content), s.fileMode()); err != nil {
+	if _, err := fsutil.WriteFile(s.inConfigDir(s.syncFile()), []byte(content), s.fileMode()); err != nil {
 		return 0, err
 	}
 	pid, err := s.postmaster()
@@ -50,20 +54,20 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 	if err != nil {
 		return 0, err
 	}
-	defer func() { closeConn(conn) }()
-	if in, err := queryText(ctx, conn, "SELECT pg_is_in_recovery()"); err != nil || in != "f" {
+	defer func() { pgsql.Close(conn) }()
+	if in, err := pgsql.QueryText(ctx, conn, "SELECT pg_is_in_recovery()"); err != nil || in != "f" {
 		return 0, err
 	}
-	if now, err := queryText(ctx, conn, "SHOW synchronous_standby_names"); err != nil || names != "" && now != names {
+	if now, err := pgsql.QueryText(ctx, conn, "SHOW synchronous_standby_names"); err != nil || names != "" && now != names {
 		if err != nil {
 			return 0, err
 		}
 		s.log.Warn("resetting synchronous_standby_names that was set with ALTER SYSTEM",
 			"synchronous_standby_names", now)
-		if _, err := queryText(ctx, conn, "ALTER SYSTEM RESET synchronous_standby_names"); err != nil {
+		if _, err := pgsql.QueryText(ctx, conn, "ALTER SYSTEM RESET synchronous_standby_names"); err != nil {
 			return 0, err
 		}
-		closeConn(conn)
+		pgsql.Close(conn)
 		if conn, err = s.afterReload(ctx); err != nil {
 			return 0, err
 		}
@@ -76,7 +80,7 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 		}
 		s.syncVerifiedPID = pid
 	}
-	text, err := queryText(ctx, conn, emitMessageSQL) // flushed locally, without waiting for standbys
+	text, err := pgsql.QueryText(ctx, conn, emitMessageSQL) // flushed locally, without waiting for standbys
 	if err != nil {
 		return 0, err
 	}
@@ -98,14 +102,14 @@ func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
 		if err != nil {
 			return nil, err
 		}
-		read, err := queryText(ctx, conn, "SELECT extract(epoch FROM pg_conf_load_time()) >= $1::numeric",
+		read, err := pgsql.QueryText(ctx, conn, "SELECT extract(epoch FROM pg_conf_load_time()) >= $1::numeric",
 			strconv.FormatFloat(float64(signaledAt.UnixMicro())/1e6, 'f', 6, 64))
 		if err == nil && read == "t" {
 			return conn, nil
 		}
-		closeConn(conn)
+		pgsql.Close(conn)
 		if err == nil {
-			err = sleep(ctx, 2*time.Millisecond)
+			err = op.Sleep(ctx, 2*time.Millisecond)
 		}
 		if err != nil {
 			return nil, err
@@ -123,13 +127,13 @@ func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) er
 	if err != nil {
 		return err
 	}
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	var ended error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for ended == nil {
-			_, ended = queryText(ctx, conn, emitMessageSQL)
+			_, ended = pgsql.QueryText(ctx, conn, emitMessageSQL)
 		}
 	}()
 	err = watchCommits(ctx, conn.PID(), watch, done)
@@ -149,9 +153,9 @@ var errSessionEnded = errors.New("the session that verifies synchronous replicat
 func watchCommits(ctx context.Context, session uint32, watch *pgconn.PgConn, done <-chan struct{}) error {
 	pid := strconv.FormatUint(uint64(session), 10)
 	for {
-		event, err := queryText(ctx, watch, "SELECT wait_event FROM pg_stat_activity WHERE pid = $1", pid)
+		event, err := pgsql.QueryText(ctx, watch, "SELECT wait_event FROM pg_stat_activity WHERE pid = $1", pid)
 		if err == nil && event == "SyncRep" {
-			_, err = queryText(ctx, watch, "SELECT pg_terminate_backend($1)", pid)
+			_, err = pgsql.QueryText(ctx, watch, "SELECT pg_terminate_backend($1)", pid)
 			return err
 		}
 		select {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -52,8 +53,8 @@ func (r *rig) commitWaits(long time.Duration) bool {
 	defer cancel()
 	conn, err := r.connectLocal(r.t.Context(), map[string]string{"synchronous_commit": "on"})
 	r.must(err)
-	defer closeConn(conn)
-	_, err = queryText(ctx, conn, emitMessageSQL)
+	defer pgsql.Close(conn)
+	_, err = pgsql.QueryText(ctx, conn, emitMessageSQL)
 	return err != nil
 }
 

@@ -2,12 +2,11 @@ package local
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -61,7 +60,7 @@ func (s *Server) matchingTimeline(ctx context.Context, from postgres.Source, rem
 // sameFirstRecord reports whether a timeline starts with the same record locally and on the source.
 func (s *Server) sameFirstRecord(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
 	first := firstRecord(at.LSN, segment)
-	own, err := readAt(s.walFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
+	own, err := fsutil.ReadAt(s.walFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
 		int64(uint64(at.LSN)%segment), first)
 	if err != nil {
 		return false, fmt.Errorf("read the start of timeline %d from local WAL: %w", at.Timeline, err)
@@ -91,14 +90,4 @@ func firstRecord(at wal.LSN, segment uint64) int {
 		return short + record
 	}
 	return record
-}
-
-func readAt(path string, offset int64, n int) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	b := make([]byte, n)
-	_, err = f.ReadAt(b, offset)
-	return b, errors.Join(err, f.Close())
 }

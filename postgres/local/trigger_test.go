@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -41,7 +42,7 @@ func TestTriggerFile(t *testing.T) {
 					t.Fatal("the replica does not stream")
 				}
 			}
-			if r.sql("SELECT pg_is_in_recovery()") != "t" || !exists(trigger) {
+			if r.sql("SELECT pg_is_in_recovery()") != "t" || !fsutil.Exists(trigger) {
 				t.Error("a setting promoted a replica")
 			}
 		})

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -209,7 +210,7 @@ func TestParameterNames(t *testing.T) {
 		RecoveryConf: map[string]string{bad: "x"},
 	})
 	for name := range parameters {
-		if !isParameterName(name) {
+		if !pgconf.IsParameterName(name) {
 			t.Errorf("%q was written", name)
 		}
 	}
@@ -249,7 +250,7 @@ func TestServerParameters(t *testing.T) {
 		"recovery_min_apply_delay": "1h"}; !reflect.DeepEqual(recovery, want) {
 		t.Errorf("recovery %v, want %v", recovery, want)
 	}
-	raised := raiseToPrimary(parameters, map[string]int{"max_connections": 300, "max_wal_senders": 3,
+	raised := pgconf.RaiseToPrimary(parameters, map[string]int{"max_connections": 300, "max_wal_senders": 3,
 		"max_prepared_transactions": 5})
 	if raised["max_connections"] != "300" || raised["max_wal_senders"] != "7" ||
 		raised["max_prepared_transactions"] != "5" || parameters["max_connections"] != "100" {

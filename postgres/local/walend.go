@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -27,7 +28,7 @@ const (
 // WALEnd implements postgres.Controller. It runs pg_waldump from the last checkpoint, on the newest timeline in pg_wal,
 // up to the first invalid record.
 func (s *Server) WALEnd(ctx context.Context) (_ wal.Position, err error) {
-	defer wrap(&err, "find the end of WAL")
+	defer op.Wrap(&err, "find the end of WAL")
 	if err := s.mustBeStopped(); err != nil {
 		return wal.Position{}, err
 	}

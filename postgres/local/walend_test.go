@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -138,7 +139,7 @@ func (r *rig) fillTo(size int) wal.LSN {
 	overhead := 150 // of a message and its commit; adjusted by measurement
 	conn, err := r.connectLocal(r.t.Context(), nil)
 	r.must(err)
-	defer closeConn(conn)
+	defer pgsql.Close(conn)
 	for range 1000 {
 		left, inPage := size-int(at)%size, pageSize-int(at)%pageSize
 		if left == size {
@@ -148,9 +149,9 @@ func (r *rig) fillTo(size int) wal.LSN {
 		if length < 400 { // shorter messages have a different overhead, so aim for the next page
 			length = inPage + 400
 		}
-		r.must(execute(r.t.Context(), conn, fmt.Sprintf("SELECT pg_logical_emit_message(true, 'x', repeat('x', %d))",
+		r.must(pgsql.Exec(r.t.Context(), conn, fmt.Sprintf("SELECT pg_logical_emit_message(true, 'x', repeat('x', %d))",
 			length)))
-		text, err := queryText(r.t.Context(), conn, "SELECT pg_current_wal_flush_lsn()")
+		text, err := pgsql.QueryText(r.t.Context(), conn, "SELECT pg_current_wal_flush_lsn()")
 		r.must(err)
 		now, err := wal.ParseLSN(text)
 		r.must(err)

@@ -1,4 +1,4 @@
-package local
+package pgproc
 
 import (
 	"bytes"
@@ -12,18 +12,18 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 )
 
-// childProcess is a process below the postmaster. It is read from /proc, because a server that is shutting down
+// Child is a process below the postmaster. It is read from /proc, because a server that is shutting down
 // accepts no SQL connections.
-type childProcess struct {
-	pid      int
-	innerPID int    // the process ID that PostgreSQL reports; differs from pid in a PID namespace
-	title    string // as shown by ps
-	stopped  bool   // by SIGSTOP
+type Child struct {
+	PID      int
+	InnerPID int    // the process ID that PostgreSQL reports; differs from pid in a PID namespace
+	Title    string // as shown by ps
+	Stopped  bool   // by SIGSTOP
 	programs []int  // descendants, such as the command of COPY ... PROGRAM
 }
 
-// childrenOf lists the live children of a postmaster.
-func childrenOf(postmaster int) []childProcess {
+// Children lists the live children of a postmaster.
+func Children(postmaster int) []Child {
 	byParent := map[int][]int{}
 	stopped := map[int]bool{}
 	entries, _ := os.ReadDir("/proc")
@@ -32,7 +32,7 @@ func childrenOf(postmaster int) []childProcess {
 		if err != nil {
 			continue
 		}
-		stat, _ := os.ReadFile(procFile(pid, "stat"))
+		stat, _ := os.ReadFile(File(pid, "stat"))
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 		if len(fields) < 2 || isZombie(stat) {
 			continue
@@ -41,9 +41,9 @@ func childrenOf(postmaster int) []childProcess {
 		byParent[parent] = append(byParent[parent], pid)
 		stopped[pid] = fields[0] == "T"
 	}
-	var children []childProcess
+	var children []Child
 	for _, pid := range byParent[postmaster] {
-		cmdline, _ := os.ReadFile(procFile(pid, "cmdline"))
+		cmdline, _ := os.ReadFile(File(pid, "cmdline"))
 		title := strings.TrimSpace(strings.ReplaceAll(string(cmdline), "\x00", " "))
 		if title == "" { // The process is exiting.
 			continue
@@ -52,17 +52,18 @@ func childrenOf(postmaster int) []childProcess {
 		for i := 0; i < len(programs) && len(programs) <= len(entries); i++ {
 			programs = append(programs, byParent[programs[i]]...)
 		}
-		children = append(children, childProcess{pid: pid, innerPID: innerPID(pid), title: title,
-			stopped: stopped[pid], programs: programs})
+		children = append(children, Child{PID: pid, InnerPID: innerPID(pid), Title: title,
+			Stopped: stopped[pid], programs: programs})
 	}
 	return children
 }
 
-func procFile(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
+// File returns the path of a process's file in /proc.
+func File(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
 
 // innerPID returns the ID that a process has in its own PID namespace.
 func innerPID(pid int) int {
-	status, _ := os.ReadFile(procFile(pid, "status"))
+	status, _ := os.ReadFile(File(pid, "status"))
 	_, line, _ := strings.Cut(string(status), "\nNSpid:")
 	line, _, _ = strings.Cut(line, "\n")
 	if ids := strings.Fields(line); len(ids) > 0 {
@@ -73,15 +74,15 @@ func innerPID(pid int) int {
 	return pid
 }
 
-// is reports whether the process title names one of the given process types.
-func (c childProcess) is(types ...string) bool {
-	return slices.ContainsFunc(types, func(name string) bool { return strings.Contains(c.title+" ", ": "+name+" ") })
+// Is reports whether the process title names one of the given process types.
+func (c Child) Is(types ...string) bool {
+	return slices.ContainsFunc(types, func(name string) bool { return strings.Contains(c.Title+" ", ": "+name+" ") })
 }
 
-// terminate does what pg_terminate_backend does, and also kills the programs that the process may be waiting for.
+// Terminate does what pg_terminate_backend does, and also kills the programs that the process may be waiting for.
 // It never sends SIGKILL to a server process: the postmaster would treat that as a crash.
-func (c childProcess) terminate() {
-	_ = osproc.Kill(c.pid, syscall.SIGTERM)
+func (c Child) Terminate() {
+	_ = osproc.Kill(c.PID, syscall.SIGTERM)
 	for _, pid := range c.programs {
 		_ = osproc.Kill(pid, syscall.SIGKILL)
 	}
@@ -91,23 +92,23 @@ func (c childProcess) terminate() {
 // many to exit before the lease deadline, and they must stay stopped until it kills them.
 const maxResumed = 16
 
-// resumeStopped sends SIGCONT to the stopped processes, which cannot act on any other signal, and returns them.
-func resumeStopped(children []childProcess) []childProcess {
-	stopped := slices.DeleteFunc(slices.Clone(children), func(c childProcess) bool { return !c.stopped })
+// ResumeStopped sends SIGCONT to the stopped processes, which cannot act on any other signal, and returns them.
+func ResumeStopped(children []Child) []Child {
+	stopped := slices.DeleteFunc(slices.Clone(children), func(c Child) bool { return !c.Stopped })
 	if len(stopped) > maxResumed {
 		return nil
 	}
 	for _, c := range stopped {
-		_ = osproc.Kill(c.pid, osproc.SIGCONT)
+		_ = osproc.Kill(c.PID, osproc.SIGCONT)
 	}
 	return stopped
 }
 
-// sendQueue returns the number of bytes that the peer of a process's TCP connection has not acknowledged. ok is false
+// SendQueue returns the number of bytes that the peer of a process's TCP connection has not acknowledged. ok is false
 // if the process has no TCP connection.
-func (c childProcess) sendQueue() (queued uint64, ok bool) {
+func (c Child) SendQueue() (queued uint64, ok bool) {
 	sockets := map[string]bool{}
-	descriptors, _ := filepath.Glob(procFile(c.pid, "fd/*"))
+	descriptors, _ := filepath.Glob(File(c.PID, "fd/*"))
 	for _, fd := range descriptors {
 		target, _ := os.Readlink(fd)
 		if inode, isSocket := strings.CutPrefix(target, "socket:["); isSocket {
@@ -115,7 +116,7 @@ func (c childProcess) sendQueue() (queued uint64, ok bool) {
 		}
 	}
 	for _, table := range []string{"net/tcp", "net/tcp6"} {
-		text, _ := os.ReadFile(procFile(c.pid, table))
+		text, _ := os.ReadFile(File(c.PID, table))
 		for line := range strings.Lines(string(text)) {
 			// See proc_net(5): the fifth field is tx_queue:rx_queue, and the tenth is the inode.
 			if fields := strings.Fields(line); len(fields) > 9 && sockets[fields[9]] {

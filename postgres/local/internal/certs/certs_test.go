@@ -1,6 +1,6 @@
 //go:build linux
 
-package local
+package certs
 
 import (
 	"crypto/ed25519"
@@ -30,7 +30,6 @@ func selfSignedPEM(t *testing.T, notAfter time.Time) (cert, key []byte) {
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
 }
 
-//make:test
 func TestCertificateWatcher(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name string, data []byte) {
@@ -38,13 +37,13 @@ func TestCertificateWatcher(t *testing.T) {
 	}
 	files := tlsFiles{Cert: "server.crt", Key: "server.key", CA: "ca.crt"}
 	now := time.Now().Add(time.Hour).UTC().Truncate(time.Second)
-	var w certificateWatcher
+	var w Watcher
 	check := func(step string, reload, problem bool, expiry time.Time) {
 		t.Helper()
 		w.update(files, readTLSFiles(dir, files), now)
 		st := postgres.Status{Responding: true, Data: postgres.DataReady}
-		w.report(&st, now)
-		require.Equal(t, reload, w.takeChange(), step)
+		w.Report(&st, now)
+		require.Equal(t, reload, w.TakeChange(), step)
 		require.Equal(t, problem, len(st.Problems) > 0, step)
 		require.Equal(t, expiry, st.CertificateExpiry["ssl_cert_file"], step)
 	}
@@ -70,19 +69,4 @@ func TestCertificateWatcher(t *testing.T) {
 
 	files = tlsFiles{}
 	check("ssl is off", false, false, time.Time{})
-}
-
-// PostgreSQL repeats a command that failed, and its messages are published in the member's status.
-//
-//make:test
-func TestFailedCommandsAreNotPublished(t *testing.T) {
-	for _, log := range []string{
-		`FATAL:  command "echo "canary" | unlock" failed`,
-		`FATAL:  recovery_end_command "notify canary": command not found`,
-		"FATAL:  archive command failed with exit code 127\nDETAIL:  The failed archive command was: put canary",
-	} {
-		reason := findExitReason(parseText(log), false)
-		require.Contains(t, reason, "command")
-		require.NotContains(t, reason, "canary")
-	}
 }

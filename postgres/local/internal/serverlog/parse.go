@@ -1,4 +1,4 @@
-package local
+package serverlog
 
 import (
 	"encoding/csv"
@@ -100,6 +100,12 @@ var (
 		`could not connect to the primary|could not receive data from WAL|could not start WAL streaming|could not send |streaming replication |` +
 		`highest timeline |unsupported frontend)`)
 )
+
+// IsDataDamage reports whether an exit reason points to the contents of the data directory.
+func IsDataDamage(reason string) bool { return dataDamagedPattern.MatchString(reason) }
+
+// IsEnvironmental reports whether an exit reason can clear without a configuration change.
+func IsEnvironmental(reason string) bool { return environmentErrorPattern.MatchString(reason) }
 
 // logRedirected reports whether the server redirected its log output.
 func logRedirected(all []logEntry) bool {

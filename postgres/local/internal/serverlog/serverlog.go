@@ -1,31 +1,32 @@
-package local
+// Package serverlog rotates and parses PostgreSQL's log. It finds out why a server exited or cannot stream, and
+// redacts the messages for publication.
+package serverlog
 
 import (
 	"bytes"
-	"errors"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-// maxServerLogSize is the size in bytes above which the server log is rotated. One old file is kept.
-const maxServerLogSize = 10 << 20
+// MaxSize is the size in bytes above which the server log is rotated. One old file is kept.
+const MaxSize = 10 << 20
 
 // startMark identifies the line that pgregent writes to the log before each start.
 const startMark = " pgregent: starting PostgreSQL as "
 
-// serverLog manages the file that receives the postmaster's output, and extracts exit reasons from it.
+// Log manages the file that receives the postmaster's output, and extracts exit reasons from it.
 //
 // The postmaster keeps the file open, so rotation copies and truncates it. That is safe because every writer uses
 // O_APPEND.
-type serverLog struct {
+type Log struct {
 	path    string
 	dataDir string
 
@@ -38,35 +39,43 @@ type serverLog struct {
 	cancelled atomic.Uint64
 }
 
-// begin marks the start of a new server's output. It ignores errors, which must not prevent the start.
-func (l *serverLog) begin(role postgres.Role) {
+// New returns the log at path of the server in dataDir.
+func New(path, dataDir string) *Log {
+	return &Log{path: path, dataDir: dataDir}
+}
+
+// CancelledWaits returns the number of cancelled waits for synchronous standbys that Maintain has counted.
+func (l *Log) CancelledWaits() uint64 { return l.cancelled.Load() }
+
+// Begin marks the start of a new server's output. It ignores errors, which must not prevent the start.
+func (l *Log) Begin(role postgres.Role) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_ = os.MkdirAll(filepath.Dir(l.path), 0o700)
-	l.rotate(maxServerLogSize)
+	l.rotate(MaxSize)
 	as := "a replica"
 	if role == postgres.RolePrimary {
 		as = "the primary"
 	}
 	line := time.Now().UTC().Format("2006-01-02 15:04:05.000 UTC") + startMark + as + "\n"
-	if err := appendTo(l.path, line); isFull(err) {
+	if err := fsutil.AppendTo(l.path, line); fsutil.IsFull(err) {
 		// On a full disk, make room for the reason why the server does not start.
 		_ = os.Remove(l.path + ".1")
 		_ = os.Truncate(l.path, 0)
-		_ = appendTo(l.path, line)
+		_ = fsutil.AppendTo(l.path, line)
 	}
-	l.from = map[string]int64{l.path: size(l.path)}
+	l.from = map[string]int64{l.path: fsutil.Size(l.path)}
 	for _, file := range l.collectorFiles() {
-		l.from[file] = size(file)
+		l.from[file] = fsutil.Size(file)
 	}
 }
 
-// maintain counts cancelled waits and rotates the log.
-func (l *serverLog) maintain() {
+// Maintain counts cancelled waits and rotates the log.
+func (l *Log) Maintain() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.countCancelled()
-	l.rotate(maxServerLogSize)
+	l.rotate(MaxSize)
 }
 
 // waitCancelled is the warning that PostgreSQL logs when a client cancels a commit's wait for synchronous standbys. The
@@ -76,9 +85,9 @@ const waitCancelled = "canceling wait for synchronous replication due to user re
 // countCancelled searches the output since the last call. The logging collector writes each message once per format, so
 // its first file is enough. A newly seen file is searched only from its current end, because it may be an old file that
 // is reused.
-func (l *serverLog) countCancelled() {
+func (l *Log) countCancelled() {
 	for file, from := range l.counted {
-		if size(file) < from {
+		if fsutil.Size(file) < from {
 			from = 0
 		}
 		n, to := count(file, from, waitCancelled)
@@ -89,7 +98,7 @@ func (l *serverLog) countCancelled() {
 	for _, file := range files[:min(len(files), 2)] {
 		to, known := l.counted[file]
 		if !known {
-			to = size(file)
+			to = fsutil.Size(file)
 		}
 		counted[file] = to
 	}
@@ -98,7 +107,7 @@ func (l *serverLog) countCancelled() {
 
 // count counts text in the complete lines of a file after offset from, and returns the offset where they end.
 func count(path string, from int64, text string) (n uint64, to int64) {
-	if size(path) <= from {
+	if fsutil.Size(path) <= from {
 		return 0, from
 	}
 	f, err := os.Open(path)
@@ -121,11 +130,11 @@ func count(path string, from int64, text string) (n uint64, to int64) {
 }
 
 // rotate rotates the log if it is larger than limit. On a full disk the old content is discarded.
-func (l *serverLog) rotate(limit int64) {
-	if size(l.path) <= limit {
+func (l *Log) rotate(limit int64) {
+	if fsutil.Size(l.path) <= limit {
 		return
 	}
-	if err := copyFile(l.path+".1", l.path); err != nil {
+	if err := fsutil.CopyFile(l.path+".1", l.path); err != nil {
 		_ = os.Remove(l.path + ".1")
 	}
 	if os.Truncate(l.path, 0) == nil {
@@ -136,40 +145,9 @@ func (l *serverLog) rotate(limit int64) {
 	}
 }
 
-func copyFile(to, from string) error {
-	in, err := os.Open(from)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = in.Close() }()
-	out, err := os.OpenFile(to, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(out, in)
-	return errors.Join(err, out.Close())
-}
-
-func appendTo(path, text string) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	return errors.Join(err, f.Close())
-}
-
-func size(path string) int64 {
-	info, err := os.Stat(path)
-	if err != nil {
-		return 0
-	}
-	return info.Size()
-}
-
 // collectorFiles returns the logging collector's files, from current_logfiles.
-func (l *serverLog) collectorFiles() []string {
-	b, err := readHead(filepath.Join(l.dataDir, "current_logfiles"), smallFile)
+func (l *Log) collectorFiles() []string {
+	b, err := fsutil.ReadHead(filepath.Join(l.dataDir, "current_logfiles"), fsutil.SmallFile)
 	if err != nil {
 		return nil
 	}
@@ -187,9 +165,9 @@ func (l *serverLog) collectorFiles() []string {
 	return files
 }
 
-// exitReason returns the reason for the last server's exit: its last FATAL or PANIC message with the hint. It returns "" if
+// ExitReason returns the reason for the last server's exit: its last FATAL or PANIC message with the hint. It returns "" if
 // the server logged none, for example when it was killed, or if a shutdown was requested.
-func (l *serverLog) exitReason() string {
+func (l *Log) ExitReason() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	text, cut := l.output(l.path)
@@ -214,7 +192,7 @@ func (l *serverLog) exitReason() string {
 }
 
 // output returns the tail of the last server's output in a file. cut reports whether earlier output is missing.
-func (l *serverLog) output(path string) (text string, cut bool) {
+func (l *Log) output(path string) (text string, cut bool) {
 	const maxSize = 64 << 10
 	f, err := os.Open(path)
 	if err != nil {
@@ -239,9 +217,4 @@ func (l *serverLog) output(path string) (text string, cut bool) {
 		text, cut = text[i:], false
 	}
 	return text, cut
-}
-
-// isFull reports whether err indicates a full file system or an exceeded quota.
-func isFull(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

@@ -1,0 +1,268 @@
+// Package certs watches the server's TLS files for renewal, expiry and errors.
+package certs
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/problem"
+)
+
+const (
+	// certificatePollInterval is how often the server's TLS files are checked for changes.
+	certificatePollInterval = 10 * time.Second
+	// maxTLSFileSize bounds how much of a TLS file is read.
+	maxTLSFileSize = 16 << 20
+)
+
+// tlsFiles are the paths of the TLS files in effect, as PostgreSQL reports them. All are empty if ssl is off.
+type tlsFiles struct {
+	Cert, Key, CA, CRL, CRLDir, DHParams string
+}
+
+// tlsFilesSQL returns no row if ssl is off. Asking the server covers included files and ALTER SYSTEM.
+const tlsFilesSQL = `SELECT json_build_object('LoadedAt', extract(epoch FROM pg_conf_load_time()),
+	'Cert', current_setting('ssl_cert_file'), 'Key', current_setting('ssl_key_file'),
+	'CA', current_setting('ssl_ca_file'), 'CRL', current_setting('ssl_crl_file'),
+	'CRLDir', current_setting('ssl_crl_dir'), 'DHParams', current_setting('ssl_dh_params_file'))
+	WHERE current_setting('ssl')::bool`
+
+// Watcher detects changes of the server's TLS files, which PostgreSQL reads only at start and on reload.
+// It does not signal the server itself: it reports the change in postgres.Status, and the next Configure reloads.
+// It is safe for concurrent use.
+type Watcher struct {
+	dataDir string
+	now     func() time.Duration
+	log     *slog.Logger
+
+	mu       sync.Mutex
+	polledAt time.Duration // zero: never
+	polling  bool          // a goroutine is reading the files
+
+	files    tlsFiles
+	digest   [sha256.Size]byte // of the files when they were last usable
+	expiry   time.Time         // of the server certificate at that time; zero: unknown
+	unusable error             // why the files cannot be loaded now
+	changes  uint64
+	reloaded uint64 // the value of changes at the last TakeChange
+}
+
+// NewWatcher returns a watcher for the server in dataDir. now is a monotonic clock.
+func NewWatcher(dataDir string, now func() time.Duration, log *slog.Logger) *Watcher {
+	return &Watcher{dataDir: dataDir, now: now, log: log}
+}
+
+// Poll asks the server for its TLS files if a check is due, and examines them in the background, because they may be
+// on a file system that hangs.
+func (w *Watcher) Poll(ctx context.Context, conn *pgconn.PgConn) {
+	now := w.now()
+	w.mu.Lock()
+	due := !w.polling && (w.polledAt == 0 || now-w.polledAt >= certificatePollInterval)
+	if due {
+		w.polledAt = now
+	}
+	w.mu.Unlock()
+	if !due {
+		return
+	}
+	var row struct {
+		tlsFiles
+		LoadedAt float64
+	}
+	text, err := pgsql.QueryText(ctx, conn, tlsFilesSQL)
+	if err == nil && text != "" {
+		err = json.Unmarshal([]byte(text), &row)
+	}
+	if err != nil {
+		w.log.DebugContext(ctx, "failed to query TLS settings", "error", err)
+		return
+	}
+	w.mu.Lock()
+	w.polling = true
+	w.mu.Unlock()
+	go func() {
+		loadedAt := time.UnixMicro(int64(row.LoadedAt * 1e6))
+		if w.update(row.tlsFiles, readTLSFiles(w.dataDir, row.tlsFiles), loadedAt) {
+			w.log.Info("TLS files changed; reloading PostgreSQL", "ssl_cert_file", row.Cert)
+		}
+	}()
+}
+
+// update records the state of files and reports whether the server, which last loaded its configuration at loadedAt,
+// needs a reload. Files that PostgreSQL would reject, such as a new certificate whose key has not arrived yet, cause
+// none.
+func (w *Watcher) update(files tlsFiles, state tlsState, loadedAt time.Time) (changed bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.polling = false
+	w.unusable = state.err
+	if state.err != nil {
+		return false
+	}
+	if files == w.files {
+		changed = state.digest != w.digest
+	} else {
+		changed = state.modified.After(loadedAt)
+	}
+	w.files = files
+	w.digest = state.digest
+	w.expiry = state.expiry
+	if changed {
+		w.changes++
+	}
+	return changed
+}
+
+// TakeChange reports whether the files have changed since its last call.
+func (w *Watcher) TakeChange() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	changed := w.reloaded != w.changes
+	w.reloaded = w.changes
+	return changed
+}
+
+// Report adds the watcher's findings to st.
+func (w *Watcher) Report(st *postgres.Status, now time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	st.CertificateChanges = w.changes
+	if !w.expiry.IsZero() {
+		st.CertificateExpiry = map[string]time.Time{"ssl_cert_file": w.expiry}
+	}
+	if !st.Responding || st.Data != postgres.DataReady { // a stopped server reports its own error when it is started
+		return
+	}
+	switch {
+	case w.unusable != nil:
+		st.Problems = append(st.Problems, problem.Problem{
+			Code:   problem.TLSFilesInvalid,
+			Cause:  fmt.Sprintf("PostgreSQL cannot load its TLS files: %v", w.unusable),
+			Remedy: "correct the files; PostgreSQL keeps the previous certificate but would fail to restart",
+		})
+	case !w.expiry.IsZero() && now.After(w.expiry):
+		st.Problems = append(st.Problems, problem.Problem{
+			Code:   problem.CertificateExpired,
+			Cause:  fmt.Sprintf("PostgreSQL's certificate %s expired on %s", w.files.Cert, w.expiry.UTC().Format(time.DateOnly)),
+			Remedy: "replace the certificate",
+		})
+	}
+}
+
+// tlsState describes the contents of tlsFiles.
+type tlsState struct {
+	digest   [sha256.Size]byte
+	modified time.Time // the latest modification time
+	expiry   time.Time
+	err      error // why PostgreSQL would reject the files
+}
+
+// readTLSFiles examines files. Relative paths are relative to dataDir.
+func readTLSFiles(dataDir string, files tlsFiles) (state tlsState) {
+	if files.Cert == "" {
+		return state
+	}
+	abs := func(path string) string {
+		if path == "" || filepath.IsAbs(path) {
+			return path
+		}
+		return filepath.Join(dataDir, path)
+	}
+	hash := sha256.New()
+	read := func(path string) ([]byte, os.FileInfo, error) {
+		info, err := os.Stat(path)
+		if err != nil {
+			return nil, nil, err
+		}
+		if info.ModTime().After(state.modified) {
+			state.modified = info.ModTime()
+		}
+		data, err := fsutil.ReadHead(path, maxTLSFileSize)
+		fmt.Fprintf(hash, "%s %v %x\n", path, info.Mode(), sha256.Sum256(data))
+		return data, info, err
+	}
+
+	cert, _, err := read(abs(files.Cert))
+	if err != nil {
+		return tlsState{err: err}
+	}
+	key, keyInfo, err := read(abs(files.Key))
+	if err != nil {
+		return tlsState{err: err}
+	}
+	if err := checkKeyPair(cert, key, keyInfo); err != nil {
+		return tlsState{err: fmt.Errorf("%s and %s: %w", files.Cert, files.Key, err)}
+	}
+	for _, path := range []string{files.CA, files.CRL, files.DHParams} {
+		if path == "" {
+			continue
+		}
+		// PostgreSQL tolerates a missing ssl_dh_params_file.
+		if _, _, err := read(abs(path)); err != nil && path != files.DHParams {
+			return tlsState{err: err}
+		}
+	}
+	if files.CRLDir != "" {
+		entries, _ := os.ReadDir(abs(files.CRLDir))
+		for _, entry := range entries {
+			_, _, _ = read(filepath.Join(abs(files.CRLDir), entry.Name())) // PostgreSQL reads these on demand
+		}
+	}
+	hash.Sum(state.digest[:0])
+	state.expiry, _ = Expiry(cert)
+	return state
+}
+
+// checkKeyPair returns an error if PostgreSQL is certain to reject the certificate and key. Keys that are encrypted or
+// that Go cannot parse are left to PostgreSQL to judge.
+func checkKeyPair(cert, key []byte, keyInfo os.FileInfo) error {
+	forbidden := os.FileMode(0o077)
+	if ownedByRoot(keyInfo) {
+		forbidden = 0o037
+	}
+	if keyInfo.Mode()&forbidden != 0 {
+		return fmt.Errorf("the key has mode %04o; use 0600, or 0640 if root owns it", keyInfo.Mode().Perm())
+	}
+	_, err := tls.X509KeyPair(cert, key)
+	if err == nil {
+		return nil
+	}
+	missing := !bytes.Contains(cert, []byte("CERTIFICATE-----")) || !bytes.Contains(key, []byte("PRIVATE KEY-----"))
+	if missing || strings.Contains(err.Error(), "does not match") { // crypto/tls has no typed error for a mismatch
+		return err
+	}
+	return nil
+}
+
+func ownedByRoot(info os.FileInfo) bool {
+	return fsutil.OwnerOf(info) == 0
+}
+
+// Expiry returns the earliest expiry among the certificates in pemData, or false if there is none.
+func Expiry(pemData []byte) (expiry time.Time, ok bool) {
+	for block, rest := pem.Decode(pemData); block != nil; block, rest = pem.Decode(rest) {
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err == nil && (!ok || cert.NotAfter.Before(expiry)) {
+			expiry = cert.NotAfter
+			ok = true
+		}
+	}
+	return expiry, ok
+}

@@ -1,0 +1,169 @@
+// Package fsutil provides durable writes and other file system operations. It knows nothing of PostgreSQL.
+package fsutil
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+)
+
+// WriteFile replaces a file atomically and durably: it writes and syncs a temporary file, renames it, and syncs the
+// directory. It does nothing if the file already has the content and mode.
+func WriteFile(path string, content []byte, mode fs.FileMode) (changed bool, err error) {
+	info, err := os.Lstat(path)
+	if err == nil && info.Mode().IsRegular() && info.Mode().Perm() == mode {
+		if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, content) {
+			return false, nil
+		}
+	}
+	dir := filepath.Dir(path)
+	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".tmp")
+	if err != nil {
+		return false, fmt.Errorf("write %s: %w", path, Cause(err))
+	}
+	temp := f.Name()
+	_, err = f.Write(content)
+	err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
+	if err == nil {
+		err = os.Rename(temp, path)
+	}
+	if err != nil {
+		_ = os.Remove(temp)
+		return false, fmt.Errorf("write %s: %w", path, Cause(err))
+	}
+	return true, Sync(dir)
+}
+
+// Cause strips the path from a file error. The random name of a temporary file would make one recurring problem
+// look like many.
+func Cause(err error) error {
+	var path *fs.PathError
+	var link *os.LinkError
+	switch {
+	case errors.As(err, &path):
+		return path.Err
+	case errors.As(err, &link):
+		return link.Err
+	}
+	return err
+}
+
+// Sync fsyncs a directory or a file.
+func Sync(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return fmt.Errorf("sync: %w", err)
+	}
+	err = errors.Join(d.Sync(), d.Close())
+	if err != nil {
+		return fmt.Errorf("sync %s: %w", dir, err)
+	}
+	return nil
+}
+
+// RemoveFile durably removes a file. A missing file is not an error.
+func RemoveFile(path string) error {
+	err := os.Remove(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("remove file: %w", err)
+	}
+	return Sync(filepath.Dir(path))
+}
+
+// Exists reports whether path exists, without following a final symbolic link.
+func Exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// SmallFile is the read limit for the small files that every observation reads.
+const SmallFile = 16 << 10
+
+// ReadHead reads up to limit bytes of a file. It is on the polling path and avoids os.Open, which makes six extra
+// system calls to find out that a regular file is not pollable.
+func ReadHead(path string, limit int64) ([]byte, error) {
+	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	for errors.Is(err, syscall.EINTR) {
+		fd, err = syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	}
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
+	}
+	f := os.NewFile(uintptr(fd), path)
+	defer func() { _ = f.Close() }()
+	return io.ReadAll(io.LimitReader(f, limit))
+}
+
+// CopyFile copies the file from to the file to. It does not sync.
+func CopyFile(to, from string) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = in.Close() }()
+	out, err := os.OpenFile(to, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(out, in)
+	return errors.Join(err, out.Close())
+}
+
+// AppendTo appends text to a file, which it creates if necessary. It does not sync.
+func AppendTo(path, text string) error {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Close())
+}
+
+// Size returns the size of a file in bytes, or 0 on error.
+func Size(path string) int64 {
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0
+	}
+	return info.Size()
+}
+
+// IsFull reports whether err indicates a full file system or an exceeded quota.
+func IsFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// ReadAt reads n bytes of a file at offset.
+func ReadAt(path string, offset int64, n int) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	b := make([]byte, n)
+	_, err = f.ReadAt(b, offset)
+	return b, errors.Join(err, f.Close())
+}
+
+// AppendLines durably appends lines to an existing file.
+func AppendLines(path string, lines ...string) error {
+	if len(lines) == 0 {
+		return nil
+	}
+	return errors.Join(AppendTo(path, "\n"+strings.Join(lines, "\n")+"\n"), Sync(path))
+}
+
+// SameFile reports whether two paths resolve to the same file or directory.
+func SameFile(a, b string) bool {
+	one, err1 := os.Stat(a)
+	other, err2 := os.Stat(b)
+	return err1 == nil && err2 == nil && os.SameFile(one, other)
+}

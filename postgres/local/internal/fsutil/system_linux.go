@@ -1,0 +1,51 @@
+package fsutil
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// OnDifferentFileSystems reports whether two directories are on different file systems.
+func OnDifferentFileSystems(a, b string) bool {
+	one, err1 := os.Stat(a)
+	other, err2 := os.Stat(b)
+	return err1 == nil && err2 == nil && one.Sys().(*syscall.Stat_t).Dev != other.Sys().(*syscall.Stat_t).Dev
+}
+
+// File systems that may compress data, which makes their capacity unpredictable.
+const (
+	zfsMagic   = 0x2fc12fc1
+	btrfsMagic = 0x9123683e
+)
+
+// FreeSpace returns the available bytes on the file system of dir, or the maximum value if it may compress data.
+func FreeSpace(dir string) (uint64, error) {
+	var st syscall.Statfs_t
+	if err := syscall.Statfs(dir, &st); err != nil {
+		return 0, fmt.Errorf("free space of %s: %w", dir, err)
+	}
+	if kind := uint32(st.Type); kind == zfsMagic || kind == btrfsMagic {
+		return math.MaxUint64, nil
+	}
+	return st.Bavail * uint64(st.Bsize), nil
+}
+
+// Writable reports whether this process can create files in dir.
+func Writable(dir string) bool { return syscall.Access(dir, 0x2|0x1) == nil }
+
+// OwnerOf returns the user ID of a file's owner, or -1 if it is unknown.
+func OwnerOf(info os.FileInfo) int {
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
+		return int(stat.Uid)
+	}
+	return -1
+}
+
+// Exchange swaps two paths atomically.
+func Exchange(a, b string) error {
+	return unix.Renameat2(unix.AT_FDCWD, a, unix.AT_FDCWD, b, unix.RENAME_EXCHANGE)
+}

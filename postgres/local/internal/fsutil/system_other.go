@@ -1,0 +1,26 @@
+//go:build !linux
+
+package fsutil
+
+import (
+	"os"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+)
+
+// These functions only make the package compile: local.Open fails on this system.
+
+// OnDifferentFileSystems returns false.
+func OnDifferentFileSystems(_, _ string) bool { return false }
+
+// FreeSpace is not supported.
+func FreeSpace(string) (uint64, error) { return 0, osproc.ErrUnsupported }
+
+// Writable returns false.
+func Writable(string) bool { return false }
+
+// OwnerOf returns -1.
+func OwnerOf(os.FileInfo) int { return -1 }
+
+// Exchange is not supported.
+func Exchange(_, _ string) error { return osproc.ErrUnsupported }

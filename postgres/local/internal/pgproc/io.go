@@ -1,0 +1,68 @@
+package pgproc
+
+import (
+	"bytes"
+	"cmp"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// MinProgressRate is the combined read and write rate, in bytes per second, below which a copy counts as stalled. A script
+// that only polls in a loop stays below it.
+const MinProgressRate = 16 << 10
+
+// ProcessGroupIO returns the bytes read and written by a process group and its descendants. ok is false if I/O accounting is
+// unavailable. A process in uninterruptible disk wait always counts as making progress.
+func ProcessGroupIO(group int) (sum uint64, ok bool) {
+	files, _ := filepath.Glob("/proc/[0-9]*/stat")
+	leader := strconv.Itoa(group)
+	of := map[string]bool{leader: true} // in ascending PID order, parents usually come first
+	slices.SortFunc(files, func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) })
+	for _, file := range files {
+		stat, _ := os.ReadFile(file)
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])) // state, parent, group
+		if len(fields) < 3 || fields[2] != leader && !of[fields[1]] {
+			continue
+		}
+		dir := filepath.Dir(file)
+		of[filepath.Base(dir)] = true
+		if fields[0] == "D" {
+			return uint64(time.Now().UnixNano()), true
+		}
+		counts, err := os.ReadFile(filepath.Join(dir, "io"))
+		ok = ok || err == nil
+		sum += transferredBytes(string(counts))
+	}
+	return sum, ok
+}
+
+// RecoveryCommand returns the process ID of the command that the startup process is running, or 0, and the number of
+// bytes that the command and its descendants have read and written.
+func RecoveryCommand(postmaster int) (pid int, transferred uint64) {
+	children := Children(postmaster)
+	i := slices.IndexFunc(children, func(c Child) bool { return c.Is("startup") && len(c.programs) > 0 })
+	if i < 0 {
+		return 0, 0
+	}
+	for _, program := range children[i].programs {
+		counts, _ := os.ReadFile(File(program, "io"))
+		transferred += transferredBytes(string(counts))
+	}
+	return children[i].programs[0], transferred
+}
+
+// transferredBytes returns the sum of the bytes read and written according to the content of /proc/PID/io.
+func transferredBytes(counts string) (sum uint64) {
+	for line := range strings.Lines(counts) {
+		name, value, _ := strings.Cut(line, ": ")
+		n, err := strconv.ParseUint(strings.TrimSpace(value), 10, 64)
+		if err == nil && (name == "rchar" || name == "wchar") {
+			sum += n
+		}
+	}
+	return sum
+}

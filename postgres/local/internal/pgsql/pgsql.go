@@ -1,0 +1,99 @@
+// Package pgsql runs statements and replication commands on an open connection, and quotes values for them.
+package pgsql
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Close closes conn, which may be nil, with a short timeout.
+func Close(conn *pgconn.PgConn) {
+	if conn == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(),
+		time.Second) // also after the caller's has ended
+	defer cancel()
+	_ = conn.Close(ctx) // a lost Terminate message is harmless
+}
+
+// QueryText runs a statement and returns the first column of its first row; empty without a row or for NULL.
+func QueryText(ctx context.Context, conn *pgconn.PgConn, sql string, args ...string) (string, error) {
+	values := make([][]byte, len(args))
+	for i, arg := range args {
+		values[i] = []byte(arg)
+	}
+	result := conn.ExecParams(ctx, sql, values, nil, nil, nil).Read()
+	if result.Err != nil {
+		return "", result.Err
+	}
+	if len(result.Rows) == 0 || len(result.Rows[0]) == 0 {
+		return "", nil
+	}
+	return string(result.Rows[0][0]), nil
+}
+
+// Exec runs statements with the simple query protocol. The caller must quote all values.
+func Exec(ctx context.Context, conn *pgconn.PgConn, sql string) error {
+	return conn.Exec(ctx, sql).Close()
+}
+
+// QuoteIdent quotes a name for SQL.
+func QuoteIdent(name string) string {
+	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
+}
+
+// QuoteLiteral quotes a string literal, independently of standard_conforming_strings.
+func QuoteLiteral(text string) string {
+	if strings.ContainsRune(text, '\\') {
+		return ` E'` + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(text) + `'`
+	}
+	return `'` + strings.ReplaceAll(text, `'`, `''`) + `'`
+}
+
+// IdentifySystem runs IDENTIFY_SYSTEM. A standby reports its flush or replay position.
+func IdentifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.TimelineInfo, error) {
+	row, err := ReplicationRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
+	if err != nil {
+		return postgres.TimelineInfo{}, err
+	}
+	timeline, err := wal.ParseTimeline(string(row[1]))
+	if err != nil {
+		return postgres.TimelineInfo{}, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
+	}
+	lsn, err := wal.ParseLSN(string(row[2]))
+	if err != nil {
+		return postgres.TimelineInfo{}, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
+	}
+	return postgres.TimelineInfo{SystemID: string(row[0]), Position: wal.Position{Timeline: timeline, LSN: lsn}}, nil
+}
+
+// ReplicationRow runs a replication command that returns one row.
+func ReplicationRow(ctx context.Context, conn *pgconn.PgConn, command string, columns int) ([][]byte, error) {
+	results, err := conn.Exec(ctx, command).ReadAll()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", command, err)
+	}
+	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < columns {
+		return nil, fmt.Errorf("%s: unexpected result: expected one row of %d columns", command, columns)
+	}
+	return results[0].Rows[0], nil
+}
+
+// UntilDeadline returns a statement_timeout that matches ctx. The server keeps running a statement after its client
+// disconnects.
+func UntilDeadline(ctx context.Context) map[string]string {
+	limit := 5 * time.Second
+	if at, ok := ctx.Deadline(); ok {
+		limit = max(time.Until(at), time.Millisecond)
+	}
+	return map[string]string{"statement_timeout": strconv.FormatInt(limit.Milliseconds()+1, 10)}
+}

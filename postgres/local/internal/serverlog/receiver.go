@@ -1,0 +1,79 @@
+package serverlog
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+)
+
+const (
+	// StreamGrace is how long a replica may be disconnected before that is reported. A restart or promotion of its
+	// upstream usually takes less.
+	StreamGrace = 10 * time.Second
+	// StreamIdleGrace is how long a disconnected replica may have nothing to replay before that is reported without an
+	// error from the log.
+	StreamIdleGrace = 30 * time.Second
+	// streamLogTail is how much of a log file is searched for the WAL receiver's error, in bytes.
+	streamLogTail = 64 << 10
+)
+
+// receiverError matches the messages with which PostgreSQL gives up an attempt to stream.
+var receiverError = regexp.MustCompile(`^(streaming replication receiver .*could not connect|` +
+	`could not connect to the primary server|could not start WAL streaming|could not receive (data from WAL stream|` +
+	`database system identifier|timeline history)|database system identifier differs|highest timeline |` +
+	`terminating walreceiver due to timeout|new timeline \d+ (forked off|is not a child))`)
+
+// Sizes returns the current size of each file that the server logs to.
+func (l *Log) Sizes() map[string]int64 {
+	sizes := map[string]int64{l.path: fsutil.Size(l.path)}
+	for _, file := range l.collectorFiles() {
+		sizes[file] = fsutil.Size(file)
+	}
+	return sizes
+}
+
+// LastReceiverError returns the last error of the WAL receiver that was logged after the offsets, or "".
+func (l *Log) LastReceiverError(offsets map[string]int64) string {
+	for _, file := range append(l.collectorFiles(), l.path) {
+		parse := parseText
+		switch filepath.Ext(file) {
+		case ".csv":
+			parse = parseCSV
+		case ".json":
+			parse = parseJSON
+		}
+		for _, entry := range slices.Backward(parse(readTail(file, offsets[file]))) {
+			if entry.Severity != "" && receiverError.MatchString(entry.Message) {
+				entry.Message, _, _ = strings.Cut(entry.Message, "\n")
+				return entry.text()
+			}
+		}
+	}
+	return ""
+}
+
+// readTail returns the complete lines of a file after an offset, at most the last streamLogTail bytes.
+func readTail(path string, offset int64) string {
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = f.Close() }()
+	end := fsutil.Size(path)
+	if offset > end { // the file was truncated
+		offset = 0
+	}
+	start := max(offset, end-streamLogTail)
+	b, _ := io.ReadAll(io.NewSectionReader(f, start, end-start))
+	text := string(b)
+	if start > offset {
+		_, text, _ = strings.Cut(text, "\n")
+	}
+	return text[:strings.LastIndexByte(text, '\n')+1]
+}
