@@ -171,9 +171,9 @@ func (r *Report) ReplicationState() string {
 
 func (r *Report) pgregentStatus(now time.Time) *PgregentStatus {
 	p := r.PgregentStatus
-	p.StoreAge, p.Writable = -1, r.Writable && now.Before(r.LeaderUntil)
+	p.DCSAge, p.Writable = -1, r.Writable && now.Before(r.LeaderUntil)
 	if !r.ClusterAt.IsZero() {
-		p.StoreAge = now.Sub(r.ClusterAt).Seconds()
+		p.DCSAge = now.Sub(r.ClusterAt).Seconds()
 	}
 	p.DCSReadError = r.StoreError
 	if !r.WritesFailingSince.IsZero() {

@@ -38,23 +38,23 @@ type Status struct {
 type PgregentStatus struct {
 	// Instance identifies this run of the node and distinguishes two nodes with the same name. It is empty after the
 	// node has stopped.
-	Instance   string             `json:"instance,omitempty"`
-	Version    string             `json:"version"` // pgregent version
-	Reason     string             `json:"reason"`  // reason code of the last decision
-	Detail     string             `json:"detail"`
-	Task       string             `json:"task,omitempty"` // the running task
-	Progress   *postgres.Progress `json:"task_progress,omitempty"`
-	Ineligible string             `json:"unfit,omitempty"`    // why this node must not become the leader; empty if it is eligible
-	Yields     bool               `json:"yields,omitempty"`   // despite Unfit, it becomes the leader if no other member can
-	Problems   []string           `json:"problems,omitempty"` // conditions that need attention, one sentence each
-	Epoch      uint64             `json:"epoch,omitempty"`
-	StoreAge   float64            `json:"store_age"`             // seconds since the last successful DCS read; negative if none
-	LeaseLeft  float64            `json:"lease_left,omitempty"`  // seconds until the leader is fenced unless it renews
-	Writable   bool               `json:"writable"`              // PostgreSQL accepts writes here under the lease
-	End        wal.Position       `json:"end,omitzero"`          // the end of WAL, if known, even for a stopped server
-	EndAge     float64            `json:"end_age"`               // seconds since End was observed
-	Reading    bool               `json:"reading_wal,omitempty"` // a replica is still reading local WAL, so End may advance
-	WasPrimary bool               `json:"was_primary,omitempty"` // pg_control was last written by a primary
+	Instance          string             `json:"instance,omitempty"`
+	Version           string             `json:"version"` // pgregent version
+	Reason            string             `json:"reason"`  // reason code of the last decision
+	Detail            string             `json:"detail"`
+	Task              string             `json:"task,omitempty"` // the running task
+	Progress          *postgres.Progress `json:"task_progress,omitempty"`
+	Ineligible        string             `json:"ineligible,omitempty"`  // why this node must not become the leader; empty if it is eligible
+	LastResort        bool               `json:"last_resort,omitempty"` // despite Ineligible, it becomes the leader if no other member can
+	Problems          []string           `json:"problems,omitempty"`    // conditions that need attention, one sentence each
+	Epoch             uint64             `json:"epoch,omitempty"`
+	DCSAge            float64            `json:"dcs_age"`                       // seconds since the last successful DCS read; negative if none
+	LeaseLeft         float64            `json:"lease_left,omitempty"`          // seconds until the leader is fenced unless it renews
+	Writable          bool               `json:"writable"`                      // PostgreSQL accepts writes here under the lease
+	End               wal.Position       `json:"end,omitzero"`                  // the end of WAL, if known, even for a stopped server
+	EndAge            float64            `json:"end_age"`                       // seconds since End was observed
+	ReplayingLocalWAL bool               `json:"replaying_local_wal,omitempty"` // a replica is still reading local WAL, so End may advance
+	WasPrimary        bool               `json:"was_primary,omitempty"`         // pg_control was last written by a primary
 	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
 	// elections: a member that deferred to one that does not could wait forever.
 	Replayed wal.LSN `json:"replayed,omitempty"`
@@ -64,21 +64,21 @@ type PgregentStatus struct {
 	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.RolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
 	// DisconnectedFrom is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
-	// an early failover. MissesLeader reports that the holder's host is unreachable from this node.
-	DisconnectedFrom lease.Stamp         `json:"barred,omitzero"`
-	MissesLeader     bool                `json:"misses_leader,omitempty"`
-	HistoryTip       wal.Timeline        `json:"history_tip,omitempty"`
-	History          [][2]string         `json:"history,omitempty"` // [timeline, lsn] of each switch
-	Promotions       []cluster.Promotion `json:"promotions,omitempty"`
+	// an early failover. LeaderUnreachable reports that the holder's host is unreachable from this node.
+	DisconnectedFrom  lease.Stamp         `json:"disconnected_from,omitzero"`
+	LeaderUnreachable bool                `json:"leader_unreachable,omitempty"`
+	HistoryTip        wal.Timeline        `json:"history_tip,omitempty"`
+	History           [][2]string         `json:"history,omitempty"` // [timeline, lsn] of each switch
+	Promotions        []cluster.Promotion `json:"promotions,omitempty"`
 	// Slots holds the positions of replication slots. On a replica it includes only logical slots from which a consumer
 	// could resume there.
 	Slots    map[string]wal.LSN `json:"slots,omitempty"`
 	Archived wal.LSN            `json:"archived,omitempty"` // the leader has archived all WAL before it; 0 without an archive
 	Fence    Fence              `json:"fence"`
 	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil if failsafe mode is off
-	// LeaderHeard is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
+	// LeaderLastSeen is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
 	// failsafe grant request. It is zero if there was none or this node is the leader.
-	LeaderHeard time.Time `json:"leader_heard,omitzero"`
+	LeaderLastSeen time.Time `json:"leader_last_seen,omitzero"`
 
 	// DCSReadError is why the last read of the DCS failed. DCSWriteError is why writes fail although reads succeed,
 	// and DCSFailingFor for how many seconds they have. A member with either error cannot renew or acquire the lease.
@@ -105,17 +105,17 @@ func (p *PgregentStatus) WALHistory() wal.History {
 
 // FailsafeStatus is a node's view of failsafe mode.
 type FailsafeStatus struct {
-	List       []string `json:"list"`                  // the members that give grants and votes
-	All        bool     `json:"all,omitempty"`         // List includes a Patroni member, so all must give a grant
-	Promises   int      `json:"promises"`              // grants that a leader needs without the DCS, including its own
-	Votes      int      `json:"votes"`                 // votes that a candidate needs, including its own
-	PromisedTo string   `json:"promised_to,omitempty"` // the member that holds this node's grant
-	NoVote     bool     `json:"no_vote,omitempty"`     // this node lost its record of grants
+	List      []string `json:"list"`                 // the members that give grants and votes
+	All       bool     `json:"all,omitempty"`        // List includes a Patroni member, so all must give a grant
+	Grants    int      `json:"grants"`               // grants that a leader needs without the DCS, including its own
+	Votes     int      `json:"votes"`                // votes that a candidate needs, including its own
+	GrantedTo string   `json:"granted_to,omitempty"` // the member that holds this node's grant
+	NoVote    bool     `json:"no_vote,omitempty"`    // this node lost its record of grants
 
-	// PromisedFor is the number of seconds until the grant to PromisedTo expires. The member does not vote until then.
-	PromisedFor float64 `json:"promised_for,omitempty"`
-	// PromisedToPatroni reports whether that grant was requested with POST /failsafe.
-	PromisedToPatroni bool `json:"promised_to_patroni,omitempty"`
+	// GrantLeft is the number of seconds until the grant to GrantedTo expires. The member does not vote until then.
+	GrantLeft float64 `json:"grant_left,omitempty"`
+	// GrantedToPatroni reports whether that grant was requested with POST /failsafe.
+	GrantedToPatroni bool `json:"granted_to_patroni,omitempty"`
 	// RefusesHolder reports whether an outstanding grant or vote keeps the member from giving the lease holder a grant.
 	RefusesHolder bool `json:"refuses_holder,omitempty"`
 	// Ballot lists the members that this member would ask for votes to acquire the lease now, and BallotVotes is how
@@ -126,7 +126,7 @@ type FailsafeStatus struct {
 
 // Fence is the guard's report of the active fencing mechanisms and their guarantee.
 type Fence struct {
-	Mechanisms []string `json:"rungs"`
+	Mechanisms []string `json:"mechanisms"`
 	// Bounded reports whether a primary stops by its lease deadline regardless of what happens to the agent.
 	Bounded   bool   `json:"bounded"`
 	Guarantee string `json:"guarantee"`
@@ -178,11 +178,11 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 		p.Ineligible, p.Detail = true, g.Ineligible
 	}
 	p.Promotions, p.History, p.StoreAge = g.Promotions, g.WALHistory(), time.Hour
-	if g.StoreAge >= 0 {
-		p.StoreAge = time.Duration(g.StoreAge * float64(time.Second))
+	if g.DCSAge >= 0 {
+		p.StoreAge = time.Duration(g.DCSAge * float64(time.Second))
 	}
-	p.EndAge, p.ReplayingLocalWAL = time.Duration(g.EndAge*float64(time.Second)), g.Reading
-	p.LeaderUnreachable = g.MissesLeader
+	p.EndAge, p.ReplayingLocalWAL = time.Duration(g.EndAge*float64(time.Second)), g.ReplayingLocalWAL
+	p.LeaderUnreachable = g.LeaderUnreachable
 	p.Replayed = g.Replayed
 	p.RolledBack = g.RolledBack
 	p.HoldsLease = g.LeaseLeft > 0

@@ -132,9 +132,9 @@ type Member struct {
 	// Stopping reports, in failsafe mode, that the agent is shutting down gracefully. The leader then removes the
 	// member from the failsafe list.
 	Stopping bool
-	// Unwaited reports that synchronous_commit on this primary lets commits return without waiting for a standby.
+	// AsyncCommit reports that synchronous_commit on this primary lets commits return without waiting for a standby.
 	// Patroni does not set it.
-	Unwaited bool
+	AsyncCommit bool
 	// Incomplete reports whether a part of its data directory is unavailable. Such a member is neither a synchronous
 	// standby nor the source of a rewind or clone.
 	Incomplete bool
@@ -151,7 +151,7 @@ type Member struct {
 	Problems  []string // conditions that need an operator's attention, one sentence each; pgregent only
 	// Unreached maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
 	Unreached             map[string]string
-	Outside               RemoteStatus // the remote server that a standby leader follows; pgregent only
+	Remote                RemoteStatus // the remote server that a standby leader follows; pgregent only
 	CheckpointAfterPromo  bool         // rewinding from this primary is safe (`checkpoint_after_promote` is not false)
 	Tags                  Tags
 	PendingRestart        bool
@@ -244,6 +244,8 @@ type Failsafe struct {
 
 // LeaseMetadata is the lease metadata: the data that a pgregent leader stores in the opaque part of the lease record. It
 // identifies promotions, which timeline IDs alone cannot do.
+//
+// Members of different builds read and rewrite it, so its JSON names must not change.
 type LeaseMetadata struct {
 	// Promotion is the cluster's latest known promotion. The holder announces it before promoting, with the lowest
 	// timeline ID that PostgreSQL can choose, and corrects it once it runs as primary on its new timeline.

@@ -256,7 +256,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	o := m.object(MembersPrefix+name, value)
 	m.ConnURL, m.APIURL, m.ProxyURL = str(o["conn_url"]), str(o["api_url"]), str(o["proxy_url"])
 	m.State, m.Role, m.Version, m.Pgregent = str(o["state"]), str(o["role"]), str(o["version"]), str(o["pgregent"])
-	m.NoVote, m.Unwaited, m.LeaseSeen = o["no_vote"] == true, o["unwaited"] == true, str(o["lease_seen"])
+	m.NoVote, m.AsyncCommit, m.LeaseSeen = o["no_vote"] == true, o["unwaited"] == true, str(o["lease_seen"])
 	m.Incomplete = o["incomplete"] == true
 	m.DiskFull = o["disk_full"] == true
 	m.DiskUnwritable = o["disk_unwritable"] == true
@@ -274,9 +274,9 @@ func decodeMember(k Key, name string, value []byte) Member {
 		}
 	}
 	if out, ok := o["outside"].(map[string]any); ok {
-		m.Outside.End, _ = wal.ParseLSN(str(out["end"]))
-		m.Outside.Replica = out["replica"] == true
-		m.Outside.UnreachableSince, _ = time.Parse(time.RFC3339, str(out["silent"]))
+		m.Remote.End, _ = wal.ParseLSN(str(out["end"]))
+		m.Remote.Replica = out["replica"] == true
+		m.Remote.UnreachableSince, _ = time.Parse(time.RFC3339, str(out["silent"]))
 	}
 	if m.Role == "master" {
 		m.Role = RolePrimary

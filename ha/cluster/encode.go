@@ -98,7 +98,8 @@ func ISOFormat(t time.Time) string {
 	return t.Format("2006-01-02T15:04:05.000000-07:00")
 }
 
-// memberJSON is the value of members/<name>, in Patroni's order.
+// memberJSON is the value of members/<name>, in Patroni's order. Members of other builds read it, so the JSON names of
+// pgregent's fields must not change either.
 type memberJSON struct {
 	ConnURL              string                   `json:"conn_url,omitempty"`
 	APIURL               string                   `json:"api_url,omitempty"`
@@ -108,7 +109,7 @@ type memberJSON struct {
 	Pgregent             string                   `json:"pgregent,omitempty"`
 	NoVote               bool                     `json:"no_vote,omitempty"`
 	Stopping             bool                     `json:"stopping,omitempty"`
-	Unwaited             bool                     `json:"unwaited,omitempty"`
+	AsyncCommit          bool                     `json:"unwaited,omitempty"`
 	Incomplete           bool                     `json:"incomplete,omitempty"`
 	DiskFull             bool                     `json:"disk_full,omitempty"`
 	DiskUnwritable       bool                     `json:"disk_unwritable,omitempty"`
@@ -116,7 +117,7 @@ type memberJSON struct {
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
-	Outside              RemoteStatus             `json:"outside,omitzero"`
+	Remote               RemoteStatus             `json:"outside,omitzero"`
 	ProxyURL             string                   `json:"proxy_url,omitempty"`
 	CheckpointAfterPromo *bool                    `json:"checkpoint_after_promote,omitempty"`
 	Tags                 map[string]any           `json:"tags,omitempty"`
@@ -137,12 +138,12 @@ type memberJSON struct {
 func EncodeMember(m Member) []byte {
 	j := memberJSON{
 		ConnURL: m.ConnURL, APIURL: m.APIURL, State: m.State, Role: m.Role, Version: m.Version, Pgregent: m.Pgregent,
-		NoVote: m.NoVote, Unwaited: m.Unwaited, LeaseSeen: m.LeaseSeen,
+		NoVote: m.NoVote, AsyncCommit: m.AsyncCommit, LeaseSeen: m.LeaseSeen,
 		Incomplete:     m.Incomplete,
 		DiskFull:       m.DiskFull,
 		DiskUnwritable: m.DiskUnwritable,
 		Stopping:       m.Stopping,
-		Problems:       m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
+		Problems:       m.Problems, Unreached: m.Unreached, Remote: m.Remote, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,
 		Tags:           normalize(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),

@@ -7,7 +7,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Values of Event.What.
+// Values of Event.What. Members of different builds exchange events and keep them on disk, so these values and the JSON
+// names in this file must not change.
 const (
 	Started          = "started"   // the member's agent started
 	AgentStopped     = "ended"     // the agent shut down gracefully

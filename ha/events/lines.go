@@ -11,7 +11,7 @@ import (
 // about a third the size of the decoded events.
 type Lines []byte
 
-// Parse decodes the events, skipping corrupt lines.
+// Parse decodes the events, skipping corrupt lines. It translates the reason codes and phase names of older builds.
 func (l Lines) Parse() []Event {
 	all := make([]Event, 0, bytes.Count(l, []byte("\n")))
 	texts := map[string]string{} // intern the strings, most of which repeat
@@ -24,6 +24,10 @@ func (l Lines) Parse() []Event {
 	for line := range bytes.Lines(l) {
 		var e Event
 		if json.Unmarshal(line, &e) == nil && e.What != "" {
+			e.Reason = currentName(e.Reason)
+			for i := range e.Phases {
+				e.Phases[i].Name = currentName(e.Phases[i].Name)
+			}
 			once(&e.Member)
 			once(&e.What)
 			once(&e.Other)
@@ -42,7 +46,7 @@ type Header struct {
 	What   string    `json:"what"`
 }
 
-// Headers iterates over the lines, without their newlines, and the Head of each. A corrupt line has a zero Head.
+// Headers iterates over the lines, without their newlines, and the Header of each. A corrupt line has a zero Header.
 func (l Lines) Headers() iter.Seq2[Header, []byte] {
 	return func(yield func(Header, []byte) bool) {
 		var h Header

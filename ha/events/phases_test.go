@@ -15,10 +15,10 @@ func TestPhases(t *testing.T) {
 	phase := func(name string, s int) Phase { return Phase{name, lease.Seconds(time.Duration(s) * time.Second)} }
 	o := Outage{Began: at(100), Ended: at(110)}
 	op := func(began int) Event {
-		return Event{At: at(began), Phases: []Phase{phase("taking", 3), phase("promote", 4), phase("look", 5)}}
+		return Event{At: at(began), Phases: []Phase{phase("acquiring", 3), phase("promote", 4), phase("observe", 5)}}
 	}
-	require.Equal(t, []Phase{phase(PhaseNotice, 2), phase("taking", 3), phase("promote", 4), phase("look", 1)},
+	require.Equal(t, []Phase{phase(PhaseNotice, 2), phase("acquiring", 3), phase("promote", 4), phase("observe", 1)},
 		clipPhases(o, op(102)))
-	require.Equal(t, []Phase{phase("taking", 1), phase("promote", 4), phase("look", 5)}, clipPhases(o, op(98)))
-	require.Equal(t, []Phase{phase("taking", 3), phase("promote", 4), phase("look", 3)}, clipPhases(o, op(100)))
+	require.Equal(t, []Phase{phase("acquiring", 1), phase("promote", 4), phase("observe", 5)}, clipPhases(o, op(98)))
+	require.Equal(t, []Phase{phase("acquiring", 3), phase("promote", 4), phase("observe", 3)}, clipPhases(o, op(100)))
 }

@@ -15,24 +15,24 @@ type Failsafe struct {
 	List []string // the failsafe list in the lease record; if empty, grants are void and no votes are needed
 
 	// State of the lease holder.
-	ListPending  bool          `json:"Unsettled"` // the list in the record differs from the desired list
-	RoundActive  bool          `json:"Asking"`    // a round of grant requests is in progress
-	SinceRound   time.Duration `json:"Asked"`     // time since the last round began; undefined before the epoch's first round
-	Granted      []string      `json:"Yes"`       // the members that gave a grant in the last round
-	NotGranted   []string      `json:"No"`        // the members that did not
-	GrantsNeeded int           `json:"Need"`      // number of grants required, including the holder's own
-	Extended     bool          `json:"Enough"`    // the last round extended the deadline, and no renewal has succeeded since
+	ListPending  bool          // the list in the record differs from the desired list
+	RoundActive  bool          // a round of grant requests is in progress
+	SinceRound   time.Duration // time since the last round began; undefined before the epoch's first round
+	Granted      []string      // the members that gave a grant in the last round
+	NotGranted   []string      // the members that did not
+	GrantsNeeded int           // number of grants required, including the holder's own
+	Extended     bool          // the last round extended the deadline, and no renewal has succeeded since
 
 	// State of a member that gives grants.
-	GrantedTo        string        `json:"PromisedTo"` // the leader that holds this node's grant, if any
-	GrantRemaining   time.Duration `json:"PromisedFor"`
-	GrantedToPatroni bool          `json:"Accepted"` // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
-	VoterStateLost   bool          `json:"Voteless"` // this member lost its voter state, so it gives neither votes nor grants
+	GrantedTo        string // the leader that holds this node's grant, if any
+	GrantRemaining   time.Duration
+	GrantedToPatroni bool // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
+	VoterStateLost   bool // this member lost its voter state, so it gives neither votes nor grants
 
 	// State of a candidate. Lease.AcquireDetail describes missing votes.
-	Voters           []string      `json:"Ballot"` // the members that vote on an acquisition; empty if no votes are needed
+	Voters           []string      // the members that vote on an acquisition; empty if no votes are needed
 	Voting           bool          // vote requests are in progress
-	SinceVoteRequest time.Duration `json:"Voted"` // time since votes were last requested
+	SinceVoteRequest time.Duration // time since votes were last requested
 	Polled           bool          // all voters have been asked about the current version of the record
 	Refused          []Refusal     // the reasons of the members that did not vote, sorted by name
 }

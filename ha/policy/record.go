@@ -10,15 +10,14 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
 // View and Config are recorded as JSON for operators who investigate a decision, and for `pgregent replay`, which
-// repeats it. Everything that a decision depends on survives the round trip. Zero values are omitted, durations use Go
-// syntax, and lists of named entries are written as objects keyed by name.
+// repeats it. Everything that a decision depends on survives the round trip. The keys are the Go field names, zero values
+// are omitted, durations use Go syntax, and lists of named entries are written as objects keyed by name.
 
 // unrecorded reports whether a field is left out. Such fields affect no decision, and are large or may hold a password.
 func unrecorded(of reflect.Type, field string) bool {
@@ -33,34 +32,6 @@ func unrecorded(of reflect.Type, field string) bool {
 		return field == "ConnURL" || field == "ProxyURL" || field == "PendingRestartReason" || field == "Problems"
 	}
 	return false
-}
-
-// recordedName returns the key under which a field is recorded. The keys must not change when a field is renamed, or
-// existing records and scenarios could not be replayed. This package's types keep the original key in a json tag. The
-// json tags of package cluster describe the format in the DCS instead, so its renamed fields are listed here.
-func recordedName(of reflect.Type, f reflect.StructField) string {
-	tag, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-	switch {
-	case of.PkgPath() == reflect.TypeFor[View]().PkgPath() && tag != "":
-		return tag
-	case of == reflect.TypeFor[cluster.LeaseMetadata]() && f.Name == "StandbyLeader":
-		return "Follows"
-	case of == reflect.TypeFor[cluster.LeaseMetadata]() && f.Name == "RemotePromotions":
-		return "Outside"
-	case of == reflect.TypeFor[cluster.RemoteStatus]() && f.Name == "UnreachableSince":
-		return "Silent"
-	}
-	return f.Name
-}
-
-// recordedField returns the field of the struct v that is recorded under name, or the zero Value if there is none.
-func recordedField(v reflect.Value, name string) reflect.Value {
-	for i := range v.NumField() {
-		if recordedName(v.Type(), v.Type().Field(i)) == name {
-			return v.Field(i)
-		}
-	}
-	return v.FieldByName(name) // a field of an embedded struct
 }
 
 // MarshalJSON encodes the view without secrets.
@@ -95,7 +66,7 @@ func compact(v reflect.Value) any {
 		fields := map[string]any{}
 		for i := range v.NumField() {
 			if f := v.Type().Field(i); !unrecorded(v.Type(), f.Name) {
-				put(fields, recordedName(v.Type(), f), compact(v.Field(i)))
+				put(fields, f.Name, compact(v.Field(i)))
 			}
 		}
 		return fields
@@ -211,7 +182,7 @@ func fillComposite(v reflect.Value, from any) error {
 	switch {
 	case v.Kind() == reflect.Struct && named:
 		for name, value := range entries {
-			if f := recordedField(v, name); f.IsValid() { // another version may record other fields
+			if f := v.FieldByName(name); f.IsValid() { // another version may record other fields
 				if err := fill(f, value); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
 				}

@@ -14,7 +14,7 @@ import (
 // become the leader. That takes an operator's request that names the member, unless no other member can have data.
 // These rules do not apply to members that are merely stale.
 type Restore struct {
-	Present bool `json:"Here"` // the data was restored, and the node has been neither leader nor follower since
+	Present bool // the data was restored, and the node has been neither leader nor follower since
 	// Prepared indicates a backup, possibly one made by a clone, whose recovery has not finished. It is started as a
 	// replica, never as primary.
 	Prepared bool

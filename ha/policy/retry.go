@@ -14,13 +14,13 @@ type Retries []Attempt
 type Attempt struct {
 	Kind      TaskKind
 	Failed    string
-	Permanent bool          `json:"Impossible"` // see Outcome.Permanent
+	Permanent bool          // see Outcome.Permanent
 	Damaged   bool          // see Outcome.Damaged
-	Failures  int           `json:"Times"` // number of consecutive failures
+	Failures  int           // number of consecutive failures
 	At        time.Duration // time of the last failure, on the node's clock
 	// SucceededAt is when the server responded after a start, or 0 if it has not since the failure. The failure count
 	// continues if the server exits soon afterwards. For a clone, it is when the last one completed.
-	SucceededAt time.Duration `json:"Worked"`
+	SucceededAt time.Duration
 }
 
 // minUptime is how long a server must run before its start counts as successful.

@@ -35,7 +35,7 @@ func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
 func revocable(v View, c Config) bool {
 	s, holder := v.Cluster.Sync, v.Lease.Holder
 	m, _ := v.Cluster.Member(holder)
-	return !v.Lease.Open && v.Lease.Held && holder != v.Self.Name && m.Role != cluster.RoleReplica && !m.Unwaited &&
+	return !v.Lease.Open && v.Lease.Held && holder != v.Self.Name && m.Role != cluster.RoleReplica && !m.AsyncCommit &&
 		WhyNoEarlyFailover(s, c, holder) == "" && s.IsVoter(v.Self.Name)
 }
 

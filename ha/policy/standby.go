@@ -113,7 +113,7 @@ func mustReplaceWAL(v View) bool {
 func localWALAbandoned(v View, leader string) bool {
 	m, member := v.Cluster.Member(leader)
 	id := promotionID(v.Server.Branch.Promotions, v.Server.Branch.End.Timeline)
-	return member && m.Outside.End != 0 && !m.Outside.Replica && id != "" && v.Lease.Metadata.StandbyLeader &&
+	return member && m.Remote.End != 0 && !m.Remote.Replica && id != "" && v.Lease.Metadata.StandbyLeader &&
 		!slices.ContainsFunc(v.Lease.Metadata.Lineage(), func(p cluster.Promotion) bool { return p.ID == id })
 }
 

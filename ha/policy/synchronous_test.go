@@ -107,7 +107,7 @@ func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
 		for _, name := range members {
 			v.Cluster.Members = append(v.Cluster.Members, cluster.Member{Name: name, APIURL: "http://" + name})
 		}
-		v.Cluster.Members[0].Role, v.Cluster.Members[0].Unwaited = role, unwaited
+		v.Cluster.Members[0].Role, v.Cluster.Members[0].AsyncCommit = role, unwaited
 		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
 			SynchronousMode: "on", EarlyFailover: true}}).Actions
 	}

@@ -10,7 +10,7 @@ import (
 // of the DCS, and a leader that it does not name may still accept writes (rule R17). The zero value means confirmed.
 type Unconfirmed struct {
 	// Remaining is the time until such a leader would have renewed its lease or stopped.
-	Remaining time.Duration `json:"Left"`
+	Remaining time.Duration
 	// Members are all members that this one has known. It is empty if this member has no saved state.
 	Members []string
 }

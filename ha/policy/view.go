@@ -13,7 +13,7 @@ import (
 type View struct {
 	// StableFor is how long the DCS has been reachable and the cluster has not been paused, so that members were able to
 	// resume. It is 0 if unknown.
-	StableFor time.Duration `json:"CalmFor"`
+	StableFor time.Duration
 	Now       time.Duration // the node's monotonic clock, with an arbitrary origin
 	Self      Self
 	Store     Store
@@ -21,11 +21,11 @@ type View struct {
 	Lease     Lease
 	Failsafe  Failsafe
 	Server    Server
-	Timeline  TimelineInfo `json:"Line"` // the result of the last probe of the leader's WAL
+	Timeline  TimelineInfo // the result of the last probe of the leader's WAL
 	Peers     []Peer       // the other members, sorted by name
 	Task      Task         // the running task
-	LastTask  Outcome      `json:"Last"`
-	Retries   Retries      `json:"Tries"` // recent task failures
+	LastTask  Outcome
+	Retries   Retries // recent task failures
 	// ScheduledIn is the time until the failover request's scheduled_at, and is 0 or less once that is due. It is
 	// undefined for an unscheduled request. The caller computes it, so that the policy needs no wall clock.
 	ScheduledIn time.Duration
@@ -35,8 +35,8 @@ type View struct {
 	Restart, Scheduled *RestartRequest
 	Reinit             *ReinitRequest
 
-	Stopping    bool          `json:"Stop"`    // the agent is shutting down: hand over leadership and stop PostgreSQL
-	StoppingFor time.Duration `json:"StopFor"` // time since the shutdown was requested
+	Stopping    bool          // the agent is shutting down: hand over leadership and stop PostgreSQL
+	StoppingFor time.Duration // time since the shutdown was requested
 }
 
 // Self is a node's identity, configuration and local health.
@@ -47,21 +47,21 @@ type Self struct {
 	Bootstrap bool // the local configuration allows this node to create a new cluster
 	// BootstrapFailed, if set, is why this node does not attempt another bootstrap until it is restarted.
 	BootstrapFailed       string
-	CanCloneWithoutLeader bool `json:"Restores"` // a replica creation method works without a leader (no_leader)
+	CanCloneWithoutLeader bool // a replica creation method works without a leader (no_leader)
 	CanRewind             bool // use_pg_rewind is set, and the data directory has checksums or wal_log_hints
-	// Unfit, if set, is why this node must never be the leader, such as an unsupported safety setting.
-	Ineligible string `json:"Unfit"`
-	// Yields, if set, is why another member should be the leader if possible, such as a full disk or a server that
+	// Ineligible, if set, is why this node must never be the leader, such as an unsupported safety setting.
+	Ineligible string
+	// StepDown, if set, is why another member should be the leader if possible, such as a full disk or a server that
 	// fails to start or keeps crashing.
-	StepDown       string        `json:"Yields"`
+	StepDown       string
 	Unfenced       string        // if set, why no primary may run here: fencing is required but not guaranteed
-	FenceHeadStart time.Duration `json:"FencePause"` // how long before the deadline fencing starts
+	FenceHeadStart time.Duration // how long before the deadline fencing starts
 }
 
 // Store describes the reachability of the DCS.
 type Store struct {
 	Known     bool          // at least one read has succeeded
-	SinceRead time.Duration `json:"Silent"` // time since the last successful read was sent
+	SinceRead time.Duration // time since the last successful read was sent
 	Failed    bool          // the read of the current HA cycle failed
 	// Refused indicates that the read failed immediately, so the DCS is reachable and may accept a write.
 	Refused bool
@@ -90,8 +90,8 @@ type Lease struct {
 	Verdict Verdict
 	// Remaining is the time until the guard's deadline. SinceRenewal is the age of the last successful renewal. RenewEvery
 	// is the maximum interval between renewals. All three are valid only while Open.
-	Remaining    time.Duration `json:"Left"`
-	SinceRenewal time.Duration `json:"Renewed"`
+	Remaining    time.Duration
+	SinceRenewal time.Duration
 	RenewEvery   time.Duration
 
 	// Unreleased indicates that the epoch is closed but the record is still held under the nonce of this node's guard.
@@ -103,27 +103,27 @@ type Lease struct {
 	// The lease record, regardless of its holder.
 	Present    bool
 	Holder     string
-	Held       bool                  // false if released
-	Metadata   cluster.LeaseMetadata `json:"Note"`
-	VersionAge time.Duration         `json:"SeenFor"` // time since this node first saw this version of the record
-	EpochAge   time.Duration         `json:"LedFor"`  // time since this node first saw the record's epoch
+	Held       bool // false if released
+	Metadata   cluster.LeaseMetadata
+	VersionAge time.Duration // time since this node first saw this version of the record
+	EpochAge   time.Duration // time since this node first saw the record's epoch
 	// HolderPresentFor is how long the holder's member key has existed without interruption, or 0 if unknown.
-	HolderPresentFor time.Duration `json:"HolderHere"`
+	HolderPresentFor time.Duration
 	TTL              time.Duration
 
 	// Acquirable reports whether the lease may be acquired now. If not, AcquirableIn is the time until it may if nothing
 	// changes, or 0 if waiting is not sufficient. AcquireDetail explains either result.
-	Acquirable    bool          `json:"Takeable"`
-	AcquirableIn  time.Duration `json:"TakeIn"`
-	AcquireDetail string        `json:"TakeWhy"`
+	Acquirable    bool
+	AcquirableIn  time.Duration
+	AcquireDetail string
 	// SoleCandidate indicates that no other member may acquire this record by waiting, so this node does not defer to them.
-	SoleCandidate bool `json:"TakeAlone"`
+	SoleCandidate bool
 	// HolderUnreachableFor is how long neither the holder's agent nor its PostgreSQL has responded. It is 0 if the holder
 	// responds in time or is not being monitored.
-	HolderUnreachableFor time.Duration `json:"HolderSilent"`
+	HolderUnreachableFor time.Duration
 	// AcquireBackoff is the remaining backoff after repeated failures to acquire the lease. AcquireError is the last error.
-	AcquireBackoff time.Duration `json:"TakePause"`
-	AcquireError   string        `json:"TakeFailed"`
+	AcquireBackoff time.Duration
+	AcquireError   string
 	// NeedVotes indicates that the acquisition only lacks votes of the failsafe list. AcquireDetail describes them.
 	NeedVotes bool
 	// Unconfirmed is what an acquisition has to wait for because the record may come from a backup (R17).
@@ -168,7 +168,7 @@ const (
 type Server struct {
 	Process    Process
 	StartedAs  Role // the role in which the guard started the server, or to which it promoted it
-	Responsive bool `json:"Answers"` // the server responded to SQL in this HA cycle
+	Responsive bool // the server responded to SQL in this HA cycle
 	Starting   bool // the server rejects connections because it is starting up
 	Role       Role // as reported by SQL; RoleUnknown without a response
 	Data       Data
@@ -190,17 +190,17 @@ type Server struct {
 	Streaming bool
 	// UpstreamLost indicates that the WAL receiver lost its upstream during a DCS outage, so the upstream's current WAL is
 	// unknown. Reconnected indicates that the receiver has since reconnected without the agent's check.
-	UpstreamLost bool `json:"Lost"`
-	Reconnected  bool `json:"Alone"`
-	// Missing, if set, describes WAL that this replica needs next and that is no longer available. CloneBlocked, if
+	UpstreamLost bool
+	Reconnected  bool
+	// MissingWAL, if set, describes WAL that this replica needs next and that is no longer available. CloneBlocked, if
 	// set, is why the replica cannot be reinitialized either.
-	MissingWAL   string `json:"Missing"`
-	CloneBlocked string `json:"NoCopy"`
+	MissingWAL   string
+	CloneBlocked string
 	ReplayPaused bool
 	Replayed     wal.LSN // replay position of a running standby; otherwise 0
 	// Disconnected indicates that this replica has not streamed from the lease holder since Branch.End was read, and will not
 	// until the lease record changes.
-	Disconnected bool `json:"Barred"`
+	Disconnected bool
 	// Slots, if set, names the logical slots that require a restart now to be copied to or dropped from this replica.
 	Slots string
 	// DownFor is how long PostgreSQL has been down or unresponsive while this node is the leader, or 0 if it is
@@ -209,41 +209,41 @@ type Server struct {
 
 	// ReplayingLocalWAL reports whether this standby is still replaying the WAL that it was started with, which may end beyond
 	// Branch.End.
-	ReplayingLocalWAL bool `json:"Reading"`
+	ReplayingLocalWAL bool
 	Rollback          Rollback
 
 	Restore    Restore
-	RemoteData bool `json:"Outside"` // the data comes from a remote cluster, and this cluster has had no promotion since
+	RemoteData bool // the data comes from a remote cluster, and this cluster has had no promotion since
 
 	Version        int  // server_version_num, or 0 if unknown
 	PendingRestart bool // a parameter change requires a restart
 	// ParameterTooLow, if set, names a parameter that is lower on this standby than on its primary. PostgreSQL has paused replay
 	// and needs a restart.
-	ParameterTooLow string `json:"TooLow"`
+	ParameterTooLow string
 	// SinceStandbyLost is the time since a standby of this server last disconnected, or 0 if none has.
-	SinceStandbyLost time.Duration `json:"StandbyLost"`
+	SinceStandbyLost time.Duration
 	// StartPending indicates that an operator's request stopped the server and it has not started since. It is started even
 	// while the cluster is paused, and after a restart of the agent.
-	StartPending bool `json:"Due"`
+	StartPending bool
 	// StartTimeout is the timeout of the operator's restart request. If it is 0, primary_start_timeout applies.
-	StartTimeout time.Duration `json:"StartLimit"`
+	StartTimeout time.Duration
 }
 
 // RestartRequest is an operator's request to restart PostgreSQL, with the same conditions as in Patroni.
 type RestartRequest struct {
 	In           time.Duration // wall clock time until it is due; 0 for an immediate restart
 	Role         string        // required role: primary, replica or standby_leader; empty for any
-	BelowVersion int           `json:"Below"` // restart only if server_version_num is lower; 0 for any version
+	BelowVersion int           // restart only if server_version_num is lower; 0 for any version
 	Pending      bool          // restart only if a parameter change requires it
 	// AlreadyRestarted indicates that PostgreSQL has been restarted since the restart was scheduled.
-	AlreadyRestarted bool `json:"Happened"`
+	AlreadyRestarted bool
 }
 
 // ReinitRequest is an operator's request to reinitialize a replica.
 type ReinitRequest struct {
 	Force        bool // cancel a running task
 	FromLeader   bool // clone from the leader even if a member is tagged clonefrom
-	CloneStarted bool `json:"Copying"` // the clone for this request has started
+	CloneStarted bool // the clone for this request has started
 }
 
 // TimelineInfo describes the leader's WAL, as reported over the replication protocol.
@@ -259,32 +259,32 @@ type TimelineInfo struct {
 	// reported.
 	Ahead               bool
 	Compared            bool         // the first WAL record of its timeline was compared with the local one
-	ConflictingTimeline wal.Timeline `json:"Other"` // a timeline of the remote cluster whose ID a different local promotion also uses
+	ConflictingTimeline wal.Timeline // a timeline of the remote cluster whose ID a different local promotion also uses
 }
 
 // Peer is the status of another member, from a GET request to its api_url.
 type Peer struct {
 	Name              string
-	Polled            bool          `json:"Asked"`    // the member was polled
-	Reachable         bool          `json:"Answered"` // false if it was polled but is unreachable
+	Polled            bool          // the member was polled
+	Reachable         bool          // false if it was polled but is unreachable
 	Age               time.Duration // time since the request was sent
 	InRecovery        bool
 	Running           bool // its PostgreSQL responds
 	End               wal.Position
 	Replayed          wal.LSN // replay position of a running standby; 0 if unknown
 	Tags              cluster.Tags
-	Ineligible        bool          `json:"Unfit"` // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
+	Ineligible        bool          // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
 	EndAge            time.Duration // age of End at the time of the response; 0 for Patroni members
-	ReplayingLocalWAL bool          `json:"Reading"` // it is still replaying its local WAL, which may end beyond End
+	ReplayingLocalWAL bool          // it is still replaying its local WAL, which may end beyond End
 	StoreAge          time.Duration // time since it last reached the DCS; 0 for Patroni members
 	Patroni           bool          // not a pgregent member
-	Detail            string        `json:"Says"` // why it is ineligible or unreachable, if known
+	Detail            string        // why it is ineligible or unreachable, if known
 	HoldsLease        bool          // it reports an open epoch; false for Patroni members
-	VoterStateLost    bool          `json:"Voteless"` // it lost its failsafe voter state
+	VoterStateLost    bool          // it lost its failsafe voter state
 	RolledBack        bool          // it reports that it has lost WAL; see RolledBack
 	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
-	Disconnected      bool `json:"Barred"`
-	LeaderUnreachable bool `json:"MissesLeader"`
+	Disconnected      bool
+	LeaderUnreachable bool
 	Connected         bool // it is currently streaming from the local server
 	Promotions        []cluster.Promotion
 	History           wal.History
@@ -327,9 +327,9 @@ type Outcome struct {
 	Failed string // the error; empty on success
 	// Permanent indicates that a retry cannot help, for example if pg_rewind cannot be used or pre_promote refused the
 	// promotion.
-	Permanent bool `json:"Impossible"`
+	Permanent bool
 	Damaged   bool // a start failed because of the data directory, so reinitializing may help
-	Failures  int  `json:"Times"` // number of consecutive failures of this kind of task
+	Failures  int  // number of consecutive failures of this kind of task
 }
 
 // maxPeerAge is the maximum age of a peer's response for use in an election.

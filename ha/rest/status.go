@@ -35,7 +35,7 @@ type statusJSON struct {
 	Patroni         patroniJSON                `json:"patroni"`
 	Scheduled       map[string]any             `json:"scheduled_restart,omitempty"`
 	WatchdogFailed  bool                       `json:"watchdog_failed,omitempty"`
-	Pgregent        *PgregentStatus            `json:"pgregent,omitempty"`
+	Pgregent        *pgregentJSON              `json:"pgregent,omitempty"`
 }
 
 type primaryXLog struct {
@@ -78,7 +78,7 @@ func status(r *Report, now time.Time) statusJSON {
 		ServerVersion: p.ServerVersion, Timeline: p.Timeline, ReplState: p.ReplicationState,
 		WatchdogFailed: p.WatchdogFailed,
 		Patroni:        patroniJSON{p.Version, p.Scope, p.Name},
-		Pgregent:       p.Pgregent,
+		Pgregent:       newPgregentJSON(p.Pgregent),
 	}
 	if r.ScheduledRestart != nil {
 		b.Scheduled = r.ScheduledRestart.Published()
@@ -139,6 +139,9 @@ func parseStatus(body []byte) (Status, error) {
 	if b.XLog == nil {
 		b.XLog = b.WAL
 	}
+	if p := b.Pgregent; p != nil && p.Fence.Mechanisms == nil {
+		readLegacyDiagnostics(body, &p.PgregentStatus)
+	}
 	return b.peerStatus(), nil
 }
 
@@ -147,7 +150,7 @@ func (b statusJSON) peerStatus() Status {
 	s := Status{
 		State: b.State, Role: b.Role, ServerVersion: b.ServerVersion, Timeline: b.Timeline,
 		ReplicationState: b.ReplState, Tags: b.Tags, SystemID: b.SystemID, WatchdogFailed: b.WatchdogFailed,
-		Version: b.Patroni.Version, Name: b.Patroni.Name, Scope: b.Patroni.Scope, Pgregent: b.Pgregent,
+		Version: b.Patroni.Version, Name: b.Patroni.Name, Scope: b.Patroni.Scope, Pgregent: b.Pgregent.status(),
 		HasPosition: b.XLog != nil,
 	}
 	if s.Role == "master" {

@@ -53,8 +53,8 @@ func whyNoVote(member string, answers []PollResult, ttl time.Duration) string {
 		return ""
 	case f.NoVote:
 		return "has lost its record of grants"
-	case f.PromisedFor > ttl.Seconds():
-		return fmt.Sprintf("has a grant to %q outstanding for another %.0fs", f.PromisedTo, f.PromisedFor)
+	case f.GrantLeft > ttl.Seconds():
+		return fmt.Sprintf("has a grant to %q outstanding for another %.0fs", f.GrantedTo, f.GrantLeft)
 	}
 	return ""
 }

@@ -24,8 +24,8 @@ func TestMissingVotes(t *testing.T) {
 	}{
 		"enough votes":      {[]PollResult{candidate, member("c", FailsafeStatus{})}, false},
 		"no votes needed":   {[]PollResult{member("b", FailsafeStatus{})}, false},
-		"grant expires":     {[]PollResult{candidate, member("c", FailsafeStatus{PromisedFor: 5})}, false},
-		"long grant":        {[]PollResult{candidate, member("c", FailsafeStatus{PromisedFor: 3600})}, true},
+		"grant expires":     {[]PollResult{candidate, member("c", FailsafeStatus{GrantLeft: 5})}, false},
+		"long grant":        {[]PollResult{candidate, member("c", FailsafeStatus{GrantLeft: 3600})}, true},
 		"voter unreachable": {[]PollResult{candidate, {Member: "c", Err: errors.New("timeout")}}, true},
 		"voter lost state":  {[]PollResult{candidate, member("c", FailsafeStatus{NoVote: true})}, true},
 		"not in the list": {[]PollResult{member("b", FailsafeStatus{Ballot: []string{"a", "c"}, BallotVotes: 1}),

@@ -140,7 +140,7 @@ func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 		Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Responding,
 		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline,
 		Location: s.Current, Received: s.Received, Replayed: s.Replayed,
-		Pgregent: &rest.PgregentStatus{Instance: r.Instance, StoreAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
+		Pgregent: &rest.PgregentStatus{Instance: r.Instance, DCSAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
 			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Ineligible: r.Ineligible, Slots: r.Slots, Archived: r.Archived,
 			Replayed: r.Replayed},
 	}, nil

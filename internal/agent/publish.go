@@ -237,7 +237,7 @@ func (n *Node) member() cluster.Member {
 		Stopping:             n.stopping && !leads && n.config.FailsafeMode,
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
 		LeaseSeen:            n.lease.MissingStamp(),
-		Unwaited:             role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
+		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,
 		Tags:                 n.config.Tags().Published(), Pause: n.config.Pause,
 		Problems: problem.Texts(n.problems.All()), Unreached: n.reachability.Unreached(),
@@ -250,7 +250,7 @@ func (n *Node) member() cluster.Member {
 		m.PendingRestartReason[k] = cluster.PendingChange(c)
 	}
 	if role == cluster.RoleStandbyLeader {
-		m.Outside = n.peers.Remote
+		m.Remote = n.peers.Remote
 	}
 	m.ScheduledRestart = n.requests.scheduledKey()
 	if !s.Responding {

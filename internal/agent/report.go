@@ -53,10 +53,10 @@ func (r *report) change(f func(*api.Report)) {
 
 // setLeaderUnreachable publishes whether the leader's host is unreachable, and reports whether that has changed.
 func (r *report) setLeaderUnreachable(unreachable bool) (changed bool) {
-	if unreachable == r.Load().MissesLeader {
+	if unreachable == r.Load().LeaderUnreachable {
 		return false
 	}
-	r.change(func(now *api.Report) { now.MissesLeader = unreachable })
+	r.change(func(now *api.Report) { now.LeaderUnreachable = unreachable })
 	return true
 }
 
@@ -84,10 +84,10 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	r := &api.Report{
 		PgregentStatus: api.PgregentStatus{
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
-			Ineligible: cmp.Or(ineligible, v.Self.StepDown), Yields: ineligible == "" && v.Self.StepDown != "",
+			Ineligible: cmp.Or(ineligible, v.Self.StepDown), LastResort: ineligible == "" && v.Self.StepDown != "",
 			Problems: problem.Texts(problems), ProblemDetails: problems, Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
-			Replayed: s.Replayed, Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.Report(),
+			Replayed: s.Replayed, ReplayingLocalWAL: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.Report(),
 		},
 		Name: n.cfg.Name, Scope: n.cfg.Scope, Tags: n.config.Tags(),
 		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.Age()),
@@ -102,7 +102,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	}
 	r.CertificateExpiry = n.config.CertificateExpiry()
 	n.lease.DescribeWrites(r)
-	r.MissesLeader, r.LeaderHeard = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
+	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
 	r.RolledBack = policy.RolledBack(v)
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom

@@ -34,12 +34,12 @@ func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 		l.fake.Update(func(s *postgrestest.FakeState) { s.SyncCommit = "off" }) // as after ALTER SYSTEM
 		b.until("the effective value is reported", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
-			return m.Unwaited && l.reports(problem.SynchronousCommitOff, "is off")
+			return m.AsyncCommit && l.reports(problem.SynchronousCommitOff, "is off")
 		})
 		l.fake.Update(func(s *postgrestest.FakeState) { s.SyncCommit = "on" })
 		b.until("the problem clears", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
-			return !m.Unwaited && !l.reports(problem.SynchronousCommitOff, "is off")
+			return !m.AsyncCommit && !l.reports(problem.SynchronousCommitOff, "is off")
 		})
 
 		require.NotContains(t, l.node.Report().Counters, "commit_waits_cancelled_total")

@@ -53,6 +53,8 @@ func (s *Seconds) UnmarshalJSON(b []byte) error {
 }
 
 // Record is the value of the lease key. It is changed only by compare-and-swap and is never deleted.
+//
+// Members of different builds read and rewrite the record, so its JSON names must not change.
 type Record struct {
 	Epoch    uint64  `json:"epoch"`              // incremented by every acquisition
 	Holder   string  `json:"holder"`             // member name

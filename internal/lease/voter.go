@@ -12,7 +12,7 @@ import (
 type Voter struct{ s VoterState }
 
 // VoterState is the state that a Voter must keep across restarts (R14). Times are on the monotonic clock of the boot
-// that Boot identifies.
+// that Boot identifies. The JSON names must not change, or an upgrade or downgrade would forget a grant.
 type VoterState struct {
 	Boot string `json:"boot"`
 	// Joined indicates that the state is complete since the member was last outside every list, so that earlier grants

@@ -77,8 +77,8 @@ func TestFenceIsReported(t *testing.T) {
 	f, ok := fenceOf(t, d)["fence"].(map[string]any)
 	require.True(t, ok)
 	require.Equal(t, true, f["bounded"])
-	require.Contains(t, f["rungs"], "deadline")
-	require.Contains(t, f["rungs"], "kernel-timer")
+	require.Contains(t, f["mechanisms"], "deadline")
+	require.Contains(t, f["mechanisms"], "kernel-timer")
 	require.Contains(t, f["guarantee"], "no commit is acknowledged after the lease deadline")
 	require.Contains(t, d.Tail(), "INFO: fencing is active ")
 	res, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", d.APIPort))
@@ -108,7 +108,7 @@ func TestFenceRequired(t *testing.T) {
 	rig.Eventually(t, 20*time.Second, "the member reports why it is ineligible", func() bool {
 		_, body := d.Get("/patroni")
 		p, _ := body["pgregent"].(map[string]any)
-		why, _ := p["unfit"].(string)
+		why, _ := p["ineligible"].(string)
 		return strings.Contains(why, "fence.mode is required")
 	})
 	require.Contains(t, unwrap(run(t, "list", "-c", d.File, "--verbose")), "test build with fencing disabled")
@@ -139,7 +139,7 @@ func TestWatchdogRequired(t *testing.T) {
 	n, err := device.Read(said)
 	require.NoError(t, err)
 	require.True(t, strings.HasPrefix(string(said[:n]), "Ctimeout=7\n1"), "%q", said[:n])
-	mechanisms := fenceOf(t, d)["fence"].(map[string]any)["rungs"]
+	mechanisms := fenceOf(t, d)["fence"].(map[string]any)["mechanisms"]
 	require.Contains(t, mechanisms, "watchdog")
 	_, err = device.Read(said)
 	require.NoError(t, err, "the watchdog is fed again")

@@ -125,7 +125,7 @@ func TestScripts(t *testing.T) {
 		t.Logf("%d %s", code, text)
 		require.NotContains(t, text, "Successfully", "the candidate held the lease briefly and never accepted writes")
 		rig.Eventually(t, 20*time.Second, "the member reports why it is ineligible", func() bool {
-			why, _ := fenceOf(t, target)["unfit"].(string)
+			why, _ := fenceOf(t, target)["ineligible"].(string)
 			return strings.Contains(why, "pre_promote refused the promotion")
 		})
 		rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool {
@@ -135,7 +135,7 @@ func TestScripts(t *testing.T) {
 		require.Equal(t, server, target.Postmaster(), "the replica must keep running")
 		s.set(target.Name+"-refuse", false)
 		rig.Eventually(t, 20*time.Second, "the member is eligible again", func() bool {
-			return fenceOf(t, target)["unfit"] == nil
+			return fenceOf(t, target)["ineligible"] == nil
 		})
 		c.AwaitHealthy(30 * time.Second)
 	})
@@ -182,7 +182,7 @@ func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	rig.Eventually(t, 20*time.Second, "the candidate is eligible again after its pre_promote failed", func() bool {
 		_, body := target.Get("/patroni")
 		p, _ := body["pgregent"].(map[string]any)
-		return p != nil && p["unfit"] == nil
+		return p != nil && p["ineligible"] == nil
 	})
 	s.set(leader.Name+"-hang", true)
 	s.forget()

@@ -204,7 +204,7 @@ func (c network) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	}
 	r := n.Report()
 	s, own := r.Server, r.PgregentStatus
-	own.StoreAge = time.Since(r.ClusterAt).Seconds()
+	own.DCSAge = time.Since(r.ClusterAt).Seconds()
 	return rest.Status{Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Responding,
 		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline, Location: s.Current,
 		Received: s.Received, Replayed: s.Replayed, Pgregent: &own}, nil

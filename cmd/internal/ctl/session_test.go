@@ -42,7 +42,7 @@ func member(t *testing.T) (address string) {
 			}
 		case "/overview":
 			fmt.Fprint(w, `{"leader":"pg1","summary":"pg1 is the leader, but the DCS is unreachable","outages":[{
-				"kind":"failover","from":"pg2","to":"pg1","notes":[{"member":"pg1","reason":"taking",
+				"kind":"failover","from":"pg2","to":"pg1","notes":[{"member":"pg1","reason":"acquiring",
 				"detail":"this node is the best"}]}]}`)
 		case "/patroni":
 			fmt.Fprint(w, statuses()["pg1 /patroni"])
@@ -77,7 +77,7 @@ func TestWithoutStore(t *testing.T) {
 	said := run(hangs, at, "explain", "--outage", "1")
 	require.Less(t, time.Since(began), 2*time.Second)
 	require.Contains(t, said, "pg1 is the leader, but the DCS is unreachable.\n")
-	require.Contains(t, said, " pg1 taking: this node is the best\n")
+	require.Contains(t, said, " pg1 acquiring: this node is the best\n")
 	for command, want := range map[string]string{"list": "| pg1    | h    | Leader | running |",
 		"whatif": "if pg1 and the DCS fail", "topology": "| pg1 ",
 		"history": "| TL | LSN", "config dsn": "host=h port=5432", "show-config": "ttl: 8"} {

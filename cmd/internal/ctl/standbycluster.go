@@ -192,7 +192,7 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 // returns "" if c is not a standby cluster or its leader runs Patroni, which does not publish this.
 func describePromotionLoss(c cluster.Cluster) string {
 	m, ok := c.Member(c.Leader.Name)
-	out, r := m.Outside, c.Config.Remote
+	out, r := m.Remote, c.Config.Remote
 	if !ok || !c.Config.StandbyCluster || m.Pgregent == "" {
 		return ""
 	}

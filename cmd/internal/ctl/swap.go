@@ -34,7 +34,7 @@ func (s *session) whyCannotTakeOver(from cluster.Cluster) string {
 			from.Initialize.SystemID)
 	case leader.Role != cluster.RoleStandbyLeader || leader.State != cluster.StateRunning:
 		return "it has no running standby leader"
-	case !leader.Outside.UnreachableSince.IsZero():
+	case !leader.Remote.UnreachableSince.IsZero():
 		return "its standby leader cannot reach the remote cluster"
 	}
 	return ""

@@ -22,7 +22,7 @@ func TestWhyCannotTakeOver(t *testing.T) {
 		"other system":   {func(c *cluster.Cluster) { c.Initialize.SystemID = "8" }, "system identifier differs"},
 		"no leader":      {func(c *cluster.Cluster) { c.Leader.Name = "" }, "no running standby leader"},
 		"leader is down": {func(c *cluster.Cluster) { c.Members[0].State = cluster.StateStopped }, "no running standby leader"},
-		"cut off":        {func(c *cluster.Cluster) { c.Members[0].Outside.UnreachableSince = time.Now() }, "cannot reach"},
+		"cut off":        {func(c *cluster.Cluster) { c.Members[0].Remote.UnreachableSince = time.Now() }, "cannot reach"},
 		"primary leader": {func(c *cluster.Cluster) { c.Members[0].Role = cluster.RolePrimary }, "no running standby leader"},
 	} {
 		next := session{state: cluster.Cluster{Initialize: from.Initialize, Leader: cluster.Leader{Name: "a"},

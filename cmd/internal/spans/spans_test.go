@@ -28,7 +28,7 @@ func TestWanted(t *testing.T) {
 
 func failover(began time.Time) rest.Operation {
 	return rest.Operation{Kind: "failover", Began: began, Took: 90e6, Result: "leader", Epoch: 2,
-		Phases: []rest.Phase{{Name: "taking", Took: 10e6},
+		Phases: []rest.Phase{{Name: "acquiring", Took: 10e6},
 			{Name: "promote", Took: 80e6}}}
 }
 
@@ -44,7 +44,7 @@ func TestSpans(t *testing.T) {
 	spans := kept.GetSpans()
 	require.Len(t, spans, 3)
 	taking, promote, whole := spans[0], spans[1], spans[2]
-	require.Equal(t, []string{"taking", "promote", "failover"}, []string{taking.Name, promote.Name, whole.Name})
+	require.Equal(t, []string{"acquiring", "promote", "failover"}, []string{taking.Name, promote.Name, whole.Name})
 	require.Equal(t, whole.SpanContext.SpanID(), taking.Parent.SpanID())
 	require.True(t, taking.EndTime.Equal(promote.StartTime))
 	require.True(t, whole.StartTime.Equal(began))

@@ -19,8 +19,8 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 	}
 	list := record.List()
 	status := &api.FailsafeStatus{
-		List: list.Members, All: list.Unanimous, Promises: list.GrantQuorum(), Votes: list.VoteQuorum(),
-		PromisedTo: v.GrantedTo, PromisedFor: v.GrantRemaining.Seconds(), PromisedToPatroni: v.GrantedToPatroni,
+		List: list.Members, All: list.Unanimous, Grants: list.GrantQuorum(), Votes: list.VoteQuorum(),
+		GrantedTo: v.GrantedTo, GrantLeft: v.GrantRemaining.Seconds(), GrantedToPatroni: v.GrantedToPatroni,
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
 	}
 	if stored := f.lease.Stored(); len(stored.Members) > 0 {

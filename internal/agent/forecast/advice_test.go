@@ -17,7 +17,7 @@ func TestDescribePhases(t *testing.T) {
 		return events.Phase{Name: name, Took: lease.Seconds(s * float64(time.Second))}
 	}
 	o := events.Outage{From: "a", To: "b", Phases: []events.Phase{phase(events.PhaseNotice, 1.8), phase("wait-lease", 5),
-		phase("not-best", .5), phase("taking", .04), phase("promoting", .1), phase("promote", .4)}}
+		phase("not-best", .5), phase("acquiring", .04), phase("promoting", .1), phase("promote", .4)}}
 	require.Equal(t, "1.8 s until b detected the failure, 5.5 s waiting for the lease of a to expire, 0.5 s promoting PostgreSQL", describePhases(o))
 }
 

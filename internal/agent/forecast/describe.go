@@ -123,7 +123,7 @@ func describeFailsafe(leader string, answers []api.PollResult) string {
 		whom = "(all members, because one runs Patroni) from "
 	}
 	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s%s. Automatic failover needs %s unless the "+
-		"leader releases its lease (see docs/safety.md)", plural(f.Promises, "failsafe grant"),
+		"leader releases its lease (see docs/safety.md)", plural(f.Grants, "failsafe grant"),
 		whom, strings.Join(f.List, ", "), plural(f.Votes, "vote"))
 }
 

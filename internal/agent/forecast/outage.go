@@ -47,7 +47,7 @@ func (w *simulation) whyWaitsForLease() string {
 	switch why := policy.WhyNoEarlyFailover(key, w.rules, leader.Name); {
 	case why != "":
 		return why
-	case !w.waits() || leader.Unwaited:
+	case !w.waits() || leader.AsyncCommit:
 		return "the synchronous_commit setting does not wait for standbys"
 	case leader.Pgregent == "":
 		return "the leader runs Patroni"

@@ -205,8 +205,8 @@ const stateUnreachable = "unreachable"
 // LastContact returns when any member last heard from the given one. Only the leader is monitored.
 func (s *clusterView) lastContact(member string) (at time.Time) {
 	for _, a := range s.answers {
-		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderHeard.After(at) {
-			at = p.LeaderHeard
+		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderLastSeen.After(at) {
+			at = p.LeaderLastSeen
 		}
 	}
 	return at

@@ -35,7 +35,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unre
 			streams = true
 		}
 		if p := a.Status.Pgregent; a.Err == nil && a.Member == by && p != nil {
-			u.Store = now.Add(-time.Duration(p.StoreAge * float64(time.Second)))
+			u.Store = now.Add(-time.Duration(p.DCSAge * float64(time.Second)))
 		}
 	}
 	if u.Heard.IsZero() { // No contact since this agent started. Use the last DCS read.

@@ -78,14 +78,16 @@ func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snap
 	it, _ := snap.Item(lease.KeyLease)
 	r, err := lease.ParseRecord(it.Value)
 	id := lease.Identity{Name: a.Member}
-	if err == nil && r.Holder == a.Member {
+	// A holder that has lost the leader key counts as an ordinary candidate. If it could release the lease, it would have
+	// done so already; usually it has rebooted and has another nonce.
+	if err == nil && r.Holder == a.Member && w.now.Leader.Name == a.Member {
 		id.Nonce, s.session = r.Nonce, r.Session
 	}
 	s.lease = lease.NewLease(id)
 	s.lease.SetConfiguredTTL(w.rules.Dynamic.TTL)
 	s.lease.SetFailsafe(w.rules.Dynamic.FailsafeMode, 0)
 	s.lease.SetListCopy(slices.Collect(maps.Keys(w.now.Failsafe.Members)))
-	if id.Nonce != "" && r.State == lease.Held && w.now.Leader.Name == a.Member {
+	if id.Nonce != "" && r.State == lease.Held {
 		s.lease.Resume(r.Epoch, true, lease.Validity(time.Duration(r.TTL)))
 	}
 	s.lease.Observe(snap, 0)
@@ -152,7 +154,7 @@ func (w *simulation) view(s *simMember, at time.Duration) policy.View {
 		Lease: leaseholder.PolicyView(s.lease, s.session, at, !c.Initialize.Present), Server: s.server(w.now.Leader.Name),
 		Self: policy.Self{Name: s.Member, Session: s.session, Tags: s.peer.Tags,
 			FenceHeadStart: lease.FenceHeadStart(w.rules.Dynamic.TTL)}}
-	if own := s.Status.Pgregent; own != nil && own.Yields {
+	if own := s.Status.Pgregent; own != nil && own.LastResort {
 		v.Self.StepDown = own.Ineligible
 	} else if s.peer.Ineligible {
 		v.Self.Ineligible = s.peer.Detail
@@ -188,9 +190,9 @@ func (w *simulation) votes(s *simMember, at time.Duration) policy.Failsafe {
 	r, _, _, _ := s.lease.Record()
 	f := policy.Failsafe{List: r.Members, VoterStateLost: w.rules.Dynamic.FailsafeMode && s.peer.VoterStateLost}
 	if left := s.grantLeft(at); left > 0 {
-		f.GrantedTo = s.failsafe().PromisedTo
+		f.GrantedTo = s.failsafe().GrantedTo
 		f.GrantRemaining = left
-		f.GrantedToPatroni = s.failsafe().PromisedToPatroni
+		f.GrantedToPatroni = s.failsafe().GrantedToPatroni
 	}
 	b, needed := s.lease.Ballot(!w.now.Initialize.Present)
 	if !needed {
@@ -328,7 +330,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, answers []api.PollResult) (all 
 
 // grantLeft returns how long the member's grant remains outstanding, counted from a time in the forecast.
 func (s *simMember) grantLeft(at time.Duration) time.Duration {
-	return max(time.Duration(s.failsafe().PromisedFor*float64(time.Second))-at, 0)
+	return max(time.Duration(s.failsafe().GrantLeft*float64(time.Second))-at, 0)
 }
 
 // failsafe returns the failsafe state that the member reported, or the zero value.

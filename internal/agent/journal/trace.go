@@ -160,12 +160,12 @@ const (
 	StepBeforeStop = "before-stop" // the script
 	StepStop       = "stop"
 	StepRelease    = "release"
-	StepRest       = "rest" // waiting for the archiver and WAL senders after the release
+	StepRest       = "finish-shutdown" // waiting for the archiver and WAL senders after the release
 	StepConfigure  = "configure"
 	StepStart      = "start"
 	StepAccept     = "accept"
 	StepPromote    = "promote"
-	StepSetAside   = "set-aside"
+	StepSetAside   = "preserve-wal"
 	StepRewind     = "rewind"
-	StepObserve    = "look" // observing the result of a task
+	StepObserve    = "observe" // observing the result of a task
 )

@@ -29,7 +29,7 @@ func traceOf(t *testing.T, lines []traceStep, released bool) []rest.Operation {
 		if steps[l.what] {
 			tr.Step(l.what)
 		} else {
-			tr.Decided(policy.Reason(l.what), released && l.what == "taking", 2)
+			tr.Decided(policy.Reason(l.what), released && l.what == "acquiring", 2)
 		}
 	}
 	return tr.Operations
@@ -40,9 +40,9 @@ func ms(name string, n int) rest.Phase {
 }
 
 func TestTrace(t *testing.T) {
-	take := []traceStep{{0, "follower"}, {1000, "no-leader"}, {5, "taking"}, {4, "promoting"}, {2, "promoting"},
+	take := []traceStep{{0, "follower"}, {1000, "no-leader"}, {5, "acquiring"}, {4, "promoting"}, {2, "promoting"},
 		{3, "promote"}, {70, StepObserve}, {6, "leader"}, {2000, "leader"}}
-	want := []rest.Phase{ms("no-leader", 5), ms("taking", 4), ms("promoting", 5), ms("promote", 70), ms("look", 6)}
+	want := []rest.Phase{ms("no-leader", 5), ms("acquiring", 4), ms("promoting", 5), ms("promote", 70), ms("observe", 6)}
 	for released, kind := range map[bool]string{true: "switchover", false: "failover"} {
 		ops := traceOf(t, take, released)
 		require.Len(t, ops, 1)
@@ -58,7 +58,7 @@ func TestTrace(t *testing.T) {
 			{1, StepRelease}, {1, StepObserve}, {1, "rejoining"}, {1, "follower"}},
 		"demotion":  {{0, "leader"}, {1, "deadline"}, {1, "fencing"}, {1, "rejoining"}, {1, "follower"}},
 		"restart":   {{0, "leader"}, {1, "restarting"}, {1, "leader"}},
-		"stall":     {{0, "leader"}, {1, "store-silent"}, {1, "failsafe-active"}},
+		"stall":     {{0, "leader"}, {1, "dcs-unreachable"}, {1, "failsafe-active"}},
 		"rejoin":    {{0, "follower"}, {1, "rejoining"}, {1, "start replica"}, {1, StepObserve}, {1, "follower"}},
 		"repoint":   {{0, "follower"}, {1, "repointing"}, {1, "follower"}},
 		"start":     {{1, "rejoining"}, {1, "follower"}},

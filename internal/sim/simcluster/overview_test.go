@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
@@ -159,4 +160,16 @@ func TestOverviewWithoutStore(t *testing.T) {
 		s.do(t, play, "run 60s")
 		require.Equal(t, failsafe == "on", play.World().Node("a").Writable())
 	}
+}
+
+// TestOverviewOfRebootedHolderWithoutVotes checks that the overview names the decision that blocks the failover. The
+// lease record names a, which has a new guard and needs votes like any other member.
+func TestOverviewOfRebootedHolderWithoutVotes(t *testing.T) {
+	s := situation{setup: "cluster a b c failsafe=on; kill a b c; run 30s; restart a; run 30s"}
+	w := s.begin(t).World()
+	require.Equal(t, policy.ReasonWaitVotes, w.Node("a").agent.reason)
+	o := overview(t, w)
+	require.Empty(t, o.Leader)
+	require.Contains(t, o.Summary, "failsafe votes")
+	require.Contains(t, o.LostLeader, "bring b back online")
 }

@@ -77,11 +77,11 @@ func failover(at time.Time) events.Outage {
 			Text: "80 kB of WAL, preserved on " + fra2 + " in data.pgregent/lost"},
 		Advice: "set synchronous_mode to quorum to prevent data loss in a failover",
 		Spent:  "1.4 s detecting the failure, 3.9 s waiting for the lease to expire, 1.1 s promoting PostgreSQL",
-		Phases: phases("revoking", 1.41, "wait-lease", 3.9, "taking", 0.112, "promote", 0.99),
+		Phases: phases("revoking", 1.41, "wait-lease", 3.9, "acquiring", 0.112, "promote", 0.99),
 	}, at, 6412*time.Millisecond, map[time.Duration]events.Decision{
 		1100 * time.Millisecond: {Member: ams1, Reason: "wait-lease", Detail: `waiting for the lease of pg-fra-2 to expire`},
 		1300 * time.Millisecond: {Member: fra1, Reason: "not-eligible", Detail: "clone in progress: 62%"},
-		5310 * time.Millisecond: {Member: ams1, Reason: "taking", Detail: "acquiring the lease as the only candidate"},
+		5310 * time.Millisecond: {Member: ams1, Reason: "acquiring", Detail: "acquiring the lease as the only candidate"},
 		5420 * time.Millisecond: {Member: ams1, Reason: "promoting", Detail: "lease acquired; promoting PostgreSQL"},
 	})
 }
@@ -140,7 +140,7 @@ func down() api.Overview {
 		Loss:   events.Loss{Text: "unknown until " + fra1 + " returns"},
 		Advice: "free disk space on " + fra1 + " or " + fra2,
 	}, began, 0, map[time.Duration]events.Decision{
-		120 * time.Millisecond: {Member: fra1, Reason: "unfit", Detail: "the WAL file system is full"},
+		120 * time.Millisecond: {Member: fra1, Reason: "ineligible-leader", Detail: "the WAL file system is full"},
 		8 * time.Second:        {Member: fra2, Reason: "not-eligible", Detail: "the WAL file system is full"},
 	})
 	lost.Ended = time.Time{}
