@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
-// LostStore stands for the DCS among the lost members of [WhatIf], unless a member has that name.
-const LostStore = forecast.LostStore
+// LostDCS stands for the DCS among the lost members of [WhatIf], unless a member has that name.
+const LostDCS = forecast.LostDCS
 
 // Forecast is the predicted state of a cluster after the loss of some members.
 type Forecast struct {

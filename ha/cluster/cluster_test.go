@@ -82,7 +82,7 @@ func TestGarbageIsAnError(t *testing.T) {
 	require.Error(t, decode("members/a", "postgres://%zz").Members[0].Err)
 	require.ErrorContains(t, decode("members/a", "{").Members[0].Err, "members/a", "the error names the key")
 	require.Error(t, decode(KeyFailover, `{"leader":"a","scheduled_at":"tomorrow"}`).Failover.Err)
-	require.Equal(t, 30*time.Second, decode(KeyConfig, "garbage").Config.TTL, "the defaults stay")
+	require.Equal(t, 30*time.Second, decode(KeyConfig, "garbage").Config.TTL, "the defaults still apply")
 }
 
 func TestLookUps(t *testing.T) {
@@ -105,7 +105,7 @@ func TestLookUps(t *testing.T) {
 		require.False(t, decode(KeyInitialize, bad).Initialize.Valid(), bad)
 	}
 	s := decode(KeySync, `{"leader":"Node-1","sync_standby":"Node-2"}`).Sync
-	require.True(t, s.IsVoter("node-2"), "names compare without case")
+	require.True(t, s.IsVoter("node-2"), "names are case-insensitive")
 	require.False(t, s.IsVoter("node-1"))
 	require.Equal(t, "pg1", Tags{"replicatefrom": "pg1"}.ReplicateFrom())
 	require.Empty(t, Tags{"replicatefrom": true}.ReplicateFrom())
@@ -156,9 +156,10 @@ func TestLineage(t *testing.T) {
 	require.Empty(t, LeaseMetadata{}.Lineage())
 	require.Equal(t, []Promotion{a, b}, LeaseMetadata{Promotions: []Promotion{a}, Promotion: b}.Lineage())
 	require.Equal(t, []Promotion{a, c}, LeaseMetadata{Promotions: []Promotion{a, b}, Promotion: c}.Lineage(),
-		"the same number again")
+		"the same timeline ID again")
 	require.Equal(t, []Promotion{{4, 90, "d"}},
-		LeaseMetadata{Promotions: []Promotion{a, b}, Promotion: Promotion{4, 90, "d"}}.Lineage(), "made before all of them")
+		LeaseMetadata{Promotions: []Promotion{a, b}, Promotion: Promotion{4, 90, "d"}}.Lineage(), "a promotion that "+
+			"precedes all others")
 }
 
 // The lease metadata keeps the lineage that an announcement replaced until the promotion is known to have happened.
@@ -174,11 +175,11 @@ func TestReplacedLineageIsKept(t *testing.T) {
 	require.Equal(t, old, again.WithoutPromotion().WithoutPromotion())
 
 	made := announced.WithPromotion(Promotion{2, 10, "3-c/s"}, behind)
-	require.Nil(t, made.Before, "it was corrected, so it was made")
+	require.Nil(t, made.Before, "a corrected announcement was performed")
 	on := Branch{History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 9}}},
 		End: wal.Position{Timeline: 2, LSN: 90}}
 	next := announced.WithPromotion(Promotion{3, 90, "4-d/s"}, on)
-	require.Nil(t, next.Before, "the next one goes on with it")
+	require.Nil(t, next.Before, "the next promotion continues the lineage")
 	require.Equal(t, []Promotion{{2, 9, "3-c/s"}}, next.WithoutPromotion().Lineage())
 	require.Equal(t, Promotion{2, 9, "3-c/s"}, next.WithoutPromotion().Promotion, "others are compared with it")
 

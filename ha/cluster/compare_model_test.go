@@ -169,17 +169,17 @@ func (p pair) verify(rel Relation, at wal.Position) string {
 	switch rel {
 	case RelationBehind:
 		if !p.behind() && !s.hidden {
-			return "behind, but it holds records that the other lacks"
+			return "reported as behind, but has records that the other lacks"
 		}
 		if s.seenDifferent && !p.behind() {
-			return "behind, and a timeline is seen to be another promotion"
+			return "reported as behind, but a timeline comes from another promotion"
 		}
 		if at != p.branchMine.End {
-			return "behind, but not at the end"
+			return "reported as behind, but the position is not the end of its WAL"
 		}
 	case RelationDiverged:
 		if p.behind() {
-			return "diverged, but all of it is there"
+			return "reported as diverged, but the other has all of its records"
 		}
 		if !s.hidden && int(at.LSN) > p.fork() {
 			return "the fork is too late"
@@ -188,18 +188,18 @@ func (p pair) verify(rel Relation, at wal.Position) string {
 			return "the fork is too early"
 		}
 		if found, ok := rewindFork(p.branchMine, p.branchTheir); !s.hidden && (!ok || int(found) > p.fork()) {
-			return "pg_rewind would go wrong"
+			return "pg_rewind would corrupt the data"
 		}
 	case RelationOtherPromotion:
 		if !s.seenDifferent && !s.oneSided {
-			return "another promotion, but none is"
+			return "reported as another promotion, but there is none"
 		}
 		if !s.hidden && int(at.LSN) > p.fork() {
 			return "the fork is too late"
 		}
 	case RelationUnknown:
 		if !s.oneSided {
-			return "unknown, but everything is told"
+			return "reported as unknown, but all information is available"
 		}
 	}
 	return ""
@@ -245,7 +245,7 @@ func TestCompareAgainstModel(t *testing.T) {
 	comparePairs(t, counts, 0, 3, false)
 	for rel := RelationUnknown; rel <= RelationOtherPromotion; rel++ {
 		if counts[rel] < 1_000 {
-			t.Errorf("relation %d was hardly seen: %v", rel, counts)
+			t.Errorf("relation %d occurred too rarely: %v", rel, counts)
 		}
 	}
 	t.Logf("situations by relation: %v", counts)
@@ -304,15 +304,15 @@ func (p pair) compareTruncated(t *testing.T) {
 		rel, at := Compare(p.branchMine, p.branchTheir)
 		switch {
 		case rel == RelationUnknown && !p.evidence().oneSided:
-			p.fail(t, rel, at, "waits for ever")
+			p.fail(t, rel, at, "reported as unknown permanently")
 		case rel == RelationBehind && !p.behind():
-			p.fail(t, rel, at, "behind, but it holds records that the other lacks")
+			p.fail(t, rel, at, "reported as behind, but has records that the other lacks")
 		case rel == RelationDiverged && p.behind():
-			p.fail(t, rel, at, "diverged, but all of it is there")
+			p.fail(t, rel, at, "reported as diverged, but the other has all of its records")
 		case rel != RelationBehind && int(at.LSN) > p.fork() && !p.evidence().hidden:
 			p.fail(t, rel, at, "the fork is too late")
 		case rel == RelationDiverged && !p.evidence().hidden && (!ok || int(rewound) > p.fork()):
-			p.fail(t, rel, at, "pg_rewind would go wrong")
+			p.fail(t, rel, at, "pg_rewind would corrupt the data")
 		}
 	}
 }
@@ -320,7 +320,8 @@ func (p pair) compareTruncated(t *testing.T) {
 func (p pair) fail(t *testing.T, rel Relation, at wal.Position, wrong string) {
 	t.Helper()
 	if wrong != "" {
-		t.Fatalf("relation %d at %v: %s; the lines share %d records, mine has %d\nmine   %v\ntheirs %v\nseen of mine   %+v\nseen of theirs %+v",
+		t.Fatalf("relation %d at %v: %s; the branches share %d records, mine has %d\nmine   %v\ntheirs %v\nseen of "+
+			"mine   %+v\nseen of theirs %+v",
 			rel, at, wrong, p.common, p.n, p.mine, p.theirs, p.branchMine, p.branchTheir)
 	}
 }

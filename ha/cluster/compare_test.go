@@ -118,9 +118,10 @@ func TestCompareAgainstRecords(t *testing.T) {
 			// On the same timeline, the other server may be a shorter copy of the same WAL.
 			require.True(t, prefix(a.records, b.records) ||
 				(a.branch.End.Timeline == b.branch.End.Timeline && prefix(b.records, a.records)),
-				"seed %d: behind, but it holds records that the other lacks\n%+v\n%+v", seed, a, b)
+				"seed %d: reported as behind, but has records that the other lacks\n%+v\n%+v", seed, a, b)
 		case RelationDiverged:
-			require.False(t, prefix(a.records, b.records), "seed %d: diverged at %v, but all of it is there\n%+v\n%+v",
+			require.False(t, prefix(a.records, b.records), "seed %d: reported as diverged at %v, but the other has "+
+				"all of its records\n%+v\n%+v",
 				seed, fork, a, b)
 			for _, rec := range a.records {
 				if rec.lsn <= min(fork.LSN, b.branch.End.LSN) && rec.tl <= fork.Timeline {
@@ -128,11 +129,11 @@ func TestCompareAgainstRecords(t *testing.T) {
 				}
 			}
 		case RelationUnknown:
-			t.Fatalf("seed %d: everything is known", seed)
+			t.Fatalf("seed %d: reported as unknown, but all information is available", seed)
 		}
 	}
 	for rel := RelationBehind; rel <= RelationOtherPromotion; rel++ {
-		require.Greater(t, counts[rel], 500, "relation %d was hardly drawn: %v", rel, counts)
+		require.Greater(t, counts[rel], 500, "relation %d occurred too rarely: %v", rel, counts)
 	}
 }
 
@@ -167,15 +168,15 @@ func TestCompareAfterCrash(t *testing.T) {
 		Switches: []wal.Switch{{Timeline: 1, LSN: 100}, {Timeline: 2, LSN: 200}}},
 		Promotions: []Promotion{{2, 100, "a"}}}
 	rel, _ := Compare(mine, theirs)
-	require.Equal(t, RelationOtherPromotion, rel, "nobody can tell whether it is the same timeline 2")
+	require.Equal(t, RelationOtherPromotion, rel, "the origin of timeline 2 is unknown")
 	mine.Promotions = []Promotion{{2, 100, "a"}}
 	rel, at := Compare(mine, theirs)
-	require.Equal(t, RelationBehind, rel, "its identity is known")
+	require.Equal(t, RelationBehind, rel, "the promotion ID is known")
 	require.Equal(t, mine.End, at)
 	mine.End.LSN = 250
 	rel, at = Compare(mine, theirs)
 	require.Equal(t, RelationDiverged, rel)
 	require.Equal(t, wal.Position{Timeline: 2, LSN: 200}, at)
 	rel, _ = Compare(mine, Branch{History: wal.History{Tip: 1}})
-	require.Equal(t, RelationDiverged, rel, "they have no timeline 2 at all")
+	require.Equal(t, RelationDiverged, rel, "the other branch has no timeline 2")
 }

@@ -20,7 +20,7 @@ func TestPatch(t *testing.T) {
 }
 
 func TestTags(t *testing.T) {
-	require.True(t, Tags{"nofailover": "false"}.NoFailover(), "a text that is not empty is true")
+	require.True(t, Tags{"nofailover": "false"}.NoFailover(), "a non-empty string is true")
 	require.True(t, Tags{"failover_priority": 0}.NoFailover())
 	require.False(t, Tags{"nofailover": false, "failover_priority": 0}.NoFailover())
 	require.Equal(t, 0, Tags{"nofailover": true, "failover_priority": 5}.FailoverPriority())
@@ -48,8 +48,8 @@ func TestDynamic(t *testing.T) {
 	require.Equal(t, []time.Duration{4, 1, 1}, timing(4, 1, 1))
 	require.Equal(t, []time.Duration{3, 1, 1}, timing(1, 1, 1))
 	require.Empty(t, ParseDynamic(DefaultDynamic()).Warnings)
-	require.True(t, ParseDynamic(DefaultDynamic()).FailsafeMode, "in clusters that we bootstrap")
-	require.False(t, ParseDynamic(nil).FailsafeMode, "where the key is absent")
+	require.True(t, ParseDynamic(DefaultDynamic()).FailsafeMode, "the default for new clusters")
+	require.False(t, ParseDynamic(nil).FailsafeMode, "the default if the setting is absent")
 
 	d := ParseDynamic(map[string]any{"synchronous_mode": "quorum", "failsafe_mode": true,
 		"slots": map[string]any{"x": nil}, "maximum_lag_on_failover": "1MB"})

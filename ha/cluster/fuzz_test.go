@@ -77,7 +77,7 @@ func FuzzDynamic(f *testing.F) {
 			require.True(t, sameObject(old, base) || len(before) > len(EncodeConfig(base)), "%s and %s", before,
 				EncodeConfig(base))
 		}
-		require.False(t, Patch(base, p) && !hasNull(p), "a second time changes nothing more: %s", patch)
+		require.False(t, Patch(base, p) && !hasNull(p), "a second application must change nothing: %s", patch)
 	})
 }
 
@@ -151,7 +151,7 @@ func FuzzNames(f *testing.F) {
 		}
 		given := plainNumbers(m)
 		shown := given.Published()
-		require.Equal(t, given.NoFailover(), shown.NoFailover(), "what is published says the same")
+		require.Equal(t, given.NoFailover(), shown.NoFailover(), "the published form must be equivalent")
 		require.Equal(t, given.FailoverPriority(), shown.FailoverPriority())
 		require.Equal(t, given.NoSync(), shown.NoSync())
 		require.Equal(t, given.NoLoadBalance(), shown.NoLoadBalance())

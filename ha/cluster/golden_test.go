@@ -93,7 +93,7 @@ func TestEncodeMemberInFull(t *testing.T) {
 }
 
 func TestEmptyRecords(t *testing.T) {
-	require.Equal(t, `{}`, string(EncodeFailover(Failover{ScheduledAt: time.Now()})), "a moment alone is no request")
+	require.Equal(t, `{}`, string(EncodeFailover(Failover{ScheduledAt: time.Now()})), "a time alone is not a request")
 	require.Equal(t, `{"optime":0}`, string(EncodeStatus(LeaderStatus{})))
 	require.Equal(t, `[]`, string(EncodeHistory(nil)))
 	require.Equal(t, `{}`, string(EncodeFailsafe(nil)))

@@ -115,7 +115,7 @@ func recordAnswer(t *testing.T, what, text string) any {
 		h := decode(KeyHistory, text).History
 		return []any{len(h.Lines), h.Timeline()}
 	}
-	t.Fatalf("the vectors ask for %q", what)
+	t.Fatalf("unknown function %q in the test vectors", what)
 	return nil
 }
 

@@ -32,5 +32,5 @@ func TestPermanentSlots(t *testing.T) {
 	require.Contains(t, d.Warnings[0], "B is not a valid slot name")
 	require.Contains(t, d.Warnings[1], "slots.a is ignored")
 	require.Equal(t, []SlotMatch{{Name: "a"}, {Name: "x", Type: "logical"}, {Plugin: "p"}}, d.IgnoreSlots,
-		"a slot is not dropped for a slip")
+		"an invalid definition must not drop the slot")
 }

@@ -17,12 +17,12 @@ func TestReportWithLogGap(t *testing.T) {
 			Last: &events.PreviousLeader{Member: "a", Epoch: 1, Heard: at(100)}},
 		{At: at(120), Member: "b", What: events.StoppedWrites, Epoch: 2, Planned: true, Reason: "switchover"},
 		forgot,
-		{At: at(150), Member: "a", What: events.BecamePrimary, Epoch: 3, Timeline: 3, Detail: "it took writes already"},
+		{At: at(150), Member: "a", What: events.BecamePrimary, Epoch: 3, Timeline: 3, Detail: "already accepting writes"},
 		{At: at(151), Member: "b", What: events.Follows, Other: "a", Epoch: 3, Timeline: 3, Began: at(121)},
 	}
 	leaders, outages := events.Reconstruct(all, at(200))
 	require.Len(t, leaders, 3)
-	require.True(t, leaders[0].About, "when it began to lead is lost")
+	require.True(t, leaders[0].About, "the start of its term is unknown")
 	require.Len(t, outages, 2)
 	require.True(t, outages[0].AtMost)
 	require.Equal(t, "unknown; a was last seen at 03:03:40, and its event log for that time is missing",

@@ -83,13 +83,13 @@ func TestReportWithPatroniMembers(t *testing.T) {
 		all  []events.Event
 		want []string
 	}{
-		"it need not have been the one that led before it again": {[]events.Event{leads, stops,
+		"a leader that returns need not have been the previous one": {[]events.Event{leads, stops,
 			promoted(60, "p", 2, 60), promoted(90, "p", 3, 90)}, []string{"failover  p", "failover a p"}},
-		"its promotion has one number here and another one there": {[]events.Event{leads, stops,
+		"members report one promotion under two timeline IDs": {[]events.Event{leads, stops,
 			promoted(60, "p", 2, 60), promoted(62, "p", 3, 60),
 			{At: at(64), Member: "b", What: events.Follows, Other: "p", Timeline: 4}}, []string{"failover a p"}},
-		"one may lead whom nobody has seen": {[]events.Event{leads, stops}, []string{"vacancy a "}},
-		"a leader is gone whom only one has seen": {[]events.Event{leads, stops, promoted(60, "p", 2, 60),
+		"a Patroni leader may go unobserved": {[]events.Event{leads, stops}, []string{"vacancy a "}},
+		"only one member saw the failed leader": {[]events.Event{leads, stops, promoted(60, "p", 2, 60),
 			{At: at(90), Member: "b", What: events.NoLeader, Other: "a", Epoch: 1}},
 			[]string{"vacancy p ", "failover a p"}},
 	} {

@@ -83,11 +83,11 @@ func TestForecastNamesMissingGrants(t *testing.T) {
 		<-time.After(30 * time.Second) // The failsafe list is complete.
 		others := []string{b.others()[0].name, b.others()[1].name}
 		slices.Sort(others)
-		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], forecast.LostStore)
+		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], forecast.LostDCS)
 		require.NoError(t, err)
 		require.Equal(t, "without the DCS, the leader needs 2 failsafe grants from a, b, c (including its own) "+
 			"but gets only 1; missing: "+others[0]+", "+others[1], f.Why)
-		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, forecast.LostStore)
+		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, forecast.LostDCS)
 		require.NoError(t, err)
 		require.Equal(t, "failover is impossible while the DCS is unreachable", f.Why)
 	})

@@ -78,7 +78,7 @@ func TestListChangesOneAtATime(t *testing.T) {
 			require.NoError(t, err)
 			seen = append(seen, h.list().String())
 		}
-		t.Fatal("the list does not settle")
+		t.Fatal("the list did not converge")
 	}
 	step(lease.List{Members: []string{"h", "b", "a"}})
 	step(lease.List{Members: []string{"c", "h", "b"}})
@@ -100,19 +100,19 @@ func TestGrantsExtendDeadline(t *testing.T) {
 	require.Equal(t, "nonce-h", r.Request.Nonce)
 	sent := clock.Now()
 	clock.Advance(time.Second)
-	require.Zero(t, h.lease.SettleRound(r), "one of three is too few")
+	require.Zero(t, h.lease.SettleRound(r), "one grant of three is not a quorum")
 	require.Equal(t, before, h.lease.Deadline())
 	r.AddPatroniConsent("x")
-	require.Zero(t, h.lease.SettleRound(r), "consent without a memory does not count in a list of majorities")
+	require.Zero(t, h.lease.SettleRound(r), "a Patroni member's consent does not count in a majority list")
 	r.AddGrant("k")
 	require.True(t, r.HasQuorum())
 	require.Equal(t, []string{"h", "k", "x"}, r.Granted())
-	require.Equal(t, sent+lease.Validity(ttl), h.lease.SettleRound(r), "from before the first question")
-	require.Zero(t, h.lease.SettleRound(r), "twice gives nothing more")
+	require.Equal(t, sent+lease.Validity(ttl), h.lease.SettleRound(r), "the deadline counts from before the first request")
+	require.Zero(t, h.lease.SettleRound(r), "settling a round twice must not extend the deadline")
 	r2, err := h.lease.Round(clock.Now(), 3*time.Second)
 	require.NoError(t, err)
 	r2.AddGrant("k")
-	require.Zero(t, h.lease.SettleRound(r2), "never less than it was")
+	require.Zero(t, h.lease.SettleRound(r2), "the deadline must never shrink")
 	h.lease.Close()
 	r.AddGrant("x")
 	require.Zero(t, h.lease.SettleRound(r), "the epoch is closed")
@@ -144,7 +144,7 @@ func TestNoGrantsWithoutList(t *testing.T) {
 	_, err := h.lease.Round(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNoList)
 	clock.Advance(ttl)
-	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "and no votes")
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "no votes are needed")
 }
 
 // While a change of the list has an unknown outcome, both lists count (R12), whichever is in the record.
@@ -224,7 +224,7 @@ func TestVotesForAcquisition(t *testing.T) {
 	require.Equal(t, []string{"c", "h", "k"}, b.Members)
 	require.Equal(t, 2, b.Need)
 	k.lease.AddVotes(b.Version, "c", "h")
-	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "its own is among them")
+	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "the candidate needs its own vote")
 	k.lease.AddVotes(b.Version+100, "k")
 	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "votes for another version")
 	k.lease.AddVotes(b.Version, "k")
@@ -235,11 +235,11 @@ func TestVotesForAcquisition(t *testing.T) {
 	require.NoError(t, err)
 	k.look()
 	clock.Advance(ttl)
-	require.True(t, k.lease.CheckAcquire(clock.Now(), false).NeedVotes, "another version, other votes")
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).NeedVotes, "a new version of the record needs new votes")
 	b, _ = k.lease.Ballot(false)
 	k.lease.AddVotes(b.Version, "c", "k")
 	require.NoError(t, k.take(false))
-	require.Equal(t, []string{"c", "h", "k"}, k.list().Members, "a take copies the list")
+	require.Equal(t, []string{"c", "h", "k"}, k.list().Members, "an acquisition copies the list")
 }
 
 func TestNoVotesForAReleaseOrTheOwnRecord(t *testing.T) {

@@ -154,7 +154,7 @@ func TestStoreThatWasRestored(t *testing.T) {
 	require.NoError(t, a.take(false))
 	r, _, _, err := a.lease.Record()
 	require.NoError(t, err)
-	require.EqualValues(t, 3, r.Epoch, "above all that are known")
+	require.EqualValues(t, 3, r.Epoch, "the epoch must exceed all known epochs")
 }
 
 // A restore also brings back the leader key, which may long outlive its holder. The acquisition replaces it (R5).
@@ -259,7 +259,7 @@ func TestAbsentRecordIsWaitedFor(t *testing.T) {
 	clock.Advance(ttl)
 	require.NoError(t, b.take(false))
 	epoch, _ := b.lease.Open()
-	require.EqualValues(t, 2, epoch, "one more than the highest known")
+	require.EqualValues(t, 2, epoch, "the epoch must be the highest known one plus one")
 }
 
 // After its guard is replaced, a process has a new identity but keeps the known epoch and ttl.
@@ -355,8 +355,8 @@ func TestUnknownRenewal(t *testing.T) {
 	require.Zero(t, deadline)
 	require.Equal(t, before, a.lease.Deadline())
 	a.look()
-	require.Equal(t, lease.StatusHeld, a.lease.Status(a.session.ID()), "it was our own write")
-	require.Equal(t, before, a.lease.Deadline(), "a read is no renewal")
+	require.Equal(t, lease.StatusHeld, a.lease.Status(a.session.ID()), "the holder must recognize its own write")
+	require.Equal(t, before, a.lease.Deadline(), "a read must not extend the deadline")
 	deadline, err = a.renew(ttl)
 	require.NoError(t, err)
 	require.Equal(t, time.Second+lease.Validity(ttl), deadline)
@@ -404,7 +404,7 @@ func TestRelease(t *testing.T) {
 	r, _, ok, _ := b.lease.Record()
 	require.True(t, ok)
 	require.JSONEq(t, `{"target":"b"}`, string(r.Metadata))
-	require.NoError(t, b.take(false), "a proof needs no waiting")
+	require.NoError(t, b.take(false), "a released lease is available immediately")
 }
 
 // R9: a node that does not hold the record deletes its own late write of the leader key.
@@ -437,7 +437,7 @@ func TestLoweringTTL(t *testing.T) {
 	a.store.Inject(memory.LoseReply, 1, dcs.CallCommit)
 	_, err = a.send(step)
 	require.ErrorIs(t, err, dcs.ErrUnknown)
-	require.Equal(t, step.Shorten, a.lease.Deadline(), "the shorter deadline stands, whatever the outcome")
+	require.Equal(t, step.Shorten, a.lease.Deadline(), "the shorter deadline applies, whatever the outcome")
 }
 
 // R11: a restarted agent resumes with the guard's nonce, and rewrites the leader key under its new session.
@@ -484,7 +484,7 @@ func TestSnapshotAfter(t *testing.T) {
 	after, err := store.Read(ctx)
 	require.NoError(t, err)
 	require.Equal(t, after, before.Apply(txn, res))
-	require.Len(t, before.Items, 3, "the old one is as it was")
+	require.Len(t, before.Items, 3, "the original must be unchanged")
 }
 
 // A past ttl is not waited for forever, whether it is the longest ever configured or one that no guard accepts.

@@ -32,9 +32,9 @@ type write struct {
 }
 
 type standby struct {
-	receives bool  // from the leader
-	barred   uint8 // the version of the record at which it disconnected, or 0
-	read     uint8 // what it read last
+	receives       bool  // from the leader
+	disconnectedAt uint8 // the version of the record at which it disconnected, or 0
+	read           uint8 // what it read last
 }
 
 type taker struct {
@@ -85,17 +85,17 @@ func (w revocationWorld) next(s revocation, emit func(string, revocation)) {
 	}
 	if !s.alone && !s.write.sent {
 		for v := uint8(1); v <= s.record; v++ {
-			do("the leader wants to go on alone", func(s *revocation) { s.write = write{true, v} })
+			do("the leader tries to continue without standbys", func(s *revocation) { s.write = write{true, v} })
 		}
 	}
 	if s.write.sent {
-		do("the key sync is written", func(s *revocation) {
+		do("the sync key is written", func(s *revocation) {
 			s.alone = s.alone || s.write.record == s.record && !s.taken || !w.covered
 			s.write = write{}
 		})
 	}
 	if s.alone && !s.free {
-		do("commits wait for nobody", func(s *revocation) { s.free = true })
+		do("commits stop waiting for standbys", func(s *revocation) { s.free = true })
 	}
 	for i := range w.standbys {
 		w.standby(s, i, do)
@@ -110,16 +110,16 @@ func (w revocationWorld) standby(s revocation, i int, do func(string, func(*revo
 	if n.read != s.record {
 		do(name+" reads", func(s *revocation) { s.nodes[i].read = s.record })
 	}
-	if n.barred < n.read {
-		do(name+" receives no more", func(s *revocation) { s.nodes[i].receives, s.nodes[i].barred = false, n.read })
+	if n.disconnectedAt < n.read {
+		do(name+" disconnects", func(s *revocation) { s.nodes[i].receives, s.nodes[i].disconnectedAt = false, n.read })
 	}
 	// After the acquisition, a read shows another leader.
 	leads := !s.taken || n.read < s.record
-	if !n.receives && leads && (n.barred == 0 || n.barred < n.read || !w.newer) {
-		do(name+" receives again", func(s *revocation) { s.nodes[i].receives, s.nodes[i].barred = true, 0 })
+	if !n.receives && leads && (n.disconnectedAt == 0 || n.disconnectedAt < n.read || !w.newer) {
+		do(name+" reconnects", func(s *revocation) { s.nodes[i].receives, s.nodes[i].disconnectedAt = true, 0 })
 	}
-	if n.barred > 0 && !w.kept {
-		do("the agent of "+name+" begins anew", func(s *revocation) { s.nodes[i].barred = 0 })
+	if n.disconnectedAt > 0 && !w.kept {
+		do("the agent of "+name+" restarts", func(s *revocation) { s.nodes[i].disconnectedAt = 0 })
 	}
 }
 
@@ -127,7 +127,7 @@ func (w revocationWorld) standby(s revocation, i int, do func(string, func(*revo
 func (w revocationWorld) take(s revocation, i int, do func(string, func(*revocation))) {
 	t, name := s.taker[i], string(rune('b'+i))
 	if t.sent {
-		do("the take of "+name+" is performed", func(s *revocation) {
+		do("the acquisition of "+name+" is applied", func(s *revocation) {
 			if s.record == t.about && !s.taken && (s.alone == t.alone || !w.votes) {
 				s.taken, s.record = true, s.record+1
 			}
@@ -139,8 +139,8 @@ func (w revocationWorld) take(s revocation, i int, do func(string, func(*revocat
 		do(name+" asks", func(s *revocation) { s.taker[i] = taker{about: s.nodes[i].read, alone: s.alone} })
 	}
 	for j := range w.standbys {
-		if n := s.nodes[j]; t.about > 0 && t.have>>j&1 == 0 && n.barred > 0 && (n.barred == t.about || !w.same) {
-			do(fmt.Sprintf("%s hears from %c", name, 'b'+j), func(s *revocation) { s.taker[i].have |= 1 << j })
+		if n := s.nodes[j]; t.about > 0 && t.have>>j&1 == 0 && n.disconnectedAt > 0 && (n.disconnectedAt == t.about || !w.same) {
+			do(fmt.Sprintf("%s polls %c", name, 'b'+j), func(s *revocation) { s.taker[i].have |= 1 << j })
 		}
 	}
 	need := w.standbys - w.count + 1
@@ -148,7 +148,7 @@ func (w revocationWorld) take(s revocation, i int, do func(string, func(*revocat
 		need--
 	}
 	if own := t.have>>i&1 == 1; own && !t.alone && bits.OnesCount8(t.have) >= need && t.have > 0 {
-		do(name+" sends its take", func(s *revocation) { s.taker[i].sent = true })
+		do(name+" sends its acquisition", func(s *revocation) { s.taker[i].sent = true })
 	}
 }
 
@@ -204,7 +204,7 @@ func TestRevocation(t *testing.T) {
 		rules := all
 		off(&rules)
 		way, _ := revocationWorld{rules, 2, 1}.explore()
-		require.NotEmpty(t, way, "nothing happens without the rule %q", name)
+		require.NotEmpty(t, way, "no violation without the rule %q", name)
 		t.Logf("without %q: %q", name, way)
 	}
 }

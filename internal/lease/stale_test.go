@@ -27,7 +27,7 @@ func TestStaleRecord(t *testing.T) {
 	require.True(t, b.lease.CheckAcquire(clock.Now(), false).Allowed)
 	b.lease.ReportStamp(newest, clock.Now())
 	b.look()
-	require.Zero(t, b.lease.Outdated(), "a request that was sent before says nothing")
+	require.Zero(t, b.lease.Outdated(), "a read that was sent earlier proves nothing")
 	require.False(t, b.lease.CheckAcquire(clock.Now(), false).Allowed)
 	clock.Advance(time.Second)
 	b.look()
@@ -64,7 +64,7 @@ func TestHolderHearsOfNewerWrites(t *testing.T) {
 	c.lease.ReportStamp(b.lease.Outdated(), clock.Now())
 	clock.Advance(time.Second)
 	c.look()
-	require.Equal(t, lease.StatusHeld, c.lease.Status(c.session.ID()), "nobody demotes a leader by hearsay")
+	require.Equal(t, lease.StatusHeld, c.lease.Status(c.session.ID()), "another member's report must not demote a leader")
 	c.renewed(t)
 	b.look()
 	require.Zero(t, b.lease.Outdated())
@@ -72,7 +72,7 @@ func TestHolderHearsOfNewerWrites(t *testing.T) {
 	c.release()
 	require.NoError(t, b.take(false))
 	epoch, _ := b.lease.Open()
-	require.EqualValues(t, 4, epoch, "its own guard has had no later one")
+	require.EqualValues(t, 4, epoch, "its own guard has had no later epoch")
 }
 
 func (m *member) renewed(t *testing.T) {
@@ -96,7 +96,7 @@ func TestEmptyStoreIsNewAfterRestart(t *testing.T) {
 	clock.Advance(time.Second)
 	a.look()
 	_, _, ok, err := a.lease.Record()
-	require.NoError(t, err, "it is not unreadable")
+	require.NoError(t, err, "a stale record is still readable")
 	require.False(t, ok)
 	require.NoError(t, a.take(true))
 	require.Equal(t, "3.1", a.stamp().String())

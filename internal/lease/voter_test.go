@@ -34,77 +34,77 @@ func TestVoter(t *testing.T) {
 		do   func(*lease.Voter) lease.VoterResponse
 		why  string // the reason for a refusal; empty if accepted
 	}{
-		{"a promise", func(v *lease.Voter) lease.VoterResponse { return v.Grant(0, true, ask("a", 1, 1)) }, ""},
-		{"a promise again", func(v *lease.Voter) lease.VoterResponse {
+		{"grant", func(v *lease.Voter) lease.VoterResponse { return v.Grant(0, true, ask("a", 1, 1)) }, ""},
+		{"repeated grant", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Grant(s, true, ask("a", 1, 2))
 		}, ""},
-		{"a promise to another", func(v *lease.Voter) lease.VoterResponse {
+		{"grant to another member", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Grant(s, true, ask("b", 2, 1))
 		}, "this member's failsafe grant to h-a has not expired"},
-		{"a promise to another, later", func(v *lease.Voter) lease.VoterResponse {
+		{"grant to another member after expiry", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Grant(8*s, true, ask("b", 2, 1))
 		}, ""},
-		{"a promise to an earlier epoch", func(v *lease.Voter) lease.VoterResponse {
+		{"grant for an earlier epoch", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("b", 2, 1))
 			return v.Grant(9*s, true, ask("a", 1, 7))
 		}, "this member has seen a later epoch (lease version 2.1)"},
-		{"a promise of a holder", func(v *lease.Voter) lease.VoterResponse {
+		{"grant by a holder", func(v *lease.Voter) lease.VoterResponse {
 			return v.Grant(0, false, ask("a", 1, 1))
 		}, "this member is the leader"},
-		{"a promise to an epoch that cannot be", func(v *lease.Voter) lease.VoterResponse {
+		{"grant for an impossible epoch", func(v *lease.Voter) lease.VoterResponse {
 			return v.Grant(0, true, ask("a", math.MaxUint64, 1))
 		},
 			"epoch 18446744073709551615 is implausibly far ahead of the last epoch that this member has seen (0)"},
-		{"a promise far ahead", func(v *lease.Voter) lease.VoterResponse {
+		{"grant far ahead", func(v *lease.Voter) lease.VoterResponse {
 			return v.Grant(0, true, ask("a", 1<<20, 1))
 		}, ""},
-		{"a promise too far ahead", func(v *lease.Voter) lease.VoterResponse {
+		{"grant too far ahead", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 5, 1))
 			return v.Grant(9*s, true, ask("a", 1<<20+6, 1))
 		}, "epoch 1048582 is implausibly far ahead of the last epoch that this member has seen (5)"},
 		{"no nonce", func(v *lease.Voter) lease.VoterResponse {
 			return v.Grant(0, true, ask("", 1, 1))
 		}, "the request has no nonce or no ttl"},
-		{"a vote", func(v *lease.Voter) lease.VoterResponse { return v.Vote(0, true, ballot(1, 1)) }, ""},
-		{"a vote on an epoch that cannot be", func(v *lease.Voter) lease.VoterResponse {
+		{"vote", func(v *lease.Voter) lease.VoterResponse { return v.Vote(0, true, ballot(1, 1)) }, ""},
+		{"vote for an impossible epoch", func(v *lease.Voter) lease.VoterResponse {
 			return v.Vote(0, true, ballot(math.MaxUint64, 1))
 		},
 			"epoch 18446744073709551615 is implausibly far ahead of the last epoch that this member has seen (0)"},
-		{"a vote of a holder", func(v *lease.Voter) lease.VoterResponse {
+		{"vote by a holder", func(v *lease.Voter) lease.VoterResponse {
 			return v.Vote(0, false, ballot(1, 1))
 		}, "this member is the leader"},
-		{"a vote under a promise", func(v *lease.Voter) lease.VoterResponse {
+		{"vote during a grant", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Vote(8*s-1, true, ballot(1, 1))
 		}, "this member's failsafe grant to h-a has not expired"},
-		{"a vote after a promise", func(v *lease.Voter) lease.VoterResponse {
+		{"vote after a grant", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 1))
 			return v.Vote(8*s, true, ballot(1, 1))
 		}, ""},
-		{"a vote for a version that is gone", func(v *lease.Voter) lease.VoterResponse {
+		{"vote for an outdated version", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 5))
 			return v.Vote(8*s, true, ballot(1, 4))
 		}, "this member has seen a newer lease record (version 1.5)"},
-		{"a vote binds", func(v *lease.Voter) lease.VoterResponse {
+		{"a vote blocks grants", func(v *lease.Voter) lease.VoterResponse {
 			v.Vote(0, true, ballot(1, 3))
 			return v.Grant(s, true, ask("a", 1, 3))
 		}, "this member has voted to replace the holder of lease version 1.3, and the request's version (1.3) is not newer"},
-		{"a renewal lifts a vote", func(v *lease.Voter) lease.VoterResponse {
+		{"a renewal supersedes a vote", func(v *lease.Voter) lease.VoterResponse {
 			v.Vote(0, true, ballot(1, 3))
 			return v.Grant(s, true, ask("a", 1, 4))
 		}, ""},
-		{"an accepted leader stops votes", func(v *lease.Voter) lease.VoterResponse {
+		{"a grant to Patroni blocks votes", func(v *lease.Voter) lease.VoterResponse {
 			v.GrantToPatroni(0, true, "p", 8*s)
 			return v.Vote(s, true, ballot(1, 3))
 		}, "this member's failsafe grant to p has not expired"},
-		{"an accepted leader stops promises", func(v *lease.Voter) lease.VoterResponse {
+		{"a grant to Patroni blocks other grants", func(v *lease.Voter) lease.VoterResponse {
 			v.GrantToPatroni(0, true, "p", 8*s)
 			return v.Grant(s, true, ask("a", 1, 4))
 		}, "this member's failsafe grant to p has not expired"},
-		{"a promise stops acceptance", func(v *lease.Voter) lease.VoterResponse {
+		{"a grant blocks a grant to Patroni", func(v *lease.Voter) lease.VoterResponse {
 			v.Grant(0, true, ask("a", 1, 4))
 			return v.GrantToPatroni(s, true, "p", 8*s)
 		}, "this member's failsafe grant to h-a has not expired"},
@@ -123,7 +123,7 @@ func TestVoterWithoutMemory(t *testing.T) {
 	require.False(t, v.Grant(0, true, ask("a", 1, 1)).Yes)
 	require.False(t, v.Vote(0, true, ballot(1, 1)).Yes)
 	v = lease.LoadVoter(v.State(), "boot 1", 0, time.Second)
-	require.False(t, v.Vote(0, true, ballot(1, 1)).Yes, "a restart does not bring it back")
+	require.False(t, v.Vote(0, true, ballot(1, 1)).Yes, "a restart must not revive an expired grant")
 	require.True(t, v.Join(lease.Stamp{Epoch: 2, Counter: 5}))
 	require.False(t, v.Join(lease.Stamp{Epoch: 9, Counter: 5}))
 	require.False(t, v.Grant(0, true, ask("a", 2, 5)).Yes)
@@ -143,11 +143,11 @@ func TestVoterRestarts(t *testing.T) {
 		return lease.LoadVoter(st, boot, bootAt, now)
 	}
 	left := func(v *lease.Voter, now time.Duration) time.Duration { _, l := v.ActiveGrant(now); return l }
-	require.Equal(t, 5*s, left(load("boot 1", 0, 103*s), 103*s), "an agent restart keeps it")
+	require.Equal(t, 5*s, left(load("boot 1", 0, 103*s), 103*s), "the grant survives an agent restart")
 	require.Zero(t, left(load("boot 1", 0, 108*s), 108*s))
-	require.Equal(t, 5*s, left(load("boot 2", 0, 3*s), 3*s), "after a reboot it counts from boot, in full")
+	require.Equal(t, 5*s, left(load("boot 2", 0, 3*s), 3*s), "after a reboot, the full ttl counts from the boot")
 	require.Zero(t, left(load("boot 2", 0, 9*s), 9*s))
-	require.Equal(t, 8*s, left(load("boot 1", 0, 50*s), 50*s), "a clock that went back counts as another one")
+	require.Equal(t, 8*s, left(load("boot 1", 0, 50*s), 50*s), "a clock that went backward is treated as a reboot")
 }
 
 // TestVoterExhaustively runs every sequence of six requests, waits and restarts in a small model, and checks the

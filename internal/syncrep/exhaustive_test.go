@@ -131,7 +131,7 @@ func (w *walk) observe(v *visit) {
 				next := v.world
 				next.State = v.apply(Next(v.State, wanted))
 				if w.mode.Strict && v.Acks.Count > 0 && next.Acks.Count == 0 {
-					w.t.Fatalf("commits wait for nobody: %+v%v", next, v)
+					w.t.Fatalf("commits wait for no standby: %+v%v", next, v)
 				}
 				if fmt.Sprint(next.Acks) != fmt.Sprint(v.Acks) {
 					next = next.settled()
@@ -192,7 +192,7 @@ func (w *walk) elect(v *visit) {
 		}
 		best := electing.intersect(most)
 		if len(best) == 0 {
-			w.t.Fatalf("%v promote one of themselves, and %v have every commit%v", electing, have, v)
+			w.t.Fatalf("%v can promote one of themselves, but only %v have every commit%v", electing, have, v)
 		}
 		for _, next := range best {
 			// WAL that only the candidate and the former leader have becomes readable, so it counts as acknowledged.
@@ -223,10 +223,10 @@ func (w *walk) revoke(v *visit) {
 			}
 		}
 	}
-	for _, barred := range subsets(v.Votes.Voters) {
+	for _, disconnected := range subsets(v.Votes.Voters) {
 		for _, a := range acks {
-			if len(barred) == v.Votes.Quorum+1 && len(a.Members.minus(barred)) >= a.Count {
-				w.t.Fatalf("%v receive nothing, and %+v lets commits be acknowledged%v", barred, a, v)
+			if len(disconnected) == v.Votes.Quorum+1 && len(a.Members.minus(disconnected)) >= a.Count {
+				w.t.Fatalf("%v are disconnected, but %+v still acknowledges commits%v", disconnected, a, v)
 			}
 		}
 	}

@@ -114,6 +114,6 @@ func TestPromotionOfNonVoter(t *testing.T) {
 func TestTakeoverByNonVoter(t *testing.T) {
 	v := Votes{Leader: "a", Voters: Set("b")}
 	require.Equal(t, Votes{Leader: "b", Voters: Set("c")}, v.AfterTakeover("c", "b"))
-	require.Equal(t, v, v.AfterTakeover("c", ""), "an operator's choice, which may lack some")
-	require.Empty(t, Votes{}.AfterTakeover("c", "b").Leader, "nobody has promised anything")
+	require.Equal(t, v, v.AfterTakeover("c", ""), "a member that an operator promoted may lack commits")
+	require.Empty(t, Votes{}.AfterTakeover("c", "b").Leader, "an empty sync key guarantees nothing")
 }

@@ -215,7 +215,7 @@ func (e *evaluation) forecast(failed string) ha.Forecast {
 		lost = append(lost, failed)
 	}
 	if e.dcsOutage() {
-		lost = append(lost, ha.LostStore)
+		lost = append(lost, ha.LostDCS)
 	}
 	var statuses []rest.PollResult
 	for _, m := range e.Members {

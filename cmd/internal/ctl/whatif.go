@@ -90,7 +90,7 @@ func (s *session) printForecast(f forecast.Forecast) {
 func (s *session) describeFailure(lost []string) string {
 	var names []string
 	for _, name := range lost {
-		if _, isMember := s.state.Member(name); name == forecast.LostStore && !isMember {
+		if _, isMember := s.state.Member(name); name == forecast.LostDCS && !isMember {
 			name = "the DCS"
 		}
 		names = append(names, name)
@@ -129,13 +129,8 @@ func forecastTable(forecasts []forecast.Forecast, format string) table {
 // lostInCase returns the members named in one --lost case, plus the DCS if it is already unreachable.
 func (s *session) lostInCase(lost string) []string {
 	all := strings.Split(lost, ",")
-	for i, name := range all {
-		if _, isMember := s.state.Member(name); name == "dcs" && !isMember {
-			all[i] = forecast.LostStore
-		}
-	}
 	if s.cached != nil && s.cached.Stale {
-		all = append(all, forecast.LostStore)
+		all = append(all, forecast.LostDCS)
 	}
 	return all
 }

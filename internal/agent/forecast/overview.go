@@ -62,7 +62,7 @@ func LocalOverview(self component.Identity, snap dcs.Snapshot, answers []api.Pol
 // without forecasts what happens if the given members fail now.
 func (s *clusterView) without(members ...string) (f Forecast, w *simulation, next *simMember) {
 	if s.dcsDown {
-		members = append(members, LostStore)
+		members = append(members, LostDCS)
 	}
 	return predict(s.snap, s.answers, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
 }

@@ -49,8 +49,8 @@ type simMember struct {
 func newSimulation(snap dcs.Snapshot, answers []api.PollResult, lost []string) *simulation {
 	w := &simulation{now: dcsstate.Decode(snap), polled: answers, lost: lost}
 	w.rules.Dynamic = w.now.Config.Dynamic
-	_, member := w.now.Member(LostStore)
-	w.dcsDown = slices.Contains(lost, LostStore) && !member
+	_, member := w.now.Member(LostDCS)
+	w.dcsDown = slices.Contains(lost, LostDCS) && !member
 	for _, a := range answers {
 		if m, ok := w.now.Member(a.Member); ok && a.Err == nil && !slices.Contains(lost, a.Member) {
 			w.remaining = append(w.remaining, w.newMember(a, m, snap))
@@ -291,7 +291,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, answers []api.PollResult) (all 
 	}
 	if w.dcsDown { // Once the leader has stopped, nothing helps without the DCS.
 		answers = withoutDCSFailures(answers)
-		try(dcsRestored, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == LostStore }),
+		try(dcsRestored, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == LostDCS }),
 			func(*simulation) {})
 		return all
 	}

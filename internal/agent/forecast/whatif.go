@@ -28,8 +28,8 @@ type Forecast struct {
 	Remedies []string
 }
 
-// LostStore makes WhatIf simulate a DCS outage, unless a member has this name.
-const LostStore = "store"
+// LostDCS makes WhatIf simulate a DCS outage, unless a member has this name.
+const LostDCS = "dcs"
 
 // WhatIf forecasts what happens if the machines of the named members fail now. snap is the DCS content, and answers
 // holds the members' status. A member that is missing from answers or unreachable also counts as failed.
@@ -41,7 +41,7 @@ func WhatIf(snap dcs.Snapshot, answers []api.PollResult, lost ...string) (Foreca
 	now := dcsstate.Decode(snap)
 	for _, name := range lost {
 		known := func(m cluster.Member) bool { return m.Name == name }
-		if name != LostStore && !slices.ContainsFunc(now.Known(true), known) {
+		if name != LostDCS && !slices.ContainsFunc(now.Known(true), known) {
 			return Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
 		}
 	}

@@ -18,7 +18,7 @@ const (
 	still
 )
 
-func (s state) String() string { return [...]string{"well", "dead", "still"}[s] }
+func (s state) String() string { return [...]string{"running", "killed", "frozen"}[s] }
 
 // TestFenceBound makes the agent, guard and postmaster of a primary healthy, dead or frozen, in every combination and
 // at various times around the deadline, with a statement in flight. If any of them can act, all writes end within
@@ -30,7 +30,7 @@ func TestFenceBound(t *testing.T) {
 	}
 	for _, m := range []Bug{BugNoGuard, BugNoKernelTimer, BugNoDeathSignal, BugOrphans} {
 		if len(fenceProblems(t, m)) == 0 {
-			t.Errorf("nothing shows the mistake %q", m)
+			t.Errorf("the injected bug %q was not detected", m)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func TestOutstandingGrant(t *testing.T) {
 	})
 
 	t.Run("is not available to the leader", func(t *testing.T) {
-		s := situation{lost: "store c"}
+		s := situation{lost: "dcs c"}
 		play := begin(t, s)
 		f := forecastOf(t, play.World(), strings.Fields(s.lost))
 		s.lose(t, play)

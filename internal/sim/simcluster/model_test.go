@@ -53,10 +53,10 @@ func TestTwoPromotionsOneNumber(t *testing.T) {
 		t.Error("PostgreSQL compares numbers only, so it would stream")
 	}
 	if b.disk.tip.contains(a.disk.tip) {
-		t.Error("the two are different WAL")
+		t.Error("the two must have different WAL")
 	}
 	if needed, safe := rewindTarget(a.disk.tip, b.disk.tip, 2, 2); needed || safe {
-		t.Errorf("pg_rewind: needed %v, safe %v; it says that no rewind is required, and it is wrong", needed, safe)
+		t.Errorf("pg_rewind: needed %v, safe %v; want it to wrongly report that no rewind is required", needed, safe)
 	}
 	a.isPatroni = false
 	w.checkStream(a, b)
@@ -77,7 +77,7 @@ func TestPromotionSeesHistories(t *testing.T) {
 	b.follow("a") // cannot stream, but the history file comes first
 	w.Run(time.Second)
 	if b.pg.streaming {
-		t.Fatal("b is beyond the fork and streams")
+		t.Fatal("b streams although it is past the fork")
 	}
 	b.pgPromote(0, false, func(error) {})
 	w.Run(time.Second)
@@ -95,11 +95,11 @@ func TestRewindFindsTheFork(t *testing.T) {
 	}
 	other := base.append(50).fork(2, false).append(10).fork(3, false)
 	if needed, safe := rewindTarget(next, other, 2, 3); !needed || !safe {
-		t.Errorf("histories that part at timeline 1: needed %v, safe %v; want both", needed, safe)
+		t.Errorf("histories that fork on timeline 1: needed %v, safe %v; want both", needed, safe)
 	}
 	third := base.fork(2, false).fork(3, false)
 	if needed, safe := rewindTarget(next, third, 2, 3); !needed || safe {
-		t.Errorf("two promotions under number 2: needed %v, safe %v; want it needed and unsafe", needed, safe)
+		t.Errorf("two promotions to timeline 2: needed %v, safe %v; want needed and unsafe", needed, safe)
 	}
 }
 
@@ -120,10 +120,10 @@ func TestGuardFences(t *testing.T) {
 	n.KillAgent()
 	w.Run(4 * time.Second)
 	if n.Writable() || n.guard.open() {
-		t.Error("it writes, or the epoch is open, after the deadline")
+		t.Error("the server is writable or the epoch is open after the deadline")
 	}
 	require.ErrorIs(t, n.guard.iterateErr(n.guard.rules.Open(n.clock(), term)), fence.ErrNoEpoch,
-		"a closed epoch never opens again")
+		"a closed epoch was opened again")
 	if v := w.Violations(); len(v) > 0 {
 		t.Error(v)
 	}
@@ -153,7 +153,7 @@ func TestStoreTransactions(t *testing.T) {
 	}
 	w.Run(2 * time.Second)
 	if s.item("y").Version != dcs.Absent || s.item("x").Version == dcs.Absent {
-		t.Error("the session did not take its keys, and only these, along")
+		t.Error("the session's expiry must delete exactly its keys")
 	}
 	if _, err := s.commit(n, dcs.Txn{Then: []dcs.Op{dcs.PutSession("y", nil, se.id)}}); !errors.Is(err,
 		dcs.ErrSessionLost) {
@@ -198,6 +198,6 @@ func TestStoryText(t *testing.T) {
 	}
 	again, _, err := Play(got, Options{Decide: idle})
 	if err != nil || again != got {
-		t.Errorf("playing what was recorded gives something else: %v\n%s", err, again)
+		t.Errorf("replaying the recorded scenario gives a different output: %v\n%s", err, again)
 	}
 }

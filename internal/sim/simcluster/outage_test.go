@@ -15,14 +15,14 @@ func TestOutageWithoutStore(t *testing.T) {
 		cluster, before, lost string
 		ends                  bool // writes stop
 	}{
-		"the leader goes on":                {"failsafe=on", "run 20s", "run 1s", false},
-		"it goes on without a standby":      {"failsafe=on", "run 20s", "kill c", false},
-		"it stops":                          {"failsafe=off", "run 1s", "run 1s", true},
-		"its machine is lost":               {"failsafe=on", "run 60s", "kill a", true},
-		"its machine is lost at once":       {"failsafe=off", "run 1s", "kill a", true},
-		"its machine is lost when it waits": {"failsafe=off", "run 60s", "kill a", true},
-		"it is cut off":                     {"failsafe=on", "run 20s", "cut a", true},
-		"the others are lost, too":          {"failsafe=on", "run 20s", "kill a;kill c", true},
+		"the leader keeps running":                   {"failsafe=on", "run 20s", "run 1s", false},
+		"the leader keeps running without a standby": {"failsafe=on", "run 20s", "kill c", false},
+		"the leader is fenced":                       {"failsafe=off", "run 1s", "run 1s", true},
+		"the leader's host fails":                    {"failsafe=on", "run 60s", "kill a", true},
+		"the leader's host fails immediately":        {"failsafe=off", "run 1s", "kill a", true},
+		"the leader's host fails while it waits":     {"failsafe=off", "run 60s", "kill a", true},
+		"the leader is partitioned":                  {"failsafe=on", "run 20s", "cut a", true},
+		"the other members fail too":                 {"failsafe=on", "run 20s", "kill a;kill c", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := situation{setup: "cluster a b c " + c.cluster}
@@ -58,7 +58,7 @@ func TestOutageWithoutStore(t *testing.T) {
 				require.Zero(t, first)
 				return
 			}
-			t.Logf("it is told of after %v", first)
+			t.Logf("the outage was reported after %v", first)
 			require.Positive(t, first)
 			require.Less(t, first, 12*time.Second)
 			s.do(t, play, "restart a;restart c;heal;run 60s")

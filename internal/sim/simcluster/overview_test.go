@@ -87,7 +87,7 @@ func TestOverviewAtRandom(t *testing.T) {
 			}
 		}
 		if leader != "" && o.Leader != leader { // a leader does not always accept writes
-			t.Errorf("seed %d: %s: %q leads, not %q\n%s", seed, s.setup, leader, o.Leader, w.Status())
+			t.Errorf("seed %d: %s: the leader is %q, but the overview says %q\n%s", seed, s.setup, leader, o.Leader, w.Status())
 		}
 		if writes := leader != "" && w.Node(leader).Writable(); strings.Contains(o.Summary, "is the leader and accepts writes") != writes {
 			t.Errorf("seed %d: %s: %s\n%s", seed, s.setup, o.Summary, w.Status())
@@ -102,7 +102,8 @@ func TestOverviewAtRandom(t *testing.T) {
 				s.do(t, again, strings.Join(commands, ";")+"; run 60s")
 				if later := overview(t, again.World()); later.Leader != m.Name && !slices.ContainsFunc(later.Members,
 					func(o rest.MemberOverview) bool { return o.Name == m.Name && o.Eligible }) {
-					t.Errorf("seed %d: %s: %s %s; that was done, and it still cannot:\n%+v\n%s", seed, s.setup, m.Name, m.Next,
+					t.Errorf("seed %d: %s: %s %s; it is still ineligible after the remedy:\n%+v\n%s",
+						seed, s.setup, m.Name, m.Next,
 						later.Members, again.World().Status())
 				}
 			}
@@ -113,7 +114,8 @@ func TestOverviewAtRandom(t *testing.T) {
 		s.lost = leader
 		s.lose(t, play)
 		if after, _, _ := w.writes(60 * time.Second); after != heir {
-			t.Errorf("seed %d: %s: %q leads after the loss of %s, not %q\n%+v", seed, s.setup, after, leader, heir, o.Members)
+			t.Errorf("seed %d: %s: %q became the leader after %s failed, but the overview predicted %q\n%+v",
+				seed, s.setup, after, leader, heir, o.Members)
 		}
 	}
 	require.NotEmpty(t, advised, "no remedy was tested")
@@ -139,7 +141,7 @@ func TestOverviewReportsHistory(t *testing.T) {
 	s.do(t, play, "restart-postgres c; run 30s; kill-agent b; run 4s")
 	later := overview(t, play.World())
 	require.Equal(t, []string{"b"}, later.MissingEvents)
-	require.Equal(t, o.Since, later.Since, "a restart is no other reign")
+	require.Equal(t, o.Since, later.Since, "a restart does not begin a new leadership")
 	require.Equal(t, o.Why, later.Why)
 	require.Equal(t, events.KindRestart, later.Outages[0].Kind)
 }
@@ -150,7 +152,7 @@ func TestOverviewWithoutStore(t *testing.T) {
 		"on":  "the DCS is unreachable, and a remains the leader",
 		"off": "the DCS is unreachable, and a will be demoted",
 	} {
-		s := situation{setup: "cluster a b c failsafe=" + failsafe, lost: forecast.LostStore}
+		s := situation{setup: "cluster a b c failsafe=" + failsafe, lost: forecast.LostDCS}
 		play := s.begin(t)
 		s.lose(t, play)
 		s.do(t, play, "run 1s")

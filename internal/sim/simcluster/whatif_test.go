@@ -27,11 +27,11 @@ func situations() []situation {
 		{"leader and a replica", "cluster a b c", "a b"},
 		{"one of two", "cluster a b", "a"},
 		{"the only one", "cluster a", "a"},
-		{"a slow ttl", "cluster a b c ttl=20 loop_wait=5", "a"},
+		{"a long ttl", "cluster a b c ttl=20 loop_wait=5", "a"},
 		{"one has more WAL", "cluster a b c; slow-wal b 10s; write a 5000; run 1s", "a"},
 		{"priority", "cluster a b c; tag c failover_priority=5; run 3s", "a"},
 		{"nofailover", "cluster a b c; tag b nofailover=true; run 3s", "a"},
-		{"nobody may", "cluster a b; tag b nofailover=true; run 3s", "a"},
+		{"no eligible member", "cluster a b; tag b nofailover=true; run 3s", "a"},
 		{"too far behind", "cluster a b; slow-wal b 1000s; write a 9000000; run 12s", "a"},
 		{"failsafe", "cluster a b c failsafe=on", "a"},
 		{"failsafe, two at once", "cluster a b c failsafe=on", "a b"},
@@ -58,14 +58,14 @@ func situations() []situation {
 		{"after a failover", "cluster a b c; kill a; run 20s; restart a; run 20s", "b"},
 		{"full disk", "cluster a b c; fill-disk b; run 5s", "a"},
 		{"all disks full", "cluster a b c; fill-disk b; fill-disk c; run 5s", "a"},
-		{"the store", "cluster a b c", "store"},
-		{"failsafe, the store", "cluster a b c failsafe=on", "store"},
-		{"failsafe, the store and one", "cluster a b c failsafe=on", "store b"},
-		{"failsafe, the store and two", "cluster a b c failsafe=on", "store b c"},
-		{"failsafe, the store and the leader", "cluster a b c failsafe=on", "store a"},
-		{"failsafe, the store and one of two", "cluster a b failsafe=on", "store b"},
-		{"synchronous, the store and the standby", "cluster a b c failsafe=on synchronous_mode=on; run 10s", "store b"},
-		{"pause, the store", "cluster a b c; pause on; run 5s", "store"},
+		{"the DCS", "cluster a b c", "dcs"},
+		{"failsafe, the DCS", "cluster a b c failsafe=on", "dcs"},
+		{"failsafe, the DCS and one", "cluster a b c failsafe=on", "dcs b"},
+		{"failsafe, the DCS and two", "cluster a b c failsafe=on", "dcs b c"},
+		{"failsafe, the DCS and the leader", "cluster a b c failsafe=on", "dcs a"},
+		{"failsafe, the DCS and one of two", "cluster a b failsafe=on", "dcs b"},
+		{"synchronous, the DCS and the standby", "cluster a b c failsafe=on synchronous_mode=on; run 10s", "dcs b"},
+		{"pause, the DCS", "cluster a b c; pause on; run 5s", "dcs"},
 		{"Patroni's leader", "cluster a b:patroni c; switchover a b; run 60s", "b"},
 		{"Patroni alone is left", "cluster a b:patroni", "a"},
 		{"standby cluster", "cluster a b c; add-remote r; standby-cluster r; run 30s", "a"},
@@ -93,7 +93,7 @@ func (situation) do(t *testing.T, play *Scenario, commands string) {
 func (s situation) lose(t *testing.T, play *Scenario) {
 	t.Helper()
 	for name := range strings.FieldsSeq(s.lost) {
-		if name != forecast.LostStore {
+		if name != forecast.LostDCS {
 			s.do(t, play, "kill "+name)
 			continue
 		}
@@ -113,7 +113,7 @@ func forecastOf(t *testing.T, w *World, lost []string) (f forecast.Forecast) {
 		done = true
 	})
 	require.True(t, w.RunUntil(5*time.Second, func() bool { return done }),
-		"%s does not say:\n%s", asked.name, w.Status())
+		"%s returned no forecast:\n%s", asked.name, w.Status())
 	require.NoError(t, err)
 	return f
 }
@@ -177,7 +177,7 @@ func TestWhatIf(t *testing.T) {
 			t.Logf("%+v", f)
 			s.lose(t, play)
 			leader, first, writes := w.writes(60 * time.Second)
-			t.Logf("happened: %q leads, the first write after %v, writes go on: %v", leader, first, writes)
+			t.Logf("actual: leader %q, first write after %v, writes continue: %v", leader, first, writes)
 			require.Equal(t, leader, f.Leader)
 			require.Equal(t, writes, f.Writes, f.Why)
 			require.Empty(t, w.Violations())
@@ -193,7 +193,7 @@ func TestWhatIf(t *testing.T) {
 				s.lose(t, play)
 				s.do(t, play, "run 60s; "+remedy(advice))
 				_, _, writes := play.World().writes(60 * time.Second)
-				require.True(t, writes, "%s, and nobody takes writes:\n%s", advice, play.World().Status())
+				require.True(t, writes, "no member accepts writes after the remedy %q:\n%s", advice, play.World().Status())
 			}
 		})
 	}
@@ -225,7 +225,7 @@ func atRandom(seed uint64) (s situation) {
 		}
 	}
 	if r.IntN(4) == 0 {
-		s.lost += " " + forecast.LostStore
+		s.lost += " " + forecast.LostDCS
 	}
 	return s
 }
@@ -240,14 +240,14 @@ func TestWhatIfAtRandom(t *testing.T) {
 		s := atRandom(seed)
 		play := s.begin(t)
 		w, lost := play.World(), strings.Fields(s.lost)
-		if slices.ContainsFunc(lost, func(name string) bool { return name != forecast.LostStore && !w.Node(name).Up() }) {
+		if slices.ContainsFunc(lost, func(name string) bool { return name != forecast.LostDCS && !w.Node(name).Up() }) {
 			continue // it is already down
 		}
 		f := forecastOf(t, w, lost)
 		s.lose(t, play)
 		leader, first, writes := w.writes(60 * time.Second)
 		if leader != f.Leader || writes != f.Writes || first > f.Outage+100*time.Millisecond {
-			t.Errorf("seed %d: %s; lose %s\nforecast: %+v\nhappened: %q leads, the first write after %v, writes go on: %v\n%s",
+			t.Errorf("seed %d: %s; lose %s\nforecast: %+v\nactual: leader %q, first write after %v, writes continue: %v\n%s",
 				seed, s.setup, s.lost, f, leader, first, writes, w.Status())
 		}
 	}
