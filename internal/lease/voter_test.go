@@ -154,7 +154,7 @@ func TestVoterRestarts(t *testing.T) {
 // responses against the rules.
 func TestVoterExhaustively(t *testing.T) {
 	const unit = 8 * time.Second
-	steps := []string{"promise a 1", "promise a 2", "promise b 3", "vote 1", "vote 2", "tick", "restart", "reboot"}
+	steps := []string{"grant a 1", "grant a 2", "grant b 3", "vote 1", "vote 2", "tick", "restart", "reboot"}
 	type world struct {
 		voter            lease.VoterState
 		now, boot        time.Duration
@@ -190,7 +190,7 @@ func TestVoterExhaustively(t *testing.T) {
 				}
 				v = lease.LoadVoter(n.voter, fmt.Sprintf("boot %d", n.boots), n.boot, n.now)
 			case step[0] == 'p':
-				_, err := fmt.Sscanf(step, "promise %s %d", &nonce, &c)
+				_, err := fmt.Sscanf(step, "grant %s %d", &nonce, &c)
 				require.NoError(t, err)
 				yes := v.Grant(n.now, true, ask(nonce, c, 1)).Yes
 				free := n.promised == nonce || n.now >= n.until
