@@ -23,15 +23,15 @@ type Overview struct {
 	// Why explains why Leader was chosen. It is empty if no event records that.
 	Why string `json:"why,omitempty"`
 	// AcceptsWrites reports whether Leader is reachable and accepts writes.
-	AcceptsWrites bool `json:"writes"`
-	// Summary describes the cluster's state in one sentence. Well reports whether the cluster accepts writes and needs
+	AcceptsWrites bool `json:"accepts_writes"`
+	// Summary describes the cluster's state in one sentence. Healthy reports whether the cluster accepts writes and needs
 	// no operator attention.
 	Summary string `json:"summary"`
-	Healthy bool   `json:"well"`
+	Healthy bool   `json:"healthy"`
 	Paused  bool   `json:"paused,omitempty"`
 
-	Commits    string `json:"commits"`     // the current durability guarantee
-	LostLeader string `json:"lost_leader"` // the expected failover time if the leader's host fails, and what limits it
+	Commits    string `json:"commits"`           // the current durability guarantee
+	LostLeader string `json:"failover_forecast"` // the expected failover time if the leader's host fails, and what limits it
 	Archive    string `json:"archive"`
 	Failsafe   string `json:"failsafe"`
 	Scheduled  string `json:"scheduled,omitempty"` // the scheduled switchover
@@ -40,11 +40,11 @@ type Overview struct {
 	// Gone describes members that recently left the cluster, if any.
 	Gone string `json:"gone,omitempty"`
 
-	// Leaderships and Outages are sorted newest first. Silent lists the members whose events are unavailable, which may
+	// Leaderships and Outages are sorted newest first. MissingEvents lists the members whose events are unavailable, which may
 	// leave both incomplete.
 	Leaderships   []events.Leadership `json:"leaderships"`
 	Outages       []events.Outage     `json:"outages"`
-	MissingEvents []string            `json:"silent,omitempty"`
+	MissingEvents []string            `json:"missing_events,omitempty"`
 	// Remarks lists other past incidents, newest first: gaps in event logs, DCS outages and pauses.
 	Remarks []events.Remark `json:"remarks,omitempty"`
 }
@@ -65,20 +65,20 @@ type MemberOverview struct {
 	// members.
 	LeaseLeft float64 `json:"lease_left,omitempty"`
 	// Reachable reports whether the member responded just now. If not, the other fields come from the DCS.
-	Reachable bool `json:"answers"`
+	Reachable bool `json:"reachable"`
 	// LastContact is the last contact with an unreachable member, or zero if that is unknown.
-	LastContact time.Time `json:"heard,omitzero"`
+	LastContact time.Time `json:"last_contact,omitzero"`
 	Fence       string    `json:"fence"` // the member's fencing guarantee, or why it is unreachable
-	Mechanisms  []string  `json:"rungs,omitempty"`
+	Mechanisms  []string  `json:"fence_mechanisms,omitempty"`
 	Bounded     bool      `json:"bounded"`
 	Version     string    `json:"version"` // the agent's version: "0.2.0", "Patroni 4.1.0"
 	// Next explains whether the member could be promoted if the leader failed now and, if not, what must change.
 	Next     string   `json:"next,omitempty"`
-	Eligible bool     `json:"able"`
+	Eligible bool     `json:"eligible"`
 	IfLost   string   `json:"if_lost,omitempty"` // what would happen if the member failed now
 	Detail   string   `json:"detail,omitempty"`  // its last decision
 	Problems []string `json:"problems,omitempty"`
-	Due      []string `json:"due,omitempty"` // pending actions, such as a restart that a setting requires
+	Due      []string `json:"pending,omitempty"` // pending actions, such as a restart that a setting requires
 	// ProblemDetails holds the code, cause and remedy of the entries of Problems, if the member responded with them.
 	// Use problem.Merge to read both fields.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`

@@ -22,10 +22,10 @@ type Leadership struct {
 	Until    time.Time    `json:"until,omitzero"` // zero if ongoing
 	// About reports that the start was not observed. From is then when the member acquired the lease or was first seen
 	// as the leader.
-	About bool `json:"about,omitempty"`
+	About bool `json:"approximate_start,omitempty"`
 	// Presumed reports that the end was not observed. Until is then the member's last sign of activity; it may have
 	// accepted writes slightly longer.
-	Presumed bool `json:"presumed,omitempty"`
+	Presumed bool `json:"presumed_end,omitempty"`
 }
 
 // Kinds of outages.
@@ -49,7 +49,7 @@ type Outage struct {
 	By string `json:"by,omitempty"`
 	// Unknown is the number of times that the lease was acquired during the outage by members that left no record of
 	// it. Usually these attempts failed, but one may have accepted writes for a while.
-	Unknown int `json:"unknown,omitempty"`
+	Unknown int `json:"unrecorded_leaders,omitempty"`
 	// Patroni reports that a Patroni member, which records no events, may have accepted writes during the outage.
 	Patroni bool   `json:"patroni,omitempty"`
 	From    string `json:"from,omitempty"` // the previous leader; empty if unknown
@@ -64,12 +64,12 @@ type Outage struct {
 	// Advice explains whether the outage may recur, and how to prevent or shorten it.
 	Advice string `json:"advice,omitempty"`
 	// Between explains Unknown and Patroni.
-	Between string `json:"between,omitempty"`
+	Between string `json:"caveat,omitempty"`
 
 	Loss   Loss       `json:"loss"`
-	Phases []Phase    `json:"phases,omitempty"` // where the time was spent, in order
-	Spent  string     `json:"spent,omitempty"`  // Phases as a sentence
-	Notes  []Decision `json:"notes,omitempty"`  // decisions around the outage, oldest first
+	Phases []Phase    `json:"phases,omitempty"`    // where the time was spent, in order
+	Spent  string     `json:"breakdown,omitempty"` // Phases as a sentence
+	Notes  []Decision `json:"decisions,omitempty"` // decisions around the outage, oldest first
 }
 
 // Loss describes the acknowledged data that was lost in an outage.

@@ -11,10 +11,10 @@ import (
 
 // Kinds of remarks.
 const (
-	RemarkLost   = "lost"   // a member's events are missing; only other members' events cover that time
-	RemarkStore  = "store"  // members could not reach the DCS
-	RemarkPaused = "paused" // the cluster was paused
-	RemarkAway   = "away"   // a member was absent
+	RemarkLost   = "events-missing" // a member's events are missing; only other members' events cover that time
+	RemarkStore  = "dcs-outage"     // members could not reach the DCS
+	RemarkPaused = "paused"         // the cluster was paused
+	RemarkAway   = "absent"         // a member was absent
 )
 
 // Remark describes a notable interval that is not itself an outage.

@@ -18,7 +18,7 @@ type DCSSnapshot struct {
 	By string    `json:"by"` // the reporting member
 	At time.Time `json:"at"`
 	// Stale reports whether the snapshot is stale because the member has since been unable to read the DCS.
-	Stale bool `json:"silent"`
+	Stale bool `json:"stale"`
 	// Error is the error of the last read, which may be a rejection rather than an outage. It is empty if the read
 	// succeeded.
 	Error string   `json:"error,omitempty"`

@@ -189,7 +189,7 @@ func TestVoterExhaustively(t *testing.T) {
 					n.until = n.now + unit // the elapsed time is unknown
 				}
 				v = lease.LoadVoter(n.voter, fmt.Sprintf("boot %d", n.boots), n.boot, n.now)
-			case step[0] == 'p':
+			case step[0] == 'g':
 				_, err := fmt.Sscanf(step, "grant %s %d", &nonce, &c)
 				require.NoError(t, err)
 				yes := v.Grant(n.now, true, ask(nonce, c, 1)).Yes

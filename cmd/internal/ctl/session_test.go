@@ -42,7 +42,7 @@ func member(t *testing.T) (address string) {
 			}
 		case "/overview":
 			fmt.Fprint(w, `{"leader":"pg1","summary":"pg1 is the leader, but the DCS is unreachable","outages":[{
-				"kind":"failover","from":"pg2","to":"pg1","notes":[{"member":"pg1","reason":"acquiring",
+				"kind":"failover","from":"pg2","to":"pg1","decisions":[{"member":"pg1","reason":"acquiring",
 				"detail":"this node is the best"}]}]}`)
 		case "/patroni":
 			fmt.Fprint(w, statuses()["pg1 /patroni"])

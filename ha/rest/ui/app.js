@@ -42,18 +42,18 @@ const decodeCluster = raw => ({
 	reporter: raw.by,
 	leader: raw.leader,
 	leaderSince: parseTime(raw.since),
-	acceptsWrites: raw.writes,
-	healthy: raw.well,
+	acceptsWrites: raw.accepts_writes,
+	healthy: raw.healthy,
 	paused: raw.paused,
 	summary: raw.summary,
 	durability: raw.commits,
-	failoverForecast: raw.lost_leader,
+	failoverForecast: raw.failover_forecast,
 	archive: raw.archive,
 	failsafe: raw.failsafe,
 	scheduled: raw.scheduled,
 	members: (raw.members ?? []).map(decodeMember),
 	outages: (raw.outages ?? []).map(decodeOutage),
-	missingEvents: raw.silent ?? [],
+	missingEvents: raw.missing_events ?? [],
 	remarks: (raw.remarks ?? []).map(decodeRemark),
 })
 
@@ -68,17 +68,17 @@ const decodeMember = raw => ({
 	lsn: raw.lsn,
 	lag: raw.lag,
 	leaseRemaining: (raw.lease_left ?? 0) * SECOND,
-	reachable: raw.answers,
-	lastSeen: parseTime(raw.heard),
+	reachable: raw.reachable,
+	lastSeen: parseTime(raw.last_contact),
 	fencing: raw.fence,
 	fencingGuaranteed: raw.bounded,
 	version: raw.version,
-	eligible: raw.able,
+	eligible: raw.eligible,
 	eligibility: raw.next,
 	failureForecast: raw.if_lost,
 	lastDecision: raw.detail,
 	problems: raw.problems ?? [],
-	pending: raw.due ?? [],
+	pending: raw.pending ?? [],
 })
 
 const decodeOutage = raw => ({
@@ -90,14 +90,14 @@ const decodeOutage = raw => ({
 	oldLeader: raw.from,
 	newLeader: raw.to,
 	cause: raw.cause,
-	meanwhile: raw.between,
+	meanwhile: raw.caveat,
 	election: raw.why,
 	aftermath: raw.after,
 	advice: raw.advice,
-	breakdown: raw.spent,
+	breakdown: raw.breakdown,
 	loss: decodeLoss(raw.loss),
 	phases: (raw.phases ?? []).map(decodePhase),
-	decisions: (raw.notes ?? []).map(decodeDecision),
+	decisions: (raw.decisions ?? []).map(decodeDecision),
 })
 
 const decodeLoss = raw => ({ bytes: raw.bytes, certain: raw.certain, text: raw.text })
@@ -546,7 +546,7 @@ function renderOutageList() {
 		missingEvents.length && h('p', { class: 'warning' },
 			`This history may be incomplete: no event log is available from ${missingEvents.join(', ')}.`),
 		remarks.filter(inTimeline).slice(0, view.outageRows).map(remark =>
-			h('p', { class: remark.kind === 'lost' ? 'warning' : 'muted' }, 'Note: ', remark.text, '.')))
+			h('p', { class: remark.kind === 'events-missing' ? 'warning' : 'muted' }, 'Note: ', remark.text, '.')))
 }
 
 function outageDetails(outage) {
