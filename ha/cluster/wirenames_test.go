@@ -20,7 +20,7 @@ func TestWireNames(t *testing.T) {
 
 	const member = `{"no_vote":true,"unwaited":true,"unreached":{"b":"timeout"},` +
 		`"outside":{"end":"0/3000000","replica":true,"silent":"2026-05-04T03:02:01Z"}}`
-	a, _ := Decode([]Item{{Key: MembersPrefix + "a", Value: []byte(member)}}).Member("a")
+	a := Decode([]Item{{Key: MembersPrefix + "a", Value: []byte(member)}}).Members[0]
 	require.True(t, a.AsyncCommit)
 	require.Equal(t, RemoteStatus{End: 0x3000000, Replica: true, UnreachableSince: time.Date(2026, 5, 4, 3, 2, 1, 0, time.UTC)},
 		a.Remote)

@@ -175,9 +175,9 @@ func requestVotes(v View) Decision {
 		return d
 	}
 	d.Reason, d.Detail = ReasonWaitVotes, "this node lacks the failsafe votes to become the leader: "+v.Lease.AcquireDetail
-	holder := v.Lease.Holder
-	if holder == "" {
-		holder = "the previous leader"
+	condition := v.Lease.Holder + " is down"
+	if v.Lease.Holder == "" || v.Lease.Holder == v.Self.Name {
+		condition = "none of them is running as primary"
 	}
 	var no []string
 	for _, r := range f.Refused {
@@ -190,7 +190,6 @@ func requestVotes(v View) Decision {
 		d.Detail += "; " + emptyDCSRemedy
 		return d
 	}
-	d.Detail += fmt.Sprintf("; start the missing members, or set failsafe_mode to false if you are certain that %s "+
-		"is down (otherwise there will be two primaries)", holder)
+	d.Detail += fmt.Sprintf("; start the missing members, or set failsafe_mode to false if you are certain that %s (otherwise there will be two primaries)", condition)
 	return d
 }

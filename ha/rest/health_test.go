@@ -144,7 +144,7 @@ func TestMetricNames(t *testing.T) {
 		pending_restart is_paused postgres_state failover_priority`)
 	n := primaryNode()
 	n.report.Counters = map[string]float64{`operations_total{operation="failover",result="leader"}`: 2,
-		`operations_total{operation="failover",result="unfit"}`: 1, "lease_acquisitions_total": 1}
+		`operations_total{operation="failover",result="ineligible-leader"}`: 1, "lease_acquisitions_total": 1}
 	n.report.Fence.Mechanisms = []string{"deadline", "kernel-timer"}
 	n.report.Histograms = map[string]Histogram{`phase_seconds{operation="failover",phase="promote"}`: {
 		Bounds: []float64{0.1, 1}, Counts: []uint64{2, 1, 1}, Sum: 3.5}}
@@ -160,7 +160,7 @@ func TestMetricNames(t *testing.T) {
 	}
 	require.Equal(t, want, got)
 	for _, line := range []string{
-		"# TYPE pgregent_operations_total counter\npgregent_operations_total{scope=\"demo\",name=\"a\",operation=\"failover\",result=\"leader\"} 2\npgregent_operations_total{scope=\"demo\",name=\"a\",operation=\"failover\",result=\"unfit\"} 1\n",
+		"# TYPE pgregent_operations_total counter\npgregent_operations_total{scope=\"demo\",name=\"a\",operation=\"failover\",result=\"leader\"} 2\npgregent_operations_total{scope=\"demo\",name=\"a\",operation=\"failover\",result=\"ineligible-leader\"} 1\n",
 		"# TYPE pgregent_phase_seconds histogram\npgregent_phase_seconds_bucket{scope=\"demo\",name=\"a\",operation=\"failover\",phase=\"promote\",le=\"0.1\"} 2\n",
 		`pgregent_phase_seconds_bucket{scope="demo",name="a",operation="failover",phase="promote",le="+Inf"} 4` + "\n",
 		`pgregent_phase_seconds_count{scope="demo",name="a",operation="failover",phase="promote"} 4` + "\n",

@@ -79,7 +79,7 @@ func TestWithoutStore(t *testing.T) {
 	require.Contains(t, said, "pg1 is the leader, but the DCS is unreachable.\n")
 	require.Contains(t, said, " pg1 acquiring: this node is the best\n")
 	for command, want := range map[string]string{"list": "| pg1    | h    | Leader | running |",
-		"whatif": "if pg1 and the DCS fail", "topology": "| pg1 ",
+		"whatif": "if the DCS and pg1 fail", "topology": "| pg1 ",
 		"history": "| TL | LSN", "config dsn": "host=h port=5432", "show-config": "ttl: 8"} {
 		said := run(refuses, at, strings.Fields(command)...)
 		require.Contains(t, said, want)

@@ -86,7 +86,7 @@ func (s *session) printForecast(f forecast.Forecast) {
 	}
 }
 
-// describeFailure returns a clause such as "if pg1 and the DCS fail".
+// describeFailure returns a clause such as "if the DCS and pg1 fail".
 func (s *session) describeFailure(lost []string) string {
 	var names []string
 	for _, name := range lost {

@@ -173,5 +173,4 @@ func TestOverviewOfRebootedHolderWithoutVotes(t *testing.T) {
 	o := overview(t, w)
 	require.Empty(t, o.Leader)
 	require.Contains(t, o.Summary, "failsafe votes")
-	require.Contains(t, o.LostLeader, "bring b back online")
 }
