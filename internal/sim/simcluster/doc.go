@@ -146,7 +146,7 @@
 //	cancel-reinit a            cancels that request
 //	forge grant b x 2.1 8s     b receives a request for a failsafe grant in the name of x, with that stamp and ttl, and
 //	                           prints its response; also "forge vote b x 2.1", and "forge failsafe b x" for Patroni's request
-//	problems a                 prints the problems that a reports
+//	problems a                 prints the codes of the problems that a reports
 //	pending-restart a          a parameter change requires a restart
 //	wal-removed a              the WAL that this replica needs next is gone everywhere, until it is reinitialized
 //	parameter-too-low a        a parameter is lower than on the primary: the replay is paused until a restart

@@ -42,10 +42,10 @@ func (s *Scenario) forge(a *arguments) {
 	}
 }
 
-// showProblems prints the problems that `pgregent list` shows for a member.
+// showProblems prints the codes of the problems that `pgregent list` shows for a member.
 func (s *Scenario) showProblems(n *Node) {
 	want(n.agent != nil && n.agent.node != nil)
-	for _, problem := range n.agent.node.Report().Problems {
-		s.print("%s: %s", n.host, problem)
+	for _, problem := range n.agent.node.Report().ProblemDetails {
+		s.print("%s: %s%s", n.host, problem.Code, s.w.detail(problem.Cause))
 	}
 }
