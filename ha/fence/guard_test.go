@@ -314,7 +314,7 @@ func TestOpenWithoutMain(t *testing.T) {
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err)
 	require.Contains(t, string(out), "does not call fence.Main()")
-	require.NoFileExists(t, filepath.Join(dir, "guard.log"), "no server may be started")
+	require.NoFileExists(t, filepath.Join(dir, "guard.log"), "no guard may be started")
 }
 
 func TestFindPostmaster(t *testing.T) {

@@ -65,7 +65,7 @@ func TestEscalation(t *testing.T) {
 		"after a late renewal, the fast shutdown gets three seconds in total")
 	await(t, g, fence.EventEmpty)
 	require.InDelta(t, 200, (dcs.Boottime().Now() - deadline).Milliseconds(), 100)
-	require.True(t, state(t, g).Open, "the epoch was extended and has no server, so a start must succeed")
+	require.True(t, state(t, g).Open, "an extended epoch without a server must stay open")
 	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now()}),
 		"every shortening is accepted")
 	await(t, g, fence.EventFenced)

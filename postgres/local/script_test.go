@@ -121,7 +121,7 @@ func TestOldDataIsRestored(t *testing.T) {
 	require.NoFileExists(t, s.cfg.DataDir+beforeScriptSuffix)
 	require.NoError(t, s.moveOldData())
 	s.readFiles()
-	require.NoFileExists(t, s.data("mine"), "a script of this process is still running")
+	require.NoFileExists(t, s.data("mine"), "the old data must not be restored while this process runs the script")
 }
 
 // TestPartialCloneIsRemoved checks that a partial clone next to intact data is deleted after the agent was killed. It can be as

@@ -36,13 +36,13 @@ func TestSyncSlotsFastPath(t *testing.T) {
 		}
 	}
 	if err := r.slotsAt(map[string]wal.LSN{"b": 0}); err == nil {
-		t.Error("c must be dropped, but no connection was opened")
+		t.Error("dropping c needs a connection, which must fail")
 	}
 	r.accounts.list[superuser].current.Password = right
 	r.sql("SELECT pg_drop_replication_slot('c')")
 	r.accounts.list[superuser].current.Password = wrong
 	if err := r.slotsAt(want); err == nil {
-		t.Error("c is missing, but no connection was opened")
+		t.Error("creating c needs a connection, which must fail")
 	}
 	r.accounts.list[superuser].current.Password = right
 	r.must(r.slotsAt(want))

@@ -20,13 +20,13 @@ func idleLimit(store string) float64 {
 // testStore injects faults into the DCS servers. The leader must not change, and no write may fail or stall for long.
 func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 	t.Run("IdleCost", func(t *testing.T) {
-		const seconds = 10
+		began := time.Now()
 		before, err := c.Store.Requests()
 		require.NoError(t, err)
-		<-time.After(seconds * time.Second) // the measurement period
+		<-time.After(10 * time.Second) // the measurement period
 		after, err := c.Store.Requests()
 		require.NoError(t, err)
-		n := (after - before) / seconds
+		n := (after - before) / time.Since(began).Seconds()
 		t.Logf("%s, %d servers: three idle nodes make %.1f requests per second", kind, c.Store.Servers(), n)
 		require.Positive(t, n)
 		require.Less(t, n, idleLimit(kind))
@@ -49,20 +49,27 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 			c.AwaitHealthy(time.Minute)
 		})
 	}
+	dcsLeader := func() (i int) {
+		rig.Eventually(t, time.Minute, "the DCS has a leader", func() bool {
+			i = c.Store.Leader()
+			return i >= 0
+		})
+		return i
+	}
 	// The ttl is 8 s, so the cluster cannot simply wait out an outage of that length.
 	undisturbed("StoreLeaderKilled", func(int) {
-		i := c.Store.Leader()
+		i := dcsLeader()
 		c.Store.Kill(i)
 		<-time.After(8 * time.Second) // the duration of the fault
 		c.Store.Restart(i)
 	})
 	undisturbed("StoreLeaderFrozen", func(int) {
-		i := c.Store.Leader()
+		i := dcsLeader()
 		c.Store.Freeze(i)
 		<-time.After(8 * time.Second) // the duration of the fault
 		c.Store.Thaw(i)
 	})
-	undisturbed("StoreLeaderRestarted", func(int) { c.Store.Restart(c.Store.Leader()) })
+	undisturbed("StoreLeaderRestarted", func(int) { c.Store.Restart(dcsLeader()) })
 	if c.Store.Agent(0) >= 0 {
 		undisturbed("AgentRestarted", func(leader int) { c.Store.Restart(c.Store.Agent(leader)) })
 	}

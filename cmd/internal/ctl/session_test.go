@@ -56,8 +56,13 @@ func member(t *testing.T) (address string) {
 func TestWithoutStore(t *testing.T) {
 	at := member(t)
 	refuses := func(context.Context, *config.Config) (dcs.Store, error) { return nil, errors.New("no route") }
+	ended := make(chan error, 10) // how each hanging call ended
 	hangs := func(ctx context.Context, _ *config.Config) (dcs.Store, error) {
+		if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > 3*time.Second {
+			t.Error("a read-only command may wait longer than 3 s for the DCS")
+		}
 		<-ctx.Done()
+		ended <- ctx.Err()
 		return nil, ctx.Err()
 	}
 	run := func(open func(context.Context, *config.Config) (dcs.Store, error), address string, args ...string) string {
@@ -73,9 +78,8 @@ func TestWithoutStore(t *testing.T) {
 		}
 		return out.String()
 	}
-	began := time.Now()
 	said := run(hangs, at, "explain", "--outage", "1")
-	require.Less(t, time.Since(began), 2*time.Second)
+	require.ErrorIs(t, <-ended, context.Canceled, "the command must not wait for the DCS to time out")
 	require.Contains(t, said, "pg1 is the leader, but the DCS is unreachable.\n")
 	require.Contains(t, said, " pg1 acquiring: this node is the best\n")
 	for command, want := range map[string]string{"list": "| pg1    | h    | Leader | running |",
@@ -92,9 +96,7 @@ func TestWithoutStore(t *testing.T) {
 
 	// If the member is unreachable too, the command fails quickly and says what to check.
 	for _, address := range []string{"", "127.0.0.1:1"} {
-		began = time.Now()
 		said = run(hangs, address, "list")
-		require.Less(t, time.Since(began), 4*time.Second)
 		require.Contains(t, said, "the DCS is unreachable: "+context.DeadlineExceeded.Error()+"\n")
 		require.Regexp(t, "\nCheck the DCS and the network", said)
 	}

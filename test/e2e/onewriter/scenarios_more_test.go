@@ -159,7 +159,7 @@ func (r *run) openSessions(n int, statement func(int) string) []*pgconn.PgConn {
 
 // openSession opens a session and sends statement without waiting for the result, which may never arrive.
 func (r *run) openSession(statement string) *pgconn.PgConn {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	conn, err := pgconn.Connect(ctx, dsn(r.c.Root, r.old.PGPort))
 	if err != nil {

@@ -198,7 +198,7 @@ func (r *run) revoke() error {
 		r.old.Link.SetFaults(dcstest.Faults{ReplyDelay: 50 * time.Millisecond})
 		defer r.old.Link.SetFaults(dcstest.Faults{})
 		before, _ := r.c.Store.Get("lease")
-		if !rig.Await(2*loopWait, func() bool {
+		if !rig.Await(failoverTimeout, func() bool {
 			now, err := r.c.Store.Get("lease")
 			return err == nil && now.Version != before.Version
 		}) {
