@@ -12,7 +12,7 @@ linters:
     depguard:
       rules:
         library:
-          files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "!**/test/**", "!$test"]
+          files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "**/internal/api/**", "**/internal/callbackrunner/**", "**/internal/cluster/**", "**/internal/policy/**", "**/internal/rest/**", "!**/test/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/cmd, desc: "the library does not import programs" }
         dcs:
@@ -20,20 +20,29 @@ linters:
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres, desc: "the DCS and the lease know nothing of PostgreSQL" }
             - { pkg: github.com/pgregent/pgregent/ha, desc: "the HA loop depends on the DCS, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/api, desc: "the HA loop depends on the DCS, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/cluster, desc: "the HA loop depends on the DCS, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/policy, desc: "the HA loop depends on the DCS, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop depends on the DCS, not the reverse" }
         postgres:
           files: ["**/postgres/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/dcs, desc: "the controller knows nothing of a DCS" }
             - { pkg: github.com/pgregent/pgregent/ha, desc: "the HA loop depends on the controller, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/api, desc: "the HA loop depends on the controller, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/cluster, desc: "the HA loop depends on the controller, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/policy, desc: "the HA loop depends on the controller, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop depends on the controller, not the reverse" }
         loop:
-          files: ["**/ha/*.go", "**/ha/api/*.go", "**/ha/rest/*.go", "**/internal/agent/**", "!$test"]
+          files: ["**/ha/*.go", "**/ha/rest/*.go", "**/internal/api/*.go", "**/internal/rest/*.go", "**/internal/agent/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
         agent:
-          files: ["**/internal/agent/**", "**/ha/api/*.go", "!$test"]
+          files: ["**/internal/agent/**", "**/internal/api/*.go", "!$test"]
           deny:
-            - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop takes its types from ha/api" }
+            - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop takes its types from internal/api" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop takes its types from internal/api" }
             - { pkg: net/http, desc: "the HA loop reaches other members through peers.Client" }
         components:
           files: ["**/internal/agent/*/*.go", "!$test"]
@@ -49,8 +58,8 @@ linters:
             - { pkg: github.com/pgregent/pgregent/internal/agent/, desc: "this package is below the other components" }
         pure:
           files:
-            - "**/ha/policy/*.go"
-            - "**/ha/cluster/*.go"
+            - "**/internal/policy/*.go"
+            - "**/internal/cluster/*.go"
             - "**/ha/events/*.go"
             - "**/internal/lease/*.go"
             - "**/internal/syncrep/*.go"
@@ -84,7 +93,7 @@ linters:
     rules:
       - { linters: [forbidigo], text: 'time\.Sleep', path-except: '_test\.go$' }
       - { linters: [forbidigo], text: "a pure package", path: '_test\.go$' }
-      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/(policy|cluster|events)|internal/(lease|syncrep|fencerules)|postgres/wal)/' }
+      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(policy|cluster|lease|syncrep|fencerules)|postgres/wal)/' }
       - { linters: [forbidigo], text: "the simulation draws", path-except: '^internal/sim/' }
 formatters:
   enable: [gofmt]

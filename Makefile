@@ -16,7 +16,7 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 
 # full runs the documented number of seeds and takes minutes; short is sized for CI.
 PROVE ?= full
-PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/lease ./internal/fencerules ./internal/syncrep ./ha/policy ./internal/sim/...
+PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/lease ./internal/fencerules ./internal/syncrep ./internal/policy ./internal/sim/...
 # Tests on real servers, run after the simulation. "make test-all" includes their short form.
 PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings
 

@@ -4,12 +4,9 @@
 // A member combines a distributed configuration store (DCS), a PostgreSQL controller and the HA loop:
 //
 //	ha                     Node: run a member, query its status, switch over, fail over, pause
-//	ha/api                 a node's status, administrative requests and their errors
-//	ha/cluster             the records that members share through the DCS, in Patroni's formats
 //	ha/events              event logs and incident reports
 //	ha/fence               the guard process, which stops a primary at its lease deadline
 //	ha/metrics             a Prometheus collector (separate module)
-//	ha/policy              HA decisions, as a pure function
 //	ha/rest                the REST API and its client
 //
 //	dcs                    the Store interface
@@ -26,10 +23,9 @@
 // These packages support tests:
 //
 //	ha/hatest              an in-memory cluster, for programs that embed a Node
-//	ha/fence/fencetest     an in-process guard
 //	dcs/memory             an in-memory Store with fault injection
 //	dcs/dcstest            the conformance suite for Store implementations
-//	postgres/postgrestest  a fake Controller, and the conformance suite for real ones
+//	postgres/postgrestest  real servers for tests, and the conformance suite for Controllers
 //
 // ARCHITECTURE.md describes the internal packages, the HA cycle and the concurrency model. Comments cite hazards
 // (docs/hazards.md), lease rules and invariants (docs/protocol.md), and Patroni's behavior (docs/patroni.md).

@@ -7,13 +7,13 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -46,11 +46,11 @@ type Config struct {
 	// that must survive a restart. It defaults to the controller's state directory.
 	StateDir string
 	// Tags are the member's Patroni tags, such as nofailover.
-	Tags cluster.Tags
+	Tags Tags
 	// Local holds this member's PostgreSQL settings. They override the dynamic configuration.
 	Local postgres.Settings
 	// ForbidDCSCommands makes the node ignore, and report as a problem, settings of the dynamic configuration that run
-	// commands (see cluster.RunsCode). Only Local and Scripts can then supply them.
+	// commands (such as archive_command). Only Local and Scripts can then supply them.
 	ForbidDCSCommands bool
 
 	// Bootstrap is the dynamic configuration of a new cluster, like bootstrap.dcs in Patroni. Durations are whole
@@ -109,14 +109,17 @@ type Config struct {
 	Clock dcs.Clock
 }
 
-// Guard is the part of [fence.Guard] that a node uses. Package fencetest implements it for tests.
+// Tags are a member's Patroni tags by name, such as Tags{"nofailover": true}.
+type Tags = cluster.Tags
+
+// Guard is the part of [fence.Guard] that a node uses.
 type Guard = fencing.Client
 
 // Peers sends requests to other members. [rest.Client] implements it. Methods are called concurrently and must
 // return when their context is done.
 type Peers interface {
-	// Poster sends the requests for failsafe grants and votes.
-	rest.Poster
+	// Post sends a request for a failsafe grant or a vote, and returns the body and status code of the response.
+	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
 	// Status fetches the status of the member whose REST API is at apiURL.
 	Status(ctx context.Context, apiURL string) (rest.Status, error)
 	// Events fetches the newest events of the member at apiURL since the given time, for the cluster overview.
@@ -139,7 +142,7 @@ type Scripts interface {
 // Reloaded is the result of [Config.OnReload].
 type Reloaded struct {
 	// Tags and Local replace the fields of the same names in Config.
-	Tags  cluster.Tags
+	Tags  Tags
 	Local postgres.Settings
 	// Waiting is a sentence that names the changes that have not taken effect and says how to apply them. It is
 	// reported in [Status.Problems] until the next reload. It is empty if all changes took effect.

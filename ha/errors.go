@@ -1,8 +1,8 @@
 package ha
 
 import (
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // Errors of administrative operations. Test for them with errors.Is; the message of the returned error gives the

@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/fence/fencetest"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/fencetest"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // This example bootstraps a cluster of one member. It simulates the DCS, PostgreSQL and the guard so that it needs no
@@ -23,7 +23,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	clock, server := dcs.ProcessClock(), postgrestest.NewFake()
+	clock, server := dcs.ProcessClock(), fakepg.NewFake()
 	server.SetPaths(postgres.Paths{DataDir: dir + "-data", StateDir: dir, ConnURL: "postgres://pg1:5432/postgres"})
 
 	node, err := ha.New(ha.Config{

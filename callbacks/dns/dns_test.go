@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/callbackrunner"
 	"github.com/pgregent/pgregent/internal/testserver/bindserver"
 )
 
@@ -103,7 +104,7 @@ func TestFollowsTheLeader(t *testing.T) {
 		o.Targets, o.Port, o.TCP = c.targets, c.port, epoch%2 == 1
 		made, err := New(o)
 		require.NoError(t, err)
-		r := callbacks.NewRunner([]callbacks.Callback{made}, nil)
+		r := callbackrunner.New([]callbacks.Callback{made}, nil)
 		r.Notify(primaryEvent("pg1", uint64(epoch+1)))
 		took := b.Await("db.example.com", c.kind, c.want, 5*time.Second)
 		t.Logf("%s: correct after %v", c.want, took)
@@ -119,7 +120,7 @@ func TestServerComesBack(t *testing.T) {
 	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", 1)))
 	b.Kill()
 	n, tries := callback(t, options(b, "10.0.0.2")), make(chan error, 100)
-	r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(callbacks.Func(
+	r := callbackrunner.New([]callbacks.Callback{callbacks.With(callbacks.Func(
 		func(ctx context.Context, e callbacks.Event) error {
 			err := n.Apply(ctx, e)
 			tries <- err

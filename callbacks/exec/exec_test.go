@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/callbackrunner"
 )
 
 // script writes a shell script and returns its path.
@@ -104,7 +105,7 @@ func TestNewestWins(t *testing.T) {
 		callbacks.OnRoleChange} {
 		all[a] = line
 	}
-	r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(New(all), callbacks.Options{NoRetry: true})}, nil)
+	r := callbackrunner.New([]callbacks.Callback{callbacks.With(New(all), callbacks.Options{NoRetry: true})}, nil)
 	has := func(want string) func() bool {
 		return func() bool { return strings.Contains(strings.Join(lines(log), "\n"), want) }
 	}
@@ -130,12 +131,12 @@ func TestClose(t *testing.T) {
 		callbacks.OnStop:   script(t, `sleep 0.3; echo stopped >`+out),
 		callbacks.OnReload: script(t, `sleep 600`),
 	})
-	r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(s, callbacks.Options{NoRetry: true})}, nil)
+	r := callbackrunner.New([]callbacks.Callback{callbacks.With(s, callbacks.Options{NoRetry: true})}, nil)
 	r.Notify(callbacks.Event{Action: callbacks.OnStop, Role: "replica"})
 	r.Close(10 * time.Second)
 	require.Equal(t, []string{"stopped"}, lines(out))
 
-	r = callbacks.NewRunner([]callbacks.Callback{callbacks.With(s, callbacks.Options{NoRetry: true})}, nil)
+	r = callbackrunner.New([]callbacks.Callback{callbacks.With(s, callbacks.Options{NoRetry: true})}, nil)
 	r.Notify(callbacks.Event{Action: callbacks.OnReload, Role: "replica"})
 	began := time.Now()
 	r.Close(200 * time.Millisecond)

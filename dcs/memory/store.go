@@ -111,10 +111,10 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 
 // OpenSession implements dcs.Store.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	var opened *Session
+	var opened *memorySession
 	err := s.do(ctx, dcs.CallOpenSession, func() error {
 		ses := s.server.open(ttl)
-		opened = &Session{store: s, id: ses.id, ttl: ses.ttl}
+		opened = &memorySession{store: s, id: ses.id, ttl: ses.ttl}
 		return nil
 	}, nil)
 	if err != nil {
@@ -144,31 +144,31 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// Session is one session of a Store, subject to the faults of that Store.
-type Session struct {
+// memorySession is one session of a Store, subject to the faults of that Store.
+type memorySession struct {
 	store *Store
 	id    string
 	ttl   time.Duration
 }
 
-var _ dcs.Session = (*Session)(nil)
+var _ dcs.Session = (*memorySession)(nil)
 
 // ID implements dcs.Session.
-func (s *Session) ID() string { return s.id }
+func (s *memorySession) ID() string { return s.id }
 
 // TTL implements dcs.Session.
-func (s *Session) TTL() time.Duration { return s.ttl }
+func (s *memorySession) TTL() time.Duration { return s.ttl }
 
 // Renew implements dcs.Session.
-func (s *Session) Renew(ctx context.Context) error {
+func (s *memorySession) Renew(ctx context.Context) error {
 	return s.store.do(ctx, dcs.CallRenew, func() error { return s.store.server.renew(s.id) }, nil)
 }
 
 // Renewed implements dcs.Session. Only Renew renews the session.
-func (s *Session) Renewed() (ago time.Duration, ok bool) { return 0, false }
+func (s *memorySession) Renewed() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session.
-func (s *Session) Close(ctx context.Context) error {
+func (s *memorySession) Close(ctx context.Context) error {
 	return s.store.do(ctx, dcs.CallCloseSession, func() error {
 		s.store.server.deleteSession(s.id)
 		s.store.server.arm()

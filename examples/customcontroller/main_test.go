@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pgregent/pgregent/examples/internal/program"
-	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres"
@@ -100,7 +99,7 @@ func (m *member) start() {
 	client := rest.NewClient(rest.ClientOptions{})
 	program.Until(m.t, m.name+" runs", func() bool {
 		status, err := client.Status(m.t.Context(), m.API+"/patroni")
-		return err == nil && status.Pgregent != nil && status.Pgregent.Reason != api.ReasonStarting
+		return err == nil && status.Pgregent != nil && status.Pgregent.Reason != "starting"
 	})
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/policy"
 )
 
 func TestParseTranslatesLegacyNames(t *testing.T) {

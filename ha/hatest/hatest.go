@@ -29,6 +29,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -39,10 +40,10 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/ha/fence/fencetest"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/fencetest"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 const (
@@ -80,7 +81,7 @@ type Cluster struct {
 type member struct {
 	name     string
 	stateDir string
-	postgres *postgrestest.Fake
+	postgres *fakepg.Fake
 	guard    *fencetest.Guard
 	store    *memory.Store
 	boots    int
@@ -89,7 +90,7 @@ type member struct {
 	cancel context.CancelFunc
 	done   chan struct{} // closed when Run has returned
 
-	handler     atomic.Pointer[rest.API]
+	handler     atomic.Pointer[http.Handler]
 	killed      atomic.Bool
 	partitioned atomic.Bool
 }
@@ -108,10 +109,10 @@ func Start(t testing.TB, o Options) *Cluster {
 		m := &member{
 			name:     fmt.Sprintf("pg%d", i+1),
 			stateDir: t.TempDir(),
-			postgres: postgrestest.NewFake(),
+			postgres: fakepg.NewFake(),
 			store:    server.Open("/service/" + scope),
 		}
-		m.postgres.Update(func(s *postgrestest.FakeState) { s.StartTime = startupTime })
+		m.postgres.Update(func(s *fakepg.FakeState) { s.StartTime = startupTime })
 		m.postgres.SetPaths(postgres.Paths{DataDir: t.TempDir()})
 		m.guard = fencetest.New(m.postgres, c.clock, m.name)
 		c.members = append(c.members, m)
@@ -153,7 +154,8 @@ func (c *Cluster) start(m *member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	m.node, m.cancel, m.done = node, cancel, done
-	m.handler.Store(rest.NewHandler(node.API(), rest.Options{}))
+	handler := rest.NewHandler(node.API(), rest.Options{})
+	m.handler.Store(&handler)
 	go func() {
 		defer close(done)
 		if err := node.Run(ctx); err != nil {

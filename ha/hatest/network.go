@@ -6,7 +6,7 @@ import (
 	"net/http/httptest"
 
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/fakepg"
 )
 
 // connected reports whether the member can reach the DCS and other connected members.
@@ -24,15 +24,15 @@ func (m *member) connectStore() {
 func (c *Cluster) connectReplication() {
 	// join connects the selected servers. To them, each of the others appears as a stopped server.
 	join := func(selected func(*member) bool) {
-		servers := map[string]*postgrestest.Fake{}
+		servers := map[string]*fakepg.Fake{}
 		for _, m := range c.members {
 			if selected(m) {
 				servers[m.name] = m.postgres
 			} else {
-				servers[m.name] = postgrestest.NewFake()
+				servers[m.name] = fakepg.NewFake()
 			}
 		}
-		postgrestest.Join(servers)
+		fakepg.Join(servers)
 	}
 	join((*member).connected)
 	for _, isolated := range c.members {
@@ -61,7 +61,7 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			received := httptest.NewRequestWithContext(req.Context(), req.Method, req.URL.String(), req.Body)
 			received.Header, received.ContentLength = req.Header.Clone(), req.ContentLength
 			response := httptest.NewRecorder()
-			handler.ServeHTTP(response, received)
+			(*handler).ServeHTTP(response, received)
 			return response.Result(), nil
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/metrics"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/fakepg"
 )
 
 // This example exports the metrics of two nodes from different clusters. See examples/embed for a real DCS and server.
@@ -19,7 +19,7 @@ func ExampleNewCollector() {
 	registry := prometheus.NewRegistry()
 	for _, scope := range []string{"orders", "stock"} {
 		node, err := ha.New(ha.Config{Name: "pg1", Scope: scope, AllowInvalidBootstrap: true,
-			StateDir: "/srv/" + scope, ConnURL: "postgres://pg1:5432/postgres", Postgres: postgrestest.NewFake(),
+			StateDir: "/srv/" + scope, ConnURL: "postgres://pg1:5432/postgres", Postgres: fakepg.NewFake(),
 			Store: memory.NewServer(dcs.ProcessClock()).Open("/service/" + scope)})
 		if err != nil {
 			panic(err)

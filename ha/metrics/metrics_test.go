@@ -22,17 +22,17 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/ha/fence/fencetest"
 	"github.com/pgregent/pgregent/ha/metrics"
-	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // withLeader runs a node until it is the leader and then calls f, in a synctest bubble whose clock does not advance
 // meanwhile.
 func withLeader(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 	synctest.Test(t, func(t *testing.T) {
-		fake, clock := postgrestest.NewFake(), dcs.ProcessClock()
+		fake, clock := fakepg.NewFake(), dcs.ProcessClock()
 		node, err := ha.New(ha.Config{Name: "pg1", Scope: "orders", AllowInvalidBootstrap: true, StateDir: t.TempDir(),
 			ConnURL: "postgres://pg1:5432/postgres", Postgres: fake, Guard: fencetest.New(fake, clock, "guard of pg1"),
 			Store: memory.NewServer(clock).Open("/service/orders"), Clock: clock})

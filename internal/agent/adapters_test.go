@@ -5,8 +5,8 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/sched"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // recordingHost records that the node's lock was released, and skips the call.
@@ -24,7 +24,7 @@ func (h *recordingHost) Call(func()) { h.released = true }
 func TestAdaptersReleaseTheLock(t *testing.T) {
 	host := &recordingHost{}
 	adapters := []any{storeAdapter{host: host}, sessionAdapter{host: host}, guardAdapter{host: host},
-		sched.NewPostgres(host, postgrestest.NewFake()), diskAdapter{host: host}}
+		sched.NewPostgres(host, fakepg.NewFake()), diskAdapter{host: host}}
 	for _, adapter := range adapters {
 		value := reflect.ValueOf(adapter)
 		typ := value.Type()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -22,7 +22,7 @@ func TestSettingsReachAServerThatDoesNotAnswer(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		for i, n := range []*bubbleNode{b.replica(), b.leader()} {
 			up := n.fake.State().Upstream
-			n.fake.Update(func(s *postgrestest.FakeState) { s.Hung = true })
+			n.fake.Update(func(s *fakepg.FakeState) { s.Hung = true })
 			value := fmt.Sprint(i+1, "MB")
 			b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"` + value +
 				`"}}}`)
@@ -30,7 +30,7 @@ func TestSettingsReachAServerThatDoesNotAnswer(t *testing.T) {
 				return n.fake.Settings().Parameters["work_mem"] == value
 			})
 			require.Equal(t, up, n.fake.State().Upstream)
-			n.fake.Update(func(s *postgrestest.FakeState) { s.Hung = false })
+			n.fake.Update(func(s *fakepg.FakeState) { s.Hung = false })
 		}
 	})
 }
@@ -76,11 +76,11 @@ func TestSlotAfterSomethingElse(t *testing.T) {
 		before := len(a.fake.Calls())
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`)
 		b.until("the server is busy", time.Minute, func() bool {
-			return slices.ContainsFunc(a.fake.Calls()[before:], func(c postgrestest.Call) bool {
+			return slices.ContainsFunc(a.fake.Calls()[before:], func(c fakepg.Call) bool {
 				return c.Method == "Configure"
 			})
 		})
-		postgrestest.Join(map[string]*postgrestest.Fake{"a": a.fake, "b": b.make("b")})
+		fakepg.Join(map[string]*fakepg.Fake{"a": a.fake, "b": b.make("b")})
 		b.start("b")
 		took := b.until("the slot exists", time.Minute, func() bool {
 			_, ok := a.fake.State().Slots["b"]

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -23,7 +23,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		defer b.stop()
 		const archived = wal.LSN(0x1000000)
 		for _, n := range b.nodes {
-			n.fake.Update(func(s *postgrestest.FakeState) { s.Archived = archived })
+			n.fake.Update(func(s *fakepg.FakeState) { s.Archived = archived })
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
 		old := b.leader()
@@ -49,7 +49,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 
 		nowhere := []string{"000000010000000000000002", "000000010000000000000003", "000000010000000000000005"}
 		for _, n := range b.others() {
-			n.fake.Update(func(s *postgrestest.FakeState) { s.Archived, s.Missing = 0x8000000, nowhere })
+			n.fake.Update(func(s *fakepg.FakeState) { s.Archived, s.Missing = 0x8000000, nowhere })
 			n.fake.Fail("Archive", errors.New("no space left"))
 		}
 		old.cancel()
@@ -59,7 +59,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.until("the archive failure is reported", time.Minute, func() bool { return l.reports(problem.ArchiveFailing, "no space left") })
 		require.Equal(t, archived, told().Until)
 		calls := l.fake.Calls()
-		i := slices.IndexFunc(calls, func(c postgrestest.Call) bool { return c.Method == "Archive" })
+		i := slices.IndexFunc(calls, func(c fakepg.Call) bool { return c.Method == "Archive" })
 		require.Equal(t, archived.String(), calls[i].Detail)
 
 		l.fake.Fail("Archive", nil)
@@ -69,7 +69,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(told().Missing) == 2 })
 		require.Equal(t, cluster.Archive{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
 			told())
-		l.fake.Update(func(s *postgrestest.FakeState) { s.Missing = nil }) // The former leader supplied the files.
+		l.fake.Update(func(s *fakepg.FakeState) { s.Missing = nil }) // The former leader supplied the files.
 		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problem.ArchiveGap) && len(told().Missing) == 0 })
 		b.start(old.name)
 	})

@@ -6,14 +6,14 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/lineage"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/sched"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // bare returns a node whose loop only drains the inbox, for tests of a single component.
 func bare(t *testing.T, c Config) *Node {
 	c.Log = slog.New(slog.DiscardHandler)
-	n := NewOn(c, Deps{Host: sched.New(dcs.ProcessClock()), Postgres: postgrestest.NewFake(),
+	n := NewOn(c, Deps{Host: sched.New(dcs.ProcessClock()), Postgres: fakepg.NewFake(),
 		Disk: dirDisk{state: t.TempDir()}})
 	n.host.Go(func() {
 		for n.host.Await(t.Context(), sched.NoTimeout, n.inbox.Pending) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/problem"
 )
 

@@ -11,14 +11,14 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // failingBootstrap returns a cluster in which member a is undoing a failed bootstrap and member b has not started.
 func failingBootstrap(t *testing.T, dynamic map[string]any) (b *bubble, other *bubbleNode) {
 	b = newBubbleWith(t, dynamic)
-	postgrestest.Join(map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")})
+	fakepg.Join(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 	a, other := b.nodes["a"], b.nodes["b"]
 	delete(b.nodes, "b")
 	b.start("a")

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // freeze makes the DCS hang for every node.
@@ -120,7 +120,7 @@ func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()
 		var until atomic.Int64 // expiry of the last callback event
-		fakes := map[string]*postgrestest.Fake{}
+		fakes := map[string]*fakepg.Fake{}
 		for _, name := range []string{"a", "b", "c"} {
 			fakes[name] = b.make(name)
 			b.nodes[name].callbacks = []callbacks.Callback{callbacks.With(callbacks.Func(
@@ -131,7 +131,7 @@ func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 					return nil
 				}), callbacks.Options{ReapplyOnRenewal: true})}
 		}
-		postgrestest.Join(fakes)
+		fakepg.Join(fakes)
 		for name := range fakes {
 			b.start(name)
 		}

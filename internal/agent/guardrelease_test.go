@@ -11,13 +11,13 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -71,7 +71,7 @@ func TestRelease(t *testing.T) {
 }
 
 // archiving is a server whose shutdown switches to a new WAL segment for archiving.
-type archiving struct{ *postgrestest.Fake }
+type archiving struct{ *fakepg.Fake }
 
 func (a archiving) Observe(ctx context.Context) postgres.Status {
 	st := a.Fake.Observe(ctx)

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/fence/fencetest"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/fencetest"
 )
 
 // lingering is a guard whose server leaves an archiver running after a shutdown, until an immediate stop.
@@ -47,7 +47,7 @@ func TestLostReleaseIsSentAgain(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBubble(t)
 				defer b.stop()
-				postgrestest.Join(map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")})
+				fakepg.Join(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 				for _, name := range []string{"a", "b"} {
 					b.nodes[name].guarded = &lingering{Guard: b.nodes[name].guard}
 					b.start(name)

@@ -12,14 +12,14 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // impersonated is a server from which an outside server streams under a name, and acknowledges all WAL.
 type impersonated struct {
-	*postgrestest.Fake
+	*fakepg.Fake
 	name atomic.Pointer[string]
 }
 
@@ -65,9 +65,9 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				isVoter := func() bool { return b.isVoter(standby.name) }
 				b.until("the standby is synchronous", 20*time.Second, isVoter)
 
-				standby.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
+				standby.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = true })
 				server.name.Store(&standby.name)
-				commit := func() { leader.fake.Update(func(s *postgrestest.FakeState) { s.LSN += 8 }) }
+				commit := func() { leader.fake.Update(func(s *fakepg.FakeState) { s.LSN += 8 }) }
 				window := b.until("the standby is not promotable", 12*time.Second, func() bool {
 					commit()
 					return !isVoter()
@@ -80,7 +80,7 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				require.Equal(t, config["synchronous_mode_strict"] == true, leader.fake.State().SyncNames != "")
 
 				server.name.Store(nil)
-				standby.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
+				standby.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = false })
 				b.until("the standby is synchronous again", 20*time.Second, func() bool {
 					commit()
 					return isVoter() && !leader.reports(problem.SyncStandbyUnverified, standby.name)
@@ -103,7 +103,7 @@ func TestNamesThatDifferInCase(t *testing.T) {
 
 // shutdownRecorder keeps the plan of the last planned shutdown.
 type shutdownRecorder struct {
-	*postgrestest.Fake
+	*fakepg.Fake
 	plan atomic.Pointer[postgres.Shutdown]
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // readStore counts a node's reads.
@@ -28,14 +28,14 @@ func (s *readStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 // newIdle returns an idle, healthy cluster of three, and each member's read counter.
 func newIdle(t *testing.T) (*bubble, map[string]*readStore) {
 	b := newBubbleWith(t, map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10})
-	stores, fakes := map[string]*readStore{}, map[string]*postgrestest.Fake{}
+	stores, fakes := map[string]*readStore{}, map[string]*fakepg.Fake{}
 	for _, name := range []string{"a", "b", "c"} {
 		fakes[name] = b.make(name)
 		n := b.nodes[name]
 		stores[name] = &readStore{Store: n.store}
 		n.through = stores[name]
 	}
-	postgrestest.Join(fakes)
+	fakepg.Join(fakes)
 	for name := range fakes {
 		b.start(name)
 	}

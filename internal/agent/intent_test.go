@@ -15,8 +15,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // others returns the members other than the leader, sorted by name.
@@ -121,7 +121,7 @@ func TestRefusedByTheGuard(t *testing.T) {
 
 // crashing is a server that dies at the end of its next promotion, before it is observed.
 type crashing struct {
-	*postgrestest.Fake
+	*fakepg.Fake
 	armed atomic.Bool
 	then  func()
 }
@@ -151,7 +151,7 @@ func (n *bubbleNode) named() string {
 func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": false})
-		fakes := map[string]*postgrestest.Fake{}
+		fakes := map[string]*fakepg.Fake{}
 		crash := map[string]*crashing{}
 		for _, name := range []string{"a", "b", "c"} {
 			fakes[name] = b.make(name)
@@ -159,7 +159,7 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 			crash[name] = &crashing{Fake: n.fake, then: func() { n.store.Inject(memory.Hang, 0) }}
 			n.control = crash[name]
 		}
-		postgrestest.Join(fakes)
+		fakepg.Join(fakes)
 		for name := range b.nodes {
 			b.start(name)
 		}
@@ -202,8 +202,8 @@ func TestMovedWhilePrePromoteRuns(t *testing.T) {
 		n.scripts.set(func(s *bubbleScripts) {
 			s.prePromote = func(context.Context) error {
 				if asked.Add(1) == 1 {
-					n.fake.Update(func(s *postgrestest.FakeState) { s.LSN += 100 }) // for example from the archive
-					<-time.After(5 * time.Second)                                   // The loop observes the change.
+					n.fake.Update(func(s *fakepg.FakeState) { s.LSN += 100 }) // for example from the archive
+					<-time.After(5 * time.Second)                             // The loop observes the change.
 				}
 				return nil
 			}

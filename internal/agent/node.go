@@ -8,12 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/api"
-	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/failsafe"
@@ -25,7 +21,11 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/callbackrunner"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
@@ -119,7 +119,7 @@ func NewOn(c Config, deps Deps) *Node {
 	n.lease = leaseholder.New(env, n.store, n.config, n.guard)
 
 	n.report = newReport(env)
-	n.publisher = newPublisher(env, callbacks.NewRunner(c.Callbacks, env.Log))
+	n.publisher = newPublisher(env, callbackrunner.New(c.Callbacks, env.Log))
 	n.eventLog = journal.NewLog(env, n.writeTracker, c.OnEvent)
 
 	n.peers = peers.NewPoller(env, n.store, n.config, n.postgres, n.server, n.lease, deps.Peers)

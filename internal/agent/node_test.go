@@ -25,17 +25,17 @@ import (
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/fence/fencetest"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -72,7 +72,7 @@ type bubble struct {
 
 type bubbleNode struct {
 	name   string
-	fake   *postgrestest.Fake
+	fake   *fakepg.Fake
 	guard  *fencetest.Guard
 	store  *memory.Store
 	node   *agent.Node
@@ -182,17 +182,17 @@ func newBubbleWith(t *testing.T, bootstrap map[string]any, names ...string) *bub
 
 // join creates nodes that can clone from each other, without starting them.
 func (b *bubble) join(names ...string) {
-	fakes := map[string]*postgrestest.Fake{}
+	fakes := map[string]*fakepg.Fake{}
 	for _, name := range names {
 		fakes[name] = b.make(name)
 	}
-	postgrestest.Join(fakes)
+	fakepg.Join(fakes)
 }
 
 // make creates a node without starting it.
-func (b *bubble) make(name string) *postgrestest.Fake {
-	f := postgrestest.NewFake()
-	f.Update(func(s *postgrestest.FakeState) { s.StartTime = 100 * time.Millisecond })
+func (b *bubble) make(name string) *fakepg.Fake {
+	f := fakepg.NewFake()
+	f.Update(func(s *fakepg.FakeState) { s.StartTime = 100 * time.Millisecond })
 	b.nodes[name] = &bubbleNode{name: name, fake: f, guard: fencetest.New(f, b.clock, "nonce-"+name),
 		store:  b.server.Open("/service/demo"),
 		events: make(chan callbacks.Event, 100), scripts: &bubbleScripts{}}
@@ -426,7 +426,7 @@ func TestNewRefuses(t *testing.T) {
 		require.ErrorContains(t, err, field)
 	}
 	var store *memory.Store // as from an Open whose error was ignored
-	var server *postgrestest.Fake
+	var server *fakepg.Fake
 	var scripts *bubbleScripts
 	_, err = agent.New(agent.Config{Name: "a", Scope: "demo", Store: store, Postgres: server, Scripts: scripts,
 		Callbacks: []callbacks.Callback{nil, callbacks.With(nil, callbacks.Options{})},
@@ -443,7 +443,7 @@ func TestGuardReceivesAddresses(t *testing.T) {
 	address, err := vip.New(vip.Options{Address: "10.0.0.5/24", Interface: "eth0"})
 	require.NoError(t, err)
 	wrapped := struct{ callbacks.Callback }{address}
-	fake := postgrestest.NewFake()
+	fake := fakepg.NewFake()
 	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})
 	node, err := agent.New(agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
@@ -490,7 +490,7 @@ type decorated struct{ postgres.Controller }
 
 // A wrapped Controller still supplies the paths that the guard needs. One without them is rejected.
 func TestDecoratedController(t *testing.T) {
-	fake := postgrestest.NewFake()
+	fake := fakepg.NewFake()
 	c := agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
 		Postgres: decorated{fake}}
 	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",

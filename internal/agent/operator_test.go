@@ -13,10 +13,10 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // inBubble runs f with a healthy cluster of a, b and c.
@@ -65,7 +65,7 @@ func TestRestartPrimary(t *testing.T) {
 		l := b.leader()
 		require.True(t, l.fake.Write(1))
 		before, epoch := l.fake.Process(), l.node.Report().Epoch
-		l.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 20 * time.Second }) // longer than the lease
+		l.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 20 * time.Second }) // longer than the lease
 		done := make(chan error, 1)
 		go func() { done <- l.node.Restart(t.Context(), rest.RestartRequest{Role: "primary"}) }()
 		b.until("the restart begins", 5*time.Second, func() bool { return l.node.Report().Task == "restart" })
@@ -109,12 +109,12 @@ func TestRestartConditions(t *testing.T) {
 func TestRestartTakesTooLong(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		l := b.leader()
-		l.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = time.Hour })
+		l.fake.Update(func(s *fakepg.FakeState) { s.StartTime = time.Hour })
 		refused(t, l.node.Restart(t.Context(), rest.RestartRequest{Timeout: 5 * time.Second}),
 			"postgres is still starting")
 		b.until("another member is the leader", 20*time.Second, func() bool { n := b.leader(); return n != nil && n != l })
 		require.False(t, l.fake.Write(1))
-		l.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 0 })
+		l.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 0 })
 		if p := l.fake.Process(); p != nil { // Otherwise its start would take an hour.
 			p.Signal(syscall.SIGKILL)
 		}

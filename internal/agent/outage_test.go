@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -30,11 +30,11 @@ func (n *bubbleNode) reports(code problem.Code, values ...string) bool {
 
 // The reason why PostgreSQL is down is reported until it runs again, whether it exited or could not be started.
 func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
-	for name, trouble := range map[string]func(f *postgrestest.Fake, text string){
-		"fatal log entry": func(f *postgrestest.Fake, text string) {
-			f.Update(func(s *postgrestest.FakeState) { s.StartFailure = text })
+	for name, trouble := range map[string]func(f *fakepg.Fake, text string){
+		"fatal log entry": func(f *fakepg.Fake, text string) {
+			f.Update(func(s *fakepg.FakeState) { s.StartFailure = text })
 		},
-		"start error": func(f *postgrestest.Fake, text string) { f.Fail("Command", failure(text)) },
+		"start error": func(f *fakepg.Fake, text string) { f.Fail("Command", failure(text)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -101,7 +101,7 @@ func TestFullDisk(t *testing.T) {
 		old := b.leader()
 		disk := func(n *bubbleNode, d postgres.Disk) {
 			d.Name, d.Path, d.Size, d.Need = "wal", "/wal", 1<<30, 32<<20
-			n.fake.Update(func(s *postgrestest.FakeState) { s.Disks = []postgres.Disk{d} })
+			n.fake.Update(func(s *fakepg.FakeState) { s.Disks = []postgres.Disk{d} })
 		}
 		for _, full := range []postgres.Disk{{Free: 31 << 20}, {Free: 1 << 30, ReadOnly: true},
 			{Free: 1 << 30, NoFiles: true}} {
@@ -139,11 +139,11 @@ func TestReplicaThatRecoversForEverHandsOver(t *testing.T) {
 		lost.cancel()
 		require.NoError(t, <-lost.done)
 		slow, other := back[0], back[1]
-		slow.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 1000 * time.Hour })
+		slow.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 1000 * time.Hour })
 		b.start(slow.name)
 		b.start(other.name)
 		b.until("another member is the leader", 2*time.Minute, func() bool { return b.leader() == other })
-		slow.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = time.Second })
+		slow.fake.Update(func(s *fakepg.FakeState) { s.StartTime = time.Second })
 		b.start(lost.name)
 		b.until("healthy", 3*time.Minute, b.healthy)
 	})
@@ -153,12 +153,12 @@ func TestReplicaThatRecoversForEverHandsOver(t *testing.T) {
 func TestReplicaThatStartsFollowsTheNextLeader(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		old, slow := b.leader(), b.replica()
-		slow.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 1000 * time.Hour })
+		slow.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 1000 * time.Hour })
 		slow.fake.Process().Signal(syscall.SIGKILL)
 		b.until("PostgreSQL is starting", 10*time.Second, func() bool {
 			return slow.node.Report().State == cluster.StateStarting && slow.fake.Process() != nil
 		})
-		slow.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = time.Second })
+		slow.fake.Update(func(s *fakepg.FakeState) { s.StartTime = time.Second })
 		old.cancel()
 		require.NoError(t, <-old.done)
 		b.until("another member is the leader", 20*time.Second, func() bool { return b.leader() != nil })

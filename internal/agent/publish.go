@@ -10,10 +10,11 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/callbackrunner"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -27,7 +28,7 @@ type publisher struct {
 	problems *component.Problems
 
 	keys      map[string]dcs.Op // the last write of each key
-	callbacks *callbacks.Runner
+	callbacks *callbackrunner.Runner
 	notified  bool   // the callbacks have been notified of this server
 	role      string // the role last sent to the callbacks
 	copied    bool   // this process cloned the data from a remote cluster
@@ -36,7 +37,7 @@ type publisher struct {
 	WasPrimary bool
 }
 
-func newPublisher(env component.Env, runner *callbacks.Runner) *publisher {
+func newPublisher(env component.Env, runner *callbackrunner.Runner) *publisher {
 	return &publisher{
 		self:      env.Self,
 		host:      env.Host,

@@ -9,14 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // idleRewind is a pg_rewind that at first does nothing and reports success, as the real one does if the leader has made
 // no checkpoint since its promotion.
 type idleRewind struct {
-	*postgrestest.Fake
+	*fakepg.Fake
 	idle int
 }
 
@@ -35,19 +35,19 @@ func TestRewindWithoutEffect(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": false,
 			"postgresql": map[string]any{"use_pg_rewind": true}})
 		defer b.stop()
-		fakes := map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")}
-		postgrestest.Join(fakes)
+		fakes := map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")}
+		fakepg.Join(fakes)
 		for name, f := range fakes {
 			b.nodes[name].control = &idleRewind{f, 1}
 			b.start(name)
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
 		old, other := b.leader(), b.replica()
-		other.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
+		other.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = true })
 		require.True(t, old.fake.Write(1000))
 		old.store.Inject(memory.Hang, 0)
 		b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == other })
-		other.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
+		other.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = false })
 		old.store.Clear()
 		b.until("the old leader follows", time.Minute, b.healthy)
 		require.Contains(t, old.logged.String(),

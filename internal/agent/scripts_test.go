@@ -15,9 +15,9 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // bubbleScripts implements agent.Scripts with hooks that a test sets.
@@ -206,7 +206,7 @@ func TestBootstrapFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()
-		postgrestest.Join(map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")})
+		fakepg.Join(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 		a, other := b.nodes["a"], b.nodes["b"]
 		delete(b.nodes, "b")
 		b.start("a")

@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -59,7 +59,7 @@ func TestLogicalSlots(t *testing.T) {
 		consumed := func() {
 			leader.fake.Write(1000)
 			s := leader.fake.State()
-			leader.fake.Update(func(f *postgrestest.FakeState) { f.Logical = map[string]wal.LSN{"l": s.LSN} })
+			leader.fake.Update(func(f *fakepg.FakeState) { f.Logical = map[string]wal.LSN{"l": s.LSN} })
 		}
 		moved := func() bool {
 			for _, n := range b.nodes {
@@ -89,7 +89,7 @@ func TestLastLogicalSlot(t *testing.T) {
 		defer b.stop()
 		b.join("a", "b")
 		for _, n := range b.nodes {
-			n.fake.Update(func(s *postgrestest.FakeState) { s.Version = 170000 })
+			n.fake.Update(func(s *fakepg.FakeState) { s.Version = 170000 })
 			b.start(n.name)
 		}
 		b.until("healthy", 40*time.Second, b.healthy)
@@ -103,7 +103,7 @@ func TestLastLogicalSlot(t *testing.T) {
 		slots := replica.Settings().Slots
 		require.True(t, slots.Synced && slots.Feedback, "%+v", slots)
 		replica.Fail("SyncSlots", nil)
-		replica.Update(func(s *postgrestest.FakeState) { s.Logical = nil })
+		replica.Update(func(s *fakepg.FakeState) { s.Logical = nil })
 		b.until("slot synchronization stops", 20*time.Second, func() bool {
 			slots := replica.Settings().Slots
 			return !slots.Synced && !slots.Feedback
@@ -123,7 +123,7 @@ func TestLogicalSlotsAtSwitchover(t *testing.T) {
 		<-time.After(time.Minute)
 		leader.fake.Write(1000)
 		consumed := leader.fake.State().LSN
-		leader.fake.Update(func(f *postgrestest.FakeState) { f.Logical = map[string]wal.LSN{"l": consumed} })
+		leader.fake.Update(func(f *fakepg.FakeState) { f.Logical = map[string]wal.LSN{"l": consumed} })
 		<-time.After(time.Second)
 		b.ask(leader.name, next.name)
 		took := b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == next })
@@ -147,7 +147,7 @@ func TestSlotsOfLostLeader(t *testing.T) {
 		})
 		old := b.leader()
 		ahead := old.fake.State().LSN + 1000
-		old.fake.Update(func(f *postgrestest.FakeState) { f.Logical = map[string]wal.LSN{"l": ahead} })
+		old.fake.Update(func(f *fakepg.FakeState) { f.Logical = map[string]wal.LSN{"l": ahead} })
 		b.until("the DCS has the slot's position", 20*time.Second, func() bool {
 			c, err := old.node.ReadCluster(t.Context())
 			return err == nil && c.Status.Slots["l"] == ahead
@@ -196,7 +196,7 @@ func TestSlotsTriedAgain(t *testing.T) {
 
 // archives makes the leader publish an archive position.
 func (b *bubble) archives(leader *bubbleNode) {
-	leader.fake.Update(func(f *postgrestest.FakeState) { f.Archived = 0x1000000 })
+	leader.fake.Update(func(f *fakepg.FakeState) { f.Archived = 0x1000000 })
 	b.until("the DCS has the archive position", 20*time.Second, func() bool {
 		c, err := leader.node.ReadCluster(b.t.Context())
 		return err == nil && c.Status.Archive.Until != 0
@@ -217,7 +217,7 @@ func TestSlotsWithoutStore(t *testing.T) {
 		<-time.After(30 * time.Second)
 		leader.fake.Write(3 << 24)
 		at := leader.fake.State().LSN
-		leader.fake.Update(func(f *postgrestest.FakeState) {
+		leader.fake.Update(func(f *fakepg.FakeState) {
 			f.Archived = at
 			for name := range f.Slots {
 				f.Slots[name] = at
@@ -242,7 +242,7 @@ func TestSlotOfCascadeWithoutStore(t *testing.T) {
 		b.until("healthy", 40*time.Second, b.healthy)
 		from := b.others()[0].name
 		c := b.make("c")
-		postgrestest.Join(map[string]*postgrestest.Fake{"a": b.nodes["a"].fake, "b": b.nodes["b"].fake, "c": c})
+		fakepg.Join(map[string]*fakepg.Fake{"a": b.nodes["a"].fake, "b": b.nodes["b"].fake, "c": c})
 		b.nodes["c"].tags = cluster.Tags{"replicatefrom": from}
 		b.start("c")
 		b.until("the failsafe list is complete", 60*time.Second, func() bool { return len(b.listed()) == 3 })
@@ -267,7 +267,7 @@ func TestSlotThatFillsTheDisk(t *testing.T) {
 		leader := b.leader()
 		free := func(room uint64) {
 			at := leader.fake.State().LSN
-			leader.fake.Update(func(s *postgrestest.FakeState) {
+			leader.fake.Update(func(s *fakepg.FakeState) {
 				s.LSN, s.Slots["forgotten"] = at+10<<30, at
 				s.Disks = []postgres.Disk{{Name: "data", Path: "/data", Free: room, Size: 1 << 40, Need: 32 << 20}}
 			})

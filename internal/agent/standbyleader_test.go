@@ -11,14 +11,14 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // standbyBubble returns a standby cluster whose nodes have not started.
 func standbyBubble(t *testing.T, names ...string) *bubble {
-	far := postgrestest.NewFake()
+	far := fakepg.NewFake()
 	require.NoError(t, far.Initdb(t.Context(), nil))
 	command, err := far.Command(t.Context(), postgres.RolePrimary)
 	require.NoError(t, err)
@@ -28,18 +28,18 @@ func standbyBubble(t *testing.T, names ...string) *bubble {
 	b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{},
 		bootstrap: map[string]any{"standby_cluster": map[string]any{"host": "far"}}}
 	b.server = memory.NewServer(b.clock)
-	fakes := map[string]*postgrestest.Fake{cluster.RemotePrimary: far}
+	fakes := map[string]*fakepg.Fake{cluster.RemotePrimary: far}
 	for _, name := range names {
 		fakes[name] = b.make(name)
 	}
-	postgrestest.Join(fakes)
+	fakepg.Join(fakes)
 	return b
 }
 
 // holding is a replica with a slot from before its cluster became a standby cluster. The slot is removed during a
 // restart.
 type holding struct {
-	*postgrestest.Fake
+	*fakepg.Fake
 	rid atomic.Pointer[time.Time]
 }
 

@@ -13,19 +13,19 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // endedServer is a server that exits whenever synchronous_standby_names is set, so the value applies from its next
 // start.
 type endedServer struct {
-	*postgrestest.Fake
+	*fakepg.Fake
 	lives atomic.Bool
 }
 
@@ -45,8 +45,8 @@ func TestNobodyVotesWithoutAPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"synchronous_mode": true})
 		defer b.stop()
-		fakes := map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")}
-		postgrestest.Join(fakes)
+		fakes := map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")}
+		fakepg.Join(fakes)
 		servers := map[string]*endedServer{}
 		for name, f := range fakes {
 			servers[name] = &endedServer{Fake: f}
@@ -133,13 +133,13 @@ func TestLateVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"synchronous_mode": "quorum"})
 		defer b.stop()
-		fakes, stores := map[string]*postgrestest.Fake{}, map[string]*delayedSyncStore{}
+		fakes, stores := map[string]*fakepg.Fake{}, map[string]*delayedSyncStore{}
 		for _, name := range []string{"a", "b", "c"} {
 			fakes[name] = b.make(name)
 			stores[name] = &delayedSyncStore{Store: b.nodes[name].store}
 			b.nodes[name].through = stores[name]
 		}
-		postgrestest.Join(fakes)
+		fakepg.Join(fakes)
 		for name := range fakes {
 			b.start(name)
 		}
@@ -156,9 +156,9 @@ func TestLateVotes(t *testing.T) {
 		b.until("both standbys are in the sync key", 20*time.Second, func() bool { return len(state().Votes.Voters) == 2 })
 		late, other := stores[b.leader().name], b.replica().fake
 		late.next.Store(true)
-		other.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
+		other.Update(func(s *fakepg.FakeState) { s.Partitioned = true })
 		b.until("the change is in progress", 20*time.Second, func() bool { return !late.next.Load() })
-		other.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
+		other.Update(func(s *fakepg.FakeState) { s.Partitioned = false })
 		b.until("both standbys are synchronous", 20*time.Second, func() bool { return len(state().Acks.Members) == 2 })
 		late.DeliverLate()
 		require.NoError(t, state().Safe(b.leader().name), "%+v", state())

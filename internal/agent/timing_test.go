@@ -14,8 +14,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -117,12 +117,12 @@ func TestTTLBeyondTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{}}
 		b.server = memory.NewServer(b.clock)
-		fakes := map[string]*postgrestest.Fake{}
+		fakes := map[string]*fakepg.Fake{}
 		for _, name := range []string{"a", "b"} {
 			fakes[name] = b.make(name)
 			b.nodes[name].through = &shortSessions{Store: b.nodes[name].store, most: 40 * time.Second}
 		}
-		postgrestest.Join(fakes)
+		fakepg.Join(fakes)
 		b.start("a")
 		b.start("b")
 		defer b.stop()

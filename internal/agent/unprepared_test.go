@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -38,7 +38,7 @@ func TestUnpreparedIsOfOneCluster(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBubble(t)
 				defer b.stop()
-				postgrestest.Join(map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")})
+				fakepg.Join(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 				n := b.nodes["b"]
 				delete(b.nodes, "b")
 				b.start("a")
@@ -100,7 +100,7 @@ func TestUnpreparedEndsWithTheFirstTimeline(t *testing.T) {
 		b.until("created", 20*time.Second, func() bool { return b.leader() != nil })
 		a.node.Detach()
 		require.NoError(t, <-a.done)
-		a.fake.Update(func(s *postgrestest.FakeState) {
+		a.fake.Update(func(s *fakepg.FakeState) {
 			s.Timeline, s.History = 2, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: s.LSN}}}
 		})
 		remembers(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)

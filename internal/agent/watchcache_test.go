@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // watchCacheStore imitates the Kubernetes store: it has a watch cache, prefers long sessions, and renews the session
@@ -103,13 +103,13 @@ func (s *countedSession) Renewed() (time.Duration, bool) { return time.Since(*s.
 func TestWatchCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10})
-		stores, fakes := map[string]*watchCacheStore{}, map[string]*postgrestest.Fake{}
+		stores, fakes := map[string]*watchCacheStore{}, map[string]*fakepg.Fake{}
 		for _, name := range []string{"a", "b", "c"} {
 			fakes[name] = b.make(name)
 			stores[name] = &watchCacheStore{readStore: readStore{Store: b.nodes[name].store}}
 			b.nodes[name].through = stores[name]
 		}
-		postgrestest.Join(fakes)
+		fakepg.Join(fakes)
 		for name := range fakes {
 			b.start(name)
 		}

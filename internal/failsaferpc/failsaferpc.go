@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

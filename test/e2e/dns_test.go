@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pgregent/pgregent/internal/testserver/bindserver"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // TestDNS checks that the DNS name follows the primary soon after a switchover and after a machine failure.

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // TestKubernetesOutage kills the API server for longer than the ttl, restarts it, and then delays its responses. In

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // TestOutageReport checks that the members' incident reports of a switchover, a crash and a machine failure match the

@@ -20,7 +20,7 @@ import (
 	"github.com/pgregent/pgregent/internal/testserver/bouncerserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // virtualAddress simulates a virtual IP with a TCP proxy that follows the leader. Connections are refused while there

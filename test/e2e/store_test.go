@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // idleLimit returns the maximum DCS requests per second for three idle nodes at loop_wait 2. ZooKeeper's count includes

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // TestTLSGuide runs the commands of docs/tasks/tls.md, with the paths and addresses of a test cluster. On the resulting

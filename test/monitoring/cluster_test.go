@@ -23,10 +23,10 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/fence/fencetest"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // testCluster is a cluster of three real nodes with fake PostgreSQL servers. It runs in a synctest bubble.
@@ -39,7 +39,7 @@ type testCluster struct {
 
 type node struct {
 	*ha.Node
-	fake   *postgrestest.Fake
+	fake   *fakepg.Fake
 	guard  *guard
 	store  *memory.Store
 	lost   bool // the machine has failed
@@ -63,12 +63,12 @@ func (g *guard) State(ctx context.Context) (fence.State, error) {
 func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) series {
 	c := &testCluster{nodes: map[string]*node{}, series: series{}}
 	synctest.Test(t, func(t *testing.T) {
-		clock, fakes := dcs.ProcessClock(), map[string]*postgrestest.Fake{}
+		clock, fakes := dcs.ProcessClock(), map[string]*fakepg.Fake{}
 		server := memory.NewServer(clock)
 		c.t, c.began = t, time.Now()
 		for _, name := range []string{"pg1", "pg2", "pg3"} {
-			fake := postgrestest.NewFake()
-			fake.Update(func(s *postgrestest.FakeState) {
+			fake := fakepg.NewFake()
+			fake.Update(func(s *fakepg.FakeState) {
 				s.StartTime = time.Second
 				s.Disks = []postgres.Disk{{Name: "data", Free: 60e9, Size: 100e9, Need: 32e6}}
 			})
@@ -83,7 +83,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 			require.NoError(t, err)
 			c.nodes[name], fakes[name] = n, fake
 		}
-		postgrestest.Join(fakes)
+		fakepg.Join(fakes)
 		for _, n := range c.nodes {
 			ctx, cancel := context.WithCancel(t.Context())
 			n.cancel = cancel
@@ -176,7 +176,7 @@ func (c *testCluster) replica() *node {
 func (c *testCluster) lose(n *node) {
 	n.lost = true
 	n.store.Inject(memory.Hang, 0)
-	n.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned, s.Hung = true, true })
+	n.fake.Update(func(s *fakepg.FakeState) { s.Partitioned, s.Hung = true, true })
 }
 
 // network implements ha.Peers in memory, because real network I/O does not work with synctest.

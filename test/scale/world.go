@@ -15,10 +15,10 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/fence/fencetest"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // world is a set of clusters in this process, with real HA loops and DCS clients and simulated PostgreSQL servers.
@@ -38,7 +38,7 @@ type group struct{ members []*member }
 // member is one node.
 type member struct {
 	name  string
-	fake  *postgrestest.Fake
+	fake  *fakepg.Fake
 	store dcs.Store
 	node  *agent.Node
 	err   error // result of Run
@@ -52,14 +52,14 @@ func newWorld(ctx context.Context, addr, dir string, n int, times map[string]any
 	w.cancel = cancel
 	for i := range n {
 		g := &group{}
-		fakes := map[string]*postgrestest.Fake{}
+		fakes := map[string]*fakepg.Fake{}
 		for j := range 3 {
-			m := &member{name: fmt.Sprintf("c%dm%d", i, j), fake: postgrestest.NewFake()}
-			m.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 100 * time.Millisecond })
+			m := &member{name: fmt.Sprintf("c%dm%d", i, j), fake: fakepg.NewFake()}
+			m.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 100 * time.Millisecond })
 			fakes[m.name], w.members[m.name] = m.fake, m
 			g.members = append(g.members, m)
 		}
-		postgrestest.Join(fakes)
+		fakepg.Join(fakes)
 		w.clusters = append(w.clusters, g)
 		for _, m := range g.members {
 			if err := w.open(ctx, m, addr, fmt.Sprintf("/service/c%d", i), filepath.Join(dir, m.name),

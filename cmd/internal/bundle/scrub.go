@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // scrubber removes secrets from text. It recognizes the values that it has been given, wherever they appear, and

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // Facts is everything that a check knows about a cluster.

@@ -21,7 +21,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // Section is a type-checked mapping from the configuration. Its methods take dotted paths and return the zero value for

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // RestAPI holds the restapi section. request_queue_size and thread_pool_size are accepted but have no effect, because

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // TestConfigurationsForClients covers members with separate API addresses and TLS. test/e2e/operate runs the generated

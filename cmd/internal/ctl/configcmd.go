@@ -19,7 +19,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // errNoConfig returns the error for a cluster without a dynamic configuration.

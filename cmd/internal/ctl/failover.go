@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // fetchStatuses queries the members concurrently and returns their statuses in the same order.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/problem"
 )
 

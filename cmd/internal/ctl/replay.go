@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // record is a rest.DecisionRecord with the inputs of the decision.
@@ -57,7 +57,7 @@ func (a *app) replay() *cobra.Command {
 		return a.writeScenario(scenario, records)
 	}
 	f := c.Flags()
-	f.StringVar(&scenario, "scenario", "", "write the incident to this `file` as a test scenario for ha/policy/testdata")
+	f.StringVar(&scenario, "scenario", "", "write the incident to this `file` as a test scenario for internal/policy/testdata")
 	f.StringVar(&from, "from", "", "ignore decisions before this `time`, such as \"2026-12-24 08:07\"")
 	f.StringVar(&to, "to", "", "ignore decisions after this `time`")
 	return a.withJSON(c)
@@ -214,7 +214,7 @@ func (a *app) writeScenario(file string, records []record) error {
 	}
 	_, err = f.WriteString(text.String())
 	if err = errors.Join(err, f.Close()); err == nil {
-		a.printLine("\nWrote a scenario with %d decisions to %s. Review it, then copy it to ha/policy/testdata.",
+		a.printLine("\nWrote a scenario with %d decisions to %s. Review it, then copy it to internal/policy/testdata.",
 			len(records), file)
 	}
 	return err

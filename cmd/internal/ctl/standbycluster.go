@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // demoteCluster returns the command that turns a cluster into a standby cluster.

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // successor opens the standby cluster that file describes and checks that it can take over from this cluster.

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // This file writes YAML exactly as Python's safe_dump does (PyYAML 6, allow_unicode, width 200), because users and

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/api"
-	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/problem"
 )
 

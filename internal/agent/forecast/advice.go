@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // withAdvice returns a copy of outages with a time breakdown and advice based on the current state of the cluster.

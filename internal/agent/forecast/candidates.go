@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // candidate is a remaining member's eligibility as leader, seen by a neutral observer. needs lists the changes that

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/internal/api"
 )
 
 // dcsRepaired is the remedy for members that cannot use the DCS.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/api"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // This file formats the descriptions of a cluster for operators. Each one follows a label such as "Commits:".

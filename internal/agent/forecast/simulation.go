@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/api"
-	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // simulation models a cluster from the moment at which some members fail.

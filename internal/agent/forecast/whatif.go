@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/api"
-	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // Forecast describes a cluster after a failure of some members; see WhatIf.

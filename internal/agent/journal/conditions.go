@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // conditions tracks the circumstances that explain why no failover took place.

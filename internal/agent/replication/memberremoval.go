@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // An operator removes an absent member by writing its name to cluster.KeyRemoveMember. The leader then ends the

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // configAudit logs every change of the dynamic configuration in the DCS, whichever tool made it. Every member does so,

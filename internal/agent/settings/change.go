@@ -8,8 +8,8 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/api"
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // Change updates the config key by compare-and-swap and wakes the loop. Unless once is set, it retries after a

@@ -3,7 +3,7 @@ package simcluster
 import (
 	"slices"
 
-	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/cluster"
 	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

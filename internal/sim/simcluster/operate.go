@@ -3,8 +3,8 @@ package simcluster
 import (
 	"context"
 
-	"github.com/pgregent/pgregent/ha/rest"
 	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 func restartPostgres(a *arguments) {

@@ -8,13 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // TestRecordsReplay checks that every decision in all scenarios is reproduced from its record, and from a scenario
 // made of such records.
 func TestRecordsReplay(t *testing.T) {
-	files, err := filepath.Glob("../../../ha/policy/testdata/*.txt")
+	files, err := filepath.Glob("../../../internal/policy/testdata/*.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
 	records, size := 0, 0

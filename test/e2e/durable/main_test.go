@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 func TestMain(m *testing.M) {

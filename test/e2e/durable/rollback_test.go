@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // TestRollbackLosesNothing rolls back the disk of one member at a time, at random moments under load. At the end every

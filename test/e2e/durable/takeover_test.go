@@ -12,7 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/syncrep"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // unnoticed is the longest write gap that is attributed to a busy machine.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 func TestMain(m *testing.M) {

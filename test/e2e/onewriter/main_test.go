@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 func TestMain(m *testing.M) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // TestAgentRestart checks that an agent that is killed and restarted before the deadline resumes as leader without

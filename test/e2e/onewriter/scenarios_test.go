@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // scenarios returns the scenarios, named after the hazards in docs/hazards.md.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // Cluster timings. The last one is lease.Validity of the ttl: how long a holder may serve after sending its last

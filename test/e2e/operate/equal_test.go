@@ -25,7 +25,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // Fixtures shared with the CLI's unit tests: the DCS keys of handwritten clusters, and patronictl's recorded results.

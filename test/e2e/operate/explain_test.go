@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // TestExplain kills the leader's machine under write load and compares the explanation with what the writer observed.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

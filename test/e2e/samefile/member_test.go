@@ -16,7 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
-	"github.com/pgregent/pgregent/test/e2e/rig"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // times are the timings for both daemons, with the shortest ttl that Patroni accepts.

@@ -1,0 +1,203 @@
+package api
+
+import (
+	"fmt"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Status holds the parts of a GET /patroni response that other members need.
+type Status struct {
+	State, Role        string
+	InRecovery         bool
+	ServerVersion      int
+	Location           wal.LSN // of a primary
+	Received, Replayed wal.LSN
+	HasPosition        bool // the response had an `xlog` or `wal` object, so PostgreSQL responded
+	Timeline           wal.Timeline
+	ReplicationState   string
+	Streams            []string // application_name of each streaming standby
+	Tags               cluster.Tags
+	SystemID           string
+	WatchdogFailed     bool
+	Version            string
+	Name, Scope        string          // identity of the responding member
+	Pgregent           *PgregentStatus // nil for a Patroni member
+}
+
+// PgregentStatus is pgregent's extension of the status, under the key `pgregent`.
+type PgregentStatus struct {
+	// Instance identifies this run of the node and distinguishes two nodes with the same name. It is empty after the
+	// node has stopped.
+	Instance          string             `json:"instance,omitempty"`
+	Version           string             `json:"version"` // pgregent version
+	Reason            string             `json:"reason"`  // reason code of the last decision
+	Detail            string             `json:"detail"`
+	Task              string             `json:"task,omitempty"` // the running task
+	Progress          *postgres.Progress `json:"task_progress,omitempty"`
+	Ineligible        string             `json:"ineligible,omitempty"`  // why this node must not become the leader; empty if it is eligible
+	LastResort        bool               `json:"last_resort,omitempty"` // despite Ineligible, it becomes the leader if no other member can
+	Problems          []string           `json:"problems,omitempty"`    // conditions that need attention, one sentence each
+	Epoch             uint64             `json:"epoch,omitempty"`
+	DCSAge            float64            `json:"dcs_age"`                       // seconds since the last successful DCS read; negative if none
+	LeaseLeft         float64            `json:"lease_left,omitempty"`          // seconds until the leader is fenced unless it renews
+	Writable          bool               `json:"writable"`                      // PostgreSQL accepts writes here under the lease
+	End               wal.Position       `json:"end,omitzero"`                  // the end of WAL, if known, even for a stopped server
+	EndAge            float64            `json:"end_age"`                       // seconds since End was observed
+	ReplayingLocalWAL bool               `json:"replaying_local_wal,omitempty"` // a replica is still reading local WAL, so End may advance
+	WasPrimary        bool               `json:"was_primary,omitempty"`         // pg_control was last written by a primary
+	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
+	// elections: a member that deferred to one that does not could wait forever.
+	Replayed wal.LSN `json:"replayed,omitempty"`
+	// ProblemDetails holds the code, cause and remedy of each entry of Problems. Earlier versions omit it; use
+	// problem.Merge to read both fields.
+	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
+	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.RolledBack.
+	RolledBack bool `json:"rolled_back,omitempty"`
+	// DisconnectedFrom is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
+	// an early failover. LeaderUnreachable reports that the holder's host is unreachable from this node.
+	DisconnectedFrom  lease.Stamp         `json:"disconnected_from,omitzero"`
+	LeaderUnreachable bool                `json:"leader_unreachable,omitempty"`
+	HistoryTip        wal.Timeline        `json:"history_tip,omitempty"`
+	History           [][2]string         `json:"history,omitempty"` // [timeline, lsn] of each switch
+	Promotions        []cluster.Promotion `json:"promotions,omitempty"`
+	// Slots holds the positions of replication slots. On a replica it includes only logical slots from which a consumer
+	// could resume there.
+	Slots    map[string]wal.LSN `json:"slots,omitempty"`
+	Archived wal.LSN            `json:"archived,omitempty"` // the leader has archived all WAL before it; 0 without an archive
+	Fence    Fence              `json:"fence"`
+	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil if failsafe mode is off
+	// LeaderLastSeen is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
+	// failsafe grant request. It is zero if there was none or this node is the leader.
+	LeaderLastSeen time.Time `json:"leader_last_seen,omitzero"`
+
+	// DCSReadError is why the last read of the DCS failed. DCSWriteError is why writes fail although reads succeed,
+	// and DCSFailingFor for how many seconds they have. A member with either error cannot renew or acquire the lease.
+	DCSReadError  string  `json:"dcs_read_error,omitempty"`
+	DCSWriteError string  `json:"dcs_write_error,omitempty"`
+	DCSFailingFor float64 `json:"dcs_failing_for,omitempty"`
+	// DCSWriteAge is the number of seconds since a write to the DCS last succeeded; 0: none has.
+	DCSWriteAge float64 `json:"dcs_write_age,omitempty"`
+}
+
+// WALHistory returns the member's timeline history. It is empty if the history is missing or malformed.
+func (p *PgregentStatus) WALHistory() wal.History {
+	h := wal.History{Tip: p.HistoryTip}
+	for _, e := range p.History {
+		tl, err := strconv.ParseUint(e[0], 10, 32)
+		lsn, err2 := wal.ParseLSN(e[1])
+		if err != nil || err2 != nil {
+			return wal.History{}
+		}
+		h.Switches = append(h.Switches, wal.Switch{Timeline: wal.Timeline(tl), LSN: lsn})
+	}
+	return h
+}
+
+// FailsafeStatus is a node's view of failsafe mode.
+type FailsafeStatus struct {
+	List      []string `json:"list"`                 // the members that give grants and votes
+	All       bool     `json:"all,omitempty"`        // List includes a Patroni member, so all must give a grant
+	Grants    int      `json:"grants"`               // grants that a leader needs without the DCS, including its own
+	Votes     int      `json:"votes"`                // votes that a candidate needs, including its own
+	GrantedTo string   `json:"granted_to,omitempty"` // the member that holds this node's grant
+	NoVote    bool     `json:"no_vote,omitempty"`    // this node lost its record of grants
+
+	// GrantLeft is the number of seconds until the grant to GrantedTo expires. The member does not vote until then.
+	GrantLeft float64 `json:"grant_left,omitempty"`
+	// GrantedToPatroni reports whether that grant was requested with POST /failsafe.
+	GrantedToPatroni bool `json:"granted_to_patroni,omitempty"`
+	// RefusesHolder reports whether an outstanding grant or vote keeps the member from giving the lease holder a grant.
+	RefusesHolder bool `json:"refuses_holder,omitempty"`
+	// Ballot lists the members that this member would ask for votes to acquire the lease now, and BallotVotes is how
+	// many votes it would need. Both are empty if it needs none.
+	Ballot      []string `json:"ballot,omitempty"`
+	BallotVotes int      `json:"ballot_votes,omitempty"`
+}
+
+// Fence is the guard's report of the active fencing mechanisms and their guarantee.
+type Fence struct {
+	Mechanisms []string `json:"mechanisms"`
+	// Bounded reports whether a primary stops by its lease deadline regardless of what happens to the agent.
+	Bounded   bool   `json:"bounded"`
+	Guarantee string `json:"guarantee"`
+	Problem   string `json:"problem,omitempty"` // why a configured mechanism is inactive
+	Required  bool   `json:"required,omitempty"`
+}
+
+// PollResult is the result of polling one member.
+type PollResult struct {
+	Member string
+	Status Status
+	Err    error
+	// Events holds the member's events. It is nil if they were not requested or are unavailable.
+	Events []events.Event
+}
+
+// Peer converts a fresh status response to the policy's view of the member. The caller must set Age and Connected.
+func (a PollResult) Peer(m cluster.Member) policy.Peer {
+	p := policy.Peer{Name: a.Member, Polled: true, Tags: m.Tags, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote}
+	if a.Err != nil {
+		p.Detail = a.Err.Error()
+		return p
+	}
+	s := a.Status
+	if s.Pgregent != nil && s.Pgregent.Reason == ReasonStarting {
+		p.Detail = "it has just started and has not inspected its data directory yet" // which does not mean that it has no data
+		return p
+	}
+	p.Reachable, p.InRecovery, p.Running = true, s.InRecovery, s.HasPosition
+	p.End.Timeline, p.End.LSN = s.Timeline, max(s.Received, s.Replayed)
+	if !s.InRecovery {
+		p.End.LSN = max(p.End.LSN, s.Location)
+	}
+	if s.Tags != nil {
+		p.Tags = s.Tags
+	}
+	g := s.Pgregent
+	p.Patroni = g == nil
+	if g == nil {
+		p.Replayed = s.Replayed
+		if p.Ineligible = s.WatchdogFailed; p.Ineligible {
+			p.Detail = "its watchdog failed"
+		}
+		return p
+	}
+	// A pgregent member also sets watchdog_failed, for the benefit of Patroni members, while it is only temporarily
+	// ineligible. Use its own field instead.
+	if g.Ineligible != "" {
+		p.Ineligible, p.Detail = true, g.Ineligible
+	}
+	p.Promotions, p.History, p.StoreAge = g.Promotions, g.WALHistory(), time.Hour
+	if g.DCSAge >= 0 {
+		p.StoreAge = time.Duration(g.DCSAge * float64(time.Second))
+	}
+	p.EndAge, p.ReplayingLocalWAL = time.Duration(g.EndAge*float64(time.Second)), g.ReplayingLocalWAL
+	p.LeaderUnreachable = g.LeaderUnreachable
+	p.Replayed = g.Replayed
+	p.RolledBack = g.RolledBack
+	p.HoldsLease = g.LeaseLeft > 0
+	if g.End.LSN > p.End.LSN {
+		p.End = g.End
+	}
+	return p
+}
+
+// EndpointURL returns the URL of another endpoint of the member whose api_url is given.
+func EndpointURL(apiURL, path string) (string, error) {
+	u, err := url.Parse(apiURL)
+	if err != nil || u.Host == "" {
+		return "", fmt.Errorf("api_url %q is not a URL", apiURL)
+	}
+	u.Path, u.RawPath, u.RawQuery, u.Fragment = path, "", "", ""
+	return u.String(), nil
+}

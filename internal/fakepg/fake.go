@@ -1,0 +1,327 @@
+// Package fakepg provides an in-memory postgres.Controller for tests of the HA loop.
+package fakepg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Fake is an in-memory postgres.Controller. Its server runs once its Command has been passed to Launch. Operations
+// complete instantly: Initdb creates a cluster, Clone copies another Fake's, and Promote starts a new timeline. A
+// running replica whose upstream is a running Fake always reports the upstream's position.
+//
+// Tests change its state with Update, inject faults with Fail and Delay, and inspect it with Calls.
+//
+// Fake is safe for concurrent use and works inside a testing/synctest bubble. It does not model replication: there is
+// no lag, and histories are compared only by timeline number.
+type Fake struct {
+	mu       sync.Mutex
+	begin    time.Time
+	state    FakeState
+	process  *FakeProcess
+	peers    map[string]*Fake
+	fails    map[string]error
+	delays   map[string]time.Duration
+	calls    []Call
+	settings postgres.Settings
+	closed   bool
+	paths    postgres.Paths
+}
+
+// FakeState is the state of a Fake's data directory and server. Change it with Update.
+type FakeState struct {
+	Data     postgres.DataState
+	DataErr  string
+	SystemID string
+	Control  postgres.ControlState
+	Signal   bool // standby.signal exists
+
+	Timeline wal.Timeline
+	LSN      wal.LSN
+	History  wal.History
+
+	Role         postgres.Role     // of the running server
+	Upstream     postgres.Upstream // as configured
+	Partitioned  bool              // the replica cannot reach its upstream
+	Hung         bool              // the server is running but does not respond
+	Disks        []postgres.Disk
+	StartFailure string             // if set, the server exits at startup with this message
+	Slots        map[string]wal.LSN // physical slots
+	Logical      map[string]wal.LSN
+	Archived     wal.LSN  // reported by a primary; 0: archiving is off
+	Missing      []string // the files that Archive reports as missing
+
+	ReplayPaused   bool    // only reported; replay continues
+	ReplayLag      wal.LSN // subtracted from the reported replay position
+	CancelledWaits uint64
+	SyncNames      string
+	SyncCommit     string // empty: as the settings have it
+
+	StartTime    time.Duration // time from Launch until the server responds
+	NextSystemID string        // the system identifier that Initdb assigns
+	Version      int
+}
+
+// Call records one call of a Fake's method.
+type Call struct {
+	Method string // "Promote"
+	Detail string // the main argument, such as the role or the source's name
+	At     time.Duration
+}
+
+var _ postgres.Controller = (*Fake)(nil)
+
+// NewFake returns a Fake with an empty data directory.
+func NewFake() *Fake {
+	return &Fake{
+		begin: time.Now(), peers: map[string]*Fake{}, fails: map[string]error{}, delays: map[string]time.Duration{},
+		paths: postgres.Paths{DataDir: "/nonexistent/pgregent-fake"},
+		state: FakeState{Data: postgres.DataEmpty, NextSystemID: "7000000000000000001", Version: 150000,
+			Slots: map[string]wal.LSN{}, Logical: map[string]wal.LSN{}},
+	}
+}
+
+// Join lets fakes reach each other under their names, as sources and upstreams.
+func Join(fakes map[string]*Fake) {
+	for _, f := range fakes {
+		f.mu.Lock()
+		for name, peer := range fakes {
+			f.peers[name] = peer
+		}
+		f.mu.Unlock()
+	}
+}
+
+// SetPaths sets the result of Paths. The default has only a DataDir, which does not exist.
+func (f *Fake) SetPaths(p postgres.Paths) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.paths = p
+}
+
+// Update changes the state.
+func (f *Fake) Update(change func(*FakeState)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	change(&f.state)
+}
+
+// State returns a copy of the state.
+func (f *Fake) State() FakeState {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.state
+}
+
+// Write advances a running primary's position by n bytes. It returns false if the server is not a running primary.
+func (f *Fake) Write(n uint64) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.responds() || f.state.Role != postgres.RolePrimary {
+		return false
+	}
+	f.state.LSN += wal.LSN(n)
+	return true
+}
+
+// Fail makes all later calls of a method return err. For Observe, err becomes Status.Err. A nil err clears the fault.
+func (f *Fake) Fail(method string, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.fails[method] = err
+}
+
+// Delay makes all later calls of a method block for d or until their context ends.
+func (f *Fake) Delay(method string, d time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.delays[method] = d
+}
+
+// Calls returns the calls so far, without Observe.
+func (f *Fake) Calls() []Call {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return append([]Call(nil), f.calls...)
+}
+
+// Settings returns the settings passed to the last Configure.
+func (f *Fake) Settings() postgres.Settings {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.settings
+}
+
+// Closed reports whether Close was called.
+func (f *Fake) Closed() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.closed
+}
+
+// FakeProcess is the postmaster of a Fake.
+type FakeProcess struct {
+	killedBy syscall.Signal
+	f        *Fake
+	ready    time.Time
+	started  time.Time
+	pid      int
+	exited   chan struct{}
+}
+
+// Launch starts the server from a Command that this Fake returned. Like a second postmaster, it fails if the server is
+// already running.
+func (f *Fake) Launch(command postgres.Command) (*FakeProcess, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case command.Path != "fake":
+		return nil, fmt.Errorf("fake: %q is not a Command of a Fake", command.Path)
+	case f.process != nil:
+		return nil, errors.New("fake: lock file \"postmaster.pid\" already exists")
+	case f.state.Data != postgres.DataReady:
+		return nil, errors.New("fake: the data directory has no cluster")
+	}
+	now := time.Now()
+	f.process = &FakeProcess{f: f, started: now, ready: now.Add(f.state.StartTime), pid: 10000 + len(f.calls),
+		exited: make(chan struct{})}
+	f.state.Role, f.state.Control = postgres.RolePrimary, postgres.ControlInProduction
+	if f.state.Signal {
+		f.state.Role, f.state.Control = postgres.RoleReplica, postgres.ControlInArchiveRecovery
+	}
+	return f.process, nil
+}
+
+// Process returns the running postmaster, or nil.
+func (f *Fake) Process() *FakeProcess {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.process
+}
+
+// PID returns a process ID that is unique among this Fake's launches.
+func (p *FakeProcess) PID() int { return p.pid }
+
+// KilledBy returns SIGKILL if that signal terminated the postmaster, and 0 otherwise.
+func (p *FakeProcess) KilledBy() syscall.Signal {
+	p.f.mu.Lock()
+	defer p.f.mu.Unlock()
+	return p.killedBy
+}
+
+// Exited returns a channel that is closed when the postmaster exits.
+func (p *FakeProcess) Exited() <-chan struct{} { return p.exited }
+
+// Signal simulates a signal, with immediate effect. SIGINT and SIGTERM cause a clean shutdown, and SIGQUIT and SIGKILL
+// a crash. Other signals are ignored. A hung server reacts only to SIGKILL.
+func (p *FakeProcess) Signal(sig syscall.Signal) {
+	p.f.mu.Lock()
+	defer p.f.mu.Unlock()
+	if p.f.process != p {
+		return
+	}
+	st := &p.f.state
+	switch sig {
+	case syscall.SIGINT, syscall.SIGTERM:
+		if st.Hung {
+			return
+		}
+		p.f.follow()
+		st.Control = postgres.ControlShutDown
+		if st.Role == postgres.RoleReplica {
+			st.Control = postgres.ControlShutDownInRecovery
+		}
+	case syscall.SIGQUIT:
+		if st.Hung {
+			return
+		}
+	case syscall.SIGKILL:
+		p.killedBy = sig
+	default:
+		return
+	}
+	st.Role, st.Hung = postgres.RoleUnknown, false
+	p.f.process = nil
+	close(p.exited)
+}
+
+// responds reports whether the server responds to SQL. The caller must hold the lock.
+func (f *Fake) responds() bool {
+	return f.process != nil && !f.state.Hung && !time.Now().Before(f.process.ready)
+}
+
+// timelineInfo returns what Identify reports about this server.
+func (f *Fake) timelineInfo() (postgres.TimelineInfo, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.responds() {
+		return postgres.TimelineInfo{}, postgres.ErrNotRunning
+	}
+	return postgres.TimelineInfo{
+		SystemID: f.state.SystemID, Position: wal.Position{Timeline: f.state.Timeline, LSN: f.state.LSN},
+		History: f.state.History, Replica: f.state.Role == postgres.RoleReplica,
+	}, nil
+}
+
+// follow advances a streaming replica to its upstream's position. The caller must hold the lock, which is released
+// while the upstream's is held.
+func (f *Fake) follow() (streaming bool) {
+	if !f.responds() || f.state.Role != postgres.RoleReplica || f.state.Partitioned {
+		return false
+	}
+	peer := f.peers[f.state.Upstream.Name]
+	if peer == nil || peer == f {
+		return false
+	}
+	f.mu.Unlock()
+	up, err := peer.timelineInfo()
+	f.mu.Lock()
+	if err != nil || up.SystemID != f.state.SystemID || up.Position.Timeline < f.state.Timeline ||
+		up.Position.LSN < f.state.LSN {
+		return false
+	}
+	for _, sw := range up.History.Switches {
+		if sw.Timeline == f.state.Timeline && sw.LSN < f.state.LSN {
+			return false // it has diverged from its upstream
+		}
+	}
+	f.state.Timeline, f.state.LSN, f.state.History = up.Position.Timeline, up.Position.LSN, up.History
+	return true
+}
+
+// enter records the call, applies the delay from Delay, and returns the error from Fail.
+func (f *Fake) enter(ctx context.Context, method, detail string) error {
+	f.mu.Lock()
+	if method != "Observe" {
+		f.calls = append(f.calls, Call{Method: method, Detail: detail, At: time.Since(f.begin)})
+	}
+	d := f.delays[method]
+	f.mu.Unlock()
+	if err := wait(ctx, d); err != nil {
+		return fmt.Errorf("fake: %s: %w", method, err)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.fails[method]
+}
+
+func wait(ctx context.Context, d time.Duration) error {
+	if d <= 0 {
+		return context.Cause(ctx)
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

@@ -1,0 +1,182 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// bootstrap decides while the cluster has no system identifier. As in Patroni, one node creates the cluster and the
+// others wait for it.
+func bootstrap(v View, c Config) Decision {
+	key := v.Cluster.Initialize
+	switch {
+	case !key.Present:
+		return uninitialized(v, c)
+	case v.Self.Session != "" && key.Session == v.Self.Session && key.SystemID == "":
+		return bootstrapping(v, c)
+	case key.SystemID == "":
+		return Decision{Reason: ReasonWaitBootstrap, Detail: "waiting for another member to finish bootstrapping the cluster",
+			Wake: time.Second}
+	}
+	return Decision{Reason: ReasonDataProblem, Wake: c.Dynamic.LoopWait,
+		Detail: fmt.Sprintf("the initialize key in the DCS holds %q, which is not a system identifier; write the "+
+			"cluster's system identifier to it or delete it", key.SystemID)}
+}
+
+// uninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the cluster. An
+// existing data directory of a primary is adopted instead.
+func uninitialized(v View, c Config) Decision {
+	switch {
+	case v.Lease.Present && v.Lease.Held && !v.Lease.Acquirable:
+		return Decision{Reason: ReasonWaitLease,
+			Detail: "the initialize key is missing from the DCS, but the lease is held; waiting for its holder",
+			Wake:   time.Second}
+	case v.Self.BootstrapFailed != "":
+		return Decision{Reason: ReasonWaitBootstrap,
+			Detail: "bootstrap failed and is not retried until the agent is restarted: " + v.Self.BootstrapFailed,
+			Wake:   time.Second}
+	case v.Server.Data == DataReady:
+		return adopting(v, c)
+	case v.Server.Data != DataEmpty && v.Server.Data != DataInterrupted:
+		return Decision{Reason: ReasonDataProblem, Detail: "the data directory is unusable: " + v.Server.Problem,
+			Wake: c.Dynamic.LoopWait}
+	case memberWithData(v) != "":
+		return Decision{Reason: ReasonWaitBootstrap, Wake: time.Second, Detail: fmt.Sprintf(
+			"not bootstrapping although the initialize key is missing, because %s has data; waiting for it to become the leader",
+			memberWithData(v))}
+	case !v.Self.Bootstrap || v.Self.Tags.NoFailover() || v.Self.Ineligible != "" || v.Self.StepDown != "":
+		return Decision{Reason: ReasonWaitBootstrap,
+			Detail: "waiting for another member to bootstrap the cluster, because this node is not allowed to", Wake: time.Second}
+	}
+	if lacksRemoteSource(v, c) { // checked before claiming, to avoid a claim and release loop
+		return Decision{Reason: ReasonDataProblem, Detail: textNoRemoteSource, Wake: 5 * time.Second}
+	}
+	if wait := retryIn(v, bootstrapTask(c)); wait > 0 { // the key stays free for other members meanwhile
+		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
+			Detail: fmt.Sprintf("bootstrap failed (%s); retrying in %v",
+				v.Retries.of(bootstrapTask(c)).Failed, round(wait))}
+	}
+	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster is not initialized; trying to claim the initialize key",
+		Actions: []Action{RaceInitialize{}}, Wake: shortInterval}
+}
+
+const textNoRemoteSource = "cannot bootstrap the standby cluster because it has no data source; set " +
+	"standby_cluster.host, configure a replica creation method with no_leader, or restore a backup into the data directory"
+
+// lacksRemoteSource reports whether a standby cluster has no source for its initial data.
+func lacksRemoteSource(v View, c Config) bool {
+	return c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "" && !v.Self.CanCloneWithoutLeader
+}
+
+// bootstrapTask returns the task that creates the cluster. A standby cluster is cloned from the remote cluster.
+func bootstrapTask(c Config) TaskKind {
+	if c.Dynamic.StandbyCluster {
+		return TaskClone
+	}
+	return TaskInitdb
+}
+
+// memberWithData returns another member that reports having data, or "" if there is none.
+func memberWithData(v View) string {
+	for _, m := range v.Cluster.Members {
+		if m.Name != v.Self.Name && m.Role != "" && m.Role != cluster.RoleUninitialized {
+			return m.Name
+		}
+	}
+	return ""
+}
+
+// bootstrapping decides for the node that has claimed the initialize key.
+func bootstrapping(v View, c Config) Decision {
+	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: shortInterval}
+	switch v.Server.Data {
+	case DataReady:
+		if v.Lease.NeedVotes {
+			return requestVotes(v)
+		}
+		if !v.Lease.Acquirable {
+			return waitForLease(v) // the leader of an earlier cluster may still be running
+		}
+		d.Detail = "acquiring the lease of the new cluster"
+		d.Actions = []Action{Acquire{Bootstrap: true}}
+		return d
+	case DataEmpty, DataInterrupted:
+		if retryIn(v, bootstrapTask(c)) > 0 {
+			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
+				v.Retries.of(bootstrapTask(c)).Failed)
+			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
+			return d
+		}
+		switch {
+		case lacksRemoteSource(v, c): // the configuration changed after the claim
+			d.Reason, d.Detail = ReasonDataProblem, textNoRemoteSource
+			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
+			return d
+		case c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "":
+			d.Detail = "bootstrapping the standby cluster from a backup"
+			return attempt(v, TaskClone, d, Clone{Member: cluster.RemotePrimary})
+		case c.Dynamic.StandbyCluster:
+			return cloning(v, c, cluster.RemotePrimary, "bootstrapping the standby cluster", false)
+		}
+		d.Actions = []Action{Initdb{}}
+		return d
+	}
+	d.Reason, d.Detail = ReasonDataProblem, "the data directory is unusable: "+v.Server.Problem
+	d.Actions = []Action{DropInitialize{}}
+	return d
+}
+
+// adopting initializes an empty DCS from an existing data directory. The directory must have been last written by a
+// primary, and must be the most advanced among the reachable members.
+func adopting(v View, c Config) Decision {
+	if d, ok := prepareForRace(v, c); ok {
+		return d
+	}
+	if why := whyRestoredWaits(v); v.Server.Restore.Present && why != "" {
+		return stayOut(v, ReasonRestored, why)
+	}
+	// A primary that was fenced during the DCS outage has been restarted read-only.
+	wasLeader := v.Server.WasPrimary || v.Store.LastHolder == v.Self.Name
+	if !wasLeader && !v.Server.Restore.Present && !c.Dynamic.StandbyCluster {
+		return Decision{Reason: ReasonNotEligible, Wake: time.Second,
+			Detail: "the initialize key is missing from the DCS, and this node has a replica's data directory; start " +
+				"the former primary first"}
+	}
+	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Present
+	if superseded && c.Dynamic.SynchronousMode != "" && !explicitlyChosen(v) {
+		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
+			"the DCS has lost its keys, and this node may lack commits that the previous leader, %s, acknowledged; "+
+				"start that member, or accept the loss with pgregent failover --candidate %s --force",
+			v.Store.LastHolder, v.Self.Name)}
+	}
+	if why := whySelfIneligible(v, c, false); why != "" {
+		if why == v.Failsafe.whyNoVote(v.Self.Name, v.Failsafe.VoterStateLost) {
+			why += "; " + emptyDCSRemedy
+		}
+		return Decision{Reason: ReasonNotEligible,
+			Detail: "the initialize key is missing from the DCS, and this node cannot become the leader: " + why, Wake: time.Second}
+	}
+	if !v.Lease.mayAcquire() {
+		return waitForLease(v)
+	}
+	// A replica at the same position cannot adopt its data, so it does not compete. A replica that is ahead does. The
+	// positions of both still count toward the synchronous quorum.
+	v.Peers = slices.Clone(v.Peers)
+	for i := range v.Peers {
+		if p := &v.Peers[i]; p.Reachable && p.Running && p.InRecovery && p.End == v.Server.Branch.End {
+			p.Tags = cluster.Tags{"nofailover": true}
+		}
+	}
+	d := leaderRace(v, c, v.Server.Restore.Present && explicitlyChosen(v))
+	if d.Reason == ReasonAcquiring {
+		d.Detail = "the DCS is empty, and this node has the former primary's data directory; initializing the DCS from it"
+		if v.Server.Restore.Present {
+			d.Detail = "the DCS is empty, and this node has a restored backup; initializing the DCS from it"
+		}
+		d.Actions = []Action{Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && requestDue(v)}}
+	}
+	return d
+}

@@ -1,0 +1,90 @@
+package policy
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// rewinding runs pg_rewind if that can work, and reinitializes the member otherwise.
+func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
+	if wait, ok := awaitSource(v, name, d.Detail); ok {
+		return wait
+	}
+	m, _ := v.Cluster.Member(name)
+	if v.Cluster.Config.Remote.Host != "" { // a standby leader is in recovery and cannot be a rewind source
+		a.Member, m.CheckpointAfterPromo = cluster.RemotePrimary, true
+		if name != cluster.RemotePrimary && m.ReplicationState != cluster.ReplicationStreaming {
+			// The standby leader's WAL is not the remote primary's yet: the leader may itself have to rewind.
+			b := v.Server.Branch
+			newer := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions, "") == "" // than the leader's WAL
+			if !newer && idleFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
+				return cloning(v, c, name, d.Detail+"; "+name+" is not streaming from the remote cluster", true)
+			}
+			d.Detail += "; waiting for the standby leader to stream from the remote cluster"
+			return d
+		}
+	}
+	switch {
+	case v.Server.Reconnected:
+		return cloning(v, c, name, d.Detail+"; pg_rewind cannot be used because PostgreSQL has already reconnected "+
+			"to its upstream and received WAL", false)
+	case !v.Self.CanRewind:
+		return cloning(v, c, name, d.Detail+"; pg_rewind cannot be used (it requires use_pg_rewind, and data "+
+			"checksums or wal_log_hints)", false)
+	case v.LastTask.Kind == TaskRewind && v.LastTask.Failed != "" && (v.LastTask.Permanent || v.LastTask.Failures >= 2):
+		return cloning(v, c, name, "pg_rewind failed: "+v.LastTask.Failed, false)
+	case v.LastTask.Kind == TaskRewind && v.LastTask.Member == a.Member && v.LastTask.Failed == "" && v.LastTask.Ago < time.Minute:
+		return cloning(v, c, name, "pg_rewind found nothing to rewind, but "+d.Detail, false)
+	case !m.CheckpointAfterPromo:
+		// Its control file still shows the timeline from before the promotion.
+		d.Detail += "; waiting for the leader's checkpoint before running pg_rewind"
+		return d
+	}
+	return attempt(v, TaskRewind, d, a)
+}
+
+// idleFor returns how long this node has known the current leader without finishing a task.
+func idleFor(v View) time.Duration {
+	if v.LastTask.Kind == TaskNone {
+		return v.Lease.EpochAge
+	}
+	return min(v.Lease.EpochAge, v.LastTask.Ago)
+}
+
+// cloning reinitializes the data directory from the leader or a clonefrom member. The existing data is preserved under
+// another name. Nothing starts before the leader has responded, because the local data may be the last copy (invariant
+// I16).
+func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
+	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: shortInterval}
+	if ok, reason := leaderTimelineKnown(v, name); !ok {
+		d.Probe, d.Detail = name, why+"; "+reason
+		if v.Timeline.Member == name && !v.Timeline.Known {
+			d.Wake = time.Second
+		}
+		return d
+	}
+	source := name
+	// While the sync key claims that this member has every commit, it must not be cloned from a replica, which may lag.
+	fromLeader = fromLeader || v.Cluster.Sync.IsVoter(v.Self.Name)
+	for _, m := range v.Cluster.Members {
+		if !fromLeader && name != cluster.RemotePrimary && m.Tags.CloneFrom() && !m.Incomplete &&
+			m.Name != v.Self.Name && m.Name != name &&
+			m.State == cluster.StateRunning && m.ReplicationState == cluster.ReplicationStreaming {
+			source = m.Name
+			break
+		}
+	}
+	if v.LastTask.Kind == TaskClone && v.LastTask.Failed != "" && v.LastTask.Member != name {
+		source = name // cloning from the clonefrom member failed
+	}
+	if wait, ok := awaitSource(v, source, why); ok {
+		return wait
+	}
+	d.Detail = fmt.Sprintf("%s; cloning from %s", why, source)
+	// Data that does not start, or whose next WAL is unavailable, may have come from a backup. Do not use backups
+	// again.
+	plain := fromLeader || v.Server.MissingWAL != "" || v.Retries.of(TaskStartReplica).Damaged
+	return attempt(v, TaskClone, d, Clone{Member: source, BaseBackup: plain})
+}

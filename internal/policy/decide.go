@@ -1,0 +1,293 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// Config holds the inputs of a decision other than the View: the dynamic configuration in effect.
+type Config struct {
+	Dynamic cluster.Dynamic
+}
+
+// The HA loop runs immediately when an event occurs. These intervals apply when none does.
+const (
+	maxProbeAge      = 5 * time.Second        // the leader's TimelineInfo is fetched again after this long
+	shortInterval    = 250 * time.Millisecond // between HA cycles while there is no leader; adds to the downtime
+	dcsRetryInterval = 500 * time.Millisecond // between retries during a DCS outage
+)
+
+// Decide returns what the node should do next. It is a pure function and is safe for concurrent use.
+//
+// Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
+// decision depends on the state of the cluster.
+func Decide(v View, c Config) Decision {
+	d := backOffAcquire(v, awaitConfirmation(v, keepLease(v, c, refuseFailover(v, c, decideByState(v, c)))))
+	if d.Wake <= 0 {
+		d.Wake = c.Dynamic.LoopWait
+	}
+	if soon := v.Lease.AcquirableIn - v.Lease.TTL/25; soon > 0 && v.Cluster.Sync.Quorum > 0 {
+		d.Wake = min(d.Wake, soon) // poll the peers once the old leader can no longer write
+	}
+	if v.Lease.Open && !c.Dynamic.Pause {
+		d.Wake = min(d.Wake, max(v.Lease.Remaining-v.Self.FenceHeadStart, 5*time.Millisecond))
+	}
+	return d
+}
+
+// backOffAcquire delays an acquisition after repeated failures. Each attempt costs DCS requests and an epoch.
+func backOffAcquire(v View, d Decision) Decision {
+	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, take := a.(Acquire); return take })
+	if i < 0 || v.Lease.AcquireBackoff <= 0 {
+		return d
+	}
+	d.Reason, d.Actions, d.Wake = ReasonWaitLease, d.Actions[:i], v.Lease.AcquireBackoff
+	d.Detail = fmt.Sprintf("acquiring the lease failed repeatedly (%s); retrying in %v",
+		v.Lease.AcquireError, round(v.Lease.AcquireBackoff))
+	return d
+}
+
+func decideByState(v View, c Config) Decision {
+	if d, ok := fenceFirst(v, c); ok {
+		return d
+	}
+	if d, ok := stalledPromotion(v, c); ok {
+		return d
+	}
+	if v.Task.Kind != TaskNone {
+		return busy(v)
+	}
+	if v.Stopping {
+		return stop(v, c)
+	}
+	if v.Store.Failed || !v.Store.Known {
+		return dcsOutage(v, c)
+	}
+	if d, ok := foreignData(v, c); ok {
+		return d
+	}
+	if d, ok := cleanUpLease(v); ok {
+		return d
+	}
+	if d, ok := operatorRequest(v, c); ok {
+		return d
+	}
+	if d, ok := revoke(v, c); ok {
+		return d
+	}
+	if d, ok := stopIncomplete(v, c); ok {
+		return d
+	}
+	switch {
+	case c.Dynamic.Pause:
+		return paused(v, c)
+	case v.Lease.Open:
+		return leader(v, c)
+	case v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name && !v.Lease.mayAcquire():
+		// The acquisition removes a dead holder's leader key (rule R5), so failover does not wait for its DCS session
+		// to expire.
+		d := follower(v, c)
+		if in := v.Lease.AcquirableIn; in > 0 {
+			d.Wake = shorter(d.Wake, in)
+		}
+		return d
+	case v.Failsafe.GrantedTo != "":
+		if d, ok := followGrantee(v, c); ok {
+			return d
+		}
+		return noLeader(v, c)
+	case !v.Cluster.Initialize.Valid() && !v.Lease.Present:
+		// A lease record proves that the cluster exists. With one, a missing initialize key does not cause a second
+		// bootstrap, and the next leader restores the key.
+		return bootstrap(v, c)
+	default:
+		return noLeader(v, c)
+	}
+}
+
+// fenceFirst fences a primary that has no lease, or whose lease is lost or about to expire.
+//
+// Safety: this runs before any other rule, and covers every case in which a primary may be running without a lease that
+// outlasts the time needed for fencing (invariants I1, I2, I14). The guard enforces the same deadline independently;
+// this is the graceful path.
+func fenceFirst(v View, c Config) (Decision, bool) {
+	if v.Task.Kind == TaskFence {
+		return Decision{Reason: ReasonFencing, Detail: fmt.Sprintf("fencing of PostgreSQL has been in progress for %v",
+			round(v.Task.For)),
+			Wake: 100 * time.Millisecond}, true
+	}
+	fence := func(reason Reason, format string, args ...any) (Decision, bool) {
+		why := fmt.Sprintf(format, args...)
+		d := Decision{Reason: reason, Detail: why, Actions: []Action{Fence{Why: why}}, Wake: 100 * time.Millisecond}
+		if isStandbyClusterReplica(v) { // nothing is running that could acknowledge a write
+			d.Actions = []Action{Release{}}
+		}
+		return d, true
+	}
+	primary := v.Server.Role == RolePrimary || (v.Server.Process == ProcessRunning && v.Server.StartedAs == RolePrimary)
+	pause := c.Dynamic.Pause
+	switch {
+	case v.Lease.Verdict == VerdictLost && (!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
+		return fence(ReasonLeaseLost, "lost the lease: the lease record changed (holder %q, local epoch %d)",
+			v.Lease.Holder, v.Lease.Epoch)
+	case v.Lease.Verdict == VerdictLeaderForeign && !pause:
+		return fence(ReasonLeaseLost, "lost the lease: %q holds the leader key (local epoch %d)",
+			v.Cluster.Leader.Name, v.Lease.Epoch)
+	case v.Lease.Open && !pause && v.Lease.Remaining <= v.Self.FenceHeadStart:
+		since := fmt.Sprintf("for %v", round(v.Lease.SinceRenewal))
+		if v.Lease.SinceRenewal > v.Lease.EpochAge { // the agent has restarted and has not renewed the lease since
+			since = "in time"
+		}
+		return fence(ReasonDeadline, "the lease is about to expire: it was not renewed %s (%v left)", since,
+			round(v.Lease.Remaining))
+	case !pause && whyPrimaryLostWAL(v) != "":
+		return fence(ReasonRolledBack, "%s", whyPrimaryLostWAL(v))
+	case primary && v.Self.Unfenced != "" && !pause:
+		return fence(ReasonIneligibleLeader, "PostgreSQL must not run as primary on this node: %s", v.Self.Unfenced)
+	case primary && !v.Lease.Open && v.Task.Kind != TaskDemote &&
+		(!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
+		return fence(ReasonNoLease, "PostgreSQL is running as primary, but this node does not hold the lease")
+	case v.Server.Process == ProcessOrphans && !v.Lease.Open && v.Task.Kind != TaskDemote && v.Task.Kind != TaskStop &&
+		(v.Task.Kind != TaskRestart || v.Task.Member == "") && !pause: // restarting a replica kills the orphans
+		return fence(ReasonOrphans, "the postmaster has exited, but some of its backends are still running and could "+
+			"acknowledge commits")
+	}
+	return Decision{}, false
+}
+
+// busy decides while a task is running. The task continues unless there is a reason to cancel it.
+func busy(v View) Decision {
+	d := refuseBusy(v, Decision{Reason: ReasonBusy, Detail: fmt.Sprintf("task in progress: %s", taskName(v.Task))})
+	if v.Stopping && (v.Task.Kind == TaskClone || v.Task.Kind == TaskInitdb || v.Task.Kind == TaskFindWALEnd ||
+		v.Task.Kind == TaskRewind) {
+		d.Actions = append(d.Actions, Cancel{Why: "the agent is shutting down"})
+	}
+	if v.Task.Kind == TaskStartReplica && v.Server.Starting && (v.Stopping || startsWithOldUpstream(v)) {
+		// Recovery may take hours, or wait for WAL that only the new leader has. Only the task is canceled; the server
+		// keeps running until the next decision.
+		d.Actions = append(d.Actions, Cancel{Why: "PostgreSQL is still in recovery"})
+	}
+	if v.Stopping && v.Task.Kind == TaskStartPrimary && !v.Lease.Open && (v.Store.Failed || !v.Lease.Unreleased) {
+		// The epoch is closed, so the guard starts nothing more. The task only has to record a failed bootstrap in the
+		// DCS, which is either done or impossible now. While it is possible, the task continues: a plain release would
+		// leave the initialize key naming a cluster whose data no member has.
+		d.Actions = append(d.Actions, Cancel{Why: "the agent is shutting down and is no longer the leader"})
+	}
+	if v.Store.Failed {
+		d.Wake = dcsRetryInterval
+	}
+	if name := v.Cluster.Leader.Name; v.Task.Kind == TaskStop && name != "" && name != v.Self.Name && !v.Store.Failed &&
+		v.Server.Responsive && v.Server.Role == RoleReplica {
+		d = detach(v, d, name) // during a slow stop, the old upstream may return with different WAL
+	}
+	return d
+}
+
+// startsWithOldUpstream reports whether the starting server streams from a member that it should no longer follow.
+func startsWithOldUpstream(v View) bool {
+	name := v.Cluster.Leader.Name
+	return name != "" && name != v.Self.Name && v.Task.Member != name && v.Task.Member != upstream(v, name)
+}
+
+func taskName(t Task) string {
+	if t.Member == "" {
+		return string(t.Kind)
+	}
+	return fmt.Sprintf("%s (%s)", t.Kind, t.Member)
+}
+
+func shorter(a, b time.Duration) time.Duration {
+	if a <= 0 {
+		return b
+	}
+	return min(a, b)
+}
+
+// foreignData refuses to start, join or delete a data directory that belongs to another cluster. As in Patroni, a
+// running server is left alone while the cluster is paused, because that is when operators replace data directories. A
+// lease that is held while nothing runs is released even then.
+func foreignData(v View, c Config) (Decision, bool) {
+	id := v.Cluster.Initialize
+	if !id.Valid() || v.Server.SystemID == "" || v.Server.SystemID == id.SystemID {
+		return Decision{}, false
+	}
+	d := Decision{Reason: ReasonForeignData, Detail: fmt.Sprintf(
+		"the data directory belongs to another cluster (system identifier %s, expected %s); move the directory away "+
+			"or correct the scope setting",
+		v.Server.SystemID, id.SystemID)}
+	switch {
+	case c.Dynamic.Pause && v.Server.Process != ProcessNone:
+		d.Detail = "the cluster is paused; " + d.Detail
+	case v.Lease.Open && v.Server.Process != ProcessNone:
+		d.Actions = []Action{Fence{Why: "the data directory belongs to another cluster"}}
+	case v.Lease.Open || v.Lease.Unreleased:
+		d.Actions = []Action{Release{}}
+	case v.Server.Process == ProcessRunning && v.Server.StartedAs == RoleReplica:
+		d.Actions = []Action{Stop{}}
+	}
+	return d, true
+}
+
+// cleanUpLease releases what this node should no longer hold (rules R8, R9): a lease record whose epoch is closed, and
+// a leader key that is bound to its session without a matching record.
+func cleanUpLease(v View) (Decision, bool) {
+	switch {
+	case v.Lease.Unreleased && v.Server.Role != RolePrimary && v.Server.Process != ProcessUnknown &&
+		v.Server.Process != ProcessOrphans &&
+		(v.Server.Process != ProcessRunning || v.Server.StartedAs != RolePrimary):
+		if d, ok := measureOverwritten(v); ok {
+			return d, true
+		}
+		if demotedToStandby(v) {
+			return Decision{Reason: ReasonAcquiring, Wake: shortInterval, Actions: []Action{Acquire{}},
+				Detail: "acquiring the lease as standby leader after the primary was shut down"}, true
+		}
+		r, detail := releaseAction(v), "releasing the lease because this node no longer runs a primary"
+		if r.Target != "" {
+			detail = fmt.Sprintf("releasing the lease to %s after shutting down PostgreSQL", r.Target)
+		}
+		d := Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: shortInterval}
+		if demotionFailed(v) {
+			reacquireInPlace(v, &d)
+		}
+		return d, true
+	// A Patroni member acquires the key as soon as it is free, so no process may be unaccounted for.
+	case v.Lease.Orphan && v.Server.Process != ProcessUnknown && v.Server.Process != ProcessOrphans:
+		return Decision{Reason: ReasonOrphanKey,
+			Detail:  "deleting a leftover leader key, because this node does not hold the lease",
+			Actions: []Action{DropOrphan{}}, Wake: shortInterval}, true
+	}
+	return Decision{}, false
+}
+
+// demotionFailed reports whether a demotion has just ended in an unclean shutdown and this node can still be the
+// leader. It should be, because its WAL may hold acknowledged commits that no replica has received.
+func demotionFailed(v View) bool {
+	return v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < 30*time.Second &&
+		v.Server.Data == DataReady && v.Server.WasPrimary && !v.Stopping && v.Self.Ineligible == "" && v.Self.StepDown == ""
+}
+
+// reacquireInPlace changes d to acquire the lease again for this node. The closed epoch stays closed (rule R8). The
+// record is still held under this node's guard (rule R4c), so no other member can intervene. A pending failover request
+// is cleared, and the reason is reported to its sender.
+func reacquireInPlace(v View, d *Decision) {
+	why := "the demotion failed: " + v.LastTask.Failed
+	t := Acquire{}
+	if f := v.Cluster.Failover; f.Err == nil && f.Requested() && requestDue(v) {
+		t.ClearFailover, t.Why = true, why
+	}
+	d.Reason, d.Detail, d.Actions = ReasonAcquiring,
+		why+"; acquiring the lease again to restart PostgreSQL on this node", []Action{t}
+}
+
+func orAnyone(name string) string {
+	if name == "" {
+		return "any eligible member"
+	}
+	return name
+}
+
+func round(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }

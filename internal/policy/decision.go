@@ -1,0 +1,244 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Decision is what a node does next, and why.
+//
+// Actions run in order. The first failure ends the Decision, and the node starts a new HA cycle. A long-running action
+// starts a task and counts as done once the task has started. A Decision has at most one such action, as its last, and
+// none while a task is running. The exceptions are Cancel, Fence, and a Demote caused by losing the lease, which
+// replace the running task.
+//
+// Release never precedes the end of a Fence or Demote. It appears only in a later Decision, whose View shows that
+// nothing is running.
+type Decision struct {
+	Reason  Reason
+	Detail  string // human-readable explanation, for logs and status output
+	Actions []Action
+	Wake    time.Duration // maximum time until the next HA cycle
+	// PollPeers requests a poll of the peers over HTTP. The next cycle starts when all have responded or the poll times out.
+	PollPeers bool
+	// RequestGrants requests failsafe grants from the members of the failsafe list, and RequestVotes requests their votes.
+	// The next cycle starts when the responses have arrived.
+	RequestGrants, RequestVotes bool
+	// Probe names the member whose TimelineInfo should be fetched, if any.
+	Probe string
+}
+
+// Action is one step of a Decision. Only this package implements it.
+type Action interface {
+	fmt.Stringer
+	action()
+}
+
+// DCS actions. The HA loop performs each of them synchronously, in one transaction.
+type (
+	// Acquire acquires the lease and writes the leader key. Its fields extend the transaction:
+	//   - Bootstrap writes the system identifier to this node's initialize key, and the dynamic configuration if there
+	//     is none.
+	//   - ClearFailover clears the failover key. Why, if set, is the reason that the request was not carried out.
+	//   - Announce, if it has a timeline, is recorded in the lease metadata as the upcoming promotion, as with Renew.
+	//     The caller derives its ID from the new epoch.
+	//   - IfAbsent names the previous leader, whose WAL is given up because that member is gone. The transaction
+	//     succeeds only while it has no member key.
+	Acquire struct {
+		Bootstrap     bool
+		ClearFailover bool
+		Why           string
+		Announce      cluster.Promotion
+		IfAbsent      string
+	}
+	// Renew renews the lease, and writes the leader key again if it is absent. The caller maintains the lease metadata,
+	// which records the primary's promotion. Announce, if it has an ID, is recorded before that promotion happens.
+	Renew struct{ Announce cluster.Promotion }
+	// Release releases the lease. The caller adds the proof that nothing can accept writes, which it gets from the
+	// guard and pg_control.
+	Release struct {
+		Target string       // the switchover target; empty for any member
+		End    wal.Position // the end of the WAL, if known
+		// Unable indicates that this node cannot be the leader, so its successor does not need all of its WAL.
+		Unable bool
+	}
+	// DropOrphan deletes a leader key that is bound to this node's session although the node does not hold the lease.
+	DropOrphan struct{}
+	// RaceInitialize creates an empty initialize key, bound to this node's session, if the key is absent.
+	RaceInitialize struct{}
+	// DropInitialize deletes this node's empty initialize key after a failed bootstrap.
+	DropInitialize struct{}
+	// WriteInitialize makes the leader write the system identifier to an absent or invalid initialize key.
+	WriteInitialize struct{ SystemID string }
+	// ClearFailover clears the failover key if it has not changed since it was read.
+	ClearFailover struct{ Why string }
+)
+
+// Short actions on PostgreSQL.
+type (
+	// Follow changes the upstream of a running replica by rewriting and reloading its configuration.
+	Follow struct{ Member string } // an empty Member means no upstream
+	// Cancel cancels the running task.
+	Cancel struct{ Why string }
+)
+
+// Long-running actions. Each starts a task.
+type (
+	// Initdb creates a new database cluster without starting it.
+	Initdb struct{}
+	// Clone replaces the data directory with a copy of Member and preserves the old contents. It uses the configured
+	// replica creation methods, or a base backup if BaseBackup is set. If Member is empty, only methods that need no
+	// source member are used.
+	Clone struct {
+		Member     string
+		BaseBackup bool
+	}
+	// FindWALEnd finds the end of the WAL of a stopped server.
+	FindWALEnd struct{}
+	// Rewind saves the WAL after Fork and then runs pg_rewind against Member.
+	Rewind struct {
+		Member string
+		Fork   wal.Position
+	}
+	// StartPrimary starts PostgreSQL as primary on its current timeline, under the open epoch. After a bootstrap it
+	// also creates the users.
+	StartPrimary struct{}
+	// StartReplica starts PostgreSQL as a standby of Member, or without an upstream if Member is empty.
+	StartReplica struct{ Member string }
+	// Promote durably records the intent to promote, and then promotes the running replica under the open epoch. The
+	// task ends when the server accepts writes.
+	Promote struct{ Promotion cluster.Promotion }
+	// Demote stops the primary gracefully. It runs a checkpoint while writes continue, and performs a fast shutdown.
+	// Once no process is left or pg_control says "shut down", the guard closes the epoch.
+	//
+	// If Target is not receiving this node's WAL, the task fails without stopping anything. With Force it continues,
+	// and the lease goes to any member that has all of the WAL.
+	Demote struct {
+		Target string
+		Force  bool
+	}
+	// Fence stops the primary forcibly. The guard escalates from a fast shutdown to an immediate shutdown at the
+	// deadline and then to SIGKILL, and closes the epoch once no process is left. Fencing does not depend on the DCS,
+	// SQL or the disk. If StepDown is not empty, it is the reason why this member then leaves the lease to others for a
+	// while.
+	Fence struct {
+		Why      string
+		StepDown string
+	}
+	// Stop performs a fast shutdown of a replica.
+	Stop struct{}
+	// Disconnect makes this replica stop streaming from the lease holder until the lease record changes.
+	Disconnect struct{}
+	// Restart performs a fast shutdown and starts PostgreSQL in the same role: as primary on its current timeline under
+	// the open epoch, or as a replica of Member (without an upstream if Member is empty). The task ends when the server
+	// responds to SQL. If the request's timeout expires first, the task fails and the server continues to start.
+	Restart struct {
+		Primary   bool
+		Member    string
+		Scheduled bool // carries out View.Scheduled instead of View.Restart
+	}
+)
+
+// StartWhilePaused marks PostgreSQL to be started although the cluster is paused (see Server.StartPending). It carries out a
+// restart request for a server that is down.
+type StartWhilePaused struct{}
+
+// Request is a kind of operator request to a node.
+type Request string
+
+// Operator requests.
+const (
+	RequestRestart   Request = "restart"
+	RequestScheduled Request = "scheduled restart"
+	RequestReinit    Request = "reinitialize"
+)
+
+// Refuse rejects an operator request. Why is reported to the operator.
+type Refuse struct {
+	// Unneeded indicates that a scheduled restart is dropped because its own conditions make it unnecessary.
+	Unneeded bool
+	Request  Request
+	Why      string
+}
+
+func (Acquire) action()          {}
+func (Renew) action()            {}
+func (Release) action()          {}
+func (DropOrphan) action()       {}
+func (RaceInitialize) action()   {}
+func (DropInitialize) action()   {}
+func (WriteInitialize) action()  {}
+func (ClearFailover) action()    {}
+func (Follow) action()           {}
+func (Cancel) action()           {}
+func (Initdb) action()           {}
+func (Clone) action()            {}
+func (FindWALEnd) action()       {}
+func (Rewind) action()           {}
+func (StartPrimary) action()     {}
+func (StartReplica) action()     {}
+func (Promote) action()          {}
+func (Demote) action()           {}
+func (Fence) action()            {}
+func (Stop) action()             {}
+func (Disconnect) action()       {}
+func (Restart) action()          {}
+func (Refuse) action()           {}
+func (StartWhilePaused) action() {}
+
+func (a Acquire) String() string {
+	s := "acquire lease"
+	if a.Bootstrap {
+		s += " (bootstrap)"
+	}
+	if a.ClearFailover {
+		s += " (clear failover request)"
+	}
+	return s
+}
+
+func (a Renew) String() string {
+	if a.Announce.ID != "" {
+		return "renew and announce promotion " + a.Announce.ID
+	}
+	return "renew"
+}
+
+func (a Release) String() string {
+	if a.Target != "" {
+		return "release lease to " + a.Target
+	}
+	return "release lease"
+}
+
+func (DropOrphan) String() string        { return "delete orphaned leader key" }
+func (RaceInitialize) String() string    { return "claim initialize key" }
+func (DropInitialize) String() string    { return "release initialize key" }
+func (a WriteInitialize) String() string { return "write initialize key " + a.SystemID }
+func (a ClearFailover) String() string   { return "clear failover request" }
+func (a Follow) String() string          { return "set upstream to " + upstreamName(a.Member) }
+func (a Cancel) String() string          { return "cancel task" }
+func (Initdb) String() string            { return "initdb" }
+func (a Clone) String() string           { return "clone from " + cmp.Or(a.Member, "a backup") }
+func (FindWALEnd) String() string        { return "find WAL end" }
+func (a Rewind) String() string          { return fmt.Sprintf("rewind from %s, fork %v", a.Member, a.Fork) }
+func (StartPrimary) String() string      { return "start as primary" }
+func (a StartReplica) String() string    { return "start as replica " + withUpstream(a.Member) }
+func (Promote) String() string           { return "promote" }
+func (a Demote) String() string          { return "demote in favor of " + orAnyone(a.Target) }
+func (Fence) String() string             { return "fence" }
+func (Stop) String() string              { return "stop" }
+func (Disconnect) String() string        { return "disconnect from leader" }
+func (StartWhilePaused) String() string  { return "start while paused" }
+func (a Refuse) String() string          { return "refuse " + string(a.Request) }
+
+func (a Restart) String() string {
+	if a.Primary {
+		return "restart as primary"
+	}
+	return "restart as replica " + withUpstream(a.Member)
+}

@@ -1,0 +1,195 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// Failsafe is a node's view of failsafe mode. In this mode a leader that cannot reach the DCS keeps running on grants
+// from the other members, and a candidate needs their votes to acquire an expired lease.
+type Failsafe struct {
+	List []string // the failsafe list in the lease record; if empty, grants are void and no votes are needed
+
+	// State of the lease holder.
+	ListPending  bool          // the list in the record differs from the desired list
+	RoundActive  bool          // a round of grant requests is in progress
+	SinceRound   time.Duration // time since the last round began; undefined before the epoch's first round
+	Granted      []string      // the members that gave a grant in the last round
+	NotGranted   []string      // the members that did not
+	GrantsNeeded int           // number of grants required, including the holder's own
+	Extended     bool          // the last round extended the deadline, and no renewal has succeeded since
+
+	// State of a member that gives grants.
+	GrantedTo        string // the leader that holds this node's grant, if any
+	GrantRemaining   time.Duration
+	GrantedToPatroni bool // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
+	VoterStateLost   bool // this member lost its voter state, so it gives neither votes nor grants
+
+	// State of a candidate. Lease.AcquireDetail describes missing votes.
+	Voters           []string      // the members that vote on an acquisition; empty if no votes are needed
+	Voting           bool          // vote requests are in progress
+	SinceVoteRequest time.Duration // time since votes were last requested
+	Polled           bool          // all voters have been asked about the current version of the record
+	Refused          []Refusal     // the reasons of the members that did not vote, sorted by name
+}
+
+// Refusal is a member's reason for refusing a vote or a grant.
+type Refusal struct{ Member, Why string }
+
+// emptyDCSRemedy is the remedy for missing votes while the DCS has no configuration in which to turn failsafe mode off.
+const emptyDCSRemedy = "start the other members, or, only if you are certain that none of them is running as " +
+	"primary, stop this agent, delete dcs-state.json in its state directory and start it again (this discards any " +
+	"commits that this node lacks)"
+
+// voteInterval is the time between two rounds of vote requests.
+const voteInterval = 500 * time.Millisecond
+
+// whyNoVote returns why a member cannot acquire the lease while votes are required (R13), or "" if it can. A candidate
+// needs its own vote. Other members do not wait for one that cannot vote.
+func (f Failsafe) whyNoVote(member string, lost bool) string {
+	switch {
+	case len(f.Voters) == 0:
+		return ""
+	case !slices.Contains(f.Voters, member):
+		return fmt.Sprintf("it is not in the failsafe member list (%s), and the previous leader may still be running "+
+			"in failsafe mode",
+			strings.Join(f.Voters, ", "))
+	case lost:
+		return "it lost its failsafe voter state, and a leader must add it to the failsafe member list again"
+	}
+	return ""
+}
+
+// WhyUnlisted returns why the failsafe list excludes this node from an election without a usable lease record, or "" if
+// it does not. Each member then uses the last list that it has read, and the lists can differ. The node therefore
+// reports that it is ineligible, or the others could wait for it indefinitely.
+func WhyUnlisted(v View) string {
+	if v.Lease.Present {
+		return ""
+	}
+	return v.Failsafe.whyNoVote(v.Self.Name, false)
+}
+
+// FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a member key
+// from the failsafe list. A DCS outage expires all sessions, and members restore their keys in their next HA cycle. If
+// the list shrank to the leader alone in that time and the leader then failed, no member could replace it.
+func FailsafeRemovalDelay(d cluster.Dynamic) time.Duration { return 2*d.LoopWait + time.Second }
+
+// ListHolder describes the leader for which FailsafeList computes the list.
+type ListHolder struct {
+	Self           string
+	VoterStateLost bool          // the leader lost its voter state
+	List           []string      // the list in the record; see FailsafeRemovalDelay
+	Unanimous      bool          // List is unanimous
+	ReachableFor   time.Duration // how long the DCS has been reachable
+}
+
+// FailsafeList returns the failsafe list that the leader should publish: itself and every member that has a member key
+// and can vote. The list is empty if failsafe mode is off. It is unanimous, which means that all of its members must
+// give a grant, if it contains a Patroni member.
+//
+// A member that stops gracefully leaves the list at once, although its key remains until its session expires.
+//
+// A leader that lost its voter state also leaves the list. It can rejoin after reading a record that does not list it.
+func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h ListHolder) (members []string, unanimous bool) {
+	if !d.FailsafeMode {
+		return nil, false
+	}
+	if !h.VoterStateLost {
+		members = []string{h.Self}
+	}
+	for _, name := range h.List {
+		if _, ok := c.Member(name); !ok && name != h.Self && h.ReachableFor < FailsafeRemovalDelay(d) {
+			members, unanimous = append(members, name), unanimous || h.Unanimous
+		}
+	}
+	self := h.Self
+	for i := range c.Members {
+		m := &c.Members[i]
+		canVote := m.APIURL != "" && !m.NoVote && !m.Stopping
+		if m.Name == self || !canVote {
+			continue
+		}
+		members = append(members, m.Name)
+		unanimous = unanimous || m.Pgregent == ""
+	}
+	slices.Sort(members)
+	return members, unanimous
+}
+
+// FailsafeURLs returns the value of the failsafe key for a list: the API URL of each member. A member whose key is gone
+// keeps its previous URL.
+func FailsafeURLs(c cluster.Cluster, members []string, self, url string) map[string]string {
+	urls := map[string]string{}
+	for _, name := range members {
+		m, ok := c.Member(name)
+		switch {
+		case name == self:
+			urls[name] = url
+		case ok:
+			urls[name] = m.APIURL
+		default:
+			urls[name] = c.Failsafe.Members[name]
+		}
+	}
+	return urls
+}
+
+// mayAcquire reports whether rule R4 allows an acquisition now, disregarding the votes of R13.
+func (l Lease) mayAcquire() bool { return l.Acquirable || l.NeedVotes }
+
+// followGrantee follows the leader that holds this node's failsafe grant. That leader runs without the DCS, so its key
+// may be gone. A release of the lease ends this, unless the grant went to a Patroni leader, which does not use the
+// lease.
+func followGrantee(v View, c Config) (Decision, bool) {
+	f, l := v.Failsafe, v.Lease
+	if f.GrantedTo == "" || f.GrantedTo == v.Self.Name || l.Acquirable && !f.GrantedToPatroni {
+		return Decision{}, false
+	}
+	if l.Held && l.Holder != f.GrantedTo && !f.GrantedToPatroni {
+		return Decision{}, false // it was replaced before its deadline (rule R15)
+	}
+	leader := f.GrantedTo
+	v.Cluster.Leader.Name = leader
+	d := follower(v, c)
+	if d.Reason == ReasonFollower {
+		d.Reason = ReasonFailsafeGranted
+	}
+	d.Detail = fmt.Sprintf("%s is the leader in failsafe mode (this node's grant expires in %v); %s",
+		leader, round(f.GrantRemaining), d.Detail)
+	d.Wake = shorter(d.Wake, max(f.GrantRemaining, 5*time.Millisecond))
+	return d, true
+}
+
+// requestVotes requests votes from the failsafe list (R13) for this node, the best candidate. If they are refused, the
+// decision includes the remedy for the operator.
+func requestVotes(v View) Decision {
+	f := v.Failsafe
+	d := Decision{Reason: ReasonNoLeader, Detail: "no leader; requesting failsafe votes", Wake: voteInterval}
+	d.RequestVotes = !f.Voting && (!f.Polled || f.SinceVoteRequest >= voteInterval)
+	if !f.Polled {
+		return d
+	}
+	d.Reason, d.Detail = ReasonWaitVotes, "this node lacks the failsafe votes to become the leader: "+v.Lease.AcquireDetail
+	condition := v.Lease.Holder + " is down"
+	if v.Lease.Holder == "" || v.Lease.Holder == v.Self.Name {
+		condition = "none of them is running as primary"
+	}
+	var no []string
+	for _, r := range f.Refused {
+		no = append(no, r.Member+": "+r.Why)
+	}
+	if len(no) > 0 {
+		d.Detail += fmt.Sprintf(" (%s)", strings.Join(no, "; "))
+	}
+	if !v.Cluster.Initialize.Present && !v.Cluster.Config.Present {
+		d.Detail += "; " + emptyDCSRemedy
+		return d
+	}
+	d.Detail += fmt.Sprintf("; start the missing members, or set failsafe_mode to false if you are certain that %s (otherwise there will be two primaries)", condition)
+	return d
+}

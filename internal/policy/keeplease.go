@@ -1,0 +1,149 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// keepLease adds lease maintenance to any decision of the lease holder: the renewal and, while renewals fail, requests
+// for failsafe grants. Every decision passes through here, so individual rules need not handle either.
+//
+// Safety: the renewal is the first action, and its failure ends the Decision, so nothing is done under a lease that
+// could not be renewed. Grants are safe whether or not the DCS is reachable (R12). Only lease.Lease extends the
+// deadline, counting from before the first request. A candidate needs votes, and a member with an active grant does not
+// vote (R13).
+func keepLease(v View, c Config, d Decision) Decision {
+	if !v.Lease.Open || v.Lease.Verdict != VerdictMine || skipRenewal(v, c, d) {
+		return d
+	}
+	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
+	switch {
+	case unreachable:
+	case RenewalOverdue(v) && slices.ContainsFunc(d.Actions, isDemote):
+		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
+	case renewalDue(v, c):
+		// Renew even after a rejected read, because rule R1 needs no read. The transaction is conditional on the known
+		// versions of both keys.
+		d.Actions = append([]Action{Renew{}}, d.Actions...)
+		d.Wake = shorter(d.Wake, every)
+	default:
+		d.Wake = shorter(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
+	}
+	if unreachable || RenewalOverdue(v) {
+		return requestGrants(v, c, d)
+	}
+	return d
+}
+
+func isDemote(a Action) bool { _, is := a.(Demote); return is }
+
+// skipRenewal reports whether a decision is left unchanged because it gives up the lease, exits the agent, or already
+// renews. Renewals are also skipped while the guard is unresponsive, unless a task may be keeping it busy: they could
+// not extend its deadline and would only delay failover. That does not apply while the cluster is paused, when the
+// guard has no deadline.
+func skipRenewal(v View, c Config, d Decision) bool {
+	guardUnresponsive := v.Server.Process == ProcessUnknown && v.Task.Kind == TaskNone && !v.Store.Failed && !c.Dynamic.Pause
+	if guardUnresponsive || v.Task.Kind == TaskFence || d.Reason == ReasonStopped {
+		return true
+	}
+	return slices.ContainsFunc(d.Actions, func(a Action) bool {
+		switch a.(type) {
+		case Release, Fence, Renew:
+			return true
+		}
+		return false
+	})
+}
+
+// renewalDue reports whether to renew now, because the interval has elapsed or there is something to publish.
+func renewalDue(v View, c Config) bool {
+	return v.Lease.SinceRenewal >= v.Lease.RenewEvery*9/10 ||
+		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostStandby(v) || promotionUnpublished(v) || lineageUnpublished(v) ||
+			startUnpublished(v) || v.Failsafe.ListPending)
+}
+
+// RenewalOverdue reports whether this node holds the lease and its last successful renewal is significantly older than the
+// renewal interval.
+func RenewalOverdue(v View) bool {
+	return v.Lease.Open && v.Lease.SinceRenewal >= v.Lease.RenewEvery*5/4
+}
+
+// promotionUnpublished reports whether the lease record does not yet describe this primary's promotion as it actually
+// happened. Other members cannot compare timelines until it does, so this does not wait for the next regular renewal.
+func promotionUnpublished(v View) bool {
+	if v.Server.Role != RolePrimary {
+		return false
+	}
+	for _, p := range v.Server.Branch.Promotions {
+		if p.Timeline == v.Server.Branch.History.Tip && p.ID != "" {
+			return p != v.Lease.Metadata.Promotion
+		}
+	}
+	return false
+}
+
+// lineageUnpublished reports whether the lease record does not yet mark this node as a standby leader, or lists other
+// promotions than its WAL contains. Members compare their WAL with the record. So it is updated before the server
+// starts, and before the local WAL is replaced, which may be the last copy of the recorded lineage.
+func lineageUnpublished(v View) bool {
+	meta := v.Lease.Metadata
+	receives := v.Server.Streaming && v.Server.Upstream == cluster.RemotePrimary || v.Cluster.Config.Remote.Host == ""
+	now := meta.ForStandbyLeader(v.Server.Branch, receives)
+	still := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
+	return !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || still) &&
+		(!meta.StandbyLeader || !meta.SameLineage(now))
+}
+
+// startUnpublished reports whether the local server began to accept writes after the last renewal. An immediate renewal
+// wakes the members that are waiting to follow or clone it. Otherwise they would only notice at their next probe.
+func startUnpublished(v View) bool {
+	if !v.Server.Responsive || v.Server.Role != RolePrimary || v.LastTask.Failed != "" || v.Lease.SinceRenewal <= v.LastTask.Ago {
+		return false
+	}
+	return v.LastTask.Kind == TaskPromote || v.LastTask.Kind == TaskStartPrimary || v.LastTask.Kind == TaskRestart
+}
+
+// lostStandby reports whether a synchronous standby has disconnected since the last renewal. It may consider this node
+// dead and wait for a renewal before it streams again (rule R15), which may be blocking all commits.
+func lostStandby(v View) bool {
+	return v.Cluster.Sync.Leader != "" && v.Server.SinceStandbyLost > 0 && v.Server.SinceStandbyLost < v.Lease.SinceRenewal
+}
+
+// grantRetryInterval is the time until the next round of grant requests after an unsuccessful one.
+const grantRetryInterval = 200 * time.Millisecond
+
+// requestGrants keeps requesting failsafe grants while renewals fail, because the DCS is unreachable or rejects writes
+// (for example, when it is full or read-only).
+func requestGrants(v View, c Config, d Decision) Decision {
+	f := v.Failsafe
+	if !c.Dynamic.FailsafeMode || len(f.List) == 0 || c.Dynamic.Pause {
+		return d
+	}
+	pause := v.Lease.RenewEvery / 2
+	if !f.Extended {
+		pause = min(pause, grantRetryInterval)
+	}
+	d.RequestGrants = !f.RoundActive && (len(f.Granted) == 0 || f.SinceRound >= pause)
+	d.Wake = shorter(d.Wake, max(min(dcsRetryInterval, (v.Lease.Remaining-v.Self.FenceHeadStart)/3), 5*time.Millisecond))
+	why := fmt.Sprintf("the DCS is reachable, but the lease has not been renewed for %v", round(v.Lease.SinceRenewal))
+	if v.Store.Failed {
+		why = fmt.Sprintf("the DCS has been unreachable for %v", round(v.Store.SinceRead))
+	}
+	switch {
+	case len(f.Granted) == 0:
+	case f.Extended && (d.Reason == ReasonLeader || d.Reason == ReasonDCSUnreachable):
+		d.Reason, d.Detail = ReasonFailsafe, fmt.Sprintf("%s; this node remains the leader on failsafe grants from %s", why,
+			strings.Join(f.Granted, ", "))
+	case !f.Extended:
+		if d.Reason != ReasonDCSUnreachable {
+			d.Detail += "; " + why
+		}
+		d.Detail += fmt.Sprintf("; too few failsafe grants (%d of %d; granted: %s; missing: %s)", len(f.Granted), f.GrantsNeeded,
+			strings.Join(f.Granted, ", "), strings.Join(f.NotGranted, ", "))
+	}
+	return d
+}

@@ -1,0 +1,281 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// leader decides for the node that holds the lease.
+func leader(v View, c Config) Decision {
+	if v.Lease.Verdict != VerdictMine {
+		return Decision{Reason: ReasonLeaseUnclear, Detail: "waiting to read the lease record after acquiring the lease",
+			Wake: shortInterval}
+	}
+	s := v.Server
+	if s.Data == DataEmpty || s.Data == DataInterrupted || s.Data == DataInvalid {
+		return lostData(v)
+	}
+	switch {
+	case s.Process == ProcessOrphans:
+		return Decision{Reason: ReasonOrphans, Detail: "the postmaster has exited; the guard is terminating its " +
+			"remaining processes",
+			Wake: 20 * time.Millisecond}
+	case s.Process == ProcessUnknown:
+		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: shortInterval}
+	case s.Incomplete != "" && s.Process == ProcessNone:
+		return incompleteLeader(v, c)
+	case c.Dynamic.StandbyCluster:
+		return standbyLeader(v, c)
+	case s.Process == ProcessNone:
+		return leaderDown(v, c)
+	case s.Process == ProcessForeign:
+		return Decision{Reason: ReasonForeignServer, Wake: time.Second,
+			Actions: []Action{Fence{Why: "PostgreSQL was started outside pgregent"}},
+			Detail:  "PostgreSQL was started outside pgregent; restarting it under the guard process"}
+	case !s.Responsive:
+		return leaderUnresponsive(v, c)
+	case s.Role == RoleReplica:
+		return promoting(v, c)
+	}
+	return leading(v, c)
+}
+
+// leading decides for a healthy primary. Operator requests come before routine work.
+func leading(v View, c Config) Decision {
+	if d, ok := switchover(v, c); ok {
+		if d.Reason == ReasonScheduled {
+			d = scheduledRestart(v, c, d)
+		}
+		return d
+	}
+	d := Decision{Reason: ReasonLeader, Detail: fmt.Sprintf("this node is the leader (epoch %d, WAL position %v)", v.Lease.Epoch,
+		v.Server.Branch.End)}
+	if v.Self.Ineligible != "" || v.Self.StepDown != "" {
+		return ineligibleLeader(v, c)
+	}
+	if !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
+		d.Actions = append(d.Actions, WriteInitialize{SystemID: v.Server.SystemID})
+		return d
+	}
+	return scheduledRestart(v, c, d)
+}
+
+// ineligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than none.
+func ineligibleLeader(v View, c Config) Decision {
+	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not be the leader: " + v.Self.Ineligible, PollPeers: !peersFresh(v),
+		Wake: c.Dynamic.LoopWait}
+	if v.Self.Ineligible == "" {
+		d.Detail = "this node should step down as leader: " + v.Self.StepDown
+	}
+	if d.PollPeers {
+		return d
+	}
+	if best := first(Promotable(v, c)); mayHandOver(v, best) {
+		d.Detail += "; switching over to " + best.Name
+		return attempt(v, TaskDemote, d, handOver(v, best))
+	}
+	d.Detail += "; it remains the leader because no other member can take over"
+	return d
+}
+
+// lostData gives up the lease because the leader has no usable data directory.
+func lostData(v View) Decision {
+	d := Decision{Reason: ReasonDataLost, Detail: "the leader's data directory is empty or unusable: " + v.Server.Problem,
+		Wake: shortInterval}
+	if v.Server.Process == ProcessNone {
+		d.Actions = []Action{Release{}}
+	} else {
+		d.Actions = []Action{Fence{Why: d.Detail}}
+	}
+	return d
+}
+
+// promoting promotes the local replica, provided that enough of the lease remains (invariant I12).
+func promoting(v View, c Config) Decision {
+	if d, ok := releaseRolledBack(v, c); ok {
+		return d
+	}
+	d := Decision{Reason: ReasonPromoting, Detail: fmt.Sprintf("acquired the lease (epoch %d); promoting PostgreSQL at %v",
+		v.Lease.Epoch, v.Server.Branch.End)}
+	// The ID distinguishes this promotion from others to the same timeline ID. It is written to the lease record before
+	// the promotion. Otherwise a primary that failed before publishing it would leave WAL that is indistinguishable
+	// from its successor's.
+	p := nextPromotion(v)
+	p.ID = cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
+	if slices.ContainsFunc(v.Server.Branch.Promotions, func(made cluster.Promotion) bool {
+		return made.ID == p.ID && made.Timeline < p.Timeline
+	}) {
+		p.ID += fmt.Sprintf("+%d", p.Timeline) // A further promotion in the same epoch needs its own identity.
+	}
+	announced := v.Lease.Metadata.Promotion.ID == p.ID
+	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
+		return refusedPromotion(v, c, d)
+	}
+	if v.Server.Incomplete != "" && v.Server.StartedAs != RolePrimary {
+		d.Reason = ReasonDataIncomplete
+		d.Detail = incompleteDetail(v) + "; releasing the lease instead of promoting"
+		d.Actions = []Action{Release{}}
+		return d
+	}
+	if why := whyDiverged(v); why != "" && !announced && !v.Server.Restore.Present {
+		if (v.Lease.Metadata.Promotion.ID != "" || v.Lease.Metadata.StandbyLeader) && !peersFresh(v) {
+			d.PollPeers, d.Wake = true, shortInterval // see effectiveMetadata
+			return d
+		}
+		d.Reason, d.Detail = ReasonNotEligible, "releasing the lease because this node cannot be promoted: "+why
+		d.Actions = []Action{Release{}}
+		return d
+	}
+	if v.Lease.Remaining <= 2*v.Self.FenceHeadStart {
+		d.Detail = "waiting for a lease renewal before promoting, because the lease expires too soon"
+		d.Wake = shortInterval
+		return d
+	}
+	if d, more := awaitRemoteWAL(v, d); more {
+		return d
+	}
+	if !announced {
+		d.Detail = fmt.Sprintf("%s after recording the promotion in the DCS", d.Detail)
+		d.Actions, d.Wake = []Action{Renew{Announce: p}}, shortInterval
+		return d
+	}
+	d = attempt(v, TaskPromote, d, Promote{Promotion: p})
+	if v.LastTask.Kind == TaskPromote && v.LastTask.Failed != "" && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
+		d.Detail = fmt.Sprintf("promotion failed %d times (%s); stepping down so that another member can try",
+			v.LastTask.Failures, v.LastTask.Failed)
+		d.Actions = []Action{Fence{Why: d.Detail, StepDown: "its promotion failed: " + v.LastTask.Failed}}
+		return d
+	}
+	return d
+}
+
+// nextPromotion returns the timeline and LSN at which this replica would be promoted. The ID is not set.
+func nextPromotion(v View) cluster.Promotion {
+	end := v.Server.Branch.End
+	return cluster.Promotion{Timeline: end.Timeline + 1, LSN: end.LSN}
+}
+
+// refusedPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may still
+// complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster is
+// paused.
+func refusedPromotion(v View, c Config, d Decision) Decision {
+	d.Reason, d.Detail = ReasonNotEligible, "releasing the lease instead of promoting: "+v.LastTask.Failed
+	switch {
+	case v.Server.StartedAs != RolePrimary:
+		d.Actions = []Action{Release{}}
+		return d
+	case !c.Dynamic.Pause:
+		d.Actions = []Action{Fence{Why: d.Detail}}
+		return d
+	}
+	d.Detail = "keeping the lease while the cluster is paused, because an earlier promotion may still complete: " + v.LastTask.Failed
+	return d
+}
+
+// unresponsiveTimeout is how long the leader's server may run without responding before it is assumed to reject all
+// connections. Existing sessions may continue meanwhile, and their commits may not have been replicated.
+const unresponsiveTimeout = 10 * time.Second
+
+// leaderUnresponsive waits up to primary_start_timeout for a server that runs but does not respond.
+func leaderUnresponsive(v View, c Config) Decision {
+	limit := startTimeout(v, c)
+	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not responded for %v (timeout %v)",
+		round(v.Server.DownFor), limit), Wake: time.Second}
+	if v.Server.LockedOut != "" {
+		d.Reason = ReasonUnresponsive
+		d.Detail = fmt.Sprintf("PostgreSQL has rejected the agent's login for %v (primary_start_timeout is %v): %s",
+			round(v.Server.DownFor), limit, v.Server.LockedOut)
+	}
+	overdue := v.Server.DownFor > cmp.Or(limit, unresponsiveTimeout)
+	if overdue || v.Self.StepDown != "" && v.Server.DownFor > unresponsiveTimeout {
+		d.Reason = ReasonStartTimeout
+		if v.Self.StepDown != "" { // with a full disk, a server may start but reject all connections
+			d.Reason, d.Detail = ReasonIneligibleLeader, "PostgreSQL is not responding, and "+v.Self.StepDown
+		}
+		if !peersFresh(v) {
+			d.PollPeers = true
+			return d
+		}
+		if best, ok := replacement(v, c, overdue); ok {
+			d.Detail += "; stopping PostgreSQL so that " + best + " can take over"
+			d.Actions = []Action{Fence{Why: d.Detail}}
+			return d
+		}
+		d.Detail += "; still waiting because no other member can take over"
+	}
+	return d
+}
+
+// startTimeout returns how long a primary may take to start. As in Patroni, the timeout of a restart request overrides
+// primary_start_timeout.
+func startTimeout(v View, c Config) time.Duration {
+	if v.Server.StartTimeout > 0 {
+		return v.Server.StartTimeout
+	}
+	return c.Dynamic.PrimaryStartTimeout
+}
+
+// leaderDown restarts PostgreSQL in place, or releases the lease.
+func leaderDown(v View, c Config) Decision {
+	if d, ok := releaseRolledBack(v, c); ok {
+		return d
+	}
+	limit := startTimeout(v, c)
+	// Hand over early only for a failure that also keeps this node from acquiring the lease again at once. For any
+	// other failure, the start is retried.
+	broken := v.Self.StepDown
+	overdue := v.Server.DownFor > limit && v.Server.WasPrimary
+	if overdue || broken != "" {
+		d := Decision{Reason: ReasonStartTimeout,
+			Detail: fmt.Sprintf("PostgreSQL has been down for %v (timeout %v)", round(v.Server.DownFor), limit)}
+		if broken != "" {
+			d.Reason, d.Detail = ReasonStartFailed, broken
+		}
+		if !peersFresh(v) {
+			d.PollPeers, d.Wake = true, time.Second
+			return d
+		}
+		if best, ok := replacement(v, c, overdue); ok {
+			d.Detail += "; releasing the lease so that " + best + " can take over"
+			d.Actions = []Action{Release{Unable: true}}
+			return d
+		}
+		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && retryIn(v, TaskFindWALEnd) == 0 {
+			d.Detail += "; finding the end of the local WAL"
+			d.Actions = []Action{FindWALEnd{}}
+			return d
+		}
+	}
+	return startLeader(v, c)
+}
+
+// startLeader starts the leader's PostgreSQL again.
+func startLeader(v View, c Config) Decision {
+	d := Decision{Reason: ReasonRestarting}
+	if v.Retries.of(TaskStartPrimary).persistent() {
+		d.Reason = ReasonStartFailed
+	}
+	if mayContinueTimeline(v) {
+		d.Detail = fmt.Sprintf("PostgreSQL is down; starting it as primary on timeline %d", localTimeline(v))
+		return attempt(v, TaskStartPrimary, d, StartPrimary{})
+	}
+	d.Detail = "this node is the leader, but PostgreSQL is down; starting it as a replica to promote it"
+	return attempt(v, TaskStartReplica, d, StartReplica{})
+}
+
+// replacement returns the member that should replace this leader, whose PostgreSQL is down or unresponsive. A member
+// whose server is also down qualifies, because it can be started. Until the start timeout has expired, such a member
+// must have all of the local WAL, so that no data is lost in a failover that waiting might have avoided.
+func replacement(v View, c Config, overdue bool) (name string, ok bool) {
+	mine := v.Server.Branch.End.LSN
+	for _, p := range Promotable(v, c) {
+		if p.Eligible && (p.Running || overdue || mine != 0 && p.End.LSN >= mine) {
+			return p.Name, true
+		}
+	}
+	return "", false
+}

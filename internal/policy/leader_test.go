@@ -1,0 +1,56 @@
+package policy_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Rule R2: a Patroni member that holds the leader key may already accept writes. The primary is fenced immediately,
+// however much of its lease remains.
+func TestForeignLeaderKeyFences(t *testing.T) {
+	v, c := leaderView()
+	v.Lease.Verdict, v.Cluster.Leader.Name = policy.VerdictLeaderForeign, "p"
+	d := policy.Decide(v, c)
+	require.Equal(t, policy.ReasonLeaseLost, d.Reason, d.Detail)
+	require.Len(t, d.Actions, 1)
+	require.IsType(t, policy.Fence{}, d.Actions[0])
+}
+
+// A leader whose server is down continues its timeline only if that comes from the cluster's latest promotion. After a
+// different promotion to the same timeline ID, it needs a new timeline.
+func TestStartInPlaceChecksPromotionID(t *testing.T) {
+	for id, want := range map[string]policy.Action{
+		"2/a/s": policy.StartPrimary{}, "3/a/s": policy.StartReplica{}, "": policy.StartReplica{},
+	} {
+		v, c := leaderView()
+		v.Lease.SinceRenewal = 0
+		v.Lease.Metadata.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: "2/a/s"}
+		v.Server.Process, v.Server.Responsive, v.Server.Role = policy.ProcessNone, false, policy.RoleUnknown
+		v.Server.WasPrimary = true
+		v.Server.Branch = cluster.Branch{
+			End: wal.Position{Timeline: 2, LSN: 0x3000100}, History: wal.History{Tip: 2},
+			Promotions: []cluster.Promotion{{Timeline: 2, LSN: 0x3000000, ID: id}},
+		}
+		d := policy.Decide(v, c)
+		require.Equal(t, []policy.Action{want}, d.Actions, "%q: %s", id, d.Detail)
+	}
+}
+
+// Other members do not wait for a releasing holder's WAL if it has diverged from the cluster's lineage, for example
+// because the remote cluster that it followed has diverged.
+func TestDivergedHolderIsNotWaitedFor(t *testing.T) {
+	v, c := leaderView()
+	v.Lease.Open, v.Lease.Unreleased, v.Lease.Verdict = false, true, policy.VerdictNone
+	v.Server.Process, v.Server.Responsive, v.Server.Role, v.Server.StartedAs = policy.ProcessNone, false, 0, 0
+	end := wal.Position{Timeline: 2, LSN: 0x3000000}
+	v.Server.Branch = cluster.Branch{End: end, History: wal.History{Tip: 2,
+		Switches: []wal.Switch{{Timeline: 1, LSN: 0x2000000}}}}
+	require.Equal(t, []policy.Action{policy.Release{End: end}}, policy.Decide(v, c).Actions)
+	v.Lease.Metadata.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x2000000, ID: "2-a/s1"}
+	require.Equal(t, []policy.Action{policy.Release{Unable: true}}, policy.Decide(v, c).Actions)
+}

@@ -1,0 +1,211 @@
+package policy
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// Patroni's messages, which its clients depend on.
+const (
+	textUnmet       = "restart conditions are not satisfied"
+	textInProgress  = " already in progress"
+	textNoLeader    = "Cluster has no leader, can not reinitialize"
+	textLeader      = "I am the leader, can not reinitialize"
+	textNotRestart  = "restart failed"
+	staleAfterLoops = 1.5 // a scheduled restart is skipped if it is more than this many loop_wait late
+)
+
+// operatorRequest carries out or refuses a pending restart or reinitialize request. A request that first needs a
+// renewal or a response from the leader stays pending.
+func operatorRequest(v View, c Config) (Decision, bool) {
+	if v.Restart != nil {
+		if d, ok := restartRequested(v, c); ok {
+			return d, true
+		}
+	}
+	if v.Reinit != nil {
+		return reinitRequested(v, c)
+	}
+	return Decision{}, false
+}
+
+func refuse(r Request, why, detail string) Decision {
+	return Decision{Reason: ReasonRequestRefused, Detail: detail, Actions: []Action{Refuse{Request: r, Why: why}},
+		Wake: shortInterval}
+}
+
+// refuseBusy refuses a restart request while a task is running, and names the task. A forced reinitialization cancels
+// the task instead, if it can be interrupted safely.
+func refuseBusy(v View, d Decision) Decision {
+	if v.Restart != nil {
+		d.Actions = append(d.Actions, Refuse{Request: RequestRestart, Why: string(v.Task.Kind) + textInProgress})
+	}
+	if r := v.Reinit; r != nil && r.Force && !r.CloneStarted && !v.Lease.Open {
+		switch v.Task.Kind {
+		case TaskClone, TaskRewind, TaskFindWALEnd, TaskStartReplica, TaskRestart:
+			d.Actions = append(d.Actions, Cancel{Why: "reinitialization was requested"})
+		}
+	}
+	return d
+}
+
+// restartRequested handles a request for an immediate restart.
+func restartRequested(v View, c Config) (Decision, bool) {
+	switch {
+	case v.Reinit != nil:
+		return refuse(RequestRestart, string(RequestReinit)+textInProgress,
+			"restart refused: this replica is being reinitialized"), true
+	case unmetCondition(v, *v.Restart) != "":
+		return refuse(RequestRestart, textUnmet, "restart refused: "+unmetCondition(v, *v.Restart)), true
+	}
+	return restart(v, c, Restart{}, "a restart was requested")
+}
+
+// restart starts a restart of PostgreSQL, or refuses it.
+//
+// Safety: a primary is restarted under its epoch, and the lease is renewed throughout. The record excludes other
+// members just as it does while the primary runs, and fencing does not depend on the task. If the lease is lost or
+// expires, fenceFirst replaces the task. Independently, the guard starts no primary once the epoch is closed or its
+// deadline has passed (rule R7). The server continues the timeline that it wrote in the same epoch, so no comparison is
+// needed.
+//
+// A streaming replica is restarted with the same upstream. Any other replica is restarted without one and then compares
+// its WAL with the leader's, because its upstream may have different WAL at the same positions by now.
+func restart(v View, c Config, a Restart, why string) (Decision, bool) {
+	request := RequestRestart
+	if a.Scheduled {
+		request = RequestScheduled
+	}
+	no := func(format string, args ...any) (Decision, bool) {
+		detail := why + ", but " + fmt.Sprintf(format, args...)
+		return refuse(request, textNotRestart+": "+fmt.Sprintf(format, args...), detail), true
+	}
+	d := Decision{Reason: ReasonRestartRequested, Detail: why}
+	s := v.Server
+	primary := s.Role == RolePrimary || s.StartedAs == RolePrimary
+	switch {
+	case request == RequestRestart && s.Process == ProcessNone && c.Dynamic.Pause:
+		return startWhilePaused(v, why)
+	case s.Incomplete != "":
+		return no("%s", incompleteDetail(v))
+	case s.Process == ProcessForeign:
+		return no("PostgreSQL was started outside pgregent")
+	case s.Process != ProcessRunning:
+		return no("PostgreSQL is not running")
+	case !primary && v.Lease.Open && !c.Dynamic.StandbyCluster:
+		return refuse(request, string(TaskPromote)+textInProgress, why+", but this node is about to be promoted"), true
+	case !primary:
+		if s.Streaming && !s.Reconnected && s.Upstream != "?" {
+			a.Member = s.Upstream
+		}
+		d.Actions = []Action{a}
+		return d, true
+	case !v.Lease.Open || v.Lease.Verdict != VerdictMine || s.Role == RoleReplica:
+		return no("PostgreSQL is running as primary without the lease and could not be started again")
+	case v.Lease.Remaining <= 2*v.Self.FenceHeadStart && !c.Dynamic.Pause:
+		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", shortInterval
+		return d, true
+	}
+	a.Primary = true
+	d.Actions = []Action{a}
+	return d, true
+}
+
+// startWhilePaused handles a restart request for a server that is down while the cluster is paused. The server rejoins
+// as a replica by the usual rules. That requires a leader: without one there is nothing to compare the WAL with, and no
+// member is promoted while the cluster is paused.
+func startWhilePaused(v View, why string) (Decision, bool) {
+	if v.Server.Incomplete != "" {
+		return refuse(RequestRestart, textNotRestart+": "+incompleteDetail(v), why+", but "+incompleteDetail(v)), true
+	}
+	leader := v.Cluster.Leader.Name
+	if v.Server.Data != DataReady || leader == "" || leader == v.Self.Name || v.Lease.Open {
+		detail := "PostgreSQL is not running, and there is no leader for it to follow"
+		return refuse(RequestRestart, textNotRestart+": "+detail, why+", but "+detail), true
+	}
+	return Decision{Reason: ReasonRestartRequested,
+		Detail: "the cluster is paused; " + why + "; starting PostgreSQL", Actions: []Action{StartWhilePaused{}},
+		Wake: shortInterval}, true
+}
+
+// unmetCondition returns the condition of a restart request that is not satisfied, or "" if all are.
+func unmetCondition(v View, r RestartRequest) string {
+	s, role := v.Server, cluster.RoleReplica
+	if s.Role == RolePrimary || s.Role == RoleUnknown && s.StartedAs == RolePrimary {
+		role = cluster.RolePrimary
+	} else if v.Lease.Open && v.Cluster.Config.StandbyCluster {
+		role = cluster.RoleStandbyLeader
+	}
+	switch {
+	case r.Role != "" && r.Role != role:
+		return fmt.Sprintf("the request applies to role %s, but this node's role is %s", r.Role, role)
+	case r.BelowVersion != 0 && s.Version == 0:
+		return "the request applies to older PostgreSQL versions, but the server's version is unknown"
+	case r.BelowVersion != 0 && s.Version >= r.BelowVersion:
+		return fmt.Sprintf("the request applies to PostgreSQL versions below %d, but the server's version is %d",
+			r.BelowVersion, s.Version)
+	case r.Pending && !s.PendingRestart:
+		return "the request applies only if a restart is pending, and none is"
+	}
+	return ""
+}
+
+// scheduledRestart carries out a scheduled restart in a healthy cluster that is not paused. d is the decision that
+// applies otherwise.
+func scheduledRestart(v View, c Config, d Decision) Decision {
+	r := v.Scheduled
+	if r == nil || c.Dynamic.Pause {
+		return d
+	}
+	forget := func(why string) Decision {
+		unneeded := r.AlreadyRestarted || unmetCondition(v, *r) != ""
+		d.Actions = append(d.Actions, Refuse{Request: RequestScheduled, Why: why, Unneeded: unneeded})
+		return d
+	}
+	late := -r.In
+	switch {
+	case r.AlreadyRestarted:
+		return forget("PostgreSQL has been restarted since the restart was scheduled")
+	case r.In > 0:
+		d.Wake = shorter(d.Wake, r.In)
+		return d
+	case late > time.Duration(staleAfterLoops*float64(c.Dynamic.LoopWait)):
+		return forget(fmt.Sprintf("it is %v overdue", late.Round(time.Second)))
+	case unmetCondition(v, *r) != "":
+		return forget(textUnmet + ": " + unmetCondition(v, *r))
+	}
+	now, _ := restart(v, c, Restart{Scheduled: true}, "a scheduled restart is due")
+	return now
+}
+
+// reinitRequested reinitializes a replica. PostgreSQL is stopped once the leader has responded, and the old data is
+// preserved. The request is refused on the leader and while there is no leader, because the local copy may then be
+// needed.
+func reinitRequested(v View, c Config) (Decision, bool) {
+	name := v.Cluster.Leader.Name
+	why := "reinitialization was requested"
+	primary := v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary && v.Server.Process == ProcessRunning
+	switch {
+	case v.Lease.Open || name == v.Self.Name:
+		return refuse(RequestReinit, textLeader, why+", but this node is the leader"), true
+	case name == "" || v.Lease.mayAcquire():
+		return refuse(RequestReinit, textNoLeader, why+", but the cluster has no leader"), true
+	case primary:
+		return refuse(RequestReinit, "PostgreSQL is running as primary, can not reinitialize",
+			why+", but PostgreSQL is running as primary"), true
+	case v.Server.Process == ProcessUnknown:
+		return Decision{Reason: ReasonGuardUnresponsive, Detail: why + ", but the guard process is not responding",
+			Wake: shortInterval}, true
+	case v.Server.Process == ProcessNone:
+		return cloning(v, c, name, why, v.Reinit.FromLeader), true
+	}
+	d := Decision{Reason: ReasonReinit, Detail: why, Wake: shortInterval}
+	if ok, reason := leaderTimelineKnown(v, name); !ok {
+		d.Probe, d.Detail = name, why+"; "+reason
+		return d, true
+	}
+	d.Detail += "; stopping PostgreSQL first"
+	return attempt(v, TaskStop, d, Stop{}), true
+}

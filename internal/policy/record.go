@@ -1,0 +1,219 @@
+package policy
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// View and Config are recorded as JSON for operators who investigate a decision, and for `pgregent replay`, which
+// repeats it. Everything that a decision depends on survives the round trip. The keys are the Go field names, zero values
+// are omitted, durations use Go syntax, and lists of named entries are written as objects keyed by name.
+
+// unrecorded reports whether a field is left out. Such fields affect no decision, and are large or may hold a password.
+func unrecorded(of reflect.Type, field string) bool {
+	switch of {
+	case reflect.TypeFor[cluster.Config]():
+		return field == "Raw"
+	case reflect.TypeFor[cluster.Dynamic]():
+		return field == "PostgreSQL" || field == "Warnings" || field == "Unusable"
+	case reflect.TypeFor[cluster.Remote]():
+		return field == "RestoreCommand" || field == "ArchiveCleanupCommand"
+	case reflect.TypeFor[cluster.Member]():
+		return field == "ConnURL" || field == "ProxyURL" || field == "PendingRestartReason" || field == "Problems"
+	}
+	return false
+}
+
+// MarshalJSON encodes the view without secrets.
+func (v View) MarshalJSON() ([]byte, error) { return json.Marshal(compactOrZero(reflect.ValueOf(v))) }
+
+// UnmarshalJSON decodes the output of MarshalJSON.
+func (v *View) UnmarshalJSON(b []byte) error { return decodeRecord(b, v) }
+
+// MarshalJSON encodes the configuration without secrets.
+func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(compactOrZero(reflect.ValueOf(c))) }
+
+// UnmarshalJSON decodes the output of MarshalJSON.
+func (c *Config) UnmarshalJSON(b []byte) error { return decodeRecord(b, c) }
+
+// compact converts v to a JSON value without zero fields. It returns nil if v itself is zero.
+func compact(v reflect.Value) any {
+	if v.IsZero() {
+		return nil
+	}
+	switch x := v.Interface().(type) {
+	case time.Duration:
+		return x.String()
+	case error:
+		return x.Error()
+	case encoding.TextMarshaler:
+		return x
+	}
+	switch v.Kind() {
+	case reflect.Pointer:
+		return compactOrZero(v.Elem())
+	case reflect.Struct:
+		fields := map[string]any{}
+		for i := range v.NumField() {
+			if f := v.Type().Field(i); !unrecorded(v.Type(), f.Name) {
+				put(fields, f.Name, compact(v.Field(i)))
+			}
+		}
+		return fields
+	case reflect.Slice:
+		return compactList(v)
+	case reflect.Map:
+		entries := map[string]any{}
+		for _, k := range v.MapKeys() {
+			entries[k.String()] = compactOrZero(v.MapIndex(k))
+		}
+		return entries
+	}
+	return v.Interface()
+}
+
+func put(fields map[string]any, name string, value any) {
+	if value != nil {
+		fields[name] = value
+	}
+}
+
+// compactOrZero is like compact but also represents a zero value.
+func compactOrZero(v reflect.Value) any {
+	switch inner := compact(v); {
+	case inner != nil:
+		return inner
+	case v.Kind() == reflect.Struct:
+		return map[string]any{}
+	}
+	return v.Interface()
+}
+
+// compactList converts a slice to a JSON array, or to an object keyed by name if its entries are named and sorted.
+func compactList(v reflect.Value) any {
+	list, entries, last := make([]any, v.Len()), map[string]any{}, ""
+	for i := range list {
+		list[i] = compactOrZero(v.Index(i))
+		entry, _ := list[i].(map[string]any)
+		name, _ := entry[nameField].(string)
+		if name > last {
+			entries[name], last = maps.Clone(entry), name
+			delete(entries[name].(map[string]any), nameField)
+		}
+	}
+	if len(list) == 0 || len(entries) < len(list) {
+		return list
+	}
+	return entries
+}
+
+const nameField = "Name"
+
+// decodeRecord decodes the JSON form of a value that compact produced.
+func decodeRecord(b []byte, into any) error {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.UseNumber()
+	var from any
+	if err := d.Decode(&from); err != nil {
+		return err
+	}
+	return fill(reflect.ValueOf(into).Elem(), from)
+}
+
+func fill(v reflect.Value, from any) error {
+	if from == nil {
+		return nil
+	}
+	text, isText := from.(string)
+	if t, ok := v.Addr().Interface().(encoding.TextUnmarshaler); ok && isText {
+		return t.UnmarshalText([]byte(text))
+	}
+	switch {
+	case v.Type() == reflect.TypeFor[error]() && isText:
+		v.Set(reflect.ValueOf(errors.New(text)))
+		return nil
+	case v.Type() == reflect.TypeFor[time.Duration]() && isText:
+		d, err := time.ParseDuration(text)
+		v.SetInt(int64(d))
+		return err
+	}
+	switch v.Kind() {
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		return fill(v.Elem(), from)
+	case reflect.Struct, reflect.Map, reflect.Slice:
+		return fillComposite(v, from)
+	case reflect.Interface:
+		if n, ok := from.(json.Number); ok {
+			from = numberOf(n)
+		}
+		v.Set(reflect.ValueOf(from))
+		return nil
+	}
+	b, err := json.Marshal(from)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(b, v.Addr().Interface())
+}
+
+// numberOf converts n to an int or float64, as the decoders of DCS keys do.
+func numberOf(n json.Number) any {
+	if i, err := strconv.Atoi(n.String()); err == nil {
+		return i
+	}
+	f, _ := n.Float64()
+	return f
+}
+
+func fillComposite(v reflect.Value, from any) error {
+	entries, named := from.(map[string]any)
+	list, listed := from.([]any)
+	switch {
+	case v.Kind() == reflect.Struct && named:
+		for name, value := range entries {
+			if f := v.FieldByName(name); f.IsValid() { // another version may record other fields
+				if err := fill(f, value); err != nil {
+					return fmt.Errorf("%s: %w", name, err)
+				}
+			}
+		}
+		return nil
+	case v.Kind() == reflect.Map && named:
+		v.Set(reflect.MakeMap(v.Type()))
+		for name, value := range entries {
+			one := reflect.New(v.Type().Elem()).Elem()
+			if err := fill(one, value); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+			v.SetMapIndex(reflect.ValueOf(name).Convert(v.Type().Key()), one)
+		}
+		return nil
+	case v.Kind() == reflect.Slice && named:
+		for _, name := range slices.Sorted(maps.Keys(entries)) {
+			entry, _ := entries[name].(map[string]any)
+			entry = maps.Clone(entry)
+			entry[nameField] = name
+			list = append(list, entry)
+		}
+	case v.Kind() != reflect.Slice || !listed:
+		return fmt.Errorf("cannot decode %T into %v", from, v.Type())
+	}
+	v.Set(reflect.MakeSlice(v.Type(), len(list), len(list)))
+	for i, value := range list {
+		if err := fill(v.Index(i), value); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,110 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// Restore describes data that was restored from a backup into this node's data directory.
+//
+// Such data is intentionally behind the cluster, so WAL positions and promotions cannot determine whether it should
+// become the leader. That takes an operator's request that names the member, unless no other member can have data.
+// These rules do not apply to members that are merely stale.
+type Restore struct {
+	Present bool // the data was restored, and the node has been neither leader nor follower since
+	// Prepared indicates a backup, possibly one made by a clone, whose recovery has not finished. It is started as a
+	// replica, never as primary.
+	Prepared bool
+	Target   string // the recovery target; empty for the end of the WAL
+	Action   string // the configured recovery_target_action
+}
+
+// recovering starts a backup read-only while the cluster has no leader, so that it recovers as configured.
+func recovering(v View, d Decision) Decision {
+	d.Detail = "no leader; recovering the backup in the data directory"
+	if v.Server.Restore.Target != "" {
+		d.Detail += " to " + v.Server.Restore.Target
+	}
+	return attempt(v, TaskStartReplica, d, StartReplica{})
+}
+
+// restored decides for restored data while the cluster has no leader.
+func restored(v View, c Config) Decision {
+	if why := whyRestoredWaits(v); why != "" {
+		return stayOut(v, ReasonRestored, why)
+	}
+	if why := whySelfIneligible(v, c, false); why != "" {
+		return stayOut(v, ReasonNotEligible, textIneligible+why)
+	}
+	if !v.Lease.mayAcquire() {
+		return waitForLease(v)
+	}
+	return leaderRace(v, c, explicitlyChosen(v))
+}
+
+// explicitlyChosen reports whether an operator requested a failover to this node after its data was restored. A request
+// that already existed when this node first saw the lease may be one for which an earlier leader was demoted.
+func explicitlyChosen(v View) bool {
+	return namesThisNode(v) && v.Cluster.Failover.Leader == "" &&
+		(!v.Lease.Present || v.RequestedFor+shortInterval < v.Lease.VersionAge)
+}
+
+// whyRestoredWaits returns why restored data may not become the leader. If it returns "", neither the lag nor the
+// history of the data matters.
+func whyRestoredWaits(v View) string {
+	r := v.Server.Restore
+	byRequest := fmt.Sprintf("to promote it, run pgregent failover --candidate %s --force", v.Self.Name)
+	switch {
+	case r.Prepared && r.Target != "" && !v.Server.ReplayPaused:
+		parameter, _, _ := strings.Cut(r.Target, " =")
+		return fmt.Sprintf("recovery from a backup has not reached its target (%s); if it makes no more progress, "+
+			"the archive ends before the target. To promote it as it is, stop the agent, add \"%s = ''\" to "+
+			"postgresql.auto.conf, create an empty recovery.signal and start the agent", r.Target, parameter)
+	case explicitlyChosen(v):
+		return ""
+	case r.Prepared && r.Target != "" && r.Action != "promote":
+		return fmt.Sprintf("recovery from a backup is paused at its target (%s); check the data; %s", r.Target, byRequest)
+	case mayHaveData(v) != "":
+		return fmt.Sprintf("this node was restored from a backup, and %s may have newer data; %s", mayHaveData(v),
+			byRequest)
+	}
+	return ""
+}
+
+// mayHaveData returns another member that has data of this cluster or whose state is unknown, or "" if there is none.
+func mayHaveData(v View) string {
+	empty := []string{v.Self.Name, cluster.SlotName(v.Self.Name)}
+	for _, p := range v.Peers {
+		if !p.Reachable || p.Age > maxPeerAge || p.Patroni || p.Running || p.End.LSN != 0 || p.History.Known() {
+			return p.Name
+		}
+		empty = append(empty, p.Name, cluster.SlotName(p.Name))
+	}
+	// Members that are down have no member key. The status key lists those that were present within member_slots_ttl of
+	// the last leader's end.
+	known := v.Cluster.Status.RetainSlots
+	if v.Cluster.Status.Optime != 0 && len(known) == 0 {
+		return "a member that is down"
+	}
+	for _, name := range slices.Concat(v.Failsafe.List, known, []string{v.Lease.Holder}) {
+		if name != "" && !slices.Contains(empty, name) {
+			return name
+		}
+	}
+	return ""
+}
+
+// holdRestored leaves a point-in-time restore untouched while another member is the leader. Following the leader would
+// undo the restore, and only the operator knows its purpose.
+func holdRestored(v View, leader string) (Decision, bool) {
+	if v.Server.Restore.Target == "" {
+		return Decision{}, false
+	}
+	return Decision{Reason: ReasonRestored, Detail: fmt.Sprintf(
+		"this node is prepared for point-in-time recovery (%s) and does not follow the leader %s; to return the "+
+			"cluster to that point, stop all other agents; to make this node a replica, run pgregent reinit %s",
+		v.Server.Restore.Target, leader, v.Self.Name)}, true
+}

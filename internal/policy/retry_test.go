@@ -1,0 +1,29 @@
+package policy_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+// A server that comes up after its start timed out counts as started. A healthy leader must not step down because of
+// it, and unrelated slow recoveries must not add up to a persistent failure.
+func TestLateStartIsAStart(t *testing.T) {
+	late := policy.Outcome{Kind: policy.TaskStartPrimary, Failed: "start timed out"}
+	var tries policy.Retries
+	now := time.Duration(0)
+	for range 4 {
+		now += 24 * time.Hour
+		tries = tries.TaskFinished(late, now)
+		require.Empty(t, tries.Unstartable(now, 8*time.Second))
+		tries = tries.Responded(now + time.Second)
+	}
+	late.Permanent = true
+	tries = tries.TaskFinished(late, now+time.Hour)
+	require.NotEmpty(t, tries.Unstartable(now+time.Hour, 8*time.Second))
+	tries = tries.Responded(now + time.Hour + time.Second)
+	require.Empty(t, tries.Unstartable(now+time.Hour+time.Second, 8*time.Second))
+}

@@ -1,0 +1,136 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// With synchronous replication, a failed leader is replaced before its lease expires: once enough synchronous standbys
+// have stopped streaming from it, it cannot acknowledge any commit (rule R15). A false alarm only delays commits
+// briefly, so the procedure starts as soon as those standbys agree that the leader's host is unreachable.
+
+// WhyNoEarlyFailover returns why a failed leader can only be replaced after its lease has expired. It returns "" if early failover
+// is possible, provided that enough synchronous standbys are available.
+func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
+	switch {
+	case c.Dynamic.Pause:
+		return "the cluster is paused"
+	case c.Dynamic.SynchronousMode == "":
+		return "synchronous_mode is off"
+	case !c.Dynamic.EarlyFailover:
+		return "early_failover is off"
+	case !strings.EqualFold(s.Leader, leader):
+		return "the leader has not published its synchronous standbys yet"
+	}
+	return ""
+}
+
+// revocable reports whether this node may take part in an early failover. It may not while the leader's member key
+// reports asynchronous commits. Nor may it while that key still reports a replica: other members would later mistake
+// the old leader for one and might stream from it (see cluster.Cluster.Upstream).
+func revocable(v View, c Config) bool {
+	s, holder := v.Cluster.Sync, v.Lease.Holder
+	m, _ := v.Cluster.Member(holder)
+	return !v.Lease.Open && v.Lease.Held && holder != v.Self.Name && m.Role != cluster.RoleReplica && !m.AsyncCommit &&
+		WhyNoEarlyFailover(s, c, holder) == "" && s.IsVoter(v.Self.Name)
+}
+
+// MonitorsLeader reports whether this node must monitor the reachability of the leader's host for early failover.
+func MonitorsLeader(v View, c Config) bool { return revocable(v, c) && v.Server.Role == RoleReplica }
+
+// Revoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous standbys
+// has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
+func Revoked(v View, c Config) bool {
+	return revocable(v, c) && v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0 && hasQuorum(v.Cluster.Sync, v, isDisconnected)
+}
+
+func isDisconnected(p Peer) bool { return p.Disconnected }
+
+func cannotReachLeader(p Peer) bool {
+	return p.Disconnected || p.LeaderUnreachable && p.Age <= shortInterval
+}
+
+// hasQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one of
+// themselves.
+func hasQuorum(s cluster.Sync, v View, pred func(Peer) bool) bool {
+	have := 1
+	for _, p := range v.Peers {
+		if p.Reachable && s.IsVoter(p.Name) && pred(p) {
+			have++
+		}
+	}
+	return have > s.Quorum
+}
+
+// isolated reports whether the DCS lists members other than this node and the leader, and none of them responds. This
+// node is then the partitioned one. If every standby has every commit, it needs no agreement, and would otherwise
+// replace a leader that all other members can reach.
+func isolated(v View) bool {
+	others := false
+	for _, m := range v.Cluster.Members {
+		if m.Name == v.Self.Name || m.Name == v.Lease.Holder || m.APIURL == "" {
+			continue
+		}
+		if p, _ := peer(v, m.Name); p.Reachable {
+			return false
+		}
+		others = true
+	}
+	return others
+}
+
+// Bounds of the interval between peer polls. It grows while the leader is unreachable, because each poll also causes a
+// DCS request.
+const (
+	minRevokeInterval = 50 * time.Millisecond
+	maxRevokeInterval = time.Second
+)
+
+// revokeBackingOff reports whether the leader has renewed its lease since this node last disconnected from it, and it
+// is too early for another attempt. The intervals grow, because the leader may stay unreachable while no member can
+// acquire the lease.
+func revokeBackingOff(v View) bool {
+	return v.LastTask.Kind == TaskDisconnect && v.LastTask.Ago < v.Lease.HolderUnreachableFor/4 && !slices.ContainsFunc(v.Peers, isDisconnected)
+}
+
+// revoke decides while the leader's host is unreachable. A synchronous standby that can still reach it vetoes the early
+// failover, because then only the network path has failed.
+func revoke(v View, c Config) (Decision, bool) {
+	if !revocable(v, c) || v.Lease.mayAcquire() || !v.Server.Responsive || v.Server.Role != RoleReplica {
+		return Decision{}, false
+	}
+	holder, unreachable := v.Lease.Holder, v.Lease.HolderUnreachableFor
+	d := Decision{Reason: ReasonRevoking, Wake: min(max(minRevokeInterval, unreachable/20), maxRevokeInterval), PollPeers: unreachable > 0}
+	switch {
+	case v.Server.Disconnected && unreachable == 0:
+		d.Detail = fmt.Sprintf("the leader %s is reachable again; waiting for it to renew its lease before reconnecting", holder)
+		return d, true
+	case unreachable == 0:
+		return Decision{}, false
+	}
+	d.Detail = fmt.Sprintf("the leader %s has been unreachable for %v", holder, round(unreachable))
+	for _, p := range v.Peers {
+		if p.Reachable && p.Age <= shortInterval && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
+			d.Detail += fmt.Sprintf(", but %s can still reach it", p.Name)
+			return d, true
+		}
+	}
+	switch {
+	case v.Server.Disconnected:
+		d.Detail += "; waiting for enough synchronous standbys to disconnect from it"
+	case revokeBackingOff(v) && v.LastTask.Failed != "":
+		d.Detail += ", but disconnecting from it failed (" + v.LastTask.Failed + "); retrying later"
+	case revokeBackingOff(v):
+		d.Detail += ", but it is still renewing its lease; retrying later"
+	case !isolated(v) && hasQuorum(v.Cluster.Sync, v, cannotReachLeader):
+		d.Detail += "; disconnecting from it to start an early failover"
+		d = attempt(v, TaskDisconnect, d, Disconnect{})
+	default:
+		d.Detail += "; checking whether the other synchronous standbys can reach it"
+	}
+	return d, true
+}

@@ -1,0 +1,24 @@
+package policy
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+func TestFailedDisconnectIsReported(t *testing.T) {
+	v := View{
+		Self:     Self{Name: "b"},
+		Cluster:  cluster.Cluster{Sync: cluster.Sync{Leader: "a", Standbys: []string{"b"}}},
+		Lease:    Lease{Held: true, Holder: "a", HolderUnreachableFor: time.Second},
+		Server:   Server{Responsive: true, Role: RoleReplica},
+		LastTask: Outcome{Kind: TaskDisconnect, Failed: "the replay is paused"},
+	}
+	d, ok := revoke(v, Config{Dynamic: cluster.Dynamic{SynchronousMode: "on", EarlyFailover: true}})
+	require.True(t, ok)
+	require.Empty(t, d.Actions)
+	require.Contains(t, d.Detail, v.LastTask.Failed)
+}

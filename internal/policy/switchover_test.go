@@ -1,0 +1,40 @@
+package policy_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// A scheduled switchover is dropped if its own demotion failed, but not because of an earlier, unrelated one.
+func TestScheduledSwitchoverAfterAFailedDemotion(t *testing.T) {
+	end := wal.Position{Timeline: 1, LSN: 0x3000000}
+	v := policy.View{
+		Self:  policy.Self{Name: "a", Session: "s"},
+		Store: policy.Store{Known: true},
+		Cluster: cluster.Cluster{
+			Initialize: cluster.Initialize{SystemID: "7"}, Leader: cluster.Leader{Name: "a"},
+			Failover: cluster.Failover{Leader: "a", Candidate: "b", ScheduledAt: time.Unix(1, 0)},
+		},
+		Lease: policy.Lease{Open: true, Verdict: policy.VerdictMine, Present: true, Held: true, Holder: "a",
+			Remaining: 6 * time.Second, RenewEvery: 2 * time.Second},
+		Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
+			Role: policy.RolePrimary, StartedAs: policy.RolePrimary,
+			Branch: cluster.Branch{End: end}},
+		Peers: []policy.Peer{{Name: "b", Polled: true, Reachable: true, Running: true, InRecovery: true,
+			Connected: true, End: end}},
+		RequestedFor: time.Hour, ScheduledIn: -time.Second,
+		LastTask: policy.Outcome{Kind: policy.TaskDemote, Failed: "no", Ago: time.Minute},
+	}
+	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
+	d := policy.Decide(v, c)
+	require.Equal(t, policy.ReasonSwitchover, d.Reason, d.Detail)
+	require.Equal(t, []policy.Action{policy.Demote{Target: "b"}}, d.Actions)
+	v.LastTask.Ago = 500 * time.Millisecond
+	require.Equal(t, policy.ReasonRequestRefused, policy.Decide(v, c).Reason)
+}

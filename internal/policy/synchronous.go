@@ -1,0 +1,140 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// With synchronous replication, the sync key determines who may be promoted when its leader is gone: that leader or one
+// of the listed standbys. In quorum mode the standby must also be at least as advanced as a quorum of the others. The
+// key is read together with the lease record, and the acquisition is conditional on its version.
+
+// hasAllWAL reports whether a member whose WAL ends at the given position has every commit, because the previous leader
+// shut down cleanly and recorded the end of its WAL. A Patroni member that has been the leader since leaves the lease
+// record unchanged, but updates the status key.
+func hasAllWAL(v View, at wal.LSN) bool {
+	l := v.Lease
+	return l.Present && !l.Held && l.Metadata.End.LSN != 0 && at >= l.Metadata.End.LSN && lagBehind(v, l.Metadata.End.LSN) == 0
+}
+
+// LossAssessment describes how much of the previous leader's data a member has when it acquires the lease.
+type LossAssessment struct {
+	// Complete indicates that the previous leader shut down cleanly and the member has all of its WAL.
+	Complete bool
+	// Synchronous indicates that synchronous replication guarantees that no acknowledged commit is missing.
+	Synchronous bool
+	// MissingBytes is the number of bytes of WAL that are known to be missing.
+	MissingBytes int64
+	// RolledBack names a member that has lost WAL: this node, or else the last primary. It is empty if neither has.
+	RolledBack string
+}
+
+// AssessLoss returns the LossAssessment for this node if it acquires the lease now.
+func AssessLoss(v View, c Config) LossAssessment {
+	end := v.Server.Branch.End.LSN
+	i := LossAssessment{Complete: hasAllWAL(v, end), MissingBytes: max(missingBytes(v), lagBehind(v, end))}
+	i.Synchronous = c.Dynamic.SynchronousMode != "" && v.Cluster.Sync.Leader != "" && !i.Complete &&
+		whyAsync(v, c, v.Self.Name, end) == "" && whyNoQuorum(v, c) == ""
+	if RolledBack(v) {
+		return LossAssessment{MissingBytes: max(i.MissingBytes, lostBytes(v)), RolledBack: v.Self.Name}
+	}
+	last := flushedWAL(v).Primary
+	if p, _ := peer(v, last); p.RolledBack || last == v.Lease.Holder && v.Lease.Metadata.RolledBack {
+		i.RolledBack = last
+	}
+	return i
+}
+
+// whyAsync returns why a member whose WAL ends at the given position may lack acknowledged commits. It returns "" if
+// the member has them all or replication is asynchronous.
+func whyAsync(v View, c Config, name string, at wal.LSN) string {
+	s := v.Cluster.Sync
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.IsVoter(name) ||
+		hasAllWAL(v, at) {
+		return ""
+	}
+	return fmt.Sprintf(
+		"it is not a synchronous standby of %s, so it may lack acknowledged commits",
+		s.Leader)
+}
+
+// whyNoQuorum returns an explanation if too few other synchronous standbys are known not to be ahead of this node, and
+// "" otherwise.
+//
+// The leader named in the sync key needs no quorum if it was also the last lease holder, because no member has written
+// since. The key alone does not prove that: another member may have become the leader and failed before updating it,
+// and its commits are then on the other standbys.
+func whyNoQuorum(v View, c Config) string {
+	s, mine := v.Cluster.Sync, v.Server.Branch.End
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, mine.LSN) ||
+		strings.EqualFold(s.Leader, v.Self.Name) && v.Lease.Holder == v.Self.Name {
+		return ""
+	}
+	have := 0
+	for _, p := range v.Peers {
+		no := p.End.LSN <= mine.LSN && p.End.Timeline <= mine.Timeline && positionIsFinal(v, p) || onAbandonedBranch(v, p)
+		if p.RolledBack {
+			continue // It may have acknowledged commits beyond the position that it reports.
+		}
+		if p.Reachable && p.End.LSN != 0 && no && (s.IsVoter(p.Name) || strings.EqualFold(s.Leader, p.Name)) {
+			have++
+		}
+	}
+	if have >= s.Quorum {
+		return ""
+	}
+	return fmt.Sprintf("it may lack acknowledged commits; too few other synchronous standbys are reachable and not "+
+		"ahead of it (need %d, have %d)",
+		s.Quorum, have)
+}
+
+// lacksQuorum reports whether, as far as this node can tell, a member has no quorum to acquire the lease. Such a member
+// is not waited for. This node may be the previous leader, which needs no quorum.
+func lacksQuorum(v View, c Config, p Peer) bool {
+	s, have := v.Cluster.Sync, 0
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, p.End.LSN) || strings.EqualFold(s.Leader, p.Name) {
+		return false
+	}
+	for _, o := range append(slices.Clip(v.Peers), Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End}) {
+		votes := s.IsVoter(o.Name) || strings.EqualFold(s.Leader, o.Name)
+		if o.Name != p.Name && o.Reachable && !o.RolledBack && votes && o.End.LSN <= p.End.LSN {
+			have++
+		}
+	}
+	return have < s.Quorum
+}
+
+// positionIsFinal reports whether a member's WAL certainly ends at the position that it reported: it had read all of
+// its local WAL, and it took the position after the previous leader could no longer write. An earlier position may miss
+// an acknowledged commit that this node lacks. A stopped server proves nothing about when the position was taken,
+// because a stalled agent may report an old one.
+//
+// A leader that stops renewing is fenced well before its lease may be acquired (see docs/safety.md). The factor 23/25
+// of the ttl allows for clock drift. A member that has disconnected from the leader receives nothing more (rule R15).
+func positionIsFinal(v View, p Peer) bool {
+	quiet := v.Lease.VersionAge
+	if v.Lease.Held {
+		quiet -= writesEndAfter(v.Lease.TTL)
+	}
+	return !p.ReplayingLocalWAL && (p.Disconnected || p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= quiet)
+}
+
+// onAbandonedBranch reports whether a member is a former leader that is ahead of this node only beyond the point where
+// the cluster's lineage left its timeline. That WAL was never acknowledged.
+func onAbandonedBranch(v View, p Peer) bool {
+	b := v.Server.Branch
+	return !p.Patroni && !slices.ContainsFunc(p.Promotions, func(made cluster.Promotion) bool {
+		return made.Timeline > p.End.Timeline
+	}) && slices.ContainsFunc(b.History.Switches, func(s wal.Switch) bool {
+		return s.Timeline == p.End.Timeline && s.LSN < p.End.LSN
+	})
+}
+
+// writesEndAfter returns the time after which a leader that has not renewed a lease with this ttl acknowledges no
+// writes.
+func writesEndAfter(ttl time.Duration) time.Duration { return ttl * 23 / 25 }

@@ -1,0 +1,123 @@
+package policy_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// In quorum mode, a standby's position counts only if it is final: the standby has read all of its WAL, and took the
+// position after the previous leader could no longer acknowledge commits.
+func TestVotesOfStandbys(t *testing.T) {
+	end := wal.Position{Timeline: 1, LSN: 0x3000000}
+	elect := func(change func(v *policy.View, c *policy.Peer)) policy.Reason {
+		v := policy.View{
+			Self:  policy.Self{Name: "b", Session: "s"},
+			Store: policy.Store{Known: true},
+			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"},
+				Sync: cluster.Sync{Leader: "a", Quorum: 1, Standbys: []string{"b", "c"}}},
+			Lease: policy.Lease{Present: true, Held: true, Holder: "a", Acquirable: true, TTL: 10 * time.Second,
+				VersionAge: 20 * time.Second},
+			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
+				Role: policy.RoleReplica, StartedAs: policy.RoleReplica,
+				Branch: cluster.Branch{End: end, History: wal.History{Tip: 1}}},
+		}
+		c := policy.Peer{Name: "c", Polled: true, Reachable: true, Running: true, InRecovery: true,
+			End: wal.Position{Timeline: 1, LSN: 0x2000000}, History: wal.History{Tip: 1}}
+		change(&v, &c)
+		v.Peers = []policy.Peer{{Name: "a", Polled: true}, c}
+		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
+			SynchronousMode: "quorum", MaximumLagOnFailover: 1 << 20}}).Reason
+	}
+	require.Equal(t, policy.ReasonAcquiring, elect(func(*policy.View, *policy.Peer) {}))
+	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) { c.ReplayingLocalWAL = true }))
+	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
+		c.ReplayingLocalWAL, c.Disconnected = true, true // disconnected, but still replaying its local WAL
+	}))
+	require.Equal(t, policy.ReasonAcquiring, elect(func(_ *policy.View, c *policy.Peer) {
+		c.EndAge, c.Disconnected = 11*time.Second, true
+	}))
+	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
+		c.EndAge = 11 * time.Second // a was alive until 10 s ago
+	}))
+	require.Equal(t, policy.ReasonNotEligible, elect(func(v *policy.View, c *policy.Peer) {
+		v.Lease.Held, v.Lease.VersionAge, c.EndAge = false, 100*time.Millisecond, time.Second // a crashed and released
+	}))
+	alone := func(holder string) func(v *policy.View, c *policy.Peer) {
+		return func(v *policy.View, c *policy.Peer) {
+			v.Cluster.Sync.Leader, v.Cluster.Sync.Standbys = "b", []string{"a", "c"}
+			v.Lease.Holder, c.Reachable = holder, false
+		}
+	}
+	require.Equal(t, policy.ReasonAcquiring, elect(alone("b")), "the last leader needs no quorum")
+	require.Equal(t, policy.ReasonNotEligible, elect(alone("a")), "a later leader failed before it updated the sync key")
+	require.Equal(t, policy.ReasonAcquiring, elect(func(_ *policy.View, c *policy.Peer) { c.Running = false }))
+	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
+		c.EndAge, c.Running = 11*time.Second, false // it may have received more before it exited
+	}))
+}
+
+// A synchronous standby is assumed to have every acknowledged commit. If it loses its data, it is not cloned from a
+// replica, which may have less.
+func TestVoterIsCopiedFromTheLeader(t *testing.T) {
+	at := wal.Position{Timeline: 1, LSN: 0x3000000}
+	v := policy.View{
+		Self:  policy.Self{Name: "b", Session: "s"},
+		Store: policy.Store{Known: true},
+		Cluster: cluster.Cluster{
+			Initialize: cluster.Initialize{SystemID: "7"}, Leader: cluster.Leader{Name: "a"},
+			Members: []cluster.Member{{Name: "a", State: cluster.StateRunning, Role: cluster.RolePrimary},
+				{Name: "c", State: cluster.StateRunning, ReplicationState: cluster.ReplicationStreaming,
+					Tags: cluster.Tags{"clonefrom": true}}},
+		},
+		Lease:  policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, AcquirableIn: 8 * time.Second},
+		Server: policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone},
+		Timeline: policy.TimelineInfo{Member: "a", Known: true, SystemID: "7",
+			Branch: cluster.Branch{End: at, History: wal.History{Tip: 1}}},
+	}
+	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
+		SynchronousMode: "on"}}
+	require.Equal(t, []policy.Action{policy.Clone{Member: "c"}}, policy.Decide(v, c).Actions)
+	v.Cluster.Sync = cluster.Sync{Leader: "a", Standbys: []string{"b"}}
+	require.Equal(t, []policy.Action{policy.Clone{Member: "a", BaseBackup: true}}, policy.Decide(v, c).Actions)
+}
+
+// If every standby has every commit, a single one could replace the leader. It does not if it can reach no member,
+// because then it is the partitioned one. Nor does it while the DCS shows the leader as a replica, from which another
+// standby might stream later, or while the leader reports asynchronous commits.
+func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
+	at, role, unwaited := wal.Position{Timeline: 1, LSN: 0x3000000}, cluster.RolePrimary, false
+	decide := func(c policy.Peer, members ...string) []policy.Action {
+		v := policy.View{
+			Self:  policy.Self{Name: "b", Session: "s"},
+			Store: policy.Store{Known: true},
+			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"}, Leader: cluster.Leader{Name: "a"},
+				Sync: cluster.Sync{Leader: "a", Standbys: []string{"b", "c"}}},
+			Lease: policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, AcquirableIn: 7 * time.Second,
+				HolderUnreachableFor: time.Second},
+			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
+				Role: policy.RoleReplica, Branch: cluster.Branch{End: at, History: wal.History{Tip: 1}}},
+			Peers: []policy.Peer{{Name: "a", Polled: true}, c},
+		}
+		for _, name := range members {
+			v.Cluster.Members = append(v.Cluster.Members, cluster.Member{Name: name, APIURL: "http://" + name})
+		}
+		v.Cluster.Members[0].Role, v.Cluster.Members[0].AsyncCommit = role, unwaited
+		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
+			SynchronousMode: "on", EarlyFailover: true}}).Actions
+	}
+	c := policy.Peer{Name: "c", Polled: true}
+	require.Empty(t, decide(c, "a", "b", "c"))
+	require.Equal(t, []policy.Action{policy.Disconnect{}}, decide(c, "a", "b"), "there is no other member")
+	c.Reachable, c.LeaderUnreachable = true, true
+	require.Equal(t, []policy.Action{policy.Disconnect{}}, decide(c, "a", "b", "c"))
+	role = cluster.RoleReplica
+	require.NotContains(t, decide(c, "a", "b", "c"), policy.Disconnect{})
+	role, unwaited = cluster.RolePrimary, true
+	require.NotContains(t, decide(c, "a", "b", "c"), policy.Disconnect{})
+}

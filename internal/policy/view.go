@@ -1,0 +1,349 @@
+package policy
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// View is everything that a node has observed and on which a decision may depend. State that could not be observed has
+// a distinct value and is never treated as false.
+type View struct {
+	// StableFor is how long the DCS has been reachable and the cluster has not been paused, so that members were able to
+	// resume. It is 0 if unknown.
+	StableFor time.Duration
+	Now       time.Duration // the node's monotonic clock, with an arbitrary origin
+	Self      Self
+	Store     Store
+	Cluster   cluster.Cluster // as last read; empty if the DCS has never responded
+	Lease     Lease
+	Failsafe  Failsafe
+	Server    Server
+	Timeline  TimelineInfo // the result of the last probe of the leader's WAL
+	Peers     []Peer       // the other members, sorted by name
+	Task      Task         // the running task
+	LastTask  Outcome
+	Retries   Retries // recent task failures
+	// ScheduledIn is the time until the failover request's scheduled_at, and is 0 or less once that is due. It is
+	// undefined for an unscheduled request. The caller computes it, so that the policy needs no wall clock.
+	ScheduledIn time.Duration
+	// RequestedFor is the time since this node first saw the request in the failover key.
+	RequestedFor time.Duration
+	// Pending operator requests, or nil. Restart is immediate, and Scheduled is due at a later time.
+	Restart, Scheduled *RestartRequest
+	Reinit             *ReinitRequest
+
+	Stopping    bool          // the agent is shutting down: hand over leadership and stop PostgreSQL
+	StoppingFor time.Duration // time since the shutdown was requested
+}
+
+// Self is a node's identity, configuration and local health.
+type Self struct {
+	Name      string
+	Session   string // ID of the DCS session that this node's keys are bound to, if any
+	Tags      cluster.Tags
+	Bootstrap bool // the local configuration allows this node to create a new cluster
+	// BootstrapFailed, if set, is why this node does not attempt another bootstrap until it is restarted.
+	BootstrapFailed       string
+	CanCloneWithoutLeader bool // a replica creation method works without a leader (no_leader)
+	CanRewind             bool // use_pg_rewind is set, and the data directory has checksums or wal_log_hints
+	// Ineligible, if set, is why this node must never be the leader, such as an unsupported safety setting.
+	Ineligible string
+	// StepDown, if set, is why another member should be the leader if possible, such as a full disk or a server that
+	// fails to start or keeps crashing.
+	StepDown       string
+	Unfenced       string        // if set, why no primary may run here: fencing is required but not guaranteed
+	FenceHeadStart time.Duration // how long before the deadline fencing starts
+}
+
+// Store describes the reachability of the DCS.
+type Store struct {
+	Known     bool          // at least one read has succeeded
+	SinceRead time.Duration // time since the last successful read was sent
+	Failed    bool          // the read of the current HA cycle failed
+	// Refused indicates that the read failed immediately, so the DCS is reachable and may accept a write.
+	Refused bool
+	// LastHolder is the holder in the newest lease record that this member has read for the cluster of the local data,
+	// even if the DCS has lost that record since. It is empty if unknown.
+	LastHolder string
+}
+
+// Verdict is the state of this node's open epoch according to the lease record.
+type Verdict int
+
+// Verdict values.
+const (
+	VerdictNone Verdict = iota // this node has no open epoch
+	// VerdictMine means that the record has this node's epoch and nonce, and the leader key is its own or can be
+	// written.
+	VerdictMine
+	VerdictLost          // the record is another holder's or absent: fence and close the epoch
+	VerdictLeaderForeign // the record is ours but the leader key is not: fence, close and release
+)
+
+// Lease is the state of the lease as evaluated by the lease protocol.
+type Lease struct {
+	Open    bool // this node's guard has an open epoch
+	Epoch   uint64
+	Verdict Verdict
+	// Remaining is the time until the guard's deadline. SinceRenewal is the age of the last successful renewal. RenewEvery
+	// is the maximum interval between renewals. All three are valid only while Open.
+	Remaining    time.Duration
+	SinceRenewal time.Duration
+	RenewEvery   time.Duration
+
+	// Unreleased indicates that the epoch is closed but the record is still held under the nonce of this node's guard.
+	// The node must release it once nothing is running, or acquire it again.
+	Unreleased bool
+	// Orphan indicates that the leader key is bound to this node's session although it does not hold the record.
+	Orphan bool
+
+	// The lease record, regardless of its holder.
+	Present    bool
+	Holder     string
+	Held       bool // false if released
+	Metadata   cluster.LeaseMetadata
+	VersionAge time.Duration // time since this node first saw this version of the record
+	EpochAge   time.Duration // time since this node first saw the record's epoch
+	// HolderPresentFor is how long the holder's member key has existed without interruption, or 0 if unknown.
+	HolderPresentFor time.Duration
+	TTL              time.Duration
+
+	// Acquirable reports whether the lease may be acquired now. If not, AcquirableIn is the time until it may if nothing
+	// changes, or 0 if waiting is not sufficient. AcquireDetail explains either result.
+	Acquirable    bool
+	AcquirableIn  time.Duration
+	AcquireDetail string
+	// SoleCandidate indicates that no other member may acquire this record by waiting, so this node does not defer to them.
+	SoleCandidate bool
+	// HolderUnreachableFor is how long neither the holder's agent nor its PostgreSQL has responded. It is 0 if the holder
+	// responds in time or is not being monitored.
+	HolderUnreachableFor time.Duration
+	// AcquireBackoff is the remaining backoff after repeated failures to acquire the lease. AcquireError is the last error.
+	AcquireBackoff time.Duration
+	AcquireError   string
+	// NeedVotes indicates that the acquisition only lacks votes of the failsafe list. AcquireDetail describes them.
+	NeedVotes bool
+	// Unconfirmed is what an acquisition has to wait for because the record may come from a backup (R17).
+	Unconfirmed Unconfirmed
+}
+
+// Role is the observed or requested role of a PostgreSQL server.
+type Role int
+
+// Roles.
+const (
+	RoleUnknown Role = iota
+	RolePrimary
+	RoleReplica
+)
+
+// Process is the state of the postmaster according to the guard.
+type Process int
+
+// Process states.
+const (
+	ProcessUnknown Process = iota // the guard did not respond
+	ProcessNone                   // no process is running
+	ProcessRunning                // a postmaster is running under this node's guard
+	ProcessOrphans                // the postmaster has exited, but some of its children have not
+	ProcessForeign                // a postmaster that the guard did not start is running in the data directory
+)
+
+// Data is the state of the data directory.
+type Data int
+
+// Data states.
+const (
+	DataUnknown     Data = iota
+	DataEmpty            // missing or empty
+	DataReady            // can be started
+	DataInterrupted      // an initdb, base backup or rewind did not finish
+	DataInvalid          // not a database cluster that pgregent can read
+)
+
+// Server is the state of the local PostgreSQL server.
+type Server struct {
+	Process    Process
+	StartedAs  Role // the role in which the guard started the server, or to which it promoted it
+	Responsive bool // the server responded to SQL in this HA cycle
+	Starting   bool // the server rejects connections because it is starting up
+	Role       Role // as reported by SQL; RoleUnknown without a response
+	Data       Data
+	Problem    string // why Data is unknown or invalid
+	SystemID   string // from pg_control; empty when unknown
+	// Incomplete describes the unavailable parts of a data directory that is DataReady; empty: there are none.
+	Incomplete string
+	// LockedOut is the error with which the running server rejects the agent's login; empty: it does not.
+	LockedOut string
+
+	// Branch describes the local WAL: its timeline history, end position and promotions. End is 0 if unknown, for
+	// example after a crash until the WAL has been read.
+	Branch cluster.Branch
+	// WasPrimary reports whether pg_control was last written by a primary, and CleanStop whether the server was shut
+	// down cleanly.
+	WasPrimary, CleanStop bool
+
+	Upstream  string // the member it is configured to stream from; "" for none, "?" for a host that is not a member
+	Streaming bool
+	// UpstreamLost indicates that the WAL receiver lost its upstream during a DCS outage, so the upstream's current WAL is
+	// unknown. Reconnected indicates that the receiver has since reconnected without the agent's check.
+	UpstreamLost bool
+	Reconnected  bool
+	// MissingWAL, if set, describes WAL that this replica needs next and that is no longer available. CloneBlocked, if
+	// set, is why the replica cannot be reinitialized either.
+	MissingWAL   string
+	CloneBlocked string
+	ReplayPaused bool
+	Replayed     wal.LSN // replay position of a running standby; otherwise 0
+	// Disconnected indicates that this replica has not streamed from the lease holder since Branch.End was read, and will not
+	// until the lease record changes.
+	Disconnected bool
+	// Slots, if set, names the logical slots that require a restart now to be copied to or dropped from this replica.
+	Slots string
+	// DownFor is how long PostgreSQL has been down or unresponsive while this node is the leader, or 0 if it is
+	// healthy.
+	DownFor time.Duration
+
+	// ReplayingLocalWAL reports whether this standby is still replaying the WAL that it was started with, which may end beyond
+	// Branch.End.
+	ReplayingLocalWAL bool
+	Rollback          Rollback
+
+	Restore    Restore
+	RemoteData bool // the data comes from a remote cluster, and this cluster has had no promotion since
+
+	Version        int  // server_version_num, or 0 if unknown
+	PendingRestart bool // a parameter change requires a restart
+	// ParameterTooLow, if set, names a parameter that is lower on this standby than on its primary. PostgreSQL has paused replay
+	// and needs a restart.
+	ParameterTooLow string
+	// SinceStandbyLost is the time since a standby of this server last disconnected, or 0 if none has.
+	SinceStandbyLost time.Duration
+	// StartPending indicates that an operator's request stopped the server and it has not started since. It is started even
+	// while the cluster is paused, and after a restart of the agent.
+	StartPending bool
+	// StartTimeout is the timeout of the operator's restart request. If it is 0, primary_start_timeout applies.
+	StartTimeout time.Duration
+}
+
+// RestartRequest is an operator's request to restart PostgreSQL, with the same conditions as in Patroni.
+type RestartRequest struct {
+	In           time.Duration // wall clock time until it is due; 0 for an immediate restart
+	Role         string        // required role: primary, replica or standby_leader; empty for any
+	BelowVersion int           // restart only if server_version_num is lower; 0 for any version
+	Pending      bool          // restart only if a parameter change requires it
+	// AlreadyRestarted indicates that PostgreSQL has been restarted since the restart was scheduled.
+	AlreadyRestarted bool
+}
+
+// ReinitRequest is an operator's request to reinitialize a replica.
+type ReinitRequest struct {
+	Force        bool // cancel a running task
+	FromLeader   bool // clone from the leader even if a member is tagged clonefrom
+	CloneStarted bool // the clone for this request has started
+}
+
+// TimelineInfo describes the leader's WAL, as reported over the replication protocol.
+type TimelineInfo struct {
+	Member   string // the member that was probed, if any
+	Known    bool
+	Problem  string // why Known is false
+	Age      time.Duration
+	SystemID string
+	Replica  bool // the server is in recovery
+	Branch   cluster.Branch
+	// Ahead indicates that, before the probe, this node had more WAL on the primary's timeline than the primary
+	// reported.
+	Ahead               bool
+	Compared            bool         // the first WAL record of its timeline was compared with the local one
+	ConflictingTimeline wal.Timeline // a timeline of the remote cluster whose ID a different local promotion also uses
+}
+
+// Peer is the status of another member, from a GET request to its api_url.
+type Peer struct {
+	Name              string
+	Polled            bool          // the member was polled
+	Reachable         bool          // false if it was polled but is unreachable
+	Age               time.Duration // time since the request was sent
+	InRecovery        bool
+	Running           bool // its PostgreSQL responds
+	End               wal.Position
+	Replayed          wal.LSN // replay position of a running standby; 0 if unknown
+	Tags              cluster.Tags
+	Ineligible        bool          // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
+	EndAge            time.Duration // age of End at the time of the response; 0 for Patroni members
+	ReplayingLocalWAL bool          // it is still replaying its local WAL, which may end beyond End
+	StoreAge          time.Duration // time since it last reached the DCS; 0 for Patroni members
+	Patroni           bool          // not a pgregent member
+	Detail            string        // why it is ineligible or unreachable, if known
+	HoldsLease        bool          // it reports an open epoch; false for Patroni members
+	VoterStateLost    bool          // it lost its failsafe voter state
+	RolledBack        bool          // it reports that it has lost WAL; see RolledBack
+	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
+	Disconnected      bool
+	LeaderUnreachable bool
+	Connected         bool // it is currently streaming from the local server
+	Promotions        []cluster.Promotion
+	History           wal.History
+}
+
+// TaskKind identifies a long-running action.
+type TaskKind string
+
+// Task kinds. Each is started by the action of the same name.
+const (
+	TaskNone         TaskKind = ""
+	TaskInitdb       TaskKind = "initdb"
+	TaskClone        TaskKind = "clone"
+	TaskRewind       TaskKind = "rewind"
+	TaskStartPrimary TaskKind = "start primary"
+	TaskStartReplica TaskKind = "start replica"
+	TaskPromote      TaskKind = "promote"
+	TaskDemote       TaskKind = "demote"
+	TaskFence        TaskKind = "fence"
+	TaskStop         TaskKind = "stop"
+	TaskFindWALEnd   TaskKind = "find WAL end"
+	TaskRestart      TaskKind = "restart"
+	TaskDisconnect   TaskKind = "disconnect"
+)
+
+// Task is a long-running action that runs concurrently with the HA loop.
+type Task struct {
+	Kind   TaskKind
+	Member string // the source of a clone or rewind, the upstream of a start, or the target of a demotion
+	For    time.Duration
+	// StalledFor is how long a promotion has gone without replay progress. It is 0 for other tasks.
+	StalledFor time.Duration
+}
+
+// Outcome is the result of the most recently finished task.
+type Outcome struct {
+	Kind   TaskKind
+	Member string
+	Ago    time.Duration
+	Failed string // the error; empty on success
+	// Permanent indicates that a retry cannot help, for example if pg_rewind cannot be used or pre_promote refused the
+	// promotion.
+	Permanent bool
+	Damaged   bool // a start failed because of the data directory, so reinitializing may help
+	Failures  int  // number of consecutive failures of this kind of task
+}
+
+// maxPeerAge is the maximum age of a peer's response for use in an election.
+const maxPeerAge = 2 * time.Second
+
+// peersFresh reports whether all other members were polled recently, whether or not they responded.
+func peersFresh(v View) bool {
+	return !slices.ContainsFunc(v.Peers, func(p Peer) bool { return !p.Polled || p.Age > maxPeerAge })
+}
+
+func peer(v View, name string) (Peer, bool) {
+	i := slices.IndexFunc(v.Peers, func(p Peer) bool { return p.Name == name })
+	if i < 0 {
+		return Peer{}, false
+	}
+	return v.Peers[i], true
+}

@@ -1,0 +1,147 @@
+package rest
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+func badRequest(format string, args ...any) *textResponse {
+	return &textResponse{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+}
+
+// readBody reads the request body, which must have a Content-Length of at most maxRequest. It returns nil for a missing
+// optional body.
+func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
+	switch n := x.req.ContentLength; {
+	case n < 0 || n == 0 && x.req.Header.Get("Content-Length") == "" && !optional:
+		return nil, &textResponse{http.StatusLengthRequired,
+			"Error code: 411\nMessage: Length Required.\nError code explanation: 411 - Client must specify Content-Length."}
+	case n == 0 && optional:
+		return nil, nil
+	case n == 0:
+		return nil, badRequest("request body is missing; send a JSON object")
+	case n > maxRequest:
+		return nil, &textResponse{http.StatusRequestEntityTooLarge, "request body exceeds 64 kB"}
+	}
+	b, err := io.ReadAll(io.LimitReader(x.req.Body, x.req.ContentLength))
+	if err != nil {
+		return nil, badRequest("failed to read request body: %v", err)
+	}
+	return b, nil
+}
+
+// object reads the request body as a single JSON object, which must not be empty unless it is optional. Numbers keep
+// their original text.
+func (x *exchange) object(optional bool) (map[string]any, *textResponse) {
+	b, rejection := x.readBody(optional)
+	if rejection != nil || b == nil {
+		return nil, rejection
+	}
+	m, err := parseObject(b)
+	if err != nil {
+		return nil, badRequest("request body is not a JSON object: %v", err)
+	}
+	if len(m) == 0 && !optional {
+		return nil, badRequest("request body is an empty JSON object")
+	}
+	return m, nil
+}
+
+func parseObject(b []byte) (map[string]any, error) {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.UseNumber()
+	var v any
+	if err := d.Decode(&v); err != nil {
+		return nil, simplifyJSONError(err)
+	}
+	m, ok := v.(map[string]any)
+	if !ok {
+		return nil, errors.New("expected {")
+	}
+	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+		return nil, errors.New("unexpected data after the object")
+	}
+	return m, nil
+}
+
+// simplifyJSONError reduces a parser error to its cause and offset.
+func simplifyJSONError(err error) error {
+	var s *json.SyntaxError
+	if errors.As(err, &s) {
+		return fmt.Errorf("%s, at byte %d", s.Error(), s.Offset)
+	}
+	return errors.New("unexpected end of input")
+}
+
+// rejectMisspelled rejects a field whose name is close to a known one, because ignoring it would change the meaning of
+// the request. Other unknown fields are ignored, as in Patroni, because clients add their own.
+func rejectMisspelled(m map[string]any, known ...string) *textResponse {
+	for _, k := range slices.Sorted(maps.Keys(m)) {
+		if slices.Contains(known, k) {
+			continue
+		}
+		if near := cluster.Nearest(k, known); near != "" {
+			return badRequest("%s: unknown field; did you mean %s?", quoteInput(k), near)
+		}
+	}
+	return nil
+}
+
+// quoteInput truncates client input and quotes it if necessary, so that it stays on one line in a response.
+func quoteInput(k string) string {
+	if len(k) > 100 {
+		k = k[:100] + "..."
+	}
+	if q := fmt.Sprintf("%q", k); q != `"`+k+`"` || k == "" {
+		return q
+	}
+	return k
+}
+
+// fields reads the fields of a request and keeps the first error. A null is treated as missing.
+type fields struct {
+	m         map[string]any
+	rejection *textResponse
+}
+
+func (f *fields) reject(key, what string) {
+	if f.rejection == nil {
+		f.rejection = badRequest("%s: %s", key, what)
+	}
+}
+
+// text returns the first nonempty string among the keys.
+func (f *fields) text(keys ...string) (found string) {
+	for _, k := range keys {
+		v, ok := f.m[k].(string)
+		switch {
+		case !ok && f.m[k] != nil:
+			f.reject(k, "must be a string")
+		case len(v) > maxName:
+			f.reject(k, fmt.Sprintf("must not exceed %d bytes", maxName))
+		case found == "":
+			found = v
+		}
+	}
+	return found
+}
+
+// bool reports whether any of the keys is true. It accepts the same forms as the dynamic configuration.
+func (f *fields) bool(keys ...string) (found bool) {
+	for _, k := range keys {
+		v, ok := cluster.ParseBoolStrict(f.m[k])
+		if !ok && f.m[k] != nil {
+			f.reject(k, "must be true or false")
+		}
+		found = found || v
+	}
+	return found
+}

@@ -1,0 +1,193 @@
+package rest
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+// ClientOptions configures a Client. The zero value sends no credentials and does not verify certificates, like Patroni
+// between members.
+type ClientOptions struct {
+	Username, Password string
+	// TLS is used for https URLs; nil does not verify the server's certificate.
+	TLS *tls.Config
+	// RequireTLS withholds the password from http URLs. Set it if the members serve TLS: their URLs come from the DCS,
+	// and one that says http would otherwise receive the password in clear text.
+	RequireTLS bool
+	// Transport, if not nil, replaces the default transport. TLS is then ignored.
+	Transport http.RoundTripper
+}
+
+// Client sends requests to other members. It reuses connections, so that a request during an election takes one round
+// trip.
+type Client struct {
+	http http.Client
+	o    ClientOptions
+}
+
+// maxBody limits the size of a response body.
+const maxBody = 1 << 20
+
+// NewClient returns a client that is safe for concurrent use.
+func NewClient(o ClientOptions) *Client {
+	if o.Transport != nil {
+		return &Client{o: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
+	}
+	t := o.TLS
+	if t == nil {
+		t = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as in Patroni, members do not verify each other unless ctl.cacert is set
+	}
+	return &Client{o: o, http: http.Client{Transport: &http.Transport{
+		TLSClientConfig:     t,
+		DialContext:         (&net.Dialer{Timeout: 500 * time.Millisecond}).DialContext,
+		MaxIdleConnsPerHost: 2,
+		IdleConnTimeout:     2 * time.Minute,
+	}, CheckRedirect: noRedirect}}
+}
+
+// noRedirect keeps a client from following redirects. Members never redirect, and a redirect from https to http on the
+// same host would carry the password along.
+func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+// Status fetches a member's status from its api_url, unmodified. Any HTTP status code is accepted if the body is a
+// valid status.
+func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
+	body, code, err := c.Do(ctx, http.MethodGet, apiURL, nil)
+	switch {
+	case err != nil && isTLSFailure(err):
+		return Status{}, fmt.Errorf("%w: %w", ErrNoStatus, err)
+	case err != nil:
+		return Status{}, err
+	}
+	s, err := parseStatus([]byte(body))
+	if err != nil && code < http.StatusInternalServerError { // a proxy returns 502 or similar for a node that is down
+		return s, fmt.Errorf("%w: %w", ErrNoStatus, err)
+	}
+	return s, err
+}
+
+// isTLSFailure reports whether a server was reached but the TLS handshake failed.
+func isTLSFailure(err error) bool {
+	var untrusted *tls.CertificateVerificationError
+	var noTLS tls.RecordHeaderError
+	var refused *net.OpError
+	return errors.As(err, &untrusted) || errors.As(err, &noTLS) || errors.Is(err, http.ErrSchemeMismatch) ||
+		errors.As(err, &refused) && refused.Op == "remote error"
+}
+
+// Post sends a JSON body to url and returns the response body and status code.
+func (c *Client) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
+	return c.Do(ctx, http.MethodPost, url, body)
+}
+
+// maxEventsBody limits large responses. It exceeds the size of a node's event log.
+const maxEventsBody = 8 << 20
+
+// Events fetches a member's events from since onward, oldest first. A zero since selects all events. If newest is
+// positive, only that many of the latest are returned. Patroni members have no event log.
+func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
+	u, err := api.EndpointURL(apiURL, "/events")
+	if err != nil {
+		return nil, err
+	}
+	query := url.Values{}
+	if !since.IsZero() {
+		query.Set("since", since.Format(time.RFC3339Nano))
+	}
+	if newest > 0 {
+		query.Set("newest", strconv.Itoa(newest))
+	}
+	u += "?" + query.Encode()
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
+	if err != nil {
+		return nil, err
+	}
+	all, err := parseEventArray(text)
+	if code != http.StatusOK || err != nil {
+		return nil, fmt.Errorf("rest: %s: unexpected response to events request: %d %s", u, code, truncate(text))
+	}
+	return all, nil
+}
+
+// parseEventArray is the inverse of eventArray. It puts each event on one line, regardless of how the array is
+// formatted.
+func parseEventArray(text string) (events.Lines, error) {
+	d, all := json.NewDecoder(strings.NewReader(text)), bytes.NewBuffer(make([]byte, 0, len(text)))
+	if begin, err := d.Token(); err != nil || begin != json.Delim('[') {
+		return nil, errors.Join(err, errors.New("expected a JSON array"))
+	}
+	for one := json.RawMessage(nil); d.More(); all.WriteByte('\n') {
+		if err := errors.Join(d.Decode(&one), json.Compact(all, one)); err != nil {
+			return nil, err
+		}
+	}
+	_, err := d.Token()
+	return all.Bytes(), err
+}
+
+// Overview fetches a member's overview of the cluster. It also works during a DCS outage. Patroni members do not
+// support it.
+func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err error) {
+	u, err := api.EndpointURL(apiURL, "/overview")
+	if err != nil {
+		return o, err
+	}
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
+	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &o) != nil) {
+		err = fmt.Errorf("rest: %s: unexpected response to overview request: %d %s", u, code, truncate(text))
+	}
+	return o, err
+}
+
+// Do sends a request, with a JSON body unless body is nil, and returns the response body and status code.
+func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text string, code int, err error) {
+	return c.do(ctx, method, url, body, maxBody)
+}
+
+func (c *Client) do(ctx context.Context, method, url string, body []byte,
+	limit int64) (text string, code int, err error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return "", 0, fmt.Errorf("rest: api_url %q: %w", url, err)
+	}
+	withheld := c.o.Username != "" && c.o.RequireTLS && req.URL.Scheme != "https"
+	if c.o.Username != "" && !withheld {
+		req.SetBasicAuth(c.o.Username, c.o.Password)
+	}
+	if body != nil {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	res, err := c.http.Do(req)
+	if err != nil {
+		return "", 0, fmt.Errorf("rest: %w", err)
+	}
+	defer func() { _ = res.Body.Close() }()
+	b, err := io.ReadAll(io.LimitReader(res.Body, limit))
+	if err != nil {
+		return "", 0, fmt.Errorf("rest: %s: %w", url, err)
+	}
+	if withheld && res.StatusCode == http.StatusUnauthorized {
+		return "the password was not sent because the member does not use TLS; set restapi.certfile on it", res.StatusCode, nil
+	}
+	return string(b), res.StatusCode, nil
+}
+
+// Poster sends POST requests. *Client implements it.
+type Poster interface {
+	// Post sends a JSON body and returns the response, regardless of its status code.
+	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
+}

@@ -1,0 +1,146 @@
+package rest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Diagnostics is the body of GET /diagnostics: the facts that `pgregent check` needs in addition to a member's status.
+type Diagnostics struct {
+	Member string `json:"member"`
+	// Authentication reports whether the API restricts changes to authenticated callers or to an allowlist.
+	Authentication bool `json:"authentication"`
+	// CertificateExpiry maps the settings that name a certificate of the agent or of PostgreSQL to its expiry.
+	CertificateExpiry map[string]time.Time `json:"certificate_expiry,omitempty"`
+	Disks             []postgres.Disk      `json:"disks,omitempty"`
+	// DataChecksums is nil if the member has no usable data directory.
+	DataChecksums *bool        `json:"data_checksums,omitempty"`
+	Slots         []SlotUsage  `json:"slots,omitempty"`
+	Standbys      []StandbyLag `json:"standbys,omitempty"`
+	// Inspection is nil if PostgreSQL does not respond, Options.Inspect is not set, or it failed with InspectionError.
+	Inspection      *postgres.Inspection `json:"inspection,omitempty"`
+	InspectionError string               `json:"inspection_error,omitempty"`
+}
+
+// SlotUsage describes the WAL that a replication slot retains.
+type SlotUsage struct {
+	Name          string `json:"name"`
+	Active        bool   `json:"active"`
+	RetainedBytes uint64 `json:"retained_bytes"`
+	WALStatus     string `json:"wal_status"` // as in pg_replication_slots
+}
+
+// StandbyLag describes how far a streaming standby is behind the member that it streams from. Both positions come from
+// one query, so the age of the observation does not distort the lag.
+type StandbyLag struct {
+	ApplicationName string `json:"application_name"`
+	FlushBytes      uint64 `json:"flush_bytes"`
+	ReplayBytes     uint64 `json:"replay_bytes"`
+}
+
+const (
+	inspectTimeout = 2 * time.Second
+	// inspectInterval is how long an inspection is reused, which bounds the load that clients can put on PostgreSQL.
+	inspectInterval = time.Second
+)
+
+// inspector runs one inspection at a time and shares its result among requests.
+type inspector struct {
+	mu     sync.Mutex
+	at     time.Time // when the last inspection finished
+	result postgres.Inspection
+	err    error
+}
+
+func (i *inspector) get(ctx context.Context, inspect func(context.Context) (postgres.Inspection, error)) (postgres.Inspection, error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if time.Since(i.at) >= inspectInterval {
+		// Other requests share the result, so it must not depend on this client's connection.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
+		defer cancel()
+		i.result, i.err = inspect(ctx)
+		i.at = time.Now()
+	}
+	return i.result, i.err
+}
+
+// diagnostics handles GET /diagnostics.
+func (a *API) diagnostics(x *exchange) *textResponse {
+	s := x.settings
+	d := newDiagnostics(x.report)
+	d.Authentication = !s.authDisabled() || s.ClientCert || len(s.Allow) > 0 || s.AllowMembers
+	if s.Inspect != nil && x.report.Server.Responding {
+		if inspection, err := a.inspector.get(x.req.Context(), s.Inspect); err != nil {
+			d.InspectionError = err.Error()
+		} else {
+			d.Inspection = &inspection
+		}
+	}
+	return x.json(d)
+}
+
+// newDiagnostics returns the diagnostics that the HA loop has already observed.
+func newDiagnostics(r *Report) Diagnostics {
+	server := r.Server
+	d := Diagnostics{Member: r.Name, Disks: server.Disks, CertificateExpiry: map[string]time.Time{}}
+	maps.Copy(d.CertificateExpiry, r.CertificateExpiry)
+	maps.Copy(d.CertificateExpiry, server.CertificateExpiry)
+	if server.Data == postgres.DataReady {
+		d.DataChecksums = &server.Control.DataChecksums
+	}
+	end := server.Position().LSN
+	behind := func(lsn wal.LSN) uint64 {
+		if lsn == 0 || lsn > end { // 0 is NULL
+			return 0
+		}
+		return uint64(end - lsn)
+	}
+	for _, slot := range server.Slots {
+		d.Slots = append(d.Slots, SlotUsage{
+			Name: slot.Name, Active: slot.Active, RetainedBytes: behind(slot.RestartLSN), WALStatus: slot.WALStatus,
+		})
+	}
+	for _, sender := range server.Walsenders {
+		if !sender.Logical && sender.Flushed != 0 { // a base backup reports no position
+			d.Standbys = append(d.Standbys, StandbyLag{
+				ApplicationName: sender.ApplicationName, FlushBytes: behind(sender.Flushed), ReplayBytes: behind(sender.Replayed),
+			})
+		}
+	}
+	return d
+}
+
+// ErrNoDiagnostics is returned by [Client.Diagnostics] for a member that does not have the endpoint: Patroni, or an
+// earlier version of pgregent.
+var ErrNoDiagnostics = errors.New("rest: the member does not provide diagnostics")
+
+// Diagnostics fetches a member's diagnostics. If the member has access control, the client needs the role read.
+func (c *Client) Diagnostics(ctx context.Context, apiURL string) (Diagnostics, error) {
+	var d Diagnostics
+	u, err := api.EndpointURL(apiURL, "/diagnostics")
+	if err != nil {
+		return d, err
+	}
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
+	if err != nil {
+		return d, err
+	}
+	if err := json.Unmarshal([]byte(text), &d); err != nil {
+		return Diagnostics{}, fmt.Errorf("rest: GET %s: status %d: %s", u, code, truncate(text))
+	}
+	if d.Member == "" { // an unknown path is served as a health check
+		return Diagnostics{}, ErrNoDiagnostics
+	}
+	return d, nil
+}

@@ -1,0 +1,48 @@
+package rest
+
+import (
+	"errors"
+	"net/http"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+// Errors that classify a [Refusal], and the error of [Client.Status] for a response without a status. Package api
+// documents them.
+var (
+	ErrInvalid        = api.ErrInvalid
+	ErrRejected       = api.ErrRejected
+	ErrUnavailable    = api.ErrUnavailable
+	ErrFailed         = api.ErrFailed
+	ErrOutcomeUnknown = api.ErrOutcomeUnknown
+	ErrNoStatus       = api.ErrNoStatus
+)
+
+func invalid(text string) error { return &Refusal{Text: text, Err: ErrInvalid} }
+
+// writeError classifies the error of a write to the DCS.
+func writeError(err error) error {
+	switch {
+	case errors.Is(err, dcs.ErrConflict):
+		return errors.Join(ErrRejected, err)
+	case errors.Is(err, dcs.ErrUnknown):
+		return errors.Join(ErrOutcomeUnknown, err)
+	}
+	return errors.Join(ErrUnavailable, err)
+}
+
+// failoverResponse returns Patroni's response to a switchover or failover request that ended with err.
+func failoverResponse(err error) *textResponse {
+	var refusal *Refusal
+	code := http.StatusServiceUnavailable
+	switch {
+	case errors.As(err, &refusal) && refusal.Conflict:
+		code = http.StatusConflict
+	case errors.Is(err, ErrInvalid):
+		code = http.StatusBadRequest
+	case errors.Is(err, ErrRejected):
+		code = http.StatusPreconditionFailed
+	}
+	return &textResponse{code, err.Error()}
+}

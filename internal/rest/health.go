@@ -1,0 +1,185 @@
+package rest
+
+import (
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// health returns the status code for a health check path. As in Patroni, the first matching case wins.
+//
+// There is one intentional difference: /primary, / and /read-write return 200 only once PostgreSQL accepts writes, not
+// as soon as the node holds the leader lock, so that a proxy never routes writes to a read-only server.
+func health(r *Report, path string, query url.Values, now time.Time) int {
+	h := checkRoles(r, query, now)
+	tagged := func(ok bool) int { return healthCode(ok && tagsMatch(r.Tags, query)) }
+	has := func(parts ...string) bool {
+		return slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(path, p) })
+	}
+	switch {
+	case has("standby_leader", "standby-leader"):
+		return healthCode(h.standbyLeader)
+	case has("leader"):
+		return healthCode(h.leader)
+	case has("master", "primary", "read-write") || path == "/" || path == "":
+		return healthCode(h.primary)
+	case has("replica"):
+		return tagged(h.replica)
+	case has("read-only") && !has("sync", "quorum"):
+		return tagged(h.primary || h.standbyLeader || h.replica)
+	case has("health"):
+		return tagged(r.State == cluster.StateRunning && (r.Server.Responding || r.Server.RunsAsPrimary()))
+	case !r.ClusterFresh:
+		return healthCode(false)
+	}
+	switch path {
+	case "/sync", "/synchronous":
+		return tagged(h.replica && h.sync)
+	case "/quorum":
+		return tagged(h.replica && h.quorum)
+	case "/async", "/asynchronous":
+		return tagged(h.replica && !h.sync && !h.quorum)
+	case "/read-only-quorum":
+		return tagged(h.primary || h.standbyLeader || h.replica && h.quorum)
+	case "/read-only-sync", "/read-only-synchronous":
+		return tagged(h.primary || h.standbyLeader || h.replica && h.sync)
+	}
+	return healthCode(false)
+}
+
+// healthCode returns 200 if ok is true and 503 otherwise.
+func healthCode(ok bool) int {
+	if ok {
+		return http.StatusOK
+	}
+	return http.StatusServiceUnavailable
+}
+
+type roleChecks struct{ leader, primary, standbyLeader, replica, sync, quorum bool }
+
+func checkRoles(r *Report, query url.Values, now time.Time) roleChecks {
+	var j roleChecks
+	s := r.Server
+	j.sync, j.quorum = syncRole(r)
+	standby := r.Cluster.Config.StandbyCluster
+	isLeader := r.IsLeader && now.Before(r.LeaderUntil)
+	isPrimary := s.RunsAsPrimary()
+	isReplica := s.Responding && s.Role == postgres.RoleReplica
+	switch {
+	case !r.ClusterFresh && r.Paused:
+		// The DCS is unavailable and the cluster is paused, so the leader cannot change: trust the local role.
+		j.primary = isPrimary
+		j.standbyLeader = isReplica && standby && r.Role == cluster.RoleStandbyLeader
+		isLeader = j.primary || j.standbyLeader
+	case standby:
+		j.standbyLeader = isLeader && isReplica
+	default:
+		j.primary = isLeader && isPrimary
+	}
+	j.leader = isLeader
+	want := query.Get("replication_state")
+	j.replica = !isLeader && isReplica && r.State == cluster.StateRunning &&
+		!(standby && r.Role == cluster.RoleStandbyLeader) &&
+		!r.Tags.NoLoadBalance() && !lagging(r, query.Get("lag")) && (want == "" || want == r.ReplicationState())
+	return j
+}
+
+// leaderEnd returns the leader's last known WAL position. It ignores stale data from the DCS.
+func leaderEnd(r *Report) wal.LSN {
+	if !r.ClusterFresh {
+		return r.Server.LatestEnd
+	}
+	return max(r.Cluster.Status.Optime, r.Server.LatestEnd)
+}
+
+func lagging(r *Report, lag string) bool {
+	if lag == "" {
+		return false
+	}
+	limit, ok := cluster.ParseBytes(lag)
+	end := leaderEnd(r)
+	return ok && end > 0 && behind(end, r.Server.Replayed) > limit
+}
+
+// behind returns how many bytes at is behind end. The result is negative if at is ahead.
+func behind(end, at wal.LSN) int64 {
+	if end >= at {
+		return int64(min(uint64(end-at), math.MaxInt64))
+	}
+	return -int64(min(uint64(at-end), math.MaxInt64))
+}
+
+// tagsMatch checks tag_<key>=<value> parameters against the published tags, which omit flags that are false.
+func tagsMatch(tags cluster.Tags, query url.Values) bool {
+	var published cluster.Tags
+	for k, want := range query {
+		name, ok := strings.CutPrefix(k, "tag_")
+		if !ok || len(want) == 0 || want[0] == "" { // Patroni's parser drops a parameter without a value
+			continue
+		}
+		if published == nil {
+			published = tags.Published()
+		}
+		have, ok := published[name]
+		if !ok || have == nil || tagText(have) != want[0] {
+			return false
+		}
+	}
+	return true
+}
+
+// tagText formats a tag value as Patroni does for comparison: values other than strings are lowercased.
+func tagText(v any) string {
+	switch v := v.(type) {
+	case string:
+		return v
+	case bool:
+		return strconv.FormatBool(v)
+	case float64:
+		return cluster.PythonFloat(v)
+	}
+	return strings.ToLower(fmt.Sprint(v))
+}
+
+// liveness returns the status code of /liveness, which checks that the HA loop is running.
+func liveness(r *Report, now time.Time) int {
+	limit := 2 * r.TTL
+	if r.Server.Responding && r.Server.Role == postgres.RolePrimary {
+		limit = r.TTL
+	}
+	return healthCode(r.Paused || limit == 0 || now.Sub(r.LoopAt) < limit+r.LoopWait)
+}
+
+// readiness returns the status code of /readiness, which tells rolling updates, for example, that the node is in
+// service.
+func readiness(r *Report, query url.Values, now time.Time) int {
+	s := r.Server
+	if checkRoles(r, nil, now).leader {
+		return http.StatusOK
+	}
+	if !s.Responding || r.State != cluster.StateRunning || !s.Streaming {
+		return http.StatusServiceUnavailable
+	}
+	end := leaderEnd(r)
+	if !r.ClusterFresh && end == 0 {
+		return healthCode(r.FailsafeActive)
+	}
+	limit, ok := cluster.ParseBytes(query.Get("lag"))
+	if !ok {
+		limit = r.MaxLag
+	}
+	have := s.Replayed
+	if query.Get("mode") == "write" {
+		have = max(s.Received, s.Written, s.Replayed)
+	}
+	return healthCode(behind(end, have) <= limit)
+}

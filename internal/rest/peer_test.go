@@ -1,0 +1,23 @@
+package rest
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// A member that has just started is not treated as having lost its data. The watchdog_failed flag, which keeps Patroni
+// members from waiting for a pgregent member, does not keep an operator from naming that member as the candidate.
+func TestPeerEligibility(t *testing.T) {
+	member := cluster.Member{Name: "b", Pgregent: "1"}
+	started := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: api.ReasonStarting}}}
+	require.False(t, started.Peer(member).Reachable)
+	cannot := PollResult{Member: "b", Status: Status{WatchdogFailed: true,
+		Pgregent: &PgregentStatus{Reason: "not-eligible"}}}
+	require.True(t, cannot.Peer(member).Reachable)
+	require.False(t, cannot.Peer(member).Ineligible)
+	require.True(t, PollResult{Member: "p", Status: Status{WatchdogFailed: true}}.Peer(cluster.Member{Name: "p"}).Ineligible)
+}

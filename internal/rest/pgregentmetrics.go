@@ -1,0 +1,147 @@
+package rest
+
+import (
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// pgregentMetrics returns the metrics that Patroni does not have.
+func pgregentMetrics() []Metric {
+	return slices.Concat([]Metric{
+		scalar("gauge", "pgregent_writable", "Whether this member holds the lease and PostgreSQL accepts writes.",
+			func(r *Report, now time.Time) float64 { return valueIf(r.Writable && now.Before(r.LeaderUntil), 1) }),
+		scalar("gauge", "pgregent_lease_remaining_seconds",
+			"Seconds until the leader is fenced unless it renews the lease; 0 on other members.",
+			func(r *Report, now time.Time) float64 {
+				return valueIf(r.IsLeader, max(r.LeaderUntil.Sub(now).Seconds(), 0))
+			}),
+		gauge("pgregent_lease_epoch", "Epoch of the lease that this member last held.",
+			func(r *Report) float64 { return float64(r.Epoch) }),
+		scalar("gauge", "pgregent_loop_age_seconds", "Seconds since the last HA cycle started.",
+			func(r *Report, now time.Time) float64 {
+				return valueIf(!r.LoopAt.IsZero(), max(now.Sub(r.LoopAt).Seconds(), 0))
+			}),
+		gauge("pgregent_ttl_seconds", "Lease duration (the ttl setting). Absent until the configuration is known.",
+			func(r *Report) float64 { return r.TTL.Seconds() }).when(func(r *Report) bool { return r.TTL > 0 }),
+		boolGauge("pgregent_ineligible",
+			"Whether this member is ineligible as leader, or eligible only as a last resort. GET /patroni gives the reason.",
+			func(r *Report) bool { return r.Ineligible != "" }),
+		gauge("pgregent_problems", "Number of problems that this member reports in pgregent list and GET /patroni.",
+			func(r *Report) float64 { return float64(len(r.Problems)) }),
+		gauge("go_goroutines", "Number of goroutines in the process.",
+			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
+	}, fenceMetrics(), commitMetrics(), diskMetrics(), certificateMetrics(), counterMetrics(), histogramMetrics(), dcsMetrics())
+}
+
+func fenceMetrics() []Metric {
+	mechanisms := []string{"deadline", "kernel-timer", "cgroup-kill", "admission", "pid-namespace", "watchdog"}
+	return []Metric{
+		boolGauge("pgregent_fence_bounded",
+			"Whether a primary on this member is guaranteed to stop by its lease deadline, even if the agent fails.",
+			func(r *Report) bool { return r.Fence.Bounded }),
+		{
+			Name: "pgregent_fence_mechanism_active", Kind: "gauge", Help: "Whether a fencing mechanism is active.",
+			Labels: []string{"mechanism"},
+			read: func(r *Report, _ time.Time) (all []Sample) {
+				for _, name := range mechanisms {
+					active := slices.Contains(r.Fence.Mechanisms, name)
+					all = append(all, Sample{Labels: []string{name}, Value: valueIf(active, 1)})
+				}
+				return all
+			},
+		},
+	}
+}
+
+// commitMetrics returns the metrics on potential data loss and failover eligibility.
+func commitMetrics() []Metric {
+	return []Metric{
+		gauge("pgregent_lag_bytes",
+			"Replication lag in bytes, as used in leader elections. Absent if unknown.",
+			func(r *Report) float64 {
+				return valueIf(!r.IsLeader, float64(max(behind(r.Cluster.Status.Optime, r.End.LSN), 0)))
+			}).when(func(r *Report) bool { return r.IsLeader || r.End.LSN != 0 }),
+		gauge("pgregent_maximum_lag_bytes",
+			"Lag above which a replica is not promoted (the maximum_lag_on_failover setting).",
+			func(r *Report) float64 { return float64(r.MaxLag) }),
+		boolGauge("pgregent_synchronous_mode", "Whether synchronous_mode is enabled.",
+			func(r *Report) bool { return r.Cluster.Config.SynchronousMode != "" }),
+		gauge("pgregent_synchronous_standbys",
+			"Number of standbys that must confirm each commit; 0 if this member is not the leader.",
+			commitStandbys),
+	}
+}
+
+// commitStandbys derives the count from the `sync` key, which never overstates it.
+func commitStandbys(r *Report) float64 {
+	key, settings := r.Cluster.Sync, r.Cluster.Config
+	parameters, _ := settings.PostgreSQL["parameters"].(map[string]any)
+	counts := r.IsLeader && settings.SynchronousMode != "" && strings.EqualFold(key.Leader, r.Name) &&
+		cluster.WaitsForStandbys(parameters["synchronous_commit"])
+	return valueIf(counts, float64(max(len(key.Standbys)-key.Quorum, 0)))
+}
+
+// diskMetrics returns the disk space metrics. File systems that could not be inspected are omitted.
+func diskMetrics() []Metric {
+	disks := func(name, help string, value func(postgres.Disk) uint64) Metric {
+		return Metric{Name: name, Kind: "gauge", Help: help, Labels: []string{"disk"},
+			read: func(r *Report, _ time.Time) []Sample {
+				var all []Sample
+				for _, d := range r.Server.Disks {
+					all = append(all, Sample{Labels: []string{d.Name}, Value: float64(value(d))})
+				}
+				return all
+			}}
+	}
+	return []Metric{
+		disks("pgregent_disk_free_bytes", "Space available to PostgreSQL on the file system of the data directory or WAL.",
+			func(d postgres.Disk) uint64 { return d.Free }),
+		disks("pgregent_disk_size_bytes", "Size of the file system of the data directory or WAL.",
+			func(d postgres.Disk) uint64 { return d.Size }),
+	}
+}
+
+// dcsMetrics returns the metrics on DCS calls: their outcomes and latency.
+func dcsMetrics() []Metric {
+	calls := func(r *Report, each func(name string, c dcs.CallStats)) {
+		if r.Store == nil {
+			return
+		}
+		for _, name := range slices.Sorted(maps.Keys(r.Store.Calls)) {
+			each(string(name), r.Store.Calls[name])
+		}
+	}
+	return []Metric{{
+		Name: "pgregent_dcs_calls_total", Kind: "counter", Help: "Number of DCS calls, by outcome.",
+		Labels: []string{"call", "outcome"},
+		read: func(r *Report, _ time.Time) (all []Sample) {
+			calls(r, func(name string, c dcs.CallStats) {
+				for _, outcome := range slices.Sorted(maps.Keys(c.Outcomes)) {
+					all = append(all, Sample{Labels: []string{name, string(outcome)},
+						Value: float64(c.Outcomes[outcome])})
+				}
+			})
+			return all
+		},
+	}, {
+		Name: "pgregent_dcs_call_seconds", Kind: "histogram",
+		Help: "Duration of DCS calls, including failed ones.", Labels: []string{"call"},
+		read: func(r *Report, _ time.Time) (all []Sample) {
+			calls(r, func(name string, c dcs.CallStats) {
+				h := Histogram{Counts: c.Latency.Counts, Sum: c.Latency.Sum.Seconds()}
+				for _, b := range c.Latency.Bounds {
+					h.Bounds = append(h.Bounds, b.Seconds())
+				}
+				all = append(all, Sample{Labels: []string{name}, Histogram: &h})
+			})
+			return all
+		},
+	}}
+}

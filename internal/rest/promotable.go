@@ -1,0 +1,35 @@
+package rest
+
+import (
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+// Promotable evaluates policy.Promotable outside the HA loop: which of the polled members could replace the leader if f
+// were written to the DCS now. If answers lacks the leader's status, it trusts each member's claim to be streaming.
+func Promotable(c cluster.Cluster, f cluster.Failover, answers []PollResult) []policy.Candidate {
+	c.Failover = f
+	v := policy.View{Cluster: c, Self: policy.Self{Name: c.Leader.Name}}
+	if c.Leader.Name != "" {
+		v.Server = policy.Server{Process: policy.ProcessRunning, Role: policy.RolePrimary}
+	}
+	leader := slices.IndexFunc(answers, func(a PollResult) bool { return a.Member == c.Leader.Name && a.Err == nil })
+	if leader >= 0 {
+		v.Server.Branch.End = answers[leader].Peer(cluster.Member{}).End
+	}
+	for _, a := range answers {
+		if a.Member == c.Leader.Name {
+			continue
+		}
+		m, _ := c.Member(a.Member)
+		p := a.Peer(m)
+		p.Connected = a.Status.ReplicationState == cluster.ReplicationStreaming
+		if leader >= 0 {
+			p.Connected = slices.Contains(answers[leader].Status.Streams, a.Member)
+		}
+		v.Peers = append(v.Peers, p)
+	}
+	return policy.Promotable(v, policy.Config{Dynamic: c.Config.Dynamic})
+}

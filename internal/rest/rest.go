@@ -1,0 +1,61 @@
+// Package rest implements a node's HTTP API: a handler compatible with the REST API of Patroni 4, and the client that
+// members use to query each other.
+//
+// Status requests are served from the node's latest [Report] and never wait for PostgreSQL or the HA loop. The package
+// makes no HA decisions: it validates switchover and failover requests and writes them to the DCS, where the policy
+// acts on them. Package ha/rest exposes the part that programs that embed a node need.
+package rest
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// Node is the node that a handler serves. All methods are safe for concurrent use.
+type Node interface {
+	Voter
+	Operator
+	// Report returns the node's latest observations and decision. It never blocks. The caller may keep the result but
+	// must not modify it.
+	Report() *Report
+	// ReadCluster reads the current state from the DCS.
+	ReadCluster(ctx context.Context) (cluster.Cluster, error)
+	// WriteFailover writes the `failover` key and wakes the HA loop. If version is not nil and the key has changed, the
+	// error wraps dcs.ErrConflict. An empty f clears the request.
+	WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error
+	// Ask polls the status of members concurrently, with a short timeout. Err is set for each unreachable member.
+	Ask(ctx context.Context, members []cluster.Member) []PollResult
+	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The remarks
+	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
+	Reload(ctx context.Context) (remarks []string, err error)
+	// Overview returns a summary of the cluster. It is computed at most once per second.
+	Overview(ctx context.Context) (Overview, error)
+	// Decisions returns the latest decision records, oldest first.
+	Decisions() []DecisionRecord
+	// Events returns the node's events from since onward, oldest first. A zero since selects all events. If newest is
+	// positive, only that many of the latest are returned.
+	Events(since time.Time, newest int) events.Lines
+}
+
+// Types that the handler serves and the client returns. Package api documents them.
+type (
+	Report              = api.Report
+	Histogram           = api.Histogram
+	DecisionRecord      = api.DecisionRecord
+	Operation           = api.Operation
+	Phase               = api.Phase
+	Status              = api.Status
+	PgregentStatus      = api.PgregentStatus
+	FailsafeStatus      = api.FailsafeStatus
+	Fence               = api.Fence
+	PollResult          = api.PollResult
+	Overview            = api.Overview
+	MemberOverview      = api.MemberOverview
+	RestartRequest      = api.RestartRequest
+	ReinitializeRequest = api.ReinitializeRequest
+	Refusal             = api.Refusal
+)

@@ -1,0 +1,148 @@
+package rest
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// restart handles POST /restart. It schedules the restart, or restarts immediately and waits for completion.
+func (a *API) restart(x *exchange) *textResponse {
+	m, rejection := x.object(true)
+	if rejection != nil {
+		return rejection
+	}
+	if m["schedule"] != nil && x.report.Paused {
+		return &textResponse{http.StatusInternalServerError, "Can't schedule restart in the paused state"}
+	}
+	r, rejection := parseRestart(m, x.now)
+	if rejection != nil {
+		return rejection
+	}
+	x.auditDetails = r.Published()
+	var refusal *Refusal
+	if !r.At.IsZero() {
+		switch err := a.node.ScheduleRestart(r); {
+		case err == nil:
+			return &textResponse{http.StatusAccepted, "Restart scheduled"}
+		case errors.As(err, &refusal) && refusal.Conflict:
+			return &textResponse{http.StatusConflict, "Another restart is already scheduled"}
+		default:
+			return &textResponse{http.StatusServiceUnavailable, err.Error()}
+		}
+	}
+	err := a.node.Restart(x.req.Context(), r)
+	x.extendWriteDeadline()
+	switch {
+	case err == nil:
+		return &textResponse{http.StatusOK, "restarted successfully"}
+	case errors.As(err, &refusal) && refusal.Conflict:
+		return &textResponse{http.StatusConflict, refusal.Text}
+	case errors.As(err, &refusal):
+		return &textResponse{http.StatusServiceUnavailable, refusal.Text}
+	case x.req.Context().Err() != nil:
+		return &textResponse{http.StatusServiceUnavailable,
+			"restart status unknown; the restart continues in the background"}
+	}
+	return &textResponse{http.StatusServiceUnavailable, "restart failed: " + err.Error()}
+}
+
+// parseRestart parses the schedule and conditions of a restart.
+func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection *textResponse) {
+	for _, k := range slices.Sorted(maps.Keys(m)) {
+		if !slices.Contains([]string{"schedule", "role", "postgres_version", "timeout", "restart_pending"}, k) {
+			return r, badRequest("Unknown filter for the scheduled restart: %s", quoteInput(k))
+		}
+	}
+	in := fields{m: m}
+	at, version := in.text("schedule"), in.text("postgres_version")
+	r.Role, r.Pending = in.text("role"), in.bool("restart_pending")
+	if in.rejection != nil {
+		return r, in.rejection
+	}
+	if m["schedule"] != nil {
+		if r.At, rejection = parseSchedule(at, "restart", now); rejection != nil {
+			return r, rejection
+		}
+	}
+	if m["role"] != nil && !slices.Contains([]string{cluster.RolePrimary, cluster.RoleStandbyLeader,
+		cluster.RoleReplica}, r.Role) {
+		return r, badRequest("PostgreSQL role should be either primary, standby_leader, or replica")
+	}
+	if m["postgres_version"] != nil {
+		var err error
+		if r.Below, err = ParseVersion(version); err != nil {
+			return r, badRequest("%v", err)
+		}
+	}
+	if v := m["timeout"]; v != nil {
+		s, ok := cluster.ParseSeconds(v)
+		if !ok || s <= 0 || s > math.MaxInt32 {
+			return r, badRequest("Timeout should be a positive number of seconds")
+		}
+		r.Timeout = time.Duration(s) * time.Second
+	}
+	return r, nil
+}
+
+// ParseVersion converts X.Y or X.Y.Z to a server_version_num: 9.5.3 is 90503, and 10.1 is 100001.
+func ParseVersion(s string) (int, error) {
+	parts := strings.Split(s, ".")
+	var n []int
+	for _, p := range parts {
+		v, err := strconv.Atoi(p)
+		if err != nil || v < 0 || v > 99 {
+			return 0, fmt.Errorf("Invalid PostgreSQL version: %s", quoteInput(s))
+		}
+		n = append(n, v)
+	}
+	if len(n) < 2 || len(n) == 2 && n[0] < 10 || len(n) > 3 {
+		return 0, fmt.Errorf("Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: %s", quoteInput(s))
+	}
+	if len(n) == 2 {
+		n = []int{n[0], 0, n[1]}
+	}
+	return n[0]*10000 + n[1]*100 + n[2], nil
+}
+
+func (a *API) deleteRestart(*exchange) *textResponse {
+	if !a.node.CancelRestart() {
+		return &textResponse{http.StatusNotFound, "no restarts are scheduled"}
+	}
+	return &textResponse{http.StatusOK, "scheduled restart deleted"}
+}
+
+// reinitialize handles POST /reinitialize. It accepts both from-leader, which Patroni documents, and from_leader, which
+// Patroni's code reads.
+func (a *API) reinitialize(x *exchange) *textResponse {
+	m, rejection := x.object(true)
+	if rejection != nil {
+		return rejection
+	}
+	in := fields{m: m}
+	r := ReinitializeRequest{Force: in.bool("force"), FromLeader: in.bool("from_leader", "from-leader")}
+	if rejection := cmp.Or(rejectMisspelled(m, "force", "from_leader", "from-leader"), in.rejection); rejection != nil {
+		return rejection
+	}
+	x.auditDetails = map[string]any{"force": r.Force, "from_leader": r.FromLeader}
+	if err := a.node.Reinitialize(r); err != nil {
+		return &textResponse{http.StatusServiceUnavailable, err.Error()}
+	}
+	return &textResponse{http.StatusOK, "reinitialize started"}
+}
+
+func (a *API) cancelReinitialize(*exchange) *textResponse {
+	if !a.node.CancelReinitialize() {
+		return &textResponse{http.StatusNotFound, "no reinitialization is in progress"}
+	}
+	return &textResponse{http.StatusOK, "reinitialization cancelled"}
+}

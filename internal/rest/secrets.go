@@ -1,0 +1,57 @@
+package rest
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// seesSecrets reports whether the caller has authenticated as an administrator. An API without access control treats
+// everybody as one, but shows secrets to nobody.
+func (x *exchange) seesSecrets() bool { return x.caller.role >= RoleAdmin && x.caller.name != "" }
+
+// visibleConfig encodes the dynamic configuration as the caller may see it.
+func (x *exchange) visibleConfig(raw map[string]any) []byte {
+	if !x.seesSecrets() {
+		raw = cluster.Redact(raw)
+	}
+	return cluster.EncodeConfig(raw)
+}
+
+// checkPrivileges refuses a configuration change that needs the admin role if the caller does not have it.
+func (x *exchange) checkPrivileges(old, next map[string]any, changes []difference) *textResponse {
+	if x.caller.role >= RoleAdmin {
+		return nil
+	}
+	refuse := func(setting, reason string) *textResponse {
+		return &textResponse{http.StatusForbidden,
+			fmt.Sprintf("%s: requires role admin because %s; you have role %s", quoteInput(setting), reason, x.caller.role)}
+	}
+	for _, c := range changes {
+		if cluster.RequiresAdmin(c.path) {
+			return refuse(c.key(), "it can run commands or affects security")
+		}
+	}
+	before, after := cluster.ParseDynamic(old), cluster.ParseDynamic(next)
+	// Removing the host promotes a standby cluster, which an operator may do.
+	moved := after.Remote.Host != before.Remote.Host || after.Remote.Port != before.Remote.Port
+	if moved && after.Remote.Host != "" {
+		return refuse("standby_cluster.host", "members send the replication password to that server")
+	}
+	for slotName, slot := range after.Slots {
+		if slot.LoadsFile() && slot != before.Slots[slotName] {
+			return refuse("slots."+slotName+".plugin", "a path loads an arbitrary library")
+		}
+	}
+	return nil
+}
+
+// author describes the caller for the record of a configuration change.
+func (x *exchange) author() string {
+	user := "anonymous"
+	if x.caller.name != "" {
+		user = x.caller.name
+	}
+	return fmt.Sprintf("%s from %s (REST API of %s, request %s)", user, x.req.RemoteAddr, x.report.Name, x.id)
+}

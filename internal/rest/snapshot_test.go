@@ -1,0 +1,56 @@
+package rest
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// A member serves its last DCS snapshot, without the lease holder's nonce.
+func TestDCSSnapshot(t *testing.T) {
+	n := primaryNode()
+	lease := `{"epoch":3,"holder":"a","nonce":"secret","counter":1,"ttl":8,"session":"s","state":"held"}`
+	n.report.Snapshot = dcs.Snapshot{Items: []dcs.Item{{Key: "leader", Value: []byte("a"), Version: 7, Session: "s"},
+		{Key: "lease", Value: []byte(lease), Version: 8}}}
+	n.report.ClusterFresh, n.report.StoreError = false, "it is forbidden"
+	s := httptest.NewServer(NewHandler(n, Options{}))
+	defer s.Close()
+	got, err := NewClient(ClientOptions{}).DCSSnapshot(t.Context(), s.URL+"/patroni")
+	require.NoError(t, err)
+	require.True(t, got.Stale)
+	require.Equal(t, "it is forbidden", got.Error)
+	require.Equal(t, n.report.Name, got.By)
+	snap := got.Snapshot()
+	require.Equal(t, n.report.Snapshot.Items[0], snap.Items[0])
+	require.Contains(t, string(snap.Items[1].Value), `"holder":"a"`)
+	require.NotContains(t, string(snap.Items[1].Value), "secret")
+
+	n.report.ClusterAt = time.Time{}
+	code, text, _ := call(n, Options{}, http.MethodGet, "/store", "")
+	require.Equal(t, http.StatusServiceUnavailable, code, text)
+}
+
+// refusing is a node whose DCS rejects writes.
+type refusing struct{ *fakeNode }
+
+func (refusing) WriteFailover(context.Context, cluster.Failover, *uint64) error {
+	return errors.New("the role lacks a right")
+}
+
+// If a switchover request cannot be written, the response gives the reason.
+func TestSwitchoverNotWritten(t *testing.T) {
+	n := primaryNode()
+	n.cluster.Leader.Name = "a"
+	code, text, _ := call(refusing{n}, Options{}, http.MethodPost, "/switchover",
+		`{"leader":"a","scheduled_at":"2100-01-01T00:00:00+00:00"}`)
+	require.Equal(t, http.StatusServiceUnavailable, code)
+	require.Equal(t, "failed to write failover key into DCS: the role lacks a right", text)
+}

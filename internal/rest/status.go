@@ -1,0 +1,175 @@
+package rest
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// statusJSON is the body of GET /patroni and of the health checks. The fields are in Patroni's order.
+type statusJSON struct {
+	State           string                     `json:"state"`
+	PostmasterStart string                     `json:"postmaster_start_time,omitempty"`
+	Role            string                     `json:"role"`
+	ServerVersion   int                        `json:"server_version,omitempty"`
+	XLog            any                        `json:"xlog,omitempty"` // primaryXLog or replicaXLog
+	SyncStandby     bool                       `json:"sync_standby,omitempty"`
+	QuorumStandby   bool                       `json:"quorum_standby,omitempty"`
+	Timeline        wal.Timeline               `json:"timeline,omitempty"`
+	Replication     []replicationJSON          `json:"replication,omitempty"`
+	ReplState       string                     `json:"replication_state,omitempty"`
+	Pause           bool                       `json:"pause,omitempty"`
+	Unlocked        bool                       `json:"cluster_unlocked,omitempty"`
+	FailsafeActive  bool                       `json:"failsafe_mode_is_active,omitempty"`
+	DCSLastSeen     int64                      `json:"dcs_last_seen"`
+	Tags            cluster.Tags               `json:"tags,omitempty"`
+	SystemID        string                     `json:"database_system_identifier,omitempty"`
+	PendingRestart  bool                       `json:"pending_restart,omitempty"`
+	PendingReason   map[string]postgres.Change `json:"pending_restart_reason,omitempty"`
+	Patroni         patroniJSON                `json:"patroni"`
+	Scheduled       map[string]any             `json:"scheduled_restart,omitempty"`
+	WatchdogFailed  bool                       `json:"watchdog_failed,omitempty"`
+	Pgregent        *pgregentJSON              `json:"pgregent,omitempty"`
+}
+
+type primaryXLog struct {
+	Location uint64 `json:"location"`
+}
+
+type replicaXLog struct {
+	Received  uint64  `json:"received_location"`
+	Replayed  uint64  `json:"replayed_location"`
+	Timestamp *string `json:"replayed_timestamp"` // null until a transaction is replayed
+	Paused    bool    `json:"paused"`
+}
+
+type replicationJSON struct {
+	User     string  `json:"usename"`
+	Name     string  `json:"application_name"`
+	Addr     *string `json:"client_addr"` // null for a Unix socket
+	State    string  `json:"state"`
+	Sync     string  `json:"sync_state"`
+	Priority int     `json:"sync_priority"`
+}
+
+type patroniJSON struct {
+	Version string `json:"version"`
+	Scope   string `json:"scope"`
+	Name    string `json:"name"`
+}
+
+// pythonTime formats t as Patroni does, as in 2026-11-22 19:55:24.909680+00:00. A zero fraction is omitted.
+func pythonTime(t time.Time) string { return strings.Replace(cluster.ISOFormat(t.UTC()), "T", " ", 1) }
+
+// status builds the status body from a report.
+func status(r *Report, now time.Time) statusJSON {
+	s := r.Server
+	p := r.PeerStatus(now)
+	b := statusJSON{
+		State: p.State, Role: p.Role, DCSLastSeen: unixOr0(r.ClusterAt), Tags: p.Tags, SystemID: p.SystemID,
+		Pause: r.Paused, Unlocked: r.Unlocked || !r.ClusterFresh, FailsafeActive: r.FailsafeActive,
+		PendingRestart: len(r.PendingRestart) > 0, PendingReason: r.PendingRestart,
+		ServerVersion: p.ServerVersion, Timeline: p.Timeline, ReplState: p.ReplicationState,
+		WatchdogFailed: p.WatchdogFailed,
+		Patroni:        patroniJSON{p.Version, p.Scope, p.Name},
+		Pgregent:       newPgregentJSON(p.Pgregent),
+	}
+	if r.ScheduledRestart != nil {
+		b.Scheduled = r.ScheduledRestart.Published()
+	}
+	if !s.Responding {
+		return b
+	}
+	b.PostmasterStart = pythonTime(s.PostmasterStart)
+	switch s.Role {
+	case postgres.RolePrimary:
+		b.XLog = primaryXLog{uint64(p.Location)}
+	case postgres.RoleReplica:
+		x := replicaXLog{Received: uint64(p.Received), Replayed: uint64(p.Replayed), Paused: s.ReplayPaused}
+		if !s.ReplayedAt.IsZero() {
+			x.Timestamp = new(pythonTime(s.ReplayedAt))
+		}
+		b.XLog = x
+		b.SyncStandby, b.QuorumStandby = syncRole(r)
+	}
+	for _, w := range s.Walsenders {
+		row := replicationJSON{User: w.User, Name: w.ApplicationName, State: w.State, Sync: w.SyncState,
+			Priority: w.SyncPriority}
+		if w.ClientAddr != "" {
+			row.Addr = new(w.ClientAddr)
+		}
+		b.Replication = append(b.Replication, row)
+	}
+	return b
+}
+
+// syncRole reports whether the `sync` key lists this node as a synchronous or a quorum standby.
+func syncRole(r *Report) (sync, quorum bool) {
+	k := r.Cluster.Sync
+	if k.Leader == "" || r.Cluster.Config.SynchronousMode == "" || !k.IsVoter(r.Name) {
+		return false, false
+	}
+	quorum = r.Cluster.Config.SynchronousMode == "quorum"
+	return !quorum, quorum
+}
+
+func unixOr0(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.Unix()
+}
+
+// parseStatus parses a member's status. Fields that are missing or have the wrong type are left zero.
+func parseStatus(body []byte) (Status, error) {
+	var b struct {
+		statusJSON
+		WAL any `json:"wal"` // the name of `xlog` in some versions
+	}
+	var field *json.UnmarshalTypeError
+	if err := json.Unmarshal(body, &b); err != nil && !(errors.As(err, &field) && field.Field != "") {
+		return Status{}, fmt.Errorf("rest: invalid status response: %w", err)
+	}
+	if b.XLog == nil {
+		b.XLog = b.WAL
+	}
+	if p := b.Pgregent; p != nil && p.Fence.Mechanisms == nil {
+		readLegacyDiagnostics(body, &p.PgregentStatus)
+	}
+	return b.peerStatus(), nil
+}
+
+// peerStatus extracts the fields that other members need.
+func (b statusJSON) peerStatus() Status {
+	s := Status{
+		State: b.State, Role: b.Role, ServerVersion: b.ServerVersion, Timeline: b.Timeline,
+		ReplicationState: b.ReplState, Tags: b.Tags, SystemID: b.SystemID, WatchdogFailed: b.WatchdogFailed,
+		Version: b.Patroni.Version, Name: b.Patroni.Name, Scope: b.Patroni.Scope, Pgregent: b.Pgregent.status(),
+		HasPosition: b.XLog != nil,
+	}
+	if s.Role == "master" {
+		s.Role = cluster.RolePrimary
+	}
+	for _, r := range b.Replication {
+		if r.State == "streaming" {
+			s.Streams = append(s.Streams, r.Name)
+		}
+	}
+	if x, ok := b.XLog.(map[string]any); ok {
+		s.Location, s.Received, s.Replayed = lsn(x["location"]), lsn(x["received_location"]),
+			lsn(x["replayed_location"])
+	}
+	s.InRecovery = s.Location == 0 && s.Role != cluster.RolePrimary
+	return s
+}
+
+func lsn(v any) wal.LSN {
+	f, _ := v.(float64)
+	return wal.LSN(max(f, 0))
+}

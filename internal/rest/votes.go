@@ -1,0 +1,70 @@
+package rest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+// MissingVotes returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without a
+// leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. answers must
+// include every member of c.Known(true) that responds.
+func MissingVotes(c cluster.Cluster, candidate string, answers []PollResult) string {
+	own := failsafeOf(candidate, answers)
+	if c.Leader.Name != "" || !c.Config.FailsafeMode || own == nil {
+		return ""
+	}
+	if len(own.Ballot) == 0 {
+		return ""
+	}
+	list := strings.Join(own.Ballot, ", ")
+	if !slices.Contains(own.Ballot, candidate) {
+		return fmt.Sprintf("%s is not in the failsafe list (%s); %s", candidate, list, policy.FailsafeRemedy)
+	}
+	var missing []string
+	for _, name := range own.Ballot {
+		if why := whyNoVote(name, answers, c.Config.TTL); why != "" {
+			missing = append(missing, name+" "+why)
+		}
+	}
+	enough := len(own.Ballot)-len(missing) >= own.BallotVotes
+	if enough && whyNoVote(candidate, answers, c.Config.TTL) == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s needs %d of the votes of the failsafe list (%s), including its own, but %s; %s", candidate,
+		own.BallotVotes, list, strings.Join(missing, ", "), policy.FailsafeRemedy)
+}
+
+// whyNoVote returns why a member will not vote within one ttl, as a predicate, or "" if it may.
+func whyNoVote(member string, answers []PollResult, ttl time.Duration) string {
+	i := slices.IndexFunc(answers, func(a PollResult) bool { return a.Member == member && a.Err == nil })
+	if i < 0 {
+		return "is unreachable"
+	}
+	if answers[i].Status.Pgregent == nil {
+		return "runs Patroni"
+	}
+	switch f := answers[i].Status.Pgregent.Failsafe; {
+	case f == nil:
+		return ""
+	case f.NoVote:
+		return "has lost its record of grants"
+	case f.GrantLeft > ttl.Seconds():
+		return fmt.Sprintf("has a grant to %q outstanding for another %.0fs", f.GrantedTo, f.GrantLeft)
+	}
+	return ""
+}
+
+// failsafeOf returns the failsafe state that a member reported, or nil.
+func failsafeOf(member string, answers []PollResult) *FailsafeStatus {
+	for _, a := range answers {
+		if a.Member == member && a.Err == nil && a.Status.Pgregent != nil {
+			return a.Status.Pgregent.Failsafe
+		}
+	}
+	return nil
+}
