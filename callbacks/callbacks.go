@@ -4,6 +4,10 @@
 // An event describes a desired state. The newest event is applied, and retried with exponential backoff until it
 // succeeds or a newer event replaces it. Callbacks run asynchronously and never delay a promotion or fencing. They do
 // not influence HA decisions. A callback that keeps failing is reported among the node's problems.
+//
+// To write a callback, convert a function to [Func], optionally set its [Options] with [With], and list it in
+// ha.Config.Callbacks. The subpackages dns, exec, pgbouncer and vip provide ready-made callbacks. Package hatest tests a
+// callback across a failover.
 package callbacks
 
 import (

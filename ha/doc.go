@@ -31,4 +31,9 @@
 // Use [Config.Callbacks] for anything that must follow the primary, such as a DNS name: a callback is retried until it
 // succeeds. Use [Node.Status] and [Node.Subscribe] to observe a node. Package hatest runs a cluster in memory, to test
 // such code across a failover.
+//
+// # Operating systems
+//
+// The guard and package postgres/local work only on Linux. The library also compiles on macOS and Windows, so that
+// programs can be developed there and tested with package hatest.
 package ha

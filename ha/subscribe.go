@@ -16,7 +16,7 @@ const subscriptionBuffer = 256
 // among subscribers and must not be modified.
 //
 // A slow receiver never blocks the node. If it falls 256 events behind, further events are dropped until it catches up,
-// and it receives one event of kind [events.Forgot] in their place. Use [Config.Callbacks] for actions that must not be
+// and it receives one event of kind [events.LogGap] in their place. Use [Config.Callbacks] for actions that must not be
 // missed.
 func (n *Node) Subscribe(ctx context.Context) <-chan events.Event {
 	return n.subscribers.add(ctx)

@@ -1,13 +1,13 @@
 // Package dcstest is the conformance suite for implementations of dcs.Store. Run it against your own backend:
 //
 //	func TestConformance(t *testing.T) {
-//		h := dcstest.Through(t, []string{addr}, open)
+//		h := dcstest.NewProxyHarness(t, []string{addr}, open)
 //		h.Restart = restart
 //		dcstest.Run(t, h)
 //	}
 //
-// It needs an otherwise idle server and a Harness that can inject faults. Through builds one with a Proxy in front of
-// each server. Every case uses a fresh prefix. See docs/backends.md for how to write a backend and its harness.
+// It needs an otherwise idle server and a Harness that can inject faults. NewProxyHarness builds one with a Proxy in
+// front of each server. Every case uses a fresh prefix. See docs/backends.md for how to write a backend.
 //
 // The suite does not start servers, measure performance, or test the lease protocol, which is the same for every
 // backend. TLS, authentication, server error codes, endpoint lists and data loss on the server are left to the

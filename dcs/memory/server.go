@@ -2,7 +2,10 @@
 // Server, and each can have its own injected faults. It honors the full contract: linearizable reads, transactions,
 // versions that are never reused, and sessions that expire on the Server's clock.
 //
-// It is synchronous and deterministic. Calls block only under the Hang and Mute faults, and there is no randomness.
+// Create a server with [NewServer], and call [Server.Open] once for each member. [Faults.Inject] makes a Store's next
+// calls fail, and a [ManualClock] expires sessions without waiting.
+//
+// It is synchronous and deterministic. Calls block only under the Hang and DropResponse faults, and nothing is random.
 // With a ManualClock it starts no goroutines. With another clock, one goroutine runs while there are both watches and
 // sessions, to notify the watches when a session expires.
 //

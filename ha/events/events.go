@@ -4,6 +4,9 @@
 // Each member records its own actions and observations, using its own clock. No single log is complete, because a
 // member records nothing while it is down. A report therefore merges the logs of all members and states how certain
 // each conclusion is.
+//
+// ha.Node.Subscribe delivers a member's new [Event] values; the field What holds the kind of each. To build a report,
+// collect the events of all members from GET /events and pass them to [Reconstruct].
 package events
 
 import (

@@ -21,6 +21,9 @@
 //
 // The guard does not contact the DCS, run SQL or make HA decisions; it only rejects requests and stops the server.
 // Package fencerules is its state machine, and this package performs the effects.
+//
+// A program that embeds a node calls [Main] first in main and sets [Options] in ha.Config.Fence; the node starts and
+// controls the guard. The guard runs only on Linux. On other systems the package compiles, but [Open] fails.
 package fence
 
 import (

@@ -2,7 +2,7 @@
 //
 //	registry.MustRegister(metrics.NewCollector(node))
 //
-// The metrics are the same as those of GET /metrics, which rest.Handler serves without a registry (see
+// The metrics are the same as those of GET /metrics, which rest.NewHandler serves without a registry (see
 // docs/reference/metrics.md), so docs/grafana.json and docs/alerts.yml work with both. The package is a separate module
 // so that programs that do not use it do not depend on the Prometheus client library.
 package metrics

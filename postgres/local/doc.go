@@ -1,8 +1,11 @@
 // Package local implements postgres.Controller for a data directory on this machine, using the programs of PostgreSQL
 // 14 to 19 (initdb, pg_basebackup, pg_rewind, pg_waldump, pg_verifybackup).
 //
-// It manages the same files as Patroni: postgresql.conf and postgresql.base.conf, pg_hba.conf and pg_ident.conf if they
-// are configured, standby.signal, the recovery parameters in postgresql.auto.conf, and the password file. A data
+// Call [Open] as the user that owns the data directory, and pass the result as ha.Config.Postgres. Open works only on
+// Linux; on other systems the package compiles, and package hatest simulates the servers.
+//
+// A Server manages the same files as Patroni: postgresql.conf and postgresql.base.conf, pg_hba.conf and pg_ident.conf if
+// they are configured, standby.signal, the recovery parameters in postgresql.auto.conf, and the password file. A data
 // directory can therefore move between Patroni and pgregent without being reinitialized.
 //
 // Its own state lives in Config.StateDir: markers for an unfinished rewind, base backup or initdb, diverged WAL that

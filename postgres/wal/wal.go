@@ -1,5 +1,9 @@
 // Package wal defines positions in PostgreSQL's write-ahead log: LSN, Timeline, Position and the timeline History of a
 // server. These are plain values that can be parsed, formatted and compared. The package performs no I/O.
+//
+// [ParseLSN] reads an LSN as PostgreSQL prints it, and [ParseHistory] reads a timeline history file. An LSN alone does
+// not identify a point in the WAL after a promotion, so compare a [Position] with a [History]: [History.Contains]
+// reports whether a server can follow another, and [History.Fork] finds where their WAL diverged.
 package wal
 
 // LSN is a byte position in the write-ahead log (PostgreSQL documentation, pg_lsn). Zero means unknown.
