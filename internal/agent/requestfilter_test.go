@@ -20,7 +20,7 @@ func TestForgedRequestsAreLogged(t *testing.T) {
 			for range 50 {
 				q := lease.GrantRequest{Holder: "intruder", Nonce: "n", Stamp: stamp, TTL: lease.Seconds(time.Second)}
 				require.False(t, n.node.Promise(q).Yes)
-				require.False(t, n.node.Vote(lease.VoteRequest{Taker: "intruder", Stamp: stamp}).Yes)
+				require.False(t, n.node.Vote(lease.VoteRequest{Candidate: "intruder", Stamp: stamp}).Yes)
 				_, err := n.node.Accept("intruder")
 				require.Error(t, err)
 			}
@@ -52,7 +52,7 @@ func TestForgedVotesForCurrentRecord(t *testing.T) {
 		for range 100 {
 			<-time.After(110 * time.Millisecond)
 			for _, n := range b.nodes {
-				require.False(t, n.node.Vote(lease.VoteRequest{Taker: leader.name, Stamp: stamp(leader)}).Yes)
+				require.False(t, n.node.Vote(lease.VoteRequest{Candidate: leader.name, Stamp: stamp(leader)}).Yes)
 			}
 		}
 		b.freeze()

@@ -93,8 +93,8 @@ type GrantRequest struct {
 
 // VoteRequest asks a member for a vote (R13).
 type VoteRequest struct {
-	Taker string
-	Stamp Stamp // the version of the record that will be replaced
+	Candidate string
+	Stamp     Stamp // the version of the record that will be replaced
 }
 
 // Round is one round of grant requests. The caller owns it until SettleRound. It is not safe for concurrent use.
@@ -261,7 +261,7 @@ type Ballot struct {
 // under this node's guard, the cluster is new, there is no list, or failsafe mode is off.
 func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 	fresh = l.isNew(fresh)
-	b := Ballot{Version: l.item.Version, Request: VoteRequest{Taker: l.id.Name, Stamp: l.record.Stamp()}}
+	b := Ballot{Version: l.item.Version, Request: VoteRequest{Candidate: l.id.Name, Stamp: l.record.Stamp()}}
 	lists := []List{l.record.List()}
 	switch {
 	case !l.failsafe || !l.read || fresh && l.item.Version == dcs.Absent:

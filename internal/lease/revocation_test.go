@@ -16,13 +16,13 @@ import (
 
 // revocation is a state of the model.
 type revocation struct {
-	record uint8 // the version of the record, which the leader renews
-	taken  bool  // acquired by revocation; the leader must not acknowledge any more commits
-	alone  bool  // the sync key allows only the leader to be promoted
-	free   bool  // the leader's commits wait for no standby
-	write  write // the leader's in-flight write to the sync key
-	nodes  [3]standby
-	taker  [2]taker
+	record    uint8 // the version of the record, which the leader renews
+	taken     bool  // acquired by revocation; the leader must not acknowledge any more commits
+	alone     bool  // the sync key allows only the leader to be promoted
+	free      bool  // the leader's commits wait for no standby
+	write     write // the leader's in-flight write to the sync key
+	nodes     [3]standby
+	candidate [2]candidate
 }
 
 // write is a request to remove all standbys from the sync key.
@@ -37,7 +37,7 @@ type standby struct {
 	read           uint8 // what it read last
 }
 
-type taker struct {
+type candidate struct {
 	about uint8 // the version that the responses refer to
 	have  uint8 // bit set of the disconnected standbys
 	alone bool  // the sync key as it was read
@@ -100,7 +100,7 @@ func (w revocationWorld) next(s revocation, emit func(string, revocation)) {
 	for i := range w.standbys {
 		w.standby(s, i, do)
 	}
-	for i := range s.taker {
+	for i := range s.candidate {
 		w.take(s, i, do)
 	}
 }
@@ -125,22 +125,22 @@ func (w revocationWorld) standby(s revocation, i int, do func(string, func(*revo
 
 // take generates the steps by which standby i takes over.
 func (w revocationWorld) take(s revocation, i int, do func(string, func(*revocation))) {
-	t, name := s.taker[i], string(rune('b'+i))
+	t, name := s.candidate[i], string(rune('b'+i))
 	if t.sent {
 		do("the acquisition of "+name+" is applied", func(s *revocation) {
 			if s.record == t.about && !s.taken && (s.alone == t.alone || !w.votes) {
 				s.taken, s.record = true, s.record+1
 			}
-			s.taker[i] = taker{}
+			s.candidate[i] = candidate{}
 		})
 		return
 	}
 	if t.about != s.nodes[i].read {
-		do(name+" asks", func(s *revocation) { s.taker[i] = taker{about: s.nodes[i].read, alone: s.alone} })
+		do(name+" asks", func(s *revocation) { s.candidate[i] = candidate{about: s.nodes[i].read, alone: s.alone} })
 	}
 	for j := range w.standbys {
 		if n := s.nodes[j]; t.about > 0 && t.have>>j&1 == 0 && n.disconnectedAt > 0 && (n.disconnectedAt == t.about || !w.same) {
-			do(fmt.Sprintf("%s polls %c", name, 'b'+j), func(s *revocation) { s.taker[i].have |= 1 << j })
+			do(fmt.Sprintf("%s polls %c", name, 'b'+j), func(s *revocation) { s.candidate[i].have |= 1 << j })
 		}
 	}
 	need := w.standbys - w.count + 1
@@ -148,7 +148,7 @@ func (w revocationWorld) take(s revocation, i int, do func(string, func(*revocat
 		need--
 	}
 	if own := t.have>>i&1 == 1; own && !t.alone && bits.OnesCount8(t.have) >= need && t.have > 0 {
-		do(name+" sends its acquisition", func(s *revocation) { s.taker[i].sent = true })
+		do(name+" sends its acquisition", func(s *revocation) { s.candidate[i].sent = true })
 	}
 }
 

@@ -24,7 +24,7 @@ func ask(nonce string, epoch, counter uint64) lease.GrantRequest {
 }
 
 func ballot(epoch, counter uint64) lease.VoteRequest {
-	return lease.VoteRequest{Taker: "t", Stamp: lease.Stamp{Epoch: epoch, Counter: counter}}
+	return lease.VoteRequest{Candidate: "t", Stamp: lease.Stamp{Epoch: epoch, Counter: counter}}
 }
 
 func TestVoter(t *testing.T) {

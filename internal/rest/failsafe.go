@@ -96,7 +96,7 @@ func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (fai
 		ttl := time.Duration(math.Ceil(q.TTL * float64(time.Second)))
 		v = n.Promise(lease.GrantRequest{Holder: q.From, Nonce: q.Nonce, Stamp: stamp, TTL: lease.Seconds(ttl)})
 	} else {
-		v = n.Vote(lease.VoteRequest{Taker: q.From, Stamp: stamp})
+		v = n.Vote(lease.VoteRequest{Candidate: q.From, Stamp: stamp})
 	}
 	return failsaferpc.Response{Version: failsaferpc.Version, From: r.Name, Yes: v.Yes, Why: v.Why, Left: v.Left.Seconds(),
 		Known: v.Known, LSN: r.Server.Position().LSN}, nil

@@ -40,10 +40,10 @@ func TestPromiseAndVote(t *testing.T) {
 
 	n.answer = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second,
 		Known: lease.Stamp{Epoch: 9, Counter: 1}}
-	a, err := failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Taker: "b", Stamp: promise.Stamp})
+	a, err := failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Candidate: "b", Stamp: promise.Stamp})
 	require.NoError(t, err)
 	require.Equal(t, n.answer, a)
-	require.Equal(t, []lease.VoteRequest{{Taker: "b", Stamp: promise.Stamp}}, n.votes)
+	require.Equal(t, []lease.VoteRequest{{Candidate: "b", Stamp: promise.Stamp}}, n.votes)
 
 	q.To = "c"
 	_, err = failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: promise.Stamp})

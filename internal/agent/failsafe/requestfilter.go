@@ -128,7 +128,7 @@ func (f *requestFilter) checkGrant(q lease.GrantRequest) error {
 
 // checkVote returns an error if the request cannot come from a candidate that has waited for the lease to expire.
 func (f *requestFilter) checkVote(q lease.VoteRequest) error {
-	return f.check("vote", q.Taker, func(s *filterState, now time.Duration) error { return s.checkVote(q, now) })
+	return f.check("vote", q.Candidate, func(s *filterState, now time.Duration) error { return s.checkVote(q, now) })
 }
 
 // checkPatroniLeader returns an error if the named member cannot have sent POST /failsafe.
@@ -195,7 +195,7 @@ func (s *filterState) checkGrant(q lease.GrantRequest, now time.Duration) error 
 // no read that was sent less than a ttl ago can have returned an older record than the one that is voted on. Three
 // quarters of the ttl leave room for different clock rates.
 func (s *filterState) checkVote(q lease.VoteRequest, now time.Duration) error {
-	if err := s.checkSenderAndEpoch(q.Taker, q.Stamp.Epoch); err != nil {
+	if err := s.checkSenderAndEpoch(q.Candidate, q.Stamp.Epoch); err != nil {
 		return err
 	}
 	if s.recordTTL == 0 {

@@ -59,7 +59,7 @@ func (w *simulation) whyWaitsForLease() string {
 // or nil.
 func (w *simulation) leaderWithoutDCS() *simMember {
 	for _, s := range w.remaining {
-		if w.leads(s, lease.Validity(w.rules.Dynamic.TTL)) {
+		if w.isLeader(s, lease.Validity(w.rules.Dynamic.TTL)) {
 			return s
 		}
 	}

@@ -110,7 +110,7 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 	end += longestGrant * 101 / 100 // The steps below grow with end.
 	for ; at <= end; at += max(end/500, 50*time.Millisecond) {
 		for _, s := range w.remaining {
-			if w.leads(s, at) {
+			if w.isLeader(s, at) {
 				w.at = at
 				return s, at
 			}
@@ -120,8 +120,8 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 	return nil, 0
 }
 
-// leads reports whether a member holds or acquires the lease at the given time.
-func (w *simulation) leads(s *simMember, at time.Duration) bool {
+// isLeader reports whether a member holds or acquires the lease at the given time.
+func (w *simulation) isLeader(s *simMember, at time.Duration) bool {
 	if s.peer.Patroni && w.now.Leader.Name == s.Member {
 		return !w.dcsDown || w.patroniSurvivesOutage()
 	}

@@ -18,7 +18,7 @@ func (s *Scenario) forge(a *arguments) {
 		q.TTL = lease.Seconds(a.span())
 		send = func(m *ha.Node) lease.VoterResponse { return m.Promise(q) }
 	case "vote":
-		q := lease.VoteRequest{Taker: sender, Stamp: must(lease.ParseStamp(a.next()))}
+		q := lease.VoteRequest{Candidate: sender, Stamp: must(lease.ParseStamp(a.next()))}
 		send = func(m *ha.Node) lease.VoterResponse { return m.Vote(q) }
 	case "failsafe":
 		send = func(m *ha.Node) lease.VoterResponse {

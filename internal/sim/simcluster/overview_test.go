@@ -80,9 +80,9 @@ func TestOverviewAtRandom(t *testing.T) {
 			continue // no member is left to ask
 		}
 		o := overview(t, w)
-		leader, heir := "", ""
+		leader, successor := "", ""
 		for _, n := range w.nodes {
-			if n.leads() {
+			if n.isLeader() {
 				leader = n.name
 			}
 		}
@@ -94,7 +94,7 @@ func TestOverviewAtRandom(t *testing.T) {
 		}
 		for _, m := range o.Members {
 			if strings.HasPrefix(m.Next, "would be promoted") {
-				heir = m.Name
+				successor = m.Name
 			}
 			if commands, ok := follow(t, m.Name, m.Next); ok {
 				advised[commands[0]]++
@@ -113,9 +113,9 @@ func TestOverviewAtRandom(t *testing.T) {
 		}
 		s.lost = leader
 		s.lose(t, play)
-		if after, _, _ := w.writes(60 * time.Second); after != heir {
+		if after, _, _ := w.writes(60 * time.Second); after != successor {
 			t.Errorf("seed %d: %s: %q became the leader after %s failed, but the overview predicted %q\n%+v",
-				seed, s.setup, after, leader, heir, o.Members)
+				seed, s.setup, after, leader, successor, o.Members)
 		}
 	}
 	require.NotEmpty(t, advised, "no remedy was tested")

@@ -188,8 +188,8 @@ func (n *Node) describe() string {
 	return strings.Join(parts, " ")
 }
 
-// leads reports whether the node's server accepts writes, or is the standby leader of a standby cluster.
-func (n *Node) leads() bool {
+// isLeader reports whether the node's server accepts writes, or is the standby leader of a standby cluster.
+func (n *Node) isLeader() bool {
 	return !n.remote && (n.Writable() || n.pg.streaming && n.pg.source.remote)
 }
 
@@ -198,7 +198,7 @@ func (n *Node) leads() bool {
 func (w *World) Healthy() bool {
 	var primary *Node
 	for _, n := range w.nodes {
-		if n.leads() {
+		if n.isLeader() {
 			if primary != nil {
 				return false
 			}

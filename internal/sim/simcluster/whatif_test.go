@@ -131,7 +131,7 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 		w.Run(50 * time.Millisecond)
 		leader = ""
 		for _, n := range w.nodes {
-			if n.leads() {
+			if n.isLeader() {
 				leader = n.name
 			}
 			if n.Writable() && !n.remote && len(n.pg.waiting) == 0 {
