@@ -31,9 +31,12 @@ func (w *simulation) waits() bool {
 	return w.rules.Dynamic.SynchronousMode != "" && cluster.WaitsForStandbys(parameters["synchronous_commit"])
 }
 
+// reconnectTime is how long a new leader takes to replace its synchronous standbys, rounded up.
+const reconnectTime = time.Second
+
 // commitStall describes what blocks commits.
 type commitStall struct {
-	duration time.Duration // until the failed standbys are no longer required
+	duration time.Duration // from the failure or promotion until the failed standbys are no longer required
 	why      string        // why commits stay blocked, if they do
 	remedies []string
 }
@@ -71,6 +74,8 @@ func (w *simulation) commits(leader string) commitStall {
 		return commitStall{why: "commits block because a synchronous standby is down and cannot be replaced while " +
 			"the DCS is unreachable",
 			remedies: []string{dcsRestored}}
+	case now && leader != w.now.Leader.Name:
+		return commitStall{duration: reconnectTime} // A new leader selects only standbys that stream from it.
 	case now:
 		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.
 	}

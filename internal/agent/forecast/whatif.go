@@ -71,7 +71,7 @@ func predict(snap dcs.Snapshot, answers []api.PollResult, lost []string) (f Fore
 		f.Loses, f.Lacks = w.loses(next)
 	}
 	wait := w.commits(next.Member)
-	f.Outage, f.Why, f.Writes = max(f.Outage, wait.duration), wait.why, wait.why == ""
+	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.why, wait.why == ""
 	if !f.Writes {
 		f.Remedies = wait.remedies
 	}

@@ -54,6 +54,7 @@ func situations() []situation {
 		{"quorum, two, early", "cluster a b c synchronous_mode=quorum early=on; run 10s", "a b"},
 		{"quorum, three of five, early", "cluster a b c d e synchronous_mode=quorum early=on; run 10s", "a b c"},
 		{"synchronous, early, failsafe", "cluster a b c synchronous_mode=on failsafe=on early=on; run 10s", "a"},
+		{"synchronous, early, one of two", "cluster a b synchronous_mode=on early=on; run 10s", "a"},
 		{"pause", "cluster a b c; pause on; run 5s", "a"},
 		{"after a failover", "cluster a b c; kill a; run 20s; restart a; run 20s", "b"},
 		{"full disk", "cluster a b c; fill-disk b; run 5s", "a"},
@@ -184,6 +185,9 @@ func TestWhatIf(t *testing.T) {
 			if writes {
 				require.Empty(t, f.Why)
 				require.LessOrEqual(t, first, f.Outage+100*time.Millisecond)
+				if strings.Contains(s.setup, "early=on") {
+					require.Less(t, f.Outage, first+3*time.Second, "the forecast is too pessimistic")
+				}
 			} else {
 				require.NotEmpty(t, f.Why)
 				require.Equal(t, s.name != "standby cluster", len(f.Remedies) > 0)
