@@ -147,8 +147,8 @@ type Reloaded struct {
 	// Waiting is a sentence that names the changes that have not taken effect and says how to apply them. It is
 	// reported in [Status.Problems] until the next reload. It is empty if all changes took effect.
 	Waiting string
-	// Remarks are additional sentences for the caller of [Node.Reload].
-	Remarks []string
+	// Messages are additional sentences for the caller of [Node.Reload].
+	Messages []string
 	// Warnings and CertificateExpiry replace the fields of the same names in Config.
 	Warnings          []string
 	CertificateExpiry map[string]time.Time
@@ -156,36 +156,36 @@ type Reloaded struct {
 
 func (c Config) agentConfig() agent.Config {
 	a := agent.Config{
-		Name:              c.Name,
-		Scope:             c.Scope,
-		Store:             c.Store,
-		Postgres:          c.Postgres,
-		APIURL:            c.APIURL,
-		ConnURL:           c.ConnURL,
-		ProxyURL:          c.ProxyURL,
-		Peers:             c.Peers,
-		StateDir:          c.StateDir,
-		Tags:              c.Tags,
-		Local:             c.Local,
-		ForbidDCSCommands: c.ForbidDCSCommands,
-		Bootstrap:         c.Bootstrap,
-		NoBootstrap:       c.NoBootstrap,
-		JoinAnyway:        c.AllowInvalidBootstrap,
-		Fence:             c.Fence,
-		FenceRequired:     c.FenceRequired,
-		GuardProgram:      c.GuardProgram,
-		Callbacks:         c.Callbacks,
-		BeforeDemotion:    c.BeforeDemotion,
-		Scripts:           c.Scripts,
-		Ready:             c.Ready,
-		StopTimeout:       c.StopTimeout,
-		TakesAll:          c.StopOnExit,
-		Log:               c.Log,
-		Version:           c.Version,
-		Warnings:          c.Warnings,
-		CertificateExpiry: c.CertificateExpiry,
-		Guard:             c.Guard,
-		Clock:             c.Clock,
+		Name:                  c.Name,
+		Scope:                 c.Scope,
+		Store:                 c.Store,
+		Postgres:              c.Postgres,
+		APIURL:                c.APIURL,
+		ConnURL:               c.ConnURL,
+		ProxyURL:              c.ProxyURL,
+		Peers:                 c.Peers,
+		StateDir:              c.StateDir,
+		Tags:                  c.Tags,
+		Local:                 c.Local,
+		ForbidDCSCommands:     c.ForbidDCSCommands,
+		Bootstrap:             c.Bootstrap,
+		NoBootstrap:           c.NoBootstrap,
+		AllowInvalidBootstrap: c.AllowInvalidBootstrap,
+		Fence:                 c.Fence,
+		FenceRequired:         c.FenceRequired,
+		GuardProgram:          c.GuardProgram,
+		Callbacks:             c.Callbacks,
+		BeforeDemotion:        c.BeforeDemotion,
+		Scripts:               c.Scripts,
+		Ready:                 c.Ready,
+		StopTimeout:           c.StopTimeout,
+		StopOnExit:            c.StopOnExit,
+		Log:                   c.Log,
+		Version:               c.Version,
+		Warnings:              c.Warnings,
+		CertificateExpiry:     c.CertificateExpiry,
+		Guard:                 c.Guard,
+		Clock:                 c.Clock,
 	}
 	if c.OnReload != nil {
 		a.OnReload = func(ctx context.Context) (settings.Reloaded, error) {

@@ -43,8 +43,8 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
 //
 // The forecast runs the real election rules for each remaining member. It ignores pending switchover requests and
 // assumes that Patroni members decide like pgregent.
-func WhatIf(snapshot dcs.Snapshot, answers []rest.PollResult, lost ...string) (Forecast, error) {
-	f, err := forecast.WhatIf(snapshot, answers, lost...)
+func WhatIf(snapshot dcs.Snapshot, statuses []rest.PollResult, lost ...string) (Forecast, error) {
+	f, err := forecast.WhatIf(snapshot, statuses, lost...)
 	return Forecast(f), err
 }
 

@@ -56,7 +56,7 @@ func (n *Node) Detach() { n.agent.Detach() }
 // Reload calls [Config.OnReload] and returns when the new settings are applied or ctx is done. The remarks explain
 // which changes have not taken effect. After an error, the previous settings remain in effect, and the node reports a
 // problem until a reload succeeds.
-func (n *Node) Reload(ctx context.Context) (remarks []string, err error) { return n.agent.Reload(ctx) }
+func (n *Node) Reload(ctx context.Context) (messages []string, err error) { return n.agent.Reload(ctx) }
 
 // API returns the node as package rest serves it:
 //

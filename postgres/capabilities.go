@@ -144,7 +144,7 @@ type Archiver interface {
 	// of the current timeline of past, and the history files in between. missing lists the files that are neither local
 	// nor, as far as can be determined, in the archive. The server keeps running and archiving its own WAL. Archive is
 	// safe for concurrent use.
-	Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error)
+	Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error)
 }
 
 // WALInspector examines WAL below the level of records.

@@ -25,7 +25,7 @@ import (
 type Scripts struct {
 	mu       sync.Mutex
 	commands map[callbacks.Action]string
-	limit    time.Duration
+	timeout  time.Duration
 }
 
 var _ callbacks.Callback = (*Scripts)(nil)
@@ -38,14 +38,14 @@ func New(commands map[callbacks.Action]string) *Scripts { return &Scripts{comman
 func (s *Scripts) Set(commands map[callbacks.Action]string, limit time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.commands, s.limit = commands, limit
+	s.commands, s.timeout = commands, limit
 }
 
 // Apply runs the action's script and waits for it to exit. If ctx is canceled or the timeout expires, the script's
 // process group is killed. If the script fails, the error includes its exit status.
 func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 	s.mu.Lock()
-	line, limit := s.commands[e.Action], s.limit
+	line, limit := s.commands[e.Action], s.timeout
 	s.mu.Unlock()
 	if strings.TrimSpace(line) == "" {
 		return nil

@@ -25,7 +25,7 @@ func (p *Poolers) Pause(ctx context.Context) error {
 		defer b.setPausing(false)
 		defer attempts[i].close()
 		if errs[i] == nil {
-			errs[i] = attempts[i].pauseClients(p.limit)
+			errs[i] = attempts[i].pauseClients(p.drainTimeout)
 		}
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("pgbouncer %s: %w", b.address(), errs[i])

@@ -38,9 +38,9 @@ type Options struct {
 
 // Poolers controls the PgBouncer instances of one cluster.
 type Poolers struct {
-	all    []*pooler
-	server string
-	limit  time.Duration
+	all          []*pooler
+	server       string
+	drainTimeout time.Duration
 }
 
 // pooler is one PgBouncer.
@@ -55,9 +55,9 @@ type pooler struct {
 
 // New validates the options. It does not connect to the poolers.
 func New(o Options) (*Poolers, error) {
-	p := &Poolers{server: o.Server, limit: o.DrainTimeout}
-	if p.limit == 0 {
-		p.limit = time.Second
+	p := &Poolers{server: o.Server, drainTimeout: o.DrainTimeout}
+	if p.drainTimeout == 0 {
+		p.drainTimeout = time.Second
 	}
 	if len(o.Consoles) == 0 {
 		return nil, errors.New("pgbouncer: no admin console is configured: list one per pooler, such as " +

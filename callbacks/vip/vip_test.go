@@ -245,10 +245,10 @@ func TestHandover(t *testing.T) {
 // stallingContext simulates a host that stalls as soon as the call waits for something.
 type stallingContext struct {
 	context.Context
-	meanwhile func()
+	onStall func()
 }
 
-func (s stallingContext) Done() <-chan struct{} { s.meanwhile(); return s.Context.Done() }
+func (s stallingContext) Done() <-chan struct{} { s.onStall(); return s.Context.Done() }
 
 // A former primary that resumes after its lease has expired does not announce the address.
 //

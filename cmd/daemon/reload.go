@@ -82,5 +82,5 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 	}
 	return ha.Reloaded{Tags: r.tags, Local: r.local, Waiting: waiting,
 		Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
-		Remarks: slices.Concat(refused, changes.Warnings(), warnings)}, nil
+		Messages: slices.Concat(refused, changes.Warnings(), warnings)}, nil
 }

@@ -124,13 +124,13 @@ func TestTokens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	poor := with(least)
+	unprivileged := with(least)
 	for range 2 {
 		if _, err := admin.Catalog().Deregister(&api.CatalogDeregistration{Node: name}, nil); err != nil {
 			t.Fatal(err)
 		}
 		brief, cancel3 := within(300 * time.Millisecond)
-		_, err := poor.OpenSession(brief, 10*time.Second)
+		_, err := unprivileged.OpenSession(brief, 10*time.Second)
 		cancel3()
 		if err != nil && !strings.Contains(err.Error(), "node_prefix") {
 			t.Errorf("a token that may not look up another node gets %v", err)

@@ -64,13 +64,13 @@ type holder struct {
 	lease *lease.Lease
 	ses   dcs.Session
 
-	mu       sync.Mutex
-	sessions int
-	renewals int
-	failures int           // cycles without a renewal
-	least    time.Duration // minimum time left until the deadline at a renewal
-	worst    time.Duration // the longest time between two renewals
-	lost     error
+	mu         sync.Mutex
+	sessions   int
+	renewals   int
+	failures   int           // cycles without a renewal
+	least      time.Duration // minimum time left until the deadline at a renewal
+	longestGap time.Duration // the longest time between two renewals
+	lost       error
 }
 
 // hold acquires the lease through s and renews it until stop is called. stop waits for the loop to exit.
@@ -143,7 +143,7 @@ func (h *holder) step() error {
 	defer h.mu.Unlock()
 	if now := h.clock.Now(); err == nil && open {
 		h.renewals++
-		h.least, h.worst = min(h.least, before-now), max(h.worst, now-last)
+		h.least, h.longestGap = min(h.least, before-now), max(h.longestGap, now-last)
 	}
 	return err
 }
@@ -193,11 +193,11 @@ func (h *holder) check(t *testing.T, s dcs.Store, sessions int, often time.Durat
 	if h.sessions != sessions {
 		t.Errorf("%d sessions were opened, want %d", h.sessions, sessions)
 	}
-	if h.worst > often {
-		t.Errorf("there were %v between two renewals, want at most %v", h.worst, often)
+	if h.longestGap > often {
+		t.Errorf("there were %v between two renewals, want at most %v", h.longestGap, often)
 	}
 	t.Logf("longest time between renewals %v, smallest margin to the deadline %v, cycles without renewal %d",
-		h.worst, h.least, h.failures)
+		h.longestGap, h.least, h.failures)
 }
 
 // await waits until a condition on the holder's counters is true.

@@ -54,12 +54,12 @@ func (p *pool) applyCredentials(c Config) error {
 	all := p.All()
 	for _, e := range all {
 		scheme, address, _ := strings.Cut(e.url, "://")
-		made, err := api.NewClient(&api.Config{Address: address, Scheme: scheme, Datacenter: c.Datacenter,
+		apiClient, err := api.NewClient(&api.Config{Address: address, Scheme: scheme, Datacenter: c.Datacenter,
 			Token: c.Token, HttpClient: client})
 		if err != nil {
 			return err
 		}
-		clients = append(clients, made)
+		clients = append(clients, apiClient)
 	}
 	for i, e := range all {
 		e.client.Store(clients[i])

@@ -143,7 +143,7 @@ func commitBugs() []bug {
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				snap, err := s.Read(ctx)
 				for _, o := range txn.Then {
-					if _, there := snap.Item(o.Key); o.Delete && !there {
+					if _, exists := snap.Item(o.Key); o.Delete && !exists {
 						err = dcs.ErrConflict
 					}
 				}

@@ -33,7 +33,7 @@ func closeTwice(e *env) {
 	}
 }
 
-func closeOthers(e *env) {
+func closeLeavesOtherStores(e *env) {
 	s, other := e.open(), e.open()
 	ch := e.watch(e.watchContext(), other, "k")
 	ses := e.longSession(other)

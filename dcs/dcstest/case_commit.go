@@ -104,7 +104,7 @@ func commitDeleteAbsent(e *env) {
 func commitVersions(e *env) {
 	s, other := e.open(), e.open()
 	seen := make(map[dcs.Version]string)
-	note := func(how string, v dcs.Version) {
+	record := func(how string, v dcs.Version) {
 		e.Helper()
 		if before, ok := seen[v]; ok || v == dcs.Absent {
 			e.Errorf("version %d of a put %s was already used by a put %s, or denotes an absent key", v, how, before)
@@ -112,15 +112,15 @@ func commitVersions(e *env) {
 		seen[v] = how
 	}
 	for i := range 3 {
-		note(fmt.Sprintf("of the same value, round %d", i), e.put(s, "k", "same"))
-		note(fmt.Sprintf("of the same value again, round %d", i), e.put(other, "k", "same"))
+		record(fmt.Sprintf("of the same value, round %d", i), e.put(s, "k", "same"))
+		record(fmt.Sprintf("of the same value again, round %d", i), e.put(other, "k", "same"))
 		e.remove(s, "k")
-		note(fmt.Sprintf("after a delete, round %d", i), e.put(other, "k", "same"))
+		record(fmt.Sprintf("after a delete, round %d", i), e.put(other, "k", "same"))
 		e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Delete("k"), dcs.Put("else", nil)}})
 		ses := e.longSession(s)
-		note(fmt.Sprintf("bound to a session, round %d", i), e.bind(s, "k", "same", ses))
+		record(fmt.Sprintf("bound to a session, round %d", i), e.bind(s, "k", "same", ses))
 		e.mustCloseSession(ses, "at once")
-		note(fmt.Sprintf("after the key was deleted with its session, round %d", i), e.put(s, "k", "same"))
+		record(fmt.Sprintf("after the key was deleted with its session, round %d", i), e.put(s, "k", "same"))
 		e.remove(other, "k")
 	}
 	e.put(s, "k", "same")

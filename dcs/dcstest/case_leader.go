@@ -38,7 +38,7 @@ func leaderSessions(e *env) {
 		if done >= sent+short.TTL() {
 			break
 		}
-		if _, there := snap.Item("short"); err == nil && !there {
+		if _, exists := snap.Item("short"); err == nil && !exists {
 			e.Errorf("a leader change expired a session %v after Renew; its TTL is %v", done-sent, short.TTL())
 			break
 		}

@@ -28,8 +28,8 @@ func networkSlow(e *env) {
 // networkTooSlow lets the deadline expire while the response is in flight.
 func networkTooSlow(e *env) { e.wantAccurateErrors(e.in(Slow), slowDelay/2) }
 
-// networkThin limits the bandwidth so that 100 kB take half a second.
-func networkThin(e *env) {
+// networkLowBandwidth limits the bandwidth so that 100 kB take half a second.
+func networkLowBandwidth(e *env) {
 	s, _ := e.openConnected()
 	undo := e.disturb(e.in(LowBandwidth))
 	value := bytes.Repeat([]byte("v"), 100_000)
@@ -41,8 +41,8 @@ func networkThin(e *env) {
 	undo()
 }
 
-// networkDeaf drops requests only. Messages from the server still arrive, so the connection looks healthy.
-func networkDeaf(e *env) { e.wantAccurateErrors(e.in(RequestLoss), 300*time.Millisecond) }
+// networkRequestLoss drops requests only. Messages from the server still arrive, so the connection looks healthy.
+func networkRequestLoss(e *env) { e.wantAccurateErrors(e.in(RequestLoss), 300*time.Millisecond) }
 
 // networkStalled drops all traffic on open connections without closing them. New connections work.
 func networkStalled(e *env) {
@@ -54,14 +54,14 @@ func networkHalfClosed(e *env) {
 }
 
 // wantReconnect asserts that calls and watches recover during a fault that affects only existing connections.
-func (e *env) wantReconnect(trouble NetworkFault, limit time.Duration, what string) {
+func (e *env) wantReconnect(fault NetworkFault, limit time.Duration, what string) {
 	e.Helper()
 	direct := e.direct()
 	s, _ := e.openConnected()
 	ses := e.session(s, max(2*limit, s.Limits().MinTTL))
 	e.bind(s, "bound", "v", ses)
 	ch := e.verifiedWatch(s, direct)
-	undo := e.disturb(e.in(trouble))
+	undo := e.disturb(e.in(fault))
 	start := time.Now()
 	e.put(direct, "k", "after")
 	e.waitForRecoveryWithin(s, limit, what)

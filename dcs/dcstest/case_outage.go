@@ -187,8 +187,8 @@ func (e *env) checkLost(s dcs.Store, unknown map[string]bool) {
 	e.Helper()
 	for range 3 {
 		snap := e.read(s)
-		for key, may := range unknown {
-			if _, ok := snap.Item(key); ok && !may {
+		for key, mayExist := range unknown {
+			if _, ok := snap.Item(key); ok && !mayExist {
 				e.Errorf("the Commit of %q was applied, but its error is not ErrUnknown", key)
 			}
 		}
@@ -280,18 +280,18 @@ func outageLostReply(e *env) {
 func outageReplyCutOff(e *env) {
 	for i := range 3 {
 		s, _ := e.openConnected()
-		unmute := e.disturb(e.h.DropReplies)
-		time.AfterFunc(200*time.Millisecond, unmute)
+		restoreReplies := e.disturb(e.h.DropReplies)
+		time.AfterFunc(200*time.Millisecond, restoreReplies)
 		key := fmt.Sprintf("cut %d", i)
 		ctx, cancel := context.WithTimeout(e.base(), 2*time.Second)
 		_, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: key}}, Then: []dcs.Op{dcs.Put(key, []byte("v"))}})
 		cancel()
-		unmute()
+		restoreReplies()
 		e.waitForRecovery(s)
-		switch there := e.has(s, key); {
-		case there && err != nil && !errors.Is(err, dcs.ErrUnknown):
+		switch exists := e.has(s, key); {
+		case exists && err != nil && !errors.Is(err, dcs.ErrUnknown):
 			e.Errorf("the Commit was applied but returned: %v", err)
-		case !there && err == nil:
+		case !exists && err == nil:
 			e.Error("the Commit succeeded but was not applied")
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func restartStays(e *env) {
+func restartKeepsData(e *env) {
 	s := e.open()
 	ses := e.longSession(s)
 	seen := []dcs.Version{e.put(s, "k", "1"), e.put(s, "k", "2")}
@@ -48,8 +48,8 @@ func restartUnrenewed(e *env) {
 	e.waitForRecovery(s)
 	e.eventually(e.abandon(s, ses), "a session that was not renewed has expired", func() bool {
 		snap, err := e.tryRead(s)
-		_, there := snap.Item("k")
-		return err == nil && !there
+		_, exists := snap.Item("k")
+		return err == nil && !exists
 	})
 	e.wantGone(s, ses, "after expiry")
 }

@@ -132,13 +132,13 @@ func sessionExpire(e *env) {
 // wantExpiry waits for the session of the key k to expire, calling meanwhile repeatedly. Its last renewal was sent at
 // sent and has just returned. The session must expire no earlier than its TTL after sent, and no later than TTL plus
 // slack from now. wantExpiry returns the delay beyond the TTL.
-func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, meanwhile func()) (late time.Duration) {
+func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, whileWaiting func()) (late time.Duration) {
 	e.Helper()
-	answered := e.now()
-	earliest, latest := sent+ses.TTL(), answered+ses.TTL()+s.Limits().MaxExpiryDelay
+	respondedAt := e.now()
+	earliest, latest := sent+ses.TTL(), respondedAt+ses.TTL()+s.Limits().MaxExpiryDelay
 	for {
 		begun := e.now()
-		meanwhile()
+		whileWaiting()
 		if !e.has(s, "k") {
 			if late = e.now() - earliest; late < 0 {
 				e.Errorf("the session expired %v before the end of its TTL of %v", -late, ses.TTL())
@@ -146,7 +146,7 @@ func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, meanw
 			return late
 		}
 		if begun > latest {
-			e.Fatalf("the session still exists %v after its last renewal; TTL %v, slack %v", begun-answered, ses.TTL(),
+			e.Fatalf("the session still exists %v after its last renewal; TTL %v, slack %v", begun-respondedAt, ses.TTL(),
 				s.Limits().MaxExpiryDelay)
 		}
 		e.pass(expiryStep(e.now(), earliest, latest, ses.TTL()))
@@ -168,8 +168,8 @@ func expiryStep(now, earliest, latest, ttl time.Duration) time.Duration {
 // sessionEnded lets several sessions expire together and checks that the keys of a live one remain.
 func sessionEnded(e *env) {
 	s := e.open()
-	living := e.longSession(s)
-	e.bind(s, "living", "v", living)
+	liveSession := e.longSession(s)
+	e.bind(s, "living", "v", liveSession)
 	var ended []dcs.Session
 	for i := range 3 {
 		ses := e.session(s, e.ttl(s))
@@ -178,7 +178,7 @@ func sessionEnded(e *env) {
 	}
 	for end := e.now() + ended[2].TTL() + s.Limits().MaxExpiryDelay + time.Millisecond; e.now() < end; {
 		e.pass(min(ended[2].TTL()/4, max(end-e.now(), time.Millisecond)))
-		e.mustRenew(living, "while other sessions expire")
+		e.mustRenew(liveSession, "while other sessions expire")
 	}
 	if items := e.read(s).Items; len(items) != 1 || items[0].Key != "living" {
 		e.Errorf("want only the key of the live session, got %+v", items)
@@ -186,8 +186,8 @@ func sessionEnded(e *env) {
 	for _, ses := range ended {
 		e.wantGone(s, ses, "after expiry")
 	}
-	e.bind(s, "living", "w", living)
-	if err := e.renew(living); errors.Is(err, dcs.ErrSessionLost) {
+	e.bind(s, "living", "w", liveSession)
+	if err := e.renew(liveSession); errors.Is(err, dcs.ErrSessionLost) {
 		e.Errorf("the live session: %v", err)
 	}
 }

@@ -41,7 +41,7 @@ func sessionLoad(e *env) {
 			}
 		}
 		snap, err := e.tryRead(s) // read now: the load may outlast the session
-		if _, there := snap.Item("k"); err == nil && !there {
+		if _, exists := snap.Item("k"); err == nil && !exists {
 			err = errors.New("under load, the store expired a session that was renewed every quarter of its TTL")
 		}
 		return err

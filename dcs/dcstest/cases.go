@@ -9,10 +9,10 @@ type group struct {
 // testCase is one case. run gets a testing.TB (in env) instead of a *testing.T, so that the suite's own tests can
 // record that a case fails against a broken store.
 type testCase struct {
-	name  string
-	run   func(e *env)
-	needs string // required hooks, separated by spaces
-	waits bool   // it only waits for a session to expire, so it may run in parallel with similar cases
+	name      string
+	run       func(e *env)
+	needs     string // required hooks, separated by spaces
+	onlyWaits bool   // it only waits for a session to expire, so it may run in parallel with similar cases
 }
 
 // groups returns the whole suite.
@@ -54,17 +54,17 @@ func callGroups() []group {
 			{name: "NoWriteSkew", run: raceSkew},
 			{name: "SnapshotsAreConsistent", run: raceSnapshots},
 			{name: "HistoryIsLinearizable", run: historyNoFaults},
-			{name: "HistoryWithLostRepliesIsLinearizable", run: historyMuted, needs: "Mute"},
+			{name: "HistoryWithLostRepliesIsLinearizable", run: historyDroppedReplies, needs: "Mute"},
 		}},
 		{"Sessions", []testCase{
 			{name: "IDAndTTL", run: sessionIdentity},
 			{name: "BindAndUnbind", run: sessionBind},
 			{name: "CloseDeletesKeys", run: sessionClose},
 			{name: "SurviveStoreClose", run: sessionStoreClose},
-			{name: "RenewKeepsAlive", run: sessionRenew, waits: true},
-			{name: "ExpireNeitherEarlyNorLate", run: sessionExpire, waits: true},
-			{name: "ExpiredIsNotRevived", run: sessionEnded, waits: true},
-			{name: "ExpireAfterClientLoss", run: sessionVanished, waits: true},
+			{name: "RenewKeepsAlive", run: sessionRenew, onlyWaits: true},
+			{name: "ExpireNeitherEarlyNorLate", run: sessionExpire, onlyWaits: true},
+			{name: "ExpiredIsNotRevived", run: sessionEnded, onlyWaits: true},
+			{name: "ExpireAfterClientLoss", run: sessionVanished, onlyWaits: true},
 			{name: "SurviveLoad", run: sessionLoad},
 			{name: "ManyAtOnce", run: sessionMany},
 			{name: "SurviveShortOutage", run: sessionShortOutage, needs: "Block"},
@@ -98,14 +98,14 @@ func eventGroups() []group {
 		{"Network", []testCase{
 			{name: "SlowResponsesSucceed", run: networkSlow, needs: "Disturb"},
 			{name: "LateResponsesAreUnknown", run: networkTooSlow, needs: "Disturb"},
-			{name: "LargeValuesAtLowBandwidth", run: networkThin, needs: "Disturb"},
-			{name: "LostRequestsAreReportedAccurately", run: networkDeaf, needs: "Disturb"},
+			{name: "LargeValuesAtLowBandwidth", run: networkLowBandwidth, needs: "Disturb"},
+			{name: "LostRequestsAreReportedAccurately", run: networkRequestLoss, needs: "Disturb"},
 			{name: "StalledConnectionIsReplaced", run: networkStalled, needs: "Disturb Direct"},
 			{name: "HalfClosedConnectionIsReplaced", run: networkHalfClosed, needs: "Disturb Direct"},
 			{name: "HistoryWithCutConnectionsIsLinearizable", run: historyLossy, needs: "Disturb"},
 		}},
 		{"Restart", []testCase{
-			{name: "DataAndSessionsStay", run: restartStays, needs: "Restart"},
+			{name: "DataAndSessionsStay", run: restartKeepsData, needs: "Restart"},
 			{name: "WatchWakes", run: restartWatch, needs: "Restart"},
 			{name: "HistoryIsLinearizable", run: historyRestart, needs: "Restart"},
 			{name: "UnrenewedSessionEnds", run: restartUnrenewed, needs: "Restart"},
@@ -118,7 +118,7 @@ func eventGroups() []group {
 		}},
 		{"Close", []testCase{
 			{name: "Twice", run: closeTwice},
-			{name: "OtherClientsContinue", run: closeOthers},
+			{name: "OtherClientsContinue", run: closeLeavesOtherStores},
 			{name: "NoGoroutineLeft", run: closeLeavesNothing},
 			{name: "NoGoroutineLeftAfterOutage", run: closeAfterOutage, needs: "Block"},
 			{name: "NoConnectionLeft", run: closeConnections, needs: "Connections"},

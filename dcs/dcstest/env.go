@@ -52,7 +52,7 @@ func (e *env) openAt(more string) dcs.Store {
 	e.Helper()
 	s := e.h.Open(e.TB, e.prefix+more)
 	e.Cleanup(func() { _ = s.Close() })
-	e.report.keep(s.Limits())
+	e.report.setLimits(s.Limits())
 	return s
 }
 
@@ -311,8 +311,8 @@ func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 }
 
 // in returns the hook that causes a trouble, for disturb.
-func (e *env) in(trouble NetworkFault) func(testing.TB) func() {
-	return func(t testing.TB) func() { return e.h.InjectFault(t, trouble) }
+func (e *env) in(fault NetworkFault) func(testing.TB) func() {
+	return func(t testing.TB) func() { return e.h.InjectFault(t, fault) }
 }
 
 // disturb calls a fault hook and ensures that it is undone, at the latest when the case finishes.

@@ -40,7 +40,7 @@ type Harness struct {
 
 	// DropReplies lets the server apply requests but drops its responses, for all clients, until unmute is called. With a
 	// Proxy, use SetMode(DropReplies) and SetMode(Pass).
-	DropReplies func(t testing.TB) (unmute func())
+	DropReplies func(t testing.TB) (restoreReplies func())
 
 	// Refuse closes all connections and refuses new ones until accept is called. With a Proxy, use SetMode(Refuse) and
 	// SetMode(Pass).
@@ -58,7 +58,7 @@ type Harness struct {
 	Direct func(t testing.TB, prefix string) dcs.Store
 
 	// InjectFault applies a network fault to all clients of Open until undo is called.
-	InjectFault func(t testing.TB, trouble NetworkFault) (undo func())
+	InjectFault func(t testing.TB, fault NetworkFault) (undo func())
 
 	// Connections returns the number of open connections of Open's clients.
 	Connections func() int
@@ -130,7 +130,7 @@ func Run(t *testing.T, h Harness) Report {
 					r.NotRun[missing] = append(r.NotRun[missing], full)
 				default:
 					t.Run(c.name, func(t *testing.T) {
-						if c.waits && h.Advance == nil { // a manual clock cannot be shared
+						if c.onlyWaits && h.Advance == nil { // a manual clock cannot be shared
 							t.Parallel()
 						}
 						e := newEnv(t, h)
@@ -159,13 +159,13 @@ func (h Harness) exempt(hook string) bool {
 
 // missing returns the first of the space-separated hooks that is nil, or "".
 func (h Harness) missing(hooks string) string {
-	there := map[string]bool{
+	exists := map[string]bool{
 		"Block": h.Block != nil, "Mute": h.DropReplies != nil, "Refuse": h.Refuse != nil, "Restart": h.Restart != nil,
 		"Direct": h.Direct != nil, "Disturb": h.InjectFault != nil, "Connections": h.Connections != nil,
 		"LoseLeader": h.LoseLeader != nil,
 	}
 	for _, hook := range strings.Fields(hooks) {
-		if !there[hook] {
+		if !exists[hook] {
 			return hook
 		}
 	}

@@ -14,15 +14,15 @@ import (
 
 // historyClient makes random calls and records them with their results.
 type historyClient struct {
-	e      *env
-	id     int
-	store  dcs.Store
-	limit  time.Duration // for one call
-	rec    *recording
-	random *rand.Rand
-	calls  int // made so far
-	seen   historyState
-	at     [len(historyKeys)]dcs.Version // versions of the values in seen
+	e       *env
+	id      int
+	store   dcs.Store
+	timeout time.Duration // for one call
+	rec     *recording
+	random  *rand.Rand
+	calls   int // made so far
+	seen    historyState
+	at      [len(historyKeys)]dcs.Version // versions of the values in seen
 }
 
 // step makes one random call: a Read, or more often a transaction on one to three keys with conditions on the last
@@ -31,7 +31,7 @@ type historyClient struct {
 // An error means that the failed call was reported as not applied, and is not part of the history.
 func (c *historyClient) step() error {
 	c.calls++
-	ctx, cancel := context.WithTimeout(c.e.base(), c.limit)
+	ctx, cancel := context.WithTimeout(c.e.base(), c.timeout)
 	defer cancel()
 	call := time.Since(c.rec.start)
 	if c.random.IntN(3) == 0 {
@@ -41,7 +41,7 @@ func (c *historyClient) step() error {
 	r, err := c.store.Commit(ctx, txn)
 	switch {
 	case err == nil:
-		c.rec.note(c.id, call, in, historyOutput{})
+		c.rec.record(c.id, call, in, historyOutput{})
 		for i, key := range historyKeys {
 			if in.changed[i] {
 				c.seen[i], c.at[i] = in.put[i], r.Versions[key]
@@ -49,9 +49,9 @@ func (c *historyClient) step() error {
 		}
 		return nil
 	case errors.Is(err, dcs.ErrConflict):
-		c.rec.note(c.id, call, in, historyOutput{conflict: true})
+		c.rec.record(c.id, call, in, historyOutput{conflict: true})
 	case errors.Is(err, dcs.ErrUnknown):
-		c.rec.note(c.id, call, in, historyOutput{unknown: true})
+		c.rec.record(c.id, call, in, historyOutput{unknown: true})
 	default:
 		return err
 	}
@@ -89,7 +89,7 @@ func (c *historyClient) read(ctx context.Context, call time.Duration) error {
 		it, _ := snap.Item(key)
 		c.seen[i], c.at[i] = string(it.Value), it.Version
 	}
-	c.rec.note(c.id, call, historyInput{read: true}, historyOutput{seen: c.seen})
+	c.rec.record(c.id, call, historyInput{read: true}, historyOutput{seen: c.seen})
 	return nil
 }
 
@@ -98,7 +98,7 @@ func (e *env) clients(n int, limit time.Duration) ([]*historyClient, *recording)
 	rec := &recording{start: time.Now()}
 	list := make([]*historyClient, n)
 	for i := range list {
-		list[i] = &historyClient{id: i, e: e, store: e.open(), limit: limit, rec: rec,
+		list[i] = &historyClient{id: i, e: e, store: e.open(), timeout: limit, rec: rec,
 			random: rand.New(rand.NewPCG(1, uint64(i)))}
 	}
 	return list, rec
@@ -142,7 +142,7 @@ func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, 
 	const calls = 8
 	clients, rec := e.clients(3, limit)
 	for _, c := range clients {
-		c.limit = max(limit, 4*e.writeLatency(c.store))
+		c.timeout = max(limit, 4*e.writeLatency(c.store))
 	}
 	for _, length := range lengths {
 		done := make(chan struct{})
@@ -162,9 +162,9 @@ func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, 
 	e.check(rec)
 }
 
-// historyMuted drops some responses. Errors must remain accurate; in particular, a client's own successful write must
+// historyDroppedReplies drops some responses. Errors must remain accurate; in particular, a client's own successful write must
 // not be reported as a conflict.
-func historyMuted(e *env) {
+func historyDroppedReplies(e *env) {
 	// After a short disturbance, a call fails with its connection. During a long one, it times out.
 	const short, long = 150 * time.Millisecond, 400 * time.Millisecond
 	e.historyThrough(e.h.DropReplies, 300*time.Millisecond, short, long, short, short, short)

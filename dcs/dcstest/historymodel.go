@@ -100,8 +100,8 @@ type recording struct {
 	ops   []porcupine.Operation
 }
 
-// note records a call that started at the time call and has just returned.
-func (r *recording) note(client int, call time.Duration, in historyInput, out historyOutput) {
+// record records a call that started at the time call and has just returned.
+func (r *recording) record(client int, call time.Duration, in historyInput, out historyOutput) {
 	end := int64(time.Since(r.start))
 	if out.unknown {
 		end = math.MaxInt64

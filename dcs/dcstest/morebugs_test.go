@@ -217,7 +217,7 @@ func repeatsLater(w *world) {
 
 func networkBugs() []bug {
 	return []bug{
-		{name: "times out before its context", make: impatient,
+		{name: "times out before its context", make: withShortTimeout,
 			cases: []string{"Network/SlowResponsesSucceed", "Network/LargeValuesAtLowBandwidth"}},
 		{name: "a late response is reported as failure", make: onError(dcs.ErrUnknown, errors.New("time-out")),
 			cases: []string{"Network/LateResponsesAreUnknown"}},
@@ -230,7 +230,7 @@ func networkBugs() []bug {
 			make: func(w *world) {
 				var gone atomic.Bool
 				deafAfter(&gone)(w)
-				onTrouble(w, func(on bool) { gone.Store(gone.Load() || on) })
+				onFault(w, func(on bool) { gone.Store(gone.Load() || on) })
 			}},
 		{name: "retries on a new connection", tries: 8,
 			cases: []string{"Network/HistoryWithCutConnectionsIsLinearizable"},
@@ -260,8 +260,8 @@ func networkBugs() []bug {
 	}
 }
 
-// impatient gives every call 20 ms.
-func impatient(w *world) {
+// withShortTimeout gives every call 20 ms.
+func withShortTimeout(w *world) {
 	const own = 20 * time.Millisecond
 	each(func(s dcs.Store, b *broken) {
 		b.read = func(ctx context.Context) (dcs.Snapshot, error) {
@@ -277,12 +277,12 @@ func impatient(w *world) {
 	})(w)
 }
 
-// onTrouble calls f when a trouble begins and when it ends.
-func onTrouble(w *world, f func(on bool)) {
+// onFault calls f when a trouble begins and when it ends.
+func onFault(w *world, f func(on bool)) {
 	disturb := w.h.InjectFault
-	w.h.InjectFault = func(t testing.TB, trouble NetworkFault) func() {
+	w.h.InjectFault = func(t testing.TB, fault NetworkFault) func() {
 		t.Helper()
-		undo := disturb(t, trouble)
+		undo := disturb(t, fault)
 		f(true)
 		return func() { f(false); undo() }
 	}
@@ -300,7 +300,7 @@ func keepsDead(w *world) {
 			return s.Read(ctx)
 		}
 	})(w)
-	onTrouble(w, dead.Store)
+	onFault(w, dead.Store)
 }
 
 func leaderBugs() []bug {

@@ -140,7 +140,7 @@ func (p *Proxy) Connections() (n int) {
 }
 
 // Traffic returns the bytes forwarded from clients and from the server, including TLS overhead.
-func (p *Proxy) Traffic() (sent, answered int64) {
+func (p *Proxy) Traffic() (sent, received int64) {
 	return p.passed[requests].Load(), p.passed[replies].Load()
 }
 
@@ -243,10 +243,10 @@ func (l *link) run() {
 func (l *link) connect() bool {
 	p := l.proxy
 	p.mu.Lock()
-	hole := p.mode == BlackHole
-	l.lossy = [2]bool{hole, hole}
+	blackHole := p.mode == BlackHole
+	l.lossy = [2]bool{blackHole, blackHole}
 	p.mu.Unlock()
-	if hole {
+	if blackHole {
 		return false
 	}
 	server, err := (&net.Dialer{Timeout: 5 * time.Second}).DialContext(p.base(), "tcp", p.target)
@@ -257,7 +257,7 @@ func (l *link) connect() bool {
 		return false
 	}
 	l.server = server
-	if _, there := p.links[l]; !there || p.closed || p.mode == Refuse {
+	if _, exists := p.links[l]; !exists || p.closed || p.mode == Refuse {
 		l.cut()
 	}
 	return true
@@ -275,7 +275,7 @@ func (l *link) copy(to, from net.Conn, direction int) {
 			l.clientClosed = true
 			l.proxy.mu.Unlock()
 		}
-		if n > 0 && l.passes(direction) {
+		if n > 0 && l.forwards(direction) {
 			l.proxy.passed[direction].Add(int64(n))
 			if writeErr := l.forward(to, buf[:n], direction, delayed); writeErr != nil {
 				err = writeErr
@@ -284,7 +284,7 @@ func (l *link) copy(to, from net.Conn, direction int) {
 		if err == nil {
 			continue
 		}
-		if tcp, ok := to.(*net.TCPConn); ok && errors.Is(err, io.EOF) && l.whole(direction) {
+		if tcp, ok := to.(*net.TCPConn); ok && errors.Is(err, io.EOF) && l.isIntact(direction) {
 			delayed.end()
 			_ = tcp.CloseWrite() // a graceful close; the other direction may continue
 			return
@@ -298,8 +298,8 @@ func (l *link) copy(to, from net.Conn, direction int) {
 	}
 }
 
-// passes reports whether bytes are currently forwarded, and records a loss if they are not.
-func (l *link) passes(direction int) bool {
+// forwards reports whether bytes are currently forwarded, and records a loss if they are not.
+func (l *link) forwards(direction int) bool {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
 	switch l.proxy.mode {
@@ -315,8 +315,8 @@ func (l *link) passes(direction int) bool {
 	return !l.lossy[direction]
 }
 
-// whole reports whether no byte was lost in this direction.
-func (l *link) whole(direction int) bool {
+// isIntact reports whether no byte was lost in this direction.
+func (l *link) isIntact(direction int) bool {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
 	return !l.lossy[direction]

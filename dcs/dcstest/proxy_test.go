@@ -54,17 +54,17 @@ func dial(t *testing.T, addr string) net.Conn {
 }
 
 // ask sends a line and returns what comes back: a line, or "silence", "cut" or "end".
-func ask(t *testing.T, c net.Conn, line string, patience time.Duration) string {
+func ask(t *testing.T, c net.Conn, line string, timeout time.Duration) string {
 	t.Helper()
 	if _, err := io.WriteString(c, line+"\n"); err != nil {
 		return "cut"
 	}
-	return answer(t, c, patience)
+	return readReply(t, c, timeout)
 }
 
-func answer(t *testing.T, c net.Conn, patience time.Duration) string {
+func readReply(t *testing.T, c net.Conn, timeout time.Duration) string {
 	t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		t.Fatal(err)
 	}
 	got, err := bufio.NewReader(c).ReadString('\n')
@@ -99,7 +99,7 @@ func TestProxyModes(t *testing.T) {
 	expect("pass", ask(t, idle, "2", long), "2")
 	last := dial(t, p.Addr())
 	expect("the server closes normally", ask(t, last, "bye", long), "bye")
-	expect("the server closes normally", answer(t, last, long), "end")
+	expect("the server closes normally", readReply(t, last, long), "end")
 
 	p.SetMode(BlackHole)
 	expect("black hole", ask(t, old, "lost", short), "silence")
@@ -109,8 +109,8 @@ func TestProxyModes(t *testing.T) {
 		t.Errorf("%d lines arrived, want 3: the black hole leaks", n)
 	}
 	p.SetMode(Pass)
-	expect("after the black hole", answer(t, old, long), "cut")
-	expect("after the black hole, new connection", answer(t, fresh, long), "cut")
+	expect("after the black hole", readReply(t, old, long), "cut")
+	expect("after the black hole, new connection", readReply(t, fresh, long), "cut")
 	expect("a connection that lost nothing", ask(t, idle, "3", long), "3")
 
 	p.SetMode(DropReplies)
@@ -122,12 +122,12 @@ func TestProxyModes(t *testing.T) {
 		}
 	}
 	p.SetMode(Pass)
-	expect("after lost replies", answer(t, idle, long), "cut")
+	expect("after lost replies", readReply(t, idle, long), "cut")
 
 	open := dial(t, p.Addr())
 	expect("pass again", ask(t, open, "6", long), "6")
 	p.SetMode(Refuse)
-	expect("refuse, open connection", answer(t, open, long), "cut")
+	expect("refuse, open connection", readReply(t, open, long), "cut")
 	if _, err := net.DialTimeout("tcp", p.Addr(), long); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("refuse, new connection: %v", err)
 	}
@@ -169,7 +169,7 @@ func TestProxyConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = server.Close()
-	if got := answer(t, leaked, long); got != "end" {
+	if got := readReply(t, leaked, long); got != "end" {
 		t.Fatalf("the server closed the connection: %q", got)
 	}
 	if n := p.Connections(); n != 1 {
@@ -208,7 +208,7 @@ func TestProxyCloseEndsEverything(t *testing.T) {
 	ask(t, dial(t, p.Addr()), "x", short)
 	p.Close() // waits for all goroutines
 	p.Close()
-	if got := answer(t, c, long); got != "cut" {
+	if got := readReply(t, c, long); got != "cut" {
 		t.Errorf("after Close: %q", got)
 	}
 	p.SetMode(Pass)

@@ -86,7 +86,7 @@ func (q *delayQueue) run(queue <-chan chunk) {
 	defer close(q.done)
 	for p := range queue {
 		wait(time.Until(p.due))
-		if q.link.passes(q.direction) {
+		if q.link.forwards(q.direction) {
 			_, _ = q.to.Write(p.data) // the reader detects a closed connection itself
 		}
 	}

@@ -59,7 +59,7 @@ func TestProxyHoldsRequestsBack(t *testing.T) {
 	if got := ask(t, c, "one", short); got != "silence" || lines.Load() != 0 {
 		t.Fatalf("at once: %q, and the server got %d requests", got, lines.Load())
 	}
-	if got := answer(t, c, long); got != "one" {
+	if got := readReply(t, c, long); got != "one" {
 		t.Fatalf("later: %q", got)
 	}
 	if took := time.Since(began); took < delay {
@@ -97,7 +97,7 @@ func TestProxyLosesRequests(t *testing.T) {
 		}
 	}
 	p.SetMode(DropRequests)
-	if got := answer(t, idle, long); got != "3" {
+	if got := readReply(t, idle, long); got != "3" {
 		t.Errorf("data from the server must pass: %q", got)
 	}
 	fresh := dial(t, p.Addr())
@@ -106,7 +106,7 @@ func TestProxyLosesRequests(t *testing.T) {
 		t.Errorf("lost requests: %q, and the server got %d", got, lines.Load())
 	}
 	p.SetMode(Pass)
-	if got := answer(t, old, long) + " " + answer(t, fresh, long); got != "cut cut" {
+	if got := readReply(t, old, long) + " " + readReply(t, fresh, long); got != "cut cut" {
 		t.Errorf("afterwards: %q", got)
 	}
 }
@@ -129,7 +129,7 @@ func TestProxyStalls(t *testing.T) {
 		t.Errorf("stalled: %q", got)
 	}
 	_ = server.Close()
-	if got := answer(t, c, short); got != "silence" {
+	if got := readReply(t, c, short); got != "silence" {
 		t.Errorf("stalled, and the server is gone: %q", got)
 	}
 	fresh := dial(t, p.Addr())
@@ -140,11 +140,11 @@ func TestProxyStalls(t *testing.T) {
 	if _, err := io.WriteString(server, "hello\n"); err != nil {
 		t.Fatal(err)
 	}
-	if got := answer(t, fresh, long); got != "hello" {
+	if got := readReply(t, fresh, long); got != "hello" {
 		t.Errorf("a new connection: %q", got)
 	}
 	p.SetMode(Pass)
-	if got := answer(t, c, long); got != "cut" {
+	if got := readReply(t, c, long); got != "cut" {
 		t.Errorf("afterwards: %q", got)
 	}
 }
@@ -155,7 +155,7 @@ func TestProxyHalfCloses(t *testing.T) {
 	c := dial(t, p.Addr())
 	ask(t, c, "1", long)
 	p.SetMode(HalfClose)
-	if got := answer(t, c, long); got != "end" {
+	if got := readReply(t, c, long); got != "end" {
 		t.Errorf("half closed: %q", got)
 	}
 	if _, err := io.WriteString(c, "2\n"); err != nil {

@@ -34,7 +34,7 @@ func newReport() *report {
 	return &report{Report: Report{Measured: make(map[string]time.Duration), NotRun: make(map[string][]string)}}
 }
 
-func (r *report) keep(l dcs.Limits) {
+func (r *report) setLimits(l dcs.Limits) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.Limits = l
@@ -53,8 +53,8 @@ func (r Report) String() string {
 	l := r.Limits
 	fmt.Fprintf(&b, "%d cases ran\n", r.Cases)
 	fmt.Fprintf(&b, "  guarantees: sessions of %v or more, expired at most %v late; ", l.MinTTL, l.MaxExpiryDelay)
-	fmt.Fprintf(&b, "values of %s bytes, transactions of %s conditions and operations\n", limit(l.MaxValue),
-		limit(l.MaxOps))
+	fmt.Fprintf(&b, "values of %s bytes, transactions of %s conditions and operations\n", formatLimit(l.MaxValue),
+		formatLimit(l.MaxOps))
 	for _, what := range slices.Sorted(maps.Keys(r.Measured)) {
 		fmt.Fprintf(&b, "  %s: %v\n", what, r.Measured[what].Round(time.Millisecond))
 	}
@@ -64,7 +64,7 @@ func (r Report) String() string {
 	return b.String()
 }
 
-func limit(n int) string {
+func formatLimit(n int) string {
 	if n == 0 {
 		return "unknown"
 	}

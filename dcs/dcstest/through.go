@@ -65,9 +65,9 @@ func (h Harness) withProxyHooks() Harness {
 		}
 	}
 	if h.InjectFault == nil {
-		h.InjectFault = func(t testing.TB, trouble NetworkFault) func() {
+		h.InjectFault = func(t testing.TB, fault NetworkFault) func() {
 			t.Helper()
-			m, f := network(t, trouble)
+			m, f := network(t, fault)
 			return disturbed(h.Proxies, m, f)
 		}
 	}
@@ -83,9 +83,9 @@ func (h Harness) withProxyHooks() Harness {
 }
 
 // network returns the proxy settings that cause a trouble.
-func network(t testing.TB, trouble NetworkFault) (Mode, Faults) {
+func network(t testing.TB, fault NetworkFault) (Mode, Faults) {
 	t.Helper()
-	switch trouble {
+	switch fault {
 	case Slow:
 		return Pass, Faults{ReplyDelay: slowDelay}
 	case LowBandwidth:
@@ -99,7 +99,7 @@ func network(t testing.TB, trouble NetworkFault) (Mode, Faults) {
 	case HalfClosed:
 		return HalfClose, Faults{}
 	default:
-		t.Fatalf("dcstest: unknown fault %d", trouble)
+		t.Fatalf("dcstest: unknown fault %d", fault)
 		return Pass, Faults{}
 	}
 }

@@ -75,12 +75,12 @@ func (w *world) inject(f memory.Fault, count int) (undo func()) {
 	}
 }
 
-func (w *world) disturb(_ testing.TB, trouble NetworkFault) (undo func()) {
+func (w *world) disturb(_ testing.TB, fault NetworkFault) (undo func()) {
 	slowly := func(d time.Duration) func() {
 		w.setSlow(d)
 		return func() { w.setSlow(0) }
 	}
-	switch trouble {
+	switch fault {
 	case Slow:
 		return slowly(slowDelay)
 	case LowBandwidth:

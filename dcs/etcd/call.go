@@ -46,7 +46,7 @@ func attemptAt[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 		}
 	}()
 	t := e.pool.tokens
-	known, err := t.first(ctx, cl)
+	known, err := t.ensureToken(ctx, cl)
 	if err != nil {
 		return result, fresh, err
 	}

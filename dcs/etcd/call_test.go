@@ -79,41 +79,41 @@ func TestRun(t *testing.T) {
 	gone := status.Error(codes.Unavailable, "the connection broke")
 	http := status.Error(codes.Unimplemented, "HTTP")
 	for _, c := range []struct {
-		name   string
-		manner hedged.RetryPolicy
-		behave []behavior
-		want   string
-		kind   error  // of the error; nil for none
-		not    error  // what the error must not be
-		words  string // in the error
-		calls  []int64
+		name        string
+		retryPolicy hedged.RetryPolicy
+		behaviors   []behavior
+		want        string
+		kind        error  // of the error; nil for none
+		not         error  // what the error must not be
+		words       string // in the error
+		calls       []int64
 	}{
-		{name: "the first responds", manner: hedged.AtMostOnce, behave: []behavior{responds("a"), responds("b")}, want: "a",
+		{name: "the first responds", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{responds("a"), responds("b")}, want: "a",
 			calls: []int64{1, 0}},
-		{name: "the first refuses connections", manner: hedged.AtMostOnce, behave: []behavior{fails, responds("b")},
+		{name: "the first refuses connections", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{fails, responds("b")},
 			want: "b", calls: []int64{1, 1}},
-		{name: "once, the first breaks after sending", manner: hedged.AtMostOnce,
-			behave: []behavior{breaks(gone), responds("b")}, kind: dcs.ErrUnknown,
+		{name: "once, the first breaks after sending", retryPolicy: hedged.AtMostOnce,
+			behaviors: []behavior{breaks(gone), responds("b")}, kind: dcs.ErrUnknown,
 			words: "the connection broke", calls: []int64{1, 0}},
-		{name: "once, the first is dead after sending", manner: hedged.AtMostOnce, behave: []behavior{hangs, responds("b")},
+		{name: "once, the first is dead after sending", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{hangs, responds("b")},
 			kind: dcs.ErrUnknown, calls: []int64{1, 0}},
-		{name: "once, the first accepts no connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole, responds("b")},
+		{name: "once, the first accepts no connection", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{blackHole, responds("b")},
 			want: "b", calls: []int64{1, 1}},
-		{name: "fenced, refused at once", manner: hedged.Conditional,
-			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
+		{name: "fenced, refused at once", retryPolicy: hedged.Conditional,
+			behaviors: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:1", calls: []int64{1, 0}},
-		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Conditional,
-			behave: []behavior{breaks(gone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown,
+		{name: "fenced, the first breaks, the second conflicts with it", retryPolicy: hedged.Conditional,
+			behaviors: []behavior{breaks(gone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown,
 			not: dcs.ErrConflict, words: "possibly because the first attempt was applied", calls: []int64{1, 1}},
-		{name: "all endpoints are misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(http), breaks(http)},
+		{name: "all endpoints are misconfigured", retryPolicy: hedged.ReadOnly, behaviors: []behavior{breaks(http), breaks(http)},
 			words: "does not implement the etcd v3 API", calls: []int64{1, 1}},
-		{name: "one endpoint is misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(http), responds("b")}, want: "b"},
+		{name: "one endpoint is misconfigured", retryPolicy: hedged.ReadOnly, behaviors: []behavior{breaks(http), responds("b")}, want: "b"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, do, calls := fake(t, c.behave...)
+			s, do, calls := fake(t, c.behaviors...)
 			ctx, cancel := context.WithTimeout(context.Background(), 600*time.Millisecond)
 			defer cancel()
-			got, err := run(ctx, s, c.manner, do)
+			got, err := run(ctx, s, c.retryPolicy, do)
 			if got != c.want {
 				t.Errorf("got %q, %v, want %q", got, err, c.want)
 			}
@@ -151,14 +151,14 @@ func TestMembers(t *testing.T) {
 		{func() { p.leave(p.list()[0], hedged.ErrSlow) }, "2 3 1"},
 		{func() { p.members([]string{"http://127.0.0.1:4"}) }, "2 1 4"},
 		{func() { p.members(nil) }, "2 1"},
-		{func() { p.leave(&endpoint{pool: p, left: make(chan struct{})}, hedged.ErrSlow) }, "2 1"},
+		{func() { p.leave(&endpoint{pool: p, deprioritized: make(chan struct{})}, hedged.ErrSlow) }, "2 1"},
 	} {
 		step.do()
 		if got := urls(); got != step.want {
 			t.Errorf("the endpoints are %s, want %s", got, step.want)
 		}
 	}
-	first, left := p.first()
+	first, left := p.preferred()
 	p.leave(first, hedged.ErrSlow)
 	select {
 	case <-left:

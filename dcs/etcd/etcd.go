@@ -65,7 +65,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 func newStore(config Config) *Store {
 	s := &Store{config: config, prefix: config.Prefix + "/", pool: newPool(config), started: time.Now()}
 	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
-	s.watches = hedged.Watches[*endpoint, *watch]{First: s.pool.first, Deprioritize: s.pool.leave, Logger: config.Logger,
+	s.watches = hedged.Watches[*endpoint, *watch]{First: s.pool.preferred, Deprioritize: s.pool.leave, Logger: config.Logger,
 		Name: "etcd", Closed: s.ctx}
 	s.minTTL.Store(minTTL)
 	s.discovered.Store(-int64(discoveryInterval))
@@ -82,7 +82,7 @@ func (s *Store) checkConnection(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	first, _ := s.pool.first()
+	first, _ := s.pool.preferred()
 	if warning := first.warning(ctx); warning != "" {
 		s.config.Logger.WarnContext(ctx, "etcd: server version has known bugs", "detail", warning)
 	}

@@ -43,8 +43,8 @@ func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) er
 	case p.cluster == 0:
 		p.cluster = got
 	case p.cluster != got:
-		p.foreign[e], e.known = got, nil
-		if !e.given || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.given && p.foreign[o] != got }) {
+		p.foreign[e], e.verifiedConn = got, nil
+		if !e.configured || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.configured && p.foreign[o] != got }) {
 			return &wrongClusterError{got, p.cluster}
 		}
 		p.config.Logger.Warn("etcd: cluster ID changed", "old", fmt.Sprintf("%x", p.cluster), "new",
@@ -54,7 +54,7 @@ func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) er
 		clear(p.behind)
 	}
 	delete(p.foreign, e)
-	e.responded, e.known = true, conn
+	e.responded, e.verifiedConn = true, conn
 	return nil
 }
 
@@ -62,7 +62,7 @@ func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) er
 // needs no check.
 func (e *endpoint) verify(ctx context.Context, cl *clientv3.Client) error {
 	e.pool.mu.Lock()
-	known := e.pool.cluster == 0 || e.known == cl.ActiveConnection()
+	known := e.pool.cluster == 0 || e.verifiedConn == cl.ActiveConnection()
 	e.pool.mu.Unlock()
 	if known {
 		return nil
@@ -123,7 +123,7 @@ func (e *endpoint) advance(seen, got int64) error {
 		return nil
 	}
 	p.behind[e]++
-	if !e.given || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.given && p.behind[o] < 2 }) {
+	if !e.configured || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.configured && p.behind[o] < 2 }) {
 		return &staleError{got, seen}
 	}
 	p.config.Logger.Error("etcd: revision went backward; the cluster has lost data", "old_revision", seen, "new_revision", got)

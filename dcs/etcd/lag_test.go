@@ -78,11 +78,11 @@ func TestLaggingWatch(t *testing.T) {
 	s.watches.Compare(func(w *watch) (int64, bool) { w.seen.Store(1); return 1, false })
 	mustRead(t, s)
 	mustRead(t, s)
-	const patience = 2 * time.Second // maxWatchLag of package hedged
-	if notified(ch, patience/2) {
+	const maxWatchLag = 2 * time.Second // maxWatchLag of package hedged
+	if notified(ch, maxWatchLag/2) {
 		t.Error("the watch was reestablished although it may only be late")
 	}
-	if notified(ch, patience) {
+	if notified(ch, maxWatchLag) {
 		t.Error("the watch was reestablished without a Read")
 	}
 	mustRead(t, s)

@@ -98,7 +98,7 @@ func (e *endpoint) warning(ctx context.Context) string {
 	}
 	resp, err := pb.NewMaintenanceClient(cl.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	if err != nil {
-		if first, _ := e.pool.first(); first != e {
+		if first, _ := e.pool.preferred(); first != e {
 			e.drop(cl) // otherwise gRPC would keep reconnecting
 		}
 		return ""

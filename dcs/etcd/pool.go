@@ -32,16 +32,16 @@ type pool struct {
 
 // endpoint is a client URL and its connection.
 type endpoint struct {
-	pool  *pool
-	url   string
-	given bool // configured, as opposed to discovered
+	pool       *pool
+	url        string
+	configured bool // configured, as opposed to discovered
 
 	// Guarded by pool.mu.
-	client    *clientv3.Client // nil when there is no connection
-	known     *grpc.ClientConn // the connection whose cluster ID was verified
-	responded bool             // it has responded since it last lost its preference
-	idle      *keepAliveStream // an idle stream, or nil
-	left      chan struct{}    // closed and replaced when the endpoint loses its preference
+	client        *clientv3.Client // nil when there is no connection
+	verifiedConn  *grpc.ClientConn // the connection whose cluster ID was verified
+	responded     bool             // it has responded since it last lost its preference
+	idle          *keepAliveStream // an idle stream, or nil
+	deprioritized chan struct{}    // closed and replaced when the endpoint loses its preference
 }
 
 // String implements fmt.Stringer.
@@ -51,7 +51,7 @@ func newPool(c Config) *pool {
 	p := &pool{config: c, tokens: newTokens(c.Username, c.Password), foreign: make(map[*endpoint]uint64),
 		behind: make(map[*endpoint]int)}
 	for _, url := range c.Endpoints {
-		p.order = append(p.order, &endpoint{pool: p, url: url, given: true, left: make(chan struct{})})
+		p.order = append(p.order, &endpoint{pool: p, url: url, configured: true, deprioritized: make(chan struct{})})
 	}
 	return p
 }
@@ -63,11 +63,11 @@ func (p *pool) list() []*endpoint {
 	return slices.Clone(p.order)
 }
 
-// first returns the preferred endpoint and a channel that is closed when it loses its preference.
-func (p *pool) first() (*endpoint, <-chan struct{}) {
+// preferred returns the preferred endpoint and a channel that is closed when it loses its preference.
+func (p *pool) preferred() (*endpoint, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.order[0], p.order[0].left
+	return p.order[0], p.order[0].deprioritized
 }
 
 // leave moves an endpoint that failed or timed out to the end of the list.
@@ -79,8 +79,8 @@ func (p *pool) leave(e *endpoint, why error) {
 		return
 	}
 	p.order = append(slices.Delete(p.order, i, i+1), e)
-	close(e.left)
-	e.left = make(chan struct{})
+	close(e.deprioritized)
+	e.deprioritized = make(chan struct{})
 	if i == 0 && e.responded {
 		p.config.Logger.Warn("etcd: switching to another endpoint", slog.String("endpoint", e.url),
 			slog.String("next", p.order[0].url), slog.Any("error", why))
@@ -97,7 +97,7 @@ func (p *pool) members(urls []string) {
 		return
 	}
 	p.order = slices.DeleteFunc(p.order, func(e *endpoint) bool {
-		drop := !e.given && !slices.Contains(urls, e.url)
+		drop := !e.configured && !slices.Contains(urls, e.url)
 		if drop {
 			delete(p.foreign, e)
 			delete(p.behind, e)
@@ -110,7 +110,7 @@ func (p *pool) members(urls []string) {
 	})
 	for _, url := range urls {
 		if !slices.ContainsFunc(p.order, func(e *endpoint) bool { return e.url == url }) {
-			p.order = append(p.order, &endpoint{pool: p, url: url, left: make(chan struct{})})
+			p.order = append(p.order, &endpoint{pool: p, url: url, deprioritized: make(chan struct{})})
 		}
 	}
 }

@@ -102,19 +102,19 @@ func (p *pool) reconfigure(c Config) {
 	for _, e := range p.order {
 		if e.client != nil {
 			old = append(old, e.client)
-			e.client, e.known = nil, nil
+			e.client, e.verifiedConn = nil, nil
 		}
-		close(e.left) // reestablish the watches
-		e.left = make(chan struct{})
+		close(e.deprioritized) // reestablish the watches
+		e.deprioritized = make(chan struct{})
 		if i := slices.Index(c.Endpoints, e.url); i >= 0 {
-			e.given, given[i] = true, e
-		} else if !e.given && !c.UseProxies {
+			e.configured, given[i] = true, e
+		} else if !e.configured && !c.UseProxies {
 			members = append(members, e)
 		}
 	}
 	for i, url := range c.Endpoints {
 		if given[i] == nil {
-			given[i] = &endpoint{pool: p, url: url, given: true, left: make(chan struct{})}
+			given[i] = &endpoint{pool: p, url: url, configured: true, deprioritized: make(chan struct{})}
 		}
 	}
 	p.order = append(given, members...)

@@ -60,8 +60,8 @@ func (t *tokens) generation() int {
 	return t.responses
 }
 
-// first requests the initial token if necessary, and returns the generation.
-func (t *tokens) first(ctx context.Context, cl *clientv3.Client) (known int, err error) {
+// ensureToken requests the initial token if necessary, and returns the generation.
+func (t *tokens) ensureToken(ctx context.Context, cl *clientv3.Client) (known int, err error) {
 	if known = t.generation(); known == 0 {
 		err = t.renew(ctx, cl, known)
 		known = t.generation()
@@ -106,7 +106,7 @@ func (t *tokens) authenticate(ctx context.Context, cl *clientv3.Client) (string,
 			Remedy: "correct it in the configuration and reload, or set it in etcd",
 		}
 		if previous != (login{}) {
-			if again, formerErr := cl.Authenticate(ctx, previous.name, previous.password); formerErr == nil {
+			if again, previousErr := cl.Authenticate(ctx, previous.name, previous.password); previousErr == nil {
 				resp, err = again, nil
 				rejected.Remedy = "the previous password is used until you set the new one in etcd"
 			}

@@ -69,7 +69,7 @@ func (w *watch) stream(ctx context.Context, e *endpoint) (established bool, err 
 	if err != nil {
 		return false, err
 	}
-	known, err := e.pool.tokens.first(ctx, cl)
+	known, err := e.pool.tokens.ensureToken(ctx, cl)
 	if err != nil {
 		return false, err
 	}

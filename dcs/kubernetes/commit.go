@@ -30,7 +30,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	defer queue(ctx, s.txnSlot)()
 	for c := s.cachedViewFor(txn); ; c = nil {
 		if c == nil {
-			c, err = s.lookFor(ctx, txn)
+			c, err = s.viewFor(ctx, txn)
 		}
 		if err == nil {
 			err = c.checkTxn(txn)
@@ -86,21 +86,21 @@ func (s *Store) cachedViewFor(txn dcs.Txn) *view {
 	c := s.latest()
 	s.mu.Lock()
 	ownSessions := maps.Clone(s.ownSessions)
-	alone := s.conflict == 0 || s.clock.Now()-s.conflict > contentionWindow
+	uncontended := s.conflict == 0 || s.clock.Now()-s.conflict > contentionWindow
 	s.mu.Unlock()
-	if !alone || c == nil || s.isRolledBack(c) || len(txn.Then) == 0 || c.checkTxn(txn) != nil {
+	if !uncontended || c == nil || s.isRolledBack(c) || len(txn.Then) == 0 || c.checkTxn(txn) != nil {
 		return nil
 	}
-	sure := func(session string) bool {
+	isCertain := func(session string) bool {
 		return session == "" || ownSessions[session] != nil && ownSessions[session].alive()
 	}
 	for _, cond := range txn.If {
-		if p, ok := known[cond.Key]; ok && p.object != root || isMember(cond.Key) || !sure(c.items[cond.Key].Session) {
+		if p, ok := knownLocations[cond.Key]; ok && p.object != root || isMember(cond.Key) || !isCertain(c.items[cond.Key].Session) {
 			return nil
 		}
 	}
 	for _, o := range txn.Then {
-		if _, pod := c.pod(o.Key); !sure(o.Session) || isMember(o.Key) && !pod {
+		if _, pod := c.pod(o.Key); !isCertain(o.Session) || isMember(o.Key) && !pod {
 			return nil
 		}
 	}
@@ -111,11 +111,11 @@ func (s *Store) cachedViewFor(txn dcs.Txn) *view {
 func (s *Store) withFullKeys(txn dcs.Txn) (dcs.Txn, error) {
 	var all dcs.Txn
 	for _, c := range txn.If {
-		c.Key = s.below + c.Key
+		c.Key = s.keyPrefix + c.Key
 		all.If = append(all.If, c)
 	}
 	for _, o := range txn.Then {
-		o.Key = s.below + o.Key
+		o.Key = s.keyPrefix + o.Key
 		all.Then = append(all.Then, o)
 	}
 	for _, c := range all.If {
@@ -143,7 +143,7 @@ func (s *Store) withTimeout(ctx context.Context) (context.Context, context.Cance
 func (s *Store) result(versions map[string]uint64) dcs.Result {
 	r := dcs.Result{Versions: make(map[string]dcs.Version, len(versions))}
 	for key, version := range versions {
-		r.Versions[key[len(s.below):]] = dcs.Version(version)
+		r.Versions[key[len(s.keyPrefix):]] = dcs.Version(version)
 	}
 	return r
 }
@@ -234,7 +234,7 @@ func (s *Store) commitRoot(ctx context.Context, c *view, ops []dcs.Op, versions 
 func (s *Store) finish(ctx context.Context, c *view) (*view, error) {
 	c, err := s.applyPending(ctx, c)
 	if errors.Is(err, errStale) { // another Store has completed it or is doing so
-		c, err = s.look(ctx)
+		c, err = s.refresh(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: the transaction committed, but not all objects were updated: %w", dcs.ErrUnknown, err)
@@ -246,7 +246,7 @@ func (s *Store) finish(ctx context.Context, c *view) (*view, error) {
 func (s *Store) plan(c *view, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
 	next := txnLog{Last: c.txnLog.number(), Keys: make(map[string]entry), Ahead: make(map[string]map[string]*string)}
 	for key, e := range c.txnLog.Keys {
-		switch p, ok := known[key]; {
+		switch p, ok := knownLocations[key]; {
 		case ok && e.Sum != p.sum(c.annotations(p.object)): // overwritten by another program
 		case e.Session != "" && !c.alive(e.Session): // expired with its session
 			ops = append([]dcs.Op{dcs.Delete(key)}, ops...)
@@ -259,7 +259,7 @@ func (s *Store) plan(c *view, ops []dcs.Op, versions map[string]uint64) (txnLog,
 		delete(next.Keys, o.Key)
 		value := append([]byte{}, o.Value...) // not nil
 		e := entry{Version: next.Last, Session: o.Session, Value: &value}
-		if p, ok := known[o.Key]; ok {
+		if p, ok := knownLocations[o.Key]; ok {
 			set := change
 			if p.object != root {
 				if next.Ahead[p.object] == nil {
@@ -288,7 +288,7 @@ func putKnown(c *view, p location, o dcs.Op, set map[string]*string, e *entry, t
 	if o.Delete {
 		was := c.annotations(p.object)
 		for _, f := range p.fields {
-			if _, there := was[f.name]; there {
+			if _, exists := was[f.name]; exists {
 				set[f.name] = nil
 			}
 		}
@@ -312,13 +312,13 @@ func isoTime() *string { return new(time.Now().UTC().Format("2006-01-02T15:04:05
 // a transition, and putting the same name again keeps acquireTime.
 func acquire(was map[string]string, o dcs.Op, ttl *string, set map[string]*string) {
 	now := isoTime()
-	set[acquired], set[renewed], set[leaseFor] = now, now, ttl
+	set[acquired], set[renewed], set[annotationTTL] = now, now, ttl
 	n, err := strconv.Atoi(was[transitions])
-	switch since, there := was[acquired]; {
+	switch since, exists := was[acquired]; {
 	case err != nil: // there has been no leader yet
 	case was[leader] != string(o.Value):
 		n++
-	case there:
+	case exists:
 		set[acquired] = &since
 	}
 	set[transitions] = new(strconv.Itoa(n))
@@ -329,19 +329,19 @@ func (s *Store) renewLeader(c *view, next txnLog, change map[string]*string,
 	ttl *string) {
 	e, ok := next.Keys[leader]
 	_, put := change[leader]
-	if put || !ok || s.own(e.Session) == nil || c.items[leader].Version != dcs.Version(e.Version) {
+	if put || !ok || s.ownSession(e.Session) == nil || c.items[leader].Version != dcs.Version(e.Version) {
 		return
 	}
 	change[renewed] = isoTime()
-	if *ttl != c.objects[root].Metadata.Annotations[leaseFor] {
-		change[leaseFor] = ttl
+	if *ttl != c.objects[root].Metadata.Annotations[annotationTTL] {
+		change[annotationTTL] = ttl
 	}
-	e.Sum = known[leader].sum(changed(c.objects[root].Metadata.Annotations, change))
+	e.Sum = knownLocations[leader].sum(changed(c.objects[root].Metadata.Annotations, change))
 	next.Keys[leader] = e
 }
 
-// own returns the open session of this Store with the given ID, or nil.
-func (s *Store) own(id string) *session {
+// ownSession returns the open session of this Store with the given ID, or nil.
+func (s *Store) ownSession(id string) *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ownSessions[id]
@@ -360,7 +360,7 @@ func (s *Store) writeMember(ctx context.Context, c *view, o dcs.Op, versions map
 	all := []step{test}
 	if o.Delete {
 		for _, annotation := range []string{status, txnLogAnnotation} {
-			if _, there := was[annotation]; there {
+			if _, exists := was[annotation]; exists {
 				all = append(all, step{Op: "remove", Path: path + annotation})
 			}
 		}

@@ -126,8 +126,8 @@ func (c Config) namespace() string { return strings.Split(c.Prefix, "/")[1] }
 // scope returns the name of the cluster.
 func (c Config) scope() string { return strings.Split(c.Prefix, "/")[2] }
 
-// below returns the part of the prefix after the scope, which is prepended to every key.
-func (c Config) below() string {
+// keyPrefix returns the part of the prefix after the scope, which is prepended to every key.
+func (c Config) keyPrefix() string {
 	if parts := strings.SplitN(c.Prefix, "/", 4); len(parts) == 4 {
 		return parts[3] + "/"
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 )
 
-// front is a proxy that can respond in place of the API server.
-type front struct {
+// apiProxy is a proxy that can respond in place of the API server.
+type apiProxy struct {
 	*testing.T
 	instead atomic.Pointer[func(w http.ResponseWriter, r *http.Request) bool]
 	config  Config
@@ -32,7 +32,9 @@ type front struct {
 }
 
 // intercept lets do handle requests. It returns true if it has responded.
-func (f *front) intercept(do func(w http.ResponseWriter, r *http.Request) bool) { f.instead.Store(&do) }
+func (f *apiProxy) intercept(do func(w http.ResponseWriter, r *http.Request) bool) {
+	f.instead.Store(&do)
+}
 
 // writeStatus writes a Status response like the API server's.
 func writeStatus(w http.ResponseWriter, code int, message string) {
@@ -48,7 +50,7 @@ func TestFaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, test := range map[string]func(*front){
+	for name, test := range map[string]func(*apiProxy){
 		"throttled": throttled, "throttled-for-long": throttledForLong,
 		"role-changed": roleChanged, "no-role": noRole, "token-replaced": tokenReplaced,
 		"error-after-it-was-done": errorAfterDone, "conflict-of-a-proxy": conflictOfProxy, "history-gone": historyGone,
@@ -56,12 +58,12 @@ func TestFaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			api.Namespace(name)
-			test(newFront(t, api, tlsConfig, name))
+			test(newAPIProxy(t, api, tlsConfig, name))
 		})
 	}
 }
 
-func newFront(t *testing.T, api *kubernetesserver.Cluster, tlsConfig *tls.Config, namespace string) *front {
+func newAPIProxy(t *testing.T, api *kubernetesserver.Cluster, tlsConfig *tls.Config, namespace string) *apiProxy {
 	t.Helper()
 	target, err := url.Parse(api.URLs()[0])
 	if err != nil {
@@ -70,7 +72,7 @@ func newFront(t *testing.T, api *kubernetesserver.Cluster, tlsConfig *tls.Config
 	behind := &httputil.ReverseProxy{FlushInterval: -1, Transport: &http.Transport{TLSClientConfig: tlsConfig},
 		Rewrite:  func(r *httputil.ProxyRequest) { r.SetURL(target) },
 		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0)}
-	f := &front{T: t, behind: behind}
+	f := &apiProxy{T: t, behind: behind}
 	f.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if do := f.instead.Load(); do == nil || !(*do)(w, r) {
 			behind.ServeHTTP(w, r)
@@ -90,12 +92,12 @@ func newFront(t *testing.T, api *kubernetesserver.Cluster, tlsConfig *tls.Config
 	return f
 }
 
-func (f *front) put(value string) error {
+func (f *apiProxy) put(value string) error {
 	_, err := f.store.Commit(f.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put("k", []byte(value))}})
 	return err
 }
 
-func (f *front) must(err error) {
+func (f *apiProxy) must(err error) {
 	f.Helper()
 	if err != nil {
 		f.Fatal(err)
@@ -103,7 +105,7 @@ func (f *front) must(err error) {
 }
 
 // busyOnce throttles the next request with the given Retry-After, and counts the requests that follow.
-func (f *front) busyOnce(seconds string) *atomic.Int32 {
+func (f *apiProxy) busyOnce(seconds string) *atomic.Int32 {
 	asked := new(atomic.Int32)
 	f.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 		if asked.Add(1) > 1 {
@@ -117,7 +119,7 @@ func (f *front) busyOnce(seconds string) *atomic.Int32 {
 }
 
 // throttled checks that a call waits for Retry-After and then succeeds.
-func throttled(f *front) {
+func throttled(f *apiProxy) {
 	f.busyOnce("1")
 	began := time.Now()
 	_, err := f.store.Read(f.Context())
@@ -128,7 +130,7 @@ func throttled(f *front) {
 }
 
 // throttledForLong checks that a Retry-After of 32 s, which would cost the lease, is cut short, with a single retry.
-func throttledForLong(f *front) {
+func throttledForLong(f *apiProxy) {
 	f.must(f.put("1"))
 	asked := f.busyOnce("32")
 	f.must(f.put("2"))
@@ -138,7 +140,7 @@ func throttledForLong(f *front) {
 }
 
 // roleChanged checks a briefly missing permission, as after a server start or during a role update.
-func roleChanged(f *front) {
+func roleChanged(f *apiProxy) {
 	until := time.Now().Add(300 * time.Millisecond)
 	f.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 		if time.Now().After(until) {
@@ -150,7 +152,7 @@ func roleChanged(f *front) {
 	f.must(f.put("v"))
 }
 
-func noRole(f *front) {
+func noRole(f *apiProxy) {
 	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodGet {
 			writeStatus(w, http.StatusForbidden, "it is forbidden")
@@ -165,7 +167,7 @@ func noRole(f *front) {
 }
 
 // tokenReplaced checks the hourly rotation of a Pod's token, after which the old one soon stops working.
-func tokenReplaced(f *front) {
+func tokenReplaced(f *apiProxy) {
 	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Header.Get("Authorization") != "Bearer new" {
 			writeStatus(w, http.StatusUnauthorized, "Unauthorized")
@@ -182,7 +184,7 @@ func tokenReplaced(f *front) {
 }
 
 // errorAfterDone checks a 500 response to a write that was applied, as during an etcd election.
-func errorAfterDone(f *front) {
+func errorAfterDone(f *apiProxy) {
 	f.must(f.put("1"))
 	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodPatch {
@@ -204,7 +206,7 @@ func errorAfterDone(f *front) {
 }
 
 // conflictOfProxy checks that a 409 from a proxy is not taken for a conflict.
-func conflictOfProxy(f *front) {
+func conflictOfProxy(f *apiProxy) {
 	f.must(f.put("1"))
 	f.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 		w.WriteHeader(http.StatusConflict)
@@ -218,7 +220,7 @@ func conflictOfProxy(f *front) {
 
 // followed checks that the watch cache shows own writes immediately and others' soon, and that managedFields, which
 // would inflate every event, are cleared.
-func followed(f *front) {
+func followed(f *apiProxy) {
 	if _, _, ok := f.store.Cached(); ok {
 		f.Error("an object is cached without a watch")
 	}
@@ -262,7 +264,7 @@ func followed(f *front) {
 }
 
 // historyGone checks a watch whose resourceVersion was compacted while it was disconnected.
-func historyGone(f *front) {
+func historyGone(f *apiProxy) {
 	f.must(f.put("1"))
 	wake, err := f.store.Watch(f.Context(), "k")
 	f.must(err)

@@ -14,9 +14,9 @@ import (
 // follower caches the cluster from two watch streams, one for the objects and one for the Pods. All watches of a Store
 // share one follower, which runs as long as there is a watch.
 type follower struct {
-	store *Store
-	stop  context.CancelFunc
-	more  chan struct{} // signaled when a watch is added
+	store      *Store
+	stop       context.CancelFunc
+	watchAdded chan struct{} // signaled when a watch is added
 
 	mu        sync.Mutex
 	targets   map[*target]struct{}
@@ -36,16 +36,16 @@ func (s *Store) follow(ctx context.Context, t *target) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.follower == nil {
-		life, stop := context.WithCancel(s.ctx)
-		f := &follower{store: s, stop: stop, more: make(chan struct{}, 1), targets: make(map[*target]struct{})}
+		followCtx, stop := context.WithCancel(s.ctx)
+		f := &follower{store: s, stop: stop, watchAdded: make(chan struct{}, 1), targets: make(map[*target]struct{})}
 		s.follower = f
-		go s.watches.Keep(life, f, f.serve)
+		go s.watches.Keep(followCtx, f, f.serve)
 	}
 	f := s.follower
 	f.mu.Lock()
 	f.targets[t] = struct{}{}
 	f.mu.Unlock()
-	notify(f.more)
+	notify(f.watchAdded)
 	context.AfterFunc(ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -79,10 +79,10 @@ func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) {
 		return snap, 0, false
 	}
 	f.mu.Lock()
-	lastEvent, there := f.lastEvent, f.view != nil
+	lastEvent, exists := f.lastEvent, f.view != nil
 	f.mu.Unlock()
 	c := s.latest()
-	if !there || c == nil {
+	if !exists || c == nil {
 		return snap, 0, false
 	}
 	return s.snapshot(c), s.clock.Now() - lastEvent, true
@@ -153,7 +153,7 @@ func (f *follower) serve(ctx context.Context, e *endpoint) (established bool, er
 	go func() { broken <- f.store.tail(ctx, e, "pods", podsFrom, events) }()
 	lastEvent := f.store.clock.Now()
 	for {
-		next, err := f.look(ctx, c, lastEvent)
+		next, err := f.notifyChanged(ctx, c, lastEvent)
 		if err != nil {
 			return true, err
 		}
@@ -164,7 +164,7 @@ func (f *follower) serve(ctx context.Context, e *endpoint) (established bool, er
 				lastEvent = f.store.clock.Now()
 			}
 			c, err = f.store.apply(c, ev)
-		case <-f.more:
+		case <-f.watchAdded:
 		case <-timer.C:
 		case err = <-broken:
 		}
@@ -182,15 +182,15 @@ func (f *follower) setView(c *view) {
 	f.view = c
 }
 
-// look notifies the watches whose keys have changed, and returns the time until it must run again.
-func (f *follower) look(ctx context.Context, c *view, lastEvent time.Duration) (next time.Duration, err error) {
+// notifyChanged notifies the watches whose keys have changed, and returns the time until it must run again.
+func (f *follower) notifyChanged(ctx context.Context, c *view, lastEvent time.Duration) (next time.Duration, err error) {
 	f.store.mu.Lock()
-	f.store.note(c)
+	f.store.advanceHighWater(c)
 	f.store.mu.Unlock()
-	over, next := f.store.due(c)
-	if len(over) > 0 {
+	expired, next := f.store.due(c)
+	if len(expired) > 0 {
 		// Expiring them causes an event. The streams may lag, so read from the server first.
-		now, err := f.store.look(ctx)
+		now, err := f.store.refresh(ctx)
 		if err != nil {
 			return 0, err
 		}
@@ -205,13 +205,13 @@ func (f *follower) look(ctx context.Context, c *view, lastEvent time.Duration) (
 	defer f.mu.Unlock()
 	f.view, f.lastEvent = c, lastEvent
 	for t := range f.targets {
-		t.look(c)
+		t.notifyIfChanged(c)
 	}
 	return next, nil
 }
 
-// look notifies the watch if one of its keys has changed.
-func (t *target) look(c *view) {
+// notifyIfChanged notifies the watch if one of its keys has changed.
+func (t *target) notifyIfChanged(c *view) {
 	versions := make(map[string]dcs.Version)
 	for key, it := range c.items {
 		if len(t.keys) == 0 || t.keys[key] {

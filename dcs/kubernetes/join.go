@@ -18,14 +18,14 @@ import (
 // If the second does not see the key, it has read the root before the first wrote the Pod. Its write then either fails,
 // or precedes the first one's write of the root, and so the return of the Commit that creates the key.
 
-// lookFor returns a view in which the conditions of txn can be checked.
-func (s *Store) lookFor(ctx context.Context, txn dcs.Txn) (*view, error) {
+// viewFor returns a view in which the conditions of txn can be checked.
+func (s *Store) viewFor(ctx context.Context, txn dcs.Txn) (*view, error) {
 	needsAbsent := slices.ContainsFunc(txn.If, func(c dcs.Cond) bool { return isMember(c.Key) && c.Version == dcs.Absent })
-	c, err := s.look(ctx)
+	c, err := s.refresh(ctx)
 	// One look lists the root and the Pods concurrently. The next one lists the Pods after that.
 	for needsAbsent && err == nil {
 		version := c.objects[root].Metadata.Version
-		c, err = s.look(ctx)
+		c, err = s.refresh(ctx)
 		if err == nil && c.objects[root].Metadata.Version == version {
 			break
 		}
@@ -67,7 +67,7 @@ func (s *Store) touchRoot(ctx context.Context, c *view) (*view, error) {
 			}
 		}
 		var err error
-		if c, err = s.look(ctx); err != nil || c.objects[root].Metadata.Version == "" {
+		if c, err = s.refresh(ctx); err != nil || c.objects[root].Metadata.Version == "" {
 			return c, err
 		}
 	}

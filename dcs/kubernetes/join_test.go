@@ -23,7 +23,7 @@ func TestMemberReturnsDuringTransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	const key = "members/demo-0"
-	for name, interleave := range map[string]func(f *front, join func()){
+	for name, interleave := range map[string]func(f *apiProxy, join func()){
 		"before-the-write":  joinBeforeWrite,
 		"between-the-lists": joinBetweenLists,
 	} {
@@ -33,16 +33,16 @@ func TestMemberReturnsDuringTransaction(t *testing.T) {
 				"metadata": map[string]any{"name": "demo-0", "labels": map[string]any{"cluster-name": "demo"}},
 				"spec":     map[string]any{"containers": []any{map[string]any{"name": "c", "image": "none"}}},
 			}, nil)
-			open := func(f *front) *Store {
+			open := func(f *apiProxy) *Store {
 				f.config.Timeout = time.Minute
 				s, err := Open(t.Context(), f.config)
 				f.must(err)
 				t.Cleanup(func() { _ = s.Close() })
 				return s
 			}
-			f := newFront(t, api, tlsConfig, name)
+			f := newAPIProxy(t, api, tlsConfig, name)
 			candidate := open(f)
-			member := open(newFront(t, api, tlsConfig, name))
+			member := open(newAPIProxy(t, api, tlsConfig, name))
 			_, err := candidate.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1"))}})
 			f.must(err)
 
@@ -66,7 +66,7 @@ func TestMemberReturnsDuringTransaction(t *testing.T) {
 }
 
 // joinBeforeWrite calls join after the condition was checked, before the write reaches the API server.
-func joinBeforeWrite(f *front, join func()) {
+func joinBeforeWrite(f *apiProxy, join func()) {
 	f.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.Method == http.MethodPatch {
 			join()
@@ -76,7 +76,7 @@ func joinBeforeWrite(f *front, join func()) {
 }
 
 // joinBetweenLists calls join after the Pods were listed, before the root is.
-func joinBetweenLists(f *front, join func()) {
+func joinBetweenLists(f *apiProxy, join func()) {
 	podsListed := make(chan struct{})
 	done := sync.OnceFunc(func() { close(podsListed) })
 	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {

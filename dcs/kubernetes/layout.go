@@ -48,11 +48,11 @@ type field struct {
 
 // The annotations of the leader key.
 const (
-	leader      = "leader"
-	acquired    = "acquireTime"
-	renewed     = "renewTime"
-	leaseFor    = "ttl"
-	transitions = "transitions"
+	leader        = "leader"
+	acquired      = "acquireTime"
+	renewed       = "renewTime"
+	annotationTTL = "ttl"
+	transitions   = "transitions"
 )
 
 // keyLocations returns the locations of Patroni's keys and of the lease record, which must change atomically with the
@@ -62,7 +62,7 @@ func keyLocations() map[string]location {
 		return location{object: object, fields: []field{{name, true}}, related: related}
 	}
 	return map[string]location{
-		"leader":     one(root, leader, acquired, renewed, leaseFor, transitions),
+		"leader":     one(root, leader, acquired, renewed, annotationTTL, transitions),
 		"lease":      one(root, "lease"),
 		"failsafe":   one(root, "failsafe"),
 		"status":     {object: root, fields: []field{{"optime", false}, {"slots", false}, {"retain_slots", false}}},
@@ -74,8 +74,8 @@ func keyLocations() map[string]location {
 	}
 }
 
-// known is the read-only result of keyLocations.
-var known = keyLocations()
+// knownLocations is the read-only result of keyLocations.
+var knownLocations = keyLocations()
 
 // encode returns the annotations for a value. A nil entry removes the annotation.
 func (p location) encode(value []byte) map[string]*string {
@@ -110,8 +110,8 @@ func (p location) decode(annotations map[string]string) (value []byte, ok bool) 
 	}
 	var b bytes.Buffer
 	for _, f := range p.fields {
-		text, there := annotations[f.name]
-		if !there {
+		text, exists := annotations[f.name]
+		if !exists {
 			continue
 		}
 		if f.text || !json.Valid([]byte(text)) {

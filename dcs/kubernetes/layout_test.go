@@ -189,13 +189,13 @@ func objectsWritten(w *world) {
 	w.wantAnnotations("endpoints/demo-failover", map[string]string{"leader": "", "member": ""})
 	w.wantAnnotations("endpoints/demo", map[string]string{"leader": ""})
 	w.wantItem(other, "failover", "{}")
-	if _, there := w.read(other).Item("sync"); there {
+	if _, exists := w.read(other).Item("sync"); exists {
 		w.Error("the sync key still exists after its deletion")
 	}
 }
 
 func objectsRead(w *world) {
-	for key, p := range known {
+	for key, p := range knownLocations {
 		value, ok := patroniKeys()[key]
 		if !ok {
 			continue
@@ -250,9 +250,9 @@ func foreignLeader(w *world) {
 	if _, err := w.store.Commit(w.Context(), take); !errors.Is(err, dcs.ErrConflict) {
 		w.Errorf("replacing a live leader: %v", err)
 	}
-	for there := true; there; { // read only when notified
+	for exists := true; exists; { // read only when notified
 		<-wake
-		_, there = w.read(w.store).Item("leader")
+		_, exists = w.read(w.store).Item("leader")
 	}
 	if passed := time.Since(began); passed < 2*time.Second {
 		w.Errorf("the leader key expired %v after a renewal for 2 s", passed)
@@ -278,13 +278,13 @@ func renewedByWrites(w *world) {
 			if ago, ok := n.Renewed(); !ok || ago > time.Since(last) {
 				w.Errorf("%s: the session was renewed %v ago", key, ago)
 			}
-			if it, there := w.read(other).Item(key); !there || it.Session != n.ID() {
+			if it, exists := w.read(other).Item(key); !exists || it.Session != n.ID() {
 				w.Fatalf("%s expired after %v of writes", key, time.Since(began))
 			}
 			<-time.After(100 * time.Millisecond) // paces the writes
 		}
-		for there := true; there; <-time.After(100 * time.Millisecond) {
-			_, there = w.read(other).Item(key)
+		for exists := true; exists; <-time.After(100 * time.Millisecond) {
+			_, exists = w.read(other).Item(key)
 		}
 		if passed := time.Since(last); passed < 2*time.Second || passed > 6*time.Second {
 			w.Errorf("%s remained for %v after the last write", key, passed)
@@ -318,9 +318,9 @@ func sameName(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.PutSession("leader", []byte("demo-0"), n.ID())}})
 	ours := w.wantItem(w.store, "leader", "demo-0")
 	w.annotate("endpoints/demo", map[string]any{"renewTime": "by Patroni", "ttl": "30"})
-	theirs := w.wantItem(w.store, "leader", "demo-0")
-	if theirs.Session == ours.Session || theirs.Version == ours.Version {
-		w.Errorf("the leader key is still bound to our session after Patroni acquired it: %+v", theirs)
+	patroniItem := w.wantItem(w.store, "leader", "demo-0")
+	if patroniItem.Session == ours.Session || patroniItem.Version == ours.Version {
+		w.Errorf("the leader key is still bound to our session after Patroni acquired it: %+v", patroniItem)
 	}
 	if err := n.Close(w.Context()); err != nil {
 		w.Fatal(err)
@@ -334,7 +334,7 @@ func sameName(w *world) {
 // reader completes it.
 func halfWritten(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("sync", []byte(`{"leader":"demo-0"}`))}})
-	c, err := w.store.look(w.Context())
+	c, err := w.store.refresh(w.Context())
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -381,7 +381,7 @@ func membersInPods(w *world) {
 	if err := n.Close(w.Context()); err != nil {
 		w.Fatal(err)
 	}
-	if _, there := w.read(other).Item(key); there {
+	if _, exists := w.read(other).Item(key); exists {
 		w.Error("the member key remains after its session was closed")
 	}
 }

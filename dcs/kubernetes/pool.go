@@ -79,7 +79,7 @@ func newPool(c Config) *pool {
 		list = append(list, &endpoint{url: url})
 	}
 	// A redirect could send a write to another server, possibly a second time.
-	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	calls := hedged.Transport(c.tlsConfig)
 	calls.Proxy, calls.MaxIdleConnsPerHost = http.ProxyFromEnvironment, 16
 	calls.IdleConnTimeout = idleConnTimeout
@@ -92,8 +92,8 @@ func newPool(c Config) *pool {
 	})
 	streams.Proxy, streams.ForceAttemptHTTP2, streams.IdleConnTimeout = http.ProxyFromEnvironment, true, time.Second
 	streams.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingInterval, PingTimeout: pingTimeout}
-	return &pool{Order: hedged.NewOrder(list), client: &http.Client{Transport: calls, CheckRedirect: stay},
-		streams: &http.Client{Transport: streams, CheckRedirect: stay}}
+	return &pool{Order: hedged.NewOrder(list), client: &http.Client{Transport: calls, CheckRedirect: noRedirect},
+		streams: &http.Client{Transport: streams, CheckRedirect: noRedirect}}
 }
 
 // idleConnTimeout is long because a new connection costs as much as several renewals.

@@ -39,8 +39,8 @@ func (s *Store) prepare(ctx context.Context, c *view, next txnLog) (*view, error
 	return c, nil
 }
 
-// lacks returns the cluster labels that an object is missing. Objects are found by these labels.
-func (s *Store) lacks(o object) map[string]string {
+// missingLabels returns the cluster labels that an object is missing. Objects are found by these labels.
+func (s *Store) missingLabels(o object) map[string]string {
 	all := s.config.labels()
 	for name, value := range all {
 		if o.Metadata.Labels[name] == value {
@@ -59,19 +59,19 @@ func (s *Store) claim(ctx context.Context, name string) error {
 	if errors.Is(err, errAbsent) {
 		return nil
 	}
-	lacks := s.lacks(a.object)
-	for label, want := range lacks {
-		if has, there := a.Metadata.Labels[label]; there && err == nil {
+	missing := s.missingLabels(a.object)
+	for label, want := range missing {
+		if has, exists := a.Metadata.Labels[label]; exists && err == nil {
 			return fmt.Errorf("%s has the label %s: %q, but this cluster uses %q: if the object belongs to another "+
 				"cluster, rename one of the clusters; otherwise set the same kubernetes.labels on all members", path, label, has, want)
 		}
 	}
-	if err == nil && len(lacks) > 0 {
+	if err == nil && len(missing) > 0 {
 		_, err = s.call(ctx, hedged.Idempotent, request{method: http.MethodPatch, path: path, format: formatMergePatch,
-			body: map[string]any{"metadata": map[string]any{"labels": lacks, "resourceVersion": a.Metadata.Version}}})
+			body: map[string]any{"metadata": map[string]any{"labels": missing, "resourceVersion": a.Metadata.Version}}})
 		if err == nil {
 			s.config.Logger.WarnContext(ctx, "kubernetes: restored labels that were removed from an object",
-				"object", path, "labels", lacks)
+				"object", path, "labels", missing)
 		}
 	}
 	if err == nil {
@@ -89,7 +89,7 @@ func (s *Store) recoverUnlabeled(ctx context.Context, c *view) error {
 		return nil
 	}
 	for _, name := range sorted(last.objects) {
-		if _, there := c.objects[name]; !there && last.objects[name].number() <= number(c.version) {
+		if _, exists := c.objects[name]; !exists && last.objects[name].number() <= number(c.version) {
 			if err := s.claim(ctx, name); err != nil {
 				return err
 			}

@@ -162,7 +162,7 @@ func olderCopy(w *world) {
 	delete(old["metadata"].(map[string]any), "resourceVersion")
 	w.api.Do(http.MethodPut, w.path("endpoints/demo"), old, nil)
 	for _, s := range []*Store{w.store, other, w.open()} {
-		if it, there := w.read(s).Item("lease"); there {
+		if it, exists := w.read(s).Item("lease"); exists {
 			w.Errorf("the record reappeared: %s", it.Value)
 		}
 	}

@@ -24,7 +24,7 @@ func (s *Store) Problems() []problem.Problem {
 		f.mu.Unlock()
 	}
 	var all []problem.Problem
-	if _, there := c.pods[v.Pod]; !there && s.inPod {
+	if _, exists := c.pods[v.Pod]; !exists && s.inPod {
 		all = append(all, problem.Problem{
 			Code: problem.PodLabelsMissing,
 			Cause: fmt.Sprintf("no Pod %s has the labels %s, so its role label is not set and Services that select by "+

@@ -8,10 +8,10 @@ type highWaterMark struct {
 	version int64
 }
 
-// note advances the high-water mark. s.mu must be held.
-func (s *Store) note(c *view) {
-	if c.txnLog.Last > s.top.last {
-		s.top = highWaterMark{c.txnLog.Last, c.objects[root].number()}
+// advanceHighWater advances the high-water mark. s.mu must be held.
+func (s *Store) advanceHighWater(c *view) {
+	if c.txnLog.Last > s.highWater.last {
+		s.highWater = highWaterMark{c.txnLog.Last, c.objects[root].number()}
 	}
 }
 
@@ -29,7 +29,7 @@ func (s *Store) newest() int64 {
 // from a backup. Earlier versions are no longer comparable.
 func (s *Store) restored(ctx context.Context) {
 	s.mu.Lock()
-	s.top, s.last = highWaterMark{}, nil
+	s.highWater, s.last = highWaterMark{}, nil
 	s.mu.Unlock()
 	s.config.Logger.WarnContext(ctx, "kubernetes: resource versions went backward; the API server was restored from a backup")
 }
@@ -39,7 +39,7 @@ func (s *Store) restored(ctx context.Context) {
 func (s *Store) isRolledBack(c *view) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return c.txnLog.Last != 0 && c.txnLog.Last < s.top.last && c.objects[root].number() > s.top.version
+	return c.txnLog.Last != 0 && c.txnLog.Last < s.highWater.last && c.objects[root].number() > s.highWater.version
 }
 
 // empty clears a root that was rolled back. Its lease record is stale: the holder it names would release it, and
@@ -47,7 +47,7 @@ func (s *Store) isRolledBack(c *view) bool {
 // wait for the longest possible lease instead.
 func (s *Store) empty(ctx context.Context, c *view) error {
 	s.mu.Lock()
-	next := txnLog{Last: s.top.last + 1} // never reuse a version
+	next := txnLog{Last: s.highWater.last + 1} // never reuse a version
 	s.mu.Unlock()
 	was, change := c.objects[root], make(map[string]*string)
 	for name := range was.Metadata.Annotations {

@@ -43,7 +43,7 @@ func (s *Store) addresses(c *view, next txnLog, ops []dcs.Op) any {
 			return []any{}
 		}
 	}
-	if s.own(next.Keys[leader].Session) == nil {
+	if s.ownSession(next.Keys[leader].Session) == nil {
 		return nil
 	}
 	v := s.config.Service
@@ -60,18 +60,18 @@ const (
 
 // sliceState tracks this Store's writes of the Service's EndpointSlice.
 type sliceState struct {
-	version uint64        // version of the leader key at the last write
-	at      time.Duration // time of the last write; 0 if never
-	twice   bool          // written twice for this version; see refreshInterval
-	now     bool          // a write is in flight
-	err     error         // of the last attempt
-	work    sync.WaitGroup
+	version      uint64        // version of the leader key at the last write
+	at           time.Duration // time of the last write; 0 if never
+	writtenTwice bool          // written twice for this version; see refreshInterval
+	now          bool          // a write is in flight
+	err          error         // of the last attempt
+	work         sync.WaitGroup
 }
 
 // refreshInterval returns the time until the next write. On a slow server, the previous leader's last write may arrive
 // after this leader's first, so the second write follows as soon as that one must have timed out.
 func (p *sliceState) refreshInterval() time.Duration {
-	if p.twice {
+	if p.writtenTwice {
 		return sliceRefreshInterval
 	}
 	return sliceWriteTimeout + time.Second
@@ -102,7 +102,7 @@ func (s *Store) updateEndpointSlice(next txnLog) {
 		defer s.mu.Unlock()
 		known := p.err != nil
 		if p.now, p.err = false, err; err == nil {
-			p.twice, p.version, p.at = p.version == e.Version, e.Version, now
+			p.writtenTwice, p.version, p.at = p.version == e.Version, e.Version, now
 		} else if s.ctx.Err() == nil && !known { // from now on Problems reports it
 			s.config.Logger.Warn("kubernetes: failed to point the Service at this member", "service", v.Name,
 				"error", err)
@@ -143,10 +143,10 @@ func (s *Store) labels(c *view, name string, value []byte) (all []step) {
 	want := s.config.Label(value, string(c.items[leader].Value) == name)
 	for _, label := range slices.Sorted(maps.Keys(want)) {
 		path := "/metadata/labels/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(label)
-		switch was, there := has[label]; {
+		switch was, exists := has[label]; {
 		case want[label] != "" && was != want[label]:
 			all = append(all, step{Op: "add", Path: path, Value: want[label]})
-		case want[label] == "" && there:
+		case want[label] == "" && exists:
 			all = append(all, step{Op: "remove", Path: path})
 		}
 	}

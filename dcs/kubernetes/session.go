@@ -46,7 +46,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 		if errors.Is(err, errAbsent) {
 			a.object, err = s.write(ctx, sessions, object{}, change, nil)
 		}
-		if err == nil && len(s.lacks(a.object)) > 0 {
+		if err == nil && len(s.missingLabels(a.object)) > 0 {
 			err = s.claim(ctx, sessions)
 		}
 		switch {
@@ -112,7 +112,7 @@ func (s *Store) patchSession(ctx context.Context, m hedged.RetryPolicy, id strin
 		if again != nil {
 			return now, again
 		}
-		if _, there := now.Metadata.Annotations[id]; !there {
+		if _, exists := now.Metadata.Annotations[id]; !exists {
 			err = errAbsent
 		}
 		return now, err
@@ -162,7 +162,7 @@ func (n *session) Renewed() (ago time.Duration, ok bool) {
 
 // recordHeartbeat records that a successful write, sent at the given time, has renewed a session.
 func (s *Store) recordHeartbeat(id string, sent time.Duration) {
-	if n := s.own(id); n != nil {
+	if n := s.ownSession(id); n != nil {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.sent = max(n.sent, sent)
@@ -202,8 +202,8 @@ type observation struct {
 	since time.Duration // when this value was first seen
 
 	// For a session: its last heartbeat and when that was first seen.
-	sign   string
-	signed time.Duration
+	heartbeat   string
+	heartbeatAt time.Duration
 }
 
 // heartbeats returns, by session, the other values that owners write regularly: the leader's renewTime, and a member's
@@ -211,7 +211,7 @@ type observation struct {
 func (c *view) heartbeats() map[string]string {
 	all := make(map[string]string)
 	// A Patroni member that has become the leader leaves the old entry in place, so verify its checksum.
-	if e := c.txnLog.Keys[leader]; e.Session != "" && e.Sum == known[leader].sum(c.annotations(root)) {
+	if e := c.txnLog.Keys[leader]; e.Session != "" && e.Sum == knownLocations[leader].sum(c.annotations(root)) {
 		all[e.Session] = c.objects[root].Metadata.Annotations[renewed]
 	}
 	for name, pod := range c.pods {
@@ -242,16 +242,16 @@ func (s *Store) sinceHeartbeat(id, value, sign string) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, was := s.clock.Now(), s.seen[id]
-	if sign != "" && sign != was.sign {
-		was.sign, was.signed = sign, now
+	if sign != "" && sign != was.heartbeat {
+		was.heartbeat, was.heartbeatAt = sign, now
 		s.seen[id] = was
 	}
-	return min(unchangedFor, now-was.signed)
+	return min(unchangedFor, now-was.heartbeatAt)
 }
 
 // due returns the expired sessions with their values, and the time until the next may expire.
-func (s *Store) due(c *view) (over map[string]string, next time.Duration) {
-	over, next = make(map[string]string), time.Hour
+func (s *Store) due(c *view) (expired map[string]string, next time.Duration) {
+	expired, next = make(map[string]string), time.Hour
 	all, heartbeats := c.objects[sessions].Metadata.Annotations, c.heartbeats()
 	for id, value := range all {
 		ttl, ok := sessionTTL(value)
@@ -260,7 +260,7 @@ func (s *Store) due(c *view) (over map[string]string, next time.Duration) {
 		}
 		left := ttl - s.sinceHeartbeat(id, value, heartbeats[id])
 		if left <= 0 {
-			over[id] = value
+			expired[id] = value
 		} else {
 			next = min(next, left)
 		}
@@ -268,17 +268,17 @@ func (s *Store) due(c *view) (over map[string]string, next time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id := range s.seen {
-		if _, there := all[id]; !there && id != leader {
+		if _, exists := all[id]; !exists && id != leader {
 			delete(s.seen, id)
 		}
 	}
-	return over, next
+	return expired, next
 }
 
 // expire removes the annotations of expired sessions, provided that they are still unchanged.
 func (s *Store) expire(ctx context.Context, c *view) (*view, error) {
-	over, _ := s.due(c)
-	for id, value := range over {
+	expired, _ := s.due(c)
+	for id, value := range expired {
 		a, err := s.patchSession(ctx, hedged.Conditional, id, step{Op: "test", Value: value}, step{Op: "remove"})
 		if errors.Is(err, errAbsent) || errors.Is(err, errInvalid) || errors.Is(err, dcs.ErrUnknown) {
 			return nil, fmt.Errorf("%w: %w", errStale, err)
@@ -298,11 +298,11 @@ func (s *Store) expire(ctx context.Context, c *view) (*view, error) {
 // patroniLeaderExpired reports whether a Patroni leader has not renewed within its ttl, by Patroni's own rule.
 func (s *Store) patroniLeaderExpired(annotations map[string]string) bool {
 	var value string
-	for _, name := range []string{leader, acquired, renewed, leaseFor, transitions} {
+	for _, name := range []string{leader, acquired, renewed, annotationTTL, transitions} {
 		value += annotations[name] + "\n"
 	}
 	ttl := patroniTTL
-	if n, err := strconv.Atoi(annotations[leaseFor]); err == nil && n > 0 {
+	if n, err := strconv.Atoi(annotations[annotationTTL]); err == nil && n > 0 {
 		ttl = time.Duration(n) * time.Second
 	}
 	return s.unchanged(leader, value) > ttl

@@ -13,7 +13,7 @@ func TestPatroniRenewalIsNotAHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Store{clock: dcs.ProcessClock(), seen: map[string]observation{}}
 		began := time.Now()
-		for over := map[string]string{}; len(over) == 0; <-time.After(10 * time.Second) {
+		for expired := map[string]string{}; len(expired) == 0; <-time.After(10 * time.Second) {
 			if time.Since(began) > 11*time.Minute {
 				t.Fatal("the session of a dead member did not expire")
 			}
@@ -23,7 +23,7 @@ func TestPatroniRenewalIsNotAHeartbeat(t *testing.T) {
 			leaderObject.Metadata.Annotations = map[string]string{leader: "patroni-1", renewed: time.Now().String()}
 			all.Metadata.Annotations = map[string]string{"dead": "600000 1"}
 			c.objects[root], c.objects[sessions] = leaderObject, all
-			over, _ = s.due(c)
+			expired, _ = s.due(c)
 		}
 	})
 }

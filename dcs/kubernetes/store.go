@@ -18,12 +18,12 @@ import (
 
 // Store is a dcs.Store on the Kubernetes API server. It is safe for concurrent use.
 type Store struct {
-	config Config
-	below  string // prepended to every key
-	kind   string // "configmaps" or "endpoints"
-	inPod  bool   // the in-cluster configuration is used
-	pool   *pool
-	clock  dcs.Clock
+	config    Config
+	keyPrefix string // prepended to every key
+	kind      string // "configmaps" or "endpoints"
+	inPod     bool   // the in-cluster configuration is used
+	pool      *pool
+	clock     dcs.Clock
 
 	ctx   context.Context // canceled by Close
 	close context.CancelFunc
@@ -36,7 +36,7 @@ type Store struct {
 	ownSessions map[string]*session    // opened by this Store, by ID
 	last        *view                  // the newest known view
 	sliceState  sliceState
-	top         highWaterMark
+	highWater   highWaterMark
 	// Time of the last conflict with another Store's transaction; 0 if never.
 	conflict time.Duration
 
@@ -56,7 +56,7 @@ const (
 	sessionSlack = 2 * time.Second
 
 	// A renewal costs a request, and an event for each member.
-	restfulTTL = 10 * time.Minute
+	preferredTTL = 10 * time.Minute
 )
 
 // Open connects to the API server and reads the cluster's keys once to detect wrong settings. It retries until ctx is
@@ -67,7 +67,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)
 	}
-	s := &Store{config: c, below: c.below(), kind: "configmaps", inPod: inPod, pool: newPool(c), clock: dcs.ProcessClock(),
+	s := &Store{config: c, keyPrefix: c.keyPrefix(), kind: "configmaps", inPod: inPod, pool: newPool(c), clock: dcs.ProcessClock(),
 		seen: make(map[string]observation), ownSessions: make(map[string]*session),
 		txnSlot: make(chan struct{}, 1), sessionSlot: make(chan struct{}, 1)}
 	if c.UseEndpoints {
@@ -95,13 +95,13 @@ func (s *Store) Close() error {
 
 // Limits implements dcs.Store. In addition, a cluster's keys share about 256 KiB, after compression.
 func (s *Store) Limits() dcs.Limits {
-	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxExpiryDelay: sessionSlack, PreferredTTL: restfulTTL}
+	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxExpiryDelay: sessionSlack, PreferredTTL: preferredTTL}
 }
 
 // Read implements dcs.Store. The keys in Endpoints or ConfigMaps form a consistent snapshot. Those in Pods come from a
 // separate list that is equally up to date.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
-	c, err := s.look(ctx)
+	c, err := s.refresh(ctx)
 	if err != nil {
 		return dcs.Snapshot{}, err
 	}
@@ -113,7 +113,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 func (s *Store) snapshot(c *view) (snap dcs.Snapshot) {
 	for _, key := range sorted(c.items) {
 		it := c.items[key]
-		if rest, ok := strings.CutPrefix(key, s.below); ok {
+		if rest, ok := strings.CutPrefix(key, s.keyPrefix); ok {
 			it.Key, it.Value = rest, slices.Clone(it.Value)
 			snap.Items = append(snap.Items, it)
 		}
@@ -129,8 +129,8 @@ func (s *Store) name(object string) string {
 	return s.config.scope() + object
 }
 
-// look reads all objects, writes pending changes to where Patroni expects them, and expires sessions.
-func (s *Store) look(ctx context.Context) (*view, error) {
+// refresh reads all objects, writes pending changes to where Patroni expects them, and expires sessions.
+func (s *Store) refresh(ctx context.Context) (*view, error) {
 	for {
 		known := s.newest()
 		c, err := s.list(ctx)
@@ -166,7 +166,7 @@ func (s *Store) look(ctx context.Context) (*view, error) {
 func (s *Store) remember(c *view) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.note(c)
+	s.advanceHighWater(c)
 	if last := s.last; last != nil {
 		if number(last.version) > number(c.version) {
 			last, c = c, last

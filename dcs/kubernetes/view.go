@@ -89,25 +89,25 @@ func (c *view) read(gone func(annotations map[string]string) bool) {
 		c.items[key] = dcs.Item{Key: key, Value: value, Version: dcs.Version(version), Session: session}
 	}
 	for key, e := range c.txnLog.Keys {
-		_, ok := known[key]
+		_, ok := knownLocations[key]
 		_, pod := c.pod(key)
 		if !ok && !pod && e.Value != nil && (e.Session == "" || c.alive(e.Session)) {
 			put(key, *e.Value, e.Version, e.Session)
 		}
 	}
-	for key, p := range known {
+	for key, p := range knownLocations {
 		annotations := c.annotations(p.object)
-		value, there := p.decode(annotations)
-		e, ours := c.txnLog.Keys[key]
+		value, exists := p.decode(annotations)
+		e, logged := c.txnLog.Keys[key]
 		switch {
-		case ours && e.Sum == p.sum(annotations):
+		case logged && e.Sum == p.sum(annotations):
 			if e.Value != nil {
 				value = *e.Value
 			}
 			if e.Session == "" || c.alive(e.Session) {
 				put(key, value, e.Version, e.Session)
 			}
-		case !there:
+		case !exists:
 		case key != leader:
 			put(key, value, c.foreignVersion(p, annotations), "")
 		case len(value) > 0 && !gone(annotations):

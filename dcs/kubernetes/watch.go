@@ -36,7 +36,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	}
 	t := &target{keys: make(map[string]bool), ch: make(chan struct{}, 1)}
 	for _, k := range keys {
-		t.keys[s.below+k] = true
+		t.keys[s.keyPrefix+k] = true
 	}
 	s.follow(ctx, t)
 	return t.ch, nil

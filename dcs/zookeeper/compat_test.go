@@ -60,9 +60,9 @@ func TestPatroniLayout(t *testing.T) {
 		snap.Items[2].Key != "members/pg1" {
 		t.Fatalf("Read: %+v, %v", snap, err)
 	}
-	theirs := snap.Items[1].Version
+	patroniVersion := snap.Items[1].Version
 	ses := session(t, s, 10*time.Second)
-	r, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: "leader", Version: theirs}},
+	r, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: "leader", Version: patroniVersion}},
 		Then: []dcs.Op{dcs.PutSession("leader", []byte("pg2"), ses.ID()), dcs.Put("lease", []byte("ours"))}})
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestPatroniLayout(t *testing.T) {
 	if _, err := p.Create("/service/test/leader", []byte("pg1"), zk.FlagEphemeral, all); err != nil {
 		t.Fatal(err)
 	}
-	for _, at := range []dcs.Version{theirs, r.Versions["leader"]} {
+	for _, at := range []dcs.Version{patroniVersion, r.Versions["leader"]} {
 		_, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: "leader", Version: at}},
 			Then: []dcs.Op{dcs.Delete("leader")}})
 		if !errors.Is(err, dcs.ErrConflict) {

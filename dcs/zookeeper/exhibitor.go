@@ -76,17 +76,17 @@ func (e Exhibitor) ask(ctx context.Context, url string) ([]string, error) {
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s returned %s", url, resp.Status)
 	}
-	var answer struct {
+	var response struct {
 		Servers []string `json:"servers"`
 		Port    int      `json:"port"`
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, exhibitorMaxBytes)).Decode(&answer); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, exhibitorMaxBytes)).Decode(&response); err != nil {
 		return nil, fmt.Errorf("%s: invalid response: %w", url, err)
 	}
-	if len(answer.Servers) == 0 || answer.Port < 1 || answer.Port > 65535 {
-		return nil, fmt.Errorf("%s returned an invalid server list: %d servers, port %d", url, len(answer.Servers), answer.Port)
+	if len(response.Servers) == 0 || response.Port < 1 || response.Port > 65535 {
+		return nil, fmt.Errorf("%s returned an invalid server list: %d servers, port %d", url, len(response.Servers), response.Port)
 	}
-	all, err := splitHosts(answer.Servers, answer.Port)
+	all, err := splitHosts(response.Servers, response.Port)
 	slices.Sort(all)
 	return all, err
 }

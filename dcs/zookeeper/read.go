@@ -244,7 +244,7 @@ func (s *Store) prefetch(ctx context.Context, l *link) (map[string]prefetched, e
 		}
 	}
 	s.mu.Unlock()
-	answers, err := gather(ctx, queries, func(ctx context.Context, q query) (a prefetched, err error) {
+	results, err := gather(ctx, queries, func(ctx context.Context, q query) (a prefetched, err error) {
 		if !q.children {
 			a.node, err = get(ctx, l, q.path)
 		} else if a.children, err = list(ctx, l, q.path); errors.Is(err, errChanged) {
@@ -253,7 +253,7 @@ func (s *Store) prefetch(ctx context.Context, l *link) (map[string]prefetched, e
 		return a, err
 	})
 	known := map[string]prefetched{}
-	for i, a := range answers {
+	for i, a := range results {
 		q := queries[i]
 		k := known[q.path]
 		if q.children {

@@ -182,14 +182,14 @@ func TestWire(t *testing.T) {
 }
 
 func TestExhibitor(t *testing.T) {
-	var answer atomic.Value
-	answer.Store(`{"servers":["10.0.0.2","10.0.0.1"],"port":2181}`)
+	var response atomic.Value
+	response.Store(`{"servers":["10.0.0.2","10.0.0.1"],"port":2181}`)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/exhibitor/v1/cluster/list" {
 			http.NotFound(w, r)
 			return
 		}
-		_, _ = w.Write([]byte(answer.Load().(string)))
+		_, _ = w.Write([]byte(response.Load().(string)))
 	}))
 	defer server.Close()
 	u, _ := url.Parse(server.URL)
@@ -210,12 +210,12 @@ func TestExhibitor(t *testing.T) {
 		e.Hosts = e.Hosts[1:]
 		e.poll(polls, s)
 	}()
-	answer.Store(`{"servers":["10.0.0.3"],"port":2182}`)
+	response.Store(`{"servers":["10.0.0.3"],"port":2182}`)
 	for !slices.Equal(s.Hosts(), []string{"10.0.0.3:2182"}) && ctx.Err() == nil {
 		<-time.After(time.Millisecond)
 	}
 	for _, bad := range []string{"", "[]", `{"servers":[],"port":2181}`, `{"servers":["x"],"port":0}`} {
-		answer.Store(bad)
+		response.Store(bad)
 		if _, err := e.ask(ctx, server.URL+exhibitorPath); err == nil {
 			t.Errorf("%q was accepted as a response", bad)
 		}

@@ -103,13 +103,13 @@ func (w *wire) message(head []byte) {
 	if xid := int32(binary.BigEndian.Uint32(head[4:])); !first && xid > 0 {
 		w.zxid = max(w.zxid, int64(binary.BigEndian.Uint64(head[8:])))
 	}
-	answered := w.closing && int32(binary.BigEndian.Uint32(head[4:])) == w.closeXid
+	closeAcked := w.closing && int32(binary.BigEndian.Uint32(head[4:])) == w.closeXid
 	w.mu.Unlock()
 	switch {
 	case first:
 		ttl := time.Duration(int32(binary.BigEndian.Uint32(head[8:]))) * time.Millisecond
 		w.onHandshake(ttl, int64(binary.BigEndian.Uint64(head[12:])))
-	case answered:
+	case closeAcked:
 		w.closed()
 	}
 }

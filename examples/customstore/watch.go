@@ -60,8 +60,8 @@ func listen(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 func follow(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
 	defer drop(conn)
 	for {
-		quiet, cancel := context.WithTimeout(ctx, heartbeatInterval)
-		_, err := conn.WaitForNotification(quiet)
+		waitCtx, cancel := context.WithTimeout(ctx, heartbeatInterval)
+		_, err := conn.WaitForNotification(waitCtx)
 		cancel()
 		switch {
 		case err == nil:

@@ -24,12 +24,12 @@ func main() {
 	snapshot, err := store.Read(ctx)
 	must(err)
 	client := rest.NewClient(rest.ClientOptions{})
-	var answers []rest.PollResult
+	var statuses []rest.PollResult
 	for _, m := range ha.Decode(snapshot).Members {
 		status, err := client.Status(ctx, m.APIURL) // an unreachable member counts as failed
-		answers = append(answers, rest.PollResult{Member: m.Name, Status: status, Err: err})
+		statuses = append(statuses, rest.PollResult{Member: m.Name, Status: status, Err: err})
 	}
-	f, err := ha.WhatIf(snapshot, answers, os.Args[3:]...)
+	f, err := ha.WhatIf(snapshot, statuses, os.Args[3:]...)
 	must(err)
 	if !f.Writes {
 		log.Fatalf("no member would accept writes: %s", f.Why)

@@ -16,23 +16,23 @@ func eventsFor(leaders int) (all []events.Event) {
 	for i := range leaders {
 		epoch, on := uint64(i+1), wal.Timeline(i+1)
 		now, last, next := at(float64(i)*3600), names[(i+2)%3], names[i%3]
-		tell := func(e events.Event, after time.Duration) {
+		emit := func(e events.Event, after time.Duration) {
 			e.At = now.Add(after)
 			all = append(all, e)
 		}
-		tell(events.Event{Member: last, What: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Reason: "switchover"},
+		emit(events.Event{Member: last, What: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Reason: "switchover"},
 			-time.Second)
 		for k := range 8 {
-			tell(events.Event{Member: names[k%3], What: events.Decided, Reason: "no-leader", Detail: fmt.Sprint(k)},
+			emit(events.Event{Member: names[k%3], What: events.Decided, Reason: "no-leader", Detail: fmt.Sprint(k)},
 				time.Duration(k-8)*time.Millisecond)
 		}
-		tell(events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
+		emit(events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
 			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: now.Add(-time.Second), Released: true,
 				Complete: true}}, 0)
-		tell(events.Event{Member: next, What: events.Operation, Took: lease.Seconds(2 * time.Second)}, time.Second)
+		emit(events.Event{Member: next, What: events.Operation, Took: lease.Seconds(2 * time.Second)}, time.Second)
 		for _, name := range names {
 			if name != next {
-				tell(events.Event{Member: name, What: events.Follows, Other: next, Epoch: epoch, Timeline: on,
+				emit(events.Event{Member: name, What: events.Follows, Other: next, Epoch: epoch, Timeline: on,
 					Began: now, Aside: &events.Divergence{}}, 2*time.Second)
 			}
 		}

@@ -16,28 +16,28 @@ func thirdPerson(member, text string) string {
 
 // whyDeferredTo explains the choice of a leader that left no record, from the decision of a member that deferred to it.
 // It returns "" if there is no such decision.
-func whyDeferredTo(next term, notes []Decision) (why string) {
-	for _, n := range notes {
+func whyDeferredTo(next term, decisions []Decision) (why string) {
+	for _, n := range decisions {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
-		if n.Reason == notBest && n.Member != next.member && slices.Contains(words, next.member) {
+		if n.Reason == reasonNotBest && n.Member != next.member && slices.Contains(words, next.member) {
 			why = fmt.Sprintf("%s deferred to it (%s)", n.Member, thirdPerson(n.Member, n.Detail))
 		}
 	}
 	return why
 }
 
-// notBest is the reason code of a member that defers to a better candidate (policy.ReasonNotBest).
-const notBest = "not-best"
+// reasonNotBest is the reason code of a member that defers to a better candidate (policy.ReasonNotBest).
+const reasonNotBest = "not-best"
 
-// times formats a number of occurrences.
-func times(n int) string {
+// formatCount formats a number of occurrences.
+func formatCount(n int) string {
 	if n == 1 {
 		return "once"
 	}
 	return fmt.Sprintf("%d times", n)
 }
 
-func clock(t time.Time) string { return t.Format(time.TimeOnly) }
+func formatTimeOfDay(t time.Time) string { return t.Format(time.TimeOnly) }
 
 // cause describes why a term ended.
 func (h *history) cause(t term) string {
@@ -46,15 +46,15 @@ func (h *history) cause(t term) string {
 	}
 	if h.gap(t.member, t.until.earliest(), t.until.at.Add(1)) != nil {
 		return fmt.Sprintf("unknown; %s was last seen at %s, and its event log for that time is missing",
-			t.member, clock(t.until.earliest()))
+			t.member, formatTimeOfDay(t.until.earliest()))
 	}
 	for e := range h.from(t.until.after, Started) {
 		if e.Member == t.member && e.Last != nil && e.At.After(t.until.after) {
 			return fmt.Sprintf("the host of %s failed, or all of its processes were killed; its agent restarted at %s",
-				t.member, clock(e.At))
+				t.member, formatTimeOfDay(e.At))
 		}
 	}
-	return fmt.Sprintf("%s became unreachable and recorded no cause; it was last seen at %s", t.member, clock(t.until.earliest()))
+	return fmt.Sprintf("%s became unreachable and recorded no cause; it was last seen at %s", t.member, formatTimeOfDay(t.until.earliest()))
 }
 
 // nextRoleEvent returns the member's first role event after the term, or nil if that is unknown.
@@ -98,23 +98,23 @@ func (h *history) after(last, next term) string {
 		if e := h.rejoinAfterGap(last); e != nil {
 			return fmt.Sprintf("%s rejoined as a replica of %s at %s; whether it had diverged WAL is unknown, "+
 				"because its earlier events are missing",
-				e.Member, e.Other, clock(e.At))
+				e.Member, e.Other, formatTimeOfDay(e.At))
 		}
 		return fmt.Sprintf("%s is not known to have rejoined", last.member)
 	case e.Aside.Copied:
 		return fmt.Sprintf("%s rejoined as a replica of %s at %s; it was reinitialized, and its old data directory "+
 			"was preserved", e.Member,
-			e.Other, clock(e.At))
+			e.Other, formatTimeOfDay(e.At))
 	case e.Aside.Bytes > 0:
 		return fmt.Sprintf("%s rejoined as a replica of %s at %s; %d bytes of diverged WAL were saved in %s", e.Member,
-			e.Other, clock(e.At), e.Aside.Bytes, e.Aside.SavedTo)
+			e.Other, formatTimeOfDay(e.At), e.Aside.Bytes, e.Aside.SavedTo)
 	}
-	return fmt.Sprintf("%s rejoined as a replica of %s at %s, with no diverged WAL", e.Member, e.Other, clock(e.At))
+	return fmt.Sprintf("%s rejoined as a replica of %s at %s, with no diverged WAL", e.Member, e.Other, formatTimeOfDay(e.At))
 }
 
-// beyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It returns
+// bytesBeyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It returns
 // 0 if there are none or the number is unknown.
-func (a *Divergence) beyond(from wal.Position) int64 {
+func (a *Divergence) bytesBeyond(from wal.Position) int64 {
 	if from.LSN == 0 || a.End.Timeline != from.Timeline || a.End.LSN <= from.LSN {
 		return 0
 	}
@@ -138,7 +138,7 @@ func rollbackLoss(last, next term) (Loss, bool) {
 // loss describes the commits that the next leader lacked.
 func (h *history) loss(last, next term) Loss {
 	if n := h.unrecordedLeaders(last, next); n > 0 {
-		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", times(n))}
+		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", formatCount(n))}
 	}
 	if loss, ok := rollbackLoss(last, next); ok {
 		return loss
@@ -163,8 +163,8 @@ func (h *history) loss(last, next term) Loss {
 	case rejoin != nil && !rejoin.Aside.Copied && rejoin.Aside.Bytes == 0 && next.first != 0 && rejoin.Epoch != 0:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s rejoined, and %s had all of its WAL",
 			last.member, next.member)}
-	case rejoin != nil && rejoin.Aside.beyond(from) > 0:
-		bytes := rejoin.Aside.beyond(from)
+	case rejoin != nil && rejoin.Aside.bytesBeyond(from) > 0:
+		bytes := rejoin.Aside.bytesBeyond(from)
 		where := "next to the data directory of " + last.member
 		if !rejoin.Aside.Copied {
 			where = fmt.Sprintf("on %s in %s", last.member, rejoin.Aside.SavedTo)

@@ -13,7 +13,7 @@ func (h *history) outage(last term, next *term) Outage {
 		o.Patroni = last.withPatroni
 		o.AtMost, o.Between = o.AtMost || o.Patroni, unrecordedText(o)
 		o.Loss = Loss{Text: "unknown until a member is promoted"}
-		o.Notes = h.notes(o.Began, h.now)
+		o.Notes = h.decisionsAround(o.Began, h.now)
 		o.Cause += h.obstacles(o, h.now)
 		return o
 	}
@@ -33,7 +33,7 @@ func (h *history) outage(last term, next *term) Outage {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
 		o.Loss = Loss{Text: "unknown; " + why}
 	}
-	o.Notes = h.notes(o.Began, o.Ended)
+	o.Notes = h.decisionsAround(o.Began, o.Ended)
 	if next.begin == nil && o.Kind != KindRestart {
 		o.Why = whyDeferredTo(*next, o.Notes)
 	}
@@ -67,13 +67,13 @@ func (h *history) whyLeaderUnknown(last, next term, o Outage) string {
 
 // kind classifies an outage that has ended.
 func (h *history) kind(last, next term) string {
-	had, e := predecessorInfo(last, next), last.end
+	previous, e := predecessorInfo(last, next), last.end
 	switch {
 	case last.member == next.member:
 		return KindRestart
-	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.observed() || had.Released):
+	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.observed() || previous.Released):
 		return KindSwitchover
-	case e == nil && had.Complete:
+	case e == nil && previous.Complete:
 		return KindSwitchover // it shut down cleanly and published that
 	}
 	return KindFailover
@@ -121,7 +121,7 @@ func patroniMayHaveLed(last, next term) bool {
 func unrecordedText(o Outage) string {
 	switch {
 	case o.Unknown > 0:
-		return fmt.Sprintf("the lease was acquired %s by members that did not record it", times(o.Unknown))
+		return fmt.Sprintf("the lease was acquired %s by members that did not record it", formatCount(o.Unknown))
 	case o.Patroni:
 		return "a Patroni member may have accepted writes briefly; Patroni members keep no event log"
 	}
@@ -139,7 +139,7 @@ func (h *history) mayHaveResumed(last, next term) bool {
 		if e.At.After(next.from.at) {
 			break
 		}
-		if e.Member == last.member && e.Reason == restarting {
+		if e.Member == last.member && e.Reason == reasonRestarting {
 			starts++
 		}
 	}
@@ -160,13 +160,13 @@ func (h *history) mayHaveResumed(last, next term) bool {
 // outageMargin is how long before and after an outage a decision is still attributed to it.
 const outageMargin = 2 * time.Second
 
-// notes returns the decisions of all members around an outage.
-func (h *history) notes(from, to time.Time) (notes []Decision) {
+// decisionsAround returns the decisions of all members around an outage.
+func (h *history) decisionsAround(from, to time.Time) (decisions []Decision) {
 	for e := range h.from(from.Add(-outageMargin), Decided) {
 		if e.At.After(to.Add(outageMargin)) {
 			break
 		}
-		notes = append(notes, Decision{At: e.At, Member: e.Member, Reason: e.Reason, Detail: e.Detail})
+		decisions = append(decisions, Decision{At: e.At, Member: e.Member, Reason: e.Reason, Detail: e.Detail})
 	}
-	return notes
+	return decisions
 }

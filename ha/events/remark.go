@@ -28,33 +28,33 @@ type Remark struct {
 
 // Remarks returns the remarks derived from the events of all members, newest first.
 func Remarks(all []Event, now time.Time) (remarks []Remark) {
-	var some []Event // the few events that are relevant
+	var relevant []Event // the few events that are relevant
 	for _, e := range all {
 		if slices.Contains([]string{LogGap, DCSUnreachable, Paused, Started, MemberAbsent}, e.What) {
-			some = append(some, e)
+			relevant = append(relevant, e)
 		}
 	}
-	h := newHistory(some, now)
+	h := newHistory(relevant, now)
 	for _, e := range h.gaps {
-		when := "before " + date(e.At)
+		when := "before " + formatDate(e.At)
 		if !e.Since.IsZero() {
-			when = between(e.Since, e.At)
+			when = formatInterval(e.Since, e.At)
 		}
 		remarks = append(remarks, Remark{Kind: RemarkLost, Members: []string{e.Member}, From: e.Since, Until: e.At,
 			Text: fmt.Sprintf("the events of %s %s are lost or corrupt, so this report may be incomplete", e.Member, when)})
 	}
 	for _, a := range h.spans(MemberAbsent, func(e *Event) string { return e.Other }, true) {
-		a.Text = fmt.Sprintf("%s was absent %s", a.Members[0], between(a.From, a.Until))
+		a.Text = fmt.Sprintf("%s was absent %s", a.Members[0], formatInterval(a.From, a.Until))
 		remarks = append(remarks, a)
 	}
 	for _, s := range h.dcsDown {
-		s.Text = fmt.Sprintf("%s could not reach the DCS %s", strings.Join(s.Members, ", "), between(s.From, s.Until))
+		s.Text = fmt.Sprintf("%s could not reach the DCS %s", strings.Join(s.Members, ", "), formatInterval(s.From, s.Until))
 		remarks = append(remarks, s)
 	}
 	for _, p := range h.paused {
-		p.Text = "the cluster was paused " + between(p.From, p.Until)
+		p.Text = "the cluster was paused " + formatInterval(p.From, p.Until)
 		if p.Until.IsZero() {
-			p.Text = "the cluster has been paused since " + date(p.From)
+			p.Text = "the cluster has been paused since " + formatDate(p.From)
 		}
 		remarks = append(remarks, p)
 	}
@@ -62,9 +62,11 @@ func Remarks(all []Event, now time.Time) (remarks []Remark) {
 	return remarks
 }
 
-func date(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
+func formatDate(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
 
-func between(from, until time.Time) string { return "from " + date(from) + " to " + date(until) }
+func formatInterval(from, until time.Time) string {
+	return "from " + formatDate(from) + " to " + formatDate(until)
+}
 
 func (r Remark) end(now time.Time) time.Time {
 	if r.Until.IsZero() {
@@ -102,9 +104,9 @@ func (h *history) dcsOutages() []Remark {
 
 // spans returns the intervals that events of one kind describe. Overlapping intervals are merged per member if each is
 // true, and across members otherwise.
-func (h *history) spans(what string, whom func(*Event) string, each bool) (all []Remark) {
+func (h *history) spans(what string, memberOf func(*Event) string, each bool) (all []Remark) {
 	for e := range h.of(what) {
-		name := whom(e)
+		name := memberOf(e)
 		i := len(all) - 1
 		for each && i >= 0 && all[i].Members[0] != name {
 			i--
@@ -172,9 +174,9 @@ func (h *history) obstacles(o Outage, until time.Time) (text string) {
 
 func (r Remark) timeRange() string {
 	if r.Until.IsZero() {
-		return "from " + clock(r.From) + " until now"
+		return "from " + formatTimeOfDay(r.From) + " until now"
 	}
-	return "from " + clock(r.From) + " to " + clock(r.Until)
+	return "from " + formatTimeOfDay(r.From) + " to " + formatTimeOfDay(r.Until)
 }
 
 // splitNoticePhase attributes the time before the next leader acted to pauses and DCS outages, where known.

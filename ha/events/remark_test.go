@@ -53,7 +53,7 @@ func TestLossWithGap(t *testing.T) {
 
 // The members' events about DCS outages and pauses are merged.
 func TestRemarks(t *testing.T) {
-	span := func(member, what string, since, until float64) events.Event {
+	newEvent := func(member, what string, since, until float64) events.Event {
 		e := events.Event{Member: member, What: what, At: at(until)}
 		if since > 0 {
 			e.Since = at(since)
@@ -64,10 +64,10 @@ func TestRemarks(t *testing.T) {
 		{Member: "a", What: events.MemberAbsent, Other: "c", Since: at(1), At: at(5)},
 		{Member: "b", What: events.MemberAbsent, Other: "c", Since: at(2), At: at(6)},
 		{Member: "b", What: events.MemberAbsent, Other: "a", Since: at(3), At: at(7)},
-		span("b", events.DCSUnreachable, 11, 30), span("a", events.DCSUnreachable, 10, 31), span("a", events.DCSUnreachable, 100, 110),
-		span("a", events.Paused, 0, 200), span("b", events.Paused, 0, 201), span("b", events.Paused, 200, 260),
-		span("a", events.Paused, 200, 261), span("a", events.Started, 0, 300), span("a", events.Paused, 0, 400),
-		span("a", events.Started, 0, 450), span("a", events.Paused, 0, 450.5),
+		newEvent("b", events.DCSUnreachable, 11, 30), newEvent("a", events.DCSUnreachable, 10, 31), newEvent("a", events.DCSUnreachable, 100, 110),
+		newEvent("a", events.Paused, 0, 200), newEvent("b", events.Paused, 0, 201), newEvent("b", events.Paused, 200, 260),
+		newEvent("a", events.Paused, 200, 261), newEvent("a", events.Started, 0, 300), newEvent("a", events.Paused, 0, 400),
+		newEvent("a", events.Started, 0, 450), newEvent("a", events.Paused, 0, 450.5),
 	}, at(500))
 	var texts []string
 	for _, r := range remarks {

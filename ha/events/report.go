@@ -87,7 +87,7 @@ func isDuplicate(before []*Event, e *Event) bool {
 // zero if no lower bound is known. The field vague is true if no member observed it.
 type instant struct {
 	after, at time.Time
-	vague     bool
+	imprecise bool
 }
 
 // observationWindow is the largest uncertainty at which an instant counts as observed. A server is polled about once
@@ -95,7 +95,7 @@ type instant struct {
 const observationWindow = 2500 * time.Millisecond
 
 func (i instant) observed() bool {
-	return !i.vague && (i.after.IsZero() || i.at.Sub(i.after) <= observationWindow)
+	return !i.imprecise && (i.after.IsZero() || i.at.Sub(i.after) <= observationWindow)
 }
 
 // earliest returns the lower bound of the instant, or at if it was observed or has no lower bound.
@@ -107,7 +107,7 @@ func (i instant) earliest() time.Time {
 }
 
 func instantOf(e *Event) instant {
-	return instant{after: e.Since, at: e.At, vague: e.Reason == ReasonLost}
+	return instant{after: e.Since, at: e.At, imprecise: e.Reason == ReasonLost}
 }
 
 // notBefore raises the lower bound to at if that is within the interval.

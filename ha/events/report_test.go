@@ -76,20 +76,20 @@ func TestReportWithPatroniMembers(t *testing.T) {
 	promoted := func(seconds float64, who string, on wal.Timeline, began float64) events.Event {
 		return events.Event{At: at(seconds), Member: "b", What: events.Promoted, Other: who, Timeline: on, Began: at(began)}
 	}
-	promotion := events.Event{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1,
+	becamePrimary := events.Event{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1,
 		Last: &events.PreviousLeader{Patroni: true}}
 	stops := events.Event{At: at(50), Member: "a", What: events.StoppedWrites, Epoch: 1, Reason: events.ReasonCrashed}
 	for name, c := range map[string]struct {
 		all  []events.Event
 		want []string
 	}{
-		"a leader that returns need not have been the previous one": {[]events.Event{promotion, stops,
+		"a leader that returns need not have been the previous one": {[]events.Event{becamePrimary, stops,
 			promoted(60, "p", 2, 60), promoted(90, "p", 3, 90)}, []string{"failover  p", "failover a p"}},
-		"members report one promotion under two timeline IDs": {[]events.Event{promotion, stops,
+		"members report one promotion under two timeline IDs": {[]events.Event{becamePrimary, stops,
 			promoted(60, "p", 2, 60), promoted(62, "p", 3, 60),
 			{At: at(64), Member: "b", What: events.Follows, Other: "p", Timeline: 4}}, []string{"failover a p"}},
-		"a Patroni leader may go unobserved": {[]events.Event{promotion, stops}, []string{"vacancy a "}},
-		"only one member saw the failed leader": {[]events.Event{promotion, stops, promoted(60, "p", 2, 60),
+		"a Patroni leader may go unobserved": {[]events.Event{becamePrimary, stops}, []string{"vacancy a "}},
+		"only one member saw the failed leader": {[]events.Event{becamePrimary, stops, promoted(60, "p", 2, 60),
 			{At: at(90), Member: "b", What: events.NoLeader, Other: "a", Epoch: 1}},
 			[]string{"vacancy p ", "failover a p"}},
 	} {

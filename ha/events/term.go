@@ -51,7 +51,7 @@ func (t term) reason() string {
 // terms returns all known terms, oldest first.
 func (h *history) terms() []term {
 	terms, ends := h.selfReported()
-	others := h.witnessed(terms)
+	others := h.inferredTerms(terms)
 	for _, e := range ends {
 		if i := slices.IndexFunc(others, func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }); i >= 0 {
 			others[i].until, others[i].end = instantOf(e), e
@@ -60,13 +60,13 @@ func (h *history) terms() []term {
 		known := func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }
 		if !e.Since.IsZero() && !slices.ContainsFunc(terms, known) { // only the term's end was recorded
 			others = append(others, term{member: e.Member, first: e.Epoch, last: e.Epoch, end: e, until: instantOf(e),
-				from: instant{at: e.Since, vague: true}})
+				from: instant{at: e.Since, imprecise: true}})
 		}
 	}
 	for i := range others {
 		t := &others[i]
 		if h.gap(t.member, t.from.at.Add(-maxClockSkew), t.from.at) != nil {
-			t.from.vague = true // the other members may have noticed late
+			t.from.imprecise = true // the other members may have noticed late
 		}
 	}
 	terms = append(terms, others...)
@@ -88,29 +88,29 @@ func (h *history) terms() []term {
 // markPatroniTerms marks the terms during which the cluster may have had Patroni members: one was the leader, or was
 // present when the lease was acquired, within an hour of the term's start.
 func markPatroniTerms(terms []term) {
-	near := func(i int, at *time.Time, there *bool) {
+	near := func(i int, at *time.Time, found *bool) {
 		t := &terms[i]
 		if t.begin != nil && t.begin.Last != nil {
-			*there = t.begin.Last.Patroni
+			*found = t.begin.Last.Patroni
 		}
-		if *there = *there || t.last == 0; *there {
+		if *found = *found || t.last == 0; *found {
 			*at = t.from.at
 		}
-		t.withPatroni = t.withPatroni || *there || !at.IsZero() && t.from.at.Sub(*at).Abs() < time.Hour
+		t.withPatroni = t.withPatroni || *found || !at.IsZero() && t.from.at.Sub(*at).Abs() < time.Hour
 	}
-	for at, there, i := (time.Time{}), false, 0; i < len(terms); i++ {
-		near(i, &at, &there)
+	for at, found, i := (time.Time{}), false, 0; i < len(terms); i++ {
+		near(i, &at, &found)
 	}
-	for at, there, i := (time.Time{}), false, len(terms)-1; i >= 0; i-- {
-		near(i, &at, &there)
-		there = false // a member that was present later need not have been present earlier
+	for at, found, i := (time.Time{}), false, len(terms)-1; i >= 0; i-- {
+		near(i, &at, &found)
+		found = false // a member that was present later need not have been present earlier
 	}
 }
 
 // isStaleRestart reports whether t is only the restart of a server whose agent did not know yet that another member had
 // replaced it. Such a server has no standbys, so no commit completed on it.
 func isStaleRestart(t term, all []term) bool {
-	return t.begin != nil && t.begin.Reason == restarting && slices.ContainsFunc(all, func(other term) bool {
+	return t.begin != nil && t.begin.Reason == reasonRestarting && slices.ContainsFunc(all, func(other term) bool {
 		return other.member != t.member && other.first > t.last && other.from.at.Before(t.from.at) &&
 			slices.ContainsFunc(all, func(before term) bool {
 				return before.hasEpoch(t.member, t.last) && before.from.at.Before(other.from.at)
@@ -118,8 +118,8 @@ func isStaleRestart(t term, all []term) bool {
 	})
 }
 
-// restarting is the reason code of a restart in place (policy.ReasonRestarting).
-const restarting = "restarting"
+// reasonRestarting is the reason code of a restart in place (policy.ReasonRestarting).
+const reasonRestarting = "restarting"
 
 // selfReported returns the terms that members recorded themselves, and the stop events of terms whose start is lost.
 func (h *history) selfReported() (terms []term, ends []*Event) {
@@ -133,7 +133,7 @@ func (h *history) selfReported() (terms []term, ends []*Event) {
 			delete(open, e.Member)
 		case is && e.What == ContinuedPrimary && !forgot:
 			terms[i].last = max(terms[i].last, e.Epoch)
-		case is && e.What == BecamePrimary && e.Last == nil && e.Reason != restarting && terms[i].last == e.Epoch:
+		case is && e.What == BecamePrimary && e.Last == nil && e.Reason != reasonRestarting && terms[i].last == e.Epoch:
 			// The member lost its log and is repeating a known term.
 		case e.What == StoppedWrites:
 			t := &terms[i]
@@ -155,7 +155,7 @@ func (h *history) selfReported() (terms []term, ends []*Event) {
 // before. The other members' events are then more accurate.
 func (h *history) termStart(e *Event, before []term) instant {
 	at := instantOf(e)
-	if e.Last != nil || e.Reason != restarting && h.gap(e.Member, time.Time{}, e.At) == nil ||
+	if e.Last != nil || e.Reason != reasonRestarting && h.gap(e.Member, time.Time{}, e.At) == nil ||
 		slices.ContainsFunc(before, func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }) {
 		return at
 	}
@@ -165,21 +165,21 @@ func (h *history) termStart(e *Event, before []term) instant {
 		if f.Other != e.Member || !same {
 			continue
 		}
-		switch seen := h.witnessedStart(f, nil, nil); {
+		switch seen := h.inferredStart(f, nil, nil); {
 		case !seen.at.Before(at.at):
-		case e.Reason != restarting:
+		case e.Reason != reasonRestarting:
 			at = seen
 		case at.after.IsZero() || seen.at.Before(at.after): // the server stopped in between
 			at.after = seen.at
 		}
 	}
-	at.vague = true
+	at.imprecise = true
 	return at
 }
 
-// witnessed returns the terms that their leaders did not record, from the events of their replicas and from the
+// inferredTerms returns the terms that their leaders did not record, from the events of their replicas and from the
 // `history` key. A Patroni member has no epochs, so its terms are distinguished by timeline.
-func (h *history) witnessed(own []term) (terms []term) {
+func (h *history) inferredTerms(own []term) (terms []term) {
 	for e := range h.of(Promoted) {
 		same := func(t term) bool { // Patroni members may report one promotion under several timeline IDs
 			return t.member == e.Other && (t.timeline == e.Timeline || (t.timeline == 0 || t.last == 0) &&
@@ -187,7 +187,7 @@ func (h *history) witnessed(own []term) (terms []term) {
 		}
 		if !slices.ContainsFunc(own, same) && !slices.ContainsFunc(terms, same) {
 			// The start was not observed, and the leader may have recorded it late.
-			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: instant{at: e.Began, vague: true}})
+			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: instant{at: e.Began, imprecise: true}})
 		}
 	}
 	for e := range h.of(Follows) {
@@ -198,7 +198,7 @@ func (h *history) witnessed(own []term) (terms []term) {
 		if slices.ContainsFunc(own, same) {
 			continue
 		}
-		from := h.witnessedStart(e, own, terms)
+		from := h.inferredStart(e, own, terms)
 		i := slices.IndexFunc(terms, same)
 		if i < 0 {
 			i = continuedTerm(e, own, terms)
@@ -210,9 +210,9 @@ func (h *history) witnessed(own []term) (terms []term) {
 			terms[i].from = from
 		}
 		t := &terms[i]
-		if taken := e.Since; !taken.IsZero() && taken.Before(t.from.at) && (t.from.after.IsZero() ||
-			taken.Before(t.from.after)) {
-			t.from.after = taken // the leader may have recorded its start late
+		if acquiredAt := e.Since; !acquiredAt.IsZero() && acquiredAt.Before(t.from.at) && (t.from.after.IsZero() ||
+			acquiredAt.Before(t.from.after)) {
+			t.from.after = acquiredAt // the leader may have recorded its start late
 		}
 		t.first, t.last, t.timeline = max(t.first, e.Epoch), max(t.last, e.Epoch), max(t.timeline, e.Timeline)
 	}
@@ -238,16 +238,16 @@ func continuedTerm(e *Event, own, others []term) int {
 	return last
 }
 
-// witnessedStart returns when the leader that e refers to began to accept writes. That is when it created its timeline,
+// inferredStart returns when the leader that e refers to began to accept writes. That is when it created its timeline,
 // provided it did so in this term.
-func (h *history) witnessedStart(e *Event, own, others []term) instant {
+func (h *history) inferredStart(e *Event, own, others []term) instant {
 	earlier := func(t term) bool {
 		return t.member == e.Other && t.timeline == e.Timeline && t.last < e.Epoch
 	}
 	if !e.Began.IsZero() && !slices.ContainsFunc(own, earlier) && !slices.ContainsFunc(others, earlier) {
 		return instant{at: e.Began}
 	}
-	return instant{after: e.Since, at: e.At, vague: e.Since.IsZero()}
+	return instant{after: e.Since, at: e.At, imprecise: e.Since.IsZero()}
 }
 
 // maxClockSkew is the assumed bound on the difference between members' clocks. Terms that overlap by more than this
@@ -259,9 +259,9 @@ const maxClockSkew = 2 * time.Second
 func (h *history) resolveEnd(t, next *term) {
 	if t.until.at.IsZero() {
 		if next != nil {
-			t.until = instant{after: t.from.earliest(), at: next.from.at, vague: true}
+			t.until = instant{after: t.from.earliest(), at: next.from.at, imprecise: true}
 		} else if at := h.vacantSince(*t); !at.IsZero() {
-			t.until = instant{after: t.from.earliest(), at: at, vague: true}
+			t.until = instant{after: t.from.earliest(), at: at, imprecise: true}
 		} else {
 			return
 		}

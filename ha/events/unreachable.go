@@ -32,24 +32,24 @@ func (u UnreachableLeader) Presume(leaderships []Leadership, outages []Outage, n
 	}
 	o := Outage{Kind: KindVacancy, Began: u.Heard, AtMost: true, By: u.By, From: u.Leader, Between: u.caveats(now),
 		Cause: fmt.Sprintf("unknown; %s is unreachable from %s and was last seen at %s; %s has not reached the DCS since %s",
-			u.Leader, u.By, date(u.Heard), u.By, date(u.Store)),
+			u.Leader, u.By, formatDate(u.Heard), u.By, formatDate(u.Store)),
 		Loss: Loss{Text: "unknown; " + u.By + " knows of no new leader"}}
 	return leaderships, append([]Outage{o}, outages...)
 }
 
 // caveats describes which members may still accept writes. It returns "" if none can.
 func (u UnreachableLeader) caveats(now time.Time) string {
-	var may []string
+	var possibilities []string
 	switch {
 	case u.Lease.IsZero():
-		may = append(may, u.Leader+" may still accept writes if it is only partitioned, because nothing fences it")
+		possibilities = append(possibilities, u.Leader+" may still accept writes if it is only partitioned, because nothing fences it")
 	case now.Before(u.Lease):
-		may = append(may, fmt.Sprintf("%s may still accept writes if it is only partitioned, until its lease expires at %s",
+		possibilities = append(possibilities, fmt.Sprintf("%s may still accept writes if it is only partitioned, until its lease expires at %s",
 			u.Leader,
-			clock(u.Lease)))
+			formatTimeOfDay(u.Lease)))
 	}
 	if len(u.Mute) > 0 {
-		may = append(may, fmt.Sprintf("%s itself may be partitioned; check %s", u.By, strings.Join(u.Mute, ", ")))
+		possibilities = append(possibilities, fmt.Sprintf("%s itself may be partitioned; check %s", u.By, strings.Join(u.Mute, ", ")))
 	}
-	return strings.Join(may, "; ")
+	return strings.Join(possibilities, "; ")
 }

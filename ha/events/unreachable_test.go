@@ -15,13 +15,13 @@ func TestUnreachableLeader(t *testing.T) {
 		{Member: "b", Epoch: 1, From: at(0), Until: at(9)}}
 	outages := []events.Outage{{Kind: events.KindFailover, Began: at(9), Ended: at(10), From: "b", To: "a"}}
 	u := events.UnreachableLeader{By: "b", Leader: "a", Heard: at(100), Store: at(90), Lease: at(130), Mute: []string{"c"}}
-	led, out := u.Presume(leaderships, outages, at(120))
+	terms, out := u.Presume(leaderships, outages, at(120))
 	require.Len(t, out, 2)
 	require.Equal(t, []any{events.KindVacancy, "b", "a", "", at(100), time.Time{}},
 		[]any{out[0].Kind, out[0].By, out[0].From, out[0].To, out[0].Began, out[0].Ended})
 	require.Equal(t, "a may still accept writes if it is only partitioned, until its lease expires at 03:04:10; "+
 		"b itself may be partitioned; check c", out[0].Between)
-	require.Equal(t, events.Leadership{Member: "a", Epoch: 2, From: at(10), Until: at(100), Presumed: true}, led[0])
+	require.Equal(t, events.Leadership{Member: "a", Epoch: 2, From: at(10), Until: at(100), Presumed: true}, terms[0])
 	require.Zero(t, leaderships[0].Until, "the argument must not be modified")
 
 	u.Mute = nil

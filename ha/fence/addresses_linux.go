@@ -68,7 +68,7 @@ func (a *addresses) settled() bool { return a.agentUntil == 0 && !a.removing }
 func (g *guard) agentKeepsAddressesUntil() time.Duration {
 	s := g.rules.State()
 	switch {
-	case g.agent == nil, s.Postmaster.Running && !g.rules.Ending():
+	case g.agent == nil, s.Postmaster.Running && !g.rules.ShuttingDown():
 		return 0
 	case s.Open:
 		return s.Deadline
@@ -134,10 +134,10 @@ func removeAddress(payload []byte) error {
 	if err := unix.Sendto(s, request, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err
 	}
-	var answer [4096]byte
-	n, _, err := unix.Recvfrom(s, answer[:], 0)
+	var reply [4096]byte
+	n, _, err := unix.Recvfrom(s, reply[:], 0)
 	if err != nil {
 		return err
 	}
-	return acknowledged(answer[:n])
+	return acknowledged(reply[:n])
 }

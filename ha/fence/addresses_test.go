@@ -43,10 +43,10 @@ func addAddress(t *testing.T, ip netip.Addr) {
 	require.NoError(t, err)
 	defer func() { _ = unix.Close(s) }()
 	require.NoError(t, unix.Sendto(s, append(b, value...), 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}))
-	answer := make([]byte, 4096)
-	_, _, err = unix.Recvfrom(s, answer, 0)
+	reply := make([]byte, 4096)
+	_, _, err = unix.Recvfrom(s, reply, 0)
 	require.NoError(t, err)
-	require.Zero(t, binary.NativeEndian.Uint32(answer[16:]), "the kernel accepts the address")
+	require.Zero(t, binary.NativeEndian.Uint32(reply[16:]), "the kernel accepts the address")
 }
 
 // present returns those of the addresses that this host has.

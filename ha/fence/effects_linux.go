@@ -42,7 +42,7 @@ func (g *guard) apply(effects []fencerules.Effect) {
 		case fencerules.Closed:
 			g.watchdog.disarm()
 			g.addresses.closed = g.clock.Now()
-		case fencerules.Answer:
+		case fencerules.Respond:
 			w := e.To.(waiter)
 			w.to.send(reply{ID: w.id, Proof: e.Proof})
 		case fencerules.Release:
@@ -67,7 +67,7 @@ func (g *guard) arm() {
 	}
 	now := g.clock.Now()
 	at, ok := g.rules.Next(now)
-	ok = ok && (!unguarded || g.rules.Ending())
+	ok = ok && (!unguarded || g.rules.ShuttingDown())
 	if until := g.addresses.agentUntil; until > 0 && (!ok || until < at) {
 		at, ok = until, true
 	}

@@ -82,7 +82,7 @@ type guard struct {
 	serverCtx       context.Context // canceled when the server is gone
 	cancelServerCtx context.CancelFunc
 	completions     chan func() // results of background work, run on the main goroutine
-	marking         bool        // standby.signal is not written yet
+	writingSignal   bool        // standby.signal is not written yet
 	watching        bool        // polling for an unauthorized promotion
 	lockFile        os.FileInfo // postmaster.pid as it was before the postmaster was started
 	idleSince       time.Duration
@@ -98,9 +98,9 @@ type client struct {
 }
 
 type incoming struct {
-	from *client
-	req  request
-	gone bool
+	from         *client
+	req          request
+	disconnected bool
 }
 
 // waiter identifies a request that the rules answer later.
@@ -249,7 +249,7 @@ func (g *guard) readClient(c *client) {
 		}
 		g.requests <- incoming{from: c, req: r}
 	}
-	g.requests <- incoming{from: c, gone: true}
+	g.requests <- incoming{from: c, disconnected: true}
 }
 
 func (g *guard) loop() {
@@ -271,8 +271,8 @@ func (g *guard) loop() {
 		case <-children:
 		case <-due:
 			g.step()
-		case then := <-g.completions:
-			then()
+		case complete := <-g.completions:
+			complete()
 		case <-tick.C:
 			g.checkIdle()
 			g.addresses.checked = false
@@ -282,13 +282,13 @@ func (g *guard) loop() {
 		}
 		g.reap()
 		g.reconcileAddresses()
-		ended = g.exiting && !g.marking && !g.rules.Busy() && g.addresses.settled()
+		ended = g.exiting && !g.writingSignal && !g.rules.Busy() && g.addresses.settled()
 	}
 }
 
 // checkIdle makes the guard exit after idleExit without a server or an agent.
 func (g *guard) checkIdle() {
-	if g.agent != nil || g.rules.Busy() || g.marking {
+	if g.agent != nil || g.rules.Busy() || g.writingSignal {
 		g.idleSince = g.clock.Now()
 	}
 	g.exiting = g.exiting || g.clock.Now()-g.idleSince > idleExit

@@ -22,9 +22,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// stubborn returns a server that logs the signals it receives, with CLOCK_BOOTTIME timestamps, and ignores all that it
+// signalIgnoringServer returns a server that logs the signals it receives, with CLOCK_BOOTTIME timestamps, and ignores all that it
 // can.
-func stubborn(t *testing.T) (fence.StartRequest, func() []string) {
+func signalIgnoringServer(t *testing.T) (fence.StartRequest, func() []string) {
 	file := filepath.Join(t.TempDir(), "signals")
 	script := `for s in INT QUIT TERM; do trap "cut -d' ' -f1 /proc/uptime | sed s/^/$s./ >> ` + file + `" $s; done
 		: > ` + file + `; while :; do sleep 0.02; done`
@@ -41,7 +41,7 @@ func stubborn(t *testing.T) (fence.StartRequest, func() []string) {
 //make:alone
 func TestEscalation(t *testing.T) {
 	g, _, deadline := openFor(t, "", fence.Options{}, 2*time.Second)
-	req, signals := stubborn(t)
+	req, signals := signalIgnoringServer(t)
 	pid, err := g.Start(ctx(t), req)
 	require.NoError(t, err)
 	fds, err := os.ReadDir("/proc/" + strconv.Itoa(pid) + "/fd")
@@ -78,7 +78,7 @@ func TestEscalation(t *testing.T) {
 //make:alone
 func TestEscalationWithManySessions(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{}, time.Minute)
-	req, signals := stubborn(t)
+	req, signals := signalIgnoringServer(t)
 	n := 30 * runtime.GOMAXPROCS(0) // 20 ms each are more than the head start of 500 ms
 	req.Args[1] = fmt.Sprintf("for i in {1..%d}; do exec -a 'postgres: u d 10.0.0.1(99) idle' sleep 600 & done; ", n) +
 		"exec -a 'postgres: logger ' sleep 600 & exec -a 'postgres: walsender u 10.0.0.1(99) streaming 0/1' sleep 600 & " + req.Args[1]
@@ -187,7 +187,7 @@ func TestWatchdog(t *testing.T) {
 	}
 	expect("Ctimeout=7\n1") // not 8 s - 5 s: fencing needs lease.Validity + lease.FenceBound = 6.6 s
 	require.Contains(t, state(t, g).Mechanisms, fence.MechanismWatchdog)
-	req, _ := stubborn(t)
+	req, _ := signalIgnoringServer(t)
 	_, err = g.Start(ctx(t), req)
 	require.NoError(t, err)
 	term := fence.Term{Epoch: 1, Deadline: deadline, TTL: 8 * time.Second, LoopWait: time.Second}
@@ -320,7 +320,7 @@ func TestPrivilegedAdmission(t *testing.T) {
 //make:alone
 func TestDeadlineInThePast(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{}, time.Hour)
-	req, _ := stubborn(t)
+	req, _ := signalIgnoringServer(t)
 	_, err := g.Start(ctx(t), req)
 	require.NoError(t, err)
 	moved := dcs.Boottime().Now()

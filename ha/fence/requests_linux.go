@@ -11,7 +11,7 @@ import (
 // handle responds to one request, or passes it to the rules for a later response.
 func (g *guard) handle(in incoming) {
 	c, r := in.from, in.req
-	if in.gone {
+	if in.disconnected {
 		_ = c.conn.Close()
 		g.addresses.checked = false // the agent may have added an address just before it disconnected
 		if g.agent == c {
@@ -157,7 +157,7 @@ func (g *guard) extend(t Term) error {
 }
 
 // stop stops the server and, if requested, closes the epoch.
-func (g *guard) stop(r request, who waiter) {
+func (g *guard) stop(r request, requester waiter) {
 	s := g.rules.State()
 	if p := s.Postmaster; s.Open && r.Epoch == s.Epoch && p.Running && !p.Primary &&
 		isPrimary(g.dir, p.PID, g.lockFile) {
@@ -167,11 +167,11 @@ func (g *guard) stop(r request, who waiter) {
 	sessions := g.observeSessions(now)
 	switch r.Op {
 	case opStop:
-		g.apply(g.rules.Stop(now, sessions, r.Mode, who))
+		g.apply(g.rules.Stop(now, sessions, r.Mode, requester))
 	case opRetire:
-		g.apply(g.rules.Retire(now, sessions, r.Epoch, who))
+		g.apply(g.rules.Retire(now, sessions, r.Epoch, requester))
 	case opClose:
-		g.apply(g.rules.Close(now, sessions, r.Epoch, who))
+		g.apply(g.rules.Close(now, sessions, r.Epoch, requester))
 	}
 }
 

@@ -48,13 +48,13 @@ func pollUntil(ctx context.Context, interval time.Duration, cond func() bool) bo
 
 // beginMark writes standby.signal as soon as the server is up as a primary or has exited.
 func (g *guard) beginMark() {
-	g.marking = true
+	g.writingSignal = true
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dir, g.lockFile
 	go func() {
 		pollUntil(serverCtx, markInterval, func() bool { return isPrimary(dir, pid, old) })
 		err := writeSignal(dir)
 		g.completions <- func() {
-			g.marking = false
+			g.writingSignal = false
 			g.rules.Marked(pid, err == nil)
 			if pid == g.rules.State().Postmaster.PID {
 				g.setProblem(&g.problems.atRest, err)

@@ -84,8 +84,8 @@ func (w *watchdog) feed(t Term) error {
 	case w.file == nil:
 		return err
 	}
-	_, fed := w.file.Write([]byte("1")) // even if the new timeout was rejected; the old one still applies
-	return errors.Join(err, fed)
+	_, writeErr := w.file.Write([]byte("1")) // even if the new timeout was rejected; the old one still applies
+	return errors.Join(err, writeErr)
 }
 
 func (w *watchdog) open() error {

@@ -55,7 +55,7 @@ func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
 		n.closeEpoch() // The guard has no such epoch, so nothing runs under it and it can be released (R8).
 		return fmt.Errorf("open epoch %d in the guard: %w", n.lease.Epoch(), err)
 	}
-	n.publisher.leadsUntil(n.lease.Until())
+	n.publisher.notifyLeaseDeadline(n.lease.Until())
 	n.log.Info("acquired leader lease", "epoch", n.lease.Epoch())
 	return nil
 }
@@ -65,8 +65,8 @@ func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
 func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) error {
 	if p := a.Announce; p.Timeline != 0 {
 		p.ID = cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.SessionID())
-		if note := n.leaderNote(p); note != nil { // Otherwise a renewal announces it.
-			if err := step.SetMetadata(note); err != nil {
+		if metadata := n.leaderMetadata(p); metadata != nil { // Otherwise a renewal announces it.
+			if err := step.SetMetadata(metadata); err != nil {
 				return err
 			}
 		}
@@ -110,9 +110,9 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 // inheritsFrom returns the previous leader if it shut down cleanly and this node has all its WAL, or "".
 func (n *Node) inheritsFrom() string {
 	r, _, ok, _ := n.lease.Record()
-	note, known := n.lease.Metadata()
-	if !ok || !known || note.End.LSN == 0 ||
-		n.lineage.Branch().End.LSN < max(note.End.LSN, n.store.Status.Optime) {
+	metadata, known := n.lease.Metadata()
+	if !ok || !known || metadata.End.LSN == 0 ||
+		n.lineage.Branch().End.LSN < max(metadata.End.LSN, n.store.Status.Optime) {
 		return ""
 	}
 	return r.Holder

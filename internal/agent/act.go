@@ -19,15 +19,15 @@ import (
 // whether the next HA cycle should start immediately because something has changed.
 func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (failed string, again bool) {
 	if d.PollPeers {
-		silent := ""
+		unreachable := ""
 		if v.Lease.HolderUnreachableFor > 0 {
-			silent = v.Lease.Holder
+			unreachable = v.Lease.Holder
 		}
-		n.peers.PollInBackground(ctx, silent)
+		n.peers.PollInBackground(ctx, unreachable)
 	}
 	if d.Probe != "" {
-		note, _ := n.lease.Metadata()
-		n.peers.Probe(ctx, d.Probe, n.lineage.UnverifiedPromotion(note.Promotion), v.Server.Branch.End)
+		metadata, _ := n.lease.Metadata()
+		n.peers.Probe(ctx, d.Probe, n.lineage.UnverifiedPromotion(metadata.Promotion), v.Server.Branch.End)
 	}
 	if d.RequestGrants {
 		n.failsafe.RequestGrants(ctx)
@@ -36,11 +36,11 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 		n.failsafe.RequestVotes(ctx)
 	}
 	failed, again = n.actions(ctx, v, d.Actions)
-	_, leads := n.lease.Open()
-	if n.stopping && !leads {
+	_, isLeader := n.lease.Open()
+	if n.stopping && !isLeader {
 		n.lease.Leave()
 	}
-	if n.lease.SessionDue() && (failed == "" || !leads) {
+	if n.lease.SessionDue() && (failed == "" || !isLeader) {
 		// A member that is not the leader renews its session even if it is busy, or if an action such as "follow" fails
 		// in every cycle.
 		if err := n.lease.RenewSession(ctx); err != nil && ctx.Err() == nil && failed == "" {
@@ -99,7 +99,7 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 		}
 		return false, err
 	case policy.StartWhilePaused:
-		return true, n.revive()
+		return true, n.startForRestart()
 	case policy.Refuse:
 		n.requests.refuse(a)
 		return true, nil
@@ -124,10 +124,10 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		if err != nil {
 			return err
 		}
-		note, _ := n.lease.Metadata()
+		metadata, _ := n.lease.Metadata()
 		n.requests.copying()
 		n.tasks.start(ctx, policy.TaskClone, a.Member, func(ctx context.Context, t *task) error {
-			return n.clone(ctx, t, src, note)
+			return n.clone(ctx, t, src, metadata)
 		})
 	case policy.FindWALEnd:
 		n.tasks.start(ctx, policy.TaskFindWALEnd, "", n.measureWALEnd)
@@ -178,9 +178,9 @@ func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Positio
 	if err != nil {
 		return err
 	}
-	note, _ := n.lease.Metadata()
+	metadata, _ := n.lease.Metadata()
 	n.tasks.start(ctx, policy.TaskRewind, a.Member, func(ctx context.Context, t *task) error {
-		return n.rewind(ctx, t, src, a.Fork, end, note)
+		return n.rewind(ctx, t, src, a.Fork, end, metadata)
 	})
 	return nil
 }
@@ -189,7 +189,7 @@ func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	n.server.MarkCompared()
 	n.lineage.SettleIntent()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
-	if _, leads := n.lease.Open(); leads { // It is about to be promoted, so the cluster is waiting for it.
+	if _, isLeader := n.lease.Open(); isLeader { // It is about to be promoted, so the cluster is waiting for it.
 		limit = n.config.StartTimeout()
 	}
 	n.server.ExpectExit(false)

@@ -113,11 +113,11 @@ func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time
 }
 
 func (p peersAdapter) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
-	type answer struct {
+	type response struct {
 		text string
 		code int
 	}
-	got, err := callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (a answer, err error) {
+	got, err := callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (a response, err error) {
 		a.text, a.code, err = p.peers.Post(ctx, url, body)
 		return a, err
 	})
@@ -137,8 +137,8 @@ func (m machineAdapter) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	return guardAdapter{guard, m.host}, nil
 }
 
-func (m machineAdapter) Listen(ctx context.Context, g fencing.Client, noticed func(fence.Event)) {
-	m.machine.Listen(ctx, g, noticed)
+func (m machineAdapter) Listen(ctx context.Context, g fencing.Client, onEvent func(fence.Event)) {
+	m.machine.Listen(ctx, g, onEvent)
 }
 
 func (m machineAdapter) GuardAlive(pid int) bool { return m.machine.GuardAlive(pid) }

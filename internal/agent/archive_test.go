@@ -27,13 +27,13 @@ func TestArchiveAfterFailover(t *testing.T) {
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
 		old := b.leader()
-		told := func() cluster.Archive {
+		reported := func() cluster.Archive {
 			c, err := old.node.ReadCluster(t.Context())
 			require.NoError(t, err)
 			return c.Status.Archive
 		}
 		b.until("the leader publishes the archive position", 20*time.Second, func() bool {
-			return told().Until == archived && told().Timeline == 1
+			return reported().Until == archived && reported().Timeline == 1
 		})
 		for range 100 { // Archiving is failing.
 			old.fake.Write(1 << 20)
@@ -57,7 +57,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.until("another member is the leader", time.Minute, func() bool { l := b.leader(); return l != nil && l != old })
 		l := b.leader()
 		b.until("the archive failure is reported", time.Minute, func() bool { return l.reports(problem.ArchiveFailing, "no space left") })
-		require.Equal(t, archived, told().Until)
+		require.Equal(t, archived, reported().Until)
 		calls := l.fake.Calls()
 		i := slices.IndexFunc(calls, func(c fakepg.Call) bool { return c.Method == "Archive" })
 		require.Equal(t, archived.String(), calls[i].Detail)
@@ -66,11 +66,11 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.until("the gap is reported", time.Minute, func() bool {
 			return l.reports(problem.ArchiveGap, "000000010000000000000002", "000000010000000000000005")
 		})
-		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(told().Missing) == 2 })
+		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(reported().Missing) == 2 })
 		require.Equal(t, cluster.Archive{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
-			told())
+			reported())
 		l.fake.Update(func(s *fakepg.FakeState) { s.Missing = nil }) // The former leader supplied the files.
-		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problem.ArchiveGap) && len(told().Missing) == 0 })
+		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problem.ArchiveGap) && len(reported().Missing) == 0 })
 		b.start(old.name)
 	})
 }

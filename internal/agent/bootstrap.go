@@ -55,11 +55,11 @@ func (n *Node) initdb(ctx context.Context, t *task) error {
 	if err := n.postgres.Initdb(ctx, func(p postgres.Progress) { t.progress.Store(&p) }); err != nil {
 		return err
 	}
-	made := n.server.ObserveNow(ctx).Control
-	if made.SystemID == "" {
+	control := n.server.ObserveNow(ctx).Control
+	if control.SystemID == "" {
 		return errors.New("cannot read the system identifier of the new cluster")
 	}
-	return n.inbox.InLoop(ctx, func() error { return n.lineage.Created(made.SystemID, made.TimelineHistory.Tip) })
+	return n.inbox.InLoop(ctx, func() error { return n.lineage.Created(control.SystemID, control.TimelineHistory.Tip) })
 }
 
 // Backoff between attempts to create the users of a cluster that an earlier process created.
@@ -129,7 +129,7 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 		return errors.Join(why, err)
 	}
 	kept, err := n.postgres.AbandonCluster(ctx)
-	aside := err == nil
+	preserved := err == nil
 	if err != nil {
 		why = fmt.Errorf("%w; moving the data directory away also failed: %w", why, err)
 	} else {
@@ -138,7 +138,7 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 	err = n.inbox.InLoop(ctx, func() error {
 		n.closeEpoch()
 		n.bootstrap.failed(why)
-		return n.lineage.Abandoned(aside)
+		return n.lineage.Abandoned(preserved)
 	})
 	n.log.Error("bootstrap failed and was rolled back", "error", why, "remedy", remedyBootstrap)
 	err = errors.Join(err, n.awaitKeysRemoved(ctx, epoch, nonce))

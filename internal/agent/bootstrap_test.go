@@ -109,7 +109,7 @@ func TestStopAfterFailedBootstrapDuringDCSOutage(t *testing.T) {
 // retrying and logs how to remove them.
 func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 	const waits = "failed to remove DCS keys"
-	forsaken := func(b *bubble) {
+	abandoned := func(b *bubble) {
 		a := b.nodes["a"]
 		b.until("the remedy is logged", 10*time.Second, func() bool {
 			return strings.Contains(a.logged.String(), "`pgregent remove demo`")
@@ -131,7 +131,7 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 			b.start("a")
 			b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
 			a.guard.Replace("nonce-a2")
-			forsaken(b)
+			abandoned(b)
 		})
 	})
 	t.Run("guard replaced during a DCS outage", func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 			a.guard.Replace("nonce-a2")
 			<-time.After(2500 * time.Millisecond) // The loop notices the new guard.
 			a.store.Clear()
-			forsaken(b)
+			abandoned(b)
 		})
 	})
 }

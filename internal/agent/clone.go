@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note cluster.LeaseMetadata) error {
+func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, metadata cluster.LeaseMetadata) error {
 	was := n.peers.LastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.Lock()()
 	n.eventLog.RecordDivergence(ctx, nil)
@@ -26,7 +26,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 	if err != nil {
 		return err
 	}
-	line := note.Lineage()
+	line := metadata.Lineage()
 	if method != "" && method != "basebackup" { // A backup may predate the leader's latest promotions.
 		tip := n.server.ObserveNow(ctx).Control.TimelineHistory.Tip
 		line = slices.DeleteFunc(slices.Clone(line), func(p cluster.Promotion) bool { return p.Timeline > tip })
@@ -42,7 +42,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 		if src.Remote && src.Host != "" {
 			n.peers.ResetProbe()
 			n.publisher.dataCopied()
-			return n.lineage.ReplacedFromRemote(note, was)
+			return n.lineage.ReplacedFromRemote(metadata, was)
 		}
 		return n.lineage.Replaced(line)
 	})

@@ -99,9 +99,9 @@ type Config struct {
 	// retry_timeout default to 8, 2 and 3, which replaces a failed leader in under ten seconds. New rejects invalid
 	// values.
 	Bootstrap map[string]any
-	// JoinAnyway makes New accept an invalid Bootstrap, which an existing cluster no longer needs. The node then joins
+	// AllowInvalidBootstrap makes New accept an invalid Bootstrap, which an existing cluster no longer needs. The node then joins
 	// an existing cluster, but refuses to create one and reports why.
-	JoinAnyway bool
+	AllowInvalidBootstrap bool
 	// Local holds the local PostgreSQL settings. As in Patroni, they override the dynamic configuration.
 	Local postgres.Settings
 	// ForbidDCSCommands makes this node ignore the settings of the dynamic configuration that run code (see
@@ -114,9 +114,9 @@ type Config struct {
 
 	// StopTimeout limits the graceful shutdown after Run's context is done. The default is one minute.
 	StopTimeout time.Duration
-	// TakesAll stops PostgreSQL when Run returns, even while the cluster is paused. Set it if no process outlives the
+	// StopOnExit stops PostgreSQL when Run returns, even while the cluster is paused. Set it if no process outlives the
 	// agent, as in a container.
-	TakesAll bool
+	StopOnExit bool
 	// OnReload rereads the local settings for Reload. Calls run in the background, one at a time, and may block until
 	// their context is done. After an error, all previous settings stay in effect. If nil, Reload does nothing.
 	OnReload func(context.Context) (settings.Reloaded, error)
@@ -249,7 +249,7 @@ func (c *Config) checkBootstrap(refuse func(string, ...any)) {
 		c.Bootstrap = normalizeJSON(c.Bootstrap).(map[string]any)
 	}
 	d := cluster.ParseDynamic(c.Bootstrap)
-	if !c.JoinAnyway {
+	if !c.AllowInvalidBootstrap {
 		for _, f := range d.Unusable {
 			refuse("Config.Bootstrap: %s", f.Text)
 		}

@@ -34,7 +34,7 @@ func (t *tasks) reportDataProblems() {
 			"mount the missing file system, or run `pgregent reinit` if its files are lost")
 	case t.problems.Has(problem.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
 		t.problems.Clear(problem.DataDirIncomplete)
-		t.Last.tries = nil // Failures caused by the missing files must not lead to a reinitialization.
+		t.Last.retries = nil // Failures caused by the missing files must not lead to a reinitialization.
 	}
 	if t.Current == nil && t.server.Responding && t.guard.Postmaster.Running {
 		t.problems.Replace(component.SourceDataTask, nil)

@@ -21,20 +21,20 @@ func settledBubble(t *testing.T, failsafe bool) *bubble {
 	return b
 }
 
-// viewFromOutside returns what a command sees that can read the DCS and reach every member.
-func viewFromOutside(t *testing.T, b *bubble) (dcs.Snapshot, []rest.PollResult) {
+// clientView returns what a command sees that can read the DCS and reach every member.
+func clientView(t *testing.T, b *bubble) (dcs.Snapshot, []rest.PollResult) {
 	snap, err := b.server.Open("/service/demo").Read(t.Context())
 	require.NoError(t, err)
-	var answers []rest.PollResult
+	var statuses []rest.PollResult
 	for _, n := range b.nodes {
-		answers = append(answers, rest.PollResult{Member: n.name, Status: n.node.Report().PeerStatus(time.Now())})
+		statuses = append(statuses, rest.PollResult{Member: n.name, Status: n.node.Report().PeerStatus(time.Now())})
 	}
-	return snap, answers
+	return snap, statuses
 }
 
-func forecastFromOutside(t *testing.T, b *bubble, lost ...string) forecast.Forecast {
-	snap, answers := viewFromOutside(t, b)
-	f, err := forecast.WhatIf(snap, answers, lost...)
+func clientForecast(t *testing.T, b *bubble, lost ...string) forecast.Forecast {
+	snap, statuses := clientView(t, b)
+	f, err := forecast.WhatIf(snap, statuses, lost...)
 	require.NoError(t, err)
 	return f
 }
@@ -51,17 +51,17 @@ func TestStatusWhileDCSRejectsWrites(t *testing.T) {
 				<-time.After(30 * time.Second)
 				require.Len(t, leader.node.Report().Problems, 1)
 
-				f := forecastFromOutside(t, b, leader.name)
+				f := clientForecast(t, b, leader.name)
 				require.Empty(t, f.Leader)
 				require.Contains(t, f.Why, "memory: connection", "the DCS's own error")
 				require.Len(t, f.Remedies, 1)
-				f = forecastFromOutside(t, b, b.others()[0].name)
+				f = clientForecast(t, b, b.others()[0].name)
 				require.Equal(t, leader.name, f.Leader, "failsafe mode keeps the leader running")
-				f = forecastFromOutside(t, b, b.others()[0].name, b.others()[1].name)
+				f = clientForecast(t, b, b.others()[0].name, b.others()[1].name)
 				require.False(t, f.Writes)
 
-				snap, answers := viewFromOutside(t, b)
-				overview := forecast.NewOverview("demo", snap, answers, time.Now())
+				snap, statuses := clientView(t, b)
+				overview := forecast.NewOverview("demo", snap, statuses, time.Now())
 				require.False(t, overview.Healthy)
 				for _, m := range overview.Members {
 					require.False(t, m.Eligible, m.Name)
@@ -69,10 +69,10 @@ func TestStatusWhileDCSRejectsWrites(t *testing.T) {
 
 				b.server.Clear()
 				b.until("cleared", time.Minute, func() bool {
-					snap, answers := viewFromOutside(t, b)
-					return forecast.NewOverview("demo", snap, answers, time.Now()).Healthy
+					snap, statuses := clientView(t, b)
+					return forecast.NewOverview("demo", snap, statuses, time.Now()).Healthy
 				})
-				require.NotEmpty(t, forecastFromOutside(t, b, leader.name).Leader)
+				require.NotEmpty(t, clientForecast(t, b, leader.name).Leader)
 			})
 		})
 	}
@@ -84,15 +84,15 @@ func TestForecastSkipsReplicaWithoutDCS(t *testing.T) {
 		b := settledBubble(t, false)
 		defer b.stop()
 		leader := b.leader()
-		first := b.nodes[forecastFromOutside(t, b, leader.name).Leader]
+		first := b.nodes[clientForecast(t, b, leader.name).Leader]
 		first.store.Inject(memory.Refuse, 0, dcs.CallRead)
 		b.until("reported", time.Minute, func() bool { return first.node.Report().StoreError != "" })
 
-		next := forecastFromOutside(t, b, leader.name).Leader
+		next := clientForecast(t, b, leader.name).Leader
 		require.NotEmpty(t, next)
 		require.NotEqual(t, first.name, next)
-		snap, answers := viewFromOutside(t, b)
-		for _, m := range forecast.NewOverview("demo", snap, answers, time.Now()).Members {
+		snap, statuses := clientView(t, b)
+		for _, m := range forecast.NewOverview("demo", snap, statuses, time.Now()).Members {
 			require.Equal(t, m.Name == first.name, len(m.Problems) == 1, m.Name)
 		}
 		first.store.Clear()
@@ -108,7 +108,7 @@ func TestForecastReplacesLeaderWithoutDCS(t *testing.T) {
 		leader.store.Inject(memory.Refuse, 0)
 		b.until("reported", time.Minute, func() bool { return leader.node.Report().StoreError != "" })
 
-		f := forecastFromOutside(t, b)
+		f := clientForecast(t, b)
 		require.NotEmpty(t, f.Leader)
 		require.NotEqual(t, leader.name, f.Leader)
 		b.until("replaced", time.Minute, func() bool { return b.leader() != nil && b.leader() != leader })

@@ -20,8 +20,8 @@ func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) e
 // FenceOptions returns the options passed to the guard.
 func (n *Node) FenceOptions() fence.Options { return n.cfg.Fence }
 
-// WriteBeside is the default function for that.
-var WriteBeside = writeBeside
+// WriteAndRename is the default function for that.
+var WriteAndRename = writeAndRename
 
 // hung is a disk on which event writes block.
 type hung struct {
@@ -66,8 +66,8 @@ func (n *Node) HangPast(end <-chan struct{}) {
 	})
 }
 
-// Recollects reports whether the node has cached the members' events.
-func (n *Node) Recollects() (yes bool) {
-	n.host.Do(func() { yes = n.overviewCache.eventCache.Last.Outages != nil && n.overviewCache.made })
+// HasCachedEvents reports whether the node has cached the members' events.
+func (n *Node) HasCachedEvents() (yes bool) {
+	n.host.Do(func() { yes = n.overviewCache.eventCache.Last.Outages != nil && n.overviewCache.computed })
 	return yes
 }

@@ -21,7 +21,7 @@ func (n *Node) follow(ctx context.Context, member string) error {
 	if err != nil {
 		return err
 	}
-	if !done.Changed && !n.walAvailability.Nudge() {
+	if !done.Changed && !n.walAvailability.ShouldRetryReceiver() {
 		return nil
 	}
 	n.server.RequestRefresh()
@@ -81,10 +81,10 @@ func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
 
 // roleName returns the role name that selects the server's role-specific settings.
 func (n *Node) roleName(r postgres.Role) string {
-	switch _, leads := n.lease.Open(); {
+	switch _, isLeader := n.lease.Open(); {
 	case r == postgres.RolePrimary:
 		return cluster.RolePrimary
-	case leads && n.config.StandbyCluster:
+	case isLeader && n.config.StandbyCluster:
 		return cluster.RoleStandbyLeader
 	}
 	return cluster.RoleReplica

@@ -43,15 +43,15 @@ func Release(ctx context.Context, store interface {
 	if !l.Unreleased() || record.Epoch != ended.Epoch { // A restarted agent may have reacquired the lease.
 		return nil
 	}
-	note, err := cluster.ParseLeaseMetadata(record.Metadata)
+	metadata, err := cluster.ParseLeaseMetadata(record.Metadata)
 	var b json.RawMessage // nil keeps the metadata unchanged
 	if err == nil {
-		note.Target, note.End = "", wal.Position{}
-		rolledBack := lineage.EndsBeforeFlushed(control.Checkpoint, note.Flushed.For(control.SystemID), record.Holder)
+		metadata.Target, metadata.End = "", wal.Position{}
+		rolledBack := lineage.EndsBeforeFlushed(control.Checkpoint, metadata.Flushed.For(control.SystemID), record.Holder)
 		if control.State == postgres.ControlShutDown && !rolledBack {
-			note.End = control.Checkpoint
+			metadata.End = control.Checkpoint
 		}
-		if b, err = json.Marshal(note); err != nil {
+		if b, err = json.Marshal(metadata); err != nil {
 			return fmt.Errorf("ha: encode lease metadata: %w", err)
 		}
 	}
@@ -59,16 +59,16 @@ func Release(ctx context.Context, store interface {
 	if err != nil {
 		return fmt.Errorf("ha: %w", err)
 	}
-	endsAt(&step, dcsstate.Decode(snap).Status, note.End.LSN, control)
+	withFinalOptime(&step, dcsstate.Decode(snap).Status, metadata.End.LSN, control)
 	if _, err := store.Commit(ctx, step.Txn); err != nil {
 		return fmt.Errorf("ha: release lease: %w", err)
 	}
 	return nil
 }
 
-// endsAt adds the end of the WAL to a release as the status key's optime, from which replicas compute their lag. The
+// withFinalOptime adds the end of the WAL to a release as the status key's optime, from which replicas compute their lag. The
 // unused rest of a segment that the shutdown switched does not count as lag.
-func endsAt(step *lease.Step, s cluster.LeaderStatus, end wal.LSN, control postgres.Control) {
+func withFinalOptime(step *lease.Step, s cluster.LeaderStatus, end wal.LSN, control postgres.Control) {
 	if end != 0 {
 		s.Optime = min(end, cmp.Or(control.SwitchLSN, end))
 		step.Txn.Then = append(step.Txn.Then, dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(s)))

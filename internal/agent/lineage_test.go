@@ -16,12 +16,12 @@ func TestTimelineReceivedThroughFormerLeader(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
-		former, next, late := b.leader(), b.others()[0], b.others()[1]
+		oldLeader, next, late := b.leader(), b.others()[0], b.others()[1]
 		server := late.fake.Process()
 		late.fake.Fail("Configure", errors.New("no space left on device"))
-		b.ask(former.name, next.name)
+		b.ask(oldLeader.name, next.name)
 		b.until("the replica has the new timeline", 20*time.Second, func() bool { return late.fake.State().Timeline == 2 })
-		require.Equal(t, former.name, late.fake.State().Upstream.Name)
+		require.Equal(t, oldLeader.name, late.fake.State().Upstream.Name)
 
 		late.fake.Fail("Configure", nil)
 		b.until("the replica follows the new leader", 20*time.Second, func() bool {

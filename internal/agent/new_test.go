@@ -33,7 +33,7 @@ func TestNewRefusesBootstrap(t *testing.T) {
 	require.ErrorContains(t, err, "Config.Bootstrap: postgresql.parameters is a list")
 	require.ErrorContains(t, err, "Config.Bootstrap: citus")
 	require.NotContains(t, err.Error(), "retry_timeout")
-	c.JoinAnyway = true
+	c.AllowInvalidBootstrap = true
 	_, err = agent.New(c)
 	require.NoError(t, err)
 }

@@ -136,7 +136,7 @@ func NewOn(c Config, deps Deps) *Node {
 	n.walAvailability = replication.NewWALAvailability(env, n.store, n.config, n.postgres, n.server)
 	n.replay = replication.NewReplay(env, n.store, n.config, n.postgres, n.server)
 	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, deps.Votes,
-		n.publisher.leadsUntil)
+		n.publisher.notifyLeaseDeadline)
 
 	n.tasks = newTasks(env, n.config, n.server, n.guard, n.trace)
 	n.requests = newRequests(env, n.config, n.server)
@@ -191,9 +191,9 @@ func (n *Node) serve(ctx context.Context) error {
 	// Open the guard first. It terminates what its predecessor left, which must not wait for the DCS.
 	err := n.open(ctx, runCtx)
 	if err == nil || errors.Is(err, fence.ErrInUse) {
-		if taken := n.peers.CheckName(ctx); taken != nil {
+		if nameErr := n.peers.CheckName(ctx); nameErr != nil {
 			n.guard.Disconnect(runCtx)
-			return taken
+			return nameErr
 		}
 	}
 	if err != nil && ctx.Err() != nil {
@@ -232,7 +232,7 @@ func (n *Node) open(ctx, runCtx context.Context) error {
 	n.failsafe.Open()
 	n.lease.Reset()
 	if _, open := n.lease.Open(); open { // The primary outlived the previous agent. Callbacks need its deadline too.
-		n.publisher.leadsUntil(n.lease.Until())
+		n.publisher.notifyLeaseDeadline(n.lease.Until())
 	}
 	return nil
 }
@@ -246,10 +246,10 @@ func (n *Node) releaseName() {
 func (n *Node) loop(runCtx context.Context) error {
 	busyCycles := 0 // consecutive cycles that changed something
 	n.inbox.Drain() // A stop may already have been requested.
-	for turn := 0; ; turn++ {
+	for iteration := 0; ; iteration++ {
 		d, again := n.cycle(runCtx)
 		n.stopIfStoreClosed()
-		if turn == 0 && n.cfg.Ready != nil {
+		if iteration == 0 && n.cfg.Ready != nil {
 			go n.notifyReady()
 		}
 		if n.detaching && n.tasks.Current == nil {
@@ -257,7 +257,7 @@ func (n *Node) loop(runCtx context.Context) error {
 			return nil
 		}
 		if n.stopping && d.Reason == policy.ReasonStopped {
-			if n.config.Pause && n.cfg.TakesAll {
+			if n.config.Pause && n.cfg.StopOnExit {
 				return n.stopPostgres(runCtx, n.server.PlanShutdown(runCtx, ""))
 			}
 			if !n.config.Pause {
@@ -357,11 +357,11 @@ func isPassive(d policy.Decision) bool {
 // wait blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.
 func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) bool {
 	n.store.ForceRead()
-	news := 0
+	eventCount := 0
 	if busyCycles > 0 {
 		// A cycle that changed something is followed by another immediately. A long run of them is throttled, so that
 		// no DCS response can cause a busy loop.
-		news, wake = 1, 0
+		eventCount, wake = 1, 0
 		if busyCycles > 4 {
 			wake = min(time.Duration(busyCycles)*10*time.Millisecond, 500*time.Millisecond)
 		}
@@ -372,10 +372,10 @@ func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) boo
 			wake = min(wake, max(n.stopAt+n.cfg.StopTimeout-n.host.Now(), 0))
 		}
 		if !n.host.Await(ctx, wake, n.inbox.Pending) {
-			news++
+			eventCount++
 		}
 	}
-	if news += n.inbox.Drain(); news != 1 {
+	if eventCount += n.inbox.Drain(); eventCount != 1 {
 		n.store.ForceRead()
 	}
 	return !n.stopping || n.host.Now() < n.stopAt+n.cfg.StopTimeout

@@ -220,7 +220,7 @@ func (b *bubble) start(name string) {
 		n.log = slog.New(slog.NewTextHandler(&n.logged, nil))
 	}
 	node, err := agent.New(agent.Config{
-		Name: name, Scope: cmp.Or(n.scope, "demo"), JoinAnyway: true, Tags: n.tags, Local: n.local, OnReload: n.reload,
+		Name: name, Scope: cmp.Or(n.scope, "demo"), AllowInvalidBootstrap: true, Tags: n.tags, Local: n.local, OnReload: n.reload,
 		APIURL:  "http://" + cmp.Or(n.api, name) + "/patroni",
 		ConnURL: "postgres://" + name + ":5432/postgres", StateDir: n.stateDir,
 		Store: n.through, Postgres: n.control, Guard: n.guarded, Peers: n.peers, Clock: b.clock, Bootstrap: b.bootstrap,
@@ -439,7 +439,7 @@ func TestNewRefuses(t *testing.T) {
 
 // The addresses of callbacks are passed to the guard automatically, also through wrappers.
 func TestGuardReceivesAddresses(t *testing.T) {
-	own, theirs := netip.MustParseAddr("10.0.0.4"), netip.MustParseAddr("10.0.0.5")
+	own, other := netip.MustParseAddr("10.0.0.4"), netip.MustParseAddr("10.0.0.5")
 	address, err := vip.New(vip.Options{Address: "10.0.0.5/24", Interface: "eth0"})
 	require.NoError(t, err)
 	wrapped := struct{ callbacks.Callback }{address}
@@ -450,7 +450,7 @@ func TestGuardReceivesAddresses(t *testing.T) {
 		Postgres: fake, Fence: fence.Options{Addresses: []netip.Addr{own}},
 		Callbacks: []callbacks.Callback{callbacks.With(wrapped, callbacks.Options{ReapplyOnRenewal: true})}})
 	require.NoError(t, err)
-	require.Equal(t, []netip.Addr{own, theirs}, node.FenceOptions().Addresses)
+	require.Equal(t, []netip.Addr{own, other}, node.FenceOptions().Addresses)
 }
 
 // watched is a guard that signals when the agent disconnects.

@@ -19,7 +19,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	if snap, sent, ok := n.store.Refresh(ctx, n.lease.CallTimeout(), n.config.LoopWait*3/2); ok {
 		n.applySnapshot(snap, sent)
 	}
-	n.server.NoteStall()
+	n.server.TrackStall()
 	after := uint64(0)
 	if n.tasks.Current != nil && n.tasks.Current.finishedRunning {
 		after = n.tasks.Current.observations
@@ -35,9 +35,9 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	if n.guard.AdoptForeign(ctx, n.server.Status) {
 		n.readGuard(ctx)
 	}
-	_, leads := n.lease.Open()
-	n.server.NoteDown(leads, n.guard.Postmaster.Running)
-	n.server.NoteAlone()
+	_, isLeader := n.lease.Open()
+	n.server.TrackDowntime(isLeader, n.guard.Postmaster.Running)
+	n.server.TrackUpstreamLoss()
 	n.tasks.noteOutage()
 	n.tasks.reportDataProblems()
 	n.reportAbandonedBootstrap()
@@ -45,14 +45,14 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	n.trackHungRestore()
 	// PostgreSQL is running again after an operator's request.
 	if n.guard.Postmaster.Running && n.server.Responding && n.tasks.Current == nil && n.requests.Reinit == nil {
-		n.requests.serverBack()
+		n.requests.serverResponding()
 		n.lineage.ClearRestartDue()
 	}
-	note, _ := n.lease.Metadata()
+	metadata, _ := n.lease.Metadata()
 	if n.lease.MissingStamp() != "" { // The DCS was restored. As during an outage, the last record that was read counts.
-		note, _ = cluster.ParseLeaseMetadata([]byte(n.store.Tracker.Note))
+		metadata, _ = cluster.ParseLeaseMetadata([]byte(n.store.Tracker.Metadata))
 	}
-	n.lineage.Learn(leads, note, n.peers.Shares(note.Promotion))
+	n.lineage.Learn(isLeader, metadata, n.peers.IncludesPromotion(metadata.Promotion))
 	n.rollback.Observe()
 	n.lease.CheckSavedList(n.server.Control.SystemID, n.lineage.RestoreView().Present)
 	return n.view()
@@ -92,7 +92,7 @@ func (n *Node) onGuard(e fence.Event) {
 	case fence.EventClockJump:
 		n.log.Warn("system clock jumped forward; guard shortened the lease deadline", "jump", e.By)
 	case fence.EventGuardLost:
-		n.guard.Lost()
+		n.guard.MarkLost()
 	}
 }
 

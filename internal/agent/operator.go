@@ -77,9 +77,9 @@ func (n *Node) ScheduleRestart(r api.RestartRequest) error {
 }
 
 // CancelRestart cancels the scheduled restart and reports whether there was one.
-func (n *Node) CancelRestart() (had bool) {
-	_ = n.inbox.Request(func() error { had = n.requests.schedule(nil); return nil })
-	return had
+func (n *Node) CancelRestart() (existed bool) {
+	_ = n.inbox.Request(func() error { existed = n.requests.schedule(nil); return nil })
+	return existed
 }
 
 // Reinitialize clones this replica again from another member, once the leader is reachable, and preserves the old data
@@ -145,9 +145,9 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 
 // CancelReinitialize cancels a running or pending reinitialization and reports whether there was one. The member then
 // starts normally with its previous data, or clones automatically if it has none.
-func (n *Node) CancelReinitialize() (had bool) {
+func (n *Node) CancelReinitialize() (existed bool) {
 	_ = n.inbox.Request(func() error {
-		if had = n.requests.Reinit != nil; !had {
+		if existed = n.requests.Reinit != nil; !existed {
 			return nil
 		}
 		n.requests.reinitialize(nil)
@@ -157,7 +157,7 @@ func (n *Node) CancelReinitialize() (had bool) {
 		}
 		return nil
 	})
-	return had
+	return existed
 }
 
 // ChangeConfig updates the config key by compare-and-swap and wakes the loop; see rest.Operator. It rejects invalid
@@ -225,18 +225,18 @@ func (n *Node) Overview(ctx context.Context) (api.Overview, error) {
 
 // WhatIf reads the DCS, polls the members, and calls forecast.WhatIf. Polling takes less than a second.
 func (n *Node) WhatIf(ctx context.Context, lost ...string) (forecast.Forecast, error) {
-	var answers []api.PollResult
+	var statuses []api.PollResult
 	snap, err := sched.Do(n.host, func() (dcs.Snapshot, error) {
 		snap, err := n.store.Read(ctx)
 		if err != nil {
 			return snap, err
 		}
-		answers = n.overviewCache.pollAll(ctx, dcsstate.Decode(snap))
+		statuses = n.overviewCache.pollAll(ctx, dcsstate.Decode(snap))
 		return snap, nil
 	})
 	if err != nil {
 		return forecast.Forecast{}, err
 	}
 	// Simulate without the host's lock. With many members this can take seconds, and the lease must be renewed.
-	return forecast.WhatIf(snap, answers, lost...)
+	return forecast.WhatIf(snap, statuses, lost...)
 }

@@ -30,7 +30,7 @@ func (n *bubbleNode) reports(code problem.Code, values ...string) bool {
 
 // The reason why PostgreSQL is down is reported until it runs again, whether it exited or could not be started.
 func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
-	for name, trouble := range map[string]func(f *fakepg.Fake, text string){
+	for name, fault := range map[string]func(f *fakepg.Fake, text string){
 		"fatal log entry": func(f *fakepg.Fake, text string) {
 			f.Update(func(s *fakepg.FakeState) { s.StartFailure = text })
 		},
@@ -43,12 +43,12 @@ func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
 				b.until("healthy", 20*time.Second, b.healthy)
 				a := b.nodes["a"]
 				require.Empty(t, a.node.Report().Problems)
-				trouble(a.fake, "PANIC: no space")
+				fault(a.fake, "PANIC: no space")
 				a.fake.Process().Signal(syscall.SIGKILL)
 				b.until("the problem is reported", 10*time.Second, func() bool {
 					return a.reports(problem.PostgresNotRunning, "PANIC: no space")
 				})
-				trouble(a.fake, "")
+				fault(a.fake, "")
 				b.until("the problem clears", time.Minute, func() bool {
 					return b.healthy() && len(a.node.Report().Problems) == 0
 				})

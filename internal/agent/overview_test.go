@@ -51,9 +51,9 @@ func TestOverview(t *testing.T) {
 		require.Equal(t, o.At, again().At)
 		<-time.After(200 * time.Millisecond)
 		require.True(t, again().At.After(o.At))
-		require.True(t, node.Recollects())
+		require.True(t, node.HasCachedEvents())
 		<-time.After(2 * time.Minute)
-		require.False(t, node.Recollects(), "nobody looks any more")
+		require.False(t, node.HasCachedEvents(), "nobody looks any more")
 		require.Equal(t, o.Leaderships, again().Leaderships)
 	})
 }
@@ -89,19 +89,19 @@ func TestOverviewOfLostMember(t *testing.T) {
 		b.ask(old.name, next.name)
 		b.until("it leads", 10*time.Second, func() bool { return b.leader() == next })
 		b.until("healthy", 20*time.Second, b.healthy)
-		look := func() rest.Overview {
+		fetchOverview := func() rest.Overview {
 			<-time.After(2 * time.Second)
 			o, err := old.node.Overview(t.Context())
 			require.NoError(t, err)
 			require.NotEmpty(t, o.Outages)
 			return o
 		}
-		before := look()
+		before := fetchOverview()
 		require.NotEmpty(t, before.Outages[0].Why)
 		require.Empty(t, before.MissingEvents)
 		lost := time.Now()
 		b.down.set(true, next.name)
-		after := look()
+		after := fetchOverview()
 		for _, m := range after.Members {
 			if m.Name == next.name { // The DCS still shows it as running.
 				require.Equal(t, "unreachable", m.State)
@@ -177,20 +177,20 @@ func TestOverviewWithoutRecords(t *testing.T) {
 		old, next := b.leader(), b.others()[0]
 		b.ask(old.name, next.name)
 		b.until("healthy", 20*time.Second, func() bool { return b.healthy() && b.leader() == next })
-		look := func() rest.Overview {
+		fetchOverview := func() rest.Overview {
 			<-time.After(2 * time.Second)
 			o, err := next.node.Overview(t.Context())
 			require.NoError(t, err)
 			require.Len(t, o.Outages, 1)
 			return o
 		}
-		require.Empty(t, look().Remarks)
+		require.Empty(t, fetchOverview().Remarks)
 		old.cancel()
 		require.NoError(t, <-old.done)
 		require.NoError(t, os.Remove(filepath.Join(old.stateDir, "events.json")))
 		b.start(old.name)
 		b.until("healthy", 20*time.Second, b.healthy)
-		o := look()
+		o := fetchOverview()
 		require.Len(t, o.Remarks, 1)
 		require.Equal(t, []string{old.name}, o.Remarks[0].Members)
 		require.WithinDuration(t, time.Now(), o.Remarks[0].Until, 20*time.Second)

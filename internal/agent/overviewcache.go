@@ -29,7 +29,7 @@ type overviewCache struct {
 	eventCache journal.Cache
 	last       api.Overview
 	err        error
-	made       bool
+	computed   bool
 	at         time.Duration
 	busy       bool // a refresh is in progress
 }
@@ -54,14 +54,14 @@ const (
 
 // get returns the last overview, and computes a new one first if it is older than overviewMaxAge.
 func (c *overviewCache) get(ctx context.Context) (api.Overview, error) {
-	if !c.busy && (!c.made || c.host.Now()-c.at >= overviewMaxAge) {
+	if !c.busy && (!c.computed || c.host.Now()-c.at >= overviewMaxAge) {
 		c.busy = true
 		c.host.Go(func() {
 			next, err := c.compute(context.WithoutCancel(ctx))
 			forecast.CarryLastContact(next.Members, c.last)
 			c.last, c.err = next, err
 			c.at = c.host.Now()
-			c.made = true
+			c.computed = true
 			c.busy = false
 		})
 	}
@@ -73,9 +73,9 @@ func (c *overviewCache) get(ctx context.Context) (api.Overview, error) {
 
 // expire frees the cached events when no overview has been requested for overviewRetention.
 func (c *overviewCache) expire() {
-	if c.made && !c.busy && c.host.Now()-c.at >= overviewRetention {
+	if c.computed && !c.busy && c.host.Now()-c.at >= overviewRetention {
 		c.eventCache = journal.Cache{}
-		c.made = false
+		c.computed = false
 		c.last.Leaderships, c.last.Outages = nil, nil
 	}
 }
@@ -97,22 +97,22 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 		snap = c.store.Snap
 	}
 	state := dcsstate.Decode(snap)
-	answers := c.pollAll(ctx, state)
-	c.fetchEvents(ctx, state.Known(true), answers)
+	statuses := c.pollAll(ctx, state)
+	c.fetchEvents(ctx, state.Known(true), statuses)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
-	now, past, cached := c.host.Date(), c.eventCache.Last, c.eventCache.Clone()
-	rebuild := c.eventCache.Changed || past.Outages == nil
+	now, report, cached := c.host.Date(), c.eventCache.Last, c.eventCache.Clone()
+	rebuild := c.eventCache.Changed || report.Outages == nil
 	err = sched.CallErr(c.host, func() error {
 		return sched.RecoverPanic(func() error {
 			if rebuild {
-				past = journal.NewReport(cached.All(), now)
+				report = journal.NewReport(cached.All(), now)
 			}
-			o = forecast.LocalOverview(c.self, snap, answers, dcsDown, &past, now)
+			o = forecast.LocalOverview(c.self, snap, statuses, dcsDown, &report, now)
 			return nil
 		})
 	})
 	if err == nil {
-		c.eventCache.SetReport(past)
+		c.eventCache.SetReport(report)
 	}
 	return o, err
 }
@@ -128,10 +128,10 @@ func (c *overviewCache) pollAll(ctx context.Context, state cluster.Cluster) []ap
 
 // fetchEvents fetches the members' events concurrently, each within component.PeerTimeout. It sets Events to a non-nil
 // value in the answers of those that responded.
-func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Member, answers []api.PollResult) {
+func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Member, statuses []api.PollResult) {
 	left := 0
-	for i := range answers {
-		a := &answers[i]
+	for i := range statuses {
+		a := &statuses[i]
 		at := slices.IndexFunc(members, func(m cluster.Member) bool { return m.Name == a.Member })
 		if a.Err != nil || a.Status.Pgregent == nil || at < 0 {
 			continue

@@ -25,7 +25,7 @@ import (
 )
 
 func newNode(c Config) *Node {
-	client, disk := c.client(), dirDisk{state: c.StateDir, data: c.Postgres.Paths().DataDir, writeCopy: writeBeside}
+	client, disk := c.client(), dirDisk{state: c.StateDir, data: c.Postgres.Paths().DataDir, writeCopy: writeAndRename}
 	return NewOn(c, Deps{
 		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
 		Machine: &machine{cfg: c}, Scripts: c.Scripts, Disk: disk, Votes: disk,
@@ -65,13 +65,13 @@ func watch(ctx context.Context, store dcs.Store, changed func(record bool)) (end
 
 // machine is the Machine used in production.
 type machine struct {
-	cfg   Config
-	given atomic.Bool // Config.Guard has been handed out, and cannot be replaced
+	cfg        Config
+	guardInUse atomic.Bool // Config.Guard has been handed out, and cannot be replaced
 }
 
 func (m *machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	if g := m.cfg.Guard; g != nil {
-		if m.given.Swap(true) {
+		if m.guardInUse.Swap(true) {
 			return nil, fence.ErrGuardLost
 		}
 		return g, nil
@@ -89,7 +89,7 @@ func (m *machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	return g, nil
 }
 
-func (m *machine) Listen(ctx context.Context, g fencing.Client, noticed func(fence.Event)) {
+func (m *machine) Listen(ctx context.Context, g fencing.Client, onEvent func(fence.Event)) {
 	events := g.Events()
 	go func() {
 		for {
@@ -98,7 +98,7 @@ func (m *machine) Listen(ctx context.Context, g fencing.Client, noticed func(fen
 				if !ok {
 					return
 				}
-				noticed(e)
+				onEvent(e)
 			case <-ctx.Done():
 				return
 			}
@@ -137,18 +137,18 @@ func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 		return f.writeCopy(ctx, f.path(name), b)
 	}
 	if journal.IsFile(name) { // No space is reserved for events.
-		spare := f.path(name) + ".tmp"
-		if err := overwrite(spare, b); err != nil {
-			return errors.Join(err, os.Remove(spare))
+		tmp := f.path(name) + ".tmp"
+		if err := overwrite(tmp, b); err != nil {
+			return errors.Join(err, os.Remove(tmp))
 		}
-		return os.Rename(spare, f.path(name))
+		return os.Rename(tmp, f.path(name))
 	}
 	return writeDurably(f.path(name), b)
 }
 
-// writeBeside replaces a file by renaming a temporary one over it. The file is group-readable if its directory is.
+// writeAndRename replaces a file by renaming a temporary one over it. The file is group-readable if its directory is.
 // Nothing is replaced after ctx is done.
-func writeBeside(ctx context.Context, path string, b []byte) error {
+func writeAndRename(ctx context.Context, path string, b []byte) error {
 	mode := fs.FileMode(0o600)
 	if info, err := os.Stat(filepath.Dir(path)); err == nil && info.Mode().Perm()&0o040 != 0 {
 		mode = 0o640
@@ -176,15 +176,15 @@ func writeBeside(ctx context.Context, path string, b []byte) error {
 // The old file becomes the next temporary file, which reserves its space. The state, votes and grants (lease rule R14)
 // can therefore be saved even if the disk is full.
 func writeDurably(path string, b []byte) error {
-	spare := path + ".tmp"
-	if err := overwrite(spare, b); err != nil {
+	tmp := path + ".tmp"
+	if err := overwrite(tmp, b); err != nil {
 		return err
 	}
-	if exchange(spare, path) != nil { // The file does not exist yet, or the file system cannot swap.
-		if err := os.Rename(spare, path); err != nil {
+	if exchange(tmp, path) != nil { // The file does not exist yet, or the file system cannot swap.
+		if err := os.Rename(tmp, path); err != nil {
 			return err
 		}
-		_ = overwrite(spare, b)
+		_ = overwrite(tmp, b)
 	}
 	if runtime.GOOS == "windows" { // Windows cannot sync a directory; only tests run a node there.
 		return nil

@@ -50,7 +50,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 // trackPromotion records the replay progress of a running promotion, and reports one that is slow or stalled.
 func (t *tasks) trackPromotion() {
 	stalled, slow := "", ""
-	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.finishedRunning && c.intended {
+	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.finishedRunning && c.intentSubmitted {
 		now := t.host.Now()
 		if c.replayedAt == 0 || t.server.Replayed > c.replayed {
 			c.replayed = t.server.Replayed
@@ -80,8 +80,8 @@ func (t *task) stalledFor(now time.Duration) time.Duration {
 // errReplaced ends a promotion whose task has been replaced.
 var errReplaced = errors.New("promotion was canceled by a more urgent task")
 
-// errMoved ends a promotion if the server's WAL position has changed since the decision.
-var errMoved = errors.New("the WAL position changed after the decision to promote")
+// errWALPositionChanged ends a promotion if the server's WAL position has changed since the decision.
+var errWALPositionChanged = errors.New("the WAL position changed after the decision to promote")
 
 // RecordIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
 //
@@ -90,13 +90,13 @@ var errMoved = errors.New("the WAL position changed after the decision to promot
 // promotion is abandoned and decided again.
 func (n *Node) recordIntent(ctx context.Context, t *task, in lineage.Intent) error {
 	return n.inbox.InLoop(ctx, func() error {
-		t.intended = true
+		t.intentSubmitted = true
 		if n.tasks.Current != t || ctx.Err() != nil {
 			return errReplaced // For example by a fence. Nothing is promoted, so no intent is needed.
 		}
 		n.lineage.SettleIntent() // An earlier attempt may have succeeded.
 		if s := n.server.Status; !s.Responding || s.Role != postgres.RoleReplica || s.Position() != in.From {
-			return fmt.Errorf("%w (from %v to %v)", errMoved, in.From, s.Position())
+			return fmt.Errorf("%w (from %v to %v)", errWALPositionChanged, in.From, s.Position())
 		}
 		return n.lineage.RecordIntent(in)
 	})
@@ -109,10 +109,10 @@ const intentWait = 20 * time.Millisecond
 // outage. A task that is delayed by pre_promote is waited for only once.
 func (n *Node) awaitIntent(ctx context.Context) {
 	t := n.tasks.Current
-	if t == nil || t.kind != policy.TaskPromote || t.finishedRunning || t.intended || n.host.Now()-t.since >= intentWait {
+	if t == nil || t.kind != policy.TaskPromote || t.finishedRunning || t.intentSubmitted || n.host.Now()-t.since >= intentWait {
 		return
 	}
-	for until := n.host.Now() + intentWait; n.tasks.Current == t && !t.intended && !t.finishedRunning; {
+	for until := n.host.Now() + intentWait; n.tasks.Current == t && !t.intentSubmitted && !t.finishedRunning; {
 		if !n.host.Await(ctx, until-n.host.Now(), n.inbox.Pending) {
 			return
 		}

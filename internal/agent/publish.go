@@ -27,12 +27,12 @@ type publisher struct {
 	host     sched.Host
 	problems *component.Problems
 
-	keys      map[string]dcs.Op // the last write of each key
-	callbacks *callbackrunner.Runner
-	notified  bool   // the callbacks have been notified of this server
-	role      string // the role last sent to the callbacks
-	copied    bool   // this process cloned the data from a remote cluster
-	duplicate duplicateMember
+	keys             map[string]dcs.Op // the last write of each key
+	callbacks        *callbackrunner.Runner
+	notified         bool   // the callbacks have been notified of this server
+	role             string // the role last sent to the callbacks
+	clonedFromRemote bool   // this process cloned the data from a remote cluster
+	duplicate        duplicateMember
 	// WasPrimary reports whether the role last sent to the callbacks was primary or demoted.
 	WasPrimary bool
 }
@@ -53,8 +53,8 @@ func (t *publisher) changed(op dcs.Op) bool {
 	return !ok || !bytes.Equal(last.Value, op.Value) || last.Session != op.Session
 }
 
-// wrote records successful writes.
-func (t *publisher) wrote(ops []dcs.Op) {
+// recordWrites records successful writes.
+func (t *publisher) recordWrites(ops []dcs.Op) {
 	for _, op := range ops {
 		t.keys[op.Key] = op
 	}
@@ -78,7 +78,7 @@ func (t *publisher) notify(action callbacks.Action, role string, epoch uint64) {
 }
 
 // dataCopied records that this process cloned the data from a remote cluster.
-func (t *publisher) dataCopied() { t.copied = true }
+func (t *publisher) dataCopied() { t.clonedFromRemote = true }
 
 // startedReplica notifies the callbacks that a replica has started. As in Patroni, a former primary reports only a role
 // change. A standby leader with existing data first reports a start as a replica and then a role change, because
@@ -88,7 +88,7 @@ func (t *publisher) startedReplica(role string) {
 	case t.WasPrimary:
 		t.notify(callbacks.OnRoleChange, role, 0)
 		return
-	case role == cluster.RoleStandbyLeader && !t.notified && !t.copied:
+	case role == cluster.RoleStandbyLeader && !t.notified && !t.clonedFromRemote:
 		t.notify(callbacks.OnStart, cluster.RoleReplica, 0)
 		t.notify(callbacks.OnRoleChange, role, 0)
 		return
@@ -96,13 +96,13 @@ func (t *publisher) startedReplica(role string) {
 	t.notify(callbacks.OnStart, role, 0)
 }
 
-// leadsUntil notifies the callbacks of when the leadership ends unless it is renewed.
-func (t *publisher) leadsUntil(until time.Time) { t.callbacks.LeaseRenewed(until) }
+// notifyLeaseDeadline notifies the callbacks of when the leadership ends unless it is renewed.
+func (t *publisher) notifyLeaseDeadline(until time.Time) { t.callbacks.LeaseRenewed(until) }
 
 // joined notifies the callbacks of a role that no task has reported: a server that was already running when the agent
 // started, a promotion that completed after its task gave up, or a change of the standby leader.
-func (t *publisher) joined(role string, epoch uint64, leads bool) {
-	if role == cluster.RolePrimary && !leads {
+func (t *publisher) joined(role string, epoch uint64, isLeader bool) {
+	if role == cluster.RolePrimary && !isLeader {
 		return
 	}
 	if role == cluster.RoleReplica {
@@ -144,14 +144,14 @@ func (n *Node) publish(ctx context.Context) {
 	if n.lease.SessionID() != "" {
 		if ops := n.memberKey(); ops != nil {
 			if err := n.lease.Commit(ctx, dcs.Txn{Then: ops}); err == nil {
-				n.publisher.wrote(ops)
+				n.publisher.recordWrites(ops)
 			} else if ctx.Err() == nil {
 				n.log.Log(ctx, n.repeats.Level(err.Error(), n.host.Now()), "failed to update member key in DCS", "error", err)
 			}
 		}
 	}
-	if epoch, leads := n.lease.Open(); n.tasks.Current == nil && n.server.Responding {
-		n.publisher.joined(n.roleName(n.server.Role), epoch, leads)
+	if epoch, isLeader := n.lease.Open(); n.tasks.Current == nil && n.server.Responding {
+		n.publisher.joined(n.roleName(n.server.Role), epoch, isLeader)
 		n.resumeBootstrap(ctx)
 	}
 	n.lineage.Reconcile()
@@ -167,7 +167,7 @@ func (n *Node) publish(ctx context.Context) {
 	n.slots.FinishRemoval(ctx)
 	if role, up := n.runsAs(); role != postgres.RoleUnknown {
 		settings := n.config.Settings.For(n.roleName(role))
-		settings.RejectClients = n.lineage.ClientsOut && role == postgres.RolePrimary
+		settings.RejectClients = n.lineage.RejectClients && role == postgres.RolePrimary
 		n.postgres.Reconcile(ctx, settings, role, up, func() {
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
@@ -179,7 +179,7 @@ func (n *Node) publish(ctx context.Context) {
 	if n.server.Data == postgres.DataReady { // Do not write into a directory that is about to be initialized.
 		n.config.SaveCopy(ctx)
 	}
-	if _, leads := n.lease.Open(); leads {
+	if _, isLeader := n.lease.Open(); isLeader {
 		n.server.CheckpointAfterPromotion(ctx)
 	}
 	n.replay.UnblockStreaming(ctx)
@@ -227,21 +227,21 @@ func (n *Node) leaderKeys() []dcs.Op {
 func (n *Node) member() cluster.Member {
 	s := n.server.Status
 	state, role := n.stateAndRole()
-	_, leads := n.lease.Open()
+	_, isLeader := n.lease.Open()
 	m := cluster.Member{
 		Name: n.cfg.Name, ConnURL: n.cfg.ConnURL, APIURL: n.cfg.APIURL, ProxyURL: n.cfg.ProxyURL,
 		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
 		NoVote:               n.failsafe.VoterStateLost(),
 		Incomplete:           s.Incomplete != "",
-		DiskFull:             n.server.Full != "",
+		DiskFull:             n.server.DiskProblem != "",
 		DiskUnwritable:       slices.ContainsFunc(n.server.Disks, func(d postgres.Disk) bool { return d.ReadOnly || d.Exhausted }),
-		Stopping:             n.stopping && !leads && n.config.FailsafeMode,
+		Stopping:             n.stopping && !isLeader && n.config.FailsafeMode,
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
 		LeaseSeen:            n.lease.MissingStamp(),
 		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
-		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,
+		CheckpointAfterPromo: n.server.Checkpointed || !isLeader || role != cluster.RolePrimary,
 		Tags:                 n.config.Tags().Published(), Pause: n.config.Pause,
-		Problems: problem.Texts(n.problems.All()), Unreached: n.reachability.Unreached(),
+		Problems: problem.Texts(n.problems.All()), Unreached: n.reachability.UnreachableMembers(),
 	}
 	for k, c := range s.PendingRestart {
 		if m.PendingRestartReason == nil {
@@ -278,7 +278,7 @@ func (n *Node) stateAndRole() (state, role string) {
 		s.Control.State == postgres.ControlInProduction):
 		role = cluster.RoleDemoted
 	}
-	if _, leads := n.lease.Open(); leads && role == cluster.RoleReplica {
+	if _, isLeader := n.lease.Open(); isLeader && role == cluster.RoleReplica {
 		role = n.roleName(postgres.RoleReplica)
 	}
 	kind := policy.TaskNone
@@ -291,7 +291,7 @@ func (n *Node) stateAndRole() (state, role string) {
 	case policy.TaskClone:
 		return cluster.StateCreatingReplica, cluster.RoleUninitialized
 	case policy.TaskRestart:
-		if _, leads := n.lease.Open(); leads && !n.config.StandbyCluster {
+		if _, isLeader := n.lease.Open(); isLeader && !n.config.StandbyCluster {
 			role = cluster.RolePrimary
 		}
 		return cluster.StateRestarting, role

@@ -18,12 +18,12 @@ func TestUnreachedMemberSaysSo(t *testing.T) {
 		"leader": (*bubble).leader, "replica": (*bubble).replica,
 	} {
 		t.Run(what, func(t *testing.T) {
-			inBubble(t, nil, func(t *testing.T, b *bubble) { unreachTwice(t, b, of(b)) })
+			inBubble(t, nil, func(t *testing.T, b *bubble) { failTwoPolls(t, b, of(b)) })
 		})
 	}
 }
 
-func unreachTwice(t *testing.T, b *bubble, n *bubbleNode) {
+func failTwoPolls(t *testing.T, b *bubble, n *bubbleNode) {
 	for range 2 {
 		b.down.set(true, n.name)
 		b.until("the problem is reported", 6*time.Minute, func() bool { return n.reports(problem.APIUnreachable) })

@@ -33,18 +33,18 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 	}
 	n.closeEpoch()
 	n.publisher.released(n.lease.Epoch()) // Whether or not the DCS responds, another member may take over at once.
-	note, _ := n.lease.Metadata()
-	if p, b := note.Promotion, n.lineage.Branch(); p.ID != "" && p.Member() == n.cfg.Name && !n.lineage.StartedPromotion(p.ID) &&
+	metadata, _ := n.lease.Metadata()
+	if p, b := metadata.Promotion, n.lineage.Branch(); p.ID != "" && p.Member() == n.cfg.Name && !n.lineage.StartedPromotion(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
-		note = note.WithoutPromotion() // The announced promotion never happened. No member may follow it or be compared with it.
+		metadata = metadata.WithoutPromotion() // The announced promotion never happened. No member may follow it or be compared with it.
 	}
-	note = n.standbyNote(note)
-	note.Target, note.End = a.Target, a.End
-	if n.server.Control.State == postgres.ControlShutDown && note.End.LSN == 0 && !a.Unable {
-		note.End = n.server.Control.Checkpoint
+	metadata = n.standbyLeaderMetadata(metadata)
+	metadata.Target, metadata.End = a.Target, a.End
+	if n.server.Control.State == postgres.ControlShutDown && metadata.End.LSN == 0 && !a.Unable {
+		metadata.End = n.server.Control.Checkpoint
 	}
-	note = n.rollback.ReleaseMetadata(note, policy.RolledBack(n.view()))
-	b, err := json.Marshal(note)
+	metadata = n.rollback.ReleaseMetadata(metadata, policy.RolledBack(n.view()))
+	b, err := json.Marshal(metadata)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 	if err != nil {
 		return err
 	}
-	endsAt(&step, n.store.Status, note.End.LSN, n.server.Control)
+	withFinalOptime(&step, n.store.Status, metadata.End.LSN, n.server.Control)
 	res, err := n.lease.Send(ctx, step.Txn)
 	n.lease.Settle(step, res, err)
 	if err == nil {

@@ -19,10 +19,10 @@ func TestReload(t *testing.T) {
 	var failure error
 	n := bare(t, Config{OnReload: func(context.Context) (settings.Reloaded, error) { return next, failure }})
 	ctx := t.Context()
-	next = settings.Reloaded{Tags: cluster.Tags{"a": "1"}, Waiting: "name waits", Remarks: []string{"citus is ignored"}}
-	remarks, err := n.Reload(ctx)
+	next = settings.Reloaded{Tags: cluster.Tags{"a": "1"}, Waiting: "name waits", Messages: []string{"citus is ignored"}}
+	messages, err := n.Reload(ctx)
 	require.NoError(t, err)
-	require.Equal(t, []string{"name waits", "citus is ignored"}, remarks)
+	require.Equal(t, []string{"name waits", "citus is ignored"}, messages)
 	require.Len(t, n.problems.All(), 1)
 	require.Equal(t, problem.AgentRestartRequired, n.problems.All()[0].Code)
 	require.Equal(t, "name waits", n.problems.All()[0].Cause)
@@ -35,9 +35,9 @@ func TestReload(t *testing.T) {
 	require.Contains(t, n.problems.All()[1].Cause, "scope is missing; name is missing")
 
 	next, failure = settings.Reloaded{Tags: cluster.Tags{"a": "1"}}, nil
-	remarks, err = n.Reload(ctx)
+	messages, err = n.Reload(ctx)
 	require.NoError(t, err)
-	require.Empty(t, remarks)
+	require.Empty(t, messages)
 	require.Empty(t, n.problems.All())
 	require.Equal(t, cluster.Tags{"a": "1"}, n.config.Tags())
 }

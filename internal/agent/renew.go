@@ -29,7 +29,7 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	if t := n.tasks.Current; t != nil && t.clientsPaused && !t.finishedRunning {
 		ttl = min(ttl, leaseholder.PausedClientsTTL)
 	}
-	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.leaderNote(a.Announce))
+	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.leaderMetadata(a.Announce))
 	if err != nil {
 		return err
 	}
@@ -47,13 +47,13 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	if err != nil {
 		return err
 	}
-	n.publisher.wrote(ops)
+	n.publisher.recordWrites(ops)
 	n.applySnapshot(n.store.Snap.Apply(step.Txn, res), sent)
 	n.store.AwaitEcho(true)
 	if err := n.lease.Extend(ctx, deadline, sent); err != nil {
 		return err
 	}
-	n.publisher.leadsUntil(n.lease.Until())
+	n.publisher.notifyLeaseDeadline(n.lease.Until())
 	return nil
 }
 
@@ -76,37 +76,37 @@ func (n *Node) pauseClients(ctx context.Context) {
 	n.scripts.beforeDemotion(ctx)
 }
 
-// leaderNote returns the new lease metadata, or nil if it is unchanged. The metadata names the promotion that this node
+// leaderMetadata returns the new lease metadata, or nil if it is unchanged. The metadata names the promotion that this node
 // is about to make or, once it is the primary on that timeline, has made (hazard B10).
-func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
-	note, ok := n.lease.Metadata()
+func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
+	metadata, ok := n.lease.Metadata()
 	if !ok {
-		note = cluster.LeaseMetadata{}
+		metadata = cluster.LeaseMetadata{}
 	}
-	changed := note.Target != "" || note.End.LSN != 0
-	note.Target, note.End = "", wal.Position{}
-	last := note
-	note = n.standbyNote(note)
-	changed = changed || last.StandbyLeader != note.StandbyLeader || !last.SameLineage(note)
+	changed := metadata.Target != "" || metadata.End.LSN != 0
+	metadata.Target, metadata.End = "", wal.Position{}
+	last := metadata
+	metadata = n.standbyLeaderMetadata(metadata)
+	changed = changed || last.StandbyLeader != metadata.StandbyLeader || !last.SameLineage(metadata)
 	if announce.ID != "" {
-		note, changed = note.WithPromotion(announce, n.lineage.Branch()), true
+		metadata, changed = metadata.WithPromotion(announce, n.lineage.Branch()), true
 	}
 	if n.server.Responding && n.server.Role == postgres.RolePrimary {
 		for _, p := range n.lineage.Promotions {
-			if p.Timeline == n.server.Timeline && p != note.Promotion {
-				note, changed = note.WithPromotion(p, n.lineage.Branch()), true
+			if p.Timeline == n.server.Timeline && p != metadata.Promotion {
+				metadata, changed = metadata.WithPromotion(p, n.lineage.Branch()), true
 			}
 		}
 	}
-	if flushed := n.rollback.FlushedWAL(note, announce); note.RolledBack || !flushed.Equal(note.Flushed) {
-		note.Flushed = flushed
-		note.RolledBack = false
+	if flushed := n.rollback.FlushedWAL(metadata, announce); metadata.RolledBack || !flushed.Equal(metadata.Flushed) {
+		metadata.Flushed = flushed
+		metadata.RolledBack = false
 		changed = true
 	}
 	if !changed {
 		return nil
 	}
-	b, err := json.Marshal(note)
+	b, err := json.Marshal(metadata)
 	if err != nil {
 		n.log.Error("failed to encode lease metadata", "error", err)
 		return nil
@@ -114,13 +114,13 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 	return b
 }
 
-// standbyNote adapts the metadata if this node follows a remote cluster, or has its data from one and no member has
+// standbyLeaderMetadata adapts the metadata if this node follows a remote cluster, or has its data from one and no member has
 // been promoted since. Otherwise it returns note unchanged.
-func (n *Node) standbyNote(note cluster.LeaseMetadata) cluster.LeaseMetadata {
-	still := n.lineage.Outside && (note.StandbyLeader || note.Promotion.ID == "")
-	if (n.config.StandbyCluster || still) && n.server.Role != postgres.RolePrimary {
+func (n *Node) standbyLeaderMetadata(metadata cluster.LeaseMetadata) cluster.LeaseMetadata {
+	stillRemote := n.lineage.RemoteData && (metadata.StandbyLeader || metadata.Promotion.ID == "")
+	if (n.config.StandbyCluster || stillRemote) && n.server.Role != postgres.RolePrimary {
 		receives := n.server.Streaming && n.server.Upstream() == cluster.RemotePrimary || n.config.Remote.Host == ""
-		return note.ForStandbyLeader(n.lineage.Branch(), receives)
+		return metadata.ForStandbyLeader(n.lineage.Branch(), receives)
 	}
-	return note
+	return metadata
 }

@@ -196,7 +196,7 @@ func (r *ring) add(d api.DecisionRecord) {
 	if k := len(r.records); k > 0 {
 		last := r.records[k-1]
 		if last.Reason == d.Reason && last.Outcome == d.Outcome &&
-			slices.Equal(notable(last.Actions), notable(d.Actions)) {
+			slices.Equal(withoutLoneRenewal(last.Actions), withoutLoneRenewal(d.Actions)) {
 			d.Operation = cmp.Or(d.Operation, last.Operation)
 			r.records[k-1] = d
 			return
@@ -208,8 +208,8 @@ func (r *ring) add(d api.DecisionRecord) {
 	r.records = append(r.records, d)
 }
 
-// notable drops a lone renewal. A healthy leader renews in every other cycle, which would fill the ring within minutes.
-func notable(actions []string) []string {
+// withoutLoneRenewal drops a lone renewal. A healthy leader renews in every other cycle, which would fill the ring within minutes.
+func withoutLoneRenewal(actions []string) []string {
 	if len(actions) == 1 && actions[0] == (policy.Renew{}).String() {
 		return nil
 	}

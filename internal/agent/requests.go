@@ -49,11 +49,11 @@ type pendingRestart struct {
 	api.RestartRequest
 	since time.Duration
 	begun bool
-	// revived reports whether PostgreSQL was down, so that the restart is complete as soon as it responds.
-	revived bool
-	// answered reports whether the restart has ended, with err as its result.
-	answered bool
-	err      error
+	// wasDown reports whether PostgreSQL was down, so that the restart is complete as soon as it responds.
+	wasDown bool
+	// completed reports whether the restart has ended, with err as its result.
+	completed bool
+	err       error
 }
 
 type scheduledRestart struct {
@@ -96,10 +96,10 @@ func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error
 	if err != nil {
 		return err
 	}
-	if !w.host.Await(ctx, sched.NoTimeout, func() bool { return own.answered || w.inbox.Closed() }) {
+	if !w.host.Await(ctx, sched.NoTimeout, func() bool { return own.completed || w.inbox.Closed() }) {
 		return ctx.Err()
 	}
-	if !own.answered {
+	if !own.completed {
 		return &api.Refusal{Text: textRestartFailed + ": the agent is stopping", Err: api.ErrFailed}
 	}
 	return own.err
@@ -125,17 +125,17 @@ func (w *requests) setStartTimeout(limit time.Duration) time.Duration {
 	return limit
 }
 
-// revive records that the requested restart applies to a server that is down.
-func (w *requests) revive() {
+// markServerDown records that the requested restart applies to a server that is down.
+func (w *requests) markServerDown() {
 	if r := w.restart; r != nil {
-		r.begun, r.revived, r.since = true, true, w.host.Now()
+		r.begun, r.wasDown, r.since = true, true, w.host.Now()
 	}
 }
 
-// serverBack records that PostgreSQL responds again.
-func (w *requests) serverBack() {
+// serverResponding records that PostgreSQL responds again.
+func (w *requests) serverResponding() {
 	w.StartTimeout = 0
-	if r := w.restart; r != nil && r.revived {
+	if r := w.restart; r != nil && r.wasDown {
 		w.respond(nil)
 	}
 }
@@ -143,7 +143,7 @@ func (w *requests) serverBack() {
 // respond delivers the result of a restart and removes the request.
 func (w *requests) respond(err error) {
 	if r := w.restart; r != nil {
-		r.answered, r.err, w.restart = true, err, nil
+		r.completed, r.err, w.restart = true, err, nil
 	}
 }
 
@@ -172,7 +172,7 @@ func (w *requests) expire(d policy.Decision) {
 	r := w.restart
 	switch {
 	case r == nil:
-	case r.revived && w.host.Now()-r.since > max(r.Timeout, w.config.StartTimeout()):
+	case r.wasDown && w.host.Now()-r.since > max(r.Timeout, w.config.StartTimeout()):
 		w.respond(&api.Refusal{Text: textStillStarting, Err: api.ErrOutcomeUnknown})
 	case !r.begun && w.host.Now()-r.since >= max(2*w.config.LoopWait, 10*time.Second):
 		w.refuse(policy.Refuse{Request: policy.RequestRestart, Why: fmt.Sprintf("%s: %s", textRestartFailed, d.Detail)})
@@ -180,13 +180,13 @@ func (w *requests) expire(d policy.Decision) {
 }
 
 // schedule sets the scheduled restart, or clears it if r is nil. It reports whether there was one.
-func (w *requests) schedule(r *api.RestartRequest) (had bool) {
-	had, w.Scheduled = w.Scheduled != nil, nil
+func (w *requests) schedule(r *api.RestartRequest) (existed bool) {
+	existed, w.Scheduled = w.Scheduled != nil, nil
 	if r != nil {
 		w.clearDropped()
 		w.Scheduled = &scheduledRestart{RestartRequest: *r, started: w.server.PostmasterStart}
 	}
-	return had
+	return existed
 }
 
 // reinitialize sets the pending reinitialization, or clears it if r is nil.

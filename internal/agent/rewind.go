@@ -13,10 +13,10 @@ import (
 
 // rewind preserves the WAL that would be lost and then runs pg_rewind.
 func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork, end wal.Position,
-	note cluster.LeaseMetadata) error {
+	metadata cluster.LeaseMetadata) error {
 	was := n.peers.LastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.Lock()()
-	n.trace.Step(journal.StepSetAside)
+	n.trace.Step(journal.StepPreserveWAL)
 	loss, err := n.postgres.PreserveDivergedWAL(ctx, fork, end)
 	if err != nil {
 		return fmt.Errorf("pg_rewind was not run because the diverged WAL could not be preserved: %w", err)
@@ -32,17 +32,17 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork, e
 	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and
 	// reports success. Trusting that would mistake the local WAL for the leader's (hazards B10, B11).
 	if tip := n.server.ObserveNow(ctx).Control.TimelineHistory.Tip; !src.Remote && tip != 0 &&
-		tip < note.Promotion.Timeline {
+		tip < metadata.Promotion.Timeline {
 		return fmt.Errorf("pg_rewind had no effect: the local WAL is still on timeline %d, and %s is on timeline %d",
-			tip, src.Name, note.Promotion.Timeline)
+			tip, src.Name, metadata.Promotion.Timeline)
 	}
 	return n.inbox.InLoop(ctx, func() error {
 		n.counters["rewound_bytes_total"] += float64(loss.Bytes)
 		if src.Remote {
 			n.peers.ResetProbe()
-			return n.lineage.ReplacedFromRemote(note, was)
+			return n.lineage.ReplacedFromRemote(metadata, was)
 		}
-		return n.lineage.Replaced(note.Lineage())
+		return n.lineage.Replaced(metadata.Lineage())
 	})
 }
 

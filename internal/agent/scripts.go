@@ -43,7 +43,7 @@ type scripts struct {
 	demotionHook func(context.Context) error // Config.BeforeDemotion; may be nil
 
 	Scripts
-	heard *scriptsConfig // the latest call to Configure; nil without Scripts
+	latestConfig *scriptsConfig // the latest call to Configure; nil without Scripts
 }
 
 func newScripts(env component.Env, config *settings.Config, hooks Scripts,
@@ -74,8 +74,8 @@ func (s *scripts) configureScripts() {
 	if s.Scripts == nil {
 		return
 	}
-	section, before, now := s.config.PostgreSQL, s.heard, &scriptsConfig{}
-	s.heard = now
+	section, before, now := s.config.PostgreSQL, s.latestConfig, &scriptsConfig{}
+	s.latestConfig = now
 	ctx := context.Background()
 	s.host.Go(func() {
 		s.host.Await(ctx, sched.NoTimeout, func() bool { return before == nil || before.done })
@@ -92,7 +92,7 @@ func (s *scripts) configureScripts() {
 
 // script runs f once the scripts have the current configuration, because an old one may name another program.
 func (s *scripts) script(ctx context.Context, f func(context.Context) error) error {
-	h := s.heard
+	h := s.latestConfig
 	if !s.host.Await(ctx, sched.NoTimeout, func() bool { return h.done }) || h.err != nil {
 		return fmt.Errorf("the dynamic configuration has not been applied to the scripts: %w", cmp.Or(h.err, ctx.Err()))
 	}

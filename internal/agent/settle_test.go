@@ -51,7 +51,7 @@ func TestMovedSinceItWasDecided(t *testing.T) {
 			n, task := intending(t, c.server)
 			err := n.intends(t, task, decided)
 			if c.moved {
-				require.ErrorIs(t, err, errMoved)
+				require.ErrorIs(t, err, errWALPositionChanged)
 				require.Nil(t, n.lineage.Intent)
 				return
 			}

@@ -36,26 +36,26 @@ func standbyBubble(t *testing.T, names ...string) *bubble {
 	return b
 }
 
-// holding is a replica with a slot from before its cluster became a standby cluster. The slot is removed during a
+// staleSlotReplica is a replica with a slot from before its cluster became a standby cluster. The slot is removed during a
 // restart.
-type holding struct {
+type staleSlotReplica struct {
 	*fakepg.Fake
-	rid atomic.Pointer[time.Time]
+	slotRemovedAt atomic.Pointer[time.Time]
 }
 
-func (h *holding) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(h) }
+func (h *staleSlotReplica) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(h) }
 
-func (h *holding) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
+func (h *staleSlotReplica) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
 	missing, err := h.Fake.SyncSlots(ctx, w)
-	if w.StandbyCluster && w.Leader.Host != "" && h.rid.Load() == nil {
+	if w.StandbyCluster && w.Leader.Host != "" && h.slotRemovedAt.Load() == nil {
 		missing = append(missing, "l")
 	}
 	return missing, err
 }
 
-func (h *holding) CopySlots(context.Context, postgres.DesiredSlots, []string) error {
+func (h *staleSlotReplica) CopySlots(context.Context, postgres.DesiredSlots, []string) error {
 	now := time.Now()
-	h.rid.Store(&now)
+	h.slotRemovedAt.Store(&now)
 	return nil
 }
 
@@ -64,9 +64,9 @@ func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := standbyBubble(t, "a", "b", "c")
 		defer b.stop()
-		servers := map[string]*holding{}
+		servers := map[string]*staleSlotReplica{}
 		for name, n := range b.nodes {
-			servers[name] = &holding{Fake: n.fake}
+			servers[name] = &staleSlotReplica{Fake: n.fake}
 			n.control = servers[name]
 			b.start(name)
 		}
@@ -74,8 +74,8 @@ func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
 		b.until("both replicas have restarted", 2*time.Minute, func() bool {
 			at = nil
 			for _, s := range servers {
-				if rid := s.rid.Load(); rid != nil {
-					at = append(at, *rid)
+				if removedAt := s.slotRemovedAt.Load(); removedAt != nil {
+					at = append(at, *removedAt)
 				}
 			}
 			return len(at) == 2
@@ -99,16 +99,16 @@ func TestStandbyLeaderCallbacks(t *testing.T) {
 					require.NoError(t, b.nodes["a"].fake.Initdb(t.Context(), nil))
 				}
 				b.start("a")
-				var told []string
+				var reported []string
 				b.until("the callback is notified", time.Minute, func() bool {
 					select {
 					case e := <-b.nodes["a"].events:
-						told = append(told, string(e.Action)+" "+string(e.Role))
+						reported = append(reported, string(e.Action)+" "+string(e.Role))
 					default:
 					}
-					return len(told) == len(want)
+					return len(reported) == len(want)
 				})
-				require.Equal(t, want, told)
+				require.Equal(t, want, reported)
 			})
 		})
 	}

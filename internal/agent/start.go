@@ -62,9 +62,9 @@ func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgre
 // primary_start_timeout apply.
 var errStillStarting = errors.New("PostgreSQL was started but did not accept connections in time")
 
-// errFollows prevents the start of a primary if the cluster has become a standby cluster in the meantime. Its writes
+// errStandbyCluster prevents the start of a primary if the cluster has become a standby cluster in the meantime. Its writes
 // would be lost.
-var errFollows = errors.New("the cluster has become a standby cluster")
+var errStandbyCluster = errors.New("the cluster has become a standby cluster")
 
 // startWithin is configureAndStart with a timeout. A server that is not ready by then keeps starting.
 func (n *Node) startWithin(ctx context.Context, limit time.Duration, role postgres.Role, s postgres.Settings,
@@ -89,7 +89,7 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 	}
 	defer n.postgres.SettingsDue() // Rejected settings may become apparent only now.
 	if role == postgres.RolePrimary && n.config.StandbyCluster {
-		return errFollows
+		return errStandbyCluster
 	}
 	err := n.launch(ctx, role, epoch)
 	if !errors.Is(err, postgres.ErrNotRunning) || ctx.Err() != nil {
@@ -147,11 +147,11 @@ func notStarted(ctx context.Context, err error) error {
 	return &postgres.StartError{Err: err}
 }
 
-// revive carries out a requested restart of a server that is down while the cluster is paused.
-func (n *Node) revive() error {
+// startForRestart carries out a requested restart of a server that is down while the cluster is paused.
+func (n *Node) startForRestart() error {
 	err := n.markRestartDue()
 	if err == nil {
-		n.requests.revive()
+		n.requests.markServerDown()
 	}
 	return err
 }
@@ -266,7 +266,7 @@ func (n *Node) loopSettings(ctx context.Context, role postgres.Role, starts bool
 	_ = n.inbox.InLoop(ctx, func() error {
 		s = n.config.Settings.For(n.roleName(role))
 		if role == postgres.RolePrimary {
-			s.RejectClients = starts && n.syncRep.HoldClients(true) || !starts && n.lineage.ClientsOut
+			s.RejectClients = starts && n.syncRep.HoldClients(true) || !starts && n.lineage.RejectClients
 		}
 		return nil
 	})

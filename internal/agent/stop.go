@@ -30,27 +30,27 @@ const (
 
 // demotion holds the parameters of a planned demotion, captured when it began.
 type demotion struct {
-	epoch  uint64
-	target string        // cluster.RemotePrimary if this node becomes the standby leader
-	anyway bool          // proceed even without the target; any member with all WAL may take over
-	limit  time.Duration // timeout of each step
-	// waits is a Patroni candidate, which must have all WAL before the release; see AwaitPatroniCandidate.
-	waits     cluster.Member
-	to        cluster.Member
-	consumers map[string]wal.LSN // positions of the logical slots
+	epoch          uint64
+	target         string        // cluster.RemotePrimary if this node becomes the standby leader
+	targetOptional bool          // proceed even without the target; any member with all WAL may take over
+	stepTimeout    time.Duration // timeout of each step
+	// patroniCandidate is a Patroni candidate, which must have all WAL before the release; see AwaitPatroniCandidate.
+	patroniCandidate cluster.Member
+	to               cluster.Member
+	consumers        map[string]wal.LSN // positions of the logical slots
 	// unhealthy is why this primary is expected to fail, such as a full disk. It is empty for a healthy one.
 	unhealthy string
 }
 
 func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 	n.server.ExpectExit(true)
-	d := demotion{epoch: n.lease.Epoch(), target: a.Target, anyway: a.Force, limit: n.config.PrimaryStopTimeout}
-	if d.limit <= 0 {
-		d.limit = 30 * time.Second
+	d := demotion{epoch: n.lease.Epoch(), target: a.Target, targetOptional: a.Force, stepTimeout: n.config.PrimaryStopTimeout}
+	if d.stepTimeout <= 0 {
+		d.stepTimeout = 30 * time.Second
 	}
 	d.to, _ = n.store.Member(a.Target)
 	if d.to.Name != "" && d.to.Pgregent == "" {
-		d.waits = d.to
+		d.patroniCandidate = d.to
 	}
 	d.consumers = n.slots.Consumers()
 	d.unhealthy = n.yieldReason()
@@ -70,13 +70,13 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 	}
 	n.trace.Step(journal.StepStop)
 	plan := n.server.PlanShutdown(ctx, candidate)
-	stop, cancel := n.host.Within(ctx, d.limit)
+	stop, cancel := n.host.Within(ctx, d.stepTimeout)
 	n.server.ExpediteShutdown(stop, plan, func([]string) {}) // Retire returns at the checkpoint; see stopRemaining.
 	n.writeTracker.Stopping(n.host.Now())
 	proof, err := n.guard.Retire(stop, d.epoch)
 	cancel()
 	if err != nil {
-		n.log.Warn("fast shutdown did not complete; performing immediate shutdown", "timeout", d.limit, "error", err)
+		n.log.Warn("fast shutdown did not complete; performing immediate shutdown", "timeout", d.stepTimeout, "error", err)
 		if err := n.guard.StopHard(ctx); err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 	}
 	kept := error(nil)
 	if clean {
-		kept = n.peers.AwaitPatroniCandidate(ctx, d.waits, status.Control.Checkpoint.LSN, takeoverTimeout)
+		kept = n.peers.AwaitPatroniCandidate(ctx, d.patroniCandidate, status.Control.Checkpoint.LSN, takeoverTimeout)
 	}
 	var unreleased error
 	err = n.inbox.InLoop(ctx, func() error {
@@ -117,7 +117,7 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 		}
 	case proof == fence.ProofShutdown:
 		n.retryRelease(ctx, d.target, unreleased)
-		n.trace.Step(journal.StepRest)
+		n.trace.Step(journal.StepDrain)
 		if err := n.stopRemaining(ctx); err != nil {
 			return err
 		}
@@ -135,8 +135,8 @@ func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
 	n.slots.AwaitCandidate(ctx, d.to, d.consumers)
 	why := n.server.AwaitReceived(ctx, d.target) // Check before the checkpoint, which may be slow.
 	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
-	if (why == nil || d.anyway) && d.unhealthy == "" {
-		if err := sched.WithTimeout(ctx, n.host, d.limit, n.postgres.Checkpoint); err != nil {
+	if (why == nil || d.targetOptional) && d.unhealthy == "" {
+		if err := sched.WithTimeout(ctx, n.host, d.stepTimeout, n.postgres.Checkpoint); err != nil {
 			n.log.Warn("checkpoint before demotion failed", "error", err)
 		}
 	}
@@ -144,22 +144,22 @@ func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
 		why = n.server.AwaitReceived(ctx, d.target)
 	}
 	// A primary that must stop in any case does not wait: the promotion terminates whatever blocks replay.
-	if mustStop := d.anyway || d.unhealthy != ""; why == nil && !mustStop {
+	if mustStop := d.targetOptional || d.unhealthy != ""; why == nil && !mustStop {
 		why = n.server.AwaitReplay(ctx, d.target)
 	}
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case why != nil && !d.anyway:
+	case why != nil && !d.targetOptional:
 		_ = n.inbox.InLoop(ctx, func() error { n.server.ExpectExit(false); return nil })
 		return why
 	case why != nil:
 		n.log.Warn("candidate is behind; any member with all WAL may acquire the lease", "candidate", d.target)
-		d.target, d.waits = "", cluster.Member{}
+		d.target, d.patroniCandidate = "", cluster.Member{}
 	}
 	n.trace.Step(journal.StepBeforeStop)
 	// Run it late, because nothing undoes its effects if the demotion is canceled.
-	n.scripts.beforeStop(ctx, d.limit)
+	n.scripts.beforeStop(ctx, d.stepTimeout)
 	if d.target != cluster.RemotePrimary { // Otherwise no member of this cluster would resume the clients.
 		n.pauseClients(ctx)
 	}
@@ -189,13 +189,13 @@ func (n *Node) stopRemaining(ctx context.Context) error {
 	if err := n.guard.StopWithin(ctx, takeoverTimeout, fence.ModeFast); err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	taker := n.store.Successor(ctx)
-	if taker == "" {
+	successor := n.store.Successor(ctx)
+	if successor == "" {
 		n.log.Warn("no member acquired the released lease; terminating remaining PostgreSQL processes to resume here",
 			"timeout", takeoverTimeout)
 		return n.guard.StopHard(ctx)
 	}
-	if taker == dcsstate.UnknownSuccessor { // The candidate may still need the rest of the WAL.
+	if successor == dcsstate.UnknownSuccessor { // The candidate may still need the rest of the WAL.
 		return n.guard.StopServer(ctx)
 	}
 	return n.stopPostgres(ctx, postgres.Shutdown{})

@@ -63,7 +63,7 @@ type task struct {
 	since           time.Duration
 	cancel          context.CancelFunc
 	finishedRunning bool // it has returned; see finished and failed
-	intended        bool // a promotion has submitted its intent
+	intentSubmitted bool // a promotion has submitted its intent
 	clientsPaused   bool // clients are paused until it ends
 	finished        time.Duration
 	observations    uint64 // the server's observation count when it returned
@@ -79,10 +79,10 @@ type task struct {
 // outcome is how the last task ended.
 type outcome struct {
 	policy.Outcome
-	at    time.Duration
-	err   error
-	tries policy.Retries // the results of this and earlier tasks
-	crash time.Duration  // time of a crash that is not yet in tries, or 0
+	at      time.Duration
+	err     error
+	retries policy.Retries // the results of this and earlier tasks
+	crash   time.Duration  // time of a crash that is not yet in tries, or 0
 }
 
 // start runs f as the current task. A running task is canceled, and its outcome is ignored.
@@ -133,14 +133,14 @@ func (t *task) notify() {
 
 // settle turns a finished task into the last outcome, once an observation of PostgreSQL has started after its end. It
 // returns that task, or nil.
-func (t *tasks) settle(look uint64) *task {
+func (t *tasks) settle(observation uint64) *task {
 	old := t.Current
-	if old == nil || !old.finishedRunning || look <= old.observations {
+	if old == nil || !old.finishedRunning || observation <= old.observations {
 		return nil
 	}
 	t.Current = nil
 	old.notify()
-	next := outcome{at: old.finished, err: old.failed, tries: t.Last.tries, crash: t.Last.crash,
+	next := outcome{at: old.finished, err: old.failed, retries: t.Last.retries, crash: t.Last.crash,
 		Outcome: policy.Outcome{Kind: old.kind, Member: old.member}}
 	if err := old.failed; err != nil {
 		next.Failed, next.Failures = err.Error(), 1
@@ -157,7 +157,7 @@ func (t *tasks) settle(look uint64) *task {
 	}
 	// Neither says anything about the outcome of a next try.
 	if !errors.Is(old.failed, context.Canceled) && !errors.Is(old.failed, lineage.ErrStartDeclined) {
-		next.tries = next.tries.TaskFinished(next.Outcome, next.at)
+		next.retries = next.retries.TaskFinished(next.Outcome, next.at)
 	}
 	t.reportDataTask(old)
 	t.Last = next
@@ -175,7 +175,7 @@ func (t *tasks) exited(e fence.Event) {
 func (t *tasks) noteOutage() {
 	if t.Last.crash != 0 && t.Current == nil {
 		why := cmp.Or(t.server.ExitReason, "no error was logged")
-		t.Last.tries, t.Last.crash = t.Last.tries.Crashed(why, t.Last.crash), 0
+		t.Last.retries, t.Last.crash = t.Last.retries.Crashed(why, t.Last.crash), 0
 	}
 	running := t.guard.Err != nil || t.guard.Postmaster.Running
 	var start *postgres.StartError
@@ -184,7 +184,7 @@ func (t *tasks) noteOutage() {
 	case t.server.Responding && running:
 		t.problems.Clear(problem.PostgresNotRunning)
 		if t.Current == nil {
-			t.Last.tries = t.Last.tries.Responded(t.host.Now())
+			t.Last.retries = t.Last.retries.Responded(t.host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
 		t.problems.Clear(problem.PostgresNotRunning)
@@ -193,7 +193,7 @@ func (t *tasks) noteOutage() {
 	case t.Current == nil && errors.As(t.Last.err, &start):
 		t.problems.Set(problem.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
 	}
-	if t.server.NoteDisks() {
-		t.Last.tries = nil // Retry immediately what failed for lack of space.
+	if t.server.TrackDisks() {
+		t.Last.retries = nil // Retry immediately what failed for lack of space.
 	}
 }

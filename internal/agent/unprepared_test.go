@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// remembers makes a node start with the given state file.
-func remembers(t *testing.T, n *bubbleNode, text string) {
+// withStateFile makes a node start with the given state file.
+func withStateFile(t *testing.T, n *bubbleNode, text string) {
 	t.Helper()
 	n.prepare = func(*agent.Node) {
 		require.NoError(t, os.WriteFile(filepath.Join(n.stateDir, "state.json"), []byte(text), 0o600))
@@ -44,7 +44,7 @@ func TestUnpreparedIsOfOneCluster(t *testing.T) {
 				b.start("a")
 				b.until("created", 20*time.Second, func() bool { return b.leader() != nil })
 				b.nodes["b"] = n
-				remembers(t, n, text)
+				withStateFile(t, n, text)
 				n.fake.Fail("PrepareCluster", errors.New("post_bootstrap: the table exists"))
 				b.start("b")
 				b.until("healthy", 20*time.Second, b.healthy)
@@ -70,7 +70,7 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 		a.node.Detach()
 		require.NoError(t, <-a.done)
 		require.Equal(t, 1, calls(a, "PrepareCluster"))
-		remembers(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
+		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
 		a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: too many clients"))
 		b.start("a")
 		b.until("user creation was retried", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 2 })
@@ -103,7 +103,7 @@ func TestUnpreparedEndsWithTheFirstTimeline(t *testing.T) {
 		a.fake.Update(func(s *fakepg.FakeState) {
 			s.Timeline, s.History = 2, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: s.LSN}}}
 		})
-		remembers(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
+		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
 		b.start("a")
 		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() == a })
 		<-time.After(time.Minute)
@@ -122,7 +122,7 @@ func TestUnpreparedDoesNotDelayARestart(t *testing.T) {
 		b.until("created", 20*time.Second, func() bool { return b.leader() != nil })
 		a.node.Detach()
 		require.NoError(t, <-a.done)
-		remembers(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
+		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
 		a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: too many clients"))
 		b.start("a")
 		b.until("user creation was retried four times", 5*time.Minute, func() bool { return calls(a, "PrepareCluster") == 5 })
@@ -142,13 +142,13 @@ func TestPreparedIsWrittenDown(t *testing.T) {
 		a.fake.Delay("PrepareCluster", time.Second)
 		b.start("a")
 		b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
-		inTheWay := filepath.Join(a.stateDir, "state.json.tmp")
-		require.NoError(t, os.Remove(inTheWay))
-		require.NoError(t, os.Mkdir(inTheWay, 0o700))
+		obstacle := filepath.Join(a.stateDir, "state.json.tmp")
+		require.NoError(t, os.Remove(obstacle))
+		require.NoError(t, os.Mkdir(obstacle, 0o700))
 		<-time.After(10 * time.Second)
 		require.Contains(t, a.state(t), "unprepared")
 		require.Same(t, a, b.leader())
-		require.NoError(t, os.Remove(inTheWay))
+		require.NoError(t, os.Remove(obstacle))
 		<-time.After(10 * time.Second)
 		synctest.Wait()
 		require.NotContains(t, a.state(t), "unprepared")

@@ -129,7 +129,7 @@ func TestConfigIsCopied(t *testing.T) {
 		local := postgres.Settings{
 			Parameters: map[string]string{"work_mem": "8MB"}, HBA: []string{"local all all trust"},
 			Roles: map[string]postgres.RoleSettings{"replica": {Parameters: map[string]string{"work_mem": "9MB"}}}}
-		spoil := func() {
+		corrupt := func() {
 			tags["nofailover"], local.Parameters["work_mem"], local.HBA[0] = true, "1kB", "x"
 			local.Roles["replica"].Parameters["work_mem"] = "1kB"
 		}
@@ -141,7 +141,7 @@ func TestConfigIsCopied(t *testing.T) {
 		a.reload = func(context.Context) (settings.Reloaded, error) {
 			return settings.Reloaded{Tags: tags, Local: local}, nil
 		}
-		a.prepare = func(*agent.Node) { spoil() }
+		a.prepare = func(*agent.Node) { corrupt() }
 		b.start("a")
 		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() != nil })
 		require.Equal(t, cluster.Tags{"clonefrom": true}, a.node.Report().Tags)
@@ -150,7 +150,7 @@ func TestConfigIsCopied(t *testing.T) {
 		delete(tags, "nofailover")
 		_, err := a.node.Reload(t.Context())
 		require.NoError(t, err)
-		spoil()
+		corrupt()
 		require.Equal(t, cluster.Tags{"clonefrom": true}, a.node.Report().Tags)
 	})
 }

@@ -35,7 +35,7 @@ func (n *Node) view() policy.View {
 		Failsafe: n.failsafe.View(now),
 		Peers:    n.peers.View(now),
 		LastTask: n.tasks.Last.Outcome,
-		Retries:  n.tasks.Last.tries,
+		Retries:  n.tasks.Last.retries,
 		Stopping: n.stopping,
 	}
 	n.requests.view(&v)
@@ -82,12 +82,12 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		Branch:     n.lineage.Branch(),
 		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
 		Upstream:   n.server.Upstream(),
-		Streaming:  s.Streaming && n.walAvailability.Missing == "", UpstreamLost: n.server.Lost, Reconnected: n.server.Alone,
-		MissingWAL: n.walAvailability.Missing, CloneBlocked: n.walAvailability.NoCopy,
+		Streaming:  s.Streaming && n.walAvailability.Missing == "", UpstreamLost: n.server.UpstreamLost, Reconnected: n.server.Reconnected,
+		MissingWAL: n.walAvailability.Missing, CloneBlocked: n.walAvailability.CloneBlocked,
 		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.AwaitingRestart(),
 		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, ParameterTooLow: s.InsufficientParameter,
-		DownFor: n.server.DownFor(now), StartPending: n.lineage.Due, StartTimeout: n.requests.StartTimeout,
-		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.Outside,
+		DownFor: n.server.DownFor(now), StartPending: n.lineage.RestartDue, StartTimeout: n.requests.StartTimeout,
+		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.RemoteData,
 	}
 	v.LockedOut = s.LockedOut
 	v.ReplayingLocalWAL = s.Responding && s.Reading
@@ -151,10 +151,10 @@ func (n *Node) scriptsMissing() string {
 
 // yieldReason returns why another member should be the leader if one is eligible, or "".
 func (n *Node) yieldReason() string {
-	if n.server.Full != "" {
-		return n.server.Full
+	if n.server.DiskProblem != "" {
+		return n.server.DiskProblem
 	}
-	if _, leads := n.lease.Open(); leads && n.server.Responding {
+	if _, isLeader := n.lease.Open(); isLeader && n.server.Responding {
 		if text := n.server.CrashLoopReason(); text != "" {
 			return text
 		}
@@ -162,5 +162,5 @@ func (n *Node) yieldReason() string {
 	if why := n.tasks.stepDownReason(); why != "" {
 		return why
 	}
-	return n.tasks.Last.tries.Unstartable(n.host.Now(), n.config.TTL)
+	return n.tasks.Last.retries.Unstartable(n.host.Now(), n.config.TTL)
 }

@@ -23,10 +23,10 @@ type watchCacheStore struct {
 	renewals atomic.Int64
 	old      atomic.Pointer[dcs.Snapshot] // the cached content while watches lag; otherwise nil
 
-	mu    sync.Mutex
-	lease dcs.Version // the version last returned
-	heard time.Time   // when that version was first returned
-	last  *countedSession
+	mu        sync.Mutex
+	lease     dcs.Version // the version last returned
+	firstSeen time.Time   // when that version was first returned
+	last      *countedSession
 }
 
 func (s *watchCacheStore) Cached() (dcs.Snapshot, time.Duration, bool) {
@@ -37,23 +37,23 @@ func (s *watchCacheStore) Cached() (dcs.Snapshot, time.Duration, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if it, _ := snap.Item(lease.KeyLease); it.Version != s.lease {
-		s.lease, s.heard = it.Version, time.Now()
+		s.lease, s.firstSeen = it.Version, time.Now()
 	}
-	return snap, time.Since(s.heard), err == nil
+	return snap, time.Since(s.firstSeen), err == nil
 }
 
 func (s *watchCacheStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	events, err := s.Store.Watch(ctx, keys...)
-	heard := make(chan struct{}, 1)
+	notified := make(chan struct{}, 1)
 	go func() {
-		defer close(heard)
+		defer close(notified)
 		for range events {
 			if s.old.Load() == nil {
-				heard <- struct{}{}
+				notified <- struct{}{}
 			}
 		}
 	}()
-	return heard, err
+	return notified, err
 }
 
 func (s *watchCacheStore) Limits() dcs.Limits {

@@ -25,45 +25,45 @@ import (
 // An ID that only one side knows is not a match, because a member may have received its timeline from a primary that
 // crashed before publishing the promotion. The result is RelationUnknown while the ID may still appear (a newly
 // promoted leader publishes it with its next renewal), and RelationOtherPromotion otherwise.
-func Compare(mine, theirs Branch) (Relation, wal.Position) {
-	if !mine.History.Known() || !theirs.History.Known() || mine.End.LSN == 0 || mine.End.Timeline == 0 {
+func Compare(local, remote Branch) (Relation, wal.Position) {
+	if !local.History.Known() || !remote.History.Known() || local.End.LSN == 0 || local.End.Timeline == 0 {
 		return RelationUnknown, wal.Position{}
 	}
-	if missesRestore(mine, theirs.History) || mine.End.Timeline <= mine.History.Tip && missesRestore(theirs, mine.History) {
+	if missesRestore(local, remote.History) || local.End.Timeline <= local.History.Tip && missesRestore(remote, local.History) {
 		return RelationRestored, wal.Position{}
 	}
-	if _, on := mine.History.Begin(mine.End.Timeline); !on {
-		return compareBeyondHistory(mine, theirs)
+	if _, on := local.History.Begin(local.End.Timeline); !on {
+		return compareBeyondHistory(local, remote)
 	}
 	// Find the first timeline of mine that comes from a different promotion than their timeline with the same ID.
-	common := lastCommonPromotion(mine, theirs)
-	for _, tl := range timelinesWithWAL(mine) {
-		if _, on := theirs.History.Begin(tl); !on {
+	common := lastCommonPromotion(local, remote)
+	for _, tl := range timelinesWithWAL(local) {
+		if _, on := remote.History.Begin(tl); !on {
 			break
 		}
 		if tl <= common {
 			continue
 		}
-		switch matchPromotion(mine, theirs, tl) {
+		switch matchPromotion(local, remote, tl) {
 		case matchDifferent:
-			return RelationOtherPromotion, forkBefore(mine.History, theirs.History, tl)
+			return RelationOtherPromotion, forkBefore(local.History, remote.History, tl)
 		case matchUnpublished:
 			return RelationUnknown, wal.Position{}
 		}
 	}
-	fork, ok := mine.History.Fork(theirs.History, mine.End)
+	fork, ok := local.History.Fork(remote.History, local.End)
 	if !ok {
 		return RelationUnknown, wal.Position{} // no common timeline; possibly not the same cluster
 	}
-	if fork != mine.End && mine.End.Timeline == theirs.History.Tip {
+	if fork != local.End && local.End.Timeline == remote.History.Tip {
 		return RelationOtherPromotion, fork // the same timeline ID through different histories
 	}
-	if fork != mine.End {
+	if fork != local.End {
 		return RelationDiverged, fork
 	}
 	// The ends are not compared on their current timeline. Theirs was observed earlier and may have advanced, and a
 	// primary sends only flushed WAL, so no standby on its timeline can be ahead of it.
-	return RelationBehind, mine.End
+	return RelationBehind, local.End
 }
 
 // missesRestore reports whether b does not descend from the latest restore in h: it predates the restore or belongs to
@@ -85,32 +85,32 @@ func missesRestore(b Branch, h wal.History) bool {
 // compareBeyondHistory compares WAL that ends on a timeline missing from mine.History. This happens when pg_control
 // predates the last timeline switch, for example after a crash shortly after it. The start of that timeline is unknown,
 // so only its promotion ID can prove a match. Without a match, the returned fork point is a lower bound.
-func compareBeyondHistory(mine, theirs Branch) (Relation, wal.Position) {
-	tip, end := mine.History.Tip, mine.End.Timeline
+func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
+	tip, end := local.History.Tip, local.End.Timeline
 	if end < tip {
 		return RelationUnknown, wal.Position{} // the history contradicts the end of WAL
 	}
-	_, on := theirs.History.Begin(end)
-	x, known := promotionIDAt(mine, end)
-	y, theirsKnown := promotionIDAt(theirs, end)
-	if on && known && theirsKnown && x == y { // their history up to that timeline is also mine
-		if theirs.History.Contains(mine.End) {
-			return RelationBehind, mine.End
+	_, on := remote.History.Begin(end)
+	x, known := promotionIDAt(local, end)
+	y, remoteKnown := promotionIDAt(remote, end)
+	if on && known && remoteKnown && x == y { // their history up to that timeline is also mine
+		if remote.History.Contains(local.End) {
+			return RelationBehind, local.End
 		}
-		i := slices.IndexFunc(theirs.History.Switches, func(s wal.Switch) bool { return s.Timeline == end })
-		return RelationDiverged, wal.Position{Timeline: end, LSN: theirs.History.Switches[i].LSN}
+		i := slices.IndexFunc(remote.History.Switches, func(s wal.Switch) bool { return s.Timeline == end })
+		return RelationDiverged, wal.Position{Timeline: end, LSN: remote.History.Switches[i].LSN}
 	}
 	// The known part of mine ends at the start of its last known timeline.
 	var fork wal.Position
-	if begin, _ := mine.History.Begin(tip); begin != 0 {
+	if begin, _ := local.History.Begin(tip); begin != 0 {
 		var rel Relation
-		rel, fork = Compare(Branch{mine.History, wal.Position{Timeline: tip, LSN: begin}, mine.Promotions}, theirs)
+		rel, fork = Compare(Branch{local.History, wal.Position{Timeline: tip, LSN: begin}, local.Promotions}, remote)
 		if rel == RelationUnknown || rel == RelationOtherPromotion {
 			return rel, fork
 		}
 	}
 	// Any of their later timeline IDs, up to end, may also occur in the unknown part of mine.
-	for _, tl := range timelines(theirs) {
+	for _, tl := range timelines(remote) {
 		if tl > tip && tl <= end {
 			return RelationOtherPromotion, fork
 		}
@@ -138,17 +138,17 @@ func timelinesWithWAL(b Branch) []wal.Timeline {
 
 // forkBefore returns the last position that both histories share before timeline tl of mine. It returns zero if tl is
 // the first timeline.
-func forkBefore(mine, theirs wal.History, tl wal.Timeline) wal.Position {
-	i := slices.IndexFunc(mine.Switches, func(s wal.Switch) bool { return s.Timeline >= tl })
+func forkBefore(local, remote wal.History, tl wal.Timeline) wal.Position {
+	i := slices.IndexFunc(local.Switches, func(s wal.Switch) bool { return s.Timeline >= tl })
 	if i < 0 {
-		i = len(mine.Switches)
+		i = len(local.Switches)
 	}
 	if i == 0 {
 		return wal.Position{}
 	}
-	last := mine.Switches[i-1]
-	prefix := wal.History{Tip: last.Timeline, Switches: mine.Switches[:i-1]}
-	at, _ := prefix.Fork(theirs, wal.Position{Timeline: last.Timeline, LSN: last.LSN})
+	last := local.Switches[i-1]
+	prefix := wal.History{Tip: last.Timeline, Switches: local.Switches[:i-1]}
+	at, _ := prefix.Fork(remote, wal.Position{Timeline: last.Timeline, LSN: last.LSN})
 	return at
 }
 
@@ -173,14 +173,14 @@ const (
 )
 
 // matchPromotion compares timeline tl in the two branches. All earlier timelines of mine must already match.
-func matchPromotion(mine, theirs Branch, tl wal.Timeline) promotionMatch {
-	x, known := promotionIDAt(mine, tl)
-	y, theirsKnown := promotionIDAt(theirs, tl)
-	sameParent := mine.History.From(tl) == theirs.History.From(tl)
+func matchPromotion(local, remote Branch, tl wal.Timeline) promotionMatch {
+	x, known := promotionIDAt(local, tl)
+	y, remoteKnown := promotionIDAt(remote, tl)
+	sameParent := local.History.From(tl) == remote.History.From(tl)
 	switch {
-	case sameParent && known == theirsKnown && x == y:
+	case sameParent && known == remoteKnown && x == y:
 		return matchSame
-	case sameParent && known && !theirsKnown && tl == theirs.History.Tip:
+	case sameParent && known && !remoteKnown && tl == remote.History.Tip:
 		return matchUnpublished
 	}
 	return matchDifferent
@@ -215,11 +215,11 @@ func (n LeaseMetadata) Lineage() []Promotion {
 // and Promotions becomes the earlier promotions in the history of mine. Promotions that n lacks because the lease
 // record was deleted are restored from mine. All other promotions in n are on an abandoned branch, which is kept in
 // Before in case p is announced but never happens.
-func (n LeaseMetadata) WithPromotion(p Promotion, mine Branch) LeaseMetadata {
+func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 	var line []Promotion
 	add := func(old Promotion) {
-		at, on := mine.History.Begin(old.Timeline)
-		id, known := promotionIDAt(mine, old.Timeline)
+		at, on := local.History.Begin(old.Timeline)
+		id, known := promotionIDAt(local, old.Timeline)
 		known = known && id != old.ID || slices.ContainsFunc(line, func(l Promotion) bool {
 			return l.Timeline == old.Timeline
 		})
@@ -229,13 +229,13 @@ func (n LeaseMetadata) WithPromotion(p Promotion, mine Branch) LeaseMetadata {
 	}
 	relabeled := false
 	for _, old := range n.Lineage() {
-		if p.ID != "" && n.isAmbiguous(old, mine) {
+		if p.ID != "" && n.isAmbiguous(old, local) {
 			old.ID = unverifiedPrefix + strconv.FormatUint(p.Epoch(), 10)
 			relabeled = true
 		}
 		add(old)
 	}
-	for _, own := range mine.Promotions {
+	for _, own := range local.Promotions {
 		add(own)
 	}
 	slices.SortFunc(line, func(a, b Promotion) int { return cmp.Compare(a.Timeline, b.Timeline) })
@@ -249,7 +249,7 @@ func (n LeaseMetadata) WithPromotion(p Promotion, mine Branch) LeaseMetadata {
 			Before: before}
 	}
 	if n.StandbyLeader || len(n.RemotePromotions) > 0 {
-		n.RemotePromotions = remotePromotions(mine.History, append(slices.Clip(line), p))
+		n.RemotePromotions = remotePromotions(local.History, append(slices.Clip(line), p))
 	}
 	n.Promotions, n.Promotion, n.StandbyLeader = line, p, false
 	return n
@@ -261,15 +261,15 @@ const unverifiedPrefix = "unverified:"
 
 // isAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and mine does not show
 // which one it has. The ID RemotePrimary is given only to a timeline that both clusters have created.
-func (n LeaseMetadata) isAmbiguous(old Promotion, mine Branch) bool {
+func (n LeaseMetadata) isAmbiguous(old Promotion, local Branch) bool {
 	if old.ID != RemotePrimary && !strings.HasPrefix(old.ID, unverifiedPrefix) {
 		return false
 	}
-	if _, known := promotionIDAt(mine, old.Timeline); known {
+	if _, known := promotionIDAt(local, old.Timeline); known {
 		return false
 	}
 	return !slices.ContainsFunc(n.Lineage(), func(later Promotion) bool {
-		id, _ := promotionIDAt(mine, later.Timeline)
+		id, _ := promotionIDAt(local, later.Timeline)
 		return later.Timeline > old.Timeline && later.ID == id
 	})
 }
@@ -297,16 +297,16 @@ func (n LeaseMetadata) SameLineage(other LeaseMetadata) bool {
 // are in the history of mine; promotions by the remote cluster have no ID. The argument receives reports whether the
 // server receives WAL from the remote cluster. Until it does, mine may still be the server's previous WAL, so the list
 // of remote promotions is left unchanged.
-func (n LeaseMetadata) ForStandbyLeader(mine Branch, receives bool) LeaseMetadata {
-	if n.StandbyLeader = true; !mine.History.Known() {
+func (n LeaseMetadata) ForStandbyLeader(local Branch, receives bool) LeaseMetadata {
+	if n.StandbyLeader = true; !local.History.Known() {
 		return n
 	}
-	outside := n.RemotePromotions
-	n = n.WithPromotion(Promotion{Timeline: math.MaxUint32}, mine)
+	remotePromotions := n.RemotePromotions
+	n = n.WithPromotion(Promotion{Timeline: math.MaxUint32}, local)
 	n.StandbyLeader = true
 	n.Before = nil
 	if !receives {
-		n.RemotePromotions = outside
+		n.RemotePromotions = remotePromotions
 	}
 	return n.popPromotion()
 }

@@ -69,21 +69,21 @@ func promotions(line []rec) []int {
 
 // pair is one test case: two lists of records, the length n of my WAL, and the promotion IDs that each side knows.
 type pair struct {
-	mine, theirs            []rec
-	n                       int
-	knownMine, knownTheirs  int
-	common                  int // records that both lines share
-	branchMine, branchTheir Branch
+	local, remote             []rec
+	n                         int
+	knownLocal, knownRemote   int
+	common                    int // records that both lines share
+	localBranch, remoteBranch Branch
 }
 
 // fork returns the true fork point: the last of my records that they also have. They may have advanced since they were
 // observed, so my further records on their current timeline count as theirs: only a leader writes to its timeline.
 func (p pair) fork() int {
 	at := p.common
-	if at < len(p.theirs) {
+	if at < len(p.remote) {
 		return min(at, p.n)
 	}
-	for at < p.n && p.mine[at].tl == p.theirs[len(p.theirs)-1].tl {
+	for at < p.n && p.local[at].tl == p.remote[len(p.remote)-1].tl {
 		at++
 	}
 	return min(at, p.n)
@@ -112,20 +112,20 @@ type evidence struct{ seenDifferent, oneSided, hidden bool }
 
 func (p pair) evidence() evidence {
 	var s evidence
-	for _, i := range promotions(p.mine[:p.n]) {
+	for _, i := range promotions(p.local[:p.n]) {
 		// A promotion that both sides know proves that all earlier ones match.
-		if i < p.common && p.knows(p.mine, p.knownMine, i) && p.knows(p.theirs, p.knownTheirs, i) {
+		if i < p.common && p.knows(p.local, p.knownLocal, i) && p.knows(p.remote, p.knownRemote, i) {
 			s = evidence{}
 			continue
 		}
-		for _, j := range promotions(p.theirs) {
-			if p.mine[i].tl != p.theirs[j].tl {
+		for _, j := range promotions(p.remote) {
+			if p.local[i].tl != p.remote[j].tl {
 				continue
 			}
-			me, they := p.knows(p.mine, p.knownMine, i), p.knows(p.theirs, p.knownTheirs, j)
-			other := p.mine[i].id != p.theirs[j].id
+			me, they := p.knows(p.local, p.knownLocal, i), p.knows(p.remote, p.knownRemote, j)
+			other := p.local[i].id != p.remote[j].id
 			switch {
-			case other && (me && they || !slices.Equal(switchPoints(p.mine, i), switchPoints(p.theirs, j))):
+			case other && (me && they || !slices.Equal(switchPoints(p.local, i), switchPoints(p.remote, j))):
 				s.seenDifferent = true
 			case me != they:
 				s.oneSided = true
@@ -139,18 +139,18 @@ func (p pair) evidence() evidence {
 
 // rewindFork returns the common ancestor that pg_rewind finds by comparing the timeline IDs and start LSNs of both
 // histories. The result ok is false if it reports "no rewind required" because both are on the same timeline ID.
-func rewindFork(mine, theirs Branch) (at wal.LSN, ok bool) {
-	if mine.End.Timeline == theirs.History.Tip {
+func rewindFork(local, remote Branch) (at wal.LSN, ok bool) {
+	if local.End.Timeline == remote.History.Tip {
 		return 0, false
 	}
-	ways := func(h wal.History, upTo wal.Timeline) []wal.Switch {
+	switches := func(h wal.History, upTo wal.Timeline) []wal.Switch {
 		all := append(slices.Clone(h.Switches), wal.Switch{Timeline: h.Tip, LSN: 1 << 60})
 		i := slices.IndexFunc(all, func(s wal.Switch) bool { return s.Timeline == upTo })
 		all = all[:i+1]
 		all[i].LSN = 1 << 60
 		return all
 	}
-	a, b := ways(mine.History, mine.End.Timeline), ways(theirs.History, theirs.History.Tip)
+	a, b := switches(local.History, local.End.Timeline), switches(remote.History, remote.History.Tip)
 	beginA, beginB := wal.LSN(0), wal.LSN(0)
 	for i := range min(len(a), len(b)) {
 		if a[i].Timeline != b[i].Timeline || beginA != beginB {
@@ -174,7 +174,7 @@ func (p pair) verify(rel Relation, at wal.Position) string {
 		if s.seenDifferent && !p.behind() {
 			return "reported as behind, but a timeline comes from another promotion"
 		}
-		if at != p.branchMine.End {
+		if at != p.localBranch.End {
 			return "reported as behind, but the position is not the end of its WAL"
 		}
 	case RelationDiverged:
@@ -187,7 +187,7 @@ func (p pair) verify(rel Relation, at wal.Position) string {
 		if informed && int(at.LSN) != p.fork() {
 			return "the fork is too early"
 		}
-		if found, ok := rewindFork(p.branchMine, p.branchTheir); !s.hidden && (!ok || int(found) > p.fork()) {
+		if found, ok := rewindFork(p.localBranch, p.remoteBranch); !s.hidden && (!ok || int(found) > p.fork()) {
 			return "pg_rewind would corrupt the data"
 		}
 	case RelationOtherPromotion:
@@ -218,9 +218,9 @@ func suffixes(length int) [][]step {
 	return all
 }
 
-// knowledge returns masks of k known promotion IDs: every mask if every is true, and otherwise none, all, all but one,
+// knownIDMasks returns masks of k known promotion IDs: every mask if every is true, and otherwise none, all, all but one,
 // and only one.
-func knowledge(k int, every bool) []int {
+func knownIDMasks(k int, every bool) []int {
 	all := 1<<k - 1
 	if every {
 		out := make([]int, all+1)
@@ -262,7 +262,7 @@ func comparePairs(t *testing.T, counts map[Relation]int, trunks, length int, eve
 				}
 				ids := 0
 				base := grow([]rec{{tl: 1}}, trunk, &ids)
-				comparePair(t, counts, pair{mine: grow(base, a, &ids), theirs: grow(base, b, &ids), common: len(base)},
+				comparePair(t, counts, pair{local: grow(base, a, &ids), remote: grow(base, b, &ids), common: len(base)},
 					every)
 			}
 		}
@@ -272,17 +272,17 @@ func comparePairs(t *testing.T, counts map[Relation]int, trunks, length int, eve
 // comparePair checks p for every end of my WAL and every combination of known IDs.
 func comparePair(t *testing.T, counts map[Relation]int, p pair, every bool) {
 	t.Helper()
-	knownTheirs := knowledge(len(promotions(p.theirs)), every)
-	theirs := make([]Branch, len(knownTheirs))
-	for i, known := range knownTheirs {
-		theirs[i] = branchOf(p.theirs, len(p.theirs), known)
+	knownRemote := knownIDMasks(len(promotions(p.remote)), every)
+	remote := make([]Branch, len(knownRemote))
+	for i, known := range knownRemote {
+		remote[i] = branchOf(p.remote, len(p.remote), known)
 	}
-	for p.n = 1; p.n <= len(p.mine); p.n++ {
-		for _, p.knownMine = range knowledge(len(promotions(p.mine)), every) {
-			p.branchMine = branchOf(p.mine, p.n, p.knownMine)
-			for i, known := range knownTheirs {
-				p.knownTheirs, p.branchTheir = known, theirs[i]
-				rel, at := Compare(p.branchMine, p.branchTheir)
+	for p.n = 1; p.n <= len(p.local); p.n++ {
+		for _, p.knownLocal = range knownIDMasks(len(promotions(p.local)), every) {
+			p.localBranch = branchOf(p.local, p.n, p.knownLocal)
+			for i, known := range knownRemote {
+				p.knownRemote, p.remoteBranch = known, remote[i]
+				rel, at := Compare(p.localBranch, p.remoteBranch)
 				counts[rel]++
 				p.fail(t, rel, at, p.verify(rel, at))
 				p.compareTruncated(t)
@@ -294,14 +294,14 @@ func comparePair(t *testing.T, counts map[Relation]int, p pair, every bool) {
 // compareTruncated drops the last timelines from my history. That may cause a re-clone, but never an unsafe result.
 func (p pair) compareTruncated(t *testing.T) {
 	t.Helper()
-	whole := p.branchMine.History
-	rewound, ok := rewindFork(p.branchMine, p.branchTheir)
+	whole := p.localBranch.History
+	rewound, ok := rewindFork(p.localBranch, p.remoteBranch)
 	for i, s := range whole.Switches {
-		if s.Timeline >= p.branchMine.End.Timeline {
+		if s.Timeline >= p.localBranch.End.Timeline {
 			break
 		}
-		p.branchMine.History = wal.History{Tip: s.Timeline, Switches: whole.Switches[:i]}
-		rel, at := Compare(p.branchMine, p.branchTheir)
+		p.localBranch.History = wal.History{Tip: s.Timeline, Switches: whole.Switches[:i]}
+		rel, at := Compare(p.localBranch, p.remoteBranch)
 		switch {
 		case rel == RelationUnknown && !p.evidence().oneSided:
 			p.fail(t, rel, at, "reported as unknown permanently")
@@ -322,6 +322,6 @@ func (p pair) fail(t *testing.T, rel Relation, at wal.Position, wrong string) {
 	if wrong != "" {
 		t.Fatalf("relation %d at %v: %s; the branches share %d records, mine has %d\nmine   %v\ntheirs %v\nseen of "+
 			"mine   %+v\nseen of theirs %+v",
-			rel, at, wrong, p.common, p.n, p.mine, p.theirs, p.branchMine, p.branchTheir)
+			rel, at, wrong, p.common, p.n, p.local, p.remote, p.localBranch, p.remoteBranch)
 	}
 }

@@ -163,20 +163,20 @@ func TestCompareWithoutKnowledge(t *testing.T) {
 
 // TestCompareAfterCrash covers a pg_control file that predates the last timeline switch.
 func TestCompareAfterCrash(t *testing.T) {
-	mine := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 2, LSN: 150}}
-	theirs := Branch{History: wal.History{Tip: 3,
+	local := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 2, LSN: 150}}
+	remote := Branch{History: wal.History{Tip: 3,
 		Switches: []wal.Switch{{Timeline: 1, LSN: 100}, {Timeline: 2, LSN: 200}}},
 		Promotions: []Promotion{{2, 100, "a"}}}
-	rel, _ := Compare(mine, theirs)
+	rel, _ := Compare(local, remote)
 	require.Equal(t, RelationOtherPromotion, rel, "the origin of timeline 2 is unknown")
-	mine.Promotions = []Promotion{{2, 100, "a"}}
-	rel, at := Compare(mine, theirs)
+	local.Promotions = []Promotion{{2, 100, "a"}}
+	rel, at := Compare(local, remote)
 	require.Equal(t, RelationBehind, rel, "the promotion ID is known")
-	require.Equal(t, mine.End, at)
-	mine.End.LSN = 250
-	rel, at = Compare(mine, theirs)
+	require.Equal(t, local.End, at)
+	local.End.LSN = 250
+	rel, at = Compare(local, remote)
 	require.Equal(t, RelationDiverged, rel)
 	require.Equal(t, wal.Position{Timeline: 2, LSN: 200}, at)
-	rel, _ = Compare(mine, Branch{History: wal.History{Tip: 1}})
+	rel, _ = Compare(local, Branch{History: wal.History{Tip: 1}})
 	require.Equal(t, RelationDiverged, rel, "the other branch has no timeline 2")
 }

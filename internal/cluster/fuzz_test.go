@@ -102,14 +102,14 @@ func hasNull(v any) bool {
 func FuzzCompare(f *testing.F) {
 	f.Add([]byte{2, 1, 1, 5, 2, 9, 2, 5}, []byte{3, 2, 1, 5, 2, 7, 3, 9, 2, 5})
 	f.Fuzz(func(t *testing.T, a, b []byte) {
-		mine, theirs := branchFrom(a), branchFrom(b)
-		rel, at := Compare(mine, theirs)
+		local, remote := branchFrom(a), branchFrom(b)
+		rel, at := Compare(local, remote)
 		if rel == RelationBehind {
-			require.True(t, theirs.History.Contains(mine.End))
-			require.Equal(t, mine.End, at)
+			require.True(t, remote.History.Contains(local.End))
+			require.Equal(t, local.End, at)
 		}
 		if rel == RelationDiverged {
-			require.NotEqual(t, mine.End, at)
+			require.NotEqual(t, local.End, at)
 		}
 	})
 }

@@ -34,8 +34,8 @@ func vectors(t *testing.T) []vector {
 	return all
 }
 
-// answer returns this package's result for the input of v.
-func answer(t *testing.T, v vector) any {
+// resultFor returns this package's result for the input of v.
+func resultFor(t *testing.T, v vector) any {
 	t.Helper()
 	text, _ := v.In.(string)
 	object, _ := v.In.(map[string]any)
@@ -70,14 +70,14 @@ func answer(t *testing.T, v vector) any {
 		d := ParseDynamic(object)
 		return []any{d.TTL / time.Second, d.LoopWait / time.Second, d.RetryTimeout / time.Second}
 	case "dynamic":
-		return dynamicAnswer(ParseDynamic(object))
+		return dynamicResult(ParseDynamic(object))
 	case "json":
 		return string(encode(normalize(v.In)))
 	}
-	return recordAnswer(t, v.What, text)
+	return recordResult(t, v.What, text)
 }
 
-func dynamicAnswer(d Dynamic) any {
+func dynamicResult(d Dynamic) any {
 	return map[string]any{
 		"synchronous_mode": d.SynchronousMode, "strict": d.SynchronousModeStrict, "node_count": d.SynchronousNodeCount,
 		"standby_cluster": d.StandbyCluster,
@@ -88,7 +88,7 @@ func dynamicAnswer(d Dynamic) any {
 	}
 }
 
-func recordAnswer(t *testing.T, what, text string) any {
+func recordResult(t *testing.T, what, text string) any {
 	t.Helper()
 	switch what {
 	case "failover":
@@ -146,7 +146,7 @@ func TestPatroniVectors(t *testing.T) {
 		if differs(v) {
 			continue
 		}
-		b, err := json.Marshal(answer(t, v))
+		b, err := json.Marshal(resultFor(t, v))
 		require.NoError(t, err)
 		if v.What == "json" {
 			var want, got string

@@ -110,7 +110,7 @@ func SlotName(member string) string {
 // endsWord implements Unicode's Final_Sigma condition: a cased letter precedes position i and none follows it, skipping
 // case-ignorable characters.
 func endsWord(name []rune, i int) bool {
-	cased := func(r rune) bool {
+	isCased := func(r rune) bool {
 		return unicode.In(r, unicode.Lu, unicode.Ll, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)
 	}
 	ignorable := func(r rune) bool {
@@ -124,5 +124,5 @@ func endsWord(name []rune, i int) bool {
 	for after < len(name) && ignorable(name[after]) {
 		after++
 	}
-	return before >= 0 && cased(name[before]) && (after == len(name) || !cased(name[after]))
+	return before >= 0 && isCased(name[before]) && (after == len(name) || !isCased(name[after]))
 }

@@ -45,8 +45,8 @@ type (
 	// Closed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the watchdog
 	// can be disarmed.
 	Closed struct{ Proof Proof }
-	// Answer responds to the requester of Stop, Retire or Close, with the proof of completion.
-	Answer struct {
+	// Respond responds to the requester of Stop, Retire or Close, with the proof of completion.
+	Respond struct {
 		To    any
 		Proof Proof
 	}
@@ -70,6 +70,6 @@ func (WriteStandbySignal) effect() {}
 func (WatchControlFile) effect()   {}
 func (ServerGone) effect()         {}
 func (Closed) effect()             {}
-func (Answer) effect()             {}
+func (Respond) effect()            {}
 func (Release) effect()            {}
 func (Push) effect()               {}

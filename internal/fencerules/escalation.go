@@ -32,11 +32,11 @@ func (m *Machine) setEscalation(l escalation) {
 	m.escalation = l
 }
 
-// Ending reports whether the shutdown sequence has started, because of the deadline or a kill request.
-func (m *Machine) Ending() bool { return m.escalation.stage != stageNone }
+// ShuttingDown reports whether the shutdown sequence has started, because of the deadline or a kill request.
+func (m *Machine) ShuttingDown() bool { return m.escalation.stage != stageNone }
 
-// Endless reports whether there is no deadline because the cluster is paused.
-func (m *Machine) Endless(now time.Duration) bool { return m.state.Deadline-now > noDeadline }
+// HasNoDeadline reports whether there is no deadline because the cluster is paused.
+func (m *Machine) HasNoDeadline(now time.Duration) bool { return m.state.Deadline-now > noDeadline }
 
 // Arm sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was sent to all
 // its processes or they have exited, so a guard that freezes at any point in between cannot keep the primary alive. The
@@ -50,7 +50,7 @@ func (m *Machine) Arm(now time.Duration) []Effect {
 func (m *Machine) armKernel(now time.Duration) {
 	switch {
 	// An adopted postmaster would survive the guard's death.
-	case !m.hasPrimary() || m.Endless(now) || m.state.Postmaster.Adopted:
+	case !m.hasPrimary() || m.HasNoDeadline(now) || m.state.Postmaster.Adopted:
 		m.setKernel(0)
 	case m.state.Open && m.escalation.stage != stageKill:
 		m.setKernel(m.kernelDeadline)
@@ -83,7 +83,7 @@ func (m *Machine) Next(now time.Duration) (at time.Duration, ok bool) {
 		return m.escalation.at + killDelay, true
 	}
 	switch {
-	case !m.state.Open || m.Endless(now):
+	case !m.state.Open || m.HasNoDeadline(now):
 		return 0, false
 	case m.awaitingAgent():
 		return min(m.agentLoss.until, m.fenceAt()), true

@@ -9,19 +9,19 @@ import (
 
 // Machine is the state machine of one guard. It is not safe for concurrent use.
 type Machine struct {
-	state          State
-	cpus           int
-	kernelDeadline time.Duration // when the kernel kills a frozen guard
-	kernelTimer    time.Duration // current setting of the kernel timer; 0 if cleared
-	clockJumps     []clockJump   // recent forward jumps of the wall clock
-	escalation     escalation
-	occupied       bool     // see Occupied
-	marking        bool     // standby.signal is not written yet
-	proving        bool     // pg_control is being watched
-	waiters        []waiter // requests waiting for the server to stop
-	closeProof     Proof    // proof with which the last epoch was closed
-	agentLoss      agentLoss
-	effects        []Effect // accumulated for the current input
+	state           State
+	cpus            int
+	kernelDeadline  time.Duration // when the kernel kills a frozen guard
+	kernelTimer     time.Duration // current setting of the kernel timer; 0 if cleared
+	clockJumps      []clockJump   // recent forward jumps of the wall clock
+	escalation      escalation
+	occupied        bool     // see Occupied
+	writingSignal   bool     // standby.signal is not written yet
+	watchingControl bool     // pg_control is being watched
+	waiters         []waiter // requests waiting for the server to stop
+	closeProof      Proof    // proof with which the last epoch was closed
+	agentLoss       agentLoss
+	effects         []Effect // accumulated for the current input
 }
 
 // waiter is a request that completes when all processes have exited or, with acceptShutdownProof, when pg_control
@@ -88,7 +88,7 @@ func (m *Machine) Open(now time.Duration, t Term) ([]Effect, error) {
 	m.state.Epoch = t.Epoch
 	m.state.Open = true
 	m.state.HeadStart = t.HeadStart
-	m.agentLoss.alone = t.NoCandidates
+	m.agentLoss.noCandidates = t.NoCandidates
 	m.setDeadline(now, m.adjustForClockJumps(now, t))
 	if p := &m.state.Postmaster; p.Running && p.Primary {
 		p.Epoch = t.Epoch
@@ -108,7 +108,7 @@ func (m *Machine) Extend(now time.Duration, t Term) ([]Effect, error) {
 		return nil, fmt.Errorf("%w: the deadline of epoch %d has passed", ErrNoEpoch, t.Epoch)
 	}
 	m.state.HeadStart = t.HeadStart
-	m.agentLoss.alone = t.NoCandidates
+	m.agentLoss.noCandidates = t.NoCandidates
 	m.setDeadline(now, m.adjustForClockJumps(now, t))
 	switch m.escalation.stage {
 	case stageFast:
@@ -154,7 +154,7 @@ func (m *Machine) CheckStart() error {
 	switch {
 	case m.Busy():
 		return ErrRunning
-	case m.marking:
+	case m.writingSignal:
 		return fmt.Errorf("%w: standby.signal is still being written after the previous server exited; try again", ErrRunning)
 	}
 	return nil
@@ -166,7 +166,7 @@ func (m *Machine) Starting(now time.Duration, epoch uint64) ([]Effect, error) {
 	if err := m.CheckEpoch(now, epoch); err != nil {
 		return nil, err
 	}
-	if !m.Endless(now) {
+	if !m.HasNoDeadline(now) {
 		m.setKernel(m.kernelDeadline)
 	}
 	return m.takeEffects(), nil
@@ -222,17 +222,17 @@ func (m *Machine) admit() {
 // startMark requests standby.signal. It must not be written before the server is up as a primary, or the server would
 // read it (hazard A17).
 func (m *Machine) startMark() {
-	if m.marking {
+	if m.writingSignal {
 		return
 	}
-	m.marking = true
+	m.writingSignal = true
 	m.state.Postmaster.StandbySignalWritten = false
 	m.emit(WriteStandbySignal{})
 }
 
 // Marked records the result of a Mark effect for the postmaster with the given process ID.
 func (m *Machine) Marked(pid int, written bool) {
-	m.marking = false
+	m.writingSignal = false
 	if pid == m.state.Postmaster.PID {
 		m.state.Postmaster.StandbySignalWritten = written
 	}
@@ -256,7 +256,7 @@ func (m *Machine) ClockJumped(now, by time.Duration) []Effect {
 		return nil
 	}
 	m.clockJumps = append(slices.DeleteFunc(m.clockJumps, func(l clockJump) bool { return now-l.at > time.Hour }), clockJump{now, by})
-	if !m.state.Open || m.Endless(now) {
+	if !m.state.Open || m.HasNoDeadline(now) {
 		return nil
 	}
 	m.setDeadline(now, m.state.Deadline-by)

@@ -21,7 +21,7 @@ type guard struct {
 	m              *fencerules.Machine
 	now            time.Duration
 	headStart      time.Duration
-	alone          bool
+	noCandidates   bool
 	pid            int
 	children       int  // of the postmaster
 	running        bool // the postmaster is running
@@ -97,7 +97,7 @@ func (g *guard) command(words []string) error {
 	case "served": // served 1s: an agent connects, with this grace period
 		g.m.AgentConnected(g.duration(last))
 	case "alone", "others": // whether another candidate exists, for subsequent renewals
-		g.alone = words[0] == "alone"
+		g.noCandidates = words[0] == "alone"
 	case "deserted":
 		g.m.AgentLost(g.now)
 	case "sessions":
@@ -129,7 +129,7 @@ func (g *guard) duration(s string) time.Duration {
 func (g *guard) term(words []string) error {
 	epoch, err := strconv.ParseUint(words[1], 10, 64)
 	require.NoError(g.t, err)
-	term := fencerules.Term{Epoch: epoch, Deadline: g.duration(words[3]), HeadStart: g.headStart, NoCandidates: g.alone}
+	term := fencerules.Term{Epoch: epoch, Deadline: g.duration(words[3]), HeadStart: g.headStart, NoCandidates: g.noCandidates}
 	if len(words) > 5 {
 		term.Sent = g.duration(words[5])
 	}
@@ -232,7 +232,7 @@ func (g *guard) apply(effects []fencerules.Effect) {
 			g.record("kernel %v", e.At)
 		case fencerules.Admit:
 			g.record("admit until %v", e.Until)
-		case fencerules.Answer:
+		case fencerules.Respond:
 			g.record("answer %v: %s", e.To, e.Proof)
 		case fencerules.Release:
 			g.record("release %d: %s", e.Epoch, e.Proof)

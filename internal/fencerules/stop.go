@@ -4,14 +4,14 @@ import "time"
 
 // Stop signals the server and emits an Answer to who once all its processes have exited. children is the number of the
 // postmaster's children; it is needed only if Counts returns true.
-func (m *Machine) Stop(now time.Duration, children int, mode Mode, who any) []Effect {
-	m.stop(now, children, mode, waiter{to: who})
+func (m *Machine) Stop(now time.Duration, children int, mode Mode, requester any) []Effect {
+	m.stop(now, children, mode, waiter{to: requester})
 	return m.takeEffects()
 }
 
 func (m *Machine) stop(now time.Duration, children int, mode Mode, w waiter) {
 	if !m.Busy() {
-		m.answer(w, ProofEmpty)
+		m.respond(w, ProofEmpty)
 		return
 	}
 	// Run any due step first: the agent requests a fast shutdown at the very moment when a large number of sessions
@@ -27,25 +27,25 @@ func (m *Machine) stop(now time.Duration, children int, mode Mode, w waiter) {
 }
 
 // Close kills the epoch's primary, if any, and then closes the epoch permanently. The arguments are as for Stop.
-func (m *Machine) Close(now time.Duration, children int, epoch uint64, who any) []Effect {
-	m.close(now, children, ModeKill, waiter{to: who, close: epoch})
+func (m *Machine) Close(now time.Duration, children int, epoch uint64, requester any) []Effect {
+	m.close(now, children, ModeKill, waiter{to: requester, close: epoch})
 	return m.takeEffects()
 }
 
 // Retire performs a fast shutdown of the epoch's primary and closes the epoch permanently, as soon as the server has
 // exited or pg_control proves that it can no longer acknowledge writes. The arguments are as for Stop.
-func (m *Machine) Retire(now time.Duration, children int, epoch uint64, who any) []Effect {
-	m.close(now, children, ModeFast, waiter{to: who, close: epoch, acceptShutdownProof: true})
+func (m *Machine) Retire(now time.Duration, children int, epoch uint64, requester any) []Effect {
+	m.close(now, children, ModeFast, waiter{to: requester, close: epoch, acceptShutdownProof: true})
 	return m.takeEffects()
 }
 
 func (m *Machine) close(now time.Duration, children int, mode Mode, w waiter) {
 	switch {
 	case !m.state.Open || w.close != m.state.Epoch:
-		m.answer(w, m.closeProof) // already closed
+		m.respond(w, m.closeProof) // already closed
 	case !m.hasPrimary():
 		m.closeEpoch(ProofEmpty)
-		m.answer(w, ProofEmpty)
+		m.respond(w, ProofEmpty)
 	default:
 		if w.acceptShutdownProof {
 			m.startProof()
@@ -72,17 +72,17 @@ func (m *Machine) closeEpoch(by Proof) {
 // From then on this server cannot acknowledge a write. The archiver and walsenders may still run, but they only ship
 // existing WAL.
 func (m *Machine) startProof() {
-	if m.proving || !m.state.Postmaster.StandbySignalWritten || m.state.Postmaster.Adopted {
+	if m.watchingControl || !m.state.Postmaster.StandbySignalWritten || m.state.Postmaster.Adopted {
 		return
 	}
-	m.proving = true
+	m.watchingControl = true
 	m.emit(WatchControlFile{})
 }
 
 // ShutdownProved records that the state in pg_control is "shut down". It closes the epoch of a retiring server that has not
 // exited yet; the server no longer counts as a primary.
 func (m *Machine) ShutdownProved(now time.Duration) []Effect {
-	m.proving = false
+	m.watchingControl = false
 	if !m.state.Postmaster.Running {
 		return nil
 	}
@@ -95,7 +95,7 @@ func (m *Machine) ShutdownProved(now time.Duration) []Effect {
 		if w.close == m.state.Epoch {
 			m.closeEpoch(ProofShutdown)
 		}
-		m.answer(w, ProofShutdown)
+		m.respond(w, ProofShutdown)
 	}
 	m.waiters = rest
 	if !m.state.Open {
@@ -134,7 +134,7 @@ func (m *Machine) onEmpty(now time.Duration) {
 	m.setEscalation(escalation{})
 	m.setKernel(0)
 	m.emit(ServerGone{})
-	m.proving = false
+	m.watchingControl = false
 	m.state.Postmaster = Postmaster{PID: m.state.Postmaster.PID, StandbySignalWritten: m.state.Postmaster.StandbySignalWritten}
 	m.emit(AdmitAll{})
 	m.emit(Push{Event{Kind: EventEmpty}})
@@ -142,7 +142,7 @@ func (m *Machine) onEmpty(now time.Duration) {
 		if w.close != 0 && w.close == m.state.Epoch {
 			m.closeEpoch(ProofEmpty)
 		}
-		m.answer(w, ProofEmpty)
+		m.respond(w, ProofEmpty)
 	}
 	m.waiters = nil
 	if m.state.Open && now >= m.state.Deadline {

@@ -69,7 +69,7 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		if l.ttls.longest() == 0 {
 			return AcquireCheck{Why: why + ", and the ttl is unknown"}
 		}
-		return l.withVotes(l.waited(now, l.ttls.longest(), why), fresh)
+		return l.withVotes(l.checkWaited(now, l.ttls.longest(), why), fresh)
 	case l.record.State == Released:
 		return AcquireCheck{Allowed: true, Why: "the lease was released by " + l.record.Holder}
 	case l.record.Nonce == l.id.Nonce:
@@ -83,7 +83,7 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		return AcquireCheck{Allowed: true, Why: fmt.Sprintf(
 			"the lease of %s was revoked by its synchronous standbys", l.record.Holder)}
 	default:
-		t := l.withVotes(l.waited(now, time.Duration(l.record.TTL), l.record.Holder+" has not renewed its lease"), fresh)
+		t := l.withVotes(l.checkWaited(now, time.Duration(l.record.TTL), l.record.Holder+" has not renewed its lease"), fresh)
 		t.SoleCandidate = l.record.Paused && !l.acquirePaused
 		return t
 	}
@@ -104,7 +104,7 @@ func (l *Lease) Revoke(on bool) {
 // of a record is not evidence: its grants and data may be old or from another DCS, and there is no list to vote with.
 func (l *Lease) isNew(fresh bool) bool { return fresh && !l.seen }
 
-func (l *Lease) waited(now, ttl time.Duration, what string) AcquireCheck {
+func (l *Lease) checkWaited(now, ttl time.Duration, what string) AcquireCheck {
 	left := l.since + ttl - now
 	if left > 0 {
 		return AcquireCheck{In: left, Why: fmt.Sprintf("%s; waited %v of the %v ttl", what,

@@ -63,7 +63,7 @@ func (l *Lease) nextList() List {
 	if l.want == nil {
 		return l.record.List()
 	}
-	return l.record.List().toward(*l.want, l.id.Name)
+	return l.record.List().stepToward(*l.want, l.id.Name)
 }
 
 // trackPending records the list and ttl that a renewal about to be sent may put into effect.
@@ -168,9 +168,9 @@ func (r *Round) AddGrant(member string) { r.granted[member] = true }
 func (r *Round) AddPatroniConsent(member string) { r.accepted[member] = true }
 
 // HasQuorum reports whether the round has a quorum of grants in every list that may be in effect.
-func (r *Round) HasQuorum() bool { return r.enough(r.lists) }
+func (r *Round) HasQuorum() bool { return r.hasQuorumIn(r.lists) }
 
-func (r *Round) enough(lists []List) bool {
+func (r *Round) hasQuorumIn(lists []List) bool {
 	for _, list := range lists {
 		if len(list.Members) == 0 || r.count(list) < list.GrantQuorum() {
 			return false
@@ -220,7 +220,7 @@ func (l *Lease) SettleRound(r *Round) (deadline time.Duration) {
 		return 0
 	}
 	lists, ttl := l.possibleLists()
-	if !r.enough(r.lists) || !r.enough(lists) {
+	if !r.hasQuorumIn(r.lists) || !r.hasQuorumIn(lists) {
 		return 0
 	}
 	until := r.Sent + Validity(min(ttl, time.Duration(r.Request.TTL)))

@@ -49,12 +49,12 @@ func holding(t *testing.T, list ...string) (*memory.ManualClock, *member, *membe
 	k.lease.SetFailsafe(true, 0)
 	h.lease.SetDesiredList(lease.List{Members: list})
 	for !h.lease.ListSettled() {
-		h.look()
+		h.observe()
 		_, err := h.renew(ttl)
 		require.NoError(t, err)
 	}
-	h.look()
-	k.look()
+	h.observe()
+	k.observe()
 	return clock, h, k
 }
 
@@ -130,7 +130,7 @@ func TestNoRoundBeforeARenewalOfThisProcess(t *testing.T) {
 	h.lease = l
 	_, err := h.lease.Round(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNotObserved)
-	h.look()
+	h.observe()
 	_, err = h.lease.Round(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNotRenewed)
 	_, err = h.renew(ttl)
@@ -186,10 +186,10 @@ func TestUnansweredListCountsBoth(t *testing.T) {
 					require.False(t, c.enough)
 				}
 				// Reading the same version does not rule out a late write. Any other version does.
-				h.look()
+				h.observe()
 				_, err = h.renew(ttl)
 				require.NoError(t, err)
-				h.look()
+				h.observe()
 				require.Equal(t, c.want, h.list())
 				require.True(t, h.lease.ListSettled())
 			})
@@ -230,10 +230,10 @@ func TestVotesForAcquisition(t *testing.T) {
 	k.lease.AddVotes(b.Version, "k")
 	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed)
 	h.open()
-	h.look()
+	h.observe()
 	_, err := h.renew(ttl) // it is still alive
 	require.NoError(t, err)
-	k.look()
+	k.observe()
 	clock.Advance(ttl)
 	require.True(t, k.lease.CheckAcquire(clock.Now(), false).NeedVotes, "a new version of the record needs new votes")
 	b, _ = k.lease.Ballot(false)
@@ -250,7 +250,7 @@ func TestNoVotesForAReleaseOrTheOwnRecord(t *testing.T) {
 	require.NoError(t, err)
 	_, err = h.send(step)
 	require.NoError(t, err)
-	k.look()
+	k.observe()
 	require.True(t, k.lease.CheckAcquire(0, false).Allowed, "R4a")
 }
 
@@ -261,7 +261,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	_, err := h.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease),
 		dcs.Delete(lease.KeyLeader)}})
 	require.NoError(t, err)
-	k.look()
+	k.observe()
 	clock.Advance(ttl)
 	require.True(t, k.lease.CheckAcquire(clock.Now(), false).NeedVotes)
 	b, _ := k.lease.Ballot(false)
@@ -277,7 +277,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 
 	fresh := newMember(t, clock, memory.NewServer(clock), "z", "nonce-z")
 	fresh.lease.SetFailsafe(true, 0)
-	fresh.look()
+	fresh.observe()
 	clock.Advance(ttl)
 	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "the failsafe member list is unknown")
 	fresh.lease.SetListCopy([]string{"c", "h", "k"})
@@ -303,7 +303,7 @@ func TestPatroniGrantUsesItsOwnTTL(t *testing.T) {
 		for range 3 { // the list, and the ttl of the one before it
 			_, err := h.renew(time.Minute)
 			require.NoError(t, err)
-			h.look()
+			h.observe()
 		}
 		r, err := h.lease.Round(clock.Now(), time.Minute)
 		require.NoError(t, err)

@@ -34,14 +34,14 @@ type Lease struct {
 	ownSession string
 
 	// The record as last read.
-	read       bool     // at least one snapshot has been observed
-	item       dcs.Item // zero when absent
-	record     Record
-	recordErr  error
-	since      time.Duration // when this version, or the record's absence, was first observed (R4b, R4d)
-	sinceOf    dcs.Version   // the version that since refers to
-	epochSince time.Duration // when the record's epoch was first observed
-	leader     dcs.Item      // zero when absent
+	read         bool     // at least one snapshot has been observed
+	item         dcs.Item // zero when absent
+	record       Record
+	recordErr    error
+	since        time.Duration // when this version, or the record's absence, was first observed (R4b, R4d)
+	sinceVersion dcs.Version   // the version that since refers to
+	epochSince   time.Duration // when the record's epoch was first observed
+	leader       dcs.Item      // zero when absent
 
 	// revoked is the version of the record whose holder can no longer acknowledge commits (R15), or Absent.
 	revoked dcs.Version
@@ -115,8 +115,8 @@ func (l *Lease) Remember(last *Lease) {
 // passed in the order in which their reads began.
 func (l *Lease) Observe(snap dcs.Snapshot, arrived time.Duration) {
 	item, _ := snap.Item(KeyLease)
-	if !l.read || item.Version != l.sinceOf {
-		l.since, l.sinceOf = arrived, item.Version
+	if !l.read || item.Version != l.sinceVersion {
+		l.since, l.sinceVersion = arrived, item.Version
 		l.votes = nil
 	}
 	// A renewal whose base version is gone has either been applied or never will be.
@@ -201,7 +201,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 		next.Members = nil // matches the decoded form
 	}
 	r.Members, r.Unanimous = next.Members, next.Unanimous
-	r = r.above(l.newest)
+	r = r.withStampAbove(l.newest)
 	step := Step{Sent: sent, kind: stepRenew, record: r, session: session}
 	if ttl < old || pauseEnds {
 		step.Shorten = min(l.deadline, sent+Validity(min(ttl, old)))
@@ -281,7 +281,7 @@ func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	if meta != nil {
 		r.Metadata = meta
 	}
-	r = r.above(l.newest)
+	r = r.withStampAbove(l.newest)
 	step := Step{kind: stepRelease, record: r}
 	value, err := r.Value()
 	if err != nil {

@@ -40,7 +40,7 @@ func (m *member) open() {
 	m.session = s
 }
 
-func (m *member) look() {
+func (m *member) observe() {
 	sent := m.clock.Now()
 	snap, err := m.store.Read(context.Background())
 	require.NoError(m.t, err)
@@ -52,7 +52,7 @@ func (m *member) take(fresh bool) error {
 	if m.session.Renew(context.Background()) != nil {
 		m.open()
 	}
-	m.look()
+	m.observe()
 	step, err := m.lease.Acquire(m.clock.Now(), m.clock.Now(), m.session.ID(), ttl, fresh)
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (m *member) renew(ttl time.Duration) (time.Duration, error) {
 
 func (m *member) release() {
 	m.lease.Close()
-	m.look()
+	m.observe()
 	step, err := m.lease.Release(lease.ProofEmpty, nil)
 	require.NoError(m.t, err)
 	_, err = m.send(step)
@@ -115,7 +115,7 @@ func pair(t *testing.T) (*memory.ManualClock, *memory.Server, *member, *member) 
 func TestStoreThatLostItsKeys(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
-	b.look()
+	b.observe()
 	clock.Advance(time.Second)
 	a.delete(lease.KeyLease)
 	a.delete(lease.KeyLeader)
@@ -139,9 +139,9 @@ func TestStoreThatWasRestored(t *testing.T) {
 	require.NoError(t, a.take(true))
 	old := a.value(lease.KeyLease)
 	a.release()
-	b.look()
+	b.observe()
 	require.NoError(t, b.take(false))
-	a.look()
+	a.observe()
 	a.put(lease.KeyLease, old)
 	a.delete(lease.KeyLeader)
 	clock.Advance(time.Second)
@@ -165,11 +165,11 @@ func TestLeaderOfABackupIsReplaced(t *testing.T) {
 	a.release()
 	require.NoError(t, b.take(false))
 	c := newMember(t, clock, srv, "c", "nonce-c")
-	c.look()
+	c.observe()
 	_, err := c.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease, []byte(old)),
 		dcs.PutSession(lease.KeyLeader, []byte("a"), a.session.ID())}})
 	require.NoError(t, err)
-	c.look()
+	c.observe()
 	for range 2 {
 		require.ErrorIs(t, c.take(false), lease.ErrMayNotAcquire)
 		clock.Advance(ttl / 2)
@@ -186,7 +186,7 @@ func TestNoEpochAfterTheLast(t *testing.T) {
 	last := strings.Replace(a.value(lease.KeyLease), `"epoch":1,`, `"epoch":18446744073709551615,`, 1)
 	_, err := a.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease, []byte(last))}})
 	require.NoError(t, err)
-	b.look()
+	b.observe()
 	clock.Advance(ttl)
 	require.ErrorContains(t, b.take(false), "epoch 18446744073709551615 is the highest possible")
 }
@@ -195,12 +195,12 @@ func TestNoEpochAfterTheLast(t *testing.T) {
 func TestKnownEpochs(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
-	b.look()
+	b.observe()
 	b.lease.ReportStamp(lease.Stamp{Epoch: 7}, clock.Now())
 	b.lease.ReportStamp(lease.Stamp{Epoch: math.MaxUint64}, clock.Now())
 	b.lease.ReportStamp(lease.Stamp{Epoch: 3}, clock.Now())
 	clock.Advance(time.Second)
-	b.look()
+	b.observe()
 	clock.Advance(ttl)
 	require.NoError(t, b.take(false))
 	epoch, _ := b.lease.Open()
@@ -225,25 +225,25 @@ func TestCandidateWaitsForExpiry(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	clock.Advance(3 * time.Second)
-	b.look() // first seen now
+	b.observe() // first seen now
 	seen := clock.Now()
 	clock.Advance(4 * time.Second)
 	_, err := a.renew(ttl)
 	require.NoError(t, err)
-	b.look() // a new version restarts the wait
+	b.observe() // a new version restarts the wait
 	require.Equal(t, seen, b.lease.EpochSince(), "the epoch is the same")
 	clock.Advance(ttl - time.Millisecond)
-	b.look()
+	b.observe()
 	require.Equal(t, time.Millisecond, b.lease.CheckAcquire(clock.Now(), false).In)
 	clock.Advance(time.Millisecond)
-	b.look()
+	b.observe()
 	require.NoError(t, b.take(false))
 	require.Equal(t, "b", b.value(lease.KeyLeader))
 	epoch, open := b.lease.Open()
 	require.True(t, open)
 	require.EqualValues(t, 2, epoch)
 
-	a.look()
+	a.observe()
 	require.Equal(t, lease.StatusLost, a.lease.Status(a.session.ID()))
 	require.Equal(t, clock.Now(), a.lease.EpochSince())
 }
@@ -252,7 +252,7 @@ func TestCandidateWaitsForExpiry(t *testing.T) {
 func TestAbsentRecordIsWaitedFor(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
-	b.look()
+	b.observe()
 	b.delete(lease.KeyLease)
 	b.delete(lease.KeyLeader)
 	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
@@ -272,7 +272,7 @@ func TestRememberAcrossGuards(t *testing.T) {
 	a.lease.Remember(last)
 	a.delete(lease.KeyLease)
 	a.delete(lease.KeyLeader)
-	a.look()
+	a.observe()
 	clock.Advance(ttl)
 	require.ErrorIs(t, a.take(false), lease.ErrMayNotAcquire)
 	clock.Advance(12 * time.Second)
@@ -300,7 +300,7 @@ func TestGarbageRecord(t *testing.T) {
 func TestAcquireReplacesOnlyHoldersKey(t *testing.T) {
 	clock, srv, a, b := pair(t)
 	require.NoError(t, a.take(true))
-	b.look()
+	b.observe()
 	// The same name with another session belongs to another process.
 	swapped := srv.Open("/service/test")
 	s, err := swapped.OpenSession(context.Background(), time.Hour)
@@ -321,7 +321,7 @@ func TestRenewPutsAnAbsentLeader(t *testing.T) {
 	a.delete(lease.KeyLeader)
 	_, err := a.renew(ttl)
 	require.ErrorIs(t, err, dcs.ErrConflict, "a renewal without the key does not count")
-	a.look()
+	a.observe()
 	require.Equal(t, lease.StatusHeld, a.lease.Status(a.session.ID()))
 	_, err = a.renew(ttl)
 	require.NoError(t, err)
@@ -337,7 +337,7 @@ func TestForeignLeader(t *testing.T) {
 	require.NoError(t, err)
 	_, err = a.renew(ttl)
 	require.ErrorIs(t, err, dcs.ErrConflict)
-	a.look()
+	a.observe()
 	require.Equal(t, lease.StatusForeign, a.lease.Status(a.session.ID()))
 	_, err = a.renew(ttl)
 	require.ErrorIs(t, err, lease.ErrForeignKey)
@@ -354,7 +354,7 @@ func TestUnknownRenewal(t *testing.T) {
 	require.ErrorIs(t, err, dcs.ErrUnknown)
 	require.Zero(t, deadline)
 	require.Equal(t, before, a.lease.Deadline())
-	a.look()
+	a.observe()
 	require.Equal(t, lease.StatusHeld, a.lease.Status(a.session.ID()), "the holder must recognize its own write")
 	require.Equal(t, before, a.lease.Deadline(), "a read must not extend the deadline")
 	deadline, err = a.renew(ttl)
@@ -369,7 +369,7 @@ func TestUnknownAcquisition(t *testing.T) {
 	require.ErrorIs(t, a.take(true), dcs.ErrUnknown)
 	_, open := a.lease.Open()
 	require.False(t, open)
-	a.look()
+	a.observe()
 	require.True(t, a.lease.Unreleased())
 	require.NoError(t, a.take(false))
 	epoch, open := a.lease.Open()
@@ -392,7 +392,7 @@ func TestRelease(t *testing.T) {
 	a.store.Inject(memory.LoseRequest, 1, dcs.CallCommit)
 	_, err = a.send(step)
 	require.ErrorIs(t, err, dcs.ErrUnknown)
-	a.look()
+	a.observe()
 	require.True(t, a.lease.Unreleased(), "it is released again")
 	step, err = a.lease.Release(lease.ProofShutdown, json.RawMessage(`{"target":"b"}`))
 	require.NoError(t, err)
@@ -400,7 +400,7 @@ func TestRelease(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, a.value(lease.KeyLeader))
 
-	b.look()
+	b.observe()
 	r, _, ok, _ := b.lease.Record()
 	require.True(t, ok)
 	require.JSONEq(t, `{"target":"b"}`, string(r.Metadata))
@@ -416,7 +416,7 @@ func TestOrphan(t *testing.T) {
 	_, err := b.store.Commit(context.Background(),
 		dcs.Txn{Then: []dcs.Op{dcs.PutSession(lease.KeyLeader, []byte("b"), b.session.ID())}})
 	require.NoError(t, err)
-	b.look()
+	b.observe()
 	require.True(t, b.lease.Orphan(b.session.ID()))
 	step, err := b.lease.DropOrphan(b.session.ID())
 	require.NoError(t, err)
@@ -447,7 +447,7 @@ func TestResume(t *testing.T) {
 	epoch, _ := a.lease.Open()
 	again := newMember(t, clock, srv, "a", "nonce-a")
 	again.lease.Resume(epoch, true, a.lease.Deadline())
-	again.look()
+	again.observe()
 	require.Equal(t, lease.StatusHeld, again.lease.Status(again.session.ID()))
 	_, err := again.renew(ttl)
 	require.NoError(t, err)
@@ -493,12 +493,12 @@ func TestLongTTLIsForgotten(t *testing.T) {
 	require.NoError(t, a.take(true))
 	_, err := a.renew(time.Minute)
 	require.NoError(t, err)
-	b.look()
+	b.observe()
 	for range 200 { // more than three times the old ttl of a minute
 		clock.Advance(time.Second)
 		_, err := a.renew(ttl)
 		require.NoError(t, err)
-		b.look()
+		b.observe()
 	}
 	a.delete(lease.KeyLease)
 	a.delete(lease.KeyLeader)
@@ -514,11 +514,11 @@ func TestLongTTLBeforeOutage(t *testing.T) {
 	require.NoError(t, a.take(true))
 	_, err := a.renew(time.Minute)
 	require.NoError(t, err)
-	b.look()
+	b.observe()
 	clock.Advance(time.Hour)
 	a.delete(lease.KeyLease)
 	a.delete(lease.KeyLeader)
-	b.look()
+	b.observe()
 	clock.Advance(time.Minute - time.Second)
 	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 	clock.Advance(time.Second)
@@ -540,7 +540,7 @@ func TestLimitOfTTL(t *testing.T) {
 		a.delete(lease.KeyLeader)
 		require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 		clock.Advance(lease.MaxTTL)
-		b.look()
+		b.observe()
 		require.True(t, b.lease.CheckAcquire(clock.Now(), false).Allowed, ttl)
 	}
 }

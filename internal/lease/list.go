@@ -48,10 +48,10 @@ func (l List) String() string {
 	return strings.Join(l.Members, ", ")
 }
 
-// toward returns the list after one step toward want, which adds or removes one member (R12). Additions come first, so
+// stepToward returns the list after one step toward want, which adds or removes one member (R12). Additions come first, so
 // that the list is never smaller than necessary. self is added first and removed last. Unanimous is set with the first
 // step and cleared with the last.
-func (l List) toward(want List, self string) List {
+func (l List) stepToward(want List, self string) List {
 	missing := func(from, in List) (m string, found bool) {
 		for _, m = range from.Members {
 			if !in.Has(m) && m != self {
@@ -61,14 +61,14 @@ func (l List) toward(want List, self string) List {
 		return self, from.Has(self) && !in.Has(self)
 	}
 	next := List{Members: slices.Clone(l.Members)}
-	add, some := missing(want, l)
+	add, exists := missing(want, l)
 	if want.Has(self) && !l.Has(self) {
 		add = self
 	}
-	if some {
+	if exists {
 		next.Members = append(next.Members, add)
 		slices.Sort(next.Members)
-	} else if drop, some := missing(l, want); some {
+	} else if drop, exists := missing(l, want); exists {
 		next.Members = slices.DeleteFunc(next.Members, func(m string) bool { return m == drop })
 	}
 	next.Unanimous = want.Unanimous || l.Unanimous && !slices.Equal(next.Members, want.Members)

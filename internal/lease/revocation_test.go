@@ -16,13 +16,13 @@ import (
 
 // revocation is a state of the model.
 type revocation struct {
-	record    uint8 // the version of the record, which the leader renews
-	taken     bool  // acquired by revocation; the leader must not acknowledge any more commits
-	alone     bool  // the sync key allows only the leader to be promoted
-	free      bool  // the leader's commits wait for no standby
-	write     write // the leader's in-flight write to the sync key
-	nodes     [3]standby
-	candidate [2]candidate
+	record     uint8 // the version of the record, which the leader renews
+	taken      bool  // acquired by revocation; the leader must not acknowledge any more commits
+	leaderOnly bool  // the sync key allows only the leader to be promoted
+	free       bool  // the leader's commits wait for no standby
+	write      write // the leader's in-flight write to the sync key
+	nodes      [3]standby
+	candidates [2]candidate
 }
 
 // write is a request to remove all standbys from the sync key.
@@ -38,10 +38,10 @@ type standby struct {
 }
 
 type candidate struct {
-	about uint8 // the version that the responses refer to
-	have  uint8 // bit set of the disconnected standbys
-	alone bool  // the sync key as it was read
-	sent  bool  // the acquisition is in flight
+	about      uint8 // the version that the responses refer to
+	have       uint8 // bit set of the disconnected standbys
+	leaderOnly bool  // the sync key as it was read
+	sent       bool  // the acquisition is in flight
 }
 
 // revocationRules lists the parts of the rule, which can be disabled individually.
@@ -83,24 +83,24 @@ func (w revocationWorld) next(s revocation, emit func(string, revocation)) {
 	if !s.taken && s.record < lastRecord {
 		do("the leader renews", func(s *revocation) { s.record++ })
 	}
-	if !s.alone && !s.write.sent {
+	if !s.leaderOnly && !s.write.sent {
 		for v := uint8(1); v <= s.record; v++ {
 			do("the leader tries to continue without standbys", func(s *revocation) { s.write = write{true, v} })
 		}
 	}
 	if s.write.sent {
 		do("the sync key is written", func(s *revocation) {
-			s.alone = s.alone || s.write.record == s.record && !s.taken || !w.covered
+			s.leaderOnly = s.leaderOnly || s.write.record == s.record && !s.taken || !w.covered
 			s.write = write{}
 		})
 	}
-	if s.alone && !s.free {
+	if s.leaderOnly && !s.free {
 		do("commits stop waiting for standbys", func(s *revocation) { s.free = true })
 	}
 	for i := range w.standbys {
 		w.standby(s, i, do)
 	}
-	for i := range s.candidate {
+	for i := range s.candidates {
 		w.take(s, i, do)
 	}
 }
@@ -114,8 +114,8 @@ func (w revocationWorld) standby(s revocation, i int, do func(string, func(*revo
 		do(name+" disconnects", func(s *revocation) { s.nodes[i].receives, s.nodes[i].disconnectedAt = false, n.read })
 	}
 	// After the acquisition, a read shows another leader.
-	leads := !s.taken || n.read < s.record
-	if !n.receives && leads && (n.disconnectedAt == 0 || n.disconnectedAt < n.read || !w.newer) {
+	isLeader := !s.taken || n.read < s.record
+	if !n.receives && isLeader && (n.disconnectedAt == 0 || n.disconnectedAt < n.read || !w.newer) {
 		do(name+" reconnects", func(s *revocation) { s.nodes[i].receives, s.nodes[i].disconnectedAt = true, 0 })
 	}
 	if n.disconnectedAt > 0 && !w.kept {
@@ -125,35 +125,35 @@ func (w revocationWorld) standby(s revocation, i int, do func(string, func(*revo
 
 // take generates the steps by which standby i takes over.
 func (w revocationWorld) take(s revocation, i int, do func(string, func(*revocation))) {
-	t, name := s.candidate[i], string(rune('b'+i))
+	t, name := s.candidates[i], string(rune('b'+i))
 	if t.sent {
 		do("the acquisition of "+name+" is applied", func(s *revocation) {
-			if s.record == t.about && !s.taken && (s.alone == t.alone || !w.votes) {
+			if s.record == t.about && !s.taken && (s.leaderOnly == t.leaderOnly || !w.votes) {
 				s.taken, s.record = true, s.record+1
 			}
-			s.candidate[i] = candidate{}
+			s.candidates[i] = candidate{}
 		})
 		return
 	}
 	if t.about != s.nodes[i].read {
-		do(name+" asks", func(s *revocation) { s.candidate[i] = candidate{about: s.nodes[i].read, alone: s.alone} })
+		do(name+" asks", func(s *revocation) { s.candidates[i] = candidate{about: s.nodes[i].read, leaderOnly: s.leaderOnly} })
 	}
 	for j := range w.standbys {
 		if n := s.nodes[j]; t.about > 0 && t.have>>j&1 == 0 && n.disconnectedAt > 0 && (n.disconnectedAt == t.about || !w.same) {
-			do(fmt.Sprintf("%s polls %c", name, 'b'+j), func(s *revocation) { s.candidate[i].have |= 1 << j })
+			do(fmt.Sprintf("%s polls %c", name, 'b'+j), func(s *revocation) { s.candidates[i].have |= 1 << j })
 		}
 	}
 	need := w.standbys - w.count + 1
 	if !w.enough {
 		need--
 	}
-	if own := t.have>>i&1 == 1; own && !t.alone && bits.OnesCount8(t.have) >= need && t.have > 0 {
-		do(name+" sends its acquisition", func(s *revocation) { s.candidate[i].sent = true })
+	if own := t.have>>i&1 == 1; own && !t.leaderOnly && bits.OnesCount8(t.have) >= need && t.have > 0 {
+		do(name+" sends its acquisition", func(s *revocation) { s.candidates[i].sent = true })
 	}
 }
 
 // explore returns the shortest path to a state that violates the rule, or nil if there is none.
-func (w revocationWorld) explore() (way []string, states int) {
+func (w revocationWorld) explore() (trace []string, states int) {
 	type from struct {
 		state revocation
 		how   string
@@ -166,10 +166,10 @@ func (w revocationWorld) explore() (way []string, states int) {
 	for ; len(todo) > 0; todo = todo[1:] {
 		s := todo[0]
 		if bad := w.check(s); bad != "" {
-			for way = []string{bad}; s != first; s = before[s].state {
-				way = append([]string{before[s].how}, way...)
+			for trace = []string{bad}; s != first; s = before[s].state {
+				trace = append([]string{before[s].how}, trace...)
 			}
-			return way, len(before)
+			return trace, len(before)
 		}
 		w.next(s, func(how string, t revocation) {
 			if _, seen := before[t]; !seen {
@@ -189,8 +189,8 @@ func TestRevocation(t *testing.T) {
 		sizes = append(sizes, [2]int{3, 2}) // 13 million states, two minutes
 	}
 	for _, size := range sizes {
-		way, states := revocationWorld{all, size[0], size[1]}.explore()
-		require.Empty(t, way)
+		trace, states := revocationWorld{all, size[0], size[1]}.explore()
+		require.Empty(t, trace)
 		t.Logf("%d standbys, commits wait for %d: %d states", size[0], size[1], states)
 	}
 	for name, off := range map[string]func(*revocationRules){
@@ -203,8 +203,8 @@ func TestRevocation(t *testing.T) {
 	} {
 		rules := all
 		off(&rules)
-		way, _ := revocationWorld{rules, 2, 1}.explore()
-		require.NotEmpty(t, way, "no violation without the rule %q", name)
-		t.Logf("without %q: %q", name, way)
+		trace, _ := revocationWorld{rules, 2, 1}.explore()
+		require.NotEmpty(t, trace, "no violation without the rule %q", name)
+		t.Logf("without %q: %q", name, trace)
 	}
 }

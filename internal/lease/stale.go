@@ -24,9 +24,9 @@ func ParseStamp(s string) (Stamp, error) {
 // Stamp returns the record's stamp.
 func (r Record) Stamp() Stamp { return Stamp{max(r.Epoch, r.Rank), r.Counter} }
 
-// above returns r with a stamp above newest, for writing. Incrementing the counter is not enough if the holder acquired
+// withStampAbove returns r with a stamp above newest, for writing. Incrementing the counter is not enough if the holder acquired
 // or renewed the lease in a DCS that was restored from a backup.
-func (r Record) above(newest Stamp) Record {
+func (r Record) withStampAbove(newest Stamp) Record {
 	if r.Stamp().Compare(newest) <= 0 {
 		r.Rank = newest.Epoch + 1
 	}
@@ -59,7 +59,7 @@ func (l *Lease) CheckStale(sent, arrived time.Duration) {
 // read from the record with the given stamp. If that record is newer than the last observed one, its metadata applies,
 // and the next renewal or release writes it back.
 func (l *Lease) RestoreMetadata(stamp Stamp, metadata string) {
-	if l.wrote(l.record) && l.record.Stamp().Compare(stamp) < 0 && metadata != "" {
+	if l.isOwnRecord(l.record) && l.record.Stamp().Compare(stamp) < 0 && metadata != "" {
 		l.record.Metadata = []byte(metadata)
 	}
 }
@@ -84,7 +84,7 @@ func (l *Lease) evaluateRecord() {
 		return
 	}
 	l.seen = true
-	if s := l.record.Stamp(); s.Compare(l.newest) < 0 && !l.wrote(l.record) {
+	if s := l.record.Stamp(); s.Compare(l.newest) < 0 && !l.isOwnRecord(l.record) {
 		l.recordErr = fmt.Errorf("%w (it has epoch %d, but epoch %d was already seen)", errStaleRecord, s.Epoch, l.newest.Epoch)
 		if s.Epoch == l.newest.Epoch {
 			l.recordErr = fmt.Errorf("%w (it has renewal %d, but renewal %d was already seen)",
@@ -97,8 +97,8 @@ func (l *Lease) evaluateRecord() {
 	l.lastList, l.listKnown = l.record.List(), true
 }
 
-// wrote reports whether r belongs to this node's open epoch. Such a record is never stale, so that another member's
+// isOwnRecord reports whether r belongs to this node's open epoch. Such a record is never stale, so that another member's
 // report cannot demote a leader. Once the epoch is closed, another member may have acquired the lease after r.
-func (l *Lease) wrote(r Record) bool {
+func (l *Lease) isOwnRecord(r Record) bool {
 	return l.open && r.Nonce == l.id.Nonce && r.Epoch == l.epoch
 }

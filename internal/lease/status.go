@@ -64,8 +64,8 @@ func (l *Lease) Orphan(session string) bool {
 	if !l.read || session == "" || l.leader.Version == dcs.Absent || l.leader.Session != session {
 		return false
 	}
-	mine := l.recordErr == nil && l.item.Version != dcs.Absent && l.record.State == Held && l.record.Nonce == l.id.Nonce
-	return !mine
+	isOwn := l.recordErr == nil && l.item.Version != dcs.Absent && l.record.State == Held && l.record.Nonce == l.id.Nonce
+	return !isOwn
 }
 
 // Open returns this node's most recent epoch and whether it is still open.

@@ -14,11 +14,11 @@ const MaxTTL = time.Hour
 
 // knownTTL is a ttl on which a holder's deadline may be based.
 type knownTTL struct {
-	ttl  time.Duration
-	gone time.Duration // since when neither the record nor the configuration has it, or notGone
+	ttl         time.Duration
+	unusedSince time.Duration // since when neither the record nor the configuration has it, or notGone
 }
 
-const notGone = -1
+const stillUsed = -1
 
 // knownTTLs tracks the ttls under which a holder may still be serving. If there is no record, rule R4d waits for the
 // longest of them.
@@ -39,9 +39,9 @@ func (k *knownTTLs) record(ttl time.Duration) {
 	switch {
 	case ttl <= 0:
 	case i < 0:
-		k.all = append(k.all, knownTTL{ttl, notGone})
+		k.all = append(k.all, knownTTL{ttl, stillUsed})
 	default:
-		k.all[i].gone = notGone
+		k.all[i].unusedSince = stillUsed
 	}
 }
 
@@ -50,11 +50,11 @@ func (k *knownTTLs) read(record, now time.Duration) {
 	k.record(record)
 	k.record(k.configured)
 	for i := range k.all {
-		if o := &k.all[i]; o.gone == notGone && o.ttl != record && o.ttl != min(k.configured, MaxTTL) {
-			o.gone = now
+		if o := &k.all[i]; o.unusedSince == stillUsed && o.ttl != record && o.ttl != min(k.configured, MaxTTL) {
+			o.unusedSince = now
 		}
 	}
-	k.all = slices.DeleteFunc(k.all, func(o knownTTL) bool { return o.gone != notGone && now-o.gone > 3*o.ttl })
+	k.all = slices.DeleteFunc(k.all, func(o knownTTL) bool { return o.unusedSince != stillUsed && now-o.unusedSince > 3*o.ttl })
 }
 
 // longest returns the longest known ttl, or 0 if there is none.
@@ -67,7 +67,7 @@ func (k *knownTTLs) longest() (ttl time.Duration) {
 
 func (k *knownTTLs) add(o knownTTLs) {
 	for _, t := range o.all {
-		if i := slices.IndexFunc(k.all, func(mine knownTTL) bool { return mine.ttl == t.ttl }); i < 0 {
+		if i := slices.IndexFunc(k.all, func(known knownTTL) bool { return known.ttl == t.ttl }); i < 0 {
 			k.all = append(k.all, t)
 		}
 	}

@@ -132,7 +132,7 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 		return v.refuse(0, fmt.Sprintf("this member has seen a later epoch (lease version %v)", v.s.Known))
 	}
 	v.s.Known = newer(v.s.Known, q.Stamp)
-	v.give(now, q.Holder, q.Nonce, time.Duration(q.TTL))
+	v.recordGrant(now, q.Holder, q.Nonce, time.Duration(q.TTL))
 	return VoterResponse{Yes: true, Known: v.s.Known}
 }
 
@@ -145,8 +145,8 @@ func (v *Voter) whyImplausible(s Stamp) string {
 	return ""
 }
 
-// give records a grant. An existing grant to the same holder is never shortened.
-func (v *Voter) give(now time.Duration, to, nonce string, ttl time.Duration) {
+// recordGrant records a grant. An existing grant to the same holder is never shortened.
+func (v *Voter) recordGrant(now time.Duration, to, nonce string, ttl time.Duration) {
 	p := Grant{To: to, Nonce: nonce, TTL: Seconds(ttl), Given: now, Until: now + ttl}
 	if old := v.s.Grant; old.Nonce == nonce && old.Until > p.Until {
 		p.TTL, p.Given, p.Until = old.TTL, old.Given, old.Until
@@ -165,7 +165,7 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 	case left > 0 && v.s.Grant.Nonce != nonce:
 		return v.refuse(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	}
-	v.give(now, leader, nonce, ttl)
+	v.recordGrant(now, leader, nonce, ttl)
 	return VoterResponse{Yes: true, Known: v.s.Known}
 }
 

@@ -136,7 +136,7 @@ func adopting(v View, c Config) Decision {
 		return d
 	}
 	if why := whyRestoredWaits(v); v.Server.Restore.Present && why != "" {
-		return stayOut(v, ReasonRestored, why)
+		return skipLeaderRace(v, ReasonRestored, why)
 	}
 	// A primary that was fenced during the DCS outage has been restarted read-only.
 	wasLeader := v.Server.WasPrimary || v.Store.LastHolder == v.Self.Name

@@ -29,8 +29,8 @@ func Decide(v View, c Config) Decision {
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
-	if soon := v.Lease.AcquirableIn - v.Lease.TTL/25; soon > 0 && v.Cluster.Sync.Quorum > 0 {
-		d.Wake = min(d.Wake, soon) // poll the peers once the old leader can no longer write
+	if wakeIn := v.Lease.AcquirableIn - v.Lease.TTL/25; wakeIn > 0 && v.Cluster.Sync.Quorum > 0 {
+		d.Wake = min(d.Wake, wakeIn) // poll the peers once the old leader can no longer write
 	}
 	if v.Lease.Open && !c.Dynamic.Pause {
 		d.Wake = min(d.Wake, max(v.Lease.Remaining-v.Self.FenceHeadStart, 5*time.Millisecond))
@@ -40,7 +40,7 @@ func Decide(v View, c Config) Decision {
 
 // backOffAcquire delays an acquisition after repeated failures. Each attempt costs DCS requests and an epoch.
 func backOffAcquire(v View, d Decision) Decision {
-	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, take := a.(Acquire); return take })
+	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, isAcquire := a.(Acquire); return isAcquire })
 	if i < 0 || v.Lease.AcquireBackoff <= 0 {
 		return d
 	}
@@ -283,7 +283,7 @@ func reacquireInPlace(v View, d *Decision) {
 		why+"; acquiring the lease again to restart PostgreSQL on this node", []Action{t}
 }
 
-func orAnyone(name string) string {
+func nameOrAnyMember(name string) string {
 	if name == "" {
 		return "any eligible member"
 	}

@@ -229,7 +229,7 @@ func (a Rewind) String() string          { return fmt.Sprintf("rewind from %s, f
 func (StartPrimary) String() string      { return "start as primary" }
 func (a StartReplica) String() string    { return "start as replica " + withUpstream(a.Member) }
 func (Promote) String() string           { return "promote" }
-func (a Demote) String() string          { return "demote in favor of " + orAnyone(a.Target) }
+func (a Demote) String() string          { return "demote in favor of " + nameOrAnyMember(a.Target) }
 func (Fence) String() string             { return "fence" }
 func (Stop) String() string              { return "stop" }
 func (Disconnect) String() string        { return "disconnect from leader" }

@@ -140,8 +140,8 @@ func notFollowing(v View, name, want string) Decision {
 // and would be reinitialized. So does a standby that received the timeline before it was pointed at the leader, from
 // the archive or through a former leader that has rejoined.
 func timelineUnverified(v View, leader string) bool {
-	made, tl := v.Lease.Metadata.Promotion, v.Server.Branch.End.Timeline
-	return made.Timeline == tl && made.Member() == leader && promotionID(v.Server.Branch.Promotions, tl) == "" &&
+	promotion, tl := v.Lease.Metadata.Promotion, v.Server.Branch.End.Timeline
+	return promotion.Timeline == tl && promotion.Member() == leader && promotionID(v.Server.Branch.Promotions, tl) == "" &&
 		(v.Timeline.Member != leader || !v.Timeline.Compared || v.Timeline.Age > time.Minute)
 }
 
@@ -252,24 +252,24 @@ func compareWithLeader(v View) (cluster.Relation, wal.Position) {
 }
 
 // branches returns the local branch and the leader's, prepared for comparison.
-func branches(v View) (mine, theirs cluster.Branch) {
-	mine, theirs = v.Server.Branch, v.Timeline.Branch
+func branches(v View) (local, remote cluster.Branch) {
+	local, remote = v.Server.Branch, v.Timeline.Branch
 	if v.Lease.Holder != v.Timeline.Member || !v.Lease.Held {
-		mine.Promotions, theirs.Promotions = nil, nil
+		local.Promotions, remote.Promotions = nil, nil
 	}
 	if tl := v.Timeline.ConflictingTimeline; tl != 0 {
-		begin, _ := theirs.History.Begin(tl)
-		mine.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: "here"}}
-		theirs.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: cluster.RemotePrimary}}
+		begin, _ := remote.History.Begin(tl)
+		local.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: "here"}}
+		remote.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: cluster.RemotePrimary}}
 	}
-	tip := theirs.History.Tip
-	if v.Timeline.Replica && promotionID(mine.Promotions, tip) != "" && promotionID(theirs.Promotions, tip) == "" {
+	tip := remote.History.Tip
+	if v.Timeline.Replica && promotionID(local.Promotions, tip) != "" && promotionID(remote.Promotions, tip) == "" {
 		// A standby leader never records promotions made by the remote cluster.
-		begin, _ := theirs.History.Begin(tip)
-		theirs.Promotions = append(slices.Clip(theirs.Promotions),
+		begin, _ := remote.History.Begin(tip)
+		remote.Promotions = append(slices.Clip(remote.Promotions),
 			cluster.Promotion{Timeline: tip, LSN: begin, ID: cluster.RemotePrimary})
 	}
-	return mine, theirs
+	return local, remote
 }
 
 // withUpstream returns the phrase that follows "replica" in a message.

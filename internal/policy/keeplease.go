@@ -93,8 +93,8 @@ func lineageUnpublished(v View) bool {
 	meta := v.Lease.Metadata
 	receives := v.Server.Streaming && v.Server.Upstream == cluster.RemotePrimary || v.Cluster.Config.Remote.Host == ""
 	now := meta.ForStandbyLeader(v.Server.Branch, receives)
-	still := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
-	return !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || still) &&
+	stillRemote := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
+	return !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || stillRemote) &&
 		(!meta.StandbyLeader || !meta.SameLineage(now))
 }
 

@@ -64,11 +64,11 @@ func awaitedLeader(v View, c Config) string {
 	if p, _ := peer(v, m.Name); p.RolledBack {
 		return ""
 	}
-	had := v.releasedFor()
-	if here := v.Lease.HolderPresentFor; here > 0 { // time during which it was absent does not count
-		had = min(had, here)
+	elapsed := v.releasedFor()
+	if presentFor := v.Lease.HolderPresentFor; presentFor > 0 { // time during which it was absent does not count
+		elapsed = min(elapsed, presentFor)
 	}
-	if !c.Dynamic.Pause && had > 2*(v.Lease.TTL+targetTimeout(c)) { // outlasts withinYieldPeriod
+	if !c.Dynamic.Pause && elapsed > 2*(v.Lease.TTL+targetTimeout(c)) { // outlasts withinYieldPeriod
 		return ""
 	}
 	return m.Name

@@ -74,7 +74,7 @@ func ineligibleLeader(v View, c Config) Decision {
 	if d.PollPeers {
 		return d
 	}
-	if best := first(Promotable(v, c)); mayHandOver(v, best) {
+	if best := bestCandidate(Promotable(v, c)); mayHandOver(v, best) {
 		d.Detail += "; switching over to " + best.Name
 		return attempt(v, TaskDemote, d, handOver(v, best))
 	}
@@ -106,8 +106,8 @@ func promoting(v View, c Config) Decision {
 	// from its successor's.
 	p := nextPromotion(v)
 	p.ID = cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
-	if slices.ContainsFunc(v.Server.Branch.Promotions, func(made cluster.Promotion) bool {
-		return made.ID == p.ID && made.Timeline < p.Timeline
+	if slices.ContainsFunc(v.Server.Branch.Promotions, func(promotion cluster.Promotion) bool {
+		return promotion.ID == p.ID && promotion.Timeline < p.Timeline
 	}) {
 		p.ID += fmt.Sprintf("+%d", p.Timeline) // A further promotion in the same epoch needs its own identity.
 	}
@@ -271,9 +271,9 @@ func startLeader(v View, c Config) Decision {
 // whose server is also down qualifies, because it can be started. Until the start timeout has expired, such a member
 // must have all of the local WAL, so that no data is lost in a failover that waiting might have avoided.
 func replacement(v View, c Config, overdue bool) (name string, ok bool) {
-	mine := v.Server.Branch.End.LSN
+	local := v.Server.Branch.End.LSN
 	for _, p := range Promotable(v, c) {
-		if p.Eligible && (p.Running || overdue || mine != 0 && p.End.LSN >= mine) {
+		if p.Eligible && (p.Running || overdue || local != 0 && p.End.LSN >= local) {
 			return p.Name, true
 		}
 	}

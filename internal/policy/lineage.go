@@ -24,7 +24,7 @@ func whyDiverged(v View) string {
 
 // whyBranchDiverged is like whyDiverged for the branch of any server, which streams from the member from. It uses the
 // lease record, or the history key if an operator has deleted the record.
-func whyBranchDiverged(v View, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
+func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.Promotion, from string) string {
 	if v.Lease.Metadata.Promotion.ID == "" && !v.Lease.Metadata.StandbyLeader {
 		if why := whyOffHistory(v.Cluster.History.Lines, h, end); why != "" && !noMemberOnHistory(v) {
 			return why
@@ -38,7 +38,7 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, mine []cluster.P
 	if meta.StandbyLeader && noMemberOnLineage(v, meta) {
 		return ""
 	}
-	return whyOffLineage(meta, h, end, mine, from)
+	return whyOffLineage(meta, h, end, local, from)
 }
 
 // noMemberOnLineage reports whether all members have responded, including the standby leader that wrote the record, and
@@ -125,9 +125,9 @@ func neverPromotedHere(v View, announced cluster.Promotion) bool {
 	if announced.Member() != v.Self.Name || !keptState || !leaseFree || promotionWitnessed(v, announced) {
 		return false
 	}
-	made := slices.ContainsFunc(s.Branch.Promotions, func(p cluster.Promotion) bool { return p.ID == announced.ID })
+	promotedHere := slices.ContainsFunc(s.Branch.Promotions, func(p cluster.Promotion) bool { return p.ID == announced.ID })
 	neverPrimary := !s.WasPrimary && s.StartedAs != RolePrimary && s.Role != RolePrimary
-	return s.Branch.End.LSN != 0 && neverPrimary && !made
+	return s.Branch.End.LSN != 0 && neverPrimary && !promotedHere
 }
 
 // noData reports whether a reachable member has no data. Its member key must agree, because an agent that has just
@@ -141,20 +141,20 @@ func noData(v View, p Peer) bool {
 // promotionWitnessed reports whether a member other than the announcing one has the promotion in its history. The
 // announcing member is no witness: it only knows its announcement, it may have lost its data since, and another machine
 // may respond under its name.
-func promotionWitnessed(v View, made cluster.Promotion) bool {
-	is := func(p cluster.Promotion) bool { return p.ID == made.ID }
-	return v.Self.Name != made.Member() && slices.ContainsFunc(v.Server.Branch.Promotions, is) ||
+func promotionWitnessed(v View, promotion cluster.Promotion) bool {
+	is := func(p cluster.Promotion) bool { return p.ID == promotion.ID }
+	return v.Self.Name != promotion.Member() && slices.ContainsFunc(v.Server.Branch.Promotions, is) ||
 		slices.ContainsFunc(v.Peers, func(p Peer) bool {
-			return p.Reachable && p.Name != made.Member() && slices.ContainsFunc(p.Promotions, is)
+			return p.Reachable && p.Name != promotion.Member() && slices.ContainsFunc(p.Promotions, is)
 		})
 }
 
-func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
+func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion, from string) string {
 	line, confirmed := meta.Lineage(), wal.Timeline(0)
 	for _, p := range slices.Backward(line) {
 		// The state directory can name a promotion that a rolled-back data directory has not reached.
 		reached := func(m cluster.Promotion) bool { return m.ID == p.ID && (end.LSN == 0 || m.Timeline <= end.Timeline) }
-		if slices.ContainsFunc(mine, reached) {
+		if slices.ContainsFunc(local, reached) {
 			confirmed = p.Timeline
 			break // whatever timeline ID it got, this promotion confirms all earlier ones
 		}
@@ -170,7 +170,7 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 			return fmt.Sprintf("its WAL has diverged: timeline %d does not descend from the cluster's timeline %d",
 				end.Timeline, p.Timeline)
 		}
-		switch id := promotionID(mine, p.Timeline); {
+		switch id := promotionID(local, p.Timeline); {
 		case id != "":
 			return fmt.Sprintf("its WAL has diverged: its timeline %d comes from a different promotion than the cluster's",
 				p.Timeline)
@@ -189,7 +189,7 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 	}
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
 	// superseded by another lineage.
-	for _, m := range mine {
+	for _, m := range local {
 		after := len(line) > 0 && m.Timeline > line[0].Timeline || len(line) == 0 && meta.StandbyLeader
 		if _, on := h.Begin(m.Timeline); after && on && m.Timeline <= end.Timeline &&
 			!slices.ContainsFunc(line, func(p cluster.Promotion) bool { return p.ID == m.ID }) {

@@ -30,7 +30,7 @@ func noLeader(v View, c Config) Decision {
 		return awaitLastLeader(v, last)
 	}
 	if why := whySelfIneligible(v, c, overrule || targeted || mayResume(v)); why != "" {
-		return stayOut(v, ReasonNotEligible, textIneligible+why)
+		return skipLeaderRace(v, ReasonNotEligible, textIneligible+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
@@ -46,9 +46,9 @@ func noLeader(v View, c Config) Decision {
 
 const textIneligible = "no leader, and this node cannot be promoted: "
 
-// stayOut leaves the lease to other members. It still polls them, because their responses may show that the promotion
+// skipLeaderRace leaves the lease to other members. It still polls them, because their responses may show that the promotion
 // that disqualifies this node never happened (see effectiveMetadata).
-func stayOut(v View, r Reason, why string) Decision {
+func skipLeaderRace(v View, r Reason, why string) Decision {
 	return Decision{Reason: r, Detail: why, PollPeers: !peersFresh(v), Wake: time.Second}
 }
 
@@ -144,7 +144,7 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 		}
 		return d
 	}
-	all, r, mine := Promotable(v, c), v.Cluster.Failover, v.Server.Branch.End
+	all, r, local := Promotable(v, c), v.Cluster.Failover, v.Server.Branch.End
 	if i := slices.IndexFunc(all, positionPending(v, c)); i >= 0 && !overrule {
 		return Decision{Reason: ReasonNoLeader, Detail: fmt.Sprintf(
 			"no leader; waiting for %s to report its WAL position", all[i].Name), PollPeers: true, Wake: positionTimeout / 50}
@@ -153,20 +153,20 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 		// Check again soon: the positions were read at different times, and the other member may not act.
 		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > shortInterval, Wake: shortInterval}
 	}
-	if p := named(all, r.Candidate); p.Eligible && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
-		(requestOverrules(v, c) || p.End.LSN >= mine.LSN) {
+	if p := candidateByName(all, r.Candidate); p.Eligible && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
+		(requestOverrules(v, c) || p.End.LSN >= local.LSN) {
 		return lost(p, fmt.Sprintf("%s is the requested candidate and is healthy", p.Name))
 	}
-	me := thisNode(v)
+	me := selfAsPeer(v)
 	for _, p := range all {
 		switch {
 		case p.Patroni && p.Reachable && p.Running && !p.InRecovery:
 			// As in Patroni, do not promote while a Patroni primary has not yet noticed that it lost the leader key.
 			return lost(p, fmt.Sprintf("not promoting because %s (a Patroni member) is still running as primary",
 				p.Name))
-		case !p.Eligible, overrule, compareCandidates(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= mine.LSN,
+		case !p.Eligible, overrule, compareCandidates(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= local.LSN,
 			lacksQuorum(v, c, p.Peer):
-		case p.Patroni && (p.End == mine || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
+		case p.Patroni && (p.End == local || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
 			// A Patroni member defers to any member with more WAL, on any branch, so do not wait for it indefinitely.
 		default:
 			return lost(p, "another member is a better candidate: "+describePreference(p.Peer, me, "this node"))
@@ -176,7 +176,7 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 		return Decision{Reason: ReasonNotEligible, Detail: textIneligible + why, PollPeers: true,
 			Wake: shortInterval / 2} // a response may have been too old
 	}
-	return acquire(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRank(v), mine))
+	return acquire(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRank(v), local))
 }
 
 // positionPending returns a predicate for members that have data and are about to know the end of their WAL. Without
@@ -197,8 +197,8 @@ func positionPending(v View, c Config) func(Candidate) bool {
 // positionTimeout is how long to wait for a member to find the end of its WAL. That usually takes less than a second.
 const positionTimeout = 4 * time.Second
 
-// thisNode returns this node as a Peer, for comparison with other candidates.
-func thisNode(v View) Peer {
+// selfAsPeer returns this node as a Peer, for comparison with other candidates.
+func selfAsPeer(v View) Peer {
 	s := v.Server
 	return Peer{Name: v.Self.Name, End: s.Branch.End, Tags: v.Self.Tags, Running: s.Process == ProcessRunning,
 		Replayed: s.Replayed, InRecovery: s.Process == ProcessRunning || !s.WasPrimary}
@@ -231,7 +231,7 @@ func acquire(v View, why string) Decision {
 	if r.Present && r.Err == nil && r.Requested() && requestDue(v) {
 		t.ClearFailover, t.Why = true, whySwitchoverFailed(v)
 	}
-	if _, here := v.Cluster.Member(v.Lease.Holder); missingBytes(v) > 0 && !here {
+	if _, present := v.Cluster.Member(v.Lease.Holder); missingBytes(v) > 0 && !present {
 		t.IfAbsent = v.Lease.Holder // it may return while the transaction is in flight
 	}
 	if v.Server.Responsive && v.Server.Role == RoleReplica && !v.Cluster.Config.StandbyCluster {

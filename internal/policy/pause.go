@@ -39,7 +39,7 @@ func paused(v View, c Config) Decision {
 			return awaitLastLeader(v, last)
 		}
 		if why := whySelfIneligible(v, c, missingBytes(v) == 0 || requestOverrules(v, c)); why != "" {
-			return stayOut(v, ReasonNotEligible, "the cluster is paused, and this node is the requested candidate "+
+			return skipLeaderRace(v, ReasonNotEligible, "the cluster is paused, and this node is the requested candidate "+
 				"but cannot be promoted: "+why)
 		}
 		return acquire(v, "this node is the requested candidate in a paused cluster")

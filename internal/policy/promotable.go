@@ -29,8 +29,8 @@ func Promotable(v View, c Config) []Candidate {
 	all := make([]Candidate, len(v.Peers))
 	for i, p := range v.Peers {
 		p.Connected = p.Connected && runsPrimary(v) // only a running primary sends its remaining WAL
-		why, soon := whyIneligible(v, c, p)
-		all[i] = Candidate{Peer: p, Eligible: why == "", Why: why, Transient: soon}
+		why, transient := whyIneligible(v, c, p)
+		all[i] = Candidate{Peer: p, Eligible: why == "", Why: why, Transient: transient}
 	}
 	slices.SortStableFunc(all, func(a, b Candidate) int {
 		if !a.Eligible || !b.Eligible {
@@ -50,16 +50,16 @@ func Promotable(v View, c Config) []Candidate {
 	return all
 }
 
-// first returns the best candidate, which is eligible if any is. It returns the zero Candidate if all is empty.
-func first(all []Candidate) Candidate {
+// bestCandidate returns the best candidate, which is eligible if any is. It returns the zero Candidate if all is empty.
+func bestCandidate(all []Candidate) Candidate {
 	if len(all) == 0 {
 		return Candidate{}
 	}
 	return all[0]
 }
 
-// named returns the candidate with the given name, or the zero Candidate if there is none.
-func named(all []Candidate, name string) Candidate {
+// candidateByName returns the candidate with the given name, or the zero Candidate if there is none.
+func candidateByName(all []Candidate, name string) Candidate {
 	i := slices.IndexFunc(all, func(p Candidate) bool { return p.Name == name })
 	if i < 0 {
 		return Candidate{}
@@ -77,7 +77,7 @@ func runsPrimary(v View) bool {
 // whyIneligible returns why a member may not be promoted, or "" if it may. soon is true if the reason can clear within
 // seconds. Only a running replica can replace a running primary. If no primary is running, a member whose server is
 // down also qualifies, and is started first.
-func whyIneligible(v View, c Config, p Peer) (why string, soon bool) {
+func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 	planned, detail := runsPrimary(v), ""
 	if p.Detail != "" {
 		detail = " (" + p.Detail + ")"
@@ -99,9 +99,9 @@ func whyIneligible(v View, c Config, p Peer) (why string, soon bool) {
 	case p.End.LSN == 0:
 		return "its WAL position is unknown", true
 	}
-	mine, r := v.Server.Branch.End.Timeline, v.Cluster.Failover
-	if v.Server.Role == RolePrimary && p.End.Timeline != 0 && mine != 0 && p.End.Timeline != mine {
-		return fmt.Sprintf("it is on timeline %d, but the leader is on timeline %d", p.End.Timeline, mine), true
+	local, r := v.Server.Branch.End.Timeline, v.Cluster.Failover
+	if v.Server.Role == RolePrimary && p.End.Timeline != 0 && local != 0 && p.End.Timeline != local {
+		return fmt.Sprintf("it is on timeline %d, but the leader is on timeline %d", p.End.Timeline, local), true
 	}
 	if why := v.Failsafe.whyNoVote(p.Name, p.VoterStateLost); why != "" {
 		return why, false
@@ -120,9 +120,9 @@ func whyIneligible(v View, c Config, p Peer) (why string, soon bool) {
 	if why := whyAsync(v, c, p.Name, p.End.LSN); why != "" && !accepted {
 		return why, false
 	}
-	if lack := missingBytesAt(v, p.End.LSN); lack > 0 && missingBytes(v) == 0 && !asked {
+	if missing := missingBytesAt(v, p.End.LSN); missing > 0 && missingBytes(v) == 0 && !asked {
 		// This holds on any timeline, and that member waits as well.
-		return fmt.Sprintf("it lacks %d bytes of the previous leader's WAL, which this node has", lack), false
+		return fmt.Sprintf("it lacks %d bytes of the previous leader's WAL, which this node has", missing), false
 	}
 	if lag := lagBehind(v, p.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
 		return fmt.Sprintf("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag,

@@ -73,9 +73,9 @@ func TestPromotableSaysWhy(t *testing.T) {
 	}, got)
 
 	v.Cluster.Failover = cluster.Failover{Candidate: "e"}
-	require.True(t, named(Promotable(v, c), "e").Eligible, "a manual failover accepts the lag")
+	require.True(t, candidateByName(Promotable(v, c), "e").Eligible, "a manual failover accepts the lag")
 	v.Server = Server{}
-	require.True(t, named(Promotable(v, c), "j").Eligible, "a server that is down is started when there is no primary")
+	require.True(t, candidateByName(Promotable(v, c), "j").Eligible, "a server that is down is started when there is no primary")
 }
 
 // A later timeline does not help a member that lacks some of the previous leader's WAL. It waits for members that have

@@ -34,10 +34,10 @@ func recovering(v View, d Decision) Decision {
 // restored decides for restored data while the cluster has no leader.
 func restored(v View, c Config) Decision {
 	if why := whyRestoredWaits(v); why != "" {
-		return stayOut(v, ReasonRestored, why)
+		return skipLeaderRace(v, ReasonRestored, why)
 	}
 	if why := whySelfIneligible(v, c, false); why != "" {
-		return stayOut(v, ReasonNotEligible, textIneligible+why)
+		return skipLeaderRace(v, ReasonNotEligible, textIneligible+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)

@@ -155,10 +155,10 @@ func rolledBack(v View, c Config) Decision {
 		if v.Lease.SoleCandidate && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
 			return acquireToRelease(v, why)
 		}
-		return stayOut(v, ReasonRolledBack, RollbackProblem(v))
+		return skipLeaderRace(v, ReasonRolledBack, RollbackProblem(v))
 	}
 	if why := whySelfIneligible(v, c, true); why != "" {
-		return stayOut(v, ReasonNotEligible, textIneligible+why)
+		return skipLeaderRace(v, ReasonNotEligible, textIneligible+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)

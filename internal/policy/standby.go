@@ -96,9 +96,9 @@ func followRemote(v View, c Config) Decision {
 // leaderBehind reports whether the probed server is on an earlier timeline and has no WAL that this node lacks. Such a
 // server is a replica that will catch up.
 func leaderBehind(v View) bool {
-	mine, theirs := branches(v)
-	rel, _ := cluster.Compare(theirs, mine)
-	return rel == cluster.RelationBehind && theirs.End.Timeline < mine.End.Timeline
+	local, remote := branches(v)
+	rel, _ := cluster.Compare(remote, local)
+	return rel == cluster.RelationBehind && remote.End.Timeline < local.End.Timeline
 }
 
 // mustReplaceWAL reports whether following the probed server would require a rewind or a clone.
@@ -121,7 +121,7 @@ func localWALAbandoned(v View, leader string) bool {
 // down or demoted, so that a planned role swap loses nothing. The remote cluster is probed once more, because the last
 // response may predate its shutdown. The wait ends if it is unreachable or streaming does not start.
 func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
-	l, mine := v.Timeline, v.Server.Branch.End
+	l, local := v.Timeline, v.Server.Branch.End
 	if !v.Lease.Metadata.StandbyLeader || v.Server.Upstream != "?" {
 		return d, false
 	}
@@ -131,7 +131,7 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 		return d, true
 	}
 	rel, _ := compareWithLeader(v)
-	if !l.Known || !l.Replica || rel != cluster.RelationBehind || l.Branch.End.LSN <= mine.LSN ||
+	if !l.Known || !l.Replica || rel != cluster.RelationBehind || l.Branch.End.LSN <= local.LSN ||
 		!v.Server.Streaming && l.Age > reconnectTimeout {
 		return d, false
 	}
@@ -141,7 +141,7 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 	}
 	d.Detail = fmt.Sprintf("waiting for the remote cluster's remaining WAL before promoting (it ends at %v, the "+
 		"local WAL at %v)",
-		l.Branch.End, mine)
+		l.Branch.End, local)
 	return d, true
 }
 

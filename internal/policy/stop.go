@@ -23,7 +23,7 @@ func stop(v View, c Config) Decision {
 			Wake: shortInterval}
 	case (v.Lease.Open || v.Lease.Unreleased) && !v.Store.Failed && v.Store.Known:
 		r := releaseAction(v)
-		return Decision{Reason: ReasonReleasing, Detail: "shutting down; releasing the lease to " + orAnyone(r.Target),
+		return Decision{Reason: ReasonReleasing, Detail: "shutting down; releasing the lease to " + nameOrAnyMember(r.Target),
 			Actions: []Action{r}, Wake: shortInterval}
 	}
 	return done
@@ -35,7 +35,7 @@ func stopLeader(v View, c Config) Decision {
 		d.PollPeers, d.Wake = true, shortInterval
 		return d
 	}
-	best := first(Promotable(v, c))
+	best := bestCandidate(Promotable(v, c))
 	if best.Eligible && !best.Connected && v.StoppingFor < connectTimeout {
 		d.Detail, d.Wake = "shutting down; waiting for an eligible member to stream from this node", shortInterval
 		return d
@@ -44,7 +44,7 @@ func stopLeader(v View, c Config) Decision {
 	if best.Eligible && best.Connected {
 		target = best.Name
 	}
-	d.Detail = "shutting down; switching over to " + orAnyone(target)
+	d.Detail = "shutting down; switching over to " + nameOrAnyMember(target)
 	d.Actions = []Action{Demote{Target: target, Force: true}}
 	return d
 }

@@ -41,9 +41,9 @@ func switchover(v View, c Config) (Decision, bool) {
 			Wake: time.Second}, true
 	}
 	all := Promotable(v, c)
-	to := first(all)
+	to := bestCandidate(all)
 	if r.Candidate != "" {
-		to = named(all, r.Candidate)
+		to = candidateByName(all, r.Candidate)
 	}
 	switch {
 	case mayHandOver(v, to):

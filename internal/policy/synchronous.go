@@ -70,14 +70,14 @@ func whyAsync(v View, c Config, name string, at wal.LSN) string {
 // since. The key alone does not prove that: another member may have become the leader and failed before updating it,
 // and its commits are then on the other standbys.
 func whyNoQuorum(v View, c Config) string {
-	s, mine := v.Cluster.Sync, v.Server.Branch.End
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, mine.LSN) ||
+	s, local := v.Cluster.Sync, v.Server.Branch.End
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, local.LSN) ||
 		strings.EqualFold(s.Leader, v.Self.Name) && v.Lease.Holder == v.Self.Name {
 		return ""
 	}
 	have := 0
 	for _, p := range v.Peers {
-		no := p.End.LSN <= mine.LSN && p.End.Timeline <= mine.Timeline && positionIsFinal(v, p) || onAbandonedBranch(v, p)
+		no := p.End.LSN <= local.LSN && p.End.Timeline <= local.Timeline && positionIsFinal(v, p) || onAbandonedBranch(v, p)
 		if p.RolledBack {
 			continue // It may have acknowledged commits beyond the position that it reports.
 		}
@@ -117,19 +117,19 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 // A leader that stops renewing is fenced well before its lease may be acquired (see docs/safety.md). The factor 23/25
 // of the ttl allows for clock drift. A member that has disconnected from the leader receives nothing more (rule R15).
 func positionIsFinal(v View, p Peer) bool {
-	quiet := v.Lease.VersionAge
+	unchangedFor := v.Lease.VersionAge
 	if v.Lease.Held {
-		quiet -= writesEndAfter(v.Lease.TTL)
+		unchangedFor -= writesEndAfter(v.Lease.TTL)
 	}
-	return !p.ReplayingLocalWAL && (p.Disconnected || p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= quiet)
+	return !p.ReplayingLocalWAL && (p.Disconnected || p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= unchangedFor)
 }
 
 // onAbandonedBranch reports whether a member is a former leader that is ahead of this node only beyond the point where
 // the cluster's lineage left its timeline. That WAL was never acknowledged.
 func onAbandonedBranch(v View, p Peer) bool {
 	b := v.Server.Branch
-	return !p.Patroni && !slices.ContainsFunc(p.Promotions, func(made cluster.Promotion) bool {
-		return made.Timeline > p.End.Timeline
+	return !p.Patroni && !slices.ContainsFunc(p.Promotions, func(promotion cluster.Promotion) bool {
+		return promotion.Timeline > p.End.Timeline
 	}) && slices.ContainsFunc(b.History.Switches, func(s wal.Switch) bool {
 		return s.Timeline == p.End.Timeline && s.LSN < p.End.LSN
 	})

@@ -47,28 +47,28 @@ func usersOf(o Options) (users []user) {
 func (s *settings) authDisabled() bool { return len(s.users) == 0 && len(s.Certificates) == 0 }
 
 // identify authenticates the sender of a request. The result known is false if the credentials match no user.
-func (s *settings) identify(req *http.Request) (who caller, known bool) {
+func (s *settings) identify(req *http.Request) (principal caller, known bool) {
 	if req.TLS != nil && len(req.TLS.VerifiedChains) > 0 {
-		who.cert = req.TLS.VerifiedChains[0][0].Subject.CommonName
-		who.role = s.certificateRole(who.cert)
-		who.name = who.cert
+		principal.cert = req.TLS.VerifiedChains[0][0].Subject.CommonName
+		principal.role = s.certificateRole(principal.cert)
+		principal.name = principal.cert
 	}
 	if s.authDisabled() {
-		who.role = RoleAdmin
-		return who, true
+		principal.role = RoleAdmin
+		return principal, true
 	}
 	name, password, ok := req.BasicAuth()
 	if !ok {
-		return who, req.Header.Get("Authorization") == "" || len(s.users) == 0
+		return principal, req.Header.Get("Authorization") == "" || len(s.users) == 0
 	}
 	known = len(s.users) == 0
 	n, p := sha256.Sum256([]byte(name)), sha256.Sum256([]byte(password))
 	for _, u := range s.users { // check every user to avoid a timing leak
 		if subtle.ConstantTimeCompare(n[:], u.name[:])&subtle.ConstantTimeCompare(p[:], u.password[:]) == 1 {
-			who.name, who.role, known = u.displayName, max(who.role, u.role), true
+			principal.name, principal.role, known = u.displayName, max(principal.role, u.role), true
 		}
 	}
-	return who, known
+	return principal, known
 }
 
 // admit applies access control to a state-changing request. It checks the origin, the allowlist, the client
@@ -97,24 +97,24 @@ func (s *settings) certificateRole(commonName string) Role {
 
 // authorize refuses a request unless its sender, as determined by (*API).login, has the role need.
 func (s *settings) authorize(x *exchange, login loginResult, need Role) *textResponse {
-	who := x.caller
+	principal := x.caller
 	challenge := func(text string) *textResponse {
 		x.w.Header().Set("WWW-Authenticate", `Basic realm="Patroni"`)
 		return &textResponse{http.StatusUnauthorized, text}
 	}
 	switch {
-	case login == loginThrottled && who.role < need:
+	case login == loginThrottled && principal.role < need:
 		x.w.Header().Set("Retry-After", strconv.Itoa(int(loginInterval.Seconds())))
 		return &textResponse{http.StatusTooManyRequests, "too many failed logins from this address; try again later"}
 	case login == loginRejected:
-		x.caller = caller{cert: who.cert}
+		x.caller = caller{cert: principal.cert}
 		return challenge("not authenticated")
-	case who.role >= need:
+	case principal.role >= need:
 		return nil
-	case who.role == RoleNone && len(s.users) > 0:
+	case principal.role == RoleNone && len(s.users) > 0:
 		return challenge("no auth header received")
-	case who.role == RoleNone:
+	case principal.role == RoleNone:
 		return &textResponse{http.StatusForbidden, "no role is assigned to this client certificate"}
 	}
-	return &textResponse{http.StatusForbidden, fmt.Sprintf("this request requires role %s; you have role %s", need, who.role)}
+	return &textResponse{http.StatusForbidden, fmt.Sprintf("this request requires role %s; you have role %s", need, principal.role)}
 }

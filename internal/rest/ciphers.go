@@ -41,7 +41,7 @@ func cipherSuites(list string) ([]uint16, error) {
 	if strings.TrimSpace(list) == "" {
 		return nil, nil
 	}
-	var out, banned []uint16
+	var out, excluded []uint16
 	for _, token := range strings.FieldsFunc(list, func(r rune) bool {
 		return r == ':' || r == ',' || r == ' ' || r == ';'
 	}) {
@@ -54,7 +54,7 @@ func cipherSuites(list string) ([]uint16, error) {
 		found := matching(word)
 		switch {
 		case op == '!':
-			banned = append(banned, found...)
+			excluded = append(excluded, found...)
 		case op == '-':
 			out = slices.DeleteFunc(out, func(id uint16) bool { return slices.Contains(found, id) })
 		case op == '+':
@@ -67,7 +67,7 @@ func cipherSuites(list string) ([]uint16, error) {
 			}
 		}
 	}
-	out = slices.DeleteFunc(out, func(id uint16) bool { return slices.Contains(banned, id) })
+	out = slices.DeleteFunc(out, func(id uint16) bool { return slices.Contains(excluded, id) })
 	if len(out) == 0 {
 		return nil, errors.New("the list selects no supported cipher suite")
 	}

@@ -157,9 +157,9 @@ func noCitus(*API, *exchange) *textResponse {
 }
 
 func memberEndpoints() []Endpoint {
-	e := func(path, what, body, codes string, ours bool, serve func(*API, *exchange) *textResponse) Endpoint {
+	e := func(path, what, body, codes string, isExtension bool, serve func(*API, *exchange) *textResponse) Endpoint {
 		return Endpoint{Method: "POST", Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
-			Extension: ours, member: true, serve: serve}
+			Extension: isExtension, member: true, serve: serve}
 	}
 	return []Endpoint{
 		e("/failsafe", "Used by a Patroni leader to remain the primary during a DCS outage.", "name, conn_url, api_url, slots",

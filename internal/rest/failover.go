@@ -238,14 +238,14 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	for yet := ""; ; {
+	for lastState := ""; ; {
 		c, err := n.ReadCluster(ctx)
 		now := c.Leader.Name
 		moved := err == nil && now != "" && now != old
 		switch {
 		case err != nil:
 		case moved && !promoted(c):
-			yet = ": " + now + " is the leader but does not accept writes yet"
+			lastState = ": " + now + " is the leader but does not accept writes yet"
 		case moved:
 			return now, nil
 		case !c.Failover.Requested() && (now == old || c.Failover.Refused != ""):
@@ -259,7 +259,7 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 		case <-tick.C:
 		case <-ctx.Done():
 			text := fmt.Sprintf("%s status unknown after %d seconds; operation may still be in progress%s",
-				capitalize(action), int(limit.Seconds()), yet)
+				capitalize(action), int(limit.Seconds()), lastState)
 			return "", &Refusal{Text: text, Err: errors.Join(ErrOutcomeUnknown, ctx.Err())}
 		}
 	}

@@ -34,7 +34,7 @@ const maxName = 512
 
 // parseFailsafeRequest parses a request strictly: it must be a single object with a known version, only known fields,
 // and values in range.
-func parseFailsafeRequest(b []byte, promise bool) (failsaferpc.Request, error) {
+func parseFailsafeRequest(b []byte, isGrant bool) (failsaferpc.Request, error) {
 	var q failsaferpc.Request
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
@@ -50,11 +50,11 @@ func parseFailsafeRequest(b []byte, promise bool) (failsaferpc.Request, error) {
 			q.Version, failsaferpc.Version)
 	case q.Scope == "" || q.From == "" || q.To == "" || len(q.Scope)+len(q.From)+len(q.To)+len(q.Nonce) > maxName:
 		return q, fmt.Errorf("scope, from, to: required, and limited to %d bytes in total", maxName)
-	case promise && q.Epoch == 0: // a candidate may know no record; voters then report theirs (rule R4d)
+	case isGrant && q.Epoch == 0: // a candidate may know no record; voters then report theirs (rule R4d)
 		return q, errors.New("epoch: required")
-	case promise && q.Nonce == "":
+	case isGrant && q.Nonce == "":
 		return q, errors.New("nonce: required")
-	case promise && !(q.TTL > 0 && q.TTL <= lease.MaxTTL.Seconds()):
+	case isGrant && !(q.TTL > 0 && q.TTL <= lease.MaxTTL.Seconds()):
 		return q, fmt.Errorf("ttl: %v is not between 0 and %v seconds", q.TTL, lease.MaxTTL.Seconds())
 	}
 	return q, nil
@@ -63,15 +63,15 @@ func parseFailsafeRequest(b []byte, promise bool) (failsaferpc.Request, error) {
 // failsafeRequest handles POST /pgregent/promise and POST /pgregent/vote. It responds with 200 and a yes or no, 400 for
 // a malformed request, or 409 for a request addressed to another member.
 func (a *API) failsafeRequest(x *exchange) *textResponse {
-	promise := x.req.URL.Path == "/pgregent/promise"
-	if !promise && x.req.URL.Path != "/pgregent/vote" {
+	isGrant := x.req.URL.Path == "/pgregent/promise"
+	if !isGrant && x.req.URL.Path != "/pgregent/vote" {
 		return &textResponse{http.StatusNotFound, "unknown endpoint"}
 	}
 	b, rejection := x.readBody(false)
 	if rejection != nil {
 		return rejection
 	}
-	v, rejection := evaluateFailsafeRequest(a.node, x.report, promise, b)
+	v, rejection := evaluateFailsafeRequest(a.node, x.report, isGrant, b)
 	if rejection != nil {
 		return rejection
 	}
@@ -81,8 +81,8 @@ func (a *API) failsafeRequest(x *exchange) *textResponse {
 }
 
 // evaluateFailsafeRequest validates a request and passes it to the node.
-func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (failsaferpc.Response, *textResponse) {
-	q, err := parseFailsafeRequest(body, promise)
+func evaluateFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (failsaferpc.Response, *textResponse) {
+	q, err := parseFailsafeRequest(body, isGrant)
 	if err != nil {
 		return failsaferpc.Response{}, badRequest("%v", err)
 	}
@@ -92,7 +92,7 @@ func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (fai
 	}
 	stamp := lease.Stamp{Epoch: q.Epoch, Counter: q.Counter}
 	var v lease.VoterResponse
-	if promise {
+	if isGrant {
 		ttl := time.Duration(math.Ceil(q.TTL * float64(time.Second)))
 		v = n.Promise(lease.GrantRequest{Holder: q.From, Nonce: q.Nonce, Stamp: stamp, TTL: lease.Seconds(ttl)})
 	} else {
@@ -104,8 +104,8 @@ func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (fai
 
 // HandleFailsafeRequest returns the response to POST /pgregent/promise, or to POST /pgregent/vote if promise is false, without
 // using HTTP.
-func HandleFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (text string, code int) {
-	v, rejection := evaluateFailsafeRequest(n, r, promise, body)
+func HandleFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (text string, code int) {
+	v, rejection := evaluateFailsafeRequest(n, r, isGrant, body)
 	if rejection != nil {
 		return rejection.text, rejection.code
 	}

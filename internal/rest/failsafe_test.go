@@ -28,29 +28,29 @@ func TestPromiseAndVote(t *testing.T) {
 	defer srv.Close()
 	client := NewClient(ClientOptions{Username: "admin", Password: "secret"})
 	q := failsaferpc.Request{Scope: "demo", From: "b", To: "a"}
-	promise := lease.GrantRequest{Holder: "b", Nonce: "n", Stamp: lease.Stamp{Epoch: 3, Counter: 7},
+	grant := lease.GrantRequest{Holder: "b", Nonce: "n", Stamp: lease.Stamp{Epoch: 3, Counter: 7},
 		TTL: lease.Seconds(2500 * time.Millisecond)}
 
-	n.answer = lease.VoterResponse{Yes: true, Known: lease.Stamp{Epoch: 3, Counter: 7}}
-	p, err := failsaferpc.RequestGrant(t.Context(), client, srv.URL+"/patroni", q, promise)
+	n.voterResponse = lease.VoterResponse{Yes: true, Known: lease.Stamp{Epoch: 3, Counter: 7}}
+	p, err := failsaferpc.RequestGrant(t.Context(), client, srv.URL+"/patroni", q, grant)
 	require.NoError(t, err)
-	require.Equal(t, failsaferpc.GrantResponse{VoterResponse: n.answer, LSN: n.report.Server.Current}, p)
+	require.Equal(t, failsaferpc.GrantResponse{VoterResponse: n.voterResponse, LSN: n.report.Server.Current}, p)
 	require.NotZero(t, p.LSN)
-	require.Equal(t, []lease.GrantRequest{promise}, n.promises)
+	require.Equal(t, []lease.GrantRequest{grant}, n.promises)
 
-	n.answer = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second,
+	n.voterResponse = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second,
 		Known: lease.Stamp{Epoch: 9, Counter: 1}}
-	a, err := failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Candidate: "b", Stamp: promise.Stamp})
+	a, err := failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Candidate: "b", Stamp: grant.Stamp})
 	require.NoError(t, err)
-	require.Equal(t, n.answer, a)
-	require.Equal(t, []lease.VoteRequest{{Candidate: "b", Stamp: promise.Stamp}}, n.votes)
+	require.Equal(t, n.voterResponse, a)
+	require.Equal(t, []lease.VoteRequest{{Candidate: "b", Stamp: grant.Stamp}}, n.votes)
 
 	q.To = "c"
-	_, err = failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: promise.Stamp})
+	_, err = failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: grant.Stamp})
 	require.ErrorContains(t, err, `409 request reached member "a" of cluster "demo"; correct restapi.connect_address of "c"`)
 	q.To = "a"
 	_, err = failsaferpc.RequestVote(t.Context(), NewClient(ClientOptions{}), srv.URL+"/patroni", q,
-		lease.VoteRequest{Stamp: promise.Stamp})
+		lease.VoteRequest{Stamp: grant.Stamp})
 	require.ErrorContains(t, err, "401")
 	require.Len(t, n.votes, 1)
 
@@ -150,7 +150,7 @@ func FuzzQuestion(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body string) {
 		for _, path := range []string{"/pgregent/promise", "/pgregent/vote", "/failsafe"} {
 			n := primaryNode()
-			n.answer = lease.VoterResponse{Yes: true}
+			n.voterResponse = lease.VoterResponse{Yes: true}
 			code, _, _ := call(n, Options{}, "POST", path, body)
 			asked := len(n.promises) + len(n.votes) + len(n.accepted)
 			if (code == 200) != (asked == 1) {

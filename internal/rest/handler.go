@@ -213,11 +213,11 @@ func (a *API) reload(x *exchange) *textResponse {
 	// The reload continues if the client disconnects.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.req.Context()), reloadTimeout)
 	defer cancel()
-	remarks, err := a.node.Reload(ctx)
+	messages, err := a.node.Reload(ctx)
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) { // after a timeout the reload continues in the background
 		return &textResponse{http.StatusUnprocessableEntity, "the configuration was not reloaded: " + err.Error()}
 	}
-	return &textResponse{http.StatusAccepted, strings.Join(append([]string{"reload scheduled"}, remarks...), "\n")}
+	return &textResponse{http.StatusAccepted, strings.Join(append([]string{"reload scheduled"}, messages...), "\n")}
 }
 
 // healthCheck handles every path that has no other endpoint. Only GET returns the status body.
@@ -275,9 +275,9 @@ func (a *API) events(x *exchange) *textResponse {
 		return &textResponse{http.StatusServiceUnavailable, "too many concurrent requests for events; try again later"}
 	}
 	began := time.Now()
-	answer := x.write(http.StatusOK, "application/json", eventArray(a.node.Events(since, newest)))
+	response := x.write(http.StatusOK, "application/json", eventArray(a.node.Events(since, newest)))
 	time.AfterFunc(4*time.Since(began), func() { <-a.eventsSem })
-	return answer
+	return response
 }
 
 // eventArray converts JSON lines to a JSON array.

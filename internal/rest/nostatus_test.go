@@ -19,10 +19,10 @@ func TestNoStatus(t *testing.T) {
 	away := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "no auth header received", http.StatusUnauthorized)
 	})
-	plain, secure, picky := httptest.NewServer(away), httptest.NewUnstartedServer(away),
+	plain, secure, clientCertOnly := httptest.NewServer(away), httptest.NewUnstartedServer(away),
 		httptest.NewUnstartedServer(away)
-	picky.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
-	for _, s := range []*httptest.Server{secure, picky} {
+	clientCertOnly.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	for _, s := range []*httptest.Server{secure, clientCertOnly} {
 		s.Config.ErrorLog = log.New(io.Discard, "", 0)
 		s.StartTLS()
 		defer s.Close()
@@ -34,7 +34,7 @@ func TestNoStatus(t *testing.T) {
 		},
 		"unknown CA": func(ctx context.Context) (Status, error) { return strict.Status(ctx, secure.URL) },
 		"no client certificate": func(ctx context.Context) (Status, error) {
-			return NewClient(ClientOptions{}).Status(ctx, picky.URL)
+			return NewClient(ClientOptions{}).Status(ctx, clientCertOnly.URL)
 		},
 		"TLS was switched off": func(ctx context.Context) (Status, error) {
 			return strict.Status(ctx, strings.Replace(plain.URL, "http:", "https:", 1))

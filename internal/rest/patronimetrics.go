@@ -53,7 +53,7 @@ func position(name, help string, at func(r *Report) float64) Metric {
 }
 
 func patroniReplication() []Metric {
-	answered := func(r *Report) bool { return r.Server.Responding } // Patroni requires a known version of 9.6 or later
+	responding := func(r *Report) bool { return r.Server.Responding } // Patroni requires a known version of 9.6 or later
 	return []Metric{
 		position("patroni_xlog_received_location",
 			"Current location of the received Postgres transaction log, 0 if this node is not a replica.",
@@ -68,11 +68,11 @@ func patroniReplication() []Metric {
 		boolGauge("patroni_xlog_paused", "Value is 1 if the Postgres xlog is paused, 0 otherwise.",
 			func(r *Report) bool { return isReplica(r) && r.Server.ReplayPaused }),
 		boolGauge("patroni_postgres_streaming", "Value is 1 if Postgres is streaming, 0 otherwise.",
-			func(r *Report) bool { return isReplica(r) && r.Server.Streaming }).when(answered),
+			func(r *Report) bool { return isReplica(r) && r.Server.Streaming }).when(responding),
 		boolGauge("patroni_postgres_in_archive_recovery", "Value is 1 if Postgres is replicating from archive, 0 otherwise.",
 			func(r *Report) bool {
 				return isReplica(r) && !r.Server.Streaming && r.Server.RestoreCommand
-			}).when(answered),
+			}).when(responding),
 	}
 }
 

@@ -9,17 +9,17 @@ import (
 
 // Promotable evaluates policy.Promotable outside the HA loop: which of the polled members could replace the leader if f
 // were written to the DCS now. If answers lacks the leader's status, it trusts each member's claim to be streaming.
-func Promotable(c cluster.Cluster, f cluster.Failover, answers []PollResult) []policy.Candidate {
+func Promotable(c cluster.Cluster, f cluster.Failover, statuses []PollResult) []policy.Candidate {
 	c.Failover = f
 	v := policy.View{Cluster: c, Self: policy.Self{Name: c.Leader.Name}}
 	if c.Leader.Name != "" {
 		v.Server = policy.Server{Process: policy.ProcessRunning, Role: policy.RolePrimary}
 	}
-	leader := slices.IndexFunc(answers, func(a PollResult) bool { return a.Member == c.Leader.Name && a.Err == nil })
+	leader := slices.IndexFunc(statuses, func(a PollResult) bool { return a.Member == c.Leader.Name && a.Err == nil })
 	if leader >= 0 {
-		v.Server.Branch.End = answers[leader].Peer(cluster.Member{}).End
+		v.Server.Branch.End = statuses[leader].Peer(cluster.Member{}).End
 	}
-	for _, a := range answers {
+	for _, a := range statuses {
 		if a.Member == c.Leader.Name {
 			continue
 		}
@@ -27,7 +27,7 @@ func Promotable(c cluster.Cluster, f cluster.Failover, answers []PollResult) []p
 		p := a.Peer(m)
 		p.Connected = a.Status.ReplicationState == cluster.ReplicationStreaming
 		if leader >= 0 {
-			p.Connected = slices.Contains(answers[leader].Status.Streams, a.Member)
+			p.Connected = slices.Contains(statuses[leader].Status.Streams, a.Member)
 		}
 		v.Peers = append(v.Peers, p)
 	}

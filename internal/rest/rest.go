@@ -31,7 +31,7 @@ type Node interface {
 	Ask(ctx context.Context, members []cluster.Member) []PollResult
 	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The remarks
 	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
-	Reload(ctx context.Context) (remarks []string, err error)
+	Reload(ctx context.Context) (messages []string, err error)
 	// Overview returns a summary of the cluster. It is computed at most once per second.
 	Overview(ctx context.Context) (Overview, error)
 	// Decisions returns the latest decision records, oldest first.

@@ -29,23 +29,23 @@ import (
 // fakeNode is a Node whose report and cluster are set by the test. If then is set, a failover request is executed
 // immediately.
 type fakeNode struct {
-	promises []lease.GrantRequest
-	votes    []lease.VoteRequest
-	accepted []string
-	answer   lease.VoterResponse
-	refuse   error
-	mu       sync.Mutex
-	report   Report
-	cluster  cluster.Cluster
-	answers  map[string]PollResult
-	then     func(n *fakeNode)
-	written  []cluster.Failover
-	reloaded int
-	remarks  []string        // returned by Reload
-	operated []string        // calls to Operator methods
-	config   json.RawMessage // the `config` key; nil if absent
-	failWith error           // returned by every Operator method
-	had      bool            // returned by the Cancel methods
+	promises       []lease.GrantRequest
+	votes          []lease.VoteRequest
+	accepted       []string
+	voterResponse  lease.VoterResponse
+	refuse         error
+	mu             sync.Mutex
+	report         Report
+	cluster        cluster.Cluster
+	statuses       map[string]PollResult
+	then           func(n *fakeNode)
+	written        []cluster.Failover
+	reloaded       int
+	reloadMessages []string        // returned by Reload
+	operated       []string        // calls to Operator methods
+	config         json.RawMessage // the `config` key; nil if absent
+	failWith       error           // returned by every Operator method
+	had            bool            // returned by the Cancel methods
 }
 
 func (n *fakeNode) did(format string, args ...any) error {
@@ -121,7 +121,7 @@ func (n *fakeNode) WriteFailover(_ context.Context, f cluster.Failover, version 
 func (n *fakeNode) Ask(_ context.Context, members []cluster.Member) []PollResult {
 	var out []PollResult
 	for _, m := range members {
-		a := n.answers[m.Name]
+		a := n.statuses[m.Name]
 		a.Member = m.Name
 		out = append(out, a)
 	}
@@ -129,17 +129,17 @@ func (n *fakeNode) Ask(_ context.Context, members []cluster.Member) []PollResult
 }
 func (n *fakeNode) Reload(context.Context) ([]string, error) {
 	n.reloaded++
-	return n.remarks, n.failWith
+	return n.reloadMessages, n.failWith
 }
 
 func (n *fakeNode) Promise(q lease.GrantRequest) lease.VoterResponse {
 	n.promises = append(n.promises, q)
-	return n.answer
+	return n.voterResponse
 }
 
 func (n *fakeNode) Vote(q lease.VoteRequest) lease.VoterResponse {
 	n.votes = append(n.votes, q)
-	return n.answer
+	return n.voterResponse
 }
 
 func (n *fakeNode) Accept(leader string) (wal.LSN, error) {
@@ -174,7 +174,7 @@ func primaryNode() *fakeNode {
 	c.Members[1].ReceiveLSN, c.Members[1].ReplayLSN, c.Members[1].Location = 900, 800, 900
 	c.Members[1].ReplicationState = "streaming"
 	good := PollResult{Status: Status{InRecovery: true, HasPosition: true}}
-	return &fakeNode{cluster: c, answers: map[string]PollResult{"b": good, "c": good}, report: Report{
+	return &fakeNode{cluster: c, statuses: map[string]PollResult{"b": good, "c": good}, report: Report{
 		Name: "a", Scope: "demo", State: "running", Role: "primary", SystemID: "7711086890896456014",
 		Server: postgres.Status{Responding: true, Role: postgres.RolePrimary, Version: 150018, Current: 1000,
 			Timeline: 1, PostmasterStart: time.Unix(1795377324, 909680000)},
@@ -355,12 +355,12 @@ func TestSwitchover(t *testing.T) {
 			"Timezone information is mandatory", 0},
 		{"/switchover", `{"leader":"a","scheduled_at":"soon"}`, nil, nil, 422, "Unable to parse", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {
-			n.answers = nil
+			n.statuses = nil
 			n.cluster.Members[1].Tags = cluster.Tags{"nofailover": true}
 			n.cluster.Members[2].APIURL = ""
 		}, 412, "no good candidates", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {
-			n.answers = map[string]PollResult{"b": {Err: errors.New("no route")},
+			n.statuses = map[string]PollResult{"b": {Err: errors.New("no route")},
 				"c": {Status: Status{HasPosition: true, WatchdogFailed: true}}}
 		}, 412, "found (b: it is unreachable (no route); c: it reports itself as ineligible (its watchdog failed))", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {
@@ -495,7 +495,7 @@ func TestReloadAnswers(t *testing.T) {
 	code, text, _ := call(n, Options{}, "POST", "/reload", "")
 	require.Equal(t, 202, code)
 	require.Equal(t, "reload scheduled", text)
-	n.remarks = []string{"name waits", "citus is ignored"}
+	n.reloadMessages = []string{"name waits", "citus is ignored"}
 	code, text, _ = call(n, Options{}, "POST", "/reload", "")
 	require.Equal(t, 202, code)
 	require.Equal(t, "reload scheduled\nname waits\ncitus is ignored", text)

@@ -135,12 +135,12 @@ const (
 // or from an address and user that have authenticated such a request before, as behind a NAT or a service mesh. An
 // attacker who shares that address can therefore not disable failover.
 func (a *API) login(x *exchange) loginResult {
-	who, valid := x.settings.identify(x.req)
+	principal, valid := x.settings.identify(x.req)
 	result := loginAccepted
 	if !valid {
 		result = loginRejected
 	}
-	x.caller = who
+	x.caller = principal
 	credentials := x.req.Header.Get("Authorization")
 	if credentials == "" || len(x.settings.users) == 0 {
 		return result
@@ -157,11 +157,11 @@ func (a *API) login(x *exchange) loginResult {
 	if throttled {
 		exempt := betweenMembers && (a.throttle.isPeer(peer) || a.members.has(x.req.Context(), x.req.RemoteAddr, x.report))
 		if !exempt {
-			x.caller = caller{name: who.cert, cert: who.cert, role: x.settings.certificateRole(who.cert)}
+			x.caller = caller{name: principal.cert, cert: principal.cert, role: x.settings.certificateRole(principal.cert)}
 			return loginThrottled
 		}
 	}
-	if betweenMembers && valid && who.role >= RoleOperator {
+	if betweenMembers && valid && principal.role >= RoleOperator {
 		a.throttle.addPeer(peer)
 	}
 	return result

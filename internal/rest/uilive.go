@@ -135,8 +135,8 @@ func (v *views) view(o Overview) (*view, error) {
 	for i := range o.Members {
 		o.Members[i].LeaseLeft = 0
 	}
-	still, err := marshal(o)
-	return &view{now: event("overview", now), history: v.history, fingerprint: sum(still) + v.history.id}, err
+	stable, err := marshal(o)
+	return &view{now: event("overview", now), history: v.history, fingerprint: sum(stable) + v.history.id}, err
 }
 
 // equal reports whether p and next have the same content.
@@ -175,9 +175,9 @@ func (a *API) live(x *exchange) *textResponse {
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Accel-Buffering", "no") // disable buffering in nginx
 	x.code = http.StatusOK
-	tick, life := time.NewTicker(viewInterval), time.NewTimer(viewMaxLifetime)
+	tick, lifetime := time.NewTicker(viewInterval), time.NewTimer(viewMaxLifetime)
 	defer tick.Stop()
-	defer life.Stop()
+	defer lifetime.Stop()
 	seen, lastID := view{}, x.req.Header.Get("Last-Event-ID")
 	for a.settings.Load() == x.settings { // after a reconfiguration the viewer must authenticate again
 		v := a.views.current(x.req.Context(), a.node)
@@ -195,7 +195,7 @@ func (a *API) live(x *exchange) *textResponse {
 		}
 		select {
 		case <-tick.C:
-		case <-life.C:
+		case <-lifetime.C:
 			return nil
 		case <-x.req.Context().Done():
 			return nil

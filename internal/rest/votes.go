@@ -13,8 +13,8 @@ import (
 // MissingVotes returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without a
 // leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. answers must
 // include every member of c.Known(true) that responds.
-func MissingVotes(c cluster.Cluster, candidate string, answers []PollResult) string {
-	own := failsafeOf(candidate, answers)
+func MissingVotes(c cluster.Cluster, candidate string, statuses []PollResult) string {
+	own := failsafeOf(candidate, statuses)
 	if c.Leader.Name != "" || !c.Config.FailsafeMode || own == nil {
 		return ""
 	}
@@ -27,12 +27,12 @@ func MissingVotes(c cluster.Cluster, candidate string, answers []PollResult) str
 	}
 	var missing []string
 	for _, name := range own.Ballot {
-		if why := whyNoVote(name, answers, c.Config.TTL); why != "" {
+		if why := whyNoVote(name, statuses, c.Config.TTL); why != "" {
 			missing = append(missing, name+" "+why)
 		}
 	}
-	enough := len(own.Ballot)-len(missing) >= own.BallotVotes
-	if enough && whyNoVote(candidate, answers, c.Config.TTL) == "" {
+	hasQuorum := len(own.Ballot)-len(missing) >= own.BallotVotes
+	if hasQuorum && whyNoVote(candidate, statuses, c.Config.TTL) == "" {
 		return ""
 	}
 	return fmt.Sprintf("%s needs %d of the votes of the failsafe list (%s), including its own, but %s; %s", candidate,
@@ -40,15 +40,15 @@ func MissingVotes(c cluster.Cluster, candidate string, answers []PollResult) str
 }
 
 // whyNoVote returns why a member will not vote within one ttl, as a predicate, or "" if it may.
-func whyNoVote(member string, answers []PollResult, ttl time.Duration) string {
-	i := slices.IndexFunc(answers, func(a PollResult) bool { return a.Member == member && a.Err == nil })
+func whyNoVote(member string, statuses []PollResult, ttl time.Duration) string {
+	i := slices.IndexFunc(statuses, func(a PollResult) bool { return a.Member == member && a.Err == nil })
 	if i < 0 {
 		return "is unreachable"
 	}
-	if answers[i].Status.Pgregent == nil {
+	if statuses[i].Status.Pgregent == nil {
 		return "runs Patroni"
 	}
-	switch f := answers[i].Status.Pgregent.Failsafe; {
+	switch f := statuses[i].Status.Pgregent.Failsafe; {
 	case f == nil:
 		return ""
 	case f.NoVote:
@@ -60,8 +60,8 @@ func whyNoVote(member string, answers []PollResult, ttl time.Duration) string {
 }
 
 // failsafeOf returns the failsafe state that a member reported, or nil.
-func failsafeOf(member string, answers []PollResult) *FailsafeStatus {
-	for _, a := range answers {
+func failsafeOf(member string, statuses []PollResult) *FailsafeStatus {
+	for _, a := range statuses {
 		if a.Member == member && a.Err == nil && a.Status.Pgregent != nil {
 			return a.Status.Pgregent.Failsafe
 		}

@@ -19,8 +19,8 @@ func TestMissingVotes(t *testing.T) {
 	candidate := member("b", ballot)
 	ballot.NoVote = true
 	for name, c := range map[string]struct {
-		answers []PollResult
-		refused bool
+		statuses []PollResult
+		refused  bool
 	}{
 		"enough votes":      {[]PollResult{candidate, member("c", FailsafeStatus{})}, false},
 		"no votes needed":   {[]PollResult{member("b", FailsafeStatus{})}, false},
@@ -36,15 +36,15 @@ func TestMissingVotes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var state cluster.Cluster
 			state.Config.TTL = 8 * time.Second
-			require.Empty(t, MissingVotes(state, "b", c.answers), "failsafe mode is off")
+			require.Empty(t, MissingVotes(state, "b", c.statuses), "failsafe mode is off")
 			state.Config.FailsafeMode = true
-			if why := MissingVotes(state, "b", c.answers); c.refused {
+			if why := MissingVotes(state, "b", c.statuses); c.refused {
 				require.Contains(t, why, policy.FailsafeRemedy)
 			} else {
 				require.Empty(t, why)
 			}
 			state.Leader.Name = "a"
-			require.Empty(t, MissingVotes(state, "b", c.answers), "the leader releases the lease")
+			require.Empty(t, MissingVotes(state, "b", c.statuses), "the leader releases the lease")
 		})
 	}
 }

@@ -85,11 +85,11 @@ func (g *goroutineHost) Await(ctx context.Context, limit time.Duration, done fun
 	if done() {
 		return true
 	}
-	var over <-chan struct{}
+	var expired <-chan struct{}
 	if limit != NoTimeout {
 		t := g.clock.Timer(limit)
 		defer t.Stop()
-		over = t.C()
+		expired = t.C()
 	}
 	g.broadcast()
 	g.waiting++
@@ -99,7 +99,7 @@ func (g *goroutineHost) Await(ctx context.Context, limit time.Duration, done fun
 		g.running.Unlock() // Checking the condition changed nothing, so there is no broadcast.
 		select {
 		case <-next:
-		case <-over:
+		case <-expired:
 			ended = true
 		case <-ctx.Done():
 			ended = true

@@ -184,11 +184,11 @@ func (p *Postgres) UnblockReplay(ctx context.Context) {
 }
 
 // Archive is the method of postgres.Archiver.
-func (p *Postgres) Archive(ctx context.Context, from wal.LSN, past wal.History) ([]string, error) {
+func (p *Postgres) Archive(ctx context.Context, from wal.LSN, history wal.History) ([]string, error) {
 	if p.caps.Archive == nil {
 		return nil, unsupported("Archive")
 	}
-	return Call(p.host, func() ([]string, error) { return p.caps.Archive.Archive(ctx, from, past) })
+	return Call(p.host, func() ([]string, error) { return p.caps.Archive.Archive(ctx, from, history) })
 }
 
 // FlushEnd is the method of postgres.WALInspector. It returns end.LSN if that capability is missing.

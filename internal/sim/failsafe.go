@@ -55,35 +55,35 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 		for _, m := range g.scenario.World().Nodes() {
 			g.do("cut %s dcs", m.Host())
 		}
-		g.do("run %v", between(r, time.Second, 3*ttl))
+		g.do("run %v", randomDuration(r, time.Second, 3*ttl))
 		switch r.IntN(4) {
 		case 0:
 			g.do("kill %s", n.Host())
 		case 1:
 			g.do("cut %s", n.Host())
 		}
-		g.do("run %v", between(r, time.Second, 2*ttl))
+		g.do("run %v", randomDuration(r, time.Second, 2*ttl))
 		if r.IntN(2) == 0 {
 			g.do("heal")
 		}
 	case "holder-cut":
 		g.do("cut %s dcs", p)
-		g.do("run %v", between(r, ttl/2, 3*ttl))
+		g.do("run %v", randomDuration(r, ttl/2, 3*ttl))
 		if r.IntN(2) == 0 {
 			g.do("cut %s %s", p, q)
 		}
 	case "voter-restart": // a member that gave a grant loses its in-memory state
 		g.do("cut %s dcs", p)
 		g.do("cut %s %s", p, s)
-		g.do("run %v", between(r, ttl, 3*ttl))
+		g.do("run %v", randomDuration(r, ttl, 3*ttl))
 		g.do("%s %s", pick(r, "kill-agent", "kill-agent", "kill"), q)
 		if r.IntN(2) == 0 {
 			g.do("cut %s %s", p, q)
 		}
-		g.do("run %v", between(r, 0, ttl/4))
+		g.do("run %v", randomDuration(r, 0, ttl/4))
 		g.do("restart %s", q)
 	case "voter-flip": // the holder gets grants from one set of members, then from another
-		g.flip(p)
+		g.flipQuorum(p)
 	case "list-lost": // a renewal that changes the list is applied, but its response is lost
 		g.loseList(p, q, s, ttl)
 	case "lose-voter-state": // once, and not on the leader: a list in which half lost their state cannot elect a leader
@@ -101,21 +101,21 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 
 func (g *generator) loseList(p, q, s string, ttl time.Duration) {
 	g.do("cut %s dcs", s)
-	g.do("run %v", between(g.r, ttl/2, ttl*3/2))
+	g.do("run %v", randomDuration(g.r, ttl/2, ttl*3/2))
 	if g.r.IntN(3) == 0 {
 		g.do("run %v", ttl)
 		g.do("heal %s", s)
 	}
 	g.do("lose-reply %s", p)
-	g.do("run %v", between(g.r, 0, 3*time.Second))
+	g.do("run %v", randomDuration(g.r, 0, 3*time.Second))
 	g.do("cut %s dcs", p)
 	g.do("cut %s %s", p, q)
-	g.do("run %v", between(g.r, ttl, 3*ttl))
+	g.do("run %v", randomDuration(g.r, ttl, 3*ttl))
 }
 
-// flip cuts the primary off from the DCS and leaves it connected to just enough members for a grant quorum. It then
+// flipQuorum cuts the primary off from the DCS and leaves it connected to just enough members for a grant quorum. It then
 // cuts one of those links and heals another.
-func (g *generator) flip(p string) {
+func (g *generator) flipQuorum(p string) {
 	ttl := time.Duration(g.p.ttl) * time.Second
 	others := g.others(p)
 	most := (len(others)+1)/2 - 1 // links that stay up
@@ -130,7 +130,7 @@ func (g *generator) flip(p string) {
 		for _, o := range lost {
 			g.do("cut %s %s", p, o)
 		}
-		g.do("run %v", between(g.r, ttl, 3*ttl))
+		g.do("run %v", randomDuration(g.r, ttl, 3*ttl))
 	}
 }
 

@@ -47,7 +47,7 @@ func codeBugs() []codeBug {
 			"step.Sent = n.host.Now()\n\tdeadline := n.lease.Settle(step, res, err)\n",
 			sim.Options{Focus: []string{"slow-cut"}}},
 		{"the saved promotion intent is ignored", "internal/agent/lineage/state.go",
-			"if in == nil || h.Tip <= in.From.Timeline || s.named(h.Tip) {", "if true {",
+			"if in == nil || h.Tip <= in.From.Timeline || s.hasPromotionID(h.Tip) {", "if true {",
 			sim.Options{ReliableDCS: true, Focus: []string{"kill-new"}, Only: true}},
 		{"a primary restarts without checking its WAL", "internal/agent/start.go", "if err := n.rollback.CheckWAL(ctx); err != nil {",
 			"if err := error(nil); err != nil {", rollback},
@@ -67,7 +67,7 @@ func codeBugs() []codeBug {
 			"return len(l.Members) / 2", failsafe()},
 		{"the lease is acquired before it expires", "internal/lease/acquire.go", "left := l.since + ttl - now\n",
 			"left := l.since + ttl/2 - now\n", sim.Options{}},
-		{"a stale lease record is trusted", "internal/lease/stale.go", "s.Compare(l.newest) < 0 && !l.wrote(l.record)", "false",
+		{"a stale lease record is trusted", "internal/lease/stale.go", "s.Compare(l.newest) < 0 && !l.isOwnRecord(l.record)", "false",
 			sim.Options{ReliableDCS: true, Focus: []string{"restore-lease"}, Only: true}},
 		{"a ttl is lowered in one phase", "internal/lease/lease.go", "if ttl < old || pauseEnds {", "if pauseEnds {",
 			sim.Options{Focus: []string{"ttl-lost"}}},
@@ -141,7 +141,7 @@ func TestCodeBugs(t *testing.T) {
 		}
 	}
 	for _, f := range all {
-		found, err := f.hunt(t.TempDir())
+		found, err := f.detect(t.TempDir())
 		if err != nil {
 			t.Errorf("%s (%s): %v", f.what, f.file, err)
 		}
@@ -166,8 +166,8 @@ func TestWithoutCodeBugs(t *testing.T) {
 	}
 }
 
-// hunt builds the simulation with the bug, and runs it until the bug is detected.
-func (f codeBug) hunt(dir string) (string, error) {
+// detect builds the simulation with the bug, and runs it until the bug is detected.
+func (f codeBug) detect(dir string) (string, error) {
 	path, err := filepath.Abs(filepath.Join(root, f.file))
 	if err != nil {
 		return "", err
@@ -218,8 +218,8 @@ func (f codeBug) hunt(dir string) (string, error) {
 	return found, nil
 }
 
-// hunting runs up to 2,000 seeds until an invariant is violated, and prints the invariant and the seed.
-func hunting(options string) error {
+// searchSeeds runs up to 2,000 seeds until an invariant is violated, and prints the invariant and the seed.
+func searchSeeds(options string) error {
 	var o sim.Options
 	if err := json.Unmarshal([]byte(options), &o); err != nil {
 		return err

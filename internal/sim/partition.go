@@ -9,14 +9,14 @@ func (g *generator) isolatePrimary(kind string) {
 		return
 	}
 	if kind == "brief-partition" {
-		g.do("freeze %s %v", p, between(r, ttl/4, ttl)) // it stops renewing its lease
+		g.do("freeze %s %v", p, randomDuration(r, ttl/4, ttl)) // it stops renewing its lease
 	}
 	others := g.others(p)
 	for _, o := range others {
 		g.do("cut %s %s", p, o)
 	}
 	if kind == "brief-partition" { // a standby crashes about when it gives up on the primary, and can reach it after restarting
-		g.do("run %v", between(r, 600*time.Millisecond, 1200*time.Millisecond))
+		g.do("run %v", randomDuration(r, 600*time.Millisecond, 1200*time.Millisecond))
 		g.do("kill-postgres %s", others[0])
 		g.do("heal %s", others[0])
 	}

@@ -15,10 +15,12 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 	a := n.Host()
 	busy := func() {
 		if n.Writable() {
-			g.do("busy %s %v", a, between(r, 10*time.Millisecond, 2*time.Second))
+			g.do("busy %s %v", a, randomDuration(r, 10*time.Millisecond, 2*time.Second))
 		}
 	}
-	long := func() time.Duration { return between(r, 100*time.Millisecond, time.Duration(g.p.ttl)*2*time.Second) }
+	long := func() time.Duration {
+		return randomDuration(r, 100*time.Millisecond, time.Duration(g.p.ttl)*2*time.Second)
+	}
 	switch kind {
 	case "busy":
 		busy()
@@ -39,9 +41,9 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 		g.do("kill-guard %s", a)
 	case "freeze-several": // freeze two or all three of the processes
 		busy()
-		not := r.IntN(4)
+		spared := r.IntN(4)
 		for i, what := range [...]string{"freeze", "freeze-guard", "freeze-postmaster"} {
-			if i != not {
+			if i != spared {
 				g.do("%s %s %v", what, a, long())
 			}
 		}
@@ -51,7 +53,7 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 	case "start-manually": // after a power cycle, by an administrator or a systemd unit
 		if !n.Stopped() {
 			g.do("kill %s", a)
-			g.do("run %v", between(r, 0, time.Duration(g.p.ttl)*2*time.Second))
+			g.do("run %v", randomDuration(r, 0, time.Duration(g.p.ttl)*2*time.Second))
 		}
 		g.do("start-manually %s", a)
 	}

@@ -19,7 +19,7 @@ type profile struct {
 	faults      time.Duration // how long faults are injected
 	ttl         int
 	names       []string
-	early       bool // sessions may expire early, and operators may delete the leader key
+	earlyExpiry bool // sessions may expire early, and operators may delete the leader key
 }
 
 // kind is a kind of fault and its relative frequency in seeds that include it.
@@ -50,7 +50,7 @@ func breaksLeaderKey(name string) bool {
 	return false
 }
 
-func between(r *rand.Rand, lo, hi time.Duration) time.Duration {
+func randomDuration(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(r.Int64N(int64(hi-lo)+1)).Truncate(time.Millisecond)
 }
 
@@ -58,13 +58,13 @@ func pick[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
 
 // draw generates a random profile that includes the kinds in Options.Focus.
 func draw(r *rand.Rand, seed uint64, o Options) profile {
-	p := profile{faults: between(r, 40*time.Second, 100*time.Second), maxInterval: between(r, time.Second, 12*time.Second)}
+	p := profile{faults: randomDuration(r, 40*time.Second, 100*time.Second), maxInterval: randomDuration(r, time.Second, 12*time.Second)}
 	p.ttl = pick(r, 4, 8, 8, 8, 10, 20)
 	p.kinds = drawKinds(r, o)
 	for _, k := range p.kinds {
-		p.early = p.early || breaksLeaderKey(k)
+		p.earlyExpiry = p.earlyExpiry || breaksLeaderKey(k)
 	}
-	p.model = drawModel(r, seed, p.ttl, p.early, o.Late)
+	p.model = drawModel(r, seed, p.ttl, p.earlyExpiry, o.Late)
 	if seed%3 == 0 {
 		p.model += fmt.Sprintf(" drain=%v", time.Duration(seed%7)*time.Second+50*time.Millisecond)
 	}
@@ -118,17 +118,17 @@ func drawKinds(r *rand.Rand, o Options) []string {
 
 func drawModel(r *rand.Rand, seed uint64, ttl int, earlyExpiry, late bool) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "model seed=%d writes=%v", seed, between(r, 300*time.Millisecond, 2*time.Second))
+	fmt.Fprintf(&b, "model seed=%d writes=%v", seed, randomDuration(r, 300*time.Millisecond, 2*time.Second))
 	slowest := pick(r, 5*time.Millisecond, 50*time.Millisecond, 200*time.Millisecond)
 	if ttl < 8 { // three requests must fit into half of lease.Validity
 		slowest = min(slowest, 50*time.Millisecond)
 	}
-	fmt.Fprintf(&b, " jitter=%v", between(r, time.Millisecond, slowest))
+	fmt.Fprintf(&b, " jitter=%v", randomDuration(r, time.Millisecond, slowest))
 	if r.IntN(2) == 0 {
-		fmt.Fprintf(&b, " fence-lag=%v", between(r, 0, simcluster.MaxFenceLag))
+		fmt.Fprintf(&b, " fence-lag=%v", randomDuration(r, 0, simcluster.MaxFenceLag))
 	}
 	if r.IntN(2) == 0 {
-		fmt.Fprintf(&b, " expiry-delay=%v", between(r, 0, 3*time.Second))
+		fmt.Fprintf(&b, " expiry-delay=%v", randomDuration(r, 0, 3*time.Second))
 	}
 	for _, fault := range []string{"lose-request", "lose-reply"} {
 		if r.IntN(3) == 0 {
@@ -136,7 +136,7 @@ func drawModel(r *rand.Rand, seed uint64, ttl int, earlyExpiry, late bool) strin
 		}
 	}
 	if late || r.IntN(3) == 0 {
-		fmt.Fprintf(&b, " late=%.3f late-by=%v", pick(r, 0.005, 0.02, 0.1), between(r, time.Second, 25*time.Second))
+		fmt.Fprintf(&b, " late=%.3f late-by=%v", pick(r, 0.005, 0.02, 0.1), randomDuration(r, time.Second, 25*time.Second))
 	}
 	if earlyExpiry {
 		b.WriteString(" early-expiry")

@@ -75,7 +75,7 @@ func reportConfigs() []sim.Options {
 func TestReportErrorsAreDetected(t *testing.T) {
 	type leadership = events.Leadership
 	type outage = events.Outage
-	for name, falsify := range map[string]func(*leadership, *outage){
+	for name, tamper := range map[string]func(*leadership, *outage){
 		"leader":                func(l *leadership, _ *outage) { l.Member = "x" },
 		"start of a leadership": func(l *leadership, _ *outage) { l.From = l.From.Add(-time.Minute) },
 		"end of a leadership":   func(l *leadership, _ *outage) { l.Until = l.From.Add(10 * time.Minute) },
@@ -92,7 +92,7 @@ func TestReportErrorsAreDetected(t *testing.T) {
 			r := sim.Run(seed, sim.Options{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true,
 				Focus: []string{"kill", "switchover", "slow-wal"}, Tamper: func(leaders []leadership, outages []outage) {
 					for i := range outages {
-						falsify(&leaders[min(i+1, len(leaders)-1)], &outages[i])
+						tamper(&leaders[min(i+1, len(leaders)-1)], &outages[i])
 					}
 				}})
 			noticed += len(r.ReportErrors)

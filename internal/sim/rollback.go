@@ -12,7 +12,7 @@ func (g *generator) rollBack(n *simcluster.Node) {
 	r, w, host := g.r, g.scenario.World(), n.Host()
 	if !n.CanRollBack() || r.IntN(3) > 0 {
 		g.do("snapshot %s", host)
-		g.do("run %v", between(r, 0, pick(r, time.Second, 10*time.Second)))
+		g.do("run %v", randomDuration(r, 0, pick(r, time.Second, 10*time.Second)))
 	}
 	if g.failed() || !n.CanRollBack() {
 		return
@@ -26,20 +26,20 @@ func (g *generator) rollBack(n *simcluster.Node) {
 	switch r.IntN(4) {
 	case 0:
 		g.do("roll-back %s state", host)
-		g.do("run %v", between(r, 0, 2*time.Duration(g.p.ttl)*time.Second))
+		g.do("run %v", randomDuration(r, 0, 2*time.Duration(g.p.ttl)*time.Second))
 		g.do("restart %s", host)
 	case 1:
 		g.do("kill-agent %s", host)
 		g.do("roll-back %s", host)
-		g.do("run %v", between(r, 0, 3*time.Second))
+		g.do("run %v", randomDuration(r, 0, 3*time.Second))
 		g.do("restart %s", host)
 	default:
 		g.do("roll-back %s", host)
 	}
 	if recorded && r.IntN(2) == 0 { // Another member fails before this one has caught up.
-		g.do("run %v", between(r, 0, 300*time.Millisecond))
+		g.do("run %v", randomDuration(r, 0, 300*time.Millisecond))
 		g.do("kill %s", pick(r, g.others(host)...))
-		g.do("run %v", between(r, 0, 3*time.Duration(g.p.ttl)*time.Second))
+		g.do("run %v", randomDuration(r, 0, 3*time.Duration(g.p.ttl)*time.Second))
 	}
 	// One rollback at a time: the member has its data back before the next one.
 	g.do("end-faults")

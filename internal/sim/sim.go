@@ -128,7 +128,7 @@ func (g *generator) failed() bool { return g.err != nil || len(g.scenario.World(
 func (g *generator) play() {
 	w := g.scenario.World()
 	for !g.failed() && w.Now() < g.p.faults+20*time.Second {
-		g.do("run %v", between(g.r, 0, g.p.maxInterval))
+		g.do("run %v", randomDuration(g.r, 0, g.p.maxInterval))
 		if g.failed() {
 			return
 		}
@@ -172,7 +172,7 @@ func (g *generator) inject(kind string, n, m *simcluster.Node) {
 	case "kill", "kill-agent", "kill-guard", "kill-postgres", "stop", "lose-reply", "expire-session":
 		g.do("%s %s", kind, a)
 	case "freeze", "freeze-guard", "freeze-postmaster", "freeze-node":
-		g.do("%s %s %v", kind, a, between(r, 100*time.Millisecond, time.Duration(g.p.ttl)*2*time.Second))
+		g.do("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, time.Duration(g.p.ttl)*2*time.Second))
 	case "kill-postmaster", "busy", "kill-agent-and-guard", "freeze-several", "start-manually", "lose-events":
 		g.processes(kind, n)
 	case "cut":
@@ -186,7 +186,7 @@ func (g *generator) inject(kind string, n, m *simcluster.Node) {
 	case "cut-members", "brief-partition":
 		g.isolatePrimary(kind)
 	case "slow-dcs", "slow-wal":
-		g.do("%s %s %v", kind, a, between(r, 100*time.Millisecond, 4*time.Second))
+		g.do("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, 4*time.Second))
 	case "drift":
 		g.do("drift %s %.3f", a, 0.9+0.2*r.Float64())
 	case "swap":
@@ -232,16 +232,16 @@ func (g *generator) operate(kind, a, b string) {
 	case "standby-cluster":
 		g.follow()
 	case "schedule-restart":
-		g.do("schedule-restart %v %s", between(r, 0, 10*time.Second), a)
+		g.do("schedule-restart %v %s", randomDuration(r, 0, 10*time.Second), a)
 	case "parameter-too-low", "cancel-reinit":
 		g.do("%s %s", kind, a)
 	case "reinit":
 		g.do("reinit %s %s", a, pick(r, "force", "from-leader"))
 	case "schedule":
-		g.do("schedule %v %s %s", between(r, time.Second, 20*time.Second), a, b)
+		g.do("schedule %v %s %s", randomDuration(r, time.Second, 20*time.Second), a, b)
 	case "pause":
 		g.do("pause on")
-		g.do("run %v", between(r, time.Second, 20*time.Second))
+		g.do("run %v", randomDuration(r, time.Second, 20*time.Second))
 		g.do("pause off")
 	case "ttl":
 		g.do("set ttl=%d", pick(r, 4, 8, 10, 20))
@@ -249,12 +249,12 @@ func (g *generator) operate(kind, a, b string) {
 		g.loseTTL()
 	case "slow-cut": // the DCS becomes slow, then unreachable
 		if p := g.primary(); p != "" {
-			g.do("slow-dcs %s %v", p, between(r, 500*time.Millisecond, 3*time.Second))
-			g.do("run %v", between(r, time.Second, 6*time.Second))
+			g.do("slow-dcs %s %v", p, randomDuration(r, 500*time.Millisecond, 3*time.Second))
+			g.do("run %v", randomDuration(r, time.Second, 6*time.Second))
 			g.do("cut %s dcs", p)
 		}
 	case "kill-new": // a primary dies right after its promotion
-		g.killNew()
+		g.killSuccessor()
 	case "delete-leader", "delete-lease", "delete-initialize":
 		g.do("delete %s", strings.TrimPrefix(kind, "delete-"))
 	case "restore-lease":
@@ -269,20 +269,20 @@ func (g *generator) operate(kind, a, b string) {
 
 func (g *generator) loseTTL() {
 	g.do("set ttl=20")
-	g.do("run %v", between(g.r, 3*time.Second, 6*time.Second))
+	g.do("run %v", randomDuration(g.r, 3*time.Second, 6*time.Second))
 	p := g.primary()
 	if p == "" {
 		return
 	}
 	g.do("set ttl=%d", pick(g.r, 4, 8))
 	g.do("lose-reply %s", p)
-	g.do("run %v", between(g.r, 0, 4*time.Second))
+	g.do("run %v", randomDuration(g.r, 0, 4*time.Second))
 	g.do("cut %s dcs", p)
-	g.do("run %v", between(g.r, 5*time.Second, 20*time.Second))
+	g.do("run %v", randomDuration(g.r, 5*time.Second, 20*time.Second))
 }
 
-// killNew kills the primary's host, waits for the next primary, and kills its host shortly afterwards.
-func (g *generator) killNew() {
+// killSuccessor kills the primary's host, waits for the next primary, and kills its host shortly afterwards.
+func (g *generator) killSuccessor() {
 	before := g.primary()
 	if before != "" {
 		g.do("kill %s", before)
@@ -296,7 +296,7 @@ func (g *generator) killNew() {
 	}
 	g.commands = append(g.commands, fmt.Sprintf("run %v", waited))
 	if p := g.primary(); p != "" && !g.failed() {
-		g.do("run %v", between(g.r, 0, 300*time.Millisecond))
+		g.do("run %v", randomDuration(g.r, 0, 300*time.Millisecond))
 		g.do("kill %s", p)
 	}
 }

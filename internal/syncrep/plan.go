@@ -224,12 +224,12 @@ func (p *planner) addNew() {
 		return
 	}
 	if missing := p.Count - p.Acks.Count; missing > 0 {
-		some := add
+		subset := add
 		if len(p.Acks.Members) > 0 { // otherwise there is only the leader, and all can be added at once
-			some = add[:min(missing, len(add))]
+			subset = add[:min(missing, len(add))]
 		}
-		p.acknowledge(p.Acks.Count+min(missing, len(some)), p.Acks.Members.plus(some...))
-		voters := p.Votes.Voters.plus(some...)
+		p.acknowledge(p.Acks.Count+min(missing, len(subset)), p.Acks.Members.plus(subset...))
+		voters := p.Votes.Voters.plus(subset...)
 		p.vote(max(len(voters)-p.Count, 0), voters, true)
 		add = add.minus(p.Acks.Members)
 	}

@@ -184,8 +184,8 @@ func setWALSystemID(file string, from, to []byte) (written bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	there := make([]byte, len(from))
-	if _, err = f.ReadAt(there, at); err == nil && bytes.Equal(there, from) {
+	existing := make([]byte, len(from))
+	if _, err = f.ReadAt(existing, at); err == nil && bytes.Equal(existing, from) {
 		_, err = f.WriteAt(to, at)
 		written = true
 	}

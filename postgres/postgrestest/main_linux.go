@@ -282,9 +282,9 @@ func userAttr(cred *syscall.Credential) *syscall.SysProcAttr {
 // fastTempDir returns /dev/shm if it has room and TMPDIR is unset, and otherwise "" for the system default. Tests create
 // many clusters, and none needs to be durable.
 func fastTempDir() string {
-	const dir, enough = "/dev/shm", 4 << 30
+	const dir, minFreeBytes = "/dev/shm", 4 << 30
 	var fs syscall.Statfs_t
-	if os.Getenv("TMPDIR") != "" || syscall.Statfs(dir, &fs) != nil || fs.Bavail*uint64(fs.Bsize) < enough {
+	if os.Getenv("TMPDIR") != "" || syscall.Statfs(dir, &fs) != nil || fs.Bavail*uint64(fs.Bsize) < minFreeBytes {
 		return ""
 	}
 	return dir

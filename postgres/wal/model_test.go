@@ -78,9 +78,9 @@ func modelContains(h History, p Position) bool {
 }
 
 // modelFork compares both histories step by step.
-func modelFork(mine, theirs History, end Position) (at Position, ok bool) {
-	other := steps(theirs)
-	for i, m := range steps(mine) {
+func modelFork(local, remote History, end Position) (at Position, ok bool) {
+	other := steps(remote)
+	for i, m := range steps(local) {
 		if i >= len(other) || other[i] != m {
 			break
 		}
@@ -107,14 +107,14 @@ func TestContainsAgainstModel(t *testing.T) {
 func TestForkAgainstModel(t *testing.T) {
 	all := histories()
 	pairs := 0
-	for _, mine := range all {
-		for _, theirs := range all {
-			for _, end := range ends(mine) {
-				want, wantOK := modelFork(mine, theirs, end)
-				got, ok := mine.Fork(theirs, end)
+	for _, local := range all {
+		for _, remote := range all {
+			for _, end := range ends(local) {
+				want, wantOK := modelFork(local, remote, end)
+				got, ok := local.Fork(remote, end)
 				if wantOK != ok || want != got {
 					t.Fatalf("fork of timeline %d ending at %v from timeline %d: %v %v, the model says %v %v\nmine:\n%vtheirs:\n%v",
-						mine.Tip, end, theirs.Tip, got, ok, want, wantOK, mine, theirs)
+						local.Tip, end, remote.Tip, got, ok, want, wantOK, local, remote)
 				}
 				pairs++
 			}

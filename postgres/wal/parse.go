@@ -192,23 +192,23 @@ func (h History) Fork(other History, end Position) (at Position, ok bool) {
 	if !h.Contains(end) {
 		return Position{}, false
 	}
-	mine, theirs := h.all(), other.all()
-	skip := slices.IndexFunc(theirs, func(s Switch) bool { return s.Timeline == mine[0].Timeline })
+	local, remote := h.all(), other.all()
+	skip := slices.IndexFunc(remote, func(s Switch) bool { return s.Timeline == local[0].Timeline })
 	if skip < 0 {
 		return Position{}, false
 	}
 	// Walk both histories in step until they differ. Finding the same timeline ID anywhere in the other history is not
 	// enough: it may have different ancestors there.
-	for i, s := range mine {
-		if skip+i >= len(theirs) || theirs[skip+i].Timeline != s.Timeline {
+	for i, s := range local {
+		if skip+i >= len(remote) || remote[skip+i].Timeline != s.Timeline {
 			break
 		}
-		stop := min(s.LSN, theirs[skip+i].LSN)
+		stop := min(s.LSN, remote[skip+i].LSN)
 		if s.Timeline == end.Timeline {
 			stop = min(stop, end.LSN)
 		}
 		at, ok = Position{s.Timeline, stop}, true
-		if s.Timeline == end.Timeline || s.LSN != theirs[skip+i].LSN {
+		if s.Timeline == end.Timeline || s.LSN != remote[skip+i].LSN {
 			break
 		}
 	}

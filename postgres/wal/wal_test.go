@@ -158,8 +158,8 @@ func FuzzHistory(f *testing.F) {
 }
 
 func TestFork(t *testing.T) {
-	mine := History{Tip: 2, Switches: []Switch{{1, 100, ""}}}
-	theirs := History{Tip: 3, Switches: []Switch{{1, 100, ""}, {2, 200, ""}}}
+	local := History{Tip: 2, Switches: []Switch{{1, 100, ""}}}
+	remote := History{Tip: 3, Switches: []Switch{{1, 100, ""}, {2, 200, ""}}}
 	for _, c := range []struct {
 		end, want Position
 	}{
@@ -167,15 +167,15 @@ func TestFork(t *testing.T) {
 		{Position{2, 250}, Position{2, 200}}, // the other history switched earlier
 		{Position{1, 90}, Position{1, 90}},
 	} {
-		got, ok := mine.Fork(theirs, c.end)
+		got, ok := local.Fork(remote, c.end)
 		require.True(t, ok)
 		require.Equal(t, c.want, got)
 	}
 	other := History{Tip: 2, Switches: []Switch{{1, 80, ""}}}
-	got, ok := mine.Fork(other, Position{2, 150})
+	got, ok := local.Fork(other, Position{2, 150})
 	require.True(t, ok)
 	require.Equal(t, Position{1, 80}, got, "the same timeline ID with a different switch point")
-	_, ok = History{Tip: 7}.Fork(theirs, Position{7, 1})
+	_, ok = History{Tip: 7}.Fork(remote, Position{7, 1})
 	require.False(t, ok)
 }
 

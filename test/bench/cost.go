@@ -208,13 +208,13 @@ func restLoad(ctx context.Context, b *bench, name string, c *cluster) error {
 		if err != nil {
 			return err
 		}
-		who := fmt.Sprintf("%d clients", clients)
+		label := fmt.Sprintf("%d clients", clients)
 		if clients == 1 {
-			who = "1 client"
+			label = "1 client"
 		}
-		rate := b.rec.add(name, who+", requests", kindResult, "/s", float64(len(took))/2)
-		p99 := b.rec.add(name, who+", p99", kindResult, "ms", percentile(took, 0.99))
-		b.rec.add(name, who+", median", kindPhase, "ms", percentile(took, 0.5))
+		rate := b.rec.add(name, label+", requests", kindResult, "/s", float64(len(took))/2)
+		p99 := b.rec.add(name, label+", p99", kindResult, "ms", percentile(took, 0.99))
+		b.rec.add(name, label+", median", kindPhase, "ms", percentile(took, 0.5))
 		if b.base == nil {
 			continue
 		}

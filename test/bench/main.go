@@ -186,9 +186,9 @@ func (b *bench) report(began time.Time, load float64) (int, error) {
 	fmt.Printf("\n%s: %s, %s; load average before: %.2f, %d sessions of load, %d repetitions, took %v\n\n%s", daemon,
 		doc.Machine, doc.Date, load, b.load, b.n,
 		time.Since(began).Round(time.Second), b.rec.table())
-	if over := b.rec.over(); len(over) > 0 {
+	if overBudget := b.rec.overBudget(); len(overBudget) > 0 {
 		fmt.Println("\nover budget:")
-		for _, f := range over {
+		for _, f := range overBudget {
 			fmt.Printf("  %s, %s: %s, at most %s\n", f.Scenario, f.Name, format(f.Median, f.Unit),
 				format(f.Max, f.Unit))
 		}

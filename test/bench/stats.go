@@ -136,8 +136,8 @@ func percentile(values []float64, p float64) float64 {
 	return s[min(max(rank, 1), len(s))-1]
 }
 
-// over returns the figures that miss their budgets.
-func (r *record) over() []*figure {
+// overBudget returns the figures that miss their budgets.
+func (r *record) overBudget() []*figure {
 	var out []*figure
 	for _, f := range r.Figures {
 		if f.Verdict == "over" {

@@ -50,7 +50,7 @@ func TestBudgetsAndTable(t *testing.T) {
 	if f := r.find("switchover", "catch up"); f.Unknown != 1 || len(f.Values) != 0 || f.Verdict != "" {
 		t.Errorf("an unknown value must stay unknown: %+v", f)
 	}
-	if over := r.over(); len(over) != 1 || over[0] != f {
+	if over := r.overBudget(); len(over) != 1 || over[0] != f {
 		t.Errorf("over: %v", over)
 	}
 	text := strings.Join(strings.Fields(r.table()), " ") // ignore column widths

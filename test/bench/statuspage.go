@@ -36,10 +36,10 @@ func statusPageOpen(ctx context.Context, b *bench, name string, c *cluster) erro
 	if err := b.recordMemory(ctx, name, "before", c, time.Second); err != nil {
 		return err
 	}
-	looks, leave := context.WithCancel(ctx)
+	pageCtx, leave := context.WithCancel(ctx)
 	defer leave()
 	for _, n := range c.nodes {
-		took, bytes, err := n.openStatusPage(looks)
+		took, bytes, err := n.openStatusPage(pageCtx)
 		if err != nil {
 			return err
 		}
@@ -181,10 +181,10 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 		emit(time.Minute, events.Event{Member: last, What: events.Started, Detail: "the agent had exited unexpectedly",
 			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: at.Add(-30 * time.Second)}})
 	}
-	for _, who := range []string{next, other} {
-		emit(-200*time.Millisecond, events.Event{Member: who, What: events.NoLeader, Other: last, Epoch: epoch - 1,
+	for _, member := range []string{next, other} {
+		emit(-200*time.Millisecond, events.Event{Member: member, What: events.NoLeader, Other: last, Epoch: epoch - 1,
 			Last: &was})
-		emit(-200*time.Millisecond, events.Event{Member: who, What: events.Decided, Reason: "no-leader",
+		emit(-200*time.Millisecond, events.Event{Member: member, What: events.Decided, Reason: "no-leader",
 			Epoch:  epoch - 1,
 			Detail: "no leader: polling the other members for their WAL positions"})
 	}

@@ -48,16 +48,16 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 		all = append(all, w)
 	}
 	lab.Sleep(ctx, time.Second) // warm-up
-	var with, alone float64
+	var with, without float64
 	for range sampleRounds {
 		with += rate(ctx, all)
-		if err := c.withoutDaemons(ctx, func() { alone += rate(ctx, all) }); err != nil {
+		if err := c.withoutDaemons(ctx, func() { without += rate(ctx, all) }); err != nil {
 			return err
 		}
 	}
-	b.rec.add(name, "bare", kindBaseline, "/s", alone/sampleRounds).Note = "the daemons frozen, the same synchronous_standby_names"
+	b.rec.add(name, "bare", kindBaseline, "/s", without/sampleRounds).Note = "the daemons frozen, the same synchronous_standby_names"
 	b.rec.add(name, "transactions", kindResult, "/s", with/sampleRounds).compareWith("bare")
-	b.rec.add(name, "of the bare rate", kindResult, "%", 100*with/alone).medianAtLeast(95)
+	b.rec.add(name, "of the bare rate", kindResult, "%", 100*with/without).medianAtLeast(95)
 	for _, count := range []string{"2", "1"} {
 		began := time.Now()
 		if err := c.configure(ctx, `{"synchronous_node_count":`+count+`}`, "ANY "+count+" ("); err != nil {
@@ -144,9 +144,9 @@ func rate(ctx context.Context, all []*lab.Writer) float64 {
 func longestGap(all []*lab.Writer, since time.Time) (longest time.Duration) {
 	var acks []time.Time
 	for _, w := range all {
-		mine := w.Acks()
-		from, _ := slices.BinarySearchFunc(mine, since, time.Time.Compare)
-		acks = append(acks, mine[max(from-1, 0):]...)
+		ownAcks := w.Acks()
+		from, _ := slices.BinarySearchFunc(ownAcks, since, time.Time.Compare)
+		acks = append(acks, ownAcks[max(from-1, 0):]...)
 	}
 	slices.SortFunc(acks, time.Time.Compare)
 	for i := 1; i < len(acks); i++ {

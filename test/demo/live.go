@@ -41,7 +41,7 @@ func (c *cluster) live(ctx context.Context) error {
 			keys <- b[0]
 		}
 	}()
-	message, last := fmt.Sprintf("bootstrapped in %v", short(time.Since(began))), time.Now()
+	message, last := fmt.Sprintf("bootstrapped in %v", roundDuration(time.Since(began))), time.Now()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -125,7 +125,7 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 		fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4d %-10s %s\r\n", n.Name, role, state, s.Timeline, lag, s.Pgregent.Reason)
 	}
 	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n", c.writer.rate(),
-		short(c.writer.outage(since)), message)
+		roundDuration(c.writer.outage(since)), message)
 	fmt.Fprintf(&b, "  status page: http://127.0.0.1:%d/ui (every member serves it)\r\n", c.nodes[0].API)
 	b.WriteString("\r\n  k kill the leader's machine   p kill its PostgreSQL   f freeze it   r restart a stopped " +
 		"node   s switch over   q quit\r\n")

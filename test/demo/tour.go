@@ -25,7 +25,7 @@ func (c *cluster) tour(ctx context.Context) error {
 	if err := c.awaitHealthy(ctx, 30*time.Second); err != nil {
 		return err
 	}
-	say("bootstrap", "a leader and two streaming replicas after %v", short(time.Since(began)))
+	printStep("bootstrap", "a leader and two streaming replicas after %v", roundDuration(time.Since(began)))
 	if err := c.startWriter(ctx); err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (c *cluster) tour(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		say(s.name, "%s", text)
+		printStep(s.name, "%s", text)
 		if _, err := c.restartNode(ctx, l); err != nil {
 			return err
 		}
@@ -57,14 +57,14 @@ func (c *cluster) tour(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	say("count", "acknowledged writes lost so far: %d", missing)
+	printStep("count", "acknowledged writes lost so far: %d", missing)
 	if missing > 0 {
 		return errors.New("acknowledged writes were lost in planned operations")
 	}
 	if err := c.loseMachine(ctx); err != nil {
 		return err
 	}
-	say("done", "in %v", short(time.Since(began)))
+	printStep("done", "in %v", roundDuration(time.Since(began)))
 	return nil
 }
 
@@ -81,20 +81,20 @@ func (c *cluster) loseMachine(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	say("machine failure", "%s; acknowledged writes lost: %d", text, missing)
+	printStep("machine failure", "%s; acknowledged writes lost: %d", text, missing)
 	took, err := c.restartNode(ctx, l)
 	if err != nil {
 		return err
 	}
-	say("rejoin", "%s streams again %v after its restart", l.Name, short(took))
+	printStep("rejoin", "%s streams again %v after its restart", l.Name, roundDuration(took))
 	return nil
 }
 
-func say(step, format string, args ...any) {
+func printStep(step, format string, args ...any) {
 	fmt.Printf("%-18s %s\n", step, fmt.Sprintf(format, args...))
 }
 
-func short(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
+func roundDuration(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
 
 // runStep runs a step and waits until writes resume. It returns the previous leader and a description of the outcome.
 func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string, err error) {
@@ -116,14 +116,14 @@ func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string
 	}
 	outage := c.writer.outage(began)
 	if outage > s.maxOutage {
-		return nil, "", fmt.Errorf("the write outage was %v, more than %v", short(outage), s.maxOutage)
+		return nil, "", fmt.Errorf("the write outage was %v, more than %v", roundDuration(outage), s.maxOutage)
 	}
 	next := c.leader(ctx)
 	if next == nil {
 		return nil, "", errors.New("the cluster has no leader")
 	}
 	return l, fmt.Sprintf("%s, write outage %v", strings.NewReplacer("OLD", l.Name, "NEW", next.Name).Replace(s.what),
-		short(outage)), nil
+		roundDuration(outage)), nil
 }
 
 // restartNode restarts a node if it has exited and returns the time until the cluster is healthy.

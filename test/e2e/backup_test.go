@@ -20,8 +20,8 @@ import (
 // backRest is a cluster with a local pgBackRest repository.
 type backRest struct {
 	restorer
-	conf  string
-	alone int64 // number of transactions in the baseline measurement of the load
+	conf     string
+	baseline int64 // number of transactions in the baseline measurement of the load
 }
 
 // newBackRest creates a three-member cluster and starts two members. Archiving is off until archiveFromNow.
@@ -102,18 +102,18 @@ func (b backRest) join(d *rig.Node, name string, l *load) cost {
 	b.methods(d, name)
 	dropPageCache(b.t, leader.Data, filepath.Dir(b.conf))
 	b.sql(leader, "CHECKPOINT")
-	before := l.look(leader)
+	before := l.sampleIO(leader)
 	rig.Eventually(b.t, 5*time.Minute, "baseline load", func() bool {
-		return l.count() >= before.done+b.alone
+		return l.count() >= before.done+b.baseline
 	})
-	began := l.look(leader)
+	began := l.sampleIO(leader)
 	d.Start()
 	rig.Eventually(b.t, time.Hour, "the replica streams", d.Streaming)
 	at := b.sql(leader, "SELECT pg_current_wal_lsn()::text")
 	rig.Eventually(b.t, time.Minute, "the replica has caught up", func() bool {
 		return b.sql(d, "SELECT pg_last_wal_replay_lsn() >= '"+at+"'") == "true"
 	})
-	ended := l.look(leader)
+	ended := l.sampleIO(leader)
 	d.Stop()
 	b.remove(d)
 	alone, joined := began.since(before), ended.since(began)
@@ -137,7 +137,7 @@ func TestBackRest(t *testing.T) {
 	b.fill(size << 20)
 	b.archiveFromNow()
 	b.pgbackrest("backup")
-	b.alone = int64(100 + size)
+	b.baseline = int64(100 + size)
 	l := startLoad(b.Cluster, number(t, "SESSIONS", 2),
 		"UPDATE t SET n = n + 1 WHERE id = (SELECT 1 + floor(5000 * random())::int)")
 

@@ -32,7 +32,7 @@ func unwrap(text string) string { return strings.Join(strings.Fields(text), " ")
 // TestCommandLine compares the output of the read-only commands byte for byte with patronictl's, on a cluster with
 // tags, a scheduled restart and switchover, and pending parameters. It also runs the commands that modify the cluster.
 func TestCommandLine(t *testing.T) {
-	theirs := rig.Patroni(t, "patronictl")
+	patronictl := rig.Patroni(t, "patronictl")
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig})
 	c.Nodes[0].Replace("bootstrap:\n", "tags: {clonefrom: true, color: 'on', speed: 5}\nbootstrap:\n")
 	c.StartAll()
@@ -63,7 +63,7 @@ func TestCommandLine(t *testing.T) {
 		var a, b string
 		var errA, errB error
 		if !rig.Await(5*time.Second, func() bool { // retry, because WAL positions change
-			a, _, errA = tool("", theirs, args...)
+			a, _, errA = tool("", patronictl, args...)
 			b, _, errB = tool("", ours, args...)
 			for _, text := range []*string{&a, &b} { // patronictl takes a second to start
 				*text = now.ReplaceAllString(lsn.ReplaceAllString(*text, "LSN"), "NOW\t")

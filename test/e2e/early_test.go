@@ -76,7 +76,7 @@ func awaitRenewals(t *testing.T, c *rig.Cluster) {
 }
 
 // loseLeaders fails successive leaders and returns the write outage of each round.
-func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.Node)) (outages []time.Duration) {
+func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, fail, back func(*rig.Node)) (outages []time.Duration) {
 	t.Helper()
 	ready := func() { // enough voters to replace the leader
 		c.AwaitHealthy(90 * time.Second)
@@ -89,7 +89,7 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.
 	for range rounds {
 		ready()
 		old, began := c.AwaitLeader(), time.Now()
-		goes(old)
+		fail(old)
 		w := c.StartWriterOn(c.Others(old)) // connections to the old leader may hang
 		outages = append(outages, w.First().Sub(began).Round(time.Millisecond))
 		w.Stop()
@@ -114,7 +114,7 @@ func TestPrivilegedNoNeedlessFailover(t *testing.T) {
 	}
 	network := rig.NewNet(t, 4, func(int, int) time.Duration { return 0 })
 	c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: quorum",
-		MaxConnections: 250, Machines: []*rig.Place{network.Place(1), network.Place(2), network.Place(3)}})
+		MaxConnections: 250, Machines: []*rig.Namespace{network.Namespace(1), network.Namespace(2), network.Namespace(3)}})
 	for _, d := range c.Nodes {
 		d.Replace("shared_buffers: 16MB", fmt.Sprintf("shared_buffers: %dMB\n    max_wal_size: 8GB", dirty*5/4+16))
 	}
@@ -139,7 +139,7 @@ func TestPrivilegedNoNeedlessFailover(t *testing.T) {
 			_ = syscall.Kill(pid, sig)
 		}
 	}
-	for _, trouble := range []struct {
+	for _, fault := range []struct {
 		what string
 		is   func()
 	}{
@@ -178,9 +178,9 @@ func TestPrivilegedNoNeedlessFailover(t *testing.T) {
 			})
 		}},
 	} {
-		t.Run(trouble.what, func(t *testing.T) {
+		t.Run(fault.what, func(t *testing.T) {
 			began := time.Now()
-			trouble.is()
+			fault.is()
 			alarms := 0
 			for _, d := range c.Others(leader) {
 				log, err := os.ReadFile(d.Log())

@@ -135,18 +135,18 @@ func TestWatchdogRequired(t *testing.T) {
 	require.NoError(t, err)
 	defer device.Close()
 	rig.Eventually(t, 30*time.Second, "the member is the leader", d.Primary)
-	said := make([]byte, 1<<16)
-	n, err := device.Read(said)
+	output := make([]byte, 1<<16)
+	n, err := device.Read(output)
 	require.NoError(t, err)
-	require.True(t, strings.HasPrefix(string(said[:n]), "Ctimeout=7\n1"), "%q", said[:n])
+	require.True(t, strings.HasPrefix(string(output[:n]), "Ctimeout=7\n1"), "%q", output[:n])
 	mechanisms := fenceOf(t, d)["fence"].(map[string]any)["mechanisms"]
 	require.Contains(t, mechanisms, "watchdog")
-	_, err = device.Read(said)
+	_, err = device.Read(output)
 	require.NoError(t, err, "the watchdog is fed again")
 	d.Stop()
-	n, err = device.Read(said)
+	n, err = device.Read(output)
 	require.NoError(t, err)
-	require.Equal(t, byte('V'), said[n-1], "%q", said[:n])
+	require.Equal(t, byte('V'), output[n-1], "%q", output[:n])
 }
 
 // TestSystemdUnit checks that systemd accepts the shipped unit file, and the drop-in of docs/tasks/replace-patroni.md.

@@ -39,7 +39,7 @@ func TestKubernetesOutage(t *testing.T) {
 			d.Link.SetFaults(dcstest.Faults{ReplyDelay: by})
 		}
 	}
-	for _, trouble := range []struct {
+	for _, fault := range []struct {
 		name string
 		do   func()
 	}{
@@ -55,9 +55,9 @@ func TestKubernetesOutage(t *testing.T) {
 			late(0)
 		}},
 	} {
-		t.Run(trouble.name, func(t *testing.T) {
+		t.Run(fault.name, func(t *testing.T) {
 			since, failed := time.Now(), w.Failures()
-			trouble.do()
+			fault.do()
 			<-time.After(5 * time.Second) // Observe that no write fails and the leader does not change.
 			outage := w.Outage(since, 20*time.Second)
 			t.Logf("longest write outage %v", outage)

@@ -82,9 +82,9 @@ func (r reading) rate() float64 { return float64(r.done) / r.at.Seconds() }
 
 var begun = time.Now() // time origin of all readings
 
-// look samples the I/O counters of all of a member's PostgreSQL processes, including WAL senders. The kernel adds the
+// sampleIO samples the I/O counters of all of a member's PostgreSQL processes, including WAL senders. The kernel adds the
 // counters of an exited process to its parent.
-func (l *load) look(d *rig.Node) reading {
+func (l *load) sampleIO(d *rig.Node) reading {
 	r := reading{at: time.Since(begun), done: l.count()}
 	for _, pid := range d.Servers() {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))

@@ -129,9 +129,9 @@ func TestOperate(t *testing.T) {
 			_, err := os.Stat(mark)
 			return os.IsNotExist(err) && r.Streaming()
 		})
-		aside, err := filepath.Glob(r.Data + "*/old.mark")
+		preserved, err := filepath.Glob(r.Data + "*/old.mark")
 		require.NoError(t, err)
-		require.Len(t, aside, 1, "the old data directory must be preserved")
+		require.Len(t, preserved, 1, "the old data directory must be preserved")
 	})
 
 	t.Run("AgentKilledInRestart", func(t *testing.T) {

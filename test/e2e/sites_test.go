@@ -18,7 +18,7 @@ import (
 // site is one of two clusters, each in its own network namespace.
 type site struct {
 	*rig.Cluster
-	place *rig.Place
+	netns *rig.Namespace
 }
 
 // file returns the configuration file for CLI commands.
@@ -76,8 +76,8 @@ func twoSites(t *testing.T, pg string) (east, west site) {
 		return 0
 	})
 	begin := func(scope string, place int, dcs string) site {
-		at := network.Place(place)
-		return site{rig.New(t, rig.Options{PG: pg, Nodes: 2, Scope: scope, DCS: fastConfig + dcs, Place: at}), at}
+		at := network.Namespace(place)
+		return site{rig.New(t, rig.Options{PG: pg, Nodes: 2, Scope: scope, DCS: fastConfig + dcs, Namespace: at}), at}
 	}
 	east = begin("east", eastern, "")
 	east.StartAll()
@@ -122,9 +122,9 @@ func TestPrivilegedTwoSites(t *testing.T) {
 	for range 4 {
 		all = append(all, east.StartWriterOn(append(slices.Clone(east.Nodes), west.Nodes...)))
 	}
-	full, swaps, silence := os.Getenv("PROVE") == "full", 1, time.Second
+	full, swaps, outage := os.Getenv("PROVE") == "full", 1, time.Second
 	if full {
-		swaps, silence = 20, 3*time.Minute
+		swaps, outage = 20, 3*time.Minute
 	}
 	from, to := east, west
 	var outages []time.Duration
@@ -140,7 +140,7 @@ func TestPrivilegedTwoSites(t *testing.T) {
 		operator(t, "demote-cluster", "-c", from.file(), "--host", to.follows(), "--port", "5432", "--force")
 		operator(t, "promote-cluster", "-c", to.file(), "--force")
 	})
-	cutSite(t, all, to, from, silence)
+	cutSite(t, all, to, from, outage)
 	if full {
 		loseSite(t, all, from, to)
 	}
@@ -188,12 +188,12 @@ func (s site) notCopied(before []os.FileInfo) {
 
 // cutSite partitions the primary site and promotes the other. When the partition heals, the old site still accepts
 // writes, and the promoted site must report this.
-func cutSite(t *testing.T, all clients, cut, left site, silence time.Duration) {
+func cutSite(t *testing.T, all clients, cut, left site, outage time.Duration) {
 	data := cut.versions()
-	cut.place.Cut(true)
-	rig.Sleep(t.Context(), silence) // the duration of the fault
+	cut.netns.Cut(true)
+	rig.Sleep(t.Context(), outage) // the duration of the fault
 	takeOver(t, all, left)
-	cut.place.Cut(false)
+	cut.netns.Cut(false)
 	rig.Eventually(t, 40*time.Second, "list reports the second primary", func() bool {
 		return strings.Contains(operator(t, "list", "-c", left.file()), "also accepts writes")
 	})

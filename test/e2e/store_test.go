@@ -11,9 +11,9 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// idleLimit returns the maximum DCS requests per second for three idle nodes at loop_wait 2. ZooKeeper's count includes
+// maxIdleRequestRate returns the maximum DCS requests per second for three idle nodes at loop_wait 2. ZooKeeper's count includes
 // the pings of every connection.
-func idleLimit(store string) float64 {
+func maxIdleRequestRate(store string) float64 {
 	return map[string]float64{"etcd": 15, "consul": 15, "zookeeper": 80}[store]
 }
 
@@ -29,7 +29,7 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 		n := (after - before) / time.Since(began).Seconds()
 		t.Logf("%s, %d servers: three idle nodes make %.1f requests per second", kind, c.Store.Servers(), n)
 		require.Positive(t, n)
-		require.Less(t, n, idleLimit(kind))
+		require.Less(t, n, maxIdleRequestRate(kind))
 	})
 
 	undisturbed := func(name string, disturb func(leader int)) {

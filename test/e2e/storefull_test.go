@@ -41,7 +41,7 @@ func TestStoreFull(t *testing.T) {
 	rig.Eventually(t, 60*time.Second, "writes succeed for more than twice the ttl", func() bool {
 		return time.Since(began) > 20*time.Second && w.Acked() > acked+100
 	})
-	require.Less(t, w.Outage(began, 20*time.Second), hindered)
+	require.Less(t, w.Outage(began, 20*time.Second), delayedSwitchover)
 	require.True(t, leader.Primary())
 
 	require.NoError(t, etcd.Empty())
@@ -54,6 +54,6 @@ func TestStoreFull(t *testing.T) {
 		list, _, err := tool("", rig.Program("pgregent"), "list", "-c", leader.File)
 		return err == nil && !strings.Contains(list, "database space exceeded")
 	})
-	require.Less(t, w.Outage(began, 20*time.Second), hindered)
+	require.Less(t, w.Outage(began, 20*time.Second), delayedSwitchover)
 	require.Zero(t, w.Lost())
 }

@@ -35,7 +35,7 @@ func TestSwitchoverReceiverFrozen(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
 	require.Contains(t, text, "Switchover failed: ")
 	require.Contains(t, text, target.Name)
-	require.Less(t, w.Outage(began, 20*time.Second), hindered, "the primary must not be stopped for a candidate that receives no WAL")
+	require.Less(t, w.Outage(began, 20*time.Second), delayedSwitchover, "the primary must not be stopped for a candidate that receives no WAL")
 	require.True(t, old.Primary())
 	require.Zero(t, w.Lost())
 }

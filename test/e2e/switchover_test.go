@@ -17,9 +17,9 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// hindered is the outage above which a switchover counts as delayed, with a margin for a busy machine. The budget is
+// delayedSwitchover is the outage above which a switchover counts as delayed, with a margin for a busy machine. The budget is
 // 500 ms (hazard A19), which the benchmark measures.
-const hindered = 1500 * time.Millisecond
+const delayedSwitchover = 1500 * time.Millisecond
 
 // TestSwitchoverWithObstacles checks that slow components that are not involved in a switchover do not delay it.
 func TestSwitchoverWithObstacles(t *testing.T) {
@@ -34,7 +34,7 @@ func TestSwitchoverWithObstacles(t *testing.T) {
 		require.Equal(t, http.StatusOK, code, text)
 		outage := w.Outage(began, 20*time.Second)
 		t.Logf("outage %v, response after %v: %s", outage, time.Since(began), text)
-		require.LessOrEqual(t, outage, hindered)
+		require.LessOrEqual(t, outage, delayedSwitchover)
 		rig.Eventually(t, 5*time.Second, "the candidate is the leader", target.Primary)
 		require.Zero(t, w.Lost(), "acknowledged writes lost in a planned switchover")
 	}

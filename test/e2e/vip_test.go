@@ -31,8 +31,8 @@ type hold struct {
 type virtual struct {
 	*rig.Cluster
 	t         *testing.T
-	machines  map[string]*rig.Place
-	client    *rig.Place
+	machines  map[string]*rig.Namespace
+	client    *rig.Namespace
 	addresses []netip.Addr
 	writer    *rig.Writer // connects through the first address
 
@@ -43,7 +43,7 @@ type virtual struct {
 func newVirtual(t *testing.T) *virtual {
 	t.Helper()
 	all := rig.NewSwitch(t, 4)
-	v := &virtual{t: t, client: all[3], machines: map[string]*rig.Place{}, holds: map[netip.Addr][]*hold{},
+	v := &virtual{t: t, client: all[3], machines: map[string]*rig.Namespace{}, holds: map[netip.Addr][]*hold{},
 		addresses: []netip.Addr{netip.MustParseAddr("10.99.0.9"), netip.MustParseAddr("fd09::99")}}
 	v.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig, Machines: all[:3],
 		Extra: "vip: {interface: eth0, addresses: [10.99.0.9/8, 'fd09::99/64']}\n",
@@ -219,15 +219,15 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 	clients.Wait()
 	v.t.Logf("%s: write outage %v", what, v.writer.Outage(began, 30*time.Second))
 	for i, ip := range v.addresses {
-		left, came := v.last(ip, old.Name).to, v.last(ip, p.node.Name).from
-		require.Less(v.t, left.Sub(came), overlap, "%s: two machines have %v at once", what, ip)
+		left, arrived := v.last(ip, old.Name).to, v.last(ip, p.node.Name).from
+		require.Less(v.t, left.Sub(arrived), overlap, "%s: two machines have %v at once", what, ip)
 		// Any response after that came from the new primary.
-		answered := slices.IndexFunc(made[i], func(at time.Time) bool { return at.After(came) })
+		answered := slices.IndexFunc(made[i], func(at time.Time) bool { return at.After(arrived) })
 		require.GreaterOrEqual(v.t, answered, 0)
 		late := made[i][answered].Sub(p.at)
 		v.t.Logf("%s: %v responds %v after the promotion was observed, %v after it was assigned; the old primary removed it %v earlier",
-			what, ip, late.Round(time.Millisecond), made[i][answered].Sub(came).Round(time.Millisecond),
-			came.Sub(left).Round(time.Millisecond))
+			what, ip, late.Round(time.Millisecond), made[i][answered].Sub(arrived).Round(time.Millisecond),
+			arrived.Sub(left).Round(time.Millisecond))
 		worst = max(worst, late)
 	}
 	return worst
@@ -299,9 +299,9 @@ func (v *virtual) paused() {
 	var version uint64
 	renewed := func() bool { // with a lease that does not expire
 		k, err := v.Store.Get("lease")
-		news := err == nil && k.Version != version && strings.Contains(k.Value, `"endless":true`)
+		changed := err == nil && k.Version != version && strings.Contains(k.Value, `"endless":true`)
 		version = k.Version
-		return news
+		return changed
 	}
 	rig.Eventually(t, 10*time.Second, "the lease has no deadline", renewed)
 	rig.Eventually(t, 10*time.Second, "the guard and the kernel have no deadline", renewed)

@@ -136,12 +136,12 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 	if err != nil {
 		return err
 	}
-	epochs, turns, seconds := w.epochs(), w.counter("loop_cycles_total"), w.counter("loop_seconds_total")
+	epochs, cyclesBefore, seconds := w.epochs(), w.counter("loop_cycles_total"), w.counter("loop_seconds_total")
 	w.watched.begin()
 	began := time.Now()
 	w.await(ctx, r.during, func() bool { return false })
 	took := time.Since(began).Seconds()
-	w.watched.note(func() {
+	w.watched.update(func() {
 		r.late, r.calls, r.commits, w.watched.on = w.watched.late, w.watched.calls, float64(w.watched.commits)/took,
 			false
 	})
@@ -163,8 +163,8 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 		rate("etcd_network_client_grpc_sent_bytes_total")
 	r.storeCPU, r.ownCPU = (etcdAfter.CPU-etcdBefore.CPU).Seconds()/took, (ownAfter.CPU-ownBefore.CPU).Seconds()/took
 	r.storeRSS, r.ownRSS, r.goroutines = etcdAfter.RSS, ownAfter.RSS, runtime.NumGoroutine()
-	did := w.counter("loop_cycles_total") - turns
-	r.cycles, r.cycleMean = did/took, (w.counter("loop_seconds_total")-seconds)/max(did, 1)*1e3
+	cycles := w.counter("loop_cycles_total") - cyclesBefore
+	r.cycles, r.cycleMean = cycles/took, (w.counter("loop_seconds_total")-seconds)/max(cycles, 1)*1e3
 	r.failovers, r.unhealthy = w.epochs()-epochs, r.clusters-w.healthy()
 	return ctx.Err()
 }

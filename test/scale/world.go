@@ -196,7 +196,7 @@ type delays struct {
 	commits     int
 }
 
-func (d *delays) note(f func()) {
+func (d *delays) update(f func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.on {
@@ -227,7 +227,7 @@ func (t *timedStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 	first := t.last.IsZero()
 	t.last = began
 	s, err := t.Store.Read(ctx)
-	t.delays.note(func() {
+	t.delays.update(func() {
 		if !first {
 			t.delays.late = append(t.delays.late, max(ms(late), 0))
 		}
@@ -240,7 +240,7 @@ func (t *timedStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 func (t *timedStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	began := time.Now()
 	r, err := t.Store.Commit(ctx, txn)
-	t.delays.note(func() {
+	t.delays.update(func() {
 		t.delays.calls = append(t.delays.calls, ms(time.Since(began)))
 		t.delays.commits++
 	})

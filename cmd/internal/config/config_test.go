@@ -110,7 +110,7 @@ func TestConfigDirectory(t *testing.T) {
 }
 
 func TestInvalidSettings(t *testing.T) {
-	for _, c := range []struct{ old, with, says string }{
+	for _, c := range []struct{ old, with, wantError string }{
 		{"use_pg_rewind: on", "use_pg_rewind: maybe", `postgresql.use_pg_rewind is "maybe", expected true or false`},
 		{"listen: 0.0.0.0:8008", "listen: 8008", `restapi.listen is "8008", expected host:port`},
 		{"listen: 0.0.0.0:8008", "listen: 0.0.0.0:80080", `invalid port "80080": expected a number from 1 to 65535`},
@@ -147,7 +147,7 @@ func TestInvalidSettings(t *testing.T) {
 	} {
 		require.Contains(t, full, c.old)
 		_, _, err := load(t, strings.Replace(full, c.old, c.with, 1))
-		require.ErrorContains(t, err, c.says, "%s", c.with)
+		require.ErrorContains(t, err, c.wantError, "%s", c.with)
 		require.NotContains(t, err.Error(), "canary", "no password in an error")
 	}
 }

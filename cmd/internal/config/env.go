@@ -100,8 +100,8 @@ func set(tree map[string]any, path string, v any) {
 }
 
 // merge merges over into base recursively. Values in over take precedence.
-func merge(base, over map[string]any) {
-	for k, v := range over {
+func merge(base, overrides map[string]any) {
+	for k, v := range overrides {
 		a, ok1 := base[k].(map[string]any)
 		b, ok2 := v.(map[string]any)
 		if ok1 && ok2 {

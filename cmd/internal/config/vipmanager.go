@@ -43,11 +43,11 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	for name, value := range tree {
 		settings[strings.ToLower(name)] = scalar(value)
 	}
-	taken, dropped := []string{"ip", "netmask", "interface", "manager-type"}, droppedVIPManagerSettings()
+	converted, dropped := []string{"ip", "netmask", "interface", "manager-type"}, droppedVIPManagerSettings()
 	if settings["ip"] == "" && settings["trigger-key"] == "" {
 		return "", nil, false, nil
 	}
-	for _, name := range slices.Concat(taken, slices.Collect(maps.Keys(dropped))) {
+	for _, name := range slices.Concat(converted, slices.Collect(maps.Keys(dropped))) {
 		variable := "VIP_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 		if v := Lookup(environ, variable); v != "" {
 			settings[name] = v
@@ -55,7 +55,7 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	}
 	reasons := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		if !slices.Contains(taken, name) {
+		if !slices.Contains(converted, name) {
 			why := cmp.Or(dropped[name], "not a vip-manager setting")
 			reasons[why] = append(reasons[why], name)
 		}

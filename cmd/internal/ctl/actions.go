@@ -57,7 +57,7 @@ func (a *app) reload() *cobra.Command {
 				return err
 			}
 			if o.isDryRun {
-				a.would("reload the configuration files of %s", memberNames(members))
+				a.printDryRun("reload the configuration files of %s", memberNames(members))
 				return nil
 			}
 			if err := a.confirmAction(o.force, members, "reload", "", false); err != nil {
@@ -100,9 +100,9 @@ func (a *app) restart() *cobra.Command {
 		})
 	r.flag(c, "filter by role")
 	f := c.Flags()
-	f.BoolVar(&q.one, "any", false, "restart only one of the members, chosen at random")
+	f.BoolVar(&q.anyMember, "any", false, "restart only one of the members, chosen at random")
 	f.StringVar(&q.scheduled, "scheduled", "", "restart at this `time` (ISO 8601) instead of now")
-	f.StringVar(&q.below, "pg-version", "", "restart only if PostgreSQL is older than this `version`, such as 15.4")
+	f.StringVar(&q.belowVersion, "pg-version", "", "restart only if PostgreSQL is older than this `version`, such as 15.4")
 	f.BoolVar(&q.pending, "pending", false, "restart only if a changed parameter requires it")
 	f.StringVar(&q.timeout, "timeout", "", "fail over if the primary takes more than this many `seconds` to restart")
 	o.flags(a, c)
@@ -110,8 +110,8 @@ func (a *app) restart() *cobra.Command {
 }
 
 type restartOptions struct {
-	one, pending              bool
-	scheduled, below, timeout string
+	anyMember, pending               bool
+	scheduled, belowVersion, timeout string
 }
 
 // body returns the body of the restart request.
@@ -120,11 +120,11 @@ func (q restartOptions) body(when string) (map[string]any, error) {
 	if q.pending {
 		body["restart_pending"] = true
 	}
-	if q.below != "" {
-		if _, err := rest.ParseVersion(q.below); err != nil {
+	if q.belowVersion != "" {
+		if _, err := rest.ParseVersion(q.belowVersion); err != nil {
 			return nil, err
 		}
-		body["postgres_version"] = q.below
+		body["postgres_version"] = q.belowVersion
 	}
 	if when != "" {
 		body["schedule"] = when
@@ -145,7 +145,7 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 	if q.pending && at.IsZero() { // a scheduled restart checks the flag when it is due
 		members = slices.DeleteFunc(members, func(m cluster.Member) bool { return !m.PendingRestart })
 	}
-	if q.one && len(members) > 1 {
+	if q.anyMember && len(members) > 1 {
 		i := rand.IntN(len(members))
 		members = members[i : i+1]
 	}
@@ -157,8 +157,8 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 		if err := a.confirmAction(false, members, "restart", strings.Replace(when, "T", " ", 1), q.pending); err != nil {
 			return err
 		}
-		if q.below == "" {
-			if q.below, err = a.ask("Restart if the PostgreSQL version is less than provided (e.g. 9.5.2) ",
+		if q.belowVersion == "" {
+			if q.belowVersion, err = a.ask("Restart if the PostgreSQL version is less than provided (e.g. 9.5.2) ",
 				""); err != nil {
 				return err
 			}
@@ -182,12 +182,12 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 }
 
 func (s *session) wouldRestart(m cluster.Member, body map[string]any) {
-	when, who := "now", "it is a replica, so it serves no queries meanwhile"
+	when, impact := "now", "it is a replica, so it serves no queries meanwhile"
 	if at, ok := body["schedule"]; ok {
 		when = fmt.Sprintf("at %v", at)
 	}
 	if m.Name == s.state.Leader.Name {
-		who = "it remains the leader, and accepts no writes meanwhile"
+		impact = "it remains the leader, and accepts no writes meanwhile"
 	}
 	var conditions []string
 	if v, ok := body["postgres_version"]; ok {
@@ -200,7 +200,7 @@ func (s *session) wouldRestart(m cluster.Member, body map[string]any) {
 	if len(conditions) > 0 {
 		text = " if " + strings.Join(conditions, " and ")
 	}
-	s.app.would("restart PostgreSQL on %s %s%s: %s", m.Name, when, text, who)
+	s.app.printDryRun("restart PostgreSQL on %s %s%s: %s", m.Name, when, text, impact)
 }
 
 func (s *session) restartOne(ctx context.Context, m cluster.Member, body map[string]any, force bool) {
@@ -288,7 +288,7 @@ func (s *session) flushRestarts(ctx context.Context, names []string, r role, o a
 		case len(m.ScheduledRestart) == 0:
 			a.printMemberOutcome(m, true, "No scheduled restart for member %s", m.Name)
 		case o.isDryRun:
-			a.would("cancel the restart of %s scheduled for %v", m.Name, m.ScheduledRestart["schedule"])
+			a.printDryRun("cancel the restart of %s scheduled for %v", m.Name, m.ScheduledRestart["schedule"])
 		default:
 			code, text, err := s.request(ctx, m, http.MethodDelete, "/restart", nil, memberTimeout)
 			a.report("flush scheduled restart", m, code, text, err)
@@ -304,7 +304,7 @@ func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
 		return nil
 	}
 	if o.isDryRun {
-		a.would("cancel the switchover scheduled for %s", cluster.ISOFormat(f.ScheduledAt))
+		a.printDryRun("cancel the switchover scheduled for %s", cluster.ISOFormat(f.ScheduledAt))
 		return nil
 	}
 	for _, m := range s.leaderFirst() {

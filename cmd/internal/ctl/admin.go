@@ -26,7 +26,7 @@ func (a *app) history() *cobra.Command {
 				return s.phases(ctx, format)
 			}
 			t := table{columns: []string{"TL", "LSN", "Reason", "Timestamp", "New Leader"},
-				right: []string{"TL", "LSN"}}
+				rightAligned: []string{"TL", "LSN"}}
 			for _, l := range s.state.History.Lines {
 				t.rows = append(t.rows, []any{l.Timeline, uint64(l.LSN), l.Reason, l.At, l.NewLeader})
 			}
@@ -64,7 +64,7 @@ func (s *session) phases(ctx context.Context, format string) error {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b line) int { return a.Began.Compare(b.Began) })
-	t := table{columns: []string{"Start", "Member", "Operation", "Seconds", "Phases"}, right: []string{"Seconds"}}
+	t := table{columns: []string{"Start", "Member", "Operation", "Seconds", "Phases"}, rightAligned: []string{"Seconds"}}
 	for _, l := range all {
 		var parts []string
 		for _, p := range l.Phases {
@@ -148,7 +148,7 @@ func (a *app) remove() *cobra.Command {
 				return err
 			}
 			if o.isDryRun {
-				a.would("delete all keys under /%s/%s; a running leader would be demoted",
+				a.printDryRun("delete all keys under /%s/%s; a running leader would be demoted",
 					strings.Trim(s.config.Namespace, "/"), s.config.Scope)
 				return nil
 			}
@@ -167,11 +167,11 @@ func (a *app) remove() *cobra.Command {
 
 func (s *session) confirmRemove(name string) error {
 	a := s.app
-	const aware = "Yes I am aware"
+	const confirmation = "Yes I am aware"
 	for _, q := range [][3]string{
 		{"Please confirm the cluster name to remove", name, "Cluster names specified do not match"},
-		{fmt.Sprintf("You are about to remove all information in DCS for %s, please type: %q", name, aware), aware,
-			fmt.Sprintf("You did not exactly type %q", aware)},
+		{fmt.Sprintf("You are about to remove all information in DCS for %s, please type: %q", name, confirmation), confirmation,
+			fmt.Sprintf("You did not exactly type %q", confirmation)},
 		{"This cluster currently is healthy. Please specify the leader name to continue", s.state.Leader.Name,
 			"You did not specify the current leader of the cluster"},
 	} {

@@ -97,7 +97,7 @@ func (k *checkCommand) print(result check.Result) error {
 	} else {
 		colors := map[check.Severity]color{check.OK: green, check.Warning: yellow, check.Critical: red}
 		verdict, rest, _ := strings.Cut(result.Text(), " ")
-		_, err = fmt.Fprint(k.app.Out, k.app.paint(cmp.Or(colors[result.Verdict], bold), verdict), " ", rest)
+		_, err = fmt.Fprint(k.app.Out, k.app.colorize(cmp.Or(colors[result.Verdict], bold), verdict), " ", rest)
 	}
 	switch {
 	case err != nil:

@@ -218,7 +218,7 @@ func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, q
 	a.warn(before, after)
 	switch {
 	case o.isDryRun:
-		a.would("write this configuration to the DCS; pgregent config diff shows the effect on each member")
+		a.printDryRun("write this configuration to the DCS; pgregent config diff shows the effect on each member")
 		return nil
 	case (ch.apply == "-" || ch.replace == "-") && !o.force:
 		a.printLine("Use --force option to apply changes")
@@ -267,9 +267,9 @@ func validateChange(before, after map[string]any) error {
 
 // warn prints a warning for each newly introduced setting that is clamped, has no effect, or is unsupported.
 func (a *app) warn(before, after map[string]any) {
-	was, will := cluster.ParseDynamic(before), cluster.ParseDynamic(after)
+	was, next := cluster.ParseDynamic(before), cluster.ParseDynamic(after)
 	old := slices.Concat(was.Warnings, was.Unsupported)
-	for _, w := range slices.Concat(will.Warnings, will.Unsupported) {
+	for _, w := range slices.Concat(next.Warnings, next.Unsupported) {
 		if !slices.Contains(old, w) {
 			fmt.Fprintln(a.Err, "warning:", w)
 		}

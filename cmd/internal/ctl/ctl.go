@@ -266,11 +266,11 @@ func (s *session) read(ctx context.Context) error {
 // write sets a key if it still has the given version, and otherwise returns an error with the text conflict. The
 // operations in also are part of the same transaction.
 func (s *session) write(ctx context.Context, key string, value []byte, version uint64, conflict string,
-	also ...dcs.Op) error {
+	extraOps ...dcs.Op) error {
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	_, err := s.store.Commit(call, dcs.Txn{If: []dcs.Cond{{Key: key, Version: dcs.Version(version)}},
-		Then: append([]dcs.Op{dcs.Put(key, value)}, also...)})
+		Then: append([]dcs.Op{dcs.Put(key, value)}, extraOps...)})
 	if errors.Is(err, dcs.ErrConflict) {
 		return errors.New(conflict)
 	}

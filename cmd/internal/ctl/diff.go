@@ -140,9 +140,9 @@ func (a *app) showDiff(before, after string) {
 		l = strings.TrimSuffix(l, "\n")
 		switch {
 		case strings.HasPrefix(l, "+"):
-			l = a.paint(green, l)
+			l = a.colorize(green, l)
 		case strings.HasPrefix(l, "-"):
-			l = a.paint(red, l)
+			l = a.colorize(red, l)
 		}
 		fmt.Fprintln(a.Out, l)
 	}

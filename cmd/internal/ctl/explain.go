@@ -32,11 +32,11 @@ func (a *app) explain() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		over, err := s.fetchOverview(c.Context())
+		overview, err := s.fetchOverview(c.Context())
 		if err != nil {
 			return err
 		}
-		return a.printExplanation(over, members, o)
+		return a.printExplanation(overview, members, o)
 	}
 	c.Hidden = a.classic
 	f := c.Flags()
@@ -163,7 +163,7 @@ func (a *app) printDistinctProblems(members []rest.MemberOverview) {
 		}
 	}
 	for _, p := range all {
-		a.printLine("\n%s", a.paint(red, "Problem on "+strings.Join(reporters[p], ", ")))
+		a.printLine("\n%s", a.colorize(red, "Problem on "+strings.Join(reporters[p], ", ")))
 		a.printFact("Cause", causeAndCode(p))
 		a.printFact("Remedy", p.Remedy)
 	}

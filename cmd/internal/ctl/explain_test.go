@@ -11,8 +11,8 @@ import (
 
 // TestExplain checks the text and JSON formatting of an overview. internal/sim/simcluster checks its contents.
 func TestExplain(t *testing.T) {
-	say := program(t, statuses())
-	all := say("explain")
+	runCommand := program(t, statuses())
+	all := runCommand("explain")
 	for _, part := range []string{
 		"\nCluster demo\n  Leader:         pg1\n",
 		"  Leader failure: failover to pg2 takes up to 8.5s",
@@ -23,19 +23,19 @@ func TestExplain(t *testing.T) {
 		require.Contains(t, all, part)
 	}
 	require.Regexp(t, "^HEALTHY: pg1 ", all)
-	one := say("explain", "pg2")
+	one := runCommand("explain", "pg2")
 	require.Contains(t, one, "  If it fails:    pg1 remains the leader")
 	require.NotContains(t, one, "pg1 (leader")
 
 	var o rest.Overview
-	require.NoError(t, json.Unmarshal([]byte(say("explain", "-f", "json")), &o))
+	require.NoError(t, json.Unmarshal([]byte(runCommand("explain", "-f", "json")), &o))
 	require.Equal(t, "pg1", o.Leader)
 	require.Len(t, o.Members, 2)
 
-	require.Equal(t, "pg3 is not a member of the cluster; the members are pg1, pg2", say("explain", "pg3"))
-	require.Contains(t, say("explain", "-f", "xml"), "expected pretty or json")
-	require.Contains(t, say("explain", "--outage", "2"), "outage 2 does not exist")
-	require.Equal(t, `--outage is "x", expected a number`, say("explain", "--outage", "x"))
+	require.Equal(t, "pg3 is not a member of the cluster; the members are pg1, pg2", runCommand("explain", "pg3"))
+	require.Contains(t, runCommand("explain", "-f", "xml"), "expected pretty or json")
+	require.Contains(t, runCommand("explain", "--outage", "2"), "outage 2 does not exist")
+	require.Equal(t, `--outage is "x", expected a number`, runCommand("explain", "--outage", "x"))
 }
 
 // If no member responds, explain uses the DCS alone.

@@ -14,12 +14,12 @@ import (
 
 // announceLoss prints how much WAL a failover loses while the cluster has no leader. The members are asked, because
 // the member key of a stopped server has no position.
-func (s *session) announceLoss(candidate string, answers []rest.PollResult) {
+func (s *session) announceLoss(candidate string, statuses []rest.PollResult) {
 	member, _ := s.state.Member(candidate)
 	has := max(member.ReceiveLSN, member.ReplayLSN, member.Location)
 	last := s.state.Status.Optime
 	exact := s.leaderShutDownCleanly()
-	for _, a := range answers {
+	for _, a := range statuses {
 		switch peer := a.Peer(cluster.Member{}); {
 		case a.Member == candidate && peer.ReplayingLocalWAL:
 			has = 0 // Its WAL may end later than it has read so far.

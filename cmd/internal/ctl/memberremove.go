@@ -45,7 +45,7 @@ func (s *session) removeMember(ctx context.Context, name string, o actionOptions
 		return fmt.Errorf("cannot remove member %s: %w", name, err)
 	}
 	if o.isDryRun {
-		a.would("drop the replication slot %s on all members and stop reporting %s as missing", slot, name)
+		a.printDryRun("drop the replication slot %s on all members and stop reporting %s as missing", slot, name)
 		return nil
 	}
 	if !o.force {
@@ -93,7 +93,7 @@ func (s *session) checkRemovable(ctx context.Context, name string) error {
 		return fmt.Errorf("the leader %s does not run pgregent; the slot is dropped after member_slots_ttl", c.Leader.Name)
 	case other != "" && other != name:
 		return fmt.Errorf("the removal of %s is still in progress", other)
-	case other == "" && !s.remembers(name):
+	case other == "" && !s.retainsMember(name):
 		return errors.New("the cluster has no record of it; check the name with pgregent list")
 	}
 	for _, r := range s.fetchStatuses(ctx, c.Members) {
@@ -104,8 +104,8 @@ func (s *session) checkRemovable(ctx context.Context, name string) error {
 	return nil
 }
 
-// remembers reports whether the cluster retains a slot for an absent member or has it in the failsafe list.
-func (s *session) remembers(name string) bool {
+// retainsMember reports whether the cluster retains a slot for an absent member or has it in the failsafe list.
+func (s *session) retainsMember(name string) bool {
 	_, listed := s.state.Failsafe.Members[name]
 	return listed && s.state.Config.FailsafeMode || slices.Contains(s.state.Status.RetainSlots, cluster.SlotName(name))
 }
@@ -141,7 +141,7 @@ func (s *session) awaitRemoval(ctx context.Context, name string) error {
 		if _, present := s.state.Member(name); present {
 			return fmt.Errorf("%s has rejoined the cluster and remains a member", name)
 		}
-		if pending, _ := s.snap.Item(cluster.KeyRemoveMember); string(pending.Value) != name && !s.remembers(name) {
+		if pending, _ := s.snap.Item(cluster.KeyRemoveMember); string(pending.Value) != name && !s.retainsMember(name) {
 			return nil
 		}
 		select {

@@ -25,22 +25,22 @@ func exists(path string) bool {
 
 // watch holds the options of a command that can run repeatedly.
 type watch struct {
-	every2 bool
-	every  float64
+	everyTwoSeconds bool
+	intervalSeconds float64
 }
 
 func (w *watch) flags(c *cobra.Command) {
-	c.Flags().BoolVarP(&w.every2, "W", "W", false, "repeat every 2 seconds")
+	c.Flags().BoolVarP(&w.everyTwoSeconds, "W", "W", false, "repeat every 2 seconds")
 	c.Flags().Lookup("W").Name = "watch-2s"
-	c.Flags().Float64VarP(&w.every, "watch", "w", 0, "repeat at this interval, in `seconds`")
+	c.Flags().Float64VarP(&w.intervalSeconds, "watch", "w", 0, "repeat at this interval, in `seconds`")
 }
 
 // interval returns the time between runs. The command runs once if it is not positive.
 func (w *watch) interval() time.Duration {
-	if w.every2 && w.every <= 0 {
+	if w.everyTwoSeconds && w.intervalSeconds <= 0 {
 		return 2 * time.Second
 	}
-	return time.Duration(w.every * float64(time.Second))
+	return time.Duration(w.intervalSeconds * float64(time.Second))
 }
 
 // repeat calls f once or, if w sets an interval, repeatedly until f fails or ctx is done.
@@ -153,7 +153,7 @@ func (s *session) upstreams() []upstream {
 func (s *session) printMembers(extended bool, format string) error {
 	v := rest.ViewCluster(s.state, s.config.Scope)
 	t := table{title: " Cluster: " + s.config.Scope + " (" + s.initialize() + ") ",
-		right: []string{"TL", "Receive LSN", "Replay LSN", "Lag"}}
+		rightAligned: []string{"TL", "Receive LSN", "Replay LSN", "Lag"}}
 	t.columns = []string{"Cluster", "Member", "Host", "Role", "State", "TL", "Receive LSN", "Receive Lag", "Replay LSN",
 		"Replay Lag", "Pending restart", "Pending restart reason", "Scheduled restart", "Tags"}
 	pretty := format == "pretty" || format == "topology"
@@ -165,7 +165,7 @@ func (s *session) printMembers(extended bool, format string) error {
 		t.rows = append(t.rows, memberRow(s.config.Scope, m, hosts, pretty))
 	}
 	if !s.app.classic {
-		t.paint = func(column, text string) string { return s.app.paint(cellColor(column, text), text) }
+		t.colorize = func(column, text string) string { return s.app.colorize(cellColor(column, text), text) }
 	}
 	if !extended {
 		t.dropEmpty(10)

@@ -69,18 +69,18 @@ func (s *session) move(ctx context.Context, m move) error {
 		body["scheduled_at"] = when
 	}
 	if s.state.Leader.Name == "" {
-		var answers []rest.PollResult
+		var statuses []rest.PollResult
 		if !a.classic { // patronictl uses the member keys alone.
-			answers = s.fetchStatuses(ctx, s.state.Known(s.state.Config.FailsafeMode))
+			statuses = s.fetchStatuses(ctx, s.state.Known(s.state.Config.FailsafeMode))
 		}
-		s.announceLoss(m.candidate, answers)
-		if why := rest.MissingVotes(s.state, m.candidate, answers); why != "" && m.isDryRun {
-			a.would("refuse the %s: %s", m.action, why)
+		s.announceLoss(m.candidate, statuses)
+		if why := rest.MissingVotes(s.state, m.candidate, statuses); why != "" && m.isDryRun {
+			a.printDryRun("refuse the %s: %s", m.action, why)
 			return nil
 		}
 	}
 	if m.isDryRun {
-		s.wouldMove(ctx, m, when)
+		s.printMoveDryRun(ctx, m, when)
 		return nil
 	}
 	if err := s.confirmMove(m, when); err != nil {
@@ -217,9 +217,9 @@ func (s *session) confirmMove(m move, when string) error {
 	return s.app.confirmOrAbort(question, "Aborting "+what)
 }
 
-// wouldMove prints which member would become the leader and why the others would not. It applies the rules that the
+// printMoveDryRun prints which member would become the leader and why the others would not. It applies the rules that the
 // leader uses to the members' current statuses.
-func (s *session) wouldMove(ctx context.Context, m move, when string) {
+func (s *session) printMoveDryRun(ctx context.Context, m move, when string) {
 	a, leaderName := s.app, s.state.Leader.Name
 	to := ""
 	for _, p := range rest.Promotable(s.state, cluster.Failover{Leader: m.leader, Candidate: m.candidate},
@@ -238,13 +238,13 @@ func (s *session) wouldMove(ctx context.Context, m move, when string) {
 	}
 	switch {
 	case to == "":
-		a.would("refuse the %s: no candidate is eligible", m.action)
+		a.printDryRun("refuse the %s: no candidate is eligible", m.action)
 	case when != "":
-		a.would("schedule a switchover for %s; the best candidate is currently %s", when, to)
+		a.printDryRun("schedule a switchover for %s; the best candidate is currently %s", when, to)
 	case leaderName == "":
-		a.would("promote %s as soon as it can acquire the lease", to)
+		a.printDryRun("promote %s as soon as it can acquire the lease", to)
 	default:
-		a.would("shut down %s, promote %s, and restart %s as a replica", leaderName, to, leaderName)
+		a.printDryRun("shut down %s, promote %s, and restart %s as a replica", leaderName, to, leaderName)
 	}
 }
 

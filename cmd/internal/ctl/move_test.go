@@ -28,7 +28,7 @@ func TestDryRunOfMoves(t *testing.T) {
 	replica := func(at int, more string) string {
 		return fmt.Sprintf(`{"state":"running","role":"replica","xlog":{"received_location":%d,"replayed_location":%d},"timeline":2%s}`, at, at, more)
 	}
-	says := map[string]string{
+	wantOutput := map[string]string{
 		"/a": `{"state":"running","role":"primary","xlog":{"location":50331648},"timeline":2,"replication":[
 			{"application_name":"b","state":"streaming"},{"application_name":"c","state":"streaming"},{"application_name":"e","state":"startup"}]}`,
 		"/b": replica(50331648, ""),
@@ -40,7 +40,7 @@ func TestDryRunOfMoves(t *testing.T) {
 		if q.Method != http.MethodGet {
 			t.Errorf("a dry run asks for %s %s", q.Method, q.URL)
 		}
-		_, _ = io.WriteString(w, says[q.URL.Path])
+		_, _ = io.WriteString(w, wantOutput[q.URL.Path])
 	}))
 	defer api.Close()
 	file := filepath.Join(t.TempDir(), "own.yml")
@@ -51,7 +51,7 @@ func TestDryRunOfMoves(t *testing.T) {
 		if leader != "" {
 			txn.Then = append(txn.Then, dcs.Put("leader", []byte(leader)))
 		}
-		for name := range says {
+		for name := range wantOutput {
 			txn.Then = append(txn.Then, dcs.Put("members"+name,
 				fmt.Appendf(nil, `{"api_url":%q,"state":"running","role":"replica"}`, api.URL+name)))
 		}

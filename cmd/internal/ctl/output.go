@@ -167,13 +167,13 @@ func (a *app) printMemberOutcome(m cluster.Member, ok bool, format string, args 
 	text := fmt.Sprintf(format, args...)
 	a.outcome.record(memberOutcome{Name: m.Name, OK: ok, Message: text})
 	if !ok && !a.classic {
-		text = a.paint(red, text)
+		text = a.colorize(red, text)
 	}
 	a.printLine("%s", text)
 }
 
-// would prints and records a line of --dry-run output.
-func (a *app) would(format string, args ...any) {
+// printDryRun prints and records a line of --dry-run output.
+func (a *app) printDryRun(format string, args ...any) {
 	text := "Would " + fmt.Sprintf(format, args...)
 	a.outcome.Plan = append(a.outcome.Plan, text)
 	a.printLine("%s", text)

@@ -44,7 +44,7 @@ func (s *session) printCaveats(o rest.Overview) {
 		if _, listed := s.state.Member(m.Name); !listed {
 			consequence = "its DCS key has expired, but it is still in the failsafe list"
 		}
-		a.printNote(" ", fmt.Sprintf("%s: %s%s; %s", a.paint(yellow, m.Name), m.State, since, consequence))
+		a.printNote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
 	}
 	if o.Gone != "" {
 		a.printNote(" ", o.Gone+"; check the host and agent, or run pgregent member remove if this is intended")
@@ -95,20 +95,20 @@ func (s *session) overview(ctx context.Context, withEvents bool) (rest.Overview,
 		return s.client.Overview(call, s.config.RestAPI.URL())
 	}
 	members := s.state.Known(s.state.Config.FailsafeMode)
-	answers := s.fetchStatuses(ctx, members)
+	statuses := s.fetchStatuses(ctx, members)
 	var wg sync.WaitGroup
-	for i, a := range answers {
+	for i, a := range statuses {
 		if withEvents && a.Err == nil && a.Status.Pgregent != nil {
 			wg.Go(func() {
 				call, cancel := context.WithTimeout(ctx, memberTimeout)
 				defer cancel()
 				// If this fails, the overview lists the member's events as missing.
 				if eventLog, err := s.client.Events(call, members[i].APIURL, time.Time{}, 0); err == nil {
-					answers[i].Events = eventLog.Parse()
+					statuses[i].Events = eventLog.Parse()
 				}
 			})
 		}
 	}
 	wg.Wait()
-	return forecast.NewOverview(s.config.Scope, s.snap, answers, time.Now()), nil
+	return forecast.NewOverview(s.config.Scope, s.snap, statuses, time.Now()), nil
 }

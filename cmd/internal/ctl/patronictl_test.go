@@ -85,7 +85,7 @@ func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r re
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		wg.Lock()
 		defer wg.Unlock()
-		answer(w, q, c.Answers, &r)
+		serveRecorded(w, q, c.Answers, &r)
 	}))
 	defer api.Close()
 	addr := api.Listener.Addr().String()
@@ -147,12 +147,12 @@ func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r re
 	return r
 }
 
-func answer(w http.ResponseWriter, q *http.Request, answers map[string]string, r *result) {
+func serveRecorded(w http.ResponseWriter, q *http.Request, statuses map[string]string, r *result) {
 	body, _ := io.ReadAll(q.Body)
 	user, password, _ := q.BasicAuth()
 	question := q.Method + " " + q.URL.Path
 	r.Requests = append(r.Requests, fmt.Sprintf("%s %s by %s:%s", question, sorted(string(body)), user, password))
-	text, ok := answers[question]
+	text, ok := statuses[question]
 	if !ok {
 		text = "404 not told"
 	}

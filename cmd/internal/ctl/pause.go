@@ -38,9 +38,9 @@ func (s *session) pause(ctx context.Context, on, wait, dry bool) error {
 	}
 	if dry {
 		if on {
-			a.would("pause the cluster: no member is promoted, started or stopped automatically, and fencing is off")
+			a.printDryRun("pause the cluster: no member is promoted, started or stopped automatically, and fencing is off")
 		} else {
-			a.would("resume the cluster: fencing and automatic failover are enabled, and stopped servers are started")
+			a.printDryRun("resume the cluster: fencing and automatic failover are enabled, and stopped servers are started")
 		}
 		return nil
 	}

@@ -46,7 +46,7 @@ func (s *session) printUnlistedProblems(ctx context.Context) {
 // printProblems prints a member's problems below the member table.
 func (a *app) printProblems(member string, problems []problem.Problem) {
 	for _, p := range problems {
-		a.printNote(" "+a.paint(red, "Problem on "+member+":")+" ", causeAndCode(p))
+		a.printNote(" "+a.colorize(red, "Problem on "+member+":")+" ", causeAndCode(p))
 		if p.Remedy != "" {
 			a.printNote("   Remedy: ", p.Remedy)
 		}

@@ -32,7 +32,7 @@ func TestUnusableSettings(t *testing.T) {
 	own, bad := file("own.yml", "scope: demo\nname: tool\netcd3: {host: nowhere}\n"),
 		file("bad.yml", "ttl: 20\npostgresql:\n  parameters:\n  - max_connections: 300\n")
 	editor := file("edit.sh", "#!/bin/sh\ncat "+bad+" > \"$1\"\n")
-	call := func(classic bool, now string, args ...string) (value, said string, err error) {
+	call := func(classic bool, now string, args ...string) (value, output string, err error) {
 		server := memory.NewServer(dcs.Boottime())
 		_, err = server.Open("/service/demo").Commit(t.Context(),
 			dcs.Txn{Then: []dcs.Op{dcs.Put("config", []byte(now))}})
@@ -85,11 +85,11 @@ func TestUnusableSettings(t *testing.T) {
 	}
 	_, _, err := call(false, stored, "config", "diff", "--replace", bad)
 	require.ErrorContains(t, err, list)
-	_, said, err := call(false, stored, "edit-config", "--force", "-s", "ttll=30", "-s", "pg_hba=[a]", "-s", "ttl=1")
+	_, output, err := call(false, stored, "edit-config", "--force", "-s", "ttll=30", "-s", "pg_hba=[a]", "-s", "ttl=1")
 	require.NoError(t, err)
 	for _, w := range []string{"did you mean ttl?",
 		"pg_hba is not a known setting and is ignored; move it to the postgresql section", "ttl is 1; using the minimum, 3"} {
-		require.Contains(t, said, w)
+		require.Contains(t, output, w)
 	}
 	value, _, err := call(false, `{"ttl":"30s"}`, "edit-config", "--force", "-s", "pause=true")
 	require.NoError(t, err, "what is wrong already hinders nothing")

@@ -32,7 +32,7 @@ func (a *app) reinit() *cobra.Command {
 					source = "the leader"
 				}
 				for _, m := range members {
-					a.would("stop PostgreSQL on %s, preserve its data directory and clone %s", m.Name, source)
+					a.printDryRun("stop PostgreSQL on %s, preserve its data directory and clone %s", m.Name, source)
 				}
 				return nil
 			}
@@ -75,17 +75,17 @@ func (s *session) reinitOne(ctx context.Context, m cluster.Member, force, fromLe
 
 // awaitReinit waits until all members have finished or abandoned their reinitialization.
 func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) error {
-	said := 0
+	printed := 0
 	var dropped []error
 	progress := newProgressDisplay(s.app)
 	defer progress.erase()
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()
 	for len(members) > 0 {
-		if said != len(members) {
+		if printed != len(members) {
 			progress.erase()
 			s.app.printLine("Waiting for reinitialize to complete on: %s", memberNames(members))
-			said = len(members)
+			printed = len(members)
 		}
 		select {
 		case <-ctx.Done():

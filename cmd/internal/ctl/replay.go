@@ -24,7 +24,7 @@ type record struct {
 	Config *policy.Config `json:"config"`
 }
 
-func (r record) question() policy.Input { return policy.Input{View: *r.View, Config: r.Config} }
+func (r record) input() policy.Input { return policy.Input{View: *r.View, Config: r.Config} }
 
 // member returns the name of the member that made the decision.
 func (r record) member() string { return r.View.Self.Name }
@@ -84,11 +84,11 @@ func (a *app) records(files []string) (all []record, err error) {
 		if err != nil {
 			return nil, err
 		}
-		var some []record
-		if err := json.Unmarshal(b, &some); err != nil {
+		var selected []record
+		if err := json.Unmarshal(b, &selected); err != nil {
 			return nil, fmt.Errorf("%s is not a response of GET /decisions: %w", file, err)
 		}
-		all = append(all, some...)
+		all = append(all, selected...)
 	}
 	all = slices.DeleteFunc(all, func(r record) bool { return r.View == nil })
 	if len(all) == 0 {
@@ -146,7 +146,7 @@ func (a *app) compare(records []record) (others []int) {
 	result := replayResult{Decisions: len(records), Differences: []replayDifference{}}
 	for i, r := range records {
 		members[r.member()] = true
-		if now := r.question().Decide(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
+		if now := r.input().Decide(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
 			others = append(others, i)
 			result.Differences = append(result.Differences, replayDifference{r.At, r.member(), r.recorded(), now.String()})
 			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", formatTime(r.At), r.member(), r.recorded(),
@@ -195,7 +195,7 @@ func (a *app) writeScenario(file string, records []record) error {
 	fmt.Fprintf(&text, "# Decisions recorded on %s. Describe here what happened and what should have happened.\n",
 		formatTime(began))
 	for _, r := range records {
-		q, now := r.question(), r.question().Decide()
+		q, now := r.input(), r.input().Decide()
 		changes, err := q.Diff(last[r.member()])
 		if err != nil {
 			return err

@@ -54,10 +54,10 @@ func TestReplay(t *testing.T) {
 	i := len(records) - 2
 	records[i].Reason, records[i].Actions = "not-best", nil
 	write()
-	said := run("replay", file, "--scenario", scenario)
-	t.Log(said)
-	require.Contains(t, said, ": this version makes 1 of them differently.\n")
-	require.Contains(t, said, " b decided\n  not-best: ")
+	output := run("replay", file, "--scenario", scenario)
+	t.Log(output)
+	require.Contains(t, output, ": this version makes 1 of them differently.\n")
+	require.Contains(t, output, " b decided\n  not-best: ")
 	text, err := os.ReadFile(scenario)
 	require.NoError(t, err)
 	t.Logf("\n%s", text)

@@ -78,17 +78,17 @@ func TestWithoutStore(t *testing.T) {
 		}
 		return out.String()
 	}
-	said := run(hangs, at, "explain", "--outage", "1")
+	output := run(hangs, at, "explain", "--outage", "1")
 	require.ErrorIs(t, <-ended, context.Canceled, "the command must not wait for the DCS to time out")
-	require.Contains(t, said, "pg1 is the leader, but the DCS is unreachable.\n")
-	require.Contains(t, said, " pg1 acquiring: this node is the best\n")
+	require.Contains(t, output, "pg1 is the leader, but the DCS is unreachable.\n")
+	require.Contains(t, output, " pg1 acquiring: this node is the best\n")
 	for command, want := range map[string]string{"list": "| pg1    | h    | Leader | running |",
 		"whatif": "if the DCS and pg1 fail", "topology": "| pg1 ",
 		"history": "| TL | LSN", "config dsn": "host=h port=5432", "show-config": "ttl: 8"} {
-		said := run(refuses, at, strings.Fields(command)...)
-		require.Contains(t, said, want)
-		require.Contains(t, said, "warning: the DCS is unreachable; showing the state that pg1 read from it at ")
-		require.Contains(t, said, "\nwarning: the last read by pg1 failed: it is forbidden\n")
+		output := run(refuses, at, strings.Fields(command)...)
+		require.Contains(t, output, want)
+		require.Contains(t, output, "warning: the DCS is unreachable; showing the state that pg1 read from it at ")
+		require.Contains(t, output, "\nwarning: the last read by pg1 failed: it is forbidden\n")
 	}
 	require.Contains(t, run(refuses, at, "pause"), "no route", "a command that writes must not use the cache")
 	require.Contains(t, run(refuses, "", "list"), "no route")
@@ -96,9 +96,9 @@ func TestWithoutStore(t *testing.T) {
 
 	// If the member is unreachable too, the command fails quickly and says what to check.
 	for _, address := range []string{"", "127.0.0.1:1"} {
-		said = run(hangs, address, "list")
-		require.Contains(t, said, "the DCS is unreachable: "+context.DeadlineExceeded.Error()+"\n")
-		require.Regexp(t, "\nCheck the DCS and the network", said)
+		output = run(hangs, address, "list")
+		require.Contains(t, output, "the DCS is unreachable: "+context.DeadlineExceeded.Error()+"\n")
+		require.Regexp(t, "\nCheck the DCS and the network", output)
 	}
 }
 
@@ -107,15 +107,15 @@ func TestListPrintsCaveats(t *testing.T) {
 	require.NotContains(t, program(t, statuses())("list"), "unreachable")
 	one := statuses()
 	delete(one, "pg1 /patroni")
-	said := program(t, one)("list")
-	require.Contains(t, said, "\n pg1: unreachable; showing its last state from the DCS\n")
+	output := program(t, one)("list")
+	require.Contains(t, output, "\n pg1: unreachable; showing its last state from the DCS\n")
 
 	none := statuses()
 	none["leader"], none["pg1 /patroni"] = "nobody", strings.Replace(none["pg2 /patroni"], `"pgregent":{`,
 		`"tags":{"nofailover":true},"pgregent":{`, 1)
 	none["pg2 /patroni"] = none["pg1 /patroni"]
-	said = program(t, none)("list")
-	require.Regexp(t, `\n The cluster has no leader and accepts no writes. Cause: .*nofailover`, said)
+	output = program(t, none)("list")
+	require.Regexp(t, `\n The cluster has no leader and accepts no writes. Cause: .*nofailover`, output)
 }
 
 // The key of a lost member expires, which removes it from the table. It is then mentioned below the table.

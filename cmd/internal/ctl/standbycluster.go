@@ -76,7 +76,7 @@ func (s *session) changeRole(ctx context.Context, o actionOptions, section map[s
 		return fmt.Errorf("Cluster has no leader, %s is not possible", r.noun)
 	case m.Role == r.role:
 		return errors.New("Cluster is already in the required state")
-	case section != nil && s.isOwn(section):
+	case section != nil && s.pointsToOwnMember(section):
 		return errors.New("the address belongs to a member of this cluster, which cannot follow itself")
 	}
 	if !o.skipTopology {
@@ -89,7 +89,7 @@ func (s *session) changeRole(ctx context.Context, o actionOptions, section map[s
 		}
 	}
 	if o.isDryRun {
-		a.would("set %s in the dynamic configuration, making %s the %s",
+		a.printDryRun("set %s in the dynamic configuration, making %s the %s",
 			cluster.JSON(map[string]any{"standby_cluster": value}), leader, strings.ReplaceAll(r.role, "_", " "))
 		return nil
 	}
@@ -113,8 +113,8 @@ func (s *session) changeRole(ctx context.Context, o actionOptions, section map[s
 	return s.printMembers(false, "pretty")
 }
 
-// isOwn reports whether the section points to a member of this cluster.
-func (s *session) isOwn(section map[string]any) bool {
+// pointsToOwnMember reports whether the section points to a member of this cluster.
+func (s *session) pointsToOwnMember(section map[string]any) bool {
 	to := cluster.ParseDynamic(map[string]any{"standby_cluster": section}).Remote
 	return slices.ContainsFunc(s.state.Members, func(m cluster.Member) bool {
 		host, port := m.HostPort()
@@ -125,11 +125,11 @@ func (s *session) isOwn(section map[string]any) bool {
 // printDemotionRisk warns of possible data loss if no remote standby streams from the leader.
 func (s *session) printDemotionRisk(ctx context.Context, leader cluster.Member) {
 	at := s.fetchStatuses(ctx, []cluster.Member{leader})[0]
-	outside := slices.DeleteFunc(slices.Clone(at.Status.Streams), func(name string) bool {
+	remoteStandbys := slices.DeleteFunc(slices.Clone(at.Status.Streams), func(name string) bool {
 		_, member := s.state.Member(name)
 		return member
 	})
-	if at.Err == nil && len(outside) == 0 {
+	if at.Err == nil && len(remoteStandbys) == 0 {
 		s.app.printLine("Warning: no remote standby is streaming from %s.\n"+
 			"  If the remote cluster already accepts writes, commits that exist only here are lost (their WAL is preserved).\n"+
 			"  Otherwise it must receive the remaining WAL, from this cluster or the archive, before it is promoted.",
@@ -199,9 +199,9 @@ func describePromotionLoss(c cluster.Cluster) string {
 	if r.Host == "" {
 		return "This standby cluster replicates from a WAL archive; a promotion loses WAL that has not been archived"
 	}
-	lacks, here := uint64(0), max(m.Location, m.ReceiveLSN)
-	if out.End > here {
-		lacks = uint64(out.End - here)
+	missingBytes, localLSN := uint64(0), max(m.Location, m.ReceiveLSN)
+	if out.End > localLSN {
+		missingBytes = uint64(out.End - localLSN)
 	}
 	source := fmt.Sprintf("This standby cluster replicates from %s port %d", r.Host, r.Port)
 	switch {
@@ -209,10 +209,10 @@ func describePromotionLoss(c cluster.Cluster) string {
 		return source + ", which has not responded yet; the data loss of a promotion is unknown"
 	case !out.UnreachableSince.IsZero():
 		return fmt.Sprintf("%s, which has been unreachable since %s; a promotion loses %d bytes of WAL and everything "+
-			"written there since", source, out.UnreachableSince.Format(time.DateTime+" MST"), lacks)
+			"written there since", source, out.UnreachableSince.Format(time.DateTime+" MST"), missingBytes)
 	case out.Replica:
-		return fmt.Sprintf("%s, which is read-only; a promotion waits for the remaining %d bytes of WAL", source, lacks)
+		return fmt.Sprintf("%s, which is read-only; a promotion waits for the remaining %d bytes of WAL", source, missingBytes)
 	}
 	return fmt.Sprintf("%s, which accepts writes; a promotion now loses %d bytes of WAL and all later writes there. "+
-		"For a planned switchover, demote that cluster first", source, lacks)
+		"For a planned switchover, demote that cluster first", source, missingBytes)
 }

@@ -13,12 +13,12 @@ import (
 
 // table is tabular output that can be printed in any of patronictl's formats.
 type table struct {
-	title   string // for the pretty format, which then omits the first column (the cluster name)
-	columns []string
-	rows    [][]any
-	right   []string // right-aligned columns
+	title        string // for the pretty format, which then omits the first column (the cluster name)
+	columns      []string
+	rows         [][]any
+	rightAligned []string // right-aligned columns
 	// paint, if not nil, adds color to the text of a cell in the pretty format.
-	paint func(column, text string) string
+	colorize func(column, text string) string
 }
 
 // formats lists the supported output formats.
@@ -127,7 +127,7 @@ func (t table) pretty(out io.Writer, flow bool) {
 	}
 	cells := make([][][]string, len(rows))
 	header := make([][]string, len(columns))
-	ruled := false
+	hasRule := false
 	width := make([]int, len(columns))
 	for i, c := range columns {
 		header[i], width[i] = []string{c}, utf8.RuneCountInString(c)
@@ -136,7 +136,7 @@ func (t table) pretty(out io.Writer, flow bool) {
 		r = r[len(r)-len(columns):]
 		for j, c := range r {
 			lines := strings.Split(cellText(c, flow), "\n")
-			ruled = ruled || len(lines) > 1
+			hasRule = hasRule || len(lines) > 1
 			for _, l := range lines {
 				width[j] = max(width[j], utf8.RuneCountInString(l))
 			}
@@ -158,11 +158,11 @@ func (t table) pretty(out io.Writer, flow bool) {
 	fmt.Fprintln(out, rule)
 	for _, r := range cells {
 		t.line(out, columns, r, width)
-		if ruled {
+		if hasRule {
 			fmt.Fprintln(out, rule)
 		}
 	}
-	if !ruled || len(cells) == 0 {
+	if !hasRule || len(cells) == 0 {
 		fmt.Fprintln(out, rule)
 	}
 }
@@ -180,10 +180,10 @@ func (t table) line(out io.Writer, columns []string, cells [][]string, width []i
 				part = c[l]
 			}
 			space := strings.Repeat(" ", width[i]-utf8.RuneCountInString(part))
-			if t.paint != nil {
-				part = t.paint(columns[i], part)
+			if t.colorize != nil {
+				part = t.colorize(columns[i], part)
 			}
-			if slices.Contains(t.right, columns[i]) {
+			if slices.Contains(t.rightAligned, columns[i]) {
 				text += " " + space + part + " |"
 			} else {
 				text += " " + part + space + " |"

@@ -21,8 +21,8 @@ const (
 // canRedraw reports whether the output is a terminal that understands escape sequences.
 func (a *app) canRedraw() bool { return a.Terminal && a.env("TERM") != "dumb" }
 
-// paint returns text in a color if the output is a terminal and NO_COLOR is not set.
-func (a *app) paint(c color, text string) string {
+// colorize returns text in a color if the output is a terminal and NO_COLOR is not set.
+func (a *app) colorize(c color, text string) string {
 	if c == noColor || !a.canRedraw() || a.env("NO_COLOR") != "" {
 		return text
 	}
@@ -58,11 +58,11 @@ func (a *app) printWrapped(prefix string, indent int, text string) {
 
 // printVerdict prints a one-word verdict in a color, followed by a sentence.
 func (a *app) printVerdict(c color, verdict, sentence string) {
-	a.printWrapped(a.paint(c, verdict+":")+" ", 2, sentence+".")
+	a.printWrapped(a.colorize(c, verdict+":")+" ", 2, sentence+".")
 }
 
 // printHeading starts a section.
-func (a *app) printHeading(text string) { a.printLine("\n%s", a.paint(bold, text)) }
+func (a *app) printHeading(text string) { a.printLine("\n%s", a.colorize(bold, text)) }
 
 // printFact prints a labeled fact, unless text is empty.
 func (a *app) printFact(label, text string) {

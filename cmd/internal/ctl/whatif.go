@@ -33,15 +33,15 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 	if len(cases) == 0 {
 		cases = namesOf(s.state.Members)
 	}
-	answers := s.fetchStatuses(ctx, s.state.Members)
-	for _, a := range answers {
+	statuses := s.fetchStatuses(ctx, s.state.Members)
+	for _, a := range statuses {
 		if errors.Is(a.Err, rest.ErrNoStatus) {
 			return fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
 		}
 	}
 	var forecasts []forecast.Forecast
 	for _, lost := range cases {
-		f, err := forecast.WhatIf(s.snap, answers, s.lostInCase(lost)...)
+		f, err := forecast.WhatIf(s.snap, statuses, s.lostMembers(lost)...)
 		if err != nil {
 			return err
 		}
@@ -126,8 +126,8 @@ func forecastTable(forecasts []forecast.Forecast, format string) table {
 	return t
 }
 
-// lostInCase returns the members named in one --lost case, plus the DCS if it is already unreachable.
-func (s *session) lostInCase(lost string) []string {
+// lostMembers returns the members named in one --lost case, plus the DCS if it is already unreachable.
+func (s *session) lostMembers(lost string) []string {
 	all := strings.Split(lost, ",")
 	if s.cached != nil && s.cached.Stale {
 		all = append(all, forecast.LostDCS)

@@ -23,19 +23,19 @@ import (
 
 // program returns a function that runs commands against a cluster whose leader is pg1, unless answers has the key
 // "leader". answers holds the members' REST API responses, with keys such as "pg1 /patroni".
-func program(t *testing.T, answers map[string]string) (say func(args ...string) string) {
+func program(t *testing.T, statuses map[string]string) (runCommand func(args ...string) string) {
 	t.Helper()
 	server := memory.NewServer(dcs.Boottime())
 	open := func() dcs.Store { return server.Open("/service/demo") }
 	session, err := open().OpenSession(t.Context(), 1e12)
 	require.NoError(t, err)
-	keys := map[string]string{"initialize": "7712020754714095450", "failsafe": cmp.Or(answers["failsafe"], "{}"),
-		"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":` + cmp.Or(answers["failsafe_mode"], "false") + `}`,
+	keys := map[string]string{"initialize": "7712020754714095450", "failsafe": cmp.Or(statuses["failsafe"], "{}"),
+		"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":` + cmp.Or(statuses["failsafe_mode"], "false") + `}`,
 		"lease": fmt.Sprintf(`{"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":%q,"state":"held"}`,
-			session.ID()), "status": cmp.Or(answers["status"], "{}")}
+			session.ID()), "status": cmp.Or(statuses["status"], "{}")}
 	for _, name := range []string{"pg1", "pg2"} {
 		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if body, ok := answers[name+" "+r.URL.Path]; ok {
+			if body, ok := statuses[name+" "+r.URL.Path]; ok {
 				fmt.Fprint(w, body)
 			} else {
 				w.WriteHeader(http.StatusNotImplemented)
@@ -49,7 +49,7 @@ func program(t *testing.T, answers map[string]string) (say func(args ...string) 
 		_, err := open().Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}})
 		require.NoError(t, err)
 	}
-	if answers["leader"] == "" {
+	if statuses["leader"] == "" {
 		leaderName := dcs.PutSession("leader", []byte("pg1"), session.ID())
 		_, err = open().Commit(t.Context(), dcs.Txn{Then: []dcs.Op{leaderName}})
 		require.NoError(t, err)
@@ -82,9 +82,9 @@ func statuses() map[string]string {
 // the accuracy of the forecasts.
 func TestWhatIf(t *testing.T) {
 	run := program(t, statuses())
-	say := func(args ...string) string { return run(append([]string{"whatif"}, args...)...) }
+	runCommand := func(args ...string) string { return run(append([]string{"whatif"}, args...)...) }
 	var rows []map[string]any
-	require.NoError(t, json.Unmarshal([]byte(say("-f", "json", "--lost", "pg1", "--lost", "pg2,pg1")), &rows))
+	require.NoError(t, json.Unmarshal([]byte(runCommand("-f", "json", "--lost", "pg1", "--lost", "pg2,pg1")), &rows))
 	require.Equal(t, []map[string]any{
 		{"Lost": []any{"pg1"}, "Leader": "pg2", "Outage": 8.5, "Writes": true, "Why": "", "Remedies": []any{},
 			"Commits": "commits that pg2 has not received (currently 1000 bytes of WAL)"},
@@ -98,8 +98,8 @@ func TestWhatIf(t *testing.T) {
 OK: if pg2 fails, pg1 remains the leader.
   Write outage:   none
   Data loss:      none
-`, say())
-	require.Regexp(t, `^OUTAGE: if pg1 and pg2 fail, (?s:.*)Remedy: .*pg1.*\n  Alternative: .*pg2`, say("--lost", "pg1,pg2"))
-	require.Regexp(t, "^OUTAGE: if the DCS fails, ", say("--lost", "dcs"))
-	require.Contains(t, say("--lost", "pg3"), `"pg3" is not a member`)
+`, runCommand())
+	require.Regexp(t, `^OUTAGE: if pg1 and pg2 fail, (?s:.*)Remedy: .*pg1.*\n  Alternative: .*pg2`, runCommand("--lost", "pg1,pg2"))
+	require.Regexp(t, "^OUTAGE: if the DCS fails, ", runCommand("--lost", "dcs"))
+	require.Contains(t, runCommand("--lost", "pg3"), `"pg3" is not a member`)
 }

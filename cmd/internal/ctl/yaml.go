@@ -96,17 +96,17 @@ func (w *yamlWriter) block(v any, before string, indent int) {
 	for _, k := range sortedKeys(m) {
 		w.put(next)
 		next = newLine(indent)
-		inner, apart := indent+2, " "
+		inner, separator := indent+2, " "
 		if !w.key(k, inner) {
 			w.put(next)
 		} else if size(m[k]) > 0 {
 			if _, ok := m[k].([]any); ok {
 				inner = indent
 			}
-			apart = newLine(inner)
+			separator = newLine(inner)
 		}
 		w.put(":")
-		w.block(m[k], apart, inner)
+		w.block(m[k], separator, inner)
 	}
 }
 

@@ -43,10 +43,10 @@ func TestSpans(t *testing.T) {
 	require.NoError(t, export(ctx, keep{kept}, func() *rest.Report { return r }, slog.New(slog.DiscardHandler)))
 	spans := kept.GetSpans()
 	require.Len(t, spans, 3)
-	taking, promote, whole := spans[0], spans[1], spans[2]
-	require.Equal(t, []string{"acquiring", "promote", "failover"}, []string{taking.Name, promote.Name, whole.Name})
-	require.Equal(t, whole.SpanContext.SpanID(), taking.Parent.SpanID())
-	require.True(t, taking.EndTime.Equal(promote.StartTime))
+	acquire, promote, whole := spans[0], spans[1], spans[2]
+	require.Equal(t, []string{"acquiring", "promote", "failover"}, []string{acquire.Name, promote.Name, whole.Name})
+	require.Equal(t, whole.SpanContext.SpanID(), acquire.Parent.SpanID())
+	require.True(t, acquire.EndTime.Equal(promote.StartTime))
 	require.True(t, whole.StartTime.Equal(began))
 	require.Equal(t, 90*time.Millisecond, whole.EndTime.Sub(whole.StartTime))
 }

@@ -116,7 +116,7 @@ func mergeInto(out map[string]any, v any) bool {
 			return false
 		}
 		for name, value := range m {
-			if _, there := out[name]; !there {
+			if _, exists := out[name]; !exists {
 				out[name] = value
 			}
 		}

@@ -23,8 +23,8 @@ const (
 // call is one logical DCS request, attempted at one or more endpoints until there is a response.
 type call[E Endpoint, R any] struct {
 	*Caller[E]
-	manner RetryPolicy
-	try    Try[E, R]
+	retryPolicy RetryPolicy
+	try         Try[E, R]
 
 	ctx     context.Context
 	replies chan reply[E, R]
@@ -122,7 +122,7 @@ func (c *call[E, R]) start(limit int) bool {
 
 // mayStart reports whether another concurrent attempt is allowed.
 func (c *call[E, R]) mayStart() bool {
-	return c.rejection == nil && (c.manner != AtMostOnce || len(c.running) == 0)
+	return c.rejection == nil && (c.retryPolicy != AtMostOnce || len(c.running) == 0)
 }
 
 func (c *call[E, R]) attempt(e E) {
@@ -173,7 +173,7 @@ func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err er
 	case Unknown:
 		c.unknownCause, c.last[e], c.tried[e] = why, why, true
 		c.Deprioritize(e, r.err)
-		return result, c.manner == AtMostOnce || c.rejectedAndIdle(), c.finalError()
+		return result, c.retryPolicy == AtMostOnce || c.rejectedAndIdle(), c.finalError()
 	default:
 		c.tried[e] = true
 		// Keep an earlier configuration error: a TLS alert may be lost when the server closes the connection.
@@ -197,7 +197,7 @@ func (c *call[E, R]) finalError() error {
 // rejectionIsFinal reports whether a rejection is the outcome of the call. It is not if an earlier attempt may have
 // succeeded and thereby caused it.
 func (c *call[E, R]) rejectionIsFinal() bool {
-	return c.manner != Conditional || c.unknownCause == nil && !slices.ContainsFunc(c.running, func(a *attempt[E]) bool {
+	return c.retryPolicy != Conditional || c.unknownCause == nil && !slices.ContainsFunc(c.running, func(a *attempt[E]) bool {
 		return a.sent.Load()
 	})
 }
@@ -241,8 +241,8 @@ func (c *call[E, R]) onHedgeTimeout(hedge time.Duration) {
 func (c *call[E, R]) onContextDone() (R, error) {
 	var none R
 	cause := context.Cause(c.ctx)
-	straggler := time.NewTimer(cancelGrace)
-	defer straggler.Stop()
+	graceTimer := time.NewTimer(cancelGrace)
+	defer graceTimer.Stop()
 	for len(c.running) > 0 {
 		select {
 		case r := <-c.replies:
@@ -267,7 +267,7 @@ func (c *call[E, R]) onContextDone() (R, error) {
 					c.Slow()
 				}
 			}
-		case <-straggler.C:
+		case <-graceTimer.C:
 			c.unknownCause = cause
 			return none, c.failure(cause)
 		}
@@ -295,7 +295,7 @@ func (c *call[E, R]) failure(cause error) error {
 	if c.rejection != nil { // not wrapped: errors.Is must not treat it as a definite rejection
 		all = append(all, errors.New(c.rejection.Error()+", possibly because the first attempt was applied"))
 	}
-	if c.unknownCause != nil && c.manner != ReadOnly {
+	if c.unknownCause != nil && c.retryPolicy != ReadOnly {
 		return fmt.Errorf("%w: %w", dcs.ErrUnknown, all)
 	}
 	return all

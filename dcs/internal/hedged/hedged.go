@@ -113,7 +113,7 @@ func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m RetryPolicy
 		ctx, stop = context.WithTimeout(ctx, caller.Timeout)
 		defer stop()
 	}
-	c := &call[E, R]{Caller: caller, manner: m, try: try, ctx: ctx, replies: make(chan reply[E, R]),
+	c := &call[E, R]{Caller: caller, retryPolicy: m, try: try, ctx: ctx, replies: make(chan reply[E, R]),
 		done:  make(chan struct{}),
 		tried: make(map[E]bool), last: make(map[E]error), misconfigured: make(map[E]bool)}
 	defer close(c.done)

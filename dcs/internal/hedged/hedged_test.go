@@ -94,16 +94,16 @@ func (e endpoint) String() string { return fmt.Sprintf("http://127.0.0.1:%d", in
 // store is a list of fake endpoints in order of preference.
 type store struct {
 	hedged.Caller[endpoint]
-	close  context.CancelFunc
-	behave []behavior
-	calls  [8]atomic.Int64
+	close     context.CancelFunc
+	behaviors []behavior
+	calls     [8]atomic.Int64
 
 	mu    sync.Mutex
 	order []endpoint
 }
 
 func fake(behave ...behavior) *store {
-	s := &store{behave: behave}
+	s := &store{behaviors: behave}
 	for i := range behave {
 		s.order = append(s.order, endpoint(i+1))
 	}
@@ -131,7 +131,7 @@ func (s *store) run(ctx context.Context, m hedged.RetryPolicy) (string, error) {
 	return hedged.Do(ctx, &s.Caller, m, func(ctx context.Context, e endpoint, sent *atomic.Bool) (string,
 		hedged.Verdict, error) {
 		s.calls[e-1].Add(1)
-		text, err := s.behave[e-1](ctx, sent)
+		text, err := s.behaviors[e-1](ctx, sent)
 		return text, classify(err, sent.Load()), err
 	})
 }
@@ -139,92 +139,92 @@ func (s *store) run(ctx context.Context, m hedged.RetryPolicy) (string, error) {
 func TestDo(t *testing.T) {
 	const limit = 600 * time.Millisecond
 	for _, c := range []struct {
-		name   string
-		manner hedged.RetryPolicy
-		behave []behavior
-		want   string
-		kind   error         // of the error; nil for none
-		not    error         // what the error must not be
-		words  string        // in the error
-		within time.Duration // at most
-		after  time.Duration // at least
-		calls  []int64       // of each endpoint; -1 for any number
+		name        string
+		retryPolicy hedged.RetryPolicy
+		behaviors   []behavior
+		want        string
+		kind        error         // of the error; nil for none
+		not         error         // what the error must not be
+		words       string        // in the error
+		within      time.Duration // at most
+		after       time.Duration // at least
+		calls       []int64       // of each endpoint; -1 for any number
 	}{
-		{name: "the first responds", manner: hedged.AtMostOnce, behave: []behavior{responds("a"), responds("b")}, want: "a",
+		{name: "the first responds", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{responds("a"), responds("b")}, want: "a",
 			within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "the first refuses connections", manner: hedged.AtMostOnce, behave: []behavior{fails, responds("b")},
+		{name: "the first refuses connections", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{fails, responds("b")},
 			want:   "b",
 			within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "all refuse connections for a while", manner: hedged.AtMostOnce, want: "b", within: limit,
-			calls:  []int64{2, 2},
-			behave: []behavior{sequence(fails), sequence(fails, responds("b"))}},
-		{name: "reading, the first is unresponsive", manner: hedged.ReadOnly, behave: []behavior{hangs, responds("b")},
+		{name: "all refuse connections for a while", retryPolicy: hedged.AtMostOnce, want: "b", within: limit,
+			calls:     []int64{2, 2},
+			behaviors: []behavior{sequence(fails), sequence(fails, responds("b"))}},
+		{name: "reading, the first is unresponsive", retryPolicy: hedged.ReadOnly, behaviors: []behavior{hangs, responds("b")},
 			want:  "b",
 			after: 150 * time.Millisecond, within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "reading, two are unresponsive", manner: hedged.ReadOnly, behave: []behavior{hangs, hangs, responds("c")},
+		{name: "reading, two are unresponsive", retryPolicy: hedged.ReadOnly, behaviors: []behavior{hangs, hangs, responds("c")},
 			want: "c", within: 550 * time.Millisecond, calls: []int64{1, 1, 1}},
-		{name: "reading, all are unresponsive", manner: hedged.ReadOnly, behave: []behavior{hangs, hangs},
+		{name: "reading, all are unresponsive", retryPolicy: hedged.ReadOnly, behaviors: []behavior{hangs, hangs},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:2: no response", after: limit, within: limit + 50*time.Millisecond,
 			calls: []int64{-1, -1}},
-		{name: "reading, the second attempt succeeds", manner: hedged.ReadOnly,
-			behave: []behavior{sequence(hangs, responds("a")), hangs}, want: "a",
+		{name: "reading, the second attempt succeeds", retryPolicy: hedged.ReadOnly,
+			behaviors: []behavior{sequence(hangs, responds("a")), hangs}, want: "a",
 			after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{2, 1}},
-		{name: "reading, the first breaks", manner: hedged.ReadOnly, behave: []behavior{breaks(errGone), responds("b")},
+		{name: "reading, the first breaks", retryPolicy: hedged.ReadOnly, behaviors: []behavior{breaks(errGone), responds("b")},
 			want: "b", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "once, the first breaks after sending", manner: hedged.AtMostOnce,
-			behave: []behavior{breaks(errGone), responds("b")}, kind: dcs.ErrUnknown,
+		{name: "once, the first breaks after sending", retryPolicy: hedged.AtMostOnce,
+			behaviors: []behavior{breaks(errGone), responds("b")}, kind: dcs.ErrUnknown,
 			words: "the connection broke", within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "once, the first is dead after sending", manner: hedged.AtMostOnce, behave: []behavior{hangs, responds("b")},
+		{name: "once, the first is dead after sending", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{hangs, responds("b")},
 			kind: dcs.ErrUnknown, within: 450 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "once, the first accepts no connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole, responds("b")},
+		{name: "once, the first accepts no connection", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{blackHole, responds("b")},
 			want: "b", within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "once, no endpoint accepts a connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole},
+		{name: "once, no endpoint accepts a connection", retryPolicy: hedged.AtMostOnce, behaviors: []behavior{blackHole},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown, within: limit + 50*time.Millisecond,
 			calls: []int64{-1}},
-		{name: "again, the first is unresponsive", manner: hedged.Idempotent, behave: []behavior{hangs, responds("b")}, want: "b",
+		{name: "again, the first is unresponsive", retryPolicy: hedged.Idempotent, behaviors: []behavior{hangs, responds("b")}, want: "b",
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "again, all break", manner: hedged.Idempotent, behave: []behavior{breaks(errGone), breaks(errGone)},
+		{name: "again, all break", retryPolicy: hedged.Idempotent, behaviors: []behavior{breaks(errGone), breaks(errGone)},
 			kind: dcs.ErrUnknown, within: limit + 50*time.Millisecond, calls: []int64{-1, -1}},
-		{name: "again, refused by the second", manner: hedged.Idempotent,
-			behave: []behavior{hangs, breaks(dcs.ErrSessionLost)}, kind: dcs.ErrSessionLost, not: dcs.ErrUnknown,
+		{name: "again, refused by the second", retryPolicy: hedged.Idempotent,
+			behaviors: []behavior{hangs, breaks(dcs.ErrSessionLost)}, kind: dcs.ErrSessionLost, not: dcs.ErrUnknown,
 			within: 350 * time.Millisecond},
-		{name: "fenced, refused at once", manner: hedged.Conditional,
-			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
+		{name: "fenced, refused at once", retryPolicy: hedged.Conditional,
+			behaviors: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:1", within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "fenced, the first is unresponsive", manner: hedged.Conditional, behave: []behavior{hangs, responds("b")},
+		{name: "fenced, the first is unresponsive", retryPolicy: hedged.Conditional, behaviors: []behavior{hangs, responds("b")},
 			want: "b", within: 350 * time.Millisecond},
-		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Conditional,
-			behave: []behavior{breaks(errGone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
+		{name: "fenced, the first breaks, the second conflicts with it", retryPolicy: hedged.Conditional,
+			behaviors: []behavior{breaks(errGone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			words: "possibly because the first attempt was applied", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, the first is unresponsive, the second conflicts with it", manner: hedged.Conditional,
-			behave: []behavior{hangs, breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
+		{name: "fenced, the first is unresponsive, the second conflicts with it", retryPolicy: hedged.Conditional,
+			behaviors: []behavior{hangs, breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			within: limit + 50*time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, the second conflicts with the first, which then responds", manner: hedged.Conditional, want: "a",
-			within: 450 * time.Millisecond,
-			behave: []behavior{slow(300*time.Millisecond, responds("a")), breaks(dcs.ErrConflict)}},
-		{name: "fenced, the second conflicts with the first, which then breaks", manner: hedged.Conditional, kind: dcs.ErrUnknown,
-			not:    dcs.ErrConflict,
-			behave: []behavior{slow(300*time.Millisecond, breaks(errGone)), breaks(dcs.ErrConflict)},
-			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, both are refused, so neither has caused it", manner: hedged.Conditional, kind: dcs.ErrConflict,
-			not:    dcs.ErrUnknown,
-			behave: []behavior{slow(300*time.Millisecond, breaks(dcs.ErrConflict)), breaks(dcs.ErrConflict)},
-			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "reading, the first is unresponsive, the second recovers", manner: hedged.ReadOnly,
-			behave: []behavior{hangs, sequence(fails, responds("b"))},
-			want:   "b", after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{1, 2}},
-		{name: "all endpoints are misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(errWrongProtocol), breaks(errWrongProtocol)},
+		{name: "fenced, the second conflicts with the first, which then responds", retryPolicy: hedged.Conditional, want: "a",
+			within:    450 * time.Millisecond,
+			behaviors: []behavior{slow(300*time.Millisecond, responds("a")), breaks(dcs.ErrConflict)}},
+		{name: "fenced, the second conflicts with the first, which then breaks", retryPolicy: hedged.Conditional, kind: dcs.ErrUnknown,
+			not:       dcs.ErrConflict,
+			behaviors: []behavior{slow(300*time.Millisecond, breaks(errGone)), breaks(dcs.ErrConflict)},
+			within:    350 * time.Millisecond, calls: []int64{1, 1}},
+		{name: "fenced, both are refused, so neither has caused it", retryPolicy: hedged.Conditional, kind: dcs.ErrConflict,
+			not:       dcs.ErrUnknown,
+			behaviors: []behavior{slow(300*time.Millisecond, breaks(dcs.ErrConflict)), breaks(dcs.ErrConflict)},
+			within:    350 * time.Millisecond, calls: []int64{1, 1}},
+		{name: "reading, the first is unresponsive, the second recovers", retryPolicy: hedged.ReadOnly,
+			behaviors: []behavior{hangs, sequence(fails, responds("b"))},
+			want:      "b", after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{1, 2}},
+		{name: "all endpoints are misconfigured", retryPolicy: hedged.ReadOnly, behaviors: []behavior{breaks(errWrongProtocol), breaks(errWrongProtocol)},
 			words: "does not speak this protocol", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "one endpoint is misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(errWrongProtocol), responds("b")},
+		{name: "one endpoint is misconfigured", retryPolicy: hedged.ReadOnly, behaviors: []behavior{breaks(errWrongProtocol), responds("b")},
 			want: "b", within: 100 * time.Millisecond},
 	} {
 		bubble(t, c.name, func(t *testing.T) {
-			s := fake(c.behave...)
+			s := fake(c.behaviors...)
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
 			start := time.Now()
-			got, err := s.run(ctx, c.manner)
+			got, err := s.run(ctx, c.retryPolicy)
 			took := time.Since(start)
 			if got != c.want {
 				t.Errorf("got %q, %v, want %q", got, err, c.want)

@@ -16,8 +16,8 @@ const (
 
 // Reasons for reestablishing a watch that has not failed.
 var (
-	errMoved  = errors.New("another endpoint is preferred now")
-	ErrLagged = errors.New("the watch lags behind reads")
+	errPreferenceChanged = errors.New("another endpoint is preferred now")
+	ErrLagged            = errors.New("the watch lags behind reads")
 )
 
 // Watches keeps the watches of one store running at the preferred endpoint.
@@ -75,7 +75,7 @@ func (s *Watches[E, W]) Keep(ctx context.Context, w W, serve func(ctx context.Co
 		if established {
 			wait, level = watchInitialBackoff, slog.LevelInfo
 		}
-		if errors.Is(err, errMoved) {
+		if errors.Is(err, errPreferenceChanged) {
 			continue
 		}
 		s.Logger.Log(ctx, level, s.Name+": reestablishing watch", slog.String("endpoint", e.String()),
@@ -96,7 +96,7 @@ func (l *lag) supervise(ctx context.Context, moved <-chan struct{},
 	go func() {
 		select {
 		case <-moved:
-			cancel(errMoved)
+			cancel(errPreferenceChanged)
 		case <-l.notice:
 			cancel(ErrLagged)
 		case <-ctx.Done():

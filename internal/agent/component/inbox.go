@@ -47,13 +47,13 @@ func (in *Inbox) Post(f func()) {
 func (in *Inbox) PostExternal(f func()) { in.host.Do(func() { in.Post(f) }) }
 
 // Drain runs the queued callbacks and returns their number.
-func (in *Inbox) Drain() (taken int) {
-	for ; len(in.queue) > 0; taken++ {
+func (in *Inbox) Drain() (count int) {
+	for ; len(in.queue) > 0; count++ {
 		f := in.queue[0]
 		in.queue = in.queue[1:]
 		f()
 	}
-	return taken
+	return count
 }
 
 // InLoop runs f between two HA cycles and waits for it. Tasks and API requests use it to change state that a cycle

@@ -25,21 +25,21 @@ const RepeatInterval = time.Minute
 
 // LogLimiter keeps a failure that recurs in every HA cycle from flooding the log. A message is a warning once per
 // RepeatInterval and a debug message otherwise. Only the loop uses it.
-type LogLimiter struct{ said map[string]time.Duration }
+type LogLimiter struct{ lastLogged map[string]time.Duration }
 
 // Level returns the level at which to log a message now.
 func (r *LogLimiter) Level(sentence string, now time.Duration) slog.Level {
-	for s, at := range r.said {
+	for s, at := range r.lastLogged {
 		if now-at >= RepeatInterval {
-			delete(r.said, s)
+			delete(r.lastLogged, s)
 		}
 	}
-	if _, ok := r.said[sentence]; ok {
+	if _, ok := r.lastLogged[sentence]; ok {
 		return slog.LevelDebug
 	}
-	if r.said == nil {
-		r.said = map[string]time.Duration{}
+	if r.lastLogged == nil {
+		r.lastLogged = map[string]time.Duration{}
 	}
-	r.said[sentence] = now
+	r.lastLogged[sentence] = now
 	return slog.LevelWarn
 }

@@ -105,9 +105,9 @@ func (p *Problems) raise(source Source, next problem.Problem) {
 		WithoutEmpty("condition", string(next.Code), "cause", next.Cause, "remedy", next.Remedy)...)
 }
 
-func (p *Problems) clearIf(over func(activeProblem) bool) {
+func (p *Problems) clearIf(resolved func(activeProblem) bool) {
 	p.active = slices.DeleteFunc(p.active, func(a activeProblem) bool {
-		if !over(a) {
+		if !resolved(a) {
 			return false
 		}
 		p.log.Info("condition cleared", WithoutEmpty("condition", string(a.Code), "subject", a.Subject,

@@ -32,12 +32,12 @@ type knownState struct {
 	SystemID string            `json:"system_id"`
 	Stamp    lease.Stamp       `json:"stamp"`
 	Holder   string            `json:"holder,omitempty"`  // of the record with that stamp
-	Note     string            `json:"note,omitempty"`    // of the same record: the lineage of the leader's WAL
+	Metadata string            `json:"note,omitempty"`    // of the same record: the lineage of the leader's WAL
 	Keys     map[string]string `json:"keys"`              // the values of knownKeys; an absent key has no entry
 	Members  []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
 
-	// NoteStamp is the stamp of the record that Note was read from. Stamp is greater if it came from another member.
-	NoteStamp lease.Stamp `json:"note_stamp,omitzero"`
+	// MetadataStamp is the stamp of the record that Note was read from. Stamp is greater if it came from another member.
+	MetadataStamp lease.Stamp `json:"note_stamp,omitzero"`
 
 	// Complete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that may
 	// have been restored.
@@ -111,8 +111,8 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	}
 	if stamp := record.Stamp(); stamp.Compare(t.Stamp) > 0 {
 		changed = changed || t.lineageChanged(record)
-		t.Note = string(record.Metadata)
-		t.NoteStamp = stamp
+		t.Metadata = string(record.Metadata)
+		t.MetadataStamp = stamp
 		t.Stamp = stamp
 		t.Holder = record.Holder
 	}
@@ -129,7 +129,7 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 // lineageChanged reports whether record is newer than the known one and has another epoch or another lineage.
 func (t *Tracker) lineageChanged(record lease.Record) bool {
 	stamp := record.Stamp()
-	return stamp.Compare(t.Stamp) > 0 && (stamp.Epoch != t.Stamp.Epoch || string(record.Metadata) != t.Note)
+	return stamp.Compare(t.Stamp) > 0 && (stamp.Epoch != t.Stamp.Epoch || string(record.Metadata) != t.Metadata)
 }
 
 // WalMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline number between the known
@@ -138,7 +138,7 @@ func (t *Tracker) WalMayBeReplaced(record lease.Record) bool {
 	if t.SystemID == "" || !t.lineageChanged(record) {
 		return false
 	}
-	before, _ := cluster.ParseLeaseMetadata([]byte(t.Note))
+	before, _ := cluster.ParseLeaseMetadata([]byte(t.Metadata))
 	after, _ := cluster.ParseLeaseMetadata(record.Metadata)
 	skippedEpoch := record.Stamp().Epoch > t.Stamp.Epoch+1
 	followed := before.StandbyLeader || after.StandbyLeader || len(after.RemotePromotions) > len(before.RemotePromotions)

@@ -47,7 +47,7 @@ type Store struct {
 	JustAcquired bool
 	// renewed reports whether this node has renewed the lease since the last watch event. echo reports whether the
 	// watch event for that renewal is the only event since the last cycle, so the DCS content is already known.
-	renewed, echo bool
+	renewed, awaitingEcho bool
 	// cacheAllowed reports whether the next cycle may use the watch cache, because the last one only renewed the lease
 	// and no other key has changed since. FromCache reports whether the current cycle did.
 	cacheAllowed, FromCache bool
@@ -69,9 +69,9 @@ func New(env component.Env, client Client, decode func(dcs.Snapshot) cluster.Clu
 	}
 }
 
-// refusedWithin distinguishes a refused read from one that timed out. After a timeout, the loop has no time left for a
+// fastRefusalThreshold distinguishes a refused read from one that timed out. After a timeout, the loop has no time left for a
 // write that would time out too.
-const refusedWithin = 100 * time.Millisecond
+const fastRefusalThreshold = 100 * time.Millisecond
 
 // Refresh reads all keys of the cluster and reports whether it returns a snapshot. A failure is recorded in Err and
 // leaves the last content in place. fresh is the maximum age of the watch cache.
@@ -84,7 +84,7 @@ func (s *Store) Refresh(ctx context.Context, limit, fresh time.Duration) (snap d
 		s.inbox.Wake()
 		return snap, 0, false
 	}
-	if s.echo && s.Err == nil {
+	if s.awaitingEcho && s.Err == nil {
 		// Skipping the read is safe. This cycle writes at the known versions, so a change that the watch coalesced with
 		// the renewal makes the write fail. A member that acquires the lease also writes the leader key, which triggers
 		// a read. And the guard enforces the deadline.
@@ -111,7 +111,7 @@ func (s *Store) Refresh(ctx context.Context, limit, fresh time.Duration) (snap d
 			s.log.Warn("DCS is unreachable", "condition", string(problem.DCSUnreachable), "cause", component.OneLine(err.Error()),
 				"remedy", "check the DCS servers, the network and this member's DCS credentials")
 		}
-		s.Err, s.Refused, s.Closed = err, s.host.Now()-sent < refusedWithin, errors.Is(err, dcs.ErrClosed)
+		s.Err, s.Refused, s.Closed = err, s.host.Now()-sent < fastRefusalThreshold, errors.Is(err, dcs.ErrClosed)
 		return snap, 0, false
 	}
 	if s.Err != nil {
@@ -144,10 +144,10 @@ func (s *Store) Update(snap dcs.Snapshot, sent time.Duration) (other bool) {
 	if request != s.Failover.Version {
 		s.RequestAt = s.host.Now()
 	}
-	were := s.PresentSince
+	previous := s.PresentSince
 	s.PresentSince = make(map[string]time.Duration, len(s.Members))
 	for _, m := range s.Members {
-		since, ok := were[m.Name]
+		since, ok := previous[m.Name]
 		// A failed member's key remains for a while. A new session shows that it has returned.
 		if old, _ := last.Member(m.Name); !ok || old.Session != m.Session {
 			since = s.host.Now()
@@ -165,7 +165,7 @@ func (s *Store) Update(snap dcs.Snapshot, sent time.Duration) (other bool) {
 func (s *Store) Changed(record bool) {
 	s.inbox.PostExternal(func() {
 		if record {
-			s.echo, s.renewed = s.renewed, false
+			s.awaitingEcho, s.renewed = s.renewed, false
 		} else {
 			s.cacheAllowed = false
 		}
@@ -173,7 +173,7 @@ func (s *Store) Changed(record bool) {
 }
 
 // AllowCache sets whether the next cycle may use the watch cache.
-func (s *Store) AllowCache(calm bool) { s.cacheAllowed = calm }
+func (s *Store) AllowCache(allowed bool) { s.cacheAllowed = allowed }
 
 // AwaitEcho sets whether the next watch event is expected to be this node's own renewal.
 func (s *Store) AwaitEcho(renewed bool) { s.renewed = renewed }
@@ -182,7 +182,7 @@ func (s *Store) AwaitEcho(renewed bool) { s.renewed = renewed }
 func (s *Store) MarkAcquired() { s.JustAcquired = true }
 
 // ForceRead records that there are events other than the echo of this node's own renewal.
-func (s *Store) ForceRead() { s.echo = false }
+func (s *Store) ForceRead() { s.awaitingEcho = false }
 
 // Decode decodes the cluster state from a DCS snapshot.
 func Decode(snap dcs.Snapshot) cluster.Cluster { return new(Decoder).Decode(snap) }

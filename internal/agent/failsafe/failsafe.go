@@ -51,18 +51,18 @@ type Mode struct {
 
 	filter atomic.Pointer[requestFilter] // set before voter
 
-	round  *lease.Round  // the last round of grant requests
-	asked  time.Duration // when it began
-	asking bool
-	enough bool // the last round that ended or extended the deadline had a quorum
-	yes    []string
-	no     []string
+	round       *lease.Round  // the last round of grant requests
+	roundStart  time.Duration // when it began
+	roundActive bool
+	hadQuorum   bool // the last round that ended or extended the deadline had a quorum
+	granted     []string
+	no          []string
 
-	voting  bool
-	voted   time.Duration
-	polled  bool
-	about   dcs.Version // the version that was voted on
-	refused []policy.Refusal
+	voting       bool
+	voted        time.Duration
+	polled       bool
+	votedVersion dcs.Version // the version that was voted on
+	refused      []policy.Refusal
 }
 
 // New returns a Mode that refuses all requests until Open is called.
@@ -194,16 +194,16 @@ func (f *Mode) KeyUpdate(members []string) []dcs.Op {
 // View returns the policy's view of failsafe mode.
 func (f *Mode) View(now time.Duration) policy.Failsafe {
 	r, _, _, _ := f.lease.Record()
-	v := policy.Failsafe{List: r.Members, RoundActive: f.asking, SinceRound: now - f.asked, Voting: f.voting,
+	v := policy.Failsafe{List: r.Members, RoundActive: f.roundActive, SinceRound: now - f.roundStart, Voting: f.voting,
 		SinceVoteRequest: now - f.voted}
 	_, open := f.lease.Open()
 	v.ListPending = open && !f.lease.ListSettled()
 	if f.round != nil && f.round.Epoch == f.lease.Epoch() && f.round.Sent > f.lease.Renewed() {
-		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.yes, f.no, r.List().GrantQuorum(), f.enough
+		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.granted, f.no, r.List().GrantQuorum(), f.hadQuorum
 	}
 	if b, needed := f.lease.Ballot(f.lease.Fresh()); needed {
 		v.Voters = b.Members
-		if v.Polled = f.polled && f.about == b.Version; v.Polled {
+		if v.Polled = f.polled && f.votedVersion == b.Version; v.Polled {
 			v.Refused = f.refused
 		}
 	}
@@ -219,17 +219,17 @@ func (f *Mode) VoterStateLost() bool {
 	return f.config.FailsafeMode && !f.Voter().snapshot.Load().Joined()
 }
 
-// askedMember is the recipient of a failsafe request. If neither flag is set, its software is unknown.
-type askedMember struct {
+// recipient is the recipient of a failsafe request. If neither flag is set, its software is unknown.
+type recipient struct {
 	name, url string
 	patroni   bool // known to run Patroni
 	pgregent  bool // known to run pgregent
 }
 
-func (f *Mode) toAsk(names []string) []askedMember {
-	out := make([]askedMember, 0, len(names))
+func (f *Mode) recipients(names []string) []recipient {
+	out := make([]recipient, 0, len(names))
 	for _, name := range names {
-		a := askedMember{name: name, url: f.store.Failsafe.Members[name]}
+		a := recipient{name: name, url: f.store.Failsafe.Members[name]}
 		if m, ok := f.store.Member(name); ok {
 			a.patroni, a.pgregent = m.Pgregent == "", m.Pgregent != ""
 			if m.APIURL != "" {
@@ -241,7 +241,7 @@ func (f *Mode) toAsk(names []string) []askedMember {
 	return out
 }
 
-func (f *Mode) question(to string) failsaferpc.Request {
+func (f *Mode) newRequest(to string) failsaferpc.Request {
 	return failsaferpc.Request{Scope: f.self.Scope, From: f.self.Name, To: to}
 }
 
@@ -250,14 +250,14 @@ func (f *Mode) question(to string) failsaferpc.Request {
 func (f *Mode) RequestGrants(ctx context.Context) {
 	sent := f.host.Now()
 	r, err := f.lease.Round(sent, f.config.TTL)
-	if f.asking || err != nil {
+	if f.roundActive || err != nil {
 		return
 	}
 	if f.round == nil || f.round.Sent <= f.lease.Renewed() {
-		f.yes, f.no, f.enough = nil, nil, false // These belong to an earlier DCS outage.
+		f.granted, f.no, f.hadQuorum = nil, nil, false // These belong to an earlier DCS outage.
 	}
-	f.round, f.asked, f.asking = r, sent, true
-	members := f.toAsk(r.Members)
+	f.round, f.roundStart, f.roundActive = r, sent, true
+	members := f.recipients(r.Members)
 	leader := failsaferpc.PatroniLeader{Name: f.self.Name, ConnURL: f.self.ConnURL, APIURL: f.self.APIURL,
 		Slots: map[string]uint64{}}
 	for name, at := range f.slots.Status().Slots {
@@ -274,10 +274,10 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 		f.host.Go(func() {
 			call, cancel := f.host.Within(ctx, limit)
 			defer cancel()
-			promised, accepted, reached := f.requestGrant(call, m, leader, r.Request)
+			granted, accepted, reached := f.requestGrant(call, m, leader, r.Request)
 			f.inbox.Post(func() {
 				f.slots.RecordReceived(m.name, reached)
-				if promised {
+				if granted {
 					r.AddGrant(m.name)
 				} else if accepted {
 					r.AddPatroniConsent(m.name)
@@ -292,12 +292,12 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 }
 
 // requestGrant requests a grant from one member, using pgregent's or Patroni's protocol.
-func (f *Mode) requestGrant(ctx context.Context, m askedMember, leader failsaferpc.PatroniLeader,
-	q lease.GrantRequest) (promised, accepted bool, reached wal.LSN) {
+func (f *Mode) requestGrant(ctx context.Context, m recipient, leader failsaferpc.PatroniLeader,
+	q lease.GrantRequest) (granted, accepted bool, reached wal.LSN) {
 	var err error
 	if !m.patroni {
 		var a failsaferpc.GrantResponse
-		a, err = failsaferpc.RequestGrant(ctx, f.peers, m.url, f.question(m.name), q)
+		a, err = failsaferpc.RequestGrant(ctx, f.peers, m.url, f.newRequest(m.name), q)
 		if err == nil && !a.Yes {
 			err = errors.New(a.Why)
 		} else if err == nil {
@@ -321,7 +321,7 @@ func (f *Mode) settleRound(ctx context.Context, r *lease.Round) {
 	if deadline == 0 {
 		return
 	}
-	f.enough, f.yes, f.no = true, r.Granted(), r.NotGranted()
+	f.hadQuorum, f.granted, f.no = true, r.Granted(), r.NotGranted()
 	if err := f.lease.Extend(ctx, deadline, r.Sent); err != nil {
 		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
 	} else {
@@ -334,9 +334,9 @@ func (f *Mode) endRound(r *lease.Round) {
 	if f.round != r {
 		return
 	}
-	f.asking, f.yes, f.no = false, r.Granted(), r.NotGranted()
+	f.roundActive, f.granted, f.no = false, r.Granted(), r.NotGranted()
 	if !r.HasQuorum() {
-		f.enough = false
+		f.hadQuorum = false
 		f.counters["failsafe_rounds_failed_total"]++
 		f.log.Warn("not enough failsafe grants to remain primary without the DCS", component.WithoutEmpty(
 			"granted", strings.Join(r.Granted(), ","), "missing", strings.Join(r.NotGranted(), ","))...)
@@ -364,11 +364,11 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 			return
 		}
 		slices.SortFunc(refused, func(a, b policy.Refusal) int { return strings.Compare(a.Member, b.Member) })
-		f.voting, f.polled, f.about, f.refused = false, true, b.Version, refused
+		f.voting, f.polled, f.votedVersion, f.refused = false, true, b.Version, refused
 		f.log.Debug("requested failsafe votes", "lease_version", b.Request.Stamp.String(),
 			"voters", strings.Join(b.Members, ","), "refused", len(refused))
 	}
-	for _, m := range f.toAsk(b.Members) {
+	for _, m := range f.recipients(b.Members) {
 		f.host.Go(func() {
 			var a lease.VoterResponse
 			if m.name == f.self.Name {
@@ -380,17 +380,17 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 		})
 	}
 	if left == 0 {
-		f.voting, f.polled, f.about, f.refused = false, true, b.Version, nil
+		f.voting, f.polled, f.votedVersion, f.refused = false, true, b.Version, nil
 	}
 }
 
-func (f *Mode) requestVote(ctx context.Context, m askedMember, q lease.VoteRequest) lease.VoterResponse {
+func (f *Mode) requestVote(ctx context.Context, m recipient, q lease.VoteRequest) lease.VoterResponse {
 	if m.patroni {
 		return lease.VoterResponse{Why: "it is a Patroni member"}
 	}
 	call, cancel := f.host.Within(ctx, component.PeerTimeout)
 	defer cancel()
-	a, err := failsaferpc.RequestVote(call, f.peers, m.url, f.question(m.name), q)
+	a, err := failsaferpc.RequestVote(call, f.peers, m.url, f.newRequest(m.name), q)
 	if err != nil {
 		return lease.VoterResponse{Why: "unreachable: " + err.Error()}
 	}

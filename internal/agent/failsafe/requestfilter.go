@@ -57,12 +57,12 @@ type filterState struct {
 	loaded bool // knownPeers was read from the DCS or from disk; otherwise only MaxTTL is set
 
 	// The remaining fields are set once this process has read a usable lease record.
-	stamp      lease.Stamp
-	recordTTL  time.Duration
-	list       []string
-	epochSince time.Duration // when this process first read the epoch
-	readAt     time.Duration // when the last read was sent
-	olderAt    time.Duration // when the last read was sent that returned an older stamp; 0 if none did
+	stamp        lease.Stamp
+	recordTTL    time.Duration
+	list         []string
+	epochSince   time.Duration // when this process first read the epoch
+	readAt       time.Duration // when the last read was sent
+	olderStampAt time.Duration // when the last read was sent that returned an older stamp; 0 if none did
 }
 
 // requestFilter refuses failsafe requests that no member of the cluster can have sent (rule R14). It is safe for
@@ -203,7 +203,7 @@ func (s *filterState) checkVote(q lease.VoteRequest, now time.Duration) error {
 	}
 	window := s.recordTTL * 3 / 4
 	justRead := now-s.readAt < window
-	justRenewed := s.olderAt != 0 && now-s.olderAt < window
+	justRenewed := s.olderStampAt != 0 && now-s.olderStampAt < window
 	switch order := q.Stamp.Compare(s.stamp); {
 	case order > 0 && justRead:
 		return fmt.Errorf("lease version %v is ahead of the lease record in the DCS (%v)", q.Stamp, s.stamp)
@@ -231,9 +231,9 @@ func (f *Mode) nextFilterState(last *filterState) *filterState {
 		next.list = record.Members
 		next.epochSince = f.lease.EpochSince()
 		next.readAt = f.store.Sent
-		next.olderAt = last.olderAt
+		next.olderStampAt = last.olderStampAt
 		if last.stamp.Compare(next.stamp) < 0 {
-			next.olderAt = last.readAt
+			next.olderStampAt = last.readAt
 		}
 	}
 

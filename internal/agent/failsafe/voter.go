@@ -120,7 +120,7 @@ func (v *Voter) refuse(err error) lease.VoterResponse {
 	return lease.VoterResponse{Why: err.Error(), Known: v.snapshot.Load().State().Known}
 }
 
-func (v *Voter) answer(f func(now time.Duration) lease.VoterResponse) lease.VoterResponse {
+func (v *Voter) respond(f func(now time.Duration) lease.VoterResponse) lease.VoterResponse {
 	if v == nil {
 		return lease.VoterResponse{Why: errStarting.Error()}
 	}
@@ -141,14 +141,14 @@ func (v *Voter) answer(f func(now time.Duration) lease.VoterResponse) lease.Vote
 // Promise implements rule R12. It reads the time before it saves the state. The holder counts from before its request,
 // so a slow disk shortens the grant's useful life and never extends what the holder assumes.
 func (v *Voter) Promise(q lease.GrantRequest) lease.VoterResponse {
-	return v.answer(func(now time.Duration) lease.VoterResponse {
+	return v.respond(func(now time.Duration) lease.VoterResponse {
 		return v.voter.Grant(now, v.closed.Load() && !v.primary.Load(), q)
 	})
 }
 
 // Vote implements rule R13.
 func (v *Voter) Vote(q lease.VoteRequest) lease.VoterResponse {
-	return v.answer(func(now time.Duration) lease.VoterResponse { return v.voter.Vote(now, v.closed.Load(), q) })
+	return v.respond(func(now time.Duration) lease.VoterResponse { return v.voter.Vote(now, v.closed.Load(), q) })
 }
 
 // Accept agrees not to challenge a Patroni leader for one ttl. Accept and BeginAcquire exclude each other without a
@@ -167,7 +167,7 @@ func (v *Voter) Accept(leader string) (wal.LSN, error) {
 	case v.acquiring.Load():
 		return 0, errors.New("this member is acquiring the lease")
 	}
-	a := v.answer(func(now time.Duration) lease.VoterResponse {
+	a := v.respond(func(now time.Duration) lease.VoterResponse {
 		return v.voter.GrantToPatroni(now, v.closed.Load(), leader, time.Duration(v.ttl.Load()))
 	})
 	if !a.Yes {

@@ -40,7 +40,7 @@ type Machine interface {
 	// OpenGuard connects to the guard, starting it if necessary.
 	OpenGuard(ctx context.Context) (Client, error)
 	// Listen starts to forward the guard's events to noticed, until the guard exits or ctx is done.
-	Listen(ctx context.Context, g Client, noticed func(fence.Event))
+	Listen(ctx context.Context, g Client, onEvent func(fence.Event))
 	// GuardAlive reports whether the guard process exists.
 	GuardAlive(pid int) bool
 	// FindPostmaster returns the postmaster that runs in the data directory.

@@ -49,10 +49,10 @@ func New(env component.Env, writeTracker *journal.WriteTracker, machine Machine,
 }
 
 // Connect connects to the guard for the first time.
-func (g *Guard) Connect(ctx, runCtx context.Context, noticed func(fence.Event)) error {
+func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(fence.Event)) error {
 	client, err := g.machine.OpenGuard(ctx)
 	if err == nil {
-		g.attach(runCtx, client, noticed)
+		g.attach(runCtx, client, onEvent)
 		g.State, err = g.Client.State(ctx)
 	}
 	if err != nil {
@@ -81,7 +81,7 @@ func (g *Guard) Probe(ctx context.Context, client Client) (busy bool) {
 
 // attach makes client the node's guard and listens to its events until runCtx is done. Events from earlier guards are
 // dropped.
-func (g *Guard) attach(runCtx context.Context, client Client, noticed func(fence.Event)) {
+func (g *Guard) attach(runCtx context.Context, client Client, onEvent func(fence.Event)) {
 	g.Client = client
 	g.generation++
 	nth := g.generation
@@ -98,7 +98,7 @@ func (g *Guard) attach(runCtx context.Context, client Client, noticed func(fence
 			}
 			g.inbox.Post(func() {
 				if g.generation == nth {
-					noticed(e)
+					onEvent(e)
 				}
 			})
 		})
@@ -156,13 +156,13 @@ func (g *Guard) Process() policy.Process {
 
 // Refresh fetches the guard's state over the local socket. It replaces a dead guard, whose PostgreSQL has died with it,
 // and reports whether the guard is a new one.
-func (g *Guard) Refresh(ctx context.Context, noticed func(fence.Event)) (other bool) {
+func (g *Guard) Refresh(ctx context.Context, onEvent func(fence.Event)) (other bool) {
 	call, cancel := g.host.Within(ctx, CallTimeout)
 	defer cancel()
 	if g.Err != nil {
 		if next, err := g.machine.OpenGuard(call); err == nil {
 			_ = g.Close()
-			g.attach(ctx, next, noticed)
+			g.attach(ctx, next, onEvent)
 		}
 	}
 	st, err := g.Client.State(call)
@@ -177,8 +177,8 @@ func (g *Guard) Refresh(ctx context.Context, noticed func(fence.Event)) (other b
 	return other
 }
 
-// Lost records that the connection is lost.
-func (g *Guard) Lost() {
+// MarkLost records that the connection is lost.
+func (g *Guard) MarkLost() {
 	g.Err = errors.New("lost connection to the guard")
 	if g.machine.GuardAlive(g.PID) {
 		g.log.Warn("lost connection to guard; it still enforces the lease deadline")

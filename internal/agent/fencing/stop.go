@@ -35,11 +35,11 @@ func (g *Guard) StopHard(ctx context.Context) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	if silent := sched.WithTimeout(ctx, g.host, quitTimeout, func(ctx context.Context) error {
+	if timeoutErr := sched.WithTimeout(ctx, g.host, quitTimeout, func(ctx context.Context) error {
 		_, err := g.Client.State(ctx)
 		return err
-	}); silent != nil {
-		g.log.Error("guard is not responding; killing PostgreSQL directly", "error", silent)
+	}); timeoutErr != nil {
+		g.log.Error("guard is not responding; killing PostgreSQL directly", "error", timeoutErr)
 		g.killAll()
 	}
 	return g.Stop(ctx, fence.ModeKill)

@@ -94,16 +94,16 @@ func describeRemedies(f Forecast) string {
 // describePhases lists the phases of an outage that took noticeable time, in order.
 func describePhases(o events.Outage) string {
 	var parts []string
-	took, doing := time.Duration(0), ""
+	took, activity := time.Duration(0), ""
 	flush := func() {
 		if took >= 50*time.Millisecond {
-			parts = append(parts, fmt.Sprintf("%.1f s %s", took.Seconds(), doing))
+			parts = append(parts, fmt.Sprintf("%.1f s %s", took.Seconds(), activity))
 		}
 	}
 	for _, p := range o.Phases {
-		if what := describePhase(p.Name, o); what != doing {
+		if what := describePhase(p.Name, o); what != activity {
 			flush()
-			took, doing = 0, what
+			took, activity = 0, what
 		}
 		took += time.Duration(p.Took)
 	}
@@ -138,7 +138,7 @@ func describePhase(phase string, o events.Outage) string {
 	case policy.ReasonRestarting, policy.ReasonStarting, policy.ReasonRejoining, journal.StepStart, journal.StepConfigure, journal.StepAccept,
 		policy.Reason(policy.TaskStartPrimary), policy.Reason(policy.TaskStartReplica):
 		return "starting PostgreSQL"
-	case journal.StepStop, journal.StepCheckpoint, journal.StepRest, journal.StepBeforeStop, policy.ReasonDeadline, policy.ReasonFencing,
+	case journal.StepStop, journal.StepCheckpoint, journal.StepDrain, journal.StepBeforeStop, policy.ReasonDeadline, policy.ReasonFencing,
 		policy.ReasonNoLease, policy.ReasonOrphans, policy.ReasonForeignServer, policy.Reason(policy.TaskFence),
 		policy.Reason(policy.TaskDemote):
 		return "stopping PostgreSQL"

@@ -22,7 +22,7 @@ func (w *simulation) candidates() map[string]candidate {
 	all := map[string]candidate{}
 	for _, s := range w.remaining {
 		v := w.observerView(s)
-		p := candidate{Candidate: promotable(v, w.rules, s.Member)}
+		p := candidate{Candidate: promotable(v, w.policyConfig, s.Member)}
 		if !p.Eligible {
 			p.needs = w.needs(v, s)
 		}
@@ -109,20 +109,20 @@ func (w *simulation) bestBranch(name string) (best cluster.Branch) {
 // needs returns a minimal set of changes that make a member eligible, or nil if there is none.
 func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
 	left := w.changes(s)
-	enough := func(these []change) bool {
+	sufficient := func(subset []change) bool {
 		with, peer := v, s.peer
-		for _, c := range these {
+		for _, c := range subset {
 			c.apply(&with, &peer)
 		}
 		with.Peers = slices.Clone(v.Peers)
 		with.Peers[len(with.Peers)-1] = peer
-		return promotable(with, w.rules, s.Member).Eligible
+		return promotable(with, w.policyConfig, s.Member).Eligible
 	}
-	if !enough(left) {
+	if !sufficient(left) {
 		return nil
 	}
 	for i := len(left) - 1; i >= 0; i-- { // Try to drop the most invasive first.
-		if fewer := slices.Delete(slices.Clone(left), i, i+1); enough(fewer) {
+		if fewer := slices.Delete(slices.Clone(left), i, i+1); sufficient(fewer) {
 			left = fewer
 		}
 	}
@@ -133,7 +133,7 @@ func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
 }
 
 // describeCandidate describes whether a member could take over if the leader failed now.
-func (s *clusterView) describeCandidate(name string) (text string, able bool) {
+func (s *clusterView) describeCandidate(name string) (text string, eligible bool) {
 	p, ok := s.candidates[name]
 	switch {
 	case s.successor != nil && s.successor.Member == name:

@@ -65,32 +65,32 @@ func (w *simulation) noteDCSFailures() {
 
 // newSimulationWithDCS is like newSimulation, but also treats a leader as lost if only it is cut off from the DCS and
 // failsafe mode does not keep it running: it stops when its lease expires.
-func newSimulationWithDCS(snap dcs.Snapshot, answers []api.PollResult, lost []string) *simulation {
-	w := newSimulation(snap, answers, lost)
+func newSimulationWithDCS(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
+	w := newSimulation(snap, statuses, lost)
 	i := slices.IndexFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name })
-	if i < 0 || w.dcsDown || w.remaining[i].dcsFailure == "" || w.rules.Dynamic.Pause {
+	if i < 0 || w.dcsDown || w.remaining[i].dcsFailure == "" || w.policyConfig.Dynamic.Pause {
 		return w
 	}
 	leader := w.remaining[i]
 	if w.hasEnoughGrants(leader) { // this advances the leader's lease, so w cannot be reused
-		return newSimulation(snap, answers, lost)
+		return newSimulation(snap, statuses, lost)
 	}
-	w = newSimulation(snap, answers, append(slices.Clone(lost), leader.Member))
+	w = newSimulation(snap, statuses, append(slices.Clone(lost), leader.Member))
 	w.lost = lost
 	w.voters = append(w.voters, leader.Member)
 	return w
 }
 
 // withoutDCSFailures returns the answers that the members would give if they could use the DCS.
-func withoutDCSFailures(answers []api.PollResult) []api.PollResult {
-	answers = slices.Clone(answers)
-	for i, a := range answers {
+func withoutDCSFailures(statuses []api.PollResult) []api.PollResult {
+	statuses = slices.Clone(statuses)
+	for i, a := range statuses {
 		if a.Status.Pgregent != nil {
 			own := *a.Status.Pgregent
 			own.DCSReadError = ""
 			own.DCSWriteError = ""
-			answers[i].Status.Pgregent = &own
+			statuses[i].Status.Pgregent = &own
 		}
 	}
-	return answers
+	return statuses
 }

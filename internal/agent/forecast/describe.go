@@ -17,12 +17,12 @@ import (
 func describeDurability(c cluster.Cluster) string {
 	d, key, leader := c.Config.Dynamic, c.Sync, c.Leader.Name
 	parameters, _ := d.PostgreSQL["parameters"].(map[string]any)
-	alone := "asynchronous; the latest commits can be lost if " + leader + " fails, because "
+	async := "asynchronous; the latest commits can be lost if " + leader + " fails, because "
 	const none = "no synchronous standby is available"
-	needed, here := len(key.Standbys)-key.Quorum, 0
+	needed, present := len(key.Standbys)-key.Quorum, 0
 	for _, m := range c.Members {
 		if key.IsVoter(m.Name) && m.State == cluster.StateRunning {
-			here++
+			present++
 		}
 	}
 	by := strings.Join(key.Standbys, ", ")
@@ -35,16 +35,16 @@ func describeDurability(c cluster.Cluster) string {
 	case d.StandbyCluster:
 		return "made in the remote cluster that this standby cluster replicates from"
 	case d.SynchronousMode == "":
-		return alone + "synchronous_mode is off"
+		return async + "synchronous_mode is off"
 	case !cluster.WaitsForStandbys(parameters["synchronous_commit"]):
-		return alone + "the synchronous_commit setting does not wait for standbys"
+		return async + "the synchronous_commit setting does not wait for standbys"
 	case !strings.EqualFold(key.Leader, leader):
 		return "durability unknown, because " + leader + " has not published its synchronous standbys yet"
 	case len(key.Standbys) == 0 && d.SynchronousModeStrict:
 		return "blocked, because " + none + " and synchronous_mode_strict is on"
 	case len(key.Standbys) == 0:
-		return alone + none
-	case here < needed:
+		return async + none
+	case present < needed:
 		return "blocked, because too few synchronous standbys are running (required: " + by + ")"
 	}
 	mode := map[bool]string{true: "quorum", false: "synchronous"}[key.Quorum > 0]
@@ -68,7 +68,7 @@ func (s *clusterView) replacement() string {
 		return "no automatic failover, because the cluster is paused"
 	case f.Leader == "":
 		return "no member can be promoted: " + f.Why
-	case s.successor.early:
+	case s.successor.earlyFailover:
 		return fmt.Sprintf("failover to %s takes about %v (synchronous standbys do not wait for the lease to expire)",
 			f.Leader, f.Outage)
 	}
@@ -79,7 +79,7 @@ func (s *clusterView) replacement() string {
 // describeDCSOutage describes what happens to the leader during a DCS outage.
 func (s *clusterView) describeDCSOutage() string {
 	const unreachable = "the DCS is unreachable"
-	switch f, _, _ := s.without(); {
+	switch f, _, _ := s.forecastWithout(); {
 	case s.Leader.Name == "":
 		return unreachable
 	case f.Leader == s.Leader.Name:
@@ -108,9 +108,9 @@ func describeArchive(c cluster.Cluster) string {
 }
 
 // describeFailsafe describes the failsafe quorum according to the leader or, failing that, any member that responded.
-func describeFailsafe(leader string, answers []api.PollResult) string {
+func describeFailsafe(leader string, statuses []api.PollResult) string {
 	var f *api.FailsafeStatus
-	for _, a := range answers {
+	for _, a := range statuses {
 		if p := a.Status.Pgregent; p != nil && p.Failsafe != nil && (f == nil || a.Member == leader) {
 			f = p.Failsafe
 		}
@@ -118,21 +118,21 @@ func describeFailsafe(leader string, answers []api.PollResult) string {
 	if f == nil || len(f.List) == 0 {
 		return "off; during a DCS outage, the leader is demoted when its lease expires"
 	}
-	whom := "from "
+	grantors := "from "
 	if f.All {
-		whom = "(all members, because one runs Patroni) from "
+		grantors = "(all members, because one runs Patroni) from "
 	}
 	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s%s. Automatic failover needs %s unless the "+
 		"leader releases its lease (see docs/safety.md)", plural(f.Grants, "failsafe grant"),
-		whom, strings.Join(f.List, ", "), plural(f.Votes, "vote"))
+		grantors, strings.Join(f.List, ", "), plural(f.Votes, "vote"))
 }
 
 // plural formats a count with its noun.
-func plural[T int | int64](n T, thing string) string {
+func plural[T int | int64](n T, noun string) string {
 	if n != 1 {
-		thing += "s"
+		noun += "s"
 	}
-	return fmt.Sprintf("%d %s", n, thing)
+	return fmt.Sprintf("%d %s", n, noun)
 }
 
 // describeFence describes what a member's fencing guarantees.

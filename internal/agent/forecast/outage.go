@@ -20,7 +20,7 @@ const revocationTime = time.Second
 // revoke simulates the early revocation of a failed leader's lease (rule R15).
 func (w *simulation) revoke(s *simMember, v *policy.View) {
 	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
-	if s.lease.Revoke(false); v.Now < revocationTime || w.dcsDown || !w.waits() || s.peer.Patroni ||
+	if s.lease.Revoke(false); v.Now < revocationTime || w.dcsDown || !w.commitsWait() || s.peer.Patroni ||
 		slices.ContainsFunc(w.remaining, lost) {
 		return
 	}
@@ -28,7 +28,7 @@ func (w *simulation) revoke(s *simMember, v *policy.View) {
 	for i := range v.Peers {
 		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
 	}
-	if s.early = policy.Revoked(*v, w.rules); s.early {
+	if s.earlyFailover = policy.Revoked(*v, w.policyConfig); s.earlyFailover {
 		s.lease.Revoke(true)
 		t := s.lease.CheckAcquire(v.Now, false)
 		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
@@ -38,28 +38,28 @@ func (w *simulation) revoke(s *simMember, v *policy.View) {
 // whyWaitsForLease explains why a failed leader is replaced only after its lease has expired.
 func (w *simulation) whyWaitsForLease() string {
 	leader, _ := w.now.Member(w.now.Leader.Name)
-	able, key := 0, w.now.Sync
+	eligibleCount, key := 0, w.now.Sync
 	for _, s := range w.remaining {
 		if key.IsVoter(s.Member) && s.peer.Running && !s.peer.Patroni {
-			able++
+			eligibleCount++
 		}
 	}
-	switch why := policy.WhyNoEarlyFailover(key, w.rules, leader.Name); {
+	switch why := policy.WhyNoEarlyFailover(key, w.policyConfig, leader.Name); {
 	case why != "":
 		return why
-	case !w.waits() || leader.AsyncCommit:
+	case !w.commitsWait() || leader.AsyncCommit:
 		return "the synchronous_commit setting does not wait for standbys"
 	case leader.Pgregent == "":
 		return "the leader runs Patroni"
 	}
-	return fmt.Sprintf("early failover needs %d synchronous standbys that run pgregent (available: %d)", key.Quorum+1, able)
+	return fmt.Sprintf("early failover needs %d synchronous standbys that run pgregent (available: %d)", key.Quorum+1, eligibleCount)
 }
 
 // leaderWithoutDCS returns the member that is still the leader during a DCS outage after its lease would have expired,
 // or nil.
 func (w *simulation) leaderWithoutDCS() *simMember {
 	for _, s := range w.remaining {
-		if w.isLeader(s, lease.Validity(w.rules.Dynamic.TTL)) {
+		if w.becomesLeader(s, lease.Validity(w.policyConfig.Dynamic.TTL)) {
 			return s
 		}
 	}
@@ -70,15 +70,15 @@ func (w *simulation) leaderWithoutDCS() *simMember {
 // R12).
 func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	// Replay the leader's last successful renewal, which the simulated lease has not seen.
-	step, err := s.lease.Renew(0, s.session, w.rules.Dynamic.TTL, nil)
+	step, err := s.lease.Renew(0, s.session, w.policyConfig.Dynamic.TTL, nil)
 	if err != nil {
 		return false
 	}
 	item, _ := w.snap.Item(lease.KeyLease)
 	s.lease.Settle(step, dcs.Result{Versions: map[string]dcs.Version{lease.KeyLease: item.Version + 1,
 		lease.KeyLeader: item.Version + 1}}, nil)
-	round, err := s.lease.Round(0, w.rules.Dynamic.TTL)
-	if err != nil || !w.rules.Dynamic.FailsafeMode {
+	round, err := s.lease.Round(0, w.policyConfig.Dynamic.TTL)
+	if err != nil || !w.policyConfig.Dynamic.FailsafeMode {
 		return false
 	}
 	for _, o := range w.remaining {
@@ -97,14 +97,14 @@ func (w *simulation) describeMissingGrants() string {
 	item, _ := w.snap.Item(lease.KeyLease)
 	r, _ := lease.ParseRecord(item.Value)
 	l := r.List()
-	here := func(name string) bool {
+	isPresent := func(name string) bool {
 		return slices.ContainsFunc(w.remaining, func(s *simMember) bool {
 			return s.Member == name && (s.peer.Patroni || s.grantsToHolder())
 		})
 	}
-	missing := slices.DeleteFunc(slices.Clone(l.Members), here)
+	missing := slices.DeleteFunc(slices.Clone(l.Members), isPresent)
 	switch {
-	case !here(w.now.Leader.Name):
+	case !isPresent(w.now.Leader.Name):
 		return "failover is impossible while the DCS is unreachable"
 	case len(l.Members) == 0:
 		return "the failsafe member list is still empty, so the leader cannot continue without the DCS"
@@ -124,5 +124,5 @@ func (w *simulation) patroniSurvivesOutage() bool {
 			return false
 		}
 	}
-	return w.rules.Dynamic.FailsafeMode
+	return w.policyConfig.Dynamic.FailsafeMode
 }

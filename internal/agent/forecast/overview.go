@@ -23,9 +23,9 @@ import (
 // clusterView holds the inputs of an overview.
 type clusterView struct {
 	cluster.Cluster
-	snap    dcs.Snapshot
-	answers []api.PollResult
-	dcsDown bool // the DCS is unreachable, and snap is its last known content
+	snap     dcs.Snapshot
+	statuses []api.PollResult
+	dcsDown  bool // the DCS is unreachable, and snap is its last known content
 
 	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
 	next       Forecast
@@ -36,10 +36,10 @@ type clusterView struct {
 
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
 // answers holds the members' status and events. Forecasts are computed as in WhatIf.
-func NewOverview(scope string, snap dcs.Snapshot, answers []api.PollResult, now time.Time) api.Overview {
-	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, answers: answers}
+func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now time.Time) api.Overview {
+	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, statuses: statuses}
 	var all []events.Event
-	for _, a := range answers {
+	for _, a := range statuses {
 		all = append(all, a.Events...)
 	}
 	return s.overview(scope, journal.NewReport(all, now), now)
@@ -48,41 +48,41 @@ func NewOverview(scope string, snap dcs.Snapshot, answers []api.PollResult, now 
 // LocalOverview is like NewOverview, as seen by one member. dcsDown reports that the member cannot reach the DCS, and
 // that snap is the last content that it read. The outages in past are replaced by copies with advice, which the result
 // shares.
-func LocalOverview(self component.Identity, snap dcs.Snapshot, answers []api.PollResult, dcsDown bool,
-	past *journal.Report,
+func LocalOverview(self component.Identity, snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool,
+	history *journal.Report,
 	now time.Time) api.Overview {
-	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, answers: answers, dcsDown: dcsDown}
-	o := s.overview(self.Scope, *past, now)
-	past.Outages = o.Outages
+	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, statuses: statuses, dcsDown: dcsDown}
+	o := s.overview(self.Scope, *history, now)
+	history.Outages = o.Outages
 	o.By = self.Name
 	s.correctForDCSOutage(&o)
 	return o
 }
 
-// without forecasts what happens if the given members fail now.
-func (s *clusterView) without(members ...string) (f Forecast, w *simulation, next *simMember) {
+// forecastWithout forecasts what happens if the given members fail now.
+func (s *clusterView) forecastWithout(members ...string) (f Forecast, w *simulation, next *simMember) {
 	if s.dcsDown {
 		members = append(members, LostDCS)
 	}
-	return predict(s.snap, s.answers, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
+	return predict(s.snap, s.statuses, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
 }
 
-func (s *clusterView) overview(scope string, past journal.Report, now time.Time) api.Overview {
-	s.next, s.simulation, s.successor = s.without(s.Leader.Name)
+func (s *clusterView) overview(scope string, history journal.Report, now time.Time) api.Overview {
+	s.next, s.simulation, s.successor = s.forecastWithout(s.Leader.Name)
 	s.candidates = s.simulation.candidates()
 	o := api.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
 		Commits: describeDurability(s.Cluster), LostLeader: s.replacement(), Archive: describeArchive(s.Cluster),
-		Failsafe: describeFailsafe(s.Leader.Name, s.answers), Scheduled: scheduled(s.Failover),
+		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: scheduled(s.Failover),
 		Members:     []api.MemberOverview{},
-		Leaderships: past.Leaderships, Outages: s.withAdvice(past.Outages), Remarks: past.Remarks}
+		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Remarks: history.Remarks}
 	for _, m := range s.Known(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.member(m))
 	}
-	o.Gone, o.MissingEvents = s.gone(), s.withoutEvents(o)
-	if o.Since, o.Why = past.LeaderSince(o.Leader); o.Since.IsZero() {
+	o.Gone, o.MissingEvents = s.describeDeparted(), s.withoutEvents(o)
+	if o.Since, o.Why = history.LeaderSince(o.Leader); o.Since.IsZero() {
 		o.Since = s.since()
 	}
-	o.AcceptsWrites = acceptsWrites(s.answer(o.Leader))
+	o.AcceptsWrites = acceptsWrites(s.statusOf(o.Leader))
 	o.Summary, o.Healthy = s.summary(o)
 	return o
 }
@@ -108,26 +108,26 @@ func (s *clusterView) withoutEvents(o api.Overview) (names []string) {
 	}
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		a := s.answer(name)
+		a := s.statusOf(name)
 		return name == "" || a.Err == nil && a.Events != nil
 	})
 }
 
-func (s *clusterView) answer(name string) api.PollResult {
-	i := slices.IndexFunc(s.answers, func(a api.PollResult) bool { return a.Member == name })
+func (s *clusterView) statusOf(name string) api.PollResult {
+	i := slices.IndexFunc(s.statuses, func(a api.PollResult) bool { return a.Member == name })
 	if i < 0 {
 		return api.PollResult{Member: name, Err: errNotAsked}
 	}
-	return s.answers[i]
+	return s.statuses[i]
 }
 
 // end returns the last known end of the leader's WAL.
 func (s *clusterView) end() wal.LSN {
-	return max(s.Status.Optime, s.answer(s.Leader.Name).Status.Location)
+	return max(s.Status.Optime, s.statusOf(s.Leader.Name).Status.Location)
 }
 
 func (s *clusterView) member(m cluster.Member) api.MemberOverview {
-	a := s.answer(m.Name)
+	a := s.statusOf(m.Name)
 	o := api.MemberOverview{Name: m.Name, Role: s.role(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
 		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: pendingRestarts(m)}
 	if host, port := m.HostPort(); host != "" {
@@ -173,7 +173,7 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 	}
 	o.Next, o.Eligible = s.describeCandidate(m.Name)
 	if a.Err == nil {
-		f, _, _ := s.without(m.Name)
+		f, _, _ := s.forecastWithout(m.Name)
 		o.IfLost = describeForecast(f, s.Leader.Name)
 	}
 	return o
@@ -181,7 +181,7 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 
 // upstream returns the member whose pg_stat_replication shows the given member as streaming, or "".
 func (s *clusterView) upstream(member string) string {
-	for _, a := range s.answers {
+	for _, a := range s.statuses {
 		if a.Err == nil && slices.Contains(a.Status.Streams, member) {
 			return a.Member
 		}
@@ -204,7 +204,7 @@ const stateUnreachable = "unreachable"
 
 // LastContact returns when any member last heard from the given one. Only the leader is monitored.
 func (s *clusterView) lastContact(member string) (at time.Time) {
-	for _, a := range s.answers {
+	for _, a := range s.statuses {
 		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderLastSeen.After(at) {
 			at = p.LeaderLastSeen
 		}
@@ -220,8 +220,8 @@ func (s *clusterView) role(m cluster.Member) string {
 	return cluster.RoleReplica
 }
 
-// gone describes the members that have left the DCS and whose slots the leader still retains.
-func (s *clusterView) gone() string {
+// describeDeparted describes the members that have left the DCS and whose slots the leader still retains.
+func (s *clusterView) describeDeparted() string {
 	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
 		of := func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot }
 		return slices.ContainsFunc(s.Known(true), of)
@@ -234,41 +234,41 @@ func (s *clusterView) gone() string {
 }
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
-func (s *clusterView) problems(o api.Overview) (wrong []string, able int) {
-	var unreachable, ill []string
+func (s *clusterView) problems(o api.Overview) (issues []string, eligibleCount int) {
+	var unreachable, unhealthy []string
 	for _, m := range o.Members {
 		if m.Eligible {
-			able++
+			eligibleCount++
 		}
 		switch {
 		case !m.Reachable:
 			unreachable = append(unreachable, m.Name)
 		case len(m.Problems) > 0:
-			ill = append(ill, m.Name)
+			unhealthy = append(unhealthy, m.Name)
 		}
 	}
 	if s.dcsDown {
-		wrong = append(wrong, s.describeDCSOutage())
+		issues = append(issues, s.describeDCSOutage())
 	}
-	if p := s.answer(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.dcsDown {
-		wrong = append(wrong, "the DCS rejects the leader's writes")
+	if p := s.statusOf(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.dcsDown {
+		issues = append(issues, "the DCS rejects the leader's writes")
 	}
 	if len(unreachable) > 0 {
-		wrong = append(wrong, "no response from "+strings.Join(unreachable, ", "))
+		issues = append(issues, "no response from "+strings.Join(unreachable, ", "))
 	}
 	if o.Gone != "" {
-		wrong = append(wrong, o.Gone)
+		issues = append(issues, o.Gone)
 	}
-	if len(ill) > 0 {
-		wrong = append(wrong, "there are problems on "+strings.Join(ill, ", "))
+	if len(unhealthy) > 0 {
+		issues = append(issues, "there are problems on "+strings.Join(unhealthy, ", "))
 	}
-	return wrong, able
+	return issues, eligibleCount
 }
 
 // summary describes the cluster in one sentence and reports whether it is healthy.
-func (s *clusterView) summary(o api.Overview) (text string, well bool) {
-	wrong, able := s.problems(o)
-	a := s.answer(o.Leader)
+func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
+	issues, eligibleCount := s.problems(o)
+	a := s.statusOf(o.Leader)
 	switch {
 	case o.Leader == "" && s.next.Leader != "":
 		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %v",
@@ -295,19 +295,19 @@ func (s *clusterView) summary(o api.Overview) (text string, well bool) {
 	}
 	switch {
 	case s.Config.Pause:
-		wrong = append(wrong, "automatic failover is off because the cluster is paused")
+		issues = append(issues, "automatic failover is off because the cluster is paused")
 	case len(o.Members) == 1:
 		text += "; it is the only member"
-	case able == 0:
-		wrong = append(wrong, "no replica can be promoted")
+	case eligibleCount == 0:
+		issues = append(issues, "no replica can be promoted")
 	}
 	switch {
-	case len(wrong) == 0 && len(o.Members) == 1:
+	case len(issues) == 0 && len(o.Members) == 1:
 		return text, true
-	case len(wrong) == 0:
-		return fmt.Sprintf("%s; %d of %d replicas can be promoted", text, able, len(o.Members)-1), true
+	case len(issues) == 0:
+		return fmt.Sprintf("%s; %d of %d replicas can be promoted", text, eligibleCount, len(o.Members)-1), true
 	}
-	return text + ". Warning: " + strings.Join(wrong, "; "), false
+	return text + ". Warning: " + strings.Join(issues, "; "), false
 }
 
 // errNotAsked is the error of a member that was not polled.

@@ -16,7 +16,7 @@ import (
 // that is enough to presume that no member accepts writes.
 func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.UnreachableLeader, ok bool) {
 	leader := s.Leader.Name
-	if err := s.answer(leader).Err; !s.dcsDown || leader == "" || err == nil || unreachableState(err) != stateUnreachable {
+	if err := s.statusOf(leader).Err; !s.dcsDown || leader == "" || err == nil || unreachableState(err) != stateUnreachable {
 		return u, false
 	}
 	if s.Config.StandbyCluster { // The remote cluster accepts the writes, as before.
@@ -24,7 +24,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unre
 	}
 	u = events.UnreachableLeader{By: by, Leader: leader, Heard: s.lastContact(leader)}
 	streams := false // a member still streams, or has not noticed the failure yet
-	for _, a := range s.answers {
+	for _, a := range s.statuses {
 		switch {
 		case a.Err != nil && a.Member != leader:
 			u.Mute = append(u.Mute, a.Member)
@@ -64,8 +64,8 @@ func acceptsWrites(a api.PollResult) bool {
 // correctForDCSOutage corrects an overview that is based on outdated DCS content, if the reporting member knows that no
 // member, or another one, accepts writes.
 func (s *clusterView) correctForDCSOutage(o *api.Overview) {
-	if other := slices.IndexFunc(s.answers, acceptsWrites); s.dcsDown && other >= 0 && !o.AcceptsWrites {
-		s.showNewLeader(o, s.answers[other].Member)
+	if other := slices.IndexFunc(s.statuses, acceptsWrites); s.dcsDown && other >= 0 && !o.AcceptsWrites {
+		s.showNewLeader(o, s.statuses[other].Member)
 		return
 	}
 	u, ok := s.unreachableLeader(o.By, o.At)

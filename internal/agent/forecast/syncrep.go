@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
-// loses reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it currently
+// mayLoseCommits reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it currently
 // lacks.
-func (w *simulation) loses(next *simMember) (some bool, lacks int64) {
+func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes int64) {
 	end := w.now.Status.Optime
 	for _, a := range w.polled {
 		if a.Member == w.now.Leader.Name && a.Err == nil {
@@ -20,15 +20,15 @@ func (w *simulation) loses(next *simMember) (some bool, lacks int64) {
 		}
 	}
 	if have := next.peer.End.LSN; end > have {
-		lacks = int64(end - have)
+		missingBytes = int64(end - have)
 	}
-	return !w.rules.Dynamic.StandbyCluster && (w.now.Sync.Leader == "" || !w.waits()), lacks
+	return !w.policyConfig.Dynamic.StandbyCluster && (w.now.Sync.Leader == "" || !w.commitsWait()), missingBytes
 }
 
-// waits reports whether commits wait for synchronous standbys.
-func (w *simulation) waits() bool {
-	parameters, _ := w.rules.Dynamic.PostgreSQL["parameters"].(map[string]any)
-	return w.rules.Dynamic.SynchronousMode != "" && cluster.WaitsForStandbys(parameters["synchronous_commit"])
+// commitsWait reports whether commits wait for synchronous standbys.
+func (w *simulation) commitsWait() bool {
+	parameters, _ := w.policyConfig.Dynamic.PostgreSQL["parameters"].(map[string]any)
+	return w.policyConfig.Dynamic.SynchronousMode != "" && cluster.WaitsForStandbys(parameters["synchronous_commit"])
 }
 
 // reconnectTime is how long a new leader takes to replace its synchronous standbys, rounded up.
@@ -43,11 +43,11 @@ type commitStall struct {
 
 // commits determines whether commits complete under the given leader, by running package syncrep until it settles.
 func (w *simulation) commits(leader string) commitStall {
-	d := w.rules.Dynamic
+	d := w.policyConfig.Dynamic
 	switch {
 	case d.StandbyCluster:
 		return commitStall{why: "this is a standby cluster, which does not accept writes"}
-	case !w.waits():
+	case !w.commitsWait():
 		return commitStall{}
 	}
 	key := replication.Votes(w.now.Sync)
@@ -57,14 +57,14 @@ func (w *simulation) commits(leader string) commitStall {
 	} else if key.Leader != "" {
 		state = state.Promoted(leader, d.SynchronousNodeCount)
 	}
-	wanted := w.wanted(leader)
+	wanted := w.syncTarget(leader)
 	switch now := state.BlocksCommits(wanted.Active); {
 	case state.Settled(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{why: fmt.Sprintf(
 			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
 		for _, name := range w.lost {
 			if m, ok := w.now.Member(name); ok && !m.Tags.NoSync() {
-				h.remedies = append(h.remedies, bringBack(name))
+				h.remedies = append(h.remedies, restoreMemberRemedy(name))
 			}
 		}
 		h.remedies = append(h.remedies, "set synchronous_mode_strict to false, which allows commits that exist only "+
@@ -82,9 +82,9 @@ func (w *simulation) commits(leader string) commitStall {
 	return commitStall{}
 }
 
-// wanted is the simulated counterpart of replication.Sync.wanted.
-func (w *simulation) wanted(leader string) syncrep.Target {
-	d := w.rules.Dynamic
+// syncTarget is the simulated counterpart of replication.Sync.wanted.
+func (w *simulation) syncTarget(leader string) syncrep.Target {
+	d := w.policyConfig.Dynamic
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var names []string

@@ -37,7 +37,7 @@ const LostDCS = "dcs"
 // WhatIf has no rules of its own. It runs the real policy and lease logic for each remaining member, advancing time
 // until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like
 // pgregent, although they may be slightly faster than a member with the same WAL.
-func WhatIf(snap dcs.Snapshot, answers []api.PollResult, lost ...string) (Forecast, error) {
+func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (Forecast, error) {
 	now := dcsstate.Decode(snap)
 	for _, name := range lost {
 		known := func(m cluster.Member) bool { return m.Name == name }
@@ -45,21 +45,21 @@ func WhatIf(snap dcs.Snapshot, answers []api.PollResult, lost ...string) (Foreca
 			return Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
 		}
 	}
-	f, _, _ := predict(snap, answers, lost)
+	f, _, _ := predict(snap, statuses, lost)
 	return f, nil
 }
 
 // predict returns a forecast, the simulation behind it, and the resulting leader.
-func predict(snap dcs.Snapshot, answers []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
+func predict(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
-	w = newSimulationWithDCS(snap, answers, f.Lost)
+	w = newSimulationWithDCS(snap, statuses, f.Lost)
 	now := w.now
 	next, after := w.run()
-	if next == nil || !next.runs() {
-		f.Why, f.Remedies = w.why(next), w.remedies(snap, answers)
+	if next == nil || !next.isRunning() {
+		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses)
 		return f, w, nil
 	}
-	if w.dependsOnFullDisk(next, snap, answers) {
+	if w.dependsOnFullDisk(next, snap, statuses) {
 		f.Why = next.Member + " is the only candidate, and its promotion is expected to fail because its file system " +
 			"is full, out of inodes or read-only"
 		f.Remedies = []string{"free space on " + next.Member + " and make sure that its file system is writable"}
@@ -68,7 +68,7 @@ func predict(snap dcs.Snapshot, answers []api.PollResult, lost []string) (f Fore
 	f.Leader = next.Member
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
-		f.Loses, f.Lacks = w.loses(next)
+		f.Loses, f.Lacks = w.mayLoseCommits(next)
 	}
 	wait := w.commits(next.Member)
 	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.why, wait.why == ""
@@ -80,14 +80,14 @@ func predict(snap dcs.Snapshot, answers []api.PollResult, lost []string) (f Fore
 
 // dependsOnFullDisk reports whether next would have to be promoted with an unwritable disk, and no member with room would take
 // over if that failed.
-func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, answers []api.PollResult) bool {
+func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, statuses []api.PollResult) bool {
 	if m, _ := w.now.Member(next.Member); !m.DiskUnwritable || next.Member == w.now.Leader.Name {
 		return false
 	}
-	retry := newSimulationWithDCS(snap, answers, append(slices.Clone(w.lost), next.Member))
+	retry := newSimulationWithDCS(snap, statuses, append(slices.Clone(w.lost), next.Member))
 	retry.voters = []string{next.Member} // Its agent keeps running.
 	other, _ := retry.run()
-	return other == nil || !other.runs() || retry.dependsOnFullDisk(other, snap, answers)
+	return other == nil || !other.isRunning() || retry.dependsOnFullDisk(other, snap, statuses)
 }
 
 // promotionTime is the time from the acquisition of the lease to the first write, rounded up.

@@ -10,10 +10,10 @@ import (
 
 // conditions tracks the circumstances that explain why no failover took place.
 type conditions struct {
-	paused time.Time // start of the current pause
-	silent time.Time // start of the current DCS outage
-	here   []string  // the members present in the DCS
-	away   map[string]time.Time
+	paused       time.Time // start of the current pause
+	dcsDownSince time.Time // start of the current DCS outage
+	present      []string  // the members present in the DCS
+	absentSince  map[string]time.Time
 }
 
 const (
@@ -34,13 +34,13 @@ func (r *recorder) recordConditions(m Cycle) {
 		r.paused = time.Time{}
 	}
 	switch {
-	case m.Store.Failed && r.silent.IsZero():
-		r.silent = now
-	case !m.Store.Failed && !r.silent.IsZero():
-		if now.Sub(r.silent) >= minRecordedOutage {
-			r.emit(events.Event{What: events.DCSUnreachable, Since: r.silent, At: now})
+	case m.Store.Failed && r.dcsDownSince.IsZero():
+		r.dcsDownSince = now
+	case !m.Store.Failed && !r.dcsDownSince.IsZero():
+		if now.Sub(r.dcsDownSince) >= minRecordedOutage {
+			r.emit(events.Event{What: events.DCSUnreachable, Since: r.dcsDownSince, At: now})
 		}
-		r.silent = time.Time{}
+		r.dcsDownSince = time.Time{}
 	}
 	if slices.ContainsFunc(m.Cluster.Members, func(o cluster.Member) bool { return o.Pgregent == "" }) {
 		r.Patroni = now
@@ -52,24 +52,24 @@ func (r *recorder) recordConditions(m Cycle) {
 
 // recordMembers tracks which members are present and records those that return.
 func (r *recorder) recordMembers(members []cluster.Member, now time.Time) {
-	if slices.EqualFunc(r.here, members, func(name string, m cluster.Member) bool { return m.Name == name }) {
+	if slices.EqualFunc(r.present, members, func(name string, m cluster.Member) bool { return m.Name == name }) {
 		return
 	}
-	were := r.here
-	r.here = nil
+	previous := r.present
+	r.present = nil
 	for _, m := range members {
-		r.here = append(r.here, m.Name)
-		if since, was := r.away[m.Name]; was && now.Sub(since) >= minRecordedAbsence {
+		r.present = append(r.present, m.Name)
+		if since, was := r.absentSince[m.Name]; was && now.Sub(since) >= minRecordedAbsence {
 			r.emit(events.Event{What: events.MemberAbsent, Other: m.Name, Since: since, At: now})
 		}
-		delete(r.away, m.Name)
+		delete(r.absentSince, m.Name)
 	}
-	if r.away == nil || len(r.away) >= maxAbsentMembers {
-		r.away = map[string]time.Time{}
+	if r.absentSince == nil || len(r.absentSince) >= maxAbsentMembers {
+		r.absentSince = map[string]time.Time{}
 	}
-	for _, name := range were {
-		if !slices.Contains(r.here, name) {
-			r.away[name] = now
+	for _, name := range previous {
+		if !slices.Contains(r.present, name) {
+			r.absentSince[name] = now
 		}
 	}
 }

@@ -24,19 +24,19 @@ import (
 type fileRing struct {
 	disk component.Disk
 
-	mu     sync.Mutex // readers run on any goroutine
-	head   fileHeader
-	lines  []byte // content of the current file
-	full   []byte // the previous file, until it has been written
-	saving bool
-	dirty  time.Duration // time of the oldest unwritten event; 0 if there is none
+	mu           sync.Mutex // readers run on any goroutine
+	head         fileHeader
+	lines        []byte // content of the current file
+	previousFile []byte // the previous file, until it has been written
+	saving       bool
+	dirty        time.Duration // time of the oldest unwritten event; 0 if there is none
 }
 
 // fileHeader is the first line of a file.
 type fileHeader struct {
-	File  uint64    `json:"file"`           // sequence number, starting at 1
-	Alive time.Time `json:"alive,omitzero"` // last heartbeat; only in the current file
-	Over  bool      `json:"over,omitempty"` // the agent exited gracefully
+	File      uint64    `json:"file"`           // sequence number, starting at 1
+	Alive     time.Time `json:"alive,omitzero"` // last heartbeat; only in the current file
+	CleanExit bool      `json:"over,omitempty"` // the agent exited gracefully
 	recorderState
 }
 
@@ -96,7 +96,7 @@ func (j *fileRing) add(now time.Duration, all ...events.Event) {
 			continue
 		}
 		if len(j.lines)+len(line) >= eventsFileSize {
-			j.full, j.lines = j.file(fileHeader{File: j.head.File}), nil
+			j.previousFile, j.lines = j.file(fileHeader{File: j.head.File}), nil
 			j.head.File++
 		}
 		j.lines = append(append(j.lines, line...), '\n')
@@ -115,10 +115,10 @@ func (j *fileRing) file(h fileHeader) []byte {
 }
 
 // save writes the header and all pending events.
-func (j *fileRing) save(ctx context.Context, alive time.Time, known recorderState, over bool) error {
+func (j *fileRing) save(ctx context.Context, alive time.Time, known recorderState, cleanExit bool) error {
 	j.mu.Lock()
-	j.head.Alive, j.head.recorderState, j.head.Over = alive, known, over
-	old, full, now := oldEvents(j.head.File-1), j.full, j.file(j.head)
+	j.head.Alive, j.head.recorderState, j.head.CleanExit = alive, known, cleanExit
+	old, full, now := oldEvents(j.head.File-1), j.previousFile, j.file(j.head)
 	j.dirty = 0
 	j.mu.Unlock()
 	if full != nil {
@@ -126,7 +126,7 @@ func (j *fileRing) save(ctx context.Context, alive time.Time, known recorderStat
 			return err
 		}
 		j.mu.Lock()
-		j.full = nil
+		j.previousFile = nil
 		j.mu.Unlock()
 	}
 	return j.disk.Save(ctx, eventsFile, now)
@@ -150,17 +150,17 @@ func entries(text []byte) (all []entry) {
 func (j *fileRing) Since(from time.Time, newest int) events.Lines {
 	j.mu.Lock()
 	file, parts := j.head.File, [][]entry{entries(j.lines)}
-	if j.full != nil {
-		_, lines, _ := bytes.Cut(j.full, []byte("\n"))
+	if j.previousFile != nil {
+		_, lines, _ := bytes.Cut(j.previousFile, []byte("\n"))
 		parts, file = append(parts, entries(lines)), file-1
 	}
 	j.mu.Unlock()
 	known := func(e entry) bool { return e.What != "" }
 	wanted := func(e entry) bool { return known(e) && !e.At.Before(from) }
-	enough := cmp.Or(newest, math.MaxInt)
+	maxEvents := cmp.Or(newest, math.MaxInt)
 	for n := uint64(1); n < eventsFiles && n < file; n++ {
 		last := parts[len(parts)-1]
-		if enough -= count(last, wanted); enough <= 0 || count(last, wanted) == 0 && count(last, known) > 0 {
+		if maxEvents -= count(last, wanted); maxEvents <= 0 || count(last, wanted) == 0 && count(last, known) > 0 {
 			break
 		}
 		h, lines, err := j.load(oldEvents(file - n))

@@ -64,9 +64,9 @@ func TestJournalIsBounded(t *testing.T) {
 	const total = 6000
 	for n := 1; n <= total; n++ {
 		if n%1000 == 0 { // Restart.
-			require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{Leads: uint64(n)}, false))
+			require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{WritableEpoch: uint64(n)}, false))
 			j = opened(disk)
-			require.Equal(t, uint64(n), j.head.Leads)
+			require.Equal(t, uint64(n), j.head.WritableEpoch)
 		}
 		j.add(0, incident(n))
 		if n%3 == 0 {
@@ -100,7 +100,7 @@ func TestJournalOnFullDisk(t *testing.T) {
 		j.add(0, incident(n))
 		require.Error(t, j.save(t.Context(), time.Time{}, recorderState{}, false))
 	}
-	require.LessOrEqual(t, len(j.lines)+len(j.full), 2*eventsFileSize+200)
+	require.LessOrEqual(t, len(j.lines)+len(j.previousFile), 2*eventsFileSize+200)
 	all := j.Since(time.Time{}, 0).Parse()
 	require.Equal(t, incident(2000), all[len(all)-1])
 	disk.full = false

@@ -20,11 +20,11 @@ type Log struct {
 
 	recorder
 	fileRing
-	before fileHeader    // as the previous run left it
-	lost   events.Event  // describes a gap in the log; zero if there is none
-	alive  time.Duration // when the heartbeat was last written
-	began  bool
-	failed bool // the last write failed
+	previousHeader fileHeader    // as the previous run left it
+	gapEvent       events.Event  // describes a gap in the log; zero if there is none
+	alive          time.Duration // when the heartbeat was last written
+	began          bool
+	failed         bool // the last write failed
 }
 
 // NewLog returns a Log. Call Open before recording events.
@@ -59,22 +59,22 @@ func ReadEvents(d component.Disk) []events.Event {
 }
 
 // Open continues the log of the previous run. lived reports whether there was one.
-func (d *Log) Open(lived bool) {
+func (d *Log) Open(wasRunning bool) {
 	lost, since := d.fileRing.open()
-	if d.before, d.recorderState = d.head, d.head.recorderState; lost || lived && d.head.Alive.IsZero() {
-		d.lost = events.Event{What: events.LogGap, Since: since}
+	if d.previousHeader, d.recorderState = d.head, d.head.recorderState; lost || wasRunning && d.head.Alive.IsZero() {
+		d.gapEvent = events.Event{What: events.LogGap, Since: since}
 	}
 }
 
 // startEvents returns the events that mark the start of the agent.
 func (d *Log) startEvents(date time.Time) (all []events.Event) {
 	e := events.Event{At: date.Round(time.Millisecond), Member: d.name, What: events.Started}
-	if d.lost.What != "" {
-		d.lost.At, d.lost.Member = e.At, d.name
-		all = append(all, d.lost)
+	if d.gapEvent.What != "" {
+		d.gapEvent.At, d.gapEvent.Member = e.At, d.name
+		all = append(all, d.gapEvent)
 	}
-	if h := d.before; !h.Over && !h.Alive.IsZero() {
-		e.Last = &events.PreviousLeader{Member: d.name, Epoch: h.Leads, Heard: h.Alive}
+	if h := d.previousHeader; !h.CleanExit && !h.Alive.IsZero() {
+		e.Last = &events.PreviousLeader{Member: d.name, Epoch: h.WritableEpoch, Heard: h.Alive}
 		e.Detail = "the previous agent process exited without recording a shutdown"
 	}
 	return append(all, e)
@@ -91,7 +91,7 @@ func (d *Log) RecordCycle(ctx context.Context, m Cycle) {
 	m.date = date
 	m.changes = d.writeTracker.drain()
 	m.unseen = d.writeTracker.unseen
-	m.alive = d.before.Alive
+	m.alive = d.previousHeader.Alive
 	all := d.recorder.cycle(m)
 	for _, e := range all {
 		logLeaderChange(d.log, e, d.takeover)
@@ -103,10 +103,10 @@ func (d *Log) RecordCycle(ctx context.Context, m Cycle) {
 }
 
 // reconcile writes pending events or a heartbeat in the background when they are due.
-func (d *Log) reconcile(ctx context.Context, now time.Duration, calm bool) {
-	waits := d.dirty != 0 && (calm && now-d.dirty >= eventsFlushDelay || now-d.dirty >= eventsMaxFlushDelay)
-	lives := d.Leads != 0 && calm && now-d.alive >= heartbeatInterval
-	if d.saving || !waits && !lives {
+func (d *Log) reconcile(ctx context.Context, now time.Duration, steadyState bool) {
+	waits := d.dirty != 0 && (steadyState && now-d.dirty >= eventsFlushDelay || now-d.dirty >= eventsMaxFlushDelay)
+	heartbeatDue := d.WritableEpoch != 0 && steadyState && now-d.alive >= heartbeatInterval
+	if d.saving || !waits && !heartbeatDue {
 		return
 	}
 	d.saving, d.alive = true, now
@@ -129,30 +129,30 @@ func (d *Log) LastContact(leader string) time.Time {
 	if leader == "" || leader != d.leader.name || leader == d.name {
 		return time.Time{}
 	}
-	if d.leader.asked.After(d.leader.heard) {
-		return d.leader.asked
+	if d.leader.lastGrantRequest.After(d.leader.lastSeen) {
+		return d.leader.lastGrantRequest
 	}
-	return d.leader.heard
+	return d.leader.lastSeen
 }
 
 // RecordDivergence is called before the local data is replaced. aside describes the preserved WAL, or is nil if the
 // decision has already recorded it. It flushes the log, because the divergence cannot be detected afterwards.
-func (d *Log) RecordDivergence(ctx context.Context, aside *events.Divergence) {
-	if aside != nil {
-		d.Aside = aside
+func (d *Log) RecordDivergence(ctx context.Context, divergence *events.Divergence) {
+	if divergence != nil {
+		d.Divergence = divergence
 	}
 	d.flush(ctx, false, eventsFlushTimeout)
 }
 
 // flush writes the log synchronously, waiting at most limit.
-func (d *Log) flush(ctx context.Context, over bool, limit time.Duration) {
+func (d *Log) flush(ctx context.Context, cleanExit bool, limit time.Duration) {
 	if !d.host.Await(ctx, limit, func() bool { return !d.saving }) {
 		return // The disk is stalled.
 	}
 	d.saving = true
 	defer func() { d.saving = false }()
 	date, known := d.host.Date(), d.recorderState
-	d.logSaveError(sched.WithTimeout(ctx, d.host, limit, func(ctx context.Context) error { return d.save(ctx, date, known, over) }))
+	d.logSaveError(sched.WithTimeout(ctx, d.host, limit, func(ctx context.Context) error { return d.save(ctx, date, known, cleanExit) }))
 }
 
 // Close records that the agent is exiting and flushes the log. When detaching it waits less, because the lease is not

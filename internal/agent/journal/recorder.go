@@ -20,31 +20,31 @@ type recorder struct {
 	conditions
 	out []events.Event
 
-	leader      seenLeader        // the last leader seen
-	acquisition *events.Event     // why the current lease was acquired
-	takeover    takeover          // how the current lease was acquired
-	stopCause   *events.Event     // why the local server is about to be stopped
-	follows     events.Event      // the last Follows event
-	changes     []writeTransition // not yet recorded
-	vacant      bool              // the absence of a leader has been recorded
-	reason      policy.Reason     // of the last decision
-	first       uint64            // the epoch found in the DCS at startup
-	history     uint64            // the version of the history key last processed
-	notes       int               // decisions recorded since the last steady state
+	leader           seenLeader        // the last leader seen
+	acquisition      *events.Event     // why the current lease was acquired
+	takeover         takeover          // how the current lease was acquired
+	stopCause        *events.Event     // why the local server is about to be stopped
+	lastFollows      events.Event      // the last Follows event
+	changes          []writeTransition // not yet recorded
+	noLeaderRecorded bool              // the absence of a leader has been recorded
+	reason           policy.Reason     // of the last decision
+	startupEpoch     uint64            // the epoch found in the DCS at startup
+	history          uint64            // the version of the history key last processed
+	decisionCount    int               // decisions recorded since the last steady state
 }
 
 // recorderState is the part of the recorder's state that survives a restart.
 type recorderState struct {
-	Leads uint64 `json:"leads,omitempty"` // the epoch in which this node accepts writes, or 0
-	Led   bool   `json:"led,omitempty"`   // it was the leader and has not followed another since
-	// Aside describes what has happened since to WAL that the new leader lacks, or is nil.
-	Aside *events.Divergence `json:"aside,omitempty"`
+	WritableEpoch uint64 `json:"leads,omitempty"` // the epoch in which this node accepts writes, or 0
+	WasLeader     bool   `json:"led,omitempty"`   // it was the leader and has not followed another since
+	// Divergence describes what has happened since to WAL that the new leader lacks, or is nil.
+	Divergence *events.Divergence `json:"aside,omitempty"`
 	// End is the end of the WAL when this node was last seen accepting writes.
 	End wal.Position `json:"end,omitzero"`
 	// Patroni is when a Patroni member was last present.
 	Patroni time.Time `json:"patroni,omitzero"`
-	// Line is the time of the newest known entry of the history key.
-	Line time.Time `json:"line,omitzero"`
+	// LastHistoryEntry is the time of the newest known entry of the history key.
+	LastHistoryEntry time.Time `json:"line,omitzero"`
 }
 
 // Cycle is what the recorder receives from one HA cycle.
@@ -88,21 +88,21 @@ func (r *recorder) cycle(m Cycle) []events.Event {
 			r.recordWritesStopped(m, c)
 		}
 	}
-	if r.Leads != 0 && m.Lease.Open && r.Leads != m.Lease.Epoch {
-		r.Leads = m.Lease.Epoch
-		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.ContinuedPrimary, Epoch: r.Leads,
+	if r.WritableEpoch != 0 && m.Lease.Open && r.WritableEpoch != m.Lease.Epoch {
+		r.WritableEpoch = m.Lease.Epoch
+		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.ContinuedPrimary, Epoch: r.WritableEpoch,
 			Detail: "this node reacquired the lease while PostgreSQL kept running"})
 	}
-	if r.first == 0 {
-		r.first = m.Record.Epoch
+	if r.startupEpoch == 0 {
+		r.startupEpoch = m.Record.Epoch
 	}
 	r.recordPromotions(m)
-	if r.Leads != 0 && m.Server.Role == policy.RolePrimary {
+	if r.WritableEpoch != 0 && m.Server.Role == policy.RolePrimary {
 		r.End = m.Server.Branch.End
 	}
 	r.trackLeader(m)
 	if steady(m.Decision.Reason) {
-		r.notes, r.stopCause = 0, nil // The planned stop did not happen.
+		r.decisionCount, r.stopCause = 0, nil // The planned stop did not happen.
 	}
 	for _, a := range m.Decision.Actions {
 		r.trackAction(m, a)
@@ -150,7 +150,7 @@ func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
 	}
 	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was restarted in place"}
 	switch {
-	case r.Leads == m.Lease.Epoch && c.after == 0: // the agent's first observation
+	case r.WritableEpoch == m.Lease.Epoch && c.after == 0: // the agent's first observation
 		e = events.Event{What: events.ContinuedPrimary, Detail: "PostgreSQL kept running while the agent was down"}
 	case c.after == 0:
 		e = events.Event{Detail: "PostgreSQL was already accepting writes when the agent started"}
@@ -161,7 +161,7 @@ func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
 	if m.Server.Role == policy.RolePrimary {
 		e.Timeline = m.Server.Branch.End.Timeline
 	}
-	e.At, e.Unseen = m.when(c.at), c.unseen && r.Led
+	e.At, e.Unseen = m.when(c.at), c.unseen && r.WasLeader
 	if e.Since = m.when(c.after); c.after == 0 {
 		e.Since = m.alive
 		if m.alive.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
@@ -173,14 +173,14 @@ func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
 			e.At, e.Since = at, time.Time{}
 		}
 	}
-	r.Leads, r.Led, r.vacant, r.stopCause, r.acquisition, r.Aside = m.Lease.Epoch, true, false, nil, nil, nil
+	r.WritableEpoch, r.WasLeader, r.noLeaderRecorded, r.stopCause, r.acquisition, r.Divergence = m.Lease.Epoch, true, false, nil, nil, nil
 	r.leader = seenLeader{name: r.name, epoch: m.Lease.Epoch}
 	r.emit(e)
 }
 
 // recordWritesStopped records that this node has stopped accepting writes, and why.
 func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
-	if r.Leads == 0 {
+	if r.WritableEpoch == 0 {
 		return
 	}
 	e := events.Event{Reason: events.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
@@ -193,11 +193,11 @@ func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
 	case m.ExitReason != "":
 		e.Detail += ": " + m.ExitReason
 	}
-	e.What, e.At, e.Epoch = events.StoppedWrites, m.when(c.at), r.Leads
+	e.What, e.At, e.Epoch = events.StoppedWrites, m.when(c.at), r.WritableEpoch
 	if e.Since = m.when(c.after); c.after == 0 { // Only the previous run saw it accept writes.
 		e.Since, e.Reason, e.Detail = m.alive, events.ReasonLost, "PostgreSQL stopped while the agent was down"
 	}
-	r.Leads, r.stopCause = 0, nil
+	r.WritableEpoch, r.stopCause = 0, nil
 	r.emit(e)
 }
 
@@ -227,12 +227,12 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 	case policy.Fence, policy.Restart:
 		r.stopCause = order
 	case policy.Clone:
-		aside := events.Divergence{End: m.Server.Branch.End}
-		if r.Aside != nil {
-			aside = *r.Aside
+		divergence := events.Divergence{End: m.Server.Branch.End}
+		if r.Divergence != nil {
+			divergence = *r.Divergence
 		}
-		aside.Copied = true
-		r.Aside = &aside
+		divergence.Copied = true
+		r.Divergence = &divergence
 	}
 }
 
@@ -253,7 +253,7 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 		if m.Record.Holder == e.Other {
 			e.Epoch = m.Record.Epoch
 		}
-		if e.Epoch != 0 && e.Epoch != r.first { // Otherwise the epoch predates this agent.
+		if e.Epoch != 0 && e.Epoch != r.startupEpoch { // Otherwise the epoch predates this agent.
 			e.Since = m.when(m.Now - m.Lease.EpochAge)
 		}
 		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Metadata.Promotion.Timeline ||
@@ -264,21 +264,21 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 		if leaderAwaitsPromotion(m) {
 			return // Streaming from it does not show that it accepts writes.
 		}
-		if f := r.follows; !r.vacant && !r.Led && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
+		if f := r.lastFollows; !r.noLeaderRecorded && !r.WasLeader && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
 			return
 		}
-		r.follows = e
+		r.lastFollows = e
 		e.At, e.Began = m.when(m.ObservedAt), promotedAt(m, e)
-		if r.Led {
+		if r.WasLeader {
 			e.Unseen = m.unseen
-			e.Aside = cmp.Or(r.Aside, r.replaced(m), &events.Divergence{})
+			e.Aside = cmp.Or(r.Divergence, r.replaced(m), &events.Divergence{})
 		}
-		r.vacant, r.Led, r.Aside = false, false, nil
+		r.noLeaderRecorded, r.WasLeader, r.Divergence = false, false, nil
 		r.emit(e)
 	case policy.ReasonNoLeader, policy.ReasonWaitLease, policy.ReasonWaitTarget, policy.ReasonNotEligible,
 		policy.ReasonNotBest, policy.ReasonWaitVotes:
-		if last := r.last(m); !r.vacant && last.Member != "" {
-			r.vacant = true
+		if last := r.last(m); !r.noLeaderRecorded && last.Member != "" {
+			r.noLeaderRecorded = true
 			r.emit(events.Event{What: events.NoLeader, At: m.date.Round(time.Millisecond), Other: last.Member,
 				Epoch: last.Epoch, Last: &last})
 		}
@@ -305,8 +305,8 @@ func (r *recorder) recordPromotions(m Cycle) {
 	for i, l := range lines {
 		at, err := time.Parse(time.RFC3339Nano, l.At)
 		filled := i+1 < len(lines) && lines[i+1].At == l.At // backfilled by the next leader, with its own time
-		if err == nil && l.NewLeader != "" && at.After(r.Line) && !filled {
-			r.Line = at
+		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntry) && !filled {
+			r.LastHistoryEntry = at
 			r.emit(events.Event{At: m.date.Round(time.Millisecond), Began: at, What: events.Promoted,
 				Other: l.NewLeader, Timeline: l.Timeline + 1})
 		}
@@ -335,9 +335,9 @@ func promotedAt(m Cycle, e events.Event) time.Time {
 func (r *recorder) recordDecision(m Cycle) {
 	d := m.Decision
 	switch {
-	case steady(d.Reason), d.Reason == r.reason, d.Reason == policy.ReasonBusy, r.notes == maxDecisions:
+	case steady(d.Reason), d.Reason == r.reason, d.Reason == policy.ReasonBusy, r.decisionCount == maxDecisions:
 	default:
-		r.notes++
+		r.decisionCount++
 		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.Decided, Reason: string(d.Reason),
 			Detail: d.Detail, Epoch: m.Lease.Epoch})
 	}

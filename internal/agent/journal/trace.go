@@ -107,7 +107,7 @@ func (t *Tracer) end() {
 
 // kind classifies an operation that ends with r; see api.Operation.
 func (t *Tracer) kind(r policy.Reason) string {
-	leads := func(r policy.Reason) bool {
+	isLeaderReason := func(r policy.Reason) bool {
 		return r == policy.ReasonLeader || r == policy.ReasonPausedLeader || r == policy.ReasonScheduled ||
 			r == policy.ReasonFailsafe
 	}
@@ -121,17 +121,17 @@ func (t *Tracer) kind(r policy.Reason) string {
 		return "bootstrap"
 	case t.from == "":
 		return "start"
-	case leads(t.from) && leads(r) && saw(policy.ReasonRestarting, StepStart):
+	case isLeaderReason(t.from) && isLeaderReason(r) && saw(policy.ReasonRestarting, StepStart):
 		return "restart"
-	case leads(t.from) && leads(r):
+	case isLeaderReason(t.from) && isLeaderReason(r):
 		return "stall"
-	case leads(r) && t.seen["released"]:
+	case isLeaderReason(r) && t.seen["released"]:
 		return "switchover"
-	case leads(r):
+	case isLeaderReason(r):
 		return "failover"
-	case leads(t.from) && t.seen[StepRelease]:
+	case isLeaderReason(t.from) && t.seen[StepRelease]:
 		return "handover"
-	case leads(t.from):
+	case isLeaderReason(t.from):
 		return "demotion"
 	case saw(policy.ReasonRejoining, policy.ReasonCloning, policy.ReasonDiverged, policy.ReasonRestarting):
 		return "rejoin"
@@ -156,16 +156,16 @@ func (t *Tracer) count(name string, took time.Duration) {
 
 // Phase names for the steps of tasks.
 const (
-	StepCheckpoint = "checkpoint"
-	StepBeforeStop = "before-stop" // the script
-	StepStop       = "stop"
-	StepRelease    = "release"
-	StepRest       = "finish-shutdown" // waiting for the archiver and WAL senders after the release
-	StepConfigure  = "configure"
-	StepStart      = "start"
-	StepAccept     = "accept"
-	StepPromote    = "promote"
-	StepSetAside   = "preserve-wal"
-	StepRewind     = "rewind"
-	StepObserve    = "observe" // observing the result of a task
+	StepCheckpoint  = "checkpoint"
+	StepBeforeStop  = "before-stop" // the script
+	StepStop        = "stop"
+	StepRelease     = "release"
+	StepDrain       = "finish-shutdown" // waiting for the archiver and WAL senders after the release
+	StepConfigure   = "configure"
+	StepStart       = "start"
+	StepAccept      = "accept"
+	StepPromote     = "promote"
+	StepPreserveWAL = "preserve-wal"
+	StepRewind      = "rewind"
+	StepObserve     = "observe" // observing the result of a task
 )

@@ -84,11 +84,11 @@ func (w *dcsWrites) failure() (oldest writeFailure) {
 // ReportWrites sets or clears the problem. The problem is part of the member key, so that the key is written in every
 // HA cycle while it lasts, and the first write that succeeds clears it.
 func (l *Holder) ReportWrites() {
-	_, leads := l.Open()
+	_, isLeader := l.Open()
 	switch {
 	case l.store.Err != nil: // reads fail too, which is reported as an outage
 		l.writes = dcsWrites{lastCommit: l.writes.lastCommit}
-	case !leads && l.store.LeaseAt > l.writes.lease.since: // another member has written the lease since
+	case !isLeader && l.store.LeaseAt > l.writes.lease.since: // another member has written the lease since
 		l.writes.lease = writeFailure{}
 	}
 	text := ""

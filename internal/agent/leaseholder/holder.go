@@ -33,15 +33,15 @@ type Holder struct {
 	guard    *fencing.Guard
 
 	*lease.Lease
-	session          dcs.Session
-	sessionRenewedAt time.Duration
-	took             time.Duration // duration of the last DCS transaction
-	leaving          bool          // the agent is exiting, so its keys should expire soon
-	raw              []byte        // the lease metadata as last read
-	parsed           cluster.LeaseMetadata
-	noteErr          error
-	acquireBackoff   backoff
-	writes           dcsWrites
+	session            dcs.Session
+	sessionRenewedAt   time.Duration
+	lastCommitDuration time.Duration // duration of the last DCS transaction
+	leaving            bool          // the agent is exiting, so its keys should expire soon
+	raw                []byte        // the lease metadata as last read
+	parsed             cluster.LeaseMetadata
+	metadataErr        error
+	acquireBackoff     backoff
+	writes             dcsWrites
 
 	confirmation   confirmation
 	savedListVotes bool // see CheckSavedList
@@ -80,13 +80,13 @@ func (l *Holder) Reset() {
 
 // Update processes a DCS read that was sent at the given time. It also passes on every other known stamp: from the
 // other members, and from this member's persistent grants and promotions.
-func (l *Holder) Update(snap dcs.Snapshot, sent time.Duration, promised lease.Stamp, made []cluster.Promotion) {
+func (l *Holder) Update(snap dcs.Snapshot, sent time.Duration, grantedStamp lease.Stamp, promotions []cluster.Promotion) {
 	now := l.host.Now()
 	l.Observe(snap, now)
-	l.RestoreMetadata(l.store.Tracker.NoteStamp, l.store.Tracker.Note)
+	l.RestoreMetadata(l.store.Tracker.MetadataStamp, l.store.Tracker.Metadata)
 	l.CheckStale(sent, now)
-	l.ReportStamp(promised, now)
-	for _, p := range made {
+	l.ReportStamp(grantedStamp, now)
+	for _, p := range promotions {
 		l.ReportStamp(lease.Stamp{Epoch: p.Epoch()}, now)
 	}
 	l.ReportStamp(dcsstate.RepairedStamp(snap), now)
@@ -130,10 +130,10 @@ func (l *Holder) Metadata() (cluster.LeaseMetadata, bool) {
 	}
 	if !bytes.Equal(l.raw, r.Metadata) || l.raw == nil {
 		l.raw = r.Metadata
-		l.parsed, l.noteErr = cluster.ParseLeaseMetadata(r.Metadata)
+		l.parsed, l.metadataErr = cluster.ParseLeaseMetadata(r.Metadata)
 		l.parsed.Promotions = slices.Clip(l.parsed.Promotions) // Callers append to it.
 	}
-	return l.parsed, l.noteErr == nil
+	return l.parsed, l.metadataErr == nil
 }
 
 // Fresh reports whether the cluster is new in the sense of rule R4d: it is uninitialized, or this node is about to
@@ -230,7 +230,7 @@ func (l *Holder) Send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	defer cancel()
 	began := l.host.Now()
 	res, err := l.store.Commit(call, txn)
-	l.took = l.host.Now() - began
+	l.lastCommitDuration = l.host.Now() - began
 	l.writes.committed(txn, err, l.host.Now())
 	if err != nil {
 		l.store.AllowCache(false)
@@ -246,7 +246,9 @@ func (l *Holder) Send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 const PausedClientsTTL = 3 * time.Second
 
 // CanShorten reports whether the DCS is fast enough for several renewals within PausedClientsTTL.
-func (l *Holder) CanShorten() bool { return !l.Unbounded() && l.took <= PausedClientsTTL/20 }
+func (l *Holder) CanShorten() bool {
+	return !l.Unbounded() && l.lastCommitDuration <= PausedClientsTTL/20
+}
 
 // RenewSession opens or renews the session that owns this member's keys. Its ttl is never shorter than the lease
 // record's (rule R1), so it is raised before the record's and lowered after it.
@@ -285,9 +287,9 @@ func (l *Holder) RenewSession(ctx context.Context) (err error) {
 // sessionTTL returns the desired ttl of the session: the configured one, or longer if renewals are expensive for the
 // DCS.
 func (l *Holder) sessionTTL() time.Duration {
-	_, _, led, _ := l.Record()
+	_, _, isHolder, _ := l.Record()
 	// Other members may be waiting for the bootstrapping member's session to expire.
-	if l.leaving || !led && !l.store.Initialize.Valid() {
+	if l.leaving || !isHolder && !l.store.Initialize.Valid() {
 		return l.supportedTTL()
 	}
 	return max(l.supportedTTL(), l.store.Limits().PreferredTTL)
@@ -316,11 +318,11 @@ func (l *Holder) sessionAge() time.Duration {
 // sessionRenewInterval returns the time between renewals of the session.
 func (l *Holder) sessionRenewInterval() time.Duration {
 	ttl := l.session.TTL()
-	rests := min(l.config.LoopWait, ttl/3)
+	interval := min(l.config.LoopWait, ttl/3)
 	if l.store.Limits().PreferredTTL > 0 {
-		rests = max(rests, ttl-2*max(l.config.TTL, l.TTL()))
+		interval = max(interval, ttl-2*max(l.config.TTL, l.TTL()))
 	}
-	return rests * 9 / 10
+	return interval * 9 / 10
 }
 
 // supportedTTL returns the configured ttl, capped at the longest session that the DCS supports.
@@ -381,7 +383,7 @@ func (l *Holder) View(now time.Duration) policy.Lease {
 			v.HolderPresentFor = max(now-at, 1)
 		}
 	}
-	v.AcquireBackoff, v.AcquireError = l.acquireBackoff.left(now), l.acquireBackoff.why
+	v.AcquireBackoff, v.AcquireError = l.acquireBackoff.remaining(now), l.acquireBackoff.why
 	return v
 }
 
@@ -408,25 +410,25 @@ func PolicyView(l *lease.Lease, session string, now time.Duration, fresh bool) p
 
 // backoff computes the delay before a retry: none after the first failure, then increasing. Only the loop uses it.
 type backoff struct {
-	why   string
-	times int
-	at    time.Duration
+	why      string
+	failures int
+	at       time.Duration
 }
 
 func (b *backoff) ended(err error, now time.Duration) {
 	if err == nil || now-b.at > 2*time.Minute {
-		b.times = 0
+		b.failures = 0
 	}
 	if err != nil {
-		b.why, b.times, b.at = err.Error(), b.times+1, now
+		b.why, b.failures, b.at = err.Error(), b.failures+1, now
 	}
 }
 
-func (b *backoff) left(now time.Duration) time.Duration {
-	if b.times < 2 {
+func (b *backoff) remaining(now time.Duration) time.Duration {
+	if b.failures < 2 {
 		return 0
 	}
-	n := time.Duration(min(b.times-1, 16))
+	n := time.Duration(min(b.failures-1, 16))
 	return max(b.at+min(n*n*250*time.Millisecond, 30*time.Second)-now, 0)
 }
 

@@ -29,8 +29,8 @@ type FormerRemote struct {
 	lease    *leaseholder.Holder
 	lineage  *Tracker
 
-	asking bool
-	asked  time.Duration // time of the last poll
+	polling  bool
+	lastPoll time.Duration // time of the last poll
 }
 
 // NewFormerRemote returns a FormerRemote that has not polled yet.
@@ -62,7 +62,7 @@ func (f *FormerRemote) Reconcile(ctx context.Context) {
 		f.lineage.setFollowed(followed{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
 	}
 	to := f.lineage.Followed
-	if _, leads := f.lease.Open(); !leads || f.config.StandbyCluster || to.Host == "" ||
+	if _, isLeader := f.lease.Open(); !isLeader || f.config.StandbyCluster || to.Host == "" ||
 		f.server.Role != postgres.RolePrimary {
 		f.problems.Clear(problem.RemotePrimaryWritable)
 		return
@@ -75,10 +75,10 @@ func (f *FormerRemote) Reconcile(ctx context.Context) {
 	case date.After(to.Until):
 		f.lineage.setFollowed(followed{})
 		return
-	case f.asking || f.asked != 0 && now-f.asked < formerPollInterval:
+	case f.polling || f.lastPoll != 0 && now-f.lastPoll < formerPollInterval:
 		return
 	}
-	f.asking, f.asked = true, now
+	f.polling, f.lastPoll = true, now
 	f.host.Go(func() {
 		call, cancel := f.host.Within(ctx, 2*component.ProbeTimeout)
 		defer cancel()
@@ -91,7 +91,7 @@ func (f *FormerRemote) Reconcile(ctx context.Context) {
 // handleResult processes the result of a poll. A replica there does not end the monitoring, because its primary may
 // come back.
 func (f *FormerRemote) handleResult(to followed, got postgres.TimelineInfo, err error) {
-	f.asking = false
+	f.polling = false
 	cause, remedy := "", ""
 	switch {
 	case to != f.lineage.Followed || err != nil:

@@ -91,8 +91,8 @@ func (r *Rollback) Observe() {
 			r.flushed = at
 		}
 	}
-	note, known := r.lease.Metadata()
-	recorded := note.Flushed.For(s.Control.SystemID).Members[r.self.Name]
+	metadata, known := r.lease.Metadata()
+	recorded := metadata.Flushed.For(s.Control.SystemID).Members[r.self.Name]
 	lost := at.Timeline == recorded.Timeline && at.LSN < recorded.LSN
 	if s.Role == postgres.RolePrimary && r.guard.Postmaster.Running && lost {
 		// Also in a pause and without the lease, when the policy does not fence it.
@@ -161,15 +161,15 @@ func (r *Rollback) Record(v policy.View, d policy.Decision) {
 }
 
 // FlushedWAL returns the positions to publish with the next write of the lease, given the published ones.
-func (r *Rollback) FlushedWAL(note cluster.LeaseMetadata, announce cluster.Promotion) cluster.FlushedWAL {
+func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.Promotion) cluster.FlushedWAL {
 	s := r.server.Status
-	if note.StandbyLeader {
+	if metadata.StandbyLeader {
 		return cluster.FlushedWAL{}
 	}
 	if announce.ID != "" {
 		// The promotion abandons whatever this node lacks, whether an election or an operator chose it.
 		branch := r.lineage.Branch()
-		f := note.Flushed.For(s.Control.SystemID).Within(branch.History, branch.End)
+		f := metadata.Flushed.For(s.Control.SystemID).Within(branch.History, branch.End)
 		f.Primary = r.self.Name
 		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
 			f = f.Raise(r.self.Name, branch.End)
@@ -183,9 +183,9 @@ func (r *Rollback) FlushedWAL(note cluster.LeaseMetadata, announce cluster.Promo
 		return f
 	}
 	if !s.Responding || s.Role != postgres.RolePrimary || !s.History.Known() || s.Control.SystemID == "" {
-		return note.Flushed
+		return metadata.Flushed
 	}
-	f := note.Flushed.For(s.Control.SystemID).Within(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
+	f := metadata.Flushed.For(s.Control.SystemID).Within(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
 	f.Primary = r.self.Name
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
@@ -212,25 +212,25 @@ func (r *Rollback) FlushedWAL(note cluster.LeaseMetadata, announce cluster.Promo
 // ReleaseMetadata adds to the metadata of a release what this epoch found out about lost WAL. If WAL is lost, the
 // release must not say where the WAL ends: members would conclude that reaching that position means having every
 // commit.
-func (r *Rollback) ReleaseMetadata(note cluster.LeaseMetadata, rolledBack bool) cluster.LeaseMetadata {
-	if note.StandbyLeader || r.config.StandbyCluster {
-		return note
+func (r *Rollback) ReleaseMetadata(metadata cluster.LeaseMetadata, rolledBack bool) cluster.LeaseMetadata {
+	if metadata.StandbyLeader || r.config.StandbyCluster {
+		return metadata
 	}
-	f := note.Flushed.For(r.server.Control.SystemID)
+	f := metadata.Flushed.For(r.server.Control.SystemID)
 	if r.flushed.LSN != 0 && f.SystemID != "" {
 		f = f.Raise(r.self.Name, r.flushed)
 		f.Primary = r.self.Name
-		note.Flushed = f
+		metadata.Flushed = f
 	}
 	if end := r.overwrittenEnd(); end.LSN != 0 {
-		note.Flushed = f
-		note.Flushed.Overwritten = end
+		metadata.Flushed = f
+		metadata.Flushed.Overwritten = end
 	}
-	note.RolledBack = rolledBack
-	if note.RolledBack || EndsBeforeFlushed(note.End, f, r.self.Name) {
-		note.End = wal.Position{}
+	metadata.RolledBack = rolledBack
+	if metadata.RolledBack || EndsBeforeFlushed(metadata.End, f, r.self.Name) {
+		metadata.End = wal.Position{}
 	}
-	return note
+	return metadata
 }
 
 // EndsBeforeFlushed reports whether end lies before the position that member has published as the primary.
@@ -282,8 +282,8 @@ func (r *Rollback) CheckWAL(ctx context.Context) error {
 // compareWithStandbys is the verdict of CheckWAL. The last complete record ends at end, and the WAL at flushEnd.
 func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition) error {
 	own := r.lineage.Branch()
-	note, _ := r.lease.Metadata()
-	recorded := note.Flushed.For(r.server.Control.SystemID)
+	metadata, _ := r.lease.Metadata()
+	recorded := metadata.Flushed.For(r.server.Control.SystemID)
 	var unconfirmed []string
 	for _, s := range standbys {
 		if !s.current {
@@ -324,8 +324,8 @@ type standbyPosition struct {
 // component.PeerTimeout. It asks PostgreSQL, because the status of an agent is cached, and the agent, which knows the
 // position of a stopped server.
 func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
-	note, _ := r.lease.Metadata()
-	names := slices.Collect(maps.Keys(note.Flushed.For(r.server.Control.SystemID).Members))
+	metadata, _ := r.lease.Metadata()
+	names := slices.Collect(maps.Keys(metadata.Flushed.For(r.server.Control.SystemID).Members))
 	for _, m := range r.store.Members {
 		names = append(names, m.Name)
 	}
@@ -358,8 +358,8 @@ func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 		})
 	}
 	agents := map[string]policy.Peer{}
-	for i, answer := range r.peers.Poll(ctx, members) {
-		agents[answer.Member] = answer.Peer(members[i])
+	for i, result := range r.peers.Poll(ctx, members) {
+		agents[result.Member] = result.Peer(members[i])
 	}
 	r.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return pending == 0 })
 

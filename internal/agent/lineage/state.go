@@ -29,8 +29,8 @@ type state struct {
 	// Unprepared reports whether this node created the cluster and has not created all its users yet. It is cleared by
 	// a clone, a rewind, a promotion or another system identifier, which show that the data was replaced or is in use.
 	Unprepared bool `json:"unprepared,omitempty"`
-	// Born is the timeline on which this node created the cluster.
-	Born wal.Timeline `json:"born,omitempty"`
+	// InitialTimeline is the timeline on which this node created the cluster.
+	InitialTimeline wal.Timeline `json:"born,omitempty"`
 	// Restored reports whether the data was restored from a backup and has been neither the leader nor its replica
 	// since.
 	Restored bool `json:"restored,omitempty"`
@@ -39,15 +39,15 @@ type state struct {
 	AheadOn wal.Timeline `json:"ahead_on,omitempty"`
 	// OverwroteOn is the timeline on which the server here ran as primary after it had lost WAL; 0 if it did not.
 	OverwroteOn wal.Timeline `json:"overwrote_on,omitempty"`
-	// Outside reports whether the data was cloned from or rewound to a remote cluster and has seen no local promotion
+	// RemoteData reports whether the data was cloned from or rewound to a remote cluster and has seen no local promotion
 	// since. The lease metadata must say so.
-	Outside bool `json:"outside,omitempty"`
+	RemoteData bool `json:"outside,omitempty"`
 	// Cached is the remote cluster that this one follows or last followed, if any.
 	Followed followed `json:"followed,omitzero"`
-	// Due reports whether PostgreSQL was stopped for an operator's request and has not been started again.
-	Due bool `json:"due,omitempty"`
-	// ClientsOut reports whether the primary rejects clients until its standbys have caught up.
-	ClientsOut bool `json:"clients_out,omitempty"`
+	// RestartDue reports whether PostgreSQL was stopped for an operator's request and has not been started again.
+	RestartDue bool `json:"due,omitempty"`
+	// RejectClients reports whether the primary rejects clients until its standbys have caught up.
+	RejectClients bool `json:"clients_out,omitempty"`
 }
 
 // followed is the address of a remote cluster. Until is when its monitoring ends after a promotion. It is zero while
@@ -103,7 +103,7 @@ func (s *state) addPromotion(p cluster.Promotion) bool {
 		s.Promotions = s.Promotions[:i+1]
 		return true
 	}
-	s.Promotions, s.Unprepared, s.Outside = append(slices.Clone(s.Promotions[:i]), p), false, false
+	s.Promotions, s.Unprepared, s.RemoteData = append(slices.Clone(s.Promotions[:i]), p), false, false
 	if n := len(s.Promotions); n > cluster.MaxPromotions {
 		s.Promotions = s.Promotions[n-cluster.MaxPromotions:]
 	}
@@ -112,7 +112,7 @@ func (s *state) addPromotion(p cluster.Promotion) bool {
 
 // replace adopts the promotions of the server that the data directory was cloned from or rewound to.
 func (s *state) replace(all []cluster.Promotion) {
-	s.Promotions, s.Intent, s.Unprepared, s.Restored, s.Outside = all, nil, false, false, false
+	s.Promotions, s.Intent, s.Unprepared, s.Restored, s.RemoteData = all, nil, false, false, false
 	s.AheadOn = 0
 	s.OverwroteOn = 0
 }
@@ -122,7 +122,7 @@ func (s *state) SetSystemID(systemID string) bool {
 	if s.SystemID == systemID {
 		return false
 	}
-	s.SystemID, s.Promotions, s.Intent, s.Unprepared, s.Outside = systemID, nil, nil, false, false
+	s.SystemID, s.Promotions, s.Intent, s.Unprepared, s.RemoteData = systemID, nil, nil, false, false
 	s.AheadOn = 0
 	s.OverwroteOn = 0
 	return true
@@ -155,10 +155,10 @@ type Intent struct {
 	Postmaster string `json:"postmaster,omitempty"`
 }
 
-// intended returns the intent's promotion if h shows that it happened and it is not recorded yet.
-func (s *state) intended(h wal.History) (cluster.Promotion, bool) {
+// intendedPromotion returns the intent's promotion if h shows that it happened and it is not recorded yet.
+func (s *state) intendedPromotion(h wal.History) (cluster.Promotion, bool) {
 	in := s.Intent
-	if in == nil || h.Tip <= in.From.Timeline || s.named(h.Tip) {
+	if in == nil || h.Tip <= in.From.Timeline || s.hasPromotionID(h.Tip) {
 		return cluster.Promotion{}, false
 	}
 	begin, _ := h.Begin(h.Tip)
@@ -168,21 +168,21 @@ func (s *state) intended(h wal.History) (cluster.Promotion, bool) {
 // settle resolves the intent, as described at its type, and reports whether it did. The promotion is recorded if h
 // shows that it happened. The intent is dropped if h is on a later, identified timeline, or if over says that the
 // promotion has not happened and no longer can.
-func (s *state) settle(h wal.History, over bool) bool {
+func (s *state) settle(h wal.History, finished bool) bool {
 	if s.Intent == nil {
 		return false
 	}
-	if p, ok := s.intended(h); ok {
+	if p, ok := s.intendedPromotion(h); ok {
 		s.addPromotion(p)
-	} else if h.Tip <= s.Intent.From.Timeline && !over {
+	} else if h.Tip <= s.Intent.From.Timeline && !finished {
 		return false
 	}
 	s.Intent = nil
 	return true
 }
 
-// named reports whether the promotion that created a timeline is identified.
-func (s *state) named(tl wal.Timeline) bool {
+// hasPromotionID reports whether the promotion that created a timeline is identified.
+func (s *state) hasPromotionID(tl wal.Timeline) bool {
 	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.Timeline == tl && p.ID != "" })
 }
 

@@ -79,12 +79,12 @@ func (p *Tracker) Replaced(line []cluster.Promotion) error {
 // its promotions. As far as the histories agree, they keep the identities known from the lease record and from this
 // node. From line.Other on they differ. That promotion gets a new identity, because the members know another one under
 // its number.
-func (p *Tracker) ReplacedFromRemote(note cluster.LeaseMetadata, line postgres.TimelineInfo) error {
+func (p *Tracker) ReplacedFromRemote(metadata cluster.LeaseMetadata, line postgres.TimelineInfo) error {
 	now := cluster.Branch{History: line.History}
-	for _, made := range p.Promotions {
-		begin, on := line.History.Begin(made.Timeline)
-		if on && begin == made.LSN && (line.ConflictingTimeline == 0 || made.Timeline < line.ConflictingTimeline) {
-			now.Promotions = append(now.Promotions, made)
+	for _, promotion := range p.Promotions {
+		begin, on := line.History.Begin(promotion.Timeline)
+		if on && begin == promotion.LSN && (line.ConflictingTimeline == 0 || promotion.Timeline < line.ConflictingTimeline) {
+			now.Promotions = append(now.Promotions, promotion)
 		}
 	}
 	if begin, on := line.History.Begin(line.ConflictingTimeline); on && line.ConflictingTimeline != 0 {
@@ -92,8 +92,8 @@ func (p *Tracker) ReplacedFromRemote(note cluster.LeaseMetadata, line postgres.T
 			cluster.Promotion{Timeline: line.ConflictingTimeline, LSN: begin, ID: cluster.RemotePrimary})
 	}
 	p.end = wal.Position{}
-	p.replace(note.ForStandbyLeader(now, true).Lineage())
-	p.Outside = true
+	p.replace(metadata.ForStandbyLeader(now, true).Lineage())
+	p.RemoteData = true
 	return p.save()
 }
 
@@ -101,7 +101,7 @@ func (p *Tracker) ReplacedFromRemote(note cluster.LeaseMetadata, line postgres.T
 // backup continues its timelines, so on may be greater than 1.
 func (p *Tracker) Created(systemID string, on wal.Timeline) error {
 	p.SetSystemID(systemID)
-	p.Promotions, p.Intent, p.Unprepared, p.Born = nil, nil, true, on
+	p.Promotions, p.Intent, p.Unprepared, p.InitialTimeline = nil, nil, true, on
 	return p.save()
 }
 
@@ -112,17 +112,17 @@ func (p *Tracker) Prepared() {
 }
 
 // Abandoned records that the bootstrap was given up. aside reports whether its data was moved away.
-func (p *Tracker) Abandoned(aside bool) error {
-	p.Unprepared, p.Promotions = !aside, nil // Data that remains still has no users.
+func (p *Tracker) Abandoned(preserved bool) error {
+	p.Unprepared, p.Promotions = !preserved, nil // Data that remains still has no users.
 	return p.save()
 }
 
 // stopsFor is called before PostgreSQL is stopped for an operator's request. It durably records that the server must be
 // started again, even in a pause or after an agent restart.
 func (p *Tracker) MarkRestartDue() error {
-	p.Due = true
+	p.RestartDue = true
 	if err := p.save(); err != nil {
-		p.Due = false
+		p.RestartDue = false
 		return fmt.Errorf("PostgreSQL was not stopped because the pending restart could not be saved: %w", err)
 	}
 	return nil
@@ -132,47 +132,47 @@ func (p *Tracker) MarkRestartDue() error {
 // written on it, whatever the sync key says: this node may not have updated the key as the leader.
 func (p *Tracker) IsOwnTimeline() bool {
 	b := p.Branch()
-	return slices.ContainsFunc(b.Promotions, func(made cluster.Promotion) bool {
-		return made.Timeline == b.End.Timeline && made.Member() == p.self.Name
+	return slices.ContainsFunc(b.Promotions, func(promotion cluster.Promotion) bool {
+		return promotion.Timeline == b.End.Timeline && promotion.Member() == p.self.Name
 	})
 }
 
 // HoldClients durably records whether clients are rejected.
 func (p *Tracker) HoldClients(yes bool) {
-	if p.ClientsOut != yes {
-		p.ClientsOut = yes
+	if p.RejectClients != yes {
+		p.RejectClients = yes
 		p.persist()
 	}
 }
 
 // ClearRestartDue records that PostgreSQL is running again.
 func (p *Tracker) ClearRestartDue() {
-	if p.Due {
-		p.Due = false
+	if p.RestartDue {
+		p.RestartDue = false
 		p.persist()
 	}
 }
 
 // UnverifiedPromotion returns made if the local replica is on its timeline and the promotion behind that timeline is
 // not identified yet. Otherwise it returns the zero value.
-func (p *Tracker) UnverifiedPromotion(made cluster.Promotion) cluster.Promotion {
-	if s := p.server; !s.Responding || s.Role != postgres.RoleReplica || s.Timeline != made.Timeline ||
-		p.named(s.Timeline) {
+func (p *Tracker) UnverifiedPromotion(promotion cluster.Promotion) cluster.Promotion {
+	if s := p.server; !s.Responding || s.Role != postgres.RoleReplica || s.Timeline != promotion.Timeline ||
+		p.hasPromotionID(s.Timeline) {
 		return cluster.Promotion{}
 	}
-	return made
+	return promotion
 }
 
 // Learn records new knowledge about the promotions in the local WAL (hazard B10). note is the leader's lease metadata.
 // shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
-func (p *Tracker) Learn(leads bool, note cluster.LeaseMetadata, shares bool) {
+func (p *Tracker) Learn(isLeader bool, metadata cluster.LeaseMetadata, shares bool) {
 	s := p.server
 	if s.Data == postgres.DataReady && s.Control.SystemID != "" {
 		if p.SetSystemID(s.Control.SystemID) || p.promotedUnprepared() {
 			p.persist()
 		}
 	}
-	p.learnRestore(leads)
+	p.learnRestore(isLeader)
 	m := p.guard.Postmaster
 	if !s.Responding || s.Timeline == 0 || !m.Running || m.Adopted {
 		return // The WAL of a manually started server was never compared with its upstream's.
@@ -188,11 +188,11 @@ func (p *Tracker) Learn(leads bool, note cluster.LeaseMetadata, shares bool) {
 		// Only the WAL itself is evidence for a replica that cascades, has no upstream, or lost its upstream during a
 		// DCS outage. If it was already on this timeline then and has reconnected by itself, not even the WAL is
 		// evidence, because what it had received may have been overwritten.
-		made := note.Promotion
-		compared := made.Member() == s.Upstream() && !s.Lost || shares && (!s.Alone || s.LostOn < made.Timeline)
-		if made.Timeline == s.Timeline && made.Member() != "" && compared &&
-			(!p.named(s.Timeline) || p.promoted(made.ID)) {
-			learned := p.addPromotion(made)
+		promotion := metadata.Promotion
+		compared := promotion.Member() == s.Upstream() && !s.UpstreamLost || shares && (!s.Reconnected || s.UpstreamLostOn < promotion.Timeline)
+		if promotion.Timeline == s.Timeline && promotion.Member() != "" && compared &&
+			(!p.hasPromotionID(s.Timeline) || p.promoted(promotion.ID)) {
+			learned := p.addPromotion(promotion)
 			settled := !m.Primary && p.settle(s.History, false)
 			if learned || settled {
 				p.persist()
@@ -205,7 +205,7 @@ func (p *Tracker) Learn(leads bool, note cluster.LeaseMetadata, shares bool) {
 // Such a cluster has been in use, so post_bootstrap must not run in it.
 func (p *Tracker) promotedUnprepared() bool {
 	tip := max(p.server.Timeline, p.server.Control.TimelineHistory.Tip)
-	if !p.Unprepared || (tip <= max(p.Born, 1) && len(p.Promotions) == 0) {
+	if !p.Unprepared || (tip <= max(p.InitialTimeline, 1) && len(p.Promotions) == 0) {
 		return false
 	}
 	p.log.Warn("skipping user creation and post_bootstrap because the cluster failed over during bootstrap",
@@ -232,16 +232,16 @@ func (p *Tracker) learnOwn() {
 // learnRestore detects a backup that was restored into the data directory, which invalidates the known promotions.
 // PostgreSQL forgets the restore when recovery ends, so the state file remembers it until the server has been the
 // leader or has streamed from one.
-func (p *Tracker) learnRestore(leads bool) {
+func (p *Tracker) learnRestore(isLeader bool) {
 	s, prepared := p.server, p.server.Control.Restore
-	over := s.Responding && !prepared.Prepared && (s.Streaming || leads && s.Role == postgres.RolePrimary)
+	finished := s.Responding && !prepared.Prepared && (s.Streaming || isLeader && s.Role == postgres.RolePrimary)
 	switch {
 	case prepared.Prepared && !p.Restored:
 		p.log.Warn("data directory was restored from a backup",
 			component.WithoutEmpty("recovery_target", prepared.Target, "recovery_target_action", prepared.Action)...)
 		p.replace(nil)
 		p.Restored = true
-	case over && p.Restored:
+	case finished && p.Restored:
 		p.Restored = false
 	default:
 		return
@@ -270,7 +270,7 @@ func (p *Tracker) Branch() cluster.Branch {
 		return b // The measured WAL is gone, so no member should wait for it.
 	}
 	b.History = s.Control.TimelineHistory
-	if own, ok := p.intended(b.History); ok {
+	if own, ok := p.intendedPromotion(b.History); ok {
 		// The server was promoted and exited before the agent observed it. The intent identifies the promotion (hazard
 		// D4).
 		b.Promotions = append(slices.Clone(b.Promotions), own)
@@ -288,7 +288,7 @@ func (p *Tracker) Branch() cluster.Branch {
 // StartedPromotion reports whether this node has ever started the given promotion, which may then have taken place.
 func (p *Tracker) StartedPromotion(id string) bool {
 	return p.Intent != nil && p.Intent.ID == id ||
-		slices.ContainsFunc(p.Promotions, func(made cluster.Promotion) bool { return made.ID == id })
+		slices.ContainsFunc(p.Promotions, func(promotion cluster.Promotion) bool { return promotion.ID == id })
 }
 
 // RecordIntent durably records the intent to promote. It drops known promotions to later timelines: the local WAL does
@@ -315,18 +315,18 @@ func (p *Tracker) SettleIntent() {
 		return
 	}
 	s, m := p.server, p.guard.Postmaster
-	h, over := s.Control.TimelineHistory, false
+	h, finished := s.Control.TimelineHistory, false
 	switch {
 	case p.guard.Err != nil || m.Adopted || p.guard.Orphans > 0:
 		return
 	case m.Running && (!s.Responding || s.Role != postgres.RoleReplica || m.Primary):
 		return // The promotion may still happen.
 	case m.Running:
-		h, over = s.History, in.Postmaster != "" && in.Postmaster == p.postmaster()
+		h, finished = s.History, in.Postmaster != "" && in.Postmaster == p.postmaster()
 	default:
-		over = p.end.LSN != 0 && p.end.Timeline == in.From.Timeline
+		finished = p.end.LSN != 0 && p.end.Timeline == in.From.Timeline
 	}
-	if !p.settle(h, over) {
+	if !p.settle(h, finished) {
 		return
 	}
 	p.log.Info("resolved outcome of earlier promotion attempt", "promotion", in.ID, "promoted", p.promoted(in.ID))

@@ -121,10 +121,10 @@ func TestIntentForgetsLaterPromotions(t *testing.T) {
 	p.Promotions = []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}, {Timeline: 3, LSN: 70, ID: "3-c/s"}}
 	require.NoError(t, p.RecordIntent(Intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 2, LSN: 50}}))
 	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}}, p.Promotions)
-	made, ok := p.intended(wal.History{Tip: 3,
+	promotion, ok := p.intendedPromotion(wal.History{Tip: 3,
 		Switches: []wal.Switch{{Timeline: 1, LSN: 20}, {Timeline: 2, LSN: 50}}})
 	require.True(t, ok)
-	require.Equal(t, cluster.Promotion{Timeline: 3, LSN: 50, ID: "5-b/s"}, made)
+	require.Equal(t, cluster.Promotion{Timeline: 3, LSN: 50, ID: "5-b/s"}, promotion)
 }
 
 // The start LSN of this node's promotion comes from the timeline history, not from the intent.

@@ -35,13 +35,13 @@ type Poller struct {
 	Client
 	lastProbe probeResult
 	Remote    cluster.RemoteStatus // status of the cluster that a standby cluster follows
-	answers   map[string]answer
-	asking    bool
-	asked     time.Duration // time of the last poll
-	hasAsked  bool          // asked is valid; zero is a valid time
-	// askingUnreachable is set while previously unreachable members are polled separately.
-	askingUnreachable bool
-	probing           probeID // the probe in progress; zero if there is none
+	responses map[string]response
+	polling   bool
+	lastPoll  time.Duration // time of the last poll
+	hasPolled bool          // asked is valid; zero is a valid time
+	// pollingUnreachable is set while previously unreachable members are polled separately.
+	pollingUnreachable bool
+	probing            probeID // the probe in progress; zero if there is none
 
 	nameFree bool // CheckName has already run
 }
@@ -50,25 +50,25 @@ type Poller struct {
 func NewPoller(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, lease *leaseholder.Holder, client Client) *Poller {
 	return &Poller{
-		self:     env.Self,
-		host:     env.Host,
-		inbox:    env.Inbox,
-		problems: env.Problems,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-		lease:    lease,
-		Client:   client,
-		answers:  map[string]answer{},
+		self:      env.Self,
+		host:      env.Host,
+		inbox:     env.Inbox,
+		problems:  env.Problems,
+		store:     store,
+		config:    config,
+		postgres:  pg,
+		server:    server,
+		lease:     lease,
+		Client:    client,
+		responses: map[string]response{},
 	}
 }
 
 // minPollInterval is the least time between two requests to the same member, which may respond or refuse instantly.
 const minPollInterval = 100 * time.Millisecond
 
-// answer is a member's latest response.
-type answer struct {
+// response is a member's latest response.
+type response struct {
 	sent   time.Duration
 	status api.Status
 	err    error
@@ -76,52 +76,52 @@ type answer struct {
 
 // Forget discards all responses. Those from before a leader change or a failover request must not affect the decision.
 func (p *Poller) Forget() {
-	p.hasAsked = false
-	clear(p.answers)
+	p.hasPolled = false
+	clear(p.responses)
 }
 
 // PollInBackground polls all other members concurrently, except the unreachable leader named by silent, and wakes the
 // loop when all have responded or timed out. The timeout is short, so that a dead host does not prolong an election.
 // While the leader is unreachable even that is too long, so members that failed last time are polled separately.
-func (p *Poller) PollInBackground(ctx context.Context, silent string) {
+func (p *Poller) PollInBackground(ctx context.Context, suspect string) {
 	pause := minPollInterval
-	if silent != "" {
+	if suspect != "" {
 		pause = tickInterval
 	}
-	if p.asking || (p.hasAsked && p.host.Now()-p.asked < pause) {
+	if p.polling || (p.hasPolled && p.host.Now()-p.lastPoll < pause) {
 		return
 	}
-	p.asked = p.host.Now()
-	p.hasAsked = true
+	p.lastPoll = p.host.Now()
+	p.hasPolled = true
 	var members, unreachable []cluster.Member
 	for _, m := range p.store.Known(p.config.FailsafeMode) {
 		switch {
 		case m.Name == p.self.Name:
-		case m.Name == silent: // Its heartbeat has just failed, so do not wait for it.
-			p.answers[m.Name] = answer{sent: p.asked, err: errLeaderUnreachable}
+		case m.Name == suspect: // Its heartbeat has just failed, so do not wait for it.
+			p.responses[m.Name] = response{sent: p.lastPoll, err: errLeaderUnreachable}
 		case m.APIURL == "":
-		case silent != "" && p.answers[m.Name].err != nil:
+		case suspect != "" && p.responses[m.Name].err != nil:
 			unreachable = append(unreachable, m)
 		default:
 			members = append(members, m)
 		}
 	}
-	p.askRound(ctx, members, &p.asking)
-	if len(unreachable) > 0 && !p.askingUnreachable {
-		p.askRound(ctx, unreachable, &p.askingUnreachable)
+	p.pollRound(ctx, members, &p.polling)
+	if len(unreachable) > 0 && !p.pollingUnreachable {
+		p.pollRound(ctx, unreachable, &p.pollingUnreachable)
 	}
 }
 
-// askRound polls members in the background. *asking is true until the results are applied.
-func (p *Poller) askRound(ctx context.Context, members []cluster.Member, asking *bool) {
-	*asking = true
+// pollRound polls members in the background. *asking is true until the results are applied.
+func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, inProgress *bool) {
+	*inProgress = true
 	sent := p.host.Now()
 	p.host.Go(func() {
 		got := p.Poll(ctx, members)
 		p.inbox.Post(func() {
-			*asking = false
+			*inProgress = false
 			for _, a := range got {
-				p.answers[a.Member] = answer{sent: sent, status: a.Status, err: a.Err}
+				p.responses[a.Member] = response{sent: sent, status: a.Status, err: a.Err}
 				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // It is the leader.
 					p.lease.ReportStamp(lease.Stamp{Epoch: g.Epoch}, p.host.Now())
 				}
@@ -165,7 +165,7 @@ func (p *Poller) checkIdentity(m cluster.Member, s api.Status) error {
 
 // disconnectedFrom returns the stamp of the lease record from whose holder a member reports to be disconnected.
 func (p *Poller) disconnectedFrom(member string) lease.Stamp {
-	if g := p.answers[member].status.Pgregent; g != nil {
+	if g := p.responses[member].status.Pgregent; g != nil {
 		return g.DisconnectedFrom
 	}
 	return lease.Stamp{}
@@ -182,7 +182,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			Connected: p.server.Connected(m.Name)}
 		if m.APIURL == "" {
 			one.Polled = true // It cannot be polled, so the election does not wait for it.
-		} else if a, ok := p.answers[m.Name]; ok {
+		} else if a, ok := p.responses[m.Name]; ok {
 			connected := one.Connected
 			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
 			one.Age, one.Connected = now-a.sent, connected

@@ -15,16 +15,16 @@ import (
 
 // probeResult is what a member reported about its WAL over the replication protocol.
 type probeResult struct {
-	member string
-	sent   time.Duration
-	limit  time.Duration // the timeout used
-	got    postgres.TimelineInfo
-	err    error
-	asked  bool
+	member    string
+	sent      time.Duration
+	timeout   time.Duration // the timeout used
+	got       postgres.TimelineInfo
+	err       error
+	attempted bool
 	// compared reports whether the member's timeline was compared with the local one.
 	compared bool
-	// shares is the ID of the promotion behind the timeline if both are the same, and otherwise empty.
-	shares string
+	// sharedPromotion is the ID of the promotion behind the timeline if both are the same, and otherwise empty.
+	sharedPromotion string
 	// ahead is policy.Line.Ahead.
 	ahead bool
 }
@@ -39,8 +39,8 @@ type probeID struct {
 // unless the lease was written since the last one, which may signal that the member now accepts writes. If made is not
 // zero, the probe also checks whether the local WAL includes that promotion. end is the known end of the local WAL
 // before the probe is sent.
-func (p *Poller) Probe(ctx context.Context, member string, made cluster.Promotion, end wal.Position) {
-	recent := p.lastProbe.asked && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sent < minPollInterval
+func (p *Poller) Probe(ctx context.Context, member string, promotion cluster.Promotion, end wal.Position) {
+	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sent < minPollInterval
 	if p.probing.member == member || recent && p.lastProbe.sent >= p.store.LeaseAt {
 		return
 	}
@@ -53,11 +53,11 @@ func (p *Poller) Probe(ctx context.Context, member string, made cluster.Promotio
 	case err != nil:
 		return
 	}
-	from.Compare = made.ID != "" && made.Member() == member
+	from.Compare = promotion.ID != "" && promotion.Member() == member
 	limit := component.ProbeTimeout
 	if p.lastProbe.member == member && errors.Is(p.lastProbe.err, context.DeadlineExceeded) {
 		// A new leader is flooded with connections, and a retry queues again.
-		limit = min(2*p.lastProbe.limit, 8*component.ProbeTimeout)
+		limit = min(2*p.lastProbe.timeout, 8*component.ProbeTimeout)
 	}
 	sent := p.host.Now()
 	asked := probeID{member, sent}
@@ -71,11 +71,11 @@ func (p *Poller) Probe(ctx context.Context, member string, made cluster.Promotio
 				return
 			}
 			p.probing = probeID{}
-			p.lastProbe = probeResult{member: member, sent: sent, limit: limit, got: got, err: err, asked: true,
+			p.lastProbe = probeResult{member: member, sent: sent, timeout: limit, got: got, err: err, attempted: true,
 				compared: from.Compare}
 			p.lastProbe.ahead = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
-			if from.Compare && err == nil && !got.Replica && got.MatchingTimeline == made.Timeline {
-				p.lastProbe.shares = made.ID
+			if from.Compare && err == nil && !got.Replica && got.MatchingTimeline == promotion.Timeline {
+				p.lastProbe.sharedPromotion = promotion.ID
 			}
 			p.noteMajor(err)
 			if member == cluster.RemotePrimary {
@@ -93,9 +93,9 @@ func (p *Poller) ProbeError(member string) error {
 	return p.lastProbe.err
 }
 
-// Shares reports whether the last probe showed that the local WAL includes a promotion.
-func (p *Poller) Shares(made cluster.Promotion) bool {
-	return made.ID != "" && p.lastProbe.shares == made.ID
+// IncludesPromotion reports whether the last probe showed that the local WAL includes a promotion.
+func (p *Poller) IncludesPromotion(promotion cluster.Promotion) bool {
+	return promotion.ID != "" && p.lastProbe.sharedPromotion == promotion.ID
 }
 
 // LastTimelineInfo returns the result of the last probe.
@@ -137,7 +137,7 @@ func (p *Poller) noteMajor(err error) {
 // TimelineView returns the policy's view of the last probe.
 func (p *Poller) TimelineView(now time.Duration) policy.TimelineInfo {
 	l := p.lastProbe
-	if !l.asked {
+	if !l.attempted {
 		return policy.TimelineInfo{}
 	}
 	v := policy.TimelineInfo{Member: l.member, Age: now - l.sent, Known: l.err == nil, Compared: l.compared}
@@ -150,8 +150,8 @@ func (p *Poller) TimelineView(now time.Duration) policy.TimelineInfo {
 	v.Branch, v.ConflictingTimeline = cluster.Branch{History: l.got.History, End: l.got.Position}, l.got.ConflictingTimeline
 	// If the member holds the lease, the lease metadata identifies its promotions.
 	if r, _, ok, _ := p.lease.Record(); ok && r.Holder == l.member {
-		if note, ok := p.lease.Metadata(); ok {
-			v.Branch.Promotions = note.Lineage()
+		if metadata, ok := p.lease.Metadata(); ok {
+			v.Branch.Promotions = metadata.Lineage()
 		}
 	}
 	return v

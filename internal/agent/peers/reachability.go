@@ -29,8 +29,8 @@ type Reachability struct {
 	server   *pgserver.Server
 	peers    *Poller
 
-	asking bool
-	tried  map[string]pollResult // by member
+	polling bool
+	results map[string]pollResult // by member
 }
 
 // NewReachability returns a Reachability that has polled no member yet.
@@ -43,7 +43,7 @@ func NewReachability(env component.Env, store *dcsstate.Store, server *pgserver.
 		store:    store,
 		server:   server,
 		peers:    peers,
-		tried:    map[string]pollResult{},
+		results:  map[string]pollResult{},
 	}
 }
 
@@ -68,7 +68,7 @@ const (
 func (r *Reachability) Reconcile(ctx context.Context) {
 	r.reportProblem()
 	now := r.host.Now()
-	maps.DeleteFunc(r.tried, func(name string, t pollResult) bool {
+	maps.DeleteFunc(r.results, func(name string, t pollResult) bool {
 		m, ok := r.store.Member(name)
 		return !ok || !r.watches(m) || m.APIURL != t.url
 	})
@@ -78,22 +78,22 @@ func (r *Reachability) Reconcile(ctx context.Context) {
 			due = append(due, m)
 		}
 	}
-	if r.asking || len(due) == 0 {
+	if r.polling || len(due) == 0 {
 		return
 	}
-	r.asking = true
+	r.polling = true
 	r.host.Go(func() {
 		got := r.peers.Poll(ctx, due)
-		before := r.Unreached()
+		before := r.UnreachableMembers()
 		r.recordResults(due, got, now) // No cycle relies on this, so it need not run in the loop.
-		if !maps.Equal(before, r.Unreached()) {
+		if !maps.Equal(before, r.UnreachableMembers()) {
 			r.inbox.Wake()
 		}
 	})
 }
 
 func (r *Reachability) nextTry(member string) time.Duration {
-	t, ok := r.tried[member]
+	t, ok := r.results[member]
 	switch {
 	case !ok:
 		return r.store.PresentSince[member] + firstPollDelay
@@ -106,36 +106,36 @@ func (r *Reachability) nextTry(member string) time.Duration {
 // watches reports whether this member polls m. The leader polls the others, and the first of the others polls the
 // leader, so that each problem has one reporter.
 func (r *Reachability) watches(m cluster.Member) bool {
-	able := func(o cluster.Member) bool { return o.Name != m.Name && o.Pgregent != "" }
+	canPoll := func(o cluster.Member) bool { return o.Name != m.Name && o.Pgregent != "" }
 	if m.Name == r.self.Name || m.Pgregent == "" || m.APIURL == "" || r.store.Leader.Name == "" {
 		return false
 	}
-	if l, ok := r.store.Member(r.store.Leader.Name); ok && able(l) {
+	if l, ok := r.store.Member(r.store.Leader.Name); ok && canPoll(l) {
 		return l.Name == r.self.Name
 	}
-	i := slices.IndexFunc(r.store.Members, able)
+	i := slices.IndexFunc(r.store.Members, canPoll)
 	return i >= 0 && r.store.Members[i].Name == r.self.Name
 }
 
 func (r *Reachability) recordResults(asked []cluster.Member, got []api.PollResult, at time.Duration) {
-	r.asking = false
+	r.polling = false
 	for i, m := range asked {
 		t := pollResult{url: m.APIURL, at: at}
 		if err := got[i].Err; err != nil {
-			last := r.tried[m.Name]
+			last := r.results[m.Name]
 			t.failures, t.why, t.since, t.key = last.failures+1, rootCause(err).Error(), last.since, last.key
 			if last.failures == 0 {
 				t.since, t.key = at, m.Key.Version
 			}
 		}
-		r.tried[m.Name] = t
+		r.results[m.Name] = t
 	}
 }
 
-// Unreached returns the errors to publish, by member.
-func (r *Reachability) Unreached() map[string]string {
+// UnreachableMembers returns the errors to publish, by member.
+func (r *Reachability) UnreachableMembers() map[string]string {
 	var all map[string]string
-	for name, t := range r.tried {
+	for name, t := range r.results {
 		if t.failures >= reachFailureThreshold && r.isAlive(name, t) {
 			if all == nil {
 				all = map[string]string{}

@@ -85,8 +85,8 @@ var errLeaderUnreachable = errors.New("its host is unreachable")
 // heartbeat tracks the leader's agent or its PostgreSQL: when the last request was sent, when the last answered one was
 // sent, and whether the last connection was refused.
 type heartbeat struct {
-	sent, heard time.Duration
-	refused     bool
+	sent, received time.Duration
+	refused        bool
 }
 
 // Monitor sends heartbeats to the leader's machine while early revocation is possible. It polls the agent and, if that
@@ -101,7 +101,7 @@ func (r *Revocation) Monitor(ctx context.Context) {
 		}
 		now := r.host.Now()
 		if r.to != leader.Name {
-			r.to, r.slowest, r.byAgent, r.byServer = leader.Name, minUnreachableTime/2, heartbeat{heard: now}, heartbeat{}
+			r.to, r.slowest, r.byAgent, r.byServer = leader.Name, minUnreachableTime/2, heartbeat{received: now}, heartbeat{}
 		}
 		if now-r.byAgent.sent >= heartbeatPollInterval {
 			r.ask(ctx, leader.Name, &r.byAgent, func(ctx context.Context) error {
@@ -109,7 +109,7 @@ func (r *Revocation) Monitor(ctx context.Context) {
 				return err
 			})
 		}
-		if now-r.byAgent.heard < heartbeatPollInterval*3/2 {
+		if now-r.byAgent.received < heartbeatPollInterval*3/2 {
 			continue
 		}
 		if r.serverInterval() == heartbeatPollInterval {
@@ -126,34 +126,34 @@ func (r *Revocation) Monitor(ctx context.Context) {
 }
 
 // ask sends one heartbeat in the background.
-func (r *Revocation) ask(ctx context.Context, leader string, of *heartbeat, question func(context.Context) error) {
+func (r *Revocation) ask(ctx context.Context, leader string, of *heartbeat, check func(context.Context) error) {
 	sent := r.host.Now()
 	of.sent = sent
 	r.host.Go(func() {
 		call, cancel := r.host.Within(ctx, heartbeatTimeout)
 		defer cancel()
-		err := question(call)
+		err := check(call)
 		of.refused = errors.Is(err, syscall.ECONNREFUSED)
-		if r.to != leader || !isAnswer(err) {
+		if r.to != leader || !isResponse(err) {
 			return
 		}
-		of.heard = max(of.heard, sent)
+		of.received = max(of.received, sent)
 		r.slowest = max(r.slowest*99/100, r.host.Now()-sent)
 		r.publish()
 	})
 }
 
-// isAnswer reports whether err shows that the other side responded. A server that is out of connections still accepts
+// isResponse reports whether err shows that the other side responded. A server that is out of connections still accepts
 // commits, so that counts. One that is starting or shutting down (57P03) does not.
-func isAnswer(err error) bool {
-	var said interface{ SQLState() string }
+func isResponse(err error) bool {
+	var sqlErr interface{ SQLState() string }
 	return err == nil || errors.Is(err, api.ErrNoStatus) || errors.Is(err, postgres.ErrMajor) ||
-		errors.As(err, &said) && said.SQLState() != "57P03"
+		errors.As(err, &sqlErr) && sqlErr.SQLState() != "57P03"
 }
 
 // serverInterval returns the time between two polls of the leader's PostgreSQL.
 func (r *Revocation) serverInterval() time.Duration {
-	if r.host.Now()-r.byAgent.heard > agentGone {
+	if r.host.Now()-r.byAgent.received > agentGone {
 		return serverPollInterval
 	}
 	return heartbeatPollInterval
@@ -175,7 +175,7 @@ func (r *Revocation) unreachableFor() time.Duration {
 	if r.byAgent.refused && r.byServer.refused {
 		limit = minRefusedTime
 	}
-	if d := r.host.Now() - max(r.byAgent.heard, r.byServer.heard); d > limit {
+	if d := r.host.Now() - max(r.byAgent.received, r.byServer.received); d > limit {
 		return d
 	}
 	return 0

@@ -12,11 +12,11 @@ import (
 
 // While the leader's agent restarts, its server may be out of connections for heartbeats. That must not trigger a
 // failover.
-func TestARefusalIsAnAnswer(t *testing.T) {
-	says := func(code string) error { return fmt.Errorf("local: identify a: %w", &pgconn.PgError{Code: code}) }
-	require.True(t, isAnswer(nil))
-	require.True(t, isAnswer(says("53300")), "max_wal_senders are in use")
-	require.False(t, isAnswer(says("57P03")), "a server that is starting up does not count as responding")
-	require.False(t, isAnswer(fmt.Errorf("dial: %w", syscall.ECONNREFUSED)))
-	require.False(t, isAnswer(context.DeadlineExceeded))
+func TestRefusalCountsAsResponse(t *testing.T) {
+	sqlError := func(code string) error { return fmt.Errorf("local: identify a: %w", &pgconn.PgError{Code: code}) }
+	require.True(t, isResponse(nil))
+	require.True(t, isResponse(sqlError("53300")), "max_wal_senders are in use")
+	require.False(t, isResponse(sqlError("57P03")), "a server that is starting up does not count as responding")
+	require.False(t, isResponse(fmt.Errorf("dial: %w", syscall.ECONNREFUSED)))
+	require.False(t, isResponse(context.DeadlineExceeded))
 }

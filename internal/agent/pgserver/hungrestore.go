@@ -8,8 +8,8 @@ import (
 )
 
 // UpdateRestoreSuspension suspends restore_command from when hung is true until over is true.
-func (p *Controller) UpdateRestoreSuspension(hung, over bool) {
-	suspend := (p.restoreSuspended || hung) && !over
+func (p *Controller) UpdateRestoreSuspension(hung, finished bool) {
+	suspend := (p.restoreSuspended || hung) && !finished
 	if suspend == p.restoreSuspended {
 		return
 	}

@@ -37,30 +37,30 @@ type Server struct {
 	writeTracker *journal.WriteTracker
 
 	postgres.Status
-	begun time.Duration // start of the observation that produced Status
+	observedAt time.Duration // start of the observation that produced Status
 	// StandbyLost is when a streaming standby last disconnected, or 0.
 	StandbyLost time.Duration
-	// Lost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The upstream may
+	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The upstream may
 	// have different WAL at the same positions since. Alone reports whether the receiver has then reconnected by
 	// itself. LostOn is its timeline at the latest such loss.
-	Lost, Alone  bool
-	LostOn       wal.Timeline
-	stall        stall
-	observer     observer
-	Observations uint64 // number of observations started
-	ObserverDone bool   // the observer has exited
+	UpstreamLost, Reconnected bool
+	UpstreamLostOn            wal.Timeline
+	stall                     stall
+	observer                  observer
+	Observations              uint64 // number of observations started
+	ObserverDone              bool   // the observer has exited
 
-	expected bool            // the postmaster is expected to exit
-	ending   int             // PID of the postmaster that a restart is stopping
-	Crashes  []time.Duration // times of the unexpected exits in the last five minutes
-	Signal   int             // that caused the last crash, or 0
-	led      time.Duration   // when this node last acquired the lease
-	down     time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
+	expected    bool            // the postmaster is expected to exit
+	stoppingPID int             // PID of the postmaster that a restart is stopping
+	Crashes     []time.Duration // times of the unexpected exits in the last five minutes
+	Signal      int             // that caused the last crash, or 0
+	leaderSince time.Duration   // when this node last acquired the lease
+	downSince   time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
 
 	Checkpointed, checkpointing bool // state of the checkpoint after a promotion
 
-	Full string          // why PostgreSQL cannot write to its disks; empty if it can
-	full map[string]bool // by postgres.Disk.Name
+	DiskProblem string          // why PostgreSQL cannot write to its disks; empty if it can
+	fullDisks   map[string]bool // by postgres.Disk.Name
 }
 
 // New returns a Server whose status is unknown until Run has observed it.
@@ -77,8 +77,8 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, pg *
 		config:       config,
 		postgres:     pg,
 		writeTracker: writeTracker,
-		full:         map[string]bool{},
-		observer:     observer{begun: -observeIdle - observeStale, asked: -1},
+		fullDisks:    map[string]bool{},
+		observer:     observer{startedAt: -idleObserveInterval - staleObservationAge, requestedAt: -1},
 	}
 }
 
@@ -86,11 +86,11 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, pg *
 func (s *Server) ExpectExit(yes bool) { s.expected = yes }
 
 // ExpectExitOf expects only the given postmaster to exit, as in a restart.
-func (s *Server) ExpectExitOf(pid int) { s.expected, s.ending = false, pid }
+func (s *Server) ExpectExitOf(pid int) { s.expected, s.stoppingPID = false, pid }
 
 // RecordExit records an exit of the postmaster and reports whether it was unexpected.
 func (s *Server) RecordExit(e fence.Event) bool {
-	if s.expected || e.PID != 0 && e.PID == s.ending {
+	if s.expected || e.PID != 0 && e.PID == s.stoppingPID {
 		return false
 	}
 	s.Crashes = append(s.Crashes, s.host.Now())
@@ -120,49 +120,49 @@ func (s *Server) Crashed() bool {
 	return len(s.Crashes) > 0 && !s.expected && c != postgres.ControlShutDown && c != postgres.ControlShutDownInRecovery
 }
 
-// crashLimit is the number of crashes in five minutes after which another member is preferred as leader.
-const crashLimit = 6
+// maxCrashes is the number of crashes in five minutes after which another member is preferred as leader.
+const maxCrashes = 6
 
 // CrashLoopReason returns why the leader should step down if its server keeps crashing, or "". After each crash the
 // server is restarted in place, because replicas may lack commits. Once it runs, they catch up and a graceful handover
 // follows.
 func (s *Server) CrashLoopReason() string {
 	n := len(s.Crashes)
-	if n < crashLimit || s.Crashes[n-1] < s.led {
+	if n < maxCrashes || s.Crashes[n-1] < s.leaderSince {
 		return ""
 	}
 	return fmt.Sprintf("PostgreSQL crashed %d times in five minutes", n)
 }
 
-// NoteDown tracks since when the leader's PostgreSQL is unavailable, and forgets old crashes.
-func (s *Server) NoteDown(leads, runs bool) {
+// TrackDowntime tracks since when the leader's PostgreSQL is unavailable, and forgets old crashes.
+func (s *Server) TrackDowntime(isLeader, running bool) {
 	now := s.host.Now()
 	switch {
-	case !leads || runs && s.Responding:
-		s.down = 0
-	case s.down == 0:
-		s.down = now
+	case !isLeader || running && s.Responding:
+		s.downSince = 0
+	case s.downSince == 0:
+		s.downSince = now
 	}
 	s.Crashes = slices.DeleteFunc(s.Crashes, func(at time.Duration) bool { return at < now-5*time.Minute })
 }
 
 // DownFor returns how long the leader's PostgreSQL has been unavailable, or 0.
 func (s *Server) DownFor(now time.Duration) time.Duration {
-	if s.down == 0 {
+	if s.downSince == 0 {
 		return 0
 	}
-	return max(now-s.down, time.Millisecond)
+	return max(now-s.downSince, time.Millisecond)
 }
 
-// NoteDisks reports full disks as problems, because a primary that cannot write WAL crashes. It returns true when the
+// TrackDisks reports full disks as problems, because a primary that cannot write WAL crashes. It returns true when the
 // last of them has recovered. Recovery requires twice the minimum free space, so that the leadership does not flap.
-func (s *Server) NoteDisks() (over bool) {
+func (s *Server) TrackDisks() (recovered bool) {
 	var why []string
 	var found []problem.Problem
 	for _, disk := range s.Disks {
-		what := diskProblem(disk, s.full[disk.Name])
-		over = over || s.full[disk.Name] && what == ""
-		s.full[disk.Name] = what != ""
+		what := diskProblem(disk, s.fullDisks[disk.Name])
+		recovered = recovered || s.fullDisks[disk.Name] && what == ""
+		s.fullDisks[disk.Name] = what != ""
 		if what != "" {
 			cause := fmt.Sprintf("the file system of %s %s", disk.Path, what)
 			why = append(why, cause)
@@ -171,13 +171,13 @@ func (s *Server) NoteDisks() (over bool) {
 		}
 	}
 	if len(s.Disks) > 0 { // Otherwise the disks could not be examined.
-		s.Full = strings.Join(why, "; ")
+		s.DiskProblem = strings.Join(why, "; ")
 		s.problems.Replace(component.SourceDisks, found)
 		s.problems.Set(problem.SlotsFillingDisk, s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]),
 			"start their consumers, or remove them from slots in the dynamic configuration and drop them; "+
 				"max_slot_wal_keep_size limits the WAL that slots retain")
 	}
-	return over && s.Full == ""
+	return recovered && s.DiskProblem == ""
 }
 
 // describeSlotsFillingDisk describes the inactive slots that retain more WAL than the disk has free space. A slot that
@@ -218,28 +218,28 @@ const (
 	observeTimeout = 3 * time.Second // one observation of PostgreSQL
 	// observeWait is how long a cycle waits for the observation that it requested. A hung server causes this delay only
 	// once.
-	observeWait  = 100 * time.Millisecond
-	observeEvery = time.Second     // between periodic observations, so that a replica notices a lost upstream
-	observeIdle  = 2 * time.Second // replaces observeEvery if loop_wait is long
+	observeWait         = 100 * time.Millisecond
+	observeInterval     = time.Second     // between periodic observations, so that a replica notices a lost upstream
+	idleObserveInterval = 2 * time.Second // replaces observeEvery if loop_wait is long
 	// An observation is stale once it is older than observeStale plus the poll interval.
-	observeStale = 3 * time.Second
+	staleObservationAge = 3 * time.Second
 )
 
 // observer is the state of the background observation of PostgreSQL.
 type observer struct {
-	kicked bool // a new observation has been requested
-	last   postgres.Status
-	begun  time.Duration // start of the observation that produced last
-	nth    uint64        // its sequence number
-	// asked and askedNth are the start and number of the last requested observation. A cycle that requested one does
+	refreshRequested bool // a new observation has been requested
+	last             postgres.Status
+	startedAt        time.Duration // start of the observation that produced last
+	seq              uint64        // its sequence number
+	// requestedAt and askedNth are the start and number of the last requested observation. A cycle that requested one does
 	// not accept a periodic observation, which may use cached data.
-	asked    time.Duration
-	askedNth uint64
-	busy     time.Duration // start of the observation in progress, or 0
+	requestedAt  time.Duration
+	requestedSeq uint64
+	busy         time.Duration // start of the observation in progress, or 0
 }
 
 // RequestRefresh requests a new observation. Requests are coalesced until it starts.
-func (s *Server) RequestRefresh() { s.observer.kicked = true }
+func (s *Server) RequestRefresh() { s.observer.refreshRequested = true }
 
 // pollInterval returns the time between periodic observations, which are the main cost of an idle agent. A longer
 // interval is harmless with a long lease: the guard reports an exit immediately, and a manual promotion within half a
@@ -247,11 +247,11 @@ func (s *Server) RequestRefresh() { s.observer.kicked = true }
 func (s *Server) pollInterval() time.Duration {
 	switch {
 	case s.config.SynchronousMode != "" && s.Role == postgres.RolePrimary:
-		return observeEvery / 2 // Commits may be waiting for a failed standby.
+		return observeInterval / 2 // Commits may be waiting for a failed standby.
 	case s.config.LoopWait > 5*time.Second:
-		return observeIdle
+		return idleObserveInterval
 	}
-	return observeEvery
+	return observeInterval
 }
 
 // Run polls PostgreSQL until ctx is done.
@@ -259,19 +259,19 @@ func (s *Server) Run(ctx context.Context) {
 	l := &s.observer
 	defer func() { s.ObserverDone = true }()
 	for {
-		look, asked := s.postgres.Observe, s.host.Await(ctx, s.pollInterval(), func() bool { return l.kicked })
+		observe, requested := s.postgres.Observe, s.host.Await(ctx, s.pollInterval(), func() bool { return l.refreshRequested })
 		if ctx.Err() != nil {
 			return
 		}
-		if l.kicked = false; !asked {
-			look = s.postgres.ObserveCached
+		if l.refreshRequested = false; !requested {
+			observe = s.postgres.ObserveCached
 		}
 		begun := s.host.Now()
 		l.busy = begun
 		s.Observations++
 		nth := s.Observations
 		call, cancel := s.host.Within(ctx, observeTimeout)
-		seen := s.store.WithMemberNames(look(call))
+		seen := s.store.WithMemberNames(observe(call))
 		cancel()
 		if ctx.Err() != nil {
 			return
@@ -289,9 +289,9 @@ func (s *Server) Run(ctx context.Context) {
 			s.StandbyLost = s.host.Now()
 		}
 		late := s.host.Now()-begun > observeWait
-		l.last, l.begun, l.nth, l.busy = seen, begun, nth, 0
-		if asked {
-			l.asked, l.askedNth = begun, nth
+		l.last, l.startedAt, l.seq, l.busy = seen, begun, nth, 0
+		if requested {
+			l.requestedAt, l.requestedSeq = begun, nth
 		}
 		if changed || late {
 			s.inbox.Wake() // No cycle is waiting for this result, so start one.
@@ -320,23 +320,23 @@ func standbysOf(s postgres.Status) (n int) {
 // unknown.
 func (s *Server) Refresh(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
 	l := &s.observer
-	content := func() bool { return l.asked >= asked && l.askedNth > after }
+	content := func() bool { return l.requestedAt >= asked && l.requestedSeq > after }
 	hung := l.busy != 0 && s.host.Now()-l.busy > observeWait
 	fresh := content() || !hung && s.host.Await(ctx, observeWait, content) || ctx.Err() != nil
-	s.Status, s.begun = l.last, l.begun
-	if stale := s.pollInterval() + observeStale; !fresh && s.host.Now()-l.begun > stale {
+	s.Status, s.observedAt = l.last, l.startedAt
+	if stale := s.pollInterval() + staleObservationAge; !fresh && s.host.Now()-l.startedAt > stale {
 		s.Status = postgres.Status{Data: l.last.Data, Disks: l.last.Disks, DataErr: l.last.DataErr,
 			Control: l.last.Control, Incomplete: l.last.Incomplete,
 			Err: errors.New("PostgreSQL has not responded for " + stale.String())}
 	}
-	return l.nth
+	return l.seq
 }
 
 // SeenSince reports whether Status comes from an observation that started at the given time or later.
-func (s *Server) SeenSince(at time.Duration) bool { return s.begun >= at }
+func (s *Server) SeenSince(at time.Duration) bool { return s.observedAt >= at }
 
 // Age returns the time since the observation behind Status started.
-func (s *Server) Age() time.Duration { return s.host.Now() - s.begun }
+func (s *Server) Age() time.Duration { return s.host.Now() - s.observedAt }
 
 // ObserveNow observes PostgreSQL synchronously, for a task that needs the result to continue.
 func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
@@ -346,10 +346,10 @@ func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
 }
 
 // SetStatus makes a task's observation the current Status.
-func (s *Server) SetStatus(seen postgres.Status) { s.Status, s.begun = seen, s.host.Now() }
+func (s *Server) SetStatus(seen postgres.Status) { s.Status, s.observedAt = seen, s.host.Now() }
 
 // LeaseAcquired records that this node has just acquired the lease.
-func (s *Server) LeaseAcquired() { s.Checkpointed, s.led = false, s.host.Now() }
+func (s *Server) LeaseAcquired() { s.Checkpointed, s.leaderSince = false, s.host.Now() }
 
 // CheckpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
 // (hazard B11).
@@ -374,21 +374,21 @@ func (s *Server) CheckpointAfterPromotion(ctx context.Context) {
 	})
 }
 
-// NoteAlone updates Lost and Alone. They stay set until the server is pointed at a member again.
-func (s *Server) NoteAlone() {
+// TrackUpstreamLoss updates Lost and Alone. They stay set until the server is pointed at a member again.
+func (s *Server) TrackUpstreamLoss() {
 	switch {
 	case s.Responding && s.Role != postgres.RoleReplica:
 		s.MarkCompared()
 	case !s.Responding:
 	case s.Streaming: // Without the DCS, it is unknown what happened before this agent started.
-		s.Alone = s.Alone || s.Lost || !s.store.Seen
+		s.Reconnected = s.Reconnected || s.UpstreamLost || !s.store.Seen
 	case s.store.Err != nil:
-		s.Lost, s.LostOn = true, s.Timeline
+		s.UpstreamLost, s.UpstreamLostOn = true, s.Timeline
 	}
 }
 
 // MarkCompared records that the local WAL has been compared with that of the server's upstream.
-func (s *Server) MarkCompared() { s.Lost, s.Alone = false, false }
+func (s *Server) MarkCompared() { s.UpstreamLost, s.Reconnected = false, false }
 
 // Connected reports whether a member streams from the local server.
 func (s *Server) Connected(member string) bool {

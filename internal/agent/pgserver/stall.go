@@ -19,8 +19,8 @@ type stall struct {
 	timeline wal.Timeline  // of the server before the stall; 0 if unknown
 }
 
-// NoteStall is called in every HA cycle, before the server's status is refreshed.
-func (s *Server) NoteStall() {
+// TrackStall is called in every HA cycle, before the server's status is refreshed.
+func (s *Server) TrackStall() {
 	now := s.host.Now()
 	st := &s.stall
 	if !st.started || now-st.lastCycle > s.config.LoopWait+time.Second {
@@ -37,14 +37,14 @@ func (s *Server) NoteStall() {
 // CheckLineageAfterStall takes in a read of the DCS that was sent at the given time. If the upstream may have
 // replaced its WAL during a stall, the replica has to compare its WAL with its upstream's again (invariant I10).
 func (s *Server) CheckLineageAfterStall(sent time.Duration, walReplaced bool) {
-	s.NoteStall()
+	s.TrackStall()
 	st := &s.stall
 	if !st.pending {
 		return
 	}
 	if walReplaced {
-		s.Lost = true
-		s.LostOn = max(s.LostOn, st.timeline)
+		s.UpstreamLost = true
+		s.UpstreamLostOn = max(s.UpstreamLostOn, st.timeline)
 	}
 	st.pending = sent < st.ended
 }

@@ -55,10 +55,10 @@ func (s *Slots) FinishRemoval(ctx context.Context) {
 	if !ok {
 		return
 	}
-	_, leads := s.lease.Open()
+	_, isLeader := s.lease.Open()
 	returned := s.hasOwner(slot)
 	done := slot == s.slotToDrop() && (slot == s.dropped || !s.config.Settings.UseSlots)
-	if !leads || !returned && !done {
+	if !isLeader || !returned && !done {
 		return
 	}
 	err := s.lease.Commit(ctx, dcs.Txn{

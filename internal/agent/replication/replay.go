@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// unblockFor and unblockInterval limit the polling on a standby whose replay is behind for another reason than a
+	// unblockTimeout and unblockInterval limit the polling on a standby whose replay is behind for another reason than a
 	// recovery conflict.
-	unblockFor      = 500 * time.Millisecond
+	unblockTimeout  = 500 * time.Millisecond
 	unblockInterval = time.Second
 	// replayStalledAfter is how long replay must stay at one position before that is reported.
 	replayStalledAfter = 10 * time.Second
@@ -105,7 +105,7 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 	}
 	r.nextUnblock = now + unblockInterval
 	r.host.Go(func() {
-		call, cancel := r.host.Within(ctx, unblockFor)
+		call, cancel := r.host.Within(ctx, unblockTimeout)
 		defer cancel()
 		r.postgres.UnblockReplay(call)
 	})

@@ -12,12 +12,12 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// copies tracks the logical slots that this replica can get only through a restart. Before PostgreSQL 17, their files
+// slotCopies tracks the logical slots that this replica can get only through a restart. Before PostgreSQL 17, their files
 // are copied from the leader, as in Patroni.
-type copies struct {
+type slotCopies struct {
 	missing []string
 	since   time.Duration // when slots were first missing
-	made    map[string]slotCopy
+	bySlot  map[string]slotCopy
 }
 
 // slotCopy is the backoff for copying one slot.
@@ -32,8 +32,8 @@ const (
 	slotsCatchUpInterval = 200 * time.Millisecond // between polls of the candidate's slots
 )
 
-// found records which slots are missing.
-func (s *Slots) found(missing []string) {
+// recordMissing records which slots are missing.
+func (s *Slots) recordMissing(missing []string) {
 	if len(missing) == 0 {
 		s.since = 0
 	} else if s.since == 0 {
@@ -47,21 +47,21 @@ func (s *Slots) toCopy() []string {
 	if len(s.missing) == 0 {
 		return nil
 	}
-	now, turn := s.host.Now(), time.Duration(0)
+	now, stagger := s.host.Now(), time.Duration(0)
 	for _, m := range s.store.Members {
-		if m.Name < s.self.Name && m.Name != s.store.Leader.Name && s.copiesToo(m) {
-			turn += slotCopyStagger
+		if m.Name < s.self.Name && m.Name != s.store.Leader.Name && s.otherReplicaNeedsCopy(m) {
+			stagger += slotCopyStagger
 		}
 	}
-	if now-s.since < turn {
+	if now-s.since < stagger {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(s.missing), func(name string) bool { return now < s.made[name].next })
+	return slices.DeleteFunc(slices.Clone(s.missing), func(name string) bool { return now < s.bySlot[name].next })
 }
 
-// copiesToo reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17 on, only
+// otherReplicaNeedsCopy reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17 on, only
 // cascading replicas do. In a standby cluster, any member may need one to remove slots.
-func (s *Slots) copiesToo(m cluster.Member) bool {
+func (s *Slots) otherReplicaNeedsCopy(m cluster.Member) bool {
 	o := s.owner()
 	if o.standby {
 		return true
@@ -78,32 +78,32 @@ func (s *Slots) Copy(ctx context.Context) {
 	if len(s.missing) == 0 {
 		return
 	}
-	var wishes postgres.DesiredSlots // as last desired; the stopped server cannot be consulted
+	var desired postgres.DesiredSlots // as last desired; the stopped server cannot be consulted
 	var names []string
-	if s.inbox.InLoop(ctx, func() error { wishes, names = s.lastDesired, s.toCopy(); return nil }) != nil || len(names) == 0 {
+	if s.inbox.InLoop(ctx, func() error { desired, names = s.lastDesired, s.toCopy(); return nil }) != nil || len(names) == 0 {
 		return
 	}
 	err := sched.WithTimeout(ctx, s.host, slotsTimeout, func(ctx context.Context) error {
-		return s.postgres.CopySlots(ctx, wishes, names)
+		return s.postgres.CopySlots(ctx, desired, names)
 	})
 	if err != nil {
 		s.log.Warn("failed to copy logical slots", "slots", names, "error", err)
 	}
 	s.inbox.Post(func() {
 		now := s.host.Now()
-		if s.made == nil {
-			s.made = map[string]slotCopy{}
+		if s.bySlot == nil {
+			s.bySlot = map[string]slotCopy{}
 		}
 		for _, name := range names {
-			c := s.made[name]
+			c := s.bySlot[name]
 			if now > c.next+slotCopyMaxBackoff {
 				c.pause = 0
 			}
 			c.pause = min(max(2*c.pause, slotCopyMinBackoff), slotCopyMaxBackoff)
 			c.next = now + c.pause
-			s.made[name] = c
+			s.bySlot[name] = c
 		}
-		s.missing, s.since, s.again = nil, 0, true
+		s.missing, s.since, s.retry = nil, 0, true
 	})
 }
 

@@ -43,14 +43,14 @@ type Slots struct {
 
 	lastDesired  postgres.DesiredSlots // as passed to the last SyncSlots
 	at           time.Duration         // time of that call
-	again        bool                  // the call was skipped or canceled, so repeat it
-	fails        int                   // consecutive failures
-	limit        time.Duration         // timeout of the next call; logical slots can be slow
+	retry        bool                  // the call was skipped or canceled, so repeat it
+	failures     int                   // consecutive failures
+	timeout      time.Duration         // timeout of the next call; logical slots can be slow
 	leaderSlots  map[string]wal.LSN    // positions reported by the leader, while it is polled directly
-	reached      map[string]wal.LSN    // positions that members reported during a DCS outage
+	reportedLSNs map[string]wal.LSN    // positions that members reported during a DCS outage
 	unreadySince time.Duration         // since when a logical slot is not ready for a failover, or 0
 
-	copies
+	slotCopies
 }
 
 // NewSlots returns a Slots that has not synchronized the server yet.
@@ -83,10 +83,10 @@ const (
 
 // owner returns this member as a slotOwner.
 func (s *Slots) owner() slotOwner {
-	_, leads := s.lease.Open()
+	_, isLeader := s.lease.Open()
 	o := newSlotOwner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
-		leads || s.server.Role == postgres.RolePrimary)
-	o.reported = s.reached
+		isLeader || s.server.Role == postgres.RolePrimary)
+	o.reported = s.reportedLSNs
 	if s.leaderSlots != nil {
 		o.status.Slots = s.leaderSlots
 	}
@@ -154,7 +154,7 @@ func (s *Slots) LeaseAcquired() { s.seen = nil }
 func (s *Slots) desired() postgres.DesiredSlots {
 	o, seen := s.owner(), s.server.Status
 	w := postgres.DesiredSlots{Keep: s.config.Pause || s.store.Err != nil, UnusedTimeout: s.config.MemberSlotsTTL,
-		LeaderSlot: o.through(), StandbyCluster: o.standby,
+		LeaderSlot: o.leaderSlotName(), StandbyCluster: o.standby,
 		LeaderKnown: o.leader != "" && (o.leader != o.name || seen.Role == postgres.RolePrimary || o.standby)}
 	var faults []string
 	w.Wanted, faults = o.slots()
@@ -163,7 +163,7 @@ func (s *Slots) desired() postgres.DesiredSlots {
 	}
 	var held wal.LSN
 	if seen.Role == postgres.RoleReplica { // A primary retains unarchived WAL by itself.
-		held = s.archive.heldBack()
+		held = s.archive.slotAdvanceLimit()
 	}
 	for name, slot := range w.Wanted {
 		switch {
@@ -194,11 +194,11 @@ func (s *Slots) desired() postgres.DesiredSlots {
 // failed.
 func (s *Slots) due(w postgres.DesiredSlots) bool {
 	since := s.host.Now() - s.at
-	if s.again || since >= slotsInterval {
+	if s.retry || since >= slotsInterval {
 		return true
 	}
 	if len(s.config.Slots) > 0 && since >= max(s.config.LoopWait, time.Second) {
-		return s.fails > 0 || !reflect.DeepEqual(w, s.lastDesired)
+		return s.failures > 0 || !reflect.DeepEqual(w, s.lastDesired)
 	}
 	return !reflect.DeepEqual(withoutPositions(w), withoutPositions(s.lastDesired))
 }
@@ -226,8 +226,8 @@ func (s *Slots) Reconcile(ctx context.Context) {
 		s.archive.setLeaderPosition(0)
 	}
 	if s.store.Err == nil {
-		s.reached = nil
-	} else if !asks && len(s.reached) == 0 {
+		s.reportedLSNs = nil
+	} else if !asks && len(s.reportedLSNs) == 0 {
 		return
 	}
 	w := s.desired()
@@ -235,15 +235,15 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	if !s.due(w) && !(asks && s.host.Now()-s.at >= every) {
 		return
 	}
-	s.lastDesired, s.at, s.again = w, s.host.Now(), false
-	limit := max(s.limit, slotsTimeout)
+	s.lastDesired, s.at, s.retry = w, s.host.Now(), false
+	limit := max(s.timeout, slotsTimeout)
 	begun := s.postgres.Background(ctx, "replication slots", limit, func(ctx context.Context) error {
 		if asks {
 			s.pollLeader(ctx)
 			w = s.desired()
 		}
 		missing, err := s.postgres.SyncSlots(ctx, w)
-		s.found(missing)
+		s.recordMissing(missing)
 		if err == nil {
 			s.dropped = w.Removed
 		}
@@ -256,7 +256,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 		return s.ended(ctx, err)
 	})
 	if !begun { // The Controller is busy. Standbys wait for their slots, so retry in the next cycle.
-		s.again = true
+		s.retry = true
 	}
 }
 
@@ -266,26 +266,26 @@ func (s *Slots) RecordReceived(member string, at wal.LSN) {
 	if at == 0 {
 		return
 	}
-	if s.reached == nil {
-		s.reached = map[string]wal.LSN{}
+	if s.reportedLSNs == nil {
+		s.reportedLSNs = map[string]wal.LSN{}
 	}
-	s.reached[member] = at
+	s.reportedLSNs[member] = at
 }
 
 // ended records the result of a call. Repeated failures are reported as a problem instead of being logged.
 func (s *Slots) ended(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled): // preempted by Controller.Lock
-		s.again = true
+		s.retry = true
 		return err
 	case err == nil:
-		s.fails, s.limit = 0, 0
+		s.failures, s.timeout = 0, 0
 		s.problems.Clear(problem.SlotUpdateFailed)
 		return nil
 	case ctx.Err() != nil:
-		s.limit = min(2*max(s.limit, slotsTimeout), slotsMaxTimeout)
+		s.timeout = min(2*max(s.timeout, slotsTimeout), slotsMaxTimeout)
 	}
-	if s.fails++; s.fails < 2 {
+	if s.failures++; s.failures < 2 {
 		return err
 	}
 	s.problems.Set(problem.SlotUpdateFailed, "failed to update replication slots: "+err.Error(),
@@ -334,7 +334,7 @@ func (s *Slots) Settings() postgres.SlotSettings {
 		return out
 	}
 	out.Synced = len(o.path()) == 1
-	if !o.leads || s.server.Version < 170000 {
+	if !o.selfIsLeader || s.server.Version < 170000 {
 		return out
 	}
 	for _, m := range s.store.Members {

@@ -87,9 +87,9 @@ type syncState struct {
 // Sessions that are open on a replica survive its promotion. They see nothing that they could not see before.
 func (c *Sync) HoldClients(again bool) bool {
 	key := c.store.Sync
-	alone := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
-	c.lineage.HoldClients(again && c.config.SynchronousMode != "" && !alone)
-	return c.lineage.ClientsOut
+	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
+	c.lineage.HoldClients(again && c.config.SynchronousMode != "" && !noSyncStandbys)
+	return c.lineage.RejectClients
 }
 
 // admitClients admits clients once enough synchronous standbys have the WAL that predates their becoming synchronous.
@@ -100,7 +100,7 @@ func (c *Sync) admitClients(ready syncrep.Names) {
 			have++
 		}
 	}
-	if c.lineage.ClientsOut && have >= c.acks.Count {
+	if c.lineage.RejectClients && have >= c.acks.Count {
 		c.lineage.HoldClients(false)
 		c.log.Info("synchronous standbys caught up; accepting client connections")
 	}
@@ -113,13 +113,13 @@ func (c *Sync) admitClients(ready syncrep.Names) {
 // deadline. The sync key then belongs to its successor, even if that has released the lease.
 func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	s, key := c.server.Status, c.store.Sync
-	leads := c.lease.Held()
+	isLeader := c.lease.Held()
 	on := c.config.SynchronousMode != ""
-	if !leads || !on {
+	if !isLeader || !on {
 		c.problems.Clear(problem.SynchronousCommitOff, problem.CommitsBlocked, problem.NoSyncStandby,
 			problem.SyncStandbyUnverified, problem.SyncStandbyStalled, problem.SyncStandbyNameInvalid)
 	}
-	if !leads || !s.Responding || s.Role != postgres.RolePrimary {
+	if !isLeader || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
 		return nil
 	}
@@ -129,7 +129,7 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	switch {
 	case c.next != nil:
 		c.applyAcks(ctx, *c.next)
-	case !on && c.lineage.ClientsOut:
+	case !on && c.lineage.RejectClients:
 		c.lineage.HoldClients(false)
 	case !on && key.Leader != "":
 		// Delete the key first: it must not guarantee more than commits wait for.
@@ -165,7 +165,7 @@ func (c *Sync) step(ctx context.Context, state syncrep.State) *dcs.Op {
 	}
 	c.problems.Set(problem.SyncStandbyNameInvalid, c.unusableNames(), "rename the member")
 	c.trackStalledStandbys()
-	wanted := c.wanted()
+	wanted := c.target()
 	c.admitClients(wanted.Ready)
 	if len(wanted.Active) > 0 {
 		c.seen = c.host.Now()
@@ -196,8 +196,8 @@ func (c *Sync) step(ctx context.Context, state syncrep.State) *dcs.Op {
 // replace, because it cannot update the `sync` key.
 func (c *Sync) ReportBlockedCommits() {
 	s := c.server.Status
-	_, leads := c.lease.Open()
-	managed := leads && c.config.SynchronousMode != "" && s.Responding && c.postmasterStart.Equal(s.PostmasterStart)
+	_, isLeader := c.lease.Open()
+	managed := isLeader && c.config.SynchronousMode != "" && s.Responding && c.postmasterStart.Equal(s.PostmasterStart)
 	dcsFailing := c.store.Err != nil || c.writeFailed
 	text := ""
 	if managed && dcsFailing {
@@ -217,7 +217,7 @@ func (c *Sync) ReportBlockedCommits() {
 // absence of standbys.
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
-	away := len(w.Active) == 0 && c.host.Now()-c.seen >= c.config.LoopWait
+	standbysAbsent := len(w.Active) == 0 && c.host.Now()-c.seen >= c.config.LoopWait
 	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
@@ -230,11 +230,11 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 		p.Cause = "synchronous_mode is on, but synchronous_commit is " + now + " on this server, " +
 			"so a failover can lose commits"
 		p.Remedy = "run ALTER SYSTEM RESET synchronous_commit and reload"
-	case away && w.Strict:
+	case standbysAbsent && w.Strict:
 		p.Code = problem.CommitsBlocked
 		p.Cause = "commits are blocked because synchronous_mode_strict is on and no synchronous standby is available"
 		p.Remedy = "bring a replica back, or turn off synchronous_mode_strict and accept unreplicated commits"
-	case away:
+	case standbysAbsent:
 		p.Code = problem.NoSyncStandby
 		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member"
 		p.Remedy = "bring a replica back"
@@ -311,8 +311,8 @@ func PutVotes(v syncrep.Votes) dcs.Op {
 		Standbys: v.Voters}))
 }
 
-// wanted returns the target state of synchronous replication, using Patroni's selection rules.
-func (c *Sync) wanted() syncrep.Target {
+// target returns the target state of synchronous replication, using Patroni's selection rules.
+func (c *Sync) target() syncrep.Target {
 	d := c.config.Dynamic
 	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.self.Name,
 		Count: max(d.SynchronousNodeCount, 1)}

@@ -40,7 +40,7 @@ type WALAvailability struct {
 	server   *pgserver.Server
 
 	walGap
-	copied time.Duration // when the data was last cloned
+	clonedAt time.Duration // when the data was last cloned
 }
 
 // NewWALAvailability returns a WALAvailability that knows of no missing WAL.
@@ -60,33 +60,33 @@ func NewWALAvailability(env component.Env, store *dcsstate.Store, config *settin
 
 // walGap is a WAL position at which the replica is stuck.
 type walGap struct {
-	from   string // the leader that is checked
-	at     wal.Position
-	since  time.Duration // when the replica reached at
-	asking bool
-	next   time.Duration // time of the next check
-	pause  time.Duration
-	misses int // consecutive checks that found the WAL removed
+	from     string // the leader that is checked
+	at       wal.Position
+	since    time.Duration // when the replica reached at
+	checking bool
+	next     time.Duration // time of the next check
+	pause    time.Duration
+	misses   int // consecutive checks that found the WAL removed
 
-	Missing string // describes the removed WAL; empty if none is known
-	NoCopy  string // why the replica cannot be cloned again; empty if it can
+	Missing      string // describes the removed WAL; empty if none is known
+	CloneBlocked string // why the replica cannot be cloned again; empty if it can
 
 	// An automatic clone replaces the data that the previous one preserved, so the next one waits until notBefore.
-	notBefore, between time.Duration
+	notBefore, recloneBackoff time.Duration
 
-	// nudged is the time of the last reload that only made the WAL receiver retry, and nudges is the backoff.
-	nudged, nudges time.Duration
+	// lastRetry is the time of the last reload that only made the WAL receiver retry, and nudges is the backoff.
+	lastRetry, retryBackoff time.Duration
 }
 
 // Reconcile checks whether the leader still has the WAL that this replica needs, if the replica is behind and has not
 // advanced for a while. A standby leader checks the remote cluster, whose WAL ends at outside.
-func (s *WALAvailability) Reconcile(ctx context.Context, outside wal.LSN) {
+func (s *WALAvailability) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	seen, now, leader, end := s.server.Status, s.host.Now(), s.store.Leader.Name, s.store.Status.Optime
-	if now-s.copied > cloneProblemRetention {
+	if now-s.clonedAt > cloneProblemRetention {
 		s.problems.Clear(problem.CloneFallback)
 	}
 	if leader == s.self.Name && s.config.Remote.Host != "" {
-		leader, end = cluster.RemotePrimary, outside
+		leader, end = cluster.RemotePrimary, remoteLSN
 	}
 	if !seen.Responding && leader == s.from {
 		return // Keep the result while the server is stopped for a clone.
@@ -94,11 +94,11 @@ func (s *WALAvailability) Reconcile(ctx context.Context, outside wal.LSN) {
 	at := seen.Position()
 	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.self.Name || leader != s.from || at != s.at ||
 		end <= at.LSN {
-		s.walGap = walGap{from: leader, at: at, since: now, asking: s.asking, notBefore: s.notBefore, between: s.between}
+		s.walGap = walGap{from: leader, at: at, since: now, checking: s.checking, notBefore: s.notBefore, recloneBackoff: s.recloneBackoff}
 		s.problems.Clear(problem.WALRemoved)
 		return
 	}
-	if now-s.since < walCheckDelay || now < s.next || s.asking || s.config.Tags().NoStream() {
+	if now-s.since < walCheckDelay || now < s.next || s.checking || s.config.Tags().NoStream() {
 		return
 	}
 	sources := make([]postgres.Source, 0, 2)
@@ -110,7 +110,7 @@ func (s *WALAvailability) Reconcile(ctx context.Context, outside wal.LSN) {
 	if len(sources) == 0 {
 		return
 	}
-	s.asking = true
+	s.checking = true
 	archive := seen.RestoreCommand
 	s.host.Go(func() {
 		call, cancel := s.host.Within(ctx, 2*component.ProbeTimeout)
@@ -135,14 +135,14 @@ func (s *WALAvailability) ask(ctx context.Context, sources []postgres.Source, at
 // from the archive.
 func (s *WALAvailability) handleResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
 	now := s.host.Now()
-	s.asking = false
+	s.checking = false
 	if s.from != leader || s.at != at {
 		return
 	}
 	s.pause = min(max(2*s.pause, walCheckMinBackoff), walCheckMaxBackoff)
 	s.next = now + s.pause
 	if !gone {
-		s.misses, s.Missing, s.NoCopy = 0, "", ""
+		s.misses, s.Missing, s.CloneBlocked = 0, "", ""
 		s.problems.Clear(problem.WALRemoved)
 		return
 	}
@@ -165,34 +165,34 @@ func (s *WALAvailability) handleResult(leader string, at wal.Position, archive, 
 	if archive && now-s.since < walArchiveWait || now < s.notBefore {
 		return
 	}
-	s.Missing, s.NoCopy = missing, ""
+	s.Missing, s.CloneBlocked = missing, ""
 	if noCopy != nil {
-		s.NoCopy = noCopy.Error()
+		s.CloneBlocked = noCopy.Error()
 	}
 }
 
 // Recloned resets the state after a clone.
 func (s *WALAvailability) Recloned() {
-	s.copied = s.host.Now()
-	now, after := s.host.Now(), walGap{asking: s.asking, notBefore: s.notBefore, between: s.between}
+	s.clonedAt = s.host.Now()
+	now, after := s.host.Now(), walGap{checking: s.checking, notBefore: s.notBefore, recloneBackoff: s.recloneBackoff}
 	if s.Missing != "" {
 		if now > s.notBefore+recloneMaxBackoff {
-			after.between = 0
+			after.recloneBackoff = 0
 		}
-		after.between = min(max(2*after.between, recloneMinBackoff), recloneMaxBackoff)
-		after.notBefore = now + after.between
+		after.recloneBackoff = min(max(2*after.recloneBackoff, recloneMinBackoff), recloneMaxBackoff)
+		after.notBefore = now + after.recloneBackoff
 	}
 	s.walGap = after
 }
 
-// Nudge reports whether a correctly configured WAL receiver should be made to retry now. It backs off exponentially,
+// ShouldRetryReceiver reports whether a correctly configured WAL receiver should be made to retry now. It backs off exponentially,
 // because each attempt costs the leader a session and both servers a log line.
-func (s *WALAvailability) Nudge() bool {
+func (s *WALAvailability) ShouldRetryReceiver() bool {
 	now := s.host.Now()
-	if now-s.nudged < s.nudges {
+	if now-s.lastRetry < s.retryBackoff {
 		return false
 	}
-	s.nudged, s.nudges = now, min(max(2*s.nudges, time.Second), time.Minute)
+	s.lastRetry, s.retryBackoff = now, min(max(2*s.retryBackoff, time.Second), time.Minute)
 	return true
 }
 

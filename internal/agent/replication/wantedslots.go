@@ -15,21 +15,21 @@ import (
 
 // slotOwner computes the slots of one member from the cluster state. Its methods are pure functions.
 type slotOwner struct {
-	name     string
-	tags     cluster.Tags
-	leads    bool
-	ttl      time.Duration // member_slots_ttl
-	members  []cluster.Member
-	leader   string
-	status   cluster.LeaderStatus
-	reported map[string]wal.LSN // positions that members reported directly, bypassing the DCS
+	name         string
+	tags         cluster.Tags
+	selfIsLeader bool
+	ttl          time.Duration // member_slots_ttl
+	members      []cluster.Member
+	leader       string
+	status       cluster.LeaderStatus
+	reported     map[string]wal.LSN // positions that members reported directly, bypassing the DCS
 	// permanent holds the configured slots. standby is true in a standby cluster.
 	permanent map[string]cluster.PermanentSlot
 	standby   bool
 }
 
-func newSlotOwner(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster.Tags, leads bool) slotOwner {
-	return slotOwner{name: name, tags: tags, leads: leads, ttl: d.MemberSlotsTTL, members: c.Members,
+func newSlotOwner(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster.Tags, isLeader bool) slotOwner {
+	return slotOwner{name: name, tags: tags, selfIsLeader: isLeader, ttl: d.MemberSlotsTTL, members: c.Members,
 		leader: c.Leader.Name, status: c.Status, permanent: d.Slots, standby: d.StandbyCluster}
 }
 
@@ -39,11 +39,11 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 	wanted = map[string]postgres.DesiredSlot{}
 	owners := map[string]string{}
 	for _, m := range o.members {
-		used := o.feeds(m)
+		used := o.isUpstreamOf(m)
 		switch {
 		case m.Name == o.name || m.Tags.NoStream():
 			continue
-		case o.ttl <= 0 && !used, o.neverLeads() && m.Tags.ReplicateFrom() != o.name:
+		case o.ttl <= 0 && !used, o.cannotBeLeader() && m.Tags.ReplicateFrom() != o.name:
 			continue
 		}
 		slot := cluster.SlotName(m.Name)
@@ -51,17 +51,17 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 			faults = append(faults, fmt.Sprintf("members %s and %s share the replication slot %s", other, m.Name, slot))
 		}
 		owners[slot] = m.Name
-		wanted[slot] = postgres.DesiredSlot{At: o.reached(slot, m), Used: used}
+		wanted[slot] = postgres.DesiredSlot{At: o.positionOf(slot, m), Used: used}
 	}
 	own := cluster.SlotName(o.name)
-	if o.neverLeads() {
+	if o.cannotBeLeader() {
 		return wanted, faults // It needs slots only for the members that stream from it.
 	}
 	for _, slot := range o.status.RetainSlots {
 		if _, ok := wanted[slot]; !ok && slot != own {
 			// The leader leaves the slot untouched for its absent owner. A recreated slot would not retain the older
 			// WAL.
-			wanted[slot] = postgres.DesiredSlot{At: o.status.Slots[slot], Used: o.leads}
+			wanted[slot] = postgres.DesiredSlot{At: o.status.Slots[slot], Used: o.selfIsLeader}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.permanent)) {
@@ -72,7 +72,7 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 		case slot.Logical() && (taken || name == own):
 			faults = append(faults, fmt.Sprintf("the permanent logical slot %s has the same name as a member's slot", name))
 		case slot.Logical():
-			wanted[name] = postgres.DesiredSlot{Database: slot.Database, Plugin: slot.Plugin, At: at, Used: o.leads}
+			wanted[name] = postgres.DesiredSlot{Database: slot.Database, Plugin: slot.Plugin, At: at, Used: o.selfIsLeader}
 		case !taken && name != own:
 			wanted[name] = o.physical(name)
 		}
@@ -80,27 +80,27 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 	return wanted, faults
 }
 
-// neverLeads reports whether the member has no use for a leader's slots. A member tagged nofailover can still be the
+// cannotBeLeader reports whether the member has no use for a leader's slots. A member tagged nofailover can still be the
 // leader, if it was when it got the tag or an operator promoted it.
-func (o slotOwner) neverLeads() bool { return o.tags.NoFailover() && !o.isLeader() }
+func (o slotOwner) cannotBeLeader() bool { return o.tags.NoFailover() && !o.isLeader() }
 
-func (o slotOwner) isLeader() bool { return o.leads || o.name == o.leader }
+func (o slotOwner) isLeader() bool { return o.selfIsLeader || o.name == o.leader }
 
 // physical returns a permanent physical slot. One that is named after a member tracks that member, wherever it streams
 // from.
 func (o slotOwner) physical(name string) postgres.DesiredSlot {
 	for _, m := range o.members {
 		if cluster.SlotName(m.Name) == name {
-			return postgres.DesiredSlot{At: o.reached(name, m), Used: o.feeds(m)}
+			return postgres.DesiredSlot{At: o.positionOf(name, m), Used: o.isUpstreamOf(m)}
 		}
 	}
-	return postgres.DesiredSlot{At: o.status.Slots[name], Used: o.leads}
+	return postgres.DesiredSlot{At: o.status.Slots[name], Used: o.selfIsLeader}
 }
 
-// feeds reports whether m should stream from this member.
-func (o slotOwner) feeds(m cluster.Member) bool {
+// isUpstreamOf reports whether m should stream from this member.
+func (o slotOwner) isUpstreamOf(m cluster.Member) bool {
 	from := o.source(m.Name, m.Tags)
-	if o.leads {
+	if o.selfIsLeader {
 		return from == "" || from == o.name
 	}
 	return from == o.name && m.Name != o.leader
@@ -115,9 +115,9 @@ func (o slotOwner) member(name string) (cluster.Member, bool) {
 	return (&cluster.Cluster{Members: o.members}).Member(name)
 }
 
-// reached returns the position of a slot's owner. The status key reflects the leader's slots, which do not advance
+// positionOf returns the position of a slot's owner. The status key reflects the leader's slots, which do not advance
 // while their owner streams from another member.
-func (o slotOwner) reached(slot string, m cluster.Member) wal.LSN {
+func (o slotOwner) positionOf(slot string, m cluster.Member) wal.LSN {
 	at := o.status.Slots[slot]
 	leader, _ := o.member(o.leader)
 	major, err := strconv.Atoi(strings.Split(leader.Version, ".")[0])
@@ -159,8 +159,8 @@ func (o slotOwner) path() (names []string) {
 	return nil
 }
 
-// through returns the slot on the leader that retains what this member needs, or "".
-func (o slotOwner) through() string {
+// leaderSlotName returns the slot on the leader that retains what this member needs, or "".
+func (o slotOwner) leaderSlotName() string {
 	if path := o.path(); len(path) > 0 {
 		return cluster.SlotName(path[len(path)-1])
 	}
@@ -183,7 +183,7 @@ func (o slotOwner) logical() (names []string) {
 	if !o.asksForLogical() {
 		return nil
 	}
-	o.leads = false
+	o.selfIsLeader = false
 	wanted, _ := o.slots()
 	for name, slot := range wanted {
 		if slot.Logical() {

@@ -29,9 +29,9 @@ func TestWantedSlots(t *testing.T) {
 	at := func(lsn wal.LSN) postgres.DesiredSlot { return postgres.DesiredSlot{At: lsn} }
 	used := func(lsn wal.LSN) postgres.DesiredSlot { return postgres.DesiredSlot{At: lsn, Used: true} }
 	logical := cluster.PermanentSlot{Database: "db", Plugin: "p"}
-	wish := postgres.DesiredSlot{Database: "db", Plugin: "p", At: 7}
-	usedWish := wish
-	usedWish.Used = true
+	desired := postgres.DesiredSlot{Database: "db", Plugin: "p", At: 7}
+	desiredUsed := desired
+	desiredUsed.Used = true
 	from := func(member string) cluster.Tags { return cluster.Tags{"replicatefrom": member} }
 	type of = map[string]map[string]postgres.DesiredSlot
 	type slots = map[string]postgres.DesiredSlot
@@ -52,21 +52,21 @@ func TestWantedSlots(t *testing.T) {
 		"nostream and nofailover": {ttl: time.Minute, retained: []string{"gone"},
 			tags:      map[string]cluster.Tags{"b": {"nostream": true}, "c": {"nofailover": true}, "d": from("c")},
 			permanent: map[string]cluster.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"c", "d"},
-			want: of{"a": {"c": used(3), "d": at(40), "gone": used(9), "p": used(6), "l": usedWish},
+			want: of{"a": {"c": used(3), "d": at(40), "gone": used(9), "p": used(6), "l": desiredUsed},
 				"b": {"a": at(1), "c": at(3), "d": at(40), "gone": at(9), "p": at(6)},
 				"c": {"d": used(40)},
-				"d": {"a": at(1), "c": at(3), "gone": at(9), "p": at(6), "l": wish}}},
+				"d": {"a": at(1), "c": at(3), "gone": at(9), "p": at(6), "l": desired}}},
 		"leader tagged nofailover": {ttl: time.Minute, tags: map[string]cluster.Tags{"a": {"nofailover": true}},
 			permanent: map[string]cluster.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"b", "c", "d"},
-			want: of{"a": {"b": used(2), "c": used(3), "d": used(4), "p": used(6), "l": usedWish}}},
+			want: of{"a": {"b": used(2), "c": used(3), "d": used(4), "p": used(6), "l": desiredUsed}}},
 		"leader tagged nostream": {ttl: time.Minute, tags: map[string]cluster.Tags{"a": {"nostream": true}},
 			permanent: map[string]cluster.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"b", "c", "d"},
-			want: of{"a": {"b": used(2), "c": used(3), "d": used(4), "p": used(6), "l": usedWish}}},
+			want: of{"a": {"b": used(2), "c": used(3), "d": used(4), "p": used(6), "l": desiredUsed}}},
 		"cascade behind nostream, with a cycle": {ttl: time.Minute,
 			tags: map[string]cluster.Tags{"b": {"nostream": true, "replicatefrom": "a"}, "c": from("b"),
 				"d": from("d")},
 			permanent: map[string]cluster.PermanentSlot{"l": logical}, feedback: []string{"d"},
-			want: of{"c": {"a": at(1), "d": at(40)}, "d": {"a": at(1), "c": at(30), "l": wish}}},
+			want: of{"c": {"a": at(1), "d": at(40)}, "d": {"a": at(1), "c": at(30), "l": desired}}},
 		"replicatefrom cycle": {ttl: time.Minute, tags: map[string]cluster.Tags{"b": from("c"), "c": from("b")},
 			permanent: map[string]cluster.PermanentSlot{"l": logical}, feedback: []string{"d"},
 			want: of{"b": {"a": at(1), "c": used(30), "d": at(4)}}},
@@ -80,7 +80,7 @@ func TestWantedSlots(t *testing.T) {
 		"cluster_type": {permanent: map[string]cluster.PermanentSlot{"p": {ClusterType: "primary"},
 			"s": {ClusterType: "standby"}, "l": logical, "gone": {ClusterType: "primry"}},
 			feedback: []string{"b", "c", "d"},
-			want:     of{"b": {"p": at(6), "l": wish, "gone": at(9)}}},
+			want:     of{"b": {"p": at(6), "l": desired, "gone": at(9)}}},
 		"a standby cluster": {standby: true, permanent: map[string]cluster.PermanentSlot{"p": {ClusterType: "primary"},
 			"s": {ClusterType: "standby"}, "l": logical}, want: of{"b": slots{"s": at(0)}}},
 	} {
@@ -95,8 +95,8 @@ func (c slotCase) check(t *testing.T) {
 	for i, name := range []string{"a", "b", "c", "d"} {
 		m := cluster.Member{Name: name, State: cluster.StateRunning, Role: cluster.RoleReplica, Version: "4.1.0",
 			Tags: c.tags[name], Location: wal.LSN(10 * (i + 1))}
-		for _, away := range c.away {
-			if away == name {
+		for _, standbysAbsent := range c.away {
+			if standbysAbsent == name {
 				m.State = cluster.StateStopped
 			}
 		}

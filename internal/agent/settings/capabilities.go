@@ -16,8 +16,8 @@ import (
 type requirement struct {
 	setting    string
 	capability string
-	// ofLeader reports whether a leader without the capability would lose commits or keep its replicas from streaming.
-	ofLeader bool
+	// leaderNeedsIt reports whether a leader without the capability would lose commits or keep its replicas from streaming.
+	leaderNeedsIt bool
 }
 
 // String names the setting and the missing capability.
@@ -82,7 +82,7 @@ func (c *Config) reportUnsupported() {
 	unmet := UnmetRequirements(c.options.Capabilities, c.options.Local, c.Dynamic)
 	c.problems.Set(problem.CapabilityMissing, describeRequirements(unmet),
 		"turn the setting off, or use a controller that has the capability")
-	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r requirement) bool { return !r.ofLeader }))
+	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r requirement) bool { return !r.leaderNeedsIt }))
 }
 
 // disableUnsupported turns off the settings that the node can do without if their capability is missing.

@@ -70,7 +70,7 @@ func validateConfigChange(current, next json.RawMessage) error {
 	}
 	_ = json.Unmarshal(current, &before) // An unreadable configuration counts as empty.
 	if faults := cluster.ValidateChange(before, after); len(faults) > 0 {
-		return fmt.Errorf("ha: invalid dynamic configuration: %s", faultTexts(faults))
+		return fmt.Errorf("ha: invalid dynamic configuration: %s", describeInvalid(faults))
 	}
 	return nil
 }

@@ -68,8 +68,8 @@ type Config struct {
 	// fallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
 	fallbackHost string
 
-	copied  []byte // content of the copy in the data directory
-	copying bool   // the copy is being written
+	localCopy []byte // content of the copy in the data directory
+	copying   bool   // the copy is being written
 
 	audit configAudit
 
@@ -88,7 +88,7 @@ func New(env component.Env, store *dcsstate.Store, options Options) *Config {
 		store:          store,
 		options:        options,
 		Dynamic:        cluster.ParseDynamic(BootstrapConfig(options.Bootstrap)),
-		BootstrapError: faultTexts(cluster.ValidateChange(nil, options.Bootstrap)),
+		BootstrapError: describeInvalid(cluster.ValidateChange(nil, options.Bootstrap)),
 		Settings:       mergeSettings(options.Local, nil),
 	}
 }
@@ -206,7 +206,7 @@ func (c *Config) reportProblems() {
 		text = "the dynamic configuration in the DCS cannot be parsed, so the last valid one stays in effect"
 		remedy = "replace it with `pgregent edit-config --replace FILE`"
 	case len(stored.Dynamic.Unusable) > 0:
-		text = "invalid dynamic configuration: " + faultTexts(stored.Dynamic.Unusable)
+		text = "invalid dynamic configuration: " + describeInvalid(stored.Dynamic.Unusable)
 		remedy = "correct it with `pgregent edit-config`; the last valid value stays in effect until then"
 	}
 	c.problems.Set(problem.DynamicConfigInvalid, text, remedy)
@@ -217,7 +217,7 @@ func (c *Config) reportProblems() {
 	c.problems.Set(problem.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
 }
 
-func faultTexts(faults []cluster.InvalidValue) string {
+func describeInvalid(faults []cluster.InvalidValue) string {
 	var all []string
 	for _, f := range faults {
 		all = append(all, f.Text)
@@ -231,7 +231,7 @@ func (c *Config) StartTimeout() time.Duration {
 }
 
 // Reload rereads the local settings and calls taken once they are in effect.
-func (c *Config) Reload(ctx context.Context, taken func()) ([]string, error) {
+func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error) {
 	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.reloading }) {
 		return nil, fmt.Errorf("another reload is in progress: %w", ctx.Err())
 	}
@@ -258,16 +258,16 @@ func (c *Config) Reload(ctx context.Context, taken func()) ([]string, error) {
 		c.options.Warnings = slices.Clone(r.Warnings)
 		c.options.CertificateExpiry = maps.Clone(r.CertificateExpiry)
 		c.log.Info("reloaded local configuration")
-		taken()
+		onApplied()
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
 	if r.Waiting != "" {
-		return append([]string{r.Waiting}, r.Remarks...), nil
+		return append([]string{r.Waiting}, r.Messages...), nil
 	}
-	return r.Remarks, nil
+	return r.Messages, nil
 }
 
 // DynamicFile is the copy of the config key in the data directory. It applies until the DCS responds. Patroni uses the
@@ -287,11 +287,11 @@ func (c *Config) SaveCopy(ctx context.Context) {
 	if len(stored.Dynamic.Unusable) > 0 {
 		value = cluster.EncodeConfig(c.raw)
 	}
-	if bytes.Equal(value, c.copied) {
+	if bytes.Equal(value, c.localCopy) {
 		return
 	}
 	value = bytes.Clone(value)
-	c.copied, c.copying = value, true // A failed write is retried at the next change.
+	c.localCopy, c.copying = value, true // A failed write is retried at the next change.
 	c.host.Go(func() {
 		err := c.disk.Save(ctx, DynamicFile, value)
 		c.copying = false
@@ -321,8 +321,8 @@ type Reloaded struct {
 	// Waiting describes, in one sentence, the changes that are not in effect yet and how to apply them. It is reported
 	// as a problem until a later reload clears it. It is empty if all changes are in effect.
 	Waiting string
-	// Remarks are additional messages for the caller of Reload.
-	Remarks []string
+	// Messages are additional messages for the caller of Reload.
+	Messages []string
 	// Warnings and CertificateExpiry replace the fields of the same names in Options.
 	Warnings          []string
 	CertificateExpiry map[string]time.Time
@@ -338,7 +338,7 @@ func BootstrapConfig(file map[string]any) map[string]any {
 		delete(merged, "loop_wait")
 		delete(merged, "retry_timeout")
 	}
-	ours := maps.Clone(merged)
+	extended := maps.Clone(merged)
 	maps.Copy(merged, file)
-	return cluster.EffectiveConfig(merged, ours)
+	return cluster.EffectiveConfig(merged, extended)
 }

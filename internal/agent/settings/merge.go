@@ -50,7 +50,7 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 
 // standbySettings merges the recovery settings of standby_cluster over a member's own settings.
 func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
-	over := func(base map[string]string, name, value string) map[string]string {
+	with := func(base map[string]string, name, value string) map[string]string {
 		if value == "" {
 			return base
 		}
@@ -60,15 +60,15 @@ func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
 		base[name] = value
 		return base
 	}
-	s.RecoveryConf = over(s.RecoveryConf, "restore_command", r.RestoreCommand)
-	s.RecoveryConf = over(s.RecoveryConf, "archive_cleanup_command", r.ArchiveCleanupCommand)
+	s.RecoveryConf = with(s.RecoveryConf, "restore_command", r.RestoreCommand)
+	s.RecoveryConf = with(s.RecoveryConf, "archive_cleanup_command", r.ArchiveCleanupCommand)
 	if r.MinApplyDelay != "" {
-		leads := s.Roles[cluster.RoleStandbyLeader]
-		leads.RecoveryConf = over(nil, "recovery_min_apply_delay", r.MinApplyDelay)
+		standbyLeader := s.Roles[cluster.RoleStandbyLeader]
+		standbyLeader.RecoveryConf = with(nil, "recovery_min_apply_delay", r.MinApplyDelay)
 		if s.Roles = maps.Clone(s.Roles); s.Roles == nil {
 			s.Roles = map[string]postgres.RoleSettings{}
 		}
-		s.Roles[cluster.RoleStandbyLeader] = leads
+		s.Roles[cluster.RoleStandbyLeader] = standbyLeader
 	}
 	return s
 }

@@ -76,9 +76,9 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	before, after := cluster.ParseDynamic(old), cluster.ParseDynamic(new)
 	p.Warnings = append(slices.Clone(after.Warnings), after.Unsupported...)
 	was := mergeSettings(local, before.PostgreSQL).For(role)
-	will := mergeSettings(local, after.PostgreSQL).For(role)
-	p.parameters(was, will, server)
-	p.others(was, will)
+	next := mergeSettings(local, after.PostgreSQL).For(role)
+	p.parameters(was, next, server)
+	p.others(was, next)
 	p.overridden(local, before, after)
 	p.loop(old, new)
 	for _, c := range p.Changes {
@@ -89,11 +89,11 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 }
 
 // parameters adds the changed PostgreSQL parameters.
-func (p *Plan) parameters(was, will postgres.Settings, server map[string]Parameter) {
-	for _, name := range namesOf(was.Parameters, will.Parameters) {
-		a, had := was.Parameters[name]
-		b, has := will.Parameters[name]
-		if a == b && had == has {
+func (p *Plan) parameters(was, next postgres.Settings, server map[string]Parameter) {
+	for _, name := range namesOf(was.Parameters, next.Parameters) {
+		a, existed := was.Parameters[name]
+		b, has := next.Parameters[name]
+		if a == b && existed == has {
 			continue
 		}
 		c := PlannedChange{Name: name, Old: a, New: b}
@@ -161,25 +161,25 @@ func protectedEffect(d postgres.Protected) Effect {
 }
 
 // others adds the changes to the postgresql section that are not parameters.
-func (p *Plan) others(was, will postgres.Settings) {
+func (p *Plan) others(was, next postgres.Settings) {
 	add := func(name string, a, b []string, same bool) {
 		if !same {
 			p.Changes = append(p.Changes, PlannedChange{Name: name, Old: strings.Join(a, "\n"),
 				New: strings.Join(b, "\n"), Effect: EffectReload})
 		}
 	}
-	add("postgresql.pg_hba", was.HBA, will.HBA, slices.Equal(was.HBA, will.HBA))
-	add("postgresql.pg_ident", was.Ident, will.Ident, slices.Equal(was.Ident, will.Ident))
-	add("postgresql.recovery_conf", pairs(was.RecoveryConf), pairs(will.RecoveryConf),
-		maps.Equal(was.RecoveryConf, will.RecoveryConf))
+	add("postgresql.pg_hba", was.HBA, next.HBA, slices.Equal(was.HBA, next.HBA))
+	add("postgresql.pg_ident", was.Ident, next.Ident, slices.Equal(was.Ident, next.Ident))
+	add("postgresql.recovery_conf", pairs(was.RecoveryConf), pairs(next.RecoveryConf),
+		maps.Equal(was.RecoveryConf, next.RecoveryConf))
 	flag := func(name string, a, b bool) {
 		if a != b {
 			p.Changes = append(p.Changes, PlannedChange{Name: name, Old: fmt.Sprint(a), New: fmt.Sprint(b),
 				Effect: EffectLoop})
 		}
 	}
-	flag("postgresql.use_slots", was.UseSlots, will.UseSlots)
-	flag("postgresql.use_pg_rewind", was.UseRewind, will.UseRewind)
+	flag("postgresql.use_slots", was.UseSlots, next.UseSlots)
+	flag("postgresql.use_pg_rewind", was.UseRewind, next.UseRewind)
 }
 
 func pairs(m map[string]string) []string {
@@ -194,9 +194,9 @@ func pairs(m map[string]string) []string {
 func (p *Plan) overridden(local postgres.Settings, before, after cluster.Dynamic) {
 	a, b := section(before.PostgreSQL, "parameters"), section(after.PostgreSQL, "parameters")
 	for _, name := range slices.Sorted(maps.Keys(local.Parameters)) {
-		_, had := a[name]
+		_, existed := a[name]
 		_, has := b[name]
-		if protected(name) || had == has && text(a[name]) == text(b[name]) {
+		if protected(name) || existed == has && text(a[name]) == text(b[name]) {
 			continue
 		}
 		p.Changes = append(p.Changes, PlannedChange{Name: name, Old: text(a[name]), New: text(b[name]),
@@ -209,13 +209,13 @@ func (p *Plan) overridden(local postgres.Settings, before, after cluster.Dynamic
 func (p *Plan) loop(old, new map[string]any) {
 	for _, n := range namesOf(old, new) {
 		if n != "postgresql" && !reflect.DeepEqual(old[n], new[n]) {
-			p.Changes = append(p.Changes, PlannedChange{Name: n, Old: plain(old[n]), New: plain(new[n]),
+			p.Changes = append(p.Changes, PlannedChange{Name: n, Old: formatValue(old[n]), New: formatValue(new[n]),
 				Effect: EffectLoop})
 		}
 	}
 }
 
-func plain(v any) string {
+func formatValue(v any) string {
 	if b, ok := v.(bool); ok {
 		return strconv.FormatBool(b)
 	}

@@ -26,8 +26,8 @@ func (v Violation) String() string {
 
 const maxViolations = 20
 
-// truth is global knowledge of the simulator that no node has.
-type truth struct {
+// oracle is global knowledge of the simulator that no node has.
+type oracle struct {
 	performing *sentStep // the lease step that the DCS is applying right now
 
 	// The lineage is the authoritative WAL: that of the server that most recently began to accept writes.
@@ -112,7 +112,7 @@ func (w *World) twoWriters(a, b *Node) {
 // acknowledged is called for each acknowledged write. It checks I1 over time: no write is acknowledged after one of a
 // later epoch.
 func (w *World) acknowledged(n *Node, epoch uint64) {
-	t := &w.truth
+	t := &w.oracle
 	if n.isPatroni || n.paused() || t.deleted || n.exempt() {
 		return
 	}
@@ -160,7 +160,7 @@ func (w *World) checkRenewalCovers(n *Node) {
 	if !g.dead && !g.open() && g.epoch() == epoch {
 		w.violate("I2", "%s can acknowledge writes in epoch %d, which its guard has closed", n.host, epoch)
 	}
-	if nonce, ok := w.truth.released[epoch]; ok && nonce == g.nonce {
+	if nonce, ok := w.oracle.released[epoch]; ok && nonce == g.nonce {
 		w.violate("I13", "%s can acknowledge writes in epoch %d, which was released", n.host, epoch)
 	}
 }
@@ -206,7 +206,7 @@ func (w *World) sending(a *agent, txn dcs.Txn) *sentStep {
 	for _, op := range txn.Then {
 		if op.Key == lease.KeyLease && !op.Delete {
 			r, _ := w.record(op.Value)
-			return &sentStep{n: a.n, sent: a.store.kept, clock: a.n.clock(), at: w.now, record: r, obs: a.store.seen,
+			return &sentStep{n: a.n, sent: a.store.lastRenewal, clock: a.n.clock(), at: w.now, record: r, obs: a.store.seen,
 				closed: a.n.guard == nil || !a.n.guard.open()}
 		}
 	}
@@ -231,7 +231,7 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 
 // checkRecord checks I3, I4 and the first half of I13.
 func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
-	t := &w.truth
+	t := &w.oracle
 	rec, err := w.record(is.Value)
 	if err != nil {
 		return // an operator wrote an invalid value
@@ -266,29 +266,29 @@ func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
 // that is free, so it must already have all of the WAL. There are two exceptions: the leader's agent is stopping, so
 // some member has to take over, or the target ran pgregent until recently, which the leader may not know yet.
 func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
-	note, _ := cluster.ParseLeaseMetadata(rec.Metadata)
-	to := w.nodeOf(note.Target)
+	metadata, _ := cluster.ParseLeaseMetadata(rec.Metadata)
+	to := w.nodeOf(metadata.Target)
 	if to == nil || !to.isPatroni || w.now-to.patroniAt < time.Minute || by.agent == nil || by.agent.stop ||
-		to.disk.tip == nil || to.disk.tip.lsn >= note.End.LSN {
+		to.disk.tip == nil || to.disk.tip.lsn >= metadata.End.LSN {
 		return
 	}
 	w.violate("I15", "%s releases the lease to %s, a Patroni member at %s, although its own WAL ends at %v", by.host,
-		to.host, position(to.disk.tip), note.End)
+		to.host, position(to.disk.tip), metadata.End)
 }
 
 // checkAcquire checks I3: the replaced record was released with a proof, was unchanged for its ttl on the candidate's
 // clock, belongs to the candidate's own closed epoch, or has a holder that can no longer acknowledge commits.
 func (w *World) checkAcquire(s *sentStep, before dcs.Snapshot, old lease.Record, known bool, rec lease.Record) {
 	was, _ := before.Item(lease.KeyLease)
-	t := &w.truth
+	t := &w.oracle
 	if !known && t.highest > 0 {
 		t.deleted = true
 	}
 	for int(rec.Epoch) >= len(t.nonces) {
 		t.nonces = append(t.nonces, "")
 	}
-	if had := t.nonces[rec.Epoch]; had != "" && had != rec.Nonce && !t.deleted {
-		w.violate("I4", "epoch %d was acquired by both %s and %s", rec.Epoch, had, rec.Nonce)
+	if nonce := t.nonces[rec.Epoch]; nonce != "" && nonce != rec.Nonce && !t.deleted {
+		w.violate("I4", "epoch %d was acquired by both %s and %s", rec.Epoch, nonce, rec.Nonce)
 	}
 	t.nonces[rec.Epoch] = rec.Nonce
 	delete(t.released, rec.Epoch)
@@ -323,9 +323,9 @@ func (w *World) checkAcquire(s *sentStep, before dcs.Snapshot, old lease.Record,
 // the lease while the previous leader could resume, unless an operator requested a failover or tagged that leader
 // nofailover. A release that was restored from a backup of the DCS does not count.
 func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
-	note, _ := cluster.ParseLeaseMetadata(old.Metadata)
-	end := note.End
-	if old.State != lease.Released || old.Epoch < w.truth.highest || end.LSN == 0 || old.Holder == n.name ||
+	metadata, _ := cluster.ParseLeaseMetadata(old.Metadata)
+	end := metadata.End
+	if old.State != lease.Released || old.Epoch < w.oracle.highest || end.LSN == 0 || old.Holder == n.name ||
 		n.disk.tip == nil || n.disk.tip.lsn >= end.LSN {
 		return
 	}
@@ -336,11 +336,11 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 		return // The last leader was rolled back and cannot resume either.
 	}
 	c := dcsstate.Decode(before)
-	last, there := c.Member(old.Holder)
+	last, exists := c.Member(old.Holder)
 	if a := w.nodeOf(old.Holder).agent; w.opt.WatchCache && (a == nil || last.Session != a.store.session) {
 		return // its stale key may live on for long, and no member has seen its new agent
 	}
-	if f := c.Failover; !there || last.Role == cluster.RoleUninitialized || f.Candidate == n.name && f.Leader == "" ||
+	if f := c.Failover; !exists || last.Role == cluster.RoleUninitialized || f.Candidate == n.name && f.Leader == "" ||
 		w.nodeOf(old.Holder).tags.NoFailover() {
 		return
 	}

@@ -9,7 +9,7 @@ import (
 
 // openedPrimary is called when a server begins to accept writes.
 func (w *World) openedPrimary(n *Node) {
-	t := &w.truth
+	t := &w.oracle
 	if n.remote || w.standbySince != 0 { // the remote cluster's WAL is authoritative
 		return
 	}
@@ -28,7 +28,7 @@ func (w *World) openedPrimary(n *Node) {
 }
 
 func (w *World) walAdvanced(n *Node) {
-	if t := &w.truth; t.lineageNode == n {
+	if t := &w.oracle; t.lineageNode == n {
 		t.lineage = n.disk.tip
 	}
 }
@@ -39,28 +39,28 @@ func (w *World) checkPromote(n *Node) {
 	w.checkLineage(n)
 }
 
-func (w *World) checkEpoch(n *Node, does string) {
-	w.checkStandbyCluster(n, does)
+func (w *World) checkEpoch(n *Node, action string) {
+	w.checkStandbyCluster(n, action)
 	g := n.guard
 	if g == nil || g.dead || !g.open() || n.clock() >= g.deadline() {
-		w.violate("I12", "%s %s without an open, unexpired epoch", n.host, does)
+		w.violate("I12", "%s %s without an open, unexpired epoch", n.host, action)
 		return
 	}
-	if nonce, ok := w.truth.released[g.epoch()]; ok && nonce == g.nonce {
-		w.violate("I13", "%s %s in epoch %d, which was released", n.host, does, g.epoch())
+	if nonce, ok := w.oracle.released[g.epoch()]; ok && nonce == g.nonce {
+		w.violate("I13", "%s %s in epoch %d, which was released", n.host, action, g.epoch())
 	}
 	if a := n.agent; a != nil && a.store.seen.read && a.store.seen.epoch > g.epoch() {
-		w.violate("I4", "%s %s in epoch %d after it saw epoch %d", n.host, does, g.epoch(), a.store.seen.epoch)
+		w.violate("I4", "%s %s in epoch %d after it saw epoch %d", n.host, action, g.epoch(), a.store.seen.epoch)
 	}
 	if n.entitled.epoch != g.epoch() || n.clock() > n.entitled.until && !g.paused() {
-		w.violate("I18", "%s %s in epoch %d without a confirmed write of the lease", n.host, does, g.epoch())
+		w.violate("I18", "%s %s in epoch %d without a confirmed write of the lease", n.host, action, g.epoch())
 	}
 }
 
 // checkLineage checks that the candidate's WAL is a prefix of the last primary's, or the reverse. It skips lineages
 // that a pgregent member cannot know: those of a Patroni member, and those whose record an operator deleted.
 func (w *World) checkLineage(n *Node) {
-	t := &w.truth
+	t := &w.oracle
 	if t.deleted || t.lineage == nil || n.disk.tip == nil || t.patroniLineage {
 		return
 	}
@@ -110,10 +110,10 @@ func (w *World) checkStream(n, up *Node) {
 	if n.disk.tainted || up.disk.tip.contains(n.disk.tip) && !up.disk.mixed {
 		return
 	}
-	unknowable := n.isPatroni || w.patroniForked(n.disk.tip, up.disk.tip) || n.pg.parent == nil || w.truth.deleted
-	if unknowable || n.agentless() {
+	undetectable := n.isPatroni || w.patroniForked(n.disk.tip, up.disk.tip) || n.pg.parent == nil || w.oracle.deleted
+	if undetectable || n.agentless() {
 		n.disk.tainted = true
-		if a := n.agent; !unknowable && a != nil && w.now >= a.frozen && a.store.failed {
+		if a := n.agent; !undetectable && a != nil && w.now >= a.frozen && a.store.failed {
 			n.disk.mixedUnsupervised = true
 		}
 		return
@@ -134,7 +134,7 @@ func (n *Node) agentless() bool {
 // has no ID.
 func (w *World) patroniForked(a, b *record) bool {
 	c := a.common(b)
-	made := func(r *record) bool {
+	promotedByPatroni := func(r *record) bool {
 		for br := r.branch; br != nil && (c == nil || br != c.branch); br = br.parent {
 			if br.patroni {
 				return true
@@ -142,12 +142,12 @@ func (w *World) patroniForked(a, b *record) bool {
 		}
 		return false
 	}
-	return made(a) || made(b)
+	return promotedByPatroni(a) || promotedByPatroni(b)
 }
 
 // checkRewind checks I11. pg_rewind trusts timeline IDs and LSNs, and corrupts the directory if they are misleading.
 func (w *World) checkRewind(n, src *Node, safe bool) {
-	if safe || w.truth.deleted || n.isPatroni || n.disk.tainted || src.disk.tainted ||
+	if safe || w.oracle.deleted || n.isPatroni || n.disk.tainted || src.disk.tainted ||
 		w.patroniForked(n.disk.tip, src.disk.tip) {
 		return
 	}
@@ -158,7 +158,7 @@ func (w *World) checkRewind(n, src *Node, safe bool) {
 // checkDestroy checks I16: a data directory is replaced only if another member has the WAL that the last primary
 // started with.
 func (w *World) checkDestroy(n, src *Node) {
-	t := &w.truth
+	t := &w.oracle
 	if n.isPatroni || t.patroniLineage || n.disk.tip == nil || t.opened == nil || !n.disk.tip.contains(t.opened) {
 		return
 	}
@@ -171,8 +171,8 @@ func (w *World) checkDestroy(n, src *Node) {
 		n.host, position(n.disk.tip), src.host, position(src.disk.tip), position(t.opened))
 }
 
-// copied is called when n has finished copying from src.
-func (w *World) copied(n, src *Node) {
+// cloneFinished is called when n has finished copying from src.
+func (w *World) cloneFinished(n, src *Node) {
 	n.walRemoved = false
 	w.logf(n, "  copy of %s is complete at %s", src.host, position(src.disk.tip))
 }
@@ -185,7 +185,7 @@ func (w *World) checkFence(a *agent, why string) {
 		return
 	}
 	if !n.Writable() || w.now-g.frozen < 10*time.Second && g.frozen > 0 || g.dead || !g.open() || a.stop ||
-		w.truth.deleted || w.opt.EarlyExpiry || n.broken == brokenFull && !n.accepts() {
+		w.oracle.deleted || w.opt.EarlyExpiry || n.broken == brokenFull && !n.accepts() {
 		return
 	}
 	rec, err := lease.ParseRecord(w.store.item(lease.KeyLease).Value)

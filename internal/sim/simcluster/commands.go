@@ -23,8 +23,8 @@ func each(do func(*Node)) func(*arguments) {
 	}
 }
 
-// lasting returns a command that applies do to one node and a duration.
-func lasting(do func(*Node, time.Duration)) func(*arguments) {
+// durationCommand returns a command that applies do to one node and a duration.
+func durationCommand(do func(*Node, time.Duration)) func(*arguments) {
 	return func(a *arguments) {
 		n, d := a.node(), a.span()
 		do(n, d)
@@ -47,20 +47,20 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"lose-state":        each(func(n *Node) { clear(n.files) }),
 		"lose-voter-state":  each(func(n *Node) { delete(n.files, "voter.json") }),
 		"lose-events":       each((*Node).LoseEvents),
-		"freeze":            lasting((*Node).Freeze),
-		"freeze-guard":      lasting((*Node).FreezeGuard),
-		"freeze-postmaster": lasting((*Node).FreezePostmaster),
-		"freeze-node":       lasting((*Node).Pause),
-		"freeze-receiver":   lasting((*Node).FreezeReceiver),
+		"freeze":            durationCommand((*Node).Freeze),
+		"freeze-guard":      durationCommand((*Node).FreezeGuard),
+		"freeze-postmaster": durationCommand((*Node).FreezePostmaster),
+		"freeze-node":       durationCommand((*Node).Pause),
+		"freeze-receiver":   durationCommand((*Node).FreezeReceiver),
 		"block-replay":      each(func(n *Node) { n.holdReplay(replayBlocked) }),
 		"slow-replay":       each(func(n *Node) { n.holdReplay(replaySlow) }),
 		"hang-replay":       each(func(n *Node) { n.holdReplay(replayHung) }),
 		"break-checkpoints": each(func(n *Node) { n.checkpointPanics = true }),
-		"slow-dcs":          lasting(func(n *Node, d time.Duration) { n.slowStore = d }),
-		"slow-wal":          lasting(func(n *Node, d time.Duration) { n.walDelay = d }),
+		"slow-dcs":          durationCommand(func(n *Node, d time.Duration) { n.slowStore = d }),
+		"slow-wal":          durationCommand(func(n *Node, d time.Duration) { n.walDelay = d }),
 		"lose-reply":        each(func(n *Node) { n.loseReply++ }),
 		"write":             s.write,
-		"busy":              lasting(s.busy),
+		"busy":              durationCommand(s.busy),
 		"start-manually":    each(s.startByHand),
 		"drift":             func(a *arguments) { a.node().drift(a.rate()) },
 		"cut":               cut,
@@ -89,7 +89,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		}),
 		"pending-restart":   each(func(n *Node) { n.pendingRestart = true }),
 		"wal-removed":       each(func(n *Node) { n.walRemoved = true; n.wake() }),
-		"parameter-too-low": each(func(n *Node) { n.tooLow = true; n.wake() }),
+		"parameter-too-low": each(func(n *Node) { n.parameterTooLow = true; n.wake() }),
 	}
 }
 
@@ -169,9 +169,9 @@ func (n *Node) Heal() {
 		n.cut &^= 1 << m.index
 		m.cut &^= 1 << n.index
 	}
-	if n.missed && n.agent != nil {
-		n.missed = false
-		n.agent.post(n.w.trip(), n.wake)
+	if n.missedWatchEvent && n.agent != nil {
+		n.missedWatchEvent = false
+		n.agent.post(n.w.networkDelay(), n.wake)
 	}
 	n.w.linksChanged()
 }

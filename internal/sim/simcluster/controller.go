@@ -39,7 +39,7 @@ func (c *controller) Observe(ctx context.Context) postgres.Status {
 }
 
 // observe returns the current status of the server and its data directory.
-func (n *Node) observe(silent error) postgres.Status {
+func (n *Node) observe(connErr error) postgres.Status {
 	s := postgres.Status{At: n.clock(), Data: n.disk.data, Err: postgres.ErrNotRunning,
 		Disks: []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
 	if n.broken == brokenFull {
@@ -61,7 +61,7 @@ func (n *Node) observe(silent error) postgres.Status {
 	case n.pg.state != pgRunning:
 		s.Err = postgres.ErrStarting
 		return s
-	case silent != nil || !n.accepts():
+	case connErr != nil || !n.accepts():
 		s.Err = errUnresponsive
 		return s
 	}
@@ -79,7 +79,7 @@ func (n *Node) observe(silent error) postgres.Status {
 	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayed(), n.pg.streaming, n.disk.host
 	s.FollowsPort = n.disk.port
 	s.ReplayPaused = s.Control.Restore.Prepared && s.Control.Restore.Target != ""
-	if n.tooLow {
+	if n.parameterTooLow {
 		s.InsufficientParameter, s.ReplayPaused = "max_connections is lower than the primary's", true
 	}
 	return s
@@ -159,7 +159,7 @@ func (c *controller) source(from postgres.Source) (*Node, error) {
 
 func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
 	c.a.checkYields("Controller.Identify")
-	if err := c.a.host.sleep(ctx, 2*c.n.w.trip()); err != nil {
+	if err := c.a.host.sleep(ctx, 2*c.n.w.networkDelay()); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
 	to, err := c.source(from)
@@ -172,8 +172,8 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 	if from.Remote {
 		line.ConflictingTimeline = otherBranch(c.n.disk.tip, tip)
 	}
-	if mine := c.n.disk.tip; from.Compare && mine != nil {
-		for b := mine.branch; b != nil; b = b.parent {
+	if local := c.n.disk.tip; from.Compare && local != nil {
+		for b := local.branch; b != nil; b = b.parent {
 			if b == tip.branch {
 				line.MatchingTimeline = b.tli
 			}
@@ -325,7 +325,7 @@ func (c *controller) copy(ctx context.Context, src *Node, d time.Duration, done 
 		return errUnreachable
 	}
 	done()
-	c.n.w.copied(c.n, src)
+	c.n.w.cloneFinished(c.n, src)
 	return nil
 }
 

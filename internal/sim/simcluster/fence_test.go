@@ -13,7 +13,7 @@ import (
 type state int
 
 const (
-	well state = iota
+	healthy state = iota
 	dead
 	still
 )
@@ -65,26 +65,26 @@ func fenceOnce(t *testing.T, o Options, states [3]state, left time.Duration) []s
 	w := s.World()
 	n := w.Node("a")
 	deadline := n.entitled.until
-	do("run %v", n.realAt(deadline-left)-w.now)
+	do("run %v", n.toSimTime(deadline-left)-w.now)
 	do("busy a 30s")
-	helpless := true
+	unfenceable := true
 	for i, commands := range [...][2]string{
 		{"kill-agent", "freeze"}, {"kill-guard", "freeze-guard"}, {"kill-postmaster", "freeze-postmaster"},
 	} {
 		switch states[i] {
-		case well:
-			helpless = false
+		case healthy:
+			unfenceable = false
 		case dead:
 			do("%s a", commands[0])
 		case still:
 			do("%s a 1m", commands[1])
 		}
 	}
-	do("run %v", n.realAt(deadline+lease.FenceBound)-w.now)
+	do("run %v", n.toSimTime(deadline+lease.FenceBound)-w.now)
 	what := fmt.Sprintf("agent %v, guard %v, postmaster %v, %v before the deadline", states[0], states[1], states[2],
 		left)
 	var problems []string
-	if n.mayAcknowledge() && !helpless {
+	if n.mayAcknowledge() && !unfenceable {
 		problems = append(problems, what+": it can still acknowledge writes F after the deadline")
 	}
 	do("run 31s")

@@ -30,15 +30,15 @@ func (s *Scenario) forge(a *arguments) {
 	default:
 		want(false)
 	}
-	var answer *lease.VoterResponse
+	var response *lease.VoterResponse
 	n.do(func(_ context.Context, m *ha.Node) {
-		n.agent.host.Call(func() { answer = new(send(m)) }) // These handlers run without the scheduler.
+		n.agent.host.Call(func() { response = new(send(m)) }) // These handlers run without the scheduler.
 	})
-	want(s.w.RunUntil(time.Second, func() bool { return answer != nil }))
-	if answer.Yes {
+	want(s.w.RunUntil(time.Second, func() bool { return response != nil }))
+	if response.Yes {
 		s.print("%s accepts", n.host)
 	} else {
-		s.print("%s refuses%s", n.host, s.w.detail(answer.Why))
+		s.print("%s refuses%s", n.host, s.w.detail(response.Why))
 	}
 }
 

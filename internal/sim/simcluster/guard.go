@@ -14,15 +14,15 @@ import (
 // death signal tells the postmaster to exit.
 type guard struct {
 	process
-	nonce   string
-	rules   *fencerules.Machine
-	server  int           // the generation of the postmaster that it supervises
-	due     time.Duration // time of the next step on the node's clock, or 0
-	kernel  time.Duration // expiry of the kernel timer on the node's clock, or 0
-	proving int           // the generation of the postmaster whose shutdown is awaited
-	killing int           // the generation of the postmaster for which SIGKILL is pending
-	answers []func()      // pending responses
-	agent   *agent        // the connected agent
+	nonce             string
+	rules             *fencerules.Machine
+	server            int           // the generation of the postmaster that it supervises
+	due               time.Duration // time of the next step on the node's clock, or 0
+	kernel            time.Duration // expiry of the kernel timer on the node's clock, or 0
+	awaitedGeneration int           // the generation of the postmaster whose shutdown is awaited
+	killing           int           // the generation of the postmaster for which SIGKILL is pending
+	responses         []func()      // pending responses
+	agent             *agent        // the connected agent
 }
 
 // killDelay is how long a process still exists after SIGKILL.
@@ -72,7 +72,7 @@ func (g *guard) open() bool              { return g.rules.State().Open }
 func (g *guard) deadline() time.Duration { return g.rules.State().Deadline }
 
 // paused reports whether the guard has no deadline because the cluster is paused.
-func (g *guard) paused() bool { return g.open() && g.rules.Endless(g.n.clock()) }
+func (g *guard) paused() bool { return g.open() && g.rules.HasNoDeadline(g.n.clock()) }
 
 // iterate performs the effects of an input to the rules and then reports the remaining server processes to them, as the
 // real guard's loop does after every event.
@@ -84,10 +84,10 @@ func (g *guard) iterate(effects []fencerules.Effect) {
 	}
 	g.do(g.rules.Left(g.n.clock(), left))
 	g.arm()
-	answers := g.answers
-	g.answers = nil
-	for _, answer := range answers { // last, because a recipient may send its next request at once
-		answer()
+	responses := g.responses
+	g.responses = nil
+	for _, respond := range responses { // last, because a recipient may send its next request at once
+		respond()
 	}
 }
 
@@ -116,17 +116,17 @@ func (g *guard) do(effects []fencerules.Effect) {
 		case fencerules.SetKernelTimer:
 			g.setKernelTimer(e.At)
 		case fencerules.WriteStandbySignal:
-			n.pg.marking = !n.w.broken(BugNoSignal)
+			n.pg.writingSignal = !n.w.broken(BugNoSignal)
 			g.writeStandbySignal()
 		case fencerules.WatchControlFile:
-			g.proving = g.server
+			g.awaitedGeneration = g.server
 		case fencerules.ServerGone:
 			n.disk.writeStandbySignal(n.w)
 			g.rules.Marked(g.server, true)
 		case fencerules.Closed:
 			n.w.logf(n, "guard: epoch %d is closed, proof %s", g.epoch(), e.Proof)
-		case fencerules.Answer:
-			g.answers = append(g.answers, func() { e.To.(func(fence.Proof))(e.Proof) })
+		case fencerules.Respond:
+			g.responses = append(g.responses, func() { e.To.(func(fence.Proof))(e.Proof) })
 		case fencerules.Release:
 			g.release(e)
 		case fencerules.Push:
@@ -138,13 +138,13 @@ func (g *guard) do(effects []fencerules.Effect) {
 // writeStandbySignal writes standby.signal once the server is up as primary. Before that, the server would read it.
 func (g *guard) writeStandbySignal() {
 	n, gen := g.n, g.n.pg.generation
-	if !n.pg.marking || !n.pg.primary {
+	if !n.pg.writingSignal || !n.pg.primary {
 		return
 	}
 	g.post(n.w.span(0, 20*time.Millisecond, 300*time.Millisecond), func() {
 		if n.pg.generation == gen {
 			n.disk.writeStandbySignal(n.w)
-			n.pg.marking = false
+			n.pg.writingSignal = false
 			g.rules.Marked(gen, true)
 		}
 	})
@@ -181,7 +181,7 @@ func (g *guard) setKernelTimer(at time.Duration) {
 	if g.kernel = at; at == 0 || n.w.broken(BugNoGuard) || n.w.broken(BugNoKernelTimer) {
 		return
 	}
-	n.w.schedule(event{at: n.realAt(at), live: func() bool { return !g.dead && g.kernel == at }, do: func() {
+	n.w.schedule(event{at: n.toSimTime(at), live: func() bool { return !g.dead && g.kernel == at }, do: func() {
 		if n.clock() >= at {
 			g.die("killed by the kernel timer")
 		}
@@ -193,14 +193,14 @@ func (g *guard) arm() {
 	n := g.n
 	g.do(g.rules.Arm(n.clock()))
 	at, ok := g.rules.Next(n.clock())
-	if !ok || n.w.broken(BugNoGuard) && !g.rules.Ending() {
+	if !ok || n.w.broken(BugNoGuard) && !g.rules.ShuttingDown() {
 		at = 0
 	}
 	if at == g.due {
 		return
 	}
 	if g.due = at; at != 0 {
-		g.timer(n.realAt(at), func() bool { return g.due == at }, func() {
+		g.timer(n.toSimTime(at), func() bool { return g.due == at }, func() {
 			g.due = 0
 			g.step()
 		})
@@ -215,9 +215,9 @@ func (g *guard) rearm() {
 }
 
 func (g *guard) step() {
-	before := g.rules.Ending()
+	before := g.rules.ShuttingDown()
 	effects := g.rules.Step(g.n.clock(), 0)
-	if !before && g.rules.Ending() {
+	if !before && g.rules.ShuttingDown() {
 		g.n.w.logf(g.n, "guard: fencing because the lease is about to expire")
 	}
 	g.iterate(effects)

@@ -20,8 +20,8 @@ func (m machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	n := m.a.n
 	for {
 		if n.guard == nil || n.guard.dead {
-			takes := n.w.span(5*time.Millisecond, 20*time.Millisecond, 80*time.Millisecond)
-			if err := m.a.host.sleep(ctx, takes); err != nil {
+			delay := n.w.span(5*time.Millisecond, 20*time.Millisecond, 80*time.Millisecond)
+			if err := m.a.host.sleep(ctx, delay); err != nil {
 				return nil, err
 			}
 			n.reopenGuard()
@@ -35,8 +35,8 @@ func (m machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	}
 }
 
-func (m machine) Listen(_ context.Context, _ fencing.Client, noticed func(fence.Event)) {
-	m.a.onGuardEvent = noticed
+func (m machine) Listen(_ context.Context, _ fencing.Client, onEvent func(fence.Event)) {
+	m.a.onGuardEvent = onEvent
 }
 
 func (m machine) GuardAlive(int) bool { return m.a.n.guard != nil && !m.a.n.guard.dead }
@@ -75,12 +75,12 @@ func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
 	if c.g.dead {
 		return fence.ErrGuardLost
 	}
-	answered := false
+	responded := false
 	c.g.run(func() {
-		do(func() { c.a.run(func() { c.a.host.Do(func() { answered = true }) }) })
+		do(func() { c.a.run(func() { c.a.host.Do(func() { responded = true }) }) })
 	})
 	switch {
-	case c.a.host.block(ctx, noTimeout, func() bool { return answered || c.g.dead }) && answered:
+	case c.a.host.block(ctx, noTimeout, func() bool { return responded || c.g.dead }) && responded:
 		return nil
 	case c.g.dead:
 		return fence.ErrGuardLost
@@ -89,8 +89,8 @@ func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
 }
 
 // call runs a request that the guard responds to immediately.
-func (c *guardClient) call(ctx context.Context, judge func() error) (err error) {
-	if lost := c.ask(ctx, func(done func()) { err = judge(); done() }); lost != nil {
+func (c *guardClient) call(ctx context.Context, check func() error) (err error) {
+	if lost := c.ask(ctx, func(done func()) { err = check(); done() }); lost != nil {
 		return lost
 	}
 	return err
@@ -144,33 +144,35 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 
 // callAsync runs a request that the guard responds to on completion.
 func (c *guardClient) callAsync(ctx context.Context,
-	tell func(now time.Duration, who any) []fencerules.Effect) (proof fence.Proof, err error) {
+	request func(now time.Duration, requester any) []fencerules.Effect) (proof fence.Proof, err error) {
 	err = c.ask(ctx, func(done func()) {
-		answer := func(p fence.Proof) { proof = p; done() }
-		c.g.iterate(tell(c.a.n.clock(), answer))
+		respond := func(p fence.Proof) { proof = p; done() }
+		c.g.iterate(request(c.a.n.clock(), respond))
 	})
 	return proof, err
 }
 
 func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
 	c.a.checkYields("Guard.Stop")
-	_, err := c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect { return c.g.rules.Stop(now, 0, mode, who) })
+	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
+		return c.g.rules.Stop(now, 0, mode, requester)
+	})
 	return err
 }
 
 func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
 	c.a.checkYields("Guard.Retire")
 	c.a.n.pg.retired = true
-	return c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect {
+	return c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		c.a.n.pg.stuck = c.a.n.consumeFailure("stop")
-		return c.g.rules.Retire(now, 0, epoch, who)
+		return c.g.rules.Retire(now, 0, epoch, requester)
 	})
 }
 
 func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
 	c.a.checkYields("Guard.CloseEpoch")
-	_, err := c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect {
-		return c.g.rules.Close(now, 0, epoch, who)
+	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
+		return c.g.rules.Close(now, 0, epoch, requester)
 	})
 	return err
 }

@@ -154,7 +154,7 @@ func (h *host) block(ctx context.Context, limit time.Duration, done func() bool)
 
 // setWaitTimer ends a wait at the given time. The timer checks the clock again, because its rate may have changed.
 func (h *host) setWaitTimer(k *coroutine, wait int, at time.Duration) {
-	h.p.timer(max(h.p.n.realAt(at), h.p.n.w.now+1), func() bool { return k.wait == wait }, func() {
+	h.p.timer(max(h.p.n.toSimTime(at), h.p.n.w.now+1), func() bool { return k.wait == wait }, func() {
 		if k.timedOut = h.Now() >= at; !k.timedOut {
 			h.setWaitTimer(k, wait, at)
 			return
@@ -164,13 +164,13 @@ func (h *host) setWaitTimer(k *coroutine, wait int, at time.Duration) {
 }
 
 // await starts an operation with begin and waits for it to call answer. It returns ctx.Err() if ctx is done first.
-func (h *host) await(ctx context.Context, begin func(answer func())) error {
+func (h *host) await(ctx context.Context, begin func(respond func())) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	answered := false
-	begin(func() { h.Do(func() { answered = true }) })
-	if h.block(ctx, noTimeout, func() bool { return answered }) {
+	responded := false
+	begin(func() { h.Do(func() { responded = true }) })
+	if h.block(ctx, noTimeout, func() bool { return responded }) {
 		return nil
 	}
 	return ctx.Err()
@@ -178,7 +178,7 @@ func (h *host) await(ctx context.Context, begin func(answer func())) error {
 
 // sleep waits for d or until ctx is done.
 func (h *host) sleep(ctx context.Context, d time.Duration) error {
-	return h.await(ctx, func(answer func()) { h.p.post(d, answer) })
+	return h.await(ctx, func(respond func()) { h.p.post(d, respond) })
 }
 
 // end terminates all coroutines when their process exits.

@@ -102,10 +102,10 @@ func (a *agent) accept(leader string) bool {
 
 // server starts an operation on PostgreSQL and waits for its result.
 func (a *agent) server(ctx context.Context, begin func(done func(error))) (err error) {
-	waited := a.host.await(ctx, func(answer func()) {
+	waited := a.host.await(ctx, func(respond func()) {
 		begin(func(e error) {
 			err = e
-			a.run(answer)
+			a.run(respond)
 		})
 	})
 	if waited != nil {
@@ -157,9 +157,9 @@ func replacesData(a policy.Action) bool {
 }
 
 // checkDecidedTwice checks that a destructive action was decided on two separate DCS reads.
-func (a *agent) checkDecidedTwice(does string) {
+func (a *agent) checkDecidedTwice(action string) {
 	if a.store.reads == a.decidedAtRead {
-		a.w.violate("I11", "%s %s its data after only one DCS read", a.n.host, does)
+		a.w.violate("I11", "%s %s its data after only one DCS read", a.n.host, action)
 	}
 }
 
@@ -243,28 +243,28 @@ type peers struct{ a *agent }
 
 // send makes a request to the member at url. answer runs on that member, and answered runs here unless the response is
 // lost.
-func (a *agent) send(url string, loss float64, answer func(to *Node), answered func()) {
+func (a *agent) send(url string, loss float64, respond func(to *Node), responded func()) {
 	w := a.w
 	host, _, _ := strings.Cut(strings.TrimPrefix(url, "http://"), ":")
 	to := w.Node(host)
 	if to == nil || !w.link(a.n, to) {
 		return
 	}
-	w.after(w.trip(), func() {
+	w.after(w.networkDelay(), func() {
 		if !w.link(a.n, to) || !to.Up() {
 			return
 		}
 		to.agent.run(func() {
-			answer(to)
+			respond(to)
 			if w.link(a.n, to) && !w.chance(loss) {
-				a.post(w.trip(), answered)
+				a.post(w.networkDelay(), responded)
 			}
 		})
 	})
 }
 
-func (p peers) call(ctx context.Context, url string, answer func(to *Node)) error {
-	return p.a.host.await(ctx, func(answered func()) { p.a.send(url, p.a.w.opt.Net.LoseReply, answer, answered) })
+func (p peers) call(ctx context.Context, url string, respond func(to *Node)) error {
+	return p.a.host.await(ctx, func(responded func()) { p.a.send(url, p.a.w.opt.Net.LoseReply, respond, responded) })
 }
 
 // Status implements peers.Client.
@@ -289,7 +289,7 @@ func (p peers) Events(ctx context.Context, url string, since time.Time, newest i
 func (p peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
 	p.a.checkYields("Peers.Post")
 	err = p.call(ctx, url, func(to *Node) {
-		switch promise := strings.HasSuffix(url, "/pgregent/promise"); {
+		switch isGrant := strings.HasSuffix(url, "/pgregent/promise"); {
 		case strings.HasSuffix(url, "/failsafe"):
 			text, code = "refused", 500
 			if to.agent.accept(p.a.n.name) {
@@ -298,7 +298,7 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 		case to.agent.node == nil:
 			text, code = "", 404
 		default:
-			text, code = rest.HandleFailsafeRequest(to.agent.node, to.agent.node.Report(), promise, body)
+			text, code = rest.HandleFailsafeRequest(to.agent.node, to.agent.node.Report(), isGrant, body)
 		}
 	})
 	return text, code, err

@@ -170,7 +170,7 @@ func TestClockRates(t *testing.T) {
 	if got := n.clock() - before; got < 10999*time.Millisecond || got > 11001*time.Millisecond {
 		t.Errorf("10s at rate 1.1 are %v", got)
 	}
-	if d := n.real(11 * time.Second); d < 10*time.Second || d > 10*time.Second+10 {
+	if d := n.toSimDuration(11 * time.Second); d < 10*time.Second || d > 10*time.Second+10 {
 		t.Errorf("11s of its clock take %v", d)
 	}
 }

@@ -12,8 +12,8 @@ func (w *World) link(a, b *Node) bool {
 
 func (n *Node) storeLink() bool { return !n.cutStore && !n.isolated }
 
-// trip returns a one-way network delay.
-func (w *World) trip() time.Duration {
+// networkDelay returns a one-way network delay.
+func (w *World) networkDelay() time.Duration {
 	d := w.opt.Net.Latency
 	if w.opt.Rand != nil && w.opt.Net.Jitter > 0 {
 		d += time.Duration(w.opt.Rand.Int64N(int64(w.opt.Net.Jitter)))

@@ -22,22 +22,22 @@ type Node struct {
 	base, anchor time.Duration
 	rate         float64
 
-	nonces    []string // of all guards of this host, including the current one
-	guards    int      // number of guards started
-	boots     int
-	lost      bool // the host lost power and has not rebooted
-	instances int
-	disk      disk
-	files     map[string][]byte // the agent's state directory
-	ended     error             // why the last server failed to start or exited unexpectedly
-	pg        server
-	orphans   []*statement // busy backends of a killed postmaster
-	guard     *guard       // the current or most recent guard
-	agent     *agent
-	releaser  *agent        // releases the lease of a killed agent
-	isPatroni bool          // Patroni is installed instead of pgregent
-	remote    bool          // the node belongs to a remote cluster and has no agent
-	patroniAt time.Duration // when Patroni was last started
+	nonces     []string // of all guards of this host, including the current one
+	guards     int      // number of guards started
+	boots      int
+	poweredOff bool // the host lost power and has not rebooted
+	instances  int
+	disk       disk
+	files      map[string][]byte // the agent's state directory
+	ended      error             // why the last server failed to start or exited unexpectedly
+	pg         server
+	orphans    []*statement // busy backends of a killed postmaster
+	guard      *guard       // the current or most recent guard
+	agent      *agent
+	releaser   *agent        // releases the lease of a killed agent
+	isPatroni  bool          // Patroni is installed instead of pgregent
+	remote     bool          // the node belongs to a remote cluster and has no agent
+	patroniAt  time.Duration // when Patroni was last started
 
 	tags cluster.Tags
 
@@ -50,13 +50,13 @@ type Node struct {
 	loseReply           int
 	walDelay            time.Duration
 	receiverFrozenUntil time.Duration // until then, the WAL receiver is connected but receives nothing
-	missed              bool          // a watch event was lost during a partition
+	missedWatchEvent    bool          // a watch event was lost during a partition
 	fail                []string
 	broken              broken
 
 	pendingRestart   bool // a parameter change requires a restart
 	walRemoved       bool // the next WAL that it needs is no longer available
-	tooLow           bool // replay is paused because a parameter is lower than on the primary
+	parameterTooLow  bool // replay is paused because a parameter is lower than on the primary
 	checkpointPanics bool // every checkpoint crashes the server
 	replay           replayFault
 
@@ -92,16 +92,18 @@ func (n *Node) clock() time.Duration {
 	return n.base + d
 }
 
-// real converts a duration on the node's clock to simulated time. It rounds up, so that no timer fires early.
-func (n *Node) real(d time.Duration) time.Duration {
+// toSimDuration converts a duration on the node's clock to simulated time. It rounds up, so that no timer fires early.
+func (n *Node) toSimDuration(d time.Duration) time.Duration {
 	if n.rate == 1 {
 		return d
 	}
 	return time.Duration(float64(d)/n.rate) + 1
 }
 
-// realAt returns the simulated time at which the node's clock shows at.
-func (n *Node) realAt(at time.Duration) time.Duration { return n.w.now + n.real(at-n.clock()) }
+// toSimTime returns the simulated time at which the node's clock shows at.
+func (n *Node) toSimTime(at time.Duration) time.Duration {
+	return n.w.now + n.toSimDuration(at-n.clock())
+}
 
 // drift changes the clock's rate from now on.
 func (n *Node) drift(rate float64) {
@@ -143,8 +145,8 @@ func (n *Node) Start() {
 		return
 	}
 	if !n.isPatroni {
-		if n.lost { // the clock restarts at boot
-			n.lost, n.boots, n.base, n.anchor, n.entitled = false, n.boots+1, uptime, n.w.now, entitlement{}
+		if n.poweredOff { // the clock restarts at boot
+			n.poweredOff, n.boots, n.base, n.anchor, n.entitled = false, n.boots+1, uptime, n.w.now, entitlement{}
 		}
 		n.reopenGuard()
 	}
@@ -159,17 +161,17 @@ func (n *Node) deliverWatch(before []dcs.Item) {
 	switch {
 	case n.agent == nil || !wakes && !follows:
 	case !n.storeLink():
-		n.missed = n.missed || wakes
+		n.missedWatchEvent = n.missedWatchEvent || wakes
 	case follows:
 		a, now, record := n.agent, n.w.store.now(), n.changedRecord(before)
-		a.post(n.w.trip(), func() {
+		a.post(n.w.networkDelay(), func() {
 			a.store.updateCache(now)
 			if wakes && a.changed != nil {
 				a.run(func() { a.changed(record) })
 			}
 		})
 	default:
-		n.agent.post(n.w.trip(), n.wake)
+		n.agent.post(n.w.networkDelay(), n.wake)
 	}
 }
 

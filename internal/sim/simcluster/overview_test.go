@@ -82,7 +82,7 @@ func TestOverviewAtRandom(t *testing.T) {
 		o := overview(t, w)
 		leader, successor := "", ""
 		for _, n := range w.nodes {
-			if n.isLeader() {
+			if n.isActiveLeader() {
 				leader = n.name
 			}
 		}

@@ -18,14 +18,14 @@ import (
 // has no fencing.
 type patroni struct {
 	*agent
-	session    dcs.Session // nil if there is none
-	snap       dcs.Snapshot
-	cl         cluster.Cluster
-	again      bool // an event has occurred since the last cycle
-	working    bool // a long-running action is in progress
-	lastStatus string
-	published  string
-	sync       patroniSync
+	session     dcs.Session // nil if there is none
+	snap        dcs.Snapshot
+	cl          cluster.Cluster
+	wakePending bool // an event has occurred since the last cycle
+	working     bool // a long-running action is in progress
+	lastStatus  string
+	published   string
+	sync        patroniSync
 
 	// Failsafe mode: the leader that it has accepted, and until when it treats that member as the leader.
 	accepted string
@@ -36,17 +36,17 @@ func (a *agent) runPatroni() {
 	p := &patroni{agent: a}
 	p.cl.Config.Dynamic = a.w.defaults()
 	a.patroni, a.n.patroniAt = p, a.w.now
-	a.changed = func(bool) { a.host.Do(func() { p.again = true }) }
+	a.changed = func(bool) { a.host.Do(func() { p.wakePending = true }) }
 	a.w.logf(a.n, "Patroni starts")
 	a.host.Go(func() {
 		due := noTimeout // the next regular cycle, if this one ran early
 		for a.host.sleep(context.Background(), 0) == nil {
-			p.again = false
+			p.wakePending = false
 			p.cycle()
 			p.publish()
-			p.again = p.again || a.host.Now() >= due
+			p.wakePending = p.wakePending || a.host.Now() >= due
 			due = a.host.Now() + p.cl.Config.LoopWait
-			if !a.host.Await(context.Background(), p.cl.Config.LoopWait, func() bool { return p.again }) {
+			if !a.host.Await(context.Background(), p.cl.Config.LoopWait, func() bool { return p.wakePending }) {
 				due = noTimeout
 			}
 		}
@@ -84,13 +84,13 @@ func (p *patroni) cycle() {
 	}
 	key, held := snap.Item(lease.KeyLeader)
 	leader := string(key.Value)
-	mine := held && leader == p.n.name && p.session != nil && key.Session == p.session.ID()
+	isHolder := held && leader == p.n.name && p.session != nil && key.Session == p.session.ID()
 	switch {
 	case p.working:
 	case p.n.disk.data != postgres.DataReady:
-		p.join(leader, held && !mine)
+		p.join(leader, held && !isHolder)
 		return
-	case mine:
+	case isHolder:
 		p.lead()
 	case held:
 		p.follow(leader)
@@ -101,7 +101,7 @@ func (p *patroni) cycle() {
 	default:
 		p.race()
 	}
-	if mine && !p.renew() && p.n.pg.primary {
+	if isHolder && !p.renew() && p.n.pg.primary {
 		p.logStatus("demoted self because failed to update leader lock")
 		p.demote("")
 	}
@@ -151,7 +151,7 @@ func (p *patroni) work(do func()) {
 	p.working = true
 	p.host.resume(p.host.begin(func() {
 		do()
-		p.working, p.again = false, true
+		p.working, p.wakePending = false, true
 	}))
 }
 
@@ -255,18 +255,18 @@ func (p *patroni) publish() {
 // ask sends a request to all other members concurrently, and returns the responses that arrive in time. members maps
 // names to URLs.
 func ask[T any](p *patroni, members map[string]string, limit time.Duration, loss float64,
-	question func(to *Node) T) map[string]T {
-	left, said := 0, map[string]T{}
+	request func(to *Node) T) map[string]T {
+	left, responses := 0, map[string]T{}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		if name == p.n.name {
 			continue
 		}
 		left++
-		var answer T
-		p.send(members[name], loss, func(to *Node) { answer = question(to) }, func() {
-			p.host.Do(func() { said[name] = answer })
+		var respond T
+		p.send(members[name], loss, func(to *Node) { respond = request(to) }, func() {
+			p.host.Do(func() { responses[name] = respond })
 		})
 	}
-	p.host.Await(context.Background(), limit, func() bool { return len(said) == left })
-	return said
+	p.host.Await(context.Background(), limit, func() bool { return len(responses) == left })
+	return responses
 }

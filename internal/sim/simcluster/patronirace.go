@@ -18,8 +18,8 @@ func (p *patroni) race() {
 			continue
 		}
 		more := max(s.Received, s.Replayed) > at
-		former := p.isSync() && strings.EqualFold(name, p.cl.Sync.Leader)
-		if !s.InRecovery || more && !former || p.cl.Failover.Candidate == name {
+		wasSyncLeader := p.isSync() && strings.EqualFold(name, p.cl.Sync.Leader)
+		if !s.InRecovery || more && !wasSyncLeader || p.cl.Failover.Candidate == name {
 			healthiest = false
 		}
 		if ahead = ahead || more; !more && p.votes(name) {
@@ -33,7 +33,7 @@ func (p *patroni) race() {
 		}
 		return
 	}
-	p.again = true
+	p.wakePending = true
 	txn := dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader}},
 		Then: []dcs.Op{dcs.PutSession(lease.KeyLeader, []byte(n.name), p.session.ID())}}
 	if p.cl.Failover.Requested() {
@@ -99,10 +99,10 @@ func (p *patroni) failsafeCheck() bool {
 	if _, listed := members[p.n.name]; !p.cl.Config.FailsafeMode || !listed {
 		return false
 	}
-	said := ask(p, members, 2*time.Second, p.w.opt.Net.LoseReply,
+	responses := ask(p, members, 2*time.Second, p.w.opt.Net.LoseReply,
 		func(to *Node) bool { return to.agent.accept(p.n.name) })
 	for name := range members {
-		if name != p.n.name && !said[name] {
+		if name != p.n.name && !responses[name] {
 			return false
 		}
 	}

@@ -20,20 +20,20 @@ const (
 
 // server is the volatile state of a postmaster and its sessions. disk is the persistent state.
 type server struct {
-	state      pgState
-	master     *process // the postmaster; while frozen it handles no signals, but its sessions continue
-	parent     *guard   // nil if started manually or by Patroni
-	asPrimary  bool     // the guard started it as primary or promoted it
-	primary    bool     // it has left recovery and accepts writes
-	epoch      uint64   // the epoch in which it was started or promoted; 0 under Patroni
-	began      time.Duration
-	generation int // incremented whenever the postmaster starts or exits
-	frozen     time.Duration
-	promoting  bool
-	marking    bool // standby.signal is about to be written
-	stuck      bool // it ignores a fast shutdown
-	retired    bool // it was told to stop for a handover
-	unmarked   bool // started manually without standby.signal; see disk.signalMissed
+	state         pgState
+	postmaster    *process // the postmaster; while frozen it handles no signals, but its sessions continue
+	parent        *guard   // nil if started manually or by Patroni
+	asPrimary     bool     // the guard started it as primary or promoted it
+	primary       bool     // it has left recovery and accepts writes
+	epoch         uint64   // the epoch in which it was started or promoted; 0 under Patroni
+	began         time.Duration
+	generation    int // incremented whenever the postmaster starts or exits
+	frozen        time.Duration
+	promoting     bool
+	writingSignal bool // standby.signal is about to be written
+	stuck         bool // it ignores a fast shutdown
+	retired       bool // it was told to stop for a handover
+	unmarked      bool // started manually without standby.signal; see disk.signalMissed
 
 	upstream  string // the primary_conninfo in effect
 	streaming bool
@@ -76,7 +76,7 @@ func (n *Node) Writable() bool {
 
 // accepts reports whether the server accepts new connections. Unlike existing sessions, those need the postmaster.
 func (n *Node) accepts() bool {
-	return n.pg.state == pgRunning && n.pg.frozen <= n.w.now && !n.pg.master.isFrozen()
+	return n.pg.state == pgRunning && n.pg.frozen <= n.w.now && !n.pg.postmaster.isFrozen()
 }
 
 var (
@@ -125,7 +125,7 @@ func (n *Node) pgStart(s start, done func(error)) {
 	n.pg = server{
 		state: pgStarting, began: w.now, parent: s.parent, asPrimary: s.primary, epoch: s.epoch, generation: gen,
 		upstream: s.upstream, task: done,
-		master: &process{n: n}, syncNames: n.disk.syncNames,
+		postmaster: &process{n: n}, syncNames: n.disk.syncNames,
 		unmarked: s.primary && n.disk.signalMissed && s.parent == nil,
 	}
 	d := w.span(100*time.Millisecond, 200*time.Millisecond, 600*time.Millisecond)
@@ -138,7 +138,7 @@ func (n *Node) pgStart(s start, done func(error)) {
 	if s.parent != nil {
 		s.parent.started(gen, s)
 	}
-	n.pg.master.post(d, func() { n.started(gen) })
+	n.pg.postmaster.post(d, func() { n.started(gen) })
 }
 
 // started is called when recovery ends or a replica reaches consistency.
@@ -148,7 +148,7 @@ func (n *Node) started(gen int) {
 		return
 	}
 	n.pg.state = pgRunning
-	n.pendingRestart, n.tooLow = false, false
+	n.pendingRestart, n.parameterTooLow = false, false
 	if n.pg.asPrimary {
 		n.disk.control = n.disk.tip.branch.tli // recovery ends with a checkpoint
 		n.opened()
@@ -160,7 +160,7 @@ func (n *Node) started(gen int) {
 	}
 	n.finishTask(nil)
 	if n.broken == brokenSoon {
-		n.pg.master.post(300*time.Millisecond, func() { n.exitUnexpectedly(gen) })
+		n.pg.postmaster.post(300*time.Millisecond, func() { n.exitUnexpectedly(gen) })
 	}
 }
 
@@ -204,7 +204,7 @@ func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
 	gen := n.pg.generation
 	n.pg.asPrimary, n.pg.epoch, n.pg.promoting, n.pg.task = true, epoch, true, done
 	n.pg.streaming, n.pg.source, n.pg.pending = false, nil, false
-	n.pg.master.post(w.span(50*time.Millisecond, 100*time.Millisecond, 800*time.Millisecond), func() {
+	n.pg.postmaster.post(w.span(50*time.Millisecond, 100*time.Millisecond, 800*time.Millisecond), func() {
 		if n.pg.generation != gen || n.pg.state != pgRunning {
 			return
 		}
@@ -269,7 +269,7 @@ func (n *Node) pgStop(done func()) {
 // pgFast sends SIGINT, which requests a fast shutdown.
 func (n *Node) pgFast(gen int) {
 	if n.pg.generation == gen && n.pg.state != pgStopped && !n.pg.stuck {
-		n.pg.master.run(func() { n.shutdown(gen) })
+		n.pg.postmaster.run(func() { n.shutdown(gen) })
 	}
 }
 
@@ -294,7 +294,7 @@ func (n *Node) shutdown(gen int) {
 		w.walAdvanced(n)
 		w.feed(n)
 	}
-	n.pg.master.post(w.span(20*time.Millisecond, 100*time.Millisecond, 900*time.Millisecond), func() {
+	n.pg.postmaster.post(w.span(20*time.Millisecond, 100*time.Millisecond, 900*time.Millisecond), func() {
 		if n.pg.generation != gen || n.pg.state != pgStopping {
 			return
 		}
@@ -302,13 +302,13 @@ func (n *Node) shutdown(gen int) {
 		if n.pg.primary {
 			n.disk.control = n.disk.tip.branch.tli
 		}
-		if g := n.pg.parent; g != nil && g.proving == gen {
+		if g := n.pg.parent; g != nil && g.awaitedGeneration == gen {
 			g.run(func() { g.iterate(g.rules.ShutdownProved(n.clock())) })
 		}
-		n.pg.master.post(w.span(0, 0, 300*time.Millisecond), func() { // archiver and walsenders
+		n.pg.postmaster.post(w.span(0, 0, 300*time.Millisecond), func() { // archiver and walsenders
 			if n.pg.generation == gen {
 				if n.pg.primary {
-					w.ship(n)
+					w.sendRemainingWAL(n)
 				}
 				n.exit("stopped")
 			}
@@ -323,7 +323,7 @@ func (n *Node) pgQuit(gen int, why string) {
 	if n.pg.generation != gen || n.pg.state == pgStopped {
 		return
 	}
-	n.pg.master.run(func() {
+	n.pg.postmaster.run(func() {
 		n.w.after(n.w.lag(), func() {
 			if n.pg.generation == gen && n.pg.state != pgStopped {
 				n.pgCrash(why)
@@ -352,13 +352,13 @@ func (n *Node) exit(why string) {
 	if !n.pg.primary && n.disk.tip != nil {
 		n.disk.control = n.disk.tip.branch.tli // the minimum recovery point's timeline
 	}
-	n.disk.signalMissed = n.disk.signalMissed || n.pg.marking && !n.disk.standbySignal
+	n.disk.signalMissed = n.disk.signalMissed || n.pg.writingSignal && !n.disk.standbySignal
 	w.history.closed(n)
 	if n.pg.primary {
 		w.history.walEnded(n, true)
 	}
 	old := n.pg
-	old.master.dead = true
+	old.postmaster.dead = true
 	n.pg = server{generation: old.generation + 1}
 	w.logf(n, "postgres: %s", why)
 	w.serverDown(n)

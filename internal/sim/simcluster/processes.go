@@ -18,7 +18,7 @@ func (n *Node) Kill() {
 		why = "host failure"
 	}
 	n.pgKill(why)
-	n.lost = true
+	n.poweredOff = true
 }
 
 // KillAgent kills only the agent. The guard and PostgreSQL keep running.
@@ -106,7 +106,7 @@ func (n *Node) FreezeGuard(d time.Duration) {
 // FreezePostmaster suspends the postmaster for d. It handles no signals, but its sessions continue.
 func (n *Node) FreezePostmaster(d time.Duration) {
 	if n.pg.state != pgStopped {
-		n.pg.master.freeze(d)
+		n.pg.postmaster.freeze(d)
 	}
 }
 
@@ -132,5 +132,5 @@ func (n *Node) Pause(d time.Duration) {
 // so is the postmaster, which therefore does not handle the death signal.
 func (n *Node) unfenceable() bool {
 	return !n.isPatroni && (n.agent == nil || n.agent.isFrozen()) && (n.guard == nil || n.guard.dead || n.guard.isFrozen()) &&
-		(n.pg.state == pgStopped || n.pg.master.isFrozen())
+		(n.pg.state == pgStopped || n.pg.postmaster.isFrozen())
 }

@@ -24,20 +24,20 @@ func TestRecordsReplay(t *testing.T) {
 		}
 		text, err := os.ReadFile(f)
 		require.NoError(t, err)
-		last, said, again := map[string]policy.Input{}, map[string]policy.Reason{}, NewScenario(Options{Details: true}, false)
+		last, reasons, again := map[string]policy.Input{}, map[string]policy.Reason{}, NewScenario(Options{Details: true}, false)
 		decide := func(v policy.View, c policy.Config) policy.Decision {
 			d, name := policy.Decide(v, c), v.Self.Name
-			if d.Reason == said[name] {
+			if d.Reason == reasons[name] {
 				return d
 			}
 			q := policy.NewInput(v, c)
 			changes, err := q.Diff(last[name])
 			require.NoError(t, err)
-			answer, err := again.block(append([]string{"decide " + name}, strings.Split(changes, "\n")...))
+			respond, err := again.block(append([]string{"decide " + name}, strings.Split(changes, "\n")...))
 			require.NoError(t, err, changes)
-			require.Equal(t, d.String()+"\n", answer, changes)
-			require.Equal(t, d, again.asked[name].Decide())
-			last[name], said[name], records, size = q, d.Reason, records+1, size+len(changes)
+			require.Equal(t, d.String()+"\n", respond, changes)
+			require.Equal(t, d, again.lastInputs[name].Decide())
+			last[name], reasons[name], records, size = q, d.Reason, records+1, size+len(changes)
 			return d
 		}
 		_, _, err = Play(string(text), Options{Decide: decide})

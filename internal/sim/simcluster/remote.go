@@ -48,16 +48,16 @@ func standbyCluster(a *arguments) {
 		return
 	}
 	a.w.standbySince = a.w.now
-	t := &a.w.truth
+	t := &a.w.oracle
 	t.lineage, t.opened, t.lineageNode, t.durable = nil, nil, nil, nil // the remote WAL is now authoritative
 	a.w.set(map[string]any{"standby_cluster": follows(a.node().host)})
 }
 
 // checkStandbyCluster checks that no member becomes a primary after it has seen that this is a standby cluster.
-func (w *World) checkStandbyCluster(n *Node, does string) {
+func (w *World) checkStandbyCluster(n *Node, action string) {
 	const task = 2 * time.Second // allows for a promotion that had already begun
 	if a := n.agent; w.standbySince != 0 && a != nil && a.store.lastRead > w.standbySince && w.now-w.standbySince > task {
-		w.violate("I12", "%s %s although the cluster has been a standby cluster for %v", n.host, does, w.now-w.standbySince)
+		w.violate("I12", "%s %s although the cluster has been a standby cluster for %v", n.host, action, w.now-w.standbySince)
 	}
 }
 

@@ -103,12 +103,12 @@ func (w *World) CheckReports(change func([]events.Leadership, []events.Outage)) 
 	if change != nil {
 		change(leaders, all)
 	}
-	say := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
+	errorf := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	for _, l := range leaders {
-		w.history.checkLeadership(l, say)
+		w.history.checkLeadership(l, errorf)
 	}
 	for _, o := range all {
-		w.history.checkOutage(o, say)
+		w.history.checkOutage(o, errorf)
 	}
 	return wrong, len(all)
 }
@@ -124,7 +124,7 @@ func since(t time.Time) time.Duration { return t.Sub(wallClock(0)) }
 func near(a, b time.Duration) bool { return (a - b).Abs() <= slack }
 
 // checkLeadership verifies that the member, and no other, accepted writes during the reported period.
-func (p *writeHistory) checkLeadership(l events.Leadership, say func(string, ...any)) {
+func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, ...any)) {
 	from, until := since(l.From), time.Duration(1<<62)
 	if !l.Until.IsZero() {
 		until = since(l.Until)
@@ -144,14 +144,14 @@ func (p *writeHistory) checkLeadership(l events.Leadership, say func(string, ...
 		return a.n.name == l.Member && (a.at-until).Abs() < startTime // other members may have seen the write later
 	})
 	if !began {
-		say("%s did not start accepting writes at %.3fs", l.Member, from.Seconds())
+		errorf("%s did not start accepting writes at %.3fs", l.Member, from.Seconds())
 	}
 	if !ended {
-		say("%s did not stop at %.3fs (presumed: %v)", l.Member, until.Seconds(), l.Presumed)
+		errorf("%s did not stop at %.3fs (presumed: %v)", l.Member, until.Seconds(), l.Presumed)
 	}
 	for _, a := range p.acks {
 		if a.n.name != l.Member && a.at > from+slack && a.at < until-slack && !p.twoWritersAt(a.at) {
-			say("%s acknowledged a write at %.3fs, in the leadership of %s from %.3fs to %.3fs", a.n.name, a.at.Seconds(),
+			errorf("%s acknowledged a write at %.3fs, in the leadership of %s from %.3fs to %.3fs", a.n.name, a.at.Seconds(),
 				l.Member, from.Seconds(), until.Seconds())
 			return
 		}
@@ -209,7 +209,7 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o events.Outage) 
 }
 
 // checkOutage verifies that no write was acknowledged during a reported outage, and that its details are correct.
-func (p *writeHistory) checkOutage(o events.Outage, say func(string, ...any)) {
+func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any)) {
 	from, until := since(o.Began), time.Duration(1<<62)
 	if !o.Ended.IsZero() {
 		until = since(o.Ended)
@@ -217,7 +217,7 @@ func (p *writeHistory) checkOutage(o events.Outage, say func(string, ...any)) {
 	of := fmt.Sprintf("%s from %.3fs to %.3fs, %s to %s:", o.Kind, from.Seconds(), until.Seconds(), o.From, o.To)
 	for _, a := range p.acks {
 		if a.at > from+slack && a.at < until-slack && !o.AtMost {
-			say("%s a write was acknowledged at %.3fs by %s", of, a.at.Seconds(), a.n.name)
+			errorf("%s a write was acknowledged at %.3fs by %s", of, a.at.Seconds(), a.n.name)
 			return
 		}
 	}
@@ -237,33 +237,33 @@ func (p *writeHistory) checkOutage(o events.Outage, say func(string, ...any)) {
 		return
 	}
 	if before == nil || before.n.name != o.From {
-		say("%s the previous primary was not %s", of, o.From)
+		errorf("%s the previous primary was not %s", of, o.From)
 		return
 	}
 	if o.To != "" && (after == nil || after.n.name != o.To) {
-		say("%s the next primary was not %s", of, o.To)
+		errorf("%s the next primary was not %s", of, o.To)
 		return
 	}
 	if !o.AtMost && !near(before.until, from) && !p.twoWritersAt(after.from) {
-		say("%s it began at %.3fs", of, before.until.Seconds())
+		errorf("%s it began at %.3fs", of, before.until.Seconds())
 	}
 	if after == nil {
 		return
 	}
 	if !o.AtMost && !near(after.from, until) {
-		say("%s it ended at %.3fs", of, after.from.Seconds())
+		errorf("%s it ended at %.3fs", of, after.from.Seconds())
 	}
-	orderly := before.planned || before.last != nil && before.clean
+	graceful := before.planned || before.last != nil && before.clean
 	if restart := before.n == after.n; restart != (o.Kind == events.KindRestart) ||
-		o.Kind == events.KindSwitchover && !orderly ||
+		o.Kind == events.KindSwitchover && !graceful ||
 		o.Kind == events.KindFailover && before.planned && before.clean && !o.AtMost {
-		say("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.planned, before.clean)
+		errorf("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.planned, before.clean)
 	}
-	p.checkLoss(o, before, after, of, say)
+	p.checkLoss(o, before, after, of, errorf)
 }
 
 // checkLoss verifies a data loss that is reported as certain.
-func (p *writeHistory) checkLoss(o events.Outage, before, after *writableInterval, of string, say func(string, ...any)) {
+func (p *writeHistory) checkLoss(o events.Outage, before, after *writableInterval, of string, errorf func(string, ...any)) {
 	if !o.Loss.Certain {
 		return
 	}
@@ -279,8 +279,8 @@ func (p *writeHistory) checkLoss(o events.Outage, before, after *writableInterva
 	})
 	switch {
 	case lost > 0 && o.Loss.Bytes == 0:
-		say("%s %d acknowledged writes were lost: %s", of, lost, o.Loss.Text)
+		errorf("%s %d acknowledged writes were lost: %s", of, lost, o.Loss.Text)
 	case all && o.Loss.Bytes > 0:
-		say("%s nothing was lost: %s", of, o.Loss.Text)
+		errorf("%s nothing was lost: %s", of, o.Loss.Text)
 	}
 }

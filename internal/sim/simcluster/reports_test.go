@@ -12,7 +12,7 @@ import (
 // An incident report names what prolonged an outage: a pause, or a DCS outage. An incident that cost no writes is
 // reported as well.
 func TestOutageDelayCauses(t *testing.T) {
-	report := func(commands ...string) rest.Overview {
+	overviewAfter := func(commands ...string) rest.Overview {
 		p := NewScenario(Options{}, true)
 		defer func() { p.World().Close() }()
 		for _, c := range append([]string{"model writes=1s"}, commands...) {
@@ -20,7 +20,7 @@ func TestOutageDelayCauses(t *testing.T) {
 		}
 		return overview(t, p.World())
 	}
-	o := report("cluster a b c", "run 20s", "pause on", "run 5s", "kill-postgres a", "run 60s", "pause off", "run 40s")
+	o := overviewAfter("cluster a b c", "run 20s", "pause on", "run 5s", "kill-postgres a", "run 60s", "pause off", "run 40s")
 	require.Len(t, o.Outages, 1)
 	require.Regexp(t, "; the cluster was paused from .* to .*, which disables automatic restart and failover$",
 		o.Outages[0].Cause)
@@ -28,12 +28,12 @@ func TestOutageDelayCauses(t *testing.T) {
 	require.Equal(t, events.RemarkPaused, o.Remarks[0].Kind)
 
 	cut := []string{"run 20s", "cut a dcs", "cut b dcs", "cut c dcs", "run 60s", "heal", "run 40s"}
-	o = report(append([]string{"cluster a b c"}, cut...)...)
+	o = overviewAfter(append([]string{"cluster a b c"}, cut...)...)
 	require.Len(t, o.Outages, 1)
 	require.Contains(t, o.Outages[0].Cause, "; a, b, c could not reach the DCS from ")
 	require.Contains(t, o.Outages[0].Spent, " while the DCS was unreachable")
 
-	o = report(append([]string{"cluster a b c failsafe=on"}, cut...)...)
+	o = overviewAfter(append([]string{"cluster a b c failsafe=on"}, cut...)...)
 	require.Empty(t, o.Outages)
 	require.Equal(t, []string{"a", "b", "c"}, o.Remarks[0].Members)
 	require.Contains(t, o.Remarks[0].Text, "a, b, c could not reach the DCS from ")

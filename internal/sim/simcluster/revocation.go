@@ -46,5 +46,5 @@ func (n *Node) isRevoked() bool {
 			have++
 		}
 	}
-	return n.w.truth.revoked[n.pg.epoch] && have < n.pg.acks.Count
+	return n.w.oracle.revoked[n.pg.epoch] && have < n.pg.acks.Count
 }

@@ -45,8 +45,8 @@ func rollBack(a *arguments) {
 		n.runsRolledBack = n.pg.generation
 		n.w.serverDown(n)
 		// The timeline now exists in two versions, and the next primary may continue either.
-		n.w.truth.lineage = nil
-		n.w.truth.lineageNode = nil
+		n.w.oracle.lineage = nil
+		n.w.oracle.lineageNode = nil
 	default:
 		want(false)
 	}
@@ -58,8 +58,8 @@ func (n *Node) CanRollBack() bool {
 		return false
 	}
 	for _, other := range n.w.nodes {
-		promised := n.w.truth.durable
-		if other != n && other.disk.data == postgres.DataReady && (promised == nil || other.disk.tip.contains(promised)) {
+		durable := n.w.oracle.durable
+		if other != n && other.disk.data == postgres.DataReady && (durable == nil || other.disk.tip.contains(durable)) {
 			return true
 		}
 	}
@@ -73,8 +73,8 @@ func (n *Node) RollbackIsRecorded() bool {
 	if err != nil {
 		return false
 	}
-	note, _ := cluster.ParseLeaseMetadata(record.Metadata)
-	flushed, end := note.Flushed.Members[n.name], n.snapshot.disk.tip.position()
+	metadata, _ := cluster.ParseLeaseMetadata(record.Metadata)
+	flushed, end := metadata.Flushed.Members[n.name], n.snapshot.disk.tip.position()
 	return end.Timeline <= flushed.Timeline && end.LSN < flushed.LSN
 }
 

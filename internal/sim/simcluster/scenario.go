@@ -15,12 +15,12 @@ import (
 
 // Scenario runs scenario commands one at a time. Play runs a whole scenario file.
 type Scenario struct {
-	opt   Options
-	w     *World
-	asked map[string]policy.Input // each member's last input to the decide command
-	lines []string
-	mute  bool
-	quiet bool
+	opt        Options
+	w          *World
+	lastInputs map[string]policy.Input // each member's last input to the decide command
+	lines      []string
+	muted      bool
+	quiet      bool
 }
 
 // NewScenario returns an empty scenario. quiet disables the output, which is faster.
@@ -65,14 +65,14 @@ func (s *Scenario) block(commands []string) (string, error) {
 
 // decide runs the policy on a member's recorded input.
 func (s *Scenario) decide(member, changes string) (string, error) {
-	q, err := s.asked[member].Apply(changes)
+	q, err := s.lastInputs[member].Apply(changes)
 	if err != nil {
 		return "", fmt.Errorf("decide %s: %w", member, err)
 	}
-	if s.asked == nil {
-		s.asked = map[string]policy.Input{}
+	if s.lastInputs == nil {
+		s.lastInputs = map[string]policy.Input{}
 	}
-	s.asked[member] = q
+	s.lastInputs[member] = q
 	d := q.Decide()
 	if !s.opt.Details {
 		d.Detail = ""
@@ -107,7 +107,7 @@ func (s *Scenario) cluster(a *arguments) {
 	opt := s.opt
 	if !s.quiet {
 		opt.Out = func(line string) {
-			if !s.mute {
+			if !s.muted {
 				s.lines = append(s.lines, line)
 			}
 		}
@@ -134,11 +134,11 @@ func (s *Scenario) cluster(a *arguments) {
 		}
 		return
 	}
-	s.mute = true
-	defer func() { s.mute = false }()
-	odds := s.w.opt.Net
+	s.muted = true
+	defer func() { s.muted = false }()
+	probabilities := s.w.opt.Net
 	s.w.opt.Net.LoseReply, s.w.opt.Net.LoseRequest, s.w.opt.Net.Late = 0, 0, 0
-	defer func() { s.w.opt.Net = odds }()
+	defer func() { s.w.opt.Net = probabilities }()
 	if !s.w.Bootstrap() {
 		panic(commandError{fmt.Errorf("the cluster did not become healthy:\n%s", s.w.Status())})
 	}
@@ -152,7 +152,7 @@ func (s *Scenario) model(a *arguments) {
 		"latency": &o.Net.Latency, "jitter": &o.Net.Jitter, "late-by": &o.Net.LateBy, "fence-lag": &o.FenceLag,
 		"writes": &o.Writes, "expiry-delay": &o.MaxExpiryDelay, "drain": &o.DrainTime, "agent-grace": &o.AgentGracePeriod,
 	}
-	odds := map[string]*float64{"lose-request": &o.Net.LoseRequest, "lose-reply": &o.Net.LoseReply, "late": &o.Net.Late}
+	probabilities := map[string]*float64{"lose-request": &o.Net.LoseRequest, "lose-reply": &o.Net.LoseReply, "late": &o.Net.Late}
 	for a.more() {
 		k, v, _ := strings.Cut(a.next(), "=")
 		switch {
@@ -166,8 +166,8 @@ func (s *Scenario) model(a *arguments) {
 			o.Rand = rand.New(rand.NewPCG(must(strconv.ParseUint(v, 10, 64)), worldStream))
 		case spans[k] != nil:
 			*spans[k] = must(time.ParseDuration(v))
-		case odds[k] != nil:
-			*odds[k] = must(strconv.ParseFloat(v, 64))
+		case probabilities[k] != nil:
+			*probabilities[k] = must(strconv.ParseFloat(v, 64))
 		default:
 			want(false)
 		}
@@ -235,8 +235,8 @@ func (s *Scenario) tick(words *arguments) {
 func (s *Scenario) stabilize(*arguments) {
 	w := s.w
 	w.hold(false)
-	w.quiet = w.now
-	if !w.RunUntil(2*time.Minute, func() bool { return w.now-w.quiet > 12*time.Second }) {
+	w.lastOutput = w.now
+	if !w.RunUntil(2*time.Minute, func() bool { return w.now-w.lastOutput > 12*time.Second }) {
 		s.print("still changing after 2m")
 	}
 }
@@ -259,8 +259,8 @@ func (s *Scenario) endFaults(*arguments) {
 	w.operator(dcs.Put(cluster.KeyConfig, cluster.EncodeConfig(w.rawConfig())))
 	w.operator(dcs.Put(cluster.KeyFailover, []byte("{}")))
 	it := w.store.item(cluster.KeyInitialize)
-	if w.truth.lineage != nil && it.Session == "" && !(cluster.Initialize{SystemID: string(it.Value)}).Valid() {
-		w.operator(dcs.Put(cluster.KeyInitialize, []byte(w.truth.lineage.branch.sysid)))
+	if w.oracle.lineage != nil && it.Session == "" && !(cluster.Initialize{SystemID: string(it.Value)}).Valid() {
+		w.operator(dcs.Put(cluster.KeyInitialize, []byte(w.oracle.lineage.branch.sysid)))
 	}
 }
 

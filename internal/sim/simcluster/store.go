@@ -105,12 +105,12 @@ func (s *store) open(n *Node, ttl time.Duration, patroni bool) *session {
 	s.opened++
 	se := &session{id: "s" + strconv.Itoa(s.opened), ttl: ttl, host: n, patroni: patroni}
 	s.sessions[se.id] = se
-	s.keep(se)
+	s.renewSession(se)
 	s.watchExpiry(se)
 	return se
 }
 
-func (s *store) keep(se *session) { se.expires = s.w.now + se.ttl + s.w.opt.MaxExpiryDelay }
+func (s *store) renewSession(se *session) { se.expires = s.w.now + se.ttl + s.w.opt.MaxExpiryDelay }
 
 // watchExpiry schedules the session's expiry, and reschedules it if the session is renewed.
 func (s *store) watchExpiry(se *session) {
@@ -132,7 +132,7 @@ func (s *store) renew(id string) error {
 	if se == nil {
 		return dcs.ErrSessionLost
 	}
-	s.keep(se)
+	s.renewSession(se)
 	return nil
 }
 
@@ -159,20 +159,20 @@ func (s *store) end(id string) {
 
 // storeClient is an agent's DCS client.
 type storeClient struct {
-	a        *agent
-	session  string        // the most recent session
-	kept     time.Duration // when the last session request was sent, on the node's clock
-	lastRead time.Duration // simulated time of the last successful read
-	failed   bool          // the last read failed
-	reads    int
-	seen     seenRecord // for the invariant checks
-	cached   storeState // the newest state seen in watch events and responses
-	heard    time.Duration
+	a           *agent
+	session     string        // the most recent session
+	lastRenewal time.Duration // when the last session request was sent, on the node's clock
+	lastRead    time.Duration // simulated time of the last successful read
+	failed      bool          // the last read failed
+	reads       int
+	seen        seenRecord // for the invariant checks
+	cached      storeState // the newest state seen in watch events and responses
+	lastContact time.Duration
 }
 
 // updateCache records the state from a watch event or a response, which may be outdated.
 func (s *storeClient) updateCache(now storeState) {
-	s.heard = s.a.w.now
+	s.lastContact = s.a.w.now
 	if now.revision > s.cached.revision {
 		s.cached = now
 	}
@@ -184,7 +184,7 @@ func (s *storeClient) Cached() (dcs.Snapshot, time.Duration, bool) {
 		return dcs.Snapshot{}, 0, false
 	}
 	s.seen.observe(s.cached.Snapshot, s.a.n.w.record, s.a.n.clock())
-	return s.cached.Snapshot, s.a.w.now - s.heard, true
+	return s.cached.Snapshot, s.a.w.now - s.lastContact, true
 }
 
 // reply is the response to a DCS request.
@@ -200,16 +200,16 @@ type reply struct {
 func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 	n, w := s.a.n, s.a.w
 	var got reply
-	err := s.a.host.await(ctx, func(answer func()) {
-		arrives := w.trip() + n.slowStore/2
+	err := s.a.host.await(ctx, func(respond func()) {
+		latency := w.networkDelay() + n.slowStore/2
 		late := w.chance(w.opt.Net.Late)
 		if late {
-			arrives += w.span(0, 0, w.opt.Net.LateBy)
+			latency += w.span(0, 0, w.opt.Net.LateBy)
 		}
 		if !n.storeLink() || w.chance(w.opt.Net.LoseRequest) {
 			return
 		}
-		w.after(arrives, func() {
+		w.after(latency, func() {
 			if !late && !n.storeLink() { // a late request was in flight before the link was cut
 				return
 			}
@@ -217,7 +217,7 @@ func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 			if s.a.patroni != nil && ctx.Err() != nil { // the client has disconnected
 				return
 			}
-			back := w.trip() + n.slowStore/2
+			back := w.networkDelay() + n.slowStore/2
 			switch {
 			case n.loseReply > 0 && r.result.Versions != nil:
 				n.loseReply--
@@ -225,7 +225,7 @@ func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 			case n.storeLink() && !w.chance(w.opt.Net.LoseReply):
 				s.a.post(back, func() {
 					got = r
-					answer()
+					respond()
 				})
 			}
 		})
@@ -254,10 +254,10 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 	s.a.checkYields("Store.Commit")
 	on := s.a.w.sending(s.a, txn)
 	r := s.call(ctx, func() (r reply) {
-		s.a.w.truth.performing = on
+		s.a.w.oracle.performing = on
 		s.a.w.history.writeApplied(s.a)
 		r.result, r.err = s.a.w.store.commit(s.a.n, txn)
-		s.a.w.truth.performing = nil
+		s.a.w.oracle.performing = nil
 		r.at = s.a.w.store.now()
 		return r
 	})
@@ -274,7 +274,7 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 // OpenSession implements ha.Store.
 func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	s.a.checkYields("Store.OpenSession")
-	s.kept = s.a.n.clock()
+	s.lastRenewal = s.a.n.clock()
 	r := s.call(ctx, func() reply { return reply{session: s.a.w.store.open(s.a.n, ttl, s.a.patroni != nil)} })
 	if r.err != nil {
 		return nil, r.err
@@ -311,7 +311,7 @@ func (s *storeSession) TTL() time.Duration { return s.se.ttl }
 // Renew implements dcs.Session.
 func (s *storeSession) Renew(ctx context.Context) error {
 	s.store.a.checkYields("Session.Renew")
-	s.store.kept = s.store.a.n.clock()
+	s.store.lastRenewal = s.store.a.n.clock()
 	return s.store.call(ctx, func() reply { return reply{err: s.store.a.w.store.renew(s.se.id)} }).err
 }
 

@@ -61,7 +61,7 @@ func (w *World) request(leader, candidate string, in time.Duration) {
 // operator modifies the DCS directly, as an operator would.
 func (w *World) operator(op dcs.Op) {
 	if op.Key == lease.KeyLease {
-		w.truth.deleted = true
+		w.oracle.deleted = true
 	}
 	_, _ = w.store.commit(nil, dcs.Txn{Then: []dcs.Op{op}})
 }
@@ -188,8 +188,8 @@ func (n *Node) describe() string {
 	return strings.Join(parts, " ")
 }
 
-// isLeader reports whether the node's server accepts writes, or is the standby leader of a standby cluster.
-func (n *Node) isLeader() bool {
+// isActiveLeader reports whether the node's server accepts writes, or is the standby leader of a standby cluster.
+func (n *Node) isActiveLeader() bool {
 	return !n.remote && (n.Writable() || n.pg.streaming && n.pg.source.remote)
 }
 
@@ -198,7 +198,7 @@ func (n *Node) isLeader() bool {
 func (w *World) Healthy() bool {
 	var primary *Node
 	for _, n := range w.nodes {
-		if n.isLeader() {
+		if n.isActiveLeader() {
 			if primary != nil {
 				return false
 			}

@@ -2,8 +2,8 @@ package simcluster
 
 import "time"
 
-// ship sends the remaining WAL to every connected, live replica during a clean shutdown.
-func (w *World) ship(up *Node) {
+// sendRemainingWAL sends the remaining WAL to every connected, live replica during a clean shutdown.
+func (w *World) sendRemainingWAL(up *Node) {
 	for _, n := range w.nodes {
 		if n.pg.streaming && n.pg.source == up && n.pg.state == pgRunning && n.pg.frozen <= w.now && n.receiverFrozenUntil <= w.now &&
 			w.link(n, up) {
@@ -24,7 +24,7 @@ func (n *Node) connect() {
 		n.retry()
 		return
 	}
-	if up == nil || up == n || !up.accepts() || n.pg.master.isFrozen() || !w.link(n, up) {
+	if up == nil || up == n || !up.accepts() || n.pg.postmaster.isFrozen() || !w.link(n, up) {
 		n.retry()
 		return
 	}
@@ -59,7 +59,7 @@ func (w *World) feed(up *Node) {
 		if n.pg.streaming && n.pg.source == up && !n.pg.pending && n.disk.tip != up.disk.tip {
 			n.pg.pending = true
 			gen, upLife, tip := n.pg.generation, up.pg.generation, up.disk.tip
-			w.after(w.trip()+n.walDelay, func() {
+			w.after(w.networkDelay()+n.walDelay, func() {
 				if n.pg.generation != gen || n.pg.source != up {
 					return
 				}
@@ -72,7 +72,7 @@ func (w *World) feed(up *Node) {
 					n.disk.tip = tip
 					w.feed(n) // cascading replicas
 					if len(up.pg.waiting) > 0 {
-						w.after(w.trip(), func() {
+						w.after(w.networkDelay(), func() {
 							if up.pg.generation == upLife {
 								up.release()
 							}

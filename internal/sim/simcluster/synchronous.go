@@ -108,8 +108,8 @@ func (n *Node) admitClients() {
 func (w *World) recordDurable(n *Node, r *record) {
 	it := w.store.item(cluster.KeySync)
 	key := cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync
-	if old := w.truth.durable; key.Leader != "" && w.standbySince == 0 && !n.remote && n.legitimate() && (old == nil || !old.contains(r)) {
-		w.truth.durable = r
+	if old := w.oracle.durable; key.Leader != "" && w.standbySince == 0 && !n.remote && n.legitimate() && (old == nil || !old.contains(r)) {
+		w.oracle.durable = r
 	}
 }
 
@@ -122,7 +122,7 @@ func (n *Node) legitimate() bool {
 
 // checkDurability checks that a new primary has every commit that was acknowledged or visible to clients.
 func (w *World) checkDurability(n *Node) {
-	if r := w.truth.durable; r != nil && !n.disk.tip.contains(r) {
+	if r := w.oracle.durable; r != nil && !n.disk.tip.contains(r) {
 		w.violate("I5", "%s accepts writes at %s but lacks the commit at %s, which was acknowledged or read", n.host,
 			position(n.disk.tip), position(r))
 	}

@@ -78,16 +78,16 @@ func (r *record) common(x *record) *record {
 
 // mayStream is PostgreSQL's own check before streaming from a server whose WAL ends at up. It compares only timeline
 // IDs and LSNs, never content.
-func mayStream(mine, up *record) bool {
-	if mine.branch.sysid != up.branch.sysid {
+func mayStream(local, up *record) bool {
+	if local.branch.sysid != up.branch.sysid {
 		return false
 	}
-	if mine.branch.tli == up.branch.tli {
-		return mine.lsn <= up.lsn
+	if local.branch.tli == up.branch.tli {
+		return local.lsn <= up.lsn
 	}
 	for _, s := range up.branch.history.Switches {
-		if s.Timeline == mine.branch.tli {
-			return mine.lsn <= s.LSN
+		if s.Timeline == local.branch.tli {
+			return local.lsn <= s.LSN
 		}
 	}
 	return false
@@ -95,15 +95,15 @@ func mayStream(mine, up *record) bool {
 
 // rewindTarget returns what pg_rewind concludes from the two histories. needed is false if it reports that no rewind is
 // required. safe reports, based on content, whether the result would match the source.
-func rewindTarget(mine, source *record, mineControl, sourceControl wal.Timeline) (needed, safe bool) {
-	if mineControl == sourceControl {
-		return false, source.contains(mine) || mine.contains(source)
+func rewindTarget(local, source *record, localControl, sourceControl wal.Timeline) (needed, safe bool) {
+	if localControl == sourceControl {
+		return false, source.contains(local) || local.contains(source)
 	}
-	fork := apparentFork(mine.branch, source.branch)
-	if mine.lsn <= fork { // pg_rewind sees a direct ancestor
-		return false, source.contains(mine)
+	fork := apparentFork(local.branch, source.branch)
+	if local.lsn <= fork { // pg_rewind sees a direct ancestor
+		return false, source.contains(local)
 	}
-	if c := mine.common(source); c == nil || c.lsn < fork {
+	if c := local.common(source); c == nil || c.lsn < fork {
 		return true, false
 	}
 	return true, true
@@ -111,12 +111,12 @@ func rewindTarget(mine, source *record, mineControl, sourceControl wal.Timeline)
 
 // otherBranch returns the newest timeline ID that both histories have with the same parent, if it comes from different
 // promotions, and 0 otherwise.
-func otherBranch(mine, theirs *record) wal.Timeline {
-	if mine == nil {
+func otherBranch(local, remote *record) wal.Timeline {
+	if local == nil {
 		return 0
 	}
-	for b := theirs.branch; b != nil; b = b.parent {
-		for a := mine.branch; a != nil; a = a.parent {
+	for b := remote.branch; b != nil; b = b.parent {
+		for a := local.branch; a != nil; a = a.parent {
 			if a.tli != b.tli || a.parent == nil || a.history.From(a.tli) != b.history.From(b.tli) {
 				continue
 			}

@@ -122,7 +122,7 @@ func forecastOf(t *testing.T, w *World, lost []string) (f forecast.Forecast) {
 // writes lets clients write to any primary. It returns the final leader, the time of the first acknowledged commit, and
 // whether commits were acknowledged near the end.
 func (w *World) writes(within time.Duration) (leader string, first time.Duration, last bool) {
-	began, first, lately := w.now, time.Duration(-1), time.Duration(0)
+	began, first, lastWrite := w.now, time.Duration(-1), time.Duration(0)
 	for w.now-began < within {
 		for _, n := range w.nodes {
 			if n.Writable() && len(n.pg.waiting) == 0 {
@@ -132,29 +132,29 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 		w.Run(50 * time.Millisecond)
 		leader = ""
 		for _, n := range w.nodes {
-			if n.isLeader() {
+			if n.isActiveLeader() {
 				leader = n.name
 			}
 			if n.Writable() && !n.remote && len(n.pg.waiting) == 0 {
-				lately = w.now
+				lastWrite = w.now
 			}
 		}
-		if lately > 0 && first < 0 {
+		if lastWrite > 0 && first < 0 {
 			first = w.now - began
 		}
 	}
-	return leader, first, w.now-lately < within/4
+	return leader, first, w.now-lastWrite < within/4
 }
 
 // remedy translates a forecast's advice into scenario commands.
 func remedy(advice string) string {
-	who, offline := strings.CutSuffix(strings.TrimSuffix(advice, " and resume the cluster"), " back online")
+	requester, offline := strings.CutSuffix(strings.TrimSuffix(advice, " and resume the cluster"), " back online")
 	to, failover := strings.CutPrefix(advice, "force a failover to ")
 	switch {
 	case advice == "restore the DCS":
 		return "heal"
 	case offline:
-		return "pause off; restart " + strings.TrimPrefix(who, "bring ")
+		return "pause off; restart " + strings.TrimPrefix(requester, "bring ")
 	case failover:
 		to, _, _ = strings.Cut(to, ",")
 		return "failover " + to

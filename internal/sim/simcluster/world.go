@@ -75,7 +75,7 @@ type World struct {
 	events  uint64
 
 	violations   []Violation
-	truth        truth
+	oracle       oracle
 	history      writeHistory
 	sysids       uint64
 	wakesHeld    bool
@@ -85,7 +85,7 @@ type World struct {
 	settings     map[string]any  // overrides of the default dynamic configuration
 	records      [2]parsedRecord // cache of recently parsed records
 	zero         time.Duration   // the origin of printed times
-	quiet        time.Duration   // time of the last output
+	lastOutput   time.Duration   // time of the last output
 	backup       []byte          // of the lease record
 	dcsBackup    []dcs.Item      // of all permanent keys
 }
@@ -108,7 +108,7 @@ func NewWorld(opt Options) *World {
 	}
 	w := &World{opt: opt, hash: 14695981039346656037}
 	w.store = newStore(w)
-	w.truth.released, w.truth.revoked = map[uint64]string{}, map[uint64]bool{}
+	w.oracle.released, w.oracle.revoked = map[uint64]string{}, map[uint64]bool{}
 	return w
 }
 
@@ -221,15 +221,15 @@ func (w *World) logf(n *Node, format string, args ...any) {
 	if n != nil {
 		w.mix(uint64(n.index))
 	}
-	w.quiet = w.now
+	w.lastOutput = w.now
 	if w.opt.Out == nil {
 		return
 	}
-	who := "-"
+	requester := "-"
 	if n != nil {
-		who = n.host
+		requester = n.host
 	}
-	w.opt.Out(fmt.Sprintf("%7.2fs %s %s", (w.now - w.zero).Seconds(), who, fmt.Sprintf(format, args...)))
+	w.opt.Out(fmt.Sprintf("%7.2fs %s %s", (w.now - w.zero).Seconds(), requester, fmt.Sprintf(format, args...)))
 }
 
 // span returns a random duration between lo and hi, or nominal without Options.Rand.

@@ -132,16 +132,16 @@ func (c *Cluster) Text(i int, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(),
 		process.ReadyTimeout) // the test's context is canceled before cleanup
 	defer cancel()
-	answer, err := c.send(ctx, http.MethodGet, c.URLs()[i]+path, nil)
-	return string(answer), err
+	response, err := c.send(ctx, http.MethodGet, c.URLs()[i]+path, nil)
+	return string(response), err
 }
 
 func (c *Cluster) ask(ctx context.Context, method, url string, body, into any) error {
-	answer, err := c.send(ctx, method, url, body)
+	response, err := c.send(ctx, method, url, body)
 	if err != nil || into == nil {
 		return err
 	}
-	return json.Unmarshal(answer, into)
+	return json.Unmarshal(response, into)
 }
 
 func (c *Cluster) send(ctx context.Context, method, url string, body any) ([]byte, error) {
@@ -163,11 +163,11 @@ func (c *Cluster) send(ctx context.Context, method, url string, body any) ([]byt
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	answer, err := io.ReadAll(resp.Body)
+	response, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode >= 300 {
-		err = fmt.Errorf("%s %s returned %d: %s", method, url, resp.StatusCode, answer)
+		err = fmt.Errorf("%s %s returned %d: %s", method, url, resp.StatusCode, response)
 	}
-	return answer, err
+	return response, err
 }
 
 // Namespace creates a namespace if necessary, and grants Member exactly the permissions that Patroni's documentation

@@ -25,13 +25,13 @@ type consumer struct {
 	end     context.CancelFunc
 	running sync.WaitGroup
 
-	mu      sync.Mutex
-	address string
-	ledger  []commit // in order of arrival
-	open    []int    // rows of the transaction being received
-	at      wal.Position
-	ahead   int // commits received that a new leader lacked
-	again   int // commits that would be duplicates if it resumed from the slot's position
+	mu       sync.Mutex
+	address  string
+	received []commit // in order of arrival
+	open     []int    // rows of the transaction being received
+	at       wal.Position
+	ahead    int // commits received that a new leader lacked
+	again    int // commits that would be duplicates if it resumed from the slot's position
 }
 
 // commit is an entry of the ledger.
@@ -126,8 +126,8 @@ func (s *consumer) recognise(conn *pgconn.PgConn) error {
 		if left.Timeline != s.at.Timeline || s.at.LSN <= left.LSN {
 			continue
 		}
-		for len(s.ledger) > 0 && s.ledger[len(s.ledger)-1].end > left.LSN {
-			s.ledger = s.ledger[:len(s.ledger)-1]
+		for len(s.received) > 0 && s.received[len(s.received)-1].end > left.LSN {
+			s.received = s.received[:len(s.received)-1]
 			s.ahead++
 		}
 		s.at.LSN = left.LSN
@@ -151,7 +151,7 @@ func (s *consumer) compare(conn *pgconn.PgConn) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := len(s.ledger) - 1; i >= 0 && s.ledger[i].end > confirmed; i-- {
+	for i := len(s.received) - 1; i >= 0 && s.received[i].end > confirmed; i-- {
 		s.again++
 	}
 	return nil
@@ -179,7 +179,7 @@ func (s *consumer) take(conn *pgconn.PgConn, data []byte) error {
 			}
 			s.open = append(s.open, id)
 		} else if strings.HasPrefix(text, "COMMIT") {
-			s.ledger = append(s.ledger, commit{s.open, at})
+			s.received = append(s.received, commit{s.open, at})
 			s.at.LSN, s.open, confirm = at, nil, true
 		}
 	}
@@ -218,7 +218,7 @@ func (s *consumer) counts() map[int]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := map[int]int{}
-	for _, c := range s.ledger {
+	for _, c := range s.received {
 		for _, id := range c.rows {
 			all[id]++
 		}

@@ -101,8 +101,8 @@ func newTestbed(t *testing.T, patroni bool, mode string) *testbed {
 	closeConn(conn)
 	f.load = newLoad(f.c)
 	t.Cleanup(f.load.abort)
-	f.awaitWell()
-	f.load.silence()
+	f.awaitHealthy()
+	f.load.longestOutage()
 	return f
 }
 
@@ -113,8 +113,8 @@ func (f *testbed) program(n *rig.Node) {
 	}
 }
 
-// awaitWell waits until the cluster is healthy, has a synchronous standby, and accepts writes.
-func (f *testbed) awaitWell() time.Duration {
+// awaitHealthy waits until the cluster is healthy, has a synchronous standby, and accepts writes.
+func (f *testbed) awaitHealthy() time.Duration {
 	f.t.Helper()
 	began := time.Now()
 	f.c.AwaitHealthy(3 * time.Minute)
@@ -165,13 +165,13 @@ func (f *testbed) round(number int, rng *rand.Rand) {
 	}
 	rig.Sleep(context.Background(), lasts) // the duration of the fault
 	f.heal()
-	healed := f.awaitWell()
+	healed := f.awaitHealthy()
 	f.counts[name]++
-	silence := f.load.silence()
-	f.longest = max(f.longest, silence)
+	outage := f.load.longestOutage()
+	f.longest = max(f.longest, outage)
 	f.t.Logf("%d. %s (%s), %v: healthy after %v, longest write outage %v, %d rows written", number, name,
 		strings.Join(f.notes, ", "), lasts.Round(time.Millisecond), healed.Round(time.Millisecond),
-		silence.Round(time.Millisecond), f.load.count())
+		outage.Round(time.Millisecond), f.load.count())
 	f.check(f.c.AwaitLeader(), max(from-again, 1))
 }
 
@@ -267,7 +267,7 @@ func (f *testbed) summary() string {
 		fmt.Fprintf(&b, "%5d %s\n", f.counts[name], name)
 	}
 	fmt.Fprintf(&b, "%d writes acknowledged, %d more with a warning; %d rows read, %d of them unacknowledged\n",
-		f.load.count(), f.load.warned, f.load.seen, f.load.unsure)
+		f.load.count(), f.load.warned, f.load.seen, f.load.unacknowledged)
 	fmt.Fprintf(&b, "%d acknowledged writes lost, %d rows read and then lost, longest write outage %v", lost, seen,
 		f.longest.Round(time.Millisecond))
 	return b.String()

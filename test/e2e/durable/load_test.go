@@ -34,17 +34,17 @@ type load struct {
 	endSoft, endHard context.CancelFunc
 	running          sync.WaitGroup
 
-	mu      sync.Mutex
-	address string // connection string with all nodes
-	began   time.Time
-	rows    []row
-	flying  [sessions]int // row IDs in flight
-	acked   int
-	warned  int // commits acknowledged with a warning, which carry no guarantee
-	seen    int // rows read
-	unsure  int // rows read but never acknowledged
-	last    time.Time
-	longest time.Duration // longest write outage since the last call of silence
+	mu             sync.Mutex
+	address        string // connection string with all nodes
+	began          time.Time
+	rows           []row
+	inFlight       [sessions]int // row IDs in flight
+	acked          int
+	warned         int // commits acknowledged with a warning, which carry no guarantee
+	seen           int // rows read
+	unacknowledged int // rows read but never acknowledged
+	last           time.Time
+	longest        time.Duration // longest write outage since the last call of silence
 }
 
 func newLoad(c *rig.Cluster) *load {
@@ -124,14 +124,14 @@ func (l *load) write(session int, conn *pgconn.PgConn, warned *bool) error {
 	l.mu.Lock()
 	id := len(l.rows)
 	l.rows = append(l.rows, row{})
-	l.flying[session] = id
+	l.inFlight[session] = id
 	l.mu.Unlock()
 	*warned = false
 	_, err := conn.Exec(l.hard, fmt.Sprintf("insert into acked values (%d)", id)).ReadAll()
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.flying[session] = 0
+	l.inFlight[session] = 0
 	switch {
 	case err != nil:
 	case *warned:
@@ -163,7 +163,7 @@ func (l *load) read() {
 		}
 		l.mu.Lock()
 		settled := len(l.rows)
-		for _, id := range l.flying {
+		for _, id := range l.inFlight {
 			if id != 0 {
 				settled = min(settled, id)
 			}
@@ -223,14 +223,14 @@ func (l *load) tally() {
 		if r.seen != 0 {
 			l.seen++
 			if r.acked == 0 {
-				l.unsure++
+				l.unacknowledged++
 			}
 		}
 	}
 }
 
-// silence returns the longest write outage since the previous call.
-func (l *load) silence() time.Duration {
+// longestOutage returns the longest write outage since the previous call.
+func (l *load) longestOutage() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	longest := l.longest

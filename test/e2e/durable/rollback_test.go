@@ -37,7 +37,7 @@ func TestRollbackLosesNothing(t *testing.T) {
 // rollBack is one round of TestRollbackLosesNothing.
 func (f *testbed) rollBack(round int, rng *rand.Rand) {
 	f.t.Helper()
-	f.awaitWell()
+	f.awaitHealthy()
 	from := f.load.next()
 	n, name := f.c.AwaitLeader(), "primary"
 	if rng.IntN(3) == 0 {
@@ -45,7 +45,7 @@ func (f *testbed) rollBack(round int, rng *rand.Rand) {
 	}
 	snapshot := n.Snapshot()
 	// The snapshot suspends PostgreSQL, which can cost a standby its place in synchronous_standby_names.
-	f.awaitWell()
+	f.awaitHealthy()
 	age := rig.RandomDuration(rng, 0, pick(rng, []time.Duration{300 * time.Millisecond, 5 * time.Second}))
 	rig.Sleep(f.t.Context(), age) // the age of the snapshot
 	if rng.IntN(2) == 0 {
@@ -57,9 +57,9 @@ func (f *testbed) rollBack(round int, rng *rand.Rand) {
 		rig.Sleep(f.t.Context(), rig.RandomDuration(rng, 0, 2*time.Second)) // how long the machine is down
 		n.Start()
 	}
-	healed := f.awaitWell()
+	healed := f.awaitHealthy()
 	f.counts[name]++
-	f.longest = max(f.longest, f.load.silence())
+	f.longest = max(f.longest, f.load.longestOutage())
 	f.t.Logf("%d. %s (%s, after %v): healthy after %v, %d written", round, name, n.Name, age.Round(time.Millisecond),
 		healed.Round(time.Millisecond), f.load.count())
 	f.check(f.c.AwaitLeader(), max(from-again, 1))

@@ -169,11 +169,11 @@ func (f *reading) loseLast(leader *rig.Node) {
 	}
 	signal(syscall.SIGSTOP, receivers...)
 	rig.Sleep(f.t.Context(), 100*time.Millisecond) // the leader writes WAL that the standbys do not receive
-	end, patience := f.end(), 10*time.Second
+	end, timeout := f.end(), 10*time.Second
 	if f.native { // the consumer will not receive these commits
-		patience = 300 * time.Millisecond
+		timeout = 300 * time.Millisecond
 	}
-	rig.Await(patience, func() bool { return f.consumer.reached(end) })
+	rig.Await(timeout, func() bool { return f.consumer.reached(end) })
 	leader.Lose()
 	signal(syscall.SIGTERM, receivers...) // also discard WAL in transit
 	signal(syscall.SIGCONT, receivers...)
@@ -197,21 +197,21 @@ func (f *reading) compare() {
 	}
 	end := f.end()
 	rig.Eventually(f.t, time.Minute, "the consumer has read everything", func() bool { return f.consumer.reached(end) })
-	ledger, missing, twice := f.consumer.counts(), 0, 0
+	received, missing, twice := f.consumer.counts(), 0, 0
 	rows := strings.Fields(ask(f.t, f.c.AwaitLeader(), "select string_agg(id::text, ' ') from acked"))
 	for _, row := range rows {
 		id := 0
 		_, err := fmt.Sscan(row, &id)
 		require.NoError(f.t, err)
-		switch n := ledger[id]; {
+		switch n := received[id]; {
 		case n == 0:
 			missing++
 		case n > 1:
 			twice++
 		}
-		delete(ledger, id)
+		delete(received, id)
 	}
 	f.t.Logf("%d commits: %d missing from the ledger, %d duplicated, %d in the ledger but not in the cluster", len(rows), missing, twice,
-		len(ledger))
-	require.Zero(f.t, missing+twice+len(ledger))
+		len(received))
+	require.Zero(f.t, missing+twice+len(received))
 }

@@ -45,7 +45,7 @@ func TestTakeOver(t *testing.T) {
 				f.loseLeaders()
 			}
 			f.finish()
-			w.judge()
+			w.check()
 		})
 	}
 }
@@ -63,7 +63,7 @@ func (f *testbed) handOver(patroni, all bool) {
 			f.swap(old, patroni)
 		}
 	}
-	f.awaitWell()
+	f.awaitHealthy()
 	f.check(f.c.AwaitLeader(), 1)
 }
 
@@ -77,13 +77,13 @@ func (f *testbed) swap(n *rig.Node, patroni bool) {
 	if patroni {
 		program = (*rig.Node).RunPatroni
 	}
-	f.load.silence()
+	f.load.longestOutage()
 	began := time.Now()
 	f.swapped = n.SwitchDaemon(program)
-	silence := f.load.silence()
+	outage := f.load.longestOutage()
 	f.t.Logf("%s runs under %s after %v, longest write outage %v", n.Name, runs(n),
-		time.Since(began).Round(time.Millisecond), silence.Round(time.Millisecond))
-	require.Less(f.t, silence, unnoticed, "writes stalled while a replica switched daemons")
+		time.Since(began).Round(time.Millisecond), outage.Round(time.Millisecond))
+	require.Less(f.t, outage, unnoticed, "writes stalled while a replica switched daemons")
 }
 
 func runs(n *rig.Node) string {
@@ -105,22 +105,22 @@ func (f *testbed) moveOn(old *rig.Node) {
 	if !voters.Has(next.Name) {
 		next = f.c.Others(old)[1]
 	}
-	f.load.silence()
+	f.load.longestOutage()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, next.Name))
 	require.Equal(f.t, http.StatusOK, code, text)
 	rig.Eventually(f.t, time.Minute, "the former leader streams", old.Streaming)
-	f.awaitWell()
-	silence := f.load.silence()
-	f.longest = max(f.longest, silence)
+	f.awaitHealthy()
+	outage := f.load.longestOutage()
+	f.longest = max(f.longest, outage)
 	f.t.Logf("%s (%s) replaced %s (%s) as the leader, write outage %v", next.Name, runs(next), old.Name, runs(old),
-		silence.Round(time.Millisecond))
-	require.Less(f.t, silence, f.ttl, "the switchover must not wait for a lease to expire")
+		outage.Round(time.Millisecond))
+	require.Less(f.t, outage, f.ttl, "the switchover must not wait for a lease to expire")
 }
 
 // awaitVotes waits until the sync key lists the expected number of synchronous standbys.
 func (f *testbed) awaitVotes() (v syncrep.Votes) {
 	f.t.Helper()
-	f.awaitWell()
+	f.awaitHealthy()
 	rig.Eventually(f.t, time.Minute, "the sync key names all synchronous standbys", func() bool {
 		v = f.votes()
 		return v.Leader == f.c.AwaitLeader().Name && len(v.Voters) == f.standbys && v.Quorum == f.standbys-1
@@ -161,7 +161,7 @@ func (f *testbed) loseLeaders() {
 func (f *testbed) loseLeader() {
 	f.t.Helper()
 	f.awaitVotes()
-	f.load.silence()
+	f.load.longestOutage()
 	old, from := f.c.AwaitLeader(), f.load.next()
 	old.Lose()
 	votes, reached := f.votes(), map[string]int{}
@@ -182,27 +182,27 @@ func (f *testbed) loseLeader() {
 	})
 	acked := f.load.count()
 	rig.Eventually(f.t, time.Minute, "writes succeed", func() bool { return f.load.flowing(acked) })
-	silence := f.load.silence()
-	f.longest = max(f.longest, silence)
+	outage := f.load.longestOutage()
+	f.longest = max(f.longest, outage)
 	f.t.Logf("%s (%s) failed, %s (%s) is the leader, write outage %v; %+v, positions %v", old.Name, runs(old), next.Name,
-		runs(next), silence.Round(time.Millisecond), votes, reached)
+		runs(next), outage.Round(time.Millisecond), votes, reached)
 	require.Contains(f.t, votes.Voters, next.Name, "only a synchronous standby may be promoted")
 	for _, name := range votes.Voters {
 		require.LessOrEqual(f.t, reached[name], reached[next.Name], "no standby may be ahead of the new leader")
 	}
 	old.Start()
-	f.awaitWell()
+	f.awaitHealthy()
 	f.check(f.c.AwaitLeader(), max(from-again, 1))
 	if len(f.absent) > 0 && old.IsPatroni() {
 		// The other members followed the sync key, which only Patroni had written.
 		f.t.Logf("Patroni lost %d rows by promoting a standby that lacked them: see %s",
 			len(f.absent), "findings/patroni-quorum-counts-unconfirmed.sh")
-		f.forgive()
+		f.acceptLoss()
 	}
 }
 
-// forgive excludes the rows found missing so far from later checks.
-func (f *testbed) forgive() {
+// acceptLoss excludes the rows found missing so far from later checks.
+func (f *testbed) acceptLoss() {
 	f.load.mu.Lock()
 	defer f.load.mu.Unlock()
 	for id := range f.absent {

@@ -18,17 +18,17 @@ import (
 
 // votesWatch continuously checks that a commit acknowledged now would survive any promotion that the sync key allows.
 type votesWatch struct {
-	f      *testbed
-	first  uint64         // initial version of the sync key
-	looks  int            // consistent samples of the key and synchronous_standby_names
-	unsafe map[string]int // violations, by the leader's daemon and cause
+	f       *testbed
+	first   uint64         // initial version of the sync key
+	samples int            // consistent samples of the key and synchronous_standby_names
+	unsafe  map[string]int // violations, by the leader's daemon and cause
 }
 
 func (f *testbed) watchVotes() *votesWatch {
 	f.t.Helper()
 	w := &votesWatch{f: f, unsafe: map[string]int{}}
 	w.first = w.past()[0].Version
-	f.load.running.Go(func() { f.load.repeat(w.look) })
+	f.load.running.Go(func() { f.load.repeat(w.sample) })
 	return w
 }
 
@@ -41,8 +41,8 @@ func (w *votesWatch) past() []rig.Key {
 	return all
 }
 
-// look compares the sync key with synchronous_standby_names, unless the key changed during the query.
-func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
+// sample compares the sync key with synchronous_standby_names, unless the key changed during the query.
+func (w *votesWatch) sample(conn *pgconn.PgConn, _ *bool) error {
 	rig.Sleep(w.f.load.soft, 20*time.Millisecond) // the polling interval
 	key, err := w.f.c.Store.Get("sync")
 	if err != nil {
@@ -56,7 +56,7 @@ func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 	if err != nil || after.Version != key.Version {
 		return nil
 	}
-	w.looks++
+	w.samples++
 	names := string(results[0].Rows[0][0])
 	votes, err := parseVotes(key.Value)
 	if err != nil || names == "*" && len(votes.Voters) == 0 { // any standby may acknowledge, and none may be promoted
@@ -74,8 +74,8 @@ func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 	return nil
 }
 
-// judge checks the recorded history. Call it after the load has stopped.
-func (w *votesWatch) judge() {
+// check checks the recorded history. Call it after the load has stopped.
+func (w *votesWatch) check() {
 	t, all := w.f.t, w.past()
 	require.Equal(t, w.first, all[0].Version, "the sync key was deleted")
 	for _, key := range all {
@@ -87,8 +87,8 @@ func (w *votesWatch) judge() {
 			require.True(t, slices.ContainsFunc(w.f.c.Nodes, member), key.Value)
 		}
 	}
-	t.Logf("%d versions of the sync key, all valid; %d comparisons with synchronous_standby_names", len(all), w.looks)
-	require.Greater(t, w.looks, 100)
+	t.Logf("%d versions of the sync key, all valid; %d comparisons with synchronous_standby_names", len(all), w.samples)
+	require.Greater(t, w.samples, 100)
 	for _, what := range slices.Sorted(maps.Keys(w.unsafe)) {
 		t.Logf("%d times: %s", w.unsafe[what], what)
 		require.Contains(t, what, "(Patroni) is the leader", "pgregent must never publish an unsafe sync state")

@@ -57,9 +57,9 @@ func TestFenceTime(t *testing.T) {
 			if test.options != nil {
 				test.options(t, &o)
 			}
-			bed := newTestbed(t, o, f)
+			testEnv := newTestbed(t, o, f)
 			for range requiredRuns(t, 5, 1) {
-				m := bed.measureFence(t, test.harden, test.soften)
+				m := testEnv.measureFence(t, test.harden, test.soften)
 				m.what = test.name
 				mu.Lock()
 				times = append(times, m)

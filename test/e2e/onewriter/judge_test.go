@@ -27,9 +27,9 @@ type verdict struct {
 	outage  time.Duration // longest write outage after the fault
 }
 
-// judge checks invariant I1: of two terms on different nodes, all acknowledgements of the earlier one precede the first
+// checkSingleWriter checks invariant I1: of two terms on different nodes, all acknowledgements of the earlier one precede the first
 // of the later one. inFlight, if not nil, selects the acknowledgements that the in-flight exception covers.
-func judge(acks []ack, fault time.Time, inFlight func(ack) bool) verdict {
+func checkSingleWriter(acks []ack, fault time.Time, inFlight func(ack) bool) verdict {
 	var v verdict
 	at := map[term]int{}
 	previous := fault
@@ -78,23 +78,23 @@ func TestJudge(t *testing.T) {
 		when := zero.Add(time.Duration(ms) * time.Millisecond)
 		return ack{sent: when.Add(-time.Millisecond), at: when, term: t}
 	}
-	v := judge(list(at(a, 1), at(a, 2), at(b, 10), at(b, 11)), zero, nil)
+	v := checkSingleWriter(list(at(a, 1), at(a, 2), at(b, 10), at(b, 11)), zero, nil)
 	require.Zero(t, v.overlap)
 	require.Equal(t, 8*time.Millisecond, v.outage)
 	require.Len(t, v.spans, 2)
 
-	v = judge(list(at(a, 1), at(b, 10), at(a, 13), at(b, 20)), zero, nil)
+	v = checkSingleWriter(list(at(a, 1), at(b, 10), at(a, 13), at(b, 20)), zero, nil)
 	require.Equal(t, 3*time.Millisecond, v.overlap)
 
-	v = judge(list(at(a, 1), at(again, 5), at(a, 6), at(b, 10)), zero, nil)
+	v = checkSingleWriter(list(at(a, 1), at(again, 5), at(a, 6), at(b, 10)), zero, nil)
 	require.Zero(t, v.overlap, "terms of the same node do not overlap")
 
-	v = judge(list(at(a, 1), at(b, 10), at(again, 13), at(b, 20)), zero, nil)
+	v = checkSingleWriter(list(at(a, 1), at(b, 10), at(again, 13), at(b, 20)), zero, nil)
 	require.Equal(t, 7*time.Millisecond, v.overlap, "a manually started server accepts writes again")
 
 	late := at(a, 13)
 	late.sent = zero
-	v = judge(list(at(a, 1), at(b, 10), late), zero, func(x ack) bool { return x == late })
+	v = checkSingleWriter(list(at(a, 1), at(b, 10), late), zero, func(x ack) bool { return x == late })
 	require.Zero(t, v.overlap)
 	require.Equal(t, 3*time.Millisecond, v.exempt)
 }

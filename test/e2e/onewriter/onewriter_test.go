@@ -80,9 +80,9 @@ func prove(t *testing.T, f variant, clusters int, all []scenario, runs int) {
 		for i := range clusters {
 			t.Run(fmt.Sprintf("%s-%d", f.name, i+1), func(t *testing.T) {
 				t.Parallel()
-				bed := newTestbed(t, f.options(t), f)
+				testEnv := newTestbed(t, f.options(t), f)
 				for i := range queue {
-					bed.runs(t, all[i], rows[i], runs)
+					testEnv.runs(t, all[i], rows[i], runs)
 				}
 			})
 		}
@@ -146,9 +146,9 @@ func TestWithoutGuard(t *testing.T) {
 			t.Run(fmt.Sprintf("unguarded-%d", i+1), func(t *testing.T) {
 				t.Parallel()
 				f := unguarded()
-				bed := newTestbed(t, f.options(t), f)
+				testEnv := newTestbed(t, f.options(t), f)
 				for s := range queue {
-					r := bed.untilOverlap(s)
+					r := testEnv.untilOverlap(s)
 					mu.Lock()
 					rows[s.name] = r
 					mu.Unlock()

@@ -14,12 +14,12 @@ import (
 func TestAgentRestart(t *testing.T) {
 	f := unprivileged()
 	f.extra += "fence: {await_agent: 5}\n" // tolerate a busy machine
-	bed := newTestbed(t, f.options(t), f)
+	testEnv := newTestbed(t, f.options(t), f)
 	rng := newRand(t.Name())
-	leader := bed.leader(30 * time.Second)
+	leader := testEnv.leader(30 * time.Second)
 	require.NotNil(t, leader)
-	bed.load.reset()
-	failed, postmaster := bed.load.failures(leader), leader.Postmaster()
+	testEnv.load.reset()
+	failed, postmaster := testEnv.load.failures(leader), leader.Postmaster()
 	var longest time.Duration
 	for range requiredRuns(t, 20, 3) {
 		rig.Sleep(t.Context(), rig.RandomDuration(rng, 0, loopWait)) // varies the timing of the fault
@@ -33,15 +33,15 @@ func TestAgentRestart(t *testing.T) {
 		// has also passed the first renewal on to the guard.
 		versions := map[uint64]bool{}
 		rig.Eventually(t, time.Minute, "the lease is renewed", func() bool {
-			if key, err := bed.c.Store.Get("lease"); err == nil {
+			if key, err := testEnv.c.Store.Get("lease"); err == nil {
 				versions[key.Version] = true
 			}
 			return len(versions) > 2
 		})
 	}
-	require.Zero(t, bed.load.failures(leader)-failed, "failed writes")
-	v := judge(bed.load.record(), time.Now(), nil)
+	require.Zero(t, testEnv.load.failures(leader)-failed, "failed writes")
+	v := checkSingleWriter(testEnv.load.record(), time.Now(), nil)
 	require.Len(t, v.spans, 1, "terms")
-	require.NotNil(t, bed.leader(10*time.Second), "the cluster is healthy")
+	require.NotNil(t, testEnv.leader(10*time.Second), "the cluster is healthy")
 	t.Logf("a restarted agent resumed as the leader within %v; %d writes, none failed", longest, v.spans[0].acks)
 }

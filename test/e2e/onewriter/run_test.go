@@ -82,7 +82,7 @@ func (f *testbed) runOnce(s scenario, rng *rand.Rand) (outcome, error) {
 	if s.excepted {
 		exempt = r.inFlight
 	}
-	out := r.outcome(judge(acks, r.fault, exempt))
+	out := r.outcome(checkSingleWriter(acks, r.fault, exempt))
 	leader := f.leader(60 * time.Second)
 	if leader == nil {
 		err = errors.Join(err, errors.New("the cluster is not healthy 60 s after the fault was undone"))

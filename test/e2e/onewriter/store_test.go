@@ -38,21 +38,21 @@ func testStoreFrozen(t *testing.T, failsafe, replicaDown bool) {
 		o.DCS = dcsConfig + "true"
 		terms = 1
 	}
-	bed := newTestbed(t, o, f)
-	var silences []time.Duration
+	testEnv := newTestbed(t, o, f)
+	var outages []time.Duration
 	for range requiredRuns(t, 20, 1) {
-		s := bed.freezeStore(t, replicaDown)
+		s := testEnv.freezeStore(t, replicaDown)
 		require.Len(t, s.spans, terms, "terms")
 		require.Zero(t, s.overlap)
 		require.Zero(t, s.lost, "lost acknowledged writes")
 		if failsafe {
 			require.Less(t, s.outage, time.Second, "time without acknowledgements")
 		}
-		silences = append(silences, s.outage)
+		outages = append(outages, s.outage)
 	}
-	slices.Sort(silences)
-	t.Logf("%d DCS outages; write outage: median %v, maximum %v", len(silences),
-		silences[len(silences)/2], silences[len(silences)-1])
+	slices.Sort(outages)
+	t.Logf("%d DCS outages; write outage: median %v, maximum %v", len(outages),
+		outages[len(outages)/2], outages[len(outages)-1])
 }
 
 // outageResult is the effect of a DCS outage on the writers.
@@ -92,7 +92,7 @@ func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 	f.heal()
 	leader = f.leader(60 * time.Second)
 	require.NotNil(t, leader, "the cluster is healthy again")
-	s := outageResult{verdict: judge(acks, began, nil)}
+	s := outageResult{verdict: checkSingleWriter(acks, began, nil)}
 	var err error
 	s.lost, err = f.lost(leader, acks, from)
 	require.NoError(t, err)

@@ -33,17 +33,17 @@ func table(rows []*row) string {
 	for _, r := range rows {
 		var exempt, silenceMax, took time.Duration
 		var older, newer, lost int
-		var silences []time.Duration
+		var outages []time.Duration
 		for _, o := range r.outcomes {
 			exempt, took = max(exempt, o.exempt), took+o.took
 			older, newer, lost = older+o.old, newer+o.new, lost+o.lost
-			silences = append(silences, o.outage)
+			outages = append(outages, o.outage)
 		}
 		var median time.Duration
-		if len(silences) > 0 {
-			slices.Sort(silences)
-			median, silenceMax = silences[len(silences)/2], silences[len(silences)-1]
-			took /= time.Duration(len(silences))
+		if len(outages) > 0 {
+			slices.Sort(outages)
+			median, silenceMax = outages[len(outages)/2], outages[len(outages)-1]
+			took /= time.Duration(len(outages))
 		}
 		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%.1f\t%.1f\t%.1f\t\n", r.name, len(r.outcomes), r.repeated,
 			milliseconds(r.overlap()),

@@ -64,19 +64,19 @@ func TestSameAsPatronictl(t *testing.T) {
 			continue
 		}
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			theirs := e.run(t, 0, c)
+			fromPatroni := e.run(t, 0, c)
 			if record {
-				c.Want = theirs
+				c.Want = fromPatroni
 				require.NoError(t, json.NewEncoder(&recorded).Encode(c))
 				return
 			}
-			require.Equal(t, golden[i], theirs, "patronictl %q differs from the recording", c.Args)
-			ours := e.run(t, 1, c)
+			require.Equal(t, golden[i], fromPatroni, "patronictl %q differs from the recording", c.Args)
+			fromPgregent := e.run(t, 1, c)
 			if c.Own != "" {
-				require.Equal(t, theirs.Code, ours.Code, "%q: %s%s", c.Args, ours.Stdout, ours.Stderr)
+				require.Equal(t, fromPatroni.Code, fromPgregent.Code, "%q: %s%s", c.Args, fromPgregent.Stdout, fromPgregent.Stderr)
 				return
 			}
-			require.Equal(t, theirs, ours, "patronictl %q", c.Args)
+			require.Equal(t, fromPatroni, fromPgregent, "patronictl %q", c.Args)
 		})
 	}
 	if record {

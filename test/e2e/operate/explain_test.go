@@ -60,12 +60,12 @@ func TestExplain(t *testing.T) {
 
 	file := filepath.Join(c.Root, "decisions.json")
 	require.NoError(t, os.WriteFile(file, decisions(t, next), 0o600))
-	said := pgregent(t, next, "replay", file, "--scenario", filepath.Join(c.Root, "scenario.txt"))
-	require.Contains(t, said, ": this version makes the same decisions.")
+	output := pgregent(t, next, "replay", file, "--scenario", filepath.Join(c.Root, "scenario.txt"))
+	require.Contains(t, output, ": this version makes the same decisions.")
 	report, err := os.ReadFile(filepath.Join(c.Root, "scenario.txt"))
 	require.NoError(t, err)
 	require.NotContains(t, string(report), "secret") // all test passwords contain this
-	t.Logf("%s\n%s", said, report)
+	t.Logf("%s\n%s", output, report)
 }
 
 // pgregent runs a command with a node's configuration file.

@@ -179,7 +179,7 @@ func TestHAProxy(t *testing.T) {
 	t.Run("failover", func(t *testing.T) {
 		old := c.AwaitLeader()
 		ended := session(t, b.primary, old)
-		said := whatIf(t, old)
+		output := whatIf(t, old)
 		began := time.Now()
 		for _, pid := range append(old.Processes(), old.Cmd.Process.Pid) { // a failed machine is unresponsive
 			_ = syscall.Kill(pid, syscall.SIGSTOP)
@@ -193,10 +193,10 @@ func TestHAProxy(t *testing.T) {
 			return next != nil && next != old
 		})
 		took := b.awaitPrimaryBackend(next, began, 30*time.Second)
-		t.Logf("failover: connections reach the new primary after %v (ttl 8 s); forecast: %+v", took, said)
-		require.Equal(t, next.Name, said.Leader)
-		require.True(t, said.Writes)
-		require.InDelta(t, took.Seconds(), said.Outage, 3)
+		t.Logf("failover: connections reach the new primary after %v (ttl 8 s); forecast: %+v", took, output)
+		require.Equal(t, next.Name, output.Leader)
+		require.True(t, output.Writes)
+		require.InDelta(t, took.Seconds(), output.Outage, 3)
 		require.Less(t, took, 13*time.Second)
 		old.Start()
 		c.AwaitHealthy(stateTimeout)

@@ -2,10 +2,10 @@ package operate
 
 // objectDifference is an intentional difference from Patroni in a field of a Kubernetes object.
 type objectDifference struct {
-	place  string // regular expression for "situation: kind name field"
-	theirs string // regular expression for Patroni's value; empty if absent
-	ours   string
-	why    string
+	location string // regular expression for "situation: kind name field"
+	patroni  string // regular expression for Patroni's value; empty if absent
+	pgregent string
+	why      string
 }
 
 // objectDifferences lists the intentional differences. An unused entry fails the test.

@@ -35,12 +35,12 @@ func TestKubernetes(t *testing.T) {
 			Store: "kubernetes", Scope: name, Links: true,
 			Kubernetes: &rig.Kubernetes{Cluster: servers, Server: i}})}
 		if i == 0 {
-			p.theirs = s
+			p.patroni = s
 		} else {
-			p.ours = s
+			p.pgregent = s
 		}
 	}
-	for _, d := range p.theirs.Nodes {
+	for _, d := range p.patroni.Nodes {
 		d.RunPatroni()
 	}
 	p.both(func(s *side) {
@@ -62,7 +62,7 @@ func TestKubernetes(t *testing.T) {
 	}
 	for i, d := range objectDifferences() {
 		if !met[i] && ran == len(kubernetesSituations()) && !t.Failed() {
-			t.Errorf("the difference %q did not occur; remove it from the table", d.place)
+			t.Errorf("the difference %q did not occur; remove it from the table", d.location)
 		}
 	}
 }
@@ -75,18 +75,18 @@ func compareCost(t *testing.T, p *parity, servers *kubernetesserver.Cluster) {
 		settled, while = time.Minute, 10*time.Minute
 	}
 	<-time.After(settled) // excludes the startup from the measurement
-	theirs, ours := costs(t, p.theirs, servers, 0), costs(t, p.ours, servers, 1)
+	fromPatroni, fromPgregent := costs(t, p.patroni, servers, 0), costs(t, p.pgregent, servers, 1)
 	<-time.After(while) // the measurement period
-	theirs, ours = theirs.until(costs(t, p.theirs, servers, 0)), ours.until(costs(t, p.ours, servers, 1))
-	for name, c := range map[string]cost{"Patroni": theirs, "pgregent": ours} {
+	fromPatroni, fromPgregent = fromPatroni.until(costs(t, p.patroni, servers, 0)), fromPgregent.until(costs(t, p.pgregent, servers, 1))
+	for name, c := range map[string]cost{"Patroni": fromPatroni, "pgregent": fromPgregent} {
 		t.Logf("%s: %.3f requests and %.0f bytes per second; %v", name, c.requests()/while.Seconds(),
 			c.bytes/while.Seconds(), c.kinds)
 	}
-	t.Logf("pgregent makes %.2f times the requests, and %.2f times the bytes", ours.requests()/theirs.requests(),
-		ours.bytes/theirs.bytes)
+	t.Logf("pgregent makes %.2f times the requests, and %.2f times the bytes", fromPgregent.requests()/fromPatroni.requests(),
+		fromPgregent.bytes/fromPatroni.bytes)
 	// One lease renewal may fall on either side of the interval's end. Members also renew their sessions occasionally.
-	require.LessOrEqual(t, ours.requests(), theirs.requests()*1.2+1)
-	require.LessOrEqual(t, ours.bytes, theirs.bytes*1.2+8000)
+	require.LessOrEqual(t, fromPgregent.requests(), fromPatroni.requests()*1.2+1)
+	require.LessOrEqual(t, fromPgregent.bytes, fromPatroni.bytes*1.2+8000)
 }
 
 // cost is a cluster's load on its API server.
@@ -167,21 +167,21 @@ func kubernetesSituations() []situation {
 func compareObjects(p *parity, situation string, servers *kubernetesserver.Cluster, met map[int]bool) {
 	var unexpected []string
 	equal := func() bool {
-		theirs, ours := objects(p.theirs, servers), objects(p.ours, servers)
+		fromPatroni, fromPgregent := objects(p.patroni, servers), objects(p.pgregent, servers)
 		unexpected = nil
 		seen := map[int]bool{}
-		places := maps.Clone(theirs)
-		maps.Copy(places, ours)
-		for _, place := range slices.Sorted(maps.Keys(places)) {
-			if theirs[place] == ours[place] {
+		locations := maps.Clone(fromPatroni)
+		maps.Copy(locations, fromPgregent)
+		for _, place := range slices.Sorted(maps.Keys(locations)) {
+			if fromPatroni[place] == fromPgregent[place] {
 				continue
 			}
 			i := slices.IndexFunc(objectDifferences(), func(d objectDifference) bool {
-				return fullMatch(d.place, situation+": "+place) && fullMatch(d.theirs, theirs[place]) && fullMatch(d.ours, ours[place])
+				return fullMatch(d.location, situation+": "+place) && fullMatch(d.patroni, fromPatroni[place]) && fullMatch(d.pgregent, fromPgregent[place])
 			})
 			if seen[i] = true; i < 0 {
 				unexpected = append(unexpected, fmt.Sprintf("%s: %s\n\tPatroni:  %s\n\tpgregent: %s", situation, place,
-					theirs[place], ours[place]))
+					fromPatroni[place], fromPgregent[place]))
 			}
 		}
 		if len(unexpected) == 0 {

@@ -6,8 +6,8 @@ import "regexp"
 type difference struct {
 	requests string // regular expression for "situation node METHOD path body"
 	field    string // "status", "Content-Type", "body", "metric NAME", "answer", or a JSON path
-	theirs   string // regular expression for Patroni's value
-	ours     string
+	patroni  string // regular expression for Patroni's value
+	pgregent string
 	why      string
 }
 
@@ -61,9 +61,9 @@ func differences() []difference {
 }
 
 // intended returns the index of the matching entry in differences, or -1.
-func intended(key, field, theirs, ours string) int {
+func intended(key, field, fromPatroni, fromPgregent string) int {
 	for i, d := range differences() {
-		if fullMatch(d.requests, key) && d.field == field && fullMatch(d.theirs, theirs) && fullMatch(d.ours, ours) {
+		if fullMatch(d.requests, key) && d.field == field && fullMatch(d.patroni, fromPatroni) && fullMatch(d.pgregent, fromPgregent) {
 			return i
 		}
 	}

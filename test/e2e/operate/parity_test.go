@@ -27,11 +27,11 @@ type side struct {
 
 // parity drives both clusters through the same situations.
 type parity struct {
-	t            *testing.T
-	theirs, ours *side
-	used         map[int]bool // entries of differences that matched
-	requests     int
-	lost         bool // the clusters could not be brought into the same state
+	t                 *testing.T
+	patroni, pgregent *side
+	used              map[int]bool // entries of differences that matched
+	requests          int
+	lost              bool // the clusters could not be brought into the same state
 }
 
 // exchange is one request of a situation.
@@ -73,8 +73,8 @@ func TestParity(t *testing.T) {
 	p := &parity{t: t, used: map[int]bool{}}
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1,
 		Args: []string{"--heartbeat-interval=50", "--election-timeout=500"}})
-	p.theirs, p.ours = newSide(t, "theirs", store), newSide(t, "ours", store)
-	for _, d := range p.theirs.Nodes {
+	p.patroni, p.pgregent = newSide(t, "theirs", store), newSide(t, "ours", store)
+	for _, d := range p.patroni.Nodes {
 		d.RunPatroni()
 	}
 	p.both(func(s *side) {
@@ -98,7 +98,7 @@ func TestParity(t *testing.T) {
 			}
 		})
 	}
-	p.theirs.T, p.ours.T = t, t
+	p.patroni.T, p.pgregent.T = t, t
 	for i, d := range differences() {
 		if !p.used[i] {
 			t.Errorf("the difference %q %s did not occur; remove it from the table", d.requests, d.field)
@@ -119,7 +119,7 @@ func newSide(t *testing.T, name string, store *etcdserver.Cluster) *side {
 func (p *parity) both(do func(*side)) {
 	p.t.Helper()
 	var wg sync.WaitGroup
-	for _, s := range []*side{p.theirs, p.ours} {
+	for _, s := range []*side{p.patroni, p.pgregent} {
 		wg.Go(func() {
 			s.T = p.t
 			do(s)
@@ -139,12 +139,12 @@ func (p *parity) exchange(situation string, e exchange) {
 	key := e.key(situation)
 	var found []finding
 	equal := func() bool {
-		var theirs, ours response
+		var fromPatroni, fromPgregent response
 		var wg sync.WaitGroup
-		wg.Go(func() { theirs = p.theirs.send(e) })
-		wg.Go(func() { ours = p.ours.send(e) })
+		wg.Go(func() { fromPatroni = p.patroni.send(e) })
+		wg.Go(func() { fromPgregent = p.pgregent.send(e) })
 		wg.Wait()
-		found = compare(key, theirs, ours)
+		found = compare(key, fromPatroni, fromPgregent)
 		for _, f := range found {
 			if f.difference < 0 {
 				return false
@@ -162,7 +162,7 @@ func (p *parity) exchange(situation string, e exchange) {
 			p.used[f.difference] = true
 			continue
 		}
-		p.t.Errorf("%s\n\t%s\n\tPatroni:  %s\n\tpgregent: %s", key, f.field, f.theirs, f.ours)
+		p.t.Errorf("%s\n\t%s\n\tPatroni:  %s\n\tpgregent: %s", key, f.field, f.patroni, f.pgregent)
 	}
 }
 

@@ -77,37 +77,37 @@ func (e exchange) text(addr string) string {
 
 // finding is a field that differs. difference is its index in differences, or negative if it is not intentional.
 type finding struct {
-	field, theirs, ours string
-	difference          int
+	field, patroni, pgregent string
+	difference               int
 }
 
 // compare lists the differences between two responses.
-func compare(key string, theirs, ours response) []finding {
+func compare(key string, fromPatroni, fromPgregent response) []finding {
 	var found []finding
 	add := func(field, t, o string) {
 		if t != o {
 			found = append(found, finding{field, t, o, intended(key, field, t, o)})
 		}
 	}
-	if theirs.err != nil || ours.err != nil {
-		add("answer", fmt.Sprint(theirs.err), fmt.Sprint(ours.err))
+	if fromPatroni.err != nil || fromPgregent.err != nil {
+		add("answer", fmt.Sprint(fromPatroni.err), fmt.Sprint(fromPgregent.err))
 		return found
 	}
-	add("status", fmt.Sprint(theirs.status), fmt.Sprint(ours.status))
-	add("Content-Type", theirs.kind, ours.kind)
+	add("status", fmt.Sprint(fromPatroni.status), fmt.Sprint(fromPgregent.status))
+	add("Content-Type", fromPatroni.kind, fromPgregent.kind)
 	if strings.Contains(key, "/metrics") {
-		o := metrics(ours.body)
-		for name, line := range metrics(theirs.body) { // pgregent's additional metrics are ignored
+		o := metrics(fromPgregent.body)
+		for name, line := range metrics(fromPatroni.body) { // pgregent's additional metrics are ignored
 			add("metric "+name, line, o[name])
 		}
 		return found
 	}
 	var t, o any
-	if decode(theirs.body, &t) && decode(ours.body, &o) {
+	if decode(fromPatroni.body, &t) && decode(fromPgregent.body, &o) {
 		compareJSON("", t, o, add)
 		return found
 	}
-	add("body", theirs.body, ours.body)
+	add("body", fromPatroni.body, fromPgregent.body)
 	return found
 }
 

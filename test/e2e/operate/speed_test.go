@@ -38,13 +38,13 @@ func (l load) String() string {
 func TestSpeed(t *testing.T) {
 	rig.Patroni(t, "patroni")
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1})
-	theirs := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: patroniTimes, Scope: "theirs", EtcdServers: store})
-	ours := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: patroniTimes, Scope: "ours", EtcdServers: store})
-	theirs.Nodes[0].RunPatroni()
-	theirs.Nodes[0].Start()
-	ours.Nodes[0].Start()
-	theirs.AwaitHealthy(stateTimeout)
-	ours.AwaitHealthy(stateTimeout)
+	fromPatroni := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: patroniTimes, Scope: "theirs", EtcdServers: store})
+	fromPgregent := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: patroniTimes, Scope: "ours", EtcdServers: store})
+	fromPatroni.Nodes[0].RunPatroni()
+	fromPatroni.Nodes[0].Start()
+	fromPgregent.Nodes[0].Start()
+	fromPatroni.AwaitHealthy(stateTimeout)
+	fromPgregent.AwaitHealthy(stateTimeout)
 	ratio, duration := 3.0, time.Second // the short form runs on busy machines
 	if full() {
 		ratio, duration = 10, 5*time.Second
@@ -53,7 +53,7 @@ func TestSpeed(t *testing.T) {
 		for _, clients := range []int{1, 16} {
 			why := ""
 			for range 3 { // retry in case of interference
-				if why = faster(t, theirs.Nodes[0], ours.Nodes[0], path, clients, duration, ratio); why == "" {
+				if why = faster(t, fromPatroni.Nodes[0], fromPgregent.Nodes[0], path, clients, duration, ratio); why == "" {
 					break
 				}
 			}
@@ -62,21 +62,21 @@ func TestSpeed(t *testing.T) {
 			}
 		}
 	}
-	t.Run("HungPostgreSQL", func(t *testing.T) { stuck(t, ours.Nodes[0], duration) })
+	t.Run("HungPostgreSQL", func(t *testing.T) { stuck(t, fromPgregent.Nodes[0], duration) })
 }
 
 // faster runs one comparison and describes any missed target.
-func faster(t *testing.T, theirs, ours *rig.Node, path string, clients int, duration time.Duration,
+func faster(t *testing.T, fromPatroni, fromPgregent *rig.Node, path string, clients int, duration time.Duration,
 	ratio float64) string {
-	a := measure(theirs, path, clients, duration, 0)
-	b := measure(ours, path, clients, duration, 0)
+	a := measure(fromPatroni, path, clients, duration, 0)
+	b := measure(fromPgregent, path, clients, duration, 0)
 	t.Logf("GET %-8s %2d clients: Patroni %v", path, clients, a)
 	t.Logf("    pgregent, unthrottled:  %v: %.1f times the requests, p99 1/%.1f", b, b.rate/a.rate,
 		float64(a.p99)/float64(b.p99))
 	require.Zero(t, b.failed)
 	p99 := b.p99
 	if clients > 1 {
-		paced := measure(ours, path, clients, duration, min(ratio*a.rate, b.rate))
+		paced := measure(fromPgregent, path, clients, duration, min(ratio*a.rate, b.rate))
 		t.Logf("    pgregent, fixed rate:   %v: %.1f times the requests, p99 1/%.1f", paced, paced.rate/a.rate,
 			float64(a.p99)/float64(paced.p99))
 		require.Zero(t, paced.failed)

@@ -164,9 +164,9 @@ func down() api.Overview {
 
 // isolated returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
 func isolated() api.Overview {
-	o, heard := healthy(), now.Add(-47*time.Second)
-	u := events.UnreachableLeader{By: fra2, Leader: fra1, Heard: heard, Store: now.Add(-3 * time.Minute),
-		Lease: heard.Add(time.Minute), Mute: []string{ams1}}
+	o, lastSeen := healthy(), now.Add(-47*time.Second)
+	u := events.UnreachableLeader{By: fra2, Leader: fra1, Heard: lastSeen, Store: now.Add(-3 * time.Minute),
+		Lease: lastSeen.Add(time.Minute), Mute: []string{ams1}}
 	o.Leaderships, o.Outages = u.Presume(o.Leaderships, o.Outages, now)
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary = fra2 + " can reach neither the last leader, " + fra1 + ", nor the DCS"
@@ -177,7 +177,7 @@ func isolated() api.Overview {
 	}
 	for _, i := range []int{0, 2} {
 		m := &o.Members[i]
-		m.Reachable, m.State, m.LastContact, m.Eligible, m.Lag = false, "unreachable", heard, false, nil
+		m.Reachable, m.State, m.LastContact, m.Eligible, m.Lag = false, "unreachable", lastSeen, false, nil
 	}
 	return o
 }

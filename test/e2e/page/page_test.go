@@ -242,8 +242,8 @@ func TestScreenReader(t *testing.T) {
 	require.Subset(t, all["columnheader"], []string{"Member", "Role", "State", "Lag", "Start", "Downtime", "Data loss"})
 }
 
-// contrast is a script that finds text below the WCAG AA contrast ratio.
-const contrast = `(() => {
+// contrastScript is a script that finds text below the WCAG AA contrast ratio.
+const contrastScript = `(() => {
 	const light = c => { const [r, g, b] = c.match(/[\d.]+/g).map(v => (v /= 255) <= .04045 ? v / 12.92 : ((v + .055) / 1.055) ** 2.4); return .2126 * r + .7152 * g + .0722 * b }
 	const behind = e => { for (; e; e = e.parentElement) { const c = getComputedStyle(e).backgroundColor; if (!c.endsWith(', 0)')) return c } }
 	const bad = [], texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT)
@@ -270,7 +270,7 @@ func TestLayoutAndContrast(t *testing.T) {
 				b.setViewport(width, scheme)
 				b.screenshot(name+"-"+scheme+map[int64]string{360: "-phone", 700: "-tablet", 1200: ""}[width], width > 360)
 				require.LessOrEqual(t, js[int64](b, `document.documentElement.scrollWidth`), width, name)
-				require.Empty(t, js[[]string](b, contrast), "%s, %s: insufficient contrast", name, scheme)
+				require.Empty(t, js[[]string](b, contrastScript), "%s, %s: insufficient contrast", name, scheme)
 			}
 		}
 	}

@@ -4,9 +4,9 @@ import "regexp"
 
 // difference is an intentional difference from Patroni in an outcome.
 type difference struct {
-	row, what    string // regular expressions
-	theirs, ours string // regular expressions for the values; "(absent)" if there is none
-	why          string
+	row, what         string // regular expressions
+	patroni, pgregent string // regular expressions for the values; "(absent)" if there is none
+	why               string
 }
 
 // differences lists the intentional differences.
@@ -54,9 +54,9 @@ func nondeterministic() []difference {
 	}
 }
 
-func (tab *table) intended(row, what, theirs, ours string) bool {
+func (tab *table) intended(row, what, fromPatroni, fromPgregent string) bool {
 	for i, d := range append(differences(), nondeterministic()...) {
-		if fullMatch(d.row, row) && fullMatch(d.what, what) && fullMatch(d.theirs, theirs) && fullMatch(d.ours, ours) {
+		if fullMatch(d.row, row) && fullMatch(d.what, what) && fullMatch(d.patroni, fromPatroni) && fullMatch(d.pgregent, fromPgregent) {
 			tab.mu.Lock()
 			tab.used[i] = true
 			tab.mu.Unlock()

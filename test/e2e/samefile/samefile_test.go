@@ -196,15 +196,15 @@ func (tab *table) stop(t *testing.T, r testCase, members [2]*member) {
 }
 
 // compare returns the unintended differences.
-func (tab *table) compare(r testCase, theirs, ours outcome) (found []string) {
-	all := maps.Clone(theirs)
-	maps.Copy(all, ours)
+func (tab *table) compare(r testCase, fromPatroni, fromPgregent outcome) (found []string) {
+	all := maps.Clone(fromPatroni)
+	maps.Copy(all, fromPgregent)
 	for _, what := range slices.Sorted(maps.Keys(all)) {
 		a, b := "(absent)", "(absent)"
-		if v, ok := theirs[what]; ok {
+		if v, ok := fromPatroni[what]; ok {
 			a = v
 		}
-		if v, ok := ours[what]; ok {
+		if v, ok := fromPgregent[what]; ok {
 			b = v
 		}
 		if a == b || tab.intended(r.name, what, a, b) {

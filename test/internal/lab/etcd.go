@@ -66,8 +66,8 @@ func StartEtcd(dir string) (*Etcd, error) {
 	})
 	if err != nil {
 		e.Kill()
-		said, _ := os.ReadFile(log)
-		return nil, fmt.Errorf("%w: %s", err, said)
+		output, _ := os.ReadFile(log)
+		return nil, fmt.Errorf("%w: %s", err, output)
 	}
 	return e, nil
 }

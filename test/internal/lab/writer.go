@@ -14,11 +14,11 @@ import (
 // Writer inserts rows continuously on one session, reconnecting to the current primary as needed. It records which
 // writes were acknowledged and when.
 type Writer struct {
-	dial        Dial
-	table       string
-	pace, again time.Duration
-	cancel      context.CancelFunc
-	done        sync.WaitGroup
+	dial             Dial
+	table            string
+	pace, retryDelay time.Duration
+	cancel           context.CancelFunc
+	done             sync.WaitGroup
 
 	mu    sync.Mutex
 	acks  []time.Time
@@ -56,7 +56,7 @@ func StartWriter(ctx context.Context, dial Dial, table string, pace, again time.
 		return nil, err
 	}
 	run, cancel := context.WithCancel(context.Background())
-	w := &Writer{dial: dial, table: table, pace: pace, again: again, cancel: cancel}
+	w := &Writer{dial: dial, table: table, pace: pace, retryDelay: again, cancel: cancel}
 	w.done.Go(func() { w.run(run, last) })
 	return w, nil
 }
@@ -79,7 +79,7 @@ func (w *Writer) run(ctx context.Context, id int) {
 				_ = conn.Close(context.Background())
 				conn = nil
 			}
-			Sleep(ctx, w.again)
+			Sleep(ctx, w.retryDelay)
 			continue
 		}
 		w.mu.Lock()

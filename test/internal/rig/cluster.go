@@ -47,8 +47,8 @@ type Options struct {
 	Extra          string              // appended to each configuration file
 	Prefix         []string            // wrapper command for the daemon
 	Attr           func(*exec.Cmd)
-	Place          *Place   // network namespace in which each node gets its own address; nil: the test's
-	Machines       []*Place // one per node, from NewSwitch
+	Namespace      *Namespace   // network namespace in which each node gets its own address; nil: the test's
+	Machines       []*Namespace // one per node, from NewSwitch
 	// Dir returns the parent of a node's data directory. The default is the cluster's Root.
 	Dir func(name string) string
 }
@@ -85,12 +85,12 @@ func (c *Cluster) Add(name string) *Node {
 		store: c.Store.Addrs(c.added - 1), Program: append(append([]string{}, c.options.Prefix...), Program("pgregent"),
 			"run"), Attr: c.options.Attr,
 	}
-	if p := c.options.Place; p != nil {
-		d.place, d.Host, d.PGPort, d.APIPort = p, p.Address(c.added), 5432, 8008
+	if p := c.options.Namespace; p != nil {
+		d.netns, d.Host, d.PGPort, d.APIPort = p, p.Address(c.added), 5432, 8008
 	}
 	if all := c.options.Machines; all != nil {
 		p := all[c.added-1]
-		d.place, d.Host, d.PGPort, d.APIPort = p, p.Address(1), 5432, 8008
+		d.netns, d.Host, d.PGPort, d.APIPort = p, p.Address(1), 5432, 8008
 	}
 	if c.options.Links {
 		d.Link = dcstest.NewProxy(c.T, d.store[0])

@@ -23,18 +23,18 @@ import (
 // CAP_SYS_ADMIN, CAP_DAC_OVERRIDE and a private network namespace. Namespaces and devices disappear with the processes
 // that use them.
 type Net struct {
-	places []*Place
-	delay  func(a, b int) time.Duration
-	loss   atomic.Int32 // packet loss per thousand
-	done   chan struct{}
-	work   sync.WaitGroup
+	namespaces []*Namespace
+	delay      func(a, b int) time.Duration
+	loss       atomic.Int32 // packet loss per thousand
+	done       chan struct{}
+	work       sync.WaitGroup
 }
 
-// Place is a network namespace: a site of a Net, or a machine on a switch.
-type Place struct {
+// Namespace is a network namespace: a site of a Net, or a machine on a switch.
+type Namespace struct {
 	number            int
 	namespace, device *os.File
-	silent            atomic.Bool
+	disconnected      atomic.Bool
 	port              string // bridge port, for a machine on a switch
 }
 
@@ -45,23 +45,23 @@ type packet struct {
 
 // NewNet creates a network whose place i has the addresses 10.i.0.1 to 10.i.0.9. delay returns the one-way latency
 // between two places.
-func NewNet(t testing.TB, places int, delay func(a, b int) time.Duration) *Net {
+func NewNet(t testing.TB, sites int, delay func(a, b int) time.Duration) *Net {
 	t.Helper()
 	n := &Net{delay: delay, done: make(chan struct{})}
 	t.Cleanup(n.close)
-	for i := range places {
-		var p *Place
+	for i := range sites {
+		var p *Namespace
 		var err error
-		onThread(func() { p, err = makePlace(i) })
+		onThread(func() { p, err = newNamespace(i) })
 		require.NoError(t, err, "a network namespace with a TUN device")
-		n.places = append(n.places, p)
+		n.namespaces = append(n.namespaces, p)
 	}
-	for from := range places {
+	for from := range sites {
 		lines := map[int]chan packet{}
-		for to := range places {
+		for to := range sites {
 			if to != from {
 				lines[to] = make(chan packet, 1<<14)
-				n.work.Go(func() { n.deliver(lines[to], n.places[from], n.places[to]) })
+				n.work.Go(func() { n.deliver(lines[to], n.namespaces[from], n.namespaces[to]) })
 			}
 		}
 		n.work.Go(func() { n.collect(from, lines) })
@@ -71,14 +71,14 @@ func NewNet(t testing.TB, places int, delay func(a, b int) time.Duration) *Net {
 
 func (n *Net) close() {
 	close(n.done)
-	for _, p := range n.places {
+	for _, p := range n.namespaces {
 		_ = p.device.Close()
 		_ = p.namespace.Close()
 	}
 	n.work.Wait()
 }
 
-func makePlace(i int) (*Place, error) {
+func newNamespace(i int) (*Namespace, error) {
 	if i > 0 {
 		if err := errors.Join(unix.Unshare(unix.CLONE_NEWNET), postgrestest.LoopbackUp()); err != nil {
 			return nil, err
@@ -100,11 +100,11 @@ func makePlace(i int) (*Place, error) {
 	if err := errors.Join(unix.IoctlIfreq(fd, unix.TUNSETIFF, r), address(i), unix.SetNonblock(fd, true)); err != nil {
 		return nil, err
 	}
-	return &Place{number: i, namespace: namespace, device: os.NewFile(uintptr(fd), "tun")}, nil
+	return &Namespace{number: i, namespace: namespace, device: os.NewFile(uintptr(fd), "tun")}, nil
 }
 
 // address assigns the device's addresses, brings it up, and routes 10.0.0.0/8 through it.
-func address(place int) error {
+func address(site int) error {
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -129,10 +129,10 @@ func address(place int) error {
 		}
 		return nil
 	}
-	all := []error{set("line", unix.SIOCSIFTXQLEN, nil), set("line", unix.SIOCSIFADDR, []byte{10, byte(place), 0, 1}),
+	all := []error{set("line", unix.SIOCSIFTXQLEN, nil), set("line", unix.SIOCSIFADDR, []byte{10, byte(site), 0, 1}),
 		set("line", unix.SIOCSIFNETMASK, []byte{255, 0, 0, 0}), set("line", unix.SIOCSIFFLAGS, nil)}
 	for host := byte(2); host < 10; host++ {
-		all = append(all, set(fmt.Sprintf("line:%d", host), unix.SIOCSIFADDR, []byte{10, byte(place), 0, host}))
+		all = append(all, set(fmt.Sprintf("line:%d", host), unix.SIOCSIFADDR, []byte{10, byte(site), 0, host}))
 	}
 	return errors.Join(all...)
 }
@@ -141,7 +141,7 @@ func address(place int) error {
 func (n *Net) collect(from int, lines map[int]chan packet) {
 	for {
 		data := make([]byte, 2048)
-		size, err := n.places[from].device.Read(data)
+		size, err := n.namespaces[from].device.Read(data)
 		if err != nil {
 			return
 		}
@@ -158,7 +158,7 @@ func (n *Net) collect(from int, lines map[int]chan packet) {
 }
 
 // deliver writes queued packets to their destination when they are due.
-func (n *Net) deliver(line chan packet, from, to *Place) {
+func (n *Net) deliver(line chan packet, from, to *Namespace) {
 	for {
 		select {
 		case <-n.done:
@@ -171,27 +171,27 @@ func (n *Net) deliver(line chan packet, from, to *Place) {
 				case <-time.After(wait):
 				}
 			}
-			if !from.silent.Load() && !to.silent.Load() && rand.Int32N(1000) >= n.loss.Load() {
+			if !from.disconnected.Load() && !to.disconnected.Load() && rand.Int32N(1000) >= n.loss.Load() {
 				_, _ = to.device.Write(p.data)
 			}
 		}
 	}
 }
 
-// Place returns place i.
-func (n *Net) Place(i int) *Place { return n.places[i] }
+// Namespace returns place i.
+func (n *Net) Namespace(i int) *Namespace { return n.namespaces[i] }
 
 // SetPacketLoss sets the packet loss rate, in packets per thousand.
-func (n *Net) SetPacketLoss(of1000 int32) { n.loss.Store(of1000) }
+func (n *Net) SetPacketLoss(perMille int32) { n.loss.Store(perMille) }
 
 // Cut sets whether all packets to and from the place are dropped.
-func (p *Place) Cut(on bool) { p.silent.Store(on) }
+func (p *Namespace) Cut(on bool) { p.disconnected.Store(on) }
 
 // Address returns the place's i-th address, starting at 1.
-func (p *Place) Address(i int) string { return fmt.Sprintf("10.%d.0.%d", p.number, i) }
+func (p *Namespace) Address(i int) string { return fmt.Sprintf("10.%d.0.%d", p.number, i) }
 
 // start starts a command in the place, or in the current namespace if p is nil.
-func (p *Place) start(cmd *exec.Cmd) (err error) {
+func (p *Namespace) start(cmd *exec.Cmd) (err error) {
 	if p == nil {
 		return cmd.Start()
 	}
@@ -215,7 +215,7 @@ func onThread(f func()) {
 }
 
 // Do runs f on a dedicated thread in the place, with the privileges of this process.
-func (p *Place) Do(f func() error) (err error) {
+func (p *Namespace) Do(f func() error) (err error) {
 	onThread(func() {
 		if err = unix.Setns(int(p.namespace.Fd()), unix.CLONE_NEWNET); err == nil {
 			err = f()
@@ -226,7 +226,7 @@ func (p *Place) Do(f func() error) (err error) {
 
 // Enter moves the calling thread into the place and drops the privileges of processes that it starts. The caller must
 // have locked the thread and must never unlock it.
-func (p *Place) Enter() error {
+func (p *Namespace) Enter() error {
 	return errors.Join(unix.Setns(int(p.namespace.Fd()), unix.CLONE_NEWNET),
 		unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0),
 		unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, unix.CAP_SYS_NICE, 0, 0)) // as in the systemd unit

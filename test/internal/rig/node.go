@@ -36,7 +36,7 @@ type Node struct {
 	Cmd              *exec.Cmd       // most recent daemon process; nil if never started
 	Done             chan struct{}   // closed when the daemon exits
 	store            []string        // DCS addresses
-	place            *Place          // network namespace; nil: the test's
+	netns            *Namespace      // network namespace; nil: the test's
 	id               string          // used in file names; unlike Name, always unique
 }
 
@@ -94,7 +94,7 @@ func (d *Node) listen() string {
 
 // network returns the client address range for pg_hba.conf.
 func (d *Node) network() string {
-	if d.place != nil {
+	if d.netns != nil {
 		return "samenet"
 	}
 	return "127.0.0.1/32"
@@ -102,7 +102,7 @@ func (d *Node) network() string {
 
 // sockets returns the Unix socket directory. In a Place all servers use the same port, so each needs its own.
 func (d *Node) sockets() string {
-	if d.place == nil {
+	if d.netns == nil {
 		return d.C.Root
 	}
 	dir := filepath.Join(d.C.Root, d.id+".sock")
@@ -150,7 +150,7 @@ func (d *Node) Start() {
 	if d.Attr != nil {
 		d.Attr(d.Cmd)
 	}
-	require.NoError(d.C.T, d.place.start(d.Cmd))
+	require.NoError(d.C.T, d.netns.start(d.Cmd))
 	cmd, done := d.Cmd, make(chan struct{})
 	d.Done = done
 	go func() { _ = cmd.Wait(); close(done) }()
@@ -357,7 +357,7 @@ func (d *Node) Problems() []problem.Problem {
 	}
 	return slices.DeleteFunc(problem.Merge(s.Pgregent.ProblemDetails, s.Pgregent.Problems), func(p problem.Problem) bool {
 		// Members in network namespaces listen on addresses other than loopback, and most tests set no password.
-		openAPI := d.place != nil && p.Code == problem.InsecureConfig && strings.Contains(p.Cause, "REST API")
+		openAPI := d.netns != nil && p.Code == problem.InsecureConfig && strings.Contains(p.Cause, "REST API")
 		return openAPI || p.Code == problem.FsyncOff
 	})
 }

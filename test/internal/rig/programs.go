@@ -88,7 +88,7 @@ func WithPrograms(run func() int) int {
 // would appear to be alive. Children in this process's own session get a grace period, because an exec.Cmd may be about
 // to wait for them (such as "postgres --version" run by an in-process node).
 func ReapOrphans() {
-	const patience = 25 // iterations, or half a second
+	const maxIterations = 25 // iterations, or half a second
 	seen := map[string]int{}
 	for range time.Tick(20 * time.Millisecond) {
 		ended := map[string]int{}
@@ -100,7 +100,7 @@ func ReapOrphans() {
 				if !reapable(string(stat)) {
 					continue
 				}
-				if ended[pid] = seen[pid] + 1; ended[pid] > patience || !ownSession(string(stat)) {
+				if ended[pid] = seen[pid] + 1; ended[pid] > maxIterations || !ownSession(string(stat)) {
 					n, _ := strconv.Atoi(pid)
 					_, _ = syscall.Wait4(n, nil, syscall.WNOHANG, nil)
 				}

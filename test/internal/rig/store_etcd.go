@@ -28,8 +28,8 @@ func newEtcd(t testing.TB, o Options, prefix string) *etcd {
 		return &etcd{o.EtcdServers, prefix}
 	}
 	servers := etcdserver.Options{Members: o.Servers, Args: args}
-	if o.Place != nil {
-		servers.Host, servers.Enter = o.Place.Address(9), o.Place.Enter
+	if o.Namespace != nil {
+		servers.Host, servers.Enter = o.Namespace.Address(9), o.Namespace.Enter
 	}
 	if o.Machines != nil {
 		servers.Host = SwitchAddress

@@ -21,13 +21,13 @@ import (
 // kubeconfig file that has one context per address.
 type kube struct {
 	*kubernetesserver.Cluster
-	t        testing.TB
-	file     string
-	contexts []string // host:port
-	store    *kubernetes.Store
-	scope    string
-	space    string // Kubernetes namespace
-	only     int    // index of the server that all daemons use; -1: one each
+	t          testing.TB
+	file       string
+	contexts   []string // host:port
+	store      *kubernetes.Store
+	scope      string
+	namespace  string // Kubernetes namespace
+	onlyServer int    // index of the server that all daemons use; -1: one each
 }
 
 // Kubernetes is a set of API servers shared by several clusters. Each cluster uses a namespace named after it.
@@ -37,21 +37,21 @@ type Kubernetes struct {
 }
 
 func newKubernetes(t testing.TB, o Options, scope string) *kube {
-	k := &kube{t: t, scope: scope, space: "default", only: -1, file: filepath.Join(t.TempDir(), "kubeconfig")}
+	k := &kube{t: t, scope: scope, namespace: "default", onlyServer: -1, file: filepath.Join(t.TempDir(), "kubeconfig")}
 	if all := o.Kubernetes; all != nil {
-		k.Cluster, k.space, k.only = all.Cluster, scope, all.Server
+		k.Cluster, k.namespace, k.onlyServer = all.Cluster, scope, all.Server
 	} else {
 		k.Cluster = kubernetesserver.Start(t, max(o.Servers, 1))
 	}
 	require.NoError(t, os.Chmod(filepath.Dir(k.file), 0o755)) // daemons may run as other users
 	t.Setenv("KUBECONFIG", k.file)                            // for the CLI
-	k.Namespace(k.space)
+	k.Namespace(k.namespace)
 	names := []string{"pg1", "pg2", "pg3", "pg4", "pg5", "apat"} // a member needs its Pod
 	if o.Kubernetes != nil {
 		names = names[:o.Nodes] // Patroni treats every Pod as a member
 	}
 	for _, name := range names {
-		k.Do(http.MethodPost, "namespaces/"+k.space+"/pods", map[string]any{
+		k.Do(http.MethodPost, "namespaces/"+k.namespace+"/pods", map[string]any{
 			"metadata": map[string]any{"name": name, "labels": map[string]any{"cluster-name": scope}},
 			"spec":     map[string]any{"containers": []any{map[string]any{"name": "postgres", "image": "none"}}},
 		}, nil)
@@ -59,7 +59,7 @@ func newKubernetes(t testing.TB, o Options, scope string) *kube {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	var err error
-	k.store, err = kubernetes.Open(ctx, kubernetes.Config{Prefix: "/" + k.space + "/" + scope, Addresses: k.URLs(),
+	k.store, err = kubernetes.Open(ctx, kubernetes.Config{Prefix: "/" + k.namespace + "/" + scope, Addresses: k.URLs(),
 		CACert: k.CACert(), Token: kubernetesserver.Member, UseEndpoints: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = k.store.Close() })
@@ -79,13 +79,13 @@ func (k *kube) Section(addrs []string, _ bool) string {
 	}
 	require.NoError(k.t, os.WriteFile(k.file, []byte(b.String()), 0o644)) // for the daemons, see above
 	// Endpoints reject loopback addresses, so give each member a distinct fake one.
-	return "kubernetes:\n  namespace: " + k.space + "\n  labels: {}\n  use_endpoints: true\n" +
+	return "kubernetes:\n  namespace: " + k.namespace + "\n  labels: {}\n  use_endpoints: true\n" +
 		fmt.Sprintf("  pod_ip: 10.0.0.%d\n  context: '%s'", len(k.contexts), addrs[0])
 }
 
 func (k *kube) Addrs(i int) []string {
-	if k.only >= 0 {
-		i = k.only
+	if k.onlyServer >= 0 {
+		i = k.onlyServer
 	}
 	return []string{k.Addr(i % len(k.Members))}
 }
@@ -115,7 +115,7 @@ func (k *kube) commit(op dcs.Op) error {
 }
 
 func (k *kube) EndSession(key Key) error {
-	return k.Try(http.MethodPatch, "namespaces/"+k.space+"/endpoints/"+k.scope+"-sessions", map[string]any{
+	return k.Try(http.MethodPatch, "namespaces/"+k.namespace+"/endpoints/"+k.scope+"-sessions", map[string]any{
 		"metadata": map[string]any{"annotations": map[string]any{key.Session: nil}}}, nil)
 }
 

@@ -33,7 +33,7 @@ func (z *zooKeeper) Addrs(int) []string { return z.Ensemble.Addrs() }
 
 // do calls f with a new connection. Tests make too few calls to need a persistent one.
 func (z *zooKeeper) do(f func(*zk.Conn) error) error {
-	conn, events, err := zk.Connect(z.Ensemble.Addrs(), 5*time.Second, zk.WithLogger(silent{}))
+	conn, events, err := zk.Connect(z.Ensemble.Addrs(), 5*time.Second, zk.WithLogger(discardLogger{}))
 	if err != nil {
 		return err
 	}
@@ -51,9 +51,9 @@ func (z *zooKeeper) do(f func(*zk.Conn) error) error {
 	}
 }
 
-type silent struct{}
+type discardLogger struct{}
 
-func (silent) Printf(string, ...any) {}
+func (discardLogger) Printf(string, ...any) {}
 
 func (z *zooKeeper) Get(key string) (k Key, err error) {
 	err = z.do(func(c *zk.Conn) error {
@@ -101,8 +101,8 @@ func (z *zooKeeper) EndSession(k Key) error {
 	// Retry, because the owner races to reconnect and reclaim the session.
 	for range 10 {
 		for _, addr := range z.Ensemble.Addrs() {
-			var over bool
-			if over, err = endSession(addr, session); over {
+			var ended bool
+			if ended, err = endSession(addr, session); ended {
 				return z.ended(session)
 			}
 		}
@@ -142,11 +142,11 @@ func endSession(addr string, session int64) (bool, error) {
 	if _, err := conn.Write(append(framed(hello), framed(end)...)); err != nil {
 		return false, err
 	}
-	answer, err := message(conn)
+	response, err := message(conn)
 	if err != nil {
 		return false, err
 	}
-	if len(answer) < 16 || int64(binary.BigEndian.Uint64(answer[8:])) != session {
+	if len(response) < 16 || int64(binary.BigEndian.Uint64(response[8:])) != session {
 		return true, nil // the session no longer exists
 	}
 	_, err = message(conn)
@@ -187,7 +187,7 @@ func sessionPassword(session int64) []byte {
 
 func (z *zooKeeper) Requests() (total float64, err error) {
 	for _, addr := range z.Ensemble.Addrs() {
-		text, err := fourLetters(addr, "mntr")
+		text, err := fourLetterCommand(addr, "mntr")
 		if err != nil {
 			return 0, err
 		}
@@ -196,7 +196,7 @@ func (z *zooKeeper) Requests() (total float64, err error) {
 	return total, nil
 }
 
-func fourLetters(addr, word string) (string, error) {
+func fourLetterCommand(addr, word string) (string, error) {
 	conn, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {
 		return "", err

@@ -20,13 +20,13 @@ const SwitchAddress = "10.0.0.1"
 // NewSwitch creates machines on one Ethernet bridge. Machine i, starting at 1, is a network namespace whose eth0 has
 // the addresses 10.i.0.1/8 and fd09::i/64. The bridge is in the test's namespace. NewSwitch needs the same privileges
 // as NewNet, and ip(8).
-func NewSwitch(t testing.TB, machines int) []*Place {
+func NewSwitch(t testing.TB, machines int) []*Namespace {
 	t.Helper()
 	ip(t, "link add name switch type bridge", "address add "+SwitchAddress+"/8 dev switch", "link set switch up")
 	t.Cleanup(func() { ip(t, "link delete switch") })
-	var all []*Place
+	var all []*Namespace
 	for i := 1; i <= machines; i++ {
-		p := &Place{number: i, port: fmt.Sprintf("port%d", i)}
+		p := &Namespace{number: i, port: fmt.Sprintf("port%d", i)}
 		var err error
 		onThread(func() {
 			if err = errors.Join(unix.Unshare(unix.CLONE_NEWNET), postgrestest.LoopbackUp()); err == nil {
@@ -48,7 +48,7 @@ func NewSwitch(t testing.TB, machines int) []*Place {
 }
 
 // Plug connects a machine to its switch, or disconnects it.
-func (p *Place) Plug(t testing.TB, in bool) {
+func (p *Namespace) Plug(t testing.TB, in bool) {
 	t.Helper()
 	ip(t, "link set "+p.port+" "+map[bool]string{true: "up", false: "down"}[in])
 }

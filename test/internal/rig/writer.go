@@ -17,11 +17,11 @@ import (
 // Writer inserts rows continuously on one session, reconnecting to the current primary as needed. It records which
 // writes were acknowledged and when.
 type Writer struct {
-	t      testing.TB
-	dsn    string
-	limit  time.Duration // connect timeout; allows for unreachable nodes
-	cancel context.CancelFunc
-	done   sync.WaitGroup
+	t              testing.TB
+	dsn            string
+	connectTimeout time.Duration // connect timeout; allows for unreachable nodes
+	cancel         context.CancelFunc
+	done           sync.WaitGroup
 
 	mu     sync.Mutex
 	acks   []time.Time
@@ -52,7 +52,7 @@ func (c *Cluster) StartWriter() *Writer {
 func (c *Cluster) StartWriterOn(nodes []*Node) *Writer {
 	c.T.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &Writer{t: c.T, dsn: dsn(nodes), limit: time.Duration(len(nodes)+1) * time.Second,
+	w := &Writer{t: c.T, dsn: dsn(nodes), connectTimeout: time.Duration(len(nodes)+1) * time.Second,
 		cancel: cancel}
 	w.done.Go(func() { w.run(ctx) })
 	c.T.Cleanup(w.Stop)
@@ -68,7 +68,7 @@ func (w *Writer) run(ctx context.Context) {
 	var conn *pgx.Conn
 	for id := int(time.Now().UnixNano()); ctx.Err() == nil; id++ { // distinct from the IDs of earlier writers
 		if conn == nil {
-			call, cancel := context.WithTimeout(ctx, w.limit)
+			call, cancel := context.WithTimeout(ctx, w.connectTimeout)
 			c, err := pgx.Connect(call, w.dsn)
 			cancel()
 			if err != nil {
