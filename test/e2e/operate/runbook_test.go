@@ -63,11 +63,10 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 		require.NoError(t, err, "%s\n%s", line, out)
 	}
 	if strings.HasPrefix(line, "pgregent check") {
-		// The test cluster runs with fsync off, so the best verdict is WARNING. A usage error has the status 3.
-		rig.Eventually(t, 2*time.Minute, line+" exits with status 1", func() bool {
-			cmd := command(line)
-			out, _ := cmd.Output()
-			return cmd.ProcessState.ExitCode() == 1 && strings.Contains(string(out), "fsync")
+		// The test cluster runs with fsync off, so the verdict is never OK. TestCheckBrokenClusters tests the verdicts.
+		rig.Eventually(t, 2*time.Minute, line+" reports fsync_off", func() bool {
+			out, _ := command(line).Output()
+			return strings.Contains(string(out), "fsync_off")
 		})
 		return
 	}
