@@ -34,7 +34,7 @@ import (
 
 // Input is what a bundle is made from.
 type Input struct {
-	Version string // of this program
+	Version string // of pgregent
 	Config  *config.Config
 	Environ []string // not included; its secrets are removed from the other files
 	Facts   check.Facts

@@ -92,7 +92,7 @@ func (e *evaluation) member(name string) (Member, bool) {
 	return e.Members[i], e.Members[i].Err == nil
 }
 
-// dcsOutage reports whether neither this program nor any member that responded can read the DCS.
+// dcsOutage reports whether neither this host nor any member that responded can read the DCS.
 func (e *evaluation) dcsOutage() bool {
 	if e.Copy != nil {
 		return e.Copy.Stale
