@@ -43,7 +43,7 @@ func TestPostBootstrapTimeout(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	a.cfg.PostBootstrap = ""
+	a.reconfigure(func(c *Config) { c.PostBootstrap = "" })
 	a.primary()
 	if got := a.sql("SELECT 1"); got != "1" {
 		t.Error(got)

@@ -42,7 +42,7 @@ func (r *rig) reconnectReceiver(primary *rig) {
 }
 
 func (r *rig) accountsWith(replication string) Accounts {
-	a := r.cfg.accounts()
+	a := r.cfg.publicAccounts()
 	a.Replication.Password = replication
 	return a
 }
@@ -91,7 +91,7 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 		p.observer.drop()
 		<-p.observer.sem
 	}
-	next := p.cfg.accounts()
+	next := p.cfg.publicAccounts()
 	next.Superuser.Password, next.Rewind.Password = "new", "new"
 	if _, err := p.SetAccounts(t.Context(), next); err != nil {
 		t.Fatal(err)
@@ -120,7 +120,7 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 // TestNewUser checks that an unknown user is rejected before replication depends on it.
 func TestNewUser(t *testing.T) {
 	p, r := pair(t)
-	next := r.cfg.accounts()
+	next := r.cfg.publicAccounts()
 	next.Replication = Credentials{Username: "rep2", Password: "x"}
 	if _, err := r.SetAccounts(t.Context(), next); err == nil || !strings.Contains(err.Error(), "replication user") {
 		t.Errorf("a user that does not exist: %v", err)
@@ -139,3 +139,6 @@ func TestNewUser(t *testing.T) {
 		return p.sql("SELECT usename FROM pg_stat_replication") == "rep2"
 	})
 }
+
+// publicAccounts returns the credentials of c as SetAccounts takes them.
+func (c Config) publicAccounts() Accounts { return Accounts{c.Superuser, c.Replication, c.Rewind} }

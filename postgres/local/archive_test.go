@@ -15,30 +15,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestInheritedWALFiles checks which files of earlier timelines must be archived.
-func TestInheritedWALFiles(t *testing.T) {
-	const mb = wal.LSN(1 << 20)
-	history := wal.History{Tip: 4, Switches: []wal.Switch{{Timeline: 1, LSN: 40 * mb}, {Timeline: 2, LSN: 41 * mb},
-		{Timeline: 3, LSN: 64 * mb}}}
-	require.Equal(t, []string{"000000010000000000000000", "000000010000000000000001", "00000002.history",
-		"00000003.history", "000000030000000000000002", "000000030000000000000003"}, inheritedWALFiles(history, 5*mb, 16<<20))
-	require.Equal(t, []string{"000000030000000000000003"}, inheritedWALFiles(history, 48*mb, 16<<20))
-	require.Empty(t, inheritedWALFiles(history, 64*mb, 16<<20))
-	require.Empty(t, inheritedWALFiles(wal.History{Tip: 1}, 5*mb, 16<<20))
-}
-
-// TestIsAfterFork checks that nothing of an abandoned timeline is archived, because its number may be reused.
-func TestIsAfterFork(t *testing.T) {
-	fork := wal.Position{Timeline: 2, LSN: 40 << 20}
-	for file, want := range map[string]bool{"00000002.history": false, "00000003.history": true,
-		"000000020000000000000001": false, "000000020000000000000002": true, "000000030000000000000001": true,
-		"000000020000000000000002.partial": true, "000000010000000000000001.partial": false,
-		"000000020000000000000002.00000028.backup": false, "000000030000000000000001.00000028.backup": true,
-		"anything else": false} {
-		require.Equal(t, want, isAfterFork(file, fork, 16<<20), file)
-	}
-}
-
 // TestArchiveOfALostPrimary checks that a new primary archives what the old one did not, even if archive_command
 // rejects duplicates (hazard B12).
 //
@@ -83,7 +59,9 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	a.proc.Kill()
 	// The last segment that a standby received may lack a status file. The first checkpoint after promotion then
 	// archives it again, which this archive rejects.
-	b.must(b.setArchiveStatus(twice, dotDone, dotReady))
+	status := b.dir.Join("pg_wal", "archive_status", twice)
+	b.must(os.WriteFile(status+".ready", nil, 0o600))
+	b.must(fsutil.RemoveFile(status + ".done"))
 
 	b.must(b.Promote(t.Context()))
 	b.must(b.Checkpoint(t.Context()))
@@ -105,11 +83,11 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	b.eventually("the new leader's files are archived", func() bool { return fsutil.Exists(filepath.Join(archive, own)) })
 
 	// A file is missing only if it is neither local nor retrievable from the archive.
-	b.must(os.Remove(b.walFile(waits)))
+	b.must(os.Remove(b.dir.WALFile(waits)))
 	missing, err = b.Archive(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Empty(t, missing, "the file was already archived")
-	b.archived = archivedFiles{} // as after an agent restart
+	b.reconfigure(func(*Config) {}) // as after an agent restart
 	_, err = b.Archive(t.Context(), signaledAt, history)
 	require.Error(t, err, "a single failure may be a failed upload")
 	b.eventually("a file that is rejected repeatedly is already archived", func() bool {

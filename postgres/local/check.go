@@ -8,33 +8,52 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // CheckPrograms checks that the PostgreSQL programs that cfg names exist and have a supported version. It also returns
 // those of the given parameter names that this version of PostgreSQL does not recognize. It uses only BinDir and
 // BinNames, changes nothing, and may be called by any user.
 func CheckPrograms(ctx context.Context, cfg Config, parameters []string) (unknown []string, err error) {
-	s := &Server{cfg: cfg, log: logqueue.New(cfg.Log), programs: map[string]string{}}
-	if err := s.findPrograms(); err != nil {
+	runner := programs.New(logqueue.New(cfg.Log))
+	if err := runner.Find(cfg.BinDir, cfg.BinNames); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
-	described, err := s.run(ctx, tool{program: "postgres", args: []string{"--describe-config"}})
+	described, err := runner.Run(ctx, programs.Tool{Program: "postgres", Args: []string{"--describe-config"}})
 	if err != nil {
 		return nil, fmt.Errorf("local: list the parameters: %w", err)
 	}
-	listed := "\n" + strings.ToLower(described.stdout)
+	listed := "\n" + strings.ToLower(described.Stdout)
 	for _, name := range parameters {
 		lower := strings.ToLower(name)
-		translated := lower == "wal_keep_segments" || pgconf.IsRecoveryParameter(lower) // see serverParameters
+		translated := lower == "wal_keep_segments" || pgconf.IsRecoveryParameter(lower) // by Configure
 		if translated || strings.Contains(name, ".") || strings.Contains(listed, "\n"+lower+"\t") {
 			continue
 		}
 		// The list is incomplete. The server rejects an unknown option before it looks for its data directory.
-		out, _ := s.run(ctx, tool{program: "postgres", args: []string{"-C", "port", "-D", os.DevNull, "-c", lower + "=0"}})
-		if pgconf.IsUnknownParameter(lower, out.stderr) && !slices.Contains(unknown, name) {
+		out, _ := runner.Run(ctx, programs.Tool{Program: "postgres", Args: []string{"-C", "port", "-D", os.DevNull, "-c", lower + "=0"}})
+		if pgconf.IsUnknownParameter(lower, out.Stderr) && !slices.Contains(unknown, name) {
 			unknown = append(unknown, name)
 		}
 	}
 	return unknown, ctx.Err()
+}
+
+// ReadControl reads pg_control of a data directory, whether or not the server is running. It fills in only the fields
+// of postgres.Control that come from that file, and SwitchLSN.
+func ReadControl(dataDir string) (postgres.Control, error) {
+	c, err := datadir.ReadControl(dataDir)
+	if err != nil {
+		return postgres.Control{}, fmt.Errorf("local: %w", err)
+	}
+	return c.Control, nil
+}
+
+// CheckMethod validates the configuration of a method without running it.
+func CheckMethod(m postgres.Method) error {
+	return clone.ValidateMethod(m)
 }

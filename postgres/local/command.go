@@ -11,9 +11,11 @@ import (
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // Command implements postgres.Controller. Protected and forced parameters are passed on the command line, so that no
@@ -27,23 +29,21 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if role != postgres.RolePrimary && role != postgres.RoleReplica {
 		return postgres.Command{}, errors.New("invalid role: expected primary or replica")
 	}
-	s.mu.Lock()
-	conf := s.configured
-	s.mu.Unlock()
+	conf := s.conf.Applied()
 	if conf == nil {
 		return postgres.Command{}, errors.New("Configure must be called before Command")
 	}
-	state, problem, control := s.dataState()
+	state, problem, control := s.dir.State()
 	if state != postgres.DataReady {
 		return postgres.Command{}, fmt.Errorf("%w: %s", postgres.ErrDataDir, cmp.Or(problem, "it is empty"))
 	}
-	if err := mustBeComplete(s.cfg.DataDir, control); err != nil {
+	if err := datadir.MustBeComplete(s.cfg.DataDir, control); err != nil {
 		return postgres.Command{}, err
 	}
-	if control.CatalogMajor != s.version {
+	if control.CatalogMajor != s.programs.Major {
 		return postgres.Command{}, fmt.Errorf(
 			"%w: it was initialized by PostgreSQL %d, but the binaries are version %d", postgres.ErrDataDir,
-			control.CatalogMajor, s.version)
+			control.CatalogMajor, s.programs.Major)
 	}
 	if role == postgres.RolePrimary && (control.State == postgres.ControlInArchiveRecovery ||
 		control.State == postgres.ControlShutDownInRecovery) {
@@ -51,59 +51,41 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 			"%w: it belongs to a standby (%s), and starting it as a primary would not create a new timeline; "+
 				"start it as a replica and promote it", postgres.ErrDataDir, control.State)
 	}
-	if err := checkRecovered(control); err != nil && role == postgres.RolePrimary {
+	if err := datadir.CheckRecovered(control); err != nil && role == postgres.RolePrimary {
 		return postgres.Command{}, err
 	}
 	env, err := s.commandEnv()
 	if err != nil {
 		return postgres.Command{}, err
 	}
-	if role == postgres.RoleReplica && conf.change.up.Remote && control.State == postgres.ControlShutDown {
-		s.archiveLast(ctx, control)
+	if role == postgres.RoleReplica && conf.Upstream().Remote && control.State == postgres.ControlShutDown {
+		s.archiver.ArchiveLast(ctx, control)
 	}
-	parameters := conf.parameters
+	parameters := conf.Parameters
 	if role == postgres.RoleReplica {
 		parameters = pgconf.RaiseToPrimary(parameters, control.Settings)
 	}
-	if err := s.setStandbySignal(role == postgres.RoleReplica); err != nil {
+	if err := s.dir.SetStandbySignal(role == postgres.RoleReplica); err != nil {
 		return postgres.Command{}, err
 	}
 	s.serverLog.Begin(role)
-	return postgres.Command{Path: s.programs["postgres"],
-		Args: s.commandArgs(s.cfg.DataDir, s.configFile(), parameters), Env: env, Dir: s.cfg.DataDir,
+	return postgres.Command{Path: s.programs.Paths["postgres"],
+		Args: s.conf.CommandArgs(s.cfg.DataDir, s.dir.ConfigFile(), parameters), Env: env, Dir: s.cfg.DataDir,
 		Log: s.cfg.ServerLog}, nil
-}
-
-func (s *Server) commandArgs(dataDir, configFile string, parameters map[string]string) []string {
-	args := []string{"-D", dataDir, "--config_file=" + configFile}
-	for _, name := range []string{"listen_addresses", "port", "cluster_name"} {
-		args = append(args, "--"+name+"="+parameters[name])
-	}
-	for _, p := range postgres.ProtectedParameters() {
-		if !p.FileOnly {
-			args = append(args, "--"+p.Name+"="+parameters[p.Name])
-		}
-	}
-	for _, h := range postgres.ForcedParameters() {
-		if s.version >= h.Since {
-			args = append(args, "--"+h.Name+"="+h.Value)
-		}
-	}
-	return args
 }
 
 // commandEnv returns the postmaster's environment. If postmaster.pid names an unrelated process, PG_GRANDPARENT_PID
 // tells PostgreSQL to ignore it. PostgreSQL would otherwise refuse to start because of a reused PID or a zombie, which
 // a container's init process may be slow to reap.
 func (s *Server) commandEnv() ([]string, error) {
-	env := serverEnv(os.Environ())
+	env := programs.ServerEnv(os.Environ())
 	if s.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+s.cfg.KerberosService)
 	}
 	p, err := pgproc.ReadPID(s.cfg.DataDir)
 	if errors.Is(err, pgproc.ErrInvalidPID) {
 		return nil, fmt.Errorf("%w: %s contains no valid PID; remove the file if PostgreSQL is not running in that directory",
-			postgres.ErrDataDir, s.data("postmaster.pid"))
+			postgres.ErrDataDir, s.dir.Join("postmaster.pid"))
 	}
 	if err != nil {
 		return nil, err

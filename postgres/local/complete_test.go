@@ -11,7 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -31,32 +33,6 @@ func relocate(t *testing.T, dir, target, link string) {
 	t.Helper()
 	require.NoError(t, os.Rename(dir, target))
 	require.NoError(t, os.Symlink(link, dir))
-}
-
-//make:test
-func TestMissingParts(t *testing.T) {
-	c := control{catalogVersion: 7, Control: postgres.Control{CatalogMajor: 15}}
-	for name, content := range map[string]string{
-		"pg_wal": "archive_status", "pg_tblspc/16384": "PG_15_7", "base": "1", "base/5": "1259", "pg_xact": "0000",
-	} {
-		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
-			disk := filepath.Join(t.TempDir(), "disk")
-			require.NoError(t, os.MkdirAll(filepath.Join(disk, content), 0o700))
-			require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700))
-			require.NoError(t, os.Symlink(disk, filepath.Join(dir, name)))
-			require.Empty(t, missingParts(dir, c))
-
-			require.NoError(t, os.Rename(filepath.Join(disk, content), filepath.Join(disk, "lost+found")))
-			require.Contains(t, missingParts(dir, c), disk, "a new file system")
-			backup := c
-			backup.BackupLabel = true
-			require.Equal(t, name == "pg_wal", missingParts(dir, backup) == "", "only a backup's WAL may be empty")
-
-			require.NoError(t, os.RemoveAll(disk))
-			require.Contains(t, missingParts(dir, backup), disk, "a dangling link")
-		})
-	}
 }
 
 // A server without its tablespace is not started or promoted, and nothing is rewound or cloned from it.
@@ -121,7 +97,7 @@ func TestUnmountedTablespace(t *testing.T) {
 	// Without a mapping, a clone keeps the member's own location of the tablespace.
 	a.proc.Stop(syscall.SIGINT)
 	a.must(a.Clone(ctx, b.source(), nil))
-	require.Equal(t, map[string]bool{tsA: true}, externalTargets(a.cfg.DataDir))
+	require.Equal(t, map[string]bool{tsA: true}, datadir.ExternalTargets(a.cfg.DataDir))
 }
 
 // A clone keeps pg_wal on its own disk, and preserves what it finds there.
@@ -136,14 +112,14 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 	clone := func(why string) {
 		t.Helper()
 		require.NoError(t, b.Clone(ctx, a.source(), nil), why)
-		target, _ := fsutil.LinkTarget(b.data("pg_wal"))
+		target, _ := fsutil.LinkTarget(b.dir.Join("pg_wal"))
 		require.Equal(t, disk, target, why)
 		require.Empty(t, b.Observe(ctx).Incomplete, why)
 	}
 	b.must(b.Clone(ctx, a.source(), nil))
-	relocate(t, b.data("pg_wal"), disk, "../wal")
+	relocate(t, b.dir.Join("pg_wal"), disk, "../wal")
 	clone("a manually created link")
-	target, _ := fsutil.LinkTarget(filepath.Join(b.oldDir(), "pg_wal"))
+	target, _ := fsutil.LinkTarget(filepath.Join(b.cfg.DataDir+".old", "pg_wal"))
 	require.Equal(t, disk+".old", target)
 
 	b.must(os.WriteFile(filepath.Join(disk, "leftover"), nil, 0o600))
@@ -155,10 +131,10 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 
 	script := a.source()
 	script.Methods = []postgres.Method{{Name: "script", Section: map[string]any{"no_params": true,
-		"command": "sh -c '" + b.programs["pg_basebackup"] + " -c fast -D " + b.cfg.DataDir + " -d \"" +
-			b.scriptConnInfo(b.credentials(replication), script.Host, script.Port) + "\"'"}}}
+		"command": "sh -c '" + b.programs.Paths["pg_basebackup"] + " -c fast -D " + b.cfg.DataDir + " -d \"" +
+			b.client.ScriptConnInfo(b.client.Credentials(pgclient.Replication), script.Host, script.Port) + "\"'"}}}
 	b.must(b.Clone(ctx, script, nil))
-	target, _ = fsutil.LinkTarget(b.data("pg_wal"))
+	target, _ = fsutil.LinkTarget(b.dir.Join("pg_wal"))
 	require.Equal(t, disk, target, "after a script")
 
 	b.start(postgres.RoleReplica, b.settings(), a.asUpstream())
@@ -172,6 +148,6 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 
 	foreign := t.TempDir()
 	c.must(os.WriteFile(filepath.Join(foreign, "unrelated"), nil, 0o600))
-	c.cfg.BasebackupOptions = []string{"--waldir=" + foreign}
+	c.reconfigure(func(c *Config) { c.BasebackupOptions = []string{"--waldir=" + foreign} })
 	require.ErrorContains(t, c.CheckClone(ctx, source), foreign, "unrelated files are not moved")
 }

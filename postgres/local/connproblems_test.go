@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
@@ -31,10 +32,10 @@ func (r *rig) awaitStatus(what string, ok func(postgres.Status) bool) (st postgr
 // replaceFile edits a file in the data directory behind the agent's back, and returns a function that restores it.
 func (r *rig) replaceFile(name, content string) (restore func()) {
 	write := func(content []byte) {
-		r.must(os.WriteFile(r.data(name), content, 0o600))
+		r.must(os.WriteFile(r.dir.Join(name), content, 0o600))
 		r.must(r.Reload(r.t.Context()))
 	}
-	original, err := os.ReadFile(r.data(name))
+	original, err := os.ReadFile(r.dir.Join(name))
 	r.must(err)
 	write([]byte(content))
 	return func() { write(original) }
@@ -47,16 +48,9 @@ func TestLockoutIsReported(t *testing.T) {
 	r.start(postgres.RolePrimary, with(r.settings(), "max_connections", "25"), postgres.Upstream{})
 	r.must(r.PrepareCluster(t.Context()))
 	account := func(change func(*Credentials)) (restore func()) {
-		original := r.accounts.get(superuser)
-		set := func(a account) {
-			r.accounts.mu.Lock()
-			defer r.accounts.mu.Unlock()
-			r.accounts.list[superuser] = a
-		}
-		changed := original
-		change(&changed.current)
-		set(changed)
-		return func() { set(original) }
+		changed := r.cfg.Superuser
+		change(&changed)
+		return r.client.Override(pgclient.Superuser, pgclient.Credentials(changed))
 	}
 	for want, provoke := range map[string]func() (restore func()){
 		"pg_hba.conf rejects": func() func() { return r.replaceFile("pg_hba.conf", "host all all all reject\n") },
@@ -73,7 +67,7 @@ func TestLockoutIsReported(t *testing.T) {
 			r.awaitStatus("all slots are used", func(st postgres.Status) bool {
 				r.observer.drop()
 				for {
-					conn, err := r.connectLocal(t.Context(), nil)
+					conn, err := r.client.ConnectLocal(t.Context(), nil)
 					if err != nil {
 						return len(sessions) == 25
 					}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -20,7 +21,7 @@ func TestOneProcessForEachConnection(t *testing.T) {
 	received := func() int { return strings.Count(r.proc.Log(), "connection received") }
 	before := received()
 	for range 3 {
-		conn, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, account: superuser})
+		conn, err := r.client.Connect(t.Context(), pgclient.Target{Host: "127.0.0.1", Port: r.port, Account: pgclient.Superuser})
 		r.must(err)
 		pgsql.Close(conn)
 	}

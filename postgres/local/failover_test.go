@@ -26,8 +26,8 @@ func TestFailoverStartsNothing(t *testing.T) {
 	runs := filepath.Join(t.TempDir(), "runs")
 	script := filepath.Join(t.TempDir(), "postgres")
 	b.must(os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\nexec %s \"$@\"\n", runs,
-		b.programs["postgres"]), 0o755))
-	b.programs["postgres"] = script
+		b.programs.Paths["postgres"]), 0o755))
+	b.programs.Paths["postgres"] = script
 
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {
 		t.Fatalf("status of a replica: %+v", st)
@@ -46,7 +46,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 		if done, err := b.Configure(t.Context(), b.settings(), postgres.RoleReplica, up); err != nil || !done.Changed {
 			t.Fatal(done, err)
 		}
-		if text, _ := os.ReadFile(b.configFile()); strings.Contains(string(text), "port=1 ") != (up.Name != "") {
+		if text, _ := os.ReadFile(b.dir.ConfigFile()); strings.Contains(string(text), "port=1 ") != (up.Name != "") {
 			t.Errorf("the upstream %q is configured as %s", up.Name, text)
 		}
 	}
@@ -61,7 +61,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 		if _, err := b.Configure(t.Context(), s, postgres.RoleReplica, postgres.Upstream{}); err != nil {
 			t.Fatal(err)
 		}
-		text, _ := os.ReadFile(b.configFile())
+		text, _ := os.ReadFile(b.dir.ConfigFile())
 		ran, _ := os.ReadFile(runs)
 		if strings.Contains(string(text), "work_mem") || len(ran) == 0 {
 			t.Errorf("an invalid value is in the file, after %q:\n%s", ran, text)
@@ -79,7 +79,7 @@ func TestPromoteCancelled(t *testing.T) {
 	if err := b.Promote(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("Promote with a canceled context: %v", err)
 	}
-	if fsutil.Exists(b.data("promote")) {
+	if fsutil.Exists(b.dir.Join("promote")) {
 		t.Error("the promote signal file still exists")
 	}
 	a.sql("CREATE TABLE public.after AS SELECT 1 AS i")

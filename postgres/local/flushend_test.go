@@ -6,6 +6,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -33,13 +34,13 @@ func TestFlushEnd(t *testing.T) {
 	}
 
 	// Erase a page in the middle of the long record, as if the server had crashed before writing it.
-	missing := messageEnd - messageEnd%pageSize - 4*pageSize
-	f, err := os.OpenFile(r.walFile(wal.SegmentName(1, missing, segmentSize)), os.O_WRONLY, 0)
+	missing := messageEnd - messageEnd%datadir.PageSize - 4*datadir.PageSize
+	f, err := os.OpenFile(r.dir.WALFile(wal.SegmentName(1, missing, segmentSize)), os.O_WRONLY, 0)
 	r.must(err)
-	_, err = f.WriteAt(make([]byte, pageSize), int64(missing%segmentSize))
+	_, err = f.WriteAt(make([]byte, datadir.PageSize), int64(missing%segmentSize))
 	r.must(err)
 	r.must(f.Close())
-	if records, written := ends(); records > missing-pageSize || written != missing {
+	if records, written := ends(); records > missing-datadir.PageSize || written != missing {
 		t.Errorf("incomplete record: records end at %v, flushed WAL at %v; want the latter at %v", records, written, missing)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -38,7 +39,7 @@ func TestForcedParameters(t *testing.T) {
 				base += h.Name + " = " + bad[h.Name] + "\n"
 			}
 			// a user-written file is preserved and included
-			r.must(os.WriteFile(r.data("postgresql.conf"), []byte(base), 0o600))
+			r.must(os.WriteFile(r.dir.Join("postgresql.conf"), []byte(base), 0o600))
 			r.start(postgres.RolePrimary, settings, postgres.Upstream{})
 			r.must(r.PrepareCluster(t.Context()))
 			for name, value := range bad {
@@ -53,8 +54,8 @@ func TestForcedParameters(t *testing.T) {
 			r.until("the files are reloaded", func(postgres.Status) bool {
 				return r.sql("SELECT count(*) FROM pg_file_settings WHERE sourcefile LIKE '%auto.conf'") == strconv.Itoa(len(bad))
 			})
-			sender, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, account: replication,
-				replication: true})
+			sender, err := r.client.Connect(t.Context(), pgclient.Target{Host: "127.0.0.1", Port: r.port, Account: pgclient.Replication,
+				Replication: true})
 			r.must(err)
 			defer pgsql.Close(sender)
 			for _, h := range postgres.ForcedParameters() {

@@ -29,7 +29,7 @@ const inspectSQL = `SELECT json_build_object(
 func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, err error) {
 	defer op.Wrap(&err, "inspect")
 	// The server cancels the query even if the client has given up.
-	conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "10s"})
+	conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "10s"})
 	if err != nil {
 		return inspection, err
 	}

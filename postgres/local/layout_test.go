@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -64,10 +66,10 @@ func TestExternalDirectories(t *testing.T) {
 		!fsutil.Exists(filepath.Join(there, "PG_15_202209061")) {
 		t.Errorf("the rejected clone left %v", left)
 	}
-	mapped := "--tablespace-mapping=" + escapeEquals(there) + "=" + here
-	b.cfg.BasebackupOptions = append(b.cfg.BasebackupOptions, mapped)
+	mapped := "--tablespace-mapping=" + there + "=" + here
+	b.reconfigure(func(c *Config) { c.BasebackupOptions = append(c.BasebackupOptions, mapped) })
 	b.follow(a)
-	if to, err := os.Readlink(b.data("pg_wal")); err != nil || to != filepath.Join(space, "wal") {
+	if to, err := os.Readlink(b.dir.Join("pg_wal")); err != nil || to != filepath.Join(space, "wal") {
 		t.Errorf("pg_wal points to %q, %v", to, err)
 	}
 	if got := b.sql("SELECT count(*) FROM public.t"); got != "1000" {
@@ -76,21 +78,23 @@ func TestExternalDirectories(t *testing.T) {
 	b.proc.Stop(syscall.SIGINT)
 	b.must(b.WALEndError())
 	// As on separate machines, the source's tablespace now has the same path as the clone's.
-	b.cfg.BasebackupOptions = b.cfg.BasebackupOptions[:1]
+	b.reconfigure(func(c *Config) { c.BasebackupOptions = c.BasebackupOptions[:1] })
 	a.proc.Stop(syscall.SIGINT)
 	a.must(os.Rename(there, filepath.Join(space, "source")))
-	a.must(relink(a.cfg.DataDir, there, filepath.Join(space, "source")))
+	a.must(datadir.Relink(a.cfg.DataDir, there, filepath.Join(space, "source")))
 	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
 	a.sql("INSERT INTO public.t VALUES (0)")
-	b.must(relink(b.cfg.DataDir, here, filepath.Join(space, "source2")))
+	b.must(datadir.Relink(b.cfg.DataDir, here, filepath.Join(space, "source2")))
 	b.must(os.Rename(here, filepath.Join(space, "source2")))
-	b.cfg.BasebackupOptions = append(b.cfg.BasebackupOptions,
-		"--tablespace-mapping="+filepath.Join(space, "source")+"="+here)
+	b.reconfigure(func(c *Config) {
+		c.BasebackupOptions = append(c.BasebackupOptions,
+			"--tablespace-mapping="+filepath.Join(space, "source")+"="+here)
+	})
 	b.follow(a)
 	if got := b.sql("SELECT count(*) FROM public.t"); got != "1001" {
 		t.Errorf("the second clone has %s rows", got)
 	}
-	if to, err := os.Readlink(filepath.Join(b.oldDir(), "pg_wal")); err != nil ||
+	if to, err := os.Readlink(filepath.Join(b.cfg.DataDir+".old", "pg_wal")); err != nil ||
 		to != filepath.Join(space, "wal.old") {
 		t.Errorf("pg_wal of the previous clone points to %q, %v", to, err)
 	}
@@ -105,36 +109,6 @@ func (r *rig) WALEndError() error {
 	return err
 }
 
-// TestTablespaceInPlace: a member's own tablespace is replaced by a new copy, and the old one stays with the old data.
-func TestTablespaceInPlace(t *testing.T) {
-	space := t.TempDir()
-	at := filepath.Join(space, "ts")
-	source := newRig(t, "15", nil).primary()
-	b := newRig(t, "15", nil)
-	b.must(b.Clone(t.Context(), source.source(), nil))
-	// The old data of b has a tablespace at a path where the new copy is to have one.
-	old := filepath.Join(at, "old file")
-	b.must(os.MkdirAll(at, 0o700))
-	b.must(os.WriteFile(old, nil, 0o600))
-	b.must(os.Symlink(at, b.data("pg_tblspc", "99999")))
-	plan := externalDirs{{at: at, new: at + ".new", old: at + ".old", option: "--tablespace-mapping="}}
-	next := b.cfg.DataDir + ".new-aaaaaaaaaaaa"
-	b.must(os.MkdirAll(filepath.Join(next, "pg_tblspc"), 0o700))
-	b.must(os.MkdirAll(filepath.Join(at+".new", "new file"), 0o700))
-	b.must(os.Symlink(at+".new", filepath.Join(next, "pg_tblspc", "12345")))
-	b.must(b.installClone(stagingDir{path: next}, plan))
-	for path, want := range map[string]string{
-		b.data("pg_tblspc", "12345"): at, filepath.Join(b.oldDir(), "pg_tblspc", "99999"): at + ".old",
-	} {
-		if to, err := os.Readlink(path); err != nil || to != want {
-			t.Errorf("%s points to %q (%v), want %q", path, to, err, want)
-		}
-	}
-	if !fsutil.Exists(filepath.Join(at, "new file")) || !fsutil.Exists(filepath.Join(at+".old", "old file")) {
-		t.Error("the directories were not swapped")
-	}
-}
-
 // TestCloneInPlace checks that an empty data directory that cannot be renamed is filled in place, with a marker.
 func TestCloneInPlace(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
@@ -146,8 +120,8 @@ func TestCloneInPlace(t *testing.T) {
 	b.must(os.Chmod(parent, 0o500))
 	t.Cleanup(func() { os.Chmod(parent, 0o700) })
 	// Simulate an interrupted clone.
-	b.must(b.mark(markClone, "in place"))
-	b.must(os.WriteFile(b.data("PG_VERSION"), []byte("15\n"), 0o600))
+	b.must(b.dir.Mark(datadir.MarkClone, "in place"))
+	b.must(os.WriteFile(b.dir.Join("PG_VERSION"), []byte("15\n"), 0o600))
 	if st := b.Observe(t.Context()); st.Data != postgres.DataInterrupted {
 		t.Errorf("state after an interrupted in-place clone: %v", st.Data)
 	}
@@ -157,7 +131,7 @@ func TestCloneInPlace(t *testing.T) {
 		t.Errorf("after a clone in place: %v %s", st.Data, st.DataErr)
 	}
 	b.must(b.Clone(t.Context(), a.source(), nil))
-	if st := b.Observe(t.Context()); st.Data != postgres.DataReady || !fsutil.Exists(b.data(oldInside, "PG_VERSION")) {
+	if st := b.Observe(t.Context()); st.Data != postgres.DataReady || !fsutil.Exists(b.dir.Join(clone.OldInside, "PG_VERSION")) {
 		t.Errorf("after a clone over data that cannot be renamed: %v %s", st.Data, st.DataErr)
 	}
 }
@@ -221,7 +195,7 @@ func TestUnixSocket(t *testing.T) {
 	if st := r.Observe(t.Context()); !st.Responding {
 		t.Errorf("over the socket: %v", st.Err)
 	}
-	if host, port := r.localAddress(true); host != dir || port != r.port {
+	if host, port := r.client.LocalAddress(true); host != dir || port != r.port {
 		t.Errorf("the local address is %s %d", host, port)
 	}
 }

@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -34,7 +31,7 @@ func (s *Server) noteLockout(st *postgres.Status, ready bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	starting := errors.Is(st.Err, postgres.ErrStarting)
-	stopped := errors.Is(st.Err, postgres.ErrNotRunning) || errors.Is(st.Err, errStopping)
+	stopped := errors.Is(st.Err, postgres.ErrNotRunning) || errors.Is(st.Err, pgclient.ErrStopping)
 	if st.Err == nil || starting || stopped || !ready {
 		l.since = 0
 		l.problem = problem.Problem{}
@@ -44,14 +41,14 @@ func (s *Server) noteLockout(st *postgres.Status, ready bool) {
 		l.since = st.At
 	}
 	lasting := st.At-l.since >= unreachableGrace
-	cause, remedy, rejected := explainLoginError(st.Err)
+	cause, remedy, rejected := pgclient.ExplainLoginError(st.Err)
 	switch {
 	case rejected && (lasting || st.Data == postgres.DataReady):
 		st.LockedOut = cause
 		l.problem = problem.Problem{
 			Code: problem.LoginFailed,
 			Cause: fmt.Sprintf("PostgreSQL is running, but the agent cannot log in as user %q (%s)",
-				s.credentials(superuser).Username, cause),
+				s.client.Credentials(pgclient.Superuser).Username, cause),
 			Remedy: remedy,
 		}
 	case lasting && l.problem.Code == "": // the text of a network error varies; the first one is kept
@@ -67,48 +64,6 @@ func (l *lockout) current() problem.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.problem
-}
-
-// varyingText matches the parts of a TLS or network error that differ between attempts.
-var varyingText = regexp.MustCompile(`: current time .*|\S+:\d+->`)
-
-// explainLoginError describes an error of the agent's own connection. rejected reports whether the login failed
-// although the server is responsive, so that other clients may be unaffected.
-func explainLoginError(err error) (cause, remedy string, rejected bool) {
-	const checkTLS = "check the ssl settings in postgresql.authentication.superuser and PostgreSQL's ssl parameters, " +
-		"then reload the agent"
-	var login *pgconn.ConnectError
-	var settings *pgconn.ParseConfigError
-	var server *pgconn.PgError
-	switch {
-	case errors.As(err, &settings):
-		if inner := settings.Unwrap(); inner != nil {
-			return inner.Error(), checkTLS, true
-		}
-		return "the connection settings are invalid", checkTLS, true
-	case errors.As(err, &login) && errors.As(err, &server):
-		cause = server.Severity + ": " + server.Message
-		switch server.Code {
-		case "28P01":
-			return cause, "correct postgresql.authentication.superuser and reload the agent, or run ALTER ROLE", true
-		case "28000":
-			return cause, "correct pg_hba.conf, pg_ident.conf or the role; `pgregent reload` restores files that " +
-				"the agent manages", true
-		case "53300":
-			return cause, "terminate some sessions, or raise superuser_reserved_connections or max_connections", true
-		}
-		return cause, "see PostgreSQL's log", refusesSession(server.Code)
-	case login != nil:
-		err = login.Unwrap()
-	}
-	cause, _, _ = strings.Cut(err.Error(), "\n")
-	cause = varyingText.ReplaceAllString(cause, "")
-	for _, word := range []string{"refused TLS", "tls: ", "x509: ", "channel binding"} {
-		if strings.Contains(cause, word) {
-			return cause, checkTLS, true
-		}
-	}
-	return cause, "check postgresql.listen, PostgreSQL's log, and the load of the machine and its storage", false
 }
 
 // isReady reports whether postmaster.pid says that the server accepts connections. If storage hangs, it assumes so.

@@ -14,7 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -140,11 +142,11 @@ func TestLogicalSlotCopied(t *testing.T) {
 	}
 	// An unreadable state file must not cause repeated restarts of the replica.
 	rights := "EXECUTE ON FUNCTION pg_catalog.pg_read_binary_file(text) "
-	a.sql("REVOKE " + rights + "FROM " + a.credentials(rewind).Username)
+	a.sql("REVOKE " + rights + "FROM " + a.client.Credentials(pgclient.Rewind).Username)
 	if missing, err := b.SyncSlots(t.Context(), plan); err == nil || len(missing) > 0 {
 		t.Errorf("a slot that cannot be copied: %v, %v", missing, err)
 	}
-	a.sql("GRANT " + rights + "TO " + a.credentials(rewind).Username)
+	a.sql("GRANT " + rights + "TO " + a.client.Credentials(pgclient.Rewind).Username)
 	if err := b.CopySlots(t.Context(), plan, missing); err == nil {
 		t.Error("slots were copied into a running server")
 	}
@@ -171,13 +173,14 @@ func TestLogicalSlotSynced(t *testing.T) {
 	for _, major := range []string{"17", "18", "19"} {
 		t.Run(major, func(t *testing.T) {
 			a, b := logicalPair(t, major)
-			state, err := os.ReadFile(a.data("pg_replslot", "l", "state"))
+			state, err := os.ReadFile(a.dir.Join("pg_replslot", "l", "state"))
 			a.must(err)
-			if v := binary.NativeEndian.Uint32(state[slotVersion:]); v != 5 || len(state) != slotSyncedEnd ||
-				state[slotSynced] != 0 || state[slotSynced+1] != 1 {
+			const versionAt, syncedAt, fileSize = 8, 193, 200 // see ReplicationSlotOnDisk
+			if v := binary.NativeEndian.Uint32(state[versionAt:]); v != 5 || len(state) != fileSize ||
+				state[syncedAt] != 0 || state[syncedAt+1] != 1 {
 				t.Errorf("the file of a slot has the format %d, %d bytes, and ends with % x", v, len(state), state[190:])
 			}
-			if same, err := clearSyncedFlag(state); err != nil || !slices.Equal(same, state) {
+			if same, err := slots.ClearSyncedFlag(state); err != nil || !slices.Equal(same, state) {
 				t.Errorf("checksum mismatch: %v\n% x\n% x", err, state[:16], same[:16])
 			}
 			_, plan := desiredLogicalSlots(a, b)
@@ -288,7 +291,7 @@ func TestSlotsDuringLongTransaction(t *testing.T) {
 	a.must(a.Initdb(t.Context(), nil))
 	a.start(postgres.RolePrimary, a.logicalSettings(), postgres.Upstream{})
 	a.must(a.PrepareCluster(t.Context()))
-	conn, err := a.connectLocal(t.Context(), nil)
+	conn, err := a.client.ConnectLocal(t.Context(), nil)
 	a.must(err)
 	defer pgsql.Close(conn)
 	a.must(pgsql.Exec(t.Context(), conn, "BEGIN"))

@@ -25,7 +25,7 @@ func TestManualEditSurvivesCrash(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.sql("ALTER SYSTEM SET work_mem = '7MB'")
 	const line = "host app app 10.0.0.0/8 scram-sha-256"
-	path := r.data("pg_hba.conf")
+	path := r.dir.Join("pg_hba.conf")
 	content, err := os.ReadFile(path)
 	r.must(err)
 	r.must(os.WriteFile(path, []byte(string(content)+line+"\n"), 0o600))
@@ -76,7 +76,7 @@ func TestWrongPasswordAndAccess(t *testing.T) {
 	r.sql("ALTER ROLE " + r.cfg.Superuser.Username + " PASSWORD 'canary-new'")
 	s.HBA = []string{"host all all 127.0.0.1/32 scram-sha-256", "host replication all 127.0.0.1/32 trust"}
 	r.refused(r.configure(s), "pg_hba", "could no longer log in")
-	next := r.cfg.accounts()
+	next := r.cfg.publicAccounts()
 	next.Superuser.Password = "canary-new"
 	next.Rewind = Credentials{}
 	_, err := r.SetAccounts(t.Context(), next)
@@ -103,7 +103,7 @@ func TestRejectedAlterSystem(t *testing.T) {
 		}
 	}
 	r.makeCertificate()
-	r.must(os.Link(r.data("server.crt"), certificate))
+	r.must(os.Link(r.dir.Join("server.crt"), certificate))
 	r.refused(r.configure(r.settings()))
 	if got := r.sql("SHOW ssl") + r.sql("SHOW work_mem"); got != "on7MB" {
 		t.Errorf("settings in effect: %s", got)
@@ -118,7 +118,7 @@ func TestRejectedAlterSystem(t *testing.T) {
 // TestRejectedManualEdit checks that a rejected manual edit of pg_hba.conf is preserved.
 func TestRejectedManualEdit(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
-	path := r.data("pg_hba.conf")
+	path := r.dir.Join("pg_hba.conf")
 	before, err := os.ReadFile(path)
 	r.must(err)
 	mine := "host app app 10.0.0.0/8 scram-sha-256\nnonsense\n" + string(before)
@@ -156,13 +156,13 @@ func TestPreparedIsNotAPrimary(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.proc.Stop(syscall.SIGINT)
 	const prepared = "restore_command = 'false'\nrecovery_target_name = 'here'\n"
-	r.must(os.WriteFile(r.data("postgresql.auto.conf"), []byte(prepared), 0o600))
-	r.must(os.WriteFile(r.data("recovery.signal"), nil, 0o600))
+	r.must(os.WriteFile(r.dir.Join("postgresql.auto.conf"), []byte(prepared), 0o600))
+	r.must(os.WriteFile(r.dir.Join("recovery.signal"), nil, 0o600))
 	if _, err := r.Configure(t.Context(), r.settings(), postgres.RolePrimary, postgres.Upstream{}); !errors.Is(err,
 		postgres.ErrDataDir) {
 		t.Errorf("configured as a primary: %v", err)
 	}
-	content, err := os.ReadFile(r.data("postgresql.auto.conf"))
+	content, err := os.ReadFile(r.dir.Join("postgresql.auto.conf"))
 	r.must(err)
 	if string(content) != prepared {
 		t.Errorf("the prepared recovery settings changed to\n%s", content)
@@ -173,7 +173,7 @@ func TestPreparedIsNotAPrimary(t *testing.T) {
 // cloned while the lines were in effect.
 func TestOriginalAccess(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
-	original, err := os.ReadFile(r.data("pg_hba.conf"))
+	original, err := os.ReadFile(r.dir.Join("pg_hba.conf"))
 	r.must(err)
 	s := r.settings()
 	s.HBA = []string{"host all all 127.0.0.1/32 scram-sha-256", "host replication all 127.0.0.1/32 scram-sha-256"}
@@ -186,7 +186,7 @@ func TestOriginalAccess(t *testing.T) {
 	_, err = b.Configure(t.Context(), b.settings(), postgres.RoleReplica, up)
 	r.must(err)
 	for _, member := range []*rig{r, b} {
-		content, err := os.ReadFile(member.data("pg_hba.conf"))
+		content, err := os.ReadFile(member.dir.Join("pg_hba.conf"))
 		r.must(err)
 		if string(content) != string(original) {
 			t.Errorf("pg_hba.conf of %s is\n%s", member.cfg.DataDir, content)
@@ -197,8 +197,8 @@ func TestOriginalAccess(t *testing.T) {
 // TestHangingStart checks that a setting that hangs PostgreSQL is isolated within the time allowed for a change.
 func TestHangingStart(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
-	r.dryRunTimeout = bisectTimeout
-	key, cert := r.data("server.key"), r.data("server.crt")
+	r.conf.DryRunTimeout = 3 * time.Second
+	key, cert := r.dir.Join("server.key"), r.dir.Join("server.crt")
 	out, err := exec.Command("openssl", "req", "-new", "-x509", "-passout", "pass:none", "-subj", "/CN=a", "-keyout",
 		key, "-out", cert).CombinedOutput()
 	if err != nil {

@@ -169,7 +169,7 @@ func TestMethodFallback(t *testing.T) {
 	said := filepath.Join(dir, "said")
 	copies := script("copies", `printf '%s\n' "$@" > `+said+`
 for i; do case $i in --datadir=*) d=${i#*=};; --connstring=*) c=${i#*=};; esac; done
-test ! -e "$d/PG_VERSION" && exec `+b.programs["pg_basebackup"]+` -c fast -X stream -D "$d" -d "$c"`)
+test ! -e "$d/PG_VERSION" && exec `+b.programs.Paths["pg_basebackup"]+` -c fast -X stream -D "$d" -d "$c"`)
 	copies["retries"], copies["fast"] = 3, true
 	hangs := script("hangs", `for i; do case $i in --datadir=*) d=${i#*=};; esac; done
 mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
@@ -193,30 +193,30 @@ mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
 	b.proc.Stop(syscall.SIGINT)
 
 	// The old data is restored if all methods fail, even after the agent was killed.
-	require.NoError(t, os.WriteFile(b.data("mine"), nil, 0o600))
+	require.NoError(t, os.WriteFile(b.dir.Join("mine"), nil, 0o600))
 	from.Methods = from.Methods[:2]
 	require.ErrorContains(t, b.Clone(ctx, from, nil), "exit status 7")
-	require.FileExists(t, b.data("mine"))
+	require.FileExists(t, b.dir.Join("mine"))
 	require.Equal(t, postgres.DataReady, b.Observe(ctx).Data)
-	b.must(b.moveOldData())
+	b.must(b.cloner.MoveOldData())
 	b.must(os.Mkdir(b.cfg.DataDir, 0o700))
 	require.Equal(t, postgres.DataInterrupted, b.Observe(ctx).Data)
 	require.Error(t, b.Clone(ctx, from, nil))
-	require.FileExists(t, b.data("mine"))
+	require.FileExists(t, b.dir.Join("mine"))
 
 	from.Methods = []postgres.Method{{Name: "copies", Section: copies}}
 	b.must(b.Clone(ctx, from, nil))
-	require.NoFileExists(t, b.data("mine"))
-	require.FileExists(t, filepath.Join(b.oldDir(), "mine"), "the old data is kept")
+	require.NoFileExists(t, b.dir.Join("mine"))
+	require.FileExists(t, filepath.Join(b.cfg.DataDir+".old", "mine"), "the old data is kept")
 
 	// A keep_data script gets the old data unchanged, and its partial result is never started.
-	require.NoError(t, os.WriteFile(b.data("mine"), nil, 0o600))
-	over := script("over", `test -e `+b.data("mine")+` && echo over; exit 9`)
+	require.NoError(t, os.WriteFile(b.dir.Join("mine"), nil, 0o600))
+	over := script("over", `test -e `+b.dir.Join("mine")+` && echo over; exit 9`)
 	over["keep_data"], over["no_params"] = true, true
 	from.Methods = []postgres.Method{{Name: "over", Section: over}}
 	require.ErrorContains(t, b.Clone(ctx, from, nil), "exit status 9")
 	require.Equal(t, postgres.DataInterrupted, b.Observe(ctx).Data)
-	require.FileExists(t, b.data("mine"))
+	require.FileExists(t, b.dir.Join("mine"))
 	from.Methods = nil
 	b.must(b.Clone(ctx, from, nil))
 	require.Equal(t, postgres.DataReady, b.Observe(ctx).Data)
@@ -357,7 +357,9 @@ func TestClusterWithTablespaces(t *testing.T) {
 	a.archives()
 	b := newRig(t, "15", func(c *Config) { c.Scope = "other" })
 	initdb := func(more ...any) error {
-		b.cfg.Bootstrap = postgres.Method{Name: "pgbackrest", Section: repo.section(more...)}
+		b.reconfigure(func(c *Config) {
+			c.Bootstrap = postgres.Method{Name: "pgbackrest", Section: repo.section(more...)}
+		})
 		return b.Initdb(t.Context(), nil)
 	}
 	require.ErrorContains(t, initdb(), remote, "the tablespace belongs to the original cluster")

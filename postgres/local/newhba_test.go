@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
 
 // TestDefaultBootstrapHBA checks that by default other members can clone a new cluster and all logins need a
@@ -16,9 +18,9 @@ func TestDefaultBootstrapHBA(t *testing.T) {
 	rules := func(change func(*Config)) (lines []string, checksums bool) {
 		r := newRig(t, "15", change)
 		r.must(r.Initdb(t.Context(), nil))
-		text, err := os.ReadFile(r.data("pg_hba.conf"))
+		text, err := os.ReadFile(r.dir.Join("pg_hba.conf"))
 		r.must(err)
-		control, err := readControl(r.cfg.DataDir)
+		control, err := datadir.ReadControl(r.cfg.DataDir)
 		r.must(err)
 		for line := range strings.Lines(string(text)) {
 			if words := strings.Fields(line); len(words) > 0 && words[0][0] != '#' {

@@ -15,7 +15,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -89,14 +91,14 @@ func (s *Server) ObserveCached(ctx context.Context) postgres.Status {
 
 // completeStatus adds the state that is tracked between observations to st.
 func (s *Server) completeStatus(st postgres.Status) postgres.Status {
-	s.maybeVerifyLogins(st)
+	s.client.MaybeVerifyLogins(s.observer.closed, st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
 		st.Problems = s.problems()
 	}
 	s.addConnectionProblems(&st)
 	for i, slot := range st.Slots {
 		if slot.Unready != "" {
-			st.Slots[i].Unready = s.unready(slot.Name)
+			st.Slots[i].Unready = s.slots.Unready(slot.Name)
 		}
 	}
 	s.certificates.Report(&st, time.Now())
@@ -200,14 +202,14 @@ func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (
 	}
 	if row.Segment != 0 {
 		// A slow directory listing must not make the server appear unresponsive.
-		if at, err := s.archivedTo(ctx, st.Current, row.Segment); err == nil {
+		if at, err := s.archiver.ArchivedTo(ctx, st.Current, row.Segment); err == nil {
 			l.archived = at
 		} else if l.archived == 0 {
 			return nil, err
 		}
 		st.Archived = l.archived
 	}
-	l.pollPasswordChanges(ctx, s)
+	s.client.PollPasswordChanges(ctx, l.conn)
 	s.certificates.Poll(ctx, l.conn)
 	problems := append(row.durabilityProblems(), l.writeBlockers(ctx, s, row)...)
 	if p := l.suspended.check(ctx, s); p.Code != "" {
@@ -218,12 +220,12 @@ func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (
 	s.settingProblems = problems
 	s.replicas = s.replicas[:0:0]
 	for _, w := range st.Walsenders {
-		if w.User == s.credentials(replication).Username {
+		if w.User == s.client.Credentials(pgclient.Replication).Username {
 			s.replicas = append(s.replicas, w.ClientAddr)
 		}
 	}
-	if s.configured != nil {
-		st.PendingRestart = pgconf.AddRaisedToPending(st.PendingRestart, row.Standby, s.configured.parameters)
+	if conf := s.conf.Applied(); conf != nil {
+		st.PendingRestart = pgconf.AddRaisedToPending(st.PendingRestart, row.Standby, conf.Parameters)
 	}
 	return row.Standby, nil
 }
@@ -246,17 +248,17 @@ func isPromotionRace(err error) bool {
 
 // query connects if necessary and runs the status query.
 func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
-	if l.conn == nil || l.conn.IsClosed() || s.hasSessionProblem() && s.cfg.Now()-l.since > sessionRetryInterval {
+	if l.conn == nil || l.conn.IsClosed() || s.client.SessionProblem() != "" && s.cfg.Now()-l.since > pgclient.SessionRetryInterval {
 		l.drop()
 		l.since = s.cfg.Now()
-		conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "2000",
-			"synchronous_commit": useServerDefault, "default_transaction_read_only": useServerDefault})
+		conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "2000",
+			"synchronous_commit": pgclient.UseServerDefault, "default_transaction_read_only": pgclient.UseServerDefault})
 		if err != nil {
 			return statusRow{}, err
 		}
 		if _, err := conn.Prepare(ctx, "look", statusSQL, nil); err != nil {
 			pgsql.Close(conn)
-			return statusRow{}, s.classify(err)
+			return statusRow{}, s.client.Classify(err)
 		}
 		l.conn = conn
 	}
@@ -265,7 +267,7 @@ func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
 		if l.conn.IsClosed() {
 			l.conn = nil
 		}
-		return statusRow{}, s.classify(result.Err)
+		return statusRow{}, s.client.Classify(result.Err)
 	}
 	if len(result.Rows) != 1 || len(result.Rows[0]) != 1 {
 		return statusRow{}, fmt.Errorf("the status query returned %d rows, expected one", len(result.Rows))
@@ -318,10 +320,10 @@ func hasNoLaterTimeline(ctx context.Context, dataDir string, than wal.Timeline) 
 
 func (l *sqlObserver) identify(ctx context.Context, s *Server) (wal.Timeline, error) {
 	if l.repl == nil || l.repl.IsClosed() {
-		host, port := s.localAddress(s.cfg.UseUnixSocketRepl)
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		host, port := s.client.LocalAddress(s.cfg.UseUnixSocketRepl)
+		ctx, cancel := context.WithTimeout(ctx, pgclient.DialTimeout)
 		defer cancel()
-		conn, err := s.connect(ctx, target{host: host, port: port, account: replication, replication: true})
+		conn, err := s.client.Connect(ctx, pgclient.Target{Host: host, Port: port, Account: pgclient.Replication, Replication: true})
 		if err != nil {
 			return 0, err
 		}
@@ -378,7 +380,7 @@ func (l *sqlObserver) historyOf(ctx context.Context, s *Server, started time.Tim
 		return l.history.history
 	}
 	history, ok := op.RunCancellable(ctx, func() wal.History {
-		h, err := readHistory(s.cfg.DataDir, tip)
+		h, err := datadir.ReadHistory(s.cfg.DataDir, tip)
 		if err != nil {
 			s.log.WarnContext(ctx, "failed to read the timeline history file", "timeline", uint32(tip), "error", err)
 		}

@@ -22,13 +22,13 @@ func TestObserveCached(t *testing.T) {
 		require.Equal(t, fresh, cached, what)
 	}
 	same("a primary")
-	version, hidden := r.data("PG_VERSION"), r.data("hidden")
+	version, hidden := r.dir.Join("PG_VERSION"), r.dir.Join("hidden")
 	require.NoError(t, os.Rename(version, hidden))
 	require.Equal(t, postgres.DataReady, r.ObserveCached(t.Context()).Data, "the file is not read")
 	require.NotEqual(t, postgres.DataReady, r.Observe(t.Context()).Data)
 	require.NoError(t, os.Rename(hidden, version))
 
-	control := r.data("global", "pg_control")
+	control := r.dir.Join("global", "pg_control")
 	require.NoError(t, os.Rename(control, hidden))
 	require.NotEqual(t, postgres.DataReady, r.ObserveCached(t.Context()).Data,
 		"a lost data directory must be detected, because the server reads this file for every observation")

@@ -10,11 +10,13 @@ import (
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
+	"github.com/pgregent/pgregent/postgres/local/internal/shutdown"
 )
 
 const (
@@ -36,22 +38,22 @@ const (
 // requested, the promotion can happen at any time, so Promote keeps waiting until the server exits or ctx ends.
 func (s *Server) Promote(ctx context.Context) (err error) {
 	defer op.Wrap(&err, "promote")
-	pid, err := s.postmaster()
+	pid, err := s.dir.Postmaster()
 	if err != nil {
 		return err
 	}
-	if s.isPrimary() {
+	if s.dir.IsPrimary() {
 		return nil
 	}
-	c, err := s.controlOf(s.cfg.DataDir)
+	c, err := datadir.ControlOf(s.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	if err := mustBeComplete(s.cfg.DataDir, c); err != nil {
+	if err := datadir.MustBeComplete(s.cfg.DataDir, c); err != nil {
 		return err
 	}
 	start := time.Now()
-	defer func() { _ = os.Remove(s.data("promote")) }() // the last request may have come after the promotion
+	defer func() { _ = os.Remove(s.dir.Join("promote")) }() // the last request may have come after the promotion
 	if err := s.requestPromotion(ctx, pid); err != nil {
 		return err
 	}
@@ -59,7 +61,7 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	watch, stopWatching := context.WithCancel(ctx)
 	defer stopWatching()
 	go s.watchRecoveryCommand(watch, pid)
-	for again := time.Now().Add(promoteRetryInterval); !s.isPrimary(); {
+	for again := time.Now().Add(promoteRetryInterval); !s.dir.IsPrimary(); {
 		if pgproc.IsGone(pid) {
 			return postgres.ErrNotRunning
 		}
@@ -78,7 +80,7 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 // requestPromotion writes the promote file and signals the postmaster. The write may hang, so it checks afterwards that
 // the promotion is still wanted and that pid is still the postmaster.
 func (s *Server) requestPromotion(ctx context.Context, pid int) error {
-	if err := os.WriteFile(s.data("promote"), nil, s.fileMode()); err != nil {
+	if err := os.WriteFile(s.dir.Join("promote"), nil, s.dir.FileMode()); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
@@ -90,37 +92,27 @@ func (s *Server) requestPromotion(ctx context.Context, pid int) error {
 	return osproc.Kill(pid, osproc.SIGUSR1)
 }
 
-// isPrimary reports whether the running server has left recovery and accepts writes. Until the postmaster reports that
-// it has started, pg_control may still be a copy of another primary's.
-func (s *Server) isPrimary() bool {
-	if p, _ := pgproc.ReadInnerPID(s.cfg.DataDir); p.Status != "ready" && p.Status != "standby" {
-		return false
-	}
-	c, err := readControl(s.cfg.DataDir)
-	return err == nil && c.State == postgres.ControlInProduction
-}
-
 // Checkpoint implements postgres.Controller.
 func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	defer op.Wrap(&err, "checkpoint")
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go s.resumeCheckpointer(ctx)
-	conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "0"})
+	conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "0"})
 	if err != nil {
 		return err
 	}
 	defer pgsql.Close(conn)
 	if err = pgsql.Exec(ctx, conn, "CHECKPOINT"); err != nil {
-		err = s.classify(err)
+		err = s.client.Classify(err)
 	}
 	return err
 }
 
 // resumeCheckpointer resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
 func (s *Server) resumeCheckpointer(ctx context.Context) {
-	for op.Sleep(ctx, shutdownGrace) == nil {
-		postmaster, err := s.postmaster()
+	for op.Sleep(ctx, shutdown.Grace) == nil {
+		postmaster, err := s.dir.Postmaster()
 		if err != nil {
 			return
 		}
@@ -134,11 +126,11 @@ func (s *Server) resumeCheckpointer(ctx context.Context) {
 // afterStart records the working settings, copies the configuration files for later clones, and records the system
 // identifier. The server is running, so failures are only logged.
 func (s *Server) afterStart(ctx context.Context) {
-	s.recordStart(ctx)
-	if err := s.saveConfigs(); err != nil {
+	s.conf.RecordStart(ctx)
+	if err := s.dir.SaveConfigs(); err != nil {
 		s.log.WarnContext(ctx, "failed to back up the configuration files", "error", err)
 	}
-	if err := s.saveSystemID(); err != nil {
+	if err := s.dir.SaveSystemID(); err != nil {
 		s.log.WarnContext(ctx, "failed to save the system identifier", "error", err)
 	}
 }
@@ -155,8 +147,8 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 		seen = seen || lives
 		if !lives && (seen || time.Since(begin) > acceptGrace) {
 			why := s.serverLog.ExitReason()
-			if ctx.Err() == nil && !fsutil.Exists(s.data("postmaster.pid")) { // a killed postmaster leaves the file behind
-				s.recordStartFailure(why)
+			if ctx.Err() == nil && !fsutil.Exists(s.dir.Join("postmaster.pid")) { // a killed postmaster leaves the file behind
+				s.conf.RecordStartFailure(why)
 			}
 			if why != "" {
 				return &postgres.StartError{Err: errors.New(why), Damaged: serverlog.IsDataDamage(why)}
@@ -164,10 +156,10 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 			return fmt.Errorf("local: wait for PostgreSQL to start: %w", postgres.ErrNotRunning)
 		}
 		if lives && (p.Status == "ready" || p.Status == "standby") {
-			conn, err := s.connectRegular(ctx, s.cfg.Database, nil)
+			conn, err := s.client.ConnectRegular(ctx, s.cfg.Database, nil)
 			soon := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
-			if err != nil && !soon && !s.revertLockout(ctx) {
-				if conn, err = s.connectLocal(ctx, nil); err != nil {
+			if err != nil && !soon && !s.conf.RevertLockout(ctx) {
+				if conn, err = s.client.ConnectLocal(ctx, nil); err != nil {
 					return fmt.Errorf("local: wait for PostgreSQL to start: %w", err)
 				}
 			}

@@ -25,5 +25,6 @@ func TestSocketFallback(t *testing.T) {
 	require.NoError(t, err)
 	defer silent.Close()
 	r.hosts = []string{"127.0.0.2"}
+	r.assemble()
 	require.Equal(t, "1", r.sql("SELECT 1"))
 }

@@ -18,7 +18,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -45,12 +47,12 @@ func TestControlFile(t *testing.T) {
 					printed[name] = lsn.String() // PostgreSQL 19 writes leading zeros
 				}
 			}
-			c, err := readControl(r.cfg.DataDir)
+			c, err := datadir.ReadControl(r.cfg.DataDir)
 			r.must(err)
 			for name, value := range map[string]string{
 				"Database system identifier": c.SystemID, "Database cluster state": string(c.State),
 				"Latest checkpoint location":         c.Checkpoint.LSN.String(),
-				"Latest checkpoint's REDO location":  c.redo.String(),
+				"Latest checkpoint's REDO location":  c.Redo.String(),
 				"Latest checkpoint's TimeLineID":     fmt.Sprint(c.Checkpoint.Timeline),
 				"Minimum recovery ending location":   c.MinRecovery.LSN.String(),
 				"Min recovery ending loc's timeline": fmt.Sprint(c.MinRecovery.Timeline),
@@ -61,16 +63,16 @@ func TestControlFile(t *testing.T) {
 				"max_wal_senders setting":            fmt.Sprint(c.Settings["max_wal_senders"]),
 				"max_prepared_xacts setting":         fmt.Sprint(c.Settings["max_prepared_transactions"]),
 				"max_locks_per_xact setting":         fmt.Sprint(c.Settings["max_locks_per_transaction"]),
-				"Bytes per WAL segment":              fmt.Sprint(c.segmentSize),
+				"Bytes per WAL segment":              fmt.Sprint(c.SegmentSize),
 			} {
 				if printed[name] != value {
 					t.Errorf("%s: %q, pg_controldata prints %q", name, value, printed[name])
 				}
 			}
-			data, err := os.ReadFile(r.data("global", "pg_control"))
+			data, err := os.ReadFile(r.dir.Join("global", "pg_control"))
 			r.must(err)
 			data[100] ^= 1
-			if _, err := parseControl(data); err == nil || !strings.Contains(err.Error(), "checksum mismatch") {
+			if _, err := datadir.ParseControl(data); err == nil || !strings.Contains(err.Error(), "checksum mismatch") {
 				t.Errorf("a damaged pg_control: %v", err)
 			}
 		})
@@ -87,8 +89,8 @@ func TestMarkers(t *testing.T) {
 	if _, err := r.Configure(ctx, r.settings(), postgres.RoleReplica, postgres.Upstream{}); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{markRewind, markClone} {
-		r.must(r.mark(name, "test"))
+	for _, name := range []string{datadir.MarkRewind, datadir.MarkClone} {
+		r.must(r.dir.Mark(name, "test"))
 		st := r.Observe(ctx)
 		if st.Data != postgres.DataInterrupted || st.DataErr == "" || st.Control.SystemID == "" {
 			t.Errorf("with marker %s: %+v", name, st)
@@ -121,7 +123,7 @@ func TestMarkers(t *testing.T) {
 func TestInvalidDirectories(t *testing.T) {
 	r := newRig(t, "15", nil)
 	r.must(os.Mkdir(r.cfg.DataDir, 0o700))
-	file := r.data("somebody's")
+	file := r.dir.Join("somebody's")
 	r.must(os.WriteFile(file, nil, 0o600))
 	if st := r.Observe(t.Context()); st.Data != postgres.DataInvalid ||
 		!strings.Contains(st.DataErr, "not a valid PostgreSQL data directory") {
@@ -130,24 +132,24 @@ func TestInvalidDirectories(t *testing.T) {
 	if err := r.Initdb(t.Context(), nil); !errors.Is(err, postgres.ErrDataDir) || !fsutil.Exists(file) {
 		t.Errorf("initdb: %v", err)
 	}
-	r.must(os.WriteFile(r.data("PG_VERSION"), []byte("15\n"), 0o600))
-	r.must(os.MkdirAll(r.data("global"), 0o700))
-	r.must(os.WriteFile(r.data("global", "pg_control"), []byte("short"), 0o600))
+	r.must(os.WriteFile(r.dir.Join("PG_VERSION"), []byte("15\n"), 0o600))
+	r.must(os.MkdirAll(r.dir.Join("global"), 0o700))
+	r.must(os.WriteFile(r.dir.Join("global", "pg_control"), []byte("short"), 0o600))
 	if st := r.Observe(t.Context()); st.Data != postgres.DataInvalid || !strings.Contains(st.DataErr, "pg_control") {
 		t.Errorf("a short pg_control: %v %q", st.Data, st.DataErr)
 	}
-	r.must(os.Chmod(r.data("global"), 0))
+	r.must(os.Chmod(r.dir.Join("global"), 0))
 	if st := r.Observe(t.Context()); st.Data != postgres.DataUnknown || st.DataErr == "" {
 		t.Errorf("an unreadable directory: %v %q", st.Data, st.DataErr)
 	}
-	r.must(os.Chmod(r.data("global"), 0o700))
+	r.must(os.Chmod(r.dir.Join("global"), 0o700))
 }
 
 // TestStuckStorage checks that a hung read blocks neither an observation beyond its context nor later observations.
 func TestStuckStorage(t *testing.T) {
 	r := newRig(t, "15", nil)
 	r.must(os.Mkdir(r.cfg.DataDir, 0o700))
-	pipe := r.data("PG_VERSION")
+	pipe := r.dir.Join("PG_VERSION")
 	r.must(syscall.Mkfifo(pipe, 0o600)) // opening it waits for a writer
 	var all sync.WaitGroup
 	for range 5 {
@@ -164,9 +166,9 @@ func TestStuckStorage(t *testing.T) {
 	}
 	all.Wait()
 	// The storage recovers.
-	r.must(os.Rename(pipe, r.data("pipe")))
+	r.must(os.Rename(pipe, r.dir.Join("pipe")))
 	r.must(os.WriteFile(pipe, []byte("15\n"), 0o600))
-	f, err := os.OpenFile(r.data("pipe"), os.O_WRONLY, 0)
+	f, err := os.OpenFile(r.dir.Join("pipe"), os.O_WRONLY, 0)
 	r.must(err)
 	r.must(f.Close())
 	if st := r.Observe(t.Context()); st.Data != postgres.DataInvalid {
@@ -179,7 +181,7 @@ func TestOtherServer(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", func(c *Config) { c.Listen = a.cfg.Listen })
 	st := b.Observe(t.Context())
-	if st.Responding || !errors.Is(st.Err, errWrongServer) {
+	if st.Responding || !errors.Is(st.Err, pgclient.ErrWrongServer) {
 		t.Errorf("status with a foreign server: %+v", st)
 	}
 	if err := b.Promote(t.Context()); err == nil {

@@ -51,10 +51,10 @@ func TestStopReceiving(t *testing.T) {
 func TestNoUpstream(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
-	own, err := os.ReadFile(b.baseConfigFile())
+	own, err := os.ReadFile(b.dir.BaseConfigFile())
 	b.must(err)
 	own = append(own, "\nprimary_conninfo = 'host=127.0.0.1 port=1'\nprimary_slot_name = 'former'\n"...)
-	b.must(os.WriteFile(b.baseConfigFile(), own, 0o600))
+	b.must(os.WriteFile(b.dir.BaseConfigFile(), own, 0o600))
 	_, err = b.Configure(t.Context(), b.settings(), postgres.RoleReplica, postgres.Upstream{})
 	b.must(err)
 	require.Empty(t, b.sql("SHOW primary_conninfo")+b.sql("SHOW primary_slot_name"))

@@ -48,7 +48,7 @@ func (s *Server) UnblockReplay(ctx context.Context) {
 	reported := map[int]bool{}
 	warned := false
 	for op.Sleep(ctx, unblockDelay) == nil {
-		conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "2000"})
+		conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "2000"})
 		for err == nil {
 			if err = s.terminateReplayBlockers(ctx, conn, reported); err == nil {
 				err = op.Sleep(ctx, unblockPoll)
@@ -91,7 +91,7 @@ func (s *Server) terminateReplayBlockers(ctx context.Context, conn *pgconn.PgCon
 		return result.Err
 	}
 	// A session that outlives the signal may be stopped, or waiting for a program.
-	postmaster, err := s.postmaster()
+	postmaster, err := s.dir.Postmaster()
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -133,7 +134,7 @@ func TestRewindImpossible(t *testing.T) {
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
 	b.must(b.Promote(t.Context()))
 	b.must(b.Checkpoint(t.Context()))
-	a.cfg.RewindOptions = []string{"--no-such-option"}
+	a.reconfigure(func(c *Config) { c.RewindOptions = []string{"--no-such-option"} })
 	before := a.Observe(t.Context())
 	err := a.Rewind(t.Context(), b.source(), nil)
 	after := a.Observe(t.Context())
@@ -141,7 +142,7 @@ func TestRewindImpossible(t *testing.T) {
 		!after.Control.SignalStandby {
 		t.Errorf("a rewind with an invalid option: %v, before %+v, after %+v", err, before.Control, after.Control)
 	}
-	a.cfg.RewindOptions = nil
+	a.reconfigure(func(c *Config) { c.RewindOptions = nil })
 	gone := b.source()
 	gone.Port = postgrestest.FreePort(t)
 	if err := a.Rewind(t.Context(), gone, nil); err == nil || errors.Is(err, postgres.ErrRewindImpossible) {
@@ -188,12 +189,12 @@ func TestRewindKilled(t *testing.T) {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
-	saved, big := a.cfg.DataDir+".saved", a.data(b.sql("SELECT pg_relation_filepath('public.big')"))
+	saved, big := a.cfg.DataDir+".saved", a.dir.Join(b.sql("SELECT pg_relation_filepath('public.big')"))
 	copyTo(a.cfg.DataDir, saved)
 	restore := func() {
 		a.must(os.RemoveAll(a.cfg.DataDir))
 		copyTo(saved, a.cfg.DataDir)
-		a.must(a.unmark(markRewind))
+		a.must(a.dir.Unmark(datadir.MarkRewind))
 	}
 	seen := map[postgres.DataState]int{}
 	for _, later := range []time.Duration{0, 20 * time.Millisecond} { // while it writes

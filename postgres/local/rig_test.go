@@ -92,10 +92,17 @@ func (r *rig) slotsAt(at map[string]wal.LSN) error {
 
 func (r *rig) sql(statement string) string {
 	r.t.Helper()
-	conn, err := r.connectLocal(r.t.Context(), nil)
+	conn, err := r.client.ConnectLocal(r.t.Context(), nil)
 	r.must(err)
 	defer pgsql.Close(conn)
 	value, err := pgsql.QueryText(r.t.Context(), conn, statement)
 	r.must(err)
 	return value
+}
+
+// reconfigure changes the options for clones, rewinds and bootstraps, and discards the state of those components and of
+// the archiver.
+func (r *rig) reconfigure(change func(*Config)) {
+	change(&r.cfg)
+	r.assembleDataOperations()
 }

@@ -50,14 +50,14 @@ func TestStartFails(t *testing.T) {
 		r.proc.Stop(syscall.SIGINT)
 		require.Empty(t, r.Observe(t.Context()).ExitReason, "a requested shutdown is not a failure")
 
-		segments, err := filepath.Glob(r.data("pg_wal", "0*"))
+		segments, err := filepath.Glob(r.dir.Join("pg_wal", "0*"))
 		r.must(err)
 		for _, f := range segments {
-			r.must(os.Rename(f, r.data(filepath.Base(f))))
+			r.must(os.Rename(f, r.dir.Join(filepath.Base(f))))
 		}
 		require.Contains(t, r.failStart(s), "PANIC: could not locate a valid checkpoint record")
 		for _, f := range segments {
-			r.must(os.Rename(r.data(filepath.Base(f)), f))
+			r.must(os.Rename(r.dir.Join(filepath.Base(f)), f))
 		}
 	}
 }

@@ -85,7 +85,7 @@ func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRo
 	}
 	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
 		// The caller of SetSyncStandbys reports on its own value.
-		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.syncFile() {
+		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncFile() {
 			found = append(found, problem.Problem{
 				Code: problem.SyncStandbyNamesUnmet,
 				Cause: fmt.Sprintf("all commits are blocked: synchronous_standby_names is %q in %s, "+
@@ -129,14 +129,14 @@ var syncNumber = regexp.MustCompile(`(?i)^\s*(?:first\s+|any\s+)?(\d+)\s*\(`)
 
 // problems returns the problems with passwords, sessions and the last observed settings.
 func (s *Server) problems() []problem.Problem {
-	all := s.accounts.problems()
+	all := s.client.PasswordProblems()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all = append(all, s.settingProblems...)
-	if s.sessionProblem != "" {
+	if cause := s.client.SessionProblem(); cause != "" {
 		all = append(all, problem.Problem{
 			Code:   problem.SessionRejected,
-			Cause:  s.sessionProblem,
+			Cause:  cause,
 			Remedy: "correct the ALTER ROLE or ALTER DATABASE setting or the login trigger that causes this",
 		})
 	}

@@ -94,7 +94,7 @@ func TestCancelledWaitsAreCounted(t *testing.T) {
 		r.must(err)
 		require.Zero(t, r.Observe(t.Context()).CancelledWaits)
 		for n := range uint64(2) {
-			conn, err := r.connectLocal(t.Context(), map[string]string{"synchronous_commit": "on"})
+			conn, err := r.client.ConnectLocal(t.Context(), map[string]string{"synchronous_commit": "on"})
 			r.must(err)
 			done := make(chan error, 1)
 			go func() {

@@ -214,7 +214,7 @@ func TestOperatorsFiles(t *testing.T) {
 // makeCertificate creates a server certificate at its default path.
 func (r *rig) makeCertificate() (path string) {
 	r.t.Helper()
-	key, path := r.data("server.key"), r.data("server.crt")
+	key, path := r.dir.Join("server.key"), r.dir.Join("server.crt")
 	out, err := exec.Command("openssl", "req", "-new", "-x509", "-nodes", "-subj", "/CN=a", "-keyout", key, "-out",
 		path).CombinedOutput()
 	if err != nil {

@@ -15,6 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -22,7 +24,7 @@ import (
 // openSession opens a connection that stays open until the test ends.
 func (r *rig) openSession(params map[string]string) *pgconn.PgConn {
 	r.t.Helper()
-	conn, err := r.connect(r.t.Context(), target{host: "127.0.0.1", port: r.port, account: superuser, params: params})
+	conn, err := r.client.Connect(r.t.Context(), pgclient.Target{Host: "127.0.0.1", Port: r.port, Account: pgclient.Superuser, Params: params})
 	r.must(err)
 	r.t.Cleanup(func() { _ = conn.Conn().Close() })
 	return conn
@@ -38,8 +40,8 @@ func (r *rig) sendOnly(conn *pgconn.PgConn, statement string) {
 // stalledStandby connects a physical replication client that reads nothing.
 func (r *rig) stalledStandby(name string) {
 	r.t.Helper()
-	conn, err := r.connect(r.t.Context(), target{host: "127.0.0.1", port: r.port, account: replication, replication: true,
-		params: map[string]string{"application_name": name}})
+	conn, err := r.client.Connect(r.t.Context(), pgclient.Target{Host: "127.0.0.1", Port: r.port, Account: pgclient.Replication, Replication: true,
+		Params: map[string]string{"application_name": name}})
 	r.must(err)
 	r.t.Cleanup(func() { _ = conn.Conn().Close() })
 	r.sendOnly(conn, "START_REPLICATION "+r.sql("SELECT pg_current_wal_flush_lsn()"))
@@ -48,7 +50,7 @@ func (r *rig) stalledStandby(name string) {
 // fastShutdown requests a fast shutdown, and returns the result of ExpediteShutdown.
 func (r *rig) fastShutdown(ctx context.Context, plan postgres.Shutdown) <-chan []string {
 	r.t.Helper()
-	pid, err := r.postmaster()
+	pid, err := r.dir.Postmaster()
 	r.must(err)
 	r.must(syscall.Kill(pid, syscall.SIGINT))
 	lingering := make(chan []string, 1)
@@ -57,7 +59,7 @@ func (r *rig) fastShutdown(ctx context.Context, plan postgres.Shutdown) <-chan [
 }
 
 func (r *rig) controlState() postgres.ControlState {
-	control, _ := readControl(r.cfg.DataDir)
+	control, _ := datadir.ReadControl(r.cfg.DataDir)
 	return control.State
 }
 
@@ -109,7 +111,7 @@ func TestExpediteShutdown(t *testing.T) {
 	lingering := <-a.fastShutdown(ctx, postgres.Shutdown{Expendable: senders})
 	require.Equal(t, postgres.ControlShutDown, a.controlState())
 	require.Contains(t, strings.Join(lingering, "\n"), "archiver")
-	control, err := readControl(a.cfg.DataDir)
+	control, err := datadir.ReadControl(a.cfg.DataDir)
 	a.must(err)
 	b.until("the healthy standby has the shutdown checkpoint", func(s postgres.Status) bool {
 		return s.Received > control.Checkpoint.LSN
@@ -143,7 +145,7 @@ func TestExpediteShutdownKeepsTheCandidate(t *testing.T) {
 	require.False(t, pgproc.IsGone(plan.Protected[0].PID))
 	b.must(syscall.Kill(receiver, syscall.SIGCONT))
 	a.eventually("the shutdown is clean", func() bool { return a.controlState() == postgres.ControlShutDown })
-	control, err := readControl(a.cfg.DataDir)
+	control, err := datadir.ReadControl(a.cfg.DataDir)
 	a.must(err)
 	b.until("the candidate has the shutdown checkpoint", func(s postgres.Status) bool {
 		return s.Received > control.Checkpoint.LSN

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -25,8 +26,8 @@ func TestSyncSlotsFastPath(t *testing.T) {
 		t.Fatalf("slots %+v, want b and c", st.Slots)
 	}
 	r.sql("SELECT pg_switch_wal()")
-	wrong, right := "wrong", r.cfg.Superuser.Password
-	r.accounts.list[superuser].current.Password = wrong
+	wrong := pgclient.Credentials{Username: r.cfg.Superuser.Username, Password: "wrong"}
+	restore := r.client.Override(pgclient.Superuser, wrong)
 	r.must(r.slotsAt(want))
 	newer := r.Observe(t.Context()).Current
 	r.must(r.slotsAt(map[string]wal.LSN{"b": newer, "c": 0}))
@@ -38,13 +39,13 @@ func TestSyncSlotsFastPath(t *testing.T) {
 	if err := r.slotsAt(map[string]wal.LSN{"b": 0}); err == nil {
 		t.Error("dropping c needs a connection, which must fail")
 	}
-	r.accounts.list[superuser].current.Password = right
+	restore()
 	r.sql("SELECT pg_drop_replication_slot('c')")
-	r.accounts.list[superuser].current.Password = wrong
+	restore = r.client.Override(pgclient.Superuser, wrong)
 	if err := r.slotsAt(want); err == nil {
 		t.Error("creating c needs a connection, which must fail")
 	}
-	r.accounts.list[superuser].current.Password = right
+	restore()
 	r.must(r.slotsAt(want))
 	if st := r.Observe(t.Context()); len(st.Slots) != 2 {
 		t.Errorf("slots %+v, want b and c again", st.Slots)
@@ -79,14 +80,6 @@ func TestPolledSlot(t *testing.T) {
 	require.Equal(t, 1, sync())
 	now += time.Minute
 	require.Equal(t, 0, sync())
-}
-
-// TestAdvanceSteps covers advancing a slot over a long distance.
-func TestAdvanceSteps(t *testing.T) {
-	const gb = 1 << 30
-	require.Equal(t, []wal.LSN{7}, advanceSteps(5, 7))
-	require.Equal(t, []wal.LSN{5 + gb, 5 + 2*gb, 6 + 2*gb}, advanceSteps(5, 6+2*gb))
-	require.Equal(t, []wal.LSN{5 + gb}, advanceSteps(5, 5+gb))
 }
 
 // TestLostSlot covers a recreated slot, with which PostgreSQL silently lets a consumer skip the gap.

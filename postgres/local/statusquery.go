@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -78,7 +79,7 @@ func (r statusRow) status(st *postgres.Status) error {
 	at := st.At
 	*st = r.Status
 	st.At, st.Role, st.PostmasterStart = at, postgres.RolePrimary, time.UnixMicro(r.Start)
-	st.FollowsHost, st.FollowsPort = parseHostPort(r.ConnInfo)
+	st.FollowsHost, st.FollowsPort = pgclient.ParseHostPort(r.ConnInfo)
 	st.Walsenders, st.Slots = slices.Clone(r.Walsenders), slices.Clone(r.Slots) // the row is cached for the next observation
 	if r.LastReplay != nil {
 		st.ReplayedAt = time.UnixMicro(*r.LastReplay)

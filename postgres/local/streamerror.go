@@ -8,9 +8,17 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
-	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
+)
+
+const (
+	// streamGrace is how long a replica may be disconnected before that is reported. A restart or promotion of its
+	// upstream usually takes less.
+	streamGrace = 10 * time.Second
+	// streamIdleGrace is how long a disconnected replica may have nothing to replay before that is reported without an
+	// error from the log.
+	streamIdleGrace = 30 * time.Second
 )
 
 // streamError finds out why a replica does not stream. PostgreSQL reports that only in its log.
@@ -23,7 +31,7 @@ type streamError struct {
 	message   string           // the last error that was logged since
 	replayed  wal.LSN          // at the previous observation
 	activeAt  time.Duration    // when the replica last streamed or had WAL to replay
-	idle      bool             // activeAt is at least serverlog.StreamIdleGrace ago
+	idle      bool             // activeAt is at least streamIdleGrace ago
 }
 
 type upstreamAddress struct {
@@ -45,7 +53,7 @@ func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
 		e.activeAt = st.At
 	}
 	e.replayed = st.Replayed
-	e.idle = st.At-e.activeAt >= serverlog.StreamIdleGrace
+	e.idle = st.At-e.activeAt >= streamIdleGrace
 	if !expected || steady || upstream != e.upstream {
 		e.upstream = upstream
 		e.offsets = nil

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -24,8 +23,8 @@ func TestIdleReplicaWithoutLoggedError(t *testing.T) {
 	}
 	require.Empty(t, problemAfter(time.Hour))
 	st.Replayed++
-	require.Empty(t, problemAfter(serverlog.StreamIdleGrace), "replay from the archive is advancing")
-	require.Contains(t, problemAfter(serverlog.StreamIdleGrace), "restore_command")
+	require.Empty(t, problemAfter(streamIdleGrace), "replay from the archive is advancing")
+	require.Contains(t, problemAfter(streamIdleGrace), "restore_command")
 	st.Streaming = true
 	require.Empty(t, problemAfter(time.Second))
 }

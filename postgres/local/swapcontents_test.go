@@ -3,14 +3,15 @@
 package local
 
 import (
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -35,7 +36,7 @@ func TestCloneInFixedDirectories(t *testing.T) {
 		c.DataDir, c.StateDir, c.BasebackupOptions = data, filepath.Join(state, "state"), []string{"waldir=" + wal}
 	})
 	b.follow(a)
-	b.must(os.WriteFile(b.data("of-the-first-copy"), nil, 0o600))
+	b.must(os.WriteFile(b.dir.Join("of-the-first-copy"), nil, 0o600))
 	for range 2 { // the second clone must delete an earlier copy
 		a.sql("CREATE TABLE IF NOT EXISTS public.t AS SELECT 1 AS i")
 		b.must(b.CheckClone(t.Context(), a.source())) // while it runs
@@ -44,57 +45,15 @@ func TestCloneInFixedDirectories(t *testing.T) {
 		if got := b.sql("SELECT count(*) FROM public.t"); got != "1" {
 			t.Errorf("the clone has %s rows", got)
 		}
-		if to, err := os.Readlink(b.data("pg_wal")); err != nil || to != wal {
+		if to, err := os.Readlink(b.dir.Join("pg_wal")); err != nil || to != wal {
 			t.Errorf("pg_wal points to %q, %v", to, err)
 		}
-		if to, err := os.Readlink(b.data(oldInside, "pg_wal")); err != nil || to != filepath.Join(wal, oldInside) {
+		if to, err := os.Readlink(b.dir.Join(clone.OldInside, "pg_wal")); err != nil || to != filepath.Join(wal, clone.OldInside) {
 			t.Errorf("pg_wal of the previous clone points to %q, %v", to, err)
 		}
-		if fsutil.Exists(b.data(newInside)) || fsutil.Exists(b.data("of-the-first-copy")) ||
-			!fsutil.Exists(filepath.Join(wal, oldInside, "archive_status")) {
+		if fsutil.Exists(b.dir.Join(clone.NewInside)) || fsutil.Exists(b.dir.Join("of-the-first-copy")) ||
+			!fsutil.Exists(filepath.Join(wal, clone.OldInside, "archive_status")) {
 			t.Error("old and new are mixed")
-		}
-	}
-}
-
-// The next clone recovers from a content swap that was interrupted at any point, without losing or mixing files.
-func TestInterruptedContent(t *testing.T) {
-	for text, want := range map[string]string{movingOut: "old", movingIn: "new"} {
-		s := &Server{cfg: valid(t), log: slog.New(slog.DiscardHandler)}
-		s.cfg.StateDir = t.TempDir()
-		put := func(content string, path ...string) {
-			p := s.data(path...)
-			if err := os.MkdirAll(filepath.Dir(p), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(p, []byte(content), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if text == movingOut { // one of two files was moved out, and the new ones are staged
-			put("old", oldInside, "a")
-			put("old", "b")
-			put("new", newInside, "a")
-			put("new", newInside, "b")
-		} else {
-			put("old", oldInside, "a")
-			put("old", oldInside, "b")
-			put("new", newInside, "a")
-			put("new", "b")
-		}
-		if err := s.mark(markClone, text); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.recoverContentSwap(); err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range []string{"a", "b"} {
-			if got, err := os.ReadFile(s.data(name)); err != nil || string(got) != want {
-				t.Errorf("%s: %s is %q, %v", text, name, got, err)
-			}
-		}
-		if _, found := s.marked(markClone); found {
-			t.Errorf("%s: still marked", text)
 		}
 	}
 }
@@ -112,14 +71,13 @@ func TestCheckClone(t *testing.T) {
 	}
 	b.must(b.CheckClone(t.Context(), a.source()))
 	refused("another cluster", "belongs to another cluster", other)
-	accounts := b.accounts.list
-	b.accounts.list[replication].current.Password = "wrong"
+	restore := b.client.Override(pgclient.Replication, pgclient.Credentials{Username: b.cfg.Replication.Username, Password: "wrong"})
 	refused("a wrong password", "password authentication failed", a)
-	b.accounts.list = accounts
-	program := b.programs["pg_basebackup"]
-	b.programs["pg_basebackup"] = "/nonexistent/pg_basebackup"
+	restore()
+	program := b.programs.Paths["pg_basebackup"]
+	b.programs.Paths["pg_basebackup"] = "/nonexistent/pg_basebackup"
 	refused("no program", "cannot run pg_basebackup", a)
-	b.programs["pg_basebackup"] = program
+	b.programs.Paths["pg_basebackup"] = program
 	space := t.TempDir()
 	at := filepath.Join(space, "ts")
 	b.must(os.Mkdir(at, 0o700))

@@ -17,10 +17,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// syncFile returns the name of the included file that holds only synchronous_standby_names. A separate file lets the
-// value change without a dry run and survive restarts of the agent and the server.
-func (s *Server) syncFile() string { return s.cfg.ConfigBaseName + ".sync.conf" }
-
 // SetSyncStandbys implements postgres.SyncReplicator.
 //
 // A new value takes effect in three independent places (syncrep.c in the PostgreSQL source). The postmaster reads it
@@ -40,10 +36,10 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 	if names != "" {
 		content += "synchronous_standby_names = '" + pgconf.Quote(names) + "'\n"
 	}
-	if _, err := fsutil.WriteFile(s.inConfigDir(s.syncFile()), []byte(content), s.fileMode()); err != nil {
+	if _, err := fsutil.WriteFile(s.dir.InConfigDir(s.dir.SyncFile()), []byte(content), s.dir.FileMode()); err != nil {
 		return 0, err
 	}
-	pid, err := s.postmaster()
+	pid, err := s.dir.Postmaster()
 	if errors.Is(err, postgres.ErrNotRunning) {
 		return 0, nil
 	}
@@ -98,7 +94,7 @@ func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
 		return nil, err
 	}
 	for {
-		conn, err := s.connectLocal(ctx, nil)
+		conn, err := s.client.ConnectLocal(ctx, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -123,7 +119,7 @@ func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) er
 	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("timed out verifying that commits wait for a "+
 		"synchronous standby"))
 	defer cancel()
-	conn, err := s.connectLocal(ctx, map[string]string{"synchronous_commit": "remote_apply"})
+	conn, err := s.client.ConnectLocal(ctx, map[string]string{"synchronous_commit": "remote_apply"})
 	if err != nil {
 		return err
 	}

@@ -51,7 +51,7 @@ func (r *rig) commitWaits(long time.Duration) bool {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), long)
 	defer cancel()
-	conn, err := r.connectLocal(r.t.Context(), map[string]string{"synchronous_commit": "on"})
+	conn, err := r.client.ConnectLocal(r.t.Context(), map[string]string{"synchronous_commit": "on"})
 	r.must(err)
 	defer pgsql.Close(conn)
 	_, err = pgsql.QueryText(ctx, conn, emitMessageSQL)

@@ -2,14 +2,8 @@
 
 package local
 
-import (
-	"time"
+import "time"
 
-	"github.com/pgregent/pgregent/postgres"
-)
+// bootTime only makes the package compile: Open fails on this system.
 
-// These functions only make the package compile: Open fails on this system.
-
-func diskOf(_, _ string) (postgres.Disk, bool)  { return postgres.Disk{}, false }
-func bootTime() time.Duration                   { return 0 }
-func (*Server) lacksMemory(uint64, bool) string { return "" }
+func bootTime() time.Duration { return 0 }

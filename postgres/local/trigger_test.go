@@ -24,7 +24,7 @@ func TestTriggerFile(t *testing.T) {
 			r.must(os.WriteFile(trigger, nil, 0o666))
 			s := r.settings()
 			if major < "16" { // later versions lack the parameter and would not start with it in the base file
-				base, err := os.OpenFile(r.data("postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
+				base, err := os.OpenFile(r.dir.Join("postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
 				r.must(err)
 				_, err = base.WriteString("\npromote_trigger_file = '" + trigger + "'\n")
 				r.must(err)

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 )
 
 // withDefaults validates the configuration without running any program, and fills in the defaults.
@@ -233,7 +234,7 @@ func PatroniConnect(listen string) string {
 	if err != nil || len(hosts) == 0 {
 		return ""
 	}
-	return net.JoinHostPort(localHost(hosts), strconv.Itoa(port))
+	return net.JoinHostPort(pgclient.LocalHost(hosts), strconv.Itoa(port))
 }
 
 // splitListen parses "host,host:port". An IPv6 address must be in brackets or have no port.
@@ -273,18 +274,6 @@ func parsePort(text string) (int, error) {
 	return port, nil
 }
 
-// localHost returns the host for TCP connections to the local server. As in Patroni, that is localhost if the server
-// listens there, and otherwise the first address.
-func localHost(hosts []string) string {
-	for _, h := range hosts {
-		switch strings.ToLower(h) {
-		case "*", "localhost", "0.0.0.0", "127.0.0.1":
-			return "localhost"
-		}
-	}
-	return hosts[0]
-}
-
 // peerHost returns the host at which other members reach the server: the first address that is neither loopback nor a
 // wildcard. Failing that, it returns "" if there is a wildcard, and otherwise the loopback address, which suits a
 // cluster on one machine.
@@ -301,5 +290,5 @@ func peerHost(hosts []string) string {
 	if all {
 		return ""
 	}
-	return localHost(hosts)
+	return pgclient.LocalHost(hosts)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -34,7 +35,7 @@ func TestWALEndMatchesFlushPosition(t *testing.T) {
 					r.must(err)
 					return at - at%(1<<20) + 1<<20
 				},
-				"a full page":    func() wal.LSN { return r.fillTo(pageSize) },
+				"a full page":    func() wal.LSN { return r.fillTo(datadir.PageSize) },
 				"a full segment": func() wal.LSN { return r.fillTo(1 << 20) },
 				"many segments": func() wal.LSN {
 					return r.flushed("CREATE TABLE public.u AS SELECT generate_series(1, 100000) AS i")
@@ -69,7 +70,7 @@ func TestWALEndWithPreallocatedSegments(t *testing.T) {
 		want := write()
 		r.proc.Kill()
 		for i := range wal.LSN(20) {
-			file := r.walFile(wal.SegmentName(1, want+(i+1)*size, size))
+			file := r.dir.WALFile(wal.SegmentName(1, want+(i+1)*size, size))
 			if _, err := os.Stat(file); err == nil {
 				continue
 			}
@@ -107,7 +108,7 @@ func TestSwitchedByShutdown(t *testing.T) {
 			c, err = ReadControl(r.cfg.DataDir)
 			r.must(err)
 			// PostgreSQL may have logged the running transactions meanwhile.
-			if c.SwitchLSN < end || c.SwitchLSN > end+1000 || c.Checkpoint.LSN != end-end%size+size+segmentHeader {
+			if c.SwitchLSN < end || c.SwitchLSN > end+1000 || c.Checkpoint.LSN != end-end%size+size+datadir.SegmentHeader {
 				t.Errorf("written up to %v; switched at %v, checkpoint at %v", end, c.SwitchLSN,
 					c.Checkpoint.LSN)
 			}
@@ -137,11 +138,11 @@ func (r *rig) fillTo(size int) wal.LSN {
 	r.t.Helper()
 	at := r.flushed("SELECT 1")
 	overhead := 150 // of a message and its commit; adjusted by measurement
-	conn, err := r.connectLocal(r.t.Context(), nil)
+	conn, err := r.client.ConnectLocal(r.t.Context(), nil)
 	r.must(err)
 	defer pgsql.Close(conn)
 	for range 1000 {
-		left, inPage := size-int(at)%size, pageSize-int(at)%pageSize
+		left, inPage := size-int(at)%size, datadir.PageSize-int(at)%datadir.PageSize
 		if left == size {
 			return at
 		}
@@ -157,8 +158,8 @@ func (r *rig) fillTo(size int) wal.LSN {
 		r.must(err)
 		if length+overhead <= inPage && int(now-at)-length < 300 {
 			overhead = int(now-at) - length
-			if now%pageSize < 1024 && now%pageSize > 0 {
-				overhead -= pageHeader // it crossed a page boundary
+			if now%datadir.PageSize < 1024 && now%datadir.PageSize > 0 {
+				overhead -= datadir.PageHeader // it crossed a page boundary
 			}
 		}
 		at = now

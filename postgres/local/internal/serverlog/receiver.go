@@ -7,21 +7,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-const (
-	// StreamGrace is how long a replica may be disconnected before that is reported. A restart or promotion of its
-	// upstream usually takes less.
-	StreamGrace = 10 * time.Second
-	// StreamIdleGrace is how long a disconnected replica may have nothing to replay before that is reported without an
-	// error from the log.
-	StreamIdleGrace = 30 * time.Second
-	// streamLogTail is how much of a log file is searched for the WAL receiver's error, in bytes.
-	streamLogTail = 64 << 10
-)
+// streamLogTail is how much of a log file is searched for the WAL receiver's error, in bytes.
+const streamLogTail = 64 << 10
 
 // receiverError matches the messages with which PostgreSQL gives up an attempt to stream.
 var receiverError = regexp.MustCompile(`^(streaming replication receiver .*could not connect|` +

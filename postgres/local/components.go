@@ -1,0 +1,108 @@
+package local
+
+import (
+	"github.com/pgregent/pgregent/postgres/local/internal/archive"
+	"github.com/pgregent/pgregent/postgres/local/internal/bootstrap"
+	"github.com/pgregent/pgregent/postgres/local/internal/certs"
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
+	"github.com/pgregent/pgregent/postgres/local/internal/remote"
+	"github.com/pgregent/pgregent/postgres/local/internal/rewind"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
+	"github.com/pgregent/pgregent/postgres/local/internal/settings"
+	"github.com/pgregent/pgregent/postgres/local/internal/slots"
+)
+
+// assemble creates the components, each from those before it. s.programs must be set.
+func (s *Server) assemble() {
+	cfg := s.cfg
+	s.dir = &datadir.Dir{
+		Path:           cfg.DataDir,
+		StateDir:       cfg.StateDir,
+		ConfigDir:      cfg.ConfigDir,
+		ConfigBaseName: cfg.ConfigBaseName,
+	}
+	s.serverLog = serverlog.New(cfg.ServerLog, cfg.DataDir)
+	s.certificates = certs.NewWatcher(cfg.DataDir, cfg.Now, s.log)
+	s.client = pgclient.New(pgclient.Config{
+		Name:            cfg.Name,
+		Database:        cfg.Database,
+		KerberosService: cfg.KerberosService,
+		PGPass:          cfg.PGPass,
+		UseUnixSocket:   cfg.UseUnixSocket,
+		Now:             cfg.Now,
+		ListenHosts:     s.hosts,
+		Port:            s.port,
+		PeerHost:        s.peerHost,
+		PeerPort:        s.peerPort,
+		Accounts:        cfg.accounts(),
+		SocketDirs:      s.socketDirs,
+	}, s.dir, s.programs, s.log)
+	s.conf = settings.New(settings.Config{
+		Name:             cfg.Name,
+		Scope:            cfg.Scope,
+		Database:         cfg.Database,
+		CustomConf:       cfg.CustomConf,
+		PGPass:           cfg.PGPass,
+		UseUnixSocket:    cfg.UseUnixSocket,
+		ListenHosts:      s.hosts,
+		Port:             s.port,
+		ReplicaAddresses: s.replicaAddresses,
+	}, s.dir, s.programs, s.client, s.certificates, s.log)
+	s.remote = remote.New(s.dir, s.programs, s.client, s.log)
+	s.wal = pgwal.New(pgwal.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.programs, s.log)
+	s.slots = slots.New(slots.Config{
+		UseUnixSocketRepl: cfg.UseUnixSocketRepl,
+		Now:               cfg.Now,
+	}, s.dir, s.programs, s.client, s.log)
+	s.assembleDataOperations()
+
+	s.observer.init()
+	s.files = fileObserver{s: s, sem: make(chan struct{}, 1)}
+}
+
+// assembleDataOperations creates the components that archive, rewind, clone and create the data.
+func (s *Server) assembleDataOperations() {
+	cfg := s.cfg
+	s.archiver = archive.New(s.dir, s.programs, s.client, s.conf, s.log)
+	s.rewinder = rewind.New(rewind.Config{
+		RewindOptions: cfg.RewindOptions,
+	}, s.dir, s.programs, s.client, s.conf, s.remote, s.wal, s.archiver, s.log)
+	s.cloner = clone.New(clone.Config{
+		Name:              cfg.Name,
+		Scope:             cfg.Scope,
+		BasebackupOptions: cfg.BasebackupOptions,
+		VerifyBackup:      cfg.VerifyBackup,
+		CopyIdle:          cfg.CopyIdle,
+	}, s.dir, s.programs, s.client, s.remote, s.wal, s.log)
+	s.bootstrapper = bootstrap.New(bootstrap.Config{
+		Scope:                cfg.Scope,
+		CustomConf:           cfg.CustomConf,
+		Port:                 s.port,
+		UseUnixSocket:        cfg.UseUnixSocket,
+		Bootstrap:            cfg.Bootstrap,
+		BootstrapHBA:         cfg.BootstrapHBA,
+		InitdbOptions:        cfg.InitdbOptions,
+		CopyIdle:             cfg.CopyIdle,
+		PostBootstrap:        cfg.PostBootstrap,
+		PostBootstrapTimeout: cfg.PostBootstrapTimeout,
+	}, s.dir, s.programs, s.client, s.conf, s.cloner, s.log)
+}
+
+// socketDirs returns the configured value of unix_socket_directories, or "" before the first Configure.
+func (s *Server) socketDirs() string {
+	conf := s.conf.Applied()
+	if conf == nil {
+		return ""
+	}
+	return conf.Parameters["unix_socket_directories"]
+}
+
+// replicaAddresses returns the addresses from which replicas streamed at the last observation.
+func (s *Server) replicaAddresses() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.replicas
+}

@@ -1,0 +1,320 @@
+// Package archive archives the WAL that PostgreSQL's archiver would skip: that of previous primaries, that which a rewind
+// removes, and the last segment of a demoted cluster.
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/settings"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Archiver runs the configured archive_command and restore_command.
+type Archiver struct {
+	dir      *datadir.Dir
+	programs *programs.Runner
+	client   *pgclient.Client
+	conf     *settings.Manager
+	log      *slog.Logger
+
+	listing atomic.Bool // archive_status is being read
+
+	mu       sync.Mutex
+	archived archivedFiles // progress of Archive
+}
+
+// New returns an Archiver. It does no I/O.
+func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, conf *settings.Manager,
+	log *slog.Logger) *Archiver {
+	return &Archiver{
+		dir:      dir,
+		programs: runner,
+		client:   client,
+		conf:     conf,
+		log:      log,
+	}
+}
+
+// Suffixes of the files in archive_status.
+const dotReady, dotDone = ".ready", ".done"
+
+// maxArchiveFailures is the number of rejected files after which the archive is considered broken. Some rejections are
+// expected, because the new primary has already archived some files. Only this server may have the rest.
+const maxArchiveFailures = 10
+
+// ArchiveReady archives the pending WAL files up to the fork. A rewind removes them, which would leave a gap in the
+// archive that no other member can fill (hazard B12). WAL after the fork is not part of the cluster's history and is
+// skipped. Failures are logged and do not stop the rewind.
+func (a *Archiver) ArchiveReady(ctx context.Context, c datadir.Control, fork wal.Position) {
+	command, _, _ := a.archiveSettings()
+	if command == "" {
+		return
+	}
+	waiting, err := filepath.Glob(filepath.Join(fsutil.GlobEscape(a.dir.Join("pg_wal")), "archive_status", "*"+dotReady))
+	if err != nil {
+		return
+	}
+	failed := 0
+	for _, path := range waiting {
+		file := strings.TrimSuffix(filepath.Base(path), dotReady)
+		if isAfterFork(file, fork, c.SegmentSize) || !fsutil.Exists(a.dir.WALFile(file)) {
+			continue
+		}
+		if err = a.archive(ctx, command, file); err != nil && a.inArchive(ctx, file) {
+			err = nil // the new primary archived it first
+		}
+		if err == nil {
+			err = os.Rename(path, strings.TrimSuffix(path, dotReady)+dotDone)
+		}
+		if err != nil && !errors.Is(err, context.Canceled) {
+			a.log.WarnContext(ctx, "failed to archive a WAL file before the rewind", "file", file, "error", err)
+			if failed++; failed == maxArchiveFailures {
+				return
+			}
+		}
+	}
+}
+
+// isAfterFork reports whether a file in pg_wal lies after the fork. That includes the history file of an abandoned
+// timeline, whose name may belong to another timeline in the archive (hazard B10), and the partial segment left by a
+// promotion.
+func isAfterFork(file string, fork wal.Position, size uint64) bool {
+	if tl, ok := wal.ParseHistoryName(file); ok {
+		return tl > fork.Timeline
+	}
+	name, rest, _ := strings.Cut(file, ".")
+	t, start, err := wal.ParseSegmentName(name, size)
+	switch {
+	case err != nil:
+		return false
+	case rest != "" && rest != "partial": // a backup history file
+		return t > fork.Timeline || start > fork.LSN
+	}
+	return t > fork.Timeline || start+wal.LSN(size) > fork.LSN
+}
+
+// ArchivedTo returns the start of the first segment that awaits archiving, at most that of the segment containing end.
+// end must be queried first: a segment is marked ready before the server reports a position beyond it.
+func (a *Archiver) ArchivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
+	var failed error
+	if !a.listing.CompareAndSwap(false, true) {
+		return 0, errors.New("a previous read of pg_wal/archive_status has not finished")
+	}
+	first, ok := op.RunCancellable(ctx, func() wal.LSN {
+		defer a.listing.Store(false)
+		first := end - end%wal.LSN(size)
+		entries, err := os.ReadDir(a.dir.Join("pg_wal", "archive_status"))
+		for _, e := range entries {
+			file, waits := strings.CutSuffix(e.Name(), dotReady)
+			if _, start, err := wal.ParseSegmentName(file, size); err == nil && waits {
+				first = min(first, start)
+			}
+		}
+		failed = err
+		return first
+	})
+	if !ok {
+		return 0, context.Cause(ctx)
+	}
+	return first, failed
+}
+
+// Archive implements local.Server.Archive, which documents it.
+func (a *Archiver) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
+	defer op.Wrap(&err, "archive WAL of previous primaries")
+	c, err := datadir.ControlOf(a.dir.Path)
+	if err != nil {
+		return nil, err
+	}
+	command, library, always := a.archiveSettings()
+	if always || command+library == "" {
+		return nil, nil // standbys archive their own WAL, or archiving is off
+	}
+	var refused []string
+	var why error
+	done := func(file string) { // record progress immediately, so that the next call resumes here
+		err = errors.Join(err, a.setArchiveStatus(file, dotReady, dotDone))
+		a.mu.Lock()
+		a.archived.files[file] = true
+		a.mu.Unlock()
+	}
+	for _, file := range a.withoutArchived(history.Tip, inheritedWALFiles(history, from, c.SegmentSize)) {
+		here := fsutil.Exists(a.dir.WALFile(file))
+		if here && library != "" { // an archive library compares the file with an existing one
+			err = errors.Join(err, a.setArchiveStatus(file, dotDone, dotReady))
+			a.mu.Lock()
+			a.archived.files[file] = true
+			a.mu.Unlock()
+			continue
+		}
+		var refusal error
+		if here {
+			refusal = a.archive(ctx, command, file)
+		}
+		switch {
+		case here && refusal == nil:
+			a.log.InfoContext(ctx, "archived a WAL file of a previous primary", "file", file)
+			done(file)
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case here && !a.inArchive(ctx, file):
+			refused, why = append(refused, file), refusal
+		case here:
+			done(file)
+		case !a.inArchive(ctx, file):
+			missing = append(missing, file)
+		}
+	}
+	if len(refused) > 0 && (!a.countRejections(refused) || !a.archiveAcceptsOthers(ctx, refused)) {
+		return nil, fmt.Errorf("archive_command failed for %s: %w", refused[len(refused)-1], why)
+	}
+	for _, file := range refused {
+		done(file)
+	}
+	return missing, err
+}
+
+// archivedFiles tracks the files of earlier timelines that Archive has handled, so that none is uploaded repeatedly.
+type archivedFiles struct {
+	tip     wal.Timeline
+	files   map[string]bool
+	refused map[string]int // number of rejections by file
+}
+
+// minRejections is how often the archive must reject a file before it may be assumed to have it. A single failure can
+// be transient.
+const minRejections = 3
+
+// countRejections counts a rejection for each file and reports whether all have reached the threshold.
+func (a *Archiver) countRejections(files []string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	enough := true
+	for _, file := range files {
+		a.archived.refused[file]++
+		enough = enough && a.archived.refused[file] >= minRejections
+	}
+	return enough
+}
+
+// withoutArchived removes the files that Archive has already handled.
+func (a *Archiver) withoutArchived(tip wal.Timeline, files []string) []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.archived.tip != tip {
+		a.archived = archivedFiles{tip: tip, files: map[string]bool{}, refused: map[string]int{}}
+	}
+	return slices.DeleteFunc(files, func(file string) bool { return a.archived.files[file] })
+}
+
+// inheritedWALFiles lists the WAL segments between from and the start of the current timeline, and the history files of the
+// timelines in between. When restoring to the latest timeline, PostgreSQL probes history files in sequence and stops at
+// the first gap. A segment that contains a timeline switch is listed under the later timeline.
+func inheritedWALFiles(history wal.History, from wal.LSN, size uint64) (files []string) {
+	start := from - from%wal.LSN(size)
+	for i, ended := range history.Switches {
+		for ; start+wal.LSN(size) <= ended.LSN; start += wal.LSN(size) {
+			files = append(files, wal.SegmentName(ended.Timeline, start, size))
+		}
+		if ended.LSN >= from && i+1 < len(history.Switches) {
+			files = append(files, wal.HistoryName(history.Switches[i+1].Timeline))
+		}
+	}
+	return files
+}
+
+// setArchiveStatus marks a file as ready or done in archive_status. The last segment that a standby received may have no
+// status file. PostgreSQL would then archive it again, forever if the archive rejects duplicates.
+func (a *Archiver) setArchiveStatus(file, from, to string) error {
+	status := a.dir.Join("pg_wal", "archive_status", file)
+	err := os.Rename(status+from, status+to)
+	if errors.Is(err, os.ErrNotExist) {
+		_, err = fsutil.WriteFile(status+to, nil, a.dir.FileMode())
+	}
+	return err
+}
+
+// inArchive reports whether restore_command, if configured, can fetch the file.
+func (a *Archiver) inArchive(ctx context.Context, file string) bool {
+	conf := a.conf.Applied()
+	if conf == nil {
+		return false
+	}
+	settings := conf.Settings()
+	command := cmp.Or(settings.RecoveryConf["restore_command"], settings.Parameters["restore_command"])
+	if command == "" {
+		return false
+	}
+	// Use PostgreSQL's own file name: restore tools recognize it, and a primary does not use it.
+	const fetched = "pg_wal/RECOVERYXLOG"
+	defer os.Remove(a.dir.Join(fetched))
+	err := a.programs.Shell(ctx, a.dir.Path, command, "%p", fetched, "%f", file, "%r", file)
+	return err == nil && fsutil.Exists(a.dir.Join(fetched))
+}
+
+// archiveAcceptsOthers reports whether the archive accepts files other than the rejected ones, which implies that it already has
+// those. Many commands reject duplicates, and PostgreSQL's archiver may be stuck on one too, but it archives its
+// timeline's history file first.
+func (a *Archiver) archiveAcceptsOthers(ctx context.Context, refused []string) bool {
+	conn, err := a.client.ConnectLocal(ctx, nil)
+	if err != nil {
+		return false
+	}
+	defer pgsql.Close(conn)
+	takes, err := pgsql.QueryText(ctx, conn, `SELECT coalesce(last_archived_time > pg_postmaster_start_time() AND
+		(coalesce(last_failed_time < last_archived_time, true) OR last_failed_wal IN ('`+strings.Join(refused, "', '")+`')), false)
+		FROM pg_stat_archiver`)
+	return err == nil && takes == "t"
+}
+
+// archiveSettings returns the effective archive_command and archive_library, and whether archive_mode is always.
+func (a *Archiver) archiveSettings() (command, library string, always bool) {
+	conf := a.conf.Applied()
+	if conf == nil {
+		return "", "", false
+	}
+	mode := strings.ToLower(conf.Parameters["archive_mode"])
+	always = mode == "always"
+	if on, _ := postgres.ParseBool(mode); !on && !always {
+		return "", "", false
+	}
+	return conf.Parameters["archive_command"], conf.Parameters["archive_library"], always
+}
+
+// archive runs archive_command for a WAL file, as PostgreSQL does.
+func (a *Archiver) archive(ctx context.Context, command, file string) error {
+	return a.programs.Shell(ctx, a.dir.Path, command, "%p", "pg_wal/"+file, "%f", file)
+}
+
+// ArchiveLast archives the segment with the shutdown checkpoint of a primary whose cluster becomes a standby cluster.
+// PostgreSQL archives the preceding WAL but writes that checkpoint to a new segment. Without it, a cluster that
+// restores from the archive would be promoted at an earlier LSN, and this server could not follow it. The segment is
+// final, because this timeline receives no more writes.
+func (a *Archiver) ArchiveLast(ctx context.Context, c datadir.Control) {
+	command, _, _ := a.archiveSettings()
+	if command == "" {
+		return
+	}
+	file := wal.SegmentName(c.Checkpoint.Timeline, c.Checkpoint.LSN, c.SegmentSize)
+	if err := a.archive(ctx, command, file); err != nil {
+		a.log.WarnContext(ctx, "failed to archive the last WAL segment; a cluster that replays this archive will miss the "+
+			"shutdown checkpoint", "file", file, "error", err)
+	}
+}

@@ -1,0 +1,166 @@
+// Package bootstrap creates a new cluster with initdb or from a backup, and creates its roles.
+package bootstrap
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/settings"
+)
+
+// Config holds the options of a Bootstrapper. Unless noted, local.Config documents them.
+type Config struct {
+	Scope                string
+	CustomConf           string
+	Port                 int // the port of local.Config.Listen
+	UseUnixSocket        bool
+	Bootstrap            postgres.Method
+	BootstrapHBA         []string
+	InitdbOptions        []string // with leading dashes
+	CopyIdle             time.Duration
+	PostBootstrap        string
+	PostBootstrapTimeout time.Duration
+}
+
+// Bootstrapper creates a new cluster in an empty data directory.
+type Bootstrapper struct {
+	cfg      Config
+	dir      *datadir.Dir
+	programs *programs.Runner
+	client   *pgclient.Client
+	conf     *settings.Manager
+	cloner   *clone.Cloner
+	log      *slog.Logger
+}
+
+// New returns a Bootstrapper. It does no I/O.
+func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client,
+	conf *settings.Manager, cloner *clone.Cloner, log *slog.Logger) *Bootstrapper {
+	return &Bootstrapper{
+		cfg:      cfg,
+		dir:      dir,
+		programs: runner,
+		client:   client,
+		conf:     conf,
+		cloner:   cloner,
+		log:      log,
+	}
+}
+
+// Initdb implements local.Server.Initdb, which documents it.
+func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progress)) (err error) {
+	defer op.Wrap(&err, cmp.Or(b.cfg.Bootstrap.Name, "initdb"))
+	if err := b.cloner.KillScripts(); err != nil {
+		return err
+	}
+	if text, found := b.dir.Marked(datadir.MarkInitdb); found && text == fromBackup && b.dir.MustBeStopped() == nil {
+		if err := fsutil.RemoveContent(b.dir.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := b.checkInitdb(); err != nil {
+		return err
+	}
+	if m := b.cfg.Bootstrap; m.Name != "" && m.Name != "initdb" {
+		return b.restoreCluster(ctx, m, progress)
+	}
+	if err := b.cloner.RemoveUnfinished(); err != nil {
+		return err
+	}
+	waldir := programs.OptionValue(b.cfg.InitdbOptions, "waldir")
+	if err := b.emptyWALDir(waldir); err != nil {
+		return err
+	}
+	if err := b.dir.Mark(datadir.MarkInitdb, waldir); err != nil {
+		return err
+	}
+	work, err := b.cloner.NewStagingDir()
+	if err != nil {
+		return err
+	}
+	if err := b.runInitdb(ctx, work.Path); err != nil {
+		return errors.Join(err, work.Remove(), b.emptyWALDir(waldir), b.dir.Unmark(datadir.MarkInitdb))
+	}
+	if err := work.MoveInto(b.dir.Path); err != nil {
+		return err
+	}
+	return b.dir.Unmark(datadir.MarkInitdb)
+}
+
+// checkInitdb returns an error if initdb could endanger existing data.
+func (b *Bootstrapper) checkInitdb() error {
+	if err := b.dir.MustBeStopped(); err != nil {
+		return err
+	}
+	empty, err := fsutil.IsEmptyDir(b.dir.Path)
+	if err != nil {
+		return err
+	}
+	if !empty {
+		return fmt.Errorf("%w: %s is not empty", postgres.ErrDataDir, b.dir.Path)
+	}
+	if id, found := b.dir.Marked(datadir.SystemIDFile); found {
+		return fmt.Errorf("%w: this member previously held the data of cluster %s, but %s is now empty; "+
+			"check that its file system is mounted, or remove %s to initialize a new cluster",
+			postgres.ErrDataDir, id, b.dir.Path, filepath.Join(b.dir.StateDir, datadir.SystemIDFile))
+	}
+	return nil
+}
+
+// emptyWALDir ensures that an external WAL directory is empty. It deletes content only if the marker shows that
+// pgregent's own initdb created it.
+func (b *Bootstrapper) emptyWALDir(waldir string) error {
+	if waldir == "" {
+		return nil
+	}
+	empty, err := fsutil.IsEmptyDir(waldir)
+	if err != nil || empty {
+		return err
+	}
+	if left, found := b.dir.Marked(datadir.MarkInitdb); !found || left != waldir {
+		return fmt.Errorf("the waldir directory %s is not empty", waldir)
+	}
+	return fsutil.RemoveContent(waldir)
+}
+
+// runInitdb creates the cluster in dir.
+func (b *Bootstrapper) runInitdb(ctx context.Context, dir string) error {
+	options, hba := b.cfg.InitdbOptions, b.cfg.BootstrapHBA
+	if hba == nil {
+		// Other members need these lines to clone this one. initdb's default is to trust all local connections.
+		hba = []string{"host all all all scram-sha-256", "host replication all all scram-sha-256"}
+		if len(options) == 0 && b.client.Credentials(pgclient.Superuser).Password != "" {
+			options = []string{"--auth=scram-sha-256", "--data-checksums"}
+		}
+	}
+	args := append([]string{"--pgdata=" + dir, "--username=" + b.client.Credentials(pgclient.Superuser).Username}, options...)
+	if password := b.client.Credentials(pgclient.Superuser).Password; password != "" {
+		path, remove, err := b.dir.SecretFile(password + "\n")
+		if err != nil {
+			return err
+		}
+		defer remove()
+		args = append(args, "--pwfile="+path)
+	}
+	// A new cluster takes its locale from the environment, so initdb must inherit it.
+	if _, err := b.programs.Run(ctx, programs.Tool{Program: "initdb", Args: args, Locale: true}); err != nil {
+		return err
+	}
+	if err := fsutil.AppendLines(filepath.Join(dir, "pg_hba.conf"), hba...); err != nil {
+		return err
+	}
+	return datadir.WriteStandbySignal(dir, "")
+}

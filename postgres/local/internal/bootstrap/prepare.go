@@ -1,0 +1,116 @@
+package bootstrap
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// Prepare implements local.Server.PrepareCluster, which documents it.
+func (b *Bootstrapper) Prepare(ctx context.Context) (err error) {
+	defer op.Wrap(&err, "prepare cluster")
+	conn, err := b.client.ConnectLocal(ctx, quietSession())
+	if err != nil {
+		return err
+	}
+	defer pgsql.Close(conn)
+	if err := b.setRole(ctx, conn, b.client.Credentials(pgclient.Superuser), "SUPERUSER LOGIN"); err != nil {
+		return fmt.Errorf("superuser: %w", err)
+	}
+	if err := b.runPostBootstrap(ctx); err != nil {
+		return err
+	}
+	if b.client.Credentials(pgclient.Replication).Username != b.client.Credentials(pgclient.Superuser).Username {
+		if err := b.setRole(ctx, conn, b.client.Credentials(pgclient.Replication), "REPLICATION LOGIN"); err != nil {
+			return fmt.Errorf("replication user: %w", err)
+		}
+	}
+	if b.client.Credentials(pgclient.Rewind).Username != b.client.Credentials(pgclient.Superuser).Username {
+		if err := b.prepareRewindUser(ctx, conn); err != nil {
+			return fmt.Errorf("rewind user: %w", err)
+		}
+	}
+	return b.dir.SaveSystemID()
+}
+
+// quietSession returns session settings that keep passwords out of the server log and pg_stat_activity (hazard E2).
+// They require a superuser and are passed at session start.
+func quietSession() map[string]string {
+	return map[string]string{
+		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_duration_sample": "-1",
+		"log_transaction_sample_rate": "0",
+		"log_duration":                "off", "log_min_error_statement": "panic", "track_activities": "off",
+		"statement_timeout": "0",
+	}
+}
+
+// setRole creates a role or sets its password and attributes.
+func (b *Bootstrapper) setRole(ctx context.Context, conn *pgconn.PgConn, a pgclient.Credentials, attributes string) error {
+	found, err := pgsql.QueryText(ctx, conn, "SELECT 1 FROM pg_roles WHERE rolname = $1", a.Username)
+	if err != nil {
+		return err
+	}
+	statement := "CREATE ROLE " + pgsql.QuoteIdent(a.Username)
+	if found != "" {
+		statement = "ALTER ROLE " + pgsql.QuoteIdent(a.Username)
+	}
+	statement += " WITH " + attributes
+	if a.Password != "" {
+		statement += " PASSWORD " + pgsql.QuoteLiteral(a.Password)
+	}
+	// Extensions that log statements have their own settings. Setting them is harmless if they are not loaded.
+	return pgsql.Exec(ctx, conn, `BEGIN; SET LOCAL "pg_stat_statements.track_utility" = off; SET LOCAL "pgaudit.log" = 'none'; `+statement+`; COMMIT`)
+}
+
+// prepareRewindUser creates the rewind user and grants it the functions that pg_rewind calls. If it is also the
+// replication user, only the grants are added.
+func (b *Bootstrapper) prepareRewindUser(ctx context.Context, conn *pgconn.PgConn) error {
+	if b.client.Credentials(pgclient.Rewind).Username != b.client.Credentials(pgclient.Replication).Username {
+		if err := b.setRole(ctx, conn, b.client.Credentials(pgclient.Rewind), "LOGIN"); err != nil {
+			return err
+		}
+	}
+	var grants strings.Builder
+	grants.WriteString("BEGIN;")
+	for _, function := range []string{
+		"pg_ls_dir(text, boolean, boolean)", "pg_stat_file(text, boolean)",
+		"pg_read_binary_file(text)", "pg_read_binary_file(text, bigint, bigint, boolean)",
+	} {
+		fmt.Fprintf(&grants, "GRANT EXECUTE ON FUNCTION pg_catalog.%s TO %s;", function, pgsql.QuoteIdent(b.client.Credentials(pgclient.Rewind).Username))
+	}
+	grants.WriteString("COMMIT")
+	return pgsql.Exec(ctx, conn, grants.String())
+}
+
+// runPostBootstrap runs the operator's script with a connection string, without a password, as its last argument.
+func (b *Bootstrapper) runPostBootstrap(ctx context.Context) error {
+	if b.cfg.PostBootstrap == "" {
+		return nil
+	}
+	words, err := exec.Split(b.cfg.PostBootstrap)
+	if err != nil || len(words) == 0 {
+		return fmt.Errorf("invalid post_bootstrap command %q: %w", b.cfg.PostBootstrap, err)
+	}
+	host, port := b.client.LocalAddress(b.cfg.UseUnixSocket)
+	env, remove, err := b.client.ScriptPassFile(b.client.Credentials(pgclient.Superuser), host, port)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	env = append(env, "PGOPTIONS=-c synchronous_commit=local -c statement_timeout=0")
+	args := append(words[1:], b.client.ScriptConnInfo(b.client.Credentials(pgclient.Superuser), host, port))
+	ctx, cancel := exec.WithTimeout(ctx, b.cfg.PostBootstrapTimeout)
+	defer cancel()
+	if _, err := b.programs.Run(ctx, programs.Tool{Program: words[0], Args: args, Env: env, Dir: ".", UserProgram: true, EchoOutput: true}); err != nil {
+		return fmt.Errorf("post_bootstrap: %w", err)
+	}
+	return nil
+}

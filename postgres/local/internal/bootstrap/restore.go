@@ -1,0 +1,261 @@
+package bootstrap
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// fromBackup is the text of datadir.MarkInitdb while a cluster is bootstrapped from a backup directly in the data directory.
+const fromBackup = "from a backup"
+
+// restoreCluster bootstraps a cluster from a backup. Like initdb, it leaves a cleanly shut down primary data directory
+// with the configured superuser. Until then the server accepts no connections, has no upstream and archives nothing.
+//
+// A cluster that is restored under another name gets a new identity; see resetClusterIdentity.
+func (b *Bootstrapper) restoreCluster(ctx context.Context, m postgres.Method, progress func(postgres.Progress)) error {
+	ownConfig := fsutil.Exists(b.dir.ConfigFile()) || fsutil.Exists(b.dir.BaseConfigFile()) // user-provided, in a separate ConfigDir
+	if err := errors.Join(b.cloner.RemoveUnfinished(), b.dir.Mark(datadir.MarkInitdb, fromBackup)); err != nil {
+		return err
+	}
+	report := func(p postgres.Progress) {
+		if p.Method = m.Name; progress != nil {
+			progress(p)
+		}
+	}
+	report(postgres.Progress{})
+	external, err := b.fetchCluster(ctx, m, ownConfig, report)
+	if err == nil {
+		err = errors.Join(b.cloner.SwapExternalDirs(external, b.dir.Path), datadir.WriteStandbySignal(b.dir.Path, ""))
+	}
+	if err != nil {
+		err = errors.Join(err, external.Remove())
+		if empty := fsutil.RemoveContent(b.dir.Path); !errors.Is(empty, fs.ErrNotExist) {
+			err = errors.Join(err, empty)
+		}
+	}
+	return errors.Join(err, b.dir.Unmark(datadir.MarkInitdb))
+}
+
+// fetchCluster restores and recovers the backup. A built-in method stages tablespaces in the returned directories.
+func (b *Bootstrapper) fetchCluster(ctx context.Context, m postgres.Method, ownConfig bool,
+	progress func(postgres.Progress)) (clone.ExternalDirs, error) {
+	var recovery map[string]string
+	var external clone.ExternalDirs
+	var err error
+	if m.Command() != "" {
+		recovery, err = b.restoreWithScript(ctx, m)
+	} else {
+		recovery, external, err = b.cloner.RestoreWithBackRest(ctx, m, progress)
+	}
+	if err == nil {
+		err = b.recoverCluster(ctx, m, ownConfig, recovery)
+	}
+	return external, err
+}
+
+// recoverCluster turns the backup in the data directory into a new cluster.
+func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ownConfig bool,
+	recovery map[string]string) error {
+	c, err := datadir.ControlOf(b.dir.Path)
+	if err != nil {
+		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
+	}
+	if c.CatalogMajor != b.programs.Major {
+		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
+			c.CatalogMajor, b.programs.Major)
+	}
+	other := b.needsNewIdentity(m)
+	if err := errors.Join(datadir.RestrictMode(b.dir.Path), b.dir.RestoreConfigs()); err != nil {
+		return err
+	}
+	// Disable ALTER SYSTEM settings during recovery: they may require resources that this machine lacks.
+	set := pgconf.ReadAutoConf(b.dir.Path)
+	maps.DeleteFunc(set, func(name, _ string) bool {
+		return pgconf.IsRecoveryParameter(name) || other && strings.HasPrefix(name, "archive_")
+	})
+	auto := b.dir.Join("postgresql.auto.conf")
+	if _, err := fsutil.WriteFile(auto, nil, b.dir.FileMode()); err != nil {
+		return err
+	}
+	if err := b.recoverIsolated(ctx, c, recovery); err != nil {
+		return err
+	}
+	if other {
+		if err := b.resetClusterIdentity(ctx, ownConfig); err != nil {
+			return err
+		}
+	}
+	if err := b.resetSuperuser(ctx, other); err != nil {
+		return err
+	}
+	if _, err := fsutil.WriteFile(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
+		return err
+	}
+	// The new cluster has its own dynamic configuration, and this server never ran with the old settings.
+	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts"} {
+		if err := fsutil.RemoveFile(b.dir.Join(name)); err != nil {
+			return err
+		}
+	}
+	if !ownConfig {
+		if err := b.adoptAccessFiles(); err != nil {
+			return err
+		}
+	}
+	hba := filepath.Join(b.dir.ConfigDir, "pg_hba.conf")
+	if !fsutil.Exists(hba) {
+		return nil // the settings must provide pg_hba
+	}
+	return fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
+}
+
+// adoptAccessFiles makes the backup's pg_hba.conf and pg_ident.conf the new cluster's originals, which apply when the
+// settings define no lines. If they stayed marked as generated, the source cluster's older originals would apply
+// instead, without the lines appended here.
+func (b *Bootstrapper) adoptAccessFiles() error {
+	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
+		path := filepath.Join(b.dir.ConfigDir, name)
+		err := errors.Join(fsutil.RemoveFile(path+datadir.OriginalSuffix), fsutil.RemoveFile(b.dir.Join(name+datadir.OriginalSuffix+".backup")))
+		if err != nil {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		if err != nil || !pgconf.IsGenerated(string(content)) {
+			continue // it is user-written, or the settings must provide it
+		}
+		lines := slices.DeleteFunc(strings.SplitAfter(string(content), "\n"), func(line string) bool {
+			return strings.HasPrefix(line, "#")
+		})
+		if _, err := fsutil.WriteFile(path, []byte(strings.Join(lines, "")), b.dir.FileMode()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreWithScript runs a custom bootstrap script and returns the recovery parameters. Nil means that only the WAL in the
+// backup is replayed.
+func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method) (map[string]string, error) {
+	given := maps.Clone(m.Section)
+	for _, name := range []string{"command", "no_params", "keep_existing_recovery_conf", "recovery_conf", "scope",
+		"datadir"} {
+		delete(given, name)
+	}
+	args := clone.Arguments(given)
+	if !m.Has("no_params") {
+		args = append([]string{"--scope=" + b.cfg.Scope, "--datadir=" + b.dir.Path}, args...)
+	}
+	if err := b.cloner.RunUserCommand(ctx, m.Command(), args, nil); err != nil {
+		return nil, err
+	}
+	prepared := fsutil.Exists(b.dir.Join("recovery.signal")) || fsutil.Exists(b.dir.Join("standby.signal"))
+	switch conf, given := m.Section["recovery_conf"].(map[string]any); {
+	case given:
+		out := map[string]string{}
+		for name, value := range conf {
+			if value != nil {
+				out[strings.ToLower(name)] = fmt.Sprint(value)
+			}
+		}
+		return out, nil
+	case m.Has("keep_existing_recovery_conf") && prepared:
+		if err := b.dir.RestoreConfigs(); err != nil {
+			return nil, err
+		}
+		return b.conf.ReadRecoveryParameters(ctx)
+	}
+	return nil, nil
+}
+
+// needsNewIdentity reports whether the restored data must get a new identity. The original cluster may still be running, and
+// only it may write to its archive. A script may instead be restoring a lost cluster, which is recognized by an
+// unchanged cluster_name.
+func (b *Bootstrapper) needsNewIdentity(m postgres.Method) bool {
+	if m.Command() == "" {
+		return !m.Has("same_cluster")
+	}
+	for _, name := range []string{".conf", ".conf.backup"} {
+		content, err := os.ReadFile(b.dir.Join(b.dir.ConfigBaseName + name))
+		if err != nil {
+			continue
+		}
+		for _, line := range pgconf.Parse(string(content)) {
+			if line.Name == "cluster_name" && line.Value == b.cfg.Scope {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// resetClusterIdentity gives the data a new system identifier, resets it to timeline 1, and removes the original's slots and
+// archive settings. Neither the original's members nor pgBackRest can then mistake it for the original.
+func (b *Bootstrapper) resetClusterIdentity(ctx context.Context, ownConfig bool) error {
+	path := b.dir.Join("global", "pg_control")
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	order := binary.NativeEndian
+	at, known := datadir.LayoutOf(order.Uint32(data[datadir.AtVersion:]))
+	if !known {
+		return errors.New("unsupported pg_control format")
+	}
+	if _, err := rand.Read(data[datadir.AtSystemID : datadir.AtSystemID+8]); err != nil {
+		return err
+	}
+	id := order.Uint64(data[datadir.AtSystemID:])>>1 | 1<<62 // 19 digits, like every system identifier
+	order.PutUint64(data[datadir.AtSystemID:], id)
+	order.PutUint32(data[datadir.AtTimeline:], 1)
+	order.PutUint32(data[datadir.AtTimeline+4:], 1)
+	order.PutUint32(data[at.Crc:], crc32.Checksum(data[:at.Crc], crc32.MakeTable(crc32.Castagnoli)))
+	if _, err := fsutil.WriteFile(path, data, b.dir.FileMode()); err != nil {
+		return err
+	}
+	histories, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(b.dir.Join("pg_wal")), "*.history"))
+	for _, file := range histories {
+		err = errors.Join(err, os.Remove(file))
+	}
+	if err = errors.Join(err, fsutil.RemoveContent(b.dir.Join("pg_replslot"))); err != nil {
+		return err
+	}
+	// WAL pages contain the system identifier too.
+	reset := filepath.Join(filepath.Dir(b.programs.Paths["postgres"]), "pg_resetwal")
+	if _, err := b.programs.Run(ctx, programs.Tool{Program: reset, Args: []string{"-D", b.dir.Path}}); err != nil {
+		return fmt.Errorf("assign a new system identifier: %w", err)
+	}
+	b.log.InfoContext(ctx, "assigned a new system identifier to the restored cluster", "system_identifier", id)
+	if ownConfig || b.cfg.CustomConf != "" {
+		return nil
+	}
+	file := b.dir.BaseConfigFile()
+	if !fsutil.Exists(file) {
+		file = b.dir.ConfigFile()
+	}
+	archives := func(l pgconf.Line) bool {
+		return strings.HasPrefix(l.Name, "archive_") || strings.HasPrefix(l.Name, "include")
+	}
+	if content, err := os.ReadFile(file); err != nil || !slices.ContainsFunc(pgconf.Parse(string(content)), archives) {
+		return nil
+	}
+	return fsutil.AppendLines(file, "# Archiving is disabled so that this cluster does not write to the archive of the cluster "+
+		"that it was restored from.",
+		"archive_mode = off", "archive_command = ''")
+}

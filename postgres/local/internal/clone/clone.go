@@ -1,0 +1,349 @@
+// Package clone fills the data directory with pg_basebackup, pgBackRest or a user's script. It stages the new data and
+// its external directories, swaps them in, preserves the old data, and recovers from an interruption at any step.
+package clone
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/remote"
+)
+
+// Config holds the options of a Cloner. Unless noted, local.Config documents them.
+type Config struct {
+	Name              string
+	Scope             string
+	BasebackupOptions []string // with leading dashes
+	VerifyBackup      string
+	CopyIdle          time.Duration
+}
+
+// Cloner replaces the data directory of a stopped server.
+type Cloner struct {
+	cfg      Config
+	dir      *datadir.Dir
+	programs *programs.Runner
+	client   *pgclient.Client
+	remote   *remote.Inspector
+	wal      *pgwal.Files
+	log      *slog.Logger
+
+	crashCleanup sync.Once      // runs cleanUpAfterCrash
+	removing     sync.WaitGroup // background deletions started by cleanUpAfterCrash
+}
+
+// New returns a Cloner. It does no I/O.
+func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client,
+	inspector *remote.Inspector, walFiles *pgwal.Files, log *slog.Logger) *Cloner {
+	return &Cloner{
+		cfg:      cfg,
+		dir:      dir,
+		programs: runner,
+		client:   client,
+		remote:   inspector,
+		wal:      walFiles,
+		log:      log,
+	}
+}
+
+// Clone implements local.Server.Clone, which documents it.
+func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
+	defer op.Wrap(&err, "clone from "+cmp.Or(from.Name, "a backup"))
+	if err := cl.dir.MustBeStopped(); err != nil {
+		return err
+	}
+	if err := cl.checkCopy(ctx, from); err != nil {
+		return err
+	}
+	cl.crashCleanup.Do(func() {}) // skip crash cleanup: from now on, a running script may be ours
+	if err := cl.KillScripts(); err != nil {
+		return err
+	}
+	if err := errors.Join(cl.recoverContentSwap(), cl.rollBackScript()); err != nil {
+		return err
+	}
+	relocated := cl.relocatedDirs()
+	if err := cl.cloneWithFallback(ctx, from, progress); err != nil {
+		return err
+	}
+	cl.warnOfLostLinks(relocated)
+	for _, name := range []string{datadir.MarkClone, datadir.MarkRewind, datadir.MarkInitdb} {
+		err = errors.Join(err, cl.dir.Unmark(name))
+	}
+	return errors.Join(err, cl.dir.SaveSystemID())
+}
+
+// methodsOf returns the methods that apply to a source.
+func methodsOf(from postgres.Source) []postgres.Method {
+	if from.Host == "" {
+		return postgres.WithoutLeader(from.Methods)
+	}
+	if len(from.Methods) == 0 {
+		return postgres.Methods{}.Named(nil)
+	}
+	return from.Methods
+}
+
+// cloneWithFallback tries the methods in order until one succeeds. The error includes the failure of each.
+func (cl *Cloner) cloneWithFallback(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
+	err := errors.New("no source server is available, and no method in create_replica_methods has no_leader set")
+	failed := ""
+	for i, m := range methodsOf(from) {
+		report := func(p postgres.Progress) {
+			if progress != nil {
+				p.Method, p.Failed = m.Name, failed
+				progress(p)
+			}
+		}
+		report(postgres.Progress{})
+		if err = cl.cloneWith(ctx, m, from, report); err == nil {
+			return nil
+		}
+		err = fmt.Errorf("%s: %w", m.Name, err)
+		if failed != "" {
+			err = fmt.Errorf("%s; %w", failed, err)
+		}
+		if ctx.Err() != nil {
+			return err
+		}
+		failed = err.Error()
+		cl.log.WarnContext(ctx, "replica creation method failed", "method", m.Name, "attempt", i+1, "error", err)
+	}
+	return err
+}
+
+// cloneWith clones with one method and installs the result.
+func (cl *Cloner) cloneWith(ctx context.Context, m postgres.Method, from postgres.Source,
+	progress func(postgres.Progress)) error {
+	if err := cl.checkMethod(ctx, m, from); err != nil {
+		return err
+	}
+	if m.Command() != "" {
+		return cl.cloneWithScript(ctx, m, from)
+	}
+	if err := cl.prepareClone(); err != nil {
+		return err
+	}
+	work, err := cl.NewStagingDir()
+	if err != nil {
+		return err
+	}
+	if work.inPlace {
+		if err := cl.dir.Mark(datadir.MarkClone, "in place"); err != nil {
+			return err
+		}
+	}
+	var external ExternalDirs
+	if m.Name == "pgbackrest" {
+		external, err = cl.fromBackRest(ctx, m, from, work.Path, progress)
+	} else {
+		external, err = cl.basebackup(ctx, from, work.Path, progress)
+	}
+	if err == nil {
+		err = cl.checkCopyComplete(work.Path)
+	}
+	if err != nil {
+		err = errors.Join(err, work.Remove(), external.Remove())
+		if work.inPlace {
+			err = errors.Join(err, cl.dir.Unmark(datadir.MarkClone))
+		}
+		return err
+	}
+	return cl.installClone(work, external)
+}
+
+// checkSource verifies the source's system identifier before anything is modified. It also detects a wrong password
+// early.
+func (cl *Cloner) checkSource(ctx context.Context, from postgres.Source) error {
+	line, err := cl.remote.Identify(ctx, from)
+	if err != nil {
+		return err
+	}
+	if from.SystemID != "" && from.SystemID != line.SystemID {
+		return fmt.Errorf("%w: %s has system identifier %s, but the cluster has %s", postgres.ErrSystemID, from.Name, line.SystemID,
+			from.SystemID)
+	}
+	if here, err := datadir.ReadControl(cl.dir.Path); err == nil && here.SystemID != line.SystemID {
+		return fmt.Errorf("%w: %s has system identifier %s, but %s has %s", postgres.ErrSystemID, cl.dir.Path,
+			here.SystemID, from.Name, line.SystemID)
+	}
+	return nil
+}
+
+func (cl *Cloner) oldDir() string { return cl.dir.Path + ".old" }
+
+// prepareClone removes the leftovers of earlier attempts. If the data directory is a complete cluster, it becomes the
+// preserved copy, so the earlier copy is deleted first to free space.
+func (cl *Cloner) prepareClone() error {
+	if err := cl.RemoveUnfinished(); err != nil {
+		return err
+	}
+	if text, found := cl.dir.Marked(datadir.MarkClone); found && text == "in place" {
+		return fsutil.RemoveContent(cl.dir.Path)
+	}
+	if state, _, _ := cl.dir.State(); state != postgres.DataReady {
+		return nil // not a complete cluster: the earlier copy may be better
+	}
+	for _, old := range []string{cl.oldDir(), cl.dir.Join(OldInside)} {
+		if fsutil.Exists(old) {
+			cl.log.Info("removing the previous copy of the data directory to free disk space", "path", old)
+			if err := os.RemoveAll(old); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// basebackup runs pg_basebackup into dir and checks the result.
+func (cl *Cloner) basebackup(ctx context.Context, from postgres.Source, dir string,
+	progress func(postgres.Progress)) (ExternalDirs, error) {
+	external, err := cl.externalDirsOf(ctx, from)
+	if err == nil {
+		err = external.Remove()
+	}
+	if err != nil {
+		return external, err
+	}
+	env, remove, err := cl.client.ToolPassFile(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
+	if err != nil {
+		return external, err
+	}
+	defer remove()
+	// Do not use the member's name. pg_basebackup's WAL streamer reports its flush position, and would acknowledge
+	// commits for a standby that does not exist yet and may never exist.
+	info := cl.client.ConnInfo(cl.client.Credentials(pgclient.Replication), from.Host, from.Port, "").
+		With("application_name", "pg_basebackup")
+	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String()}
+	if programs.OptionValue(cl.cfg.BasebackupOptions, "checkpoint") == "" {
+		args = append(args, "--checkpoint=fast") // a spread checkpoint takes minutes
+	}
+	for _, option := range cl.cfg.BasebackupOptions {
+		if !external.replaces(option) {
+			args = append(args, option)
+		}
+	}
+	args = append(args, external.options()...)
+	reader := programs.ProgressReader(progress)
+	if _, err := cl.programs.Run(ctx, programs.Tool{Program: "pg_basebackup", Args: args, Env: env, Lines: reader,
+		StallTimeout: cl.cfg.CopyIdle}); err != nil {
+		return external, explainNoSpace(err, dir)
+	}
+	if err := cl.verifyBackup(ctx, dir); err != nil {
+		return external, err
+	}
+	if err := fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")); err != nil {
+		return external, err
+	}
+	return external, datadir.WriteStandbySignal(dir, datadir.CopiedMarker)
+}
+
+// explainNoSpace adds advice to a disk-full error.
+func explainNoSpace(err error, dir string) error {
+	if err == nil {
+		return nil
+	}
+	if strings.Contains(err.Error(), syscall.ENOSPC.Error()) || strings.Contains(err.Error(), "No space left") {
+		return fmt.Errorf("the file system of %s is full; a clone needs as much free space as the source's data directory: %w", dir, err)
+	}
+	return err
+}
+
+// verifyBackup checks the copy against its backup manifest (hazard D3).
+func (cl *Cloner) verifyBackup(ctx context.Context, dir string) error {
+	program, found := cl.programs.Paths["pg_verifybackup"]
+	if !found || cl.cfg.VerifyBackup == "off" || slices.Contains(cl.cfg.BasebackupOptions, "--no-manifest") {
+		return nil
+	}
+	args := []string{"--no-parse-wal", "--quiet"}
+	if cl.cfg.VerifyBackup == "sizes" {
+		args = append(args, "--skip-checksums")
+	}
+	if _, err := cl.programs.Run(ctx, programs.Tool{Program: program, Args: append(args, dir)}); err != nil {
+		return fmt.Errorf("the base backup does not match its manifest: %w", err)
+	}
+	return nil
+}
+
+// installClone installs the finished copy as the data directory. RENAME_EXCHANGE makes that atomic. Without it, or if
+// external directories must be swapped too, a marker records that the swap may be incomplete.
+func (cl *Cloner) installClone(w stagingDir, external ExternalDirs) error {
+	if w.inPlace {
+		return errors.Join(cl.SwapExternalDirs(external, w.Path), fsutil.Sync(w.Path))
+	}
+	parent := filepath.Dir(cl.dir.Path)
+	if len(external) > 0 {
+		if err := cl.dir.Mark(datadir.MarkClone, "swap"); err != nil {
+			return err
+		}
+		if err := cl.SwapExternalDirs(external, w.Path); err != nil {
+			return err
+		}
+	}
+	if isInside(w.Path) {
+		return cl.replaceContent()
+	}
+	if empty, err := fsutil.IsEmptyDir(cl.dir.Path); err != nil {
+		return err
+	} else if empty {
+		return w.MoveInto(cl.dir.Path)
+	}
+	if err := os.RemoveAll(cl.oldDir()); err != nil {
+		return fmt.Errorf("remove the previous copy of the data directory: %w", err)
+	}
+	if err := os.Rename(w.Path, cl.oldDir()); err != nil {
+		return fmt.Errorf("install the new data directory: %w", err)
+	}
+	if err := fsutil.Sync(parent); err != nil {
+		return err
+	}
+	err := fsutil.Exchange(cl.oldDir(), cl.dir.Path)
+	if err != nil {
+		err = cl.swapByRename()
+	}
+	if err != nil {
+		return fmt.Errorf("install the new data directory: %w", err)
+	}
+	cl.log.Info("replaced the data directory", "previous_copy", cl.oldDir())
+	return fsutil.Sync(parent)
+}
+
+// swapByRename emulates RENAME_EXCHANGE with three renames, for file systems that lack it.
+func (cl *Cloner) swapByRename() error {
+	if err := cl.dir.Mark(datadir.MarkClone, "swap"); err != nil {
+		return err
+	}
+	next := cl.dir.Path + ".new-000000000000"
+	return errors.Join(os.Rename(cl.oldDir(), next), os.Rename(cl.dir.Path, cl.oldDir()),
+		os.Rename(next, cl.dir.Path))
+}
+
+// checkCopyComplete checks a new copy in dir before it replaces the data directory. It catches an incomplete source
+// that accepts only replication connections, which CheckComplete cannot ask.
+func (cl *Cloner) checkCopyComplete(dir string) error {
+	c, err := datadir.ControlOf(dir)
+	if err == nil {
+		err = datadir.MustBeComplete(dir, c)
+	}
+	if err != nil {
+		return fmt.Errorf("the new copy is unusable; check the file systems of its source: %w", err)
+	}
+	return nil
+}

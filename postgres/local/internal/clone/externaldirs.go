@@ -1,0 +1,239 @@
+package clone
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// externalDir is a directory outside the data directory that belongs to it: a tablespace or an external pg_wal (hazard
+// D8). Like the data directory, its copy is staged next to it and swapped in at the end.
+type externalDir struct {
+	at, new, old string
+	option       string
+	leftover     bool // at holds files of a data directory that is gone
+}
+
+// ExternalDirs is the plan for the external directories of a new data directory.
+type ExternalDirs []externalDir
+
+// externalDirsOf determines the external directories of a base backup of the source.
+func (cl *Cloner) externalDirsOf(ctx context.Context, from postgres.Source) (ExternalDirs, error) {
+	var dirs []externalDir
+	if waldir := cl.walDir(); waldir != "" {
+		dirs = append(dirs, externalDir{at: waldir, option: "--waldir="})
+	}
+	locations, err := cl.tablespaces(ctx, from)
+	if err != nil {
+		cl.log.WarnContext(ctx, "failed to query the source's tablespaces; any tablespaces are copied to their original paths",
+			"source", from.Name, "error", err)
+	}
+	for _, oid := range slices.Sorted(maps.Keys(locations)) {
+		source := locations[oid]
+		at := cmp.Or(cl.mappedTablespace(source), cl.ownLocation(filepath.Join("pg_tblspc", oid)), source)
+		dirs = append(dirs, externalDir{at: filepath.Clean(at),
+			option: "--tablespace-mapping=" + escapeEquals(source) + "="})
+	}
+	systemID := from.SystemID
+	if systemID == "" {
+		systemID, _ = cl.dir.Marked(datadir.SystemIDFile)
+	}
+	return cl.planExternalDirs(dirs, systemID)
+}
+
+// walDir returns the external directory for pg_wal: the option waldir, or else the target of the member's own pg_wal
+// link. It returns "" if there is none.
+func (cl *Cloner) walDir() string {
+	if dir := programs.OptionValue(cl.cfg.BasebackupOptions, "waldir"); dir != "" {
+		return filepath.Clean(dir)
+	}
+	return cl.ownLocation("pg_wal")
+}
+
+// replaces reports whether the plan takes the place of a configured option of pg_basebackup.
+func (o ExternalDirs) replaces(option string) bool {
+	return slices.ContainsFunc(o, func(d externalDir) bool { return strings.HasPrefix(option, d.option) })
+}
+
+// mappedTablespace returns the location to which the option tablespace-mapping moves a tablespace, or "".
+func (cl *Cloner) mappedTablespace(at string) string {
+	for _, option := range cl.cfg.BasebackupOptions {
+		if to, ok := strings.CutPrefix(option, "--tablespace-mapping="+escapeEquals(at)+"="); ok {
+			return strings.ReplaceAll(to, `\=`, "=")
+		}
+	}
+	return ""
+}
+
+// planExternalDirs chooses the staging paths of the external directories. It rejects a non-empty directory, unless the data
+// directory uses it or it is a leftover of this member's data of the cluster systemID. Those are preserved.
+func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (ExternalDirs, error) {
+	plan := ExternalDirs(dirs)
+	ours := cl.linkTargets()
+	for i := range plan {
+		d := &plan[i]
+		if _, err := fsutil.IsEmptyDir(d.at); err != nil {
+			return nil, err
+		}
+		// An interrupted clone may have left its own directory inside.
+		unlinked := !ours[d.at] && !fsutil.HasNoContent(d.at, NewInside, OldInside)
+		if unlinked && !cl.isLeftover(d.at, systemID) {
+			return nil, fmt.Errorf(
+				"clone target %s is not empty and does not belong to %s: empty it, or choose another directory with the "+
+					"basebackup option tablespace-mapping or waldir, or the pgbackrest option tablespace-map", d.at, cl.dir.Path)
+		}
+		if strings.HasPrefix(d.option, "--tablespace") {
+			if err := cl.checkTablespaceLocation(d.at); err != nil {
+				return nil, err
+			}
+		}
+		d.new, d.old = stagingPaths(d.at)
+		if unlinked {
+			d.old = leftoverName(d.old)
+			d.leftover = true
+		}
+		if !fsutil.Writable(d.at) && (fsutil.Exists(d.at) || !fsutil.Writable(fsutil.NearestExisting(filepath.Dir(d.at)))) {
+			return nil, fmt.Errorf(
+				"clone target %s is not writable: make the user that runs PostgreSQL its owner", d.at)
+		}
+	}
+	return plan, nil
+}
+
+// checkTablespaceLocation rejects a location that holds anything but this member's tablespace. PostgreSQL owns only the
+// version directory in it, but a clone replaces the whole location.
+func (cl *Cloner) checkTablespaceLocation(location string) error {
+	entries, err := os.ReadDir(location)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	dataMajor, _ := datadir.ReadMajor(cl.dir.Path) // After an upgrade, it differs from the version of the programs.
+	for _, e := range entries {
+		name := e.Name()
+		isVersionDir := strings.HasPrefix(name, fmt.Sprintf("PG_%d_", cl.programs.Major)) ||
+			strings.HasPrefix(name, fmt.Sprintf("PG_%d_", dataMajor))
+		if !isVersionDir && !isReservedName(name) {
+			return fmt.Errorf("a clone replaces the whole tablespace location %s, but %s in it is not part of this member's tablespace: move it elsewhere",
+				location, name)
+		}
+	}
+	return nil
+}
+
+func escapeEquals(path string) string { return strings.ReplaceAll(path, "=", `\=`) }
+
+// tablespaces returns the locations of the source's tablespaces by OID.
+func (cl *Cloner) tablespaces(ctx context.Context, from postgres.Source) (map[string]string, error) {
+	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
+		Params: map[string]string{"statement_timeout": "5000"}})
+	if err != nil {
+		return nil, err
+	}
+	defer pgsql.Close(conn)
+	result := conn.ExecParams(ctx, "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%' ORDER BY 1", nil, nil, nil, nil).Read()
+	if result.Err != nil {
+		return nil, result.Err
+	}
+	locations := map[string]string{}
+	for _, row := range result.Rows {
+		locations[string(row[0])] = filepath.Clean(string(row[1]))
+	}
+	return locations, nil
+}
+
+// linkTargets returns the external directories that the current data directory uses.
+func (cl *Cloner) linkTargets() map[string]bool {
+	targets := map[string]bool{}
+	for _, to := range datadir.ExternalLinks(cl.dir.Path) {
+		targets[to] = true
+		if _, found := cl.dir.Marked(datadir.MarkClone); found { // a swap was interrupted; see SwapExternalDirs
+			targets[strings.TrimSuffix(strings.TrimSuffix(to, ".old"), "/"+OldInside)] = true
+		}
+	}
+	return targets
+}
+
+// options returns the arguments for pg_basebackup.
+func (o ExternalDirs) options() []string {
+	var args []string
+	for _, d := range o {
+		value := d.new
+		if strings.HasPrefix(d.option, "--tablespace") {
+			value = escapeEquals(value)
+		}
+		args = append(args, d.option+value)
+	}
+	return args
+}
+
+// Remove deletes the staging directories.
+func (o ExternalDirs) Remove() error {
+	var err error
+	for _, d := range o {
+		if d.new != "" {
+			err = errors.Join(err, os.RemoveAll(d.new))
+		}
+	}
+	return err
+}
+
+// SwapExternalDirs installs the staged directories and updates the links in both the new data directory dir and the one that it
+// replaces. The caller must have set a marker.
+func (cl *Cloner) SwapExternalDirs(o ExternalDirs, dir string) error {
+	for _, d := range o {
+		err := d.swap(cl)
+		if err == nil && d.leftover {
+			cl.log.Warn("preserved leftover files of an earlier data directory", "directory", d.at, "moved_to", d.old)
+		}
+		if err == nil && dir != cl.dir.Path {
+			err = datadir.Relink(cl.dir.Path, d.at, d.old)
+		}
+		if err == nil {
+			err = datadir.Relink(dir, d.new, d.at)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// swap installs the staged directory and preserves the old one.
+func (d externalDir) swap(cl *Cloner) error {
+	preserved := cl.linkTargets()[d.old] // an interrupted swap has already moved the original directory
+	if isInside(d.new) {                 // it cannot be renamed
+		if preserved {
+			return overwriteInside(d.at)
+		}
+		return swapInside(d.at, func() error { return nil })
+	}
+	gone := d.old
+	if preserved {
+		gone = d.at
+	}
+	if err := os.RemoveAll(gone); err != nil {
+		return err
+	}
+	if fsutil.Exists(d.at) {
+		if err := os.Rename(d.at, d.old); err != nil {
+			return fmt.Errorf("preserve %s: %w", d.at, err)
+		}
+	}
+	if err := os.Rename(d.new, d.at); err != nil {
+		return fmt.Errorf("install %s: %w", d.at, err)
+	}
+	return fsutil.Sync(filepath.Dir(d.at))
+}

@@ -1,0 +1,147 @@
+package clone
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgbackrest"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// checkSpaceForBackup checks the free space for a backup. It skips backups with tablespaces, because pgBackRest does not
+// report how much of the size is theirs.
+func (cl *Cloner) checkSpaceForBackup(b pgbackrest.Backup) error {
+	if len(b.Tablespaces) > 0 {
+		return nil
+	}
+	return cl.checkFreeSpace(b.Info.Size, "the backup "+b.Label)
+}
+
+// fromBackRest restores the newest backup into dir for a replica. The leader supplies only the WAL that the archive
+// lacks.
+func (cl *Cloner) fromBackRest(ctx context.Context, m postgres.Method, from postgres.Source, dir string,
+	progress func(postgres.Progress)) (ExternalDirs, error) {
+	b, err := pgbackrest.Parse(m)
+	if err != nil {
+		return nil, err
+	}
+	last, err := b.Last(ctx, cl.programs, cl.cfg.CopyIdle)
+	if err != nil {
+		return nil, err
+	}
+	if from.SystemID != "" && last.SystemID != from.SystemID {
+		return nil, fmt.Errorf("%w: backup %s has system identifier %s, but the cluster has %s", postgres.ErrSystemID,
+			last.Label, last.SystemID, from.SystemID)
+	}
+	if err := cl.checkSpaceForBackup(last); err != nil {
+		return nil, err
+	}
+	spaces := cl.tablespacesOf(b, last)
+	if waldir := cl.walDir(); waldir != "" {
+		spaces = append(spaces, externalDir{at: waldir})
+	}
+	external, err := cl.planExternalDirs(spaces, last.SystemID)
+	if err == nil {
+		err = external.Remove()
+	}
+	if err == nil {
+		err = cl.restoreBackup(ctx, b, last, dir, external, progress, "--type=none")
+	}
+	if err == nil {
+		err = external.moveWAL(dir)
+	}
+	if err == nil {
+		err = cl.makeReplica(ctx, dir, from, b.RestoreCommand(cl.dir.Path))
+	}
+	return external, err
+}
+
+// tablespacesOf returns the target directories of a backup's tablespaces.
+func (cl *Cloner) tablespacesOf(b pgbackrest.Method, last pgbackrest.Backup) (spaces []externalDir) {
+	all := programs.OptionValue(b.Options, "tablespace-map-all")
+	for _, t := range last.Tablespaces {
+		at := filepath.Clean(t.At)
+		at = cmp.Or(cl.mappedTablespace(at), at)
+		if all != "" {
+			at = filepath.Join(all, t.Name)
+		}
+		at = filepath.Clean(cmp.Or(programs.OptionValue(b.Options, "tablespace-map="+t.Name), at))
+		spaces = append(spaces, externalDir{at: at, option: "--tablespace-map=" + t.Name + "="})
+	}
+	return spaces
+}
+
+// restoreBackup runs pgbackrest restore, which verifies the checksum of each file.
+func (cl *Cloner) restoreBackup(ctx context.Context, b pgbackrest.Method, last pgbackrest.Backup, dir string, external ExternalDirs,
+	progress func(postgres.Progress), more ...string) error {
+	more = append(more, "--pg1-path="+dir, "--log-level-console=off", "--log-level-stderr=detail")
+	for _, d := range external {
+		if d.option != "" {
+			more = append(more, d.option+d.new)
+		}
+	}
+	if programs.OptionValue(b.Options, "set") == "" && last.Label != "" {
+		more = append(more, "--set="+last.Label)
+		if b.Repo == "" {
+			more = append(more, "--repo="+strconv.Itoa(last.Database.Repo))
+		}
+	}
+	restored := regexp.MustCompile(`restore file .*, ([0-9.]+)%\)`)
+	lines := func(line string) {
+		if found := restored.FindStringSubmatch(line); found != nil {
+			percent, _ := strconv.ParseFloat(found[1], 64)
+			progress(postgres.Progress{DoneBytes: uint64(percent / 100 * float64(last.Info.Size)),
+				TotalBytes: last.Info.Size})
+		}
+	}
+	_, err := cl.programs.Run(ctx, programs.Tool{Program: "pgbackrest", Args: b.Args("restore", more...), UserProgram: true, Lines: lines,
+		StallTimeout: cl.cfg.CopyIdle})
+	return explainNoSpace(err, dir)
+}
+
+// moveWAL moves pg_wal to the external WAL directory, if there is one.
+func (o ExternalDirs) moveWAL(dir string) error {
+	for _, d := range o {
+		if d.option != "" {
+			continue // a tablespace
+		}
+		if err := fsutil.MoveAndLink(filepath.Join(dir, "pg_wal"), d.new); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// RestoreWithBackRest restores a pgBackRest backup into the data directory and returns its recovery parameters.
+func (cl *Cloner) RestoreWithBackRest(ctx context.Context, m postgres.Method,
+	progress func(postgres.Progress)) (map[string]string, ExternalDirs, error) {
+	b, err := pgbackrest.Parse(m)
+	if err != nil {
+		return nil, nil, err
+	}
+	last, err := b.Last(ctx, cl.programs, cl.cfg.CopyIdle)
+	if err == nil {
+		err = cl.checkSpaceForBackup(last)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	external, err := cl.planExternalDirs(cl.tablespacesOf(b, last), last.SystemID)
+	if err == nil {
+		err = errors.Join(external.Remove(), os.MkdirAll(cl.dir.Path, 0o700))
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	last.Label = "" // pgBackRest selects the backup by the recovery target
+	b.Recovery["restore_command"] = b.RestoreCommand(cl.dir.Path)
+	return b.Recovery, external, cl.restoreBackup(ctx, b, last, cl.dir.Path, external, progress, b.Target()...)
+}

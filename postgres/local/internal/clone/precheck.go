@@ -1,0 +1,117 @@
+package clone
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgbackrest"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+// Check implements local.Server.CheckClone, which documents it.
+func (cl *Cloner) Check(ctx context.Context, from postgres.Source) error {
+	if err := cl.checkCopy(ctx, from); err != nil {
+		return err
+	}
+	var all []error
+	for _, m := range methodsOf(from) {
+		err := cl.checkMethod(ctx, m, from)
+		if err == nil {
+			return nil
+		}
+		all = append(all, err)
+	}
+	return errors.Join(all...)
+}
+
+// checkCopy checks what every method needs: a matching source and writable directories.
+func (cl *Cloner) checkCopy(ctx context.Context, from postgres.Source) error {
+	if from.Host != "" {
+		if err := cl.checkSource(ctx, from); err != nil {
+			return err
+		}
+		// A source that cannot be asked is not refused here: checkCopyComplete checks the result.
+		if err := cl.remote.CheckComplete(ctx, from); errors.Is(err, postgres.ErrIncomplete) {
+			return err
+		}
+	}
+	for dir, what := range map[string]string{cl.dir.StateDir: "the state directory", cl.dir.Path: "the data directory"} {
+		if !fsutil.Writable(fsutil.NearestExisting(dir)) {
+			return fmt.Errorf("%s %s is not writable", what, dir)
+		}
+	}
+	return nil
+}
+
+// checkMethod checks what one method needs. The space for pgBackRest is checked in fromBackRest.
+func (cl *Cloner) checkMethod(ctx context.Context, m postgres.Method, from postgres.Source) error {
+	if m.Command() != "" {
+		if err := cl.checkScript(m); err != nil || m.Has("keep_data") {
+			return err
+		}
+		return cl.checkSpace(ctx, from)
+	}
+	switch m.Name {
+	case "pgbackrest":
+		_, err := pgbackrest.Parse(m)
+		return err
+	case "basebackup":
+	default:
+		return fmt.Errorf("unknown replica creation method %s", m.Name)
+	}
+	if _, err := exec.LookPath(cmp.Or(cl.programs.Paths["pg_basebackup"], "pg_basebackup")); err != nil {
+		return fmt.Errorf("cannot run pg_basebackup: %w", err)
+	}
+	if _, err := cl.externalDirsOf(ctx, from); err != nil {
+		return err
+	}
+	return cl.checkSpace(ctx, from)
+}
+
+// checkSpace compares the size of the source's data directory with the local free space. It succeeds if the size cannot
+// be queried.
+func (cl *Cloner) checkSpace(ctx context.Context, from postgres.Source) error {
+	if from.Host == "" {
+		return nil
+	}
+	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
+		Params: map[string]string{"statement_timeout": "2000"}})
+	if err != nil {
+		cl.log.DebugContext(ctx, "failed to query the size of the source", "source", from.Name, "error", err)
+		return nil
+	}
+	defer pgsql.Close(conn)
+	text, err := pgsql.QueryText(ctx, conn, "SELECT (pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global'))::text")
+	need, parseErr := strconv.ParseUint(text, 10, 63)
+	if err := errors.Join(err, parseErr); err != nil {
+		cl.log.DebugContext(ctx, "failed to query the size of the source", "source", from.Name, "error", err)
+		return nil
+	}
+	return cl.checkFreeSpace(need, "a copy of "+from.Name)
+}
+
+// checkFreeSpace checks the free space for a new data directory. An earlier copy counts as free, since it is deleted first.
+func (cl *Cloner) checkFreeSpace(need uint64, what string) error {
+	place := filepath.Dir(cl.dir.Path)
+	if fsutil.IsUnmovable(cl.dir.Path) {
+		place = cl.dir.Path
+	}
+	free, err := fsutil.FreeSpace(fsutil.NearestExisting(place))
+	if err != nil || free >= need {
+		return err
+	}
+	free += fsutil.TreeSize(cl.oldDir()) + fsutil.TreeSize(cl.dir.Join(OldInside))
+	if free < need {
+		return fmt.Errorf("not enough disk space: %s needs %d MB, but %s has %d MB free; the existing data is kept until "+
+			"the copy is complete", what, need>>20, place, free>>20)
+	}
+	return nil
+}

@@ -1,0 +1,366 @@
+package clone
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgbackrest"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// Replica creation scripts often ignore --datadir and write where their own configuration says. They therefore get the
+// real data directory, after its old contents have been moved away. If the script fails or the agent dies, the old data
+// is moved back (docs/decisions/2026-12-21-replica-creation.md).
+
+// beforeScriptSuffix is appended to the name of the old data directory while a script creates the new one.
+const beforeScriptSuffix = ".before"
+
+// missingSuffix is appended to the target of a dangling link in the old data directory while a script runs, so that the
+// link does not lead to what the script creates. No file has that name.
+const missingSuffix = ".pgregent-missing"
+
+// Texts of datadir.MarkClone while a script fills the data directory.
+const (
+	scriptIntoEmpty  = "a script fills it, and it was empty"
+	scriptOldMoved   = "a script fills it, and the old data is aside"
+	scriptOverwrites = "a script works over the old data" // keep_data
+)
+
+// cloneWithScript clones with a user's script.
+func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from postgres.Source) error {
+	empty, err := fsutil.IsEmptyDir(cl.dir.Path)
+	if err != nil {
+		return err
+	}
+	walLocation := cl.ownLocation("pg_wal")
+	over := m.Has("keep_data") && !empty
+	switch {
+	case over:
+		if err = cl.preserveBeforeOverwrite(ctx, from); err == nil {
+			err = cl.dir.Mark(datadir.MarkClone, scriptOverwrites)
+		}
+	case empty:
+		if err = cl.RemoveUnfinished(); err == nil {
+			err = cl.dir.Mark(datadir.MarkClone, scriptIntoEmpty)
+		}
+	default:
+		err = cl.MoveOldData()
+	}
+	if err == nil {
+		err = cl.runMethod(ctx, m, from)
+	}
+	if err == nil {
+		err = cl.makeReplica(ctx, cl.dir.Path, from, pgconf.ReadAutoConf(cl.dir.Path)["restore_command"])
+	}
+	if err == nil {
+		err = cl.checkCopyComplete(cl.dir.Path)
+	}
+	if err == nil {
+		err = cl.restoreWALLink(walLocation)
+	}
+	switch {
+	case over: // after a failure, the marker stays on the partial data
+		return err
+	case err != nil:
+		return errors.Join(err, cl.rollBackScript())
+	case empty:
+		return nil
+	}
+	if err := os.RemoveAll(cl.oldDir()); err != nil {
+		return fmt.Errorf("remove the previous copy of the data directory: %w", err)
+	}
+	if err := os.Rename(cl.dir.Path+beforeScriptSuffix, cl.oldDir()); err != nil {
+		return err
+	}
+	cl.log.InfoContext(ctx, "replaced the data directory", "method", m.Name, "previous_copy", cl.oldDir())
+	return fsutil.Sync(filepath.Dir(cl.dir.Path))
+}
+
+// ValidateMethod validates the configuration of a method without running it.
+func ValidateMethod(m postgres.Method) error {
+	if m.Command() != "" {
+		if words, err := exec.Split(m.Command()); err != nil || len(words) == 0 {
+			return errors.New("command is empty or has an unterminated quote")
+		}
+	} else if m.Name == "pgbackrest" {
+		_, err := pgbackrest.Parse(m)
+		return err
+	}
+	return nil
+}
+
+// checkScript checks that a script can be run on this data directory.
+func (cl *Cloner) checkScript(m postgres.Method) error {
+	if err := ValidateMethod(m); err != nil {
+		return err
+	}
+	if empty, err := fsutil.IsEmptyDir(cl.dir.Path); err != nil || empty || m.Has("keep_data") {
+		return err
+	}
+	for dir := range cl.linkTargets() {
+		if fsutil.IsUnmovable(dir) {
+			return fmt.Errorf("%s cannot be renamed, so its contents cannot be preserved while a replica creation script runs", dir)
+		}
+	}
+	for name, dir := range datadir.ExternalLinks(cl.dir.Path) {
+		if name == "pg_wal" {
+			continue
+		}
+		if err := cl.checkTablespaceLocation(dir); err != nil {
+			return err
+		}
+	}
+	if fsutil.IsUnmovable(cl.dir.Path) {
+		return fmt.Errorf("%s cannot be renamed, so its contents cannot be preserved while a replica creation script runs; "+
+			"use basebackup or pgbackrest, or set keep_data",
+			cl.dir.Path)
+	}
+	return nil
+}
+
+// MoveOldData moves the old data and its external directories out of a script's way.
+func (cl *Cloner) MoveOldData() error {
+	if err := cl.prepareClone(); err != nil {
+		return err
+	}
+	if err := cl.dir.Mark(datadir.MarkClone, scriptOldMoved); err != nil {
+		return err
+	}
+	aside := cl.dir.Path + beforeScriptSuffix
+	if err := os.Rename(cl.dir.Path, aside); err != nil {
+		return err
+	}
+	for link := range datadir.ExternalTargets(aside) {
+		if err := moveExternalDir(aside, link); err != nil {
+			return errors.Join(fmt.Errorf("preserve %s: %w", link, err), cl.rollBackScript())
+		}
+	}
+	return fsutil.Sync(filepath.Dir(cl.dir.Path))
+}
+
+// moveExternalDir renames the external directory at of dataDir. The link changes first, so that it tells
+// restoreExternalDir what to undo after an interruption.
+func moveExternalDir(dataDir, at string) error {
+	if !fsutil.Exists(at) {
+		return datadir.Relink(dataDir, at, at+missingSuffix)
+	}
+	old := at + ".old"
+	if err := os.RemoveAll(old); err != nil {
+		return err
+	}
+	if err := datadir.Relink(dataDir, at, old); err != nil {
+		return err
+	}
+	return os.Rename(at, old)
+}
+
+// restoreExternalDir undoes moveExternalDir for the link of dataDir that points to target.
+func (cl *Cloner) restoreExternalDir(dataDir, target string) error {
+	if at, wasMissing := strings.CutSuffix(target, missingSuffix); wasMissing {
+		// The old data must not use a script's partial output. It is not deleted, because it could also be the
+		// original, on a file system that was mounted in the meantime.
+		if fsutil.Exists(at) {
+			kept := at + ".failed-" + rand.Text()[:12]
+			if err := os.Rename(at, kept); err != nil {
+				return err
+			}
+			cl.log.Warn("preserved a directory that appeared while a script ran", "directory", at, "moved_to", kept)
+		}
+		return datadir.Relink(dataDir, target, at)
+	}
+	at, moved := strings.CutSuffix(target, ".old")
+	if !moved {
+		return nil
+	}
+	if fsutil.Exists(target) {
+		if err := os.RemoveAll(at); err != nil {
+			return err
+		}
+		if err := os.Rename(target, at); err != nil {
+			return err
+		}
+	}
+	return datadir.Relink(dataDir, target, at)
+}
+
+// rollBackScript rolls back a failed or interrupted script and restores the previous data. External directories that the
+// script created are left alone, because their owner is unknown.
+func (cl *Cloner) rollBackScript() error {
+	switch text, _ := cl.dir.Marked(datadir.MarkClone); text {
+	case scriptIntoEmpty:
+		if err := fsutil.RemoveContent(cl.dir.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return errors.Join(fsutil.Sync(filepath.Dir(cl.dir.Path)), cl.dir.Unmark(datadir.MarkClone))
+	case scriptOldMoved:
+		return errors.Join(cl.restoreOldData(), cl.RemoveUnfinished())
+	}
+	return nil
+}
+
+// CleanUpOnce cleans up after a crash of the agent, unless it has done so before or Clone was called.
+func (cl *Cloner) CleanUpOnce() { cl.crashCleanup.Do(cl.cleanUpAfterCrash) }
+
+// cleanUpAfterCrash cleans up after an agent that was killed during a clone. The first observation runs it once. It
+// restores data that was moved away for a script, which may be the only copy if the cluster has no leader. It also
+// deletes partial copies next to intact data, because no later clone may come to do so.
+func (cl *Cloner) cleanUpAfterCrash() {
+	text, found := cl.dir.Marked(datadir.MarkClone)
+	if left := cl.unfinished(); !found && len(left) > 0 {
+		cl.removing.Go(func() { _ = cl.removeAll(left) }) // slow; the next clone retries on failure
+	}
+	if text != scriptOldMoved || cl.dir.MustBeStopped() != nil {
+		return
+	}
+	if err := errors.Join(cl.KillScripts(), cl.restoreOldData()); err != nil {
+		cl.log.Error("failed to restore the previous data directory after an interrupted replica creation script",
+			"path", cl.dir.Path+beforeScriptSuffix, "error", err)
+	}
+}
+
+// restoreOldData restores the data that was moved away. The next clone deletes the script's partial output.
+func (cl *Cloner) restoreOldData() error {
+	aside, half := cl.dir.Path+beforeScriptSuffix, cl.dir.Path+".new-"+rand.Text()[:12]
+	if !fsutil.Exists(aside) { // it was never moved, or the new data is installed
+		return cl.dir.Unmark(datadir.MarkClone)
+	}
+	if err := os.Rename(cl.dir.Path, half); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for link := range datadir.ExternalTargets(aside) {
+		if err := cl.restoreExternalDir(aside, link); err != nil {
+			return fmt.Errorf("restore %s: %w", link, err)
+		}
+	}
+	if err := os.Rename(aside, cl.dir.Path); err != nil {
+		return err
+	}
+	cl.log.Info("restored the previous data directory after a replica creation script did not finish", "partial_output", half)
+	return errors.Join(fsutil.Sync(filepath.Dir(cl.dir.Path)), cl.dir.Unmark(datadir.MarkClone))
+}
+
+// preserveBeforeOverwrite preserves diverged WAL before a script overwrites the data.
+func (cl *Cloner) preserveBeforeOverwrite(ctx context.Context, from postgres.Source) error {
+	c, err := datadir.ControlOf(cl.dir.Path)
+	if err != nil || from.Host == "" {
+		return nil // there is no WAL here that anybody could read
+	}
+	line, err := cl.remote.Identify(ctx, from)
+	if err != nil {
+		return err
+	}
+	end, err := cl.wal.End(ctx)
+	if err != nil {
+		cl.log.WarnContext(ctx, "failed to find the end of WAL; diverged WAL is not preserved", "error", err)
+		return nil
+	}
+	if fork, ok := c.TimelineHistory.Fork(line.History, end); ok && fork.LSN < end.LSN {
+		_, err = cl.wal.PreserveDiverged(ctx, fork, end)
+	}
+	return err
+}
+
+// runMethod runs a script with the same arguments and environment as Patroni: the settings of its section and, unless
+// no_params is set, the standard arguments. It runs in the agent's working directory.
+func (cl *Cloner) runMethod(ctx context.Context, m postgres.Method, from postgres.Source) error {
+	given, without := maps.Clone(m.Section), []string{"command"}
+	if m.Has("no_params") {
+		without = append(without, "no_params", "no_leader", "keep_data")
+	}
+	maps.DeleteFunc(given, func(name string, _ any) bool { return slices.Contains(without, name) })
+	var always []string
+	env := []string(nil)
+	connection := ""
+	if from.Host != "" {
+		pass, remove, err := cl.client.ScriptPassFile(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
+		if err != nil {
+			return err
+		}
+		defer remove()
+		env, connection = pass, cl.client.ScriptConnInfo(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
+	}
+	if !m.Has("no_params") {
+		always = []string{"--scope=" + cl.cfg.Scope, "--role=replica", "--datadir=" + cl.dir.Path,
+			"--connstring=" + connection}
+		for _, name := range []string{"scope", "role", "datadir", "connstring"} {
+			delete(given, name)
+		}
+	}
+	return cl.RunUserCommand(ctx, m.Command(), append(Arguments(given), always...), env)
+}
+
+// scriptTagEnv returns the environment variable that tags every process started by a script. It includes the member's name,
+// because a member in another container on this machine may have the same data directory path.
+func (cl *Cloner) scriptTagEnv() string {
+	return "PGREGENT_FILLS=" + cl.dir.Path + " of " + cl.cfg.Name + " in " + cl.cfg.Scope
+}
+
+// RunUserCommand runs a user's clone or bootstrap command. None of its processes survive the call.
+func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []string) error {
+	words, err := exec.Split(line)
+	if err != nil || len(words) == 0 {
+		return fmt.Errorf("invalid command line: %w", err)
+	}
+	_, err = cl.programs.Run(ctx, programs.Tool{Program: words[0], Args: append(words[1:], args...), Dir: ".", UserProgram: true, EchoOutput: true,
+		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.cfg.CopyIdle, ProgressDir: cl.dir.Path})
+	return errors.Join(err, cl.KillScripts())
+}
+
+// KillScripts kills the processes left by scripts: background children, or all descendants if the agent was killed. They
+// would keep writing to the data directory.
+func (cl *Cloner) KillScripts() error {
+	const timeout = 10 * time.Second
+	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		left := 0
+		files, _ := filepath.Glob("/proc/[0-9]*/environ")
+		for _, file := range files {
+			environ, _ := os.ReadFile(file) // unreadable for other users' processes
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+			if slices.Contains(strings.Split(string(environ), "\x00"), cl.scriptTagEnv()) {
+				left = pid
+				_ = osproc.Kill(pid, syscall.SIGKILL) // it may have exited
+			}
+		}
+		if left == 0 {
+			return nil
+		}
+		if time.Since(began) > timeout {
+			return fmt.Errorf("cannot kill process %d, which a script left running and which may still write to %s",
+				left, cl.dir.Path)
+		}
+	}
+}
+
+// Arguments converts settings to command line arguments, formatting values as Python does.
+func Arguments(settings map[string]any) []string {
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		text := fmt.Sprint(settings[name])
+		switch v := settings[name].(type) {
+		case nil:
+			text = "None"
+		case bool:
+			text = map[bool]string{true: "True", false: "False"}[v]
+		}
+		out = append(out, "--"+name+"="+text)
+	}
+	return out
+}

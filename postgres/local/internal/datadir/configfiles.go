@@ -1,0 +1,87 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+)
+
+// configNames returns the files that are kept as .backup copies in the data directory.
+func (d *Dir) configNames() []string {
+	return []string{d.ConfigBaseName + ".conf", d.ConfigBaseName + ".base.conf", "pg_hba.conf", "pg_ident.conf",
+		"pg_hba.conf" + OriginalSuffix, "pg_ident.conf" + OriginalSuffix}
+}
+
+// SaveConfigs copies the configuration files into the data directory after a start, so that clones include them.
+func (d *Dir) SaveConfigs() error {
+	for _, name := range d.configNames() {
+		content, err := os.ReadFile(filepath.Join(d.ConfigDir, name))
+		if errors.Is(err, os.ErrNotExist) {
+			continue
+		}
+		if err == nil {
+			_, err = fsutil.WriteFile(d.Join(name+".backup"), content, d.FileMode())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// RestoreConfigs restores missing configuration files from their .backup copies or, after initdb with a separate
+// ConfigDir, from the data directory.
+func (d *Dir) RestoreConfigs() error {
+	if err := os.MkdirAll(d.ConfigDir, 0o700); err != nil {
+		return fmt.Errorf("create configuration directory: %w", err)
+	}
+	for _, name := range d.configNames() {
+		path := filepath.Join(d.ConfigDir, name)
+		if fsutil.Exists(path) {
+			continue
+		}
+		for _, from := range []string{d.Join(name + ".backup"), d.Join(name)} {
+			content, err := os.ReadFile(from)
+			if err != nil {
+				continue
+			}
+			if _, err := fsutil.WriteFile(path, content, d.FileMode()); err != nil {
+				return err
+			}
+			break
+		}
+	}
+	return nil
+}
+
+// InConfigDir resolves path relative to ConfigDir.
+func (d *Dir) InConfigDir(path string) string {
+	if filepath.IsAbs(path) {
+		return filepath.Clean(path)
+	}
+	return filepath.Join(d.ConfigDir, path)
+}
+
+// Suffixes under which a manually edited access file is preserved before pgregent overwrites it.
+const (
+	// OriginalSuffix marks the file that applies again, on clones too, when the settings no longer define lines.
+	OriginalSuffix = ".original"
+	RefusedSuffix  = ".refused" // an edit that was rejected
+)
+
+// ConfigFile returns the path of postgresql.conf.
+func (d *Dir) ConfigFile() string {
+	return filepath.Join(d.ConfigDir, d.ConfigBaseName+".conf")
+}
+
+// BaseConfigFile returns the path of postgresql.base.conf.
+func (d *Dir) BaseConfigFile() string {
+	return filepath.Join(d.ConfigDir, d.ConfigBaseName+".base.conf")
+}
+
+// SyncFile returns the name of the included file that holds only synchronous_standby_names. A separate file lets the
+// value change without a dry run and survive restarts of the agent and the server.
+func (d *Dir) SyncFile() string { return d.ConfigBaseName + ".sync.conf" }

@@ -1,0 +1,135 @@
+package datadir
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"path/filepath"
+	"runtime"
+	"strconv"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Control extends postgres.Control with the pg_control fields that only this package needs.
+type Control struct {
+	postgres.Control
+	Redo           wal.LSN
+	SegmentSize    uint64
+	catalogVersion uint32
+}
+
+// Offsets in pg_control (ControlFileData in the PostgreSQL source) that are the same in every version, assuming 8-byte
+// alignment.
+const (
+	AtSystemID   = 0
+	AtVersion    = 8
+	atCatalog    = 12
+	atState      = 16
+	atCheckpoint = 32
+	atRedo       = 40
+	AtTimeline   = 48
+
+	// controlSize is PG_CONTROL_MAX_SAFE_SIZE, which PostgreSQL writes atomically and no version exceeds. The rest of
+	// the 8 kB file is zeros.
+	controlSize = 512
+
+	checksumsOn = 1 // PG_DATA_CHECKSUM_VERSION; pg_rewind accepts only this value
+)
+
+// controlLayout holds the version-dependent offsets in pg_control.
+type controlLayout struct {
+	minRecovery int // the LSN, followed by the timeline
+	settings    int // pgconf.StandbyParameters, preceded by wal_log_hints
+	segmentSize int
+	checksums   int
+	Crc         int // covers everything before it
+}
+
+// LayoutOf returns the layout for a pg_control format version.
+func LayoutOf(version uint32) (layout controlLayout, known bool) {
+	switch version {
+	case 1300, 1700: // PostgreSQL 14 to 17
+		return controlLayout{minRecovery: 136, settings: 180, segmentSize: 228, checksums: 252, Crc: 288}, true
+	case 1800: // PostgreSQL 18 added one flag before the CRC
+		return controlLayout{minRecovery: 136, settings: 180, segmentSize: 228, checksums: 252, Crc: 292}, true
+	// PostgreSQL 19 widened multixact offsets, and added the SLRU segment size and initdb's checksum choice.
+	case 1905:
+		return controlLayout{minRecovery: 144, settings: 188, segmentSize: 240, checksums: 268, Crc: 308}, true
+	}
+	return controlLayout{}, false
+}
+
+// ReadControl reads pg_control. The server overwrites the file in place, so a read can be torn. It is retried a few
+// times before the checksum error is returned.
+func ReadControl(dataDir string) (Control, error) {
+	path := filepath.Join(dataDir, "global", "pg_control")
+	var torn error
+	for range 5 {
+		data, err := fsutil.ReadHead(path, controlSize)
+		if err != nil {
+			return Control{}, err
+		}
+		var c Control
+		if c, torn = ParseControl(data); torn == nil {
+			c.SwitchLSN = switchedAt(dataDir, c)
+			return c, nil
+		}
+	}
+	return Control{}, fmt.Errorf("%s: %w", path, torn)
+}
+
+// ParseControl decodes the contents of pg_control.
+func ParseControl(data []byte) (Control, error) {
+	if len(data) < controlSize {
+		return Control{}, fmt.Errorf("file is truncated: only %d bytes", len(data))
+	}
+	order := binary.NativeEndian
+	u32 := func(at int) uint32 { return order.Uint32(data[at:]) }
+	u64 := func(at int) uint64 { return order.Uint64(data[at:]) }
+	at, known := LayoutOf(u32(AtVersion))
+	if !known {
+		return Control{}, fmt.Errorf("unsupported format version %d on %s: PostgreSQL %d to %d are supported",
+			u32(AtVersion), runtime.GOARCH, MinMajor, MaxMajor)
+	}
+	if crc32.Checksum(data[:at.Crc], crc32.MakeTable(crc32.Castagnoli)) != u32(at.Crc) {
+		return Control{}, errors.New("checksum mismatch: the file is corrupt")
+	}
+	state, err := controlState(u32(atState))
+	if err != nil {
+		return Control{}, err
+	}
+	c := Control{Redo: wal.LSN(u64(atRedo)), SegmentSize: uint64(u32(at.segmentSize))}
+	c.State, c.WALSegmentSize = state, c.SegmentSize
+	c.catalogVersion = u32(atCatalog)
+	c.SystemID = strconv.FormatUint(u64(AtSystemID), 10)
+	c.Checkpoint = wal.Position{Timeline: wal.Timeline(u32(AtTimeline)), LSN: wal.LSN(u64(atCheckpoint))}
+	c.MinRecovery = wal.Position{Timeline: wal.Timeline(u32(at.minRecovery + 8)), LSN: wal.LSN(u64(at.minRecovery))}
+	c.WALLogHints = data[at.settings-4] != 0
+	c.DataChecksums = u32(at.checksums) == checksumsOn
+	c.Settings = map[string]int{}
+	for i, name := range pgconf.StandbyParameters() {
+		c.Settings[name] = int(int32(u32(at.settings + 4*i)))
+	}
+	if n := c.SegmentSize; n < 1<<20 || n > 1<<30 || n&(n-1) != 0 {
+		return Control{}, fmt.Errorf("invalid WAL segment size of %d bytes", n)
+	}
+	return c, nil
+}
+
+// controlState converts PostgreSQL's DBState.
+func controlState(n uint32) (postgres.ControlState, error) {
+	names := []postgres.ControlState{
+		"starting up", // written by initdb only
+		postgres.ControlShutDown, postgres.ControlShutDownInRecovery, postgres.ControlShuttingDown,
+		postgres.ControlInCrashRecovery, postgres.ControlInArchiveRecovery, postgres.ControlInProduction,
+	}
+	if int(n) >= len(names) {
+		return "", fmt.Errorf("unknown cluster state %d", n)
+	}
+	return names[n], nil
+}

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package datadir
+
+import "github.com/pgregent/pgregent/postgres"
+
+// diskOf only makes the package compile: local.Open fails on this system.
+func diskOf(_, _ string) (postgres.Disk, bool) { return postgres.Disk{}, false }

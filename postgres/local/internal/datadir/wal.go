@@ -1,0 +1,99 @@
+package datadir
+
+import (
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Sizes in the WAL format, in bytes. They are the same in every supported build.
+const (
+	PageSize      = 8192
+	PageHeader    = 24
+	SegmentHeader = 40 // of the first page of a segment
+	recordHeader  = 24
+)
+
+// segmentSet is a set of WAL segments, keyed by timeline and segment number.
+type segmentSet map[wal.Timeline]map[uint64]bool
+
+// Segments lists the WAL segments in pg_wal, given the segment size in bytes.
+func (d *Dir) Segments(size uint64) (segmentSet, error) {
+	entries, err := os.ReadDir(d.Join("pg_wal"))
+	if err != nil {
+		return nil, err
+	}
+	set := segmentSet{}
+	for _, e := range entries {
+		if t, start, err := wal.ParseSegmentName(e.Name(), size); err == nil {
+			if set[t] == nil {
+				set[t] = map[uint64]bool{}
+			}
+			set[t][uint64(start)/size] = true
+		}
+	}
+	return set, nil
+}
+
+// switchedAt computes postgres.Control.SwitchLSN. After such a shutdown, the checkpoint is the first record in its
+// segment, and the previous record is a WAL switch, the only kind that consists of just a header.
+func switchedAt(dataDir string, c Control) wal.LSN {
+	if c.State != postgres.ControlShutDown || uint64(c.Checkpoint.LSN)%c.SegmentSize != SegmentHeader {
+		return 0
+	}
+	head := func(at wal.LSN) []byte { // xl_tot_len, xl_xid and xl_prev
+		b := make([]byte, 16)
+		f, err := os.Open(filepath.Join(dataDir, "pg_wal", wal.SegmentName(c.Checkpoint.Timeline, at, c.SegmentSize)))
+		if err == nil {
+			_, _ = f.ReadAt(b, int64(uint64(at)%c.SegmentSize)) // unreadable bytes stay zero
+			_ = f.Close()
+		}
+		return b
+	}
+	before := wal.LSN(binary.NativeEndian.Uint64(head(c.Checkpoint.LSN)[8:]))
+	if binary.NativeEndian.Uint32(head(before)) != recordHeader {
+		return 0
+	}
+	return before
+}
+
+// WALFile returns the path of a file in pg_wal.
+func (d *Dir) WALFile(name string) string { return filepath.Join(d.Join("pg_wal"), name) }
+
+// HoldsWALOf reports whether dir holds a WAL segment of the cluster with the given system identifier.
+func HoldsWALOf(dir, systemID string) bool {
+	entries, _ := os.ReadDir(dir)
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		if _, _, err := wal.ParseSegmentName(e.Name(), 1<<20); err != nil {
+			return false
+		}
+		// The system identifier follows the standard header on the first page (XLogLongPageHeaderData).
+		header, err := fsutil.ReadHead(filepath.Join(dir, e.Name()), SegmentHeader)
+		return err == nil && len(header) == SegmentHeader &&
+			strconv.FormatUint(binary.NativeEndian.Uint64(header[PageHeader:]), 10) == systemID
+	})
+}
+
+// ReadHistory reads a timeline's history from pg_wal. Timeline 1 has no history file. For any other, a missing file
+// yields the zero History, which means unknown.
+func ReadHistory(dir string, tip wal.Timeline) (wal.History, error) {
+	if tip <= 1 {
+		return wal.History{Tip: tip}, nil
+	}
+	data, err := os.ReadFile(filepath.Join(dir, "pg_wal", wal.HistoryName(tip)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return wal.History{}, nil
+	}
+	if err != nil {
+		return wal.History{}, err
+	}
+	return wal.ParseHistory(tip, data)
+}

@@ -1,0 +1,354 @@
+package pgclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Account identifies one of the accounts.
+type Account int
+
+// The accounts.
+const (
+	Superuser Account = iota
+	Replication
+	Rewind
+	accountCount
+)
+
+// String returns the account's name for use in messages.
+func (w Account) String() string {
+	return [...]string{"superuser", "replication user", "rewind user"}[w]
+}
+
+func (a Accounts) of(w Account) Credentials {
+	return [...]Credentials{a.Superuser, a.Replication, a.Rewind}[w]
+}
+
+// account holds one user's credentials. A password is rotated in two steps, on the server and in the configuration, in
+// either order. The previous password is used until the server accepts the new one.
+type account struct {
+	current, previous Credentials // previous is zero if there is no previous password
+	rejection         rejection
+}
+
+// rejection records that a server rejected the current password.
+type rejection struct {
+	address       string // the server's address; empty: not rejected
+	previousWorks bool   // the server accepts the previous password
+}
+
+// accounts holds the credentials and schedules their verification. A password that was changed only on the server goes
+// unnoticed while connections stay open, and breaks replication at the next reconnect, perhaps weeks later.
+type accounts struct {
+	mu       sync.Mutex
+	list     [accountCount]account
+	upstream postgres.Upstream // from the last Configure; zero: none
+
+	changes         int           // number of password changes, in the configuration or on the server
+	serverDigest    string        // digest of these roles in pg_authid
+	digestCheckedAt time.Duration // when the digest was last queried
+	disconnectedAt  time.Duration // when the replica stopped streaming; 0: it is streaming
+	nextCheck       time.Duration // time of the next verification; 0: none scheduled
+	backoff         time.Duration
+	checking        bool
+}
+
+// Timing of password change detection and of login verification.
+const (
+	passwordPollInterval = 10 * time.Second
+	disconnectedGrace    = 5 * time.Second
+	minLoginBackoff      = 2 * time.Second
+	maxLoginBackoff      = time.Minute
+	loginCheckTimeout    = 5 * time.Second
+)
+
+func (a *accounts) get(w Account) account {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.list[w]
+}
+
+// AccountsVersion returns a nonzero number that changes with every password change.
+func (cl *Client) AccountsVersion() int {
+	a := &cl.accounts
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return 1 + a.changes
+}
+
+// Credentials returns the account with the password that is known to work, for programs that cannot try two.
+func (cl *Client) Credentials(w Account) Credentials {
+	a := cl.accounts.get(w)
+	if a.rejection.previousWorks {
+		return a.previous
+	}
+	return a.current
+}
+
+// isWrongPassword reports whether err is a password authentication failure. An unknown user causes the same error.
+func isWrongPassword(err error) bool {
+	var pgErr *pgconn.PgError
+	return errors.As(err, &pgErr) && pgErr.Code == "28P01"
+}
+
+// recordLogin records whether a server accepted the current password of an account.
+func (a *accounts) recordLogin(t Target, c Credentials, r rejection) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	address := fmt.Sprintf("%s port %d", t.Host, t.Port)
+	is := &a.list[t.Account]
+	switch {
+	case is.current != c:
+	case r != (rejection{}):
+		r.address = address
+		is.rejection = r
+		if a.nextCheck == 0 {
+			a.backoff = minLoginBackoff
+			a.nextCheck = 1 // as soon as possible
+		}
+	case is.rejection.address == address:
+		is.rejection = rejection{}
+	}
+}
+
+// IsPasswordRejected reports whether a server rejects the account's current password, and no previous one works.
+func (cl *Client) IsPasswordRejected(w Account) bool {
+	rejection := cl.accounts.get(w).rejection
+	return rejection.address != "" && !rejection.previousWorks
+}
+
+// PasswordProblems describes the rejected passwords.
+func (cl *Client) PasswordProblems() []problem.Problem {
+	a := &cl.accounts
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var out []problem.Problem
+	for w, is := range a.list {
+		if is.rejection.address == "" {
+			continue
+		}
+		p := problem.Problem{
+			Code:    problem.PasswordRejected,
+			Subject: Account(w).String(),
+			Cause: fmt.Sprintf("the configured password of user %q (%v) is rejected by PostgreSQL at %s",
+				is.current.Username, Account(w), is.rejection.address),
+			Remedy: "correct it in the configuration and reload, or set it on that server with ALTER ROLE",
+		}
+		if is.rejection.previousWorks {
+			p.Remedy = "the previous password is used until you set the new one on that server with ALTER ROLE"
+		}
+		out = append(out, p)
+	}
+	return out
+}
+
+// SetAccounts implements local.Server.SetAccounts for credentials that have been validated.
+func (cl *Client) SetAccounts(ctx context.Context, next Accounts) (warnings []string, err error) {
+	before, changed := cl.accounts.replace(next)
+	if !changed {
+		return nil, nil
+	}
+	for w, err := range cl.verifyLogins(ctx) {
+		var pgErr *pgconn.PgError
+		if errors.As(err, &pgErr) && before[w].current.Username != next.of(w).Username {
+			cl.accounts.mu.Lock()
+			cl.accounts.list = before
+			cl.accounts.mu.Unlock()
+			return nil, fmt.Errorf("local: cannot log in as the new %v: %w", w, err)
+		}
+	}
+	return append(warnings, problem.Texts(cl.PasswordProblems())...), nil
+}
+
+// Override replaces an account's credentials without verifying them and without a fallback, until restore is called.
+// Tests use it to provoke failed logins.
+func (cl *Client) Override(w Account, c Credentials) (restore func()) {
+	set := func(a account) {
+		cl.accounts.mu.Lock()
+		defer cl.accounts.mu.Unlock()
+		cl.accounts.list[w] = a
+	}
+	original := cl.accounts.get(w)
+	set(account{current: c})
+	return func() { set(original) }
+}
+
+// replace installs new credentials and remembers the previous ones.
+func (a *accounts) replace(next Accounts) (before [accountCount]account, changed bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	before = a.list
+	for w := range a.list {
+		is := &a.list[w]
+		if c := next.of(Account(w)); c != is.current {
+			works := is.current
+			if is.rejection.previousWorks {
+				works = is.previous
+			}
+			if works.Username != c.Username { // there is no fallback to a different user
+				works = Credentials{}
+			}
+			*is = account{current: c, previous: works}
+			changed = true
+		}
+	}
+	if changed {
+		a.changes++
+	}
+	return before, changed
+}
+
+// loginTargets returns where each account logs in: the superuser locally, the others at the upstream or, without one, at this
+// server's advertised address.
+func (cl *Client) loginTargets() [accountCount]Target {
+	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
+	cl.accounts.mu.Lock()
+	defer cl.accounts.mu.Unlock()
+	up := cl.accounts.upstream
+	if up.Host == "" {
+		up.Host, up.Port = cl.cfg.PeerHost, cl.cfg.PeerPort
+	}
+	return [accountCount]Target{
+		{Host: host, Port: port, Account: Superuser}, {Host: up.Host, Port: up.Port, Account: Replication, Replication: true},
+		{Host: up.Host, Port: up.Port, Account: Rewind},
+	}
+}
+
+// verifyLogins logs in with each account and gives the WAL receiver the password that works. connect records the
+// results.
+func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
+	failed := map[Account]error{}
+	for _, t := range cl.loginTargets() {
+		cl.accounts.mu.Lock()
+		if is := &cl.accounts.list[t.Account]; is.rejection.address != fmt.Sprintf("%s port %d", t.Host, t.Port) {
+			is.rejection = rejection{} // that server is no longer relevant
+		}
+		cl.accounts.mu.Unlock()
+		conn, err := cl.Connect(ctx, t)
+		if err != nil {
+			failed[t.Account] = err
+		}
+		pgsql.Close(conn)
+	}
+	if err := cl.WriteReceiverPassFile(); err != nil {
+		cl.log.WarnContext(ctx, "failed to update the password file of the WAL receiver", "error", err)
+	}
+	return failed
+}
+
+// WriteReceiverPassFile writes the WAL receiver's password file. The receiver reads it on each connection, without a reload.
+func (cl *Client) WriteReceiverPassFile() error {
+	cl.passFileMu.Lock()
+	defer cl.passFileMu.Unlock()
+	cl.accounts.mu.Lock()
+	up := cl.accounts.upstream // read under the file lock, so that the last writer has the newest value
+	cl.accounts.mu.Unlock()
+	if up.Host == "" {
+		return nil
+	}
+	lines := passLines(cl.Credentials(Replication), up.Port, up.Host)
+	if len(lines) == 0 {
+		return nil
+	}
+	if _, err := fsutil.WriteFile(cl.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+		return fmt.Errorf("write password file: %w", err)
+	}
+	return nil
+}
+
+// SetUpstream records the replica's upstream. The zero value means none.
+func (cl *Client) SetUpstream(up postgres.Upstream) {
+	a := &cl.accounts
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.upstream = up
+}
+
+// MaybeVerifyLogins verifies the accounts in the background if a password has changed on the server, one was rejected, or the
+// replica is not streaming. The verification is cancelled when closed ends.
+func (cl *Client) MaybeVerifyLogins(closed context.Context, st postgres.Status) {
+	a := &cl.accounts
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if st.Responding && st.Role == postgres.RolePrimary {
+		a.upstream = postgres.Upstream{}
+	}
+	switch {
+	case !st.Responding || st.Role != postgres.RoleReplica || st.Streaming || a.upstream.Host == "":
+		a.disconnectedAt = 0
+	case a.disconnectedAt == 0:
+		a.disconnectedAt = st.At
+	case st.At-a.disconnectedAt > disconnectedGrace && a.nextCheck == 0:
+		a.nextCheck = st.At
+	}
+	if a.nextCheck == 0 || st.At < a.nextCheck || a.checking {
+		return
+	}
+	a.checking = true
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), loginCheckTimeout)
+		defer cancel()
+		defer context.AfterFunc(closed, cancel)()
+		cl.verifyLogins(ctx)
+		a.scheduleCheck(cl.cfg.Now())
+	}()
+}
+
+// scheduleCheck schedules the next verification.
+func (a *accounts) scheduleCheck(now time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.checking = false
+	if a.disconnectedAt == 0 && !slices.ContainsFunc(a.list[:], func(is account) bool { return is.rejection.address != "" }) {
+		a.nextCheck, a.backoff = 0, 0
+		return
+	}
+	a.backoff = min(max(2*a.backoff, minLoginBackoff), maxLoginBackoff)
+	a.nextCheck = now + a.backoff
+}
+
+// PollPasswordChanges periodically checks whether an account's password has changed on the server. Only a digest leaves the
+// server.
+func (cl *Client) PollPasswordChanges(ctx context.Context, conn *pgconn.PgConn) {
+	a, now := &cl.accounts, cl.cfg.Now()
+	a.mu.Lock()
+	due := a.digestCheckedAt == 0 || now-a.digestCheckedAt >= passwordPollInterval
+	if due {
+		a.digestCheckedAt = now
+	}
+	names := [accountCount]string{a.list[0].current.Username, a.list[1].current.Username, a.list[2].current.Username}
+	a.mu.Unlock()
+	if !due {
+		return
+	}
+	digest, err := pgsql.QueryText(ctx, conn, `SELECT hashtextextended(string_agg(concat_ws(' ', rolname, rolpassword, rolcanlogin, rolvaliduntil), ',' ORDER BY rolname), 0)
+		FROM pg_authid WHERE rolname IN ($1, $2, $3)`, names[:]...)
+	if err != nil {
+		cl.log.DebugContext(ctx, "failed to check for password changes", "error", err)
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if digest != a.serverDigest {
+		a.backoff, a.nextCheck = 0, now
+		if a.serverDigest == "" {
+			a.nextCheck += passwordPollInterval // do not add load to a server that may have just started
+		} else {
+			a.changes++
+		}
+		a.serverDigest = digest
+	}
+}

@@ -1,0 +1,238 @@
+// Package pgclient connects to the local server and to other members. It holds the credentials, follows password
+// rotations, and builds the connection strings and password files that programs need.
+package pgclient
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// Config holds the options of a Client. Unless noted, local.Config documents them.
+type Config struct {
+	Name            string
+	Database        string
+	KerberosService string
+	PGPass          string
+	UseUnixSocket   bool
+	Now             func() time.Duration
+
+	ListenHosts []string // the hosts of local.Config.Listen
+	Port        int      // its port
+	PeerHost    string   // the host of local.Config.Connect
+	PeerPort    int      // its port
+	Accounts    Accounts // the initial credentials; see SetAccounts
+
+	// SocketDirs returns the configured value of unix_socket_directories, or "".
+	SocketDirs func() string
+}
+
+// Client opens connections as one of the accounts. It is safe for concurrent use.
+type Client struct {
+	cfg      Config
+	dir      *datadir.Dir
+	programs *programs.Runner
+	log      *slog.Logger
+
+	accounts   accounts
+	passFileMu sync.Mutex // serializes writes of the WAL receiver's password file
+
+	mu             sync.Mutex
+	sessionProblem string // why the agent's regular session is rejected
+}
+
+// New returns a Client. It does no I/O.
+func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, log *slog.Logger) *Client {
+	cl := &Client{
+		cfg:      cfg,
+		dir:      dir,
+		programs: runner,
+		log:      log,
+	}
+	cl.accounts.replace(cfg.Accounts)
+	return cl
+}
+
+// Connection timeouts, in addition to the caller's context. When all clients reconnect at once, the server forks a
+// backend for each in turn, even for those that have given up. A client that gives up early rejoins the end of the
+// queue, and if all do, none gets through. The login timeout is therefore long.
+const (
+	DialTimeout    = 3 * time.Second  // for the network connection
+	connectTimeout = 20 * time.Second // for the login
+	queueTimeout   = time.Second      // for the local TCP port, before the Unix socket is tried
+)
+
+// Target identifies a server and the account to connect with.
+type Target struct {
+	Host        string // a Unix socket directory if it starts with a slash
+	Port        int
+	Account     Account
+	Params      map[string]string // session settings
+	Replication bool
+	Database    string // empty: Config.Database
+}
+
+// Connect opens a connection. If the current password is rejected, it tries the previous one; see account.
+func (cl *Client) Connect(ctx context.Context, t Target) (*pgconn.PgConn, error) {
+	a := cl.accounts.get(t.Account)
+	conn, err := cl.connectAs(ctx, t, a.current)
+	if err == nil {
+		cl.accounts.recordLogin(t, a.current, rejection{})
+	}
+	if !isWrongPassword(err) {
+		return conn, err
+	}
+	if a.previous != (Credentials{}) {
+		if conn, err := cl.connectAs(ctx, t, a.previous); err == nil {
+			cl.accounts.recordLogin(t, a.current, rejection{previousWorks: true})
+			return conn, nil
+		}
+	}
+	cl.accounts.recordLogin(t, a.current, rejection{address: "?"})
+	return nil, err
+}
+
+// connectAs opens a connection with the given credentials. The password is passed in memory. Of libpq's environment,
+// only the default socket directory applies.
+func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgconn.PgConn, error) {
+	info := append(cl.ConnInfo(a, t.Host, t.Port, "/dev/null"), keyword{"target_session_attrs", "any"})
+	cfg, err := pgconn.ParseConfig(info.String())
+	if err != nil {
+		return nil, fmt.Errorf("connection settings of %s: %w", a, err)
+	}
+	cfg.Password, cfg.Database = a.Password, cmp.Or(t.Database, cfg.Database)
+	cfg.ConnectTimeout = connectTimeout
+	cfg.DialFunc = (&net.Dialer{Timeout: DialTimeout}).DialContext
+	cfg.RuntimeParams = map[string]string{"application_name": "pgregent", "client_encoding": "UTF8"}
+	if t.Replication {
+		cfg.RuntimeParams["replication"] = "true"
+	} else {
+		// Functions that users create in other schemas must not run with the agent's privileges (CVE-2018-1058).
+		cfg.RuntimeParams["search_path"] = "pg_catalog"
+	}
+	maps.Copy(cfg.RuntimeParams, t.Params)
+	if more := strings.Count(t.Host, ","); more > 0 {
+		cfg.ValidateConnect = requirePrimary
+		if until, ok := ctx.Deadline(); ok { // an unreachable host must leave time for the others
+			cfg.ConnectTimeout = min(connectTimeout, time.Until(until)/time.Duration(more+1))
+		}
+	}
+	if cfg.TLSConfig != nil && len(cfg.Fallbacks) > 0 {
+		again := reusingDialer{dial: cfg.DialFunc, parked: map[string]net.Conn{}}
+		defer again.closeParked()
+		cfg.DialFunc = again.connect
+	}
+	return pgconn.ConnectConfig(ctx, cfg)
+}
+
+// requirePrimary rejects a replica when choosing among several hosts. PostgreSQL 14 and later report in_hot_standby at
+// session start.
+func requirePrimary(_ context.Context, conn *pgconn.PgConn) error {
+	if conn.ParameterStatus("in_hot_standby") == "on" {
+		return errors.New("the server is a standby")
+	}
+	return nil
+}
+
+// LocalAddress returns the address of the local server. It prefers postmaster.pid, because the running server may still
+// use the port of an older configuration.
+func (cl *Client) LocalAddress(unixSocket bool) (host string, port int) {
+	host, port = LocalHost(cl.cfg.ListenHosts), cl.cfg.Port
+	data, err := os.ReadFile(cl.dir.Join("postmaster.pid"))
+	lines := strings.Split(string(data), "\n")
+	if err == nil && len(lines) > 4 {
+		var n int
+		if _, err := fmt.Sscanf(lines[3], "%d", &n); err == nil && n > 0 && n < 65536 {
+			port = n
+		}
+	}
+	if !unixSocket {
+		return host, port
+	}
+	if err == nil && len(lines) > 4 && filepath.IsAbs(lines[4]) {
+		return lines[4], port
+	}
+	for dir := range strings.SplitSeq(cl.cfg.SocketDirs(), ",") {
+		if dir = strings.TrimSpace(dir); filepath.IsAbs(dir) {
+			return dir, port
+		}
+	}
+	return "", port // the default socket directory
+}
+
+// ErrWrongServer reports that a different server is listening at the local server's address.
+var ErrWrongServer = errors.New("a different PostgreSQL server is listening on this member's address")
+
+// ErrStopping reports that the server is shutting down and rejects connections.
+var ErrStopping = errors.New("the server is shutting down")
+
+// connectWithSocketFallback connects to the local server, falling back to its Unix socket if TCP is slow. The postmaster accepts
+// from each listen socket in turn, so a TCP backlog does not block the agent. If the socket fails too, for example
+// because pg_hba.conf lacks a line for it, TCP is tried again.
+func (cl *Client) connectWithSocketFallback(ctx context.Context, t Target) (*pgconn.PgConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*queueTimeout)
+	defer cancel()
+	first, cancel := context.WithTimeout(ctx, queueTimeout)
+	defer cancel()
+	conn, err := cl.Connect(first, t)
+	if err == nil || first.Err() == nil || cl.cfg.UseUnixSocket {
+		return conn, err
+	}
+	socket := t
+	socket.Host, socket.Port = cl.LocalAddress(true)
+	if conn, err := cl.connectAs(ctx, socket, cl.accounts.get(t.Account).current); err == nil {
+		return conn, nil
+	}
+	return cl.Connect(ctx, t)
+}
+
+// Classify wraps a connection or query error in ErrNotRunning or ErrStarting where they apply.
+func (cl *Client) Classify(err error) error {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) {
+		text := strings.ToLower(pgErr.Message)
+		if pgErr.Code == "57P03" && !strings.Contains(text, "shutting down") {
+			return fmt.Errorf("%w: %s", postgres.ErrStarting, pgErr.Message)
+		}
+		return err
+	}
+	p, _ := pgproc.ReadPID(cl.dir.Path)
+	if !pgproc.IsPostmaster(p.PID, cl.dir.Path) {
+		return fmt.Errorf("%w: %w", postgres.ErrNotRunning, err)
+	}
+	refused := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
+	if p.Status == "starting" || refused && p.Status == "" {
+		return fmt.Errorf("%w: %w", postgres.ErrStarting, err)
+	}
+	return err
+}
+
+// LocalHost returns the host for TCP connections to the local server. As in Patroni, that is localhost if the server
+// listens there, and otherwise the first address.
+func LocalHost(hosts []string) string {
+	for _, h := range hosts {
+		switch strings.ToLower(h) {
+		case "*", "localhost", "0.0.0.0", "127.0.0.1":
+			return "localhost"
+		}
+	}
+	return hosts[0]
+}

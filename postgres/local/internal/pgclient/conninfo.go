@@ -1,0 +1,129 @@
+package pgclient
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// keyword is one entry of a libpq connection string.
+type keyword struct{ name, value string }
+
+// ConnInfo is a list of connection keywords, in the order in which Patroni writes them.
+type ConnInfo []keyword
+
+// With appends a keyword. The last occurrence of a name wins.
+func (c ConnInfo) With(name, value string) ConnInfo { return append(c, keyword{name, value}) }
+
+// String returns the connection string without empty values. It escapes quotes, backslashes and all whitespace, which
+// would otherwise let a host from the DCS add keywords.
+func (c ConnInfo) String() string {
+	escape := strings.NewReplacer(`\`, `\\`, `'`, `\'`, ` `, `\ `,
+		"\t", "\\\t", "\n", "\\\n", "\v", "\\\v", "\f", "\\\f", "\r", "\\\r")
+	var pairs []string
+	for _, k := range c {
+		if k.value != "" {
+			pairs = append(pairs, k.name+"="+escape.Replace(k.value))
+		}
+	}
+	return strings.Join(pairs, " ")
+}
+
+// ConnInfo returns the connection string for an account at host and port, without the password. passfile may be empty.
+func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string) ConnInfo {
+	c := ConnInfo{
+		{"dbname", cl.cfg.Database}, {"user", a.Username}, {"passfile", passfile},
+		{"host", host}, {"port", strconv.Itoa(port)},
+		{"sslmode", cmp.Or(a.SSLMode, "prefer")}, {"sslcert", a.SSLCert}, {"sslkey", a.SSLKey},
+		{"sslpassword", a.SSLPassword}, {"sslrootcert", a.SSLRootCert}, {"sslcrl", a.SSLCRL},
+		{"sslcrldir", a.SSLCRLDir},
+		{"application_name", postgres.ApplicationName(cl.cfg.Name)}, {"krbsrvname", cl.cfg.KerberosService},
+		{"gssencmode", cmp.Or(a.GSSEncMode, "prefer")}, {"channel_binding", cmp.Or(a.ChannelBinding, "prefer")},
+	}
+	if cl.programs.Major >= 17 { // libpq has the same version as the server
+		c = append(c, keyword{"sslnegotiation", cmp.Or(a.SSLNegotiation, "postgres")})
+	}
+	if strings.Contains(host, ",") {
+		c = append(c, keyword{"target_session_attrs", "read-write"})
+	}
+	return c
+}
+
+// ScriptConnInfo returns the connection string for a user script. As in Patroni, it omits defaults.
+func (cl *Client) ScriptConnInfo(a Credentials, host string, port int) string {
+	given := map[string]string{"sslmode": a.SSLMode, "gssencmode": a.GSSEncMode, "channel_binding": a.ChannelBinding,
+		"sslnegotiation": a.SSLNegotiation, "application_name": ""}
+	return slices.DeleteFunc(cl.ConnInfo(a, host, port, ""), func(k keyword) bool {
+		value, ours := given[k.name]
+		return ours && value == ""
+	}).String()
+}
+
+// ScriptPassFile prepares a password file for a user script. Unlike for a PostgreSQL tool, it sets no connect timeout.
+func (cl *Client) ScriptPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
+	env, remove, err = cl.ToolPassFile(a, host, port)
+	return slices.DeleteFunc(env, func(kv string) bool { return kv == connectTimeoutEnv }), remove, err
+}
+
+// keywordValue matches one keyword and its optionally quoted value in a connection string.
+var keywordValue = regexp.MustCompile(`(?s)(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s\\]|\\.)*))`)
+
+var escaped = regexp.MustCompile(`(?s)\\(.)`)
+
+// ParseHostPort returns the host and port of a connection string. The rest must not be exposed, because it may contain a
+// password (hazard E2).
+func ParseHostPort(conninfo string) (host string, port int) {
+	port = 5432
+	for _, pair := range keywordValue.FindAllStringSubmatch(conninfo, -1) {
+		value := escaped.ReplaceAllString(pair[2]+pair[3], "$1")
+		switch pair[1] {
+		case "host":
+			host = value
+		case "port":
+			port, _ = strconv.Atoi(value)
+		}
+	}
+	return host, port
+}
+
+// passLines returns the password file lines for an account at the given hosts. A socket directory also gets a line for
+// localhost, which libpq looks up for the default directory.
+func passLines(a Credentials, port int, hosts ...string) []string {
+	if a.Password == "" {
+		return nil
+	}
+	escape := strings.NewReplacer(`\`, `\\`, `:`, `\:`)
+	var lines []string
+	add := func(host string) {
+		line := strings.Join([]string{escape.Replace(host), strconv.Itoa(port), "*", escape.Replace(a.Username),
+			escape.Replace(a.Password)}, ":")
+		if !slices.Contains(lines, line) {
+			lines = append(lines, line)
+		}
+	}
+	for _, host := range strings.Split(strings.Join(hosts, ","), ",") {
+		add(host)
+		if strings.HasPrefix(host, "/") || host == "" {
+			add("localhost")
+		}
+	}
+	return lines
+}
+
+// connectTimeoutEnv limits how long a tool waits for an unreachable server.
+const connectTimeoutEnv = "PGCONNECT_TIMEOUT=5"
+
+// ToolPassFile writes a private password file in StateDir for one run of a tool. env points to it, and remove deletes it.
+// Tools do not share the WAL receiver's file, because they may connect to a different server at the same time.
+func (cl *Client) ToolPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
+	path, remove, err := cl.dir.SecretFile(strings.Join(passLines(a, port, host), "\n") + "\n")
+	env = []string{"PGPASSFILE=" + path, connectTimeoutEnv}
+	if cl.cfg.KerberosService != "" {
+		env = append(env, "PGKRBSRVNAME="+cl.cfg.KerberosService)
+	}
+	return env, remove, err
+}

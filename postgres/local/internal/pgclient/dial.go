@@ -1,0 +1,85 @@
+package pgclient
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// reusingDialer is a dialer that reuses a connection on which the server has declined TLS, as libpq does for
+// sslmode=prefer. pgconn would close it and dial again, which costs the server a second backend process, often while
+// all clients are reconnecting.
+//
+// It is safe for concurrent use, because pgconn may dial a cancel request concurrently, even after the connect has
+// returned.
+type reusingDialer struct {
+	dial   pgconn.DialFunc
+	mu     sync.Mutex
+	parked map[string]net.Conn // by address; nil once connecting has finished
+}
+
+func (s *reusingDialer) connect(ctx context.Context, network, address string) (net.Conn, error) {
+	if c := s.takeParked(address); c != nil {
+		return c, c.SetDeadline(time.Time{})
+	}
+	c, err := s.dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return &tlsProbeConn{Conn: c, park: func() error { return s.park(address, c) }}, nil
+}
+
+func (s *reusingDialer) takeParked(address string) net.Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.parked[address]
+	delete(s.parked, address)
+	return c
+}
+
+func (s *reusingDialer) park(address string, c net.Conn) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.parked == nil {
+		return c.Close()
+	}
+	s.parked[address] = c
+	return nil
+}
+
+// closeParked closes the connections that were not reused.
+func (s *reusingDialer) closeParked() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.parked {
+		_ = c.Close()
+	}
+	s.parked = nil
+}
+
+type tlsProbeConn struct {
+	net.Conn
+	park    func() error
+	read    int
+	refused bool
+}
+
+// Read detects a declined SSLRequest, which pgconn reads as a single byte (PostgreSQL documentation, "SSL Session
+// Encryption").
+func (a *tlsProbeConn) Read(b []byte) (int, error) {
+	n, err := a.Conn.Read(b)
+	a.refused = err == nil && a.read == 0 && len(b) == 1 && n == 1 && b[0] == 'N'
+	a.read += n
+	return n, err
+}
+
+func (a *tlsProbeConn) Close() error {
+	if a.refused {
+		a.refused = false
+		return a.park()
+	}
+	return a.Conn.Close()
+}

@@ -1,0 +1,118 @@
+package pgclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+// SessionRetryInterval is the interval at which a regular session is retried while the fallback is in use.
+const SessionRetryInterval = 30 * time.Second
+
+// agentSessionSettings returns the settings for the agent's sessions. They override limits meant for clients, which could make
+// the server appear hung. Such limits can also be set per role or database, where a dry run does not see them.
+func (cl *Client) agentSessionSettings() map[string]string {
+	session := map[string]string{
+		"synchronous_commit": "local", "search_path": "pg_catalog", "statement_timeout": "0", "lock_timeout": "0",
+		"idle_session_timeout":                "0",
+		"idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
+		"default_transaction_isolation": "read committed", // a standby rejects serializable transactions
+		"role":                          "none",
+	}
+	if cl.programs.Major >= 17 {
+		session["transaction_timeout"] = "0"
+		session["event_triggers"] = "off" // a login trigger can block all sessions
+	}
+	return session
+}
+
+// UseServerDefault is a placeholder value that cancels an override in agentSessionSettings, so that the session can
+// report the default.
+const UseServerDefault = "as clients"
+
+// ConnectLocal connects to the local server as superuser and verifies its data directory. Commits on the connection do
+// not wait for standbys.
+//
+// If the session is rejected, it retries without the preload libraries that ALTER ROLE or ALTER DATABASE may set, and
+// then in template1. The cluster must not lose its primary because one database is inaccessible.
+func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*pgconn.PgConn, error) {
+	conn, err := cl.ConnectRegular(ctx, cl.cfg.Database, params)
+	var why *pgconn.PgError
+	if err == nil || !errors.As(err, &why) || !refusesSession(why.Code) {
+		cl.setSessionProblem("")
+		return conn, err
+	}
+	session := map[string]string{"session_preload_libraries": "", "local_preload_libraries": ""}
+	maps.Copy(session, params)
+	text := fmt.Sprintf("PostgreSQL rejects sessions of user %q in database %q (%s)",
+		cl.Credentials(Superuser).Username, cl.cfg.Database, why.Message)
+	for _, database := range []string{cl.cfg.Database, "template1"} {
+		if conn, again := cl.ConnectRegular(ctx, database, session); again == nil {
+			if database != cl.cfg.Database {
+				text += ", so the agent connects to " + database + ", which can make CREATE DATABASE fail"
+			}
+			cl.setSessionProblem(text)
+			return conn, nil
+		}
+	}
+	cl.setSessionProblem(text)
+	return nil, err
+}
+
+// refusesSession reports whether a login's SQLSTATE concerns session setup, as opposed to authentication or the state
+// of the server.
+func refusesSession(code string) bool {
+	switch code[:min(2, len(code))] {
+	case "08", "28", "53", "57":
+		return false
+	}
+	return true
+}
+
+func (cl *Client) setSessionProblem(text string) {
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	cl.sessionProblem = text
+}
+
+// SessionProblem returns why the agent's regular session is rejected, or "".
+func (cl *Client) SessionProblem() string {
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	return cl.sessionProblem
+}
+
+// ConnectRegular is ConnectLocal without the fallbacks.
+func (cl *Client) ConnectRegular(ctx context.Context, database string, params map[string]string) (*pgconn.PgConn,
+	error) {
+	if p, _ := pgproc.ReadInnerPID(cl.dir.Path); p.Status == "stopping" {
+		return nil, cl.Classify(ErrStopping) // a rejected connection forks a process that delays the shutdown
+	}
+	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
+	session := cl.agentSessionSettings()
+	maps.Copy(session, params)
+	maps.DeleteFunc(session, func(_, value string) bool { return value == UseServerDefault })
+	conn, err := cl.connectWithSocketFallback(ctx, Target{Host: host, Port: port, Account: Superuser, Params: session, Database: database})
+	if err != nil {
+		return nil, cl.Classify(err)
+	}
+	dir, err := pgsql.QueryText(ctx, conn, "SELECT pg_catalog.current_setting('data_directory')")
+	if err != nil {
+		pgsql.Close(conn)
+		return nil, cl.Classify(err)
+	}
+	if !fsutil.SameFile(dir, cl.dir.Path) {
+		pgsql.Close(conn)
+		return nil, fmt.Errorf("%w: the server at %s port %d has the data directory %s, expected %s", ErrWrongServer, host, port, dir,
+			cl.dir.Path)
+	}
+	return conn, nil
+}

@@ -1,0 +1,183 @@
+// Package pgwal finds the end of the WAL in pg_wal, and preserves diverged WAL before a rewind or clone removes it.
+package pgwal
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Config holds the options of a Files. Unless noted, local.Config documents them.
+type Config struct {
+	Name  string
+	Scope string
+}
+
+// Files reads the WAL files of a data directory.
+type Files struct {
+	cfg      Config
+	dir      *datadir.Dir
+	programs *programs.Runner
+	log      *slog.Logger
+}
+
+// New returns the Files of dir. It does no I/O.
+func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, log *slog.Logger) *Files {
+	return &Files{
+		cfg:      cfg,
+		dir:      dir,
+		programs: runner,
+		log:      log,
+	}
+}
+
+// End implements local.Server.WALEnd, which documents it.
+func (w *Files) End(ctx context.Context) (_ wal.Position, err error) {
+	defer op.Wrap(&err, "find the end of WAL")
+	if err := w.dir.MustBeStopped(); err != nil {
+		return wal.Position{}, err
+	}
+	c, err := datadir.ControlOf(w.dir.Path)
+	if err != nil {
+		return wal.Position{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
+	}
+	if missing := datadir.MissingWAL(w.dir.Path, c); missing != "" {
+		return wal.Position{}, fmt.Errorf("%w: %s", postgres.ErrIncomplete, missing)
+	}
+	return w.EndAfter(ctx, c)
+}
+
+// EndAfter returns the end of the WAL of a stopped server whose pg_control is c.
+func (w *Files) EndAfter(ctx context.Context, c datadir.Control) (wal.Position, error) {
+	have, err := w.dir.Segments(c.SegmentSize)
+	if err != nil {
+		return wal.Position{}, err
+	}
+	known := max(c.Checkpoint.Timeline, c.MinRecovery.Timeline)
+	for _, t := range slices.Backward(slices.Sorted(maps.Keys(have))) {
+		if t < known {
+			break
+		}
+		start, ok := w.scanStart(c, t)
+		if !ok || !have[t][uint64(start)/c.SegmentSize] {
+			continue
+		}
+		lsn, err := w.scan(ctx, c, t, start, have[t])
+		return wal.Position{Timeline: t, LSN: lsn}, err
+	}
+	lsn, err := w.scan(ctx, c, c.Checkpoint.Timeline, c.Checkpoint.LSN, have[c.Checkpoint.Timeline])
+	return wal.Position{Timeline: c.Checkpoint.Timeline, LSN: lsn}, err
+}
+
+// scanStart returns where to start reading timeline t: the last checkpoint or the start of t, whichever is later. It
+// returns false if the checkpoint is not in the history of t, whose files are then stale.
+func (w *Files) scanStart(c datadir.Control, t wal.Timeline) (wal.LSN, bool) {
+	if t == c.Checkpoint.Timeline {
+		return c.Checkpoint.LSN, true
+	}
+	h, err := datadir.ReadHistory(w.dir.Path, t)
+	if err != nil || len(h.Switches) == 0 {
+		return 0, false
+	}
+	for _, sw := range h.Switches {
+		if sw.Timeline == c.Checkpoint.Timeline {
+			return max(c.Checkpoint.LSN, h.Switches[len(h.Switches)-1].LSN), sw.LSN >= c.Checkpoint.LSN
+		}
+	}
+	return 0, false
+}
+
+// scan finds the end of the last valid record at or after start. It passes the end of the available segments to
+// pg_waldump, which would wait five seconds for a missing one.
+func (w *Files) scan(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN,
+	error) {
+	files := uint64(start) / c.SegmentSize
+	for have[files] {
+		files++
+	}
+	limit := wal.LSN(files * c.SegmentSize)
+	if limit <= start {
+		return 0, fmt.Errorf("WAL segment %s is missing", wal.SegmentName(t, start, c.SegmentSize))
+	}
+	// Name both segments. Otherwise pg_waldump takes the segment size from the first file it finds, and fails if that
+	// file is preallocated and still empty.
+	dump := func(from wal.LSN, options ...string) (programs.Output, error) {
+		args := append(options, "--start="+from.String(), "--end="+limit.String(),
+			w.dir.WALFile(wal.SegmentName(t, from, c.SegmentSize)), w.dir.WALFile(wal.SegmentName(t, limit-1, c.SegmentSize)))
+		return w.programs.Run(ctx, programs.Tool{Program: "pg_waldump", Args: args})
+	}
+	out, err := dump(start, "--quiet")
+	if ctx.Err() != nil {
+		return 0, err
+	}
+	if at, ok := invalidRecord(out.Stderr); ok {
+		return headerless(at, c.SegmentSize), nil
+	}
+	if strings.Contains(out.Stderr, "could not find a valid record after") {
+		if start == c.Checkpoint.LSN {
+			return 0, fmt.Errorf("read the last checkpoint record: %w", err)
+		}
+		return start, nil // the timeline has no records yet
+	}
+	// The WAL ends at a page boundary or with the last segment, so compute the end from the last readable record.
+	// Dumping the last segment is enough unless a single record spans it.
+	for _, from := range []wal.LSN{max(start, limit-wal.LSN(c.SegmentSize)), start} {
+		out, err = dump(from)
+		if ctx.Err() != nil {
+			return 0, err
+		}
+		if lsn, length, isSwitch, ok := lastRecord(out.Stdout); ok && isSwitch {
+			return lsn - lsn%wal.LSN(c.SegmentSize) + wal.LSN(c.SegmentSize), nil // the rest of the segment is unused
+		} else if ok {
+			return wal.RecordEnd(lsn, length, c.SegmentSize), nil
+		}
+	}
+	return 0, fmt.Errorf("no valid WAL record at or after %s: %s", start, programs.LastLines(out.Stderr, 2))
+}
+
+// invalidRecord parses the position of the first invalid record, the end of the last valid one, from pg_waldump's
+// error.
+func invalidRecord(stderr string) (wal.LSN, bool) {
+	m := regexp.MustCompile(`(?:invalid record length|record with incorrect prev-link [0-9A-F/]+|invalid resource manager ID \d+|` +
+		`resource manager data checksum in record|record length \d+) at ([0-9A-F]+/[0-9A-F]+)`).FindStringSubmatch(stderr)
+	if m == nil {
+		return 0, false
+	}
+	lsn, err := wal.ParseLSN(m[1])
+	return lsn, err == nil
+}
+
+// headerless subtracts a page header that the reader has skipped: a record that fills its page ends at the page
+// boundary.
+func headerless(at wal.LSN, segmentSize uint64) wal.LSN {
+	switch {
+	case uint64(at)%segmentSize == datadir.SegmentHeader:
+		return at - datadir.SegmentHeader
+	case at%datadir.PageSize == datadir.PageHeader && uint64(at)%segmentSize > datadir.PageSize:
+		return at - datadir.PageHeader
+	}
+	return at
+}
+
+// lastRecord parses the position and length of the last record that pg_waldump printed, and whether it is a WAL switch.
+func lastRecord(stdout string) (lsn wal.LSN, length uint64, isSwitch, ok bool) {
+	all := regexp.MustCompile(`rmgr: (\w+) +len \(rec/tot\): +\d+/ *(\d+), .*?lsn: ([0-9A-F]+/[0-9A-F]+),.*? desc: (\w*)`).FindAllStringSubmatch(stdout, -1)
+	if len(all) == 0 {
+		return 0, 0, false, false
+	}
+	m := all[len(all)-1]
+	length, err1 := strconv.ParseUint(m[2], 10, 32)
+	lsn, err2 := wal.ParseLSN(m[3])
+	return lsn, length, m[1] == "XLOG" && m[4] == "SWITCH", err1 == nil && err2 == nil
+}

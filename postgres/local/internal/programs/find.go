@@ -1,0 +1,68 @@
+package programs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+)
+
+// Find locates all programs, so that a missing one is reported at startup and not during a failover.
+func (r *Runner) Find(binDir string, binNames map[string]string) error {
+	names := []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump", "pg_verifybackup"}
+	for _, name := range names {
+		file := cmp.Or(binNames[name], name)
+		if binDir != "" && !filepath.IsAbs(file) {
+			file = filepath.Join(binDir, file)
+		}
+		path, err := exec.LookPath(file)
+		switch {
+		case err == nil:
+			r.Paths[name] = path
+		case name == "pg_verifybackup":
+			r.log.Warn("pg_verifybackup not found; base backups will not be verified", "bin_dir",
+				binDir)
+		case binDir != "":
+			return fmt.Errorf("BinDir %s does not contain %s: set BinDir to the bin directory of a PostgreSQL server installation: %w",
+				binDir, filepath.Base(file), err)
+		default:
+			return fmt.Errorf("%s not found in PATH: set BinDir to the bin directory of a PostgreSQL server installation: %w", file, err)
+		}
+	}
+	names = append(names, "pg_ctl", "pg_controldata", "pg_isready") // accepted for Patroni compatibility, never run
+	for name := range binNames {
+		if !slices.Contains(names, name) {
+			return fmt.Errorf("BinNames has the unknown program %q: remove it", name)
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	out, err := r.Run(ctx, Tool{Program: "postgres", Args: []string{"--version"}})
+	if err != nil {
+		return fmt.Errorf("determine the PostgreSQL version: %w", err)
+	}
+	r.Major, err = ParseMajor(out.Stdout)
+	if err != nil {
+		return fmt.Errorf("%s: %w", r.Paths["postgres"], err)
+	}
+	if r.Major < datadir.MinMajor || r.Major > datadir.MaxMajor {
+		return fmt.Errorf("%s is PostgreSQL %d: versions %d to %d are supported", r.Paths["postgres"], r.Major,
+			datadir.MinMajor, datadir.MaxMajor)
+	}
+	return nil
+}
+
+// ParseMajor reads "postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)", also "18beta1".
+func ParseMajor(text string) (major int, err error) {
+	var skip string
+	if _, err := fmt.Sscan(text, &skip, &skip, &major); err != nil {
+		return 0, fmt.Errorf("cannot parse version %q", strings.TrimSpace(text))
+	}
+	return major, nil
+}

@@ -1,0 +1,221 @@
+// Package programs locates and runs PostgreSQL's programs and the user's scripts. Each runs in its own process group with
+// a filtered environment, and is killed when it is cancelled or stalls.
+package programs
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+)
+
+// Runner runs programs. After Find has returned, it is safe for concurrent use.
+type Runner struct {
+	Paths map[string]string // the PostgreSQL programs by name
+	Major int               // their major version
+
+	log *slog.Logger
+}
+
+// New returns a Runner that has not located the PostgreSQL programs yet; see Find.
+func New(log *slog.Logger) *Runner {
+	return &Runner{Paths: map[string]string{}, log: log}
+}
+
+// Tool describes one run of an external program. Arguments and environment must not contain passwords, which are passed
+// in a password file (hazard E2).
+type Tool struct {
+	Program      string // a key of Runner.Paths, or a path
+	Args         []string
+	Env          []string
+	Dir          string // working directory; by default /
+	Stdin        string
+	Locale       bool              // inherit the locale, so messages may be translated
+	UserProgram  bool              // a user's program: it gets the environment from scriptEnv
+	EchoOutput   bool              // copy its output to the agent's standard error, as for callbacks
+	Server       bool              // a postmaster, whose children have their own process groups
+	StallTimeout time.Duration     // terminate it after this long without progress; 0: never
+	ProgressDir  string            // a directory whose growth counts as progress
+	Lines        func(line string) // called with each line of standard error; may be nil
+}
+
+// Output is what a tool printed: the last 64 kB of each stream.
+type Output struct {
+	Stdout, Stderr string
+}
+
+// Run runs the tool to completion in its own process group. It is killed when ctx ends or the agent dies. The error
+// includes the last lines of its standard error.
+func (r *Runner) Run(ctx context.Context, t Tool) (Output, error) {
+	path := cmp.Or(r.Paths[t.Program], t.Program)
+	var stdout, stderr tail
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	cmd := exec.CommandContext(ctx, path, t.Args...)
+	cmd.Env = append(toolEnv(os.Environ(), t.Locale), t.Env...)
+	if t.UserProgram {
+		cmd.Env = append(scriptEnv(os.Environ()), t.Env...)
+	}
+	cmd.Dir = cmp.Or(t.Dir, "/")
+	if t.Stdin != "" {
+		cmd.Stdin = strings.NewReader(t.Stdin)
+	}
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+	if t.Lines != nil {
+		cmd.Stderr = io.MultiWriter(&stderr, &lineWriter{each: t.Lines})
+	}
+	if t.EchoOutput {
+		cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, os.Stderr), io.MultiWriter(&stderr, os.Stderr)
+	}
+	cmd.SysProcAttr = osproc.Attr{NewGroup: true, DieWithParent: true}.SysProcAttr()
+	cmd.Cancel = func() error { return osproc.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.WaitDelay = 2 * time.Second
+	if t.Server { // SIGQUIT makes it terminate its children
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
+		cmd.WaitDelay = 10 * time.Second
+	}
+	begin := time.Now()
+	err := runLocked(cmd, func() { go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout) })
+	r.log.DebugContext(ctx, "program exited", "program", filepath.Base(path), "duration", time.Since(begin), "ok",
+		err == nil)
+	out := Output{Stdout: stdout.String(), Stderr: stderr.String()}
+	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it succeeded, but a child keeps the output open
+		return out, nil
+	}
+	if cause := context.Cause(ctx); cause != nil {
+		return out, fmt.Errorf("%s was terminated: %w", filepath.Base(path), cause)
+	}
+	if text := LastLines(out.Stderr, 4); text != "" {
+		return out, fmt.Errorf("%s: %w: %s", filepath.Base(path), err, text)
+	}
+	return out, fmt.Errorf("%s: %w", filepath.Base(path), err)
+}
+
+// runLocked starts cmd and waits for it on a locked OS thread. Pdeathsig fires when the forking thread exits, which the
+// Go runtime could otherwise cause at any time.
+func runLocked(cmd *exec.Cmd, started func()) error {
+	done := make(chan error, 1)
+	go func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		err := cmd.Start()
+		if err == nil {
+			osproc.ResetPriority(cmd.Process.Pid)
+			started()
+			err = cmd.Wait()
+		}
+		done <- err
+	}()
+	return <-done
+}
+
+// toolEnv returns a tool's environment, without pgregent and libpq variables. Unless locale is set, it selects the C
+// locale, because the tool's messages are parsed.
+func toolEnv(environ []string, locale bool) []string {
+	env := ServerEnv(environ)
+	env = slices.DeleteFunc(env, func(kv string) bool {
+		name, _, _ := strings.Cut(kv, "=")
+		isLocale := strings.HasPrefix(name, "LC_") || name == "LANG" || name == "LANGUAGE"
+		return strings.HasPrefix(name, "PG") || isLocale && !locale
+	})
+	if locale {
+		return env
+	}
+	return append(env, "LANG=C", "LC_ALL=C")
+}
+
+// ServerEnv returns the postmaster's environment, without the agent's settings, which can contain secrets, and without
+// its systemd notification socket. It also removes PGPASSWORD, which would override the password file and break
+// replication, and PGOPTIONS, which could override forced parameters in the upstream's WAL sender.
+func ServerEnv(environ []string) []string {
+	without := []string{"PATRONI_", "KUBERNETES_", "PGREGENT_", "NOTIFY_SOCKET=", "PG_GRANDPARENT_PID=", "PGPASSWORD=",
+		"PGOPTIONS="}
+	return slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
+		return slices.ContainsFunc(without, func(prefix string) bool { return strings.HasPrefix(kv, prefix) })
+	})
+}
+
+// scriptEnv returns the environment of a user's program. As in Patroni, only the agent's settings and passwords are
+// removed.
+func scriptEnv(environ []string) []string {
+	return slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
+		return strings.HasPrefix(kv, "PATRONI_") || strings.HasPrefix(kv, "NOTIFY_SOCKET=") ||
+			strings.HasPrefix(kv, "PGPASSWORD=")
+	})
+}
+
+// LastLines joins the last n non-empty lines into one.
+func LastLines(text string, n int) string {
+	lines := slices.DeleteFunc(strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }),
+		func(line string) bool { return strings.TrimSpace(line) == "" })
+	return strings.Join(lines[max(0, len(lines)-n):], "; ")
+}
+
+// tail keeps the last 64 kB written to it.
+type tail struct{ buf []byte }
+
+func (t *tail) Write(p []byte) (int, error) {
+	const limit = 64 << 10
+	t.buf = append(t.buf, p...)
+	if over := len(t.buf) - limit; over > 0 {
+		t.buf = append(t.buf[:0], t.buf[over:]...)
+	}
+	return len(p), nil
+}
+
+func (t *tail) String() string { return string(t.buf) }
+
+// lineWriter calls each for every complete line. A carriage return also ends a line, as in progress output.
+type lineWriter struct {
+	each func(string)
+	rest []byte
+}
+
+func (w *lineWriter) Write(p []byte) (int, error) {
+	w.rest = append(w.rest, p...)
+	for {
+		i := bytes.IndexAny(w.rest, "\r\n")
+		if i < 0 {
+			break
+		}
+		if line := string(w.rest[:i]); line != "" {
+			w.each(line)
+		}
+		w.rest = w.rest[i+1:]
+	}
+	if len(w.rest) > 64<<10 {
+		w.rest = nil
+	}
+	return len(p), nil
+}
+
+// Shell substitutes the placeholders in a configured command and runs it in dir.
+func (r *Runner) Shell(ctx context.Context, dir, command string, placeholders ...string) error {
+	command = strings.NewReplacer(append([]string{"%%", "%"}, placeholders...)...).Replace(command)
+	_, err := r.Run(ctx, Tool{Program: "/bin/sh", Args: []string{"-c", command}, Dir: dir, Locale: true})
+	return err
+}
+
+// OptionValue returns the value of the first --name=value in options, or "".
+func OptionValue(options []string, name string) string {
+	for _, o := range options {
+		if value, found := strings.CutPrefix(o, "--"+name+"="); found {
+			return value
+		}
+	}
+	return ""
+}

@@ -1,0 +1,45 @@
+package programs
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+)
+
+// cancelWhenStalled calls end if a process group makes almost no progress for limit. A copy has no predictable duration, but it
+// always transfers data. If dir is set, its growth counts as progress too, because the program may be waiting for a
+// backup server that writes there.
+func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group int, dir string, limit time.Duration) {
+	if limit <= 0 {
+		return
+	}
+	tick := time.NewTicker(limit / 10)
+	defer tick.Stop()
+	last, ok := pgproc.ProcessGroupIO(group)
+	for at := time.Now(); ok; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		var now uint64
+		now, ok = pgproc.ProcessGroupIO(group)
+		if dir != "" {
+			now += fsutil.TreeSize(dir)
+			for external := range datadir.ExternalTargets(dir) {
+				now += fsutil.TreeSize(external)
+			}
+		}
+		if now < last || now-last >= uint64(limit.Seconds()*pgproc.MinProgressRate) {
+			last, at = now, time.Now()
+		}
+		if time.Since(at) >= limit {
+			end(fmt.Errorf("no progress for %v", limit))
+			return
+		}
+	}
+}

@@ -1,0 +1,125 @@
+// Package remote asks another server for its identity, timeline history, WAL and tablespaces, and compares its
+// timelines with the local ones.
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Inspector queries other servers. It is safe for concurrent use.
+type Inspector struct {
+	dir      *datadir.Dir
+	programs *programs.Runner
+	client   *pgclient.Client
+	log      *slog.Logger
+
+	lastMatch atomic.Pointer[timelineMatch] // see conflictingTimeline
+}
+
+// New returns an Inspector. It does no I/O.
+func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, log *slog.Logger) *Inspector {
+	return &Inspector{
+		dir:      dir,
+		programs: runner,
+		client:   client,
+		log:      log,
+	}
+}
+
+// Identify implements local.Server.Identify, which documents it.
+func (in *Inspector) Identify(ctx context.Context, from postgres.Source) (line postgres.TimelineInfo, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	hosts := strings.Split(from.Host, ",")
+	lines, errs, answered := make([]postgres.TimelineInfo, len(hosts)), make([]error, len(hosts)), make(chan int, len(hosts))
+	for i, host := range hosts {
+		one := from
+		one.Host = host
+		go func() {
+			lines[i], errs[i] = in.identify(ctx, one)
+			lines[i].Host = host
+			answered <- i
+		}()
+	}
+	for range hosts {
+		if i := <-answered; errs[i] == nil && !lines[i].Replica {
+			return lines[i], nil
+		}
+	}
+	best := -1
+	for i := range hosts { // the first wins a tie, to keep the choice stable
+		if errs[i] == nil && (best < 0 || lines[i].Position.Compare(lines[best].Position) > 0) {
+			best = i
+		}
+	}
+	if best < 0 {
+		return line, errors.Join(errs...)
+	}
+	return lines[best], nil
+}
+
+func (in *Inspector) identify(ctx context.Context, from postgres.Source) (line postgres.TimelineInfo, err error) {
+	defer op.Wrap(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
+	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Replication, Replication: true})
+	if err != nil {
+		return line, err
+	}
+	defer pgsql.Close(conn)
+	// The server reports this setting at the start of a session (PostgreSQL 14 and later), and again after a promotion.
+	// It is read first, so that a standby's position is never taken for that of a primary.
+	replica := conn.ParameterStatus("in_hot_standby") == "on"
+	if line, err = pgsql.IdentifySystem(ctx, conn); err != nil {
+		return line, err
+	}
+	if err := in.sameMajor(from.Name, conn.ParameterStatus("server_version")); err != nil {
+		return postgres.TimelineInfo{}, err
+	}
+	line.Replica = replica
+	line.History = wal.History{Tip: line.Position.Timeline}
+	if line.Position.Timeline > 1 {
+		row, err := pgsql.ReplicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", line.Position.Timeline), 2)
+		if err != nil {
+			return line, err
+		}
+		if line.History, err = wal.ParseHistory(line.Position.Timeline, row[1]); err != nil {
+			return line, err
+		}
+	}
+	if from.Remote {
+		if line.ConflictingTimeline, err = in.conflictingTimeline(ctx, from, line.History); err != nil {
+			in.log.DebugContext(ctx, "failed to compare timelines with the remote server", "error", err)
+		}
+	}
+	if from.Compare {
+		line.MatchingTimeline, err = in.matchingTimeline(ctx, from, line.History)
+		if err != nil && !errors.Is(err, postgres.ErrWALRemoved) && !errors.Is(err, fs.ErrNotExist) {
+			return line, err // the source may be out of connections, and an unknown result would cause a full clone
+		}
+	}
+	return line, nil
+}
+
+// sameMajor returns ErrMajor for a source of another major version, whose incompatible files pg_basebackup would copy
+// anyway. version has the form "19.1 (Debian 19.1-1)". An unparsable version is left for PostgreSQL to reject.
+func (in *Inspector) sameMajor(name, version string) error {
+	major, err := programs.ParseMajor("postgres (PostgreSQL) " + version)
+	if err != nil || major == in.programs.Major {
+		return nil
+	}
+	return fmt.Errorf("%w: %s runs PostgreSQL %d, but this member's binaries are version %d", postgres.ErrMajor,
+		name, major, in.programs.Major)
+}

@@ -1,0 +1,94 @@
+package remote
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// conflictingTimeline computes postgres.TimelineInfo.ConflictingTimeline. The first record of a timeline identifies its promotion:
+// it contains a timestamp, which the checksum in its header covers. So it compares that header for the newest
+// timeline that starts at the same position in both histories. The result is unknown if either server has removed that
+// WAL.
+func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Source, remote wal.History) (wal.Timeline, error) {
+	c, err := datadir.ControlOf(in.dir.Path)
+	if err != nil {
+		return 0, nil // there is nothing to compare
+	}
+	mine, all := c.TimelineHistory, append(slices.Clone(remote.Switches), wal.Switch{Timeline: remote.Tip})
+	for _, tl := range slices.Backward(all) {
+		begin, here := mine.Begin(tl.Timeline)
+		if !here || begin == 0 || remote.From(tl.Timeline) != mine.From(tl.Timeline) {
+			continue
+		}
+		at := timelineMatch{host: from.Host, port: from.Port, at: wal.Position{Timeline: tl.Timeline, LSN: begin}}
+		if last := in.lastMatch.Load(); last != nil && *last == at {
+			return 0, nil
+		}
+		same, err := in.sameFirstRecord(ctx, from, at.at, c.SegmentSize)
+		switch {
+		case err != nil:
+			return 0, err
+		case !same:
+			return tl.Timeline, nil
+		}
+		in.lastMatch.Store(&at)
+		return 0, nil
+	}
+	return 0, nil
+}
+
+// matchingTimeline computes postgres.TimelineInfo.MatchingTimeline. It does not cache, because an earlier result may refer to an
+// earlier promotion.
+func (in *Inspector) matchingTimeline(ctx context.Context, from postgres.Source, remote wal.History) (wal.Timeline, error) {
+	begin, on := remote.Begin(remote.Tip)
+	c, err := datadir.ControlOf(in.dir.Path)
+	if err != nil || !on || begin == 0 {
+		return 0, err
+	}
+	same, err := in.sameFirstRecord(ctx, from, wal.Position{Timeline: remote.Tip, LSN: begin}, c.SegmentSize)
+	if err != nil || !same {
+		return 0, err
+	}
+	return remote.Tip, nil
+}
+
+// sameFirstRecord reports whether a timeline starts with the same record locally and on the source.
+func (in *Inspector) sameFirstRecord(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
+	first := firstRecord(at.LSN, segment)
+	own, err := fsutil.ReadAt(in.dir.WALFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
+		int64(uint64(at.LSN)%segment), first)
+	if err != nil {
+		return false, fmt.Errorf("read the start of timeline %d from local WAL: %w", at.Timeline, err)
+	}
+	other, err := in.walFrom(ctx, from, at)
+	if err == nil && len(other) < first {
+		err = fmt.Errorf("the source has not yet written the start of timeline %d", at.Timeline)
+	}
+	return err == nil && slices.Equal(own, other[:first]), err
+}
+
+// timelineMatch identifies a timeline start that was found to match on another server.
+type timelineMatch struct {
+	host string
+	port int
+	at   wal.Position
+}
+
+// firstRecord returns the number of bytes from at to the end of the record header there, including page headers
+// (xlogrecord.h and xlog_internal.h in the PostgreSQL source).
+func firstRecord(at wal.LSN, segment uint64) int {
+	const page, record, short, long = 8192, 24, 24, 40
+	switch in := uint64(at) % page; {
+	case uint64(at)%segment == 0:
+		return long + record
+	case in == 0 || in+record > page:
+		return short + record
+	}
+	return record
+}

@@ -1,0 +1,323 @@
+// Package rewind runs pg_rewind, with the checks before and after it that pg_rewind lacks.
+package rewind
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/archive"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/remote"
+	"github.com/pgregent/pgregent/postgres/local/internal/settings"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Config holds the options of a Rewinder. Unless noted, local.Config documents them.
+type Config struct {
+	RewindOptions []string // with leading dashes
+}
+
+// Rewinder rewinds the data directory of a stopped server.
+type Rewinder struct {
+	cfg      Config
+	dir      *datadir.Dir
+	programs *programs.Runner
+	client   *pgclient.Client
+	conf     *settings.Manager
+	remote   *remote.Inspector
+	wal      *pgwal.Files
+	archiver *archive.Archiver
+	log      *slog.Logger
+}
+
+// New returns a Rewinder. It does no I/O.
+func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client,
+	conf *settings.Manager, inspector *remote.Inspector, walFiles *pgwal.Files, archiver *archive.Archiver,
+	log *slog.Logger) *Rewinder {
+	return &Rewinder{
+		cfg:      cfg,
+		dir:      dir,
+		programs: runner,
+		client:   client,
+		conf:     conf,
+		remote:   inspector,
+		wal:      walFiles,
+		archiver: archiver,
+		log:      log,
+	}
+}
+
+// Rewind implements local.Server.Rewind, which documents it.
+func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
+	defer op.Wrap(&err, "rewind to "+from.Name)
+	if err := r.dir.MustBeStopped(); err != nil {
+		return err
+	}
+	c, err := r.rewindable()
+	if err != nil {
+		return err
+	}
+	line, err := r.remote.Identify(ctx, from)
+	if err != nil {
+		return err
+	}
+	if line.SystemID != c.SystemID {
+		return fmt.Errorf("%w: %s has system identifier %s, but %s has %s", postgres.ErrSystemID, r.dir.Path,
+			c.SystemID, from.Name, line.SystemID)
+	}
+	end, err := r.wal.EndAfter(ctx, c)
+	if err != nil {
+		return err
+	}
+	local, err := datadir.ReadHistory(r.dir.Path, end.Timeline)
+	if err != nil {
+		return err
+	}
+	fork, diverged, err := findFork(local, end, line)
+	if err != nil {
+		return err
+	}
+	if !diverged {
+		r.log.InfoContext(ctx, "no rewind needed: local WAL ends at or before the fork point", "end", end.LSN.String(),
+			"fork", fork.LSN.String())
+		return nil
+	}
+	if err := r.awaitCheckpoint(ctx, from, line.Position.Timeline); err != nil {
+		return err
+	}
+	// pg_rewind deletes every file that the source lacks.
+	if err := r.remote.CheckComplete(ctx, from); err != nil {
+		return err
+	}
+	r.archiver.ArchiveReady(ctx, c, fork)
+	return r.rewind(ctx, from, c, progress)
+}
+
+// checkpointTimeout is how long a source may take to complete a checkpoint on its new timeline.
+const checkpointTimeout = time.Minute
+
+// awaitCheckpoint waits until the source's pg_control shows its current timeline. pg_rewind relies on that, and would
+// find nothing to do right after a promotion (hazard B11). Members publish this state, but a remote server does not. If
+// the query fails, the rewind proceeds.
+func (r *Rewinder) awaitCheckpoint(ctx context.Context, from postgres.Source, tl wal.Timeline) error {
+	conn, err := r.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind})
+	if err != nil {
+		return fmt.Errorf("query the last checkpoint of %s: %w", from.Name, err)
+	}
+	defer pgsql.Close(conn)
+	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
+	defer cancel()
+	for asked := false; ; {
+		at, err := pgsql.QueryText(ctx, conn, "SELECT timeline_id::text FROM pg_catalog.pg_control_checkpoint()")
+		seen, parseErr := strconv.ParseUint(at, 10, 32)
+		switch {
+		case ctx.Err() != nil:
+			return fmt.Errorf("%s has not completed a checkpoint since its promotion to timeline %d: %w", from.Name, tl, ctx.Err())
+		case err != nil || parseErr != nil:
+			r.log.WarnContext(ctx, "failed to query the last checkpoint of the rewind source", "source", from.Name, "error",
+				errors.Join(err, parseErr))
+			return nil
+		case wal.Timeline(seen) >= tl:
+			return nil
+		case !asked: // requires a superuser or pg_checkpoint; otherwise wait for a regular checkpoint
+			err := pgsql.Exec(ctx, conn, "CHECKPOINT")
+			asked = true
+			r.log.DebugContext(ctx, "requested a checkpoint on the rewind source", "source", from.Name, "error", err)
+		default:
+			_ = op.Sleep(ctx, 200*time.Millisecond)
+		}
+	}
+}
+
+// rewindable reads pg_control and returns an error if pg_rewind cannot work on the data directory.
+func (r *Rewinder) rewindable() (datadir.Control, error) {
+	state, problem, c := r.dir.State()
+	if state != postgres.DataReady {
+		return datadir.Control{}, fmt.Errorf("%w: %w: %s", postgres.ErrRewindImpossible, postgres.ErrDataDir,
+			cmp.Or(problem, "it is empty"))
+	}
+	if err := datadir.MustBeComplete(r.dir.Path, c); err != nil {
+		return datadir.Control{}, err
+	}
+	if !c.WALLogHints && !c.DataChecksums {
+		return datadir.Control{}, fmt.Errorf("%w: the cluster has neither data checksums nor wal_log_hints=on",
+			postgres.ErrRewindImpossible)
+	}
+	if c.BackupLabel || c.Restore.Prepared {
+		return datadir.Control{}, fmt.Errorf("%w: it is a base backup that was never started",
+			postgres.ErrRewindImpossible)
+	}
+	return c, nil
+}
+
+// findFork returns the point where the local WAL leaves the source's history, and whether end lies beyond it.
+func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo) (fork wal.Position, diverged bool, err error) {
+	if source.Position.Timeline == end.Timeline {
+		if !source.Replica && end.LSN > source.Position.LSN {
+			return wal.Position{}, false, fmt.Errorf(
+				"%w: the source is also on timeline %d and its WAL ends at %s, before the local end at %s, so two servers "+
+					"have written to this timeline",
+				postgres.ErrRewindImpossible, end.Timeline, source.Position.LSN, end.LSN)
+		}
+		return end, false, nil
+	}
+	if !local.Known() {
+		local = wal.History{Tip: end.Timeline} // the history file is gone; the fork can only be on this timeline
+	}
+	fork, ok := local.Fork(source.History, end)
+	if !ok {
+		return wal.Position{}, false, fmt.Errorf(
+			"%w: local timeline %d and source timeline %d have no common ancestor",
+			postgres.ErrRewindImpossible, end.Timeline, source.Position.Timeline)
+	}
+	return fork, fork != end, nil
+}
+
+// rewind brings the directory to a clean state and runs pg_rewind.
+func (r *Rewinder) rewind(ctx context.Context, from postgres.Source, c datadir.Control, progress func(postgres.Progress)) error {
+	env, remove, err := r.client.ToolPassFile(r.client.Credentials(pgclient.Rewind), from.Host, from.Port)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	env = append(env, "PGOPTIONS=-c statement_timeout=0")
+	// pg_rewind and single-user mode refuse to run with standby.signal.
+	if err := r.dir.SetStandbySignal(false); err != nil {
+		return err
+	}
+	if c.State != postgres.ControlShutDown && c.State != postgres.ControlShutDownInRecovery {
+		if err := r.recoverSingleUser(ctx); err != nil {
+			return errors.Join(err, r.dir.SetStandbySignal(true))
+		}
+	}
+	if err := r.dir.Mark(datadir.MarkRewind, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
+		return err
+	}
+	args := []string{"--target-pgdata=" + r.dir.Path,
+		"--source-server=" + r.client.ConnInfo(r.client.Credentials(pgclient.Rewind), from.Host, from.Port, "").String(), "--progress"}
+	args = append(args, r.restoreOptions(ctx)...)
+	args = append(args, r.cfg.RewindOptions...)
+	writing := false
+	readProgress := programs.ProgressReader(progress)
+	out, err := r.programs.Run(ctx, programs.Tool{Program: "pg_rewind", Args: args, Env: env, Lines: func(line string) {
+		writing = writing || strings.Contains(line, "need to copy")
+		if readProgress != nil {
+			readProgress(line)
+		}
+	}})
+	if err == nil {
+		if err := r.checkRewound(c, strings.Contains(strings.Join(args, " "), "--restore-target-wal")); err != nil {
+			return err
+		}
+		r.log.InfoContext(ctx, "pg_rewind completed", "source", from.Name)
+		return errors.Join(datadir.WriteStandbySignal(r.dir.Path, datadir.CopiedMarker), r.dir.Unmark(datadir.MarkRewind))
+	}
+	writing = writing || strings.Contains(out.Stderr, "need to copy")
+	if writing {
+		return fmt.Errorf("%w: pg_rewind failed after it began to modify files, so the member must be reinitialized: %w",
+			postgres.ErrRewindImpossible, err)
+	}
+	if err := errors.Join(r.dir.SetStandbySignal(true), r.dir.Unmark(datadir.MarkRewind)); err != nil {
+		return err
+	}
+	return r.classifyRewindError(ctx, from, err)
+}
+
+// checkRewound verifies that the rewound directory has all WAL since the last common checkpoint, unless an archive can
+// supply it. pg_rewind does not check this, and the server would start but never reach consistency (hazard B11).
+func (r *Rewinder) checkRewound(c datadir.Control, archive bool) error {
+	label, err := os.ReadFile(r.dir.Join("backup_label"))
+	if archive || errors.Is(err, os.ErrNotExist) {
+		return nil // nothing was rewound
+	}
+	if err != nil {
+		return err
+	}
+	m := regexp.MustCompile(`START WAL LOCATION: ([0-9A-F]+/[0-9A-F]+) `).FindSubmatch(label)
+	if m == nil {
+		return fmt.Errorf("%w: backup_label has no START WAL LOCATION", postgres.ErrRewindImpossible)
+	}
+	start, err := wal.ParseLSN(string(m[1]))
+	if err != nil {
+		return err
+	}
+	have, err := r.dir.Segments(c.SegmentSize)
+	if err != nil {
+		return err
+	}
+	present, last := map[uint64]bool{}, uint64(0)
+	for _, numbers := range have {
+		for n := range numbers {
+			present[n], last = true, max(last, n)
+		}
+	}
+	first := uint64(start) / c.SegmentSize
+	for n := first; n <= max(first, last); n++ {
+		if !present[n] {
+			return fmt.Errorf("%w: recovery needs WAL from %s, but the source no longer has segment %s, so the member must "+
+				"be reinitialized",
+				postgres.ErrRewindImpossible, start, wal.SegmentName(c.Checkpoint.Timeline, wal.LSN(n*c.SegmentSize),
+					c.SegmentSize))
+		}
+	}
+	return nil
+}
+
+// classifyRewindError wraps err in ErrRewindImpossible, unless ctx has ended or the source is unreachable, in which case a
+// retry may succeed.
+func (r *Rewinder) classifyRewindError(ctx context.Context, from postgres.Source, err error) error {
+	if ctx.Err() != nil {
+		return err
+	}
+	if _, gone := r.remote.Identify(ctx, from); gone != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w", postgres.ErrRewindImpossible, err)
+}
+
+// recoverSingleUser runs crash recovery in single-user mode. pg_rewind would do that itself, but without syncing, and it
+// might not find the configuration file.
+func (r *Rewinder) recoverSingleUser(ctx context.Context) error {
+	args := []string{"--single", "-D", r.dir.Path}
+	if !fsutil.IsMountPoint(r.dir.Join("pg_wal")) { // PostgreSQL finds other file systems only through symbolic links
+		args = append(args, "-c", "recovery_init_sync_method=syncfs") // one sync instead of one for each file
+	}
+	if fsutil.Exists(r.dir.ConfigFile()) {
+		args = append(args, "-c", "config_file="+r.dir.ConfigFile(), "-c", "archive_mode=on", "-c", "archive_command=false")
+	}
+	args = append(args, "template1")
+	if _, err := r.programs.Run(ctx, programs.Tool{Program: "postgres", Args: args}); err != nil {
+		return fmt.Errorf("crash recovery before the rewind: %w", err)
+	}
+	return nil
+}
+
+// restoreOptions lets pg_rewind fetch WAL from the archive when there is a restore_command that it can find.
+func (r *Rewinder) restoreOptions(ctx context.Context) []string {
+	if r.dir.ConfigDir != r.dir.Path && r.programs.Major < 15 || !fsutil.Exists(r.dir.ConfigFile()) {
+		return nil
+	}
+	var args []string
+	if r.programs.Major >= 15 {
+		args = append(args, "--config-file="+r.dir.ConfigFile())
+	}
+	if command, err := r.conf.Setting(ctx, r.dir.ConfigFile(), "restore_command"); err == nil && command != "" {
+		args = append(args, "--restore-target-wal")
+	}
+	return args
+}

@@ -1,0 +1,325 @@
+// Package settings writes the server's configuration files. It tests every change in a dry run, finds the items that
+// would prevent a start or lock the agent out, and keeps the last working values of those.
+package settings
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/certs"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// Config holds the options of a Manager. Unless noted, local.Config documents them.
+type Config struct {
+	Name          string
+	Scope         string
+	Database      string
+	CustomConf    string
+	PGPass        string
+	UseUnixSocket bool
+
+	ListenHosts []string // the hosts of local.Config.Listen
+	Port        int      // its port
+
+	// ReplicaAddresses returns the addresses from which replicas stream.
+	ReplicaAddresses func() []string
+}
+
+// Manager manages the configuration files. Configure, RecordStart, RecordStartFailure and RevertLockout must be
+// serialized. Applied is safe for concurrent use.
+type Manager struct {
+	cfg          Config
+	dir          *datadir.Dir
+	programs     *programs.Runner
+	client       *pgclient.Client
+	certificates *certs.Watcher
+	log          *slog.Logger
+
+	// DryRunTimeout bounds one PostgreSQL invocation of a dry run. Tests shorten it.
+	DryRunTimeout time.Duration
+
+	mu         sync.Mutex
+	configured *Applied // what the last Configure wrote
+	stale      bool     // the running server may not have loaded the current files
+
+	// Validation state of the settings. Only the serialized methods use it.
+	history    *settingsHistory
+	proven     string          // digest of the running configuration, under which the agent can log in
+	provenFor  int             // the accounts version for which lockouts were last retried
+	readable   string          // digest of the startup items that last passed a dry run
+	needsStart map[string]bool // parameters that require a restart
+}
+
+// New returns a Manager. It does no I/O.
+func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client,
+	certificates *certs.Watcher, log *slog.Logger) *Manager {
+	return &Manager{
+		cfg:           cfg,
+		dir:           dir,
+		programs:      runner,
+		client:        client,
+		certificates:  certificates,
+		log:           log,
+		DryRunTimeout: dryRunTimeout,
+		stale:         true,
+	}
+}
+
+// Applied records what the last Configure wrote.
+type Applied struct {
+	Parameters map[string]string
+	items      configItems
+	change     *configChange
+}
+
+// Settings returns the settings that were requested.
+func (a *Applied) Settings() postgres.Settings { return a.change.settings }
+
+// Upstream returns the upstream that was requested.
+func (a *Applied) Upstream() postgres.Upstream { return a.change.up }
+
+// Applied returns what the last Configure wrote, or nil. The caller must not modify it.
+func (m *Manager) Applied() *Applied {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.configured
+}
+
+// configChange holds the state of one Configure call.
+type configChange struct {
+	layout   layout
+	settings postgres.Settings
+	role     postgres.Role
+	up       postgres.Upstream
+	altered  map[string]string // settings requested by ALTER SYSTEM
+	wanted   string            // digest of the requested configuration
+	// prepared holds the recovery parameters of a restore. They are not part of the settings and are never rejected.
+	prepared map[string]string
+	// autoConf is what postgresql.auto.conf requested after this change last wrote it, or nil before that.
+	autoConf map[string]string
+	// alteredSince holds the parameters that ALTER SYSTEM has set or reset since altered was read.
+	alteredSince map[string]bool
+}
+
+// Configure implements local.Server.Configure, which documents it.
+func (m *Manager) Configure(ctx context.Context, settings postgres.Settings, role postgres.Role,
+	up postgres.Upstream) (_ postgres.ConfigureResult, err error) {
+	defer op.Wrap(&err, "configure")
+	if _, err := datadir.ReadMajor(m.dir.Path); err != nil {
+		return postgres.ConfigureResult{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
+	}
+	if role != postgres.RolePrimary && role != postgres.RoleReplica {
+		return postgres.ConfigureResult{}, errors.New("invalid role: expected primary or replica")
+	}
+	m.client.SetUpstream(up)
+	return m.configure(ctx, &configChange{settings: settings, role: role, up: up})
+}
+
+func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres.ConfigureResult, err error) {
+	if c.role == postgres.RoleReplica {
+		if c.prepared, err = m.pendingRestoreParameters(ctx, c); err != nil { // before any file is rewritten
+			return done, err
+		}
+	} else if control, err := datadir.ControlOf(m.dir.Path); err == nil && !m.dir.IsRunning() {
+		if err := datadir.CheckRecovered(control); err != nil { // the files still hold the recovery parameters
+			return done, err
+		}
+	}
+	if err := m.ensureBaseConfig(); err != nil {
+		return done, err
+	}
+	l := m.loadHistory()
+	if l.LastWorking == nil {
+		l.LastWorking = m.itemsOnDisk(c)
+	}
+	wanted, invalid, err := m.requestedItems(c)
+	if err != nil {
+		return done, err
+	}
+	c.wanted = wanted.digest()
+	usable, refused, err := m.validateConfig(ctx, c, wanted)
+	if err != nil {
+		return done, err
+	}
+	usable, lockouts, changed, err := m.applyConfig(ctx, c, usable)
+	done = postgres.ConfigureResult{Changed: changed, Rejected: m.reportRejected(c, slices.Concat(invalid, refused, lockouts))}
+	if err != nil {
+		return done, err
+	}
+	m.mu.Lock()
+	m.configured = &Applied{Parameters: usable.parameters(), items: usable, change: c}
+	m.mu.Unlock()
+	return done, nil
+}
+
+// validateConfig returns the subset of wanted with which the server would start. Results are cached. Rejected items are retried
+// when the same configuration is requested again, because a missing file may exist by now, but not if that would delay
+// a start.
+func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted configItems) (configItems, []rejectedItem, error) {
+	l, key := m.history, c.wanted
+	if version := m.client.AccountsVersion(); version != m.provenFor && m.dir.IsRunning() {
+		m.provenFor = version
+		// A configuration that locked the agent out may work with the new password.
+		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest != "" })
+	}
+	if slices.Contains(l.Passed, key) {
+		usable, failed := l.withoutFailed(wanted, wanted, nil)
+		return usable, failed, nil
+	}
+	again := m.dir.IsRunning() && m.configured != nil && m.configured.change.up == c.up
+	if l.Tried == key && !again {
+		usable, refused := l.withoutFailed(wanted, l.Usable, l.Refused)
+		return usable, refused, nil
+	}
+	if ran := m.configAfterCrash(c, wanted); ran != nil {
+		return ran, nil, nil
+	}
+	r, err := m.newDryRun(c)
+	if err != nil {
+		return m.configWithoutDryRun(c, wanted, err)
+	}
+	defer r.close()
+	var why string
+	for _, last := range m.fallbacks(c) {
+		usable, refused, ok, err := bisectConfig(ctx, last, wanted, r.run)
+		if ctx.Err() != nil {
+			return nil, nil, fmt.Errorf("preflight check of the settings: %w", err)
+		}
+		if err != nil {
+			return m.configWithoutDryRun(c, wanted, err)
+		}
+		if !ok {
+			why = refused[0].Reason
+			continue
+		}
+		if len(refused) == 0 {
+			l.recordPassed(key)
+			l.recordPassed(wanted.asPrimary().digest()) // spare a failover the dry run
+		} else {
+			l.Tried, l.Usable, l.Refused = key, usable, refused
+		}
+		usable, refused = l.withoutFailed(wanted, usable, refused)
+		m.saveHistory()
+		return usable, refused, nil
+	}
+	m.log.WarnContext(ctx, "preflight check failed regardless of the settings; PostgreSQL may not start", "reason", why)
+	return wanted, nil, nil
+}
+
+// configAfterCrash returns the last working configuration for restarting a crashed primary, or nil if that does not apply.
+// Clients are waiting, so untested settings are applied only once the server runs. The exception is changes in files
+// that would be overwritten: they exist nowhere else and are tested first.
+func (m *Manager) configAfterCrash(c *configChange, wanted configItems) configItems {
+	l := m.history
+	if c.role != postgres.RolePrimary || l.LastWorking == nil || l.StartFailed || m.dir.IsRunning() {
+		return nil
+	}
+	if control, err := datadir.ReadControl(m.dir.Path); err != nil || control.State != postgres.ControlInProduction {
+		return nil
+	}
+	ran, onlyCopies := m.lastWorkingConfig(c, wanted)
+	if len(onlyCopies) > 0 {
+		return nil
+	}
+	return ran
+}
+
+// lastWorkingConfig returns the last working configuration with the current address, and the changed items that exist only in
+// files that it would overwrite.
+func (m *Manager) lastWorkingConfig(c *configChange, wanted configItems) (ran configItems, onlyCopies []string) {
+	ran = m.history.LastWorking.withValuesFrom(wanted, "port", "listen_addresses", "cluster_name")
+	if c.role == postgres.RolePrimary {
+		ran = ran.asPrimary()
+	}
+	return ran, slices.DeleteFunc(wanted.diff(ran), func(name string) bool {
+		return !strings.HasPrefix(name, itemAlterSystem) && !m.isManuallyEdited(c, name)
+	})
+}
+
+// configWithoutDryRun chooses the configuration when no dry run is possible, for example on a full disk: the last working one, or
+// wanted if there is none.
+func (m *Manager) configWithoutDryRun(c *configChange, wanted configItems, why error) (configItems, []rejectedItem, error) {
+	if m.history.LastWorking == nil {
+		m.log.Warn("applying settings without a preflight check", "error", why)
+		return wanted, nil, nil
+	}
+	ran, onlyCopies := m.lastWorkingConfig(c, wanted)
+	usable := ran.withValuesFrom(wanted, onlyCopies...)
+	var refused []rejectedItem
+	for _, name := range wanted.diff(usable) {
+		refused = append(refused, rejectedItem{name, "the preflight check could not run: " + why.Error()})
+	}
+	return usable, refused, nil
+}
+
+// applyConfig writes the files and reloads a running server. If the agent can then no longer log in, it reverts the
+// responsible changes, provided that this restores access.
+func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable configItems) (effective configItems, refused []rejectedItem, changed bool,
+	err error) {
+	l := m.history
+	install := func(p configItems) error {
+		written, err := m.install(c, p)
+		m.stale = m.stale || written
+		changed = changed || written
+		return err
+	}
+	if !m.dir.IsRunning() {
+		if unproven := len(usable.diff(l.LastWorking)) > 0; unproven != l.Unproven {
+			l.Unproven = unproven
+			m.saveHistory()
+		}
+		err = install(usable)
+		m.stale = false // the server reads the files when it starts
+		return usable, nil, changed, err
+	}
+	if m.certificates.TakeChange() {
+		m.stale = true
+	}
+	if m.proven == usable.digest() {
+		if err = install(usable); err == nil && m.stale {
+			changed, err = true, m.Reload(ctx)
+		}
+		return usable, nil, changed, err
+	}
+	l.Unproven = true
+	m.saveHistory()
+	live := func(ctx context.Context, p configItems) (string, error) {
+		if err := install(p); err != nil {
+			return "", err
+		}
+		return m.reloadAndCheckLogin(ctx)
+	}
+	last := l.LastWorking
+	if last == nil {
+		last = usable
+	}
+	effective, refused, ok, err := bisectConfig(ctx, last, usable, live)
+	if err != nil || !ok { // no culprit was found, so apply what was requested
+		effective, refused = usable, nil
+		if errors.Is(err, postgres.ErrNotRunning) {
+			err = nil
+		}
+		err = errors.Join(err, install(usable))
+		// A server that is not running reads the files when it starts.
+		if gone := m.Reload(context.WithoutCancel(ctx)); !errors.Is(gone, postgres.ErrNotRunning) {
+			err = errors.Join(err, gone)
+		}
+		return effective, refused, true, err
+	}
+	for _, r := range refused {
+		l.recordFailure(r.Item, itemFailure{Value: usable[r.Item], Reason: r.Reason, ConfigDigest: c.wanted})
+	}
+	m.recordWorking(ctx, effective, false)
+	return effective, refused, true, nil
+}

@@ -1,0 +1,270 @@
+package settings
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
+)
+
+// dryRunTimeout bounds one PostgreSQL invocation of a dry run. A library that hangs on load would hang the server too.
+const dryRunTimeout = 10 * time.Second
+
+// bisectTimeout bounds the invocations after one has hung, because a user is waiting while the culprit is bisected.
+const bisectTimeout = 3 * time.Second
+
+// dryRun tests a configuration by starting PostgreSQL in a scratch directory that contains only a copy of
+// pg_control. PostgreSQL validates the settings, loads libraries and certificates, and exits when it finds no data. It
+// never listens on a reachable address and does not affect the running server.
+type dryRun struct {
+	m       *Manager
+	role    postgres.Role
+	layout  layout
+	dir     string
+	timeout time.Duration // for one invocation
+}
+
+// newDryRun creates the scratch directory. close removes it.
+func (m *Manager) newDryRun(c *configChange) (*dryRun, error) {
+	r := &dryRun{m: m, role: c.role, layout: c.layout, dir: filepath.Join(m.dir.StateDir, "rehearsal"),
+		timeout: m.DryRunTimeout}
+	r.close() // remove the leftovers of a killed agent
+	for _, dir := range []string{"global", "pg_notify", "pg_dynshmem"} {
+		if err := os.MkdirAll(filepath.Join(r.dir, dir), 0o700); err != nil {
+			return nil, fmt.Errorf("create preflight check directory: %w", err)
+		}
+	}
+	for _, file := range []string{"PG_VERSION", "global/pg_control"} {
+		content, err := os.ReadFile(m.dir.Join(file))
+		if err == nil {
+			err = os.WriteFile(filepath.Join(r.dir, file), content, 0o600)
+		}
+		if err != nil {
+			r.close()
+			return nil, err
+		}
+	}
+	if _, err := fsutil.WriteFile(filepath.Join(r.dir, m.dir.SyncFile()), nil, 0o600); err != nil {
+		return nil, err
+	}
+	return r, r.linkUserFiles()
+}
+
+// linkUserFiles links certificates, keys and other files that settings may name relative to the data directory.
+func (r *dryRun) linkUserFiles() error {
+	entries, err := os.ReadDir(r.m.dir.Path)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		name := e.Name()
+		own := strings.HasPrefix(name, "pg_") || strings.HasPrefix(name, "postmaster.") ||
+			strings.HasPrefix(name, "postgresql.") ||
+			strings.HasSuffix(name, ".signal") || slices.Contains([]string{"base", "global", "PG_VERSION",
+			"backup_label", "tablespace_map"}, name)
+		if !own {
+			if err := os.Symlink(r.m.dir.Join(name), filepath.Join(r.dir, name)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *dryRun) close() {
+	_ = os.RemoveAll(r.dir) // the next dry run removes any leftovers
+	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
+		_ = os.Remove(r.accessFilePath(name))
+	}
+}
+
+// accessFilePath returns the path for a test copy of an access file. It is in ConfigDir, so that relative includes resolve.
+func (r *dryRun) accessFilePath(name string) string {
+	return filepath.Join(r.m.dir.ConfigDir, "."+name+".rehearsal")
+}
+
+// run tests a configuration. It is a configCheck.
+func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err error) {
+	if why := checkReplicationTimeouts(p); why != "" {
+		return why, nil
+	}
+	parameters := p.parameters()
+	if r.role == postgres.RoleReplica {
+		c, err := datadir.ReadControl(r.m.dir.Path)
+		if err != nil {
+			return "", err
+		}
+		parameters = pgconf.RaiseToPrimary(parameters, c.Settings)
+	}
+	if err := r.write(p); err != nil {
+		return "", err
+	}
+	variable := "shared_memory_size"
+	if r.m.programs.Major < 15 {
+		variable = "config_file"
+	}
+	out, reason, err := r.postgres(ctx, parameters, "-C", variable)
+	if reason != "" || err != nil {
+		return reason, err
+	}
+	if size, err := strconv.ParseUint(strings.TrimSpace(out.Stdout), 10, 40); err == nil {
+		if why := r.m.lacksMemory(size<<20, r.hugePages(ctx, p, parameters)); why != "" {
+			return why, nil
+		}
+	}
+	if libraries := sessionLibraries(p); libraries != "" {
+		if _, reason, err := r.postgres(ctx, parameters, "--shared_preload_libraries="+libraries, "-C",
+			variable); reason != "" || err != nil {
+			return reason, err
+		}
+	}
+	return r.checkAccessFiles(ctx, p, parameters)
+}
+
+// setsHugePages matches a line that sets huge_pages or includes a file that might.
+var setsHugePages = regexp.MustCompile(`(?m)^\s*(huge_pages|include)`)
+
+// hugePages reports whether the configuration requires huge pages.
+func (r *dryRun) hugePages(ctx context.Context, p configItems, parameters map[string]string) bool {
+	if p["huge_pages"]+p[itemAlterSystem+"huge_pages"] == "" && !setsHugePages.MatchString(p[itemBase]) {
+		return false
+	}
+	out, _, _ := r.postgres(ctx, parameters, "-C", "huge_pages") // an earlier invocation has reported any error
+	return strings.TrimSpace(out.Stdout) == "on"
+}
+
+// sessionLibraries returns the libraries that every new session would load.
+func sessionLibraries(p configItems) string {
+	var all []string
+	for _, name := range []string{"session_preload_libraries", "local_preload_libraries"} {
+		for library := range strings.SplitSeq(p.setting(name), ",") {
+			library = strings.Trim(strings.TrimSpace(library), `"`)
+			if library != "" && name == "local_preload_libraries" && !strings.Contains(library, "/") {
+				library = "$libdir/plugins/" + library
+			}
+			if library != "" {
+				all = append(all, library)
+			}
+		}
+	}
+	return strings.Join(all, ",")
+}
+
+// checkAccessFiles validates pg_hba.conf and pg_ident.conf. That requires starting a server, with minimal memory, up to the point
+// where it looks for pg_wal.
+func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters map[string]string) (reason string, err error) {
+	key := r.m.startupItems(ctx, p).digest()
+	if r.m.readable == key {
+		return "", nil
+	}
+	small := maps.Clone(parameters)
+	maps.Copy(small, map[string]string{"max_connections": "10", "max_wal_senders": "0",
+		"max_prepared_transactions": "0", "max_locks_per_transaction": "10",
+		"max_replication_slots": "0", "listen_addresses": "", "wal_level": "replica"})
+	args := []string{"--shared_buffers=128kB", "--huge_pages=off", "--unix_socket_directories=.",
+		"--superuser_reserved_connections=0",
+		"--dynamic_shared_memory_type=mmap", // /dev/shm is not writable everywhere
+		"--archive_mode=off"}
+	if r.m.programs.Major >= 15 { // on older versions, only this invocation loads them
+		args = append(args, "--shared_preload_libraries=")
+	}
+	if r.m.programs.Major >= 16 {
+		args = append(args, "--reserved_connections=0")
+	}
+	out, reason, err := r.postgres(ctx, small, args...)
+	if err != nil {
+		return "", err
+	}
+	if !strings.Contains(out.Stderr, `"pg_wal" does not exist`) {
+		return cmp.Or(reason, "PostgreSQL exited during startup"), nil
+	}
+	if found := identErrorPattern.FindStringSubmatch(out.Stderr); found != nil {
+		return "pg_ident.conf: " + serverlog.CleanMessage(found[1]), nil
+	}
+	if why := r.m.checkHBALockout(p[itemHBA]); why != "" {
+		return why, nil
+	}
+	r.m.readable = key
+	return "", nil
+}
+
+// identErrorPattern matches errors in pg_ident.conf. PostgreSQL only logs them, starts anyway, and ignores the file.
+var identErrorPattern = regexp.MustCompile(`LOG:\s+((?:missing entry|multiple values in ident|could not open usermap|could not open file|invalid regular expression).*)`)
+
+// postgres runs postgres in the scratch directory. reason is its error message if it fails.
+func (r *dryRun) postgres(ctx context.Context, parameters map[string]string, more ...string) (out programs.Output,
+	reason string, err error) {
+	call, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	args := append(r.m.CommandArgs(r.dir, filepath.Join(r.dir, "postgresql.conf"), parameters),
+		"--data_directory="+r.dir, "--external_pid_file=",
+		"--logging_collector=off", "--log_destination=stderr", "--log_min_messages=warning",
+		"--log_error_verbosity=default", "--lc_messages=C", "--fsync=off")
+	out, err = r.m.programs.Run(call, programs.Tool{Program: "postgres", Args: append(args, more...), Dir: r.dir})
+	var exit *exec.ExitError
+	switch {
+	case err == nil:
+		return out, "", nil
+	case ctx.Err() != nil:
+		return out, "", err
+	case call.Err() != nil:
+		reason = fmt.Sprintf("PostgreSQL hangs for more than %v with this setting", r.timeout)
+		r.timeout = min(r.timeout, bisectTimeout)
+		return out, reason, nil
+	case errors.As(err, &exit):
+		return out, serverlog.StartupError(out.Stderr), nil
+	}
+	return out, "", err
+}
+
+// write writes the configuration files for the dry run.
+func (r *dryRun) write(p configItems) error {
+	f := confFiles{parameters: p.parameters(), recovery: p.withPrefix(itemRecovery)}
+	var err error
+	if f.include, err = r.place(p, itemBase, r.layout.base, filepath.Join(r.dir, "base.conf")); err != nil {
+		return err
+	}
+	if f.hba, err = r.place(p, itemHBA, r.layout.hba, r.accessFilePath("pg_hba.conf")); err != nil {
+		return err
+	}
+	if f.ident, err = r.place(p, itemIdent, r.layout.ident, r.accessFilePath("pg_ident.conf")); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(p.withPrefix(itemAlterSystem))),
+		0o600); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(r.dir, "postgresql.conf"), []byte(r.m.confContent(f)), 0o600)
+}
+
+// place returns the path to use for a file item. That is effective if the item is absent or the file already has its
+// content. Otherwise place writes the content to the alternative path.
+func (r *dryRun) place(p configItems, part, effective, otherwise string) (string, error) {
+	content, ok := p[part]
+	if !ok && part == itemBase {
+		return "", nil
+	}
+	if !ok {
+		return effective, nil
+	}
+	if now, err := os.ReadFile(effective); err == nil && string(now) == content {
+		return effective, nil
+	}
+	return otherwise, os.WriteFile(otherwise, []byte(content), 0o600)
+}

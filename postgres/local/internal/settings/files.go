@@ -1,0 +1,151 @@
+package settings
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/slots"
+)
+
+// confFiles holds the inputs for postgresql.conf.
+type confFiles struct {
+	parameters, recovery map[string]string
+	include, hba, ident  string // paths
+}
+
+// confContent renders postgresql.conf.
+func (m *Manager) confContent(f confFiles) string {
+	var b strings.Builder
+	b.WriteString(pgconf.Header)
+	if f.include != "" {
+		fmt.Fprintf(&b, "include '%s'\n\n", pgconf.Quote(f.include))
+	}
+	write := func(name, value string) { fmt.Fprintf(&b, "%s = '%s'\n", name, pgconf.Quote(value)) }
+	for _, name := range slices.Sorted(maps.Keys(f.parameters)) {
+		if name != "hba_file" && name != "ident_file" {
+			write(name, f.parameters[name])
+		}
+	}
+	write("hba_file", f.hba)
+	write("ident_file", f.ident)
+	if len(f.recovery) > 0 {
+		b.WriteString("\n# recovery.conf\n")
+		for _, name := range slices.Sorted(maps.Keys(f.recovery)) {
+			write(name, f.recovery[name])
+		}
+	}
+	// Included last so that it takes precedence. synchronous_standby_names is managed separately from the settings.
+	fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", m.dir.SyncFile())
+	return b.String()
+}
+
+// addSlotParameters adds the parameters that logical slots need. They are kept out of the validated settings, because they
+// cannot prevent a start and change with the replication topology.
+func (m *Manager) addSlotParameters(parameters map[string]string, slots postgres.SlotSettings) map[string]string {
+	if slots.Feedback {
+		parameters["hot_standby_feedback"] = "on"
+	}
+	if m.programs.Major < 17 {
+		return parameters
+	}
+	if slots.Synced {
+		parameters["sync_replication_slots"] = "on"
+	}
+	if _, given := parameters["synchronized_standby_slots"]; !given && len(slots.Standbys) > 0 {
+		parameters["synchronized_standby_slots"] = strings.Join(slots.Standbys, ",")
+	}
+	return parameters
+}
+
+// userRecoveryParameters returns the recovery parameters that a user may set. It removes those that would end recovery: with
+// promote_trigger_file in the dynamic configuration, every replica could promote itself at its next reload while the
+// leader holds the lease.
+func userRecoveryParameters(user map[string]string) map[string]string {
+	out := maps.Clone(user)
+	maps.DeleteFunc(out, func(name, _ string) bool {
+		return strings.HasPrefix(name, "recovery_target") || slices.Contains([]string{"primary_conninfo",
+			"primary_slot_name", "standby_mode", "trigger_file", "promote_trigger_file",
+			"listen_addresses", "port", "cluster_name"}, name)
+	})
+	return out
+}
+
+// recoverySection returns a replica's recovery parameters and writes the password file that they refer to.
+func (m *Manager) recoverySection(user map[string]string, settings postgres.Settings,
+	up postgres.Upstream) (map[string]string, error) {
+	// The included base file may name an upstream from an earlier manual setup.
+	out := map[string]string{"recovery_target_timeline": "latest", "primary_conninfo": "", "primary_slot_name": ""}
+	for _, name := range pgconf.TargetParameters() {
+		out[name] = ""
+	}
+	if m.programs.Major < 16 { // also overrides the base file
+		out["promote_trigger_file"] = ""
+	}
+	maps.Copy(out, user)
+	if up.Keep {
+		content, err := os.ReadFile(m.dir.ConfigFile())
+		for _, line := range pgconf.Parse(string(content)) {
+			if line.Name == "primary_conninfo" || line.Name == "primary_slot_name" {
+				out[line.Name] = line.Value
+			}
+		}
+		return out, err
+	}
+	if up.Name == "" && up.Host == "" {
+		return out, nil
+	}
+	passfile := ""
+	if m.client.Credentials(pgclient.Replication).Password != "" {
+		passfile = m.cfg.PGPass
+		if err := m.client.WriteReceiverPassFile(); err != nil {
+			return nil, err
+		}
+	}
+	login := m.client.ConnInfo(m.client.Credentials(pgclient.Replication), up.Host, up.Port, passfile)
+	if up.Remote { // the remote primary must not mistake this server for a synchronous standby of the same name
+		login = login.With("application_name", m.cfg.Scope+"/"+m.cfg.Name)
+	}
+	out["primary_conninfo"] = login.String()
+	if up.Slot != "" && settings.UseSlots {
+		if !slots.IsValidName(up.Slot) {
+			return nil, fmt.Errorf("invalid slot name %q: use at most 63 characters from a-z, 0-9 and _",
+				up.Slot)
+		}
+		out["primary_slot_name"] = up.Slot
+	}
+	return out, nil
+}
+
+// ensureBaseConfig preserves the original postgresql.conf by renaming it to postgresql.base.conf, which is included from then
+// on. Files that a clone has only as .backup copies are restored first.
+func (m *Manager) ensureBaseConfig() error {
+	if err := m.dir.RestoreConfigs(); err != nil {
+		return err
+	}
+	// Without this file, the server would log its absence at every reload.
+	if path := m.dir.InConfigDir(m.dir.SyncFile()); !fsutil.Exists(path) {
+		if _, err := fsutil.WriteFile(path, []byte(pgconf.Header), m.dir.FileMode()); err != nil {
+			return err
+		}
+	}
+	if m.cfg.CustomConf != "" || fsutil.Exists(m.dir.BaseConfigFile()) {
+		return nil
+	}
+	content, err := os.ReadFile(m.dir.ConfigFile())
+	if err == nil && !pgconf.IsGenerated(string(content)) {
+		if err := os.Rename(m.dir.ConfigFile(), m.dir.BaseConfigFile()); err != nil {
+			return fmt.Errorf("preserve the original configuration file: %w", err)
+		}
+		return fsutil.Sync(m.dir.ConfigDir)
+	}
+	m.log.Warn("base configuration file is missing; creating an empty one", "file", m.dir.BaseConfigFile())
+	_, err = fsutil.WriteFile(m.dir.BaseConfigFile(), nil, m.dir.FileMode())
+	return err
+}

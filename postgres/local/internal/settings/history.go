@@ -1,0 +1,171 @@
+package settings
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+)
+
+// settingsHistoryFile is the name of the settings history in StateDir. Losing it only costs time: the current settings are read
+// from the configuration files and tested again.
+const settingsHistoryFile = "settings.json"
+
+// settingsHistory records which settings the server has run with, and which would break it and why. It is persistent, because a
+// setting that a reload accepted can prevent a start weeks later, under another agent process.
+type settingsHistory struct {
+	// LastWorking is the last configuration with which the server ran and accepted the agent's login. Parameters that are
+	// pending a restart have their old values.
+	LastWorking configItems `json:"ran,omitempty"`
+	// Passed holds the digests of configurations that passed the dry run.
+	Passed []string `json:"passed,omitempty"`
+	// Tried is the digest of the last configuration that partly failed the dry run. Usable is the part that passed, and
+	// Refused the rest.
+	Tried   string         `json:"tried,omitempty"`
+	Usable  configItems    `json:"usable,omitempty"`
+	Refused []rejectedItem `json:"refused,omitempty"`
+	// Failures holds the items that passed the dry run but failed on the real server.
+	Failures map[string]itemFailure `json:"doomed,omitempty"`
+	// Unproven reports whether the files contain settings that the server has not run with yet.
+	Unproven bool `json:"unproven,omitempty"`
+	// StartFailed reports whether the last start failed. All settings are then tested before the next one.
+	StartFailed bool `json:"failed,omitempty"`
+}
+
+// itemFailure describes an item that failed on the real server.
+type itemFailure struct {
+	Value  string `json:"value"`
+	Reason string `json:"reason"`
+	// ConfigDigest is the digest of the configuration in which the item locked the agent out. It is retried in any other
+	// configuration. It is empty if the item broke a start; it is then retried only when its value changes.
+	ConfigDigest string `json:"of,omitempty"`
+	// Transient reports whether the failure may have had another cause. The item is retried as soon as the server runs.
+	Transient bool `json:"once,omitempty"`
+}
+
+func (l *settingsHistory) recordFailure(part string, d itemFailure) {
+	if l.Failures == nil {
+		l.Failures = map[string]itemFailure{}
+	}
+	l.Failures[part] = d
+}
+
+// clearFailures removes the failure records for which the predicate is true.
+func (l *settingsHistory) clearFailures(which func(itemFailure) bool) {
+	maps.DeleteFunc(l.Failures, func(_ string, d itemFailure) bool { return which(d) })
+}
+
+// withoutFailed reverts the items of usable that are known to fail, and appends them to refused.
+func (l *settingsHistory) withoutFailed(wanted, usable configItems, refused []rejectedItem) (configItems, []rejectedItem) {
+	key, known := "", refused
+	refused = slices.Clone(refused)
+	// A failed start is blamed on all changed items. If one of them changes again, the others are retried, because it
+	// may have been the only cause.
+	for name, d := range l.Failures {
+		if d.ConfigDigest == "" && wanted[name] != d.Value {
+			l.clearFailures(func(o itemFailure) bool { return o.ConfigDigest == "" && o.Reason == d.Reason })
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.Failures)) {
+		d := l.Failures[name]
+		if key == "" && d.ConfigDigest != "" {
+			key = wanted.digest()
+		}
+		if wanted[name] != d.Value || d.ConfigDigest != "" && d.ConfigDigest != key {
+			delete(l.Failures, name) // a different value deserves a new attempt
+			continue
+		}
+		if slices.ContainsFunc(known, func(r rejectedItem) bool { return r.Item == name }) {
+			continue
+		}
+		refused = append(refused, rejectedItem{name, d.Reason})
+		usable = usable.withValuesFrom(l.LastWorking, name)
+	}
+	return usable, refused
+}
+
+// maxPassed bounds Passed. It is enough for each role before and after a change.
+const maxPassed = 8
+
+// recordPassed records that a configuration passed the dry run.
+func (l *settingsHistory) recordPassed(digest string) {
+	l.Passed = append(slices.DeleteFunc(l.Passed, func(d string) bool { return d == digest }), digest)
+	l.Passed = l.Passed[max(0, len(l.Passed)-maxPassed):]
+	l.Tried, l.Usable, l.Refused = "", nil, nil
+}
+
+func (m *Manager) historyPath() string { return filepath.Join(m.dir.StateDir, settingsHistoryFile) }
+
+// loadHistory returns the settings history, loading it on first use. An unreadable file is treated as missing.
+func (m *Manager) loadHistory() *settingsHistory {
+	if m.history != nil {
+		return m.history
+	}
+	m.history = &settingsHistory{}
+	content, err := os.ReadFile(m.historyPath())
+	if err == nil {
+		err = json.Unmarshal(content, m.history)
+	}
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			m.log.Warn("failed to read saved preflight check results; the checks will run again", "file", m.historyPath(),
+				"error", err)
+		}
+		m.history = &settingsHistory{}
+	}
+	return m.history
+}
+
+// saveHistory persists the settings history. Errors are only logged: a full disk must not block configuration.
+func (m *Manager) saveHistory() {
+	content, err := json.Marshal(m.history)
+	if err == nil {
+		err = m.dir.WriteStateFile(settingsHistoryFile, content)
+	}
+	if err != nil {
+		m.log.Warn("failed to save preflight check results", "error", err)
+	}
+}
+
+// reportRejected converts rejected items to their user-facing form.
+func (m *Manager) reportRejected(c *configChange, refused []rejectedItem) []postgres.RejectedSetting {
+	var out []postgres.RejectedSetting
+	slices.SortFunc(refused, func(a, b rejectedItem) int { return strings.Compare(a.Item, b.Item) })
+	for _, r := range refused {
+		if m.isManuallyEdited(c, r.Item) {
+			_, own := m.accessFile(r.Item)
+			r.Reason += "; your edited file is saved as " + own + datadir.RefusedSuffix
+		}
+		out = append(out, postgres.RejectedSetting{Setting: m.displayName(r.Item), Reason: r.Reason,
+			Unknown: pgconf.IsUnknownParameter(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
+	}
+	return out
+}
+
+// displayName returns the user-facing name of an item.
+func (m *Manager) displayName(part string) string {
+	switch part {
+	case itemHBA:
+		return "pg_hba"
+	case itemIdent:
+		return "pg_ident"
+	case itemBase:
+		return cmp.Or(m.cfg.CustomConf, m.dir.BaseConfigFile())
+	}
+	if name, ok := strings.CutPrefix(part, itemAlterSystem); ok {
+		return name + " (set by ALTER SYSTEM)"
+	}
+	if name, ok := strings.CutPrefix(part, itemRecovery); ok {
+		return "recovery_conf." + name
+	}
+	return part
+}

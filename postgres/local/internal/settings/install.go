@@ -1,0 +1,246 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+// layout holds the paths of the configuration items that are whole files.
+type layout struct {
+	base       string // absolute path of the file that postgresql.conf includes
+	include    string // the same file, as written in the include directive
+	hba, ident string
+}
+
+// requestedItems returns the requested configuration and the items that fail static validation. It fills in c.layout.
+func (m *Manager) requestedItems(c *configChange) (configItems, []rejectedItem, error) {
+	parameters, recovery, refused := m.serverParameters(c.settings)
+	c.layout = layout{base: m.dir.BaseConfigFile(), include: filepath.Base(m.dir.BaseConfigFile())}
+	if m.cfg.CustomConf != "" {
+		c.layout.base, c.layout.include = m.dir.InConfigDir(m.cfg.CustomConf), m.cfg.CustomConf
+	}
+	p := configItems(parameters)
+	var err error
+	if c.layout.hba, err = m.wantedAccess(p, itemHBA, c.settings.HBA); err != nil {
+		return nil, nil, err
+	}
+	if c.layout.ident, err = m.wantedAccess(p, itemIdent, c.settings.Ident); err != nil {
+		return nil, nil, err
+	}
+	if content, err := os.ReadFile(c.layout.base); err == nil {
+		p[itemBase] = string(content)
+	} else { // let the server report the error
+		p[itemBase] = fmt.Sprintf("include '%s'\n", pgconf.Quote(c.layout.base))
+	}
+	if c.role == postgres.RoleReplica {
+		for name, value := range userRecoveryParameters(recovery) {
+			p[itemRecovery+name] = value
+		}
+	}
+	if c.altered, err = m.alterSystemParameters(); err != nil {
+		return nil, nil, err
+	}
+	for name, value := range c.altered {
+		p[itemAlterSystem+name] = value
+	}
+	return p, refused, nil
+}
+
+// accessFile returns the parameter that names an access file (pg_hba.conf or pg_ident.conf) and its default path, which
+// pgregent manages.
+func (m *Manager) accessFile(part string) (parameter, own string) {
+	if part == itemIdent {
+		return "ident_file", filepath.Join(m.dir.ConfigDir, "pg_ident.conf")
+	}
+	return "hba_file", filepath.Join(m.dir.ConfigDir, "pg_hba.conf")
+}
+
+// wantedAccess adds pg_hba.conf or pg_ident.conf to p and returns its path. The content comes from a user-managed file,
+// from the settings, or, if they define no lines, from the original file.
+func (m *Manager) wantedAccess(p configItems, part string, lines []string) (path string, err error) {
+	parameter, own := m.accessFile(part)
+	path = own
+	if value := p[parameter]; value != "" {
+		path = m.dir.InConfigDir(value)
+	}
+	delete(p, parameter)
+	if path == own && len(lines) > 0 {
+		p[part] = pgconf.Header + strings.Join(lines, "\n") + "\n"
+		return path, nil
+	}
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return path, nil // let the server report the error
+	}
+	p[part] = string(content)
+	if path == own && pgconf.IsGenerated(p[part]) {
+		if original, err := os.ReadFile(own + datadir.OriginalSuffix); err == nil {
+			p[part] = string(original)
+		}
+	}
+	return path, err
+}
+
+// isManuallyEdited reports whether an item is an access file at its default path that the settings do not define, so that the
+// operator edits it manually.
+func (m *Manager) isManuallyEdited(c *configChange, part string) bool {
+	_, own := m.accessFile(part)
+	return part == itemHBA && c.layout.hba == own && len(c.settings.HBA) == 0 ||
+		part == itemIdent && c.layout.ident == own && len(c.settings.Ident) == 0
+}
+
+// install writes the configuration files that have changed.
+func (m *Manager) install(c *configChange, p configItems) (changed bool, err error) {
+	note := func(written bool, e error) {
+		changed = changed || written
+		err = errors.Join(err, e)
+	}
+	f := confFiles{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots)}
+	if c.settings.RejectClients {
+		p = p.withValuesFrom(configItems{itemHBA: m.withoutClients(p[itemHBA])}, itemHBA)
+	}
+	f.hba = m.installAccess(p, itemHBA, c.layout.hba, note)
+	f.ident = m.installAccess(p, itemIdent, c.layout.ident, note)
+	if base, ok := p[itemBase]; ok {
+		f.include = c.layout.include
+		if now, e := os.ReadFile(c.layout.base); e != nil || string(now) != base {
+			f.include = m.dir.ConfigBaseName + ".base.last.conf"
+			note(fsutil.WriteFile(m.dir.InConfigDir(f.include), []byte(base), m.dir.FileMode()))
+		}
+	}
+	note(m.installAutoConf(c, p.withPrefix(itemAlterSystem)))
+	if c.role == postgres.RoleReplica {
+		var e error
+		f.recovery, e = m.recoverySection(p.withPrefix(itemRecovery), c.settings, c.up)
+		f.recovery = withPrepared(f.recovery, c.prepared)
+		err = errors.Join(err, e)
+	}
+	if err != nil {
+		return changed, err
+	}
+	note(fsutil.WriteFile(m.dir.ConfigFile(), []byte(m.confContent(f)), m.dir.FileMode()))
+	return changed, err
+}
+
+// installAccess returns the path of a file with the item's content. It never overwrites a user-managed file, and writes
+// a substitute instead. A server that was started with the substitute uses it until it restarts, so the substitute is
+// kept up to date.
+func (m *Manager) installAccess(p configItems, part, path string, note func(bool, error)) string {
+	content, ok := p[part]
+	if !ok {
+		return path
+	}
+	parameter, own := m.accessFile(part)
+	now, err := os.ReadFile(path)
+	same := err == nil && string(now) == content
+	if path != own {
+		instead := filepath.Join(m.dir.ConfigDir, "pg_"+parameter+".last.conf")
+		if !same || fsutil.Exists(instead) {
+			note(fsutil.WriteFile(instead, []byte(content), m.dir.FileMode()))
+		}
+		if !same {
+			return instead
+		}
+		return path
+	}
+	if same {
+		return path
+	}
+	if err == nil && !pgconf.IsGenerated(string(now)) {
+		suffix := datadir.OriginalSuffix
+		if !pgconf.IsGenerated(content) { // the file is not being replaced by the settings, but reverted
+			suffix = datadir.RefusedSuffix
+		}
+		if _, err := fsutil.WriteFile(own+suffix, now, m.dir.FileMode()); err != nil {
+			note(false, err)
+			return own
+		}
+	}
+	note(fsutil.WriteFile(own, []byte(content), m.dir.FileMode()))
+	return own
+}
+
+// itemsOnDisk reads the configuration that an earlier agent or Patroni wrote and the server has run with. It is the
+// best guess at the last working configuration if none is recorded.
+func (m *Manager) itemsOnDisk(c *configChange) configItems {
+	content, err := os.ReadFile(m.dir.ConfigFile())
+	if err != nil || !pgconf.IsGenerated(string(content)) || !fsutil.Exists(m.dir.Join("postmaster.opts")) {
+		return nil
+	}
+	p, _, err := m.requestedItems(&configChange{role: postgres.RolePrimary})
+	if err != nil {
+		return nil
+	}
+	maps.DeleteFunc(p, func(name, _ string) bool { return !strings.HasPrefix(name, "file:") })
+	for name, value := range pgconf.ReadAutoConf(m.dir.Path) {
+		if !pgconf.IsRecoveryParameter(name) {
+			p[itemAlterSystem+name] = value
+		}
+	}
+	recovery := map[string]string{}
+	for _, line := range pgconf.Parse(string(content)) {
+		switch {
+		case line.Name == "include" || line.Name == "include_if_exists":
+		case line.Name == "hba_file" || line.Name == "ident_file":
+			if text, err := os.ReadFile(line.Value); err == nil {
+				p[map[string]string{"hba_file": itemHBA, "ident_file": itemIdent}[line.Name]] = string(text)
+			}
+		case pgconf.IsRecoveryParameter(line.Name):
+			recovery[line.Name] = line.Value
+		default:
+			p[line.Name] = line.Value
+		}
+	}
+	if c.role == postgres.RoleReplica {
+		for name, value := range userRecoveryParameters(recovery) {
+			p[itemRecovery+name] = value
+		}
+	}
+	return p
+}
+
+// fallbacks returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and the
+// defaults with a minimal pg_hba.conf.
+func (m *Manager) fallbacks(c *configChange) []configItems {
+	var all []configItems
+	if ran := m.history.LastWorking; ran != nil {
+		if c.role == postgres.RolePrimary {
+			ran = ran.asPrimary()
+		}
+		all = append(all, ran)
+	}
+	defaults, _, _ := m.serverParameters(postgres.Settings{})
+	bare := configItems(defaults)
+	for _, part := range []string{itemHBA, itemIdent} {
+		_, own := m.accessFile(part)
+		if content, err := os.ReadFile(own); err == nil {
+			bare[part] = string(content)
+		}
+	}
+	least := bare.withValuesFrom(configItems{itemHBA: m.minimalHBA(), itemIdent: ""}, itemHBA, itemIdent)
+	return append(all, bare, least)
+}
+
+// minimalHBA returns a pg_hba.conf that allows only password logins by the cluster's own accounts.
+func (m *Manager) minimalHBA() string {
+	var b strings.Builder
+	b.WriteString(pgconf.Header)
+	for _, a := range []pgclient.Credentials{m.client.Credentials(pgclient.Superuser), m.client.Credentials(pgclient.Rewind)} {
+		fmt.Fprintf(&b, "local all %s scram-sha-256\nhost all %[1]s all scram-sha-256\n", pgsql.QuoteIdent(a.Username))
+	}
+	fmt.Fprintf(&b, "local replication %s scram-sha-256\nhost replication %[1]s all scram-sha-256\n",
+		pgsql.QuoteIdent(m.client.Credentials(pgclient.Replication).Username))
+	return b.String()
+}

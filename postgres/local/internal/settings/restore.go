@@ -1,0 +1,102 @@
+package settings
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// pendingRestoreParameters returns the parameters of a pending restore, or nil. Before the first start it has PostgreSQL read them from
+// the existing configuration, and saves them. The configuration files may be rewritten after that.
+func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange) (map[string]string, error) {
+	kept, _, ok := datadir.ReadRestoreFile(m.dir.Path)
+	_, notRunning := m.dir.Postmaster()
+	if errors.Is(notRunning, postgres.ErrNotRunning) {
+		now, err := datadir.ControlOf(m.dir.Path)
+		if err != nil {
+			return nil, err
+		}
+		if !now.Restore.Prepared && !ok {
+			return nil, nil
+		}
+		if now.SignalRecovery || !ok {
+			if kept.Recovery, err = m.ReadRecoveryParameters(ctx); err != nil {
+				return nil, fmt.Errorf("read the recovery settings of the restored data directory: %w", err)
+			}
+			kept.Replica = false
+		}
+		kept.Replica = kept.Replica || c.up.Name != "" || c.up.Host != ""
+		if err := m.dir.SaveRestoreFile(kept); err != nil {
+			return nil, err
+		}
+	} else if !ok {
+		return nil, nil
+	} else if !kept.Replica && kept.Target() == "" && c.up.Name+c.up.Host != "" { // the running server gets an upstream
+		kept.Replica = true
+		if err := m.dir.SaveRestoreFile(kept); err != nil {
+			return nil, err
+		}
+	}
+	out := maps.Clone(kept.Recovery)
+	delete(out, "recovery_target_action")
+	if kept.Replica {
+		maps.DeleteFunc(out, func(name, _ string) bool {
+			return strings.HasPrefix(name, "recovery_") || c.settings.RecoveryConf[name]+c.settings.Parameters[name] != ""
+		})
+	} else if kept.Target() != "" {
+		out["recovery_target_action"] = "pause" // see restore.go in package datadir
+	}
+	return out, nil
+}
+
+// withPrepared overlays a restore's parameters on the standby defaults. It removes the other target parameters, because
+// PostgreSQL rejects a second target even if it is empty.
+func withPrepared(recovery, prepared map[string]string) map[string]string {
+	set := func(name string) bool { return prepared[name] != "" }
+	if slices.ContainsFunc(pgconf.TargetParameters(), set) {
+		for _, name := range pgconf.TargetParameters() {
+			delete(recovery, name)
+		}
+	}
+	maps.Copy(recovery, prepared)
+	return recovery
+}
+
+// ReadRecoveryParameters asks PostgreSQL for the recovery parameters in the existing configuration files.
+func (m *Manager) ReadRecoveryParameters(ctx context.Context) (map[string]string, error) {
+	if err := m.dir.RestoreConfigs(); err != nil {
+		return nil, err
+	}
+	file := m.dir.ConfigFile()
+	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
+		file = m.dir.BaseConfigFile()
+	}
+	all := map[string]string{}
+	for _, name := range pgconf.RestoreParameters() {
+		value, err := m.Setting(ctx, file, name)
+		if err != nil {
+			return nil, err
+		}
+		if value != "" {
+			all[name] = value
+		}
+	}
+	return all, nil
+}
+
+// Setting returns a parameter's value from a configuration file and its includes, using postgres -C.
+func (m *Manager) Setting(ctx context.Context, configFile, name string) (string, error) {
+	out, err := m.programs.Run(ctx, programs.Tool{Program: "postgres",
+		Args: []string{"-D", m.dir.Path, "--config_file=" + configFile, "-C", name}})
+	return strings.TrimRight(out.Stdout, "\n"), err
+}

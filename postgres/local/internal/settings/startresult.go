@@ -1,0 +1,99 @@
+package settings
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
+)
+
+// recordWorking records p as working. Unless the server was started with p, items that need a restart keep their old values.
+func (m *Manager) recordWorking(ctx context.Context, p configItems, started bool) {
+	l := m.history
+	ran := p
+	if !started && l.LastWorking != nil {
+		var waiting []string
+		for _, name := range p.diff(l.LastWorking) {
+			if m.needsRestart(ctx, name) {
+				waiting = append(waiting, name)
+			}
+		}
+		ran = p.withValuesFrom(l.LastWorking, waiting...)
+	}
+	m.proven = p.digest()
+	l.LastWorking, l.Unproven, l.StartFailed = ran, len(p.diff(ran)) > 0, false
+	m.saveHistory()
+}
+
+// RecordStart records that the server started with the current configuration.
+func (m *Manager) RecordStart(ctx context.Context) {
+	m.loadHistory().clearFailures(func(d itemFailure) bool { return d.Transient })
+	if m.configured != nil && (m.history.Unproven || m.history.StartFailed || m.history.LastWorking == nil) {
+		m.recordWorking(ctx, m.configured.items, true)
+	} else if m.configured != nil {
+		m.proven = m.configured.items.digest()
+	}
+}
+
+// RecordStartFailure records that the server exited during startup. Every item that changed since its last successful run is
+// suspected and excluded from now on. If nothing changed, or the start fails without those items too, the settings are
+// not the cause. They are all tested again anyway, because a library or certificate may have disappeared.
+//
+// If the log names a cause that is independent of the settings, the next start uses the same configuration. If that
+// fails too, the changed items are excluded only until the server runs.
+func (m *Manager) RecordStartFailure(why string) {
+	if m.configured == nil {
+		return
+	}
+	l := m.loadHistory()
+	passing := serverlog.IsDataDamage(why) || serverlog.IsEnvironmental(why)
+	if passing && !l.StartFailed {
+		l.StartFailed = true
+		m.saveHistory()
+		return
+	}
+	l.Passed, l.Tried, l.StartFailed = nil, "", true
+	suspects := narrowSuspects(m.configured.items.diff(l.LastWorking), why)
+	if l.LastWorking == nil || len(suspects) == 0 {
+		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest == "" })
+	} else {
+		titles := make([]string, len(suspects))
+		for i, name := range suspects {
+			titles[i] = m.displayName(name)
+		}
+		reason := "PostgreSQL failed to start after a change to " + strings.Join(titles, ", ")
+		if why != "" {
+			reason += ": " + why
+		}
+		for _, name := range suspects {
+			l.recordFailure(name, itemFailure{Value: m.configured.items[name], Reason: reason, Transient: passing})
+		}
+	}
+	m.saveHistory()
+}
+
+// narrowSuspects removes the changed items that cannot have caused a failed start, given the logged reason.
+func narrowSuspects(changed []string, why string) []string {
+	if !strings.Contains(why, "could not restore file") {
+		return changed
+	}
+	return slices.DeleteFunc(changed, func(name string) bool { return !strings.HasSuffix(name, "restore_command") })
+}
+
+// RevertLockout reverts the settings that lock the agent out of a newly started server. It reports whether that helped.
+func (m *Manager) RevertLockout(ctx context.Context) bool {
+	conf := m.Applied()
+	if conf == nil || !m.loadHistory().Unproven {
+		return false
+	}
+	effective, refused, _, err := m.applyConfig(ctx, conf.change, conf.items)
+	if err != nil || len(refused) == 0 {
+		return false
+	}
+	m.log.WarnContext(ctx, "reverted settings that prevent the agent from logging in", "settings", refused)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.configured = &Applied{Parameters: effective.parameters(), items: effective, change: conf.change}
+	return true
+}

@@ -1,0 +1,299 @@
+package slots
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// leaderSlot is a replication slot on the leader.
+type leaderSlot struct {
+	slotRow
+	State []byte `json:"state"` // the file in pg_replslot
+}
+
+// slotChecks determines which copied logical slots are safe to use after a promotion. The leader may already have
+// removed catalog rows that a copy needs, because it retains them only once hot_standby_feedback has reported the copy.
+// As in Patroni, a copy is ready when the catalog_xmin of the physical slot has reached the one that the leader's
+// logical slot had at that time.
+type slotChecks struct {
+	ready map[string]bool
+	needs map[string]uint32 // catalog_xmin of the leader's slot when feedback was first seen
+	why   string            // why the other slots are not ready
+}
+
+// due reports whether any slot still needs a readiness check.
+func (c *slotChecks) due(v *slotView) bool { return len(c.unready(v)) > 0 }
+
+func (c *slotChecks) unready(v *slotView) (names []string) {
+	for name, slot := range v.existing {
+		if v.inRecovery && v.Wanted[name].Logical() && slot.Type == "logical" && !slot.Synced && !slot.Temporary &&
+			!c.ready[name] && v.Leader.Host != "" {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// update updates readiness from the leader's slots and returns the slots that became ready.
+func (c *slotChecks) update(v *slotView, names []string, leader map[string]*leaderSlot) (ready []string) {
+	through := leader[v.LeaderSlot]
+	if through == nil || through.CatalogXmin == 0 {
+		c.why = fmt.Sprintf("slot %s on the leader has no catalog_xmin: enable hot_standby_feedback on this member and on "+
+			"every intermediate standby", v.LeaderSlot)
+		return nil
+	}
+	c.why = "the leader may have removed catalog rows that the slot needs before it received feedback for this copy; " +
+		"this clears after further transactions"
+	if c.needs == nil {
+		c.needs, c.ready = map[string]uint32{}, map[string]bool{}
+	}
+	for _, name := range names {
+		there := leader[name]
+		if _, ok := c.needs[name]; !ok && there != nil {
+			c.needs[name] = there.CatalogXmin
+		}
+		need, ok := c.needs[name]
+		if ok && !precedes(through.CatalogXmin, need) && !precedes(v.existing[name].CatalogXmin, through.CatalogXmin) {
+			c.ready[name] = true
+			delete(c.needs, name)
+			ready = append(ready, name)
+		}
+	}
+	return ready
+}
+
+// precedes compares transaction IDs with wraparound, as PostgreSQL does.
+func precedes(a, b uint32) bool { return int32(a-b) < 0 }
+
+// Unready returns why a consumer of a logical slot could lose changes after a promotion, or "".
+func (m *Manager) Unready(name string) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch c := &m.state.checks; {
+	case c.ready[name]:
+		return ""
+	case c.why != "":
+		return c.why
+	}
+	return "the slot has not been checked against the leader yet"
+}
+
+// checkLeaderSlots queries the leader about missing slots and about copies that are not ready. It returns the slots for
+// Copy, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
+func (m *Manager) checkLeaderSlots(ctx context.Context, v *slotView, missing []string) ([]string, error) {
+	m.mu.Lock()
+	for name := range m.state.checks.ready {
+		if v.existing[name] == nil || slices.Contains(missing, name) {
+			delete(m.state.checks.ready, name)
+		}
+	}
+	unready := m.state.checks.unready(v)
+	m.mu.Unlock()
+	unwanted := slices.DeleteFunc(slices.Clone(missing), func(name string) bool { return v.Wanted[name].Logical() })
+	missing = slices.DeleteFunc(missing, func(name string) bool { return !v.Wanted[name].Logical() })
+	if v.Leader.Host == "" || len(missing)+len(unready) == 0 {
+		return unwanted, nil
+	}
+	// Fetch the state files too, to verify that they are readable before the replica is restarted for them.
+	leader, err := m.leaderSlots(ctx, v.Leader, len(missing) > 0, slices.Concat(missing, unready, []string{v.LeaderSlot}))
+	if err != nil {
+		return unwanted, fmt.Errorf("query the replication slots of %s: %w", v.Leader.Name, err)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, name := range m.state.checks.update(v, unready, leader) {
+		m.log.InfoContext(ctx, "logical slot is ready for failover", "slot", name)
+	}
+	missing = slices.DeleteFunc(missing, func(name string) bool {
+		there := leader[name]
+		return there == nil || differs(v.Wanted[name], &there.slotRow) != "" || there.Failover && v.synced() ||
+			!m.hasWAL(there.RestartLSN)
+	})
+	return append(unwanted, missing...), nil
+}
+
+// hasWAL reports whether pg_wal has the segment containing from. A replica that is newer than a slot lacks its WAL
+// until the consumer advances.
+func (m *Manager) hasWAL(from wal.LSN) bool {
+	c, err := datadir.ReadControl(m.dir.Path)
+	if err != nil {
+		return false
+	}
+	set, _ := m.dir.Segments(c.SegmentSize) // empty on error
+	for _, have := range set {
+		if have[uint64(from)/c.SegmentSize] {
+			return true
+		}
+	}
+	return false
+}
+
+// leaderSlots queries the leader's slots. Reading their state files requires a superuser or the rewind user.
+func (m *Manager) leaderSlots(ctx context.Context, from postgres.Source, files bool,
+	names []string) (map[string]*leaderSlot, error) {
+	conn, err := m.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind, Params: pgsql.UntilDeadline(ctx)})
+	if err != nil {
+		return nil, err
+	}
+	defer pgsql.Close(conn)
+	state := "NULL"
+	if files {
+		state = "encode(pg_catalog.pg_read_binary_file('pg_replslot/' || slot_name || '/state'), 'base64')"
+	}
+	list, err := json.Marshal(names)
+	if err != nil {
+		return nil, err
+	}
+	text, err := pgsql.QueryText(ctx, conn, `SELECT json_agg(json_build_object('Name', slot_name, 'Type', slot_type, 'Database', database, 'Plugin', plugin, 'RestartLSN', restart_lsn,
+		'catalog_xmin', catalog_xmin::text::bigint, 'failover', (to_jsonb(s)->>'failover')::bool, 'state', translate(`+state+`, E'\n', '')))
+		FROM pg_catalog.pg_replication_slots s WHERE NOT pg_catalog.pg_is_in_recovery() AND NOT temporary
+		AND slot_name IN (SELECT json_array_elements_text($1::json))`, string(list))
+	var denied *pgconn.PgError
+	if files && errors.As(err, &denied) && denied.Code == "42501" {
+		return nil, fmt.Errorf("%w: to allow copying logical slots, run GRANT EXECUTE ON FUNCTION "+
+			"pg_read_binary_file(text) TO %s on the leader", err, pgsql.QuoteIdent(m.client.Credentials(pgclient.Rewind).Username))
+	}
+	if err != nil {
+		return nil, err
+	}
+	var rows []*leaderSlot
+	if text != "" {
+		if err := json.Unmarshal([]byte(text), &rows); err != nil {
+			return nil, fmt.Errorf("parse the list of slots: %w", err)
+		}
+	}
+	out := map[string]*leaderSlot{}
+	for _, row := range rows {
+		out[row.Name] = row
+	}
+	return out, nil
+}
+
+// Copy implements local.Server.CopySlots, which documents it.
+func (m *Manager) Copy(ctx context.Context, w postgres.DesiredSlots, names []string) (err error) {
+	defer op.Wrap(&err, "copy slots")
+	if err := m.dir.MustBeStopped(); err != nil {
+		return err
+	}
+	var errs []error
+	for _, name := range names {
+		if !w.Wanted[name].Logical() && w.StandbyCluster && IsValidName(name) {
+			errs = append(errs, os.RemoveAll(m.dir.Join("pg_replslot", name)))
+			m.log.InfoContext(ctx, "dropped replication slot", "slot", name, "type", "logical", "reason",
+				"a standby cluster does not use the slot, and it would retain WAL")
+		}
+	}
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !w.Wanted[name].Logical() })
+	if len(names) == 0 {
+		return errors.Join(errs...)
+	}
+	leader, err := m.leaderSlots(ctx, w.Leader, true, names)
+	if err != nil {
+		return errors.Join(append(errs, fmt.Errorf("query the replication slots of %s: %w", w.Leader.Name, err))...)
+	}
+	for _, name := range slices.Sorted(maps.Keys(leader)) {
+		slot := leader[name]
+		if !IsValidName(name) || differs(w.Wanted[name], &slot.slotRow) != "" || !m.hasWAL(slot.RestartLSN) {
+			continue
+		}
+		state, err := ClearSyncedFlag(slot.State)
+		if err == nil {
+			err = m.putSlot(name, state)
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", name, err))
+			continue
+		}
+		m.mu.Lock()
+		delete(m.state.checks.ready, name)
+		delete(m.state.checks.needs, name)
+		m.mu.Unlock()
+		m.log.InfoContext(ctx, "copied logical slot", "slot", name, "source", w.Leader.Name)
+	}
+	return errors.Join(errs...)
+}
+
+// putSlot installs a slot as PostgreSQL does, through a .tmp directory that the server removes at start if it is left.
+func (m *Manager) putSlot(name string, state []byte) error {
+	all := m.dir.Join("pg_replslot")
+	info, err := os.Stat(m.dir.Path)
+	if err != nil {
+		return err
+	}
+	final, temp := filepath.Join(all, name), filepath.Join(all, name+".tmp")
+	if err := os.RemoveAll(temp); err != nil {
+		return err
+	}
+	if err := os.Mkdir(temp, info.Mode().Perm()); err != nil {
+		return err
+	}
+	if _, err := fsutil.WriteFile(filepath.Join(temp, "state"), state, m.dir.FileMode()); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(final); err != nil {
+		return err
+	}
+	if err := os.Rename(temp, final); err != nil {
+		return err
+	}
+	return fsutil.Sync(all)
+}
+
+// Offsets in a slot's state file (ReplicationSlotOnDisk in the PostgreSQL source).
+const (
+	slotChecksum  = 4   // CRC-32C of everything from slotVersion on
+	slotVersion   = 8   // format version, in native byte order
+	slotSynced    = 193 // from version 5 on, PostgreSQL 17
+	slotSyncedEnd = 200
+)
+
+// ClearSyncedFlag clears the synced flag in a slot's state file. A leader that used to be a replica still has it set, and a
+// synced slot can be neither advanced nor dropped on a replica.
+func ClearSyncedFlag(state []byte) ([]byte, error) {
+	if len(state) < slotVersion+4 {
+		return nil, errors.New("the slot's state file on the leader is truncated")
+	}
+	if binary.NativeEndian.Uint32(state[slotVersion:]) < 5 {
+		return state, nil
+	}
+	if len(state) != slotSyncedEnd {
+		return nil, errors.New("the slot's state file on the leader has an unsupported format")
+	}
+	out := slices.Clone(state)
+	out[slotSynced] = 0
+	binary.NativeEndian.PutUint32(out[slotChecksum:],
+		crc32.Checksum(out[slotVersion:], crc32.MakeTable(crc32.Castagnoli)))
+	return out, nil
+}
+
+// markFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do
+// that.
+func (m *Manager) markFailover(ctx context.Context, database, name string) error {
+	host, port := m.client.LocalAddress(m.cfg.UseUnixSocketRepl)
+	conn, err := m.client.Connect(ctx, pgclient.Target{Host: host, Port: port, Account: pgclient.Superuser,
+		Params: map[string]string{"replication": "database"}, Database: database})
+	if err != nil {
+		return err
+	}
+	defer pgsql.Close(conn)
+	return pgsql.Exec(ctx, conn, "ALTER_REPLICATION_SLOT "+name+" (FAILOVER)")
+}

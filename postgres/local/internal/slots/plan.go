@@ -1,0 +1,200 @@
+package slots
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// slotRow is a row of pg_replication_slots.
+type slotRow struct {
+	postgres.Slot
+	Temporary   bool   `json:"temporary"`
+	CatalogXmin uint32 `json:"catalog_xmin"`
+	// Failover and Synced exist in PostgreSQL 17 and later.
+	Failover bool `json:"failover"`
+	Synced   bool `json:"synced"`
+}
+
+// slotAction is the action that reconciles a slot.
+type slotAction int
+
+const (
+	slotKeep slotAction = iota
+	slotDrop
+	slotCreate
+	slotRecreate
+	slotAdvance
+	slotCopy     // on a replica: copy it from the leader, or remove it, while the server is stopped
+	slotFailover // enable its failover property
+)
+
+// slotStep is the planned action for one slot.
+type slotStep struct {
+	name   string
+	action slotAction
+	why    string // the reason for a destructive action
+	err    error  // why the desired state cannot be reached
+}
+
+// slotView holds the inputs for planning slot actions.
+type slotView struct {
+	postgres.DesiredSlots
+	existing   map[string]*slotRow
+	inRecovery bool
+	major      int
+	owned      map[string]bool                 // slots that pgregent created or adopted, and drops when no longer desired
+	unused     func(name string) time.Duration // how long a slot has been unused
+}
+
+// adopt takes ownership of desired failover slots. PostgreSQL 17 and later create them on a replica automatically, and
+// they would otherwise count as unmanaged after a failover. It also forgets slots that have disappeared. It reports
+// whether anything changed.
+func (v *slotView) adopt() (changed bool) {
+	for name := range v.owned {
+		if _, wanted := v.Wanted[name]; !wanted && v.existing[name] == nil {
+			delete(v.owned, name)
+			changed = true
+		}
+	}
+	for name, desired := range v.Wanted {
+		if slot := v.existing[name]; slot != nil && slot.Failover && desired.Logical() && !v.owned[name] {
+			v.owned[name], changed = true, true
+		}
+	}
+	return changed
+}
+
+// synced reports whether PostgreSQL itself synchronizes failover slots on this server.
+func (v *slotView) synced() bool { return v.inRecovery && v.Direct && v.major >= 17 }
+
+// steps returns the planned actions, sorted by name, with logical slots last. Creating a logical slot can wait hours
+// for open transactions, and standbys must not wait for that.
+func (v *slotView) steps() []slotStep {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(v.Wanted)), maps.Keys(v.existing))
+	slices.Sort(names)
+	var steps []slotStep
+	for _, name := range slices.Compact(names) {
+		step := slotStep{name: name}
+		desired, wanted := v.Wanted[name]
+		switch slot := v.existing[name]; {
+		case !wanted:
+			step.action, step.why = v.unwanted(slot)
+		case !IsValidName(name):
+			step.err = errors.New("invalid slot name: use at most 63 characters from a-z, 0-9 and _")
+		case slot == nil && !desired.Logical() || slot == nil && !v.inRecovery:
+			step.action = slotCreate
+		case slot == nil && desired.At != 0: // otherwise the leader has not created it yet
+			step.action = slotCopy
+		case slot == nil:
+		case differs(desired, slot) != "":
+			step.action, step.why, step.err = v.mismatched(slot, differs(desired, slot))
+		case slot.Active || slot.Temporary: // a temporary slot is about to be synchronized
+		case slot.WALStatus == "lost" && !v.Keep:
+			step.action, step.why = slotRecreate, "its WAL has been removed"
+		case desired.Logical():
+			step.action, step.why = v.logical(desired, slot)
+		default:
+			step.action, step.why = v.physical(desired, slot)
+		}
+		if step.action != slotKeep || step.err != nil {
+			steps = append(steps, step)
+		}
+	}
+	physical := func(step slotStep) bool { return !v.Wanted[step.name].Logical() }
+	logical := slices.DeleteFunc(slices.Clone(steps), physical)
+	return append(slices.DeleteFunc(steps, func(step slotStep) bool { return !physical(step) }), logical...)
+}
+
+// differs describes how a slot differs from the desired one, or returns "".
+func differs(w postgres.DesiredSlot, slot *slotRow) string {
+	switch kind := "physical"; {
+	case w.Logical() && slot.Type == "logical":
+		if slot.Plugin != w.Plugin || slot.Database != w.Database {
+			return fmt.Sprintf("it has database %s and plugin %s, but the configuration specifies database %s and plugin %s",
+				slot.Database, slot.Plugin, w.Database, w.Plugin)
+		}
+	case w.Logical():
+		kind = "logical"
+		fallthrough
+	case slot.Type != kind || slot.Temporary:
+		return fmt.Sprintf("it is a %s slot, but a permanent %s slot is required", slot.Type, kind)
+	}
+	return ""
+}
+
+func (v *slotView) mismatched(slot *slotRow, why string) (slotAction, string, error) {
+	if slot.Active || slot.Temporary || v.Keep {
+		return slotKeep, "", errors.New("a slot with this name already exists: " + why)
+	}
+	return slotRecreate, why, nil
+}
+
+// unwanted chooses the action for a slot that is not desired.
+func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
+	switch {
+	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.matches):
+	case slot.Failover && (v.inRecovery || !v.owned[slot.Name]):
+		switch {
+		case v.inRecovery && slot.Synced && v.StandbyCluster: // PostgreSQL neither drops a synced slot here nor allows dropping it
+			return slotCopy, ""
+		case v.inRecovery && !slot.Synced && v.LeaderKnown:
+			return slotDrop, "it remains from when this server was the primary; it retains WAL and prevents PostgreSQL " +
+				"from synchronizing the leader's slot"
+		}
+	case slot.Name == v.Removed && slot.Type == "physical":
+		return slotDrop, "its member was removed"
+	case v.owned[slot.Name]:
+		return slotDrop, "it is no longer needed by a member or by the configuration"
+	case v.inRecovery:
+		return slotDrop, "it is not listed in slots or ignore_slots in the dynamic configuration, and on a replica it only retains WAL"
+	case v.unused(slot.Name) >= v.UnusedTimeout:
+		return slotDrop, fmt.Sprintf("it is not listed in slots or ignore_slots in the dynamic configuration, and has been "+
+			"inactive for %v", v.UnusedTimeout)
+	}
+	return slotKeep, ""
+}
+
+// matches reports whether the slot matches an entry of ignore_slots.
+func (r *slotRow) matches(m postgres.SlotMatch) bool {
+	return (m.Name == "" || m.Name == r.Name) && (m.Type == "" || m.Type == r.Type) &&
+		(m.Database == "" || m.Database == r.Database) && (m.Plugin == "" || m.Plugin == r.Plugin)
+}
+
+// physical chooses the action that keeps a physical slot usable and as far advanced as possible.
+func (v *slotView) physical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
+	mayDrop := v.LeaderKnown && !v.Keep
+	switch {
+	case slot.RestartLSN == 0:
+		return slotRecreate, "it does not reserve WAL"
+	case slot.HasXmin && !w.Used && mayDrop:
+		return slotRecreate, "its xmin holds back vacuum for a standby that streams from another server"
+	case !w.Used && w.At > slot.RestartLSN: // Also with an xmin that cannot be removed yet, or it retains all WAL.
+		return slotAdvance, ""
+	}
+	return slotKeep, ""
+}
+
+// logical chooses the action that keeps a logical slot at its consumer's position.
+func (v *slotView) logical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
+	switch {
+	case !v.inRecovery && v.major >= 17 && !slot.Failover:
+		return slotFailover, ""
+	case !v.inRecovery || slot.Synced:
+	case v.synced() && slot.Failover && v.Leader.Host != "" && !v.Keep:
+		return slotDrop, "PostgreSQL's slot synchronization will recreate it from the leader's slot"
+	case w.At > slot.Confirmed:
+		return slotAdvance, ""
+	}
+	return slotKeep, ""
+}
+
+// IsValidName reports whether name is a valid replication slot name.
+func IsValidName(name string) bool {
+	return name != "" && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
+}

@@ -1,0 +1,295 @@
+// Package slots creates, advances and drops replication slots, and copies logical slots from the leader to a replica.
+package slots
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Config holds the options of a Manager. Unless noted, local.Config documents them.
+type Config struct {
+	UseUnixSocketRepl bool
+	Now               func() time.Duration
+}
+
+// Manager manages the replication slots of the local server. Calls of Sync, Advance and Copy must be serialized; Unready
+// may run concurrently with them.
+type Manager struct {
+	cfg      Config
+	dir      *datadir.Dir
+	programs *programs.Runner
+	client   *pgclient.Client
+	log      *slog.Logger
+
+	mu    sync.Mutex // guards state.checks against Unready
+	state slotState
+}
+
+// New returns a Manager. It does no I/O.
+func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, log *slog.Logger) *Manager {
+	return &Manager{
+		cfg:      cfg,
+		dir:      dir,
+		programs: runner,
+		client:   client,
+		log:      log,
+	}
+}
+
+// slotsFile is the file in StateDir that lists the slots created by Sync.
+const slotsFile = "slots.json"
+
+// slotState holds the state of Sync between calls.
+type slotState struct {
+	unused map[string]slotIdleState // slots that are not desired
+	checks slotChecks
+}
+
+// slotIdleState records since when a slot has been inactive at the same position. The position matters because a consumer
+// may poll the slot with SQL.
+type slotIdleState struct {
+	since         time.Duration
+	at, confirmed wal.LSN
+}
+
+// Sync reconciles the slots over a new connection. It returns the slots that Copy must handle.
+func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
+	conn, err := m.client.ConnectLocal(ctx, pgsql.UntilDeadline(ctx))
+	if err != nil {
+		return nil, err
+	}
+	defer pgsql.Close(conn)
+	v, err := m.viewSlots(ctx, conn, w)
+	if err != nil {
+		return nil, err
+	}
+	steps, before := v.steps(), maps.Clone(v.owned)
+	v.adopt()
+	for _, step := range steps {
+		if step.action == slotCreate {
+			v.owned[step.name] = true
+		}
+	}
+	if err := m.saveOwnedSlots(before, v.owned); err != nil { // record them first, so that a crash cannot orphan a slot
+		return nil, err
+	}
+	before = maps.Clone(v.owned)
+	var errs []error
+	for _, step := range steps {
+		err := cmp.Or(step.err, m.applySlotStep(ctx, conn, v, step))
+		switch {
+		case walIsGone(err) && step.action == slotAdvance && v.Wanted[step.name].Logical():
+			m.log.WarnContext(ctx, "cannot advance logical slot; copying it from the leader again", "slot", step.name, "error",
+				err)
+			missing = append(missing, step.name)
+		case err != nil:
+			errs = append(errs, fmt.Errorf("%s: %w", step.name, err))
+		case step.action == slotCopy:
+			missing = append(missing, step.name)
+		}
+	}
+	errs = append(errs, m.saveOwnedSlots(before, v.owned))
+	missing, err = m.checkLeaderSlots(ctx, v, missing)
+	return missing, errors.Join(append(errs, err)...)
+}
+
+// walIsGone reports whether err indicates that a slot's WAL has been removed.
+func walIsGone(err error) bool {
+	var pgErr *pgconn.PgError
+	return errors.As(err, &pgErr) && (pgErr.Code == "58P01" || pgErr.Code == "55000")
+}
+
+// Advance advances physical slots over conn. It returns false if it fails, or if the slots need Sync.
+func (m *Manager) Advance(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (done bool) {
+	v, err := m.viewSlots(ctx, conn, w)
+	if err != nil || m.state.checks.due(v) || v.adopt() {
+		return false
+	}
+	steps := v.steps()
+	if slices.ContainsFunc(steps, func(step slotStep) bool {
+		return step.err != nil || step.action != slotAdvance || v.Wanted[step.name].Logical()
+	}) {
+		return false
+	}
+	for _, step := range steps {
+		if m.applySlotStep(ctx, conn, v, step) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// viewSlots queries the existing slots.
+func (m *Manager) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (*slotView, error) {
+	text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
+		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL, 'WALStatus', wal_status,
+		'Database', database, 'Plugin', plugin, 'Confirmed', confirmed_flush_lsn, 'temporary', temporary, 'catalog_xmin', catalog_xmin::text::bigint,
+		'failover', (to_jsonb(s)->>'failover')::bool, 'synced', (to_jsonb(s)->>'synced')::bool)) FROM pg_replication_slots s))`)
+	if err != nil {
+		return nil, m.client.Classify(err)
+	}
+	var answer struct {
+		Recovery bool       `json:"recovery"`
+		Slots    []*slotRow `json:"slots"`
+	}
+	if err := json.Unmarshal([]byte(text), &answer); err != nil {
+		return nil, fmt.Errorf("parse the list of slots: %w", err)
+	}
+	v := &slotView{DesiredSlots: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: m.programs.Major}
+	now, unused := m.cfg.Now(), map[string]slotIdleState{}
+	for _, slot := range answer.Slots {
+		v.existing[slot.Name] = slot
+		if _, wanted := w.Wanted[slot.Name]; !wanted && !slot.Active {
+			rest := slotIdleState{since: now, at: slot.RestartLSN, confirmed: slot.Confirmed}
+			if last, ok := m.state.unused[slot.Name]; ok && last.at == rest.at && last.confirmed == rest.confirmed {
+				rest.since = last.since
+			}
+			unused[slot.Name] = rest
+		}
+	}
+	m.state.unused = unused
+	v.unused = func(name string) time.Duration { return now - unused[name].since }
+	v.owned, err = m.loadOwnedSlots()
+	return v, err
+}
+
+// applySlotStep executes one step and logs dropped slots.
+func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slotView, step slotStep) (err error) {
+	desired := v.Wanted[step.name]
+	switch step.action {
+	case slotKeep, slotCopy:
+		return nil
+	case slotDrop, slotRecreate:
+		gone, err := dropSlot(ctx, conn, step.name)
+		if err != nil || !gone {
+			return err // it became active again
+		}
+		level := slog.LevelInfo
+		if !v.inRecovery && desired.Logical() && v.existing[step.name].WALStatus == "lost" {
+			level = slog.LevelWarn
+			step.why += "; its consumer will miss changes without an error and must be resynchronized"
+		}
+		m.log.Log(ctx, level, "dropped replication slot", "slot", step.name, "type", v.existing[step.name].Type, "reason",
+			step.why)
+		if step.action == slotDrop || desired.Logical() && v.inRecovery { // a logical slot is copied next
+			delete(v.owned, step.name)
+			return nil
+		}
+	case slotCreate, slotAdvance, slotFailover:
+	}
+	switch {
+	case step.action == slotFailover:
+		return m.markFailover(ctx, desired.Database, step.name)
+	case desired.Logical():
+		return m.applyLogicalStep(ctx, v, step)
+	case step.action == slotAdvance:
+		_, err = pgsql.QueryText(ctx, conn, advanceSQL, step.name, desired.At.String(), v.existing[step.name].RestartLSN.String())
+		return err
+	}
+	from, err := pgsql.QueryText(ctx, conn, "SELECT lsn FROM pg_create_physical_replication_slot($1, true)", step.name)
+	if err == nil && !desired.Used && desired.At != 0 { // a new slot starts at the last checkpoint
+		_, err = pgsql.QueryText(ctx, conn, advanceSQL, step.name, desired.At.String(), from)
+	}
+	return err
+}
+
+// advanceSQL advances slot $1 to $2, capped at the server's WAL position, if the result is beyond $3.
+const advanceSQL = `SELECT end_lsn FROM (SELECT LEAST($2::pg_lsn,
+	CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END) AS l OFFSET 0) t,
+	pg_replication_slot_advance($1, l) WHERE l > $3::pg_lsn`
+
+// applyLogicalStep creates or advances a logical slot, which requires a connection to its database.
+func (m *Manager) applyLogicalStep(ctx context.Context, v *slotView, step slotStep) error {
+	desired := v.Wanted[step.name]
+	conn, err := m.client.ConnectRegular(ctx, desired.Database, pgsql.UntilDeadline(ctx))
+	if err != nil {
+		return err
+	}
+	defer pgsql.Close(conn)
+	if step.action == slotAdvance {
+		at := v.existing[step.name].Confirmed
+		for _, next := range advanceSteps(at, desired.At) {
+			if _, err := pgsql.QueryText(ctx, conn, advanceSQL, step.name, next.String(), at.String()); err != nil {
+				return err
+			}
+			at = next
+		}
+		return nil
+	}
+	failover := ""
+	if v.major >= 17 {
+		failover = ", failover => true"
+	}
+	_, err = pgsql.QueryText(ctx, conn, "SELECT pg_create_logical_replication_slot($1, $2"+failover+")", step.name,
+		desired.Plugin)
+	return err
+}
+
+// advanceSteps splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a single step that
+// always exceeds the timeout would never make progress.
+func advanceSteps(from, to wal.LSN) (all []wal.LSN) {
+	const stride = 1 << 30
+	for ; to-from > stride; from += stride {
+		all = append(all, from+stride)
+	}
+	return append(all, to)
+}
+
+// dropSlot drops a slot unless it is active. gone reports whether the slot no longer exists.
+func dropSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool, err error) {
+	if _, err := pgsql.QueryText(ctx, conn, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND NOT active", name); err != nil {
+		return false, err
+	}
+	left, err := pgsql.QueryText(ctx, conn, "SELECT 1 FROM pg_replication_slots WHERE slot_name = $1", name)
+	return err == nil && left == "", err
+}
+
+func (m *Manager) loadOwnedSlots() (map[string]bool, error) {
+	made := map[string]bool{}
+	data, err := os.ReadFile(filepath.Join(m.dir.StateDir, slotsFile))
+	if errors.Is(err, os.ErrNotExist) {
+		return made, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	if err := json.Unmarshal(data, &names); err != nil {
+		m.log.Warn("ignoring corrupt list of managed replication slots", "file",
+			filepath.Join(m.dir.StateDir, slotsFile), "error", err)
+	}
+	for _, name := range names {
+		made[name] = true
+	}
+	return made, nil
+}
+
+func (m *Manager) saveOwnedSlots(before, made map[string]bool) error {
+	if maps.Equal(before, made) {
+		return nil
+	}
+	data, err := json.Marshal(slices.Sorted(maps.Keys(made)))
+	if err != nil {
+		return err
+	}
+	return m.dir.WriteStateFile(slotsFile, append(data, '\n'))
+}
