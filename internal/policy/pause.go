@@ -9,6 +9,9 @@ import (
 // acquires the lease only if an unscheduled request names it. PostgreSQL is neither started nor stopped, except to
 // complete an operator's request. The guard has no deadline meanwhile.
 func paused(v View, c Config) Decision {
+	otherLeader := v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name
+	demoted := v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone
+	rejoining := v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind
 	switch {
 	case v.Lease.Open && v.Lease.Verdict == VerdictMine && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
 		d := standbyLeader(v, c)
@@ -19,14 +22,11 @@ func paused(v View, c Config) Decision {
 		return d
 	case v.Lease.Open && v.Lease.Verdict == VerdictMine:
 		return pausedLeader(v, c)
-	case v.Server.StartPending && v.Server.Process == ProcessNone && v.Cluster.Leader.Name != "" &&
-		v.Cluster.Leader.Name != v.Self.Name:
+	case v.Server.StartPending && v.Server.Process == ProcessNone && otherLeader:
 		d := follower(v, c)
 		d.Detail = "starting PostgreSQL on request while the cluster is paused; " + d.Detail
 		return d
-	case v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone && v.Cluster.Leader.Name != "" &&
-		v.Cluster.Leader.Name != v.Self.Name,
-		v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind:
+	case (demoted || rejoining) && otherLeader:
 		d := follower(v, c)
 		d.Detail = "completing a switchover while the cluster is paused; " + d.Detail
 		return d
