@@ -89,6 +89,6 @@ func TestForecastNamesMissingGrants(t *testing.T) {
 			"but gets only 1; missing: "+others[0]+", "+others[1], f.Why)
 		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, forecast.LostDCS)
 		require.NoError(t, err)
-		require.Equal(t, "failover is impossible while the DCS is unreachable", f.Why)
+		require.Equal(t, "failover is impossible without a working DCS", f.Why)
 	})
 }

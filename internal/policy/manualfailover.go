@@ -60,7 +60,7 @@ func failoverObstacle(v View, c Config, d Decision) string {
 	}
 	switch d.Reason {
 	case ReasonNotEligible, ReasonWaitTarget, ReasonRestored, ReasonForeignData, ReasonDataProblem:
-		return strings.TrimPrefix(d.Detail, textIneligible)
+		return d.Obstacle()
 	}
 	return ""
 }

@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -45,6 +46,9 @@ func noLeader(v View, c Config) Decision {
 }
 
 const textIneligible = "no leader, and this node cannot be promoted: "
+
+// Obstacle returns Detail without the introduction of an ineligible member, for use in a sentence about that member.
+func (d Decision) Obstacle() string { return strings.TrimPrefix(d.Detail, textIneligible) }
 
 // skipLeaderRace leaves the lease to other members. It still polls them, because their responses may show that the promotion
 // that disqualifies this node never happened (see effectiveMetadata).

@@ -105,7 +105,7 @@ func (w *simulation) describeMissingGrants() string {
 	missing := slices.DeleteFunc(slices.Clone(l.Members), isPresent)
 	switch {
 	case !isPresent(w.now.Leader.Name):
-		return "failover is impossible while the DCS is unreachable"
+		return "failover is impossible without a working DCS"
 	case len(l.Members) == 0:
 		return "the failsafe member list is still empty, so the leader cannot continue without the DCS"
 	case len(missing) == 0:

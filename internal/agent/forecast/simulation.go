@@ -264,7 +264,7 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 	}
 	var all []string
 	for _, s := range w.remaining {
-		all = append(all, s.Member+": "+cmp.Or(s.dcsFailure, s.decision.Detail))
+		all = append(all, s.Member+": "+cmp.Or(s.dcsFailure, s.decision.Obstacle()))
 	}
 	return strings.Join(all, "; ")
 }

@@ -233,11 +233,12 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 	case standbysAbsent && w.Strict:
 		p.Code = problem.CommitsBlocked
 		p.Cause = "commits are blocked because synchronous_mode_strict is on and no synchronous standby is available"
-		p.Remedy = "bring a replica back, or turn off synchronous_mode_strict and accept unreplicated commits"
+		p.Remedy = "start a replica that has no nosync tag, or turn off synchronous_mode_strict and accept " +
+			"unreplicated commits"
 	case standbysAbsent:
 		p.Code = problem.NoSyncStandby
 		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member"
-		p.Remedy = "bring a replica back"
+		p.Remedy = "start a replica that has no nosync tag"
 	}
 	c.problems.Replace(component.SourceCommits, []problem.Problem{p})
 }

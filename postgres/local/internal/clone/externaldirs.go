@@ -92,7 +92,7 @@ func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (Externa
 		unlinked := !ours[d.at] && !fsutil.HasNoContent(d.at, NewInside, OldInside)
 		if unlinked && !cl.isLeftover(d.at, systemID) {
 			return nil, fmt.Errorf(
-				"clone target %s is not empty and does not belong to %s: empty it, or choose another directory with the "+
+				"clone target %s is not empty and does not belong to %s: move its contents elsewhere, or choose another directory with the "+
 					"basebackup option tablespace-mapping or waldir, or the pgbackrest option tablespace-map", d.at, cl.dir.Path)
 		}
 		if strings.HasPrefix(d.option, "--tablespace") {
