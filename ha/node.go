@@ -53,7 +53,7 @@ func (n *Node) CheckName(ctx context.Context) error { return n.agent.CheckName(c
 // it to upgrade the program: a new node that starts before the lease deadline continues without a failover.
 func (n *Node) Detach() { n.agent.Detach() }
 
-// Reload calls [Config.OnReload] and returns when the new settings are applied or ctx is done. The remarks explain
+// Reload calls [Config.OnReload] and returns when the new settings are applied or ctx is done. The messages explain
 // which changes have not taken effect. After an error, the previous settings remain in effect, and the node reports a
 // problem until a reload succeeds.
 func (n *Node) Reload(ctx context.Context) (messages []string, err error) { return n.agent.Reload(ctx) }

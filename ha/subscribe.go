@@ -11,7 +11,7 @@ import (
 const subscriptionBuffer = 256
 
 // Subscribe returns a channel that receives the entries which this node adds to its event log from now on, in order: for
-// example [events.Leads] when it begins to accept writes, and [events.Follows] when it follows a new leader. Subscribe
+// example [events.BecamePrimary] when it begins to accept writes, and [events.Follows] when it follows a new leader. Subscribe
 // before calling Run to receive all of them. The channel is closed when ctx is done or Run returns. Events are shared
 // among subscribers and must not be modified.
 //

@@ -310,7 +310,7 @@ func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 	}
 }
 
-// in returns the hook that causes a trouble, for disturb.
+// in returns the hook that injects a network fault, for disturb.
 func (e *env) in(fault NetworkFault) func(testing.TB) func() {
 	return func(t testing.TB) func() { return e.h.InjectFault(t, fault) }
 }

@@ -19,6 +19,6 @@ func Example() {
 		return store
 	}
 	h := dcstest.NewProxyHarness(t, []string{"127.0.0.1:2379"}, open)
-	// Set the hooks that control your server here: h.Restart, and either h.LoseLeader or h.Alone.
+	// Set the hooks that control your server here: h.Restart, and either h.LoseLeader or h.SingleServer.
 	dcstest.Run(t, h)
 }

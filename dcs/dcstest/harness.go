@@ -38,7 +38,7 @@ type Harness struct {
 	// accepted, but get no response. With a Proxy, use SetMode(BlackHole) and SetMode(Pass).
 	Block func(t testing.TB) (unblock func())
 
-	// DropReplies lets the server apply requests but drops its responses, for all clients, until unmute is called. With a
+	// DropReplies lets the server apply requests but drops its responses, for all clients, until restoreReplies is called. With a
 	// Proxy, use SetMode(DropReplies) and SetMode(Pass).
 	DropReplies func(t testing.TB) (restoreReplies func())
 
@@ -64,7 +64,7 @@ type Harness struct {
 	Connections func() int
 
 	// LoseLeader kills, freezes or isolates the leader of a multi-server DCS, leaving a quorum. It does not wait for
-	// the election. restore brings the server back and returns when it is up. For a single server, set Alone instead.
+	// the election. restore brings the server back and returns when it is up. For a single server, set SingleServer instead.
 	LoseLeader func(t testing.TB) (restore func())
 
 	// SingleServer means that the DCS is a single server, so the cases that need LoseLeader do not apply.

@@ -18,7 +18,7 @@ type Report struct {
 	// Cases is the number of cases that ran.
 	Cases int
 	// NotRun lists the cases that could not run, keyed by the first missing hook. It excludes cases that do not apply
-	// because of Harness.Alone or Harness.NoNetwork.
+	// because of Harness.SingleServer or Harness.NoNetwork.
 	NotRun map[string][]string
 	// Measured holds the maximum of each measured duration, in real time unless Harness.Advance is set.
 	Measured map[string]time.Duration

@@ -31,7 +31,7 @@ const slowDelay = 200 * time.Millisecond
 
 // NewProxyHarness returns a Harness for the servers at the TCP addresses targets. open must create a client that connects only
 // to addrs, with endpoint discovery disabled. Open's clients connect through a Proxy per server, and Direct's connect
-// directly. All network hooks are set; the caller must add Restart, and either LoseLeader or Alone.
+// directly. All network hooks are set; the caller must add Restart, and either LoseLeader or SingleServer.
 func NewProxyHarness(t testing.TB, targets []string, open func(t testing.TB, addrs []string, prefix string) dcs.Store) Harness {
 	t.Helper()
 	h := Harness{Direct: func(t testing.TB, prefix string) dcs.Store {
@@ -82,7 +82,7 @@ func (h Harness) withProxyHooks() Harness {
 	return h
 }
 
-// network returns the proxy settings that cause a trouble.
+// network returns the proxy settings that cause a network fault.
 func network(t testing.TB, fault NetworkFault) (Mode, Faults) {
 	t.Helper()
 	switch fault {

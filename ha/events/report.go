@@ -84,7 +84,7 @@ func isDuplicate(before []*Event, e *Event) bool {
 }
 
 // instant is a point in time that lies between after and at. The field at is zero if it has not occurred, and after is
-// zero if no lower bound is known. The field vague is true if no member observed it.
+// zero if no lower bound is known. The field imprecise is true if no member observed it.
 type instant struct {
 	after, at time.Time
 	imprecise bool

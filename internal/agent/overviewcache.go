@@ -127,7 +127,7 @@ func (c *overviewCache) pollAll(ctx context.Context, state cluster.Cluster) []ap
 }
 
 // fetchEvents fetches the members' events concurrently, each within component.PeerTimeout. It sets Events to a non-nil
-// value in the answers of those that responded.
+// value in the statuses of those that responded.
 func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Member, statuses []api.PollResult) {
 	left := 0
 	for i := range statuses {

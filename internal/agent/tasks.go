@@ -82,7 +82,7 @@ type outcome struct {
 	at      time.Duration
 	err     error
 	retries policy.Retries // the results of this and earlier tasks
-	crash   time.Duration  // time of a crash that is not yet in tries, or 0
+	crash   time.Duration  // time of a crash that is not yet in retries, or 0
 }
 
 // start runs f as the current task. A running task is canceled, and its outcome is ignored.

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Compare returns the relation of mine to theirs and the position at which they fork. If theirs contains all of mine,
-// the position is the end of mine.
+// Compare returns the relation of local to remote and the position at which they fork. If remote contains all of local,
+// the position is the end of local.
 //
 // Compare prevents streaming from, or rewinding to, a server whose timeline has the same ID but comes from a different
 // promotion. PostgreSQL chooses the ID after the highest history file that the server sees, so two servers promoted
@@ -35,7 +35,7 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 	if _, on := local.History.Begin(local.End.Timeline); !on {
 		return compareBeyondHistory(local, remote)
 	}
-	// Find the first timeline of mine that comes from a different promotion than their timeline with the same ID.
+	// Find the first timeline of local that comes from a different promotion than the remote timeline with the same ID.
 	common := lastCommonPromotion(local, remote)
 	for _, tl := range timelinesWithWAL(local) {
 		if _, on := remote.History.Begin(tl); !on {
@@ -82,7 +82,7 @@ func missesRestore(b Branch, h wal.History) bool {
 	return !on || b.History.From(r) != h.From(r)
 }
 
-// compareBeyondHistory compares WAL that ends on a timeline missing from mine.History. This happens when pg_control
+// compareBeyondHistory compares WAL that ends on a timeline missing from local.History. This happens when pg_control
 // predates the last timeline switch, for example after a crash shortly after it. The start of that timeline is unknown,
 // so only its promotion ID can prove a match. Without a match, the returned fork point is a lower bound.
 func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
@@ -93,14 +93,14 @@ func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 	_, on := remote.History.Begin(end)
 	x, known := promotionIDAt(local, end)
 	y, remoteKnown := promotionIDAt(remote, end)
-	if on && known && remoteKnown && x == y { // their history up to that timeline is also mine
+	if on && known && remoteKnown && x == y { // the remote history up to that timeline is also the local one
 		if remote.History.Contains(local.End) {
 			return RelationBehind, local.End
 		}
 		i := slices.IndexFunc(remote.History.Switches, func(s wal.Switch) bool { return s.Timeline == end })
 		return RelationDiverged, wal.Position{Timeline: end, LSN: remote.History.Switches[i].LSN}
 	}
-	// The known part of mine ends at the start of its last known timeline.
+	// The known part of local ends at the start of its last known timeline.
 	var fork wal.Position
 	if begin, _ := local.History.Begin(tip); begin != 0 {
 		var rel Relation
@@ -109,7 +109,7 @@ func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 			return rel, fork
 		}
 	}
-	// Any of their later timeline IDs, up to end, may also occur in the unknown part of mine.
+	// Any of the later remote timeline IDs, up to end, may also occur in the unknown part of local.
 	for _, tl := range timelines(remote) {
 		if tl > tip && tl <= end {
 			return RelationOtherPromotion, fork
@@ -136,7 +136,7 @@ func timelinesWithWAL(b Branch) []wal.Timeline {
 	return out
 }
 
-// forkBefore returns the last position that both histories share before timeline tl of mine. It returns zero if tl is
+// forkBefore returns the last position that both histories share before timeline tl of local. It returns zero if tl is
 // the first timeline.
 func forkBefore(local, remote wal.History, tl wal.Timeline) wal.Position {
 	i := slices.IndexFunc(local.Switches, func(s wal.Switch) bool { return s.Timeline >= tl })
@@ -172,7 +172,7 @@ const (
 	matchUnpublished // the other side has not published its promotion ID yet
 )
 
-// matchPromotion compares timeline tl in the two branches. All earlier timelines of mine must already match.
+// matchPromotion compares timeline tl in the two branches. All earlier timelines of local must already match.
 func matchPromotion(local, remote Branch, tl wal.Timeline) promotionMatch {
 	x, known := promotionIDAt(local, tl)
 	y, remoteKnown := promotionIDAt(remote, tl)
@@ -211,9 +211,9 @@ func (n LeaseMetadata) Lineage() []Promotion {
 	return line
 }
 
-// WithPromotion returns the metadata after a server with the WAL mine has made or announced promotion p. Promotion becomes p,
-// and Promotions becomes the earlier promotions in the history of mine. Promotions that n lacks because the lease
-// record was deleted are restored from mine. All other promotions in n are on an abandoned branch, which is kept in
+// WithPromotion returns the metadata after a server with the WAL local has made or announced promotion p. Promotion becomes p,
+// and Promotions becomes the earlier promotions in the history of local. Promotions that n lacks because the lease
+// record was deleted are restored from local. All other promotions in n are on an abandoned branch, which is kept in
 // Before in case p is announced but never happens.
 func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 	var line []Promotion
@@ -259,7 +259,7 @@ func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 // one it has. No other member has that ID, so none streams or rewinds across that timeline by mistake.
 const unverifiedPrefix = "unverified:"
 
-// isAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and mine does not show
+// isAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and local does not show
 // which one it has. The ID RemotePrimary is given only to a timeline that both clusters have created.
 func (n LeaseMetadata) isAmbiguous(old Promotion, local Branch) bool {
 	if old.ID != RemotePrimary && !strings.HasPrefix(old.ID, unverifiedPrefix) {
@@ -293,9 +293,9 @@ func (n LeaseMetadata) SameLineage(other LeaseMetadata) bool {
 	return slices.Equal(n.Lineage(), other.Lineage()) && slices.Equal(n.RemotePromotions, other.RemotePromotions)
 }
 
-// ForStandbyLeader returns the metadata for a standby leader whose server has the WAL mine. It lists this cluster's promotions that
-// are in the history of mine; promotions by the remote cluster have no ID. The argument receives reports whether the
-// server receives WAL from the remote cluster. Until it does, mine may still be the server's previous WAL, so the list
+// ForStandbyLeader returns the metadata for a standby leader whose server has the WAL local. It lists this cluster's promotions that
+// are in the history of local; promotions by the remote cluster have no ID. The argument receives reports whether the
+// server receives WAL from the remote cluster. Until it does, local may still be the server's previous WAL, so the list
 // of remote promotions is left unchanged.
 func (n LeaseMetadata) ForStandbyLeader(local Branch, receives bool) LeaseMetadata {
 	if n.StandbyLeader = true; !local.History.Known() {

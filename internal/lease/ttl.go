@@ -15,7 +15,7 @@ const MaxTTL = time.Hour
 // knownTTL is a ttl on which a holder's deadline may be based.
 type knownTTL struct {
 	ttl         time.Duration
-	unusedSince time.Duration // since when neither the record nor the configuration has it, or notGone
+	unusedSince time.Duration // since when neither the record nor the configuration has it, or stillUsed
 }
 
 const stillUsed = -1

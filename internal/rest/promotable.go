@@ -8,7 +8,7 @@ import (
 )
 
 // Promotable evaluates policy.Promotable outside the HA loop: which of the polled members could replace the leader if f
-// were written to the DCS now. If answers lacks the leader's status, it trusts each member's claim to be streaming.
+// were written to the DCS now. If statuses lacks the leader's status, it trusts each member's claim to be streaming.
 func Promotable(c cluster.Cluster, f cluster.Failover, statuses []PollResult) []policy.Candidate {
 	c.Failover = f
 	v := policy.View{Cluster: c, Self: policy.Self{Name: c.Leader.Name}}

@@ -29,7 +29,7 @@ type Node interface {
 	WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error
 	// Ask polls the status of members concurrently, with a short timeout. Err is set for each unreachable member.
 	Ask(ctx context.Context, members []cluster.Member) []PollResult
-	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The remarks
+	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The messages
 	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
 	Reload(ctx context.Context) (messages []string, err error)
 	// Overview returns a summary of the cluster. It is computed at most once per second.

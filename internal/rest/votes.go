@@ -11,7 +11,7 @@ import (
 )
 
 // MissingVotes returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without a
-// leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. answers must
+// leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. statuses must
 // include every member of c.Known(true) that responds.
 func MissingVotes(c cluster.Cluster, candidate string, statuses []PollResult) string {
 	own := failsafeOf(candidate, statuses)

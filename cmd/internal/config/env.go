@@ -99,7 +99,7 @@ func set(tree map[string]any, path string, v any) {
 	tree[parts[len(parts)-1]] = v
 }
 
-// merge merges over into base recursively. Values in over take precedence.
+// merge merges overrides into base recursively. Values in overrides take precedence.
 func merge(base, overrides map[string]any) {
 	for k, v := range overrides {
 		a, ok1 := base[k].(map[string]any)

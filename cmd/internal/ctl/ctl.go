@@ -264,7 +264,7 @@ func (s *session) read(ctx context.Context) error {
 }
 
 // write sets a key if it still has the given version, and otherwise returns an error with the text conflict. The
-// operations in also are part of the same transaction.
+// operations in extraOps are part of the same transaction.
 func (s *session) write(ctx context.Context, key string, value []byte, version uint64, conflict string,
 	extraOps ...dcs.Op) error {
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)

@@ -17,7 +17,7 @@ type table struct {
 	columns      []string
 	rows         [][]any
 	rightAligned []string // right-aligned columns
-	// paint, if not nil, adds color to the text of a cell in the pretty format.
+	// colorize, if not nil, adds color to the text of a cell in the pretty format.
 	colorize func(column, text string) string
 }
 

@@ -21,8 +21,8 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// program returns a function that runs commands against a cluster whose leader is pg1, unless answers has the key
-// "leader". answers holds the members' REST API responses, with keys such as "pg1 /patroni".
+// program returns a function that runs commands against a cluster whose leader is pg1, unless statuses has the key
+// "leader". statuses holds the members' REST API responses, with keys such as "pg1 /patroni".
 func program(t *testing.T, statuses map[string]string) (runCommand func(args ...string) string) {
 	t.Helper()
 	server := memory.NewServer(dcs.Boottime())

@@ -45,7 +45,7 @@ type Store struct {
 	// JustAcquired reports whether the DCS content is known from the response to this node's acquisition, which wrote
 	// the lease and leader keys atomically (rule R7). The next cycle skips its read.
 	JustAcquired bool
-	// renewed reports whether this node has renewed the lease since the last watch event. echo reports whether the
+	// renewed reports whether this node has renewed the lease since the last watch event. awaitingEcho reports whether the
 	// watch event for that renewal is the only event since the last cycle, so the DCS content is already known.
 	renewed, awaitingEcho bool
 	// cacheAllowed reports whether the next cycle may use the watch cache, because the last one only renewed the lease

@@ -39,7 +39,7 @@ type Client interface {
 type Machine interface {
 	// OpenGuard connects to the guard, starting it if necessary.
 	OpenGuard(ctx context.Context) (Client, error)
-	// Listen starts to forward the guard's events to noticed, until the guard exits or ctx is done.
+	// Listen starts to forward the guard's events to onEvent, until the guard exits or ctx is done.
 	Listen(ctx context.Context, g Client, onEvent func(fence.Event))
 	// GuardAlive reports whether the guard process exists.
 	GuardAlive(pid int) bool

@@ -81,7 +81,7 @@ func newSimulationWithDCS(snap dcs.Snapshot, statuses []api.PollResult, lost []s
 	return w
 }
 
-// withoutDCSFailures returns the answers that the members would give if they could use the DCS.
+// withoutDCSFailures returns the statuses that the members would report if they could use the DCS.
 func withoutDCSFailures(statuses []api.PollResult) []api.PollResult {
 	statuses = slices.Clone(statuses)
 	for i, a := range statuses {

@@ -35,7 +35,7 @@ type clusterView struct {
 }
 
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
-// answers holds the members' status and events. Forecasts are computed as in WhatIf.
+// statuses holds the members' status and events. Forecasts are computed as in WhatIf.
 func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now time.Time) api.Overview {
 	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, statuses: statuses}
 	var all []events.Event
@@ -46,7 +46,7 @@ func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now
 }
 
 // LocalOverview is like NewOverview, as seen by one member. dcsDown reports that the member cannot reach the DCS, and
-// that snap is the last content that it read. The outages in past are replaced by copies with advice, which the result
+// that snap is the last content that it read. The outages in history are replaced by copies with advice, which the result
 // shares.
 func LocalOverview(self component.Identity, snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool,
 	history *journal.Report,

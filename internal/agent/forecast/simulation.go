@@ -20,7 +20,7 @@ import (
 type simulation struct {
 	now          cluster.Cluster // the DCS content until the failed members' sessions expire
 	afterFailure cluster.Cluster // the DCS content afterwards
-	snap         dcs.Snapshot    // later as a snapshot
+	snap         dcs.Snapshot    // afterFailure as a snapshot
 	policyConfig policy.Config
 	polled       []api.PollResult
 	lost         []string

@@ -82,7 +82,7 @@ func (w *simulation) commits(leader string) commitStall {
 	return commitStall{}
 }
 
-// syncTarget is the simulated counterpart of replication.Sync.wanted.
+// syncTarget is the simulated counterpart of replication.Sync.target.
 func (w *simulation) syncTarget(leader string) syncrep.Target {
 	d := w.policyConfig.Dynamic
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,

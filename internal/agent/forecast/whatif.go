@@ -31,8 +31,8 @@ type Forecast struct {
 // LostDCS makes WhatIf simulate a DCS outage, unless a member has this name.
 const LostDCS = "dcs"
 
-// WhatIf forecasts what happens if the machines of the named members fail now. snap is the DCS content, and answers
-// holds the members' status. A member that is missing from answers or unreachable also counts as failed.
+// WhatIf forecasts what happens if the machines of the named members fail now. snap is the DCS content, and statuses
+// holds the members' status. A member that is missing from statuses or unreachable also counts as failed.
 //
 // WhatIf has no rules of its own. It runs the real policy and lease logic for each remaining member, advancing time
 // until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like

@@ -19,7 +19,7 @@ type seenLeader struct {
 	by               string
 	lastGrantRequest time.Time // its last grant request, which does not imply that it accepted writes
 	read             time.Time // the last successful DCS read
-	// outageStart and back are the last read before and the first read after the latest DCS outage.
+	// outageStart and outageEnd are the last read before and the first read after the latest DCS outage.
 	outageStart, outageEnd time.Time
 }
 

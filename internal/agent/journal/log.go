@@ -58,7 +58,7 @@ func ReadEvents(d component.Disk) []events.Event {
 	return j.Since(time.Time{}, 0).Parse()
 }
 
-// Open continues the log of the previous run. lived reports whether there was one.
+// Open continues the log of the previous run. wasRunning reports whether there was one.
 func (d *Log) Open(wasRunning bool) {
 	lost, since := d.fileRing.open()
 	if d.previousHeader, d.recorderState = d.head, d.head.recorderState; lost || wasRunning && d.head.Alive.IsZero() {
@@ -135,7 +135,7 @@ func (d *Log) LastContact(leader string) time.Time {
 	return d.leader.lastSeen
 }
 
-// RecordDivergence is called before the local data is replaced. aside describes the preserved WAL, or is nil if the
+// RecordDivergence is called before the local data is replaced. divergence describes the preserved WAL, or is nil if the
 // decision has already recorded it. It flushes the log, because the divergence cannot be detected afterwards.
 func (d *Log) RecordDivergence(ctx context.Context, divergence *events.Divergence) {
 	if divergence != nil {

@@ -166,7 +166,7 @@ func (s *state) intendedPromotion(h wal.History) (cluster.Promotion, bool) {
 }
 
 // settle resolves the intent, as described at its type, and reports whether it did. The promotion is recorded if h
-// shows that it happened. The intent is dropped if h is on a later, identified timeline, or if over says that the
+// shows that it happened. The intent is dropped if h is on a later, identified timeline, or if finished reports that the
 // promotion has not happened and no longer can.
 func (s *state) settle(h wal.History, finished bool) bool {
 	if s.Intent == nil {

@@ -111,7 +111,7 @@ func (p *Tracker) Prepared() {
 	p.persist()
 }
 
-// Abandoned records that the bootstrap was given up. aside reports whether its data was moved away.
+// Abandoned records that the bootstrap was given up. preserved reports whether its data was moved away.
 func (p *Tracker) Abandoned(preserved bool) error {
 	p.Unprepared, p.Promotions = !preserved, nil // Data that remains still has no users.
 	return p.save()
@@ -153,7 +153,7 @@ func (p *Tracker) ClearRestartDue() {
 	}
 }
 
-// UnverifiedPromotion returns made if the local replica is on its timeline and the promotion behind that timeline is
+// UnverifiedPromotion returns promotion if the local replica is on its timeline and the promotion behind that timeline is
 // not identified yet. Otherwise it returns the zero value.
 func (p *Tracker) UnverifiedPromotion(promotion cluster.Promotion) cluster.Promotion {
 	if s := p.server; !s.Responding || s.Role != postgres.RoleReplica || s.Timeline != promotion.Timeline ||
@@ -163,7 +163,7 @@ func (p *Tracker) UnverifiedPromotion(promotion cluster.Promotion) cluster.Promo
 	return promotion
 }
 
-// Learn records new knowledge about the promotions in the local WAL (hazard B10). note is the leader's lease metadata.
+// Learn records new knowledge about the promotions in the local WAL (hazard B10). metadata is the leader's lease metadata.
 // shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
 func (p *Tracker) Learn(isLeader bool, metadata cluster.LeaseMetadata, shares bool) {
 	s := p.server

@@ -38,7 +38,7 @@ type Poller struct {
 	responses map[string]response
 	polling   bool
 	lastPoll  time.Duration // time of the last poll
-	hasPolled bool          // asked is valid; zero is a valid time
+	hasPolled bool          // lastPoll is valid; zero is a valid time
 	// pollingUnreachable is set while previously unreachable members are polled separately.
 	pollingUnreachable bool
 	probing            probeID // the probe in progress; zero if there is none
@@ -80,7 +80,7 @@ func (p *Poller) Forget() {
 	clear(p.responses)
 }
 
-// PollInBackground polls all other members concurrently, except the unreachable leader named by silent, and wakes the
+// PollInBackground polls all other members concurrently, except the unreachable leader named by suspect, and wakes the
 // loop when all have responded or timed out. The timeout is short, so that a dead host does not prolong an election.
 // While the leader is unreachable even that is too long, so members that failed last time are polled separately.
 func (p *Poller) PollInBackground(ctx context.Context, suspect string) {

@@ -36,7 +36,7 @@ type probeID struct {
 }
 
 // Probe asks a member for its timeline history and WAL position over the replication protocol. Probes are rate-limited,
-// unless the lease was written since the last one, which may signal that the member now accepts writes. If made is not
+// unless the lease was written since the last one, which may signal that the member now accepts writes. If promotion is not
 // zero, the probe also checks whether the local WAL includes that promotion. end is the known end of the local WAL
 // before the probe is sent.
 func (p *Poller) Probe(ctx context.Context, member string, promotion cluster.Promotion, end wal.Position) {

@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// UpdateRestoreSuspension suspends restore_command from when hung is true until over is true.
+// UpdateRestoreSuspension suspends restore_command from when hung is true until finished is true.
 func (p *Controller) UpdateRestoreSuspension(hung, finished bool) {
 	suspend := (p.restoreSuspended || hung) && !finished
 	if suspend == p.restoreSuspended {

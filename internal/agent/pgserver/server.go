@@ -41,8 +41,8 @@ type Server struct {
 	// StandbyLost is when a streaming standby last disconnected, or 0.
 	StandbyLost time.Duration
 	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The upstream may
-	// have different WAL at the same positions since. Alone reports whether the receiver has then reconnected by
-	// itself. LostOn is its timeline at the latest such loss.
+	// have different WAL at the same positions since. Reconnected reports whether the receiver has then reconnected by
+	// itself. UpstreamLostOn is its timeline at the latest such loss.
 	UpstreamLost, Reconnected bool
 	UpstreamLostOn            wal.Timeline
 	stall                     stall
@@ -220,8 +220,8 @@ const (
 	// once.
 	observeWait         = 100 * time.Millisecond
 	observeInterval     = time.Second     // between periodic observations, so that a replica notices a lost upstream
-	idleObserveInterval = 2 * time.Second // replaces observeEvery if loop_wait is long
-	// An observation is stale once it is older than observeStale plus the poll interval.
+	idleObserveInterval = 2 * time.Second // replaces observeInterval if loop_wait is long
+	// An observation is stale once it is older than staleObservationAge plus the poll interval.
 	staleObservationAge = 3 * time.Second
 )
 
@@ -231,7 +231,7 @@ type observer struct {
 	last             postgres.Status
 	startedAt        time.Duration // start of the observation that produced last
 	seq              uint64        // its sequence number
-	// requestedAt and askedNth are the start and number of the last requested observation. A cycle that requested one does
+	// requestedAt and requestedSeq are the start and number of the last requested observation. A cycle that requested one does
 	// not accept a periodic observation, which may use cached data.
 	requestedAt  time.Duration
 	requestedSeq uint64
@@ -374,7 +374,7 @@ func (s *Server) CheckpointAfterPromotion(ctx context.Context) {
 	})
 }
 
-// TrackUpstreamLoss updates Lost and Alone. They stay set until the server is pointed at a member again.
+// TrackUpstreamLoss updates UpstreamLost and Reconnected. They stay set until the server is pointed at a member again.
 func (s *Server) TrackUpstreamLoss() {
 	switch {
 	case s.Responding && s.Role != postgres.RoleReplica:

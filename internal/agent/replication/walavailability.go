@@ -74,12 +74,12 @@ type walGap struct {
 	// An automatic clone replaces the data that the previous one preserved, so the next one waits until notBefore.
 	notBefore, recloneBackoff time.Duration
 
-	// lastRetry is the time of the last reload that only made the WAL receiver retry, and nudges is the backoff.
+	// lastRetry is the time of the last reload that only made the WAL receiver retry, and retryBackoff is the backoff.
 	lastRetry, retryBackoff time.Duration
 }
 
 // Reconcile checks whether the leader still has the WAL that this replica needs, if the replica is behind and has not
-// advanced for a while. A standby leader checks the remote cluster, whose WAL ends at outside.
+// advanced for a while. A standby leader checks the remote cluster, whose WAL ends at remoteLSN.
 func (s *WALAvailability) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	seen, now, leader, end := s.server.Status, s.host.Now(), s.store.Leader.Name, s.store.Status.Optime
 	if now-s.clonedAt > cloneProblemRetention {

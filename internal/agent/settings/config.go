@@ -230,7 +230,7 @@ func (c *Config) StartTimeout() time.Duration {
 	return max(c.PrimaryStartTimeout, 10*time.Second) // 0 means immediately. The policy uses the same minimum.
 }
 
-// Reload rereads the local settings and calls taken once they are in effect.
+// Reload rereads the local settings and calls onApplied once they are in effect.
 func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error) {
 	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.reloading }) {
 		return nil, fmt.Errorf("another reload is in progress: %w", ctx.Err())

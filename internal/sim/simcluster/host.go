@@ -163,7 +163,7 @@ func (h *host) setWaitTimer(k *coroutine, wait int, at time.Duration) {
 	})
 }
 
-// await starts an operation with begin and waits for it to call answer. It returns ctx.Err() if ctx is done first.
+// await starts an operation with begin and waits for it to call respond. It returns ctx.Err() if ctx is done first.
 func (h *host) await(ctx context.Context, begin func(respond func())) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -241,7 +241,7 @@ func (scripts) BeforeStop(context.Context) error { return nil }
 // peers is a client of the other members' REST API.
 type peers struct{ a *agent }
 
-// send makes a request to the member at url. answer runs on that member, and answered runs here unless the response is
+// send makes a request to the member at url. respond runs on that member, and responded runs here unless the response is
 // lost.
 func (a *agent) send(url string, loss float64, respond func(to *Node), responded func()) {
 	w := a.w

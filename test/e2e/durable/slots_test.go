@@ -189,7 +189,7 @@ func (f *reading) end() wal.LSN {
 	return at
 }
 
-// compare compares the ledger with the cluster.
+// compare compares the received commits with the cluster.
 func (f *reading) compare() {
 	f.t.Helper()
 	for _, w := range f.writers {

@@ -18,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// Net simulates a wide-area network: one network namespace per Place, connected by links with latency. The test process
-// is in place 0. Place i uses 10.i.0.0/16. Net requires the environment of MainPrivileged: CAP_NET_ADMIN,
+// Net simulates a wide-area network: one Namespace per site, connected by links with latency. The test process
+// is in site 0. Site i uses 10.i.0.0/16. Net requires the environment of MainPrivileged: CAP_NET_ADMIN,
 // CAP_SYS_ADMIN, CAP_DAC_OVERRIDE and a private network namespace. Namespaces and devices disappear with the processes
 // that use them.
 type Net struct {
@@ -44,7 +44,7 @@ type packet struct {
 }
 
 // NewNet creates a network whose place i has the addresses 10.i.0.1 to 10.i.0.9. delay returns the one-way latency
-// between two places.
+// between two sites.
 func NewNet(t testing.TB, sites int, delay func(a, b int) time.Duration) *Net {
 	t.Helper()
 	n := &Net{delay: delay, done: make(chan struct{})}

@@ -100,7 +100,7 @@ func (d *Node) network() string {
 	return "127.0.0.1/32"
 }
 
-// sockets returns the Unix socket directory. In a Place all servers use the same port, so each needs its own.
+// sockets returns the Unix socket directory. In a Namespace all servers use the same port, so each needs its own.
 func (d *Node) sockets() string {
 	if d.netns == nil {
 		return d.C.Root
