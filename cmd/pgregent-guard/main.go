@@ -1,5 +1,5 @@
 // Command pgregent-guard is the guard as a program of its own, smaller in memory than a re-executed daemon. The daemon
-// starts it; nobody else needs to.
+// starts it; it is not run manually.
 package main
 
 import (

@@ -79,7 +79,7 @@ func raceCreate(e *env) {
 
 func raceUpdate(e *env) { e.raceUpdates(racers, func(round int) bool { return round < rounds }) }
 
-// raceLong runs two racers for a thousand rounds, or as many as Harness.Effort allows.
+// raceLong runs two racers for a thousand rounds, or as many as Harness.RaceDuration allows.
 func raceLong(e *env) {
 	end := time.Now().Add(e.h.RaceDuration)
 	e.raceUpdates(2, func(round int) bool { return round < 1000 && (round < 50 || time.Now().Before(end)) })

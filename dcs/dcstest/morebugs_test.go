@@ -277,7 +277,7 @@ func withShortTimeout(w *world) {
 	})(w)
 }
 
-// onFault calls f when a trouble begins and when it ends.
+// onFault calls f when a network fault begins and when it ends.
 func onFault(w *world, f func(on bool)) {
 	disturb := w.h.InjectFault
 	w.h.InjectFault = func(t testing.TB, fault NetworkFault) func() {

@@ -45,7 +45,7 @@ type Event struct {
 	Began time.Time `json:"began,omitzero"`
 
 	Epoch    uint64       `json:"epoch,omitempty"`    // the lease epoch concerned
-	Timeline wal.Timeline `json:"timeline,omitempty"` // leads, follows, promoted
+	Timeline wal.Timeline `json:"timeline,omitempty"` // BecamePrimary, Follows, Promoted
 	// Other is the other member involved: the one followed, the previous leader, or the successor.
 	Other string `json:"other,omitempty"`
 	// Reason is the reason code of a decision (docs/reference/reasons.md) or the kind of an operation. Detail is the
@@ -53,10 +53,10 @@ type Event struct {
 	Reason string `json:"reason,omitempty"`
 	Detail string `json:"detail,omitempty"`
 
-	// Last describes the previous leader (leads, vacant), or the member's own previous run if that ended without a
+	// Last describes the previous leader (BecamePrimary, NoLeader), or the member's own previous run if that ended without a
 	// recorded shutdown (started).
 	Last *PreviousLeader `json:"last,omitempty"`
-	// Unseen reports whether the server went unmonitored for a while after it was last the primary (leads, follows). It
+	// Unseen reports whether the server went unmonitored for a while after it was last the primary (BecamePrimary, Follows). It
 	// may have accepted writes during that time.
 	Unseen bool `json:"unseen,omitempty"`
 	// Planned reports whether the server was stopped for a switchover (stops).

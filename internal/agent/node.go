@@ -381,7 +381,7 @@ func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) boo
 	return !n.stopping || n.host.Now() < n.stopAt+n.cfg.StopTimeout
 }
 
-// ExitReason describes why Run returns.
+// exitReason describes why Run returns.
 func (n *Node) exitReason(err error) string {
 	switch {
 	case err != nil:

@@ -83,7 +83,7 @@ var errReplaced = errors.New("promotion was canceled by a more urgent task")
 // errWALPositionChanged ends a promotion if the server's WAL position has changed since the decision.
 var errWALPositionChanged = errors.New("the WAL position changed after the decision to promote")
 
-// RecordIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
+// recordIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
 //
 // in.From is the position that the decision compared with the lease metadata and the other members. pre_promote may
 // have run for a long time since. A server at another position has WAL that was never compared (invariant I12), so the
@@ -151,7 +151,7 @@ func (n *Node) trackHungRestore() {
 	n.postgres.UpdateRestoreSuspension(hung, isPrimary || otherIsPrimary || n.config.StandbyCluster)
 }
 
-// BeforePromotion sets synchronous_standby_names to the members that the next election will consult, so that the next
+// beforePromotion sets synchronous_standby_names to the members that the next election will consult, so that the next
 // leader has every commit. If there is no sync key yet, as in a former standby cluster, commits block until a
 // synchronous standby is chosen.
 func (n *Node) beforePromotion(ctx context.Context) error {

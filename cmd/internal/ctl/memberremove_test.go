@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// TestRemoveMember in internal/agent checks the leader's part, and TestMembersGuide in test/e2e/operate checks both.
+// TestMemberRemove in internal/agent checks the leader's part, and TestMembersGuide in test/e2e/operate checks both.
 func TestMemberRemove(t *testing.T) {
 	f := newFixture(t)
 	f.input = "y\n"

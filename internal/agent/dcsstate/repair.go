@@ -94,7 +94,7 @@ func (t *Tracker) planRepair(snap dcs.Snapshot) *repairPlan {
 	switch {
 	case missedRepair && leaderSinceRepair:
 		// A member with older knowledge has repaired the DCS, and a leader has maintained the keys since. Only the
-		// configuration is still outdated, unless somebody has edited it.
+		// configuration is still outdated, unless it has been edited since.
 		plan := &repairPlan{first: marker.First}
 		if marker.ConfigSum == configSum(keyValue(snap, cluster.KeyConfig)) {
 			plan.keys = []string{cluster.KeyConfig}

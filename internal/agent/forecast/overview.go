@@ -202,7 +202,7 @@ func unreachableState(err error) string {
 
 const stateUnreachable = "unreachable"
 
-// LastContact returns when any member last heard from the given one. Only the leader is monitored.
+// lastContact returns when any member last heard from the given one. Only the leader is monitored.
 func (s *clusterView) lastContact(member string) (at time.Time) {
 	for _, a := range s.statuses {
 		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderLastSeen.After(at) {

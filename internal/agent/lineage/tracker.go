@@ -117,7 +117,7 @@ func (p *Tracker) Abandoned(preserved bool) error {
 	return p.save()
 }
 
-// stopsFor is called before PostgreSQL is stopped for an operator's request. It durably records that the server must be
+// MarkRestartDue is called before PostgreSQL is stopped for an operator's request. It durably records that the server must be
 // started again, even in a pause or after an agent restart.
 func (p *Tracker) MarkRestartDue() error {
 	p.RestartDue = true

@@ -29,7 +29,7 @@ type Archive struct {
 	server   *pgserver.Server
 	lease    *leaseholder.Holder
 
-	timeline       wal.Timeline  // that this node leads on and the other fields refer to; 0 if not the leader
+	timeline       wal.Timeline  // the timeline that the other fields refer to; 0 if not the leader
 	from           wal.LSN       // start of the WAL that the previous leader had not archived; 0 if none is known
 	settled        bool          // all WAL since from has been processed
 	missing        []string      // WAL files that were not found
