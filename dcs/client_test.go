@@ -117,26 +117,26 @@ func TestLimitsCheck(t *testing.T) {
 // contextIgnoringStore blocks every call until answer is closed.
 type contextIgnoringStore struct {
 	dcs.Store
-	answer chan struct{}
+	respond chan struct{}
 }
 
 func (d contextIgnoringStore) Read(context.Context) (dcs.Snapshot, error) {
-	<-d.answer
+	<-d.respond
 	return dcs.Snapshot{}, nil
 }
 
 func (d contextIgnoringStore) Commit(context.Context, dcs.Txn) (dcs.Result, error) {
-	<-d.answer
+	<-d.respond
 	return dcs.Result{}, nil
 }
 
 func (d contextIgnoringStore) Watch(context.Context, ...string) (<-chan struct{}, error) {
-	<-d.answer
+	<-d.respond
 	return nil, nil
 }
 
 func (d contextIgnoringStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	<-d.answer
+	<-d.respond
 	return d.Store.OpenSession(context.WithoutCancel(ctx), ttl)
 }
 
@@ -158,11 +158,11 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 	var s dcs.Store = mem
 	mem.Inject(memory.Hang, 0)
 	if ignores {
-		answer := make(chan struct{})
+		respond := make(chan struct{})
 		defer synctest.Wait()
-		defer close(answer)
+		defer close(respond)
 		mem.Clear()
-		s = contextIgnoringStore{mem, answer}
+		s = contextIgnoringStore{mem, respond}
 	}
 	c := dcs.NewClient(s, &dcs.ClientOptions{Timeout: timeout})
 	limit := time.Hour
@@ -200,12 +200,12 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 func TestClientClosesALateSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := memory.NewServer(memory.NewManualClock())
-		answer := make(chan struct{})
-		c := dcs.NewClient(contextIgnoringStore{srv.Open("p"), answer}, &dcs.ClientOptions{Timeout: time.Second})
+		respond := make(chan struct{})
+		c := dcs.NewClient(contextIgnoringStore{srv.Open("p"), respond}, &dcs.ClientOptions{Timeout: time.Second})
 		if _, err := c.OpenSession(t.Context(), time.Minute); !errors.Is(err, dcs.ErrUnknown) {
 			t.Fatalf("OpenSession: %v", err)
 		}
-		close(answer)
+		close(respond)
 		synctest.Wait()
 		if srv.ExpireSession("session-1") {
 			t.Error("the late session is still open")

@@ -28,10 +28,10 @@ type contestedClaim struct {
 func (n *updater) claim(found string, e callbacks.Event) (string, error) {
 	// Escaping removes spaces and all characters that a TXT record would quote.
 	scope, member := url.QueryEscape(e.Scope), url.QueryEscape(e.Member)
-	mine := fmt.Sprintf("scope=%s epoch=%d member=%s since=%s", scope, e.Epoch, member,
+	ownClaim := fmt.Sprintf("scope=%s epoch=%d member=%s since=%s", scope, e.Epoch, member,
 		time.Now().UTC().Format(time.RFC3339Nano))
 	if found == "" {
-		return mine, nil
+		return ownClaim, nil
 	}
 	var other struct {
 		scope, member, since string
@@ -48,7 +48,7 @@ func (n *updater) claim(found string, e callbacks.Event) (string, error) {
 	case other.epoch == e.Epoch && other.member == member:
 		return found, nil
 	case other.epoch < e.Epoch:
-		return mine, nil
+		return ownClaim, nil
 	case found != n.contestedClaim.claim:
 		n.contestedClaim = contestedClaim{claim: found, until: e.Until}
 	case e.Until != n.contestedClaim.until:
@@ -56,7 +56,7 @@ func (n *updater) claim(found string, e callbacks.Event) (string, error) {
 		n.contestedClaim.renewed++
 	}
 	if n.contestedClaim.renewed >= renewalsBeforeTakeover {
-		return mine, nil
+		return ownClaim, nil
 	}
 	return "", fmt.Errorf("%s is claimed by %s with epoch %d (TXT record %s), but this member is the leader with epoch %d: "+
 		"it takes over the name after a few lease renewals, or when that record is deleted",

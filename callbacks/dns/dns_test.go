@@ -202,8 +202,8 @@ func holdUpdates(t *testing.T, server string) *delayingProxy {
 				l.held <- packet
 				continue
 			}
-			if answer := l.forward(packet); answer != nil {
-				_, _ = conn.WriteTo(answer, from)
+			if response := l.forward(packet); response != nil {
+				_, _ = conn.WriteTo(response, from)
 			}
 		}
 	}()
@@ -218,23 +218,23 @@ func (l *delayingProxy) forward(packet []byte) []byte {
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
-	answer := make([]byte, 4096)
+	response := make([]byte, 4096)
 	if _, err := conn.Write(packet); err != nil {
 		return nil
 	}
-	size, err := conn.Read(answer)
+	size, err := conn.Read(response)
 	if err != nil {
 		return nil
 	}
-	return answer[:size]
+	return response[:size]
 }
 
 // release forwards the oldest held update and returns the server's response code.
 func (l *delayingProxy) release() int {
 	l.t.Helper()
-	answer := l.forward(<-l.held)
-	require.NotNil(l.t, answer)
-	return int(answer[3] & 0xF)
+	response := l.forward(<-l.held)
+	require.NotNil(l.t, response)
+	return int(response[3] & 0xF)
 }
 
 // When two leaders update concurrently, the newer one wins regardless of timing.

@@ -35,10 +35,10 @@ func New(commands map[callbacks.Action]string) *Scripts { return &Scripts{comman
 
 // Set replaces the command lines and their timeout. With a limit of 0, a script runs until a newer event replaces it.
 // Running scripts are not affected.
-func (s *Scripts) Set(commands map[callbacks.Action]string, limit time.Duration) {
+func (s *Scripts) Set(commands map[callbacks.Action]string, timeout time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.commands, s.timeout = commands, limit
+	s.commands, s.timeout = commands, timeout
 }
 
 // Apply runs the action's script and waits for it to exit. If ctx is canceled or the timeout expires, the script's
@@ -68,11 +68,11 @@ func (s *Scripts) Options() callbacks.Options {
 }
 
 // WithTimeout is like context.WithTimeout, with a cause that states the timeout. A limit of 0 or less disables the timeout.
-func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	if limit <= 0 {
+func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout <= 0 {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v and was killed", limit))
+	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v and was killed", timeout))
 }
 
 // Run executes a command line with additional arguments and waits for it to exit. See Split for the syntax. If ctx is

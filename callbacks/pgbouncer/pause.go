@@ -82,7 +82,7 @@ const pollInterval = 20 * time.Millisecond
 
 // pauseClients sends PAUSE and waits for transactions to finish. Even after an error the clients stay paused until the
 // next primary resumes them: the demotion aborts the unfinished transactions, and other clients are unaffected.
-func (p pauseAttempt) pauseClients(limit time.Duration) error {
+func (p pauseAttempt) pauseClients(timeout time.Duration) error {
 	began := time.Now()
 	err := p.command.send("PAUSE")
 	for already := false; err == nil; {
@@ -101,8 +101,8 @@ func (p pauseAttempt) pauseClients(limit time.Duration) error {
 			return nil
 		case t.transactions == 0 && t.sessions > 0:
 			return fmt.Errorf("%d sessions will be disconnected: their pool_mode is session, so they keep their server connections", t.sessions)
-		case time.Since(began) >= limit:
-			return fmt.Errorf("%d transactions did not finish within %v and will be aborted", t.transactions, limit)
+		case time.Since(began) >= timeout:
+			return fmt.Errorf("%d transactions did not finish within %v and will be aborted", t.transactions, timeout)
 		}
 	}
 	return unresponsiveError(err)

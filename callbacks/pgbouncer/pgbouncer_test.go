@@ -72,7 +72,7 @@ func start(t *testing.T, at *server, settings ...string) *bouncerserver.Server {
 	return s
 }
 
-func requireBlocked(t *testing.T, got <-chan answer) {
+func requireBlocked(t *testing.T, got <-chan response) {
 	t.Helper()
 	select {
 	case a := <-got:
@@ -81,7 +81,7 @@ func requireBlocked(t *testing.T, got <-chan answer) {
 	}
 }
 
-func requireCompletes(t *testing.T, got <-chan answer, within time.Duration) {
+func requireCompletes(t *testing.T, got <-chan response, within time.Duration) {
 	t.Helper()
 	select {
 	case a := <-got:
@@ -164,7 +164,7 @@ func TestLoginInProgress(t *testing.T) {
 
 	at.loginGate.Lock()
 	asked := first.ask()
-	at.awaitLogin(t, func() <-chan answer { require.Equal(t, []error{nil}, m.becomePrimary(0)); return nil })
+	at.awaitLogin(t, func() <-chan response { require.Equal(t, []error{nil}, m.becomePrimary(0)); return nil })
 	another := second.ask()
 	requireBlocked(t, another)
 	at.loginGate.Unlock()
@@ -193,7 +193,7 @@ func TestFrozen(t *testing.T) {
 	at := serve(t)
 	alive, frozen := start(t, at), start(t, at)
 	m := join(t, 0, alive, frozen)
-	theirs := dial(t, frozen.DSN())
+	frozenConn := dial(t, frozen.DSN())
 	frozen.Signal(osproc.SIGSTOP)
 
 	paused := make(chan error, 1)
@@ -211,7 +211,7 @@ func TestFrozen(t *testing.T) {
 	require.ErrorContains(t, errs[1], "this member cannot resume the pooler")
 	frozen.Signal(osproc.SIGCONT)
 	require.Equal(t, []error{nil, nil}, m.renewed())
-	requireCompletes(t, theirs.ask(), time.Second)
+	requireCompletes(t, frozenConn.ask(), time.Second)
 }
 
 // A stalled former leader may pause the poolers after the failover, so the new leader keeps resuming them for a while.

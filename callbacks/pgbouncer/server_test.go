@@ -44,7 +44,7 @@ func serve(t *testing.T) *server {
 }
 
 // awaitLogin calls f and waits until a pooler has started a login.
-func (s *server) awaitLogin(t *testing.T, f func() <-chan answer) <-chan answer {
+func (s *server) awaitLogin(t *testing.T, f func() <-chan response) <-chan response {
 	t.Helper()
 	before := s.logins.Load()
 	a := f()
@@ -121,13 +121,13 @@ func (c client) do(text string) error {
 }
 
 // ask runs a query in the background and reports its result and completion time.
-func (c client) ask() <-chan answer {
-	got := make(chan answer, 1)
-	go func() { err := c.do("SELECT"); got <- answer{err, time.Now()} }()
+func (c client) ask() <-chan response {
+	got := make(chan response, 1)
+	go func() { err := c.do("SELECT"); got <- response{err, time.Now()} }()
 	return got
 }
 
-type answer struct {
+type response struct {
 	err error
 	at  time.Time
 }

@@ -243,14 +243,14 @@ func networkBugs() []bug {
 			})},
 		{name: "a watch misses changes during an outage", cases: []string{"Outage/ChangeDuringOutageWakes"},
 			make: func(w *world) {
-				var silent atomic.Bool
-				deafAfter(&silent)(w)
+				var dropping atomic.Bool
+				deafAfter(&dropping)(w)
 				block := w.h.Block
 				w.h.Block = func(t testing.TB) func() {
 					t.Helper()
 					undo := block(t)
-					silent.Store(true)
-					return func() { silent.Store(false); undo() }
+					dropping.Store(true)
+					return func() { dropping.Store(false); undo() }
 				}
 			}},
 		{name: "leaks a connection", cases: []string{"Close/NoConnectionLeft"},

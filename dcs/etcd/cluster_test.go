@@ -224,10 +224,10 @@ func TestDiscovery(t *testing.T) {
 
 // An endpoint of another cluster is never used, even if it is the only one left.
 func TestForeignCluster(t *testing.T) {
-	mine, other := etcdserver.Start(t, 1), etcdserver.Start(t, 1)
-	s := open(t, etcd.Config{Endpoints: []string{mine.URLs()[0], other.URLs()[0]}, UseProxies: true})
+	own, other := etcdserver.Start(t, 1), etcdserver.Start(t, 1)
+	s := open(t, etcd.Config{Endpoints: []string{own.URLs()[0], other.URLs()[0]}, UseProxies: true})
 	ses := session(t, s, 30*time.Second)
-	mine.Kill(0)
+	own.Kill(0)
 	// A Commit on the failing connection would have an unknown outcome, whereas a Read moves on to the other endpoint.
 	ctx, cancel := within(300 * time.Millisecond)
 	defer cancel()
@@ -247,7 +247,7 @@ func TestForeignCluster(t *testing.T) {
 	if got, _ := value(there, "k"); got != "" {
 		t.Error("the other cluster was written to")
 	}
-	mine.Restart(0)
+	own.Restart(0)
 	if _, err := put(s, "k", "v", dcs.Absent); err != nil {
 		t.Errorf("after the original cluster returned: %v", err)
 	}
@@ -392,18 +392,18 @@ func TestOpenUnreachable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	silent := l.Addr().String() // the kernel accepts connections, but nothing responds
+	unresponsive := l.Addr().String() // the kernel accepts connections, but nothing responds
 	defer l.Close()
-	closed := dcstest.NewProxy(t, silent)
+	closed := dcstest.NewProxy(t, unresponsive)
 	closed.SetMode(dcstest.Refuse)
 	ctx, cancel := within(500 * time.Millisecond)
 	defer cancel()
 	start := time.Now()
-	_, err = etcd.Open(ctx, etcd.Config{Endpoints: []string{silent, closed.Addr()}, Prefix: "/service/x"})
+	_, err = etcd.Open(ctx, etcd.Config{Endpoints: []string{unresponsive, closed.Addr()}, Prefix: "/service/x"})
 	if took := time.Since(start); err == nil || took > 5*time.Second {
 		t.Fatalf("%v after %v", err, took)
 	}
-	for _, want := range []string{silent, closed.Addr(), "connection refused"} {
+	for _, want := range []string{unresponsive, closed.Addr(), "connection refused"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %q, want it to contain %q", err, want)
 		}

@@ -125,8 +125,8 @@ func (p *pool) reconfigure(c Config) {
 }
 
 // closeLater closes connections after a delay, because calls may still be using them.
-func closeLater(limit time.Duration, all ...*clientv3.Client) {
-	time.AfterFunc(limit, func() {
+func closeLater(timeout time.Duration, all ...*clientv3.Client) {
+	time.AfterFunc(timeout, func() {
 		for _, cl := range all {
 			_ = cl.Close() // it only reports the canceled context
 		}

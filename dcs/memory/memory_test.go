@@ -219,10 +219,10 @@ func TestWatchOnTheProcessClock(t *testing.T) {
 func TestManualClock(t *testing.T) {
 	clock := memory.NewManualClock()
 	var fired []time.Duration
-	note := func() { fired = append(fired, clock.Now()) }
-	clock.AfterFunc(3, note)
-	clock.AfterFunc(1, func() { note(); clock.AfterFunc(1, note) })
-	clock.AfterFunc(2, note)()
+	record := func() { fired = append(fired, clock.Now()) }
+	clock.AfterFunc(3, record)
+	clock.AfterFunc(1, func() { record(); clock.AfterFunc(1, record) })
+	clock.AfterFunc(2, record)()
 	timer := clock.Timer(5)
 	if next, ok := clock.Next(); next != 1 || !ok {
 		t.Errorf("Next: %v, %v", next, ok)

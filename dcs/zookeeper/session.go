@@ -235,10 +235,10 @@ func (n *session) Close(ctx context.Context) error {
 
 // closeGracefully closes the link's session, waiting up to limit, and then stops the link. It reports whether the
 // server confirmed.
-func (l *link) closeGracefully(limit time.Duration) bool { return l.end(dcs.ErrClosed, limit) }
+func (l *link) closeGracefully(timeout time.Duration) bool { return l.end(dcs.ErrClosed, timeout) }
 
 // end is like closeGracefully. If the server does not confirm, later calls fail with reason.
-func (l *link) end(reason error, limit time.Duration) (confirmed bool) {
+func (l *link) end(reason error, timeout time.Duration) (confirmed bool) {
 	defer func() {
 		if confirmed {
 			reason = dcs.ErrSessionLost
@@ -252,7 +252,7 @@ func (l *link) end(reason error, limit time.Duration) (confirmed bool) {
 		return false
 	}
 	go l.zk.Close() // takes at most a second, or less once the link stops
-	timer := time.NewTimer(limit)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-l.closed:

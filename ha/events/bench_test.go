@@ -27,13 +27,13 @@ func eventsFor(leaders int) (all []events.Event) {
 				time.Duration(k-8)*time.Millisecond)
 		}
 		emit(events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
-			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: now.Add(-time.Second), Released: true,
+			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, LastSeen: now.Add(-time.Second), Released: true,
 				Complete: true}}, 0)
 		emit(events.Event{Member: next, What: events.Operation, Took: lease.Seconds(2 * time.Second)}, time.Second)
 		for _, name := range names {
 			if name != next {
 				emit(events.Event{Member: name, What: events.Follows, Other: next, Epoch: epoch, Timeline: on,
-					Began: now, Aside: &events.Divergence{}}, 2*time.Second)
+					Began: now, Divergence: &events.Divergence{}}, 2*time.Second)
 			}
 		}
 	}

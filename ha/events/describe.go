@@ -72,7 +72,7 @@ func (h *history) nextRoleEvent(t term) *Event {
 
 // rejoinEvent returns the result of nextRoleEvent if it records a rejoin as a replica, and nil otherwise.
 func (h *history) rejoinEvent(t term) *Event {
-	if e := h.nextRoleEvent(t); e != nil && e.What == Follows && e.Aside != nil {
+	if e := h.nextRoleEvent(t); e != nil && e.What == Follows && e.Divergence != nil {
 		return e
 	}
 	return nil
@@ -101,13 +101,13 @@ func (h *history) after(last, next term) string {
 				e.Member, e.Other, formatTimeOfDay(e.At))
 		}
 		return fmt.Sprintf("%s is not known to have rejoined", last.member)
-	case e.Aside.Copied:
+	case e.Divergence.Copied:
 		return fmt.Sprintf("%s rejoined as a replica of %s at %s; it was reinitialized, and its old data directory "+
 			"was preserved", e.Member,
 			e.Other, formatTimeOfDay(e.At))
-	case e.Aside.Bytes > 0:
+	case e.Divergence.Bytes > 0:
 		return fmt.Sprintf("%s rejoined as a replica of %s at %s; %d bytes of diverged WAL were saved in %s", e.Member,
-			e.Other, formatTimeOfDay(e.At), e.Aside.Bytes, e.Aside.SavedTo)
+			e.Other, formatTimeOfDay(e.At), e.Divergence.Bytes, e.Divergence.SavedTo)
 	}
 	return fmt.Sprintf("%s rejoined as a replica of %s at %s, with no diverged WAL", e.Member, e.Other, formatTimeOfDay(e.At))
 }
@@ -128,9 +128,9 @@ func rollbackLoss(last, next term) (Loss, bool) {
 	switch {
 	case l.RolledBack == "" || l.Kept || l.Complete:
 		return Loss{}, false
-	case l.Lacked > 0:
-		return Loss{Bytes: l.Lacked, Text: fmt.Sprintf("at least %d bytes of WAL, because the data directory of %s "+
-			"was rolled back", l.Lacked, l.RolledBack)}, true
+	case l.MissingBytes > 0:
+		return Loss{Bytes: l.MissingBytes, Text: fmt.Sprintf("at least %d bytes of WAL, because the data directory of %s "+
+			"was rolled back", l.MissingBytes, l.RolledBack)}, true
 	}
 	return Loss{Text: fmt.Sprintf("unknown; the data directory of %s was rolled back", l.RolledBack)}, true
 }
@@ -149,7 +149,7 @@ func (h *history) loss(last, next term) Loss {
 	l, rejoin := predecessorInfo(last, next), h.rejoinEvent(last)
 	from := l.From
 	if from.LSN == 0 && rejoin != nil && rejoin.Epoch != 0 && next.hasEpoch(rejoin.Other, rejoin.Epoch) {
-		from = rejoin.Aside.Fork // the next leader did not record it; use the fork point that the last one found
+		from = rejoin.Divergence.Fork // the next leader did not record it; use the fork point that the last one found
 	}
 	switch {
 	case l.Complete:
@@ -160,22 +160,22 @@ func (h *history) loss(last, next term) Loss {
 			"(synchronous_mode: %s)",
 			next.member, l.Synchronous)}
 	// A Patroni leader is excluded: Patroni may have rewound the data without a record.
-	case rejoin != nil && !rejoin.Aside.Copied && rejoin.Aside.Bytes == 0 && next.first != 0 && rejoin.Epoch != 0:
+	case rejoin != nil && !rejoin.Divergence.Copied && rejoin.Divergence.Bytes == 0 && next.first != 0 && rejoin.Epoch != 0:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s rejoined, and %s had all of its WAL",
 			last.member, next.member)}
-	case rejoin != nil && rejoin.Aside.bytesBeyond(from) > 0:
-		bytes := rejoin.Aside.bytesBeyond(from)
+	case rejoin != nil && rejoin.Divergence.bytesBeyond(from) > 0:
+		bytes := rejoin.Divergence.bytesBeyond(from)
 		where := "next to the data directory of " + last.member
-		if !rejoin.Aside.Copied {
-			where = fmt.Sprintf("on %s in %s", last.member, rejoin.Aside.SavedTo)
+		if !rejoin.Divergence.Copied {
+			where = fmt.Sprintf("on %s in %s", last.member, rejoin.Divergence.SavedTo)
 		}
 		return Loss{Certain: true, Bytes: bytes, Text: fmt.Sprintf("%d bytes of WAL that %s had written and %s had "+
 			"not received; the WAL is saved %s",
 			bytes, last.member, next.member, where)}
-	case l.Lacked > 0:
-		return Loss{Bytes: l.Lacked, Text: fmt.Sprintf("at least %d bytes of WAL that %s had written and %s had not "+
+	case l.MissingBytes > 0:
+		return Loss{Bytes: l.MissingBytes, Text: fmt.Sprintf("at least %d bytes of WAL that %s had written and %s had not "+
 			"received; the exact amount will be known when %s rejoins",
-			l.Lacked, last.member, next.member, last.member)}
+			l.MissingBytes, last.member, next.member, last.member)}
 	}
 	if rejoin != nil {
 		return Loss{Text: fmt.Sprintf("unknown; %s rejoined, but there is no record of which of its commits %s lacked",

@@ -62,8 +62,8 @@ type Event struct {
 	// Planned reports whether the server was stopped for a switchover (stops).
 	Planned bool `json:"planned,omitempty"`
 
-	Aside *Divergence   `json:"aside,omitempty"`   // what happened to WAL that Other lacked (follows)
-	Took  lease.Seconds `json:"seconds,omitempty"` // operation
+	Divergence *Divergence   `json:"aside,omitempty"`   // what happened to WAL that Other lacked (follows)
+	Took       lease.Seconds `json:"seconds,omitempty"` // operation
 	// Phases holds the phases of an operation.
 	Phases []Phase `json:"phases,omitempty"`
 }
@@ -75,20 +75,20 @@ type PreviousLeader struct {
 	Released bool   `json:"released,omitempty"` // it had released the lease
 	// Timeline distinguishes the terms of a Patroni member, which have no epochs. It is 0 for other members.
 	Timeline wal.Timeline `json:"timeline,omitempty"`
-	// Heard is the last sign of activity from the leader, and By is its source: the lease record or a replicated
+	// LastSeen is the last sign of activity from the leader, and By is its source: the lease record or a replicated
 	// commit.
-	Heard time.Time `json:"heard,omitzero"`
-	By    string    `json:"by,omitempty"`
+	LastSeen time.Time `json:"heard,omitzero"`
+	By       string    `json:"by,omitempty"`
 	// Version is the version of the lease record, or 0 if the source was a commit. If several members saw the same
 	// version, the earliest observation counts.
 	Version uint64 `json:"version,omitempty"`
-	// Taken is when the successor acquired the lease, and From is where the successor's own WAL begins.
-	Taken time.Time    `json:"taken,omitzero"`
-	From  wal.Position `json:"from,omitzero"`
-	// Lacked is the number of bytes of the leader's WAL that the successor is known to have lacked. Complete reports
+	// AcquiredAt is when the successor acquired the lease, and From is where the successor's own WAL begins.
+	AcquiredAt time.Time    `json:"taken,omitzero"`
+	From       wal.Position `json:"from,omitzero"`
+	// MissingBytes is the number of bytes of the leader's WAL that the successor is known to have lacked. Complete reports
 	// that none were missing, because the leader shut down cleanly and published its end of WAL.
-	Lacked   int64 `json:"lacked,omitempty"`
-	Complete bool  `json:"complete,omitempty"`
+	MissingBytes int64 `json:"lacked,omitempty"`
+	Complete     bool  `json:"complete,omitempty"`
 	// RolledBack names a member whose data directory had been rolled back: the next leader, or else the last one.
 	RolledBack string `json:"rolled_back,omitempty"`
 	// Synchronous is the synchronous mode that was in effect, if any. Kept reports whether that mode guarantees that no

@@ -23,9 +23,9 @@ type Leadership struct {
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	From     time.Time    `json:"from"`
 	Until    time.Time    `json:"until,omitzero"` // zero if ongoing
-	// About reports that the start was not observed. From is then when the member acquired the lease or was first seen
+	// Approximate reports that the start was not observed. From is then when the member acquired the lease or was first seen
 	// as the leader.
-	About bool `json:"approximate_start,omitempty"`
+	Approximate bool `json:"approximate_start,omitempty"`
 	// Presumed reports that the end was not observed. Until is then the member's last sign of activity; it may have
 	// accepted writes slightly longer.
 	Presumed bool `json:"presumed_end,omitempty"`
@@ -69,10 +69,10 @@ type Outage struct {
 	// Between explains Unknown and Patroni.
 	Between string `json:"caveat,omitempty"`
 
-	Loss   Loss       `json:"loss"`
-	Phases []Phase    `json:"phases,omitempty"`    // where the time was spent, in order
-	Spent  string     `json:"breakdown,omitempty"` // Phases as a sentence
-	Notes  []Decision `json:"decisions,omitempty"` // decisions around the outage, oldest first
+	Loss         Loss       `json:"loss"`
+	Phases       []Phase    `json:"phases,omitempty"`    // where the time was spent, in order
+	PhaseSummary string     `json:"breakdown,omitempty"` // Phases as a sentence
+	Notes        []Decision `json:"decisions,omitempty"` // decisions around the outage, oldest first
 }
 
 // Loss describes the acknowledged data that was lost in an outage.

@@ -151,7 +151,7 @@ func (h *history) mayHaveResumed(last, next term) bool {
 	}
 	for _, e := range h.leaderInfos {
 		if e.What == Started && e.Member == last.member && e.At.After(last.until.at) {
-			return e.Last.Heard.Before(next.from.at)
+			return e.Last.LastSeen.Before(next.from.at)
 		}
 	}
 	return false

@@ -11,14 +11,14 @@ import (
 
 // Kinds of remarks.
 const (
-	RemarkLost   = "events-missing" // a member's events are missing; only other members' events cover that time
-	RemarkStore  = "dcs-outage"     // members could not reach the DCS
-	RemarkPaused = "paused"         // the cluster was paused
-	RemarkAway   = "absent"         // a member was absent
+	IncidentEventsMissing = "events-missing" // a member's events are missing; only other members' events cover that time
+	IncidentDCSOutage     = "dcs-outage"     // members could not reach the DCS
+	IncidentPaused        = "paused"         // the cluster was paused
+	IncidentMemberAbsent  = "absent"         // a member was absent
 )
 
-// Remark describes a notable interval that is not itself an outage.
-type Remark struct {
+// Incident describes a notable interval that is not itself an outage.
+type Incident struct {
 	Kind    string    `json:"kind"`
 	Members []string  `json:"members,omitempty"` // the affected members, sorted; empty for the whole cluster
 	From    time.Time `json:"from,omitzero"`     // zero means from the beginning
@@ -26,8 +26,8 @@ type Remark struct {
 	Text    string    `json:"text"`              // the remark as a sentence
 }
 
-// Remarks returns the remarks derived from the events of all members, newest first.
-func Remarks(all []Event, now time.Time) (remarks []Remark) {
+// Incidents returns the remarks derived from the events of all members, newest first.
+func Incidents(all []Event, now time.Time) (incidents []Incident) {
 	var relevant []Event // the few events that are relevant
 	for _, e := range all {
 		if slices.Contains([]string{LogGap, DCSUnreachable, Paused, Started, MemberAbsent}, e.What) {
@@ -40,26 +40,26 @@ func Remarks(all []Event, now time.Time) (remarks []Remark) {
 		if !e.Since.IsZero() {
 			when = formatInterval(e.Since, e.At)
 		}
-		remarks = append(remarks, Remark{Kind: RemarkLost, Members: []string{e.Member}, From: e.Since, Until: e.At,
+		incidents = append(incidents, Incident{Kind: IncidentEventsMissing, Members: []string{e.Member}, From: e.Since, Until: e.At,
 			Text: fmt.Sprintf("the events of %s %s are lost or corrupt, so this report may be incomplete", e.Member, when)})
 	}
 	for _, a := range h.spans(MemberAbsent, func(e *Event) string { return e.Other }, true) {
 		a.Text = fmt.Sprintf("%s was absent %s", a.Members[0], formatInterval(a.From, a.Until))
-		remarks = append(remarks, a)
+		incidents = append(incidents, a)
 	}
 	for _, s := range h.dcsDown {
 		s.Text = fmt.Sprintf("%s could not reach the DCS %s", strings.Join(s.Members, ", "), formatInterval(s.From, s.Until))
-		remarks = append(remarks, s)
+		incidents = append(incidents, s)
 	}
 	for _, p := range h.paused {
 		p.Text = "the cluster was paused " + formatInterval(p.From, p.Until)
 		if p.Until.IsZero() {
 			p.Text = "the cluster has been paused since " + formatDate(p.From)
 		}
-		remarks = append(remarks, p)
+		incidents = append(incidents, p)
 	}
-	slices.SortStableFunc(remarks, func(a, b Remark) int { return b.end(now).Compare(a.end(now)) })
-	return remarks
+	slices.SortStableFunc(incidents, func(a, b Incident) int { return b.end(now).Compare(a.end(now)) })
+	return incidents
 }
 
 func formatDate(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
@@ -68,7 +68,7 @@ func formatInterval(from, until time.Time) string {
 	return "from " + formatDate(from) + " to " + formatDate(until)
 }
 
-func (r Remark) end(now time.Time) time.Time {
+func (r Incident) end(now time.Time) time.Time {
 	if r.Until.IsZero() {
 		return now
 	}
@@ -76,7 +76,7 @@ func (r Remark) end(now time.Time) time.Time {
 }
 
 // overlap returns how much of the given interval r covers.
-func (r Remark) overlap(from, until time.Time) time.Duration {
+func (r Incident) overlap(from, until time.Time) time.Duration {
 	if r.From.After(from) {
 		from = r.From
 	}
@@ -98,13 +98,13 @@ func (h *history) gap(member string, from, to time.Time) *Event {
 }
 
 // dcsOutages returns the intervals in which the DCS was unreachable, with overlapping ones merged.
-func (h *history) dcsOutages() []Remark {
+func (h *history) dcsOutages() []Incident {
 	return h.spans(DCSUnreachable, func(e *Event) string { return e.Member }, false)
 }
 
 // spans returns the intervals that events of one kind describe. Overlapping intervals are merged per member if each is
 // true, and across members otherwise.
-func (h *history) spans(what string, memberOf func(*Event) string, each bool) (all []Remark) {
+func (h *history) spans(what string, memberOf func(*Event) string, each bool) (all []Incident) {
 	for e := range h.of(what) {
 		name := memberOf(e)
 		i := len(all) - 1
@@ -112,8 +112,8 @@ func (h *history) spans(what string, memberOf func(*Event) string, each bool) (a
 			i--
 		}
 		if i < 0 || !all[i].Until.After(e.Since) {
-			kind := map[string]string{DCSUnreachable: RemarkStore, MemberAbsent: RemarkAway}[what]
-			all = append(all, Remark{Kind: kind, Members: []string{name}, From: e.Since, Until: e.At})
+			kind := map[string]string{DCSUnreachable: IncidentDCSOutage, MemberAbsent: IncidentMemberAbsent}[what]
+			all = append(all, Incident{Kind: kind, Members: []string{name}, From: e.Since, Until: e.At})
 			continue
 		}
 		r := &all[i]
@@ -132,7 +132,7 @@ func (h *history) spans(what string, memberOf func(*Event) string, each bool) (a
 
 // pauses returns the intervals in which the cluster was paused. Each member records the start and the end of a pause,
 // and records the start again after its agent restarts.
-func (h *history) pauses() (all []Remark) {
+func (h *history) pauses() (all []Incident) {
 	open := map[string]bool{} // members that recorded the start of the latest pause but not its end
 	for e := range h.of(Paused, Started) {
 		i := len(all) - 1
@@ -150,7 +150,7 @@ func (h *history) pauses() (all []Remark) {
 			all[i].Until, open[e.Member] = time.Time{}, true
 		default:
 			if open[e.Member] = true; !on {
-				all = append(all, Remark{Kind: RemarkPaused, From: e.At})
+				all = append(all, Incident{Kind: IncidentPaused, From: e.At})
 			}
 		}
 	}
@@ -172,7 +172,7 @@ func (h *history) obstacles(o Outage, until time.Time) (text string) {
 	return text
 }
 
-func (r Remark) timeRange() string {
+func (r Incident) timeRange() string {
 	if r.Until.IsZero() {
 		return "from " + formatTimeOfDay(r.From) + " until now"
 	}
@@ -187,15 +187,15 @@ func (h *history) splitNoticePhase(o Outage) []Phase {
 	rest := time.Duration(o.Phases[0].Took)
 	until := o.Began.Add(rest)
 	var phases []Phase
-	wait := func(name string, all []Remark, counts func(Remark) bool) {
+	wait := func(name string, all []Incident, counts func(Incident) bool) {
 		for _, r := range all {
 			if took := min(r.overlap(o.Began, until), rest); took > 0 && counts(r) {
 				phases, rest = append(phases, Phase{Name: name, Took: lease.Seconds(took)}), rest-took
 			}
 		}
 	}
-	wait(PhasePaused, h.paused, func(Remark) bool { return true })
-	wait(PhaseStore, h.dcsDown, func(r Remark) bool { return slices.Contains(r.Members, o.To) })
+	wait(PhasePaused, h.paused, func(Incident) bool { return true })
+	wait(PhaseStore, h.dcsDown, func(r Incident) bool { return slices.Contains(r.Members, o.To) })
 	if rest > 0 {
 		phases = append(phases, Phase{Name: PhaseNotice, Took: lease.Seconds(rest)})
 	}

@@ -14,7 +14,7 @@ func TestReportWithLogGap(t *testing.T) {
 	all := []events.Event{
 		{At: at(10), Member: "b", What: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
 		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2,
-			Last: &events.PreviousLeader{Member: "a", Epoch: 1, Heard: at(100)}},
+			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100)}},
 		{At: at(120), Member: "b", What: events.StoppedWrites, Epoch: 2, Planned: true, Reason: "switchover"},
 		forgot,
 		{At: at(150), Member: "a", What: events.BecamePrimary, Epoch: 3, Timeline: 3, Detail: "already accepting writes"},
@@ -22,7 +22,7 @@ func TestReportWithLogGap(t *testing.T) {
 	}
 	leaders, outages := events.Reconstruct(all, at(200))
 	require.Len(t, leaders, 3)
-	require.True(t, leaders[0].About, "the start of its term is unknown")
+	require.True(t, leaders[0].Approximate, "the start of its term is unknown")
 	require.Len(t, outages, 2)
 	require.True(t, outages[0].AtMost)
 	require.Equal(t, "unknown; a was last seen at 03:03:40, and its event log for that time is missing",
@@ -30,9 +30,9 @@ func TestReportWithLogGap(t *testing.T) {
 	require.False(t, outages[1].Loss.Certain)
 
 	forgot.Since = at(60)
-	remarks := events.Remarks([]events.Event{forgot, forgot}, at(200))
-	require.Len(t, remarks, 1)
-	require.Contains(t, remarks, events.Remark{Kind: events.RemarkLost, Members: []string{"a"}, From: at(60),
+	incidents := events.Incidents([]events.Event{forgot, forgot}, at(200))
+	require.Len(t, incidents, 1)
+	require.Contains(t, incidents, events.Incident{Kind: events.IncidentEventsMissing, Members: []string{"a"}, From: at(60),
 		Until: at(150), Text: "the events of a from 2026-05-04 03:03:00 UTC to 2026-05-04 03:04:30 UTC are lost or corrupt, so this report may be incomplete"})
 }
 
@@ -41,7 +41,7 @@ func TestLossWithGap(t *testing.T) {
 	_, outages := events.Reconstruct([]events.Event{
 		{At: at(10), Member: "b", What: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
 		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2,
-			Last: &events.PreviousLeader{Member: "a", Epoch: 1, Heard: at(100)}},
+			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100)}},
 		{At: at(150), Member: "a", What: events.LogGap},
 		{At: at(151), Member: "a", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
 	}, at(200))
@@ -52,7 +52,7 @@ func TestLossWithGap(t *testing.T) {
 }
 
 // The members' events about DCS outages and pauses are merged.
-func TestRemarks(t *testing.T) {
+func TestIncidents(t *testing.T) {
 	newEvent := func(member, what string, since, until float64) events.Event {
 		e := events.Event{Member: member, What: what, At: at(until)}
 		if since > 0 {
@@ -60,7 +60,7 @@ func TestRemarks(t *testing.T) {
 		}
 		return e
 	}
-	remarks := events.Remarks([]events.Event{
+	incidents := events.Incidents([]events.Event{
 		{Member: "a", What: events.MemberAbsent, Other: "c", Since: at(1), At: at(5)},
 		{Member: "b", What: events.MemberAbsent, Other: "c", Since: at(2), At: at(6)},
 		{Member: "b", What: events.MemberAbsent, Other: "a", Since: at(3), At: at(7)},
@@ -70,7 +70,7 @@ func TestRemarks(t *testing.T) {
 		newEvent("a", events.Started, 0, 450), newEvent("a", events.Paused, 0, 450.5),
 	}, at(500))
 	var texts []string
-	for _, r := range remarks {
+	for _, r := range incidents {
 		texts = append(texts, r.Text)
 	}
 	require.Equal(t, []string{

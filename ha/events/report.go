@@ -39,7 +39,7 @@ type history struct {
 	leaderInfos []*Event // events that describe a previous leader
 	gaps        []*Event // events that mark a gap in a member's log
 
-	paused, dcsDown []Remark // cluster pauses and DCS outages
+	paused, dcsDown []Incident // cluster pauses and DCS outages
 }
 
 func newHistory(all []Event, now time.Time) *history {

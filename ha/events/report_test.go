@@ -18,7 +18,7 @@ func at(seconds float64) time.Time {
 func TestReportOfFailover(t *testing.T) {
 	all := []events.Event{
 		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2, Detail: "this node is the best of 2",
-			Last: &events.PreviousLeader{Member: "a", Epoch: 1, Heard: at(100)}},
+			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100)}},
 		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
 		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
 	}
@@ -57,7 +57,7 @@ func TestReportOfFailedSuccessor(t *testing.T) {
 			Detail: "b has more WAL than this node"},
 		{At: at(109), Member: "c", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109)},
 		{At: at(120), Member: "a", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109),
-			Aside: &events.Divergence{Fork: position(0x500), End: position(0x600), Bytes: 0x100, SavedTo: "there"}},
+			Divergence: &events.Divergence{Fork: position(0x500), End: position(0x600), Bytes: 0x100, SavedTo: "there"}},
 	}
 	_, outages := events.Reconstruct(all, at(200))
 	require.Len(t, outages, 1)
@@ -112,7 +112,7 @@ func TestReportWithUnrecordedStart(t *testing.T) {
 		{At: at(20), Member: "c", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(15)},
 		{At: at(30), Since: at(29), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2, Reason: "restarting"},
 	}, at(200))
-	require.True(t, leaders[0].About)
+	require.True(t, leaders[0].Approximate)
 	require.Len(t, outages, 1)
 	require.True(t, outages[0].AtMost)
 }

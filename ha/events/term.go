@@ -20,7 +20,7 @@ type term struct {
 
 func (t term) leadership() Leadership {
 	l := Leadership{Member: t.member, Epoch: t.last, Timeline: t.timeline, From: t.from.earliest(), Until: t.until.earliest()}
-	if l.About = !t.from.observed(); t.begin != nil {
+	if l.Approximate = !t.from.observed(); t.begin != nil {
 		l.From = t.from.at
 	}
 	if !l.Until.IsZero() && l.Until.Before(l.From) { // neither the start nor the end was observed
@@ -282,10 +282,10 @@ func (h *history) lastActivity(t term) (at time.Time) {
 			continue // epochs restart if the record is deleted, and a previous run need not have been leader
 		}
 		switch {
-		case l.Version == 0 && l.Heard.After(at):
-			at = l.Heard
-		case l.Version > version, l.Version == version && version != 0 && l.Heard.Before(first):
-			version, first = l.Version, l.Heard
+		case l.Version == 0 && l.LastSeen.After(at):
+			at = l.LastSeen
+		case l.Version > version, l.Version == version && version != 0 && l.LastSeen.Before(first):
+			version, first = l.Version, l.LastSeen
 		}
 	}
 	if first.After(at) {

@@ -9,14 +9,14 @@ import (
 // UnreachableLeader is what a member knows when it can reach neither the leader nor the DCS. No event describes such an outage
 // while it lasts.
 type UnreachableLeader struct {
-	By     string    // the reporting member
-	Leader string    // the last leader seen in the DCS
-	Heard  time.Time // the last sign of Leader seen by By or by a member that By can reach
-	Store  time.Time // when By last reached the DCS
+	By       string    // the reporting member
+	Leader   string    // the last leader seen in the DCS
+	LastSeen time.Time // the last sign of Leader seen by By or by a member that By can reach
+	Store    time.Time // when By last reached the DCS
 	// Lease is when the lease of Leader expires unless it was renewed after Heard. It is zero if nothing would stop
 	// Leader.
-	Lease time.Time
-	Mute  []string // the other members that By cannot reach
+	Lease       time.Time
+	Unreachable []string // the other members that By cannot reach
 }
 
 // Presume adds the presumed outage to a report, unless the report already has an ongoing one. It does not modify its
@@ -27,12 +27,12 @@ func (u UnreachableLeader) Presume(leaderships []Leadership, outages []Outage, n
 	}
 	if len(leaderships) > 0 && leaderships[0].Member == u.Leader && leaderships[0].Until.IsZero() {
 		last := leaderships[0]
-		last.Until, last.Presumed = u.Heard, true
+		last.Until, last.Presumed = u.LastSeen, true
 		leaderships = append([]Leadership{last}, leaderships[1:]...)
 	}
-	o := Outage{Kind: KindVacancy, Began: u.Heard, AtMost: true, By: u.By, From: u.Leader, Between: u.caveats(now),
+	o := Outage{Kind: KindVacancy, Began: u.LastSeen, AtMost: true, By: u.By, From: u.Leader, Between: u.caveats(now),
 		Cause: fmt.Sprintf("unknown; %s is unreachable from %s and was last seen at %s; %s has not reached the DCS since %s",
-			u.Leader, u.By, formatDate(u.Heard), u.By, formatDate(u.Store)),
+			u.Leader, u.By, formatDate(u.LastSeen), u.By, formatDate(u.Store)),
 		Loss: Loss{Text: "unknown; " + u.By + " knows of no new leader"}}
 	return leaderships, append([]Outage{o}, outages...)
 }
@@ -48,8 +48,8 @@ func (u UnreachableLeader) caveats(now time.Time) string {
 			u.Leader,
 			formatTimeOfDay(u.Lease)))
 	}
-	if len(u.Mute) > 0 {
-		possibilities = append(possibilities, fmt.Sprintf("%s itself may be partitioned; check %s", u.By, strings.Join(u.Mute, ", ")))
+	if len(u.Unreachable) > 0 {
+		possibilities = append(possibilities, fmt.Sprintf("%s itself may be partitioned; check %s", u.By, strings.Join(u.Unreachable, ", ")))
 	}
 	return strings.Join(possibilities, "; ")
 }

@@ -14,7 +14,7 @@ func TestUnreachableLeader(t *testing.T) {
 	leaderships := []events.Leadership{{Member: "a", Epoch: 2, From: at(10)},
 		{Member: "b", Epoch: 1, From: at(0), Until: at(9)}}
 	outages := []events.Outage{{Kind: events.KindFailover, Began: at(9), Ended: at(10), From: "b", To: "a"}}
-	u := events.UnreachableLeader{By: "b", Leader: "a", Heard: at(100), Store: at(90), Lease: at(130), Mute: []string{"c"}}
+	u := events.UnreachableLeader{By: "b", Leader: "a", LastSeen: at(100), Store: at(90), Lease: at(130), Unreachable: []string{"c"}}
 	terms, out := u.Presume(leaderships, outages, at(120))
 	require.Len(t, out, 2)
 	require.Equal(t, []any{events.KindVacancy, "b", "a", "", at(100), time.Time{}},
@@ -24,7 +24,7 @@ func TestUnreachableLeader(t *testing.T) {
 	require.Equal(t, events.Leadership{Member: "a", Epoch: 2, From: at(10), Until: at(100), Presumed: true}, terms[0])
 	require.Zero(t, leaderships[0].Until, "the argument must not be modified")
 
-	u.Mute = nil
+	u.Unreachable = nil
 	_, out = u.Presume(leaderships, outages, at(140))
 	require.Empty(t, out[0].Between)
 	u.Lease = time.Time{}

@@ -30,7 +30,7 @@ func TestEventsOfSwitchover(t *testing.T) {
 		b.ask(old.name, next.name)
 		b.until("the member is the leader", 10*time.Second, func() bool { return b.leader() == next })
 		b.until("healthy", 20*time.Second, b.healthy)
-		tell := func() {
+		collect := func() {
 			leaders, outages := events.Reconstruct(b.remembered(), time.Now())
 			require.GreaterOrEqual(t, len(leaders), 2)
 			require.Equal(t, old.name, leaders[len(leaders)-1].Member)
@@ -43,14 +43,14 @@ func TestEventsOfSwitchover(t *testing.T) {
 			require.WithinRange(t, o.Began, asked, o.Ended)
 			require.Less(t, o.Ended.Sub(asked), 5*time.Second)
 		}
-		tell()
+		collect()
 		b.stop()
 		for _, name := range []string{"a", "b", "c"} {
 			b.start(name)
 		}
 		defer b.stop()
 		b.until("healthy", 40*time.Second, b.healthy)
-		tell()
+		collect()
 	})
 }
 

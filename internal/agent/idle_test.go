@@ -67,15 +67,15 @@ func TestLeaseDeletedUnderItsLeader(t *testing.T) {
 		b, stores := newIdle(t)
 		defer b.stop()
 		l := b.leader()
-		mine := &stores[l.name].reads
-		mine.Store(0)
-		b.until("the leader renews the lease", 11*time.Second, func() bool { return mine.Load() > 0 })
+		leaderReads := &stores[l.name].reads
+		leaderReads.Store(0)
+		b.until("the leader renews the lease", 11*time.Second, func() bool { return leaderReads.Load() > 0 })
 		<-time.After(3 * time.Second)
-		mine.Store(0)
+		leaderReads.Store(0)
 		_, err := b.server.Open("/service/demo").Commit(t.Context(),
 			dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease)}})
 		require.NoError(t, err)
-		b.until("the leader reads the DCS", time.Second, func() bool { return mine.Load() > 0 })
+		b.until("the leader reads the DCS", time.Second, func() bool { return leaderReads.Load() > 0 })
 		b.until("the cluster has a leader again", 2*time.Minute, b.healthy)
 	})
 }

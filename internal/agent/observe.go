@@ -38,7 +38,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	_, isLeader := n.lease.Open()
 	n.server.TrackDowntime(isLeader, n.guard.Postmaster.Running)
 	n.server.TrackUpstreamLoss()
-	n.tasks.noteOutage()
+	n.tasks.recordOutage()
 	n.tasks.reportDataProblems()
 	n.reportAbandonedBootstrap()
 	n.tasks.trackPromotion()

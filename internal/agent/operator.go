@@ -202,8 +202,8 @@ func (n *Node) CheckName(ctx context.Context) (err error) {
 	return err
 }
 
-// Promise handles a leader's request for a failsafe grant (rule R12). It does not wait for the loop.
-func (n *Node) Promise(q lease.GrantRequest) lease.VoterResponse { return n.failsafe.Promise(q) }
+// Grant handles a leader's request for a failsafe grant (rule R12). It does not wait for the loop.
+func (n *Node) Grant(q lease.GrantRequest) lease.VoterResponse { return n.failsafe.Grant(q) }
 
 // Vote handles a candidate's vote request (rule R13). It does not wait for the loop.
 func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse { return n.failsafe.Vote(q) }

@@ -162,8 +162,8 @@ func TestOverviewWithoutMember(t *testing.T) {
 		<-time.After(2 * time.Second)
 		o, err = b.leader().node.Overview(t.Context())
 		require.NoError(t, err)
-		require.Len(t, o.Remarks, 1)
-		require.Contains(t, o.Remarks[0].Text, gone.name+" was absent from ")
+		require.Len(t, o.Incidents, 1)
+		require.Contains(t, o.Incidents[0].Text, gone.name+" was absent from ")
 	})
 }
 
@@ -184,16 +184,16 @@ func TestOverviewWithoutRecords(t *testing.T) {
 			require.Len(t, o.Outages, 1)
 			return o
 		}
-		require.Empty(t, fetchOverview().Remarks)
+		require.Empty(t, fetchOverview().Incidents)
 		old.cancel()
 		require.NoError(t, <-old.done)
 		require.NoError(t, os.Remove(filepath.Join(old.stateDir, "events.json")))
 		b.start(old.name)
 		b.until("healthy", 20*time.Second, b.healthy)
 		o := fetchOverview()
-		require.Len(t, o.Remarks, 1)
-		require.Equal(t, []string{old.name}, o.Remarks[0].Members)
-		require.WithinDuration(t, time.Now(), o.Remarks[0].Until, 20*time.Second)
+		require.Len(t, o.Incidents, 1)
+		require.Equal(t, []string{old.name}, o.Incidents[0].Members)
+		require.WithinDuration(t, time.Now(), o.Incidents[0].Until, 20*time.Second)
 		require.Contains(t, o.Outages[0].Cause, "its event log for that time is missing")
 	})
 }

@@ -124,7 +124,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 		r.Task, r.Progress = n.taskName(), n.tasks.Current.progress.Load()
 	}
 	// The lease may have been released during this cycle.
-	if _, open := n.lease.Open(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictMine && v.Lease.Remaining > 0 {
+	if _, open := n.lease.Open(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictHeld && v.Lease.Remaining > 0 {
 		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Remaining)
 		if n.config.Pause {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)

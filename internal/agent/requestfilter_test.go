@@ -19,7 +19,7 @@ func TestForgedRequestsAreLogged(t *testing.T) {
 		for want := 1; want <= 2; want++ {
 			for range 50 {
 				q := lease.GrantRequest{Holder: "intruder", Nonce: "n", Stamp: stamp, TTL: lease.Seconds(time.Second)}
-				require.False(t, n.node.Promise(q).Yes)
+				require.False(t, n.node.Grant(q).Yes)
 				require.False(t, n.node.Vote(lease.VoteRequest{Candidate: "intruder", Stamp: stamp}).Yes)
 				_, err := n.node.Accept("intruder")
 				require.Error(t, err)

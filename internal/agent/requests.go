@@ -107,22 +107,22 @@ func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error
 
 // begin claims the request for a restart that is starting. It returns the request's timeout and whether a caller is
 // waiting.
-func (w *requests) begin(scheduled bool) (limit time.Duration, awaited bool) {
+func (w *requests) begin(scheduled bool) (timeout time.Duration, awaited bool) {
 	switch r := w.restart; {
 	case scheduled && w.Scheduled != nil:
-		limit, w.Scheduled = w.Scheduled.Timeout, nil
+		timeout, w.Scheduled = w.Scheduled.Timeout, nil
 	case r != nil && !r.begun:
-		limit, r.begun, awaited = r.Timeout, true, true
+		timeout, r.begun, awaited = r.Timeout, true, true
 	}
-	return limit, awaited
+	return timeout, awaited
 }
 
 // setStartTimeout records the start timeout of a restart and returns the effective value.
-func (w *requests) setStartTimeout(limit time.Duration) time.Duration {
-	if w.StartTimeout = limit; limit == 0 {
+func (w *requests) setStartTimeout(timeout time.Duration) time.Duration {
+	if w.StartTimeout = timeout; timeout == 0 {
 		return w.config.StartTimeout()
 	}
-	return limit
+	return timeout
 }
 
 // markServerDown records that the requested restart applies to a server that is down.

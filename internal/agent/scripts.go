@@ -100,14 +100,14 @@ func (s *scripts) script(ctx context.Context, f func(context.Context) error) err
 }
 
 // prePromote runs pre_promote with a timeout.
-func (s *scripts) prePromote(ctx context.Context, limit time.Duration) error {
+func (s *scripts) prePromote(ctx context.Context, timeout time.Duration) error {
 	if s.Scripts == nil {
 		return nil
 	}
-	if limit <= 0 {
-		limit = prePromoteTimeout
+	if timeout <= 0 {
+		timeout = prePromoteTimeout
 	}
-	err := sched.WithTimeout(ctx, s.host, limit, func(ctx context.Context) error { return s.script(ctx, s.PrePromote) })
+	err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.script(ctx, s.PrePromote) })
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -115,11 +115,11 @@ func (s *scripts) prePromote(ctx context.Context, limit time.Duration) error {
 }
 
 // beforeStop runs before_stop with a timeout. It is not used for fencing.
-func (s *scripts) beforeStop(ctx context.Context, limit time.Duration) {
+func (s *scripts) beforeStop(ctx context.Context, timeout time.Duration) {
 	if s.Scripts == nil || ctx.Err() != nil {
 		return
 	}
-	if err := sched.WithTimeout(ctx, s.host, limit, func(ctx context.Context) error { return s.script(ctx, s.BeforeStop) }); err != nil {
+	if err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.script(ctx, s.BeforeStop) }); err != nil {
 		s.log.Warn("before_stop failed; stopping PostgreSQL anyway", "error", err)
 	}
 }

@@ -22,7 +22,7 @@ import (
 
 // startPrimary starts PostgreSQL as primary on its current timeline. The guard refuses unless the epoch is open (rule
 // R7, hazard A17).
-func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Duration) error {
+func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Duration) error {
 	defer n.postgres.Lock()()
 	settings := n.loopSettings(ctx, postgres.RolePrimary, true)
 	if n.store.Sync.Leader != "" {
@@ -35,7 +35,7 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Durati
 			return err
 		}
 	}
-	if err := n.startWithin(ctx, limit, postgres.RolePrimary, settings, postgres.Upstream{}, epoch); err != nil {
+	if err := n.startWithin(ctx, timeout, postgres.RolePrimary, settings, postgres.Upstream{}, epoch); err != nil {
 		return err
 	}
 	if n.bootstrap.Epoch == epoch { // resumeBootstrap handles a bootstrap from an earlier epoch.
@@ -49,9 +49,9 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Durati
 
 // startReplica starts PostgreSQL as a replica and waits up to limit, or indefinitely if limit is 0. Recovery can take
 // hours.
-func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, limit time.Duration) error {
+func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, timeout time.Duration) error {
 	defer n.postgres.Lock()()
-	if err := n.startWithin(ctx, cmp.Or(limit, sched.NoTimeout), postgres.RoleReplica, s, up, 0); err != nil {
+	if err := n.startWithin(ctx, cmp.Or(timeout, sched.NoTimeout), postgres.RoleReplica, s, up, 0); err != nil {
 		return err
 	}
 	n.publisher.startedReplica(n.roleName(postgres.RoleReplica))
@@ -67,13 +67,13 @@ var errStillStarting = errors.New("PostgreSQL was started but did not accept con
 var errStandbyCluster = errors.New("the cluster has become a standby cluster")
 
 // startWithin is configureAndStart with a timeout. A server that is not ready by then keeps starting.
-func (n *Node) startWithin(ctx context.Context, limit time.Duration, role postgres.Role, s postgres.Settings,
+func (n *Node) startWithin(ctx context.Context, timeout time.Duration, role postgres.Role, s postgres.Settings,
 	up postgres.Upstream, epoch uint64) error {
-	call, cancel := n.host.Within(ctx, limit)
+	call, cancel := n.host.Within(ctx, timeout)
 	defer cancel()
 	err := n.configureAndStart(call, role, s, up, epoch)
 	if err != nil && call.Err() != nil && ctx.Err() == nil {
-		return fmt.Errorf("%w (%v): %w", errStillStarting, limit, err)
+		return fmt.Errorf("%w (%v): %w", errStillStarting, timeout, err)
 	}
 	return err
 }

@@ -171,8 +171,8 @@ func (t *tasks) exited(e fence.Event) {
 	}
 }
 
-// noteOutage reports why PostgreSQL is not running: its last fatal log entry, or the error that prevents its start.
-func (t *tasks) noteOutage() {
+// recordOutage reports why PostgreSQL is not running: its last fatal log entry, or the error that prevents its start.
+func (t *tasks) recordOutage() {
 	if t.Last.crash != 0 && t.Current == nil {
 		why := cmp.Or(t.server.ExitReason, "no error was logged")
 		t.Last.retries, t.Last.crash = t.Last.retries.Crashed(why, t.Last.crash), 0

@@ -45,8 +45,8 @@ type Overview struct {
 	Leaderships   []events.Leadership `json:"leaderships"`
 	Outages       []events.Outage     `json:"outages"`
 	MissingEvents []string            `json:"missing_events,omitempty"`
-	// Remarks lists other past incidents, newest first: gaps in event logs, DCS outages and pauses.
-	Remarks []events.Remark `json:"remarks,omitempty"`
+	// Incidents lists other past incidents, newest first: gaps in event logs, DCS outages and pauses.
+	Incidents []events.Incident `json:"remarks,omitempty"`
 }
 
 // MemberOverview is one member of an Overview.

@@ -98,10 +98,10 @@ func (p pair) knows(line []rec, known, at int) bool {
 }
 
 // switchPoints returns the history that leads to the timeline starting at record i.
-func switchPoints(line []rec, i int) []wal.Position {
+func switchPoints(records []rec, i int) []wal.Position {
 	var out []wal.Position
-	for _, at := range promotions(line[:i+1]) {
-		out = append(out, wal.Position{Timeline: line[at].tl, LSN: wal.LSN(at)})
+	for _, at := range promotions(records[:i+1]) {
+		out = append(out, wal.Position{Timeline: records[at].tl, LSN: wal.LSN(at)})
 	}
 	return out
 }
@@ -122,12 +122,12 @@ func (p pair) evidence() evidence {
 			if p.local[i].tl != p.remote[j].tl {
 				continue
 			}
-			me, they := p.knows(p.local, p.knownLocal, i), p.knows(p.remote, p.knownRemote, j)
+			me, peer := p.knows(p.local, p.knownLocal, i), p.knows(p.remote, p.knownRemote, j)
 			other := p.local[i].id != p.remote[j].id
 			switch {
-			case other && (me && they || !slices.Equal(switchPoints(p.local, i), switchPoints(p.remote, j))):
+			case other && (me && peer || !slices.Equal(switchPoints(p.local, i), switchPoints(p.remote, j))):
 				s.seenDifferent = true
-			case me != they:
+			case me != peer:
 				s.oneSided = true
 			case other:
 				s.hidden = true

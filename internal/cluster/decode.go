@@ -219,14 +219,14 @@ func decodeHistory(k Key, value []byte) History {
 		if !ok || tl <= 0 || tl > math.MaxUint32 {
 			return History{Key: k.withError(KeyHistory, fmt.Errorf("%v is not a timeline", l[0]))}
 		}
-		line := HistoryEntry{Timeline: wal.Timeline(tl), LSN: lsn(l[1]), Reason: str(l[2])}
+		entry := HistoryEntry{Timeline: wal.Timeline(tl), LSN: lsn(l[1]), Reason: str(l[2])}
 		if len(l) > 3 {
-			line.At = str(l[3])
+			entry.At = str(l[3])
 		}
 		if len(l) > 4 {
-			line.NewLeader = str(l[4])
+			entry.NewLeader = str(l[4])
 		}
-		h.Lines = append(h.Lines, line)
+		h.Lines = append(h.Lines, entry)
 	}
 	return h
 }

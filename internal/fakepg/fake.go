@@ -27,7 +27,7 @@ type Fake struct {
 	state    FakeState
 	process  *FakeProcess
 	peers    map[string]*Fake
-	fails    map[string]error
+	failures map[string]error
 	delays   map[string]time.Duration
 	calls    []Call
 	settings postgres.Settings
@@ -81,7 +81,7 @@ var _ postgres.Controller = (*Fake)(nil)
 // NewFake returns a Fake with an empty data directory.
 func NewFake() *Fake {
 	return &Fake{
-		begin: time.Now(), peers: map[string]*Fake{}, fails: map[string]error{}, delays: map[string]time.Duration{},
+		begin: time.Now(), peers: map[string]*Fake{}, failures: map[string]error{}, delays: map[string]time.Duration{},
 		paths: postgres.Paths{DataDir: "/nonexistent/pgregent-fake"},
 		state: FakeState{Data: postgres.DataEmpty, NextSystemID: "7000000000000000001", Version: 150000,
 			Slots: map[string]wal.LSN{}, Logical: map[string]wal.LSN{}},
@@ -135,7 +135,7 @@ func (f *Fake) Write(n uint64) bool {
 func (f *Fake) Fail(method string, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.fails[method] = err
+	f.failures[method] = err
 }
 
 // Delay makes all later calls of a method block for d or until their context ends.
@@ -309,7 +309,7 @@ func (f *Fake) enter(ctx context.Context, method, detail string) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.fails[method]
+	return f.failures[method]
 }
 
 func wait(ctx context.Context, d time.Duration) error {

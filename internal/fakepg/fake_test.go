@@ -67,13 +67,13 @@ func TestFakeLife(t *testing.T) {
 		}
 		b.Update(func(s *fakepg.FakeState) { s.Partitioned = false })
 		end, err := a.WALEnd(ctx)
-		line, err2 := a.Identify(ctx, postgres.Source{Name: "b"})
+		info, err2 := a.Identify(ctx, postgres.Source{Name: "b"})
 		if err := errors.Join(err, err2); err != nil {
 			t.Fatal(err)
 		}
-		fork := line.History.Switches[0]
-		if end.LSN-fork.LSN != 50 || line.Position.Timeline != 2 {
-			t.Errorf("end %+v, timeline %+v", end, line)
+		fork := info.History.Switches[0]
+		if end.LSN-fork.LSN != 50 || info.Position.Timeline != 2 {
+			t.Errorf("end %+v, timeline %+v", end, info)
 		}
 		if err := a.Rewind(ctx, postgres.Source{Name: "b"}, nil); err != nil {
 			t.Fatal(err)

@@ -148,16 +148,16 @@ func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.Tim
 	if err := f.enter(ctx, "Identify", from.Name); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
-	line, err := f.identifyPeer(from)
+	info, err := f.identifyPeer(from)
 	if err != nil || !from.Compare {
-		return line, err
+		return info, err
 	}
 	// A Fake has no WAL records, so timelines with the same ID and switch point count as the same.
-	tip, local := line.History.Tip, f.State().History
-	if _, on := local.Begin(tip); on && local.From(tip) == line.History.From(tip) {
-		line.MatchingTimeline = tip
+	tip, local := info.History.Tip, f.State().History
+	if _, on := local.Begin(tip); on && local.From(tip) == info.History.From(tip) {
+		info.MatchingTimeline = tip
 	}
-	return line, nil
+	return info, nil
 }
 
 func (f *Fake) identifyPeer(from postgres.Source) (postgres.TimelineInfo, error) {
@@ -277,7 +277,7 @@ func (f *Fake) CheckWAL(ctx context.Context, from postgres.Source, _ wal.Positio
 }
 
 // Archive implements postgres.Archiver. It reports FakeState.Missing as missing.
-func (f *Fake) Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error) {
+func (f *Fake) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
 	return missing, f.do(ctx, "Archive", from.String(), func(s *FakeState) error {
 		missing = s.Missing
 		return nil
@@ -289,11 +289,11 @@ func (f *Fake) CheckClone(ctx context.Context, from postgres.Source) error {
 	if err := f.enter(ctx, "CheckClone", from.Name); err != nil {
 		return err
 	}
-	line, err := f.identifyPeer(from)
+	info, err := f.identifyPeer(from)
 	if err != nil {
 		return err
 	}
-	if s := f.State(); s.Data == postgres.DataReady && s.SystemID != line.SystemID {
+	if s := f.State(); s.Data == postgres.DataReady && s.SystemID != info.SystemID {
 		return postgres.ErrSystemID
 	}
 	return nil
@@ -314,7 +314,7 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 	if err := f.enter(ctx, method, from.Name); err != nil {
 		return err
 	}
-	line, err := f.identifyPeer(from)
+	info, err := f.identifyPeer(from)
 	if err != nil {
 		return err
 	}
@@ -324,7 +324,7 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 	switch {
 	case f.process != nil:
 		return errors.New("fake: the server is running")
-	case s.Data == postgres.DataReady && s.SystemID != line.SystemID:
+	case s.Data == postgres.DataReady && s.SystemID != info.SystemID:
 		return postgres.ErrSystemID
 	case method == "Rewind" && s.Data != postgres.DataReady:
 		return postgres.ErrRewindImpossible
@@ -332,8 +332,8 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 	if progress != nil {
 		progress(postgres.Progress{DoneBytes: 1 << 20, TotalBytes: 1 << 20})
 	}
-	s.Data, s.DataErr, s.Control, s.SystemID = postgres.DataReady, "", postgres.ControlInArchiveRecovery, line.SystemID
-	s.Timeline, s.LSN, s.History, s.Signal = line.Position.Timeline, line.Position.LSN, line.History, true
+	s.Data, s.DataErr, s.Control, s.SystemID = postgres.DataReady, "", postgres.ControlInArchiveRecovery, info.SystemID
+	s.Timeline, s.LSN, s.History, s.Signal = info.Position.Timeline, info.Position.LSN, info.History, true
 	return nil
 }
 

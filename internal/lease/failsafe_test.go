@@ -151,7 +151,7 @@ func TestNoGrantsWithoutList(t *testing.T) {
 func TestUnansweredListCountsBoth(t *testing.T) {
 	for _, c := range []struct {
 		old, want lease.List
-		promises  []string
+		grants    []string
 		enough    bool
 	}{
 		{lease.List{Members: []string{"c", "h", "k"}}, lease.List{Members: []string{"h", "k"}}, []string{"c"}, false},
@@ -178,7 +178,7 @@ func TestUnansweredListCountsBoth(t *testing.T) {
 				clock.Advance(time.Second)
 				r, err := h.lease.Round(clock.Now(), ttl)
 				if err == nil {
-					for _, p := range c.promises {
+					for _, p := range c.grants {
 						r.AddGrant(p)
 					}
 					require.Equal(t, c.enough, h.lease.SettleRound(r) != 0)

@@ -156,13 +156,13 @@ func TestVoterExhaustively(t *testing.T) {
 	const unit = 8 * time.Second
 	steps := []string{"grant a 1", "grant a 2", "grant b 3", "vote 1", "vote 2", "tick", "restart", "reboot"}
 	type world struct {
-		voter            lease.VoterState
-		now, boot        time.Duration
-		boots            int
-		promised         string
-		until            time.Duration // expiry of the grant, tracked independently
-		closed, promises uint64
-		log              string
+		voter          lease.VoterState
+		now, boot      time.Duration
+		boots          int
+		granted        string
+		until          time.Duration // expiry of the grant, tracked independently
+		closed, grants uint64
+		log            string
 	}
 	var played int
 	var play func(w world, depth int)
@@ -185,7 +185,7 @@ func TestVoterExhaustively(t *testing.T) {
 			case step == "reboot":
 				n.boots++
 				n.boot = n.now
-				if n.promised != "" {
+				if n.granted != "" {
 					n.until = n.now + unit // the elapsed time is unknown
 				}
 				v = lease.LoadVoter(n.voter, fmt.Sprintf("boot %d", n.boots), n.boot, n.now)
@@ -193,18 +193,18 @@ func TestVoterExhaustively(t *testing.T) {
 				_, err := fmt.Sscanf(step, "grant %s %d", &nonce, &c)
 				require.NoError(t, err)
 				yes := v.Grant(n.now, true, ask(nonce, c, 1)).Yes
-				free := n.promised == nonce || n.now >= n.until
-				if want := c > n.closed && free && c >= n.promises; yes != want {
+				free := n.granted == nonce || n.now >= n.until
+				if want := c > n.closed && free && c >= n.grants; yes != want {
 					require.Equal(t, want, yes, n.log)
 				}
 				if yes {
-					n.promised, n.until, n.promises = nonce, n.now+unit, max(n.promises, c)
+					n.granted, n.until, n.grants = nonce, n.now+unit, max(n.grants, c)
 				}
 			default:
 				_, err := fmt.Sscanf(step, "vote %d", &c)
 				require.NoError(t, err)
 				yes := v.Vote(n.now, true, ballot(c, 1)).Yes
-				if want := n.now >= n.until && c >= n.promises; yes != want {
+				if want := n.now >= n.until && c >= n.grants; yes != want {
 					require.Equal(t, want, yes, n.log)
 				}
 				if yes {

@@ -33,7 +33,7 @@ func New(l *slog.Logger) *slog.Logger {
 }
 
 // Flush waits up to limit until a logger returned by New has written all queued records.
-func Flush(l *slog.Logger, limit time.Duration) {
+func Flush(l *slog.Logger, timeout time.Duration) {
 	h, ok := l.Handler().(*handler)
 	if !ok {
 		return
@@ -42,7 +42,7 @@ func Flush(l *slog.Logger, limit time.Duration) {
 	last := h.queue.last
 	h.queue.mu.Unlock()
 	if last != nil {
-		closedWithin(last, limit)
+		closedWithin(last, timeout)
 	}
 }
 

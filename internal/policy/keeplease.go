@@ -17,7 +17,7 @@ import (
 // deadline, counting from before the first request. A candidate needs votes, and a member with an active grant does not
 // vote (R13).
 func keepLease(v View, c Config, d Decision) Decision {
-	if !v.Lease.Open || v.Lease.Verdict != VerdictMine || skipRenewal(v, c, d) {
+	if !v.Lease.Open || v.Lease.Verdict != VerdictHeld || skipRenewal(v, c, d) {
 		return d
 	}
 	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused

@@ -19,7 +19,7 @@ func leaderView() (policy.View, policy.Config) {
 		Store: policy.Store{Known: true},
 		Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7000000001"},
 			Leader: cluster.Leader{Name: "a"}},
-		Lease: policy.Lease{Open: true, Verdict: policy.VerdictMine, Present: true, Held: true, Holder: "a",
+		Lease: policy.Lease{Open: true, Verdict: policy.VerdictHeld, Present: true, Held: true, Holder: "a",
 			Remaining:    4 * time.Second,
 			SinceRenewal: 2 * time.Second, RenewEvery: 2 * time.Second},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7000000001", Process: policy.ProcessRunning,

@@ -11,7 +11,7 @@ import (
 
 // leader decides for the node that holds the lease.
 func leader(v View, c Config) Decision {
-	if v.Lease.Verdict != VerdictMine {
+	if v.Lease.Verdict != VerdictHeld {
 		return Decision{Reason: ReasonLeaseUnclear, Detail: "waiting to read the lease record after acquiring the lease",
 			Wake: shortInterval}
 	}

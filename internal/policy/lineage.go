@@ -66,8 +66,8 @@ func noMemberOnHistory(v View) bool {
 }
 
 // whyOffHistory returns why a branch contradicts the history key, or "" if it does not.
-func whyOffHistory(lines []cluster.HistoryEntry, h wal.History, end wal.Position) string {
-	for _, l := range lines {
+func whyOffHistory(entries []cluster.HistoryEntry, h wal.History, end wal.Position) string {
+	for _, l := range entries {
 		if end.Timeline == l.Timeline && end.LSN > l.LSN {
 			return fmt.Sprintf("its WAL has diverged: timeline %d ends at %v there, but at %v according to the history key",
 				end.Timeline, end.LSN, l.LSN)
@@ -150,8 +150,8 @@ func promotionWitnessed(v View, promotion cluster.Promotion) bool {
 }
 
 func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion, from string) string {
-	line, confirmed := meta.Lineage(), wal.Timeline(0)
-	for _, p := range slices.Backward(line) {
+	lineage, confirmed := meta.Lineage(), wal.Timeline(0)
+	for _, p := range slices.Backward(lineage) {
 		// The state directory can name a promotion that a rolled-back data directory has not reached.
 		reached := func(m cluster.Promotion) bool { return m.ID == p.ID && (end.LSN == 0 || m.Timeline <= end.Timeline) }
 		if slices.ContainsFunc(local, reached) {
@@ -190,9 +190,9 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
 	// superseded by another lineage.
 	for _, m := range local {
-		after := len(line) > 0 && m.Timeline > line[0].Timeline || len(line) == 0 && meta.StandbyLeader
+		after := len(lineage) > 0 && m.Timeline > lineage[0].Timeline || len(lineage) == 0 && meta.StandbyLeader
 		if _, on := h.Begin(m.Timeline); after && on && m.Timeline <= end.Timeline &&
-			!slices.ContainsFunc(line, func(p cluster.Promotion) bool { return p.ID == m.ID }) {
+			!slices.ContainsFunc(lineage, func(p cluster.Promotion) bool { return p.ID == m.ID }) {
 			return fmt.Sprintf("its timeline %d is not part of the cluster's history", m.Timeline)
 		}
 	}

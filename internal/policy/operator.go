@@ -102,7 +102,7 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 		}
 		d.Actions = []Action{a}
 		return d, true
-	case !v.Lease.Open || v.Lease.Verdict != VerdictMine || s.Role == RoleReplica:
+	case !v.Lease.Open || v.Lease.Verdict != VerdictHeld || s.Role == RoleReplica:
 		return no("PostgreSQL is running as primary without the lease and could not be started again")
 	case v.Lease.Remaining <= 2*v.Self.FenceHeadStart && !c.Dynamic.Pause:
 		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", shortInterval

@@ -13,14 +13,14 @@ func paused(v View, c Config) Decision {
 	demoted := v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone
 	rejoining := v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind
 	switch {
-	case v.Lease.Open && v.Lease.Verdict == VerdictMine && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
+	case v.Lease.Open && v.Lease.Verdict == VerdictHeld && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
 		d := standbyLeader(v, c)
 		d.Detail = "the cluster is paused; " + d.Detail
 		if d.Reason == ReasonDiverged || d.Reason == ReasonWALMissing {
 			d.Actions = nil
 		}
 		return d
-	case v.Lease.Open && v.Lease.Verdict == VerdictMine:
+	case v.Lease.Open && v.Lease.Verdict == VerdictHeld:
 		return pausedLeader(v, c)
 	case v.Server.StartPending && v.Server.Process == ProcessNone && otherLeader:
 		d := follower(v, c)

@@ -97,10 +97,10 @@ func TestTheLastLeadersWALComesBeforeTimelines(t *testing.T) {
 // The history key may be older than all remaining data. It disqualifies diverged members only if some member matches
 // it.
 func TestHistoryKeyNeedsMatchingMember(t *testing.T) {
-	lines := []cluster.HistoryEntry{{Timeline: 2, LSN: 0x3000000}, {Timeline: 3, LSN: 0x3000100}}
+	entries := []cluster.HistoryEntry{{Timeline: 2, LSN: 0x3000000}, {Timeline: 3, LSN: 0x3000100}}
 	on, off := wal.Position{Timeline: 3, LSN: 0x3000080}, wal.Position{Timeline: 3, LSN: 0x3000200}
 	var v View
-	v.Cluster.History.Lines = lines
+	v.Cluster.History.Lines = entries
 	v.Server.Branch.End = off
 	v.Peers = []Peer{{Name: "b", Reachable: true, End: off}, {Name: "c", Reachable: true, End: on}}
 	require.Contains(t, whyDiverged(v), "at 0/3000100 according to the history key")

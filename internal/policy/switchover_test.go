@@ -21,7 +21,7 @@ func TestScheduledSwitchoverAfterAFailedDemotion(t *testing.T) {
 			Initialize: cluster.Initialize{SystemID: "7"}, Leader: cluster.Leader{Name: "a"},
 			Failover: cluster.Failover{Leader: "a", Candidate: "b", ScheduledAt: time.Unix(1, 0)},
 		},
-		Lease: policy.Lease{Open: true, Verdict: policy.VerdictMine, Present: true, Held: true, Holder: "a",
+		Lease: policy.Lease{Open: true, Verdict: policy.VerdictHeld, Present: true, Held: true, Holder: "a",
 			Remaining: 6 * time.Second, RenewEvery: 2 * time.Second},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
 			Role: policy.RolePrimary, StartedAs: policy.RolePrimary,

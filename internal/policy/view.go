@@ -76,9 +76,9 @@ type Verdict int
 // Verdict values.
 const (
 	VerdictNone Verdict = iota // this node has no open epoch
-	// VerdictMine means that the record has this node's epoch and nonce, and the leader key is its own or can be
+	// VerdictHeld means that the record has this node's epoch and nonce, and the leader key is its own or can be
 	// written.
-	VerdictMine
+	VerdictHeld
 	VerdictLost          // the record is another holder's or absent: fence and close the epoch
 	VerdictLeaderForeign // the record is ours but the leader key is not: fence, close and release
 )

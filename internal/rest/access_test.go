@@ -27,7 +27,7 @@ func roles() Options {
 func TestRolesOverAllEndpoints(t *testing.T) {
 	bodies := map[string]string{"/config": `{"ttl":9}`, "/switchover": `{"leader":"a","candidate":"b"}`,
 		"/failover":         `{"candidate":"b"}`,
-		"/pgregent/promise": goodPromise, "/pgregent/vote": goodVote,
+		"/pgregent/promise": validGrant, "/pgregent/vote": validVote,
 		"/failsafe": `{"name":"p","conn_url":"c","api_url":"u"}`}
 	for _, protect := range []bool{false, true} {
 		o := roles()
@@ -253,8 +253,8 @@ func TestAudit(t *testing.T) {
 	require.Equal(t, []any{"failed", "restart conditions are not satisfied"}, []any{got[0].Outcome, got[0].Response})
 
 	require.Empty(t, lines("GET", "/patroni", "", "", ""), "reads are not audited")
-	require.Empty(t, lines("POST", "/pgregent/vote", goodVote, "ops", ""), "accepted requests between members are not audited")
-	require.Len(t, lines("POST", "/pgregent/vote", goodVote, "", ""), 1, "rejected requests between members are audited")
+	require.Empty(t, lines("POST", "/pgregent/vote", validVote, "ops", ""), "accepted requests between members are not audited")
+	require.Len(t, lines("POST", "/pgregent/vote", validVote, "", ""), 1, "rejected requests between members are audited")
 }
 
 // Passwords never appear in the log, the audit log or a response, whatever the request (hazard E2).
@@ -274,7 +274,7 @@ func TestCanary(t *testing.T) {
 		`{"ttl":"` + canary + `"}`, `{"postgresql":{"pg_hba":"` + canary + `"}}`,
 		`{"postgresql":{"parameters":{"archive_command":"` + canary + `"}}}`,
 		`{"postgresql":{"parameters":{"restore_command":["` + canary + `"]}}}`,
-		`{"standby_cluster":{"host":"` + canary + `"}}`, `{"force":"` + canary + `"}`, goodPromise + canary}
+		`{"standby_cluster":{"host":"` + canary + `"}}`, `{"force":"` + canary + `"}`, validGrant + canary}
 	for _, e := range Endpoints() {
 		for m := range strings.SplitSeq(e.Method, ", ") {
 			for _, body := range bodies {

@@ -20,8 +20,8 @@ import (
 // Voter is a node's side of the failsafe protocol. Its methods do not wait for the HA loop, which may be blocked by a
 // DCS outage. Grants and votes are persisted before they are returned.
 type Voter interface {
-	// Promise handles a failsafe grant request from a lease holder that cannot reach the DCS.
-	Promise(q lease.GrantRequest) lease.VoterResponse
+	// Grant handles a failsafe grant request from a lease holder that cannot reach the DCS.
+	Grant(q lease.GrantRequest) lease.VoterResponse
 	// Vote handles a vote request from a candidate for the lease.
 	Vote(q lease.VoteRequest) lease.VoterResponse
 	// Accept handles POST /failsafe from a Patroni leader that cannot reach the DCS. It returns the node's WAL
@@ -94,7 +94,7 @@ func evaluateFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (fai
 	var v lease.VoterResponse
 	if isGrant {
 		ttl := time.Duration(math.Ceil(q.TTL * float64(time.Second)))
-		v = n.Promise(lease.GrantRequest{Holder: q.From, Nonce: q.Nonce, Stamp: stamp, TTL: lease.Seconds(ttl)})
+		v = n.Grant(lease.GrantRequest{Holder: q.From, Nonce: q.Nonce, Stamp: stamp, TTL: lease.Seconds(ttl)})
 	} else {
 		v = n.Vote(lease.VoteRequest{Candidate: q.From, Stamp: stamp})
 	}

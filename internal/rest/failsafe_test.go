@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	goodPromise = `{"version":1,"scope":"demo","from":"b","to":"a","epoch":3,"counter":7,"nonce":"n","ttl":8}`
-	goodVote    = `{"version":1,"scope":"demo","from":"b","to":"a","epoch":3,"counter":7}`
+	validGrant = `{"version":1,"scope":"demo","from":"b","to":"a","epoch":3,"counter":7,"nonce":"n","ttl":8}`
+	validVote  = `{"version":1,"scope":"demo","from":"b","to":"a","epoch":3,"counter":7}`
 )
 
 // Grant and vote requests work over real HTTP with access control.
@@ -36,7 +36,7 @@ func TestPromiseAndVote(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, failsaferpc.GrantResponse{VoterResponse: n.voterResponse, LSN: n.report.Server.Current}, p)
 	require.NotZero(t, p.LSN)
-	require.Equal(t, []lease.GrantRequest{grant}, n.promises)
+	require.Equal(t, []lease.GrantRequest{grant}, n.grants)
 
 	n.voterResponse = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second,
 		Known: lease.Stamp{Epoch: 9, Counter: 1}}
@@ -117,46 +117,46 @@ func TestFailsafe(t *testing.T) {
 
 func TestInvalidFailsafeRequests(t *testing.T) {
 	for _, bad := range []string{
-		"null", "[]", goodPromise + "x", goodPromise + goodPromise,
-		strings.Replace(goodPromise, `"version":1`, `"version":2`, 1),
-		strings.Replace(goodPromise, `"epoch":3`, `"epoch":0`, 1),
-		strings.Replace(goodPromise, `"epoch":3`, `"epoch":-3`, 1),
-		strings.Replace(goodPromise, `"nonce":"n"`, `"nonce":""`, 1),
-		strings.Replace(goodPromise, `"ttl":8`, `"ttl":0`, 1),
-		strings.Replace(goodPromise, `"ttl":8`, `"ttl":3601`, 1),
-		strings.Replace(goodPromise, `"from":"b"`, `"from":""`, 1),
-		strings.Replace(goodPromise, `"from":"b"`, `"from":"`+strings.Repeat("b", 600)+`"`, 1),
-		strings.Replace(goodPromise, `"ttl":8`, `"ttl":8,"more":1`, 1),
+		"null", "[]", validGrant + "x", validGrant + validGrant,
+		strings.Replace(validGrant, `"version":1`, `"version":2`, 1),
+		strings.Replace(validGrant, `"epoch":3`, `"epoch":0`, 1),
+		strings.Replace(validGrant, `"epoch":3`, `"epoch":-3`, 1),
+		strings.Replace(validGrant, `"nonce":"n"`, `"nonce":""`, 1),
+		strings.Replace(validGrant, `"ttl":8`, `"ttl":0`, 1),
+		strings.Replace(validGrant, `"ttl":8`, `"ttl":3601`, 1),
+		strings.Replace(validGrant, `"from":"b"`, `"from":""`, 1),
+		strings.Replace(validGrant, `"from":"b"`, `"from":"`+strings.Repeat("b", 600)+`"`, 1),
+		strings.Replace(validGrant, `"ttl":8`, `"ttl":8,"more":1`, 1),
 	} {
 		n := primaryNode()
 		code, _, _ := call(n, Options{}, "POST", "/pgregent/promise", bad)
 		require.Equal(t, 400, code, bad)
-		require.Empty(t, n.promises)
+		require.Empty(t, n.grants)
 	}
-	for body, want := range map[string]int{"": 411, goodPromise + strings.Repeat(" ", maxRequest): 413} {
+	for body, want := range map[string]int{"": 411, validGrant + strings.Repeat(" ", maxRequest): 413} {
 		code, _, _ := call(primaryNode(), Options{}, "POST", "/pgregent/promise", body)
 		require.Equal(t, want, code)
 	}
-	code, _, _ := call(primaryNode(), Options{}, "POST", "/pgregent/other", goodVote)
+	code, _, _ := call(primaryNode(), Options{}, "POST", "/pgregent/other", validVote)
 	require.Equal(t, 404, code)
-	code, _, _ = call(primaryNode(), Options{}, "POST", "/pgregent/vote", goodVote)
+	code, _, _ = call(primaryNode(), Options{}, "POST", "/pgregent/vote", validVote)
 	require.Equal(t, 200, code)
 }
 
 func FuzzQuestion(f *testing.F) {
-	f.Add(goodPromise)
-	f.Add(goodVote)
+	f.Add(validGrant)
+	f.Add(validVote)
 	f.Add(`{"name":"p","conn_url":"c","api_url":"a","slots":{}}`)
 	f.Fuzz(func(t *testing.T, body string) {
 		for _, path := range []string{"/pgregent/promise", "/pgregent/vote", "/failsafe"} {
 			n := primaryNode()
 			n.voterResponse = lease.VoterResponse{Yes: true}
 			code, _, _ := call(n, Options{}, "POST", path, body)
-			asked := len(n.promises) + len(n.votes) + len(n.accepted)
+			asked := len(n.grants) + len(n.votes) + len(n.accepted)
 			if (code == 200) != (asked == 1) {
 				t.Fatalf("%s %q: %d, and the node was called %d times", path, body, code, asked)
 			}
-			for _, q := range n.promises {
+			for _, q := range n.grants {
 				if q.Nonce == "" || q.TTL <= 0 || q.Stamp.Epoch == 0 {
 					t.Fatalf("%q was parsed as %+v", body, q)
 				}

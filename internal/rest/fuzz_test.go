@@ -50,7 +50,7 @@ func FuzzBody(f *testing.F) {
 	for _, body := range []string{`{"leader":"a","candidate":"b","scheduled_at":"2040-01-01T00:00:00Z"}`,
 		`{"schedule":"2040-01-01T00:00:00+00:00","role":"replica","postgres_version":"15.3","timeout":"2min","restart_pending":true}`,
 		`{"force":true,"from_leader":true}`, `{"ttl":20,"postgresql":{"parameters":{"archive_command":"x"},"pg_hba":[]},"slots":{"x":null}}`, `{"postgresql":null}`,
-		goodPromise, goodVote, `{"name":"p","conn_url":"c","api_url":"a","slots":{}}`, `{"pause":true}`, `[[[[`,
+		validGrant, validVote, `{"name":"p","conn_url":"c","api_url":"a","slots":{}}`, `{"pause":true}`, `[[[[`,
 		`{"a":{"b":{"c":1e999}}}`} {
 		for i := range changing() {
 			f.Add(uint8(i), body)

@@ -27,7 +27,7 @@ func TestHealthChecksOfModes(t *testing.T) {
 			r.Cluster.Config.StandbyCluster, r.Role, r.IsLeader = true, role, isLeader
 		}
 	}
-	silent := func(r *Report) { r.ClusterFresh = false }
+	staleDCS := func(r *Report) { r.ClusterFresh = false }
 	for _, c := range []struct {
 		what   string
 		node   *fakeNode
@@ -44,19 +44,19 @@ func TestHealthChecksOfModes(t *testing.T) {
 			"/leader /standby-leader /standby_leader /read-only /read-only-sync /read-only-synchronous /read-only-quorum /health"},
 		{"replica of a standby cluster", replicaNode(), standby("replica", false),
 			"/replica /read-only /async /asynchronous /health"},
-		{"replica during a DCS outage", replicaNode(), silent, "/replica /read-only /health"},
-		{"primary during a DCS outage with a valid lease", primaryNode(), silent,
+		{"replica during a DCS outage", replicaNode(), staleDCS, "/replica /read-only /health"},
+		{"primary during a DCS outage with a valid lease", primaryNode(), staleDCS,
 			"/ /primary /master /read-write /leader /read-only /health"},
 		{"primary during a DCS outage with an expired lease", primaryNode(), func(r *Report) {
-			silent(r)
+			staleDCS(r)
 			r.IsLeader = false
 		}, "/health"},
 		{"paused primary during a DCS outage with an expired lease", primaryNode(), func(r *Report) {
-			silent(r)
+			staleDCS(r)
 			r.IsLeader, r.Paused = false, true
 		}, "/ /primary /master /read-write /leader /read-only /health"},
 		{"paused replica during a DCS outage", replicaNode(), func(r *Report) {
-			silent(r)
+			staleDCS(r)
 			r.Paused = true
 		}, "/replica /read-only /health"},
 		{"starting", replicaNode(), func(r *Report) { r.State = "starting" }, ""},

@@ -29,7 +29,7 @@ import (
 // fakeNode is a Node whose report and cluster are set by the test. If then is set, a failover request is executed
 // immediately.
 type fakeNode struct {
-	promises       []lease.GrantRequest
+	grants         []lease.GrantRequest
 	votes          []lease.VoteRequest
 	accepted       []string
 	voterResponse  lease.VoterResponse
@@ -82,7 +82,7 @@ func (n *fakeNode) ChangeConfig(_ context.Context, _ bool,
 
 // changes returns the number of changes that requests have made.
 func (n *fakeNode) changes() int {
-	return len(n.written) + len(n.operated) + n.reloaded + len(n.promises) + len(n.votes) + len(n.accepted)
+	return len(n.written) + len(n.operated) + n.reloaded + len(n.grants) + len(n.votes) + len(n.accepted)
 }
 
 // setLeader makes a member the leader with the given role. The caller holds the mutex.
@@ -132,8 +132,8 @@ func (n *fakeNode) Reload(context.Context) ([]string, error) {
 	return n.reloadMessages, n.failWith
 }
 
-func (n *fakeNode) Promise(q lease.GrantRequest) lease.VoterResponse {
-	n.promises = append(n.promises, q)
+func (n *fakeNode) Grant(q lease.GrantRequest) lease.VoterResponse {
+	n.grants = append(n.grants, q)
 	return n.voterResponse
 }
 

@@ -144,7 +144,7 @@ func TestFailedLoginsAreThrottled(t *testing.T) {
 		o.ProtectReads = true
 		api := NewHandler(n, o)
 		send := func(from, method, path, password string) *httptest.ResponseRecorder {
-			req := httptest.NewRequest(method, path, strings.NewReader(goodVote))
+			req := httptest.NewRequest(method, path, strings.NewReader(validVote))
 			req.RemoteAddr = from
 			req.SetBasicAuth("root", password)
 			w := httptest.NewRecorder()

@@ -58,8 +58,8 @@ func RecoverPanic(f func() error) (err error) {
 }
 
 // WithTimeout calls f with a context that expires after limit on the host's clock.
-func WithTimeout(ctx context.Context, h Host, limit time.Duration, f func(context.Context) error) error {
-	call, cancel := h.Within(ctx, limit)
+func WithTimeout(ctx context.Context, h Host, timeout time.Duration, f func(context.Context) error) error {
+	call, cancel := h.Within(ctx, timeout)
 	defer cancel()
 	return f(call)
 }

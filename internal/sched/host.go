@@ -28,9 +28,9 @@ type Host interface {
 	Call(f func())
 	// Await yields until done returns true, and evaluates done again whenever another activity has run. It returns
 	// false if limit passes or ctx is done first. limit may be NoTimeout.
-	Await(ctx context.Context, limit time.Duration, done func() bool) bool
+	Await(ctx context.Context, timeout time.Duration, done func() bool) bool
 	// Within is like context.WithTimeout on the host's clock. limit may be NoTimeout.
-	Within(ctx context.Context, limit time.Duration) (call context.Context, cancel context.CancelFunc)
+	Within(ctx context.Context, timeout time.Duration) (call context.Context, cancel context.CancelFunc)
 }
 
 // NoTimeout disables a timeout.
@@ -81,13 +81,13 @@ func (g *goroutineHost) Call(f func()) {
 	f()
 }
 
-func (g *goroutineHost) Await(ctx context.Context, limit time.Duration, done func() bool) bool {
+func (g *goroutineHost) Await(ctx context.Context, timeout time.Duration, done func() bool) bool {
 	if done() {
 		return true
 	}
 	var expired <-chan struct{}
-	if limit != NoTimeout {
-		t := g.clock.Timer(limit)
+	if timeout != NoTimeout {
+		t := g.clock.Timer(timeout)
 		defer t.Stop()
 		expired = t.C()
 	}
@@ -112,9 +112,9 @@ func (g *goroutineHost) Await(ctx context.Context, limit time.Duration, done fun
 	return false
 }
 
-func (g *goroutineHost) Within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	if limit == NoTimeout {
+func (g *goroutineHost) Within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout == NoTimeout {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeout(ctx, limit)
+	return context.WithTimeout(ctx, timeout)
 }

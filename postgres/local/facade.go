@@ -62,7 +62,7 @@ func (s *Server) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error
 
 // Identify implements postgres.Controller. It uses a temporary replication connection, which every member accepts and
 // which needs no database.
-func (s *Server) Identify(ctx context.Context, from postgres.Source) (line postgres.TimelineInfo, err error) {
+func (s *Server) Identify(ctx context.Context, from postgres.Source) (info postgres.TimelineInfo, err error) {
 	return s.remote.Identify(ctx, from)
 }
 

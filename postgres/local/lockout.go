@@ -25,8 +25,8 @@ type lockout struct {
 	problem problem.Problem
 }
 
-// noteLockout sets st.LockedOut and records the problem, based on st.Err.
-func (s *Server) noteLockout(st *postgres.Status, ready bool) {
+// trackLockout sets st.LockedOut and records the problem, based on st.Err.
+func (s *Server) trackLockout(st *postgres.Status, ready bool) {
 	l := &s.lockout
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -40,10 +40,10 @@ func (s *Server) noteLockout(st *postgres.Status, ready bool) {
 	if l.since == 0 {
 		l.since = st.At
 	}
-	lasting := st.At-l.since >= unreachableGrace
+	persistent := st.At-l.since >= unreachableGrace
 	cause, remedy, rejected := pgclient.ExplainLoginError(st.Err)
 	switch {
-	case rejected && (lasting || st.Data == postgres.DataReady):
+	case rejected && (persistent || st.Data == postgres.DataReady):
 		st.LockedOut = cause
 		l.problem = problem.Problem{
 			Code: problem.LoginFailed,
@@ -51,7 +51,7 @@ func (s *Server) noteLockout(st *postgres.Status, ready bool) {
 				s.client.Credentials(pgclient.Superuser).Username, cause),
 			Remedy: remedy,
 		}
-	case lasting && l.problem.Code == "": // the text of a network error varies; the first one is kept
+	case persistent && l.problem.Code == "": // the text of a network error varies; the first one is kept
 		l.problem = problem.Problem{
 			Code:   problem.PostgresUnresponsive,
 			Cause:  "PostgreSQL is running, but does not respond to the agent (" + cause + ")",

@@ -158,9 +158,9 @@ func TestLogicalSlotCopied(t *testing.T) {
 		t.Errorf("status of a newly copied slot: %+v %v", slot, ok)
 	}
 	failOver(t, a, b, func() {
-		there, _ := a.slot()
+		onLeader, _ := a.slot()
 		desired := plan.Wanted["l"]
-		desired.At = there.Confirmed
+		desired.At = onLeader.Confirmed
 		plan.Wanted["l"] = desired
 		if missing, err := b.SyncSlots(t.Context(), plan); err != nil || len(missing) > 0 {
 			t.Fatal(missing, err)
@@ -212,30 +212,30 @@ func TestSlotsOfADemotedCluster(t *testing.T) {
 			a.start(postgres.RoleReplica, a.logicalSettings(), postgres.Upstream{}) // WAL comes from an archive
 			w := postgres.DesiredSlots{UnusedTimeout: time.Hour, StandbyCluster: true,
 				Wanted: map[string]postgres.DesiredSlot{b.cfg.Name: {Used: true}}}
-			sync := func(r *rig) (missing []string, there bool) {
+			sync := func(r *rig) (missing []string, onLeader bool) {
 				missing, err := r.SyncSlots(t.Context(), w)
 				r.must(err)
-				_, there = r.slot()
-				return missing, there
+				_, onLeader = r.slot()
+				return missing, onLeader
 			}
-			if _, there := sync(a); major != "15" && !there {
+			if _, onLeader := sync(a); major != "15" && !onLeader {
 				t.Error("the slot was dropped while the leader is unknown, although this member may become the primary again")
 			}
 			w.LeaderKnown = true
-			if missing, there := sync(a); there || len(missing) > 0 {
+			if missing, onLeader := sync(a); onLeader || len(missing) > 0 {
 				t.Error("the slot still exists")
 			}
 
 			w.Wanted, w.Leader, w.Direct, w.LeaderSlot = nil, a.source(), true, b.cfg.Name
-			missing, there := sync(b)
-			if !there && len(missing) == 0 {
+			missing, onLeader := sync(b)
+			if !onLeader && len(missing) == 0 {
 				return
 			}
 			require.Equal(t, []string{"l"}, missing)
 			b.proc.Stop(syscall.SIGINT)
 			b.must(b.CopySlots(t.Context(), w, missing))
 			b.start(postgres.RoleReplica, b.logicalSettings(), b.behind(a))
-			if missing, there := sync(b); there || len(missing) > 0 {
+			if missing, onLeader := sync(b); onLeader || len(missing) > 0 {
 				t.Errorf("the slot still exists after a restart: %v", missing)
 			}
 		})

@@ -121,13 +121,13 @@ func TestRejectedManualEdit(t *testing.T) {
 	path := r.dir.Join("pg_hba.conf")
 	before, err := os.ReadFile(path)
 	r.must(err)
-	mine := "host app app 10.0.0.0/8 scram-sha-256\nnonsense\n" + string(before)
-	r.must(os.WriteFile(path, []byte(mine), 0o600))
+	edited := "host app app 10.0.0.0/8 scram-sha-256\nnonsense\n" + string(before)
+	r.must(os.WriteFile(path, []byte(edited), 0o600))
 	r.refused(r.configure(r.settings()), "pg_hba", path+".refused")
 	r.sql("SELECT 1")
 	kept, err := os.ReadFile(path + ".refused")
 	r.must(err)
-	if string(kept) != mine {
+	if string(kept) != edited {
 		t.Errorf("preserved content:\n%s", kept)
 	}
 }

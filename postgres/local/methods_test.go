@@ -166,8 +166,8 @@ func TestMethodFallback(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o700))
 		return map[string]any{"command": path + " 'first word'"}
 	}
-	said := filepath.Join(dir, "said")
-	copies := script("copies", `printf '%s\n' "$@" > `+said+`
+	outputFile := filepath.Join(dir, "said")
+	copies := script("copies", `printf '%s\n' "$@" > `+outputFile+`
 for i; do case $i in --datadir=*) d=${i#*=};; --connstring=*) c=${i#*=};; esac; done
 test ! -e "$d/PG_VERSION" && exec `+b.programs.Paths["pg_basebackup"]+` -c fast -X stream -D "$d" -d "$c"`)
 	copies["retries"], copies["fast"] = 3, true
@@ -182,7 +182,7 @@ mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
 	b.must(b.Clone(ctx, from, func(p postgres.Progress) { last = p }))
 	require.Equal(t, "copies", last.Method)
 	require.Regexp(t, `hangs: .*no progress for 1s; fails: .*exit status 7: no such backup`, last.Failed)
-	content, err := os.ReadFile(said)
+	content, err := os.ReadFile(outputFile)
 	require.NoError(t, err)
 	lines := strings.Split(strings.TrimSpace(string(content)), "\n")
 	require.Equal(t, []string{"first word", "--fast=True", "--retries=3", "--scope=" + b.cfg.Scope, "--role=replica",

@@ -124,16 +124,16 @@ func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Statu
 	st := postgres.Status{At: s.cfg.Now()}
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	look := sync.OnceValue(func() chan fileState {
+	startRead := sync.OnceValue(func() chan fileState {
 		files := make(chan fileState, 1)
 		go func() { files <- s.files.observe(ctx) }()
 		return files
 	})
 	if known == nil {
-		look()
+		startRead()
 	} else {
 		// Start reading early, because a hung server uses up the whole timeout.
-		late := time.AfterFunc(fileReadDelay, func() { look() })
+		late := time.AfterFunc(fileReadDelay, func() { startRead() })
 		defer late.Stop()
 	}
 	effective, err := s.observer.sql(ctx, s, &st)
@@ -141,23 +141,23 @@ func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Statu
 	if known != nil && err == nil && known.incarnation == (incarnation{st.PostmasterStart, st.Role, st.Timeline}) {
 		seen = known.seen
 	} else {
-		seen = <-look()
+		seen = <-startRead()
 	}
 	st.Data, st.DataErr, st.Control, st.Disks = seen.data, seen.problem, seen.control.Control, seen.disks
 	st.Incomplete = seen.missing
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
 			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missing}
-		s.noteLockout(&st, s.isReady(context.WithoutCancel(ctx)))
-		s.noteStreaming(ctx, st)
+		s.trackLockout(&st, s.isReady(context.WithoutCancel(ctx)))
+		s.trackStreaming(ctx, st)
 		return st
 	}
 	if st.Timeline != 0 && st.Data == postgres.DataReady {
 		s.fileCache.Store(&cachedFiles{seen, incarnation{st.PostmasterStart, st.Role, st.Timeline}})
 	}
 	st.Responding = true
-	s.noteLockout(&st, true)
-	s.noteStreaming(ctx, st)
+	s.trackLockout(&st, true)
+	s.trackStreaming(ctx, st)
 	if st.Role == postgres.RoleReplica {
 		st.InsufficientParameter = pgconf.InsufficientParameter(effective, st.Control.Settings)
 	}
@@ -307,12 +307,12 @@ func (l *sqlObserver) replicaTimeline(ctx context.Context, s *Server, st *postgr
 }
 
 // hasNoLaterTimeline reports whether pg_wal definitely has no history file of a later timeline.
-func hasNoLaterTimeline(ctx context.Context, dataDir string, than wal.Timeline) bool {
+func hasNoLaterTimeline(ctx context.Context, dataDir string, timeline wal.Timeline) bool {
 	none, _ := op.RunCancellable(ctx, func() bool {
 		entries, err := os.ReadDir(filepath.Join(dataDir, "pg_wal"))
 		return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
 			tl, ok := wal.ParseHistoryName(e.Name())
-			return ok && tl > than
+			return ok && tl > timeline
 		})
 	})
 	return none
@@ -329,8 +329,8 @@ func (l *sqlObserver) identify(ctx context.Context, s *Server) (wal.Timeline, er
 		}
 		l.repl = conn
 	}
-	line, err := pgsql.IdentifySystem(ctx, l.repl)
-	return line.Position.Timeline, err
+	info, err := pgsql.IdentifySystem(ctx, l.repl)
+	return info.Position.Timeline, err
 }
 
 // pending fills in st.PendingRestart, with the new values from the configuration files. It omits parameters that were

@@ -143,9 +143,9 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 	seen := false
 	for {
 		p, _ := pgproc.ReadPID(s.cfg.DataDir)
-		lives := pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
-		seen = seen || lives
-		if !lives && (seen || time.Since(begin) > acceptGrace) {
+		alive := pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
+		seen = seen || alive
+		if !alive && (seen || time.Since(begin) > acceptGrace) {
 			why := s.serverLog.ExitReason()
 			if ctx.Err() == nil && !fsutil.Exists(s.dir.Join("postmaster.pid")) { // a killed postmaster leaves the file behind
 				s.conf.RecordStartFailure(why)
@@ -155,10 +155,10 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 			}
 			return fmt.Errorf("local: wait for PostgreSQL to start: %w", postgres.ErrNotRunning)
 		}
-		if lives && (p.Status == "ready" || p.Status == "standby") {
+		if alive && (p.Status == "ready" || p.Status == "standby") {
 			conn, err := s.client.ConnectRegular(ctx, s.cfg.Database, nil)
-			soon := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
-			if err != nil && !soon && !s.conf.RevertLockout(ctx) {
+			transient := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
+			if err != nil && !transient && !s.conf.RevertLockout(ctx) {
 				if conn, err = s.client.ConnectLocal(ctx, nil); err != nil {
 					return fmt.Errorf("local: wait for PostgreSQL to start: %w", err)
 				}

@@ -21,9 +21,9 @@ func TestSocketFallback(t *testing.T) {
 	settings.Parameters["unix_socket_directories"] = t.TempDir()
 	r.start(postgres.RolePrimary, settings, postgres.Upstream{})
 	r.must(r.PrepareCluster(t.Context()))
-	silent, err := net.Listen("tcp", net.JoinHostPort("127.0.0.2", strconv.Itoa(r.port)))
+	unresponsive, err := net.Listen("tcp", net.JoinHostPort("127.0.0.2", strconv.Itoa(r.port)))
 	require.NoError(t, err)
-	defer silent.Close()
+	defer unresponsive.Close()
 	r.hosts = []string{"127.0.0.2"}
 	r.assemble()
 	require.Equal(t, "1", r.sql("SELECT 1"))

@@ -37,13 +37,13 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 	if _, err := pgsql.QueryText(ctx, conn, pauseAndResumeSQL); err != nil {
 		return fmt.Errorf("confirm that the startup process has reloaded its settings: %w", err)
 	}
-	for quiet := 0; quiet < 2; quiet++ {
+	for idlePolls := 0; idlePolls < 2; idlePolls++ {
 		pids, err := pgsql.QueryText(ctx, conn, receiverPIDsSQL)
 		if err == nil && pids != "" {
-			quiet = -1
+			idlePolls = -1
 			err = terminateReceivers(pids)
 		}
-		if err == nil && quiet < 1 {
+		if err == nil && idlePolls < 1 {
 			err = op.Sleep(ctx, 10*time.Millisecond)
 		}
 		if err != nil {

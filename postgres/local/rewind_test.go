@@ -74,10 +74,10 @@ func TestSameTimelineElsewhere(t *testing.T) {
 	}{{c, 2, 0}, {b, 0, 2}} {
 		from := at.source()
 		from.Remote, from.Compare = true, true
-		line, err := b.Identify(t.Context(), from)
-		if err != nil || line.Position.Timeline != 2 || line.ConflictingTimeline != at.other ||
-			line.MatchingTimeline != at.same {
-			t.Errorf("%+v, %v; want the conflicting timeline %d and the common timeline %d", line, err, at.other, at.same)
+		info, err := b.Identify(t.Context(), from)
+		if err != nil || info.Position.Timeline != 2 || info.ConflictingTimeline != at.other ||
+			info.MatchingTimeline != at.same {
+			t.Errorf("%+v, %v; want the conflicting timeline %d and the common timeline %d", info, err, at.other, at.same)
 		}
 	}
 }
@@ -97,9 +97,9 @@ func TestSeveralHosts(t *testing.T) {
 	from.Host, from.Remote = "127.0.0.2,127.0.0.1,127.0.0.3", true
 	check := func(replica bool) {
 		t.Helper()
-		line, err := b.Identify(t.Context(), from)
-		if err != nil || line.Host != "127.0.0.1" || line.Replica != replica {
-			t.Errorf("%+v, %v", line, err)
+		info, err := b.Identify(t.Context(), from)
+		if err != nil || info.Host != "127.0.0.1" || info.Replica != replica {
+			t.Errorf("%+v, %v", info, err)
 		}
 	}
 	check(false)

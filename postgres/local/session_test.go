@@ -17,7 +17,7 @@ import (
 func TestRejectedSessions(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), func(c *Config) { c.Superuser.Username = "postgres" }).primary()
 	r.sql("CREATE ROLE app")
-	for _, c := range []struct{ in, statement, back, said string }{
+	for _, c := range []struct{ in, statement, back, wantCause string }{
 		{"postgres", "ALTER ROLE postgres SET role = 'app'", "ALTER ROLE postgres RESET role", ""},
 		{"postgres", "ALTER ROLE postgres SET default_transaction_isolation = 'serializable'",
 			"ALTER ROLE postgres RESET default_transaction_isolation", ""},
@@ -36,13 +36,13 @@ func TestRejectedSessions(t *testing.T) {
 		r.restart(r.settings())
 		r.refused(r.configure(r.settings()))
 		st := r.until("the server responds", func(st postgres.Status) bool { return st.Responding })
-		if said := problem.Find(st.Problems, problem.SessionRejected).Cause; !strings.Contains(said, c.said) || (said == "") != (c.said == "") {
-			t.Errorf("%s: reported %q", c.statement, said)
+		if cause := problem.Find(st.Problems, problem.SessionRejected).Cause; !strings.Contains(cause, c.wantCause) || (cause == "") != (c.wantCause == "") {
+			t.Errorf("%s: reported %q", c.statement, cause)
 		}
 		r.sql(c.back)
 		r.sql("SELECT 1")
-		if said := problem.Find(r.Observe(t.Context()).Problems, problem.SessionRejected).Cause; said != "" {
-			t.Errorf("%s: still reported %q", c.back, said)
+		if cause := problem.Find(r.Observe(t.Context()).Problems, problem.SessionRejected).Cause; cause != "" {
+			t.Errorf("%s: still reported %q", c.back, cause)
 		}
 	}
 }

@@ -39,8 +39,8 @@ type upstreamAddress struct {
 	port int
 }
 
-// noteStreaming updates the state from an observation.
-func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
+// trackStreaming updates the state from an observation.
+func (s *Server) trackStreaming(ctx context.Context, st postgres.Status) {
 	e := &s.streamError
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -18,7 +18,7 @@ func TestIdleReplicaWithoutLoggedError(t *testing.T) {
 	st := postgres.Status{Responding: true, Role: postgres.RoleReplica, FollowsHost: "primary", FollowsPort: 5432}
 	problemAfter := func(d time.Duration) string {
 		st.At += d
-		r.noteStreaming(t.Context(), st)
+		r.trackStreaming(t.Context(), st)
 		return r.streamError.problem().String()
 	}
 	require.Empty(t, problemAfter(time.Hour))

@@ -112,9 +112,9 @@ func testFollow(t *testing.T, h Harness) {
 		err != nil {
 		t.Errorf("applying the same configuration again: %+v, %v", done, err)
 	}
-	if line, err := a.ctl.Identify(a.ctx(), c.source()); err != nil || !line.Replica || line.Position.Timeline != 2 ||
-		len(line.History.Switches) != 1 {
-		t.Errorf("a replica identifies as %+v, %v", line, err)
+	if info, err := a.ctl.Identify(a.ctx(), c.source()); err != nil || !info.Replica || info.Position.Timeline != 2 ||
+		len(info.History.Switches) != 1 {
+		t.Errorf("a replica identifies as %+v, %v", info, err)
 	}
 	follower := c.ctl.Observe(c.ctx())
 	if follower.Timeline != 2 || follower.History.Tip != 2 {
@@ -181,14 +181,14 @@ func findFork(a, b *node) (fork, end wal.Position) {
 	t.Helper()
 	end, err := a.ctl.WALEnd(a.ctx())
 	a.must("end of WAL", err)
-	line, err := a.ctl.Identify(a.ctx(), b.source())
+	info, err := a.ctl.Identify(a.ctx(), b.source())
 	a.must("identify", err)
 	st := b.ctl.Observe(b.ctx())
-	if line.SystemID != st.SystemID || line.Position.Timeline != 2 || line.Replica ||
-		line.Position.LSN < st.Current-1<<20 || len(line.History.Switches) != 1 {
-		t.Fatalf("the new leader identifies as %+v, its status is %+v", line, st)
+	if info.SystemID != st.SystemID || info.Position.Timeline != 2 || info.Replica ||
+		info.Position.LSN < st.Current-1<<20 || len(info.History.Switches) != 1 {
+		t.Fatalf("the new leader identifies as %+v, its status is %+v", info, st)
 	}
-	fork = wal.Position{Timeline: 1, LSN: line.History.Switches[0].LSN}
+	fork = wal.Position{Timeline: 1, LSN: info.History.Switches[0].LSN}
 	if fork.LSN >= end.LSN {
 		t.Fatalf("no divergence: fork %X, end %X", uint64(fork.LSN), uint64(end.LSN))
 	}

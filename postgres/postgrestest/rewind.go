@@ -146,10 +146,10 @@ func testSameTimeline(t *testing.T, h Harness) {
 	c.srv.Kill()
 	end, err := c.ctl.WALEnd(c.ctx())
 	c.must("end of WAL", err)
-	line, err := c.ctl.Identify(c.ctx(), b.source())
+	info, err := c.ctl.Identify(c.ctx(), b.source())
 	c.must("identify", err)
-	if end.Timeline != 2 || line.Position.Timeline != 2 || line.Position.LSN >= end.LSN {
-		t.Fatalf("the local WAL ends at %+v, the other server is at %+v", end, line.Position)
+	if end.Timeline != 2 || info.Position.Timeline != 2 || info.Position.LSN >= end.LSN {
+		t.Fatalf("the local WAL ends at %+v, the other server is at %+v", end, info.Position)
 	}
 	if err := c.caps.Rewind.Rewind(c.ctx(), b.source(), nil); !errors.Is(err, postgres.ErrRewindImpossible) {
 		t.Errorf("a rewind between two servers of one timeline: %v", err)

@@ -165,21 +165,21 @@ func (c *cluster) fillEventLogs() error {
 func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 	name := func(k int) string { return c.nodes[k%len(c.nodes)].Name }
 	last, next, other := name(i), name(i+1), name(i+2)
-	epoch, line := uint64(i+2), wal.Timeline(i+2)
-	end := wal.Position{Timeline: line - 1, LSN: wal.LSN(i+1) << 24}
+	epoch, timeline := uint64(i+2), wal.Timeline(i+2)
+	end := wal.Position{Timeline: timeline - 1, LSN: wal.LSN(i+1) << 24}
 	emit := func(after time.Duration, e events.Event) {
 		e.At = at.Add(after)
 		all = append(all, e)
 	}
-	was := events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: at.Add(-time.Second), By: "the lease record",
-		Version: uint64(i), Taken: at.Add(-100 * time.Millisecond), From: end}
+	was := events.PreviousLeader{Member: last, Epoch: epoch - 1, LastSeen: at.Add(-time.Second), By: "the lease record",
+		Version: uint64(i), AcquiredAt: at.Add(-100 * time.Millisecond), From: end}
 	if i%2 == 0 {
 		was.Released, was.Complete = true, true
 		emit(-time.Second, events.Event{Member: last, What: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Other: next,
 			Reason: "switchover", Detail: "a switchover from " + last + " to " + next + " was requested"})
 	} else {
 		emit(time.Minute, events.Event{Member: last, What: events.Started, Detail: "the agent had exited unexpectedly",
-			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: at.Add(-30 * time.Second)}})
+			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, LastSeen: at.Add(-30 * time.Second)}})
 	}
 	for _, member := range []string{next, other} {
 		emit(-200*time.Millisecond, events.Event{Member: member, What: events.NoLeader, Other: last, Epoch: epoch - 1,
@@ -190,17 +190,17 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 	}
 	emit(-100*time.Millisecond, events.Event{Member: next, What: events.Decided, Reason: "promoting", Epoch: epoch,
 		Detail: "acquiring the lease: this member is the best of 2 candidates and has all WAL of the previous leader"})
-	emit(0, events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: line, Other: last, Last: &was,
+	emit(0, events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: timeline, Other: last, Last: &was,
 		Reason: "promoting", Detail: "this member is the best of 2 candidates"})
 	emit(time.Second, events.Event{Member: next, What: events.Operation, Reason: "promote", Epoch: epoch,
 		Took: lease.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
 			{Name: "take the lease", Took: lease.Seconds(13 * time.Millisecond)},
 			{Name: "promote", Took: lease.Seconds(87 * time.Millisecond)},
 			{Name: "prepare", Took: lease.Seconds(time.Second)}}})
-	emit(2*time.Second, events.Event{Member: other, What: events.Follows, Other: next, Epoch: epoch, Timeline: line,
+	emit(2*time.Second, events.Event{Member: other, What: events.Follows, Other: next, Epoch: epoch, Timeline: timeline,
 		Began: at, Since: at.Add(-50 * time.Millisecond)})
 	emit(time.Minute+time.Second, events.Event{Member: last, What: events.Follows, Other: next, Epoch: epoch,
-		Timeline: line, Began: at, Aside: &events.Divergence{Fork: end, End: end}})
+		Timeline: timeline, Began: at, Divergence: &events.Divergence{Fork: end, End: end}})
 	slices.SortStableFunc(all, func(a, b events.Event) int { return a.At.Compare(b.At) })
 	return all
 }

@@ -116,11 +116,11 @@ func (b backRest) join(d *rig.Node, name string, l *load) cost {
 	ended := l.sampleIO(leader)
 	d.Stop()
 	b.remove(d)
-	alone, joined := began.since(before), ended.since(began)
-	share := float64(joined.done) / float64(alone.done)
-	return cost{took: joined.at, calls: joined.calls - int64(share*float64(alone.calls)),
-		disk:   joined.disk - int64(share*float64(alone.disk)),
-		slowed: joined.rate() / alone.rate()}
+	baseline, joined := began.since(before), ended.since(began)
+	share := float64(joined.done) / float64(baseline.done)
+	return cost{took: joined.at, calls: joined.calls - int64(share*float64(baseline.calls)),
+		disk:   joined.disk - int64(share*float64(baseline.disk)),
+		slowed: joined.rate() / baseline.rate()}
 }
 
 func (b backRest) remove(d *rig.Node) {

@@ -45,10 +45,10 @@ func TestPrivilegedEarlyFailover(t *testing.T) {
 	load := []*rig.Writer{c.StartWriter(), c.StartWriter(), c.StartWriter()}
 	for _, lost := range []struct {
 		what       string
-		goes, back func(*rig.Node)
+		fail, back func(*rig.Node)
 	}{{"Killed", (*rig.Node).Lose, (*rig.Node).Start}, {"CutOff", plug(false), plug(true)}} {
 		t.Run(lost.what, func(t *testing.T) {
-			outages := loseLeaders(t, c, rounds, lost.goes, lost.back)
+			outages := loseLeaders(t, c, rounds, lost.fail, lost.back)
 			require.Less(t, middle(outages), 5*time.Second, "expected about 1.5 s on an idle machine")
 			require.Less(t, slices.Max(outages), 8*time.Second)
 		})

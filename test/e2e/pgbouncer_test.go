@@ -248,7 +248,7 @@ func TestPooledClientsSurviveSwitchover(t *testing.T) {
 	third := all[2]
 	for _, away := range []struct {
 		what       string
-		goes, back func()
+		fail, back func()
 		why        string
 	}{
 		{"OneIsDead", third.Kill, func() { third.Start(address) }, "connection refused"},
@@ -257,7 +257,7 @@ func TestPooledClientsSurviveSwitchover(t *testing.T) {
 		t.Run(away.what, func(t *testing.T) {
 			var conn *pgx.Conn
 			require.NoError(t, transact(third.DSN(), &conn, 99))
-			away.goes()
+			away.fail()
 			requireNoFailures(t)
 			name := fmt.Sprintf("pgbouncer 127.0.0.1:%d", third.Port)
 			for _, d := range c.Nodes { // each has been the leader

@@ -28,16 +28,16 @@ func TestRotation(t *testing.T) {
 			l.PGPort))
 		require.NoError(t, err)
 		defer func() { _ = conn.Close(t.Context()) }()
-		var answer string
+		var response string
 		rows, err := conn.Query(t.Context(), sql)
 		require.NoError(t, err)
 		for rows.Next() {
 			var s string
 			require.NoError(t, rows.Scan(&s))
-			answer += s
+			response += s
 		}
 		require.NoError(t, rows.Err())
-		return answer
+		return response
 	}
 	interrupt := func() {
 		old := ask("SELECT pid::text FROM pg_stat_replication")

@@ -186,9 +186,9 @@ func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	})
 	s.set(leader.Name+"-hang", true)
 	s.forget()
-	answered := make(chan struct{})
+	responded := make(chan struct{})
 	go func() {
-		defer close(answered)
+		defer close(responded)
 		rig.Await(time.Minute, func() bool { // The restarted agent may not know its replicas yet.
 			code, text := leader.Post("/switchover",
 				fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, target.Name))
@@ -206,7 +206,7 @@ func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	require.Less(t, took, 6500*time.Millisecond)
 	c.Store.Thaw(0)
 	s.set(leader.Name+"-hang", false)
-	<-answered
+	<-responded
 	c.AwaitHealthy(40 * time.Second)
 	rig.Eventually(t, 5*time.Second, "the script has exited", func() bool { return !commandRuns(s.path + "/gate.sh") })
 	asked := slices.DeleteFunc(s.log(leader.Name), func(l string) bool { return l != "before_stop" })

@@ -222,11 +222,11 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 		left, arrived := v.last(ip, old.Name).to, v.last(ip, p.node.Name).from
 		require.Less(v.t, left.Sub(arrived), overlap, "%s: two machines have %v at once", what, ip)
 		// Any response after that came from the new primary.
-		answered := slices.IndexFunc(made[i], func(at time.Time) bool { return at.After(arrived) })
-		require.GreaterOrEqual(v.t, answered, 0)
-		late := made[i][answered].Sub(p.at)
+		responded := slices.IndexFunc(made[i], func(at time.Time) bool { return at.After(arrived) })
+		require.GreaterOrEqual(v.t, responded, 0)
+		late := made[i][responded].Sub(p.at)
 		v.t.Logf("%s: %v responds %v after the promotion was observed, %v after it was assigned; the old primary removed it %v earlier",
-			what, ip, late.Round(time.Millisecond), made[i][answered].Sub(arrived).Round(time.Millisecond),
+			what, ip, late.Round(time.Millisecond), made[i][responded].Sub(arrived).Round(time.Millisecond),
 			arrived.Sub(left).Round(time.Millisecond))
 		worst = max(worst, late)
 	}

@@ -15,14 +15,14 @@ import (
 func TestValidateNamesEachLine(t *testing.T) {
 	_, warnings, err := Validate("testdata/dcs-typos.yml", nil, nil)
 	require.Error(t, err)
-	said := strings.Join(warnings, "\n") + "\n" + err.Error()
+	output := strings.Join(warnings, "\n") + "\n" + err.Error()
 	b, err := os.ReadFile("testdata/dcs-typos.yml")
 	require.NoError(t, err)
 	lines := regexp.MustCompile(`(?m)^ +(\w+): .* # (\w+)`).FindAllStringSubmatch(string(b), -1)
 	require.Len(t, lines, 7)
 	for _, l := range lines {
 		require.Regexp(t, `(?m)^bootstrap\.dcs\.(postgresql\.)?`+l[1]+
-			` .*(did you mean|expected a whole number|expected an integer|move it to the postgresql section)`, said)
+			` .*(did you mean|expected a whole number|expected an integer|move it to the postgresql section)`, output)
 	}
 	_, _, err = Load("testdata/dcs-typos.yml", nil)
 	require.NoError(t, err, "a node of a cluster that exists does not need the section")

@@ -303,8 +303,8 @@ func (a *app) printLine(format string, args ...any) { fmt.Fprintf(a.Out, format+
 // now returns the timestamp that patronictl puts before a result message.
 func now() string { return time.Now().Format("2006-01-02 15:04:05.00000") }
 
-// errNoAnswer is returned when the input ends at a prompt.
-var errNoAnswer = errors.New("no input for the prompt, so nothing was changed; use --force to skip prompts")
+// errNoInput is returned when the input ends at a prompt.
+var errNoInput = errors.New("no input for the prompt, so nothing was changed; use --force to skip prompts")
 
 // ask prompts for a line of text and shows the default, which an empty answer selects.
 func (a *app) ask(question, otherwise string) (string, error) {
@@ -317,7 +317,7 @@ func (a *app) prompt(question, otherwise string) (string, error) {
 	line, err := a.input.ReadString('\n')
 	if err != nil && line == "" {
 		fmt.Fprintln(a.Out)
-		return "", errNoAnswer
+		return "", errNoInput
 	}
 	if line = strings.TrimSpace(line); line == "" {
 		return otherwise, nil

@@ -73,7 +73,7 @@ func (a *app) printExplanation(o rest.Overview, names []string, how explainOptio
 		o.Outages = slices.DeleteFunc(o.Outages, func(out events.Outage) bool {
 			return !slices.Contains(names, out.From) && !slices.Contains(names, out.To)
 		})
-		o.Remarks = slices.DeleteFunc(o.Remarks, func(r events.Remark) bool {
+		o.Incidents = slices.DeleteFunc(o.Incidents, func(r events.Incident) bool {
 			return !slices.ContainsFunc(r.Members, func(m string) bool { return slices.Contains(names, m) })
 		})
 	}
@@ -174,12 +174,12 @@ const maxEvents = 5
 
 // printEvents prints past incidents other than outages.
 func (a *app) printEvents(o rest.Overview, all bool) {
-	if len(o.Remarks) > 0 {
+	if len(o.Incidents) > 0 {
 		a.printHeading("Other events")
 	}
-	for i, r := range o.Remarks {
+	for i, r := range o.Incidents {
 		if i == maxEvents && !all {
-			a.printLine("  (%d more; use --all)", len(o.Remarks)-i)
+			a.printLine("  (%d more; use --all)", len(o.Incidents)-i)
 			break
 		}
 		a.printWrapped("  ", 4, strings.ToUpper(r.Text[:1])+r.Text[1:]+".")

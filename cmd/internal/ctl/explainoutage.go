@@ -51,7 +51,7 @@ func (a *app) printOutage(number int, o events.Outage, now time.Time) {
 	a.printFact("Data loss", o.Loss.Text)
 	a.printFact("Uncertainty", o.Between)
 	a.printFact("Election", o.Why)
-	a.printFact("Phases", o.Spent)
+	a.printFact("Phases", o.PhaseSummary)
 	a.printFact("Afterward", o.After)
 	a.printFact("Advice", o.Advice)
 }

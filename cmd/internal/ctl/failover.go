@@ -64,9 +64,9 @@ func (s *session) leaderShutDownCleanly() bool {
 	if err != nil || record.State != lease.Released {
 		return false
 	}
-	note, err := cluster.ParseLeaseMetadata(record.Metadata)
+	metadata, err := cluster.ParseLeaseMetadata(record.Metadata)
 	// A higher optime was written by a Patroni member that has been the leader since.
-	return err == nil && note.End.LSN != 0 && note.End.LSN >= s.state.Status.Optime
+	return err == nil && metadata.End.LSN != 0 && metadata.End.LSN >= s.state.Status.Optime
 }
 
 // awaitMove waits for the outcome of a request that was written directly into the DCS.

@@ -122,7 +122,7 @@ func (a *app) readSecret(question string) (string, error) {
 	}
 	line, err := a.input.ReadString('\n')
 	if err != nil && line == "" {
-		return "", errNoAnswer
+		return "", errNoInput
 	}
 	return strings.TrimRight(line, "\r\n"), nil
 }

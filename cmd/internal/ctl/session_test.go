@@ -120,12 +120,12 @@ func TestListPrintsCaveats(t *testing.T) {
 
 // The key of a lost member expires, which removes it from the table. It is then mentioned below the table.
 func TestListWithoutMember(t *testing.T) {
-	answers := statuses()
+	responses := statuses()
 	const line = " pg3 left the cluster less than 30m ago; check the host and agent, or run pgregent member remove if this is intended\n"
-	require.NotContains(t, program(t, answers)("list"), "left the cluster")
-	answers["status"] = `{"optime":5000,"slots":{"pg2":5000},"retain_slots":["pg1","pg2","pg3"]}`
-	require.Contains(t, program(t, answers)("list"), line)
+	require.NotContains(t, program(t, responses)("list"), "left the cluster")
+	responses["status"] = `{"optime":5000,"slots":{"pg2":5000},"retain_slots":["pg1","pg2","pg3"]}`
+	require.Contains(t, program(t, responses)("list"), line)
 
-	answers["failsafe_mode"], answers["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
-	require.Contains(t, program(t, answers)("list"), "\n pg3: unreachable; its DCS key has expired, ")
+	responses["failsafe_mode"], responses["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
+	require.Contains(t, program(t, responses)("list"), "\n pg3: unreachable; its DCS key has expired, ")
 }

@@ -69,9 +69,9 @@ func TestEverySettingIsKnown(t *testing.T) {
 		return known[path] || i > 0 && known[path[:i]] && !apart[path[:i]]
 	}
 	require.False(t, isKnown("restapi.new") || isKnown("bootstrap.dcs.new"))
-	theirs := strings.Fields(string(out))
-	require.Greater(t, len(theirs), 150)
-	for _, path := range theirs {
+	patroniSettings := strings.Fields(string(out))
+	require.Greater(t, len(patroniSettings), 150)
+	for _, path := range patroniSettings {
 		require.True(t, isKnown(path), "%s is not known", path)
 	}
 }

@@ -303,7 +303,7 @@ func bubble(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
-func TestMannerOf(t *testing.T) {
+func TestRetryPolicyOf(t *testing.T) {
 	cond := func(key string, v dcs.Version) []dcs.Cond { return []dcs.Cond{{Key: key, Version: v}} }
 	for _, c := range []struct {
 		name string

@@ -12,8 +12,8 @@ import (
 
 // A leader that abandons its promotion may have replaced its WAL. One that is promoted again has only continued it.
 func TestWALMayBeReplaced(t *testing.T) {
-	record := func(epoch uint64, note cluster.LeaseMetadata) lease.Record {
-		b, err := json.Marshal(note)
+	record := func(epoch uint64, metadata cluster.LeaseMetadata) lease.Record {
+		b, err := json.Marshal(metadata)
 		require.NoError(t, err)
 		return lease.Record{Epoch: epoch, Holder: "b", Metadata: b}
 	}

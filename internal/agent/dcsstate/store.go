@@ -75,7 +75,7 @@ const fastRefusalThreshold = 100 * time.Millisecond
 
 // Refresh reads all keys of the cluster and reports whether it returns a snapshot. A failure is recorded in Err and
 // leaves the last content in place. fresh is the maximum age of the watch cache.
-func (s *Store) Refresh(ctx context.Context, limit, fresh time.Duration) (snap dcs.Snapshot, sent time.Duration,
+func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap dcs.Snapshot, sent time.Duration,
 	ok bool) {
 	s.FromCache = false
 	if s.JustAcquired {
@@ -90,7 +90,7 @@ func (s *Store) Refresh(ctx context.Context, limit, fresh time.Duration) (snap d
 		// a read. And the guard enforces the deadline.
 		return snap, 0, false
 	}
-	if limit <= 0 {
+	if timeout <= 0 {
 		s.Err = context.DeadlineExceeded
 		return snap, 0, false
 	}
@@ -103,7 +103,7 @@ func (s *Store) Refresh(ctx context.Context, limit, fresh time.Duration) (snap d
 		}
 	}
 	sent = s.host.Now()
-	call, cancel := s.host.Within(ctx, limit)
+	call, cancel := s.host.Within(ctx, timeout)
 	defer cancel()
 	snap, err := s.readRepaired(call)
 	if err != nil {

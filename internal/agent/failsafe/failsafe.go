@@ -88,16 +88,16 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, serv
 	}
 }
 
-// Promise handles a leader's request for a failsafe grant (rule R12). It is safe for concurrent use and does not wait
+// Grant handles a leader's request for a failsafe grant (rule R12). It is safe for concurrent use and does not wait
 // for the loop.
-func (f *Mode) Promise(q lease.GrantRequest) lease.VoterResponse {
+func (f *Mode) Grant(q lease.GrantRequest) lease.VoterResponse {
 	v := f.Voter()
 	if v.serving() {
 		if err := f.requestFilter().checkGrant(q); err != nil {
 			return v.refuse(err)
 		}
 	}
-	return v.Promise(q)
+	return v.Grant(q)
 }
 
 // Vote handles a candidate's vote request (rule R13). It is safe for concurrent use and does not wait for the loop.

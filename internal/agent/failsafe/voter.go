@@ -138,9 +138,9 @@ func (v *Voter) respond(f func(now time.Duration) lease.VoterResponse) lease.Vot
 	return a
 }
 
-// Promise implements rule R12. It reads the time before it saves the state. The holder counts from before its request,
+// Grant implements rule R12. It reads the time before it saves the state. The holder counts from before its request,
 // so a slow disk shortens the grant's useful life and never extends what the holder assumes.
-func (v *Voter) Promise(q lease.GrantRequest) lease.VoterResponse {
+func (v *Voter) Grant(q lease.GrantRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
 		return v.voter.Grant(now, v.closed.Load() && !v.primary.Load(), q)
 	})

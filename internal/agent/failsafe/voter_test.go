@@ -32,7 +32,7 @@ func joinedVoter(t *testing.T, dir string, clock dcs.Clock) *Voter {
 	return v
 }
 
-func promiseTo(nonce string, counter uint64) lease.GrantRequest {
+func grantRequest(nonce string, counter uint64) lease.GrantRequest {
 	return lease.GrantRequest{Holder: "a", Nonce: nonce, Stamp: lease.Stamp{Epoch: 1, Counter: counter},
 		TTL: lease.Seconds(8 * time.Second)}
 }
@@ -41,7 +41,7 @@ func promiseTo(nonce string, counter uint64) lease.GrantRequest {
 func TestVoterRemembers(t *testing.T) {
 	dir, clock := t.TempDir(), memory.NewManualClock()
 	v := joinedVoter(t, dir, clock)
-	require.True(t, v.Promise(promiseTo("n", 2)).Yes)
+	require.True(t, v.Grant(grantRequest("n", 2)).Yes)
 	clock.Advance(3 * time.Second)
 	v = openTestVoter(dir, "boot", clock)
 	_, left := v.snapshot.Load().ActiveGrant(clock.Now())
@@ -50,11 +50,11 @@ func TestVoterRemembers(t *testing.T) {
 	clock.Advance(5 * time.Second)
 	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
 	v = openTestVoter(dir, "boot", clock)
-	require.False(t, v.Promise(promiseTo("n", 2)).Yes, "a vote must survive a restart")
-	require.True(t, v.Promise(promiseTo("n", 3)).Yes)
+	require.False(t, v.Grant(grantRequest("n", 2)).Yes, "a vote must survive a restart")
+	require.True(t, v.Grant(grantRequest("n", 3)).Yes)
 	require.NoError(t, os.Remove(filepath.Join(dir, "voter.json")))
 	v = openTestVoter(dir, "boot", clock)
-	require.False(t, v.Promise(promiseTo("n", 9)).Yes, "no grants after the state was lost")
+	require.False(t, v.Grant(grantRequest("n", 9)).Yes, "no grants after the state was lost")
 	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes)
 }
 
@@ -63,7 +63,7 @@ func TestVoterThatCannotWrite(t *testing.T) {
 	dir := t.TempDir()
 	v := joinedVoter(t, dir, memory.NewManualClock())
 	require.NoError(t, os.RemoveAll(dir))
-	a := v.Promise(promiseTo("n", 2))
+	a := v.Grant(grantRequest("n", 2))
 	require.False(t, a.Yes)
 	require.Equal(t, errSaveVoter.Error(), a.Why)
 	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes,
@@ -74,11 +74,11 @@ func TestVoterFlags(t *testing.T) {
 	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
 	vote := lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}
 	v.closed.Store(false)
-	require.False(t, v.Promise(promiseTo("n", 2)).Yes)
+	require.False(t, v.Grant(grantRequest("n", 2)).Yes)
 	require.False(t, v.Vote(vote).Yes)
 	v.closed.Store(true)
 	v.enabled.Store(false)
-	require.False(t, v.Promise(promiseTo("n", 2)).Yes)
+	require.False(t, v.Grant(grantRequest("n", 2)).Yes)
 	_, err := v.Accept("p")
 	require.ErrorIs(t, err, api.ErrFailsafeOff)
 	v.enabled.Store(true)
@@ -107,7 +107,7 @@ func TestVoterOfAnotherCluster(t *testing.T) {
 	require.False(t, v.snapshot.Load().Joined(), "a listed member must be added to the failsafe list again")
 	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, false)
 	require.Eventually(t, func() bool { return v.snapshot.Load().Joined() }, time.Minute, time.Millisecond)
-	require.True(t, v.Promise(promiseTo("n", 2)).Yes)
+	require.True(t, v.Grant(grantRequest("n", 2)).Yes)
 }
 
 // Accept and BeginAcquire never both succeed, however they interleave.

@@ -15,9 +15,9 @@ const (
 )
 
 // StopWithin stops the server in the given mode, with a timeout.
-func (g *Guard) StopWithin(ctx context.Context, limit time.Duration, mode fence.Mode) error {
+func (g *Guard) StopWithin(ctx context.Context, timeout time.Duration, mode fence.Mode) error {
 	g.writeTracker.Stopping(g.host.Now())
-	return sched.WithTimeout(ctx, g.host, limit, func(ctx context.Context) error { return g.Stop(ctx, mode) })
+	return sched.WithTimeout(ctx, g.host, timeout, func(ctx context.Context) error { return g.Stop(ctx, mode) })
 }
 
 // StopServer performs a fast shutdown and escalates if it times out.

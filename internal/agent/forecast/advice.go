@@ -16,7 +16,7 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 	outages = slices.Clone(outages)
 	for i := range outages {
 		o := &outages[i]
-		o.Spent, o.Advice = describePhases(*o), s.advice(*o)
+		o.PhaseSummary, o.Advice = describePhases(*o), s.advice(*o)
 		if o.Loss.Certain && o.Loss.Bytes > 0 {
 			o.Advice += " To inspect the lost transactions, see docs/tasks/repair.md."
 		}

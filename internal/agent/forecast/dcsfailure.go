@@ -43,9 +43,9 @@ func writesRefused(a api.PollResult) string {
 	return fmt.Sprintf("the DCS does not accept writes from %s (%s)", a.Member, a.Status.Pgregent.DCSWriteError)
 }
 
-// noteDCSFailures marks the remaining members that cannot use the DCS. If none can, the forecast is that of an outage
+// recordDCSFailures marks the remaining members that cannot use the DCS. If none can, the forecast is that of an outage
 // of the DCS.
-func (w *simulation) noteDCSFailures() {
+func (w *simulation) recordDCSFailures() {
 	if w.dcsDown {
 		return
 	}

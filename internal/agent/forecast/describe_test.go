@@ -10,11 +10,11 @@ import (
 
 // TestWhatCommitsSurvive covers the keys as both pgregent and Patroni write them.
 func TestWhatCommitsSurvive(t *testing.T) {
-	const alone = "asynchronous; the latest commits can be lost if pg1 fails, because "
+	const async = "asynchronous; the latest commits can be lost if pg1 fails, because "
 	for name, c := range map[string]struct{ config, leader, sync, members, want string }{
-		"off": {"", "pg1", "", "123", alone + "synchronous_mode is off"},
+		"off": {"", "pg1", "", "123", async + "synchronous_mode is off"},
 		"left over": {`"synchronous_mode":false`, "pg1", `{"leader":"pg1","sync_standby":"pg2"}`, "123",
-			alone + "synchronous_mode is off"},
+			async + "synchronous_mode is off"},
 		"on": {`"synchronous_mode":true`, "pg1", `{"leader":"pg1","quorum":0,"sync_standby":"pg2"}`, "123",
 			"survive the loss of any 1 of 3 members (synchronous commit, acknowledged by pg2)"},
 		"two": {`"synchronous_mode":"on","synchronous_node_count":2`, "pg1", `{"leader":"pg1","sync_standby":"pg3,pg2"}`,
@@ -22,7 +22,7 @@ func TestWhatCommitsSurvive(t *testing.T) {
 		"quorum": {`"synchronous_mode":"quorum"`, "pg1", `{"leader":"pg1","quorum":1,"sync_standby":"pg2,pg3"}`, "123",
 			"survive the loss of any 1 of 3 members (quorum commit, acknowledged by 1 of pg2, pg3)"},
 		"degraded": {`"synchronous_mode":"quorum"`, "pg1", `{"leader":"pg1","quorum":0,"sync_standby":null}`, "1",
-			alone + "no synchronous standby is available"},
+			async + "no synchronous standby is available"},
 		"strict": {`"synchronous_mode":true,"synchronous_mode_strict":true`, "pg1", `{"leader":"pg1","sync_standby":""}`,
 			"1", "blocked, because no synchronous standby is available and synchronous_mode_strict is on"},
 		"strict, the standby is lost": {`"synchronous_mode":true,"synchronous_mode_strict":true`, "pg1",
@@ -31,7 +31,7 @@ func TestWhatCommitsSurvive(t *testing.T) {
 		"one of two is lost": {`"synchronous_mode":"quorum"`, "pg1", `{"leader":"pg1","quorum":1,"sync_standby":"pg2,pg3"}`,
 			"12", "survive the loss of any 1 of 3 members (quorum commit, acknowledged by 1 of pg2, pg3)"},
 		"lowered": {`"synchronous_mode":true,"postgresql":{"parameters":{"synchronous_commit":false}}`, "pg1",
-			`{"leader":"pg1","sync_standby":"pg2"}`, "12", alone + "the synchronous_commit setting does not wait for standbys"},
+			`{"leader":"pg1","sync_standby":"pg2"}`, "12", async + "the synchronous_commit setting does not wait for standbys"},
 		"new leader": {`"synchronous_mode":true`, "pg2", `{"leader":"pg1","sync_standby":"pg2"}`, "23",
 			"durability unknown, because pg2 has not published its synchronous standbys yet"},
 		"no leader": {`"synchronous_mode":true`, "", `{"leader":"pg1","sync_standby":"pg2"}`, "23",

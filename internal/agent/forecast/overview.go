@@ -74,7 +74,7 @@ func (s *clusterView) overview(scope string, history journal.Report, now time.Ti
 		Commits: describeDurability(s.Cluster), LostLeader: s.replacement(), Archive: describeArchive(s.Cluster),
 		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: scheduled(s.Failover),
 		Members:     []api.MemberOverview{},
-		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Remarks: history.Remarks}
+		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
 	for _, m := range s.Known(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.member(m))
 	}

@@ -22,12 +22,12 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unre
 	if s.Config.StandbyCluster { // The remote cluster accepts the writes, as before.
 		return u, false
 	}
-	u = events.UnreachableLeader{By: by, Leader: leader, Heard: s.lastContact(leader)}
+	u = events.UnreachableLeader{By: by, Leader: leader, LastSeen: s.lastContact(leader)}
 	streams := false // a member still streams, or has not noticed the failure yet
 	for _, a := range s.statuses {
 		switch {
 		case a.Err != nil && a.Member != leader:
-			u.Mute = append(u.Mute, a.Member)
+			u.Unreachable = append(u.Unreachable, a.Member)
 		case a.Err != nil:
 		case acceptsWrites(a):
 			return u, false
@@ -38,19 +38,19 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unre
 			u.Store = now.Add(-time.Duration(p.DCSAge * float64(time.Second)))
 		}
 	}
-	if u.Heard.IsZero() { // No contact since this agent started. Use the last DCS read.
-		u.Heard = u.Store
+	if u.LastSeen.IsZero() { // No contact since this agent started. Use the last DCS read.
+		u.LastSeen = u.Store
 	}
 	m, _ := s.Member(leader)
 	ends := !s.Config.Pause && m.Pgregent != ""
 	if ends {
-		u.Lease = u.Heard.Add(s.Config.TTL)
+		u.Lease = u.LastSeen.Add(s.Config.TTL)
 	}
 	// A leader in failsafe mode keeps requesting grants, which counts as contact.
 	if streams {
 		return u, ends && !now.Before(u.Lease)
 	}
-	return u, now.Sub(u.Heard) > s.Config.LoopWait+component.PeerTimeout
+	return u, now.Sub(u.LastSeen) > s.Config.LoopWait+component.PeerTimeout
 }
 
 // acceptsWrites reports whether a member says that it accepts writes.

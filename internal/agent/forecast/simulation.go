@@ -67,7 +67,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 	slices.SortFunc(w.remaining, func(a, b *simMember) int { // Patroni members wait slightly longer.
 		return cmp.Or(falseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
-	w.noteDCSFailures()
+	w.recordDCSFailures()
 	return w
 }
 

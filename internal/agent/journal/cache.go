@@ -56,7 +56,7 @@ const (
 type Report struct {
 	Leaderships []events.Leadership
 	Outages     []events.Outage
-	Remarks     []events.Remark
+	Incidents   []events.Incident
 }
 
 // NewReport builds a report from events in any order. It sorts all in place.
@@ -68,7 +68,7 @@ func NewReport(all []events.Event, now time.Time) Report {
 		leaderships, outages = leaderships[:len(leaderships)-1], outages[:len(outages)-1]
 	}
 	return Report{Leaderships: append([]events.Leadership{}, leaderships...),
-		Outages: append([]events.Outage{}, outages...), Remarks: events.Remarks(all, now)}
+		Outages: append([]events.Outage{}, outages...), Incidents: events.Incidents(all, now)}
 }
 
 // LeaderSince returns since when and why a member has been the leader, ignoring restarts. The time is zero if it is

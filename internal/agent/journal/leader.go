@@ -72,12 +72,12 @@ const evidenceReplicatedCommit = "a commit that was replicated"
 
 // last returns what is known about the previous leader.
 func (r *recorder) last(m Cycle) events.PreviousLeader {
-	l := events.PreviousLeader{Member: r.leader.name, Epoch: r.leader.epoch, Timeline: r.leader.timeline, Heard: r.leader.lastSeen,
+	l := events.PreviousLeader{Member: r.leader.name, Epoch: r.leader.epoch, Timeline: r.leader.timeline, LastSeen: r.leader.lastSeen,
 		By: r.leader.by}
 	if l.Member == "" {
 		l.Member, l.Epoch = m.Record.Holder, m.Record.Epoch
 	}
-	if l.By != evidenceReplicatedCommit && !l.Heard.IsZero() {
+	if l.By != evidenceReplicatedCommit && !l.LastSeen.IsZero() {
 		l.Version = r.leader.version
 	}
 	l.Released = m.Record.State == lease.Released && m.Record.Holder == l.Member

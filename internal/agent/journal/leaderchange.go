@@ -46,8 +46,8 @@ func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
 		return
 	}
 	var outage any = "unknown"
-	if !e.Last.Heard.IsZero() {
-		outage = max(e.At.Sub(e.Last.Heard), 0)
+	if !e.Last.LastSeen.IsZero() {
+		outage = max(e.At.Sub(e.Last.LastSeen), 0)
 	}
 	args := []any{
 		"old_leader", e.Last.Member, "new_leader", e.Member, "cause", t.cause, "max_outage", outage,
@@ -67,8 +67,8 @@ func describeDataLoss(last events.PreviousLeader) string {
 		return "possible: the data directory of " + last.RolledBack + " was rolled back"
 	case last.Complete, last.Kept:
 		return "none"
-	case last.Lacked > 0:
-		return fmt.Sprintf("at least %d bytes of WAL", last.Lacked)
+	case last.MissingBytes > 0:
+		return fmt.Sprintf("at least %d bytes of WAL", last.MissingBytes)
 	}
 	return "unknown until the old leader rejoins"
 }

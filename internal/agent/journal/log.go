@@ -74,7 +74,7 @@ func (d *Log) startEvents(date time.Time) (all []events.Event) {
 		all = append(all, d.gapEvent)
 	}
 	if h := d.previousHeader; !h.CleanExit && !h.Alive.IsZero() {
-		e.Last = &events.PreviousLeader{Member: d.name, Epoch: h.WritableEpoch, Heard: h.Alive}
+		e.Last = &events.PreviousLeader{Member: d.name, Epoch: h.WritableEpoch, LastSeen: h.Alive}
 		e.Detail = "the previous agent process exited without recording a shutdown"
 	}
 	return append(all, e)
@@ -145,14 +145,14 @@ func (d *Log) RecordDivergence(ctx context.Context, divergence *events.Divergenc
 }
 
 // flush writes the log synchronously, waiting at most limit.
-func (d *Log) flush(ctx context.Context, cleanExit bool, limit time.Duration) {
-	if !d.host.Await(ctx, limit, func() bool { return !d.saving }) {
+func (d *Log) flush(ctx context.Context, cleanExit bool, timeout time.Duration) {
+	if !d.host.Await(ctx, timeout, func() bool { return !d.saving }) {
 		return // The disk is stalled.
 	}
 	d.saving = true
 	defer func() { d.saving = false }()
 	date, known := d.host.Date(), d.recorderState
-	d.logSaveError(sched.WithTimeout(ctx, d.host, limit, func(ctx context.Context) error { return d.save(ctx, date, known, cleanExit) }))
+	d.logSaveError(sched.WithTimeout(ctx, d.host, timeout, func(ctx context.Context) error { return d.save(ctx, date, known, cleanExit) }))
 }
 
 // Close records that the agent is exiting and flushes the log. When detaching it waits less, because the lease is not

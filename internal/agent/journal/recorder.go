@@ -207,10 +207,10 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 	switch a := a.(type) {
 	case policy.Acquire:
 		last := r.last(m)
-		last.Taken = m.date.Round(time.Millisecond)
+		last.AcquiredAt = m.date.Round(time.Millisecond)
 		has := policy.AssessLoss(m.View, m.Config)
 		last.Complete = has.Complete && last.Member == m.Record.Holder && last.Epoch == m.Record.Epoch
-		last.Kept, last.Lacked = has.Synchronous, has.MissingBytes
+		last.Kept, last.MissingBytes = has.Synchronous, has.MissingBytes
 		last.RolledBack = has.RolledBack
 		last.Synchronous = m.Dynamic.SynchronousMode
 		last.Patroni = m.date.Sub(r.Patroni) < time.Hour
@@ -271,7 +271,7 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 		e.At, e.Began = m.when(m.ObservedAt), promotedAt(m, e)
 		if r.WasLeader {
 			e.Unseen = m.unseen
-			e.Aside = cmp.Or(r.Divergence, r.replaced(m), &events.Divergence{})
+			e.Divergence = cmp.Or(r.Divergence, r.replaced(m), &events.Divergence{})
 		}
 		r.noLeaderRecorded, r.WasLeader, r.Divergence = false, false, nil
 		r.emit(e)

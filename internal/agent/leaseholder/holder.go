@@ -393,7 +393,7 @@ func PolicyView(l *lease.Lease, session string, now time.Duration, fresh bool) p
 	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.Unreleased(), Orphan: l.Orphan(session)}
 	switch l.Status(session) {
 	case lease.StatusHeld:
-		v.Verdict = policy.VerdictMine
+		v.Verdict = policy.VerdictHeld
 	case lease.StatusLost:
 		v.Verdict = policy.VerdictLost
 	case lease.StatusForeign:

@@ -336,7 +336,7 @@ func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	})
 
 	systemID := r.server.Control.SystemID
-	lines := make([]postgres.TimelineInfo, len(names))
+	infos := make([]postgres.TimelineInfo, len(names))
 	var members []cluster.Member
 	pending := 0
 	for i, name := range names {
@@ -351,8 +351,8 @@ func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 		r.host.Go(func() {
 			call, cancel := r.host.Within(ctx, component.PeerTimeout)
 			defer cancel()
-			if line, err := r.postgres.Identify(call, source); err == nil && line.SystemID == systemID {
-				lines[i] = line
+			if info, err := r.postgres.Identify(call, source); err == nil && info.SystemID == systemID {
+				infos[i] = info
 			}
 			pending--
 		})
@@ -365,10 +365,10 @@ func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 
 	positions := make([]standbyPosition, len(names))
 	for i, name := range names {
-		line, agent := lines[i], agents[name]
-		p := standbyPosition{name: name, current: line.Position.LSN != 0 && !agent.ReplayingLocalWAL}
-		p.branch = cluster.Branch{History: line.History, End: line.Position, Promotions: agent.Promotions}
-		if agent.End.Compare(line.Position) > 0 {
+		info, agent := infos[i], agents[name]
+		p := standbyPosition{name: name, current: info.Position.LSN != 0 && !agent.ReplayingLocalWAL}
+		p.branch = cluster.Branch{History: info.History, End: info.Position, Promotions: agent.Promotions}
+		if agent.End.Compare(info.Position) > 0 {
 			p.branch.History = agent.History
 			p.branch.End = agent.End
 		}

@@ -69,9 +69,9 @@ func (p *Tracker) setFollowed(to followed) {
 func (p *Tracker) SetWALEnd(end wal.Position) { p.end = end }
 
 // Replaced records that the data now comes from a server with the given promotions.
-func (p *Tracker) Replaced(line []cluster.Promotion) error {
+func (p *Tracker) Replaced(info []cluster.Promotion) error {
 	p.end = wal.Position{}
-	p.replace(line)
+	p.replace(info)
 	return p.save()
 }
 
@@ -79,17 +79,17 @@ func (p *Tracker) Replaced(line []cluster.Promotion) error {
 // its promotions. As far as the histories agree, they keep the identities known from the lease record and from this
 // node. From line.Other on they differ. That promotion gets a new identity, because the members know another one under
 // its number.
-func (p *Tracker) ReplacedFromRemote(metadata cluster.LeaseMetadata, line postgres.TimelineInfo) error {
-	now := cluster.Branch{History: line.History}
+func (p *Tracker) ReplacedFromRemote(metadata cluster.LeaseMetadata, info postgres.TimelineInfo) error {
+	now := cluster.Branch{History: info.History}
 	for _, promotion := range p.Promotions {
-		begin, on := line.History.Begin(promotion.Timeline)
-		if on && begin == promotion.LSN && (line.ConflictingTimeline == 0 || promotion.Timeline < line.ConflictingTimeline) {
+		begin, on := info.History.Begin(promotion.Timeline)
+		if on && begin == promotion.LSN && (info.ConflictingTimeline == 0 || promotion.Timeline < info.ConflictingTimeline) {
 			now.Promotions = append(now.Promotions, promotion)
 		}
 	}
-	if begin, on := line.History.Begin(line.ConflictingTimeline); on && line.ConflictingTimeline != 0 {
+	if begin, on := info.History.Begin(info.ConflictingTimeline); on && info.ConflictingTimeline != 0 {
 		now.Promotions = append(now.Promotions,
-			cluster.Promotion{Timeline: line.ConflictingTimeline, LSN: begin, ID: cluster.RemotePrimary})
+			cluster.Promotion{Timeline: info.ConflictingTimeline, LSN: begin, ID: cluster.RemotePrimary})
 	}
 	p.end = wal.Position{}
 	p.replace(metadata.ForStandbyLeader(now, true).Lineage())

@@ -206,7 +206,7 @@ type Client interface {
 // AwaitPatroniCandidate waits up to limit until a Patroni candidate has received all WAL. Patroni acquires the leader
 // key as soon as it is free, whatever WAL it has, so the key must not be released earlier. A pgregent member checks its
 // own position against the release.
-func (p *Poller) AwaitPatroniCandidate(ctx context.Context, m cluster.Member, end wal.LSN, limit time.Duration) error {
+func (p *Poller) AwaitPatroniCandidate(ctx context.Context, m cluster.Member, end wal.LSN, timeout time.Duration) error {
 	if m.APIURL == "" {
 		return nil
 	}
@@ -215,7 +215,7 @@ func (p *Poller) AwaitPatroniCandidate(ctx context.Context, m cluster.Member, en
 		a := p.Poll(ctx, []cluster.Member{m})[0]
 		if got := max(a.Status.Received, a.Status.Replayed); a.Err == nil && got >= end {
 			return nil
-		} else if p.host.Now()-began >= limit || !sched.Sleep(ctx, p.host, pause) {
+		} else if p.host.Now()-began >= timeout || !sched.Sleep(ctx, p.host, pause) {
 			return fmt.Errorf("%s has received WAL only up to %v, but the WAL of %s ends at %v; %s remains the leader and no data is lost",
 				m.Name, got, p.self.Name, end, p.self.Name)
 		}

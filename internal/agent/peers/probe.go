@@ -77,7 +77,7 @@ func (p *Poller) Probe(ctx context.Context, member string, promotion cluster.Pro
 			if from.Compare && err == nil && !got.Replica && got.MatchingTimeline == promotion.Timeline {
 				p.lastProbe.sharedPromotion = promotion.ID
 			}
-			p.noteMajor(err)
+			p.reportMajorMismatch(err)
 			if member == cluster.RemotePrimary {
 				p.recordRemote(got, err)
 			}
@@ -122,9 +122,9 @@ func (p *Poller) recordRemote(got postgres.TimelineInfo, err error) {
 	}
 }
 
-// noteMajor reports that this member cannot join because the leader runs another major version of PostgreSQL. Other
+// reportMajorMismatch reports that this member cannot join because the leader runs another major version of PostgreSQL. Other
 // errors leave the problem unchanged.
-func (p *Poller) noteMajor(err error) {
+func (p *Poller) reportMajorMismatch(err error) {
 	switch {
 	case errors.Is(err, postgres.ErrMajor):
 		p.problems.Set(problem.MajorVersionMismatch, "this member cannot join: "+err.Error(),

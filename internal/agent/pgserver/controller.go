@@ -151,9 +151,9 @@ func (p *Controller) ForgetUpstream() { p.newUpstream = nil }
 // SettingsDue makes the next cycle apply the settings again.
 func (p *Controller) SettingsDue() { p.due = true }
 
-// noteCertificateChanges schedules a reload if PostgreSQL's TLS files have changed. The reload goes through Configure,
+// trackCertificateChanges schedules a reload if PostgreSQL's TLS files have changed. The reload goes through Configure,
 // so it never overlaps a promotion or another change of the configuration files.
-func (p *Controller) noteCertificateChanges(count uint64) {
+func (p *Controller) trackCertificateChanges(count uint64) {
 	if count > p.certificateChanges {
 		p.certificateChanges = count
 		p.inbox.Post(p.SettingsDue)
@@ -182,13 +182,13 @@ func refusedText(refused []postgres.RejectedSetting) string {
 }
 
 // Background runs f in the background if the Controller is idle, and reports whether it did.
-func (p *Controller) Background(ctx context.Context, what string, limit time.Duration,
+func (p *Controller) Background(ctx context.Context, what string, timeout time.Duration,
 	f func(context.Context) error) bool {
 	if p.busy {
 		return false
 	}
 	p.busy = true
-	call, cancel := p.host.Within(ctx, limit)
+	call, cancel := p.host.Within(ctx, timeout)
 	p.cancelBackground = cancel
 	p.host.Go(func() {
 		defer func() { p.busy = false }()

@@ -278,7 +278,7 @@ func (s *Server) Run(ctx context.Context) {
 		}
 		s.writeTracker.Observed(begun, seen)
 		s.problems.Replace(component.SourcePostgres, seen.Problems)
-		s.postgres.noteCertificateChanges(seen.CertificateChanges)
+		s.postgres.trackCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
 			s.counters["commit_waits_cancelled_total"] = float64(n)
 		}

@@ -95,8 +95,8 @@ func (c slotCase) check(t *testing.T) {
 	for i, name := range []string{"a", "b", "c", "d"} {
 		m := cluster.Member{Name: name, State: cluster.StateRunning, Role: cluster.RoleReplica, Version: "4.1.0",
 			Tags: c.tags[name], Location: wal.LSN(10 * (i + 1))}
-		for _, standbysAbsent := range c.away {
-			if standbysAbsent == name {
+		for _, absent := range c.away {
+			if absent == name {
 				m.State = cluster.StateStopped
 			}
 		}

@@ -187,7 +187,7 @@ func (w *World) checkPatroniLeader(n *Node) {
 // learn that a listed member now runs Patroni. This applies to a member that started shortly before the holder's last
 // write or later, and to one whose request for the key was delayed.
 func (n *Node) patroniMayIgnoreGrants(other *Node) bool {
-	return n.entitled.promised && (n.w.opt.Net.Late > 0 || other.patroniAt > n.entitled.renewed-20*time.Second)
+	return n.entitled.granted && (n.w.opt.Net.Late > 0 || other.patroniAt > n.entitled.renewed-20*time.Second)
 }
 
 // entitlement is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
@@ -195,9 +195,9 @@ type entitlement struct {
 	epoch uint64
 	until time.Duration // on the node's clock
 	// renewed is when a renewal was last confirmed. promised indicates that grants have extended the deadline since.
-	renewed  time.Duration
-	sent     time.Duration // when that renewal's first request was sent, on the node's clock
-	promised bool
+	renewed time.Duration
+	sent    time.Duration // when that renewal's first request was sent, on the node's clock
+	granted bool
 }
 
 // sending describes a transaction that is about to be sent, or returns nil if it does not write the lease record. The
@@ -366,5 +366,5 @@ func (w *World) confirmed(s *sentStep) {
 		s.n.entitled = entitlement{epoch: s.record.Epoch}
 	}
 	s.n.entitled.until = max(s.n.entitled.until, until)
-	s.n.entitled.renewed, s.n.entitled.sent, s.n.entitled.promised = w.now, s.sent, false
+	s.n.entitled.renewed, s.n.entitled.sent, s.n.entitled.granted = w.now, s.sent, false
 }

@@ -45,8 +45,8 @@ func (n *Node) memberValue() []byte {
 	return cluster.EncodeMember(m)
 }
 
-func sameHistory(lines []cluster.HistoryEntry, h wal.History) bool {
-	return slices.EqualFunc(lines, h.Switches, func(l cluster.HistoryEntry, s wal.Switch) bool {
+func sameHistory(entries []cluster.HistoryEntry, h wal.History) bool {
+	return slices.EqualFunc(entries, h.Switches, func(l cluster.HistoryEntry, s wal.Switch) bool {
 		return l.Timeline == s.Timeline && l.LSN == s.LSN
 	})
 }

@@ -167,19 +167,19 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 		return postgres.TimelineInfo{}, err
 	}
 	tip := to.disk.tip
-	line := postgres.TimelineInfo{SystemID: tip.branch.sysid, Position: tip.position(), History: tip.branch.history,
+	info := postgres.TimelineInfo{SystemID: tip.branch.sysid, Position: tip.position(), History: tip.branch.history,
 		Replica: !to.pg.primary}
 	if from.Remote {
-		line.ConflictingTimeline = otherBranch(c.n.disk.tip, tip)
+		info.ConflictingTimeline = otherBranch(c.n.disk.tip, tip)
 	}
 	if local := c.n.disk.tip; from.Compare && local != nil {
 		for b := local.branch; b != nil; b = b.parent {
 			if b == tip.branch {
-				line.MatchingTimeline = b.tli
+				info.MatchingTimeline = b.tli
 			}
 		}
 	}
-	return line, nil
+	return info, nil
 }
 
 func (c *controller) CheckWAL(context.Context, postgres.Source, wal.Position) error {

@@ -16,7 +16,7 @@ func (s *Scenario) forge(a *arguments) {
 	case "grant":
 		q := lease.GrantRequest{Holder: sender, Nonce: "forged", Stamp: must(lease.ParseStamp(a.next()))}
 		q.TTL = lease.Seconds(a.span())
-		send = func(m *ha.Node) lease.VoterResponse { return m.Promise(q) }
+		send = func(m *ha.Node) lease.VoterResponse { return m.Grant(q) }
 	case "vote":
 		q := lease.VoteRequest{Candidate: sender, Stamp: must(lease.ParseStamp(a.next()))}
 		send = func(m *ha.Node) lease.VoterResponse { return m.Vote(q) }

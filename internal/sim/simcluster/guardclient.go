@@ -261,6 +261,6 @@ func (w *World) extendedByGrants(n *Node, t fence.Term) {
 	ttl := max(t.TTL, time.Duration(rec.TTL))
 	if b := &n.entitled; b.epoch == t.Epoch && t.Deadline > b.until && t.Deadline <= t.Sent+lease.Validity(ttl) &&
 		t.Sent > b.sent {
-		b.until, b.promised = t.Deadline, true
+		b.until, b.granted = t.Deadline, true
 	}
 }

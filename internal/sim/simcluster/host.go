@@ -118,13 +118,13 @@ func (h *host) settle() {
 
 func (k *coroutine) ready() bool { return k.timedOut || k.done() || k.ctx.Err() != nil }
 
-func (h *host) Await(ctx context.Context, limit time.Duration, done func() bool) bool {
+func (h *host) Await(ctx context.Context, timeout time.Duration, done func() bool) bool {
 	h.checkNotInCall("Await")
-	return h.block(ctx, limit, done)
+	return h.block(ctx, timeout, done)
 }
 
 // block is Await for the simulated dependencies, which wait inside Call.
-func (h *host) block(ctx context.Context, limit time.Duration, done func() bool) bool {
+func (h *host) block(ctx context.Context, timeout time.Duration, done func() bool) bool {
 	if done() {
 		return true
 	}
@@ -136,7 +136,7 @@ func (h *host) block(ctx context.Context, limit time.Duration, done func() bool)
 		panic("simcluster: blocking call outside a coroutine")
 	}
 	k.ctx, k.done = ctx, done
-	for at := min(add(h.Now(), limit), deadline(ctx)); !k.ready(); {
+	for at := min(add(h.Now(), timeout), deadline(ctx)); !k.ready(); {
 		k.timedOut = false
 		k.wait++
 		if at != noTimeout {
@@ -199,9 +199,9 @@ type clockContext struct {
 	ended  bool
 }
 
-func (h *host) Within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+func (h *host) Within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	parent, _ := ctx.(*clockContext)
-	s := &clockContext{Context: context.Background(), host: h, parent: parent, until: add(h.Now(), limit)}
+	s := &clockContext{Context: context.Background(), host: h, parent: parent, until: add(h.Now(), timeout)}
 	return s, func() { h.Do(func() { s.ended = true }) }
 }
 

@@ -53,8 +53,8 @@ func (a *agent) runPatroni() {
 	})
 }
 
-func (p *patroni) within(limit time.Duration) context.Context {
-	ctx, _ := p.host.Within(context.Background(), limit)
+func (p *patroni) within(timeout time.Duration) context.Context {
+	ctx, _ := p.host.Within(context.Background(), timeout)
 	return ctx
 }
 
@@ -91,7 +91,7 @@ func (p *patroni) cycle() {
 		p.join(leader, held && !isHolder)
 		return
 	case isHolder:
-		p.lead()
+		p.runAsLeader()
 	case held:
 		p.follow(leader)
 	case p.failsafeLeader() != "":
@@ -121,7 +121,7 @@ func (p *patroni) check(err error) {
 	}
 }
 
-func (p *patroni) lead() {
+func (p *patroni) runAsLeader() {
 	n, f := p.n, p.cl.Failover
 	switch {
 	case n.pg.state == pgStopped:
@@ -254,7 +254,7 @@ func (p *patroni) publish() {
 
 // ask sends a request to all other members concurrently, and returns the responses that arrive in time. members maps
 // names to URLs.
-func ask[T any](p *patroni, members map[string]string, limit time.Duration, loss float64,
+func ask[T any](p *patroni, members map[string]string, timeout time.Duration, loss float64,
 	request func(to *Node) T) map[string]T {
 	left, responses := 0, map[string]T{}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
@@ -262,11 +262,11 @@ func ask[T any](p *patroni, members map[string]string, limit time.Duration, loss
 			continue
 		}
 		left++
-		var respond T
-		p.send(members[name], loss, func(to *Node) { respond = request(to) }, func() {
-			p.host.Do(func() { responses[name] = respond })
+		var response T
+		p.send(members[name], loss, func(to *Node) { response = request(to) }, func() {
+			p.host.Do(func() { responses[name] = response })
 		})
 	}
-	p.host.Await(context.Background(), limit, func() bool { return len(responses) == left })
+	p.host.Await(context.Background(), timeout, func() bool { return len(responses) == left })
 	return responses
 }

@@ -33,9 +33,9 @@ func TestRecordsReplay(t *testing.T) {
 			q := policy.NewInput(v, c)
 			changes, err := q.Diff(last[name])
 			require.NoError(t, err)
-			respond, err := again.block(append([]string{"decide " + name}, strings.Split(changes, "\n")...))
+			decision, err := again.block(append([]string{"decide " + name}, strings.Split(changes, "\n")...))
 			require.NoError(t, err, changes)
-			require.Equal(t, d.String()+"\n", respond, changes)
+			require.Equal(t, d.String()+"\n", decision, changes)
 			require.Equal(t, d, again.lastInputs[name].Decide())
 			last[name], reasons[name], records, size = q, d.Reason, records+1, size+len(changes)
 			return d

@@ -135,9 +135,9 @@ func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, 
 			continue
 		}
 		began = began || near(s.from, from) || s.from < from && (s.until == 0 || s.until > from) ||
-			l.About && (s.from > from && s.from < from+startTime || s.until != 0 && near(s.until, from))
+			l.Approximate && (s.from > from && s.from < from+startTime || s.until != 0 && near(s.until, from))
 		ended = ended || s.until != 0 && near(s.until, until) ||
-			l.Presumed && (s.from <= until+slack || l.About && s.from < until+startTime) &&
+			l.Presumed && (s.from <= until+slack || l.Approximate && s.from < until+startTime) &&
 				(s.until == 0 || s.until >= until-slack)
 	}
 	ended = ended || l.Presumed && slices.ContainsFunc(p.late, func(a ack) bool {

@@ -24,17 +24,17 @@ func TestOutageDelayCauses(t *testing.T) {
 	require.Len(t, o.Outages, 1)
 	require.Regexp(t, "; the cluster was paused from .* to .*, which disables automatic restart and failover$",
 		o.Outages[0].Cause)
-	require.Regexp(t, `^60\.\d s while the cluster was paused, `, o.Outages[0].Spent)
-	require.Equal(t, events.RemarkPaused, o.Remarks[0].Kind)
+	require.Regexp(t, `^60\.\d s while the cluster was paused, `, o.Outages[0].PhaseSummary)
+	require.Equal(t, events.IncidentPaused, o.Incidents[0].Kind)
 
 	cut := []string{"run 20s", "cut a dcs", "cut b dcs", "cut c dcs", "run 60s", "heal", "run 40s"}
 	o = overviewAfter(append([]string{"cluster a b c"}, cut...)...)
 	require.Len(t, o.Outages, 1)
 	require.Contains(t, o.Outages[0].Cause, "; a, b, c could not reach the DCS from ")
-	require.Contains(t, o.Outages[0].Spent, " while the DCS was unreachable")
+	require.Contains(t, o.Outages[0].PhaseSummary, " while the DCS was unreachable")
 
 	o = overviewAfter(append([]string{"cluster a b c failsafe=on"}, cut...)...)
 	require.Empty(t, o.Outages)
-	require.Equal(t, []string{"a", "b", "c"}, o.Remarks[0].Members)
-	require.Contains(t, o.Remarks[0].Text, "a, b, c could not reach the DCS from ")
+	require.Equal(t, []string{"a", "b", "c"}, o.Incidents[0].Members)
+	require.Contains(t, o.Incidents[0].Text, "a, b, c could not reach the DCS from ")
 }

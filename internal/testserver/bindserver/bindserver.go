@@ -124,14 +124,14 @@ func (s *Server) Ask(name, kind string) string {
 }
 
 // Await waits until Ask returns want, and returns the elapsed time. It fails the test after limit.
-func (s *Server) Await(name, kind, want string, limit time.Duration) time.Duration {
+func (s *Server) Await(name, kind, want string, timeout time.Duration) time.Duration {
 	s.t.Helper()
 	began := time.Now()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
 	for s.Ask(name, kind) != want {
-		if time.Since(began) > limit {
-			s.t.Fatalf("%s %s is %q after %v, want %q", name, kind, s.Ask(name, kind), limit, want)
+		if time.Since(began) > timeout {
+			s.t.Fatalf("%s %s is %q after %v, want %q", name, kind, s.Ask(name, kind), timeout, want)
 		}
 		<-tick.C
 	}

@@ -116,9 +116,9 @@ func (c *Cluster) Thaw(i int) { c.check("thaw", i, c.Members[i].Thaw()) }
 
 // RestartWithin stops a server with SIGTERM, or SIGKILL after limit, and starts it again with the same data and ports.
 // It waits until the server is ready, which requires a quorum.
-func (c *Cluster) RestartWithin(limit time.Duration, i int) {
+func (c *Cluster) RestartWithin(timeout time.Duration, i int) {
 	m := c.Members[i]
-	c.check("restart", i, m.Restart(limit, func() error {
+	c.check("restart", i, m.Restart(timeout, func() error {
 		if err := c.launch(m); err != nil {
 			return err
 		}

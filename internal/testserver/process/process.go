@@ -78,23 +78,23 @@ func (m *Member) Thaw() error {
 
 // Restart stops the server with SIGTERM, or SIGKILL after limit, and calls start, which must Launch it and may Await
 // it. Concurrent calls of Kill, Freeze and Thaw wait until start has returned.
-func (m *Member) Restart(limit time.Duration, start func() error) error {
+func (m *Member) Restart(timeout time.Duration, start func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.run.Load().terminate(limit)
+	m.run.Load().terminate(timeout)
 	m.run.Store(nil)
 	return start()
 }
 
 // Await polls ready at the given interval until it returns nil, the server exits or limit passes. The error includes
 // the end of the log. The context passed to ready expires with limit.
-func (m *Member) Await(interval, limit time.Duration, ready func(context.Context) error) error {
+func (m *Member) Await(interval, timeout time.Duration, ready func(context.Context) error) error {
 	r := m.run.Load()
 	if r == nil {
 		return errNotRunning
 	}
 	ctx, cancel := context.WithTimeout(context.Background(),
-		limit) // the test's context is canceled before cleanup
+		timeout) // the test's context is canceled before cleanup
 	defer cancel()
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -107,7 +107,7 @@ func (m *Member) Await(interval, limit time.Duration, ready func(context.Context
 		case <-r.gone:
 			return fmt.Errorf("the process exited (%w):\n%s", r.err, m.Tail(20))
 		case <-ctx.Done():
-			return fmt.Errorf("not healthy within %v (%w):\n%s", limit, err, m.Tail(20))
+			return fmt.Errorf("not healthy within %v (%w):\n%s", timeout, err, m.Tail(20))
 		case <-tick.C:
 		}
 	}
@@ -192,29 +192,29 @@ func (r *run) kill() {
 }
 
 // terminate sends SIGTERM, and kills the process if it has not exited within limit.
-func (r *run) terminate(limit time.Duration) {
+func (r *run) terminate(timeout time.Duration) {
 	if r == nil {
 		return
 	}
-	if limit > 0 {
+	if timeout > 0 {
 		_ = r.os.Signal(syscall.SIGTERM)
 		select {
 		case <-r.gone:
-		case <-time.After(limit):
+		case <-time.After(timeout):
 		}
 	}
 	r.kill()
 }
 
 // stopped waits until every thread has stopped. Threads stop one by one, and the last may still respond to a request.
-func (r *run) stopped(limit time.Duration) error {
-	for end := time.Now().Add(limit); ; <-time.After(time.Millisecond) {
+func (r *run) stopped(timeout time.Duration) error {
+	for end := time.Now().Add(timeout); ; <-time.After(time.Millisecond) {
 		running, err := r.runningThreads()
 		if err != nil || running == 0 {
 			return err
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("%d threads are still running after %v", running, limit)
+			return fmt.Errorf("%d threads are still running after %v", running, timeout)
 		}
 	}
 }

@@ -27,13 +27,13 @@ type votesWatch struct {
 func (f *testbed) watchVotes() *votesWatch {
 	f.t.Helper()
 	w := &votesWatch{f: f, unsafe: map[string]int{}}
-	w.first = w.past()[0].Version
+	w.first = w.keyHistory()[0].Version
 	f.load.running.Go(func() { f.load.repeat(w.sample) })
 	return w
 }
 
-// past returns all versions of the sync key, oldest first.
-func (w *votesWatch) past() []rig.Key {
+// keyHistory returns all versions of the sync key, oldest first.
+func (w *votesWatch) keyHistory() []rig.Key {
 	w.f.t.Helper()
 	all, err := rig.KeyHistory(w.f.c.Store, "sync")
 	require.NoError(w.f.t, err)
@@ -76,7 +76,7 @@ func (w *votesWatch) sample(conn *pgconn.PgConn, _ *bool) error {
 
 // check checks the recorded history. Call it after the load has stopped.
 func (w *votesWatch) check() {
-	t, all := w.f.t, w.past()
+	t, all := w.f.t, w.keyHistory()
 	require.Equal(t, w.first, all[0].Version, "the sync key was deleted")
 	for _, key := range all {
 		v, err := parseVotes(key.Value)

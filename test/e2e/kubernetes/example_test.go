@@ -172,11 +172,11 @@ func environment(vars []any) (all []string) {
 // writeKubeconfig writes a kubeconfig file for the members' service account and returns its path.
 func writeKubeconfig(t *testing.T, api *kubernetesserver.Cluster) string {
 	t.Helper()
-	var answer object
-	api.Do(http.MethodPost, "namespaces/demo/serviceaccounts/demo/token", object{"spec": object{}}, &answer)
+	var response object
+	api.Do(http.MethodPost, "namespaces/demo/serviceaccounts/demo/token", object{"spec": object{}}, &response)
 	server := object{"server": api.URLs()[0], "certificate-authority": api.CACert()}
 	text, err := yaml.Marshal(object{
-		"users":           []any{object{"name": "demo", "user": object{"token": at(answer, "status", "token")}}},
+		"users":           []any{object{"name": "demo", "user": object{"token": at(response, "status", "token")}}},
 		"clusters":        []any{object{"name": "demo", "cluster": server}},
 		"contexts":        []any{object{"name": "demo", "context": object{"cluster": "demo", "user": "demo"}}},
 		"current-context": "demo",

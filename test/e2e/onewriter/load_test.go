@@ -190,12 +190,12 @@ func (s *session) write(ctx context.Context, conn *pgconn.PgConn, t term) error 
 	_, err := conn.Exec(call, statement).ReadAll()
 	at := time.Now()
 	s.load.recordResult(s, err, ack{sent: sent, at: at, term: t, id: id})
-	var answer *pgconn.PgError
+	var pgErr *pgconn.PgError
 	switch {
 	case err == nil && s.copier < 0:
 		rig.Sleep(ctx, insertInterval) // paces the load
 	case err == nil:
-	case !errors.As(err, &answer) || conn.IsClosed():
+	case !errors.As(err, &pgErr) || conn.IsClosed():
 		return err
 	default: // read-only, or the table has not replicated yet
 		rig.Sleep(ctx, retryDelay)
@@ -236,8 +236,8 @@ func (l *load) recordResult(s *session, err error, a ack) {
 }
 
 func readOnly(err error) bool {
-	var answer *pgconn.PgError
-	return errors.As(err, &answer) && answer.Code == "25006"
+	var pgErr *pgconn.PgError
+	return errors.As(err, &pgErr) && pgErr.Code == "25006"
 }
 
 // failures returns the number of failures on a node since its writers were attached.

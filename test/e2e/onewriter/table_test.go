@@ -31,7 +31,7 @@ func table(rows []*row) string {
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w, "scenario\truns\trepeated\toverlap ms\texcepted ms\tacks old\tnew\tlost\toutage s (median\tmax)\tper run s\t")
 	for _, r := range rows {
-		var exempt, silenceMax, took time.Duration
+		var exempt, longestOutage, took time.Duration
 		var older, newer, lost int
 		var outages []time.Duration
 		for _, o := range r.outcomes {
@@ -42,12 +42,12 @@ func table(rows []*row) string {
 		var median time.Duration
 		if len(outages) > 0 {
 			slices.Sort(outages)
-			median, silenceMax = outages[len(outages)/2], outages[len(outages)-1]
+			median, longestOutage = outages[len(outages)/2], outages[len(outages)-1]
 			took /= time.Duration(len(outages))
 		}
 		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%.1f\t%.1f\t%.1f\t\n", r.name, len(r.outcomes), r.repeated,
 			milliseconds(r.overlap()),
-			milliseconds(exempt), older, newer, lost, median.Seconds(), silenceMax.Seconds(), took.Seconds())
+			milliseconds(exempt), older, newer, lost, median.Seconds(), longestOutage.Seconds(), took.Seconds())
 	}
 	_ = w.Flush()
 	return b.String()

@@ -163,8 +163,8 @@ func memberCases() []cliCase {
 		"POST /restart": "409 Another restart is already scheduled", "DELETE /switchover": "500 oh"}
 	later := map[string]string{"POST /restart": "202 Restart scheduled",
 		"DELETE /restart": "200 scheduled restart deleted"}
-	at := func(scope string, answers map[string]string, input string, a ...string) cliCase {
-		return cliCase{Scope: scope, Args: a, Answers: answers, Input: input}
+	at := func(scope string, responses map[string]string, input string, a ...string) cliCase {
+		return cliCase{Scope: scope, Args: a, Answers: responses, Input: input}
 	}
 	return []cliCase{
 		at("three", yes, "", "reload", "three", "--force"), at("three", no, "", "reload", "three", "--force"),
@@ -236,8 +236,8 @@ func leaderChangeCases() []cliCase {
 	older := map[string]string{"POST /switchover": "501 Server does not support this operation",
 		"POST /failover": "200 Failed over"}
 	later := map[string]string{"POST /switchover": "202 Switchover scheduled"}
-	at := func(scope string, answers map[string]string, input string, a ...string) cliCase {
-		return cliCase{Scope: scope, Args: a, Answers: answers, Input: input}
+	at := func(scope string, responses map[string]string, input string, a ...string) cliCase {
+		return cliCase{Scope: scope, Args: a, Answers: responses, Input: input}
 	}
 	return []cliCase{
 		at("three", yes, "", "switchover", "--force"),

@@ -240,10 +240,10 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 	return a
 }
 
-func (a *fakeAPI) setResponses(answers map[string]string) {
+func (a *fakeAPI) setResponses(responses map[string]string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.responses, a.seen = maps.Clone(answers), nil
+	a.responses, a.seen = maps.Clone(responses), nil
 }
 
 func (a *fakeAPI) requests() []string {

@@ -79,10 +79,10 @@ func pgregent(t *testing.T, d *rig.Node, args ...string) string {
 // decisions returns the response to GET /decisions.
 func decisions(t *testing.T, d *rig.Node) []byte {
 	t.Helper()
-	answer, err := http.Get(fmt.Sprintf("http://%s:%d/decisions", d.Host, d.APIPort))
+	resp, err := http.Get(fmt.Sprintf("http://%s:%d/decisions", d.Host, d.APIPort))
 	require.NoError(t, err)
-	defer answer.Body.Close()
-	b, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
 	return b
 }

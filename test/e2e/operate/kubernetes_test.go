@@ -99,8 +99,8 @@ func costs(t *testing.T, s *side, servers *kubernetesserver.Cluster, server int)
 	t.Helper()
 	c := cost{kinds: map[string]float64{}}
 	for _, d := range s.Nodes {
-		sent, answered := d.Link.Traffic()
-		c.bytes += float64(sent + answered)
+		sent, received := d.Link.Traffic()
+		c.bytes += float64(sent + received)
 	}
 	text, err := servers.Text(server, "/metrics")
 	require.NoError(t, err)

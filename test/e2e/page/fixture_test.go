@@ -75,9 +75,9 @@ func failover(at time.Time) events.Outage {
 		After: fra2 + " returned after 18 min, was rewound and rejoined as a replica",
 		Loss: events.Loss{Certain: true, Bytes: 81_920,
 			Text: "80 kB of WAL, preserved on " + fra2 + " in data.pgregent/lost"},
-		Advice: "set synchronous_mode to quorum to prevent data loss in a failover",
-		Spent:  "1.4 s detecting the failure, 3.9 s waiting for the lease to expire, 1.1 s promoting PostgreSQL",
-		Phases: phases("revoking", 1.41, "wait-lease", 3.9, "acquiring", 0.112, "promote", 0.99),
+		Advice:       "set synchronous_mode to quorum to prevent data loss in a failover",
+		PhaseSummary: "1.4 s detecting the failure, 3.9 s waiting for the lease to expire, 1.1 s promoting PostgreSQL",
+		Phases:       phases("revoking", 1.41, "wait-lease", 3.9, "acquiring", 0.112, "promote", 0.99),
 	}, at, 6412*time.Millisecond, map[time.Duration]events.Decision{
 		1100 * time.Millisecond: {Member: ams1, Reason: "wait-lease", Detail: `waiting for the lease of pg-fra-2 to expire`},
 		1300 * time.Millisecond: {Member: fra1, Reason: "not-eligible", Detail: "clone in progress: 62%"},
@@ -157,7 +157,7 @@ func down() api.Overview {
 	gone.Fence = `unreachable: Get "https://10.8.0.7:8008/patroni": dial tcp 10.8.0.7:8008: i/o timeout`
 	gone.Next = "ineligible: unreachable"
 	o.MissingEvents = []string{ams1}
-	o.Remarks = []events.Remark{{Kind: events.RemarkLost, Members: []string{fra2}, Until: now.Add(-time.Hour),
+	o.Incidents = []events.Incident{{Kind: events.IncidentEventsMissing, Members: []string{fra2}, Until: now.Add(-time.Hour),
 		Text: "the event log of " + fra2 + " is missing"}}
 	return o
 }
@@ -165,8 +165,8 @@ func down() api.Overview {
 // isolated returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
 func isolated() api.Overview {
 	o, lastSeen := healthy(), now.Add(-47*time.Second)
-	u := events.UnreachableLeader{By: fra2, Leader: fra1, Heard: lastSeen, Store: now.Add(-3 * time.Minute),
-		Lease: lastSeen.Add(time.Minute), Mute: []string{ams1}}
+	u := events.UnreachableLeader{By: fra2, Leader: fra1, LastSeen: lastSeen, Store: now.Add(-3 * time.Minute),
+		Lease: lastSeen.Add(time.Minute), Unreachable: []string{ams1}}
 	o.Leaderships, o.Outages = u.Presume(o.Leaderships, o.Outages, now)
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary = fra2 + " can reach neither the last leader, " + fra1 + ", nor the DCS"

@@ -122,7 +122,7 @@ func TestOutageDetails(t *testing.T) {
 	b.untilText("#outage-title", "Failover: no writes for at most 6.4 s")
 	f := healthy().Outages[1]
 	text := b.textOf("#outage")
-	for _, want := range []string{fra2 + " → " + ams1, f.Cause, f.Why, f.Loss.Text, f.Spent, f.After, f.Advice, "wait-lease\n3.9 s"} {
+	for _, want := range []string{fra2 + " → " + ams1, f.Cause, f.Why, f.Loss.Text, f.PhaseSummary, f.After, f.Advice, "wait-lease\n3.9 s"} {
 		require.Contains(t, text, want)
 	}
 	b.press("Zoom to outage")
@@ -305,7 +305,7 @@ func TestLive(t *testing.T) {
 	n.setOverview(o, nil)
 	b.untilText("#announcement", o.Summary)
 	require.Contains(t, js[string](b, `document.title`), "No leader")
-	require.Contains(t, b.textOf("#outages"), o.Remarks[0].Text)
+	require.Contains(t, b.textOf("#outages"), o.Incidents[0].Text)
 	b.press(ams1)
 	b.untilText("#members", "Last seen\n2026-06-15 11:57:00")
 

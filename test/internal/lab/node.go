@@ -102,7 +102,7 @@ func (n *Node) Start() (err error) {
 }
 
 // Stop shuts the daemon down gracefully. It returns an error if that takes longer than limit.
-func (n *Node) Stop(limit time.Duration) error {
+func (n *Node) Stop(timeout time.Duration) error {
 	if n.PID() == 0 {
 		return nil
 	}
@@ -110,8 +110,8 @@ func (n *Node) Stop(limit time.Duration) error {
 	select {
 	case <-n.Done:
 		return nil
-	case <-time.After(limit):
-		return fmt.Errorf("%s did not exit within %v", n.Name, limit)
+	case <-time.After(timeout):
+		return fmt.Errorf("%s did not exit within %v", n.Name, timeout)
 	}
 }
 

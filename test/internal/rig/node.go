@@ -173,12 +173,12 @@ func (d *Node) Stop() {
 }
 
 // Wait waits for the daemon to exit.
-func (d *Node) Wait(limit time.Duration) {
+func (d *Node) Wait(timeout time.Duration) {
 	d.C.T.Helper()
 	select {
 	case <-d.Done:
-	case <-time.After(limit):
-		d.C.T.Fatalf("%s did not exit within %v\n%s", d.Name, limit, d.Tail())
+	case <-time.After(timeout):
+		d.C.T.Fatalf("%s did not exit within %v\n%s", d.Name, timeout, d.Tail())
 	}
 }
 

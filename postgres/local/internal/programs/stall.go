@@ -13,11 +13,11 @@ import (
 // cancelWhenStalled calls end if a process group makes almost no progress for limit. A copy has no predictable duration, but it
 // always transfers data. If dir is set, its growth counts as progress too, because the program may be waiting for a
 // backup server that writes there.
-func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group int, dir string, limit time.Duration) {
-	if limit <= 0 {
+func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group int, dir string, timeout time.Duration) {
+	if timeout <= 0 {
 		return
 	}
-	tick := time.NewTicker(limit / 10)
+	tick := time.NewTicker(timeout / 10)
 	defer tick.Stop()
 	last, ok := pgproc.ProcessGroupIO(group)
 	for at := time.Now(); ok; {
@@ -34,11 +34,11 @@ func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group i
 				now += fsutil.TreeSize(external)
 			}
 		}
-		if now < last || now-last >= uint64(limit.Seconds()*pgproc.MinProgressRate) {
+		if now < last || now-last >= uint64(timeout.Seconds()*pgproc.MinProgressRate) {
 			last, at = now, time.Now()
 		}
-		if time.Since(at) >= limit {
-			end(fmt.Errorf("no progress for %v", limit))
+		if time.Since(at) >= timeout {
+			end(fmt.Errorf("no progress for %v", timeout))
 			return
 		}
 	}

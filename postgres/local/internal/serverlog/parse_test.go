@@ -70,8 +70,8 @@ func TestNoSecretsInReasons(t *testing.T) {
 		`authentication option not in name=value format: hunter2 and more hunter2`,
 		`could not parse RADIUS secret list "hunter2"`,
 	} {
-		said := "LOG:  " + message + "\nCONTEXT:  line 3 of configuration file \"/x/pg_hba.conf\"\nFATAL:  could not load pg_hba.conf\n"
-		for _, reason := range []string{StartupError(said), findExitReason(parseText(said), false)} {
+		logText := "LOG:  " + message + "\nCONTEXT:  line 3 of configuration file \"/x/pg_hba.conf\"\nFATAL:  could not load pg_hba.conf\n"
+		for _, reason := range []string{StartupError(logText), findExitReason(parseText(logText), false)} {
 			require.NotContains(t, reason, "hunter2")
 			require.Contains(t, reason, message[:20])
 		}
