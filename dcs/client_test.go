@@ -114,7 +114,7 @@ func TestLimitsCheck(t *testing.T) {
 	}
 }
 
-// contextIgnoringStore blocks every call until answer is closed.
+// contextIgnoringStore blocks every call until respond is closed.
 type contextIgnoringStore struct {
 	dcs.Store
 	respond chan struct{}

@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-func TestSlowSubscriberIsToldOfGap(t *testing.T) {
+func TestSlowSubscriberIsNotifiedOfGap(t *testing.T) {
 	s := newSubscribers()
 	received := s.add(t.Context())
 	for range 2 * subscriptionBuffer {

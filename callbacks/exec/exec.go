@@ -33,7 +33,7 @@ var _ callbacks.Callback = (*Scripts)(nil)
 // New returns a Callback that runs commands. See Split for their syntax.
 func New(commands map[callbacks.Action]string) *Scripts { return &Scripts{commands: commands} }
 
-// Set replaces the command lines and their timeout. With a limit of 0, a script runs until a newer event replaces it.
+// Set replaces the command lines and their timeout. With a timeout of 0, a script runs until a newer event replaces it.
 // Running scripts are not affected.
 func (s *Scripts) Set(commands map[callbacks.Action]string, timeout time.Duration) {
 	s.mu.Lock()
@@ -67,7 +67,7 @@ func (s *Scripts) Options() callbacks.Options {
 	return callbacks.Options{Name: "scripts", NoRetry: true}
 }
 
-// WithTimeout is like context.WithTimeout, with a cause that states the timeout. A limit of 0 or less disables the timeout.
+// WithTimeout is like context.WithTimeout, with a cause that states the timeout. A timeout of 0 or less disables the timeout.
 func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout <= 0 {
 		return context.WithCancel(ctx)

@@ -49,11 +49,11 @@ type Harness struct {
 	// Restart restarts the server with its data and returns when it is up. Clients must reconnect by themselves.
 	Restart func(t testing.TB)
 
-	// Proxies are the proxies between Open's clients and the servers. They provide the defaults for Block, Mute,
+	// Proxies are the proxies between Open's clients and the servers. They provide the defaults for Block, DropReplies,
 	// Refuse, Disturb and Connections.
 	Proxies []*Proxy
 
-	// Direct is like Open, but its client is not affected by Block, Mute, Refuse or Disturb. It makes changes while the
+	// Direct is like Open, but its client is not affected by Block, DropReplies, Refuse or InjectFault. It makes changes while the
 	// other clients are cut off.
 	Direct func(t testing.TB, prefix string) dcs.Store
 

@@ -233,7 +233,7 @@ func (n *session) Close(ctx context.Context) error {
 	return nil
 }
 
-// closeGracefully closes the link's session, waiting up to limit, and then stops the link. It reports whether the
+// closeGracefully closes the link's session, waiting up to timeout, and then stops the link. It reports whether the
 // server confirmed.
 func (l *link) closeGracefully(timeout time.Duration) bool { return l.end(dcs.ErrClosed, timeout) }
 

@@ -41,7 +41,7 @@ type Event struct {
 	Member string    `json:"member"` // the member that recorded the event
 	What   string    `json:"what"`
 
-	// Began is when Other began to accept writes, as reported by Other (follows, promoted). It is zero if unknown.
+	// Began is when Other began to accept writes, as reported by Other (Follows, Promoted). It is zero if unknown.
 	Began time.Time `json:"began,omitzero"`
 
 	Epoch    uint64       `json:"epoch,omitempty"`    // the lease epoch concerned
@@ -54,7 +54,7 @@ type Event struct {
 	Detail string `json:"detail,omitempty"`
 
 	// Last describes the previous leader (BecamePrimary, NoLeader), or the member's own previous run if that ended without a
-	// recorded shutdown (started).
+	// recorded shutdown (Started).
 	Last *PreviousLeader `json:"last,omitempty"`
 	// Unseen reports whether the server went unmonitored for a while after it was last the primary (BecamePrimary, Follows). It
 	// may have accepted writes during that time.

@@ -13,7 +13,7 @@ type UnreachableLeader struct {
 	Leader   string    // the last leader seen in the DCS
 	LastSeen time.Time // the last sign of Leader seen by By or by a member that By can reach
 	Store    time.Time // when By last reached the DCS
-	// Lease is when the lease of Leader expires unless it was renewed after Heard. It is zero if nothing would stop
+	// Lease is when the lease of Leader expires unless it was renewed after LastSeen. It is zero if nothing would stop
 	// Leader.
 	Lease       time.Time
 	Unreachable []string // the other members that By cannot reach

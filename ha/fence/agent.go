@@ -327,7 +327,7 @@ func (g *Guard) Extend(ctx context.Context, t Term) error {
 	return err
 }
 
-// Adopt puts the guard in charge of a postmaster of the data directory that it did not start. See Postmaster.Foreign.
+// Adopt puts the guard in charge of a postmaster of the data directory that it did not start. See Postmaster.Adopted.
 func (g *Guard) Adopt(ctx context.Context, pid int) error {
 	_, err := g.call(ctx, request{Op: opAdopt, PID: pid})
 	return err

@@ -108,7 +108,7 @@ func TestOneCopyAtATime(t *testing.T) {
 }
 
 // A stalled disk delays Run's return only briefly, and fencing not at all.
-func TestHungCopyDoesNotKeepRun(t *testing.T) {
+func TestHungCopyDoesNotBlockRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, disk := slowCopy(t)
 		n := b.nodes["a"]

@@ -147,7 +147,7 @@ func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 
 // The leader is cut off from the DCS and then fails. The others wait for their grants to expire, and one acquires the
 // lease with votes.
-func TestLeaderGoesOnAndIsLost(t *testing.T) {
+func TestLeaderContinuesThenFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()

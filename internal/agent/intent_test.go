@@ -191,7 +191,7 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 }
 
 // If a replica's position changes while pre_promote runs, the promotion is decided again.
-func TestMovedWhilePrePromoteRuns(t *testing.T) {
+func TestWALPositionChangedDuringPrePromote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
 		defer b.stop()

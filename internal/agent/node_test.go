@@ -340,7 +340,7 @@ func TestBootstrapAndSwitchover(t *testing.T) {
 
 // The PostgreSQL settings of a new cluster apply on every member from the first run, even if the DCS returns exactly
 // what the member's file says.
-func TestBootstrapConfigurationIsInForce(t *testing.T) {
+func TestBootstrapConfigIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"postgresql": map[string]any{
 			"use_pg_rewind": true, "parameters": map[string]any{"work_mem": "7MB", "max_connections": "120"}}}, "a",
@@ -462,7 +462,7 @@ type watched struct {
 func (w watched) Close() error { close(w.left); return w.Client.Close() }
 
 // The guard removes addresses when the agent disconnects, so callbacks must finish first.
-func TestCallbacksEndBeforeTheGuardIsLeft(t *testing.T) {
+func TestCallbacksFinishBeforeGuardDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, nil)
 		b.make("a")
@@ -511,7 +511,7 @@ func TestDecoratedController(t *testing.T) {
 }
 
 // Routine renewals do not push older decisions out of the ring.
-func TestRoutineFillsNoRecords(t *testing.T) {
+func TestRenewalsAreNotRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
 		defer b.stop()
@@ -525,7 +525,7 @@ func TestRoutineFillsNoRecords(t *testing.T) {
 }
 
 // A failed callback is retried until it succeeds, and is reported as a problem in the meantime.
-func TestCallbacksAreTriedAgain(t *testing.T) {
+func TestCallbacksAreRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()

@@ -71,7 +71,7 @@ func TestPausedPrePromoteRefuses(t *testing.T) {
 }
 
 // In a pause, a failed promotion is retried indefinitely under the same lease, without stopping the server.
-func TestPausedPromotionIsTriedAgain(t *testing.T) {
+func TestPausedPromotionIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()

@@ -13,7 +13,7 @@ import (
 )
 
 // A member whose REST API is unreachable reports that, and no other member does.
-func TestUnreachedMemberSaysSo(t *testing.T) {
+func TestUnreachableMemberReportsProblem(t *testing.T) {
 	for what, of := range map[string]func(*bubble) *bubbleNode{
 		"leader": (*bubble).leader, "replica": (*bubble).replica,
 	} {
@@ -87,7 +87,7 @@ func TestAnotherScope(t *testing.T) {
 }
 
 // A detached member is not reported as unreachable, even while its key exists.
-func TestGoneIsNotUnreached(t *testing.T) {
+func TestDepartedMemberIsNotUnreachable(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		<-time.After(time.Minute)
 		gone := b.replica()
@@ -106,7 +106,7 @@ func TestGoneIsNotUnreached(t *testing.T) {
 }
 
 // A failed member is not published as unreachable either.
-func TestLostIsNotUnreached(t *testing.T) {
+func TestFailedMemberIsNotUnreachable(t *testing.T) {
 	inBubble(t, map[string]any{"ttl": 600}, func(t *testing.T, b *bubble) {
 		<-time.After(2 * time.Minute)
 		lost := b.replica()

@@ -256,7 +256,7 @@ func TestScriptsReceiveConfiguration(t *testing.T) {
 }
 
 // If Configure hangs or panics, the lease is unaffected and no script runs with the old configuration.
-func TestScriptsThatDoNotTakeTheConfiguration(t *testing.T) {
+func TestScriptsRejectConfiguration(t *testing.T) {
 	inBubble(t, map[string]any{"primary_start_timeout": 10}, func(t *testing.T, b *bubble) {
 		old, other := b.leader(), b.replica()
 		server, release := old.fake.Process(), make(chan struct{})
@@ -316,7 +316,7 @@ func TestSettingsAreNotForgotten(t *testing.T) {
 
 // A demoted leader stops reporting itself as primary before it releases the lease. The DCS may respond slowly, and
 // proxies would otherwise find two primaries.
-func TestReleasedIsNoPrimary(t *testing.T) {
+func TestReleasedNodeIsNotPrimary(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		old := b.leader()
 		old.scripts.set(func(s *bubbleScripts) {

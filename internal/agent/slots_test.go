@@ -171,7 +171,7 @@ func TestSlotsOfLostLeader(t *testing.T) {
 }
 
 // A permanent slot that could not be created, for example before a restart for wal_level, is retried soon.
-func TestSlotsTriedAgain(t *testing.T) {
+func TestSlotUpdateIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
 		defer b.stop()

@@ -47,7 +47,7 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Dura
 	return nil
 }
 
-// startReplica starts PostgreSQL as a replica and waits up to limit, or indefinitely if limit is 0. Recovery can take
+// startReplica starts PostgreSQL as a replica and waits up to timeout, or indefinitely if timeout is 0. Recovery can take
 // hours.
 func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, timeout time.Duration) error {
 	defer n.postgres.Lock()()

@@ -41,7 +41,7 @@ func (e *endedServer) SetSyncStandbys(ctx context.Context, names string) (wal.LS
 
 // A member becomes promotable only once it has all acknowledged commits. A server that exited has not reported that
 // position, and earlier observations of its standbys prove nothing (hazard B2).
-func TestNobodyVotesWithoutAPosition(t *testing.T) {
+func TestNoVoteWithoutWALPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"synchronous_mode": true})
 		defer b.stop()

@@ -133,7 +133,7 @@ func TestUnpreparedDoesNotDelayARestart(t *testing.T) {
 }
 
 // A completed bootstrap is saved as soon as the disk allows, and is not repeated.
-func TestPreparedIsWrittenDown(t *testing.T) {
+func TestPreparedStateIsPersisted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()

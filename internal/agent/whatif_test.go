@@ -16,7 +16,7 @@ import (
 )
 
 // A program can query a node without the REST API. The simulator tests the accuracy of forecasts.
-func TestNodeAnswersItsProgram(t *testing.T) {
+func TestNodeMethods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
 		defer b.stop()

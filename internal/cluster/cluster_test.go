@@ -85,7 +85,7 @@ func TestGarbageIsAnError(t *testing.T) {
 	require.Equal(t, 30*time.Second, decode(KeyConfig, "garbage").Config.TTL, "the defaults still apply")
 }
 
-func TestLookUps(t *testing.T) {
+func TestLookups(t *testing.T) {
 	c := Decode([]Item{{Key: "members/b", Value: []byte(`{}`)},
 		{Key: "members/a", Value: []byte(`{"state":"running"}`)}, {Key: "members/", Value: []byte(`{}`)},
 		{Key: KeyLeader, Value: []byte("a")}, {Key: KeyInitialize, Value: []byte("7711086890896456014")},

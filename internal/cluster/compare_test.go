@@ -137,8 +137,8 @@ func TestCompareAgainstRecords(t *testing.T) {
 	}
 }
 
-// TestCompareWithoutKnowledge checks that incomplete or contradictory input yields RelationUnknown.
-func TestCompareWithoutKnowledge(t *testing.T) {
+// TestCompareWithoutPromotionIDs checks that incomplete or contradictory input yields RelationUnknown.
+func TestCompareWithoutPromotionIDs(t *testing.T) {
 	one := wal.History{Tip: 1}
 	end := wal.Position{Timeline: 1, LSN: 5}
 	for _, pair := range [][2]Branch{

@@ -148,7 +148,7 @@ func TestNoGrantsWithoutList(t *testing.T) {
 }
 
 // While a change of the list has an unknown outcome, both lists count (R12), whichever is in the record.
-func TestUnansweredListCountsBoth(t *testing.T) {
+func TestUnconfirmedListWriteCountsBothLists(t *testing.T) {
 	for _, c := range []struct {
 		old, want lease.List
 		grants    []string

@@ -41,7 +41,7 @@ func TestStaleRecord(t *testing.T) {
 
 // A holder that was restored together with the DCS, or has acquired a restored record, raises its stamp above all that
 // other members know. They then accept the record.
-func TestHolderHearsOfNewerWrites(t *testing.T) {
+func TestHolderLearnsOfNewerWrites(t *testing.T) {
 	clock, srv, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	backup := a.value(lease.KeyLease)

@@ -118,7 +118,7 @@ func TestVoter(t *testing.T) {
 }
 
 // A voter without state gives neither votes nor grants until it has read a list that does not contain it (R14).
-func TestVoterWithoutMemory(t *testing.T) {
+func TestVoterWithLostState(t *testing.T) {
 	v := lease.NewVoter("boot 1")
 	require.False(t, v.Grant(0, true, ask("a", 1, 1)).Yes)
 	require.False(t, v.Vote(0, true, ballot(1, 1)).Yes)

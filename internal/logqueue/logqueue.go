@@ -32,7 +32,7 @@ func New(l *slog.Logger) *slog.Logger {
 	return slog.New(&handler{l.Handler(), &queue{}})
 }
 
-// Flush waits up to limit until a logger returned by New has written all queued records.
+// Flush waits up to timeout until a logger returned by New has written all queued records.
 func Flush(l *slog.Logger, timeout time.Duration) {
 	h, ok := l.Handler().(*handler)
 	if !ok {

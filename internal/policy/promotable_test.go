@@ -14,7 +14,7 @@ import (
 
 // A leader chooses its successor by priority among the members that stream from it. Their positions were read while it
 // was writing, and its shutdown sends all of them the remaining WAL.
-func TestHandoverGoesByPriority(t *testing.T) {
+func TestHandoverFollowsPriority(t *testing.T) {
 	replica := func(name, priority string, at wal.LSN) Peer {
 		return Peer{Name: name, Tags: cluster.Tags{"failover_priority": priority}, Polled: true, Reachable: true,
 			Running: true, InRecovery: true, Connected: true,
@@ -30,7 +30,7 @@ func TestHandoverGoesByPriority(t *testing.T) {
 }
 
 // Promotable orders the members by preference, and gives a reason for all but the best.
-func TestPromotableSaysWhy(t *testing.T) {
+func TestPromotableGivesReasons(t *testing.T) {
 	peer := func(name string, change func(*Peer)) Peer {
 		p := Peer{Name: name, Polled: true, Reachable: true, Running: true, InRecovery: true, Connected: true,
 			End: wal.Position{Timeline: 2, LSN: 0x3000000}}

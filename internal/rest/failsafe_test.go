@@ -21,7 +21,7 @@ const (
 )
 
 // Grant and vote requests work over real HTTP with access control.
-func TestPromiseAndVote(t *testing.T) {
+func TestGrantAndVote(t *testing.T) {
 	n := primaryNode()
 	o := Options{Username: "admin", Password: "secret"}
 	srv := httptest.NewServer(NewHandler(n, o))

@@ -490,7 +490,7 @@ func TestMetrics(t *testing.T) {
 
 // A reload lists the changes that have not taken effect after Patroni's message. An invalid configuration is rejected
 // with the reason.
-func TestReloadAnswers(t *testing.T) {
+func TestReloadResponses(t *testing.T) {
 	n := &fakeNode{}
 	code, text, _ := call(n, Options{}, "POST", "/reload", "")
 	require.Equal(t, 202, code)

@@ -57,7 +57,7 @@ func RecoverPanic(f func() error) (err error) {
 	return f()
 }
 
-// WithTimeout calls f with a context that expires after limit on the host's clock.
+// WithTimeout calls f with a context that expires after timeout on the host's clock.
 func WithTimeout(ctx context.Context, h Host, timeout time.Duration, f func(context.Context) error) error {
 	call, cancel := h.Within(ctx, timeout)
 	defer cancel()

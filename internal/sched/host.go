@@ -27,9 +27,9 @@ type Host interface {
 	// Call yields while it runs f, which may block and must not access the node's state.
 	Call(f func())
 	// Await yields until done returns true, and evaluates done again whenever another activity has run. It returns
-	// false if limit passes or ctx is done first. limit may be NoTimeout.
+	// false if timeout passes or ctx is done first. timeout may be NoTimeout.
 	Await(ctx context.Context, timeout time.Duration, done func() bool) bool
-	// Within is like context.WithTimeout on the host's clock. limit may be NoTimeout.
+	// Within is like context.WithTimeout on the host's clock. timeout may be NoTimeout.
 	Within(ctx context.Context, timeout time.Duration) (call context.Context, cancel context.CancelFunc)
 }
 

@@ -28,7 +28,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Mode is the loop's state for failsafe mode (lease rules R12 to R14). Only Promise, Vote, Accept and Voter may be
+// Mode is the loop's state for failsafe mode (lease rules R12 to R14). Only Grant, Vote, Accept and Voter may be
 // called without the host.
 type Mode struct {
 	self     component.Identity

@@ -30,7 +30,7 @@ type simulation struct {
 	dcsDown      bool          // the DCS has failed too
 	at           time.Duration // when a leader was found, or when the simulation ended
 
-	// dcsFailure explains why dcsDown is set although the DCS was not named as failed. See noteDCSFailures.
+	// dcsFailure explains why dcsDown is set although the DCS was not named as failed. See recordDCSFailures.
 	dcsFailure string
 }
 

@@ -144,7 +144,7 @@ func (d *Log) RecordDivergence(ctx context.Context, divergence *events.Divergenc
 	d.flush(ctx, false, eventsFlushTimeout)
 }
 
-// flush writes the log synchronously, waiting at most limit.
+// flush writes the log synchronously, waiting at most timeout.
 func (d *Log) flush(ctx context.Context, cleanExit bool, timeout time.Duration) {
 	if !d.host.Await(ctx, timeout, func() bool { return !d.saving }) {
 		return // The disk is stalled.

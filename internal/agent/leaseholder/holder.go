@@ -156,7 +156,7 @@ func (l *Holder) CheckSavedList(systemID string, restored bool) {
 		len(known.FailsafeMembers()) > 0
 }
 
-// Unbounded reports whether the guard has no deadline and the record says so (lease.Lease.Endless), so that the lease
+// Unbounded reports whether the guard has no deadline and the record says so (lease.Record.Paused), so that the lease
 // does not expire for other members. This lasts beyond the end of a pause until a renewal succeeds, so a DCS outage at
 // that moment does not stop the primary.
 func (l *Holder) Unbounded() bool {
@@ -174,7 +174,7 @@ func (l *Holder) Term(deadline, sent time.Duration) fence.Term {
 }
 
 // Extend passes a deadline to the guard; only then is it in effect. While the record marks the cluster as paused
-// (lease.Lease.Endless), the guard has no deadline (hazard A20).
+// (lease.Record.Paused), the guard has no deadline (hazard A20).
 func (l *Holder) Extend(ctx context.Context, deadline, sent time.Duration) error {
 	if r, _, ok, _ := l.Record(); ok && r.Paused {
 		deadline = l.host.Now() + 100*365*24*time.Hour

@@ -77,7 +77,7 @@ func (p *Tracker) Replaced(info []cluster.Promotion) error {
 
 // ReplacedFromRemote records that the data now comes from a remote cluster, whose timeline history does not identify
 // its promotions. As far as the histories agree, they keep the identities known from the lease record and from this
-// node. From line.Other on they differ. That promotion gets a new identity, because the members know another one under
+// node. From info.ConflictingTimeline on they differ. That promotion gets a new identity, because the members know another one under
 // its number.
 func (p *Tracker) ReplacedFromRemote(metadata cluster.LeaseMetadata, info postgres.TimelineInfo) error {
 	now := cluster.Branch{History: info.History}

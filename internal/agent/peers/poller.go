@@ -203,7 +203,7 @@ type Client interface {
 	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
 }
 
-// AwaitPatroniCandidate waits up to limit until a Patroni candidate has received all WAL. Patroni acquires the leader
+// AwaitPatroniCandidate waits up to timeout until a Patroni candidate has received all WAL. Patroni acquires the leader
 // key as soon as it is free, whatever WAL it has, so the key must not be released earlier. A pgregent member checks its
 // own position against the release.
 func (p *Poller) AwaitPatroniCandidate(ctx context.Context, m cluster.Member, end wal.LSN, timeout time.Duration) error {

@@ -194,7 +194,7 @@ func (n *Node) patroniMayIgnoreGrants(other *Node) bool {
 type entitlement struct {
 	epoch uint64
 	until time.Duration // on the node's clock
-	// renewed is when a renewal was last confirmed. promised indicates that grants have extended the deadline since.
+	// renewed is when a renewal was last confirmed. granted indicates that grants have extended the deadline since.
 	renewed time.Duration
 	sent    time.Duration // when that renewal's first request was sent, on the node's clock
 	granted bool

@@ -29,10 +29,10 @@ func standby(w *World, name string, tip *record) *Node {
 	return n
 }
 
-// TestTwoPromotionsOneNumber checks that two independently promoted servers choose the same timeline ID, that
+// TestTwoPromotionsShareTimelineID checks that two independently promoted servers choose the same timeline ID, that
 // PostgreSQL lets one stream from the other, that pg_rewind finds nothing to do, and that the model detects the
 // divergence.
-func TestTwoPromotionsOneNumber(t *testing.T) {
+func TestTwoPromotionsShareTimelineID(t *testing.T) {
 	w := idleWorld()
 	base := newCluster("1").append(100)
 	a, b := standby(w, "a", base), standby(w, "b", base)
@@ -175,7 +175,7 @@ func TestClockRates(t *testing.T) {
 	}
 }
 
-func TestStoryText(t *testing.T) {
+func TestScenarioText(t *testing.T) {
 	for text, want := range map[string]string{
 		"run 1s\n----\n":                     "must begin with the cluster command",
 		"cluster empty a\n----\n\nfly\n----": "line 4",

@@ -123,7 +123,7 @@ func (s *Server) Ask(name, kind string) string {
 	return strings.Join(all, ", ")
 }
 
-// Await waits until Ask returns want, and returns the elapsed time. It fails the test after limit.
+// Await waits until Ask returns want, and returns the elapsed time. It fails the test after timeout.
 func (s *Server) Await(name, kind, want string, timeout time.Duration) time.Duration {
 	s.t.Helper()
 	began := time.Now()

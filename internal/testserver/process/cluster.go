@@ -114,7 +114,7 @@ func (c *Cluster) Freeze(i int) { c.check("freeze", i, c.Members[i].Freeze()) }
 // Thaw resumes a frozen server.
 func (c *Cluster) Thaw(i int) { c.check("thaw", i, c.Members[i].Thaw()) }
 
-// RestartWithin stops a server with SIGTERM, or SIGKILL after limit, and starts it again with the same data and ports.
+// RestartWithin stops a server with SIGTERM, or SIGKILL after timeout, and starts it again with the same data and ports.
 // It waits until the server is ready, which requires a quorum.
 func (c *Cluster) RestartWithin(timeout time.Duration, i int) {
 	m := c.Members[i]

@@ -76,7 +76,7 @@ func (m *Member) Thaw() error {
 	return m.run.Load().signal(osproc.SIGCONT)
 }
 
-// Restart stops the server with SIGTERM, or SIGKILL after limit, and calls start, which must Launch it and may Await
+// Restart stops the server with SIGTERM, or SIGKILL after timeout, and calls start, which must Launch it and may Await
 // it. Concurrent calls of Kill, Freeze and Thaw wait until start has returned.
 func (m *Member) Restart(timeout time.Duration, start func() error) error {
 	m.mu.Lock()
@@ -86,8 +86,8 @@ func (m *Member) Restart(timeout time.Duration, start func() error) error {
 	return start()
 }
 
-// Await polls ready at the given interval until it returns nil, the server exits or limit passes. The error includes
-// the end of the log. The context passed to ready expires with limit.
+// Await polls ready at the given interval until it returns nil, the server exits or timeout passes. The error includes
+// the end of the log. The context passed to ready expires with timeout.
 func (m *Member) Await(interval, timeout time.Duration, ready func(context.Context) error) error {
 	r := m.run.Load()
 	if r == nil {
@@ -191,7 +191,7 @@ func (r *run) kill() {
 	<-r.gone
 }
 
-// terminate sends SIGTERM, and kills the process if it has not exited within limit.
+// terminate sends SIGTERM, and kills the process if it has not exited within timeout.
 func (r *run) terminate(timeout time.Duration) {
 	if r == nil {
 		return

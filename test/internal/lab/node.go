@@ -101,7 +101,7 @@ func (n *Node) Start() (err error) {
 	return err
 }
 
-// Stop shuts the daemon down gracefully. It returns an error if that takes longer than limit.
+// Stop shuts the daemon down gracefully. It returns an error if that takes longer than timeout.
 func (n *Node) Stop(timeout time.Duration) error {
 	if n.PID() == 0 {
 		return nil

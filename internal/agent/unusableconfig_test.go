@@ -23,7 +23,7 @@ func (b *bubble) writeConfig(value string) {
 
 // Another tool writes the parameters as a list. The previous value stays in effect, also after an agent restart, the
 // other settings apply, and a problem is reported until it is fixed.
-func TestUnusableConfigurationCostsNothing(t *testing.T) {
+func TestUnusableConfigurationIsHarmless(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timing = `{"ttl":8,"loop_wait":2,"retry_timeout":3,`
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": false})

@@ -15,7 +15,7 @@ import (
 )
 
 // Corrected settings are applied to an unresponsive server, because the old ones may be the cause.
-func TestSettingsReachAServerThatDoesNotAnswer(t *testing.T) {
+func TestSettingsApplyToUnresponsiveServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
 		defer b.stop()

@@ -12,7 +12,7 @@ import (
 )
 
 // A replaced task records no intent.
-func TestReplacedPromotionIntendsNothing(t *testing.T) {
+func TestReplacedPromotionRecordsNoIntent(t *testing.T) {
 	n := bare(t, Config{})
 	require.NoError(t, n.lineage.Open())
 	n.tasks.Current = &task{}
@@ -30,7 +30,7 @@ func intending(t *testing.T, status postgres.Status) (*Node, *task) {
 }
 
 // A server whose position changed while pre_promote ran is not promoted, because its WAL was never compared.
-func TestMovedSinceItWasDecided(t *testing.T) {
+func TestWALPositionChangedAfterDecision(t *testing.T) {
 	one, two := wal.History{Tip: 1}, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 50}}}
 	running := func(h wal.History, lsn wal.LSN) postgres.Status {
 		return postgres.Status{Responding: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h, Received: lsn}
