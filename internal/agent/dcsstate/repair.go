@@ -127,6 +127,9 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot, plan *repairPlan) (dcs.Txn, error
 		If:   []dcs.Cond{unchanged(lease.KeyLease), unchanged(cluster.KeyRestored)},
 		Then: []dcs.Op{dcs.Put(cluster.KeyRestored, marker)},
 	}
+	if keyValue(snap, cluster.KeyRemoveMember) != "" { // The member may have rejoined since the backup.
+		txn.Then = append(txn.Then, dcs.Delete(cluster.KeyRemoveMember))
+	}
 	for _, key := range plan.keys {
 		var op dcs.Op
 		switch known := t.Keys[key]; {

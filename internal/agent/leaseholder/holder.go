@@ -83,8 +83,8 @@ func (l *Holder) Reset() {
 func (l *Holder) Update(snap dcs.Snapshot, sent time.Duration, grantedStamp lease.Stamp, promotions []cluster.Promotion) {
 	now := l.host.Now()
 	l.Observe(snap, now)
+	l.CheckStale(sent, now) // It may parse the record again, so it comes first.
 	l.RestoreMetadata(l.store.Tracker.MetadataStamp, l.store.Tracker.Metadata)
-	l.CheckStale(sent, now)
 	l.ReportStamp(grantedStamp, now)
 	for _, p := range promotions {
 		l.ReportStamp(lease.Stamp{Epoch: p.Epoch()}, now)
