@@ -50,7 +50,7 @@ type Harness struct {
 	Restart func(t testing.TB)
 
 	// Proxies are the proxies between Open's clients and the servers. They provide the defaults for Block, DropReplies,
-	// Refuse, Disturb and Connections.
+	// Refuse, InjectFault and Connections.
 	Proxies []*Proxy
 
 	// Direct is like Open, but its client is not affected by Block, DropReplies, Refuse or InjectFault. It makes changes while the

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// Kinds of remarks.
+// Kinds of incidents.
 const (
 	IncidentEventsMissing = "events-missing" // a member's events are missing; only other members' events cover that time
 	IncidentDCSOutage     = "dcs-outage"     // members could not reach the DCS
@@ -23,10 +23,10 @@ type Incident struct {
 	Members []string  `json:"members,omitempty"` // the affected members, sorted; empty for the whole cluster
 	From    time.Time `json:"from,omitzero"`     // zero means from the beginning
 	Until   time.Time `json:"until,omitzero"`    // zero if ongoing
-	Text    string    `json:"text"`              // the remark as a sentence
+	Text    string    `json:"text"`              // the incident as a sentence
 }
 
-// Incidents returns the remarks derived from the events of all members, newest first.
+// Incidents returns the incidents derived from the events of all members, newest first.
 func Incidents(all []Event, now time.Time) (incidents []Incident) {
 	var relevant []Event // the few events that are relevant
 	for _, e := range all {

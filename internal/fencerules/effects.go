@@ -38,7 +38,7 @@ type (
 	// call Marked.
 	WriteStandbySignal struct{}
 	// WatchControlFile polls pg_control until its state is "shut down" or the server is Gone. In the first case the caller must
-	// call Proved.
+	// call ShutdownProved.
 	WatchControlFile struct{}
 	// ServerGone reports that all server processes have exited, so their resources can be released.
 	ServerGone struct{}

@@ -132,7 +132,7 @@ func (m *Machine) CheckEpoch(now time.Duration, epoch uint64) error {
 	return nil
 }
 
-// AllowPromote marks the running replica as a primary of the epoch, before its promotion. The epoch must be Live.
+// AllowPromote marks the running replica as a primary of the epoch, before its promotion. It fails if CheckEpoch does.
 func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error) {
 	if err := m.CheckEpoch(now, epoch); err != nil {
 		return nil, err

@@ -19,8 +19,8 @@ func (c Config) accounts() pgclient.Accounts {
 }
 
 // SetAccounts replaces the credentials at run time. Open connections are unaffected; new ones, including the WAL
-// receiver's, use the new passwords. Until a server accepts a new password, the previous one is used, and remarks
-// contains a warning. If the server rejects a changed user name, SetAccounts returns an error and changes nothing.
+// receiver's, use the new passwords. Until a server accepts a new password, the previous one is used, and a
+// warning is returned. If the server rejects a changed user name, SetAccounts returns an error and changes nothing.
 func (s *Server) SetAccounts(ctx context.Context, next Accounts) (warnings []string, err error) {
 	c := s.cfg
 	c.Superuser, c.Replication, c.Rewind = next.Superuser, next.Replication, next.Rewind

@@ -58,7 +58,7 @@ func TestNewPasswordInTheFileFirst(t *testing.T) {
 	r.must(err)
 	if len(warnings) != 1 || !strings.Contains(warnings[0], "the previous password is used") ||
 		strings.Contains(warnings[0], "canary") {
-		t.Errorf("remarks %q", warnings)
+		t.Errorf("warnings %q", warnings)
 	}
 	r.reconnectReceiver(p)
 	p.sql("ALTER ROLE repl PASSWORD 'new'")

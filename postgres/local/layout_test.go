@@ -53,20 +53,20 @@ func TestExternalDirectories(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	// Both servers share this machine, so the clone's tablespace must be remapped. The second clone replaces it.
 	space := t.TempDir()
-	onLeader, here := filepath.Join(space, "the=re"), filepath.Join(space, "here")
-	a.must(os.Mkdir(onLeader, 0o700))
-	a.sql("CREATE TABLESPACE ts LOCATION '" + onLeader + "'")
+	sourceDir, here := filepath.Join(space, "the=re"), filepath.Join(space, "here")
+	a.must(os.Mkdir(sourceDir, 0o700))
+	a.sql("CREATE TABLESPACE ts LOCATION '" + sourceDir + "'")
 	a.sql("CREATE TABLE public.t TABLESPACE ts AS SELECT generate_series(1, 1000) AS i")
 	b := newRig(t, "15", func(c *Config) { c.BasebackupOptions = []string{"waldir=" + filepath.Join(space, "wal")} })
 	err := b.Clone(t.Context(), a.source(), nil)
-	if err == nil || !strings.Contains(err.Error(), onLeader) || !strings.Contains(err.Error(), "tablespace-mapping") {
+	if err == nil || !strings.Contains(err.Error(), sourceDir) || !strings.Contains(err.Error(), "tablespace-mapping") {
 		t.Fatalf("a clone into the source's own tablespace: %v", err)
 	}
 	if left, _ := filepath.Glob(b.cfg.DataDir + "*new*"); len(left) > 0 ||
-		!fsutil.Exists(filepath.Join(onLeader, "PG_15_202209061")) {
+		!fsutil.Exists(filepath.Join(sourceDir, "PG_15_202209061")) {
 		t.Errorf("the rejected clone left %v", left)
 	}
-	mapped := "--tablespace-mapping=" + onLeader + "=" + here
+	mapped := "--tablespace-mapping=" + sourceDir + "=" + here
 	b.reconfigure(func(c *Config) { c.BasebackupOptions = append(c.BasebackupOptions, mapped) })
 	b.follow(a)
 	if to, err := os.Readlink(b.dir.Join("pg_wal")); err != nil || to != filepath.Join(space, "wal") {
@@ -80,8 +80,8 @@ func TestExternalDirectories(t *testing.T) {
 	// As on separate machines, the source's tablespace now has the same path as the clone's.
 	b.reconfigure(func(c *Config) { c.BasebackupOptions = c.BasebackupOptions[:1] })
 	a.proc.Stop(syscall.SIGINT)
-	a.must(os.Rename(onLeader, filepath.Join(space, "source")))
-	a.must(datadir.Relink(a.cfg.DataDir, onLeader, filepath.Join(space, "source")))
+	a.must(os.Rename(sourceDir, filepath.Join(space, "source")))
+	a.must(datadir.Relink(a.cfg.DataDir, sourceDir, filepath.Join(space, "source")))
 	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
 	a.sql("INSERT INTO public.t VALUES (0)")
 	b.must(datadir.Relink(b.cfg.DataDir, here, filepath.Join(space, "source2")))

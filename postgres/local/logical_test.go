@@ -212,30 +212,30 @@ func TestSlotsOfADemotedCluster(t *testing.T) {
 			a.start(postgres.RoleReplica, a.logicalSettings(), postgres.Upstream{}) // WAL comes from an archive
 			w := postgres.DesiredSlots{UnusedTimeout: time.Hour, StandbyCluster: true,
 				Wanted: map[string]postgres.DesiredSlot{b.cfg.Name: {Used: true}}}
-			sync := func(r *rig) (missing []string, onLeader bool) {
+			sync := func(r *rig) (missing []string, exists bool) {
 				missing, err := r.SyncSlots(t.Context(), w)
 				r.must(err)
-				_, onLeader = r.slot()
-				return missing, onLeader
+				_, exists = r.slot()
+				return missing, exists
 			}
-			if _, onLeader := sync(a); major != "15" && !onLeader {
+			if _, exists := sync(a); major != "15" && !exists {
 				t.Error("the slot was dropped while the leader is unknown, although this member may become the primary again")
 			}
 			w.LeaderKnown = true
-			if missing, onLeader := sync(a); onLeader || len(missing) > 0 {
+			if missing, exists := sync(a); exists || len(missing) > 0 {
 				t.Error("the slot still exists")
 			}
 
 			w.Wanted, w.Leader, w.Direct, w.LeaderSlot = nil, a.source(), true, b.cfg.Name
-			missing, onLeader := sync(b)
-			if !onLeader && len(missing) == 0 {
+			missing, exists := sync(b)
+			if !exists && len(missing) == 0 {
 				return
 			}
 			require.Equal(t, []string{"l"}, missing)
 			b.proc.Stop(syscall.SIGINT)
 			b.must(b.CopySlots(t.Context(), w, missing))
 			b.start(postgres.RoleReplica, b.logicalSettings(), b.behind(a))
-			if missing, onLeader := sync(b); onLeader || len(missing) > 0 {
+			if missing, exists := sync(b); exists || len(missing) > 0 {
 				t.Errorf("the slot still exists after a restart: %v", missing)
 			}
 		})

@@ -42,7 +42,7 @@ type state struct {
 	// RemoteData reports whether the data was cloned from or rewound to a remote cluster and has seen no local promotion
 	// since. The lease metadata must say so.
 	RemoteData bool `json:"outside,omitempty"`
-	// Cached is the remote cluster that this one follows or last followed, if any.
+	// Followed is the remote cluster that this one follows or last followed, if any.
 	Followed followed `json:"followed,omitzero"`
 	// RestartDue reports whether PostgreSQL was stopped for an operator's request and has not been started again.
 	RestartDue bool `json:"due,omitempty"`

@@ -254,7 +254,7 @@ func (r *dryRun) write(p configItems) error {
 }
 
 // place returns the path to use for a file item. That is effective if the item is absent or the file already has its
-// content. Otherwise place writes the content to the alternative path.
+// content. Otherwise pathFor writes the content to the alternative path.
 func (r *dryRun) place(p configItems, part, effective, otherwise string) (string, error) {
 	content, ok := p[part]
 	if !ok && part == itemBase {
