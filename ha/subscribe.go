@@ -11,9 +11,9 @@ import (
 const subscriptionBuffer = 256
 
 // Subscribe returns a channel that receives the entries which this node adds to its event log from now on, in order: for
-// example [events.BecamePrimary] when it begins to accept writes, and [events.Follows] when it follows a new leader. Subscribe
-// before calling Run to receive all of them. The channel is closed when ctx is done or Run returns. Events are shared
-// among subscribers and must not be modified.
+// example [events.BecamePrimary] when it begins to accept writes, and [events.Follows] when it follows a new leader.
+// Subscribe before calling Run to receive all of them. The channel is closed when ctx is done or Run returns. Events
+// are shared among subscribers and must not be modified.
 //
 // A slow receiver never blocks the node. If it falls 256 events behind, further events are dropped until it catches up,
 // and it receives one event of kind [events.LogGap] in their place. Use [Config.Callbacks] for actions that must not be

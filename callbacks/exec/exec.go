@@ -67,7 +67,8 @@ func (s *Scripts) Options() callbacks.Options {
 	return callbacks.Options{Name: "scripts", NoRetry: true}
 }
 
-// WithTimeout is like context.WithTimeout, with a cause that states the timeout. A timeout of 0 or less disables the timeout.
+// WithTimeout is like context.WithTimeout, with a cause that states the timeout. A timeout of 0 or less disables the
+// timeout.
 func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout <= 0 {
 		return context.WithCancel(ctx)

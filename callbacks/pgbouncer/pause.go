@@ -13,8 +13,8 @@ import (
 // setFastLoginRetry makes a pooler retry a failed server login promptly. By default all its clients wait for 15 s.
 const setFastLoginRetry = "SET server_login_retry = '0.1'"
 
-// Pause pauses all poolers and waits until their transactions have finished or Options.DrainTimeout has passed. Use it as
-// ha.Config.BeforeDemotion. The error names each pooler whose clients may notice the demotion, and the reason.
+// Pause pauses all poolers and waits until their transactions have finished or Options.DrainTimeout has passed. Use it
+// as ha.Config.BeforeDemotion. The error names each pooler whose clients may notice the demotion, and the reason.
 //
 // Pause checks that every pooler responds before it pauses any, so an unresponsive pooler does not delay the clients of
 // the others.

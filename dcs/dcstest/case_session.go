@@ -129,8 +129,8 @@ func sessionExpire(e *env) {
 	e.wantAbsent(s, "k", "nothing recreates it")
 }
 
-// wantExpiry waits for the session of the key k to expire, calling whileWaiting repeatedly. Its last renewal was sent at
-// sent and has just returned. The session must expire no earlier than its TTL after sent, and no later than TTL plus
+// wantExpiry waits for the session of the key k to expire, calling whileWaiting repeatedly. Its last renewal was sent
+// at sent and has just returned. The session must expire no earlier than its TTL after sent, and no later than TTL plus
 // slack from now. wantExpiry returns the delay beyond the TTL.
 func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, whileWaiting func()) (late time.Duration) {
 	e.Helper()

@@ -38,8 +38,8 @@ type Harness struct {
 	// accepted, but get no response. With a Proxy, use SetMode(BlackHole) and SetMode(Pass).
 	Block func(t testing.TB) (unblock func())
 
-	// DropReplies lets the server apply requests but drops its responses, for all clients, until restoreReplies is called. With a
-	// Proxy, use SetMode(DropReplies) and SetMode(Pass).
+	// DropReplies lets the server apply requests but drops its responses, for all clients, until restoreReplies is
+	// called. With a Proxy, use SetMode(DropReplies) and SetMode(Pass).
 	DropReplies func(t testing.TB) (restoreReplies func())
 
 	// Refuse closes all connections and refuses new ones until accept is called. With a Proxy, use SetMode(Refuse) and
@@ -53,8 +53,8 @@ type Harness struct {
 	// Refuse, InjectFault and Connections.
 	Proxies []*Proxy
 
-	// Direct is like Open, but its client is not affected by Block, DropReplies, Refuse or InjectFault. It makes changes while the
-	// other clients are cut off.
+	// Direct is like Open, but its client is not affected by Block, DropReplies, Refuse or InjectFault. It makes
+	// changes while the other clients are cut off.
 	Direct func(t testing.TB, prefix string) dcs.Store
 
 	// InjectFault applies a network fault to all clients of Open until undo is called.
@@ -64,7 +64,8 @@ type Harness struct {
 	Connections func() int
 
 	// LoseLeader kills, freezes or isolates the leader of a multi-server DCS, leaving a quorum. It does not wait for
-	// the election. restore brings the server back and returns when it is up. For a single server, set SingleServer instead.
+	// the election. restore brings the server back and returns when it is up. For a single server, set SingleServer
+	// instead.
 	LoseLeader func(t testing.TB) (restore func())
 
 	// SingleServer means that the DCS is a single server, so the cases that need LoseLeader do not apply.

@@ -162,8 +162,8 @@ func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, 
 	e.check(rec)
 }
 
-// historyDroppedReplies drops some responses. Errors must remain accurate; in particular, a client's own successful write must
-// not be reported as a conflict.
+// historyDroppedReplies drops some responses. Errors must remain accurate; in particular, a client's own successful
+// write must not be reported as a conflict.
 func historyDroppedReplies(e *env) {
 	// After a short disturbance, a call fails with its connection. During a long one, it times out.
 	const short, long = 150 * time.Millisecond, 400 * time.Millisecond

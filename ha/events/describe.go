@@ -112,8 +112,8 @@ func (h *history) after(last, next term) string {
 	return fmt.Sprintf("%s rejoined as a replica of %s at %s, with no diverged WAL", e.Member, e.Other, formatTimeOfDay(e.At))
 }
 
-// bytesBeyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It returns
-// 0 if there are none or the number is unknown.
+// bytesBeyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It
+// returns 0 if there are none or the number is unknown.
 func (a *Divergence) bytesBeyond(from wal.Position) int64 {
 	if from.LSN == 0 || a.End.Timeline != from.Timeline || a.End.LSN <= from.LSN {
 		return 0

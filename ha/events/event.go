@@ -53,11 +53,11 @@ type Event struct {
 	Reason string `json:"reason,omitempty"`
 	Detail string `json:"detail,omitempty"`
 
-	// Last describes the previous leader (BecamePrimary, NoLeader), or the member's own previous run if that ended without a
-	// recorded shutdown (Started).
+	// Last describes the previous leader (BecamePrimary, NoLeader), or the member's own previous run if that ended
+	// without a recorded shutdown (Started).
 	Last *PreviousLeader `json:"last,omitempty"`
-	// Unseen reports whether the server went unmonitored for a while after it was last the primary (BecamePrimary, Follows). It
-	// may have accepted writes during that time.
+	// Unseen reports whether the server went unmonitored for a while after it was last the primary (BecamePrimary,
+	// Follows). It may have accepted writes during that time.
 	Unseen bool `json:"unseen,omitempty"`
 	// Planned reports whether the server was stopped for a switchover (stops).
 	Planned bool `json:"planned,omitempty"`
@@ -85,8 +85,8 @@ type PreviousLeader struct {
 	// AcquiredAt is when the successor acquired the lease, and From is where the successor's own WAL begins.
 	AcquiredAt time.Time    `json:"taken,omitzero"`
 	From       wal.Position `json:"from,omitzero"`
-	// MissingBytes is the number of bytes of the leader's WAL that the successor is known to have lacked. Complete reports
-	// that none were missing, because the leader shut down cleanly and published its end of WAL.
+	// MissingBytes is the number of bytes of the leader's WAL that the successor is known to have lacked. Complete
+	// reports that none were missing, because the leader shut down cleanly and published its end of WAL.
 	MissingBytes int64 `json:"lacked,omitempty"`
 	Complete     bool  `json:"complete,omitempty"`
 	// RolledBack names a member whose data directory had been rolled back: the next leader, or else the last one.

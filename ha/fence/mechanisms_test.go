@@ -22,8 +22,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// signalIgnoringServer returns a server that logs the signals it receives, with CLOCK_BOOTTIME timestamps, and ignores all that it
-// can.
+// signalIgnoringServer returns a server that logs the signals it receives, with CLOCK_BOOTTIME timestamps, and ignores
+// all that it can.
 func signalIgnoringServer(t *testing.T) (fence.StartRequest, func() []string) {
 	file := filepath.Join(t.TempDir(), "signals")
 	script := `for s in INT QUIT TERM; do trap "cut -d' ' -f1 /proc/uptime | sed s/^/$s./ >> ` + file + `" $s; done

@@ -99,8 +99,8 @@ type Config struct {
 	// retry_timeout default to 8, 2 and 3, which replaces a failed leader in under ten seconds. New rejects invalid
 	// values.
 	Bootstrap map[string]any
-	// AllowInvalidBootstrap makes New accept an invalid Bootstrap, which an existing cluster no longer needs. The node then joins
-	// an existing cluster, but refuses to create one and reports why.
+	// AllowInvalidBootstrap makes New accept an invalid Bootstrap, which an existing cluster no longer needs. The node
+	// then joins an existing cluster, but refuses to create one and reports why.
 	AllowInvalidBootstrap bool
 	// Local holds the local PostgreSQL settings. As in Patroni, they override the dynamic configuration.
 	Local postgres.Settings

@@ -66,8 +66,8 @@ func Release(ctx context.Context, store interface {
 	return nil
 }
 
-// withFinalOptime adds the end of the WAL to a release as the status key's optime, from which replicas compute their lag. The
-// unused rest of a segment that the shutdown switched does not count as lag.
+// withFinalOptime adds the end of the WAL to a release as the status key's optime, from which replicas compute their
+// lag. The unused rest of a segment that the shutdown switched does not count as lag.
 func withFinalOptime(step *lease.Step, s cluster.LeaderStatus, end wal.LSN, control postgres.Control) {
 	if end != 0 {
 		s.Optime = min(end, cmp.Or(control.SwitchLSN, end))

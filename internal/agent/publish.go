@@ -197,9 +197,9 @@ func (n *Node) memberKey() []dcs.Op {
 	return []dcs.Op{op}
 }
 
-// dropSyncKeyOps returns the deletion of the sync key if this node is the leader of a standby cluster, which has no commits of its
-// own. It is part of the lease transaction: if this node failed before its server ran as a replica, the key would make
-// every member ineligible.
+// dropSyncKeyOps returns the deletion of the sync key if this node is the leader of a standby cluster, which has no
+// commits of its own. It is part of the lease transaction: if this node failed before its server ran as a replica, the
+// key would make every member ineligible.
 func (n *Node) dropSyncKeyOps() []dcs.Op {
 	if m := n.guard.Postmaster; !n.config.StandbyCluster || n.store.Sync.Leader == "" || n.guard.Err != nil ||
 		m.Running && m.Primary {

@@ -76,8 +76,8 @@ func (n *Node) pauseClients(ctx context.Context) {
 	n.scripts.beforeDemotion(ctx)
 }
 
-// leaderMetadata returns the new lease metadata, or nil if it is unchanged. The metadata names the promotion that this node
-// is about to make or, once it is the primary on that timeline, has made (hazard B10).
+// leaderMetadata returns the new lease metadata, or nil if it is unchanged. The metadata names the promotion that this
+// node is about to make or, once it is the primary on that timeline, has made (hazard B10).
 func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 	metadata, ok := n.lease.Metadata()
 	if !ok {
@@ -114,8 +114,8 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 	return b
 }
 
-// standbyLeaderMetadata adapts the metadata if this node follows a remote cluster, or has its data from one and no member has
-// been promoted since. Otherwise it returns note unchanged.
+// standbyLeaderMetadata adapts the metadata if this node follows a remote cluster, or has its data from one and no
+// member has been promoted since. Otherwise it returns note unchanged.
 func (n *Node) standbyLeaderMetadata(metadata cluster.LeaseMetadata) cluster.LeaseMetadata {
 	stillRemote := n.lineage.RemoteData && (metadata.StandbyLeader || metadata.Promotion.ID == "")
 	if (n.config.StandbyCluster || stillRemote) && n.server.Role != postgres.RolePrimary {

@@ -208,7 +208,8 @@ func (r *ring) add(d api.DecisionRecord) {
 	r.records = append(r.records, d)
 }
 
-// withoutLoneRenewal drops a lone renewal. A healthy leader renews in every other cycle, which would fill the ring within minutes.
+// withoutLoneRenewal drops a lone renewal. A healthy leader renews in every other cycle, which would fill the ring
+// within minutes.
 func withoutLoneRenewal(actions []string) []string {
 	if len(actions) == 1 && actions[0] == (policy.Renew{}).String() {
 		return nil

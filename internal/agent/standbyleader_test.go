@@ -36,8 +36,8 @@ func standbyBubble(t *testing.T, names ...string) *bubble {
 	return b
 }
 
-// staleSlotReplica is a replica with a slot from before its cluster became a standby cluster. The slot is removed during a
-// restart.
+// staleSlotReplica is a replica with a slot from before its cluster became a standby cluster. The slot is removed
+// during a restart.
 type staleSlotReplica struct {
 	*fakepg.Fake
 	slotRemovedAt atomic.Pointer[time.Time]

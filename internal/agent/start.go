@@ -47,8 +47,8 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Dura
 	return nil
 }
 
-// startReplica starts PostgreSQL as a replica and waits up to timeout, or indefinitely if timeout is 0. Recovery can take
-// hours.
+// startReplica starts PostgreSQL as a replica and waits up to timeout, or indefinitely if timeout is 0. Recovery can
+// take hours.
 func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, timeout time.Duration) error {
 	defer n.postgres.Lock()()
 	if err := n.startWithin(ctx, cmp.Or(timeout, sched.NoTimeout), postgres.RoleReplica, s, up, 0); err != nil {
@@ -62,8 +62,8 @@ func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgre
 // primary_start_timeout apply.
 var errStillStarting = errors.New("PostgreSQL was started but did not accept connections in time")
 
-// errStandbyCluster prevents the start of a primary if the cluster has become a standby cluster in the meantime. Its writes
-// would be lost.
+// errStandbyCluster prevents the start of a primary if the cluster has become a standby cluster in the meantime. Its
+// writes would be lost.
 var errStandbyCluster = errors.New("the cluster has become a standby cluster")
 
 // startWithin is configureAndStart with a timeout. A server that is not ready by then keeps starting.

@@ -211,10 +211,10 @@ func (n LeaseMetadata) Lineage() []Promotion {
 	return line
 }
 
-// WithPromotion returns the metadata after a server with the WAL local has made or announced promotion p. Promotion becomes p,
-// and Promotions becomes the earlier promotions in the history of local. Promotions that n lacks because the lease
-// record was deleted are restored from local. All other promotions in n are on an abandoned branch, which is kept in
-// Before in case p is announced but never happens.
+// WithPromotion returns the metadata after a server with the WAL local has made or announced promotion p. Promotion
+// becomes p, and Promotions becomes the earlier promotions in the history of local. Promotions that n lacks because the
+// lease record was deleted are restored from local. All other promotions in n are on an abandoned branch, which is kept
+// in Before in case p is announced but never happens.
 func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 	var line []Promotion
 	add := func(old Promotion) {
@@ -293,10 +293,10 @@ func (n LeaseMetadata) SameLineage(other LeaseMetadata) bool {
 	return slices.Equal(n.Lineage(), other.Lineage()) && slices.Equal(n.RemotePromotions, other.RemotePromotions)
 }
 
-// ForStandbyLeader returns the metadata for a standby leader whose server has the WAL local. It lists this cluster's promotions that
-// are in the history of local; promotions by the remote cluster have no ID. The argument receives reports whether the
-// server receives WAL from the remote cluster. Until it does, local may still be the server's previous WAL, so the list
-// of remote promotions is left unchanged.
+// ForStandbyLeader returns the metadata for a standby leader whose server has the WAL local. It lists this cluster's
+// promotions that are in the history of local; promotions by the remote cluster have no ID. The argument receives
+// reports whether the server receives WAL from the remote cluster. Until it does, local may still be the server's
+// previous WAL, so the list of remote promotions is left unchanged.
 func (n LeaseMetadata) ForStandbyLeader(local Branch, receives bool) LeaseMetadata {
 	if n.StandbyLeader = true; !local.History.Known() {
 		return n

@@ -218,8 +218,8 @@ func suffixes(length int) [][]step {
 	return all
 }
 
-// knownIDMasks returns masks of k known promotion IDs: every mask if every is true, and otherwise none, all, all but one,
-// and only one.
+// knownIDMasks returns masks of k known promotion IDs: every mask if every is true, and otherwise none, all, all but
+// one, and only one.
 func knownIDMasks(k int, every bool) []int {
 	all := 1<<k - 1
 	if every {

@@ -2,8 +2,8 @@ package fencerules
 
 import "time"
 
-// Stop signals the server and emits Respond to requester once all its processes have exited. children is the number of the
-// postmaster's children; it is needed only if Counts returns true.
+// Stop signals the server and emits Respond to requester once all its processes have exited. children is the number of
+// the postmaster's children; it is needed only if Counts returns true.
 func (m *Machine) Stop(now time.Duration, children int, mode Mode, requester any) []Effect {
 	m.stop(now, children, mode, waiter{to: requester})
 	return m.takeEffects()

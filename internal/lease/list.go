@@ -48,9 +48,9 @@ func (l List) String() string {
 	return strings.Join(l.Members, ", ")
 }
 
-// stepToward returns the list after one step toward want, which adds or removes one member (R12). Additions come first, so
-// that the list is never smaller than necessary. self is added first and removed last. Unanimous is set with the first
-// step and cleared with the last.
+// stepToward returns the list after one step toward want, which adds or removes one member (R12). Additions come first,
+// so that the list is never smaller than necessary. self is added first and removed last. Unanimous is set with the
+// first step and cleared with the last.
 func (l List) stepToward(want List, self string) List {
 	missing := func(from, in List) (m string, found bool) {
 		for _, m = range from.Members {

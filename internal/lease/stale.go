@@ -24,8 +24,8 @@ func ParseStamp(s string) (Stamp, error) {
 // Stamp returns the record's stamp.
 func (r Record) Stamp() Stamp { return Stamp{max(r.Epoch, r.Rank), r.Counter} }
 
-// withStampAbove returns r with a stamp above newest, for writing. Incrementing the counter is not enough if the holder acquired
-// or renewed the lease in a DCS that was restored from a backup.
+// withStampAbove returns r with a stamp above newest, for writing. Incrementing the counter is not enough if the holder
+// acquired or renewed the lease in a DCS that was restored from a backup.
 func (r Record) withStampAbove(newest Stamp) Record {
 	if r.Stamp().Compare(newest) <= 0 {
 		r.Rank = newest.Epoch + 1
@@ -97,8 +97,8 @@ func (l *Lease) evaluateRecord() {
 	l.lastList, l.listKnown = l.record.List(), true
 }
 
-// isOwnRecord reports whether r belongs to this node's open epoch. Such a record is never stale, so that another member's
-// report cannot demote a leader. Once the epoch is closed, another member may have acquired the lease after r.
+// isOwnRecord reports whether r belongs to this node's open epoch. Such a record is never stale, so that another
+// member's report cannot demote a leader. Once the epoch is closed, another member may have acquired the lease after r.
 func (l *Lease) isOwnRecord(r Record) bool {
 	return l.open && r.Nonce == l.id.Nonce && r.Epoch == l.epoch
 }

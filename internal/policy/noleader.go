@@ -50,8 +50,8 @@ const textIneligible = "no leader, and this node cannot be promoted: "
 // Obstacle returns Detail without the introduction of an ineligible member, for use in a sentence about that member.
 func (d Decision) Obstacle() string { return strings.TrimPrefix(d.Detail, textIneligible) }
 
-// skipLeaderRace leaves the lease to other members. It still polls them, because their responses may show that the promotion
-// that disqualifies this node never happened (see effectiveMetadata).
+// skipLeaderRace leaves the lease to other members. It still polls them, because their responses may show that the
+// promotion that disqualifies this node never happened (see effectiveMetadata).
 func skipLeaderRace(v View, r Reason, why string) Decision {
 	return Decision{Reason: r, Detail: why, PollPeers: !peersFresh(v), Wake: time.Second}
 }

@@ -74,9 +74,9 @@ func runsPrimary(v View) bool {
 		(v.Server.Role == RolePrimary || v.Server.Role == RoleUnknown && v.Server.StartedAs == RolePrimary)
 }
 
-// whyIneligible returns why a member may not be promoted, or "" if it may. transient is true if the reason can clear within
-// seconds. Only a running replica can replace a running primary. If no primary is running, a member whose server is
-// down also qualifies, and is started first.
+// whyIneligible returns why a member may not be promoted, or "" if it may. transient is true if the reason can clear
+// within seconds. Only a running replica can replace a running primary. If no primary is running, a member whose server
+// is down also qualifies, and is started first.
 func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 	planned, detail := runsPrimary(v), ""
 	if p.Detail != "" {

@@ -102,8 +102,8 @@ func evaluateFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (fai
 		Known: v.Known, LSN: r.Server.Position().LSN}, nil
 }
 
-// HandleFailsafeRequest returns the response to POST /pgregent/promise, or to POST /pgregent/vote if isGrant is false, without
-// using HTTP.
+// HandleFailsafeRequest returns the response to POST /pgregent/promise, or to POST /pgregent/vote if isGrant is false,
+// without using HTTP.
 func HandleFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (text string, code int) {
 	v, rejection := evaluateFailsafeRequest(n, r, isGrant, body)
 	if rejection != nil {

@@ -128,8 +128,8 @@ const (
 	loginThrottled                    // the outcome is withheld
 )
 
-// login sets x.caller to the sender of the request. Every decision that depends on a password goes through it, so that no
-// endpoint can be used to guess passwords faster than the throttle allows.
+// login sets x.caller to the sender of the request. Every decision that depends on a password goes through it, so that
+// no endpoint can be used to guess passwords faster than the throttle allows.
 //
 // Requests between members (status polls, failsafe requests and votes) are exempt if they come from a member's address,
 // or from an address and user that have authenticated such a request before, as behind a NAT or a service mesh. An

@@ -113,8 +113,8 @@ func (g *generator) loseList(p, q, s string, ttl time.Duration) {
 	g.do("run %v", randomDuration(g.r, ttl, 3*ttl))
 }
 
-// flipQuorum cuts the primary off from the DCS and leaves it connected to just enough members for a grant quorum. It then
-// cuts one of those links and heals another.
+// flipQuorum cuts the primary off from the DCS and leaves it connected to just enough members for a grant quorum. It
+// then cuts one of those links and heals another.
 func (g *generator) flipQuorum(p string) {
 	ttl := time.Duration(g.p.ttl) * time.Second
 	others := g.others(p)

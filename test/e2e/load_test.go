@@ -82,8 +82,8 @@ func (r reading) rate() float64 { return float64(r.done) / r.at.Seconds() }
 
 var begun = time.Now() // time origin of all readings
 
-// sampleIO samples the I/O counters of all of a member's PostgreSQL processes, including WAL senders. The kernel adds the
-// counters of an exited process to its parent.
+// sampleIO samples the I/O counters of all of a member's PostgreSQL processes, including WAL senders. The kernel adds
+// the counters of an exited process to its parent.
 func (l *load) sampleIO(d *rig.Node) reading {
 	r := reading{at: time.Since(begun), done: l.count()}
 	for _, pid := range d.Servers() {

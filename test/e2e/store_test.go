@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// maxIdleRequestRate returns the maximum DCS requests per second for three idle nodes at loop_wait 2. ZooKeeper's count includes
-// the pings of every connection.
+// maxIdleRequestRate returns the maximum DCS requests per second for three idle nodes at loop_wait 2. ZooKeeper's count
+// includes the pings of every connection.
 func maxIdleRequestRate(store string) float64 {
 	return map[string]float64{"etcd": 15, "consul": 15, "zookeeper": 80}[store]
 }

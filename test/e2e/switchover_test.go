@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// delayedSwitchover is the outage above which a switchover counts as delayed, with a margin for a busy machine. The budget is
-// 500 ms (hazard A19), which the benchmark measures.
+// delayedSwitchover is the outage above which a switchover counts as delayed, with a margin for a busy machine. The
+// budget is 500 ms (hazard A19), which the benchmark measures.
 const delayedSwitchover = 1500 * time.Millisecond
 
 // TestSwitchoverWithObstacles checks that slow components that are not involved in a switchover do not delay it.

@@ -217,8 +217,8 @@ func (s *session) confirmMove(m move, when string) error {
 	return s.app.confirmOrAbort(question, "Aborting "+what)
 }
 
-// printMoveDryRun prints which member would become the leader and why the others would not. It applies the rules that the
-// leader uses to the members' current statuses.
+// printMoveDryRun prints which member would become the leader and why the others would not. It applies the rules that
+// the leader uses to the members' current statuses.
 func (s *session) printMoveDryRun(ctx context.Context, m move, when string) {
 	a, leaderName := s.app, s.state.Leader.Name
 	to := ""

@@ -34,9 +34,9 @@ const (
 	AtMostOnce // must not be repeated once a server may have received it
 )
 
-// RetryPolicyOf returns the RetryPolicy of a transaction. One that puts or deletes a key and has a condition on that key's
-// version can succeed only once, because versions are never reused. A condition on dcs.Absent is not enough: the key
-// may be deleted between two attempts.
+// RetryPolicyOf returns the RetryPolicy of a transaction. One that puts or deletes a key and has a condition on that
+// key's version can succeed only once, because versions are never reused. A condition on dcs.Absent is not enough: the
+// key may be deleted between two attempts.
 func RetryPolicyOf(txn dcs.Txn) RetryPolicy {
 	if len(txn.Then) == 0 {
 		return Idempotent

@@ -36,7 +36,8 @@ type knownState struct {
 	Keys     map[string]string `json:"keys"`              // the values of knownKeys; an absent key has no entry
 	Members  []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
 
-	// MetadataStamp is the stamp of the record that Metadata was read from. Stamp is greater if it came from another member.
+	// MetadataStamp is the stamp of the record that Metadata was read from. Stamp is greater if it came from another
+	// member.
 	MetadataStamp lease.Stamp `json:"note_stamp,omitzero"`
 
 	// Complete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that may
@@ -142,7 +143,8 @@ func (t *Tracker) WalMayBeReplaced(record lease.Record) bool {
 	after, _ := cluster.ParseLeaseMetadata(record.Metadata)
 	skippedEpoch := record.Stamp().Epoch > t.Stamp.Epoch+1
 	followed := before.StandbyLeader || after.StandbyLeader || len(after.RemotePromotions) > len(before.RemotePromotions)
-	// A second rewind to the same remote timeline leaves RemoteData as it was, but removes the promotion from the lineage.
+	// A second rewind to the same remote timeline leaves RemoteData as it was, but removes the promotion from the
+	// lineage.
 	abandoned := before.Promotion.ID != "" &&
 		!slices.ContainsFunc(after.Lineage(), func(p cluster.Promotion) bool { return p.ID == before.Promotion.ID })
 	return followed || abandoned || skippedEpoch

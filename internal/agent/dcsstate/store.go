@@ -45,8 +45,8 @@ type Store struct {
 	// JustAcquired reports whether the DCS content is known from the response to this node's acquisition, which wrote
 	// the lease and leader keys atomically (rule R7). The next cycle skips its read.
 	JustAcquired bool
-	// renewed reports whether this node has renewed the lease since the last watch event. awaitingEcho reports whether the
-	// watch event for that renewal is the only event since the last cycle, so the DCS content is already known.
+	// renewed reports whether this node has renewed the lease since the last watch event. awaitingEcho reports whether
+	// the watch event for that renewal is the only event since the last cycle, so the DCS content is already known.
 	renewed, awaitingEcho bool
 	// cacheAllowed reports whether the next cycle may use the watch cache, because the last one only renewed the lease
 	// and no other key has changed since. FromCache reports whether the current cycle did.
@@ -69,8 +69,8 @@ func New(env component.Env, client Client, decode func(dcs.Snapshot) cluster.Clu
 	}
 }
 
-// fastRefusalThreshold distinguishes a refused read from one that timed out. After a timeout, the loop has no time left for a
-// write that would time out too.
+// fastRefusalThreshold distinguishes a refused read from one that timed out. After a timeout, the loop has no time left
+// for a write that would time out too.
 const fastRefusalThreshold = 100 * time.Millisecond
 
 // Refresh reads all keys of the cluster and reports whether it returns a snapshot. A failure is recorded in Err and

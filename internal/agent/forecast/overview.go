@@ -46,8 +46,8 @@ func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now
 }
 
 // LocalOverview is like NewOverview, as seen by one member. dcsDown reports that the member cannot reach the DCS, and
-// that snap is the last content that it read. The outages in history are replaced by copies with advice, which the result
-// shares.
+// that snap is the last content that it read. The outages in history are replaced by copies with advice, which the
+// result shares.
 func LocalOverview(self component.Identity, snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool,
 	history *journal.Report,
 	now time.Time) api.Overview {

@@ -240,8 +240,8 @@ func (s *simMember) server(leader string) policy.Server {
 	return v
 }
 
-// isRunning reports whether the member's PostgreSQL is running. Agents restart a stopped server, so one that is down has a
-// fault.
+// isRunning reports whether the member's PostgreSQL is running. Agents restart a stopped server, so one that is down
+// has a fault.
 func (s *simMember) isRunning() bool { return s.peer.Running || acceptsWrites(s.PollResult) }
 
 // whyNoLeader explains why the cluster has no leader, using the remaining members' decisions.

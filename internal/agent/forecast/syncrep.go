@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
-// mayLoseCommits reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it currently
-// lacks.
+// mayLoseCommits reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it
+// currently lacks.
 func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes int64) {
 	end := w.now.Status.Optime
 	for _, a := range w.polled {

@@ -135,8 +135,8 @@ func (d *Log) LastContact(leader string) time.Time {
 	return d.leader.lastSeen
 }
 
-// RecordDivergence is called before the local data is replaced. divergence describes the preserved WAL, or is nil if the
-// decision has already recorded it. It flushes the log, because the divergence cannot be detected afterwards.
+// RecordDivergence is called before the local data is replaced. divergence describes the preserved WAL, or is nil if
+// the decision has already recorded it. It flushes the log, because the divergence cannot be detected afterwards.
 func (d *Log) RecordDivergence(ctx context.Context, divergence *events.Divergence) {
 	if divergence != nil {
 		d.Divergence = divergence

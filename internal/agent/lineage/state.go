@@ -39,8 +39,8 @@ type state struct {
 	AheadOn wal.Timeline `json:"ahead_on,omitempty"`
 	// OverwroteOn is the timeline on which the server here ran as primary after it had lost WAL; 0 if it did not.
 	OverwroteOn wal.Timeline `json:"overwrote_on,omitempty"`
-	// RemoteData reports whether the data was cloned from or rewound to a remote cluster and has seen no local promotion
-	// since. The lease metadata must say so.
+	// RemoteData reports whether the data was cloned from or rewound to a remote cluster and has seen no local
+	// promotion since. The lease metadata must say so.
 	RemoteData bool `json:"outside,omitempty"`
 	// Followed is the remote cluster that this one follows or last followed, if any.
 	Followed followed `json:"followed,omitzero"`
@@ -166,8 +166,8 @@ func (s *state) intendedPromotion(h wal.History) (cluster.Promotion, bool) {
 }
 
 // settle resolves the intent, as described at its type, and reports whether it did. The promotion is recorded if h
-// shows that it happened. The intent is dropped if h is on a later, identified timeline, or if finished reports that the
-// promotion has not happened and no longer can.
+// shows that it happened. The intent is dropped if h is on a later, identified timeline, or if finished reports that
+// the promotion has not happened and no longer can.
 func (s *state) settle(h wal.History, finished bool) bool {
 	if s.Intent == nil {
 		return false

@@ -77,8 +77,8 @@ func (p *Tracker) Replaced(info []cluster.Promotion) error {
 
 // ReplacedFromRemote records that the data now comes from a remote cluster, whose timeline history does not identify
 // its promotions. As far as the histories agree, they keep the identities known from the lease record and from this
-// node. From info.ConflictingTimeline on they differ. That promotion gets a new identity, because the members know another one under
-// its number.
+// node. From info.ConflictingTimeline on they differ. That promotion gets a new identity, because the members know
+// another one under its number.
 func (p *Tracker) ReplacedFromRemote(metadata cluster.LeaseMetadata, info postgres.TimelineInfo) error {
 	now := cluster.Branch{History: info.History}
 	for _, promotion := range p.Promotions {
@@ -117,8 +117,8 @@ func (p *Tracker) Abandoned(preserved bool) error {
 	return p.save()
 }
 
-// MarkRestartDue is called before PostgreSQL is stopped for an operator's request. It durably records that the server must be
-// started again, even in a pause or after an agent restart.
+// MarkRestartDue is called before PostgreSQL is stopped for an operator's request. It durably records that the server
+// must be started again, even in a pause or after an agent restart.
 func (p *Tracker) MarkRestartDue() error {
 	p.RestartDue = true
 	if err := p.save(); err != nil {
@@ -153,8 +153,8 @@ func (p *Tracker) ClearRestartDue() {
 	}
 }
 
-// UnverifiedPromotion returns promotion if the local replica is on its timeline and the promotion behind that timeline is
-// not identified yet. Otherwise it returns the zero value.
+// UnverifiedPromotion returns promotion if the local replica is on its timeline and the promotion behind that timeline
+// is not identified yet. Otherwise it returns the zero value.
 func (p *Tracker) UnverifiedPromotion(promotion cluster.Promotion) cluster.Promotion {
 	if s := p.server; !s.Responding || s.Role != postgres.RoleReplica || s.Timeline != promotion.Timeline ||
 		p.hasPromotionID(s.Timeline) {
@@ -163,8 +163,8 @@ func (p *Tracker) UnverifiedPromotion(promotion cluster.Promotion) cluster.Promo
 	return promotion
 }
 
-// Learn records new knowledge about the promotions in the local WAL (hazard B10). metadata is the leader's lease metadata.
-// shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
+// Learn records new knowledge about the promotions in the local WAL (hazard B10). metadata is the leader's lease
+// metadata. shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
 func (p *Tracker) Learn(isLeader bool, metadata cluster.LeaseMetadata, shares bool) {
 	s := p.server
 	if s.Data == postgres.DataReady && s.Control.SystemID != "" {

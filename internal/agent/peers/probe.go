@@ -36,8 +36,8 @@ type probeID struct {
 }
 
 // Probe asks a member for its timeline history and WAL position over the replication protocol. Probes are rate-limited,
-// unless the lease was written since the last one, which may signal that the member now accepts writes. If promotion is not
-// zero, the probe also checks whether the local WAL includes that promotion. end is the known end of the local WAL
+// unless the lease was written since the last one, which may signal that the member now accepts writes. If promotion is
+// not zero, the probe also checks whether the local WAL includes that promotion. end is the known end of the local WAL
 // before the probe is sent.
 func (p *Poller) Probe(ctx context.Context, member string, promotion cluster.Promotion, end wal.Position) {
 	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sent < minPollInterval
@@ -122,8 +122,8 @@ func (p *Poller) recordRemote(got postgres.TimelineInfo, err error) {
 	}
 }
 
-// reportMajorMismatch reports that this member cannot join because the leader runs another major version of PostgreSQL. Other
-// errors leave the problem unchanged.
+// reportMajorMismatch reports that this member cannot join because the leader runs another major version of PostgreSQL.
+// Other errors leave the problem unchanged.
 func (p *Poller) reportMajorMismatch(err error) {
 	switch {
 	case errors.Is(err, postgres.ErrMajor):

@@ -40,9 +40,9 @@ type Server struct {
 	observedAt time.Duration // start of the observation that produced Status
 	// StandbyLost is when a streaming standby last disconnected, or 0.
 	StandbyLost time.Duration
-	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The upstream may
-	// have different WAL at the same positions since. Reconnected reports whether the receiver has then reconnected by
-	// itself. UpstreamLostOn is its timeline at the latest such loss.
+	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The
+	// upstream may have different WAL at the same positions since. Reconnected reports whether the receiver has then
+	// reconnected by itself. UpstreamLostOn is its timeline at the latest such loss.
 	UpstreamLost, Reconnected bool
 	UpstreamLostOn            wal.Timeline
 	stall                     stall
@@ -231,8 +231,8 @@ type observer struct {
 	last             postgres.Status
 	startedAt        time.Duration // start of the observation that produced last
 	seq              uint64        // its sequence number
-	// requestedAt and requestedSeq are the start and number of the last requested observation. A cycle that requested one does
-	// not accept a periodic observation, which may use cached data.
+	// requestedAt and requestedSeq are the start and number of the last requested observation. A cycle that requested
+	// one does not accept a periodic observation, which may use cached data.
 	requestedAt  time.Duration
 	requestedSeq uint64
 	busy         time.Duration // start of the observation in progress, or 0

@@ -156,9 +156,9 @@ func (a *Archive) handleResult(of wal.Timeline, missing []string, err error) {
 // setLeaderPosition records the archive position that the leader reported directly, or 0 when the leader is not polled.
 func (a *Archive) setLeaderPosition(until wal.LSN) { a.leaderPosition = until }
 
-// slotAdvanceLimit returns how far the slots on a replica may advance while still retaining the WAL that the leader has not
-// archived, or 0 for no limit. The retained WAL uses at most a third of the space that would otherwise be free. A slot
-// retains the whole segment that it points into, so slots are not held back while archiving works.
+// slotAdvanceLimit returns how far the slots on a replica may advance while still retaining the WAL that the leader has
+// not archived, or 0 for no limit. The retained WAL uses at most a third of the space that would otherwise be free. A
+// slot retains the whole segment that it points into, so slots are not held back while archiving works.
 func (a *Archive) slotAdvanceLimit() wal.LSN {
 	until := max(a.store.Status.Archive.Until, a.leaderPosition)
 	end := max(a.store.Status.Optime, a.server.Position().LSN) // The DCS may be unreachable for a long time.

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// unblockTimeout and unblockInterval limit the polling on a standby whose replay is behind for another reason than a
-	// recovery conflict.
+	// unblockTimeout and unblockInterval limit the polling on a standby whose replay is behind for another reason than
+	// a recovery conflict.
 	unblockTimeout  = 500 * time.Millisecond
 	unblockInterval = time.Second
 	// replayStalledAfter is how long replay must stay at one position before that is reported.

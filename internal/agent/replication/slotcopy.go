@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// slotCopies tracks the logical slots that this replica can get only through a restart. Before PostgreSQL 17, their files
-// are copied from the leader, as in Patroni.
+// slotCopies tracks the logical slots that this replica can get only through a restart. Before PostgreSQL 17, their
+// files are copied from the leader, as in Patroni.
 type slotCopies struct {
 	missing []string
 	since   time.Duration // when slots were first missing
@@ -21,7 +21,7 @@ type slotCopies struct {
 }
 
 // slotCopy is the backoff for copying one slot.
-type slotCopy struct{ next, pause time.Duration }
+type slotCopy struct{ next, backoff time.Duration }
 
 const (
 	// slotCopyStagger separates the restarts of different replicas.
@@ -59,8 +59,8 @@ func (s *Slots) toCopy() []string {
 	return slices.DeleteFunc(slices.Clone(s.missing), func(name string) bool { return now < s.bySlot[name].next })
 }
 
-// otherReplicaNeedsCopy reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17 on, only
-// cascading replicas do. In a standby cluster, any member may need one to remove slots.
+// otherReplicaNeedsCopy reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17
+// on, only cascading replicas do. In a standby cluster, any member may need one to remove slots.
 func (s *Slots) otherReplicaNeedsCopy(m cluster.Member) bool {
 	o := s.owner()
 	if o.standby {
@@ -97,10 +97,10 @@ func (s *Slots) Copy(ctx context.Context) {
 		for _, name := range names {
 			c := s.bySlot[name]
 			if now > c.next+slotCopyMaxBackoff {
-				c.pause = 0
+				c.backoff = 0
 			}
-			c.pause = min(max(2*c.pause, slotCopyMinBackoff), slotCopyMaxBackoff)
-			c.next = now + c.pause
+			c.backoff = min(max(2*c.backoff, slotCopyMinBackoff), slotCopyMaxBackoff)
+			c.next = now + c.backoff
 			s.bySlot[name] = c
 		}
 		s.missing, s.since, s.retry = nil, 0, true

@@ -60,13 +60,13 @@ func NewWALAvailability(env component.Env, store *dcsstate.Store, config *settin
 
 // walGap is a WAL position at which the replica is stuck.
 type walGap struct {
-	from     string // the leader that is checked
-	at       wal.Position
-	since    time.Duration // when the replica reached at
-	checking bool
-	next     time.Duration // time of the next check
-	pause    time.Duration
-	misses   int // consecutive checks that found the WAL removed
+	from         string // the leader that is checked
+	at           wal.Position
+	since        time.Duration // when the replica reached at
+	checking     bool
+	next         time.Duration // time of the next check
+	checkBackoff time.Duration
+	misses       int // consecutive checks that found the WAL removed
 
 	Missing      string // describes the removed WAL; empty if none is known
 	CloneBlocked string // why the replica cannot be cloned again; empty if it can
@@ -139,8 +139,8 @@ func (s *WALAvailability) handleResult(leader string, at wal.Position, archive, 
 	if s.from != leader || s.at != at {
 		return
 	}
-	s.pause = min(max(2*s.pause, walCheckMinBackoff), walCheckMaxBackoff)
-	s.next = now + s.pause
+	s.checkBackoff = min(max(2*s.checkBackoff, walCheckMinBackoff), walCheckMaxBackoff)
+	s.next = now + s.checkBackoff
 	if !gone {
 		s.misses, s.Missing, s.CloneBlocked = 0, "", ""
 		s.problems.Clear(problem.WALRemoved)
@@ -185,8 +185,8 @@ func (s *WALAvailability) Recloned() {
 	s.walGap = after
 }
 
-// ShouldRetryReceiver reports whether a correctly configured WAL receiver should be made to retry now. It backs off exponentially,
-// because each attempt costs the leader a session and both servers a log line.
+// ShouldRetryReceiver reports whether a correctly configured WAL receiver should be made to retry now. It backs off
+// exponentially, because each attempt costs the leader a session and both servers a log line.
 func (s *WALAvailability) ShouldRetryReceiver() bool {
 	now := s.host.Now()
 	if now-s.lastRetry < s.retryBackoff {

@@ -80,8 +80,8 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 	return wanted, faults
 }
 
-// cannotBeLeader reports whether the member has no use for a leader's slots. A member tagged nofailover can still be the
-// leader, if it was when it got the tag or an operator promoted it.
+// cannotBeLeader reports whether the member has no use for a leader's slots. A member tagged nofailover can still be
+// the leader, if it was when it got the tag or an operator promoted it.
 func (o slotOwner) cannotBeLeader() bool { return o.tags.NoFailover() && !o.isLeader() }
 
 func (o slotOwner) isLeader() bool { return o.selfIsLeader || o.name == o.leader }

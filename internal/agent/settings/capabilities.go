@@ -16,7 +16,8 @@ import (
 type requirement struct {
 	setting    string
 	capability string
-	// leaderNeedsIt reports whether a leader without the capability would lose commits or keep its replicas from streaming.
+	// leaderNeedsIt reports whether a leader without the capability would lose commits or keep its replicas from
+	// streaming.
 	leaderNeedsIt bool
 }
 

@@ -241,8 +241,8 @@ func (scripts) BeforeStop(context.Context) error { return nil }
 // peers is a client of the other members' REST API.
 type peers struct{ a *agent }
 
-// send makes a request to the member at url. respond runs on that member, and responded runs here unless the response is
-// lost.
+// send makes a request to the member at url. respond runs on that member, and responded runs here unless the response
+// is lost.
 func (a *agent) send(url string, loss float64, respond func(to *Node), responded func()) {
 	w := a.w
 	host, _, _ := strings.Cut(strings.TrimPrefix(url, "http://"), ":")

@@ -114,8 +114,8 @@ func (c *Cluster) Freeze(i int) { c.check("freeze", i, c.Members[i].Freeze()) }
 // Thaw resumes a frozen server.
 func (c *Cluster) Thaw(i int) { c.check("thaw", i, c.Members[i].Thaw()) }
 
-// RestartWithin stops a server with SIGTERM, or SIGKILL after timeout, and starts it again with the same data and ports.
-// It waits until the server is ready, which requires a quorum.
+// RestartWithin stops a server with SIGTERM, or SIGKILL after timeout, and starts it again with the same data and
+// ports. It waits until the server is ready, which requires a quorum.
 func (c *Cluster) RestartWithin(timeout time.Duration, i int) {
 	m := c.Members[i]
 	c.check("restart", i, m.Restart(timeout, func() error {

@@ -27,8 +27,9 @@ type verdict struct {
 	outage  time.Duration // longest write outage after the fault
 }
 
-// checkSingleWriter checks invariant I1: of two terms on different nodes, all acknowledgements of the earlier one precede the first
-// of the later one. inFlight, if not nil, selects the acknowledgements that the in-flight exception covers.
+// checkSingleWriter checks invariant I1: of two terms on different nodes, all acknowledgements of the earlier one
+// precede the first of the later one. inFlight, if not nil, selects the acknowledgements that the in-flight exception
+// covers.
 func checkSingleWriter(acks []ack, fault time.Time, inFlight func(ack) bool) verdict {
 	var v verdict
 	at := map[term]int{}

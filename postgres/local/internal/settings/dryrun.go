@@ -237,13 +237,13 @@ func (r *dryRun) postgres(ctx context.Context, parameters map[string]string, mor
 func (r *dryRun) write(p configItems) error {
 	f := confFiles{parameters: p.parameters(), recovery: p.withPrefix(itemRecovery)}
 	var err error
-	if f.include, err = r.place(p, itemBase, r.layout.base, filepath.Join(r.dir, "base.conf")); err != nil {
+	if f.include, err = r.pathFor(p, itemBase, r.layout.base, filepath.Join(r.dir, "base.conf")); err != nil {
 		return err
 	}
-	if f.hba, err = r.place(p, itemHBA, r.layout.hba, r.accessFilePath("pg_hba.conf")); err != nil {
+	if f.hba, err = r.pathFor(p, itemHBA, r.layout.hba, r.accessFilePath("pg_hba.conf")); err != nil {
 		return err
 	}
-	if f.ident, err = r.place(p, itemIdent, r.layout.ident, r.accessFilePath("pg_ident.conf")); err != nil {
+	if f.ident, err = r.pathFor(p, itemIdent, r.layout.ident, r.accessFilePath("pg_ident.conf")); err != nil {
 		return err
 	}
 	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(p.withPrefix(itemAlterSystem))),
@@ -253,9 +253,9 @@ func (r *dryRun) write(p configItems) error {
 	return os.WriteFile(filepath.Join(r.dir, "postgresql.conf"), []byte(r.m.confContent(f)), 0o600)
 }
 
-// place returns the path to use for a file item. That is effective if the item is absent or the file already has its
+// pathFor returns the path to use for a file item. That is effective if the item is absent or the file already has its
 // content. Otherwise pathFor writes the content to the alternative path.
-func (r *dryRun) place(p configItems, part, effective, otherwise string) (string, error) {
+func (r *dryRun) pathFor(p configItems, part, effective, otherwise string) (string, error) {
 	content, ok := p[part]
 	if !ok && part == itemBase {
 		return "", nil
