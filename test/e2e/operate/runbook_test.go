@@ -84,7 +84,6 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 	if strings.Contains(line, "--replace config.yml") {
 		run("pgregent show-config > config.yml")
 	}
-	line = strings.ReplaceAll(line, "/etc/patroni.yml", "pg1.yml")
 	for _, d := range c.Nodes {
 		line = strings.NewReplacer("/etc/pgregent/"+d.Name+".yml", d.File, " "+d.Name+".yml", " "+d.File).Replace(line)
 	}
