@@ -38,6 +38,7 @@ const (
 	CloneFallback        Code = "clone_fallback"
 	RewindFailed         Code = "rewind_failed"
 	ArchiveFailing       Code = "archive_failing"
+	ArchiveStalled       Code = "archive_stalled"
 	ArchiveGap           Code = "archive_gap"
 )
 

@@ -74,3 +74,31 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.start(old.name)
 	})
 }
+
+// The leader reports an archiver that makes no progress, but not one that is idle or merely behind.
+func TestStalledArchivingIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const segment = 16 << 20
+		b := newBubble(t, "a")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l := b.leader()
+		l.fake.Write(segment)
+		catchUp := func(s *fakepg.FakeState) { s.SegmentSize, s.Archived = segment, s.LSN-s.LSN%segment }
+		l.fake.Update(catchUp)
+		<-time.After(3 * time.Minute)
+		l.fake.Write(10 * segment)
+		for range 5 {
+			<-time.After(40 * time.Second)
+			l.fake.Update(func(s *fakepg.FakeState) { s.Archived += segment })
+		}
+		require.NotContains(t, l.logged.String(), problem.ArchiveStalled)
+
+		b.until("the stall is reported", 2*time.Minute, func() bool {
+			return l.reports(problem.ArchiveStalled, l.fake.State().Archived.String())
+		})
+		require.Contains(t, l.logged.String(), problem.ArchiveStalled)
+		l.fake.Update(catchUp)
+		b.until("the problem clears", 20*time.Second, func() bool { return !l.reports(problem.ArchiveStalled) })
+	})
+}

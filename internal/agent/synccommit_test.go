@@ -49,3 +49,24 @@ func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 		})
 	})
 }
+
+// A leader without a synchronous standby names the replicas that the nosync tag excludes.
+func TestNoSyncTagIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const config = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"synchronous_mode":true`
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l, replica := b.leader(), b.others()[0]
+		replica.cancel()
+		require.NoError(t, <-replica.done)
+		replica.tags = map[string]any{"nosync": true}
+		b.start(replica.name)
+
+		excluded := "nosync excludes " + replica.name
+		b.writeConfig(config + `}`)
+		b.until("the tag is reported", time.Minute, func() bool { return l.reports(problem.NoSyncStandby, excluded) })
+		b.writeConfig(config + `,"synchronous_mode_strict":true}`)
+		b.until("the tag is reported in strict mode", time.Minute, func() bool { return l.reports(problem.CommitsBlocked, excluded) })
+	})
+}

@@ -56,6 +56,7 @@ type FakeState struct {
 	Slots        map[string]wal.LSN // physical slots
 	Logical      map[string]wal.LSN
 	Archived     wal.LSN  // reported by a primary; 0: archiving is off
+	SegmentSize  uint64   // reported as Control.WALSegmentSize
 	Missing      []string // the files that Archive reports as missing
 
 	ReplayPaused   bool    // only reported; replay continues

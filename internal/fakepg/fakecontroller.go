@@ -74,6 +74,7 @@ func (f *Fake) observe(err error) postgres.Status {
 		st.Control = postgres.Control{
 			State: s.Control, SystemID: s.SystemID, Checkpoint: at, WALLogHints: true, CatalogMajor: s.Version / 10000,
 			SignalStandby: s.Signal, TimelineHistory: s.History, Settings: map[string]int{"max_connections": 100},
+			WALSegmentSize: s.SegmentSize,
 		}
 		if s.Control == postgres.ControlInArchiveRecovery || s.Control == postgres.ControlShutDownInRecovery {
 			st.Control.MinRecovery = at

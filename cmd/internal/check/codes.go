@@ -25,7 +25,6 @@ const (
 
 	codeSlotRetainsWAL      problem.Code = "slot_retains_wal"
 	codeSlotInvalidated     problem.Code = "slot_invalidated"
-	codeArchiveStalled      problem.Code = "archive_stalled"
 	codeDiskLow             problem.Code = "disk_low"
 	codeCertificateExpiring problem.Code = "certificate_expiring"
 	codeAPIUnauthenticated  problem.Code = "api_unauthenticated"

@@ -156,10 +156,11 @@ func (e *evaluation) checkSyncStandbys() {
 	cause := fmt.Sprintf("synchronous_node_count is %d, but the number of synchronous standbys is %d",
 		config.SynchronousNodeCount, len(standbys))
 	switch {
+	case e.reports(leader, problem.NoSyncStandby, problem.CommitsBlocked): // These name the excluded members too.
 	case len(excluded) > 0:
 		e.add(Warning, codeTooFewSyncStandbys, leader.Name, cause+"; the tag nosync excludes "+summarize(excluded),
 			"remove the tag from a replica's configuration file and reload it, or add a replica")
-	case !e.reports(leader, problem.NoSyncStandby, problem.CommitsBlocked):
+	default:
 		e.add(Warning, codeTooFewSyncStandbys, leader.Name, cause, "repair or add replicas, or lower synchronous_node_count")
 	}
 }

@@ -181,7 +181,11 @@ var evaluateTests = []struct {
 		f.keys["sync"] = `{"leader":"pg1"}`
 		f.pg2.Status.Tags, f.pg3.Status.Tags = cluster.Tags{"nosync": true}, cluster.Tags{"nosync": true}
 		report(f.pg1, problem.CommitsBlocked)
-	}, Critical, "commits_blocked:pg1 failover_impossible too_few_sync_standbys:pg1"},
+	}, Critical, "commits_blocked:pg1 failover_impossible"},
+	{"too few synchronous standbys because of a nosync tag", func(f *fixture) {
+		f.synchronous(`,"synchronous_node_count":2`)
+		f.pg3.Status.Tags = cluster.Tags{"nosync": true}
+	}, Warning, "too_few_sync_standbys:pg1"},
 
 	{"replica unreachable", func(f *fixture) { fail(f.pg3, errRefused) }, Warning, "member_unreachable:pg3"},
 	{"replica gone", func(f *fixture) {
@@ -237,6 +241,14 @@ var evaluateTests = []struct {
 	}, Warning, "archive_failing:pg1"},
 	{"archiving hangs", func(f *fixture) {
 		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At.Add(-time.Hour)}
+	}, Warning, "archive_stalled:pg1"},
+	{"archiving fails and the leader reports it", func(f *fixture) {
+		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At, FailedFile: "1"}
+		report(f.pg1, problem.ArchiveStalled)
+	}, Warning, "archive_failing:pg1"},
+	{"only the leader knows that archiving hangs", func(f *fixture) {
+		f.pg1.Diagnostics.Inspection = nil
+		report(f.pg1, problem.ArchiveStalled)
 	}, Warning, "archive_stalled:pg1"},
 	{"archiving is busy", func(f *fixture) {
 		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 3, PendingSince: f.At.Add(-time.Second)}

@@ -10,6 +10,9 @@ import (
 // checkProblems turns the problems that a member reports into findings.
 func (e *evaluation) checkProblems(m Member) {
 	for _, p := range e.problems(m) {
+		if p.Code == problem.ArchiveStalled && m.Diagnostics.Inspection != nil {
+			continue // checkArchiver has more detail, and applies Options.MaxArchiveDelay.
+		}
 		remedy := cmp.Or(p.Remedy, "follow the advice in the cause, or read the member's log")
 		e.add(severityOf(p.Code), p.Code, m.Name, p.Cause, remedy)
 	}

@@ -90,7 +90,7 @@ func (e *evaluation) checkArchiver(m Member) {
 				archiver.FailedFile, archiver.Pending),
 			"correct archive_command or its destination; the member's PostgreSQL log has the command's error")
 	case waited > e.options.MaxArchiveDelay:
-		e.add(Warning, codeArchiveStalled, m.Name,
+		e.add(Warning, problem.ArchiveStalled, m.Name,
 			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)", waited.Round(time.Second), archiver.Pending),
 			"check whether archive_command is empty, not found, hung or too slow; see the member's PostgreSQL log")
 	}

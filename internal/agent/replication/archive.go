@@ -38,6 +38,9 @@ type Archive struct {
 	next           time.Duration // time of the next attempt
 	backoff        time.Duration
 	leaderPosition wal.LSN // archive position reported by the leader, while it is polled directly
+
+	oldestPending wal.LSN       // start of the oldest segment that waits to be archived; 0 if none does
+	pendingSince  time.Duration // when that segment became the oldest
 }
 
 // NewArchive returns an Archive without a backlog.
@@ -63,6 +66,9 @@ const (
 	archiveReportAfter = 10 * time.Second
 	archiveMaxBackoff  = 5 * time.Minute
 )
+
+// archiveStallTimeout is how long the oldest pending segment may wait before that is reported as a problem.
+const archiveStallTimeout = time.Minute
 
 // status returns the archive state to publish. Until the backlog is processed, it returns the previous leader's state,
 // so that the next leader resumes from there if this one fails.
@@ -102,6 +108,7 @@ func (a *Archive) status() cluster.Archive {
 func (a *Archive) Reconcile(ctx context.Context) {
 	_, isLeader := a.lease.Open()
 	seen, now := a.server.Status, a.host.Now()
+	a.reportStall(isLeader)
 	if !isLeader {
 		if a.timeline = 0; a.cancel != nil {
 			a.cancel() // A replica restores its own WAL from the archive.
@@ -122,6 +129,31 @@ func (a *Archive) Reconcile(ctx context.Context) {
 		missing, err := a.postgres.Archive(call, from, seen.History)
 		a.inbox.Post(func() { a.handleResult(of, missing, err) })
 	})
+}
+
+// reportStall reports a problem while PostgreSQL's archiver on the leader makes no progress. It needs only the archive
+// position, which every observation includes, so it cannot tell a failing command from one that hangs.
+func (a *Archive) reportStall(isLeader bool) {
+	seen, now := a.server.Status, a.host.Now()
+	if isLeader && !seen.Responding {
+		return
+	}
+	size := wal.LSN(seen.Control.WALSegmentSize)
+	var oldest wal.LSN
+	if isLeader && size != 0 && seen.Archived+size <= seen.Current {
+		oldest = seen.Archived
+	}
+	if oldest != a.oldestPending {
+		a.oldestPending, a.pendingSince = oldest, now
+	}
+	if oldest == 0 || now-a.pendingSince < archiveStallTimeout {
+		a.problems.Clear(problem.ArchiveStalled)
+		return
+	}
+	a.problems.Set(problem.ArchiveStalled,
+		"WAL archiving has made no progress for at least a minute, so WAL accumulates in pg_wal and backups cannot be "+
+			"recovered past "+oldest.String(),
+		"check archive_command or archive_library and its destination; the PostgreSQL log has the error, if any")
 }
 
 func (a *Archive) handleResult(of wal.Timeline, missing []string, err error) {

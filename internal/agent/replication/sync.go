@@ -232,15 +232,33 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 		p.Remedy = "run ALTER SYSTEM RESET synchronous_commit and reload"
 	case standbysAbsent && w.Strict:
 		p.Code = problem.CommitsBlocked
-		p.Cause = "commits are blocked because synchronous_mode_strict is on and no synchronous standby is available"
-		p.Remedy = "start a replica that has no nosync tag, or turn off synchronous_mode_strict and accept " +
-			"unreplicated commits"
+		detail, remedy := c.explainAbsentStandbys()
+		p.Cause = "commits are blocked because synchronous_mode_strict is on and no synchronous standby is available" + detail
+		p.Remedy = remedy + ", or turn off synchronous_mode_strict and accept unreplicated commits"
 	case standbysAbsent:
 		p.Code = problem.NoSyncStandby
-		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member"
-		p.Remedy = "start a replica that has no nosync tag"
+		detail, remedy := c.explainAbsentStandbys()
+		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member" + detail
+		p.Remedy = remedy
 	}
 	c.problems.Replace(component.SourceCommits, []problem.Problem{p})
+}
+
+// explainAbsentStandbys returns a suffix for the cause of a problem that names the members tagged nosync, if there are
+// any, and the way to get a synchronous standby.
+func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
+	var excluded []string
+	for _, m := range c.store.Members {
+		if m.Name != c.self.Name && m.Tags.NoSync() {
+			excluded = append(excluded, m.Name)
+		}
+	}
+	if len(excluded) == 0 {
+		return "", "start or repair a replica"
+	}
+	slices.Sort(excluded)
+	return " (the tag nosync excludes " + strings.Join(excluded, ", ") + ")",
+		"remove the tag from a replica's configuration file and reload it, or start another replica"
 }
 
 // begin resets the state for a server that has just become the leader's primary. Its current synchronous_standby_names
