@@ -32,7 +32,7 @@ type admission struct {
 // newAdmission recreates the table, which opens the port. No process of an earlier primary may remain.
 func newAdmission(port int) (*admission, error) {
 	if port <= 0 || port > 65535 {
-		return nil, fmt.Errorf("admission: invalid PostgreSQL port %d", port)
+		return nil, fmt.Errorf("cannot create firewall rules for the invalid PostgreSQL port %d", port)
 	}
 	a := &admission{port: uint16(port), table: fmt.Sprintf("pgregent_%d", port)}
 	nft, err := exec.LookPath("nft")
@@ -55,11 +55,11 @@ table inet NAME {
 	cmd.Env, cmd.Stdin = []string{}, strings.NewReader(script)
 	cmd.SysProcAttr = &syscall.SysProcAttr{AmbientCaps: []uintptr{unix.CAP_NET_ADMIN}}
 	if output, err := cmd.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("admission: %s: %w: %s", nft, err, bytes.TrimSpace(output))
+		return nil, fmt.Errorf("cannot create the firewall rules for fence.admission: %s: %w: %s", nft, err, bytes.TrimSpace(output))
 	}
 	if a.socket, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC,
 		unix.NETLINK_NETFILTER); err != nil {
-		return nil, fmt.Errorf("admission: %w", err)
+		return nil, fmt.Errorf("cannot open a netlink socket for fence.admission: %w", err)
 	}
 	_ = unix.SetsockoptTimeval(a.socket, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000})
 	return a, nil
@@ -133,17 +133,17 @@ func (a *admission) send(batch [][]byte) error {
 	b = append(b, message(unix.NFNL_MSG_BATCH_END, unix.NLM_F_REQUEST, unix.AF_UNSPEC, unix.NFNL_SUBSYS_NFTABLES,
 		nil)...)
 	if err := unix.Sendto(a.socket, b, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
-		return fmt.Errorf("admission: %w", err)
+		return fmt.Errorf("cannot update the firewall rules for fence.admission: %w", err)
 	}
 	var buf [8192]byte
 	for range batch {
 		n, _, err := unix.Recvfrom(a.socket, buf[:], 0)
 		if err != nil {
-			return fmt.Errorf("admission: no response from the kernel: %w", err)
+			return fmt.Errorf("the kernel did not confirm the update of the firewall rules for fence.admission: %w", err)
 		}
 		if err := acknowledged(buf[:n]); err != nil {
 			a.drain(buf[:])
-			return fmt.Errorf("admission: %w", err)
+			return fmt.Errorf("cannot update the firewall rules for fence.admission: %w", err)
 		}
 	}
 	return nil

@@ -44,7 +44,7 @@ func CallUserCode[T any](ctx context.Context, h Host, grace time.Duration, f fun
 		return result, err
 	}
 	var zero T
-	return zero, fmt.Errorf("the call did not return in time: %w", ctx.Err())
+	return zero, fmt.Errorf("abandoned an operation that did not return after its timeout or cancellation: %w", ctx.Err())
 }
 
 // RecoverPanic calls f and converts a panic into an error.

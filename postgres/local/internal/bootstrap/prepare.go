@@ -23,19 +23,19 @@ func (b *Bootstrapper) Prepare(ctx context.Context) (err error) {
 	}
 	defer pgsql.Close(conn)
 	if err := b.setRole(ctx, conn, b.client.Credentials(pgclient.Superuser), "SUPERUSER LOGIN"); err != nil {
-		return fmt.Errorf("superuser: %w", err)
+		return fmt.Errorf("cannot set up the superuser: %w", err)
 	}
 	if err := b.runPostBootstrap(ctx); err != nil {
 		return err
 	}
 	if b.client.Credentials(pgclient.Replication).Username != b.client.Credentials(pgclient.Superuser).Username {
 		if err := b.setRole(ctx, conn, b.client.Credentials(pgclient.Replication), "REPLICATION LOGIN"); err != nil {
-			return fmt.Errorf("replication user: %w", err)
+			return fmt.Errorf("cannot set up the replication user: %w", err)
 		}
 	}
 	if b.client.Credentials(pgclient.Rewind).Username != b.client.Credentials(pgclient.Superuser).Username {
 		if err := b.prepareRewindUser(ctx, conn); err != nil {
-			return fmt.Errorf("rewind user: %w", err)
+			return fmt.Errorf("cannot set up the rewind user: %w", err)
 		}
 	}
 	return b.dir.SaveSystemID()

@@ -229,11 +229,11 @@ func (d externalDir) swap(cl *Cloner) error {
 	}
 	if fsutil.Exists(d.at) {
 		if err := os.Rename(d.at, d.old); err != nil {
-			return fmt.Errorf("preserve %s: %w", d.at, err)
+			return fmt.Errorf("cannot move the previous contents of %s aside: %w", d.at, err)
 		}
 	}
 	if err := os.Rename(d.new, d.at); err != nil {
-		return fmt.Errorf("install %s: %w", d.at, err)
+		return fmt.Errorf("cannot move the cloned files into %s: %w", d.at, err)
 	}
 	return fsutil.Sync(filepath.Dir(d.at))
 }

@@ -150,7 +150,7 @@ func (cl *Cloner) MoveOldData() error {
 	}
 	for link := range datadir.ExternalTargets(aside) {
 		if err := moveExternalDir(aside, link); err != nil {
-			return errors.Join(fmt.Errorf("preserve %s: %w", link, err), cl.rollBackScript())
+			return errors.Join(fmt.Errorf("cannot move the previous contents of %s aside: %w", link, err), cl.rollBackScript())
 		}
 	}
 	return fsutil.Sync(filepath.Dir(cl.dir.Path))
@@ -247,7 +247,7 @@ func (cl *Cloner) restoreOldData() error {
 	}
 	for link := range datadir.ExternalTargets(aside) {
 		if err := cl.restoreExternalDir(aside, link); err != nil {
-			return fmt.Errorf("restore %s: %w", link, err)
+			return fmt.Errorf("cannot move the previous contents of %s back into place: %w", link, err)
 		}
 	}
 	if err := os.Rename(aside, cl.dir.Path); err != nil {
