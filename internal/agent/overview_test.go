@@ -133,7 +133,7 @@ func TestOverviewOfUnreachableLeaderWithoutDCS(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, unreachable.name+" is the leader according to the DCS but is unreachable. "+
 				"If it has failed, no member can be promoted: "+
-				"failover is impossible while the DCS is unreachable; to fix: restore the DCS", o.Summary)
+				"failover is impossible without a working DCS; to fix: restore the DCS", o.Summary)
 			require.Empty(t, o.Outages)
 			require.Equal(t, unreachable.name, o.Leader)
 			require.False(t, o.AcceptsWrites)
