@@ -48,5 +48,12 @@ func WhatIf(snapshot dcs.Snapshot, statuses []rest.PollResult, lost ...string) (
 	return Forecast(f), err
 }
 
+// Cluster is the state of a cluster in the DCS. Its fields correspond to Patroni's keys, such as Leader, Config, Sync
+// and Members.
+type Cluster = cluster.Cluster
+
+// Member is what a member publishes in the DCS, such as its Name, Role, State, ConnURL, APIURL and Tags.
+type Member = cluster.Member
+
 // Decode returns the cluster state that a snapshot of the DCS holds.
-func Decode(snapshot dcs.Snapshot) cluster.Cluster { return dcsstate.Decode(snapshot) }
+func Decode(snapshot dcs.Snapshot) Cluster { return dcsstate.Decode(snapshot) }

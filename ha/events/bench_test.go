@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -29,7 +28,7 @@ func eventsFor(leaders int) (all []events.Event) {
 		emit(events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
 			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, LastSeen: now.Add(-time.Second), Released: true,
 				Complete: true}}, 0)
-		emit(events.Event{Member: next, What: events.Operation, Took: lease.Seconds(2 * time.Second)}, time.Second)
+		emit(events.Event{Member: next, What: events.Operation, Took: events.Seconds(2 * time.Second)}, time.Second)
 		for _, name := range names {
 			if name != next {
 				emit(events.Event{Member: name, What: events.Follows, Other: next, Epoch: epoch, Timeline: on,

@@ -62,8 +62,8 @@ type Event struct {
 	// Planned reports whether the server was stopped for a switchover (stops).
 	Planned bool `json:"planned,omitempty"`
 
-	Divergence *Divergence   `json:"aside,omitempty"`   // what happened to WAL that Other lacked (follows)
-	Took       lease.Seconds `json:"seconds,omitempty"` // operation
+	Divergence *Divergence `json:"aside,omitempty"`   // what happened to WAL that Other lacked (follows)
+	Took       Seconds     `json:"seconds,omitempty"` // operation
 	// Phases holds the phases of an operation.
 	Phases []Phase `json:"phases,omitempty"`
 }
@@ -108,3 +108,6 @@ type Divergence struct {
 	SavedTo string       `json:"saved_to,omitempty"`
 	Copied  bool         `json:"copied,omitempty"` // the member was re-cloned; its old data directory is preserved
 }
+
+// Seconds is a duration that is encoded in JSON as a number of seconds. Convert it with time.Duration(s).
+type Seconds = lease.Seconds

@@ -12,7 +12,6 @@ package events
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -87,8 +86,8 @@ type Loss struct {
 // Phase is a part of an outage. Name is a task, a step of a task, or the reason code of a decision
 // (docs/reference/reasons.md).
 type Phase struct {
-	Name string        `json:"name"`
-	Took lease.Seconds `json:"seconds"`
+	Name string  `json:"name"`
+	Took Seconds `json:"seconds"`
 }
 
 // Decision is a decision from a member's event log.

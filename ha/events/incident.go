@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // Kinds of incidents.
@@ -190,14 +188,14 @@ func (h *history) splitNoticePhase(o Outage) []Phase {
 	wait := func(name string, all []Incident, counts func(Incident) bool) {
 		for _, r := range all {
 			if took := min(r.overlap(o.Began, until), rest); took > 0 && counts(r) {
-				phases, rest = append(phases, Phase{Name: name, Took: lease.Seconds(took)}), rest-took
+				phases, rest = append(phases, Phase{Name: name, Took: Seconds(took)}), rest-took
 			}
 		}
 	}
 	wait(PhasePaused, h.paused, func(Incident) bool { return true })
 	wait(PhaseStore, h.dcsDown, func(r Incident) bool { return slices.Contains(r.Members, o.To) })
 	if rest > 0 {
-		phases = append(phases, Phase{Name: PhaseNotice, Took: lease.Seconds(rest)})
+		phases = append(phases, Phase{Name: PhaseNotice, Took: Seconds(rest)})
 	}
 	return append(phases, o.Phases[1:]...)
 }

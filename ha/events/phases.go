@@ -2,8 +2,6 @@ package events
 
 import (
 	"time"
-
-	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // Phases in which no member acts.
@@ -18,7 +16,7 @@ const (
 func clipPhases(o Outage, op Event) (phases []Phase) {
 	at := op.At.Add(-time.Duration(op.Took))
 	if at.After(o.Began) {
-		phases = append(phases, Phase{Name: PhaseNotice, Took: lease.Seconds(at.Sub(o.Began))})
+		phases = append(phases, Phase{Name: PhaseNotice, Took: Seconds(at.Sub(o.Began))})
 	}
 	for _, p := range op.Phases {
 		from := at
@@ -31,7 +29,7 @@ func clipPhases(o Outage, op Event) (phases []Phase) {
 			until = o.Ended
 		}
 		if until.After(from) {
-			phases = append(phases, Phase{Name: p.Name, Took: lease.Seconds(until.Sub(from))})
+			phases = append(phases, Phase{Name: p.Name, Took: Seconds(until.Sub(from))})
 		}
 	}
 	return phases

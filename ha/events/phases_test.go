@@ -5,14 +5,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // The phases add up to the outage's duration, regardless of when the next leader's operation began and ended.
 func TestPhases(t *testing.T) {
 	at := func(s int) time.Time { return time.Unix(int64(s), 0) }
-	phase := func(name string, s int) Phase { return Phase{name, lease.Seconds(time.Duration(s) * time.Second)} }
+	phase := func(name string, s int) Phase { return Phase{name, Seconds(time.Duration(s) * time.Second)} }
 	o := Outage{Began: at(100), Ended: at(110)}
 	op := func(began int) Event {
 		return Event{At: at(began), Phases: []Phase{phase("acquiring", 3), phase("promote", 4), phase("observe", 5)}}

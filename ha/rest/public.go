@@ -54,8 +54,19 @@ const (
 	RoleAdmin    = rest.RoleAdmin    // also change settings that run commands or grant access to PostgreSQL
 )
 
-// Node is the node that a handler serves. ha.Node.API returns it.
+// Node is the node that a handler serves. ha.Node.API returns it. These methods have no equivalent in ha.Node:
+//
+//	ScheduleRestart(r RestartRequest) error          // schedules a restart for r.At
+//	CancelRestart() bool                             // reports whether a restart was scheduled
+//	CancelReinitialize() bool                        // reports whether one was running or pending
+//	Events(since time.Time, newest int) events.Lines // returns past events; zero values select all
+//
+// Most other methods exist for the handler and use internal types. To wrap a Node, embed it.
 type Node = rest.Node
+
+// RestartRequest specifies a restart of PostgreSQL. At is its time, and Timeout limits the startup time. Role, Below (a
+// server_version_num) and Pending are conditions; their zero values always hold.
+type RestartRequest = rest.RestartRequest
 
 // NewHandler returns the REST API of n, with the access control, audit log and headers that o specifies.
 func NewHandler(n Node, o Options) http.Handler { return rest.NewHandler(n, rest.Options(o)) }
