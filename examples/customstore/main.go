@@ -3,8 +3,9 @@
 //
 //	customstore -dsn 'host=10.0.0.9 dbname=lease' -name a
 //
-// The command runs the lease protocol of package lease without a PostgreSQL server to fence, and prints who holds the
-// lease. To run a full node, pass the same Store to ha.Config, as examples/embed does with etcd:
+// The command runs the lease protocol without a PostgreSQL server to fence, and prints who holds the lease. This
+// demonstration (compete.go) uses an internal package and cannot be copied to another module; the backend itself needs
+// only public packages. To run a full node, pass the same Store to ha.Config, as examples/embed does with etcd:
 //
 //	store, err := Open(ctx, dsn, "/service/orders")
 //	node, err := ha.New(ha.Config{Store: dcs.NewClient(store, nil), ...})
