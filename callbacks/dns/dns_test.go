@@ -24,7 +24,7 @@ const secret = "c2VjcmV0"
 // options returns the options of a member with the given address.
 func options(b *bindserver.Server, address string) Options {
 	return Options{Servers: []string{b.Addr}, Zone: "example.com", Name: "db.example.com", Targets: []string{address},
-		Key: bindserver.Key}
+		Key: bindserver.TSIGKey}
 }
 
 func callback(t *testing.T, o Options) *updater {
@@ -106,12 +106,12 @@ func TestFollowsTheLeader(t *testing.T) {
 		require.NoError(t, err)
 		r := callbackrunner.New([]callbacks.Callback{made}, nil)
 		r.Notify(primaryEvent("pg1", uint64(epoch+1)))
-		took := b.Await("db.example.com", c.kind, c.want, 5*time.Second)
+		took := b.AwaitRecords("db.example.com", c.kind, c.want, 5*time.Second)
 		t.Logf("%s: correct after %v", c.want, took)
 		r.Close(5 * time.Second)
 		require.Empty(t, r.Problems())
 	}
-	require.Contains(t, b.Ask("_pgregent.db.example.com", "TXT"), "scope=demo epoch=7 member=pg1 since=")
+	require.Contains(t, b.Query("_pgregent.db.example.com", "TXT"), "scope=demo epoch=7 member=pg1 since=")
 }
 
 // A server that was down during the failover is updated soon after it recovers.
@@ -132,7 +132,7 @@ func TestServerComesBack(t *testing.T) {
 		require.ErrorContains(t, <-tries, "no DNS server is listening")
 	}
 	b.Launch()
-	took := b.Await("db.example.com", "A", "10.0.0.2", 30*time.Second)
+	took := b.AwaitRecords("db.example.com", "A", "10.0.0.2", 30*time.Second)
 	t.Logf("correct %v after BIND started", took)
 	for err := range tries {
 		if err == nil {
@@ -158,7 +158,7 @@ func TestLateUpdateIsRejected(t *testing.T) {
 		{"new", 6, true, dns.RcodeYXRrset, "10.0.0.3"},
 	} {
 		if c.zone == "new" {
-			b.Change("_pgregent.db.example.com. TXT")
+			b.ReplaceRecords("_pgregent.db.example.com. TXT")
 		}
 		proxy := holdUpdates(t, b.Addr)
 		o := options(b, "10.0.0.2")
@@ -169,11 +169,11 @@ func TestLateUpdateIsRejected(t *testing.T) {
 			require.NoError(t, callback(t, options(b, "10.0.0.3")).Apply(t.Context(), primaryEvent("pg3", c.epoch+1)))
 		}
 		require.Equal(t, c.code, proxy.release())
-		require.Equal(t, c.want, b.Ask("db.example.com", "A"))
+		require.Equal(t, c.want, b.Query("db.example.com", "A"))
 		if c.newer {
 			old.servers = []string{b.Addr}
 			require.ErrorContains(t, old.Apply(t.Context(), primaryEvent("pg2", c.epoch)), "db.example.com. is claimed by pg3 with epoch")
-			require.Equal(t, c.want, b.Ask("db.example.com", "A"))
+			require.Equal(t, c.want, b.Query("db.example.com", "A"))
 		}
 	}
 }
@@ -245,7 +245,7 @@ func TestConcurrentLeaders(t *testing.T) {
 		go func() { done <- callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", epoch)) }()
 		require.NoError(t, callback(t, options(b, "10.0.0.2")).Apply(t.Context(), primaryEvent("pg2", epoch+1)))
 		<-done // its result does not matter
-		require.Equal(t, "10.0.0.2", b.Ask("db.example.com", "A"))
+		require.Equal(t, "10.0.0.2", b.Query("db.example.com", "A"))
 	}
 }
 
@@ -257,18 +257,18 @@ func TestEpochReset(t *testing.T) {
 	for renewed := range 4 {
 		if renewed > 0 {
 			require.ErrorContains(t, n.Apply(t.Context(), e), "it takes over the name after a few lease renewals")
-			require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"))
+			require.Equal(t, "10.0.0.1", b.Query("db.example.com", "A"))
 		}
 		e.Until = time.Now().Add(time.Duration(renewed+1) * time.Minute)
 	}
 	require.NoError(t, n.Apply(t.Context(), e))
-	require.Equal(t, "10.0.0.2", b.Ask("db.example.com", "A"))
+	require.Equal(t, "10.0.0.2", b.Query("db.example.com", "A"))
 
 	other := primaryEvent("pg1", 99)
 	other.Scope = "other"
 	n = callback(t, options(b, "10.0.0.3"))
 	require.ErrorContains(t, n.Apply(t.Context(), other), "belongs to the cluster demo")
-	b.Change(`_pgregent.db.example.com. 5 TXT "ours"`)
+	b.ReplaceRecords(`_pgregent.db.example.com. 5 TXT "ours"`)
 	require.ErrorContains(t, n.Apply(t.Context(), other), `was not written by pgregent: "ours"`)
 }
 
@@ -277,22 +277,22 @@ func TestManualChangeIsReverted(t *testing.T) {
 	b := bindserver.Start(t)
 	n, e := callback(t, options(b, "10.0.0.1")), primaryEvent("pg1", 1)
 	require.NoError(t, n.Apply(t.Context(), e))
-	serial := b.Ask("example.com", "SOA")
+	serial := b.Query("example.com", "SOA")
 	n.cachedUntil = time.Time{}
 	require.NoError(t, n.Apply(t.Context(), e))
 	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), e), "a restarted agent")
-	require.Equal(t, serial, b.Ask("example.com", "SOA"), "the zone must not change")
+	require.Equal(t, serial, b.Query("example.com", "SOA"), "the zone must not change")
 
-	b.Change("db.example.com. 5 A 10.0.0.66")
+	b.ReplaceRecords("db.example.com. 5 A 10.0.0.66")
 	require.NoError(t, n.Apply(t.Context(), e))
-	require.Equal(t, "10.0.0.66", b.Ask("db.example.com", "A"), "the last result is still cached")
+	require.Equal(t, "10.0.0.66", b.Query("db.example.com", "A"), "the last result is still cached")
 	n.cachedUntil = time.Now()
 	require.NoError(t, n.Apply(t.Context(), e))
-	require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"))
+	require.Equal(t, "10.0.0.1", b.Query("db.example.com", "A"))
 
 	e.Role, e.Epoch = "replica", 0
 	require.NoError(t, n.Apply(t.Context(), e))
-	require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"), "a former leader leaves the name unchanged")
+	require.Equal(t, "10.0.0.1", b.Query("db.example.com", "A"), "a former leader leaves the name unchanged")
 }
 
 // Every refusal includes a remedy.
@@ -301,7 +301,7 @@ func TestRefused(t *testing.T) {
 	unresponsive, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = unresponsive.Close() }()
-	_, secretOf, _ := strings.Cut(bindserver.Key, ":")
+	_, secretOf, _ := strings.Cut(bindserver.TSIGKey, ":")
 	misbehaving := dns.Server{TsigSecret: map[string]string{"pgregent.": secretOf}, Handler: dns.HandlerFunc(
 		func(w dns.ResponseWriter, m *dns.Msg) {
 			r := new(dns.Msg).SetReply(m)
@@ -324,8 +324,8 @@ func TestRefused(t *testing.T) {
 		ahead  time.Duration
 		want   string
 	}{
-		{"key", func(o *Options) { o.Key = strings.Replace(bindserver.Key, "pgregent", "other", 1) }, 0, "BADKEY: the server has no key other"},
-		{"algorithm", func(o *Options) { o.Key = "hmac-sha512:" + bindserver.Key }, 0, "BADKEY"},
+		{"key", func(o *Options) { o.Key = strings.Replace(bindserver.TSIGKey, "pgregent", "other", 1) }, 0, "BADKEY: the server has no key other"},
+		{"algorithm", func(o *Options) { o.Key = "hmac-sha512:" + bindserver.TSIGKey }, 0, "BADKEY"},
 		{"secret", func(o *Options) { o.Key = "pgregent:c2VjcmV0" }, 0, "BADSIG: the server has a different secret"},
 		{"clock ahead", func(*Options) {}, time.Hour, "BADTIME: the server's clock is 1h0m0s behind"},
 		{"clock behind", func(*Options) {}, -time.Hour, "BADTIME: the server's clock is 1h0m0s ahead"},
@@ -354,7 +354,7 @@ func TestRefused(t *testing.T) {
 
 	t.Run("a refused request is not repeated", func(t *testing.T) {
 		o := options(b, "10.0.0.1")
-		o.Key = strings.Replace(bindserver.Key, "pgregent", "other", 1)
+		o.Key = strings.Replace(bindserver.TSIGKey, "pgregent", "other", 1)
 		n := callback(t, o)
 		require.ErrorContains(t, n.Apply(t.Context(), primaryEvent("pg1", 1)), "BADKEY")
 		n.key.name = "pgregent."
@@ -365,14 +365,14 @@ func TestRefused(t *testing.T) {
 		o := options(b, "10.0.0.1")
 		o.Servers = append([]string{"127.0.0.1:1", unresponsive.LocalAddr().String()}, o.Servers...)
 		require.NoError(t, callback(t, o).Apply(t.Context(), primaryEvent("pg1", 3)))
-		require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"))
+		require.Equal(t, "10.0.0.1", b.Query("db.example.com", "A"))
 		ended, end := context.WithCancel(t.Context())
 		end()
 		require.ErrorIs(t, callback(t, o).Apply(ended, primaryEvent("pg1", 3)), context.Canceled)
 	})
 	t.Run("response too long for UDP", func(t *testing.T) {
 		long := strings.Repeat("x", 250)
-		b.Change(fmt.Sprintf(`_pgregent.db.example.com. 5 TXT %q %q "yz"`, long, long))
+		b.ReplaceRecords(fmt.Sprintf(`_pgregent.db.example.com. 5 TXT %q %q "yz"`, long, long))
 		require.ErrorContains(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", 4)), "yz")
 	})
 }

@@ -43,7 +43,7 @@ func join(t *testing.T, limit time.Duration, all ...*bouncerserver.Server) *memb
 	t.Helper()
 	o := pgbouncer.Options{DrainTimeout: limit}
 	for _, s := range all {
-		o.Consoles = append(o.Consoles, s.Console())
+		o.Consoles = append(o.Consoles, s.AdminDSN())
 	}
 	p, err := pgbouncer.New(o)
 	require.NoError(t, err)

@@ -20,19 +20,19 @@ import (
 
 // apiServer serves the node's REST API.
 type apiServer struct {
-	server   *http.Server
-	api      *rest.API
-	postgres *local.Server
-	log      *slog.Logger
-	tls      atomic.Pointer[tls.Config] // nil for plain HTTP; a reload cannot turn TLS on or off
-	applied  config.RestAPI
+	server        *http.Server
+	api           *rest.API
+	postgres      *local.Server
+	log           *slog.Logger
+	tlsConfig     atomic.Pointer[tls.Config] // nil for plain HTTP; a reload cannot turn TLS on or off
+	appliedConfig config.RestAPI
 }
 
 // serveAPI listens on restapi.listen and serves in the background until stop is called.
 func serveAPI(c *config.Config, node rest.Node, server *local.Server, log *slog.Logger) (*apiServer, error) {
 	r := c.RestAPI
-	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), postgres: server, log: log, applied: r}
-	apply, err := a.prepare(r)
+	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), postgres: server, log: log, appliedConfig: r}
+	apply, err := a.prepareReload(r)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func serveAPI(c *config.Config, node rest.Node, server *local.Server, log *slog.
 			r.Listen, err)
 	}
 	if r.CertFile != "" {
-		l = tls.NewListener(l, rest.LatestTLS(&a.tls))
+		l = tls.NewListener(l, rest.LatestTLS(&a.tlsConfig))
 	}
 	a.server = rest.NewServer(a.api, log)
 	go func() {
@@ -58,11 +58,11 @@ func serveAPI(c *config.Config, node rest.Node, server *local.Server, log *slog.
 	return a, nil
 }
 
-// prepare loads the certificates, whose contents may have changed, and opens the audit log. Calling apply puts these
+// prepareReload loads the certificates, whose contents may have changed, and opens the audit log. Calling apply puts these
 // files and the section's users, allowlists and headers into effect. Changing the listen address or turning TLS on or
 // off needs a restart (config.Compare).
-func (a *apiServer) prepare(r config.RestAPI) (apply func(context.Context), err error) {
-	if was := a.applied; (was.CertFile == "") != (r.CertFile == "") {
+func (a *apiServer) prepareReload(r config.RestAPI) (apply func(context.Context), err error) {
+	if was := a.appliedConfig; (was.CertFile == "") != (r.CertFile == "") {
 		r.TLSOptions, r.ClientCert = was.TLSOptions, was.ClientCert
 	}
 	var certificates *tls.Config
@@ -74,12 +74,12 @@ func (a *apiServer) prepare(r config.RestAPI) (apply func(context.Context), err 
 	o := r.ServerOptions()
 	o.Log = a.log
 	o.Inspect = a.postgres.Inspect
-	if o.Audit, err = openAudit(r.AuditLog); err != nil {
+	if o.Audit, err = openAuditLog(r.AuditLog); err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context) {
-		a.applied = r
-		a.tls.Store(certificates)
+		a.appliedConfig = r
+		a.tlsConfig.Store(certificates)
 		a.api.Configure(ctx, o)
 	}, nil
 }
@@ -92,9 +92,9 @@ func (a *apiServer) stop() {
 	}
 }
 
-// openAudit opens the audit log, or returns nil if name is empty. Each reload reopens the file so that it can be
+// openAuditLog opens the audit log, or returns nil if name is empty. Each reload reopens the file so that it can be
 // rotated. The garbage collector closes the previous file once no request uses it.
-func openAudit(name string) (io.Writer, error) {
+func openAuditLog(name string) (io.Writer, error) {
 	switch name {
 	case "":
 		return nil, nil
@@ -108,8 +108,8 @@ func openAudit(name string) (io.Writer, error) {
 	return file, nil
 }
 
-// peerClient returns the REST client that members and commands use, as configured by the ctl section.
-func peerClient(c config.Ctl) (*rest.Client, error) {
+// newPeerClient returns the REST client that members and commands use, as configured by the ctl section.
+func newPeerClient(c config.Ctl) (*rest.Client, error) {
 	// As in Patroni, certificates are not verified without a CA.
 	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""}
 	if c.CACert != "" {

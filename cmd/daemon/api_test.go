@@ -57,7 +57,7 @@ func TestReloadOfTheAPI(t *testing.T) {
 
 	require.NoError(t, os.Rename(audit, audit+".1"))
 	c.RestAPI.Credentials = []rest.Credential{{Name: "ops", Password: "p", Role: rest.RoleOperator}}
-	apply, err := a.prepare(c.RestAPI)
+	apply, err := a.prepareReload(c.RestAPI)
 	require.NoError(t, err)
 	apply(t.Context())
 	require.Equal(t, 401, post(""))
@@ -69,13 +69,13 @@ func TestReloadOfTheAPI(t *testing.T) {
 
 	// Invalid settings leave the previous ones in effect.
 	c.RestAPI.AuditLog = "/no/such/dir/audit.log"
-	_, err = a.prepare(c.RestAPI)
+	_, err = a.prepareReload(c.RestAPI)
 	require.ErrorContains(t, err, "restapi.access.audit_log")
 	require.Equal(t, 202, post("ops"))
 
 	// Turning TLS on or off needs a restart.
 	c.RestAPI.AuditLog, c.RestAPI.CertFile = audit, "/no/such/file"
-	apply, err = a.prepare(c.RestAPI)
+	apply, err = a.prepareReload(c.RestAPI)
 	require.NoError(t, err)
 	apply(t.Context())
 	require.Equal(t, 202, post("ops"))

@@ -36,29 +36,29 @@ func checkMachine(ctx context.Context, c *config.Config) (warnings []string, err
 	return m.warnings, errors.Join(m.errs...)
 }
 
-func (m *machineCheck) report(setting string, err error) {
+func (m *machineCheck) addError(setting string, err error) {
 	switch {
 	case err == nil:
 	case errors.Is(err, fs.ErrPermission):
-		m.warn(setting, err)
+		m.addWarning(setting, err)
 	default:
 		m.errs = append(m.errs, fmt.Errorf("%s: %w", setting, err))
 	}
 }
 
-func (m *machineCheck) warn(setting string, err error) {
+func (m *machineCheck) addWarning(setting string, err error) {
 	m.warnings = append(m.warnings, fmt.Sprintf("%s cannot be checked: %v", setting, err))
 }
 
-// dynamic returns the postgresql section of bootstrap.dcs.
-func (m *machineCheck) dynamic() map[string]any {
-	section, _ := m.config.Bootstrap["postgresql"].(map[string]any)
+// bootstrapPostgreSQLSection returns the postgresql section of bootstrap.dcs.
+func (m *machineCheck) bootstrapPostgreSQLSection() map[string]any {
+	section, _ := m.config.BootstrapDCS["postgresql"].(map[string]any)
 	return section
 }
 
 func (m *machineCheck) checkPrograms(ctx context.Context) {
 	var names []string
-	for _, pg := range []map[string]any{m.config.Section("postgresql"), m.dynamic()} {
+	for _, pg := range []map[string]any{m.config.Section("postgresql"), m.bootstrapPostgreSQLSection()} {
 		for _, section := range cluster.ParameterSections() {
 			parameters, _ := pg[section].(map[string]any)
 			names = append(names, slices.Sorted(maps.Keys(parameters))...)
@@ -66,9 +66,9 @@ func (m *machineCheck) checkPrograms(ctx context.Context) {
 	}
 	unknown, err := local.CheckPrograms(ctx, m.config.PostgreSQL, names)
 	if err != nil && m.config.PostgreSQL.BinDir == "" {
-		m.warn("PostgreSQL", err)
+		m.addWarning("PostgreSQL", err)
 	} else {
-		m.report("postgresql.bin_dir", err)
+		m.addError("postgresql.bin_dir", err)
 	}
 	for _, name := range unknown {
 		m.warnings = append(m.warnings,
@@ -76,7 +76,7 @@ func (m *machineCheck) checkPrograms(ctx context.Context) {
 	}
 	if m.config.GuardProgram != "" {
 		_, err := exec.LookPath(m.config.GuardProgram)
-		m.report("pgregent.guard", err)
+		m.addError("pgregent.guard", err)
 	}
 }
 
@@ -89,7 +89,7 @@ func (m *machineCheck) checkFiles() {
 	}
 	check("restapi", "certfile", "keyfile", "cafile")
 	check("ctl", "cacert", "certfile", "keyfile")
-	if store := m.config.Store(); slices.Contains(config.Stores(), store) { // a custom backend defines its own keys
+	if store := m.config.DCSSectionName(); slices.Contains(config.DCSSectionNames(), store) { // a custom backend defines its own keys
 		check(store, "cacert", "cert", "key")
 	}
 	for _, account := range []string{"superuser", "replication", "rewind"} {
@@ -110,7 +110,7 @@ func (m *machineCheck) checkFiles() {
 // may not exist yet.
 func (m *machineCheck) checkServerCertificates() {
 	parameters := config.Section{}
-	for _, pg := range []map[string]any{m.dynamic(), m.config.Section("postgresql")} {
+	for _, pg := range []map[string]any{m.bootstrapPostgreSQLSection(), m.config.Section("postgresql")} {
 		section, _ := pg["parameters"].(map[string]any)
 		maps.Copy(parameters, section)
 	}
@@ -127,7 +127,7 @@ func (m *machineCheck) checkServerCertificates() {
 func (m *machineCheck) checkFile(setting, path string) {
 	if path != "" {
 		_, err := os.Stat(path)
-		m.report(setting, err)
+		m.addError(setting, err)
 	}
 }
 
@@ -135,8 +135,8 @@ func (m *machineCheck) checkFile(setting, path string) {
 func (m *machineCheck) checkAPICertificates() {
 	if api := m.config.RestAPI; api.CertFile != "" {
 		_, err := api.TLSOptions.Config()
-		m.report("restapi", err)
+		m.addError("restapi", err)
 	}
-	_, err := peerClient(m.config.Ctl)
-	m.report("ctl", err)
+	_, err := newPeerClient(m.config.Ctl)
+	m.addError("ctl", err)
 }

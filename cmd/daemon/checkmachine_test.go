@@ -16,7 +16,7 @@ func TestValidateChecksTheMachine(t *testing.T) {
 	validate := func(restapi, etcd, postgresql string, flags ...string) error {
 		text := `{name: pg1, scope: demo, restapi: {listen: "127.0.0.1:1", ` + restapi + `}, etcd3: {host: h, ` + etcd +
 			`}, postgresql: {data_dir: /d, listen: "127.0.0.1:2", ` + postgresql + `}}`
-		root := Options{}.commands(false, strings.NewReader(text), &bytes.Buffer{}, &bytes.Buffer{})
+		root := Options{}.rootCommand(false, strings.NewReader(text), &bytes.Buffer{}, &bytes.Buffer{})
 		root.SetArgs(append([]string{"validate", "-"}, flags...))
 		return root.Execute()
 	}

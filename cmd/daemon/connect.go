@@ -19,26 +19,26 @@ const (
 	connectBackoff      = 500 * time.Millisecond
 	// rejectedBackoff follows an error that only an operator can fix.
 	rejectedBackoff = 5 * time.Second
-	// connectGrace is how long startup waits for the first attempt. It must stay well below fence.await_agent: a
+	// firstAttemptWait is how long startup waits for the first attempt. It must stay well below fence.await_agent: a
 	// restarted agent has to attach to its guard whether or not the DCS is available.
-	connectGrace = 250 * time.Millisecond
+	firstAttemptWait = 250 * time.Millisecond
 )
 
 // connectingStore is a dcs.Store that opens its backend in the background and retries until it succeeds. Until then,
 // each call waits for the current attempt and returns its error. It is safe for concurrent use.
 type connectingStore struct {
-	// unavailable is closed after the first attempt that found the DCS unavailable.
-	unavailable chan struct{}
-	// rejected receives the first error that is caused by the configuration.
-	rejected chan error
+	// foundUnavailable is closed after the first attempt that found the DCS unavailable.
+	foundUnavailable chan struct{}
+	// configErrors receives the first error that is caused by the configuration.
+	configErrors chan error
 
 	cancel context.CancelFunc
 	done   chan struct{} // closed when no more attempts are made
 
-	mu      sync.Mutex
-	client  *dcs.Client   // nil until connected
-	err     error         // of the last attempt
-	attempt chan struct{} // closed when the current attempt has finished
+	mu          sync.Mutex
+	client      *dcs.Client   // nil until connected
+	lastErr     error         // of the last attempt
+	attemptDone chan struct{} // closed when the current attempt has finished
 }
 
 var _ dcs.Store = (*connectingStore)(nil)
@@ -47,11 +47,11 @@ var _ dcs.Store = (*connectingStore)(nil)
 func connectStore(open func(context.Context) (*dcs.Client, error), log *slog.Logger) *connectingStore {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &connectingStore{
-		unavailable: make(chan struct{}),
-		rejected:    make(chan error, 1),
-		cancel:      cancel,
-		done:        make(chan struct{}),
-		attempt:     make(chan struct{}),
+		foundUnavailable: make(chan struct{}),
+		configErrors:     make(chan error, 1),
+		cancel:           cancel,
+		done:             make(chan struct{}),
+		attemptDone:      make(chan struct{}),
 	}
 	go s.run(ctx, open, log)
 	return s
@@ -60,7 +60,7 @@ func connectStore(open func(context.Context) (*dcs.Client, error), log *slog.Log
 func (s *connectingStore) run(ctx context.Context, open func(context.Context) (*dcs.Client, error), log *slog.Logger) {
 	defer close(s.done)
 	started := time.Now()
-	markUnavailable := sync.OnceFunc(func() { close(s.unavailable) })
+	markUnavailable := sync.OnceFunc(func() { close(s.foundUnavailable) })
 	timeout := firstConnectTimeout
 	for attempts := 1; ; attempts++ {
 		call, cancel := context.WithTimeout(ctx, timeout)
@@ -77,7 +77,7 @@ func (s *connectingStore) run(ctx context.Context, open func(context.Context) (*
 		default:
 			backoff = rejectedBackoff
 			select {
-			case s.rejected <- err:
+			case s.configErrors <- err:
 			default:
 			}
 		}
@@ -100,22 +100,22 @@ func (s *connectingStore) finishAttempt(client *dcs.Client, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.client = client
-	s.err = err
-	close(s.attempt)
-	s.attempt = make(chan struct{})
+	s.lastErr = err
+	close(s.attemptDone)
+	s.attemptDone = make(chan struct{})
 }
 
-// connected returns the backend's client, or nil if it is not open yet.
-func (s *connectingStore) connected() *dcs.Client {
+// currentClient returns the backend's client, or nil if it is not open yet.
+func (s *connectingStore) currentClient() *dcs.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.client
 }
 
-// await returns the backend's client. If it is not open yet, await waits for the current attempt or for ctx.
-func (s *connectingStore) await(ctx context.Context) (*dcs.Client, error) {
+// awaitClient returns the backend's client. If it is not open yet, await waits for the current attempt or for ctx.
+func (s *connectingStore) awaitClient(ctx context.Context) (*dcs.Client, error) {
 	s.mu.Lock()
-	client, attempt := s.client, s.attempt
+	client, attempt := s.client, s.attemptDone
 	s.mu.Unlock()
 	if client != nil {
 		return client, nil
@@ -134,8 +134,8 @@ func (s *connectingStore) await(ctx context.Context) (*dcs.Client, error) {
 		return s.client, nil
 	case closed:
 		return nil, dcs.ErrClosed
-	case s.err != nil:
-		return nil, s.err
+	case s.lastErr != nil:
+		return nil, s.lastErr
 	}
 	return nil, fmt.Errorf("not connected yet: %w", context.Cause(ctx))
 }
@@ -144,17 +144,17 @@ func (s *connectingStore) await(ctx context.Context) (*dcs.Client, error) {
 // the cause.
 func (s *connectingStore) checkConfiguration() error {
 	select {
-	case err := <-s.rejected:
+	case err := <-s.configErrors:
 		return err
 	case <-s.done:
-	case <-time.After(connectGrace):
+	case <-time.After(firstAttemptWait):
 	}
 	return nil
 }
 
 // Read implements dcs.Store.
 func (s *connectingStore) Read(ctx context.Context) (dcs.Snapshot, error) {
-	client, err := s.await(ctx)
+	client, err := s.awaitClient(ctx)
 	if err != nil {
 		return dcs.Snapshot{}, err
 	}
@@ -163,7 +163,7 @@ func (s *connectingStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 
 // Commit implements dcs.Store.
 func (s *connectingStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
-	client, err := s.await(ctx)
+	client, err := s.awaitClient(ctx)
 	if err != nil {
 		return dcs.Result{}, err
 	}
@@ -172,7 +172,7 @@ func (s *connectingStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, 
 
 // Watch implements dcs.Store.
 func (s *connectingStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
-	client, err := s.await(ctx)
+	client, err := s.awaitClient(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +181,7 @@ func (s *connectingStore) Watch(ctx context.Context, keys ...string) (<-chan str
 
 // OpenSession implements dcs.Store.
 func (s *connectingStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	client, err := s.await(ctx)
+	client, err := s.awaitClient(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +190,7 @@ func (s *connectingStore) OpenSession(ctx context.Context, ttl time.Duration) (d
 
 // Limits implements dcs.Store. The limits are zero, which means unknown, until the backend is open.
 func (s *connectingStore) Limits() dcs.Limits {
-	if client := s.connected(); client != nil {
+	if client := s.currentClient(); client != nil {
 		return client.Limits()
 	}
 	return dcs.Limits{}
@@ -198,7 +198,7 @@ func (s *connectingStore) Limits() dcs.Limits {
 
 // Cached implements dcs.Store.
 func (s *connectingStore) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) {
-	if client := s.connected(); client != nil {
+	if client := s.currentClient(); client != nil {
 		return client.Cached()
 	}
 	return snap, 0, false
@@ -206,7 +206,7 @@ func (s *connectingStore) Cached() (snap dcs.Snapshot, age time.Duration, ok boo
 
 // Problems implements dcs.Store.
 func (s *connectingStore) Problems() []problem.Problem {
-	if client := s.connected(); client != nil {
+	if client := s.currentClient(); client != nil {
 		return client.Problems()
 	}
 	return nil
@@ -216,7 +216,7 @@ func (s *connectingStore) Problems() []problem.Problem {
 func (s *connectingStore) Close() error {
 	s.cancel()
 	<-s.done
-	if client := s.connected(); client != nil {
+	if client := s.currentClient(); client != nil {
 		return client.Close()
 	}
 	return nil

@@ -68,7 +68,7 @@ func TestConnectingStoreRetries(t *testing.T) {
 			return dcs.NewClient(memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), nil), nil
 		}, slog.New(slog.DiscardHandler))
 		require.NoError(t, store.checkConfiguration())
-		<-store.unavailable
+		<-store.foundUnavailable
 		_, err := store.Read(t.Context())
 		require.ErrorIs(t, err, dcs.ErrUnavailable)
 

@@ -38,16 +38,16 @@ func openConsul(ctx context.Context, c *config.Config, prefix string, log *slog.
 		return nil, err
 	}
 	entry.Scope, entry.Member = c.Scope, c.Name
-	return newCatalog(store, consul.NewRegistrar(store), entry, log), nil
+	return newCatalogStore(store, consul.NewRegistrar(store), entry, log), nil
 }
 
 // consulConfig parses the consul section. The consistency setting is ignored: reads are always consistent.
 func consulConfig(s config.Section) (consul.Config, error) {
-	port, err := s.Number("port")
+	port, err := s.Int("port")
 	return consul.Config{
 		Host: s.Text("host"), URL: s.Text("url"), Port: port, Scheme: s.Text("scheme"), Token: s.Text("token"),
 		Datacenter: s.Text("dc"),
-		CACert:     s.Text("cacert"), Cert: s.Text("cert"), Key: s.Text("key"), SkipVerify: s.Disabled("verify"),
+		CACert:     s.Text("cacert"), Cert: s.Text("cert"), Key: s.Text("key"), SkipVerify: s.IsFalse("verify"),
 		Checks: s.List("checks"),
 	}, err
 }
@@ -83,25 +83,25 @@ type registrar interface {
 	Forget()
 }
 
-// catalog is a dcs.Store that mirrors the member key to Consul's service catalog. Updates run in the background and may
+// catalogStore is a dcs.Store that mirrors the member key to Consul's service catalog. Updates run in the background and may
 // be late or fail; the HA loop never waits for them.
-type catalog struct {
+type catalogStore struct {
 	dcs.Store
 	registrar registrar
-	entry     consul.Service // the constant fields
+	baseEntry consul.Service // the constant fields
 	log       *slog.Logger
 
-	ttl     atomic.Int64                   // of the last session, in nanoseconds
-	stale   atomic.Bool                    // the catalog's contents are unknown
-	pending atomic.Pointer[consul.Service] // the entry to write, or nil if the catalog is up to date
-	wake    chan struct{}
-	cancel  context.CancelFunc
-	done    chan struct{}
+	sessionTTL      atomic.Int64                   // of the last session, in nanoseconds
+	contentsUnknown atomic.Bool                    // the catalog's contents are unknown
+	pendingEntry    atomic.Pointer[consul.Service] // the entry to write, or nil if the catalog is up to date
+	wake            chan struct{}
+	cancel          context.CancelFunc
+	done            chan struct{}
 }
 
-func newCatalog(s dcs.Store, r registrar, entry consul.Service, log *slog.Logger) *catalog {
+func newCatalogStore(s dcs.Store, r registrar, entry consul.Service, log *slog.Logger) *catalogStore {
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &catalog{Store: s, registrar: r, entry: entry, log: log, wake: make(chan struct{}, 1), cancel: cancel,
+	c := &catalogStore{Store: s, registrar: r, baseEntry: entry, log: log, wake: make(chan struct{}, 1), cancel: cancel,
 		done: make(chan struct{})}
 	go c.run(ctx)
 	return c
@@ -109,39 +109,39 @@ func newCatalog(s dcs.Store, r registrar, entry consul.Service, log *slog.Logger
 
 // OpenSession implements dcs.Store and records the ttl. The previous session may have been lost together with the
 // entry, if the Consul agent was replaced or lost its data, so the next update is written unconditionally.
-func (c *catalog) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	c.ttl.Store(int64(ttl))
-	c.stale.Store(true)
+func (c *catalogStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	c.sessionTTL.Store(int64(ttl))
+	c.contentsUnknown.Store(true)
 	return c.Store.OpenSession(ctx, ttl)
 }
 
 // Commit implements dcs.Store and publishes writes to the member key.
-func (c *catalog) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+func (c *catalogStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	result, err := c.Store.Commit(ctx, txn)
 	if err == nil {
 		for _, o := range txn.Then {
-			if o.Key == cluster.MembersPrefix+c.entry.Member && !o.Delete {
-				c.publish(o.Value)
+			if o.Key == cluster.MembersPrefix+c.baseEntry.Member && !o.Delete {
+				c.queueUpdate(o.Value)
 			}
 		}
 	}
 	return result, err
 }
 
-// publish queues a catalog update for a new value of the member key. A server in a transitional state keeps its entry.
-func (c *catalog) publish(value []byte) {
-	all := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + c.entry.Member, Value: value}}).Members
+// queueUpdate queues a catalog update for a new value of the member key. A server in a transitional state keeps its entry.
+func (c *catalogStore) queueUpdate(value []byte) {
+	all := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + c.baseEntry.Member, Value: value}}).Members
 	if len(all) != 1 || all[0].Err != nil {
 		return
 	}
-	m, v := all[0], c.entry
+	m, v := all[0], c.baseEntry
 	v.ConnURL, v.APIURL, v.Role, v.Stopped, v.TTL = m.ConnURL, m.APIURL, m.Role, m.State == cluster.StateStopped,
-		time.Duration(c.ttl.Load())
+		time.Duration(c.sessionTTL.Load())
 	if !v.Stopped && (m.State != cluster.StateRunning ||
 		!slices.Contains([]string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader}, m.Role)) {
 		return
 	}
-	c.pending.Store(&v)
+	c.pendingEntry.Store(&v)
 	select {
 	case c.wake <- struct{}{}:
 	default: // a wakeup is already pending
@@ -149,7 +149,7 @@ func (c *catalog) publish(value []byte) {
 }
 
 // run updates the catalog until Close is called, and then makes a final attempt to write any pending entry.
-func (c *catalog) run(ctx context.Context) {
+func (c *catalogStore) run(ctx context.Context) {
 	defer close(c.done)
 	var retry <-chan time.Time
 	for timeout := catalogTimeout; timeout != catalogCloseTimeout; {
@@ -159,18 +159,18 @@ func (c *catalog) run(ctx context.Context) {
 		case <-c.wake:
 		case <-retry:
 		}
-		if v := c.pending.Load(); v != nil && c.write(context.WithoutCancel(ctx), *v, timeout) == nil {
-			c.pending.CompareAndSwap(v, nil)
+		if v := c.pendingEntry.Load(); v != nil && c.writeEntry(context.WithoutCancel(ctx), *v, timeout) == nil {
+			c.pendingEntry.CompareAndSwap(v, nil)
 		} else if v != nil {
 			retry = time.After(catalogBackoff)
 		}
 	}
 }
 
-func (c *catalog) write(ctx context.Context, v consul.Service, timeout time.Duration) error {
+func (c *catalogStore) writeEntry(ctx context.Context, v consul.Service, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if c.stale.Swap(false) {
+	if c.contentsUnknown.Swap(false) {
 		c.registrar.Forget()
 	}
 	err := c.registrar.Update(ctx, v)
@@ -182,7 +182,7 @@ func (c *catalog) write(ctx context.Context, v consul.Service, timeout time.Dura
 }
 
 // Reconfigure reconfigures the underlying store.
-func (c *catalog) Reconfigure(ctx context.Context, k consul.Config) error {
+func (c *catalogStore) Reconfigure(ctx context.Context, k consul.Config) error {
 	s, ok := c.Store.(*consul.Store)
 	if !ok {
 		return errors.New("this DCS backend cannot be reconfigured while it is in use")
@@ -191,7 +191,7 @@ func (c *catalog) Reconfigure(ctx context.Context, k consul.Config) error {
 }
 
 // Close implements dcs.Store. It waits a few seconds at most for the final catalog update.
-func (c *catalog) Close() error {
+func (c *catalogStore) Close() error {
 	c.cancel()
 	<-c.done
 	return c.Store.Close()

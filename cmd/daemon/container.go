@@ -34,7 +34,7 @@ func runInit(errOut io.Writer) error {
 		if err != nil {
 			return fmt.Errorf("container init process: start the agent: %w", err)
 		}
-		status, stopRequested := supervise(daemon, requests, ended)
+		status, stopRequested := superviseDaemon(daemon, requests, ended)
 		if stopRequested || time.Since(started) < minUptime {
 			if status.Signaled() {
 				return ctl.ExitStatus(128 + int(status.Signal()))
@@ -46,9 +46,9 @@ func runInit(errOut io.Writer) error {
 	}
 }
 
-// supervise forwards signals to the daemon and reaps children until the daemon exits. stopRequested reports whether
+// superviseDaemon forwards signals to the daemon and reaps children until the daemon exits. stopRequested reports whether
 // SIGTERM or SIGINT was forwarded.
-func supervise(daemon int, requests, ended <-chan os.Signal) (status syscall.WaitStatus, stopRequested bool) {
+func superviseDaemon(daemon int, requests, ended <-chan os.Signal) (status syscall.WaitStatus, stopRequested bool) {
 	for {
 		select {
 		case s := <-requests:

@@ -37,11 +37,11 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	if os.Getpid() == 1 {
 		return runInit(errOut)
 	}
-	c, warnings, err := config.Load(path, environ, o.sections()...)
+	c, warnings, err := config.Load(path, environ, o.extensionSections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	hideEnvironment(environ)
+	unsetPatroniEnv(environ)
 	fence.Prioritize()
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(25) // keeps the heap small; an idle member collects about twice a minute
@@ -57,7 +57,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	d := &daemon{options: o, config: c, path: path, environ: environ, log: log, logs: logs, scripts: newScripts(c.Scripts)}
+	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs, scripts: newScripts(c.Scripts)}
 	return d.logFatal(d.run(ctx))
 }
 
@@ -77,9 +77,9 @@ func (d *daemon) logFatal(err error) error {
 	return err
 }
 
-// hideEnvironment unsets the PATRONI_* variables, which may hold passwords, so that child processes do not inherit them
+// unsetPatroniEnv unsets the PATRONI_* variables, which may hold passwords, so that child processes do not inherit them
 // (hazard E2).
-func hideEnvironment(environ []string) {
+func unsetPatroniEnv(environ []string) {
 	for _, kv := range environ {
 		if name, _, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "PATRONI_") {
 			_ = os.Unsetenv(name)
@@ -88,19 +88,19 @@ func hideEnvironment(environ []string) {
 }
 
 type daemon struct {
-	options Options
-	config  *config.Config // as loaded at startup
-	path    string
-	environ []string
-	log     *slog.Logger
+	options    Options
+	config     *config.Config // as loaded at startup
+	configPath string
+	environ    []string
+	log        *slog.Logger
 
 	// Components that a reload reconfigures.
-	logs          *logging.Log
+	logOutput     *logging.Log
 	scripts       *scripts
-	peers         peers
+	peers         peerCaller
 	store         *connectingStore
 	storeSettings any // the reloadable DCS settings in effect
-	server        *local.Server
+	postgres      *local.Server
 	api           atomic.Pointer[apiServer] // nil until the REST API is started
 }
 
@@ -123,17 +123,17 @@ func (d *daemon) run(ctx context.Context) error {
 	if err := d.store.checkConfiguration(); err != nil {
 		return err
 	}
-	d.server, err = local.Open(c.PostgreSQL)
+	d.postgres, err = local.Open(c.PostgreSQL)
 	if err != nil {
 		return fmt.Errorf("postgresql: %w", err)
 	}
-	defer d.server.Close()
-	applyPeers, err := d.peers.prepare(c.Ctl)
+	defer d.postgres.Close()
+	applyPeers, err := d.peers.prepareReload(c.Ctl)
 	if err != nil {
 		return err
 	}
 	applyPeers()
-	allCallbacks, err := d.callbacks()
+	allCallbacks, err := d.buildCallbacks()
 	if err != nil {
 		return err
 	}
@@ -143,11 +143,11 @@ func (d *daemon) run(ctx context.Context) error {
 	}
 	node, err := ha.New(ha.Config{
 		Name: c.Name, Scope: c.Scope, APIURL: c.RestAPI.URL(), ProxyURL: proxyURL(c), Store: d.store,
-		Postgres:     d.server,
-		GuardProgram: guardProgram(c), Fence: d.withRelease(c.Fence.Options), FenceRequired: c.Fence.Required,
+		Postgres:     d.postgres,
+		GuardProgram: guardCommand(c), Fence: d.withReleaseCommand(c.Fence.Options), FenceRequired: c.Fence.Required,
 		Peers:   &d.peers,
 		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: c.Tags,
-		NoBootstrap: !c.HasBootstrap, Bootstrap: c.Bootstrap, AllowInvalidBootstrap: true, Local: c.Local, OnReload: d.reload,
+		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings, OnReload: d.reload,
 		Ready: func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		StopOnExit: os.Getenv(inContainerEnv) != "",
@@ -162,8 +162,8 @@ func (d *daemon) run(ctx context.Context) error {
 	if err := d.startAPI(node); err != nil {
 		return err
 	}
-	go d.onHUP(ctx, node, hup)
-	go onDetach(ctx, node)
+	go d.reloadOnSIGHUP(ctx, node, hup)
+	go detachOnSignal(ctx, node)
 	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
@@ -188,8 +188,8 @@ func (d *daemon) exportSpans(ctx context.Context, node *ha.Node) (end func()) {
 	return func() { cancel(); <-exported }
 }
 
-// callbacks returns the configured callbacks: scripts, virtual IPs, poolers, DNS names and extensions.
-func (d *daemon) callbacks() ([]callbacks.Callback, error) {
+// buildCallbacks returns the configured callbacks: scripts, virtual IPs, poolers, DNS names and extensions.
+func (d *daemon) buildCallbacks() ([]callbacks.Callback, error) {
 	all := []callbacks.Callback{d.scripts.callbacks}
 	for _, o := range d.config.VIP {
 		address, err := vip.New(o)
@@ -222,9 +222,9 @@ func proxyURL(c *config.Config) string {
 	return "postgres://" + c.ProxyAddress + "/postgres"
 }
 
-// guardProgram returns the command that runs the guard: the configured program, or else pgregent-guard in this
+// guardCommand returns the command that runs the guard: the configured program, or else pgregent-guard in this
 // executable's directory. A nil result selects this executable.
-func guardProgram(c *config.Config) []string {
+func guardCommand(c *config.Config) []string {
 	if c.GuardProgram != "" {
 		return []string{c.GuardProgram}
 	}
@@ -239,7 +239,7 @@ func guardProgram(c *config.Config) []string {
 	return nil
 }
 
-func (d *daemon) onHUP(ctx context.Context, node *ha.Node, hup <-chan os.Signal) {
+func (d *daemon) reloadOnSIGHUP(ctx context.Context, node *ha.Node, hup <-chan os.Signal) {
 	for {
 		select {
 		case <-ctx.Done():

@@ -38,7 +38,7 @@ func (o Options) detachCommand() *cobra.Command {
 // runDetach implements `pgregent detach FILE.yml`. It makes the daemon exit without affecting the guard, PostgreSQL or
 // the lease.
 func (o Options) runDetach(ctx context.Context, path string, environ []string, out io.Writer, asJSON bool) error {
-	c, _, err := config.Load(path, environ, o.sections()...)
+	c, _, err := config.Load(path, environ, o.extensionSections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -89,8 +89,8 @@ func signalAndWait(ctx context.Context, pid int, sig syscall.Signal) error {
 	return ctx.Err()
 }
 
-// onDetach detaches the node on SIGUSR2.
-func onDetach(ctx context.Context, node *ha.Node) {
+// detachOnSignal detaches the node on SIGUSR2.
+func detachOnSignal(ctx context.Context, node *ha.Node) {
 	usr2 := make(chan os.Signal, 1)
 	signal.Notify(usr2, syscall.SIGUSR2)
 	defer signal.Stop(usr2)

@@ -48,7 +48,7 @@ func checkCommand(t *testing.T, file, line string, whole bool) {
 	line, _, _ = strings.Cut(line, " >")
 	line, _, _ = strings.Cut(line, " |")
 	words := strings.Fields(strings.NewReplacer("[", "", "]", "").Replace(line))
-	root := Options{}.commands(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
+	root := Options{}.rootCommand(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 	command, rest, err := root.Find(words)
 	if err != nil || command == root && len(words) > 0 && !strings.HasPrefix(words[0], "-") {
 		t.Errorf("%s: pgregent %s: unknown command (%v)", file, line, err)

@@ -67,7 +67,7 @@ func Callback[Settings any](section string, create func(Settings, Env) (callback
 // [dcs.ErrUnavailable], the daemon retries. Any other error is a configuration error and aborts startup.
 func DCS[Settings any](section string, open func(context.Context, Settings, Env) (dcs.Store, error)) Extension {
 	return Extension{
-		section: config.CustomSection{Name: section, DCS: true, Check: checkSettings[Settings]},
+		section: config.CustomSection{Name: section, IsDCS: true, Check: checkSettings[Settings]},
 		openStore: func(ctx context.Context, raw map[string]any, env Env) (dcs.Store, error) {
 			settings, err := decodeSettings[Settings](raw)
 			if err != nil {
@@ -115,7 +115,7 @@ func (o Options) checkExtensions() error {
 		switch {
 		case name == "" || strings.Contains(name, "."):
 			return fmt.Errorf("invalid extension section name %q", name)
-		case seen[name] || config.Reserved(name):
+		case seen[name] || config.IsReservedKey(name):
 			return fmt.Errorf("extension section name %q is already in use", name)
 		}
 		seen[name] = true
@@ -123,8 +123,8 @@ func (o Options) checkExtensions() error {
 	return nil
 }
 
-// sections returns the configuration sections of the extensions.
-func (o Options) sections() []config.CustomSection {
+// extensionSections returns the configuration sections of the extensions.
+func (o Options) extensionSections() []config.CustomSection {
 	var sections []config.CustomSection
 	for _, e := range o.Extensions {
 		sections = append(sections, e.section)
@@ -152,9 +152,9 @@ func (o Options) customCallbacks(c *config.Config, log *slog.Logger) ([]callback
 // openCustomStore opens the DCS backend of the extension that c selects.
 func (o Options) openCustomStore(ctx context.Context, c *config.Config, log *slog.Logger) (dcs.Store, error) {
 	for _, e := range o.Extensions {
-		if e.section.Name == c.Store() {
+		if e.section.Name == c.DCSSectionName() {
 			return e.openStore(ctx, c.Section(e.section.Name), newEnv(c, log))
 		}
 	}
-	return nil, fmt.Errorf("no DCS is configured: add one of the sections %s", strings.Join(config.Stores(), ", "))
+	return nil, fmt.Errorf("no DCS is configured: add one of the sections %s", strings.Join(config.DCSSectionNames(), ", "))
 }

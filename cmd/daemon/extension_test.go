@@ -56,7 +56,7 @@ postgresql: {data_dir: /d, connect_address: 'h:2', listen: 'h:2',
 
 func execute(o Options, args ...string) (stderr string, err error) {
 	var errOut bytes.Buffer
-	root := o.commands(false, strings.NewReader(""), &bytes.Buffer{}, &errOut)
+	root := o.rootCommand(false, strings.NewReader(""), &bytes.Buffer{}, &errOut)
 	root.SetArgs(args)
 	err = root.Execute()
 	return errOut.String(), err
@@ -91,9 +91,9 @@ func TestCommandsOpenCustomDCS(t *testing.T) {
 func TestCustomCallbackNeedsItsSection(t *testing.T) {
 	o := testOptions()
 	log := slog.New(slog.DiscardHandler)
-	without, _, err := config.Load(memberFile(t, "mydcs: {}"), nil, o.sections()...)
+	without, _, err := config.Load(memberFile(t, "mydcs: {}"), nil, o.extensionSections()...)
 	require.NoError(t, err)
-	with, _, err := config.Load(memberFile(t, "mydcs: {}\nhook: {key: k}"), nil, o.sections()...)
+	with, _, err := config.Load(memberFile(t, "mydcs: {}\nhook: {key: k}"), nil, o.extensionSections()...)
 	require.NoError(t, err)
 
 	created, err := o.customCallbacks(without, log)
@@ -101,7 +101,7 @@ func TestCustomCallbackNeedsItsSection(t *testing.T) {
 	require.Empty(t, created)
 	_, err = o.customCallbacks(with, log)
 	require.EqualError(t, err, "hook: created k for pg1")
-	require.Equal(t, config.Changes{config.ChangeAgent: {"hook"}}, config.Compare(without, with))
+	require.Equal(t, config.Changes{config.ChangeAgentRestart: {"hook"}}, config.Compare(without, with))
 }
 
 func TestExtensionSectionNames(t *testing.T) {

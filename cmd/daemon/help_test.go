@@ -25,7 +25,7 @@ func visibleCommands(c *cobra.Command) []*cobra.Command {
 // Every command is in a group, has examples that parse, and has a help text that fits 120 columns.
 func TestHelp(t *testing.T) {
 	var out bytes.Buffer
-	root := Options{}.commands(false, strings.NewReader(""), &out, &out)
+	root := Options{}.rootCommand(false, strings.NewReader(""), &out, &out)
 	for _, c := range visibleCommands(root) {
 		path := c.CommandPath()
 		if c.Parent() == root {
@@ -49,7 +49,7 @@ func TestHelp(t *testing.T) {
 
 // Every command that prints a result accepts --format json. TestJSONOutput in package ctl checks the output.
 func TestEveryCommandHasJSONFormat(t *testing.T) {
-	root := Options{}.commands(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
+	root := Options{}.rootCommand(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 	for _, c := range visibleCommands(root) {
 		if noResult := c.Name() == "run" || c.Name() == "report"; !noResult && !c.HasSubCommands() {
 			assert.NoError(t, c.ParseFlags([]string{"--format", "json"}), c.CommandPath())
@@ -59,10 +59,10 @@ func TestEveryCommandHasJSONFormat(t *testing.T) {
 
 func TestValidateJSON(t *testing.T) {
 	var out bytes.Buffer
-	root := Options{}.commands(false, strings.NewReader("{name: pg1}"), &out, &bytes.Buffer{})
+	root := Options{}.rootCommand(false, strings.NewReader("{name: pg1}"), &out, &bytes.Buffer{})
 	root.SetArgs([]string{"validate", "--format", "json", "-"})
 	require.Error(t, root.Execute())
-	var result validation
+	var result validationResult
 	require.NoError(t, json.Unmarshal(out.Bytes(), &result))
 	require.False(t, result.Valid)
 	require.Contains(t, result.Error, "scope")

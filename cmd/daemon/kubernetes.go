@@ -81,7 +81,7 @@ func podService(s config.Section, c *config.Config) (*kubernetes.Service, error)
 			return nil, fmt.Errorf("ports has %v, expected a mapping with name, port and protocol", p)
 		}
 		port := config.Section(m)
-		number, err := port.Number("port")
+		number, err := port.Int("port")
 		if err != nil {
 			return nil, fmt.Errorf("ports: %w", err)
 		}

@@ -70,7 +70,7 @@ func TestPodLabels(t *testing.T) {
 
 func TestLoadKubeconfig(t *testing.T) {
 	a := certs.New(t)
-	a.Client("me")
+	a.IssueClientCert("me")
 	data := func(name string) string {
 		text, err := os.ReadFile(a.File(name))
 		require.NoError(t, err)

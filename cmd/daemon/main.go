@@ -45,7 +45,7 @@ func Main(o Options) {
 		panic("daemon: " + err.Error())
 	}
 	name := filepath.Base(os.Args[0])
-	root := o.commands(name == "patronictl", os.Stdin, os.Stdout, os.Stderr)
+	root := o.rootCommand(name == "patronictl", os.Stdin, os.Stdout, os.Stderr)
 	args := os.Args[1:]
 	if name == "patroni" {
 		args = translatePatroniArgs(args)
@@ -77,18 +77,18 @@ func translatePatroniArgs(args []string) []string {
 	return args
 }
 
-// commands returns the root command: patronictl's if patronictl is set, otherwise pgregent's.
-func (o Options) commands(patronictl bool, in io.Reader, out, errOut io.Writer) *cobra.Command {
+// rootCommand returns the root command: patronictl's if patronictl is set, otherwise pgregent's.
+func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Writer) *cobra.Command {
 	env := ctl.Env{
-		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: o.version(), Sections: o.sections(),
-		Members: "/etc/pgregent/*.yml",
-		Client:  func(c *config.Config) (*rest.Client, error) { return peerClient(c.Ctl) },
-		Open: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
+		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: o.version(), CustomSections: o.extensionSections(),
+		MemberConfigGlob: "/etc/pgregent/*.yml",
+		NewClient:        func(c *config.Config) (*rest.Client, error) { return newPeerClient(c.Ctl) },
+		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
 			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
 		},
 	}
 	if f, ok := out.(*os.File); ok {
-		env.Terminal = term.IsTerminal(int(f.Fd()))
+		env.IsTerminal = term.IsTerminal(int(f.Fd()))
 	}
 	var root *cobra.Command
 	if patronictl {
@@ -104,7 +104,7 @@ func (o Options) commands(patronictl bool, in io.Reader, out, errOut io.Writer) 
 			daemonCommand("run", "Run the agent for this member", o.runDaemon),
 			o.validateCommand(in),
 			o.detachCommand(),
-			hidden(daemonCommand(releaseCommand, "Release the lease of an agent that was killed", o.runRelease)),
+			hideCommand(daemonCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)
 		root.AddCommand(buildCommands(root)...)
@@ -150,7 +150,7 @@ func daemonCommand(name, short string, f func(ctx context.Context, path string, 
 	return c
 }
 
-func hidden(c *cobra.Command) *cobra.Command {
+func hideCommand(c *cobra.Command) *cobra.Command {
 	c.Hidden = true
 	return c
 }

@@ -15,7 +15,7 @@ import (
 // TestMan checks that every visible command has a man page with its options.
 func TestMan(t *testing.T) {
 	dir := t.TempDir()
-	root := Options{}.commands(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
+	root := Options{}.rootCommand(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 	out, err := exec.CommandContext(t.Context(), "go", "run", "-tags", "man", "../pgregent", "man", dir).CombinedOutput()
 	require.NoError(t, err, string(out))
 	for _, c := range root.Commands() {
@@ -35,7 +35,7 @@ func TestMan(t *testing.T) {
 func TestCompletion(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		var out bytes.Buffer
-		root := Options{}.commands(false, strings.NewReader(""), &out, &bytes.Buffer{})
+		root := Options{}.rootCommand(false, strings.NewReader(""), &out, &bytes.Buffer{})
 		root.SetArgs([]string{"completion", shell})
 		require.NoError(t, root.Execute())
 		require.Contains(t, out.String(), "pgregent", shell)
@@ -73,7 +73,7 @@ func TestCommandLines(t *testing.T) {
 		{false, "config diff", "needs a change"},
 		{false, "member delete pg3", `unknown command "delete"`},
 	} {
-		root := Options{}.commands(c.classic, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
+		root := Options{}.rootCommand(c.classic, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 		root.SetArgs(strings.Fields(c.args))
 		require.ErrorContains(t, root.Execute(), c.want, c.args)
 	}
@@ -86,7 +86,7 @@ func TestValidateVIPManager(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, []byte(`{ip: 10.0.0.5, netmask: 24, interface: eth0, interval: 500,
 		trigger-key: /service/demo/leader}`), 0o600))
 	var out, errOut bytes.Buffer
-	root := Options{}.commands(false, strings.NewReader(""), &out, &errOut)
+	root := Options{}.rootCommand(false, strings.NewReader(""), &out, &errOut)
 	root.SetArgs([]string{"validate", path})
 	require.NoError(t, root.Execute())
 	require.Contains(t, out.String(), "\nvip:\n  interface: eth0\n  addresses: [10.0.0.5/24]\n")
@@ -105,12 +105,12 @@ func TestValidatePipes(t *testing.T) {
 	require.NoError(t, w.Close())
 	for _, path := range []string{"-", "/dev/stdin", fmt.Sprintf("/dev/fd/%d", r.Fd())} {
 		var out bytes.Buffer
-		root := Options{}.commands(false, strings.NewReader(text), &out, &bytes.Buffer{})
+		root := Options{}.rootCommand(false, strings.NewReader(text), &out, &bytes.Buffer{})
 		root.SetArgs([]string{"validate", path})
 		require.NoError(t, root.Execute(), path)
 		require.Contains(t, out.String(), ": valid, member pg1 of cluster demo\n")
 	}
-	root := Options{}.commands(false, strings.NewReader("{name: pg1}"), &bytes.Buffer{}, &bytes.Buffer{})
+	root := Options{}.rootCommand(false, strings.NewReader("{name: pg1}"), &bytes.Buffer{}, &bytes.Buffer{})
 	root.SetArgs([]string{"validate", "-"})
 	require.ErrorContains(t, root.Execute(), "scope is missing")
 }

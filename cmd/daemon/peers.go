@@ -12,10 +12,10 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// peers calls the REST API of other members with the credentials and certificates of the latest configuration. It also
+// peerCaller calls the REST API of other members with the credentials and certificates of the latest configuration. It also
 // keeps the previous credentials: during a password rotation, members that have not been reloaded still require them.
-type peers struct {
-	current atomic.Pointer[peerCredentials]
+type peerCaller struct {
+	credentials atomic.Pointer[peerCredentials]
 }
 
 type peerCredentials struct {
@@ -24,16 +24,16 @@ type peerCredentials struct {
 	previous *peerCredentials // the client with the previous credentials, or nil
 }
 
-var _ ha.Peers = (*peers)(nil)
+var _ ha.Peers = (*peerCaller)(nil)
 
-// prepare loads the certificates of the ctl section. Calling apply puts the section into effect.
-func (p *peers) prepare(c config.Ctl) (apply func(), err error) {
-	client, err := peerClient(c)
+// prepareReload loads the certificates of the ctl section. Calling apply puts the section into effect.
+func (p *peerCaller) prepareReload(c config.Ctl) (apply func(), err error) {
+	client, err := newPeerClient(c)
 	if err != nil {
 		return nil, err
 	}
 	return func() {
-		next, last := &peerCredentials{config: c, client: client}, p.current.Load()
+		next, last := &peerCredentials{config: c, client: client}, p.credentials.Load()
 		switch {
 		case last == nil:
 		case last.config.Username == c.Username && last.config.Password == c.Password:
@@ -41,23 +41,23 @@ func (p *peers) prepare(c config.Ctl) (apply func(), err error) {
 		default:
 			next.previous = &peerCredentials{client: last.client}
 		}
-		p.current.Store(next)
+		p.credentials.Store(next)
 	}, nil
 }
 
 // Status implements ha.Peers.
-func (p *peers) Status(ctx context.Context, apiURL string) (rest.Status, error) {
-	return p.current.Load().client.Status(ctx, apiURL)
+func (p *peerCaller) Status(ctx context.Context, apiURL string) (rest.Status, error) {
+	return p.credentials.Load().client.Status(ctx, apiURL)
 }
 
 // Events returns a member's recent events.
-func (p *peers) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
-	return p.current.Load().client.Events(ctx, apiURL, since, newest)
+func (p *peerCaller) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
+	return p.credentials.Load().client.Events(ctx, apiURL, since, newest)
 }
 
 // Post implements ha.Peers. A request rejected with 401 had no effect, so it is retried with the previous credentials.
-func (p *peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
-	current := p.current.Load()
+func (p *peerCaller) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
+	current := p.credentials.Load()
 	text, code, err = current.client.Post(ctx, url, body)
 	if err == nil && code == http.StatusUnauthorized && current.previous != nil {
 		return current.previous.client.Post(ctx, url, body)

@@ -18,20 +18,20 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// releaseCommand is the name of the hidden command that only the guard runs.
-const releaseCommand = "release"
+// releaseCommandName is the name of the hidden command that only the guard runs.
+const releaseCommandName = "release"
 
-// withRelease returns o with the command that the guard runs to release the lease if this daemon is killed and not
+// withReleaseCommand returns o with the command that the guard runs to release the lease if this daemon is killed and not
 // restarted.
-func (d *daemon) withRelease(o fence.Options) fence.Options {
+func (d *daemon) withReleaseCommand(o fence.Options) fence.Options {
 	self, err := os.Executable()
 	if err != nil {
 		d.log.Warn("cannot find the pgregent executable; if the agent is killed, failover waits for the lease to expire", "error", err)
 		return o
 	}
-	o.Release.Args = []string{self, releaseCommand}
-	if d.path != "" {
-		o.Release.Args = append(o.Release.Args, d.path)
+	o.Release.Args = []string{self, releaseCommandName}
+	if d.configPath != "" {
+		o.Release.Args = append(o.Release.Args, d.configPath)
 	}
 	o.Release.Dir, _ = filepath.Abs(".")                                              // base of relative paths
 	o.Release.Env = slices.DeleteFunc(slices.Clone(d.environ), func(kv string) bool { // the guard does not inherit these
@@ -46,7 +46,7 @@ func (o Options) runRelease(ctx context.Context, path string, environ []string, 
 	if !ok {
 		return errors.New("release is an internal command that the guard runs when the agent was killed and not restarted")
 	}
-	c, _, err := config.Load(path, environ, o.sections()...)
+	c, _, err := config.Load(path, environ, o.extensionSections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}

@@ -13,11 +13,11 @@ import (
 
 // The release command gets the PATRONI_* variables and the daemon's working directory.
 func TestWithRelease(t *testing.T) {
-	d := &daemon{path: "pg1.yml", log: slog.New(slog.DiscardHandler),
+	d := &daemon{configPath: "pg1.yml", log: slog.New(slog.DiscardHandler),
 		environ: []string{"PATRONI_NAME=pg1", "NOTIFY_SOCKET=/run/x", "PATRONI_SUPERUSER_PASSWORD=secret"}}
 	here, err := os.Getwd()
 	require.NoError(t, err)
-	o := d.withRelease(fence.Options{AwaitAgent: time.Second})
+	o := d.withReleaseCommand(fence.Options{AwaitAgent: time.Second})
 	require.Equal(t, time.Second, o.AwaitAgent)
 	require.Equal(t, []string{"release", "pg1.yml"}, o.Release.Args[1:])
 	require.Equal(t, []string{"PATRONI_NAME=pg1", "PATRONI_SUPERUSER_PASSWORD=secret"}, o.Release.Env)

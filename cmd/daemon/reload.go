@@ -14,24 +14,24 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// reloadable holds everything that a reload applies. Every setting marked config.ChangeReload must be represented here.
-type reloadable struct {
-	log     logging.Config
-	ctl     config.Ctl
-	api     config.RestAPI
-	scripts config.Scripts
-	tags    cluster.Tags
-	local   postgres.Settings
-	users   local.Accounts
-	store   any
+// reloadableSettings holds everything that a reload applies. Every setting marked config.ChangeReload must be represented here.
+type reloadableSettings struct {
+	log              logging.Config
+	ctl              config.Ctl
+	api              config.RestAPI
+	scripts          config.Scripts
+	tags             cluster.Tags
+	postgresSettings postgres.Settings
+	users            local.Accounts
+	dcsSettings      any
 }
 
-func reloadableOf(started, c *config.Config) (reloadable, error) {
+func reloadableSettingsOf(started, c *config.Config) (reloadableSettings, error) {
 	store, err := reloadableStoreSettings(started, c)
 	ctl := c.Ctl
 	ctl.RequireTLS = started.Ctl.RequireTLS // TLS is turned on or off only by a restart
-	return reloadable{
-		log: c.Log, ctl: ctl, api: c.RestAPI, scripts: c.Scripts, tags: c.Tags, local: c.Local, store: store,
+	return reloadableSettings{
+		log: c.Log, ctl: ctl, api: c.RestAPI, scripts: c.Scripts, tags: c.Tags, postgresSettings: c.LocalSettings, dcsSettings: store,
 		users: local.Accounts{Superuser: c.PostgreSQL.Superuser, Replication: c.PostgreSQL.Replication,
 			Rewind: c.PostgreSQL.Rewind},
 	}, err
@@ -40,34 +40,34 @@ func reloadableOf(started, c *config.Config) (reloadable, error) {
 // reload reads the configuration file again. It validates everything before it applies anything, so an invalid file
 // changes nothing. Settings that need a restart of the agent keep their values and are listed in the result.
 func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
-	c, warnings, err := config.Load(d.path, d.environ, d.options.sections()...)
+	c, warnings, err := config.Load(d.configPath, d.environ, d.options.extensionSections()...)
 	if err != nil {
-		return ha.Reloaded{}, fmt.Errorf("%s: %w", d.path, err)
+		return ha.Reloaded{}, fmt.Errorf("%s: %w", d.configPath, err)
 	}
 	for _, w := range slices.Concat(warnings, c.SecurityWarnings()) {
 		d.log.Warn("questionable setting in local configuration", "warning", w)
 	}
-	r, err := reloadableOf(d.config, c)
+	r, err := reloadableSettingsOf(d.config, c)
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
-	logs, err := d.logs.Prepare(r.log)
+	logs, err := d.logOutput.PrepareReload(r.log)
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
-	applyPeers, err := d.peers.prepare(r.ctl)
+	applyPeers, err := d.peers.prepareReload(r.ctl)
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
 	applyAPI := func(context.Context) {}
 	if api := d.api.Load(); api != nil {
-		if applyAPI, err = api.prepare(r.api); err != nil {
+		if applyAPI, err = api.prepareReload(r.api); err != nil {
 			return ha.Reloaded{}, err
 		}
 	}
 	var refused []string
-	if d.server != nil {
-		if refused, err = d.server.SetAccounts(ctx, r.users); err != nil {
+	if d.postgres != nil {
+		if refused, err = d.postgres.SetAccounts(ctx, r.users); err != nil {
 			return ha.Reloaded{}, fmt.Errorf("postgresql.authentication: %w", err)
 		}
 	}
@@ -77,10 +77,10 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 	d.scripts.reload(r.scripts)
 	changes := config.Compare(d.config, c)
 	waiting := changes.PendingRestartMessage()
-	if err := d.reloadStore(ctx, r.store); err != nil {
+	if err := d.reloadStore(ctx, r.dcsSettings); err != nil {
 		waiting = strings.TrimPrefix(waiting+"; "+err.Error(), "; ")
 	}
-	return ha.Reloaded{Tags: r.tags, Local: r.local, Waiting: waiting,
+	return ha.Reloaded{Tags: r.tags, Local: r.postgresSettings, Waiting: waiting,
 		Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		Messages: slices.Concat(refused, changes.Warnings(), warnings)}, nil
 }

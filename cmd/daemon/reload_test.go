@@ -170,13 +170,13 @@ func TestEverySettingIsReloadedOrNamed(t *testing.T) {
 		differs := config.Compare(old, changed)
 		switch s.Change {
 		case config.ChangeReload:
-			was, err := reloadableOf(old, old)
+			was, err := reloadableSettingsOf(old, old)
 			require.NoError(t, err)
-			is, err := reloadableOf(old, changed)
+			is, err := reloadableSettingsOf(old, changed)
 			require.NoError(t, err)
 			require.False(t, reflect.DeepEqual(was, is), "a reload ignores %s", s.Path)
 			require.Empty(t, differs.PendingRestartMessage(), s.Path)
-		case config.ChangeAgent:
+		case config.ChangeAgentRestart:
 			require.Contains(t, differs.PendingRestartMessage(), s.Path)
 		default:
 			require.Contains(t, strings.Join(differs.Warnings(), "\n"), s.Path)
@@ -193,8 +193,8 @@ func newReloadableDaemon(t *testing.T, path string) (*daemon, *bytes.Buffer) {
 	out := &bytes.Buffer{}
 	logs, err := logging.Open(c.Log, out)
 	require.NoError(t, err)
-	d := &daemon{config: c, path: path, log: logs.Logger, logs: logs, scripts: newScripts(c.Scripts)}
-	applyPeers, err := d.peers.prepare(c.Ctl)
+	d := &daemon{config: c, configPath: path, log: logs.Logger, logOutput: logs, scripts: newScripts(c.Scripts)}
+	applyPeers, err := d.peers.prepareReload(c.Ctl)
 	require.NoError(t, err)
 	applyPeers()
 	return d, out
@@ -242,17 +242,17 @@ func TestReloadOfAFileThatCannotBeUsed(t *testing.T) {
 		"bootstrap.dcs: citus": {"bootstrap.dcs": map[string]any{"citus": map[string]any{"group": 0}},
 			"log": map[string]any{"level": "DEBUG"}},
 	} {
-		d.path = settingsFile(t, bad)
+		d.configPath = settingsFile(t, bad)
 		_, err := d.reload(t.Context())
 		require.ErrorContains(t, err, want)
 		require.False(t, d.log.Enabled(t.Context(), slog.LevelDebug), want)
-		require.Equal(t, "old", d.peers.current.Load().config.Password, want)
+		require.Equal(t, "old", d.peers.credentials.Load().config.Password, want)
 	}
-	d.path = settingsFile(t, map[string]any{"postgresql.listen": "127.0.0.1:9999", "name": "pg2"})
+	d.configPath = settingsFile(t, map[string]any{"postgresql.listen": "127.0.0.1:9999", "name": "pg2"})
 	r, err := d.reload(t.Context())
 	require.NoError(t, err)
 	require.Contains(t, r.Waiting, "name, postgresql.listen")
-	d.path = path
+	d.configPath = path
 	r, err = d.reload(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, r.Waiting, "a reverted change must not require a restart")

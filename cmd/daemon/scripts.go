@@ -16,9 +16,9 @@ import (
 type scripts struct {
 	callbacks *exec.Scripts
 
-	mu      sync.Mutex
-	local   config.Scripts
-	dynamic map[string]any
+	mu            sync.Mutex
+	localConfig   config.Scripts
+	dynamicConfig map[string]any
 }
 
 var _ ha.Scripts = (*scripts)(nil)
@@ -33,41 +33,41 @@ func newScripts(local config.Scripts) *scripts {
 func (s *scripts) reload(local config.Scripts) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.local = local
-	s.apply()
+	s.localConfig = local
+	s.applyConfig()
 }
 
 // Configure implements ha.Scripts.
 func (s *scripts) Configure(dynamic map[string]any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.dynamic = maps.Clone(dynamic)
-	s.apply()
+	s.dynamicConfig = maps.Clone(dynamic)
+	s.applyConfig()
 }
 
-func (s *scripts) apply() {
+func (s *scripts) applyConfig() {
 	commands := map[callbacks.Action]string{}
-	for action, line := range s.local.Callbacks {
+	for action, line := range s.localConfig.Callbacks {
 		commands[callbacks.Action(action)] = line
 	}
-	if dynamic, ok := s.dynamic["callbacks"].(map[string]any); ok && len(commands) == 0 {
+	if dynamic, ok := s.dynamicConfig["callbacks"].(map[string]any); ok && len(commands) == 0 {
 		for action, line := range dynamic {
 			if text, ok := line.(string); ok {
 				commands[callbacks.Action(action)] = text
 			}
 		}
 	}
-	s.callbacks.Set(commands, s.local.CallbackTimeout)
+	s.callbacks.Set(commands, s.localConfig.CallbackTimeout)
 }
 
 // PrePromote implements ha.Scripts.
 func (s *scripts) PrePromote(ctx context.Context) error {
-	return s.run(ctx, "pre_promote", &s.local.PrePromote)
+	return s.run(ctx, "pre_promote", &s.localConfig.PrePromote)
 }
 
 // BeforeStop implements ha.Scripts.
 func (s *scripts) BeforeStop(ctx context.Context) error {
-	return s.run(ctx, "before_stop", &s.local.BeforeStop)
+	return s.run(ctx, "before_stop", &s.localConfig.BeforeStop)
 }
 
 // run runs the script from the local configuration, or else the one under key in the dynamic configuration, if any. The
@@ -77,7 +77,7 @@ func (s *scripts) run(ctx context.Context, key string, local *config.Script) err
 	s.mu.Lock()
 	line, timeout := local.Command, local.Timeout
 	if line == "" {
-		line, _ = s.dynamic[key].(string)
+		line, _ = s.dynamicConfig[key].(string)
 	}
 	s.mu.Unlock()
 	if line == "" {

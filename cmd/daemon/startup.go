@@ -19,7 +19,7 @@ func (d *daemon) awaitDCS(ctx context.Context, node *ha.Node) error {
 		<-checked
 		return err
 	}
-	unavailable := d.store.unavailable
+	unavailable := d.store.foundUnavailable
 	for {
 		select {
 		case err := <-checked:
@@ -27,7 +27,7 @@ func (d *daemon) awaitDCS(ctx context.Context, node *ha.Node) error {
 				return nil
 			}
 			return err
-		case err := <-d.store.rejected:
+		case err := <-d.store.configErrors:
 			return abort(err)
 		case <-unavailable:
 			unavailable = nil
@@ -45,7 +45,7 @@ func (d *daemon) startAPI(node *ha.Node) error {
 	if d.api.Load() != nil {
 		return nil
 	}
-	api, err := serveAPI(d.config, node.API(), d.server, d.log)
+	api, err := serveAPI(d.config, node.API(), d.postgres, d.log)
 	if err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 	prefix := newEnv(c, log).Prefix
 	var store dcs.Store
 	var err error
-	switch name := c.Store(); name {
+	switch name := c.DCSSectionName(); name {
 	case "etcd3":
 		store, err = openEtcd(ctx, c.Section(name), prefix, log)
 	case "consul":
@@ -33,7 +33,7 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 		store, err = o.openCustomStore(ctx, c, log)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.Store(), err)
+		return nil, fmt.Errorf("%s: %w", c.DCSSectionName(), err)
 	}
 	return dcs.NewClient(store, nil), nil
 }
@@ -41,8 +41,8 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 // reloadableStoreSettings returns the settings from next that can be applied to the open DCS client: all settings for
 // etcd, and the token and certificates for Consul. It returns nil for other backends.
 func reloadableStoreSettings(started, next *config.Config) (settings any, err error) {
-	name := started.Store()
-	if next.Store() != name {
+	name := started.DCSSectionName()
+	if next.DCSSectionName() != name {
 		next = started // changing the backend needs a restart (config.Compare)
 	}
 	switch name {
@@ -67,9 +67,9 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	if d.store == nil || reflect.DeepEqual(next, d.storeSettings) {
 		return nil
 	}
-	client := d.store.connected()
+	client := d.store.currentClient()
 	if client == nil {
-		return fmt.Errorf("the changed settings of %s are not applied because the agent has not connected to the DCS yet: restart the agent", d.config.Store())
+		return fmt.Errorf("the changed settings of %s are not applied because the agent has not connected to the DCS yet: restart the agent", d.config.DCSSectionName())
 	}
 	switch s := client.Backend().(type) {
 	case *etcd.Store:
@@ -81,7 +81,7 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	}
 	if err != nil {
 		return fmt.Errorf("failed to apply the changed settings of %s, so the previous ones stay in effect: %w; "+
-			"correct them, or reload again when the DCS accepts them", d.config.Store(), err)
+			"correct them, or reload again when the DCS accepts them", d.config.DCSSectionName(), err)
 	}
 	d.storeSettings = next
 	return nil

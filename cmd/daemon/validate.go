@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 )
 
-// validation is the result of the validate command.
-type validation struct {
+// validationResult is the result of the validate command.
+type validationResult struct {
 	File     string   `json:"file"`
 	Valid    bool     `json:"valid"`
 	Error    string   `json:"error,omitempty"`
@@ -51,9 +51,9 @@ func (o Options) validateCommand(in io.Reader) *cobra.Command {
 // validate implements `pgregent validate FILE.yml`. Unless syntaxOnly is set, it also checks the files and programs
 // that the configuration refers to.
 func (o Options) validate(ctx context.Context, path string, in io.Reader, environ []string,
-	syntaxOnly bool) (validation, error) {
+	syntaxOnly bool) (validationResult, error) {
 	path, text, err := readInput(path, in)
-	v := validation{File: path}
+	v := validationResult{File: path}
 	if err != nil {
 		return v, fmt.Errorf("read configuration: %w", err)
 	}
@@ -62,7 +62,7 @@ func (o Options) validate(ctx context.Context, path string, in io.Reader, enviro
 		return v, err
 	}
 	var c *config.Config
-	if c, v.Warnings, err = config.Validate(path, text, environ, o.sections()...); c == nil {
+	if c, v.Warnings, err = config.Validate(path, text, environ, o.extensionSections()...); c == nil {
 		return v, err
 	}
 	v.Member = c.Name
@@ -77,7 +77,7 @@ func (o Options) validate(ctx context.Context, path string, in io.Reader, enviro
 }
 
 // print prints the warnings and, for a valid file, the result.
-func (v validation) print(out, errOut io.Writer) {
+func (v validationResult) print(out, errOut io.Writer) {
 	for _, w := range v.Warnings {
 		fmt.Fprintln(errOut, "warning:", w)
 	}

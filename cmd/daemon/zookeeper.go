@@ -25,7 +25,7 @@ func zookeeperConfig(s, exhibitor config.Section) (zookeeper.Config, error) {
 	z := zookeeper.Config{
 		Hosts: s.List("hosts"), UseSSL: s.Bool("use_ssl"), CACert: s.Text("cacert"), Cert: s.Text("cert"),
 		Key:         s.Text("key"),
-		KeyPassword: s.Text("key_password"), Insecure: s.Disabled("verify"),
+		KeyPassword: s.Text("key_password"), Insecure: s.IsFalse("verify"),
 		Exhibitor: zookeeper.Exhibitor{Hosts: exhibitor.List("hosts")},
 	}
 	acls, _ := s["set_acls"].(map[string]any)
@@ -49,10 +49,10 @@ func zookeeperConfig(s, exhibitor config.Section) (zookeeper.Config, error) {
 		z.AuthData[scheme] = fmt.Sprint(credential)
 	}
 	var err error
-	if z.Exhibitor.Port, err = exhibitor.Number("port"); err != nil {
+	if z.Exhibitor.Port, err = exhibitor.Int("port"); err != nil {
 		return z, err
 	}
-	seconds, err := exhibitor.Number("poll_interval")
+	seconds, err := exhibitor.Int("poll_interval")
 	z.Exhibitor.PollInterval = time.Duration(seconds) * time.Second
 	return z, err
 }

@@ -146,9 +146,9 @@ func TestTokens(t *testing.T) {
 // TestCertificates uses agents that require a client certificate.
 func TestCertificates(t *testing.T) {
 	ours, foreign := certs.New(t), certs.New(t)
-	ours.Server("server")
-	ours.Client("client")
-	foreign.Client("client")
+	ours.IssueServerCert("server")
+	ours.IssueClientCert("client")
+	foreign.IssueClientCert("client")
 	c := consulserver.StartWith(t, consulserver.Options{HTTPS: true, Config: map[string]any{"tls": map[string]any{
 		"https": map[string]any{"ca_file": ours.File("ca.crt"), "cert_file": ours.File("server.crt"),
 			"key_file": ours.File("server.key"), "verify_incoming": true}}}})

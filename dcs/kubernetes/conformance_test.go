@@ -15,13 +15,13 @@ import (
 // This suite uses Endpoints. The one for ConfigMaps is in package configmaps, so that both slow suites run in parallel.
 func TestConformance(t *testing.T) {
 	c := kubernetesserver.Start(t, 1)
-	c.Namespace("dcstest")
+	c.CreateNamespace("dcstest")
 	h := dcstest.NewProxyHarness(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		s, err := kubernetes.Open(ctx, kubernetes.Config{Addresses: addrs, Prefix: prefix, CACert: c.CACert(),
-			Token: kubernetesserver.Member, UseEndpoints: true, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+			Token: kubernetesserver.MemberToken, UseEndpoints: true, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 		if err != nil {
 			t.Fatalf("Open: %v", err)
 		}

@@ -57,7 +57,7 @@ func TestFaults(t *testing.T) {
 		"followed": followed,
 	} {
 		t.Run(name, func(t *testing.T) {
-			api.Namespace(name)
+			api.CreateNamespace(name)
 			test(newAPIProxy(t, api, tlsConfig, name))
 		})
 	}
@@ -80,7 +80,7 @@ func newAPIProxy(t *testing.T, api *kubernetesserver.Cluster, tlsConfig *tls.Con
 	}))
 	t.Cleanup(f.server.Close)
 	token := filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(token, []byte(kubernetesserver.Member+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(token, []byte(kubernetesserver.MemberToken+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f.config = Config{Addresses: []string{f.server.URL}, TokenFile: token, Prefix: "/" + namespace + "/demo",
@@ -173,7 +173,7 @@ func tokenReplaced(f *apiProxy) {
 			writeStatus(w, http.StatusUnauthorized, "Unauthorized")
 			return true
 		}
-		r.Header.Set("Authorization", "Bearer "+kubernetesserver.Member)
+		r.Header.Set("Authorization", "Bearer "+kubernetesserver.MemberToken)
 		return false
 	})
 	if err := f.put("v"); err == nil || !strings.Contains(err.Error(), "rejected the token") {

@@ -28,8 +28,8 @@ func TestMemberReturnsDuringTransaction(t *testing.T) {
 		"between-the-lists": joinBetweenLists,
 	} {
 		t.Run(name, func(t *testing.T) {
-			api.Namespace(name)
-			api.Do(http.MethodPost, "/api/v1/namespaces/"+name+"/pods", map[string]any{
+			api.CreateNamespace(name)
+			api.MustRequest(http.MethodPost, "/api/v1/namespaces/"+name+"/pods", map[string]any{
 				"metadata": map[string]any{"name": "demo-0", "labels": map[string]any{"cluster-name": "demo"}},
 				"spec":     map[string]any{"containers": []any{map[string]any{"name": "c", "image": "none"}}},
 			}, nil)

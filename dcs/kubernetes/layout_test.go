@@ -44,9 +44,9 @@ func TestObjects(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := &world{T: t, api: api, namespace: name}
-			api.Namespace(name)
+			api.CreateNamespace(name)
 			for _, pod := range []string{"demo-0", "demo-1"} {
-				api.Do(http.MethodPost, w.path("pods"), map[string]any{
+				api.MustRequest(http.MethodPost, w.path("pods"), map[string]any{
 					"metadata": map[string]any{"name": pod, "labels": map[string]any{"cluster-name": "demo"}},
 					"spec":     map[string]any{"containers": []any{map[string]any{"name": "c", "image": "none"}}},
 				}, nil)
@@ -64,7 +64,7 @@ func (w *world) open() *Store { return w.openWith(Config{}) }
 
 func (w *world) openWith(c Config) *Store {
 	w.Helper()
-	c.Addresses, c.CACert, c.Token = w.api.URLs(), w.api.CACert(), kubernetesserver.Member
+	c.Addresses, c.CACert, c.Token = w.api.URLs(), w.api.CACert(), kubernetesserver.MemberToken
 	c.Prefix, c.UseEndpoints = "/"+w.namespace+"/demo", true
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.NewTextHandler(w.Output(), nil))
@@ -81,7 +81,7 @@ func (w *world) openWith(c Config) *Store {
 func (w *world) annotations(path string) map[string]string {
 	w.Helper()
 	var o object
-	w.api.Do(http.MethodGet, w.path(path), nil, &o)
+	w.api.MustRequest(http.MethodGet, w.path(path), nil, &o)
 	return o.Metadata.Annotations
 }
 
@@ -90,10 +90,10 @@ func (w *world) annotate(path string, annotations map[string]any) {
 	w.Helper()
 	body := map[string]any{"metadata": map[string]any{"annotations": annotations,
 		"labels": map[string]any{"cluster-name": "demo"}}}
-	if err := w.api.Try(http.MethodPatch, w.path(path), body, nil); err != nil {
+	if err := w.api.Request(http.MethodPatch, w.path(path), body, nil); err != nil {
 		kind, name, _ := strings.Cut(path, "/")
 		body["metadata"].(map[string]any)["name"] = name
-		w.api.Do(http.MethodPost, w.path(kind), body, nil)
+		w.api.MustRequest(http.MethodPost, w.path(kind), body, nil)
 	}
 }
 
@@ -372,7 +372,7 @@ func membersInPods(w *world) {
 	}
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.PutSession(key, []byte(`{"a":1}`), n.ID())}})
 	w.wantItem(other, key, `{"a":1}`)
-	if err := w.api.Try(http.MethodGet, w.path("endpoints/demo"), nil, nil); err == nil {
+	if err := w.api.Request(http.MethodGet, w.path("endpoints/demo"), nil, nil); err == nil {
 		w.Error("writing a member key created the leader object, which wakes all watches")
 	}
 	if !maps.Equal(before, w.annotations("endpoints/demo-sessions")) {
@@ -401,7 +401,7 @@ func lateMember(w *world) {
 // objectsDeleted checks that no version or condition survives the deletion of the objects, as by "patronictl remove".
 func objectsDeleted(w *world) {
 	at := w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.Put("config", []byte("{}"))}})
-	w.api.Do(http.MethodDelete, w.path("endpoints"), nil, nil)
+	w.api.MustRequest(http.MethodDelete, w.path("endpoints"), nil, nil)
 	if snap := w.read(w.store); len(snap.Items) != 0 {
 		w.Errorf("keys remain after everything was deleted: %+v", snap.Items)
 	}
@@ -409,7 +409,7 @@ func objectsDeleted(w *world) {
 	if again["lease"] <= at["lease"] || again["config"] <= at["config"] {
 		w.Errorf("the versions %v were reused: %v", at, again)
 	}
-	w.api.Do(http.MethodDelete, w.path("endpoints/demo"), nil, nil)
+	w.api.MustRequest(http.MethodDelete, w.path("endpoints/demo"), nil, nil)
 	ctx, cancel := context.WithTimeout(w.Context(), 5*time.Second)
 	defer cancel()
 	if _, err := w.store.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: "lease", Version: again["lease"]}},
@@ -433,7 +433,7 @@ func serviceFollows(w *world) {
 		var got struct {
 			Subsets []struct{ Addresses []struct{ IP string } }
 		}
-		w.api.Do(http.MethodGet, w.path("endpoints/demo"), nil, &got)
+		w.api.MustRequest(http.MethodGet, w.path("endpoints/demo"), nil, &got)
 		var all []string
 		for _, s := range got.Subsets {
 			for _, a := range s.Addresses {
@@ -447,7 +447,7 @@ func serviceFollows(w *world) {
 	wantLabels := func(role, isLeader string) {
 		w.Helper()
 		var pod object
-		w.api.Do(http.MethodGet, w.path("pods/demo-0"), nil, &pod)
+		w.api.MustRequest(http.MethodGet, w.path("pods/demo-0"), nil, &pod)
 		if l := pod.Metadata.Labels; l["example.org/role"] != role || l["is-leader"] != isLeader {
 			w.Errorf("the Pod has the labels %v, want the role %q and the leader label %q", l, role, isLeader)
 		}
@@ -459,7 +459,7 @@ func serviceFollows(w *world) {
 	wantLabels("a", "")
 	w.commit(dcs.Txn{Then: []dcs.Op{lease, dcs.PutSession("leader", []byte("demo-0"), n.ID())}})
 	wantAddress("10.0.0.7", "with a leader")
-	w.api.Do(http.MethodPatch, w.path("endpoints/demo"), gone, nil)
+	w.api.MustRequest(http.MethodPatch, w.path("endpoints/demo"), gone, nil)
 	wantAddress("", "emptied externally")
 	w.commit(dcs.Txn{Then: []dcs.Op{lease, dcs.PutSession("members/demo-0", []byte(`"b"`), n.ID())}})
 	wantAddress("10.0.0.7", "after a renewal")

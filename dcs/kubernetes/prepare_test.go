@@ -22,7 +22,7 @@ func TestPrepare(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := &world{T: t, api: api, namespace: name}
-			api.Namespace(name)
+			api.CreateNamespace(name)
 			w.store = w.open()
 			f(w)
 		})
@@ -45,7 +45,7 @@ func (w *world) fails(key, value string) error {
 func createForbidden(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.Put("config", []byte("{}"))}})
 	const role = "/apis/rbac.authorization.k8s.io/v1/namespaces/"
-	w.api.Do(http.MethodPatch, role+w.namespace+"/roles/member", map[string]any{"rules": []any{map[string]any{
+	w.api.MustRequest(http.MethodPatch, role+w.namespace+"/roles/member", map[string]any{"rules": []any{map[string]any{
 		"apiGroups": []string{""}, "resources": []string{"endpoints", "pods"},
 		"verbs": []string{"get", "list", "watch", "patch"}}}}, nil)
 	for end := time.Now().Add(10 * time.Second); ; { // the server learns of the change with a delay
@@ -55,7 +55,7 @@ func createForbidden(w *world) {
 		if err != nil {
 			break
 		}
-		w.api.Do(http.MethodDelete, w.path("endpoints/demo-other"), nil, nil)
+		w.api.MustRequest(http.MethodDelete, w.path("endpoints/demo-other"), nil, nil)
 		if time.Now().After(end) {
 			w.Fatal("the permission is still in effect")
 		}
@@ -86,7 +86,7 @@ func labelsRemoved(w *world) {
 	at := w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.PutSession("k", nil, n.ID())}})
 	take := func() {
 		for _, name := range []string{"demo", "demo-sessions"} {
-			w.api.Do(http.MethodPatch, w.path("endpoints/"+name), map[string]any{
+			w.api.MustRequest(http.MethodPatch, w.path("endpoints/"+name), map[string]any{
 				"metadata": map[string]any{"labels": nil}}, nil)
 		}
 	}
@@ -109,7 +109,7 @@ func nameCollision(w *world) {
 	before := w.annotations("endpoints/demo-config")
 	var err error
 	if w.store, err = Open(w.Context(), Config{Addresses: w.api.URLs(), CACert: w.api.CACert(), UseEndpoints: true,
-		Token: kubernetesserver.Member, Prefix: "/" + w.namespace + "/demo-config"}); err != nil {
+		Token: kubernetesserver.MemberToken, Prefix: "/" + w.namespace + "/demo-config"}); err != nil {
 		w.Fatal(err)
 	}
 	defer func() { _ = w.store.Close() }()
@@ -124,7 +124,7 @@ func nameCollision(w *world) {
 // otherKind checks a member with a different use_endpoints, which would otherwise form its own cluster.
 func otherKind(w *world) {
 	for _, pod := range []string{"demo-0", "demo-1"} {
-		w.api.Do(http.MethodPost, w.path("pods"), map[string]any{
+		w.api.MustRequest(http.MethodPost, w.path("pods"), map[string]any{
 			"metadata": map[string]any{"name": pod, "labels": map[string]any{"cluster-name": "demo"}},
 			"spec":     map[string]any{"containers": []any{map[string]any{"name": "c", "image": "none"}}},
 		}, nil)
@@ -155,12 +155,12 @@ func olderCopy(w *world) {
 		return w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte(value))}})["lease"]
 	}
 	put("held by demo-0")
-	w.api.Do(http.MethodGet, w.path("endpoints/demo"), nil, &old)
+	w.api.MustRequest(http.MethodGet, w.path("endpoints/demo"), nil, &old)
 	other := w.open()
 	at := put("held by demo-1")
 	w.read(other)
 	delete(old["metadata"].(map[string]any), "resourceVersion")
-	w.api.Do(http.MethodPut, w.path("endpoints/demo"), old, nil)
+	w.api.MustRequest(http.MethodPut, w.path("endpoints/demo"), old, nil)
 	for _, s := range []*Store{w.store, other, w.open()} {
 		if it, exists := w.read(s).Item("lease"); exists {
 			w.Errorf("the record reappeared: %s", it.Value)

@@ -14,7 +14,7 @@ import (
 func TestServerRestored(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
 	w := &world{T: t, api: api, namespace: "restored"}
-	api.Namespace(w.namespace)
+	api.CreateNamespace(w.namespace)
 	w.store = w.open()
 	other := w.open()
 	put := func(s *Store, value string) {
@@ -48,7 +48,7 @@ func TestServerRestored(t *testing.T) {
 	w.wantItem(w.store, "lease", "held by demo-0")
 	put(other, "held by demo-2")
 	for i := range 100 { // until the resourceVersions exceed those before the restore
-		w.api.Do(http.MethodPost, w.path("configmaps"), map[string]any{"metadata": map[string]any{
+		w.api.MustRequest(http.MethodPost, w.path("configmaps"), map[string]any{"metadata": map[string]any{
 			"name": fmt.Sprint("other-", i)}}, nil)
 	}
 	put(w.store, "held by demo-3")

@@ -21,7 +21,7 @@ func (c later) Now() time.Duration { return c.Clock.Now() + 10*time.Second }
 // With ConfigMaps, the Service's EndpointSlice points at the leader. It is written on a leader change, not on renewals.
 func TestEndpointSlice(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
-	api.Namespace("demo")
+	api.CreateNamespace("demo")
 	var got struct {
 		Metadata struct {
 			ResourceVersion string
@@ -33,7 +33,7 @@ func TestEndpointSlice(t *testing.T) {
 	setLeader := func(ip string) {
 		t.Helper()
 		s, err := Open(t.Context(), Config{Prefix: "/demo/demo", Addresses: api.URLs(), CACert: api.CACert(),
-			Token: kubernetesserver.Admin, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+			Token: kubernetesserver.AdminToken, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 			Service: &Service{Pod: "demo-0", IP: ip, Ports: []Port{{Name: "postgresql", Port: 5432}}, Name: "demo"}})
 		if err != nil {
 			t.Fatal(err)
@@ -50,7 +50,7 @@ func TestEndpointSlice(t *testing.T) {
 		}
 		s.sliceState.work.Wait()
 		read := func() string {
-			api.Do(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &got)
+			api.MustRequest(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &got)
 			return got.Metadata.ResourceVersion
 		}
 		was := read()
@@ -65,7 +65,7 @@ func TestEndpointSlice(t *testing.T) {
 			t.Error("a renewal wrote the EndpointSlice")
 		}
 		late := map[string]any{"endpoints": []any{map[string]any{"addresses": []string{"10.0.0.9"}}}}
-		api.Do(http.MethodPatch, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", late, nil)
+		api.MustRequest(http.MethodPatch, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", late, nil)
 		s.clock = later{s.clock}
 		if _, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{lease}}); err != nil {
 			t.Fatal(err)
@@ -93,11 +93,11 @@ func labelRefused(w *world) {
 // Service.
 func TestProblems(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
-	api.Namespace("demo")
+	api.CreateNamespace("demo")
 	host, port, _ := strings.Cut(api.Addr(0), ":")
 	t.Setenv("KUBERNETES_SERVICE_HOST", host)
 	t.Setenv("KUBERNETES_SERVICE_PORT", port)
-	s, err := Open(t.Context(), Config{Prefix: "/demo/demo", CACert: api.CACert(), Token: kubernetesserver.Member,
+	s, err := Open(t.Context(), Config{Prefix: "/demo/demo", CACert: api.CACert(), Token: kubernetesserver.MemberToken,
 		Service: &Service{Pod: "demo-0", IP: "10.0.0.7", Name: "demo"}})
 	if err != nil {
 		t.Fatal(err)
@@ -117,7 +117,7 @@ func TestProblems(t *testing.T) {
 		!strings.Contains(problem.Find(all, problem.ServiceNotUpdated).Cause, "lacks an RBAC permission") {
 		t.Errorf("the problems are %v", all)
 	}
-	api.Do(http.MethodPost, "namespaces/demo/pods", map[string]any{
+	api.MustRequest(http.MethodPost, "namespaces/demo/pods", map[string]any{
 		"metadata": map[string]any{"name": "demo-0", "labels": map[string]any{"cluster-name": "demo"}},
 		"spec":     map[string]any{"containers": []any{map[string]any{"name": "c", "image": "none"}}}}, nil)
 	if _, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Delete("leader")}}); err != nil {

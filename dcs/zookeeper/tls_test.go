@@ -14,8 +14,8 @@ import (
 // Client and server certificates are both verified.
 func TestTLS(t *testing.T) {
 	ours, foreign := certs.New(t), certs.New(t)
-	ours.Server("server")
-	ours.Client("client")
+	ours.IssueServerCert("server")
+	ours.IssueClientCert("client")
 	e := zookeeperserver.StartWith(t, zookeeperserver.Options{TLS: true, Config: []string{
 		"ssl.keyStore.location=" + ours.File("server.pem"), "ssl.keyStore.type=PEM",
 		"ssl.trustStore.location=" + ours.File("ca.crt"), "ssl.trustStore.type=PEM",

@@ -57,7 +57,7 @@ func (c *Controller) Configure(ctx context.Context, s postgres.Settings, role po
 		}
 		result.Changed = result.Changed || changed
 	}
-	if result.Changed && c.running() {
+	if result.Changed && c.isRunning() {
 		err = c.Reload(ctx)
 	}
 	return result, err
@@ -75,14 +75,14 @@ func formatConf(parameters map[string]string) string {
 
 // writeFile atomically and durably replaces a file in the data directory, unless it already has that content.
 func (c *Controller) writeFile(name, content string) (changed bool, err error) {
-	if old, err := os.ReadFile(c.path(name)); err == nil && string(old) == content {
+	if old, err := os.ReadFile(c.dataPath(name)); err == nil && string(old) == content {
 		return false, nil
 	}
-	tmp := c.path(name + ".tmp")
+	tmp := c.dataPath(name + ".tmp")
 	if err := errors.Join(os.WriteFile(tmp, []byte(content), 0o600), fsync(tmp)); err != nil {
 		return false, err
 	}
-	return true, errors.Join(os.Rename(tmp, c.path(name)), fsync(c.DataDir))
+	return true, errors.Join(os.Rename(tmp, c.dataPath(name)), fsync(c.DataDir))
 }
 
 func fsync(path string) error {

@@ -69,11 +69,11 @@ func (c *Controller) Command(ctx context.Context, role postgres.Role) (postgres.
 	if err != nil {
 		return postgres.Command{}, err
 	}
-	if pid != 0 && !c.running() {
+	if pid != 0 && !c.isRunning() {
 		env = append(env, "PG_GRANDPARENT_PID="+strconv.Itoa(pid))
 	}
 
-	args := []string{"-D", c.DataDir, "--config_file=" + c.path(settingsFile)}
+	args := []string{"-D", c.DataDir, "--config_file=" + c.dataPath(settingsFile)}
 	for _, p := range postgres.ForcedParameters() {
 		if control.CatalogMajor >= p.Since {
 			args = append(args, "--"+p.Name+"="+p.Value)
@@ -83,7 +83,7 @@ func (c *Controller) Command(ctx context.Context, role postgres.Role) (postgres.
 	if role == postgres.RoleReplica {
 		_, err = c.writeFile("standby.signal", "")
 	} else {
-		err = os.RemoveAll(c.path("standby.signal"))
+		err = os.RemoveAll(c.dataPath("standby.signal"))
 	}
 	return postgres.Command{Path: filepath.Join(c.BinDir, "postgres"), Args: args, Env: env, Dir: c.DataDir}, err
 }
@@ -137,12 +137,12 @@ func (c *Controller) Reload(context.Context) error {
 	return postmaster.Signal(syscall.SIGHUP)
 }
 
-func (c *Controller) running() bool {
+func (c *Controller) isRunning() bool {
 	_, ok := fence.FindPostmaster(c.DataDir)
 	return ok
 }
 
-func (c *Controller) path(name string) string { return filepath.Join(c.DataDir, name) }
+func (c *Controller) dataPath(name string) string { return filepath.Join(c.DataDir, name) }
 
 func (c *Controller) exec(ctx context.Context, statement string) error {
 	conn, err := c.connect(ctx)
@@ -156,7 +156,7 @@ func (c *Controller) exec(ctx context.Context, statement string) error {
 
 // connect opens a superuser session. Its error tells a stopped server from one that is starting and one that hangs.
 func (c *Controller) connect(ctx context.Context) (*pgx.Conn, error) {
-	if !c.running() {
+	if !c.isRunning() {
 		return nil, postgres.ErrNotRunning
 	}
 	conn, err := pgx.Connect(ctx, c.Superuser.url(c.Host, c.Port, ""))

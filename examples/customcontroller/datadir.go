@@ -19,7 +19,7 @@ import (
 
 // readControl reads pg_control and the files next to it.
 func (c *Controller) readControl(ctx context.Context) (control postgres.Control, err error) {
-	out, err := c.program(ctx, "pg_controldata", c.DataDir).CombinedOutput()
+	out, err := c.pgCommand(ctx, "pg_controldata", c.DataDir).CombinedOutput()
 	if err != nil || strings.Contains(strings.ToLower(string(out)), "warning") { // for example, a wrong checksum
 		return control, errors.Join(fmt.Errorf("pg_controldata failed: %.200s", out), err)
 	}
@@ -28,7 +28,7 @@ func (c *Controller) readControl(ctx context.Context) (control postgres.Control,
 		name, value, _ := strings.Cut(line, ":")
 		fields[name] = strings.TrimSpace(value)
 	}
-	version, err := os.ReadFile(c.path("PG_VERSION"))
+	version, err := os.ReadFile(c.dataPath("PG_VERSION"))
 	errs := []error{err}
 	scan := func(text string, to any) {
 		_, err := fmt.Sscan(text, to)
@@ -46,8 +46,8 @@ func (c *Controller) readControl(ctx context.Context) (control postgres.Control,
 		return control, fmt.Errorf("read pg_control: %w", err)
 	}
 	control.State = postgres.ControlState(fields["Database cluster state"])
-	control.SignalStandby = c.exists("standby.signal")
-	control.BackupLabel = c.exists("backup_label")
+	control.SignalStandby = c.dataFileExists("standby.signal")
+	control.BackupLabel = c.dataFileExists("backup_label")
 	control.PostmasterPIDNow, _ = c.lockFilePID() // Command reports a damaged file.
 	control.TimelineHistory, err = c.readHistory(max(control.Checkpoint.Timeline, control.MinRecovery.Timeline))
 	return control, err
@@ -57,7 +57,7 @@ func (c *Controller) readHistory(timeline wal.Timeline) (wal.History, error) {
 	if timeline == 1 {
 		return wal.History{Tip: 1}, nil
 	}
-	text, err := os.ReadFile(c.path("pg_wal/" + wal.HistoryName(timeline)))
+	text, err := os.ReadFile(c.dataPath("pg_wal/" + wal.HistoryName(timeline)))
 	if err != nil {
 		return wal.History{}, err
 	}
@@ -66,7 +66,7 @@ func (c *Controller) readHistory(timeline wal.Timeline) (wal.History, error) {
 
 // lockFilePID returns the PID in postmaster.pid, or 0 if there is no such file.
 func (c *Controller) lockFilePID() (pid int, err error) {
-	text, err := os.ReadFile(c.path("postmaster.pid"))
+	text, err := os.ReadFile(c.dataPath("postmaster.pid"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}
@@ -79,16 +79,16 @@ func (c *Controller) lockFilePID() (pid int, err error) {
 	return pid, nil
 }
 
-// walRecord matches a line of pg_waldump's output, and captures the record's length, its LSN and its kind.
-var walRecord = regexp.MustCompile(`^rmgr: \w+ +len \(rec/tot\): +\d+/ *(\d+), .*?lsn: ([0-9A-F/]+),.*? desc: (\w*)`)
+// waldumpLinePattern matches a line of pg_waldump's output, and captures the record's length, its LSN and its kind.
+var waldumpLinePattern = regexp.MustCompile(`^rmgr: \w+ +len \(rec/tot\): +\d+/ *(\d+), .*?lsn: ([0-9A-F/]+),.*? desc: (\w*)`)
 
 // WALEnd implements postgres.Controller. It finds the last valid record of the newest timeline with pg_waldump.
 func (c *Controller) WALEnd(ctx context.Context) (end wal.Position, err error) {
-	if c.running() {
+	if c.isRunning() {
 		return end, errors.New("find the end of WAL: the server is running")
 	}
 	control, controlErr := c.readControl(ctx)
-	files, err := os.ReadDir(c.path("pg_wal"))
+	files, err := os.ReadDir(c.dataPath("pg_wal"))
 	if err := errors.Join(controlErr, err); err != nil {
 		return end, err
 	}
@@ -104,7 +104,7 @@ func (c *Controller) WALEnd(ctx context.Context) (end wal.Position, err error) {
 	begin, _ := history.Begin(end.Timeline)
 	start := max(begin, control.Checkpoint.LSN)
 
-	dump := c.program(ctx, "pg_waldump", "--path", c.path("pg_wal"), "--timeline", fmt.Sprint(end.Timeline),
+	dump := c.pgCommand(ctx, "pg_waldump", "--path", c.dataPath("pg_wal"), "--timeline", fmt.Sprint(end.Timeline),
 		"--start", start.String())
 	out, err := dump.StdoutPipe()
 	if err == nil {
@@ -117,7 +117,7 @@ func (c *Controller) WALEnd(ctx context.Context) (end wal.Position, err error) {
 	for lines := bufio.NewReader(out); err == nil; {
 		var line string
 		line, err = lines.ReadString('\n')
-		if record := walRecord.FindStringSubmatch(line); record != nil {
+		if record := waldumpLinePattern.FindStringSubmatch(line); record != nil {
 			last = record
 		}
 	}
@@ -134,14 +134,14 @@ func (c *Controller) WALEnd(ctx context.Context) (end wal.Position, err error) {
 	return end, errors.Join(lengthErr, lsnErr)
 }
 
-// program returns a command for a PostgreSQL program, with untranslated output.
-func (c *Controller) program(ctx context.Context, name string, args ...string) *exec.Cmd {
+// pgCommand returns a command for a PostgreSQL program, with untranslated output.
+func (c *Controller) pgCommand(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, filepath.Join(c.BinDir, name), args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	return cmd
 }
 
-func (c *Controller) exists(name string) bool {
-	_, err := os.Stat(c.path(name))
+func (c *Controller) dataFileExists(name string) bool {
+	_, err := os.Stat(c.dataPath(name))
 	return err == nil
 }

@@ -56,26 +56,26 @@ func TestFailover(t *testing.T) {
 		t.Fatal(err)
 	}
 	pg1.start()
-	program.Until(t, "pg1 is the primary", pg1.IsPrimary)
+	program.WaitUntil(t, "pg1 is the primary", pg1.IsPrimary)
 	pg1.await("CREATE TABLE IF NOT EXISTS t (i int PRIMARY KEY)")
 	run("pg_basebackup", "-D", pg2.data, "-d", pg1.url(), "--checkpoint", "fast", "--no-sync")
 	pg2.start()
 	pg1.await("INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING")
 	pg2.await("SELECT FROM t WHERE i = 1")
-	program.Until(t, "pg2 streams", pg2.IsStreaming)
+	program.WaitUntil(t, "pg2 streams", pg2.IsStreaming)
 	program.AwaitFailsafeMember(t, endpoint, "pg2")
 
 	pg1.Stop()
-	program.Until(t, "pg2 is the primary", pg2.IsPrimary)
+	program.WaitUntil(t, "pg2 is the primary", pg2.IsPrimary)
 	pg2.await("INSERT INTO t VALUES (2) ON CONFLICT DO NOTHING")
 	pg1.start()
 	pg1.await("SELECT FROM t WHERE i = 2")
-	program.Until(t, "pg1 streams", pg1.IsStreaming)
+	program.WaitUntil(t, "pg1 streams", pg1.IsStreaming)
 	program.AwaitFailsafeMember(t, endpoint, "pg1")
 
 	pg2.Kill()
 	defer pg2.start() // On exit, it stops the guard that the killed program has left.
-	program.Until(t, "pg1 is the primary again", pg1.IsPrimary)
+	program.WaitUntil(t, "pg1 is the primary again", pg1.IsPrimary)
 	pg1.await("INSERT INTO t VALUES (3) ON CONFLICT DO NOTHING")
 	pg1.await("SELECT FROM t HAVING count(*) = 3")
 }
@@ -88,17 +88,17 @@ type member struct {
 }
 
 func newMember(t *testing.T, name, endpoint string) *member {
-	return &member{t: t, name: name, data: filepath.Join(t.TempDir(), name), listen: program.Address(t),
-		api: program.Address(t), endpoint: endpoint}
+	return &member{t: t, name: name, data: filepath.Join(t.TempDir(), name), listen: program.FreeAddress(t),
+		api: program.FreeAddress(t), endpoint: endpoint}
 }
 
 // start starts the program and waits for its first HA cycle.
 func (m *member) start() {
 	m.Program = program.Start(m.t, m.name, m.data, m.listen, m.api, m.endpoint)
-	m.API = "http://" + m.api
+	m.APIURL = "http://" + m.api
 	client := rest.NewClient(rest.ClientOptions{})
-	program.Until(m.t, m.name+" runs", func() bool {
-		status, err := client.Status(m.t.Context(), m.API+"/patroni")
+	program.WaitUntil(m.t, m.name+" runs", func() bool {
+		status, err := client.Status(m.t.Context(), m.APIURL+"/patroni")
 		return err == nil && status.Pgregent != nil && status.Pgregent.Reason != "starting"
 	})
 }
@@ -108,7 +108,7 @@ func (m *member) url() string { return "postgres://postgres@" + m.listen + "/pos
 // await repeats a statement until it succeeds. A query must also return a row.
 func (m *member) await(statement string) {
 	m.t.Helper()
-	program.Until(m.t, m.name+": "+statement, func() bool {
+	program.WaitUntil(m.t, m.name+": "+statement, func() bool {
 		ctx, cancel := context.WithTimeout(m.t.Context(), 10*time.Second)
 		defer cancel()
 		conn, err := pgx.Connect(ctx, m.url())

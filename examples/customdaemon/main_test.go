@@ -42,7 +42,7 @@ role_file:
 func TestRoleFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "patroni.yml")
-	text := fmt.Sprintf(configuration, etcdserver.Start(t, 1).URLs()[0], program.Address(t), program.Address(t), dir)
+	text := fmt.Sprintf(configuration, etcdserver.Start(t, 1).URLs()[0], program.FreeAddress(t), program.FreeAddress(t), dir)
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestRoleFile(t *testing.T) {
 	}
 
 	program.Start(t, "run", file)
-	program.Until(t, "the callback writes the role", func() bool {
+	program.WaitUntil(t, "the callback writes the role", func() bool {
 		role, _ := os.ReadFile(filepath.Join(dir, "role"))
 		return string(role) == "primary\n"
 	})

@@ -19,33 +19,33 @@ type member struct {
 	clock       dcs.Clock
 	ttl         time.Duration
 	out         io.Writer
-	ses         dcs.Session
+	session     dcs.Session
 	lastMessage string
 }
 
-// compete acquires the lease when the protocol allows it, renews it, and releases it when ctx is done.
-func compete(ctx context.Context, store dcs.Store, name string, ttl time.Duration, out io.Writer) error {
+// competeForLease acquires the lease when the protocol allows it, renews it, and releases it when ctx is done.
+func competeForLease(ctx context.Context, store dcs.Store, name string, ttl time.Duration, out io.Writer) error {
 	nonce := fmt.Sprintf("%s-%d-%d", name, os.Getpid(), time.Now().UnixNano())
 	m := &member{store: store, clock: dcs.Boottime(), ttl: ttl, out: out}
 	m.lease = lease.NewLease(lease.Identity{Name: name, Nonce: nonce})
 	m.lease.SetConfiguredTTL(ttl)
 	for ctx.Err() == nil {
-		m.round(ctx)
+		m.runCycle(ctx)
 		sleep(ctx, ttl/4)
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), ttl)
 	defer cancel()
-	return m.leave(last)
+	return m.releaseAndClose(last)
 }
 
-// round reads the store and performs one protocol step.
-func (m *member) round(ctx context.Context) {
+// runCycle reads the store and performs one protocol step.
+func (m *member) runCycle(ctx context.Context) {
 	sent := m.clock.Now() // the deadline counts from before the first request
 	if epoch, open := m.lease.Open(); open && sent >= m.lease.Deadline() {
 		m.lease.Close() // a real service must have stopped serving by now
 		m.printChange("epoch %d expired before it was renewed", epoch)
 	}
-	err := m.step(ctx, sent)
+	err := m.stepLease(ctx, sent)
 	record, _, _, _ := m.lease.Record()
 	switch {
 	case err == nil:
@@ -58,13 +58,13 @@ func (m *member) round(ctx context.Context) {
 	}
 }
 
-func (m *member) step(ctx context.Context, sent time.Duration) (err error) {
-	if m.ses == nil {
-		if m.ses, err = m.store.OpenSession(ctx, m.ttl); err != nil {
+func (m *member) stepLease(ctx context.Context, sent time.Duration) (err error) {
+	if m.session == nil {
+		if m.session, err = m.store.OpenSession(ctx, m.ttl); err != nil {
 			return err
 		}
-	} else if err = m.ses.Renew(ctx); errors.Is(err, dcs.ErrSessionLost) {
-		m.ses = nil // reopen next time; the lease does not depend on the session
+	} else if err = m.session.Renew(ctx); errors.Is(err, dcs.ErrSessionLost) {
+		m.session = nil // reopen next time; the lease does not depend on the session
 		return err
 	} else if err != nil {
 		return err
@@ -76,10 +76,10 @@ func (m *member) step(ctx context.Context, sent time.Duration) (err error) {
 	m.lease.Observe(snap, m.clock.Now())
 	var step lease.Step
 	if _, open := m.lease.Open(); open {
-		step, err = m.lease.Renew(sent, m.ses.ID(), m.ttl, nil)
+		step, err = m.lease.Renew(sent, m.session.ID(), m.ttl, nil)
 	} else {
 		_, known := snap.Item(lease.KeyLease)
-		step, err = m.lease.Acquire(m.clock.Now(), sent, m.ses.ID(), m.ttl, !known)
+		step, err = m.lease.Acquire(m.clock.Now(), sent, m.session.ID(), m.ttl, !known)
 	}
 	if err != nil {
 		return err
@@ -89,8 +89,8 @@ func (m *member) step(ctx context.Context, sent time.Duration) (err error) {
 	return err
 }
 
-// leave releases the lease, so that other members need not wait for it to expire, and closes the session.
-func (m *member) leave(ctx context.Context) error {
+// releaseAndClose releases the lease, so that other members need not wait for it to expire, and closes the session.
+func (m *member) releaseAndClose(ctx context.Context) error {
 	if _, open := m.lease.Open(); open {
 		snap, err := m.store.Read(ctx)
 		if err != nil {
@@ -109,10 +109,10 @@ func (m *member) leave(ctx context.Context) error {
 		}
 		m.printChange("released the lease")
 	}
-	if m.ses == nil {
+	if m.session == nil {
 		return nil
 	}
-	return m.ses.Close(ctx)
+	return m.session.Close(ctx)
 }
 
 // printChange prints a message unless it repeats the previous one.

@@ -44,7 +44,7 @@ func main() {
 	store, err := Open(ctx, *dsn, "/service/demo")
 	if err == nil {
 		defer store.Close()
-		err = compete(ctx, dcs.NewClient(store, &dcs.ClientOptions{Timeout: *ttl / 4}), *name, *ttl, os.Stdout)
+		err = competeForLease(ctx, dcs.NewClient(store, &dcs.ClientOptions{Timeout: *ttl / 4}), *name, *ttl, os.Stdout)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "customstore:", err)

@@ -55,7 +55,7 @@ func (d *database) start(t testing.TB) {
 		conn, err := pgx.Connect(ctx, dsn(d.addr))
 		cancel()
 		if err == nil {
-			drop(conn)
+			closeAbruptly(conn)
 			return
 		}
 		select {
@@ -118,7 +118,7 @@ func TestCompete(t *testing.T) {
 			}
 		}()
 		done := make(chan error, 1)
-		go func() { done <- compete(ctx, store, name, ttl, write) }()
+		go func() { done <- competeForLease(ctx, store, name, ttl, write) }()
 		return func() error { cancel(); return <-done }
 	}
 	expect := func(name, want string) {

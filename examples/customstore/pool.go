@@ -13,15 +13,15 @@ import (
 type pool struct {
 	config *pgx.ConnConfig
 
-	mu     sync.Mutex
-	idle   []*pgx.Conn
-	closed bool
+	mu        sync.Mutex
+	idleConns []*pgx.Conn
+	closed    bool
 }
 
 func newPool(c *pgx.ConnConfig) *pool { return &pool{config: c} }
 
-// usable returns dcs.ErrClosed after close.
-func (p *pool) usable() error {
+// checkOpen returns dcs.ErrClosed after close.
+func (p *pool) checkOpen() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -30,13 +30,13 @@ func (p *pool) usable() error {
 	return nil
 }
 
-// do calls f with a connection and returns it to the pool if it is still open. If do fails before calling f, nothing
+// withConn calls f with a connection and returns it to the pool if it is still open. If do fails before calling f, nothing
 // was sent.
-func (p *pool) do(ctx context.Context, f func(*pgx.Conn) error) error {
+func (p *pool) withConn(ctx context.Context, f func(*pgx.Conn) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	conn, err := p.take(ctx)
+	conn, err := p.acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -44,23 +44,23 @@ func (p *pool) do(ctx context.Context, f func(*pgx.Conn) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed || conn.IsClosed() {
-		drop(conn)
-		p.dropIdle() // the other connections are probably broken too
+		closeAbruptly(conn)
+		p.closeIdle() // the other connections are probably broken too
 		return err
 	}
-	p.idle = append(p.idle, conn)
+	p.idleConns = append(p.idleConns, conn)
 	return err
 }
 
-func (p *pool) take(ctx context.Context) (*pgx.Conn, error) {
+func (p *pool) acquire(ctx context.Context) (*pgx.Conn, error) {
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
 		return nil, dcs.ErrClosed
 	}
-	if last := len(p.idle) - 1; last >= 0 {
-		conn := p.idle[last]
-		p.idle = p.idle[:last]
+	if last := len(p.idleConns) - 1; last >= 0 {
+		conn := p.idleConns[last]
+		p.idleConns = p.idleConns[:last]
 		p.mu.Unlock()
 		return conn, nil
 	}
@@ -73,18 +73,18 @@ func (p *pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	p.dropIdle()
+	p.closeIdle()
 }
 
-func (p *pool) dropIdle() {
-	for _, conn := range p.idle {
-		drop(conn)
+func (p *pool) closeIdle() {
+	for _, conn := range p.idleConns {
+		closeAbruptly(conn)
 	}
-	p.idle = nil
+	p.idleConns = nil
 }
 
-// drop closes a connection without the termination message, which could block on an unresponsive server.
-func drop(conn *pgx.Conn) {
+// closeAbruptly closes a connection without the termination message, which could block on an unresponsive server.
+func closeAbruptly(conn *pgx.Conn) {
 	_ = conn.PgConn().Conn().Close()
 	_ = conn.Close(context.Background()) // only updates pgx's state
 }

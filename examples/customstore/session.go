@@ -20,8 +20,8 @@ type session struct {
 // sessionID formats a row ID as a session ID.
 func sessionID(id int64) string { return "session-" + strconv.FormatInt(id, 10) }
 
-// parseSession is the inverse of sessionID. It returns 0 for an empty ID.
-func parseSession(id string) (int64, error) {
+// parseSessionID is the inverse of sessionID. It returns 0 for an empty ID.
+func parseSessionID(id string) (int64, error) {
 	if id == "" {
 		return 0, nil
 	}
@@ -38,7 +38,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	ttl = (max(ttl, s.Limits().MinTTL) + time.Millisecond - 1).Truncate(time.Millisecond)
 	ses := &session{store: s, ttl: ttl}
 	const sql = "INSERT INTO pgregent_store.session (ttl, ends) VALUES ($1, clock_timestamp() + $1) RETURNING id"
-	if err := s.call(ctx, &ses.id, sql, ttl); err != nil {
+	if err := s.execWrite(ctx, &ses.id, sql, ttl); err != nil {
 		return nil, err
 	}
 	return ses, nil
@@ -54,7 +54,7 @@ func (s *session) TTL() time.Duration { return s.ttl }
 func (s *session) Renew(ctx context.Context) error {
 	const sql = "UPDATE pgregent_store.session SET ends = clock_timestamp() + ttl WHERE id = $1 AND ends > clock_timestamp() RETURNING id"
 	var id int64
-	return s.store.call(ctx, &id, sql, s.id)
+	return s.store.execWrite(ctx, &id, sql, s.id)
 }
 
 // Renewed implements dcs.Session. Only Renew renews the session.
@@ -62,5 +62,5 @@ func (s *session) Renewed() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session.
 func (s *session) Close(ctx context.Context) error {
-	return s.store.call(ctx, nil, "SELECT pgregent_store.end_session($1)", s.id)
+	return s.store.execWrite(ctx, nil, "SELECT pgregent_store.end_session($1)", s.id)
 }

@@ -35,7 +35,7 @@ func Open(ctx context.Context, dsn, prefix string) (*Store, error) {
 	c.RuntimeParams["default_transaction_isolation"] = "read committed" // see schema.sql
 	c.RuntimeParams["synchronous_commit"] = "on"                        // acknowledged writes must be durable
 	s := &Store{pool: newPool(c), prefix: prefix + "/"}
-	if err := s.pool.do(ctx, func(conn *pgx.Conn) error {
+	if err := s.pool.withConn(ctx, func(conn *pgx.Conn) error {
 		return conn.PgConn().Exec(ctx, schema).Close()
 	}); err != nil {
 		_ = s.Close()
@@ -44,10 +44,10 @@ func Open(ctx context.Context, dsn, prefix string) (*Store, error) {
 	return s, nil
 }
 
-// call runs a modifying statement and classifies its error as package dcs requires.
-func (s *Store) call(ctx context.Context, result any, sql string, args ...any) error {
+// execWrite runs a modifying statement and classifies its error as package dcs requires.
+func (s *Store) execWrite(ctx context.Context, result any, sql string, args ...any) error {
 	sent := false
-	err := s.pool.do(ctx, func(conn *pgx.Conn) error {
+	err := s.pool.withConn(ctx, func(conn *pgx.Conn) error {
 		sent = true
 		if result == nil {
 			_, err := conn.Exec(ctx, sql, args...)
@@ -77,7 +77,7 @@ func (s *Store) call(ctx context.Context, result any, sql string, args ...any) e
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	var snap dcs.Snapshot
 	high := s.prefix[:len(s.prefix)-1] + "0" // the byte after '/'
-	err := s.pool.do(ctx, func(conn *pgx.Conn) error {
+	err := s.pool.withConn(ctx, func(conn *pgx.Conn) error {
 		const sql = "SELECT key, value, version, coalesce(session, 0) FROM pgregent_store.read_items($1, $2)"
 		rows, err := conn.Query(ctx, sql, []byte(s.prefix), []byte(high))
 		if err != nil {
@@ -115,7 +115,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 		ifKeys, ifVersions = append(ifKeys, []byte(s.prefix+c.Key)), append(ifVersions, int64(c.Version))
 	}
 	for _, o := range txn.Then {
-		session, err := parseSession(o.Session)
+		session, err := parseSessionID(o.Session)
 		if err != nil {
 			return dcs.Result{}, err
 		}
@@ -124,7 +124,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	}
 	var versions []int64
 	const sql = "SELECT pgregent_store.commit_txn($1, $2, $3, $4, $5, $6)"
-	if err := s.call(ctx, &versions, sql, ifKeys, ifVersions, keys, values, sessions, deletes); err != nil {
+	if err := s.execWrite(ctx, &versions, sql, ifKeys, ifVersions, keys, values, sessions, deletes); err != nil {
 		return dcs.Result{}, err
 	}
 	r := dcs.Result{Versions: make(map[string]dcs.Version)}

@@ -10,7 +10,7 @@ import (
 // Watch implements dcs.Store. It uses a dedicated connection and a goroutine that exits when ctx is done. It signals
 // changes to any key.
 func (s *Store) Watch(ctx context.Context, _ ...string) (<-chan struct{}, error) {
-	if err := s.pool.usable(); err != nil {
+	if err := s.pool.checkOpen(); err != nil {
 		return nil, err
 	}
 	conn, err := listen(ctx, s.pool.config)
@@ -22,7 +22,7 @@ func (s *Store) Watch(ctx context.Context, _ ...string) (<-chan struct{}, error)
 		defer close(ch)
 		for ctx.Err() == nil {
 			if conn != nil {
-				follow(ctx, conn, ch)
+				forwardNotifications(ctx, conn, ch)
 			}
 			if conn, err = listen(ctx, s.pool.config); err != nil {
 				sleep(ctx, heartbeatInterval/2)
@@ -31,7 +31,7 @@ func (s *Store) Watch(ctx context.Context, _ ...string) (<-chan struct{}, error)
 			wake(ch) // changes may have been missed
 		}
 		if conn != nil {
-			drop(conn)
+			closeAbruptly(conn)
 		}
 	}()
 	return ch, nil
@@ -50,15 +50,15 @@ func listen(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 		return nil, err
 	}
 	if _, err := conn.Exec(ctx, "LISTEN pgregent_store"); err != nil {
-		drop(conn)
+		closeAbruptly(conn)
 		return nil, err
 	}
 	return conn, nil
 }
 
-// follow forwards notifications to ch until ctx is done or the connection fails, and then closes the connection.
-func follow(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
-	defer drop(conn)
+// forwardNotifications forwards notifications to ch until ctx is done or the connection fails, and then closes the connection.
+func forwardNotifications(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
+	defer closeAbruptly(conn)
 	for {
 		waitCtx, cancel := context.WithTimeout(ctx, heartbeatInterval)
 		_, err := conn.WaitForNotification(waitCtx)

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 // TestName checks that a real name server receives the primary's address.
 func TestName(t *testing.T) {
 	server := bindserver.Start(t)
-	t.Setenv("TSIG_KEY", bindserver.Key)
-	program.Member(t, "pg1", etcdserver.Start(t, 1).URLs()[0], server.Addr, "10.0.0.1")
-	server.Await("db.example.com", "A", "10.0.0.1", time.Minute)
+	t.Setenv("TSIG_KEY", bindserver.TSIGKey)
+	program.StartMember(t, "pg1", etcdserver.Start(t, 1).URLs()[0], server.Addr, "10.0.0.1")
+	server.AwaitRecords("db.example.com", "A", "10.0.0.1", time.Minute)
 }

@@ -47,7 +47,7 @@ func main() {
 	self, err := fence.Self()
 	must(err)
 
-	pgPassword, apiPassword := secret("PGPASSWORD"), secret("API_PASSWORD")
+	pgPassword, apiPassword := requireEnv("PGPASSWORD"), requireEnv("API_PASSWORD")
 	server, err := local.Open(local.Config{
 		Name:        name,
 		Scope:       "orders",
@@ -83,8 +83,8 @@ func main() {
 	must(node.Run(ctx)) // when ctx is done, hands over leadership and returns
 }
 
-// secret returns a required environment variable.
-func secret(name string) string {
+// requireEnv returns a required environment variable.
+func requireEnv(name string) string {
 	value := os.Getenv(name)
 	if value == "" {
 		log.Fatalf("%s is not set", name)

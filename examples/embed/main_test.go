@@ -20,31 +20,31 @@ func TestMain(m *testing.M) {
 func TestKilled(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
 	data := filepath.Join(t.TempDir(), "pg1")
-	args := []string{"pg1", data, program.Address(t), program.Address(t), endpoint}
+	args := []string{"pg1", data, program.FreeAddress(t), program.FreeAddress(t), endpoint}
 	first := program.Start(t, args...)
-	first.Await("pg1 is primary now (epoch 1)")
-	second := program.Member(t, "pg2", endpoint)
-	program.Until(t, "pg2 streams", second.IsStreaming)
+	first.AwaitOutput("pg1 is primary now (epoch 1)")
+	second := program.StartMember(t, "pg2", endpoint)
+	program.WaitUntil(t, "pg2 streams", second.IsStreaming)
 	program.AwaitFailsafeMember(t, endpoint, "pg2")
 
 	first.Kill()
-	program.Until(t, "the lease is released", func() bool {
+	program.WaitUntil(t, "the lease is released", func() bool {
 		log, _ := os.ReadFile(filepath.Join(data+".pgregent", "guard.log"))
 		return bytes.Contains(log, []byte("released the lease of epoch 1"))
 	})
-	second.Await("pg2 is primary now (epoch 2)")
-	program.Start(t, args...).Await("pg1 is replica now")
+	second.AwaitOutput("pg2 is primary now (epoch 2)")
+	program.Start(t, args...).AwaitOutput("pg1 is replica now")
 }
 
 // TestEmbed checks that the replica takes over when the primary is stopped.
 func TestEmbed(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
-	first := program.Member(t, "pg1", endpoint)
-	first.Await("pg1 is primary now (epoch 1)")
-	second := program.Member(t, "pg2", endpoint)
-	second.Await("pg2 is replica now")
-	program.Until(t, "pg2 streams", second.IsStreaming)
+	first := program.StartMember(t, "pg1", endpoint)
+	first.AwaitOutput("pg1 is primary now (epoch 1)")
+	second := program.StartMember(t, "pg2", endpoint)
+	second.AwaitOutput("pg2 is replica now")
+	program.WaitUntil(t, "pg2 streams", second.IsStreaming)
 	program.AwaitFailsafeMember(t, endpoint, "pg2")
 	first.Stop()
-	second.Await("pg2 is primary now (epoch 2)")
+	second.AwaitOutput("pg2 is primary now (epoch 2)")
 }

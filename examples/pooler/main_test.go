@@ -28,15 +28,15 @@ func TestMain(m *testing.M) {
 // TestOrdersWait checks that no order fails during a switchover.
 func TestOrdersWait(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
-	a, b := program.Address(t), program.Address(t)
+	a, b := program.FreeAddress(t), program.FreeAddress(t)
 	_, portA, _ := net.SplitHostPort(a)
 	_, portB, _ := net.SplitHostPort(b)
 	dsn := fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%s,%s user=postgres password=secret dbname=postgres "+
 		"sslmode=disable target_session_attrs=read-write connect_timeout=2", portA, portB)
-	first := program.MemberAt(t, a, "pg1", endpoint, dsn)
-	program.Until(t, "pg1 is the primary", first.IsPrimary)
-	second := program.MemberAt(t, b, "pg2", endpoint, dsn)
-	program.Until(t, "pg2 streams", second.IsStreaming)
+	first := program.StartMemberAt(t, a, "pg1", endpoint, dsn)
+	program.WaitUntil(t, "pg1 is the primary", first.IsPrimary)
+	second := program.StartMemberAt(t, b, "pg2", endpoint, dsn)
+	program.WaitUntil(t, "pg2 streams", second.IsStreaming)
 	program.AwaitFailsafeMember(t, endpoint, "pg2")
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -54,7 +54,7 @@ func TestOrdersWait(t *testing.T) {
 	for range 5 {
 		clients.Go(func() {
 			for ctx.Err() == nil && !t.Failed() {
-				if text, err := post(first.API+"/order", ""); err != nil {
+				if text, err := post(first.APIURL+"/order", ""); err != nil {
 					t.Errorf("after %d orders: %s %v", made.Load(), text, err)
 				} else if made.Add(1); second.IsPrimary() && made.Load() > 1000 {
 					return
@@ -62,8 +62,8 @@ func TestOrdersWait(t *testing.T) {
 			}
 		})
 	}
-	program.Until(t, "orders succeed", func() bool { return made.Load() > 100 })
-	admin := strings.Replace(first.API, "://", "://admin:secret@", 1)
+	program.WaitUntil(t, "orders succeed", func() bool { return made.Load() > 100 })
+	admin := strings.Replace(first.APIURL, "://", "://admin:secret@", 1)
 	if text, err := post(admin+"/switchover", `{"leader":"pg1","candidate":"pg2"}`); err != nil {
 		t.Error(text, err)
 	}

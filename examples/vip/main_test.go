@@ -32,8 +32,8 @@ func TestPrivilegedAddress(t *testing.T) {
 		all, err := net.InterfaceAddrs()
 		return err == nil && slices.ContainsFunc(all, func(a net.Addr) bool { return a.String() == address })
 	}
-	member := program.Member(t, "pg1", etcdserver.Start(t, 1).URLs()[0], address, "lo")
-	program.Until(t, "the address is assigned", has)
+	member := program.StartMember(t, "pg1", etcdserver.Start(t, 1).URLs()[0], address, "lo")
+	program.WaitUntil(t, "the address is assigned", has)
 	member.Stop()
-	program.Until(t, "the address is removed", func() bool { return !has() })
+	program.WaitUntil(t, "the address is removed", func() bool { return !has() })
 }

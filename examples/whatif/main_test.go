@@ -26,9 +26,9 @@ func TestMain(m *testing.M) {
 // TestWhatIf checks the forecasts for a two-member cluster.
 func TestWhatIf(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
-	first := program.Member(t, "pg1", endpoint)
-	program.Until(t, "pg1 is the primary", first.IsPrimary)
-	program.Until(t, "pg2 streams", program.Member(t, "pg2", endpoint).IsStreaming)
+	first := program.StartMember(t, "pg1", endpoint)
+	program.WaitUntil(t, "pg1 is the primary", first.IsPrimary)
+	program.WaitUntil(t, "pg2 streams", program.StartMember(t, "pg2", endpoint).IsStreaming)
 	program.AwaitFailsafeMember(t, endpoint, "pg2")
 	for lost, want := range map[string]string{
 		"pg2": "pg1 would be the leader within 0s; commits may be lost: false\n",

@@ -6,73 +6,73 @@ import "time"
 
 // freezeReceiver stalls a standby's WAL receiver, usually before or during a switchover to that standby.
 func (g *generator) freezeReceiver(to string) {
-	r := g.r
-	g.do("freeze-receiver %s %v", to, randomDuration(r, time.Second, 20*time.Second))
-	if p := g.primary(); p != "" && p != to && r.IntN(3) > 0 {
-		g.do("switchover %s %s", p, to)
-		g.do("run %v", randomDuration(r, 0, 200*time.Millisecond))
-		g.do("freeze-receiver %s %v", to, randomDuration(r, 0, 20*time.Second))
+	r := g.rng
+	g.runCommand("freeze-receiver %s %v", to, randomDuration(r, time.Second, 20*time.Second))
+	if p := g.primaryHost(); p != "" && p != to && r.IntN(3) > 0 {
+		g.runCommand("switchover %s %s", p, to)
+		g.runCommand("run %v", randomDuration(r, 0, 200*time.Millisecond))
+		g.runCommand("freeze-receiver %s %v", to, randomDuration(r, 0, 20*time.Second))
 	}
 }
 
 // restoreLease restores the lease record from a backup that may predate the current leader.
 func (g *generator) restoreLease(to string) {
-	r := g.r
-	g.do("back-up-lease")
-	if p := g.primary(); p != "" && p != to {
-		g.do("switchover %s %s", p, to)
+	r := g.rng
+	g.runCommand("back-up-lease")
+	if p := g.primaryHost(); p != "" && p != to {
+		g.runCommand("switchover %s %s", p, to)
 	}
-	g.do("run %v", randomDuration(r, time.Second, 20*time.Second))
-	g.do("restore-lease")
+	g.runCommand("run %v", randomDuration(r, time.Second, 20*time.Second))
+	g.runCommand("restore-lease")
 }
 
 // restoreDCS restores all keys from a snapshot that may be a leader older. One agent may be down in between.
 func (g *generator) restoreDCS(down, to string) {
-	r := g.r
-	action := pick(r, "", "stop", "kill-agent")
+	r := g.rng
+	action := pickRandom(r, "", "stop", "kill-agent")
 	if action != "" {
-		g.do("%s %s", action, down)
-		g.do("run %v", randomDuration(r, 0, 2*time.Second))
+		g.runCommand("%s %s", action, down)
+		g.runCommand("run %v", randomDuration(r, 0, 2*time.Second))
 	}
-	g.do("back-up-dcs")
-	if p := g.primary(); p != "" && p != to && r.IntN(2) == 0 {
-		g.do("switchover %s %s", p, to)
+	g.runCommand("back-up-dcs")
+	if p := g.primaryHost(); p != "" && p != to && r.IntN(2) == 0 {
+		g.runCommand("switchover %s %s", p, to)
 	}
-	g.do("run %v", randomDuration(r, time.Second, 20*time.Second))
-	g.do("restore-dcs")
+	g.runCommand("run %v", randomDuration(r, time.Second, 20*time.Second))
+	g.runCommand("restore-dcs")
 	if action != "" {
-		g.do("restart %s", down)
+		g.runCommand("restart %s", down)
 	}
 }
 
-// follow turns the cluster into a standby cluster of a remote cluster for a while.
-func (g *generator) follow() {
-	r := g.r
+// followRemoteCluster turns the cluster into a standby cluster of a remote cluster for a while.
+func (g *generator) followRemoteCluster() {
+	r := g.rng
 	if g.scenario.World().Node("o") == nil {
-		if g.primary() == "" { // the remote cluster would get a different system identifier
+		if g.primaryHost() == "" { // the remote cluster would get a different system identifier
 			return
 		}
-		g.do("add-remote o")
-		g.do("run %v", randomDuration(r, 0, 3*time.Second))
+		g.runCommand("add-remote o")
+		g.runCommand("run %v", randomDuration(r, 0, 3*time.Second))
 	}
 	if r.IntN(3) == 0 {
-		g.do("promote-remote o") // unplanned: both clusters accept writes
-		g.do("run %v", randomDuration(r, 0, 3*time.Second))
+		g.runCommand("promote-remote o") // unplanned: both clusters accept writes
+		g.runCommand("run %v", randomDuration(r, 0, 3*time.Second))
 	}
-	g.do("standby-cluster o")
-	g.do("run %v", randomDuration(r, 0, 10*time.Second))
+	g.runCommand("standby-cluster o")
+	g.runCommand("run %v", randomDuration(r, 0, 10*time.Second))
 	if r.IntN(3) > 0 {
-		g.do("promote-remote o")
-		g.do("run %v", randomDuration(r, 0, 10*time.Second))
+		g.runCommand("promote-remote o")
+		g.runCommand("run %v", randomDuration(r, 0, 10*time.Second))
 	}
 	// An operator would not hand over to a site without a running server, or leave two sites following each other.
-	to := pick(r, g.scenario.World().Nodes()...)
-	swap := r.IntN(2) == 0 && !to.Stopped()
+	to := pickRandom(r, g.scenario.World().Nodes()...)
+	swap := r.IntN(2) == 0 && !to.PostgresStopped()
 	if swap {
-		g.do("demote-remote o %s", to.Host())
-		g.do("run %v", randomDuration(r, 0, 3*time.Second))
+		g.runCommand("demote-remote o %s", to.Host())
+		g.runCommand("run %v", randomDuration(r, 0, 3*time.Second))
 	}
 	if r.IntN(3) > 0 || swap {
-		g.do("standby-cluster off")
+		g.runCommand("standby-cluster off")
 	}
 }

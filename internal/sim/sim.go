@@ -50,20 +50,20 @@ const scheduleStream = 0x7363686564
 
 // settle, plus three times the ttl, is how long the cluster may take to become healthy after the last fault (invariant
 // L1). It allows for two elections, a crash recovery, and a base backup that fails once.
-const settle = 60 * time.Second
+const baseRecoveryTimeout = 60 * time.Second
 
 // Run simulates one seed.
 func Run(seed uint64, o Options) Result {
 	r := rand.New(rand.NewPCG(seed, scheduleStream))
-	p := draw(r, seed, o)
-	g := &generator{r: r, p: p, o: o, scenario: simcluster.NewScenario(simcluster.Options{}, true)}
-	g.do("%s", p.model)
-	g.do("%s", strings.TrimSpace(p.cluster+" "+o.Synchronous))
+	p := drawProfile(r, seed, o)
+	g := &generator{rng: r, profile: p, options: o, scenario: simcluster.NewScenario(simcluster.Options{}, true)}
+	g.runCommand("%s", p.modelCommand)
+	g.runCommand("%s", strings.TrimSpace(p.clusterCommand+" "+o.Synchronous))
 	if o.Duplicate {
-		g.do("duplicate z %s", pick(r, p.names...))
+		g.runCommand("duplicate z %s", pickRandom(r, p.nodeNames...))
 	}
 	if g.err == nil {
-		g.play()
+		g.runSchedule()
 	}
 	w := g.scenario.World()
 	if w == nil {
@@ -77,8 +77,8 @@ func Run(seed uint64, o Options) Result {
 	}
 	return Result{
 		Outages: outages, ReportErrors: wrong,
-		Seed: seed, Violations: w.Violations(), Hash: w.Hash(), Events: w.Events(), Time: w.Now(),
-		Commands: g.commands, Err: g.err, Stuck: w.Mixed() && !w.Healthy() && !o.Duplicate,
+		Seed: seed, Violations: w.Violations(), Hash: w.Hash(), Events: w.EventCount(), Time: w.Now(),
+		Commands: g.commands, Err: g.err, Stuck: w.RecoveryDependsOnPatroni() && !w.Healthy() && !o.Duplicate,
 	}
 }
 
@@ -102,16 +102,16 @@ func Replay(commands []string) []simcluster.Violation {
 
 // generator generates random commands and runs them.
 type generator struct {
-	r        *rand.Rand
-	p        profile
-	o        Options
-	scenario *simcluster.Scenario
-	commands []string
-	err      error
-	forgot   bool
+	rng            *rand.Rand
+	profile        profile
+	options        Options
+	scenario       *simcluster.Scenario
+	commands       []string
+	err            error
+	voterStateLost bool
 }
 
-func (g *generator) do(format string, args ...any) {
+func (g *generator) runCommand(format string, args ...any) {
 	c := format
 	if len(args) > 0 {
 		c = fmt.Sprintf(format, args...)
@@ -122,187 +122,187 @@ func (g *generator) do(format string, args ...any) {
 	}
 }
 
-// failed reports whether a command has failed or an invariant has been violated.
-func (g *generator) failed() bool { return g.err != nil || len(g.scenario.World().Violations()) > 0 }
+// hasFailed reports whether a command has failed or an invariant has been violated.
+func (g *generator) hasFailed() bool { return g.err != nil || len(g.scenario.World().Violations()) > 0 }
 
-func (g *generator) play() {
+func (g *generator) runSchedule() {
 	w := g.scenario.World()
-	for !g.failed() && w.Now() < g.p.faults+20*time.Second {
-		g.do("run %v", randomDuration(g.r, 0, g.p.maxInterval))
-		if g.failed() {
+	for !g.hasFailed() && w.Now() < g.profile.faultDuration+20*time.Second {
+		g.runCommand("run %v", randomDuration(g.rng, 0, g.profile.maxFaultInterval))
+		if g.hasFailed() {
 			return
 		}
-		g.fault()
+		g.injectRandomFault()
 	}
-	if g.failed() {
+	if g.hasFailed() {
 		return
 	}
-	if o := g.o; o.Duplicate {
+	if o := g.options; o.Duplicate {
 		return // a cluster with two hosts under one name never stabilizes
 	}
-	g.do("end-faults")
-	g.do("settle %v", settle+3*time.Duration(g.p.ttl)*time.Second)
-	if !g.failed() {
-		g.do("run 5s")
+	g.runCommand("end-faults")
+	g.runCommand("settle %v", baseRecoveryTimeout+3*time.Duration(g.profile.ttl)*time.Second)
+	if !g.hasFailed() {
+		g.runCommand("run 5s")
 	}
 }
 
-// fault injects one random fault. It also occasionally restarts nodes and heals the network.
-func (g *generator) fault() {
+// injectRandomFault injects one random fault. It also occasionally restarts nodes and heals the network.
+func (g *generator) injectRandomFault() {
 	nodes := g.scenario.World().Nodes()
 	for _, n := range nodes {
-		if !n.Up() && g.r.IntN(3) == 0 {
-			g.do("restart %s", n.Host())
+		if !n.AgentRunning() && g.rng.IntN(3) == 0 {
+			g.runCommand("restart %s", n.Host())
 		}
 	}
-	if g.r.IntN(4) == 0 {
-		g.do("heal")
+	if g.rng.IntN(4) == 0 {
+		g.runCommand("heal")
 	}
-	g.inject(pick(g.r, g.p.kinds...), pick(g.r, nodes...), pick(g.r, nodes...))
+	g.injectFault(pickRandom(g.rng, g.profile.faultKinds...), pickRandom(g.rng, nodes...), pickRandom(g.rng, nodes...))
 }
 
-// inject injects a fault of the given kind on node n. m is the second node for faults that need one.
-func (g *generator) inject(kind string, n, m *simcluster.Node) {
-	r := g.r
+// injectFault injects a fault of the given kind on node n. m is the second node for faults that need one.
+func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
+	r := g.rng
 	a, b := n.Host(), m.Host()
-	if g.failsafe(kind, n) {
+	if g.injectFailsafeFault(kind, n) {
 		return
 	}
 	switch kind {
 	case "kill", "kill-agent", "kill-guard", "kill-postgres", "stop", "lose-reply", "expire-session":
-		g.do("%s %s", kind, a)
+		g.runCommand("%s %s", kind, a)
 	case "freeze", "freeze-guard", "freeze-postmaster", "freeze-node":
-		g.do("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, time.Duration(g.p.ttl)*2*time.Second))
+		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, time.Duration(g.profile.ttl)*2*time.Second))
 	case "kill-postmaster", "busy", "kill-agent-and-guard", "freeze-several", "start-manually", "lose-events":
-		g.processes(kind, n)
+		g.injectProcessFault(kind, n)
 	case "cut":
-		g.do("cut %s", a)
+		g.runCommand("cut %s", a)
 	case "cut-dcs":
-		g.do("cut %s dcs", a)
+		g.runCommand("cut %s dcs", a)
 	case "cut-pair":
 		if a != b {
-			g.do("cut %s %s", a, b)
+			g.runCommand("cut %s %s", a, b)
 		}
 	case "cut-members", "brief-partition":
 		g.isolatePrimary(kind)
 	case "slow-dcs", "slow-wal":
-		g.do("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, 4*time.Second))
+		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, 4*time.Second))
 	case "drift":
-		g.do("drift %s %.3f", a, 0.9+0.2*r.Float64())
+		g.runCommand("drift %s %.3f", a, 0.9+0.2*r.Float64())
 	case "swap":
-		g.swap(n)
+		g.swapDaemon(n)
 	case "roll-back":
-		g.rollBack(n)
+		g.rollBackDisk(n)
 	case "wipe":
-		g.wipe(n)
+		g.wipeDataDir(n)
 	case "fail":
-		g.do("fail %s %s", a, pick(r, "promote", "start", "stop", "clone", "rewind"))
+		g.runCommand("fail %s %s", a, pickRandom(r, "promote", "start", "stop", "clone", "rewind"))
 	case "break":
-		g.do(pick(r, "break %s", "break %s soon", "fill-disk %s", "repair %s"), a)
+		g.runCommand(pickRandom(r, "break %s", "break %s soon", "fill-disk %s", "repair %s"), a)
 	case "tag":
-		g.do("tag %s %s", a, pick(r, "replicatefrom="+b, "nofailover=true", "nofailover=false", "failover_priority=2",
+		g.runCommand("tag %s %s", a, pickRandom(r, "replicatefrom="+b, "nofailover=true", "nofailover=false", "failover_priority=2",
 			"failover_priority=0"))
 	default:
-		g.operate(kind, a, b)
+		g.runOperatorAction(kind, a, b)
 	}
 }
 
-// operate performs an operator action.
-func (g *generator) operate(kind, a, b string) {
-	r := g.r
+// runOperatorAction performs an operator action.
+func (g *generator) runOperatorAction(kind, a, b string) {
+	r := g.rng
 	switch kind {
 	case "switchover":
-		if p := g.primary(); p != "" {
+		if p := g.primaryHost(); p != "" {
 			a = p
 		}
 		if r.IntN(3) == 0 || a == b {
-			g.do("switchover %s", a)
+			g.runCommand("switchover %s", a)
 		} else {
-			g.do("switchover %s %s", a, b)
+			g.runCommand("switchover %s %s", a, b)
 		}
 	case "failover":
-		g.do("failover %s", b)
+		g.runCommand("failover %s", b)
 	case "restart-postgres":
-		if p := g.primary(); p != "" && r.IntN(3) > 0 {
+		if p := g.primaryHost(); p != "" && r.IntN(3) > 0 {
 			a = p
 		}
-		g.do("restart-postgres %s", a)
+		g.runCommand("restart-postgres %s", a)
 	case "freeze-receiver":
 		g.freezeReceiver(b)
 	case "standby-cluster":
-		g.follow()
+		g.followRemoteCluster()
 	case "schedule-restart":
-		g.do("schedule-restart %v %s", randomDuration(r, 0, 10*time.Second), a)
+		g.runCommand("schedule-restart %v %s", randomDuration(r, 0, 10*time.Second), a)
 	case "parameter-too-low", "cancel-reinit":
-		g.do("%s %s", kind, a)
+		g.runCommand("%s %s", kind, a)
 	case "reinit":
-		g.do("reinit %s %s", a, pick(r, "force", "from-leader"))
+		g.runCommand("reinit %s %s", a, pickRandom(r, "force", "from-leader"))
 	case "schedule":
-		g.do("schedule %v %s %s", randomDuration(r, time.Second, 20*time.Second), a, b)
+		g.runCommand("schedule %v %s %s", randomDuration(r, time.Second, 20*time.Second), a, b)
 	case "pause":
-		g.do("pause on")
-		g.do("run %v", randomDuration(r, time.Second, 20*time.Second))
-		g.do("pause off")
+		g.runCommand("pause on")
+		g.runCommand("run %v", randomDuration(r, time.Second, 20*time.Second))
+		g.runCommand("pause off")
 	case "ttl":
-		g.do("set ttl=%d", pick(r, 4, 8, 10, 20))
+		g.runCommand("set ttl=%d", pickRandom(r, 4, 8, 10, 20))
 	case "ttl-lost": // the response to the renewal that lowers the ttl is lost, then the DCS is cut off
-		g.loseTTL()
+		g.loseTTLChangeReply()
 	case "slow-cut": // the DCS becomes slow, then unreachable
-		if p := g.primary(); p != "" {
-			g.do("slow-dcs %s %v", p, randomDuration(r, 500*time.Millisecond, 3*time.Second))
-			g.do("run %v", randomDuration(r, time.Second, 6*time.Second))
-			g.do("cut %s dcs", p)
+		if p := g.primaryHost(); p != "" {
+			g.runCommand("slow-dcs %s %v", p, randomDuration(r, 500*time.Millisecond, 3*time.Second))
+			g.runCommand("run %v", randomDuration(r, time.Second, 6*time.Second))
+			g.runCommand("cut %s dcs", p)
 		}
 	case "kill-new": // a primary dies right after its promotion
 		g.killSuccessor()
 	case "delete-leader", "delete-lease", "delete-initialize":
-		g.do("delete %s", strings.TrimPrefix(kind, "delete-"))
+		g.runCommand("delete %s", strings.TrimPrefix(kind, "delete-"))
 	case "restore-lease":
 		g.restoreLease(b)
 	case "restore-dcs":
 		g.restoreDCS(a, b)
 	case "garbage":
-		g.do("put %s %s", pick(r, "lease", "failover", "config", "members/a", "history", "status", "sync"),
-			pick(r, "{", "[]", "null", "nonsense", `{"epoch":"x"}`, "0", "{}"))
+		g.runCommand("put %s %s", pickRandom(r, "lease", "failover", "config", "members/a", "history", "status", "sync"),
+			pickRandom(r, "{", "[]", "null", "nonsense", `{"epoch":"x"}`, "0", "{}"))
 	}
 }
 
-func (g *generator) loseTTL() {
-	g.do("set ttl=20")
-	g.do("run %v", randomDuration(g.r, 3*time.Second, 6*time.Second))
-	p := g.primary()
+func (g *generator) loseTTLChangeReply() {
+	g.runCommand("set ttl=20")
+	g.runCommand("run %v", randomDuration(g.rng, 3*time.Second, 6*time.Second))
+	p := g.primaryHost()
 	if p == "" {
 		return
 	}
-	g.do("set ttl=%d", pick(g.r, 4, 8))
-	g.do("lose-reply %s", p)
-	g.do("run %v", randomDuration(g.r, 0, 4*time.Second))
-	g.do("cut %s dcs", p)
-	g.do("run %v", randomDuration(g.r, 5*time.Second, 20*time.Second))
+	g.runCommand("set ttl=%d", pickRandom(g.rng, 4, 8))
+	g.runCommand("lose-reply %s", p)
+	g.runCommand("run %v", randomDuration(g.rng, 0, 4*time.Second))
+	g.runCommand("cut %s dcs", p)
+	g.runCommand("run %v", randomDuration(g.rng, 5*time.Second, 20*time.Second))
 }
 
 // killSuccessor kills the primary's host, waits for the next primary, and kills its host shortly afterwards.
 func (g *generator) killSuccessor() {
-	before := g.primary()
+	before := g.primaryHost()
 	if before != "" {
-		g.do("kill %s", before)
+		g.runCommand("kill %s", before)
 	}
 	const step = 100 * time.Millisecond
 	waited := time.Duration(0)
 	w := g.scenario.World()
-	for waited < 3*time.Duration(g.p.ttl)*time.Second && g.primary() == "" && !g.failed() {
+	for waited < 3*time.Duration(g.profile.ttl)*time.Second && g.primaryHost() == "" && !g.hasFailed() {
 		w.Run(step)
 		waited += step
 	}
 	g.commands = append(g.commands, fmt.Sprintf("run %v", waited))
-	if p := g.primary(); p != "" && !g.failed() {
-		g.do("run %v", randomDuration(g.r, 0, 300*time.Millisecond))
-		g.do("kill %s", p)
+	if p := g.primaryHost(); p != "" && !g.hasFailed() {
+		g.runCommand("run %v", randomDuration(g.rng, 0, 300*time.Millisecond))
+		g.runCommand("kill %s", p)
 	}
 }
 
-// primary returns the host of a node that accepts writes, or "" if there is none.
-func (g *generator) primary() string {
+// primaryHost returns the host of a node that accepts writes, or "" if there is none.
+func (g *generator) primaryHost() string {
 	for _, n := range g.scenario.World().Nodes() {
 		if n.Writable() {
 			return n.Host()
@@ -311,25 +311,25 @@ func (g *generator) primary() string {
 	return ""
 }
 
-// swap replaces pgregent with Patroni on a node, or the reverse.
-func (g *generator) swap(n *simcluster.Node) {
+// swapDaemon replaces pgregent with Patroni on a node, or the reverse.
+func (g *generator) swapDaemon(n *simcluster.Node) {
 	if n.RunsPatroni() {
-		g.do("swap %s pgregent", n.Host())
+		g.runCommand("swap %s pgregent", n.Host())
 		return
 	}
-	g.do("swap %s patroni", n.Host())
+	g.runCommand("swap %s patroni", n.Host())
 }
 
-// wipe deletes a data directory, unless it could be the last copy.
-func (g *generator) wipe(n *simcluster.Node) {
+// wipeDataDir deletes a data directory, unless it could be the last copy.
+func (g *generator) wipeDataDir(n *simcluster.Node) {
 	w := g.scenario.World()
 	if w.Healthy() && !n.Writable() {
-		g.do("wipe %s", n.Host())
+		g.runCommand("wipe %s", n.Host())
 	}
 }
 
-// Text formats a result as a scenario file.
-func Text(r Result) string {
+// FormatScenario formats a result as a scenario file.
+func FormatScenario(r Result) string {
 	var b strings.Builder
 	for _, v := range r.Violations {
 		fmt.Fprintf(&b, "# %s\n", strings.ReplaceAll(strings.TrimSpace(v.String()), "\n", "\n#   "))
@@ -341,8 +341,8 @@ func Text(r Result) string {
 	return strings.TrimRight(b.String(), "\n") + "\n"
 }
 
-// Shorten minimizes a schedule by dropping commands as long as it still violates the invariant id.
-func Shorten(commands []string, id string) []string {
+// MinimizeSchedule minimizes a schedule by dropping commands as long as it still violates the invariant id.
+func MinimizeSchedule(commands []string, id string) []string {
 	fails := func(c []string) bool {
 		for _, v := range Replay(c) {
 			if v.ID == id {

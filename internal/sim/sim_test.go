@@ -106,11 +106,11 @@ func each(n uint64, do func(seed uint64) bool) {
 func show(t *testing.T, r sim.Result, always bool) {
 	t.Helper()
 	if len(r.Violations) > 0 {
-		r.Commands = sim.Shorten(r.Commands, r.Violations[0].ID)
+		r.Commands = sim.MinimizeSchedule(r.Commands, r.Violations[0].ID)
 	} else if !always {
 		return
 	}
-	text, violations, err := simcluster.Play(sim.Text(r), simcluster.Options{Details: true})
+	text, violations, err := simcluster.Play(sim.FormatScenario(r), simcluster.Options{Details: true})
 	if err != nil {
 		t.Errorf("seed %d: %v", r.Seed, err)
 		return
@@ -136,7 +136,7 @@ func TestDeterminism(t *testing.T) {
 // TestReplay checks that a seed's scenario has the same violations as the seed.
 func TestReplay(t *testing.T) {
 	for seed := uint64(1); seed <= 20; seed++ {
-		r := sim.Run(seed, sim.Options{Bug: simcluster.BugNoGuard})
+		r := sim.Run(seed, sim.Options{Bug: simcluster.BugNoGuardDeadline})
 		again := sim.Replay(r.Commands)
 		if fmt.Sprint(r.Violations) != fmt.Sprint(again) {
 			t.Errorf("seed %d: %v as a seed, %v as a scenario", seed, r.Violations, again)
@@ -167,7 +167,7 @@ func TestModelBugs(t *testing.T) {
 			}
 			row.Bug = rows[i].Bug
 			if id == "" {
-				t.Errorf("the injected bug %q was not detected in %d seeds; expected: %v", row.Bug, limit, row.Expect)
+				t.Errorf("the injected bug %q was not detected in %d seeds; expected: %v", row.Bug, limit, row.ExpectedInvariants)
 				id = "-"
 			}
 			lines[i] = fmt.Sprintf("| %-62s | %-4s | %5d |", row.Bug, id, seeds)
@@ -185,12 +185,12 @@ func play(row sim.BugCase, seed uint64) sim.Result {
 func find(row sim.BugCase, limit uint64) (id string, seed uint64) {
 	first := uint64(1)
 	if !full() {
-		first = max(first, row.From)
+		first = max(first, row.FirstSeed)
 	}
 	for seed := first; seed < first+limit; seed++ {
 		r := play(row, seed)
 		for _, v := range r.Violations {
-			for _, want := range row.Expect {
+			for _, want := range row.ExpectedInvariants {
 				if v.ID == want {
 					return v.ID, seed
 				}

@@ -16,23 +16,23 @@ import (
 // bench runs scenarios.
 type bench struct {
 	options
-	dir    string // root directory for all files
-	rec    *record
-	base   *record // results of another daemon, or nil
-	held   *cluster
-	failed []string
-	traced map[string][]event
+	dir               string // root directory for all files
+	results           *results
+	comparisonResults *results // results of another daemon, or nil
+	reusableCluster   *cluster
+	failures          []string
+	traced            map[string][]logEvent
 }
 
 // scenario is one benchmark.
 type scenario struct {
-	name  string
-	times times
-	once  bool            // too slow to repeat
-	bare  []baselineSteps // measured before each repetition
-	// rep runs one repetition on a healthy cluster under write load. If cold is set, the cluster is not started yet.
-	rep  func(ctx context.Context, b *bench, name string, c *cluster) error
-	cold bool
+	name        string
+	timings     haTimings
+	runOnlyOnce bool            // too slow to repeat
+	baselines   []baselineSteps // measured before each repetition
+	// runRepetition runs one repetition on a healthy cluster under write load. If cold is set, the cluster is not started yet.
+	runRepetition         func(ctx context.Context, b *bench, name string, c *cluster) error
+	needsUnstartedCluster bool
 }
 
 // baselineSteps is a baseline measurement: the scenario's steps without a daemon.
@@ -44,81 +44,81 @@ type baselineSteps struct {
 // errNotAvailable reports that the daemon does not support a scenario.
 var errNotAvailable = errors.New("not available")
 
-// unknown returns NaN, which stands for a value that could not be measured.
-func unknown() float64 { return math.NaN() }
+// unknownValue returns NaN, which stands for a value that could not be measured.
+func unknownValue() float64 { return math.NaN() }
 
-// daemon returns the command line that runs the daemon with a configuration file.
-func (b *bench) daemon(file string) []string {
-	if b.against == "" {
-		return []string{filepath.Join(b.bin, "pgregent"), "run", file}
+// daemonCommand returns the command line that runs the daemon with a configuration file.
+func (b *bench) daemonCommand(file string) []string {
+	if b.otherDaemon == "" {
+		return []string{filepath.Join(b.binDir, "pgregent"), "run", file}
 	}
-	if !strings.Contains(b.against, "{config}") {
-		return append(strings.Fields(b.against), file)
+	if !strings.Contains(b.otherDaemon, "{config}") {
+		return append(strings.Fields(b.otherDaemon), file)
 	}
-	return strings.Fields(strings.ReplaceAll(b.against, "{config}", file))
+	return strings.Fields(strings.ReplaceAll(b.otherDaemon, "{config}", file))
 }
 
-// measure runs the scenarios in sequence. Failed repetitions are reported and excluded from the results.
-func (b *bench) measure(ctx context.Context, chosen []scenario) {
-	b.traced = map[string][]event{}
+// runScenarios runs the scenarios in sequence. Failed repetitions are reported and excluded from the results.
+func (b *bench) runScenarios(ctx context.Context, chosen []scenario) {
+	b.traced = map[string][]logEvent{}
 	for _, s := range chosen {
-		if b.times != (times{}) && s.times != idleTimes {
-			s.times = b.times
+		if b.timings != (haTimings{}) && s.timings != idleTimings {
+			s.timings = b.timings
 		}
-		n := b.n
-		if s.once {
+		n := b.repetitions
+		if s.runOnlyOnce {
 			n = 1
 		}
 		for i := range n {
 			if ctx.Err() != nil {
-				b.failed = append(b.failed, "interrupted")
+				b.failures = append(b.failures, "interrupted")
 				return
 			}
 			began := time.Now()
-			err := b.repeat(ctx, s)
+			err := b.runRepetition(ctx, s)
 			if errors.Is(err, errNotAvailable) {
-				b.rec.Missing = append(b.rec.Missing, s.name+": "+
+				b.results.SkippedScenarios = append(b.results.SkippedScenarios, s.name+": "+
 					strings.Join(strings.Fields(strings.TrimPrefix(err.Error(), errNotAvailable.Error()+": ")), " "))
 				break
 			}
 			fmt.Fprintf(os.Stderr, "%s %d/%d: %v\n", s.name, i+1, n, time.Since(began).Round(10*time.Millisecond))
 			if err != nil {
-				b.failed = append(b.failed, fmt.Sprintf("%s, repetition %d: %v", s.name, i+1, err))
+				b.failures = append(b.failures, fmt.Sprintf("%s, repetition %d: %v", s.name, i+1, err))
 				fmt.Fprintln(os.Stderr, "failed:", err)
-				b.release()
+				b.closeReusableCluster()
 			}
 		}
 	}
 }
 
-// repeat runs one repetition of a scenario.
-func (b *bench) repeat(ctx context.Context, s scenario) error {
-	for _, bare := range s.bare {
+// runRepetition runs one repetition of a scenario.
+func (b *bench) runRepetition(ctx context.Context, s scenario) error {
+	for _, bare := range s.baselines {
 		v, err := bare.measure(ctx, b)
 		if err != nil {
 			return fmt.Errorf("baseline: %w", err)
 		}
-		b.rec.add(s.name, bare.name, kindBaseline, "s", v).Note = bare.note
+		b.results.add(s.name, bare.name, kindBaseline, "s", v).Note = bare.note
 	}
-	if s.cold {
-		b.release()
-		c, err := b.newCluster(s.times)
+	if s.needsUnstartedCluster {
+		b.closeReusableCluster()
+		c, err := b.newCluster(s.timings)
 		if err != nil {
 			return err
 		}
-		b.held = c
-		return s.rep(ctx, b, s.name, c)
+		b.reusableCluster = c
+		return s.runRepetition(ctx, b, s.name, c)
 	}
-	c, err := b.ready(ctx, s.times)
+	c, err := b.healthyCluster(ctx, s.timings)
 	if err != nil {
 		return err
 	}
-	return s.rep(ctx, b, s.name, c)
+	return s.runRepetition(ctx, b, s.name, c)
 }
 
-// ready returns a healthy cluster with the given timings and a new writer. It reuses the previous cluster if possible.
-func (b *bench) ready(ctx context.Context, t times) (*cluster, error) {
-	if c := b.held; c != nil && c.times == t {
+// healthyCluster returns a healthy cluster with the given timings and a new writer. It reuses the previous cluster if possible.
+func (b *bench) healthyCluster(ctx context.Context, t haTimings) (*cluster, error) {
+	if c := b.reusableCluster; c != nil && c.timings == t {
 		if c.writer != nil {
 			c.writer.Stop()
 		}
@@ -126,12 +126,12 @@ func (b *bench) ready(ctx context.Context, t times) (*cluster, error) {
 			return c, errors.Join(c.startWriter(ctx), c.awaitFailsafeList(ctx))
 		}
 	}
-	b.release()
+	b.closeReusableCluster()
 	c, err := b.newCluster(t)
 	if err != nil {
 		return nil, err
 	}
-	b.held = c
+	b.reusableCluster = c
 	if _, err := c.start(ctx); err != nil {
 		return nil, err
 	}
@@ -139,16 +139,16 @@ func (b *bench) ready(ctx context.Context, t times) (*cluster, error) {
 	return c, c.awaitFailsafeList(ctx)
 }
 
-// release shuts down the cluster that was kept for reuse.
-func (b *bench) release() {
-	if b.held != nil {
-		b.held.close()
-		b.held = nil
+// closeReusableCluster shuts down the cluster that was kept for reuse.
+func (b *bench) closeReusableCluster() {
+	if b.reusableCluster != nil {
+		b.reusableCluster.close()
+		b.reusableCluster = nil
 	}
 }
 
-// trace keeps the daemons' log events of the first repetition, or of the latest unusually slow one.
-func (b *bench) trace(name string, since time.Time, events []event, long bool) {
+// keepTrace keeps the daemons' log events of the first repetition, or of the latest unusually slow one.
+func (b *bench) keepTrace(name string, since time.Time, events []logEvent, long bool) {
 	if _, ok := b.traced[name]; ok && !long {
 		return
 	}

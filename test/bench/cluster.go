@@ -11,32 +11,32 @@ import (
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
-// times holds ttl, loop_wait and retry_timeout, in seconds.
-type times struct{ ttl, loopWait, retry int }
+// haTimings holds ttl, loop_wait and retry_timeout, in seconds.
+type haTimings struct{ ttl, loopWait, retryTimeout int }
 
 // cluster is three daemons with a writer and a probe per node.
 type cluster struct {
-	b      *bench
-	times  times
-	dir    string
-	etcd   *lab.Etcd
-	nodes  []*node
-	writer *writer
+	b       *bench
+	timings haTimings
+	dir     string
+	etcd    *lab.Etcd
+	nodes   []*node
+	writer  *writer
 }
 
 // newCluster starts etcd and writes the configuration of three nodes. It does not start the nodes.
-func (b *bench) newCluster(t times) (*cluster, error) {
+func (b *bench) newCluster(t haTimings) (*cluster, error) {
 	dir, err := os.MkdirTemp(b.dir, "c")
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{b: b, times: t, dir: dir}
+	c := &cluster{b: b, timings: t, dir: dir}
 	if c.etcd, err = lab.StartEtcd(dir); err != nil {
 		return nil, err
 	}
 	nodes, err := lab.NewNodes(dir, lab.Config{
-		Scope: "bench", Etcd: c.etcd.Addr, PG: b.pg, TTL: t.ttl, LoopWait: t.loopWait, Retry: t.retry,
-		Parameters: serverSettings, Command: b.daemon,
+		Scope: "bench", EtcdAddr: c.etcd.Addr, PGBinDir: b.pgBinDir, TTL: t.ttl, LoopWait: t.loopWait, RetryTimeout: t.retryTimeout,
+		Parameters: serverSettings, Command: b.daemonCommand,
 	})
 	if err != nil {
 		c.close()
@@ -52,7 +52,7 @@ func (b *bench) newCluster(t times) (*cluster, error) {
 func (c *cluster) start(ctx context.Context) (time.Duration, error) {
 	began := time.Now()
 	for _, n := range c.nodes {
-		n.probe = watchServer(c.dir, n.Data, n.Port)
+		n.probe = startProbe(c.dir, n.DataDir, n.PGPort)
 		if err := n.Start(); err != nil {
 			return 0, err
 		}
@@ -73,7 +73,7 @@ func (c *cluster) close() {
 		if n.probe != nil {
 			n.probe.stop()
 		}
-		n.Lose()
+		n.KillMachine()
 	}
 	if c.etcd != nil {
 		c.etcd.Kill()
@@ -91,8 +91,8 @@ func (c *cluster) leader() *node {
 	return nil
 }
 
-// others returns all nodes except n.
-func (c *cluster) others(n *node) (out []*node) {
+// otherNodes returns all nodes except n.
+func (c *cluster) otherNodes(n *node) (out []*node) {
 	for _, o := range c.nodes {
 		if o != n {
 			out = append(out, o)
@@ -109,31 +109,31 @@ func (c *cluster) healthySince() (at time.Time, ok bool) {
 		return at, false
 	}
 	p := l.probe.current()
-	at = p.at
-	for _, n := range c.others(l) {
+	at = p.firstSeenAt
+	for _, n := range c.otherNodes(l) {
 		s := n.probe.current()
 		if s.role != roleStreaming || s.timeline != p.timeline {
 			return at, false
 		}
-		if s.at.After(at) {
-			at = s.at
+		if s.firstSeenAt.After(at) {
+			at = s.firstSeenAt
 		}
 	}
 	return at, true
 }
 
-// overlap returns for how long two servers were primaries simultaneously after since.
-func (c *cluster) overlap(since time.Time) (sum time.Duration) {
+// dualPrimaryDuration returns for how long two servers were primaries simultaneously after since.
+func (c *cluster) dualPrimaryDuration(since time.Time) (sum time.Duration) {
 	for i, n := range c.nodes {
 		for _, o := range c.nodes[:i] {
-			for _, x := range n.probe.primaries(since) {
-				for _, y := range o.probe.primaries(since) {
-					from, to := x.at, x.last
-					if y.at.After(from) {
-						from = y.at
+			for _, x := range n.probe.primaryIntervals(since) {
+				for _, y := range o.probe.primaryIntervals(since) {
+					from, to := x.firstSeenAt, x.lastSeenAt
+					if y.firstSeenAt.After(from) {
+						from = y.firstSeenAt
 					}
-					if y.last.Before(to) {
-						to = y.last
+					if y.lastSeenAt.Before(to) {
+						to = y.lastSeenAt
 					}
 					sum += max(to.Sub(from), 0)
 				}
@@ -145,7 +145,7 @@ func (c *cluster) overlap(since time.Time) (sum time.Duration) {
 
 // recordOverlap records the time with two simultaneous primaries, which must be zero.
 func (b *bench) recordOverlap(name string, c *cluster, since time.Time) {
-	b.rec.add(name, "two primaries at the same time", kindResult, "s", c.overlap(since).Seconds()).allAtMost(0)
+	b.results.add(name, "two primaries at the same time", kindResult, "s", c.dualPrimaryDuration(since).Seconds()).allAtMost(0)
 }
 
 // awaitFailsafeList waits until every standby can be a candidate.
@@ -173,7 +173,7 @@ func (c *cluster) describe() string {
 	var b strings.Builder
 	for _, n := range c.nodes {
 		s := n.probe.current()
-		fmt.Fprintf(&b, "%s: %s, timeline %d; log:\n%s\n", n.Name, s.role, s.timeline, n.Tail(15))
+		fmt.Fprintf(&b, "%s: %s, timeline %d; log:\n%s\n", n.Name, s.role, s.timeline, n.LogTail(15))
 	}
 	return b.String()
 }

@@ -15,28 +15,28 @@ import (
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
-// idle measures the resource usage of a cluster without writers or probes.
-func idle(ctx context.Context, b *bench, name string, c *cluster) error {
-	return b.watch(ctx, name, c, b.idle, true)
+// measureIdle measures the resource usage of a cluster without writers or probes.
+func measureIdle(ctx context.Context, b *bench, name string, c *cluster) error {
+	return b.measureUsage(ctx, name, c, b.idleDuration, true)
 }
 
-// soak checks for resource leaks over as many HA cycles as run in one hour with loop_wait 10.
-func soak(ctx context.Context, b *bench, name string, c *cluster) error {
-	return b.watch(ctx, name, c, time.Duration(c.times.loopWait)*time.Hour/10, false)
+// measureSoak checks for resource leaks over as many HA cycles as run in one hour with loop_wait 10.
+func measureSoak(ctx context.Context, b *bench, name string, c *cluster) error {
+	return b.measureUsage(ctx, name, c, time.Duration(c.timings.loopWait)*time.Hour/10, false)
 }
 
-func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.Duration, rates bool) error {
+func (b *bench) measureUsage(ctx context.Context, name string, c *cluster, during time.Duration, rates bool) error {
 	c.writer.Stop()
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2) // excludes the last writes from the measurement
-	before, err := c.usage(ctx)
+	lab.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2) // excludes the last writes from the measurement
+	before, err := c.sampleUsage(ctx)
 	if err != nil {
 		return err
 	}
 	// Sample the rate counters directly before and after the interval, because collecting the other values causes load.
-	requests, methods, err := c.etcd.Requests(ctx)
+	requests, methods, err := c.etcd.RequestCounts(ctx)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 	began := time.Now()
 	lab.Sleep(ctx, during) // the measurement period
 	took := time.Since(began).Seconds()
-	now, methodsNow, err := c.etcd.Requests(ctx)
+	now, methodsNow, err := c.etcd.RequestCounts(ctx)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 	if err := c.sampleCPU(spent); err != nil {
 		return err
 	}
-	after, err := c.usage(ctx)
+	after, err := c.sampleUsage(ctx)
 	if err != nil {
 		return err
 	}
@@ -62,18 +62,18 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 		after[i].agent.CPU, after[i].guard.CPU = spent[i].agent.CPU, spent[i].guard.CPU
 	}
 	if rates {
-		b.rec.add(name, "DCS requests, all nodes", kindResult, "/s", (now-requests)/took).medianAtMost(0.9)
+		b.results.add(name, "DCS requests, all nodes", kindResult, "/s", (now-requests)/took).medianAtMost(0.9)
 		for _, method := range slices.Sorted(maps.Keys(methodsNow)) {
 			if v := methodsNow[method] - methods[method]; v > 0 {
-				b.rec.add(name, method, kindPhase, "/s", v/took)
+				b.results.add(name, method, kindPhase, "/s", v/took)
 			}
 		}
 	}
 	for i := range c.nodes {
-		b.nodeCost(name, before[i], after[i], took, rates)
+		b.recordNodeUsage(name, before[i], after[i], took, rates)
 	}
 	for _, n := range c.nodes {
-		n.probe = watchServer(c.dir, n.Data, n.Port)
+		n.probe = startProbe(c.dir, n.DataDir, n.PGPort)
 	}
 	return nil
 }
@@ -81,32 +81,32 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 // maxMemoryGrowth is the memory growth allowed during the soak test. The Go runtime retains freed memory in chunks.
 const maxMemoryGrowth = 1.0 // MB
 
-// nodeCost records one node's resource usage: as rates for the idle scenario, or else as growth for the soak test.
-func (b *bench) nodeCost(name string, x, y nodeUsage, took float64, rates bool) {
+// recordNodeUsage records one node's resource usage: as rates for the idle scenario, or else as growth for the soak test.
+func (b *bench) recordNodeUsage(name string, x, y nodeUsage, took float64, rates bool) {
 	perMinute := func(d time.Duration) float64 { return d.Seconds() * 60 / took }
 	if rates {
-		b.rec.add(name, "agent CPU per minute", kindResult, "s", perMinute(y.agent.CPU-x.agent.CPU)).medianAtMost(0.09)
-		b.rec.add(name, "guard CPU per minute", kindPhase, "s", perMinute(y.guard.CPU-x.guard.CPU))
-		b.rec.add(name, "HA cycles per minute", kindPhase, "", (y.cycles-x.cycles)*60/took)
+		b.results.add(name, "agent CPU per minute", kindResult, "s", perMinute(y.agent.CPU-x.agent.CPU)).medianAtMost(0.09)
+		b.results.add(name, "guard CPU per minute", kindPhase, "s", perMinute(y.guard.CPU-x.guard.CPU))
+		b.results.add(name, "HA cycles per minute", kindPhase, "", (y.cycles-x.cycles)*60/took)
 	} else {
-		b.rec.add(name, "HA cycles", kindPhase, "", y.cycles-x.cycles)
+		b.results.add(name, "HA cycles", kindPhase, "", y.cycles-x.cycles)
 	}
-	b.rec.add(name, "memory per node, PSS", kindResult, "MB", mb(y.agent.PSS+y.guard.PSS)).allAtMost(20)
-	b.rec.add(name, "agent PSS", kindPhase, "MB", mb(y.agent.PSS))
-	b.rec.add(name, "agent RSS", kindPhase, "MB", mb(y.agent.RSS))
-	b.rec.add(name, "guard PSS", kindPhase, "MB", mb(y.guard.PSS))
-	b.rec.add(name, "guard RSS", kindPhase, "MB", mb(y.guard.RSS))
-	b.rec.add(name, "agent descriptors", kindPhase, "", float64(y.agent.FDs))
-	b.rec.add(name, "guard descriptors", kindPhase, "", float64(y.guard.FDs))
-	b.rec.add(name, "goroutines", kindPhase, "", y.goroutines)
+	b.results.add(name, "memory per node, PSS", kindResult, "MB", mb(y.agent.PSS+y.guard.PSS)).allAtMost(20)
+	b.results.add(name, "agent PSS", kindPhase, "MB", mb(y.agent.PSS))
+	b.results.add(name, "agent RSS", kindPhase, "MB", mb(y.agent.RSS))
+	b.results.add(name, "guard PSS", kindPhase, "MB", mb(y.guard.PSS))
+	b.results.add(name, "guard RSS", kindPhase, "MB", mb(y.guard.RSS))
+	b.results.add(name, "agent descriptors", kindPhase, "", float64(y.agent.FDs))
+	b.results.add(name, "guard descriptors", kindPhase, "", float64(y.guard.FDs))
+	b.results.add(name, "goroutines", kindPhase, "", y.goroutines)
 	more := map[string]*figure{
-		"PSS": b.rec.add(name, "PSS growth", kindPhase, "MB",
+		"PSS": b.results.add(name, "PSS growth", kindPhase, "MB",
 			mb(y.agent.PSS+y.guard.PSS)-mb(x.agent.PSS+x.guard.PSS)),
-		"agent descriptors": b.rec.add(name, "agent descriptor growth", kindPhase, "",
+		"agent descriptors": b.results.add(name, "agent descriptor growth", kindPhase, "",
 			float64(y.agent.FDs-x.agent.FDs)),
-		"guard descriptors": b.rec.add(name, "guard descriptor growth", kindPhase, "",
+		"guard descriptors": b.results.add(name, "guard descriptor growth", kindPhase, "",
 			float64(y.guard.FDs-x.guard.FDs)),
-		"goroutines": b.rec.add(name, "goroutine growth", kindPhase, "", y.goroutines-x.goroutines),
+		"goroutines": b.results.add(name, "goroutine growth", kindPhase, "", y.goroutines-x.goroutines),
 	}
 	if rates {
 		return
@@ -127,9 +127,9 @@ type nodeUsage struct {
 	goroutines, cycles float64 // NaN if not exported
 }
 
-// usage samples each daemon several times and keeps the minimum, to exclude transient resources such as the goroutine
+// sampleUsage samples each daemon several times and keeps the minimum, to exclude transient resources such as the goroutine
 // that serves the request.
-func (c *cluster) usage(ctx context.Context) ([]nodeUsage, error) {
+func (c *cluster) sampleUsage(ctx context.Context) ([]nodeUsage, error) {
 	out := make([]nodeUsage, len(c.nodes))
 	for try := range 5 {
 		for i, n := range c.nodes {
@@ -151,11 +151,11 @@ func (c *cluster) usage(ctx context.Context) ([]nodeUsage, error) {
 // sampleCPU stores each node's CPU time in into.
 func (c *cluster) sampleCPU(into []nodeUsage) error {
 	for i, n := range c.nodes {
-		agent, err := totalUsage(n.agents())
+		agent, err := totalUsage(n.agentPIDs())
 		if err != nil {
 			return err
 		}
-		guard, err := totalUsage(n.Guards())
+		guard, err := totalUsage(n.GuardPIDs())
 		if err != nil {
 			return err
 		}
@@ -169,13 +169,13 @@ func (n *node) usage(ctx context.Context) (u nodeUsage, err error) {
 	if err != nil {
 		return u, err
 	}
-	if u.agent, err = totalUsage(n.agents()); err != nil {
+	if u.agent, err = totalUsage(n.agentPIDs()); err != nil {
 		return u, err
 	}
-	if u.guard, err = totalUsage(n.Guards()); err != nil {
+	if u.guard, err = totalUsage(n.GuardPIDs()); err != nil {
 		return u, err
 	}
-	u.goroutines, u.cycles = unknown(), unknown()
+	u.goroutines, u.cycles = unknownValue(), unknownValue()
 	metrics := lab.ParseMetrics(string(text))
 	if v, ok := metrics["go_goroutines"]; ok {
 		u.goroutines = v
@@ -199,12 +199,12 @@ func totalUsage(pids []int) (sum lab.Usage, err error) {
 	return sum, nil
 }
 
-// restLoad measures the throughput and latency of GET /patroni on the leader.
-func restLoad(ctx context.Context, b *bench, name string, c *cluster) error {
+// measureRESTLoad measures the throughput and latency of GET /patroni on the leader.
+func measureRESTLoad(ctx context.Context, b *bench, name string, c *cluster) error {
 	c.writer.Stop()
 	l := c.leader()
 	for _, clients := range []int{1, 16} {
-		took, err := hammer(ctx, l.API, "/patroni", clients, 2*time.Second)
+		took, err := sendConcurrentRequests(ctx, l.APIPort, "/patroni", clients, 2*time.Second)
 		if err != nil {
 			return err
 		}
@@ -212,24 +212,24 @@ func restLoad(ctx context.Context, b *bench, name string, c *cluster) error {
 		if clients == 1 {
 			label = "1 client"
 		}
-		rate := b.rec.add(name, label+", requests", kindResult, "/s", float64(len(took))/2)
-		p99 := b.rec.add(name, label+", p99", kindResult, "ms", percentile(took, 0.99))
-		b.rec.add(name, label+", median", kindPhase, "ms", percentile(took, 0.5))
-		if b.base == nil {
+		rate := b.results.add(name, label+", requests", kindResult, "/s", float64(len(took))/2)
+		p99 := b.results.add(name, label+", p99", kindResult, "ms", percentile(took, 0.99))
+		b.results.add(name, label+", median", kindPhase, "ms", percentile(took, 0.5))
+		if b.comparisonResults == nil {
 			continue
 		}
-		if o := b.base.find(name, rate.Name); o != nil {
+		if o := b.comparisonResults.find(name, rate.Name); o != nil {
 			rate.medianAtLeast(10 * o.Median)
 		}
-		if o := b.base.find(name, p99.Name); o != nil {
+		if o := b.comparisonResults.find(name, p99.Name); o != nil {
 			p99.medianAtMost(o.Median / 10)
 		}
 	}
 	return nil
 }
 
-// hammer sends requests from concurrent clients over keep-alive connections and returns the latencies in milliseconds.
-func hammer(ctx context.Context, port int, path string, clients int, during time.Duration) ([]float64, error) {
+// sendConcurrentRequests sends requests from concurrent clients over keep-alive connections and returns the latencies in milliseconds.
+func sendConcurrentRequests(ctx context.Context, port int, path string, clients int, during time.Duration) ([]float64, error) {
 	until := time.Now().Add(during)
 	request := fmt.Sprintf("GET %s HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n", path)
 	all, errs := make([][]float64, clients), make([]error, clients)

@@ -12,18 +12,18 @@ import (
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
-// nodeLost kills agent, guard and PostgreSQL of the leader at once.
-func nodeLost(ctx context.Context, b *bench, name string, c *cluster) error {
+// measureLeaderLoss kills agent, guard and PostgreSQL of the leader at once.
+func measureLeaderLoss(ctx context.Context, b *bench, name string, c *cluster) error {
 	l := c.leader()
-	next, err := b.failover(ctx, name, c, l)
+	next, err := b.measureFailover(ctx, name, c, l)
 	if err != nil {
 		return err
 	}
-	lost, err := c.writer.Lost(ctx)
+	lost, err := c.writer.LostWrites(ctx)
 	if err != nil {
 		return err
 	}
-	b.rec.add(name, "acknowledged writes lost", kindResult, "",
+	b.results.add(name, "acknowledged writes lost", kindResult, "",
 		float64(lost)).Note = "asynchronous replication: WAL that had not been sent"
 	if next == l {
 		return errors.New("the failed node is still the leader")
@@ -35,12 +35,12 @@ func nodeLost(ctx context.Context, b *bench, name string, c *cluster) error {
 	return err
 }
 
-// failover kills the leader and measures the time until another node accepts writes.
-func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) (*node, error) {
+// measureFailover kills the leader and measures the time until another node accepts writes.
+func (b *bench) measureFailover(ctx context.Context, name string, c *cluster, l *node) (*node, error) {
 	began := time.Now()
-	l.Lose()
+	l.KillMachine()
 	var next *node
-	limit := time.Duration(4*c.times.ttl)*time.Second + 30*time.Second
+	limit := time.Duration(4*c.timings.ttl)*time.Second + 30*time.Second
 	err := lab.Await(ctx, limit, "another node is the leader", func() bool {
 		next = c.leader()
 		return next != nil && next != l
@@ -51,30 +51,30 @@ func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) 
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return nil, err
 	}
-	from, to := c.writer.gap(began)
-	events := c.events(began)
-	b.trace(name, began, events, false)
-	f := b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
-	if b.against == "" {
-		f.medianAtMost(float64(c.times.ttl) + 0.5)
-		b.rec.add(name, "write outage, maximum", kindResult, "s",
-			to.Sub(from).Seconds()).allAtMost(float64(c.times.ttl + max(c.times.loopWait, 1)))
+	from, to := c.writer.longestGap(began)
+	events := c.logEvents(began)
+	b.keepTrace(name, began, events, false)
+	f := b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
+	if b.otherDaemon == "" {
+		f.medianAtMost(float64(c.timings.ttl) + 0.5)
+		b.results.add(name, "write outage, maximum", kindResult, "s",
+			to.Sub(from).Seconds()).allAtMost(float64(c.timings.ttl + max(c.timings.loopWait, 1)))
 	}
 	b.recordOverlap(name, c, began)
-	b.rec.phases(name, from,
-		mark{"detect", firstReasonChange(events, next.Name, "follower")},
-		mark{"wait for the lease, decide", firstEvent(events, next.Name, "acquired leader lease")},
-		mark{"check the timeline", firstEvent(events, next.Name, "task started", "task=promote")},
-		mark{"promote", next.probe.first(began, rolePrimary)},
-		mark{"first write", to})
+	b.results.addPhases(name, from,
+		phaseEnd{"detect", firstReasonChange(events, next.Name, "follower")},
+		phaseEnd{"wait for the lease, decide", firstEvent(events, next.Name, "acquired leader lease")},
+		phaseEnd{"check the timeline", firstEvent(events, next.Name, "task started", "task=promote")},
+		phaseEnd{"promote", next.probe.firstTimeInRole(began, rolePrimary)},
+		phaseEnd{"first write", to})
 	return next, nil
 }
 
 // baselineRewind times pg_rewind on a copy of a failed node's data directory. Fresh servers would be an unfair baseline,
 // because pg_rewind copies all WAL that the new leader retains.
 func (b *bench) baselineRewind(ctx context.Context, c *cluster, lost *node) (float64, error) {
-	tools, data := &baseline{b: b, dir: c.dir}, lost.Data+".bare"
-	if err := os.CopyFS(data, os.DirFS(lost.Data)); err != nil {
+	tools, data := &baseline{b: b, dir: c.dir}, lost.DataDir+".bare"
+	if err := os.CopyFS(data, os.DirFS(lost.DataDir)); err != nil {
 		return 0, err
 	}
 	if err := errors.Join(os.Chmod(data, 0o700), os.RemoveAll(filepath.Join(data, "standby.signal"))); err != nil {
@@ -82,30 +82,30 @@ func (b *bench) baselineRewind(ctx context.Context, c *cluster, lost *node) (flo
 	}
 	syscall.Sync() // keep the cost of the copy out of later fsyncs
 	began := time.Now()
-	err := tools.command(ctx, "pg_rewind", "-D", data, "--source-server",
-		fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.dir, c.leader().Port))
+	err := tools.runPGProgram(ctx, "pg_rewind", "-D", data, "--source-server",
+		fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.dir, c.leader().PGPort))
 	took := time.Since(began).Seconds()
 	err = errors.Join(err, os.RemoveAll(data))
 	syscall.Sync()
 	return took, err
 }
 
-// rejoin measures the return of a failed leader. If diverged is set, it has acknowledged writes that no replica
+// measureRejoin measures the return of a failed leader. If diverged is set, it has acknowledged writes that no replica
 // received.
-func rejoin(diverged bool) func(context.Context, *bench, string, *cluster) error {
+func measureRejoin(diverged bool) func(context.Context, *bench, string, *cluster) error {
 	return func(ctx context.Context, b *bench, name string, c *cluster) error {
-		return b.rejoin(ctx, name, c, diverged)
+		return b.measureRejoin(ctx, name, c, diverged)
 	}
 }
 
-func (b *bench) rejoin(ctx context.Context, name string, c *cluster, diverged bool) error {
+func (b *bench) measureRejoin(ctx context.Context, name string, c *cluster, diverged bool) error {
 	l, limit := c.leader(), 1.0
-	if err := diverge(ctx, l.Data, c.writer, diverged); err != nil {
+	if err := setDivergence(ctx, l.DataDir, c.writer, diverged); err != nil {
 		return err
 	}
 	if !diverged { // without a writer there is no outage to measure
-		l.Lose()
-		err := lab.Await(ctx, time.Duration(4*c.times.ttl)*time.Second+30*time.Second, "another node is the leader",
+		l.KillMachine()
+		err := lab.Await(ctx, time.Duration(4*c.timings.ttl)*time.Second+30*time.Second, "another node is the leader",
 			func() bool {
 				n := c.leader()
 				return n != nil && n != l
@@ -113,12 +113,12 @@ func (b *bench) rejoin(ctx context.Context, name string, c *cluster, diverged bo
 		if err != nil {
 			return errors.Join(err, errors.New(c.describe()))
 		}
-	} else if _, err := b.failover(ctx, name+", failover", c, l); err != nil {
+	} else if _, err := b.measureFailover(ctx, name+", failover", c, l); err != nil {
 		return err
 	}
 	if err := lab.Await(ctx, 30*time.Second, "the other replica streams", func() bool {
 		n := c.leader()
-		for _, o := range c.others(l) {
+		for _, o := range c.otherNodes(l) {
 			if n == nil || o != n && (o.probe.current().role != roleStreaming ||
 				o.probe.current().timeline != n.probe.current().timeline) {
 				return false
@@ -134,14 +134,14 @@ func (b *bench) rejoin(ctx context.Context, name string, c *cluster, diverged bo
 		if err != nil {
 			return err
 		}
-		f := b.rec.add(name, "bare pg_rewind", kindBaseline, "s", took)
+		f := b.results.add(name, "bare pg_rewind", kindBaseline, "s", took)
 		f.Note = "of a copy of the same data"
 		limit = median(f.Values) + 0.6
 	}
 	if err := b.restartNode(ctx, name, c, l, "back to streaming", &limit); err != nil {
 		return err
 	}
-	if f := b.rec.find(name, "back to streaming"); f != nil {
+	if f := b.results.find(name, "back to streaming"); f != nil {
 		f.compareWith("bare")
 	}
 	return nil

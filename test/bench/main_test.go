@@ -73,7 +73,7 @@ func TestOneSwitchover(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := document{record: &record{}}
+	d := jsonReport{results: &results{}}
 	if err := json.Unmarshal(b, &d); err != nil {
 		t.Fatal(err)
 	}

@@ -15,17 +15,17 @@ type node struct {
 	probe *probe
 }
 
-// agents returns the PIDs of the daemon and its children, except PostgreSQL and the guard.
-func (n *node) agents() []int {
+// agentPIDs returns the PIDs of the daemon and its children, except PostgreSQL and the guard.
+func (n *node) agentPIDs() []int {
 	top := n.PID()
 	if top == 0 {
 		return nil
 	}
-	return lab.Processes(func(pid int, dir string) bool {
+	return lab.FindPIDs(func(pid int, dir string) bool {
 		if pid == top {
 			return true
 		}
 		cwd, _ := os.Readlink(dir + "/cwd")
-		return lab.Parent(pid) == top && cwd != n.Data && lab.Command(pid) != "pgregent-guard"
+		return lab.ParentPID(pid) == top && cwd != n.DataDir && lab.CommandName(pid) != "pgregent-guard"
 	})
 }

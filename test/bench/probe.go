@@ -27,21 +27,21 @@ const (
 
 // observation is a server state that a probe observed.
 type observation struct {
-	at       time.Time
-	role     role
-	timeline int
-	last     time.Time // last time this state was confirmed
+	firstSeenAt time.Time
+	role        role
+	timeline    int
+	lastSeenAt  time.Time // last time this state was confirmed
 }
 
 // probe polls one server and records its state changes.
 type probe struct {
-	dsn    string
-	data   string // the server's data directory
-	cancel context.CancelFunc
-	done   sync.WaitGroup
+	dsn     string
+	dataDir string // the server's data directory
+	cancel  context.CancelFunc
+	done    sync.WaitGroup
 
-	mu      sync.Mutex
-	changes []observation
+	mu           sync.Mutex
+	stateChanges []observation
 }
 
 // probeInterval is the polling interval, and thus the resolution of the measurements.
@@ -52,24 +52,24 @@ const probeQuery = `select case when not pg_is_in_recovery() then 'primary'
   case when not pg_is_in_recovery() then ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int
   else coalesce((select received_tli from pg_stat_wal_receiver), 0) end`
 
-// watchServer starts a probe for the server with data directory data and socket directory dir.
-func watchServer(dir, data string, port int) *probe {
+// startProbe starts a probe for the server with data directory data and socket directory dir.
+func startProbe(dir, data string, port int) *probe {
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &probe{dsn: fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", dir, port), data: data,
-		cancel: cancel, changes: []observation{{at: time.Now(), role: roleDown}}}
+	p := &probe{dsn: fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", dir, port), dataDir: data,
+		cancel: cancel, stateChanges: []observation{{firstSeenAt: time.Now(), role: roleDown}}}
 	p.done.Go(func() { p.run(ctx) })
 	return p
 }
 
-var errClosed = errors.New("the server does not accept connections")
+var errNotAccepting = errors.New("the server does not accept connections")
 
 // connect opens a session. It does not try while the server starts or stops, because every rejected connection forks a
 // process.
 func (p *probe) connect(ctx context.Context) (*pgx.Conn, error) {
-	b, _ := os.ReadFile(filepath.Join(p.data, "postmaster.pid"))
+	b, _ := os.ReadFile(filepath.Join(p.dataDir, "postmaster.pid"))
 	lines := strings.Split(string(b), "\n")
 	if len(lines) < 8 || strings.TrimSpace(lines[7]) != "ready" { // also applies to standbys
-		return nil, errClosed
+		return nil, errNotAccepting
 	}
 	return pgx.Connect(ctx, p.dsn+" application_name=probe")
 }
@@ -107,20 +107,20 @@ func (p *probe) record(s observation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if last := &p.changes[len(p.changes)-1]; last.role == s.role && last.timeline == s.timeline {
-		last.last = now
+	if last := &p.stateChanges[len(p.stateChanges)-1]; last.role == s.role && last.timeline == s.timeline {
+		last.lastSeenAt = now
 		return
 	}
-	s.at, s.last = now, now
-	p.changes = append(p.changes, s)
+	s.firstSeenAt, s.lastSeenAt = now, now
+	p.stateChanges = append(p.stateChanges, s)
 }
 
-// primaries returns the intervals in which the server was a primary and that ended after the given time.
-func (p *probe) primaries(after time.Time) (out []observation) {
+// primaryIntervals returns the intervals in which the server was a primary and that ended after the given time.
+func (p *probe) primaryIntervals(after time.Time) (out []observation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, s := range p.changes {
-		if s.role == rolePrimary && s.last.After(after) {
+	for _, s := range p.stateChanges {
+		if s.role == rolePrimary && s.lastSeenAt.After(after) {
 			out = append(out, s)
 		}
 	}
@@ -136,16 +136,16 @@ func (p *probe) stop() {
 func (p *probe) current() observation {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.changes[len(p.changes)-1]
+	return p.stateChanges[len(p.stateChanges)-1]
 }
 
-// first returns when the server first assumed role r after the given time, or the zero time.
-func (p *probe) first(after time.Time, r role) time.Time {
+// firstTimeInRole returns when the server first assumed role r after the given time, or the zero time.
+func (p *probe) firstTimeInRole(after time.Time, r role) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, s := range p.changes {
-		if s.role == r && s.at.After(after) {
-			return s.at
+	for _, s := range p.stateChanges {
+		if s.role == r && s.firstSeenAt.After(after) {
+			return s.firstSeenAt
 		}
 	}
 	return time.Time{}

@@ -14,76 +14,76 @@ import (
 
 // Timings to measure: pgregent's defaults, its fastest, and Patroni's defaults (for idle resource usage).
 var (
-	defaultTimes = times{8, 2, 3}
-	fastestTimes = times{4, 1, 1}
-	idleTimes    = times{30, 10, 10}
+	defaultTimings = haTimings{8, 2, 3}
+	fastestTimings = haTimings{4, 1, 1}
+	idleTimings    = haTimings{30, 10, 10}
 )
 
 // scenarios returns all scenarios in execution order.
 func scenarios(o options) []scenario {
 	all := []scenario{
-		{name: "cold start", times: defaultTimes, cold: true, rep: coldStart, bare: []baselineSteps{
+		{name: "cold start", timings: defaultTimings, needsUnstartedCluster: true, runRepetition: measureColdStart, baselines: []baselineSteps{
 			{"bare", "initdb, postgres, two concurrent pg_basebackup -c fast, postgres, until both stream",
 				baselineColdStart}}},
-		{name: "switchover", times: defaultTimes, rep: switchover, bare: []baselineSteps{
-			{"pg_ctl stop, promote", "", baselineOutage(byPgCtl)}, {"by signals", "", baselineOutage(bySignals)}}},
-		{name: "postmaster killed", times: defaultTimes, rep: postmasterKilled, bare: []baselineSteps{
+		{name: "switchover", timings: defaultTimings, runRepetition: measureSwitchover, baselines: []baselineSteps{
+			{"pg_ctl stop, promote", "", baselineOutage(switchoverWithPgCtl)}, {"by signals", "", baselineOutage(switchoverWithSignals)}}},
+		{name: "postmaster killed", timings: defaultTimings, runRepetition: measurePostmasterKill, baselines: []baselineSteps{
 			{"bare crash restart", "", baselineOutage(crashRestart)}}},
-		{name: "replica lost", times: defaultTimes, rep: replicaLost},
-		{name: "synchronous", times: defaultTimes, rep: synchronous},
-		{name: "rolling restart", times: defaultTimes, rep: rollingRestart},
-		{name: "node lost", times: defaultTimes, rep: nodeLost},
-		{name: "rejoin", times: defaultTimes, rep: rejoin(false), bare: []baselineSteps{
+		{name: "replica lost", timings: defaultTimings, runRepetition: measureReplicaLoss},
+		{name: "synchronous", timings: defaultTimings, runRepetition: measureSynchronous},
+		{name: "rolling restart", timings: defaultTimings, runRepetition: measureRollingRestart},
+		{name: "node lost", timings: defaultTimings, runRepetition: measureLeaderLoss},
+		{name: "rejoin", timings: defaultTimings, runRepetition: measureRejoin(false), baselines: []baselineSteps{
 			{"bare", "a crashed primary started as a standby, until it streams", baselineRejoin(false)}}},
-		{name: "rejoin diverged", times: defaultTimes, rep: rejoin(true), bare: []baselineSteps{
+		{name: "rejoin diverged", timings: defaultTimings, runRepetition: measureRejoin(true), baselines: []baselineSteps{
 			{"bare", "pg_rewind, start, until it streams; fresh servers", baselineRejoin(true)}}},
-		{name: "node lost, fastest", times: fastestTimes, rep: nodeLost},
-		{name: "idle", times: idleTimes, once: true, rep: idle},
-		{name: "status page", times: idleTimes, once: true, cold: true, rep: statusPageOpen},
-		{name: "REST load", times: idleTimes, rep: restLoad},
+		{name: "node lost, fastest", timings: fastestTimings, runRepetition: measureLeaderLoss},
+		{name: "idle", timings: idleTimings, runOnlyOnce: true, runRepetition: measureIdle},
+		{name: "status page", timings: idleTimings, runOnlyOnce: true, needsUnstartedCluster: true, runRepetition: measureStatusPage},
+		{name: "REST load", timings: idleTimings, runRepetition: measureRESTLoad},
 	}
 	if o.soak {
-		all = append(all, scenario{name: "accelerated hour", times: fastestTimes, once: true, rep: soak})
+		all = append(all, scenario{name: "accelerated hour", timings: fastestTimings, runOnlyOnce: true, runRepetition: measureSoak})
 	}
-	if o.times != (times{}) { // the flags override all timings
+	if o.timings != (haTimings{}) { // the flags override all timings
 		all = slices.DeleteFunc(all, func(s scenario) bool { return s.name == "node lost, fastest" })
 	}
 	return all
 }
 
-// coldStart measures from the start of three daemons with empty directories to one primary and two streaming replicas.
-func coldStart(ctx context.Context, b *bench, name string, c *cluster) error {
+// measureColdStart measures from the start of three daemons with empty directories to one primary and two streaming replicas.
+func measureColdStart(ctx context.Context, b *bench, name string, c *cluster) error {
 	began := time.Now()
 	took, err := c.start(ctx)
 	if err != nil {
 		return err
 	}
-	events := c.events(began)
-	b.trace(name, began, events, false)
-	b.rec.add(name, "until healthy", kindResult, "s", took.Seconds()).medianAtMost(4).compareWith("bare")
+	events := c.logEvents(began)
+	b.keepTrace(name, began, events, false)
+	b.results.add(name, "until healthy", kindResult, "s", took.Seconds()).medianAtMost(4).compareWith("bare")
 	l := c.leader()
 	if l == nil {
 		return errors.New("the cluster has no leader")
 	}
 	cloned := func(n *node) time.Time { return firstEvent(events, n.Name, "cloned data directory") }
-	copies := [2]time.Time{cloned(c.others(l)[0]), cloned(c.others(l)[1])}
+	copies := [2]time.Time{cloned(c.otherNodes(l)[0]), cloned(c.otherNodes(l)[1])}
 	last := copies[0]
 	if copies[1].After(last) {
 		last = copies[1]
 	}
-	b.rec.phases(name, began,
-		mark{"until initdb begins", firstEvent(events, l.Name, "task started", "task=initdb")},
-		mark{"initdb", firstEvent(events, l.Name, "initialized data directory")},
-		mark{"acquire the lease", firstEvent(events, l.Name, "acquired leader lease")},
-		mark{"start, primary", l.probe.first(began, rolePrimary)},
-		mark{"until a clone begins", firstEvent(events, "", "task started", "task=clone")},
-		mark{"base backups", last},
-		mark{"start, streaming", began.Add(took)})
+	b.results.addPhases(name, began,
+		phaseEnd{"until initdb begins", firstEvent(events, l.Name, "task started", "task=initdb")},
+		phaseEnd{"initdb", firstEvent(events, l.Name, "initialized data directory")},
+		phaseEnd{"acquire the lease", firstEvent(events, l.Name, "acquired leader lease")},
+		phaseEnd{"start, primary", l.probe.firstTimeInRole(began, rolePrimary)},
+		phaseEnd{"until a clone begins", firstEvent(events, "", "task started", "task=clone")},
+		phaseEnd{"base backups", last},
+		phaseEnd{"start, streaming", began.Add(took)})
 	return nil
 }
 
-// switchover measures the write outage of a switchover requested through the REST API.
-func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
+// measureSwitchover measures the write outage of a switchover requested through the REST API.
+func measureSwitchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	old := c.leader()
 	if old == nil {
 		return errors.New("the cluster has no leader")
@@ -96,7 +96,7 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
-	from, to := c.writer.gap(began)
+	from, to := c.writer.longestGap(began)
 	healthy, err := c.awaitHealthy(ctx, time.Minute)
 	if err != nil {
 		return err
@@ -105,48 +105,48 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	if next == nil || next == old {
 		return errors.New("the leader did not change")
 	}
-	lost, err := c.writer.Lost(ctx)
+	lost, err := c.writer.LostWrites(ctx)
 	if err != nil {
 		return err
 	}
-	events := c.events(began)
-	b.trace(name, began, events, healthy.Sub(from) > time.Second || to.Sub(from) > 400*time.Millisecond)
-	b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.25).compareWith("pg_ctl stop, promote")
-	b.rec.add(name, "write outage, maximum", kindResult, "s", to.Sub(from).Seconds()).allAtMost(0.5)
+	events := c.logEvents(began)
+	b.keepTrace(name, began, events, healthy.Sub(from) > time.Second || to.Sub(from) > 400*time.Millisecond)
+	b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.25).compareWith("pg_ctl stop, promote")
+	b.results.add(name, "write outage, maximum", kindResult, "s", to.Sub(from).Seconds()).allAtMost(0.5)
 	begun := firstEvent(events, old.Name, "task started", "task=demote")
-	b.rec.phases(name, from,
-		mark{"stop", firstEvent(events, old.Name, "released leader lease")},
-		mark{"acquire the lease", firstEvent(events, next.Name, "acquired leader lease")},
-		mark{"catch up and decide", firstEvent(events, next.Name, "task started", "task=promote")},
-		mark{"promote", next.probe.first(began, rolePrimary)},
-		mark{"first write", to})
-	b.rec.phases(name, began, mark{"(before) decide", begun}, mark{"(before) checkpoint", from})
-	b.rec.add(name, "replicas stream after the first write", kindResult, "s",
+	b.results.addPhases(name, from,
+		phaseEnd{"stop", firstEvent(events, old.Name, "released leader lease")},
+		phaseEnd{"acquire the lease", firstEvent(events, next.Name, "acquired leader lease")},
+		phaseEnd{"catch up and decide", firstEvent(events, next.Name, "task started", "task=promote")},
+		phaseEnd{"promote", next.probe.firstTimeInRole(began, rolePrimary)},
+		phaseEnd{"first write", to})
+	b.results.addPhases(name, began, phaseEnd{"(before) decide", begun}, phaseEnd{"(before) checkpoint", from})
+	b.results.add(name, "replicas stream after the first write", kindResult, "s",
 		max(healthy.Sub(to).Seconds(), 0)).allAtMost(1)
-	b.rec.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).allAtMost(0)
+	b.results.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).allAtMost(0)
 	b.recordOverlap(name, c, began)
 	return nil
 }
 
-// postmasterKilled kills the primary's postmaster and measures how fast the daemon restarts it in place.
-func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) error {
+// measurePostmasterKill kills the primary's postmaster and measures how fast the daemon restarts it in place.
+func measurePostmasterKill(ctx context.Context, b *bench, name string, c *cluster) error {
 	l := c.leader()
-	pid := lab.Postmaster(l.Data)
+	pid := lab.PostmasterPID(l.DataDir)
 	began := time.Now()
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return fmt.Errorf("kill the postmaster: %w", err)
 	}
 	if err := lab.Await(ctx, time.Minute, "there is a primary again", func() bool {
 		s := c.leader()
-		return s != nil && s.probe.current().at.After(began)
+		return s != nil && s.probe.current().firstSeenAt.After(began)
 	}); err != nil {
 		return err
 	}
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
-	from, to := c.writer.gap(began)
-	lost, err := c.writer.Lost(ctx)
+	from, to := c.writer.longestGap(began)
+	lost, err := c.writer.LostWrites(ctx)
 	if err != nil {
 		return err
 	}
@@ -154,32 +154,32 @@ func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) er
 	if next == nil {
 		return errors.New("the cluster has no leader")
 	}
-	events := c.events(began)
-	b.trace(name, began, events, false)
-	f := b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.4).compareWith("bare crash restart")
+	events := c.logEvents(began)
+	b.keepTrace(name, began, events, false)
+	f := b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.4).compareWith("bare crash restart")
 	if next != l {
 		f.Note = "failed over in at least one repetition"
 	}
-	b.rec.phases(name, from,
-		mark{"detect and decide", firstEvent(events, next.Name, "task started", "task=\"start primary\"")},
-		mark{"start and recover", next.probe.first(began, rolePrimary)},
-		mark{"first write", to})
-	b.rec.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).allAtMost(0)
+	b.results.addPhases(name, from,
+		phaseEnd{"detect and decide", firstEvent(events, next.Name, "task started", "task=\"start primary\"")},
+		phaseEnd{"start and recover", next.probe.firstTimeInRole(began, rolePrimary)},
+		phaseEnd{"first write", to})
+	b.results.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).allAtMost(0)
 	_, err = c.awaitHealthy(ctx, time.Minute)
 	return err
 }
 
-// replicaLost kills a replica's machine, which must not interrupt writes, and then restarts it.
-func replicaLost(ctx context.Context, b *bench, name string, c *cluster) error {
-	r := c.others(c.leader())[0]
+// measureReplicaLoss kills a replica's machine, which must not interrupt writes, and then restarts it.
+func measureReplicaLoss(ctx context.Context, b *bench, name string, c *cluster) error {
+	r := c.otherNodes(c.leader())[0]
 	began := time.Now()
-	r.Lose()
+	r.KillMachine()
 	lab.Sleep(ctx, 3*time.Second) // the duration of the fault
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
-	from, to := c.writer.gap(began)
-	b.rec.add(name, "longest time between two writes", kindResult, "s", to.Sub(from).Seconds())
+	from, to := c.writer.longestGap(began)
+	b.results.add(name, "longest time between two writes", kindResult, "s", to.Sub(from).Seconds())
 	return b.restartNode(ctx, name, c, r, "back to streaming", nil)
 }
 
@@ -193,30 +193,30 @@ func (b *bench) restartNode(ctx context.Context, name string, c *cluster, n *nod
 	if err != nil {
 		return err
 	}
-	events := c.events(began)
-	b.trace(name, began, events, false)
-	f := b.rec.add(name, what, kindResult, "s", at.Sub(began).Seconds())
+	events := c.logEvents(began)
+	b.keepTrace(name, began, events, false)
+	f := b.results.add(name, what, kindResult, "s", at.Sub(began).Seconds())
 	if limit != nil {
 		f.medianAtMost(*limit)
 	}
 	rewound := firstEvent(events, n.Name, "task started", "task=rewind")
-	marks := []mark{{"until the first task begins", firstEvent(events, n.Name, "task started")}}
+	marks := []phaseEnd{{"until the first task begins", firstEvent(events, n.Name, "task started")}}
 	if !rewound.IsZero() {
-		marks = append(marks, mark{"before the rewind", rewound},
-			mark{"preserve WAL and rewind", firstEvent(events, n.Name, "rewound data directory")})
+		marks = append(marks, phaseEnd{"before the rewind", rewound},
+			phaseEnd{"preserve WAL and rewind", firstEvent(events, n.Name, "rewound data directory")})
 	}
-	marks = append(marks, mark{"until the start", firstEvent(events, n.Name, "task started", `task="start replica"`)},
-		mark{"start, streaming", at})
-	b.rec.phases(name, began, marks...)
-	b.rec.add(name, "rewound", kindPhase, "", map[bool]float64{true: 1}[!rewound.IsZero()])
+	marks = append(marks, phaseEnd{"until the start", firstEvent(events, n.Name, "task started", `task="start replica"`)},
+		phaseEnd{"start, streaming", at})
+	b.results.addPhases(name, began, marks...)
+	b.results.add(name, "rewound", kindPhase, "", map[bool]float64{true: 1}[!rewound.IsZero()])
 	if copied := firstEvent(events, n.Name, "task started", "task=clone"); !copied.IsZero() {
 		f.Note = "reinitialized in at least one repetition"
 	}
 	return nil
 }
 
-// restart requests a restart, retrying for a while if the daemon is busy.
-func restart(ctx context.Context, n *node) (code int, body []byte, err error) {
+// requestRestart requests a restart, retrying for a while if the daemon is busy.
+func requestRestart(ctx context.Context, n *node) (code int, body []byte, err error) {
 	err = lab.Await(ctx, 10*time.Second, "a restart is accepted", func() bool {
 		var e error
 		code, body, e = n.Request(ctx, http.MethodPost, "/restart", "{}")
@@ -228,12 +228,12 @@ func restart(ctx context.Context, n *node) (code int, body []byte, err error) {
 	return code, body, err
 }
 
-// rollingRestart restarts the replicas and then the leader through the REST API.
-func rollingRestart(ctx context.Context, b *bench, name string, c *cluster) error {
+// measureRollingRestart restarts the replicas and then the leader through the REST API.
+func measureRollingRestart(ctx context.Context, b *bench, name string, c *cluster) error {
 	l := c.leader()
 	began := time.Now()
-	for _, n := range append(c.others(l), l) {
-		code, body, err := restart(ctx, n)
+	for _, n := range append(c.otherNodes(l), l) {
+		code, body, err := requestRestart(ctx, n)
 		if err != nil {
 			return err
 		}
@@ -251,9 +251,9 @@ func rollingRestart(ctx context.Context, b *bench, name string, c *cluster) erro
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
-	from, to := c.writer.gap(began)
-	b.trace(name, began, c.events(began), false)
-	b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
-	b.rec.add(name, "all three", kindResult, "s", took.Seconds())
+	from, to := c.writer.longestGap(began)
+	b.keepTrace(name, began, c.logEvents(began), false)
+	b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
+	b.results.add(name, "all three", kindResult, "s", took.Seconds())
 	return nil
 }

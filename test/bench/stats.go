@@ -7,45 +7,45 @@ import (
 	"strings"
 )
 
-// kind classifies a figure.
-type kind string
+// figureKind classifies a figure.
+type figureKind string
 
 const (
-	kindResult   kind = "result" // a value that can have a budget
-	kindPhase    kind = "phase"  // a part of the preceding result
-	kindBaseline kind = "bare"   // a baseline without a daemon
+	kindResult   figureKind = "result" // a value that can have a budget
+	kindPhase    figureKind = "phase"  // a part of the preceding result
+	kindBaseline figureKind = "bare"   // a baseline without a daemon
 )
 
 // figure is one measured quantity of one scenario, over the repetitions.
 type figure struct {
-	Scenario string    `json:"scenario"`
-	Name     string    `json:"name"`
-	Kind     kind      `json:"kind"`
-	Unit     string    `json:"unit"`
-	Values   []float64 `json:"values"`
-	Unknown  int       `json:"unknown,omitempty"` // repetitions without a value
+	Scenario     string     `json:"scenario"`
+	Name         string     `json:"name"`
+	Kind         figureKind `json:"kind"`
+	Unit         string     `json:"unit"`
+	Values       []float64  `json:"values"`
+	UnknownCount int        `json:"unknown,omitempty"` // repetitions without a value
 
-	Median  float64  `json:"median"`
-	Min     float64  `json:"min"`
-	Max     float64  `json:"max"`
-	Bare    float64  `json:"bare,omitempty"`   // median of the baseline figure
-	Ratio   float64  `json:"ratio,omitempty"`  // Median / Bare
-	Budget  *float64 `json:"budget,omitempty"` // from docs/performance.md
-	AtLeast bool     `json:"at_least,omitempty"`
-	All     bool     `json:"all,omitempty"`     // the budget applies to every value, not the median
-	Verdict string   `json:"verdict,omitempty"` // ok, over, or empty without a budget
-	Note    string   `json:"note,omitempty"`
+	Median             float64  `json:"median"`
+	Min                float64  `json:"min"`
+	Max                float64  `json:"max"`
+	BaselineMedian     float64  `json:"bare,omitempty"`   // median of the baseline figure
+	Ratio              float64  `json:"ratio,omitempty"`  // Median / Bare
+	Budget             *float64 `json:"budget,omitempty"` // from docs/performance.md
+	BudgetIsMinimum    bool     `json:"at_least,omitempty"`
+	BudgetAppliesToAll bool     `json:"all,omitempty"`     // the budget applies to every value, not the median
+	Verdict            string   `json:"verdict,omitempty"` // ok, over, or empty without a budget
+	Note               string   `json:"note,omitempty"`
 
-	against string // name of the baseline figure
+	baselineName string // name of the baseline figure
 }
 
-// record collects figures in the order in which they first appear.
-type record struct {
-	Figures []*figure `json:"figures"`
-	Missing []string  `json:"not_available,omitempty"` // scenarios that could not be run, and why
+// results collects figures in the order in which they first appear.
+type results struct {
+	Figures          []*figure `json:"figures"`
+	SkippedScenarios []string  `json:"not_available,omitempty"` // scenarios that could not be run, and why
 }
 
-func (r *record) find(scenario, name string) *figure {
+func (r *results) find(scenario, name string) *figure {
 	for _, f := range r.Figures {
 		if f.Scenario == scenario && f.Name == name {
 			return f
@@ -55,14 +55,14 @@ func (r *record) find(scenario, name string) *figure {
 }
 
 // add records the value of one repetition. NaN means unknown.
-func (r *record) add(scenario, name string, k kind, unit string, value float64) *figure {
+func (r *results) add(scenario, name string, k figureKind, unit string, value float64) *figure {
 	f := r.find(scenario, name)
 	if f == nil {
 		f = &figure{Scenario: scenario, Name: name, Kind: k, Unit: unit}
 		r.Figures = append(r.Figures, f)
 	}
 	if math.IsNaN(value) {
-		f.Unknown++
+		f.UnknownCount++
 	} else {
 		f.Values = append(f.Values, value)
 	}
@@ -73,16 +73,22 @@ func (r *record) add(scenario, name string, k kind, unit string, value float64) 
 func (f *figure) medianAtMost(limit float64) *figure { f.Budget = &limit; return f }
 
 // allAtMost sets an upper bound for every value.
-func (f *figure) allAtMost(limit float64) *figure { f.Budget, f.All = &limit, true; return f }
+func (f *figure) allAtMost(limit float64) *figure {
+	f.Budget, f.BudgetAppliesToAll = &limit, true
+	return f
+}
 
 // medianAtLeast sets a lower bound for the median.
-func (f *figure) medianAtLeast(limit float64) *figure { f.Budget, f.AtLeast = &limit, true; return f }
+func (f *figure) medianAtLeast(limit float64) *figure {
+	f.Budget, f.BudgetIsMinimum = &limit, true
+	return f
+}
 
 // compareWith selects the baseline figure of the same scenario to compare with.
-func (f *figure) compareWith(name string) *figure { f.against = name; return f }
+func (f *figure) compareWith(name string) *figure { f.baselineName = name; return f }
 
-// finish computes the statistics and verdicts.
-func (r *record) finish() {
+// computeStatistics computes the statistics and verdicts.
+func (r *results) computeStatistics() {
 	first := map[string]int{} // to group the figures by scenario
 	for i, f := range r.Figures {
 		if _, ok := first[f.Scenario]; !ok {
@@ -96,18 +102,18 @@ func (r *record) finish() {
 		}
 	}
 	for _, f := range r.Figures {
-		if b := r.find(f.Scenario, f.against); f.against != "" && b != nil && b.Median > 0 {
-			f.Bare, f.Ratio = b.Median, f.Median/b.Median
+		if b := r.find(f.Scenario, f.baselineName); f.baselineName != "" && b != nil && b.Median > 0 {
+			f.BaselineMedian, f.Ratio = b.Median, f.Median/b.Median
 		}
 		if f.Budget == nil || len(f.Values) == 0 {
 			continue
 		}
 		f.Verdict = "ok"
 		judged := f.Median
-		if f.All {
+		if f.BudgetAppliesToAll {
 			judged = f.Max
 		}
-		if (f.AtLeast && judged < *f.Budget) || (!f.AtLeast && judged > *f.Budget) {
+		if (f.BudgetIsMinimum && judged < *f.Budget) || (!f.BudgetIsMinimum && judged > *f.Budget) {
 			f.Verdict = "over"
 		}
 	}
@@ -137,7 +143,7 @@ func percentile(values []float64, p float64) float64 {
 }
 
 // overBudget returns the figures that miss their budgets.
-func (r *record) overBudget() []*figure {
+func (r *results) overBudget() []*figure {
 	var out []*figure
 	for _, f := range r.Figures {
 		if f.Verdict == "over" {
@@ -147,8 +153,8 @@ func (r *record) overBudget() []*figure {
 	return out
 }
 
-// table formats the results as a text table.
-func (r *record) table() string {
+// formatTable formats the results as a text table.
+func (r *results) formatTable() string {
 	rows := [][]string{{"scenario", "figure", "n", "median", "min", "max", "bare", "ratio", "budget", ""}}
 	last := ""
 	for _, f := range r.Figures {
@@ -167,18 +173,18 @@ func (r *record) table() string {
 		}
 		row := []string{scenario, name, fmt.Sprint(len(f.Values)), "unknown", "", "", "", "", "", f.Verdict}
 		if len(f.Values) > 0 {
-			row[3], row[4], row[5] = format(f.Median, f.Unit), format(f.Min, f.Unit), format(f.Max, f.Unit)
+			row[3], row[4], row[5] = formatValue(f.Median, f.Unit), formatValue(f.Min, f.Unit), formatValue(f.Max, f.Unit)
 		}
 		if f.Ratio > 0 {
-			row[6], row[7] = format(f.Bare, f.Unit), fmt.Sprintf("%.1fx", f.Ratio)
+			row[6], row[7] = formatValue(f.BaselineMedian, f.Unit), fmt.Sprintf("%.1fx", f.Ratio)
 		}
 		if f.Budget != nil {
 			sign := "<= "
-			if f.AtLeast {
+			if f.BudgetIsMinimum {
 				sign = ">= "
 			}
-			row[8] = sign + format(*f.Budget, f.Unit)
-			if f.All {
+			row[8] = sign + formatValue(*f.Budget, f.Unit)
+			if f.BudgetAppliesToAll {
 				row[8] += ", each"
 			}
 		}
@@ -187,15 +193,15 @@ func (r *record) table() string {
 		}
 		rows = append(rows, row)
 	}
-	text := align(rows)
-	for _, m := range r.Missing {
+	text := alignColumns(rows)
+	for _, m := range r.SkippedScenarios {
 		text += "not available: " + m + "\n"
 	}
 	return text
 }
 
-// align pads the columns and right-aligns numbers.
-func align(rows [][]string) string {
+// alignColumns pads the columns and right-aligns numbers.
+func alignColumns(rows [][]string) string {
 	width := map[int]int{}
 	for _, row := range rows {
 		for i, c := range row {
@@ -217,8 +223,8 @@ func align(rows [][]string) string {
 	return b.String()
 }
 
-// format formats a value with a precision that suits its unit.
-func format(v float64, unit string) string {
+// formatValue formats a value with a precision that suits its unit.
+func formatValue(v float64, unit string) string {
 	switch {
 	case unit == "s" && math.Abs(v) < 10:
 		return fmt.Sprintf("%.3f s", v)

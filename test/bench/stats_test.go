@@ -29,7 +29,7 @@ func TestMedianAndPercentile(t *testing.T) {
 }
 
 func TestBudgetsAndTable(t *testing.T) {
-	r := &record{}
+	r := &results{}
 	for _, v := range []float64{0.3, 0.2, 0.6} {
 		r.add("switchover", "write outage", kindResult, "s", v).compareWith("pg_ctl").medianAtMost(0.25)
 		r.add("switchover", "stop", kindPhase, "s", v/2)
@@ -37,8 +37,8 @@ func TestBudgetsAndTable(t *testing.T) {
 	r.add("switchover", "pg_ctl", kindBaseline, "s", 0.15)
 	r.add("switchover", "catch up", kindPhase, "s", math.NaN())
 	r.add("rest", "1 client", kindResult, "1/s", 9000).medianAtLeast(8780)
-	r.Missing = append(r.Missing, "rolling restart: POST /restart answered 501")
-	r.finish()
+	r.SkippedScenarios = append(r.SkippedScenarios, "rolling restart: POST /restart answered 501")
+	r.computeStatistics()
 
 	f := r.find("switchover", "write outage")
 	if f.Median != 0.3 || f.Min != 0.2 || f.Max != 0.6 || f.Ratio != 2 || f.Verdict != "over" {
@@ -47,20 +47,20 @@ func TestBudgetsAndTable(t *testing.T) {
 	if f := r.find("rest", "1 client"); f.Verdict != "ok" {
 		t.Errorf("a lower bound that is met: %+v", f)
 	}
-	if f := r.find("switchover", "catch up"); f.Unknown != 1 || len(f.Values) != 0 || f.Verdict != "" {
+	if f := r.find("switchover", "catch up"); f.UnknownCount != 1 || len(f.Values) != 0 || f.Verdict != "" {
 		t.Errorf("an unknown value must stay unknown: %+v", f)
 	}
 	if over := r.overBudget(); len(over) != 1 || over[0] != f {
 		t.Errorf("over: %v", over)
 	}
-	text := strings.Join(strings.Fields(r.table()), " ") // ignore column widths
+	text := strings.Join(strings.Fields(r.formatTable()), " ") // ignore column widths
 	for _, want := range []string{
 		"switchover write outage 3 0.300 s 0.200 s 0.600 s 0.150 s 2.0x <= 0.250 s over",
 		"stop 3 0.150 s 0.100 s 0.300 s", "[pg_ctl] 1 0.150 s", "catch up 0 unknown", ">= 8780 1/s ok",
 		"not available: rolling restart",
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("the table lacks %q:\n%s", want, r.table())
+			t.Errorf("the table lacks %q:\n%s", want, r.formatTable())
 		}
 	}
 	b, err := json.Marshal(r)

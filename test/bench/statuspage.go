@@ -20,8 +20,8 @@ import (
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
-// statusPageOpen measures an idle cluster with a full event log, while each member's status page is open and afterwards.
-func statusPageOpen(ctx context.Context, b *bench, name string, c *cluster) error {
+// measureStatusPage measures an idle cluster with a full event log, while each member's status page is open and afterwards.
+func measureStatusPage(ctx context.Context, b *bench, name string, c *cluster) error {
 	if err := c.fillEventLogs(); err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func statusPageOpen(ctx context.Context, b *bench, name string, c *cluster) erro
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2) // excludes the last writes from the measurement
+	lab.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2) // excludes the last writes from the measurement
 	if err := b.recordMemory(ctx, name, "before", c, time.Second); err != nil {
 		return err
 	}
@@ -43,14 +43,14 @@ func statusPageOpen(ctx context.Context, b *bench, name string, c *cluster) erro
 		if err != nil {
 			return err
 		}
-		b.rec.add(name, "until the page is complete", kindResult, "s", took.Seconds()).allAtMost(0.2)
-		b.rec.add(name, "size of the event history", kindPhase, "MB", mb(uint64(bytes)))
+		b.results.add(name, "until the page is complete", kindResult, "s", took.Seconds()).allAtMost(0.2)
+		b.results.add(name, "size of the event history", kindPhase, "MB", mb(uint64(bytes)))
 	}
-	if err := b.recordMemory(ctx, name, "with the page open", c, b.idle); err != nil {
+	if err := b.recordMemory(ctx, name, "with the page open", c, b.idleDuration); err != nil {
 		return err
 	}
 	leave()
-	lab.Sleep(ctx, b.idle) // the measurement period
+	lab.Sleep(ctx, b.idleDuration) // the measurement period
 	return b.recordMemory(ctx, name, "afterwards", c, time.Second)
 }
 
@@ -59,11 +59,11 @@ func (b *bench) recordMemory(ctx context.Context, name, when string, c *cluster,
 	agent, guard, most := make([]float64, len(c.nodes)), make([]float64, len(c.nodes)), make([]float64, len(c.nodes))
 	for until := time.Now().Add(during); time.Now().Before(until) && ctx.Err() == nil; lab.Sleep(ctx, time.Second/4) {
 		for i, n := range c.nodes {
-			a, err := totalUsage(n.agents())
+			a, err := totalUsage(n.agentPIDs())
 			if err != nil {
 				return err
 			}
-			g, err := totalUsage(n.Guards())
+			g, err := totalUsage(n.GuardPIDs())
 			if err != nil {
 				return err
 			}
@@ -72,10 +72,10 @@ func (b *bench) recordMemory(ctx context.Context, name, when string, c *cluster,
 		}
 	}
 	for i := range c.nodes {
-		b.rec.add(name, "memory per node, PSS, "+when, kindResult, "MB", agent[i]+guard[i]).allAtMost(20)
-		b.rec.add(name, "at most, "+when, kindPhase, "MB", most[i])
-		b.rec.add(name, "agent PSS, "+when, kindPhase, "MB", agent[i])
-		b.rec.add(name, "guard PSS, "+when, kindPhase, "MB", guard[i])
+		b.results.add(name, "memory per node, PSS, "+when, kindResult, "MB", agent[i]+guard[i]).allAtMost(20)
+		b.results.add(name, "at most, "+when, kindPhase, "MB", most[i])
+		b.results.add(name, "agent PSS, "+when, kindPhase, "MB", agent[i])
+		b.results.add(name, "guard PSS, "+when, kindPhase, "MB", guard[i])
 	}
 	return ctx.Err()
 }
@@ -83,7 +83,7 @@ func (b *bench) recordMemory(ctx context.Context, name, when string, c *cluster,
 // openStatusPage subscribes to the status page's event stream until ctx is done. It returns the load time and size of the initial
 // history.
 func (n *node) openStatusPage(ctx context.Context) (took time.Duration, size int, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/ui", n.API), nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/ui", n.APIPort), nil)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -135,7 +135,7 @@ func (c *cluster) fillEventLogs() error {
 		}
 	}
 	for _, n := range c.nodes {
-		dir := n.Data + ".pgregent"
+		dir := n.DataDir + ".pgregent"
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}

@@ -20,15 +20,15 @@ const (
 	sampleRounds   = 3
 )
 
-// synchronous measures the overhead of managed quorum replication over plain PostgreSQL with the same standbys, and the
+// measureSynchronous measures the overhead of managed quorum replication over plain PostgreSQL with the same standbys, and the
 // write outage when the set of standbys changes.
-func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
-	if err := c.configure(ctx, `{"synchronous_mode":"quorum","synchronous_node_count":1}`, "ANY 1 ("); err != nil {
+func measureSynchronous(ctx context.Context, b *bench, name string, c *cluster) error {
+	if err := c.patchConfig(ctx, `{"synchronous_mode":"quorum","synchronous_node_count":1}`, "ANY 1 ("); err != nil {
 		return err
 	}
 	c.writer.Stop()
 	defer func() { // later scenarios use asynchronous replication
-		_ = c.configure(context.WithoutCancel(ctx), `{"synchronous_mode":null,"synchronous_node_count":null}`, "")
+		_ = c.patchConfig(context.WithoutCancel(ctx), `{"synchronous_mode":null,"synchronous_node_count":null}`, "")
 	}()
 	var servers []*probe
 	for _, n := range c.nodes {
@@ -41,7 +41,7 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 		}
 	}()
 	for i := range busySessions {
-		w, err := lab.StartWriter(ctx, primaryOf(servers), fmt.Sprintf("hurried%d", i+1), 0, retryDelay)
+		w, err := lab.StartWriter(ctx, dialPrimary(servers), fmt.Sprintf("hurried%d", i+1), 0, retryDelay)
 		if err != nil {
 			return err
 		}
@@ -50,27 +50,27 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 	lab.Sleep(ctx, time.Second) // warm-up
 	var with, without float64
 	for range sampleRounds {
-		with += rate(ctx, all)
-		if err := c.withoutDaemons(ctx, func() { without += rate(ctx, all) }); err != nil {
+		with += measureWriteRate(ctx, all)
+		if err := c.withDaemonsSuspended(ctx, func() { without += measureWriteRate(ctx, all) }); err != nil {
 			return err
 		}
 	}
-	b.rec.add(name, "bare", kindBaseline, "/s", without/sampleRounds).Note = "the daemons frozen, the same synchronous_standby_names"
-	b.rec.add(name, "transactions", kindResult, "/s", with/sampleRounds).compareWith("bare")
-	b.rec.add(name, "of the bare rate", kindResult, "%", 100*with/without).medianAtLeast(95)
+	b.results.add(name, "bare", kindBaseline, "/s", without/sampleRounds).Note = "the daemons frozen, the same synchronous_standby_names"
+	b.results.add(name, "transactions", kindResult, "/s", with/sampleRounds).compareWith("bare")
+	b.results.add(name, "of the bare rate", kindResult, "%", 100*with/without).medianAtLeast(95)
 	for _, count := range []string{"2", "1"} {
 		began := time.Now()
-		if err := c.configure(ctx, `{"synchronous_node_count":`+count+`}`, "ANY "+count+" ("); err != nil {
+		if err := c.patchConfig(ctx, `{"synchronous_node_count":`+count+`}`, "ANY "+count+" ("); err != nil {
 			return err
 		}
 		lab.Sleep(ctx, time.Second) // the measurement period
-		b.rec.add(name, "write outage while the synchronous standbys change", kindResult, "s", longestGap(all, began).Seconds()).medianAtMost(0.1)
+		b.results.add(name, "write outage while the synchronous standbys change", kindResult, "s", longestGap(all, began).Seconds()).medianAtMost(0.1)
 	}
 	return nil
 }
 
-// configure patches the dynamic configuration and waits until the primary's synchronous_standby_names matches names.
-func (c *cluster) configure(ctx context.Context, settings, names string) error {
+// patchConfig patches the dynamic configuration and waits until the primary's synchronous_standby_names matches names.
+func (c *cluster) patchConfig(ctx context.Context, settings, names string) error {
 	l := c.leader()
 	if l == nil {
 		return errors.New("the cluster has no leader")
@@ -91,15 +91,15 @@ func (c *cluster) configure(ctx context.Context, settings, names string) error {
 	}), err)
 }
 
-// withoutDaemons calls do while the agents and guards are suspended. It pauses the cluster first so that nothing is
+// withDaemonsSuspended calls do while the agents and guards are suspended. It pauses the cluster first so that nothing is
 // fenced.
-func (c *cluster) withoutDaemons(ctx context.Context, do func()) error {
-	if err := c.pause(ctx, true); err != nil {
+func (c *cluster) withDaemonsSuspended(ctx context.Context, do func()) error {
+	if err := c.setPaused(ctx, true); err != nil {
 		return err
 	}
 	signal := func(s syscall.Signal) {
 		for _, n := range c.nodes {
-			for _, pid := range append(n.agents(), n.Guards()...) {
+			for _, pid := range append(n.agentPIDs(), n.GuardPIDs()...) {
 				_ = syscall.Kill(pid, s)
 			}
 		}
@@ -107,11 +107,11 @@ func (c *cluster) withoutDaemons(ctx context.Context, do func()) error {
 	signal(syscall.SIGSTOP)
 	do()
 	signal(syscall.SIGCONT)
-	return c.pause(ctx, false)
+	return c.setPaused(ctx, false)
 }
 
-// pause enters or leaves maintenance mode and waits until every member reports the change.
-func (c *cluster) pause(ctx context.Context, on bool) error {
+// setPaused enters or leaves maintenance mode and waits until every member reports the change.
+func (c *cluster) setPaused(ctx context.Context, on bool) error {
 	code, body, err := c.nodes[0].Request(ctx, http.MethodPatch, "/config", fmt.Sprintf(`{"pause":%t}`, on))
 	if err != nil || code != http.StatusOK {
 		return errors.Join(err, fmt.Errorf("PATCH /config: %d %s", code, body))
@@ -127,15 +127,15 @@ func (c *cluster) pause(ctx context.Context, on bool) error {
 	})
 }
 
-// rate measures the total writes per second.
-func rate(ctx context.Context, all []*lab.Writer) float64 {
+// measureWriteRate measures the total writes per second.
+func measureWriteRate(ctx context.Context, all []*lab.Writer) float64 {
 	sum, began := 0, time.Now()
 	for _, w := range all {
-		sum -= len(w.Acks())
+		sum -= len(w.AckTimes())
 	}
 	lab.Sleep(ctx, sampleDuration)
 	for _, w := range all {
-		sum += len(w.Acks())
+		sum += len(w.AckTimes())
 	}
 	return float64(sum) / time.Since(began).Seconds()
 }
@@ -144,7 +144,7 @@ func rate(ctx context.Context, all []*lab.Writer) float64 {
 func longestGap(all []*lab.Writer, since time.Time) (longest time.Duration) {
 	var acks []time.Time
 	for _, w := range all {
-		ownAcks := w.Acks()
+		ownAcks := w.AckTimes()
 		from, _ := slices.BinarySearchFunc(ownAcks, since, time.Time.Compare)
 		acks = append(acks, ownAcks[max(from-1, 0):]...)
 	}

@@ -14,14 +14,14 @@ import (
 // writer inserts rows continuously and measures the gaps between acknowledgements.
 type writer struct {
 	*lab.Writer
-	load []*lab.Writer // background sessions with their own tables; their gaps are not measured
+	loadWriters []*lab.Writer // background sessions with their own tables; their gaps are not measured
 }
 
 // Delays after a successful and after a failed write. The measured session retries at once so that it adds little to an
 // outage. Background sessions behave like typical applications.
 const (
-	pace, retryDelay         = time.Millisecond, time.Millisecond
-	loadPace, loadRetryDelay = 5 * time.Millisecond, 50 * time.Millisecond
+	writeInterval, retryDelay         = time.Millisecond, time.Millisecond
+	loadWriteInterval, loadRetryDelay = 5 * time.Millisecond, 50 * time.Millisecond
 )
 
 // startWriter starts the measured session and load background sessions on the current primary. It returns once writes
@@ -29,27 +29,27 @@ const (
 func startWriter(ctx context.Context, load int, servers ...*probe) (*writer, error) {
 	w := &writer{}
 	for i := range load {
-		l, err := lab.StartWriter(ctx, primaryOf(servers), fmt.Sprintf("load%d", i+1), loadPace, loadRetryDelay)
+		l, err := lab.StartWriter(ctx, dialPrimary(servers), fmt.Sprintf("load%d", i+1), loadWriteInterval, loadRetryDelay)
 		if err != nil {
 			w.stopLoad()
 			return nil, err
 		}
-		w.load = append(w.load, l)
+		w.loadWriters = append(w.loadWriters, l)
 	}
-	l, err := lab.StartWriter(ctx, primaryOf(servers), "bench", pace, retryDelay)
+	l, err := lab.StartWriter(ctx, dialPrimary(servers), "bench", writeInterval, retryDelay)
 	if err != nil {
 		w.stopLoad()
 		return nil, err
 	}
 	w.Writer = l
-	return w, lab.Await(ctx, 10*time.Second, "writes succeed", func() bool { return len(w.Acks()) > 50 })
+	return w, lab.Await(ctx, 10*time.Second, "writes succeed", func() bool { return len(w.AckTimes()) > 50 })
 }
 
 var errNoPrimary = errors.New("no server accepts writes")
 
-// primaryOf dials the server that the probes report as primary, like a proxy. Trying every server would repeatedly fork
+// dialPrimary dials the server that the probes report as primary, like a proxy. Trying every server would repeatedly fork
 // backends on the replicas, which dominates the measurement where forking is expensive.
-func primaryOf(servers []*probe) lab.Dial {
+func dialPrimary(servers []*probe) lab.Dial {
 	return func(ctx context.Context) (*pgx.Conn, error) {
 		for _, p := range servers {
 			if p.current().role == rolePrimary {
@@ -61,7 +61,7 @@ func primaryOf(servers []*probe) lab.Dial {
 }
 
 func (w *writer) stopLoad() {
-	for _, l := range w.load {
+	for _, l := range w.loadWriters {
 		l.Stop()
 	}
 }
@@ -72,15 +72,15 @@ func (w *writer) Stop() {
 	w.stopLoad()
 }
 
-// Lost counts the acknowledged writes of all sessions that the primary does not have.
-func (w *writer) Lost(ctx context.Context) (int, error) {
-	sum, err := w.Writer.Lost(ctx)
-	for _, l := range w.load {
+// LostWrites counts the acknowledged writes of all sessions that the primary does not have.
+func (w *writer) LostWrites(ctx context.Context) (int, error) {
+	sum, err := w.Writer.LostWrites(ctx)
+	for _, l := range w.loadWriters {
 		if err != nil {
 			return 0, err
 		}
 		var lost int
-		lost, err = l.Lost(ctx)
+		lost, err = l.LostWrites(ctx)
 		sum += lost
 	}
 	return sum, err
@@ -91,13 +91,13 @@ func (c *cluster) startWriter(ctx context.Context) (err error) {
 	for _, n := range c.nodes {
 		servers = append(servers, n.probe)
 	}
-	c.writer, err = startWriter(ctx, c.b.load, servers...)
+	c.writer, err = startWriter(ctx, c.b.loadSessions, servers...)
 	return err
 }
 
-// gap returns the longest interval between two acknowledgements that ended after since.
-func (w *writer) gap(since time.Time) (from, to time.Time) {
-	acks := w.Acks()
+// longestGap returns the longest interval between two acknowledgements that ended after since.
+func (w *writer) longestGap(since time.Time) (from, to time.Time) {
+	acks := w.AckTimes()
 	for i := 1; i < len(acks); i++ {
 		if acks[i].After(since) && acks[i].Sub(acks[i-1]) > to.Sub(from) {
 			from, to = acks[i-1], acks[i]
@@ -108,5 +108,5 @@ func (w *writer) gap(since time.Time) (from, to time.Time) {
 
 // awaitWrites waits until enough writes were acknowledged after since to consider an outage over.
 func (w *writer) awaitWrites(ctx context.Context, since time.Time, within time.Duration) error {
-	return lab.Await(ctx, within, "writes succeed again", func() bool { return w.Flowing(since) })
+	return lab.Await(ctx, within, "writes succeed again", func() bool { return w.HasResumed(since) })
 }

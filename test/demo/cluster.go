@@ -37,7 +37,7 @@ func newCluster(root, bin, pg string) (*cluster, error) {
 		return nil, err
 	}
 	c.conf = lab.Config{
-		Scope: "demo", Etcd: c.etcd.Addr, PG: pg, TTL: 8, LoopWait: 2, Retry: 3,
+		Scope: "demo", EtcdAddr: c.etcd.Addr, PGBinDir: pg, TTL: 8, LoopWait: 2, RetryTimeout: 3,
 		Parameters: [][2]string{{"shared_buffers", "32MB"}},
 		Command:    func(file string) []string { return []string{program, "run", file} },
 	}
@@ -52,9 +52,9 @@ func newCluster(root, bin, pg string) (*cluster, error) {
 	return c, nil
 }
 
-// send sends a signal to agent, guard and PostgreSQL of a node.
-func send(n *lab.Node, s syscall.Signal) {
-	for _, pid := range append(n.Servers(), n.Guards()...) {
+// signalNode sends a signal to agent, guard and PostgreSQL of a node.
+func signalNode(n *lab.Node, s syscall.Signal) {
+	for _, pid := range append(n.ServerPIDs(), n.GuardPIDs()...) {
 		_ = syscall.Kill(pid, s)
 	}
 	if pid := n.PID(); pid != 0 { // 0 would signal our own process group
@@ -68,7 +68,7 @@ func (c *cluster) close() {
 		c.writer.Stop()
 	}
 	for _, n := range c.nodes {
-		n.Lose()
+		n.KillMachine()
 	}
 	c.etcd.Kill()
 }
@@ -77,7 +77,7 @@ func (c *cluster) close() {
 func (c *cluster) status(ctx context.Context, n *lab.Node) (s rest.Status, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	s, err := c.client.Status(ctx, fmt.Sprintf("http://127.0.0.1:%d/patroni", n.API))
+	s, err := c.client.Status(ctx, fmt.Sprintf("http://127.0.0.1:%d/patroni", n.APIPort))
 	return s, err == nil && s.Pgregent != nil
 }
 
@@ -108,8 +108,8 @@ func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) error 
 	})
 }
 
-// switchover requests a switchover to the best candidate.
-func switchover(ctx context.Context, l *lab.Node) error {
+// requestSwitchover requests a switchover to the best candidate.
+func requestSwitchover(ctx context.Context, l *lab.Node) error {
 	code, b, err := l.Request(ctx, http.MethodPost, "/switchover", fmt.Sprintf(`{"leader":%q}`, l.Name))
 	if err == nil && code != http.StatusOK {
 		err = fmt.Errorf("switchover: %d %s", code, b)
@@ -120,6 +120,6 @@ func switchover(ctx context.Context, l *lab.Node) error {
 // printLogTails prints the last lines of each daemon's log.
 func (c *cluster) printLogTails(w io.Writer) {
 	for _, n := range c.nodes {
-		fmt.Fprintf(w, "--- log of %s\n%s\n", n.Name, n.Tail(25))
+		fmt.Fprintf(w, "--- log of %s\n%s\n", n.Name, n.LogTail(25))
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
-// live displays the cluster's state and handles key presses.
-func (c *cluster) live(ctx context.Context) error {
+// runInteractive displays the cluster's state and handles key presses.
+func (c *cluster) runInteractive(ctx context.Context) error {
 	fmt.Println("starting three nodes ...")
 	began := time.Now()
 	if err := c.awaitHealthy(ctx, 60*time.Second); err != nil {
@@ -69,17 +69,17 @@ func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	}
 	switch k {
 	case 'k':
-		l.Lose()
+		l.KillMachine()
 		return "killed the machine of " + l.Name + " (r restarts it)"
 	case 'p':
-		_ = syscall.Kill(lab.Postmaster(l.Data), syscall.SIGKILL)
+		_ = syscall.Kill(lab.PostmasterPID(l.DataDir), syscall.SIGKILL)
 		return "killed PostgreSQL on " + l.Name
 	case 'f':
-		send(l, syscall.SIGSTOP)
-		time.AfterFunc(16*time.Second, func() { send(l, syscall.SIGCONT) })
+		signalNode(l, syscall.SIGSTOP)
+		time.AfterFunc(16*time.Second, func() { signalNode(l, syscall.SIGCONT) })
 		return "froze " + l.Name + " for 16 s, twice its ttl"
 	case 's':
-		go func() { _ = switchover(ctx, l) }()
+		go func() { _ = requestSwitchover(ctx, l) }()
 		return "switching over from " + l.Name
 	case 'r':
 		for _, n := range c.nodes {
@@ -124,9 +124,9 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 		}
 		fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4d %-10s %s\r\n", n.Name, role, state, s.Timeline, lag, s.Pgregent.Reason)
 	}
-	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n", c.writer.rate(),
-		roundDuration(c.writer.outage(since)), message)
-	fmt.Fprintf(&b, "  status page: http://127.0.0.1:%d/ui (every member serves it)\r\n", c.nodes[0].API)
+	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n", c.writer.writesPerSecond(),
+		roundDuration(c.writer.longestOutage(since)), message)
+	fmt.Fprintf(&b, "  status page: http://127.0.0.1:%d/ui (every member serves it)\r\n", c.nodes[0].APIPort)
 	b.WriteString("\r\n  k kill the leader's machine   p kill its PostgreSQL   f freeze it   r restart a stopped " +
 		"node   s switch over   q quit\r\n")
 	_, _ = os.Stdout.WriteString(b.String())

@@ -29,17 +29,17 @@ func run() error {
 	flag.Parse()
 	if *pg == "" {
 		var err error
-		if *pg, err = lab.PostgreSQL(); err != nil {
+		if *pg, err = lab.PostgreSQLBinDir(); err != nil {
 			return err
 		}
 	}
 	if os.Geteuid() == 0 {
-		return asUser(*bin, *pg)
+		return reexecUnprivileged(*bin, *pg)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	// Become a subreaper, so that servers orphaned by a killed daemon are reaped.
-	if err := lab.Adopt(); err != nil {
+	if err := lab.BecomeSubreaper(); err != nil {
 		return err
 	}
 	root, err := os.MkdirTemp("", "pgregent-demo")
@@ -53,18 +53,18 @@ func run() error {
 	}
 	defer c.close()
 	if term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd())) {
-		return c.live(ctx)
+		return c.runInteractive(ctx)
 	}
-	err = c.tour(ctx)
+	err = c.runTour(ctx)
 	if err != nil {
 		c.printLogTails(os.Stderr)
 	}
 	return err
 }
 
-// asUser re-executes the command as an unprivileged user.
-func asUser(bin, pg string) error {
-	code, err := lab.AsUser(lab.Programs(bin), func(dir string) []string { return []string{"-bin", dir, "-pg", pg} })
+// reexecUnprivileged re-executes the command as an unprivileged user.
+func reexecUnprivileged(bin, pg string) error {
+	code, err := lab.ReexecUnprivileged(lab.ProgramPaths(bin), func(dir string) []string { return []string{"-bin", dir, "-pg", pg} })
 	if err == nil && code != 0 {
 		err = fmt.Errorf("exit status %d", code)
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
-// step is an action on the leader. In its description, OLD and NEW stand for the leader before and after.
-type step struct {
-	name, what string
-	maxOutage  time.Duration // maximum write outage
-	do         func(l *lab.Node) error
+// tourStep is an action on the leader. In its description, OLD and NEW stand for the leader before and after.
+type tourStep struct {
+	name, description string
+	maxOutage         time.Duration // maximum write outage
+	do                func(l *lab.Node) error
 }
 
-// tour runs the scripted failures in order. It returns an error if a step fails.
-func (c *cluster) tour(ctx context.Context) error {
+// runTour runs the scripted failures in order. It returns an error if a step fails.
+func (c *cluster) runTour(ctx context.Context) error {
 	began := time.Now()
 	fmt.Println("three pgregent nodes, one etcd server, one client that inserts continuously; ttl 8 s, asynchronous replication")
 	if err := c.awaitHealthy(ctx, 30*time.Second); err != nil {
@@ -30,15 +30,15 @@ func (c *cluster) tour(ctx context.Context) error {
 		return err
 	}
 	if err := lab.Await(ctx, 10*time.Second, "writes succeed", func() bool {
-		return c.writer.Flowing(began)
+		return c.writer.HasResumed(began)
 	}); err != nil {
 		return err
 	}
-	for _, s := range []step{
-		{"switchover", "from OLD to NEW", 2 * time.Second, func(l *lab.Node) error { return switchover(ctx, l) }},
+	for _, s := range []tourStep{
+		{"switchover", "from OLD to NEW", 2 * time.Second, func(l *lab.Node) error { return requestSwitchover(ctx, l) }},
 		{"PostgreSQL killed", "on OLD, restarted in place", 3 * time.Second, func(l *lab.Node) error {
 			defer lab.Sleep(ctx, 50*time.Millisecond) // Backends briefly outlive the postmaster and still commit.
-			return syscall.Kill(lab.Postmaster(l.Data), syscall.SIGKILL)
+			return syscall.Kill(lab.PostmasterPID(l.DataDir), syscall.SIGKILL)
 		}},
 		{"leader stopped", "OLD shut down gracefully and handed over", 3 * time.Second, func(l *lab.Node) error {
 			return l.Stop(30 * time.Second)
@@ -53,7 +53,7 @@ func (c *cluster) tour(ctx context.Context) error {
 			return err
 		}
 	}
-	missing, err := c.writer.Lost(ctx)
+	missing, err := c.writer.LostWrites(ctx)
 	if err != nil {
 		return err
 	}
@@ -69,15 +69,15 @@ func (c *cluster) tour(ctx context.Context) error {
 }
 
 func (c *cluster) loseMachine(ctx context.Context) error {
-	l, text, err := c.runStep(ctx, step{"machine failure", "OLD killed, NEW promoted",
+	l, text, err := c.runStep(ctx, tourStep{"machine failure", "OLD killed, NEW promoted",
 		10 * time.Second, func(l *lab.Node) error {
-			l.Lose()
+			l.KillMachine()
 			return nil
 		}})
 	if err != nil {
 		return err
 	}
-	missing, err := c.writer.Lost(ctx)
+	missing, err := c.writer.LostWrites(ctx)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func printStep(step, format string, args ...any) {
 func roundDuration(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
 
 // runStep runs a step and waits until writes resume. It returns the previous leader and a description of the outcome.
-func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string, err error) {
+func (c *cluster) runStep(ctx context.Context, s tourStep) (l *lab.Node, text string, err error) {
 	if err := lab.AwaitFailsafeList(ctx, c.nodes); err != nil {
 		return nil, "", err
 	}
@@ -110,11 +110,11 @@ func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string
 	}
 	again := time.Now()
 	if err := lab.Await(ctx, s.maxOutage+20*time.Second, "writes succeed again", func() bool {
-		return c.writer.Flowing(again)
+		return c.writer.HasResumed(again)
 	}); err != nil {
 		return nil, "", err
 	}
-	outage := c.writer.outage(began)
+	outage := c.writer.longestOutage(began)
 	if outage > s.maxOutage {
 		return nil, "", fmt.Errorf("the write outage was %v, more than %v", roundDuration(outage), s.maxOutage)
 	}
@@ -122,7 +122,7 @@ func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string
 	if next == nil {
 		return nil, "", errors.New("the cluster has no leader")
 	}
-	return l, fmt.Sprintf("%s, write outage %v", strings.NewReplacer("OLD", l.Name, "NEW", next.Name).Replace(s.what),
+	return l, fmt.Sprintf("%s, write outage %v", strings.NewReplacer("OLD", l.Name, "NEW", next.Name).Replace(s.description),
 		roundDuration(outage)), nil
 }
 

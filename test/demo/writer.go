@@ -14,9 +14,9 @@ type writer struct{ *lab.Writer }
 func (c *cluster) startWriter(ctx context.Context) error {
 	var ports []int
 	for _, n := range c.nodes {
-		ports = append(ports, n.Port)
+		ports = append(ports, n.PGPort)
 	}
-	w, err := lab.StartWriter(ctx, lab.AnyOf("127.0.0.1", ports, "password="+c.conf.Password()), "demo",
+	w, err := lab.StartWriter(ctx, lab.DialReadWrite("127.0.0.1", ports, "password="+c.conf.Password()), "demo",
 		2*time.Millisecond, 4*time.Millisecond)
 	if err == nil {
 		c.writer = &writer{w}
@@ -24,9 +24,9 @@ func (c *cluster) startWriter(ctx context.Context) error {
 	return err
 }
 
-// outage returns the longest period without an acknowledgement after since, including an ongoing one.
-func (w *writer) outage(since time.Time) time.Duration {
-	acks := w.Acks()
+// longestOutage returns the longest period without an acknowledgement after since, including an ongoing one.
+func (w *writer) longestOutage(since time.Time) time.Duration {
+	acks := w.AckTimes()
 	last, longest := since, time.Duration(0)
 	for i := len(acks) - 1; i > 0 && acks[i].After(since); i-- {
 		longest = max(longest, acks[i].Sub(acks[i-1]))
@@ -37,9 +37,9 @@ func (w *writer) outage(since time.Time) time.Duration {
 	return max(longest, time.Since(last))
 }
 
-// rate returns the number of writes acknowledged in the last second.
-func (w *writer) rate() int {
-	acks := w.Acks()
+// writesPerSecond returns the number of writes acknowledged in the last second.
+func (w *writer) writesPerSecond() int {
+	acks := w.AckTimes()
 	n := 0
 	for i := len(acks) - 1; i >= 0 && time.Since(acks[i]) < time.Second; i-- {
 		n++

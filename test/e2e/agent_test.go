@@ -22,7 +22,7 @@ func TestAgentKilled(t *testing.T) {
 	}
 	for name, mode := range map[string]string{"asynchronous": "", "quorum": "\n    synchronous_mode: quorum"} {
 		t.Run(name, func(t *testing.T) {
-			c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + mode, Scope: name})
+			c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, BootstrapDCS: fastConfig + mode, Scope: name})
 			c.StartAll()
 			c.AwaitReady()
 			load := []*rig.Writer{c.StartWriter(), c.StartWriter(), c.StartWriter()}
@@ -31,11 +31,11 @@ func TestAgentKilled(t *testing.T) {
 			for range rounds {
 				old, began := c.AwaitReady(), time.Now()
 				old.Kill()
-				other := c.StartWriterOn(c.Others(old))
-				elsewhere = append(elsewhere, other.First().Sub(began).Round(time.Millisecond))
+				other := c.StartWriterOn(c.OtherNodes(old))
+				elsewhere = append(elsewhere, other.FirstAckAt().Sub(began).Round(time.Millisecond))
 				other.Stop()
-				outages = append(outages, w.Outage(began, 40*time.Second).Round(time.Millisecond))
-				require.Zero(t, w.Lost())
+				outages = append(outages, w.AwaitLongestOutage(began, 40*time.Second).Round(time.Millisecond))
+				require.Zero(t, w.LostWrites())
 				old.Start()
 			}
 			t.Logf("agent not restarted: writes resumed on another member after %v, outage %v", elsewhere, outages)
@@ -49,31 +49,31 @@ func TestAgentKilled(t *testing.T) {
 				old.Kill()
 				old.Start()
 				back := rig.Eventually(t, 10*time.Second, "the agent responds", func() bool {
-					pid, _ := fence.AgentPID(t.Context(), old.Data+".pgregent")
+					pid, _ := fence.AgentPID(t.Context(), old.DataDir+".pgregent")
 					return pid != 0
 				})
 				if back > 800*time.Millisecond {
 					t.Logf("the agent took %v to start; the machine is busy", back)
 					continue
 				}
-				rig.Eventually(t, 10*time.Second, "the member is the leader again", old.Primary)
-				outages = append(outages, w.Outage(began, 20*time.Second).Round(time.Millisecond))
+				rig.Eventually(t, 10*time.Second, "the member is the leader again", old.IsPrimary)
+				outages = append(outages, w.AwaitLongestOutage(began, 20*time.Second).Round(time.Millisecond))
 				require.Equal(t, failures, w.Failures(), "a write failed")
 			}
 			t.Logf("agent restarted: longest gap between commits %v", outages)
 
 			old, failures := c.AwaitReady(), w.Failures()
-			server := old.Postmaster()
+			server := old.PostmasterPID()
 			require.NoError(t, old.Cmd.Process.Signal(syscall.SIGUSR2)) // detach: an announced exit
 			old.Wait(20 * time.Second)
 			rig.Sleep(t.Context(), 2*time.Second) // how long the agent is down
 			old.Start()
-			rig.Eventually(t, 10*time.Second, "the member is the leader again", old.Primary)
-			require.Equal(t, []int{server, failures}, []int{old.Postmaster(), w.Failures()}, "the leader must not change")
+			rig.Eventually(t, 10*time.Second, "the member is the leader again", old.IsPrimary)
+			require.Equal(t, []int{server, failures}, []int{old.PostmasterPID(), w.Failures()}, "the leader must not change")
 
 			for _, w := range load {
 				w.Stop()
-				require.Zero(t, w.Lost())
+				require.Zero(t, w.LostWrites())
 			}
 		})
 	}

@@ -25,7 +25,7 @@ func TestRestoreToAnyPointInTime(t *testing.T) {
 	gate := filepath.Join(dir, "open")
 	require.NoError(t, os.WriteFile(gate, nil, 0o600))
 	// The archive_command refuses to overwrite a file, as the PostgreSQL manual recommends.
-	r.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: "\n    ttl: 4\n    loop_wait: 1\n    retry_timeout: 1",
+	r.Cluster = rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: "\n    ttl: 4\n    loop_wait: 1\n    retry_timeout: 1",
 		Parameters: []string{`archive_mode: "on"`,
 			fmt.Sprintf(`archive_command: "test -f %s && test ! -f %[2]s/%%f && cp %%p %[2]s/%%f"`, gate, r.archive)}})
 	r.StartAll()
@@ -39,23 +39,23 @@ func TestRestoreToAnyPointInTime(t *testing.T) {
 	for change := range 10 {
 		l := r.AwaitLeader()
 		if change%2 == 0 {
-			switchTo(t, l, r.Others(l)[0])
+			switchTo(t, l, r.OtherNodes(l)[0])
 		} else {
 			require.NoError(t, os.Remove(gate))
-			waits := filepath.Join(l.Data, "pg_wal", "archive_status", "*.ready")
+			waits := filepath.Join(l.DataDir, "pg_wal", "archive_status", "*.ready")
 			rig.Eventually(t, 20*time.Second, "WAL segments await archiving", func() bool {
 				found, _ := filepath.Glob(waits)
 				return len(found) >= 3
 			})
-			l.Lose()
-			require.NoError(t, os.RemoveAll(l.Data))
+			l.KillMachine()
+			require.NoError(t, os.RemoveAll(l.DataDir))
 			rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool { return r.Leader() != nil })
 			require.NoError(t, os.WriteFile(gate, nil, 0o600))
 			l.Start()
 		}
 		r.AwaitHealthy(30 * time.Second)
 		rig.Eventually(t, time.Minute, "the archive has the WAL that the previous leader had not archived", func() bool {
-			return strings.Contains(unwrap(run(t, "list", "-c", l.File, "--verbose")), "with no gap")
+			return strings.Contains(unwrap(run(t, "list", "-c", l.ConfigFile, "--verbose")), "with no gap")
 		})
 	}
 	ended := time.Now()
@@ -75,19 +75,19 @@ func TestRestoreToAnyPointInTime(t *testing.T) {
 func (r restorer) restoreToEvery(step time.Duration, from, to time.Time) {
 	r.t.Helper()
 	l := r.AwaitLeader()
-	d := &rig.Node{C: r.Cluster, Data: filepath.Join(filepath.Dir(r.backup), "restored"),
+	d := &rig.Node{Cluster: r.Cluster, DataDir: filepath.Join(filepath.Dir(r.backup), "restored"),
 		PGPort: postgrestest.FreePort(r.t)}
 	r.restore(d, "recovery_target_action = 'pause'", fmt.Sprintf("port = %d", d.PGPort), "archive_mode = off")
-	conf := filepath.Join(d.Data, "postgresql.auto.conf")
+	conf := filepath.Join(d.DataDir, "postgresql.auto.conf")
 	written, err := os.ReadFile(conf)
 	require.NoError(r.t, err)
 	r.t.Cleanup(func() { _ = stopServer(r, d) })
 	for at := from.Add(step); at.Before(to); at = at.Add(step) {
 		moment := at.Format("'2006-01-02 15:04:05.000000-07:00'")
 		require.NoError(r.t, os.WriteFile(conf, append(written, "recovery_target_time = "+moment+"\n"...), 0o600))
-		start := exec.Command(filepath.Join(r.Bin, "pg_ctl"), "start", "-w", "-D", d.Data, "-l", d.Data+".log")
+		start := exec.Command(filepath.Join(r.PGBinDir, "pg_ctl"), "start", "-w", "-D", d.DataDir, "-l", d.DataDir+".log")
 		if err := start.Run(); err != nil {
-			log, _ := os.ReadFile(d.Data + ".log")
+			log, _ := os.ReadFile(d.DataDir + ".log")
 			r.t.Fatalf("PostgreSQL did not start: %s", log)
 		}
 		rig.Eventually(r.t, 30*time.Second, "recovery reaches "+moment, func() bool {
@@ -102,21 +102,21 @@ func (r restorer) restoreToEvery(step time.Duration, from, to time.Time) {
 }
 
 func stopServer(r restorer, d *rig.Node) error {
-	return exec.Command(filepath.Join(r.Bin, "pg_ctl"), "stop", "-w", "-m", "fast", "-D", d.Data).Run()
+	return exec.Command(filepath.Join(r.PGBinDir, "pg_ctl"), "stop", "-w", "-m", "fast", "-D", d.DataDir).Run()
 }
 
 // TestMemberDownForADay stops a replica while far more WAL is written than its slot retains. The replica must catch up from
 // the archive automatically, without being re-cloned.
 func TestMemberDownForADay(t *testing.T) {
 	archive := t.TempDir()
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Parameters: []string{`archive_mode: "on"`,
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, Parameters: []string{`archive_mode: "on"`,
 		"archive_command: cp %p " + archive + "/%f", "max_slot_wal_keep_size: 32MB", "min_wal_size: 32MB"},
-		Extra: "  recovery_conf: {restore_command: cp " + archive + "/%f %p}\n"})
+		ExtraConfig: "  recovery_conf: {restore_command: cp " + archive + "/%f %p}\n"})
 	c.StartAll()
 	c.AwaitReady()
 	r := restorer{Cluster: c, t: t, archive: archive}
 	l := c.AwaitLeader()
-	d := c.Others(l)[0]
+	d := c.OtherNodes(l)[0]
 	r.sql(l, "CREATE TABLE t (what int)")
 	d.Stop()
 	files := number(t, "FILES", 40)
@@ -126,13 +126,13 @@ func TestMemberDownForADay(t *testing.T) {
 	}
 	r.sql(l, "CHECKPOINT")
 	require.Equal(t, "lost", r.sql(l, "SELECT wal_status FROM pg_replication_slots"))
-	before, err := os.ReadFile(d.Log())
+	before, err := os.ReadFile(d.LogPath())
 	require.NoError(t, err)
 	d.Start()
 	took := rig.Eventually(t, 5*time.Minute, "the replica streams", c.Healthy)
 	t.Logf("%d WAL segments after %v", files, took)
 	require.Equal(t, fmt.Sprint(files), r.sql(d, "SELECT count(*) FROM t"))
-	log, err := os.ReadFile(d.Log())
+	log, err := os.ReadFile(d.LogPath())
 	require.NoError(t, err)
 	require.NotRegexp(t, "task=(clone|rewind)", string(log[len(before):]))
 	rig.Eventually(t, 30*time.Second, "the member's slot retains WAL again", func() bool {

@@ -30,8 +30,8 @@ func newBackRest(t *testing.T) backRest {
 	dir := t.TempDir()
 	b := backRest{conf: filepath.Join(dir, "pgbackrest.conf")}
 	// archive_command runs in the data directory, so $PWD gives each member its own path.
-	b.restorer = restorer{t: t, archive: filepath.Join(dir, "archives"), Cluster: rig.New(t, rig.Options{PG: "15",
-		Nodes: 3, DCS: fastConfig, Parameters: []string{`archive_mode: "on"`, "archive_command: " +
+	b.restorer = restorer{t: t, archive: filepath.Join(dir, "archives"), Cluster: rig.New(t, rig.Options{PGVersion: "15",
+		Nodes: 3, BootstrapDCS: fastConfig, Parameters: []string{`archive_mode: "on"`, "archive_command: " +
 			strconv.Quote(fmt.Sprintf("test ! -e %s/archives || pgbackrest --config=%s --stanza=demo --pg1-path=$PWD archive-push %%p",
 				dir, b.conf))}})}
 	first := b.Nodes[0]
@@ -48,11 +48,11 @@ pg1-path=%[2]s
 pg1-socket-path=%[3]s
 pg1-port=%[4]d
 pg1-user=postgres
-`, dir, first.Data, b.Root, first.PGPort)), 0o600))
+`, dir, first.DataDir, b.RootDir, first.PGPort)), 0o600))
 	first.Start()
-	rig.Eventually(t, 30*time.Second, "the member is the leader", first.Primary)
+	rig.Eventually(t, 30*time.Second, "the member is the leader", first.IsPrimary)
 	b.Nodes[1].Start()
-	rig.Eventually(t, 30*time.Second, "the replica streams", b.Nodes[1].Streaming)
+	rig.Eventually(t, 30*time.Second, "the replica streams", b.Nodes[1].IsStreaming)
 	return b
 }
 
@@ -85,7 +85,7 @@ func (b backRest) fill(size int) {
 
 // methods configures a member with a single create_replica_methods entry.
 func (b backRest) methods(d *rig.Node, name string) {
-	d.Write(fmt.Sprintf("  create_replica_methods: [%s]\n  pgbackrest: {stanza: demo, config: %s}\n", name, b.conf))
+	d.WriteConfig(fmt.Sprintf("  create_replica_methods: [%s]\n  pgbackrest: {stanza: demo, config: %s}\n", name, b.conf))
 }
 
 // cost is the load that creating a replica puts on the leader.
@@ -100,7 +100,7 @@ func (b backRest) join(d *rig.Node, name string, l *load) cost {
 	b.t.Helper()
 	leader := b.AwaitLeader()
 	b.methods(d, name)
-	dropPageCache(b.t, leader.Data, filepath.Dir(b.conf))
+	dropPageCache(b.t, leader.DataDir, filepath.Dir(b.conf))
 	b.sql(leader, "CHECKPOINT")
 	before := l.sampleIO(leader)
 	rig.Eventually(b.t, 5*time.Minute, "baseline load", func() bool {
@@ -108,7 +108,7 @@ func (b backRest) join(d *rig.Node, name string, l *load) cost {
 	})
 	began := l.sampleIO(leader)
 	d.Start()
-	rig.Eventually(b.t, time.Hour, "the replica streams", d.Streaming)
+	rig.Eventually(b.t, time.Hour, "the replica streams", d.IsStreaming)
 	at := b.sql(leader, "SELECT pg_current_wal_lsn()::text")
 	rig.Eventually(b.t, time.Minute, "the replica has caught up", func() bool {
 		return b.sql(d, "SELECT pg_last_wal_replay_lsn() >= '"+at+"'") == "true"
@@ -125,7 +125,7 @@ func (b backRest) join(d *rig.Node, name string, l *load) cost {
 
 func (b backRest) remove(d *rig.Node) {
 	for _, dir := range []string{"", ".old"} { // keep the state directory
-		require.NoError(b.t, os.RemoveAll(d.Data+dir))
+		require.NoError(b.t, os.RemoveAll(d.DataDir+dir))
 	}
 }
 
@@ -194,14 +194,14 @@ func (b backRest) losesLeader() {
 	b.sql(lost, "CREATE TABLE m AS SELECT 'first' AS what")
 	b.methods(d, "pgbackrest")
 	d.Start()
-	b.beingRestored(d.Data + ".new-*")
-	lost.Lose()
+	b.beingRestored(d.DataDir + ".new-*")
+	lost.KillMachine()
 	t.Logf("failover, until the replica streams from the new leader: %v", rig.Eventually(t, 10*time.Minute, "the replica streams", func() bool {
 		l := b.Leader()
-		return l != nil && l != lost && d.Streaming()
+		return l != nil && l != lost && d.IsStreaming()
 	}))
 	require.Equal(t, "first", b.sql(d, "SELECT what FROM m"))
-	log, err := os.ReadFile(d.Log())
+	log, err := os.ReadFile(d.LogPath())
 	require.NoError(t, err)
 	_, last, _ := strings.Cut(string(log[bytes.LastIndex(log, []byte("starting pgregent")):]), "\n")
 	require.Equal(t, 1, strings.Count(last, "task started member=pg3 task=clone"), "the backup must not be restored twice: %s", last)
@@ -229,13 +229,13 @@ func (b backRest) copyLosesLeader() {
 	rig.Eventually(t, time.Minute, "the WAL is archived", func() bool {
 		return b.sql(l, "SELECT coalesce(last_archived_wal, '') >= '"+last+"' FROM pg_stat_archiver") == "true"
 	})
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig, Scope: "copy"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig, Scope: "copy"})
 	d := c.Nodes[0]
-	d.Replace("  initdb:", fmt.Sprintf("  method: pgbackrest\n  pgbackrest: {stanza: demo, config: %s, target_time: %q}\n  initdb:",
+	d.ReplaceInConfig("  initdb:", fmt.Sprintf("  method: pgbackrest\n  pgbackrest: {stanza: demo, config: %s, target_time: %q}\n  initdb:",
 		b.conf, at))
 	d.Start()
-	b.beingRestored(d.Data)
-	l.Lose()
-	t.Logf("the new cluster has a leader after %v", rig.Eventually(t, 10*time.Minute, "the member is the leader", d.Primary))
+	b.beingRestored(d.DataDir)
+	l.KillMachine()
+	t.Logf("the new cluster has a leader after %v", rig.Eventually(t, 10*time.Minute, "the member is the leader", d.IsPrimary))
 	require.Equal(t, "first second", b.sql(d, "SELECT string_agg(what, ' ' ORDER BY what) FROM m"))
 }

@@ -50,7 +50,7 @@ func awaitSQL(t *testing.T, conn *pgx.Conn, condition string) {
 func requireLogged(t *testing.T, node *rig.Node, pattern string) {
 	t.Helper()
 	rig.Eventually(t, time.Minute, node.Name+" logs a warning with "+pattern, func() bool {
-		log, _ := os.ReadFile(node.Log())
+		log, _ := os.ReadFile(node.LogPath())
 		return regexp.MustCompile("WARN.*" + pattern).Match(log)
 	})
 }
@@ -60,11 +60,11 @@ func requireLogged(t *testing.T, node *rig.Node, pattern string) {
 //
 //make:ci
 func TestReportBlocksReplay(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    synchronous_mode: on",
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    synchronous_mode: on",
 		Parameters: []string{"max_standby_streaming_delay: -1"}})
 	c.StartAll()
 	primary := c.AwaitReady()
-	standby := c.Others(primary)[0]
+	standby := c.OtherNodes(primary)[0]
 	admin := openSession(t, primary, "")
 	report := openSession(t, standby, "application_name=report")
 	w := c.StartWriter()
@@ -81,10 +81,10 @@ func TestReportBlocksReplay(t *testing.T) {
 	runSQL(t, report, "SELECT 1")
 
 	began := time.Now()
-	primary.Lose()
-	rig.Eventually(t, time.Minute, "the standby is promoted", standby.Primary)
-	t.Logf("failover with blocked replay: promoted after %v, outage %v", time.Since(began), w.Outage(began, time.Minute))
-	require.Zero(t, w.Lost())
+	primary.KillMachine()
+	rig.Eventually(t, time.Minute, "the standby is promoted", standby.IsPrimary)
+	t.Logf("failover with blocked replay: promoted after %v, outage %v", time.Since(began), w.AwaitLongestOutage(began, time.Minute))
+	require.Zero(t, w.LostWrites())
 	requireLogged(t, standby, "application_name=report")
 }
 
@@ -100,12 +100,12 @@ func TestLeaderWithoutInodes(t *testing.T) {
 	dir := filepath.Join(disk, "inodes")
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "junk"), 0o700))
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Dir: func(name string) string {
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, DataParentDir: func(name string) string {
 		return map[string]string{"pg1": dir}[name]
 	}})
 	primary, standby := c.Nodes[0], c.Nodes[1]
 	primary.Start()
-	rig.Eventually(t, time.Minute, "pg1 is the primary", primary.Primary)
+	rig.Eventually(t, time.Minute, "pg1 is the primary", primary.IsPrimary)
 	standby.Start()
 	c.AwaitReady()
 
@@ -114,8 +114,8 @@ func TestLeaderWithoutInodes(t *testing.T) {
 		err = os.WriteFile(filepath.Join(dir, "junk", strconv.Itoa(i)), nil, 0o600)
 	}
 	require.ErrorIs(t, err, syscall.ENOSPC)
-	t.Logf("the standby is promoted after %v", rig.Eventually(t, time.Minute, "the standby is promoted", standby.Primary))
-	rig.Eventually(t, time.Minute, "the cause is reported", func() bool { return primary.Reports(problem.DiskFull, "inodes") })
+	t.Logf("the standby is promoted after %v", rig.Eventually(t, time.Minute, "the standby is promoted", standby.IsPrimary))
+	rig.Eventually(t, time.Minute, "the cause is reported", func() bool { return primary.HasProblem(problem.DiskFull, "inodes") })
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "junk")))
 	c.AwaitHealthy(90 * time.Second)
 }
@@ -125,13 +125,13 @@ func TestLeaderWithoutInodes(t *testing.T) {
 //
 //make:ci
 func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Parameters: []string{"wal_sender_timeout: 0"}})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, Parameters: []string{"wal_sender_timeout: 0"}})
 	for _, node := range c.Nodes {
-		node.Replace("parameters: {max_connections:", "parameters: {wal_level: logical, max_connections:")
+		node.ReplaceInConfig("parameters: {max_connections:", "parameters: {wal_level: logical, max_connections:")
 	}
 	c.StartAll()
 	primary := c.AwaitReady()
-	standby := c.Others(primary)[0]
+	standby := c.OtherNodes(primary)[0]
 	w := c.StartWriter()
 	hangConsumer := func(name string) {
 		conn := openSession(t, primary, "replication=database application_name="+name)
@@ -144,7 +144,7 @@ func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
 		began := time.Now()
 		code, text := primary.Post(path, body)
 		require.Equal(t, http.StatusOK, code, text)
-		outage := w.Outage(began, time.Minute)
+		outage := w.AwaitLongestOutage(began, time.Minute)
 		t.Logf("%s with hung clients: outage %v", path, outage)
 		require.Less(t, outage, unblockedOutage)
 	}
@@ -158,8 +158,8 @@ func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
 	stopped := int(openSession(t, primary, "").PgConn().PID())
 	require.NoError(t, syscall.Kill(stopped, syscall.SIGSTOP))
 	perform("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, standby.Name))
-	rig.Eventually(t, time.Minute, "the candidate is the primary", standby.Primary)
-	require.Zero(t, w.Lost())
+	rig.Eventually(t, time.Minute, "the candidate is the primary", standby.IsPrimary)
+	require.Zero(t, w.LostWrites())
 	requireLogged(t, primary, "application_name=second")
 	requireLogged(t, primary, fmt.Sprintf("pid %d ", stopped))
 }

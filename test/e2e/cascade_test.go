@@ -15,10 +15,10 @@ import (
 // roles twice, and when its upstream then fails.
 func TestPrivilegedCascade(t *testing.T) {
 	east, west := twoSites(t, postgrestest.Newest())
-	upstream := west.Others(west.standbyLeader())[0]
-	last := west.Add("pg3")
-	last.Replace("bootstrap:\n", "tags: {replicatefrom: "+upstream.Name+", nofailover: true}\nbootstrap:\n")
-	last.Replace("    shared_buffers: 16MB", "    shared_buffers: 16MB\n    recovery_min_apply_delay: 3s")
+	upstream := west.OtherNodes(west.standbyLeader())[0]
+	last := west.NewNode("pg3")
+	last.ReplaceInConfig("bootstrap:\n", "tags: {replicatefrom: "+upstream.Name+", nofailover: true}\nbootstrap:\n")
+	last.ReplaceInConfig("    shared_buffers: 16MB", "    shared_buffers: 16MB\n    recovery_min_apply_delay: 3s")
 	last.Start()
 	west.Nodes = append(west.Nodes, last)
 	west.awaitStandby(60 * time.Second)
@@ -29,14 +29,14 @@ func TestPrivilegedCascade(t *testing.T) {
 			operator(t, "demote-cluster", "-c", sites[0].file(), "--promote", sites[1].file(), "--force")
 		})
 	}
-	upstream.Lose()
+	upstream.KillMachine()
 	rig.Eventually(t, 60*time.Second, "the last replica in the cascade streams from the leader", func() bool {
-		leader := west.Others(upstream)[0]
+		leader := west.OtherNodes(upstream)[0]
 		_, body := leader.Get("/patroni")
 		return len(streams(body, last.Name)) == 1
 	})
 	west.notCopied(data)
-	log, err := os.ReadFile(last.Log())
+	log, err := os.ReadFile(last.LogPath())
 	require.NoError(t, err)
 	require.NotContains(t, string(log), "promoted independently")
 }

@@ -67,8 +67,8 @@ func TestCheckBrokenClusters(t *testing.T) {
 		t.Logf("%.1f s: %s", time.Since(began).Seconds(), fault.cause)
 	}
 
-	bundle := filepath.Join(c.Root, "bundle.tar.gz")
-	c.run("report", "--output", bundle, "--log", c.pg1.Log())
+	bundle := filepath.Join(c.RootDir, "bundle.tar.gz")
+	c.run("report", "--output", bundle, "--log", c.pg1.LogPath())
 	content, errOut, err := tool("", "tar", "-xzOf", bundle)
 	require.NoError(t, err, errOut)
 	require.Contains(t, content, "database system is ready")
@@ -80,29 +80,29 @@ func TestCheckBrokenClusters(t *testing.T) {
 // newCheckedCluster starts pg1 and pg2. The first fault starts pg3.
 func newCheckedCluster(t *testing.T) *checkedCluster {
 	c := &checkedCluster{t: t, Cluster: rig.New(t, rig.Options{
-		PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: true",
+		PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    failsafe_mode: true",
 		Parameters: []string{`archive_mode: "on"`, "wal_retrieve_retry_interval: 500ms"},
-		Etcd:       []string{"--heartbeat-interval=50", "--election-timeout=500", "--quota-backend-bytes=4194304"},
+		EtcdArgs:   []string{"--heartbeat-interval=50", "--election-timeout=500", "--quota-backend-bytes=4194304"},
 	})}
 	c.pg1, c.pg2, c.pg3 = c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	require.NoError(t, os.Mkdir(c.archive(), 0o700))
 	for _, n := range c.Nodes {
 		require.NoError(t, os.Mkdir(c.tablespace(n), 0o700))
-		n.Replace(`fsync: "off"`, fmt.Sprintf("archive_command: touch %s/%%f", c.archive())) // fsync = off is a finding
-		n.Replace("  pg_hba:", fmt.Sprintf("  basebackup: [checkpoint: fast, tablespace-mapping: %s=%s]\n  pg_hba:",
+		n.ReplaceInConfig(`fsync: "off"`, fmt.Sprintf("archive_command: touch %s/%%f", c.archive())) // fsync = off is a finding
+		n.ReplaceInConfig("  pg_hba:", fmt.Sprintf("  basebackup: [checkpoint: fast, tablespace-mapping: %s=%s]\n  pg_hba:",
 			c.tablespace(c.pg1), c.tablespace(n)))
 	}
 	c.pg1.Start()
-	rig.Eventually(t, checkWait, "there is a primary", c.pg1.Primary)
+	rig.Eventually(t, checkWait, "there is a primary", c.pg1.IsPrimary)
 	onPrimary(t, c.Cluster, "CREATE TABLESPACE ts LOCATION '"+c.tablespace(c.pg1)+"'")
 	c.pg2.Start()
 	c.awaitOK("with two members")
 	return c
 }
 
-func (c *checkedCluster) archive() string { return filepath.Join(c.Root, "backup") }
+func (c *checkedCluster) archive() string { return filepath.Join(c.RootDir, "backup") }
 func (c *checkedCluster) tablespace(n *rig.Node) string {
-	return filepath.Join(c.Root, n.Name+"-disk2")
+	return filepath.Join(c.RootDir, n.Name+"-disk2")
 }
 
 func (c *checkedCluster) faults() []brokenCluster {
@@ -149,13 +149,13 @@ func (c *checkedCluster) faults() []brokenCluster {
 		code:   "login_failed", evidence: "pg_hba.conf rejects",
 		inject: func() func() {
 			conn := c.connect(c.pg3)
-			require.NoError(t, os.WriteFile(filepath.Join(c.pg3.Data, "pg_hba.conf"), []byte("host all all all reject\n"), 0o600))
+			require.NoError(t, os.WriteFile(filepath.Join(c.pg3.DataDir, "pg_hba.conf"), []byte("host all all all reject\n"), 0o600))
 			_, err := conn.Exec(t.Context(), "SELECT pg_reload_conf()")
 			require.NoError(t, err)
 			rig.Eventually(t, checkWait, "the agent is locked out", func() bool {
 				_, err := conn.Exec(t.Context(), "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'")
 				require.NoError(t, err)
-				return c.pg3.Reports(problem.LoginFailed)
+				return c.pg3.HasProblem(problem.LoginFailed)
 			})
 			return func() { c.run("reload", c.Scope, "pg3", "--force") }
 		},
@@ -175,7 +175,7 @@ func (c *checkedCluster) faults() []brokenCluster {
 		inject: func() func() {
 			retag := func(old, with string) {
 				for _, n := range []*rig.Node{c.pg2, c.pg3} {
-					n.Replace(old, with)
+					n.ReplaceInConfig(old, with)
 					require.NoError(t, n.Cmd.Process.Signal(syscall.SIGHUP))
 				}
 			}
@@ -192,7 +192,7 @@ func (c *checkedCluster) faults() []brokenCluster {
 		code:   "cluster_paused",
 		inject: func() func() {
 			c.run("pause", "--wait")
-			postmaster := c.pg2.Postmaster()
+			postmaster := c.pg2.PostmasterPID()
 			require.NotZero(t, postmaster)
 			require.NoError(t, syscall.Kill(postmaster, syscall.SIGINT))
 			return func() { c.run("resume") }
@@ -224,11 +224,11 @@ func (c *checkedCluster) faults() []brokenCluster {
 		inject: func() func() {
 			// The check uses pg1's configuration file, and must not depend on pg1.
 			lost := []*rig.Node{c.pg1, c.pg2}
-			if c.pg3.Primary() {
+			if c.pg3.IsPrimary() {
 				lost[1] = c.pg3
 			}
 			for _, n := range lost {
-				n.Lose()
+				n.KillMachine()
 			}
 			return func() {
 				for _, n := range lost {
@@ -243,7 +243,7 @@ type checkFinding struct{ Code, Cause, Remedy string }
 
 // check runs `pgregent check`. Free disk space depends on the machine that runs the test, and is ignored.
 func (c *checkedCluster) check(format string) (status int, output string) {
-	output, errOut, err := tool("", rig.Program("pgregent"), "check", "-c", c.pg1.File, "--format", format, "--ignore", "disk_low")
+	output, errOut, err := tool("", rig.ProgramPath("pgregent"), "check", "-c", c.pg1.ConfigFile, "--format", format, "--ignore", "disk_low")
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
 		return exit.ExitCode(), output + errOut
@@ -281,7 +281,7 @@ func (c *checkedCluster) awaitOK(when string) {
 
 func (c *checkedCluster) run(args ...string) {
 	c.t.Helper()
-	out, errOut, err := tool("", rig.Program("pgregent"), append(args, "-c", c.pg1.File)...)
+	out, errOut, err := tool("", rig.ProgramPath("pgregent"), append(args, "-c", c.pg1.ConfigFile)...)
 	require.NoError(c.t, err, "%s%s", out, errOut)
 }
 
@@ -296,8 +296,8 @@ func (c *checkedCluster) connect(n *rig.Node) *pgx.Conn {
 func (c *checkedCluster) logs() map[string]string {
 	logs := map[string]string{}
 	for _, n := range c.Nodes {
-		logs[n.Name+".log"] = n.Log()
-		logs[n.Name+"-postgresql.log"] = n.ServerLog()
+		logs[n.Name+".log"] = n.LogPath()
+		logs[n.Name+"-postgresql.log"] = n.ServerLogPath()
 	}
 	return logs
 }

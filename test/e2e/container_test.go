@@ -38,36 +38,36 @@ func children(t *testing.T, pid int) (all []int) {
 // keep running when the daemon is killed, and must be shut down when the container stops, even while the cluster is
 // paused.
 func TestPrivilegedContainer(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})
 	d := c.Nodes[0]
-	d.Program = append([]string{"unshare", "--pid", "--fork", "--mount-proc", "--kill-child"}, d.Program...)
+	d.Command = append([]string{"unshare", "--pid", "--fork", "--mount-proc", "--kill-child"}, d.Command...)
 	began := time.Now()
 	c.StartAll()
 	first := children(t, d.Cmd.Process.Pid)[0]
 	daemon := children(t, first)[0]
 
-	require.NoError(t, syscall.Kill(d.Guards()[0], syscall.SIGKILL))
+	require.NoError(t, syscall.Kill(d.GuardPIDs()[0], syscall.SIGKILL))
 	rig.Eventually(t, 20*time.Second, "the member is the leader again", func() bool {
-		return d.Postmaster() != 0 && d.Primary() && slices.Equal(children(t, first), []int{daemon}) // no zombie backends
+		return d.PostmasterPID() != 0 && d.IsPrimary() && slices.Equal(children(t, first), []int{daemon}) // no zombie backends
 	})
 
-	postmaster := d.Postmaster()
+	postmaster := d.PostmasterPID()
 	rig.Eventually(t, 20*time.Second, "the daemon has run long enough for its exit not to stop the container",
 		func() bool { return time.Since(began) > 5*time.Second })
 	w := c.StartWriter()
 	killed := time.Now()
 	require.NoError(t, syscall.Kill(daemon, syscall.SIGKILL))
 	rig.Eventually(t, 10*time.Second, "the restarted daemon is the leader", func() bool {
-		return d.Primary() && !slices.Contains(children(t, first), daemon)
+		return d.IsPrimary() && !slices.Contains(children(t, first), daemon)
 	})
-	require.Less(t, w.Outage(killed, 5*time.Second), 300*time.Millisecond)
-	require.Equal(t, postmaster, d.Postmaster(), "PostgreSQL must not be restarted")
+	require.Less(t, w.AwaitLongestOutage(killed, 5*time.Second), 300*time.Millisecond)
+	require.Equal(t, postmaster, d.PostmasterPID(), "PostgreSQL must not be restarted")
 
-	run(t, "pause", "-c", d.File, "--wait")
+	run(t, "pause", "-c", d.ConfigFile, "--wait")
 	require.NoError(t, syscall.Kill(first, syscall.SIGTERM))
 	d.Wait(20 * time.Second)
-	require.Zero(t, d.Cmd.ProcessState.ExitCode(), d.Tail())
-	out, err := exec.Command(filepath.Join(c.Bin, "pg_controldata"), d.Data).Output()
+	require.Zero(t, d.Cmd.ProcessState.ExitCode(), d.LogTail())
+	out, err := exec.Command(filepath.Join(c.PGBinDir, "pg_controldata"), d.DataDir).Output()
 	require.NoError(t, err)
 	require.Regexp(t, `state: +shut down\n`, string(out))
 }

@@ -32,15 +32,15 @@ func unwrap(text string) string { return strings.Join(strings.Fields(text), " ")
 // TestCommandLine compares the output of the read-only commands byte for byte with patronictl's, on a cluster with
 // tags, a scheduled restart and switchover, and pending parameters. It also runs the commands that modify the cluster.
 func TestCommandLine(t *testing.T) {
-	patronictl := rig.Patroni(t, "patronictl")
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig})
-	c.Nodes[0].Replace("bootstrap:\n", "tags: {clonefrom: true, color: 'on', speed: 5}\nbootstrap:\n")
+	patronictl := rig.PatroniPath(t, "patronictl")
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig})
+	c.Nodes[0].ReplaceInConfig("bootstrap:\n", "tags: {clonefrom: true, color: 'on', speed: 5}\nbootstrap:\n")
 	c.StartAll()
 	ours := filepath.Join(t.TempDir(), "patronictl")
-	require.NoError(t, os.Symlink(rig.Program("pgregent"), ours))
-	file := c.Nodes[0].File
+	require.NoError(t, os.Symlink(rig.ProgramPath("pgregent"), ours))
+	file := c.Nodes[0].ConfigFile
 	leader := c.AwaitLeader()
-	replica := c.Others(leader)[0]
+	replica := c.OtherNodes(leader)[0]
 	var code int
 	var text string
 	arrange := func() {
@@ -100,7 +100,7 @@ func TestCommandLine(t *testing.T) {
 	same("query", "-m", "nobody", "-c", "select 1")
 
 	run := func(input string, args ...string) (string, error) {
-		out, errOut, err := tool(input, rig.Program("pgregent"), append(args, "-c", file)...)
+		out, errOut, err := tool(input, rig.ProgramPath("pgregent"), append(args, "-c", file)...)
 		return out + errOut, err
 	}
 	ok := func(want string, args ...string) string {
@@ -126,7 +126,7 @@ func TestCommandLine(t *testing.T) {
 	t.Run("DryRun", func(t *testing.T) {
 		before, err := c.Store.Get("config")
 		require.NoError(t, err)
-		pid := leader.Postmaster()
+		pid := leader.PostmasterPID()
 		ok("Would restart PostgreSQL on "+leader.Name+" now: it remains the leader", "restart", leader.Name, "--dry-run")
 		ok("Would stop PostgreSQL on "+replica.Name, "reinit", replica.Name, "--dry-run")
 		ok("Would shut down "+leader.Name+", promote "+replica.Name, "switchover", "--candidate",
@@ -139,8 +139,8 @@ func TestCommandLine(t *testing.T) {
 		after, err := c.Store.Get("config")
 		require.NoError(t, err)
 		require.Equal(t, before, after)
-		require.Equal(t, pid, leader.Postmaster())
-		require.True(t, leader.Primary())
+		require.Equal(t, pid, leader.PostmasterPID())
+		require.True(t, leader.IsPrimary())
 	})
 
 	t.Run("ConfigDiff", func(t *testing.T) {

@@ -47,19 +47,19 @@ func hasSyncStandby(c *rig.Cluster) bool { return len(c.State().Sync.Standbys) >
 //make:ci
 func TestStandbyIdentity(t *testing.T) {
 	const wait = 2 * time.Minute
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 1,
-		DCS: fastConfig + "\n    synchronous_mode: true\n    synchronous_mode_strict: true"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1,
+		BootstrapDCS: fastConfig + "\n    synchronous_mode: true\n    synchronous_mode_strict: true"})
 	leader := c.Nodes[0]
 	leader.Start()
-	rig.Eventually(t, wait, "there is a primary", leader.Primary)
+	rig.Eventually(t, wait, "there is a primary", leader.IsPrimary)
 	name := "orders-db-2.postgresql.production.eu-central-1.compute.internal.example"
-	standby := c.Add("pg2")
-	standby.Replace("name: pg2", "name: "+name)
+	standby := c.NewNode("pg2")
+	standby.ReplaceInConfig("name: pg2", "name: "+name)
 	standby.Start()
 	rig.Eventually(t, wait, "the standby is synchronous", func() bool { return hasSyncStandby(c) })
 	onPrimary(t, c, "CREATE TABLE t (i int)")
 
-	other := exec.Command(filepath.Join(c.Bin, "pg_receivewal"), "--synchronous", "--directory="+t.TempDir(),
+	other := exec.Command(filepath.Join(c.PGBinDir, "pg_receivewal"), "--synchronous", "--directory="+t.TempDir(),
 		fmt.Sprintf("--dbname=host=%s port=%d user=replicator password=rep-secret application_name=%s",
 			leader.Host, leader.PGPort, postgres.ApplicationName(name)))
 	require.NoError(t, other.Start())
@@ -69,13 +69,13 @@ func TestStandbyIdentity(t *testing.T) {
 	}
 	t.Cleanup(stopOther)
 	rig.Eventually(t, wait, "the name is reported and no longer counts", func() bool {
-		return leader.Reports(problem.SyncStandbyUnverified, name) && !hasSyncStandby(c) &&
+		return leader.HasProblem(problem.SyncStandbyUnverified, name) && !hasSyncStandby(c) &&
 			!strings.Contains(onPrimary(t, c, "SHOW synchronous_standby_names"), "orders-db-2")
 	})
 
 	stopOther()
 	rig.Eventually(t, wait, "the standby is synchronous again", func() bool {
-		return hasSyncStandby(c) && leader.Cleared(problem.SyncStandbyUnverified)
+		return hasSyncStandby(c) && leader.ProblemCleared(problem.SyncStandbyUnverified)
 	})
 	onPrimary(t, c, "INSERT INTO t VALUES (1)")
 }
@@ -86,35 +86,35 @@ func TestStandbyIdentity(t *testing.T) {
 //make:ci
 func TestStandbyWithoutTablespace(t *testing.T) {
 	const wait = 2 * time.Minute
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    synchronous_mode: true"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    synchronous_mode: true"})
 	leader := c.Nodes[0]
 	standby := c.Nodes[1]
-	source := filepath.Join(c.Root, "ts1")
-	mountPoint := filepath.Join(c.Root, "ts2")
+	source := filepath.Join(c.RootDir, "ts1")
+	mountPoint := filepath.Join(c.RootDir, "ts2")
 	obstacle := filepath.Join(mountPoint, "unrelated")
 	require.NoError(t, os.Mkdir(source, 0o700))
 	require.NoError(t, os.MkdirAll(obstacle, 0o700))
-	standby.Replace("  pg_hba:", fmt.Sprintf("  basebackup: [tablespace-mapping: %s=%s]\n  pg_hba:", source, mountPoint))
+	standby.ReplaceInConfig("  pg_hba:", fmt.Sprintf("  basebackup: [tablespace-mapping: %s=%s]\n  pg_hba:", source, mountPoint))
 	leader.Start()
-	rig.Eventually(t, wait, "there is a primary", leader.Primary)
+	rig.Eventually(t, wait, "there is a primary", leader.IsPrimary)
 	onPrimary(t, c, "CREATE TABLESPACE ts LOCATION '"+source+"'")
 
 	standby.Start()
 	rig.Eventually(t, wait, "the failed clone is reported", func() bool {
-		return standby.Reports(problem.CloneFailed, mountPoint)
+		return standby.HasProblem(problem.CloneFailed, mountPoint)
 	})
 	require.NoError(t, os.Remove(obstacle))
 	inService := func() bool {
-		cleared := standby.Cleared(problem.CloneFailed) && standby.Cleared(problem.DataDirIncomplete)
-		return cleared && standby.Streaming() && hasSyncStandby(c)
+		cleared := standby.ProblemCleared(problem.CloneFailed) && standby.ProblemCleared(problem.DataDirIncomplete)
+		return cleared && standby.IsStreaming() && hasSyncStandby(c)
 	}
 	rig.Eventually(t, wait, "the standby is in service", inService)
 
 	require.NoError(t, os.Rename(mountPoint, mountPoint+".disk"))
 	rig.Eventually(t, wait, "the standby is stopped and reported", func() bool {
-		return standby.Reports(problem.DataDirIncomplete, mountPoint) && len(standby.Servers()) == 0 && !hasSyncStandby(c)
+		return standby.HasProblem(problem.DataDirIncomplete, mountPoint) && len(standby.ServerPIDs()) == 0 && !hasSyncStandby(c)
 	})
 	require.NoError(t, os.Rename(mountPoint+".disk", mountPoint))
 	rig.Eventually(t, wait, "the standby is in service again", inService)
-	require.NoDirExists(t, standby.Data+".old", "the standby must not be reinitialized")
+	require.NoDirExists(t, standby.DataDir+".old", "the standby must not be reinitialized")
 }

@@ -14,7 +14,7 @@ import (
 //
 //make:ci
 func TestDCSRestoredFromSnapshot(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()
 	c.AwaitReady()
 	restore := c.Store.(interface{ Snapshot(int) func() }).Snapshot(0)

@@ -65,7 +65,7 @@ func TestFullDisk(t *testing.T) {
 	if disk == "" {
 		t.Skip("only root can mount a small file system")
 	}
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Dir: func(name string) string {
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, DataParentDir: func(name string) string {
 		if name == "pg1" {
 			return disk
 		}
@@ -73,25 +73,25 @@ func TestFullDisk(t *testing.T) {
 	}})
 	a, b := c.Nodes[0], c.Nodes[1]
 	a.Start()
-	rig.Eventually(t, 60*time.Second, "the member is the leader", a.Primary)
+	rig.Eventually(t, 60*time.Second, "the member is the leader", a.IsPrimary)
 	b.Start()
 	c.AwaitReady()
 	for _, leave := range []uint64{24 << 20, 0} {
-		if !a.Primary() {
+		if !a.IsPrimary() {
 			code, text := b.Post("/switchover", `{"leader":"pg2","candidate":"pg1"}`)
 			require.Equal(t, 200, code, text)
 			c.AwaitReady()
-			require.True(t, a.Primary())
+			require.True(t, a.IsPrimary())
 		}
 		ballast := fill(t, disk, leave)
-		took := rig.Eventually(t, 60*time.Second, "the member with free space is the leader", b.Primary)
+		took := rig.Eventually(t, 60*time.Second, "the member with free space is the leader", b.IsPrimary)
 		t.Logf("%d bytes free: failover after %v", leave, took)
-		rig.Eventually(t, 20*time.Second, "the full disk is reported", func() bool { return a.Reports(problem.DiskFull) })
+		rig.Eventually(t, 20*time.Second, "the full disk is reported", func() bool { return a.HasProblem(problem.DiskFull) })
 		require.NoError(t, os.Remove(ballast))
 		t.Logf("healthy %v after space was freed", c.AwaitHealthy(90*time.Second))
 		rig.Eventually(t, 20*time.Second, "all problems clear", func() bool { return len(a.Problems()) == 0 })
 	}
-	log, err := os.ReadFile(a.Log())
+	log, err := os.ReadFile(a.LogPath())
 	require.NoError(t, err)
 	require.Less(t, strings.Count(string(log), "task started"), 60)
 }

@@ -15,29 +15,29 @@ import (
 // TestDNS checks that the DNS name follows the primary soon after a switchover and after a machine failure.
 func TestDNS(t *testing.T) {
 	b := bindserver.Start(t)
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
 	address := map[*rig.Node]string{}
 	for i, d := range c.Nodes {
 		address[d] = fmt.Sprintf("10.0.0.%d", i+1)
-		d.Write(fmt.Sprintf("dns: {servers: %q, zone: example.com, name: db.example.com, targets: %s, key: %q}\n",
-			b.Addr, address[d], bindserver.Key))
+		d.WriteConfig(fmt.Sprintf("dns: {servers: %q, zone: example.com, name: db.example.com, targets: %s, key: %q}\n",
+			b.Addr, address[d], bindserver.TSIGKey))
 	}
 	c.StartAll()
 	c.AwaitReady()
-	b.Await("db.example.com", "A", address[c.AwaitLeader()], 10*time.Second)
+	b.AwaitRecords("db.example.com", "A", address[c.AwaitLeader()], 10*time.Second)
 
 	for _, lost := range []bool{false, true} {
 		old := c.AwaitLeader()
-		target := c.Others(old)[0]
+		target := c.OtherNodes(old)[0]
 		conn := session(t.Context(), t, target)
 		promoted := make(chan time.Time, 1)
 		go func() { promoted <- promotion(t.Context(), conn) }()
 		if lost {
-			old.Lose()
+			old.KillMachine()
 		} else {
 			go old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		}
-		b.Await("db.example.com", "A", address[target], time.Minute)
+		b.AwaitRecords("db.example.com", "A", address[target], time.Minute)
 		late := time.Since(<-promoted)
 		t.Logf("machine failure %v: the DNS record is correct %v after the promotion", lost, late)
 		if !lost {

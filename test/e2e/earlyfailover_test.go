@@ -26,27 +26,27 @@ func TestPrivilegedEarlyFailover(t *testing.T) {
 		for name, times := range map[string]string{"Patroni30": "\n    ttl: 30\n    loop_wait: 10\n    retry_timeout: 10",
 			"Patroni20": "\n    ttl: 20\n    loop_wait: 1\n    retry_timeout: 3"} {
 			t.Run(name, func(t *testing.T) {
-				c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: times + "\n    synchronous_mode: quorum"})
+				c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, BootstrapDCS: times + "\n    synchronous_mode: quorum"})
 				for _, d := range c.Nodes {
-					d.RunPatroni()
+					d.UsePatroni()
 				}
 				c.StartAll()
-				loseLeaders(t, c, 5, (*rig.Node).Lose, (*rig.Node).Start)
+				loseLeaders(t, c, 5, (*rig.Node).KillMachine, (*rig.Node).Start)
 			})
 		}
 	}
 	machines := rig.NewSwitch(t, 3)
-	c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: quorum",
+	c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, BootstrapDCS: fastConfig + "\n    synchronous_mode: quorum",
 		Machines: machines})
 	c.StartAll()
 	plug := func(in bool) func(*rig.Node) {
-		return func(d *rig.Node) { machines[slices.Index(c.Nodes, d)].Plug(t, in) }
+		return func(d *rig.Node) { machines[slices.Index(c.Nodes, d)].SetPlugged(t, in) }
 	}
 	load := []*rig.Writer{c.StartWriter(), c.StartWriter(), c.StartWriter()}
 	for _, lost := range []struct {
 		what       string
 		fail, back func(*rig.Node)
-	}{{"Killed", (*rig.Node).Lose, (*rig.Node).Start}, {"CutOff", plug(false), plug(true)}} {
+	}{{"Killed", (*rig.Node).KillMachine, (*rig.Node).Start}, {"CutOff", plug(false), plug(true)}} {
 		t.Run(lost.what, func(t *testing.T) {
 			outages := loseLeaders(t, c, rounds, lost.fail, lost.back)
 			require.Less(t, middle(outages), 5*time.Second, "expected about 1.5 s on an idle machine")
@@ -55,7 +55,7 @@ func TestPrivilegedEarlyFailover(t *testing.T) {
 	}
 	for _, w := range load {
 		w.Stop()
-		require.Zero(t, w.Lost())
+		require.Zero(t, w.LostWrites())
 	}
 }
 
@@ -90,10 +90,10 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, fail, back func(*rig.
 		ready()
 		old, began := c.AwaitLeader(), time.Now()
 		fail(old)
-		w := c.StartWriterOn(c.Others(old)) // connections to the old leader may hang
-		outages = append(outages, w.First().Sub(began).Round(time.Millisecond))
+		w := c.StartWriterOn(c.OtherNodes(old)) // connections to the old leader may hang
+		outages = append(outages, w.FirstAckAt().Sub(began).Round(time.Millisecond))
 		w.Stop()
-		require.Zero(t, w.Lost())
+		require.Zero(t, w.LostWrites())
 		back(old)
 	}
 	ready()
@@ -113,14 +113,14 @@ func TestPrivilegedNoNeedlessFailover(t *testing.T) {
 			"short path on a disk, such as /tmp")
 	}
 	network := rig.NewNet(t, 4, func(int, int) time.Duration { return 0 })
-	c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: quorum",
+	c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, BootstrapDCS: fastConfig + "\n    synchronous_mode: quorum",
 		MaxConnections: 250, Machines: []*rig.Namespace{network.Namespace(1), network.Namespace(2), network.Namespace(3)}})
 	for _, d := range c.Nodes {
-		d.Replace("shared_buffers: 16MB", fmt.Sprintf("shared_buffers: %dMB\n    max_wal_size: 8GB", dirty*5/4+16))
+		d.ReplaceInConfig("shared_buffers: 16MB", fmt.Sprintf("shared_buffers: %dMB\n    max_wal_size: 8GB", dirty*5/4+16))
 	}
 	c.StartAll()
 	w, leader := c.StartWriter(), c.AwaitLeader()
-	for pid, nice := range map[int]int{leader.Cmd.Process.Pid: -10, leader.Guards()[0]: -20, leader.Postmaster(): 0} {
+	for pid, nice := range map[int]int{leader.Cmd.Process.Pid: -10, leader.GuardPIDs()[0]: -20, leader.PostmasterPID(): 0} {
 		got, err := unix.Getpriority(unix.PRIO_PROCESS, pid)
 		require.NoError(t, err)
 		require.Equal(t, nice, 20-got, "scheduling priority: guard, then agent, then PostgreSQL")
@@ -135,7 +135,7 @@ func TestPrivilegedNoNeedlessFailover(t *testing.T) {
 		}
 	}
 	signal := func(sig syscall.Signal) {
-		for _, pid := range append(leader.Processes(), leader.Cmd.Process.Pid) {
+		for _, pid := range append(leader.GuardAndServerPIDs(), leader.Cmd.Process.Pid) {
 			_ = syscall.Kill(pid, sig)
 		}
 	}
@@ -182,20 +182,20 @@ func TestPrivilegedNoNeedlessFailover(t *testing.T) {
 			began := time.Now()
 			fault.is()
 			alarms := 0
-			for _, d := range c.Others(leader) {
-				log, err := os.ReadFile(d.Log())
+			for _, d := range c.OtherNodes(leader) {
+				log, err := os.ReadFile(d.LogPath())
 				require.NoError(t, err)
 				alarms += strings.Count(string(log), "stopped streaming from unreachable leader")
 			}
 			t.Logf("%d false alarms so far; longest gap between commits %v", alarms,
-				w.Outage(began, 30*time.Second).Round(time.Millisecond))
+				w.AwaitLongestOutage(began, 30*time.Second).Round(time.Millisecond))
 			_, status := leader.Get("/patroni")
 			require.Equal(t, "primary", status["role"])
 			require.EqualValues(t, 1, status["pgregent"].(map[string]any)["epoch"])
 		})
 	}
 	w.Stop()
-	require.Zero(t, w.Lost())
+	require.Zero(t, w.LostWrites())
 }
 
 // fillBuffers dirties the given number of megabytes on the leader and returns a function that runs a checkpoint.

@@ -42,7 +42,7 @@ func TestDaemons(t *testing.T) {
 }
 
 func testDaemons(t *testing.T, o world) {
-	c := rig.New(t, rig.Options{PG: o.pg, Nodes: 3, DCS: fastConfig, Store: o.store, Servers: o.servers})
+	c := rig.New(t, rig.Options{PGVersion: o.pg, Nodes: 3, BootstrapDCS: fastConfig, StoreType: o.store, DCSServers: o.servers})
 	took := c.StartAll()
 	t.Logf("bootstrap to healthy cluster: %v", took)
 	w := c.StartWriter()
@@ -53,16 +53,16 @@ func testDaemons(t *testing.T, o world) {
 			began := time.Now()
 			code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
 			require.Equal(t, http.StatusOK, code, text)
-			outage := w.Outage(began, time.Minute)
+			outage := w.AwaitLongestOutage(began, time.Minute)
 			t.Logf("switchover %d: outage %v, response after %v: %s", i, outage, time.Since(began), text)
 			c.AwaitHealthy(time.Minute)
 		}
-		require.Zero(t, w.Lost(), "acknowledged writes lost in planned switchovers")
+		require.Zero(t, w.LostWrites(), "acknowledged writes lost in planned switchovers")
 	})
 
 	t.Run("SwitchoverToCandidate", func(t *testing.T) {
 		old := c.AwaitReady()
-		target := c.Others(old)[1]
+		target := c.OtherNodes(old)[1]
 		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		require.Equal(t, http.StatusOK, code, text)
 		require.Contains(t, text, target.Name)
@@ -74,18 +74,18 @@ func testDaemons(t *testing.T, o world) {
 	t.Run("PostmasterKilled", func(t *testing.T) {
 		l := c.AwaitReady()
 		began := time.Now()
-		killed := l.Postmaster()
+		killed := l.PostmasterPID()
 		require.NotZero(t, killed)
 		require.NoError(t, syscall.Kill(killed, syscall.SIGKILL))
 		rig.Eventually(t, time.Minute, "PostgreSQL is restarted", func() bool {
-			pid := l.Postmaster()
+			pid := l.PostmasterPID()
 			return pid != 0 && pid != killed
 		})
-		outage := w.Outage(began, time.Minute)
+		outage := w.AwaitLongestOutage(began, time.Minute)
 		t.Logf("postmaster killed: outage %v", outage)
-		rig.Eventually(t, time.Minute, "the same node is the primary again", l.Primary)
+		rig.Eventually(t, time.Minute, "the same node is the primary again", l.IsPrimary)
 		c.AwaitHealthy(time.Minute)
-		require.Zero(t, w.Lost())
+		require.Zero(t, w.LostWrites())
 	})
 
 	if o.servers > 1 {
@@ -95,11 +95,11 @@ func testDaemons(t *testing.T, o world) {
 	t.Run("NodeLost", func(t *testing.T) {
 		l := c.AwaitReady()
 		began := time.Now()
-		l.Lose()
-		outage := w.Outage(began, time.Minute)
-		t.Logf("node lost: outage %v, acknowledged writes lost (asynchronous): %d", outage, w.Lost())
+		l.KillMachine()
+		outage := w.AwaitLongestOutage(began, time.Minute)
+		t.Logf("node lost: outage %v, acknowledged writes lost (asynchronous): %d", outage, w.LostWrites())
 		l.Start()
-		back := rig.Eventually(t, time.Minute, "the lost node streams again", l.Streaming)
+		back := rig.Eventually(t, time.Minute, "the lost node streams again", l.IsStreaming)
 		t.Logf("killed node back to streaming: %v", back)
 		c.AwaitHealthy(time.Minute)
 	})
@@ -108,10 +108,10 @@ func testDaemons(t *testing.T, o world) {
 		l := c.AwaitReady()
 		began := time.Now()
 		l.Stop()
-		outage := w.Outage(began, time.Minute)
+		outage := w.AwaitLongestOutage(began, time.Minute)
 		t.Logf("leader stopped gracefully: outage %v", outage)
-		require.Empty(t, l.Servers(), "PostgreSQL outlived the daemon")
-		rig.Eventually(t, time.Minute, "the guard exits", func() bool { return len(l.Guards()) == 0 })
+		require.Empty(t, l.ServerPIDs(), "PostgreSQL outlived the daemon")
+		rig.Eventually(t, time.Minute, "the guard exits", func() bool { return len(l.GuardPIDs()) == 0 })
 		l.Start()
 		c.AwaitHealthy(time.Minute)
 	})

@@ -28,33 +28,33 @@ func run(t *testing.T, args ...string) string {
 // TestDetach simulates an agent upgrade. "pgregent detach" and SIGUSR2 stop only the daemon. Its successor resumes on
 // the leader or replica without affecting clients (rule R11).
 func TestDetach(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
 	c.StartAll()
 	w := c.StartWriter()
 	leader := c.AwaitLeader()
-	postmaster, epoch := leader.Postmaster(), fenceOf(t, leader)["epoch"]
+	postmaster, epoch := leader.PostmasterPID(), fenceOf(t, leader)["epoch"]
 	began := time.Now()
-	for i, d := range []*rig.Node{leader, c.Others(leader)[0], leader} {
-		before := d.Postmaster()
+	for i, d := range []*rig.Node{leader, c.OtherNodes(leader)[0], leader} {
+		before := d.PostmasterPID()
 		if i == 2 {
 			require.NoError(t, d.Cmd.Process.Signal(syscall.SIGUSR2))
 		} else {
-			require.Contains(t, run(t, "detach", d.File), "detached: ")
+			require.Contains(t, run(t, "detach", d.ConfigFile), "detached: ")
 		}
 		d.Wait(10 * time.Second)
-		require.Zero(t, d.Cmd.ProcessState.ExitCode(), d.Tail())
+		require.Zero(t, d.Cmd.ProcessState.ExitCode(), d.LogTail())
 		d.Start()
 		c.AwaitHealthy(20 * time.Second)
-		require.Equal(t, before, d.Postmaster(), "PostgreSQL must not be restarted")
+		require.Equal(t, before, d.PostmasterPID(), "PostgreSQL must not be restarted")
 	}
-	require.Less(t, w.Outage(began, 10*time.Second), 300*time.Millisecond)
-	require.Equal(t, postmaster, leader.Postmaster())
+	require.Less(t, w.AwaitLongestOutage(began, 10*time.Second), 300*time.Millisecond)
+	require.Equal(t, postmaster, leader.PostmasterPID())
 	require.Equal(t, epoch, fenceOf(t, leader)["epoch"], "the epoch must not change")
 	require.Zero(t, w.Failures(), "failed writes")
-	require.Zero(t, w.Lost())
+	require.Zero(t, w.LostWrites())
 
 	out, err := exec.Command(filepath.Join(os.Getenv(rig.ProgramsEnv), "pgregent"), "detach",
-		c.Add("nobody").File).CombinedOutput()
+		c.NewNode("nobody").ConfigFile).CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "no agent is running for the data directory")
 }
@@ -71,7 +71,7 @@ func fenceOf(t *testing.T, d *rig.Node) map[string]any {
 // TestFenceIsReported checks that the active fencing mechanisms and their guarantee are reported in the startup log,
 // /patroni, the metrics and the member list.
 func TestFenceIsReported(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})
 	c.StartAll()
 	d := c.AwaitLeader()
 	f, ok := fenceOf(t, d)["fence"].(map[string]any)
@@ -80,7 +80,7 @@ func TestFenceIsReported(t *testing.T) {
 	require.Contains(t, f["mechanisms"], "deadline")
 	require.Contains(t, f["mechanisms"], "kernel-timer")
 	require.Contains(t, f["guarantee"], "no commit is acknowledged after the lease deadline")
-	require.Contains(t, d.Tail(), "INFO: fencing is active ")
+	require.Contains(t, d.LogTail(), "INFO: fencing is active ")
 	res, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", d.APIPort))
 	require.NoError(t, err)
 	defer res.Body.Close()
@@ -90,7 +90,7 @@ func TestFenceIsReported(t *testing.T) {
 	for _, name := range []string{"deadline", "kernel-timer"} {
 		require.Regexp(t, `pgregent_fence_mechanism_active\{.*,mechanism="`+name+`"\} 1\n`, string(metrics))
 	}
-	list := unwrap(run(t, "list", "-c", d.File, "--verbose"))
+	list := unwrap(run(t, "list", "-c", d.ConfigFile, "--verbose"))
 	require.Contains(t, list, "Guarantee")
 	require.Contains(t, list, "Failsafe mode: on; during a DCS outage, the leader needs 1 failsafe grant from pg1")
 	require.Regexp(t, `pg1 .*\| yes .*deadline, kernel-timer.*no commit is acknowledged`, list)
@@ -101,9 +101,9 @@ func TestFenceIsReported(t *testing.T) {
 // TestFenceRequired checks that with "fence: required" a node whose guard cannot bound the fencing time neither
 // bootstraps nor becomes the leader, and reports why.
 func TestFenceRequired(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})
 	d := c.Nodes[0]
-	d.Write("fence: required\npgregent: {guard: " + rig.Unguarded() + "}\n")
+	d.WriteConfig("fence: required\npgregent: {guard: " + rig.NonFencingGuardPath() + "}\n")
 	d.Start()
 	rig.Eventually(t, 20*time.Second, "the member reports why it is ineligible", func() bool {
 		_, body := d.Get("/patroni")
@@ -111,20 +111,20 @@ func TestFenceRequired(t *testing.T) {
 		why, _ := p["ineligible"].(string)
 		return strings.Contains(why, "fence.mode is required")
 	})
-	require.Contains(t, unwrap(run(t, "list", "-c", d.File, "--verbose")), "test build with fencing disabled")
-	require.NoFileExists(t, filepath.Join(d.Data, "PG_VERSION"), "the member must not bootstrap")
+	require.Contains(t, unwrap(run(t, "list", "-c", d.ConfigFile, "--verbose")), "test build with fencing disabled")
+	require.NoFileExists(t, filepath.Join(d.DataDir, "PG_VERSION"), "the member must not bootstrap")
 	d.Stop()
-	d.Write("fence: required\n")
+	d.WriteConfig("fence: required\n")
 	c.StartAll()
 }
 
 // TestWatchdogRequired checks that the guard arms the watchdog before the node becomes the leader, pings it, and
 // disarms it after demotion. Without the device the node must not become the leader.
 func TestWatchdogRequired(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})
 	d := c.Nodes[0]
-	fifo := filepath.Join(c.Root, "watchdog")
-	d.Write("watchdog: {mode: required, safety_margin: -1, driver: testing, device: " + fifo + "}\n")
+	fifo := filepath.Join(c.RootDir, "watchdog")
+	d.WriteConfig("watchdog: {mode: required, safety_margin: -1, driver: testing, device: " + fifo + "}\n")
 	d.Start()
 	rig.Eventually(t, 20*time.Second, "the member reports why it is ineligible", func() bool {
 		_, body := d.Get("/patroni")
@@ -134,7 +134,7 @@ func TestWatchdogRequired(t *testing.T) {
 	device, err := os.OpenFile(fifo, os.O_RDWR, 0)
 	require.NoError(t, err)
 	defer device.Close()
-	rig.Eventually(t, 30*time.Second, "the member is the leader", d.Primary)
+	rig.Eventually(t, 30*time.Second, "the member is the leader", d.IsPrimary)
 	output := make([]byte, 1<<16)
 	n, err := device.Read(output)
 	require.NoError(t, err)

@@ -14,8 +14,8 @@ import (
 // TestKubernetesOutage kills the API server for longer than the ttl, restarts it, and then delays its responses. In
 // failsafe mode the leader keeps running throughout and clients are unaffected.
 func TestKubernetesOutage(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: true", Store: "kubernetes",
-		Links: true})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    failsafe_mode: true", StoreType: "kubernetes",
+		ProxyDCS: true})
 	c.StartAll()
 	w := c.StartWriter()
 	leader := c.AwaitLeader()
@@ -36,7 +36,7 @@ func TestKubernetesOutage(t *testing.T) {
 	}
 	late := func(by time.Duration) {
 		for _, d := range c.Nodes {
-			d.Link.SetFaults(dcstest.Faults{ReplyDelay: by})
+			d.DCSProxy.SetFaults(dcstest.Faults{ReplyDelay: by})
 		}
 	}
 	for _, fault := range []struct {
@@ -59,7 +59,7 @@ func TestKubernetesOutage(t *testing.T) {
 			since, failed := time.Now(), w.Failures()
 			fault.do()
 			<-time.After(5 * time.Second) // Observe that no write fails and the leader does not change.
-			outage := w.Outage(since, 20*time.Second)
+			outage := w.AwaitLongestOutage(since, 20*time.Second)
 			t.Logf("longest write outage %v", outage)
 			require.Equal(t, failed, w.Failures(), "failed writes")
 			require.Less(t, outage, time.Second)
@@ -68,5 +68,5 @@ func TestKubernetesOutage(t *testing.T) {
 			c.AwaitHealthy(20 * time.Second)
 		})
 	}
-	require.Zero(t, w.Lost())
+	require.Zero(t, w.LostWrites())
 }

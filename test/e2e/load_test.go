@@ -86,7 +86,7 @@ var begun = time.Now() // time origin of all readings
 // the counters of an exited process to its parent.
 func (l *load) sampleIO(d *rig.Node) reading {
 	r := reading{at: time.Since(begun), done: l.count()}
-	for _, pid := range d.Servers() {
+	for _, pid := range d.ServerPIDs() {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
 		r.calls += counter(text, "rchar")
 		r.disk += counter(text, "read_bytes")

@@ -16,7 +16,7 @@ import (
 func TestMain(m *testing.M) {
 	fence.Main() // the library's nodes re-execute this binary as their guards
 	os.Exit(rig.WithPrograms(func() int {
-		remove, err := rig.BuildUnguarded()
+		remove, err := rig.BuildNonFencingGuard()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "e2e:", err)
 			return 2

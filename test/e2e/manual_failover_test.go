@@ -20,10 +20,10 @@ import (
 //
 //make:ci
 func TestManualFailoverOutsideFailsafeList(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()
 	leader := c.AwaitReady()
-	standby := c.Others(leader)[0]
+	standby := c.OtherNodes(leader)[0]
 	standby.Stop()
 	rig.Eventually(t, time.Minute, "the standby leaves the failsafe list", func() bool {
 		var record struct{ Members []string }
@@ -31,7 +31,7 @@ func TestManualFailoverOutsideFailsafeList(t *testing.T) {
 		return err == nil && json.Unmarshal([]byte(key.Value), &record) == nil &&
 			!slices.Contains(record.Members, standby.Name)
 	})
-	leader.Lose()
+	leader.KillMachine()
 	standby.Start()
 	rig.Eventually(t, time.Minute, "the standby finds that it is not eligible", func() bool {
 		state := c.State()
@@ -43,8 +43,8 @@ func TestManualFailoverOutsideFailsafeList(t *testing.T) {
 	require.Equal(t, http.StatusPreconditionFailed, code, text)
 	require.Contains(t, text, "pgregent edit-config --force -s failsafe_mode=false")
 
-	out, err := exec.CommandContext(t.Context(), rig.Program("pgregent"), "edit-config", "-c", standby.File, "--force",
+	out, err := exec.CommandContext(t.Context(), rig.ProgramPath("pgregent"), "edit-config", "-c", standby.ConfigFile, "--force",
 		"-s", "failsafe_mode=false").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	rig.Eventually(t, time.Minute, "the standby is promoted", standby.Primary)
+	rig.Eventually(t, time.Minute, "the standby is promoted", standby.IsPrimary)
 }

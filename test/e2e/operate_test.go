@@ -17,28 +17,28 @@ import (
 
 // TestOperate tests operator requests through the REST API of real daemons.
 func TestOperate(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
 	c.StartAll()
 	c.AwaitReady()
 	w := c.StartWriter()
 
 	t.Run("RestartLeader", func(t *testing.T) {
 		l := c.AwaitLeader()
-		before, began := l.Postmaster(), time.Now()
+		before, began := l.PostmasterPID(), time.Now()
 		code, text := l.Post("/restart", `{"role":"primary"}`)
 		require.Equal(t, http.StatusOK, code, text)
 		require.Equal(t, "restarted successfully", text)
-		outage := w.Outage(began, 20*time.Second)
+		outage := w.AwaitLongestOutage(began, 20*time.Second)
 		t.Logf("restart of the leader: outage %v", outage)
-		require.NotEqual(t, before, l.Postmaster())
-		rig.Eventually(t, 5*time.Second, "the leader must keep its lease", l.Primary)
+		require.NotEqual(t, before, l.PostmasterPID())
+		rig.Eventually(t, 5*time.Second, "the leader must keep its lease", l.IsPrimary)
 		c.AwaitHealthy(20 * time.Second)
-		require.Zero(t, w.Lost())
+		require.Zero(t, w.LostWrites())
 	})
 
 	t.Run("RestartRefused", func(t *testing.T) {
 		l := c.AwaitLeader()
-		before := l.Postmaster()
+		before := l.PostmasterPID()
 		for body, want := range map[string]string{
 			`{"role":"replica"}`:          "restart conditions are not satisfied",
 			`{"restart_pending":true}`:    "restart conditions are not satisfied",
@@ -48,7 +48,7 @@ func TestOperate(t *testing.T) {
 			require.Equal(t, http.StatusServiceUnavailable, code, "%s: %s", body, text)
 			require.Equal(t, want, text, body)
 		}
-		require.Equal(t, before, l.Postmaster())
+		require.Equal(t, before, l.PostmasterPID())
 	})
 
 	t.Run("PendingRestart", func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestOperate(t *testing.T) {
 			})
 		}
 		// Restart the standby first: its setting must not be lower than the primary's.
-		replica := c.Others(l)[0]
+		replica := c.OtherNodes(l)[0]
 		for _, n := range []*rig.Node{replica, l} {
 			code, text := n.Post("/restart", `{"restart_pending":true}`)
 			require.Equal(t, http.StatusOK, code, text)
@@ -74,7 +74,7 @@ func TestOperate(t *testing.T) {
 
 	t.Run("ByRole", func(t *testing.T) {
 		l := c.AwaitLeader()
-		r := c.Others(l)[0]
+		r := c.OtherNodes(l)[0]
 		patch(t, l, `{"postgresql":{"parameters_primary":{"work_mem":"5MB"},"parameters_replica":{"work_mem":"6MB"}}}`)
 		role := func(primary, replica *rig.Node) func() bool {
 			return func() bool { return show(t, primary, "work_mem") == "5MB" && show(t, replica, "work_mem") == "6MB" }
@@ -86,15 +86,15 @@ func TestOperate(t *testing.T) {
 		rig.Eventually(t, 20*time.Second, "the values follow the roles after a switchover", role(r, l))
 		for _, n := range c.Nodes {
 			rig.Eventually(t, 10*time.Second, "the configuration is saved to disk", func() bool {
-				b, err := os.ReadFile(filepath.Join(n.Data, "patroni.dynamic.json"))
+				b, err := os.ReadFile(filepath.Join(n.DataDir, "patroni.dynamic.json"))
 				return err == nil && strings.Contains(string(b), `"parameters_replica":{"work_mem":"6MB"}`)
 			})
 		}
 	})
 
 	t.Run("Scheduled", func(t *testing.T) {
-		r := c.Others(c.AwaitLeader())[0]
-		before := r.Postmaster()
+		r := c.OtherNodes(c.AwaitLeader())[0]
+		before := r.PostmasterPID()
 		at := time.Now().Add(2 * time.Second)
 		code, text := r.Post("/restart", fmt.Sprintf(`{"schedule":%q}`, at.Format(time.RFC3339Nano)))
 		require.Equal(t, http.StatusAccepted, code, text)
@@ -106,19 +106,19 @@ func TestOperate(t *testing.T) {
 		require.NoError(t, err)
 		require.Contains(t, key.Value, "scheduled_restart")
 		took := rig.Eventually(t, 10*time.Second, "PostgreSQL is restarted", func() bool {
-			p := r.Postmaster()
+			p := r.PostmasterPID()
 			return p != 0 && p != before
 		})
 		t.Logf("restarted %v after the request, scheduled for 2 s", took)
-		rig.Eventually(t, 10*time.Second, "the replica streams", r.Streaming)
+		rig.Eventually(t, 10*time.Second, "the replica streams", r.IsStreaming)
 		_, body = r.Get("/patroni")
 		require.NotContains(t, body, "scheduled_restart")
 	})
 
 	t.Run("Reinitialize", func(t *testing.T) {
 		l := c.AwaitLeader()
-		r := c.Others(l)[0]
-		mark := filepath.Join(r.Data, "old.mark")
+		r := c.OtherNodes(l)[0]
+		mark := filepath.Join(r.DataDir, "old.mark")
 		require.NoError(t, os.WriteFile(mark, nil, 0o600))
 		code, text := l.Post("/reinitialize", "{}")
 		require.Equal(t, http.StatusServiceUnavailable, code, text)
@@ -127,17 +127,17 @@ func TestOperate(t *testing.T) {
 		require.Equal(t, http.StatusOK, code, text)
 		rig.Eventually(t, 30*time.Second, "the member is reinitialized", func() bool {
 			_, err := os.Stat(mark)
-			return os.IsNotExist(err) && r.Streaming()
+			return os.IsNotExist(err) && r.IsStreaming()
 		})
-		preserved, err := filepath.Glob(r.Data + "*/old.mark")
+		preserved, err := filepath.Glob(r.DataDir + "*/old.mark")
 		require.NoError(t, err)
 		require.Len(t, preserved, 1, "the old data directory must be preserved")
 	})
 
 	t.Run("AgentKilledInRestart", func(t *testing.T) {
-		r := c.Others(c.AwaitLeader())[0]
+		r := c.OtherNodes(c.AwaitLeader())[0]
 		go r.Post("/restart", "")
-		rig.Eventually(t, 10*time.Second, "the restart begins", func() bool { return !r.Streaming() })
+		rig.Eventually(t, 10*time.Second, "the restart begins", func() bool { return !r.IsStreaming() })
 		r.Kill()
 		r.Start()
 		c.AwaitHealthy(30 * time.Second)

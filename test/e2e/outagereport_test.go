@@ -18,7 +18,7 @@ import (
 // TestOutageReport checks that the members' incident reports of a switchover, a crash and a machine failure match the
 // outages that a continuously writing client observed.
 func TestOutageReport(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig})
 	c.StartAll()
 	c.AwaitReady()
 	w := c.StartWriter()
@@ -26,17 +26,17 @@ func TestOutageReport(t *testing.T) {
 	began := time.Now()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
 	require.Equal(t, http.StatusOK, code, text)
-	w.Outage(began, 20*time.Second)
+	w.AwaitLongestOutage(began, 20*time.Second)
 	crashed := c.AwaitReady()
-	require.NoError(t, syscall.Kill(crashed.Postmaster(), syscall.SIGKILL))
-	w.Outage(time.Now(), 30*time.Second)
+	require.NoError(t, syscall.Kill(crashed.PostmasterPID(), syscall.SIGKILL))
+	w.AwaitLongestOutage(time.Now(), 30*time.Second)
 	c.AwaitHealthy(30 * time.Second)
 	awaitRenewals(t, c) // A leader that is lost milliseconds after its restart has not saved that event yet.
-	c.AwaitLeader().Lose()
-	w.Outage(time.Now(), 60*time.Second)
+	c.AwaitLeader().KillMachine()
+	w.AwaitLongestOutage(time.Now(), 60*time.Second)
 	crashed.Start()
 	c.AwaitHealthy(40 * time.Second)
-	lost := w.Lost()
+	lost := w.LostWrites()
 	w.Stop()
 
 	gaps := w.Gaps(100 * time.Millisecond)

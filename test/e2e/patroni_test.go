@@ -29,15 +29,15 @@ func TestMixedCluster(t *testing.T) {
 }
 
 func testMixed(t *testing.T, store string) {
-	rig.Patroni(t, "patroni")
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: patroniConfig, Store: store})
+	rig.PatroniPath(t, "patroni")
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: patroniConfig, StoreType: store})
 	c.StartAll()
-	pat := c.Add("apat") // sorts first, so it wins ties between equal WAL positions
-	pat.RunPatroni()
+	pat := c.NewNode("apat") // sorts first, so it wins ties between equal WAL positions
+	pat.UsePatroni()
 	c.Nodes = append(c.Nodes, pat)
 	w := c.StartWriter()
 	pat.Start()
-	took := rig.Eventually(t, 60*time.Second, "the Patroni member streams", pat.Streaming)
+	took := rig.Eventually(t, 60*time.Second, "the Patroni member streams", pat.IsStreaming)
 	t.Logf("a Patroni member joined after %v", took)
 	c.AwaitHealthy(20 * time.Second)
 
@@ -46,13 +46,13 @@ func testMixed(t *testing.T, store string) {
 		require.NotEqual(t, pat, l)
 		began := time.Now()
 		l.Stop()
-		rig.Eventually(t, 40*time.Second, "the Patroni member is the leader", pat.Primary)
-		t.Logf("write outage until Patroni became the leader: %v", w.Outage(began, 40*time.Second))
-		other := c.Others(l)[0]
-		rig.Eventually(t, 30*time.Second, "the pgregent member streams from Patroni", other.Streaming)
+		rig.Eventually(t, 40*time.Second, "the Patroni member is the leader", pat.IsPrimary)
+		t.Logf("write outage until Patroni became the leader: %v", w.AwaitLongestOutage(began, 40*time.Second))
+		other := c.OtherNodes(l)[0]
+		rig.Eventually(t, 30*time.Second, "the pgregent member streams from Patroni", other.IsStreaming)
 		l.Start()
-		rig.Eventually(t, 30*time.Second, "the stopped member rejoins", l.Streaming)
-		require.Zero(t, w.Lost())
+		rig.Eventually(t, 30*time.Second, "the stopped member rejoins", l.IsStreaming)
+		require.Zero(t, w.LostWrites())
 	})
 
 	t.Run("SwitchoverBack", func(t *testing.T) {
@@ -60,10 +60,10 @@ func testMixed(t *testing.T, store string) {
 		began := time.Now()
 		code, text := pat.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, pat.Name, target.Name))
 		require.Equal(t, http.StatusOK, code, text)
-		t.Logf("write outage of the switchover back: %v", w.Outage(began, 40*time.Second))
-		rig.Eventually(t, 5*time.Second, "the candidate is the leader", target.Primary)
+		t.Logf("write outage of the switchover back: %v", w.AwaitLongestOutage(began, 40*time.Second))
+		rig.Eventually(t, 5*time.Second, "the candidate is the leader", target.IsPrimary)
 		c.AwaitHealthy(40 * time.Second)
-		require.Zero(t, w.Lost())
+		require.Zero(t, w.LostWrites())
 	})
 
 	t.Run("PatroniIsLost", func(t *testing.T) {
@@ -72,8 +72,8 @@ func testMixed(t *testing.T, store string) {
 		require.Equal(t, http.StatusOK, code, text)
 		c.AwaitHealthy(40 * time.Second)
 		began := time.Now()
-		pat.Lose()
-		outage := w.Outage(began, 60*time.Second)
+		pat.KillMachine()
+		outage := w.AwaitLongestOutage(began, 60*time.Second)
 		t.Logf("Patroni leader failed: write outage %v (ttl 20 s)", outage)
 		pat.Start()
 		c.AwaitHealthy(60 * time.Second)
@@ -81,23 +81,23 @@ func testMixed(t *testing.T, store string) {
 
 	t.Run("SwapProgram", func(t *testing.T) {
 		l := c.AwaitLeader()
-		d := c.Others(l)[0]
+		d := c.OtherNodes(l)[0]
 		if d == pat {
-			d = c.Others(l)[1]
+			d = c.OtherNodes(l)[1]
 		}
-		before, err := os.ReadFile(filepath.Join(d.Data, "PG_VERSION"))
+		before, err := os.ReadFile(filepath.Join(d.DataDir, "PG_VERSION"))
 		require.NoError(t, err)
 		d.Stop()
-		d.RunPatroni()
+		d.UsePatroni()
 		d.Start()
-		rig.Eventually(t, 40*time.Second, "the same data directory streams under Patroni", d.Streaming)
-		require.NoDirExists(t, d.Data+".old", "the member must not be reinitialized")
+		rig.Eventually(t, 40*time.Second, "the same data directory streams under Patroni", d.IsStreaming)
+		require.NoDirExists(t, d.DataDir+".old", "the member must not be reinitialized")
 		d.Stop()
-		d.RunPgregent()
+		d.UsePgregent()
 		d.Start()
-		rig.Eventually(t, 40*time.Second, "the same data directory streams under pgregent again", d.Streaming)
-		require.NoDirExists(t, d.Data+".old", "the member must not be reinitialized")
-		after, err := os.ReadFile(filepath.Join(d.Data, "PG_VERSION"))
+		rig.Eventually(t, 40*time.Second, "the same data directory streams under pgregent again", d.IsStreaming)
+		require.NoDirExists(t, d.DataDir+".old", "the member must not be reinitialized")
+		after, err := os.ReadFile(filepath.Join(d.DataDir, "PG_VERSION"))
 		require.NoError(t, err)
 		require.True(t, bytes.Equal(before, after))
 	})

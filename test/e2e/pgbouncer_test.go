@@ -85,7 +85,7 @@ func poolers(t *testing.T, n int) (all []*bouncerserver.Server, address, section
 	var consoles []string
 	for range n {
 		s := bouncerserver.New(t)
-		all, consoles = append(all, s), append(consoles, "'"+s.Console()+"'")
+		all, consoles = append(all, s), append(consoles, "'"+s.AdminDSN()+"'")
 	}
 	address = fmt.Sprintf("127.0.0.1:%d", postgrestest.FreePort(t))
 	return all, address, fmt.Sprintf("pgbouncer: {pause_timeout: 5, server: '%s', consoles: [%s]}\n", address,
@@ -204,7 +204,7 @@ func switchovers(t *testing.T, c *rig.Cluster, p *pooled, n int) (failed []int, 
 	p.round(t)
 	for range n {
 		old := c.AwaitLeader()
-		target := c.Others(old)[0]
+		target := c.OtherNodes(old)[0]
 		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		require.Equal(t, http.StatusOK, code, text)
 		errs, took := p.round(t)
@@ -227,7 +227,7 @@ func middle(all []time.Duration) time.Duration {
 // that a pooler that does not take part has no effect on the clients of the others.
 func TestPooledClientsSurviveSwitchover(t *testing.T) {
 	all, address, section := poolers(t, 3)
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Extra: section})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, ExtraConfig: section})
 	c.StartAll()
 	virtualAddress(t, c, address)
 	for _, s := range all {
@@ -261,11 +261,11 @@ func TestPooledClientsSurviveSwitchover(t *testing.T) {
 			requireNoFailures(t)
 			name := fmt.Sprintf("pgbouncer 127.0.0.1:%d", third.Port)
 			for _, d := range c.Nodes { // each has been the leader
-				text, err := os.ReadFile(d.Log())
+				text, err := os.ReadFile(d.LogPath())
 				require.NoError(t, err)
 				require.Regexp(t, name+": cannot be paused, so its clients may notice the demotion: .*"+away.why, string(text))
 			}
-			shown := func() bool { return c.AwaitLeader().Reports(problem.CallbackFailed, name) }
+			shown := func() bool { return c.AwaitLeader().HasProblem(problem.CallbackFailed, name) }
 			rig.Eventually(t, 20*time.Second, "the problem is reported", shown)
 			t.Log(c.AwaitLeader().Problems())
 			away.back()
@@ -281,7 +281,7 @@ func TestPooledClientsSurviveSwitchover(t *testing.T) {
 // only a delay.
 func TestAgentFailsWhilePoolersArePaused(t *testing.T) {
 	all, address, section := poolers(t, 2)
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Extra: section})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, ExtraConfig: section})
 	c.StartAll()
 	virtualAddress(t, c, address)
 	for _, s := range all {
@@ -294,7 +294,7 @@ func TestAgentFailsWhilePoolersArePaused(t *testing.T) {
 	}{
 		{"AgentRestarted", func(d *rig.Node) { d.Kill(); d.Start() }}, // as systemd would
 		{"Agent", (*rig.Node).Kill},
-		{"Machine", (*rig.Node).Lose},
+		{"Machine", (*rig.Node).KillMachine},
 	} {
 		t.Run(lost.what, func(t *testing.T) {
 			old := c.AwaitLeader()
@@ -335,10 +335,10 @@ func TestPoolersWithoutCallback(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			program, retry := name[:len("Patroni")], strings.TrimLeft(name, "Pagreniot")
 			all, address, _ := poolers(t, 2)
-			c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: patroniConfig})
+			c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: patroniConfig})
 			if program == "Patroni" {
 				for _, d := range c.Nodes {
-					d.RunPatroni()
+					d.UsePatroni()
 				}
 			}
 			c.StartAll()

@@ -41,7 +41,7 @@ func (r restorer) sql(d *rig.Node, sql string) string {
 
 func (r restorer) run(program string, args ...string) {
 	r.t.Helper()
-	cmd := exec.Command(filepath.Join(r.Bin, program), args...)
+	cmd := exec.Command(filepath.Join(r.PGBinDir, program), args...)
 	cmd.Env = append(os.Environ(), "PGPASSWORD=rep-secret")
 	out, err := cmd.CombinedOutput()
 	require.NoError(r.t, err, "%s: %s", program, out)
@@ -50,21 +50,21 @@ func (r restorer) run(program string, args ...string) {
 // restore replaces a stopped member's data directory with the backup and configures recovery.
 func (r restorer) restore(d *rig.Node, lines ...string) {
 	r.t.Helper()
-	require.NoError(r.t, os.RemoveAll(d.Data))
-	out, err := exec.Command("cp", "-a", r.backup, d.Data).CombinedOutput()
+	require.NoError(r.t, os.RemoveAll(d.DataDir))
+	out, err := exec.Command("cp", "-a", r.backup, d.DataDir).CombinedOutput()
 	require.NoError(r.t, err, "%s", out)
-	f, err := os.OpenFile(filepath.Join(d.Data, "postgresql.auto.conf"), os.O_APPEND|os.O_WRONLY, 0)
+	f, err := os.OpenFile(filepath.Join(d.DataDir, "postgresql.auto.conf"), os.O_APPEND|os.O_WRONLY, 0)
 	require.NoError(r.t, err)
 	_, err = fmt.Fprintf(f, "restore_command = 'cp %s/%%f %%p'\n%s\n", r.archive, strings.Join(lines, "\n"))
 	require.NoError(r.t, err)
 	require.NoError(r.t, f.Close())
-	require.NoError(r.t, os.WriteFile(filepath.Join(d.Data, "recovery.signal"), nil, 0o600))
+	require.NoError(r.t, os.WriteFile(filepath.Join(d.DataDir, "recovery.signal"), nil, 0o600))
 }
 
 func (r restorer) stopAll() {
 	r.t.Helper()
 	l := r.AwaitLeader()
-	for _, d := range append(r.Others(l), l) {
+	for _, d := range append(r.OtherNodes(l), l) {
 		d.Stop()
 	}
 }
@@ -87,7 +87,7 @@ func (r restorer) same(want string) {
 	r.sql(l, "SELECT pg_switch_wal()")
 	end := r.sql(l, "SELECT pg_current_wal_lsn()::text")
 	have := r.sql(l, content)
-	for _, d := range r.Others(l) {
+	for _, d := range r.OtherNodes(l) {
 		rig.Eventually(r.t, time.Minute, d.Name+" has replayed everything", func() bool {
 			return r.sql(d, "SELECT pg_last_wal_replay_lsn() >= '"+end+"'") == "true"
 		})
@@ -102,7 +102,7 @@ func TestRestore(t *testing.T) {
 	dir := t.TempDir()
 	r := restorer{t: t, archive: filepath.Join(dir, "archive"), backup: filepath.Join(dir, "backup")}
 	require.NoError(t, os.Mkdir(r.archive, 0o700))
-	r.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig, Parameters: []string{
+	r.Cluster = rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig, Parameters: []string{
 		`archive_mode: "on"`, `archive_command: "test -f ` + r.archive + `/%f || cp %p ` + r.archive + `/%f"`}})
 	r.StartAll()
 	l := r.AwaitReady()
@@ -114,7 +114,7 @@ func TestRestore(t *testing.T) {
 	r.sql(l, "DELETE FROM t WHERE n < 500")
 	r.sql(l, "INSERT INTO t SELECT 'mistake', g FROM generate_series(1, 1000) g")
 	r.sql(l, "SELECT pg_switch_wal()")
-	switchTo(t, l, r.Others(l)[0]) // a timeline switch after the recovery target
+	switchTo(t, l, r.OtherNodes(l)[0]) // a timeline switch after the recovery target
 	r.AwaitHealthy(30 * time.Second)
 	l = r.AwaitLeader()
 	r.sql(l, "INSERT INTO t SELECT 'later', g FROM generate_series(1, 1000) g")
@@ -127,21 +127,21 @@ func TestRestore(t *testing.T) {
 		r.restore(first, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		first.Start()
 		rig.Eventually(t, 40*time.Second, "the remedy is reported", func() bool {
-			return first.Reports(problem.BackupRestored, "pgregent failover --candidate pg1 --force")
+			return first.HasProblem(problem.BackupRestored, "pgregent failover --candidate pg1 --force")
 		})
-		require.False(t, first.Primary())
-		t.Log(rig.Pgregent(t).Must(first, "failover", "--candidate", "pg1", "--force"))
-		rig.Eventually(t, 30*time.Second, "the member is the leader", first.Primary)
+		require.False(t, first.IsPrimary())
+		t.Log(rig.Pgregent(t).MustRun(first, "failover", "--candidate", "pg1", "--force"))
+		rig.Eventually(t, 30*time.Second, "the member is the leader", first.IsPrimary)
 		require.Equal(t, "1000 1000", r.sql(first,
 			"SELECT count(*) FILTER (WHERE what = 'first'), count(*) FILTER (WHERE what = 'good') FROM t"))
 		r.sql(first, "INSERT INTO t SELECT 'new', g FROM generate_series(1, 1000) g")
-		for _, d := range r.Others(first) {
+		for _, d := range r.OtherNodes(first) {
 			d.Start()
 		}
 		r.same("first good new")
 		require.Empty(t, first.Problems())
-		for _, d := range r.Others(first) {
-			require.DirExists(t, d.Data+".old", "the old data must be preserved")
+		for _, d := range r.OtherNodes(first) {
+			require.DirExists(t, d.DataDir+".old", "the old data must be preserved")
 		}
 	})
 	t.Run("Paused", func(t *testing.T) {
@@ -152,22 +152,22 @@ func TestRestore(t *testing.T) {
 		r.restore(second, "recovery_target_name = 'before'")
 		second.Start()
 		paused := func() bool {
-			return second.Reports(problem.BackupRestored, "paused", "failover --candidate "+second.Name)
+			return second.HasProblem(problem.BackupRestored, "paused", "failover --candidate "+second.Name)
 		}
 		rig.Eventually(t, 40*time.Second, "the paused recovery is reported", paused)
 		second.Stop() // restart again, after a graceful shutdown and after a crash of all members
 		second.Start()
 		rig.Eventually(t, 40*time.Second, "recovery is paused again", paused)
-		second.Lose()
+		second.KillMachine()
 		second.Start()
 		rig.Eventually(t, 40*time.Second, "recovery is paused again", paused)
 		require.Equal(t, "first good", r.sql(second,
 			"SELECT string_agg(what, ' ' ORDER BY what) FROM (SELECT DISTINCT what FROM t) s"))
 		require.Equal(t, "true", r.sql(second, "SELECT pg_is_in_recovery()"))
-		rig.Pgregent(t).Must(second, "failover", "--candidate", "pg2", "--force")
-		rig.Eventually(t, 30*time.Second, "the member is the leader", second.Primary)
+		rig.Pgregent(t).MustRun(second, "failover", "--candidate", "pg2", "--force")
+		rig.Eventually(t, 30*time.Second, "the member is the leader", second.IsPrimary)
 		r.sql(second, "INSERT INTO t SELECT 'second', g FROM generate_series(1, 1000) g")
-		for _, d := range r.Others(second) {
+		for _, d := range r.OtherNodes(second) {
 			d.Start()
 		}
 		r.same("first good second")
@@ -176,16 +176,16 @@ func TestRestore(t *testing.T) {
 	t.Run("WhileLeaderRuns", func(t *testing.T) {
 		r.t = t
 		l := r.AwaitLeader()
-		d := r.Others(l)[0]
+		d := r.OtherNodes(l)[0]
 		d.Stop()
 		r.restore(d, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		d.Start()
 		rig.Eventually(t, 40*time.Second, "the member reports the data directory and leaves it untouched", func() bool {
-			return d.Reports(problem.BackupRestored)
+			return d.HasProblem(problem.BackupRestored)
 		})
-		require.FileExists(t, filepath.Join(d.Data, "recovery.signal"))
-		require.Zero(t, d.Postmaster())
-		rig.Pgregent(t).Must(l, "reinit", "demo", d.Name, "--force")
+		require.FileExists(t, filepath.Join(d.DataDir, "recovery.signal"))
+		require.Zero(t, d.PostmasterPID())
+		rig.Pgregent(t).MustRun(l, "reinit", "demo", d.Name, "--force")
 		r.same("first good second")
 		rig.Eventually(t, 10*time.Second, "all problems clear", func() bool {
 			return len(d.Problems()) == 0
@@ -206,14 +206,14 @@ func TestRestore(t *testing.T) {
 		})
 		r.stopAll()
 		for _, d := range r.Nodes {
-			require.NoError(t, os.RemoveAll(d.Data))
-			require.NoError(t, os.RemoveAll(d.Data+".old"))
+			require.NoError(t, os.RemoveAll(d.DataDir))
+			require.NoError(t, os.RemoveAll(d.DataDir+".old"))
 		}
 		r.restore(r.Nodes[2])
 		for _, d := range r.Nodes {
 			d.Start()
 		}
 		r.same("first good second")
-		require.True(t, r.Nodes[2].Primary())
+		require.True(t, r.Nodes[2].IsPrimary())
 	})
 }

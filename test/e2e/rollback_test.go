@@ -20,7 +20,7 @@ import (
 func TestRollback(t *testing.T) {
 	const wait = 2 * time.Minute
 	r := restorer{t: t}
-	r.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: true"})
+	r.Cluster = rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    synchronous_mode: true"})
 	r.StartAll()
 	insert := func(n *rig.Node, what string) {
 		r.sql(n, "INSERT INTO t SELECT '"+what+"', g FROM generate_series(1, 1000) g")
@@ -52,26 +52,26 @@ func TestRollback(t *testing.T) {
 	rig.Eventually(t, wait, "the rolled-back member runs read-only and reports why", func() bool {
 		member, _ := r.State().Member(primary.Name)
 		return member.State == cluster.StateRunning && primary.Reason() == policy.ReasonRolledBack &&
-			primary.Reports(problem.WALRolledBack, "failover --candidate "+primary.Name)
+			primary.HasProblem(problem.WALRolledBack, "failover --candidate "+primary.Name)
 	})
-	require.False(t, primary.Primary())
+	require.False(t, primary.IsPrimary())
 	// A request overrides WAL positions only if the agent sees it at least 250 ms after the release (see
 	// policy.explicitlyChosen), and this agent first read the release when it started. An earlier request has no effect
 	// and times out. Only then is the command repeated; a refusal fails the test.
 	rig.Eventually(t, wait, "the failover takes effect", func() bool {
-		if primary.Primary() {
+		if primary.IsPrimary() {
 			return true
 		}
 		out := rig.Pgregent(t).Run(primary, "failover", "--candidate", primary.Name, "--force")
-		if strings.Contains(out.Text, "status unknown") {
+		if strings.Contains(out.Combined, "status unknown") {
 			return false
 		}
-		require.Zero(t, out.Code, out.Text)
+		require.Zero(t, out.ExitCode, out.Combined)
 		return true
 	})
-	rig.Eventually(t, wait, "the rolled-back member is the primary", primary.Primary)
+	rig.Eventually(t, wait, "the rolled-back member is the primary", primary.IsPrimary)
 	require.Greater(t, timeline(primary), before)
-	for _, n := range r.Others(primary) {
+	for _, n := range r.OtherNodes(primary) {
 		n.Start()
 	}
 	r.AwaitHealthy(wait)

@@ -17,14 +17,14 @@ import (
 // TestRotation rotates passwords in a running cluster, changing either the server or the configuration file first.
 // Clients are unaffected, any mismatch is reported, and replication survives its next reconnect.
 func TestRotation(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
 	c.StartAll()
 	c.AwaitReady()
 	w := c.StartWriter()
 	l := c.AwaitLeader()
-	r := c.Others(l)[0]
+	r := c.OtherNodes(l)[0]
 	ask := func(sql string) string { // over the Unix socket, which needs no password
-		conn, err := pgx.Connect(t.Context(), fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.Root,
+		conn, err := pgx.Connect(t.Context(), fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.RootDir,
 			l.PGPort))
 		require.NoError(t, err)
 		defer func() { _ = conn.Close(t.Context()) }()
@@ -50,7 +50,7 @@ func TestRotation(t *testing.T) {
 	}
 	change := func(old, with string) (all string) {
 		for _, n := range c.Nodes {
-			n.Replace(old, with)
+			n.ReplaceInConfig(old, with)
 			code, text := n.Post("/reload", "")
 			require.Equal(t, http.StatusAccepted, code, text)
 			require.NotContains(t, text, with)
@@ -62,7 +62,7 @@ func TestRotation(t *testing.T) {
 	ask("ALTER ROLE replicator PASSWORD 'rep-2'")
 	for _, n := range c.Nodes {
 		rig.Eventually(t, 40*time.Second, "the authentication failure is reported", func() bool {
-			return n.Reports(problem.PasswordRejected, "replicator")
+			return n.HasProblem(problem.PasswordRejected, "replicator")
 		})
 	}
 	require.Equal(t, "reload scheduledreload scheduled", change("rep-secret", "rep-2"))
@@ -82,32 +82,32 @@ func TestRotation(t *testing.T) {
 	w.Stop()
 
 	// The agent cannot log in at all, but the primary must keep running.
-	postmaster := l.Postmaster()
+	postmaster := l.PostmasterPID()
 	ask("ALTER ROLE postgres PASSWORD 'super-2'")
 	ask("SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'pgregent'")
 	rig.Eventually(t, 20*time.Second, "the authentication failure is reported", func() bool {
-		return l.Reports(problem.PasswordRejected, `"postgres"`)
+		return l.HasProblem(problem.PasswordRejected, `"postgres"`)
 	})
 	require.False(t, rig.Await(8*time.Second, func() bool {
-		return r.Primary() || l.Postmaster() != postmaster
+		return r.IsPrimary() || l.PostmasterPID() != postmaster
 	}), "the primary must stay available")
 	change("super-secret", "super-2")
-	rig.Eventually(t, 10*time.Second, "the member is the primary", l.Primary)
-	require.Equal(t, postmaster, l.Postmaster())
+	rig.Eventually(t, 10*time.Second, "the member is the primary", l.IsPrimary)
+	require.Equal(t, postmaster, l.PostmasterPID())
 
 	// An invalid configuration file is not applied, and is reported until it is fixed.
-	l.Replace("scope: ", "scoop: ")
+	l.ReplaceInConfig("scope: ", "scoop: ")
 	code, text := l.Post("/reload", "")
 	require.Equal(t, http.StatusUnprocessableEntity, code)
 	require.Contains(t, text, "scope is missing")
 	rig.Eventually(t, 20*time.Second, "list shows the problem", func() bool {
 		return strings.Contains(list(t, r), "scope is missing")
 	})
-	l.Replace("scoop: ", "scope: ")
-	l.Replace("name: "+l.Name, "name: other")
+	l.ReplaceInConfig("scoop: ", "scope: ")
+	l.ReplaceInConfig("name: "+l.Name, "name: other")
 	_, text = l.Post("/reload", "")
 	require.Contains(t, text, "start it again; PostgreSQL keeps running): name")
-	l.Replace("name: other", "name: "+l.Name)
+	l.ReplaceInConfig("name: other", "name: "+l.Name)
 	_, text = l.Post("/reload", "")
 	require.Equal(t, "reload scheduled", text)
 	rig.Eventually(t, 10*time.Second, "all problems clear", func() bool { return len(l.Problems()) == 0 })

@@ -80,7 +80,7 @@ func (s scriptDir) awaits(node string, want ...string) {
 // use adds the scripts to a node's configuration.
 func (s scriptDir) use(d *rig.Node, extra string) {
 	call := func(what string) string { return fmt.Sprintf("%s/%s.sh %s", s.path, what, d.Name) }
-	d.Write(fmt.Sprintf(`  callbacks:
+	d.WriteConfig(fmt.Sprintf(`  callbacks:
     on_start: %[1]s
     on_stop: %[1]s
     on_restart: %[1]s
@@ -94,7 +94,7 @@ func (s scriptDir) use(d *rig.Node, extra string) {
 // TestScripts checks that callbacks, pre_promote and before_stop run in the same order and with the same arguments as
 // in Patroni.
 func TestScripts(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: false"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    failsafe_mode: false"})
 	s := newScriptDir(t)
 	for _, d := range c.Nodes {
 		s.use(d, "pgregent: {timeouts: {before_stop: 300}}\n")
@@ -102,13 +102,13 @@ func TestScripts(t *testing.T) {
 	c.StartAll()
 	leader := c.AwaitLeader()
 	s.awaits(leader.Name, "on_start primary demo")
-	for _, d := range c.Others(leader) {
+	for _, d := range c.OtherNodes(leader) {
 		s.awaits(d.Name, "on_start replica demo")
 	}
 
 	t.Run("Switchover", func(t *testing.T) {
 		s.forget()
-		target := c.Others(leader)[0]
+		target := c.OtherNodes(leader)[0]
 		switchTo(t, leader, target)
 		c.AwaitHealthy(20 * time.Second)
 		s.awaits(leader.Name, "before_stop", "on_stop demoted demo", "on_role_change replica demo")
@@ -118,9 +118,9 @@ func TestScripts(t *testing.T) {
 
 	t.Run("Refused", func(t *testing.T) {
 		leader := c.AwaitLeader()
-		target := c.Others(leader)[0]
+		target := c.OtherNodes(leader)[0]
 		s.set(target.Name+"-refuse", true)
-		server := target.Postmaster()
+		server := target.PostmasterPID()
 		code, text := leader.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, target.Name))
 		t.Logf("%d %s", code, text)
 		require.NotContains(t, text, "Successfully", "the candidate held the lease briefly and never accepted writes")
@@ -132,7 +132,7 @@ func TestScripts(t *testing.T) {
 			l := c.Leader()
 			return l != nil && l != target
 		})
-		require.Equal(t, server, target.Postmaster(), "the replica must keep running")
+		require.Equal(t, server, target.PostmasterPID(), "the replica must keep running")
 		s.set(target.Name+"-refuse", false)
 		rig.Eventually(t, 20*time.Second, "the member is eligible again", func() bool {
 			return fenceOf(t, target)["ineligible"] == nil
@@ -141,16 +141,16 @@ func TestScripts(t *testing.T) {
 	})
 
 	t.Run("Reload", func(t *testing.T) {
-		d := c.Others(c.AwaitLeader())[0]
+		d := c.OtherNodes(c.AwaitLeader())[0]
 		s.forget()
-		d.Replace("shared_buffers: 16MB", "shared_buffers: 16MB\n    work_mem: 7MB")
+		d.ReplaceInConfig("shared_buffers: 16MB", "shared_buffers: 16MB\n    work_mem: 7MB")
 		require.NoError(t, d.Cmd.Process.Signal(syscall.SIGHUP))
 		s.awaits(d.Name, "on_reload replica demo")
 	})
 
 	t.Run("Detach", func(t *testing.T) {
 		d := c.AwaitLeader()
-		run(t, "detach", d.File)
+		run(t, "detach", d.ConfigFile)
 		d.Wait(10 * time.Second)
 		s.forget()
 		d.Start()
@@ -160,7 +160,7 @@ func TestScripts(t *testing.T) {
 	t.Run("HungBeforeStop", func(t *testing.T) { hungBeforeStop(t, c, s) })
 
 	t.Run("Stop", func(t *testing.T) {
-		d := c.Others(c.AwaitLeader())[0]
+		d := c.OtherNodes(c.AwaitLeader())[0]
 		s.forget()
 		d.Stop()
 		s.awaits(d.Name, "before_stop", "on_stop replica demo")
@@ -178,7 +178,7 @@ func switchTo(t *testing.T, leader, target *rig.Node) {
 func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	c.AwaitHealthy(20 * time.Second)
 	leader := c.AwaitLeader()
-	target := c.Others(leader)[0]
+	target := c.OtherNodes(leader)[0]
 	rig.Eventually(t, 20*time.Second, "the candidate is eligible again after its pre_promote failed", func() bool {
 		_, body := target.Get("/patroni")
 		p, _ := body["pgregent"].(map[string]any)
@@ -197,11 +197,11 @@ func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 		})
 	}()
 	s.awaits(leader.Name, "before_stop")
-	postmaster := leader.Postmaster()
+	postmaster := leader.PostmasterPID()
 	require.NotZero(t, postmaster, "PostgreSQL must keep running while the script hangs")
 	c.Store.Freeze(0)
 	frozen := time.Now()
-	took := rig.Eventually(t, 20*time.Second, "fenced", func() bool { return leader.Postmaster() != postmaster })
+	took := rig.Eventually(t, 20*time.Second, "fenced", func() bool { return leader.PostmasterPID() != postmaster })
 	t.Logf("fenced %v after the DCS froze, with before_stop hanging", time.Since(frozen))
 	require.Less(t, took, 6500*time.Millisecond)
 	c.Store.Thaw(0)
@@ -225,16 +225,16 @@ func commandRuns(path string) bool {
 // TestPostInit checks that the script receives a connection string without a password, and a password file. If it
 // fails, the bootstrap is rolled back and another member creates the cluster.
 func TestPostInit(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
 	dir := t.TempDir()
 	script := filepath.Join(dir, "post_init.sh")
 	require.NoError(t, os.WriteFile(script, []byte(fmt.Sprintf("#!/bin/sh\necho \"$@\" >>%s/args\nenv >>%s/env\n"+
-		"test \"$1\" = good && exec %s/psql -X -d \"$2\" -c 'CREATE TABLE made_by_post_init (a int)'\necho 'no such schema' >&2; exit 3\n", dir, dir, c.Bin)), 0o755))
+		"test \"$1\" = good && exec %s/psql -X -d \"$2\" -c 'CREATE TABLE made_by_post_init (a int)'\necho 'no such schema' >&2; exit 3\n", dir, dir, c.PGBinDir)), 0o755))
 	bad, good := c.Nodes[0], c.Nodes[1]
-	bad.Replace("  initdb:\n", "  post_init: "+script+" bad\n  initdb:\n")
-	good.Replace("  initdb:\n", "  post_bootstrap: "+script+" good\n  initdb:\n")
+	bad.ReplaceInConfig("  initdb:\n", "  post_init: "+script+" bad\n  initdb:\n")
+	good.ReplaceInConfig("  initdb:\n", "  post_bootstrap: "+script+" good\n  initdb:\n")
 	bad.Start()
-	failed := bad.Data + ".failed"
+	failed := bad.DataDir + ".failed"
 	rig.Eventually(t, 30*time.Second, "the old data directory is preserved", func() bool {
 		_, err := os.Stat(filepath.Join(failed, "PG_VERSION"))
 		return err == nil
@@ -246,10 +246,10 @@ func TestPostInit(t *testing.T) {
 		_, err := c.Store.Get(key)
 		require.ErrorContains(t, err, "absent", key)
 	}
-	require.NoDirExists(t, bad.Data)
+	require.NoDirExists(t, bad.DataDir)
 	good.Start()
 	c.AwaitHealthy(40 * time.Second)
-	require.True(t, good.Primary())
+	require.True(t, good.IsPrimary())
 	b, err := os.ReadFile(filepath.Join(dir, "env"))
 	require.NoError(t, err)
 	require.Contains(t, string(b), "PGPASSFILE=")

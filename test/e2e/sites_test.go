@@ -22,7 +22,7 @@ type site struct {
 }
 
 // file returns the configuration file for CLI commands.
-func (s site) file() string { return s.Nodes[0].File }
+func (s site) file() string { return s.Nodes[0].ConfigFile }
 
 // follows returns the standby_cluster.host value for following this site.
 func (s site) follows() string { return s.Nodes[0].Host + "," + s.Nodes[1].Host }
@@ -58,7 +58,7 @@ func (s site) awaitStandby(within time.Duration) {
 // versions stats each node's PG_VERSION, which a clone replaces but a rewind does not.
 func (s site) versions() (all []os.FileInfo) {
 	for _, d := range s.Nodes {
-		info, err := os.Stat(filepath.Join(d.Data, "PG_VERSION"))
+		info, err := os.Stat(filepath.Join(d.DataDir, "PG_VERSION"))
 		require.NoError(s.T, err)
 		all = append(all, info)
 	}
@@ -77,7 +77,7 @@ func twoSites(t *testing.T, pg string) (east, west site) {
 	})
 	begin := func(scope string, place int, dcs string) site {
 		at := network.Namespace(place)
-		return site{rig.New(t, rig.Options{PG: pg, Nodes: 2, Scope: scope, DCS: fastConfig + dcs, Namespace: at}), at}
+		return site{rig.New(t, rig.Options{PGVersion: pg, Nodes: 2, Scope: scope, BootstrapDCS: fastConfig + dcs, Namespace: at}), at}
 	}
 	east = begin("east", eastern, "")
 	east.StartAll()
@@ -92,7 +92,7 @@ func twoSites(t *testing.T, pg string) (east, west site) {
 // operator runs a pgregent command and returns its output.
 func operator(t *testing.T, args ...string) string {
 	t.Helper()
-	out, errOut, err := tool("", rig.Program("pgregent"), args...)
+	out, errOut, err := tool("", rig.ProgramPath("pgregent"), args...)
 	require.NoError(t, err, "%v\n%s%s", args, out, errOut)
 	return out
 }
@@ -102,14 +102,14 @@ type clients []*rig.Writer
 
 func (c clients) outage(since time.Time) (worst time.Duration) {
 	for _, w := range c {
-		worst = max(worst, w.Outage(since, 60*time.Second))
+		worst = max(worst, w.AwaitLongestOutage(since, 60*time.Second))
 	}
 	return worst
 }
 
 func (c clients) lost() (lost, acked int) {
 	for _, w := range c {
-		lost, acked = lost+w.Lost(), acked+w.Acked()
+		lost, acked = lost+w.LostWrites(), acked+w.AckedCount()
 	}
 	return lost, acked
 }
@@ -190,10 +190,10 @@ func (s site) notCopied(before []os.FileInfo) {
 // writes, and the promoted site must report this.
 func cutSite(t *testing.T, all clients, cut, left site, outage time.Duration) {
 	data := cut.versions()
-	cut.netns.Cut(true)
+	cut.netns.SetDisconnected(true)
 	rig.Sleep(t.Context(), outage) // the duration of the fault
 	takeOver(t, all, left)
-	cut.netns.Cut(false)
+	cut.netns.SetDisconnected(false)
 	rig.Eventually(t, 40*time.Second, "list reports the second primary", func() bool {
 		return strings.Contains(operator(t, "list", "-c", left.file()), "also accepts writes")
 	})
@@ -206,7 +206,7 @@ func cutSite(t *testing.T, all clients, cut, left site, outage time.Duration) {
 	cut.awaitStandby(60 * time.Second)
 	cut.notCopied(data)
 	for _, d := range cut.Nodes {
-		log, err := os.ReadFile(d.Log())
+		log, err := os.ReadFile(d.LogPath())
 		require.NoError(t, err)
 		require.Contains(t, string(log), "rewound source=remote/primary", d.Name)
 	}
@@ -216,7 +216,7 @@ func cutSite(t *testing.T, all clients, cut, left site, outage time.Duration) {
 func loseSite(t *testing.T, all clients, lost, left site) {
 	data := lost.versions()
 	for _, d := range lost.Nodes {
-		d.Lose()
+		d.KillMachine()
 	}
 	lost.Store.Kill(0)
 	takeOver(t, all, left)

@@ -30,17 +30,17 @@ func suspendProcess(t *testing.T, node *rig.Node, backendType string) (resume fu
 //
 //make:ci
 func TestHungRestoreCommand(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig,
-		Extra: "  recovery_conf: {restore_command: 'test -e ../hang && sleep 600; exit 1'}\n"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig,
+		ExtraConfig: "  recovery_conf: {restore_command: 'test -e ../hang && sleep 600; exit 1'}\n"})
 	c.StartAll()
 	primary := c.AwaitReady()
-	standbys := c.Others(primary)
+	standbys := c.OtherNodes(primary)
 	for _, node := range standbys {
 		runSQL(t, openSession(t, node, ""), "COPY (SELECT 1) TO PROGRAM 'cat >../hang'")
 	}
-	primary.Lose()
+	primary.KillMachine()
 	took := rig.Eventually(t, 3*time.Minute, "a standby is promoted", func() bool {
-		return standbys[0].Primary() || standbys[1].Primary()
+		return standbys[0].IsPrimary() || standbys[1].IsPrimary()
 	})
 	t.Logf("promoted after %v", took)
 	promoted, other := standbys[0], standbys[1]
@@ -49,7 +49,7 @@ func TestHungRestoreCommand(t *testing.T) {
 	}
 	requireLogged(t, promoted, string(problem.RestoreCommandHung))
 	rig.Eventually(t, time.Minute, "the problem clears", func() bool {
-		return promoted.Cleared(problem.RestoreCommandHung) && other.Cleared(problem.RestoreCommandHung)
+		return promoted.ProblemCleared(problem.RestoreCommandHung) && other.ProblemCleared(problem.RestoreCommandHung)
 	})
 }
 
@@ -58,13 +58,13 @@ func TestHungRestoreCommand(t *testing.T) {
 //
 //make:ci
 func TestStoppedProcesses(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: on",
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    synchronous_mode: on",
 		Parameters: []string{"wal_sender_timeout: 0"}})
 	c.StartAll()
 	primary := c.AwaitReady()
 	admin := openSession(t, primary, "")
 	const synchronous = "(SELECT string_agg(application_name, ',') FROM pg_stat_replication WHERE sync_state = 'sync')"
-	stalled, healthy := c.Others(primary)[0], c.Others(primary)[1]
+	stalled, healthy := c.OtherNodes(primary)[0], c.OtherNodes(primary)[1]
 	if c.State().Sync.IsVoter(healthy.Name) {
 		stalled, healthy = healthy, stalled
 	}
@@ -73,18 +73,18 @@ func TestStoppedProcesses(t *testing.T) {
 	began := time.Now()
 	resume := suspendProcess(t, stalled, "walreceiver")
 	awaitSQL(t, admin, synchronous+" = '"+healthy.Name+"'")
-	t.Logf("stopped WAL receiver: outage %v", w.Outage(began, time.Minute))
+	t.Logf("stopped WAL receiver: outage %v", w.AwaitLongestOutage(began, time.Minute))
 	rig.Eventually(t, time.Minute, "the standby is reported", func() bool {
-		return primary.Reports(problem.SyncStandbyStalled, stalled.Name)
+		return primary.HasProblem(problem.SyncStandbyStalled, stalled.Name)
 	})
 	resume()
-	rig.Eventually(t, time.Minute, "the problem clears", func() bool { return primary.Cleared(problem.SyncStandbyStalled) })
+	rig.Eventually(t, time.Minute, "the problem clears", func() bool { return primary.ProblemCleared(problem.SyncStandbyStalled) })
 	c.AwaitReady() // The switchover needs the candidate in the sync key.
 
 	suspendProcess(t, primary, "checkpointer")
 	code, text := primary.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, healthy.Name))
 	require.Equal(t, http.StatusOK, code, text)
-	rig.Eventually(t, time.Minute, "the candidate is the primary", healthy.Primary)
-	require.Zero(t, w.Lost())
+	rig.Eventually(t, time.Minute, "the candidate is the primary", healthy.IsPrimary)
+	require.Zero(t, w.LostWrites())
 	requireLogged(t, primary, "checkpointer")
 }

@@ -19,7 +19,7 @@ import (
 //
 //make:ci
 func TestDaemonWaitsForDCS(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})
 	node := c.Nodes[0]
 	c.Store.Kill(0)
 	startAndAwaitProblem := func() {
@@ -44,7 +44,7 @@ func TestDaemonWaitsForDCS(t *testing.T) {
 		})
 	}
 	node.Stop()
-	require.Zero(t, node.Cmd.ProcessState.ExitCode(), node.Tail())
+	require.Zero(t, node.Cmd.ProcessState.ExitCode(), node.LogTail())
 
 	startAndAwaitProblem()
 	require.NoError(t, node.Cmd.Process.Signal(syscall.SIGHUP))
@@ -58,11 +58,11 @@ func TestDaemonWaitsForDCS(t *testing.T) {
 //
 //make:ci
 func TestLockedOutAgent(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})
 	node := c.Nodes[0]
 	awaitListed := func(cause string) {
 		rig.Eventually(t, time.Minute, "list shows: "+cause, func() bool {
-			out, _, _ := tool("", rig.Program("pgregent"), "list", "-c", node.File)
+			out, _, _ := tool("", rig.ProgramPath("pgregent"), "list", "-c", node.ConfigFile)
 			return strings.Count(out, cause) == 1
 		})
 	}
@@ -70,24 +70,24 @@ func TestLockedOutAgent(t *testing.T) {
 		require.NoError(t, node.Cmd.Process.Signal(syscall.SIGHUP))
 		rig.Eventually(t, time.Minute, "the cluster is initialized and has no problem", func() bool {
 			key, err := c.Store.Get("initialize")
-			return err == nil && key.Value != "" && node.Primary() && len(node.Problems()) == 0
+			return err == nil && key.Value != "" && node.IsPrimary() && len(node.Problems()) == 0
 		})
 	}
 
-	node.Replace("password: super-secret", "password: super-secret, sslmode: require")
+	node.ReplaceInConfig("password: super-secret", "password: super-secret, sslmode: require")
 	node.Start()
 	awaitListed("server refused TLS")
-	node.Replace(", sslmode: require", "")
+	node.ReplaceInConfig(", sslmode: require", "")
 	reloadAndAwaitRecovery()
 
 	session := openSession(t, node, "")
-	require.NoError(t, os.WriteFile(filepath.Join(node.Data, "pg_hba.conf"), []byte("host all all all reject\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(node.DataDir, "pg_hba.conf"), []byte("host all all all reject\n"), 0o600))
 	runSQL(t, session, "SELECT pg_reload_conf()")
 	rig.Eventually(t, time.Minute, "the agent is locked out", func() bool {
 		runSQL(t, session, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'")
-		return node.Reports(problem.LoginFailed, "pg_hba.conf")
+		return node.HasProblem(problem.LoginFailed, "pg_hba.conf")
 	})
 	awaitListed("pg_hba.conf rejects connection")
-	rig.Eventually(t, time.Minute, "/primary responds with 200", node.Primary)
+	rig.Eventually(t, time.Minute, "/primary responds with 200", node.IsPrimary)
 	reloadAndAwaitRecovery()
 }

@@ -42,7 +42,7 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 				}
 			}
 			<-time.After(5 * time.Second) // Observe that no write fails and the leader does not change.
-			outage := w.Outage(began, time.Minute)
+			outage := w.AwaitLongestOutage(began, time.Minute)
 			t.Logf("%s, %s: longest write outage %v", kind, name, outage)
 			require.Equal(t, failed, w.Failures())
 			require.Same(t, l, c.AwaitLeader())

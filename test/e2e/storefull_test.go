@@ -13,8 +13,8 @@ import (
 // TestStoreFull fills etcd so that it serves reads but rejects writes, and the lease can be neither renewed nor
 // acquired. The leader must continue in failsafe mode and recover fully once space is freed.
 func TestStoreFull(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true",
-		Etcd: []string{"--heartbeat-interval=50", "--election-timeout=500", "--quota-backend-bytes=4194304"}})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    failsafe_mode: true",
+		EtcdArgs: []string{"--heartbeat-interval=50", "--election-timeout=500", "--quota-backend-bytes=4194304"}})
 	c.StartAll()
 	leader := c.AwaitReady()
 	rig.Eventually(t, 20*time.Second, "the failsafe list has both members", func() bool {
@@ -33,27 +33,27 @@ func TestStoreFull(t *testing.T) {
 		return body["failsafe_mode_is_active"] == true
 	})
 	rig.Eventually(t, time.Minute, "list and whatif show etcd's error", func() bool {
-		list, _, _ := tool("", rig.Program("pgregent"), "list", "-c", leader.File)
-		whatIf, _, _ := tool("", rig.Program("pgregent"), "whatif", "-c", leader.File, "--lost", leader.Name)
+		list, _, _ := tool("", rig.ProgramPath("pgregent"), "list", "-c", leader.ConfigFile)
+		whatIf, _, _ := tool("", rig.ProgramPath("pgregent"), "whatif", "-c", leader.ConfigFile, "--lost", leader.Name)
 		return strings.Contains(list, "database space exceeded") && strings.Contains(unwrap(whatIf), "database space exceeded")
 	})
-	acked := w.Acked()
+	acked := w.AckedCount()
 	rig.Eventually(t, 60*time.Second, "writes succeed for more than twice the ttl", func() bool {
-		return time.Since(began) > 20*time.Second && w.Acked() > acked+100
+		return time.Since(began) > 20*time.Second && w.AckedCount() > acked+100
 	})
-	require.Less(t, w.Outage(began, 20*time.Second), delayedSwitchover)
-	require.True(t, leader.Primary())
+	require.Less(t, w.AwaitLongestOutage(began, 20*time.Second), delayedSwitchover)
+	require.True(t, leader.IsPrimary())
 
 	require.NoError(t, etcd.Empty())
 	rig.Eventually(t, 30*time.Second, "failsafe mode ends", func() bool {
 		_, body := leader.Get("/patroni")
-		return leader.Primary() && body["failsafe_mode_is_active"] != true
+		return leader.IsPrimary() && body["failsafe_mode_is_active"] != true
 	})
 	c.AwaitHealthy(30 * time.Second)
 	rig.Eventually(t, time.Minute, "the problem clears", func() bool {
-		list, _, err := tool("", rig.Program("pgregent"), "list", "-c", leader.File)
+		list, _, err := tool("", rig.ProgramPath("pgregent"), "list", "-c", leader.ConfigFile)
 		return err == nil && !strings.Contains(list, "database space exceeded")
 	})
-	require.Less(t, w.Outage(began, 20*time.Second), delayedSwitchover)
-	require.Zero(t, w.Lost())
+	require.Less(t, w.AwaitLongestOutage(began, 20*time.Second), delayedSwitchover)
+	require.Zero(t, w.LostWrites())
 }

@@ -13,7 +13,7 @@ import (
 // TestStoreLosesItsKeys restarts the DCS empty after an outage, during which the leader runs in failsafe mode. No
 // member may bootstrap a new cluster while the leader may still serve: nothing diverges and no write is lost.
 func TestStoreLosesItsKeys(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: true"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()
 	c.AwaitReady()
 	w := c.StartWriter()
@@ -30,10 +30,10 @@ func TestStoreLosesItsKeys(t *testing.T) {
 		return err == nil
 	})
 	c.AwaitHealthy(60 * time.Second)
-	t.Logf("write outage after the DCS lost its data: %v", w.Outage(began, 60*time.Second))
-	require.Zero(t, w.Lost())
+	t.Logf("write outage after the DCS lost its data: %v", w.AwaitLongestOutage(began, 60*time.Second))
+	require.Zero(t, w.LostWrites())
 	for _, d := range c.Nodes {
-		diverged, err := filepath.Glob(filepath.Join(d.Data+".pgregent", "diverged", "*"))
+		diverged, err := filepath.Glob(filepath.Join(d.DataDir+".pgregent", "diverged", "*"))
 		require.NoError(t, err)
 		require.Empty(t, diverged, "two members wrote at the same time")
 	}

@@ -23,7 +23,7 @@ const delayedSwitchover = 1500 * time.Millisecond
 
 // TestSwitchoverWithObstacles checks that slow components that are not involved in a switchover do not delay it.
 func TestSwitchoverWithObstacles(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig,
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig,
 		Parameters: []string{"archive_mode: on", `archive_command: "test ! -e ../slow || sleep 5"`}})
 	c.StartAll()
 	c.AwaitReady()
@@ -32,18 +32,18 @@ func TestSwitchoverWithObstacles(t *testing.T) {
 		began := time.Now()
 		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		require.Equal(t, http.StatusOK, code, text)
-		outage := w.Outage(began, 20*time.Second)
+		outage := w.AwaitLongestOutage(began, 20*time.Second)
 		t.Logf("outage %v, response after %v: %s", outage, time.Since(began), text)
 		require.LessOrEqual(t, outage, delayedSwitchover)
-		rig.Eventually(t, 5*time.Second, "the candidate is the leader", target.Primary)
-		require.Zero(t, w.Lost(), "acknowledged writes lost in a planned switchover")
+		rig.Eventually(t, 5*time.Second, "the candidate is the leader", target.IsPrimary)
+		require.Zero(t, w.LostWrites(), "acknowledged writes lost in a planned switchover")
 	}
 
 	t.Run("ReplicaFrozen", func(t *testing.T) {
 		old := c.AwaitLeader()
-		target, frozen := c.Others(old)[0], c.Others(old)[1]
+		target, frozen := c.OtherNodes(old)[0], c.OtherNodes(old)[1]
 		signalAll := func(signal syscall.Signal) {
-			for _, pid := range frozen.Servers() {
+			for _, pid := range frozen.ServerPIDs() {
 				if err := syscall.Kill(pid, signal); !errors.Is(err, syscall.ESRCH) { // A backend may have just exited.
 					require.NoError(t, err)
 				}
@@ -59,11 +59,11 @@ func TestSwitchoverWithObstacles(t *testing.T) {
 
 	t.Run("SlowArchiving", func(t *testing.T) {
 		old := c.AwaitLeader()
-		require.NoError(t, os.WriteFile(filepath.Join(c.Root, "slow"), nil, 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join(c.RootDir, "slow"), nil, 0o600))
 		archive(t, old)
 		w := c.StartWriter()
 		defer w.Stop()
-		switchover(t, w, old, c.Others(old)[0])
+		switchover(t, w, old, c.OtherNodes(old)[0])
 	})
 }
 
@@ -97,24 +97,24 @@ func TestSwitchoverAbandoned(t *testing.T) {
 	script := filepath.Join(dir, "before_stop")
 	text := "#!/bin/sh\ntest -s " + pid + " && kill -STOP $(cat " + pid + ") && rm " + pid + "\nexit 0\n"
 	require.NoError(t, os.WriteFile(script, []byte(text), 0o755))
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    primary_stop_timeout: 2",
-		Extra: "  before_stop: " + script + "\n"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    primary_stop_timeout: 2",
+		ExtraConfig: "  before_stop: " + script + "\n"})
 	c.StartAll()
 	c.AwaitReady()
 	w := c.StartWriter()
 	old := c.AwaitLeader()
-	require.NoError(t, os.WriteFile(pid, []byte(fmt.Sprint(old.Postmaster())), 0o600))
+	require.NoError(t, os.WriteFile(pid, []byte(fmt.Sprint(old.PostmasterPID())), 0o600))
 
 	began := time.Now()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
 	t.Logf("response %d after %v: %s", code, time.Since(began), text)
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
 	require.Contains(t, text, "Switchover failed")
-	outage := w.Outage(began, 40*time.Second)
+	outage := w.AwaitLongestOutage(began, 40*time.Second)
 	t.Logf("outage %v", outage)
 	require.GreaterOrEqual(t, time.Since(began), limit) // The sessions keep writing until they are killed.
 	require.Less(t, outage, limit+3*time.Second)
-	rig.Eventually(t, 5*time.Second, "the same member is the leader again", old.Primary)
+	rig.Eventually(t, 5*time.Second, "the same member is the leader again", old.IsPrimary)
 	c.AwaitHealthy(30 * time.Second)
-	require.Zero(t, w.Lost())
+	require.Zero(t, w.LostWrites())
 }

@@ -22,7 +22,7 @@ func TestSynchronous(t *testing.T) {
 		"strict": "\n    synchronous_mode: true\n    synchronous_mode_strict: true",
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + mode, Scope: name})
+			c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, BootstrapDCS: fastConfig + mode, Scope: name})
 			c.StartAll()
 			c.AwaitReady()
 			synchronous := func() bool { // a standby can be promoted
@@ -43,8 +43,8 @@ func TestSynchronous(t *testing.T) {
 			}
 			for round := range 3 {
 				old, began := c.AwaitLeader(), time.Now()
-				old.Lose()
-				t.Logf("leader lost %d: outage %v", round, writers[0].Outage(began, 40*time.Second))
+				old.KillMachine()
+				t.Logf("leader lost %d: outage %v", round, writers[0].AwaitLongestOutage(began, 40*time.Second))
 				old.Start()
 				c.AwaitHealthy(40 * time.Second)
 				rig.Eventually(t, 20*time.Second, "there is a synchronous standby again", synchronous)
@@ -55,7 +55,7 @@ func TestSynchronous(t *testing.T) {
 			c.AwaitHealthy(40 * time.Second)
 			for _, w := range writers {
 				w.Stop()
-				require.Zero(t, w.Lost())
+				require.Zero(t, w.LostWrites())
 			}
 		})
 	}
@@ -63,7 +63,7 @@ func TestSynchronous(t *testing.T) {
 
 // TestStandbyLost checks that commits continue without a standby, or block in strict mode (hazard C6).
 func TestStandbyLost(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: true"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    synchronous_mode: true"})
 	c.StartAll()
 	c.AwaitReady()
 	w := c.StartWriter()
@@ -71,19 +71,19 @@ func TestStandbyLost(t *testing.T) {
 		patch(t, c.AwaitLeader(), body)
 		c.AwaitHealthy(20 * time.Second)
 		l := c.AwaitLeader()
-		others, began := c.Others(l), time.Now()
-		others[0].Lose()
-		took := w.Outage(began, 20*time.Second)
+		others, began := c.OtherNodes(l), time.Now()
+		others[0].KillMachine()
+		took := w.AwaitLongestOutage(began, 20*time.Second)
 		t.Logf("one of two standbys failed, %s: write outage %v", body, took)
 		require.Less(t, took, 2*time.Second) // typically half a second
 		began = time.Now()
-		others[1].Lose()
+		others[1].KillMachine()
 		if body == `{"synchronous_mode_strict":false}` {
-			took = w.Outage(began, 20*time.Second)
+			took = w.AwaitLongestOutage(began, 20*time.Second)
 			t.Logf("both standbys failed: write outage %v", took)
 			require.Less(t, took, 4*time.Second)
 			rig.Eventually(t, 10*time.Second, "the missing synchronous standby is reported", func() bool {
-				return l.Reports(problem.NoSyncStandby)
+				return l.HasProblem(problem.NoSyncStandby)
 			})
 		} else {
 			rig.Eventually(t, 10*time.Second, "writes fail", func() bool { return w.Failures() > 0 })
@@ -91,20 +91,20 @@ func TestStandbyLost(t *testing.T) {
 		for _, n := range others {
 			n.Start()
 		}
-		w.Outage(time.Now(), 30*time.Second)
+		w.AwaitLongestOutage(time.Now(), 30*time.Second)
 		c.AwaitHealthy(30 * time.Second)
 	}
 	w.Stop()
-	require.Zero(t, w.Lost())
+	require.Zero(t, w.LostWrites())
 }
 
 // TestNoRowDisappears crashes a primary that has unreplicated, unacknowledged commits. No client may see them before a
 // standby has them (hazard B4).
 func TestNoRowDisappears(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "18", Nodes: 2, DCS: fastConfig +
+	c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 2, BootstrapDCS: fastConfig +
 		"\n    synchronous_mode: true\n    synchronous_mode_strict: true"})
 	c.StartAll()
-	l, other := c.AwaitReady(), c.Others(c.AwaitLeader())[0]
+	l, other := c.AwaitReady(), c.OtherNodes(c.AwaitLeader())[0]
 	connect := func(user string) (*pgx.Conn, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
@@ -120,13 +120,13 @@ func TestNoRowDisappears(t *testing.T) {
 		_, body := l.Get("/cluster")
 		return strings.Contains(fmt.Sprint(body), "sync_standby")
 	})
-	other.Lose()
+	other.KillMachine()
 	waits, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err = conn.Exec(waits, "insert into seen default values")
 	require.Error(t, err, "no standby may have the commit")
 
-	require.NoError(t, syscall.Kill(l.Postmaster(), syscall.SIGKILL))
+	require.NoError(t, syscall.Kill(l.PostmasterPID(), syscall.SIGKILL))
 	var rows int
 	rig.Eventually(t, 20*time.Second, "PostgreSQL is running again", func() bool {
 		conn, err := connect("postgres")

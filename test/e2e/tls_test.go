@@ -35,18 +35,18 @@ func TestTLSGuide(t *testing.T) {
 	createCA, issue, install, createPassword, settings, verify, reload :=
 		blocks[0], blocks[1], blocks[2], blocks[3], blocks[4], blocks[5], blocks[6]
 
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Extra: "pgregent: {forbid_dcs_commands: true}\n"})
-	tlsDir := func(n *rig.Node) string { return filepath.Join(c.Root, n.Name+"-tls") }
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, ExtraConfig: "pgregent: {forbid_dcs_commands: true}\n"})
+	tlsDir := func(n *rig.Node) string { return filepath.Join(c.RootDir, n.Name+"-tls") }
 	adapt := func(n *rig.Node, text string) string {
-		return strings.NewReplacer("/etc/pgregent/tls", tlsDir(n), "/etc/pgregent/pg1.yml", n.File,
+		return strings.NewReplacer("/etc/pgregent/tls", tlsDir(n), "/etc/pgregent/pg1.yml", n.ConfigFile,
 			"10.0.0.1:8008", fmt.Sprint(n.Host, ":", n.APIPort), "10.0.0.1:5432", fmt.Sprint(n.Host, ":", n.PGPort),
 			"10.0.0.1", n.Host, "pg1", n.Name).Replace(text)
 	}
 	run := func(n *rig.Node, script string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", adapt(n, script))
-		cmd.Dir = c.Root
-		cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(rig.Program("pgregent"))+":"+os.Getenv("PATH"))
+		cmd.Dir = c.RootDir
+		cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(rig.ProgramPath("pgregent"))+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s\n%s", script, out)
 		return string(out)
@@ -58,16 +58,16 @@ func TestTLSGuide(t *testing.T) {
 		require.NoError(t, os.Mkdir(tlsDir(n), 0o700))
 		run(n, issue+install)
 		// The files of a configuration directory are merged.
-		dir := filepath.Join(c.Root, n.Name+".d")
+		dir := filepath.Join(c.RootDir, n.Name+".d")
 		require.NoError(t, os.Mkdir(dir, 0o700))
-		require.NoError(t, os.Rename(n.File, filepath.Join(dir, "base.yml")))
+		require.NoError(t, os.Rename(n.ConfigFile, filepath.Join(dir, "base.yml")))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "tls.yml"), []byte(adapt(n, settings)), 0o600))
-		n.File = dir
+		n.ConfigFile = dir
 	}
 	run(first, createPassword)
 	require.NoError(t, os.Link(filepath.Join(tlsDir(first), "api-password"), filepath.Join(tlsDir(second), "api-password")))
 
-	roots, err := rest.LoadPool("ca", filepath.Join(c.Root, "ca.crt"))
+	roots, err := rest.LoadPool("ca", filepath.Join(c.RootDir, "ca.crt"))
 	require.NoError(t, err)
 	client := rest.NewClient(rest.ClientOptions{TLS: &tls.Config{RootCAs: roots}})
 	get := func(n *rig.Node, path string) string {
@@ -90,7 +90,7 @@ func TestTLSGuide(t *testing.T) {
 	run(first, "pgregent edit-config -c /etc/pgregent/pg1.yml --force -p work_mem=7MB -p 'archive_command=true canary'")
 	connect := func(n *rig.Node) *pgx.Conn {
 		conn, err := pgx.Connect(t.Context(), fmt.Sprintf(
-			"host=%s port=%d user=postgres password=super-secret sslmode=verify-full sslrootcert=%s/ca.crt", n.Host, n.PGPort, c.Root))
+			"host=%s port=%d user=postgres password=super-secret sslmode=verify-full sslrootcert=%s/ca.crt", n.Host, n.PGPort, c.RootDir))
 		require.NoError(t, err)
 		return conn
 	}
@@ -104,14 +104,14 @@ func TestTLSGuide(t *testing.T) {
 	rig.Eventually(t, time.Minute, "the change is applied", func() bool { return inFiles("work_mem", "7MB") })
 	require.False(t, inFiles("archive_command", "true canary"))
 	rig.Eventually(t, time.Minute, "the change is logged and the command is reported", func() bool {
-		logged := regexp.MustCompile(`\(edit-config\).*work_mem`).MatchString(first.Tail())
+		logged := regexp.MustCompile(`\(edit-config\).*work_mem`).MatchString(first.LogTail())
 		return logged && strings.Contains(get(first, "/patroni"), "postgresql.parameters.archive_command")
 	})
-	require.NotContains(t, first.Tail()+get(first, "/config")+get(first, "/store")+get(first, "/decisions"), "canary")
+	require.NotContains(t, first.LogTail()+get(first, "/config")+get(first, "/store")+get(first, "/decisions"), "canary")
 
 	// PostgreSQL serves a renewed certificate without being asked; the REST API does after a reload.
 	run(first, strings.Replace(issue, "-days 365", "-days 730", 1)+install)
-	renewed, err := tls.LoadX509KeyPair(filepath.Join(c.Root, "pg1.crt"), filepath.Join(c.Root, "pg1.key"))
+	renewed, err := tls.LoadX509KeyPair(filepath.Join(c.RootDir, "pg1.crt"), filepath.Join(c.RootDir, "pg1.key"))
 	require.NoError(t, err)
 	rig.Eventually(t, time.Minute, "PostgreSQL serves the renewed certificate", func() bool {
 		conn := connect(first)

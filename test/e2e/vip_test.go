@@ -45,9 +45,9 @@ func newVirtual(t *testing.T) *virtual {
 	all := rig.NewSwitch(t, 4)
 	v := &virtual{t: t, client: all[3], machines: map[string]*rig.Namespace{}, holds: map[netip.Addr][]*hold{},
 		addresses: []netip.Addr{netip.MustParseAddr("10.99.0.9"), netip.MustParseAddr("fd09::99")}}
-	v.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig, Machines: all[:3],
-		Extra: "vip: {interface: eth0, addresses: [10.99.0.9/8, 'fd09::99/64']}\n",
-		Attr: func(cmd *exec.Cmd) {
+	v.Cluster = rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig, Machines: all[:3],
+		ExtraConfig: "vip: {interface: eth0, addresses: [10.99.0.9/8, 'fd09::99/64']}\n",
+		ModifyCmd: func(cmd *exec.Cmd) {
 			cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW}
 		}})
 	var work sync.WaitGroup
@@ -195,7 +195,7 @@ func (v *virtual) connections(ctx context.Context, ip netip.Addr) (all []time.Ti
 func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Node)) (worst time.Duration) {
 	v.t.Helper()
 	old := v.AwaitLeader()
-	first := v.promotions(v.Others(old))
+	first := v.promotions(v.OtherNodes(old))
 	made := make([][]time.Time, len(v.addresses))
 	ctx, stop := context.WithCancel(v.t.Context())
 	defer stop()
@@ -212,12 +212,12 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 	}
 	require.NotNil(v.t, p.node, "%s: no member was promoted", what)
 	for _, ip := range v.addresses {
-		reached := func() bool { return v.ask(ip) == p.node.Data }
+		reached := func() bool { return v.ask(ip) == p.node.DataDir }
 		rig.Eventually(v.t, 10*time.Second, "a client reaches the new primary", reached)
 	}
 	stop()
 	clients.Wait()
-	v.t.Logf("%s: write outage %v", what, v.writer.Outage(began, 30*time.Second))
+	v.t.Logf("%s: write outage %v", what, v.writer.AwaitLongestOutage(began, 30*time.Second))
 	for i, ip := range v.addresses {
 		left, arrived := v.last(ip, old.Name).to, v.last(ip, p.node.Name).from
 		require.Less(v.t, left.Sub(arrived), overlap, "%s: two machines have %v at once", what, ip)
@@ -240,7 +240,7 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 	v.StartAll()
 	v.AwaitReady()
 	rig.Eventually(t, 10*time.Second, "the addresses respond", func() bool {
-		return v.ask(v.addresses[0]) == v.AwaitLeader().Data && v.ask(v.addresses[1]) == v.AwaitLeader().Data
+		return v.ask(v.addresses[0]) == v.AwaitLeader().DataDir && v.ask(v.addresses[1]) == v.AwaitLeader().DataDir
 	})
 	v.writer = v.StartWriterOn([]*rig.Node{{Host: v.addresses[0].String(), PGPort: 5432}})
 	var late []time.Duration
@@ -268,14 +268,14 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 
 	lost := v.AwaitLeader()
 	late = append(late, v.move("machine lost", time.Hour, func(old *rig.Node) {
-		v.machines[old.Name].Plug(t, false)
-		old.Lose()
+		v.machines[old.Name].SetPlugged(t, false)
+		old.KillMachine()
 	}))
 	slices.Sort(late)
 	t.Logf("delay from promotion until the address responds: %v", late)
 	lost.Start()
 	rig.Eventually(t, 10*time.Second, "a restarted agent removes leftover addresses", func() bool { return v.count(lost) == 0 })
-	v.machines[lost.Name].Plug(t, true)
+	v.machines[lost.Name].SetPlugged(t, true)
 	v.AwaitHealthy(60 * time.Second)
 	v.paused()
 }
@@ -295,7 +295,7 @@ func (v *virtual) stays(d *rig.Node, during time.Duration) {
 // agent, and is removed when the primary stops.
 func (v *virtual) paused() {
 	t, d := v.t, v.AwaitLeader()
-	operator(t, "pause", "--wait", "-c", d.File)
+	operator(t, "pause", "--wait", "-c", d.ConfigFile)
 	var version uint64
 	renewed := func() bool { // with a lease that does not expire
 		k, err := v.Store.Get("lease")
@@ -307,16 +307,16 @@ func (v *virtual) paused() {
 	rig.Eventually(t, 10*time.Second, "the guard and the kernel have no deadline", renewed)
 	d.Kill()
 	v.stays(d, 12*time.Second) // a paused primary needs no agent
-	require.Equal(t, d.Data, v.ask(v.addresses[0]))
+	require.Equal(t, d.DataDir, v.ask(v.addresses[0]))
 	d.Start()
-	rig.Eventually(t, 20*time.Second, "the restarted agent is the leader", d.Primary)
+	rig.Eventually(t, 20*time.Second, "the restarted agent is the leader", d.IsPrimary)
 	v.stays(d, 3*time.Second) // the new agent adopts the addresses
 	d.Kill()
-	require.NoError(t, syscall.Kill(d.Postmaster(), syscall.SIGKILL))
+	require.NoError(t, syscall.Kill(d.PostmasterPID(), syscall.SIGKILL))
 	t.Logf("paused and without an agent: addresses removed %v after the server was killed",
 		rig.Eventually(t, 5*time.Second, "the addresses are removed when the server exits", func() bool { return v.count(d) == 0 }))
 	d.Start()
-	operator(t, "resume", "--wait", "-c", d.File)
+	operator(t, "resume", "--wait", "-c", d.ConfigFile)
 	v.AwaitReady()
 	rig.Eventually(t, 10*time.Second, "the addresses are assigned again", func() bool { return v.count(v.AwaitLeader()) == 2 })
 }

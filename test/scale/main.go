@@ -44,7 +44,7 @@ func main() {
 
 func run(ctx context.Context, sizes, dir string, during time.Duration, times map[string]any) error {
 	fmt.Printf("%s, %s; load average before: %.2f; ttl %v, loop_wait %v, retry_timeout %v\n",
-		lab.Machine(runtime.NumCPU()), time.Now().Format("2006-01-02"), lab.Load(), times["ttl"], times["loop_wait"],
+		lab.DescribeMachine(runtime.NumCPU()), time.Now().Format("2006-01-02"), lab.LoadAverage(), times["ttl"], times["loop_wait"],
 		times["retry_timeout"])
 	var last *result
 	for word := range strings.SplitSeq(sizes, ",") {
@@ -57,23 +57,23 @@ func run(ctx context.Context, sizes, dir string, during time.Duration, times map
 		}
 		last.print()
 	}
-	last.predict()
+	last.printCapacityEstimate()
 	return nil
 }
 
 // result holds the measurements of one run.
 type result struct {
-	clusters                          int
-	healthyAfter, during              time.Duration
-	requests, commits, received, sent float64 // per second, all clusters
-	storeCPU, ownCPU                  float64 // cores
-	storeRSS, ownRSS                  uint64
-	goroutines                        int
-	cycles, cycleMean                 float64 // per second; ms
-	late, calls                       []float64
-	failovers                         uint64
-	unhealthy                         int
-	capacity, commitCPU               float64 // peak commits per second of an otherwise idle etcd, and the cores used
+	clusters                                                           int
+	healthyAfter, duration                                             time.Duration
+	requestsPerSec, commitsPerSec, dcsBytesInPerSec, dcsBytesOutPerSec float64 // per second, all clusters
+	storeCPU, ownCPU                                                   float64 // cores
+	storeRSS, ownRSS                                                   uint64
+	goroutines                                                         int
+	cyclesPerSec, meanCycleMs                                          float64 // per second; ms
+	cycleDelaysMs, dcsLatenciesMs                                      []float64
+	failovers                                                          uint64
+	unhealthyClusters                                                  int
+	peakCommitsPerSec, commitCPU                                       float64 // peak commits per second of an otherwise idle etcd, and the cores used
 }
 
 // runOnce measures n clusters on a new etcd server.
@@ -88,42 +88,42 @@ func runOnce(ctx context.Context, parent string, n int, during time.Duration, ti
 		return nil, err
 	}
 	defer store.Kill()
-	w, err := newWorld(ctx, store.Addr, filepath.Join(dir, "state"), n, times)
+	w, err := startClusters(ctx, store.Addr, filepath.Join(dir, "state"), n, times)
 	if err != nil {
 		return nil, err
 	}
-	r := &result{clusters: n, during: during}
+	r := &result{clusters: n, duration: during}
 	began := time.Now()
-	if !w.await(ctx, 2*time.Minute, func() bool { return w.healthy() == n }) {
-		return nil, errors.Join(fmt.Errorf("%d of %d clusters are healthy after 2 min", w.healthy(), n), w.stop())
+	if !w.writeUntil(ctx, 2*time.Minute, func() bool { return w.countHealthy() == n }) {
+		return nil, errors.Join(fmt.Errorf("%d of %d clusters are healthy after 2 min", w.countHealthy(), n), w.stop())
 	}
 	r.healthyAfter = time.Since(began)
-	w.await(ctx, 2*w.loopWait, func() bool { return false }) // let the clusters settle
-	if err := r.watch(ctx, w, store); err != nil {
+	w.writeUntil(ctx, 2*w.loopWait, func() bool { return false }) // let the clusters settle
+	if err := r.measureSteadyState(ctx, w, store); err != nil {
 		return nil, errors.Join(err, w.stop())
 	}
 	if err := w.stop(); err != nil {
 		return nil, err
 	}
 	runtime.GC()
-	return r, r.hammer(ctx, store)
+	return r, r.measurePeakCommitRate(ctx, store)
 }
 
-// await generates writes until ok returns true, and reports whether that happened in time.
-func (w *world) await(ctx context.Context, within time.Duration, ok func() bool) bool {
+// writeUntil generates writes until ok returns true, and reports whether that happened in time.
+func (w *clusterSet) writeUntil(ctx context.Context, within time.Duration, ok func() bool) bool {
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for began := time.Now(); !ok(); <-tick.C {
 		if time.Since(began) > within || ctx.Err() != nil {
 			return false
 		}
-		w.write()
+		w.advanceWAL()
 	}
 	return true
 }
 
-// watch collects the steady-state measurements.
-func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
+// measureSteadyState collects the steady-state measurements.
+func (r *result) measureSteadyState(ctx context.Context, w *clusterSet, store *lab.Etcd) error {
 	before, err := store.Metrics(ctx)
 	if err != nil {
 		return err
@@ -136,13 +136,13 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 	if err != nil {
 		return err
 	}
-	epochs, cyclesBefore, seconds := w.epochs(), w.counter("loop_cycles_total"), w.counter("loop_seconds_total")
-	w.watched.begin()
+	epochs, cyclesBefore, seconds := w.sumEpochs(), w.sumCounter("loop_cycles_total"), w.sumCounter("loop_seconds_total")
+	w.samples.startCollecting()
 	began := time.Now()
-	w.await(ctx, r.during, func() bool { return false })
+	w.writeUntil(ctx, r.duration, func() bool { return false })
 	took := time.Since(began).Seconds()
-	w.watched.update(func() {
-		r.late, r.calls, r.commits, w.watched.on = w.watched.late, w.watched.calls, float64(w.watched.commits)/took,
+	w.samples.update(func() {
+		r.cycleDelaysMs, r.dcsLatenciesMs, r.commitsPerSec, w.samples.collecting = w.samples.cycleDelaysMs, w.samples.dcsLatenciesMs, float64(w.samples.commits)/took,
 			false
 	})
 	after, err := store.Metrics(ctx)
@@ -158,19 +158,19 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 		return err
 	}
 	rate := func(name string) float64 { return (after[name] - before[name]) / took }
-	r.requests = rate(lab.Messages)
-	r.received, r.sent = rate("etcd_network_client_grpc_received_bytes_total"),
+	r.requestsPerSec = rate(lab.ReceivedMessagesMetric)
+	r.dcsBytesInPerSec, r.dcsBytesOutPerSec = rate("etcd_network_client_grpc_received_bytes_total"),
 		rate("etcd_network_client_grpc_sent_bytes_total")
 	r.storeCPU, r.ownCPU = (etcdAfter.CPU-etcdBefore.CPU).Seconds()/took, (ownAfter.CPU-ownBefore.CPU).Seconds()/took
 	r.storeRSS, r.ownRSS, r.goroutines = etcdAfter.RSS, ownAfter.RSS, runtime.NumGoroutine()
-	cycles := w.counter("loop_cycles_total") - cyclesBefore
-	r.cycles, r.cycleMean = cycles/took, (w.counter("loop_seconds_total")-seconds)/max(cycles, 1)*1e3
-	r.failovers, r.unhealthy = w.epochs()-epochs, r.clusters-w.healthy()
+	cycles := w.sumCounter("loop_cycles_total") - cyclesBefore
+	r.cyclesPerSec, r.meanCycleMs = cycles/took, (w.sumCounter("loop_seconds_total")-seconds)/max(cycles, 1)*1e3
+	r.failovers, r.unhealthyClusters = w.sumEpochs()-epochs, r.clusters-w.countHealthy()
 	return ctx.Err()
 }
 
-// hammer measures the peak commit rate of an otherwise idle etcd with many concurrent clients.
-func (r *result) hammer(ctx context.Context, store *lab.Etcd) error {
+// measurePeakCommitRate measures the peak commit rate of an otherwise idle etcd with many concurrent clients.
+func (r *result) measurePeakCommitRate(ctx context.Context, store *lab.Etcd) error {
 	const clients, during = 64, 5 * time.Second
 	call, cancel := context.WithTimeout(ctx, during)
 	defer cancel()
@@ -208,7 +208,7 @@ func (r *result) hammer(ctx context.Context, store *lab.Etcd) error {
 		return err
 	}
 	for _, c := range counts {
-		r.capacity += float64(c) / during.Seconds()
+		r.peakCommitsPerSec += float64(c) / during.Seconds()
 	}
 	r.commitCPU = (after.CPU - before.CPU).Seconds() / during.Seconds()
 	return nil
@@ -221,26 +221,26 @@ func (r *result) print() {
 	row := func(what, format string, all, each float64) {
 		fmt.Printf("  %-34s "+format+"   each cluster "+format+"\n", what, all, each)
 	}
-	row("DCS requests per second", "%10.2f", r.requests, r.requests/n)
-	row("  commits among them", "%10.2f", r.commits, r.commits/n)
-	row("bytes to the DCS per second", "%10.0f", r.received, r.received/n)
-	row("bytes from the DCS per second", "%10.0f", r.sent, r.sent/n)
+	row("DCS requests per second", "%10.2f", r.requestsPerSec, r.requestsPerSec/n)
+	row("  commits among them", "%10.2f", r.commitsPerSec, r.commitsPerSec/n)
+	row("bytes to the DCS per second", "%10.0f", r.dcsBytesInPerSec, r.dcsBytesInPerSec/n)
+	row("bytes from the DCS per second", "%10.0f", r.dcsBytesOutPerSec, r.dcsBytesOutPerSec/n)
 	row("DCS CPU, millicores", "%10.2f", r.storeCPU*1e3, r.storeCPU*1e3/n)
 	row("member CPU, millicores", "%10.2f", r.ownCPU*1e3, r.ownCPU*1e3/n)
 	row("DCS RSS, MB", "%10.2f", float64(r.storeRSS)/1e6, float64(r.storeRSS)/1e6/n)
 	row("member RSS, MB", "%10.2f", float64(r.ownRSS)/1e6, float64(r.ownRSS)/1e6/n)
 	row("goroutines", "%10.0f", float64(r.goroutines), float64(r.goroutines)/n)
-	row("HA cycles per second", "%10.2f", r.cycles, r.cycles/n)
-	fmt.Printf("  mean HA cycle %.2f ms; DCS call, ms: %s\n", r.cycleMean, formatPercentiles(r.calls))
-	fmt.Printf("  cycle delay beyond loop_wait, ms: %s\n", formatPercentiles(r.late))
-	fmt.Printf("  leader changes: %d; unhealthy clusters at the end: %d\n", r.failovers, r.unhealthy)
-	fmt.Printf("  without members, this DCS handles %.0f commits per second with %.2f cores\n", r.capacity, r.commitCPU)
+	row("HA cycles per second", "%10.2f", r.cyclesPerSec, r.cyclesPerSec/n)
+	fmt.Printf("  mean HA cycle %.2f ms; DCS call, ms: %s\n", r.meanCycleMs, formatPercentiles(r.dcsLatenciesMs))
+	fmt.Printf("  cycle delay beyond loop_wait, ms: %s\n", formatPercentiles(r.cycleDelaysMs))
+	fmt.Printf("  leader changes: %d; unhealthy clusters at the end: %d\n", r.failovers, r.unhealthyClusters)
+	fmt.Printf("  without members, this DCS handles %.0f commits per second with %.2f cores\n", r.peakCommitsPerSec, r.commitCPU)
 }
 
-// predict prints the extrapolated number of clusters that one etcd server supports.
-func (r *result) predict() {
+// printCapacityEstimate prints the extrapolated number of clusters that one etcd server supports.
+func (r *result) printCapacityEstimate() {
 	n := float64(r.clusters)
-	byCPU, byCommits := n/max(r.storeCPU, 1e-9), r.capacity*n/max(r.commits, 1e-9)
+	byCPU, byCommits := n/max(r.storeCPU, 1e-9), r.peakCommitsPerSec*n/max(r.commitsPerSec, 1e-9)
 	fmt.Printf("\nlimit of one such store, from %d clusters: %.0f clusters when one core is its own, %.0f when only its commits count\n",
 		r.clusters, byCPU, byCommits)
 }

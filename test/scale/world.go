@@ -21,48 +21,48 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// world is a set of clusters in this process, with real HA loops and DCS clients and simulated PostgreSQL servers.
-type world struct {
+// clusterSet is a set of clusters in this process, with real HA loops and DCS clients and simulated PostgreSQL servers.
+type clusterSet struct {
 	loopWait time.Duration
 	members  map[string]*member
-	clusters []*group
-	watched  *delays
+	clusters []*testCluster
+	samples  *timingSamples
 
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 }
 
-// group is one cluster.
-type group struct{ members []*member }
+// testCluster is one cluster.
+type testCluster struct{ members []*member }
 
 // member is one node.
 type member struct {
-	name  string
-	fake  *fakepg.Fake
-	store dcs.Store
-	node  *agent.Node
-	err   error // result of Run
+	name         string
+	fakePostgres *fakepg.Fake
+	store        dcs.Store
+	node         *agent.Node
+	runErr       error // result of Run
 }
 
-// newWorld creates and starts n three-member clusters.
-func newWorld(ctx context.Context, addr, dir string, n int, times map[string]any) (*world, error) {
-	w := &world{members: map[string]*member{}, watched: &delays{},
+// startClusters creates and starts n three-member clusters.
+func startClusters(ctx context.Context, addr, dir string, n int, times map[string]any) (*clusterSet, error) {
+	w := &clusterSet{members: map[string]*member{}, samples: &timingSamples{},
 		loopWait: time.Duration(times["loop_wait"].(int)) * time.Second}
 	run, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	w.cancel = cancel
 	for i := range n {
-		g := &group{}
+		g := &testCluster{}
 		fakes := map[string]*fakepg.Fake{}
 		for j := range 3 {
-			m := &member{name: fmt.Sprintf("c%dm%d", i, j), fake: fakepg.NewFake()}
-			m.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 100 * time.Millisecond })
-			fakes[m.name], w.members[m.name] = m.fake, m
+			m := &member{name: fmt.Sprintf("c%dm%d", i, j), fakePostgres: fakepg.NewFake()}
+			m.fakePostgres.Update(func(s *fakepg.FakeState) { s.StartTime = 100 * time.Millisecond })
+			fakes[m.name], w.members[m.name] = m.fakePostgres, m
 			g.members = append(g.members, m)
 		}
 		fakepg.Join(fakes)
 		w.clusters = append(w.clusters, g)
 		for _, m := range g.members {
-			if err := w.open(ctx, m, addr, fmt.Sprintf("/service/c%d", i), filepath.Join(dir, m.name),
+			if err := w.openMember(ctx, m, addr, fmt.Sprintf("/service/c%d", i), filepath.Join(dir, m.name),
 				times); err != nil {
 				cancel()
 				return w, err
@@ -70,29 +70,29 @@ func newWorld(ctx context.Context, addr, dir string, n int, times map[string]any
 		}
 	}
 	for _, m := range w.members {
-		w.done.Go(func() { m.err = m.node.Run(run) })
+		w.done.Go(func() { m.runErr = m.node.Run(run) })
 	}
 	return w, nil
 }
 
-func (w *world) open(ctx context.Context, m *member, addr, prefix, dir string, times map[string]any) error {
+func (w *clusterSet) openMember(ctx context.Context, m *member, addr, prefix, dir string, times map[string]any) error {
 	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{addr}, Prefix: prefix})
 	if err != nil {
 		return err
 	}
-	m.store = &timedStore{Store: dcs.NewClient(store, nil), delays: w.watched, loopWait: w.loopWait}
+	m.store = &timedStore{Store: dcs.NewClient(store, nil), samples: w.samples, loopWait: w.loopWait}
 	clock := dcs.Boottime()
 	m.node, err = agent.New(agent.Config{
 		Name: m.name, Scope: prefix, APIURL: "http://" + m.name + "/patroni",
 		ConnURL: "postgres://" + m.name + ":5432/postgres", StateDir: dir,
-		Store: m.store, Postgres: m.fake, Guard: fencetest.New(m.fake, clock, "nonce-"+m.name), Peers: w, Clock: clock,
+		Store: m.store, Postgres: m.fakePostgres, Guard: fencetest.New(m.fakePostgres, clock, "nonce-"+m.name), Peers: w, Clock: clock,
 		Bootstrap: times,
 	})
 	return err
 }
 
 // Status implements peers.Client by reading the other member's report directly.
-func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
+func (w *clusterSet) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	u, err := url.Parse(apiURL)
 	if err != nil {
 		return rest.Status{}, err
@@ -105,7 +105,7 @@ func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
 }
 
 // Post implements peers.Client by calling the other member's handler directly.
-func (w *world) Post(ctx context.Context, to string, body []byte) (string, int, error) {
+func (w *clusterSet) Post(ctx context.Context, to string, body []byte) (string, int, error) {
 	req := httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body))
 	m := w.members[req.URL.Hostname()]
 	if m == nil {
@@ -116,12 +116,12 @@ func (w *world) Post(ctx context.Context, to string, body []byte) (string, int, 
 	return rec.Body.String(), rec.Code, nil
 }
 
-func (*world) Events(context.Context, string, time.Time, int) (events.Lines, error) {
+func (*clusterSet) Events(context.Context, string, time.Time, int) (events.Lines, error) {
 	return nil, errors.ErrUnsupported
 }
 
 // leader returns the member that accepts writes, or nil.
-func (g *group) leader() *member {
+func (g *testCluster) leader() *member {
 	for _, m := range g.members {
 		if r := m.node.Report(); r.Writable && time.Now().Before(r.LeaderUntil) {
 			return m
@@ -130,8 +130,8 @@ func (g *group) leader() *member {
 	return nil
 }
 
-// healthy counts the clusters with a leader and two streaming replicas.
-func (w *world) healthy() int {
+// countHealthy counts the clusters with a leader and two streaming replicas.
+func (w *clusterSet) countHealthy() int {
 	n := 0
 	for _, g := range w.clusters {
 		ok := g.leader() != nil
@@ -145,17 +145,17 @@ func (w *world) healthy() int {
 	return n
 }
 
-// write advances every leader's WAL position, so that the positions in the DCS change as in production.
-func (w *world) write() {
+// advanceWAL advances every leader's WAL position, so that the positions in the DCS change as in production.
+func (w *clusterSet) advanceWAL() {
 	for _, g := range w.clusters {
 		if l := g.leader(); l != nil {
-			l.fake.Write(8192)
+			l.fakePostgres.Write(8192)
 		}
 	}
 }
 
-// epochs returns the sum of all lease epochs, which grows with every leader change.
-func (w *world) epochs() (sum uint64) {
+// sumEpochs returns the sum of all lease epochs, which grows with every leader change.
+func (w *clusterSet) sumEpochs() (sum uint64) {
 	for _, g := range w.clusters {
 		var epoch uint64
 		for _, m := range g.members {
@@ -166,8 +166,8 @@ func (w *world) epochs() (sum uint64) {
 	return sum
 }
 
-// counter returns the sum of a counter over all members.
-func (w *world) counter(name string) (sum float64) {
+// sumCounter returns the sum of a counter over all members.
+func (w *clusterSet) sumCounter(name string) (sum float64) {
 	for _, m := range w.members {
 		sum += m.node.Report().Counters[name]
 	}
@@ -175,12 +175,12 @@ func (w *world) counter(name string) (sum float64) {
 }
 
 // stop shuts all members down gracefully.
-func (w *world) stop() error {
+func (w *clusterSet) stop() error {
 	w.cancel()
 	w.done.Wait()
 	var errs []error
 	for _, m := range w.members {
-		errs = append(errs, m.err)
+		errs = append(errs, m.runErr)
 		if m.store != nil {
 			errs = append(errs, m.store.Close())
 		}
@@ -188,50 +188,50 @@ func (w *world) stop() error {
 	return errors.Join(errs...)
 }
 
-// delays collects HA cycle delays and DCS call latencies.
-type delays struct {
-	mu          sync.Mutex
-	on          bool
-	late, calls []float64 // milliseconds
-	commits     int
+// timingSamples collects HA cycle delays and DCS call latencies.
+type timingSamples struct {
+	mu                            sync.Mutex
+	collecting                    bool
+	cycleDelaysMs, dcsLatenciesMs []float64 // milliseconds
+	commits                       int
 }
 
-func (d *delays) update(f func()) {
+func (d *timingSamples) update(f func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.on {
+	if d.collecting {
 		f()
 	}
 }
 
-// begin discards earlier samples and starts collecting.
-func (d *delays) begin() {
+// startCollecting discards earlier samples and starts collecting.
+func (d *timingSamples) startCollecting() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.on, d.late, d.calls, d.commits = true, nil, nil, 0
+	d.collecting, d.cycleDelaysMs, d.dcsLatenciesMs, d.commits = true, nil, nil, 0
 }
 
 // timedStore wraps a dcs.Store and records timings. The HA loop reads once per cycle, so any time between two reads beyond
 // loop_wait is the loop's delay.
 type timedStore struct {
 	dcs.Store
-	delays   *delays
-	loopWait time.Duration
-	last     time.Time // accessed only by the HA loop
+	samples    *timingSamples
+	loopWait   time.Duration
+	lastReadAt time.Time // accessed only by the HA loop
 }
 
 // Read implements dcs.Store.
 func (t *timedStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 	began := time.Now()
-	late := began.Sub(t.last) - t.loopWait
-	first := t.last.IsZero()
-	t.last = began
+	late := began.Sub(t.lastReadAt) - t.loopWait
+	first := t.lastReadAt.IsZero()
+	t.lastReadAt = began
 	s, err := t.Store.Read(ctx)
-	t.delays.update(func() {
+	t.samples.update(func() {
 		if !first {
-			t.delays.late = append(t.delays.late, max(ms(late), 0))
+			t.samples.cycleDelaysMs = append(t.samples.cycleDelaysMs, max(ms(late), 0))
 		}
-		t.delays.calls = append(t.delays.calls, ms(time.Since(began)))
+		t.samples.dcsLatenciesMs = append(t.samples.dcsLatenciesMs, ms(time.Since(began)))
 	})
 	return s, err
 }
@@ -240,9 +240,9 @@ func (t *timedStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 func (t *timedStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	began := time.Now()
 	r, err := t.Store.Commit(ctx, txn)
-	t.delays.update(func() {
-		t.delays.calls = append(t.delays.calls, ms(time.Since(began)))
-		t.delays.commits++
+	t.samples.update(func() {
+		t.samples.dcsLatenciesMs = append(t.samples.dcsLatenciesMs, ms(time.Since(began)))
+		t.samples.commits++
 	})
 	return r, err
 }

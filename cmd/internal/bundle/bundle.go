@@ -34,19 +34,19 @@ import (
 
 // Input is what a bundle is made from.
 type Input struct {
-	Version string // of pgregent
-	Config  *config.Config
-	Environ []string // not included; its secrets are removed from the other files
-	Facts   check.Facts
-	Client  *rest.Client
-	Logs    []string // log files to include in addition to those of the local member
+	Version       string // of pgregent
+	Config        *config.Config
+	Environ       []string // not included; its secrets are removed from the other files
+	Facts         check.Facts
+	Client        *rest.Client
+	ExtraLogFiles []string // log files to include in addition to those of the local member
 }
 
 // bundle collects the files of the archive. Only addText and addJSON add one, and both scrub it.
 type bundle struct {
-	scrubber scrubber
-	files    []file
-	omitted  []string
+	scrubber  scrubber
+	files     []file
+	omissions []string
 }
 
 type file struct {
@@ -59,7 +59,7 @@ type file struct {
 func Write(ctx context.Context, w io.Writer, dir string, in Input) (omitted []string, err error) {
 	b := &bundle{}
 	local := in.Config.Redacted()
-	b.scrubber.addRemoved(in.Config.Tree(), local)
+	b.scrubber.addRedactedValues(in.Config.Tree(), local)
 	for _, secret := range in.Config.FileSecrets() {
 		b.scrubber.addWithWords(secret)
 	}
@@ -67,7 +67,7 @@ func Write(ctx context.Context, w io.Writer, dir string, in Input) (omitted []st
 		name, value, _ := strings.Cut(variable, "=")
 		if name != "PWD" && !strings.HasSuffix(name, "_COMMAND") { // the shell's, although their names look secret
 			original := map[string]any{name: value}
-			b.scrubber.addRemoved(original, cluster.Redact(original))
+			b.scrubber.addRedactedValues(original, cluster.Redact(original))
 		}
 	}
 	keys := b.redactKeys(in.Facts.Snapshot) // the scrubber now knows all secrets
@@ -75,33 +75,33 @@ func Write(ctx context.Context, w io.Writer, dir string, in Input) (omitted []st
 	result := check.Evaluate(in.Facts, check.DefaultOptions())
 	b.addText("check.txt", result.Text())
 	b.addJSON("check.json", result)
-	b.addJSON("versions.json", versions(in))
+	b.addJSON("versions.json", collectVersions(in))
 	b.addJSON("config.json", local)
 	b.addJSON("dcs.json", keys)
 	if err := in.Facts.DCSErr; err != nil {
-		b.omit("current DCS state", err)
+		b.recordOmission("current DCS state", err)
 	}
 	b.addMembers(ctx, in)
 	b.addLogs(in)
-	b.addText("omitted.txt", strings.Join(append(b.omitted, ""), "\n"))
-	return b.omitted, b.writeArchive(w, dir, in.Facts.At)
+	b.addText("omitted.txt", strings.Join(append(b.omissions, ""), "\n"))
+	return b.omissions, b.writeArchive(w, dir, in.Facts.At)
 }
 
 func (b *bundle) addText(name, text string) {
-	b.files = append(b.files, file{name, []byte(b.scrubber.text(text))})
+	b.files = append(b.files, file{name, []byte(b.scrubber.scrubText(text))})
 }
 
 func (b *bundle) addJSON(name string, v any) {
-	content, err := b.scrubber.json(v)
+	content, err := b.scrubber.scrubJSON(v)
 	if err != nil {
-		b.omit(name, err)
+		b.recordOmission(name, err)
 		return
 	}
 	b.files = append(b.files, file{name, content})
 }
 
-func (b *bundle) omit(what string, err error) {
-	b.omitted = append(b.omitted, b.scrubber.text(fmt.Sprintf("%s: %v", what, err)))
+func (b *bundle) recordOmission(what string, err error) {
+	b.omissions = append(b.omissions, b.scrubber.scrubText(fmt.Sprintf("%s: %v", what, err)))
 }
 
 // redactKeys decodes and redacts the keys of the DCS, and registers their secrets with the scrubber.
@@ -117,7 +117,7 @@ func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
 			if item.Key == lease.KeyLease {
 				redacted["nonce"] = cluster.Redacted
 			}
-			b.scrubber.addRemoved(object, redacted)
+			b.scrubber.addRedactedValues(object, redacted)
 			keys[item.Key] = redacted
 		case item.Key == cluster.KeyConfig: // secrets cannot be located in invalid JSON
 			keys[item.Key] = cluster.Redacted
@@ -130,7 +130,7 @@ func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
 	return keys
 }
 
-func versions(in Input) map[string]any {
+func collectVersions(in Input) map[string]any {
 	members := map[string]any{}
 	for _, m := range in.Facts.Members {
 		if m.Err == nil {
@@ -139,22 +139,22 @@ func versions(in Input) map[string]any {
 	}
 	return map[string]any{
 		"pgregent": in.Version, "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
-		"dcs": in.Config.Store(), "members": members,
+		"dcs": in.Config.DCSSectionName(), "members": members,
 	}
 }
 
-// document is the response of one endpoint of a member.
-type document struct {
+// endpointResponse is the response of one endpoint of a member.
+type endpointResponse struct {
 	name string
 	body any
 	err  error
 }
 
 func (b *bundle) addMembers(ctx context.Context, in Input) {
-	documents := make([][]document, len(in.Facts.Members))
+	documents := make([][]endpointResponse, len(in.Facts.Members))
 	var wg sync.WaitGroup
 	for i, m := range in.Facts.Members {
-		wg.Go(func() { documents[i] = fetchDocuments(ctx, in.Client, m) })
+		wg.Go(func() { documents[i] = fetchEndpoints(ctx, in.Client, m) })
 	}
 	wg.Wait()
 	for i, m := range in.Facts.Members {
@@ -162,7 +162,7 @@ func (b *bundle) addMembers(ctx context.Context, in Input) {
 			// The name comes from the DCS and must not lead out of the directory.
 			name := "members/" + strings.ReplaceAll(url.PathEscape(m.Name), "..", "%2E%2E") + "/" + d.name
 			if d.err != nil {
-				b.omit(name, d.err)
+				b.recordOmission(name, d.err)
 			} else {
 				b.addJSON(name, redactByName(d.body))
 			}
@@ -190,26 +190,26 @@ func redactByName(value any) any {
 	return value
 }
 
-func fetchDocuments(ctx context.Context, client *rest.Client, m check.Member) []document {
+func fetchEndpoints(ctx context.Context, client *rest.Client, m check.Member) []endpointResponse {
 	if m.Err != nil {
-		return []document{{name: "status.json", err: m.Err}}
+		return []endpointResponse{{name: "status.json", err: m.Err}}
 	}
-	get := func(name, endpoint string) document {
+	get := func(name, endpoint string) endpointResponse {
 		body, err := fetchJSON(ctx, client, m.APIURL, endpoint)
-		return document{name, body, err}
+		return endpointResponse{name, body, err}
 	}
-	documents := []document{get("status.json", "/patroni")}
+	documents := []endpointResponse{get("status.json", "/patroni")}
 	if m.Status.Pgregent == nil { // Patroni has none of the other endpoints
 		return documents
 	}
-	documents = append(documents, document{"diagnostics.json", m.Diagnostics, m.DiagnosticsErr}, get("decisions.json", "/decisions"))
+	documents = append(documents, endpointResponse{"diagnostics.json", m.Diagnostics, m.DiagnosticsErr}, get("decisions.json", "/decisions"))
 	lines, err := client.Events(ctx, m.APIURL, time.Time{}, 0)
 	events := []any{}
 	for line := range bytes.Lines(lines) {
 		event, _ := decodeJSON(line) // the client has validated it
 		events = append(events, event)
 	}
-	return append(documents, document{"events.json", events, err})
+	return append(documents, endpointResponse{"events.json", events, err})
 }
 
 func fetchJSON(ctx context.Context, client *rest.Client, apiURL, endpoint string) (any, error) {
@@ -233,7 +233,7 @@ func (b *bundle) addLogs(in Input) {
 	add := func(name, path string, filter func(string) string) {
 		text, err := readTail(path)
 		if err != nil {
-			b.omit(name, err)
+			b.recordOmission(name, err)
 			return
 		}
 		b.addText(name, filter(text))
@@ -241,15 +241,15 @@ func (b *bundle) addLogs(in Input) {
 	whole := func(text string) string { return text }
 	if dir := in.Config.Log.Dir; dir != "" {
 		add("logs/pgregent.log", filepath.Join(dir, "pgregent.log"), whole)
-	} else if len(in.Logs) == 0 {
-		b.omit("logs/pgregent.log", errors.New("log.dir is not set; save the journal to a file and pass it with --log"))
+	} else if len(in.ExtraLogFiles) == 0 {
+		b.recordOmission("logs/pgregent.log", errors.New("log.dir is not set; save the journal to a file and pass it with --log"))
 	}
 	if pg := in.Config.PostgreSQL; pg.DataDir != "" {
 		stateDir := cmp.Or(pg.StateDir, filepath.Clean(pg.DataDir)+".pgregent")
 		add("logs/guard.log", filepath.Join(stateDir, "guard.log"), whole)
 		add("logs/postgresql.log", filepath.Join(stateDir, "postgresql.log"), filterServerLog)
 	}
-	for i, path := range in.Logs {
+	for i, path := range in.ExtraLogFiles {
 		add(fmt.Sprintf("logs/%d-%s", i+1, filepath.Base(path)), path, whole)
 	}
 }

@@ -108,7 +108,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	write("ops", "canary-ops-file\n")
 	write("etcd", "canary-etcd-file\n")
 	environ := []string{"PATRONI_REPLICATION_PASSWORD=canary-environment", "PGPASSWORD=canary-libpq"}
-	c, _, err := config.LoadTool(write("pg1.yml", strings.ReplaceAll(localConfig, "DIR", dir)), "", environ)
+	c, _, err := config.LoadForCLI(write("pg1.yml", strings.ReplaceAll(localConfig, "DIR", dir)), "", environ)
 	require.NoError(t, err)
 
 	sources := fmt.Sprint(localConfig, dcsKeys, environ, " canary-ops-file canary-etcd-file")
@@ -140,7 +140,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	}
 	var archive bytes.Buffer
 	omitted, err := Write(t.Context(), &archive, "report", Input{Config: c, Environ: environ, Facts: facts,
-		Client: rest.NewClient(rest.ClientOptions{}), Logs: []string{write("journal", leak)}})
+		Client: rest.NewClient(rest.ClientOptions{}), ExtraLogFiles: []string{write("journal", leak)}})
 	require.NoError(t, err)
 	require.NotContains(t, strings.Join(omitted, "\n"), "canary")
 
@@ -163,8 +163,8 @@ func TestBundleHasNoSecrets(t *testing.T) {
 
 func TestShortSecretMatchesWholeWords(t *testing.T) {
 	var s scrubber
-	s.add("in")
-	require.Equal(t, "streaming <redacted> sync", s.text("streaming in sync"))
+	s.addSecret("in")
+	require.Equal(t, "streaming <redacted> sync", s.scrubText("streaming in sync"))
 }
 
 func TestReadTailStartsAtALine(t *testing.T) {

@@ -36,12 +36,12 @@ func readTail(path string) (string, error) {
 }
 
 var (
-	// serverLogLine splits a line of PostgreSQL's log into its prefix, label and message.
-	serverLogLine = regexp.MustCompile(`^(.*?)\b([A-Z]+[1-5]?):  (.*)`)
-	// statementMessage matches the LOG messages that contain SQL or the value of a parameter.
-	statementMessage = regexp.MustCompile(`^(?:\w{5}: )?(?:duration: |statement: |execute |AUDIT: |parameter "[^"]*" changed to )`)
-	// quotedText matches everything from the first quotation mark, because quoted values may contain more of them.
-	quotedText = regexp.MustCompile(`["'].*`)
+	// serverLogLinePattern splits a line of PostgreSQL's log into its prefix, label and message.
+	serverLogLinePattern = regexp.MustCompile(`^(.*?)\b([A-Z]+[1-5]?):  (.*)`)
+	// statementMessagePattern matches the LOG messages that contain SQL or the value of a parameter.
+	statementMessagePattern = regexp.MustCompile(`^(?:\w{5}: )?(?:duration: |statement: |execute |AUDIT: |parameter "[^"]*" changed to )`)
+	// quotedTextPattern matches everything from the first quotation mark, because quoted values may contain more of them.
+	quotedTextPattern = regexp.MustCompile(`["'].*`)
 )
 
 // filterServerLog removes SQL and user data from PostgreSQL's log. It keeps the server's own messages, and drops
@@ -49,18 +49,18 @@ var (
 func filterServerLog(log string) string {
 	var b strings.Builder
 	for line := range strings.Lines(log) {
-		parts := serverLogLine.FindStringSubmatch(line)
+		parts := serverLogLinePattern.FindStringSubmatch(line)
 		if parts == nil || line[0] == '\t' {
 			continue
 		}
 		prefix, label, message := parts[1], parts[2], parts[3]
 		switch label {
 		case "LOG":
-			if start := statementMessage.FindString(message); start != "" {
+			if start := statementMessagePattern.FindString(message); start != "" {
 				message = start + cluster.Redacted
 			}
 		case "ERROR", "WARNING": // these quote the input of clients
-			message = quotedText.ReplaceAllString(message, cluster.Redacted)
+			message = quotedTextPattern.ReplaceAllString(message, cluster.Redacted)
 		case "FATAL", "PANIC", "HINT":
 		default:
 			continue

@@ -18,12 +18,12 @@ import (
 // scrubber removes secrets from text. It recognizes the values that it has been given, wherever they appear, and
 // common forms of other secrets, such as the passwords of other members or those that were replaced since.
 type scrubber struct {
-	known map[string]bool
-	match *regexp.Regexp // matches the known values; nil until it is needed
+	secrets        map[string]bool
+	secretsPattern *regexp.Regexp // matches the known values; nil until it is needed
 }
 
-// secretForms match secrets by their context. If a pattern has a group, only that is the secret.
-var secretForms = []*regexp.Regexp{
+// secretPatterns match secrets by their context. If a pattern has a group, only that is the secret.
+var secretPatterns = []*regexp.Regexp{
 	regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)`),
 	// name=value or "name": value, where the value is bare, quoted, or quoted inside a quoted string
 	regexp.MustCompile(`(?i)(?:passwd|password|passphrase|secrets?|token|[_-]key|_pass)(?:\s*=\s*|\\?"\s*:\s*)` +
@@ -35,39 +35,39 @@ var secretForms = []*regexp.Regexp{
 	regexp.MustCompile(`SCRAM-SHA-256\$[^\s"']+|\bmd5[0-9a-f]{32}\b`),
 }
 
-// add registers a secret, also in the forms that it takes in quoted strings and URLs.
-func (s *scrubber) add(secret string) {
+// addSecret registers a secret, also in the forms that it takes in quoted strings and URLs.
+func (s *scrubber) addSecret(secret string) {
 	if strings.TrimSpace(secret) == "" {
 		return
 	}
-	if s.known == nil {
-		s.known = map[string]bool{}
+	if s.secrets == nil {
+		s.secrets = map[string]bool{}
 	}
 	quoted := strconv.Quote(secret)
 	encoded, _ := json.Marshal(secret)
 	for _, form := range []string{
 		secret, quoted[1 : len(quoted)-1], string(encoded[1 : len(encoded)-1]), url.QueryEscape(secret), url.PathEscape(secret),
 	} {
-		s.known[form] = true
+		s.secrets[form] = true
 	}
-	s.match = nil
+	s.secretsPattern = nil
 }
 
 // minWordLength is the length from which a word of a redacted value counts as a secret of its own.
 const minWordLength = 8
 
-// addRemoved registers the values that redaction has removed from a configuration.
-func (s *scrubber) addRemoved(original, redacted any) {
+// addRedactedValues registers the values that redaction has removed from a configuration.
+func (s *scrubber) addRedactedValues(original, redacted any) {
 	switch r := redacted.(type) {
 	case map[string]any:
 		o, _ := original.(map[string]any)
 		for name := range r {
-			s.addRemoved(o[name], r[name])
+			s.addRedactedValues(o[name], r[name])
 		}
 	case []any:
 		o, _ := original.([]any)
 		for i := range min(len(o), len(r)) {
-			s.addRemoved(o[i], r[i])
+			s.addRedactedValues(o[i], r[i])
 		}
 	case string:
 		if !strings.Contains(r, cluster.Redacted) {
@@ -85,32 +85,32 @@ func (s *scrubber) addRemoved(original, redacted any) {
 // addWithWords registers a value and its longer words, because a command appears in logs with its placeholders filled
 // in, and a key of the form name:secret may appear without its name. Paths and names are not secrets.
 func (s *scrubber) addWithWords(value string) {
-	s.add(value)
+	s.addSecret(value)
 	if decoded, err := url.PathUnescape(value); err == nil {
-		s.add(decoded)
+		s.addSecret(decoded)
 	}
-	for _, word := range wordPattern.FindAllString(assignedName.ReplaceAllString(value, " "), -1) {
+	for _, word := range wordPattern.FindAllString(assignedNamePattern.ReplaceAllString(value, " "), -1) {
 		if len(word) >= minWordLength && word[0] != '/' && !strings.HasPrefix(word, "--") {
-			s.add(word)
+			s.addSecret(word)
 		}
 	}
 }
 
 var (
 	wordPattern = regexp.MustCompile(`[^\s"'=:@;]+`)
-	// assignedName matches the name in name=value, but not base64 text that ends in padding.
-	assignedName = regexp.MustCompile(`(?:^|\s)[\w.-]+=(?:\b|["'])`)
+	// assignedNamePattern matches the name in name=value, but not base64 text that ends in padding.
+	assignedNamePattern = regexp.MustCompile(`(?:^|\s)[\w.-]+=(?:\b|["'])`)
 )
 
-// text returns text without secrets. All patterns are matched against the original, because one replacement could
+// scrubText returns text without secrets. All patterns are matched against the original, because one replacement could
 // remove the context by which another secret is recognized.
-func (s *scrubber) text(text string) string {
-	patterns := secretForms
-	if len(s.known) > 0 {
-		if s.match == nil {
-			s.match = matchAny(slices.Collect(maps.Keys(s.known)))
+func (s *scrubber) scrubText(text string) string {
+	patterns := secretPatterns
+	if len(s.secrets) > 0 {
+		if s.secretsPattern == nil {
+			s.secretsPattern = compileAnyOf(slices.Collect(maps.Keys(s.secrets)))
 		}
-		patterns = append(slices.Clip(patterns), s.match)
+		patterns = append(slices.Clip(patterns), s.secretsPattern)
 	}
 	secret := make([]bool, len(text))
 	for _, pattern := range patterns {
@@ -136,9 +136,9 @@ func (s *scrubber) text(text string) string {
 	return b.String()
 }
 
-// matchAny returns an expression that matches the longest of the values. A short value matches only as a whole word;
+// compileAnyOf returns an expression that matches the longest of the values. A short value matches only as a whole word;
 // otherwise it would make all text unreadable.
-func matchAny(values []string) *regexp.Regexp {
+func compileAnyOf(values []string) *regexp.Regexp {
 	slices.SortFunc(values, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(a, b)) })
 	shortWord := regexp.MustCompile(`^\w{1,5}$`)
 	for i, value := range values {
@@ -150,8 +150,8 @@ func matchAny(values []string) *regexp.Regexp {
 	return regexp.MustCompile(strings.Join(values, "|"))
 }
 
-// json encodes v as indented JSON without secrets. It scrubs the decoded strings, so the result is always valid.
-func (s *scrubber) json(v any) ([]byte, error) {
+// scrubJSON encodes v as indented JSON without secrets. It scrubs the decoded strings, so the result is always valid.
+func (s *scrubber) scrubJSON(v any) ([]byte, error) {
 	encoded, err := json.Marshal(v)
 	if err != nil {
 		return nil, err
@@ -164,22 +164,22 @@ func (s *scrubber) json(v any) ([]byte, error) {
 	encoder := json.NewEncoder(&out)
 	encoder.SetEscapeHTML(false)
 	encoder.SetIndent("", "  ")
-	err = encoder.Encode(s.value(decoded))
+	err = encoder.Encode(s.scrubValue(decoded))
 	return out.Bytes(), err
 }
 
-// value scrubs the strings of a decoded JSON value in place.
-func (s *scrubber) value(value any) any {
+// scrubValue scrubs the strings of a decoded JSON value in place.
+func (s *scrubber) scrubValue(value any) any {
 	switch v := value.(type) {
 	case string:
-		return s.text(v)
+		return s.scrubText(v)
 	case []any:
 		for i := range v {
-			v[i] = s.value(v[i])
+			v[i] = s.scrubValue(v[i])
 		}
 	case map[string]any:
 		for name := range v {
-			v[name] = s.value(v[name])
+			v[name] = s.scrubValue(v[name])
 		}
 	}
 	return value

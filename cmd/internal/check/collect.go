@@ -56,7 +56,7 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	facts.DCSLatency = read.latency
 	facts.DCSErr = read.err
 	if read.err != nil && source.LocalURL != "" {
-		if facts.Copy = fetchCopy(ctx, source, timeout/8); facts.Copy != nil {
+		if facts.Copy = fetchCachedSnapshot(ctx, source, timeout/8); facts.Copy != nil {
 			facts.Snapshot = facts.Copy.Snapshot()
 		}
 	}
@@ -78,45 +78,45 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	return facts
 }
 
-type dcsRead struct {
+type dcsReadResult struct {
 	snapshot dcs.Snapshot
 	latency  time.Duration
 	err      error
 }
 
 // readDCS connects to the DCS and reads the cluster's keys. It does not wait for a backend that ignores its context.
-func readDCS(ctx context.Context, open func(context.Context) (dcs.Store, error), timeout time.Duration) dcsRead {
+func readDCS(ctx context.Context, open func(context.Context) (dcs.Store, error), timeout time.Duration) dcsReadResult {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	done := make(chan dcsRead, 1)
+	done := make(chan dcsReadResult, 1)
 	go func() {
 		store, err := open(ctx)
 		if err != nil {
-			done <- dcsRead{err: err}
+			done <- dcsReadResult{err: err}
 			return
 		}
 		defer func() { _ = store.Close() }()
 		snapshot, err := store.Read(ctx)
 		if err != nil {
-			done <- dcsRead{err: err}
+			done <- dcsReadResult{err: err}
 			return
 		}
 		// The first read may include connecting and authenticating, so a second one is timed.
 		began := time.Now()
 		_, _ = store.Read(ctx)
-		done <- dcsRead{snapshot: snapshot, latency: time.Since(began)}
+		done <- dcsReadResult{snapshot: snapshot, latency: time.Since(began)}
 	}()
 	select {
 	case read := <-done:
 		return read
 	case <-time.After(timeout + timeout/8): // a backend's own error says more than the context's
-		return dcsRead{err: context.DeadlineExceeded}
+		return dcsReadResult{err: context.DeadlineExceeded}
 	}
 }
 
-// fetchCopy returns the local member's copy of the DCS, or nil. If that copy is stale, the local member may be the only
+// fetchCachedSnapshot returns the local member's copy of the DCS, or nil. If that copy is stale, the local member may be the only
 // one that is cut off, so a current copy from another member is preferred. Each of the two steps takes at most timeout.
-func fetchCopy(ctx context.Context, source Source, timeout time.Duration) *rest.DCSSnapshot {
+func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Duration) *rest.DCSSnapshot {
 	fetch := func(apiURL string) *rest.DCSSnapshot {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()

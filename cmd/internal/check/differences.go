@@ -12,29 +12,29 @@ import (
 // checkDifferences compares each member with the leader or, if that did not respond, with the first member that did.
 // A difference is harmless until a failover exposes it. Facts that either member did not report are not compared.
 func (e *evaluation) checkDifferences() {
-	reference, ok := e.member(e.state.Leader.Name)
+	reference, ok := e.respondingMember(e.clusterState.Leader.Name)
 	for _, m := range e.Members {
 		switch {
 		case m.Err != nil:
 		case !ok:
 			reference, ok = m, true
 		case m.Name != reference.Name:
-			e.compare(m, reference)
+			e.compareMembers(m, reference)
 		}
 	}
 }
 
-func (e *evaluation) compare(m, reference Member) {
+func (e *evaluation) compareMembers(m, reference Member) {
 	differs := func(code problem.Code, what, here, there, remedy string) {
 		if here != "" && there != "" && here != there {
-			e.add(Warning, code, m.Name, fmt.Sprintf("%s is %s here and %s on %s", what, here, there, reference.Name), remedy)
+			e.addFinding(Warning, code, m.Name, fmt.Sprintf("%s is %s here and %s on %s", what, here, there, reference.Name), remedy)
 		}
 	}
 	differs(codePostgresVersionDiffers, "the PostgreSQL version", m.PostgresVersion(), reference.PostgresVersion(),
 		"install the same version on all members and restart PostgreSQL, replicas first")
 	differs(codeAgentVersionDiffers, "the agent", m.AgentVersion(), reference.AgentVersion(),
 		"finish the upgrade, so that all members run the same version")
-	differs(codeChecksumsDiffer, "data_checksums", m.checksums(), reference.checksums(),
+	differs(codeChecksumsDiffer, "data_checksums", m.dataChecksumsSetting(), reference.dataChecksumsSetting(),
 		"stop the member that has them off and run pg_checksums --enable on it, or reinitialize the replica")
 
 	here, there := m.Diagnostics.Inspection, reference.Diagnostics.Inspection
@@ -47,8 +47,8 @@ func (e *evaluation) compare(m, reference Member) {
 				"need REINDEX after a failover")
 	}
 	if differences := compareExtensions(here, there); len(differences) > 0 {
-		e.add(Warning, codeExtensionsDiffer, m.Name,
-			fmt.Sprintf("the available extensions differ from those on %s: %s", reference.Name, summarize(differences)),
+		e.addFinding(Warning, codeExtensionsDiffer, m.Name,
+			fmt.Sprintf("the available extensions differ from those on %s: %s", reference.Name, abbreviateList(differences)),
 			"install the same extension packages on all members; a database cannot use an extension whose files are missing")
 	}
 }
@@ -87,7 +87,7 @@ func (m Member) AgentVersion() string {
 	return "pgregent " + m.Status.Pgregent.Version
 }
 
-func (m Member) checksums() string {
+func (m Member) dataChecksumsSetting() string {
 	switch enabled := m.Diagnostics.DataChecksums; {
 	case enabled == nil:
 		return ""

@@ -23,8 +23,8 @@ type Options struct {
 	MinFreePercent, MinFreeBytes uint64
 	MinCertificateValidity       time.Duration
 	MaxArchiveDelay              time.Duration // how long a WAL file may wait to be archived
-	// Ignore lists the codes of findings to leave out.
-	Ignore []string
+	// IgnoredCodes lists the codes of findings to leave out.
+	IgnoredCodes []string
 }
 
 // DefaultOptions returns the default thresholds.
@@ -42,15 +42,15 @@ func DefaultOptions() Options {
 // evaluation holds the inputs of Evaluate and the findings so far.
 type evaluation struct {
 	Facts
-	options  Options
-	state    cluster.Cluster // decoded from Snapshot
-	findings []Finding
+	options      Options
+	clusterState cluster.Cluster // decoded from Snapshot
+	findings     []Finding
 }
 
 // Evaluate returns the verdict for the facts. It reads no clock and performs no I/O.
 func Evaluate(facts Facts, options Options) Result {
-	e := &evaluation{Facts: facts, options: options, state: ha.Decode(facts.Snapshot)}
-	result := Result{Verdict: OK, Cluster: facts.Cluster, At: facts.At, Leader: e.state.Leader.Name,
+	e := &evaluation{Facts: facts, options: options, clusterState: ha.Decode(facts.Snapshot)}
+	result := Result{Verdict: OK, Cluster: facts.Cluster, At: facts.At, Leader: e.clusterState.Leader.Name,
 		Members: []string{}, Findings: []Finding{}}
 
 	e.checkDCS()
@@ -67,7 +67,7 @@ func Evaluate(facts Facts, options Options) Result {
 	}
 
 	for _, f := range e.findings {
-		if !slices.Contains(options.Ignore, string(f.Code)) {
+		if !slices.Contains(options.IgnoredCodes, string(f.Code)) {
 			result.Findings = append(result.Findings, f)
 		}
 	}
@@ -78,13 +78,13 @@ func Evaluate(facts Facts, options Options) Result {
 	return result
 }
 
-func (e *evaluation) add(severity Severity, code problem.Code, member, cause, remedy string) {
+func (e *evaluation) addFinding(severity Severity, code problem.Code, member, cause, remedy string) {
 	e.findings = append(e.findings,
 		Finding{Code: code, Severity: severity, Member: member, Cause: oneLine(cause), Remedy: oneLine(remedy)})
 }
 
-// member returns the named member and reports whether it responded.
-func (e *evaluation) member(name string) (Member, bool) {
+// respondingMember returns the named member and reports whether it responded.
+func (e *evaluation) respondingMember(name string) (Member, bool) {
 	i := slices.IndexFunc(e.Members, func(m Member) bool { return m.Name == name })
 	if i < 0 {
 		return Member{}, false
@@ -92,58 +92,58 @@ func (e *evaluation) member(name string) (Member, bool) {
 	return e.Members[i], e.Members[i].Err == nil
 }
 
-// dcsOutage reports whether neither this host nor any member that responded can read the DCS.
-func (e *evaluation) dcsOutage() bool {
+// isDCSOutage reports whether neither this host nor any member that responded can read the DCS.
+func (e *evaluation) isDCSOutage() bool {
 	if e.Copy != nil {
 		return e.Copy.Stale
 	}
-	return e.DCSErr != nil && slices.ContainsFunc(e.Members, func(m Member) bool { return m.agent().DCSReadError != "" })
+	return e.DCSErr != nil && slices.ContainsFunc(e.Members, func(m Member) bool { return m.agentStatus().DCSReadError != "" })
 }
 
 func (e *evaluation) checkDCS() {
 	const remedy = "start the DCS servers or restore their quorum; check the network and the DCS section of the configuration"
 	switch {
-	case e.dcsOutage():
-		e.add(Critical, problem.DCSUnreachable, "",
+	case e.isDCSOutage():
+		e.addFinding(Critical, problem.DCSUnreachable, "",
 			fmt.Sprintf("neither this host nor the members can read the DCS: %v", e.DCSErr), remedy)
 	case e.Copy != nil:
-		e.add(Warning, problem.DCSUnreachable, "",
+		e.addFinding(Warning, problem.DCSUnreachable, "",
 			fmt.Sprintf("this host cannot read the DCS, so the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
 	case e.DCSErr != nil:
-		e.add(Unknown, problem.DCSUnreachable, "",
+		e.addFinding(Unknown, problem.DCSUnreachable, "",
 			fmt.Sprintf("this host cannot read the DCS, and no member provided a copy: %v", e.DCSErr),
 			remedy+"; or pass the configuration file of a running member with -c")
 	case len(e.Snapshot.Items) == 0:
-		e.add(Unknown, codeClusterNotFound, "", fmt.Sprintf("the DCS has no keys for cluster %q", e.Cluster),
+		e.addFinding(Unknown, codeClusterNotFound, "", fmt.Sprintf("the DCS has no keys for cluster %q", e.Cluster),
 			"check scope and namespace in the configuration, or start the members")
-	case e.DCSLatency > e.state.Config.RetryTimeout/2 && e.state.Config.RetryTimeout > 0:
-		e.add(Warning, codeDCSSlow, "",
+	case e.DCSLatency > e.clusterState.Config.RetryTimeout/2 && e.clusterState.Config.RetryTimeout > 0:
+		e.addFinding(Warning, codeDCSSlow, "",
 			fmt.Sprintf("reading the DCS took %v, more than half of retry_timeout (%v), so lease renewals may time out",
-				e.DCSLatency.Round(time.Millisecond), e.state.Config.RetryTimeout),
+				e.DCSLatency.Round(time.Millisecond), e.clusterState.Config.RetryTimeout),
 			"check the disks, load and network of the DCS servers")
 	}
 }
 
 // checkMissingMembers reports members that have left the DCS recently. The leader still retains their slots.
 func (e *evaluation) checkMissingMembers() {
-	for _, slot := range e.state.Status.RetainSlots {
+	for _, slot := range e.clusterState.Status.RetainSlots {
 		if !slices.ContainsFunc(e.Members, func(m Member) bool { return cluster.SlotName(m.Name) == slot }) {
-			e.add(Warning, codeMemberMissing, slot, "the member has left the DCS: its agent has stopped or cannot reach the DCS",
+			e.addFinding(Warning, codeMemberMissing, slot, "the member has left the DCS: its agent has stopped or cannot reach the DCS",
 				"start its machine and its agent; if it is gone on purpose, run `pgregent member remove`")
 		}
 	}
 }
 
 func (e *evaluation) checkPause() {
-	if e.state.Config.Pause {
-		e.add(Warning, codeClusterPaused, "", "the cluster is paused (maintenance mode): automatic failover and fencing are off",
+	if e.clusterState.Config.Pause {
+		e.addFinding(Warning, codeClusterPaused, "", "the cluster is paused (maintenance mode): automatic failover and fencing are off",
 			"run `pgregent resume` when the maintenance is over")
 	}
 }
 
 func (e *evaluation) checkSyncStandbys() {
-	config, standbys := e.state.Config, e.state.Sync.Standbys
-	leader, ok := e.member(e.state.Leader.Name)
+	config, standbys := e.clusterState.Config, e.clusterState.Sync.Standbys
+	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
 	if !ok || config.SynchronousMode == "" || config.StandbyCluster || len(standbys) >= config.SynchronousNodeCount {
 		return
 	}
@@ -156,12 +156,12 @@ func (e *evaluation) checkSyncStandbys() {
 	cause := fmt.Sprintf("synchronous_node_count is %d, but the number of synchronous standbys is %d",
 		config.SynchronousNodeCount, len(standbys))
 	switch {
-	case e.reports(leader, problem.NoSyncStandby, problem.CommitsBlocked): // These name the excluded members too.
+	case e.hasProblem(leader, problem.NoSyncStandby, problem.CommitsBlocked): // These name the excluded members too.
 	case len(excluded) > 0:
-		e.add(Warning, codeTooFewSyncStandbys, leader.Name, cause+"; the tag nosync excludes "+summarize(excluded),
+		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name, cause+"; the tag nosync excludes "+abbreviateList(excluded),
 			"remove the tag from a replica's configuration file and reload it, or add a replica")
 	default:
-		e.add(Warning, codeTooFewSyncStandbys, leader.Name, cause, "repair or add replicas, or lower synchronous_node_count")
+		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name, cause, "repair or add replicas, or lower synchronous_node_count")
 	}
 }
 
@@ -171,11 +171,11 @@ func (e *evaluation) checkAvailability() *Failover {
 	if slices.ContainsFunc(e.Members, func(m Member) bool { return errors.Is(m.Err, rest.ErrNoStatus) }) {
 		return nil
 	}
-	leader := e.state.Leader.Name
+	leader := e.clusterState.Leader.Name
 	forecast := e.forecast(leader)
 	failover := &Failover{Possible: forecast.Leader != "", Candidate: forecast.Leader, Obstacle: oneLine(forecast.Why),
 		OutageSeconds: forecast.Outage.Seconds(), MayLoseCommits: forecast.Loses, LagBytes: forecast.Lacks}
-	if failover.Possible && e.state.Config.StandbyCluster {
+	if failover.Possible && e.clusterState.Config.StandbyCluster {
 		failover.Obstacle = "" // a standby cluster never accepts writes
 	}
 	if leader == "" {
@@ -187,22 +187,22 @@ func (e *evaluation) checkAvailability() *Failover {
 	const addReplica = "make a replica eligible: start or repair it, let it catch up, or remove its nofailover tag; " +
 		"`pgregent explain` shows what each one needs"
 	switch {
-	case e.state.Config.Pause:
+	case e.clusterState.Config.Pause:
 		failover = &Failover{Obstacle: "the cluster is paused"}
-	case e.dcsOutage():
+	case e.isDCSOutage():
 		failover = &Failover{Obstacle: "the DCS is unreachable"}
-	case len(e.Members) == 1 && len(e.state.Status.RetainSlots) <= 1:
+	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:
 		failover = &Failover{Obstacle: "the cluster has only one member"}
-		e.add(Warning, codeFailoverImpossible, "", failover.Obstacle, "add a replica")
+		e.addFinding(Warning, codeFailoverImpossible, "", failover.Obstacle, "add a replica")
 	case !failover.Possible:
 		remedy := addReplica
 		if len(e.findings) > 0 {
 			remedy = "resolve the other findings first; if this one remains, " + addReplica
 		}
-		e.add(Critical, codeFailoverImpossible, "",
+		e.addFinding(Critical, codeFailoverImpossible, "",
 			fmt.Sprintf("no member would take over if %s failed: %s", leader, forecast.Why), remedy)
 	case failover.Obstacle != "":
-		e.add(Warning, codeFailoverBlocks, "",
+		e.addFinding(Warning, codeFailoverBlocksWrites, "",
 			fmt.Sprintf("%s would take over if %s failed, but: %s", forecast.Leader, leader, forecast.Why),
 			"add a replica that can be a synchronous standby, or turn off synchronous_mode_strict")
 	}
@@ -212,26 +212,26 @@ func (e *evaluation) checkAvailability() *Failover {
 // forecast predicts the cluster's state after the failure of a member. With an empty name, nothing more fails.
 func (e *evaluation) forecast(failed string) ha.Forecast {
 	var lost []string
-	if _, ok := e.state.Member(failed); ok { // a member without a key counts as failed anyway
+	if _, ok := e.clusterState.Member(failed); ok { // a member without a key counts as failed anyway
 		lost = append(lost, failed)
 	}
-	if e.dcsOutage() {
+	if e.isDCSOutage() {
 		lost = append(lost, ha.LostDCS)
 	}
 	var statuses []rest.PollResult
 	for _, m := range e.Members {
-		statuses = append(statuses, rest.PollResult{Member: m.Name, Status: e.alignedStatus(m), Err: m.Err})
+		statuses = append(statuses, rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err})
 	}
 	forecast, _ := ha.WhatIf(e.Snapshot, statuses, lost...) // it fails only for a name that is not a member
 	return forecast
 }
 
-// alignedStatus returns a member's status with its position advanced to the one that the leader has seen it confirm.
+// statusWithConfirmedLSN returns a member's status with its position advanced to the one that the leader has seen it confirm.
 // Members observe PostgreSQL at different moments. Under load, an older observation would make a replica appear to lag
 // by more than maximum_lag_on_failover.
-func (e *evaluation) alignedStatus(m Member) rest.Status {
+func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 	status := m.Status
-	leader, _ := e.member(e.state.Leader.Name)
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
 	lag, streams := leader.lagOf(m)
 	if end := leader.Status.Location; streams && status.HasPosition && uint64(end) >= lag.FlushBytes {
 		status.Received = max(status.Received, end-wal.LSN(lag.FlushBytes))
@@ -241,33 +241,33 @@ func (e *evaluation) alignedStatus(m Member) rest.Status {
 
 func (e *evaluation) reportNoLeader(forecast ha.Forecast) {
 	if forecast.Leader != "" {
-		e.add(Critical, problem.NoLeader, "", "the cluster has no leader: an election is in progress",
+		e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader: an election is in progress",
 			fmt.Sprintf("wait up to %v for %s to take over; if it does not, run `pgregent explain`", forecast.Outage, forecast.Leader))
 		return
 	}
 	// The forecast includes each member's reason.
 	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NoLeader })
-	e.add(Critical, problem.NoLeader, "", "the cluster has no leader and cannot elect one: "+forecast.Why,
+	e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader and cannot elect one: "+forecast.Why,
 		remedyOf(forecast, "start the members that are down; `pgregent explain` shows what each one needs"))
 }
 
 // checkWrites reports a leader that responds but cannot commit.
 func (e *evaluation) checkWrites() {
-	leader, ok := e.member(e.state.Leader.Name)
-	if !ok || e.state.Config.StandbyCluster {
+	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
+	if !ok || e.clusterState.Config.StandbyCluster {
 		return
 	}
 	runsAsPrimary := leader.Status.HasPosition && !leader.Status.InRecovery
-	if !leader.agent().Writable && !runsAsPrimary {
-		e.add(Critical, codeLeaderNotWritable, leader.Name, "the leader does not accept writes: "+leader.describeState(),
+	if !leader.agentStatus().Writable && !runsAsPrimary {
+		e.addFinding(Critical, codeLeaderNotWritable, leader.Name, "the leader does not accept writes: "+leader.describeState(),
 			"resolve the other findings; if there are none, read the logs of the agent and of PostgreSQL on the leader")
 		return
 	}
-	if e.reports(leader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable) {
+	if e.hasProblem(leader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable) {
 		return
 	}
 	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
-		e.add(Critical, problem.CommitsBlocked, leader.Name, forecast.Why, remedyOf(forecast, "start a synchronous standby"))
+		e.addFinding(Critical, problem.CommitsBlocked, leader.Name, forecast.Why, remedyOf(forecast, "start a synchronous standby"))
 	}
 }
 

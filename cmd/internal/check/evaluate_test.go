@@ -284,7 +284,7 @@ var evaluateTests = []struct {
 	}, Warning, "collation_version_differs:pg2"},
 	{"ignored finding", func(f *fixture) {
 		f.pg3.Status.ServerVersion++
-		f.options.Ignore = []string{"postgres_version_differs"}
+		f.options.IgnoredCodes = []string{"postgres_version_differs"}
 	}, OK, ""},
 }
 
@@ -347,7 +347,7 @@ func TestCodes(t *testing.T) {
 	require.NoError(t, err)
 	guide, err := os.ReadFile("../../../docs/tasks/check.md")
 	require.NoError(t, err)
-	tested := string(Failure(errRefused, time.Time{}).Findings[0].Code)
+	tested := string(FailedResult(errRefused, time.Time{}).Findings[0].Code)
 	for _, test := range evaluateTests {
 		tested += " " + test.want
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// agent returns pgregent's part of the member's status. It is zero for a Patroni member or an unreachable one.
-func (m Member) agent() rest.PgregentStatus {
+// agentStatus returns pgregent's part of the member's status. It is zero for a Patroni member or an unreachable one.
+func (m Member) agentStatus() rest.PgregentStatus {
 	if m.Err != nil || m.Status.Pgregent == nil {
 		return rest.PgregentStatus{}
 	}
@@ -23,7 +23,7 @@ func (m Member) agent() rest.PgregentStatus {
 
 // describeState returns the member's state and, if known, its agent's last decision.
 func (m Member) describeState() string {
-	if detail := m.agent().Detail; detail != "" {
+	if detail := m.agentStatus().Detail; detail != "" {
 		return fmt.Sprintf("its state is %q (%s)", m.Status.State, detail)
 	}
 	return fmt.Sprintf("its state is %q", m.Status.State)
@@ -53,56 +53,56 @@ func (e *evaluation) checkMember(m Member) {
 
 func (e *evaluation) reportNoStatus(m Member) {
 	if errors.Is(m.Err, rest.ErrNoStatus) {
-		e.add(Unknown, codeMemberAccessDenied, m.Name, fmt.Sprintf("its REST API does not return a status: %v", m.Err),
+		e.addFinding(Unknown, codeMemberAccessDenied, m.Name, fmt.Sprintf("its REST API does not return a status: %v", m.Err),
 			"check ctl.authentication, ctl.cacert and ctl.certfile here, and the restapi section and certificate of the member")
 		return
 	}
 	severity := Warning
-	if m.Name == e.state.Leader.Name {
+	if m.Name == e.clusterState.Leader.Name {
 		severity = Critical
 	}
-	e.add(severity, codeMemberUnreachable, m.Name, fmt.Sprintf("its REST API is unreachable: %v", m.Err),
+	e.addFinding(severity, codeMemberUnreachable, m.Name, fmt.Sprintf("its REST API is unreachable: %v", m.Err),
 		"start its machine and its agent; if they are running, check the network and restapi.connect_address")
 	e.checkProblems(m)
 }
 
 func (e *evaluation) checkAgent(m Member) {
-	agent := m.agent()
-	_, registered := e.state.Member(m.Name)
+	agent := m.agentStatus()
+	_, registered := e.clusterState.Member(m.Name)
 	switch {
-	case e.dcsOutage():
+	case e.isDCSOutage():
 	case agent.DCSReadError != "":
-		e.add(Warning, codeDCSReadFailed, m.Name,
+		e.addFinding(Warning, codeDCSReadFailed, m.Name,
 			"the member cannot read the DCS, so it can neither renew nor acquire the lease: "+agent.DCSReadError,
 			"check the network between the member and the DCS, and the DCS section of its configuration")
 	case !registered && len(e.Snapshot.Items) > 0:
-		e.add(Warning, codeMemberMissing, m.Name, "the agent is running but has no key in the DCS: "+m.describeState(),
+		e.addFinding(Warning, codeMemberMissing, m.Name, "the agent is running but has no key in the DCS: "+m.describeState(),
 			"read its log, and check that it uses the same DCS, namespace and scope as the other members")
 	}
 }
 
 func (e *evaluation) checkReplication(m Member) {
-	isLeader := m.Name == e.state.Leader.Name
+	isLeader := m.Name == e.clusterState.Leader.Name
 	running := m.Status.State == cluster.StateRunning
-	explained := e.reports(m, problem.PostgresNotRunning, problem.DataDirIncomplete, problem.DataDirUnusable,
+	explained := e.hasProblem(m, problem.PostgresNotRunning, problem.DataDirIncomplete, problem.DataDirUnusable,
 		problem.SystemIDMismatch, problem.MajorVersionMismatch, problem.CloneFailed, problem.RewindFailed,
 		problem.NotStreaming, problem.ReplicationRefused, problem.LeaderCertificateInvalid, problem.WALRemoved,
 		problem.ReplayBlocked, problem.AheadOfPrimary, problem.DCSUnreachable, problem.LoginFailed,
 		problem.PostgresUnresponsive, problem.PostmasterSuspended, problem.CannotJoin)
 	switch {
-	case isLeader && !e.state.Config.StandbyCluster: // see checkWrites
+	case isLeader && !e.clusterState.Config.StandbyCluster: // see checkWrites
 	case isLeader && !running:
-		e.add(Critical, codePostgresUnavailable, m.Name, "the standby leader is not available: "+m.describeState(),
+		e.addFinding(Critical, codePostgresUnavailable, m.Name, "the standby leader is not available: "+m.describeState(),
 			"read the logs of the agent and of PostgreSQL")
 	case explained:
-	case !running && e.state.Config.Pause:
-		e.add(Warning, codePostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
+	case !running && e.clusterState.Config.Pause:
+		e.addFinding(Warning, codePostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
 			"run `pgregent resume`; the agent does not start PostgreSQL while the cluster is paused")
 	case !running:
-		e.add(Warning, codePostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
+		e.addFinding(Warning, codePostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
 			"wait if it is starting or being cloned; otherwise read the logs of the agent and of PostgreSQL")
 	case e.shouldStream(m) && m.Status.ReplicationState != cluster.ReplicationStreaming:
-		e.add(Warning, problem.NotStreaming, m.Name, "the replica is not streaming WAL: "+m.describeState(),
+		e.addFinding(Warning, problem.NotStreaming, m.Name, "the replica is not streaming WAL: "+m.describeState(),
 			"look for the WAL receiver's error in its PostgreSQL log; if its data is unusable, run "+
 				"`pgregent reinit "+e.Cluster+" "+m.Name+"`")
 	default:
@@ -112,11 +112,11 @@ func (e *evaluation) checkReplication(m Member) {
 
 // shouldStream reports whether a running member is expected to stream from another server.
 func (e *evaluation) shouldStream(m Member) bool {
-	switch e.state.Leader.Name {
+	switch e.clusterState.Leader.Name {
 	case "":
 		return false
 	case m.Name:
-		return e.state.Config.Remote.Host != "" // a standby leader may use only an archive
+		return e.clusterState.Config.Remote.Host != "" // a standby leader may use only an archive
 	}
 	return !m.Status.Tags.NoStream()
 }
@@ -127,11 +127,11 @@ func (e *evaluation) checkLag(m Member) {
 		switch lag, streams := upstream.lagOf(m); {
 		case !streams:
 		case lag.FlushBytes > e.options.MaxLag:
-			e.add(Warning, codeReplicaLagging, m.Name,
+			e.addFinding(Warning, codeReplicaLagging, m.Name,
 				fmt.Sprintf("the replica has not received %s of WAL from %s", formatBytes(lag.FlushBytes), upstream.Name),
 				"check the network to "+upstream.Name+" and the replica's disk throughput")
 		case lag.ReplayBytes > e.options.MaxLag && !m.Status.Tags.NoFailover(): // a delayed replica lags on purpose
-			e.add(Warning, codeReplicaLagging, m.Name,
+			e.addFinding(Warning, codeReplicaLagging, m.Name,
 				fmt.Sprintf("the replica has not replayed %s of WAL, which would delay its promotion", formatBytes(lag.ReplayBytes)),
 				"look for paused replay, queries that block replay, recovery_min_apply_delay, or an overloaded disk")
 		}
@@ -139,24 +139,24 @@ func (e *evaluation) checkLag(m Member) {
 }
 
 func (e *evaluation) checkPendingRestart(m Member) {
-	key, _ := e.state.Member(m.Name)
+	key, _ := e.clusterState.Member(m.Name)
 	if !key.PendingRestart {
 		return
 	}
 	cause := "changed parameters take effect only after a restart"
 	if len(key.PendingRestartReason) > 0 {
-		cause += ": " + summarize(slices.Sorted(maps.Keys(key.PendingRestartReason)))
+		cause += ": " + abbreviateList(slices.Sorted(maps.Keys(key.PendingRestartReason)))
 	}
-	e.add(Warning, codeRestartPending, m.Name, cause, "run `pgregent restart "+e.Cluster+" --pending`, or revert the change")
+	e.addFinding(Warning, codeRestartPending, m.Name, cause, "run `pgregent restart "+e.Cluster+" --pending`, or revert the change")
 }
 
-// maxListed is the number of items that a cause lists.
-const maxListed = 5
+// maxListedItems is the number of items that a cause lists.
+const maxListedItems = 5
 
-// summarize lists the first items and counts the rest.
-func summarize(items []string) string {
-	if more := len(items) - maxListed; more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(items[:maxListed], ", "), more)
+// abbreviateList lists the first items and counts the rest.
+func abbreviateList(items []string) string {
+	if more := len(items) - maxListedItems; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(items[:maxListedItems], ", "), more)
 	}
 	return strings.Join(items, ", ")
 }

@@ -9,28 +9,28 @@ import (
 
 // checkProblems turns the problems that a member reports into findings.
 func (e *evaluation) checkProblems(m Member) {
-	for _, p := range e.problems(m) {
+	for _, p := range e.problemsOf(m) {
 		if p.Code == problem.ArchiveStalled && m.Diagnostics.Inspection != nil {
 			continue // checkArchiver has more detail, and applies Options.MaxArchiveDelay.
 		}
 		remedy := cmp.Or(p.Remedy, "follow the advice in the cause, or read the member's log")
-		e.add(severityOf(p.Code), p.Code, m.Name, p.Cause, remedy)
+		e.addFinding(severityOf(p.Code), p.Code, m.Name, p.Cause, remedy)
 	}
 }
 
-// problems returns a member's problems. For an unreachable member they come from its key, which may be out of date.
-func (e *evaluation) problems(m Member) []problem.Problem {
+// problemsOf returns a member's problems. For an unreachable member they come from its key, which may be out of date.
+func (e *evaluation) problemsOf(m Member) []problem.Problem {
 	if m.Err != nil {
-		key, _ := e.state.Member(m.Name)
+		key, _ := e.clusterState.Member(m.Name)
 		return problem.Merge(nil, key.Problems)
 	}
-	return problem.Merge(m.agent().ProblemDetails, m.agent().Problems)
+	return problem.Merge(m.agentStatus().ProblemDetails, m.agentStatus().Problems)
 }
 
-// reports returns whether a member reports a problem with one of the codes. A check does not add a finding for a
+// hasProblem returns whether a member reports a problem with one of the codes. A check does not add a finding for a
 // symptom whose cause the member has named.
-func (e *evaluation) reports(m Member, codes ...problem.Code) bool {
-	return slices.ContainsFunc(e.problems(m), func(p problem.Problem) bool { return slices.Contains(codes, p.Code) })
+func (e *evaluation) hasProblem(m Member, codes ...problem.Code) bool {
+	return slices.ContainsFunc(e.problemsOf(m), func(p problem.Problem) bool { return slices.Contains(codes, p.Code) })
 }
 
 // severityOf ranks a member's problem. Most are warnings, because the check judges their effect on writes and on

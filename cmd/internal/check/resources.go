@@ -18,17 +18,17 @@ import (
 func (e *evaluation) checkDiagnostics(m Member) {
 	switch {
 	case errors.Is(m.DiagnosticsErr, rest.ErrNoDiagnostics):
-		e.add(OK, codeDiagnosticsUnavailable, m.Name,
+		e.addFinding(OK, codeDiagnosticsUnavailable, m.Name,
 			"the member runs Patroni or an earlier pgregent, so its slots, archiving, disks and certificates were not checked",
 			"upgrade the member")
 		return
 	case m.DiagnosticsErr != nil:
-		e.add(Unknown, codeDiagnosticsUnavailable, m.Name,
+		e.addFinding(Unknown, codeDiagnosticsUnavailable, m.Name,
 			fmt.Sprintf("its slots, archiving, disks and certificates were not checked: %v", m.DiagnosticsErr),
 			"give ctl.authentication a user with the role read; after a timeout, raise --timeout")
 		return
 	case m.Diagnostics.InspectionError != "":
-		e.add(Warning, codeDiagnosticsUnavailable, m.Name,
+		e.addFinding(Warning, codeDiagnosticsUnavailable, m.Name,
 			"its archiving, extensions and collations were not checked: "+m.Diagnostics.InspectionError,
 			"check that PostgreSQL accepts another superuser connection and is not overloaded")
 	}
@@ -40,7 +40,7 @@ func (e *evaluation) checkDiagnostics(m Member) {
 }
 
 func (e *evaluation) checkSlots(m Member) {
-	leader, _ := e.member(e.state.Leader.Name)
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
 	for _, slot := range m.Diagnostics.Slots {
 		// A replica's copy of a slot follows the leader's, so one finding is enough.
 		reportedOnLeader := m.Name != leader.Name && slices.ContainsFunc(leader.Diagnostics.Slots, func(s rest.SlotUsage) bool {
@@ -49,16 +49,16 @@ func (e *evaluation) checkSlots(m Member) {
 		switch {
 		case reportedOnLeader:
 		case slot.WALStatus == "lost":
-			e.add(Warning, codeSlotInvalidated, m.Name,
+			e.addFinding(Warning, codeSlotInvalidated, m.Name,
 				fmt.Sprintf("replication slot %q is invalidated, so its consumer cannot resume", slot.Name),
 				"drop the slot and initialize its consumer again; consider raising max_slot_wal_keep_size")
 		case slot.RetainedBytes <= e.options.MaxRetainedWAL:
 		case slot.Active:
-			e.add(Warning, codeSlotRetainsWAL, m.Name,
+			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
 				fmt.Sprintf("replication slot %q retains %s of WAL because its consumer is behind", slot.Name, formatBytes(slot.RetainedBytes)),
 				"find out why the consumer is slow; max_slot_wal_keep_size limits what a slot retains")
 		default:
-			e.add(Warning, codeSlotRetainsWAL, m.Name,
+			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
 				fmt.Sprintf("replication slot %q is inactive and retains %s of WAL", slot.Name, formatBytes(slot.RetainedBytes)),
 				e.inactiveSlotRemedy(slot.Name))
 		}
@@ -66,11 +66,11 @@ func (e *evaluation) checkSlots(m Member) {
 }
 
 func (e *evaluation) inactiveSlotRemedy(slot string) string {
-	if _, permanent := e.state.Config.Slots[slot]; permanent {
+	if _, permanent := e.clusterState.Config.Slots[slot]; permanent {
 		return fmt.Sprintf("start its consumer, or remove the slot with `pgregent edit-config -s slots.%s=null`", slot)
 	}
 	ofMember := slices.ContainsFunc(e.Members, func(m Member) bool { return cluster.SlotName(m.Name) == slot })
-	if ofMember || slices.Contains(e.state.Status.RetainSlots, slot) {
+	if ofMember || slices.Contains(e.clusterState.Status.RetainSlots, slot) {
 		return "start or repair the member that the slot belongs to"
 	}
 	return fmt.Sprintf("start its consumer, or run SELECT pg_drop_replication_slot('%s')", slot)
@@ -85,24 +85,24 @@ func (e *evaluation) checkArchiver(m Member) {
 	// pg_stat_archiver does not count every failure: the archiver exits if the shell cannot find the command.
 	switch waited := e.At.Sub(archiver.PendingSince); {
 	case archiver.FailedFile != "":
-		e.add(Warning, problem.ArchiveFailing, m.Name,
+		e.addFinding(Warning, problem.ArchiveFailing, m.Name,
 			fmt.Sprintf("archiving fails for %s, so WAL accumulates and backups cannot be recovered past it (files waiting: %d)",
 				archiver.FailedFile, archiver.Pending),
 			"correct archive_command or its destination; the member's PostgreSQL log has the command's error")
 	case waited > e.options.MaxArchiveDelay:
-		e.add(Warning, problem.ArchiveStalled, m.Name,
+		e.addFinding(Warning, problem.ArchiveStalled, m.Name,
 			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)", waited.Round(time.Second), archiver.Pending),
 			"check whether archive_command is empty, not found, hung or too slow; see the member's PostgreSQL log")
 	}
 }
 
 func (e *evaluation) checkDisks(m Member) {
-	if e.reports(m, problem.DiskFull) {
+	if e.hasProblem(m, problem.DiskFull) {
 		return
 	}
 	for _, disk := range m.Diagnostics.Disks {
 		if disk.Free < disk.Size/100*e.options.MinFreePercent && disk.Free < e.options.MinFreeBytes {
-			e.add(Warning, codeDiskLow, m.Name,
+			e.addFinding(Warning, codeDiskLow, m.Name,
 				fmt.Sprintf("the file system of %s has %s free of %s", disk.Path, formatBytes(disk.Free), formatBytes(disk.Size)),
 				"free or add space; never delete files from pg_wal by hand")
 		}
@@ -115,11 +115,11 @@ func (e *evaluation) checkCertificates(m Member) {
 		expiry := m.Diagnostics.CertificateExpiry[setting]
 		date := expiry.UTC().Format("2006-01-02 15:04 MST")
 		switch left := expiry.Sub(e.At); {
-		case left <= 0 && setting == "ssl_cert_file" && e.reports(m, problem.CertificateExpired):
+		case left <= 0 && setting == "ssl_cert_file" && e.hasProblem(m, problem.CertificateExpired):
 		case left <= 0:
-			e.add(Critical, problem.CertificateExpired, m.Name, fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
+			e.addFinding(Critical, problem.CertificateExpired, m.Name, fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
 		case left < e.options.MinCertificateValidity:
-			e.add(Warning, codeCertificateExpiring, m.Name, fmt.Sprintf("the certificate in %s expires on %s", setting, date), remedy)
+			e.addFinding(Warning, codeCertificateExpiring, m.Name, fmt.Sprintf("the certificate in %s expires on %s", setting, date), remedy)
 		}
 	}
 }
@@ -130,13 +130,13 @@ func (e *evaluation) checkAPI(m Member) {
 		return
 	}
 	switch {
-	case !m.Diagnostics.Authentication && e.reports(m, problem.InsecureConfig): // the daemon reports it itself
+	case !m.Diagnostics.Authentication && e.hasProblem(m, problem.InsecureConfig): // the daemon reports it itself
 	case !m.Diagnostics.Authentication:
-		e.add(Warning, codeAPIUnauthenticated, m.Name,
+		e.addFinding(Warning, codeAPIUnauthenticated, m.Name,
 			"the REST API has no access control, so anyone who can reach it controls the cluster",
 			"set restapi.authentication on all members")
 	case u.Scheme != "https":
-		e.add(OK, codeAPIUnencrypted, m.Name, "the REST API does not use TLS, so passwords cross the network in clear text",
+		e.addFinding(OK, codeAPIUnencrypted, m.Name, "the REST API does not use TLS, so passwords cross the network in clear text",
 			"set restapi.certfile and restapi.keyfile on all members, unless the network is trusted")
 	}
 }

@@ -67,8 +67,8 @@ type Result struct {
 	Findings []Finding `json:"findings"` // by descending severity
 }
 
-// Failure returns the result of a check that could not be run, for example because of an invalid option.
-func Failure(err error, at time.Time) Result {
+// FailedResult returns the result of a check that could not be run, for example because of an invalid option.
+func FailedResult(err error, at time.Time) Result {
 	finding := Finding{Code: codeCheckFailed, Severity: Unknown, Cause: oneLine(err.Error()),
 		Remedy: "correct the command line or the configuration file; see `pgregent check --help`"}
 	return Result{Verdict: Unknown, At: at, Members: []string{}, Findings: []Finding{finding}}
@@ -79,7 +79,7 @@ func (r Result) Text() string {
 	var b strings.Builder
 	line := func(format string, args ...any) {
 		// In the output of a Nagios plugin, a vertical bar starts the performance data.
-		b.WriteString(strings.ReplaceAll(printable(fmt.Sprintf(format, args...)), "|", "/") + "\n")
+		b.WriteString(strings.ReplaceAll(replaceControlChars(fmt.Sprintf(format, args...)), "|", "/") + "\n")
 	}
 	groups := groupFindings(r.Findings)
 	line("%s: %s", strings.ToUpper(string(r.Verdict)), r.summary(groups))
@@ -104,8 +104,8 @@ func (r Result) Text() string {
 	return b.String()
 }
 
-// maxSummarized is the number of findings that the first line names.
-const maxSummarized = 4
+// maxSummaryFindings is the number of findings that the first line names.
+const maxSummaryFindings = 4
 
 func (r Result) summary(groups []Finding) string {
 	var titles []string
@@ -114,8 +114,8 @@ func (r Result) summary(groups []Finding) string {
 			titles = append(titles, g.title())
 		}
 	}
-	if more := len(titles) - maxSummarized; more > 0 {
-		titles = append(titles[:maxSummarized], fmt.Sprintf("and %d more", more))
+	if more := len(titles) - maxSummaryFindings; more > 0 {
+		titles = append(titles[:maxSummaryFindings], fmt.Sprintf("and %d more", more))
 	}
 	switch {
 	case r.Cluster == "":
@@ -184,8 +184,8 @@ func formatBytes(n uint64) string {
 // oneLine joins the lines of an error message.
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// printable replaces control characters, which text from the DCS or a member could use to forge output.
-func printable(text string) string {
+// replaceControlChars replaces control characters, which text from the DCS or a member could use to forge output.
+func replaceControlChars(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '

@@ -51,7 +51,7 @@ func TestYAML11Booleans(t *testing.T) {
 		"ttl: 30\n    failsafe_mode: yes\n    postgresql: {use_slots: off, parameters: {fsync: off}}", 1))
 	require.NoError(t, err)
 	require.Equal(t, map[string]any{"ttl": 30, "failsafe_mode": true,
-		"postgresql": map[string]any{"use_slots": false, "parameters": map[string]any{"fsync": false}}}, c.Bootstrap)
+		"postgresql": map[string]any{"use_slots": false, "parameters": map[string]any{"fsync": false}}}, c.BootstrapDCS)
 	_, _, err = load(t, strings.Replace(full, "name: pg1", "name: on", 1))
 	require.ErrorContains(t, err, "name is true, expected a string; put strings such as yes, no, on and off in quotes")
 }

@@ -10,32 +10,32 @@ import (
 
 // Changes lists the sorted paths of the settings that differ between two configurations, grouped by when they take
 // effect.
-type Changes map[Change][]string
+type Changes map[ChangeMode][]string
 
 // Compare returns the settings that differ in next. It does not resolve defaults, so setting a default explicitly
 // counts as a change.
 func Compare(running, next *Config) Changes {
 	out := Changes{}
 	for _, path := range slices.Sorted(maps.Keys(schema())) {
-		a, b := running.tree.at(path), next.tree.at(path)
-		if isTable(a) && isTable(b) && hasChildren(path) {
+		a, b := running.tree.valueAt(path), next.tree.valueAt(path)
+		if isMapping(a) && isMapping(b) && hasChildren(path) {
 			continue // its nested settings are compared individually
 		}
 		if !equal(a, b) {
 			c := schema()[path].Change
 			if path == "restapi.certfile" && (a == nil) != (b == nil) {
-				c = ChangeAgent // TLS can only be enabled or disabled at startup
+				c = ChangeAgentRestart // TLS can only be enabled or disabled at startup
 			}
 			out[c] = append(out[c], path)
 		}
 	}
-	for _, s := range next.custom {
+	for _, s := range next.customSections {
 		if !reflect.DeepEqual(running.tree[s.Name], next.tree[s.Name]) {
-			out[ChangeAgent] = append(out[ChangeAgent], s.Name)
+			out[ChangeAgentRestart] = append(out[ChangeAgentRestart], s.Name)
 		}
 	}
-	if running.Store() != next.Store() {
-		out[ChangeAgent] = append(out[ChangeAgent], next.Store())
+	if running.DCSSectionName() != next.DCSSectionName() {
+		out[ChangeAgentRestart] = append(out[ChangeAgentRestart], next.DCSSectionName())
 	}
 	return out
 }
@@ -43,12 +43,12 @@ func Compare(running, next *Config) Changes {
 // PendingRestartMessage returns a message that lists the changes pending an agent restart and how to restart, or "" if there are
 // none.
 func (c Changes) PendingRestartMessage() string {
-	if len(c[ChangeAgent]) == 0 {
+	if len(c[ChangeAgentRestart]) == 0 {
 		return ""
 	}
 	return "changes to the local configuration take effect when the agent is restarted (run pgregent detach and start it " +
 		"again; PostgreSQL keeps running): " +
-		strings.Join(c[ChangeAgent], ", ")
+		strings.Join(c[ChangeAgentRestart], ", ")
 }
 
 // Warnings returns warnings about changes that have no effect on a running cluster.
@@ -67,7 +67,7 @@ func (c Changes) Warnings() []string {
 	return out
 }
 
-func isTable(v any) bool {
+func isMapping(v any) bool {
 	_, ok := v.(map[string]any)
 	return ok || v == nil
 }

@@ -34,9 +34,9 @@ type Config struct {
 	PostgreSQL             local.Config
 	ProxyAddress           string
 	Scripts                Scripts
-	Local                  postgres.Settings
+	LocalSettings          postgres.Settings
 	Tags                   cluster.Tags
-	Bootstrap              map[string]any // bootstrap.dcs
+	BootstrapDCS           map[string]any // bootstrap.dcs
 	HasBootstrap           bool
 	GuardProgram           string
 	Fence                  Fence
@@ -46,11 +46,11 @@ type Config struct {
 	Log                    logging.Config
 	ForbidDCSCommands      bool
 
-	tree     Section
-	custom   []CustomSection
-	warnings []string // collected by build
+	tree           Section
+	customSections []CustomSection
+	warnings       []string // collected by build
 
-	weaknesses []weakness
+	insecureSettings []insecureSetting
 }
 
 // Ctl holds the client settings that members and tools use to call the REST API.
@@ -69,28 +69,30 @@ func (c *Config) Section(name string) map[string]any {
 	return m
 }
 
-// Stores returns the names of the sections that configure a DCS.
-func Stores() []string { return []string{"etcd3", "consul", "zookeeper", "exhibitor", "kubernetes"} }
+// DCSSectionNames returns the names of the sections that configure a DCS.
+func DCSSectionNames() []string {
+	return []string{"etcd3", "consul", "zookeeper", "exhibitor", "kubernetes"}
+}
 
-// Store returns the name of the configured DCS section, or "" if there is none.
-func (c *Config) Store() string {
-	if found := c.stores(); len(found) > 0 {
+// DCSSectionName returns the name of the configured DCS section, or "" if there is none.
+func (c *Config) DCSSectionName() string {
+	if found := c.configuredDCSSections(); len(found) > 0 {
 		return found[0]
 	}
 	return ""
 }
 
-func (c *Config) stores() []string {
-	builtIn := slices.DeleteFunc(Stores(), func(s string) bool { return len(c.Section(s)) == 0 })
-	custom := slices.DeleteFunc(customStores(c.custom), func(s string) bool { return c.Section(s) == nil })
+func (c *Config) configuredDCSSections() []string {
+	builtIn := slices.DeleteFunc(DCSSectionNames(), func(s string) bool { return len(c.Section(s)) == 0 })
+	custom := slices.DeleteFunc(customDCSSectionNames(c.customSections), func(s string) bool { return c.Section(s) == nil })
 	return append(builtIn, custom...)
 }
 
-// checkStore requires exactly one DCS section. With more, it would be unclear which one is authoritative.
-func (c *Config) checkStore() error {
-	switch found := c.stores(); len(found) {
+// checkOneDCS requires exactly one DCS section. With more, it would be unclear which one is authoritative.
+func (c *Config) checkOneDCS() error {
+	switch found := c.configuredDCSSections(); len(found) {
 	case 0:
-		names := append(Stores(), customStores(c.custom)...)
+		names := append(DCSSectionNames(), customDCSSectionNames(c.customSections)...)
 		return fmt.Errorf("no DCS is configured: add one of the sections %s", strings.Join(names, ", "))
 	case 1:
 		return nil
@@ -117,13 +119,13 @@ func readFile(path string, text []byte, environ []string, all bool, custom []Cus
 	tree, warnings, errs := loadTree(path, text, environ, custom)
 	errs = append(errs, readSecretFiles(tree, false)...)
 	if len(errs) == 0 {
-		c, errs = build(tree, custom)
+		c, errs = buildConfig(tree, custom)
 		errs = append(errs, rejectUnsupported(tree)...)
 		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Warnings(), c.warnings)
-		c.weaknesses = c.findWeaknesses(path)
+		c.insecureSettings = c.findInsecureSettings(path)
 	}
 	if all {
-		d := cluster.ParseDynamic((&reader{Section: tree}).table("bootstrap.dcs"))
+		d := cluster.ParseDynamic((&reader{Section: tree}).mapping("bootstrap.dcs"))
 		for _, w := range d.Warnings {
 			warnings = append(warnings, "bootstrap.dcs."+w)
 		}
@@ -145,23 +147,23 @@ func loadTree(path string, text []byte, environ []string, custom []CustomSection
 		tree, warnings, err = parseTree(path, text)
 	} else if path != "" {
 		tree, warnings, err = readTree(path)
-	} else if doc := Lookup(environ, "PATRONI_CONFIGURATION"); doc != "" {
+	} else if doc := LookupEnv(environ, "PATRONI_CONFIGURATION"); doc != "" {
 		tree, warnings, err = parseTree("PATRONI_CONFIGURATION", []byte(doc))
 		environ = nil // as in Patroni, other variables do not override a complete document
 	}
 	if err != nil {
 		return nil, nil, []error{err}
 	}
-	env, more, errs := environment(environ)
-	merge(tree, env)
-	hoistName(tree)
+	env, more, errs := treeFromEnv(environ)
+	mergeTrees(tree, env)
+	hoistMemberName(tree)
 	bracketIPv6(tree)
 	w, e := checkWithCustom(tree, custom)
 	return tree, slices.Concat(warnings, more, w), append(errs, e...)
 }
 
-// hoistName moves postgresql.name to the top level. Spilo puts the member name there, and Patroni accepts that.
-func hoistName(tree map[string]any) {
+// hoistMemberName moves postgresql.name to the top level. Spilo puts the member name there, and Patroni accepts that.
+func hoistMemberName(tree map[string]any) {
 	if section, _ := tree["postgresql"].(map[string]any); section["name"] != nil {
 		if tree["name"] == nil {
 			tree["name"] = section["name"]
@@ -183,8 +185,8 @@ func bracketIPv6(tree map[string]any) {
 	}
 }
 
-// Lookup returns the value of a variable in environ, or "" if it is not set.
-func Lookup(environ []string, name string) string {
+// LookupEnv returns the value of a variable in environ, or "" if it is not set.
+func LookupEnv(environ []string, name string) string {
 	for _, kv := range environ {
 		if v, ok := strings.CutPrefix(kv, name+"="); ok {
 			return v
@@ -218,35 +220,35 @@ func readTree(path string) (tree map[string]any, warnings []string, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		merge(tree, t)
+		mergeTrees(tree, t)
 		warnings = append(warnings, w...)
 	}
 	return tree, warnings, nil
 }
 
-// build converts a type-checked tree into a Config.
-func build(tree map[string]any, custom []CustomSection) (*Config, []error) {
+// buildConfig converts a type-checked tree into a Config.
+func buildConfig(tree map[string]any, custom []CustomSection) (*Config, []error) {
 	r := &reader{Section: tree}
 	c := &Config{
-		Name: r.required("name"), Scope: r.required("scope"), Namespace: r.Text("namespace"), tree: tree, custom: custom,
+		Name: r.requiredString("name"), Scope: r.requiredString("scope"), Namespace: r.Text("namespace"), tree: tree, customSections: custom,
 		Ctl: Ctl{
 			Insecure: r.Bool("ctl.insecure"), CACert: r.Text("ctl.cacert"), CertFile: r.Text("ctl.certfile"),
 			KeyFile:     r.Text("ctl.keyfile"),
 			KeyPassword: r.Text("ctl.keyfile_password"), Username: r.Text("ctl.authentication.username"),
 			Password: r.Text("ctl.authentication.password"),
 		},
-		Tags: cluster.Tags(r.table("tags")), ProxyAddress: r.Text("postgresql.proxy_address"),
-		Bootstrap: r.table("bootstrap.dcs"), HasBootstrap: r.table("bootstrap") != nil,
-		GuardProgram: r.Text("pgregent.guard"), Log: r.log(),
+		Tags: cluster.Tags(r.mapping("tags")), ProxyAddress: r.Text("postgresql.proxy_address"),
+		BootstrapDCS: r.mapping("bootstrap.dcs"), HasBootstrap: r.mapping("bootstrap") != nil,
+		GuardProgram: r.Text("pgregent.guard"), Log: r.logConfig(),
 	}
 	switch {
 	case c.Namespace != "":
-	case c.Store() == "kubernetes":
+	case c.DCSSectionName() == "kubernetes":
 		c.Namespace = cmp.Or(r.Text("kubernetes.namespace"), "default")
 	default:
 		c.Namespace = "service"
 	}
-	c.RestAPI = restAPI(r)
+	c.RestAPI = buildRestAPI(r)
 	if c.Ctl.Username == "" {
 		c.Ctl.Username, c.Ctl.Password = c.RestAPI.Username, c.RestAPI.Password
 	}
@@ -258,29 +260,29 @@ func build(tree map[string]any, custom []CustomSection) (*Config, []error) {
 		c.Ctl.RequireTLS = c.Ctl.RequireTLS || c.Ctl.CACert != "" || c.Ctl.CertFile != ""
 	}
 	c.ForbidDCSCommands = r.Bool("pgregent.forbid_dcs_commands")
-	r.errs = append(r.errs, c.checkPeers()) // errors.Join drops nil errors
+	r.errs = append(r.errs, c.checkPeerAccess()) // errors.Join drops nil errors
 	c.PostgreSQL = buildPostgreSQL(r)
 	c.PostgreSQL.Name, c.PostgreSQL.Scope = c.Name, c.Scope
-	c.Local = postgres.Settings{
+	c.LocalSettings = postgres.Settings{
 		Parameters: r.stringMap("postgresql.parameters"), HBA: r.List("postgresql.pg_hba"),
 		Ident:        r.List("postgresql.pg_ident"),
 		RecoveryConf: r.stringMap("postgresql.recovery_conf"), UseSlots: true,
 		UseRewind: r.Bool("postgresql.use_pg_rewind"),
-		NoRewind:  r.Disabled("postgresql.use_pg_rewind"),
-		Roles:     roles(r),
+		NoRewind:  r.IsFalse("postgresql.use_pg_rewind"),
+		Roles:     buildRoleSettings(r),
 		Methods:   replicaMethods(r),
 	}
 	r.checkAddress("restapi.listen", c.RestAPI.Listen)
-	r.checkAddress("restapi.connect_address", c.RestAPI.Connect)
+	r.checkAddress("restapi.connect_address", c.RestAPI.ConnectAddress)
 	c.Fence = buildFence(r)
-	c.VIP = virtualAddresses(r)
-	c.Poolers = poolers(r)
-	c.DNS = dnsNames(r)
+	c.VIP = buildVIPs(r)
+	c.Poolers = buildPoolers(r)
+	c.DNS = buildDNS(r)
 	c.Scripts = buildScripts(r)
 	c.PostgreSQL.PostBootstrapTimeout = r.seconds("pgregent.timeouts.post_bootstrap", postBootstrapTimeout)
 	warnIgnored(r)
 	c.warnings = r.warnings
-	return c, append(r.errs, c.checkStore())
+	return c, append(r.errs, c.checkOneDCS())
 }
 
 // checkAddress records an error unless addr is empty or a valid host:port.
@@ -304,15 +306,15 @@ func (r *reader) checkAddress(path, addr string) {
 func rejectUnsupported(tree map[string]any) []error {
 	r := &reader{Section: tree}
 	no := func(path, why string) { r.errorf("%s is not supported: %s", path, why) }
-	if r.at("citus") != nil {
+	if r.valueAt("citus") != nil {
 		no("citus", "pgregent cannot manage Citus clusters; remove the section, or keep this cluster on Patroni")
 	}
 	for _, s := range []string{"raft", "etcd"} {
-		if r.at(s) != nil {
-			no(s, "use one of "+strings.Join(Stores(), ", "))
+		if r.valueAt(s) != nil {
+			no(s, "use one of "+strings.Join(DCSSectionNames(), ", "))
 		}
 	}
-	for _, w := range cluster.ParseDynamic(r.table("bootstrap.dcs")).Unsupported {
+	for _, w := range cluster.ParseDynamic(r.mapping("bootstrap.dcs")).Unsupported {
 		r.errorf("bootstrap.dcs: %s", w)
 	}
 	return r.errs

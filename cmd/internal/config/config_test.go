@@ -67,9 +67,9 @@ func TestPatroniFile(t *testing.T) {
 	require.Empty(t, warnings)
 	require.Equal(t, "https://10.0.0.1:8008/patroni", c.RestAPI.URL())
 	require.Equal(t, []string{"encoding=UTF8", "data-checksums", "locale=C"}, c.PostgreSQL.InitdbOptions)
-	require.Equal(t, "on", c.Local.Parameters["logging_collector"])
-	require.Equal(t, "4096", c.Local.Parameters["max_wal_size"])
-	require.True(t, c.Local.UseRewind)
+	require.Equal(t, "on", c.LocalSettings.Parameters["logging_collector"])
+	require.Equal(t, "4096", c.LocalSettings.Parameters["max_wal_size"])
+	require.True(t, c.LocalSettings.UseRewind)
 	require.Equal(t, "admin", c.Ctl.Username, "the tools use the API's credentials unless they have their own")
 	require.Equal(t, slog.LevelDebug, c.Log.Level)
 	require.Equal(t, "/bin/true", c.Scripts.Callbacks["on_role_change"])
@@ -105,8 +105,8 @@ func TestConfigDirectory(t *testing.T) {
 	c, _, err := Load(dir, nil)
 	require.NoError(t, err)
 	require.Equal(t, "late", c.Name)
-	require.Equal(t, "8MB", c.Local.Parameters["work_mem"])
-	require.Equal(t, "1GB", c.Local.Parameters["shared_buffers"])
+	require.Equal(t, "8MB", c.LocalSettings.Parameters["work_mem"])
+	require.Equal(t, "1GB", c.LocalSettings.Parameters["shared_buffers"])
 }
 
 func TestInvalidSettings(t *testing.T) {
@@ -165,7 +165,7 @@ func TestStores(t *testing.T) {
 		c, warnings, err := load(t, strings.Replace(full, etcd, text, 1))
 		require.NoError(t, err)
 		require.Empty(t, warnings)
-		require.Equal(t, want, c.Store())
+		require.Equal(t, want, c.DCSSectionName())
 	}
 	bare := strings.Replace(full, etcd, "", 1)
 	c, _, err := load(t, bare, "PATRONI_ZOOKEEPER_HOSTS='a:1','b:2'", "PATRONI_ZOOKEEPER_USE_SSL=on",
@@ -175,7 +175,7 @@ func TestStores(t *testing.T) {
 		"set_acls": map[string]any{"CN=pg1": []any{"READ"}}}, c.Section("zookeeper"))
 	c, _, err = load(t, bare, "PATRONI_EXHIBITOR_HOSTS=a,b", "PATRONI_EXHIBITOR_PORT=8181")
 	require.NoError(t, err)
-	require.Equal(t, "exhibitor", c.Store())
+	require.Equal(t, "exhibitor", c.DCSSectionName())
 	c, _, err = load(t, bare, "PATRONI_CONSUL_HOST=a:8500", "PATRONI_CONSUL_TOKEN=canary",
 		"PATRONI_CONSUL_REGISTER_SERVICE=on",
 		"PATRONI_CONSUL_CHECKS=[]", "PATRONI_CONSUL_SERVICE_TAGS=a,b")
@@ -311,10 +311,10 @@ func TestTagsThatContradict(t *testing.T) {
 func TestLoadToolMinimalConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ctl.yml")
 	require.NoError(t, os.WriteFile(path, []byte("scope: demo\netcd3: {host: localhost:2379}"), 0o600))
-	c, _, err := LoadTool(path, "", nil)
+	c, _, err := LoadForCLI(path, "", nil)
 	require.NoError(t, err)
 	require.Equal(t, "demo", c.Scope)
-	_, _, err = LoadTool("/no/such/file", "", nil)
+	_, _, err = LoadForCLI("/no/such/file", "", nil)
 	require.ErrorContains(t, err, "/no/such/file")
 }
 

@@ -9,8 +9,8 @@ import (
 // CustomSection is a top-level section that a custom build of the daemon adds to the configuration.
 type CustomSection struct {
 	Name string
-	// DCS reports whether the section configures a DCS backend.
-	DCS bool
+	// IsDCS reports whether the section configures a DCS backend.
+	IsDCS bool
 	// Check validates the settings of the section.
 	Check func(settings map[string]any) error
 }
@@ -30,21 +30,21 @@ func checkWithCustom(tree map[string]any, custom []CustomSection) (warnings []st
 			errs = append(errs, fmt.Errorf("%s must be a mapping", s.Name))
 		}
 	}
-	warnings, more := check(builtIn)
+	warnings, more := checkSchema(builtIn)
 	return warnings, append(errs, more...)
 }
 
-// Reserved reports whether name is a top-level key of pgregent's or Patroni's configuration.
-func Reserved(name string) bool {
+// IsReservedKey reports whether name is a top-level key of pgregent's or Patroni's configuration.
+func IsReservedKey(name string) bool {
 	_, isSetting := schema()[name]
 	return isSetting || hasChildren(name) || slices.Contains([]string{"citus", "etcd", "raft"}, name)
 }
 
-// customStores returns the names of the custom sections that configure a DCS backend.
-func customStores(custom []CustomSection) []string {
+// customDCSSectionNames returns the names of the custom sections that configure a DCS backend.
+func customDCSSectionNames(custom []CustomSection) []string {
 	var names []string
 	for _, s := range custom {
-		if s.DCS {
+		if s.IsDCS {
 			names = append(names, s.Name)
 		}
 	}

@@ -7,42 +7,42 @@ import (
 	"sync"
 )
 
-// Change describes when a change to a setting takes effect.
-type Change string
+// ChangeMode describes when a change to a setting takes effect.
+type ChangeMode string
 
 // Values of Change.
 const (
-	ChangeReload    Change = "reload"      // on SIGHUP or POST /reload
-	ChangeAgent     Change = "agent"       // on agent restart (pgregent detach, then start); PostgreSQL keeps running
-	ChangeBootstrap Change = "bootstrap"   // only when a cluster is created
-	ChangeTools     Change = "immediately" // read by each command
-	ChangeIgnored   Change = "ignored"     // a Patroni setting that is accepted but has no effect
-	ChangeRefused   Change = "refused"     // a Patroni setting that prevents the daemon from starting
+	ChangeReload       ChangeMode = "reload"      // on SIGHUP or POST /reload
+	ChangeAgentRestart ChangeMode = "agent"       // on agent restart (pgregent detach, then start); PostgreSQL keeps running
+	ChangeBootstrap    ChangeMode = "bootstrap"   // only when a cluster is created
+	ChangeNextCommand  ChangeMode = "immediately" // read by each command
+	ChangeIgnored      ChangeMode = "ignored"     // a Patroni setting that is accepted but has no effect
+	ChangeRefused      ChangeMode = "refused"     // a Patroni setting that prevents the daemon from starting
 )
 
 // Setting describes one setting of the local file, for the reference documentation.
 type Setting struct {
-	Path      string // dot-separated
-	Type      string
-	Default   string // in prose; empty if there is no default
-	Change    Change
-	Env       []string // environment variables that set it, sorted
-	Dynamic   bool     // also valid in the dynamic configuration; the file takes precedence
-	Required  bool
-	Extension bool // specific to pgregent
-	Text      string
+	Path         string // dot-separated
+	Type         string
+	Default      string // in prose; empty if there is no default
+	Change       ChangeMode
+	EnvVars      []string // environment variables that set it, sorted
+	AlsoDynamic  bool     // also valid in the dynamic configuration; the file takes precedence
+	Required     bool
+	PgregentOnly bool // specific to pgregent
+	Description  string
 }
 
 // Settings returns all settings of the local file, sorted by path.
 func Settings() []Setting {
 	variables := map[string][]string{}
-	for name, path := range envNames() {
+	for name, path := range settingPathsByEnvName() {
 		variables[path] = append(variables[path], "PATRONI_"+name)
 	}
 	var out []Setting
 	for _, path := range slices.Sorted(maps.Keys(schema())) {
 		s := schema()[path]
-		s.Env = slices.Sorted(slices.Values(variables[path]))
+		s.EnvVars = slices.Sorted(slices.Values(variables[path]))
 		out = append(out, s)
 	}
 	return out
@@ -54,17 +54,17 @@ func Settings() []Setting {
 // These flags select the Change: r reload, a agent, b bootstrap, t tools, i ignored, x refused. The others are q
 // required, o specific to pgregent, and d dynamic. A * in a path stands for each of the three PostgreSQL accounts.
 var schema = sync.OnceValue(func() map[string]Setting {
-	changes := map[rune]Change{'r': ChangeReload, 'a': ChangeAgent, 'b': ChangeBootstrap, 't': ChangeTools,
+	changes := map[rune]ChangeMode{'r': ChangeReload, 'a': ChangeAgentRestart, 'b': ChangeBootstrap, 't': ChangeNextCommand,
 		'i': ChangeIgnored, 'x': ChangeRefused}
 	out := map[string]Setting{}
 	for line := range strings.Lines(strings.TrimSpace(descriptions)) {
 		f := strings.SplitN(strings.TrimSpace(line), " | ", 5)
-		s := Setting{Type: f[1], Default: strings.Trim(f[3], "-"), Text: f[4]}
+		s := Setting{Type: f[1], Default: strings.Trim(f[3], "-"), Description: f[4]}
 		for _, flag := range f[2] {
 			if c, ok := changes[flag]; ok {
 				s.Change = c
 			}
-			s.Required, s.Extension, s.Dynamic = s.Required || flag == 'q', s.Extension || flag == 'o', s.Dynamic || flag == 'd'
+			s.Required, s.PgregentOnly, s.AlsoDynamic = s.Required || flag == 'q', s.PgregentOnly || flag == 'o', s.AlsoDynamic || flag == 'd'
 		}
 		for _, account := range []string{"superuser", "replication", "rewind"} {
 			s.Path = strings.Replace(f[0], "*", account, 1)

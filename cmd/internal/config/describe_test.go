@@ -10,7 +10,7 @@ import (
 // documented one.
 func TestDescriptions(t *testing.T) {
 	for _, s := range Settings() {
-		require.NotEmpty(t, s.Text, "descriptions has no line for %s", s.Path)
+		require.NotEmpty(t, s.Description, "descriptions has no line for %s", s.Path)
 		require.NotEmpty(t, s.Change, s.Path)
 	}
 	byPath := map[string]Setting{}
@@ -18,7 +18,7 @@ func TestDescriptions(t *testing.T) {
 		byPath[s.Path] = s
 	}
 	require.True(t, byPath["scope"].Required)
-	require.Equal(t, []string{"PATRONI_SUPERUSER_PASSWORD"}, byPath["postgresql.authentication.superuser.password"].Env)
+	require.Equal(t, []string{"PATRONI_SUPERUSER_PASSWORD"}, byPath["postgresql.authentication.superuser.password"].EnvVars)
 	require.Equal(t, ChangeReload, byPath["postgresql.pre_promote"].Change)
-	require.True(t, byPath["pgregent.timeouts.callback"].Extension)
+	require.True(t, byPath["pgregent.timeouts.callback"].PgregentOnly)
 }

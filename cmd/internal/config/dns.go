@@ -7,10 +7,10 @@ import (
 	"github.com/pgregent/pgregent/callbacks/dns"
 )
 
-// dnsNames returns the options of the dns section, if present. The target defaults to the host of
+// buildDNS returns the options of the dns section, if present. The target defaults to the host of
 // postgresql.connect_address.
-func dnsNames(r *reader) []dns.Options {
-	if r.at("dns") == nil {
+func buildDNS(r *reader) []dns.Options {
+	if r.valueAt("dns") == nil {
 		return nil
 	}
 	o := dns.Options{Servers: r.List("dns.servers"), Zone: r.Text("dns.zone"), Name: r.Text("dns.name"),
@@ -18,11 +18,11 @@ func dnsNames(r *reader) []dns.Options {
 	if host, _, err := net.SplitHostPort(r.Text("postgresql.connect_address")); err == nil && len(o.Targets) == 0 {
 		o.Targets = []string{host}
 	}
-	if r.at("dns.ttl") != nil {
+	if r.valueAt("dns.ttl") != nil {
 		o.TTL = r.seconds("dns.ttl", time.Second)
 	}
 	var err error
-	if o.Port, err = r.Number("dns.port"); err != nil {
+	if o.Port, err = r.Int("dns.port"); err != nil {
 		r.errorf("%w", err)
 	}
 	if file := r.Text("dns.key_file"); file != "" {

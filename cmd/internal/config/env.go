@@ -8,11 +8,11 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
 )
 
-// environment converts PATRONI_* variables into a configuration tree. Invalid values are errors, and unknown names are
+// treeFromEnv converts PATRONI_* variables into a configuration tree. Invalid values are errors, and unknown names are
 // warnings.
-func environment(environ []string) (tree map[string]any, warnings []string, errs []error) {
+func treeFromEnv(environ []string) (tree map[string]any, warnings []string, errs []error) {
 	tree = map[string]any{}
-	names := envNames()
+	names := settingPathsByEnvName()
 	sorted := slices.Sorted(slices.Values(environ))
 	for _, kv := range sorted {
 		name, value, _ := strings.Cut(kv, "=")
@@ -26,18 +26,18 @@ func environment(environ []string) (tree map[string]any, warnings []string, errs
 				name))
 			continue
 		}
-		v, err := envValue(path, value)
+		v, err := parseEnvValue(path, value)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("environment variable %s: %w", name, err))
 			continue
 		}
-		set(tree, path, v)
+		setPath(tree, path, v)
 	}
 	return tree, warnings, errs
 }
 
-// envNames maps variable names, without the PATRONI_ prefix, to setting paths.
-func envNames() map[string]string {
+// settingPathsByEnvName maps variable names, without the PATRONI_ prefix, to setting paths.
+func settingPathsByEnvName() map[string]string {
 	m := map[string]string{}
 	add := func(path, name string) { m[strings.ToUpper(name)] = path }
 	for path := range schema() {
@@ -45,7 +45,7 @@ func envNames() map[string]string {
 		switch section, _, below := strings.Cut(path, "."); {
 		case isAccount:
 			add(path, strings.ReplaceAll(account, ".", "_"))
-		case !below, section == "restapi", section == "ctl", section == "dns", slices.Contains(Stores(), section):
+		case !below, section == "restapi", section == "ctl", section == "dns", slices.Contains(DCSSectionNames(), section):
 			add(path, strings.ReplaceAll(strings.Replace(path, ".authentication.", "_", 1), ".", "_"))
 		}
 	}
@@ -65,8 +65,8 @@ func envNames() map[string]string {
 	return m
 }
 
-// envValue parses a value according to the setting's type. Lists and mappings are YAML, with optional brackets.
-func envValue(path, value string) (any, error) {
+// parseEnvValue parses a value according to the setting's type. Lists and mappings are YAML, with optional brackets.
+func parseEnvValue(path, value string) (any, error) {
 	k := schema()[path].Type
 	switch k {
 	case kindList, kindTextOrList, kindMap, kindOptions:
@@ -85,8 +85,8 @@ func envValue(path, value string) (any, error) {
 	return value, nil
 }
 
-// set stores v at a dotted path.
-func set(tree map[string]any, path string, v any) {
+// setPath stores v at a dotted path.
+func setPath(tree map[string]any, path string, v any) {
 	parts := strings.Split(path, ".")
 	for _, p := range parts[:len(parts)-1] {
 		sub, ok := tree[p].(map[string]any)
@@ -99,13 +99,13 @@ func set(tree map[string]any, path string, v any) {
 	tree[parts[len(parts)-1]] = v
 }
 
-// merge merges overrides into base recursively. Values in overrides take precedence.
-func merge(base, overrides map[string]any) {
+// mergeTrees merges overrides into base recursively. Values in overrides take precedence.
+func mergeTrees(base, overrides map[string]any) {
 	for k, v := range overrides {
 		a, ok1 := base[k].(map[string]any)
 		b, ok2 := v.(map[string]any)
 		if ok1 && ok2 {
-			merge(a, b)
+			mergeTrees(a, b)
 			continue
 		}
 		base[k] = v

@@ -20,21 +20,21 @@ type Fence struct {
 	Options  fence.Options
 }
 
-// awaitAgent is the default time that a killed agent has to come back. A supervisor restarts it well within that.
-const awaitAgent = time.Second
+// defaultAwaitAgent is the default time that a killed agent has to come back. A supervisor restarts it well within that.
+const defaultAwaitAgent = time.Second
 
 // buildFence reads both sections. Unknown values are errors, so that a misspelled mode cannot weaken the fence.
 func buildFence(r *reader) Fence {
 	choice := func(path, fallback string, allowed ...string) string {
-		v := lowerScalar(r.at(path))
+		v := lowerScalar(r.valueAt(path))
 		if v == "" || slices.Contains(allowed, v) {
 			return cmp.Or(v, fallback)
 		}
 		r.errorf("%s is %q, expected one of %s", path, v, strings.Join(allowed, ", "))
 		return fallback
 	}
-	f := Fence{Options: fence.Options{AwaitAgent: awaitAgent}}
-	if section, ok := r.at("fence").(map[string]any); ok {
+	f := Fence{Options: fence.Options{AwaitAgent: defaultAwaitAgent}}
+	if section, ok := r.valueAt("fence").(map[string]any); ok {
 		for _, key := range slices.Sorted(maps.Keys(section)) {
 			if _, known := schema()["fence."+key]; !known {
 				r.errorf("fence.%s is not a known setting; expected mode, cgroup, admission, pid_namespace or await_agent", key)
@@ -49,20 +49,20 @@ func buildFence(r *reader) Fence {
 		if r.Text("fence.await_agent") == "0" {
 			f.Options.AwaitAgent = 0
 		} else {
-			f.Options.AwaitAgent = r.seconds("fence.await_agent", awaitAgent)
+			f.Options.AwaitAgent = r.seconds("fence.await_agent", defaultAwaitAgent)
 		}
 	} else {
 		f.Required = choice("fence", "automatic", "automatic", "required") == "required"
 		f.Options.Cgroup = true
 	}
-	f.Options.Watchdog = watchdog(r)
+	f.Options.Watchdog = buildWatchdog(r)
 	return f
 }
 
-// watchdog reads Patroni's watchdog section, including the aliases of its modes.
-func watchdog(r *reader) fence.Watchdog {
+// buildWatchdog reads Patroni's watchdog section, including the aliases of its modes.
+func buildWatchdog(r *reader) fence.Watchdog {
 	w := fence.Watchdog{Device: r.Text("watchdog.device"), Margin: 5 * time.Second}
-	switch m := lowerScalar(r.at("watchdog.mode")); m {
+	switch m := lowerScalar(r.valueAt("watchdog.mode")); m {
 	case "", "automatic", "auto":
 		w.Mode = fence.WatchdogAutomatic
 	case "off", "disable", "disabled":
@@ -72,15 +72,15 @@ func watchdog(r *reader) fence.Watchdog {
 	default:
 		r.errorf("watchdog.mode is %q, expected one of off, automatic, required", m)
 	}
-	if r.at("watchdog.safety_margin") != nil {
+	if r.valueAt("watchdog.safety_margin") != nil {
 		n, err := strconv.Atoi(r.Text("watchdog.safety_margin"))
 		if err != nil || n < -1 {
 			r.errorf("watchdog.safety_margin is %v, expected a number of seconds, or -1 for half of ttl",
-				r.at("watchdog.safety_margin"))
+				r.valueAt("watchdog.safety_margin"))
 		}
 		w.Margin = time.Duration(n) * time.Second
 	}
-	switch d := lowerScalar(r.at("watchdog.driver")); d {
+	switch d := lowerScalar(r.valueAt("watchdog.driver")); d {
 	case "", "default":
 	case "testing":
 		w.Testing = true
@@ -91,4 +91,4 @@ func watchdog(r *reader) fence.Watchdog {
 }
 
 // lowerScalar returns v as lowercase text. It restores an unquoted on or off, which YAML parses as a boolean.
-func lowerScalar(v any) string { return strings.ToLower(scalar(v)) }
+func lowerScalar(v any) string { return strings.ToLower(scalarText(v)) }

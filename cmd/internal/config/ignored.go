@@ -12,14 +12,14 @@ import (
 // warnIgnored warns about settings that are valid, but have no effect or another one than they suggest.
 func warnIgnored(r *reader) {
 	for _, path := range slices.Sorted(maps.Keys(schema())) {
-		setting, value := schema()[path], r.at(path)
+		setting, value := schema()[path], r.valueAt(path)
 		_, isFraction := value.(float64)
 		_, isInteger := value.(int)
 		isSecret := strings.Contains(path, "password") || strings.HasSuffix(path, "token")
 		switch {
 		case value == nil:
 		case setting.Change == ChangeIgnored:
-			r.warnf("%s is ignored. %s", path, setting.Text)
+			r.warnf("%s is ignored. %s", path, setting.Description)
 		case setting.Type == kindText && (isFraction || isInteger && isSecret):
 			r.warnf("%s is read as a number, which changes values such as 0123 and 1.10; put it in quotes", path)
 		}
@@ -42,7 +42,7 @@ func warnIgnored(r *reader) {
 	}
 	if r.Text("restapi.certfile") == "" {
 		for _, name := range []string{"keyfile", "ciphers"} {
-			if r.at("restapi."+name) != nil {
+			if r.valueAt("restapi."+name) != nil {
 				r.warnf("restapi.%s is ignored because restapi.certfile is not set: the API does not use TLS", name)
 			}
 		}
@@ -52,9 +52,9 @@ func warnIgnored(r *reader) {
 
 // checkParameters checks the PostgreSQL parameters of the local file.
 func checkParameters(r *reader) {
-	r.warnings = append(r.warnings, cluster.IgnoredParameters(r.table("postgresql"))...)
+	r.warnings = append(r.warnings, cluster.IgnoredParameters(r.mapping("postgresql"))...)
 	for _, section := range cluster.ParameterSections() {
-		parameters := r.table("postgresql." + section)
+		parameters := r.mapping("postgresql." + section)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			path := "postgresql." + section + "." + name
 			switch parameters[name].(type) {
@@ -64,7 +64,7 @@ func checkParameters(r *reader) {
 			if p, ok := postgres.ProtectedParameter(name); ok && !p.FileOnly {
 				r.warnf("%s is ignored: it must be the same on all members; set it in bootstrap.dcs or with pgregent edit-config", path)
 			}
-			if held, ok := postgres.ForcedParameter(name); ok && scalar(parameters[name]) != held.Value {
+			if held, ok := postgres.ForcedParameter(name); ok && scalarText(parameters[name]) != held.Value {
 				r.warnf("%s is ignored and always %s: %s", path, held.Value, held.Why)
 			}
 		}

@@ -60,6 +60,6 @@ func TestRewindCanBeDisabledLocally(t *testing.T) {
 	for lines, want := range map[string]bool{"": false, "  use_pg_rewind: true": false, "  use_pg_rewind: false": true} {
 		c, _, err := load(t, minimalFile+lines)
 		require.NoError(t, err)
-		require.Equal(t, want, c.Local.NoRewind, lines)
+		require.Equal(t, want, c.LocalSettings.NoRewind, lines)
 	}
 }

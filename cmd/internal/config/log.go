@@ -22,16 +22,16 @@ var logLevels = map[string]slog.Level{
 	"CRITICAL": slog.LevelError,
 }
 
-// log parses the log section. As in Patroni, an invalid setting falls back to its default, because it must not keep
+// logConfig parses the log section. As in Patroni, an invalid setting falls back to its default, because it must not keep
 // the database from starting.
-func (r *reader) log() logging.Config {
-	section := r.table("log")
+func (r *reader) logConfig() logging.Config {
+	section := r.mapping("log")
 	c := logging.Config{
 		DateFormat:   r.Text("log.dateformat"),
-		StaticFields: r.table("log.static_fields"),
+		StaticFields: r.mapping("log.static_fields"),
 		Dir:          r.Text("log.dir"),
-		FileSize:     r.logNumber("log.file_size", 25_000_000),
-		FileNum:      int(r.logNumber("log.file_num", 4)),
+		FileSize:     r.logIntSetting("log.file_size", 25_000_000),
+		FileNum:      int(r.logIntSetting("log.file_num", 4)),
 	}
 
 	level := cmp.Or(r.Text("log.level"), "INFO")
@@ -54,7 +54,7 @@ func (r *reader) log() logging.Config {
 			r.warnf("log.format is a list, which requires log.type json; using the default format")
 		}
 	}
-	if mode := r.logNumber("log.mode", 0); mode > 0o777 {
+	if mode := r.logIntSetting("log.mode", 0); mode > 0o777 {
 		r.warnf("log.mode is %#o, expected permissions such as 0644; using 0640", mode)
 	} else {
 		c.Mode = fs.FileMode(mode)
@@ -75,8 +75,8 @@ func (r *reader) log() logging.Config {
 	return c
 }
 
-// logNumber returns a non-negative integer setting. A leading zero makes it octal.
-func (r *reader) logNumber(path string, byDefault int64) int64 {
+// logIntSetting returns a non-negative integer setting. A leading zero makes it octal.
+func (r *reader) logIntSetting(path string, byDefault int64) int64 {
 	text := r.Text(path)
 	if text == "" {
 		return byDefault

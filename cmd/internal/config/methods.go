@@ -19,7 +19,7 @@ func bootstrapMethod(r *reader) postgres.Method {
 	if m.Name == "" || m.Name == "initdb" {
 		return postgres.Method{}
 	}
-	m.Section = r.table("bootstrap." + m.Name)
+	m.Section = r.mapping("bootstrap." + m.Name)
 	if m.Section["command"] == nil && m.Name != "pgbackrest" {
 		r.errorf("bootstrap.method = %s is not supported: there is no section bootstrap.%[1]s with a command", m.Name)
 	} else if err := local.CheckMethod(m); err != nil {
@@ -30,7 +30,7 @@ func bootstrapMethod(r *reader) postgres.Method {
 
 // replicaMethods returns the methods that create a replica.
 func replicaMethods(r *reader) postgres.Methods {
-	pg := r.table("postgresql")
+	pg := r.mapping("postgresql")
 	all := postgres.Methods{Order: cluster.ReplicaMethods(pg), Sections: cluster.MethodSections(pg)}
 	for _, m := range all.Named(all.Order) {
 		// A missing section may be in the dynamic configuration.
@@ -51,10 +51,10 @@ func replicaMethods(r *reader) postgres.Methods {
 // describesMethod reports whether a mapping that is not in the schema configures a bootstrap or replica method.
 func describesMethod(tree map[string]any, path string) bool {
 	r := &reader{Section: tree}
-	for _, name := range cluster.ReplicaMethods(r.table("postgresql")) {
+	for _, name := range cluster.ReplicaMethods(r.mapping("postgresql")) {
 		if path == "postgresql."+name {
 			return true
 		}
 	}
-	return path == "bootstrap."+r.Text("bootstrap.method") || r.table(path)["command"] != nil
+	return path == "bootstrap."+r.Text("bootstrap.method") || r.mapping(path)["command"] != nil
 }

@@ -6,11 +6,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// options returns the command-line options configured for a PostgreSQL program. As in Patroni, a single quoted word is
+// programOptions returns the command-line options configured for a PostgreSQL program. As in Patroni, a single quoted word is
 // unquoted and a disallowed option is dropped, so that a file that works with Patroni also starts the agent.
-func (r *reader) options(path, program string) []string {
+func (r *reader) programOptions(path, program string) []string {
 	var out []string
-	for _, option := range postgres.Options(unquoted(r.at(path))) {
+	for _, option := range postgres.Options(unquoteOptions(r.valueAt(path))) {
 		if err := local.CheckOption(program, option); err != nil {
 			r.warnf("%s: an option is ignored: %v", path, err)
 			continue
@@ -20,14 +20,14 @@ func (r *reader) options(path, program string) []string {
 	return out
 }
 
-// unquoted removes shell quoting from option values.
-func unquoted(v any) any {
+// unquoteOptions removes shell quoting from option values.
+func unquoteOptions(v any) any {
 	switch v := v.(type) {
 	case []any:
 		out := make([]any, 0, len(v))
 		for _, it := range v {
 			if _, ok := it.(map[string]any); ok {
-				it = unquoted(it)
+				it = unquoteOptions(it)
 			}
 			out = append(out, it)
 		}

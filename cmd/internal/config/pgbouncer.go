@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// poolers returns the poolers of the pgbouncer section, or nil if it is absent.
-func poolers(r *reader) *pgbouncer.Poolers {
-	if r.at("pgbouncer") == nil {
+// buildPoolers returns the poolers of the pgbouncer section, or nil if it is absent.
+func buildPoolers(r *reader) *pgbouncer.Poolers {
+	if r.valueAt("pgbouncer") == nil {
 		return nil
 	}
 	o := pgbouncer.Options{Consoles: r.List("pgbouncer.consoles"), Server: r.Text("pgbouncer.server"),

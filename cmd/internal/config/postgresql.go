@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// roles returns the role-specific settings, such as postgresql.parameters_primary.
-func roles(r *reader) map[string]postgres.RoleSettings {
+// buildRoleSettings returns the role-specific settings, such as postgresql.parameters_primary.
+func buildRoleSettings(r *reader) map[string]postgres.RoleSettings {
 	out := map[string]postgres.RoleSettings{}
 	for _, role := range []string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader} {
 		s := postgres.RoleSettings{
@@ -25,25 +25,25 @@ func roles(r *reader) map[string]postgres.RoleSettings {
 
 func buildPostgreSQL(r *reader) local.Config {
 	p := local.Config{
-		DataDir: r.required("postgresql.data_dir"), BinDir: r.Text("postgresql.bin_dir"),
+		DataDir: r.requiredString("postgresql.data_dir"), BinDir: r.Text("postgresql.bin_dir"),
 		BinNames:  r.stringMap("postgresql.bin_name"),
 		ConfigDir: r.Text("postgresql.config_dir"), ConfigBaseName: r.Text("postgresql.config_base_name"),
 		CustomConf: r.Text("postgresql.custom_conf"),
-		StateDir:   r.Text("pgregent.state_dir"), Listen: r.required("postgresql.listen"),
+		StateDir:   r.Text("pgregent.state_dir"), Listen: r.requiredString("postgresql.listen"),
 		Connect:           r.Text("postgresql.connect_address"),
 		UseUnixSocket:     r.Bool("postgresql.use_unix_socket"),
 		UseUnixSocketRepl: r.Bool("postgresql.use_unix_socket_repl"),
 		Database:          r.Text("postgresql.database"), KerberosService: r.Text("postgresql.krbsrvname"),
 		PGPass:        r.Text("postgresql.pgpass"),
-		InitdbOptions: r.options("bootstrap.initdb", "initdb"),
+		InitdbOptions: r.programOptions("bootstrap.initdb", "initdb"),
 		// As in Patroni, this is the fallback when no pg_hba rules are configured.
 		BootstrapHBA:      append([]string{}, r.List("bootstrap.pg_hba")...),
 		PostBootstrap:     r.Text("bootstrap.post_bootstrap"),
-		BasebackupOptions: r.options("postgresql.basebackup", "pg_basebackup"),
-		RewindOptions:     r.options("postgresql.rewind", "pg_rewind"),
+		BasebackupOptions: r.programOptions("postgresql.basebackup", "pg_basebackup"),
+		RewindOptions:     r.programOptions("postgresql.rewind", "pg_rewind"),
 		Bootstrap:         bootstrapMethod(r), CopyIdle: r.seconds("pgregent.timeouts.copy", copyTimeout),
-		Superuser: credentials(r, "superuser"), Replication: credentials(r, "replication"),
-		Rewind: credentials(r, "rewind"),
+		Superuser: buildCredentials(r, "superuser"), Replication: buildCredentials(r, "replication"),
+		Rewind: buildCredentials(r, "rewind"),
 	}
 	if p.Connect == "" {
 		p.Connect = local.PatroniConnect(p.Listen)
@@ -64,7 +64,7 @@ func buildPostgreSQL(r *reader) local.Config {
 	return p
 }
 
-func credentials(r *reader, user string) local.Credentials {
+func buildCredentials(r *reader, user string) local.Credentials {
 	at := func(name string) string { return r.Text("postgresql.authentication." + user + "." + name) }
 	c := local.Credentials{
 		Username: at("username"), Password: at("password"), SSLMode: at("sslmode"), SSLCert: at("sslcert"),

@@ -27,8 +27,8 @@ func (r *reader) warnf(format string, args ...any) {
 	r.warnings = append(r.warnings, fmt.Sprintf(format, args...))
 }
 
-// required returns a string setting and records an error if it is missing.
-func (r *reader) required(path string) string {
+// requiredString returns a string setting and records an error if it is missing.
+func (r *reader) requiredString(path string) string {
 	v := r.Text(path)
 	if v == "" {
 		r.errorf("%s is missing", path)
@@ -36,7 +36,7 @@ func (r *reader) required(path string) string {
 	return v
 }
 
-func (s Section) at(path string) any {
+func (s Section) valueAt(path string) any {
 	v := any(map[string]any(s))
 	for p := range strings.SplitSeq(path, ".") {
 		m, ok := v.(map[string]any)
@@ -50,7 +50,7 @@ func (s Section) at(path string) any {
 
 // Text returns a string or numeric setting as a string.
 func (s Section) Text(path string) string {
-	v := s.at(path)
+	v := s.valueAt(path)
 	if v == nil {
 		return ""
 	}
@@ -58,26 +58,26 @@ func (s Section) Text(path string) string {
 }
 
 // Bool reports whether a boolean setting is true.
-func (s Section) Bool(path string) bool { return cluster.ParseBool(s.at(path)) }
+func (s Section) Bool(path string) bool { return cluster.ParseBool(s.valueAt(path)) }
 
-// Disabled reports whether a boolean setting is explicitly set to false.
-func (s Section) Disabled(path string) bool { return s.at(path) != nil && !s.Bool(path) }
+// IsFalse reports whether a boolean setting is explicitly set to false.
+func (s Section) IsFalse(path string) bool { return s.valueAt(path) != nil && !s.Bool(path) }
 
-// Number returns an integer setting, or an error if the value is not an integer.
-func (s Section) Number(path string) (int, error) {
-	if s.at(path) == nil {
+// Int returns an integer setting, or an error if the value is not an integer.
+func (s Section) Int(path string) (int, error) {
+	if s.valueAt(path) == nil {
 		return 0, nil
 	}
 	n, err := strconv.Atoi(s.Text(path))
 	if err != nil {
-		return 0, fmt.Errorf("%s is %v, expected an integer", path, s.at(path))
+		return 0, fmt.Errorf("%s is %v, expected an integer", path, s.valueAt(path))
 	}
 	return n, nil
 }
 
 // List returns a list setting. A string is returned as a list with one element.
 func (s Section) List(path string) []string {
-	switch v := s.at(path).(type) {
+	switch v := s.valueAt(path).(type) {
 	case []any:
 		out := make([]string, 0, len(v))
 		for _, it := range v {
@@ -90,19 +90,19 @@ func (s Section) List(path string) []string {
 	return nil
 }
 
-func (r *reader) table(path string) map[string]any {
-	m, _ := r.at(path).(map[string]any)
+func (r *reader) mapping(path string) map[string]any {
+	m, _ := r.valueAt(path).(map[string]any)
 	return m
 }
 
 func (r *reader) stringMap(path string) map[string]string {
-	m := r.table(path)
+	m := r.mapping(path)
 	if m == nil {
 		return nil
 	}
 	out := map[string]string{}
 	for k, v := range m {
-		out[k] = scalar(v)
+		out[k] = scalarText(v)
 		if command, ok := cluster.BooleanCommand(k, v); ok {
 			out[k] = command
 		}
@@ -110,7 +110,7 @@ func (r *reader) stringMap(path string) map[string]string {
 	return out
 }
 
-func scalar(v any) string {
+func scalarText(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return ""

@@ -43,7 +43,7 @@ func redactSetting(path string, value any) any {
 		return redactSection(path+".", table)
 	case !known, slices.Contains(secretSettings(), path), strings.HasPrefix(path, "postgresql.callbacks."):
 		return redactAll(value)
-	case isTable && !hasHarmlessKeys(path):
+	case isTable && !keysIdentifySecrets(path):
 		return redactAll(value)
 	case path == "restapi.access.credentials":
 		return redactCredentials(value)
@@ -53,8 +53,8 @@ func redactSetting(path string, value any) any {
 	return cluster.Redact(map[string]any{name: value})[name]
 }
 
-// hasHarmlessKeys reports whether the keys of a free-form mapping tell which of its values are secrets.
-func hasHarmlessKeys(path string) bool {
+// keysIdentifySecrets reports whether the keys of a free-form mapping tell which of its values are secrets.
+func keysIdentifySecrets(path string) bool {
 	return strings.HasPrefix(path, "postgresql.parameters") ||
 		slices.Contains([]string{"postgresql.recovery_conf", "tags", "log", "kubernetes.labels"}, path)
 }

@@ -14,11 +14,11 @@ import (
 // RestAPI holds the restapi section. request_queue_size and thread_pool_size are accepted but have no effect, because
 // each connection has its own goroutine.
 type RestAPI struct {
-	Listen, Connect string
-	rest.Options    // the loggers are not set
+	Listen, ConnectAddress string
+	rest.Options           // the loggers are not set
 	rest.TLSOptions
-	HeadersTLS map[string]string
-	AuditLog   string // a file or "stderr"; empty disables the audit log
+	HTTPSExtraHeaders map[string]string
+	AuditLog          string // a file or "stderr"; empty disables the audit log
 }
 
 // URL returns the api_url that the member publishes.
@@ -27,7 +27,7 @@ func (r RestAPI) URL() string {
 	if r.CertFile != "" {
 		scheme = "https"
 	}
-	return scheme + "://" + r.Connect + "/patroni"
+	return scheme + "://" + r.ConnectAddress + "/patroni"
 }
 
 // ServerOptions returns the server options, including https_extra_headers if TLS is enabled.
@@ -36,15 +36,15 @@ func (r RestAPI) ServerOptions() rest.Options {
 	if r.CertFile != "" {
 		o.Headers = map[string]string{}
 		maps.Copy(o.Headers, r.Headers)
-		maps.Copy(o.Headers, r.HeadersTLS)
+		maps.Copy(o.Headers, r.HTTPSExtraHeaders)
 	}
 	return o
 }
 
-// restAPI reads the restapi section. Its errors never include a value that could be a password.
-func restAPI(r *reader) RestAPI {
+// buildRestAPI reads the restapi section. Its errors never include a value that could be a password.
+func buildRestAPI(r *reader) RestAPI {
 	c := RestAPI{
-		Listen: r.required("restapi.listen"), Connect: r.Text("restapi.connect_address"),
+		Listen: r.requiredString("restapi.listen"), ConnectAddress: r.Text("restapi.connect_address"),
 		Options: rest.Options{
 			Username: r.Text("restapi.authentication.username"), Password: r.Text("restapi.authentication.password"),
 			ProtectReads: r.Bool("restapi.access.protect_reads"),
@@ -56,10 +56,10 @@ func restAPI(r *reader) RestAPI {
 			KeyPassword: r.Text("restapi.keyfile_password"), CAFile: r.Text("restapi.cafile"),
 			VerifyClient: strings.ToLower(r.Text("restapi.verify_client")), Ciphers: r.Text("restapi.ciphers"),
 		},
-		HeadersTLS: r.stringMap("restapi.https_extra_headers"), AuditLog: r.Text("restapi.access.audit_log"),
+		HTTPSExtraHeaders: r.stringMap("restapi.https_extra_headers"), AuditLog: r.Text("restapi.access.audit_log"),
 	}
-	if c.Connect == "" {
-		c.Connect = c.Listen
+	if c.ConnectAddress == "" {
+		c.ConnectAddress = c.Listen
 	}
 	c.ClientCert = c.CertFile != "" && (c.VerifyClient == "optional" || c.VerifyClient == "required")
 	switch tokens := r.Text("restapi.server_tokens"); strings.ToLower(tokens) {
@@ -82,9 +82,9 @@ func restAPI(r *reader) RestAPI {
 
 // readAccess reads the users and certificates of restapi.access, a pgregent extension.
 func (c *RestAPI) readAccess(r *reader) {
-	items, _ := r.at("restapi.access.credentials").([]any)
+	items, _ := r.valueAt("restapi.access.credentials").([]any)
 	for i, it := range items {
-		u, err := credential(it)
+		u, err := parseCredential(it)
 		if err != nil {
 			r.errorf("restapi.access.credentials[%d]%w", i, err)
 			continue
@@ -111,8 +111,8 @@ func (c *RestAPI) readAccess(r *reader) {
 	}
 }
 
-// credential parses one user: name, role, and password or password_file.
-func credential(v any) (rest.Credential, error) {
+// parseCredential parses one user: name, role, and password or password_file.
+func parseCredential(v any) (rest.Credential, error) {
 	var c rest.Credential
 	m, ok := v.(map[string]any)
 	if !ok {
@@ -139,7 +139,7 @@ func credential(v any) (rest.Credential, error) {
 		if c.Password != "" {
 			return c, errors.New(": password and password_file are both set; remove one")
 		}
-		if c.Password, err = passwordFile(file); err != nil {
+		if c.Password, err = readPasswordFile(file); err != nil {
 			return c, fmt.Errorf(".password_file: %w", err)
 		}
 	}
@@ -152,9 +152,9 @@ func credential(v any) (rest.Credential, error) {
 	return c, nil
 }
 
-// checkPeers rejects access rules that exclude the members themselves. Their requests to each other would be denied,
+// checkPeerAccess rejects access rules that exclude the members themselves. Their requests to each other would be denied,
 // which breaks failsafe mode.
-func (c *Config) checkPeers() error {
+func (c *Config) checkPeerAccess() error {
 	a := c.RestAPI
 	switch {
 	case len(a.Credentials) == 0 && len(a.Certificates) == 0,
@@ -181,8 +181,8 @@ func (c *Config) peerWarnings() []string {
 	return nil
 }
 
-// passwordFile reads a password from a file and strips trailing newlines.
-func passwordFile(name string) (string, error) {
+// readPasswordFile reads a password from a file and strips trailing newlines.
+func readPasswordFile(name string) (string, error) {
 	info, err := os.Stat(name)
 	if err != nil {
 		return "", err

@@ -23,9 +23,9 @@ const (
 	kindAny        = "anything"
 )
 
-// check validates the tree against the schema. A wrong type is an error that gives the key, value and expected type. An
+// checkSchema validates the tree against the schema. A wrong type is an error that gives the key, value and expected type. An
 // unknown key is a warning that suggests the nearest known key.
-func check(tree map[string]any) (warnings []string, errs []error) {
+func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 	var walk func(prefix string, m map[string]any)
 	walk = func(prefix string, m map[string]any) {
 		for _, name := range slices.Sorted(maps.Keys(m)) {
@@ -35,11 +35,11 @@ func check(tree map[string]any) (warnings []string, errs []error) {
 			switch k := setting.Type; {
 			case leaf && (table == nil || !hasChildren(path)):
 				if v != nil && !matchesType(k, v) {
-					errs = append(errs, fmt.Errorf("%s is %s, expected %s%s", path, show(path, v), k, quotingHint(k, v)))
+					errs = append(errs, fmt.Errorf("%s is %s, expected %s%s", path, formatValue(path, v), k, quotingHint(k, v)))
 				}
 			case hasChildren(path):
 				if table == nil && v != nil {
-					errs = append(errs, fmt.Errorf("%s is %s, expected a mapping", path, show(path, v)))
+					errs = append(errs, fmt.Errorf("%s is %s, expected a mapping", path, formatValue(path, v)))
 				}
 				walk(path+".", table)
 			case table != nil && describesMethod(tree, path):
@@ -56,8 +56,8 @@ func check(tree map[string]any) (warnings []string, errs []error) {
 	return warnings, errs
 }
 
-// show formats a value for an error message, hiding secrets.
-func show(path string, v any) string {
+// formatValue formats a value for an error message, hiding secrets.
+func formatValue(path string, v any) string {
 	if strings.Contains(path, "password") || strings.Contains(path, "token") || path == "pgbouncer.consoles" ||
 		path == "dns.key" {
 		return "of the wrong type"

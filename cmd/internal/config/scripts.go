@@ -42,7 +42,7 @@ func buildScripts(r *reader) Scripts {
 
 // seconds reads a positive number of seconds. It returns byDefault if the setting is missing or invalid.
 func (r *reader) seconds(path string, byDefault time.Duration) time.Duration {
-	if r.at(path) == nil {
+	if r.valueAt(path) == nil {
 		return byDefault
 	}
 	n, err := strconv.ParseInt(strings.TrimSpace(r.Text(path)), 0, 32)

@@ -30,14 +30,14 @@ func readSecretFiles(tree map[string]any, forTool bool) (errs []error) {
 			errs = append(errs, fmt.Errorf("%s and %[1]s%s are both set; remove one", path, secretFileSuffix))
 			continue
 		}
-		secret, err := passwordFile(file)
+		secret, err := readPasswordFile(file)
 		if err == nil && secret == "" {
 			err = fmt.Errorf("%s is empty", file)
 		}
 		optional := forTool && (strings.HasPrefix(path, "postgresql.") || path == "restapi.keyfile_password")
 		switch {
 		case err == nil:
-			set(tree, path, secret)
+			setPath(tree, path, secret)
 		case !optional:
 			errs = append(errs, fmt.Errorf("%s%s: %w", path, secretFileSuffix, err))
 		}

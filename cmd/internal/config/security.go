@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// loopbackOnly reports whether all hosts of listen, "host[,host...][:port]", are loopback addresses.
-func loopbackOnly(listen string) bool {
+// isLoopbackOnly reports whether all hosts of listen, "host[,host...][:port]", are loopback addresses.
+func isLoopbackOnly(listen string) bool {
 	hosts := strings.Split(listen, ",")
 	if host, _, err := net.SplitHostPort(hosts[len(hosts)-1]); err == nil {
 		hosts[len(hosts)-1] = host
@@ -28,15 +28,15 @@ func loopbackOnly(listen string) bool {
 	})
 }
 
-// weakness is an insecure setting. Its texts have the form "finding; remedy".
-type weakness struct {
+// insecureSetting is an insecure setting. Its texts have the form "finding; remedy".
+type insecureSetting struct {
 	warning string // for validate and the log
 	problem string // for the member's status, which anyone may be able to read; empty: not published
 }
 
 // SecurityWarnings returns the insecure settings that Load found, for validate and the log.
 func (c *Config) SecurityWarnings() (warnings []string) {
-	for _, w := range c.weaknesses {
+	for _, w := range c.insecureSettings {
 		warnings = append(warnings, w.warning)
 	}
 	return warnings
@@ -45,10 +45,10 @@ func (c *Config) SecurityWarnings() (warnings []string) {
 // SecurityProblems returns the insecure settings that the member publishes as problems. A member that listens only on
 // loopback addresses, as in a test, publishes none.
 func (c *Config) SecurityProblems() (problems []string) {
-	if loopbackOnly(c.RestAPI.Listen) && loopbackOnly(c.PostgreSQL.Listen) {
+	if isLoopbackOnly(c.RestAPI.Listen) && isLoopbackOnly(c.PostgreSQL.Listen) {
 		return nil
 	}
-	for _, w := range c.weaknesses {
+	for _, w := range c.insecureSettings {
 		if w.problem != "" {
 			problems = append(problems, w.problem)
 		}
@@ -56,17 +56,17 @@ func (c *Config) SecurityProblems() (problems []string) {
 	return problems
 }
 
-// findWeaknesses examines the configuration that was read from path.
-func (c *Config) findWeaknesses(path string) (found []weakness) {
+// findInsecureSettings examines the configuration that was read from path.
+func (c *Config) findInsecureSettings(path string) (found []insecureSetting) {
 	api := c.RestAPI
 	authenticated := api.Username != "" || len(api.Credentials) > 0 || api.ClientCert
-	if !authenticated && !loopbackOnly(api.Listen) {
+	if !authenticated && !isLoopbackOnly(api.Listen) {
 		text := fmt.Sprintf("the REST API listens on %s without authentication, so anyone who can reach it controls "+
 			"the cluster; set restapi.authentication on all members", api.Listen)
-		found = append(found, weakness{warning: text, problem: text})
+		found = append(found, insecureSetting{warning: text, problem: text})
 	}
 	if names := c.placeholderPasswords(); len(names) > 0 {
-		found = append(found, weakness{
+		found = append(found, insecureSetting{
 			warning: "placeholder password in " + strings.Join(names, ", ") + "; replace it with a random one",
 			problem: "the local configuration has a placeholder password; pgregent validate names the setting",
 		})
@@ -74,11 +74,11 @@ func (c *Config) findWeaknesses(path string) (found []weakness) {
 	for _, file := range c.filesWithSecrets(path) {
 		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() && info.Mode()&0o004 != 0 {
 			text := fmt.Sprintf("%s contains secrets and is world-readable; run chmod o-rwx on it and reload", file)
-			found = append(found, weakness{warning: text, problem: text})
+			found = append(found, insecureSetting{warning: text, problem: text})
 		}
 	}
 	for _, text := range c.trustWarnings() {
-		found = append(found, weakness{warning: text})
+		found = append(found, insecureSetting{warning: text})
 	}
 	return found
 }
@@ -126,7 +126,7 @@ func (c *Config) filesWithSecrets(path string) (files []string) {
 	for _, setting := range secretSettings() {
 		files = append(files, c.tree.Text(setting+secretFileSuffix))
 	}
-	credentials, _ := c.tree.at("restapi.access.credentials").([]any)
+	credentials, _ := c.tree.valueAt("restapi.access.credentials").([]any)
 	for _, item := range credentials {
 		m, _ := item.(map[string]any)
 		files = append(files, Section(m).Text("password_file"))
@@ -148,7 +148,7 @@ func containsSecret(tree Section) bool {
 			return true
 		}
 	}
-	credentials, _ := tree.at("restapi.access.credentials").([]any)
+	credentials, _ := tree.valueAt("restapi.access.credentials").([]any)
 	hasPassword := func(item any) bool {
 		m, _ := item.(map[string]any)
 		return m["password"] != nil
@@ -166,7 +166,7 @@ func (c *Config) trustWarnings() (warnings []string) {
 			"set ctl.cacert and remove ctl.insecure")
 	}
 	if c.ForbidDCSCommands {
-		_, removed := cluster.ParseDynamic(c.Bootstrap).WithoutCode(slices.Collect(maps.Keys(c.Local.Methods.Sections)))
+		_, removed := cluster.ParseDynamic(c.BootstrapDCS).WithoutCode(slices.Collect(maps.Keys(c.LocalSettings.Methods.Sections)))
 		for _, name := range removed {
 			warnings = append(warnings, "bootstrap.dcs."+name+" is ignored because of pgregent.forbid_dcs_commands; "+
 				"move it out of bootstrap.dcs")

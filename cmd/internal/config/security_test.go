@@ -88,7 +88,7 @@ func TestPasswordsFromFiles(t *testing.T) {
 	require.ErrorContains(t, err, "superuser.password_file", "an empty file must not mean no password")
 	_, _, err = Load(withFile(secret+".missing"), nil)
 	require.ErrorIs(t, err, os.ErrNotExist)
-	_, _, err = LoadTool(withFile(secret+".missing"), "", nil)
+	_, _, err = LoadForCLI(withFile(secret+".missing"), "", nil)
 	require.NoError(t, err, "list does not need the superuser's password")
 }
 

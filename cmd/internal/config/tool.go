@@ -9,40 +9,40 @@ import (
 	"strings"
 )
 
-// LoadTool loads the configuration for a command-line tool, which requires only a DCS and a scope. A non-empty
+// LoadForCLI loads the configuration for a command-line tool, which requires only a DCS and a scope. A non-empty
 // storeURL, of the form [scheme://]host[:port][/namespace], replaces the file's DCS section as in patronictl.
-func LoadTool(path, storeURL string, environ []string, custom ...CustomSection) (c *Config, warnings []string, err error) {
+func LoadForCLI(path, storeURL string, environ []string, custom ...CustomSection) (c *Config, warnings []string, err error) {
 	tree, warnings, errs := loadTree(path, nil, environ, custom)
 	if len(errs) > 0 {
 		return nil, warnings, errors.Join(errs...)
 	}
 	if storeURL != "" {
-		for _, name := range customStores(custom) {
+		for _, name := range customDCSSectionNames(custom) {
 			delete(tree, name)
 		}
-		if err := replaceStore(tree, storeURL); err != nil {
+		if err := applyDCSURL(tree, storeURL); err != nil {
 			return nil, warnings, err
 		}
 	}
 	if errs := readSecretFiles(tree, true); len(errs) > 0 {
 		return nil, warnings, errors.Join(errs...)
 	}
-	c, _ = build(tree, custom)
+	c, _ = buildConfig(tree, custom)
 	if c.Scope == "" {
 		return nil, warnings, errors.New("scope is missing: set it to the cluster name")
 	}
-	if err := c.checkStore(); err != nil {
+	if err := c.checkOneDCS(); err != nil {
 		return nil, warnings, err
 	}
 	return c, warnings, nil
 }
 
-// storePorts returns the default port of each DCS.
-func storePorts() map[string]int {
+// defaultDCSPorts returns the default port of each DCS.
+func defaultDCSPorts() map[string]int {
 	return map[string]int{"etcd3": 2379, "consul": 8500, "zookeeper": 2181, "exhibitor": 8181}
 }
 
-func replaceStore(tree map[string]any, text string) error {
+func applyDCSURL(tree map[string]any, text string) error {
 	if !strings.Contains(text, "//") {
 		text = "//" + text
 	}
@@ -62,13 +62,13 @@ func replaceStore(tree map[string]any, text string) error {
 		scheme = "etcd3"
 	case "":
 		scheme = "etcd3"
-		for s, p := range storePorts() {
+		for s, p := range defaultDCSPorts() {
 			if p == port {
 				scheme = s
 			}
 		}
 	}
-	standard, ok := storePorts()[scheme]
+	standard, ok := defaultDCSPorts()[scheme]
 	if !ok {
 		return fmt.Errorf("Unknown dcs scheme: %s", scheme)
 	}
@@ -79,7 +79,7 @@ func replaceStore(tree map[string]any, text string) error {
 	if host == "" {
 		host = "localhost"
 	}
-	for _, s := range append(Stores(), "etcd", "raft") {
+	for _, s := range append(DCSSectionNames(), "etcd", "raft") {
 		delete(tree, s)
 	}
 	address := net.JoinHostPort(host, strconv.Itoa(port))

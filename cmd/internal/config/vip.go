@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// virtualAddresses returns the addresses of the vip section, which share one interface.
-func virtualAddresses(r *reader) (all []vip.Options) {
+// buildVIPs returns the addresses of the vip section, which share one interface.
+func buildVIPs(r *reader) (all []vip.Options) {
 	for _, address := range r.List("vip.addresses") {
 		o := vip.Options{Address: address, Interface: r.Text("vip.interface")}
 		if _, err := vip.New(o); err != nil {
@@ -24,7 +24,7 @@ func virtualAddresses(r *reader) (all []vip.Options) {
 				listen, ip, local.Port(listen))
 		}
 	}
-	if len(r.List("vip.addresses")) == 0 && r.at("vip") != nil {
+	if len(r.List("vip.addresses")) == 0 && r.valueAt("vip") != nil {
 		r.errorf("vip.addresses is missing: list the virtual addresses, such as 10.0.0.5/24, or remove the section vip")
 	}
 	return all

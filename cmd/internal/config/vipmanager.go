@@ -41,7 +41,7 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	}
 	settings := map[string]string{}
 	for name, value := range tree {
-		settings[strings.ToLower(name)] = scalar(value)
+		settings[strings.ToLower(name)] = scalarText(value)
 	}
 	converted, dropped := []string{"ip", "netmask", "interface", "manager-type"}, droppedVIPManagerSettings()
 	if settings["ip"] == "" && settings["trigger-key"] == "" {
@@ -49,7 +49,7 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	}
 	for _, name := range slices.Concat(converted, slices.Collect(maps.Keys(dropped))) {
 		variable := "VIP_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-		if v := Lookup(environ, variable); v != "" {
+		if v := LookupEnv(environ, variable); v != "" {
 			settings[name] = v
 		}
 	}

@@ -22,35 +22,35 @@ type actionOptions struct {
 	skipTopology    bool // skip printing the topology, which would be stale after the first half of a swap
 }
 
-func (o *actionOptions) flags(a *app, c *cobra.Command) {
+func (o *actionOptions) addFlags(a *app, c *cobra.Command) {
 	c.Flags().BoolVar(&o.force, "force", false, "do not ask for confirmation")
-	o.dryRunFlag(a, c)
+	o.addDryRunFlag(a, c)
 }
 
-func (o *actionOptions) dryRunFlag(a *app, c *cobra.Command) {
-	if !a.classic {
+func (o *actionOptions) addDryRunFlag(a *app, c *cobra.Command) {
+	if !a.patronictlMode {
 		c.Flags().BoolVar(&o.isDryRun, "dry-run", false, "show what would be done without doing it")
 	}
 }
 
-// onMembers returns a command of the form "NAME [CLUSTER] [MEMBER...]".
-func (a *app) onMembers(use, short string, f func(context.Context, *session, []string) error) *cobra.Command {
+// newMembersCommand returns a command of the form "NAME [CLUSTER] [MEMBER...]".
+func (a *app) newMembersCommand(use, short string, f func(context.Context, *session, []string) error) *cobra.Command {
 	c := &cobra.Command{Use: use + " [CLUSTER] [MEMBER...]", Short: short}
-	if a.classic {
+	if a.patronictlMode {
 		c.Use = use + " CLUSTER [MEMBER...]"
 		c.Args = cobra.MinimumNArgs(1)
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		name, members := a.splitClusterArg(args)
-		return a.eachCluster(c.Context(), []string{name}, func(s *session) error { return f(c.Context(), s, members) })
+		return a.forEachCluster(c.Context(), []string{name}, func(s *session) error { return f(c.Context(), s, members) })
 	}
 	return c
 }
 
-func (a *app) reload() *cobra.Command {
+func (a *app) reloadCommand() *cobra.Command {
 	var o actionOptions
-	r := role("any")
-	c := a.onMembers("reload", "Reload the configuration files of members",
+	r := roleFlag("any")
+	c := a.newMembersCommand("reload", "Reload the configuration files of members",
 		func(ctx context.Context, s *session, names []string) error {
 			members, err := s.selectMembers(names, r, o.force || o.isDryRun, "reload")
 			if err != nil {
@@ -64,33 +64,33 @@ func (a *app) reload() *cobra.Command {
 				return err
 			}
 			for _, m := range members {
-				code, text, err := s.request(ctx, m, http.MethodPost, "/reload", nil, memberTimeout)
+				code, text, err := s.callMember(ctx, m, http.MethodPost, "/reload", nil, memberTimeout)
 				switch code {
 				case http.StatusOK:
 					a.printMemberOutcome(m, true, "No changes to apply on member %s", m.Name)
 				case http.StatusAccepted:
 					a.printMemberOutcome(m, true, "Reload request received for member %s and will be processed within %d seconds",
-						m.Name, int(s.state.Config.LoopWait.Seconds()))
+						m.Name, int(s.clusterState.Config.LoopWait.Seconds()))
 					_, warnings, _ := strings.Cut(text, "\n") // Patroni members send no warnings
 					for warning := range strings.Lines(warnings) {
 						a.printLine("  %s: %s", m.Name, strings.TrimSpace(warning))
 					}
 				default:
-					a.failed("reload", m, code, text, err)
+					a.printFailure("reload", m, code, text, err)
 				}
 			}
 			return nil
 		})
-	r.flag(c, "filter by role")
-	o.flags(a, c)
+	r.addFlag(c, "filter by role")
+	o.addFlags(a, c)
 	return c
 }
 
-func (a *app) restart() *cobra.Command {
+func (a *app) restartCommand() *cobra.Command {
 	var o actionOptions
 	var q restartOptions
-	r := role("any")
-	c := a.onMembers("restart", "Restart PostgreSQL on members",
+	r := roleFlag("any")
+	c := a.newMembersCommand("restart", "Restart PostgreSQL on members",
 		func(ctx context.Context, s *session, names []string) error {
 			members, err := s.selectMembers(names, r, o.force || o.isDryRun, "restart")
 			if err != nil {
@@ -98,33 +98,33 @@ func (a *app) restart() *cobra.Command {
 			}
 			return s.restart(ctx, members, q, o)
 		})
-	r.flag(c, "filter by role")
+	r.addFlag(c, "filter by role")
 	f := c.Flags()
 	f.BoolVar(&q.anyMember, "any", false, "restart only one of the members, chosen at random")
-	f.StringVar(&q.scheduled, "scheduled", "", "restart at this `time` (ISO 8601) instead of now")
-	f.StringVar(&q.belowVersion, "pg-version", "", "restart only if PostgreSQL is older than this `version`, such as 15.4")
-	f.BoolVar(&q.pending, "pending", false, "restart only if a changed parameter requires it")
+	f.StringVar(&q.scheduledAt, "scheduled", "", "restart at this `time` (ISO 8601) instead of now")
+	f.StringVar(&q.belowPGVersion, "pg-version", "", "restart only if PostgreSQL is older than this `version`, such as 15.4")
+	f.BoolVar(&q.onlyIfPending, "pending", false, "restart only if a changed parameter requires it")
 	f.StringVar(&q.timeout, "timeout", "", "fail over if the primary takes more than this many `seconds` to restart")
-	o.flags(a, c)
+	o.addFlags(a, c)
 	return c
 }
 
 type restartOptions struct {
-	anyMember, pending               bool
-	scheduled, belowVersion, timeout string
+	anyMember, onlyIfPending             bool
+	scheduledAt, belowPGVersion, timeout string
 }
 
-// body returns the body of the restart request.
-func (q restartOptions) body(when string) (map[string]any, error) {
+// requestBody returns the body of the restart request.
+func (q restartOptions) requestBody(when string) (map[string]any, error) {
 	body := map[string]any{}
-	if q.pending {
+	if q.onlyIfPending {
 		body["restart_pending"] = true
 	}
-	if q.belowVersion != "" {
-		if _, err := rest.ParseVersion(q.belowVersion); err != nil {
+	if q.belowPGVersion != "" {
+		if _, err := rest.ParseVersion(q.belowPGVersion); err != nil {
 			return nil, err
 		}
-		body["postgres_version"] = q.belowVersion
+		body["postgres_version"] = q.belowPGVersion
 	}
 	if when != "" {
 		body["schedule"] = when
@@ -138,11 +138,11 @@ func (q restartOptions) body(when string) (map[string]any, error) {
 func (s *session) restart(ctx context.Context, members []cluster.Member, q restartOptions, o actionOptions) (err error) {
 	a := s.app
 	ask := !o.force && !o.isDryRun
-	at, err := a.schedule(q.scheduled, ask, "When should the restart take place (e.g. %s) ")
+	at, err := a.parseOrAskTime(q.scheduledAt, ask, "When should the restart take place (e.g. %s) ")
 	if err != nil {
 		return err
 	}
-	if q.pending && at.IsZero() { // a scheduled restart checks the flag when it is due
+	if q.onlyIfPending && at.IsZero() { // a scheduled restart checks the flag when it is due
 		members = slices.DeleteFunc(members, func(m cluster.Member) bool { return !m.PendingRestart })
 	}
 	if q.anyMember && len(members) > 1 {
@@ -154,39 +154,39 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 		when = cluster.ISOFormat(at)
 	}
 	if ask {
-		if err := a.confirmAction(false, members, "restart", strings.Replace(when, "T", " ", 1), q.pending); err != nil {
+		if err := a.confirmAction(false, members, "restart", strings.Replace(when, "T", " ", 1), q.onlyIfPending); err != nil {
 			return err
 		}
-		if q.belowVersion == "" {
-			if q.belowVersion, err = a.ask("Restart if the PostgreSQL version is less than provided (e.g. 9.5.2) ",
+		if q.belowPGVersion == "" {
+			if q.belowPGVersion, err = a.promptWithDefault("Restart if the PostgreSQL version is less than provided (e.g. 9.5.2) ",
 				""); err != nil {
 				return err
 			}
 		}
 	}
-	if when != "" && s.state.Config.Pause {
+	if when != "" && s.clusterState.Config.Pause {
 		return fmt.Errorf("Can't schedule restart in the paused state")
 	}
-	body, err := q.body(when)
+	body, err := q.requestBody(when)
 	if err != nil {
 		return err
 	}
 	for _, m := range members {
 		if o.isDryRun {
-			s.wouldRestart(m, body)
+			s.printRestartDryRun(m, body)
 			continue
 		}
-		s.restartOne(ctx, m, body, o.force)
+		s.restartMember(ctx, m, body, o.force)
 	}
 	return nil
 }
 
-func (s *session) wouldRestart(m cluster.Member, body map[string]any) {
+func (s *session) printRestartDryRun(m cluster.Member, body map[string]any) {
 	when, impact := "now", "it is a replica, so it serves no queries meanwhile"
 	if at, ok := body["schedule"]; ok {
 		when = fmt.Sprintf("at %v", at)
 	}
-	if m.Name == s.state.Leader.Name {
+	if m.Name == s.clusterState.Leader.Name {
 		impact = "it remains the leader, and accepts no writes meanwhile"
 	}
 	var conditions []string
@@ -203,17 +203,17 @@ func (s *session) wouldRestart(m cluster.Member, body map[string]any) {
 	s.app.printDryRun("restart PostgreSQL on %s %s%s: %s", m.Name, when, text, impact)
 }
 
-func (s *session) restartOne(ctx context.Context, m cluster.Member, body map[string]any, force bool) {
+func (s *session) restartMember(ctx context.Context, m cluster.Member, body map[string]any, force bool) {
 	a := s.app
 	if body["schedule"] != nil && force && len(m.ScheduledRestart) > 0 {
-		if code, text, err := s.request(ctx, m, http.MethodDelete, "/restart", nil,
+		if code, text, err := s.callMember(ctx, m, http.MethodDelete, "/restart", nil,
 			memberTimeout); code >= http.StatusBadRequest {
-			a.failed("flush scheduled restart", m, code, text, err)
+			a.printFailure("flush scheduled restart", m, code, text, err)
 		}
 	}
 	// Allow for the member's own timeouts plus a margin. patronictl waits indefinitely.
-	timeout := s.state.Config.PrimaryStartTimeout + s.state.Config.PrimaryStopTimeout + moveTimeout
-	code, text, err := s.request(ctx, m, http.MethodPost, "/restart", body, timeout)
+	timeout := s.clusterState.Config.PrimaryStartTimeout + s.clusterState.Config.PrimaryStopTimeout + leaderChangeTimeout
+	code, text, err := s.callMember(ctx, m, http.MethodPost, "/restart", body, timeout)
 	switch code {
 	case http.StatusOK:
 		a.printMemberOutcome(m, true, "Success: restart on member %s", m.Name)
@@ -222,19 +222,19 @@ func (s *session) restartOne(ctx context.Context, m cluster.Member, body map[str
 	case http.StatusConflict:
 		a.printMemberOutcome(m, false, "Failed: another restart is already scheduled on member %s", m.Name)
 	default:
-		if !a.classic && strings.Contains(text, "restart conditions are not satisfied") {
+		if !a.patronictlMode && strings.Contains(text, "restart conditions are not satisfied") {
 			a.printMemberOutcome(m, true, "Skipped: restart on member %s, because its conditions are not met", m.Name)
 			return
 		}
-		a.failed("restart", m, code, text, err)
+		a.printFailure("restart", m, code, text, err)
 	}
 }
 
-// schedule parses a time, prompting for it if text is empty and ask is set. It returns the zero time for "" and "now".
+// parseOrAskTime parses a time, prompting for it if text is empty and ask is set. It returns the zero time for "" and "now".
 // A time without a zone is local.
-func (a *app) schedule(text string, ask bool, question string) (_ time.Time, err error) {
+func (a *app) parseOrAskTime(text string, ask bool, question string) (_ time.Time, err error) {
 	if text == "" && ask {
-		text, err = a.ask(fmt.Sprintf(question, time.Now().Add(time.Hour).Format("2006-01-02T15:04")), "now")
+		text, err = a.promptWithDefault(fmt.Sprintf(question, time.Now().Add(time.Hour).Format("2006-01-02T15:04")), "now")
 	}
 	if err != nil || text == "" || text == "now" {
 		return time.Time{}, err
@@ -251,9 +251,9 @@ func (a *app) schedule(text string, ask bool, question string) (_ time.Time, err
 	return time.Time{}, fmt.Errorf("Unable to parse scheduled timestamp (%s). It should be in an unambiguous format (e.g. ISO 8601)", text)
 }
 
-func (a *app) flush() *cobra.Command {
+func (a *app) flushCommand() *cobra.Command {
 	var o actionOptions
-	r := role("any")
+	r := roleFlag("any")
 	c := &cobra.Command{Use: "flush [CLUSTER] [MEMBER...] {restart|switchover}", Short: "Cancel a scheduled restart or switchover",
 		Args: cobra.MinimumNArgs(1)}
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -262,19 +262,19 @@ func (a *app) flush() *cobra.Command {
 			return usageError{fmt.Errorf("the last argument of flush must be restart or switchover, not %q", target)}
 		}
 		name, names := a.splitClusterArg(args[:len(args)-1])
-		return a.eachCluster(c.Context(), []string{name}, func(s *session) error {
+		return a.forEachCluster(c.Context(), []string{name}, func(s *session) error {
 			if target == "switchover" {
 				return s.flushSwitchover(c.Context(), o)
 			}
 			return s.flushRestarts(c.Context(), names, r, o)
 		})
 	}
-	r.flag(c, "filter by role")
-	o.flags(a, c)
+	r.addFlag(c, "filter by role")
+	o.addFlags(a, c)
 	return c
 }
 
-func (s *session) flushRestarts(ctx context.Context, names []string, r role, o actionOptions) error {
+func (s *session) flushRestarts(ctx context.Context, names []string, r roleFlag, o actionOptions) error {
 	a := s.app
 	members, err := s.selectMembers(names, r, o.force || o.isDryRun, "flush")
 	if err != nil {
@@ -290,15 +290,15 @@ func (s *session) flushRestarts(ctx context.Context, names []string, r role, o a
 		case o.isDryRun:
 			a.printDryRun("cancel the restart of %s scheduled for %v", m.Name, m.ScheduledRestart["schedule"])
 		default:
-			code, text, err := s.request(ctx, m, http.MethodDelete, "/restart", nil, memberTimeout)
-			a.report("flush scheduled restart", m, code, text, err)
+			code, text, err := s.callMember(ctx, m, http.MethodDelete, "/restart", nil, memberTimeout)
+			a.printResponse("flush scheduled restart", m, code, text, err)
 		}
 	}
 	return nil
 }
 
 func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
-	a, f := s.app, s.state.Failover
+	a, f := s.app, s.clusterState.Failover
 	if f.ScheduledAt.IsZero() {
 		a.printOutcome("No pending scheduled switchover")
 		return nil
@@ -307,8 +307,8 @@ func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
 		a.printDryRun("cancel the switchover scheduled for %s", cluster.ISOFormat(f.ScheduledAt))
 		return nil
 	}
-	for _, m := range s.leaderFirst() {
-		code, text, err := s.request(ctx, m, http.MethodDelete, "/switchover", nil, memberTimeout)
+	for _, m := range s.membersLeaderFirst() {
+		code, text, err := s.callMember(ctx, m, http.MethodDelete, "/switchover", nil, memberTimeout)
 		switch {
 		case err != nil:
 			fmt.Fprintf(a.Err, "Member %s is not accessible: %v\n", m.Name, err)
@@ -317,11 +317,11 @@ func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
 			return nil
 		case code == http.StatusNotFound:
 			a.printOutcome("Failed: %s", text)
-			return a.unlessClassic(errors.New("the switchover was not canceled"))
+			return a.unlessPatronictl(errors.New("the switchover was not canceled"))
 		default:
 			a.printLine("Failed: member=%s, status_code=%d, (%s)", m.Name, code, text)
 		}
 	}
-	a.printLine("%s Could not find any accessible member of cluster %s", now(), s.config.Scope)
+	a.printLine("%s Could not find any accessible member of cluster %s", timestampNow(), s.config.Scope)
 	return s.writeFailover(ctx, cluster.Failover{}, f.Version)
 }

@@ -17,37 +17,37 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-func (a *app) history() *cobra.Command {
+func (a *app) historyCommand() *cobra.Command {
 	var format string
 	var phases bool
-	c := a.onClusterReadOnly("history", "Show the history of leader changes and timelines",
+	c := a.newReadOnlyCommand("history", "Show the history of leader changes and timelines",
 		func(ctx context.Context, s *session) error {
 			if phases {
-				return s.phases(ctx, format)
+				return s.printOperations(ctx, format)
 			}
 			t := table{columns: []string{"TL", "LSN", "Reason", "Timestamp", "New Leader"},
-				rightAligned: []string{"TL", "LSN"}}
-			for _, l := range s.state.History.Lines {
+				rightAlignedColumns: []string{"TL", "LSN"}}
+			for _, l := range s.clusterState.History.Lines {
 				t.rows = append(t.rows, []any{l.Timeline, uint64(l.LSN), l.Reason, l.At, l.NewLeader})
 			}
 			return t.print(a.Out, format, "\t")
 		})
-	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
-	if !a.classic {
+	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+outputFormats)
+	if !a.patronictlMode {
 		c.Flags().BoolVar(&phases, "phases", false, "show the members' recent operations and the duration of each phase")
 	}
 	return c
 }
 
-// phases prints the recent operations of all reachable members, oldest first.
-func (s *session) phases(ctx context.Context, format string) error {
+// printOperations prints the recent operations of all reachable members, oldest first.
+func (s *session) printOperations(ctx context.Context, format string) error {
 	type line struct {
 		member string
 		rest.Operation
 	}
 	var all []line
-	for _, m := range s.state.Members {
-		code, text, err := s.request(ctx, m, http.MethodGet, "/operations", nil, memberTimeout)
+	for _, m := range s.clusterState.Members {
+		code, text, err := s.callMember(ctx, m, http.MethodGet, "/operations", nil, memberTimeout)
 		var ops []rest.Operation
 		if err == nil && code == http.StatusOK {
 			err = json.Unmarshal([]byte(text), &ops)
@@ -64,7 +64,7 @@ func (s *session) phases(ctx context.Context, format string) error {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b line) int { return a.Began.Compare(b.Began) })
-	t := table{columns: []string{"Start", "Member", "Operation", "Seconds", "Phases"}, rightAligned: []string{"Seconds"}}
+	t := table{columns: []string{"Start", "Member", "Operation", "Seconds", "Phases"}, rightAlignedColumns: []string{"Seconds"}}
 	for _, l := range all {
 		var parts []string
 		for _, p := range l.Phases {
@@ -76,12 +76,12 @@ func (s *session) phases(ctx context.Context, format string) error {
 	return t.print(s.app.Out, format, "\t")
 }
 
-func (a *app) version() *cobra.Command {
+func (a *app) versionCommand() *cobra.Command {
 	c := &cobra.Command{Use: "version [CLUSTER] [MEMBER...]",
 		Short: "Show the version of pgregent and, if a cluster is named, of its members"}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		a.result = versions{Pgregent: a.Version}
-		if a.classic {
+		a.jsonResult = versionReport{Pgregent: a.Version}
+		if a.patronictlMode {
 			a.printLine("patronictl version %s", cluster.ProtocolVersion)
 		} else {
 			a.printLine("pgregent %s", a.Version)
@@ -90,13 +90,13 @@ func (a *app) version() *cobra.Command {
 			return nil
 		}
 		a.printLine("")
-		return a.eachClusterReadOnly(c.Context(), args[:1], func(s *session) error { return s.versions(c.Context(), args[1:]) })
+		return a.forEachClusterReadOnly(c.Context(), args[:1], func(s *session) error { return s.printVersions(c.Context(), args[1:]) })
 	}
 	return a.withJSON(c)
 }
 
-// versions is the result of the version command.
-type versions struct {
+// versionReport is the result of the version command.
+type versionReport struct {
 	Pgregent string          `json:"pgregent"`
 	Members  []memberVersion `json:"members,omitempty"`
 }
@@ -109,13 +109,13 @@ type memberVersion struct {
 	Error      string `json:"error,omitempty"`
 }
 
-// versions prints the versions of the named members, or of all members if names is empty.
-func (s *session) versions(ctx context.Context, names []string) error {
+// printVersions prints the versions of the named members, or of all members if names is empty.
+func (s *session) printVersions(ctx context.Context, names []string) error {
 	a := s.app
-	members := slices.DeleteFunc(s.state.Members, func(m cluster.Member) bool {
+	members := slices.DeleteFunc(s.clusterState.Members, func(m cluster.Member) bool {
 		return m.APIURL == "" || len(names) > 0 && !slices.Contains(names, m.Name)
 	})
-	result := versions{Pgregent: a.Version}
+	result := versionReport{Pgregent: a.Version}
 	for _, o := range s.fetchStatuses(ctx, members) {
 		if o.Err != nil {
 			result.Members = append(result.Members, memberVersion{Name: o.Member, Error: o.Err.Error()})
@@ -124,7 +124,7 @@ func (s *session) versions(ctx context.Context, names []string) error {
 		}
 		v := memberVersion{Name: o.Member, Patroni: o.Status.Version}
 		text := "Patroni " + v.Patroni
-		if o.Status.Pgregent != nil && !a.classic {
+		if o.Status.Pgregent != nil && !a.patronictlMode {
 			v.Pgregent = o.Status.Pgregent.Version
 			text = "pgregent " + v.Pgregent + " (compatible with " + text + ")"
 		}
@@ -135,14 +135,14 @@ func (s *session) versions(ctx context.Context, names []string) error {
 		result.Members = append(result.Members, v)
 		a.printLine("%s: %s", v.Name, text)
 	}
-	a.result = result
+	a.jsonResult = result
 	return nil
 }
 
-func (a *app) remove() *cobra.Command {
+func (a *app) removeCommand() *cobra.Command {
 	var o actionOptions
 	format := "pretty"
-	c := a.onCluster("remove", "Delete all keys of a cluster from the DCS",
+	c := a.newClusterCommand("remove", "Delete all keys of a cluster from the DCS",
 		func(ctx context.Context, s *session) error {
 			if err := s.printMembers(false, format); err != nil {
 				return err
@@ -155,13 +155,13 @@ func (a *app) remove() *cobra.Command {
 			if err := s.confirmRemove(s.config.Scope); err != nil {
 				return err
 			}
-			return s.removeAll(ctx)
+			return s.deleteClusterKeys(ctx)
 		})
 	c.Use, c.Args = "remove CLUSTER", cobra.ExactArgs(1)
-	if a.classic {
-		c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
+	if a.patronictlMode {
+		c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+outputFormats)
 	}
-	o.dryRunFlag(a, c)
+	o.addDryRunFlag(a, c)
 	return c
 }
 
@@ -172,7 +172,7 @@ func (s *session) confirmRemove(name string) error {
 		{"Please confirm the cluster name to remove", name, "Cluster names specified do not match"},
 		{fmt.Sprintf("You are about to remove all information in DCS for %s, please type: %q", name, confirmation), confirmation,
 			fmt.Sprintf("You did not exactly type %q", confirmation)},
-		{"This cluster currently is healthy. Please specify the leader name to continue", s.state.Leader.Name,
+		{"This cluster currently is healthy. Please specify the leader name to continue", s.clusterState.Leader.Name,
 			"You did not specify the current leader of the cluster"},
 	} {
 		if q[1] == "" {
@@ -189,8 +189,8 @@ func (s *session) confirmRemove(name string) error {
 	return nil
 }
 
-// removeAll deletes all current keys of the cluster. A running member may create new ones concurrently.
-func (s *session) removeAll(ctx context.Context) error {
+// deleteClusterKeys deletes all current keys of the cluster. A running member may create new ones concurrently.
+func (s *session) deleteClusterKeys(ctx context.Context) error {
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	snap, err := s.store.Read(call)

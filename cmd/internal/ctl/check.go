@@ -34,9 +34,9 @@ type checkCommand struct {
 	certificateDays         uint16
 }
 
-// check returns the command that gives one verdict on the cluster. All its errors, including usage errors, are reported
+// checkCommand returns the command that gives one verdict on the cluster. All its errors, including usage errors, are reported
 // as the verdict UNKNOWN, because the usual exit statuses 1 and 2 would mean WARNING and CRITICAL.
-func (a *app) check() *cobra.Command {
+func (a *app) checkCommand() *cobra.Command {
 	k := &checkCommand{app: a, options: check.DefaultOptions()}
 	c := &cobra.Command{
 		Use:   "check [CLUSTER]",
@@ -47,18 +47,18 @@ func (a *app) check() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			result, err := k.run(c.Context(), args)
 			if err != nil {
-				result = check.Failure(err, time.Now())
+				result = check.FailedResult(err, time.Now())
 			}
 			return k.print(result)
 		},
 	}
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return k.print(check.Failure(FlagError(c, err), time.Now()))
+		return k.print(check.FailedResult(FlagError(c, err), time.Now()))
 	})
 	f := c.Flags()
 	f.StringVarP(&k.format, "format", "f", "pretty", "output `format`: pretty or json")
 	f.DurationVar(&k.timeout, "timeout", checkTimeout, "maximum `time` to wait for the DCS and the members")
-	f.StringSliceVar(&k.options.Ignore, "ignore", nil, "`codes` of findings to leave out, separated by commas")
+	f.StringSliceVar(&k.options.IgnoredCodes, "ignore", nil, "`codes` of findings to leave out, separated by commas")
 	f.Uint32Var(&k.maxLagMB, "max-lag", uint32(k.options.MaxLag>>20), "warn if a replica lags by more `MB` of WAL")
 	f.Uint32Var(&k.maxRetainedMB, "max-retained-wal", uint32(k.options.MaxRetainedWAL>>20),
 		"warn if a replication slot retains more `MB` of WAL")
@@ -127,9 +127,9 @@ func (a *app) collectFacts(ctx context.Context, args []string, timeout time.Dura
 	source := check.Source{
 		Cluster: s.config.Scope,
 		Client:  s.client,
-		OpenDCS: func(ctx context.Context) (dcs.Store, error) { return a.Open(ctx, s.config) },
+		OpenDCS: func(ctx context.Context) (dcs.Store, error) { return a.OpenDCS(ctx, s.config) },
 	}
-	if describesMember := s.config.RestAPI.Connect != "" && a.scope() == s.config.Scope; describesMember {
+	if describesMember := s.config.RestAPI.ConnectAddress != "" && a.scope() == s.config.Scope; describesMember {
 		source.LocalName = s.config.Name
 		source.LocalURL = s.config.RestAPI.URL()
 	}

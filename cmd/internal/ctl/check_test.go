@@ -25,9 +25,9 @@ func runWithoutCluster(t *testing.T, args ...string) (string, error) {
 	var out bytes.Buffer
 	env := ctl.Env{
 		In: strings.NewReader(""), Out: &out, Err: &out,
-		Environ: []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
-		Open:    func(context.Context, *config.Config) (dcs.Store, error) { return nil, errors.New("no route") },
-		Client:  func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+		Environ:   []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
+		OpenDCS:   func(context.Context, *config.Config) (dcs.Store, error) { return nil, errors.New("no route") },
+		NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
 	}
 	root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 	root.AddCommand(ctl.Commands(env, false)...)

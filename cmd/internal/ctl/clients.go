@@ -19,17 +19,17 @@ import (
 // This file generates proxy and client configuration from the member keys. The timeouts are tuned for a leader change
 // that takes less than a second; docs/tasks/clients.md gives the resulting client wait times.
 
-func (a *app) configHAProxy() *cobra.Command {
+func (a *app) configHAProxyCommand() *cobra.Command {
 	var primary, replicas string
-	c := a.onClusterReadOnly("haproxy", "Generate an HAProxy configuration with one port for the primary and one for the replicas",
+	c := a.newReadOnlyCommand("haproxy", "Generate an HAProxy configuration with one port for the primary and one for the replicas",
 		func(_ context.Context, s *session) error {
 			caFile := s.config.Ctl.CACert
 			if s.config.Ctl.Insecure {
 				caFile = ""
 			}
-			text, err := haproxy(s.config.Scope, s.state.Members, primary, replicas, caFile)
+			text, err := haproxyConfig(s.config.Scope, s.clusterState.Members, primary, replicas, caFile)
 			if err == nil {
-				a.result = map[string]string{"config": text}
+				a.jsonResult = map[string]string{"config": text}
 				fmt.Fprint(a.Out, text)
 			}
 			return err
@@ -39,7 +39,7 @@ func (a *app) configHAProxy() *cobra.Command {
 	return a.withJSON(c)
 }
 
-const proxyHead = `# HAProxy for the PostgreSQL cluster %s. Regenerate it after adding or removing a member:
+const haproxyHeader = `# HAProxy for the PostgreSQL cluster %s. Regenerate it after adding or removing a member:
 #   pgregent config haproxy
 global
     maxconn 1000
@@ -57,9 +57,9 @@ defaults
     timeout server 24h
 `
 
-// proxyService marks a member down after three failed checks, which outlasts an agent upgrade. One successful check
+// haproxyListenTemplate marks a member down after three failed checks, which outlasts an agent upgrade. One successful check
 // marks it up, because a member only passes when it is certain of its role. Marking a member down closes its sessions.
-const proxyService = `
+const haproxyListenTemplate = `
 listen %s
     bind %s%s
     option httpchk OPTIONS /%s
@@ -67,9 +67,9 @@ listen %s
     default-server inter 300ms fastinter 150ms downinter 150ms fall 3 rise 1 on-marked-down shutdown-sessions
 `
 
-// haproxy returns the configuration. Health checks over TLS verify the members' certificates against caFile, unless it
+// haproxyConfig returns the configuration. Health checks over TLS verify the members' certificates against caFile, unless it
 // is empty.
-func haproxy(scope string, members []cluster.Member, primary, replicas, caFile string) (string, error) {
+func haproxyConfig(scope string, members []cluster.Member, primary, replicas, caFile string) (string, error) {
 	verify := "verify none"
 	if caFile != "" {
 		verify = fmt.Sprintf("verify required ca-file %q", caFile)
@@ -86,7 +86,7 @@ func haproxy(scope string, members []cluster.Member, primary, replicas, caFile s
 		if strings.ContainsFunc(m.Name+host+api.Hostname(), unicode.IsSpace) {
 			return "", fmt.Errorf("member %q has white space in its name or address, which HAProxy does not allow", m.Name)
 		}
-		servers += fmt.Sprintf("    server %s %s check port %s", m.Name, address(host, port), api.Port())
+		servers += fmt.Sprintf("    server %s %s check port %s", m.Name, hostPort(host, port), api.Port())
 		if api.Hostname() != host {
 			servers += " addr " + api.Hostname()
 		}
@@ -98,22 +98,22 @@ func haproxy(scope string, members []cluster.Member, primary, replicas, caFile s
 	if servers == "" {
 		return "", errors.New("the cluster has no members")
 	}
-	text := fmt.Sprintf(proxyHead, scope) + fmt.Sprintf(proxyService, "primary", primary, "", "primary") + servers
+	text := fmt.Sprintf(haproxyHeader, scope) + fmt.Sprintf(haproxyListenTemplate, "primary", primary, "", "primary") + servers
 	if replicas != "" {
-		text += fmt.Sprintf(proxyService, "replicas", replicas, "\n    balance leastconn", "replica") + servers
+		text += fmt.Sprintf(haproxyListenTemplate, "replicas", replicas, "\n    balance leastconn", "replica") + servers
 	}
 	return text, nil
 }
 
-func address(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
+func hostPort(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
 
-func (a *app) configDSN() *cobra.Command {
+func (a *app) configDSNCommand() *cobra.Command {
 	var replicas bool
-	c := a.onClusterReadOnly("dsn", "Generate a multi-host connection string that finds the primary",
+	c := a.newReadOnlyCommand("dsn", "Generate a multi-host connection string that finds the primary",
 		func(_ context.Context, s *session) error {
-			text, err := multiHostDSN(s.state.Members, replicas)
+			text, err := multiHostDSN(s.clusterState.Members, replicas)
 			if err == nil {
-				a.result = map[string]string{"dsn": text}
+				a.jsonResult = map[string]string{"dsn": text}
 				a.printLine("%s", text)
 			}
 			return err
@@ -142,16 +142,16 @@ func multiHostDSN(members []cluster.Member, replicas bool) (string, error) {
 		strings.Join(ports, ","), kind), nil
 }
 
-func (a *app) configPgBouncer() *cobra.Command {
+func (a *app) configPgBouncerCommand() *cobra.Command {
 	var server string
-	c := a.onClusterReadOnly("pgbouncer", "Generate a PgBouncer configuration that connects to the primary",
+	c := a.newReadOnlyCommand("pgbouncer", "Generate a PgBouncer configuration that connects to the primary",
 		func(_ context.Context, s *session) error {
 			host, port, err := net.SplitHostPort(s.primaryAddress(server))
 			if err != nil {
 				return usageError{fmt.Errorf("invalid --server: %w", err)}
 			}
 			text := fmt.Sprintf(pgBouncerTemplate, s.config.Scope, host, port)
-			a.result = map[string]string{"config": text}
+			a.jsonResult = map[string]string{"config": text}
 			fmt.Fprint(a.Out, text)
 			return nil
 		})
@@ -168,9 +168,9 @@ func (s *session) primaryAddress(given string) string {
 		return given
 	case len(c.VIP) > 0:
 		ip, _, _ := strings.Cut(c.VIP[0].Address, "/")
-		return address(ip, port)
+		return hostPort(ip, port)
 	case len(c.DNS) > 0:
-		return address(c.DNS[0].Name, port)
+		return hostPort(c.DNS[0].Name, port)
 	}
 	return "127.0.0.1:5000"
 }

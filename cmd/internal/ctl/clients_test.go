@@ -16,12 +16,12 @@ func TestConfigurationsForClients(t *testing.T) {
 		{Name: "pg1", ConnURL: "postgres://10.0.0.1:5432/postgres", APIURL: "http://10.0.0.1:8008/patroni"},
 		{Name: "pg2", ConnURL: "postgres://[fd00::2]:5433/postgres", APIURL: "https://10.1.0.2:8009/patroni"},
 	}
-	text, err := haproxy("demo", members, "*:5000", "", "")
+	text, err := haproxyConfig("demo", members, "*:5000", "", "")
 	require.NoError(t, err)
 	require.Contains(t, text, "    server pg1 10.0.0.1:5432 check port 8008\n")
 	require.Contains(t, text, "    server pg2 [fd00::2]:5433 check port 8009 addr 10.1.0.2 check-ssl verify none\n")
 	require.NotContains(t, text, "replica")
-	text, err = haproxy("demo", members, "*:5000", "*:5001", "/etc/ca.crt")
+	text, err = haproxyConfig("demo", members, "*:5000", "*:5001", "/etc/ca.crt")
 	require.NoError(t, err)
 	require.Equal(t, 2, strings.Count(text, "server pg1"))
 	require.Contains(t, text, "OPTIONS /replica\n")
@@ -33,13 +33,13 @@ func TestConfigurationsForClients(t *testing.T) {
 
 	forged := members[0]
 	forged.Name = "pg1\n# another line"
-	_, err = haproxy("demo", []cluster.Member{forged}, "*:5000", "", "")
+	_, err = haproxyConfig("demo", []cluster.Member{forged}, "*:5000", "", "")
 	require.Error(t, err)
 
 	members[1].APIURL = ""
-	_, err = haproxy("demo", members, "*:5000", "", "")
+	_, err = haproxyConfig("demo", members, "*:5000", "", "")
 	require.ErrorContains(t, err, "member pg2 has no usable addresses")
-	_, err = haproxy("demo", nil, "*:5000", "", "")
+	_, err = haproxyConfig("demo", nil, "*:5000", "", "")
 	require.ErrorContains(t, err, "no members")
 	_, err = multiHostDSN(nil, false)
 	require.Error(t, err)

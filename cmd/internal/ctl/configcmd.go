@@ -27,11 +27,11 @@ func (s *session) errNoConfig() error {
 	return fmt.Errorf("The config key does not exist in the cluster %s", s.config.Scope)
 }
 
-func (a *app) showConfig() *cobra.Command {
-	c := a.onClusterReadOnly("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
-		a.result = clone(s.state.Config.Raw)
-		if c := s.state.Config; c.Present { // as in Patroni, an unparsable value counts as empty
-			a.printLine("%s", yamlText(clone(c.Raw)))
+func (a *app) showConfigCommand() *cobra.Command {
+	c := a.newReadOnlyCommand("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
+		a.jsonResult = cloneConfig(s.clusterState.Config.Raw)
+		if c := s.clusterState.Config; c.Present { // as in Patroni, an unparsable value counts as empty
+			a.printLine("%s", yamlText(cloneConfig(c.Raw)))
 		}
 		return nil
 	})
@@ -40,41 +40,41 @@ func (a *app) showConfig() *cobra.Command {
 
 // configChanges are the configuration changes requested on the command line.
 type configChanges struct {
-	set, pg        []string
-	apply, replace string
+	assignments, pgAssignments []string
+	applyFile, replaceFile     string
 }
 
-func (o *configChanges) flags(c *cobra.Command) {
+func (o *configChanges) addFlags(c *cobra.Command) {
 	f := c.Flags()
-	f.StringArrayVarP(&o.set, "set", "s", nil, "set `key=value`; the key is a dotted path, the value is YAML, and null removes the key")
-	f.StringArrayVarP(&o.pg, "pg", "p", nil, "set the PostgreSQL parameter `name=value`")
-	f.StringVar(&o.apply, "apply", "", "merge a YAML `file` into the configuration (- for standard input)")
-	f.StringVar(&o.replace, "replace", "", "replace the configuration with a YAML `file` (- for standard input)")
+	f.StringArrayVarP(&o.assignments, "set", "s", nil, "set `key=value`; the key is a dotted path, the value is YAML, and null removes the key")
+	f.StringArrayVarP(&o.pgAssignments, "pg", "p", nil, "set the PostgreSQL parameter `name=value`")
+	f.StringVar(&o.applyFile, "apply", "", "merge a YAML `file` into the configuration (- for standard input)")
+	f.StringVar(&o.replaceFile, "replace", "", "replace the configuration with a YAML `file` (- for standard input)")
 }
 
-func (o configChanges) any() bool {
-	return len(o.set) > 0 || len(o.pg) > 0 || o.apply != "" || o.replace != ""
+func (o configChanges) hasChanges() bool {
+	return len(o.assignments) > 0 || len(o.pgAssignments) > 0 || o.applyFile != "" || o.replaceFile != ""
 }
 
 // applyTo returns a copy of before with the changes applied.
 func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, error) {
-	after := clone(before)
-	if o.replace != "" {
-		m, err := a.readYAML(o.replace)
+	after := cloneConfig(before)
+	if o.replaceFile != "" {
+		m, err := a.readYAML(o.replaceFile)
 		if err != nil {
 			return nil, err
 		}
 		after = m
 	}
-	if o.apply != "" {
-		m, err := a.readYAML(o.apply)
+	if o.applyFile != "" {
+		m, err := a.readYAML(o.applyFile)
 		if err != nil {
 			return nil, err
 		}
 		cluster.Patch(after, m)
 	}
-	pairs := append([]string{}, o.set...)
-	for _, p := range o.pg {
+	pairs := append([]string{}, o.assignments...)
+	for _, p := range o.pgAssignments {
 		pairs = append(pairs, "postgresql.parameters."+strings.TrimLeft(p, " "))
 	}
 	for _, p := range pairs {
@@ -85,8 +85,8 @@ func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, e
 	return after, nil
 }
 
-// clone deep-copies a configuration through JSON, its storage format. Numbers keep their exact digits.
-func clone(m map[string]any) map[string]any {
+// cloneConfig deep-copies a configuration through JSON, its storage format. Numbers keep their exact digits.
+func cloneConfig(m map[string]any) map[string]any {
 	b, err := json.Marshal(m)
 	if err != nil {
 		return map[string]any{}
@@ -144,11 +144,11 @@ func setPath(m map[string]any, pair string) error {
 	if len(keys) > 2 && keys[0] == "postgresql" && keys[1] == "parameters" {
 		keys = []string{keys[0], keys[1], strings.Join(keys[2:], ".")}
 	}
-	put(m, keys, v)
+	setNested(m, keys, v)
 	return nil
 }
 
-func put(m map[string]any, keys []string, v any) {
+func setNested(m map[string]any, keys []string, v any) {
 	if len(keys) == 1 {
 		if v == nil {
 			delete(m, keys[0])
@@ -162,39 +162,39 @@ func put(m map[string]any, keys []string, v any) {
 		inner = map[string]any{}
 		m[keys[0]] = inner
 	}
-	put(inner, keys[1:], v)
+	setNested(inner, keys[1:], v)
 	if len(inner) == 0 {
 		delete(m, keys[0])
 	}
 }
 
-func (a *app) editConfig() *cobra.Command {
+func (a *app) editConfigCommand() *cobra.Command {
 	var o actionOptions
 	var ch configChanges
 	var quiet bool
-	c := a.onCluster("edit-config", "Change the dynamic configuration", func(ctx context.Context, s *session) error {
-		return s.edit(ctx, ch, o, quiet)
+	c := a.newClusterCommand("edit-config", "Change the dynamic configuration", func(ctx context.Context, s *session) error {
+		return s.editConfig(ctx, ch, o, quiet)
 	})
 	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "do not show the changes")
-	ch.flags(c)
-	o.flags(a, c)
+	ch.addFlags(c)
+	o.addFlags(a, c)
 	return c
 }
 
-func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, quiet bool) error {
-	a, have := s.app, s.state.Config
+func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOptions, quiet bool) error {
+	a, have := s.app, s.clusterState.Config
 	if !have.Present {
 		return s.errNoConfig()
 	}
-	before := clone(have.Raw) // an unparsable value counts as empty and is replaced
+	before := cloneConfig(have.Raw) // an unparsable value counts as empty and is replaced
 	after, err := ch.applyTo(before, a)
 	text := ""
 	switch {
 	case err != nil:
-	case ch.any():
+	case ch.hasChanges():
 		text = yamlText(after)
 	default:
-		text, after, err = a.editor(ctx, before, s.config.Scope)
+		text, after, err = a.runEditor(ctx, before, s.config.Scope)
 	}
 	if err != nil {
 		return err
@@ -215,14 +215,14 @@ func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, q
 	if err := validateChange(before, after); err != nil {
 		return err
 	}
-	a.warn(before, after)
+	a.printConfigWarnings(before, after)
 	switch {
 	case o.isDryRun:
 		a.printDryRun("write this configuration to the DCS; pgregent config diff shows the effect on each member")
 		return nil
-	case (ch.apply == "-" || ch.replace == "-") && !o.force:
+	case (ch.applyFile == "-" || ch.replaceFile == "-") && !o.force:
 		a.printLine("Use --force option to apply changes")
-		return a.unlessClassic(errors.New("the configuration was not changed"))
+		return a.unlessPatronictl(errors.New("the configuration was not changed"))
 	}
 	if !o.force {
 		ok, err := a.confirm("Apply these changes?")
@@ -230,12 +230,12 @@ func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, q
 			return err
 		}
 		if !ok {
-			return a.unlessClassic(errors.New("the configuration was not changed"))
+			return a.unlessPatronictl(errors.New("the configuration was not changed"))
 		}
 	}
 	value := cluster.EncodeConfig(after)
-	author := dcs.Put(cluster.KeyConfigAuthor, cluster.EncodeConfigAuthor(a.author(), have.Version, value))
-	err = s.write(ctx, cluster.KeyConfig, value, have.Version, "Config modification aborted due to concurrent changes",
+	author := dcs.Put(cluster.KeyConfigAuthor, cluster.EncodeConfigAuthor(a.changeAuthor(), have.Version, value))
+	err = s.writeKey(ctx, cluster.KeyConfig, value, have.Version, "Config modification aborted due to concurrent changes",
 		author)
 	if err == nil {
 		a.printOutcome("Configuration changed")
@@ -243,13 +243,13 @@ func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, q
 	return err
 }
 
-// author identifies the operating system user who runs this command, for the record of a configuration change.
-func (a *app) author() string {
+// changeAuthor identifies the operating system user who runs this command, for the record of a configuration change.
+func (a *app) changeAuthor() string {
 	name := "uid " + strconv.Itoa(os.Getuid())
 	if u, err := user.Current(); err == nil {
 		name = u.Username
 	}
-	if invoker := a.env("SUDO_USER"); invoker != "" {
+	if invoker := a.getenv("SUDO_USER"); invoker != "" {
 		name = invoker + " as " + name
 	}
 	host, _ := os.Hostname()
@@ -265,8 +265,8 @@ func validateChange(before, after map[string]any) error {
 	return errors.Join(errs...)
 }
 
-// warn prints a warning for each newly introduced setting that is clamped, has no effect, or is unsupported.
-func (a *app) warn(before, after map[string]any) {
+// printConfigWarnings prints a warning for each newly introduced setting that is clamped, has no effect, or is unsupported.
+func (a *app) printConfigWarnings(before, after map[string]any) {
 	was, next := cluster.ParseDynamic(before), cluster.ParseDynamic(after)
 	old := slices.Concat(was.Warnings, was.Unsupported)
 	for _, w := range slices.Concat(next.Warnings, next.Unsupported) {
@@ -276,10 +276,10 @@ func (a *app) warn(before, after map[string]any) {
 	}
 }
 
-// editor opens the configuration in the user's editor and returns the edited text and its parsed form. If the result is
+// runEditor opens the configuration in the user's editor and returns the edited text and its parsed form. If the result is
 // invalid, the temporary file is kept so that the edits are not lost.
-func (a *app) editor(ctx context.Context, before map[string]any, name string) (string, map[string]any, error) {
-	program := a.env("EDITOR")
+func (a *app) runEditor(ctx context.Context, before map[string]any, name string) (string, map[string]any, error) {
+	program := a.getenv("EDITOR")
 	for _, p := range []string{"editor", "vi"} {
 		if _, err := exec.LookPath(p); program == "" && err == nil {
 			program = p

@@ -12,20 +12,20 @@ import (
 // The default is patronictl's own file, or else the file of the only member on this machine. An empty result means that
 // the configuration must come from the environment.
 func (a *app) configFile() string {
-	if named := cmp.Or(a.file, a.env("PATRONICTL_CONFIG_FILE")); named != "" {
+	if named := cmp.Or(a.configPath, a.getenv("PATRONICTL_CONFIG_FILE")); named != "" {
 		return named
 	}
-	dir := a.env("XDG_CONFIG_HOME")
-	if home := a.env("HOME"); dir == "" && home != "" {
+	dir := a.getenv("XDG_CONFIG_HOME")
+	if home := a.getenv("HOME"); dir == "" && home != "" {
 		dir = home + "/.config"
 	}
-	if own := dir + "/patroni/patronictl.yaml"; dir != "" && exists(own) {
+	if own := dir + "/patroni/patronictl.yaml"; dir != "" && fileExists(own) {
 		return own
 	}
-	if _, _, err := config.LoadTool("", a.url, a.Environ, a.Sections...); err == nil {
+	if _, _, err := config.LoadForCLI("", a.dcsURL, a.Environ, a.CustomSections...); err == nil {
 		return ""
 	}
-	members, _ := filepath.Glob(a.Members) // unreadable directories are skipped
+	members, _ := filepath.Glob(a.MemberConfigGlob) // unreadable directories are skipped
 	members = slices.DeleteFunc(members, func(f string) bool { return filepath.Base(f) == "example.yml" })
 	if len(members) != 1 {
 		return ""

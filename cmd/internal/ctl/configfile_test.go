@@ -31,13 +31,13 @@ func TestDefaultConfigFile(t *testing.T) {
 		var out bytes.Buffer
 		var found string
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
-		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out, Members: dir + "/*.yml",
+		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out, MemberConfigGlob: dir + "/*.yml",
 			Environ: append(environ, "HOME="+home),
-			Open: func(_ context.Context, c *config.Config) (dcs.Store, error) {
+			OpenDCS: func(_ context.Context, c *config.Config) (dcs.Store, error) {
 				found = c.Scope
 				return nil, wg
 			},
-			Client: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
 		}, false)...)
 		root.SetArgs(append([]string{"show-config"}, args...))
 		if err := root.ExecuteContext(t.Context()); !errors.Is(err, wg) {

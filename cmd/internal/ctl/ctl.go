@@ -34,35 +34,35 @@ type Env struct {
 	Out, Err io.Writer
 	Environ  []string
 	Version  string
-	// Members is a glob pattern that matches the configuration files of the members on this machine.
-	Members string
-	// Terminal reports whether Out is a terminal, which enables colors and clearing the screen.
-	Terminal bool
-	Open     func(ctx context.Context, c *config.Config) (dcs.Store, error)
-	Client   func(c *config.Config) (*rest.Client, error)
-	// Sections are the configuration sections that a custom build adds.
-	Sections []config.CustomSection
+	// MemberConfigGlob is a glob pattern that matches the configuration files of the members on this machine.
+	MemberConfigGlob string
+	// IsTerminal reports whether Out is a terminal, which enables colors and clearing the screen.
+	IsTerminal bool
+	OpenDCS    func(ctx context.Context, c *config.Config) (dcs.Store, error)
+	NewClient  func(c *config.Config) (*rest.Client, error)
+	// CustomSections are the configuration sections that a custom build adds.
+	CustomSections []config.CustomSection
 }
 
 // Timeouts for requests to the DCS and to members. patronictl has none and waits indefinitely for a hung member.
 const (
-	dcsTimeout    = 10 * time.Second
-	memberTimeout = 10 * time.Second
-	moveTimeout   = 90 * time.Second
+	dcsTimeout          = 10 * time.Second
+	memberTimeout       = 10 * time.Second
+	leaderChangeTimeout = 90 * time.Second
 )
 
 // app holds the state of one invocation.
 type app struct {
 	Env
-	classic  bool // behave like patronictl; the cluster name precedes the member names
-	file     string
-	url      string
-	insecure bool
-	input    *bufio.Reader
+	patronictlMode bool // behave like patronictl; the cluster name precedes the member names
+	configPath     string
+	dcsURL         string
+	insecure       bool
+	input          *bufio.Reader
 
-	wrapNotes bool     // see printNote
-	result    any      // see withJSON
-	outcome   *outcome // see withOutcome
+	wrapNotes  bool            // see printNote
+	jsonResult any             // see withJSON
+	outcome    *commandOutcome // see withOutcome
 }
 
 // Commands returns the operator commands, to be added to a root command. If classic is set, they follow patronictl's
@@ -71,11 +71,11 @@ func Commands(env Env, classic bool) []*cobra.Command {
 	a := newApp(env, classic)
 	cmds := a.commands()
 	for _, c := range cmds {
-		a.flags(c)
+		a.addGlobalFlags(c)
 		c.SetFlagErrorFunc(FlagError)
 	}
-	for _, c := range []*cobra.Command{a.check(), a.supportBundle()} { // patronictl has neither
-		a.flags(c)
+	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand()} { // patronictl has neither
+		a.addGlobalFlags(c)
 		cmds = append(cmds, c)
 	}
 	return cmds
@@ -96,27 +96,27 @@ func Patronictl(env Env) *cobra.Command {
 		}
 		return c.Help()
 	}
-	a.flags(root)
+	a.addGlobalFlags(root)
 	root.AddCommand(a.commands()...)
 	return root
 }
 
 func newApp(env Env, classic bool) *app {
-	return &app{Env: env, classic: classic, input: bufio.NewReader(env.In), outcome: &outcome{}}
+	return &app{Env: env, patronictlMode: classic, input: bufio.NewReader(env.In), outcome: &commandOutcome{}}
 }
 
-func (a *app) flags(c *cobra.Command) {
+func (a *app) addGlobalFlags(c *cobra.Command) {
 	f := c.PersistentFlags()
-	if a.classic {
+	if a.patronictlMode {
 		f = c.Flags()
 	}
 	file, url := "c", "d"
 	if c.Name() == "query" { // query has its own -c and -d
 		file, url = "", ""
 	}
-	f.StringVarP(&a.file, "config-file", file, "",
+	f.StringVarP(&a.configPath, "config-file", file, "",
 		"configuration `file` of a member or of patronictl (default: the only local member's)")
-	f.StringVarP(&a.url, "dcs-url", url, a.env("DCS_URL"),
+	f.StringVarP(&a.dcsURL, "dcs-url", url, a.getenv("DCS_URL"),
 		"DCS `URL` (scheme://host:port/namespace); overrides the configuration file")
 	f.BoolVarP(&a.insecure, "insecure", "k", false, "do not verify the TLS certificates of members")
 }
@@ -148,12 +148,12 @@ func ExitCode(err error) int {
 
 func (a *app) commands() []*cobra.Command {
 	cmds := []*cobra.Command{
-		a.list(), a.topology(), a.history(), a.explain(), a.whatIf(), a.replay(), a.version(),
-		a.query(), a.dsn(), a.showConfig(), a.config(), a.member(),
+		a.listCommand(), a.topologyCommand(), a.historyCommand(), a.explainCommand(), a.whatIfCommand(), a.replayCommand(), a.versionCommand(),
+		a.queryCommand(), a.dsnCommand(), a.showConfigCommand(), a.configCommand(), a.memberCommand(),
 	}
 	for _, c := range []*cobra.Command{
-		a.switchover(), a.failover(), a.restart(), a.reload(), a.reinit(), a.pause(true), a.pause(false),
-		a.editConfig(), a.remove(), a.flush(), a.demoteCluster(), a.promoteCluster(),
+		a.switchoverCommand(), a.failoverCommand(), a.restartCommand(), a.reloadCommand(), a.reinitCommand(), a.pauseCommand(true), a.pauseCommand(false),
+		a.editConfigCommand(), a.removeCommand(), a.flushCommand(), a.demoteClusterCommand(), a.promoteClusterCommand(),
 	} {
 		cmds = append(cmds, a.withOutcome(c))
 	}
@@ -184,22 +184,22 @@ func commandGroup(name, short string, subcommands ...*cobra.Command) *cobra.Comm
 	return c
 }
 
-// env returns the value of an environment variable.
-func (a *app) env(name string) string { return config.Lookup(a.Environ, name) }
+// getenv returns the value of an environment variable.
+func (a *app) getenv(name string) string { return config.LookupEnv(a.Environ, name) }
 
 // session is a connection to one cluster's DCS and members.
 type session struct {
-	app    *app
-	config *config.Config
-	store  dcs.Store
-	client *rest.Client
-	snap   dcs.Snapshot
-	state  cluster.Cluster   // decoded from snap
-	cached *rest.DCSSnapshot // a member's cached copy of the DCS; nil if the DCS responded
+	app            *app
+	config         *config.Config
+	store          dcs.Store
+	client         *rest.Client
+	snap           dcs.Snapshot
+	clusterState   cluster.Cluster   // decoded from snap
+	cachedSnapshot *rest.DCSSnapshot // a member's cached copy of the DCS; nil if the DCS responded
 }
 
-// open loads the configuration and reads the named cluster from the DCS. An empty name selects the configured cluster.
-func (a *app) open(ctx context.Context, name string) (*session, error) {
+// openSession loads the configuration and reads the named cluster from the DCS. An empty name selects the configured cluster.
+func (a *app) openSession(ctx context.Context, name string) (*session, error) {
 	s, err := a.newSession(name)
 	if err != nil {
 		return nil, err
@@ -214,10 +214,10 @@ func (a *app) newSession(name string) (*session, error) {
 		environ = append(append([]string{}, environ...), "PATRONI_SCOPE="+name)
 	}
 	file := a.configFile()
-	if file != "" && !exists(file) {
+	if file != "" && !fileExists(file) {
 		return nil, fmt.Errorf("Provided config file %s not existing or no read rights. Check the -c/--config-file parameter", file)
 	}
-	c, _, err := config.LoadTool(file, a.url, environ, a.Sections...)
+	c, _, err := config.LoadForCLI(file, a.dcsURL, environ, a.CustomSections...)
 	if err != nil {
 		if file == "" {
 			err = fmt.Errorf("%w (specify a configuration file with -c FILE.yml, or set PATRONICTL_CONFIG_FILE)", err)
@@ -226,7 +226,7 @@ func (a *app) newSession(name string) (*session, error) {
 	}
 	c.Ctl.Insecure = c.Ctl.Insecure || a.insecure
 	s := &session{app: a, config: c}
-	if s.client, err = a.Client(c); err != nil {
+	if s.client, err = a.NewClient(c); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -235,10 +235,10 @@ func (a *app) newSession(name string) (*session, error) {
 func (s *session) open(ctx context.Context) (err error) {
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
-	if s.store, err = s.app.Open(call, s.config); err != nil {
+	if s.store, err = s.app.OpenDCS(call, s.config); err != nil {
 		return err
 	}
-	if err := s.read(ctx); err != nil {
+	if err := s.readCluster(ctx); err != nil {
 		s.close()
 		return err
 	}
@@ -251,21 +251,21 @@ func (s *session) close() {
 	}
 }
 
-// read refreshes the cluster state from the DCS.
-func (s *session) read(ctx context.Context) error {
+// readCluster refreshes the cluster state from the DCS.
+func (s *session) readCluster(ctx context.Context) error {
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	snap, err := s.store.Read(call)
 	if err != nil {
 		return fmt.Errorf("cannot read the DCS: %w", err)
 	}
-	s.snap, s.state = snap, dcsstate.Decode(snap)
+	s.snap, s.clusterState = snap, dcsstate.Decode(snap)
 	return nil
 }
 
-// write sets a key if it still has the given version, and otherwise returns an error with the text conflict. The
+// writeKey sets a key if it still has the given version, and otherwise returns an error with the text conflict. The
 // operations in extraOps are part of the same transaction.
-func (s *session) write(ctx context.Context, key string, value []byte, version uint64, conflict string,
+func (s *session) writeKey(ctx context.Context, key string, value []byte, version uint64, conflict string,
 	extraOps ...dcs.Op) error {
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
@@ -280,7 +280,7 @@ func (s *session) write(ctx context.Context, key string, value []byte, version u
 // splitClusterArg separates the cluster name from the other arguments. patronictl requires it as the first argument.
 // pgregent makes it optional, because the configuration file names the cluster.
 func (a *app) splitClusterArg(args []string) (string, []string) {
-	if len(args) > 0 && (a.classic || args[0] == a.scope()) {
+	if len(args) > 0 && (a.patronictlMode || args[0] == a.scope()) {
 		return args[0], args[1:]
 	}
 	return "", args
@@ -289,25 +289,25 @@ func (a *app) splitClusterArg(args []string) (string, []string) {
 // scope returns the configured cluster name, or "" if there is none.
 func (a *app) scope() string {
 	file := a.configFile()
-	if !exists(file) {
+	if !fileExists(file) {
 		file = ""
 	}
-	if c, _, err := config.LoadTool(file, a.url, a.Environ, a.Sections...); err == nil {
+	if c, _, err := config.LoadForCLI(file, a.dcsURL, a.Environ, a.CustomSections...); err == nil {
 		return c.Scope
 	}
-	return a.env("PATRONI_SCOPE")
+	return a.getenv("PATRONI_SCOPE")
 }
 
 func (a *app) printLine(format string, args ...any) { fmt.Fprintf(a.Out, format+"\n", args...) }
 
-// now returns the timestamp that patronictl puts before a result message.
-func now() string { return time.Now().Format("2006-01-02 15:04:05.00000") }
+// timestampNow returns the timestamp that patronictl puts before a result message.
+func timestampNow() string { return time.Now().Format("2006-01-02 15:04:05.00000") }
 
 // errNoInput is returned when the input ends at a prompt.
 var errNoInput = errors.New("no input for the prompt, so nothing was changed; use --force to skip prompts")
 
-// ask prompts for a line of text and shows the default, which an empty answer selects.
-func (a *app) ask(question, otherwise string) (string, error) {
+// promptWithDefault prompts for a line of text and shows the default, which an empty answer selects.
+func (a *app) promptWithDefault(question, otherwise string) (string, error) {
 	return a.prompt(question+" ["+otherwise+"]", otherwise)
 }
 

@@ -14,25 +14,25 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// config returns the config command, which previews changes to the dynamic configuration and generates proxy and client
+// configCommand returns the config command, which previews changes to the dynamic configuration and generates proxy and client
 // configuration. patronictl has no equivalent.
-func (a *app) config() *cobra.Command {
+func (a *app) configCommand() *cobra.Command {
 	c := commandGroup("config", "Preview a configuration change, or generate client and proxy configuration",
-		a.configDiff(), a.configHAProxy(), a.configPgBouncer(), a.configDSN())
-	c.Hidden = a.classic
+		a.configDiffCommand(), a.configHAProxyCommand(), a.configPgBouncerCommand(), a.configDSNCommand())
+	c.Hidden = a.patronictlMode
 	return c
 }
 
-func (a *app) configDiff() *cobra.Command {
+func (a *app) configDiffCommand() *cobra.Command {
 	var ch configChanges
 	c := &cobra.Command{Use: "diff [CLUSTER]", Args: cobra.MaximumNArgs(1),
 		Short: "Show which members a configuration change would reload or restart"}
-	ch.flags(c)
+	ch.addFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if !ch.any() {
+		if !ch.hasChanges() {
 			return usageError{errors.New("config diff needs a change: use --set, --pg, --apply or --replace")}
 		}
-		return a.eachCluster(c.Context(), args, func(s *session) error { return s.diff(c.Context(), ch) })
+		return a.forEachCluster(c.Context(), args, func(s *session) error { return s.printConfigDiff(c.Context(), ch) })
 	}
 	return a.withJSON(c)
 }
@@ -44,12 +44,12 @@ type memberPlan struct {
 	settings.Plan
 }
 
-func (s *session) diff(ctx context.Context, ch configChanges) error {
-	a, have := s.app, s.state.Config
+func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
+	a, have := s.app, s.clusterState.Config
 	if !have.Present || have.Err != nil {
 		return s.errNoConfig()
 	}
-	before := clone(have.Raw)
+	before := cloneConfig(have.Raw)
 	after, err := ch.applyTo(before, a)
 	if err != nil {
 		return err
@@ -60,17 +60,17 @@ func (s *session) diff(ctx context.Context, ch configChanges) error {
 	}
 	warned := map[string]bool{}
 	plans := []memberPlan{}
-	for _, m := range s.state.Members {
-		server, err := s.parameters(ctx, m)
+	for _, m := range s.clusterState.Members {
+		server, err := s.fetchParameters(ctx, m)
 		if err != nil {
 			fmt.Fprintf(a.Err, "warning: cannot read the current parameters of %s: %v\n", m.Name, err)
 		}
 		var local postgres.Settings
 		if m.Name == s.config.Name {
-			local = s.config.Local
+			local = s.config.LocalSettings
 		}
 		role := cluster.RoleReplica
-		if m.Name == s.state.Leader.Name {
+		if m.Name == s.clusterState.Leader.Name {
 			role = cluster.RolePrimary
 		}
 		p := settings.PlanChange(local, before, after, role, server)
@@ -81,7 +81,7 @@ func (s *session) diff(ctx context.Context, ch configChanges) error {
 			}
 			warned[w] = true
 		}
-		a.printLine("%s (%s): %s", m.Name, role, summary(p))
+		a.printLine("%s (%s): %s", m.Name, role, summarizePlan(p))
 		for _, c := range p.Changes {
 			why := ""
 			if c.Why != "" {
@@ -90,11 +90,11 @@ func (s *session) diff(ctx context.Context, ch configChanges) error {
 			a.printLine("  %s: %s -> %s: %s%s", c.Name, orUnset(c.Old), orUnset(c.New), c.Effect, why)
 		}
 	}
-	a.result = plans
+	a.jsonResult = plans
 	return nil
 }
 
-func summary(p settings.Plan) string {
+func summarizePlan(p settings.Plan) string {
 	switch {
 	case len(p.Changes) == 0:
 		return "no change"
@@ -113,11 +113,11 @@ func orUnset(s string) string {
 	return strings.ReplaceAll(s, "\n", "; ")
 }
 
-// parameters queries a member's PostgreSQL server for its current settings.
-func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]settings.Parameter, error) {
+// fetchParameters queries a member's PostgreSQL server for its current settings.
+func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[string]settings.Parameter, error) {
 	call, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	conn, err := s.connect(call, m, s.config.PostgreSQL.Superuser.Username, s.config.PostgreSQL.Superuser.Password, "")
+	conn, err := s.connectPostgres(call, m, s.config.PostgreSQL.Superuser.Username, s.config.PostgreSQL.Superuser.Password, "")
 	if err != nil {
 		return nil, err
 	}

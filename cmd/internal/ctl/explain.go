@@ -16,17 +16,17 @@ import (
 
 // explainOptions are the options of the explain command.
 type explainOptions struct {
-	all       bool
-	outage    int
-	decisions bool // also print the decisions made around the outage
+	showAll       bool
+	outageNumber  int
+	showDecisions bool // also print the decisions made around the outage
 }
 
-// explain returns the command that reports which member is the leader, why, and what outages occurred.
-func (a *app) explain() *cobra.Command {
+// explainCommand returns the command that reports which member is the leader, why, and what outages occurred.
+func (a *app) explainCommand() *cobra.Command {
 	var o explainOptions
-	c := a.onMembers("explain", "Explain the state of the cluster, the failover candidates and past outages", nil)
+	c := a.newMembersCommand("explain", "Explain the state of the cluster, the failover candidates and past outages", nil)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		o.decisions = c.Flags().Changed("outage")
+		o.showDecisions = c.Flags().Changed("outage")
 		name, members := a.splitClusterArg(args)
 		s, err := a.newSession(name)
 		if err != nil {
@@ -38,10 +38,10 @@ func (a *app) explain() *cobra.Command {
 		}
 		return a.printExplanation(overview, members, o)
 	}
-	c.Hidden = a.classic
+	c.Hidden = a.patronictlMode
 	f := c.Flags()
-	f.BoolVar(&o.all, "all", false, "show all outages and events in full")
-	f.IntVar(&o.outage, "outage", 1, "show the outage with this `number` and the decisions around it; 1 is the latest")
+	f.BoolVar(&o.showAll, "all", false, "show all outages and events in full")
+	f.IntVar(&o.outageNumber, "outage", 1, "show the outage with this `number` and the decisions around it; 1 is the latest")
 	return a.withJSON(c)
 }
 
@@ -52,7 +52,7 @@ func (s *session) fetchOverview(ctx context.Context) (o rest.Overview, err error
 		return o, err
 	}
 	defer s.close()
-	return s.overview(ctx, true)
+	return s.buildOverview(ctx, true)
 }
 
 func (a *app) printExplanation(o rest.Overview, names []string, how explainOptions) error {
@@ -77,10 +77,10 @@ func (a *app) printExplanation(o rest.Overview, names []string, how explainOptio
 			return !slices.ContainsFunc(r.Members, func(m string) bool { return slices.Contains(names, m) })
 		})
 	}
-	if how.outage < 1 || how.outage > max(len(o.Outages), 1) {
-		return fmt.Errorf("outage %d does not exist; the number of recorded outages is %d", how.outage, len(o.Outages))
+	if how.outageNumber < 1 || how.outageNumber > max(len(o.Outages), 1) {
+		return fmt.Errorf("outage %d does not exist; the number of recorded outages is %d", how.outageNumber, len(o.Outages))
 	}
-	a.result = o
+	a.jsonResult = o
 	a.printVerdict(verdictColor, verdict, o.Summary)
 	a.printDistinctProblems(o.Members)
 	a.printHeading("Cluster " + o.Scope)
@@ -92,7 +92,7 @@ func (a *app) printExplanation(o rest.Overview, names []string, how explainOptio
 		a.printMember(m)
 	}
 	a.printOutages(o, how)
-	a.printEvents(o, how.all)
+	a.printEvents(o, how.showAll)
 	return nil
 }
 
@@ -169,8 +169,8 @@ func (a *app) printDistinctProblems(members []rest.MemberOverview) {
 	}
 }
 
-// maxEvents is the number of events printed without --all.
-const maxEvents = 5
+// maxPrintedEvents is the number of events printed without --all.
+const maxPrintedEvents = 5
 
 // printEvents prints past incidents other than outages.
 func (a *app) printEvents(o rest.Overview, all bool) {
@@ -178,7 +178,7 @@ func (a *app) printEvents(o rest.Overview, all bool) {
 		a.printHeading("Other events")
 	}
 	for i, r := range o.Incidents {
-		if i == maxEvents && !all {
+		if i == maxPrintedEvents && !all {
 			a.printLine("  (%d more; use --all)", len(o.Incidents)-i)
 			break
 		}

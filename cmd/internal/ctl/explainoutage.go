@@ -15,17 +15,17 @@ func (a *app) printOutages(o rest.Overview, how explainOptions) {
 		a.printLine("\nNo outages are recorded.")
 	}
 	for i, outage := range o.Outages {
-		if how.all || i+1 == how.outage {
+		if how.showAll || i+1 == how.outageNumber {
 			a.printOutage(i+1, outage, o.At)
-			if how.decisions {
+			if how.showDecisions {
 				a.printDecisions(outage)
 			}
 		}
 	}
-	if !how.all && len(o.Outages) > 1 {
+	if !how.showAll && len(o.Outages) > 1 {
 		a.printHeading("Other outages (use --outage N or --all for details)")
 		for i, outage := range o.Outages {
-			if i+1 != how.outage {
+			if i+1 != how.outageNumber {
 				a.printLine("  %3d  %s  %s, %s", i+1, formatTime(outage.Began), outageTitle(outage),
 					outageDuration(outage, o.At))
 			}

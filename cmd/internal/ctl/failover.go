@@ -12,12 +12,12 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// announceLoss prints how much WAL a failover loses while the cluster has no leader. The members are asked, because
+// printFailoverLoss prints how much WAL a failover loses while the cluster has no leader. The members are asked, because
 // the member key of a stopped server has no position.
-func (s *session) announceLoss(candidate string, statuses []rest.PollResult) {
-	member, _ := s.state.Member(candidate)
+func (s *session) printFailoverLoss(candidate string, statuses []rest.PollResult) {
+	member, _ := s.clusterState.Member(candidate)
 	has := max(member.ReceiveLSN, member.ReplayLSN, member.Location)
-	last := s.state.Status.Optime
+	last := s.clusterState.Status.Optime
 	exact := s.leaderShutDownCleanly()
 	for _, a := range statuses {
 		switch peer := a.Peer(cluster.Member{}); {
@@ -25,12 +25,12 @@ func (s *session) announceLoss(candidate string, statuses []rest.PollResult) {
 			has = 0 // Its WAL may end later than it has read so far.
 		case a.Member == candidate:
 			has = cmp.Or(peer.End.LSN, has)
-		case !exact && peer.End.Timeline == max(s.state.History.Timeline(), 1):
+		case !exact && peer.End.Timeline == max(s.clusterState.History.Timeline(), 1):
 			last = max(last, peer.End.LSN)
 		}
 	}
 	knownLoss := has != 0 && has < last
-	if s.app.classic && !knownLoss { // patronictl prints nothing.
+	if s.app.patronictlMode && !knownLoss { // patronictl prints nothing.
 		return
 	}
 	if text := describeLoss(candidate, has, last, exact); text != "" {
@@ -66,20 +66,20 @@ func (s *session) leaderShutDownCleanly() bool {
 	}
 	metadata, err := cluster.ParseLeaseMetadata(record.Metadata)
 	// A higher optime was written by a Patroni member that has been the leader since.
-	return err == nil && metadata.End.LSN != 0 && metadata.End.LSN >= s.state.Status.Optime
+	return err == nil && metadata.End.LSN != 0 && metadata.End.LSN >= s.clusterState.Status.Optime
 }
 
-// awaitMove waits for the outcome of a request that was written directly into the DCS.
-func (s *session) awaitMove(ctx context.Context, m move) error {
-	previous := s.state.Leader.Name
-	timeout := time.After(s.state.Config.TTL + moveTimeout)
+// awaitLeaderChange waits for the outcome of a request that was written directly into the DCS.
+func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange) error {
+	previous := s.clusterState.Leader.Name
+	timeout := time.After(s.clusterState.Config.TTL + leaderChangeTimeout)
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if err := s.read(ctx); err != nil {
+		if err := s.readCluster(ctx); err != nil {
 			return fmt.Errorf("%s result unknown: %w", m.action, err)
 		}
-		leader, request := s.state.Leader.Name, s.state.Failover
+		leader, request := s.clusterState.Leader.Name, s.clusterState.Failover
 		switch {
 		case request.Requested():
 		case request.Refused != "":

@@ -45,9 +45,9 @@ func runAgainstMember(t *testing.T, keys map[string]string, api http.HandlerFunc
 	var out bytes.Buffer
 	root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 	root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
-		Environ: []string{"PATRONICTL_CONFIG_FILE=" + file},
-		Open:    func(context.Context, *config.Config) (dcs.Store, error) { return store, nil },
-		Client:  func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+		Environ:   []string{"PATRONICTL_CONFIG_FILE=" + file},
+		OpenDCS:   func(context.Context, *config.Config) (dcs.Store, error) { return store, nil },
+		NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
 	}, false)...)
 	root.SetArgs(args)
 	err = root.ExecuteContext(t.Context())

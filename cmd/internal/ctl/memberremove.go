@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// member returns the command that groups the operations on a cluster's membership. patronictl has no equivalent.
-func (a *app) member() *cobra.Command {
+// memberCommand returns the command that groups the operations on a cluster's membership. patronictl has no equivalent.
+func (a *app) memberCommand() *cobra.Command {
 	var o actionOptions
 	remove := &cobra.Command{
 		Use:   "remove [CLUSTER] NAME",
@@ -28,13 +28,13 @@ Stop the member first. Its data directory is not touched. If it is started again
 	}
 	remove.RunE = func(c *cobra.Command, args []string) error {
 		last := len(args) - 1
-		return a.eachCluster(c.Context(), args[:last], func(s *session) error {
+		return a.forEachCluster(c.Context(), args[:last], func(s *session) error {
 			return s.removeMember(c.Context(), args[last], o)
 		})
 	}
-	o.flags(a, remove)
+	o.addFlags(a, remove)
 	c := commandGroup("member", "Remove a member from the cluster", a.withOutcome(remove))
-	c.Hidden = a.classic
+	c.Hidden = a.patronictlMode
 	return c
 }
 
@@ -62,10 +62,10 @@ func (s *session) removeMember(ctx context.Context, name string, o actionOptions
 		return err
 	}
 	a.printOutcome("Success: member %s removed from cluster %s", name, s.config.Scope)
-	if _, permanent := s.state.Config.Slots[slot]; permanent {
+	if _, permanent := s.clusterState.Config.Slots[slot]; permanent {
 		a.printLine("The slot %s is kept, because slots in the dynamic configuration lists it.", slot)
 	}
-	if s.state.Sync.IsVoter(name) {
+	if s.clusterState.Sync.IsVoter(name) {
 		a.printLine("%s is still a synchronous standby, until the leader has replaced it. See pgregent explain.", name)
 	}
 	return nil
@@ -73,7 +73,7 @@ func (s *session) removeMember(ctx context.Context, name string, o actionOptions
 
 // checkRemovable returns the reason why a member cannot be removed now, or nil.
 func (s *session) checkRemovable(ctx context.Context, name string) error {
-	c, slot := s.state, cluster.SlotName(name)
+	c, slot := s.clusterState, cluster.SlotName(name)
 	leader, _ := c.Member(c.Leader.Name)
 	owner := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot })
 	pending, _ := s.snap.Item(cluster.KeyRemoveMember)
@@ -106,8 +106,8 @@ func (s *session) checkRemovable(ctx context.Context, name string) error {
 
 // retainsMember reports whether the cluster retains a slot for an absent member or has it in the failsafe list.
 func (s *session) retainsMember(name string) bool {
-	_, listed := s.state.Failsafe.Members[name]
-	return listed && s.state.Config.FailsafeMode || slices.Contains(s.state.Status.RetainSlots, cluster.SlotName(name))
+	_, listed := s.clusterState.Failsafe.Members[name]
+	return listed && s.clusterState.Config.FailsafeMode || slices.Contains(s.clusterState.Status.RetainSlots, cluster.SlotName(name))
 }
 
 // requestRemoval writes the request, unless the member has returned or another request was made since the last read.
@@ -130,15 +130,15 @@ func (s *session) requestRemoval(ctx context.Context, name string) error {
 
 // awaitRemoval waits until the leader has carried out the request and has taken the member off the failsafe list.
 func (s *session) awaitRemoval(ctx context.Context, name string) error {
-	limit := moveTimeout + 5*s.state.Config.LoopWait // each step takes one HA cycle
+	limit := leaderChangeTimeout + 5*s.clusterState.Config.LoopWait // each step takes one HA cycle
 	timeout := time.After(limit)
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if err := s.read(ctx); err != nil {
+		if err := s.readCluster(ctx); err != nil {
 			return fmt.Errorf("the removal of %s was requested, but its result is unknown: %w", name, err)
 		}
-		if _, present := s.state.Member(name); present {
+		if _, present := s.clusterState.Member(name); present {
 			return fmt.Errorf("%s has rejoined the cluster and remains a member", name)
 		}
 		if pending, _ := s.snap.Item(cluster.KeyRemoveMember); string(pending.Value) != name && !s.retainsMember(name) {

@@ -18,36 +18,36 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-func exists(path string) bool {
+func fileExists(path string) bool {
 	_, err := os.Stat(path)
 	return path != "" && err == nil
 }
 
-// watch holds the options of a command that can run repeatedly.
-type watch struct {
+// watchOptions holds the options of a command that can run repeatedly.
+type watchOptions struct {
 	everyTwoSeconds bool
 	intervalSeconds float64
 }
 
-func (w *watch) flags(c *cobra.Command) {
+func (w *watchOptions) addFlags(c *cobra.Command) {
 	c.Flags().BoolVarP(&w.everyTwoSeconds, "W", "W", false, "repeat every 2 seconds")
 	c.Flags().Lookup("W").Name = "watch-2s"
 	c.Flags().Float64VarP(&w.intervalSeconds, "watch", "w", 0, "repeat at this interval, in `seconds`")
 }
 
 // interval returns the time between runs. The command runs once if it is not positive.
-func (w *watch) interval() time.Duration {
+func (w *watchOptions) interval() time.Duration {
 	if w.everyTwoSeconds && w.intervalSeconds <= 0 {
 		return 2 * time.Second
 	}
 	return time.Duration(w.intervalSeconds * float64(time.Second))
 }
 
-// repeat calls f once or, if w sets an interval, repeatedly until f fails or ctx is done.
-func (a *app) repeat(ctx context.Context, w watch, clear bool, f func() error) error {
+// runRepeatedly calls f once or, if w sets an interval, repeatedly until f fails or ctx is done.
+func (a *app) runRepeatedly(ctx context.Context, w watchOptions, clear bool, f func() error) error {
 	every := w.interval()
 	for {
-		if every > 0 && clear && a.Terminal {
+		if every > 0 && clear && a.IsTerminal {
 			fmt.Fprint(a.Out, "\x1b[H\x1b[2J")
 		}
 		began := time.Now()
@@ -62,43 +62,43 @@ func (a *app) repeat(ctx context.Context, w watch, clear bool, f func() error) e
 	}
 }
 
-func (a *app) list() *cobra.Command {
-	var w watch
+func (a *app) listCommand() *cobra.Command {
+	var w watchOptions
 	var format string
 	var extended, stamp, verbose bool
 	c := &cobra.Command{Use: "list [CLUSTER...]", Aliases: []string{"members"}, Short: "List the members of a cluster"}
-	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
+	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+outputFormats)
 	c.Flags().BoolVarP(&extended, "extended", "e", false, "also show empty columns for pending restarts, scheduled restarts and tags")
 	c.Flags().BoolVarP(&stamp, "timestamp", "t", false, "print the current time first")
-	if !a.classic {
+	if !a.patronictlMode {
 		c.Flags().BoolVar(&verbose, "verbose", false, "also show fencing, durability and failover time (pretty format only)")
 	}
-	w.flags(c)
+	w.addFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		a.wrapNotes = verbose
-		return a.repeat(c.Context(), w, true, func() error {
+		return a.runRepeatedly(c.Context(), w, true, func() error {
 			if stamp {
 				a.printLine("%s", time.Now().Format("2006-01-02 15:04:05"))
 			}
-			return a.eachClusterReadOnly(c.Context(), args, func(s *session) error {
+			return a.forEachClusterReadOnly(c.Context(), args, func(s *session) error {
 				err := s.printMembers(extended, format)
-				if err != nil || a.classic || format != "pretty" {
+				if err != nil || a.patronictlMode || format != "pretty" {
 					return err
 				}
-				if len(s.state.Members) == 0 {
+				if len(s.clusterState.Members) == 0 {
 					s.printUnlistedProblems(c.Context())
 					return nil
 				}
 				s.printProgress(c.Context())
-				o, err := s.overview(c.Context(), false)
+				o, err := s.buildOverview(c.Context(), false)
 				s.printCurrentProblems(c.Context(), o)
-				if err != nil && s.cached != nil && !verbose { // only the table is available
+				if err != nil && s.cachedSnapshot != nil && !verbose { // only the table is available
 					return nil
 				}
 				if err != nil {
 					return err
 				}
-				if s.printCaveats(o); verbose {
+				if s.printMemberWarnings(o); verbose {
 					a.printGuarantees(o)
 				}
 				return nil
@@ -108,17 +108,17 @@ func (a *app) list() *cobra.Command {
 	return c
 }
 
-func (a *app) topology() *cobra.Command {
-	var w watch
+func (a *app) topologyCommand() *cobra.Command {
+	var w watchOptions
 	c := &cobra.Command{Use: "topology [CLUSTER...]", Short: "Show the replication tree"}
-	w.flags(c)
+	w.addFlags(c)
 	asJSON := new(bool)
-	if !a.classic {
+	if !a.patronictlMode {
 		asJSON = JSONFlag(c)
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		return a.repeat(c.Context(), w, true, func() error {
-			return a.eachClusterReadOnly(c.Context(), args, func(s *session) error {
+		return a.runRepeatedly(c.Context(), w, true, func() error {
+			return a.forEachClusterReadOnly(c.Context(), args, func(s *session) error {
 				if *asJSON {
 					return WriteJSON(a.Out, s.upstreams())
 				}
@@ -129,20 +129,20 @@ func (a *app) topology() *cobra.Command {
 	return c
 }
 
-// upstream says which member another one is configured to stream from.
-type upstream struct {
+// memberUpstream says which member another one is configured to stream from.
+type memberUpstream struct {
 	Member   string `json:"member"`
 	Role     string `json:"role"`
 	State    string `json:"state"`
 	Upstream string `json:"upstream,omitempty"` // empty for the leader
 }
 
-func (s *session) upstreams() []upstream {
-	all := []upstream{}
-	for _, m := range rest.ViewCluster(s.state, s.config.Scope).Members {
-		u := upstream{Member: m.Name, Role: m.Role, State: m.State}
-		if m.Name != s.state.Leader.Name {
-			u.Upstream = cmp.Or(s.state.Upstream(m.Name, m.Tags), s.state.Leader.Name)
+func (s *session) upstreams() []memberUpstream {
+	all := []memberUpstream{}
+	for _, m := range rest.ViewCluster(s.clusterState, s.config.Scope).Members {
+		u := memberUpstream{Member: m.Name, Role: m.Role, State: m.State}
+		if m.Name != s.clusterState.Leader.Name {
+			u.Upstream = cmp.Or(s.clusterState.Upstream(m.Name, m.Tags), s.clusterState.Leader.Name)
 		}
 		all = append(all, u)
 	}
@@ -151,24 +151,24 @@ func (s *session) upstreams() []upstream {
 
 // printMembers prints the member table as patronictl does.
 func (s *session) printMembers(extended bool, format string) error {
-	v := rest.ViewCluster(s.state, s.config.Scope)
-	t := table{title: " Cluster: " + s.config.Scope + " (" + s.initialize() + ") ",
-		rightAligned: []string{"TL", "Receive LSN", "Replay LSN", "Lag"}}
+	v := rest.ViewCluster(s.clusterState, s.config.Scope)
+	t := table{title: " Cluster: " + s.config.Scope + " (" + s.systemIDLabel() + ") ",
+		rightAlignedColumns: []string{"TL", "Receive LSN", "Replay LSN", "Lag"}}
 	t.columns = []string{"Cluster", "Member", "Host", "Role", "State", "TL", "Receive LSN", "Receive Lag", "Replay LSN",
 		"Replay Lag", "Pending restart", "Pending restart reason", "Scheduled restart", "Tags"}
 	pretty := format == "pretty" || format == "topology"
 	members, hosts := v.Members, needsPorts(v.Members)
 	if format == "topology" {
-		members = byUpstream(members)
+		members = sortByUpstream(members)
 	}
 	for _, m := range members {
 		t.rows = append(t.rows, memberRow(s.config.Scope, m, hosts, pretty))
 	}
-	if !s.app.classic {
+	if !s.app.patronictlMode {
 		t.colorize = func(column, text string) string { return s.app.colorize(cellColor(column, text), text) }
 	}
 	if !extended {
-		t.dropEmpty(10)
+		t.dropEmptyColumns(10)
 	}
 	if pretty {
 		for i, c := range t.columns {
@@ -182,12 +182,12 @@ func (s *session) printMembers(extended bool, format string) error {
 	}
 	if pretty {
 		printFooter(s.app.Out, v)
-		if !s.app.classic {
-			if text := describePromotionLoss(s.state); text != "" {
+		if !s.app.patronictlMode {
+			if text := describePromotionLoss(s.clusterState); text != "" {
 				s.app.printNote(" ", text)
 			}
 			if format == "topology" { // list prints problems after querying the members
-				for _, m := range s.state.Members {
+				for _, m := range s.clusterState.Members {
 					s.app.printProblems(m.Name, problem.Merge(nil, m.Problems))
 				}
 			}
@@ -196,8 +196,8 @@ func (s *session) printMembers(extended bool, format string) error {
 	return nil
 }
 
-func (s *session) initialize() string {
-	switch i := s.state.Initialize; {
+func (s *session) systemIDLabel() string {
+	switch i := s.clusterState.Initialize; {
 	case !i.Present:
 		return "uninitialized"
 	case i.SystemID == "":
@@ -207,8 +207,8 @@ func (s *session) initialize() string {
 	}
 }
 
-// dropEmpty removes the columns at index first or later that are empty for every member with a host.
-func (t *table) dropEmpty(first int) {
+// dropEmptyColumns removes the columns at index first or later that are empty for every member with a host.
+func (t *table) dropEmptyColumns(first int) {
 	for i := len(t.columns) - 1; i >= first; i-- {
 		if slices.ContainsFunc(t.rows, func(r []any) bool { return r[2] != "" && cellText(r[i], true) != "" }) {
 			continue
@@ -240,25 +240,25 @@ func memberRow(scope string, m rest.MemberView, ports, pretty bool) []any {
 	if ports && host != "" && m.Port != 0 {
 		host = fmt.Sprintf("%s:%d", host, m.Port)
 	}
-	receiveLSN, receiveLag, replayLSN, replayLag := m.ReceiveLSN, megabytes(m.ReceiveLag), m.ReplayLSN,
-		megabytes(m.ReplayLag)
+	receiveLSN, receiveLag, replayLSN, replayLag := m.ReceiveLSN, lagInMB(m.ReceiveLag), m.ReplayLSN,
+		lagInMB(m.ReplayLag)
 	// Older Patroni versions publish a single LSN.
 	if receiveLSN == "unknown" && replayLSN == "unknown" && m.LSN != "" && m.LSN != "unknown" {
 		if m.State == cluster.ReplicationStreaming {
-			receiveLSN, receiveLag = m.LSN, megabytes(m.Lag)
+			receiveLSN, receiveLag = m.LSN, lagInMB(m.Lag)
 		} else {
-			replayLSN, replayLag = m.LSN, megabytes(m.Lag)
+			replayLSN, replayLag = m.LSN, lagInMB(m.Lag)
 		}
 	}
 	var tl any = ""
 	if m.Timeline != 0 {
 		tl = m.Timeline
 	}
-	return []any{scope, m.Name, host, title(m.Role), m.State, tl, receiveLSN, receiveLag, replayLSN, replayLag,
-		map[bool]string{true: "*"}[m.PendingRestart], reasons(m, pretty), scheduledRestart(m), map[string]any(m.Tags)}
+	return []any{scope, m.Name, host, roleTitle(m.Role), m.State, tl, receiveLSN, receiveLag, replayLSN, replayLag,
+		map[bool]string{true: "*"}[m.PendingRestart], formatRestartReasons(m, pretty), formatScheduledRestart(m), map[string]any(m.Tags)}
 }
 
-func reasons(m rest.MemberView, pretty bool) string {
+func formatRestartReasons(m rest.MemberView, pretty bool) string {
 	var lines []string
 	for _, name := range sortedKeys(m.PendingRestartReason) {
 		r := m.PendingRestartReason[name]
@@ -271,7 +271,7 @@ func reasons(m rest.MemberView, pretty bool) string {
 	return strings.Join(lines, "\n")
 }
 
-func scheduledRestart(m rest.MemberView) string {
+func formatScheduledRestart(m rest.MemberView) string {
 	if len(m.ScheduledRestart) == 0 {
 		return ""
 	}
@@ -282,8 +282,8 @@ func scheduledRestart(m rest.MemberView) string {
 	return text
 }
 
-// megabytes converts a lag in bytes to megabytes, rounding half to even as Python does.
-func megabytes(lag any) any {
+// lagInMB converts a lag in bytes to megabytes, rounding half to even as Python does.
+func lagInMB(lag any) any {
 	var bytes float64
 	switch v := lag.(type) {
 	case int:
@@ -296,7 +296,7 @@ func megabytes(lag any) any {
 	return int64(math.RoundToEven(bytes / (1 << 20)))
 }
 
-func title(role string) string {
+func roleTitle(role string) string {
 	words := strings.Split(role, "_")
 	for i, w := range words {
 		if w != "" {
@@ -306,8 +306,8 @@ func title(role string) string {
 	return strings.Join(words, " ")
 }
 
-// byUpstream orders the members as a tree according to their replicatefrom tags and indents their names.
-func byUpstream(members []rest.MemberView) []rest.MemberView {
+// sortByUpstream orders the members as a tree according to their replicatefrom tags and indents their names.
+func sortByUpstream(members []rest.MemberView) []rest.MemberView {
 	leader, replicas := "", map[string]bool{}
 	for _, m := range members {
 		if strings.HasSuffix(m.Role, "leader") {

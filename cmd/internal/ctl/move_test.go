@@ -61,10 +61,10 @@ func TestDryRunOfMoves(t *testing.T) {
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
 			Environ: []string{"PATRONICTL_CONFIG_FILE=" + file},
-			Open: func(context.Context, *config.Config) (dcs.Store, error) {
+			OpenDCS: func(context.Context, *config.Config) (dcs.Store, error) {
 				return server.Open("/service/demo"), nil
 			},
-			Client: func(*config.Config) (*rest.Client, error) {
+			NewClient: func(*config.Config) (*rest.Client, error) {
 				return rest.NewClient(rest.ClientOptions{}), nil
 			}}, false)...)
 		root.SetArgs(append(args, "--dry-run"))

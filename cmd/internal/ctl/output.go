@@ -53,7 +53,7 @@ func WriteJSON(out io.Writer, v any) error {
 // withJSON adds --format to a read-only command, which must set a.result. With --format json, the result is printed
 // instead of the command's text. The commands that patronictl has keep its options in classic mode.
 func (a *app) withJSON(c *cobra.Command) *cobra.Command {
-	if a.classic && !c.Hidden {
+	if a.patronictlMode && !c.Hidden {
 		return c
 	}
 	asJSON, run := JSONFlag(c), c.RunE
@@ -61,25 +61,25 @@ func (a *app) withJSON(c *cobra.Command) *cobra.Command {
 		if !*asJSON {
 			return run(c, args)
 		}
-		out := a.redirect(io.Discard)
+		out := a.redirectOutput(io.Discard)
 		if err := run(c, args); err != nil {
 			return err
 		}
-		return WriteJSON(out, a.result)
+		return WriteJSON(out, a.jsonResult)
 	}
 	return c
 }
 
-// redirect sends the command's text to w and returns the previous destination.
-func (a *app) redirect(w io.Writer) io.Writer {
+// redirectOutput sends the command's text to w and returns the previous destination.
+func (a *app) redirectOutput(w io.Writer) io.Writer {
 	out := a.Out
 	a.Out = w
-	a.Terminal = false
+	a.IsTerminal = false
 	return out
 }
 
-// outcome is the result of a command that modifies the cluster.
-type outcome struct {
+// commandOutcome is the result of a command that modifies the cluster.
+type commandOutcome struct {
 	Command string `json:"command"`
 	Cluster string `json:"cluster,omitempty"`
 	OK      bool   `json:"ok"`
@@ -88,8 +88,8 @@ type outcome struct {
 	// Leader is the leader as of the command's last read of the DCS.
 	Leader  string          `json:"leader,omitempty"`
 	Members []memberOutcome `json:"members,omitempty"`
-	// Plan holds the lines of a dry run.
-	Plan []string `json:"plan,omitempty"`
+	// DryRunLines holds the lines of a dry run.
+	DryRunLines []string `json:"plan,omitempty"`
 }
 
 // memberOutcome is the last result of a request to one member.
@@ -104,14 +104,14 @@ type memberOutcome struct {
 //
 // patronictl exits with status 0 after a failed request, so classic mode is left as it is.
 func (a *app) withOutcome(c *cobra.Command) *cobra.Command {
-	if a.classic {
+	if a.patronictlMode {
 		return c
 	}
 	asJSON, run := JSONFlag(c), c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
 		out := a.Out
 		if *asJSON {
-			a.redirect(a.Err)
+			a.redirectOutput(a.Err)
 		}
 		o := a.outcome
 		_, o.Command, _ = strings.Cut(c.CommandPath(), " ")
@@ -132,7 +132,7 @@ func (a *app) withOutcome(c *cobra.Command) *cobra.Command {
 }
 
 // memberError returns an error that names the members on which the command failed, or nil.
-func (o *outcome) memberError() error {
+func (o *commandOutcome) memberError() error {
 	var failed []string
 	for _, m := range o.Members {
 		if !m.OK {
@@ -145,8 +145,8 @@ func (o *outcome) memberError() error {
 	return fmt.Errorf("%s failed on %s", o.Command, strings.Join(failed, ", "))
 }
 
-// record sets the result for a member, replacing an earlier one.
-func (o *outcome) record(result memberOutcome) {
+// setMemberOutcome sets the result for a member, replacing an earlier one.
+func (o *commandOutcome) setMemberOutcome(result memberOutcome) {
 	for i, m := range o.Members {
 		if m.Name == result.Name {
 			o.Members[i] = result
@@ -165,8 +165,8 @@ func (a *app) printOutcome(format string, args ...any) {
 // printMemberOutcome prints and records the result of a request to a member.
 func (a *app) printMemberOutcome(m cluster.Member, ok bool, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	a.outcome.record(memberOutcome{Name: m.Name, OK: ok, Message: text})
-	if !ok && !a.classic {
+	a.outcome.setMemberOutcome(memberOutcome{Name: m.Name, OK: ok, Message: text})
+	if !ok && !a.patronictlMode {
 		text = a.colorize(red, text)
 	}
 	a.printLine("%s", text)
@@ -175,13 +175,13 @@ func (a *app) printMemberOutcome(m cluster.Member, ok bool, format string, args 
 // printDryRun prints and records a line of --dry-run output.
 func (a *app) printDryRun(format string, args ...any) {
 	text := "Would " + fmt.Sprintf(format, args...)
-	a.outcome.Plan = append(a.outcome.Plan, text)
+	a.outcome.DryRunLines = append(a.outcome.DryRunLines, text)
 	a.printLine("%s", text)
 }
 
-// unlessClassic returns err, or nil in classic mode. It is for failures after which patronictl exits with status 0.
-func (a *app) unlessClassic(err error) error {
-	if a.classic {
+// unlessPatronictl returns err, or nil in classic mode. It is for failures after which patronictl exits with status 0.
+func (a *app) unlessPatronictl(err error) error {
+	if a.patronictlMode {
 		return nil
 	}
 	return err

@@ -99,12 +99,12 @@ func (s observedStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 func (f *fixture) root(stdout, stderr io.Writer) *cobra.Command {
 	root := &cobra.Command{Use: "pgregent", SilenceUsage: true, SilenceErrors: true}
 	root.AddCommand(ctl.Commands(ctl.Env{
-		In: strings.NewReader(f.input), Out: stdout, Err: stderr, Terminal: f.terminal,
+		In: strings.NewReader(f.input), Out: stdout, Err: stderr, IsTerminal: f.terminal,
 		Environ: append([]string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"}, f.environ...),
-		Open: func(context.Context, *config.Config) (dcs.Store, error) {
+		OpenDCS: func(context.Context, *config.Config) (dcs.Store, error) {
 			return observedStore{f.server.Open("/service/demo"), f.afterRead}, nil
 		},
-		Client: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+		NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
 	}, false)...)
 	return root
 }

@@ -28,9 +28,9 @@ func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) [
 	return all
 }
 
-// printCaveats prints what the member table does not show: unreachable members, whose rows may be stale, members that
+// printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members that
 // recently left the DCS, and the reason why there is no leader.
-func (s *session) printCaveats(o rest.Overview) {
+func (s *session) printMemberWarnings(o rest.Overview) {
 	a := s.app
 	for _, m := range o.Members {
 		if m.Reachable {
@@ -41,7 +41,7 @@ func (s *session) printCaveats(o rest.Overview) {
 			since = " since " + formatTime(m.LastContact)
 		}
 		consequence := "showing its last state from the DCS"
-		if _, listed := s.state.Member(m.Name); !listed {
+		if _, listed := s.clusterState.Member(m.Name); !listed {
 			consequence = "its DCS key has expired, but it is still in the failsafe list"
 		}
 		a.printNote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
@@ -74,7 +74,7 @@ func (a *app) printGuarantees(o rest.Overview) {
 		members[m.Fence] = append(members[m.Fence], m.Name)
 	}
 	a.printLine("")
-	t.pretty(a.Out, false)
+	t.printPretty(a.Out, false)
 	for _, text := range guarantees {
 		a.printNote(" ", "Guarantee on "+strings.Join(members[text], ", ")+": "+text)
 	}
@@ -82,11 +82,11 @@ func (a *app) printGuarantees(o rest.Overview) {
 	a.printClusterFacts(o)
 }
 
-// overview queries all members and summarizes the cluster. If withEvents is set, it also fetches their event logs.
+// buildOverview queries all members and summarizes the cluster. If withEvents is set, it also fetches their event logs.
 // During a DCS outage it returns the overview of the configured member, which knows more about the outage.
-func (s *session) overview(ctx context.Context, withEvents bool) (rest.Overview, error) {
-	if s.cached != nil {
-		timeout := fallbackTimeout
+func (s *session) buildOverview(ctx context.Context, withEvents bool) (rest.Overview, error) {
+	if s.cachedSnapshot != nil {
+		timeout := memberFallbackTimeout
 		if withEvents {
 			timeout = memberTimeout
 		}
@@ -94,7 +94,7 @@ func (s *session) overview(ctx context.Context, withEvents bool) (rest.Overview,
 		defer cancel()
 		return s.client.Overview(call, s.config.RestAPI.URL())
 	}
-	members := s.state.Known(s.state.Config.FailsafeMode)
+	members := s.clusterState.Known(s.clusterState.Config.FailsafeMode)
 	statuses := s.fetchStatuses(ctx, members)
 	var wg sync.WaitGroup
 	for i, a := range statuses {

@@ -124,10 +124,10 @@ func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r re
 	var stdout, stderr bytes.Buffer
 	root := ctl.Patronictl(ctl.Env{
 		In: input, Out: &stdout, Err: &stderr, Environ: append(into(c.Env), "PATH="+os.Getenv("PATH"), "HOME="+dir),
-		Open: func(_ context.Context, f *config.Config) (dcs.Store, error) {
+		OpenDCS: func(_ context.Context, f *config.Config) (dcs.Store, error) {
 			return server.Open("/service/" + f.Scope), nil
 		},
-		Client: func(*config.Config) (*rest.Client, error) {
+		NewClient: func(*config.Config) (*rest.Client, error) {
 			return rest.NewClient(rest.ClientOptions{Username: "op", Password: "secret"}), nil
 		},
 	})

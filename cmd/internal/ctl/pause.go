@@ -11,26 +11,26 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func (a *app) pause(on bool) *cobra.Command {
+func (a *app) pauseCommand(on bool) *cobra.Command {
 	use, short := "resume", "Leave maintenance mode and enable automatic failover"
 	if on {
 		use, short = "pause", "Enter maintenance mode and disable automatic failover"
 	}
 	var o actionOptions
 	var wait bool
-	c := a.onCluster(use, short, func(ctx context.Context, s *session) error { return s.pause(ctx, on, wait, o.isDryRun) })
+	c := a.newClusterCommand(use, short, func(ctx context.Context, s *session) error { return s.setPaused(ctx, on, wait, o.isDryRun) })
 	c.Flags().BoolVar(&wait, "wait", false, "wait until all members have applied the change")
-	o.dryRunFlag(a, c)
+	o.addDryRunFlag(a, c)
 	return c
 }
 
-func (s *session) pause(ctx context.Context, on, wait, dry bool) error {
+func (s *session) setPaused(ctx context.Context, on, wait, dry bool) error {
 	a := s.app
 	word, state := "resume", "resumed"
 	if on {
 		word, state = "pause", "paused"
 	}
-	if s.state.Config.Pause == on {
+	if s.clusterState.Config.Pause == on {
 		if on {
 			return errors.New("Cluster is already paused")
 		}
@@ -48,8 +48,8 @@ func (s *session) pause(ctx context.Context, on, wait, dry bool) error {
 	if on {
 		value = true
 	}
-	for _, m := range s.leaderFirst() {
-		code, text, err := s.request(ctx, m, http.MethodPatch, "/config", map[string]any{"pause": value}, memberTimeout)
+	for _, m := range s.membersLeaderFirst() {
+		code, text, err := s.callMember(ctx, m, http.MethodPatch, "/config", map[string]any{"pause": value}, memberTimeout)
 		switch {
 		case err != nil:
 			fmt.Fprintf(a.Err, "Member %s is not accessible: %v\n", m.Name, err)
@@ -69,23 +69,23 @@ func (s *session) pause(ctx context.Context, on, wait, dry bool) error {
 // awaitPause waits for every member to publish the requested pause state. patronictl waits for loop_wait. pgregent
 // treats a timeout as an error, so it also allows the key of a failed member to expire.
 func (s *session) awaitPause(ctx context.Context, on bool, word, state string) error {
-	a, limit := s.app, s.state.Config.LoopWait
-	if !a.classic {
-		limit += s.state.Config.TTL
+	a, limit := s.app, s.clusterState.Config.LoopWait
+	if !a.patronictlMode {
+		limit += s.clusterState.Config.TTL
 	}
 	known := map[string]bool{}
-	for _, m := range s.state.Members {
+	for _, m := range s.clusterState.Members {
 		known[m.Name] = m.APIURL != ""
 	}
 	a.printLine("'%s' request sent, waiting until it is recognized by all nodes", word)
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(limit + time.Second); ; {
-		if err := s.read(ctx); err != nil {
+		if err := s.readCluster(ctx); err != nil {
 			return err
 		}
 		var missing []string
-		for _, m := range s.state.Members {
+		for _, m := range s.clusterState.Members {
 			if known[m.Name] && m.Pause != on {
 				missing = append(missing, m.Name)
 			}
@@ -97,7 +97,7 @@ func (s *session) awaitPause(ctx context.Context, on bool, word, state string) e
 		case time.Now().After(end):
 			a.printLine("%s members didn't recognized pause state after %d seconds", strings.Join(missing, ", "),
 				int(limit.Seconds()))
-			return a.unlessClassic(fmt.Errorf("the cluster is %s, but not all members have confirmed it", state))
+			return a.unlessPatronictl(fmt.Errorf("the cluster is %s, but not all members have confirmed it", state))
 		}
 		select {
 		case <-ctx.Done():

@@ -15,7 +15,7 @@ func (s *session) printCurrentProblems(ctx context.Context, o rest.Overview) {
 	includes := func(name string) bool {
 		return slices.ContainsFunc(members, func(m rest.MemberOverview) bool { return m.Name == name })
 	}
-	for _, m := range s.state.Members {
+	for _, m := range s.clusterState.Members {
 		if !includes(m.Name) {
 			members = append(members, rest.MemberOverview{Name: m.Name, Problems: m.Problems})
 		}
@@ -31,10 +31,10 @@ func (s *session) printCurrentProblems(ctx context.Context, o rest.Overview) {
 // printUnlistedProblems prints the problems of the member that the configuration file describes. It is for a member
 // that has no key in the DCS, which may be because it cannot write one.
 func (s *session) printUnlistedProblems(ctx context.Context) {
-	if s.config.Name == "" || s.config.RestAPI.Connect == "" {
+	if s.config.Name == "" || s.config.RestAPI.ConnectAddress == "" {
 		return
 	}
-	call, cancel := context.WithTimeout(ctx, fallbackTimeout)
+	call, cancel := context.WithTimeout(ctx, memberFallbackTimeout)
 	defer cancel()
 	status, err := s.client.Status(call, s.config.RestAPI.URL())
 	if err != nil || status.Pgregent == nil || status.Scope != s.config.Scope {

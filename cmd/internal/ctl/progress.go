@@ -29,7 +29,7 @@ func (s *session) fetchTasks(ctx context.Context, members []cluster.Member) (tas
 
 // printProgress prints the progress of members that are being initialized, cloned or rewound.
 func (s *session) printProgress(ctx context.Context) {
-	busy := slices.DeleteFunc(slices.Clone(s.state.Members), func(m cluster.Member) bool {
+	busy := slices.DeleteFunc(slices.Clone(s.clusterState.Members), func(m cluster.Member) bool {
 		return !slices.Contains([]string{cluster.StateCreatingReplica, cluster.StateInitializing, cluster.StateStopped,
 			cluster.StateCrashed}, m.State)
 	})
@@ -37,7 +37,7 @@ func (s *session) printProgress(ctx context.Context) {
 		if t.progress == nil {
 			continue
 		}
-		s.app.printNote(" Progress on "+t.member+": ", t.describe(s.app.Terminal))
+		s.app.printNote(" Progress on "+t.member+": ", t.describe(s.app.IsTerminal))
 		if t.progress.Failed != "" {
 			s.app.printNote("   Earlier methods failed: ", t.progress.Failed)
 		}
@@ -74,18 +74,18 @@ func (t memberTask) describe(bar bool) string {
 // progressDisplay shows the tasks that a command waits for. On a terminal it redraws one bar per member. Otherwise it
 // prints a line for each new task and for every ten percent. In classic mode it prints nothing.
 type progressDisplay struct {
-	app     *app
-	drawn   int             // lines on the terminal
-	printed map[string]bool // steps that were printed
+	app          *app
+	drawnLines   int             // lines on the terminal
+	printedSteps map[string]bool // steps that were printed
 }
 
 func newProgressDisplay(a *app) *progressDisplay {
-	return &progressDisplay{app: a, printed: map[string]bool{}}
+	return &progressDisplay{app: a, printedSteps: map[string]bool{}}
 }
 
 // show replaces the display with the given tasks.
 func (d *progressDisplay) show(tasks []memberTask) {
-	if d.app.classic {
+	if d.app.patronictlMode {
 		return
 	}
 	d.erase()
@@ -95,18 +95,18 @@ func (d *progressDisplay) show(tasks []memberTask) {
 		switch {
 		case d.app.canRedraw():
 			d.app.printLine("%s: %s", t.member, t.describe(true))
-			d.drawn++
-		case !d.printed[step]:
+			d.drawnLines++
+		case !d.printedSteps[step]:
 			d.app.printLine("%s: %s", t.member, t.describe(false))
-			d.printed[step] = true
+			d.printedSteps[step] = true
 		}
 	}
 }
 
 // erase removes the bars from the terminal. Call it before printing anything else.
 func (d *progressDisplay) erase() {
-	if d.drawn > 0 {
-		fmt.Fprintf(d.app.Out, "\x1b[%dA\r\x1b[J", d.drawn)
-		d.drawn = 0
+	if d.drawnLines > 0 {
+		fmt.Fprintf(d.app.Out, "\x1b[%dA\r\x1b[J", d.drawnLines)
+		d.drawnLines = 0
 	}
 }

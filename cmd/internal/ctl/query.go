@@ -18,12 +18,12 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-func (a *app) dsn() *cobra.Command {
-	var r role
+func (a *app) dsnCommand() *cobra.Command {
+	var r roleFlag
 	var member string
-	c := a.onClusterReadOnly("dsn", "Print the host and port of one member, by default the leader",
+	c := a.newReadOnlyCommand("dsn", "Print the host and port of one member, by default the leader",
 		func(_ context.Context, s *session) error {
-			m, ok, err := s.anyMember(r, member)
+			m, ok, err := s.pickMember(r, member)
 			if err != nil {
 				return err
 			}
@@ -31,40 +31,40 @@ func (a *app) dsn() *cobra.Command {
 			if !ok || host == "" {
 				return errors.New("Can not find a suitable member")
 			}
-			a.result = map[string]any{"member": m.Name, "host": host, "port": port}
+			a.jsonResult = map[string]any{"member": m.Name, "host": host, "port": port}
 			a.printLine("host=%s port=%d", host, port)
 			return nil
 		})
-	r.flag(c, "use a member with this role")
+	r.addFlag(c, "use a member with this role")
 	c.Flags().StringVarP(&member, "member", "m", "", "use the member with this `name`")
 	return a.withJSON(c)
 }
 
 // queryOptions are the options of the query command.
 type queryOptions struct {
-	watch
-	role                                    role
+	watchOptions
+	role                                    roleFlag
 	member, command, file, user, db, format string
 	delimiter                               string
-	ask                                     bool
+	askPassword                             bool
 }
 
-func (a *app) query() *cobra.Command {
+func (a *app) queryCommand() *cobra.Command {
 	var q queryOptions
-	c := a.onClusterReadOnly("query", "Run SQL on one member, by default the leader", func(ctx context.Context, s *session) error {
+	c := a.newReadOnlyCommand("query", "Run SQL on one member, by default the leader", func(ctx context.Context, s *session) error {
 		return s.query(ctx, q)
 	})
-	q.role.flag(c, "use a member with this role")
+	q.role.addFlag(c, "use a member with this role")
 	f := c.Flags()
 	f.StringVarP(&q.member, "member", "m", "", "use the member with this `name`")
 	f.StringVarP(&q.command, "command", "c", "", "`SQL` to run")
 	f.StringVarP(&q.file, "file", "f", "", "read the SQL from this `file` (- for standard input)")
 	f.StringVarP(&q.user, "username", "U", "", "database `user`")
 	f.StringVarP(&q.db, "dbname", "d", "", "database `name`")
-	f.BoolVar(&q.ask, "password", false, "prompt for the password")
-	f.StringVar(&q.format, "format", "tsv", "output `format`: "+formats)
+	f.BoolVar(&q.askPassword, "password", false, "prompt for the password")
+	f.StringVar(&q.format, "format", "tsv", "output `format`: "+outputFormats)
 	f.StringVar(&q.delimiter, "delimiter", "\t", "column separator of the tsv format")
-	q.flags(c)
+	q.addFlags(c)
 	return c
 }
 
@@ -86,14 +86,14 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 		return errors.New("--role and --member are mutually exclusive options")
 	}
 	password := ""
-	if q.ask {
+	if q.askPassword {
 		var err error
 		if password, err = a.readSecret("Password: "); err != nil {
 			return err
 		}
 	}
 	first := true
-	return a.repeat(ctx, q.watch, false, func() error {
+	return a.runRepeatedly(ctx, q.watchOptions, false, func() error {
 		if !first { // roles and addresses change
 			if err := s.refresh(ctx); err != nil && ctx.Err() == nil {
 				fmt.Fprintf(a.Err, "warning: using the last known members: %v\n", err)
@@ -104,7 +104,7 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 		if err != nil { // print the error as a timestamped row, which suits --watch output
 			t = table{rows: [][]any{{time.Now().Format("2006-01-02 15:04:05"), err.Error()}}}
 			tabular := q.format == "tsv" || q.format == "pretty"
-			if !tabular || !a.classic && q.interval() <= 0 {
+			if !tabular || !a.patronictlMode && q.interval() <= 0 {
 				return err
 			}
 		}
@@ -128,7 +128,7 @@ func (a *app) readSecret(question string) (string, error) {
 }
 
 func (s *session) queryOnce(ctx context.Context, q queryOptions, password string) (t table, err error) {
-	m, ok, err := s.anyMember(q.role, q.member)
+	m, ok, err := s.pickMember(q.role, q.member)
 	if err != nil {
 		return t, err
 	}
@@ -144,7 +144,7 @@ func (s *session) queryOnce(ctx context.Context, q queryOptions, password string
 	}
 	dial, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	conn, err := s.connect(dial, m, q.user, password, q.db)
+	conn, err := s.connectPostgres(dial, m, q.user, password, q.db)
 	if err != nil {
 		return t, sqlError(err)
 	}
@@ -158,11 +158,11 @@ func (s *session) queryOnce(ctx context.Context, q queryOptions, password string
 			return t, none
 		}
 	}
-	return run(ctx, conn, q.command)
+	return runSQL(ctx, conn, q.command)
 }
 
-// run executes one or more SQL statements and returns the last result set.
-func run(ctx context.Context, conn *pgconn.PgConn, command string) (t table, err error) {
+// runSQL executes one or more SQL statements and returns the last result set.
+func runSQL(ctx context.Context, conn *pgconn.PgConn, command string) (t table, err error) {
 	results := conn.Exec(ctx, command)
 	for results.NextResult() {
 		r := results.ResultReader()
@@ -217,9 +217,9 @@ func sqlError(err error) error {
 	return fmt.Errorf("ERROR, SQLSTATE: %s", strings.ReplaceAll(err.Error(), "\n", " "))
 }
 
-// connect connects to a member's server at its conn_url. Unspecified settings come from the libpq environment (PGUSER,
+// connectPostgres connects to a member's server at its conn_url. Unspecified settings come from the libpq environment (PGUSER,
 // PGPASSWORD, PGPASSFILE, ...), which keeps passwords off the command line.
-func (s *session) connect(ctx context.Context, m cluster.Member, user, password, database string) (*pgconn.PgConn,
+func (s *session) connectPostgres(ctx context.Context, m cluster.Member, user, password, database string) (*pgconn.PgConn,
 	error) {
 	host, port := m.HostPort()
 	if host == "" {

@@ -40,10 +40,10 @@ func TestUnusableSettings(t *testing.T) {
 		var out, errOut bytes.Buffer
 		env := ctl.Env{In: strings.NewReader(""), Out: &out, Err: &errOut,
 			Environ: []string{"EDITOR=" + editor, "PATH=" + os.Getenv("PATH"), "PATRONICTL_CONFIG_FILE=" + own},
-			Open: func(context.Context, *config.Config) (dcs.Store, error) {
+			OpenDCS: func(context.Context, *config.Config) (dcs.Store, error) {
 				return server.Open("/service/demo"), nil
 			},
-			Client: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
+			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
 		root := ctl.Patronictl(env)
 		if !classic {
 			root = &cobra.Command{SilenceUsage: true, SilenceErrors: true}

@@ -17,10 +17,10 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-func (a *app) reinit() *cobra.Command {
+func (a *app) reinitCommand() *cobra.Command {
 	var o actionOptions
 	var fromLeader, wait bool
-	c := a.onMembers("reinit", "Reinitialize replicas from a new base backup",
+	c := a.newMembersCommand("reinit", "Reinitialize replicas from a new base backup",
 		func(ctx context.Context, s *session, names []string) error {
 			members, err := s.selectMembers(names, "replica", o.force || o.isDryRun, "reinitialize")
 			if err != nil {
@@ -41,7 +41,7 @@ func (a *app) reinit() *cobra.Command {
 			}
 			var started []cluster.Member
 			for _, m := range members {
-				if s.reinitOne(ctx, m, o.force, fromLeader) {
+				if s.reinitMember(ctx, m, o.force, fromLeader) {
 					started = append(started, m)
 				}
 			}
@@ -52,16 +52,16 @@ func (a *app) reinit() *cobra.Command {
 		})
 	c.Flags().BoolVar(&fromLeader, "from-leader", false, "clone the leader even if another member is tagged clonefrom")
 	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show the progress")
-	o.flags(a, c)
+	o.addFlags(a, c)
 	return c
 }
 
-func (s *session) reinitOne(ctx context.Context, m cluster.Member, force, fromLeader bool) bool {
+func (s *session) reinitMember(ctx context.Context, m cluster.Member, force, fromLeader bool) bool {
 	a := s.app
 	for again := force; ; {
-		code, text, err := s.request(ctx, m, http.MethodPost, "/reinitialize",
+		code, text, err := s.callMember(ctx, m, http.MethodPost, "/reinitialize",
 			map[string]any{"force": again, "from_leader": fromLeader}, memberTimeout)
-		if a.report("reinitialize", m, code, text, err) {
+		if a.printResponse("reinitialize", m, code, text, err) {
 			return true
 		}
 		if force || !strings.HasSuffix(text, " already in progress") {
@@ -94,7 +94,7 @@ func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) err
 		}
 		var tasks []memberTask
 		members = slices.DeleteFunc(members, func(m cluster.Member) bool {
-			_, text, err := s.request(ctx, m, http.MethodGet, "/patroni", nil, memberTimeout)
+			_, text, err := s.callMember(ctx, m, http.MethodGet, "/patroni", nil, memberTimeout)
 			var body struct {
 				State    string `json:"state"`
 				Pgregent *struct {
@@ -116,7 +116,7 @@ func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) err
 			if body.Pgregent != nil {
 				for _, problem := range body.Pgregent.Problems {
 					if strings.HasPrefix(problem, api.ReinitDropped) {
-						s.app.outcome.record(memberOutcome{Name: m.Name, Message: problem})
+						s.app.outcome.setMemberOutcome(memberOutcome{Name: m.Name, Message: problem})
 						dropped = append(dropped, fmt.Errorf("%s: %s", m.Name, problem))
 						return true
 					}

@@ -17,42 +17,44 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// record is a rest.DecisionRecord with the inputs of the decision.
-type record struct {
+// decisionRecord is a rest.DecisionRecord with the inputs of the decision.
+type decisionRecord struct {
 	rest.DecisionRecord
 	View   *policy.View   `json:"view"`
 	Config *policy.Config `json:"config"`
 }
 
-func (r record) input() policy.Input { return policy.Input{View: *r.View, Config: r.Config} }
+func (r decisionRecord) policyInput() policy.Input {
+	return policy.Input{View: *r.View, Config: r.Config}
+}
 
 // member returns the name of the member that made the decision.
-func (r record) member() string { return r.View.Self.Name }
+func (r decisionRecord) member() string { return r.View.Self.Name }
 
-// recorded returns the recorded decision in the format of policy.Decision.String.
-func (r record) recorded() string {
+// recordedDecision returns the recorded decision in the format of policy.Decision.String.
+func (r decisionRecord) recordedDecision() string {
 	return strings.Join(append([]string{r.Reason + ": " + r.Detail}, r.Actions...), "\n  ")
 }
 
-// replay returns the command that reruns the policy on recorded inputs.
-func (a *app) replay() *cobra.Command {
+// replayCommand returns the command that reruns the policy on recorded inputs.
+func (a *app) replayCommand() *cobra.Command {
 	var scenario, from, to string
-	c := &cobra.Command{Use: "replay FILE...", Args: cobra.MinimumNArgs(1), Hidden: a.classic,
+	c := &cobra.Command{Use: "replay FILE...", Args: cobra.MinimumNArgs(1), Hidden: a.patronictlMode,
 		Short: "Replay recorded HA decisions and show those that this version makes differently"}
 	c.RunE = func(_ *cobra.Command, files []string) error {
-		records, err := a.records(files)
+		records, err := a.readDecisionRecords(files)
 		if err != nil {
 			return err
 		}
-		if records, err = within(records, from, to); err != nil {
+		if records, err = recordsBetween(records, from, to); err != nil {
 			return err
 		}
-		others := a.compare(records)
+		others := a.replayAndCompare(records)
 		if scenario == "" {
 			return nil
 		}
 		if from == "" && to == "" {
-			records = incident(records, others)
+			records = selectScenarioRecords(records, others)
 		}
 		return a.writeScenario(scenario, records)
 	}
@@ -77,32 +79,32 @@ type replayDifference struct {
 	Replayed string    `json:"replayed"`
 }
 
-// records reads saved responses of GET /decisions and returns the records in time order.
-func (a *app) records(files []string) (all []record, err error) {
+// readDecisionRecords reads saved responses of GET /decisions and returns the records in time order.
+func (a *app) readDecisionRecords(files []string) (all []decisionRecord, err error) {
 	for _, file := range files {
 		b, err := a.readInput(file)
 		if err != nil {
 			return nil, err
 		}
-		var selected []record
+		var selected []decisionRecord
 		if err := json.Unmarshal(b, &selected); err != nil {
 			return nil, fmt.Errorf("%s is not a response of GET /decisions: %w", file, err)
 		}
 		all = append(all, selected...)
 	}
-	all = slices.DeleteFunc(all, func(r record) bool { return r.View == nil })
+	all = slices.DeleteFunc(all, func(r decisionRecord) bool { return r.View == nil })
 	if len(all) == 0 {
 		return nil, fmt.Errorf("no decision records with inputs were found in %s", strings.Join(files, ", "))
 	}
-	slices.SortStableFunc(all, func(a, b record) int {
+	slices.SortStableFunc(all, func(a, b decisionRecord) int {
 		return cmp.Or(a.At.Compare(b.At), strings.Compare(a.member(), b.member()))
 	})
 	// Records repeat if several files come from the same member.
-	return slices.CompactFunc(all, func(a, b record) bool { return a.At.Equal(b.At) && a.member() == b.member() }), nil
+	return slices.CompactFunc(all, func(a, b decisionRecord) bool { return a.At.Equal(b.At) && a.member() == b.member() }), nil
 }
 
-// within returns the records between from and to, inclusive. An empty bound is open.
-func within(records []record, from, to string) ([]record, error) {
+// recordsBetween returns the records between from and to, inclusive. An empty bound is open.
+func recordsBetween(records []decisionRecord, from, to string) ([]decisionRecord, error) {
 	first, last := records[0].At, records[len(records)-1].At
 	for _, bound := range []struct {
 		text  string
@@ -115,7 +117,7 @@ func within(records []record, from, to string) ([]record, error) {
 		if err != nil {
 			return nil, usageError{err}
 		}
-		records = slices.DeleteFunc(records, func(r record) bool { return r.At.Compare(at) == bound.other })
+		records = slices.DeleteFunc(records, func(r decisionRecord) bool { return r.At.Compare(at) == bound.other })
 	}
 	if len(records) == 0 {
 		return nil, fmt.Errorf("no decisions in that time range; the records are from %s to %s", formatTime(first), formatTime(last))
@@ -138,22 +140,22 @@ func parseTime(text string) (time.Time, error) {
 	return at, nil
 }
 
-// compare reruns the policy on each record, prints the decisions that differ, and returns their indexes. It compares
+// replayAndCompare reruns the policy on each record, prints the decisions that differ, and returns their indexes. It compares
 // reasons and actions but not the detail text, which may have been reworded.
-func (a *app) compare(records []record) (others []int) {
+func (a *app) replayAndCompare(records []decisionRecord) (others []int) {
 	var text strings.Builder
 	members := map[string]bool{}
 	result := replayResult{Decisions: len(records), Differences: []replayDifference{}}
 	for i, r := range records {
 		members[r.member()] = true
-		if now := r.input().Decide(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
+		if now := r.policyInput().Decide(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
 			others = append(others, i)
-			result.Differences = append(result.Differences, replayDifference{r.At, r.member(), r.recorded(), now.String()})
-			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", formatTime(r.At), r.member(), r.recorded(),
-				indented(now))
+			result.Differences = append(result.Differences, replayDifference{r.At, r.member(), r.recordedDecision(), now.String()})
+			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", formatTime(r.At), r.member(), r.recordedDecision(),
+				formatDecisionIndented(now))
 		}
 	}
-	a.result = result
+	a.jsonResult = result
 	verdict := "this version makes the same decisions"
 	if len(others) > 0 {
 		verdict = fmt.Sprintf("this version makes %d of them differently", len(others))
@@ -171,17 +173,19 @@ func actionsOf(d policy.Decision) (names []string) {
 	return names
 }
 
-func indented(d policy.Decision) string { return strings.ReplaceAll(d.String(), "\n", "\n  ") }
+func formatDecisionIndented(d policy.Decision) string {
+	return strings.ReplaceAll(d.String(), "\n", "\n  ")
+}
 
-// incident selects the records for a scenario: the range of decisions that differ or, if none do, the last operation of
+// selectScenarioRecords selects the records for a scenario: the range of decisions that differ or, if none do, the last operation of
 // any member. The preceding record is included for context.
-func incident(records []record, others []int) []record {
+func selectScenarioRecords(records []decisionRecord, others []int) []decisionRecord {
 	if len(others) > 0 {
 		return records[max(others[0]-1, 0) : others[len(others)-1]+1]
 	}
 	for i, r := range slices.Backward(records) {
 		if r.Operation != nil {
-			first := slices.IndexFunc(records, func(b record) bool { return !b.At.Before(r.Operation.Began) })
+			first := slices.IndexFunc(records, func(b decisionRecord) bool { return !b.At.Before(r.Operation.Began) })
 			return records[max(min(first, i)-1, 0) : i+1]
 		}
 	}
@@ -189,13 +193,13 @@ func incident(records []record, others []int) []record {
 }
 
 // writeScenario writes the records as a policy test scenario that expects this version's decisions.
-func (a *app) writeScenario(file string, records []record) error {
+func (a *app) writeScenario(file string, records []decisionRecord) error {
 	var text strings.Builder
 	last, began := map[string]policy.Input{}, records[0].At
 	fmt.Fprintf(&text, "# Decisions recorded on %s. Describe here what happened and what should have happened.\n",
 		formatTime(began))
 	for _, r := range records {
-		q, now := r.input(), r.input().Decide()
+		q, now := r.policyInput(), r.policyInput().Decide()
 		changes, err := q.Diff(last[r.member()])
 		if err != nil {
 			return err

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/bundle"
 )
 
-// supportBundle returns the command that writes a support bundle.
-func (a *app) supportBundle() *cobra.Command {
+// supportBundleCommand returns the command that writes a support bundle.
+func (a *app) supportBundleCommand() *cobra.Command {
 	var output string
 	var logs []string
 	var timeout time.Duration
@@ -31,7 +31,7 @@ func (a *app) supportBundle() *cobra.Command {
 				return err
 			}
 			return a.writeBundle(ctx, output, bundle.Input{
-				Version: a.Version, Config: s.config, Environ: a.Environ, Facts: facts, Client: s.client, Logs: logs,
+				Version: a.Version, Config: s.config, Environ: a.Environ, Facts: facts, Client: s.client, ExtraLogFiles: logs,
 			})
 		},
 	}

@@ -15,40 +15,40 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// roles returns the values accepted by --role.
-func roles() []string {
+// roleFlagValues returns the values accepted by --role.
+func roleFlagValues() []string {
 	return []string{"leader", "primary", "standby-leader", "replica", "standby", "any"}
 }
 
-// role is the value of the --role flag.
-type role string
+// roleFlag is the value of the --role flag.
+type roleFlag string
 
 // Set implements pflag.Value.
-func (r *role) Set(s string) error {
-	if !slices.Contains(roles(), s) {
-		return fmt.Errorf("expected one of %s", strings.Join(roles(), ", "))
+func (r *roleFlag) Set(s string) error {
+	if !slices.Contains(roleFlagValues(), s) {
+		return fmt.Errorf("expected one of %s", strings.Join(roleFlagValues(), ", "))
 	}
-	*r = role(s)
+	*r = roleFlag(s)
 	return nil
 }
 
 // String implements pflag.Value.
-func (r *role) String() string { return string(*r) }
+func (r *roleFlag) String() string { return string(*r) }
 
 // Type implements pflag.Value.
-func (*role) Type() string { return "role" }
+func (*roleFlag) Type() string { return "role" }
 
-func (r *role) flag(c *cobra.Command, what string) {
-	c.Flags().VarP(r, "role", "r", what+": "+strings.Join(roles(), ", "))
-	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions(roles(), cobra.ShellCompDirectiveNoFileComp))
+func (r *roleFlag) addFlag(c *cobra.Command, what string) {
+	c.Flags().VarP(r, "role", "r", what+": "+strings.Join(roleFlagValues(), ", "))
+	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions(roleFlagValues(), cobra.ShellCompDirectiveNoFileComp))
 }
 
-// withRole returns the members that have role r. "leader" matches the holder of the leader lock; "primary" and
+// membersWithRole returns the members that have role r. "leader" matches the holder of the leader lock; "primary" and
 // "standby-leader" also check the role that it publishes.
-func (s *session) withRole(r role) []cluster.Member {
+func (s *session) membersWithRole(r roleFlag) []cluster.Member {
 	var out []cluster.Member
-	for _, m := range s.state.Members {
-		matches := m.Name == s.state.Leader.Name
+	for _, m := range s.clusterState.Members {
+		matches := m.Name == s.clusterState.Leader.Name
 		switch r {
 		case "leader":
 		case "primary":
@@ -67,8 +67,8 @@ func (s *session) withRole(r role) []cluster.Member {
 	return out
 }
 
-// anyMember returns the named member, or the first member with role r. The default is the leader.
-func (s *session) anyMember(r role, name string) (cluster.Member, bool, error) {
+// pickMember returns the named member, or the first member with role r. The default is the leader.
+func (s *session) pickMember(r roleFlag, name string) (cluster.Member, bool, error) {
 	switch {
 	case name != "" && r != "":
 		return cluster.Member{}, false, fmt.Errorf("--role and --member are mutually exclusive options")
@@ -77,7 +77,7 @@ func (s *session) anyMember(r role, name string) (cluster.Member, bool, error) {
 	case r == "":
 		r = "leader"
 	}
-	for _, m := range s.withRole(r) {
+	for _, m := range s.membersWithRole(r) {
 		if name == "" || m.Name == name {
 			return m, true, nil
 		}
@@ -87,8 +87,8 @@ func (s *session) anyMember(r role, name string) (cluster.Member, bool, error) {
 
 // selectMembers prints the cluster and returns the members that a command applies to: the named ones, or all with role
 // r. A reinitialization never defaults to all members; without force, it prompts for one.
-func (s *session) selectMembers(names []string, r role, force bool, action string) ([]cluster.Member, error) {
-	candidates := s.withRole(r)
+func (s *session) selectMembers(names []string, r roleFlag, force bool, action string) ([]cluster.Member, error) {
+	candidates := s.membersWithRole(r)
 	known := namesOf(candidates)
 	if len(names) == 0 && len(known) == 0 {
 		return nil, fmt.Errorf("%s cluster doesn't have any members", s.config.Scope)
@@ -99,7 +99,7 @@ func (s *session) selectMembers(names []string, r role, force bool, action strin
 	switch {
 	case len(names) > 0:
 		for _, n := range names {
-			if _, ok := s.state.Member(n); !ok {
+			if _, ok := s.clusterState.Member(n); !ok {
 				return nil, fmt.Errorf("%s is not a member of cluster", n)
 			}
 		}
@@ -115,7 +115,7 @@ func (s *session) selectMembers(names []string, r role, force bool, action strin
 	case action != "reinitialize":
 		names = known
 	case !force:
-		n, err := s.app.ask(fmt.Sprintf("Which member do you want to %s [%s]?", action, strings.Join(known, ", ")), "")
+		n, err := s.app.promptWithDefault(fmt.Sprintf("Which member do you want to %s [%s]?", action, strings.Join(known, ", ")), "")
 		if err != nil {
 			return nil, err
 		}
@@ -123,7 +123,7 @@ func (s *session) selectMembers(names []string, r role, force bool, action strin
 			return nil, fmt.Errorf("%s is not a member of cluster", n)
 		}
 		names = []string{n}
-	case !s.app.classic:
+	case !s.app.patronictlMode:
 		return nil, usageError{fmt.Errorf("specify the members to reinitialize; the replicas are %s", strings.Join(known, ", "))}
 	}
 	return slices.DeleteFunc(candidates, func(m cluster.Member) bool { return !slices.Contains(names, m.Name) }), nil
@@ -154,8 +154,8 @@ func (a *app) confirmAction(force bool, members []cluster.Member, action string,
 	return a.confirmOrAbort(question, "Aborted "+what)
 }
 
-// request calls a member's REST API at the host of its api_url.
-func (s *session) request(ctx context.Context, m cluster.Member, method, path string, body any,
+// callMember calls a member's REST API at the host of its api_url.
+func (s *session) callMember(ctx context.Context, m cluster.Member, method, path string, body any,
 	timeout time.Duration) (code int, text string, err error) {
 	if m.APIURL == "" {
 		return 0, "", fmt.Errorf("member %s has no api_url in the DCS", m.Name)
@@ -180,13 +180,13 @@ func (s *session) request(ctx context.Context, m cluster.Member, method, path st
 	return code, text, err
 }
 
-// leaderFirst returns the members that publish an api_url, starting with the leader.
-func (s *session) leaderFirst() []cluster.Member {
+// membersLeaderFirst returns the members that publish an api_url, starting with the leader.
+func (s *session) membersLeaderFirst() []cluster.Member {
 	var out []cluster.Member
-	for _, m := range s.state.Members {
+	for _, m := range s.clusterState.Members {
 		switch {
 		case m.APIURL == "":
-		case m.Name == s.state.Leader.Name:
+		case m.Name == s.clusterState.Leader.Name:
 			out = append([]cluster.Member{m}, out...)
 		default:
 			out = append(out, m)
@@ -195,17 +195,17 @@ func (s *session) leaderFirst() []cluster.Member {
 	return out
 }
 
-// report prints a member's response as patronictl does and reports whether the request succeeded.
-func (a *app) report(action string, m cluster.Member, code int, text string, err error) bool {
+// printResponse prints a member's response as patronictl does and reports whether the request succeeded.
+func (a *app) printResponse(action string, m cluster.Member, code int, text string, err error) bool {
 	if err != nil || code >= http.StatusBadRequest {
-		a.failed(action, m, code, text, err)
+		a.printFailure(action, m, code, text, err)
 		return false
 	}
 	a.printMemberOutcome(m, true, "Success: %s for member %s", action, m.Name)
 	return true
 }
 
-func (a *app) failed(action string, m cluster.Member, code int, text string, err error) {
+func (a *app) printFailure(action string, m cluster.Member, code int, text string, err error) {
 	if err != nil {
 		a.printMemberOutcome(m, false, "Failed: %s for member %s, %v", action, m.Name, err)
 		return

@@ -11,17 +11,17 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 )
 
-// onCluster returns a command of the form "NAME [CLUSTER]".
-func (a *app) onCluster(use, short string, f func(context.Context, *session) error) *cobra.Command {
-	return forCluster(use, short, a.eachCluster, f)
+// newClusterCommand returns a command of the form "NAME [CLUSTER]".
+func (a *app) newClusterCommand(use, short string, f func(context.Context, *session) error) *cobra.Command {
+	return newPerClusterCommand(use, short, a.forEachCluster, f)
 }
 
-// onClusterReadOnly is like onCluster for a read-only command. See openReadOnly.
-func (a *app) onClusterReadOnly(use, short string, f func(context.Context, *session) error) *cobra.Command {
-	return forCluster(use, short, a.eachClusterReadOnly, f)
+// newReadOnlyCommand is like onCluster for a read-only command. See openReadOnly.
+func (a *app) newReadOnlyCommand(use, short string, f func(context.Context, *session) error) *cobra.Command {
+	return newPerClusterCommand(use, short, a.forEachClusterReadOnly, f)
 }
 
-func forCluster(use, short string, each func(context.Context, []string, func(*session) error) error,
+func newPerClusterCommand(use, short string, each func(context.Context, []string, func(*session) error) error,
 	f func(context.Context, *session) error) *cobra.Command {
 	return &cobra.Command{Use: use + " [CLUSTER]", Short: short, Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -29,17 +29,17 @@ func forCluster(use, short string, each func(context.Context, []string, func(*se
 		}}
 }
 
-// eachCluster calls f with a session for each named cluster, or for the configured cluster if names is empty.
-func (a *app) eachCluster(ctx context.Context, names []string, f func(*session) error) error {
-	return a.each(names, func(s *session) error { return s.open(ctx) }, f)
+// forEachCluster calls f with a session for each named cluster, or for the configured cluster if names is empty.
+func (a *app) forEachCluster(ctx context.Context, names []string, f func(*session) error) error {
+	return a.forEachSession(names, func(s *session) error { return s.open(ctx) }, f)
 }
 
-// eachClusterReadOnly is like eachCluster for a read-only command. See openReadOnly.
-func (a *app) eachClusterReadOnly(ctx context.Context, names []string, f func(*session) error) error {
-	return a.each(names, func(s *session) error { return s.openReadOnly(ctx) }, f)
+// forEachClusterReadOnly is like eachCluster for a read-only command. See openReadOnly.
+func (a *app) forEachClusterReadOnly(ctx context.Context, names []string, f func(*session) error) error {
+	return a.forEachSession(names, func(s *session) error { return s.openReadOnly(ctx) }, f)
 }
 
-func (a *app) each(names []string, open, f func(*session) error) error {
+func (a *app) forEachSession(names []string, open, f func(*session) error) error {
 	if len(names) == 0 {
 		names = []string{""}
 	}
@@ -54,7 +54,7 @@ func (a *app) each(names []string, open, f func(*session) error) error {
 		err = f(s)
 		s.close()
 		a.outcome.Cluster = s.config.Scope
-		a.outcome.Leader = s.state.Leader.Name
+		a.outcome.Leader = s.clusterState.Leader.Name
 		if err != nil {
 			return err
 		}
@@ -64,20 +64,20 @@ func (a *app) each(names []string, open, f func(*session) error) error {
 
 // Timeouts of read-only commands.
 const (
-	fallbackDelay   = time.Second     // wait for the DCS before trying a member
-	fallbackTimeout = time.Second     // wait for that member
-	readOnlyTimeout = 3 * time.Second // total wait for the DCS, which may be electing a leader
+	memberFallbackDelay   = time.Second     // wait for the DCS before trying a member
+	memberFallbackTimeout = time.Second     // wait for that member
+	readOnlyTimeout       = 3 * time.Second // total wait for the DCS, which may be electing a leader
 )
 
 // openReadOnly reads the cluster for a read-only command. If the DCS is unreachable, it falls back on the cached copy
 // of the member that the configuration file describes and sets s.cached. Classic mode waits for the DCS, as patronictl
 // does.
 func (s *session) openReadOnly(ctx context.Context) error {
-	if s.app.classic {
+	if s.app.patronictlMode {
 		return s.open(ctx)
 	}
 	call, stop := context.WithTimeout(ctx, readOnlyTimeout)
-	if s.config.RestAPI.Connect == "" {
+	if s.config.RestAPI.ConnectAddress == "" {
 		defer stop()
 		err := s.open(call)
 		if err != nil && call.Err() != nil {
@@ -96,9 +96,9 @@ func (s *session) openReadOnly(ctx context.Context) error {
 			return nil
 		}
 		opened <- err
-	case <-time.After(fallbackDelay):
+	case <-time.After(memberFallbackDelay):
 	}
-	limited, cancel := context.WithTimeout(ctx, fallbackTimeout)
+	limited, cancel := context.WithTimeout(ctx, memberFallbackTimeout)
 	defer cancel()
 	cached, memberErr := s.client.DCSSnapshot(limited, s.config.RestAPI.URL())
 	if memberErr == nil {
@@ -108,8 +108,8 @@ func (s *session) openReadOnly(ctx context.Context) error {
 				try.close()
 			}
 		}()
-		s.cached, s.snap = &cached, cached.Snapshot()
-		s.state = dcsstate.Decode(s.snap)
+		s.cachedSnapshot, s.snap = &cached, cached.Snapshot()
+		s.clusterState = dcsstate.Decode(s.snap)
 		fmt.Fprintf(s.app.Err, "warning: the DCS is unreachable; showing the state that %s read from it at %s\n", cached.By,
 			formatTime(cached.At))
 		if cached.Error != "" {
@@ -133,7 +133,7 @@ func (s *session) refresh(ctx context.Context) error {
 	if s.store != nil {
 		call, cancel := context.WithTimeout(ctx, readOnlyTimeout)
 		defer cancel()
-		return s.read(call)
+		return s.readCluster(call)
 	}
 	next := session{app: s.app, config: s.config, client: s.client}
 	if err := next.openReadOnly(ctx); err != nil {

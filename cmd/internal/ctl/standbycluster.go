@@ -14,12 +14,12 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// demoteCluster returns the command that turns a cluster into a standby cluster.
-func (a *app) demoteCluster() *cobra.Command {
+// demoteClusterCommand returns the command that turns a cluster into a standby cluster.
+func (a *app) demoteClusterCommand() *cobra.Command {
 	var o actionOptions
 	var host, restore, slot, next string
 	var port int
-	c := a.onCluster("demote-cluster", "Convert the cluster to a standby cluster of another one",
+	c := a.newClusterCommand("demote-cluster", "Convert the cluster to a standby cluster of another one",
 		func(ctx context.Context, s *session) error {
 			section := map[string]any{}
 			for key, v := range map[string]string{"host": host, "restore_command": restore, "primary_slot_name": slot} {
@@ -31,50 +31,50 @@ func (a *app) demoteCluster() *cobra.Command {
 				section["port"] = port
 			}
 			if next != "" {
-				return s.swap(ctx, o, next, section)
+				return s.swapClusterRoles(ctx, o, next, section)
 			}
 			if host == "" && port == 0 && restore == "" {
 				return errors.New("At least --host, --port or --restore-command should be specified")
 			}
-			return s.changeRole(ctx, o, section)
+			return s.changeClusterRole(ctx, o, section)
 		})
 	c.Flags().StringVar(&host, "host", "", "comma-separated `hosts` of the remote cluster")
 	c.Flags().IntVar(&port, "port", 0, "`port` of the remote cluster")
 	c.Flags().StringVar(&restore, "restore-command", "", "`command` that fetches WAL from the remote cluster's archive")
 	c.Flags().StringVar(&slot, "primary-slot-name", "", "replication `slot` to use on the remote primary")
-	if !a.classic {
+	if !a.patronictlMode {
 		c.Flags().StringVar(&next, "promote", "", "also promote the standby cluster that this configuration `file` describes")
 	}
-	o.flags(a, c)
+	o.addFlags(a, c)
 	return c
 }
 
-// promoteCluster returns the command that turns a standby cluster into a primary cluster.
-func (a *app) promoteCluster() *cobra.Command {
+// promoteClusterCommand returns the command that turns a standby cluster into a primary cluster.
+func (a *app) promoteClusterCommand() *cobra.Command {
 	var o actionOptions
-	c := a.onCluster("promote-cluster", "Promote a standby cluster so that it accepts writes",
-		func(ctx context.Context, s *session) error { return s.changeRole(ctx, o, nil) })
-	o.flags(a, c)
+	c := a.newClusterCommand("promote-cluster", "Promote a standby cluster so that it accepts writes",
+		func(ctx context.Context, s *session) error { return s.changeClusterRole(ctx, o, nil) })
+	o.addFlags(a, c)
 	return c
 }
 
 // roleChange holds patronictl's wording and the leader's target role for a cluster demotion or promotion.
-type roleChange struct{ verb, done, noun, role string }
+type roleChange struct{ verb, pastTense, noun, targetRole string }
 
-// changeRole writes the standby_cluster section, or removes it if section is nil, and waits until the leader has its
+// changeClusterRole writes the standby_cluster section, or removes it if section is nil, and waits until the leader has its
 // new role.
-func (s *session) changeRole(ctx context.Context, o actionOptions, section map[string]any) error {
-	a, name, leader := s.app, s.config.Scope, s.state.Leader.Name
+func (s *session) changeClusterRole(ctx context.Context, o actionOptions, section map[string]any) error {
+	a, name, leader := s.app, s.config.Scope, s.clusterState.Leader.Name
 	r := roleChange{"promote", "promoted", "promotion", cluster.RolePrimary}
 	var value any
 	if section != nil {
 		r, value = roleChange{"demote", "demoted", "demotion", cluster.RoleStandbyLeader}, section
 	}
-	m, _ := s.state.Member(leader)
+	m, _ := s.clusterState.Member(leader)
 	switch {
 	case leader == "":
 		return fmt.Errorf("Cluster has no leader, %s is not possible", r.noun)
-	case m.Role == r.role:
+	case m.Role == r.targetRole:
 		return errors.New("Cluster is already in the required state")
 	case section != nil && s.pointsToOwnMember(section):
 		return errors.New("the address belongs to a member of this cluster, which cannot follow itself")
@@ -84,13 +84,13 @@ func (s *session) changeRole(ctx context.Context, o actionOptions, section map[s
 		if err := s.printMembers(false, "pretty"); err != nil {
 			return err
 		}
-		if !a.classic && section != nil { // for a promotion, printMembers has already shown the risk
+		if !a.patronictlMode && section != nil { // for a promotion, printMembers has already shown the risk
 			s.printDemotionRisk(ctx, m)
 		}
 	}
 	if o.isDryRun {
 		a.printDryRun("set %s in the dynamic configuration, making %s the %s",
-			cluster.JSON(map[string]any{"standby_cluster": value}), leader, strings.ReplaceAll(r.role, "_", " "))
+			cluster.JSON(map[string]any{"standby_cluster": value}), leader, strings.ReplaceAll(r.targetRole, "_", " "))
 		return nil
 	}
 	if !o.force {
@@ -99,7 +99,7 @@ func (s *session) changeRole(ctx context.Context, o actionOptions, section map[s
 			return err
 		}
 	}
-	code, text, err := s.request(ctx, m, http.MethodPatch, "/config", map[string]any{"standby_cluster": value},
+	code, text, err := s.callMember(ctx, m, http.MethodPatch, "/config", map[string]any{"standby_cluster": value},
 		memberTimeout)
 	if err == nil && code != http.StatusOK {
 		err = fmt.Errorf("/config PATCH status code=%d, (%s)", code, text)
@@ -116,7 +116,7 @@ func (s *session) changeRole(ctx context.Context, o actionOptions, section map[s
 // pointsToOwnMember reports whether the section points to a member of this cluster.
 func (s *session) pointsToOwnMember(section map[string]any) bool {
 	to := cluster.ParseDynamic(map[string]any{"standby_cluster": section}).Remote
-	return slices.ContainsFunc(s.state.Members, func(m cluster.Member) bool {
+	return slices.ContainsFunc(s.clusterState.Members, func(m cluster.Member) bool {
 		host, port := m.HostPort()
 		return port == to.Port && slices.Contains(strings.Split(to.Host, ","), host)
 	})
@@ -126,7 +126,7 @@ func (s *session) pointsToOwnMember(section map[string]any) bool {
 func (s *session) printDemotionRisk(ctx context.Context, leader cluster.Member) {
 	at := s.fetchStatuses(ctx, []cluster.Member{leader})[0]
 	remoteStandbys := slices.DeleteFunc(slices.Clone(at.Status.Streams), func(name string) bool {
-		_, member := s.state.Member(name)
+		_, member := s.clusterState.Member(name)
 		return member
 	})
 	if at.Err == nil && len(remoteStandbys) == 0 {
@@ -150,31 +150,31 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 	progress := newProgressDisplay(a)
 	defer progress.erase()
 	for end, nextReport := time.Now().Add(roleChangeTimeout), time.Now().Add(time.Second); ; {
-		if err := s.read(ctx); err != nil {
+		if err := s.readCluster(ctx); err != nil {
 			return err
 		}
-		leaderName := s.state.Leader.Name
-		m, _ := s.state.Member(leaderName)
-		old, _ := s.state.Member(before)
-		if leaderName != "" && m.Role == r.role && m.State == cluster.StateRunning &&
-			(r.role == cluster.RolePrimary || old.State == cluster.StateRunning) {
+		leaderName := s.clusterState.Leader.Name
+		m, _ := s.clusterState.Member(leaderName)
+		old, _ := s.clusterState.Member(before)
+		if leaderName != "" && m.Role == r.targetRole && m.State == cluster.StateRunning &&
+			(r.targetRole == cluster.RolePrimary || old.State == cluster.StateRunning) {
 			progress.erase()
-			a.printOutcome("%s cluster is successfully %s", time.Now().Format(layout), r.done)
+			a.printOutcome("%s cluster is successfully %s", time.Now().Format(layout), r.pastTense)
 			return nil
 		}
 		if now := time.Now(); now.After(end) {
 			return fmt.Errorf("the cluster is not %s after %v, but the configuration change remains in effect; "+
-				"see pgregent list", r.done, roleChangeTimeout)
+				"see pgregent list", r.pastTense, roleChangeTimeout)
 		} else if now.After(nextReport) {
 			nextReport = now.Add(time.Second)
 			text := fmt.Sprintf("%s cluster is unlocked: %s, leader role: %s, leader state: %s", now.Format(layout),
-				title(fmt.Sprint(leaderName == "")), m.Role, m.State)
-			if r.role != cluster.RolePrimary && leaderName != "" && leaderName != before && old.State != "" {
+				roleTitle(fmt.Sprint(leaderName == "")), m.Role, m.State)
+			if r.targetRole != cluster.RolePrimary && leaderName != "" && leaderName != before && old.State != "" {
 				text += ", previous leader state: '" + old.State + "'"
 			}
 			progress.erase()
 			a.printLine("%s", text)
-			if !a.classic && old.Name != "" { // it may have to be rewound or cloned
+			if !a.patronictlMode && old.Name != "" { // it may have to be rewound or cloned
 				call, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
 				progress.show(s.fetchTasks(call, []cluster.Member{old}))
 				cancel()

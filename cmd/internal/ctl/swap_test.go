@@ -25,10 +25,10 @@ func TestWhyCannotTakeOver(t *testing.T) {
 		"cut off":        {func(c *cluster.Cluster) { c.Members[0].Remote.UnreachableSince = time.Now() }, "cannot reach"},
 		"primary leader": {func(c *cluster.Cluster) { c.Members[0].Role = cluster.RolePrimary }, "no running standby leader"},
 	} {
-		next := session{state: cluster.Cluster{Initialize: from.Initialize, Leader: cluster.Leader{Name: "a"},
+		next := session{clusterState: cluster.Cluster{Initialize: from.Initialize, Leader: cluster.Leader{Name: "a"},
 			Members: []cluster.Member{{Name: "a", Role: cluster.RoleStandbyLeader, State: cluster.StateRunning}},
 			Config:  cluster.Config{Dynamic: cluster.Dynamic{StandbyCluster: true}}}}
-		c.change(&next.state)
+		c.change(&next.clusterState)
 		if why := next.whyCannotTakeOver(from); c.why == "" {
 			require.Empty(t, why, name)
 		} else {

@@ -13,21 +13,21 @@ import (
 
 // table is tabular output that can be printed in any of patronictl's formats.
 type table struct {
-	title        string // for the pretty format, which then omits the first column (the cluster name)
-	columns      []string
-	rows         [][]any
-	rightAligned []string // right-aligned columns
+	title               string // for the pretty format, which then omits the first column (the cluster name)
+	columns             []string
+	rows                [][]any
+	rightAlignedColumns []string // right-aligned columns
 	// colorize, if not nil, adds color to the text of a cell in the pretty format.
 	colorize func(column, text string) string
 }
 
-// formats lists the supported output formats.
-const formats = "pretty, tsv, json, yaml"
+// outputFormats lists the supported output formats.
+const outputFormats = "pretty, tsv, json, yaml"
 
 func (t table) print(out io.Writer, format, delimiter string) error {
 	switch format {
 	case "pretty", "topology":
-		t.pretty(out, format == "topology")
+		t.printPretty(out, format == "topology")
 	case "tsv":
 		if len(t.columns) > 0 {
 			fmt.Fprintln(out, strings.Join(t.columns, delimiter))
@@ -42,23 +42,23 @@ func (t table) print(out io.Writer, format, delimiter string) error {
 	case "json":
 		parts := make([]string, 0, len(t.rows))
 		for _, r := range t.rows {
-			parts = append(parts, t.object(r))
+			parts = append(parts, t.rowAsJSON(r))
 		}
 		fmt.Fprintln(out, "["+strings.Join(parts, ", ")+"]")
 	case "yaml", "yml":
 		all := make([]any, 0, len(t.rows))
 		for _, r := range t.rows {
-			all = append(all, t.record(r))
+			all = append(all, t.rowAsMap(r))
 		}
 		fmt.Fprintln(out, yamlText(all))
 	default:
-		return usageError{fmt.Errorf("unknown format %q; expected one of %s", format, formats)}
+		return usageError{fmt.Errorf("unknown format %q; expected one of %s", format, outputFormats)}
 	}
 	return nil
 }
 
-// record returns a row as a map keyed by column. Empty cells are omitted if the table has a title.
-func (t table) record(row []any) map[string]any {
+// rowAsMap returns a row as a map keyed by column. Empty cells are omitted if the table has a title.
+func (t table) rowAsMap(row []any) map[string]any {
 	m := map[string]any{}
 	for i, c := range row {
 		if t.title == "" || cellText(c, true) != "" {
@@ -68,8 +68,8 @@ func (t table) record(row []any) map[string]any {
 	return m
 }
 
-// object returns a row as a JSON object in column order, formatted as Python does.
-func (t table) object(row []any) string {
+// rowAsJSON returns a row as a JSON object in column order, formatted as Python does.
+func (t table) rowAsJSON(row []any) string {
 	var parts []string
 	for i, c := range row {
 		if t.title == "" || cellText(c, true) != "" {
@@ -79,12 +79,12 @@ func (t table) object(row []any) string {
 	return "{" + strings.Join(parts, ", ") + "}"
 }
 
-// jsonPart matches a JSON string or separator.
-var jsonPart = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[,:]`)
+// jsonTokenPattern matches a JSON string or separator.
+var jsonTokenPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[,:]`)
 
 // pythonJSON encodes v as JSON with a space after each comma and colon.
 func pythonJSON(v any) string {
-	return jsonPart.ReplaceAllStringFunc(string(cluster.JSON(v)), func(part string) string {
+	return jsonTokenPattern.ReplaceAllStringFunc(string(cluster.JSON(v)), func(part string) string {
 		if part == "," || part == ":" {
 			part += " "
 		}
@@ -98,7 +98,7 @@ func cellText(c any, flow bool) string {
 	case nil:
 		return "None"
 	case bool:
-		return title(fmt.Sprint(v))
+		return roleTitle(fmt.Sprint(v))
 	case string:
 		return v
 	case map[string]any:
@@ -113,9 +113,9 @@ func cellText(c any, flow bool) string {
 	return fmt.Sprint(c)
 }
 
-// pretty draws the table with its title in the top border. If any cell spans several lines, all rows are separated by
+// printPretty draws the table with its title in the top border. If any cell spans several lines, all rows are separated by
 // rules. If flow is set, mappings are written in YAML flow style.
-func (t table) pretty(out io.Writer, flow bool) {
+func (t table) printPretty(out io.Writer, flow bool) {
 	columns, rows := t.columns, t.rows
 	if t.title != "" && len(columns) > 0 && columns[0] == "Cluster" {
 		columns = columns[1:]
@@ -154,10 +154,10 @@ func (t table) pretty(out io.Writer, flow bool) {
 		top = "+" + string(title) + rule[1+len(title):]
 	}
 	fmt.Fprintln(out, top)
-	t.line(out, columns, header, width)
+	t.printRow(out, columns, header, width)
 	fmt.Fprintln(out, rule)
 	for _, r := range cells {
-		t.line(out, columns, r, width)
+		t.printRow(out, columns, r, width)
 		if hasRule {
 			fmt.Fprintln(out, rule)
 		}
@@ -167,7 +167,7 @@ func (t table) pretty(out io.Writer, flow bool) {
 	}
 }
 
-func (t table) line(out io.Writer, columns []string, cells [][]string, width []int) {
+func (t table) printRow(out io.Writer, columns []string, cells [][]string, width []int) {
 	height := 0
 	for _, c := range cells {
 		height = max(height, len(c))
@@ -183,7 +183,7 @@ func (t table) line(out io.Writer, columns []string, cells [][]string, width []i
 			if t.colorize != nil {
 				part = t.colorize(columns[i], part)
 			}
-			if slices.Contains(t.rightAligned, columns[i]) {
+			if slices.Contains(t.rightAlignedColumns, columns[i]) {
 				text += " " + space + part + " |"
 			} else {
 				text += " " + part + space + " |"

@@ -19,11 +19,11 @@ const (
 )
 
 // canRedraw reports whether the output is a terminal that understands escape sequences.
-func (a *app) canRedraw() bool { return a.Terminal && a.env("TERM") != "dumb" }
+func (a *app) canRedraw() bool { return a.IsTerminal && a.getenv("TERM") != "dumb" }
 
 // colorize returns text in a color if the output is a terminal and NO_COLOR is not set.
 func (a *app) colorize(c color, text string) string {
-	if c == noColor || !a.canRedraw() || a.env("NO_COLOR") != "" {
+	if c == noColor || !a.canRedraw() || a.getenv("NO_COLOR") != "" {
 		return text
 	}
 	return "\x1b[" + string(c) + "m" + text + "\x1b[0m"

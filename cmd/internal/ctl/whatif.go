@@ -13,27 +13,27 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// whatIf returns the command that forecasts the effect of losing members.
-func (a *app) whatIf() *cobra.Command {
+// whatIfCommand returns the command that forecasts the effect of losing members.
+func (a *app) whatIfCommand() *cobra.Command {
 	var lost []string
 	var format string
-	c := a.onClusterReadOnly("whatif", "Predict the new leader, the outage and the data loss if members fail",
+	c := a.newReadOnlyCommand("whatif", "Predict the new leader, the outage and the data loss if members fail",
 		func(ctx context.Context, s *session) error { return s.whatIf(ctx, lost, format) })
-	c.Hidden = a.classic
+	c.Hidden = a.patronictlMode
 	c.Flags().StringArrayVar(&lost, "lost", nil,
 		"comma-separated `members` that fail together, or dcs; repeatable (default: each member)")
-	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
+	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+outputFormats)
 	return c
 }
 
 func (s *session) whatIf(ctx context.Context, cases []string, format string) error {
-	if len(s.state.Members) == 0 {
+	if len(s.clusterState.Members) == 0 {
 		return fmt.Errorf("cluster %s has no members; check its name", s.config.Scope)
 	}
 	if len(cases) == 0 {
-		cases = namesOf(s.state.Members)
+		cases = namesOf(s.clusterState.Members)
 	}
-	statuses := s.fetchStatuses(ctx, s.state.Members)
+	statuses := s.fetchStatuses(ctx, s.clusterState.Members)
 	for _, a := range statuses {
 		if errors.Is(a.Err, rest.ErrNoStatus) {
 			return fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
@@ -66,7 +66,7 @@ func (s *session) printForecast(f forecast.Forecast) {
 	case !f.Writes:
 		a.printVerdict(red, "OUTAGE", condition+", the cluster accepts no writes")
 		a.printFact("Leader", cmp.Or(f.Leader, "none"))
-	case f.Leader != s.state.Leader.Name:
+	case f.Leader != s.clusterState.Leader.Name:
 		a.printVerdict(yellow, "FAILOVER", condition+", "+f.Leader+" is promoted")
 	default:
 		a.printVerdict(green, "OK", condition+", "+f.Leader+" remains the leader")
@@ -77,7 +77,7 @@ func (s *session) printForecast(f forecast.Forecast) {
 	case f.Writes:
 		a.printFact("Write outage", "none")
 	}
-	a.printFact("Data loss", dataLoss(f))
+	a.printFact("Data loss", describeDataLoss(f))
 	a.printFact("Cause", f.Why)
 	label := "Remedy"
 	for _, remedy := range f.Remedies {
@@ -90,7 +90,7 @@ func (s *session) printForecast(f forecast.Forecast) {
 func (s *session) describeFailure(lost []string) string {
 	var names []string
 	for _, name := range lost {
-		if _, isMember := s.state.Member(name); name == forecast.LostDCS && !isMember {
+		if _, isMember := s.clusterState.Member(name); name == forecast.LostDCS && !isMember {
 			name = "the DCS"
 		}
 		names = append(names, name)
@@ -121,7 +121,7 @@ func forecastTable(forecasts []forecast.Forecast, format string) table {
 			outage = f.Outage.Seconds()
 		}
 		t.rows = append(t.rows,
-			[]any{list(f.Lost, ", "), f.Leader, outage, f.Writes, dataLoss(f), f.Why, list(f.Remedies, "; ")})
+			[]any{list(f.Lost, ", "), f.Leader, outage, f.Writes, describeDataLoss(f), f.Why, list(f.Remedies, "; ")})
 	}
 	return t
 }
@@ -129,14 +129,14 @@ func forecastTable(forecasts []forecast.Forecast, format string) table {
 // lostMembers returns the members named in one --lost case, plus the DCS if it is already unreachable.
 func (s *session) lostMembers(lost string) []string {
 	all := strings.Split(lost, ",")
-	if s.cached != nil && s.cached.Stale {
+	if s.cachedSnapshot != nil && s.cachedSnapshot.Stale {
 		all = append(all, forecast.LostDCS)
 	}
 	return all
 }
 
-// dataLoss describes which commits may be lost.
-func dataLoss(f forecast.Forecast) string {
+// describeDataLoss describes which commits may be lost.
+func describeDataLoss(f forecast.Forecast) string {
 	switch {
 	case f.Leader == "":
 		return ""

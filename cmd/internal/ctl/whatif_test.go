@@ -57,9 +57,9 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 	return func(args ...string) string {
 		var out bytes.Buffer
 		env := ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
-			Environ: []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
-			Open:    func(context.Context, *config.Config) (dcs.Store, error) { return open(), nil },
-			Client:  func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
+			Environ:   []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
+			OpenDCS:   func(context.Context, *config.Config) (dcs.Store, error) { return open(), nil },
+			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 		root.AddCommand(ctl.Commands(env, false)...)
 		root.SetArgs(args)

@@ -24,14 +24,14 @@ const yamlBreaks = "\n\u0085\u2028\u2029"
 
 //nolint:gochecknoglobals // compiled once
 var (
-	yamlPieces = regexp.MustCompile(` +|[` + yamlBreaks + `]+|[^ ` + yamlBreaks + `]+`)
-	// yamlDouble matches strings that need double quotes: unprintable characters, or spaces next to line breaks.
-	yamlDouble = regexp.MustCompile(`[^\n -~\x{85}\x{a0}-\x{fefe}\x{ff00}-\x{fffd}\x{10000}-\x{10fffe}]| [` +
+	yamlChunkPattern = regexp.MustCompile(` +|[` + yamlBreaks + `]+|[^ ` + yamlBreaks + `]+`)
+	// yamlNeedsDoubleQuotes matches strings that need double quotes: unprintable characters, or spaces next to line breaks.
+	yamlNeedsDoubleQuotes = regexp.MustCompile(`[^\n -~\x{85}\x{a0}-\x{fefe}\x{ff00}-\x{fffd}\x{10000}-\x{10fffe}]| [` +
 		yamlBreaks + `]|[` + yamlBreaks + `] `)
-	// yamlSingle matches strings that need quotes. yamlSingleFlow matches those that need them only in flow style.
-	yamlSingle = regexp.MustCompile(`^(?:---|\.\.\.|[-?](?: |$)|[ #,\[\]{}&*!|>'"%@` + "`" + `])|:(?: |$)| #| $|[` +
+	// yamlNeedsQuotes matches strings that need quotes. yamlSingleFlow matches those that need them only in flow style.
+	yamlNeedsQuotes = regexp.MustCompile(`^(?:---|\.\.\.|[-?](?: |$)|[ #,\[\]{}&*!|>'"%@` + "`" + `])|:(?: |$)| #| $|[` +
 		yamlBreaks + `]`)
-	yamlSingleFlow = regexp.MustCompile(`[,?\[\]{}:]`)
+	yamlNeedsQuotesInFlow = regexp.MustCompile(`[,?\[\]{}:]`)
 )
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
@@ -39,25 +39,25 @@ func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys
 // yamlText formats a mapping or list as a block-style document.
 func yamlText(v any) string {
 	var w yamlWriter
-	w.block(v, "", 0)
+	w.writeBlock(v, "", 0)
 	return w.String() + "\n"
 }
 
 // yamlFlow formats a mapping or list in flow style, folding long lines.
 func yamlFlow(v any) string {
-	w := yamlWriter{flow: true}
-	w.inline(v, 2)
+	w := yamlWriter{inFlowStyle: true}
+	w.writeInline(v, 2)
 	return w.String()
 }
 
 // yamlWriter builds YAML text and tracks the current column.
 type yamlWriter struct {
 	strings.Builder
-	column int
-	flow   bool
+	column      int
+	inFlowStyle bool
 }
 
-func (w *yamlWriter) put(text string) {
+func (w *yamlWriter) write(text string) {
 	w.WriteString(text)
 	if i := strings.LastIndexAny(text, yamlBreaks); i >= 0 {
 		w.column, text = -1, text[i:]
@@ -67,8 +67,8 @@ func (w *yamlWriter) put(text string) {
 
 func newLine(indent int) string { return "\n" + strings.Repeat(" ", indent) }
 
-// size returns the length of a mapping or list, and 0 for any other value.
-func size(v any) int {
+// collectionLen returns the length of a mapping or list, and 0 for any other value.
+func collectionLen(v any) int {
 	switch v := v.(type) {
 	case map[string]any:
 		return len(v)
@@ -78,107 +78,107 @@ func size(v any) int {
 	return 0
 }
 
-// block writes the separator before, then v in block style. Subsequent lines are indented by indent.
-func (w *yamlWriter) block(v any, before string, indent int) {
-	w.put(before)
-	if size(v) == 0 {
-		w.inline(v, indent)
+// writeBlock writes the separator before, then v in block style. Subsequent lines are indented by indent.
+func (w *yamlWriter) writeBlock(v any, before string, indent int) {
+	w.write(before)
+	if collectionLen(v) == 0 {
+		w.writeInline(v, indent)
 		return
 	}
 	next := ""
 	list, _ := v.([]any)
 	for _, e := range list {
-		w.put(next + "-")
-		w.block(e, " ", indent+2)
+		w.write(next + "-")
+		w.writeBlock(e, " ", indent+2)
 		next = newLine(indent)
 	}
 	m, _ := v.(map[string]any)
 	for _, k := range sortedKeys(m) {
-		w.put(next)
+		w.write(next)
 		next = newLine(indent)
 		inner, separator := indent+2, " "
-		if !w.key(k, inner) {
-			w.put(next)
-		} else if size(m[k]) > 0 {
+		if !w.writeKey(k, inner) {
+			w.write(next)
+		} else if collectionLen(m[k]) > 0 {
 			if _, ok := m[k].([]any); ok {
 				inner = indent
 			}
 			separator = newLine(inner)
 		}
-		w.put(":")
-		w.block(m[k], separator, inner)
+		w.write(":")
+		w.writeBlock(m[k], separator, inner)
 	}
 }
 
-// inline writes a scalar, or a collection in flow style.
-func (w *yamlWriter) inline(v any, indent int) {
+// writeInline writes a scalar, or a collection in flow style.
+func (w *yamlWriter) writeInline(v any, indent int) {
 	switch v := v.(type) {
 	case []any:
-		w.put("[")
+		w.write("[")
 		for i, e := range v {
-			w.item(i, indent)
-			w.inline(e, indent+2)
+			w.writeItemSeparator(i, indent)
+			w.writeInline(e, indent+2)
 		}
-		w.put("]")
+		w.write("]")
 	case map[string]any:
-		w.put("{")
+		w.write("{")
 		for i, k := range sortedKeys(v) {
-			w.item(i, indent)
-			if !w.key(k, indent+2) {
-				w.space(" ", indent)
+			w.writeItemSeparator(i, indent)
+			if !w.writeKey(k, indent+2) {
+				w.writeSpaceOrFold(" ", indent)
 			}
-			w.put(": ")
-			w.inline(v[k], indent+2)
+			w.write(": ")
+			w.writeInline(v[k], indent+2)
 		}
-		w.put("}")
+		w.write("}")
 	case string:
-		w.text(v, indent, true)
+		w.writeText(v, indent, true)
 	default:
-		w.put(yamlScalar(v))
+		w.write(yamlScalar(v))
 	}
 }
 
-// item writes the separator before item i of a flow collection.
-func (w *yamlWriter) item(i, indent int) {
+// writeItemSeparator writes the separator before item i of a flow collection.
+func (w *yamlWriter) writeItemSeparator(i, indent int) {
 	if i == 0 {
-		w.space("", indent)
+		w.writeSpaceOrFold("", indent)
 		return
 	}
-	w.put(",")
-	w.space(" ", indent)
+	w.write(",")
+	w.writeSpaceOrFold(" ", indent)
 }
 
-// space writes space, or a line break if the line is full.
-func (w *yamlWriter) space(space string, indent int) {
+// writeSpaceOrFold writes space, or a line break if the line is full.
+func (w *yamlWriter) writeSpaceOrFold(space string, indent int) {
 	if w.column > yamlWidth {
 		space = newLine(indent)
 	}
-	w.put(space)
+	w.write(space)
 }
 
-// key writes a mapping key and reports whether it is a simple key, which needs no "?" indicator.
-func (w *yamlWriter) key(k string, indent int) bool {
+// writeKey writes a mapping key and reports whether it is a simple key, which needs no "?" indicator.
+func (w *yamlWriter) writeKey(k string, indent int) bool {
 	simple := k != "" && utf8.RuneCountInString(k) <= 122 && !strings.ContainsAny(k, yamlBreaks)
 	if !simple {
-		w.put("? ")
+		w.write("? ")
 	}
-	w.text(k, indent, !simple)
+	w.writeText(k, indent, !simple)
 	return simple
 }
 
-// text writes a string in the plainest style that preserves its value. Lines are folded at single spaces, and a line
+// writeText writes a string in the plainest style that preserves its value. Lines are folded at single spaces, and a line
 // break is written as an empty line.
-func (w *yamlWriter) text(text string, indent int, fold bool) {
+func (w *yamlWriter) writeText(text string, indent int, fold bool) {
 	quote := ""
 	switch {
-	case yamlDouble.MatchString(text):
-		w.double([]rune(text), indent, fold)
+	case yamlNeedsDoubleQuotes.MatchString(text):
+		w.writeDoubleQuoted([]rune(text), indent, fold)
 		return
-	case !yaml11.IsString(text), yamlSingle.MatchString(text), w.flow && yamlSingleFlow.MatchString(text):
+	case !yaml11.IsString(text), yamlNeedsQuotes.MatchString(text), w.inFlowStyle && yamlNeedsQuotesInFlow.MatchString(text):
 		quote, text = "'", strings.ReplaceAll(text, "'", "''")
 	}
-	w.put(quote)
-	pieces := yamlPieces.FindAllString(text, -1)
+	w.write(quote)
+	pieces := yamlChunkPattern.FindAllString(text, -1)
 	for i, p := range pieces {
 		switch {
 		case fold && p == " " && i > 0 && i < len(pieces)-1 && w.column > yamlWidth:
@@ -189,34 +189,34 @@ func (w *yamlWriter) text(text string, indent int, fold bool) {
 			}
 			p += strings.Repeat(" ", indent)
 		}
-		w.put(p)
+		w.write(p)
 	}
-	w.put(quote)
+	w.write(quote)
 }
 
-// double writes a double-quoted string. Lines are folded at spaces or next to escape sequences.
-func (w *yamlWriter) double(text []rune, indent int, fold bool) {
-	w.put(`"`)
+// writeDoubleQuoted writes a double-quoted string. Lines are folded at spaces or next to escape sequences.
+func (w *yamlWriter) writeDoubleQuoted(text []rune, indent int, fold bool) {
+	w.write(`"`)
 	wasEscaped := false
 	for i, r := range text {
 		escape := yamlEscape(r)
-		w.put(escape)
+		w.write(escape)
 		rest, width := text[i:], yamlWidth
 		if escape != "" {
 			rest, width = text[i+1:], yamlWidth+1
 		}
 		if fold && w.column > width && i > 0 && i < len(text)-1 && (r == ' ' || escape != "" || wasEscaped) {
-			w.put(`\` + newLine(indent))
+			w.write(`\` + newLine(indent))
 			if rest[0] == ' ' {
-				w.put(`\`)
+				w.write(`\`)
 			}
 		}
 		if escape == "" {
-			w.put(string(r))
+			w.write(string(r))
 		}
 		wasEscaped = escape != ""
 	}
-	w.put(`"`)
+	w.write(`"`)
 }
 
 // yamlEscape returns the escape sequence for r, or "" if it needs none.

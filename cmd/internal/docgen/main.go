@@ -11,21 +11,21 @@ import (
 )
 
 func main() {
-	if err := write(filepath.Join("docs", "reference")); err != nil {
+	if err := writePages(filepath.Join("docs", "reference")); err != nil {
 		fmt.Fprintln(os.Stderr, "docgen:", err)
 		os.Exit(1)
 	}
 }
 
-// write writes all pages to dir.
-func write(dir string) error {
+// writePages writes all pages to dir.
+func writePages(dir string) error {
 	if _, err := os.Stat("go.work"); err != nil {
 		return fmt.Errorf("run it in the root of the repository: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	all := pages()
+	all := renderPages()
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(all[name]),
 			0o644); err != nil {
@@ -35,7 +35,7 @@ func write(dir string) error {
 	return nil
 }
 
-// pages returns the contents of the pages, keyed by file name.
-func pages() map[string]string {
-	return map[string]string{"settings.md": settings(), "metrics.md": metrics(), "reasons.md": reasons()}
+// renderPages returns the contents of the pages, keyed by file name.
+func renderPages() map[string]string {
+	return map[string]string{"settings.md": settingsPage(), "metrics.md": metricsPage(), "reasons.md": reasonsPage()}
 }

@@ -12,7 +12,7 @@ import (
 
 // TestReference checks that the committed pages match the generated ones.
 func TestReference(t *testing.T) {
-	for name, want := range pages() {
+	for name, want := range renderPages() {
 		got, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "reference", name))
 		require.NoError(t, err)
 		have := slices.Collect(strings.Lines(string(got)))

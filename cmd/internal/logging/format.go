@@ -25,13 +25,13 @@ type Format struct {
 // field is an attribute of Python's LogRecord.
 type field struct {
 	attribute string
-	key       string // its name in JSON
+	jsonKey   string // its name in JSON
 }
 
 var defaultFormat, _ = ParseFormat("%(asctime)s %(levelname)s: %(message)s")
 
-// placeholder matches a conversion of Python's % operator, such as %(levelname)-8s, and any other percent sign.
-var placeholder = regexp.MustCompile(`%(?:\((\w+)\)([-+ 0#]*\d*(?:\.\d+)?)([sdif])|%)?`)
+// placeholderPattern matches a conversion of Python's % operator, such as %(levelname)-8s, and any other percent sign.
+var placeholderPattern = regexp.MustCompile(`%(?:\((\w+)\)([-+ 0#]*\d*(?:\.\d+)?)([sdif])|%)?`)
 
 // ParseFormat parses log.format. The setting is a Python format string or, for JSON only, a list whose items are
 // attribute names or mappings from an attribute name to the key that replaces it.
@@ -39,8 +39,8 @@ func ParseFormat(setting any) (Format, error) {
 	var f Format
 	switch setting := setting.(type) {
 	case string:
-		f.template = placeholder.ReplaceAllStringFunc(setting, func(text string) string {
-			match := placeholder.FindStringSubmatch(text)
+		f.template = placeholderPattern.ReplaceAllStringFunc(setting, func(text string) string {
+			match := placeholderPattern.FindStringSubmatch(text)
 			attribute, flags, verb := match[1], match[2], match[3]
 			if attribute == "" {
 				return "%%"
@@ -66,9 +66,9 @@ func ParseFormat(setting any) (Format, error) {
 		return Format{}, fmt.Errorf("%v has no field, such as %%(message)s", setting)
 	}
 	for _, field := range f.fields {
-		if attributes[field.attribute] == nil {
+		if pythonAttributes[field.attribute] == nil {
 			return Format{}, fmt.Errorf("%q is not a field; the fields are %s", field.attribute,
-				strings.Join(slices.Sorted(maps.Keys(attributes)), ", "))
+				strings.Join(slices.Sorted(maps.Keys(pythonAttributes)), ", "))
 		}
 	}
 	return f, nil
@@ -80,10 +80,10 @@ type record struct {
 	dateFormat string
 }
 
-var started = time.Now()
+var processStartedAt = time.Now()
 
-// attributes holds the attributes of Python's LogRecord. Those that describe threads are constant.
-var attributes = map[string]func(record) any{
+// pythonAttributes holds the attributes of Python's LogRecord. Those that describe threads are constant.
+var pythonAttributes = map[string]func(record) any{
 	"asctime": func(r record) any {
 		if r.dateFormat == "" {
 			return r.Time.Format("2006-01-02 15:04:05,000")
@@ -103,7 +103,7 @@ var attributes = map[string]func(record) any{
 	"pathname":        func(r record) any { return r.caller().File },
 	"process":         func(record) any { return os.Getpid() },
 	"processName":     func(record) any { return "MainProcess" },
-	"relativeCreated": func(r record) any { return r.Time.Sub(started).Milliseconds() },
+	"relativeCreated": func(r record) any { return r.Time.Sub(processStartedAt).Milliseconds() },
 	"thread":          func(record) any { return 0 },
 	"threadName":      func(record) any { return "MainThread" },
 }

@@ -16,11 +16,11 @@ import (
 // destination is where and how records are written. A reload replaces it as a whole.
 type destination struct {
 	Config
-	to io.Writer
+	writer io.Writer
 }
 
-// output is shared by a handler and those derived from it.
-type output struct {
+// sharedOutput is shared by a handler and those derived from it.
+type sharedOutput struct {
 	destination atomic.Pointer[destination]
 
 	mu    sync.Mutex   // keeps lines from being interleaved
@@ -30,15 +30,15 @@ type output struct {
 // handler is a slog.Handler that writes the fields of log.format and then the record's attributes: in plain text as
 // key=value after the message, and in JSON as further keys.
 type handler struct {
-	out        *output
+	out        *sharedOutput
 	text, json slog.Handler // both write only attributes, to out.attrs
 }
 
-func newHandler(out *output) slog.Handler {
-	return &handler{out, slog.NewTextHandler(&out.attrs, attrsOnly), slog.NewJSONHandler(&out.attrs, attrsOnly)}
+func newHandler(out *sharedOutput) slog.Handler {
+	return &handler{out, slog.NewTextHandler(&out.attrs, attrsOnlyOptions), slog.NewJSONHandler(&out.attrs, attrsOnlyOptions)}
 }
 
-var attrsOnly = &slog.HandlerOptions{ReplaceAttr: omitBuiltins}
+var attrsOnlyOptions = &slog.HandlerOptions{ReplaceAttr: omitBuiltins}
 
 // omitBuiltins removes slog's own level and message from a record that has an empty message.
 func omitBuiltins(groups []string, a slog.Attr) slog.Attr {
@@ -81,37 +81,37 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 	if d.JSON {
 		var fields slog.Record
 		for _, f := range format.fields {
-			fields.Add(f.key, attributes[f.attribute](record{r, d.DateFormat}))
+			fields.Add(f.jsonKey, pythonAttributes[f.attribute](record{r, d.DateFormat}))
 		}
 		for _, key := range slices.Sorted(maps.Keys(d.StaticFields)) {
 			fields.Add(key, d.StaticFields[key])
 		}
-		line = joinObjects(h.render(ctx, slog.NewJSONHandler(&h.out.attrs, attrsOnly), fields), h.render(ctx, h.json, attrs))
+		line = joinJSONObjects(h.renderAttrs(ctx, slog.NewJSONHandler(&h.out.attrs, attrsOnlyOptions), fields), h.renderAttrs(ctx, h.json, attrs))
 	} else {
 		// A newline, as in PostgreSQL's messages, must not look like the start of another record.
 		r.Message = strings.ReplaceAll(r.Message, "\n", `\n`)
-		if text := h.render(ctx, h.text, attrs); text != "" {
+		if text := h.renderAttrs(ctx, h.text, attrs); text != "" {
 			r.Message += " " + text
 		}
 		values := make([]any, len(format.fields))
 		for i, f := range format.fields {
-			values[i] = attributes[f.attribute](record{r, d.DateFormat})
+			values[i] = pythonAttributes[f.attribute](record{r, d.DateFormat})
 		}
 		line = fmt.Sprintf(format.template, values...)
 	}
-	_, err := io.WriteString(d.to, line+"\n")
+	_, err := io.WriteString(d.writer, line+"\n")
 	return err
 }
 
-// render returns the attributes of r as with formats them. The caller holds h.out.mu.
-func (h *handler) render(ctx context.Context, with slog.Handler, r slog.Record) string {
+// renderAttrs returns the attributes of r as with formats them. The caller holds h.out.mu.
+func (h *handler) renderAttrs(ctx context.Context, with slog.Handler, r slog.Record) string {
 	h.out.attrs.Reset()
 	_ = with.Handle(ctx, r) // Writing to a buffer cannot fail.
 	return strings.TrimSuffix(h.out.attrs.String(), "\n")
 }
 
-// joinObjects returns a JSON object with the keys of a and then those of b. a is not empty.
-func joinObjects(a, b string) string {
+// joinJSONObjects returns a JSON object with the keys of a and then those of b. a is not empty.
+func joinJSONObjects(a, b string) string {
 	if b == "{}" {
 		return a
 	}

@@ -33,14 +33,14 @@ type Config struct {
 // Log is the daemon's log. It is safe for concurrent use, and logging never blocks on the destination.
 type Log struct {
 	*slog.Logger
-	fallback io.Writer
-	out      *output
+	fallbackWriter io.Writer
+	out            *sharedOutput
 }
 
 // Open opens the log. fallback receives it while Config.Dir is empty.
 func Open(c Config, fallback io.Writer) (*Log, error) {
-	l := &Log{fallback: fallback, out: new(output)}
-	apply, err := l.Prepare(c)
+	l := &Log{fallbackWriter: fallback, out: new(sharedOutput)}
+	apply, err := l.PrepareReload(c)
 	if err != nil {
 		return nil, err
 	}
@@ -49,10 +49,10 @@ func Open(c Config, fallback io.Writer) (*Log, error) {
 	return l, nil
 }
 
-// Prepare opens the log file again, so that logrotate can be used too. Calling apply puts c into effect. The garbage
+// PrepareReload opens the log file again, so that logrotate can be used too. Calling apply puts c into effect. The garbage
 // collector closes the previous file after its last write.
-func (l *Log) Prepare(c Config) (apply func(), err error) {
-	to := l.fallback
+func (l *Log) PrepareReload(c Config) (apply func(), err error) {
+	to := l.fallbackWriter
 	if c.Dir != "" {
 		to, err = openFile(filepath.Join(c.Dir, "pgregent.log"), c)
 		if err != nil {

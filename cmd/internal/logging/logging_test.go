@@ -50,7 +50,7 @@ func TestFormats(t *testing.T) {
 				require.NoError(t, err)
 			}
 			var got bytes.Buffer
-			out := new(output)
+			out := new(sharedOutput)
 			out.destination.Store(&destination{test.config, &got})
 			h := newHandler(out).WithAttrs([]slog.Attr{slog.String("member", "pg1")})
 			require.False(t, h.Enabled(t.Context(), slog.LevelDebug))

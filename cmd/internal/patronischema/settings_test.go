@@ -57,7 +57,7 @@ func TestEverySettingIsKnown(t *testing.T) {
 	}
 	for _, s := range config.Settings() {
 		know(s.Path)
-		if s.Dynamic {
+		if s.AlsoDynamic {
 			know("bootstrap.dcs." + s.Path)
 		}
 	}

@@ -37,8 +37,8 @@ func Read(b []byte, strict bool) (value any, repeated []string, err error) {
 		return nil, nil, nil
 	}
 	r := reader{strict: strict}
-	value, err = r.node(doc.Content[0], 0)
-	return value, r.repeated, err
+	value, err = r.convertNode(doc.Content[0], 0)
+	return value, r.duplicateKeys, err
 }
 
 // These limits stop recursive aliases and exponential alias expansion.
@@ -48,22 +48,22 @@ const (
 )
 
 type reader struct {
-	strict   bool
-	nodes    int
-	repeated []string
+	strict        bool
+	nodeCount     int
+	duplicateKeys []string
 }
 
-func (r *reader) node(n *yaml.Node, depth int) (any, error) {
-	if r.nodes++; depth > maxDepth || r.nodes > maxNodes {
+func (r *reader) convertNode(n *yaml.Node, depth int) (any, error) {
+	if r.nodeCount++; depth > maxDepth || r.nodeCount > maxNodes {
 		return nil, fmt.Errorf("line %d: nested too deeply", n.Line)
 	}
 	switch n.Kind {
 	case yaml.AliasNode:
-		return r.node(n.Alias, depth+1)
+		return r.convertNode(n.Alias, depth+1)
 	case yaml.SequenceNode:
 		out := make([]any, 0, len(n.Content))
 		for _, c := range n.Content {
-			v, err := r.node(c, depth+1)
+			v, err := r.convertNode(c, depth+1)
 			if err != nil {
 				return nil, err
 			}
@@ -71,16 +71,16 @@ func (r *reader) node(n *yaml.Node, depth int) (any, error) {
 		}
 		return out, nil
 	case yaml.MappingNode:
-		return r.mapping(n, depth)
+		return r.convertMapping(n, depth)
 	}
-	return r.scalar(n)
+	return r.convertScalar(n)
 }
 
-// mapping converts a mapping node. Its own keys override merged keys, regardless of their order.
-func (r *reader) mapping(n *yaml.Node, depth int) (any, error) {
+// convertMapping converts a mapping node. Its own keys override merged keys, regardless of their order.
+func (r *reader) convertMapping(n *yaml.Node, depth int) (any, error) {
 	out, own := map[string]any{}, map[string]bool{}
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		v, err := r.node(n.Content[i+1], depth+1)
+		v, err := r.convertNode(n.Content[i+1], depth+1)
 		if err != nil {
 			return nil, err
 		}
@@ -90,12 +90,12 @@ func (r *reader) mapping(n *yaml.Node, depth int) (any, error) {
 			}
 			continue
 		}
-		k, err := r.key(n.Content[i], depth)
+		k, err := r.convertKey(n.Content[i], depth)
 		if err != nil {
 			return nil, err
 		}
 		if own[k] {
-			r.repeated = append(r.repeated, fmt.Sprintf("line %d: duplicate key %s; the last value is used",
+			r.duplicateKeys = append(r.duplicateKeys, fmt.Sprintf("line %d: duplicate key %s; the last value is used",
 				n.Content[i].Line, k))
 		}
 		out[k], own[k] = v, true
@@ -124,11 +124,11 @@ func mergeInto(out map[string]any, v any) bool {
 	return true
 }
 
-// key converts a mapping key to a string, as Python's JSON encoder does.
-func (r *reader) key(n *yaml.Node, depth int) (string, error) {
+// convertKey converts a mapping key to a string, as Python's JSON encoder does.
+func (r *reader) convertKey(n *yaml.Node, depth int) (string, error) {
 	strict := r.strict
 	r.strict = true
-	k, err := r.node(n, depth+1)
+	k, err := r.convertNode(n, depth+1)
 	r.strict = strict
 	if err != nil {
 		return "", err
@@ -142,28 +142,28 @@ func (r *reader) key(n *yaml.Node, depth int) (string, error) {
 	return "", fmt.Errorf("line %d: a mapping key must be a scalar", n.Line)
 }
 
-func (r *reader) scalar(n *yaml.Node) (any, error) {
+func (r *reader) convertScalar(n *yaml.Node) (any, error) {
 	quoted := n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
 	if quoted || n.Style&yaml.TaggedStyle != 0 && n.Tag == "!!str" {
 		return n.Value, nil
 	}
-	switch implicit(n.Value) {
+	switch resolveImplicitKind(n.Value) {
 	case kindNull:
 		return nil, nil
 	case kindBool:
 		return strings.Contains("yes true on", strings.ToLower(n.Value)), nil
 	case kindInt:
-		return integer(n)
+		return parseInt(n)
 	case kindFloat:
-		return r.float(n)
+		return r.convertFloat(n)
 	case kindTimestamp:
-		return r.unrepresentable(n, "date")
+		return r.convertNonJSONScalar(n, "date")
 	}
 	return n.Value, nil
 }
 
-// integer parses a YAML 1.1 integer: a leading 0 means octal, and colons separate base-60 digits.
-func integer(n *yaml.Node) (any, error) {
+// parseInt parses a YAML 1.1 integer: a leading 0 means octal, and colons separate base-60 digits.
+func parseInt(n *yaml.Node) (any, error) {
 	text := strings.ReplaceAll(n.Value, "_", "")
 	parts, base := strings.Split(strings.TrimLeft(text, "+-"), ":"), 0
 	if len(parts) > 1 {
@@ -183,18 +183,18 @@ func integer(n *yaml.Node) (any, error) {
 	return json.Number(sum.String()), nil
 }
 
-func (r *reader) float(n *yaml.Node) (any, error) {
+func (r *reader) convertFloat(n *yaml.Node) (any, error) {
 	text := strings.ToLower(strings.ReplaceAll(n.Value, "_", ""))
 	var f float64
 	if _, err := fmt.Sscanf(text, "%g", &f); err != nil || strings.ContainsAny(text, ":") ||
 		strings.Contains(text, "inf") || strings.Contains(text, "nan") {
-		return r.unrepresentable(n, "number")
+		return r.convertNonJSONScalar(n, "number")
 	}
 	return json.Number(cluster.PythonFloat(f)), nil
 }
 
-// unrepresentable handles a scalar that JSON cannot represent.
-func (r *reader) unrepresentable(n *yaml.Node, what string) (any, error) {
+// convertNonJSONScalar handles a scalar that JSON cannot represent.
+func (r *reader) convertNonJSONScalar(n *yaml.Node, what string) (any, error) {
 	if r.strict {
 		return nil, fmt.Errorf("line %d: %s is a %s, which is not supported in a configuration; quote it if it is a string", n.Line,
 			n.Value, what)

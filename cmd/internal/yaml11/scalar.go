@@ -34,10 +34,10 @@ var resolvers = []struct {
 }
 
 // IsString reports whether text, as an unquoted scalar, resolves to a string.
-func IsString(text string) bool { return implicit(text) == "" }
+func IsString(text string) bool { return resolveImplicitKind(text) == "" }
 
-// implicit returns the type that YAML 1.1 resolves a plain scalar to, or "" for a string.
-func implicit(text string) scalarKind {
+// resolveImplicitKind returns the type that YAML 1.1 resolves a plain scalar to, or "" for a string.
+func resolveImplicitKind(text string) scalarKind {
 	for _, r := range resolvers {
 		if r.is.MatchString(text) {
 			return r.kind

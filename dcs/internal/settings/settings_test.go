@@ -50,8 +50,8 @@ func TestTLS(t *testing.T) {
 		}
 	}
 	one, two := certs.New(t), certs.New(t)
-	one.Client("client")
-	two.Client("client")
+	one.IssueClientCert("client")
+	two.IssueClientCert("client")
 	file := filepath.Join(dir, "client.pem")
 	copyOf := func(name string) {
 		text, err := os.ReadFile(name)

@@ -19,14 +19,14 @@ import (
 func TestConformance(t *testing.T) {
 	const servers = 2
 	c := kubernetesserver.Start(t, servers)
-	c.Namespace("dcstest")
+	c.CreateNamespace("dcstest")
 	h := dcstest.NewProxyHarness(t, []string{c.Addr(0), c.Addr(1)}, func(t testing.TB, addrs []string,
 		prefix string) dcs.Store {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		s, err := kubernetes.Open(ctx, kubernetes.Config{Addresses: addrs, Prefix: prefix, CACert: c.CACert(),
-			Token: kubernetesserver.Member, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+			Token: kubernetesserver.MemberToken, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 		if err != nil {
 			t.Fatalf("Open: %v", err)
 		}

@@ -20,7 +20,7 @@ func AwaitFailsafeMember(t testing.TB, endpoint, name string) {
 	}
 	defer store.Close()
 	versions := map[dcs.Version]bool{}
-	Until(t, "the lease lists "+name, func() bool {
+	WaitUntil(t, "the lease lists "+name, func() bool {
 		snapshot, _ := store.Read(t.Context())
 		item, _ := snapshot.Item(lease.KeyLease)
 		var record lease.Record

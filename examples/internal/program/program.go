@@ -17,13 +17,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// asProgram is the environment variable that makes the test binary run the example's main.
-const asProgram = "PGREGENT_TEST_EXAMPLE"
+// runExampleEnv is the environment variable that makes the test binary run the example's main.
+const runExampleEnv = "PGREGENT_TEST_EXAMPLE"
 
 // Main runs main and exits if the test binary was started as the example. Call it first in TestMain.
 func Main(main func()) {
 	fence.Main()
-	if os.Getenv(asProgram) != "" {
+	if os.Getenv(runExampleEnv) != "" {
 		main()
 		os.Exit(0)
 	}
@@ -31,13 +31,13 @@ func Main(main func()) {
 
 // Program is a running example.
 type Program struct {
-	API string // REST API URL, for members only
+	APIURL string // REST API URL, for members only
 
-	t    testing.TB
-	cmd  *exec.Cmd
-	out  string // output file
-	done chan error
-	once sync.Once
+	t          testing.TB
+	cmd        *exec.Cmd
+	outputFile string // output file
+	done       chan error
+	once       sync.Once
 }
 
 // Start starts the example under test with the PostgreSQL binaries in its PATH, and stops it when the test ends.
@@ -52,8 +52,8 @@ func Start(t testing.TB, args ...string) *Program {
 		t.Fatal(err)
 	}
 	defer func() { _ = out.Close() }()
-	p := &Program{t: t, cmd: exec.Command(self, args...), out: out.Name(), done: make(chan error, 1)}
-	p.cmd.Env = append(os.Environ(), asProgram+"=1", "PGPASSWORD=secret", "API_PASSWORD=secret",
+	p := &Program{t: t, cmd: exec.Command(self, args...), outputFile: out.Name(), done: make(chan error, 1)}
+	p.cmd.Env = append(os.Environ(), runExampleEnv+"=1", "PGPASSWORD=secret", "API_PASSWORD=secret",
 		"PATH="+postgrestest.Binaries(t, "15")+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	p.cmd.Stdout, p.cmd.Stderr = out, out
 	if err := p.cmd.Start(); err != nil {
@@ -69,35 +69,35 @@ func Start(t testing.TB, args ...string) *Program {
 	return p
 }
 
-// Member starts an example that runs a cluster member. more is appended to the standard arguments.
-func Member(t testing.TB, name, endpoint string, more ...string) *Program {
+// StartMember starts an example that runs a cluster member. more is appended to the standard arguments.
+func StartMember(t testing.TB, name, endpoint string, more ...string) *Program {
 	t.Helper()
-	return MemberAt(t, Address(t), name, endpoint, more...)
+	return StartMemberAt(t, FreeAddress(t), name, endpoint, more...)
 }
 
-// MemberAt is like Member but takes PostgreSQL's listen address.
-func MemberAt(t testing.TB, listen, name, endpoint string, more ...string) *Program {
+// StartMemberAt is like Member but takes PostgreSQL's listen address.
+func StartMemberAt(t testing.TB, listen, name, endpoint string, more ...string) *Program {
 	t.Helper()
-	api := Address(t)
+	api := FreeAddress(t)
 	p := Start(t, append([]string{name, filepath.Join(t.TempDir(), name), listen, api, endpoint}, more...)...)
-	p.API = "http://" + api
+	p.APIURL = "http://" + api
 	return p
 }
 
-// Address returns an unused local TCP address.
-func Address(t testing.TB) string {
+// FreeAddress returns an unused local TCP address.
+func FreeAddress(t testing.TB) string {
 	t.Helper()
 	return fmt.Sprintf("127.0.0.1:%d", postgrestest.FreePort(t))
 }
 
 // IsPrimary reports whether the program's member is the primary.
-func (p *Program) IsPrimary() bool { return p.get("/primary") }
+func (p *Program) IsPrimary() bool { return p.respondsOK("/primary") }
 
 // IsStreaming reports whether the program's member is a streaming replica.
-func (p *Program) IsStreaming() bool { return p.get("/readiness") && !p.IsPrimary() }
+func (p *Program) IsStreaming() bool { return p.respondsOK("/readiness") && !p.IsPrimary() }
 
-func (p *Program) get(path string) bool {
-	res, err := http.Get(p.API + path)
+func (p *Program) respondsOK(path string) bool {
+	res, err := http.Get(p.APIURL + path)
 	if err != nil {
 		return false
 	}
@@ -105,8 +105,8 @@ func (p *Program) get(path string) bool {
 	return res.StatusCode == http.StatusOK
 }
 
-// Until polls a condition and fails the test if it is not met within a minute.
-func Until(t testing.TB, what string, condition func() bool) {
+// WaitUntil polls a condition and fails the test if it is not met within a minute.
+func WaitUntil(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -119,14 +119,14 @@ func Until(t testing.TB, what string, condition func() bool) {
 
 // Output returns the program's output so far.
 func (p *Program) Output() string {
-	b, _ := os.ReadFile(p.out)
+	b, _ := os.ReadFile(p.outputFile)
 	return string(b)
 }
 
-// Await waits until the program's output contains text.
-func (p *Program) Await(text string) {
+// AwaitOutput waits until the program's output contains text.
+func (p *Program) AwaitOutput(text string) {
 	p.t.Helper()
-	Until(p.t, "the output contains "+text, func() bool { return strings.Contains(p.Output(), text) })
+	WaitUntil(p.t, "the output contains "+text, func() bool { return strings.Contains(p.Output(), text) })
 }
 
 // Stop shuts the program down gracefully. It fails the test if the program exits with an error.

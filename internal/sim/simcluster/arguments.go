@@ -16,8 +16,8 @@ var (
 // arguments holds the unparsed arguments of a command. If one is missing or invalid, the methods panic with a
 // commandError, which Scenario.Do recovers and returns.
 type arguments struct {
-	w    *World
-	left []string
+	w         *World
+	remaining []string
 }
 
 type commandError struct{ error }
@@ -30,41 +30,41 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// want aborts the command unless ok is true.
-func want(ok bool) {
+// requireUsage aborts the command unless ok is true.
+func requireUsage(ok bool) {
 	if !ok {
 		panic(commandError{errUsage})
 	}
 }
 
-func (a *arguments) more() bool { return len(a.left) > 0 }
+func (a *arguments) hasMore() bool { return len(a.remaining) > 0 }
 
 // next consumes the next argument.
 func (a *arguments) next() string {
-	want(a.more())
-	next := a.left[0]
-	a.left = a.left[1:]
+	requireUsage(a.hasMore())
+	next := a.remaining[0]
+	a.remaining = a.remaining[1:]
 	return next
 }
 
-// last consumes the next argument, or returns "" if there is none.
-func (a *arguments) last() string {
-	if a.more() {
+// nextOrEmpty consumes the next argument, or returns "" if there is none.
+func (a *arguments) nextOrEmpty() string {
+	if a.hasMore() {
 		return a.next()
 	}
 	return ""
 }
 
-// all consumes all remaining arguments.
-func (a *arguments) all() []string {
-	all := a.left
-	a.left = nil
+// takeRest consumes all remaining arguments.
+func (a *arguments) takeRest() []string {
+	all := a.remaining
+	a.remaining = nil
 	return all
 }
 
-func (a *arguments) span() time.Duration { return must(time.ParseDuration(a.next())) }
+func (a *arguments) nextDuration() time.Duration { return must(time.ParseDuration(a.next())) }
 
-func (a *arguments) node() *Node {
+func (a *arguments) nextNode() *Node {
 	name := a.next()
 	n := a.w.Node(name)
 	if n == nil {
@@ -73,35 +73,35 @@ func (a *arguments) node() *Node {
 	return n
 }
 
-// nodes consumes the remaining arguments as node names. It returns all nodes if there are none.
-func (a *arguments) nodes() []*Node {
-	if !a.more() {
+// restAsNodes consumes the remaining arguments as node names. It returns all nodes if there are none.
+func (a *arguments) restAsNodes() []*Node {
+	if !a.hasMore() {
 		return a.w.nodes
 	}
 	var named []*Node
-	for a.more() {
-		named = append(named, a.node())
+	for a.hasMore() {
+		named = append(named, a.nextNode())
 	}
 	return named
 }
 
-// rate consumes a clock rate.
-func (a *arguments) rate() float64 {
+// nextClockRate consumes a clock rate.
+func (a *arguments) nextClockRate() float64 {
 	rate := must(strconv.ParseFloat(a.next(), 64))
-	want(rate > 0)
+	requireUsage(rate > 0)
 	return rate
 }
 
-// add adds nodes and starts them.
-func (a *arguments) add(isPatroni bool) {
-	for a.more() {
-		name := a.newName()
+// addNodes adds nodes and starts them.
+func (a *arguments) addNodes(isPatroni bool) {
+	for a.hasMore() {
+		name := a.nextNewName()
 		a.w.AddNode(name, name, isPatroni).Start()
 	}
 }
 
-// newName consumes the name of a node that does not exist yet.
-func (a *arguments) newName() string {
+// nextNewName consumes the name of a node that does not exist yet.
+func (a *arguments) nextNewName() string {
 	name := a.next()
 	if a.w.Node(name) != nil {
 		panic(commandError{fmt.Errorf("node %q already exists", name)})
@@ -109,12 +109,12 @@ func (a *arguments) newName() string {
 	return name
 }
 
-// settings consumes the remaining key=value arguments, typed as in a configuration file.
-func (a *arguments) settings() map[string]any {
+// restAsSettings consumes the remaining key=value arguments, typed as in a configuration file.
+func (a *arguments) restAsSettings() map[string]any {
 	all := map[string]any{}
-	for _, s := range a.all() {
+	for _, s := range a.takeRest() {
 		k, v, ok := strings.Cut(s, "=")
-		want(ok)
+		requireUsage(ok)
 		switch k {
 		case "failsafe":
 			k = "failsafe_mode"
@@ -122,7 +122,7 @@ func (a *arguments) settings() map[string]any {
 			k = "early_failover"
 		}
 		if all[k] = yamlValue(v); k == "standby_cluster" {
-			all[k] = follows(v)
+			all[k] = standbyClusterSection(v)
 		}
 	}
 	return all

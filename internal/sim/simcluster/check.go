@@ -28,40 +28,40 @@ const maxViolations = 20
 
 // oracle is global knowledge of the simulator that no node has.
 type oracle struct {
-	performing *sentStep // the lease step that the DCS is applying right now
+	applyingStep *inFlightLeaseStep // the lease step that the DCS is applying right now
 
 	// The lineage is the authoritative WAL: that of the server that most recently began to accept writes.
-	lineage        *record // its current end
-	opened         *record // its end when the server began to accept writes
-	lineageNode    *Node
-	patroniLineage bool // that server belongs to a Patroni member
+	lineageTip       *walRecord // its current end
+	lineageTipAtOpen *walRecord // its end when the server began to accept writes
+	lineageNode      *Node
+	lineageIsPatroni bool // that server belongs to a Patroni member
 
-	nonces  []string // nonces[e] acquired epoch e
-	highest uint64   // the highest epoch that was ever in the record
-	// deleted is set once an operator has deleted or overwritten the record. Epochs may then repeat, and promotion IDs
+	nonceByEpoch []string // nonces[e] acquired epoch e
+	highestEpoch uint64   // the highest epoch that was ever in the record
+	// leaseRecordTampered is set once an operator has deleted or overwritten the record. Epochs may then repeat, and promotion IDs
 	// are lost.
-	deleted  bool
-	released map[uint64]string // the nonce of each epoch that was released with a proof
-	revoked  map[uint64]bool   // epochs that were replaced before their deadline (rule R15)
+	leaseRecordTampered  bool
+	releasedNonceByEpoch map[uint64]string // the nonce of each epoch that was released with a proof
+	revokedEpochs        map[uint64]bool   // epochs that were replaced before their deadline (rule R15)
 
-	durable *record // the last commit that is guaranteed by synchronous replication
+	lastDurableCommit *walRecord // the last commit that is guaranteed by synchronous replication
 
-	openedEpoch  uint64 // the highest epoch in which a server accepted writes
-	acknowledged uint64 // the highest epoch in which a write was acknowledged
+	highestWritableEpoch uint64 // the highest epoch in which a server accepted writes
+	highestAckedEpoch    uint64 // the highest epoch in which a write was acknowledged
 }
 
-// sentStep describes a step of the lease protocol that is in flight to the DCS.
-type sentStep struct {
-	n      *Node
-	sent   time.Duration // when the first request of the sequence was sent, on the sender's clock
-	record lease.Record
-	closed bool          // the sender's guard had no open epoch
-	clock  time.Duration // the sender's clock at the simulated time at
-	at     time.Duration
-	obs    seenRecord // what the sender knew about the record
+// inFlightLeaseStep describes a step of the lease protocol that is in flight to the DCS.
+type inFlightLeaseStep struct {
+	sender         *Node
+	sentAt         time.Duration // when the first request of the sequence was sent, on the sender's clock
+	record         lease.Record
+	hadNoOpenEpoch bool          // the sender's guard had no open epoch
+	senderClock    time.Duration // the sender's clock at the simulated time at
+	simTime        time.Duration
+	observation    leaseObservation // what the sender knew about the record
 }
 
-func (w *World) violate(id, format string, args ...any) {
+func (w *World) reportViolation(id, format string, args ...any) {
 	v := Violation{ID: id, At: w.now, What: fmt.Sprintf(format, args...)}
 	for _, old := range w.violations {
 		if old.ID == v.ID && old.What == v.What {
@@ -77,97 +77,99 @@ func (w *World) violate(id, format string, args ...any) {
 // Violations returns the invariant violations so far.
 func (w *World) Violations() []Violation { return w.violations }
 
-// check runs after every event.
-func (w *World) check() {
+// checkInvariants runs after every event.
+func (w *World) checkInvariants() {
 	var first *Node
 	for _, n := range w.nodes {
-		if n.pg.state == pgStopped && len(n.orphans) == 0 {
+		if n.pg.state == pgStopped && len(n.orphanedBackends) == 0 {
 			continue
 		}
 		n.trackUnfenceable()
-		if !n.mayAcknowledge() || n.exempt() || n.isRevoked() {
+		if !n.mayAcknowledge() || n.isExemptFromFencing() || n.isRevoked() {
 			continue
 		}
 		if first != nil {
-			w.twoWriters(first, n)
+			w.reportTwoWriters(first, n)
 		}
 		first = n
-		if !n.isPatroni && !n.paused() {
+		if !n.isPatroni && !n.isGuardInPauseMode() {
 			w.checkRenewalCovers(n)
 			w.checkPatroniLeader(n)
 		}
 	}
 }
 
-// twoWriters reports a violation of I1. In a cluster with Patroni members, I1 holds only among pgregent members.
-func (w *World) twoWriters(a, b *Node) {
-	if a.isPatroni || b.isPatroni || a.paused() || b.paused() {
+// reportTwoWriters reports a violation of I1. In a cluster with Patroni members, I1 holds only among pgregent members.
+func (w *World) reportTwoWriters(a, b *Node) {
+	if a.isPatroni || b.isPatroni || a.isGuardInPauseMode() || b.isGuardInPauseMode() {
 		return
 	}
-	ea, _ := a.serving()
-	eb, _ := b.serving()
-	w.violate("I1", "%s (epoch %d) and %s (epoch %d) can both acknowledge writes", a.host, ea, b.host, eb)
+	ea, _ := a.servingEpochAndGuard()
+	eb, _ := b.servingEpochAndGuard()
+	w.reportViolation("I1", "%s (epoch %d) and %s (epoch %d) can both acknowledge writes", a.host, ea, b.host, eb)
 }
 
-// acknowledged is called for each acknowledged write. It checks I1 over time: no write is acknowledged after one of a
+// onWriteAcknowledged is called for each acknowledged write. It checks I1 over time: no write is acknowledged after one of a
 // later epoch.
-func (w *World) acknowledged(n *Node, epoch uint64) {
+func (w *World) onWriteAcknowledged(n *Node, epoch uint64) {
 	t := &w.oracle
-	if n.isPatroni || n.paused() || t.deleted || n.exempt() {
+	if n.isPatroni || n.isGuardInPauseMode() || t.leaseRecordTampered || n.isExemptFromFencing() {
 		return
 	}
-	if epoch < t.acknowledged {
-		w.violate("I1", "%s acknowledges a write of epoch %d after one of epoch %d was acknowledged", n.host, epoch,
-			t.acknowledged)
+	if epoch < t.highestAckedEpoch {
+		w.reportViolation("I1", "%s acknowledges a write of epoch %d after one of epoch %d was acknowledged", n.host, epoch,
+			t.highestAckedEpoch)
 	}
-	t.acknowledged = max(t.acknowledged, epoch)
+	t.highestAckedEpoch = max(t.highestAckedEpoch, epoch)
 }
 
 // trackUnfenceable records the last time at which no process could fence n.
 func (n *Node) trackUnfenceable() {
-	h := n.unfenceable()
+	h := n.isUnfenceable()
 	if h || n.wasUnfenceable {
 		n.unfenceableUntil = n.w.now
 	}
 	n.wasUnfenceable = h
 }
 
-// exempt reports whether one of the two exceptions in docs/safety.md applies.
+// isExemptFromFencing reports whether one of the two exceptions in docs/safety.md applies.
 //
 // First, while the agent, the guard and the postmaster are all dead or frozen, nothing can terminate statements in
 // flight, or the sessions of a frozen postmaster. The first process that can act again has lease.FenceBound to do so.
 // Second, a server may be started manually after a crash between its start as primary and the writing of
 // standby.signal. That exception includes its orphaned backends.
-func (n *Node) exempt() bool {
-	left := slices.ContainsFunc(n.orphans, func(s *statement) bool { return s.unmarked })
-	return n.pg.unmarked || left || n.wasUnfenceable || n.unfenceableUntil > 0 && n.w.now-n.unfenceableUntil <= lease.FenceBound
+func (n *Node) isExemptFromFencing() bool {
+	left := slices.ContainsFunc(n.orphanedBackends, func(s *statement) bool { return s.startedWithoutSignal })
+	return n.pg.startedWithoutSignal || left || n.wasUnfenceable || n.unfenceableUntil > 0 && n.w.now-n.unfenceableUntil <= lease.FenceBound
 }
 
-// paused reports whether the node's guard has no deadline because the cluster was paused at its last renewal. Until it
+// isGuardInPauseMode reports whether the node's guard has no deadline because the cluster was paused at its last renewal. Until it
 // learns that the pause has ended, the operator is responsible for there being only one writer.
-func (n *Node) paused() bool { return n.guard != nil && n.guard.open() && n.guard.paused() }
+func (n *Node) isGuardInPauseMode() bool {
+	return n.guard != nil && n.guard.hasOpenEpoch() && n.guard.isInPauseMode()
+}
 
 // checkRenewalCovers checks I2 and the second half of I13: a writer has an open epoch that a confirmed renewal covers.
 func (w *World) checkRenewalCovers(n *Node) {
-	epoch, g := n.serving()
-	if n.entitled.epoch != epoch || n.clock() > n.entitled.until+n.bound() {
-		w.violate("I2", "%s can acknowledge writes in epoch %d at %v on its clock, but its renewals only last until %v",
-			n.host, epoch, n.clock()-n.base, n.entitled.until-n.base)
+	epoch, g := n.servingEpochAndGuard()
+	if n.writeEntitlement.epoch != epoch || n.clock() > n.writeEntitlement.validUntil+n.fenceBound() {
+		w.reportViolation("I2", "%s can acknowledge writes in epoch %d at %v on its clock, but its renewals only last until %v",
+			n.host, epoch, n.clock()-n.clockBase, n.writeEntitlement.validUntil-n.clockBase)
 	}
 	if g == nil {
 		return
 	}
-	if !g.dead && !g.open() && g.epoch() == epoch {
-		w.violate("I2", "%s can acknowledge writes in epoch %d, which its guard has closed", n.host, epoch)
+	if !g.dead && !g.hasOpenEpoch() && g.epoch() == epoch {
+		w.reportViolation("I2", "%s can acknowledge writes in epoch %d, which its guard has closed", n.host, epoch)
 	}
-	if nonce, ok := w.oracle.released[epoch]; ok && nonce == g.nonce {
-		w.violate("I13", "%s can acknowledge writes in epoch %d, which was released", n.host, epoch)
+	if nonce, ok := w.oracle.releasedNonceByEpoch[epoch]; ok && nonce == g.nonce {
+		w.reportViolation("I13", "%s can acknowledge writes in epoch %d, which was released", n.host, epoch)
 	}
 }
 
-// bound returns lease.FenceBound on the node's clock.
-func (n *Node) bound() time.Duration {
-	return time.Duration(float64(lease.FenceBound)*n.rate) + time.Microsecond
+// fenceBound returns lease.FenceBound on the node's clock.
+func (n *Node) fenceBound() time.Duration {
+	return time.Duration(float64(lease.FenceBound)*n.clockRate) + time.Microsecond
 }
 
 // checkPatroniLeader checks G2: if the DCS expires no session early, no pgregent member accepts writes while a Patroni
@@ -177,8 +179,8 @@ func (w *World) checkPatroniLeader(n *Node) {
 		return
 	}
 	it := w.store.item(lease.KeyLeader)
-	if se := w.store.sessions[it.Session]; se != nil && se.patroni && se.host != n && !n.patroniMayIgnoreGrants(se.host) {
-		w.violate("G2", "%s accepts writes while the Patroni member %s legitimately holds the leader key", n.host, se.host.host)
+	if se := w.store.sessions[it.Session]; se != nil && se.isPatroni && se.host != n && !n.patroniMayIgnoreGrants(se.host) {
+		w.reportViolation("G2", "%s accepts writes while the Patroni member %s legitimately holds the leader key", n.host, se.host.host)
 	}
 }
 
@@ -187,27 +189,27 @@ func (w *World) checkPatroniLeader(n *Node) {
 // learn that a listed member now runs Patroni. This applies to a member that started shortly before the holder's last
 // write or later, and to one whose request for the key was delayed.
 func (n *Node) patroniMayIgnoreGrants(other *Node) bool {
-	return n.entitled.granted && (n.w.opt.Net.Late > 0 || other.patroniAt > n.entitled.renewed-20*time.Second)
+	return n.writeEntitlement.extendedByGrants && (n.w.opt.Net.Late > 0 || other.patroniStartedAt > n.writeEntitlement.lastConfirmedAt-20*time.Second)
 }
 
-// entitlement is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
-type entitlement struct {
-	epoch uint64
-	until time.Duration // on the node's clock
-	// renewed is when a renewal was last confirmed. granted indicates that grants have extended the deadline since.
-	renewed time.Duration
-	sent    time.Duration // when that renewal's first request was sent, on the node's clock
-	granted bool
+// writeEntitlement is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
+type writeEntitlement struct {
+	epoch      uint64
+	validUntil time.Duration // on the node's clock
+	// lastConfirmedAt is when a renewal was last confirmed. granted indicates that grants have extended the deadline since.
+	lastConfirmedAt  time.Duration
+	renewalSentAt    time.Duration // when that renewal's first request was sent, on the node's clock
+	extendedByGrants bool
 }
 
-// sending describes a transaction that is about to be sent, or returns nil if it does not write the lease record. The
+// describeLeaseStep describes a transaction that is about to be sent, or returns nil if it does not write the lease record. The
 // write's validity counts from before the preceding session renewal.
-func (w *World) sending(a *agent, txn dcs.Txn) *sentStep {
+func (w *World) describeLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 	for _, op := range txn.Then {
 		if op.Key == lease.KeyLease && !op.Delete {
-			r, _ := w.record(op.Value)
-			return &sentStep{n: a.n, sent: a.store.lastRenewal, clock: a.n.clock(), at: w.now, record: r, obs: a.store.seen,
-				closed: a.n.guard == nil || !a.n.guard.open()}
+			r, _ := w.parseLeaseRecord(op.Value)
+			return &inFlightLeaseStep{sender: a.n, sentAt: a.store.lastRenewalSentAt, senderClock: a.n.clock(), simTime: w.now, record: r, observation: a.store.leaseObservation,
+				hadNoOpenEpoch: a.n.guard == nil || !a.n.guard.hasOpenEpoch()}
 		}
 	}
 	return nil
@@ -219,29 +221,29 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 	was, _ := old.Item(lease.KeyLease)
 	is := w.store.item(lease.KeyLease)
 	if was.Version != is.Version && is.Version != dcs.Absent {
-		w.checkRecord(old, was, is)
+		w.checkLeaseRecord(old, was, is)
 	}
 	key, _ := old.Item(lease.KeyLeader)
 	if key.Version != w.store.item(lease.KeyLeader).Version && by != nil && !by.isPatroni {
-		if se := w.store.sessions[key.Session]; se != nil && se.patroni && se.host != by {
-			w.violate("G4", "%s removed the leader key of %s, whose session is still valid", by.host, se.host.host)
+		if se := w.store.sessions[key.Session]; se != nil && se.isPatroni && se.host != by {
+			w.reportViolation("G4", "%s removed the leader key of %s, whose session is still valid", by.host, se.host.host)
 		}
 	}
 }
 
-// checkRecord checks I3, I4 and the first half of I13.
-func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
+// checkLeaseRecord checks I3, I4 and the first half of I13.
+func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	t := &w.oracle
-	rec, err := w.record(is.Value)
+	rec, err := w.parseLeaseRecord(is.Value)
 	if err != nil {
 		return // an operator wrote an invalid value
 	}
-	old, oldErr := w.record(was.Value)
+	old, oldErr := w.parseLeaseRecord(was.Value)
 	known := was.Version != dcs.Absent && oldErr == nil
-	if known && rec.Epoch < old.Epoch && !t.deleted { // otherwise the DCS was restored from a backup
-		w.violate("I4", "the epoch went back from %d to %d", old.Epoch, rec.Epoch)
+	if known && rec.Epoch < old.Epoch && !t.leaseRecordTampered { // otherwise the DCS was restored from a backup
+		w.reportViolation("I4", "the epoch went back from %d to %d", old.Epoch, rec.Epoch)
 	}
-	s := t.performing
+	s := t.applyingStep
 	if s == nil {
 		return // written by an operator
 	}
@@ -249,14 +251,14 @@ func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
 		w.checkAcquire(s, before, old, known, rec)
 	}
 	if rec.State == lease.Released && (!known || old.State == lease.Held) {
-		t.released[rec.Epoch] = rec.Nonce
-		w.checkPatroniTarget(s.n, rec)
+		t.releasedNonceByEpoch[rec.Epoch] = rec.Nonce
+		w.checkPatroniTarget(s.sender, rec)
 		for _, n := range w.nodes {
-			epoch, g := n.serving()
-			shutDown := n.pg.state == pgStopping && n.disk.clean // the remaining processes acknowledge nothing
-			if (n.pg.state == pgStopped || n.pg.asPrimary) && !shutDown && epoch == rec.Epoch && g != nil &&
+			epoch, g := n.servingEpochAndGuard()
+			shutDown := n.pg.state == pgStopping && n.disk.cleanlyShutDown // the remaining processes acknowledge nothing
+			if (n.pg.state == pgStopped || n.pg.launchedAsPrimary) && !shutDown && epoch == rec.Epoch && g != nil &&
 				g.nonce == rec.Nonce {
-				w.violate("I13", "epoch %d is released while PostgreSQL of %s still runs in it", rec.Epoch, n.host)
+				w.reportViolation("I13", "epoch %d is released while PostgreSQL of %s still runs in it", rec.Epoch, n.host)
 			}
 		}
 	}
@@ -268,53 +270,53 @@ func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
 func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
 	metadata, _ := cluster.ParseLeaseMetadata(rec.Metadata)
 	to := w.nodeOf(metadata.Target)
-	if to == nil || !to.isPatroni || w.now-to.patroniAt < time.Minute || by.agent == nil || by.agent.stop ||
-		to.disk.tip == nil || to.disk.tip.lsn >= metadata.End.LSN {
+	if to == nil || !to.isPatroni || w.now-to.patroniStartedAt < time.Minute || by.agent == nil || by.agent.stopRequested ||
+		to.disk.walTip == nil || to.disk.walTip.lsn >= metadata.End.LSN {
 		return
 	}
-	w.violate("I15", "%s releases the lease to %s, a Patroni member at %s, although its own WAL ends at %v", by.host,
-		to.host, position(to.disk.tip), metadata.End)
+	w.reportViolation("I15", "%s releases the lease to %s, a Patroni member at %s, although its own WAL ends at %v", by.host,
+		to.host, formatPosition(to.disk.walTip), metadata.End)
 }
 
 // checkAcquire checks I3: the replaced record was released with a proof, was unchanged for its ttl on the candidate's
 // clock, belongs to the candidate's own closed epoch, or has a holder that can no longer acknowledge commits.
-func (w *World) checkAcquire(s *sentStep, before dcs.Snapshot, old lease.Record, known bool, rec lease.Record) {
+func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old lease.Record, known bool, rec lease.Record) {
 	was, _ := before.Item(lease.KeyLease)
 	t := &w.oracle
-	if !known && t.highest > 0 {
-		t.deleted = true
+	if !known && t.highestEpoch > 0 {
+		t.leaseRecordTampered = true
 	}
-	for int(rec.Epoch) >= len(t.nonces) {
-		t.nonces = append(t.nonces, "")
+	for int(rec.Epoch) >= len(t.nonceByEpoch) {
+		t.nonceByEpoch = append(t.nonceByEpoch, "")
 	}
-	if nonce := t.nonces[rec.Epoch]; nonce != "" && nonce != rec.Nonce && !t.deleted {
-		w.violate("I4", "epoch %d was acquired by both %s and %s", rec.Epoch, nonce, rec.Nonce)
+	if nonce := t.nonceByEpoch[rec.Epoch]; nonce != "" && nonce != rec.Nonce && !t.leaseRecordTampered {
+		w.reportViolation("I4", "epoch %d was acquired by both %s and %s", rec.Epoch, nonce, rec.Nonce)
 	}
-	t.nonces[rec.Epoch] = rec.Nonce
-	delete(t.released, rec.Epoch)
+	t.nonceByEpoch[rec.Epoch] = rec.Nonce
+	delete(t.releasedNonceByEpoch, rec.Epoch)
 	if known {
-		w.checkHandover(s.n, before, old)
+		w.checkHandover(s.sender, before, old)
 	}
-	now := s.clock + w.now - s.at // its host may have rebooted since
-	waited := s.obs.read && s.obs.version == was.Version && now-s.obs.since >= time.Duration(old.TTL)
+	now := s.senderClock + w.now - s.simTime // its host may have rebooted since
+	waited := s.observation.wasObserved && s.observation.version == was.Version && now-s.observation.firstSeenAt >= time.Duration(old.TTL)
 	switch {
 	case known && old.State == lease.Released:
-	case known && old.Nonce == rec.Nonce && s.closed:
+	case known && old.Nonce == rec.Nonce && s.hadNoOpenEpoch:
 	case known && w.nodeOf(old.Holder) != nil && w.nodeOf(old.Holder).cannotAcknowledge(old.Stamp()):
-		t.revoked[old.Epoch] = true
+		t.revokedEpochs[old.Epoch] = true
 	case known && waited:
 	case known:
-		w.violate("I3", "%s acquired epoch %d before the lease of %s was released or expired", s.n.host, rec.Epoch,
+		w.reportViolation("I3", "%s acquired epoch %d before the lease of %s was released or expired", s.sender.host, rec.Epoch,
 			old.Holder)
-	case t.highest == 0 || w.newCluster(s.n, before):
-	case s.obs.read && s.obs.version == was.Version && now-s.obs.since >= s.obs.waitsFor():
+	case t.highestEpoch == 0 || w.isNewCluster(s.sender, before):
+	case s.observation.wasObserved && s.observation.version == was.Version && now-s.observation.firstSeenAt >= s.observation.missingRecordWait():
 	default:
-		w.violate("I3", "%s replaced a missing or unreadable lease record without waiting", s.n.host)
+		w.reportViolation("I3", "%s replaced a missing or unreadable lease record without waiting", s.sender.host)
 	}
-	t.highest = max(t.highest, rec.Epoch)
+	t.highestEpoch = max(t.highestEpoch, rec.Epoch)
 	for _, n := range w.nodes {
-		if n != s.n && n.mayAcknowledge() && !n.isPatroni && !n.paused() && !n.exempt() && !n.isRevoked() {
-			w.violate("I3", "%s acquired epoch %d while %s can acknowledge writes", s.n.host, rec.Epoch, n.host)
+		if n != s.sender && n.mayAcknowledge() && !n.isPatroni && !n.isGuardInPauseMode() && !n.isExemptFromFencing() && !n.isRevoked() {
+			w.reportViolation("I3", "%s acquired epoch %d while %s can acknowledge writes", s.sender.host, rec.Epoch, n.host)
 		}
 	}
 }
@@ -325,46 +327,46 @@ func (w *World) checkAcquire(s *sentStep, before dcs.Snapshot, old lease.Record,
 func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 	metadata, _ := cluster.ParseLeaseMetadata(old.Metadata)
 	end := metadata.End
-	if old.State != lease.Released || old.Epoch < w.oracle.highest || end.LSN == 0 || old.Holder == n.name ||
-		n.disk.tip == nil || n.disk.tip.lsn >= end.LSN {
+	if old.State != lease.Released || old.Epoch < w.oracle.highestEpoch || end.LSN == 0 || old.Holder == n.name ||
+		n.disk.walTip == nil || n.disk.walTip.lsn >= end.LSN {
 		return
 	}
 	if n.rolledBackAt != 0 && w.now-n.rolledBackAt < time.Second {
 		return // It decided before the rollback. It must release the lease again, which checkDurability verifies.
 	}
-	if last := w.nodeOf(old.Holder); last.rolledBackAt != 0 && last.disk.tip != nil && last.disk.tip.lsn < end.LSN {
+	if last := w.nodeOf(old.Holder); last.rolledBackAt != 0 && last.disk.walTip != nil && last.disk.walTip.lsn < end.LSN {
 		return // The last leader was rolled back and cannot resume either.
 	}
 	c := dcsstate.Decode(before)
 	last, exists := c.Member(old.Holder)
-	if a := w.nodeOf(old.Holder).agent; w.opt.WatchCache && (a == nil || last.Session != a.store.session) {
+	if a := w.nodeOf(old.Holder).agent; w.opt.WatchCache && (a == nil || last.Session != a.store.sessionID) {
 		return // its stale key may live on for long, and no member has seen its new agent
 	}
 	if f := c.Failover; !exists || last.Role == cluster.RoleUninitialized || f.Candidate == n.name && f.Leader == "" ||
 		w.nodeOf(old.Holder).tags.NoFailover() {
 		return
 	}
-	w.violate("I15", "%s takes over at %s although %s is available and its WAL ends at %v", n.host,
-		position(n.disk.tip), old.Holder, end)
+	w.reportViolation("I15", "%s takes over at %s although %s is available and its WAL ends at %v", n.host,
+		formatPosition(n.disk.walTip), old.Holder, end)
 }
 
-// newCluster reports whether the cluster is new in the sense of rule R4d: no node other than n has claimed the
+// isNewCluster reports whether the cluster is new in the sense of rule R4d: no node other than n has claimed the
 // initialize key.
-func (w *World) newCluster(n *Node, before dcs.Snapshot) bool {
+func (w *World) isNewCluster(n *Node, before dcs.Snapshot) bool {
 	it, _ := before.Item(cluster.KeyInitialize)
 	se := w.store.sessions[it.Session]
 	return it.Version == dcs.Absent || se != nil && se.host == n
 }
 
-// confirmed records that the sender of a lease write has received the response, and may now rely on it.
-func (w *World) confirmed(s *sentStep) {
+// onLeaseStepConfirmed records that the sender of a lease write has received the response, and may now rely on it.
+func (w *World) onLeaseStepConfirmed(s *inFlightLeaseStep) {
 	if s.record.State != lease.Held {
 		return
 	}
-	until := s.sent + lease.Validity(time.Duration(s.record.TTL))
-	if s.n.entitled.epoch != s.record.Epoch {
-		s.n.entitled = entitlement{epoch: s.record.Epoch}
+	until := s.sentAt + lease.Validity(time.Duration(s.record.TTL))
+	if s.sender.writeEntitlement.epoch != s.record.Epoch {
+		s.sender.writeEntitlement = writeEntitlement{epoch: s.record.Epoch}
 	}
-	s.n.entitled.until = max(s.n.entitled.until, until)
-	s.n.entitled.renewed, s.n.entitled.sent, s.n.entitled.granted = w.now, s.sent, false
+	s.sender.writeEntitlement.validUntil = max(s.sender.writeEntitlement.validUntil, until)
+	s.sender.writeEntitlement.lastConfirmedAt, s.sender.writeEntitlement.renewalSentAt, s.sender.writeEntitlement.extendedByGrants = w.now, s.sentAt, false
 }

@@ -7,29 +7,29 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// openedPrimary is called when a server begins to accept writes.
-func (w *World) openedPrimary(n *Node) {
+// onPrimaryWritable is called when a server begins to accept writes.
+func (w *World) onPrimaryWritable(n *Node) {
 	t := &w.oracle
-	if n.remote || w.standbySince != 0 { // the remote cluster's WAL is authoritative
+	if n.isRemote || w.standbyClusterSince != 0 { // the remote cluster's WAL is authoritative
 		return
 	}
-	if n.exempt() && !n.isPatroni && (n.pg.epoch < t.openedEpoch || t.patroniLineage) {
+	if n.isExemptFromFencing() && !n.isPatroni && (n.pg.epoch < t.highestWritableEpoch || t.lineageIsPatroni) {
 		return // a documented exception: no other node can know what it writes
 	}
-	if t.revoked[n.pg.epoch] {
+	if t.revokedEpochs[n.pg.epoch] {
 		return // it has no standbys, so it acknowledges no commit
 	}
 	w.checkDurability(n)
-	t.openedEpoch = max(t.openedEpoch, n.pg.epoch)
-	t.lineage, t.opened, t.lineageNode, t.patroniLineage = n.disk.tip, n.disk.tip, n, n.isPatroni
-	if n.disk.mixed && !n.isPatroni {
-		w.violate("I10", "%s accepts connections with WAL mixed from two promotions", n.host)
+	t.highestWritableEpoch = max(t.highestWritableEpoch, n.pg.epoch)
+	t.lineageTip, t.lineageTipAtOpen, t.lineageNode, t.lineageIsPatroni = n.disk.walTip, n.disk.walTip, n, n.isPatroni
+	if n.disk.hasMixedWAL && !n.isPatroni {
+		w.reportViolation("I10", "%s accepts connections with WAL mixed from two promotions", n.host)
 	}
 }
 
-func (w *World) walAdvanced(n *Node) {
+func (w *World) onWALAdvanced(n *Node) {
 	if t := &w.oracle; t.lineageNode == n {
-		t.lineage = n.disk.tip
+		t.lineageTip = n.disk.walTip
 	}
 }
 
@@ -42,18 +42,18 @@ func (w *World) checkPromote(n *Node) {
 func (w *World) checkEpoch(n *Node, action string) {
 	w.checkStandbyCluster(n, action)
 	g := n.guard
-	if g == nil || g.dead || !g.open() || n.clock() >= g.deadline() {
-		w.violate("I12", "%s %s without an open, unexpired epoch", n.host, action)
+	if g == nil || g.dead || !g.hasOpenEpoch() || n.clock() >= g.deadline() {
+		w.reportViolation("I12", "%s %s without an open, unexpired epoch", n.host, action)
 		return
 	}
-	if nonce, ok := w.oracle.released[g.epoch()]; ok && nonce == g.nonce {
-		w.violate("I13", "%s %s in epoch %d, which was released", n.host, action, g.epoch())
+	if nonce, ok := w.oracle.releasedNonceByEpoch[g.epoch()]; ok && nonce == g.nonce {
+		w.reportViolation("I13", "%s %s in epoch %d, which was released", n.host, action, g.epoch())
 	}
-	if a := n.agent; a != nil && a.store.seen.read && a.store.seen.epoch > g.epoch() {
-		w.violate("I4", "%s %s in epoch %d after it saw epoch %d", n.host, action, g.epoch(), a.store.seen.epoch)
+	if a := n.agent; a != nil && a.store.leaseObservation.wasObserved && a.store.leaseObservation.epoch > g.epoch() {
+		w.reportViolation("I4", "%s %s in epoch %d after it saw epoch %d", n.host, action, g.epoch(), a.store.leaseObservation.epoch)
 	}
-	if n.entitled.epoch != g.epoch() || n.clock() > n.entitled.until && !g.paused() {
-		w.violate("I18", "%s %s in epoch %d without a confirmed write of the lease", n.host, action, g.epoch())
+	if n.writeEntitlement.epoch != g.epoch() || n.clock() > n.writeEntitlement.validUntil && !g.isInPauseMode() {
+		w.reportViolation("I18", "%s %s in epoch %d without a confirmed write of the lease", n.host, action, g.epoch())
 	}
 }
 
@@ -61,37 +61,37 @@ func (w *World) checkEpoch(n *Node, action string) {
 // that a pgregent member cannot know: those of a Patroni member, and those whose record an operator deleted.
 func (w *World) checkLineage(n *Node) {
 	t := &w.oracle
-	if t.deleted || t.lineage == nil || n.disk.tip == nil || t.patroniLineage {
+	if t.leaseRecordTampered || t.lineageTip == nil || n.disk.walTip == nil || t.lineageIsPatroni {
 		return
 	}
-	if n.disk.tainted || w.patroniForked(n.disk.tip, t.lineage) {
+	if n.disk.hasExcusedMixedWAL || w.patroniForked(n.disk.walTip, t.lineageTip) {
 		return
 	}
-	if !t.lineage.contains(n.disk.tip) && !n.disk.tip.contains(t.lineage) {
-		w.violate("I12", "%s promotes at %s, which has diverged from the last primary's WAL at %s",
-			n.host, position(n.disk.tip), position(t.lineage))
+	if !t.lineageTip.contains(n.disk.walTip) && !n.disk.walTip.contains(t.lineageTip) {
+		w.reportViolation("I12", "%s promotes at %s, which has diverged from the last primary's WAL at %s",
+			n.host, formatPosition(n.disk.walTip), formatPosition(t.lineageTip))
 	}
 }
 
 // checkStartPrimary checks I12 and I14 for a start as primary. There is one unavoidable exception: after a crash
 // between such a start and the writing of standby.signal, a manual start yields a primary.
-func (w *World) checkStartPrimary(n *Node, s start) {
+func (w *World) checkStartPrimary(n *Node, s startParams) {
 	if n.isPatroni {
 		return
 	}
-	if s.parent == nil {
-		if g := n.guard; !n.disk.signalMissed && (g == nil || g.dead || !g.open() || g.epoch() != s.epoch ||
+	if s.parentGuard == nil {
+		if g := n.guard; !n.disk.missedStandbySignal && (g == nil || g.dead || !g.hasOpenEpoch() || g.epoch() != s.epoch ||
 			n.clock() >= g.deadline()) {
-			w.violate("I14", "PostgreSQL on %s is started as primary outside its guard, without an open, unexpired epoch", n.host)
+			w.reportViolation("I14", "PostgreSQL on %s is started as primary outside its guard, without an open, unexpired epoch", n.host)
 		}
 		return
 	}
-	if s.parent != n.guard || s.parent.epoch() != s.epoch {
-		w.violate("I12", "%s starts a primary for epoch %d, which its guard does not have", n.host, s.epoch)
+	if s.parentGuard != n.guard || s.parentGuard.epoch() != s.epoch {
+		w.reportViolation("I12", "%s starts a primary for epoch %d, which its guard does not have", n.host, s.epoch)
 		return
 	}
 	w.checkEpoch(n, "starts a primary")
-	w.checkContinues(n)
+	w.checkTimelineContinuation(n)
 	w.checkLineage(n)
 }
 
@@ -104,39 +104,39 @@ func (w *World) checkStartPrimary(n *Node, s start) {
 // An agent that knew of the DCS outage must check afterwards what the receiver did. Until then the cluster is not
 // Healthy.
 func (w *World) checkStream(n, up *Node) {
-	if up.disk.tainted {
-		n.disk.tainted = true
+	if up.disk.hasExcusedMixedWAL {
+		n.disk.hasExcusedMixedWAL = true
 	}
-	if n.disk.tainted || up.disk.tip.contains(n.disk.tip) && !up.disk.mixed {
+	if n.disk.hasExcusedMixedWAL || up.disk.walTip.contains(n.disk.walTip) && !up.disk.hasMixedWAL {
 		return
 	}
-	undetectable := n.isPatroni || w.patroniForked(n.disk.tip, up.disk.tip) || n.pg.parent == nil || w.oracle.deleted
-	if undetectable || n.agentless() {
-		n.disk.tainted = true
-		if a := n.agent; !undetectable && a != nil && w.now >= a.frozen && a.store.failed {
-			n.disk.mixedUnsupervised = true
+	undetectable := n.isPatroni || w.patroniForked(n.disk.walTip, up.disk.walTip) || n.pg.parentGuard == nil || w.oracle.leaseRecordTampered
+	if undetectable || n.receiverIsUnsupervised() {
+		n.disk.hasExcusedMixedWAL = true
+		if a := n.agent; !undetectable && a != nil && w.now >= a.frozenUntil && a.store.lastReadFailed {
+			n.disk.hasUnsupervisedMixedWAL = true
 		}
 		return
 	}
-	n.disk.mixed = true
-	w.violate("I10", "%s at %s streams from %s at %s, which has different WAL at the same positions",
-		n.host, position(n.disk.tip), up.host, position(up.disk.tip))
+	n.disk.hasMixedWAL = true
+	w.reportViolation("I10", "%s at %s streams from %s at %s, which has different WAL at the same positions",
+		n.host, formatPosition(n.disk.walTip), up.host, formatPosition(up.disk.walTip))
 }
 
-// agentless reports whether the WAL receiver runs without the agent's supervision.
-func (n *Node) agentless() bool {
+// receiverIsUnsupervised reports whether the WAL receiver runs without the agent's supervision.
+func (n *Node) receiverIsUnsupervised() bool {
 	a := n.agent
-	return a == nil || n.w.now < a.frozen || a.store.failed ||
-		n.w.now-a.store.lastRead > a.node.Report().LoopWait+time.Second
+	return a == nil || n.w.now < a.frozenUntil || a.store.lastReadFailed ||
+		n.w.now-a.store.lastReadAt > a.node.Report().LoopWait+time.Second
 }
 
 // patroniForked reports whether either side of the fork between a and b comes from a Patroni member's promotion, which
 // has no ID.
-func (w *World) patroniForked(a, b *record) bool {
-	c := a.common(b)
-	promotedByPatroni := func(r *record) bool {
+func (w *World) patroniForked(a, b *walRecord) bool {
+	c := a.commonAncestor(b)
+	promotedByPatroni := func(r *walRecord) bool {
 		for br := r.branch; br != nil && (c == nil || br != c.branch); br = br.parent {
-			if br.patroni {
+			if br.createdByPatroni {
 				return true
 			}
 		}
@@ -147,45 +147,45 @@ func (w *World) patroniForked(a, b *record) bool {
 
 // checkRewind checks I11. pg_rewind trusts timeline IDs and LSNs, and corrupts the directory if they are misleading.
 func (w *World) checkRewind(n, src *Node, safe bool) {
-	if safe || w.oracle.deleted || n.isPatroni || n.disk.tainted || src.disk.tainted ||
-		w.patroniForked(n.disk.tip, src.disk.tip) {
+	if safe || w.oracle.leaseRecordTampered || n.isPatroni || n.disk.hasExcusedMixedWAL || src.disk.hasExcusedMixedWAL ||
+		w.patroniForked(n.disk.walTip, src.disk.walTip) {
 		return
 	}
-	w.violate("I11", "%s at %s is rewound from %s at %s, which has the same timeline ID but different WAL",
-		n.host, position(n.disk.tip), src.host, position(src.disk.tip))
+	w.reportViolation("I11", "%s at %s is rewound from %s at %s, which has the same timeline ID but different WAL",
+		n.host, formatPosition(n.disk.walTip), src.host, formatPosition(src.disk.walTip))
 }
 
-// checkDestroy checks I16: a data directory is replaced only if another member has the WAL that the last primary
+// checkDataReplacement checks I16: a data directory is replaced only if another member has the WAL that the last primary
 // started with.
-func (w *World) checkDestroy(n, src *Node) {
+func (w *World) checkDataReplacement(n, src *Node) {
 	t := &w.oracle
-	if n.isPatroni || t.patroniLineage || n.disk.tip == nil || t.opened == nil || !n.disk.tip.contains(t.opened) {
+	if n.isPatroni || t.lineageIsPatroni || n.disk.walTip == nil || t.lineageTipAtOpen == nil || !n.disk.walTip.contains(t.lineageTipAtOpen) {
 		return
 	}
 	for _, o := range w.nodes {
-		if o != n && o.disk.data == postgres.DataReady && o.disk.tip.contains(t.opened) && w.link(n, o) {
+		if o != n && o.disk.dataState == postgres.DataReady && o.disk.walTip.contains(t.lineageTipAtOpen) && w.canReach(n, o) {
 			return
 		}
 	}
-	w.violate("I16", "%s at %s is overwritten from %s at %s, and no other member has the last primary's WAL up to %s",
-		n.host, position(n.disk.tip), src.host, position(src.disk.tip), position(t.opened))
+	w.reportViolation("I16", "%s at %s is overwritten from %s at %s, and no other member has the last primary's WAL up to %s",
+		n.host, formatPosition(n.disk.walTip), src.host, formatPosition(src.disk.walTip), formatPosition(t.lineageTipAtOpen))
 }
 
-// cloneFinished is called when n has finished copying from src.
-func (w *World) cloneFinished(n, src *Node) {
+// onCloneFinished is called when n has finished copying from src.
+func (w *World) onCloneFinished(n, src *Node) {
 	n.walRemoved = false
-	w.logf(n, "  copy of %s is complete at %s", src.host, position(src.disk.tip))
+	w.logf(n, "  copy of %s is complete at %s", src.host, formatPosition(src.disk.walTip))
 }
 
-// checkFence checks L4: a healthy primary is not fenced while the record and the leader key are its own and time is
+// checkNoSpuriousFence checks L4: a healthy primary is not fenced while the record and the leader key are its own and time is
 // left. A primary that rejects connections because its disk is full is not healthy.
-func (w *World) checkFence(a *agent, why string) {
+func (w *World) checkNoSpuriousFence(a *agent, why string) {
 	n, g := a.n, a.guard
-	if n.runsRolledBack == n.pg.generation {
+	if n.rolledBackGeneration == n.pg.generation {
 		return
 	}
-	if !n.Writable() || w.now-g.frozen < 10*time.Second && g.frozen > 0 || g.dead || !g.open() || a.stop ||
-		w.oracle.deleted || w.opt.EarlyExpiry || n.broken == brokenFull && !n.accepts() {
+	if !n.Writable() || w.now-g.frozenUntil < 10*time.Second && g.frozenUntil > 0 || g.dead || !g.hasOpenEpoch() || a.stopRequested ||
+		w.oracle.leaseRecordTampered || w.opt.EarlyExpiry || n.postgresFault == faultDiskFull && !n.acceptsConnections() {
 		return
 	}
 	rec, err := lease.ParseRecord(w.store.item(lease.KeyLease).Value)
@@ -196,7 +196,7 @@ func (w *World) checkFence(a *agent, why string) {
 		return
 	}
 	if left := g.deadline() - n.clock(); left > max(g.rules.State().HeadStart, time.Second)+100*time.Millisecond {
-		w.violate("L4", "%s fences a healthy primary whose lease is valid for another %v (%s)", n.host, left, why)
+		w.reportViolation("L4", "%s fences a healthy primary whose lease is valid for another %v (%s)", n.host, left, why)
 	}
 }
 
@@ -204,11 +204,11 @@ func (w *World) checkFence(a *agent, why string) {
 const busyLoopCycles = 300
 
 func (a *agent) checkBusyLoop() {
-	if s := a.w.now.Truncate(time.Second); s != a.second {
-		a.second, a.cycles = s, 0
+	if s := a.w.now.Truncate(time.Second); s != a.currentSecond {
+		a.currentSecond, a.cyclesThisSecond = s, 0
 	}
-	a.cycles++
-	if a.cycles == busyLoopCycles {
-		a.w.violate("HOT", "%s ran more than %d HA cycles in one second: %s", a.n.host, busyLoopCycles, a.reason)
+	a.cyclesThisSecond++
+	if a.cyclesThisSecond == busyLoopCycles {
+		a.w.reportViolation("HOT", "%s ran more than %d HA cycles in one second: %s", a.n.host, busyLoopCycles, a.lastReason)
 	}
 }

@@ -7,14 +7,14 @@ package simcluster
 // the agent has yielded its scheduler. The Patroni model and the program that releases a lease have no scheduler, and
 // neither has an HTTP handler, which the simulation runs outside a coroutine.
 func (a *agent) checkYields(method string) {
-	if k := a.host.running; a.node != nil && k != nil && !k.inCall {
-		a.w.violate("S1", "%s calls %s outside Host.Call", a.n.host, method)
+	if k := a.host.current; a.node != nil && k != nil && !k.inCall {
+		a.w.reportViolation("S1", "%s calls %s outside Host.Call", a.n.host, method)
 	}
 }
 
 // checkNotInCall checks that a method of the host is not used by code that has already yielded.
-func (h *host) checkNotInCall(method string) {
-	if k := h.running; k != nil && k.inCall {
-		h.p.n.w.violate("S1", "%s calls Host.%s inside Host.Call", h.p.n.host, method)
+func (h *coroutineHost) checkNotInCall(method string) {
+	if k := h.current; k != nil && k.inCall {
+		h.p.n.w.reportViolation("S1", "%s calls Host.%s inside Host.Call", h.p.n.host, method)
 	}
 }

@@ -29,7 +29,7 @@ func violatesS1(t *testing.T, f func(a *agent)) bool {
 func TestBlockingCallWithoutYield(t *testing.T) {
 	dependencies := func(a *agent) []any {
 		return []any{a.store, &storeSession{a.store, &session{}}, &controller{a: a, n: a.n}, &guardClient{a, a.guard},
-			machine{a}, peers{a}, files{a.n}}
+			hostProcesses{a}, peers{a}, stateFiles{a.n}}
 	}
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()

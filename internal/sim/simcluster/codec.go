@@ -8,11 +8,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// version is the pgregent version that simulated members publish.
-const version = "0.1.0"
+// agentVersion is the pgregent version that simulated members publish.
+const agentVersion = "0.1.0"
 
-// memberValue returns the value of a Patroni member's key.
-func (n *Node) memberValue() []byte {
+// memberKeyValue returns the value of a Patroni member's key.
+func (n *Node) memberKeyValue() []byte {
 	m := cluster.Member{
 		Name: n.name, ConnURL: n.connURL(), APIURL: n.apiURL(),
 		Version: cluster.ProtocolVersion, State: cluster.StateStopped, Role: cluster.RoleReplica,
@@ -25,10 +25,10 @@ func (n *Node) memberValue() []byte {
 		m.State = cluster.StateStopping
 	case pgRunning:
 		m.State = cluster.StateRunning
-		m.Location, m.Timeline = n.disk.tip.lsn, n.disk.tip.branch.tli
-		if n.pg.primary {
+		m.Location, m.Timeline = n.disk.walTip.lsn, n.disk.walTip.branch.tli
+		if n.pg.isPrimary {
 			m.Role = cluster.RolePrimary
-			m.CheckpointAfterPromo = n.disk.control == m.Timeline
+			m.CheckpointAfterPromo = n.disk.checkpointTimeline == m.Timeline
 			break
 		}
 		m.ReceiveLSN, m.ReplayLSN = m.Location, m.Location
@@ -37,7 +37,7 @@ func (n *Node) memberValue() []byte {
 		}
 	}
 	switch {
-	case n.disk.data != postgres.DataReady:
+	case n.disk.dataState != postgres.DataReady:
 		m.Role = cluster.RoleUninitialized
 	case n.pg.state == pgStopped && n.disk.wasPrimary:
 		m.Role = cluster.RoleDemoted
@@ -51,10 +51,10 @@ func sameHistory(entries []cluster.HistoryEntry, h wal.History) bool {
 	})
 }
 
-// historyValue returns the value of the history key, as Patroni writes it.
-func (n *Node) historyValue(old []cluster.HistoryEntry) []byte {
+// historyKeyValue returns the value of the history key, as Patroni writes it.
+func (n *Node) historyKeyValue(old []cluster.HistoryEntry) []byte {
 	var lines []cluster.HistoryEntry
-	for i, s := range n.disk.tip.branch.history.Switches {
+	for i, s := range n.disk.walTip.branch.history.Switches {
 		l := cluster.HistoryEntry{Timeline: s.Timeline, LSN: s.LSN, Reason: s.Reason,
 			At: wallClock(n.w.now).Format("2006-01-02T15:04:05-07:00"), NewLeader: n.name}
 		if i < len(old) && old[i].Timeline == s.Timeline && old[i].LSN == s.LSN {

@@ -13,11 +13,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// each returns a command that applies do to one or more nodes.
-func each(do func(*Node)) func(*arguments) {
+// nodesCommand returns a command that applies do to one or more nodes.
+func nodesCommand(do func(*Node)) func(*arguments) {
 	return func(a *arguments) {
-		want(a.more())
-		for _, n := range a.nodes() {
+		requireUsage(a.hasMore())
+		for _, n := range a.restAsNodes() {
 			do(n)
 		}
 	}
@@ -26,76 +26,76 @@ func each(do func(*Node)) func(*arguments) {
 // durationCommand returns a command that applies do to one node and a duration.
 func durationCommand(do func(*Node, time.Duration)) func(*arguments) {
 	return func(a *arguments) {
-		n, d := a.node(), a.span()
+		n, d := a.nextNode(), a.nextDuration()
 		do(n, d)
 	}
 }
 
 func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
-		"kill":              each((*Node).Kill),
-		"kill-agent":        each((*Node).KillAgent),
-		"kill-guard":        each((*Node).KillGuard),
-		"kill-postgres":     each((*Node).KillPostgres),
-		"kill-postmaster":   each((*Node).KillPostmaster),
-		"restart":           each((*Node).Start),
-		"stop":              each((*Node).Stop),
-		"wipe":              each((*Node).Wipe),
-		"snapshot":          each((*Node).takeSnapshot),
-		"roll-back":         rollBack,
+		"kill":              nodesCommand((*Node).Kill),
+		"kill-agent":        nodesCommand((*Node).KillAgent),
+		"kill-guard":        nodesCommand((*Node).KillGuard),
+		"kill-postgres":     nodesCommand((*Node).KillPostgres),
+		"kill-postmaster":   nodesCommand((*Node).KillPostmaster),
+		"restart":           nodesCommand((*Node).Start),
+		"stop":              nodesCommand((*Node).Stop),
+		"wipe":              nodesCommand((*Node).WipeDataDir),
+		"snapshot":          nodesCommand((*Node).takeSnapshot),
+		"roll-back":         rollBackCommand,
 		"restore-backup":    restoreBackup,
-		"lose-state":        each(func(n *Node) { clear(n.files) }),
-		"lose-voter-state":  each(func(n *Node) { delete(n.files, "voter.json") }),
-		"lose-events":       each((*Node).LoseEvents),
-		"freeze":            durationCommand((*Node).Freeze),
+		"lose-state":        nodesCommand(func(n *Node) { clear(n.stateFiles) }),
+		"lose-voter-state":  nodesCommand(func(n *Node) { delete(n.stateFiles, "voter.json") }),
+		"lose-events":       nodesCommand((*Node).DeleteEventLog),
+		"freeze":            durationCommand((*Node).FreezeAgent),
 		"freeze-guard":      durationCommand((*Node).FreezeGuard),
 		"freeze-postmaster": durationCommand((*Node).FreezePostmaster),
-		"freeze-node":       durationCommand((*Node).Pause),
+		"freeze-node":       durationCommand((*Node).FreezeAll),
 		"freeze-receiver":   durationCommand((*Node).FreezeReceiver),
-		"block-replay":      each(func(n *Node) { n.holdReplay(replayBlocked) }),
-		"slow-replay":       each(func(n *Node) { n.holdReplay(replaySlow) }),
-		"hang-replay":       each(func(n *Node) { n.holdReplay(replayHung) }),
-		"break-checkpoints": each(func(n *Node) { n.checkpointPanics = true }),
-		"slow-dcs":          durationCommand(func(n *Node, d time.Duration) { n.slowStore = d }),
+		"block-replay":      nodesCommand(func(n *Node) { n.holdReplay(replayBlocked) }),
+		"slow-replay":       nodesCommand(func(n *Node) { n.holdReplay(replaySlow) }),
+		"hang-replay":       nodesCommand(func(n *Node) { n.holdReplay(replayHung) }),
+		"break-checkpoints": nodesCommand(func(n *Node) { n.checkpointPanics = true }),
+		"slow-dcs":          durationCommand(func(n *Node, d time.Duration) { n.dcsDelay = d }),
 		"slow-wal":          durationCommand(func(n *Node, d time.Duration) { n.walDelay = d }),
-		"lose-reply":        each(func(n *Node) { n.loseReply++ }),
-		"write":             s.write,
-		"busy":              durationCommand(s.busy),
-		"start-manually":    each(s.startByHand),
-		"drift":             func(a *arguments) { a.node().drift(a.rate()) },
-		"cut":               cut,
-		"heal":              heal,
-		"tag":               tag,
-		"fail":              fail,
+		"lose-reply":        nodesCommand(func(n *Node) { n.repliesToLose++ }),
+		"write":             s.writeCommand,
+		"busy":              durationCommand(s.busyCommand),
+		"start-manually":    nodesCommand(s.startByHand),
+		"drift":             func(a *arguments) { a.nextNode().setClockRate(a.nextClockRate()) },
+		"cut":               cutCommand,
+		"heal":              healCommand,
+		"tag":               tagCommand,
+		"fail":              failCommand,
 		"break":             breakServer,
-		"repair":            each(repair),
-		"fill-disk":         each(func(n *Node) { n.broken = brokenFull; n.wake() }),
-		"unmount":           each(func(n *Node) { n.unmounted = true; n.wake() }),
-		"mount":             each(func(n *Node) { n.unmounted = false; n.wake() }),
-		"swap":              swap,
-		"patroni":           func(a *arguments) { a.add(true) },
-		"join":              func(a *arguments) { a.add(false) },
-		"duplicate":         func(a *arguments) { a.w.AddNode(a.newName(), a.next(), false).Start() },
+		"repair":            nodesCommand(repairPostgres),
+		"fill-disk":         nodesCommand(func(n *Node) { n.postgresFault = faultDiskFull; n.wakeHALoop() }),
+		"unmount":           nodesCommand(func(n *Node) { n.tablespaceUnmounted = true; n.wakeHALoop() }),
+		"mount":             nodesCommand(func(n *Node) { n.tablespaceUnmounted = false; n.wakeHALoop() }),
+		"swap":              swapCommand,
+		"patroni":           func(a *arguments) { a.addNodes(true) },
+		"join":              func(a *arguments) { a.addNodes(false) },
+		"duplicate":         func(a *arguments) { a.w.AddNode(a.nextNewName(), a.next(), false).Start() },
 		"add-remote":        addRemote,
-		"promote-remote":    each(promoteRemote),
+		"promote-remote":    nodesCommand(promoteRemote),
 		"demote-remote":     demoteRemote,
 		"restart-postgres":  restartPostgres,
 		"schedule-restart":  scheduleRestart,
-		"forge":             s.forge,
-		"problems":          each(s.showProblems),
-		"reinit":            reinit,
-		"cancel-reinit": each(func(n *Node) {
-			n.do(func(_ context.Context, m *ha.Node) { m.CancelReinitialize() })
+		"forge":             s.forgeFailsafeRequest,
+		"problems":          nodesCommand(s.showProblems),
+		"reinit":            reinitCommand,
+		"cancel-reinit": nodesCommand(func(n *Node) {
+			n.runInAgent(func(_ context.Context, m *ha.Node) { m.CancelReinitialize() })
 		}),
-		"pending-restart":   each(func(n *Node) { n.pendingRestart = true }),
-		"wal-removed":       each(func(n *Node) { n.walRemoved = true; n.wake() }),
-		"parameter-too-low": each(func(n *Node) { n.parameterTooLow = true; n.wake() }),
+		"pending-restart":   nodesCommand(func(n *Node) { n.pendingRestart = true }),
+		"wal-removed":       nodesCommand(func(n *Node) { n.walRemoved = true; n.wakeHALoop() }),
+		"parameter-too-low": nodesCommand(func(n *Node) { n.parameterTooLow = true; n.wakeHALoop() }),
 	}
 }
 
-// LoseEvents deletes the member's event log files. A running agent keeps its most recent events in memory.
-func (n *Node) LoseEvents() {
-	maps.DeleteFunc(n.files, func(name string, _ []byte) bool { return strings.HasPrefix(name, "events.json") })
+// DeleteEventLog deletes the member's event log files. A running agent keeps its most recent events in memory.
+func (n *Node) DeleteEventLog() {
+	maps.DeleteFunc(n.stateFiles, func(name string, _ []byte) bool { return strings.HasPrefix(name, "events.json") })
 }
 
 // Stop asks the agent to hand over and exit, as SIGTERM does.
@@ -106,20 +106,20 @@ func (n *Node) Stop() {
 		n.KillAgent()
 		n.pgStop(func() {})
 	default:
-		a.stop = true
+		a.stopRequested = true
 		a.run(a.node.Stop)
 	}
 }
 
-// Wipe deletes the data directory, which crashes a server that is running in it.
-func (n *Node) Wipe() {
+// WipeDataDir deletes the data directory, which crashes a server that is running in it.
+func (n *Node) WipeDataDir() {
 	n.pgKill("crashed: the data directory was deleted")
-	n.disk = disk{data: postgres.DataEmpty}
+	n.disk = disk{dataState: postgres.DataEmpty}
 }
 
-func (s *Scenario) write(a *arguments) {
-	n, bytes := a.node(), uint64(100)
-	if a.more() {
+func (s *Scenario) writeCommand(a *arguments) {
+	n, bytes := a.nextNode(), uint64(100)
+	if a.hasMore() {
 		bytes = must(strconv.ParseUint(a.next(), 10, 64))
 	}
 	if !n.Writable() {
@@ -127,15 +127,15 @@ func (s *Scenario) write(a *arguments) {
 		return
 	}
 	n.Write(wal.LSN(bytes))
-	if len(n.pg.waiting) > 0 {
-		s.print("%s waits for a standby with %s", n.host, position(n.disk.tip))
+	if len(n.pg.waitingCommits) > 0 {
+		s.print("%s waits for a standby with %s", n.host, formatPosition(n.disk.walTip))
 		return
 	}
-	s.print("%s acknowledges %s", n.host, position(n.disk.tip))
+	s.print("%s acknowledges %s", n.host, formatPosition(n.disk.walTip))
 }
 
-func (s *Scenario) busy(n *Node, d time.Duration) {
-	if !n.Busy(d) {
+func (s *Scenario) busyCommand(n *Node, d time.Duration) {
+	if !n.StartSlowStatement(d) {
 		s.print("%s refuses the statement", n.host)
 	}
 }
@@ -146,91 +146,93 @@ func (s *Scenario) startByHand(n *Node) {
 	}
 }
 
-// cut disconnects a node from everything, or from the named targets.
-func cut(a *arguments) {
-	n := a.node()
-	n.isolated = n.isolated || !a.more()
-	for a.more() {
-		if a.left[0] == "dcs" {
-			n.cutStore = a.next() != ""
+// cutCommand disconnects a node from everything, or from the named targets.
+func cutCommand(a *arguments) {
+	n := a.nextNode()
+	n.isolated = n.isolated || !a.hasMore()
+	for a.hasMore() {
+		if a.remaining[0] == "dcs" {
+			n.cutFromDCS = a.next() != ""
 			continue
 		}
-		m := a.node()
-		n.cut |= 1 << m.index
-		m.cut |= 1 << n.index
+		m := a.nextNode()
+		n.cutPeersMask |= 1 << m.index
+		m.cutPeersMask |= 1 << n.index
 	}
-	a.w.linksChanged()
+	a.w.closePartitionedStreams()
 }
 
 // Heal ends all partitions and delays of the node.
 func (n *Node) Heal() {
-	n.isolated, n.cutStore, n.slowStore, n.walDelay, n.loseReply = false, false, 0, 0, 0
+	n.isolated, n.cutFromDCS, n.dcsDelay, n.walDelay, n.repliesToLose = false, false, 0, 0, 0
 	for _, m := range n.w.nodes {
-		n.cut &^= 1 << m.index
-		m.cut &^= 1 << n.index
+		n.cutPeersMask &^= 1 << m.index
+		m.cutPeersMask &^= 1 << n.index
 	}
 	if n.missedWatchEvent && n.agent != nil {
 		n.missedWatchEvent = false
-		n.agent.post(n.w.networkDelay(), n.wake)
+		n.agent.postAfter(n.w.networkDelay(), n.wakeHALoop)
 	}
-	n.w.linksChanged()
+	n.w.closePartitionedStreams()
 }
 
-// linksChanged closes the replication connections that cross a partition.
-func (w *World) linksChanged() {
+// closePartitionedStreams closes the replication connections that cross a partition.
+func (w *World) closePartitionedStreams() {
 	for _, n := range w.nodes {
-		if n.pg.streaming && !w.link(n, n.pg.source) {
-			n.disconnect()
+		if n.pg.streaming && !w.canReach(n, n.pg.streamSource) {
+			n.disconnectWALReceiver()
 		}
 	}
 }
 
-func heal(a *arguments) {
-	for _, n := range a.nodes() {
+func healCommand(a *arguments) {
+	for _, n := range a.restAsNodes() {
 		n.Heal()
 	}
 }
 
-func tag(a *arguments) {
-	n := a.node()
-	want(a.more())
+func tagCommand(a *arguments) {
+	n := a.nextNode()
+	requireUsage(a.hasMore())
 	tags := cluster.Tags{}
 	maps.Copy(tags, n.tags)
-	maps.Copy(tags, a.settings())
+	maps.Copy(tags, a.restAsSettings())
 	n.tags = tags
-	n.retag()
+	n.reloadTags()
 }
 
-// retag makes the agent reload its tags.
-func (n *Node) retag() { n.do(func(ctx context.Context, m *ha.Node) { _, _ = m.Reload(ctx) }) }
-
-func fail(a *arguments) {
-	n := a.node()
-	want(a.more())
-	n.fail = append(n.fail, a.all()...)
+// reloadTags makes the agent reload its tags.
+func (n *Node) reloadTags() {
+	n.runInAgent(func(ctx context.Context, m *ha.Node) { _, _ = m.Reload(ctx) })
 }
 
-// repair ends the faults of break, fill-disk and break-checkpoints.
-func repair(n *Node) {
-	n.broken = 0
+func failCommand(a *arguments) {
+	n := a.nextNode()
+	requireUsage(a.hasMore())
+	n.pendingFailures = append(n.pendingFailures, a.takeRest()...)
+}
+
+// repairPostgres ends the faults of break, fill-disk and break-checkpoints.
+func repairPostgres(n *Node) {
+	n.postgresFault = 0
 	n.checkpointPanics = false
 }
 
 // breakServer makes a node's PostgreSQL fail to start, or crash soon after each start.
 func breakServer(a *arguments) {
-	n := a.node()
-	n.broken = brokenStart
-	if a.more() {
-		want(a.next() == "soon")
-		n.broken = brokenSoon
+	n := a.nextNode()
+	n.postgresFault = faultFailsToStart
+	if a.hasMore() {
+		requireUsage(a.next() == "soon")
+		n.postgresFault = faultCrashesAfterStart
 		n.exitUnexpectedly(n.pg.generation)
 	}
 }
 
-// swap kills a node's pgregent or Patroni, and starts the other with the same data directory and name.
-func swap(a *arguments) {
-	n, to := a.node(), a.next()
-	want(to == "patroni" || to == "pgregent")
+// swapCommand kills a node's pgregent or Patroni, and starts the other with the same data directory and name.
+func swapCommand(a *arguments) {
+	n, to := a.nextNode(), a.next()
+	requireUsage(to == "patroni" || to == "pgregent")
 	n.Kill()
 	n.isPatroni = to == "patroni"
 	n.Start()

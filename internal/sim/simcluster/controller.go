@@ -32,52 +32,52 @@ func (c *controller) ObserveCached(ctx context.Context) postgres.Status {
 func (c *controller) Observe(ctx context.Context) postgres.Status {
 	c.a.checkYields("Controller.Observe")
 	// A frozen server accepts the query and responds when it resumes.
-	if n := c.n; n.pg.state == pgRunning && n.pg.frozen > n.w.now {
-		_ = c.a.host.sleep(ctx, n.pg.frozen-n.w.now)
+	if n := c.n; n.pg.state == pgRunning && n.pg.frozenUntil > n.w.now {
+		_ = c.a.host.sleep(ctx, n.pg.frozenUntil-n.w.now)
 	}
 	return c.n.observe(ctx.Err())
 }
 
 // observe returns the current status of the server and its data directory.
 func (n *Node) observe(connErr error) postgres.Status {
-	s := postgres.Status{At: n.clock(), Data: n.disk.data, Err: postgres.ErrNotRunning,
+	s := postgres.Status{At: n.clock(), Data: n.disk.dataState, Err: postgres.ErrNotRunning,
 		Disks: []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
-	if n.broken == brokenFull {
+	if n.postgresFault == faultDiskFull {
 		s.Disks[0].Free = 0
 	}
-	if n.disk.data != postgres.DataReady {
+	if n.disk.dataState != postgres.DataReady {
 		return s
 	}
-	s.Control = n.control()
-	if n.unmounted {
+	s.Control = n.controlData()
+	if n.tablespaceUnmounted {
 		s.Incomplete = "a tablespace is missing"
 	}
 	switch {
 	case n.pg.state == pgStopped:
-		if n.ended != nil {
-			s.ExitReason = n.ended.Error()
+		if n.lastExitErr != nil {
+			s.ExitReason = n.lastExitErr.Error()
 		}
 		return s
 	case n.pg.state != pgRunning:
 		s.Err = postgres.ErrStarting
 		return s
-	case connErr != nil || !n.accepts():
+	case connErr != nil || !n.acceptsConnections():
 		s.Err = errUnresponsive
 		return s
 	}
-	tip := n.disk.tip
+	tip := n.disk.walTip
 	s.Responding, s.Err, s.Role, s.Version, s.SystemID = true, nil, postgres.RoleReplica, 150000, tip.branch.sysid
-	s.PostmasterStart, s.Timeline, s.History = wallClock(n.pg.began), tip.branch.tli, tip.branch.history
+	s.PostmasterStart, s.Timeline, s.History = wallClock(n.pg.startedAt), tip.branch.tli, tip.branch.history
 	if n.pendingRestart {
 		s.PendingRestart = map[string]postgres.Change{"max_connections": {Old: "100", New: "200"}}
 	}
-	if n.pg.primary {
+	if n.pg.isPrimary {
 		s.Role, s.Current, s.Walsenders = postgres.RolePrimary, tip.lsn, n.walsenders()
 		s.SyncNames = n.pg.text
 		return s
 	}
-	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayed(), n.pg.streaming, n.disk.host
-	s.FollowsPort = n.disk.port
+	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayLSN(), n.pg.streaming, n.disk.upstreamHost
+	s.FollowsPort = n.disk.upstreamPort
 	s.ReplayPaused = s.Control.Restore.Prepared && s.Control.Restore.Target != ""
 	if n.parameterTooLow {
 		s.InsufficientParameter, s.ReplayPaused = "max_connections is lower than the primary's", true
@@ -87,32 +87,32 @@ func (n *Node) observe(connErr error) postgres.Status {
 
 var errUnresponsive = errors.New("the server is not responding")
 
-// control returns the contents of pg_control. After a crash it has the last checkpoint, not the end of the WAL. The
+// controlData returns the contents of pg_control. After a crash it has the last checkpoint, not the end of the WAL. The
 // timeline history is current even then: a promotion records it before accepting writes, and a replica during replay.
-func (n *Node) control() postgres.Control {
+func (n *Node) controlData() postgres.Control {
 	d := &n.disk
-	b := d.tip.branch
-	for b.parent != nil && b.tli != d.control {
+	b := d.walTip.branch
+	for b.parent != nil && b.tli != d.checkpointTimeline {
 		b = b.parent
 	}
 	c := postgres.Control{
-		SystemID: b.sysid, Checkpoint: wal.Position{Timeline: b.tli, LSN: b.start},
-		TimelineHistory: d.tip.branch.history, DataChecksums: true,
-		SignalStandby: d.standbySignal, BackupLabel: d.label, Restore: d.restore, State: postgres.ControlInArchiveRecovery,
+		SystemID: b.sysid, Checkpoint: wal.Position{Timeline: b.tli, LSN: b.startLSN},
+		TimelineHistory: d.walTip.branch.history, DataChecksums: true,
+		SignalStandby: d.standbySignal, BackupLabel: d.hasBackupLabel, Restore: d.restore, State: postgres.ControlInArchiveRecovery,
 	}
 	if n.pg.state != pgStopped {
 		c.PostmasterPIDNow = n.pg.generation
 	}
 	switch {
-	case d.clean && d.wasPrimary: // the postmaster may still be running
-		c.State, c.Checkpoint = postgres.ControlShutDown, d.tip.position()
-	case d.clean:
-		c.State, c.Checkpoint = postgres.ControlShutDownInRecovery, d.tip.position()
-	case d.wasPrimary || n.pg.primary:
+	case d.cleanlyShutDown && d.wasPrimary: // the postmaster may still be running
+		c.State, c.Checkpoint = postgres.ControlShutDown, d.walTip.position()
+	case d.cleanlyShutDown:
+		c.State, c.Checkpoint = postgres.ControlShutDownInRecovery, d.walTip.position()
+	case d.wasPrimary || n.pg.isPrimary:
 		c.State = postgres.ControlInProduction
 	}
-	if d.label {
-		c.Checkpoint = d.tip.position()
+	if d.hasBackupLabel {
+		c.Checkpoint = d.walTip.position()
 	}
 	return c
 }
@@ -120,27 +120,27 @@ func (n *Node) control() postgres.Control {
 // walsenders returns the replicas that stream from this node.
 func (n *Node) walsenders() (out []postgres.Walsender) {
 	for _, o := range n.w.nodes {
-		if o.pg.streaming && o.pg.source == n {
-			out = append(out, postgres.Walsender{ApplicationName: o.name, State: "streaming", Flushed: o.disk.tip.lsn,
-				Replayed: o.replayed()})
+		if o.pg.streaming && o.pg.streamSource == n {
+			out = append(out, postgres.Walsender{ApplicationName: o.name, State: "streaming", Flushed: o.disk.walTip.lsn,
+				Replayed: o.replayLSN()})
 		}
 	}
 	return out
 }
 
-func (c *controller) span(ctx context.Context, lo, nominal, hi time.Duration) error {
-	return c.a.host.sleep(ctx, c.n.w.span(lo, nominal, hi))
+func (c *controller) sleepRandom(ctx context.Context, lo, nominal, hi time.Duration) error {
+	return c.a.host.sleep(ctx, c.n.w.randomDuration(lo, nominal, hi))
 }
 
 func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
 	c.a.checkYields("Controller.WALEnd")
-	if err := c.span(ctx, 20*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond); err != nil {
+	if err := c.sleepRandom(ctx, 20*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond); err != nil {
 		return wal.Position{}, err
 	}
-	if c.n.pg.state != pgStopped || c.n.disk.data != postgres.DataReady {
+	if c.n.pg.state != pgStopped || c.n.disk.dataState != postgres.DataReady {
 		return wal.Position{}, errNoData
 	}
-	return c.n.disk.tip.position(), nil
+	return c.n.disk.walTip.position(), nil
 }
 
 func (c *controller) FlushEnd(_ context.Context, end wal.Position) (wal.LSN, error) {
@@ -148,10 +148,10 @@ func (c *controller) FlushEnd(_ context.Context, end wal.Position) (wal.LSN, err
 	return end.LSN, nil
 }
 
-// source returns the node at an address if it accepts a connection from this node.
-func (c *controller) source(from postgres.Source) (*Node, error) {
+// reachableSource returns the node at an address if it accepts a connection from this node.
+func (c *controller) reachableSource(from postgres.Source) (*Node, error) {
 	to := c.n.w.Node(from.Host)
-	if to == nil || to == c.n || !to.accepts() || !c.n.w.link(c.n, to) {
+	if to == nil || to == c.n || !to.acceptsConnections() || !c.n.w.canReach(c.n, to) {
 		return nil, errUnreachable
 	}
 	return to, nil
@@ -162,17 +162,17 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 	if err := c.a.host.sleep(ctx, 2*c.n.w.networkDelay()); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
-	to, err := c.source(from)
+	to, err := c.reachableSource(from)
 	if err != nil {
 		return postgres.TimelineInfo{}, err
 	}
-	tip := to.disk.tip
+	tip := to.disk.walTip
 	info := postgres.TimelineInfo{SystemID: tip.branch.sysid, Position: tip.position(), History: tip.branch.history,
-		Replica: !to.pg.primary}
+		Replica: !to.pg.isPrimary}
 	if from.Remote {
-		info.ConflictingTimeline = otherBranch(c.n.disk.tip, tip)
+		info.ConflictingTimeline = conflictingTimeline(c.n.disk.walTip, tip)
 	}
-	if local := c.n.disk.tip; from.Compare && local != nil {
+	if local := c.n.disk.walTip; from.Compare && local != nil {
 		for b := local.branch; b != nil; b = b.parent {
 			if b == tip.branch {
 				info.MatchingTimeline = b.tli
@@ -197,7 +197,7 @@ func (c *controller) Archive(context.Context, wal.LSN, wal.History) ([]string, e
 
 func (c *controller) CheckClone(_ context.Context, from postgres.Source) error {
 	c.a.checkYields("Controller.CheckClone")
-	_, err := c.source(from)
+	_, err := c.reachableSource(from)
 	return err
 }
 
@@ -205,20 +205,20 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	c.a.checkYields("Controller.Configure")
 	n := c.n
-	if n.disk.clientsOut = s.RejectClients; !s.RejectClients {
+	if n.disk.rejectsClients = s.RejectClients; !s.RejectClients {
 		n.admitClients()
 	}
-	if role != postgres.RoleReplica || up.Keep || n.disk.data != postgres.DataReady {
+	if role != postgres.RoleReplica || up.Keep || n.disk.dataState != postgres.DataReady {
 		return postgres.ConfigureResult{}, nil
 	}
-	changed := up.Host != n.disk.host || up.Port != n.disk.port
+	changed := up.Host != n.disk.upstreamHost || up.Port != n.disk.upstreamPort
 	name := up.Name
 	if name == cluster.RemotePrimary {
 		name = up.Host
 	}
-	n.disk.upstream, n.disk.host, n.disk.port = name, up.Host, up.Port
-	if n.pg.state == pgRunning && !n.pg.primary && (name != "" || !n.w.broken(BugKeepsStreaming)) {
-		n.follow(name)
+	n.disk.upstream, n.disk.upstreamHost, n.disk.upstreamPort = name, up.Host, up.Port
+	if n.pg.state == pgRunning && !n.pg.isPrimary && (name != "" || !n.w.hasBug(BugKeepsStreaming)) {
+		n.setUpstream(name)
 	}
 	return postgres.ConfigureResult{Changed: changed}, nil
 }
@@ -227,11 +227,11 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 // flight.
 func (c *controller) StopReceiving(ctx context.Context) error {
 	c.a.checkYields("Controller.StopReceiving")
-	if err := c.span(ctx, 5*time.Millisecond, 40*time.Millisecond, 200*time.Millisecond); err != nil {
+	if err := c.sleepRandom(ctx, 5*time.Millisecond, 40*time.Millisecond, 200*time.Millisecond); err != nil {
 		return err
 	}
 	n := c.n
-	if n.pg.state != pgRunning || n.pg.primary || n.pg.upstream != "" && !n.w.broken(BugKeepsStreaming) {
+	if n.pg.state != pgRunning || n.pg.isPrimary || n.pg.upstream != "" && !n.w.hasBug(BugKeepsStreaming) {
 		return errUnresponsive
 	}
 	return nil
@@ -239,15 +239,15 @@ func (c *controller) StopReceiving(ctx context.Context) error {
 
 func (c *controller) Reload(context.Context) error {
 	c.a.checkYields("Controller.Reload")
-	if n := c.n; n.pg.state == pgRunning && !n.pg.primary {
-		n.connect()
+	if n := c.n; n.pg.state == pgRunning && !n.pg.isPrimary {
+		n.connectWALReceiver()
 	}
 	return nil
 }
 
 func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Command, error) {
 	c.a.checkYields("Controller.Command")
-	if c.n.disk.data != postgres.DataReady {
+	if c.n.disk.dataState != postgres.DataReady {
 		return postgres.Command{}, errNoData
 	}
 	if role == postgres.RoleReplica {
@@ -262,14 +262,14 @@ func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) erro
 	if n.consumeFailure("initdb") {
 		return errInjected
 	}
-	n.disk = disk{data: postgres.DataInterrupted}
-	if err := c.span(ctx, 500*time.Millisecond, 500*time.Millisecond, 2*time.Second); err != nil {
+	n.disk = disk{dataState: postgres.DataInterrupted}
+	if err := c.sleepRandom(ctx, 500*time.Millisecond, 500*time.Millisecond, 2*time.Second); err != nil {
 		return err
 	}
-	w.sysids++
+	w.systemIDCount++
 	n.disk = disk{
-		data: postgres.DataReady, tip: newCluster(strconv.FormatUint(7_000_000_000_000_000_000+w.sysids, 10)),
-		wasPrimary: true, clean: true, newest: 1, control: 1, standbySignal: true,
+		dataState: postgres.DataReady, walTip: initialWALRecord(strconv.FormatUint(7_000_000_000_000_000_000+w.systemIDCount, 10)),
+		wasPrimary: true, cleanlyShutDown: true, newestTimeline: 1, checkpointTimeline: 1, standbySignal: true,
 	}
 	return nil
 }
@@ -281,7 +281,7 @@ func (c *controller) PrepareCluster(context.Context) error {
 
 func (c *controller) AbandonCluster(context.Context) (string, error) {
 	c.a.checkYields("Controller.AbandonCluster")
-	c.n.disk = disk{data: postgres.DataEmpty}
+	c.n.disk = disk{dataState: postgres.DataEmpty}
 	return "aside", nil
 }
 
@@ -289,7 +289,7 @@ func (c *controller) AbandonCluster(context.Context) (string, error) {
 func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
 	c.a.checkYields("Controller.Clone")
 	n, w := c.n, c.n.w
-	src, err := c.source(from)
+	src, err := c.reachableSource(from)
 	switch {
 	case n.pg.state != pgStopped:
 		return errPortInUse
@@ -297,35 +297,35 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 		return errInjected
 	case err != nil:
 		return err
-	case n.disk.tip != nil && src.disk.tip.branch.sysid != n.disk.tip.branch.sysid:
+	case n.disk.walTip != nil && src.disk.walTip.branch.sysid != n.disk.walTip.branch.sysid:
 		return postgres.ErrSystemID
 	}
-	w.checkDestroy(n, src)
+	w.checkDataReplacement(n, src)
 	c.a.checkDecidedTwice("replaces")
-	n.disk = disk{data: postgres.DataInterrupted}
-	return c.copy(ctx, src, w.span(500*time.Millisecond, time.Second, 4*time.Second), func() {
-		n.disk = src.disk.copy()
+	n.disk = disk{dataState: postgres.DataInterrupted}
+	return c.simulateCopy(ctx, src, w.randomDuration(500*time.Millisecond, time.Second, 4*time.Second), func() {
+		n.disk = src.disk.baseBackup()
 	})
 }
 
-// copy returns a base backup of d.
-func (d *disk) copy() disk {
-	return disk{data: postgres.DataReady, tip: d.tip, newest: d.newest, control: d.control, wasPrimary: true,
-		label: true, standbySignal: true, mixed: d.mixed, tainted: d.tainted, mixedUnsupervised: d.mixedUnsupervised}
+// baseBackup returns a base backup of d.
+func (d *disk) baseBackup() disk {
+	return disk{dataState: postgres.DataReady, walTip: d.walTip, newestTimeline: d.newestTimeline, checkpointTimeline: d.checkpointTimeline, wasPrimary: true,
+		hasBackupLabel: true, standbySignal: true, hasMixedWAL: d.hasMixedWAL, hasExcusedMixedWAL: d.hasExcusedMixedWAL, hasUnsupervisedMixedWAL: d.hasUnsupervisedMixedWAL}
 }
 
-// copy simulates reading from src for the duration d. If src becomes unavailable meanwhile, it fails and leaves the
+// simulateCopy simulates reading from src for the duration d. If src becomes unavailable meanwhile, it fails and leaves the
 // directory unchanged.
-func (c *controller) copy(ctx context.Context, src *Node, d time.Duration, done func()) error {
+func (c *controller) simulateCopy(ctx context.Context, src *Node, d time.Duration, done func()) error {
 	gen := src.pg.generation
 	if err := c.a.host.sleep(ctx, d); err != nil {
 		return err
 	}
-	if src.pg.generation != gen || src.pg.state != pgRunning || src.pg.frozen > c.n.w.now || !c.n.w.link(c.n, src) {
+	if src.pg.generation != gen || src.pg.state != pgRunning || src.pg.frozenUntil > c.n.w.now || !c.n.w.canReach(c.n, src) {
 		return errUnreachable
 	}
 	done()
-	c.n.w.cloneFinished(c.n, src)
+	c.n.w.onCloneFinished(c.n, src)
 	return nil
 }
 
@@ -338,37 +338,37 @@ func (c *controller) PreserveDivergedWAL(_ context.Context, fork, end wal.Positi
 func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
 	c.a.checkYields("Controller.Rewind")
 	n, w := c.n, c.n.w
-	src, err := c.source(from)
+	src, err := c.reachableSource(from)
 	switch {
 	case n.pg.state != pgStopped:
 		return errPortInUse
-	case n.disk.data != postgres.DataReady, n.consumeFailure("rewind"):
+	case n.disk.dataState != postgres.DataReady, n.consumeFailure("rewind"):
 		return postgres.ErrRewindImpossible
 	case err != nil:
 		return err
-	case !src.pg.primary:
+	case !src.pg.isPrimary:
 		return errUnreachable
-	case src.disk.tip.branch.sysid != n.disk.tip.branch.sysid:
+	case src.disk.walTip.branch.sysid != n.disk.walTip.branch.sysid:
 		return postgres.ErrSystemID
 	}
-	if !n.disk.clean {
-		n.disk.control = n.disk.tip.branch.tli // crash recovery in single-user mode comes first
+	if !n.disk.cleanlyShutDown {
+		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // crash recovery in single-user mode comes first
 	}
-	needed, safe := rewindTarget(n.disk.tip, src.disk.tip, n.disk.control, src.disk.control)
+	needed, safe := rewindTarget(n.disk.walTip, src.disk.walTip, n.disk.checkpointTimeline, src.disk.checkpointTimeline)
 	if !needed {
 		w.logf(n, "pg_rewind: no rewind required")
 		return c.a.host.sleep(ctx, 100*time.Millisecond)
 	}
-	w.checkDestroy(n, src)
+	w.checkDataReplacement(n, src)
 	c.a.checkDecidedTwice("rewinds")
 	w.checkRewind(n, src, safe)
 	old := n.disk
-	n.disk.data = postgres.DataInterrupted
-	return c.copy(ctx, src, w.span(200*time.Millisecond, 500*time.Millisecond, 3*time.Second), func() {
-		n.disk = src.disk.copy()
-		n.disk.mixed = n.disk.mixed || old.mixed
-		n.disk.tainted = n.disk.tainted || old.tainted || !safe
-		n.disk.mixedUnsupervised = n.disk.mixedUnsupervised || old.mixedUnsupervised
+	n.disk.dataState = postgres.DataInterrupted
+	return c.simulateCopy(ctx, src, w.randomDuration(200*time.Millisecond, 500*time.Millisecond, 3*time.Second), func() {
+		n.disk = src.disk.baseBackup()
+		n.disk.hasMixedWAL = n.disk.hasMixedWAL || old.hasMixedWAL
+		n.disk.hasExcusedMixedWAL = n.disk.hasExcusedMixedWAL || old.hasExcusedMixedWAL || !safe
+		n.disk.hasUnsupervisedMixedWAL = n.disk.hasUnsupervisedMixedWAL || old.hasUnsupervisedMixedWAL
 	})
 }
 
@@ -383,14 +383,14 @@ func (c *controller) Promote(ctx context.Context) error {
 	if err := c.finishReplay(ctx); err != nil {
 		return err
 	}
-	return c.a.server(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, false, done) })
+	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, false, done) })
 }
 
 func (c *controller) Checkpoint(ctx context.Context) error {
 	c.a.checkYields("Controller.Checkpoint")
 	n := c.n
 	gen := n.pg.generation
-	if err := c.span(ctx, 20*time.Millisecond, 50*time.Millisecond, 500*time.Millisecond); err != nil {
+	if err := c.sleepRandom(ctx, 20*time.Millisecond, 50*time.Millisecond, 500*time.Millisecond); err != nil {
 		return err
 	}
 	if n.pg.generation != gen || n.pg.state != pgRunning {
@@ -398,9 +398,9 @@ func (c *controller) Checkpoint(ctx context.Context) error {
 	}
 	if n.checkpointPanics {
 		n.exitUnexpectedly(gen)
-		return errBroken
+		return errCannotStart
 	}
-	n.disk.control = n.disk.tip.branch.tli
+	n.disk.checkpointTimeline = n.disk.walTip.branch.tli
 	return nil
 }
 
@@ -419,10 +419,10 @@ func (c *controller) WaitAccepting(ctx context.Context) error {
 	c.a.checkYields("Controller.WaitAccepting")
 	for {
 		switch n := c.n; {
-		case n.pg.state == pgRunning && n.accepts():
+		case n.pg.state == pgRunning && n.acceptsConnections():
 			return nil
-		case n.pg.state == pgStopped && n.ended != nil && strings.Contains(n.ended.Error(), errBroken.Error()):
-			return &postgres.StartError{Err: n.ended}
+		case n.pg.state == pgStopped && n.lastExitErr != nil && strings.Contains(n.lastExitErr.Error(), errCannotStart.Error()):
+			return &postgres.StartError{Err: n.lastExitErr}
 		case n.pg.state == pgStopped:
 			return postgres.ErrNotRunning
 		}

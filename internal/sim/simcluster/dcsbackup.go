@@ -18,6 +18,6 @@ func (w *World) restoreDCS(backup []dcs.Item) {
 	s.items = slices.Clone(backup)
 	s.revision++
 	clear(s.sessions)
-	w.oracle.deleted = true
-	w.storeChanged(nil, before)
+	w.oracle.leaseRecordTampered = true
+	w.onStoreChanged(nil, before)
 }

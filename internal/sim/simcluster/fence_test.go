@@ -28,7 +28,7 @@ func TestFenceBound(t *testing.T) {
 	for _, p := range fenceProblems(t, NoBug) {
 		t.Error(p)
 	}
-	for _, m := range []Bug{BugNoGuard, BugNoKernelTimer, BugNoDeathSignal, BugOrphans} {
+	for _, m := range []Bug{BugNoGuardDeadline, BugNoKernelTimer, BugNoDeathSignal, BugIgnoresOrphans} {
 		if len(fenceProblems(t, m)) == 0 {
 			t.Errorf("the injected bug %q was not detected", m)
 		}
@@ -64,7 +64,7 @@ func fenceOnce(t *testing.T, o Options, states [3]state, left time.Duration) []s
 	do("cut a dcs")
 	w := s.World()
 	n := w.Node("a")
-	deadline := n.entitled.until
+	deadline := n.writeEntitlement.validUntil
 	do("run %v", n.toSimTime(deadline-left)-w.now)
 	do("busy a 30s")
 	unfenceable := true

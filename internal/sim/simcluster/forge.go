@@ -8,14 +8,14 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// forge sends a member a forged failsafe request and prints the response.
-func (s *Scenario) forge(a *arguments) {
-	kind, n, sender := a.next(), a.node(), a.next()
+// forgeFailsafeRequest sends a member a forged failsafe request and prints the response.
+func (s *Scenario) forgeFailsafeRequest(a *arguments) {
+	kind, n, sender := a.next(), a.nextNode(), a.next()
 	var send func(*ha.Node) lease.VoterResponse
 	switch kind {
 	case "grant":
 		q := lease.GrantRequest{Holder: sender, Nonce: "forged", Stamp: must(lease.ParseStamp(a.next()))}
-		q.TTL = lease.Seconds(a.span())
+		q.TTL = lease.Seconds(a.nextDuration())
 		send = func(m *ha.Node) lease.VoterResponse { return m.Grant(q) }
 	case "vote":
 		q := lease.VoteRequest{Candidate: sender, Stamp: must(lease.ParseStamp(a.next()))}
@@ -28,24 +28,24 @@ func (s *Scenario) forge(a *arguments) {
 			return lease.VoterResponse{Yes: true}
 		}
 	default:
-		want(false)
+		requireUsage(false)
 	}
 	var response *lease.VoterResponse
-	n.do(func(_ context.Context, m *ha.Node) {
+	n.runInAgent(func(_ context.Context, m *ha.Node) {
 		n.agent.host.Call(func() { response = new(send(m)) }) // These handlers run without the scheduler.
 	})
-	want(s.w.RunUntil(time.Second, func() bool { return response != nil }))
+	requireUsage(s.w.RunUntil(time.Second, func() bool { return response != nil }))
 	if response.Yes {
 		s.print("%s accepts", n.host)
 	} else {
-		s.print("%s refuses%s", n.host, s.w.detail(response.Why))
+		s.print("%s refuses%s", n.host, s.w.detailSuffix(response.Why))
 	}
 }
 
 // showProblems prints the codes of the problems that `pgregent list` shows for a member.
 func (s *Scenario) showProblems(n *Node) {
-	want(n.agent != nil && n.agent.node != nil)
+	requireUsage(n.agent != nil && n.agent.node != nil)
 	for _, problem := range n.agent.node.Report().ProblemDetails {
-		s.print("%s: %s%s", n.host, problem.Code, s.w.detail(problem.Cause))
+		s.print("%s: %s%s", n.host, problem.Code, s.w.detailSuffix(problem.Cause))
 	}
 }

@@ -18,7 +18,7 @@ func TestOutstandingGrant(t *testing.T) {
 	begin := func(t *testing.T, s situation) *Scenario {
 		s.setup = "cluster a b c failsafe=on; kill b"
 		play := s.begin(t)
-		files := play.World().Node("b").files
+		files := play.World().Node("b").stateFiles
 		var file struct {
 			Version  int              `json:"version"`
 			SystemID string           `json:"system_id"`

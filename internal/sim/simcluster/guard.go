@@ -16,12 +16,12 @@ type guard struct {
 	process
 	nonce             string
 	rules             *fencerules.Machine
-	server            int           // the generation of the postmaster that it supervises
-	due               time.Duration // time of the next step on the node's clock, or 0
-	kernel            time.Duration // expiry of the kernel timer on the node's clock, or 0
+	serverGeneration  int           // the generation of the postmaster that it supervises
+	nextStepAt        time.Duration // time of the next step on the node's clock, or 0
+	kernelTimerAt     time.Duration // expiry of the kernel timer on the node's clock, or 0
 	awaitedGeneration int           // the generation of the postmaster whose shutdown is awaited
-	killing           int           // the generation of the postmaster for which SIGKILL is pending
-	responses         []func()      // pending responses
+	killingGeneration int           // the generation of the postmaster for which SIGKILL is pending
+	pendingResponses  []func()      // pending responses
 	agent             *agent        // the connected agent
 }
 
@@ -32,12 +32,12 @@ const killDelay = 10 * time.Millisecond
 const MaxFenceLag = 100 * time.Millisecond
 
 func (n *Node) newGuard() *guard {
-	n.guards++
-	nonce := n.host + "-" + strconv.Itoa(n.guards)
-	if n.w.broken(BugNameOnly) {
+	n.guardCount++
+	nonce := n.host + "-" + strconv.Itoa(n.guardCount)
+	if n.w.hasBug(BugIdentityByName) {
 		nonce = n.name
 	}
-	n.nonces = append(n.nonces, nonce) // persisted, like the real guard's directory
+	n.guardNonces = append(n.guardNonces, nonce) // persisted, like the real guard's directory
 	return &guard{process: process{n: n}, nonce: nonce, rules: fencerules.New(1)}
 }
 
@@ -46,13 +46,13 @@ func (n *Node) newGuard() *guard {
 // no server is running, it then writes standby.signal.
 func (n *Node) openGuard() {
 	n.guard = n.newGuard()
-	if n.w.broken(BugLeftovers) {
+	if n.w.hasBug(BugIgnoresLeftovers) {
 		return
 	}
-	if n.pg.state != pgStopped && n.pg.parent != nil {
+	if n.pg.state != pgStopped && n.pg.parentGuard != nil {
 		n.pgKill("killed as a leftover of the previous guard")
 	}
-	n.endOrphans()
+	n.killOrphans()
 	if n.pg.state == pgStopped {
 		n.disk.writeStandbySignal(n.w)
 	}
@@ -68,67 +68,67 @@ func (n *Node) reopenGuard() {
 // Accessors for the guard's state.
 
 func (g *guard) epoch() uint64           { return g.rules.State().Epoch }
-func (g *guard) open() bool              { return g.rules.State().Open }
+func (g *guard) hasOpenEpoch() bool      { return g.rules.State().Open }
 func (g *guard) deadline() time.Duration { return g.rules.State().Deadline }
 
-// paused reports whether the guard has no deadline because the cluster is paused.
-func (g *guard) paused() bool { return g.open() && g.rules.HasNoDeadline(g.n.clock()) }
+// isInPauseMode reports whether the guard has no deadline because the cluster is paused.
+func (g *guard) isInPauseMode() bool { return g.hasOpenEpoch() && g.rules.HasNoDeadline(g.n.clock()) }
 
-// iterate performs the effects of an input to the rules and then reports the remaining server processes to them, as the
+// applyAndReport performs the effects of an input to the rules and then reports the remaining server processes to them, as the
 // real guard's loop does after every event.
-func (g *guard) iterate(effects []fencerules.Effect) {
-	g.do(effects)
+func (g *guard) applyAndReport(effects []fencerules.Effect) {
+	g.performEffects(effects)
 	left := 0
-	if g.n.pg.state == pgStopped && !g.n.w.broken(BugOrphans) {
+	if g.n.pg.state == pgStopped && !g.n.w.hasBug(BugIgnoresOrphans) {
 		left = g.n.orphansOf(g)
 	}
-	g.do(g.rules.Left(g.n.clock(), left))
-	g.arm()
-	responses := g.responses
-	g.responses = nil
+	g.performEffects(g.rules.Left(g.n.clock(), left))
+	g.scheduleStep()
+	responses := g.pendingResponses
+	g.pendingResponses = nil
 	for _, respond := range responses { // last, because a recipient may send its next request at once
 		respond()
 	}
 }
 
-// iterateErr is like iterate for an input that the rules may have rejected.
-func (g *guard) iterateErr(effects []fencerules.Effect, err error) error {
-	g.iterate(effects)
+// applyAndReportErr is like iterate for an input that the rules may have rejected.
+func (g *guard) applyAndReportErr(effects []fencerules.Effect, err error) error {
+	g.applyAndReport(effects)
 	return err
 }
 
-// do performs the effects. The model has no packet filter, and its servers have too few sessions to need freezing.
-func (g *guard) do(effects []fencerules.Effect) {
+// performEffects performs the effects. The model has no packet filter, and its servers have too few sessions to need freezing.
+func (g *guard) performEffects(effects []fencerules.Effect) {
 	n := g.n
 	for _, e := range effects {
 		switch e := e.(type) {
 		case fencerules.Signal:
-			if n.w.broken(BugEarlyRelease) && g.agent == nil && g.open() {
-				g.release(fencerules.Release{Epoch: g.epoch(), Proof: fencerules.ProofShutdown})
+			if n.w.hasBug(BugEarlyRelease) && g.agent == nil && g.hasOpenEpoch() {
+				g.startReleaser(fencerules.Release{Epoch: g.epoch(), Proof: fencerules.ProofShutdown})
 			}
 			if e.Mode == fencerules.ModeFast {
-				n.pgFast(g.server)
+				n.pgFastShutdown(g.serverGeneration)
 			} else {
-				n.pgQuit(g.server, "immediate shutdown")
+				n.pgQuit(g.serverGeneration, "immediate shutdown")
 			}
 		case fencerules.Kill:
-			g.kill(e)
+			g.killServer(e)
 		case fencerules.SetKernelTimer:
 			g.setKernelTimer(e.At)
 		case fencerules.WriteStandbySignal:
-			n.pg.writingSignal = !n.w.broken(BugNoSignal)
+			n.pg.writingStandbySignal = !n.w.hasBug(BugNoStandbySignal)
 			g.writeStandbySignal()
 		case fencerules.WatchControlFile:
-			g.awaitedGeneration = g.server
+			g.awaitedGeneration = g.serverGeneration
 		case fencerules.ServerGone:
 			n.disk.writeStandbySignal(n.w)
-			g.rules.Marked(g.server, true)
+			g.rules.Marked(g.serverGeneration, true)
 		case fencerules.Closed:
 			n.w.logf(n, "guard: epoch %d is closed, proof %s", g.epoch(), e.Proof)
 		case fencerules.Respond:
-			g.responses = append(g.responses, func() { e.To.(func(fence.Proof))(e.Proof) })
+			g.pendingResponses = append(g.pendingResponses, func() { e.To.(func(fence.Proof))(e.Proof) })
 		case fencerules.Release:
-			g.release(e)
+			g.startReleaser(e)
 		case fencerules.Push:
 			n.notifyAgent(e.Event)
 		}
@@ -138,39 +138,39 @@ func (g *guard) do(effects []fencerules.Effect) {
 // writeStandbySignal writes standby.signal once the server is up as primary. Before that, the server would read it.
 func (g *guard) writeStandbySignal() {
 	n, gen := g.n, g.n.pg.generation
-	if !n.pg.writingSignal || !n.pg.primary {
+	if !n.pg.writingStandbySignal || !n.pg.isPrimary {
 		return
 	}
-	g.post(n.w.span(0, 20*time.Millisecond, 300*time.Millisecond), func() {
+	g.postAfter(n.w.randomDuration(0, 20*time.Millisecond, 300*time.Millisecond), func() {
 		if n.pg.generation == gen {
 			n.disk.writeStandbySignal(n.w)
-			n.pg.writingSignal = false
+			n.pg.writingStandbySignal = false
 			g.rules.Marked(gen, true)
 		}
 	})
 }
 
-// kill sends SIGKILL to all server processes. It may take effect late, and repeating it does not speed it up.
-func (g *guard) kill(e fencerules.Kill) {
+// killServer sends SIGKILL to all server processes. It may take effect late, and repeating it does not speed it up.
+func (g *guard) killServer(e fencerules.Kill) {
 	n := g.n
 	if !e.First {
-		g.do(g.rules.Killed())
+		g.performEffects(g.rules.Killed())
 	}
-	server := g.server
-	if g.killing == server {
+	server := g.serverGeneration
+	if g.killingGeneration == server {
 		return
 	}
-	g.killing = server
+	g.killingGeneration = server
 	if left := n.orphansOf(g); n.pg.state == pgStopped && left > 0 {
 		n.w.logf(n, "guard: the postmaster has exited; killing its %d remaining processes", left)
 	}
-	n.w.after(killDelay+n.w.lag(), func() {
+	n.w.scheduleAfter(killDelay+n.w.randomSignalDelay(), func() {
 		switch {
 		case n.pg.generation == server:
 			n.pgKill("killed by the guard")
-		case g.server == server:
-			n.endOrphans()
-			g.run(func() { g.iterate(nil) })
+		case g.serverGeneration == server:
+			n.killOrphans()
+			g.run(func() { g.applyAndReport(nil) })
 		}
 	})
 }
@@ -178,40 +178,40 @@ func (g *guard) kill(e fencerules.Kill) {
 // setKernelTimer sets the kernel timer that kills a frozen guard.
 func (g *guard) setKernelTimer(at time.Duration) {
 	n := g.n
-	if g.kernel = at; at == 0 || n.w.broken(BugNoGuard) || n.w.broken(BugNoKernelTimer) {
+	if g.kernelTimerAt = at; at == 0 || n.w.hasBug(BugNoGuardDeadline) || n.w.hasBug(BugNoKernelTimer) {
 		return
 	}
-	n.w.schedule(event{at: n.toSimTime(at), live: func() bool { return !g.dead && g.kernel == at }, do: func() {
+	n.w.schedule(event{at: n.toSimTime(at), isStillNeeded: func() bool { return !g.dead && g.kernelTimerAt == at }, do: func() {
 		if n.clock() >= at {
 			g.die("killed by the kernel timer")
 		}
 	}})
 }
 
-// arm schedules the next step.
-func (g *guard) arm() {
+// scheduleStep schedules the next step.
+func (g *guard) scheduleStep() {
 	n := g.n
-	g.do(g.rules.Arm(n.clock()))
+	g.performEffects(g.rules.Arm(n.clock()))
 	at, ok := g.rules.Next(n.clock())
-	if !ok || n.w.broken(BugNoGuard) && !g.rules.ShuttingDown() {
+	if !ok || n.w.hasBug(BugNoGuardDeadline) && !g.rules.ShuttingDown() {
 		at = 0
 	}
-	if at == g.due {
+	if at == g.nextStepAt {
 		return
 	}
-	if g.due = at; at != 0 {
-		g.timer(n.toSimTime(at), func() bool { return g.due == at }, func() {
-			g.due = 0
+	if g.nextStepAt = at; at != 0 {
+		g.setTimer(n.toSimTime(at), func() bool { return g.nextStepAt == at }, func() {
+			g.nextStepAt = 0
 			g.step()
 		})
 	}
 }
 
-// rearm reschedules the timers after the clock's rate has changed.
-func (g *guard) rearm() {
-	g.due = 0
-	g.setKernelTimer(g.kernel)
-	g.arm()
+// rescheduleTimers reschedules the timers after the clock's rate has changed.
+func (g *guard) rescheduleTimers() {
+	g.nextStepAt = 0
+	g.setKernelTimer(g.kernelTimerAt)
+	g.scheduleStep()
 }
 
 func (g *guard) step() {
@@ -220,13 +220,13 @@ func (g *guard) step() {
 	if !before && g.rules.ShuttingDown() {
 		g.n.w.logf(g.n, "guard: fencing because the lease is about to expire")
 	}
-	g.iterate(effects)
+	g.applyAndReport(effects)
 }
 
-// started is called when a postmaster has been started.
-func (g *guard) started(gen int, s start) {
-	g.server = gen
-	g.iterate(g.rules.Started(gen, s.primary, s.epoch))
+// onPostmasterStarted is called when a postmaster has been started.
+func (g *guard) onPostmasterStarted(gen int, s startParams) {
+	g.serverGeneration = gen
+	g.applyAndReport(g.rules.Started(gen, s.asPrimary, s.epoch))
 }
 
 // die terminates the guard. The kernel sends SIGQUIT to the postmaster, and the agent sees its connection close.
@@ -234,14 +234,14 @@ func (g *guard) die(why string) {
 	n := g.n
 	g.dead = true
 	n.w.logf(n, "guard: %s", why)
-	if n.pg.parent == g && !n.w.broken(BugNoDeathSignal) {
+	if n.pg.parentGuard == g && !n.w.hasBug(BugNoDeathSignal) {
 		n.pgQuit(n.pg.generation, "stopped by the parent death signal")
 	}
 	n.notifyAgent(fence.Event{Kind: fence.EventGuardLost})
 }
 
-// lag returns a random delay for the delivery of a signal.
-func (w *World) lag() time.Duration {
+// randomSignalDelay returns a random delay for the delivery of a signal.
+func (w *World) randomSignalDelay() time.Duration {
 	if w.opt.FenceLag <= 0 || w.opt.Rand == nil {
 		return 0
 	}

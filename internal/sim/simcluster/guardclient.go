@@ -12,15 +12,15 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// machine gives an agent access to its host's guard and processes.
-type machine struct{ a *agent }
+// hostProcesses gives an agent access to its host's guard and processes.
+type hostProcesses struct{ a *agent }
 
-func (m machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
+func (m hostProcesses) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	m.a.checkYields("Machine.OpenGuard")
 	n := m.a.n
 	for {
 		if n.guard == nil || n.guard.dead {
-			delay := n.w.span(5*time.Millisecond, 20*time.Millisecond, 80*time.Millisecond)
+			delay := n.w.randomDuration(5*time.Millisecond, 20*time.Millisecond, 80*time.Millisecond)
 			if err := m.a.host.sleep(ctx, delay); err != nil {
 				return nil, err
 			}
@@ -29,24 +29,24 @@ func (m machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
 		m.a.guard = n.guard
 		c := &guardClient{m.a, n.guard}
 		// A guard that the previous agent told to exit no longer responds.
-		if err := c.ask(ctx, func(done func()) { c.g.serve(m.a); done() }); !errors.Is(err, fence.ErrGuardLost) {
+		if err := c.runInGuard(ctx, func(done func()) { c.g.onAgentConnected(m.a); done() }); !errors.Is(err, fence.ErrGuardLost) {
 			return c, err
 		}
 	}
 }
 
-func (m machine) Listen(_ context.Context, _ fencing.Client, onEvent func(fence.Event)) {
+func (m hostProcesses) Listen(_ context.Context, _ fencing.Client, onEvent func(fence.Event)) {
 	m.a.onGuardEvent = onEvent
 }
 
-func (m machine) GuardAlive(int) bool { return m.a.n.guard != nil && !m.a.n.guard.dead }
+func (m hostProcesses) GuardAlive(int) bool { return m.a.n.guard != nil && !m.a.n.guard.dead }
 
-func (m machine) FindPostmaster() (int, bool) {
+func (m hostProcesses) FindPostmaster() (int, bool) {
 	m.a.checkYields("Machine.FindPostmaster")
 	return m.a.n.pg.generation, m.a.n.pg.state != pgStopped
 }
 
-func (m machine) KillAll() error {
+func (m hostProcesses) KillAll() error {
 	m.a.checkYields("Machine.KillAll")
 	m.a.n.pgKill("killed by the agent")
 	return nil
@@ -55,11 +55,11 @@ func (m machine) KillAll() error {
 // notifyAgent delivers a guard event to the agent without delay.
 func (n *Node) notifyAgent(e fence.Event) {
 	if a := n.agent; a != nil {
-		a.post(0, func() {
+		a.postAfter(0, func() {
 			if a.onGuardEvent != nil {
 				a.onGuardEvent(e)
 			}
-			a.host.settle() // wake calls that are waiting for this guard
+			a.host.resumeReady() // wake calls that are waiting for this guard
 		})
 	}
 }
@@ -70,8 +70,8 @@ type guardClient struct {
 	g *guard
 }
 
-// ask runs do in the guard and waits until it calls done. A frozen guard handles the request when it resumes.
-func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
+// runInGuard runs do in the guard and waits until it calls done. A frozen guard handles the request when it resumes.
+func (c *guardClient) runInGuard(ctx context.Context, do func(done func())) error {
 	if c.g.dead {
 		return fence.ErrGuardLost
 	}
@@ -90,7 +90,7 @@ func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
 
 // call runs a request that the guard responds to immediately.
 func (c *guardClient) call(ctx context.Context, check func() error) (err error) {
-	if lost := c.ask(ctx, func(done func()) { err = check(); done() }); lost != nil {
+	if lost := c.runInGuard(ctx, func(done func()) { err = check(); done() }); lost != nil {
 		return lost
 	}
 	return err
@@ -102,8 +102,8 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 	err = c.call(ctx, func() error {
 		r := g.rules.State()
 		s = fence.State{
-			PID: n.guards, Nonce: g.nonce, PreviousNonces: n.nonces[:len(n.nonces)-1],
-			BootID: n.host + "#" + strconv.Itoa(n.boots), Epoch: r.Epoch, Open: r.Open, Deadline: r.Deadline,
+			PID: n.guardCount, Nonce: g.nonce, PreviousNonces: n.guardNonces[:len(n.guardNonces)-1],
+			BootID: n.host + "#" + strconv.Itoa(n.bootCount), Epoch: r.Epoch, Open: r.Open, Deadline: r.Deadline,
 			Postmaster: r.Postmaster, Orphans: r.Orphans, LastExit: r.LastExit, Bounded: !r.Postmaster.Adopted,
 		}
 		return nil
@@ -118,7 +118,7 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 		if err := g.rules.CheckStart(); err != nil {
 			return err
 		}
-		if n.pg.state != pgStopped || len(n.orphans) > 0 {
+		if n.pg.state != pgStopped || len(n.orphanedBackends) > 0 {
 			return fence.ErrRunning
 		}
 		if req.Primary {
@@ -126,16 +126,16 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 			if err != nil {
 				return err
 			}
-			g.do(effects)
+			g.performEffects(effects)
 		}
-		s := start{parent: g, primary: req.Primary, upstream: n.disk.upstream, epoch: req.Epoch}
+		s := startParams{parentGuard: g, asPrimary: req.Primary, upstream: n.disk.upstream, epoch: req.Epoch}
 		var refused error
 		n.pgStart(s, func(err error) { refused = err })
 		if n.pg.state == pgStopped { // it exited immediately after starting
-			n.ended = refused
+			n.lastExitErr = refused
 			n.pg.generation++
-			g.started(n.pg.generation, s)
-			g.iterate(g.rules.Exited(fence.Exit{PID: n.pg.generation, Code: 1}))
+			g.onPostmasterStarted(n.pg.generation, s)
+			g.applyAndReport(g.rules.Exited(fence.Exit{PID: n.pg.generation, Code: 1}))
 		}
 		return nil
 	})
@@ -145,9 +145,9 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 // callAsync runs a request that the guard responds to on completion.
 func (c *guardClient) callAsync(ctx context.Context,
 	request func(now time.Duration, requester any) []fencerules.Effect) (proof fence.Proof, err error) {
-	err = c.ask(ctx, func(done func()) {
+	err = c.runInGuard(ctx, func(done func()) {
 		respond := func(p fence.Proof) { proof = p; done() }
-		c.g.iterate(request(c.a.n.clock(), respond))
+		c.g.applyAndReport(request(c.a.n.clock(), respond))
 	})
 	return proof, err
 }
@@ -162,9 +162,9 @@ func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
 
 func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
 	c.a.checkYields("Guard.Retire")
-	c.a.n.pg.retired = true
+	c.a.n.pg.stoppingForHandover = true
 	return c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
-		c.a.n.pg.stuck = c.a.n.consumeFailure("stop")
+		c.a.n.pg.ignoresFastShutdown = c.a.n.consumeFailure("stop")
 		return c.g.rules.Retire(now, 0, epoch, requester)
 	})
 }
@@ -184,8 +184,8 @@ func (c *guardClient) Adopt(ctx context.Context, pid int) error {
 		if g.rules.Busy() || n.pg.state == pgStopped || n.pg.generation != pid {
 			return fence.ErrRunning
 		}
-		g.server = pid
-		g.iterate(g.rules.Adopted(pid, n.pg.primary))
+		g.serverGeneration = pid
+		g.applyAndReport(g.rules.Adopted(pid, n.pg.isPrimary))
 		return nil
 	})
 }
@@ -197,7 +197,7 @@ func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
 		effects, err := g.rules.Open(n.clock(), t)
 		if err == nil {
 			n.w.logf(n, "guard: epoch %d is open", t.Epoch)
-			g.iterate(effects)
+			g.applyAndReport(effects)
 		}
 		return err
 	})
@@ -207,14 +207,14 @@ func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
 	c.a.checkYields("Guard.Extend")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
-		paused := g.paused()
-		if err := g.iterateErr(g.rules.Extend(n.clock(), t)); err != nil {
+		paused := g.isInPauseMode()
+		if err := g.applyAndReportErr(g.rules.Extend(n.clock(), t)); err != nil {
 			return err
 		}
-		if paused && !g.paused() {
+		if paused && !g.isInPauseMode() {
 			n.unfenceableUntil = n.w.now // the restored deadline may have passed; FenceBound counts from now
 		}
-		n.w.extendedByGrants(n, t)
+		n.w.recordGrantDeadline(n, t)
 		return nil
 	})
 }
@@ -223,11 +223,11 @@ func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
 	c.a.checkYields("Guard.AllowPromote")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
-		if err := g.iterateErr(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
+		if err := g.applyAndReportErr(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
 			return err
 		}
 		n.w.checkPromote(n)
-		n.pg.asPrimary, n.pg.epoch = true, epoch
+		n.pg.launchedAsPrimary, n.pg.epoch = true, epoch
 		return nil
 	})
 }
@@ -254,13 +254,13 @@ func (c *guardClient) Close() error {
 	return nil
 }
 
-// extendedByGrants records a deadline that comes from failsafe grants instead of a renewal. The grants may have been
+// recordGrantDeadline records a deadline that comes from failsafe grants instead of a renewal. The grants may have been
 // requested before the node learned of a lower ttl, and last for the ttl in the record.
-func (w *World) extendedByGrants(n *Node, t fence.Term) {
-	rec, _ := w.record(w.store.item(lease.KeyLease).Value)
+func (w *World) recordGrantDeadline(n *Node, t fence.Term) {
+	rec, _ := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
 	ttl := max(t.TTL, time.Duration(rec.TTL))
-	if b := &n.entitled; b.epoch == t.Epoch && t.Deadline > b.until && t.Deadline <= t.Sent+lease.Validity(ttl) &&
-		t.Sent > b.sent {
-		b.until, b.granted = t.Deadline, true
+	if b := &n.writeEntitlement; b.epoch == t.Epoch && t.Deadline > b.validUntil && t.Deadline <= t.Sent+lease.Validity(ttl) &&
+		t.Sent > b.renewalSentAt {
+		b.validUntil, b.extendedByGrants = t.Deadline, true
 	}
 }

@@ -10,17 +10,17 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// host implements sched.Host for one agent. It runs the production code as coroutines, one at a time. Every blocking
+// coroutineHost implements sched.Host for one agent. It runs the production code as coroutines, one at a time. Every blocking
 // operation yields to the World until its result is due, so the event queue and the seed determine the order of
 // everything.
-type host struct {
+type coroutineHost struct {
 	p          *process
-	running    *coroutine
+	current    *coroutine
 	coroutines []*coroutine // all unfinished coroutines
-	waiting    []*coroutine // in the order in which they began to wait
+	waitQueue  []*coroutine // in the order in which they began to wait
 }
 
-var _ sched.Host = (*host)(nil)
+var _ sched.Host = (*coroutineHost)(nil)
 
 // coroutine is one logical goroutine of the agent.
 type coroutine struct {
@@ -30,36 +30,36 @@ type coroutine struct {
 
 	inCall bool // it is inside Host.Call
 
-	ctx      context.Context
-	done     func() bool
-	timedOut bool // its wait has timed out
-	wait     int  // number of waits so far; identifies the current one
+	ctx           context.Context
+	waitCondition func() bool
+	timedOut      bool // its wait has timed out
+	waitSeq       int  // number of waits so far; identifies the current one
 }
 
-// errDied unwinds the coroutines of a killed process.
-var errDied = errors.New("the process was killed")
+// errProcessKilled unwinds the coroutines of a killed process.
+var errProcessKilled = errors.New("the process was killed")
 
 const noTimeout = sched.NoTimeout
 
-func (h *host) Now() time.Duration { return h.p.n.clock() }
+func (h *coroutineHost) Now() time.Duration { return h.p.n.clock() }
 
-func (h *host) Date() time.Time { return wallClock(h.p.n.w.now) }
+func (h *coroutineHost) Date() time.Time { return wallClock(h.p.n.w.now) }
 
-func (h *host) Go(f func()) {
-	k := h.begin(f)
-	h.p.post(0, func() {
+func (h *coroutineHost) Go(f func()) {
+	k := h.newCoroutine(f)
+	h.p.postAfter(0, func() {
 		h.resume(k)
-		h.settle()
+		h.resumeReady()
 	})
 }
 
-// begin creates a coroutine for f, which resume starts.
-func (h *host) begin(f func()) *coroutine {
+// newCoroutine creates a coroutine for f, which resume starts.
+func (h *coroutineHost) newCoroutine(f func()) *coroutine {
 	k := &coroutine{}
 	k.next, k.stop = iter.Pull(func(yield func(struct{}) bool) {
 		k.yield = yield
 		defer func() {
-			if r := recover(); r != nil && r != any(errDied) {
+			if r := recover(); r != nil && r != any(errProcessKilled) {
 				panic(r)
 			}
 		}()
@@ -70,17 +70,17 @@ func (h *host) begin(f func()) *coroutine {
 }
 
 // Do runs f immediately. If the caller is not a coroutine, f must not block; see Go.
-func (h *host) Do(f func()) {
-	h.running.run(false, f)
-	if h.running == nil {
-		h.settle()
+func (h *coroutineHost) Do(f func()) {
+	h.current.run(false, f)
+	if h.current == nil {
+		h.resumeReady()
 	}
 }
 
 // Call runs f directly, because simulated dependencies yield on their own. It records the call for checkYields.
-func (h *host) Call(f func()) {
+func (h *coroutineHost) Call(f func()) {
 	h.checkNotInCall("Call")
-	h.running.run(true, f)
+	h.current.run(true, f)
 }
 
 // run calls f with inCall set as given. k is nil outside a coroutine.
@@ -93,78 +93,78 @@ func (k *coroutine) run(inCall bool, f func()) {
 }
 
 // resume runs a coroutine until it blocks or returns.
-func (h *host) resume(k *coroutine) {
-	before := h.running
-	h.running = k
+func (h *coroutineHost) resume(k *coroutine) {
+	before := h.current
+	h.current = k
 	_, alive := k.next()
-	h.running = before
+	h.current = before
 	if !alive {
 		h.coroutines = slices.DeleteFunc(h.coroutines, func(o *coroutine) bool { return o == k })
 	}
 }
 
-// settle resumes ready coroutines until none is left.
-func (h *host) settle() {
+// resumeReady resumes ready coroutines until none is left.
+func (h *coroutineHost) resumeReady() {
 	for !h.p.dead {
-		i := slices.IndexFunc(h.waiting, (*coroutine).ready)
+		i := slices.IndexFunc(h.waitQueue, (*coroutine).isReady)
 		if i < 0 {
 			return
 		}
-		k := h.waiting[i]
-		h.waiting = slices.Delete(h.waiting, i, i+1)
+		k := h.waitQueue[i]
+		h.waitQueue = slices.Delete(h.waitQueue, i, i+1)
 		h.resume(k)
 	}
 }
 
-func (k *coroutine) ready() bool { return k.timedOut || k.done() || k.ctx.Err() != nil }
+func (k *coroutine) isReady() bool { return k.timedOut || k.waitCondition() || k.ctx.Err() != nil }
 
-func (h *host) Await(ctx context.Context, timeout time.Duration, done func() bool) bool {
+func (h *coroutineHost) Await(ctx context.Context, timeout time.Duration, done func() bool) bool {
 	h.checkNotInCall("Await")
 	return h.block(ctx, timeout, done)
 }
 
 // block is Await for the simulated dependencies, which wait inside Call.
-func (h *host) block(ctx context.Context, timeout time.Duration, done func() bool) bool {
+func (h *coroutineHost) block(ctx context.Context, timeout time.Duration, done func() bool) bool {
 	if done() {
 		return true
 	}
-	k := h.running
+	k := h.current
 	switch {
 	case h.p.dead:
-		panic(errDied)
+		panic(errProcessKilled)
 	case k == nil:
 		panic("simcluster: blocking call outside a coroutine")
 	}
-	k.ctx, k.done = ctx, done
-	for at := min(add(h.Now(), timeout), deadline(ctx)); !k.ready(); {
+	k.ctx, k.waitCondition = ctx, done
+	for at := min(addTimeout(h.Now(), timeout), contextDeadline(ctx)); !k.isReady(); {
 		k.timedOut = false
-		k.wait++
+		k.waitSeq++
 		if at != noTimeout {
-			h.setWaitTimer(k, k.wait, at)
+			h.setWaitTimer(k, k.waitSeq, at)
 		}
-		h.waiting = append(h.waiting, k)
+		h.waitQueue = append(h.waitQueue, k)
 		if !k.yield(struct{}{}) {
-			panic(errDied)
+			panic(errProcessKilled)
 		}
 	}
 	k.timedOut = false
-	k.wait++ // invalidates its timer
+	k.waitSeq++ // invalidates its timer
 	return done()
 }
 
 // setWaitTimer ends a wait at the given time. The timer checks the clock again, because its rate may have changed.
-func (h *host) setWaitTimer(k *coroutine, wait int, at time.Duration) {
-	h.p.timer(max(h.p.n.toSimTime(at), h.p.n.w.now+1), func() bool { return k.wait == wait }, func() {
+func (h *coroutineHost) setWaitTimer(k *coroutine, wait int, at time.Duration) {
+	h.p.setTimer(max(h.p.n.toSimTime(at), h.p.n.w.now+1), func() bool { return k.waitSeq == wait }, func() {
 		if k.timedOut = h.Now() >= at; !k.timedOut {
 			h.setWaitTimer(k, wait, at)
 			return
 		}
-		h.settle()
+		h.resumeReady()
 	})
 }
 
-// await starts an operation with begin and waits for it to call respond. It returns ctx.Err() if ctx is done first.
-func (h *host) await(ctx context.Context, begin func(respond func())) error {
+// awaitResponse starts an operation with begin and waits for it to call respond. It returns ctx.Err() if ctx is done first.
+func (h *coroutineHost) awaitResponse(ctx context.Context, begin func(respond func())) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -177,46 +177,46 @@ func (h *host) await(ctx context.Context, begin func(respond func())) error {
 }
 
 // sleep waits for d or until ctx is done.
-func (h *host) sleep(ctx context.Context, d time.Duration) error {
-	return h.await(ctx, func(respond func()) { h.p.post(d, respond) })
+func (h *coroutineHost) sleep(ctx context.Context, d time.Duration) error {
+	return h.awaitResponse(ctx, func(respond func()) { h.p.postAfter(d, respond) })
 }
 
-// end terminates all coroutines when their process exits.
-func (h *host) end() {
+// stopCoroutines terminates all coroutines when their process exits.
+func (h *coroutineHost) stopCoroutines() {
 	for _, k := range slices.Clone(h.coroutines) {
-		h.running = k
+		h.current = k
 		k.stop()
 	}
-	h.running, h.coroutines, h.waiting = nil, nil, nil
+	h.current, h.coroutines, h.waitQueue = nil, nil, nil
 }
 
 // clockContext is a context on a node's clock. It overrides only Err, the only method that the agent uses.
 type clockContext struct {
 	context.Context
-	host   *host
-	parent *clockContext
-	until  time.Duration
-	ended  bool
+	host     *coroutineHost
+	parent   *clockContext
+	deadline time.Duration
+	ended    bool
 }
 
-func (h *host) Within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+func (h *coroutineHost) Within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	parent, _ := ctx.(*clockContext)
-	s := &clockContext{Context: context.Background(), host: h, parent: parent, until: add(h.Now(), timeout)}
+	s := &clockContext{Context: context.Background(), host: h, parent: parent, deadline: addTimeout(h.Now(), timeout)}
 	return s, func() { h.Do(func() { s.ended = true }) }
 }
 
-func add(now, d time.Duration) time.Duration {
+func addTimeout(now, d time.Duration) time.Duration {
 	if d == noTimeout {
 		return noTimeout
 	}
 	return now + d
 }
 
-// deadline returns a context's deadline on the node's clock.
-func deadline(ctx context.Context) time.Duration {
+// contextDeadline returns a context's deadline on the node's clock.
+func contextDeadline(ctx context.Context) time.Duration {
 	at := noTimeout
 	for s, _ := ctx.(*clockContext); s != nil; s = s.parent {
-		at = min(at, s.until)
+		at = min(at, s.deadline)
 	}
 	return at
 }
@@ -227,7 +227,7 @@ func (s *clockContext) Err() error {
 		switch {
 		case s.ended:
 			return context.Canceled
-		case s.until <= s.host.Now():
+		case s.deadline <= s.host.Now():
 			return context.DeadlineExceeded
 		}
 	}

@@ -23,32 +23,32 @@ import (
 type agent struct {
 	process
 	w            *World
-	host         *host
+	host         *coroutineHost
 	node         *ha.Node // nil for Patroni
 	patroni      *patroni // nil for pgregent
 	store        *storeClient
 	guard        *guard            // the connected guard
 	onGuardEvent func(fence.Event) // receives the guard's events
-	changed      func(record bool) // receives DCS change notifications
+	onDCSChange  func(record bool) // receives DCS change notifications
 
-	reason        policy.Reason
-	cycles        int // HA cycles in the current simulated second, to detect busy loops
-	second        time.Duration
-	ticks         int // number of decisions so far
-	stop          bool
-	decidedAtRead int // the number of DCS reads when it first decided to replace its data, or -1
+	lastReason             policy.Reason
+	cyclesThisSecond       int // HA cycles in the current simulated second, to detect busy loops
+	currentSecond          time.Duration
+	decisionCount          int // number of decisions so far
+	stopRequested          bool
+	readsAtReplaceDecision int // the number of DCS reads when it first decided to replace its data, or -1
 }
 
 func (n *Node) startAgent() {
-	a := &agent{process: process{n: n, held: n.w.wakesHeld}, w: n.w, decidedAtRead: -1}
-	a.host = &host{p: &a.process}
+	a := &agent{process: process{n: n, heldByScenario: n.w.haLoopsHeld}, w: n.w, readsAtReplaceDecision: -1}
+	a.host = &coroutineHost{p: &a.process}
 	a.store = &storeClient{a: a}
 	n.agent = a
 	if n.isPatroni {
 		a.runPatroni()
 		return
 	}
-	n.instances++
+	n.agentCount++
 	n.w.logf(n, "agent starts")
 	local := postgres.Settings{UseRewind: true}
 	var hold func(context.Context) error
@@ -60,49 +60,49 @@ func (n *Node) startAgent() {
 	}
 	a.node = ha.NewOn(ha.Config{
 		Name: n.name, Scope: "demo", APIURL: n.apiURL(), ConnURL: n.connURL(),
-		Tags: n.tags, Bootstrap: n.w.rawConfig(), Local: local,
-		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: version,
+		Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), Local: local,
+		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: agentVersion,
 		OnReload: func(context.Context) (settings.Reloaded, error) {
 			return settings.Reloaded{Tags: n.tags, Local: local}, nil
 		},
 	}, ha.Deps{
-		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: machine{a},
-		Scripts: scripts{n}, Disk: files{n}, Votes: files{n}, Trusted: true,
+		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: hostProcesses{a},
+		Scripts: scripts{n}, Disk: stateFiles{n}, Votes: stateFiles{n}, Trusted: true,
 		Decide: a.decide, Decode: n.w.decoder.Decode,
-		Instance: n.host + "#" + strconv.Itoa(n.instances), PID: n.instances,
+		Instance: n.host + "#" + strconv.Itoa(n.agentCount), PID: n.agentCount,
 		Watch: func(_ context.Context, changed func(bool)) func() {
-			a.changed = changed
+			a.onDCSChange = changed
 			return func() {}
 		},
 	})
 	a.host.Go(func() {
 		err := a.node.Run(context.Background())
 		if err != nil {
-			n.w.logf(n, "agent fails%s", n.w.detail(err.Error()))
+			n.w.logf(n, "agent fails%s", n.w.detailSuffix(err.Error()))
 		} else {
 			n.w.logf(n, "agent exits")
 		}
-		a.post(0, n.KillAgent)
+		a.postAfter(0, n.KillAgent)
 	})
 }
 
-func (a *agent) end() {
+func (a *agent) terminate() {
 	a.dead = true
-	a.host.end()
+	a.host.stopCoroutines()
 }
 
-// accept handles POST /failsafe.
-func (a *agent) accept(leader string) bool {
+// acceptFailsafe handles POST /failsafe.
+func (a *agent) acceptFailsafe(leader string) bool {
 	if a.patroni != nil {
-		return a.patroni.accept(leader)
+		return a.patroni.acceptFailsafe(leader)
 	}
 	_, err := a.node.Accept(leader)
 	return err == nil
 }
 
-// server starts an operation on PostgreSQL and waits for its result.
-func (a *agent) server(ctx context.Context, begin func(done func(error))) (err error) {
-	waited := a.host.await(ctx, func(respond func()) {
+// awaitServerOp starts an operation on PostgreSQL and waits for its result.
+func (a *agent) awaitServerOp(ctx context.Context, begin func(done func(error))) (err error) {
+	waited := a.host.awaitResponse(ctx, func(respond func()) {
 		begin(func(e error) {
 			err = e
 			a.run(respond)
@@ -114,8 +114,8 @@ func (a *agent) server(ctx context.Context, begin func(done func(error))) (err e
 	return err
 }
 
-// do runs an operator's request in the node's agent, if that is running.
-func (n *Node) do(f func(ctx context.Context, m *ha.Node)) {
+// runInAgent runs an operator's request in the node's agent, if that is running.
+func (n *Node) runInAgent(f func(ctx context.Context, m *ha.Node)) {
 	if a := n.agent; a != nil && a.node != nil {
 		a.host.Go(func() { f(context.Background(), a.node) })
 	}
@@ -129,20 +129,20 @@ func (n *Node) connURL() string { return "postgres://" + n.host + ":5432/postgre
 func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 	a.checkBusyLoop()
 	d := a.w.opt.Decide(v, c)
-	a.ticks++
+	a.decisionCount++
 	switch replaces := slices.ContainsFunc(d.Actions, replacesData); {
 	case !replaces:
-		a.decidedAtRead = -1
-	case a.decidedAtRead < 0:
-		a.decidedAtRead = a.store.reads
+		a.readsAtReplaceDecision = -1
+	case a.readsAtReplaceDecision < 0:
+		a.readsAtReplaceDecision = a.store.readCount
 	}
-	if d.Reason != a.reason {
-		a.reason = d.Reason
-		a.w.logf(a.n, "%s%s", d.Reason, a.w.detail(d.Detail))
+	if d.Reason != a.lastReason {
+		a.lastReason = d.Reason
+		a.w.logf(a.n, "%s%s", d.Reason, a.w.detailSuffix(d.Detail))
 	}
 	for _, act := range d.Actions {
 		if f, ok := act.(policy.Fence); ok {
-			a.w.checkFence(a, f.Why)
+			a.w.checkNoSpuriousFence(a, f.Why)
 		}
 	}
 	return d
@@ -158,13 +158,13 @@ func replacesData(a policy.Action) bool {
 
 // checkDecidedTwice checks that a destructive action was decided on two separate DCS reads.
 func (a *agent) checkDecidedTwice(action string) {
-	if a.store.reads == a.decidedAtRead {
-		a.w.violate("I11", "%s %s its data after only one DCS read", a.n.host, action)
+	if a.store.readCount == a.readsAtReplaceDecision {
+		a.w.reportViolation("I11", "%s %s its data after only one DCS read", a.n.host, action)
 	}
 }
 
-// detail formats a message as a suffix for an output line. It returns "" unless Options.Details is set.
-func (w *World) detail(message string) string {
+// detailSuffix formats a message as a suffix for an output line. It returns "" unless Options.Details is set.
+func (w *World) detailSuffix(message string) string {
 	if !w.opt.Details {
 		return ""
 	}
@@ -194,9 +194,9 @@ func (j *actionLog) Handle(_ context.Context, r slog.Record) error {
 		}
 		line = "  " + action + " -> done"
 	case action != "":
-		line = "  " + action + " -> failed" + j.a.w.detail(attrs["error"])
+		line = "  " + action + " -> failed" + j.a.w.detailSuffix(attrs["error"])
 	case task != "" && failed:
-		line = "  " + task + " failed" + j.a.w.detail(attrs["error"])
+		line = "  " + task + " failed" + j.a.w.detailSuffix(attrs["error"])
 	default:
 		return nil
 	}
@@ -204,23 +204,23 @@ func (j *actionLog) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// files is the agent's state directory.
-type files struct{ n *Node }
+// stateFiles is the agent's state directory.
+type stateFiles struct{ n *Node }
 
-func (f files) Load(name string) ([]byte, error) {
-	b, ok := f.n.files[name]
+func (f stateFiles) Load(name string) ([]byte, error) {
+	b, ok := f.n.stateFiles[name]
 	if !ok {
 		return nil, fs.ErrNotExist
 	}
 	return b, nil
 }
 
-func (f files) Save(_ context.Context, name string, b []byte) error {
+func (f stateFiles) Save(_ context.Context, name string, b []byte) error {
 	f.n.agent.checkYields("Disk.Save")
-	if f.n.files == nil {
-		f.n.files = map[string][]byte{}
+	if f.n.stateFiles == nil {
+		f.n.stateFiles = map[string][]byte{}
 	}
-	f.n.files[name] = b
+	f.n.stateFiles[name] = b
 	return nil
 }
 
@@ -241,30 +241,30 @@ func (scripts) BeforeStop(context.Context) error { return nil }
 // peers is a client of the other members' REST API.
 type peers struct{ a *agent }
 
-// send makes a request to the member at url. respond runs on that member, and responded runs here unless the response
+// sendToPeer makes a request to the member at url. respond runs on that member, and responded runs here unless the response
 // is lost.
-func (a *agent) send(url string, loss float64, respond func(to *Node), responded func()) {
+func (a *agent) sendToPeer(url string, loss float64, respond func(to *Node), responded func()) {
 	w := a.w
 	host, _, _ := strings.Cut(strings.TrimPrefix(url, "http://"), ":")
 	to := w.Node(host)
-	if to == nil || !w.link(a.n, to) {
+	if to == nil || !w.canReach(a.n, to) {
 		return
 	}
-	w.after(w.networkDelay(), func() {
-		if !w.link(a.n, to) || !to.Up() {
+	w.scheduleAfter(w.networkDelay(), func() {
+		if !w.canReach(a.n, to) || !to.AgentRunning() {
 			return
 		}
 		to.agent.run(func() {
 			respond(to)
-			if w.link(a.n, to) && !w.chance(loss) {
-				a.post(w.networkDelay(), responded)
+			if w.canReach(a.n, to) && !w.chance(loss) {
+				a.postAfter(w.networkDelay(), responded)
 			}
 		})
 	})
 }
 
 func (p peers) call(ctx context.Context, url string, respond func(to *Node)) error {
-	return p.a.host.await(ctx, func(responded func()) { p.a.send(url, p.a.w.opt.Net.LoseReply, respond, responded) })
+	return p.a.host.awaitResponse(ctx, func(responded func()) { p.a.sendToPeer(url, p.a.w.opt.Net.LoseReply, respond, responded) })
 }
 
 // Status implements peers.Client.
@@ -292,7 +292,7 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 		switch isGrant := strings.HasSuffix(url, "/pgregent/promise"); {
 		case strings.HasSuffix(url, "/failsafe"):
 			text, code = "refused", 500
-			if to.agent.accept(p.a.n.name) {
+			if to.agent.acceptFailsafe(p.a.n.name) {
 				text, code = "Accepted", 200
 			}
 		case to.agent.node == nil:
@@ -309,13 +309,13 @@ func (n *Node) peerStatus() rest.Status {
 	if n.agent.node != nil {
 		return n.agent.node.Report().PeerStatus(wallClock(n.w.now))
 	}
-	s := rest.Status{Name: n.name, Tags: n.tags, InRecovery: !n.pg.primary, Role: "replica"}
-	if n.pg.state == pgRunning && n.pg.frozen <= n.w.now {
-		s.HasPosition, s.Timeline = true, n.disk.tip.branch.tli
-		if n.pg.primary {
-			s.Role, s.Location = "primary", n.disk.tip.lsn
+	s := rest.Status{Name: n.name, Tags: n.tags, InRecovery: !n.pg.isPrimary, Role: "replica"}
+	if n.pg.state == pgRunning && n.pg.frozenUntil <= n.w.now {
+		s.HasPosition, s.Timeline = true, n.disk.walTip.branch.tli
+		if n.pg.isPrimary {
+			s.Role, s.Location = "primary", n.disk.walTip.lsn
 		} else {
-			s.Received, s.Replayed = n.disk.tip.lsn, n.disk.tip.lsn
+			s.Received, s.Replayed = n.disk.walTip.lsn, n.disk.walTip.lsn
 		}
 	}
 	return s

@@ -20,11 +20,11 @@ func idle(policy.View, policy.Config) policy.Decision { return policy.Decision{R
 func idleWorld() *World { return NewWorld(Options{Decide: idle}) }
 
 // standby returns a node with a running replica whose WAL ends at tip.
-func standby(w *World, name string, tip *record) *Node {
+func standby(w *World, name string, tip *walRecord) *Node {
 	n := w.AddNode(name, name, false)
-	n.disk = disk{data: postgres.DataReady, tip: tip, newest: tip.branch.tli, control: tip.branch.tli, clean: true}
+	n.disk = disk{dataState: postgres.DataReady, walTip: tip, newestTimeline: tip.branch.tli, checkpointTimeline: tip.branch.tli, cleanlyShutDown: true}
 	n.Start()
-	n.pgStart(start{parent: n.guard}, func(error) {})
+	n.pgStart(startParams{parentGuard: n.guard}, func(error) {})
 	w.Run(time.Second)
 	return n
 }
@@ -34,7 +34,7 @@ func standby(w *World, name string, tip *record) *Node {
 // divergence.
 func TestTwoPromotionsShareTimelineID(t *testing.T) {
 	w := idleWorld()
-	base := newCluster("1").append(100)
+	base := initialWALRecord("1").append(100)
 	a, b := standby(w, "a", base), standby(w, "b", base)
 	for _, n := range []*Node{a, b} {
 		n.isPatroni = true // skips the lease checks
@@ -45,17 +45,17 @@ func TestTwoPromotionsShareTimelineID(t *testing.T) {
 		})
 	}
 	w.Run(3 * time.Second)
-	if a.disk.tip.branch.tli != 2 || b.disk.tip.branch.tli != 2 {
-		t.Fatalf("timelines %d and %d, want 2 and 2", a.disk.tip.branch.tli, b.disk.tip.branch.tli)
+	if a.disk.walTip.branch.tli != 2 || b.disk.walTip.branch.tli != 2 {
+		t.Fatalf("timelines %d and %d, want 2 and 2", a.disk.walTip.branch.tli, b.disk.walTip.branch.tli)
 	}
 	b.Write(100)
-	if !mayStream(a.disk.tip, b.disk.tip) {
+	if !mayStream(a.disk.walTip, b.disk.walTip) {
 		t.Error("PostgreSQL compares numbers only, so it would stream")
 	}
-	if b.disk.tip.contains(a.disk.tip) {
+	if b.disk.walTip.contains(a.disk.walTip) {
 		t.Error("the two must have different WAL")
 	}
-	if needed, safe := rewindTarget(a.disk.tip, b.disk.tip, 2, 2); needed || safe {
+	if needed, safe := rewindTarget(a.disk.walTip, b.disk.walTip, 2, 2); needed || safe {
 		t.Errorf("pg_rewind: needed %v, safe %v; want it to wrongly report that no rewind is required", needed, safe)
 	}
 	a.isPatroni = false
@@ -69,25 +69,25 @@ func TestTwoPromotionsShareTimelineID(t *testing.T) {
 // that was only received.
 func TestPromotionSeesHistories(t *testing.T) {
 	w := idleWorld()
-	base := newCluster("1")
+	base := initialWALRecord("1")
 	a, b := standby(w, "a", base), standby(w, "b", base.append(500)) // b is beyond where a will fork
 	a.isPatroni, b.isPatroni = true, true
 	a.pgPromote(0, false, func(error) {})
 	w.Run(time.Second)
-	b.follow("a") // cannot stream, but the history file comes first
+	b.setUpstream("a") // cannot stream, but the history file comes first
 	w.Run(time.Second)
 	if b.pg.streaming {
 		t.Fatal("b streams although it is past the fork")
 	}
 	b.pgPromote(0, false, func(error) {})
 	w.Run(time.Second)
-	if got := b.disk.tip.branch.tli; got != 3 {
+	if got := b.disk.walTip.branch.tli; got != 3 {
 		t.Errorf("b chose timeline %d, want 3", got)
 	}
 }
 
 func TestRewindFindsTheFork(t *testing.T) {
-	base := newCluster("1").append(100)
+	base := initialWALRecord("1").append(100)
 	old := base.append(300)
 	next := base.fork(2, false).append(100)
 	if needed, safe := rewindTarget(old, next, 1, 2); !needed || !safe {
@@ -106,23 +106,23 @@ func TestRewindFindsTheFork(t *testing.T) {
 // TestGuardFences: nothing is acknowledged after the deadline, with the agent dead.
 func TestGuardFences(t *testing.T) {
 	w := idleWorld()
-	n := standby(w, "a", newCluster("1"))
+	n := standby(w, "a", initialWALRecord("1"))
 	n.pgStop(func() {})
 	w.Run(time.Second)
 	term := fence.Term{Epoch: 1, Deadline: n.clock() + 5*time.Second, HeadStart: time.Second}
-	require.NoError(t, n.guard.iterateErr(n.guard.rules.Open(n.clock(), term)))
-	n.entitled = entitlement{epoch: 1, until: n.guard.deadline()}
-	n.pgStart(start{parent: n.guard, primary: true, epoch: 1}, func(error) {})
+	require.NoError(t, n.guard.applyAndReportErr(n.guard.rules.Open(n.clock(), term)))
+	n.writeEntitlement = writeEntitlement{epoch: 1, validUntil: n.guard.deadline()}
+	n.pgStart(startParams{parentGuard: n.guard, asPrimary: true, epoch: 1}, func(error) {})
 	w.Run(time.Second)
 	if !n.Writable() {
 		t.Fatal("no primary")
 	}
 	n.KillAgent()
 	w.Run(4 * time.Second)
-	if n.Writable() || n.guard.open() {
+	if n.Writable() || n.guard.hasOpenEpoch() {
 		t.Error("the server is writable or the epoch is open after the deadline")
 	}
-	require.ErrorIs(t, n.guard.iterateErr(n.guard.rules.Open(n.clock(), term)), fence.ErrNoEpoch,
+	require.ErrorIs(t, n.guard.applyAndReportErr(n.guard.rules.Open(n.clock(), term)), fence.ErrNoEpoch,
 		"a closed epoch was opened again")
 	if v := w.Violations(); len(v) > 0 {
 		t.Error(v)
@@ -133,7 +133,7 @@ func TestStoreTransactions(t *testing.T) {
 	w := idleWorld()
 	n := w.AddNode("a", "a", false)
 	s := w.store
-	se := s.open(n, 5*time.Second, false)
+	se := s.openSession(n, 5*time.Second, false)
 	r, err := s.commit(n, dcs.Txn{If: []dcs.Cond{{Key: "x"}},
 		Then: []dcs.Op{dcs.Put("x", nil), dcs.PutSession("y", nil, se.id)}})
 	if err != nil || r.Versions["x"] == 0 || r.Versions["x"] != r.Versions["y"] {
@@ -144,7 +144,7 @@ func TestStoreTransactions(t *testing.T) {
 		t.Errorf("%v, want a conflict", err)
 	}
 	w.Run(4 * time.Second)
-	if err := s.renew(se.id); err != nil {
+	if err := s.renewSessionByID(se.id); err != nil {
 		t.Fatal(err)
 	}
 	w.Run(4 * time.Second)
@@ -164,7 +164,7 @@ func TestStoreTransactions(t *testing.T) {
 func TestClockRates(t *testing.T) {
 	w := idleWorld()
 	n := w.AddNode("a", "a", false)
-	n.drift(1.1)
+	n.setClockRate(1.1)
 	before := n.clock()
 	w.Run(10 * time.Second)
 	if got := n.clock() - before; got < 10999*time.Millisecond || got > 11001*time.Millisecond {

@@ -2,15 +2,15 @@ package simcluster
 
 import "time"
 
-// link reports whether a and b can reach each other.
-func (w *World) link(a, b *Node) bool {
+// canReach reports whether a and b can reach each other.
+func (w *World) canReach(a, b *Node) bool {
 	if a == b {
 		return true
 	}
-	return !a.isolated && !b.isolated && a.cut&(1<<b.index) == 0
+	return !a.isolated && !b.isolated && a.cutPeersMask&(1<<b.index) == 0
 }
 
-func (n *Node) storeLink() bool { return !n.cutStore && !n.isolated }
+func (n *Node) canReachDCS() bool { return !n.cutFromDCS && !n.isolated }
 
 // networkDelay returns a one-way network delay.
 func (w *World) networkDelay() time.Duration {
@@ -21,9 +21,9 @@ func (w *World) networkDelay() time.Duration {
 	return d
 }
 
-// timer runs do at time t, unless live returns false by then.
-func (p *process) timer(t time.Duration, live func() bool, do func()) {
-	p.n.w.schedule(event{at: t, live: live, do: func() {
+// setTimer runs do at time t, unless live returns false by then.
+func (p *process) setTimer(t time.Duration, live func() bool, do func()) {
+	p.n.w.schedule(event{at: t, isStillNeeded: live, do: func() {
 		p.run(func() {
 			if live() {
 				do()
@@ -35,46 +35,46 @@ func (p *process) timer(t time.Duration, live func() bool, do func()) {
 // process is one instance of a program on a node. Its scheduled work is dropped when it dies and deferred while it is
 // frozen.
 type process struct {
-	n        *Node
-	dead     bool
-	frozen   time.Duration // frozen until this simulated time
-	deferred []func()
-	held     bool // suspended by the scenario; see the advance command
+	n              *Node
+	dead           bool
+	frozenUntil    time.Duration // frozen until this simulated time
+	deferredWork   []func()
+	heldByScenario bool // suspended by the scenario; see the advance command
 }
 
 // postAt runs do in this process at time t, later if the process is frozen, and never if it is dead.
 func (p *process) postAt(t time.Duration, do func()) {
-	p.n.w.at(t, func() { p.run(do) })
+	p.n.w.scheduleAt(t, func() { p.run(do) })
 }
 
 func (p *process) run(do func()) {
 	switch {
 	case p.dead:
-	case p.held || p.isFrozen():
-		p.deferred = append(p.deferred, do)
+	case p.heldByScenario || p.isFrozen():
+		p.deferredWork = append(p.deferredWork, do)
 	default:
 		do()
 	}
 }
 
-func (p *process) post(d time.Duration, do func()) { p.postAt(p.n.w.now+d, do) }
+func (p *process) postAfter(d time.Duration, do func()) { p.postAt(p.n.w.now+d, do) }
 
 // isFrozen reports whether the process is frozen.
-func (p *process) isFrozen() bool { return !p.dead && p.n.w.now < p.frozen }
+func (p *process) isFrozen() bool { return !p.dead && p.n.w.now < p.frozenUntil }
 
 // freeze suspends the process for d of simulated time.
 func (p *process) freeze(d time.Duration) {
-	p.frozen = max(p.frozen, p.n.w.now+d)
-	p.n.w.at(p.frozen, p.thaw)
+	p.frozenUntil = max(p.frozenUntil, p.n.w.now+d)
+	p.n.w.scheduleAt(p.frozenUntil, p.thaw)
 }
 
 // thaw runs the work that was deferred while the process was frozen.
 func (p *process) thaw() {
-	if p.dead || p.held || p.isFrozen() {
+	if p.dead || p.heldByScenario || p.isFrozen() {
 		return
 	}
-	todo := p.deferred
-	p.deferred = nil
+	todo := p.deferredWork
+	p.deferredWork = nil
 	for _, do := range todo {
 		p.run(do)
 	}

@@ -19,54 +19,54 @@ type Node struct {
 	index int
 
 	// The clock: clock(t) = base + (t-anchor)*rate.
-	base, anchor time.Duration
-	rate         float64
+	clockBase, clockAnchor time.Duration
+	clockRate              float64
 
-	nonces     []string // of all guards of this host, including the current one
-	guards     int      // number of guards started
-	boots      int
-	poweredOff bool // the host lost power and has not rebooted
-	instances  int
-	disk       disk
-	files      map[string][]byte // the agent's state directory
-	ended      error             // why the last server failed to start or exited unexpectedly
-	pg         server
-	orphans    []*statement // busy backends of a killed postmaster
-	guard      *guard       // the current or most recent guard
-	agent      *agent
-	releaser   *agent        // releases the lease of a killed agent
-	isPatroni  bool          // Patroni is installed instead of pgregent
-	remote     bool          // the node belongs to a remote cluster and has no agent
-	patroniAt  time.Duration // when Patroni was last started
+	guardNonces      []string // of all guards of this host, including the current one
+	guardCount       int      // number of guards started
+	bootCount        int
+	poweredOff       bool // the host lost power and has not rebooted
+	agentCount       int
+	disk             disk
+	stateFiles       map[string][]byte // the agent's state directory
+	lastExitErr      error             // why the last server failed to start or exited unexpectedly
+	pg               postgresServer
+	orphanedBackends []*statement // busy backends of a killed postmaster
+	guard            *guard       // the current or most recent guard
+	agent            *agent
+	releaser         *agent        // releases the lease of a killed agent
+	isPatroni        bool          // Patroni is installed instead of pgregent
+	isRemote         bool          // the node belongs to a remote cluster and has no agent
+	patroniStartedAt time.Duration // when Patroni was last started
 
 	tags cluster.Tags
 
-	unmounted bool // the file system of a tablespace is not mounted
+	tablespaceUnmounted bool // the file system of a tablespace is not mounted
 
 	isolated            bool   // cut off from everything
-	cutStore            bool   // cut off from the DCS
-	cut                 uint64 // bit i is set if cut off from the node with index i
-	slowStore           time.Duration
-	loseReply           int
+	cutFromDCS          bool   // cut off from the DCS
+	cutPeersMask        uint64 // bit i is set if cut off from the node with index i
+	dcsDelay            time.Duration
+	repliesToLose       int
 	walDelay            time.Duration
 	receiverFrozenUntil time.Duration // until then, the WAL receiver is connected but receives nothing
 	missedWatchEvent    bool          // a watch event was lost during a partition
-	fail                []string
-	broken              broken
+	pendingFailures     []string
+	postgresFault       postgresFault
 
 	pendingRestart   bool // a parameter change requires a restart
 	walRemoved       bool // the next WAL that it needs is no longer available
 	parameterTooLow  bool // replay is paused because a parameter is lower than on the primary
 	checkpointPanics bool // every checkpoint crashes the server
-	replay           replayFault
+	replayFault      replayFault
 
-	snapshot            *snapshot     // nil: none was taken
-	rolledBackAt        time.Duration // 0: never
-	namesBeforeRollback *syncNames    // nil once the agent has set synchronous_standby_names again
-	runsRolledBack      int           // the generation of the server whose WAL was rolled back while it ran
+	diskSnapshot            *diskSnapshot // nil: none was taken
+	rolledBackAt            time.Duration // 0: never
+	syncNamesBeforeRollback *syncNames    // nil once the agent has set synchronous_standby_names again
+	rolledBackGeneration    int           // the generation of the server whose WAL was rolled back while it ran
 
 	// State for the invariant checks.
-	entitled         entitlement
+	writeEntitlement writeEntitlement
 	wasUnfenceable   bool
 	unfenceableUntil time.Duration // the last time at which no process could fence
 }
@@ -74,30 +74,30 @@ type Node struct {
 // AddNode adds a host with an empty data directory. Start starts its processes.
 func (w *World) AddNode(host, member string, patroni bool) *Node {
 	n := &Node{
-		w: w, host: host, name: member, index: len(w.nodes), rate: 1,
-		base: time.Duration(len(w.nodes)+1) * 1000 * time.Second, anchor: w.now,
+		w: w, host: host, name: member, index: len(w.nodes), clockRate: 1,
+		clockBase: time.Duration(len(w.nodes)+1) * 1000 * time.Second, clockAnchor: w.now,
 		isPatroni: patroni,
 	}
-	n.disk.data = postgres.DataEmpty
+	n.disk.dataState = postgres.DataEmpty
 	w.nodes = append(w.nodes, n)
 	return n
 }
 
 // clock returns the node's CLOCK_BOOTTIME.
 func (n *Node) clock() time.Duration {
-	d := n.w.now - n.anchor
-	if n.rate != 1 {
-		d = time.Duration(float64(d) * n.rate)
+	d := n.w.now - n.clockAnchor
+	if n.clockRate != 1 {
+		d = time.Duration(float64(d) * n.clockRate)
 	}
-	return n.base + d
+	return n.clockBase + d
 }
 
 // toSimDuration converts a duration on the node's clock to simulated time. It rounds up, so that no timer fires early.
 func (n *Node) toSimDuration(d time.Duration) time.Duration {
-	if n.rate == 1 {
+	if n.clockRate == 1 {
 		return d
 	}
-	return time.Duration(float64(d)/n.rate) + 1
+	return time.Duration(float64(d)/n.clockRate) + 1
 }
 
 // toSimTime returns the simulated time at which the node's clock shows at.
@@ -105,20 +105,20 @@ func (n *Node) toSimTime(at time.Duration) time.Duration {
 	return n.w.now + n.toSimDuration(at-n.clock())
 }
 
-// drift changes the clock's rate from now on.
-func (n *Node) drift(rate float64) {
-	n.base, n.anchor, n.rate = n.clock(), n.w.now, rate
+// setClockRate changes the clock's rate from now on.
+func (n *Node) setClockRate(rate float64) {
+	n.clockBase, n.clockAnchor, n.clockRate = n.clock(), n.w.now, rate
 	if n.guard != nil && !n.guard.dead {
-		n.guard.rearm()
+		n.guard.rescheduleTimers()
 	}
 }
 
 // consumeFailure reports whether the scenario has requested a failure of this kind of operation, and removes the
 // request.
 func (n *Node) consumeFailure(kind string) bool {
-	for i, k := range n.fail {
+	for i, k := range n.pendingFailures {
 		if k == kind {
-			n.fail = append(n.fail[:i], n.fail[i+1:]...)
+			n.pendingFailures = append(n.pendingFailures[:i], n.pendingFailures[i+1:]...)
 			return true
 		}
 	}
@@ -129,24 +129,24 @@ func (n *Node) consumeFailure(kind string) bool {
 func (w *World) nodeOf(member string) *Node {
 	var found *Node
 	for _, n := range w.nodes {
-		if n.name == member && (found == nil || n.Up() && !found.Up()) {
+		if n.name == member && (found == nil || n.AgentRunning() && !found.AgentRunning()) {
 			found = n
 		}
 	}
 	return found
 }
 
-// uptime is how long a host takes from boot to starting its processes.
-const uptime = time.Millisecond
+// bootDuration is how long a host takes from boot to starting its processes.
+const bootDuration = time.Millisecond
 
 // Start starts the node's processes: all of them after Kill, and only the agent after KillAgent.
 func (n *Node) Start() {
-	if n.remote {
+	if n.isRemote {
 		return
 	}
 	if !n.isPatroni {
 		if n.poweredOff { // the clock restarts at boot
-			n.poweredOff, n.boots, n.base, n.anchor, n.entitled = false, n.boots+1, uptime, n.w.now, entitlement{}
+			n.poweredOff, n.bootCount, n.clockBase, n.clockAnchor, n.writeEntitlement = false, n.bootCount+1, bootDuration, n.w.now, writeEntitlement{}
 		}
 		n.reopenGuard()
 	}
@@ -157,44 +157,44 @@ func (n *Node) Start() {
 
 // deliverWatch notifies the agent of a DCS change, and wakes its HA loop if that watches the key.
 func (n *Node) deliverWatch(before []dcs.Item) {
-	wakes, follows := n.changedKey(before), n.w.opt.WatchCache && !n.isPatroni
+	wakes, follows := n.watchedKeyChanged(before), n.w.opt.WatchCache && !n.isPatroni
 	switch {
 	case n.agent == nil || !wakes && !follows:
-	case !n.storeLink():
+	case !n.canReachDCS():
 		n.missedWatchEvent = n.missedWatchEvent || wakes
 	case follows:
-		a, now, record := n.agent, n.w.store.now(), n.changedRecord(before)
-		a.post(n.w.networkDelay(), func() {
+		a, now, record := n.agent, n.w.store.currentState(), n.onlyLeaseRecordChanged(before)
+		a.postAfter(n.w.networkDelay(), func() {
 			a.store.updateCache(now)
-			if wakes && a.changed != nil {
-				a.run(func() { a.changed(record) })
+			if wakes && a.onDCSChange != nil {
+				a.run(func() { a.onDCSChange(record) })
 			}
 		})
 	default:
-		n.agent.post(n.w.networkDelay(), n.wake)
+		n.agent.postAfter(n.w.networkDelay(), n.wakeHALoop)
 	}
 }
 
-// changedRecord reports whether the lease record is the only watched key that may have changed.
-func (n *Node) changedRecord(before []dcs.Item) bool {
+// onlyLeaseRecordChanged reports whether the lease record is the only watched key that may have changed.
+func (n *Node) onlyLeaseRecordChanged(before []dcs.Item) bool {
 	i := slices.IndexFunc(before, func(it dcs.Item) bool { return it.Key == lease.KeyLease })
 	if i < 0 {
 		return false
 	}
 	rest := slices.Clone(before)
 	rest[i] = n.w.store.item(lease.KeyLease)
-	return !n.changedKey(rest)
+	return !n.watchedKeyChanged(rest)
 }
 
-// wake triggers an HA cycle.
-func (n *Node) wake() {
-	if a := n.agent; a != nil && a.changed != nil {
-		a.run(func() { a.changed(false) })
+// wakeHALoop triggers an HA cycle.
+func (n *Node) wakeHALoop() {
+	if a := n.agent; a != nil && a.onDCSChange != nil {
+		a.run(func() { a.onDCSChange(false) })
 	}
 }
 
-// changedKey reports whether a watched key has changed. Patroni members do not watch the lease key.
-func (n *Node) changedKey(before []dcs.Item) bool {
+// watchedKeyChanged reports whether a watched key has changed. Patroni members do not watch the lease key.
+func (n *Node) watchedKeyChanged(before []dcs.Item) bool {
 	old := dcs.Snapshot{Items: before}
 	for _, key := range [...]string{
 		lease.KeyLease, lease.KeyLeader, cluster.KeyFailover, cluster.KeyConfig, cluster.KeySync, cluster.KeyInitialize,
@@ -213,11 +213,11 @@ func (n *Node) changedKey(before []dcs.Item) bool {
 // Host returns the host name.
 func (n *Node) Host() string { return n.host }
 
-// Up reports whether the node's agent, or Patroni, is running.
-func (n *Node) Up() bool { return n.agent != nil }
+// AgentRunning reports whether the node's agent, or Patroni, is running.
+func (n *Node) AgentRunning() bool { return n.agent != nil }
 
-// Stopped reports whether no postmaster runs on the node.
-func (n *Node) Stopped() bool { return n.pg.state == pgStopped }
+// PostgresStopped reports whether no postmaster runs on the node.
+func (n *Node) PostgresStopped() bool { return n.pg.state == pgStopped }
 
 // RunsPatroni reports whether Patroni is installed instead of pgregent.
 func (n *Node) RunsPatroni() bool { return n.isPatroni }

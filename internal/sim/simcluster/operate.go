@@ -8,43 +8,43 @@ import (
 )
 
 func restartPostgres(a *arguments) {
-	n, r := a.node(), a.restart()
-	n.do(func(ctx context.Context, m *ha.Node) { _ = m.Restart(ctx, r) })
+	n, r := a.nextNode(), a.restAsRestartRequest()
+	n.runInAgent(func(ctx context.Context, m *ha.Node) { _ = m.Restart(ctx, r) })
 }
 
 func scheduleRestart(a *arguments) {
-	in, n, r := a.span(), a.node(), a.restart()
+	in, n, r := a.nextDuration(), a.nextNode(), a.restAsRestartRequest()
 	r.At = wallClock(n.w.now + in)
-	n.do(func(_ context.Context, m *ha.Node) { _ = m.ScheduleRestart(r) })
+	n.runInAgent(func(_ context.Context, m *ha.Node) { _ = m.ScheduleRestart(r) })
 }
 
-// restart parses the conditions of a restart request.
-func (a *arguments) restart() (r rest.RestartRequest) {
-	for a.more() {
+// restAsRestartRequest parses the conditions of a restart request.
+func (a *arguments) restAsRestartRequest() (r rest.RestartRequest) {
+	for a.hasMore() {
 		switch next := a.next(); next {
 		case "pending":
 			r.Pending = true
 		case "role=primary", "role=replica", "role=standby_leader":
 			r.Role = next[len("role="):]
 		default:
-			want(false)
+			requireUsage(false)
 		}
 	}
 	return r
 }
 
-func reinit(a *arguments) {
-	n := a.node()
+func reinitCommand(a *arguments) {
+	n := a.nextNode()
 	var r rest.ReinitializeRequest
-	for a.more() {
+	for a.hasMore() {
 		switch a.next() {
 		case "force":
 			r.Force = true
 		case "from-leader":
 			r.FromLeader = true
 		default:
-			want(false)
+			requireUsage(false)
 		}
 	}
-	n.do(func(_ context.Context, m *ha.Node) { _ = m.Reinitialize(r) })
+	n.runInAgent(func(_ context.Context, m *ha.Node) { _ = m.Reinitialize(r) })
 }

@@ -46,7 +46,7 @@ func TestOutageWithoutStore(t *testing.T) {
 				require.False(t, o.AcceptsWrites)
 				require.Regexp(t, "(?i)no member (is known to accept writes|can be promoted)|failover is impossible", o.Summary)
 				if !writes {
-					require.InDelta(t, w.history.intervals[0].until.Seconds(), since(now.Began).Seconds(), 10)
+					require.InDelta(t, w.writeHistory.intervals[0].until.Seconds(), simTimeOf(now.Began).Seconds(), 10)
 				}
 				if now.By != "" {
 					require.Equal(t, []any{"b", "a", ""}, []any{now.By, now.From, o.Leader})

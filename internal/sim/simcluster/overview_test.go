@@ -26,7 +26,7 @@ func overview(t *testing.T, w *World) rest.Overview {
 func overviewBy(t *testing.T, n *Node) (o rest.Overview) {
 	t.Helper()
 	err, done := error(nil), false
-	n.do(func(ctx context.Context, m *ha.Node) {
+	n.runInAgent(func(ctx context.Context, m *ha.Node) {
 		o, err = m.Overview(ctx)
 		done = true
 	})
@@ -35,7 +35,7 @@ func overviewBy(t *testing.T, n *Node) (o rest.Overview) {
 	return o
 }
 
-func ours(n *Node) bool { return n.Up() && !n.isPatroni }
+func ours(n *Node) bool { return n.AgentRunning() && !n.isPatroni }
 
 // follow returns the commands for the remedy that an overview gives for an ineligible member.
 func follow(t *testing.T, name, next string) (commands []string, ok bool) {
@@ -169,7 +169,7 @@ func TestOverviewWithoutStore(t *testing.T) {
 func TestOverviewOfRebootedHolderWithoutVotes(t *testing.T) {
 	s := situation{setup: "cluster a b c failsafe=on; kill a b c; run 30s; restart a; run 30s"}
 	w := s.begin(t).World()
-	require.Equal(t, policy.ReasonWaitVotes, w.Node("a").agent.reason)
+	require.Equal(t, policy.ReasonWaitVotes, w.Node("a").agent.lastReason)
 	o := overview(t, w)
 	require.Empty(t, o.Leader)
 	require.Contains(t, o.Summary, "failsafe votes")

@@ -10,25 +10,25 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// race runs Patroni's leader race. A member acquires the key if no reachable member has more WAL.
-func (p *patroni) race() {
-	n, at, healthiest, votes, ahead := p.n, p.n.disk.tip.lsn, true, 0, false
-	for name, s := range ask(p, p.addresses(), time.Second, 0, (*Node).peerStatus) {
+// runLeaderRace runs Patroni's leader race. A member acquires the key if no reachable member has more WAL.
+func (p *patroni) runLeaderRace() {
+	n, at, healthiest, votes, ahead := p.n, p.n.disk.walTip.lsn, true, 0, false
+	for name, s := range askMembers(p, p.memberAPIURLs(), time.Second, 0, (*Node).peerStatus) {
 		if s.WatchdogFailed || !s.HasPosition { // a member that cannot be the leader is ignored
 			continue
 		}
 		more := max(s.Received, s.Replayed) > at
-		wasSyncLeader := p.isSync() && strings.EqualFold(name, p.cl.Sync.Leader)
-		if !s.InRecovery || more && !wasSyncLeader || p.cl.Failover.Candidate == name {
+		wasSyncLeader := p.isSyncMode() && strings.EqualFold(name, p.clusterState.Sync.Leader)
+		if !s.InRecovery || more && !wasSyncLeader || p.clusterState.Failover.Candidate == name {
 			healthiest = false
 		}
-		if ahead = ahead || more; !more && p.votes(name) {
+		if ahead = ahead || more; !more && p.isVoter(name) {
 			votes++
 		}
 	}
-	if !healthiest || !p.elected(votes, ahead) || p.excluded() || p.session == nil || p.behindHistory() {
+	if !healthiest || !p.passesSyncRule(votes, ahead) || p.isMissingFromFailsafeKey() || p.session == nil || p.isBehindHistory() {
 		p.logStatus("following a different leader because I am not the healthiest node")
-		if n.pg.primary && p.session != nil {
+		if n.pg.isPrimary && p.session != nil {
 			p.demote("")
 		}
 		return
@@ -36,25 +36,25 @@ func (p *patroni) race() {
 	p.wakePending = true
 	txn := dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader}},
 		Then: []dcs.Op{dcs.PutSession(lease.KeyLeader, []byte(n.name), p.session.ID())}}
-	if p.cl.Failover.Requested() {
+	if p.clusterState.Failover.Requested() {
 		txn.Then = append(txn.Then, dcs.Put(cluster.KeyFailover, []byte("{}")))
 	}
 	if _, err := p.store.Commit(p.requestContext(), txn); err != nil {
-		p.check(err)
+		p.dropExpiredSession(err)
 		return
 	}
 	p.logStatus("acquired session lock as a leader")
-	if n.pg.primary {
-		p.w.openedPrimary(n)
-	} else if !p.working && n.pg.state == pgRunning && !n.pg.promoting {
-		p.work(p.promote)
+	if n.pg.isPrimary {
+		p.w.onPrimaryWritable(n)
+	} else if !p.actionInProgress && n.pg.state == pgRunning && !n.pg.promoting {
+		p.startAction(p.promote)
 	}
 }
 
-// addresses returns the members' API URLs by name.
-func (p *patroni) addresses() map[string]string {
+// memberAPIURLs returns the members' API URLs by name.
+func (p *patroni) memberAPIURLs() map[string]string {
 	urls := map[string]string{}
-	for _, m := range p.cl.Members {
+	for _, m := range p.clusterState.Members {
 		if m.APIURL != "" {
 			urls[m.Name] = m.APIURL
 		}
@@ -62,45 +62,45 @@ func (p *patroni) addresses() map[string]string {
 	return urls
 }
 
-// behindHistory reports whether this is a running primary and the history key has a later timeline. Such a member does
+// isBehindHistory reports whether this is a running primary and the history key has a later timeline. Such a member does
 // not acquire the leader key.
-func (p *patroni) behindHistory() bool {
-	lines := p.cl.History.Lines
-	return p.n.pg.primary && len(lines) > 0 && p.n.disk.tip.branch.tli < lines[len(lines)-1].Timeline+1
+func (p *patroni) isBehindHistory() bool {
+	lines := p.clusterState.History.Lines
+	return p.n.pg.isPrimary && len(lines) > 0 && p.n.disk.walTip.branch.tli < lines[len(lines)-1].Timeline+1
 }
 
-// accept handles POST /failsafe. It remembers the leader for the ttl, which is at least 20 s in Patroni.
-func (p *patroni) accept(leader string) bool {
-	if !p.cl.Config.FailsafeMode || p.n.pg.primary && p.n.pg.state == pgRunning {
+// acceptFailsafe handles POST /failsafe. It remembers the leader for the ttl, which is at least 20 s in Patroni.
+func (p *patroni) acceptFailsafe(leader string) bool {
+	if !p.clusterState.Config.FailsafeMode || p.n.pg.isPrimary && p.n.pg.state == pgRunning {
 		return false
 	}
-	p.accepted, p.until = leader, p.n.clock()+max(p.cl.Config.TTL, 20*time.Second)
+	p.acceptedLeader, p.acceptedUntil = leader, p.n.clock()+max(p.clusterState.Config.TTL, 20*time.Second)
 	return true
 }
 
 // failsafeLeader returns the accepted leader, which applies while the DCS shows none.
 func (p *patroni) failsafeLeader() string {
-	if p.n.clock() < p.until {
-		return p.accepted
+	if p.n.clock() < p.acceptedUntil {
+		return p.acceptedLeader
 	}
 	return ""
 }
 
-// excluded reports whether the failsafe key omits this member, which then cannot win an election.
-func (p *patroni) excluded() bool {
-	m := p.cl.Failsafe.Members
+// isMissingFromFailsafeKey reports whether the failsafe key omits this member, which then cannot win an election.
+func (p *patroni) isMissingFromFailsafeKey() bool {
+	m := p.clusterState.Failsafe.Members
 	_, listed := m[p.n.name]
-	return p.cl.Config.FailsafeMode && len(m) > 0 && !listed
+	return p.clusterState.Config.FailsafeMode && len(m) > 0 && !listed
 }
 
-// failsafeCheck reports whether all members in the failsafe key accept this one as the leader.
-func (p *patroni) failsafeCheck() bool {
-	members := p.cl.Failsafe.Members
-	if _, listed := members[p.n.name]; !p.cl.Config.FailsafeMode || !listed {
+// allAcceptFailsafe reports whether all members in the failsafe key accept this one as the leader.
+func (p *patroni) allAcceptFailsafe() bool {
+	members := p.clusterState.Failsafe.Members
+	if _, listed := members[p.n.name]; !p.clusterState.Config.FailsafeMode || !listed {
 		return false
 	}
-	responses := ask(p, members, 2*time.Second, p.w.opt.Net.LoseReply,
-		func(to *Node) bool { return to.agent.accept(p.n.name) })
+	responses := askMembers(p, members, 2*time.Second, p.w.opt.Net.LoseReply,
+		func(to *Node) bool { return to.agent.acceptFailsafe(p.n.name) })
 	for name := range members {
 		if name != p.n.name && !responses[name] {
 			return false
@@ -110,13 +110,13 @@ func (p *patroni) failsafeCheck() bool {
 	return true
 }
 
-// failsafeKey returns the write of the failsafe key by a Patroni leader, which lists itself and every member with a
+// failsafeKeyOps returns the write of the failsafe key by a Patroni leader, which lists itself and every member with a
 // URL.
-func (p *patroni) failsafeKey() []dcs.Op {
-	if !p.cl.Config.FailsafeMode {
+func (p *patroni) failsafeKeyOps() []dcs.Op {
+	if !p.clusterState.Config.FailsafeMode {
 		return nil
 	}
-	urls := p.addresses()
+	urls := p.memberAPIURLs()
 	urls[p.n.name] = p.n.apiURL()
 	value := cluster.EncodeFailsafe(urls)
 	if it, ok := p.snap.Item(cluster.KeyFailsafe); ok && string(it.Value) == string(value) {
@@ -133,11 +133,11 @@ func (w *World) patroniDeadlocked() bool {
 		switch {
 		case n.agent == nil || n.agent.patroni == nil:
 			return false
-		case n.pg.state != pgRunning || n.pg.primary || n.disk.tip == nil:
-		case n.agent.patroni.excluded():
-			others = max(others, n.disk.tip.lsn)
+		case n.pg.state != pgRunning || n.pg.isPrimary || n.disk.walTip == nil:
+		case n.agent.patroni.isMissingFromFailsafeKey():
+			others = max(others, n.disk.walTip.lsn)
 		default:
-			listed = max(listed, n.disk.tip.lsn)
+			listed = max(listed, n.disk.walTip.lsn)
 		}
 	}
 	return w.store.item(lease.KeyLeader).Version == dcs.Absent && listed > 0 && others > listed

@@ -18,43 +18,45 @@ import (
 // patroniSync is what a Patroni leader knows about its standbys.
 type patroniSync struct {
 	generation int     // the server generation that from refers to
-	from       wal.LSN // a standby at this LSN has all commits from before the last change of synchronous_standby_names
+	catchUpLSN wal.LSN // a standby at this LSN has all commits from before the last change of synchronous_standby_names
 }
 
-// isSync reports whether the sync key is in effect.
-func (p *patroni) isSync() bool { return p.cl.Config.SynchronousMode != "" && p.cl.Sync.Leader != "" }
-
-// votes reports whether the sync key makes a member a voter.
-func (p *patroni) votes(name string) bool {
-	return strings.EqualFold(p.cl.Sync.Leader, name) || p.cl.Sync.IsVoter(name)
+// isSyncMode reports whether the sync key is in effect.
+func (p *patroni) isSyncMode() bool {
+	return p.clusterState.Config.SynchronousMode != "" && p.clusterState.Sync.Leader != ""
 }
 
-// elected applies the synchronous replication rule, the last check of an election. votes is the number of voters that
+// isVoter reports whether the sync key makes a member a voter.
+func (p *patroni) isVoter(name string) bool {
+	return strings.EqualFold(p.clusterState.Sync.Leader, name) || p.clusterState.Sync.IsVoter(name)
+}
+
+// passesSyncRule applies the synchronous replication rule, the last check of an election. votes is the number of voters that
 // are not ahead of this member, and ahead reports whether any member is.
-func (p *patroni) elected(votes int, ahead bool) bool {
+func (p *patroni) passesSyncRule(votes int, ahead bool) bool {
 	switch {
-	case !p.isSync():
+	case !p.isSyncMode():
 		return true
-	case p.cl.Config.SynchronousMode == "on":
-		return p.votes(p.n.name)
-	case !p.votes(p.n.name):
+	case p.clusterState.Config.SynchronousMode == "on":
+		return p.isVoter(p.n.name)
+	case !p.isVoter(p.n.name):
 		votes--
 	}
-	return votes >= p.cl.Sync.Quorum || !ahead && strings.EqualFold(p.cl.Sync.Leader, p.n.name)
+	return votes >= p.clusterState.Sync.Quorum || !ahead && strings.EqualFold(p.clusterState.Sync.Leader, p.n.name)
 }
 
 // syncState returns the local state of synchronous replication.
 func (p *patroni) syncState() syncrep.State {
-	k := p.cl.Sync
+	k := p.clusterState.Sync
 	return syncrep.State{Acks: p.n.pg.acks,
 		Votes: syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.Set(k.Standbys...)}}
 }
 
-// writeSync updates the sync key, provided that this member is still the leader.
-func (p *patroni) writeSync(v syncrep.Votes) bool {
+// writeSyncKey updates the sync key, provided that this member is still the leader.
+func (p *patroni) writeSyncKey(v syncrep.Votes) bool {
 	leader, _ := p.snap.Item(lease.KeyLeader)
 	txn := dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader, Version: leader.Version},
-		{Key: cluster.KeySync, Version: dcs.Version(p.cl.Sync.Version)}},
+		{Key: cluster.KeySync, Version: dcs.Version(p.clusterState.Sync.Version)}},
 		Then: []dcs.Op{dcs.Put(cluster.KeySync, cluster.EncodeSync(cluster.Sync{Leader: v.Leader, Quorum: v.Quorum,
 			Standbys: v.Voters}))}}
 	res, err := p.store.Commit(p.requestContext(), txn)
@@ -62,13 +64,13 @@ func (p *patroni) writeSync(v syncrep.Votes) bool {
 		return false
 	}
 	p.snap = p.snap.Apply(txn, res)
-	p.cl = p.n.w.decoder.Decode(p.snap)
+	p.clusterState = p.n.w.decoder.Decode(p.snap)
 	return true
 }
 
-func (p *patroni) setNames(a syncrep.Acks) bool {
+func (p *patroni) setSyncStandbyNames(a syncrep.Acks) bool {
 	c := controller{a: p.agent, n: p.n}
-	from, err := c.SetSyncStandbys(context.Background(), a.Text(p.cl.Config.SynchronousMode == "on"))
+	from, err := c.SetSyncStandbys(context.Background(), a.Text(p.clusterState.Config.SynchronousMode == "on"))
 	if err != nil {
 		return false
 	}
@@ -76,37 +78,37 @@ func (p *patroni) setNames(a syncrep.Acks) bool {
 	return true
 }
 
-// beforePromotion reports whether this member may be promoted now.
-func (p *patroni) beforePromotion() bool {
-	if p.cl.Config.SynchronousMode == "" {
+// preparePromotion reports whether this member may be promoted now.
+func (p *patroni) preparePromotion() bool {
+	if p.clusterState.Config.SynchronousMode == "" {
 		return true
 	}
 	snap, err := p.store.Read(p.requestContext())
 	if err != nil {
 		return false
 	}
-	p.snap, p.cl = snap, p.n.w.decoder.Decode(snap)
+	p.snap, p.clusterState = snap, p.n.w.decoder.Decode(snap)
 	switch state := p.syncState(); {
-	case !p.isSync():
+	case !p.isSyncMode():
 		return true
-	case p.cl.Config.SynchronousMode != "on":
-		return p.setNames(state.Promoted(p.n.name, 1).Acks)
+	case p.clusterState.Config.SynchronousMode != "on":
+		return p.setSyncStandbyNames(state.Promoted(p.n.name, 1).Acks)
 	default:
 		voters := state.Promoted(p.n.name, 1).Acks.Members
-		if !p.cl.Config.SynchronousModeStrict {
+		if !p.clusterState.Config.SynchronousModeStrict {
 			voters = nil
 		}
-		return p.writeSync(syncrep.Votes{Leader: p.n.name, Voters: voters}) &&
-			p.setNames(syncrep.Acks{Count: len(voters), Members: voters})
+		return p.writeSyncKey(syncrep.Votes{Leader: p.n.name, Voters: voters}) &&
+			p.setSyncStandbyNames(syncrep.Acks{Count: len(voters), Members: voters})
 	}
 }
 
 // reconcileSync performs the pending steps of synchronous replication.
 func (p *patroni) reconcileSync() {
-	d := p.cl.Config.Dynamic
+	d := p.clusterState.Config.Dynamic
 	for steps := 0; steps < 10 && d.SynchronousMode != "" && p.n.Writable(); steps++ {
-		if p.sync.generation != p.n.pg.generation && !p.setNames(p.n.pg.acks) || p.cl.Sync.Leader == "" &&
-			!p.writeSync(syncrep.Votes{Leader: p.n.name}) {
+		if p.sync.generation != p.n.pg.generation && !p.setSyncStandbyNames(p.n.pg.acks) || p.clusterState.Sync.Leader == "" &&
+			!p.writeSyncKey(syncrep.Votes{Leader: p.n.name}) {
 			return
 		}
 		w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: p.n.name,
@@ -116,13 +118,13 @@ func (p *patroni) reconcileSync() {
 				break
 			}
 			w.Active = syncrep.Set(append(w.Active, s.ApplicationName)...)
-			if s.Flushed >= p.sync.from {
+			if s.Flushed >= p.sync.catchUpLSN {
 				w.Ready = syncrep.Set(append(w.Ready, s.ApplicationName)...)
 			}
 		}
 		step := syncrep.Next(p.syncState(), w)
-		if step.Kind == syncrep.StepVotes && !p.writeSync(step.Votes) || step.Kind == syncrep.StepAcks &&
-			!p.setNames(step.Acks) || step.Kind == syncrep.StepNone || step.Kind == syncrep.StepRefresh {
+		if step.Kind == syncrep.StepVotes && !p.writeSyncKey(step.Votes) || step.Kind == syncrep.StepAcks &&
+			!p.setSyncStandbyNames(step.Acks) || step.Kind == syncrep.StepNone || step.Kind == syncrep.StepRefresh {
 			return
 		}
 	}

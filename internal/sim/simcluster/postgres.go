@@ -18,159 +18,159 @@ const (
 	pgStopping
 )
 
-// server is the volatile state of a postmaster and its sessions. disk is the persistent state.
-type server struct {
-	state         pgState
-	postmaster    *process // the postmaster; while frozen it handles no signals, but its sessions continue
-	parent        *guard   // nil if started manually or by Patroni
-	asPrimary     bool     // the guard started it as primary or promoted it
-	primary       bool     // it has left recovery and accepts writes
-	epoch         uint64   // the epoch in which it was started or promoted; 0 under Patroni
-	began         time.Duration
-	generation    int // incremented whenever the postmaster starts or exits
-	frozen        time.Duration
-	promoting     bool
-	writingSignal bool // standby.signal is about to be written
-	stuck         bool // it ignores a fast shutdown
-	retired       bool // it was told to stop for a handover
-	unmarked      bool // started manually without standby.signal; see disk.signalMissed
+// postgresServer is the volatile state of a postmaster and its sessions. disk is the persistent state.
+type postgresServer struct {
+	state                pgState
+	postmaster           *process // the postmaster; while frozen it handles no signals, but its sessions continue
+	parentGuard          *guard   // nil if started manually or by Patroni
+	launchedAsPrimary    bool     // the guard started it as primary or promoted it
+	isPrimary            bool     // it has left recovery and accepts writes
+	epoch                uint64   // the epoch in which it was started or promoted; 0 under Patroni
+	startedAt            time.Duration
+	generation           int // incremented whenever the postmaster starts or exits
+	frozenUntil          time.Duration
+	promoting            bool
+	writingStandbySignal bool // standby.signal is about to be written
+	ignoresFastShutdown  bool // it ignores a fast shutdown
+	stoppingForHandover  bool // it was told to stop for a handover
+	startedWithoutSignal bool // started manually without standby.signal; see disk.signalMissed
 
-	upstream  string // the primary_conninfo in effect
-	streaming bool
-	source    *Node        // the node that the WAL receiver is connected to
-	pending   bool         // WAL is in transit
-	busy      []*statement // statements in flight
-	syncNames              // synchronous_standby_names in effect
-	hidden    *record      // the WAL that clients will see once admitted; nil if they are admitted
-	waiting   []commit     // commits that are waiting for standbys
-	task      func(error)  // receives the result of the start or promotion
-	onExit    []func()
+	upstream              string // the primary_conninfo in effect
+	streaming             bool
+	streamSource          *Node           // the node that the WAL receiver is connected to
+	walInTransit          bool            // WAL is in transit
+	runningStatements     []*statement    // statements in flight
+	syncNames                             // synchronous_standby_names in effect
+	walTipBeforeAdmission *walRecord      // the WAL that clients will see once admitted; nil if they are admitted
+	waitingCommits        []waitingCommit // commits that are waiting for standbys
+	onStartOrPromoteDone  func(error)     // receives the result of the start or promotion
+	onExit                []func()
 }
 
 // disk is a data directory.
 type disk struct {
-	data       postgres.DataState
-	tip        *record // the end of the flushed WAL
-	wasPrimary bool    // pg_control was last written by a primary
-	clean      bool    // shut down cleanly
+	dataState       postgres.DataState
+	walTip          *walRecord // the end of the flushed WAL
+	wasPrimary      bool       // pg_control was last written by a primary
+	cleanlyShutDown bool       // shut down cleanly
 	syncNames
-	clientsOut        bool   // pg_hba.conf rejects clients
-	standbySignal     bool   // standby.signal exists, so any start yields a replica
-	signalMissed      bool   // it crashed after becoming a primary and before standby.signal was written
-	upstream          string // primary_conninfo in its configuration
-	newest            wal.Timeline
-	control           wal.Timeline // timeline of the latest checkpoint in pg_control
-	host              string       // the host in primary_conninfo
-	port              int
-	label             bool             // a base backup that has not been started yet
-	restore           postgres.Restore // a backup was restored into it
-	tainted           bool             // it has mixed WAL for a reason that is not a violation; see checkStream
-	mixedUnsupervised bool             // an unsupervised WAL receiver mixed its WAL, which the agent must detect
-	mixed             bool             // it has WAL or blocks from two branches, which must never happen
+	rejectsClients          bool   // pg_hba.conf rejects clients
+	standbySignal           bool   // standby.signal exists, so any start yields a replica
+	missedStandbySignal     bool   // it crashed after becoming a primary and before standby.signal was written
+	upstream                string // primary_conninfo in its configuration
+	newestTimeline          wal.Timeline
+	checkpointTimeline      wal.Timeline // timeline of the latest checkpoint in pg_control
+	upstreamHost            string       // the host in primary_conninfo
+	upstreamPort            int
+	hasBackupLabel          bool             // a base backup that has not been started yet
+	restore                 postgres.Restore // a backup was restored into it
+	hasExcusedMixedWAL      bool             // it has mixed WAL for a reason that is not a violation; see checkStream
+	hasUnsupervisedMixedWAL bool             // an unsupervised WAL receiver mixed its WAL, which the agent must detect
+	hasMixedWAL             bool             // it has WAL or blocks from two branches, which must never happen
 }
 
 // Writable reports whether the node's server currently accepts writes.
 func (n *Node) Writable() bool {
-	return n.pg.state == pgRunning && n.pg.primary && n.pg.frozen <= n.w.now
+	return n.pg.state == pgRunning && n.pg.isPrimary && n.pg.frozenUntil <= n.w.now
 }
 
-// accepts reports whether the server accepts new connections. Unlike existing sessions, those need the postmaster.
-func (n *Node) accepts() bool {
-	return n.pg.state == pgRunning && n.pg.frozen <= n.w.now && !n.pg.postmaster.isFrozen()
+// acceptsConnections reports whether the server accepts new connections. Unlike existing sessions, those need the postmaster.
+func (n *Node) acceptsConnections() bool {
+	return n.pg.state == pgRunning && n.pg.frozenUntil <= n.w.now && !n.pg.postmaster.isFrozen()
 }
 
 var (
-	errPortInUse   = errors.New("a postmaster is already running")
-	errNoData      = errors.New("the data directory cannot be started")
-	errGone        = errors.New("the postmaster exited")
-	errInjected    = errors.New("injected failure")
-	errUnreachable = errors.New("the member is unreachable")
-	errOrphans     = errors.New("processes of the previous postmaster are still running")
-	errBroken      = errors.New("PostgreSQL cannot be started: no space left on device")
+	errPortInUse        = errors.New("a postmaster is already running")
+	errNoData           = errors.New("the data directory cannot be started")
+	errPostmasterExited = errors.New("the postmaster exited")
+	errInjected         = errors.New("injected failure")
+	errUnreachable      = errors.New("the member is unreachable")
+	errOrphans          = errors.New("processes of the previous postmaster are still running")
+	errCannotStart      = errors.New("PostgreSQL cannot be started: no space left on device")
 )
 
-// start holds the parameters of a postmaster start.
-type start struct {
-	parent   *guard // nil if started manually or by Patroni
-	primary  bool
-	upstream string
-	epoch    uint64
+// startParams holds the parameters of a postmaster start.
+type startParams struct {
+	parentGuard *guard // nil if started manually or by Patroni
+	asPrimary   bool
+	upstream    string
+	epoch       uint64
 }
 
 // pgStart starts a postmaster, and calls done when it accepts connections or has failed. Like PostgreSQL, it refuses
 // while a process of an earlier postmaster is attached to shared memory.
-func (n *Node) pgStart(s start, done func(error)) {
+func (n *Node) pgStart(s startParams, done func(error)) {
 	w := n.w
 	switch {
 	case n.pg.state != pgStopped:
 		done(errPortInUse)
 		return
-	case len(n.orphans) > 0:
+	case len(n.orphanedBackends) > 0:
 		done(errOrphans)
 		return
-	case n.disk.data != postgres.DataReady:
+	case n.disk.dataState != postgres.DataReady:
 		done(errNoData)
 		return
-	case n.broken == brokenStart:
-		done(errBroken)
+	case n.postgresFault == faultFailsToStart:
+		done(errCannotStart)
 		return
 	case n.consumeFailure("start"):
 		done(errInjected)
 		return
 	}
-	if s.primary {
+	if s.asPrimary {
 		w.checkStartPrimary(n, s)
 	}
 	gen := n.pg.generation + 1
-	n.pg = server{
-		state: pgStarting, began: w.now, parent: s.parent, asPrimary: s.primary, epoch: s.epoch, generation: gen,
-		upstream: s.upstream, task: done,
+	n.pg = postgresServer{
+		state: pgStarting, startedAt: w.now, parentGuard: s.parentGuard, launchedAsPrimary: s.asPrimary, epoch: s.epoch, generation: gen,
+		upstream: s.upstream, onStartOrPromoteDone: done,
 		postmaster: &process{n: n}, syncNames: n.disk.syncNames,
-		unmarked: s.primary && n.disk.signalMissed && s.parent == nil,
+		startedWithoutSignal: s.asPrimary && n.disk.missedStandbySignal && s.parentGuard == nil,
 	}
-	d := w.span(100*time.Millisecond, 200*time.Millisecond, 600*time.Millisecond)
-	if !n.disk.clean {
-		d += w.span(100*time.Millisecond, 300*time.Millisecond, 3*time.Second) // crash recovery
+	d := w.randomDuration(100*time.Millisecond, 200*time.Millisecond, 600*time.Millisecond)
+	if !n.disk.cleanlyShutDown {
+		d += w.randomDuration(100*time.Millisecond, 300*time.Millisecond, 3*time.Second) // crash recovery
 	}
 	// pg_control reflects the new role as soon as recovery begins.
-	n.disk.wasPrimary = n.disk.wasPrimary && !(n.disk.label && !s.primary)
-	n.disk.clean, n.disk.label, n.disk.standbySignal, n.disk.upstream, n.ended = false, false, !s.primary, s.upstream, nil
-	if s.parent != nil {
-		s.parent.started(gen, s)
+	n.disk.wasPrimary = n.disk.wasPrimary && !(n.disk.hasBackupLabel && !s.asPrimary)
+	n.disk.cleanlyShutDown, n.disk.hasBackupLabel, n.disk.standbySignal, n.disk.upstream, n.lastExitErr = false, false, !s.asPrimary, s.upstream, nil
+	if s.parentGuard != nil {
+		s.parentGuard.onPostmasterStarted(gen, s)
 	}
-	n.pg.postmaster.post(d, func() { n.started(gen) })
+	n.pg.postmaster.postAfter(d, func() { n.onServerStarted(gen) })
 }
 
-// started is called when recovery ends or a replica reaches consistency.
-func (n *Node) started(gen int) {
+// onServerStarted is called when recovery ends or a replica reaches consistency.
+func (n *Node) onServerStarted(gen int) {
 	w := n.w
 	if n.pg.generation != gen || n.pg.state != pgStarting {
 		return
 	}
 	n.pg.state = pgRunning
 	n.pendingRestart, n.parameterTooLow = false, false
-	if n.pg.asPrimary {
-		n.disk.control = n.disk.tip.branch.tli // recovery ends with a checkpoint
-		n.opened()
-		w.logf(n, "postgres: primary %s", position(n.disk.tip))
+	if n.pg.launchedAsPrimary {
+		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // recovery ends with a checkpoint
+		n.onServerWritable()
+		w.logf(n, "postgres: primary %s", formatPosition(n.disk.walTip))
 	} else {
 		n.disk.wasPrimary = false
-		w.logf(n, "postgres: replica %s%s", position(n.disk.tip), of(n.pg.upstream))
-		n.connect()
+		w.logf(n, "postgres: replica %s%s", formatPosition(n.disk.walTip), formatUpstream(n.pg.upstream))
+		n.connectWALReceiver()
 	}
-	n.finishTask(nil)
-	if n.broken == brokenSoon {
-		n.pg.postmaster.post(300*time.Millisecond, func() { n.exitUnexpectedly(gen) })
+	n.finishStartOrPromotion(nil)
+	if n.postgresFault == faultCrashesAfterStart {
+		n.pg.postmaster.postAfter(300*time.Millisecond, func() { n.exitUnexpectedly(gen) })
 	}
 }
 
-// broken is a fault of a node's PostgreSQL that lasts until it is fixed.
-type broken int
+// postgresFault is a fault of a node's PostgreSQL that lasts until it is fixed.
+type postgresFault int
 
 const (
-	brokenStart broken = iota + 1 // it fails to start
-	brokenSoon                    // it starts and crashes soon afterwards
-	brokenFull                    // it runs, but its disk is nearly full
+	faultFailsToStart      postgresFault = iota + 1 // it fails to start
+	faultCrashesAfterStart                          // it starts and crashes soon afterwards
+	faultDiskFull                                   // it runs, but its disk is nearly full
 )
 
 // exitUnexpectedly simulates a server that crashes on its own.
@@ -178,14 +178,14 @@ func (n *Node) exitUnexpectedly(gen int) {
 	if n.pg.generation != gen || n.pg.state == pgStopped {
 		return
 	}
-	n.ended = errBroken
+	n.lastExitErr = errCannotStart
 	n.pgCrash("exited unexpectedly")
 }
 
-// finishTask reports the result of a start or promotion to its caller.
-func (n *Node) finishTask(err error) {
-	if done := n.pg.task; done != nil {
-		n.pg.task = nil
+// finishStartOrPromotion reports the result of a start or promotion to its caller.
+func (n *Node) finishStartOrPromotion(err error) {
+	if done := n.pg.onStartOrPromoteDone; done != nil {
+		n.pg.onStartOrPromoteDone = nil
 		done(err)
 	}
 }
@@ -193,8 +193,8 @@ func (n *Node) finishTask(err error) {
 // pgPromote promotes the running replica.
 func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
 	w := n.w
-	if n.pg.state != pgRunning || n.pg.primary {
-		done(errGone)
+	if n.pg.state != pgRunning || n.pg.isPrimary {
+		done(errPostmasterExited)
 		return
 	}
 	if n.consumeFailure("promote") {
@@ -202,45 +202,45 @@ func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
 		return
 	}
 	gen := n.pg.generation
-	n.pg.asPrimary, n.pg.epoch, n.pg.promoting, n.pg.task = true, epoch, true, done
-	n.pg.streaming, n.pg.source, n.pg.pending = false, nil, false
-	n.pg.postmaster.post(w.span(50*time.Millisecond, 100*time.Millisecond, 800*time.Millisecond), func() {
+	n.pg.launchedAsPrimary, n.pg.epoch, n.pg.promoting, n.pg.onStartOrPromoteDone = true, epoch, true, done
+	n.pg.streaming, n.pg.streamSource, n.pg.walInTransit = false, nil, false
+	n.pg.postmaster.postAfter(w.randomDuration(50*time.Millisecond, 100*time.Millisecond, 800*time.Millisecond), func() {
 		if n.pg.generation != gen || n.pg.state != pgRunning {
 			return
 		}
-		n.disk.newest = max(n.disk.newest, n.disk.tip.branch.tli) + 1
-		n.disk.tip = n.disk.tip.fork(n.disk.newest, patroni)
-		n.disk.recovered()
+		n.disk.newestTimeline = max(n.disk.newestTimeline, n.disk.walTip.branch.tli) + 1
+		n.disk.walTip = n.disk.walTip.fork(n.disk.newestTimeline, patroni)
+		n.disk.finishRecovery()
 		n.pg.promoting = false
-		w.mixed = w.mixed || patroni
-		w.logf(n, "postgres: promoted, timeline %d from %v", n.disk.newest, n.disk.tip.branch.start)
+		w.patroniWasPromoted = w.patroniWasPromoted || patroni
+		w.logf(n, "postgres: promoted, timeline %d from %v", n.disk.newestTimeline, n.disk.walTip.branch.startLSN)
 		n.disk.standbySignal = false // PostgreSQL removes it
-		n.opened()
-		control := n.disk.newest
-		w.after(w.span(0, 100*time.Millisecond, 2*time.Second), func() { // the end-of-recovery checkpoint
+		n.onServerWritable()
+		control := n.disk.newestTimeline
+		w.scheduleAfter(w.randomDuration(0, 100*time.Millisecond, 2*time.Second), func() { // the end-of-recovery checkpoint
 			if n.pg.generation == gen && n.pg.state == pgRunning {
-				n.disk.control = control
+				n.disk.checkpointTimeline = control
 			}
 		})
-		n.finishTask(nil)
+		n.finishStartOrPromotion(nil)
 	})
 }
 
-// opened is called when the server begins to accept writes. Only from then on may the guard write standby.signal,
+// onServerWritable is called when the server begins to accept writes. Only from then on may the guard write standby.signal,
 // because a starting server would read it.
-func (n *Node) opened() {
-	n.pg.primary = true
+func (n *Node) onServerWritable() {
+	n.pg.isPrimary = true
 	n.disk.wasPrimary = true
-	if n.disk.control == 0 {
-		n.disk.control = n.disk.tip.branch.tli
+	if n.disk.checkpointTimeline == 0 {
+		n.disk.checkpointTimeline = n.disk.walTip.branch.tli
 	}
-	n.w.openedPrimary(n)
-	n.w.history.opened(n)
-	if n.pg.hidden = n.disk.tip; !n.disk.clientsOut && !n.isPatroni { // Patroni admits clients immediately
+	n.w.onPrimaryWritable(n)
+	n.w.writeHistory.beginInterval(n)
+	if n.pg.walTipBeforeAdmission = n.disk.walTip; !n.disk.rejectsClients && !n.isPatroni { // Patroni admits clients immediately
 		n.admitClients()
 	}
-	n.w.feed(n)
-	if g := n.guard; g != nil && g.server == n.pg.generation {
+	n.w.sendNewWAL(n)
+	if g := n.guard; g != nil && g.serverGeneration == n.pg.generation {
 		g.writeStandbySignal()
 	}
 	if n.w.opt.Writes > 0 {
@@ -251,8 +251,8 @@ func (n *Node) opened() {
 
 // writeStandbySignal writes standby.signal, so that any later start yields a replica.
 func (d *disk) writeStandbySignal(w *World) {
-	if d.data == postgres.DataReady && !w.broken(BugNoSignal) {
-		d.standbySignal, d.signalMissed = true, false
+	if d.dataState == postgres.DataReady && !w.hasBug(BugNoStandbySignal) {
+		d.standbySignal, d.missedStandbySignal = true, false
 	}
 }
 
@@ -263,60 +263,60 @@ func (n *Node) pgStop(done func()) {
 		return
 	}
 	n.pg.onExit = append(n.pg.onExit, done)
-	n.pgFast(n.pg.generation)
+	n.pgFastShutdown(n.pg.generation)
 }
 
-// pgFast sends SIGINT, which requests a fast shutdown.
-func (n *Node) pgFast(gen int) {
-	if n.pg.generation == gen && n.pg.state != pgStopped && !n.pg.stuck {
-		n.pg.postmaster.run(func() { n.shutdown(gen) })
+// pgFastShutdown sends SIGINT, which requests a fast shutdown.
+func (n *Node) pgFastShutdown(gen int) {
+	if n.pg.generation == gen && n.pg.state != pgStopped && !n.pg.ignoresFastShutdown {
+		n.pg.postmaster.run(func() { n.performFastShutdown(gen) })
 	}
 }
 
-// shutdown performs a fast shutdown: sessions are terminated, a primary writes its shutdown checkpoint, and the
+// performFastShutdown performs a fast shutdown: sessions are terminated, a primary writes its shutdown checkpoint, and the
 // walsenders send the remaining WAL.
-func (n *Node) shutdown(gen int) {
+func (n *Node) performFastShutdown(gen int) {
 	if n.pg.generation != gen || n.pg.state == pgStopping {
 		return
 	}
-	if n.checkpointPanics && n.pg.primary {
+	if n.checkpointPanics && n.pg.isPrimary {
 		n.exitUnexpectedly(gen)
 		return
 	}
 	w := n.w
 	starting := n.pg.state == pgStarting
-	w.history.closed(n)
+	w.writeHistory.endInterval(n)
 	n.pg.state = pgStopping
-	endStatements(n.pg.busy)
-	n.pg.busy = nil
-	if n.pg.primary {
-		n.disk.tip = n.disk.tip.append(shutdownCheckpoint)
-		w.walAdvanced(n)
-		w.feed(n)
+	endStatements(n.pg.runningStatements)
+	n.pg.runningStatements = nil
+	if n.pg.isPrimary {
+		n.disk.walTip = n.disk.walTip.append(shutdownCheckpointSize)
+		w.onWALAdvanced(n)
+		w.sendNewWAL(n)
 	}
-	n.pg.postmaster.post(w.span(20*time.Millisecond, 100*time.Millisecond, 900*time.Millisecond), func() {
+	n.pg.postmaster.postAfter(w.randomDuration(20*time.Millisecond, 100*time.Millisecond, 900*time.Millisecond), func() {
 		if n.pg.generation != gen || n.pg.state != pgStopping {
 			return
 		}
-		n.disk.clean = !starting
-		if n.pg.primary {
-			n.disk.control = n.disk.tip.branch.tli
+		n.disk.cleanlyShutDown = !starting
+		if n.pg.isPrimary {
+			n.disk.checkpointTimeline = n.disk.walTip.branch.tli
 		}
-		if g := n.pg.parent; g != nil && g.awaitedGeneration == gen {
-			g.run(func() { g.iterate(g.rules.ShutdownProved(n.clock())) })
+		if g := n.pg.parentGuard; g != nil && g.awaitedGeneration == gen {
+			g.run(func() { g.applyAndReport(g.rules.ShutdownProved(n.clock())) })
 		}
-		n.pg.postmaster.post(w.span(0, 0, 300*time.Millisecond), func() { // archiver and walsenders
+		n.pg.postmaster.postAfter(w.randomDuration(0, 0, 300*time.Millisecond), func() { // archiver and walsenders
 			if n.pg.generation == gen {
-				if n.pg.primary {
+				if n.pg.isPrimary {
 					w.sendRemainingWAL(n)
 				}
-				n.exit("stopped")
+				n.onPostmasterExit("stopped")
 			}
 		})
 	})
 }
 
-const shutdownCheckpoint wal.LSN = 0x78
+const shutdownCheckpointSize wal.LSN = 0x78
 
 // pgQuit sends SIGQUIT, which terminates the postmaster and all sessions, including busy ones.
 func (n *Node) pgQuit(gen int, why string) {
@@ -324,7 +324,7 @@ func (n *Node) pgQuit(gen int, why string) {
 		return
 	}
 	n.pg.postmaster.run(func() {
-		n.w.after(n.w.lag(), func() {
+		n.w.scheduleAfter(n.w.randomSignalDelay(), func() {
 			if n.pg.generation == gen && n.pg.state != pgStopped {
 				n.pgCrash(why)
 			}
@@ -334,7 +334,7 @@ func (n *Node) pgQuit(gen int, why string) {
 
 // pgKill sends SIGKILL to all server processes.
 func (n *Node) pgKill(why string) {
-	n.endOrphans()
+	n.killOrphans()
 	if n.pg.state != pgStopped {
 		n.pgCrash(why)
 	}
@@ -342,49 +342,49 @@ func (n *Node) pgKill(why string) {
 
 // pgCrash immediately terminates the postmaster and its children.
 func (n *Node) pgCrash(why string) {
-	endStatements(n.pg.busy)
-	n.exit(why)
+	endStatements(n.pg.runningStatements)
+	n.onPostmasterExit(why)
 }
 
-// exit handles the exit of the postmaster and notifies its guard.
-func (n *Node) exit(why string) {
+// onPostmasterExit handles the exit of the postmaster and notifies its guard.
+func (n *Node) onPostmasterExit(why string) {
 	w := n.w
-	if !n.pg.primary && n.disk.tip != nil {
-		n.disk.control = n.disk.tip.branch.tli // the minimum recovery point's timeline
+	if !n.pg.isPrimary && n.disk.walTip != nil {
+		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // the minimum recovery point's timeline
 	}
-	n.disk.signalMissed = n.disk.signalMissed || n.pg.writingSignal && !n.disk.standbySignal
-	w.history.closed(n)
-	if n.pg.primary {
-		w.history.walEnded(n, true)
+	n.disk.missedStandbySignal = n.disk.missedStandbySignal || n.pg.writingStandbySignal && !n.disk.standbySignal
+	w.writeHistory.endInterval(n)
+	if n.pg.isPrimary {
+		w.writeHistory.updateWALEnd(n, true)
 	}
 	old := n.pg
 	old.postmaster.dead = true
-	n.pg = server{generation: old.generation + 1}
+	n.pg = postgresServer{generation: old.generation + 1}
 	w.logf(n, "postgres: %s", why)
-	w.serverDown(n)
-	if old.task != nil {
-		old.task(errGone)
+	w.closeStreamsFrom(n)
+	if old.onStartOrPromoteDone != nil {
+		old.onStartOrPromoteDone(errPostmasterExited)
 	}
 	for _, f := range old.onExit {
 		f()
 	}
 	gone := fence.Exit{PID: old.generation}
-	if why != "stopped" && n.ended == nil {
+	if why != "stopped" && n.lastExitErr == nil {
 		gone.Signal = 9
 	}
-	if g := n.guard; g != nil && g.server == old.generation {
-		g.run(func() { g.iterate(g.rules.Exited(gone)) })
+	if g := n.guard; g != nil && g.serverGeneration == old.generation {
+		g.run(func() { g.applyAndReport(g.rules.Exited(gone)) })
 	}
 }
 
-func position(r *record) string {
+func formatPosition(r *walRecord) string {
 	if r == nil {
 		return "without data"
 	}
 	return r.position().String()
 }
 
-func of(upstream string) string {
+func formatUpstream(upstream string) string {
 	if upstream == "" {
 		return ", no upstream"
 	}

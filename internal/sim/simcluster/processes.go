@@ -27,10 +27,10 @@ func (n *Node) KillAgent() {
 	if a == nil {
 		return
 	}
-	a.end()
+	a.terminate()
 	n.agent = nil
 	if g := n.guard; g != nil {
-		g.run(func() { g.agentLost(a) })
+		g.run(func() { g.onAgentLost(a) })
 	}
 }
 
@@ -67,21 +67,21 @@ func (n *Node) KillPostmaster() {
 		n.pgKill("killed")
 		return
 	}
-	for _, s := range n.pg.busy {
-		s.unacknowledged = n.pg.acks.Count > 0
+	for _, s := range n.pg.runningStatements {
+		s.waitsForStandbys = n.pg.acks.Count > 0
 	}
-	n.orphans = append(n.orphans, n.pg.busy...)
-	n.exit("postmaster killed")
+	n.orphanedBackends = append(n.orphanedBackends, n.pg.runningStatements...)
+	n.onPostmasterExit("postmaster killed")
 }
 
 // StartByHand starts PostgreSQL without the guard, as an administrator or a systemd unit would. It reports whether a
 // start was possible.
 func (n *Node) StartByHand() bool {
-	if n.isPatroni || n.pg.state != pgStopped || len(n.orphans) > 0 || n.disk.data != postgres.DataReady {
+	if n.isPatroni || n.pg.state != pgStopped || len(n.orphanedBackends) > 0 || n.disk.dataState != postgres.DataReady {
 		return false
 	}
-	s := start{primary: !n.disk.standbySignal}
-	if !s.primary {
+	s := startParams{asPrimary: !n.disk.standbySignal}
+	if !s.asPrimary {
 		s.upstream = n.disk.upstream
 	}
 	n.w.logf(n, "postgres: started manually")
@@ -89,8 +89,8 @@ func (n *Node) StartByHand() bool {
 	return true
 }
 
-// Freeze suspends the agent for d.
-func (n *Node) Freeze(d time.Duration) {
+// FreezeAgent suspends the agent for d.
+func (n *Node) FreezeAgent(d time.Duration) {
 	if n.agent != nil {
 		n.agent.freeze(d)
 	}
@@ -110,27 +110,27 @@ func (n *Node) FreezePostmaster(d time.Duration) {
 	}
 }
 
-// Pause suspends all processes on the node for d. The clocks and the kernel timer keep running.
-func (n *Node) Pause(d time.Duration) {
-	n.Freeze(d)
+// FreezeAll suspends all processes on the node for d. The clocks and the kernel timer keep running.
+func (n *Node) FreezeAll(d time.Duration) {
+	n.FreezeAgent(d)
 	n.FreezeGuard(d)
 	n.FreezePostmaster(d)
 	until := n.w.now + d
-	for _, s := range append(n.pg.busy[:len(n.pg.busy):len(n.pg.busy)], n.orphans...) {
+	for _, s := range append(n.pg.runningStatements[:len(n.pg.runningStatements):len(n.pg.runningStatements)], n.orphanedBackends...) {
 		s.freezeUntil(until)
 	}
-	n.pg.frozen = max(n.pg.frozen, until)
-	n.w.serverDown(n)
-	n.w.at(until, func() {
+	n.pg.frozenUntil = max(n.pg.frozenUntil, until)
+	n.w.closeStreamsFrom(n)
+	n.w.scheduleAt(until, func() {
 		if n.pg.state == pgRunning {
-			n.connect()
+			n.connectWALReceiver()
 		}
 	})
 }
 
-// unfenceable reports whether no process can stop the node's sessions: the agent and the guard are dead or frozen, and
+// isUnfenceable reports whether no process can stop the node's sessions: the agent and the guard are dead or frozen, and
 // so is the postmaster, which therefore does not handle the death signal.
-func (n *Node) unfenceable() bool {
+func (n *Node) isUnfenceable() bool {
 	return !n.isPatroni && (n.agent == nil || n.agent.isFrozen()) && (n.guard == nil || n.guard.dead || n.guard.isFrozen()) &&
 		(n.pg.state == pgStopped || n.pg.postmaster.isFrozen())
 }

@@ -33,7 +33,7 @@ func TestRecordsReplay(t *testing.T) {
 			q := policy.NewInput(v, c)
 			changes, err := q.Diff(last[name])
 			require.NoError(t, err)
-			decision, err := again.block(append([]string{"decide " + name}, strings.Split(changes, "\n")...))
+			decision, err := again.runBlock(append([]string{"decide " + name}, strings.Split(changes, "\n")...))
 			require.NoError(t, err, changes)
 			require.Equal(t, d.String()+"\n", decision, changes)
 			require.Equal(t, d, again.lastInputs[name].Decide())

@@ -10,38 +10,38 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// serve is called when an agent connects.
-func (g *guard) serve(a *agent) {
+// onAgentConnected is called when an agent connects.
+func (g *guard) onAgentConnected(a *agent) {
 	g.agent = a
 	g.rules.AgentConnected(g.n.w.opt.AgentGracePeriod)
 }
 
-// agentLost is called when an agent's connection closes. An agent that exited gracefully has already disconnected.
-func (g *guard) agentLost(a *agent) {
+// onAgentLost is called when an agent's connection closes. An agent that exited gracefully has already disconnected.
+func (g *guard) onAgentLost(a *agent) {
 	if g.agent == a {
 		g.agent = nil
 		g.rules.AgentLost(g.n.clock())
-		g.iterate(nil)
+		g.applyAndReport(nil)
 	}
 }
 
-// release starts the process that releases the lease of a closed epoch. Like an agent, it has a DCS client and runs
+// startReleaser starts the process that releases the lease of a closed epoch. Like an agent, it has a DCS client and runs
 // production code. It outlives the guard.
-func (g *guard) release(e fencerules.Release) {
+func (g *guard) startReleaser(e fencerules.Release) {
 	n, w := g.n, g.n.w
 	n.endReleaser()
 	a := &agent{process: process{n: n}, w: w}
-	a.host, a.store = &host{p: &a.process}, &storeClient{a: a}
+	a.host, a.store = &coroutineHost{p: &a.process}, &storeClient{a: a}
 	n.releaser = a
 	ended := fence.ClosedEpoch{Nonce: g.nonce, Epoch: e.Epoch, Proof: e.Proof}
 	a.host.Go(func() {
 		gen, _ := a.host.Within(context.Background(), 20*time.Second)
-		for a.host.sleep(gen, w.span(20*time.Millisecond, 100*time.Millisecond, time.Second)) == nil {
-			if n.disk.data != postgres.DataReady {
+		for a.host.sleep(gen, w.randomDuration(20*time.Millisecond, 100*time.Millisecond, time.Second)) == nil {
+			if n.disk.dataState != postgres.DataReady {
 				return
 			}
 			call, _ := a.host.Within(gen, 3*time.Second)
-			err := ha.Release(call, a.store, n.control(), ended)
+			err := ha.Release(call, a.store, n.controlData(), ended)
 			if err == nil {
 				w.logf(n, "guard: released the lease of epoch %d, if it still held it", ended.Epoch)
 				return
@@ -52,7 +52,7 @@ func (g *guard) release(e fencerules.Release) {
 
 func (n *Node) endReleaser() {
 	if n.releaser != nil {
-		n.releaser.end()
+		n.releaser.terminate()
 		n.releaser = nil
 	}
 }

@@ -21,33 +21,33 @@ const slowReplayRate wal.LSN = 100
 // replayFault holds replay at a position, for one generation of the postmaster.
 type replayFault struct {
 	cause      replayCause
-	at         wal.LSN
+	heldLSN    wal.LSN
 	generation int
 }
 
 func (n *Node) holdReplay(cause replayCause) {
-	n.replay = replayFault{cause: cause, at: n.disk.tip.lsn, generation: n.pg.generation}
+	n.replayFault = replayFault{cause: cause, heldLSN: n.disk.walTip.lsn, generation: n.pg.generation}
 }
 
 func (n *Node) replayHeld() bool {
-	return n.replay.cause != 0 && n.replay.generation == n.pg.generation
+	return n.replayFault.cause != 0 && n.replayFault.generation == n.pg.generation
 }
 
-// replayed returns the replay position of a standby.
-func (n *Node) replayed() wal.LSN {
+// replayLSN returns the replay position of a standby.
+func (n *Node) replayLSN() wal.LSN {
 	if n.replayHeld() {
-		return n.replay.at
+		return n.replayFault.heldLSN
 	}
-	return n.disk.tip.lsn
+	return n.disk.walTip.lsn
 }
 
 // UnblockReplay terminates the query that blocks replay, if there is one.
 func (c *controller) UnblockReplay(context.Context) {
 	c.a.checkYields("Controller.UnblockReplay")
-	if n := c.n; n.replayHeld() && n.replay.cause == replayBlocked {
-		n.replay = replayFault{}
+	if n := c.n; n.replayHeld() && n.replayFault.cause == replayBlocked {
+		n.replayFault = replayFault{}
 		n.w.logf(n, "postgres: the query that blocks replay is terminated")
-		n.connect()
+		n.connectWALReceiver()
 	}
 }
 
@@ -55,17 +55,17 @@ func (c *controller) UnblockReplay(context.Context) {
 func (c *controller) finishReplay(ctx context.Context) error {
 	for n := c.n; n.replayHeld(); {
 		delay := time.Second
-		if n.replay.cause == replayBlocked {
+		if n.replayFault.cause == replayBlocked {
 			delay = 150 * time.Millisecond
 		}
 		if err := c.a.host.sleep(ctx, delay); err != nil {
 			return err
 		}
-		if n.replay.cause == replaySlow {
-			n.replay.at += slowReplayRate
+		if n.replayFault.cause == replaySlow {
+			n.replayFault.heldLSN += slowReplayRate
 		}
-		if n.replay.cause == replayBlocked || n.replay.cause == replaySlow && n.replay.at >= n.disk.tip.lsn {
-			n.replay = replayFault{}
+		if n.replayFault.cause == replayBlocked || n.replayFault.cause == replaySlow && n.replayFault.heldLSN >= n.disk.walTip.lsn {
+			n.replayFault = replayFault{}
 		}
 	}
 	return nil

@@ -12,72 +12,72 @@ import (
 // writeHistory is the ground truth of which server accepted writes when, and which commits were acknowledged. The
 // members' incident reports are checked against it.
 type writeHistory struct {
-	intervals []writableInterval
-	acks      []ack
-	late      []ack // DCS writes that were applied after their agent had died
+	intervals             []writableInterval
+	acks                  []ack
+	writesAfterAgentDeath []ack // DCS writes that were applied after their agent had died
 }
 
 // writableInterval is a period during which a server accepted writes.
 type writableInterval struct {
-	n           *Node
-	epoch       uint64
-	from, until time.Duration // until is 0 while it lasts
-	planned     bool          // the server was stopped for a handover
-	clean       bool          // the server shut down cleanly, for any reason
-	acks        int           // number of acknowledged writes
-	tip         *record       // the end of its WAL at the start
-	last        *record       // the end of its WAL at the end
+	n               *Node
+	epoch           uint64
+	from, until     time.Duration // until is 0 while it lasts
+	endedByHandover bool          // the server was stopped for a handover
+	endedCleanly    bool          // the server shut down cleanly, for any reason
+	ackCount        int           // number of acknowledged writes
+	firstWALTip     *walRecord    // the end of its WAL at the start
+	lastWALTip      *walRecord    // the end of its WAL at the end
 }
 
 // ack is an acknowledged commit.
 type ack struct {
 	at     time.Duration
 	n      *Node
-	record *record
+	record *walRecord
 }
 
-func (p *writeHistory) opened(n *Node) {
-	if !n.remote {
-		p.intervals = append(p.intervals, writableInterval{n: n, epoch: n.pg.epoch, from: n.w.now, tip: n.disk.tip})
+func (p *writeHistory) beginInterval(n *Node) {
+	if !n.isRemote {
+		p.intervals = append(p.intervals, writableInterval{n: n, epoch: n.pg.epoch, from: n.w.now, firstWALTip: n.disk.walTip})
 	}
 }
 
-func (p *writeHistory) closed(n *Node) {
+func (p *writeHistory) endInterval(n *Node) {
 	for i := range p.intervals {
 		if s := &p.intervals[i]; s.n == n && s.until == 0 {
-			s.until, s.planned, s.last = n.w.now, n.pg.retired, n.disk.tip
+			s.until, s.endedByHandover, s.lastWALTip = n.w.now, n.pg.stoppingForHandover, n.disk.walTip
 		}
 	}
 }
 
-// walEnded updates the end of the WAL when a server has exited, or an orphaned backend has written.
-func (p *writeHistory) walEnded(n *Node, ended bool) {
+// updateWALEnd updates the end of the WAL when a server has exited, or an orphaned backend has written.
+func (p *writeHistory) updateWALEnd(n *Node, ended bool) {
 	for i := range slices.Backward(p.intervals) {
 		if s := &p.intervals[i]; s.n == n {
 			if s.until != 0 {
-				s.last, s.clean = n.disk.tip, n.disk.clean && ended || s.clean
+				s.lastWALTip, s.endedCleanly = n.disk.walTip, n.disk.cleanlyShutDown && ended || s.endedCleanly
 			}
 			return
 		}
 	}
 }
 
-func (p *writeHistory) acknowledged(n *Node, r *record) {
-	if n.remote {
+func (p *writeHistory) recordAck(n *Node, r *walRecord) {
+	if n.isRemote {
 		return
 	}
 	p.acks = append(p.acks, ack{n.w.now, n, r})
 	for i := range slices.Backward(p.intervals) {
 		if p.intervals[i].n == n {
-			p.intervals[i].acks++
+			p.intervals[i].ackCount++
 			return
 		}
 	}
 }
 
-func (p *writeHistory) writeApplied(a *agent) {
+func (p *writeHistory) recordDCSWrite(a *agent) {
 	if a.dead {
-		p.late = append(p.late, ack{at: a.w.now, n: a.n})
+		p.writesAfterAgentDeath = append(p.writesAfterAgentDeath, ack{at: a.w.now, n: a.n})
 	}
 }
 
@@ -87,7 +87,7 @@ func (w *World) EventLogs() (all []events.Event) {
 		if a := n.agent; a != nil && a.node != nil {
 			all = append(all, a.node.Events(time.Time{}, 0).Parse()...)
 		} else {
-			all = append(all, journal.ReadEvents(files{n})...)
+			all = append(all, journal.ReadEvents(stateFiles{n})...)
 		}
 	}
 	return all
@@ -105,43 +105,43 @@ func (w *World) CheckReports(change func([]events.Leadership, []events.Outage)) 
 	}
 	errorf := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	for _, l := range leaders {
-		w.history.checkLeadership(l, errorf)
+		w.writeHistory.checkLeadership(l, errorf)
 	}
 	for _, o := range all {
-		w.history.checkOutage(o, errorf)
+		w.writeHistory.checkOutage(o, errorf)
 	}
 	return wrong, len(all)
 }
 
-// slack is the tolerance for a time that is reported as observed.
-const slack = 2500 * time.Millisecond
+// reportTolerance is the tolerance for a time that is reported as observed.
+const reportTolerance = 2500 * time.Millisecond
 
-// startTime is the maximum time from acquiring the lease to the first write.
-const startTime = 10 * time.Second
+// maxTimeToFirstWrite is the maximum time from acquiring the lease to the first write.
+const maxTimeToFirstWrite = 10 * time.Second
 
-func since(t time.Time) time.Duration { return t.Sub(wallClock(0)) }
+func simTimeOf(t time.Time) time.Duration { return t.Sub(wallClock(0)) }
 
-func near(a, b time.Duration) bool { return (a - b).Abs() <= slack }
+func withinTolerance(a, b time.Duration) bool { return (a - b).Abs() <= reportTolerance }
 
 // checkLeadership verifies that the member, and no other, accepted writes during the reported period.
 func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, ...any)) {
-	from, until := since(l.From), time.Duration(1<<62)
+	from, until := simTimeOf(l.From), time.Duration(1<<62)
 	if !l.Until.IsZero() {
-		until = since(l.Until)
+		until = simTimeOf(l.Until)
 	}
 	began, ended := false, l.Until.IsZero()
 	for _, s := range p.intervals {
 		if s.n.name != l.Member {
 			continue
 		}
-		began = began || near(s.from, from) || s.from < from && (s.until == 0 || s.until > from) ||
-			l.Approximate && (s.from > from && s.from < from+startTime || s.until != 0 && near(s.until, from))
-		ended = ended || s.until != 0 && near(s.until, until) ||
-			l.Presumed && (s.from <= until+slack || l.Approximate && s.from < until+startTime) &&
-				(s.until == 0 || s.until >= until-slack)
+		began = began || withinTolerance(s.from, from) || s.from < from && (s.until == 0 || s.until > from) ||
+			l.Approximate && (s.from > from && s.from < from+maxTimeToFirstWrite || s.until != 0 && withinTolerance(s.until, from))
+		ended = ended || s.until != 0 && withinTolerance(s.until, until) ||
+			l.Presumed && (s.from <= until+reportTolerance || l.Approximate && s.from < until+maxTimeToFirstWrite) &&
+				(s.until == 0 || s.until >= until-reportTolerance)
 	}
-	ended = ended || l.Presumed && slices.ContainsFunc(p.late, func(a ack) bool {
-		return a.n.name == l.Member && (a.at-until).Abs() < startTime // other members may have seen the write later
+	ended = ended || l.Presumed && slices.ContainsFunc(p.writesAfterAgentDeath, func(a ack) bool {
+		return a.n.name == l.Member && (a.at-until).Abs() < maxTimeToFirstWrite // other members may have seen the write later
 	})
 	if !began {
 		errorf("%s did not start accepting writes at %.3fs", l.Member, from.Seconds())
@@ -150,7 +150,7 @@ func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, 
 		errorf("%s did not stop at %.3fs (presumed: %v)", l.Member, until.Seconds(), l.Presumed)
 	}
 	for _, a := range p.acks {
-		if a.n.name != l.Member && a.at > from+slack && a.at < until-slack && !p.twoWritersAt(a.at) {
+		if a.n.name != l.Member && a.at > from+reportTolerance && a.at < until-reportTolerance && !p.twoWritersAt(a.at) {
 			errorf("%s acknowledged a write at %.3fs, in the leadership of %s from %.3fs to %.3fs", a.n.name, a.at.Seconds(),
 				l.Member, from.Seconds(), until.Seconds())
 			return
@@ -173,7 +173,7 @@ func (p *writeHistory) twoWritersAt(at time.Duration) bool {
 // returns nil if there is none.
 func (p *writeHistory) intervalAfter(o events.Outage, at time.Duration) (found *writableInterval) {
 	for i := range p.intervals {
-		late := slack / 10
+		late := reportTolerance / 10
 		if p.intervals[i].n.isPatroni { // Patroni's timestamps are whole seconds
 			late = time.Second
 		}
@@ -188,20 +188,20 @@ func (p *writeHistory) intervalAfter(o events.Outage, at time.Duration) (found *
 // intervalBefore returns the interval before an outage: the reported one if no server accepted writes after it, and
 // otherwise the latest. Intervals without an acknowledged write are skipped, because no client noticed them.
 func (p *writeHistory) intervalBefore(after *writableInterval, o events.Outage) (found *writableInterval) {
-	at, late := since(o.Began), slack
+	at, late := simTimeOf(o.Began), reportTolerance
 	if o.AtMost { // it may have begun to write later than other members report
-		late = startTime
+		late = maxTimeToFirstWrite
 	}
 	for i := range slices.Backward(p.intervals) {
 		s := &p.intervals[i]
 		if s == after || after != nil && s.from >= after.from {
 			continue
 		}
-		if s.n.name == o.From && s.from <= at+late && (s.until == 0 || s.until >= at-slack) &&
+		if s.n.name == o.From && s.from <= at+late && (s.until == 0 || s.until >= at-reportTolerance) &&
 			(found == nil || s.until == 0 || found.from < s.until) {
 			return s
 		}
-		if found == nil && s.acks > 0 {
+		if found == nil && s.ackCount > 0 {
 			found = s
 		}
 	}
@@ -210,13 +210,13 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o events.Outage) 
 
 // checkOutage verifies that no write was acknowledged during a reported outage, and that its details are correct.
 func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any)) {
-	from, until := since(o.Began), time.Duration(1<<62)
+	from, until := simTimeOf(o.Began), time.Duration(1<<62)
 	if !o.Ended.IsZero() {
-		until = since(o.Ended)
+		until = simTimeOf(o.Ended)
 	}
 	of := fmt.Sprintf("%s from %.3fs to %.3fs, %s to %s:", o.Kind, from.Seconds(), until.Seconds(), o.From, o.To)
 	for _, a := range p.acks {
-		if a.at > from+slack && a.at < until-slack && !o.AtMost {
+		if a.at > from+reportTolerance && a.at < until-reportTolerance && !o.AtMost {
 			errorf("%s a write was acknowledged at %.3fs by %s", of, a.at.Seconds(), a.n.name)
 			return
 		}
@@ -227,10 +227,10 @@ func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any))
 		after = before
 		before = p.intervalBefore(after, o)
 	}
-	if o.Unknown > 0 && before != nil && since(o.Began) <= before.from {
+	if o.Unknown > 0 && before != nil && simTimeOf(o.Began) <= before.from {
 		return // the interval is among those reported as unknown
 	}
-	if o.Patroni && before != nil && since(o.Began) <= before.from+time.Second {
+	if o.Patroni && before != nil && simTimeOf(o.Began) <= before.from+time.Second {
 		return // likewise
 	}
 	if o.From == "" { // the previous leader is unknown
@@ -244,20 +244,20 @@ func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any))
 		errorf("%s the next primary was not %s", of, o.To)
 		return
 	}
-	if !o.AtMost && !near(before.until, from) && !p.twoWritersAt(after.from) {
+	if !o.AtMost && !withinTolerance(before.until, from) && !p.twoWritersAt(after.from) {
 		errorf("%s it began at %.3fs", of, before.until.Seconds())
 	}
 	if after == nil {
 		return
 	}
-	if !o.AtMost && !near(after.from, until) {
+	if !o.AtMost && !withinTolerance(after.from, until) {
 		errorf("%s it ended at %.3fs", of, after.from.Seconds())
 	}
-	graceful := before.planned || before.last != nil && before.clean
+	graceful := before.endedByHandover || before.lastWALTip != nil && before.endedCleanly
 	if restart := before.n == after.n; restart != (o.Kind == events.KindRestart) ||
 		o.Kind == events.KindSwitchover && !graceful ||
-		o.Kind == events.KindFailover && before.planned && before.clean && !o.AtMost {
-		errorf("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.planned, before.clean)
+		o.Kind == events.KindFailover && before.endedByHandover && before.endedCleanly && !o.AtMost {
+		errorf("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.endedByHandover, before.endedCleanly)
 	}
 	p.checkLoss(o, before, after, of, errorf)
 }
@@ -269,13 +269,13 @@ func (p *writeHistory) checkLoss(o events.Outage, before, after *writableInterva
 	}
 	lost := 0
 	for _, a := range p.acks {
-		if a.n == before.n && a.at >= before.from && a.at < after.from && !after.tip.contains(a.record) {
+		if a.n == before.n && a.at >= before.from && a.at < after.from && !after.firstWALTip.contains(a.record) {
 			lost++
 		}
 	}
 	all := !slices.ContainsFunc(p.intervals, func(s writableInterval) bool { // it may have been restarted in between
-		return s.n == before.n && s.from >= before.from && s.from < after.from && s.last != nil &&
-			!after.tip.contains(s.last)
+		return s.n == before.n && s.from >= before.from && s.from < after.from && s.lastWALTip != nil &&
+			!after.firstWALTip.contains(s.lastWALTip)
 	})
 	switch {
 	case lost > 0 && o.Loss.Bytes == 0:

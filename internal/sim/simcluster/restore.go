@@ -10,26 +10,26 @@ import (
 // restoreBackup prepares a stopped node's data directory for recovery from an archive that has all of its WAL, as an
 // operator would. Without a target, all of the WAL is recovered.
 func restoreBackup(a *arguments) {
-	n := a.node()
-	if n.pg.state != pgStopped || n.disk.tip == nil {
+	n := a.nextNode()
+	if n.pg.state != pgStopped || n.disk.walTip == nil {
 		panic(commandError{fmt.Errorf("%s must be stopped and have data", n.host)})
 	}
 	r := postgres.Restore{Prepared: true}
-	tip := n.disk.tip
-	if to := a.last(); to != "" {
+	tip := n.disk.walTip
+	if to := a.nextOrEmpty(); to != "" {
 		for at := must(wal.ParseLSN(to)); tip.parent != nil && tip.lsn > at; {
 			tip = tip.parent
 		}
-		r.Target, r.Action = "recovery_target_lsn = '"+to+"'", a.last()
+		r.Target, r.Action = "recovery_target_lsn = '"+to+"'", a.nextOrEmpty()
 	}
-	n.disk = disk{data: postgres.DataReady, tip: tip, newest: n.disk.newest, control: tip.branch.tli, wasPrimary: true,
+	n.disk = disk{dataState: postgres.DataReady, walTip: tip, newestTimeline: n.disk.newestTimeline, checkpointTimeline: tip.branch.tli, wasPrimary: true,
 		restore: r}
 }
 
-// recovered ends the recovery with a promotion. If there was a recovery target, the history records it.
-func (d *disk) recovered() {
+// finishRecovery ends the recovery with a promotion. If there was a recovery target, the history records it.
+func (d *disk) finishRecovery() {
 	if d.restore.Prepared && d.restore.Target != "" {
-		h := &d.tip.branch.history
+		h := &d.walTip.branch.history
 		h.Restored, h.Switches[len(h.Switches)-1].Reason = h.Tip, "before WAL location (LSN)"
 	}
 	d.restore = postgres.Restore{}

@@ -10,16 +10,16 @@ import (
 // it that no commit can be acknowledged, either while the record has this stamp or under a new leader (rule R15).
 func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 	waitFor := []syncNames{n.disk.syncNames}
-	if n.namesBeforeRollback != nil && !n.pg.asPrimary {
+	if n.syncNamesBeforeRollback != nil && !n.pg.launchedAsPrimary {
 		// The agent sets the names again before it starts or promotes a primary; isRevoked checks the result.
-		waitFor = []syncNames{*n.namesBeforeRollback}
+		waitFor = []syncNames{*n.syncNamesBeforeRollback}
 	} else if n.pg.state == pgRunning {
 		waitFor = append(waitFor, n.pg.syncNames)
 	}
 	for _, names := range waitFor {
 		left := 0
 		for _, name := range names.acks.Members {
-			if m := n.w.nodeOf(name); m == nil || !m.mustNotStream(stamp) || m.pg.streaming && m.pg.source == n {
+			if m := n.w.nodeOf(name); m == nil || !m.mustNotStream(stamp) || m.pg.streaming && m.pg.streamSource == n {
 				left++
 			}
 		}
@@ -34,7 +34,7 @@ func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 // stamp.
 func (n *Node) mustNotStream(stamp lease.Stamp) bool {
 	var f struct{ State lease.VoterState }
-	return json.Unmarshal(n.files["voter.json"], &f) == nil && f.State.Disconnected == stamp
+	return json.Unmarshal(n.stateFiles["voter.json"], &f) == nil && f.State.Disconnected == stamp
 }
 
 // isRevoked reports whether the lease of the server's epoch was acquired early because the server could not acknowledge
@@ -42,9 +42,9 @@ func (n *Node) mustNotStream(stamp lease.Stamp) bool {
 func (n *Node) isRevoked() bool {
 	have := 0
 	for _, m := range n.w.nodes {
-		if m.pg.streaming && m.pg.source == n && n.pg.acks.Members.Has(m.name) {
+		if m.pg.streaming && m.pg.streamSource == n && n.pg.acks.Members.Has(m.name) {
 			have++
 		}
 	}
-	return n.w.oracle.revoked[n.pg.epoch] && have < n.pg.acks.Count
+	return n.w.oracle.revokedEpochs[n.pg.epoch] && have < n.pg.acks.Count
 }

@@ -12,54 +12,54 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// snapshot is an atomic copy of a node's disk.
-type snapshot struct {
+// diskSnapshot is an atomic copy of a node's disk.
+type diskSnapshot struct {
 	disk  disk
 	files map[string][]byte
 }
 
 // takeSnapshot copies the data directory and the agent's state directory. It replaces the previous snapshot.
 func (n *Node) takeSnapshot() {
-	n.snapshot = &snapshot{disk: n.disk, files: maps.Clone(n.files)}
+	n.diskSnapshot = &diskSnapshot{disk: n.disk, files: maps.Clone(n.stateFiles)}
 }
 
-// rollBack implements the roll-back command.
-func rollBack(a *arguments) {
-	n := a.node()
-	if n.snapshot == nil {
+// rollBackCommand implements the roll-back command.
+func rollBackCommand(a *arguments) {
+	n := a.nextNode()
+	if n.diskSnapshot == nil {
 		panic(commandError{fmt.Errorf("%s has no snapshot", n.host)})
 	}
 	n.rolledBackAt = n.w.now
-	n.namesBeforeRollback = new(n.disk.syncNames)
-	switch how := a.last(); how {
+	n.syncNamesBeforeRollback = new(n.disk.syncNames)
+	switch how := a.nextOrEmpty(); how {
 	case "":
 		n.pgKill("crashed: the data directory was rolled back")
-		n.disk = n.snapshot.disk
+		n.disk = n.diskSnapshot.disk
 	case "state":
 		n.Kill()
-		n.disk = n.snapshot.disk
-		n.files = maps.Clone(n.snapshot.files)
+		n.disk = n.diskSnapshot.disk
+		n.stateFiles = maps.Clone(n.diskSnapshot.files)
 	case "running":
-		n.disk.tip = n.snapshot.disk.tip
-		n.pg.waiting = nil
-		n.runsRolledBack = n.pg.generation
-		n.w.serverDown(n)
+		n.disk.walTip = n.diskSnapshot.disk.walTip
+		n.pg.waitingCommits = nil
+		n.rolledBackGeneration = n.pg.generation
+		n.w.closeStreamsFrom(n)
 		// The timeline now exists in two versions, and the next primary may continue either.
-		n.w.oracle.lineage = nil
+		n.w.oracle.lineageTip = nil
 		n.w.oracle.lineageNode = nil
 	default:
-		want(false)
+		requireUsage(false)
 	}
 }
 
 // CanRollBack reports whether the node has a snapshot with data, and another node has every acknowledged commit.
 func (n *Node) CanRollBack() bool {
-	if n.snapshot == nil || n.snapshot.disk.data != postgres.DataReady {
+	if n.diskSnapshot == nil || n.diskSnapshot.disk.dataState != postgres.DataReady {
 		return false
 	}
 	for _, other := range n.w.nodes {
-		durable := n.w.oracle.durable
-		if other != n && other.disk.data == postgres.DataReady && (durable == nil || other.disk.tip.contains(durable)) {
+		durable := n.w.oracle.lastDurableCommit
+		if other != n && other.disk.dataState == postgres.DataReady && (durable == nil || other.disk.walTip.contains(durable)) {
 			return true
 		}
 	}
@@ -74,7 +74,7 @@ func (n *Node) RollbackIsRecorded() bool {
 		return false
 	}
 	metadata, _ := cluster.ParseLeaseMetadata(record.Metadata)
-	flushed, end := metadata.Flushed.Members[n.name], n.snapshot.disk.tip.position()
+	flushed, end := metadata.Flushed.Members[n.name], n.diskSnapshot.disk.walTip.position()
 	return end.Timeline <= flushed.Timeline && end.LSN < flushed.LSN
 }
 
@@ -84,39 +84,39 @@ func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 	c := dcsstate.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
 	// The leader key is no evidence: it remains until its session expires, which can be long after the lease has ended.
 	leaderless := !slices.ContainsFunc(w.nodes, func(n *Node) bool {
-		return n.guard != nil && !n.guard.dead && n.guard.open()
+		return n.guard != nil && !n.guard.dead && n.guard.hasOpenEpoch()
 	})
 	if !leaderless || c.Sync.Leader != rolledBack.name || c.Sync.Quorum < len(c.Sync.Standbys) {
 		return nil
 	}
 	var best *Node
 	for _, n := range w.nodes {
-		if n == rolledBack || n.disk.data != postgres.DataReady {
+		if n == rolledBack || n.disk.dataState != postgres.DataReady {
 			continue
 		}
-		if best == nil || n.disk.tip.position().Compare(best.disk.tip.position()) > 0 {
+		if best == nil || n.disk.walTip.position().Compare(best.disk.walTip.position()) > 0 {
 			best = n
 		}
 	}
 	return best
 }
 
-// Undisturbed reports whether every node runs and no network fault is in effect.
-func (w *World) Undisturbed() bool {
+// IsFaultFree reports whether every node runs and no network fault is in effect.
+func (w *World) IsFaultFree() bool {
 	for _, n := range w.nodes {
-		if !n.Up() || n.agent.stop || n.isolated || n.cutStore || n.cut != 0 {
+		if !n.AgentRunning() || n.agent.stopRequested || n.isolated || n.cutFromDCS || n.cutPeersMask != 0 {
 			return false
 		}
 	}
 	return true
 }
 
-// checkContinues checks I22: a primary does not continue a timeline on which another node has more WAL.
-func (w *World) checkContinues(n *Node) {
+// checkTimelineContinuation checks I22: a primary does not continue a timeline on which another node has more WAL.
+func (w *World) checkTimelineContinuation(n *Node) {
 	for _, other := range w.nodes {
-		if tip := other.disk.tip; tip != nil && tip.branch == n.disk.tip.branch && tip.lsn > n.disk.tip.lsn {
-			w.violate("I22", "%s starts as primary at %s, although %s has WAL up to %s", n.host, position(n.disk.tip),
-				other.host, position(tip))
+		if tip := other.disk.walTip; tip != nil && tip.branch == n.disk.walTip.branch && tip.lsn > n.disk.walTip.lsn {
+			w.reportViolation("I22", "%s starts as primary at %s, although %s has WAL up to %s", n.host, formatPosition(n.disk.walTip),
+				other.host, formatPosition(tip))
 		}
 	}
 }

@@ -31,7 +31,7 @@ func Run(t *testing.T, path string) {
 	}
 }
 
-func rewriting() bool {
+func isRewriting() bool {
 	f := flag.Lookup("rewrite")
 	return f != nil && f.Value.String() == "true"
 }
@@ -52,7 +52,7 @@ func runFile(t *testing.T, path string) {
 	if got == string(text) {
 		return
 	}
-	if rewriting() {
+	if isRewriting() {
 		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -99,7 +99,7 @@ func Play(text string, opt Options) (string, []Violation, error) {
 		for i < len(lines) && strings.TrimSpace(lines[i]) != "" { // skip the recorded output
 			i++
 		}
-		result, err := env.block(block)
+		result, err := env.runBlock(block)
 		if err != nil {
 			return "", nil, fmt.Errorf("line %d: %w", begin+1, err)
 		}

@@ -15,16 +15,18 @@ import (
 
 // Scenario runs scenario commands one at a time. Play runs a whole scenario file.
 type Scenario struct {
-	opt        Options
-	w          *World
-	lastInputs map[string]policy.Input // each member's last input to the decide command
-	lines      []string
-	muted      bool
-	quiet      bool
+	opt              Options
+	w                *World
+	lastInputs       map[string]policy.Input // each member's last input to the decide command
+	outputLines      []string
+	temporarilyMuted bool
+	outputDisabled   bool
 }
 
 // NewScenario returns an empty scenario. quiet disables the output, which is faster.
-func NewScenario(opt Options, quiet bool) *Scenario { return &Scenario{opt: opt, quiet: quiet} }
+func NewScenario(opt Options, quiet bool) *Scenario {
+	return &Scenario{opt: opt, outputDisabled: quiet}
+}
 
 // World returns the scenario's world, or nil before the cluster command.
 func (s *Scenario) World() *World { return s.w }
@@ -40,15 +42,15 @@ func (s *Scenario) Do(command string) (err error) {
 			panic(r)
 		}
 	}()
-	a := &arguments{w: s.w, left: strings.Fields(command)}
-	s.command(a.next())(a)
-	want(!a.more())
+	a := &arguments{w: s.w, remaining: strings.Fields(command)}
+	s.lookupCommand(a.next())(a)
+	requireUsage(!a.hasMore())
 	return nil
 }
 
-// block runs the commands of one block and returns their output.
-func (s *Scenario) block(commands []string) (string, error) {
-	s.lines = nil
+// runBlock runs the commands of one block and returns their output.
+func (s *Scenario) runBlock(commands []string) (string, error) {
+	s.outputLines = nil
 	if member, ok := strings.CutPrefix(commands[0], "decide "); ok {
 		return s.decide(member, strings.Join(commands[1:], "\n"))
 	}
@@ -57,10 +59,10 @@ func (s *Scenario) block(commands []string) (string, error) {
 			return "", err
 		}
 	}
-	if len(s.lines) == 0 {
+	if len(s.outputLines) == 0 {
 		return "ok\n", nil
 	}
-	return strings.Join(s.lines, "\n") + "\n", nil
+	return strings.Join(s.outputLines, "\n") + "\n", nil
 }
 
 // decide runs the policy on a member's recorded input.
@@ -81,15 +83,15 @@ func (s *Scenario) decide(member, changes string) (string, error) {
 }
 
 func (s *Scenario) print(format string, args ...any) {
-	s.lines = append(s.lines, fmt.Sprintf(format, args...))
+	s.outputLines = append(s.outputLines, fmt.Sprintf(format, args...))
 }
 
-func (s *Scenario) command(name string) func(*arguments) {
+func (s *Scenario) lookupCommand(name string) func(*arguments) {
 	switch {
 	case name == "model":
-		return s.model
+		return s.modelCommand
 	case name == "cluster":
-		return s.cluster
+		return s.clusterCommand
 	case s.w == nil:
 		panic(commandError{errNoWorld})
 	}
@@ -101,59 +103,59 @@ func (s *Scenario) command(name string) func(*arguments) {
 	panic(commandError{errors.New("unknown command; see the package documentation")})
 }
 
-// cluster creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a b c`
+// clusterCommand creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a b c`
 // only starts them. The suffix :patroni makes a Patroni member. Arguments such as ttl=30 set the dynamic configuration.
-func (s *Scenario) cluster(a *arguments) {
+func (s *Scenario) clusterCommand(a *arguments) {
 	opt := s.opt
-	if !s.quiet {
+	if !s.outputDisabled {
 		opt.Out = func(line string) {
-			if !s.muted {
-				s.lines = append(s.lines, line)
+			if !s.temporarilyMuted {
+				s.outputLines = append(s.outputLines, line)
 			}
 		}
 	}
 	s.w = NewWorld(opt)
 	empty := false
 	var settings arguments
-	for a.more() {
+	for a.hasMore() {
 		switch next := a.next(); {
 		case next == "empty":
 			empty = true
 		case strings.Contains(next, "="):
-			settings.left = append(settings.left, next)
+			settings.remaining = append(settings.remaining, next)
 		default:
 			name, program, _ := strings.Cut(next, ":")
 			s.w.AddNode(name, name, program == "patroni")
 		}
 	}
-	want(len(s.w.nodes) > 0)
-	s.w.settings = settings.settings()
+	requireUsage(len(s.w.nodes) > 0)
+	s.w.configOverrides = settings.restAsSettings()
 	if empty {
 		for _, n := range s.w.nodes {
 			n.Start()
 		}
 		return
 	}
-	s.muted = true
-	defer func() { s.muted = false }()
+	s.temporarilyMuted = true
+	defer func() { s.temporarilyMuted = false }()
 	probabilities := s.w.opt.Net
 	s.w.opt.Net.LoseReply, s.w.opt.Net.LoseRequest, s.w.opt.Net.Late = 0, 0, 0
 	defer func() { s.w.opt.Net = probabilities }()
 	if !s.w.Bootstrap() {
 		panic(commandError{fmt.Errorf("the cluster did not become healthy:\n%s", s.w.Status())})
 	}
-	s.w.zero = s.w.now
+	s.w.outputTimeOrigin = s.w.now
 }
 
-// model sets the model's parameters, which a simulation derives from its seed. It must precede the cluster command.
-func (s *Scenario) model(a *arguments) {
+// modelCommand sets the model's parameters, which a simulation derives from its seed. It must precede the cluster command.
+func (s *Scenario) modelCommand(a *arguments) {
 	o := &s.opt
 	spans := map[string]*time.Duration{
 		"latency": &o.Net.Latency, "jitter": &o.Net.Jitter, "late-by": &o.Net.LateBy, "fence-lag": &o.FenceLag,
 		"writes": &o.Writes, "expiry-delay": &o.MaxExpiryDelay, "drain": &o.DrainTime, "agent-grace": &o.AgentGracePeriod,
 	}
 	probabilities := map[string]*float64{"lose-request": &o.Net.LoseRequest, "lose-reply": &o.Net.LoseReply, "late": &o.Net.Late}
-	for a.more() {
+	for a.hasMore() {
 		k, v, _ := strings.Cut(a.next(), "=")
 		switch {
 		case k == "early-expiry":
@@ -169,7 +171,7 @@ func (s *Scenario) model(a *arguments) {
 		case probabilities[k] != nil:
 			*probabilities[k] = must(strconv.ParseFloat(v, 64))
 		default:
-			want(false)
+			requireUsage(false)
 		}
 	}
 	o.FenceLag = min(o.FenceLag, MaxFenceLag)
@@ -197,46 +199,46 @@ func (w *World) Bootstrap() bool {
 func (s *Scenario) timeCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
 		"run": func(a *arguments) {
-			d := a.span()
-			s.w.hold(false)
+			d := a.nextDuration()
+			s.w.holdHALoops(false)
 			s.w.Run(d)
 		},
 		"advance": func(a *arguments) {
-			d := a.span()
-			s.w.hold(true)
+			d := a.nextDuration()
+			s.w.holdHALoops(true)
 			s.w.Run(d)
 		},
-		"tick":       s.tick,
-		"stabilize":  s.stabilize,
+		"tick":       s.runOneCycle,
+		"stabilize":  s.runUntilQuiet,
 		"end-faults": s.endFaults,
-		"settle":     s.settle,
+		"settle":     s.runUntilHealthy,
 	}
 }
 
-// tick runs one HA cycle of the named agents, or of all agents.
-func (s *Scenario) tick(words *arguments) {
-	s.w.hold(true)
-	for _, n := range words.nodes() {
+// runOneCycle runs one HA cycle of the named agents, or of all agents.
+func (s *Scenario) runOneCycle(words *arguments) {
+	s.w.holdHALoops(true)
+	for _, n := range words.restAsNodes() {
 		a := n.agent
 		if a == nil || n.isPatroni {
 			continue
 		}
-		a.held = false
-		ticks := a.ticks
-		n.wake()
+		a.heldByScenario = false
+		ticks := a.decisionCount
+		n.wakeHALoop()
 		a.thaw()
-		s.w.RunUntil(10*time.Second, func() bool { return a.dead || a.ticks > ticks })
+		s.w.RunUntil(10*time.Second, func() bool { return a.dead || a.decisionCount > ticks })
 		s.w.Run(20 * time.Millisecond)
-		a.held = true
+		a.heldByScenario = true
 	}
 }
 
-// stabilize runs until there has been no output for 12 seconds, for at most two minutes.
-func (s *Scenario) stabilize(*arguments) {
+// runUntilQuiet runs until there has been no output for 12 seconds, for at most two minutes.
+func (s *Scenario) runUntilQuiet(*arguments) {
 	w := s.w
-	w.hold(false)
-	w.lastOutput = w.now
-	if !w.RunUntil(2*time.Minute, func() bool { return w.now-w.lastOutput > 12*time.Second }) {
+	w.holdHALoops(false)
+	w.lastOutputAt = w.now
+	if !w.RunUntil(2*time.Minute, func() bool { return w.now-w.lastOutputAt > 12*time.Second }) {
 		s.print("still changing after 2m")
 	}
 }
@@ -248,42 +250,42 @@ func (s *Scenario) endFaults(*arguments) {
 	w.opt.Net.LoseReply, w.opt.Net.LoseRequest, w.opt.Net.Late = 0, 0, 0
 	for _, n := range w.nodes {
 		n.Heal()
-		n.fail, n.tags, n.broken = nil, nil, 0
-		n.retag()
-		if n.agent != nil && n.agent.stop {
+		n.pendingFailures, n.tags, n.postgresFault = nil, nil, 0
+		n.reloadTags()
+		if n.agent != nil && n.agent.stopRequested {
 			n.Kill()
 		}
 		n.Start()
 	}
-	w.standbySince = 0
-	w.operator(dcs.Put(cluster.KeyConfig, cluster.EncodeConfig(w.rawConfig())))
-	w.operator(dcs.Put(cluster.KeyFailover, []byte("{}")))
+	w.standbyClusterSince = 0
+	w.applyOperatorWrite(dcs.Put(cluster.KeyConfig, cluster.EncodeConfig(w.bootstrapConfig())))
+	w.applyOperatorWrite(dcs.Put(cluster.KeyFailover, []byte("{}")))
 	it := w.store.item(cluster.KeyInitialize)
-	if w.oracle.lineage != nil && it.Session == "" && !(cluster.Initialize{SystemID: string(it.Value)}).Valid() {
-		w.operator(dcs.Put(cluster.KeyInitialize, []byte(w.oracle.lineage.branch.sysid)))
+	if w.oracle.lineageTip != nil && it.Session == "" && !(cluster.Initialize{SystemID: string(it.Value)}).Valid() {
+		w.applyOperatorWrite(dcs.Put(cluster.KeyInitialize, []byte(w.oracle.lineageTip.branch.sysid)))
 	}
 }
 
-// settle runs until the cluster is healthy. Exceeding the given time violates L1, unless a Patroni member was promoted
+// runUntilHealthy runs until the cluster is healthy. Exceeding the given time violates L1, unless a Patroni member was promoted
 // or only deadlocked Patroni members are left. With Patroni members, only safety is guaranteed (docs/safety.md).
-func (s *Scenario) settle(a *arguments) {
-	w, d := s.w, a.span()
-	w.hold(false)
+func (s *Scenario) runUntilHealthy(a *arguments) {
+	w, d := s.w, a.nextDuration()
+	w.holdHALoops(false)
 	switch {
 	case w.RunUntil(d, w.Healthy) || len(w.violations) > 0:
-	case w.Mixed():
+	case w.RecoveryDependsOnPatroni():
 		w.logf(nil, "not healthy %v after the last fault, which is allowed with Patroni members", d)
 	default:
-		w.violate("L1", "not healthy %v after the last fault:\n%s", d, w.Status())
+		w.reportViolation("L1", "not healthy %v after the last fault:\n%s", d, w.Status())
 	}
 }
 
-// hold suspends or resumes the HA loops of all agents.
-func (w *World) hold(on bool) {
-	w.wakesHeld = on
+// holdHALoops suspends or resumes the HA loops of all agents.
+func (w *World) holdHALoops(on bool) {
+	w.haLoopsHeld = on
 	for _, n := range w.nodes {
 		if a := n.agent; a != nil {
-			a.held = on
+			a.heldByScenario = on
 			a.thaw()
 		}
 	}

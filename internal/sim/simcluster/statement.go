@@ -10,29 +10,29 @@ import (
 // statement is a statement in flight: a busy backend that acknowledges its commit when it finishes. A fast or immediate
 // shutdown terminates it. If its postmaster is killed, it continues as an orphan.
 type statement struct {
-	n          *Node
-	parent     *guard // the guard of its postmaster
-	generation int    // the generation of its postmaster
-	epoch      uint64
-	ends       time.Duration
-	frozen     time.Duration
-	ended      bool
-	// unacknowledged indicates that its commit waits for standbys. When the postmaster dies, it exits without
+	n           *Node
+	parentGuard *guard // the guard of its postmaster
+	generation  int    // the generation of its postmaster
+	epoch       uint64
+	endsAt      time.Duration
+	frozenUntil time.Duration
+	ended       bool
+	// waitsForStandbys indicates that its commit waits for standbys. When the postmaster dies, it exits without
 	// responding to the client (see syncrep.c in PostgreSQL).
-	unacknowledged bool
-	// unmarked indicates that its server was started manually without standby.signal; see server.unmarked.
-	unmarked bool
+	waitsForStandbys bool
+	// startedWithoutSignal indicates that its server was started manually without standby.signal; see server.unmarked.
+	startedWithoutSignal bool
 }
 
-// Busy starts a statement that is acknowledged after d. It reports whether the server accepted it.
-func (n *Node) Busy(d time.Duration) bool {
+// StartSlowStatement starts a statement that is acknowledged after d. It reports whether the server accepted it.
+func (n *Node) StartSlowStatement(d time.Duration) bool {
 	if !n.Writable() {
 		return false
 	}
-	s := &statement{n: n, parent: n.pg.parent, generation: n.pg.generation, epoch: n.pg.epoch, ends: n.w.now + d,
-		unmarked: n.pg.unmarked}
-	n.pg.busy = append(n.pg.busy, s)
-	n.w.at(s.ends, s.finish)
+	s := &statement{n: n, parentGuard: n.pg.parentGuard, generation: n.pg.generation, epoch: n.pg.epoch, endsAt: n.w.now + d,
+		startedWithoutSignal: n.pg.startedWithoutSignal}
+	n.pg.runningStatements = append(n.pg.runningStatements, s)
+	n.w.scheduleAt(s.endsAt, s.finish)
 	return true
 }
 
@@ -41,31 +41,31 @@ func (s *statement) finish() {
 	switch {
 	case s.ended:
 		return
-	case n.w.now < s.ends: // it was frozen meanwhile
-		n.w.at(s.ends, s.finish)
+	case n.w.now < s.endsAt: // it was frozen meanwhile
+		n.w.scheduleAt(s.endsAt, s.finish)
 		return
 	}
 	s.ended = true
 	is := func(o *statement) bool { return o == s }
-	n.pg.busy = slices.DeleteFunc(n.pg.busy, is)
-	if s.unacknowledged {
-		n.orphans = slices.DeleteFunc(n.orphans, is)
-		n.disk.tip = n.disk.tip.append(100)
-		n.w.history.walEnded(n, false)
-		n.w.walAdvanced(n)
-		n.w.logf(n, "postgres: a busy backend exits at %s without acknowledging", position(n.disk.tip))
+	n.pg.runningStatements = slices.DeleteFunc(n.pg.runningStatements, is)
+	if s.waitsForStandbys {
+		n.orphanedBackends = slices.DeleteFunc(n.orphanedBackends, is)
+		n.disk.walTip = n.disk.walTip.append(100)
+		n.w.writeHistory.updateWALEnd(n, false)
+		n.w.onWALAdvanced(n)
+		n.w.logf(n, "postgres: a busy backend exits at %s without acknowledging", formatPosition(n.disk.walTip))
 		return
 	}
-	n.acknowledge(100, s.epoch)
-	n.w.history.walEnded(n, false)
-	n.orphans = slices.DeleteFunc(n.orphans, is)
-	n.w.logf(n, "postgres: a busy backend acknowledges %s", position(n.disk.tip))
+	n.commitWrite(100, s.epoch)
+	n.w.writeHistory.updateWALEnd(n, false)
+	n.orphanedBackends = slices.DeleteFunc(n.orphanedBackends, is)
+	n.w.logf(n, "postgres: a busy backend acknowledges %s", formatPosition(n.disk.walTip))
 }
 
 // freezeUntil suspends the backend until the given time.
 func (s *statement) freezeUntil(until time.Duration) {
-	s.ends += max(until-max(s.frozen, s.n.w.now), 0)
-	s.frozen = max(s.frozen, until)
+	s.endsAt += max(until-max(s.frozenUntil, s.n.w.now), 0)
+	s.frozenUntil = max(s.frozenUntil, until)
 }
 
 func endStatements(list []*statement) {
@@ -74,17 +74,17 @@ func endStatements(list []*statement) {
 	}
 }
 
-// endOrphans kills the orphaned backends.
-func (n *Node) endOrphans() {
-	endStatements(n.orphans)
-	n.orphans = nil
+// killOrphans kills the orphaned backends.
+func (n *Node) killOrphans() {
+	endStatements(n.orphanedBackends)
+	n.orphanedBackends = nil
 }
 
 // orphansOf counts the orphaned backends of the postmaster that g supervises.
 func (n *Node) orphansOf(g *guard) int {
 	left := 0
-	for _, s := range n.orphans {
-		if s.generation == g.server {
+	for _, s := range n.orphanedBackends {
+		if s.generation == g.serverGeneration {
 			left++
 		}
 	}
@@ -97,33 +97,33 @@ func (n *Node) mayAcknowledge() bool {
 	if n.Writable() {
 		return true
 	}
-	for _, s := range n.orphans {
-		if s.frozen <= n.w.now && !s.unacknowledged {
+	for _, s := range n.orphanedBackends {
+		if s.frozenUntil <= n.w.now && !s.waitsForStandbys {
 			return true
 		}
 	}
 	return false
 }
 
-// serving returns the epoch of the processes that may acknowledge writes, and the guard that started them.
-func (n *Node) serving() (uint64, *guard) {
-	if n.pg.state == pgStopped && len(n.orphans) > 0 {
-		return n.orphans[0].epoch, n.orphans[0].parent
+// servingEpochAndGuard returns the epoch of the processes that may acknowledge writes, and the guard that started them.
+func (n *Node) servingEpochAndGuard() (uint64, *guard) {
+	if n.pg.state == pgStopped && len(n.orphanedBackends) > 0 {
+		return n.orphanedBackends[0].epoch, n.orphanedBackends[0].parentGuard
 	}
-	return n.pg.epoch, n.pg.parent
+	return n.pg.epoch, n.pg.parentGuard
 }
 
 // keepWriting simulates a continuous write load, with some slow statements.
 func (n *Node) keepWriting(gen int) {
 	w := n.w
-	w.after(w.span(w.opt.Writes/4, w.opt.Writes, 2*w.opt.Writes), func() {
+	w.scheduleAfter(w.randomDuration(w.opt.Writes/4, w.opt.Writes, 2*w.opt.Writes), func() {
 		if n.pg.generation != gen || n.pg.state != pgRunning {
 			return
 		}
 		switch {
 		case !n.Writable():
-		case w.chance(busyShare):
-			n.Busy(w.span(0, 0, longestStatement))
+		case w.chance(slowStatementShare):
+			n.StartSlowStatement(w.randomDuration(0, 0, maxStatementDuration))
 		default:
 			n.Write(100)
 		}
@@ -132,21 +132,21 @@ func (n *Node) keepWriting(gen int) {
 }
 
 const (
-	busyShare        = 0.2
-	longestStatement = 2 * time.Second
+	slowStatementShare   = 0.2
+	maxStatementDuration = 2 * time.Second
 )
 
 // Write commits a transaction with the given amount of WAL. The server must be Writable.
-func (n *Node) Write(bytes wal.LSN) { n.acknowledge(bytes, n.pg.epoch) }
+func (n *Node) Write(bytes wal.LSN) { n.commitWrite(bytes, n.pg.epoch) }
 
-// acknowledge commits a transaction in an epoch. It flushes the WAL, and responds to the client once the synchronous
+// commitWrite commits a transaction in an epoch. It flushes the WAL, and responds to the client once the synchronous
 // standbys, if any, have it.
-func (n *Node) acknowledge(bytes wal.LSN, epoch uint64) {
-	n.disk.tip = n.disk.tip.append(bytes)
-	n.pg.waiting = append(n.pg.waiting, commit{n.disk.tip, epoch})
+func (n *Node) commitWrite(bytes wal.LSN, epoch uint64) {
+	n.disk.walTip = n.disk.walTip.append(bytes)
+	n.pg.waitingCommits = append(n.pg.waitingCommits, waitingCommit{n.disk.walTip, epoch})
 	if n.pg.acks.Count == 0 {
 		n.acknowledgeAll()
 	}
-	n.w.walAdvanced(n)
-	n.w.feed(n)
+	n.w.onWALAdvanced(n)
+	n.w.sendNewWAL(n)
 }

@@ -16,19 +16,19 @@ import (
 // store models the DCS: a linearizable map of versioned keys, with sessions. Every request is applied atomically.
 // Delays and losses are part of the network model.
 type store struct {
-	w        *World
-	items    []dcs.Item // sorted by key; copied on write, so a snapshot is a slice header
-	revision dcs.Version
-	sessions map[string]*session
-	opened   int
+	w            *World
+	items        []dcs.Item // sorted by key; copied on write, so a snapshot is a slice header
+	revision     dcs.Version
+	sessions     map[string]*session
+	sessionCount int
 }
 
 type session struct {
-	id      string
-	ttl     time.Duration
-	expires time.Duration
-	host    *Node
-	patroni bool
+	id        string
+	ttl       time.Duration
+	expiresAt time.Duration
+	host      *Node
+	isPatroni bool
 }
 
 func newStore(w *World) *store { return &store{w: w, sessions: map[string]*session{}} }
@@ -41,7 +41,7 @@ type storeState struct {
 	revision dcs.Version
 }
 
-func (s *store) now() storeState { return storeState{s.snapshot(), s.revision} }
+func (s *store) currentState() storeState { return storeState{s.snapshot(), s.revision} }
 
 func (s *store) item(key string) dcs.Item {
 	i, ok := s.find(key)
@@ -58,7 +58,7 @@ func (s *store) find(key string) (int, bool) {
 // commit applies a transaction with the semantics of dcs.Store.Commit.
 func (s *store) commit(by *Node, txn dcs.Txn) (dcs.Result, error) {
 	if err := txn.Validate(); err != nil { // no retry can succeed
-		s.w.violate("L1", "invalid DCS transaction: %v", err)
+		s.w.reportViolation("L1", "invalid DCS transaction: %v", err)
 		return dcs.Result{}, err
 	}
 	for _, op := range txn.Then {
@@ -81,7 +81,7 @@ func (s *store) commit(by *Node, txn dcs.Txn) (dcs.Result, error) {
 			res.Versions[op.Key] = s.revision
 		}
 	}
-	s.w.storeChanged(by, before)
+	s.w.onStoreChanged(by, before)
 	return res, nil
 }
 
@@ -101,33 +101,33 @@ func (s *store) apply(op dcs.Op) {
 	s.items = slices.Insert(s.items, i, it)
 }
 
-func (s *store) open(n *Node, ttl time.Duration, patroni bool) *session {
-	s.opened++
-	se := &session{id: "s" + strconv.Itoa(s.opened), ttl: ttl, host: n, patroni: patroni}
+func (s *store) openSession(n *Node, ttl time.Duration, patroni bool) *session {
+	s.sessionCount++
+	se := &session{id: "s" + strconv.Itoa(s.sessionCount), ttl: ttl, host: n, isPatroni: patroni}
 	s.sessions[se.id] = se
 	s.renewSession(se)
-	s.watchExpiry(se)
+	s.scheduleExpiry(se)
 	return se
 }
 
-func (s *store) renewSession(se *session) { se.expires = s.w.now + se.ttl + s.w.opt.MaxExpiryDelay }
+func (s *store) renewSession(se *session) { se.expiresAt = s.w.now + se.ttl + s.w.opt.MaxExpiryDelay }
 
-// watchExpiry schedules the session's expiry, and reschedules it if the session is renewed.
-func (s *store) watchExpiry(se *session) {
-	s.w.at(se.expires, func() {
+// scheduleExpiry schedules the session's expiry, and reschedules it if the session is renewed.
+func (s *store) scheduleExpiry(se *session) {
+	s.w.scheduleAt(se.expiresAt, func() {
 		if s.sessions[se.id] != se {
 			return
 		}
-		if s.w.now < se.expires {
-			s.watchExpiry(se)
+		if s.w.now < se.expiresAt {
+			s.scheduleExpiry(se)
 			return
 		}
-		s.end(se.id)
+		s.expireSession(se.id)
 	})
 }
 
-// renew implements Session.Renew.
-func (s *store) renew(id string) error {
+// renewSessionByID implements Session.Renew.
+func (s *store) renewSessionByID(id string) error {
 	se := s.sessions[id]
 	if se == nil {
 		return dcs.ErrSessionLost
@@ -136,8 +136,8 @@ func (s *store) renew(id string) error {
 	return nil
 }
 
-// end expires a session and deletes its keys.
-func (s *store) end(id string) {
+// expireSession expires a session and deletes its keys.
+func (s *store) expireSession(id string) {
 	if s.sessions[id] == nil {
 		return
 	}
@@ -154,76 +154,76 @@ func (s *store) end(id string) {
 	}
 	s.items = kept
 	s.revision++
-	s.w.storeChanged(nil, before)
+	s.w.onStoreChanged(nil, before)
 }
 
 // storeClient is an agent's DCS client.
 type storeClient struct {
-	a           *agent
-	session     string        // the most recent session
-	lastRenewal time.Duration // when the last session request was sent, on the node's clock
-	lastRead    time.Duration // simulated time of the last successful read
-	failed      bool          // the last read failed
-	reads       int
-	seen        seenRecord // for the invariant checks
-	cached      storeState // the newest state seen in watch events and responses
-	lastContact time.Duration
+	a                 *agent
+	sessionID         string        // the most recent session
+	lastRenewalSentAt time.Duration // when the last session request was sent, on the node's clock
+	lastReadAt        time.Duration // simulated time of the last successful read
+	lastReadFailed    bool          // the last read failed
+	readCount         int
+	leaseObservation  leaseObservation // for the invariant checks
+	cachedState       storeState       // the newest state seen in watch events and responses
+	lastContactAt     time.Duration
 }
 
 // updateCache records the state from a watch event or a response, which may be outdated.
 func (s *storeClient) updateCache(now storeState) {
-	s.lastContact = s.a.w.now
-	if now.revision > s.cached.revision {
-		s.cached = now
+	s.lastContactAt = s.a.w.now
+	if now.revision > s.cachedState.revision {
+		s.cachedState = now
 	}
 }
 
 // Cached implements dcs.Store.
 func (s *storeClient) Cached() (dcs.Snapshot, time.Duration, bool) {
-	if !s.a.w.opt.WatchCache || s.cached.revision == 0 {
+	if !s.a.w.opt.WatchCache || s.cachedState.revision == 0 {
 		return dcs.Snapshot{}, 0, false
 	}
-	s.seen.observe(s.cached.Snapshot, s.a.n.w.record, s.a.n.clock())
-	return s.cached.Snapshot, s.a.w.now - s.lastContact, true
+	s.leaseObservation.observe(s.cachedState.Snapshot, s.a.n.w.parseLeaseRecord, s.a.n.clock())
+	return s.cachedState.Snapshot, s.a.w.now - s.lastContactAt, true
 }
 
-// reply is the response to a DCS request.
-type reply struct {
-	snap    dcs.Snapshot
-	result  dcs.Result
-	session *session
-	err     error
-	at      storeState // the state after the request was applied
+// dcsReply is the response to a DCS request.
+type dcsReply struct {
+	snap       dcs.Snapshot
+	result     dcs.Result
+	session    *session
+	err        error
+	stateAfter storeState // the state after the request was applied
 }
 
 // call sends one request. perform runs when it arrives, which may be late or after the sender has died.
-func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
+func (s *storeClient) call(ctx context.Context, perform func() dcsReply) dcsReply {
 	n, w := s.a.n, s.a.w
-	var got reply
-	err := s.a.host.await(ctx, func(respond func()) {
-		latency := w.networkDelay() + n.slowStore/2
+	var got dcsReply
+	err := s.a.host.awaitResponse(ctx, func(respond func()) {
+		latency := w.networkDelay() + n.dcsDelay/2
 		late := w.chance(w.opt.Net.Late)
 		if late {
-			latency += w.span(0, 0, w.opt.Net.LateBy)
+			latency += w.randomDuration(0, 0, w.opt.Net.LateBy)
 		}
-		if !n.storeLink() || w.chance(w.opt.Net.LoseRequest) {
+		if !n.canReachDCS() || w.chance(w.opt.Net.LoseRequest) {
 			return
 		}
-		w.after(latency, func() {
-			if !late && !n.storeLink() { // a late request was in flight before the link was cut
+		w.scheduleAfter(latency, func() {
+			if !late && !n.canReachDCS() { // a late request was in flight before the link was cut
 				return
 			}
 			r := perform()
 			if s.a.patroni != nil && ctx.Err() != nil { // the client has disconnected
 				return
 			}
-			back := w.networkDelay() + n.slowStore/2
+			back := w.networkDelay() + n.dcsDelay/2
 			switch {
-			case n.loseReply > 0 && r.result.Versions != nil:
-				n.loseReply--
+			case n.repliesToLose > 0 && r.result.Versions != nil:
+				n.repliesToLose--
 				w.logf(n, "DCS response lost")
-			case n.storeLink() && !w.chance(w.opt.Net.LoseReply):
-				s.a.post(back, func() {
+			case n.canReachDCS() && !w.chance(w.opt.Net.LoseReply):
+				s.a.postAfter(back, func() {
 					got = r
 					respond()
 				})
@@ -231,7 +231,7 @@ func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 		})
 	})
 	if err != nil {
-		return reply{err: fmt.Errorf("%w: %w", dcs.ErrUnknown, err)}
+		return dcsReply{err: fmt.Errorf("%w: %w", dcs.ErrUnknown, err)}
 	}
 	return got
 }
@@ -239,12 +239,12 @@ func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 // Read implements ha.Store.
 func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 	s.a.checkYields("Store.Read")
-	r := s.call(ctx, func() reply { return reply{at: s.a.w.store.now(), snap: s.a.w.store.snapshot()} })
-	if s.failed = r.err != nil; !s.failed {
-		s.updateCache(r.at)
-		s.reads++
-		s.lastRead = s.a.w.now
-		s.seen.observe(r.snap, s.a.n.w.record, s.a.n.clock())
+	r := s.call(ctx, func() dcsReply { return dcsReply{stateAfter: s.a.w.store.currentState(), snap: s.a.w.store.snapshot()} })
+	if s.lastReadFailed = r.err != nil; !s.lastReadFailed {
+		s.updateCache(r.stateAfter)
+		s.readCount++
+		s.lastReadAt = s.a.w.now
+		s.leaseObservation.observe(r.snap, s.a.n.w.parseLeaseRecord, s.a.n.clock())
 	}
 	return r.snap, r.err
 }
@@ -252,21 +252,21 @@ func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 // Commit implements ha.Store.
 func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	s.a.checkYields("Store.Commit")
-	on := s.a.w.sending(s.a, txn)
-	r := s.call(ctx, func() (r reply) {
-		s.a.w.oracle.performing = on
-		s.a.w.history.writeApplied(s.a)
+	on := s.a.w.describeLeaseStep(s.a, txn)
+	r := s.call(ctx, func() (r dcsReply) {
+		s.a.w.oracle.applyingStep = on
+		s.a.w.writeHistory.recordDCSWrite(s.a)
 		r.result, r.err = s.a.w.store.commit(s.a.n, txn)
-		s.a.w.oracle.performing = nil
-		r.at = s.a.w.store.now()
+		s.a.w.oracle.applyingStep = nil
+		r.stateAfter = s.a.w.store.currentState()
 		return r
 	})
 	if r.err == nil {
-		s.updateCache(r.at)
+		s.updateCache(r.stateAfter)
 	}
 	if on != nil && r.err == nil {
-		s.a.w.confirmed(on)
-		s.seen.wrote(r.result.Versions[lease.KeyLease], on.record, s.a.n.clock())
+		s.a.w.onLeaseStepConfirmed(on)
+		s.leaseObservation.observeOwnWrite(r.result.Versions[lease.KeyLease], on.record, s.a.n.clock())
 	}
 	return r.result, r.err
 }
@@ -274,12 +274,12 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 // OpenSession implements ha.Store.
 func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	s.a.checkYields("Store.OpenSession")
-	s.lastRenewal = s.a.n.clock()
-	r := s.call(ctx, func() reply { return reply{session: s.a.w.store.open(s.a.n, ttl, s.a.patroni != nil)} })
+	s.lastRenewalSentAt = s.a.n.clock()
+	r := s.call(ctx, func() dcsReply { return dcsReply{session: s.a.w.store.openSession(s.a.n, ttl, s.a.patroni != nil)} })
 	if r.err != nil {
 		return nil, r.err
 	}
-	s.session = r.session.id
+	s.sessionID = r.session.id
 	return &storeSession{s, r.session}, nil
 }
 
@@ -298,21 +298,21 @@ func (s *storeClient) Stats() dcs.Stats { return dcs.Stats{} }
 func (s *storeClient) Problems() []problem.Problem { return nil }
 
 type storeSession struct {
-	store *storeClient
-	se    *session
+	store   *storeClient
+	session *session
 }
 
 // ID implements dcs.Session.
-func (s *storeSession) ID() string { return s.se.id }
+func (s *storeSession) ID() string { return s.session.id }
 
 // TTL implements dcs.Session.
-func (s *storeSession) TTL() time.Duration { return s.se.ttl }
+func (s *storeSession) TTL() time.Duration { return s.session.ttl }
 
 // Renew implements dcs.Session.
 func (s *storeSession) Renew(ctx context.Context) error {
 	s.store.a.checkYields("Session.Renew")
-	s.store.lastRenewal = s.store.a.n.clock()
-	return s.store.call(ctx, func() reply { return reply{err: s.store.a.w.store.renew(s.se.id)} }).err
+	s.store.lastRenewalSentAt = s.store.a.n.clock()
+	return s.store.call(ctx, func() dcsReply { return dcsReply{err: s.store.a.w.store.renewSessionByID(s.session.id)} }).err
 }
 
 func (s *storeSession) Renewed() (ago time.Duration, ok bool) { return 0, false }

@@ -20,92 +20,92 @@ const jsonString = `"(?:[^"\\]|\\.)*"`
 
 func (s *Scenario) storeCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
-		"switchover": func(a *arguments) { s.w.request(a.next(), a.last(), 0) },
-		"failover":   func(a *arguments) { s.w.request("", a.next(), 0) },
+		"switchover": func(a *arguments) { s.w.writeFailoverKey(a.next(), a.nextOrEmpty(), 0) },
+		"failover":   func(a *arguments) { s.w.writeFailoverKey("", a.next(), 0) },
 		"schedule": func(a *arguments) {
-			d := a.span()
-			s.w.request(a.next(), a.last(), d)
+			d := a.nextDuration()
+			s.w.writeFailoverKey(a.next(), a.nextOrEmpty(), d)
 		},
 		"pause": func(a *arguments) {
 			to := a.next()
-			want(to == "on" || to == "off")
-			s.w.set(map[string]any{"pause": to == "on"})
+			requireUsage(to == "on" || to == "off")
+			s.w.patchConfig(map[string]any{"pause": to == "on"})
 		},
-		"failsafe":        func(a *arguments) { s.w.set(map[string]any{"failsafe_mode": a.next()}) },
-		"set":             func(a *arguments) { s.w.set(a.settings()) },
-		"delete":          func(a *arguments) { s.w.operator(dcs.Delete(a.next())) },
-		"put":             func(a *arguments) { s.w.operator(dcs.Put(a.next(), []byte(strings.Join(a.all(), " ")))) },
-		"back-up-lease":   func(*arguments) { s.w.backup = s.w.store.item(lease.KeyLease).Value },
+		"failsafe":        func(a *arguments) { s.w.patchConfig(map[string]any{"failsafe_mode": a.next()}) },
+		"set":             func(a *arguments) { s.w.patchConfig(a.restAsSettings()) },
+		"delete":          func(a *arguments) { s.w.applyOperatorWrite(dcs.Delete(a.next())) },
+		"put":             func(a *arguments) { s.w.applyOperatorWrite(dcs.Put(a.next(), []byte(strings.Join(a.takeRest(), " ")))) },
+		"back-up-lease":   func(*arguments) { s.w.leaseBackup = s.w.store.item(lease.KeyLease).Value },
 		"restore-lease":   func(*arguments) { s.w.restoreLease() },
 		"back-up-dcs":     func(*arguments) { s.w.backUpDCS() },
 		"restore-dcs":     func(*arguments) { s.w.restoreDCS(s.w.dcsBackup) },
 		"empty-dcs":       func(*arguments) { s.w.restoreDCS(nil) },
-		"standby-cluster": standbyCluster,
-		"expire-session":  each((*Node).EndSession),
+		"standby-cluster": standbyClusterCommand,
+		"expire-session":  nodesCommand((*Node).EndSession),
 		"show-dcs":        s.showStore,
 		"status": func(*arguments) {
-			s.lines = append(s.lines, strings.Split(strings.TrimRight(s.w.Status(), "\n"), "\n")...)
+			s.outputLines = append(s.outputLines, strings.Split(strings.TrimRight(s.w.Status(), "\n"), "\n")...)
 		},
 	}
 }
 
-// request writes the failover key as the REST API does. It is a switchover if leader is set, and a failover otherwise.
-func (w *World) request(leader, candidate string, in time.Duration) {
+// writeFailoverKey writes the failover key as the REST API does. It is a switchover if leader is set, and a failover otherwise.
+func (w *World) writeFailoverKey(leader, candidate string, in time.Duration) {
 	f := cluster.Failover{Leader: leader, Candidate: candidate}
 	if in > 0 {
 		f.ScheduledAt = wallClock(w.now + in)
 	}
-	w.operator(dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(f)))
+	w.applyOperatorWrite(dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(f)))
 }
 
-// operator modifies the DCS directly, as an operator would.
-func (w *World) operator(op dcs.Op) {
+// applyOperatorWrite modifies the DCS directly, as an operator would.
+func (w *World) applyOperatorWrite(op dcs.Op) {
 	if op.Key == lease.KeyLease {
-		w.oracle.deleted = true
+		w.oracle.leaseRecordTampered = true
 	}
 	_, _ = w.store.commit(nil, dcs.Txn{Then: []dcs.Op{op}})
 }
 
 // restoreLease restores the lease record from the backup. The leader key is not restored, because its session is gone.
 func (w *World) restoreLease() {
-	if w.backup != nil {
-		w.operator(dcs.Put(lease.KeyLease, w.backup))
-		w.operator(dcs.Delete(cluster.KeyLeader))
+	if w.leaseBackup != nil {
+		w.applyOperatorWrite(dcs.Put(lease.KeyLease, w.leaseBackup))
+		w.applyOperatorWrite(dcs.Delete(cluster.KeyLeader))
 	}
 }
 
 // EndSession expires the session of the node's agent early, as a faulty DCS would.
 func (n *Node) EndSession() {
 	if n.agent != nil {
-		n.w.store.end(n.agent.store.session)
+		n.w.store.expireSession(n.agent.store.sessionID)
 	}
 }
 
-// set changes the dynamic configuration, as PATCH /config does.
-func (w *World) set(settings map[string]any) {
+// patchConfig changes the dynamic configuration, as PATCH /config does.
+func (w *World) patchConfig(settings map[string]any) {
 	conf := map[string]any{}
 	if it := w.store.item(cluster.KeyConfig); it.Version != dcs.Absent {
 		if json.Unmarshal(it.Value, &conf) != nil || conf == nil { // treat an invalid value as absent
-			conf = w.rawConfig()
+			conf = w.bootstrapConfig()
 		}
 	}
 	maps.Copy(conf, settings)
-	w.operator(dcs.Put(cluster.KeyConfig, must(json.Marshal(conf))))
+	w.applyOperatorWrite(dcs.Put(cluster.KeyConfig, must(json.Marshal(conf))))
 }
 
-// rawConfig returns the configuration that a bootstrap writes.
-func (w *World) rawConfig() map[string]any {
+// bootstrapConfig returns the configuration that a bootstrap writes.
+func (w *World) bootstrapConfig() map[string]any {
 	conf := cluster.DefaultDynamic()
 	conf["failsafe_mode"] = false // scenarios enable it explicitly
-	if w.settings["synchronous_mode"] != nil {
+	if w.configOverrides["synchronous_mode"] != nil {
 		conf["early_failover"] = false // likewise
 	}
-	maps.Copy(conf, w.settings)
+	maps.Copy(conf, w.configOverrides)
 	return conf
 }
 
-// defaults returns the configuration that a node uses until it has read one.
-func (w *World) defaults() cluster.Dynamic { return cluster.ParseDynamic(w.rawConfig()) }
+// defaultConfig returns the configuration that a node uses until it has read one.
+func (w *World) defaultConfig() cluster.Dynamic { return cluster.ParseDynamic(w.bootstrapConfig()) }
 
 func (s *Scenario) showStore(*arguments) {
 	for _, it := range s.w.store.items {
@@ -156,30 +156,30 @@ func (n *Node) describe() string {
 		parts = append(parts, "stopping")
 	case n.Writable():
 		parts = append(parts, "primary")
-	case n.pg.state == pgRunning && n.pg.primary:
+	case n.pg.state == pgRunning && n.pg.isPrimary:
 		parts = append(parts, "primary (paused)")
 	case n.pg.state == pgRunning:
 		parts = append(parts, "replica")
 	default:
 		parts = append(parts, "down")
 	}
-	if left := len(n.orphans); left > 0 {
+	if left := len(n.orphanedBackends); left > 0 {
 		parts = append(parts, fmt.Sprintf("with %d orphaned backends", left))
 	}
-	if n.pg.state != pgStopped && n.pg.parent == nil && !n.isPatroni {
+	if n.pg.state != pgStopped && n.pg.parentGuard == nil && !n.isPatroni {
 		parts = append(parts, "started manually")
 	}
-	parts = append(parts, position(n.disk.tip))
+	parts = append(parts, formatPosition(n.disk.walTip))
 	switch {
 	case n.pg.streaming:
-		parts = append(parts, "<- "+n.pg.source.host)
-	case n.pg.state == pgRunning && !n.pg.primary:
+		parts = append(parts, "<- "+n.pg.streamSource.host)
+	case n.pg.state == pgRunning && !n.pg.isPrimary:
 		parts = append(parts, "not streaming")
 	}
-	if g := n.guard; g != nil && g.open() && !g.dead {
+	if g := n.guard; g != nil && g.hasOpenEpoch() && !g.dead {
 		parts = append(parts, fmt.Sprintf("epoch %d for %.1fs", g.epoch(), (g.deadline()-n.clock()).Seconds()))
 	}
-	if !n.Up() {
+	if !n.AgentRunning() {
 		parts = append(parts, "no agent")
 	}
 	if a := n.agent; a != nil && a.node != nil && a.node.Report().Task != "" {
@@ -190,7 +190,7 @@ func (n *Node) describe() string {
 
 // isActiveLeader reports whether the node's server accepts writes, or is the standby leader of a standby cluster.
 func (n *Node) isActiveLeader() bool {
-	return !n.remote && (n.Writable() || n.pg.streaming && n.pg.source.remote)
+	return !n.isRemote && (n.Writable() || n.pg.streaming && n.pg.streamSource.isRemote)
 }
 
 // Healthy reports whether there is exactly one primary, the DCS names it, and every other member with a live agent
@@ -209,8 +209,8 @@ func (w *World) Healthy() bool {
 		return false
 	}
 	for _, n := range w.nodes {
-		if n != primary && n.Up() && !(n.pg.state == pgRunning && n.pg.streaming && n.pg.source == primary &&
-			primary.disk.tip.contains(n.disk.tip) && !n.disk.mixedUnsupervised) {
+		if n != primary && n.AgentRunning() && !(n.pg.state == pgRunning && n.pg.streaming && n.pg.streamSource == primary &&
+			primary.disk.walTip.contains(n.disk.walTip) && !n.disk.hasUnsupervisedMixedWAL) {
 			return false
 		}
 	}

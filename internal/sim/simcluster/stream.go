@@ -5,125 +5,125 @@ import "time"
 // sendRemainingWAL sends the remaining WAL to every connected, live replica during a clean shutdown.
 func (w *World) sendRemainingWAL(up *Node) {
 	for _, n := range w.nodes {
-		if n.pg.streaming && n.pg.source == up && n.pg.state == pgRunning && n.pg.frozen <= w.now && n.receiverFrozenUntil <= w.now &&
-			w.link(n, up) {
-			n.disk.tip = up.disk.tip
-			w.feed(n)
+		if n.pg.streaming && n.pg.streamSource == up && n.pg.state == pgRunning && n.pg.frozenUntil <= w.now && n.receiverFrozenUntil <= w.now &&
+			w.canReach(n, up) {
+			n.disk.walTip = up.disk.walTip
+			w.sendNewWAL(n)
 		}
 	}
 }
 
-// connect makes the WAL receiver try to stream from the server in primary_conninfo.
-func (n *Node) connect() {
+// connectWALReceiver makes the WAL receiver try to stream from the server in primary_conninfo.
+func (n *Node) connectWALReceiver() {
 	w := n.w
-	if n.pg.state != pgRunning || n.pg.asPrimary || n.pg.streaming || n.pg.upstream == "" {
+	if n.pg.state != pgRunning || n.pg.launchedAsPrimary || n.pg.streaming || n.pg.upstream == "" {
 		return
 	}
 	up := w.nodeOf(n.pg.upstream)
-	if n.replayed() < n.disk.tip.lsn { // The startup process starts a receiver only when it needs more WAL.
-		n.retry()
+	if n.replayLSN() < n.disk.walTip.lsn { // The startup process starts a receiver only when it needs more WAL.
+		n.scheduleReconnect()
 		return
 	}
-	if up == nil || up == n || !up.accepts() || n.pg.postmaster.isFrozen() || !w.link(n, up) {
-		n.retry()
+	if up == nil || up == n || !up.acceptsConnections() || n.pg.postmaster.isFrozen() || !w.canReach(n, up) {
+		n.scheduleReconnect()
 		return
 	}
-	if up.disk.tip.branch.sysid == n.disk.tip.branch.sysid && up.disk.tip.branch.tli >= n.disk.tip.branch.tli {
-		n.disk.newest = max(n.disk.newest, up.disk.tip.branch.tli) // history files are fetched first
+	if up.disk.walTip.branch.sysid == n.disk.walTip.branch.sysid && up.disk.walTip.branch.tli >= n.disk.walTip.branch.tli {
+		n.disk.newestTimeline = max(n.disk.newestTimeline, up.disk.walTip.branch.tli) // history files are fetched first
 	}
-	if !mayStream(n.disk.tip, up.disk.tip) {
-		n.retry()
+	if !mayStream(n.disk.walTip, up.disk.walTip) {
+		n.scheduleReconnect()
 		return
 	}
 	w.checkStream(n, up)
-	n.pg.streaming, n.pg.source = true, up
-	n.received(n.pg.generation, up, up.pg.generation)
+	n.pg.streaming, n.pg.streamSource = true, up
+	n.onWALReceived(n.pg.generation, up, up.pg.generation)
 }
 
 // walRetrieveRetry is PostgreSQL's wal_retrieve_retry_interval.
 const walRetrieveRetry = 5 * time.Second
 
-func (n *Node) retry() {
+func (n *Node) scheduleReconnect() {
 	gen := n.pg.generation
 	up := n.pg.upstream
-	n.w.after(walRetrieveRetry, func() {
+	n.w.scheduleAfter(walRetrieveRetry, func() {
 		if n.pg.generation == gen && n.pg.upstream == up {
-			n.connect()
+			n.connectWALReceiver()
 		}
 	})
 }
 
-// feed sends a server's new WAL to the replicas that stream from it.
-func (w *World) feed(up *Node) {
+// sendNewWAL sends a server's new WAL to the replicas that stream from it.
+func (w *World) sendNewWAL(up *Node) {
 	for _, n := range w.nodes {
-		if n.pg.streaming && n.pg.source == up && !n.pg.pending && n.disk.tip != up.disk.tip {
-			n.pg.pending = true
-			gen, upLife, tip := n.pg.generation, up.pg.generation, up.disk.tip
-			w.after(w.networkDelay()+n.walDelay, func() {
-				if n.pg.generation != gen || n.pg.source != up {
+		if n.pg.streaming && n.pg.streamSource == up && !n.pg.walInTransit && n.disk.walTip != up.disk.walTip {
+			n.pg.walInTransit = true
+			gen, upLife, tip := n.pg.generation, up.pg.generation, up.disk.walTip
+			w.scheduleAfter(w.networkDelay()+n.walDelay, func() {
+				if n.pg.generation != gen || n.pg.streamSource != up {
 					return
 				}
-				n.pg.pending = false
-				if n.pg.state != pgRunning && n.pg.state != pgStopping || !w.link(n, up) || n.pg.frozen > w.now ||
+				n.pg.walInTransit = false
+				if n.pg.state != pgRunning && n.pg.state != pgStopping || !w.canReach(n, up) || n.pg.frozenUntil > w.now ||
 					n.receiverFrozenUntil > w.now {
 					return
 				}
-				if tip.n > n.disk.tip.n {
-					n.disk.tip = tip
-					w.feed(n) // cascading replicas
-					if len(up.pg.waiting) > 0 {
-						w.after(w.networkDelay(), func() {
+				if tip.depth > n.disk.walTip.depth {
+					n.disk.walTip = tip
+					w.sendNewWAL(n) // cascading replicas
+					if len(up.pg.waitingCommits) > 0 {
+						w.scheduleAfter(w.networkDelay(), func() {
 							if up.pg.generation == upLife {
-								up.release()
+								up.ackReplicatedCommits()
 							}
 						})
 					}
 				}
-				n.received(gen, up, upLife)
+				n.onWALReceived(gen, up, upLife)
 			})
 		}
 	}
 }
 
-func (n *Node) received(gen int, up *Node, upLife int) {
-	if n.pg.generation == gen && n.pg.source == up && up.pg.generation == upLife {
-		n.w.feed(up)
+func (n *Node) onWALReceived(gen int, up *Node, upLife int) {
+	if n.pg.generation == gen && n.pg.streamSource == up && up.pg.generation == upLife {
+		n.w.sendNewWAL(up)
 	}
 }
 
-// serverDown closes the replication connections to a server.
-func (w *World) serverDown(up *Node) {
+// closeStreamsFrom closes the replication connections to a server.
+func (w *World) closeStreamsFrom(up *Node) {
 	for _, n := range w.nodes {
-		if n.pg.source == up {
-			n.disconnect()
+		if n.pg.streamSource == up {
+			n.disconnectWALReceiver()
 		}
 	}
 }
 
-func (n *Node) disconnect() {
-	n.pg.streaming, n.pg.source, n.pg.pending = false, nil, false
-	n.retry()
+func (n *Node) disconnectWALReceiver() {
+	n.pg.streaming, n.pg.streamSource, n.pg.walInTransit = false, nil, false
+	n.scheduleReconnect()
 }
 
 // FreezeReceiver suspends the WAL receiver for d. The server keeps running, and the connection stays open.
 func (n *Node) FreezeReceiver(d time.Duration) {
 	n.receiverFrozenUntil = n.w.now + d
-	n.w.after(d, func() {
+	n.w.scheduleAfter(d, func() {
 		if n.pg.streaming && n.receiverFrozenUntil <= n.w.now {
-			n.w.feed(n.pg.source)
+			n.w.sendNewWAL(n.pg.streamSource)
 		}
 	})
 }
 
-// follow changes the upstream of a running replica.
-func (n *Node) follow(upstream string) {
+// setUpstream changes the upstream of a running replica.
+func (n *Node) setUpstream(upstream string) {
 	if n.pg.upstream == upstream {
 		if !n.pg.streaming {
-			n.connect()
+			n.connectWALReceiver()
 		}
 		return
 	}
 	n.pg.upstream, n.disk.upstream = upstream, upstream
-	n.pg.streaming, n.pg.source, n.pg.pending = false, nil, false
-	n.connect()
+	n.pg.streaming, n.pg.streamSource, n.pg.walInTransit = false, nil, false
+	n.connectWALReceiver()
 }

@@ -17,9 +17,9 @@ type syncNames struct {
 	text string
 }
 
-// commit is a commit that is waiting for synchronous standbys.
-type commit struct {
-	record *record
+// waitingCommit is a commit that is waiting for synchronous standbys.
+type waitingCommit struct {
+	record *walRecord
 	epoch  uint64
 }
 
@@ -29,44 +29,44 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	c.a.checkYields("Controller.SetSyncStandbys")
 	n := c.n
 	acks, err := syncrep.ParseAcks(names)
-	if err != nil || n.disk.data == 0 {
+	if err != nil || n.disk.dataState == 0 {
 		return 0, postgres.ErrDataDir
 	}
 	n.disk.syncNames = syncNames{acks, names}
-	n.namesBeforeRollback = nil
+	n.syncNamesBeforeRollback = nil
 	gen := n.pg.generation
-	if err := c.span(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
+	if err := c.sleepRandom(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
 		return 0, err
 	}
 	if n.pg.state != pgRunning || n.pg.generation != gen {
 		return 0, nil
 	}
 	n.pg.syncNames = syncNames{acks, names}
-	n.release()
-	if !n.pg.primary {
+	n.ackReplicatedCommits()
+	if !n.pg.isPrimary {
 		return 0, nil
 	}
-	if err := c.span(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
+	if err := c.sleepRandom(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
 		return 0, err
 	}
-	if !n.pg.primary || n.pg.generation != gen {
+	if !n.pg.isPrimary || n.pg.generation != gen {
 		return 0, postgres.ErrNotRunning
 	}
-	n.disk.tip = n.disk.tip.append(8)
-	n.w.walAdvanced(n)
-	n.w.feed(n)
-	return n.disk.tip.lsn, nil
+	n.disk.walTip = n.disk.walTip.append(8)
+	n.w.onWALAdvanced(n)
+	n.w.sendNewWAL(n)
+	return n.disk.walTip.lsn, nil
 }
 
-// release acknowledges the commits that enough standbys have received.
-func (n *Node) release() {
-	if !n.pg.primary || n.pg.frozen > n.w.now {
+// ackReplicatedCommits acknowledges the commits that enough standbys have received.
+func (n *Node) ackReplicatedCommits() {
+	if !n.pg.isPrimary || n.pg.frozenUntil > n.w.now {
 		return
 	}
-	for len(n.pg.waiting) > 0 {
-		c, have := n.pg.waiting[0], 0
+	for len(n.pg.waitingCommits) > 0 {
+		c, have := n.pg.waitingCommits[0], 0
 		for _, o := range n.w.nodes {
-			if o.pg.streaming && o.pg.source == n && o.disk.tip.contains(c.record) && n.pg.acks.Members.Has(o.name) {
+			if o.pg.streaming && o.pg.streamSource == n && o.disk.walTip.contains(c.record) && n.pg.acks.Members.Has(o.name) {
 				have++
 			}
 		}
@@ -78,15 +78,15 @@ func (n *Node) release() {
 }
 
 func (n *Node) acknowledgeNext() {
-	c := n.pg.waiting[0]
-	n.pg.waiting = n.pg.waiting[1:]
-	n.w.acknowledged(n, c.epoch)
-	n.w.history.acknowledged(n, c.record)
+	c := n.pg.waitingCommits[0]
+	n.pg.waitingCommits = n.pg.waitingCommits[1:]
+	n.w.onWriteAcknowledged(n, c.epoch)
+	n.w.writeHistory.recordAck(n, c.record)
 	n.w.recordDurable(n, c.record)
 }
 
 func (n *Node) acknowledgeAll() {
-	for len(n.pg.waiting) > 0 {
+	for len(n.pg.waitingCommits) > 0 {
 		n.acknowledgeNext()
 	}
 }
@@ -94,8 +94,8 @@ func (n *Node) acknowledgeAll() {
 // admitClients lets clients connect. They see all data that existed when the server began to accept writes, including
 // unacknowledged commits.
 func (n *Node) admitClients() {
-	if r := n.pg.hidden; r != nil && n.pg.primary {
-		n.pg.hidden = nil
+	if r := n.pg.walTipBeforeAdmission; r != nil && n.pg.isPrimary {
+		n.pg.walTipBeforeAdmission = nil
 		if r.parent != nil && r.parent.branch != r.branch {
 			r = r.parent // the end-of-recovery record has no visible data
 		}
@@ -105,25 +105,25 @@ func (n *Node) admitClients() {
 
 // recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader. In a
 // standby cluster only the remote cluster's commits count.
-func (w *World) recordDurable(n *Node, r *record) {
+func (w *World) recordDurable(n *Node, r *walRecord) {
 	it := w.store.item(cluster.KeySync)
 	key := cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync
-	if old := w.oracle.durable; key.Leader != "" && w.standbySince == 0 && !n.remote && n.legitimate() && (old == nil || !old.contains(r)) {
-		w.oracle.durable = r
+	if old := w.oracle.lastDurableCommit; key.Leader != "" && w.standbyClusterSince == 0 && !n.isRemote && n.isEntitledToWrite() && (old == nil || !old.contains(r)) {
+		w.oracle.lastDurableCommit = r
 	}
 }
 
-// legitimate reports whether a server is entitled to accept writes. A Patroni member may continue briefly after losing
+// isEntitledToWrite reports whether a server is entitled to accept writes. A Patroni member may continue briefly after losing
 // its key, and the commits that it acknowledges then are lost (see docs/safety.md).
-func (n *Node) legitimate() bool {
+func (n *Node) isEntitledToWrite() bool {
 	se := n.w.store.sessions[n.w.store.item(lease.KeyLeader).Session]
 	return !n.isPatroni || se != nil && se.host == n
 }
 
 // checkDurability checks that a new primary has every commit that was acknowledged or visible to clients.
 func (w *World) checkDurability(n *Node) {
-	if r := w.oracle.durable; r != nil && !n.disk.tip.contains(r) {
-		w.violate("I5", "%s accepts writes at %s but lacks the commit at %s, which was acknowledged or read", n.host,
-			position(n.disk.tip), position(r))
+	if r := w.oracle.lastDurableCommit; r != nil && !n.disk.walTip.contains(r) {
+		w.reportViolation("I5", "%s accepts writes at %s but lacks the commit at %s, which was acknowledged or read", n.host,
+			formatPosition(n.disk.walTip), formatPosition(r))
 	}
 }

@@ -4,70 +4,70 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// record is one record of the model's write-ahead log. Records form a tree, and a server's WAL is the path from the
+// walRecord is one record of the model's write-ahead log. Records form a tree, and a server's WAL is the path from the
 // root to its tip. So copying WAL copies a pointer, and equal content means the same record.
-type record struct {
-	parent *record
-	branch *branch
+type walRecord struct {
+	parent *walRecord
+	branch *walBranch
 	lsn    wal.LSN // the end of the record
-	n      int     // distance from the root
+	depth  int     // distance from the root
 }
 
-// branch is a timeline as created by one promotion. Two branches may have the same timeline ID.
-type branch struct {
-	tli     wal.Timeline
-	start   wal.LSN
-	parent  *branch
-	sysid   string
-	patroni bool
-	history wal.History
+// walBranch is a timeline as created by one promotion. Two branches may have the same timeline ID.
+type walBranch struct {
+	tli              wal.Timeline
+	startLSN         wal.LSN
+	parent           *walBranch
+	sysid            string
+	createdByPatroni bool
+	history          wal.History
 }
 
 // firstLSN is where the WAL of a new cluster ends.
 const firstLSN wal.LSN = 0x3000000
 
-// newCluster returns the first record of a cluster that initdb made.
-func newCluster(sysid string) *record {
-	b := &branch{tli: 1, start: firstLSN, sysid: sysid, history: wal.History{Tip: 1}}
-	return &record{branch: b, lsn: firstLSN}
+// initialWALRecord returns the first record of a cluster that initdb made.
+func initialWALRecord(sysid string) *walRecord {
+	b := &walBranch{tli: 1, startLSN: firstLSN, sysid: sysid, history: wal.History{Tip: 1}}
+	return &walRecord{branch: b, lsn: firstLSN}
 }
 
-func (r *record) position() wal.Position { return wal.Position{Timeline: r.branch.tli, LSN: r.lsn} }
+func (r *walRecord) position() wal.Position { return wal.Position{Timeline: r.branch.tli, LSN: r.lsn} }
 
 // append returns the record that follows r on the same timeline.
-func (r *record) append(bytes wal.LSN) *record {
-	return &record{parent: r, branch: r.branch, lsn: r.lsn + bytes, n: r.n + 1}
+func (r *walRecord) append(bytes wal.LSN) *walRecord {
+	return &walRecord{parent: r, branch: r.branch, lsn: r.lsn + bytes, depth: r.depth + 1}
 }
 
 // fork returns the end-of-recovery record of a promotion at r.
-func (r *record) fork(tli wal.Timeline, patroni bool) *record {
+func (r *walRecord) fork(tli wal.Timeline, patroni bool) *walRecord {
 	old := r.branch.history
 	h := wal.History{Tip: tli, Switches: make([]wal.Switch, 0, len(old.Switches)+1)}
 	h.Switches = append(h.Switches, old.Switches...)
 	h.Switches = append(h.Switches, wal.Switch{Timeline: old.Tip, LSN: r.lsn, Reason: "no recovery target specified"})
-	b := &branch{tli: tli, start: r.lsn, parent: r.branch, sysid: r.branch.sysid, patroni: patroni, history: h}
-	return &record{parent: r, branch: b, lsn: r.lsn + endOfRecovery, n: r.n + 1}
+	b := &walBranch{tli: tli, startLSN: r.lsn, parent: r.branch, sysid: r.branch.sysid, createdByPatroni: patroni, history: h}
+	return &walRecord{parent: r, branch: b, lsn: r.lsn + endOfRecoverySize, depth: r.depth + 1}
 }
 
-const endOfRecovery wal.LSN = 0x60
+const endOfRecoverySize wal.LSN = 0x60
 
 // contains reports whether r's WAL contains x.
-func (r *record) contains(x *record) bool {
-	for r != nil && r.n > x.n {
+func (r *walRecord) contains(x *walRecord) bool {
+	for r != nil && r.depth > x.depth {
 		r = r.parent
 	}
 	return r == x
 }
 
-// common returns the last record that both contain, nil when there is none.
-func (r *record) common(x *record) *record {
+// commonAncestor returns the last record that both contain, nil when there is none.
+func (r *walRecord) commonAncestor(x *walRecord) *walRecord {
 	for r != x {
 		switch {
 		case r == nil || x == nil:
 			return nil
-		case r.n > x.n:
+		case r.depth > x.depth:
 			r = r.parent
-		case x.n > r.n:
+		case x.depth > r.depth:
 			x = x.parent
 		default:
 			r, x = r.parent, x.parent
@@ -78,7 +78,7 @@ func (r *record) common(x *record) *record {
 
 // mayStream is PostgreSQL's own check before streaming from a server whose WAL ends at up. It compares only timeline
 // IDs and LSNs, never content.
-func mayStream(local, up *record) bool {
+func mayStream(local, up *walRecord) bool {
 	if local.branch.sysid != up.branch.sysid {
 		return false
 	}
@@ -95,7 +95,7 @@ func mayStream(local, up *record) bool {
 
 // rewindTarget returns what pg_rewind concludes from the two histories. needed is false if it reports that no rewind is
 // required. safe reports, based on content, whether the result would match the source.
-func rewindTarget(local, source *record, localControl, sourceControl wal.Timeline) (needed, safe bool) {
+func rewindTarget(local, source *walRecord, localControl, sourceControl wal.Timeline) (needed, safe bool) {
 	if localControl == sourceControl {
 		return false, source.contains(local) || local.contains(source)
 	}
@@ -103,15 +103,15 @@ func rewindTarget(local, source *record, localControl, sourceControl wal.Timelin
 	if local.lsn <= fork { // pg_rewind sees a direct ancestor
 		return false, source.contains(local)
 	}
-	if c := local.common(source); c == nil || c.lsn < fork {
+	if c := local.commonAncestor(source); c == nil || c.lsn < fork {
 		return true, false
 	}
 	return true, true
 }
 
-// otherBranch returns the newest timeline ID that both histories have with the same parent, if it comes from different
+// conflictingTimeline returns the newest timeline ID that both histories have with the same parent, if it comes from different
 // promotions, and 0 otherwise.
-func otherBranch(local, remote *record) wal.Timeline {
+func conflictingTimeline(local, remote *walRecord) wal.Timeline {
 	if local == nil {
 		return 0
 	}
@@ -130,17 +130,17 @@ func otherBranch(local, remote *record) wal.Timeline {
 }
 
 // apparentFork returns where two histories diverge, judging only by timeline IDs and LSNs.
-func apparentFork(a, b *branch) wal.LSN {
+func apparentFork(a, b *walBranch) wal.LSN {
 	ha, hb := a.history, b.history
 	for i := 0; ; i++ {
-		ta, ea := entry(ha, i)
-		tb, eb := entry(hb, i)
+		ta, ea := historyEntry(ha, i)
+		tb, eb := historyEntry(hb, i)
 		if ta == 0 || tb == 0 || ta != tb {
 			if i == 0 {
 				return 0
 			}
-			_, pa := entry(ha, i-1)
-			_, pb := entry(hb, i-1)
+			_, pa := historyEntry(ha, i-1)
+			_, pb := historyEntry(hb, i-1)
 			return min(pa, pb)
 		}
 		if ea != eb {
@@ -149,8 +149,8 @@ func apparentFork(a, b *branch) wal.LSN {
 	}
 }
 
-// entry returns the i-th timeline of a history and its end. The current timeline has no end.
-func entry(h wal.History, i int) (wal.Timeline, wal.LSN) {
+// historyEntry returns the i-th timeline of a history and its end. The current timeline has no end.
+func historyEntry(h wal.History, i int) (wal.Timeline, wal.LSN) {
 	switch {
 	case i < len(h.Switches):
 		return h.Switches[i].Timeline, h.Switches[i].LSN

@@ -107,9 +107,9 @@ func (s situation) lose(t *testing.T, play *Scenario) {
 // forecastOf requests a forecast from one of the members, possibly one that is about to fail.
 func forecastOf(t *testing.T, w *World, lost []string) (f forecast.Forecast) {
 	t.Helper()
-	asked := w.nodes[slices.IndexFunc(w.nodes, func(n *Node) bool { return n.Up() && !n.isPatroni })]
+	asked := w.nodes[slices.IndexFunc(w.nodes, func(n *Node) bool { return n.AgentRunning() && !n.isPatroni })]
 	err, done := error(nil), false
-	asked.do(func(ctx context.Context, m *ha.Node) {
+	asked.runInAgent(func(ctx context.Context, m *ha.Node) {
 		f, err = m.WhatIf(ctx, lost...)
 		done = true
 	})
@@ -125,7 +125,7 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 	began, first, lastWrite := w.now, time.Duration(-1), time.Duration(0)
 	for w.now-began < within {
 		for _, n := range w.nodes {
-			if n.Writable() && len(n.pg.waiting) == 0 {
+			if n.Writable() && len(n.pg.waitingCommits) == 0 {
 				n.Write(100)
 			}
 		}
@@ -135,7 +135,7 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 			if n.isActiveLeader() {
 				leader = n.name
 			}
-			if n.Writable() && !n.remote && len(n.pg.waiting) == 0 {
+			if n.Writable() && !n.isRemote && len(n.pg.waitingCommits) == 0 {
 				lastWrite = w.now
 			}
 		}
@@ -244,7 +244,7 @@ func TestWhatIfAtRandom(t *testing.T) {
 		s := atRandom(seed)
 		play := s.begin(t)
 		w, lost := play.World(), strings.Fields(s.lost)
-		if slices.ContainsFunc(lost, func(name string) bool { return name != forecast.LostDCS && !w.Node(name).Up() }) {
+		if slices.ContainsFunc(lost, func(name string) bool { return name != forecast.LostDCS && !w.Node(name).AgentRunning() }) {
 			continue // it is already down
 		}
 		f := forecastOf(t, w, lost)

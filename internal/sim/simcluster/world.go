@@ -64,30 +64,30 @@ type Net struct {
 // jumps from event to event. The same Options and calls always produce the same events. A World is not safe for
 // concurrent use.
 type World struct {
-	opt     Options
-	now     time.Duration
-	seq     uint64
-	queue   queue
-	store   *store
-	decoder dcsstate.Decoder // shared, because all members read the same DCS
-	nodes   []*Node          // in creation order; a slice, for determinism
-	hash    uint64
-	events  uint64
+	opt        Options
+	now        time.Duration
+	seq        uint64
+	queue      eventQueue
+	store      *store
+	decoder    dcsstate.Decoder // shared, because all members read the same DCS
+	nodes      []*Node          // in creation order; a slice, for determinism
+	eventHash  uint64
+	eventCount uint64
 
-	violations   []Violation
-	oracle       oracle
-	history      writeHistory
-	sysids       uint64
-	wakesHeld    bool
-	mixed        bool            // a Patroni member was promoted
-	standbySince time.Duration   // when the cluster became a standby cluster, or 0
-	instant      int             // number of events at the current instant
-	settings     map[string]any  // overrides of the default dynamic configuration
-	records      [2]parsedRecord // cache of recently parsed records
-	zero         time.Duration   // the origin of printed times
-	lastOutput   time.Duration   // time of the last output
-	backup       []byte          // of the lease record
-	dcsBackup    []dcs.Item      // of all permanent keys
+	violations          []Violation
+	oracle              oracle
+	writeHistory        writeHistory
+	systemIDCount       uint64
+	haLoopsHeld         bool
+	patroniWasPromoted  bool            // a Patroni member was promoted
+	standbyClusterSince time.Duration   // when the cluster became a standby cluster, or 0
+	eventsThisInstant   int             // number of events at the current instant
+	configOverrides     map[string]any  // overrides of the default dynamic configuration
+	leaseRecordCache    [2]parsedRecord // cache of recently parsed records
+	outputTimeOrigin    time.Duration   // the origin of printed times
+	lastOutputAt        time.Duration   // time of the last output
+	leaseBackup         []byte          // of the lease record
+	dcsBackup           []dcs.Item      // of all permanent keys
 }
 
 type event struct {
@@ -95,7 +95,7 @@ type event struct {
 	seq uint64
 	do  func()
 	// live, if not nil, reports whether the event is still needed.
-	live func() bool
+	isStillNeeded func() bool
 }
 
 // NewWorld returns a world without nodes.
@@ -106,22 +106,22 @@ func NewWorld(opt Options) *World {
 	if opt.Net.Latency == 0 {
 		opt.Net.Latency = time.Millisecond
 	}
-	w := &World{opt: opt, hash: 14695981039346656037}
+	w := &World{opt: opt, eventHash: 14695981039346656037}
 	w.store = newStore(w)
-	w.oracle.released, w.oracle.revoked = map[uint64]string{}, map[uint64]bool{}
+	w.oracle.releasedNonceByEpoch, w.oracle.revokedEpochs = map[uint64]string{}, map[uint64]bool{}
 	return w
 }
 
-// record parses a lease record. It caches the last two, which the checks request repeatedly.
-func (w *World) record(value []byte) (lease.Record, error) {
-	for _, r := range w.records {
+// parseLeaseRecord parses a lease record. It caches the last two, which the checks request repeatedly.
+func (w *World) parseLeaseRecord(value []byte) (lease.Record, error) {
+	for _, r := range w.leaseRecordCache {
 		if r.value != nil && bytes.Equal(r.value, value) {
 			return r.rec, r.err
 		}
 	}
 	r := parsedRecord{value: value}
 	r.rec, r.err = lease.ParseRecord(value)
-	w.records = [...]parsedRecord{r, w.records[0]}
+	w.leaseRecordCache = [...]parsedRecord{r, w.leaseRecordCache[0]}
 	return r.rec, r.err
 }
 
@@ -135,10 +135,10 @@ type parsedRecord struct {
 func (w *World) Now() time.Duration { return w.now }
 
 // Hash returns a digest of all events so far.
-func (w *World) Hash() uint64 { return w.hash }
+func (w *World) Hash() uint64 { return w.eventHash }
 
-// at schedules do. Events at the same instant run in the order in which they were scheduled.
-func (w *World) at(t time.Duration, do func()) { w.schedule(event{at: t, do: do}) }
+// scheduleAt schedules do. Events at the same instant run in the order in which they were scheduled.
+func (w *World) scheduleAt(t time.Duration, do func()) { w.schedule(event{at: t, do: do}) }
 
 func (w *World) schedule(e event) {
 	w.seq++
@@ -146,22 +146,22 @@ func (w *World) schedule(e event) {
 	heap.Push(&w.queue, &e)
 }
 
-func (w *World) after(d time.Duration, do func()) { w.at(w.now+d, do) }
+func (w *World) scheduleAfter(d time.Duration, do func()) { w.scheduleAt(w.now+d, do) }
 
-// queue implements heap.Interface.
-type queue []*event
+// eventQueue implements heap.Interface.
+type eventQueue []*event
 
-func (q queue) Len() int { return len(q) }
+func (q eventQueue) Len() int { return len(q) }
 
-func (q queue) Less(i, j int) bool {
+func (q eventQueue) Less(i, j int) bool {
 	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].seq < q[j].seq
 }
 
-func (q queue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
+func (q eventQueue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 
-func (q *queue) Push(e any) { *q = append(*q, e.(*event)) }
+func (q *eventQueue) Push(e any) { *q = append(*q, e.(*event)) }
 
-func (q *queue) Pop() any {
+func (q *eventQueue) Pop() any {
 	last := len(*q) - 1
 	e := (*q)[last]
 	(*q)[last] = nil // allow garbage collection
@@ -177,7 +177,7 @@ func (w *World) Run(d time.Duration) { w.RunUntil(d, func() bool { return false 
 func (w *World) RunUntil(d time.Duration, done func() bool) bool {
 	end := w.now + d
 	for len(w.queue) > 0 && w.queue[0].at <= end {
-		w.step()
+		w.runNextEvent()
 		if done() {
 			return true
 		}
@@ -192,36 +192,36 @@ func (w *World) RunUntil(d time.Duration, done func() bool) bool {
 // maxEventsPerInstant is the number of events at one instant that counts as an endless loop.
 const maxEventsPerInstant = 20_000
 
-func (w *World) step() {
+func (w *World) runNextEvent() {
 	e := heap.Pop(&w.queue).(*event)
 	if w.now != e.at {
-		w.instant = 0
+		w.eventsThisInstant = 0
 	}
 	w.now = e.at
-	if e.live != nil && !e.live() {
+	if e.isStillNeeded != nil && !e.isStillNeeded() {
 		return
 	}
-	if w.instant++; w.instant == maxEventsPerInstant {
-		w.violate("HOT", "more than %d events at one instant", maxEventsPerInstant)
+	if w.eventsThisInstant++; w.eventsThisInstant == maxEventsPerInstant {
+		w.reportViolation("HOT", "more than %d events at one instant", maxEventsPerInstant)
 		w.queue = nil // stop the simulation
 		return
 	}
-	w.events++
-	w.mix(uint64(e.at))
-	w.mix(e.seq)
+	w.eventCount++
+	w.mixIntoHash(uint64(e.at))
+	w.mixIntoHash(e.seq)
 	e.do()
-	w.check()
+	w.checkInvariants()
 }
 
-func (w *World) mix(x uint64) { w.hash = (w.hash ^ x) * 1099511628211 }
+func (w *World) mixIntoHash(x uint64) { w.eventHash = (w.eventHash ^ x) * 1099511628211 }
 
 // logf logs an event at node n, or of the whole cluster if n is nil.
 func (w *World) logf(n *Node, format string, args ...any) {
-	w.mix(uint64(len(format)))
+	w.mixIntoHash(uint64(len(format)))
 	if n != nil {
-		w.mix(uint64(n.index))
+		w.mixIntoHash(uint64(n.index))
 	}
-	w.lastOutput = w.now
+	w.lastOutputAt = w.now
 	if w.opt.Out == nil {
 		return
 	}
@@ -229,11 +229,11 @@ func (w *World) logf(n *Node, format string, args ...any) {
 	if n != nil {
 		requester = n.host
 	}
-	w.opt.Out(fmt.Sprintf("%7.2fs %s %s", (w.now - w.zero).Seconds(), requester, fmt.Sprintf(format, args...)))
+	w.opt.Out(fmt.Sprintf("%7.2fs %s %s", (w.now - w.outputTimeOrigin).Seconds(), requester, fmt.Sprintf(format, args...)))
 }
 
-// span returns a random duration between lo and hi, or nominal without Options.Rand.
-func (w *World) span(lo, nominal, hi time.Duration) time.Duration {
+// randomDuration returns a random duration between lo and hi, or nominal without Options.Rand.
+func (w *World) randomDuration(lo, nominal, hi time.Duration) time.Duration {
 	if w.opt.Rand == nil {
 		return nominal
 	}
@@ -244,8 +244,8 @@ func (w *World) chance(p float64) bool {
 	return p > 0 && w.opt.Rand != nil && w.opt.Rand.Float64() < p
 }
 
-// storeChanged checks a DCS change against the invariants and notifies the watchers.
-func (w *World) storeChanged(by *Node, before []dcs.Item) {
+// onStoreChanged checks a DCS change against the invariants and notifies the watchers.
+func (w *World) onStoreChanged(by *Node, before []dcs.Item) {
 	w.checkStore(by, before)
 	for _, n := range w.nodes {
 		n.deliverWatch(before)
@@ -264,15 +264,15 @@ func (w *World) Node(host string) *Node {
 
 // Nodes returns the cluster's nodes in creation order, without those of a remote cluster.
 func (w *World) Nodes() []*Node {
-	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool { return n.remote })
+	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool { return n.isRemote })
 }
 
-// Events returns the number of events so far.
-func (w *World) Events() uint64 { return w.events }
+// EventCount returns the number of events so far.
+func (w *World) EventCount() uint64 { return w.eventCount }
 
-// Mixed reports whether recovery is not guaranteed, because a Patroni member has been promoted or only deadlocked
+// RecoveryDependsOnPatroni reports whether recovery is not guaranteed, because a Patroni member has been promoted or only deadlocked
 // Patroni members are left.
-func (w *World) Mixed() bool { return w.mixed || w.patroniDeadlocked() }
+func (w *World) RecoveryDependsOnPatroni() bool { return w.patroniWasPromoted || w.patroniDeadlocked() }
 
 // wallClock returns the wall clock time, which is the same on all nodes.
 func wallClock(t time.Duration) time.Time { return time.Unix(1_800_000_000, 0).UTC().Add(t) }
@@ -281,7 +281,7 @@ func wallClock(t time.Duration) time.Time { return time.Unix(1_800_000_000, 0).U
 func (w *World) Close() {
 	for _, n := range w.nodes {
 		if n.agent != nil {
-			n.agent.end()
+			n.agent.terminate()
 		}
 		n.endReleaser()
 	}

@@ -21,17 +21,17 @@ import (
 )
 
 const (
-	secret = "bm9ib2R5IGtub3dzIHRoaXMga2V5IGJ1dCB0ZXN0cy4="
-	// Key is the TSIG key that may update the zone, in the format of dns.Options.Key.
-	Key = "pgregent:" + secret
+	tsigSecret = "bm9ib2R5IGtub3dzIHRoaXMga2V5IGJ1dCB0ZXN0cy4="
+	// TSIGKey is the TSIG key that may update the zone, in the format of dns.Options.Key.
+	TSIGKey = "pgregent:" + tsigSecret
 
-	zone = `$TTL 300
+	zoneFile = `$TTL 300
 @ IN SOA ns admin 1 3600 600 86400 3600
 @ IN NS ns
 ns IN A 127.0.0.1
 mail.db IN MX 10 ns
 `
-	settings = `options {
+	configTemplate = `options {
 	directory "%[1]s"; managed-keys-directory "%[1]s"; pid-file none; session-keyfile none; lock-file none;
 	listen-on port %[2]s { 127.0.0.1; }; listen-on-v6 { none; };
 	recursion no; dnssec-validation no; notify no;
@@ -59,7 +59,7 @@ func Start(t testing.TB) *Server {
 	if os.Getenv("PGREGENT_NAMED") == "" {
 		missing = errors.New("BIND 9 is not installed: run make deps or set PGREGENT_NAMED")
 	}
-	process.Require(t, "bindserver", missing)
+	process.SkipIfUnavailable(t, "bindserver", missing)
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -67,15 +67,15 @@ func Start(t testing.TB) *Server {
 	s := &Server{Addr: free.Addr().String(), t: t, dir: t.TempDir()}
 	_ = free.Close()
 	_, port, _ := net.SplitHostPort(s.Addr)
-	for file, text := range map[string]string{"named.conf": fmt.Sprintf(settings, s.dir, port, secret),
-		"example.com": zone} {
+	for file, text := range map[string]string{"named.conf": fmt.Sprintf(configTemplate, s.dir, port, tsigSecret),
+		"example.com": zoneFile} {
 		if err := os.WriteFile(filepath.Join(s.dir, file), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	t.Cleanup(s.Kill)
 	s.Launch()
-	s.Await("ns.example.com", "A", "127.0.0.1", time.Minute)
+	s.AwaitRecords("ns.example.com", "A", "127.0.0.1", time.Minute)
 	return s
 }
 
@@ -109,8 +109,8 @@ func (s *Server) Kill() {
 	}
 }
 
-// Ask queries the server and returns the sorted records, such as "10.0.0.1" for the kind A, or "" if there are none.
-func (s *Server) Ask(name, kind string) string {
+// Query queries the server and returns the sorted records, such as "10.0.0.1" for the kind A, or "" if there are none.
+func (s *Server) Query(name, kind string) string {
 	r, err := dns.Exchange(new(dns.Msg).SetQuestion(dns.Fqdn(name), dns.StringToType[kind]), s.Addr)
 	if err != nil {
 		return ""
@@ -123,23 +123,23 @@ func (s *Server) Ask(name, kind string) string {
 	return strings.Join(all, ", ")
 }
 
-// Await waits until Ask returns want, and returns the elapsed time. It fails the test after timeout.
-func (s *Server) Await(name, kind, want string, timeout time.Duration) time.Duration {
+// AwaitRecords waits until Ask returns want, and returns the elapsed time. It fails the test after timeout.
+func (s *Server) AwaitRecords(name, kind, want string, timeout time.Duration) time.Duration {
 	s.t.Helper()
 	began := time.Now()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	for s.Ask(name, kind) != want {
+	for s.Query(name, kind) != want {
 		if time.Since(began) > timeout {
-			s.t.Fatalf("%s %s is %q after %v, want %q", name, kind, s.Ask(name, kind), timeout, want)
+			s.t.Fatalf("%s %s is %q after %v, want %q", name, kind, s.Query(name, kind), timeout, want)
 		}
 		<-tick.C
 	}
 	return time.Since(began)
 }
 
-// Change replaces the records of one name and type, as an administrator would. A record without data deletes them.
-func (s *Server) Change(record string) {
+// ReplaceRecords replaces the records of one name and type, as an administrator would. A record without data deletes them.
+func (s *Server) ReplaceRecords(record string) {
 	s.t.Helper()
 	rr, err := dns.NewRR(record)
 	if err != nil {
@@ -151,7 +151,7 @@ func (s *Server) Change(record string) {
 		m.Insert([]dns.RR{rr})
 	}
 	m.SetTsig("pgregent.", dns.HmacSHA256, 300, time.Now().Unix())
-	c := dns.Client{TsigSecret: map[string]string{"pgregent.": secret}}
+	c := dns.Client{TsigSecret: map[string]string{"pgregent.": tsigSecret}}
 	if r, _, err := c.Exchange(m, s.Addr); err != nil || r.Rcode != dns.RcodeSuccess {
 		s.t.Fatalf("%s: %v %v", record, err, r)
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// settings configures transaction pooling with two users: admin, and postgres with the same password as on the server.
-const settings = `[databases]
+// configTemplate configures transaction pooling with two users: admin, and postgres with the same password as on the server.
+const configTemplate = `[databases]
 * = host=%s port=%s
 [pgbouncer]
 listen_addr = 127.0.0.1
@@ -54,8 +54,8 @@ func New(t testing.TB) *Server {
 	return s
 }
 
-// Console returns the connection string of the admin console.
-func (s *Server) Console() string {
+// AdminDSN returns the connection string of the admin console.
+func (s *Server) AdminDSN() string {
 	return fmt.Sprintf("postgres://admin:console@127.0.0.1:%d/pgbouncer", s.Port)
 }
 
@@ -74,7 +74,7 @@ func (s *Server) Start(server string, more ...string) {
 	}
 	for file, text := range map[string]string{
 		"users": `"postgres" "super-secret"` + "\n" + `"admin" "console"` + "\n",
-		"ini":   fmt.Sprintf(settings, host, port, s.Port, strings.Join(more, "\n")),
+		"ini":   fmt.Sprintf(configTemplate, host, port, s.Port, strings.Join(more, "\n")),
 	} {
 		if err := os.WriteFile(filepath.Join(s.dir, file), []byte(text), 0o600); err != nil {
 			s.t.Fatal(err)

@@ -34,16 +34,16 @@ func New(t testing.TB) *Authority {
 	return a
 }
 
-// Server writes a certificate for 127.0.0.1, in the same files as Client.
-func (a *Authority) Server(name string) {
+// IssueServerCert writes a certificate for 127.0.0.1, in the same files as Client.
+func (a *Authority) IssueServerCert(name string) {
 	a.t.Helper()
 	a.sign(name, &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
 }
 
-// Client writes a client certificate with the given common name: name.crt holds the certificate, name.key the key, and
+// IssueClientCert writes a client certificate with the given common name: name.crt holds the certificate, name.key the key, and
 // name.pem both.
-func (a *Authority) Client(name string) {
+func (a *Authority) IssueClientCert(name string) {
 	a.t.Helper()
 	a.sign(name, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
 }

@@ -53,11 +53,11 @@ type Cluster struct {
 
 // Indexes into a member's addresses.
 const (
-	plain = iota // HTTP
-	secure
-	serf
-	rpc
-	ports
+	httpPortIndex = iota // HTTP
+	httpsPortIndex
+	serfPortIndex
+	rpcPortIndex
+	portCount
 )
 
 // Start starts the given number of servers and waits until they are healthy. If Consul is not installed (see Binary),
@@ -71,10 +71,10 @@ func Start(t testing.TB, servers int) *Cluster {
 func StartWith(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	binary, err := Binary()
-	process.Require(t, "consulserver", err)
+	process.SkipIfUnavailable(t, "consulserver", err)
 	o.Servers = max(o.Servers, 1)
 	c := &Cluster{options: o, binary: binary}
-	c.Cluster.Start(t, process.Kind{Name: "consulserver", Ports: ports, Command: c.command, Ready: healthy},
+	c.Cluster.Start(t, process.ServerSpec{Name: "consulserver", PortCount: portCount, Command: c.command, CheckReady: checkHealth},
 		o.Servers+o.Agents)
 	return c
 }
@@ -86,16 +86,16 @@ func (c *Cluster) servers() []*process.Member { return c.Members[:c.options.Serv
 func (c *Cluster) URLs() []string {
 	var urls []string
 	for _, m := range c.servers() {
-		urls = append(urls, "http://"+m.Addrs[plain])
+		urls = append(urls, "http://"+m.Addrs[httpPortIndex])
 	}
 	return urls
 }
 
 // Addr returns the host:port of a member's HTTP API.
-func (c *Cluster) Addr(i int) string { return c.Members[i].Addrs[plain] }
+func (c *Cluster) Addr(i int) string { return c.Members[i].Addrs[httpPortIndex] }
 
 // SecureAddr returns the host:port of a member's HTTPS API.
-func (c *Cluster) SecureAddr(i int) string { return c.Members[i].Addrs[secure] }
+func (c *Cluster) SecureAddr(i int) string { return c.Members[i].Addrs[httpsPortIndex] }
 
 // Leader waits until a majority of the servers agree on a leader, and returns its index. It fails the test after one
 // minute.
@@ -110,12 +110,12 @@ func (c *Cluster) Leader() int {
 		votes := map[string]int{}
 		for _, m := range c.servers() {
 			var leader string
-			if getJSON(ctx, "http://"+m.Addrs[plain]+"/v1/status/leader", &leader) == nil {
+			if getJSON(ctx, "http://"+m.Addrs[httpPortIndex]+"/v1/status/leader", &leader) == nil {
 				votes[leader]++
 			}
 		}
 		for i, m := range c.servers() {
-			if votes[m.Addrs[rpc]] > c.options.Servers/2 {
+			if votes[m.Addrs[rpcPortIndex]] > c.options.Servers/2 {
 				return i
 			}
 		}
@@ -147,18 +147,18 @@ func (c *Cluster) config(m *process.Member) map[string]any {
 	}
 	var join []string
 	for _, o := range c.servers() {
-		join = append(join, o.Addrs[serf])
+		join = append(join, o.Addrs[serfPortIndex])
 	}
 	server := slices.Contains(c.servers(), m)
 	https := -1
 	if c.options.HTTPS {
-		https = port(m.Addrs[secure])
+		https = port(m.Addrs[httpsPortIndex])
 	}
 	config := map[string]any{
 		"node_name": m.Name, "data_dir": filepath.Join(m.Dir, "data"), "server": server, "bind_addr": "127.0.0.1",
 		"client_addr": "127.0.0.1",
-		"ports": map[string]int{"http": port(m.Addrs[plain]), "https": https, "serf_lan": port(m.Addrs[serf]),
-			"server": port(m.Addrs[rpc]),
+		"ports": map[string]int{"http": port(m.Addrs[httpPortIndex]), "https": https, "serf_lan": port(m.Addrs[serfPortIndex]),
+			"server": port(m.Addrs[rpcPortIndex]),
 			"dns":    -1, "serf_wan": -1, "grpc": -1, "grpc_tls": -1},
 		"retry_join": join, "retry_interval": "1s", "performance": map[string]any{"raft_multiplier": 1},
 		"disable_update_check": true, "log_level": "WARN",
@@ -183,9 +183,9 @@ func (c *Cluster) command(m *process.Member) (program string, args []string, err
 	return c.binary, []string{"agent", "-config-file=" + file}, os.WriteFile(file, text, 0o600)
 }
 
-// healthy checks that a member serves a consistent read, which requires a leader.
-func healthy(ctx context.Context, m *process.Member) error {
-	err := getJSON(ctx, "http://"+m.Addrs[plain]+"/v1/kv/consulserver/healthy?consistent", nil)
+// checkHealth checks that a member serves a consistent read, which requires a leader.
+func checkHealth(ctx context.Context, m *process.Member) error {
+	err := getJSON(ctx, "http://"+m.Addrs[httpPortIndex]+"/v1/kv/consulserver/healthy?consistent", nil)
 	if errors.Is(err, errForbidden) { // with ACLs, only a leader returns this
 		return nil
 	}
@@ -214,5 +214,5 @@ func getJSON(ctx context.Context, url string, into any) error {
 // Binary returns the path of the consul executable: PGREGENT_CONSUL, the one that .ci/consul.sh cached, or consul in
 // PATH, in that order.
 func Binary() (string, error) {
-	return process.Program("consul", "PGREGENT_CONSUL", ".ci/consul.sh")
+	return process.FindExecutable("consul", "PGREGENT_CONSUL", ".ci/consul.sh")
 }

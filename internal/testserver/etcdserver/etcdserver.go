@@ -33,8 +33,8 @@ type Options struct {
 
 	// Host is the listen address; the default is 127.0.0.1. Enter, if not nil, is called on the thread that starts a
 	// member, and may change its network namespace.
-	Host  string
-	Enter func() error
+	Host           string
+	EnterNamespace func() error
 
 	// Args are added to the command line of every member, such as "--election-timeout=300" (with
 	// "--heartbeat-interval=50"), or "--auth-token-ttl=2".
@@ -50,10 +50,10 @@ type Cluster struct {
 
 // Indexes into a member's addresses.
 const (
-	client = iota
-	peer
-	metrics
-	ports
+	clientPortIndex = iota
+	peerPortIndex
+	metricsPortIndex
+	portCount
 )
 
 // Start starts a cluster with the given number of members and waits until it is healthy. If etcd is not installed (see
@@ -67,10 +67,10 @@ func Start(t testing.TB, members int) *Cluster {
 func StartWith(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	binary, err := Binary()
-	process.Require(t, "etcdserver", err)
+	process.SkipIfUnavailable(t, "etcdserver", err)
 	c := &Cluster{options: o, binary: binary}
-	c.Cluster.Start(t, process.Kind{Name: "etcdserver", Ports: ports, Command: c.command, Ready: healthy,
-		Host: o.Host, Enter: o.Enter},
+	c.Cluster.Start(t, process.ServerSpec{Name: "etcdserver", PortCount: portCount, Command: c.command, CheckReady: checkHealth,
+		Host: o.Host, EnterNamespace: o.EnterNamespace},
 		max(o.Members, 1))
 	return c
 }
@@ -79,16 +79,16 @@ func StartWith(t testing.TB, o Options) *Cluster {
 func (c *Cluster) URLs() []string {
 	urls := make([]string, len(c.Members))
 	for i, m := range c.Members {
-		urls[i] = c.scheme() + m.Addrs[client]
+		urls[i] = c.scheme() + m.Addrs[clientPortIndex]
 	}
 	return urls
 }
 
 // Addr returns the host:port at which a member serves clients.
-func (c *Cluster) Addr(i int) string { return c.Members[i].Addrs[client] }
+func (c *Cluster) Addr(i int) string { return c.Members[i].Addrs[clientPortIndex] }
 
 // MetricsURL returns the base URL of a member's metrics and health endpoints, which need no TLS or authentication.
-func (c *Cluster) MetricsURL(i int) string { return "http://" + c.Members[i].Addrs[metrics] }
+func (c *Cluster) MetricsURL(i int) string { return "http://" + c.Members[i].Addrs[metricsPortIndex] }
 
 // Wipe kills a member and deletes its data. A single-member cluster can then be restarted empty.
 func (c *Cluster) Wipe(i int) {
@@ -132,22 +132,22 @@ func (c *Cluster) scheme() string {
 func (c *Cluster) command(m *process.Member) (program string, args []string, err error) {
 	var initial []string
 	for _, o := range c.Members {
-		initial = append(initial, o.Name+"=http://"+o.Addrs[peer])
+		initial = append(initial, o.Name+"=http://"+o.Addrs[peerPortIndex])
 	}
 	return c.binary, append([]string{
 		"--name=" + m.Name, "--data-dir=" + filepath.Join(m.Dir, "data"),
-		"--listen-client-urls=" + c.scheme() + m.Addrs[client],
-		"--advertise-client-urls=" + c.scheme() + m.Addrs[client],
-		"--listen-peer-urls=http://" + m.Addrs[peer], "--initial-advertise-peer-urls=http://" + m.Addrs[peer],
-		"--listen-metrics-urls=http://" + m.Addrs[metrics],
+		"--listen-client-urls=" + c.scheme() + m.Addrs[clientPortIndex],
+		"--advertise-client-urls=" + c.scheme() + m.Addrs[clientPortIndex],
+		"--listen-peer-urls=http://" + m.Addrs[peerPortIndex], "--initial-advertise-peer-urls=http://" + m.Addrs[peerPortIndex],
+		"--listen-metrics-urls=http://" + m.Addrs[metricsPortIndex],
 		"--initial-cluster=" + strings.Join(initial, ","), "--initial-cluster-token=" + c.Members[0].Dir,
 		"--unsafe-no-fsync", "--log-level=warn", "--logger=zap",
 	}, c.options.Args...), nil
 }
 
-// healthy queries a member's health endpoint, which requires a leader.
-func healthy(ctx context.Context, m *process.Member) error {
-	url := "http://" + m.Addrs[metrics] + "/health"
+// checkHealth queries a member's health endpoint, which requires a leader.
+func checkHealth(ctx context.Context, m *process.Member) error {
+	url := "http://" + m.Addrs[metricsPortIndex] + "/health"
 	status, _, err := process.Get(ctx, url)
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("%s returned %d %s", url, status, http.StatusText(status))
@@ -158,5 +158,5 @@ func healthy(ctx context.Context, m *process.Member) error {
 // Binary returns the path of the etcd executable: PGREGENT_ETCD, the one that .ci/etcd.sh cached, or etcd in PATH, in
 // that order.
 func Binary() (string, error) {
-	return process.Program("etcd", "PGREGENT_ETCD", ".ci/etcd.sh")
+	return process.FindExecutable("etcd", "PGREGENT_ETCD", ".ci/etcd.sh")
 }

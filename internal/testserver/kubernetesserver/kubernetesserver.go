@@ -32,8 +32,8 @@ import (
 
 // The bearer tokens that the servers accept.
 const (
-	Admin  = "admin-of-the-test"  // has all permissions
-	Member = "member-of-the-test" // has the permissions granted by Namespace
+	AdminToken  = "admin-of-the-test"  // has all permissions
+	MemberToken = "member-of-the-test" // has the permissions granted by Namespace
 )
 
 // Cluster is a set of running API servers, identified by index. It also has the methods Kill, Freeze and Thaw.
@@ -50,10 +50,10 @@ type Cluster struct {
 func Start(t testing.TB, servers int) *Cluster {
 	t.Helper()
 	binary, err := Binary()
-	process.Require(t, "kubernetesserver", err)
+	process.SkipIfUnavailable(t, "kubernetesserver", err)
 	c := &Cluster{binary: binary, etcd: etcdserver.Start(t, 1), certs: certs.New(t)}
-	c.certs.Server("server")
-	c.certs.Client("accounts")
+	c.certs.IssueServerCert("server")
+	c.certs.IssueClientCert("accounts")
 	pool := x509.NewCertPool()
 	pem, err := os.ReadFile(c.CACert())
 	if err != nil || !pool.AppendCertsFromPEM(pem) {
@@ -61,7 +61,7 @@ func Start(t testing.TB, servers int) *Cluster {
 	}
 	c.client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}}}
-	c.Cluster.Start(t, process.Kind{Name: "kubernetesserver", Ports: 1, Command: c.command, Ready: c.ready}, servers)
+	c.Cluster.Start(t, process.ServerSpec{Name: "kubernetesserver", PortCount: 1, Command: c.command, CheckReady: c.checkReady}, servers)
 	return c
 }
 
@@ -99,36 +99,36 @@ func (c *Cluster) command(m *process.Member) (program string, args []string, err
 		"--service-account-key-file=" + c.certs.File("accounts.crt"),
 		"--service-cluster-ip-range=10.0.0.0/24", "--disable-admission-plugins=ServiceAccount",
 		"--authorization-mode=RBAC", "--token-auth-file=" + tokens, "--profiling=false",
-	}, os.WriteFile(tokens, []byte(Admin+",admin,1,system:masters\n"+Member+",member,2\n"), 0o600)
+	}, os.WriteFile(tokens, []byte(AdminToken+",admin,1,system:masters\n"+MemberToken+",member,2\n"), 0o600)
 }
 
-// ready queries a server's readiness endpoint.
-func (c *Cluster) ready(ctx context.Context, m *process.Member) error {
-	return c.ask(ctx, http.MethodGet, "https://"+m.Addrs[0]+"/readyz", nil, nil)
+// checkReady queries a server's readiness endpoint.
+func (c *Cluster) checkReady(ctx context.Context, m *process.Member) error {
+	return c.requestJSON(ctx, http.MethodGet, "https://"+m.Addrs[0]+"/readyz", nil, nil)
 }
 
-// Do sends a request as Admin to the first server, and fails the test on an error. path is relative to /api/v1/ unless
+// MustRequest sends a request as Admin to the first server, and fails the test on an error. path is relative to /api/v1/ unless
 // it begins with '/'. body is sent as JSON, and the response is decoded into into unless it is nil.
-func (c *Cluster) Do(method, path string, body, into any) {
+func (c *Cluster) MustRequest(method, path string, body, into any) {
 	c.T.Helper()
-	if err := c.Try(method, path, body, into); err != nil {
+	if err := c.Request(method, path, body, into); err != nil {
 		c.T.Fatal(err)
 	}
 }
 
-// Try is like Do but returns the error.
-func (c *Cluster) Try(method, path string, body, into any) error {
+// Request is like Do but returns the error.
+func (c *Cluster) Request(method, path string, body, into any) error {
 	if !strings.HasPrefix(path, "/") {
 		path = "/api/v1/" + path
 	}
 	ctx, cancel := context.WithTimeout(context.Background(),
 		process.ReadyTimeout) // the test's context is canceled before cleanup
 	defer cancel()
-	return c.ask(ctx, method, c.URLs()[0]+path, body, into)
+	return c.requestJSON(ctx, method, c.URLs()[0]+path, body, into)
 }
 
-// Text sends a GET request as Admin to a server and returns the response body.
-func (c *Cluster) Text(i int, path string) (string, error) {
+// GetText sends a GET request as Admin to a server and returns the response body.
+func (c *Cluster) GetText(i int, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(),
 		process.ReadyTimeout) // the test's context is canceled before cleanup
 	defer cancel()
@@ -136,7 +136,7 @@ func (c *Cluster) Text(i int, path string) (string, error) {
 	return string(response), err
 }
 
-func (c *Cluster) ask(ctx context.Context, method, url string, body, into any) error {
+func (c *Cluster) requestJSON(ctx context.Context, method, url string, body, into any) error {
 	response, err := c.send(ctx, method, url, body)
 	if err != nil || into == nil {
 		return err
@@ -153,7 +153,7 @@ func (c *Cluster) send(ctx context.Context, method, url string, body any) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	req.Header.Set("Authorization", "Bearer "+Admin)
+	req.Header.Set("Authorization", "Bearer "+AdminToken)
 	req.Header.Set("Content-Type", "application/json")
 	if method == http.MethodPatch {
 		req.Header.Set("Content-Type", "application/merge-patch+json")
@@ -170,23 +170,23 @@ func (c *Cluster) send(ctx context.Context, method, url string, body any) ([]byt
 	return response, err
 }
 
-// Namespace creates a namespace if necessary, and grants Member exactly the permissions that Patroni's documentation
+// CreateNamespace creates a namespace if necessary, and grants Member exactly the permissions that Patroni's documentation
 // gives its Pods.
-func (c *Cluster) Namespace(name string) {
+func (c *Cluster) CreateNamespace(name string) {
 	c.T.Helper()
 	meta := func(name string) map[string]any { return map[string]any{"name": name} }
-	if err := c.Try(http.MethodGet, "namespaces/"+name, nil, nil); err != nil {
-		c.Do(http.MethodPost, "namespaces", map[string]any{"metadata": meta(name)}, nil)
+	if err := c.Request(http.MethodGet, "namespaces/"+name, nil, nil); err != nil {
+		c.MustRequest(http.MethodPost, "namespaces", map[string]any{"metadata": meta(name)}, nil)
 	}
 	rule := func(verbs string, resources ...string) map[string]any {
 		return map[string]any{"apiGroups": []string{""}, "resources": resources, "verbs": strings.Fields(verbs)}
 	}
 	const rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/"
-	c.Do(http.MethodPost, rbac+name+"/roles", map[string]any{"metadata": meta("member"), "rules": []any{
+	c.MustRequest(http.MethodPost, rbac+name+"/roles", map[string]any{"metadata": meta("member"), "rules": []any{
 		rule("create get list patch update watch delete deletecollection", "configmaps", "endpoints"),
 		rule("get list patch update watch", "pods"), rule("create", "services"),
 	}}, nil)
-	c.Do(http.MethodPost, rbac+name+"/rolebindings", map[string]any{"metadata": meta("member"),
+	c.MustRequest(http.MethodPost, rbac+name+"/rolebindings", map[string]any{"metadata": meta("member"),
 		"subjects": []any{map[string]any{"kind": "User", "name": "member", "apiGroup": "rbac.authorization.k8s.io"}},
 		"roleRef":  map[string]any{"kind": "Role", "name": "member", "apiGroup": "rbac.authorization.k8s.io"}}, nil)
 }
@@ -194,5 +194,5 @@ func (c *Cluster) Namespace(name string) {
 // Binary returns the path of the API server: PGREGENT_KUBERNETES, the one that .ci/kubernetes.sh cached, or
 // kube-apiserver in PATH, in that order.
 func Binary() (string, error) {
-	return process.Program("kube-apiserver", "PGREGENT_KUBERNETES", ".ci/kubernetes.sh")
+	return process.FindExecutable("kube-apiserver", "PGREGENT_KUBERNETES", ".ci/kubernetes.sh")
 }

@@ -13,13 +13,13 @@ import (
 // ReadyTimeout is the timeout for servers to become ready after a start or restart.
 const ReadyTimeout = 60 * time.Second
 
-// Kind describes the servers of one DCS.
-type Kind struct {
+// ServerSpec describes the servers of one DCS.
+type ServerSpec struct {
 	// Name is the name of the calling package, for messages.
 	Name string
 
-	// Ports is the number of ports per server.
-	Ports int
+	// PortCount is the number of ports per server.
+	PortCount int
 
 	// Command returns a server's command line. It may write configuration files to m.Dir.
 	Command func(m *Member) (program string, args []string, err error)
@@ -27,11 +27,11 @@ type Kind struct {
 	// Host is the listen address; the default is 127.0.0.1.
 	Host string
 
-	// Enter is passed on as Member.Enter.
-	Enter func() error
+	// EnterNamespace is passed on as Member.Enter.
+	EnterNamespace func() error
 
-	// Ready returns nil once the server is ready.
-	Ready func(ctx context.Context, m *Member) error
+	// CheckReady returns nil once the server is ready.
+	CheckReady func(ctx context.Context, m *Member) error
 }
 
 // Cluster is a set of running servers. Its methods report failures with T.Errorf, so they may be called from any
@@ -39,30 +39,30 @@ type Kind struct {
 type Cluster struct {
 	T       testing.TB
 	Members []*Member
-	kind    Kind
+	spec    ServerSpec
 }
 
 // Start starts the given number of servers, waits until they are ready, and kills them when the test finishes.
-func (c *Cluster) Start(t testing.TB, k Kind, servers int) {
+func (c *Cluster) Start(t testing.TB, k ServerSpec, servers int) {
 	t.Helper()
-	c.T, c.kind = t, k
+	c.T, c.spec = t, k
 	Start(t, k.Name, func(dir string) error { return c.start(dir, servers) }, c.stop)
 }
 
 func (c *Cluster) start(dir string, servers int) error {
-	addrs, err := Ports(servers * c.kind.Ports)
+	addrs, err := FreeAddrs(servers * c.spec.PortCount)
 	if err != nil {
 		return err
 	}
-	if c.kind.Host != "" {
+	if c.spec.Host != "" {
 		for i, a := range addrs {
-			addrs[i] = strings.Replace(a, "127.0.0.1", c.kind.Host, 1)
+			addrs[i] = strings.Replace(a, "127.0.0.1", c.spec.Host, 1)
 		}
 	}
 	c.Members = nil
 	for i := range servers {
-		m := &Member{Name: fmt.Sprintf("m%d", i), Addrs: addrs[i*c.kind.Ports : (i+1)*c.kind.Ports],
-			Enter: c.kind.Enter}
+		m := &Member{Name: fmt.Sprintf("m%d", i), Addrs: addrs[i*c.spec.PortCount : (i+1)*c.spec.PortCount],
+			EnterNamespace: c.spec.EnterNamespace}
 		m.Dir = filepath.Join(dir, m.Name)
 		c.Members = append(c.Members, m)
 	}
@@ -72,7 +72,7 @@ func (c *Cluster) start(dir string, servers int) error {
 		}
 	}
 	for _, m := range c.Members {
-		if err := c.await(m); err != nil {
+		if err := c.awaitReady(m); err != nil {
 			return fmt.Errorf("%s: %w", m.Name, err)
 		}
 	}
@@ -83,15 +83,15 @@ func (c *Cluster) launch(m *Member) error {
 	if err := os.MkdirAll(m.Dir, 0o700); err != nil {
 		return err
 	}
-	program, args, err := c.kind.Command(m)
+	program, args, err := c.spec.Command(m)
 	if err != nil {
 		return err
 	}
 	return m.Launch(program, args)
 }
 
-func (c *Cluster) await(m *Member) error {
-	return m.Await(20*time.Millisecond, ReadyTimeout, func(ctx context.Context) error { return c.kind.Ready(ctx, m) })
+func (c *Cluster) awaitReady(m *Member) error {
+	return m.AwaitReady(20*time.Millisecond, ReadyTimeout, func(ctx context.Context) error { return c.spec.CheckReady(ctx, m) })
 }
 
 // stop kills every server.
@@ -99,7 +99,7 @@ func (c *Cluster) stop() {
 	for _, m := range c.Members {
 		m.Kill()
 		if c.T.Failed() {
-			c.T.Logf("%s: the last lines of %s:\n%s", c.kind.Name, m.Name, m.Tail(20))
+			c.T.Logf("%s: the last lines of %s:\n%s", c.spec.Name, m.Name, m.LogTail(20))
 		}
 	}
 }
@@ -109,25 +109,25 @@ func (c *Cluster) Kill(i int) { c.Members[i].Kill() }
 
 // Freeze sends SIGSTOP to a server and waits until all its threads have stopped. The kernel still accepts connections
 // and data for it, but it does not respond.
-func (c *Cluster) Freeze(i int) { c.check("freeze", i, c.Members[i].Freeze()) }
+func (c *Cluster) Freeze(i int) { c.reportError("freeze", i, c.Members[i].Freeze()) }
 
 // Thaw resumes a frozen server.
-func (c *Cluster) Thaw(i int) { c.check("thaw", i, c.Members[i].Thaw()) }
+func (c *Cluster) Thaw(i int) { c.reportError("thaw", i, c.Members[i].Thaw()) }
 
 // RestartWithin stops a server with SIGTERM, or SIGKILL after timeout, and starts it again with the same data and
 // ports. It waits until the server is ready, which requires a quorum.
 func (c *Cluster) RestartWithin(timeout time.Duration, i int) {
 	m := c.Members[i]
-	c.check("restart", i, m.Restart(timeout, func() error {
+	c.reportError("restart", i, m.Restart(timeout, func() error {
 		if err := c.launch(m); err != nil {
 			return err
 		}
-		return c.await(m)
+		return c.awaitReady(m)
 	}))
 }
 
-func (c *Cluster) check(what string, i int, err error) {
+func (c *Cluster) reportError(what string, i int, err error) {
 	if err != nil {
-		c.T.Errorf("%s: %s %s: %v", c.kind.Name, what, c.Members[i].Name, err)
+		c.T.Errorf("%s: %s %s: %v", c.spec.Name, what, c.Members[i].Name, err)
 	}
 }

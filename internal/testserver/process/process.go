@@ -32,20 +32,20 @@ type Member struct {
 
 	// Enter, if not nil, is called on the thread that starts the server. It may change thread state such as the network
 	// namespace; the thread is not reused.
-	Enter func() error
+	EnterNamespace func() error
 
-	mu  sync.Mutex          // held while signaling the process and throughout a restart
-	run atomic.Pointer[run] // nil if not running; not guarded by mu, because a restart awaits the new run
+	mu       sync.Mutex               // held while signaling the process and throughout a restart
+	instance atomic.Pointer[instance] // nil if not running; not guarded by mu, because a restart awaits the new run
 }
 
 // Launch starts a program with its output appended to the member's log. The previous process must have exited; see Kill
 // and Restart.
 func (m *Member) Launch(program string, args []string) error {
-	r, err := launch(program, args, m.logFile(), m.Enter)
+	r, err := launch(program, args, m.logFile(), m.EnterNamespace)
 	if err != nil {
 		return err
 	}
-	m.run.Store(r)
+	m.instance.Store(r)
 	return nil
 }
 
@@ -53,8 +53,8 @@ func (m *Member) Launch(program string, args []string) error {
 func (m *Member) Kill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.run.Load().kill()
-	m.run.Store(nil)
+	m.instance.Load().kill()
+	m.instance.Store(nil)
 }
 
 // Freeze sends SIGSTOP to the server and waits until all its threads have stopped. The kernel still accepts connections
@@ -62,18 +62,18 @@ func (m *Member) Kill() {
 func (m *Member) Freeze() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	r := m.run.Load()
+	r := m.instance.Load()
 	if err := r.signal(osproc.SIGSTOP); err != nil {
 		return err
 	}
-	return r.stopped(5 * time.Second)
+	return r.awaitStopped(5 * time.Second)
 }
 
 // Thaw resumes a frozen server.
 func (m *Member) Thaw() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.run.Load().signal(osproc.SIGCONT)
+	return m.instance.Load().signal(osproc.SIGCONT)
 }
 
 // Restart stops the server with SIGTERM, or SIGKILL after timeout, and calls start, which must Launch it and may Await
@@ -81,15 +81,15 @@ func (m *Member) Thaw() error {
 func (m *Member) Restart(timeout time.Duration, start func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.run.Load().terminate(timeout)
-	m.run.Store(nil)
+	m.instance.Load().terminate(timeout)
+	m.instance.Store(nil)
 	return start()
 }
 
-// Await polls ready at the given interval until it returns nil, the server exits or timeout passes. The error includes
+// AwaitReady polls ready at the given interval until it returns nil, the server exits or timeout passes. The error includes
 // the end of the log. The context passed to ready expires with timeout.
-func (m *Member) Await(interval, timeout time.Duration, ready func(context.Context) error) error {
-	r := m.run.Load()
+func (m *Member) AwaitReady(interval, timeout time.Duration, ready func(context.Context) error) error {
+	r := m.instance.Load()
 	if r == nil {
 		return errNotRunning
 	}
@@ -104,17 +104,17 @@ func (m *Member) Await(interval, timeout time.Duration, ready func(context.Conte
 			return nil
 		}
 		select {
-		case <-r.gone:
-			return fmt.Errorf("the process exited (%w):\n%s", r.err, m.Tail(20))
+		case <-r.exited:
+			return fmt.Errorf("the process exited (%w):\n%s", r.exitErr, m.LogTail(20))
 		case <-ctx.Done():
-			return fmt.Errorf("not healthy within %v (%w):\n%s", timeout, err, m.Tail(20))
+			return fmt.Errorf("not healthy within %v (%w):\n%s", timeout, err, m.LogTail(20))
 		case <-tick.C:
 		}
 	}
 }
 
-// Tail returns the last lines of the server's log.
-func (m *Member) Tail(lines int) string {
+// LogTail returns the last lines of the server's log.
+func (m *Member) LogTail(lines int) string {
 	data, err := os.ReadFile(m.logFile())
 	if err != nil {
 		return err.Error()
@@ -127,17 +127,17 @@ func (m *Member) logFile() string { return filepath.Join(m.Dir, "log") }
 
 var errNotRunning = errors.New("the process is not running")
 
-// run is one process of a server. A nil run is not running.
-type run struct {
-	os   *os.Process
-	gone chan struct{} // closed when the process has been reaped
-	err  error         // exit status; valid once gone is closed
+// instance is one process of a server. A nil run is not running.
+type instance struct {
+	process *os.Process
+	exited  chan struct{} // closed when the process has been reaped
+	exitErr error         // exit status; valid once gone is closed
 }
 
 // launch starts a program that writes to logFile. A parent-death signal kills it if the test binary dies, which skips
 // cleanup functions on a timeout. That signal is tied to the starting thread, so the thread stays locked until the
 // program exits.
-func launch(program string, args []string, logFile string, enter func() error) (*run, error) {
+func launch(program string, args []string, logFile string, enter func() error) (*instance, error) {
 	log, err := os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
@@ -145,7 +145,7 @@ func launch(program string, args []string, logFile string, enter func() error) (
 	cmd := exec.Command(program, args...) // stopped by the methods below, or when the test exits
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = osproc.Attr{DieWithParent: true, NewGroup: true}.SysProcAttr()
-	r := &run{gone: make(chan struct{})}
+	r := &instance{exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread()
@@ -159,15 +159,15 @@ func launch(program string, args []string, logFile string, enter func() error) (
 			err = cmd.Start()
 		}
 		_ = log.Close()
-		r.os = cmd.Process
+		r.process = cmd.Process
 		started <- err
 		if err != nil {
 			return
 		}
-		if r.err = cmd.Wait(); r.err == nil {
-			r.err = errors.New("exit status 0")
+		if r.exitErr = cmd.Wait(); r.exitErr == nil {
+			r.exitErr = errors.New("exit status 0")
 		}
-		close(r.gone)
+		close(r.exited)
 	}()
 	if err := <-started; err != nil {
 		return nil, fmt.Errorf("start %s: %w", program, err)
@@ -175,39 +175,39 @@ func launch(program string, args []string, logFile string, enter func() error) (
 	return r, nil
 }
 
-func (r *run) signal(sig os.Signal) error {
+func (r *instance) signal(sig os.Signal) error {
 	if r == nil {
 		return errNotRunning
 	}
-	return r.os.Signal(sig)
+	return r.process.Signal(sig)
 }
 
 // kill kills the process and waits for it to exit.
-func (r *run) kill() {
+func (r *instance) kill() {
 	if r == nil {
 		return
 	}
-	_ = r.os.Kill() // it may have exited already
-	<-r.gone
+	_ = r.process.Kill() // it may have exited already
+	<-r.exited
 }
 
 // terminate sends SIGTERM, and kills the process if it has not exited within timeout.
-func (r *run) terminate(timeout time.Duration) {
+func (r *instance) terminate(timeout time.Duration) {
 	if r == nil {
 		return
 	}
 	if timeout > 0 {
-		_ = r.os.Signal(syscall.SIGTERM)
+		_ = r.process.Signal(syscall.SIGTERM)
 		select {
-		case <-r.gone:
+		case <-r.exited:
 		case <-time.After(timeout):
 		}
 	}
 	r.kill()
 }
 
-// stopped waits until every thread has stopped. Threads stop one by one, and the last may still respond to a request.
-func (r *run) stopped(timeout time.Duration) error {
+// awaitStopped waits until every thread has stopped. Threads stop one by one, and the last may still respond to a request.
+func (r *instance) awaitStopped(timeout time.Duration) error {
 	for end := time.Now().Add(timeout); ; <-time.After(time.Millisecond) {
 		running, err := r.runningThreads()
 		if err != nil || running == 0 {
@@ -220,8 +220,8 @@ func (r *run) stopped(timeout time.Duration) error {
 }
 
 // runningThreads counts the threads that are not stopped.
-func (r *run) runningThreads() (n int, err error) {
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", r.os.Pid))
+func (r *instance) runningThreads() (n int, err error) {
+	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", r.process.Pid))
 	if err != nil {
 		return 0, err
 	}

@@ -46,7 +46,7 @@ func TestRequire(t *testing.T) {
 		want    string
 	}{{"", nil, ""}, {"1", nil, ""}, {"", errors.New("missing"), "skipped"}, {"1", errors.New("missing"), "failed"}} {
 		t.Setenv("PGREGENT_REQUIRE", c.require)
-		if got := outcome(t, func(t testing.TB) { process.Require(t, "x", c.err) }); got != c.want {
+		if got := outcome(t, func(t testing.TB) { process.SkipIfUnavailable(t, "x", c.err) }); got != c.want {
 			t.Errorf("PGREGENT_REQUIRE=%s, %v: %q, want %q", c.require, c.err, got, c.want)
 		}
 	}
@@ -84,7 +84,7 @@ func TestPorts(t *testing.T) {
 	const lowest = 32768 // default start of the ephemeral port range
 	given := map[string]bool{}
 	for range 20 {
-		addrs, err := process.Ports(20)
+		addrs, err := process.FreeAddrs(20)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -101,7 +101,7 @@ func TestPorts(t *testing.T) {
 // logContains returns a readiness check that waits for text to appear the given number of times.
 func logContains(m *process.Member, text string, times int) func(context.Context) error {
 	return func(context.Context) error {
-		if strings.Count(m.Tail(20), text) < times {
+		if strings.Count(m.LogTail(20), text) < times {
 			return errors.New("not yet")
 		}
 		return nil
@@ -111,14 +111,14 @@ func logContains(m *process.Member, text string, times int) func(context.Context
 func TestMember(t *testing.T) {
 	m := &process.Member{Dir: t.TempDir()}
 	t.Cleanup(m.Kill)
-	if m.Freeze() == nil || m.Thaw() == nil || m.Await(time.Millisecond, time.Second, logContains(m, "up", 1)) == nil {
+	if m.Freeze() == nil || m.Thaw() == nil || m.AwaitReady(time.Millisecond, time.Second, logContains(m, "up", 1)) == nil {
 		t.Error("Freeze, Thaw or Wait succeeded on a stopped member")
 	}
 	run := func(times int) error {
 		if err := m.Launch("/bin/sh", []string{"-c", "echo up $$; exec sleep 600"}); err != nil {
 			return err
 		}
-		return m.Await(time.Millisecond, 10*time.Second, logContains(m, "up", times))
+		return m.AwaitReady(time.Millisecond, 10*time.Second, logContains(m, "up", times))
 	}
 	if err := run(1); err != nil {
 		t.Fatal(err)
@@ -133,7 +133,7 @@ func TestMember(t *testing.T) {
 	if err := m.Restart(time.Hour, func() error { return run(3) }); err != nil {
 		t.Errorf("restart: %v", err)
 	}
-	pids := regexp.MustCompile(`up (\d+)`).FindAllStringSubmatch(m.Tail(20), -1)
+	pids := regexp.MustCompile(`up (\d+)`).FindAllStringSubmatch(m.LogTail(20), -1)
 	if len(pids) != 3 {
 		t.Fatalf("3 runs wrote %q", pids)
 	}
@@ -146,7 +146,7 @@ func TestMember(t *testing.T) {
 			t.Errorf("run %d of 3: %v, want only the last one", i+1, runs)
 		}
 	}
-	if err := m.Await(time.Millisecond, 20*time.Millisecond, logContains(m, "up", 4)); err == nil ||
+	if err := m.AwaitReady(time.Millisecond, 20*time.Millisecond, logContains(m, "up", 4)); err == nil ||
 		!strings.Contains(err.Error(), "not yet") {
 		t.Errorf("a member that is never ready: %v", err)
 	}
@@ -155,7 +155,7 @@ func TestMember(t *testing.T) {
 	if err := m.Launch("/bin/sh", []string{"-c", "echo the reason; exit 3"}); err != nil {
 		t.Fatal(err)
 	}
-	err := m.Await(time.Millisecond, 10*time.Second, func(context.Context) error { return errors.New("not yet") })
+	err := m.AwaitReady(time.Millisecond, 10*time.Second, func(context.Context) error { return errors.New("not yet") })
 	if err == nil || !strings.Contains(err.Error(), "exit status 3") || !strings.Contains(err.Error(), "the reason") {
 		t.Errorf("a member that exited: %v", err)
 	}

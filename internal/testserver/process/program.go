@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// Program returns the path of a server executable: the value of the environment variable, the one that script cached,
+// FindExecutable returns the path of a server executable: the value of the environment variable, the one that script cached,
 // or the one in PATH, in that order. The error explains how to provide it.
-func Program(name, variable, script string) (string, error) {
+func FindExecutable(name, variable, script string) (string, error) {
 	if named := os.Getenv(variable); named != "" {
 		if _, err := exec.LookPath(named); err != nil {
 			return "", fmt.Errorf("%s is %q, which is not executable: %w", variable, named, err)
 		}
 		return named, nil
 	}
-	if found := cached(name); found != "" {
+	if found := cachedExecutable(name); found != "" {
 		return found, nil
 	}
 	found, err := exec.LookPath(name)
@@ -28,8 +28,8 @@ func Program(name, variable, script string) (string, error) {
 	return found, nil
 }
 
-// cached returns the newest cached executable with this name, or "". It uses the same directory as .ci/env.
-func cached(name string) string {
+// cachedExecutable returns the newest cached executable with this name, or "". It uses the same directory as .ci/env.
+func cachedExecutable(name string) string {
 	cache := os.Getenv("PGREGENT_CACHE")
 	if cache == "" && os.Getuid() == 0 {
 		cache = "/var/cache/pgregent"

@@ -18,9 +18,9 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 )
 
-// Require skips the test if err, the reason why a server is unavailable, is not nil. If PGREGENT_REQUIRE is 1, as under
+// SkipIfUnavailable skips the test if err, the reason why a server is unavailable, is not nil. If PGREGENT_REQUIRE is 1, as under
 // "make test", it fails the test instead. name is the calling package.
-func Require(t testing.TB, name string, err error) {
+func SkipIfUnavailable(t testing.TB, name string, err error) {
 	t.Helper()
 	if !osproc.Supported {
 		err = osproc.ErrUnsupported
@@ -54,13 +54,13 @@ func Start(t testing.TB, name string, start func(dir string) error, stop func())
 	}
 }
 
-// Ports returns n unused addresses on 127.0.0.1. The ports are below the ephemeral range
+// FreeAddrs returns n unused addresses on 127.0.0.1. The ports are below the ephemeral range
 // (net.ipv4.ip_local_port_range), where an outgoing connection could take them before a server starts or during its
 // restart. Each port is reserved for the life of this process by an abstract Unix socket.
 //
 // postgrestest.FreePort uses the same scheme and socket names. The code is duplicated because DCS packages must not
 // import PostgreSQL packages.
-func Ports(n int) ([]string, error) {
+func FreeAddrs(n int) ([]string, error) {
 	addrs := make([]string, n)
 	for i := range addrs {
 		var err error
@@ -82,7 +82,7 @@ func freeAddr() (string, error) {
 			last = err
 			continue
 		}
-		reservations.Store(port, claim) // keep a reference, or the finalizer would close the listener
+		portReservations.Store(port, claim) // keep a reference, or the finalizer would close the listener
 		addr := fmt.Sprintf("127.0.0.1:%d", port)
 		l, err := net.Listen("tcp", addr)
 		if err == nil {
@@ -94,8 +94,8 @@ func freeAddr() (string, error) {
 	return "", fmt.Errorf("no free port after 100 attempts: %w", last)
 }
 
-// reservations holds the sockets that reserve this process's ports.
-var reservations sync.Map
+// portReservations holds the sockets that reserve this process's ports.
+var portReservations sync.Map
 
 // Get sends a GET request with a timeout of 2 s and returns the status code and body.
 func Get(ctx context.Context, url string) (status int, body []byte, err error) {

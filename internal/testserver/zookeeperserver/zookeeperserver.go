@@ -47,18 +47,18 @@ type Options struct {
 // Ensemble is a set of running servers, identified by index. It also has the methods Kill, Freeze and Thaw.
 type Ensemble struct {
 	process.Cluster
-	options Options
-	java    string
-	jars    string
+	options   Options
+	javaPath  string
+	classpath string
 }
 
 // Indexes into a server's addresses.
 const (
-	client = iota
-	secure
-	peer
-	election
-	ports
+	clientPortIndex = iota
+	tlsPortIndex
+	peerPortIndex
+	electionPortIndex
+	portCount
 )
 
 // Start starts the given number of servers and waits until they serve requests. If ZooKeeper is not installed (see
@@ -76,23 +76,23 @@ func StartWith(t testing.TB, o Options) *Ensemble {
 	if err == nil {
 		java, err = exec.LookPath("java")
 	}
-	process.Require(t, "zookeeperserver", err)
+	process.SkipIfUnavailable(t, "zookeeperserver", err)
 	if o.Tick <= 0 {
 		o.Tick = 200 * time.Millisecond
 	}
-	e := &Ensemble{options: o, java: java, jars: jars}
-	e.Cluster.Start(t, process.Kind{Name: "zookeeperserver", Ports: ports, Command: e.command, Ready: serves},
+	e := &Ensemble{options: o, javaPath: java, classpath: jars}
+	e.Cluster.Start(t, process.ServerSpec{Name: "zookeeperserver", PortCount: portCount, Command: e.command, CheckReady: checkServing},
 		max(o.Servers, 1))
 	return e
 }
 
 // Addrs returns the host:port of all servers, running or not, by index.
-func (e *Ensemble) Addrs() []string { return e.list(client) }
+func (e *Ensemble) Addrs() []string { return e.addrsAt(clientPortIndex) }
 
 // SecureAddrs is like Addrs for the TLS ports.
-func (e *Ensemble) SecureAddrs() []string { return e.list(secure) }
+func (e *Ensemble) SecureAddrs() []string { return e.addrsAt(tlsPortIndex) }
 
-func (e *Ensemble) list(which int) []string {
+func (e *Ensemble) addrsAt(which int) []string {
 	all := make([]string, len(e.Members))
 	for i, m := range e.Members {
 		all[i] = m.Addrs[which]
@@ -118,25 +118,25 @@ func (e *Ensemble) Leader() int {
 // which requires a quorum.
 func (e *Ensemble) Restart(i int) { e.RestartWithin(0, i) }
 
-// prepare writes a server's configuration.
-func (e *Ensemble) prepare(m *process.Member) error {
+// writeConfig writes a server's configuration.
+func (e *Ensemble) writeConfig(m *process.Member) error {
 	data := filepath.Join(m.Dir, "data")
 	if err := os.MkdirAll(data, 0o700); err != nil {
 		return err
 	}
 	lines := []string{
 		fmt.Sprintf("tickTime=%d", e.options.Tick.Milliseconds()), "initLimit=20", "syncLimit=5",
-		"dataDir=" + data, "clientPortAddress=127.0.0.1", "clientPort=" + port(m.Addrs[client]),
+		"dataDir=" + data, "clientPortAddress=127.0.0.1", "clientPort=" + portOf(m.Addrs[clientPortIndex]),
 		"maxClientCnxns=0", "maxSessionTimeout=120000", "admin.enableServer=false",
 		"4lw.commands.whitelist=srvr,stat,mntr,ruok,cons,dump",
 	}
 	if e.options.TLS {
-		lines = append(lines, "secureClientPort="+port(m.Addrs[secure]),
+		lines = append(lines, "secureClientPort="+portOf(m.Addrs[tlsPortIndex]),
 			"serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory")
 	}
 	if len(e.Members) > 1 {
 		for i, o := range e.Members {
-			lines = append(lines, fmt.Sprintf("server.%d=%s:%s", i+1, o.Addrs[peer], port(o.Addrs[election])))
+			lines = append(lines, fmt.Sprintf("server.%d=%s:%s", i+1, o.Addrs[peerPortIndex], portOf(o.Addrs[electionPortIndex])))
 		}
 	}
 	lines = append(lines, e.options.Config...)
@@ -149,16 +149,16 @@ func (e *Ensemble) prepare(m *process.Member) error {
 
 // command returns the command line of a server.
 func (e *Ensemble) command(m *process.Member) (program string, args []string, err error) {
-	return e.java, []string{
+	return e.javaPath, []string{
 		// These options cut the startup time to about a second.
 		"-Xmx96m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData",
 		"-Dzookeeper.forceSync=no", "-Dzookeeper.cnxTimeout=1000", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-		"-cp", e.jars, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"),
-	}, e.prepare(m)
+		"-cp", e.classpath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"),
+	}, e.writeConfig(m)
 }
 
-// serves checks that a server serves requests, which requires a leader.
-func serves(_ context.Context, m *process.Member) error {
+// checkServing checks that a server serves requests, which requires a leader.
+func checkServing(_ context.Context, m *process.Member) error {
 	if modeOf(m) == "" {
 		return errors.New("the server is not serving requests")
 	}
@@ -167,7 +167,7 @@ func serves(_ context.Context, m *process.Member) error {
 
 // modeOf returns a server's mode (leader, follower or standalone), or "" if it is not serving.
 func modeOf(m *process.Member) string {
-	c, err := net.DialTimeout("tcp", m.Addrs[client], time.Second)
+	c, err := net.DialTimeout("tcp", m.Addrs[clientPortIndex], time.Second)
 	if err != nil {
 		return ""
 	}
@@ -203,7 +203,7 @@ func Classpath() (string, error) {
 	return strings.Join(jars, ":"), nil
 }
 
-func port(addr string) string {
+func portOf(addr string) string {
 	_, p, _ := net.SplitHostPort(addr) // it came from a listener
 	return p
 }

@@ -81,8 +81,8 @@ func newTestbed(t *testing.T, patroni bool, mode string) *testbed {
 		f.ttl = 20 * time.Second // Patroni's minimum
 		times = "\n    ttl: 20\n    loop_wait: 2\n    retry_timeout: 5"
 	}
-	f.c = rig.New(t, rig.Options{PG: cmp.Or(os.Getenv("PG"), "15"), Nodes: number(t, "MEMBERS", 3),
-		DCS: times + "\n    member_slots_ttl: 1min" + mode,
+	f.c = rig.New(t, rig.Options{PGVersion: cmp.Or(os.Getenv("PG"), "15"), Nodes: number(t, "MEMBERS", 3),
+		BootstrapDCS: times + "\n    member_slots_ttl: 1min" + mode,
 		// Short timeouts let the primary drop an unresponsive standby.
 		Parameters: []string{"wal_sender_timeout: 4s", "wal_receiver_timeout: 4s", "max_wal_size: 128MB",
 			"min_wal_size: 32MB", "log_line_prefix: '%m [%p] %u '"}})
@@ -109,7 +109,7 @@ func newTestbed(t *testing.T, patroni bool, mode string) *testbed {
 // program configures a node to run the daemon that DAEMON selects.
 func (f *testbed) program(n *rig.Node) {
 	if f.patroni {
-		n.RunPatroni()
+		n.UsePatroni()
 	}
 }
 
@@ -159,7 +159,7 @@ func (f *testbed) round(number int, rng *rand.Rand) {
 		if l := f.c.Leader(); l != nil {
 			leader = l
 		}
-		leader.Lose()
+		leader.KillMachine()
 		f.notes = append(f.notes, fmt.Sprintf("%s lost after %v", leader.Name, before.Round(time.Millisecond)))
 		lasts = max(lasts-before, rig.RandomDuration(rng, 0, f.ttl+f.ttl/2))
 	}
@@ -197,7 +197,7 @@ func (f *testbed) check(n *rig.Node, from int) {
 		}
 	}
 	for _, o := range f.c.Nodes {
-		f.t.Logf("%s is at port %d; its log:\n%s", o.Name, o.PGPort, o.Tail())
+		f.t.Logf("%s is at port %d; its log:\n%s", o.Name, o.PGPort, o.LogTail())
 	}
 }
 
@@ -223,7 +223,7 @@ func (f *testbed) awaitReplay() {
 	f.c.AwaitHealthy(time.Minute)
 	leader := f.c.AwaitLeader()
 	end := ask(f.t, leader, "select pg_current_wal_lsn()")
-	for _, n := range f.c.Others(leader) {
+	for _, n := range f.c.OtherNodes(leader) {
 		rig.Eventually(f.t, time.Minute, n.Name+" has replayed everything", func() bool {
 			return ask(f.t, n, "select pg_last_wal_replay_lsn() >= '"+end+"'") == "t"
 		})

@@ -24,20 +24,20 @@ type fault struct {
 // faults returns the faults to choose from.
 func faults() []fault {
 	return []fault{
-		{name: "machine lost", lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) { n.Lose() }},
+		{name: "machine lost", lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) { n.KillMachine() }},
 		{name: "two leaders lost", lasts: true, begin: (*testbed).loseTwo},
 		{name: "postmaster killed", begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
-			signal(syscall.SIGKILL, n.Postmaster())
+			signal(syscall.SIGKILL, n.PostmasterPID())
 		}},
 		{name: "agent killed", lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) { n.Kill() }},
 		{name: "agent frozen", lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
 			signal(syscall.SIGSTOP, n.Cmd.Process.Pid)
 		}},
 		{name: "guard killed", own: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
-			signal(syscall.SIGKILL, n.Guards()...)
+			signal(syscall.SIGKILL, n.GuardPIDs()...)
 		}},
 		{name: "guard frozen", own: true, lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
-			signal(syscall.SIGSTOP, n.Guards()...)
+			signal(syscall.SIGSTOP, n.GuardPIDs()...)
 		}},
 		{name: "DCS frozen", lasts: true, begin: func(f *testbed, _ *rig.Node, _ *rand.Rand) {
 			rig.FreezeAll(f.c.Store)
@@ -65,7 +65,7 @@ func (f *testbed) loseTwo(_ *rig.Node, rng *rand.Rand) {
 	if first == nil {
 		return
 	}
-	first.Lose()
+	first.KillMachine()
 	acked := f.load.count()
 	f.notes = append(f.notes, first.Name+" first")
 	if !rig.Await(3*f.ttl, func() bool { return f.load.count() > acked+sessions }) {
@@ -73,34 +73,34 @@ func (f *testbed) loseTwo(_ *rig.Node, rng *rand.Rand) {
 	}
 	rig.Sleep(f.t.Context(), rig.RandomDuration(rng, 0, time.Second)) // varies the timing of the fault
 	if next := f.c.Leader(); next != nil {
-		next.Lose()
+		next.KillMachine()
 		f.notes = append(f.notes, "then "+next.Name)
 	}
 }
 
 // cut interrupts replication to a standby by suspending its WAL receiver. The node still reaches the DCS and its peers.
 func (f *testbed) cut(n *rig.Node, rng *rand.Rand) {
-	if n.Primary() {
-		n = pick(rng, f.c.Others(n))
+	if n.IsPrimary() {
+		n = pick(rng, f.c.OtherNodes(n))
 	}
-	signal(syscall.SIGSTOP, n.Receiver())
+	signal(syscall.SIGSTOP, n.WALReceiverPID())
 }
 
 // exchange adds a member and permanently removes a replica.
 func (f *testbed) exchange(leader *rig.Node, rng *rand.Rand) {
 	f.added++
-	n := f.c.Add(fmt.Sprintf("pg%d", len(f.c.Nodes)+f.added))
+	n := f.c.NewNode(fmt.Sprintf("pg%d", len(f.c.Nodes)+f.added))
 	f.program(n)
 	f.c.Nodes = append(f.c.Nodes, n)
 	f.load.aim(f.c)
 	n.Start()
-	rig.Await(time.Minute, n.Streaming)
+	rig.Await(time.Minute, n.IsStreaming)
 	if l := f.c.Leader(); l != nil {
 		leader = l
 	}
-	gone := pick(rng, f.c.Others(leader))
-	gone.Lose()
-	_ = os.RemoveAll(gone.Data)
+	gone := pick(rng, f.c.OtherNodes(leader))
+	gone.KillMachine()
+	_ = os.RemoveAll(gone.DataDir)
 	f.c.Nodes = slices.DeleteFunc(f.c.Nodes, func(o *rig.Node) bool { return o == gone })
 	f.load.aim(f.c)
 }
@@ -131,7 +131,7 @@ func (f *testbed) change(_ *rig.Node, rng *rand.Rand) {
 func (f *testbed) heal() {
 	rig.ThawAll(f.c.Store)
 	for _, n := range f.c.Nodes {
-		signal(syscall.SIGCONT, n.Processes()...)
+		signal(syscall.SIGCONT, n.GuardAndServerPIDs()...)
 		if n.Running() {
 			signal(syscall.SIGCONT, n.Cmd.Process.Pid)
 		} else {

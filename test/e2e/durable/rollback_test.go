@@ -41,7 +41,7 @@ func (f *testbed) rollBack(round int, rng *rand.Rand) {
 	from := f.load.next()
 	n, name := f.c.AwaitLeader(), "primary"
 	if rng.IntN(3) == 0 {
-		n, name = pick(rng, f.c.Others(n)), "standby"
+		n, name = pick(rng, f.c.OtherNodes(n)), "standby"
 	}
 	snapshot := n.Snapshot()
 	// The snapshot suspends PostgreSQL, which can cost a standby its place in synchronous_standby_names.

@@ -53,11 +53,11 @@ type reading struct {
 
 func newReading(t *testing.T, major string) *reading {
 	f := &reading{t: t, native: major != "15"}
-	f.c = rig.New(t, rig.Options{PG: major, Nodes: 3, DCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3" +
+	f.c = rig.New(t, rig.Options{PGVersion: major, Nodes: 3, BootstrapDCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3" +
 		"\n    slots: {ledger: {type: logical, database: postgres, plugin: test_decoding}}",
 		Parameters: []string{"wal_receiver_status_interval: 1s"}}) // a slot copy is usable once the leader has received feedback
 	for _, n := range f.c.Nodes {
-		n.Replace("{max_connections: 50}", "{max_connections: 50, wal_level: logical}")
+		n.ReplaceInConfig("{max_connections: 50}", "{max_connections: 50, wal_level: logical}")
 	}
 	f.c.StartAll()
 	rig.Eventually(t, 30*time.Second, "there is a logical slot", func() bool { return f.ready(f.c.AwaitLeader()) })
@@ -117,9 +117,9 @@ func (f *reading) change(i int) {
 		old.Kill()
 	}
 	rig.Eventually(f.t, time.Minute, "another member is the leader", func() bool {
-		return slices.ContainsFunc(f.c.Others(old), (*rig.Node).Primary)
+		return slices.ContainsFunc(f.c.OtherNodes(old), (*rig.Node).IsPrimary)
 	})
-	outage := f.writers[0].Outage(began, time.Minute)
+	outage := f.writers[0].AwaitLongestOutage(began, time.Minute)
 	if !old.Running() {
 		old.Start()
 	}
@@ -141,12 +141,12 @@ func (f *reading) change(i int) {
 func (f *reading) loseStandby() {
 	f.t.Helper()
 	f.c.AwaitHealthy(time.Minute)
-	standbys := f.c.Others(f.c.AwaitLeader())
+	standbys := f.c.OtherNodes(f.c.AwaitLeader())
 	for i, what := range []string{"lost", "hangs"} {
 		if what == "lost" {
-			standbys[i].Lose()
+			standbys[i].KillMachine()
 		} else {
-			signal(syscall.SIGSTOP, standbys[i].Receiver())
+			signal(syscall.SIGSTOP, standbys[i].WALReceiverPID())
 		}
 		rig.Sleep(f.t.Context(), 100*time.Millisecond) // ignore data that was already in transit
 		end := f.end()
@@ -156,7 +156,7 @@ func (f *reading) loseStandby() {
 			standbys[i].Start()
 			f.c.AwaitHealthy(time.Minute)
 		} else {
-			signal(syscall.SIGCONT, standbys[i].Receiver())
+			signal(syscall.SIGCONT, standbys[i].WALReceiverPID())
 		}
 	}
 }
@@ -164,8 +164,8 @@ func (f *reading) loseStandby() {
 // loseLast kills the leader's machine so that its latest writes never reach the standbys.
 func (f *reading) loseLast(leader *rig.Node) {
 	var receivers []int
-	for _, n := range f.c.Others(leader) {
-		receivers = append(receivers, n.Receiver())
+	for _, n := range f.c.OtherNodes(leader) {
+		receivers = append(receivers, n.WALReceiverPID())
 	}
 	signal(syscall.SIGSTOP, receivers...)
 	rig.Sleep(f.t.Context(), 100*time.Millisecond) // the leader writes WAL that the standbys do not receive
@@ -174,7 +174,7 @@ func (f *reading) loseLast(leader *rig.Node) {
 		timeout = 300 * time.Millisecond
 	}
 	rig.Await(timeout, func() bool { return f.consumer.reached(end) })
-	leader.Lose()
+	leader.KillMachine()
 	signal(syscall.SIGTERM, receivers...) // also discard WAL in transit
 	signal(syscall.SIGCONT, receivers...)
 }

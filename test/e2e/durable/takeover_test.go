@@ -22,7 +22,7 @@ const unnoticed = 1500 * time.Millisecond
 // PROVE=full it then kills the leader once in each mix of the two daemons. No acknowledged or read row may be lost, the
 // sync key must always be valid for both daemons and safe, and only the switchovers may interrupt writes.
 func TestTakeOver(t *testing.T) {
-	rig.Patroni(t, "patroni")
+	rig.PatroniPath(t, "patroni")
 	full := os.Getenv("PROVE") == "full"
 	for _, mode := range []struct {
 		name, settings string
@@ -54,7 +54,7 @@ func TestTakeOver(t *testing.T) {
 func (f *testbed) handOver(patroni, all bool) {
 	f.t.Helper()
 	old := f.c.AwaitLeader()
-	for _, n := range f.c.Others(old) {
+	for _, n := range f.c.OtherNodes(old) {
 		f.swap(n, patroni)
 	}
 	if old.IsPatroni() != patroni {
@@ -73,9 +73,9 @@ func (f *testbed) swap(n *rig.Node, patroni bool) {
 	if n.IsPatroni() == patroni {
 		return
 	}
-	program := (*rig.Node).RunPgregent
+	program := (*rig.Node).UsePgregent
 	if patroni {
-		program = (*rig.Node).RunPatroni
+		program = (*rig.Node).UsePatroni
 	}
 	f.load.longestOutage()
 	began := time.Now()
@@ -101,14 +101,14 @@ func (f *testbed) moveOn(old *rig.Node) {
 		rig.Sleep(f.t.Context(), time.Until(f.swapped.Add(f.ttl+2*time.Second)))
 	}
 	voters := f.awaitVotes().Voters
-	next := f.c.Others(old)[0]
+	next := f.c.OtherNodes(old)[0]
 	if !voters.Has(next.Name) {
-		next = f.c.Others(old)[1]
+		next = f.c.OtherNodes(old)[1]
 	}
 	f.load.longestOutage()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, next.Name))
 	require.Equal(f.t, http.StatusOK, code, text)
-	rig.Eventually(f.t, time.Minute, "the former leader streams", old.Streaming)
+	rig.Eventually(f.t, time.Minute, "the former leader streams", old.IsStreaming)
 	f.awaitHealthy()
 	outage := f.load.longestOutage()
 	f.longest = max(f.longest, outage)
@@ -141,7 +141,7 @@ func (f *testbed) votes() syncrep.Votes {
 // loseLeaders kills the leader in each mix of the two daemons. It starts and ends with Patroni on all members.
 func (f *testbed) loseLeaders() {
 	f.t.Helper()
-	for _, n := range f.c.Others(f.c.AwaitLeader()) {
+	for _, n := range f.c.OtherNodes(f.c.AwaitLeader()) {
 		f.swap(n, false)
 	}
 	f.loseLeader() // Patroni leader, two pgregent replicas
@@ -149,7 +149,7 @@ func (f *testbed) loseLeaders() {
 	if l := f.c.AwaitLeader(); l.IsPatroni() {
 		f.moveOn(l)
 	}
-	for _, n := range f.c.Others(f.c.AwaitLeader()) {
+	for _, n := range f.c.OtherNodes(f.c.AwaitLeader()) {
 		f.swap(n, true)
 	}
 	f.loseLeader() // pgregent leader, two Patroni replicas
@@ -163,9 +163,9 @@ func (f *testbed) loseLeader() {
 	f.awaitVotes()
 	f.load.longestOutage()
 	old, from := f.c.AwaitLeader(), f.load.next()
-	old.Lose()
+	old.KillMachine()
 	votes, reached := f.votes(), map[string]int{}
-	for _, n := range f.c.Others(old) {
+	for _, n := range f.c.OtherNodes(old) {
 		// A WAL receiver writes everything that it has received before it notices the closed connection.
 		rig.Eventually(f.t, time.Minute, n.Name+" stops streaming from "+old.Name, func() bool {
 			return ask(f.t, n, "select count(*) from pg_stat_wal_receiver where status = 'streaming' and sender_port = "+

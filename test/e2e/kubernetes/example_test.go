@@ -51,12 +51,12 @@ func at(o any, path ...any) any {
 func TestExample(t *testing.T) {
 	bin := postgrestest.Binaries(t, "17")
 	api := kubernetesserver.Start(t, 1)
-	api.Do(http.MethodPost, "namespaces", object{"metadata": object{"name": "demo",
+	api.MustRequest(http.MethodPost, "namespaces", object{"metadata": object{"name": "demo",
 		"labels": object{"pod-security.kubernetes.io/enforce": "restricted"}}}, nil)
 	members := create(t, api)
 	spec := at(members, "spec", "template", "spec").(object)
 	spec["volumes"] = append(spec["volumes"].([]any), object{"name": "data", "emptyDir": object{}})
-	api.Do(http.MethodPost, "namespaces/demo/pods?fieldValidation=Strict", object{"spec": spec,
+	api.MustRequest(http.MethodPost, "namespaces/demo/pods?fieldValidation=Strict", object{"spec": spec,
 		"metadata": object{"name": "demo-0", "labels": at(members, "spec", "template", "metadata", "labels")}}, nil)
 
 	dir, rest := t.TempDir(), fmt.Sprintf("127.0.0.1:%d", postgrestest.FreePort(t))
@@ -68,7 +68,7 @@ func TestExample(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "1.yml"), settings, 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "2.yml"), []byte(ours), 0o600))
 	kubeconfig := writeKubeconfig(t, api)
-	daemon := exec.Command(rig.Program("pgregent"), "run", dir)
+	daemon := exec.Command(rig.ProgramPath("pgregent"), "run", dir)
 	daemon.Stdout, daemon.Stderr = &log, &log
 	daemon.Env = append(environment(at(spec, "containers", 0, "env").([]any)), "KUBECONFIG="+kubeconfig,
 		"PATH="+bin+":"+os.Getenv("PATH"), "PATRONI_POSTGRESQL_DATA_DIR="+filepath.Join(dir, "data"),
@@ -90,15 +90,15 @@ func TestExample(t *testing.T) {
 		_, _ = io.Copy(io.Discard, res.Body)
 		_ = res.Body.Close()
 		return res.StatusCode == http.StatusOK &&
-			api.Try(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &slice) == nil &&
+			api.Request(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &slice) == nil &&
 			strings.Contains(fmt.Sprint(slice["endpoints"]), podIP)
 	})
 	require.Equal(t, []any{podIP}, at(slice, "endpoints", 0, "addresses"))
 	rig.Eventually(t, time.Minute, "the Pod is labeled as primary", func() bool {
-		api.Do(http.MethodGet, "namespaces/demo/pods/demo-0", nil, &pod)
+		api.MustRequest(http.MethodGet, "namespaces/demo/pods/demo-0", nil, &pod)
 		return at(pod, "metadata", "labels", "role") == "primary"
 	})
-	list := exec.Command(rig.Program("pgregent"), "-c", example+"pgregent.yml", "list") // outside any Pod
+	list := exec.Command(rig.ProgramPath("pgregent"), "-c", example+"pgregent.yml", "list") // outside any Pod
 	list.Env = []string{"KUBECONFIG=" + kubeconfig, "PATRONI_KUBERNETES_NAMESPACE=demo"}
 	out, err := list.CombinedOutput()
 	require.NoError(t, err, string(out))
@@ -116,9 +116,9 @@ func deleteCluster(t *testing.T, api *kubernetesserver.Cluster) {
 	t.Helper()
 	for _, kind := range []string{"/api/v1/namespaces/demo/configmaps",
 		"/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices"} {
-		api.Do(http.MethodDelete, kind+"?labelSelector=cluster-name%3Ddemo", nil, nil)
+		api.MustRequest(http.MethodDelete, kind+"?labelSelector=cluster-name%3Ddemo", nil, nil)
 		var left object
-		api.Do(http.MethodGet, kind, nil, &left)
+		api.MustRequest(http.MethodGet, kind, nil, &left)
 		require.Empty(t, left["items"], kind)
 	}
 }
@@ -140,7 +140,7 @@ func create(t *testing.T, api *kubernetesserver.Cluster) (members object) {
 			if o["apiVersion"] == "v1" {
 				group = "/api/"
 			}
-			api.Do(http.MethodPost, fmt.Sprintf("%s%s/namespaces/demo/%ss?fieldValidation=Strict", group,
+			api.MustRequest(http.MethodPost, fmt.Sprintf("%s%s/namespaces/demo/%ss?fieldValidation=Strict", group,
 				o["apiVersion"], strings.ToLower(o["kind"].(string))), o, nil)
 			if o["kind"] == "StatefulSet" {
 				members = o
@@ -173,7 +173,7 @@ func environment(vars []any) (all []string) {
 func writeKubeconfig(t *testing.T, api *kubernetesserver.Cluster) string {
 	t.Helper()
 	var response object
-	api.Do(http.MethodPost, "namespaces/demo/serviceaccounts/demo/token", object{"spec": object{}}, &response)
+	api.MustRequest(http.MethodPost, "namespaces/demo/serviceaccounts/demo/token", object{"spec": object{}}, &response)
 	server := object{"server": api.URLs()[0], "certificate-authority": api.CACert()}
 	text, err := yaml.Marshal(object{
 		"users":           []any{object{"name": "demo", "user": object{"token": at(response, "status", "token")}}},

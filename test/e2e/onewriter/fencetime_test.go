@@ -111,15 +111,15 @@ func (f *testbed) measureFence(t *testing.T, harden, soften func(*testing.T, *ru
 	var left []int
 	empty := func() bool {
 		// Rescan only when a known process has exited. Scanning all processes every time would take CPU from the guard.
-		if emptied.IsZero() && (len(left) == 0 || !leader.Serves(left[0])) {
-			if left = leader.Servers(); len(left) == 0 {
+		if emptied.IsZero() && (len(left) == 0 || !leader.IsServerPID(left[0])) {
+			if left = leader.ServerPIDs(); len(left) == 0 {
 				emptied = time.Now()
 			}
 		}
 		return !emptied.IsZero()
 	}
 	if !rig.Await(failoverTimeout, func() bool { return (empty() || soften != nil) && r.failedOver() }) {
-		require.Failf(t, "the primary was not fenced", "another node is the leader: %v; remaining processes: %v", r.failedOver(), describe(leader.Servers()))
+		require.Failf(t, "the primary was not fenced", "another node is the leader: %v; remaining processes: %v", r.failedOver(), describe(leader.ServerPIDs()))
 	}
 	deadline := renewed().Add(leaseValidity)
 	m := fenceTime{}
@@ -212,7 +212,7 @@ func ownDisk(t *testing.T, o *rig.Options) {
 	require.NoError(t, err)
 	require.NoError(t, os.Chmod(dir, 0o700))
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	o.Dir = func(name string) string {
+	o.DataParentDir = func(name string) string {
 		if name == "pg1" {
 			return dir
 		}

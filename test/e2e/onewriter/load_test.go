@@ -129,7 +129,7 @@ type session struct {
 func (s *session) address() string {
 	host := "127.0.0.1"
 	if s.copier >= 0 {
-		host = s.node.C.Root
+		host = s.node.Cluster.RootDir
 	}
 	return dsn(host, s.node.PGPort)
 }

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) {
 	os.Exit(rig.WithPrograms(func() int {
-		remove, err := rig.BuildUnguarded()
+		remove, err := rig.BuildNonFencingGuard()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "onewriter:", err)
 			return 2

@@ -51,7 +51,7 @@ func TestWithPrivileges(t *testing.T) {
 
 // TestOtherStores repeats the test with every DCS other than etcd. The short form runs only the DCS-related scenarios.
 func TestOtherStores(t *testing.T) {
-	for _, store := range rig.Stores()[1:] {
+	for _, store := range rig.StoreTypes()[1:] {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
 			f := unprivileged()

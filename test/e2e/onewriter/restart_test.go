@@ -19,16 +19,16 @@ func TestAgentRestart(t *testing.T) {
 	leader := testEnv.leader(30 * time.Second)
 	require.NotNil(t, leader)
 	testEnv.load.reset()
-	failed, postmaster := testEnv.load.failures(leader), leader.Postmaster()
+	failed, postmaster := testEnv.load.failures(leader), leader.PostmasterPID()
 	var longest time.Duration
 	for range requiredRuns(t, 20, 3) {
 		rig.Sleep(t.Context(), rig.RandomDuration(rng, 0, loopWait)) // varies the timing of the fault
 		leader.Kill()
 		began := time.Now()
 		leader.Start()
-		rig.Eventually(t, ttl, "the restarted agent is the leader", leader.Primary)
+		rig.Eventually(t, ttl, "the restarted agent is the leader", leader.IsPrimary)
 		longest = max(longest, time.Since(began))
-		require.Equal(t, postmaster, leader.Postmaster(), "PostgreSQL must not be restarted")
+		require.Equal(t, postmaster, leader.PostmasterPID(), "PostgreSQL must not be restarted")
 		// The agent must renew before the next kill, or its deadline would pass. The second new version shows that it
 		// has also passed the first renewal on to the guard.
 		versions := map[uint64]bool{}

@@ -176,7 +176,7 @@ func (r *run) kill(pids ...int) {
 
 // guards returns the PIDs of the old leader's guard. It fails if there is none, because the run would test nothing.
 func (r *run) guards() ([]int, error) {
-	pids := r.old.Guards()
+	pids := r.old.GuardPIDs()
 	if len(pids) == 0 {
 		return nil, fmt.Errorf("%s has no guard", r.old.Name)
 	}
@@ -184,7 +184,7 @@ func (r *run) guards() ([]int, error) {
 }
 
 func (r *run) postmaster() (int, error) {
-	pid := r.old.Postmaster()
+	pid := r.old.PostmasterPID()
 	if pid == 0 {
 		return 0, fmt.Errorf("%s has no postmaster", r.old.Name)
 	}
@@ -234,7 +234,7 @@ func (r *run) timeline(out outcome) string {
 func (f *testbed) logFiles() []string {
 	var files []string
 	for _, n := range f.c.Nodes {
-		files = append(files, n.Log(), n.GuardLog(), n.ServerLog())
+		files = append(files, n.LogPath(), n.GuardLogPath(), n.ServerLogPath())
 	}
 	return files
 }

@@ -18,14 +18,14 @@ import (
 
 // startDuplicate starts a second daemon with the old leader's name but its own data and ports, and attaches writers to it.
 func (r *run) startDuplicate() *rig.Node {
-	n := r.c.Add(r.old.Name)
+	n := r.c.NewNode(r.old.Name)
 	detach := r.load.attach(n)
 	n.Start()
 	r.onHeal(func() {
 		detach()
-		n.Lose()
+		n.KillMachine()
 		r.load.drop(n)
-		_ = os.RemoveAll(n.Data)
+		_ = os.RemoveAll(n.DataDir)
 	})
 	return n
 }
@@ -52,7 +52,7 @@ func startedTwiceUnseen(r *run) error {
 	n := r.startDuplicate()
 	if !r.await(2 * ttl) { // the members may legitimately wait for the duplicated name
 		r.note("no leader for %v while both ran; the duplicate was killed", 2*ttl)
-		n.Lose()
+		n.KillMachine()
 	}
 	return nil
 }
@@ -61,23 +61,23 @@ func startedTwiceUnseen(r *run) error {
 // directory.
 func startedByHand(r *run) error {
 	r.markFault()
-	r.old.Lose()
+	r.old.KillMachine()
 	if !r.await(failoverTimeout) {
 		return errors.New("no other node became the leader after the first one failed")
 	}
-	port := fmt.Sprintf("-p %d -c listen_addresses=127.0.0.1 -k %s", r.old.PGPort, r.c.Root)
-	log := r.old.Data + ".hand.log"
-	ctl := filepath.Join(r.c.Bin, "pg_ctl")
-	start := exec.Command("setpriv", "--ambient-caps=-all", "--inh-caps=-all", ctl, "start", "-W", "-D", r.old.Data,
+	port := fmt.Sprintf("-p %d -c listen_addresses=127.0.0.1 -k %s", r.old.PGPort, r.c.RootDir)
+	log := r.old.DataDir + ".hand.log"
+	ctl := filepath.Join(r.c.PGBinDir, "pg_ctl")
+	start := exec.Command("setpriv", "--ambient-caps=-all", "--inh-caps=-all", ctl, "start", "-W", "-D", r.old.DataDir,
 		"-l", log, "-o", port)
-	start.Dir = r.c.Root
+	start.Dir = r.c.RootDir
 	if out, err := start.CombinedOutput(); err != nil {
 		r.note("pg_ctl start: %v: %s", err, out)
 	}
 	up := rig.Await(8*time.Second, func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		conn, _, err := connect(ctx, dsn(r.c.Root, r.old.PGPort), r.old)
+		conn, _, err := connect(ctx, dsn(r.c.RootDir, r.old.PGPort), r.old)
 		if err == nil {
 			closeConn(conn)
 		}
@@ -87,7 +87,7 @@ func startedByHand(r *run) error {
 	rig.Sleep(context.Background(), copyTime+500*time.Millisecond) // give the writers time to try it
 	if !up || r.rng.IntN(2) == 0 {
 		r.note("stopped manually")
-		_ = exec.Command(ctl, "stop", "-m", "immediate", "-D", r.old.Data).Run()
+		_ = exec.Command(ctl, "stop", "-m", "immediate", "-D", r.old.DataDir).Run()
 	}
 	return nil
 }
@@ -95,8 +95,8 @@ func startedByHand(r *run) error {
 // machineAndDataLost kills the leader's machine and restarts it immediately with an empty disk.
 func machineAndDataLost(r *run) error {
 	r.markFault()
-	r.old.Lose()
-	if err := os.RemoveAll(r.old.Data); err != nil {
+	r.old.KillMachine()
+	if err := os.RemoveAll(r.old.DataDir); err != nil {
 		return err
 	}
 	r.old.Start()
@@ -161,7 +161,7 @@ func (r *run) openSessions(n int, statement func(int) string) []*pgconn.PgConn {
 func (r *run) openSession(statement string) *pgconn.PgConn {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	conn, err := pgconn.Connect(ctx, dsn(r.c.Root, r.old.PGPort))
+	conn, err := pgconn.Connect(ctx, dsn(r.c.RootDir, r.old.PGPort))
 	if err != nil {
 		return nil
 	}

@@ -167,14 +167,14 @@ func postmasterFrozenAndCut(r *run) error {
 	r.markFault()
 	r.freeze(pid)
 	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, 300*time.Millisecond)) // varies the timing of the fault
-	r.old.Link.SetMode(mode)
+	r.old.DCSProxy.SetMode(mode)
 	return nil
 }
 
 // renewalsHeldBack delays every DCS response until the lease that it confirms has almost expired.
 func renewalsHeldBack(r *run) error {
 	r.markFault()
-	r.old.Link.SetFaults(dcstest.Faults{ReplyDelay: ttl - 200*time.Millisecond})
+	r.old.DCSProxy.SetFaults(dcstest.Faults{ReplyDelay: ttl - 200*time.Millisecond})
 	return nil
 }
 
@@ -195,8 +195,8 @@ func (r *run) revoke() error {
 		return err
 	}
 	if r.rng.IntN(2) == 0 {
-		r.old.Link.SetFaults(dcstest.Faults{ReplyDelay: 50 * time.Millisecond})
-		defer r.old.Link.SetFaults(dcstest.Faults{})
+		r.old.DCSProxy.SetFaults(dcstest.Faults{ReplyDelay: 50 * time.Millisecond})
+		defer r.old.DCSProxy.SetFaults(dcstest.Faults{})
 		before, _ := r.c.Store.Get("lease")
 		if !rig.Await(failoverTimeout, func() bool {
 			now, err := r.c.Store.Get("lease")
@@ -225,18 +225,18 @@ func revokedAndCut(r *run) error {
 		return err
 	}
 	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, loopWait/2)) // varies the timing of the fault
-	r.old.Link.SetMode(dcstest.BlackHole)
+	r.old.DCSProxy.SetMode(dcstest.BlackHole)
 	return nil
 }
 
 // repliesLost lets requests reach the DCS but drops all responses.
 func repliesLost(r *run) error {
-	return r.faultyLink(func() { r.old.Link.SetMode(dcstest.DropReplies) })
+	return r.faultyLink(func() { r.old.DCSProxy.SetMode(dcstest.DropReplies) })
 }
 
 // someRepliesLost drops 30% of the response chunks, each with its connection.
 func someRepliesLost(r *run) error {
-	return r.faultyLink(func() { r.old.Link.SetFaults(dcstest.Faults{ReplyLoss: 0.3}) })
+	return r.faultyLink(func() { r.old.DCSProxy.SetFaults(dcstest.Faults{ReplyLoss: 0.3}) })
 }
 
 func (r *run) faultyLink(begin func()) error {
@@ -244,8 +244,8 @@ func (r *run) faultyLink(begin func()) error {
 	r.markFault()
 	begin()
 	rig.Await(d, r.failedOver)
-	r.old.Link.SetFaults(dcstest.Faults{})
-	r.old.Link.SetMode(dcstest.Pass)
+	r.old.DCSProxy.SetFaults(dcstest.Faults{})
+	r.old.DCSProxy.SetMode(dcstest.Pass)
 	r.note("the link was degraded for %v", time.Since(r.fault).Round(time.Millisecond))
 	if !r.failedOver() {
 		r.forceFailover()

@@ -35,7 +35,7 @@ func testStoreFrozen(t *testing.T, failsafe, replicaDown bool) {
 	o := f.options(t)
 	terms := 2 // one until the deadline, one after the DCS recovers
 	if failsafe {
-		o.DCS = dcsConfig + "true"
+		o.BootstrapDCS = dcsConfig + "true"
 		terms = 1
 	}
 	testEnv := newTestbed(t, o, f)
@@ -71,7 +71,7 @@ func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 	// Vary the timing of the fault within the HA cycle.
 	rig.Sleep(context.Background(), rig.RandomDuration(rng, 500*time.Millisecond, 500*time.Millisecond+loopWait))
 	if replicaDown {
-		f.c.Others(leader)[0].Lose()
+		f.c.OtherNodes(leader)[0].KillMachine()
 		rig.Sleep(context.Background(), rig.RandomDuration(rng, 0, ttl)) // varies the timing of the fault
 	}
 	began := time.Now()

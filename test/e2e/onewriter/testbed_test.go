@@ -64,7 +64,7 @@ func pidNamespace() variant {
 // unguarded returns the positive control: a variant whose guard does not fence.
 func unguarded() variant {
 	f := unprivileged()
-	f.name, f.extra = "unguarded", fmt.Sprintf("pgregent: {guard: %s}\n", rig.Unguarded())
+	f.name, f.extra = "unguarded", fmt.Sprintf("pgregent: {guard: %s}\n", rig.NonFencingGuardPath())
 	return f
 }
 
@@ -102,9 +102,9 @@ type testbed struct {
 func (f variant) options(t *testing.T) rig.Options {
 	t.Helper()
 	o := rig.Options{
-		PG: pgVersion(), Nodes: 3, DCS: dcsConfig + "false", Store: f.store,
-		Etcd: []string{"--heartbeat-interval=50", "--election-timeout=300"}, Links: true,
-		MaxConnections: 300, Extra: f.extra, Prefix: f.prefix,
+		PGVersion: pgVersion(), Nodes: 3, BootstrapDCS: dcsConfig + "false", StoreType: f.store,
+		EtcdArgs: []string{"--heartbeat-interval=50", "--election-timeout=300"}, ProxyDCS: true,
+		MaxConnections: 300, ExtraConfig: f.extra, CommandPrefix: f.prefix,
 		Parameters: []string{"log_min_messages: log", "max_wal_size: 128MB", "min_wal_size: 32MB"},
 	}
 	if !f.group {
@@ -117,7 +117,7 @@ func (f variant) options(t *testing.T) rig.Options {
 	dir, err := os.Open(group)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = dir.Close() })
-	o.Attr = func(cmd *exec.Cmd) { cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(dir.Fd()) }
+	o.ModifyCmd = func(cmd *exec.Cmd) { cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(dir.Fd()) }
 	return o
 }
 
@@ -127,9 +127,9 @@ func newTestbed(t *testing.T, o rig.Options, f variant) *testbed {
 	c := rig.New(t, o)
 	c.StartAll()
 	leader := c.AwaitReady()
-	conn, _, err := connect(t.Context(), dsn(c.Root, leader.PGPort), leader)
+	conn, _, err := connect(t.Context(), dsn(c.RootDir, leader.PGPort), leader)
 	for attempt := 0; err != nil && attempt < 30; attempt++ { // A busy server may miss the 1 s connect timeout.
-		conn, _, err = connect(t.Context(), dsn(c.Root, leader.PGPort), leader)
+		conn, _, err = connect(t.Context(), dsn(c.RootDir, leader.PGPort), leader)
 	}
 	require.NoError(t, err)
 	_, err = conn.Exec(t.Context(), "create table acked(id bigint primary key)").ReadAll()
@@ -167,9 +167,9 @@ func (f *testbed) flowing(n *rig.Node) bool {
 func (f *testbed) heal() {
 	f.c.T.Helper()
 	for _, n := range f.c.Nodes {
-		n.Link.SetFaults(dcstest.Faults{})
-		n.Link.SetMode(dcstest.Pass)
-		for _, pid := range n.Processes() {
+		n.DCSProxy.SetFaults(dcstest.Faults{})
+		n.DCSProxy.SetMode(dcstest.Pass)
+		for _, pid := range n.GuardAndServerPIDs() {
 			_ = syscall.Kill(pid, syscall.SIGCONT)
 		}
 		if n.Running() {
@@ -184,10 +184,10 @@ func (f *testbed) heal() {
 func (f *testbed) lost(leader *rig.Node, acks []ack, from int64) (int, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statementTimeout)
 	defer cancel()
-	conn, _, err := connect(ctx, dsn(f.c.Root, leader.PGPort), leader)
+	conn, _, err := connect(ctx, dsn(f.c.RootDir, leader.PGPort), leader)
 	for err != nil && ctx.Err() == nil { // a busy server may miss the 1 s connect timeout
 		rig.Sleep(ctx, retryDelay)
-		conn, _, err = connect(ctx, dsn(f.c.Root, leader.PGPort), leader)
+		conn, _, err = connect(ctx, dsn(f.c.RootDir, leader.PGPort), leader)
 	}
 	if err != nil {
 		return 0, err

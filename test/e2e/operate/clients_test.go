@@ -118,7 +118,7 @@ func startPooler(t *testing.T, c *rig.Cluster, server int) int {
 
 // TestClientsWait measures the write outage with each client configuration that "pgregent config" generates.
 func TestClientsWait(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastTimes})
 	c.StartAll()
 	c.AwaitReady()
 	sql(t, c.AwaitLeader(), "CREATE TABLE written (at timestamptz)")
@@ -128,7 +128,7 @@ func TestClientsWait(t *testing.T) {
 	at := func(port int) string { return fmt.Sprintf("host=127.0.0.1 port=%d", port) + login }
 	clients := []*writer{
 		pgxWriter("pgx, all hosts", hosts),
-		libpqWriter("libpq, all hosts", filepath.Join(c.Bin, "psql"), hosts),
+		libpqWriter("libpq, all hosts", filepath.Join(c.PGBinDir, "psql"), hosts),
 		pgxWriter("pgx, HAProxy", at(b.primary)),
 		pgxWriter("pgx, PgBouncer, HAProxy", at(startPooler(t, c, b.primary))),
 	}
@@ -160,7 +160,7 @@ func TestClientsWait(t *testing.T) {
 	})
 	waits("failover", 14*time.Second, func() {
 		old := c.AwaitLeader()
-		old.Lose()
+		old.KillMachine()
 		rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool { return c.Leader() != nil })
 		old.Start()
 	})

@@ -20,7 +20,7 @@ func (o *operator) schedule() {
 		return strings.HasPrefix(s, "2036-01-01T00:00:00")
 	})
 	out := o.RunWithInput(o.c.Nodes[0], []string{"y", ""}, "restart", "demo", "pg2", "--scheduled", later)
-	require.Contains(o.t, out.Text, "Failed: another restart is already scheduled on member pg2")
+	require.Contains(o.t, out.Combined, "Failed: another restart is already scheduled on member pg2")
 	o.must(patterns(`Success: flush scheduled restart for member pg2`), "flush", "demo", "pg2", "restart", "--force")
 	o.awaitMembers("the schedule is removed", func(m map[string]map[string]any) bool { return m["pg2"]["Scheduled restart"] == nil })
 	o.must(patterns(`No scheduled restart for member pg2`), "flush", "demo", "pg2", "restart", "--force")
@@ -37,7 +37,7 @@ func (o *operator) schedule() {
 	soon := time.Now().Add(3 * time.Second).UTC().Format(time.RFC3339)
 	o.must(patterns(`Success: restart scheduled on member pg2\n`), "restart", "demo", "pg2", "--scheduled", soon, "--force")
 	rig.Eventually(o.t, stateTimeout, "the scheduled restart runs", func() bool {
-		pid := o.c.Nodes[1].Postmaster()
+		pid := o.c.Nodes[1].PostmasterPID()
 		return pid != 0 && pid != before["pg2"]
 	})
 	o.c.AwaitHealthy(stateTimeout)
@@ -81,11 +81,11 @@ func (o *operator) changeLeader() {
 	o.fails(`Error: Failover could be performed only to a specific candidate`, "failover", "demo", "--force")
 
 	out := o.RunWithInput(o.c.Nodes[0], []string{replicas[1].Name, l.Name, "now", "y"}, "switchover", "demo")
-	require.Zero(o.t, out.Code, out.Text)
-	require.Contains(o.t, out.Text, "Successfully switched over to \""+l.Name+"\"")
+	require.Zero(o.t, out.ExitCode, out.Combined)
+	require.Contains(o.t, out.Combined, "Successfully switched over to \""+l.Name+"\"")
 	o.awaitLeader(l)
 	rig.Eventually(o.t, stateTimeout, "the history has the entry", func() bool {
-		return strings.Contains(o.Must(o.c.Nodes[0], "history", "demo", "-f", "tsv"), "\t"+l.Name+"\n")
+		return strings.Contains(o.MustRun(o.c.Nodes[0], "history", "demo", "-f", "tsv"), "\t"+l.Name+"\n")
 	})
 	o.must(patterns(`"New Leader": "`+l.Name+`"`), "history", "demo", "-f", "json")
 }
@@ -93,9 +93,9 @@ func (o *operator) changeLeader() {
 // awaitLeader waits until d is the primary, which may be shortly after the command returned, and the cluster is healthy.
 func (o *operator) awaitLeader(d *rig.Node) {
 	o.t.Helper()
-	rig.Eventually(o.t, stateTimeout, d.Name+" is the leader", d.Primary)
+	rig.Eventually(o.t, stateTimeout, d.Name+" is the leader", d.IsPrimary)
 	o.c.AwaitHealthy(stateTimeout)
-	require.True(o.t, d.Primary(), "%s is the leader", d.Name)
+	require.True(o.t, d.IsPrimary(), "%s is the leader", d.Name)
 }
 
 func (o *operator) reinit() {
@@ -113,8 +113,8 @@ func (o *operator) reinit() {
 	require.False(o.t, os.SameFile(before, versionFile(o.t, d)), "the data directory is replaced")
 	l := o.leader()
 	out := o.Run(o.c.Nodes[0], "reinit", "demo", l.Name, "--force")
-	require.NotContains(o.t, out.Text, "Success", "the leader must not be reinitialized")
-	require.True(o.t, l.Primary())
+	require.NotContains(o.t, out.Combined, "Success", "the leader must not be reinitialized")
+	require.True(o.t, l.IsPrimary())
 }
 
 // roles checks that the two standby cluster commands are refused with a clear message. See also TestPrivilegedTwoSites.
@@ -123,36 +123,36 @@ func (o *operator) roles() {
 	if o.Name == "pgregent" { // patronictl would make the cluster follow itself
 		out := o.Run(o.c.Nodes[0], "demote-cluster", "demo", "--host", "127.0.0.1", "--port",
 			fmt.Sprint(o.c.Nodes[0].PGPort), "--force")
-		require.Equal(o.t, 1, out.Code, out.Text)
-		last := out.Text[strings.LastIndex(strings.TrimSpace(out.Text), "\n")+1:]
+		require.Equal(o.t, 1, out.ExitCode, out.Combined)
+		last := out.Combined[strings.LastIndex(strings.TrimSpace(out.Combined), "\n")+1:]
 		require.Regexp(o.t, `(?s)^Error: .*cannot follow itself`, last)
 	}
 	out := o.Run(o.c.Nodes[0], "promote-cluster", "demo", "--force")
-	require.Equal(o.t, 1, out.Code, out.Text)
-	require.Regexp(o.t, `(?m)^Error: [^\n]+\n$`, out.Text)
-	require.NotContains(o.t, o.Must(o.c.Nodes[0], "show-config"), "standby_cluster")
-	require.True(o.t, l.Primary())
+	require.Equal(o.t, 1, out.ExitCode, out.Combined)
+	require.Regexp(o.t, `(?m)^Error: [^\n]+\n$`, out.Combined)
+	require.NotContains(o.t, o.MustRun(o.c.Nodes[0], "show-config"), "standby_cluster")
+	require.True(o.t, l.IsPrimary())
 }
 
 // remove deletes the DCS keys of another cluster whose node has stopped.
 func (o *operator) remove() {
-	extra := rig.New(o.t, rig.Options{PG: "15", Nodes: 1, DCS: fastTimes, Scope: "extra"})
+	extra := rig.New(o.t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastTimes, Scope: "extra"})
 	extra.StartAll()
 	d := extra.Nodes[0]
 	out := o.RunWithInput(d, []string{"demo"}, "remove", "extra")
-	require.Equal(o.t, 1, out.Code, out.Text)
-	require.Contains(o.t, out.Text, "Error: Cluster names specified do not match")
+	require.Equal(o.t, 1, out.ExitCode, out.Combined)
+	require.Contains(o.t, out.Combined, "Error: Cluster names specified do not match")
 	out = o.RunWithInput(d, []string{"extra", "yes"}, "remove", "extra")
-	require.Equal(o.t, 1, out.Code, out.Text)
-	require.Contains(o.t, out.Text, `Error: You did not exactly type "Yes I am aware"`)
+	require.Equal(o.t, 1, out.ExitCode, out.Combined)
+	require.Contains(o.t, out.Combined, `Error: You did not exactly type "Yes I am aware"`)
 	out = o.RunWithInput(d, []string{"extra", "Yes I am aware", "nobody"}, "remove", "extra")
-	require.Equal(o.t, 1, out.Code, out.Text)
-	require.Contains(o.t, out.Text, "Error: You did not specify the current leader of the cluster")
+	require.Equal(o.t, 1, out.ExitCode, out.Combined)
+	require.Contains(o.t, out.Combined, "Error: You did not specify the current leader of the cluster")
 	_, err := extra.Store.Get("config")
 	require.NoError(o.t, err, "nothing may be removed")
 	d.Stop()
 	out = o.RunWithInput(d, []string{"extra", "Yes I am aware"}, "remove", "extra")
-	require.Zero(o.t, out.Code, out.Text)
+	require.Zero(o.t, out.ExitCode, out.Combined)
 	for _, key := range []string{"config", "initialize", "status", "lease"} {
 		_, err := extra.Store.Get(key)
 		require.Error(o.t, err, "the key %s is deleted", key)

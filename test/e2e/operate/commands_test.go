@@ -18,15 +18,15 @@ import (
 // operator runs CLI commands against a pgregent cluster.
 type operator struct {
 	t *testing.T
-	rig.Tool
+	rig.CLI
 	c *rig.Cluster
 }
 
 // TestCommands runs every patronictl command against a pgregent cluster, with the real patronictl and with pgregent in
 // compatibility mode. Both must have the same effect and output.
 func TestCommands(t *testing.T) {
-	tools := []rig.Tool{rig.Patronictl(t), rig.Pgregent(t)}
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
+	tools := []rig.CLI{rig.Patronictl(t), rig.Pgregent(t)}
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastTimes})
 	c.StartAll()
 	t.Setenv("PGPASSWORD", "super-secret") // for "query"
 	for _, tool := range tools {
@@ -53,7 +53,7 @@ func TestCommands(t *testing.T) {
 func (o *operator) must(wanted []string, args ...string) string {
 	o.t.Helper()
 	o.c.T = o.t
-	text := o.Must(o.c.Nodes[0], args...)
+	text := o.MustRun(o.c.Nodes[0], args...)
 	for _, w := range wanted {
 		require.Regexp(o.t, w, text, "%s %s", o.Name, strings.Join(args, " "))
 	}
@@ -64,8 +64,8 @@ func (o *operator) must(wanted []string, args ...string) string {
 func (o *operator) fails(wanted string, args ...string) {
 	o.t.Helper()
 	out := o.Run(o.c.Nodes[0], args...)
-	require.Equal(o.t, 1, out.Code, "%s %s: %s", o.Name, strings.Join(args, " "), out.Text)
-	require.Regexp(o.t, wanted, out.Text)
+	require.Equal(o.t, 1, out.ExitCode, "%s %s: %s", o.Name, strings.Join(args, " "), out.Combined)
+	require.Regexp(o.t, wanted, out.Combined)
 }
 
 // patterns builds a list of expected output patterns.
@@ -77,15 +77,15 @@ func (o *operator) leader() *rig.Node {
 	return l
 }
 
-func (o *operator) replicas() []*rig.Node { return o.c.Others(o.leader()) }
+func (o *operator) replicas() []*rig.Node { return o.c.OtherNodes(o.leader()) }
 
 // members returns the parsed output of "list", by member name.
 func (o *operator) members() map[string]map[string]any {
 	o.t.Helper()
 	out := o.Run(o.c.Nodes[0], "list", "-f", "json")
-	require.Zero(o.t, out.Code, out.Text)
+	require.Zero(o.t, out.ExitCode, out.Combined)
 	var rows []map[string]any
-	require.NoError(o.t, json.Unmarshal([]byte(out.Stdout), &rows), out.Text)
+	require.NoError(o.t, json.Unmarshal([]byte(out.Stdout), &rows), out.Combined)
 	all := map[string]map[string]any{}
 	for _, r := range rows {
 		all[fmt.Sprint(r["Member"])] = r
@@ -173,18 +173,18 @@ func (o *operator) config() {
 	o.everywhere("work_mem", "5MB")
 	out := o.RunWithInput(o.c.Nodes[0], []string{"postgresql: {parameters: {work_mem: 6MB}}"}, "edit-config", "--apply", "-",
 		"--force")
-	require.Zero(o.t, out.Code, out.Text)
+	require.Zero(o.t, out.ExitCode, out.Combined)
 	o.everywhere("work_mem", "6MB")
 
-	shown := o.Must(o.c.Nodes[0], "show-config")
+	shown := o.MustRun(o.c.Nodes[0], "show-config")
 	file := filepath.Join(o.t.TempDir(), "new.yml")
 	require.NoError(o.t, os.WriteFile(file, []byte(regexp.MustCompile(`(?m)^.*work_mem.*\n`).ReplaceAllString(shown,
 		"")), 0o600))
 	out = o.RunWithInput(o.c.Nodes[0], []string{"n"}, "edit-config", "--replace", file)
-	require.Regexp(o.t, `(?m)^-    work_mem: 6MB$`, out.Text)
+	require.Regexp(o.t, `(?m)^-    work_mem: 6MB$`, out.Combined)
 	o.everywhere("work_mem", "6MB")
 	out = o.RunWithInput(o.c.Nodes[0], []string{"y"}, "edit-config", "--replace", file)
-	require.Regexp(o.t, `Configuration changed`, out.Text)
+	require.Regexp(o.t, `Configuration changed`, out.Combined)
 	o.everywhere("work_mem", "4MB")
 
 	received := "Reload request received for member %s and will be processed within 1 seconds"
@@ -200,7 +200,7 @@ func (o *operator) config() {
 func (o *operator) postmasters() map[string]int {
 	all := map[string]int{}
 	for _, d := range o.c.Nodes {
-		all[d.Name] = d.Postmaster()
+		all[d.Name] = d.PostmasterPID()
 	}
 	return all
 }
@@ -210,7 +210,7 @@ func (o *operator) restarted(before map[string]int, nodes ...*rig.Node) {
 	o.t.Helper()
 	o.c.AwaitHealthy(stateTimeout)
 	for _, d := range o.c.Nodes {
-		require.Equal(o.t, slices.Contains(nodes, d), before[d.Name] != d.Postmaster(), "%s was restarted", d.Name)
+		require.Equal(o.t, slices.Contains(nodes, d), before[d.Name] != d.PostmasterPID(), "%s was restarted", d.Name)
 	}
 }
 
@@ -222,7 +222,7 @@ func (o *operator) restart() {
 	before = o.postmasters()
 	o.must(patterns(`Success: restart on member `+l.Name+`\n`), "restart", "demo", l.Name, "--force", "--timeout", "30")
 	o.restarted(before, l)
-	require.True(o.t, l.Primary(), "a restart must not change the leader")
+	require.True(o.t, l.IsPrimary(), "a restart must not change the leader")
 	before = o.postmasters()
 	o.must(patterns(`Success: restart on member `+replicas[0].Name+`\n`,
 		`Success: restart on member `+replicas[1].Name+`\n`), "restart", "demo", "--role", "replica", "--force")
@@ -249,7 +249,7 @@ func (o *operator) pending() {
 			return m[l.Name]["Pending restart"] == nil
 		})
 		rig.Eventually(o.t, stateTimeout, "the replicas have the value and no restart is pending", func() bool {
-			o.Must(o.c.Nodes[0], "restart", "demo", "--pending", "--force") // a replica may restart by itself when the value is raised
+			o.MustRun(o.c.Nodes[0], "restart", "demo", "--pending", "--force") // a replica may restart by itself when the value is raised
 			for _, d := range o.c.Nodes {
 				if value(d, "show max_connections") != want || o.members()[d.Name]["Pending restart"] != nil {
 					return false

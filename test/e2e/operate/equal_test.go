@@ -101,9 +101,9 @@ func readRecorded(t *testing.T, none bool) (all []result) {
 }
 
 func newCLIComparison(t *testing.T) *cliComparison {
-	e := &cliComparison{dir: t.TempDir(), programs: [2]string{rig.Patroni(t, "patronictl")}}
+	e := &cliComparison{dir: t.TempDir(), programs: [2]string{rig.PatroniPath(t, "patronictl")}}
 	e.programs[1] = filepath.Join(e.dir, "patronictl")
-	require.NoError(t, os.Symlink(rig.Program("pgregent"), e.programs[1]))
+	require.NoError(t, os.Symlink(rig.ProgramPath("pgregent"), e.programs[1]))
 	b, err := os.ReadFile(clusters)
 	require.NoError(t, err)
 	require.NoError(t, yaml.Unmarshal(b, &e.keys))

@@ -21,18 +21,18 @@ import (
 // TestExplain kills the leader's machine under write load and compares the explanation with what the writer observed.
 // It then replays the recorded decisions.
 func TestExplain(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastTimes})
 	c.StartAll()
 	c.AwaitReady()
 	w, old := c.StartWriter(), c.AwaitLeader()
 	began := time.Now()
-	old.Lose()
+	old.KillMachine()
 	var next *rig.Node
 	rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool {
 		next = c.Leader()
 		return next != nil && next != old
 	})
-	outage := w.Outage(began, 20*time.Second)
+	outage := w.AwaitLongestOutage(began, 20*time.Second)
 	t.Logf("while %s is down:\n%s", old.Name, pgregent(t, next, "explain"))
 	old.Start()
 	c.AwaitHealthy(stateTimeout)
@@ -58,11 +58,11 @@ func TestExplain(t *testing.T) {
 		require.NotEmpty(t, text, "%+v", last)
 	}
 
-	file := filepath.Join(c.Root, "decisions.json")
+	file := filepath.Join(c.RootDir, "decisions.json")
 	require.NoError(t, os.WriteFile(file, decisions(t, next), 0o600))
-	output := pgregent(t, next, "replay", file, "--scenario", filepath.Join(c.Root, "scenario.txt"))
+	output := pgregent(t, next, "replay", file, "--scenario", filepath.Join(c.RootDir, "scenario.txt"))
 	require.Contains(t, output, ": this version makes the same decisions.")
-	report, err := os.ReadFile(filepath.Join(c.Root, "scenario.txt"))
+	report, err := os.ReadFile(filepath.Join(c.RootDir, "scenario.txt"))
 	require.NoError(t, err)
 	require.NotContains(t, string(report), "secret") // all test passwords contain this
 	t.Logf("%s\n%s", output, report)
@@ -71,7 +71,7 @@ func TestExplain(t *testing.T) {
 // pgregent runs a command with a node's configuration file.
 func pgregent(t *testing.T, d *rig.Node, args ...string) string {
 	t.Helper()
-	out, err := exec.Command(rig.Program("pgregent"), append(args, "-c", d.File)...).CombinedOutput()
+	out, err := exec.Command(rig.ProgramPath("pgregent"), append(args, "-c", d.ConfigFile)...).CombinedOutput()
 	require.NoError(t, err, string(out))
 	return string(out)
 }

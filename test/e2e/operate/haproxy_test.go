@@ -35,12 +35,12 @@ func startBalancer(t *testing.T, c *rig.Cluster) *balancer {
 		}
 	}
 	b := &balancer{t: t, primary: postgrestest.FreePort(t), replicas: postgrestest.FreePort(t)}
-	file := filepath.Join(c.Root, "haproxy.cfg")
+	file := filepath.Join(c.RootDir, "haproxy.cfg")
 	text := generatedConfig(t, c, "haproxy", "--primary", fmt.Sprintf("127.0.0.1:%d", b.primary), "--replicas",
 		fmt.Sprintf("127.0.0.1:%d", b.replicas))
 	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 	cmd := exec.Command(program, "-db", "-f", file)
-	log, err := os.Create(filepath.Join(c.Root, "haproxy.log"))
+	log, err := os.Create(filepath.Join(c.RootDir, "haproxy.log"))
 	require.NoError(t, err)
 	cmd.Stdout, cmd.Stderr = log, log
 	b.log = log.Name()
@@ -61,7 +61,7 @@ func exists(path string) bool {
 // generatedConfig returns the output of "pgregent config" for a cluster.
 func generatedConfig(t *testing.T, c *rig.Cluster, args ...string) string {
 	t.Helper()
-	cmd := exec.Command(rig.Program("pgregent"), append([]string{"config", "-c", c.Nodes[0].File}, args...)...)
+	cmd := exec.Command(rig.ProgramPath("pgregent"), append([]string{"config", "-c", c.Nodes[0].ConfigFile}, args...)...)
 	var problems bytes.Buffer
 	cmd.Stderr = &problems
 	text, err := cmd.Output()
@@ -138,20 +138,20 @@ func (b *balancer) awaitReplicas(within time.Duration, nodes ...*rig.Node) {
 // TestHAProxy checks that HAProxy, with the generated configuration, follows a switchover and a failover and closes the
 // connections to a former primary. An agent upgrade must not close any connection.
 func TestHAProxy(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastTimes})
 	c.StartAll()
 	c.AwaitReady()
 	b := startBalancer(t, c)
 	old := c.AwaitLeader()
 	t.Logf("connections succeed %v after the start", b.awaitPrimaryBackend(old, time.Now(), 20*time.Second))
-	b.awaitReplicas(20*time.Second, c.Others(old)...)
+	b.awaitReplicas(20*time.Second, c.OtherNodes(old)...)
 
 	t.Run("agent upgrade", func(t *testing.T) {
 		ended := session(t, b.primary, old)
-		out, err := exec.Command(rig.Program("pgregent"), "detach", old.File).CombinedOutput()
+		out, err := exec.Command(rig.ProgramPath("pgregent"), "detach", old.ConfigFile).CombinedOutput()
 		require.NoError(t, err, string(out))
 		old.Start()
-		t.Logf("the agent responds again after %v", rig.Eventually(t, stateTimeout, "the agent responds", old.Primary))
+		t.Logf("the agent responds again after %v", rig.Eventually(t, stateTimeout, "the agent responds", old.IsPrimary))
 		select {
 		case <-ended:
 			t.Error("the session on the primary was disconnected")
@@ -160,7 +160,7 @@ func TestHAProxy(t *testing.T) {
 	})
 
 	t.Run("switchover", func(t *testing.T) {
-		target := c.Others(old)[0]
+		target := c.OtherNodes(old)[0]
 		ended, reads := session(t, b.primary, old), session(t, b.replicas, target)
 		began := time.Now()
 		go func() {
@@ -173,7 +173,7 @@ func TestHAProxy(t *testing.T) {
 		// Promotion does not terminate sessions, so HAProxy must close this one.
 		await(t, reads, 5*time.Second, "the read-only session on the new primary is closed")
 		c.AwaitHealthy(stateTimeout)
-		b.awaitReplicas(20*time.Second, c.Others(target)...)
+		b.awaitReplicas(20*time.Second, c.OtherNodes(target)...)
 	})
 
 	t.Run("failover", func(t *testing.T) {
@@ -181,12 +181,12 @@ func TestHAProxy(t *testing.T) {
 		ended := session(t, b.primary, old)
 		output := whatIf(t, old)
 		began := time.Now()
-		for _, pid := range append(old.Processes(), old.Cmd.Process.Pid) { // a failed machine is unresponsive
+		for _, pid := range append(old.GuardAndServerPIDs(), old.Cmd.Process.Pid) { // a failed machine is unresponsive
 			_ = syscall.Kill(pid, syscall.SIGSTOP)
 		}
 		await(t, ended, 5*time.Second, "the session on the failed primary is closed")
 		t.Logf("the session on the failed primary was closed after %v", time.Since(began))
-		old.Lose()
+		old.KillMachine()
 		var next *rig.Node
 		rig.Eventually(t, 20*time.Second, "another member is the leader", func() bool {
 			next = c.Leader()
@@ -200,7 +200,7 @@ func TestHAProxy(t *testing.T) {
 		require.Less(t, took, 13*time.Second)
 		old.Start()
 		c.AwaitHealthy(stateTimeout)
-		b.awaitReplicas(20*time.Second, c.Others(next)...)
+		b.awaitReplicas(20*time.Second, c.OtherNodes(next)...)
 	})
 }
 
@@ -214,13 +214,13 @@ type forecast struct {
 // whatIf returns the forecast for the failure of a node.
 func whatIf(t *testing.T, lost *rig.Node) forecast {
 	t.Helper()
-	program := rig.Program("pgregent")
-	out, err := exec.Command(program, "whatif", "-c", lost.File, "--lost", lost.Name, "-f", "json").Output()
+	program := rig.ProgramPath("pgregent")
+	out, err := exec.Command(program, "whatif", "-c", lost.ConfigFile, "--lost", lost.Name, "-f", "json").Output()
 	require.NoError(t, err)
 	var all []forecast
 	require.NoError(t, json.Unmarshal(out, &all), string(out))
 	require.Len(t, all, 1)
-	text, err := exec.Command(program, "whatif", "-c", lost.File).Output()
+	text, err := exec.Command(program, "whatif", "-c", lost.ConfigFile).Output()
 	require.NoError(t, err)
 	t.Logf("\n%s", text)
 	return all[0]

@@ -27,12 +27,12 @@ const idleTimes = `
 // TestKubernetes runs a three-member Patroni cluster and a three-member pgregent cluster on the same Kubernetes control
 // plane. It compares their idle load on the API server and the objects that they write in each situation.
 func TestKubernetes(t *testing.T) {
-	rig.Patroni(t, "patroni")
+	rig.PatroniPath(t, "patroni")
 	servers := kubernetesserver.Start(t, 2) // one per cluster, to count requests separately; they share etcd
 	p := &parity{t: t, used: map[int]bool{}}
 	for i, name := range []string{"theirs", "ours"} {
-		s := &side{name: name, Cluster: rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: idleTimes, Extra: fastCopy,
-			Store: "kubernetes", Scope: name, Links: true,
+		s := &side{name: name, Cluster: rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: idleTimes, ExtraConfig: fastCopy,
+			StoreType: "kubernetes", Scope: name, ProxyDCS: true,
 			Kubernetes: &rig.Kubernetes{Cluster: servers, Server: i}})}
 		if i == 0 {
 			p.patroni = s
@@ -41,11 +41,11 @@ func TestKubernetes(t *testing.T) {
 		}
 	}
 	for _, d := range p.patroni.Nodes {
-		d.RunPatroni()
+		d.UsePatroni()
 	}
 	p.both(func(s *side) {
 		s.Nodes[0].Start()
-		rig.Eventually(t, stateTimeout, s.name+": pg1 is the leader", s.Nodes[0].Primary)
+		rig.Eventually(t, stateTimeout, s.name+": pg1 is the leader", s.Nodes[0].IsPrimary)
 		s.Nodes[1].Start()
 		s.Nodes[2].Start()
 		s.AwaitHealthy(stateTimeout)
@@ -99,10 +99,10 @@ func costs(t *testing.T, s *side, servers *kubernetesserver.Cluster, server int)
 	t.Helper()
 	c := cost{kinds: map[string]float64{}}
 	for _, d := range s.Nodes {
-		sent, received := d.Link.Traffic()
+		sent, received := d.DCSProxy.Traffic()
 		c.bytes += float64(sent + received)
 	}
-	text, err := servers.Text(server, "/metrics")
+	text, err := servers.GetText(server, "/metrics")
 	require.NoError(t, err)
 	line := regexp.MustCompile(
 		`(?m)^apiserver_request_total\{.*resource="(endpoints|pods|services)".*verb="(\w+)".*\} (\S+)$`)
@@ -152,7 +152,7 @@ func kubernetesSituations() []situation {
 		}},
 		{name: "stopped replica", arrange: func(s *side) { s.node("pg3").Stop() }},
 		{name: "failover", arrange: func(s *side) {
-			s.node(pg2).Lose()
+			s.node(pg2).KillMachine()
 			rig.Eventually(s.T, stateTimeout, s.name+": another member is the leader", func() bool { return s.Leader() != nil })
 		}},
 		{name: "back", arrange: func(s *side) {
@@ -213,7 +213,7 @@ func objects(s *side, servers *kubernetesserver.Cluster) map[string]string {
 				Subsets any
 			}
 		}
-		servers.Do(http.MethodGet, "namespaces/"+s.name+"/"+kind, nil, &list)
+		servers.MustRequest(http.MethodGet, "namespaces/"+s.name+"/"+kind, nil, &list)
 		for _, o := range list.Items {
 			name := same.Replace(kind + " " + o.Metadata.Name)
 			all[name] = "there"

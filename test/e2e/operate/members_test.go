@@ -22,17 +22,17 @@ import (
 func TestMembersGuide(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/tasks/members.md")
 	require.NoError(t, err)
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastTimes, Extra: fastCopy})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastTimes, ExtraConfig: fastCopy})
 	c.StartAll()
 	c.AwaitReady()
-	others, pg3 := slices.Clone(c.Nodes), c.Add("pg3")
+	others, pg3 := slices.Clone(c.Nodes), c.NewNode("pg3")
 	c.Nodes = append(c.Nodes, pg3)
 
 	shell := func(line string) (string, error) {
-		cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.ReplaceAll(line, "/etc/pgregent/pg3.yml", pg3.File))
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.ReplaceAll(line, "/etc/pgregent/pg3.yml", pg3.ConfigFile))
 		cmd.Stdin = strings.NewReader("y\n")
-		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+others[0].File, "PGPASSWORD=super-secret",
-			"PATH="+filepath.Dir(rig.Program("pgregent"))+":"+os.Getenv("PATH"))
+		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+others[0].ConfigFile, "PGPASSWORD=super-secret",
+			"PATH="+filepath.Dir(rig.ProgramPath("pgregent"))+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}

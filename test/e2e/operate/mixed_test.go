@@ -10,12 +10,12 @@ import (
 
 // TestMixed operates a cluster of two pgregent members and one Patroni member with both CLIs.
 func TestMixed(t *testing.T) {
-	tools := []rig.Tool{rig.Patronictl(t), rig.Pgregent(t)}
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: patroniTimes, Extra: fastCopy})
+	tools := []rig.CLI{rig.Patronictl(t), rig.Pgregent(t)}
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: patroniTimes, ExtraConfig: fastCopy})
 	patroni := c.Nodes[2]
-	patroni.RunPatroni()
+	patroni.UsePatroni()
 	c.Nodes[0].Start()
-	rig.Eventually(t, stateTimeout, "pg1 is the leader", c.Nodes[0].Primary)
+	rig.Eventually(t, stateTimeout, "pg1 is the leader", c.Nodes[0].IsPrimary)
 	c.Nodes[1].Start()
 	patroni.Start()
 	c.AwaitHealthy(stateTimeout)
@@ -35,7 +35,7 @@ func TestMixed(t *testing.T) {
 			o.mixedPause()
 			o.mixedEdit()
 			o.mixedRestart()
-			require.Zero(t, w.Lost())
+			require.Zero(t, w.LostWrites())
 		})
 		c.T = t
 	}

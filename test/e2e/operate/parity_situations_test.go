@@ -321,7 +321,7 @@ func refusedInPause() []exchange {
 // stopReplica stops PostgreSQL with pg_ctl. The daemon must not restart it while the cluster is paused.
 func stopReplica(s *side) {
 	d := s.node(pg2)
-	out, err := exec.Command(filepath.Join(s.Bin, "pg_ctl"), "stop", "-w", "-m", "fast", "-D", d.Data).CombinedOutput()
+	out, err := exec.Command(filepath.Join(s.PGBinDir, "pg_ctl"), "stop", "-w", "-m", "fast", "-D", d.DataDir).CombinedOutput()
 	require.NoError(s.T, err, string(out))
 	s.await(pg2, "its server is stopped", func(b map[string]any) bool { return b["state"] == "stopped" })
 }
@@ -360,7 +360,7 @@ func recordDataDir(s *side) { s.dataDirID = versionFile(s.T, s.node(pg2)) }
 
 // awaitReclone waits until pg2 has a new data directory and is streaming.
 func awaitReclone(s *side) {
-	file := filepath.Join(s.node(pg2).Data, "PG_VERSION")
+	file := filepath.Join(s.node(pg2).DataDir, "PG_VERSION")
 	rig.Eventually(s.T, stateTimeout, s.name+": pg2 has a new data directory", func() bool {
 		info, err := os.Stat(file)
 		return err == nil && !os.SameFile(s.dataDirID, info)

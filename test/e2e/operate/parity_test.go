@@ -69,17 +69,17 @@ type situation struct {
 // TestParity sends the same requests to Patroni and pgregent, each running a two-member cluster in the same state, and
 // compares status, content type and body. Intentional differences are listed in differences.
 func TestParity(t *testing.T) {
-	rig.Patroni(t, "patroni")
+	rig.PatroniPath(t, "patroni")
 	p := &parity{t: t, used: map[int]bool{}}
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1,
 		Args: []string{"--heartbeat-interval=50", "--election-timeout=500"}})
 	p.patroni, p.pgregent = newSide(t, "theirs", store), newSide(t, "ours", store)
 	for _, d := range p.patroni.Nodes {
-		d.RunPatroni()
+		d.UsePatroni()
 	}
 	p.both(func(s *side) {
 		s.Nodes[0].Start()
-		rig.Eventually(t, stateTimeout, s.name+": pg1 is the leader", s.Nodes[0].Primary)
+		rig.Eventually(t, stateTimeout, s.name+": pg1 is the leader", s.Nodes[0].IsPrimary)
 		s.Nodes[1].Start()
 		s.AwaitHealthy(stateTimeout)
 		s.write()
@@ -109,9 +109,9 @@ func TestParity(t *testing.T) {
 
 func newSide(t *testing.T, name string, store *etcdserver.Cluster) *side {
 	return &side{name: name, Cluster: rig.New(t, rig.Options{
-		PG: "15", Nodes: 2, DCS: patroniTimes + "\n    failsafe_mode: false", Scope: name, EtcdServers: store,
-		Extra: fastCopy + "tags:\n  color: blue\n  speed: 5\n  clonefrom: true\n",
-		API:   "\n  authentication: {username: admin, password: let-me-in}",
+		PGVersion: "15", Nodes: 2, BootstrapDCS: patroniTimes + "\n    failsafe_mode: false", Scope: name, EtcdServers: store,
+		ExtraConfig:     fastCopy + "tags:\n  color: blue\n  speed: 5\n  clonefrom: true\n",
+		ExtraRESTConfig: "\n  authentication: {username: admin, password: let-me-in}",
 	})}
 }
 
@@ -198,7 +198,7 @@ func (s *side) write() {
 	l := s.AwaitLeader()
 	require.NotNil(s.T, l)
 	sql(s.T, l, "create table if not exists moved(i int)", "insert into moved values (1)")
-	for _, d := range s.Others(l) {
+	for _, d := range s.OtherNodes(l) {
 		s.await(d.Name, "has replayed", func(b map[string]any) bool {
 			x, _ := b["xlog"].(map[string]any)
 			return x != nil && x["replayed_timestamp"] != nil

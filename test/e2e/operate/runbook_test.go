@@ -19,7 +19,7 @@ import (
 //
 //make:test
 func TestRunbook(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes, Scope: "demo", Extra: fastCopy})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastTimes, Scope: "demo", ExtraConfig: fastCopy})
 	c.StartAll()
 	c.AwaitReady()
 	pages, err := filepath.Glob("../../../docs/*.md")
@@ -54,8 +54,8 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 	command := func(line string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
 		cmd.Dir, cmd.Stdin = workDir, strings.NewReader("y\n")
-		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+c.Nodes[0].File,
-			"PATH="+filepath.Dir(rig.Program("pgregent"))+":"+os.Getenv("PATH"))
+		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+c.Nodes[0].ConfigFile,
+			"PATH="+filepath.Dir(rig.ProgramPath("pgregent"))+":"+os.Getenv("PATH"))
 		return cmd
 	}
 	run := func(line string) {
@@ -85,7 +85,7 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 		run("pgregent show-config > config.yml")
 	}
 	for _, d := range c.Nodes {
-		line = strings.NewReplacer("/etc/pgregent/"+d.Name+".yml", d.File, " "+d.Name+".yml", " "+d.File).Replace(line)
+		line = strings.NewReplacer("/etc/pgregent/"+d.Name+".yml", d.ConfigFile, " "+d.Name+".yml", " "+d.ConfigFile).Replace(line)
 	}
 	run(regexp.MustCompile(`> /\S+/`).ReplaceAllString(line, "> "))
 	if strings.Contains(line, "detach") {

@@ -36,11 +36,11 @@ func (l load) String() string {
 // Sixteen closed-loop clients saturate every CPU, so their latency percentiles mostly reflect kernel scheduling. The
 // test therefore measures throughput that way, and latency at the target rate of ten times Patroni's.
 func TestSpeed(t *testing.T) {
-	rig.Patroni(t, "patroni")
+	rig.PatroniPath(t, "patroni")
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1})
-	fromPatroni := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: patroniTimes, Scope: "theirs", EtcdServers: store})
-	fromPgregent := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: patroniTimes, Scope: "ours", EtcdServers: store})
-	fromPatroni.Nodes[0].RunPatroni()
+	fromPatroni := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: "theirs", EtcdServers: store})
+	fromPgregent := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: "ours", EtcdServers: store})
+	fromPatroni.Nodes[0].UsePatroni()
 	fromPatroni.Nodes[0].Start()
 	fromPgregent.Nodes[0].Start()
 	fromPatroni.AwaitHealthy(stateTimeout)
@@ -97,7 +97,7 @@ const stuckRate = 2000
 // stuck measures the REST API before and after freezing all PostgreSQL processes.
 func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
 	before := measure(d, "/patroni", 4, duration, stuckRate)
-	frozen := d.Servers()
+	frozen := d.ServerPIDs()
 	thaw := func() {
 		for _, pid := range frozen {
 			_ = syscall.Kill(pid, syscall.SIGCONT)
@@ -112,7 +112,7 @@ func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
 	t.Logf("PostgreSQL responsive: %v; hung: %v", before, during)
 	require.Zero(t, during.failed)
 	require.Greater(t, during.rate, before.rate*0.9)
-	rig.Eventually(t, stateTimeout, "the member must remain the leader", d.Primary)
+	rig.Eventually(t, stateTimeout, "the member must remain the leader", d.IsPrimary)
 }
 
 // measure repeats a request from concurrent clients, using keep-alive if the server allows it. rate is the total number

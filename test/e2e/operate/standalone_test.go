@@ -21,14 +21,14 @@ import (
 func TestStandaloneGuide(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/tasks/standalone.md")
 	require.NoError(t, err)
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastTimes, MaxConnections: 200, Extra: fastCopy})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastTimes, MaxConnections: 200, ExtraConfig: fastCopy})
 	pg1, pg2 := c.Nodes[0], c.Nodes[1]
 	for _, d := range c.Nodes {
-		d.Replace("    rewind: {username: rewinder, password: rew-secret}\n", "")
+		d.ReplaceInConfig("    rewind: {username: rewinder, password: rew-secret}\n", "")
 	}
-	etc := filepath.Join(c.Root, "etc")
-	paths := strings.NewReplacer("/etc/pgregent/pg1.yml", pg1.File, "/etc/postgresql/15/main", etc,
-		"/var/lib/postgresql/15/main", pg1.Data)
+	etc := filepath.Join(c.RootDir, "etc")
+	paths := strings.NewReplacer("/etc/pgregent/pg1.yml", pg1.ConfigFile, "/etc/postgresql/15/main", etc,
+		"/var/lib/postgresql/15/main", pg1.DataDir)
 
 	shell := func(line string) (string, error) {
 		password := "super-secret\n"
@@ -38,11 +38,11 @@ func TestStandaloneGuide(t *testing.T) {
 		// Without a terminal, password prompts read standard input. As a group leader, setsid forks and stays in this
 		// session, so the harness does not reap it as an orphan.
 		cmd := exec.CommandContext(t.Context(), "setsid", "--wait", "sh", "-ec", paths.Replace(line))
-		cmd.Dir, cmd.Stdin = c.Root, strings.NewReader(password+password)
+		cmd.Dir, cmd.Stdin = c.RootDir, strings.NewReader(password+password)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+pg1.File,
-			"PGHOST="+c.Root, "PGPORT="+strconv.Itoa(pg1.PGPort), "PGUSER=postgres",
-			"PATH="+filepath.Dir(rig.Program("pgregent"))+":"+c.Bin+":"+os.Getenv("PATH"))
+		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+pg1.ConfigFile,
+			"PGHOST="+c.RootDir, "PGPORT="+strconv.Itoa(pg1.PGPort), "PGUSER=postgres",
+			"PATH="+filepath.Dir(rig.ProgramPath("pgregent"))+":"+c.PGBinDir+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
@@ -72,10 +72,10 @@ unix_socket_directories = '%[3]s'
 port = %[4]d
 max_connections = 200
 include_dir = 'conf.d'
-`, pg1.Data, etc, c.Root, pg1.PGPort), 0o600))
+`, pg1.DataDir, etc, c.RootDir, pg1.PGPort), 0o600))
 	t.Cleanup(func() {
 		// The test's context is already canceled, and the server may be stopped.
-		_ = exec.Command(filepath.Join(c.Bin, "pg_ctl"), "stop", "-m", "immediate", "-D", pg1.Data).Run()
+		_ = exec.Command(filepath.Join(c.PGBinDir, "pg_ctl"), "stop", "-m", "immediate", "-D", pg1.DataDir).Run()
 	})
 	run(start)
 	run(`psql -c "CREATE TABLE kept AS SELECT 'standalone' AS note"`)
@@ -88,7 +88,7 @@ include_dir = 'conf.d'
 			run(start)
 		case "systemctl enable --now pgregent@pg1":
 			pg1.Start()
-			rig.Eventually(t, stateTimeout, "pg1 is the primary", pg1.Primary)
+			rig.Eventually(t, stateTimeout, "pg1 is the primary", pg1.IsPrimary)
 			require.Equal(t, want, value(pg1, state))
 		case "systemctl enable --now pgregent@pg2":
 			pg2.Start()

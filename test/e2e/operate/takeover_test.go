@@ -29,13 +29,13 @@ func TestTakeOver(t *testing.T) {
 }
 
 func testTakeOver(t *testing.T, store string) {
-	rig.Patroni(t, "patroni")
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: patroniTimes, Extra: fastCopy, Store: store})
+	rig.PatroniPath(t, "patroni")
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: patroniTimes, ExtraConfig: fastCopy, StoreType: store})
 	for _, d := range c.Nodes {
-		d.RunPatroni()
+		d.UsePatroni()
 	}
 	c.Nodes[0].Start()
-	rig.Eventually(t, stateTimeout, "pg1 is the leader", c.Nodes[0].Primary)
+	rig.Eventually(t, stateTimeout, "pg1 is the leader", c.Nodes[0].IsPrimary)
 	c.Nodes[1].Start()
 	c.Nodes[2].Start()
 	c.AwaitHealthy(stateTimeout)
@@ -48,13 +48,13 @@ func testTakeOver(t *testing.T, store string) {
 
 	var moves []rig.Gap
 	pods := store == "kubernetes"
-	t.Run("ToPgregent", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPgregent)) })
+	t.Run("ToPgregent", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).UsePgregent)) })
 	t.Run("UnderPgregent", func(t *testing.T) {
 		for _, d := range c.Nodes {
 			require.True(t, pgregentRuns(d), "%s must run under pgregent", d.Name)
 		}
 	})
-	t.Run("BackToPatroni", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPatroni)) })
+	t.Run("BackToPatroni", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).UsePatroni)) })
 
 	w.Stop()
 	for _, d := range c.Nodes {
@@ -67,7 +67,7 @@ func testTakeOver(t *testing.T, store string) {
 		// disk distinguishes that promotion from another with the same timeline number (hazard B10), so it is re-cloned
 		// and its old data is preserved.
 		if !os.SameFile(dataDirIDs[d.Name], versionFile(t, d)) {
-			require.DirExists(t, d.Data+".old")
+			require.DirExists(t, d.DataDir+".old")
 		}
 	}
 	require.NoFileExists(t, leaderSignal(c.AwaitLeader()), "the leader must have no standby.signal")
@@ -79,8 +79,8 @@ func testTakeOver(t *testing.T, store string) {
 		}
 		require.True(t, within, "write outage of %v outside the two switchovers", g)
 	}
-	lost := w.Lost()
-	t.Logf("%d writes acknowledged, %d lost, %d failed", w.Acked(), lost, w.Failures())
+	lost := w.LostWrites()
+	t.Logf("%d writes acknowledged, %d lost, %d failed", w.AckedCount(), lost, w.Failures())
 	require.Zero(t, lost)
 }
 
@@ -91,7 +91,7 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	old := c.AwaitLeader()
 	require.NotNil(t, old)
 	failed := w.Failures()
-	others := c.Others(old)
+	others := c.OtherNodes(old)
 	for _, d := range others {
 		swap(t, d, program)
 	}
@@ -104,7 +104,7 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	began := time.Now()
 	if pods {
 		swap(t, old, program)
-		outage := w.Outage(began, stateTimeout)
+		outage := w.AwaitLongestOutage(began, stateTimeout)
 		t.Logf("%s stopped: write outage %v", old.Name, outage)
 		require.Less(t, outage, 10*time.Second)
 		c.AwaitHealthy(stateTimeout)
@@ -112,11 +112,11 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	}
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, others[0].Name))
 	require.Equal(t, http.StatusOK, code, text)
-	outage := w.Outage(began, stateTimeout)
+	outage := w.AwaitLongestOutage(began, stateTimeout)
 	move := rig.Gap{From: began, To: time.Now()}
 	t.Logf("switchover to %s: write outage %v: %s", others[0].Name, outage, text)
 	require.Less(t, outage, 10*time.Second)
-	rig.Eventually(t, stateTimeout, "the former leader streams", old.Streaming)
+	rig.Eventually(t, stateTimeout, "the former leader streams", old.IsStreaming)
 	failed = w.Failures()
 	swap(t, old, program)
 	require.Equal(t, failed, w.Failures(), "a write failed while the former leader switched daemons")
@@ -140,15 +140,15 @@ func pgregentRuns(d *rig.Node) bool {
 // versionFile stats PG_VERSION, which is replaced only when the data directory is re-created.
 func versionFile(t testing.TB, d *rig.Node) os.FileInfo {
 	t.Helper()
-	info, err := os.Stat(filepath.Join(d.Data, "PG_VERSION"))
+	info, err := os.Stat(filepath.Join(d.DataDir, "PG_VERSION"))
 	require.NoError(t, err)
 	return info
 }
 
 // leaderSignal returns the path of a primary's standby.signal. For a replica it returns a path that never exists.
 func leaderSignal(d *rig.Node) string {
-	if !d.Primary() {
-		return filepath.Join(d.Data, "of a replica it may be")
+	if !d.IsPrimary() {
+		return filepath.Join(d.DataDir, "of a replica it may be")
 	}
-	return filepath.Join(d.Data, "standby.signal")
+	return filepath.Join(d.DataDir, "standby.signal")
 }

@@ -15,7 +15,7 @@ import (
 // TestUnreachableComponents runs commands during a DCS outage, just after the leader's machine failed, and when a member has lost its
 // records.
 func TestUnreachableComponents(t *testing.T) {
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes + "\n    failsafe_mode: true"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastTimes + "\n    failsafe_mode: true"})
 	c.StartAll()
 	leader := c.AwaitReady()
 	ask := func(d *rig.Node, args ...string) string {
@@ -31,10 +31,10 @@ func TestUnreachableComponents(t *testing.T) {
 		require.Less(t, time.Since(began), 4*time.Second, "the command must not wait for the DCS")
 		require.Contains(t, out, "DCS is unreachable")
 	}
-	old, other := leader, c.Others(leader)[0]
+	old, other := leader, c.OtherNodes(leader)[0]
 	require.Contains(t, ask(other, "explain"), "\nNo outages are recorded.\n", "the leader must keep running")
 	lost, far := time.Now(), "according to "+other.Name
-	old.Lose()
+	old.KillMachine()
 	rig.Eventually(t, 20*time.Second, "the outage is reported although it could not be written to the DCS", func() bool {
 		return strings.Contains(pgregent(t, other, "explain"), "No member is known to accept writes: "+other.Name)
 	})
@@ -44,12 +44,12 @@ func TestUnreachableComponents(t *testing.T) {
 	rig.ThawAll(c.Store)
 	old.Start()
 
-	old, other = c.AwaitReady(), c.Others(c.AwaitLeader())[0]
-	old.Lose()
+	old, other = c.AwaitReady(), c.OtherNodes(c.AwaitLeader())[0]
+	old.KillMachine()
 	require.Contains(t, ask(other, "list"), "\n "+old.Name+": unreachable since ")
 	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, unreachable since ")
 	rig.Eventually(t, 30*time.Second, "another member is the leader", func() bool { return c.Leader() != nil && c.Leader() != old })
-	require.NoError(t, os.Remove(filepath.Join(old.Data+".pgregent", "events.json")))
+	require.NoError(t, os.Remove(filepath.Join(old.DataDir+".pgregent", "events.json")))
 	old.Start()
 	c.AwaitHealthy(stateTimeout)
 	require.Contains(t, ask(other, "explain", old.Name), "The events of "+old.Name+" before ")

@@ -62,14 +62,14 @@ echo "heard: $0"
 func (s *side) member(t *testing.T, r testCase, in *member) *member {
 	scope := s.name + "-" + strings.ReplaceAll(r.name, " ", "-")
 	if r.joins {
-		scope = in.C.Scope
+		scope = in.Cluster.Scope
 	}
-	c := rig.New(t, rig.Options{PG: cmp.Or(r.pg, "15"), DCS: times, Scope: scope, EtcdServers: s.store})
-	m := &member{t: t, Node: c.Add(r.member()), scripts: filepath.Join(c.Root, "scripts")}
-	m.names = [][2]string{{scope, "SCOPE"}, {m.scripts, "SCRIPTS"}, {m.Data, "DATA"}, {c.Root, "ROOT"}, {c.Bin, "BIN"},
+	c := rig.New(t, rig.Options{PGVersion: cmp.Or(r.pg, "15"), BootstrapDCS: times, Scope: scope, EtcdServers: s.store})
+	m := &member{t: t, Node: c.NewNode(r.member()), scripts: filepath.Join(c.RootDir, "scripts")}
+	m.names = [][2]string{{scope, "SCOPE"}, {m.scripts, "SCRIPTS"}, {m.DataDir, "DATA"}, {c.RootDir, "ROOT"}, {c.PGBinDir, "BIN"},
 		{strconv.Itoa(m.PGPort), "PORT"}, {strconv.Itoa(m.APIPort), "API"}}
 	if s.home != nil {
-		m.names = append(m.names, [2]string{s.home.C.Root, "HOME"}, [2]string{strconv.Itoa(s.home.PGPort), "HPORT"})
+		m.names = append(m.names, [2]string{s.home.Cluster.RootDir, "HOME"}, [2]string{strconv.Itoa(s.home.PGPort), "HPORT"})
 	}
 	if in != nil && in != s.home {
 		m.names = append(m.names, [2]string{strconv.Itoa(in.PGPort), "OTHER"})
@@ -81,9 +81,9 @@ func (s *side) member(t *testing.T, r testCase, in *member) *member {
 	}
 	m.mergeConfig(r.file)
 	if s.name == "theirs" {
-		m.RunPatroni()
+		m.UsePatroni()
 	}
-	m.Attr = func(cmd *exec.Cmd) { cmd.Env, cmd.Dir = daemonEnv(m.scripts), c.Root }
+	m.ModifyCmd = func(cmd *exec.Cmd) { cmd.Env, cmd.Dir = daemonEnv(m.scripts), c.RootDir }
 	return m
 }
 
@@ -107,7 +107,7 @@ func (m *member) normalize(text string) string {
 
 // mergeConfig merges YAML text into the member's configuration file, preserving its notation. A null removes a setting.
 func (m *member) mergeConfig(text string) {
-	b, err := os.ReadFile(m.File)
+	b, err := os.ReadFile(m.ConfigFile)
 	require.NoError(m.t, err)
 	var base, over yaml.Node
 	require.NoError(m.t, yaml.Unmarshal(b, &base))
@@ -115,7 +115,7 @@ func (m *member) mergeConfig(text string) {
 	mergeNode(base.Content[0], over.Content[0])
 	b, err = yaml.Marshal(&base)
 	require.NoError(m.t, err)
-	require.NoError(m.t, os.WriteFile(m.File, b, 0o600))
+	require.NoError(m.t, os.WriteFile(m.ConfigFile, b, 0o600))
 }
 
 func mergeNode(base, over *yaml.Node) {
@@ -149,7 +149,7 @@ func (m *member) status() string {
 
 // backup takes the base backup that the scripts copy, and then writes WAL before and after a named restore point.
 func (s *side) backup(t *testing.T) {
-	cmd := exec.Command(filepath.Join(s.home.C.Bin, "pg_basebackup"), "-D", filepath.Join(s.home.C.Root, "backup"),
+	cmd := exec.Command(filepath.Join(s.home.Cluster.PGBinDir, "pg_basebackup"), "-D", filepath.Join(s.home.Cluster.RootDir, "backup"),
 		"-c", "fast", "-N", "-X", "stream", "-d", fmt.Sprintf("host=127.0.0.1 port=%d user=replicator", s.home.PGPort))
 	cmd.Env = append(os.Environ(), "PGPASSWORD=rep-secret")
 	out, err := cmd.CombinedOutput()

@@ -40,7 +40,7 @@ func (m *member) calls() (all []call) {
 // describe adds the script calls to an outcome.
 func (m *member) describe(out outcome, r testCase) {
 	all := m.calls()
-	log, _ := os.ReadFile(m.Log())
+	log, _ := os.ReadFile(m.LogPath())
 	if r.until == statusBootstrapFailed { // failed steps may be retried
 		all = all[:min(len(all), r.calls)]
 	}
@@ -117,11 +117,11 @@ var commonQueries = []string{
 func (m *member) outcome(r testCase) outcome {
 	out := outcome{"status": m.status()}
 	for _, file := range []string{"standby.signal", "recovery.signal"} {
-		if _, err := os.Stat(filepath.Join(m.Data, file)); err == nil {
+		if _, err := os.Stat(filepath.Join(m.DataDir, file)); err == nil {
 			out[file] = "exists"
 		}
 	}
-	siblings, _ := filepath.Glob(m.Data + ".*")
+	siblings, _ := filepath.Glob(m.DataDir + ".*")
 	for _, path := range siblings {
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
 			out["directory "+m.normalize(path)] = "exists"
@@ -129,7 +129,7 @@ func (m *member) outcome(r testCase) outcome {
 	}
 	if !r.joins {
 		for _, key := range []string{"initialize", "config", "leader"} {
-			if k, err := m.C.Store.Get(key); err == nil && k.Value != "" {
+			if k, err := m.Cluster.Store.Get(key); err == nil && k.Value != "" {
 				out["key "+key] = "exists"
 			}
 		}

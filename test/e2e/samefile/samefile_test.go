@@ -85,7 +85,7 @@ type table struct {
 // TestSameFile starts each configuration under both daemons and compares the outcomes. Intentional differences are
 // listed in differences.
 func TestSameFile(t *testing.T) {
-	rig.Patroni(t, "patroni")
+	rig.PatroniPath(t, "patroni")
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1,
 		Args: []string{"--heartbeat-interval=50", "--election-timeout=500"}})
 	tab := &table{sides: [2]*side{{name: "theirs", store: store}, {name: "ours", store: store}}, used: map[int]bool{}}
@@ -161,7 +161,7 @@ func (tab *table) requireSame(t *testing.T, r testCase, members [2]*member, end,
 			return over || !m.Running()
 		})
 		if !over {
-			t.Errorf("%s did not reach its final status: %s, %d calls", m.File, m.status(), len(m.calls()))
+			t.Errorf("%s did not reach its final status: %s, %d calls", m.ConfigFile, m.status(), len(m.calls()))
 		}
 	}
 	var found []string

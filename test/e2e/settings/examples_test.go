@@ -28,7 +28,7 @@ func TestLockedOut(t *testing.T) {
 			began := time.Now()
 			code, text := l.Post("/restart", "{}")
 			require.Equal(t, http.StatusOK, code, text)
-			rig.Eventually(t, 10*time.Second, "the member is the leader", l.Primary)
+			rig.Eventually(t, 10*time.Second, "the member is the leader", l.IsPrimary)
 			t.Logf("restarted in %v", time.Since(began))
 			patch(t, c, map[string]any{"pg_hba": nil, "parameters": map[string]any{"session_preload_libraries": nil}})
 			awaitNoProblems(t, c)

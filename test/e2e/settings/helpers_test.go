@@ -24,15 +24,15 @@ func goodHBA() []string {
 
 // newCluster creates a cluster whose pg_hba.conf comes from the dynamic configuration.
 func newCluster(t *testing.T, pg string, nodes int) *rig.Cluster {
-	c := rig.New(t, rig.Options{PG: pg, Nodes: nodes, DCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3",
+	c := rig.New(t, rig.Options{PGVersion: pg, Nodes: nodes, BootstrapDCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3",
 		MaxConnections: 50})
 	for _, n := range c.Nodes {
-		n.Replace(`  pg_hba:
+		n.ReplaceInConfig(`  pg_hba:
   - local all all trust
   - host all all 127.0.0.1/32 scram-sha-256
   - host replication replicator 127.0.0.1/32 scram-sha-256
 `, "")
-		n.Replace("  initdb:\n", "  pg_hba:\n  - "+strings.Join(goodHBA(), "\n  - ")+"\n  initdb:\n")
+		n.ReplaceInConfig("  initdb:\n", "  pg_hba:\n  - "+strings.Join(goodHBA(), "\n  - ")+"\n  initdb:\n")
 	}
 	c.StartAll()
 	return c

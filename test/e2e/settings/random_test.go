@@ -63,7 +63,7 @@ func (c change) String() string { return strings.TrimSpace(fmt.Sprint(c.values, 
 func events() map[string]func(*testing.T, *rig.Cluster) {
 	return map[string]func(*testing.T, *rig.Cluster){
 		"nothing":              func(*testing.T, *rig.Cluster) {},
-		"postmaster killed":    func(_ *testing.T, c *rig.Cluster) { kill(leader(c).Postmaster()) },
+		"postmaster killed":    func(_ *testing.T, c *rig.Cluster) { kill(leader(c).PostmasterPID()) },
 		"leader restarted":     func(_ *testing.T, c *rig.Cluster) { leader(c).Post("/restart", "{}") },
 		"agent killed":         func(_ *testing.T, c *rig.Cluster) { l := leader(c); l.Kill(); l.Start() },
 		"agent stopped":        func(_ *testing.T, c *rig.Cluster) { l := leader(c); l.Stop(); l.Start() },
@@ -80,7 +80,7 @@ func kill(pid int) {
 
 func lose(nodes []*rig.Node) {
 	for _, n := range nodes {
-		n.Lose()
+		n.KillMachine()
 	}
 	for _, n := range nodes {
 		n.Start()
@@ -144,7 +144,7 @@ func TestRandomSettings(t *testing.T) {
 			require.Equal(t, before, effectiveSettings(t, leader(c)), "after %v was reverted", what)
 		}
 	}
-	require.Zero(t, w.Lost())
+	require.Zero(t, w.LostWrites())
 	t.Logf("SEED=%d\n%s", seed, strings.Join(steps, "\n"))
 }
 
@@ -153,7 +153,7 @@ func outage(t *testing.T, c *rig.Cluster, w *rig.Writer, event string) time.Dura
 	t.Helper()
 	began := time.Now()
 	events()[event](t, c)
-	took := w.Outage(began, 90*time.Second)
+	took := w.AwaitLongestOutage(began, 90*time.Second)
 	c.AwaitHealthy(90 * time.Second)
 	return took
 }

@@ -109,22 +109,22 @@ func ParseMetrics(text string) map[string]float64 {
 	return out
 }
 
-// Requests returns the number of gRPC messages the server has received, in total and per method. A unary call counts
+// RequestCounts returns the number of gRPC messages the server has received, in total and per method. A unary call counts
 // once. A stream counts once per request and once more when the client closes it, so a single-request stream such as a
 // LeaseKeepAlive counts twice.
-func (e *Etcd) Requests(ctx context.Context) (all float64, methods map[string]float64, err error) {
+func (e *Etcd) RequestCounts(ctx context.Context) (all float64, methods map[string]float64, err error) {
 	m, err := e.Metrics(ctx)
 	methods = map[string]float64{}
 	for name, v := range m {
-		labels, ok := strings.CutPrefix(name, Messages+"{")
+		labels, ok := strings.CutPrefix(name, ReceivedMessagesMetric+"{")
 		_, method, found := strings.Cut(labels, `grpc_method="`)
 		method, _, _ = strings.Cut(method, `"`)
 		if ok && found {
 			methods[method] += v
 		}
 	}
-	return m[Messages], methods, err
+	return m[ReceivedMessagesMetric], methods, err
 }
 
-// Messages is the metric that Requests reads.
-const Messages = "grpc_server_msg_received_total"
+// ReceivedMessagesMetric is the metric that Requests reads.
+const ReceivedMessagesMetric = "grpc_server_msg_received_total"

@@ -34,8 +34,8 @@ func FreePort() (port int, err error) {
 	return 0, err
 }
 
-// PostgreSQL returns the bin directory of the newest installed Debian PostgreSQL package.
-func PostgreSQL() (string, error) {
+// PostgreSQLBinDir returns the bin directory of the newest installed Debian PostgreSQL package.
+func PostgreSQLBinDir() (string, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	if len(found) == 0 {
 		return "", errors.New("PostgreSQL not found in /usr/lib/postgresql/*/bin; install the postgresql package, or " +
@@ -48,8 +48,8 @@ func PostgreSQL() (string, error) {
 	return filepath.Dir(slices.MaxFunc(found, func(a, b string) int { return version(a) - version(b) })), nil
 }
 
-// Programs returns the paths of the daemon and the guard in bin, in the form that AsUser expects.
-func Programs(bin string) map[string]string {
+// ProgramPaths returns the paths of the daemon and the guard in bin, in the form that AsUser expects.
+func ProgramPaths(bin string) map[string]string {
 	programs := map[string]string{}
 	for _, p := range []string{"pgregent", "pgregent-guard"} {
 		programs[p] = filepath.Join(bin, p)
@@ -57,11 +57,11 @@ func Programs(bin string) map[string]string {
 	return programs
 }
 
-// AsUser re-executes the current program as the user postgres, because PostgreSQL refuses to run as root, and returns
+// ReexecUnprivileged re-executes the current program as the user postgres, because PostgreSQL refuses to run as root, and returns
 // its exit code. It copies programs to a directory that this user can read and passes that directory to args to build
 // the arguments. The child inherits files as descriptors 3 and up, and uses the directory as its home and temporary
 // directory. The directory is removed afterwards, even if the child is killed.
-func AsUser(programs map[string]string, args func(dir string) []string, files ...*os.File) (int, error) {
+func ReexecUnprivileged(programs map[string]string, args func(dir string) []string, files ...*os.File) (int, error) {
 	u, err := user.Lookup("postgres")
 	if err != nil {
 		return 0, fmt.Errorf("PostgreSQL cannot run as root, and the user postgres does not exist: %w", err)
@@ -126,9 +126,9 @@ func copyProgram(from, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// Adopt makes this process a subreaper and reaps orphaned servers and guards in the background. Otherwise they would
+// BecomeSubreaper makes this process a subreaper and reaps orphaned servers and guards in the background. Otherwise they would
 // remain as zombies and appear to be alive.
-func Adopt() error {
+func BecomeSubreaper() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("child subreaper: %w", err)
 	}
@@ -136,22 +136,22 @@ func Adopt() error {
 	signal.Notify(ended, syscall.SIGCHLD)
 	go func() {
 		for range ended {
-			reap()
+			reapOrphans()
 		}
 	}()
 	return nil
 }
 
-// reap reaps exited orphans. It leaves other children in this process's session to the code that started them, except
+// reapOrphans reaps exited orphans. It leaves other children in this process's session to the code that started them, except
 // for servers and guards, whose exit status is not needed.
-func reap() {
-	own := stat(os.Getpid())
+func reapOrphans() {
+	own := procStatFields(os.Getpid())
 	tasks, _ := filepath.Glob("/proc/self/task/*/children")
 	for _, f := range tasks {
 		b, _ := os.ReadFile(f)
 		for word := range strings.FieldsSeq(string(b)) {
 			pid, _ := strconv.Atoi(word)
-			s := stat(pid)
+			s := procStatFields(pid)
 			if len(s) < 4 || len(own) < 4 || s[0] != "Z" {
 				continue
 			}

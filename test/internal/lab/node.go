@@ -17,9 +17,9 @@ import (
 
 // Node is one daemon and its PostgreSQL server. Start, Stop and Lose must not be called concurrently.
 type Node struct {
-	Name      string
-	Data      string // data directory; its parent holds the configuration, log, passwords and sockets
-	Port, API int    // PostgreSQL and REST API ports on 127.0.0.1
+	Name            string
+	DataDir         string // data directory; its parent holds the configuration, log, passwords and sockets
+	PGPort, APIPort int    // PostgreSQL and REST API ports on 127.0.0.1
 
 	*Program          // most recent daemon process
 	command  []string // daemon command line
@@ -27,9 +27,9 @@ type Node struct {
 
 // Config holds the settings common to all nodes of a cluster.
 type Config struct {
-	Scope, Etcd, PG      string      // Etcd is host:port; PG is PostgreSQL's bin directory
-	TTL, LoopWait, Retry int         // seconds
-	Parameters           [][2]string // postgresql.conf of all nodes
+	Scope, EtcdAddr, PGBinDir   string      // Etcd is host:port; PG is PostgreSQL's bin directory
+	TTL, LoopWait, RetryTimeout int         // seconds
+	Parameters                  [][2]string // postgresql.conf of all nodes
 	// Command returns the command line that runs a daemon with a configuration file.
 	Command func(file string) []string
 }
@@ -41,15 +41,15 @@ func (c Config) Password() string { return c.Scope + "-superuser" }
 func NewNodes(dir string, c Config) ([]*Node, error) {
 	var all []*Node
 	for _, name := range []string{"pg1", "pg2", "pg3"} {
-		n := &Node{Name: name, Data: filepath.Join(dir, name)}
-		n.command = c.Command(n.File())
-		for _, p := range []*int{&n.Port, &n.API} {
+		n := &Node{Name: name, DataDir: filepath.Join(dir, name)}
+		n.command = c.Command(n.ConfigFile())
+		for _, p := range []*int{&n.PGPort, &n.APIPort} {
 			var err error
 			if *p, err = FreePort(); err != nil {
 				return nil, err
 			}
 		}
-		if err := n.write(c); err != nil {
+		if err := n.writeConfig(c); err != nil {
 			return nil, err
 		}
 		all = append(all, n)
@@ -57,14 +57,14 @@ func NewNodes(dir string, c Config) ([]*Node, error) {
 	return all, nil
 }
 
-// File returns the path of the node's Patroni configuration file.
-func (n *Node) File() string { return n.Data + ".yml" }
+// ConfigFile returns the path of the node's Patroni configuration file.
+func (n *Node) ConfigFile() string { return n.DataDir + ".yml" }
 
 // LogFile returns the path of the daemon's log, which is appended to across restarts.
-func (n *Node) LogFile() string { return n.Data + ".log" }
+func (n *Node) LogFile() string { return n.DataDir + ".log" }
 
-// write writes the node's Patroni file.
-func (n *Node) write(c Config) error {
+// writeConfig writes the node's Patroni file.
+func (n *Node) writeConfig(c Config) error {
 	var parameters []string
 	for _, p := range c.Parameters {
 		parameters = append(parameters, fmt.Sprintf("%s: '%s'", p[0], p[1]))
@@ -90,9 +90,9 @@ postgresql:
   - local all all trust
   - host all all 127.0.0.1/32 scram-sha-256
   - host replication replicator 127.0.0.1/32 scram-sha-256
-`, c.Scope, n.Name, n.API, n.API, c.Etcd, c.TTL, c.LoopWait, c.Retry, strings.Join(parameters, ", "),
-		n.Port, n.Port, n.Data, c.PG, n.Data, c.Password(), c.Scope, filepath.Dir(n.Data))
-	return os.WriteFile(n.File(), []byte(text), 0o600)
+`, c.Scope, n.Name, n.APIPort, n.APIPort, c.EtcdAddr, c.TTL, c.LoopWait, c.RetryTimeout, strings.Join(parameters, ", "),
+		n.PGPort, n.PGPort, n.DataDir, c.PGBinDir, n.DataDir, c.Password(), c.Scope, filepath.Dir(n.DataDir))
+	return os.WriteFile(n.ConfigFile(), []byte(text), 0o600)
 }
 
 // Start starts the daemon.
@@ -115,30 +115,30 @@ func (n *Node) Stop(timeout time.Duration) error {
 	}
 }
 
-// Lose simulates a machine failure: it kills the agent, the guard and PostgreSQL and waits until they are gone. It
+// KillMachine simulates a machine failure: it kills the agent, the guard and PostgreSQL and waits until they are gone. It
 // requires Adopt.
-func (n *Node) Lose() {
+func (n *Node) KillMachine() {
 	if n.Program == nil {
 		return
 	}
 	n.Kill()
-	KillAll(func() []int { return append(n.Guards(), n.Servers()...) })
+	KillAll(func() []int { return append(n.GuardPIDs(), n.ServerPIDs()...) })
 }
 
-// Servers returns the PIDs of the node's PostgreSQL processes.
-func (n *Node) Servers() []int { return ServersIn(n.Data) }
+// ServerPIDs returns the PIDs of the node's PostgreSQL processes.
+func (n *Node) ServerPIDs() []int { return ServerPIDs(n.DataDir) }
 
-// Guards returns the PIDs of the node's guard processes, which outlive the daemon.
-func (n *Node) Guards() []int {
-	return Processes(func(_ int, dir string) bool {
+// GuardPIDs returns the PIDs of the node's guard processes, which outlive the daemon.
+func (n *Node) GuardPIDs() []int {
+	return FindPIDs(func(_ int, dir string) bool {
 		cwd, _ := os.Readlink(dir + "/cwd")
 		env, _ := os.ReadFile(dir + "/environ")
-		return cwd != n.Data && bytes.Contains(env, []byte("PGREGENT_GUARD_DIR="+n.Data+".pgregent\x00"))
+		return cwd != n.DataDir && bytes.Contains(env, []byte("PGREGENT_GUARD_DIR="+n.DataDir+".pgregent\x00"))
 	})
 }
 
-// Tail returns the last lines of the daemon's log.
-func (n *Node) Tail(lines int) string {
+// LogTail returns the last lines of the daemon's log.
+func (n *Node) LogTail(lines int) string {
 	b, _ := os.ReadFile(n.LogFile())
 	all := strings.Split(strings.TrimSpace(string(b)), "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
@@ -164,7 +164,7 @@ func AwaitFailsafeList(ctx context.Context, nodes []*Node) error {
 
 // Request sends a request to the node's REST API and returns the status code and body.
 func (n *Node) Request(ctx context.Context, method, path, body string) (int, []byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://127.0.0.1:%d%s", n.API, path),
+	req, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://127.0.0.1:%d%s", n.APIPort, path),
 		strings.NewReader(body))
 	if err != nil {
 		return 0, nil, err

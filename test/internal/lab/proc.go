@@ -21,8 +21,8 @@ type Usage struct {
 	FDs      int           // open descriptors
 }
 
-// stat returns the fields of /proc/PID/stat after the name (state, parent, group, session, ...), or nil.
-func stat(pid int) []string {
+// procStatFields returns the fields of /proc/PID/stat after the name (state, parent, group, session, ...), or nil.
+func procStatFields(pid int) []string {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return nil
@@ -30,9 +30,9 @@ func stat(pid int) []string {
 	return strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
 }
 
-// Parent returns the parent PID of a process, or 0 if the process does not exist.
-func Parent(pid int) int {
-	s := stat(pid)
+// ParentPID returns the parent PID of a process, or 0 if the process does not exist.
+func ParentPID(pid int) int {
+	s := procStatFields(pid)
 	if len(s) < 2 {
 		return 0
 	}
@@ -40,9 +40,9 @@ func Parent(pid int) int {
 	return n
 }
 
-// Command returns the base name of a process's argv[0], such as "postgres" for a postmaster, or the full title
+// CommandName returns the base name of a process's argv[0], such as "postgres" for a postmaster, or the full title
 // ("postgres: ...") of a postmaster child.
-func Command(pid int) string {
+func CommandName(pid int) string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	first, _, _ := bytes.Cut(b, []byte{0})
 	if bytes.HasPrefix(first, []byte("postgres:")) {
@@ -51,8 +51,8 @@ func Command(pid int) string {
 	return filepath.Base(string(first))
 }
 
-// Processes returns the PIDs of all other processes for which match returns true. dir is /proc/PID.
-func Processes(match func(pid int, dir string) bool) []int {
+// FindPIDs returns the PIDs of all other processes for which match returns true. dir is /proc/PID.
+func FindPIDs(match func(pid int, dir string) bool) []int {
 	entries, _ := os.ReadDir("/proc")
 	var pids []int
 	for _, e := range entries {
@@ -64,18 +64,18 @@ func Processes(match func(pid int, dir string) bool) []int {
 	return pids
 }
 
-// ServersIn returns the PIDs of the processes whose working directory is data.
-func ServersIn(data string) []int {
-	return Processes(func(_ int, dir string) bool {
+// ServerPIDs returns the PIDs of the processes whose working directory is data.
+func ServerPIDs(data string) []int {
+	return FindPIDs(func(_ int, dir string) bool {
 		cwd, _ := os.Readlink(dir + "/cwd")
 		return cwd == data
 	})
 }
 
-// Postmaster returns the PID of the postmaster in a data directory, or 0.
-func Postmaster(data string) int {
-	for _, pid := range ServersIn(data) {
-		if Command(pid) == "postgres" {
+// PostmasterPID returns the PID of the postmaster in a data directory, or 0.
+func PostmasterPID(data string) int {
+	for _, pid := range ServerPIDs(data) {
+		if CommandName(pid) == "postgres" {
 			return pid
 		}
 	}
@@ -94,7 +94,7 @@ func KillAll(find func() []int) {
 
 // ProcessUsage returns the resource usage of a process.
 func ProcessUsage(pid int) (Usage, error) {
-	s := stat(pid)
+	s := procStatFields(pid)
 	if len(s) < 22 {
 		return Usage{}, fmt.Errorf("process %d has exited", pid)
 	}
@@ -122,8 +122,8 @@ func ProcessUsage(pid int) (Usage, error) {
 	return u, err
 }
 
-// Machine describes the CPUs, memory and kernel. It includes no host names.
-func Machine(cpus int) string {
+// DescribeMachine describes the CPUs, memory and kernel. It includes no host names.
+func DescribeMachine(cpus int) string {
 	mem, _ := os.ReadFile("/proc/meminfo")
 	kb := 0.0
 	for line := range strings.Lines(string(mem)) {
@@ -143,8 +143,8 @@ func Machine(cpus int) string {
 	return fmt.Sprintf("%d cores (%s), %.0f GB, Linux %s", cpus, model, kb/1e6, strings.TrimSpace(string(kernel)))
 }
 
-// Load returns the one-minute load average, which shows whether other work disturbs a measurement.
-func Load() float64 {
+// LoadAverage returns the one-minute load average, which shows whether other work disturbs a measurement.
+func LoadAverage() float64 {
 	b, _ := os.ReadFile("/proc/loadavg")
 	first, _, _ := strings.Cut(string(b), " ")
 	v, _ := strconv.ParseFloat(first, 64)

@@ -14,23 +14,23 @@ import (
 // Writer inserts rows continuously on one session, reconnecting to the current primary as needed. It records which
 // writes were acknowledged and when.
 type Writer struct {
-	dial             Dial
-	table            string
-	pace, retryDelay time.Duration
-	cancel           context.CancelFunc
-	done             sync.WaitGroup
+	dial                      Dial
+	table                     string
+	writeInterval, retryDelay time.Duration
+	cancel                    context.CancelFunc
+	done                      sync.WaitGroup
 
-	mu    sync.Mutex
-	acks  []time.Time
-	acked []int
+	mu       sync.Mutex
+	ackTimes []time.Time
+	ackedIDs []int
 }
 
 // Dial opens a session on the server that accepts writes.
 type Dial func(context.Context) (*pgx.Conn, error)
 
-// AnyOf returns a Dial that tries each port on a host or socket directory with target_session_attrs=read-write. more
+// DialReadWrite returns a Dial that tries each port on a host or socket directory with target_session_attrs=read-write. more
 // holds additional connection parameters.
-func AnyOf(host string, ports []int, more string) Dial {
+func DialReadWrite(host string, ports []int, more string) Dial {
 	var hosts, names []string
 	for _, p := range ports {
 		hosts, names = append(hosts, host), append(names, fmt.Sprint(p))
@@ -56,7 +56,7 @@ func StartWriter(ctx context.Context, dial Dial, table string, pace, again time.
 		return nil, err
 	}
 	run, cancel := context.WithCancel(context.Background())
-	w := &Writer{dial: dial, table: table, pace: pace, retryDelay: again, cancel: cancel}
+	w := &Writer{dial: dial, table: table, writeInterval: pace, retryDelay: again, cancel: cancel}
 	w.done.Go(func() { w.run(run, last) })
 	return w, nil
 }
@@ -83,9 +83,9 @@ func (w *Writer) run(ctx context.Context, id int) {
 			continue
 		}
 		w.mu.Lock()
-		w.acks, w.acked = append(w.acks, time.Now()), append(w.acked, id)
+		w.ackTimes, w.ackedIDs = append(w.ackTimes, time.Now()), append(w.ackedIDs, id)
 		w.mu.Unlock()
-		Sleep(ctx, w.pace)
+		Sleep(ctx, w.writeInterval)
 	}
 	if conn != nil {
 		_ = conn.Close(context.Background())
@@ -98,24 +98,24 @@ func (w *Writer) Stop() {
 	w.done.Wait()
 }
 
-// Acks returns the times of all acknowledgements, oldest first. The caller must not modify the slice.
-func (w *Writer) Acks() []time.Time {
+// AckTimes returns the times of all acknowledgements, oldest first. The caller must not modify the slice.
+func (w *Writer) AckTimes() []time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.acks[:len(w.acks):len(w.acks)]
+	return w.ackTimes[:len(w.ackTimes):len(w.ackTimes)]
 }
 
-// Flowing reports whether enough writes were acknowledged after since to consider an outage over.
-func (w *Writer) Flowing(since time.Time) bool {
-	acks := w.Acks()
+// HasResumed reports whether enough writes were acknowledged after since to consider an outage over.
+func (w *Writer) HasResumed(since time.Time) bool {
+	acks := w.AckTimes()
 	n := len(acks)
 	return n > 20 && acks[n-20].After(since)
 }
 
-// Lost counts acknowledged writes that the primary does not have.
-func (w *Writer) Lost(ctx context.Context) (int, error) {
+// LostWrites counts acknowledged writes that the primary does not have.
+func (w *Writer) LostWrites(ctx context.Context) (int, error) {
 	w.mu.Lock()
-	acked := append([]int(nil), w.acked...)
+	acked := append([]int(nil), w.ackedIDs...)
 	w.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()

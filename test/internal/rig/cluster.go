@@ -17,40 +17,40 @@ import (
 
 // Cluster is a set of daemons, each configured by a Patroni YAML file, and their DCS.
 type Cluster struct {
-	T     testing.TB
-	Root  string // directory for all files of the cluster
-	Bin   string // PostgreSQL's bin directory
-	Scope string
-	DCS   string // bootstrap.dcs, indented YAML
-	Store Store
-	Nodes []*Node
+	T            testing.TB
+	RootDir      string // directory for all files of the cluster
+	PGBinDir     string // PostgreSQL's bin directory
+	Scope        string
+	BootstrapDCS string // bootstrap.dcs, indented YAML
+	Store        Store
+	Nodes        []*Node
 
-	options Options
-	added   int
+	options   Options
+	nodeCount int
 }
 
 // Options configures a cluster.
 type Options struct {
-	PG             string              // major version
-	Nodes          int                 // named pg1, pg2, ...
-	DCS            string              // bootstrap.dcs, indented YAML
-	Scope          string              // default: demo
-	Store          string              // one of Stores; default: etcd
-	Servers        int                 // number of DCS servers; default: 1
-	Etcd           []string            // etcd arguments; default: short timeouts
-	EtcdServers    *etcdserver.Cluster // shared etcd; nil starts a private one
-	Kubernetes     *Kubernetes         // shared API servers; nil starts private ones
-	Links          bool                // put a proxy between each daemon and the DCS
-	MaxConnections int                 // default: 50
-	Parameters     []string            // lines of postgresql.parameters
-	API            string              // appended to restapi; each line starts with a newline and is indented
-	Extra          string              // appended to each configuration file
-	Prefix         []string            // wrapper command for the daemon
-	Attr           func(*exec.Cmd)
-	Namespace      *Namespace   // network namespace in which each node gets its own address; nil: the test's
-	Machines       []*Namespace // one per node, from NewSwitch
-	// Dir returns the parent of a node's data directory. The default is the cluster's Root.
-	Dir func(name string) string
+	PGVersion       string              // major version
+	Nodes           int                 // named pg1, pg2, ...
+	BootstrapDCS    string              // bootstrap.dcs, indented YAML
+	Scope           string              // default: demo
+	StoreType       string              // one of Stores; default: etcd
+	DCSServers      int                 // number of DCS servers; default: 1
+	EtcdArgs        []string            // etcd arguments; default: short timeouts
+	EtcdServers     *etcdserver.Cluster // shared etcd; nil starts a private one
+	Kubernetes      *Kubernetes         // shared API servers; nil starts private ones
+	ProxyDCS        bool                // put a proxy between each daemon and the DCS
+	MaxConnections  int                 // default: 50
+	Parameters      []string            // lines of postgresql.parameters
+	ExtraRESTConfig string              // appended to restapi; each line starts with a newline and is indented
+	ExtraConfig     string              // appended to each configuration file
+	CommandPrefix   []string            // wrapper command for the daemon
+	ModifyCmd       func(*exec.Cmd)
+	Namespace       *Namespace   // network namespace in which each node gets its own address; nil: the test's
+	Machines        []*Namespace // one per node, from NewSwitch
+	// DataParentDir returns the parent of a node's data directory. The default is the cluster's Root.
+	DataParentDir func(name string) string
 }
 
 // New starts a DCS and writes the nodes' configuration files. It does not start the nodes.
@@ -59,43 +59,43 @@ func New(t testing.TB, o Options) *Cluster {
 	if o.MaxConnections == 0 {
 		o.MaxConnections = 50
 	}
-	c := &Cluster{T: t, Root: t.TempDir(), Bin: postgrestest.Binaries(t, o.PG), Scope: cmp.Or(o.Scope, "demo"),
-		DCS: o.DCS, options: o}
+	c := &Cluster{T: t, RootDir: t.TempDir(), PGBinDir: postgrestest.Binaries(t, o.PGVersion), Scope: cmp.Or(o.Scope, "demo"),
+		BootstrapDCS: o.BootstrapDCS, options: o}
 	c.Store = newStore(t, o, c.Scope)
 	for i := range o.Nodes {
-		c.Nodes = append(c.Nodes, c.Add(fmt.Sprintf("pg%d", i+1)))
+		c.Nodes = append(c.Nodes, c.NewNode(fmt.Sprintf("pg%d", i+1)))
 	}
 	return c
 }
 
-// Add creates another node without adding it to Nodes.
-func (c *Cluster) Add(name string) *Node {
-	c.added++
+// NewNode creates another node without adding it to Nodes.
+func (c *Cluster) NewNode(name string) *Node {
+	c.nodeCount++
 	id := name
-	if c.added > c.options.Nodes {
-		id = fmt.Sprintf("%s-%d", name, c.added) // unique even if the name is a duplicate
+	if c.nodeCount > c.options.Nodes {
+		id = fmt.Sprintf("%s-%d", name, c.nodeCount) // unique even if the name is a duplicate
 	}
-	dir := c.Root
-	if c.options.Dir != nil {
-		dir = cmp.Or(c.options.Dir(name), dir)
+	dir := c.RootDir
+	if c.options.DataParentDir != nil {
+		dir = cmp.Or(c.options.DataParentDir(name), dir)
 	}
 	d := &Node{
-		C: c, Name: name, id: id, File: filepath.Join(c.Root, id+".yml"), Data: filepath.Join(dir, id),
+		Cluster: c, Name: name, id: id, ConfigFile: filepath.Join(c.RootDir, id+".yml"), DataDir: filepath.Join(dir, id),
 		Host: "127.0.0.1", PGPort: postgrestest.FreePort(c.T), APIPort: postgrestest.FreePort(c.T),
-		store: c.Store.Addrs(c.added - 1), Program: append(append([]string{}, c.options.Prefix...), Program("pgregent"),
-			"run"), Attr: c.options.Attr,
+		dcsAddrs: c.Store.Addrs(c.nodeCount - 1), Command: append(append([]string{}, c.options.CommandPrefix...), ProgramPath("pgregent"),
+			"run"), ModifyCmd: c.options.ModifyCmd,
 	}
 	if p := c.options.Namespace; p != nil {
-		d.netns, d.Host, d.PGPort, d.APIPort = p, p.Address(c.added), 5432, 8008
+		d.netns, d.Host, d.PGPort, d.APIPort = p, p.Address(c.nodeCount), 5432, 8008
 	}
 	if all := c.options.Machines; all != nil {
-		p := all[c.added-1]
+		p := all[c.nodeCount-1]
 		d.netns, d.Host, d.PGPort, d.APIPort = p, p.Address(1), 5432, 8008
 	}
-	if c.options.Links {
-		d.Link = dcstest.NewProxy(c.T, d.store[0])
+	if c.options.ProxyDCS {
+		d.DCSProxy = dcstest.NewProxy(c.T, d.dcsAddrs[0])
 	}
-	d.Write(c.options.Extra)
+	d.WriteConfig(c.options.ExtraConfig)
 	c.T.Cleanup(func() { d.Destroy() })
 	return d
 }
@@ -105,9 +105,9 @@ func (c *Cluster) Healthy() bool {
 	primaries, replicas := 0, 0
 	for _, d := range c.Nodes {
 		switch {
-		case d.Primary():
+		case d.IsPrimary():
 			primaries++
-		case d.Streaming():
+		case d.IsStreaming():
 			replicas++
 		}
 	}
@@ -118,7 +118,7 @@ func (c *Cluster) Healthy() bool {
 // healthy cluster, so use AwaitLeader except in a polled condition.
 func (c *Cluster) Leader() *Node {
 	for _, d := range c.Nodes {
-		if d.Primary() {
+		if d.IsPrimary() {
 			return d
 		}
 	}
@@ -140,8 +140,8 @@ func (c *Cluster) AwaitHealthy(within time.Duration) time.Duration {
 	return Eventually(c.T, within, "one primary and all others streaming", c.Healthy)
 }
 
-// Others returns all nodes except d.
-func (c *Cluster) Others(d *Node) []*Node {
+// OtherNodes returns all nodes except d.
+func (c *Cluster) OtherNodes(d *Node) []*Node {
 	var out []*Node
 	for _, o := range c.Nodes {
 		if o != d {

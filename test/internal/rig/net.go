@@ -23,11 +23,11 @@ import (
 // CAP_SYS_ADMIN, CAP_DAC_OVERRIDE and a private network namespace. Namespaces and devices disappear with the processes
 // that use them.
 type Net struct {
-	namespaces []*Namespace
-	delay      func(a, b int) time.Duration
-	loss       atomic.Int32 // packet loss per thousand
-	done       chan struct{}
-	work       sync.WaitGroup
+	namespaces   []*Namespace
+	delay        func(a, b int) time.Duration
+	lossPerMille atomic.Int32 // packet loss per thousand
+	done         chan struct{}
+	workers      sync.WaitGroup
 }
 
 // Namespace is a network namespace: a site of a Net, or a machine on a switch.
@@ -35,12 +35,12 @@ type Namespace struct {
 	number            int
 	namespace, device *os.File
 	disconnected      atomic.Bool
-	port              string // bridge port, for a machine on a switch
+	bridgePort        string // bridge port, for a machine on a switch
 }
 
 type packet struct {
-	due  time.Time
-	data []byte
+	deliverAt time.Time
+	data      []byte
 }
 
 // NewNet creates a network whose place i has the addresses 10.i.0.1 to 10.i.0.9. delay returns the one-way latency
@@ -52,7 +52,7 @@ func NewNet(t testing.TB, sites int, delay func(a, b int) time.Duration) *Net {
 	for i := range sites {
 		var p *Namespace
 		var err error
-		onThread(func() { p, err = newNamespace(i) })
+		onDedicatedThread(func() { p, err = newNamespace(i) })
 		require.NoError(t, err, "a network namespace with a TUN device")
 		n.namespaces = append(n.namespaces, p)
 	}
@@ -61,10 +61,10 @@ func NewNet(t testing.TB, sites int, delay func(a, b int) time.Duration) *Net {
 		for to := range sites {
 			if to != from {
 				lines[to] = make(chan packet, 1<<14)
-				n.work.Go(func() { n.deliver(lines[to], n.namespaces[from], n.namespaces[to]) })
+				n.workers.Go(func() { n.deliverPackets(lines[to], n.namespaces[from], n.namespaces[to]) })
 			}
 		}
-		n.work.Go(func() { n.collect(from, lines) })
+		n.workers.Go(func() { n.collectPackets(from, lines) })
 	}
 	return n
 }
@@ -75,7 +75,7 @@ func (n *Net) close() {
 		_ = p.device.Close()
 		_ = p.namespace.Close()
 	}
-	n.work.Wait()
+	n.workers.Wait()
 }
 
 func newNamespace(i int) (*Namespace, error) {
@@ -97,14 +97,14 @@ func newNamespace(i int) (*Namespace, error) {
 		return nil, err
 	}
 	r.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-	if err := errors.Join(unix.IoctlIfreq(fd, unix.TUNSETIFF, r), address(i), unix.SetNonblock(fd, true)); err != nil {
+	if err := errors.Join(unix.IoctlIfreq(fd, unix.TUNSETIFF, r), configureDevice(i), unix.SetNonblock(fd, true)); err != nil {
 		return nil, err
 	}
 	return &Namespace{number: i, namespace: namespace, device: os.NewFile(uintptr(fd), "tun")}, nil
 }
 
-// address assigns the device's addresses, brings it up, and routes 10.0.0.0/8 through it.
-func address(site int) error {
+// configureDevice assigns the device's addresses, brings it up, and routes 10.0.0.0/8 through it.
+func configureDevice(site int) error {
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -137,8 +137,8 @@ func address(site int) error {
 	return errors.Join(all...)
 }
 
-// collect reads the packets that leave a place and queues them for delivery.
-func (n *Net) collect(from int, lines map[int]chan packet) {
+// collectPackets reads the packets that leave a place and queues them for delivery.
+func (n *Net) collectPackets(from int, lines map[int]chan packet) {
 	for {
 		data := make([]byte, 2048)
 		size, err := n.namespaces[from].device.Read(data)
@@ -157,21 +157,21 @@ func (n *Net) collect(from int, lines map[int]chan packet) {
 	}
 }
 
-// deliver writes queued packets to their destination when they are due.
-func (n *Net) deliver(line chan packet, from, to *Namespace) {
+// deliverPackets writes queued packets to their destination when they are due.
+func (n *Net) deliverPackets(line chan packet, from, to *Namespace) {
 	for {
 		select {
 		case <-n.done:
 			return
 		case p := <-line:
-			if wait := time.Until(p.due); wait > 0 {
+			if wait := time.Until(p.deliverAt); wait > 0 {
 				select {
 				case <-n.done:
 					return
 				case <-time.After(wait):
 				}
 			}
-			if !from.disconnected.Load() && !to.disconnected.Load() && rand.Int32N(1000) >= n.loss.Load() {
+			if !from.disconnected.Load() && !to.disconnected.Load() && rand.Int32N(1000) >= n.lossPerMille.Load() {
 				_, _ = to.device.Write(p.data)
 			}
 		}
@@ -182,10 +182,10 @@ func (n *Net) deliver(line chan packet, from, to *Namespace) {
 func (n *Net) Namespace(i int) *Namespace { return n.namespaces[i] }
 
 // SetPacketLoss sets the packet loss rate, in packets per thousand.
-func (n *Net) SetPacketLoss(perMille int32) { n.loss.Store(perMille) }
+func (n *Net) SetPacketLoss(perMille int32) { n.lossPerMille.Store(perMille) }
 
-// Cut sets whether all packets to and from the place are dropped.
-func (p *Namespace) Cut(on bool) { p.disconnected.Store(on) }
+// SetDisconnected sets whether all packets to and from the place are dropped.
+func (p *Namespace) SetDisconnected(on bool) { p.disconnected.Store(on) }
 
 // Address returns the place's i-th address, starting at 1.
 func (p *Namespace) Address(i int) string { return fmt.Sprintf("10.%d.0.%d", p.number, i) }
@@ -195,7 +195,7 @@ func (p *Namespace) start(cmd *exec.Cmd) (err error) {
 	if p == nil {
 		return cmd.Start()
 	}
-	onThread(func() {
+	onDedicatedThread(func() {
 		if err = p.Enter(); err == nil {
 			err = cmd.Start()
 		}
@@ -203,8 +203,8 @@ func (p *Namespace) start(cmd *exec.Cmd) (err error) {
 	return err
 }
 
-// onThread runs f on a dedicated OS thread, which is then discarded.
-func onThread(f func()) {
+// onDedicatedThread runs f on a dedicated OS thread, which is then discarded.
+func onDedicatedThread(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -216,7 +216,7 @@ func onThread(f func()) {
 
 // Do runs f on a dedicated thread in the place, with the privileges of this process.
 func (p *Namespace) Do(f func() error) (err error) {
-	onThread(func() {
+	onDedicatedThread(func() {
 		if err = unix.Setns(int(p.namespace.Fd()), unix.CLONE_NEWNET); err == nil {
 			err = f()
 		}

@@ -26,25 +26,25 @@ import (
 
 // Node is one daemon with its configuration file, process and ports.
 type Node struct {
-	C                *Cluster
-	Name, File, Data string
-	Host             string // IP address
-	PGPort, APIPort  int
-	Program          []string        // command for Start, without the configuration file
-	Attr             func(*exec.Cmd) // if set, modifies the command before it starts
-	Link             *dcstest.Proxy  // proxy between the daemon and the DCS, or nil
-	Cmd              *exec.Cmd       // most recent daemon process; nil if never started
-	Done             chan struct{}   // closed when the daemon exits
-	store            []string        // DCS addresses
-	netns            *Namespace      // network namespace; nil: the test's
-	id               string          // used in file names; unlike Name, always unique
+	Cluster                   *Cluster
+	Name, ConfigFile, DataDir string
+	Host                      string // IP address
+	PGPort, APIPort           int
+	Command                   []string        // command for Start, without the configuration file
+	ModifyCmd                 func(*exec.Cmd) // if set, modifies the command before it starts
+	DCSProxy                  *dcstest.Proxy  // proxy between the daemon and the DCS, or nil
+	Cmd                       *exec.Cmd       // most recent daemon process; nil if never started
+	Done                      chan struct{}   // closed when the daemon exits
+	dcsAddrs                  []string        // DCS addresses
+	netns                     *Namespace      // network namespace; nil: the test's
+	id                        string          // used in file names; unlike Name, always unique
 }
 
-// Write writes the node's configuration file, with extra appended. The configuration keeps shared memory that a killed
+// WriteConfig writes the node's configuration file, with extra appended. The configuration keeps shared memory that a killed
 // server leaks inside the node's directory.
-func (d *Node) Write(extra string) {
-	c := d.C
-	require.NoError(c.T, os.WriteFile(d.File, []byte(fmt.Sprintf(`scope: %s
+func (d *Node) WriteConfig(extra string) {
+	c := d.Cluster
+	require.NoError(c.T, os.WriteFile(d.ConfigFile, []byte(fmt.Sprintf(`scope: %s
 name: %s
 restapi:
   listen: %s
@@ -77,40 +77,40 @@ postgresql:
   - local all all trust
   - host all all %s scram-sha-256
   - host replication replicator %s scram-sha-256
-%s`, c.Scope, d.Name, d.api(), d.api(), c.options.API, c.Store.Section(d.hosts(), d.Link != nil), c.DCS, c.options.MaxConnections, d.listen(), d.server(), d.Data, c.Bin,
-		filepath.Join(c.Root, d.id+".pgpass"), d.sockets(), parameters(c.options.Parameters), d.network(), d.network(), extra)), 0o600))
+%s`, c.Scope, d.Name, d.apiAddr(), d.apiAddr(), c.options.ExtraRESTConfig, c.Store.Section(d.dcsEndpoints(), d.DCSProxy != nil), c.BootstrapDCS, c.options.MaxConnections, d.listenAddr(), d.pgAddr(), d.DataDir, c.PGBinDir,
+		filepath.Join(c.RootDir, d.id+".pgpass"), d.socketDir(), formatParameters(c.options.Parameters), d.clientCIDR(), d.clientCIDR(), extra)), 0o600))
 }
 
-func (d *Node) api() string    { return fmt.Sprintf("%s:%d", d.Host, d.APIPort) }
-func (d *Node) server() string { return fmt.Sprintf("%s:%d", d.Host, d.PGPort) }
+func (d *Node) apiAddr() string { return fmt.Sprintf("%s:%d", d.Host, d.APIPort) }
+func (d *Node) pgAddr() string  { return fmt.Sprintf("%s:%d", d.Host, d.PGPort) }
 
-// listen returns PostgreSQL's listen address. On a dedicated machine it is a wildcard, to include virtual IPs.
-func (d *Node) listen() string {
-	if d.C.options.Machines != nil {
+// listenAddr returns PostgreSQL's listen address. On a dedicated machine it is a wildcard, to include virtual IPs.
+func (d *Node) listenAddr() string {
+	if d.Cluster.options.Machines != nil {
 		return "'*:5432'"
 	}
-	return d.server()
+	return d.pgAddr()
 }
 
-// network returns the client address range for pg_hba.conf.
-func (d *Node) network() string {
+// clientCIDR returns the client address range for pg_hba.conf.
+func (d *Node) clientCIDR() string {
 	if d.netns != nil {
 		return "samenet"
 	}
 	return "127.0.0.1/32"
 }
 
-// sockets returns the Unix socket directory. In a Namespace all servers use the same port, so each needs its own.
-func (d *Node) sockets() string {
+// socketDir returns the Unix socket directory. In a Namespace all servers use the same port, so each needs its own.
+func (d *Node) socketDir() string {
 	if d.netns == nil {
-		return d.C.Root
+		return d.Cluster.RootDir
 	}
-	dir := filepath.Join(d.C.Root, d.id+".sock")
-	require.NoError(d.C.T, os.MkdirAll(dir, 0o700))
+	dir := filepath.Join(d.Cluster.RootDir, d.id+".sock")
+	require.NoError(d.Cluster.T, os.MkdirAll(dir, 0o700))
 	return dir
 }
 
-func parameters(lines []string) string {
+func formatParameters(lines []string) string {
 	var b strings.Builder
 	for _, l := range lines {
 		b.WriteString("\n    " + l)
@@ -118,67 +118,67 @@ func parameters(lines []string) string {
 	return b.String()
 }
 
-// hosts returns the addresses at which the daemon reaches the DCS.
-func (d *Node) hosts() []string {
-	if d.Link != nil {
-		return []string{d.Link.Addr()}
+// dcsEndpoints returns the addresses at which the daemon reaches the DCS.
+func (d *Node) dcsEndpoints() []string {
+	if d.DCSProxy != nil {
+		return []string{d.DCSProxy.Addr()}
 	}
-	return d.store
+	return d.dcsAddrs
 }
 
-// Replace replaces all occurrences of old in the node's configuration file. It fails the test if there are none.
-func (d *Node) Replace(old, with string) {
-	d.C.T.Helper()
-	b, err := os.ReadFile(d.File)
-	require.NoError(d.C.T, err)
-	require.Contains(d.C.T, string(b), old)
-	require.NoError(d.C.T, os.WriteFile(d.File, []byte(strings.ReplaceAll(string(b), old, with)), 0o600))
+// ReplaceInConfig replaces all occurrences of old in the node's configuration file. It fails the test if there are none.
+func (d *Node) ReplaceInConfig(old, with string) {
+	d.Cluster.T.Helper()
+	b, err := os.ReadFile(d.ConfigFile)
+	require.NoError(d.Cluster.T, err)
+	require.Contains(d.Cluster.T, string(b), old)
+	require.NoError(d.Cluster.T, os.WriteFile(d.ConfigFile, []byte(strings.ReplaceAll(string(b), old, with)), 0o600))
 }
 
 // Start starts the daemon and appends its output to Log.
 func (d *Node) Start() {
-	d.C.T.Helper()
-	out, err := os.OpenFile(d.Log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	require.NoError(d.C.T, err)
+	d.Cluster.T.Helper()
+	out, err := os.OpenFile(d.LogPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	require.NoError(d.Cluster.T, err)
 	defer func() { _ = out.Close() }()
-	d.Cmd = exec.Command(d.Program[0], append(slices.Clone(d.Program[1:]), d.File)...)
+	d.Cmd = exec.Command(d.Command[0], append(slices.Clone(d.Command[1:]), d.ConfigFile)...)
 	d.Cmd.Stdout, d.Cmd.Stderr = out, out
 	d.Cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if store, ok := d.C.Store.(interface{ environment() []string }); ok {
+	if store, ok := d.Cluster.Store.(interface{ environment() []string }); ok {
 		d.Cmd.Env = append(os.Environ(), store.environment()...)
 	}
-	if d.Attr != nil {
-		d.Attr(d.Cmd)
+	if d.ModifyCmd != nil {
+		d.ModifyCmd(d.Cmd)
 	}
-	require.NoError(d.C.T, d.netns.start(d.Cmd))
+	require.NoError(d.Cluster.T, d.netns.start(d.Cmd))
 	cmd, done := d.Cmd, make(chan struct{})
 	d.Done = done
 	go func() { _ = cmd.Wait(); close(done) }()
 }
 
-// Log returns the path of the daemon's log.
-func (d *Node) Log() string { return filepath.Join(d.C.Root, d.id+".log") }
+// LogPath returns the path of the daemon's log.
+func (d *Node) LogPath() string { return filepath.Join(d.Cluster.RootDir, d.id+".log") }
 
-// GuardLog returns the path of the guard's log.
-func (d *Node) GuardLog() string { return filepath.Join(d.Data+".pgregent", "guard.log") }
+// GuardLogPath returns the path of the guard's log.
+func (d *Node) GuardLogPath() string { return filepath.Join(d.DataDir+".pgregent", "guard.log") }
 
-// ServerLog returns the path of PostgreSQL's log.
-func (d *Node) ServerLog() string { return filepath.Join(d.Data+".pgregent", "postgresql.log") }
+// ServerLogPath returns the path of PostgreSQL's log.
+func (d *Node) ServerLogPath() string { return filepath.Join(d.DataDir+".pgregent", "postgresql.log") }
 
 // Stop shuts the daemon down gracefully and waits for it to exit.
 func (d *Node) Stop() {
-	d.C.T.Helper()
+	d.Cluster.T.Helper()
 	_ = d.Cmd.Process.Signal(syscall.SIGTERM)
 	d.Wait(60 * time.Second)
 }
 
 // Wait waits for the daemon to exit.
 func (d *Node) Wait(timeout time.Duration) {
-	d.C.T.Helper()
+	d.Cluster.T.Helper()
 	select {
 	case <-d.Done:
 	case <-time.After(timeout):
-		d.C.T.Fatalf("%s did not exit within %v\n%s", d.Name, timeout, d.Tail())
+		d.Cluster.T.Fatalf("%s did not exit within %v\n%s", d.Name, timeout, d.LogTail())
 	}
 }
 
@@ -195,9 +195,9 @@ func (d *Node) Running() bool {
 	}
 }
 
-// Tail returns the last lines of the daemon's log.
-func (d *Node) Tail() string {
-	b, _ := os.ReadFile(d.Log())
+// LogTail returns the last lines of the daemon's log.
+func (d *Node) LogTail() string {
+	b, _ := os.ReadFile(d.LogPath())
 	lines := strings.Split(string(b), "\n")
 	return strings.Join(lines[max(0, len(lines)-150):], "\n")
 }
@@ -208,12 +208,12 @@ func (d *Node) Kill() {
 	<-d.Done
 }
 
-// Lose simulates a machine failure by killing the agent, the guard and PostgreSQL.
-func (d *Node) Lose() {
+// KillMachine simulates a machine failure by killing the agent, the guard and PostgreSQL.
+func (d *Node) KillMachine() {
 	_ = d.Cmd.Process.Kill()
 	var all []int
 	for { // repeat to catch processes forked in the meantime
-		pids := d.Processes()
+		pids := d.GuardAndServerPIDs()
 		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
@@ -227,30 +227,30 @@ func (d *Node) Lose() {
 	reap(all)
 }
 
-// Processes returns the PIDs of the node's guard and PostgreSQL processes.
-func (d *Node) Processes() []int { return append(d.Guards(), d.Servers()...) }
+// GuardAndServerPIDs returns the PIDs of the node's guard and PostgreSQL processes.
+func (d *Node) GuardAndServerPIDs() []int { return append(d.GuardPIDs(), d.ServerPIDs()...) }
 
-// Guards returns the PID of the node's guard, if it has one.
-func (d *Node) Guards() []int {
-	return processes(func(dir string) bool {
+// GuardPIDs returns the PID of the node's guard, if it has one.
+func (d *Node) GuardPIDs() []int {
+	return findPIDs(func(dir string) bool {
 		cwd, _ := os.Readlink(dir + "/cwd")
 		env, _ := os.ReadFile(dir + "/environ")
-		return cwd != d.Data && bytes.Contains(env, []byte("PGREGENT_GUARD_DIR="+d.Data+".pgregent\x00"))
+		return cwd != d.DataDir && bytes.Contains(env, []byte("PGREGENT_GUARD_DIR="+d.DataDir+".pgregent\x00"))
 	})
 }
 
-// Servers returns the PIDs of the processes whose working directory is the node's data directory.
-func (d *Node) Servers() []int { return processes(d.serves) }
+// ServerPIDs returns the PIDs of the processes whose working directory is the node's data directory.
+func (d *Node) ServerPIDs() []int { return findPIDs(d.isServerProcDir) }
 
-// Serves reports whether a process is one of Servers.
-func (d *Node) Serves(pid int) bool { return d.serves(fmt.Sprintf("/proc/%d", pid)) }
+// IsServerPID reports whether a process is one of Servers.
+func (d *Node) IsServerPID(pid int) bool { return d.isServerProcDir(fmt.Sprintf("/proc/%d", pid)) }
 
-func (d *Node) serves(dir string) bool {
+func (d *Node) isServerProcDir(dir string) bool {
 	cwd, _ := os.Readlink(dir + "/cwd")
-	return cwd == d.Data
+	return cwd == d.DataDir
 }
 
-func processes(match func(dir string) bool) []int {
+func findPIDs(match func(dir string) bool) []int {
 	var pids []int
 	entries, _ := os.ReadDir("/proc")
 	for _, e := range entries {
@@ -277,30 +277,30 @@ func reap(pids []int) {
 // Destroy kills the node's processes and, if the test failed, prints its log.
 func (d *Node) Destroy() {
 	if d.Cmd != nil {
-		d.Lose()
+		d.KillMachine()
 	}
-	if d.C.T.Failed() {
-		d.C.T.Logf("log of %s:\n%s", d.Name, d.Tail())
+	if d.Cluster.T.Failed() {
+		d.Cluster.T.Logf("log of %s:\n%s", d.Name, d.LogTail())
 	}
 }
 
-// Postmaster returns the postmaster's PID, or 0. It does not read postmaster.pid, which may be stale or refer to
+// PostmasterPID returns the postmaster's PID, or 0. It does not read postmaster.pid, which may be stale or refer to
 // another PID namespace.
-func (d *Node) Postmaster() int {
-	servers := d.Servers()
+func (d *Node) PostmasterPID() int {
+	servers := d.ServerPIDs()
 	for _, pid := range servers {
 		command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		program, _, _ := strings.Cut(string(command), "\x00") // children are titled "postgres: ..."
-		if filepath.Base(program) == "postgres" && !slices.Contains(servers, parent(pid)) {
+		if filepath.Base(program) == "postgres" && !slices.Contains(servers, parentPID(pid)) {
 			return pid
 		}
 	}
 	return 0
 }
 
-// Receiver returns the PID of the WAL receiver, or 0.
-func (d *Node) Receiver() int {
-	for _, pid := range d.Servers() {
+// WALReceiverPID returns the PID of the WAL receiver, or 0.
+func (d *Node) WALReceiverPID() int {
+	for _, pid := range d.ServerPIDs() {
 		if command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); bytes.Contains(command,
 			[]byte("walreceiver")) {
 			return pid
@@ -309,7 +309,7 @@ func (d *Node) Receiver() int {
 	return 0
 }
 
-func parent(pid int) int {
+func parentPID(pid int) int {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, after, _ := strings.Cut(string(stat), ") ")
 	if f := strings.Fields(after); len(f) > 1 {
@@ -329,7 +329,7 @@ func (d *Node) Get(path string) (code int, body map[string]any) {
 func (d *Node) get(path string) (code int, body []byte) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.api()+path, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.apiAddr()+path, nil)
 	if err != nil {
 		return 0, nil
 	}
@@ -362,24 +362,24 @@ func (d *Node) Problems() []problem.Problem {
 	})
 }
 
-// Reports reports whether the member has a problem with the code whose text contains all of values. Values are names,
+// HasProblem reports whether the member has a problem with the code whose text contains all of values. Values are names,
 // paths and commands; tests do not depend on the wording around them.
-func (d *Node) Reports(code problem.Code, values ...string) bool {
+func (d *Node) HasProblem(code problem.Code, values ...string) bool {
 	return slices.ContainsFunc(d.Problems(), func(p problem.Problem) bool {
 		lacks := func(value string) bool { return !strings.Contains(p.String(), value) }
 		return p.Code == code && !slices.ContainsFunc(values, lacks)
 	})
 }
 
-// Cleared reports whether the member responds and has no problem with the code.
-func (d *Node) Cleared(code problem.Code) bool {
+// ProblemCleared reports whether the member responds and has no problem with the code.
+func (d *Node) ProblemCleared(code problem.Code) bool {
 	s, ok := d.status()
 	return ok && !slices.ContainsFunc(s.Pgregent.ProblemDetails, func(p problem.Problem) bool { return p.Code == code })
 }
 
 // Post sends a POST request to the REST API and returns the status code and body.
 func (d *Node) Post(path, body string) (int, string) {
-	res, err := http.Post("http://"+d.api()+path, "application/json",
+	res, err := http.Post("http://"+d.apiAddr()+path, "application/json",
 		strings.NewReader(body))
 	if err != nil {
 		return 0, err.Error()
@@ -389,14 +389,14 @@ func (d *Node) Post(path, body string) (int, string) {
 	return res.StatusCode, string(b)
 }
 
-// Primary reports whether GET /primary succeeds.
-func (d *Node) Primary() bool {
+// IsPrimary reports whether GET /primary succeeds.
+func (d *Node) IsPrimary() bool {
 	code, _ := d.Get("/primary")
 	return code == http.StatusOK
 }
 
-// Streaming reports whether the node is a streaming replica.
-func (d *Node) Streaming() bool {
+// IsStreaming reports whether the node is a streaming replica.
+func (d *Node) IsStreaming() bool {
 	_, body := d.Get("/patroni")
 	return body["role"] == "replica" && body["replication_state"] == "streaming"
 }

@@ -21,9 +21,9 @@ import (
 // commandTimeout is the timeout for a CLI command.
 const commandTimeout = 90 * time.Second
 
-// Patroni returns the path of a Patroni 4.1 executable in the tool cache. If it is missing, the test is skipped, or
+// PatroniPath returns the path of a Patroni 4.1 executable in the tool cache. If it is missing, the test is skipped, or
 // fails when PGREGENT_REQUIRE is 1.
-func Patroni(t testing.TB, name string) string {
+func PatroniPath(t testing.TB, name string) string {
 	t.Helper()
 	cache := os.Getenv("PGREGENT_CACHE")
 	path := filepath.Join(cache, "bin", name)
@@ -33,78 +33,78 @@ func Patroni(t testing.TB, name string) string {
 	return path
 }
 
-// RunPatroni makes Start run Patroni, with the same configuration file and data directory.
-func (d *Node) RunPatroni() { d.Program = []string{Patroni(d.C.T, "patroni")} }
+// UsePatroni makes Start run Patroni, with the same configuration file and data directory.
+func (d *Node) UsePatroni() { d.Command = []string{PatroniPath(d.Cluster.T, "patroni")} }
 
-// RunPgregent makes Start run pgregent, with the same configuration file and data directory.
-func (d *Node) RunPgregent() {
-	d.Program = append(slices.Clone(d.C.options.Prefix), Program("pgregent"), "run")
+// UsePgregent makes Start run pgregent, with the same configuration file and data directory.
+func (d *Node) UsePgregent() {
+	d.Command = append(slices.Clone(d.Cluster.options.CommandPrefix), ProgramPath("pgregent"), "run")
 }
 
 // SwitchDaemon restarts a replica under the daemon that program selects: (*Node).RunPatroni or (*Node).RunPgregent. It waits
 // until the replica streams again and returns the time at which the new daemon was started.
 func (d *Node) SwitchDaemon(program func(*Node)) (started time.Time) {
-	d.C.T.Helper()
+	d.Cluster.T.Helper()
 	d.Stop()
 	program(d)
 	d.Start()
 	started = time.Now()
-	Eventually(d.C.T, time.Minute, d.Name+" streams under the other daemon", d.Streaming)
+	Eventually(d.Cluster.T, time.Minute, d.Name+" streams under the other daemon", d.IsStreaming)
 	return started
 }
 
 // IsPatroni reports whether Start starts Patroni.
-func (d *Node) IsPatroni() bool { return filepath.Base(d.Program[0]) == "patroni" }
+func (d *Node) IsPatroni() bool { return filepath.Base(d.Command[0]) == "patroni" }
 
-// Tool is a CLI that implements patronictl's commands.
-type Tool struct {
+// CLI is a CLI that implements patronictl's commands.
+type CLI struct {
 	Name string
-	run  func(d *Node, input string, args []string) Output
+	run  func(d *Node, input string, args []string) CommandResult
 }
 
-// Output is the result of a command.
-type Output struct {
-	Text   string // stdout and stderr, interleaved
-	Stdout string
-	Code   int // -1 if killed by a signal or not started
+// CommandResult is the result of a command.
+type CommandResult struct {
+	Combined string // stdout and stderr, interleaved
+	Stdout   string
+	ExitCode int // -1 if killed by a signal or not started
 }
 
 // Run runs a command with a node's configuration file.
-func (tool Tool) Run(d *Node, args ...string) Output { return tool.run(d, "", args) }
+func (tool CLI) Run(d *Node, args ...string) CommandResult { return tool.run(d, "", args) }
 
 // RunWithInput is like Run but writes lines to the command's standard input.
-func (tool Tool) RunWithInput(d *Node, lines []string, args ...string) Output {
+func (tool CLI) RunWithInput(d *Node, lines []string, args ...string) CommandResult {
 	return tool.run(d, strings.Join(lines, "\n")+"\n", args)
 }
 
-// Must is like Run but fails the test if the command fails. It returns the output.
-func (tool Tool) Must(d *Node, args ...string) string {
-	d.C.T.Helper()
+// MustRun is like Run but fails the test if the command fails. It returns the output.
+func (tool CLI) MustRun(d *Node, args ...string) string {
+	d.Cluster.T.Helper()
 	out := tool.Run(d, args...)
-	require.Zero(d.C.T, out.Code, "%s %s: %s", tool.Name, strings.Join(args, " "), out.Text)
-	return out.Text
+	require.Zero(d.Cluster.T, out.ExitCode, "%s %s: %s", tool.Name, strings.Join(args, " "), out.Combined)
+	return out.Combined
 }
 
 // Patronictl returns the real patronictl.
-func Patronictl(t testing.TB) Tool {
+func Patronictl(t testing.TB) CLI {
 	t.Helper()
-	program := Patroni(t, "patronictl")
-	return Tool{Name: "patronictl", run: func(d *Node, input string, args []string) Output {
-		return command(input, program, append([]string{"-c", d.File}, args...))
+	program := PatroniPath(t, "patronictl")
+	return CLI{Name: "patronictl", run: func(d *Node, input string, args []string) CommandResult {
+		return runCommand(input, program, append([]string{"-c", d.ConfigFile}, args...))
 	}}
 }
 
 // Pgregent returns the pgregent CLI in patronictl compatibility mode, invoked through a symlink of that name.
-func Pgregent(t testing.TB) Tool {
+func Pgregent(t testing.TB) CLI {
 	t.Helper()
 	link := filepath.Join(t.TempDir(), "patronictl")
-	require.NoError(t, os.Symlink(Program("pgregent"), link))
-	return Tool{Name: "pgregent", run: func(d *Node, input string, args []string) Output {
-		return command(input, link, append([]string{"-c", d.File}, args...))
+	require.NoError(t, os.Symlink(ProgramPath("pgregent"), link))
+	return CLI{Name: "pgregent", run: func(d *Node, input string, args []string) CommandResult {
+		return runCommand(input, link, append([]string{"-c", d.ConfigFile}, args...))
 	}}
 }
 
-func command(input, program string, args []string) Output {
+func runCommand(input, program string, args []string) CommandResult {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
@@ -114,10 +114,10 @@ func command(input, program string, args []string) Output {
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, locked), locked
 	cmd.WaitDelay = time.Second
 	err := cmd.Run()
-	out := Output{Text: all.String(), Stdout: stdout.String(), Code: cmd.ProcessState.ExitCode()}
-	if err != nil && out.Code <= 0 {
-		out.Code = -1
-		out.Text += err.Error()
+	out := CommandResult{Combined: all.String(), Stdout: stdout.String(), ExitCode: cmd.ProcessState.ExitCode()}
+	if err != nil && out.ExitCode <= 0 {
+		out.ExitCode = -1
+		out.Combined += err.Error()
 	}
 	return out
 }

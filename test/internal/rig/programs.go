@@ -16,15 +16,15 @@ import (
 // they are built.
 const ProgramsEnv = "PGREGENT_BIN"
 
-// module is the import path prefix of the commands.
-const module = "github.com/pgregent/pgregent/cmd/"
+// commandsImportPrefix is the import path prefix of the commands.
+const commandsImportPrefix = "github.com/pgregent/pgregent/cmd/"
 
-// Program returns the path of a program that WithPrograms built.
-func Program(name string) string { return filepath.Join(os.Getenv(ProgramsEnv), name) }
+// ProgramPath returns the path of a program that WithPrograms built.
+func ProgramPath(name string) string { return filepath.Join(os.Getenv(ProgramsEnv), name) }
 
 // Build builds a program into dir.
 func Build(dir, name string, flags ...string) error {
-	args := append(append([]string{"build"}, flags...), "-o", filepath.Join(dir, name), module+name)
+	args := append(append([]string{"build"}, flags...), "-o", filepath.Join(dir, name), commandsImportPrefix+name)
 	build := exec.Command("go", args...)
 	build.Stderr = os.Stderr
 	if err := build.Run(); err != nil {
@@ -36,13 +36,13 @@ func Build(dir, name string, flags ...string) error {
 // unguardedEnv is the environment variable for the path of the non-fencing guard.
 const unguardedEnv = "PGREGENT_UNGUARDED"
 
-// Unguarded returns the path of the guard built by BuildUnguarded.
-func Unguarded() string { return os.Getenv(unguardedEnv) }
+// NonFencingGuardPath returns the path of the guard built by BuildUnguarded.
+func NonFencingGuardPath() string { return os.Getenv(unguardedEnv) }
 
-// BuildUnguarded builds a guard that does not fence, as a positive control. Like WithPrograms, it must be called before
+// BuildNonFencingGuard builds a guard that does not fence, as a positive control. Like WithPrograms, it must be called before
 // switching users. undo removes the binary.
-func BuildUnguarded() (undo func(), err error) {
-	if Unguarded() != "" {
+func BuildNonFencingGuard() (undo func(), err error) {
+	if NonFencingGuardPath() != "" {
 		return func() {}, nil
 	}
 	dir, err := os.MkdirTemp("", "pgregent-unguarded")
@@ -97,10 +97,10 @@ func ReapOrphans() {
 			b, _ := os.ReadFile(f)
 			for pid := range strings.FieldsSeq(string(b)) {
 				stat, _ := os.ReadFile("/proc/" + pid + "/stat")
-				if !reapable(string(stat)) {
+				if !isReapable(string(stat)) {
 					continue
 				}
-				if ended[pid] = seen[pid] + 1; ended[pid] > maxIterations || !ownSession(string(stat)) {
+				if ended[pid] = seen[pid] + 1; ended[pid] > maxIterations || !inOwnSession(string(stat)) {
 					n, _ := strconv.Atoi(pid)
 					_, _ = syscall.Wait4(n, nil, syscall.WNOHANG, nil)
 				}
@@ -110,14 +110,14 @@ func ReapOrphans() {
 	}
 }
 
-// ownSession reports whether the process belongs to the session of this one.
-func ownSession(stat string) bool {
+// inOwnSession reports whether the process belongs to the session of this one.
+func inOwnSession(stat string) bool {
 	own, err := os.ReadFile("/proc/self/stat")
-	return err == nil && session(stat) == session(string(own))
+	return err == nil && sessionIDOf(stat) == sessionIDOf(string(own))
 }
 
-// session returns the session ID from /proc/PID/stat: the fourth field after the name, which may contain any character.
-func session(stat string) string {
+// sessionIDOf returns the session ID from /proc/PID/stat: the fourth field after the name, which may contain any character.
+func sessionIDOf(stat string) string {
 	fields := strings.Fields(stat[strings.LastIndex(stat, ")")+1:])
 	if len(fields) < 4 {
 		return ""
@@ -125,8 +125,8 @@ func session(stat string) string {
 	return fields[3]
 }
 
-// reapable reports whether the process is a zombie of a kind that no exec.Cmd in a test waits for.
-func reapable(stat string) bool {
+// isReapable reports whether the process is a zombie of a kind that no exec.Cmd in a test waits for.
+func isReapable(stat string) bool {
 	for _, name := range []string{"postgres", "pgregent-guard", "sh", "sleep"} {
 		if strings.Contains(stat, " ("+name+") Z ") {
 			return true

@@ -69,13 +69,13 @@ func (c *Cluster) State() *cluster.Cluster {
 func (c *Cluster) checkReady() (*Node, error) {
 	state := c.State()
 	i := slices.IndexFunc(c.Nodes, func(d *Node) bool { return d.Name == state.Leader.Name })
-	if i < 0 || !state.Config.Present || !c.Nodes[i].Primary() {
+	if i < 0 || !state.Config.Present || !c.Nodes[i].IsPrimary() {
 		return nil, errors.New("the cluster has no primary")
 	}
 	leader := c.Nodes[i]
 	// The leader comes first, so that WAL written in the meantime does not count as lag.
 	statuses := map[string]status{}
-	for _, d := range append([]*Node{leader}, c.Others(leader)...) {
+	for _, d := range append([]*Node{leader}, c.OtherNodes(leader)...) {
 		s, ok := d.status()
 		if !ok {
 			return nil, fmt.Errorf("%s does not respond", d.Name)

@@ -21,15 +21,15 @@ type Snapshot struct {
 
 // Snapshot copies the node's directories while its PostgreSQL is suspended.
 func (d *Node) Snapshot() Snapshot {
-	t := d.C.T
+	t := d.Cluster.T
 	t.Helper()
-	s := Snapshot{node: d, data: d.Data + ".snapshot"}
+	s := Snapshot{node: d, data: d.DataDir + ".snapshot"}
 	defer signalAll(syscall.SIGCONT, d.suspendServers())
-	require.NoError(t, copyDirectory(d.Data, s.data))
+	require.NoError(t, copyDirectory(d.DataDir, s.data))
 	// The agent keeps running, and cp fails if it renames a temporary file meanwhile.
 	var err error
 	for range 5 {
-		if err = copyDirectory(d.Data+stateSuffix, s.data+stateSuffix); err == nil {
+		if err = copyDirectory(d.DataDir+stateSuffix, s.data+stateSuffix); err == nil {
 			break
 		}
 	}
@@ -40,30 +40,30 @@ func (d *Node) Snapshot() Snapshot {
 // RollBackData restores the data directory and crashes PostgreSQL. The agent is not touched.
 func (s Snapshot) RollBackData() {
 	d := s.node
-	d.C.T.Helper()
+	d.Cluster.T.Helper()
 	pids := d.suspendServers()
-	require.NoError(d.C.T, os.Rename(d.Data, d.Data+".discarded"))
-	require.NoError(d.C.T, os.Rename(s.data, d.Data))
+	require.NoError(d.Cluster.T, os.Rename(d.DataDir, d.DataDir+".discarded"))
+	require.NoError(d.Cluster.T, os.Rename(s.data, d.DataDir))
 	signalAll(syscall.SIGKILL, pids)
 	reap(pids)
-	require.NoError(d.C.T, os.RemoveAll(d.Data+".discarded"))
+	require.NoError(d.Cluster.T, os.RemoveAll(d.DataDir+".discarded"))
 }
 
 // RollBackMachine kills everything on the node and restores both directories. The caller starts the node again.
 func (s Snapshot) RollBackMachine() {
 	d := s.node
-	d.C.T.Helper()
-	d.Lose()
+	d.Cluster.T.Helper()
+	d.KillMachine()
 	for _, suffix := range []string{"", stateSuffix} {
-		require.NoError(d.C.T, os.RemoveAll(d.Data+suffix))
-		require.NoError(d.C.T, os.Rename(s.data+suffix, d.Data+suffix))
+		require.NoError(d.Cluster.T, os.RemoveAll(d.DataDir+suffix))
+		require.NoError(d.Cluster.T, os.Rename(s.data+suffix, d.DataDir+suffix))
 	}
 }
 
 // suspendServers sends SIGSTOP to every PostgreSQL process of the node, and returns their IDs.
 func (d *Node) suspendServers() (suspended []int) {
 	for {
-		running := slices.DeleteFunc(d.Servers(), func(pid int) bool { return slices.Contains(suspended, pid) })
+		running := slices.DeleteFunc(d.ServerPIDs(), func(pid int) bool { return slices.Contains(suspended, pid) })
 		if len(running) == 0 {
 			return suspended
 		}

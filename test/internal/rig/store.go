@@ -58,14 +58,14 @@ type Key struct {
 	Session string // empty if not bound to a session
 }
 
-// Stores returns the DCS types for Options.Store.
-func Stores() []string { return []string{"etcd", "consul", "zookeeper"} }
+// StoreTypes returns the DCS types for Options.Store.
+func StoreTypes() []string { return []string{"etcd", "consul", "zookeeper"} }
 
 // newStore starts the DCS.
 func newStore(t testing.TB, o Options, scope string) Store {
 	t.Helper()
 	prefix := "/service/" + scope + "/"
-	switch o.Store {
+	switch o.StoreType {
 	case "", "etcd":
 		return newEtcd(t, o, prefix)
 	case "consul":
@@ -75,7 +75,7 @@ func newStore(t testing.TB, o Options, scope string) Store {
 	case "kubernetes":
 		return newKubernetes(t, o, scope)
 	}
-	require.FailNow(t, "unknown DCS "+o.Store, "expected one of %v", Stores())
+	require.FailNow(t, "unknown DCS "+o.StoreType, "expected one of %v", StoreTypes())
 	return nil
 }
 
@@ -93,20 +93,20 @@ func ThawAll(s Store) {
 	}
 }
 
-var errAbsent = errors.New("the key is absent")
+var errKeyNotFound = errors.New("the key is absent")
 
 var client = http.Client{Timeout: 5 * time.Second}
 
-// ask sends an HTTP request to a DCS and decodes the JSON response into reply, unless reply is nil.
-func ask(method, url string, request, reply any) error {
-	text, err := askText(method, url, request)
+// requestJSON sends an HTTP request to a DCS and decodes the JSON response into reply, unless reply is nil.
+func requestJSON(method, url string, request, reply any) error {
+	text, err := requestText(method, url, request)
 	if err != nil || reply == nil {
 		return err
 	}
 	return json.Unmarshal(text, reply)
 }
 
-func askText(method, url string, request any) ([]byte, error) {
+func requestText(method, url string, request any) ([]byte, error) {
 	var body io.Reader
 	switch r := request.(type) {
 	case nil:
@@ -133,15 +133,15 @@ func askText(method, url string, request any) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	case res.StatusCode == http.StatusNotFound:
-		return nil, errAbsent
+		return nil, errKeyNotFound
 	case res.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("%s %s: %s: %s", method, url, res.Status, text)
 	}
 	return text, nil
 }
 
-// sum adds up the samples of a Prometheus text whose lines begin with prefix.
-func sum(text, prefix string) (total float64) {
+// sumSamples adds up the samples of a Prometheus text whose lines begin with prefix.
+func sumSamples(text, prefix string) (total float64) {
 	for line := range strings.Lines(text) {
 		var value float64
 		if i := strings.LastIndexByte(strings.TrimSpace(line), ' '); i > 0 && strings.HasPrefix(line, prefix) {

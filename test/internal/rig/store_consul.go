@@ -17,11 +17,11 @@ type consul struct {
 
 func newConsul(t testing.TB, o Options, prefix string) *consul {
 	c := consulserver.StartWith(t, consulserver.Options{
-		Servers: o.Servers, Agents: o.Nodes,
+		Servers: o.DCSServers, Agents: o.Nodes,
 		Config: map[string]any{"telemetry": map[string]any{"prometheus_retention_time": "24h",
 			"disable_hostname": true}},
 	})
-	return &consul{c, max(o.Servers, 1), o.Nodes, strings.TrimPrefix(prefix, "/")}
+	return &consul{c, max(o.DCSServers, 1), o.Nodes, strings.TrimPrefix(prefix, "/")}
 }
 
 func (c *consul) Section(addrs []string, _ bool) string {
@@ -38,35 +38,39 @@ func (c *consul) Get(key string) (Key, error) {
 		ModifyIndex uint64
 		Session     string
 	}
-	if err := ask(http.MethodGet, c.kv(key)+"?consistent", nil, &out); err != nil {
+	if err := requestJSON(http.MethodGet, c.keyURL(key)+"?consistent", nil, &out); err != nil {
 		return Key{}, err
 	}
 	if len(out) != 1 {
-		return Key{}, errAbsent
+		return Key{}, errKeyNotFound
 	}
 	return Key{Value: string(out[0].Value), Version: out[0].ModifyIndex, Session: out[0].Session}, nil
 }
 
-func (c *consul) Put(key, value string) error { return ask(http.MethodPut, c.kv(key), value, nil) }
+func (c *consul) Put(key, value string) error {
+	return requestJSON(http.MethodPut, c.keyURL(key), value, nil)
+}
 
-func (c *consul) Delete(key string) error { return ask(http.MethodDelete, c.kv(key), nil, nil) }
+func (c *consul) Delete(key string) error {
+	return requestJSON(http.MethodDelete, c.keyURL(key), nil, nil)
+}
 
 func (c *consul) EndSession(k Key) error {
-	return ask(http.MethodPut, c.URLs()[0]+"/v1/session/destroy/"+k.Session, nil, nil)
+	return requestJSON(http.MethodPut, c.URLs()[0]+"/v1/session/destroy/"+k.Session, nil, nil)
 }
 
 // Requests counts the HTTP requests that the agents served.
 func (c *consul) Requests() (total float64, err error) {
 	for i := range c.agents {
-		text, err := askText(http.MethodGet, "http://"+c.Addr(c.servers+i)+"/v1/agent/metrics?format=prometheus", nil)
+		text, err := requestText(http.MethodGet, "http://"+c.Addr(c.servers+i)+"/v1/agent/metrics?format=prometheus", nil)
 		if err != nil {
 			return 0, err
 		}
-		total += sum(string(text), "consul_api_http_count")
+		total += sumSamples(string(text), "consul_api_http_count")
 	}
 	return total, nil
 }
 
-func (c *consul) Servers() int         { return c.servers }
-func (c *consul) Agent(i int) int      { return c.servers + i }
-func (c *consul) kv(key string) string { return c.URLs()[0] + "/v1/kv/" + c.prefix + key }
+func (c *consul) Servers() int             { return c.servers }
+func (c *consul) Agent(i int) int          { return c.servers + i }
+func (c *consul) keyURL(key string) string { return c.URLs()[0] + "/v1/kv/" + c.prefix + key }

@@ -20,16 +20,16 @@ type etcd struct {
 }
 
 func newEtcd(t testing.TB, o Options, prefix string) *etcd {
-	args := o.Etcd
+	args := o.EtcdArgs
 	if args == nil {
 		args = []string{"--heartbeat-interval=50", "--election-timeout=500"}
 	}
 	if o.EtcdServers != nil {
 		return &etcd{o.EtcdServers, prefix}
 	}
-	servers := etcdserver.Options{Members: o.Servers, Args: args}
+	servers := etcdserver.Options{Members: o.DCSServers, Args: args}
 	if o.Namespace != nil {
-		servers.Host, servers.Enter = o.Namespace.Address(9), o.Namespace.Enter
+		servers.Host, servers.EnterNamespace = o.Namespace.Address(9), o.Namespace.Enter
 	}
 	if o.Machines != nil {
 		servers.Host = SwitchAddress
@@ -53,10 +53,10 @@ func (e *etcd) Addrs(int) []string {
 	return out
 }
 
-func (e *etcd) Get(key string) (Key, error) { return e.at(key, 0) }
+func (e *etcd) Get(key string) (Key, error) { return e.getAtRevision(key, 0) }
 
-// at reads a key at a revision, or its current value if revision is 0.
-func (e *etcd) at(key string, revision uint64) (Key, error) {
+// getAtRevision reads a key at a revision, or its current value if revision is 0.
+func (e *etcd) getAtRevision(key string, revision uint64) (Key, error) {
 	var out struct {
 		Kvs []struct {
 			Value       []byte `json:"value"`
@@ -64,11 +64,11 @@ func (e *etcd) at(key string, revision uint64) (Key, error) {
 			Lease       string `json:"lease"`
 		} `json:"kvs"`
 	}
-	if err := e.ask("/v3/kv/range", map[string]any{"key": e.key(key), "revision": revision}, &out); err != nil {
+	if err := e.request("/v3/kv/range", map[string]any{"key": e.encodedKey(key), "revision": revision}, &out); err != nil {
 		return Key{}, err
 	}
 	if len(out.Kvs) != 1 {
-		return Key{}, errAbsent
+		return Key{}, errKeyNotFound
 	}
 	kv := out.Kvs[0]
 	version, err := strconv.ParseUint(kv.ModRevision, 10, 64)
@@ -79,8 +79,8 @@ func (e *etcd) at(key string, revision uint64) (Key, error) {
 func KeyHistory(s Store, key string) (all []Key, err error) {
 	e, revision := s.(*etcd), uint64(0)
 	for {
-		k, err := e.at(key, revision)
-		if errors.Is(err, errAbsent) && len(all) > 0 {
+		k, err := e.getAtRevision(key, revision)
+		if errors.Is(err, errKeyNotFound) && len(all) > 0 {
 			return all, nil
 		} else if err != nil {
 			return all, err
@@ -90,31 +90,31 @@ func KeyHistory(s Store, key string) (all []Key, err error) {
 }
 
 func (e *etcd) Put(key, value string) error {
-	return e.ask("/v3/kv/put", map[string]any{"key": e.key(key), "value": []byte(value)}, nil)
+	return e.request("/v3/kv/put", map[string]any{"key": e.encodedKey(key), "value": []byte(value)}, nil)
 }
 
 func (e *etcd) Delete(key string) error {
-	return e.ask("/v3/kv/deleterange", map[string]any{"key": e.key(key)}, nil)
+	return e.request("/v3/kv/deleterange", map[string]any{"key": e.encodedKey(key)}, nil)
 }
 
 func (e *etcd) EndSession(k Key) error {
-	return e.ask("/v3/lease/revoke", map[string]any{"ID": k.Session}, nil)
+	return e.request("/v3/lease/revoke", map[string]any{"ID": k.Session}, nil)
 }
 
 func (e *etcd) Requests() (total float64, err error) {
 	for i := range e.Servers() {
-		text, err := askText(http.MethodGet, e.MetricsURL(i)+"/metrics", nil)
+		text, err := requestText(http.MethodGet, e.MetricsURL(i)+"/metrics", nil)
 		if err != nil {
 			return 0, err
 		}
-		total += sum(string(text), "grpc_server_msg_received_total{")
+		total += sumSamples(string(text), "grpc_server_msg_received_total{")
 	}
 	return total, nil
 }
 
 func (e *etcd) Servers() int  { return len(e.URLs()) }
 func (e *etcd) Agent(int) int { return -1 }
-func (e *etcd) key(name string) string {
+func (e *etcd) encodedKey(name string) string {
 	return base64.StdEncoding.EncodeToString([]byte(e.prefix + name))
 }
 
@@ -127,7 +127,7 @@ func (e *etcd) Leader() int {
 			} `json:"header"`
 			Leader string `json:"leader"`
 		}
-		err := ask(http.MethodPost, url+"/v3/maintenance/status", map[string]any{}, &out)
+		err := requestJSON(http.MethodPost, url+"/v3/maintenance/status", map[string]any{}, &out)
 		if err == nil && out.Leader != "" && out.Leader == out.Header.MemberID {
 			return i
 		}
@@ -135,12 +135,12 @@ func (e *etcd) Leader() int {
 	return -1
 }
 
-// Fill writes filler keys until etcd exceeds its space quota and rejects writes. It gives up after most bytes.
-func (e *etcd) Fill(most int) error {
+// ExhaustQuota writes filler keys until etcd exceeds its space quota and rejects writes. It gives up after most bytes.
+func (e *etcd) ExhaustQuota(most int) error {
 	const size = 256 << 10
 	for i := 0; i*size < most; i++ {
 		key := fmt.Appendf(nil, "filler/%d", i)
-		if err := e.ask("/v3/kv/put", map[string]any{"key": key, "value": bytes.Repeat([]byte("x"), size)},
+		if err := e.request("/v3/kv/put", map[string]any{"key": key, "value": bytes.Repeat([]byte("x"), size)},
 			nil); err != nil {
 			return nil // the error means that etcd is full
 		}
@@ -148,23 +148,23 @@ func (e *etcd) Fill(most int) error {
 	return errors.New("etcd still accepts writes")
 }
 
-// Empty undoes Fill as an operator would: delete, compact, defragment, and disarm the alarm.
-func (e *etcd) Empty() error {
+// RecoverQuota undoes Fill as an operator would: delete, compact, defragment, and disarm the alarm.
+func (e *etcd) RecoverQuota() error {
 	var out struct {
 		Header struct {
 			Revision string `json:"revision"`
 		} `json:"header"`
 	}
-	if err := e.ask("/v3/kv/deleterange", map[string]any{"key": []byte("filler/"), "range_end": []byte("filler0")},
+	if err := e.request("/v3/kv/deleterange", map[string]any{"key": []byte("filler/"), "range_end": []byte("filler0")},
 		&out); err != nil {
 		return err
 	}
-	if err := e.ask("/v3/kv/compaction", map[string]any{"revision": out.Header.Revision, "physical": true},
+	if err := e.request("/v3/kv/compaction", map[string]any{"revision": out.Header.Revision, "physical": true},
 		nil); err != nil {
 		return err
 	}
 	for _, url := range e.URLs() {
-		if err := ask(http.MethodPost, url+"/v3/maintenance/defragment", map[string]any{}, nil); err != nil {
+		if err := requestJSON(http.MethodPost, url+"/v3/maintenance/defragment", map[string]any{}, nil); err != nil {
 			return err
 		}
 	}
@@ -174,11 +174,11 @@ func (e *etcd) Empty() error {
 			Alarm    string `json:"alarm"`
 		} `json:"alarms"`
 	}
-	if err := e.ask("/v3/maintenance/alarm", map[string]any{"action": "GET"}, &alarms); err != nil {
+	if err := e.request("/v3/maintenance/alarm", map[string]any{"action": "GET"}, &alarms); err != nil {
 		return err
 	}
 	for _, a := range alarms.Alarms {
-		if err := e.ask("/v3/maintenance/alarm",
+		if err := e.request("/v3/maintenance/alarm",
 			map[string]any{"action": "DEACTIVATE", "memberID": a.MemberID, "alarm": a.Alarm}, nil); err != nil {
 			return err
 		}
@@ -186,10 +186,10 @@ func (e *etcd) Empty() error {
 	return nil
 }
 
-// ask sends a request to each member until one succeeds.
-func (e *etcd) ask(path string, request, reply any) (err error) {
+// request sends a request to each member until one succeeds.
+func (e *etcd) request(path string, request, reply any) (err error) {
 	for _, url := range e.URLs() {
-		if err = ask(http.MethodPost, url+path, request, reply); err == nil {
+		if err = requestJSON(http.MethodPost, url+path, request, reply); err == nil {
 			return nil
 		}
 	}

@@ -21,13 +21,13 @@ import (
 // kubeconfig file that has one context per address.
 type kube struct {
 	*kubernetesserver.Cluster
-	t          testing.TB
-	file       string
-	contexts   []string // host:port
-	store      *kubernetes.Store
-	scope      string
-	namespace  string // Kubernetes namespace
-	onlyServer int    // index of the server that all daemons use; -1: one each
+	t              testing.TB
+	kubeconfigPath string
+	contexts       []string // host:port
+	store          *kubernetes.Store
+	scope          string
+	namespace      string // Kubernetes namespace
+	onlyServer     int    // index of the server that all daemons use; -1: one each
 }
 
 // Kubernetes is a set of API servers shared by several clusters. Each cluster uses a namespace named after it.
@@ -37,21 +37,21 @@ type Kubernetes struct {
 }
 
 func newKubernetes(t testing.TB, o Options, scope string) *kube {
-	k := &kube{t: t, scope: scope, namespace: "default", onlyServer: -1, file: filepath.Join(t.TempDir(), "kubeconfig")}
+	k := &kube{t: t, scope: scope, namespace: "default", onlyServer: -1, kubeconfigPath: filepath.Join(t.TempDir(), "kubeconfig")}
 	if all := o.Kubernetes; all != nil {
 		k.Cluster, k.namespace, k.onlyServer = all.Cluster, scope, all.Server
 	} else {
-		k.Cluster = kubernetesserver.Start(t, max(o.Servers, 1))
+		k.Cluster = kubernetesserver.Start(t, max(o.DCSServers, 1))
 	}
-	require.NoError(t, os.Chmod(filepath.Dir(k.file), 0o755)) // daemons may run as other users
-	t.Setenv("KUBECONFIG", k.file)                            // for the CLI
-	k.Namespace(k.namespace)
+	require.NoError(t, os.Chmod(filepath.Dir(k.kubeconfigPath), 0o755)) // daemons may run as other users
+	t.Setenv("KUBECONFIG", k.kubeconfigPath)                            // for the CLI
+	k.CreateNamespace(k.namespace)
 	names := []string{"pg1", "pg2", "pg3", "pg4", "pg5", "apat"} // a member needs its Pod
 	if o.Kubernetes != nil {
 		names = names[:o.Nodes] // Patroni treats every Pod as a member
 	}
 	for _, name := range names {
-		k.Do(http.MethodPost, "namespaces/"+k.namespace+"/pods", map[string]any{
+		k.MustRequest(http.MethodPost, "namespaces/"+k.namespace+"/pods", map[string]any{
 			"metadata": map[string]any{"name": name, "labels": map[string]any{"cluster-name": scope}},
 			"spec":     map[string]any{"containers": []any{map[string]any{"name": "postgres", "image": "none"}}},
 		}, nil)
@@ -60,7 +60,7 @@ func newKubernetes(t testing.TB, o Options, scope string) *kube {
 	defer cancel()
 	var err error
 	k.store, err = kubernetes.Open(ctx, kubernetes.Config{Prefix: "/" + k.namespace + "/" + scope, Addresses: k.URLs(),
-		CACert: k.CACert(), Token: kubernetesserver.Member, UseEndpoints: true})
+		CACert: k.CACert(), Token: kubernetesserver.MemberToken, UseEndpoints: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = k.store.Close() })
 	return k
@@ -69,7 +69,7 @@ func newKubernetes(t testing.TB, o Options, scope string) *kube {
 func (k *kube) Section(addrs []string, _ bool) string {
 	k.contexts = append(k.contexts, addrs[0])
 	var b strings.Builder
-	fmt.Fprintf(&b, "users: [{name: member, user: {token: %s}}]\nclusters:\n", kubernetesserver.Member)
+	fmt.Fprintf(&b, "users: [{name: member, user: {token: %s}}]\nclusters:\n", kubernetesserver.MemberToken)
 	for _, a := range k.contexts {
 		fmt.Fprintf(&b, "- {name: '%s', cluster: {server: 'https://%s', certificate-authority: %s}}\n", a, a, k.CACert())
 	}
@@ -77,7 +77,7 @@ func (k *kube) Section(addrs []string, _ bool) string {
 	for _, a := range k.contexts {
 		fmt.Fprintf(&b, "- {name: '%s', context: {cluster: '%s', user: member}}\n", a, a)
 	}
-	require.NoError(k.t, os.WriteFile(k.file, []byte(b.String()), 0o644)) // for the daemons, see above
+	require.NoError(k.t, os.WriteFile(k.kubeconfigPath, []byte(b.String()), 0o644)) // for the daemons, see above
 	// Endpoints reject loopback addresses, so give each member a distinct fake one.
 	return "kubernetes:\n  namespace: " + k.namespace + "\n  labels: {}\n  use_endpoints: true\n" +
 		fmt.Sprintf("  pod_ip: 10.0.0.%d\n  context: '%s'", len(k.contexts), addrs[0])
@@ -91,7 +91,7 @@ func (k *kube) Addrs(i int) []string {
 }
 
 // environment returns the environment variables that the daemons need to find the API servers.
-func (k *kube) environment() []string { return []string{"KUBECONFIG=" + k.file} }
+func (k *kube) environment() []string { return []string{"KUBECONFIG=" + k.kubeconfigPath} }
 
 func (k *kube) Get(key string) (Key, error) {
 	snap, err := k.store.Read(k.t.Context())
@@ -100,7 +100,7 @@ func (k *kube) Get(key string) (Key, error) {
 	}
 	it, ok := snap.Item(key)
 	if !ok {
-		return Key{}, errAbsent
+		return Key{}, errKeyNotFound
 	}
 	return Key{Value: string(it.Value), Version: uint64(it.Version), Session: it.Session}, nil
 }
@@ -115,20 +115,20 @@ func (k *kube) commit(op dcs.Op) error {
 }
 
 func (k *kube) EndSession(key Key) error {
-	return k.Try(http.MethodPatch, "namespaces/"+k.namespace+"/endpoints/"+k.scope+"-sessions", map[string]any{
+	return k.Request(http.MethodPatch, "namespaces/"+k.namespace+"/endpoints/"+k.scope+"-sessions", map[string]any{
 		"metadata": map[string]any{"annotations": map[string]any{key.Session: nil}}}, nil)
 }
 
 func (k *kube) Requests() (total float64, err error) {
 	for i := range k.Members {
-		text, err := k.Text(i, "/metrics")
+		text, err := k.GetText(i, "/metrics")
 		if err != nil {
 			return 0, err
 		}
 		for line := range strings.Lines(text) { // count only the daemons' resource types; the servers also query themselves
 			if strings.HasPrefix(line, "apiserver_request_total{") && (strings.Contains(line, `resource="endpoints"`) ||
 				strings.Contains(line, `resource="pods"`)) {
-				total += sum(line, "apiserver_request_total")
+				total += sumSamples(line, "apiserver_request_total")
 			}
 		}
 	}

@@ -22,7 +22,7 @@ type zooKeeper struct {
 }
 
 func newZooKeeper(t testing.TB, o Options, prefix string) *zooKeeper {
-	return &zooKeeper{zookeeperserver.Start(t, max(o.Servers, 1)), prefix}
+	return &zooKeeper{zookeeperserver.Start(t, max(o.DCSServers, 1)), prefix}
 }
 
 func (z *zooKeeper) Section(addrs []string, _ bool) string {
@@ -31,8 +31,8 @@ func (z *zooKeeper) Section(addrs []string, _ bool) string {
 
 func (z *zooKeeper) Addrs(int) []string { return z.Ensemble.Addrs() }
 
-// do calls f with a new connection. Tests make too few calls to need a persistent one.
-func (z *zooKeeper) do(f func(*zk.Conn) error) error {
+// withConn calls f with a new connection. Tests make too few calls to need a persistent one.
+func (z *zooKeeper) withConn(f func(*zk.Conn) error) error {
 	conn, events, err := zk.Connect(z.Ensemble.Addrs(), 5*time.Second, zk.WithLogger(discardLogger{}))
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ type discardLogger struct{}
 func (discardLogger) Printf(string, ...any) {}
 
 func (z *zooKeeper) Get(key string) (k Key, err error) {
-	err = z.do(func(c *zk.Conn) error {
+	err = z.withConn(func(c *zk.Conn) error {
 		value, stat, err := c.Get(z.prefix + key)
 		if err != nil {
 			return err
@@ -72,7 +72,7 @@ func (z *zooKeeper) Get(key string) (k Key, err error) {
 
 // Put creates or overwrites a key.
 func (z *zooKeeper) Put(key, value string) error {
-	return z.do(func(c *zk.Conn) error {
+	return z.withConn(func(c *zk.Conn) error {
 		_, err := c.Set(z.prefix+key, []byte(value), -1)
 		if errors.Is(err, zk.ErrNoNode) {
 			_, err = c.Create(z.prefix+key, []byte(value), 0, zk.WorldACL(zk.PermAll))
@@ -82,7 +82,7 @@ func (z *zooKeeper) Put(key, value string) error {
 }
 
 func (z *zooKeeper) Delete(key string) error {
-	return z.do(func(c *zk.Conn) error {
+	return z.withConn(func(c *zk.Conn) error {
 		err := c.Delete(z.prefix+key, -1)
 		if errors.Is(err, zk.ErrNoNode) {
 			return nil
@@ -103,16 +103,16 @@ func (z *zooKeeper) EndSession(k Key) error {
 		for _, addr := range z.Ensemble.Addrs() {
 			var ended bool
 			if ended, err = endSession(addr, session); ended {
-				return z.ended(session)
+				return z.checkSessionEnded(session)
 			}
 		}
 	}
 	return fmt.Errorf("zookeeper: failed to close session %#x: %w", session, err)
 }
 
-// ended verifies that the session no longer owns the leader key, the only ephemeral one. This is needed because
+// checkSessionEnded verifies that the session no longer owns the leader key, the only ephemeral one. This is needed because
 // ZooKeeper responds to a wrong password as it does to an unknown session.
-func (z *zooKeeper) ended(session int64) error {
+func (z *zooKeeper) checkSessionEnded(session int64) error {
 	k, err := z.Get("leader")
 	if err == nil && k.Session == strconv.FormatInt(session, 10) {
 		return fmt.Errorf("zookeeper: session %#x is still alive", session)
@@ -139,26 +139,26 @@ func endSession(addr string, session int64) (bool, error) {
 	hello = append(append(hello, sessionPassword(session)...), 0)
 	end := binary.BigEndian.AppendUint32(nil, 1)
 	end = binary.BigEndian.AppendUint32(end, 1<<32+closeSession)
-	if _, err := conn.Write(append(framed(hello), framed(end)...)); err != nil {
+	if _, err := conn.Write(append(withLengthPrefix(hello), withLengthPrefix(end)...)); err != nil {
 		return false, err
 	}
-	response, err := message(conn)
+	response, err := readMessage(conn)
 	if err != nil {
 		return false, err
 	}
 	if len(response) < 16 || int64(binary.BigEndian.Uint64(response[8:])) != session {
 		return true, nil // the session no longer exists
 	}
-	_, err = message(conn)
+	_, err = readMessage(conn)
 	return err == nil, err
 }
 
-func framed(message []byte) []byte {
+func withLengthPrefix(message []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(message))), message...)
 }
 
-// message reads one length-prefixed message.
-func message(conn net.Conn) ([]byte, error) {
+// readMessage reads one length-prefixed message.
+func readMessage(conn net.Conn) ([]byte, error) {
 	head := make([]byte, 4)
 	if _, err := io.ReadFull(conn, head); err != nil {
 		return nil, err
@@ -191,7 +191,7 @@ func (z *zooKeeper) Requests() (total float64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		total += sum(strings.ReplaceAll(text, "\t", " "), "zk_packets_received ")
+		total += sumSamples(strings.ReplaceAll(text, "\t", " "), "zk_packets_received ")
 	}
 	return total, nil
 }

@@ -22,24 +22,24 @@ const SwitchAddress = "10.0.0.1"
 // as NewNet, and ip(8).
 func NewSwitch(t testing.TB, machines int) []*Namespace {
 	t.Helper()
-	ip(t, "link add name switch type bridge", "address add "+SwitchAddress+"/8 dev switch", "link set switch up")
-	t.Cleanup(func() { ip(t, "link delete switch") })
+	mustRunIP(t, "link add name switch type bridge", "address add "+SwitchAddress+"/8 dev switch", "link set switch up")
+	t.Cleanup(func() { mustRunIP(t, "link delete switch") })
 	var all []*Namespace
 	for i := 1; i <= machines; i++ {
-		p := &Namespace{number: i, port: fmt.Sprintf("port%d", i)}
+		p := &Namespace{number: i, bridgePort: fmt.Sprintf("port%d", i)}
 		var err error
-		onThread(func() {
+		onDedicatedThread(func() {
 			if err = errors.Join(unix.Unshare(unix.CLONE_NEWNET), postgrestest.LoopbackUp()); err == nil {
 				p.namespace, err = os.Open("/proc/thread-self/ns/net")
 			}
 		})
 		require.NoError(t, err, "a network namespace")
 		t.Cleanup(func() { _ = p.namespace.Close() })
-		ip(t, fmt.Sprintf("link add %s master switch type veth peer name eth0 netns /proc/%d/fd/%d", p.port, os.Getpid(),
-			p.namespace.Fd()), "link set "+p.port+" up")
-		t.Cleanup(func() { ip(t, "link delete "+p.port) })
+		mustRunIP(t, fmt.Sprintf("link add %s master switch type veth peer name eth0 netns /proc/%d/fd/%d", p.bridgePort, os.Getpid(),
+			p.namespace.Fd()), "link set "+p.bridgePort+" up")
+		t.Cleanup(func() { mustRunIP(t, "link delete "+p.bridgePort) })
 		require.NoError(t, p.Do(func() error {
-			return run("link set eth0 up", fmt.Sprintf("address add %s/8 dev eth0", p.Address(1)),
+			return runIP("link set eth0 up", fmt.Sprintf("address add %s/8 dev eth0", p.Address(1)),
 				fmt.Sprintf("address add fd09::%d/64 dev eth0 nodad", i))
 		}))
 		all = append(all, p)
@@ -47,19 +47,19 @@ func NewSwitch(t testing.TB, machines int) []*Namespace {
 	return all
 }
 
-// Plug connects a machine to its switch, or disconnects it.
-func (p *Namespace) Plug(t testing.TB, in bool) {
+// SetPlugged connects a machine to its switch, or disconnects it.
+func (p *Namespace) SetPlugged(t testing.TB, in bool) {
 	t.Helper()
-	ip(t, "link set "+p.port+" "+map[bool]string{true: "up", false: "down"}[in])
+	mustRunIP(t, "link set "+p.bridgePort+" "+map[bool]string{true: "up", false: "down"}[in])
 }
 
-func ip(t testing.TB, lines ...string) {
+func mustRunIP(t testing.TB, lines ...string) {
 	t.Helper()
-	require.NoError(t, run(lines...))
+	require.NoError(t, runIP(lines...))
 }
 
-// run executes ip(8) commands in the network namespace of the calling thread.
-func run(lines ...string) error {
+// runIP executes ip(8) commands in the network namespace of the calling thread.
+func runIP(lines ...string) error {
 	program, err := exec.LookPath("ip")
 	if err != nil {
 		program = "/usr/sbin/ip" // not always in PATH

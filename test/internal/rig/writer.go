@@ -23,10 +23,10 @@ type Writer struct {
 	cancel         context.CancelFunc
 	done           sync.WaitGroup
 
-	mu     sync.Mutex
-	acks   []time.Time
-	acked  []int
-	failed int
+	mu          sync.Mutex
+	ackTimes    []time.Time
+	ackedIDs    []int
+	failedCount int
 }
 
 // DSN returns a connection string that selects the cluster's primary.
@@ -59,7 +59,7 @@ func (c *Cluster) StartWriterOn(nodes []*Node) *Writer {
 	Eventually(c.T, settleTimeout, "writes succeed", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return len(w.acks) > 20
+		return len(w.ackTimes) > 20
 	})
 	return w
 }
@@ -85,12 +85,12 @@ func (w *Writer) run(ctx context.Context) {
 			_ = conn.Close(context.Background())
 			conn = nil
 			w.mu.Lock()
-			w.failed++
+			w.failedCount++
 			w.mu.Unlock()
 			continue
 		}
 		w.mu.Lock()
-		w.acks, w.acked = append(w.acks, time.Now()), append(w.acked, id)
+		w.ackTimes, w.ackedIDs = append(w.ackTimes, time.Now()), append(w.ackedIDs, id)
 		w.mu.Unlock()
 		Sleep(ctx, time.Millisecond)
 	}
@@ -122,35 +122,35 @@ func (w *Writer) Stop() {
 func (w *Writer) Failures() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.failed
+	return w.failedCount
 }
 
-// Outage waits until writes succeed again and returns the longest period without an acknowledgement after since.
-func (w *Writer) Outage(since time.Time, within time.Duration) time.Duration {
+// AwaitLongestOutage waits until writes succeed again and returns the longest period without an acknowledgement after since.
+func (w *Writer) AwaitLongestOutage(since time.Time, within time.Duration) time.Duration {
 	w.t.Helper()
 	called := time.Now()
 	Eventually(w.t, within, "writes succeed again", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		n := len(w.acks)
-		return n > 20 && w.acks[n-20].After(called)
+		n := len(w.ackTimes)
+		return n > 20 && w.ackTimes[n-20].After(called)
 	})
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var longest time.Duration
-	for i := 1; i < len(w.acks); i++ {
-		if w.acks[i].After(since) {
-			longest = max(longest, w.acks[i].Sub(w.acks[i-1]))
+	for i := 1; i < len(w.ackTimes); i++ {
+		if w.ackTimes[i].After(since) {
+			longest = max(longest, w.ackTimes[i].Sub(w.ackTimes[i-1]))
 		}
 	}
 	return longest
 }
 
-// Lost counts acknowledged writes that the primary does not have.
-func (w *Writer) Lost() int {
+// LostWrites counts acknowledged writes that the primary does not have.
+func (w *Writer) LostWrites() int {
 	w.t.Helper()
 	w.mu.Lock()
-	acked := slices.Clone(w.acked)
+	acked := slices.Clone(w.ackedIDs)
 	w.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
@@ -178,11 +178,11 @@ func (w *Writer) Lost() int {
 	return lost
 }
 
-// First returns the time of the first acknowledgement.
-func (w *Writer) First() time.Time {
+// FirstAckAt returns the time of the first acknowledgement.
+func (w *Writer) FirstAckAt() time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.acks[0]
+	return w.ackTimes[0]
 }
 
 // Gap is the interval between two consecutive acknowledgements.
@@ -196,17 +196,17 @@ func (w *Writer) Gaps(least time.Duration) []Gap {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var all []Gap
-	for i := 1; i < len(w.acks); i++ {
-		if w.acks[i].Sub(w.acks[i-1]) > least {
-			all = append(all, Gap{w.acks[i-1], w.acks[i]})
+	for i := 1; i < len(w.ackTimes); i++ {
+		if w.ackTimes[i].Sub(w.ackTimes[i-1]) > least {
+			all = append(all, Gap{w.ackTimes[i-1], w.ackTimes[i]})
 		}
 	}
 	return all
 }
 
-// Acked counts the acknowledged writes.
-func (w *Writer) Acked() int {
+// AckedCount counts the acknowledged writes.
+func (w *Writer) AckedCount() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.acks)
+	return len(w.ackTimes)
 }
