@@ -160,7 +160,7 @@ func TestMetricNames(t *testing.T) {
 	}
 	require.Equal(t, want, got)
 	for _, line := range []string{
-		"# TYPE pgregent_operations_total counter\npgregent_operations_total{scope=\"demo\",name=\"a\",operation=\"failover\",result=\"leader\"} 2\npgregent_operations_total{scope=\"demo\",name=\"a\",operation=\"failover\",result=\"ineligible-leader\"} 1\n",
+		"# TYPE pgregent_operations_total counter\npgregent_operations_total{scope=\"demo\",name=\"a\",operation=\"failover\",result=\"ineligible-leader\"} 1\npgregent_operations_total{scope=\"demo\",name=\"a\",operation=\"failover\",result=\"leader\"} 2\n",
 		"# TYPE pgregent_phase_seconds histogram\npgregent_phase_seconds_bucket{scope=\"demo\",name=\"a\",operation=\"failover\",phase=\"promote\",le=\"0.1\"} 2\n",
 		`pgregent_phase_seconds_bucket{scope="demo",name="a",operation="failover",phase="promote",le="+Inf"} 4` + "\n",
 		`pgregent_phase_seconds_count{scope="demo",name="a",operation="failover",phase="promote"} 4` + "\n",
