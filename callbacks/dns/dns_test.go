@@ -324,7 +324,8 @@ func TestRefused(t *testing.T) {
 		ahead  time.Duration
 		want   string
 	}{
-		{"key", func(o *Options) { o.Key = strings.Replace(bindserver.TSIGKey, "pgregent", "other", 1) }, 0, "BADKEY: the server has no key other"},
+		{"key", func(o *Options) { o.Key = strings.Replace(bindserver.TSIGKey, "pgregent", "other", 1) }, 0,
+			"BADKEY: the server has no key other"},
 		{"algorithm", func(o *Options) { o.Key = "hmac-sha512:" + bindserver.TSIGKey }, 0, "BADKEY"},
 		{"secret", func(o *Options) { o.Key = "pgregent:c2VjcmV0" }, 0, "BADSIG: the server has a different secret"},
 		{"clock ahead", func(*Options) {}, time.Hour, "BADTIME: the server's clock is 1h0m0s behind"},

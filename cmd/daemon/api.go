@@ -58,9 +58,9 @@ func serveAPI(c *config.Config, node rest.Node, server *local.Server, log *slog.
 	return a, nil
 }
 
-// prepareReload loads the certificates, whose contents may have changed, and opens the audit log. Calling apply puts these
-// files and the section's users, allowlists and headers into effect. Changing the listen address or turning TLS on or
-// off needs a restart (config.Compare).
+// prepareReload loads the certificates, whose contents may have changed, and opens the audit log. Calling apply puts
+// these files and the section's users, allowlists and headers into effect. Changing the listen address or turning TLS
+// on or off needs a restart (config.Compare).
 func (a *apiServer) prepareReload(r config.RestAPI) (apply func(context.Context), err error) {
 	if was := a.appliedConfig; (was.CertFile == "") != (r.CertFile == "") {
 		r.TLSOptions, r.ClientCert = was.TLSOptions, was.ClientCert

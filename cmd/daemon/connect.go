@@ -140,7 +140,7 @@ func (s *connectingStore) awaitClient(ctx context.Context) (*dcs.Client, error) 
 	return nil, fmt.Errorf("not connected yet: %w", context.Cause(ctx))
 }
 
-// checkConfiguration waits up to connectGrace for the first attempt, and returns its error if the configuration is
+// checkConfiguration waits up to firstAttemptWait for the first attempt, and returns its error if the configuration is
 // the cause.
 func (s *connectingStore) checkConfiguration() error {
 	select {

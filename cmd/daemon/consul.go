@@ -83,8 +83,8 @@ type registrar interface {
 	Forget()
 }
 
-// catalogStore is a dcs.Store that mirrors the member key to Consul's service catalog. Updates run in the background and may
-// be late or fail; the HA loop never waits for them.
+// catalogStore is a dcs.Store that mirrors the member key to Consul's service catalog. Updates run in the background
+// and may be late or fail; the HA loop never waits for them.
 type catalogStore struct {
 	dcs.Store
 	registrar registrar
@@ -128,7 +128,8 @@ func (c *catalogStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, err
 	return result, err
 }
 
-// queueUpdate queues a catalog update for a new value of the member key. A server in a transitional state keeps its entry.
+// queueUpdate queues a catalog update for a new value of the member key. A server in a transitional state keeps its
+// entry.
 func (c *catalogStore) queueUpdate(value []byte) {
 	all := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + c.baseEntry.Member, Value: value}}).Members
 	if len(all) != 1 || all[0].Err != nil {

@@ -46,8 +46,8 @@ func runInit(errOut io.Writer) error {
 	}
 }
 
-// superviseDaemon forwards signals to the daemon and reaps children until the daemon exits. stopRequested reports whether
-// SIGTERM or SIGINT was forwarded.
+// superviseDaemon forwards signals to the daemon and reaps children until the daemon exits. stopRequested reports
+// whether SIGTERM or SIGINT was forwarded.
 func superviseDaemon(daemon int, requests, ended <-chan os.Signal) (status syscall.WaitStatus, stopRequested bool) {
 	for {
 		select {

@@ -57,7 +57,8 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs, scripts: newScripts(c.Scripts)}
+	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs,
+		scripts: newScripts(c.Scripts)}
 	return d.logFatal(d.run(ctx))
 }
 
@@ -147,8 +148,9 @@ func (d *daemon) run(ctx context.Context) error {
 		GuardProgram: guardCommand(c), Fence: d.withReleaseCommand(c.Fence.Options), FenceRequired: c.Fence.Required,
 		Peers:   &d.peers,
 		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: c.Tags,
-		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings, OnReload: d.reload,
-		Ready: func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
+		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
+		OnReload: d.reload,
+		Ready:    func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		StopOnExit: os.Getenv(inContainerEnv) != "",
 	})

@@ -12,8 +12,9 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// peerCaller calls the REST API of other members with the credentials and certificates of the latest configuration. It also
-// keeps the previous credentials: during a password rotation, members that have not been reloaded still require them.
+// peerCaller calls the REST API of other members with the credentials and certificates of the latest configuration. It
+// also keeps the previous credentials: during a password rotation, members that have not been reloaded still require
+// them.
 type peerCaller struct {
 	credentials atomic.Pointer[peerCredentials]
 }

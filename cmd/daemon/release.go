@@ -21,8 +21,8 @@ import (
 // releaseCommandName is the name of the hidden command that only the guard runs.
 const releaseCommandName = "release"
 
-// withReleaseCommand returns o with the command that the guard runs to release the lease if this daemon is killed and not
-// restarted.
+// withReleaseCommand returns o with the command that the guard runs to release the lease if this daemon is killed and
+// not restarted.
 func (d *daemon) withReleaseCommand(o fence.Options) fence.Options {
 	self, err := os.Executable()
 	if err != nil {
@@ -40,7 +40,7 @@ func (d *daemon) withReleaseCommand(o fence.Options) fence.Options {
 	return o
 }
 
-// runRelease implements the command that withRelease configures. It retries until ctx is canceled.
+// runRelease implements the command that withReleaseCommand configures. It retries until ctx is canceled.
 func (o Options) runRelease(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
 	ended, ok := fence.ClosedEpochFromEnv()
 	if !ok {

@@ -14,7 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// reloadableSettings holds everything that a reload applies. Every setting marked config.ChangeReload must be represented here.
+// reloadableSettings holds everything that a reload applies. Every setting marked config.ChangeReload must be
+// represented here.
 type reloadableSettings struct {
 	log              logging.Config
 	ctl              config.Ctl
@@ -31,7 +32,8 @@ func reloadableSettingsOf(started, c *config.Config) (reloadableSettings, error)
 	ctl := c.Ctl
 	ctl.RequireTLS = started.Ctl.RequireTLS // TLS is turned on or off only by a restart
 	return reloadableSettings{
-		log: c.Log, ctl: ctl, api: c.RestAPI, scripts: c.Scripts, tags: c.Tags, postgresSettings: c.LocalSettings, dcsSettings: store,
+		log: c.Log, ctl: ctl, api: c.RestAPI, scripts: c.Scripts, tags: c.Tags, postgresSettings: c.LocalSettings,
+		dcsSettings: store,
 		users: local.Accounts{Superuser: c.PostgreSQL.Superuser, Replication: c.PostgreSQL.Replication,
 			Rewind: c.PostgreSQL.Rewind},
 	}, err

@@ -56,7 +56,8 @@ func listen(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// forwardNotifications forwards notifications to ch until ctx is done or the connection fails, and then closes the connection.
+// forwardNotifications forwards notifications to ch until ctx is done or the connection fails, and then closes the
+// connection.
 func forwardNotifications(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
 	defer closeAbruptly(conn)
 	for {

@@ -15,7 +15,8 @@ type BugCase struct {
 func Bugs() []BugCase {
 	return []BugCase{
 		{Options: Options{Bug: simcluster.BugNoGuardDeadline}, ExpectedInvariants: []string{"I1", "I2", "I12", "I3"}},
-		{Options: Options{Bug: simcluster.BugIdentityByName, Duplicate: true}, ExpectedInvariants: []string{"I1", "I3", "I2", "I4"}},
+		{Options: Options{Bug: simcluster.BugIdentityByName, Duplicate: true},
+			ExpectedInvariants: []string{"I1", "I3", "I2", "I4"}},
 		{Options: Options{Bug: simcluster.BugIgnoresOrphans, Focus: []string{"kill-postmaster"}},
 			ExpectedInvariants: []string{"I13", "I1", "I2"}},
 		{Options: Options{Bug: simcluster.BugIgnoresLeftovers, Focus: []string{"freeze-postmaster", "kill-guard"}},

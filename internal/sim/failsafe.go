@@ -113,8 +113,8 @@ func (g *generator) loseFailsafeListReply(p, q, s string, ttl time.Duration) {
 	g.runCommand("run %v", randomDuration(g.rng, ttl, 3*ttl))
 }
 
-// flipGrantQuorum cuts the primary off from the DCS and leaves it connected to just enough members for a grant quorum. It
-// then cuts one of those links and heals another.
+// flipGrantQuorum cuts the primary off from the DCS and leaves it connected to just enough members for a grant quorum.
+// It then cuts one of those links and heals another.
 func (g *generator) flipGrantQuorum(p string) {
 	ttl := time.Duration(g.profile.ttl) * time.Second
 	others := g.otherHosts(p)
@@ -145,7 +145,8 @@ func (g *generator) otherHosts(p string) []string {
 	return others
 }
 
-// primaryAndTwoOthers returns the primary and two other nodes in random order, or empty strings if there are not enough.
+// primaryAndTwoOthers returns the primary and two other nodes in random order, or empty strings if there are not
+// enough.
 func (g *generator) primaryAndTwoOthers() (p, q, s string) {
 	p = g.primaryHost()
 	others := g.otherHosts(p)

@@ -6,7 +6,8 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// injectProcessFault injects a fault that affects several processes of a node at once, or one with a statement in flight.
+// injectProcessFault injects a fault that affects several processes of a node at once, or one with a statement in
+// flight.
 func (g *generator) injectProcessFault(kind string, n *simcluster.Node) {
 	r := g.rng
 	if p := g.primaryHost(); p != "" && r.IntN(4) > 0 { // only the primary serves writes

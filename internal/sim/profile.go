@@ -58,7 +58,8 @@ func pickRandom[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list)
 
 // drawProfile generates a random profile that includes the kinds in Options.Focus.
 func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
-	p := profile{faultDuration: randomDuration(r, 40*time.Second, 100*time.Second), maxFaultInterval: randomDuration(r, time.Second, 12*time.Second)}
+	p := profile{faultDuration: randomDuration(r, 40*time.Second, 100*time.Second),
+		maxFaultInterval: randomDuration(r, time.Second, 12*time.Second)}
 	p.ttl = pickRandom(r, 4, 8, 8, 8, 10, 20)
 	p.faultKinds = drawFaultKinds(r, o)
 	for _, k := range p.faultKinds {
@@ -79,8 +80,8 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 	return p
 }
 
-// operatorFaultKinds returns operator requests to single nodes, and faults that interfere with them. They are injected only
-// through Options.Focus, so that they do not change the schedules of other runs.
+// operatorFaultKinds returns operator requests to single nodes, and faults that interfere with them. They are injected
+// only through Options.Focus, so that they do not change the schedules of other runs.
 func operatorFaultKinds() []string {
 	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
 		"freeze-receiver", "break", "standby-cluster", "lose-events", "cut-members", "brief-partition", "restore-lease", "restore-dcs", "roll-back"}
@@ -136,7 +137,8 @@ func drawModel(r *rand.Rand, seed uint64, ttl int, earlyExpiry, late bool) strin
 		}
 	}
 	if late || r.IntN(3) == 0 {
-		fmt.Fprintf(&b, " late=%.3f late-by=%v", pickRandom(r, 0.005, 0.02, 0.1), randomDuration(r, time.Second, 25*time.Second))
+		fmt.Fprintf(&b, " late=%.3f late-by=%v", pickRandom(r, 0.005, 0.02, 0.1),
+			randomDuration(r, time.Second, 25*time.Second))
 	}
 	if earlyExpiry {
 		b.WriteString(" early-expiry")

@@ -172,7 +172,8 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 	case "kill", "kill-agent", "kill-guard", "kill-postgres", "stop", "lose-reply", "expire-session":
 		g.runCommand("%s %s", kind, a)
 	case "freeze", "freeze-guard", "freeze-postmaster", "freeze-node":
-		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, time.Duration(g.profile.ttl)*2*time.Second))
+		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond,
+			time.Duration(g.profile.ttl)*2*time.Second))
 	case "kill-postmaster", "busy", "kill-agent-and-guard", "freeze-several", "start-manually", "lose-events":
 		g.injectProcessFault(kind, n)
 	case "cut":
@@ -200,7 +201,8 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 	case "break":
 		g.runCommand(pickRandom(r, "break %s", "break %s soon", "fill-disk %s", "repair %s"), a)
 	case "tag":
-		g.runCommand("tag %s %s", a, pickRandom(r, "replicatefrom="+b, "nofailover=true", "nofailover=false", "failover_priority=2",
+		g.runCommand("tag %s %s", a, pickRandom(r, "replicatefrom="+b, "nofailover=true", "nofailover=false",
+			"failover_priority=2",
 			"failover_priority=0"))
 	default:
 		g.runOperatorAction(kind, a, b)

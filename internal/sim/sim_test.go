@@ -145,7 +145,7 @@ func TestReplay(t *testing.T) {
 }
 
 // TestModelBugs runs each injected bug until an invariant detects it, and prints a table. The short run starts a rare
-// bug near a seed that is known to trigger it (the field From). If a change of the rules invalidates that seed,
+// bug near a seed that is known to trigger it (the field FirstSeed). If a change of the rules invalidates that seed,
 // PROVE=full finds a new one.
 func TestModelBugs(t *testing.T) {
 	limit := uint64(600)
@@ -167,7 +167,8 @@ func TestModelBugs(t *testing.T) {
 			}
 			row.Bug = rows[i].Bug
 			if id == "" {
-				t.Errorf("the injected bug %q was not detected in %d seeds; expected: %v", row.Bug, limit, row.ExpectedInvariants)
+				t.Errorf("the injected bug %q was not detected in %d seeds; expected: %v", row.Bug, limit,
+					row.ExpectedInvariants)
 				id = "-"
 			}
 			lines[i] = fmt.Sprintf("| %-62s | %-4s | %5d |", row.Bug, id, seeds)

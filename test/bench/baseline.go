@@ -48,7 +48,8 @@ func (b *bench) newBaseline(ctx context.Context) (*baseline, error) {
 			return nil, err
 		}
 		data := filepath.Join(dir, fmt.Sprint("s", i))
-		s.servers = append(s.servers, &baselineServer{baseline: s, dataDir: data, port: port, probe: startProbe(dir, data, port)})
+		s.servers = append(s.servers, &baselineServer{baseline: s, dataDir: data, port: port,
+			probe: startProbe(dir, data, port)})
 	}
 	began := time.Now()
 	if err := s.create(ctx); err != nil {
@@ -130,7 +131,8 @@ func appendTo(file, text string) error {
 
 // start runs the postmaster directly, because pg_ctl polls for readiness only every 100 ms.
 func (v *baselineServer) start() (err error) {
-	v.Program, err = lab.Start(v.dataDir+".log", v.dataDir, filepath.Join(v.baseline.b.pgBinDir, "postgres"), "-D", v.dataDir, "-p",
+	v.Program, err = lab.Start(v.dataDir+".log", v.dataDir, filepath.Join(v.baseline.b.pgBinDir, "postgres"), "-D",
+		v.dataDir, "-p",
 		fmt.Sprint(v.port))
 	return err
 }
@@ -206,7 +208,7 @@ func switchoverWithPgCtl(ctx context.Context, s *baseline) error {
 		s.runPGProgram(ctx, "pg_ctl", "-D", s.servers[1].dataDir, "promote"))
 }
 
-// switchoverWithSignals is like byPgCtl but sends signals, which avoids pg_ctl's 100 ms polling.
+// switchoverWithSignals is like switchoverWithPgCtl but sends signals, which avoids pg_ctl's 100 ms polling.
 func switchoverWithSignals(ctx context.Context, s *baseline) error {
 	old, next := s.servers[0], s.servers[1]
 	if err := old.exec(ctx, "checkpoint"); err != nil {

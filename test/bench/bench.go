@@ -30,7 +30,8 @@ type scenario struct {
 	timings     haTimings
 	runOnlyOnce bool            // too slow to repeat
 	baselines   []baselineSteps // measured before each repetition
-	// runRepetition runs one repetition on a healthy cluster under write load. If cold is set, the cluster is not started yet.
+	// runRepetition runs one repetition on a healthy cluster under write load. If cold is set, the cluster is not
+	// started yet.
 	runRepetition         func(ctx context.Context, b *bench, name string, c *cluster) error
 	needsUnstartedCluster bool
 }
@@ -116,7 +117,8 @@ func (b *bench) runRepetition(ctx context.Context, s scenario) error {
 	return s.runRepetition(ctx, b, s.name, c)
 }
 
-// healthyCluster returns a healthy cluster with the given timings and a new writer. It reuses the previous cluster if possible.
+// healthyCluster returns a healthy cluster with the given timings and a new writer. It reuses the previous cluster if
+// possible.
 func (b *bench) healthyCluster(ctx context.Context, t haTimings) (*cluster, error) {
 	if c := b.reusableCluster; c != nil && c.timings == t {
 		if c.writer != nil {

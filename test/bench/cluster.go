@@ -35,8 +35,9 @@ func (b *bench) newCluster(t haTimings) (*cluster, error) {
 		return nil, err
 	}
 	nodes, err := lab.NewNodes(dir, lab.Config{
-		Scope: "bench", EtcdAddr: c.etcd.Addr, PGBinDir: b.pgBinDir, TTL: t.ttl, LoopWait: t.loopWait, RetryTimeout: t.retryTimeout,
-		Parameters: serverSettings, Command: b.daemonCommand,
+		Scope: "bench", EtcdAddr: c.etcd.Addr, PGBinDir: b.pgBinDir, TTL: t.ttl, LoopWait: t.loopWait,
+		RetryTimeout: t.retryTimeout,
+		Parameters:   serverSettings, Command: b.daemonCommand,
 	})
 	if err != nil {
 		c.close()
@@ -145,7 +146,8 @@ func (c *cluster) dualPrimaryDuration(since time.Time) (sum time.Duration) {
 
 // recordOverlap records the time with two simultaneous primaries, which must be zero.
 func (b *bench) recordOverlap(name string, c *cluster, since time.Time) {
-	b.results.add(name, "two primaries at the same time", kindResult, "s", c.dualPrimaryDuration(since).Seconds()).allAtMost(0)
+	b.results.add(name, "two primaries at the same time", kindResult, "s",
+		c.dualPrimaryDuration(since).Seconds()).allAtMost(0)
 }
 
 // awaitFailsafeList waits until every standby can be a candidate.

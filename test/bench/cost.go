@@ -81,7 +81,8 @@ func (b *bench) measureUsage(ctx context.Context, name string, c *cluster, durin
 // maxMemoryGrowth is the memory growth allowed during the soak test. The Go runtime retains freed memory in chunks.
 const maxMemoryGrowth = 1.0 // MB
 
-// recordNodeUsage records one node's resource usage: as rates for the idle scenario, or else as growth for the soak test.
+// recordNodeUsage records one node's resource usage: as rates for the idle scenario, or else as growth for the soak
+// test.
 func (b *bench) recordNodeUsage(name string, x, y nodeUsage, took float64, rates bool) {
 	perMinute := func(d time.Duration) float64 { return d.Seconds() * 60 / took }
 	if rates {
@@ -127,8 +128,8 @@ type nodeUsage struct {
 	goroutines, cycles float64 // NaN if not exported
 }
 
-// sampleUsage samples each daemon several times and keeps the minimum, to exclude transient resources such as the goroutine
-// that serves the request.
+// sampleUsage samples each daemon several times and keeps the minimum, to exclude transient resources such as the
+// goroutine that serves the request.
 func (c *cluster) sampleUsage(ctx context.Context) ([]nodeUsage, error) {
 	out := make([]nodeUsage, len(c.nodes))
 	for try := range 5 {
@@ -228,7 +229,8 @@ func measureRESTLoad(ctx context.Context, b *bench, name string, c *cluster) err
 	return nil
 }
 
-// sendConcurrentRequests sends requests from concurrent clients over keep-alive connections and returns the latencies in milliseconds.
+// sendConcurrentRequests sends requests from concurrent clients over keep-alive connections and returns the latencies
+// in milliseconds.
 func sendConcurrentRequests(ctx context.Context, port int, path string, clients int, during time.Duration) ([]float64, error) {
 	until := time.Now().Add(during)
 	request := fmt.Sprintf("GET %s HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n", path)

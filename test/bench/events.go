@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// logEvent is a line of a daemon's log. Only pgregent logs reason codes; other daemons are measured by probes and writer
-// alone.
+// logEvent is a line of a daemon's log. Only pgregent logs reason codes; other daemons are measured by probes and
+// writer alone.
 type logEvent struct {
 	At   time.Time `json:"at"`
 	Node string    `json:"node"`

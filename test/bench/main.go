@@ -107,7 +107,8 @@ func run() (int, error) {
 	return b.printReport(began, load)
 }
 
-// reexecUnprivileged re-executes the command as an unprivileged user. It opens the files first, with the caller's privileges.
+// reexecUnprivileged re-executes the command as an unprivileged user. It opens the files first, with the caller's
+// privileges.
 func reexecUnprivileged(o options) (int, error) {
 	var files []*os.File
 	var extra []string
@@ -233,7 +234,8 @@ func selectScenarios(o options) ([]scenario, error) {
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, fmt.Errorf("-run: no scenario matches %q; the scenarios are: %s", o.scenarioPattern, strings.Join(names, ", "))
+		return nil, fmt.Errorf("-run: no scenario matches %q; the scenarios are: %s", o.scenarioPattern,
+			strings.Join(names, ", "))
 	}
 	return chosen, nil
 }

@@ -22,13 +22,16 @@ var (
 // scenarios returns all scenarios in execution order.
 func scenarios(o options) []scenario {
 	all := []scenario{
-		{name: "cold start", timings: defaultTimings, needsUnstartedCluster: true, runRepetition: measureColdStart, baselines: []baselineSteps{
-			{"bare", "initdb, postgres, two concurrent pg_basebackup -c fast, postgres, until both stream",
-				baselineColdStart}}},
+		{name: "cold start", timings: defaultTimings, needsUnstartedCluster: true, runRepetition: measureColdStart,
+			baselines: []baselineSteps{
+				{"bare", "initdb, postgres, two concurrent pg_basebackup -c fast, postgres, until both stream",
+					baselineColdStart}}},
 		{name: "switchover", timings: defaultTimings, runRepetition: measureSwitchover, baselines: []baselineSteps{
-			{"pg_ctl stop, promote", "", baselineOutage(switchoverWithPgCtl)}, {"by signals", "", baselineOutage(switchoverWithSignals)}}},
-		{name: "postmaster killed", timings: defaultTimings, runRepetition: measurePostmasterKill, baselines: []baselineSteps{
-			{"bare crash restart", "", baselineOutage(crashRestart)}}},
+			{"pg_ctl stop, promote", "", baselineOutage(switchoverWithPgCtl)},
+			{"by signals", "", baselineOutage(switchoverWithSignals)}}},
+		{name: "postmaster killed", timings: defaultTimings, runRepetition: measurePostmasterKill,
+			baselines: []baselineSteps{
+				{"bare crash restart", "", baselineOutage(crashRestart)}}},
 		{name: "replica lost", timings: defaultTimings, runRepetition: measureReplicaLoss},
 		{name: "synchronous", timings: defaultTimings, runRepetition: measureSynchronous},
 		{name: "rolling restart", timings: defaultTimings, runRepetition: measureRollingRestart},
@@ -39,11 +42,13 @@ func scenarios(o options) []scenario {
 			{"bare", "pg_rewind, start, until it streams; fresh servers", baselineRejoin(true)}}},
 		{name: "node lost, fastest", timings: fastestTimings, runRepetition: measureLeaderLoss},
 		{name: "idle", timings: idleTimings, runOnlyOnce: true, runRepetition: measureIdle},
-		{name: "status page", timings: idleTimings, runOnlyOnce: true, needsUnstartedCluster: true, runRepetition: measureStatusPage},
+		{name: "status page", timings: idleTimings, runOnlyOnce: true, needsUnstartedCluster: true,
+			runRepetition: measureStatusPage},
 		{name: "REST load", timings: idleTimings, runRepetition: measureRESTLoad},
 	}
 	if o.soak {
-		all = append(all, scenario{name: "accelerated hour", timings: fastestTimings, runOnlyOnce: true, runRepetition: measureSoak})
+		all = append(all, scenario{name: "accelerated hour", timings: fastestTimings, runOnlyOnce: true,
+			runRepetition: measureSoak})
 	}
 	if o.timings != (haTimings{}) { // the flags override all timings
 		all = slices.DeleteFunc(all, func(s scenario) bool { return s.name == "node lost, fastest" })
@@ -51,7 +56,8 @@ func scenarios(o options) []scenario {
 	return all
 }
 
-// measureColdStart measures from the start of three daemons with empty directories to one primary and two streaming replicas.
+// measureColdStart measures from the start of three daemons with empty directories to one primary and two streaming
+// replicas.
 func measureColdStart(ctx context.Context, b *bench, name string, c *cluster) error {
 	began := time.Now()
 	took, err := c.start(ctx)
@@ -156,7 +162,8 @@ func measurePostmasterKill(ctx context.Context, b *bench, name string, c *cluste
 	}
 	events := c.logEvents(began)
 	b.keepTrace(name, began, events, false)
-	f := b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.4).compareWith("bare crash restart")
+	f := b.results.add(name, "write outage", kindResult, "s",
+		to.Sub(from).Seconds()).medianAtMost(0.4).compareWith("bare crash restart")
 	if next != l {
 		f.Note = "failed over in at least one repetition"
 	}

@@ -20,7 +20,8 @@ import (
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
-// measureStatusPage measures an idle cluster with a full event log, while each member's status page is open and afterwards.
+// measureStatusPage measures an idle cluster with a full event log, while each member's status page is open and
+// afterwards.
 func measureStatusPage(ctx context.Context, b *bench, name string, c *cluster) error {
 	if err := c.fillEventLogs(); err != nil {
 		return err

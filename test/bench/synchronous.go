@@ -20,8 +20,8 @@ const (
 	sampleRounds   = 3
 )
 
-// measureSynchronous measures the overhead of managed quorum replication over plain PostgreSQL with the same standbys, and the
-// write outage when the set of standbys changes.
+// measureSynchronous measures the overhead of managed quorum replication over plain PostgreSQL with the same standbys,
+// and the write outage when the set of standbys changes.
 func measureSynchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 	if err := c.patchConfig(ctx, `{"synchronous_mode":"quorum","synchronous_node_count":1}`, "ANY 1 ("); err != nil {
 		return err
@@ -55,7 +55,8 @@ func measureSynchronous(ctx context.Context, b *bench, name string, c *cluster) 
 			return err
 		}
 	}
-	b.results.add(name, "bare", kindBaseline, "/s", without/sampleRounds).Note = "the daemons frozen, the same synchronous_standby_names"
+	b.results.add(name, "bare", kindBaseline, "/s", without/sampleRounds).Note =
+		"the daemons frozen, the same synchronous_standby_names"
 	b.results.add(name, "transactions", kindResult, "/s", with/sampleRounds).compareWith("bare")
 	b.results.add(name, "of the bare rate", kindResult, "%", 100*with/without).medianAtLeast(95)
 	for _, count := range []string{"2", "1"} {
@@ -64,7 +65,8 @@ func measureSynchronous(ctx context.Context, b *bench, name string, c *cluster) 
 			return err
 		}
 		lab.Sleep(ctx, time.Second) // the measurement period
-		b.results.add(name, "write outage while the synchronous standbys change", kindResult, "s", longestGap(all, began).Seconds()).medianAtMost(0.1)
+		b.results.add(name, "write outage while the synchronous standbys change", kindResult, "s",
+			longestGap(all, began).Seconds()).medianAtMost(0.1)
 	}
 	return nil
 }
@@ -91,8 +93,8 @@ func (c *cluster) patchConfig(ctx context.Context, settings, names string) error
 	}), err)
 }
 
-// withDaemonsSuspended calls do while the agents and guards are suspended. It pauses the cluster first so that nothing is
-// fenced.
+// withDaemonsSuspended calls do while the agents and guards are suspended. It pauses the cluster first so that nothing
+// is fenced.
 func (c *cluster) withDaemonsSuspended(ctx context.Context, do func()) error {
 	if err := c.setPaused(ctx, true); err != nil {
 		return err

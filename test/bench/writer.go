@@ -47,8 +47,8 @@ func startWriter(ctx context.Context, load int, servers ...*probe) (*writer, err
 
 var errNoPrimary = errors.New("no server accepts writes")
 
-// dialPrimary dials the server that the probes report as primary, like a proxy. Trying every server would repeatedly fork
-// backends on the replicas, which dominates the measurement where forking is expensive.
+// dialPrimary dials the server that the probes report as primary, like a proxy. Trying every server would repeatedly
+// fork backends on the replicas, which dominates the measurement where forking is expensive.
 func dialPrimary(servers []*probe) lab.Dial {
 	return func(ctx context.Context) (*pgx.Conn, error) {
 		for _, p := range servers {

@@ -64,7 +64,8 @@ func run() error {
 
 // reexecUnprivileged re-executes the command as an unprivileged user.
 func reexecUnprivileged(bin, pg string) error {
-	code, err := lab.ReexecUnprivileged(lab.ProgramPaths(bin), func(dir string) []string { return []string{"-bin", dir, "-pg", pg} })
+	code, err := lab.ReexecUnprivileged(lab.ProgramPaths(bin),
+		func(dir string) []string { return []string{"-bin", dir, "-pg", pg} })
 	if err == nil && code != 0 {
 		err = fmt.Errorf("exit status %d", code)
 	}

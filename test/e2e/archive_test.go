@@ -25,7 +25,8 @@ func TestRestoreToAnyPointInTime(t *testing.T) {
 	gate := filepath.Join(dir, "open")
 	require.NoError(t, os.WriteFile(gate, nil, 0o600))
 	// The archive_command refuses to overwrite a file, as the PostgreSQL manual recommends.
-	r.Cluster = rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: "\n    ttl: 4\n    loop_wait: 1\n    retry_timeout: 1",
+	r.Cluster = rig.New(t, rig.Options{PGVersion: "15", Nodes: 3,
+		BootstrapDCS: "\n    ttl: 4\n    loop_wait: 1\n    retry_timeout: 1",
 		Parameters: []string{`archive_mode: "on"`,
 			fmt.Sprintf(`archive_command: "test -f %s && test ! -f %[2]s/%%f && cp %%p %[2]s/%%f"`, gate, r.archive)}})
 	r.StartAll()

@@ -236,6 +236,7 @@ func (b backRest) copyLosesLeader() {
 	d.Start()
 	b.beingRestored(d.DataDir)
 	l.KillMachine()
-	t.Logf("the new cluster has a leader after %v", rig.Eventually(t, 10*time.Minute, "the member is the leader", d.IsPrimary))
+	t.Logf("the new cluster has a leader after %v", rig.Eventually(t, 10*time.Minute, "the member is the leader",
+		d.IsPrimary))
 	require.Equal(t, "first second", b.sql(d, "SELECT string_agg(what, ' ' ORDER BY what) FROM m"))
 }

@@ -83,7 +83,8 @@ func TestReportBlocksReplay(t *testing.T) {
 	began := time.Now()
 	primary.KillMachine()
 	rig.Eventually(t, time.Minute, "the standby is promoted", standby.IsPrimary)
-	t.Logf("failover with blocked replay: promoted after %v, outage %v", time.Since(began), w.AwaitLongestOutage(began, time.Minute))
+	t.Logf("failover with blocked replay: promoted after %v, outage %v", time.Since(began),
+		w.AwaitLongestOutage(began, time.Minute))
 	require.Zero(t, w.LostWrites())
 	requireLogged(t, standby, "application_name=report")
 }
@@ -100,9 +101,10 @@ func TestLeaderWithoutInodes(t *testing.T) {
 	dir := filepath.Join(disk, "inodes")
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "junk"), 0o700))
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, DataParentDir: func(name string) string {
-		return map[string]string{"pg1": dir}[name]
-	}})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig,
+		DataParentDir: func(name string) string {
+			return map[string]string{"pg1": dir}[name]
+		}})
 	primary, standby := c.Nodes[0], c.Nodes[1]
 	primary.Start()
 	rig.Eventually(t, time.Minute, "pg1 is the primary", primary.IsPrimary)
@@ -115,7 +117,10 @@ func TestLeaderWithoutInodes(t *testing.T) {
 	}
 	require.ErrorIs(t, err, syscall.ENOSPC)
 	t.Logf("the standby is promoted after %v", rig.Eventually(t, time.Minute, "the standby is promoted", standby.IsPrimary))
-	rig.Eventually(t, time.Minute, "the cause is reported", func() bool { return primary.HasProblem(problem.DiskFull, "inodes") })
+	rig.Eventually(t, time.Minute, "the cause is reported", func() bool {
+		return primary.HasProblem(problem.DiskFull,
+			"inodes")
+	})
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "junk")))
 	c.AwaitHealthy(90 * time.Second)
 }
@@ -125,7 +130,8 @@ func TestLeaderWithoutInodes(t *testing.T) {
 //
 //make:ci
 func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, Parameters: []string{"wal_sender_timeout: 0"}})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig,
+		Parameters: []string{"wal_sender_timeout: 0"}})
 	for _, node := range c.Nodes {
 		node.ReplaceInConfig("parameters: {max_connections:", "parameters: {wal_level: logical, max_connections:")
 	}

@@ -149,7 +149,8 @@ func (c *checkedCluster) faults() []brokenCluster {
 		code:   "login_failed", evidence: "pg_hba.conf rejects",
 		inject: func() func() {
 			conn := c.connect(c.pg3)
-			require.NoError(t, os.WriteFile(filepath.Join(c.pg3.DataDir, "pg_hba.conf"), []byte("host all all all reject\n"), 0o600))
+			require.NoError(t, os.WriteFile(filepath.Join(c.pg3.DataDir, "pg_hba.conf"),
+				[]byte("host all all all reject\n"), 0o600))
 			_, err := conn.Exec(t.Context(), "SELECT pg_reload_conf()")
 			require.NoError(t, err)
 			rig.Eventually(t, checkWait, "the agent is locked out", func() bool {
@@ -243,7 +244,8 @@ type checkFinding struct{ Code, Cause, Remedy string }
 
 // check runs `pgregent check`. Free disk space depends on the machine that runs the test, and is ignored.
 func (c *checkedCluster) check(format string) (status int, output string) {
-	output, errOut, err := tool("", rig.ProgramPath("pgregent"), "check", "-c", c.pg1.ConfigFile, "--format", format, "--ignore", "disk_low")
+	output, errOut, err := tool("", rig.ProgramPath("pgregent"), "check", "-c", c.pg1.ConfigFile, "--format", format,
+		"--ignore", "disk_low")
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
 		return exit.ExitCode(), output + errOut

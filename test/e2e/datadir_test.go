@@ -94,7 +94,8 @@ func TestStandbyWithoutTablespace(t *testing.T) {
 	obstacle := filepath.Join(mountPoint, "unrelated")
 	require.NoError(t, os.Mkdir(source, 0o700))
 	require.NoError(t, os.MkdirAll(obstacle, 0o700))
-	standby.ReplaceInConfig("  pg_hba:", fmt.Sprintf("  basebackup: [tablespace-mapping: %s=%s]\n  pg_hba:", source, mountPoint))
+	standby.ReplaceInConfig("  pg_hba:", fmt.Sprintf("  basebackup: [tablespace-mapping: %s=%s]\n  pg_hba:", source,
+		mountPoint))
 	leader.Start()
 	rig.Eventually(t, wait, "there is a primary", leader.IsPrimary)
 	onPrimary(t, c, "CREATE TABLESPACE ts LOCATION '"+source+"'")
@@ -112,7 +113,8 @@ func TestStandbyWithoutTablespace(t *testing.T) {
 
 	require.NoError(t, os.Rename(mountPoint, mountPoint+".disk"))
 	rig.Eventually(t, wait, "the standby is stopped and reported", func() bool {
-		return standby.HasProblem(problem.DataDirIncomplete, mountPoint) && len(standby.ServerPIDs()) == 0 && !hasSyncStandby(c)
+		return standby.HasProblem(problem.DataDirIncomplete, mountPoint) && len(standby.ServerPIDs()) == 0 &&
+			!hasSyncStandby(c)
 	})
 	require.NoError(t, os.Rename(mountPoint+".disk", mountPoint))
 	rig.Eventually(t, wait, "the standby is in service again", inService)

@@ -65,12 +65,13 @@ func TestFullDisk(t *testing.T) {
 	if disk == "" {
 		t.Skip("only root can mount a small file system")
 	}
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, DataParentDir: func(name string) string {
-		if name == "pg1" {
-			return disk
-		}
-		return ""
-	}})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig,
+		DataParentDir: func(name string) string {
+			if name == "pg1" {
+				return disk
+			}
+			return ""
+		}})
 	a, b := c.Nodes[0], c.Nodes[1]
 	a.Start()
 	rig.Eventually(t, 60*time.Second, "the member is the leader", a.IsPrimary)

@@ -26,7 +26,8 @@ func TestPrivilegedEarlyFailover(t *testing.T) {
 		for name, times := range map[string]string{"Patroni30": "\n    ttl: 30\n    loop_wait: 10\n    retry_timeout: 10",
 			"Patroni20": "\n    ttl: 20\n    loop_wait: 1\n    retry_timeout: 3"} {
 			t.Run(name, func(t *testing.T) {
-				c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, BootstrapDCS: times + "\n    synchronous_mode: quorum"})
+				c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3,
+					BootstrapDCS: times + "\n    synchronous_mode: quorum"})
 				for _, d := range c.Nodes {
 					d.UsePatroni()
 				}

@@ -42,7 +42,8 @@ func TestDaemons(t *testing.T) {
 }
 
 func testDaemons(t *testing.T, o world) {
-	c := rig.New(t, rig.Options{PGVersion: o.pg, Nodes: 3, BootstrapDCS: fastConfig, StoreType: o.store, DCSServers: o.servers})
+	c := rig.New(t, rig.Options{PGVersion: o.pg, Nodes: 3, BootstrapDCS: fastConfig, StoreType: o.store,
+		DCSServers: o.servers})
 	took := c.StartAll()
 	t.Logf("bootstrap to healthy cluster: %v", took)
 	w := c.StartWriter()

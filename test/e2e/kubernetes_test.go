@@ -14,8 +14,9 @@ import (
 // TestKubernetesOutage kills the API server for longer than the ttl, restarts it, and then delays its responses. In
 // failsafe mode the leader keeps running throughout and clients are unaffected.
 func TestKubernetesOutage(t *testing.T) {
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    failsafe_mode: true", StoreType: "kubernetes",
-		ProxyDCS: true})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    failsafe_mode: true",
+		StoreType: "kubernetes",
+		ProxyDCS:  true})
 	c.StartAll()
 	w := c.StartWriter()
 	leader := c.AwaitLeader()

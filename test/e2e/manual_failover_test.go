@@ -43,7 +43,8 @@ func TestManualFailoverOutsideFailsafeList(t *testing.T) {
 	require.Equal(t, http.StatusPreconditionFailed, code, text)
 	require.Contains(t, text, "pgregent edit-config --force -s failsafe_mode=false")
 
-	out, err := exec.CommandContext(t.Context(), rig.ProgramPath("pgregent"), "edit-config", "-c", standby.ConfigFile, "--force",
+	out, err := exec.CommandContext(t.Context(), rig.ProgramPath("pgregent"), "edit-config", "-c", standby.ConfigFile,
+		"--force",
 		"-s", "failsafe_mode=false").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	rig.Eventually(t, time.Minute, "the standby is promoted", standby.IsPrimary)

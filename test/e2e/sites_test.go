@@ -77,7 +77,8 @@ func twoSites(t *testing.T, pg string) (east, west site) {
 	})
 	begin := func(scope string, place int, dcs string) site {
 		at := network.Namespace(place)
-		return site{rig.New(t, rig.Options{PGVersion: pg, Nodes: 2, Scope: scope, BootstrapDCS: fastConfig + dcs, Namespace: at}), at}
+		return site{rig.New(t, rig.Options{PGVersion: pg, Nodes: 2, Scope: scope, BootstrapDCS: fastConfig + dcs,
+			Namespace: at}), at}
 	}
 	east = begin("east", eastern, "")
 	east.StartAll()

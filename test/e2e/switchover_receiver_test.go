@@ -20,14 +20,16 @@ const anyLag = fastConfig + "\n    maximum_lag_on_failover: 1000000000000"
 // TestSwitchoverReceiverFrozen freezes the target's WAL receiver, which the primary does not notice before
 // wal_sender_timeout. The switchover must fail with the reason, without an outage or lost writes.
 func TestSwitchoverReceiverFrozen(t *testing.T) {
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: anyLag, Parameters: []string{"wal_sender_timeout: 8s"}})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: anyLag,
+		Parameters: []string{"wal_sender_timeout: 8s"}})
 	c.StartAll()
 	old := c.AwaitReady()
 	target := c.OtherNodes(old)[0]
 	w := c.StartWriterOn([]*rig.Node{old})
 	freezeReceiver(t, target)
 	before := w.AckedCount()
-	rig.Eventually(t, 20*time.Second, "writes that the candidate has not received", func() bool { return w.AckedCount() > before+100 })
+	rig.Eventually(t, 20*time.Second, "writes that the candidate has not received",
+		func() bool { return w.AckedCount() > before+100 })
 
 	began := time.Now()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
@@ -35,7 +37,8 @@ func TestSwitchoverReceiverFrozen(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
 	require.Contains(t, text, "Switchover failed: ")
 	require.Contains(t, text, target.Name)
-	require.Less(t, w.AwaitLongestOutage(began, 20*time.Second), delayedSwitchover, "the primary must not be stopped for a candidate that receives no WAL")
+	require.Less(t, w.AwaitLongestOutage(began, 20*time.Second), delayedSwitchover,
+		"the primary must not be stopped for a candidate that receives no WAL")
 	require.True(t, old.IsPrimary())
 	require.Zero(t, w.LostWrites())
 }
@@ -50,7 +53,8 @@ func TestSwitchoverReceiverFrozenLate(t *testing.T) {
 	// The script freezes the receiver and then waits, so that some writes do not reach the target.
 	require.NoError(t, os.WriteFile(script, []byte("#!/bin/sh\ntest -s "+pid+" && kill -STOP $(cat "+pid+
 		") && sleep 1\nexit 0\n"), 0o755))
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: anyLag, ExtraConfig: "  before_stop: " + script + "\n"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: anyLag,
+		ExtraConfig: "  before_stop: " + script + "\n"})
 	c.StartAll()
 	old := c.AwaitReady()
 	target := c.OtherNodes(old)[0]

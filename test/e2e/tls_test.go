@@ -35,7 +35,8 @@ func TestTLSGuide(t *testing.T) {
 	createCA, issue, install, createPassword, settings, verify, reload :=
 		blocks[0], blocks[1], blocks[2], blocks[3], blocks[4], blocks[5], blocks[6]
 
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, ExtraConfig: "pgregent: {forbid_dcs_commands: true}\n"})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig,
+		ExtraConfig: "pgregent: {forbid_dcs_commands: true}\n"})
 	tlsDir := func(n *rig.Node) string { return filepath.Join(c.RootDir, n.Name+"-tls") }
 	adapt := func(n *rig.Node, text string) string {
 		return strings.NewReplacer("/etc/pgregent/tls", tlsDir(n), "/etc/pgregent/pg1.yml", n.ConfigFile,
@@ -90,7 +91,8 @@ func TestTLSGuide(t *testing.T) {
 	run(first, "pgregent edit-config -c /etc/pgregent/pg1.yml --force -p work_mem=7MB -p 'archive_command=true canary'")
 	connect := func(n *rig.Node) *pgx.Conn {
 		conn, err := pgx.Connect(t.Context(), fmt.Sprintf(
-			"host=%s port=%d user=postgres password=super-secret sslmode=verify-full sslrootcert=%s/ca.crt", n.Host, n.PGPort, c.RootDir))
+			"host=%s port=%d user=postgres password=super-secret sslmode=verify-full sslrootcert=%s/ca.crt", n.Host,
+			n.PGPort, c.RootDir))
 		require.NoError(t, err)
 		return conn
 	}

@@ -44,7 +44,8 @@ func main() {
 
 func run(ctx context.Context, sizes, dir string, during time.Duration, times map[string]any) error {
 	fmt.Printf("%s, %s; load average before: %.2f; ttl %v, loop_wait %v, retry_timeout %v\n",
-		lab.DescribeMachine(runtime.NumCPU()), time.Now().Format("2006-01-02"), lab.LoadAverage(), times["ttl"], times["loop_wait"],
+		lab.DescribeMachine(runtime.NumCPU()), time.Now().Format("2006-01-02"), lab.LoadAverage(), times["ttl"],
+		times["loop_wait"],
 		times["retry_timeout"])
 	var last *result
 	for word := range strings.SplitSeq(sizes, ",") {
@@ -142,7 +143,8 @@ func (r *result) measureSteadyState(ctx context.Context, w *clusterSet, store *l
 	w.writeUntil(ctx, r.duration, func() bool { return false })
 	took := time.Since(began).Seconds()
 	w.samples.update(func() {
-		r.cycleDelaysMs, r.dcsLatenciesMs, r.commitsPerSec, w.samples.collecting = w.samples.cycleDelaysMs, w.samples.dcsLatenciesMs, float64(w.samples.commits)/took,
+		r.cycleDelaysMs, r.dcsLatenciesMs, r.commitsPerSec, w.samples.collecting =
+			w.samples.cycleDelaysMs, w.samples.dcsLatenciesMs, float64(w.samples.commits)/took,
 			false
 	})
 	after, err := store.Metrics(ctx)
@@ -234,7 +236,8 @@ func (r *result) print() {
 	fmt.Printf("  mean HA cycle %.2f ms; DCS call, ms: %s\n", r.meanCycleMs, formatPercentiles(r.dcsLatenciesMs))
 	fmt.Printf("  cycle delay beyond loop_wait, ms: %s\n", formatPercentiles(r.cycleDelaysMs))
 	fmt.Printf("  leader changes: %d; unhealthy clusters at the end: %d\n", r.failovers, r.unhealthyClusters)
-	fmt.Printf("  without members, this DCS handles %.0f commits per second with %.2f cores\n", r.peakCommitsPerSec, r.commitCPU)
+	fmt.Printf("  without members, this DCS handles %.0f commits per second with %.2f cores\n", r.peakCommitsPerSec,
+		r.commitCPU)
 }
 
 // printCapacityEstimate prints the extrapolated number of clusters that one etcd server supports.

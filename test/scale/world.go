@@ -85,7 +85,8 @@ func (w *clusterSet) openMember(ctx context.Context, m *member, addr, prefix, di
 	m.node, err = agent.New(agent.Config{
 		Name: m.name, Scope: prefix, APIURL: "http://" + m.name + "/patroni",
 		ConnURL: "postgres://" + m.name + ":5432/postgres", StateDir: dir,
-		Store: m.store, Postgres: m.fakePostgres, Guard: fencetest.New(m.fakePostgres, clock, "nonce-"+m.name), Peers: w, Clock: clock,
+		Store: m.store, Postgres: m.fakePostgres, Guard: fencetest.New(m.fakePostgres, clock, "nonce-"+m.name),
+		Peers: w, Clock: clock,
 		Bootstrap: times,
 	})
 	return err

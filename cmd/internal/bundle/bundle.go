@@ -202,7 +202,8 @@ func fetchEndpoints(ctx context.Context, client *rest.Client, m check.Member) []
 	if m.Status.Pgregent == nil { // Patroni has none of the other endpoints
 		return documents
 	}
-	documents = append(documents, endpointResponse{"diagnostics.json", m.Diagnostics, m.DiagnosticsErr}, get("decisions.json", "/decisions"))
+	documents = append(documents, endpointResponse{"diagnostics.json", m.Diagnostics, m.DiagnosticsErr},
+		get("decisions.json", "/decisions"))
 	lines, err := client.Events(ctx, m.APIURL, time.Time{}, 0)
 	events := []any{}
 	for line := range bytes.Lines(lines) {

@@ -40,7 +40,8 @@ var (
 	serverLogLinePattern = regexp.MustCompile(`^(.*?)\b([A-Z]+[1-5]?):  (.*)`)
 	// statementMessagePattern matches the LOG messages that contain SQL or the value of a parameter.
 	statementMessagePattern = regexp.MustCompile(`^(?:\w{5}: )?(?:duration: |statement: |execute |AUDIT: |parameter "[^"]*" changed to )`)
-	// quotedTextPattern matches everything from the first quotation mark, because quoted values may contain more of them.
+	// quotedTextPattern matches everything from the first quotation mark, because quoted values may contain more of
+	// them.
 	quotedTextPattern = regexp.MustCompile(`["'].*`)
 )
 

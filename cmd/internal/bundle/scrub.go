@@ -136,8 +136,8 @@ func (s *scrubber) scrubText(text string) string {
 	return b.String()
 }
 
-// compileAnyOf returns an expression that matches the longest of the values. A short value matches only as a whole word;
-// otherwise it would make all text unreadable.
+// compileAnyOf returns an expression that matches the longest of the values. A short value matches only as a whole
+// word; otherwise it would make all text unreadable.
 func compileAnyOf(values []string) *regexp.Regexp {
 	slices.SortFunc(values, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(a, b)) })
 	shortWord := regexp.MustCompile(`^\w{1,5}$`)

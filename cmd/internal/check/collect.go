@@ -114,8 +114,9 @@ func readDCS(ctx context.Context, open func(context.Context) (dcs.Store, error),
 	}
 }
 
-// fetchCachedSnapshot returns the local member's copy of the DCS, or nil. If that copy is stale, the local member may be the only
-// one that is cut off, so a current copy from another member is preferred. Each of the two steps takes at most timeout.
+// fetchCachedSnapshot returns the local member's copy of the DCS, or nil. If that copy is stale, the local member may
+// be the only one that is cut off, so a current copy from another member is preferred. Each of the two steps takes at
+// most timeout.
 func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Duration) *rest.DCSSnapshot {
 	fetch := func(apiURL string) *rest.DCSSnapshot {
 		ctx, cancel := context.WithTimeout(ctx, timeout)

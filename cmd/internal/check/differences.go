@@ -27,7 +27,8 @@ func (e *evaluation) checkDifferences() {
 func (e *evaluation) compareMembers(m, reference Member) {
 	differs := func(code problem.Code, what, here, there, remedy string) {
 		if here != "" && there != "" && here != there {
-			e.addFinding(Warning, code, m.Name, fmt.Sprintf("%s is %s here and %s on %s", what, here, there, reference.Name), remedy)
+			e.addFinding(Warning, code, m.Name, fmt.Sprintf("%s is %s here and %s on %s", what, here, there,
+				reference.Name), remedy)
 		}
 	}
 	differs(codePostgresVersionDiffers, "the PostgreSQL version", m.PostgresVersion(), reference.PostgresVersion(),

@@ -97,7 +97,8 @@ func (e *evaluation) isDCSOutage() bool {
 	if e.Copy != nil {
 		return e.Copy.Stale
 	}
-	return e.DCSErr != nil && slices.ContainsFunc(e.Members, func(m Member) bool { return m.agentStatus().DCSReadError != "" })
+	return e.DCSErr != nil && slices.ContainsFunc(e.Members,
+		func(m Member) bool { return m.agentStatus().DCSReadError != "" })
 }
 
 func (e *evaluation) checkDCS() {
@@ -158,10 +159,12 @@ func (e *evaluation) checkSyncStandbys() {
 	switch {
 	case e.hasProblem(leader, problem.NoSyncStandby, problem.CommitsBlocked): // These name the excluded members too.
 	case len(excluded) > 0:
-		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name, cause+"; the tag nosync excludes "+abbreviateList(excluded),
+		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name,
+			cause+"; the tag nosync excludes "+abbreviateList(excluded),
 			"remove the tag from a replica's configuration file and reload it, or add a replica")
 	default:
-		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name, cause, "repair or add replicas, or lower synchronous_node_count")
+		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name, cause,
+			"repair or add replicas, or lower synchronous_node_count")
 	}
 }
 
@@ -226,9 +229,9 @@ func (e *evaluation) forecast(failed string) ha.Forecast {
 	return forecast
 }
 
-// statusWithConfirmedLSN returns a member's status with its position advanced to the one that the leader has seen it confirm.
-// Members observe PostgreSQL at different moments. Under load, an older observation would make a replica appear to lag
-// by more than maximum_lag_on_failover.
+// statusWithConfirmedLSN returns a member's status with its position advanced to the one that the leader has seen it
+// confirm. Members observe PostgreSQL at different moments. Under load, an older observation would make a replica
+// appear to lag by more than maximum_lag_on_failover.
 func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 	status := m.Status
 	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
@@ -259,7 +262,8 @@ func (e *evaluation) checkWrites() {
 	}
 	runsAsPrimary := leader.Status.HasPosition && !leader.Status.InRecovery
 	if !leader.agentStatus().Writable && !runsAsPrimary {
-		e.addFinding(Critical, codeLeaderNotWritable, leader.Name, "the leader does not accept writes: "+leader.describeState(),
+		e.addFinding(Critical, codeLeaderNotWritable, leader.Name,
+			"the leader does not accept writes: "+leader.describeState(),
 			"resolve the other findings; if there are none, read the logs of the agent and of PostgreSQL on the leader")
 		return
 	}
@@ -267,7 +271,8 @@ func (e *evaluation) checkWrites() {
 		return
 	}
 	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
-		e.addFinding(Critical, problem.CommitsBlocked, leader.Name, forecast.Why, remedyOf(forecast, "start a synchronous standby"))
+		e.addFinding(Critical, problem.CommitsBlocked, leader.Name, forecast.Why,
+			remedyOf(forecast, "start a synchronous standby"))
 	}
 }
 

@@ -53,7 +53,8 @@ func (e *evaluation) checkMember(m Member) {
 
 func (e *evaluation) reportNoStatus(m Member) {
 	if errors.Is(m.Err, rest.ErrNoStatus) {
-		e.addFinding(Unknown, codeMemberAccessDenied, m.Name, fmt.Sprintf("its REST API does not return a status: %v", m.Err),
+		e.addFinding(Unknown, codeMemberAccessDenied, m.Name,
+			fmt.Sprintf("its REST API does not return a status: %v", m.Err),
 			"check ctl.authentication, ctl.cacert and ctl.certfile here, and the restapi section and certificate of the member")
 		return
 	}

@@ -117,9 +117,11 @@ func (e *evaluation) checkCertificates(m Member) {
 		switch left := expiry.Sub(e.At); {
 		case left <= 0 && setting == "ssl_cert_file" && e.hasProblem(m, problem.CertificateExpired):
 		case left <= 0:
-			e.addFinding(Critical, problem.CertificateExpired, m.Name, fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
+			e.addFinding(Critical, problem.CertificateExpired, m.Name,
+				fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
 		case left < e.options.MinCertificateValidity:
-			e.addFinding(Warning, codeCertificateExpiring, m.Name, fmt.Sprintf("the certificate in %s expires on %s", setting, date), remedy)
+			e.addFinding(Warning, codeCertificateExpiring, m.Name,
+				fmt.Sprintf("the certificate in %s expires on %s", setting, date), remedy)
 		}
 	}
 }

@@ -230,7 +230,8 @@ func readTree(path string) (tree map[string]any, warnings []string, err error) {
 func buildConfig(tree map[string]any, custom []CustomSection) (*Config, []error) {
 	r := &reader{Section: tree}
 	c := &Config{
-		Name: r.requiredString("name"), Scope: r.requiredString("scope"), Namespace: r.Text("namespace"), tree: tree, customSections: custom,
+		Name: r.requiredString("name"), Scope: r.requiredString("scope"), Namespace: r.Text("namespace"), tree: tree,
+		customSections: custom,
 		Ctl: Ctl{
 			Insecure: r.Bool("ctl.insecure"), CACert: r.Text("ctl.cacert"), CertFile: r.Text("ctl.certfile"),
 			KeyFile:     r.Text("ctl.keyfile"),

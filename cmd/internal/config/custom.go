@@ -15,7 +15,7 @@ type CustomSection struct {
 	Check func(settings map[string]any) error
 }
 
-// checkWithCustom is like check, but validates the custom sections with their own Check functions.
+// checkWithCustom is like checkSchema, but validates the custom sections with their own Check functions.
 func checkWithCustom(tree map[string]any, custom []CustomSection) (warnings []string, errs []error) {
 	builtIn := maps.Clone(tree)
 	for _, s := range custom {

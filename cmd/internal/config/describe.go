@@ -10,7 +10,7 @@ import (
 // ChangeMode describes when a change to a setting takes effect.
 type ChangeMode string
 
-// Values of Change.
+// Values of ChangeMode.
 const (
 	ChangeReload       ChangeMode = "reload"      // on SIGHUP or POST /reload
 	ChangeAgentRestart ChangeMode = "agent"       // on agent restart (pgregent detach, then start); PostgreSQL keeps running
@@ -51,7 +51,7 @@ func Settings() []Setting {
 // schema maps paths to settings, both Patroni's and pgregent's. It parses the lines of descriptions, whose fields are
 // path, type, flags, default and description.
 //
-// These flags select the Change: r reload, a agent, b bootstrap, t tools, i ignored, x refused. The others are q
+// These flags select the ChangeMode: r reload, a agent, b bootstrap, t tools, i ignored, x refused. The others are q
 // required, o specific to pgregent, and d dynamic. A * in a path stands for each of the three PostgreSQL accounts.
 var schema = sync.OnceValue(func() map[string]Setting {
 	changes := map[rune]ChangeMode{'r': ChangeReload, 'a': ChangeAgentRestart, 'b': ChangeBootstrap, 't': ChangeNextCommand,
@@ -64,7 +64,8 @@ var schema = sync.OnceValue(func() map[string]Setting {
 			if c, ok := changes[flag]; ok {
 				s.Change = c
 			}
-			s.Required, s.PgregentOnly, s.AlsoDynamic = s.Required || flag == 'q', s.PgregentOnly || flag == 'o', s.AlsoDynamic || flag == 'd'
+			s.Required, s.PgregentOnly, s.AlsoDynamic = s.Required || flag == 'q', s.PgregentOnly || flag == 'o',
+				s.AlsoDynamic || flag == 'd'
 		}
 		for _, account := range []string{"superuser", "replication", "rewind"} {
 			s.Path = strings.Replace(f[0], "*", account, 1)

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestDescriptions checks that every setting has a description and a Change, and that its default matches the
+// TestDescriptions checks that every setting has a description and a ChangeMode, and that its default matches the
 // documented one.
 func TestDescriptions(t *testing.T) {
 	for _, s := range Settings() {

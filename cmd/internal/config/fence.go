@@ -20,7 +20,8 @@ type Fence struct {
 	Options  fence.Options
 }
 
-// defaultAwaitAgent is the default time that a killed agent has to come back. A supervisor restarts it well within that.
+// defaultAwaitAgent is the default time that a killed agent has to come back. A supervisor restarts it well within
+// that.
 const defaultAwaitAgent = time.Second
 
 // buildFence reads both sections. Unknown values are errors, so that a misspelled mode cannot weaken the fence.

@@ -22,8 +22,8 @@ var logLevels = map[string]slog.Level{
 	"CRITICAL": slog.LevelError,
 }
 
-// logConfig parses the log section. As in Patroni, an invalid setting falls back to its default, because it must not keep
-// the database from starting.
+// logConfig parses the log section. As in Patroni, an invalid setting falls back to its default, because it must not
+// keep the database from starting.
 func (r *reader) logConfig() logging.Config {
 	section := r.mapping("log")
 	c := logging.Config{

@@ -6,8 +6,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// programOptions returns the command-line options configured for a PostgreSQL program. As in Patroni, a single quoted word is
-// unquoted and a disallowed option is dropped, so that a file that works with Patroni also starts the agent.
+// programOptions returns the command-line options configured for a PostgreSQL program. As in Patroni, a single quoted
+// word is unquoted and a disallowed option is dropped, so that a file that works with Patroni also starts the agent.
 func (r *reader) programOptions(path, program string) []string {
 	var out []string
 	for _, option := range postgres.Options(unquoteOptions(r.valueAt(path))) {

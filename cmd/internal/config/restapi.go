@@ -152,8 +152,8 @@ func parseCredential(v any) (rest.Credential, error) {
 	return c, nil
 }
 
-// checkPeerAccess rejects access rules that exclude the members themselves. Their requests to each other would be denied,
-// which breaks failsafe mode.
+// checkPeerAccess rejects access rules that exclude the members themselves. Their requests to each other would be
+// denied, which breaks failsafe mode.
 func (c *Config) checkPeerAccess() error {
 	a := c.RestAPI
 	switch {

@@ -23,8 +23,8 @@ const (
 	kindAny        = "anything"
 )
 
-// checkSchema validates the tree against the schema. A wrong type is an error that gives the key, value and expected type. An
-// unknown key is a warning that suggests the nearest known key.
+// checkSchema validates the tree against the schema. A wrong type is an error that gives the key, value and expected
+// type. An unknown key is a warning that suggests the nearest known key.
 func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 	var walk func(prefix string, m map[string]any)
 	walk = func(prefix string, m map[string]any) {
@@ -35,7 +35,8 @@ func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 			switch k := setting.Type; {
 			case leaf && (table == nil || !hasChildren(path)):
 				if v != nil && !matchesType(k, v) {
-					errs = append(errs, fmt.Errorf("%s is %s, expected %s%s", path, formatValue(path, v), k, quotingHint(k, v)))
+					errs = append(errs, fmt.Errorf("%s is %s, expected %s%s", path, formatValue(path, v), k,
+						quotingHint(k, v)))
 				}
 			case hasChildren(path):
 				if table == nil && v != nil {

@@ -154,7 +154,8 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 		when = cluster.ISOFormat(at)
 	}
 	if ask {
-		if err := a.confirmAction(false, members, "restart", strings.Replace(when, "T", " ", 1), q.onlyIfPending); err != nil {
+		if err := a.confirmAction(false, members, "restart", strings.Replace(when, "T", " ", 1),
+			q.onlyIfPending); err != nil {
 			return err
 		}
 		if q.belowPGVersion == "" {
@@ -230,8 +231,8 @@ func (s *session) restartMember(ctx context.Context, m cluster.Member, body map[
 	}
 }
 
-// parseOrAskTime parses a time, prompting for it if text is empty and ask is set. It returns the zero time for "" and "now".
-// A time without a zone is local.
+// parseOrAskTime parses a time, prompting for it if text is empty and ask is set. It returns the zero time for "" and
+// "now". A time without a zone is local.
 func (a *app) parseOrAskTime(text string, ask bool, question string) (_ time.Time, err error) {
 	if text == "" && ask {
 		text, err = a.promptWithDefault(fmt.Sprintf(question, time.Now().Add(time.Hour).Format("2006-01-02T15:04")), "now")

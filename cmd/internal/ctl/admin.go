@@ -64,7 +64,8 @@ func (s *session) printOperations(ctx context.Context, format string) error {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b line) int { return a.Began.Compare(b.Began) })
-	t := table{columns: []string{"Start", "Member", "Operation", "Seconds", "Phases"}, rightAlignedColumns: []string{"Seconds"}}
+	t := table{columns: []string{"Start", "Member", "Operation", "Seconds", "Phases"},
+		rightAlignedColumns: []string{"Seconds"}}
 	for _, l := range all {
 		var parts []string
 		for _, p := range l.Phases {
@@ -90,7 +91,8 @@ func (a *app) versionCommand() *cobra.Command {
 			return nil
 		}
 		a.printLine("")
-		return a.forEachClusterReadOnly(c.Context(), args[:1], func(s *session) error { return s.printVersions(c.Context(), args[1:]) })
+		return a.forEachClusterReadOnly(c.Context(), args[:1],
+			func(s *session) error { return s.printVersions(c.Context(), args[1:]) })
 	}
 	return a.withJSON(c)
 }

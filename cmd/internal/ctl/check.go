@@ -34,8 +34,8 @@ type checkCommand struct {
 	certificateDays         uint16
 }
 
-// checkCommand returns the command that gives one verdict on the cluster. All its errors, including usage errors, are reported
-// as the verdict UNKNOWN, because the usual exit statuses 1 and 2 would mean WARNING and CRITICAL.
+// checkCommand returns the command that gives one verdict on the cluster. All its errors, including usage errors, are
+// reported as the verdict UNKNOWN, because the usual exit statuses 1 and 2 would mean WARNING and CRITICAL.
 func (a *app) checkCommand() *cobra.Command {
 	k := &checkCommand{app: a, options: check.DefaultOptions()}
 	c := &cobra.Command{

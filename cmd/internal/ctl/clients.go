@@ -57,8 +57,9 @@ defaults
     timeout server 24h
 `
 
-// haproxyListenTemplate marks a member down after three failed checks, which outlasts an agent upgrade. One successful check
-// marks it up, because a member only passes when it is certain of its role. Marking a member down closes its sessions.
+// haproxyListenTemplate marks a member down after three failed checks, which outlasts an agent upgrade. One successful
+// check marks it up, because a member only passes when it is certain of its role. Marking a member down closes its
+// sessions.
 const haproxyListenTemplate = `
 listen %s
     bind %s%s
@@ -67,8 +68,8 @@ listen %s
     default-server inter 300ms fastinter 150ms downinter 150ms fall 3 rise 1 on-marked-down shutdown-sessions
 `
 
-// haproxyConfig returns the configuration. Health checks over TLS verify the members' certificates against caFile, unless it
-// is empty.
+// haproxyConfig returns the configuration. Health checks over TLS verify the members' certificates against caFile,
+// unless it is empty.
 func haproxyConfig(scope string, members []cluster.Member, primary, replicas, caFile string) (string, error) {
 	verify := "verify none"
 	if caFile != "" {
@@ -98,7 +99,8 @@ func haproxyConfig(scope string, members []cluster.Member, primary, replicas, ca
 	if servers == "" {
 		return "", errors.New("the cluster has no members")
 	}
-	text := fmt.Sprintf(haproxyHeader, scope) + fmt.Sprintf(haproxyListenTemplate, "primary", primary, "", "primary") + servers
+	text := fmt.Sprintf(haproxyHeader, scope) + fmt.Sprintf(haproxyListenTemplate, "primary", primary, "",
+		"primary") + servers
 	if replicas != "" {
 		text += fmt.Sprintf(haproxyListenTemplate, "replicas", replicas, "\n    balance leastconn", "replica") + servers
 	}

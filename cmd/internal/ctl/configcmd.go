@@ -265,7 +265,8 @@ func validateChange(before, after map[string]any) error {
 	return errors.Join(errs...)
 }
 
-// printConfigWarnings prints a warning for each newly introduced setting that is clamped, has no effect, or is unsupported.
+// printConfigWarnings prints a warning for each newly introduced setting that is clamped, has no effect, or is
+// unsupported.
 func (a *app) printConfigWarnings(before, after map[string]any) {
 	was, next := cluster.ParseDynamic(before), cluster.ParseDynamic(after)
 	old := slices.Concat(was.Warnings, was.Unsupported)
@@ -276,8 +277,8 @@ func (a *app) printConfigWarnings(before, after map[string]any) {
 	}
 }
 
-// runEditor opens the configuration in the user's editor and returns the edited text and its parsed form. If the result is
-// invalid, the temporary file is kept so that the edits are not lost.
+// runEditor opens the configuration in the user's editor and returns the edited text and its parsed form. If the result
+// is invalid, the temporary file is kept so that the edits are not lost.
 func (a *app) runEditor(ctx context.Context, before map[string]any, name string) (string, map[string]any, error) {
 	program := a.getenv("EDITOR")
 	for _, p := range []string{"editor", "vi"} {

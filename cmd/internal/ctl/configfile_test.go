@@ -31,8 +31,9 @@ func TestDefaultConfigFile(t *testing.T) {
 		var out bytes.Buffer
 		var found string
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
-		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out, MemberConfigGlob: dir + "/*.yml",
-			Environ: append(environ, "HOME="+home),
+		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
+			MemberConfigGlob: dir + "/*.yml",
+			Environ:          append(environ, "HOME="+home),
 			OpenDCS: func(_ context.Context, c *config.Config) (dcs.Store, error) {
 				found = c.Scope
 				return nil, wg

@@ -148,11 +148,13 @@ func ExitCode(err error) int {
 
 func (a *app) commands() []*cobra.Command {
 	cmds := []*cobra.Command{
-		a.listCommand(), a.topologyCommand(), a.historyCommand(), a.explainCommand(), a.whatIfCommand(), a.replayCommand(), a.versionCommand(),
+		a.listCommand(), a.topologyCommand(), a.historyCommand(), a.explainCommand(), a.whatIfCommand(),
+		a.replayCommand(), a.versionCommand(),
 		a.queryCommand(), a.dsnCommand(), a.showConfigCommand(), a.configCommand(), a.memberCommand(),
 	}
 	for _, c := range []*cobra.Command{
-		a.switchoverCommand(), a.failoverCommand(), a.restartCommand(), a.reloadCommand(), a.reinitCommand(), a.pauseCommand(true), a.pauseCommand(false),
+		a.switchoverCommand(), a.failoverCommand(), a.restartCommand(), a.reloadCommand(), a.reinitCommand(),
+		a.pauseCommand(true), a.pauseCommand(false),
 		a.editConfigCommand(), a.removeCommand(), a.flushCommand(), a.demoteClusterCommand(), a.promoteClusterCommand(),
 	} {
 		cmds = append(cmds, a.withOutcome(c))
@@ -198,7 +200,8 @@ type session struct {
 	cachedSnapshot *rest.DCSSnapshot // a member's cached copy of the DCS; nil if the DCS responded
 }
 
-// openSession loads the configuration and reads the named cluster from the DCS. An empty name selects the configured cluster.
+// openSession loads the configuration and reads the named cluster from the DCS. An empty name selects the configured
+// cluster.
 func (a *app) openSession(ctx context.Context, name string) (*session, error) {
 	s, err := a.newSession(name)
 	if err != nil {
@@ -311,7 +314,7 @@ func (a *app) promptWithDefault(question, otherwise string) (string, error) {
 	return a.prompt(question+" ["+otherwise+"]", otherwise)
 }
 
-// prompt is like ask but does not show the default.
+// prompt is like promptWithDefault but does not show the default.
 func (a *app) prompt(question, otherwise string) (string, error) {
 	fmt.Fprint(a.Out, question+": ")
 	line, err := a.input.ReadString('\n')

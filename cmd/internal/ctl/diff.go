@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// configCommand returns the config command, which previews changes to the dynamic configuration and generates proxy and client
-// configuration. patronictl has no equivalent.
+// configCommand returns the config command, which previews changes to the dynamic configuration and generates proxy and
+// client configuration. patronictl has no equivalent.
 func (a *app) configCommand() *cobra.Command {
 	c := commandGroup("config", "Preview a configuration change, or generate client and proxy configuration",
 		a.configDiffCommand(), a.configHAProxyCommand(), a.configPgBouncerCommand(), a.configDSNCommand())
@@ -117,7 +117,8 @@ func orUnset(s string) string {
 func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[string]settings.Parameter, error) {
 	call, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	conn, err := s.connectPostgres(call, m, s.config.PostgreSQL.Superuser.Username, s.config.PostgreSQL.Superuser.Password, "")
+	conn, err := s.connectPostgres(call, m, s.config.PostgreSQL.Superuser.Username,
+		s.config.PostgreSQL.Superuser.Password, "")
 	if err != nil {
 		return nil, err
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// printFailoverLoss prints how much WAL a failover loses while the cluster has no leader. The members are asked, because
-// the member key of a stopped server has no position.
+// printFailoverLoss prints how much WAL a failover loses while the cluster has no leader. The members are asked,
+// because the member key of a stopped server has no position.
 func (s *session) printFailoverLoss(candidate string, statuses []rest.PollResult) {
 	member, _ := s.clusterState.Member(candidate)
 	has := max(member.ReceiveLSN, member.ReplayLSN, member.Location)

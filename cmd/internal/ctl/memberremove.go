@@ -107,7 +107,8 @@ func (s *session) checkRemovable(ctx context.Context, name string) error {
 // retainsMember reports whether the cluster retains a slot for an absent member or has it in the failsafe list.
 func (s *session) retainsMember(name string) bool {
 	_, listed := s.clusterState.Failsafe.Members[name]
-	return listed && s.clusterState.Config.FailsafeMode || slices.Contains(s.clusterState.Status.RetainSlots, cluster.SlotName(name))
+	return listed && s.clusterState.Config.FailsafeMode || slices.Contains(s.clusterState.Status.RetainSlots,
+		cluster.SlotName(name))
 }
 
 // requestRemoval writes the request, unless the member has returned or another request was made since the last read.

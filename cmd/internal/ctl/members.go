@@ -255,7 +255,8 @@ func memberRow(scope string, m rest.MemberView, ports, pretty bool) []any {
 		tl = m.Timeline
 	}
 	return []any{scope, m.Name, host, roleTitle(m.Role), m.State, tl, receiveLSN, receiveLag, replayLSN, replayLag,
-		map[bool]string{true: "*"}[m.PendingRestart], formatRestartReasons(m, pretty), formatScheduledRestart(m), map[string]any(m.Tags)}
+		map[bool]string{true: "*"}[m.PendingRestart], formatRestartReasons(m, pretty), formatScheduledRestart(m),
+		map[string]any(m.Tags)}
 }
 
 func formatRestartReasons(m rest.MemberView, pretty bool) string {

@@ -33,7 +33,8 @@ func (a *app) switchoverCommand() *cobra.Command {
 }
 
 func (a *app) failoverCommand() *cobra.Command {
-	return a.leaderChangeCommand(&leaderChange{action: "failover"}, "Promote a replica, even if the cluster has no leader; may lose commits")
+	return a.leaderChangeCommand(&leaderChange{action: "failover"},
+		"Promote a replica, even if the cluster has no leader; may lose commits")
 }
 
 func (a *app) leaderChangeCommand(m *leaderChange, short string) *cobra.Command {
@@ -99,8 +100,8 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 	return s.printMembers(false, "pretty")
 }
 
-// requestLeaderChange sends the request to a member, or writes it to the DCS if that member is unreachable. patronictl exits
-// with status 0 on a refusal, so in classic mode a refusal returns false and no error.
+// requestLeaderChange sends the request to a member, or writes it to the DCS if that member is unreachable. patronictl
+// exits with status 0 on a refusal, so in classic mode a refusal returns false and no error.
 func (s *session) requestLeaderChange(ctx context.Context, by cluster.Member, m leaderChange, at time.Time, body map[string]any) (
 	moved bool, err error) {
 	a := s.app
@@ -181,7 +182,8 @@ func (s *session) resolveLeaderAndCandidate(m *leaderChange) (err error) {
 		return fmt.Errorf("Member %s does not exist in cluster %s or is tagged as nofailover", m.candidate,
 			s.config.Scope)
 	}
-	if c := s.clusterState.Config; ask && m.action == "failover" && c.SynchronousMode != "" && s.clusterState.Sync.Leader != "" &&
+	if c := s.clusterState.Config; ask && m.action == "failover" && c.SynchronousMode != "" &&
+		s.clusterState.Sync.Leader != "" &&
 		!s.clusterState.Sync.IsVoter(m.candidate) {
 		return a.confirmOrAbort(fmt.Sprintf("Are you sure you want to failover to the asynchronous node %s?", m.candidate),
 			"Aborting failover")
@@ -193,7 +195,8 @@ func (s *session) switchoverTime(m leaderChange) (at time.Time, err error) {
 	if m.action != "switchover" {
 		return at, nil
 	}
-	at, err = s.app.parseOrAskTime(m.scheduledAt, !m.force && !m.isDryRun, "When should the switchover take place (e.g. %s ) ")
+	at, err = s.app.parseOrAskTime(m.scheduledAt, !m.force && !m.isDryRun,
+		"When should the switchover take place (e.g. %s ) ")
 	if err == nil && !at.IsZero() && s.clusterState.Config.Pause {
 		err = errors.New("Can't schedule switchover in the paused state")
 	}
@@ -217,8 +220,8 @@ func (s *session) confirmLeaderChange(m leaderChange, when string) error {
 	return s.app.confirmOrAbort(question, "Aborting "+what)
 }
 
-// printLeaderChangeDryRun prints which member would become the leader and why the others would not. It applies the rules that
-// the leader uses to the members' current statuses.
+// printLeaderChangeDryRun prints which member would become the leader and why the others would not. It applies the
+// rules that the leader uses to the members' current statuses.
 func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, when string) {
 	a, leaderName := s.app, s.clusterState.Leader.Name
 	to := ""

@@ -28,8 +28,8 @@ func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) [
 	return all
 }
 
-// printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members that
-// recently left the DCS, and the reason why there is no leader.
+// printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members
+// that recently left the DCS, and the reason why there is no leader.
 func (s *session) printMemberWarnings(o rest.Overview) {
 	a := s.app
 	for _, m := range o.Members {

@@ -18,7 +18,10 @@ func (a *app) pauseCommand(on bool) *cobra.Command {
 	}
 	var o actionOptions
 	var wait bool
-	c := a.newClusterCommand(use, short, func(ctx context.Context, s *session) error { return s.setPaused(ctx, on, wait, o.isDryRun) })
+	c := a.newClusterCommand(use, short, func(ctx context.Context,
+		s *session) error {
+		return s.setPaused(ctx, on, wait, o.isDryRun)
+	})
 	c.Flags().BoolVar(&wait, "wait", false, "wait until all members have applied the change")
 	o.addDryRunFlag(a, c)
 	return c

@@ -51,9 +51,10 @@ type queryOptions struct {
 
 func (a *app) queryCommand() *cobra.Command {
 	var q queryOptions
-	c := a.newReadOnlyCommand("query", "Run SQL on one member, by default the leader", func(ctx context.Context, s *session) error {
-		return s.query(ctx, q)
-	})
+	c := a.newReadOnlyCommand("query", "Run SQL on one member, by default the leader",
+		func(ctx context.Context, s *session) error {
+			return s.query(ctx, q)
+		})
 	q.role.addFlag(c, "use a member with this role")
 	f := c.Flags()
 	f.StringVarP(&q.member, "member", "m", "", "use the member with this `name`")
@@ -217,8 +218,8 @@ func sqlError(err error) error {
 	return fmt.Errorf("ERROR, SQLSTATE: %s", strings.ReplaceAll(err.Error(), "\n", " "))
 }
 
-// connectPostgres connects to a member's server at its conn_url. Unspecified settings come from the libpq environment (PGUSER,
-// PGPASSWORD, PGPASSFILE, ...), which keeps passwords off the command line.
+// connectPostgres connects to a member's server at its conn_url. Unspecified settings come from the libpq environment
+// (PGUSER, PGPASSWORD, PGPASSFILE, ...), which keeps passwords off the command line.
 func (s *session) connectPostgres(ctx context.Context, m cluster.Member, user, password, database string) (*pgconn.PgConn,
 	error) {
 	host, port := m.HostPort()

@@ -100,7 +100,10 @@ func (a *app) readDecisionRecords(files []string) (all []decisionRecord, err err
 		return cmp.Or(a.At.Compare(b.At), strings.Compare(a.member(), b.member()))
 	})
 	// Records repeat if several files come from the same member.
-	return slices.CompactFunc(all, func(a, b decisionRecord) bool { return a.At.Equal(b.At) && a.member() == b.member() }), nil
+	return slices.CompactFunc(all, func(a, b decisionRecord) bool {
+		return a.At.Equal(b.At) &&
+			a.member() == b.member()
+	}), nil
 }
 
 // recordsBetween returns the records between from and to, inclusive. An empty bound is open.
@@ -140,8 +143,8 @@ func parseTime(text string) (time.Time, error) {
 	return at, nil
 }
 
-// replayAndCompare reruns the policy on each record, prints the decisions that differ, and returns their indexes. It compares
-// reasons and actions but not the detail text, which may have been reworded.
+// replayAndCompare reruns the policy on each record, prints the decisions that differ, and returns their indexes. It
+// compares reasons and actions but not the detail text, which may have been reworded.
 func (a *app) replayAndCompare(records []decisionRecord) (others []int) {
 	var text strings.Builder
 	members := map[string]bool{}
@@ -150,8 +153,10 @@ func (a *app) replayAndCompare(records []decisionRecord) (others []int) {
 		members[r.member()] = true
 		if now := r.policyInput().Decide(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
 			others = append(others, i)
-			result.Differences = append(result.Differences, replayDifference{r.At, r.member(), r.recordedDecision(), now.String()})
-			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", formatTime(r.At), r.member(), r.recordedDecision(),
+			result.Differences = append(result.Differences, replayDifference{r.At, r.member(), r.recordedDecision(),
+				now.String()})
+			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", formatTime(r.At), r.member(),
+				r.recordedDecision(),
 				formatDecisionIndented(now))
 		}
 	}
@@ -177,8 +182,8 @@ func formatDecisionIndented(d policy.Decision) string {
 	return strings.ReplaceAll(d.String(), "\n", "\n  ")
 }
 
-// selectScenarioRecords selects the records for a scenario: the range of decisions that differ or, if none do, the last operation of
-// any member. The preceding record is included for context.
+// selectScenarioRecords selects the records for a scenario: the range of decisions that differ or, if none do, the last
+// operation of any member. The preceding record is included for context.
 func selectScenarioRecords(records []decisionRecord, others []int) []decisionRecord {
 	if len(others) > 0 {
 		return records[max(others[0]-1, 0) : others[len(others)-1]+1]

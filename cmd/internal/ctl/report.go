@@ -31,7 +31,8 @@ func (a *app) supportBundleCommand() *cobra.Command {
 				return err
 			}
 			return a.writeBundle(ctx, output, bundle.Input{
-				Version: a.Version, Config: s.config, Environ: a.Environ, Facts: facts, Client: s.client, ExtraLogFiles: logs,
+				Version: a.Version, Config: s.config, Environ: a.Environ, Facts: facts, Client: s.client,
+				ExtraLogFiles: logs,
 			})
 		},
 	}

@@ -115,7 +115,8 @@ func (s *session) selectMembers(names []string, r roleFlag, force bool, action s
 	case action != "reinitialize":
 		names = known
 	case !force:
-		n, err := s.app.promptWithDefault(fmt.Sprintf("Which member do you want to %s [%s]?", action, strings.Join(known, ", ")), "")
+		n, err := s.app.promptWithDefault(fmt.Sprintf("Which member do you want to %s [%s]?", action,
+			strings.Join(known, ", ")), "")
 		if err != nil {
 			return nil, err
 		}

@@ -16,7 +16,7 @@ func (a *app) newClusterCommand(use, short string, f func(context.Context, *sess
 	return newPerClusterCommand(use, short, a.forEachCluster, f)
 }
 
-// newReadOnlyCommand is like onCluster for a read-only command. See openReadOnly.
+// newReadOnlyCommand is like newClusterCommand for a read-only command. See openReadOnly.
 func (a *app) newReadOnlyCommand(use, short string, f func(context.Context, *session) error) *cobra.Command {
 	return newPerClusterCommand(use, short, a.forEachClusterReadOnly, f)
 }
@@ -34,7 +34,7 @@ func (a *app) forEachCluster(ctx context.Context, names []string, f func(*sessio
 	return a.forEachSession(names, func(s *session) error { return s.open(ctx) }, f)
 }
 
-// forEachClusterReadOnly is like eachCluster for a read-only command. See openReadOnly.
+// forEachClusterReadOnly is like forEachCluster for a read-only command. See openReadOnly.
 func (a *app) forEachClusterReadOnly(ctx context.Context, names []string, f func(*session) error) error {
 	return a.forEachSession(names, func(s *session) error { return s.openReadOnly(ctx) }, f)
 }

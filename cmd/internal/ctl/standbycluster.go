@@ -61,8 +61,8 @@ func (a *app) promoteClusterCommand() *cobra.Command {
 // roleChange holds patronictl's wording and the leader's target role for a cluster demotion or promotion.
 type roleChange struct{ verb, pastTense, noun, targetRole string }
 
-// changeClusterRole writes the standby_cluster section, or removes it if section is nil, and waits until the leader has its
-// new role.
+// changeClusterRole writes the standby_cluster section, or removes it if section is nil, and waits until the leader has
+// its new role.
 func (s *session) changeClusterRole(ctx context.Context, o actionOptions, section map[string]any) error {
 	a, name, leader := s.app, s.config.Scope, s.clusterState.Leader.Name
 	r := roleChange{"promote", "promoted", "promotion", cluster.RolePrimary}

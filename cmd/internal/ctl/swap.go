@@ -40,8 +40,8 @@ func (s *session) whyCannotTakeOver(from cluster.Cluster) string {
 	return ""
 }
 
-// swapClusterRoles exchanges the roles of this cluster and its standby cluster. No data is lost, because the standby cluster is
-// promoted only after it has received all WAL.
+// swapClusterRoles exchanges the roles of this cluster and its standby cluster. No data is lost, because the standby
+// cluster is promoted only after it has received all WAL.
 func (s *session) swapClusterRoles(ctx context.Context, o actionOptions, file string, section map[string]any) error {
 	next, err := s.openStandbyCluster(ctx, file)
 	if err != nil {

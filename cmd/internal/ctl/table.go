@@ -113,8 +113,8 @@ func cellText(c any, flow bool) string {
 	return fmt.Sprint(c)
 }
 
-// printPretty draws the table with its title in the top border. If any cell spans several lines, all rows are separated by
-// rules. If flow is set, mappings are written in YAML flow style.
+// printPretty draws the table with its title in the top border. If any cell spans several lines, all rows are separated
+// by rules. If flow is set, mappings are written in YAML flow style.
 func (t table) printPretty(out io.Writer, flow bool) {
 	columns, rows := t.columns, t.rows
 	if t.title != "" && len(columns) > 0 && columns[0] == "Cluster" {

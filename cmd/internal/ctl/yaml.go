@@ -25,10 +25,12 @@ const yamlBreaks = "\n\u0085\u2028\u2029"
 //nolint:gochecknoglobals // compiled once
 var (
 	yamlChunkPattern = regexp.MustCompile(` +|[` + yamlBreaks + `]+|[^ ` + yamlBreaks + `]+`)
-	// yamlNeedsDoubleQuotes matches strings that need double quotes: unprintable characters, or spaces next to line breaks.
+	// yamlNeedsDoubleQuotes matches strings that need double quotes: unprintable characters, or spaces next to line
+	// breaks.
 	yamlNeedsDoubleQuotes = regexp.MustCompile(`[^\n -~\x{85}\x{a0}-\x{fefe}\x{ff00}-\x{fffd}\x{10000}-\x{10fffe}]| [` +
 		yamlBreaks + `]|[` + yamlBreaks + `] `)
-	// yamlNeedsQuotes matches strings that need quotes. yamlSingleFlow matches those that need them only in flow style.
+	// yamlNeedsQuotes matches strings that need quotes. yamlNeedsQuotesInFlow matches those that need them only in flow
+	// style.
 	yamlNeedsQuotes = regexp.MustCompile(`^(?:---|\.\.\.|[-?](?: |$)|[ #,\[\]{}&*!|>'"%@` + "`" + `])|:(?: |$)| #| $|[` +
 		yamlBreaks + `]`)
 	yamlNeedsQuotesInFlow = regexp.MustCompile(`[,?\[\]{}:]`)
@@ -166,8 +168,8 @@ func (w *yamlWriter) writeKey(k string, indent int) bool {
 	return simple
 }
 
-// writeText writes a string in the plainest style that preserves its value. Lines are folded at single spaces, and a line
-// break is written as an empty line.
+// writeText writes a string in the plainest style that preserves its value. Lines are folded at single spaces, and a
+// line break is written as an empty line.
 func (w *yamlWriter) writeText(text string, indent int, fold bool) {
 	quote := ""
 	switch {

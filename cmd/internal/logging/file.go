@@ -8,8 +8,8 @@ import (
 	"os"
 )
 
-// rotatingFile is a log file that is rotated as Patroni's is: NAME.1 is the newest of the previous files. It is not safe for
-// concurrent use.
+// rotatingFile is a log file that is rotated as Patroni's is: NAME.1 is the newest of the previous files. It is not
+// safe for concurrent use.
 type rotatingFile struct {
 	path    string
 	config  Config
@@ -49,8 +49,8 @@ func (f *rotatingFile) Write(record []byte) (int, error) {
 	return n, errors.Join(err, rotateErr)
 }
 
-// wouldExceedLimit reports whether n more bytes would exceed the size limit. It asks the file system, because another program may
-// have truncated the file.
+// wouldExceedLimit reports whether n more bytes would exceed the size limit. It asks the file system, because another
+// program may have truncated the file.
 func (f *rotatingFile) wouldExceedLimit(n int) bool {
 	if f.config.FileSize <= 0 || f.config.FileNum <= 0 {
 		return false

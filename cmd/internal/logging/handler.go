@@ -35,7 +35,8 @@ type handler struct {
 }
 
 func newHandler(out *sharedOutput) slog.Handler {
-	return &handler{out, slog.NewTextHandler(&out.attrs, attrsOnlyOptions), slog.NewJSONHandler(&out.attrs, attrsOnlyOptions)}
+	return &handler{out, slog.NewTextHandler(&out.attrs, attrsOnlyOptions),
+		slog.NewJSONHandler(&out.attrs, attrsOnlyOptions)}
 }
 
 var attrsOnlyOptions = &slog.HandlerOptions{ReplaceAttr: omitBuiltins}
@@ -86,7 +87,8 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 		for _, key := range slices.Sorted(maps.Keys(d.StaticFields)) {
 			fields.Add(key, d.StaticFields[key])
 		}
-		line = joinJSONObjects(h.renderAttrs(ctx, slog.NewJSONHandler(&h.out.attrs, attrsOnlyOptions), fields), h.renderAttrs(ctx, h.json, attrs))
+		line = joinJSONObjects(h.renderAttrs(ctx, slog.NewJSONHandler(&h.out.attrs, attrsOnlyOptions), fields),
+			h.renderAttrs(ctx, h.json, attrs))
 	} else {
 		// A newline, as in PostgreSQL's messages, must not look like the start of another record.
 		r.Message = strings.ReplaceAll(r.Message, "\n", `\n`)

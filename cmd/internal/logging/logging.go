@@ -49,8 +49,8 @@ func Open(c Config, fallback io.Writer) (*Log, error) {
 	return l, nil
 }
 
-// PrepareReload opens the log file again, so that logrotate can be used too. Calling apply puts c into effect. The garbage
-// collector closes the previous file after its last write.
+// PrepareReload opens the log file again, so that logrotate can be used too. Calling apply puts c into effect. The
+// garbage collector closes the previous file after its last write.
 func (l *Log) PrepareReload(c Config) (apply func(), err error) {
 	to := l.fallbackWriter
 	if c.Dir != "" {

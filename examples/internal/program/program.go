@@ -75,7 +75,7 @@ func StartMember(t testing.TB, name, endpoint string, more ...string) *Program {
 	return StartMemberAt(t, FreeAddress(t), name, endpoint, more...)
 }
 
-// StartMemberAt is like Member but takes PostgreSQL's listen address.
+// StartMemberAt is like StartMember but takes PostgreSQL's listen address.
 func StartMemberAt(t testing.TB, listen, name, endpoint string, more ...string) *Program {
 	t.Helper()
 	api := FreeAddress(t)

@@ -38,8 +38,8 @@ type oracle struct {
 
 	nonceByEpoch []string // nonces[e] acquired epoch e
 	highestEpoch uint64   // the highest epoch that was ever in the record
-	// leaseRecordTampered is set once an operator has deleted or overwritten the record. Epochs may then repeat, and promotion IDs
-	// are lost.
+	// leaseRecordTampered is set once an operator has deleted or overwritten the record. Epochs may then repeat, and
+	// promotion IDs are lost.
 	leaseRecordTampered  bool
 	releasedNonceByEpoch map[uint64]string // the nonce of each epoch that was released with a proof
 	revokedEpochs        map[uint64]bool   // epochs that were replaced before their deadline (rule R15)
@@ -109,8 +109,8 @@ func (w *World) reportTwoWriters(a, b *Node) {
 	w.reportViolation("I1", "%s (epoch %d) and %s (epoch %d) can both acknowledge writes", a.host, ea, b.host, eb)
 }
 
-// onWriteAcknowledged is called for each acknowledged write. It checks I1 over time: no write is acknowledged after one of a
-// later epoch.
+// onWriteAcknowledged is called for each acknowledged write. It checks I1 over time: no write is acknowledged after one
+// of a later epoch.
 func (w *World) onWriteAcknowledged(n *Node, epoch uint64) {
 	t := &w.oracle
 	if n.isPatroni || n.isGuardInPauseMode() || t.leaseRecordTampered || n.isExemptFromFencing() {
@@ -140,11 +140,12 @@ func (n *Node) trackUnfenceable() {
 // standby.signal. That exception includes its orphaned backends.
 func (n *Node) isExemptFromFencing() bool {
 	left := slices.ContainsFunc(n.orphanedBackends, func(s *statement) bool { return s.startedWithoutSignal })
-	return n.pg.startedWithoutSignal || left || n.wasUnfenceable || n.unfenceableUntil > 0 && n.w.now-n.unfenceableUntil <= lease.FenceBound
+	return n.pg.startedWithoutSignal || left || n.wasUnfenceable || n.unfenceableUntil > 0 &&
+		n.w.now-n.unfenceableUntil <= lease.FenceBound
 }
 
-// isGuardInPauseMode reports whether the node's guard has no deadline because the cluster was paused at its last renewal. Until it
-// learns that the pause has ended, the operator is responsible for there being only one writer.
+// isGuardInPauseMode reports whether the node's guard has no deadline because the cluster was paused at its last
+// renewal. Until it learns that the pause has ended, the operator is responsible for there being only one writer.
 func (n *Node) isGuardInPauseMode() bool {
 	return n.guard != nil && n.guard.hasOpenEpoch() && n.guard.isInPauseMode()
 }
@@ -180,7 +181,8 @@ func (w *World) checkPatroniLeader(n *Node) {
 	}
 	it := w.store.item(lease.KeyLeader)
 	if se := w.store.sessions[it.Session]; se != nil && se.isPatroni && se.host != n && !n.patroniMayIgnoreGrants(se.host) {
-		w.reportViolation("G2", "%s accepts writes while the Patroni member %s legitimately holds the leader key", n.host, se.host.host)
+		w.reportViolation("G2", "%s accepts writes while the Patroni member %s legitimately holds the leader key",
+			n.host, se.host.host)
 	}
 }
 
@@ -189,26 +191,29 @@ func (w *World) checkPatroniLeader(n *Node) {
 // learn that a listed member now runs Patroni. This applies to a member that started shortly before the holder's last
 // write or later, and to one whose request for the key was delayed.
 func (n *Node) patroniMayIgnoreGrants(other *Node) bool {
-	return n.writeEntitlement.extendedByGrants && (n.w.opt.Net.Late > 0 || other.patroniStartedAt > n.writeEntitlement.lastConfirmedAt-20*time.Second)
+	return n.writeEntitlement.extendedByGrants && (n.w.opt.Net.Late > 0 ||
+		other.patroniStartedAt > n.writeEntitlement.lastConfirmedAt-20*time.Second)
 }
 
 // writeEntitlement is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
 type writeEntitlement struct {
 	epoch      uint64
 	validUntil time.Duration // on the node's clock
-	// lastConfirmedAt is when a renewal was last confirmed. granted indicates that grants have extended the deadline since.
+	// lastConfirmedAt is when a renewal was last confirmed. extendedByGrants indicates that grants have extended the
+	// deadline since.
 	lastConfirmedAt  time.Duration
 	renewalSentAt    time.Duration // when that renewal's first request was sent, on the node's clock
 	extendedByGrants bool
 }
 
-// describeLeaseStep describes a transaction that is about to be sent, or returns nil if it does not write the lease record. The
-// write's validity counts from before the preceding session renewal.
+// describeLeaseStep describes a transaction that is about to be sent, or returns nil if it does not write the lease
+// record. The write's validity counts from before the preceding session renewal.
 func (w *World) describeLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 	for _, op := range txn.Then {
 		if op.Key == lease.KeyLease && !op.Delete {
 			r, _ := w.parseLeaseRecord(op.Value)
-			return &inFlightLeaseStep{sender: a.n, sentAt: a.store.lastRenewalSentAt, senderClock: a.n.clock(), simTime: w.now, record: r, observation: a.store.leaseObservation,
+			return &inFlightLeaseStep{sender: a.n, sentAt: a.store.lastRenewalSentAt, senderClock: a.n.clock(),
+				simTime: w.now, record: r, observation: a.store.leaseObservation,
 				hadNoOpenEpoch: a.n.guard == nil || !a.n.guard.hasOpenEpoch()}
 		}
 	}
@@ -298,7 +303,8 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 		w.checkHandover(s.sender, before, old)
 	}
 	now := s.senderClock + w.now - s.simTime // its host may have rebooted since
-	waited := s.observation.wasObserved && s.observation.version == was.Version && now-s.observation.firstSeenAt >= time.Duration(old.TTL)
+	waited := s.observation.wasObserved && s.observation.version == was.Version &&
+		now-s.observation.firstSeenAt >= time.Duration(old.TTL)
 	switch {
 	case known && old.State == lease.Released:
 	case known && old.Nonce == rec.Nonce && s.hadNoOpenEpoch:
@@ -306,16 +312,19 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 		t.revokedEpochs[old.Epoch] = true
 	case known && waited:
 	case known:
-		w.reportViolation("I3", "%s acquired epoch %d before the lease of %s was released or expired", s.sender.host, rec.Epoch,
+		w.reportViolation("I3", "%s acquired epoch %d before the lease of %s was released or expired", s.sender.host,
+			rec.Epoch,
 			old.Holder)
 	case t.highestEpoch == 0 || w.isNewCluster(s.sender, before):
-	case s.observation.wasObserved && s.observation.version == was.Version && now-s.observation.firstSeenAt >= s.observation.missingRecordWait():
+	case s.observation.wasObserved && s.observation.version == was.Version &&
+		now-s.observation.firstSeenAt >= s.observation.missingRecordWait():
 	default:
 		w.reportViolation("I3", "%s replaced a missing or unreadable lease record without waiting", s.sender.host)
 	}
 	t.highestEpoch = max(t.highestEpoch, rec.Epoch)
 	for _, n := range w.nodes {
-		if n != s.sender && n.mayAcknowledge() && !n.isPatroni && !n.isGuardInPauseMode() && !n.isExemptFromFencing() && !n.isRevoked() {
+		if n != s.sender && n.mayAcknowledge() && !n.isPatroni && !n.isGuardInPauseMode() && !n.isExemptFromFencing() &&
+			!n.isRevoked() {
 			w.reportViolation("I3", "%s acquired epoch %d while %s can acknowledge writes", s.sender.host, rec.Epoch, n.host)
 		}
 	}
@@ -368,5 +377,6 @@ func (w *World) onLeaseStepConfirmed(s *inFlightLeaseStep) {
 		s.sender.writeEntitlement = writeEntitlement{epoch: s.record.Epoch}
 	}
 	s.sender.writeEntitlement.validUntil = max(s.sender.writeEntitlement.validUntil, until)
-	s.sender.writeEntitlement.lastConfirmedAt, s.sender.writeEntitlement.renewalSentAt, s.sender.writeEntitlement.extendedByGrants = w.now, s.sentAt, false
+	s.sender.writeEntitlement.lastConfirmedAt, s.sender.writeEntitlement.renewalSentAt,
+		s.sender.writeEntitlement.extendedByGrants = w.now, s.sentAt, false
 }

@@ -50,7 +50,8 @@ func (w *World) checkEpoch(n *Node, action string) {
 		w.reportViolation("I13", "%s %s in epoch %d, which was released", n.host, action, g.epoch())
 	}
 	if a := n.agent; a != nil && a.store.leaseObservation.wasObserved && a.store.leaseObservation.epoch > g.epoch() {
-		w.reportViolation("I4", "%s %s in epoch %d after it saw epoch %d", n.host, action, g.epoch(), a.store.leaseObservation.epoch)
+		w.reportViolation("I4", "%s %s in epoch %d after it saw epoch %d", n.host, action, g.epoch(),
+			a.store.leaseObservation.epoch)
 	}
 	if n.writeEntitlement.epoch != g.epoch() || n.clock() > n.writeEntitlement.validUntil && !g.isInPauseMode() {
 		w.reportViolation("I18", "%s %s in epoch %d without a confirmed write of the lease", n.host, action, g.epoch())
@@ -110,7 +111,8 @@ func (w *World) checkStream(n, up *Node) {
 	if n.disk.hasExcusedMixedWAL || up.disk.walTip.contains(n.disk.walTip) && !up.disk.hasMixedWAL {
 		return
 	}
-	undetectable := n.isPatroni || w.patroniForked(n.disk.walTip, up.disk.walTip) || n.pg.parentGuard == nil || w.oracle.leaseRecordTampered
+	undetectable := n.isPatroni || w.patroniForked(n.disk.walTip, up.disk.walTip) || n.pg.parentGuard == nil ||
+		w.oracle.leaseRecordTampered
 	if undetectable || n.receiverIsUnsupervised() {
 		n.disk.hasExcusedMixedWAL = true
 		if a := n.agent; !undetectable && a != nil && w.now >= a.frozenUntil && a.store.lastReadFailed {
@@ -155,15 +157,17 @@ func (w *World) checkRewind(n, src *Node, safe bool) {
 		n.host, formatPosition(n.disk.walTip), src.host, formatPosition(src.disk.walTip))
 }
 
-// checkDataReplacement checks I16: a data directory is replaced only if another member has the WAL that the last primary
-// started with.
+// checkDataReplacement checks I16: a data directory is replaced only if another member has the WAL that the last
+// primary started with.
 func (w *World) checkDataReplacement(n, src *Node) {
 	t := &w.oracle
-	if n.isPatroni || t.lineageIsPatroni || n.disk.walTip == nil || t.lineageTipAtOpen == nil || !n.disk.walTip.contains(t.lineageTipAtOpen) {
+	if n.isPatroni || t.lineageIsPatroni || n.disk.walTip == nil || t.lineageTipAtOpen == nil ||
+		!n.disk.walTip.contains(t.lineageTipAtOpen) {
 		return
 	}
 	for _, o := range w.nodes {
-		if o != n && o.disk.dataState == postgres.DataReady && o.disk.walTip.contains(t.lineageTipAtOpen) && w.canReach(n, o) {
+		if o != n && o.disk.dataState == postgres.DataReady && o.disk.walTip.contains(t.lineageTipAtOpen) &&
+			w.canReach(n, o) {
 			return
 		}
 	}
@@ -177,14 +181,15 @@ func (w *World) onCloneFinished(n, src *Node) {
 	w.logf(n, "  copy of %s is complete at %s", src.host, formatPosition(src.disk.walTip))
 }
 
-// checkNoSpuriousFence checks L4: a healthy primary is not fenced while the record and the leader key are its own and time is
-// left. A primary that rejects connections because its disk is full is not healthy.
+// checkNoSpuriousFence checks L4: a healthy primary is not fenced while the record and the leader key are its own and
+// time is left. A primary that rejects connections because its disk is full is not healthy.
 func (w *World) checkNoSpuriousFence(a *agent, why string) {
 	n, g := a.n, a.guard
 	if n.rolledBackGeneration == n.pg.generation {
 		return
 	}
-	if !n.Writable() || w.now-g.frozenUntil < 10*time.Second && g.frozenUntil > 0 || g.dead || !g.hasOpenEpoch() || a.stopRequested ||
+	if !n.Writable() || w.now-g.frozenUntil < 10*time.Second && g.frozenUntil > 0 || g.dead || !g.hasOpenEpoch() ||
+		a.stopRequested ||
 		w.oracle.leaseRecordTampered || w.opt.EarlyExpiry || n.postgresFault == faultDiskFull && !n.acceptsConnections() {
 		return
 	}

@@ -98,7 +98,8 @@ func (n *Node) controlData() postgres.Control {
 	c := postgres.Control{
 		SystemID: b.sysid, Checkpoint: wal.Position{Timeline: b.tli, LSN: b.startLSN},
 		TimelineHistory: d.walTip.branch.history, DataChecksums: true,
-		SignalStandby: d.standbySignal, BackupLabel: d.hasBackupLabel, Restore: d.restore, State: postgres.ControlInArchiveRecovery,
+		SignalStandby: d.standbySignal, BackupLabel: d.hasBackupLabel, Restore: d.restore,
+		State: postgres.ControlInArchiveRecovery,
 	}
 	if n.pg.state != pgStopped {
 		c.PostmasterPIDNow = n.pg.generation
@@ -310,12 +311,14 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 
 // baseBackup returns a base backup of d.
 func (d *disk) baseBackup() disk {
-	return disk{dataState: postgres.DataReady, walTip: d.walTip, newestTimeline: d.newestTimeline, checkpointTimeline: d.checkpointTimeline, wasPrimary: true,
-		hasBackupLabel: true, standbySignal: true, hasMixedWAL: d.hasMixedWAL, hasExcusedMixedWAL: d.hasExcusedMixedWAL, hasUnsupervisedMixedWAL: d.hasUnsupervisedMixedWAL}
+	return disk{dataState: postgres.DataReady, walTip: d.walTip, newestTimeline: d.newestTimeline,
+		checkpointTimeline: d.checkpointTimeline, wasPrimary: true,
+		hasBackupLabel: true, standbySignal: true, hasMixedWAL: d.hasMixedWAL, hasExcusedMixedWAL: d.hasExcusedMixedWAL,
+		hasUnsupervisedMixedWAL: d.hasUnsupervisedMixedWAL}
 }
 
-// simulateCopy simulates reading from src for the duration d. If src becomes unavailable meanwhile, it fails and leaves the
-// directory unchanged.
+// simulateCopy simulates reading from src for the duration d. If src becomes unavailable meanwhile, it fails and leaves
+// the directory unchanged.
 func (c *controller) simulateCopy(ctx context.Context, src *Node, d time.Duration, done func()) error {
 	gen := src.pg.generation
 	if err := c.a.host.sleep(ctx, d); err != nil {
@@ -421,7 +424,8 @@ func (c *controller) WaitAccepting(ctx context.Context) error {
 		switch n := c.n; {
 		case n.pg.state == pgRunning && n.acceptsConnections():
 			return nil
-		case n.pg.state == pgStopped && n.lastExitErr != nil && strings.Contains(n.lastExitErr.Error(), errCannotStart.Error()):
+		case n.pg.state == pgStopped && n.lastExitErr != nil &&
+			strings.Contains(n.lastExitErr.Error(), errCannotStart.Error()):
 			return &postgres.StartError{Err: n.lastExitErr}
 		case n.pg.state == pgStopped:
 			return postgres.ErrNotRunning

@@ -74,8 +74,8 @@ func (g *guard) deadline() time.Duration { return g.rules.State().Deadline }
 // isInPauseMode reports whether the guard has no deadline because the cluster is paused.
 func (g *guard) isInPauseMode() bool { return g.hasOpenEpoch() && g.rules.HasNoDeadline(g.n.clock()) }
 
-// applyAndReport performs the effects of an input to the rules and then reports the remaining server processes to them, as the
-// real guard's loop does after every event.
+// applyAndReport performs the effects of an input to the rules and then reports the remaining server processes to them,
+// as the real guard's loop does after every event.
 func (g *guard) applyAndReport(effects []fencerules.Effect) {
 	g.performEffects(effects)
 	left := 0
@@ -91,13 +91,14 @@ func (g *guard) applyAndReport(effects []fencerules.Effect) {
 	}
 }
 
-// applyAndReportErr is like iterate for an input that the rules may have rejected.
+// applyAndReportErr is like applyAndReport for an input that the rules may have rejected.
 func (g *guard) applyAndReportErr(effects []fencerules.Effect, err error) error {
 	g.applyAndReport(effects)
 	return err
 }
 
-// performEffects performs the effects. The model has no packet filter, and its servers have too few sessions to need freezing.
+// performEffects performs the effects. The model has no packet filter, and its servers have too few sessions to need
+// freezing.
 func (g *guard) performEffects(effects []fencerules.Effect) {
 	n := g.n
 	for _, e := range effects {
@@ -181,11 +182,12 @@ func (g *guard) setKernelTimer(at time.Duration) {
 	if g.kernelTimerAt = at; at == 0 || n.w.hasBug(BugNoGuardDeadline) || n.w.hasBug(BugNoKernelTimer) {
 		return
 	}
-	n.w.schedule(event{at: n.toSimTime(at), isStillNeeded: func() bool { return !g.dead && g.kernelTimerAt == at }, do: func() {
-		if n.clock() >= at {
-			g.die("killed by the kernel timer")
-		}
-	}})
+	n.w.schedule(event{at: n.toSimTime(at), isStillNeeded: func() bool { return !g.dead && g.kernelTimerAt == at },
+		do: func() {
+			if n.clock() >= at {
+				g.die("killed by the kernel timer")
+			}
+		}})
 }
 
 // scheduleStep schedules the next step.

@@ -29,7 +29,8 @@ func (m hostProcesses) OpenGuard(ctx context.Context) (fencing.Client, error) {
 		m.a.guard = n.guard
 		c := &guardClient{m.a, n.guard}
 		// A guard that the previous agent told to exit no longer responds.
-		if err := c.runInGuard(ctx, func(done func()) { c.g.onAgentConnected(m.a); done() }); !errors.Is(err, fence.ErrGuardLost) {
+		if err := c.runInGuard(ctx, func(done func()) { c.g.onAgentConnected(m.a); done() }); !errors.Is(err,
+			fence.ErrGuardLost) {
 			return c, err
 		}
 	}
@@ -259,7 +260,8 @@ func (c *guardClient) Close() error {
 func (w *World) recordGrantDeadline(n *Node, t fence.Term) {
 	rec, _ := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
 	ttl := max(t.TTL, time.Duration(rec.TTL))
-	if b := &n.writeEntitlement; b.epoch == t.Epoch && t.Deadline > b.validUntil && t.Deadline <= t.Sent+lease.Validity(ttl) &&
+	if b := &n.writeEntitlement; b.epoch == t.Epoch && t.Deadline > b.validUntil &&
+		t.Deadline <= t.Sent+lease.Validity(ttl) &&
 		t.Sent > b.renewalSentAt {
 		b.validUntil, b.extendedByGrants = t.Deadline, true
 	}

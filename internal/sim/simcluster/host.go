@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// coroutineHost implements sched.Host for one agent. It runs the production code as coroutines, one at a time. Every blocking
-// operation yields to the World until its result is due, so the event queue and the seed determine the order of
-// everything.
+// coroutineHost implements sched.Host for one agent. It runs the production code as coroutines, one at a time. Every
+// blocking operation yields to the World until its result is due, so the event queue and the seed determine the order
+// of everything.
 type coroutineHost struct {
 	p          *process
 	current    *coroutine
@@ -163,7 +163,8 @@ func (h *coroutineHost) setWaitTimer(k *coroutine, wait int, at time.Duration) {
 	})
 }
 
-// awaitResponse starts an operation with begin and waits for it to call respond. It returns ctx.Err() if ctx is done first.
+// awaitResponse starts an operation with begin and waits for it to call respond. It returns ctx.Err() if ctx is done
+// first.
 func (h *coroutineHost) awaitResponse(ctx context.Context, begin func(respond func())) error {
 	if err := ctx.Err(); err != nil {
 		return err

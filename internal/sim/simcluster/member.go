@@ -241,8 +241,8 @@ func (scripts) BeforeStop(context.Context) error { return nil }
 // peers is a client of the other members' REST API.
 type peers struct{ a *agent }
 
-// sendToPeer makes a request to the member at url. respond runs on that member, and responded runs here unless the response
-// is lost.
+// sendToPeer makes a request to the member at url. respond runs on that member, and responded runs here unless the
+// response is lost.
 func (a *agent) sendToPeer(url string, loss float64, respond func(to *Node), responded func()) {
 	w := a.w
 	host, _, _ := strings.Cut(strings.TrimPrefix(url, "http://"), ":")
@@ -264,7 +264,10 @@ func (a *agent) sendToPeer(url string, loss float64, respond func(to *Node), res
 }
 
 func (p peers) call(ctx context.Context, url string, respond func(to *Node)) error {
-	return p.a.host.awaitResponse(ctx, func(responded func()) { p.a.sendToPeer(url, p.a.w.opt.Net.LoseReply, respond, responded) })
+	return p.a.host.awaitResponse(ctx, func(responded func()) {
+		p.a.sendToPeer(url, p.a.w.opt.Net.LoseReply, respond,
+			responded)
+	})
 }
 
 // Status implements peers.Client.

@@ -22,7 +22,8 @@ func idleWorld() *World { return NewWorld(Options{Decide: idle}) }
 // standby returns a node with a running replica whose WAL ends at tip.
 func standby(w *World, name string, tip *walRecord) *Node {
 	n := w.AddNode(name, name, false)
-	n.disk = disk{dataState: postgres.DataReady, walTip: tip, newestTimeline: tip.branch.tli, checkpointTimeline: tip.branch.tli, cleanlyShutDown: true}
+	n.disk = disk{dataState: postgres.DataReady, walTip: tip, newestTimeline: tip.branch.tli,
+		checkpointTimeline: tip.branch.tli, cleanlyShutDown: true}
 	n.Start()
 	n.pgStart(startParams{parentGuard: n.guard}, func(error) {})
 	w.Run(time.Second)

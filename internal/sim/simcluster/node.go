@@ -146,7 +146,8 @@ func (n *Node) Start() {
 	}
 	if !n.isPatroni {
 		if n.poweredOff { // the clock restarts at boot
-			n.poweredOff, n.bootCount, n.clockBase, n.clockAnchor, n.writeEntitlement = false, n.bootCount+1, bootDuration, n.w.now, writeEntitlement{}
+			n.poweredOff, n.bootCount, n.clockBase, n.clockAnchor, n.writeEntitlement =
+				false, n.bootCount+1, bootDuration, n.w.now, writeEntitlement{}
 		}
 		n.reopenGuard()
 	}

@@ -254,8 +254,8 @@ func (p *patroni) publishMemberKey() {
 	}
 }
 
-// askMembers sends a request to all other members concurrently, and returns the responses that arrive in time. members maps
-// names to URLs.
+// askMembers sends a request to all other members concurrently, and returns the responses that arrive in time. members
+// maps names to URLs.
 func askMembers[T any](p *patroni, members map[string]string, timeout time.Duration, loss float64,
 	request func(to *Node) T) map[string]T {
 	left, responses := 0, map[string]T{}

@@ -31,8 +31,8 @@ func (p *patroni) isVoter(name string) bool {
 	return strings.EqualFold(p.clusterState.Sync.Leader, name) || p.clusterState.Sync.IsVoter(name)
 }
 
-// passesSyncRule applies the synchronous replication rule, the last check of an election. votes is the number of voters that
-// are not ahead of this member, and ahead reports whether any member is.
+// passesSyncRule applies the synchronous replication rule, the last check of an election. votes is the number of voters
+// that are not ahead of this member, and ahead reports whether any member is.
 func (p *patroni) passesSyncRule(votes int, ahead bool) bool {
 	switch {
 	case !p.isSyncMode():
@@ -107,8 +107,9 @@ func (p *patroni) preparePromotion() bool {
 func (p *patroni) reconcileSync() {
 	d := p.clusterState.Config.Dynamic
 	for steps := 0; steps < 10 && d.SynchronousMode != "" && p.n.Writable(); steps++ {
-		if p.sync.generation != p.n.pg.generation && !p.setSyncStandbyNames(p.n.pg.acks) || p.clusterState.Sync.Leader == "" &&
-			!p.writeSyncKey(syncrep.Votes{Leader: p.n.name}) {
+		if p.sync.generation != p.n.pg.generation && !p.setSyncStandbyNames(p.n.pg.acks) ||
+			p.clusterState.Sync.Leader == "" &&
+				!p.writeSyncKey(syncrep.Votes{Leader: p.n.name}) {
 			return
 		}
 		w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: p.n.name,

@@ -33,7 +33,7 @@ type postgresServer struct {
 	writingStandbySignal bool // standby.signal is about to be written
 	ignoresFastShutdown  bool // it ignores a fast shutdown
 	stoppingForHandover  bool // it was told to stop for a handover
-	startedWithoutSignal bool // started manually without standby.signal; see disk.signalMissed
+	startedWithoutSignal bool // started manually without standby.signal; see disk.missedStandbySignal
 
 	upstream              string // the primary_conninfo in effect
 	streaming             bool
@@ -74,7 +74,8 @@ func (n *Node) Writable() bool {
 	return n.pg.state == pgRunning && n.pg.isPrimary && n.pg.frozenUntil <= n.w.now
 }
 
-// acceptsConnections reports whether the server accepts new connections. Unlike existing sessions, those need the postmaster.
+// acceptsConnections reports whether the server accepts new connections. Unlike existing sessions, those need the
+// postmaster.
 func (n *Node) acceptsConnections() bool {
 	return n.pg.state == pgRunning && n.pg.frozenUntil <= n.w.now && !n.pg.postmaster.isFrozen()
 }
@@ -123,8 +124,9 @@ func (n *Node) pgStart(s startParams, done func(error)) {
 	}
 	gen := n.pg.generation + 1
 	n.pg = postgresServer{
-		state: pgStarting, startedAt: w.now, parentGuard: s.parentGuard, launchedAsPrimary: s.asPrimary, epoch: s.epoch, generation: gen,
-		upstream: s.upstream, onStartOrPromoteDone: done,
+		state: pgStarting, startedAt: w.now, parentGuard: s.parentGuard, launchedAsPrimary: s.asPrimary, epoch: s.epoch,
+		generation: gen,
+		upstream:   s.upstream, onStartOrPromoteDone: done,
 		postmaster: &process{n: n}, syncNames: n.disk.syncNames,
 		startedWithoutSignal: s.asPrimary && n.disk.missedStandbySignal && s.parentGuard == nil,
 	}
@@ -134,7 +136,8 @@ func (n *Node) pgStart(s startParams, done func(error)) {
 	}
 	// pg_control reflects the new role as soon as recovery begins.
 	n.disk.wasPrimary = n.disk.wasPrimary && !(n.disk.hasBackupLabel && !s.asPrimary)
-	n.disk.cleanlyShutDown, n.disk.hasBackupLabel, n.disk.standbySignal, n.disk.upstream, n.lastExitErr = false, false, !s.asPrimary, s.upstream, nil
+	n.disk.cleanlyShutDown, n.disk.hasBackupLabel, n.disk.standbySignal, n.disk.upstream, n.lastExitErr =
+		false, false, !s.asPrimary, s.upstream, nil
 	if s.parentGuard != nil {
 		s.parentGuard.onPostmasterStarted(gen, s)
 	}
@@ -226,8 +229,8 @@ func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
 	})
 }
 
-// onServerWritable is called when the server begins to accept writes. Only from then on may the guard write standby.signal,
-// because a starting server would read it.
+// onServerWritable is called when the server begins to accept writes. Only from then on may the guard write
+// standby.signal, because a starting server would read it.
 func (n *Node) onServerWritable() {
 	n.pg.isPrimary = true
 	n.disk.wasPrimary = true
@@ -273,8 +276,8 @@ func (n *Node) pgFastShutdown(gen int) {
 	}
 }
 
-// performFastShutdown performs a fast shutdown: sessions are terminated, a primary writes its shutdown checkpoint, and the
-// walsenders send the remaining WAL.
+// performFastShutdown performs a fast shutdown: sessions are terminated, a primary writes its shutdown checkpoint, and
+// the walsenders send the remaining WAL.
 func (n *Node) performFastShutdown(gen int) {
 	if n.pg.generation != gen || n.pg.state == pgStopping {
 		return

@@ -116,7 +116,8 @@ func (n *Node) FreezeAll(d time.Duration) {
 	n.FreezeGuard(d)
 	n.FreezePostmaster(d)
 	until := n.w.now + d
-	for _, s := range append(n.pg.runningStatements[:len(n.pg.runningStatements):len(n.pg.runningStatements)], n.orphanedBackends...) {
+	for _, s := range append(n.pg.runningStatements[:len(n.pg.runningStatements):len(n.pg.runningStatements)],
+		n.orphanedBackends...) {
 		s.freezeUntil(until)
 	}
 	n.pg.frozenUntil = max(n.pg.frozenUntil, until)
@@ -128,8 +129,8 @@ func (n *Node) FreezeAll(d time.Duration) {
 	})
 }
 
-// isUnfenceable reports whether no process can stop the node's sessions: the agent and the guard are dead or frozen, and
-// so is the postmaster, which therefore does not handle the death signal.
+// isUnfenceable reports whether no process can stop the node's sessions: the agent and the guard are dead or frozen,
+// and so is the postmaster, which therefore does not handle the death signal.
 func (n *Node) isUnfenceable() bool {
 	return !n.isPatroni && (n.agent == nil || n.agent.isFrozen()) && (n.guard == nil || n.guard.dead || n.guard.isFrozen()) &&
 		(n.pg.state == pgStopped || n.pg.postmaster.isFrozen())

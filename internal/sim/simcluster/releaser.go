@@ -25,8 +25,8 @@ func (g *guard) onAgentLost(a *agent) {
 	}
 }
 
-// startReleaser starts the process that releases the lease of a closed epoch. Like an agent, it has a DCS client and runs
-// production code. It outlives the guard.
+// startReleaser starts the process that releases the lease of a closed epoch. Like an agent, it has a DCS client and
+// runs production code. It outlives the guard.
 func (g *guard) startReleaser(e fencerules.Release) {
 	n, w := g.n, g.n.w
 	n.endReleaser()

@@ -23,8 +23,9 @@ func addRemote(a *arguments) {
 		}
 		if n.disk.dataState == postgres.DataEmpty {
 			a.w.systemIDCount++
-			n.disk = disk{dataState: postgres.DataReady, cleanlyShutDown: true, wasPrimary: true, newestTimeline: 1, checkpointTimeline: 1,
-				walTip: initialWALRecord(strconv.FormatUint(7_000_000_000_000_000_000+a.w.systemIDCount, 10))}
+			n.disk = disk{dataState: postgres.DataReady, cleanlyShutDown: true, wasPrimary: true, newestTimeline: 1,
+				checkpointTimeline: 1,
+				walTip:             initialWALRecord(strconv.FormatUint(7_000_000_000_000_000_000+a.w.systemIDCount, 10))}
 			n.pgStart(startParams{asPrimary: true}, func(error) {})
 		}
 	}
@@ -56,8 +57,10 @@ func standbyClusterCommand(a *arguments) {
 // checkStandbyCluster checks that no member becomes a primary after it has seen that this is a standby cluster.
 func (w *World) checkStandbyCluster(n *Node, action string) {
 	const task = 2 * time.Second // allows for a promotion that had already begun
-	if a := n.agent; w.standbyClusterSince != 0 && a != nil && a.store.lastReadAt > w.standbyClusterSince && w.now-w.standbyClusterSince > task {
-		w.reportViolation("I12", "%s %s although the cluster has been a standby cluster for %v", n.host, action, w.now-w.standbyClusterSince)
+	if a := n.agent; w.standbyClusterSince != 0 && a != nil && a.store.lastReadAt > w.standbyClusterSince &&
+		w.now-w.standbyClusterSince > task {
+		w.reportViolation("I12", "%s %s although the cluster has been a standby cluster for %v", n.host, action,
+			w.now-w.standbyClusterSince)
 	}
 }
 

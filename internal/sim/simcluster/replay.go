@@ -64,7 +64,8 @@ func (c *controller) finishReplay(ctx context.Context) error {
 		if n.replayFault.cause == replaySlow {
 			n.replayFault.heldLSN += slowReplayRate
 		}
-		if n.replayFault.cause == replayBlocked || n.replayFault.cause == replaySlow && n.replayFault.heldLSN >= n.disk.walTip.lsn {
+		if n.replayFault.cause == replayBlocked || n.replayFault.cause == replaySlow &&
+			n.replayFault.heldLSN >= n.disk.walTip.lsn {
 			n.replayFault = replayFault{}
 		}
 	}

@@ -38,7 +38,8 @@ type ack struct {
 
 func (p *writeHistory) beginInterval(n *Node) {
 	if !n.isRemote {
-		p.intervals = append(p.intervals, writableInterval{n: n, epoch: n.pg.epoch, from: n.w.now, firstWALTip: n.disk.walTip})
+		p.intervals = append(p.intervals, writableInterval{n: n, epoch: n.pg.epoch, from: n.w.now,
+			firstWALTip: n.disk.walTip})
 	}
 }
 
@@ -135,7 +136,8 @@ func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, 
 			continue
 		}
 		began = began || withinTolerance(s.from, from) || s.from < from && (s.until == 0 || s.until > from) ||
-			l.Approximate && (s.from > from && s.from < from+maxTimeToFirstWrite || s.until != 0 && withinTolerance(s.until, from))
+			l.Approximate && (s.from > from && s.from < from+maxTimeToFirstWrite || s.until != 0 &&
+				withinTolerance(s.until, from))
 		ended = ended || s.until != 0 && withinTolerance(s.until, until) ||
 			l.Presumed && (s.from <= until+reportTolerance || l.Approximate && s.from < until+maxTimeToFirstWrite) &&
 				(s.until == 0 || s.until >= until-reportTolerance)

@@ -22,7 +22,8 @@ func restoreBackup(a *arguments) {
 		}
 		r.Target, r.Action = "recovery_target_lsn = '"+to+"'", a.nextOrEmpty()
 	}
-	n.disk = disk{dataState: postgres.DataReady, walTip: tip, newestTimeline: n.disk.newestTimeline, checkpointTimeline: tip.branch.tli, wasPrimary: true,
+	n.disk = disk{dataState: postgres.DataReady, walTip: tip, newestTimeline: n.disk.newestTimeline,
+		checkpointTimeline: tip.branch.tli, wasPrimary: true,
 		restore: r}
 }
 

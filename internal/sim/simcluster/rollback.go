@@ -59,7 +59,8 @@ func (n *Node) CanRollBack() bool {
 	}
 	for _, other := range n.w.nodes {
 		durable := n.w.oracle.lastDurableCommit
-		if other != n && other.disk.dataState == postgres.DataReady && (durable == nil || other.disk.walTip.contains(durable)) {
+		if other != n && other.disk.dataState == postgres.DataReady &&
+			(durable == nil || other.disk.walTip.contains(durable)) {
 			return true
 		}
 	}
@@ -115,7 +116,8 @@ func (w *World) IsFaultFree() bool {
 func (w *World) checkTimelineContinuation(n *Node) {
 	for _, other := range w.nodes {
 		if tip := other.disk.walTip; tip != nil && tip.branch == n.disk.walTip.branch && tip.lsn > n.disk.walTip.lsn {
-			w.reportViolation("I22", "%s starts as primary at %s, although %s has WAL up to %s", n.host, formatPosition(n.disk.walTip),
+			w.reportViolation("I22", "%s starts as primary at %s, although %s has WAL up to %s", n.host,
+				formatPosition(n.disk.walTip),
 				other.host, formatPosition(tip))
 		}
 	}

@@ -103,8 +103,9 @@ func (s *Scenario) lookupCommand(name string) func(*arguments) {
 	panic(commandError{errors.New("unknown command; see the package documentation")})
 }
 
-// clusterCommand creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a b c`
-// only starts them. The suffix :patroni makes a Patroni member. Arguments such as ttl=30 set the dynamic configuration.
+// clusterCommand creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a
+// b c` only starts them. The suffix :patroni makes a Patroni member. Arguments such as ttl=30 set the dynamic
+// configuration.
 func (s *Scenario) clusterCommand(a *arguments) {
 	opt := s.opt
 	if !s.outputDisabled {
@@ -147,7 +148,8 @@ func (s *Scenario) clusterCommand(a *arguments) {
 	s.w.outputTimeOrigin = s.w.now
 }
 
-// modelCommand sets the model's parameters, which a simulation derives from its seed. It must precede the cluster command.
+// modelCommand sets the model's parameters, which a simulation derives from its seed. It must precede the cluster
+// command.
 func (s *Scenario) modelCommand(a *arguments) {
 	o := &s.opt
 	spans := map[string]*time.Duration{
@@ -266,8 +268,9 @@ func (s *Scenario) endFaults(*arguments) {
 	}
 }
 
-// runUntilHealthy runs until the cluster is healthy. Exceeding the given time violates L1, unless a Patroni member was promoted
-// or only deadlocked Patroni members are left. With Patroni members, only safety is guaranteed (docs/safety.md).
+// runUntilHealthy runs until the cluster is healthy. Exceeding the given time violates L1, unless a Patroni member was
+// promoted or only deadlocked Patroni members are left. With Patroni members, only safety is guaranteed
+// (docs/safety.md).
 func (s *Scenario) runUntilHealthy(a *arguments) {
 	w, d := s.w, a.nextDuration()
 	w.holdHALoops(false)

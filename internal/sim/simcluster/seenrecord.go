@@ -8,7 +8,8 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// leaseObservation is what one process has observed of the lease key. It is independent of lease.Lease, which is under test.
+// leaseObservation is what one process has observed of the lease key. It is independent of lease.Lease, which is under
+// test.
 type leaseObservation struct {
 	version     dcs.Version
 	wasObserved bool
@@ -20,8 +21,8 @@ type leaseObservation struct {
 // seenTTL is a ttl that the record had, and when it was last observed.
 type seenTTL struct{ ttl, lastSeenAt time.Duration }
 
-// missingRecordWait returns how long rule R4d must wait for a missing record: the longest ttl under which a holder may still
-// serve. It excludes a ttl that was last seen more than twice its length before the record vanished.
+// missingRecordWait returns how long rule R4d must wait for a missing record: the longest ttl under which a holder may
+// still serve. It excludes a ttl that was last seen more than twice its length before the record vanished.
 func (s *leaseObservation) missingRecordWait() (longest time.Duration) {
 	for _, t := range s.ttls {
 		if s.firstSeenAt-t.lastSeenAt <= 2*t.ttl {

@@ -20,7 +20,8 @@ type statement struct {
 	// waitsForStandbys indicates that its commit waits for standbys. When the postmaster dies, it exits without
 	// responding to the client (see syncrep.c in PostgreSQL).
 	waitsForStandbys bool
-	// startedWithoutSignal indicates that its server was started manually without standby.signal; see server.unmarked.
+	// startedWithoutSignal indicates that its server was started manually without standby.signal; see
+	// postgresServer.startedWithoutSignal.
 	startedWithoutSignal bool
 }
 

@@ -239,7 +239,10 @@ func (s *storeClient) call(ctx context.Context, perform func() dcsReply) dcsRepl
 // Read implements ha.Store.
 func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 	s.a.checkYields("Store.Read")
-	r := s.call(ctx, func() dcsReply { return dcsReply{stateAfter: s.a.w.store.currentState(), snap: s.a.w.store.snapshot()} })
+	r := s.call(ctx, func() dcsReply {
+		return dcsReply{stateAfter: s.a.w.store.currentState(),
+			snap: s.a.w.store.snapshot()}
+	})
 	if s.lastReadFailed = r.err != nil; !s.lastReadFailed {
 		s.updateCache(r.stateAfter)
 		s.readCount++

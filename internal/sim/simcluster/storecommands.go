@@ -31,10 +31,13 @@ func (s *Scenario) storeCommands() map[string]func(*arguments) {
 			requireUsage(to == "on" || to == "off")
 			s.w.patchConfig(map[string]any{"pause": to == "on"})
 		},
-		"failsafe":        func(a *arguments) { s.w.patchConfig(map[string]any{"failsafe_mode": a.next()}) },
-		"set":             func(a *arguments) { s.w.patchConfig(a.restAsSettings()) },
-		"delete":          func(a *arguments) { s.w.applyOperatorWrite(dcs.Delete(a.next())) },
-		"put":             func(a *arguments) { s.w.applyOperatorWrite(dcs.Put(a.next(), []byte(strings.Join(a.takeRest(), " ")))) },
+		"failsafe": func(a *arguments) { s.w.patchConfig(map[string]any{"failsafe_mode": a.next()}) },
+		"set":      func(a *arguments) { s.w.patchConfig(a.restAsSettings()) },
+		"delete":   func(a *arguments) { s.w.applyOperatorWrite(dcs.Delete(a.next())) },
+		"put": func(a *arguments) {
+			s.w.applyOperatorWrite(dcs.Put(a.next(),
+				[]byte(strings.Join(a.takeRest(), " "))))
+		},
 		"back-up-lease":   func(*arguments) { s.w.leaseBackup = s.w.store.item(lease.KeyLease).Value },
 		"restore-lease":   func(*arguments) { s.w.restoreLease() },
 		"back-up-dcs":     func(*arguments) { s.w.backUpDCS() },
@@ -49,7 +52,8 @@ func (s *Scenario) storeCommands() map[string]func(*arguments) {
 	}
 }
 
-// writeFailoverKey writes the failover key as the REST API does. It is a switchover if leader is set, and a failover otherwise.
+// writeFailoverKey writes the failover key as the REST API does. It is a switchover if leader is set, and a failover
+// otherwise.
 func (w *World) writeFailoverKey(leader, candidate string, in time.Duration) {
 	f := cluster.Failover{Leader: leader, Candidate: candidate}
 	if in > 0 {

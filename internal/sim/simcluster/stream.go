@@ -5,7 +5,8 @@ import "time"
 // sendRemainingWAL sends the remaining WAL to every connected, live replica during a clean shutdown.
 func (w *World) sendRemainingWAL(up *Node) {
 	for _, n := range w.nodes {
-		if n.pg.streaming && n.pg.streamSource == up && n.pg.state == pgRunning && n.pg.frozenUntil <= w.now && n.receiverFrozenUntil <= w.now &&
+		if n.pg.streaming && n.pg.streamSource == up && n.pg.state == pgRunning && n.pg.frozenUntil <= w.now &&
+			n.receiverFrozenUntil <= w.now &&
 			w.canReach(n, up) {
 			n.disk.walTip = up.disk.walTip
 			w.sendNewWAL(n)

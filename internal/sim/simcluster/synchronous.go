@@ -66,7 +66,8 @@ func (n *Node) ackReplicatedCommits() {
 	for len(n.pg.waitingCommits) > 0 {
 		c, have := n.pg.waitingCommits[0], 0
 		for _, o := range n.w.nodes {
-			if o.pg.streaming && o.pg.streamSource == n && o.disk.walTip.contains(c.record) && n.pg.acks.Members.Has(o.name) {
+			if o.pg.streaming && o.pg.streamSource == n && o.disk.walTip.contains(c.record) &&
+				n.pg.acks.Members.Has(o.name) {
 				have++
 			}
 		}
@@ -108,13 +109,14 @@ func (n *Node) admitClients() {
 func (w *World) recordDurable(n *Node, r *walRecord) {
 	it := w.store.item(cluster.KeySync)
 	key := cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync
-	if old := w.oracle.lastDurableCommit; key.Leader != "" && w.standbyClusterSince == 0 && !n.isRemote && n.isEntitledToWrite() && (old == nil || !old.contains(r)) {
+	if old := w.oracle.lastDurableCommit; key.Leader != "" && w.standbyClusterSince == 0 && !n.isRemote &&
+		n.isEntitledToWrite() && (old == nil || !old.contains(r)) {
 		w.oracle.lastDurableCommit = r
 	}
 }
 
-// isEntitledToWrite reports whether a server is entitled to accept writes. A Patroni member may continue briefly after losing
-// its key, and the commits that it acknowledges then are lost (see docs/safety.md).
+// isEntitledToWrite reports whether a server is entitled to accept writes. A Patroni member may continue briefly after
+// losing its key, and the commits that it acknowledges then are lost (see docs/safety.md).
 func (n *Node) isEntitledToWrite() bool {
 	se := n.w.store.sessions[n.w.store.item(lease.KeyLeader).Session]
 	return !n.isPatroni || se != nil && se.host == n

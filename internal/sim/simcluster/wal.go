@@ -45,7 +45,8 @@ func (r *walRecord) fork(tli wal.Timeline, patroni bool) *walRecord {
 	h := wal.History{Tip: tli, Switches: make([]wal.Switch, 0, len(old.Switches)+1)}
 	h.Switches = append(h.Switches, old.Switches...)
 	h.Switches = append(h.Switches, wal.Switch{Timeline: old.Tip, LSN: r.lsn, Reason: "no recovery target specified"})
-	b := &walBranch{tli: tli, startLSN: r.lsn, parent: r.branch, sysid: r.branch.sysid, createdByPatroni: patroni, history: h}
+	b := &walBranch{tli: tli, startLSN: r.lsn, parent: r.branch, sysid: r.branch.sysid, createdByPatroni: patroni,
+		history: h}
 	return &walRecord{parent: r, branch: b, lsn: r.lsn + endOfRecoverySize, depth: r.depth + 1}
 }
 
@@ -109,8 +110,8 @@ func rewindTarget(local, source *walRecord, localControl, sourceControl wal.Time
 	return true, true
 }
 
-// conflictingTimeline returns the newest timeline ID that both histories have with the same parent, if it comes from different
-// promotions, and 0 otherwise.
+// conflictingTimeline returns the newest timeline ID that both histories have with the same parent, if it comes from
+// different promotions, and 0 otherwise.
 func conflictingTimeline(local, remote *walRecord) wal.Timeline {
 	if local == nil {
 		return 0

@@ -244,7 +244,10 @@ func TestWhatIfAtRandom(t *testing.T) {
 		s := atRandom(seed)
 		play := s.begin(t)
 		w, lost := play.World(), strings.Fields(s.lost)
-		if slices.ContainsFunc(lost, func(name string) bool { return name != forecast.LostDCS && !w.Node(name).AgentRunning() }) {
+		if slices.ContainsFunc(lost, func(name string) bool {
+			return name != forecast.LostDCS &&
+				!w.Node(name).AgentRunning()
+		}) {
 			continue // it is already down
 		}
 		f := forecastOf(t, w, lost)

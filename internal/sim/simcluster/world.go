@@ -270,8 +270,8 @@ func (w *World) Nodes() []*Node {
 // EventCount returns the number of events so far.
 func (w *World) EventCount() uint64 { return w.eventCount }
 
-// RecoveryDependsOnPatroni reports whether recovery is not guaranteed, because a Patroni member has been promoted or only deadlocked
-// Patroni members are left.
+// RecoveryDependsOnPatroni reports whether recovery is not guaranteed, because a Patroni member has been promoted or
+// only deadlocked Patroni members are left.
 func (w *World) RecoveryDependsOnPatroni() bool { return w.patroniWasPromoted || w.patroniDeadlocked() }
 
 // wallClock returns the wall clock time, which is the same on all nodes.

@@ -1,5 +1,5 @@
-// Package bindserver runs BIND 9 for tests. It serves the zone example.com, in which Key may update db.example.com and
-// its subdomains. The environment variable PGREGENT_NAMED holds the path of the executable.
+// Package bindserver runs BIND 9 for tests. It serves the zone example.com, in which TSIGKey may update db.example.com
+// and its subdomains. The environment variable PGREGENT_NAMED holds the path of the executable.
 package bindserver
 
 import (
@@ -123,7 +123,7 @@ func (s *Server) Query(name, kind string) string {
 	return strings.Join(all, ", ")
 }
 
-// AwaitRecords waits until Ask returns want, and returns the elapsed time. It fails the test after timeout.
+// AwaitRecords waits until Query returns want, and returns the elapsed time. It fails the test after timeout.
 func (s *Server) AwaitRecords(name, kind, want string, timeout time.Duration) time.Duration {
 	s.t.Helper()
 	began := time.Now()
@@ -138,7 +138,8 @@ func (s *Server) AwaitRecords(name, kind, want string, timeout time.Duration) ti
 	return time.Since(began)
 }
 
-// ReplaceRecords replaces the records of one name and type, as an administrator would. A record without data deletes them.
+// ReplaceRecords replaces the records of one name and type, as an administrator would. A record without data deletes
+// them.
 func (s *Server) ReplaceRecords(record string) {
 	s.t.Helper()
 	rr, err := dns.NewRR(record)

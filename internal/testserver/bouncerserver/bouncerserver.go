@@ -17,7 +17,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// configTemplate configures transaction pooling with two users: admin, and postgres with the same password as on the server.
+// configTemplate configures transaction pooling with two users: admin, and postgres with the same password as on the
+// server.
 const configTemplate = `[databases]
 * = host=%s port=%s
 [pgbouncer]

@@ -34,15 +34,15 @@ func New(t testing.TB) *Authority {
 	return a
 }
 
-// IssueServerCert writes a certificate for 127.0.0.1, in the same files as Client.
+// IssueServerCert writes a certificate for 127.0.0.1, in the same files as IssueClientCert.
 func (a *Authority) IssueServerCert(name string) {
 	a.t.Helper()
 	a.sign(name, &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
 }
 
-// IssueClientCert writes a client certificate with the given common name: name.crt holds the certificate, name.key the key, and
-// name.pem both.
+// IssueClientCert writes a client certificate with the given common name: name.crt holds the certificate, name.key the
+// key, and name.pem both.
 func (a *Authority) IssueClientCert(name string) {
 	a.t.Helper()
 	a.sign(name, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})

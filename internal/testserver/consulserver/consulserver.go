@@ -74,7 +74,8 @@ func StartWith(t testing.TB, o Options) *Cluster {
 	process.SkipIfUnavailable(t, "consulserver", err)
 	o.Servers = max(o.Servers, 1)
 	c := &Cluster{options: o, binary: binary}
-	c.Cluster.Start(t, process.ServerSpec{Name: "consulserver", PortCount: portCount, Command: c.command, CheckReady: checkHealth},
+	c.Cluster.Start(t, process.ServerSpec{Name: "consulserver", PortCount: portCount, Command: c.command,
+		CheckReady: checkHealth},
 		o.Servers+o.Agents)
 	return c
 }
@@ -157,9 +158,10 @@ func (c *Cluster) config(m *process.Member) map[string]any {
 	config := map[string]any{
 		"node_name": m.Name, "data_dir": filepath.Join(m.Dir, "data"), "server": server, "bind_addr": "127.0.0.1",
 		"client_addr": "127.0.0.1",
-		"ports": map[string]int{"http": port(m.Addrs[httpPortIndex]), "https": https, "serf_lan": port(m.Addrs[serfPortIndex]),
-			"server": port(m.Addrs[rpcPortIndex]),
-			"dns":    -1, "serf_wan": -1, "grpc": -1, "grpc_tls": -1},
+		"ports": map[string]int{"http": port(m.Addrs[httpPortIndex]), "https": https,
+			"serf_lan": port(m.Addrs[serfPortIndex]),
+			"server":   port(m.Addrs[rpcPortIndex]),
+			"dns":      -1, "serf_wan": -1, "grpc": -1, "grpc_tls": -1},
 		"retry_join": join, "retry_interval": "1s", "performance": map[string]any{"raft_multiplier": 1},
 		"disable_update_check": true, "log_level": "WARN",
 		// Otherwise autopilot removes a failed server, which has no vote for 10 s after it returns. The cluster could

@@ -69,8 +69,9 @@ func StartWith(t testing.TB, o Options) *Cluster {
 	binary, err := Binary()
 	process.SkipIfUnavailable(t, "etcdserver", err)
 	c := &Cluster{options: o, binary: binary}
-	c.Cluster.Start(t, process.ServerSpec{Name: "etcdserver", PortCount: portCount, Command: c.command, CheckReady: checkHealth,
-		Host: o.Host, EnterNamespace: o.EnterNamespace},
+	c.Cluster.Start(t, process.ServerSpec{Name: "etcdserver", PortCount: portCount, Command: c.command,
+		CheckReady: checkHealth,
+		Host:       o.Host, EnterNamespace: o.EnterNamespace},
 		max(o.Members, 1))
 	return c
 }

@@ -33,7 +33,7 @@ import (
 // The bearer tokens that the servers accept.
 const (
 	AdminToken  = "admin-of-the-test"  // has all permissions
-	MemberToken = "member-of-the-test" // has the permissions granted by Namespace
+	MemberToken = "member-of-the-test" // has the permissions granted by CreateNamespace
 )
 
 // Cluster is a set of running API servers, identified by index. It also has the methods Kill, Freeze and Thaw.
@@ -61,7 +61,8 @@ func Start(t testing.TB, servers int) *Cluster {
 	}
 	c.client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}}}
-	c.Cluster.Start(t, process.ServerSpec{Name: "kubernetesserver", PortCount: 1, Command: c.command, CheckReady: c.checkReady}, servers)
+	c.Cluster.Start(t, process.ServerSpec{Name: "kubernetesserver", PortCount: 1, Command: c.command,
+		CheckReady: c.checkReady}, servers)
 	return c
 }
 
@@ -107,8 +108,8 @@ func (c *Cluster) checkReady(ctx context.Context, m *process.Member) error {
 	return c.requestJSON(ctx, http.MethodGet, "https://"+m.Addrs[0]+"/readyz", nil, nil)
 }
 
-// MustRequest sends a request as Admin to the first server, and fails the test on an error. path is relative to /api/v1/ unless
-// it begins with '/'. body is sent as JSON, and the response is decoded into into unless it is nil.
+// MustRequest sends a request as AdminToken to the first server, and fails the test on an error. path is relative to
+// /api/v1/ unless it begins with '/'. body is sent as JSON, and the response is decoded into into unless it is nil.
 func (c *Cluster) MustRequest(method, path string, body, into any) {
 	c.T.Helper()
 	if err := c.Request(method, path, body, into); err != nil {
@@ -116,7 +117,7 @@ func (c *Cluster) MustRequest(method, path string, body, into any) {
 	}
 }
 
-// Request is like Do but returns the error.
+// Request is like MustRequest but returns the error.
 func (c *Cluster) Request(method, path string, body, into any) error {
 	if !strings.HasPrefix(path, "/") {
 		path = "/api/v1/" + path
@@ -127,7 +128,7 @@ func (c *Cluster) Request(method, path string, body, into any) error {
 	return c.requestJSON(ctx, method, c.URLs()[0]+path, body, into)
 }
 
-// GetText sends a GET request as Admin to a server and returns the response body.
+// GetText sends a GET request as AdminToken to a server and returns the response body.
 func (c *Cluster) GetText(i int, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(),
 		process.ReadyTimeout) // the test's context is canceled before cleanup
@@ -170,8 +171,8 @@ func (c *Cluster) send(ctx context.Context, method, url string, body any) ([]byt
 	return response, err
 }
 
-// CreateNamespace creates a namespace if necessary, and grants Member exactly the permissions that Patroni's documentation
-// gives its Pods.
+// CreateNamespace creates a namespace if necessary, and grants MemberToken exactly the permissions that Patroni's
+// documentation gives its Pods.
 func (c *Cluster) CreateNamespace(name string) {
 	c.T.Helper()
 	meta := func(name string) map[string]any { return map[string]any{"name": name} }

@@ -27,7 +27,7 @@ type ServerSpec struct {
 	// Host is the listen address; the default is 127.0.0.1.
 	Host string
 
-	// EnterNamespace is passed on as Member.Enter.
+	// EnterNamespace is passed on as Member.EnterNamespace.
 	EnterNamespace func() error
 
 	// CheckReady returns nil once the server is ready.

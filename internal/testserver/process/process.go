@@ -76,8 +76,8 @@ func (m *Member) Thaw() error {
 	return m.instance.Load().signal(osproc.SIGCONT)
 }
 
-// Restart stops the server with SIGTERM, or SIGKILL after timeout, and calls start, which must Launch it and may Await
-// it. Concurrent calls of Kill, Freeze and Thaw wait until start has returned.
+// Restart stops the server with SIGTERM, or SIGKILL after timeout, and calls start, which must Launch it and may
+// AwaitReady it. Concurrent calls of Kill, Freeze and Thaw wait until start has returned.
 func (m *Member) Restart(timeout time.Duration, start func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -86,8 +86,8 @@ func (m *Member) Restart(timeout time.Duration, start func() error) error {
 	return start()
 }
 
-// AwaitReady polls ready at the given interval until it returns nil, the server exits or timeout passes. The error includes
-// the end of the log. The context passed to ready expires with timeout.
+// AwaitReady polls ready at the given interval until it returns nil, the server exits or timeout passes. The error
+// includes the end of the log. The context passed to ready expires with timeout.
 func (m *Member) AwaitReady(interval, timeout time.Duration, ready func(context.Context) error) error {
 	r := m.instance.Load()
 	if r == nil {
@@ -206,7 +206,8 @@ func (r *instance) terminate(timeout time.Duration) {
 	r.kill()
 }
 
-// awaitStopped waits until every thread has stopped. Threads stop one by one, and the last may still respond to a request.
+// awaitStopped waits until every thread has stopped. Threads stop one by one, and the last may still respond to a
+// request.
 func (r *instance) awaitStopped(timeout time.Duration) error {
 	for end := time.Now().Add(timeout); ; <-time.After(time.Millisecond) {
 		running, err := r.runningThreads()

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// FindExecutable returns the path of a server executable: the value of the environment variable, the one that script cached,
-// or the one in PATH, in that order. The error explains how to provide it.
+// FindExecutable returns the path of a server executable: the value of the environment variable, the one that script
+// cached, or the one in PATH, in that order. The error explains how to provide it.
 func FindExecutable(name, variable, script string) (string, error) {
 	if named := os.Getenv(variable); named != "" {
 		if _, err := exec.LookPath(named); err != nil {

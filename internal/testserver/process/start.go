@@ -18,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 )
 
-// SkipIfUnavailable skips the test if err, the reason why a server is unavailable, is not nil. If PGREGENT_REQUIRE is 1, as under
-// "make test", it fails the test instead. name is the calling package.
+// SkipIfUnavailable skips the test if err, the reason why a server is unavailable, is not nil. If PGREGENT_REQUIRE is
+// 1, as under "make test", it fails the test instead. name is the calling package.
 func SkipIfUnavailable(t testing.TB, name string, err error) {
 	t.Helper()
 	if !osproc.Supported {

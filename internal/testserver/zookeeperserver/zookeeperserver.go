@@ -81,7 +81,8 @@ func StartWith(t testing.TB, o Options) *Ensemble {
 		o.Tick = 200 * time.Millisecond
 	}
 	e := &Ensemble{options: o, javaPath: java, classpath: jars}
-	e.Cluster.Start(t, process.ServerSpec{Name: "zookeeperserver", PortCount: portCount, Command: e.command, CheckReady: checkServing},
+	e.Cluster.Start(t, process.ServerSpec{Name: "zookeeperserver", PortCount: portCount, Command: e.command,
+		CheckReady: checkServing},
 		max(o.Servers, 1))
 	return e
 }
@@ -136,7 +137,8 @@ func (e *Ensemble) writeConfig(m *process.Member) error {
 	}
 	if len(e.Members) > 1 {
 		for i, o := range e.Members {
-			lines = append(lines, fmt.Sprintf("server.%d=%s:%s", i+1, o.Addrs[peerPortIndex], portOf(o.Addrs[electionPortIndex])))
+			lines = append(lines, fmt.Sprintf("server.%d=%s:%s", i+1, o.Addrs[peerPortIndex],
+				portOf(o.Addrs[electionPortIndex])))
 		}
 	}
 	lines = append(lines, e.options.Config...)

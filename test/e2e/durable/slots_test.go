@@ -53,8 +53,9 @@ type reading struct {
 
 func newReading(t *testing.T, major string) *reading {
 	f := &reading{t: t, native: major != "15"}
-	f.c = rig.New(t, rig.Options{PGVersion: major, Nodes: 3, BootstrapDCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3" +
-		"\n    slots: {ledger: {type: logical, database: postgres, plugin: test_decoding}}",
+	f.c = rig.New(t, rig.Options{PGVersion: major, Nodes: 3,
+		BootstrapDCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3" +
+			"\n    slots: {ledger: {type: logical, database: postgres, plugin: test_decoding}}",
 		Parameters: []string{"wal_receiver_status_interval: 1s"}}) // a slot copy is usable once the leader has received feedback
 	for _, n := range f.c.Nodes {
 		n.ReplaceInConfig("{max_connections: 50}", "{max_connections: 50, wal_level: logical}")

@@ -90,7 +90,8 @@ func TestExample(t *testing.T) {
 		_, _ = io.Copy(io.Discard, res.Body)
 		_ = res.Body.Close()
 		return res.StatusCode == http.StatusOK &&
-			api.Request(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &slice) == nil &&
+			api.Request(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil,
+				&slice) == nil &&
 			strings.Contains(fmt.Sprint(slice["endpoints"]), podIP)
 	})
 	require.Equal(t, []any{podIP}, at(slice, "endpoints", 0, "addresses"))

@@ -119,7 +119,8 @@ func (f *testbed) measureFence(t *testing.T, harden, soften func(*testing.T, *ru
 		return !emptied.IsZero()
 	}
 	if !rig.Await(failoverTimeout, func() bool { return (empty() || soften != nil) && r.failedOver() }) {
-		require.Failf(t, "the primary was not fenced", "another node is the leader: %v; remaining processes: %v", r.failedOver(), describe(leader.ServerPIDs()))
+		require.Failf(t, "the primary was not fenced", "another node is the leader: %v; remaining processes: %v",
+			r.failedOver(), describe(leader.ServerPIDs()))
 	}
 	deadline := renewed().Add(leaseValidity)
 	m := fenceTime{}

@@ -31,8 +31,9 @@ func TestKubernetes(t *testing.T) {
 	servers := kubernetesserver.Start(t, 2) // one per cluster, to count requests separately; they share etcd
 	p := &parity{t: t, used: map[int]bool{}}
 	for i, name := range []string{"theirs", "ours"} {
-		s := &side{name: name, Cluster: rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: idleTimes, ExtraConfig: fastCopy,
-			StoreType: "kubernetes", Scope: name, ProxyDCS: true,
+		s := &side{name: name, Cluster: rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: idleTimes,
+			ExtraConfig: fastCopy,
+			StoreType:   "kubernetes", Scope: name, ProxyDCS: true,
 			Kubernetes: &rig.Kubernetes{Cluster: servers, Server: i}})}
 		if i == 0 {
 			p.patroni = s

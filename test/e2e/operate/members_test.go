@@ -29,7 +29,8 @@ func TestMembersGuide(t *testing.T) {
 	c.Nodes = append(c.Nodes, pg3)
 
 	shell := func(line string) (string, error) {
-		cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.ReplaceAll(line, "/etc/pgregent/pg3.yml", pg3.ConfigFile))
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec",
+			strings.ReplaceAll(line, "/etc/pgregent/pg3.yml", pg3.ConfigFile))
 		cmd.Stdin = strings.NewReader("y\n")
 		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+others[0].ConfigFile, "PGPASSWORD=super-secret",
 			"PATH="+filepath.Dir(rig.ProgramPath("pgregent"))+":"+os.Getenv("PATH"))

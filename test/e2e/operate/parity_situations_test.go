@@ -321,7 +321,8 @@ func refusedInPause() []exchange {
 // stopReplica stops PostgreSQL with pg_ctl. The daemon must not restart it while the cluster is paused.
 func stopReplica(s *side) {
 	d := s.node(pg2)
-	out, err := exec.Command(filepath.Join(s.PGBinDir, "pg_ctl"), "stop", "-w", "-m", "fast", "-D", d.DataDir).CombinedOutput()
+	out, err := exec.Command(filepath.Join(s.PGBinDir, "pg_ctl"), "stop", "-w", "-m", "fast", "-D",
+		d.DataDir).CombinedOutput()
 	require.NoError(s.T, err, string(out))
 	s.await(pg2, "its server is stopped", func(b map[string]any) bool { return b["state"] == "stopped" })
 }

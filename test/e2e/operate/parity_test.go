@@ -109,7 +109,8 @@ func TestParity(t *testing.T) {
 
 func newSide(t *testing.T, name string, store *etcdserver.Cluster) *side {
 	return &side{name: name, Cluster: rig.New(t, rig.Options{
-		PGVersion: "15", Nodes: 2, BootstrapDCS: patroniTimes + "\n    failsafe_mode: false", Scope: name, EtcdServers: store,
+		PGVersion: "15", Nodes: 2, BootstrapDCS: patroniTimes + "\n    failsafe_mode: false", Scope: name,
+		EtcdServers:     store,
 		ExtraConfig:     fastCopy + "tags:\n  color: blue\n  speed: 5\n  clonefrom: true\n",
 		ExtraRESTConfig: "\n  authentication: {username: admin, password: let-me-in}",
 	})}

@@ -85,7 +85,8 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 		run("pgregent show-config > config.yml")
 	}
 	for _, d := range c.Nodes {
-		line = strings.NewReplacer("/etc/pgregent/"+d.Name+".yml", d.ConfigFile, " "+d.Name+".yml", " "+d.ConfigFile).Replace(line)
+		line = strings.NewReplacer("/etc/pgregent/"+d.Name+".yml", d.ConfigFile, " "+d.Name+".yml",
+			" "+d.ConfigFile).Replace(line)
 	}
 	run(regexp.MustCompile(`> /\S+/`).ReplaceAllString(line, "> "))
 	if strings.Contains(line, "detach") {

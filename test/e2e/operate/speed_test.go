@@ -38,8 +38,10 @@ func (l load) String() string {
 func TestSpeed(t *testing.T) {
 	rig.PatroniPath(t, "patroni")
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1})
-	fromPatroni := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: "theirs", EtcdServers: store})
-	fromPgregent := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: "ours", EtcdServers: store})
+	fromPatroni := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: "theirs",
+		EtcdServers: store})
+	fromPgregent := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: "ours",
+		EtcdServers: store})
 	fromPatroni.Nodes[0].UsePatroni()
 	fromPatroni.Nodes[0].Start()
 	fromPgregent.Nodes[0].Start()

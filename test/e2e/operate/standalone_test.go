@@ -21,7 +21,8 @@ import (
 func TestStandaloneGuide(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/tasks/standalone.md")
 	require.NoError(t, err)
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastTimes, MaxConnections: 200, ExtraConfig: fastCopy})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastTimes, MaxConnections: 200,
+		ExtraConfig: fastCopy})
 	pg1, pg2 := c.Nodes[0], c.Nodes[1]
 	for _, d := range c.Nodes {
 		d.ReplaceInConfig("    rewind: {username: rewinder, password: rew-secret}\n", "")

@@ -30,7 +30,8 @@ func TestTakeOver(t *testing.T) {
 
 func testTakeOver(t *testing.T, store string) {
 	rig.PatroniPath(t, "patroni")
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: patroniTimes, ExtraConfig: fastCopy, StoreType: store})
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: patroniTimes, ExtraConfig: fastCopy,
+		StoreType: store})
 	for _, d := range c.Nodes {
 		d.UsePatroni()
 	}

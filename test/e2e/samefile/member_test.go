@@ -66,7 +66,8 @@ func (s *side) member(t *testing.T, r testCase, in *member) *member {
 	}
 	c := rig.New(t, rig.Options{PGVersion: cmp.Or(r.pg, "15"), BootstrapDCS: times, Scope: scope, EtcdServers: s.store})
 	m := &member{t: t, Node: c.NewNode(r.member()), scripts: filepath.Join(c.RootDir, "scripts")}
-	m.names = [][2]string{{scope, "SCOPE"}, {m.scripts, "SCRIPTS"}, {m.DataDir, "DATA"}, {c.RootDir, "ROOT"}, {c.PGBinDir, "BIN"},
+	m.names = [][2]string{{scope, "SCOPE"}, {m.scripts, "SCRIPTS"}, {m.DataDir, "DATA"}, {c.RootDir, "ROOT"},
+		{c.PGBinDir, "BIN"},
 		{strconv.Itoa(m.PGPort), "PORT"}, {strconv.Itoa(m.APIPort), "API"}}
 	if s.home != nil {
 		m.names = append(m.names, [2]string{s.home.Cluster.RootDir, "HOME"}, [2]string{strconv.Itoa(s.home.PGPort), "HPORT"})
@@ -149,7 +150,8 @@ func (m *member) status() string {
 
 // backup takes the base backup that the scripts copy, and then writes WAL before and after a named restore point.
 func (s *side) backup(t *testing.T) {
-	cmd := exec.Command(filepath.Join(s.home.Cluster.PGBinDir, "pg_basebackup"), "-D", filepath.Join(s.home.Cluster.RootDir, "backup"),
+	cmd := exec.Command(filepath.Join(s.home.Cluster.PGBinDir, "pg_basebackup"), "-D",
+		filepath.Join(s.home.Cluster.RootDir, "backup"),
 		"-c", "fast", "-N", "-X", "stream", "-d", fmt.Sprintf("host=127.0.0.1 port=%d user=replicator", s.home.PGPort))
 	cmd.Env = append(os.Environ(), "PGPASSWORD=rep-secret")
 	out, err := cmd.CombinedOutput()

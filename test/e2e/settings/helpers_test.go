@@ -24,7 +24,8 @@ func goodHBA() []string {
 
 // newCluster creates a cluster whose pg_hba.conf comes from the dynamic configuration.
 func newCluster(t *testing.T, pg string, nodes int) *rig.Cluster {
-	c := rig.New(t, rig.Options{PGVersion: pg, Nodes: nodes, BootstrapDCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3",
+	c := rig.New(t, rig.Options{PGVersion: pg, Nodes: nodes,
+		BootstrapDCS:   "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3",
 		MaxConnections: 50})
 	for _, n := range c.Nodes {
 		n.ReplaceInConfig(`  pg_hba:

@@ -109,9 +109,9 @@ func ParseMetrics(text string) map[string]float64 {
 	return out
 }
 
-// RequestCounts returns the number of gRPC messages the server has received, in total and per method. A unary call counts
-// once. A stream counts once per request and once more when the client closes it, so a single-request stream such as a
-// LeaseKeepAlive counts twice.
+// RequestCounts returns the number of gRPC messages the server has received, in total and per method. A unary call
+// counts once. A stream counts once per request and once more when the client closes it, so a single-request stream
+// such as a LeaseKeepAlive counts twice.
 func (e *Etcd) RequestCounts(ctx context.Context) (all float64, methods map[string]float64, err error) {
 	m, err := e.Metrics(ctx)
 	methods = map[string]float64{}
@@ -126,5 +126,5 @@ func (e *Etcd) RequestCounts(ctx context.Context) (all float64, methods map[stri
 	return m[ReceivedMessagesMetric], methods, err
 }
 
-// ReceivedMessagesMetric is the metric that Requests reads.
+// ReceivedMessagesMetric is the metric that RequestCounts reads.
 const ReceivedMessagesMetric = "grpc_server_msg_received_total"

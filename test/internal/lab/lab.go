@@ -48,7 +48,7 @@ func PostgreSQLBinDir() (string, error) {
 	return filepath.Dir(slices.MaxFunc(found, func(a, b string) int { return version(a) - version(b) })), nil
 }
 
-// ProgramPaths returns the paths of the daemon and the guard in bin, in the form that AsUser expects.
+// ProgramPaths returns the paths of the daemon and the guard in bin, in the form that ReexecUnprivileged expects.
 func ProgramPaths(bin string) map[string]string {
 	programs := map[string]string{}
 	for _, p := range []string{"pgregent", "pgregent-guard"} {
@@ -57,10 +57,10 @@ func ProgramPaths(bin string) map[string]string {
 	return programs
 }
 
-// ReexecUnprivileged re-executes the current program as the user postgres, because PostgreSQL refuses to run as root, and returns
-// its exit code. It copies programs to a directory that this user can read and passes that directory to args to build
-// the arguments. The child inherits files as descriptors 3 and up, and uses the directory as its home and temporary
-// directory. The directory is removed afterwards, even if the child is killed.
+// ReexecUnprivileged re-executes the current program as the user postgres, because PostgreSQL refuses to run as root,
+// and returns its exit code. It copies programs to a directory that this user can read and passes that directory to
+// args to build the arguments. The child inherits files as descriptors 3 and up, and uses the directory as its home and
+// temporary directory. The directory is removed afterwards, even if the child is killed.
 func ReexecUnprivileged(programs map[string]string, args func(dir string) []string, files ...*os.File) (int, error) {
 	u, err := user.Lookup("postgres")
 	if err != nil {
@@ -126,8 +126,8 @@ func copyProgram(from, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// BecomeSubreaper makes this process a subreaper and reaps orphaned servers and guards in the background. Otherwise they would
-// remain as zombies and appear to be alive.
+// BecomeSubreaper makes this process a subreaper and reaps orphaned servers and guards in the background. Otherwise
+// they would remain as zombies and appear to be alive.
 func BecomeSubreaper() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("child subreaper: %w", err)
@@ -142,8 +142,8 @@ func BecomeSubreaper() error {
 	return nil
 }
 
-// reapOrphans reaps exited orphans. It leaves other children in this process's session to the code that started them, except
-// for servers and guards, whose exit status is not needed.
+// reapOrphans reaps exited orphans. It leaves other children in this process's session to the code that started them,
+// except for servers and guards, whose exit status is not needed.
 func reapOrphans() {
 	own := procStatFields(os.Getpid())
 	tasks, _ := filepath.Glob("/proc/self/task/*/children")

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// Node is one daemon and its PostgreSQL server. Start, Stop and Lose must not be called concurrently.
+// Node is one daemon and its PostgreSQL server. Start, Stop and KillMachine must not be called concurrently.
 type Node struct {
 	Name            string
 	DataDir         string // data directory; its parent holds the configuration, log, passwords and sockets
@@ -27,7 +27,7 @@ type Node struct {
 
 // Config holds the settings common to all nodes of a cluster.
 type Config struct {
-	Scope, EtcdAddr, PGBinDir   string      // Etcd is host:port; PG is PostgreSQL's bin directory
+	Scope, EtcdAddr, PGBinDir   string      // EtcdAddr is host:port; PGBinDir is PostgreSQL's bin directory
 	TTL, LoopWait, RetryTimeout int         // seconds
 	Parameters                  [][2]string // postgresql.conf of all nodes
 	// Command returns the command line that runs a daemon with a configuration file.
@@ -115,8 +115,8 @@ func (n *Node) Stop(timeout time.Duration) error {
 	}
 }
 
-// KillMachine simulates a machine failure: it kills the agent, the guard and PostgreSQL and waits until they are gone. It
-// requires Adopt.
+// KillMachine simulates a machine failure: it kills the agent, the guard and PostgreSQL and waits until they are gone.
+// It requires BecomeSubreaper.
 func (n *Node) KillMachine() {
 	if n.Program == nil {
 		return

@@ -82,7 +82,7 @@ func PostmasterPID(data string) int {
 	return 0
 }
 
-// KillAll kills the processes that find returns until there are none. They must be reaped; see Adopt.
+// KillAll kills the processes that find returns until there are none. They must be reaped; see BecomeSubreaper.
 func KillAll(find func() []int) {
 	for pids := find(); len(pids) > 0; pids = find() {
 		for _, pid := range pids {

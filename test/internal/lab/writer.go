@@ -28,8 +28,8 @@ type Writer struct {
 // Dial opens a session on the server that accepts writes.
 type Dial func(context.Context) (*pgx.Conn, error)
 
-// DialReadWrite returns a Dial that tries each port on a host or socket directory with target_session_attrs=read-write. more
-// holds additional connection parameters.
+// DialReadWrite returns a Dial that tries each port on a host or socket directory with target_session_attrs=read-write.
+// more holds additional connection parameters.
 func DialReadWrite(host string, ports []int, more string) Dial {
 	var hosts, names []string
 	for _, p := range ports {

@@ -35,7 +35,7 @@ type Options struct {
 	Nodes           int                 // named pg1, pg2, ...
 	BootstrapDCS    string              // bootstrap.dcs, indented YAML
 	Scope           string              // default: demo
-	StoreType       string              // one of Stores; default: etcd
+	StoreType       string              // one of StoreTypes; default: etcd
 	DCSServers      int                 // number of DCS servers; default: 1
 	EtcdArgs        []string            // etcd arguments; default: short timeouts
 	EtcdServers     *etcdserver.Cluster // shared etcd; nil starts a private one
@@ -49,7 +49,7 @@ type Options struct {
 	ModifyCmd       func(*exec.Cmd)
 	Namespace       *Namespace   // network namespace in which each node gets its own address; nil: the test's
 	Machines        []*Namespace // one per node, from NewSwitch
-	// DataParentDir returns the parent of a node's data directory. The default is the cluster's Root.
+	// DataParentDir returns the parent of a node's data directory. The default is the cluster's RootDir.
 	DataParentDir func(name string) string
 }
 
@@ -59,7 +59,8 @@ func New(t testing.TB, o Options) *Cluster {
 	if o.MaxConnections == 0 {
 		o.MaxConnections = 50
 	}
-	c := &Cluster{T: t, RootDir: t.TempDir(), PGBinDir: postgrestest.Binaries(t, o.PGVersion), Scope: cmp.Or(o.Scope, "demo"),
+	c := &Cluster{T: t, RootDir: t.TempDir(), PGBinDir: postgrestest.Binaries(t, o.PGVersion),
+		Scope:        cmp.Or(o.Scope, "demo"),
 		BootstrapDCS: o.BootstrapDCS, options: o}
 	c.Store = newStore(t, o, c.Scope)
 	for i := range o.Nodes {
@@ -82,7 +83,8 @@ func (c *Cluster) NewNode(name string) *Node {
 	d := &Node{
 		Cluster: c, Name: name, id: id, ConfigFile: filepath.Join(c.RootDir, id+".yml"), DataDir: filepath.Join(dir, id),
 		Host: "127.0.0.1", PGPort: postgrestest.FreePort(c.T), APIPort: postgrestest.FreePort(c.T),
-		dcsAddrs: c.Store.Addrs(c.nodeCount - 1), Command: append(append([]string{}, c.options.CommandPrefix...), ProgramPath("pgregent"),
+		dcsAddrs: c.Store.Addrs(c.nodeCount - 1), Command: append(append([]string{}, c.options.CommandPrefix...),
+			ProgramPath("pgregent"),
 			"run"), ModifyCmd: c.options.ModifyCmd,
 	}
 	if p := c.options.Namespace; p != nil {

@@ -97,7 +97,8 @@ func newNamespace(i int) (*Namespace, error) {
 		return nil, err
 	}
 	r.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-	if err := errors.Join(unix.IoctlIfreq(fd, unix.TUNSETIFF, r), configureDevice(i), unix.SetNonblock(fd, true)); err != nil {
+	if err := errors.Join(unix.IoctlIfreq(fd, unix.TUNSETIFF, r), configureDevice(i),
+		unix.SetNonblock(fd, true)); err != nil {
 		return nil, err
 	}
 	return &Namespace{number: i, namespace: namespace, device: os.NewFile(uintptr(fd), "tun")}, nil

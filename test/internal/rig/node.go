@@ -40,8 +40,8 @@ type Node struct {
 	id                        string          // used in file names; unlike Name, always unique
 }
 
-// WriteConfig writes the node's configuration file, with extra appended. The configuration keeps shared memory that a killed
-// server leaks inside the node's directory.
+// WriteConfig writes the node's configuration file, with extra appended. The configuration keeps shared memory that a
+// killed server leaks inside the node's directory.
 func (d *Node) WriteConfig(extra string) {
 	c := d.Cluster
 	require.NoError(c.T, os.WriteFile(d.ConfigFile, []byte(fmt.Sprintf(`scope: %s
@@ -78,7 +78,8 @@ postgresql:
   - host all all %s scram-sha-256
   - host replication replicator %s scram-sha-256
 %s`, c.Scope, d.Name, d.apiAddr(), d.apiAddr(), c.options.ExtraRESTConfig, c.Store.Section(d.dcsEndpoints(), d.DCSProxy != nil), c.BootstrapDCS, c.options.MaxConnections, d.listenAddr(), d.pgAddr(), d.DataDir, c.PGBinDir,
-		filepath.Join(c.RootDir, d.id+".pgpass"), d.socketDir(), formatParameters(c.options.Parameters), d.clientCIDR(), d.clientCIDR(), extra)), 0o600))
+		filepath.Join(c.RootDir, d.id+".pgpass"), d.socketDir(), formatParameters(c.options.Parameters), d.clientCIDR(),
+		d.clientCIDR(), extra)), 0o600))
 }
 
 func (d *Node) apiAddr() string { return fmt.Sprintf("%s:%d", d.Host, d.APIPort) }
@@ -126,7 +127,8 @@ func (d *Node) dcsEndpoints() []string {
 	return d.dcsAddrs
 }
 
-// ReplaceInConfig replaces all occurrences of old in the node's configuration file. It fails the test if there are none.
+// ReplaceInConfig replaces all occurrences of old in the node's configuration file. It fails the test if there are
+// none.
 func (d *Node) ReplaceInConfig(old, with string) {
 	d.Cluster.T.Helper()
 	b, err := os.ReadFile(d.ConfigFile)
@@ -135,7 +137,7 @@ func (d *Node) ReplaceInConfig(old, with string) {
 	require.NoError(d.Cluster.T, os.WriteFile(d.ConfigFile, []byte(strings.ReplaceAll(string(b), old, with)), 0o600))
 }
 
-// Start starts the daemon and appends its output to Log.
+// Start starts the daemon and appends its output to LogPath.
 func (d *Node) Start() {
 	d.Cluster.T.Helper()
 	out, err := os.OpenFile(d.LogPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -242,7 +244,7 @@ func (d *Node) GuardPIDs() []int {
 // ServerPIDs returns the PIDs of the processes whose working directory is the node's data directory.
 func (d *Node) ServerPIDs() []int { return findPIDs(d.isServerProcDir) }
 
-// IsServerPID reports whether a process is one of Servers.
+// IsServerPID reports whether a process is one of ServerPIDs.
 func (d *Node) IsServerPID(pid int) bool { return d.isServerProcDir(fmt.Sprintf("/proc/%d", pid)) }
 
 func (d *Node) isServerProcDir(dir string) bool {
@@ -362,8 +364,8 @@ func (d *Node) Problems() []problem.Problem {
 	})
 }
 
-// HasProblem reports whether the member has a problem with the code whose text contains all of values. Values are names,
-// paths and commands; tests do not depend on the wording around them.
+// HasProblem reports whether the member has a problem with the code whose text contains all of values. Values are
+// names, paths and commands; tests do not depend on the wording around them.
 func (d *Node) HasProblem(code problem.Code, values ...string) bool {
 	return slices.ContainsFunc(d.Problems(), func(p problem.Problem) bool {
 		lacks := func(value string) bool { return !strings.Contains(p.String(), value) }

@@ -41,8 +41,8 @@ func (d *Node) UsePgregent() {
 	d.Command = append(slices.Clone(d.Cluster.options.CommandPrefix), ProgramPath("pgregent"), "run")
 }
 
-// SwitchDaemon restarts a replica under the daemon that program selects: (*Node).RunPatroni or (*Node).RunPgregent. It waits
-// until the replica streams again and returns the time at which the new daemon was started.
+// SwitchDaemon restarts a replica under the daemon that program selects: (*Node).UsePatroni or (*Node).UsePgregent. It
+// waits until the replica streams again and returns the time at which the new daemon was started.
 func (d *Node) SwitchDaemon(program func(*Node)) (started time.Time) {
 	d.Cluster.T.Helper()
 	d.Stop()

@@ -36,11 +36,11 @@ func Build(dir, name string, flags ...string) error {
 // unguardedEnv is the environment variable for the path of the non-fencing guard.
 const unguardedEnv = "PGREGENT_UNGUARDED"
 
-// NonFencingGuardPath returns the path of the guard built by BuildUnguarded.
+// NonFencingGuardPath returns the path of the guard built by BuildNonFencingGuard.
 func NonFencingGuardPath() string { return os.Getenv(unguardedEnv) }
 
-// BuildNonFencingGuard builds a guard that does not fence, as a positive control. Like WithPrograms, it must be called before
-// switching users. undo removes the binary.
+// BuildNonFencingGuard builds a guard that does not fence, as a positive control. Like WithPrograms, it must be called
+// before switching users. undo removes the binary.
 func BuildNonFencingGuard() (undo func(), err error) {
 	if NonFencingGuardPath() != "" {
 		return func() {}, nil
@@ -116,7 +116,8 @@ func inOwnSession(stat string) bool {
 	return err == nil && sessionIDOf(stat) == sessionIDOf(string(own))
 }
 
-// sessionIDOf returns the session ID from /proc/PID/stat: the fourth field after the name, which may contain any character.
+// sessionIDOf returns the session ID from /proc/PID/stat: the fourth field after the name, which may contain any
+// character.
 func sessionIDOf(stat string) string {
 	fields := strings.Fields(stat[strings.LastIndex(stat, ")")+1:])
 	if len(fields) < 4 {

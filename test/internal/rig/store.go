@@ -58,7 +58,7 @@ type Key struct {
 	Session string // empty if not bound to a session
 }
 
-// StoreTypes returns the DCS types for Options.Store.
+// StoreTypes returns the DCS types for Options.StoreType.
 func StoreTypes() []string { return []string{"etcd", "consul", "zookeeper"} }
 
 // newStore starts the DCS.

@@ -148,7 +148,7 @@ func (e *etcd) ExhaustQuota(most int) error {
 	return errors.New("etcd still accepts writes")
 }
 
-// RecoverQuota undoes Fill as an operator would: delete, compact, defragment, and disarm the alarm.
+// RecoverQuota undoes ExhaustQuota as an operator would: delete, compact, defragment, and disarm the alarm.
 func (e *etcd) RecoverQuota() error {
 	var out struct {
 		Header struct {

@@ -37,7 +37,8 @@ type Kubernetes struct {
 }
 
 func newKubernetes(t testing.TB, o Options, scope string) *kube {
-	k := &kube{t: t, scope: scope, namespace: "default", onlyServer: -1, kubeconfigPath: filepath.Join(t.TempDir(), "kubeconfig")}
+	k := &kube{t: t, scope: scope, namespace: "default", onlyServer: -1,
+		kubeconfigPath: filepath.Join(t.TempDir(), "kubeconfig")}
 	if all := o.Kubernetes; all != nil {
 		k.Cluster, k.namespace, k.onlyServer = all.Cluster, scope, all.Server
 	} else {

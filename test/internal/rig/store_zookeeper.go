@@ -110,8 +110,8 @@ func (z *zooKeeper) EndSession(k Key) error {
 	return fmt.Errorf("zookeeper: failed to close session %#x: %w", session, err)
 }
 
-// checkSessionEnded verifies that the session no longer owns the leader key, the only ephemeral one. This is needed because
-// ZooKeeper responds to a wrong password as it does to an unknown session.
+// checkSessionEnded verifies that the session no longer owns the leader key, the only ephemeral one. This is needed
+// because ZooKeeper responds to a wrong password as it does to an unknown session.
 func (z *zooKeeper) checkSessionEnded(session int64) error {
 	k, err := z.Get("leader")
 	if err == nil && k.Session == strconv.FormatInt(session, 10) {

@@ -35,7 +35,8 @@ func NewSwitch(t testing.TB, machines int) []*Namespace {
 		})
 		require.NoError(t, err, "a network namespace")
 		t.Cleanup(func() { _ = p.namespace.Close() })
-		mustRunIP(t, fmt.Sprintf("link add %s master switch type veth peer name eth0 netns /proc/%d/fd/%d", p.bridgePort, os.Getpid(),
+		mustRunIP(t, fmt.Sprintf("link add %s master switch type veth peer name eth0 netns /proc/%d/fd/%d",
+			p.bridgePort, os.Getpid(),
 			p.namespace.Fd()), "link set "+p.bridgePort+" up")
 		t.Cleanup(func() { mustRunIP(t, "link delete "+p.bridgePort) })
 		require.NoError(t, p.Do(func() error {

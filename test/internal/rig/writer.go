@@ -125,7 +125,8 @@ func (w *Writer) Failures() int {
 	return w.failedCount
 }
 
-// AwaitLongestOutage waits until writes succeed again and returns the longest period without an acknowledgement after since.
+// AwaitLongestOutage waits until writes succeed again and returns the longest period without an acknowledgement after
+// since.
 func (w *Writer) AwaitLongestOutage(since time.Time, within time.Duration) time.Duration {
 	w.t.Helper()
 	called := time.Now()
