@@ -47,7 +47,7 @@ func Example() {
 	// Output:
 	// may serve until 6.1s
 	// <nil>
-	// the lease may not be taken: held by "a", unchanged for 0s of 8s
+	// the lease cannot be acquired: a has not renewed its lease; waited 0s of the 8s ttl
 	// may serve until 14.1s
 	// <nil>
 }
