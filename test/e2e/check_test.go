@@ -225,7 +225,7 @@ func (c *checkedCluster) faults() []brokenCluster {
 		inject: func() func() {
 			// The check uses pg1's configuration file, and must not depend on pg1.
 			lost := []*rig.Node{c.pg1, c.pg2}
-			if c.pg3.IsPrimary() {
+			if c.AwaitLeader() == c.pg3 {
 				lost[1] = c.pg3
 			}
 			for _, n := range lost {
