@@ -17,13 +17,13 @@ import (
 // the time the machine was suspended.
 //
 // On other systems than Linux, Boottime returns a ProcessClock.
-func Boottime() Clock { return boottime{} }
+func Boottime() Clock { return boottimeClock{} }
 
-type boottime struct{}
+type boottimeClock struct{}
 
-var _ Clock = boottime{}
+var _ Clock = boottimeClock{}
 
-func (boottime) Now() time.Duration {
+func (boottimeClock) Now() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
 		// CLOCK_BOOTTIME exists since Linux 2.6.39. No deadline can be enforced without a clock, and any substitute
@@ -34,7 +34,7 @@ func (boottime) Now() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-func (c boottime) Timer(d time.Duration) Timer {
+func (c boottimeClock) Timer(d time.Duration) Timer {
 	f := newOneShotTimer()
 	f.release = func() {}
 	if d <= 0 {
@@ -45,9 +45,9 @@ func (c boottime) Timer(d time.Duration) Timer {
 	if due < 0 { // more than 292 years
 		return f
 	}
-	file, err := timerfd(due)
+	file, err := newTimerFD(due)
 	if err != nil {
-		c.fallback(f, due)
+		c.fireWithGoTimer(f, due)
 		return f
 	}
 	f.release = func() { _ = file.Close() } // unblocks the Read below
@@ -61,9 +61,9 @@ func (c boottime) Timer(d time.Duration) Timer {
 	return f
 }
 
-// timerfd returns a descriptor that becomes readable when CLOCK_BOOTTIME reaches due. The time is absolute, so a delay
+// newTimerFD returns a descriptor that becomes readable when CLOCK_BOOTTIME reaches due. The time is absolute, so a delay
 // before arming the timer does not matter. The descriptor is non-blocking, so os.File reads it through the poller.
-func timerfd(due time.Duration) (*os.File, error) {
+func newTimerFD(due time.Duration) (*os.File, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("dcs: timerfd_create: %w", err)
@@ -76,9 +76,9 @@ func timerfd(due time.Duration) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "timerfd"), nil
 }
 
-// fallback fires f using package time. That clock stops during suspend and never runs faster than c, which has the
+// fireWithGoTimer fires f using package time. That clock stops during suspend and never runs faster than c, which has the
 // final say.
-func (c boottime) fallback(f *oneShotTimer, due time.Duration) {
+func (c boottimeClock) fireWithGoTimer(f *oneShotTimer, due time.Duration) {
 	stop := make(chan struct{})
 	f.release = sync.OnceFunc(func() { close(stop) })
 	go func() {

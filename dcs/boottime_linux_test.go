@@ -93,10 +93,10 @@ func countThreads(t *testing.T) int {
 }
 
 func TestBoottimeFallback(t *testing.T) {
-	clock := boottime{}
+	clock := boottimeClock{}
 	f := newOneShotTimer()
 	due := clock.Now() + 3*time.Millisecond
-	clock.fallback(f, due)
+	clock.fireWithGoTimer(f, due)
 	select {
 	case <-f.C():
 	case <-time.After(10 * time.Second):
@@ -107,7 +107,7 @@ func TestBoottimeFallback(t *testing.T) {
 	}
 	f.Stop()
 	stopped := newOneShotTimer()
-	clock.fallback(stopped, clock.Now()+time.Millisecond)
+	clock.fireWithGoTimer(stopped, clock.Now()+time.Millisecond)
 	stopped.Stop()
 	stopped.Stop()
 	after := clock.Timer(5 * time.Millisecond)

@@ -69,7 +69,7 @@ var errAbandoned = errors.New("the backend ignored context cancellation")
 // If or twice in Then, and a delete has neither a value nor a session. The error wraps ErrMalformed.
 func (t Txn) Validate() error {
 	for i, c := range t.If {
-		if err := validKey(c.Key); err != nil {
+		if err := validateKey(c.Key); err != nil {
 			return fmt.Errorf("%w: condition %d: %w", ErrMalformed, i+1, err)
 		}
 		for _, d := range t.If[:i] {
@@ -79,7 +79,7 @@ func (t Txn) Validate() error {
 		}
 	}
 	for i, o := range t.Then {
-		if err := validKey(o.Key); err != nil {
+		if err := validateKey(o.Key); err != nil {
 			return fmt.Errorf("%w: operation %d: %w", ErrMalformed, i+1, err)
 		}
 		if o.Delete && (o.Session != "" || len(o.Value) != 0) {
@@ -94,7 +94,7 @@ func (t Txn) Validate() error {
 	return nil
 }
 
-func validKey(key string) error {
+func validateKey(key string) error {
 	switch {
 	case key == "":
 		return errors.New("the key is empty")
@@ -123,17 +123,17 @@ func (l Limits) Check(t Txn) error {
 
 // Read implements Store.
 func (c *Client) Read(ctx context.Context) (Snapshot, error) {
-	return run(ctx, c, CallRead, subject{}, c.store.Read, nil)
+	return runCall(ctx, c, CallRead, callSubject{}, c.store.Read, nil)
 }
 
 // Commit implements Store.
 func (c *Client) Commit(ctx context.Context, txn Txn) (Result, error) {
-	subj := subject{txn: &txn}
+	subj := callSubject{txn: &txn}
 	if err := c.Limits().Check(txn); err != nil {
 		c.stats.countRejected(CallCommit)
-		return Result{}, wrap(CallCommit, subj, err)
+		return Result{}, wrapCallError(CallCommit, subj, err)
 	}
-	return run(ctx, c, CallCommit, subj, func(ctx context.Context) (Result, error) {
+	return runCall(ctx, c, CallCommit, subj, func(ctx context.Context) (Result, error) {
 		return c.store.Commit(ctx, txn)
 	}, nil)
 }
@@ -142,7 +142,7 @@ func (c *Client) Commit(ctx context.Context, txn Txn) (Result, error) {
 func (c *Client) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	// The watch has its own context, which is canceled with the caller's or when the setup times out.
 	watchCtx, cancel := context.WithCancel(ctx)
-	ch, err := run(ctx, c, CallWatch, subject{text: strings.Join(keys, ",")},
+	ch, err := runCall(ctx, c, CallWatch, callSubject{text: strings.Join(keys, ",")},
 		func(setup context.Context) (<-chan struct{}, error) {
 			stop := context.AfterFunc(setup, cancel)
 			ch, err := c.store.Watch(watchCtx, keys...)
@@ -169,7 +169,7 @@ func (c *Client) OpenSession(ctx context.Context, ttl time.Duration) (Session, e
 		defer cancel()
 		_ = s.Close(ctx) // no caller has the session; if this fails, it expires after its TTL
 	}
-	s, err := run(ctx, c, CallOpenSession, subject{}, func(ctx context.Context) (Session, error) {
+	s, err := runCall(ctx, c, CallOpenSession, callSubject{}, func(ctx context.Context) (Session, error) {
 		s, err := c.store.OpenSession(ctx, ttl)
 		if s == nil && err == nil {
 			err = errNilResult
@@ -213,7 +213,7 @@ type clientSession struct {
 
 // Renew implements Session.
 func (s *clientSession) Renew(ctx context.Context) error {
-	_, err := run(ctx, s.client, CallRenew, subject{text: s.ID()}, func(ctx context.Context) (struct{}, error) {
+	_, err := runCall(ctx, s.client, CallRenew, callSubject{text: s.ID()}, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, s.Session.Renew(ctx)
 	}, nil)
 	return err
@@ -221,7 +221,7 @@ func (s *clientSession) Renew(ctx context.Context) error {
 
 // Close implements Session.
 func (s *clientSession) Close(ctx context.Context) error {
-	_, err := run(ctx, s.client, CallCloseSession, subject{text: s.ID()}, func(ctx context.Context) (struct{}, error) {
+	_, err := runCall(ctx, s.client, CallCloseSession, callSubject{text: s.ID()}, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, s.Session.Close(ctx)
 	}, nil)
 	return err

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// subject identifies the keys or session of a call. It is formatted only on error.
-type subject struct {
+// callSubject identifies the keys or session of a call. It is formatted only on error.
+type callSubject struct {
 	text string
 	txn  *Txn
 }
 
-func (s subject) String() string {
+func (s callSubject) String() string {
 	if s.txn == nil {
 		return s.text
 	}
@@ -31,8 +31,8 @@ func (s subject) String() string {
 	return strings.Join(keys, ",")
 }
 
-// wrap adds the operation to err: "dcs: commit lease,leader: cause".
-func wrap(call Call, subj subject, err error) error {
+// wrapCallError adds the operation to err: "dcs: commit lease,leader: cause".
+func wrapCallError(call Call, subj callSubject, err error) error {
 	if s := subj.String(); s != "" {
 		return fmt.Errorf("dcs: %s %s: %w", call, s, err)
 	}
@@ -46,14 +46,14 @@ func (c Call) mutates() bool { return c != CallRead && c != CallWatch }
 // it may be more precise ("not sent"). A conforming backend returns within this time.
 const abandonGrace = 10 * time.Millisecond
 
-// run makes one call with the Client's timeout, counts it and wraps its error. If onLateResult is not nil, it receives
+// runCall makes one call with the Client's timeout, counts it and wraps its error. If onLateResult is not nil, it receives
 // the result of an abandoned call that eventually succeeded.
-func run[R any](ctx context.Context, c *Client, call Call, subj subject, do func(context.Context) (R, error),
+func runCall[R any](ctx context.Context, c *Client, call Call, subj callSubject, do func(context.Context) (R, error),
 	onLateResult func(R)) (R, error) {
 	var none R
 	if err := ctx.Err(); err != nil { // nothing was sent, and nothing will be
 		c.stats.countRejected(call)
-		return none, wrap(call, subj, err)
+		return none, wrapCallError(call, subj, err)
 	}
 	if c.timeout > 0 {
 		var cancel context.CancelFunc
@@ -63,10 +63,10 @@ func run[R any](ctx context.Context, c *Client, call Call, subj subject, do func
 	}
 	start := c.clock.Now()
 	r, err := callOrAbandon(ctx, do, onLateResult)
-	err = classify(ctx, call, err)
+	err = classifyError(ctx, call, err)
 	c.stats.countFinished(call, err, c.clock.Now()-start)
 	if err != nil {
-		return none, wrap(call, subj, err)
+		return none, wrapCallError(call, subj, err)
 	}
 	return r, nil
 }
@@ -112,10 +112,10 @@ func callOrAbandon[R any](ctx context.Context, do func(context.Context) (R, erro
 	return p.r, p.err
 }
 
-// classify wraps err in ErrUnknown if the request may have been sent without a response. Once the context is done, it
+// classifyError wraps err in ErrUnknown if the request may have been sent without a response. Once the context is done, it
 // does not rely on the backend for this: treating a rejection as unknown costs one read, while the reverse can create a
 // second primary.
-func classify(ctx context.Context, call Call, err error) error {
+func classifyError(ctx context.Context, call Call, err error) error {
 	switch {
 	case err == nil || !call.mutates() || isClassified(err):
 		return err

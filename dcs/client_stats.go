@@ -75,8 +75,8 @@ func (l Latency) Count() uint64 {
 }
 
 const (
-	buckets    = 15                     // bounds double from firstBound: 250 µs to 4.1 s
-	firstBound = 250 * time.Microsecond // a DCS in the same rack responds in about 1 ms
+	latencyBuckets   = 15                     // bounds double from firstBound: 250 µs to 4.1 s
+	firstBucketBound = 250 * time.Microsecond // a DCS in the same rack responds in about 1 ms
 )
 
 // counters accumulates a Client's Stats.
@@ -86,16 +86,16 @@ type counters struct {
 }
 
 func newCounters() *counters {
-	bounds := make([]time.Duration, buckets)
+	bounds := make([]time.Duration, latencyBuckets)
 	for i := range bounds {
-		bounds[i] = firstBound << i
+		bounds[i] = firstBucketBound << i
 	}
 	s := Stats{Calls: make(map[Call]CallStats)}
 	for _, call := range []Call{CallRead, CallCommit, CallWatch, CallOpenSession, CallRenew, CallCloseSession} {
 		s.Calls[call] = CallStats{
 			Outcomes: map[Outcome]uint64{OutcomeDone: 0, OutcomeConflict: 0, OutcomeSessionLost: 0, OutcomeUnknown: 0,
 				OutcomeFailed: 0},
-			Latency: Latency{Bounds: bounds, Counts: make([]uint64, buckets+1)},
+			Latency: Latency{Bounds: bounds, Counts: make([]uint64, latencyBuckets+1)},
 		}
 	}
 	return &counters{stats: s}

@@ -18,14 +18,14 @@ const renewalsBeforeTakeover = 3
 // contestedClaim tracks a claim whose epoch is not older than ours. It belongs to a newer leader or predates an epoch
 // reset.
 type contestedClaim struct {
-	claim   string
-	until   time.Time
-	renewed int
+	claim          string
+	lastLeaseUntil time.Time
+	renewalsSeen   int
 }
 
-// claim returns the claim that the primary described by e should write, given the current claim found. It returns found
+// chooseClaim returns the claim that the primary described by e should write, given the current claim found. It returns found
 // if that already belongs to this member.
-func (n *updater) claim(found string, e callbacks.Event) (string, error) {
+func (n *updater) chooseClaim(found string, e callbacks.Event) (string, error) {
 	// Escaping removes spaces and all characters that a TXT record would quote.
 	scope, member := url.QueryEscape(e.Scope), url.QueryEscape(e.Member)
 	ownClaim := fmt.Sprintf("scope=%s epoch=%d member=%s since=%s", scope, e.Epoch, member,
@@ -50,12 +50,12 @@ func (n *updater) claim(found string, e callbacks.Event) (string, error) {
 	case other.epoch < e.Epoch:
 		return ownClaim, nil
 	case found != n.contestedClaim.claim:
-		n.contestedClaim = contestedClaim{claim: found, until: e.Until}
-	case e.Until != n.contestedClaim.until:
-		n.contestedClaim.until = e.Until
-		n.contestedClaim.renewed++
+		n.contestedClaim = contestedClaim{claim: found, lastLeaseUntil: e.Until}
+	case e.Until != n.contestedClaim.lastLeaseUntil:
+		n.contestedClaim.lastLeaseUntil = e.Until
+		n.contestedClaim.renewalsSeen++
 	}
-	if n.contestedClaim.renewed >= renewalsBeforeTakeover {
+	if n.contestedClaim.renewalsSeen >= renewalsBeforeTakeover {
 		return ownClaim, nil
 	}
 	return "", fmt.Errorf("%s is claimed by %s with epoch %d (TXT record %s), but this member is the leader with epoch %d: "+
@@ -63,40 +63,40 @@ func (n *updater) claim(found string, e callbacks.Event) (string, error) {
 		n.name, other.member, other.epoch, n.claimName, e.Epoch)
 }
 
-// text returns the TXT record for a claim.
-func (n *updater) text(claim string) dns.RR {
+// claimRecord returns the TXT record for a claim.
+func (n *updater) claimRecord(claim string) dns.RR {
 	return &dns.TXT{Hdr: dns.RR_Header{Name: n.claimName, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: n.ttl},
 		Txt: []string{claim}}
 }
 
-// conditions adds the update prerequisites: the claim still equals found and, if all is set, the name has the desired
+// addPrerequisites adds the update prerequisites: the claim still equals found and, if all is set, the name has the desired
 // records.
-func (n *updater) conditions(found string, all bool) func(*dns.Msg) {
+func (n *updater) addPrerequisites(found string, all bool) func(*dns.Msg) {
 	return func(m *dns.Msg) {
 		if found == "" {
-			m.RRsetNotUsed([]dns.RR{n.text("")})
+			m.RRsetNotUsed([]dns.RR{n.claimRecord("")})
 			return
 		}
-		m.Used([]dns.RR{n.text(found)})
+		m.Used([]dns.RR{n.claimRecord(found)})
 		if all {
 			m.Used(n.copyRecords())
 		}
 	}
 }
 
-// changes adds the updates that replace the claim and the name's records. A, AAAA and CNAME records are all deleted: a
+// addUpdates adds the updates that replace the claim and the name's records. A, AAAA and CNAME records are all deleted: a
 // leftover would either remain or silently block the new record (RFC 2136, 3.4.2.2).
-func (n *updater) changes(claim string) func(*dns.Msg) {
+func (n *updater) addUpdates(claim string) func(*dns.Msg) {
 	return func(m *dns.Msg) {
 		kinds := []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}
 		if n.records[0].Header().Rrtype == dns.TypeSRV {
 			kinds = []uint16{dns.TypeSRV}
 		}
-		m.RemoveRRset([]dns.RR{n.text("")})
+		m.RemoveRRset([]dns.RR{n.claimRecord("")})
 		for _, kind := range kinds {
 			m.RemoveRRset([]dns.RR{&dns.ANY{Hdr: dns.RR_Header{Name: n.name, Rrtype: kind}}})
 		}
-		m.Insert([]dns.RR{n.text(claim)})
+		m.Insert([]dns.RR{n.claimRecord(claim)})
 		m.Insert(n.copyRecords())
 	}
 }

@@ -58,13 +58,13 @@ func New(o Options) (callbacks.Callback, error) {
 
 // newUpdater validates the options and builds the desired records.
 func newUpdater(o Options) (*updater, error) {
-	n := &updater{zone: dns.CanonicalName(o.Zone), name: dns.CanonicalName(o.Name), tcp: o.TCP, now: time.Now}
+	n := &updater{zone: dns.CanonicalName(o.Zone), name: dns.CanonicalName(o.Name), useTCP: o.TCP, now: time.Now}
 	n.claimName = claimLabel + n.name
 	if len(o.Servers) == 0 {
 		return nil, errors.New("Servers is empty: specify the primary server of the zone")
 	}
 	for _, s := range o.Servers {
-		address, err := withPort(s)
+		address, err := withDefaultPort(s)
 		if err != nil {
 			return nil, err
 		}
@@ -87,12 +87,12 @@ func newUpdater(o Options) (*updater, error) {
 	if n.records, err = n.buildRecords(o); err != nil {
 		return nil, err
 	}
-	n.key, err = parseKey(o.Key)
+	n.tsigKey, err = parseKey(o.Key)
 	return n, err
 }
 
-// withPort adds the default DNS port to an address that has none.
-func withPort(s string) (string, error) {
+// withDefaultPort adds the default DNS port to an address that has none.
+func withDefaultPort(s string) (string, error) {
 	if _, err := netip.ParseAddr(s); err == nil || s != "" && !strings.Contains(s, ":") {
 		return net.JoinHostPort(s, "53"), nil
 	}
@@ -149,12 +149,12 @@ type updater struct {
 	zone, name, claimName string
 	records               []dns.RR
 	ttl                   uint32
-	key                   key
-	tcp                   bool
+	tsigKey               tsigKey
+	useTCP                bool
 	now                   func() time.Time // clock for TSIG signatures
 
-	event          callbacks.Event // the last event applied
-	result         error           // its result
+	lastEvent      callbacks.Event // the last event applied
+	lastErr        error           // its result
 	cachedUntil    time.Time       // result is reused until this time
 	lastClaim      string          // the last claim written
 	contestedClaim contestedClaim
@@ -164,10 +164,10 @@ type updater struct {
 func (n *updater) Apply(ctx context.Context, e callbacks.Event) error {
 	event := e
 	event.Until = time.Time{} // the only field that a renewal changes
-	if event == n.event && time.Now().Before(n.cachedUntil) {
-		return n.result
+	if event == n.lastEvent && time.Now().Before(n.cachedUntil) {
+		return n.lastErr
 	}
-	n.event, n.cachedUntil = event, time.Time{}
+	n.lastEvent, n.cachedUntil = event, time.Time{}
 	if !e.Primary() || e.Epoch == 0 {
 		return nil // see "After a demotion" in the package comment
 	}
@@ -176,10 +176,10 @@ func (n *updater) Apply(ctx context.Context, e callbacks.Event) error {
 	for _, server := range n.servers {
 		err := n.pointAtSelf(ctx, server, e)
 		if err == nil {
-			n.result, n.cachedUntil = nil, time.Now().Add(recheckInterval)
+			n.lastErr, n.cachedUntil = nil, time.Now().Add(recheckInterval)
 			return nil
 		}
-		refused = refused && errors.As(err, new(refusal))
+		refused = refused && errors.As(err, new(permanentError))
 		err = fmt.Errorf("%s: %w", server, err)
 		if failed != nil {
 			err = fmt.Errorf("%w; %w", failed, err)
@@ -189,7 +189,7 @@ func (n *updater) Apply(ctx context.Context, e callbacks.Event) error {
 		}
 	}
 	if refused {
-		n.result, n.cachedUntil = failed, time.Now().Add(refusalBackoff)
+		n.lastErr, n.cachedUntil = failed, time.Now().Add(refusalBackoff)
 	}
 	return failed
 }
@@ -207,12 +207,12 @@ func (n *updater) pointAtSelf(ctx context.Context, server string, e callbacks.Ev
 		if err != nil {
 			return err
 		}
-		own, err := n.claim(found, e)
+		own, err := n.chooseClaim(found, e)
 		if err != nil {
 			return err
 		}
 		if found == own && n.lastClaim == own {
-			upToDate, err := n.update(ctx, server, n.conditions(own, true))
+			upToDate, err := n.sendUpdate(ctx, server, n.addPrerequisites(own, true))
 			switch {
 			case upToDate || err != nil:
 				return err
@@ -220,7 +220,7 @@ func (n *updater) pointAtSelf(ctx context.Context, server string, e callbacks.Ev
 				return fmt.Errorf("the server accepted the update, but %s does not have the record: delete the conflicting records at that name", n.name)
 			}
 		}
-		if justWritten, err = n.update(ctx, server, n.conditions(found, false), n.changes(own)); err != nil {
+		if justWritten, err = n.sendUpdate(ctx, server, n.addPrerequisites(found, false), n.addUpdates(own)); err != nil {
 			return err
 		}
 		if justWritten {

@@ -358,7 +358,7 @@ func TestRefused(t *testing.T) {
 		o.Key = strings.Replace(bindserver.TSIGKey, "pgregent", "other", 1)
 		n := callback(t, o)
 		require.ErrorContains(t, n.Apply(t.Context(), primaryEvent("pg1", 1)), "BADKEY")
-		n.key.name = "pgregent."
+		n.tsigKey.name = "pgregent."
 		require.ErrorContains(t, n.Apply(t.Context(), primaryEvent("pg1", 1)), "BADKEY")
 		require.NoError(t, n.Apply(t.Context(), primaryEvent("pg1", 2)), "a new event bypasses the cache")
 	})

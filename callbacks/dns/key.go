@@ -12,33 +12,33 @@ import (
 	"github.com/miekg/dns"
 )
 
-// key is a TSIG key.
-type key struct{ name, algorithm, secret string }
+// tsigKey is a TSIG key.
+type tsigKey struct{ name, algorithm, secret string }
 
 var (
-	algorithms = []string{"hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"}
-	// keyFile matches the BIND key statement that tsig-keygen writes.
-	keyFile   = regexp.MustCompile(`(?s)key\s+"?([^"\s{]+)"?\s*\{(.*?)\}`)
-	keyClause = regexp.MustCompile(`(algorithm|secret)\s+"?([^"\s;]+)"?\s*;`)
+	tsigAlgorithms = []string{"hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"}
+	// keyFilePattern matches the BIND key statement that tsig-keygen writes.
+	keyFilePattern   = regexp.MustCompile(`(?s)key\s+"?([^"\s{]+)"?\s*\{(.*?)\}`)
+	keyClausePattern = regexp.MustCompile(`(algorithm|secret)\s+"?([^"\s;]+)"?\s*;`)
 )
 
 // parseKey parses Options.Key. Errors never include the secret.
-func parseKey(s string) (key, error) {
+func parseKey(s string) (tsigKey, error) {
 	parts := strings.Split(strings.TrimSpace(s), ":")
 	if len(parts) == 2 {
 		parts = append([]string{"hmac-sha256"}, parts...)
 	}
 	if len(parts) != 3 || parts[1] == "" {
-		return key{}, errors.New("Key is not name:secret or algorithm:name:secret: use the output of tsig-keygen")
+		return tsigKey{}, errors.New("Key is not name:secret or algorithm:name:secret: use the output of tsig-keygen")
 	}
 	algorithm := strings.ToLower(strings.TrimSuffix(parts[0], "."))
-	if !slices.Contains(algorithms, algorithm) {
-		return key{}, fmt.Errorf("Key has an unknown algorithm: expected one of %s", strings.Join(algorithms, ", "))
+	if !slices.Contains(tsigAlgorithms, algorithm) {
+		return tsigKey{}, fmt.Errorf("Key has an unknown algorithm: expected one of %s", strings.Join(tsigAlgorithms, ", "))
 	}
 	if secret, err := base64.StdEncoding.DecodeString(parts[2]); err != nil || len(secret) == 0 {
-		return key{}, errors.New("Key has a secret that is not valid base64: use the output of tsig-keygen")
+		return tsigKey{}, errors.New("Key has a secret that is not valid base64: use the output of tsig-keygen")
 	}
-	return key{dns.CanonicalName(parts[1]), algorithm + ".", parts[2]}, nil
+	return tsigKey{dns.CanonicalName(parts[1]), algorithm + ".", parts[2]}, nil
 }
 
 // ReadKey reads a value for Options.Key from a file. The file contains either the value itself or a BIND key statement
@@ -49,12 +49,12 @@ func ReadKey(file string) (string, error) {
 		return "", err
 	}
 	text := strings.TrimSpace(string(b))
-	statement := keyFile.FindStringSubmatch(text)
+	statement := keyFilePattern.FindStringSubmatch(text)
 	if statement == nil {
 		return text, nil
 	}
 	found := map[string]string{"algorithm": "hmac-sha256"}
-	for _, m := range keyClause.FindAllStringSubmatch(statement[2], -1) {
+	for _, m := range keyClausePattern.FindAllStringSubmatch(statement[2], -1) {
 		found[m[1]] = m[2]
 	}
 	return found["algorithm"] + ":" + statement[1] + ":" + found["secret"], nil

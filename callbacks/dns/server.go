@@ -17,12 +17,12 @@ import (
 func (n *updater) readClaim(ctx context.Context, server string) (string, error) {
 	m := new(dns.Msg).SetQuestion(n.claimName, dns.TypeTXT)
 	m.RecursionDesired = false
-	r, err := n.ask(ctx, server, m)
+	r, err := n.sendSigned(ctx, server, m)
 	if err != nil {
 		return "", err
 	}
 	if !r.Authoritative {
-		return "", refuse("the server is not authoritative for the zone %s: use the primary server of the zone", n.zone)
+		return "", permanentErrorf("the server is not authoritative for the zone %s: use the primary server of the zone", n.zone)
 	}
 	var all []string
 	for _, rr := range r.Answer {
@@ -33,25 +33,25 @@ func (n *updater) readClaim(ctx context.Context, server string) (string, error) 
 	return strings.Join(all, "\n"), nil // multiple records do not parse as a valid claim
 }
 
-// update sends an RFC 2136 update. It reports whether the prerequisites held and the changes were applied.
-func (n *updater) update(ctx context.Context, server string, parts ...func(*dns.Msg)) (bool, error) {
+// sendUpdate sends an RFC 2136 update. It reports whether the prerequisites held and the changes were applied.
+func (n *updater) sendUpdate(ctx context.Context, server string, parts ...func(*dns.Msg)) (bool, error) {
 	m := new(dns.Msg).SetUpdate(n.zone)
 	for _, add := range parts {
 		add(m)
 	}
-	r, err := n.ask(ctx, server, m)
+	r, err := n.sendSigned(ctx, server, m)
 	return err == nil && r.Rcode == dns.RcodeSuccess, err
 }
 
-// ask signs and sends a message and validates the response. A response returned without an error is signed, and reports
+// sendSigned signs and sends a message and validates the response. A response returned without an error is signed, and reports
 // success, a missing name or a failed prerequisite.
-func (n *updater) ask(ctx context.Context, server string, m *dns.Msg) (*dns.Msg, error) {
+func (n *updater) sendSigned(ctx context.Context, server string, m *dns.Msg) (*dns.Msg, error) {
 	network := "udp"
-	if n.tcp {
+	if n.useTCP {
 		network = "tcp"
 	}
 	r, err := n.exchange(ctx, network, server, m)
-	if err == nil && r.Truncated && !n.tcp {
+	if err == nil && r.Truncated && !n.useTCP {
 		r, err = n.exchange(ctx, "tcp", server, m)
 	}
 	return r, err
@@ -64,9 +64,9 @@ func (n *updater) exchange(ctx context.Context, network, server string, m *dns.M
 		return nil, err
 	}
 	client := dns.Client{Net: network, Timeout: queryTimeout,
-		TsigSecret: map[string]string{n.key.name: n.key.secret}}
+		TsigSecret: map[string]string{n.tsigKey.name: n.tsigKey.secret}}
 	signed := n.now()
-	m.SetTsig(n.key.name, n.key.algorithm, 300, signed.Unix()) // sending removes the TSIG record again
+	m.SetTsig(n.tsigKey.name, n.tsigKey.algorithm, 300, signed.Unix()) // sending removes the TSIG record again
 	r, _, err := client.ExchangeContext(ctx, m, server)
 	if r != nil {
 		if t := r.IsTsig(); t != nil && t.Error != 0 {
@@ -84,34 +84,36 @@ func (n *updater) exchange(ctx context.Context, network, server string, m *dns.M
 	return r, n.explainExchangeError(err, network)
 }
 
-// refusal is an error that will recur until the configuration changes.
-type refusal struct{ text string }
+// permanentError is an error that will recur until the configuration changes.
+type permanentError struct{ text string }
 
-func (r refusal) Error() string { return r.text }
+func (r permanentError) Error() string { return r.text }
 
-func refuse(format string, args ...any) error { return refusal{fmt.Sprintf(format, args...)} }
+func permanentErrorf(format string, args ...any) error {
+	return permanentError{fmt.Sprintf(format, args...)}
+}
 
 // explainTSIGError explains why the server rejected the signature (RFC 8945, 5.2).
 func (n *updater) explainTSIGError(t *dns.TSIG, signed time.Time) error {
-	key := strings.TrimSuffix(n.key.name, ".")
+	key := strings.TrimSuffix(n.tsigKey.name, ".")
 	switch t.Error {
 	case dns.RcodeBadKey:
-		return refuse("BADKEY: the server has no key %s with the algorithm %s: add the key to the server, or correct Key", key,
-			strings.TrimSuffix(n.key.algorithm, "."))
+		return permanentErrorf("BADKEY: the server has no key %s with the algorithm %s: add the key to the server, or correct Key", key,
+			strings.TrimSuffix(n.tsigKey.algorithm, "."))
 	case dns.RcodeBadSig:
-		return refuse("BADSIG: the server has a different secret for the key %s: correct Key", key)
+		return permanentErrorf("BADSIG: the server has a different secret for the key %s: correct Key", key)
 	case dns.RcodeBadTime:
 		serverTime, err := strconv.ParseInt(t.OtherData, 16, 64)
 		if err != nil {
-			return refuse("BADTIME: the clocks of this machine and the server differ too much: synchronize them")
+			return permanentErrorf("BADTIME: the clocks of this machine and the server differ too much: synchronize them")
 		}
 		off := time.Unix(serverTime, 0).Sub(signed.Truncate(time.Second))
 		if off < 0 {
-			return refuse("BADTIME: the server's clock is %v behind this machine's: synchronize them", -off)
+			return permanentErrorf("BADTIME: the server's clock is %v behind this machine's: synchronize them", -off)
 		}
-		return refuse("BADTIME: the server's clock is %v ahead of this machine's: synchronize them", off)
+		return permanentErrorf("BADTIME: the server's clock is %v ahead of this machine's: synchronize them", off)
 	}
-	return refuse("the server rejected the signature: %s", dns.RcodeToString[int(t.Error)])
+	return permanentErrorf("the server rejected the signature: %s", dns.RcodeToString[int(t.Error)])
 }
 
 // explainRcode returns an error with a remedy for a response code that rejects m.
@@ -124,11 +126,11 @@ func (n *updater) explainRcode(m *dns.Msg, code int) error {
 			break
 		}
 		remedy = fmt.Sprintf("allow the key %s to update %s and %s (update-policy), and check that the zone is not frozen",
-			strings.TrimSuffix(n.key.name, "."), n.name, n.claimName)
+			strings.TrimSuffix(n.tsigKey.name, "."), n.name, n.claimName)
 	case dns.RcodeNotAuth, dns.RcodeNotZone:
 		if m.Opcode == dns.OpcodeQuery { // PowerDNS does not say why it rejects a signature
 			remedy = fmt.Sprintf("it rejected the signature: check that it has the key %s with this secret, and that the clocks agree",
-				strings.TrimSuffix(n.key.name, "."))
+				strings.TrimSuffix(n.tsigKey.name, "."))
 			break
 		}
 		remedy = fmt.Sprintf("it does not have the zone %s: correct Zone, or use a server that has it", n.zone)
@@ -142,7 +144,7 @@ func (n *updater) explainRcode(m *dns.Msg, code int) error {
 	if code == dns.RcodeServerFailure { // not a refusal: also returned during startup
 		return errors.New(text)
 	}
-	return refusal{text}
+	return permanentError{text}
 }
 
 // explainExchangeError explains why there was no valid response.
@@ -160,7 +162,7 @@ func (n *updater) explainExchangeError(err error, network string) error {
 	case errors.Is(err, dns.ErrNoSig), errors.Is(err, dns.ErrSig), errors.Is(err, dns.ErrSecret):
 		return fmt.Errorf("ignored a response that is not signed with the key %s: another host may be responding in place "+
 			"of the server: %w",
-			strings.TrimSuffix(n.key.name, "."), err)
+			strings.TrimSuffix(n.tsigKey.name, "."), err)
 	}
 	return fmt.Errorf("no response over %s: %w", network, err)
 }

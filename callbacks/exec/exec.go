@@ -89,7 +89,7 @@ func Run(ctx context.Context, line string, args ...string) error {
 		return fmt.Errorf("invalid command line: %w", err)
 	}
 	cmd := exec.CommandContext(ctx, words[0], append(words[1:], args...)...)
-	cmd.Env = environment(os.Environ())
+	cmd.Env = scriptEnv(os.Environ())
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	cmd.SysProcAttr = osproc.Attr{NewGroup: true}.SysProcAttr()
 	if osproc.Supported { // Other systems kill only the program itself, not its children.
@@ -110,7 +110,7 @@ func Run(ctx context.Context, line string, args ...string) error {
 	return nil
 }
 
-func environment(environ []string) []string {
+func scriptEnv(environ []string) []string {
 	return slices.DeleteFunc(environ, func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
 		return strings.HasPrefix(name, "PATRONI_") || name == "NOTIFY_SOCKET" ||

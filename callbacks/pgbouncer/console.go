@@ -22,8 +22,8 @@ type console struct {
 	stopCloseOnCancel func() bool // detaches the connection from its context
 }
 
-// open logs in within timeout. The connection is closed when ctx is done.
-func open(ctx context.Context, c *pgconn.Config, timeout time.Duration) (*console, error) {
+// openConsole logs in within timeout. The connection is closed when ctx is done.
+func openConsole(ctx context.Context, c *pgconn.Config, timeout time.Duration) (*console, error) {
 	login, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := pgconn.ConnectConfig(login, c)
@@ -96,14 +96,14 @@ func (c *console) receive(timeout time.Duration) (rows []map[string]string, err 
 	}
 }
 
-// traffic counts a pooler's server connections.
-type traffic struct {
+// serverConnCounts counts a pooler's server connections.
+type serverConnCounts struct {
 	logins       int // in progress
 	transactions int
 	sessions     int // in session pooling mode, active or idle
 }
 
-func (c *console) traffic(timeout time.Duration) (t traffic, err error) {
+func (c *console) countServerConns(timeout time.Duration) (t serverConnCounts, err error) {
 	pools, err := c.query("SHOW POOLS", timeout)
 	for _, p := range pools {
 		count := func(name string) int { n, _ := strconv.Atoi(p[name]); return n }
@@ -117,8 +117,8 @@ func (c *console) traffic(timeout time.Duration) (t traffic, err error) {
 	return t, err
 }
 
-// paused reports whether the pooler is paused. It fails on PgBouncer before 1.19.
-func (c *console) paused() (bool, error) {
+// isPaused reports whether the pooler is paused. It fails on PgBouncer before 1.19.
+func (c *console) isPaused() (bool, error) {
 	state, err := c.query("SHOW STATE", responseTimeout)
 	return slices.ContainsFunc(state, func(row map[string]string) bool {
 		return row["key"] == "paused" && row["value"] == "yes"
@@ -127,7 +127,7 @@ func (c *console) paused() (bool, error) {
 
 // resume resumes the pooler and reports whether it was paused.
 func (c *console) resume() (wasPaused bool, err error) {
-	if paused, err := c.paused(); err == nil && !paused {
+	if paused, err := c.isPaused(); err == nil && !paused {
 		return false, nil // a redundant RESUME would log an error in PgBouncer
 	}
 	_, err = c.query("RESUME", responseTimeout)

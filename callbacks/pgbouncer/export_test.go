@@ -2,9 +2,9 @@ package pgbouncer
 
 // ExpirePauses ages this member's pauses by maxPauseDuration.
 func (p *Poolers) ExpirePauses() {
-	for _, b := range p.all {
+	for _, b := range p.poolers {
 		b.mu.Lock()
-		b.paused = b.paused.Add(-maxPauseDuration)
+		b.pausedAt = b.pausedAt.Add(-maxPauseDuration)
 		b.mu.Unlock()
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// setFastLoginRetry makes a pooler retry a failed server login promptly. By default all its clients wait for 15 s.
-const setFastLoginRetry = "SET server_login_retry = '0.1'"
+// fastLoginRetrySQL makes a pooler retry a failed server login promptly. By default all its clients wait for 15 s.
+const fastLoginRetrySQL = "SET server_login_retry = '0.1'"
 
 // Pause pauses all poolers and waits until their transactions have finished or Options.DrainTimeout has passed. Use it
 // as ha.Config.BeforeDemotion. The error names each pooler whose clients may notice the demotion, and the reason.
@@ -19,9 +19,9 @@ const setFastLoginRetry = "SET server_login_retry = '0.1'"
 // Pause checks that every pooler responds before it pauses any, so an unresponsive pooler does not delay the clients of
 // the others.
 func (p *Poolers) Pause(ctx context.Context) error {
-	attempts, errs := make([]pauseAttempt, len(p.all)), make([]error, len(p.all))
-	p.each(func(i int, b *pooler) { attempts[i], errs[i] = b.prepare(ctx) })
-	p.each(func(i int, b *pooler) {
+	attempts, errs := make([]pauseAttempt, len(p.poolers)), make([]error, len(p.poolers))
+	p.forEach(func(i int, b *pooler) { attempts[i], errs[i] = b.preparePause(ctx) })
+	p.forEach(func(i int, b *pooler) {
 		defer b.setPausing(false)
 		defer attempts[i].close()
 		if errs[i] == nil {
@@ -34,9 +34,9 @@ func (p *Poolers) Pause(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (p *Poolers) each(f func(i int, b *pooler)) {
+func (p *Poolers) forEach(f func(i int, b *pooler)) {
 	var all sync.WaitGroup
-	for i, b := range p.all {
+	for i, b := range p.poolers {
 		all.Go(func() { f(i, b) })
 	}
 	all.Wait()
@@ -44,22 +44,22 @@ func (p *Poolers) each(f func(i int, b *pooler)) {
 
 // pauseAttempt holds the two console connections needed to pause one pooler: PAUSE blocks its connection until all
 // transactions have finished.
-type pauseAttempt struct{ command, monitor *console }
+type pauseAttempt struct{ pauseConn, monitorConn *console }
 
-// prepare connects and waits until the pooler has no server login in progress. PAUSE would abort such a login, which
+// preparePause connects and waits until the pooler has no server login in progress. PAUSE would abort such a login, which
 // counts as a failure and makes the pooler reject clients until another login succeeds.
-func (b *pooler) prepare(ctx context.Context) (p pauseAttempt, err error) {
+func (b *pooler) preparePause(ctx context.Context) (p pauseAttempt, err error) {
 	b.setPausing(true)
 	until := time.Now().Add(responseTimeout)
-	if p.command, err = open(ctx, b.console, responseTimeout); err == nil {
-		p.monitor, err = open(ctx, b.console, time.Until(until))
+	if p.pauseConn, err = openConsole(ctx, b.consoleConfig, responseTimeout); err == nil {
+		p.monitorConn, err = openConsole(ctx, b.consoleConfig, time.Until(until))
 	}
 	if err == nil {
-		_, err = p.monitor.query(setFastLoginRetry, time.Until(until))
+		_, err = p.monitorConn.query(fastLoginRetrySQL, time.Until(until))
 	}
 	for err == nil {
-		var t traffic
-		if t, err = p.monitor.traffic(responseTimeout); t.logins == 0 || time.Now().After(until) {
+		var t serverConnCounts
+		if t, err = p.monitorConn.countServerConns(responseTimeout); t.logins == 0 || time.Now().After(until) {
 			break
 		}
 		time.Sleep(time.Millisecond)
@@ -74,7 +74,7 @@ func (b *pooler) prepare(ctx context.Context) (p pauseAttempt, err error) {
 func (b *pooler) setPausing(pausing bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.pausing, b.paused = pausing, time.Now()
+	b.pausing, b.pausedAt = pausing, time.Now()
 }
 
 // pollInterval is how long to wait for PAUSE to complete before checking what it is waiting for.
@@ -84,9 +84,9 @@ const pollInterval = 20 * time.Millisecond
 // next primary resumes them: the demotion aborts the unfinished transactions, and other clients are unaffected.
 func (p pauseAttempt) pauseClients(timeout time.Duration) error {
 	began := time.Now()
-	err := p.command.send("PAUSE")
+	err := p.pauseConn.send("PAUSE")
 	for already := false; err == nil; {
-		switch _, err = p.command.receive(pollInterval); {
+		switch _, err = p.pauseConn.receive(pollInterval); {
 		case err == nil:
 			return nil
 		case strings.Contains(err.Error(), "already"): // paused by another client, whose PAUSE may still be waiting
@@ -94,8 +94,8 @@ func (p pauseAttempt) pauseClients(timeout time.Duration) error {
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			return unresponsiveError(err)
 		}
-		var t traffic
-		switch t, err = p.monitor.traffic(responseTimeout); {
+		var t serverConnCounts
+		switch t, err = p.monitorConn.countServerConns(responseTimeout); {
 		case err != nil:
 		case t.transactions+t.sessions == 0 && already:
 			return nil
@@ -113,7 +113,7 @@ func unresponsiveError(err error) error {
 }
 
 func (p pauseAttempt) close() {
-	for _, c := range []*console{p.command, p.monitor} {
+	for _, c := range []*console{p.pauseConn, p.monitorConn} {
 		if c != nil {
 			c.close()
 		}

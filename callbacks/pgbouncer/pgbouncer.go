@@ -38,24 +38,24 @@ type Options struct {
 
 // Poolers controls the PgBouncer instances of one cluster.
 type Poolers struct {
-	all          []*pooler
-	server       string
-	drainTimeout time.Duration
+	poolers       []*pooler
+	serverAddress string
+	drainTimeout  time.Duration
 }
 
 // pooler is one PgBouncer.
 type pooler struct {
-	console *pgconn.Config
+	consoleConfig *pgconn.Config
 
-	mu      sync.Mutex      // also held during RESUME
-	pausing bool            // this member is currently pausing the pooler
-	paused  time.Time       // when the last pause started or completed; zero once it is over
-	applied callbacks.Event // the event for which the pooler was last resumed
+	mu         sync.Mutex      // also held during RESUME
+	pausing    bool            // this member is currently pausing the pooler
+	pausedAt   time.Time       // when the last pause started or completed; zero once it is over
+	resumedFor callbacks.Event // the event for which the pooler was last resumed
 }
 
 // New validates the options. It does not connect to the poolers.
 func New(o Options) (*Poolers, error) {
-	p := &Poolers{server: o.Server, drainTimeout: o.DrainTimeout}
+	p := &Poolers{serverAddress: o.Server, drainTimeout: o.DrainTimeout}
 	if p.drainTimeout == 0 {
 		p.drainTimeout = time.Second
 	}
@@ -71,10 +71,10 @@ func New(o Options) (*Poolers, error) {
 		if c.Database != "pgbouncer" {
 			return nil, fmt.Errorf("pgbouncer: console %d has the database %q, expected pgbouncer", i+1, c.Database)
 		}
-		p.all = append(p.all, &pooler{console: c})
+		p.poolers = append(p.poolers, &pooler{consoleConfig: c})
 	}
-	if _, _, err := net.SplitHostPort(p.server); p.server != "" && err != nil {
-		return nil, fmt.Errorf("pgbouncer: invalid server %q: expected host:port", p.server)
+	if _, _, err := net.SplitHostPort(p.serverAddress); p.serverAddress != "" && err != nil {
+		return nil, fmt.Errorf("pgbouncer: invalid server %q: expected host:port", p.serverAddress)
 	}
 	return p, nil
 }
@@ -96,8 +96,8 @@ const (
 // Callbacks returns one callback per pooler, for ha.Config.Callbacks. Each resumes its pooler as soon as this member is
 // the primary.
 func (p *Poolers) Callbacks() (all []callbacks.Callback) {
-	for _, b := range p.all {
-		apply := func(ctx context.Context, e callbacks.Event) error { return b.apply(ctx, e, p.server) }
+	for _, b := range p.poolers {
+		apply := func(ctx context.Context, e callbacks.Event) error { return b.apply(ctx, e, p.serverAddress) }
 		all = append(all, callbacks.With(callbacks.Func(apply), callbacks.Options{Name: "pgbouncer " + b.address(),
 			Timeout: applyTimeout, ReapplyOnRenewal: true}))
 	}
@@ -105,7 +105,7 @@ func (p *Poolers) Callbacks() (all []callbacks.Callback) {
 }
 
 func (b *pooler) address() string {
-	return net.JoinHostPort(b.console.Host, fmt.Sprint(b.console.Port))
+	return net.JoinHostPort(b.consoleConfig.Host, fmt.Sprint(b.consoleConfig.Port))
 }
 
 // cannotResumeFormat suits both a replica and a primary whose callbacks have not yet received the promotion.
@@ -133,24 +133,24 @@ func (b *pooler) apply(ctx context.Context, e callbacks.Event, server string) er
 	if err := b.resume(ctx, e); err != nil {
 		return fmt.Errorf(cannotResumeFormat, err)
 	}
-	b.applied, b.paused = e, time.Time{}
+	b.resumedFor, b.pausedAt = e, time.Time{}
 	return nil
 }
 
 // needsResume reports whether clients may be waiting for the primary event e. b.mu must be held.
 func (b *pooler) needsResume(e callbacks.Event) bool {
-	if b.paused.After(e.At) {
-		return time.Since(b.paused) >= maxPauseDuration
+	if b.pausedAt.After(e.At) {
+		return time.Since(b.pausedAt) >= maxPauseDuration
 	}
 	return !b.alreadyApplied(e) || time.Since(e.At) < latePauseWindow
 }
 
 func (b *pooler) alreadyApplied(e callbacks.Event) bool {
-	return b.applied.At.Equal(e.At) && b.applied.Epoch == e.Epoch
+	return b.resumedFor.At.Equal(e.At) && b.resumedFor.Epoch == e.Epoch
 }
 
 func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
-	c, err := open(ctx, b.console, responseTimeout)
+	c, err := openConsole(ctx, b.consoleConfig, responseTimeout)
 	if err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
 	}
 	// The pooler was not paused, so the previous primary failed. Each idle connection to its host would block a client
 	// until TCP times out. At any other time, RECONNECT would only fail the clients of a login in progress.
-	if _, err = c.query(setFastLoginRetry, responseTimeout); err == nil {
+	if _, err = c.query(fastLoginRetrySQL, responseTimeout); err == nil {
 		_, err = c.query("RECONNECT", responseTimeout)
 	}
 	return err
@@ -171,7 +171,7 @@ func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
 // own if the new primary does not: the new primary may be unable to reach the pooler, or the PAUSE of a stalled host
 // may have arrived after latePauseWindow.
 func (b *pooler) applyAsReplica(ctx context.Context, server string) error {
-	c, err := open(ctx, b.console, responseTimeout)
+	c, err := openConsole(ctx, b.consoleConfig, responseTimeout)
 	if err != nil {
 		return fmt.Errorf(cannotResumeFormat, err)
 	}
@@ -199,14 +199,14 @@ func (b *pooler) applyAsReplica(ctx context.Context, server string) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.paused = time.Time{}
+	b.pausedAt = time.Time{}
 	return nil
 }
 
 // pausedBySelf reports whether this member has paused the pooler, or is about to, and since when.
 func (b *pooler) pausedBySelf(c *console) (since time.Time, wait bool) {
 	b.mu.Lock()
-	since, pausing := b.paused, b.pausing
+	since, pausing := b.pausedAt, b.pausing
 	b.mu.Unlock()
 	if pausing {
 		return time.Now(), true
@@ -214,7 +214,7 @@ func (b *pooler) pausedBySelf(c *console) (since time.Time, wait bool) {
 	if since.IsZero() {
 		return since, false
 	}
-	paused, err := c.paused()
+	paused, err := c.isPaused()
 	return since, err == nil && paused
 }
 

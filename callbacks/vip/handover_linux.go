@@ -23,7 +23,7 @@ const handoverTimeout = time.Second
 // keep such connections, and PgBouncer would mistake it for the new primary. So if the local server starts as a replica
 // first, the guard removes the address immediately and the resulting event cancels ctx.
 func awaitTakeover(ctx context.Context, link *netlink.LinkAttrs, ip netip.Addr) {
-	fd, err := listen(link, ip)
+	fd, err := listenForAnnouncements(link, ip)
 	if err != nil {
 		return
 	}
@@ -32,14 +32,14 @@ func awaitTakeover(ctx context.Context, link *netlink.LinkAttrs, ip netip.Addr) 
 	packet := make([]byte, 2048)
 	for end := time.Now().Add(handoverTimeout); ctx.Err() == nil && time.Now().Before(end); {
 		n, _, err := unix.Recvfrom(fd, packet, 0)
-		if err == nil && announces(packet[:n], link.HardwareAddr, ip) {
+		if err == nil && isTakeoverAnnouncement(packet[:n], link.HardwareAddr, ip) {
 			return
 		}
 	}
 }
 
-// listen opens a socket that receives address announcements on the link.
-func listen(link *netlink.LinkAttrs, ip netip.Addr) (fd int, err error) {
+// listenForAnnouncements opens a socket that receives address announcements on the link.
+func listenForAnnouncements(link *netlink.LinkAttrs, ip netip.Addr) (fd int, err error) {
 	if ip.Is6() {
 		fd, err = unix.Socket(unix.AF_INET6, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_ICMPV6)
 		if err != nil {
@@ -58,8 +58,8 @@ func networkOrder(v uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, v))
 }
 
-// announces reports whether packet is an ARP packet or neighbor advertisement in which another host claims ip.
-func announces(packet []byte, own net.HardwareAddr, ip netip.Addr) bool {
+// isTakeoverAnnouncement reports whether packet is an ARP packet or neighbor advertisement in which another host claims ip.
+func isTakeoverAnnouncement(packet []byte, own net.HardwareAddr, ip netip.Addr) bool {
 	if ip.Is6() {
 		return len(packet) >= 24 && packet[0] == 136 && bytes.Equal(packet[8:24], ip.AsSlice())
 	}

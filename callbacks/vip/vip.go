@@ -39,8 +39,8 @@ func New(o Options) (callbacks.Callback, error) {
 
 // address is one address on one interface.
 type address struct {
-	prefix netip.Prefix
-	link   string
+	prefix        netip.Prefix
+	interfaceName string
 }
 
 // Options implements callbacks.Callback.
@@ -53,8 +53,8 @@ func (a *address) Options() callbacks.Options {
 	}
 }
 
-// lifetime returns the address lifetime in whole seconds, rounded down so that it never exceeds the lease.
-func lifetime(e callbacks.Event, now time.Time) (seconds int, err error) {
+// addressLifetime returns the address lifetime in whole seconds, rounded down so that it never exceeds the lease.
+func addressLifetime(e callbacks.Event, now time.Time) (seconds int, err error) {
 	if e.Until.IsZero() {
 		return infiniteLifetime, nil
 	}

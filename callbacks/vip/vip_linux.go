@@ -15,9 +15,9 @@ import (
 
 // Apply adds the address or extends its lifetime on a primary, and removes it for any other role.
 func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
-	link, err := netlink.LinkByName(a.link)
+	link, err := netlink.LinkByName(a.interfaceName)
 	if err != nil {
-		return fmt.Errorf("interface %s: %w", a.link, err)
+		return fmt.Errorf("interface %s: %w", a.interfaceName, err)
 	}
 	ip := a.prefix.Addr()
 	addr := &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(a.prefix.Bits(), ip.BitLen())}}
@@ -27,7 +27,7 @@ func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 		}
 		return a.remove(link, addr)
 	}
-	if addr.ValidLft, err = lifetime(e, time.Now()); err != nil {
+	if addr.ValidLft, err = addressLifetime(e, time.Now()); err != nil {
 		return err
 	}
 	addr.PreferedLft = addr.ValidLft
@@ -40,7 +40,7 @@ func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 		err = netlink.AddrReplace(link, addr)
 	}
 	if err != nil {
-		return fmt.Errorf("adding %v to %s: %w", a.prefix, a.link, err)
+		return fmt.Errorf("adding %v to %s: %w", a.prefix, a.interfaceName, err)
 	}
 	// Announce at each renewal too, because a frame may be lost.
 	err = a.announceIfLeased(link, addr, e)
@@ -62,14 +62,14 @@ func (a *address) announceIfLeased(link netlink.Link, addr *netlink.Addr, e call
 			a.remove(link, addr))
 	}
 	if err := announce(link.Attrs(), a.prefix.Addr()); err != nil {
-		return fmt.Errorf("announcing %v on %s: %w", a.prefix.Addr(), a.link, err)
+		return fmt.Errorf("announcing %v on %s: %w", a.prefix.Addr(), a.interfaceName, err)
 	}
 	return nil
 }
 
 func (a *address) remove(link netlink.Link, addr *netlink.Addr) error {
 	if err := netlink.AddrDel(link, addr); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-		return fmt.Errorf("removing %v from %s: %w", a.prefix, a.link, err)
+		return fmt.Errorf("removing %v from %s: %w", a.prefix, a.interfaceName, err)
 	}
 	return nil
 }

@@ -308,10 +308,10 @@ func TestInvalidOptions(t *testing.T) {
 func TestLifetime(t *testing.T) {
 	now := time.Now()
 	for left, want := range map[time.Duration]int{6100 * time.Millisecond: 6, time.Second: 1} {
-		got, err := lifetime(callbacks.Event{Until: now.Add(left)}, now)
+		got, err := addressLifetime(callbacks.Event{Until: now.Add(left)}, now)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
-	_, err := lifetime(callbacks.Event{Until: now.Add(900 * time.Millisecond)}, now)
+	_, err := addressLifetime(callbacks.Event{Until: now.Add(900 * time.Millisecond)}, now)
 	require.ErrorContains(t, err, "the lease expires in 900ms")
 }

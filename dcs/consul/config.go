@@ -103,7 +103,7 @@ func (c Config) normalize() (Config, error) {
 	}
 	c.Addresses = nil
 	for _, text := range given {
-		address, user, err := settings.URL(text, c.Scheme, cmp.Or(c.Port, defaultPort))
+		address, user, err := settings.NormalizeURL(text, c.Scheme, cmp.Or(c.Port, defaultPort))
 		if err == nil && user != nil {
 			err = fmt.Errorf("the address %s includes a user name, which Consul does not support; set token instead", address)
 		}
@@ -120,7 +120,7 @@ func (c Config) normalize() (Config, error) {
 
 // tlsConfig returns the configuration for a new TLS connection.
 func (c Config) tlsConfig() (*tls.Config, error) {
-	t, err := settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
+	t, err := settings.NewTLSConfig(settings.TLSFiles{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
 	if err == nil {
 		t.InsecureSkipVerify = c.SkipVerify && c.CACert == "" // requested with verify: false
 	}

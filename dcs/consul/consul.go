@@ -22,11 +22,11 @@ type Store struct {
 	prefix string // Config.Prefix without the leading '/', with a trailing '/'
 	pool   *pool
 
-	ctx   context.Context // canceled by Close
-	close context.CancelFunc
+	ctx    context.Context // canceled by Close
+	cancel context.CancelFunc
 
 	minTTL  atomic.Int64 // the server's session_ttl_min, in nanoseconds
-	watches hedged.Watches[*endpoint, *target]
+	watches hedged.Watches[*endpoint, *blockingQuery]
 }
 
 var _ dcs.Store = (*Store)(nil)
@@ -57,7 +57,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 	if _, err := s.Read(ctx); err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("consul: cannot use %s: %w", strings.Join(config.Addresses, ", "), hedged.OpenError(err))
+		return nil, fmt.Errorf("consul: cannot use %s: %w", strings.Join(config.Addresses, ", "), hedged.ClassifyOpenError(err))
 	}
 	return s, nil
 }
@@ -69,16 +69,16 @@ func newStore(config Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{config: config, prefix: config.Prefix[1:] + "/", pool: p}
-	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
-	s.watches = hedged.Watches[*endpoint, *target]{First: p.First, Deprioritize: p.Deprioritize, Logger: config.Logger,
-		Name: "consul", Closed: s.ctx}
+	s.ctx, s.cancel = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
+	s.watches = hedged.Watches[*endpoint, *blockingQuery]{Preferred: p.Preferred, Deprioritize: p.Deprioritize, Logger: config.Logger,
+		Name: "consul", StoreContext: s.ctx}
 	s.minTTL.Store(int64(config.SessionTTLMin))
 	return s, nil
 }
 
 // Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
-	s.close()
+	s.cancel()
 	s.pool.close()
 	return nil
 }
@@ -101,7 +101,7 @@ func (s *Store) Problems() []problem.Problem { return nil }
 // An empty result is verified with a second request. Consul does not tell a client without a token that ACLs filtered a
 // listing, but it does reject the read of a single key.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
-	pairs, err := run(ctx, s, hedged.ReadOnly, func(ctx context.Context, cl *api.Client) (api.KVPairs, error) {
+	pairs, err := hedgedCall(ctx, s, hedged.ReadOnly, func(ctx context.Context, cl *api.Client) (api.KVPairs, error) {
 		pairs, meta, err := cl.KV().List(s.prefix, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
 		if err != nil {
 			return nil, err
@@ -125,7 +125,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 			Session: kv.Session})
 	}
 	slices.SortFunc(snap.Items, func(a, b dcs.Item) int { return strings.Compare(a.Key, b.Key) })
-	s.compare(snap)
+	s.detectLaggingWatches(snap)
 	return snap, nil
 }
 
@@ -145,11 +145,11 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return dcs.Result{}, err
 	}
-	ops, err := s.operations(txn)
+	ops, err := s.toTxnOps(txn)
 	if err != nil {
 		return dcs.Result{}, err
 	}
-	resp, err := run(ctx, s, hedged.RetryPolicyOf(txn), func(ctx context.Context, cl *api.Client) (*api.TxnResponse, error) {
+	resp, err := hedgedCall(ctx, s, hedged.RetryPolicyOf(txn), func(ctx context.Context, cl *api.Client) (*api.TxnResponse, error) {
 		// Consul treats a transaction without writes as a read, which must be consistent: otherwise a newly elected
 		// leader responds from what it has applied so far. Check ops rather than txn.Then, because the delete of a key
 		// that must be absent is omitted.
@@ -163,11 +163,11 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err != nil {
 		return dcs.Result{}, err
 	}
-	return s.result(txn, resp)
+	return s.commitResult(txn, resp)
 }
 
-// result extracts the new versions. All puts of a transaction have the same one.
-func (s *Store) result(txn dcs.Txn, resp *api.TxnResponse) (dcs.Result, error) {
+// commitResult extracts the new versions. All puts of a transaction have the same one.
+func (s *Store) commitResult(txn dcs.Txn, resp *api.TxnResponse) (dcs.Result, error) {
 	result := dcs.Result{Versions: make(map[string]dcs.Version)}
 	versions := make(map[string]uint64)
 	for _, r := range resp.Results {
@@ -188,9 +188,9 @@ func (s *Store) result(txn dcs.Txn, resp *api.TxnResponse) (dcs.Result, error) {
 	return result, nil
 }
 
-// operations translates a transaction to Consul operations, conditions first. Consul applies them in order, all at one
+// toTxnOps translates a transaction to Consul operations, conditions first. Consul applies them in order, all at one
 // index.
-func (s *Store) operations(txn dcs.Txn) (api.TxnOps, error) {
+func (s *Store) toTxnOps(txn dcs.Txn) (api.TxnOps, error) {
 	var ops api.TxnOps
 	add := func(op api.KVTxnOp) { ops = append(ops, &api.TxnOp{KV: &op}) }
 	absent := make(map[string]bool)

@@ -25,18 +25,18 @@ var (
 	errRejected = errors.New("Consul rejected the request")
 )
 
-// retryable returns an error for a request that was not applied and may be repeated immediately, at any endpoint.
-func retryable(format string, args ...any) error {
+// retryableErrorf returns an error for a request that was not applied and may be repeated immediately, at any endpoint.
+func retryableErrorf(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{errRetryable}, args...)...)
 }
 
-// classify returns the verdict for an attempt, and an error that matches those of package dcs and explains
+// classifyError returns the verdict for an attempt, and an error that matches those of package dcs and explains
 // configuration problems. sent says whether a server may have received the request. status is the HTTP status, or 0 if
 // there was no response.
 //
 // Only Consul's own error messages count as a rejection, because a proxy may return anything (hazard C1). When in
 // doubt, the outcome is unknown.
-func classify(err error, sent bool, status int) (hedged.Verdict, error) {
+func classifyError(err error, sent bool, status int) (hedged.Verdict, error) {
 	switch {
 	case err == nil:
 		return hedged.Done, nil
@@ -47,7 +47,7 @@ func classify(err error, sent bool, status int) (hedged.Verdict, error) {
 		return hedged.Failed, err
 	case errors.Is(err, errNotConsul):
 		return hedged.Misconfigured, err
-	case refusesCertificate(err):
+	case isClientCertRejected(err):
 		return hedged.Misconfigured, fmt.Errorf("the server rejected the client certificate; check cert and key: %w", err)
 	case !sent:
 		why, setting := explainDialError(err)
@@ -102,10 +102,10 @@ func classifyStatus(err error, status int) (hedged.Verdict, error) {
 	return hedged.Unknown, err
 }
 
-// refusesCertificate reports whether the server rejected the client certificate or its absence. With TLS 1.3 the alert
+// isClientCertRejected reports whether the server rejected the client certificate or its absence. With TLS 1.3 the alert
 // arrives after the client has sent its request, but the server checks the certificate before processing it (RFC 8446
 // section 4.4.2.4).
-func refusesCertificate(err error) bool {
+func isClientCertRejected(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate")
 }
@@ -115,7 +115,7 @@ func explainDialError(err error) (why error, setting bool) {
 	var invalid *tls.CertificateVerificationError
 	var header tls.RecordHeaderError
 	switch {
-	case errors.Is(err, settings.ErrFiles):
+	case errors.Is(err, settings.ErrTLSFiles):
 		return err, true
 	case errors.As(err, &invalid):
 		return fmt.Errorf("the server's certificate is not trusted; check cacert and the host name in the address: %w", err), true
@@ -129,7 +129,7 @@ func explainDialError(err error) (why error, setting bool) {
 // Consul also lists operations that failed only because another did, so a failed condition takes precedence.
 func classifyTxnErrors(list api.TxnErrors, conds int) error {
 	if len(list) == 0 {
-		return retryable("the transaction was rolled back without an error message")
+		return retryableErrorf("the transaction was rolled back without an error message")
 	}
 	var conflict, session, delay, other error
 	for _, e := range list {
@@ -137,12 +137,12 @@ func classifyTxnErrors(list api.TxnErrors, conds int) error {
 			continue
 		}
 		switch serverErr := fmt.Errorf("%s", e.What); {
-		case e.OpIndex < conds && conditionFailed(e.What):
+		case e.OpIndex < conds && isConditionFailure(e.What):
 			conflict = fmt.Errorf("%w: %w", dcs.ErrConflict, serverErr)
 		case strings.HasPrefix(e.What, "invalid session"), strings.HasPrefix(e.What, "missing session"):
 			session = fmt.Errorf("%w: %w", dcs.ErrSessionLost, serverErr)
 		case strings.Contains(e.What, "due to lock delay"):
-			delay = retryable("%w", serverErr)
+			delay = retryableErrorf("%w", serverErr)
 		case strings.Contains(e.What, "Permission denied"):
 			other = fmt.Errorf("%w: the ACL token lacks permission to write under the prefix (check token): %w", errRejected,
 				serverErr)
@@ -155,12 +155,12 @@ func classifyTxnErrors(list api.TxnErrors, conds int) error {
 			return err
 		}
 	}
-	return retryable("the transaction was rolled back without an error message")
+	return retryableErrorf("the transaction was rolled back without an error message")
 }
 
-// conditionFailed recognizes Consul's messages for check-index and check-not-exists (agent/consul/state/txn.go,
+// isConditionFailure recognizes Consul's messages for check-index and check-not-exists (agent/consul/state/txn.go,
 // kvs.go).
-func conditionFailed(what string) bool {
+func isConditionFailure(what string) bool {
 	return strings.HasPrefix(what, "failed index check for key") ||
 		strings.HasPrefix(what, "failed to check index, key") ||
 		strings.HasPrefix(what, "key ") && strings.HasSuffix(what, "exists")
@@ -169,7 +169,7 @@ func conditionFailed(what string) bool {
 // parseMinTTL extracts the server's session_ttl_min from an error such as "Invalid Session TTL '10000000000', must be
 // between [15s=24h0m0s]".
 func parseMinTTL(err error) (time.Duration, bool) {
-	m := ttlBounds.FindStringSubmatch(fmt.Sprint(err)) // err may be nil
+	m := ttlBoundsPattern.FindStringSubmatch(fmt.Sprint(err)) // err may be nil
 	if m == nil {
 		return 0, false
 	}
@@ -177,4 +177,4 @@ func parseMinTTL(err error) (time.Duration, bool) {
 	return d, err == nil && d > 0 && d <= 24*time.Hour
 }
 
-var ttlBounds = regexp.MustCompile(`Invalid Session TTL '[^']*', must be between \[([0-9a-zµ.]{1,32})=`)
+var ttlBoundsPattern = regexp.MustCompile(`Invalid Session TTL '[^']*', must be between \[([0-9a-zµ.]{1,32})=`)

@@ -36,7 +36,7 @@ func TestClassify(t *testing.T) {
 			kind: dcs.ErrConflict},
 		{name: "session lost", err: dcs.ErrSessionLost, sent: true, status: 404, want: hedged.Refused,
 			kind: dcs.ErrSessionLost},
-		{name: "lock delay", err: retryable("lock delay"), sent: true, status: 409, want: hedged.Failed},
+		{name: "lock delay", err: retryableErrorf("lock delay"), sent: true, status: 409, want: hedged.Failed},
 		{name: "connection refused", err: &net.OpError{Op: "dial", Err: errors.New("connection refused")},
 			want: hedged.Failed},
 		{name: "deadline before sending", err: context.DeadlineExceeded, want: hedged.Failed},
@@ -90,7 +90,7 @@ func TestClassify(t *testing.T) {
 		{name: "no datacenter", err: statusError(500, "No path to datacenter"), sent: true, status: 500, want: hedged.Misconfigured,
 			words: "dc"},
 	} {
-		v, err := classify(c.err, c.sent, c.status)
+		v, err := classifyError(c.err, c.sent, c.status)
 		if v != c.want || (err == nil) != (c.err == nil) || c.kind != nil && !errors.Is(err, c.kind) {
 			t.Errorf("%s: verdict %d with the error %v, want %d of the kind %v", c.name, v, err, c.want, c.kind)
 		}
@@ -133,7 +133,7 @@ func TestClassifyTxnErrors(t *testing.T) {
 		if !errors.Is(err, c.want) {
 			t.Errorf("%+v: %v, want the kind %v", c.list, err, c.want)
 		}
-		if v, _ := classify(err, true, http.StatusConflict); v != hedged.Refused && v != hedged.Failed {
+		if v, _ := classifyError(err, true, http.StatusConflict); v != hedged.Refused && v != hedged.Failed {
 			t.Errorf("%+v: verdict %d; it was rolled back", c.list, v)
 		}
 	}
@@ -174,11 +174,11 @@ func FuzzJudgeTxn(f *testing.F) {
 	f.Add(-1, "", 99, "key \xff exists")
 	f.Fuzz(func(t *testing.T, i int, a string, j int, b string) {
 		err := classifyTxnErrors(api.TxnErrors{{OpIndex: i, What: a}, {OpIndex: j, What: b}}, 1)
-		v, _ := classify(err, true, http.StatusConflict)
+		v, _ := classifyError(err, true, http.StatusConflict)
 		switch {
 		case v != hedged.Refused && v != hedged.Failed:
 			t.Errorf("verdict %d of %v", v, err)
-		case errors.Is(err, dcs.ErrConflict) && !(i < 1 && conditionFailed(a)) && !(j < 1 && conditionFailed(b)):
+		case errors.Is(err, dcs.ErrConflict) && !(i < 1 && isConditionFailure(a)) && !(j < 1 && isConditionFailure(b)):
 			t.Errorf("a conflict without a condition: %v", err)
 		}
 	})

@@ -14,7 +14,7 @@ import (
 
 // pool holds a Store's endpoints, in order of preference, and their connections.
 type pool struct {
-	*hedged.Order[*endpoint]
+	*hedged.EndpointOrder[*endpoint]
 	transport atomic.Pointer[http.Transport]
 }
 
@@ -33,7 +33,7 @@ func newPool(c Config) (*pool, error) {
 	for _, url := range c.Addresses {
 		list = append(list, &endpoint{url: url})
 	}
-	p := &pool{Order: hedged.NewOrder(list)}
+	p := &pool{EndpointOrder: hedged.NewEndpointOrder(list)}
 	return p, p.applyCredentials(c)
 }
 
@@ -43,7 +43,7 @@ func (p *pool) applyCredentials(c Config) error {
 	if _, err := c.tlsConfig(); err != nil {
 		return err
 	}
-	transport := hedged.Transport(c.tlsConfig)
+	transport := hedged.NewTransport(c.tlsConfig)
 	transport.MaxIdleConnsPerHost, transport.DisableCompression = 64, true
 	client := &http.Client{
 		Transport: statusRecorder{transport},
@@ -81,8 +81,8 @@ type requestTrace struct {
 
 type requestTraceKey struct{}
 
-// watch returns a context whose requests are recorded in n.
-func (n *requestTrace) watch(ctx context.Context) context.Context {
+// attachTo returns a context whose requests are recorded in n.
+func (n *requestTrace) attachTo(ctx context.Context) context.Context {
 	n.sent.Store(false)
 	n.status.Store(0)
 	return httptrace.WithClientTrace(context.WithValue(ctx, requestTraceKey{}, n),

@@ -57,8 +57,8 @@ type Service struct {
 type Registrar struct {
 	store *Store
 
-	mu   sync.Mutex
-	last *Service // the registered entry; nil if unknown
+	mu         sync.Mutex
+	registered *Service // the registered entry; nil if unknown
 }
 
 // NewRegistrar returns a Registrar that uses the Store's connection. Closing the Store cancels its calls.
@@ -68,7 +68,7 @@ func NewRegistrar(s *Store) *Registrar { return &Registrar{store: s} }
 func (r *Registrar) Forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last = nil
+	r.registered = nil
 }
 
 // Update registers v if it differs from the last entry written. After an error, the next Update tries again. A role
@@ -77,7 +77,7 @@ func (r *Registrar) Update(ctx context.Context, v Service) error {
 	v.Tags = slices.Clone(v.Tags)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.last != nil && reflect.DeepEqual(*r.last, v) {
+	if r.registered != nil && reflect.DeepEqual(*r.registered, v) {
 		return nil
 	}
 	if v.Stopped {
@@ -87,13 +87,13 @@ func (r *Registrar) Update(ctx context.Context, v Service) error {
 	if err != nil {
 		return fmt.Errorf("consul: register_service: %w", err)
 	}
-	r.last = nil
+	r.registered = nil
 	if err := r.call(ctx, func(agent *api.Agent, ctx context.Context) error {
 		return agent.ServiceRegisterOpts(entry, api.ServiceRegisterOpts{}.WithContext(ctx))
 	}); err != nil {
 		return fmt.Errorf("consul: register_service: %w", err)
 	}
-	r.last = &v
+	r.registered = &v
 	return nil
 }
 
@@ -105,7 +105,7 @@ func (r *Registrar) Remove(ctx context.Context, scope, member string) error {
 }
 
 func (r *Registrar) remove(ctx context.Context, v Service) error {
-	r.last = nil
+	r.registered = nil
 	id := v.Scope + "/" + v.Member
 	err := r.call(ctx, func(agent *api.Agent, ctx context.Context) error {
 		err := agent.ServiceDeregisterOpts(id, new(api.QueryOptions).WithContext(ctx))
@@ -118,13 +118,13 @@ func (r *Registrar) remove(ctx context.Context, v Service) error {
 	if err != nil {
 		return fmt.Errorf("consul: deregister the service: %w", err)
 	}
-	r.last = &v
+	r.registered = &v
 	return nil
 }
 
 // call sends an idempotent request to the agent.
 func (r *Registrar) call(ctx context.Context, do func(*api.Agent, context.Context) error) error {
-	_, err := run(ctx, r.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
+	_, err := hedgedCall(ctx, r.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
 		return struct{}{}, do(cl.Agent(), ctx)
 	})
 	return err

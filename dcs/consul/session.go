@@ -33,8 +33,8 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 		granted := max((ttl + time.Second - 1).Truncate(time.Second), minTTL)
 		// The server expires a session after twice its TTL.
 		sentTTL := max((granted+1)/2, minTTL).Round(time.Millisecond)
-		id, err := run(ctx, s, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (string, error) {
-			return s.create(ctx, cl, sentTTL)
+		id, err := hedgedCall(ctx, s, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (string, error) {
+			return s.createSession(ctx, cl, sentTTL)
 		})
 		if bound, ok := parseMinTTL(err); ok && bound > minTTL {
 			s.config.Logger.WarnContext(ctx, "consul: raised the session TTL to the servers' session_ttl_min", "requested",
@@ -49,8 +49,8 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	}
 }
 
-// create creates a session that expires after twice ttl.
-func (s *Store) create(ctx context.Context, cl *api.Client, ttl time.Duration) (string, error) {
+// createSession creates a session that expires after twice ttl.
+func (s *Store) createSession(ctx context.Context, cl *api.Client, ttl time.Duration) (string, error) {
 	entry := &api.SessionEntry{
 		Name: s.config.SessionName, Behavior: api.SessionBehaviorDelete, TTL: ttl.String(),
 		LockDelay: time.Millisecond, // zero would select the default of 15 s
@@ -62,10 +62,10 @@ func (s *Store) create(ctx context.Context, cl *api.Client, ttl time.Duration) (
 	}
 	id, _, err := createSession(entry, new(api.WriteOptions).WithContext(ctx))
 	if err != nil && len(entry.Checks) == 0 && strings.Contains(err.Error(), "Missing node registration") {
-		if entry.Node = serverNode(ctx, cl); entry.Node != "" {
+		if entry.Node = findServerNode(ctx, cl); entry.Node != "" {
 			id, _, err = createSession(entry, new(api.WriteOptions).WithContext(ctx))
 		} else {
-			err = retryable("the Consul agent is not in the catalog, and no other node is visible (the ACL token needs "+
+			err = retryableErrorf("the Consul agent is not in the catalog, and no other node is visible (the ACL token needs "+
 				"read access to service \"consul\" and node_prefix \"\"): %w", err)
 		}
 	}
@@ -78,10 +78,10 @@ func (s *Store) create(ctx context.Context, cl *api.Client, ttl time.Duration) (
 	return id, err
 }
 
-// serverNode returns the node name of a Consul server, or "" if none can be found. A session belongs to a catalog node,
+// findServerNode returns the node name of a Consul server, or "" if none can be found. A session belongs to a catalog node,
 // by default the agent's. A restarted agent takes seconds to rejoin the catalog, which is too long for a leader (hazard
 // A8). A session without checks can use any node.
-func serverNode(ctx context.Context, cl *api.Client) string {
+func findServerNode(ctx context.Context, cl *api.Client) string {
 	servers, _, err := cl.Catalog().Service("consul", "", new(api.QueryOptions).WithContext(ctx))
 	if err != nil || len(servers) == 0 {
 		return ""
@@ -104,7 +104,7 @@ func (n *session) Renew(ctx context.Context) error {
 	if n.ended.Load() {
 		return dcs.ErrSessionLost
 	}
-	_, err := run(ctx, n.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
+	_, err := hedgedCall(ctx, n.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
 		entry, _, err := cl.Session().Renew(n.id, new(api.WriteOptions).WithContext(ctx))
 		if err != nil || entry != nil {
 			return struct{}{}, err
@@ -112,9 +112,9 @@ func (n *session) Renew(ctx context.Context) error {
 		entry, meta, err := cl.Session().Info(n.id, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
 		switch {
 		case err != nil:
-			return struct{}{}, retryable("%w", err)
+			return struct{}{}, retryableErrorf("%w", err)
 		case entry != nil:
-			return struct{}{}, retryable("%w", errServerBehind)
+			return struct{}{}, retryableErrorf("%w", errServerBehind)
 		}
 		if err := checkResponseMeta(meta); err != nil {
 			return struct{}{}, err
@@ -135,7 +135,7 @@ func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {
 		return nil
 	}
-	_, err := run(ctx, n.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
+	_, err := hedgedCall(ctx, n.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
 		// Destroying an expired session is not an error.
 		_, err := cl.Session().Destroy(n.id, new(api.WriteOptions).WithContext(ctx))
 		return struct{}{}, err

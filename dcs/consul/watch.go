@@ -17,21 +17,21 @@ const (
 	pollWait    = 20 * time.Second // how long the server may block a query; a dead server is noticed after that
 	pollTimeout = 24 * time.Second // the server adds up to a sixteenth of pollWait
 	// pollBackoff follows a response without a change: the index of an absent key advances with other keys.
-	pollBackoff = 100 * time.Millisecond
-	maxTargets  = 16 // keys per watch; above that, the whole prefix is watched
+	pollBackoff        = 100 * time.Millisecond
+	maxQueriesPerWatch = 16 // keys per watch; above that, the whole prefix is watched
 )
 
-// target is a repeated blocking query for one key or the whole prefix. The first query returns immediately and triggers
+// blockingQuery is a repeated blocking query for one key or the whole prefix. The first query returns immediately and triggers
 // one notification for all earlier changes, so no index has to be kept across errors.
-type target struct {
+type blockingQuery struct {
 	store *Store
 	key   string // relative; empty for the whole prefix
 	ch    chan struct{}
 
-	index uint64 // index of the last response; 0 before the first
+	lastIndex uint64 // index of the last response; 0 before the first
 
-	seen     atomic.Uint64 // highest ModifyIndex covered by a response; 0 before the first
-	keyCount atomic.Int64  // number of keys in the last response
+	seenModifyIndex atomic.Uint64 // highest ModifyIndex covered by a response; 0 before the first
+	keyCount        atomic.Int64  // number of keys in the last response
 }
 
 // Watch implements dcs.Store. It does not wait for the server; a notification is sent once the watch is established.
@@ -42,7 +42,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	if s.ctx.Err() != nil {
 		return nil, dcs.ErrClosed
 	}
-	if len(keys) > maxTargets {
+	if len(keys) > maxQueriesPerWatch {
 		keys = nil
 	}
 	for _, k := range keys {
@@ -57,8 +57,8 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	ch := make(chan struct{}, 1)
 	var all sync.WaitGroup
 	for _, k := range keys {
-		t := &target{store: s, key: k, ch: ch}
-		all.Go(func() { s.watches.Keep(ctx, t, t.poll) })
+		t := &blockingQuery{store: s, key: k, ch: ch}
+		all.Go(func() { s.watches.Maintain(ctx, t, t.poll) })
 	}
 	go func() {
 		all.Wait()
@@ -69,11 +69,11 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 }
 
 // poll queries one endpoint until an error occurs. established reports whether it got any response.
-func (t *target) poll(ctx context.Context, e *endpoint) (established bool, err error) {
-	t.index = 0
-	defer t.seen.Store(0)
+func (t *blockingQuery) poll(ctx context.Context, e *endpoint) (established bool, err error) {
+	t.lastIndex = 0
+	defer t.seenModifyIndex.Store(0)
 	for {
-		changed, err := t.ask(ctx, e)
+		changed, err := t.waitForChange(ctx, e)
 		if err != nil {
 			return established, err
 		}
@@ -89,12 +89,12 @@ func (t *target) poll(ctx context.Context, e *endpoint) (established bool, err e
 	}
 }
 
-// ask sends one blocking query and reports whether the response shows a change.
-func (t *target) ask(ctx context.Context, e *endpoint) (changed bool, err error) {
+// waitForChange sends one blocking query and reports whether the response shows a change.
+func (t *blockingQuery) waitForChange(ctx context.Context, e *endpoint) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	q := (&api.QueryOptions{WaitIndex: t.index, WaitTime: pollWait}).WithContext(ctx)
-	keyCount, modified, meta, err := t.query(e.client.Load(), q)
+	q := (&api.QueryOptions{WaitIndex: t.lastIndex, WaitTime: pollWait}).WithContext(ctx)
+	keyCount, modified, meta, err := t.fetch(e.client.Load(), q)
 	if err != nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -104,16 +104,16 @@ func (t *target) ask(ctx context.Context, e *endpoint) (changed bool, err error)
 	if meta.LastIndex == 0 {
 		return false, errNotConsul
 	}
-	before, oldCount, first := t.seen.Load(), t.keyCount.Load(), t.index == 0
-	if meta.LastIndex < t.index { // the state was restored; Consul requires a reset of the index
-		t.index = 0
+	before, oldCount, first := t.seenModifyIndex.Load(), t.keyCount.Load(), t.lastIndex == 0
+	if meta.LastIndex < t.lastIndex { // the state was restored; Consul requires a reset of the index
+		t.lastIndex = 0
 	} else {
-		t.index = meta.LastIndex
+		t.lastIndex = meta.LastIndex
 	}
 	t.keyCount.Store(keyCount)
-	t.seen.Store(max(meta.LastIndex, modified))
+	t.seenModifyIndex.Store(max(meta.LastIndex, modified))
 	switch {
-	case first, t.index == 0, keyCount != oldCount:
+	case first, t.lastIndex == 0, keyCount != oldCount:
 		return true, nil
 	case keyCount == 0:
 		return false, nil
@@ -122,8 +122,8 @@ func (t *target) ask(ctx context.Context, e *endpoint) (changed bool, err error)
 	}
 }
 
-// query reads one key, or lists the keys under the prefix.
-func (t *target) query(cl *api.Client, q *api.QueryOptions) (keyCount int64, modified uint64, meta *api.QueryMeta,
+// fetch reads one key, or lists the keys under the prefix.
+func (t *blockingQuery) fetch(cl *api.Client, q *api.QueryOptions) (keyCount int64, modified uint64, meta *api.QueryMeta,
 	err error) {
 	if t.key == "" {
 		names, meta, err := cl.KV().Keys(t.store.prefix, "", q)
@@ -141,18 +141,18 @@ func (t *target) query(cl *api.Client, q *api.QueryOptions) (keyCount int64, mod
 	return 0, 0, meta, err
 }
 
-// compare detects watches that lag behind a Read: a query may hang at a frozen or partitioned server while other calls
+// detectLaggingWatches detects watches that lag behind a Read: a query may hang at a frozen or partitioned server while other calls
 // use another one (hazard C4). It sends no request.
-func (s *Store) compare(read dcs.Snapshot) {
-	s.watches.Compare(func(t *target) (seen int64, behind bool) {
-		newest, keyCount := t.newest(read)
-		covered := t.seen.Load()
+func (s *Store) detectLaggingWatches(read dcs.Snapshot) {
+	s.watches.RestartLagging(func(t *blockingQuery) (seen int64, behind bool) {
+		newest, keyCount := t.newestVersion(read)
+		covered := t.seenModifyIndex.Load()
 		return int64(covered), covered != 0 && (newest > covered || keyCount != t.keyCount.Load())
 	})
 }
 
-// newest returns the highest version among the target's keys, and their number.
-func (t *target) newest(read dcs.Snapshot) (newest uint64, keyCount int64) {
+// newestVersion returns the highest version among the target's keys, and their number.
+func (t *blockingQuery) newestVersion(read dcs.Snapshot) (newest uint64, keyCount int64) {
 	for _, it := range read.Items {
 		if t.key == "" || t.key == it.Key {
 			newest = max(newest, uint64(it.Version))

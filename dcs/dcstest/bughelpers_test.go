@@ -26,7 +26,7 @@ func checkThenAct(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, er
 			return dcs.Result{}, dcs.ErrConflict
 		}
 	}
-	wait(time.Millisecond)
+	sleep(time.Millisecond)
 	return s.Commit(ctx, dcs.Txn{Then: txn.Then})
 }
 
@@ -42,7 +42,7 @@ func oneByOne(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error)
 			return dcs.Result{}, err
 		}
 		maps.Copy(all.Versions, r.Versions)
-		wait(100 * time.Microsecond)
+		sleep(100 * time.Microsecond)
 	}
 	return all, nil
 }

@@ -9,7 +9,7 @@ import (
 
 func closeTwice(e *env) {
 	s := e.open()
-	ses := e.longSession(s)
+	ses := e.openLongSession(s)
 	e.put(s, "k", "v")
 	for _, which := range []string{"first", "second"} {
 		if err := s.Close(); err != nil {
@@ -18,10 +18,10 @@ func closeTwice(e *env) {
 	}
 	ctx, cancel := e.callContext()
 	defer cancel()
-	for _, c := range calls(s, ses) {
+	for _, c := range allCalls(s, ses) {
 		switch err := c.do(ctx); c.name {
 		case "Read", "Commit", "Watch", "OpenSession":
-			e.wantKind(c.name+" after Close", err, dcs.ErrClosed)
+			e.wantErrorIs(c.name+" after Close", err, dcs.ErrClosed)
 		default: // a session may have its own connection, but must not report a rejection
 			if isRejection(err) {
 				e.Errorf("%s after Store.Close reports a rejection: %v", c.name, err)
@@ -36,21 +36,21 @@ func closeTwice(e *env) {
 func closeLeavesOtherStores(e *env) {
 	s, other := e.open(), e.open()
 	ch := e.watch(e.watchContext(), other, "k")
-	ses := e.longSession(other)
+	ses := e.openLongSession(other)
 	if err := s.Close(); err != nil {
 		e.Fatalf("Close: %v", err)
 	}
-	e.bind(other, "k", "v", ses)
+	e.putWithSession(other, "k", "v", ses)
 	e.wantNotification(ch, e.h.CallTimeout, "a put, after another client was closed")
 	e.mustRenew(ses, "after another client was closed")
 }
 
-// use exercises every method of a new client and closes it. One watch is canceled before Close and one after.
-func (e *env) use() {
+// exerciseClient exercises every method of a new client and closes it. One watch is canceled before Close and one after.
+func (e *env) exerciseClient() {
 	e.Helper()
 	s := e.h.Open(e.TB, e.prefix)
-	early, endEarly := context.WithCancel(e.base())
-	late, endLate := context.WithCancel(e.base())
+	early, endEarly := context.WithCancel(e.baseContext())
+	late, endLate := context.WithCancel(e.baseContext())
 	defer endEarly()
 	defer endLate()
 	first, second := e.watch(early, s), e.watch(late, s, "k")
@@ -60,7 +60,7 @@ func (e *env) use() {
 	if err != nil {
 		e.Fatalf("OpenSession: %v", err)
 	}
-	e.bind(s, "k", "v", ses)
+	e.putWithSession(s, "k", "v", ses)
 	e.mustRenew(ses, "at once")
 	e.read(s)
 	e.mustCloseSession(ses, "at once")
@@ -73,19 +73,19 @@ func (e *env) use() {
 	e.wantClosed(second)
 }
 
-func closeLeavesNothing(e *env) {
-	e.use() // start any one-time background goroutines
-	before := e.goroutines()
+func closeLeaksNothing(e *env) {
+	e.exerciseClient() // start any one-time background goroutines
+	before := e.storeGoroutines()
 	for range 3 {
-		e.use()
+		e.exerciseClient()
 	}
 	e.wantNoNewGoroutines(before)
 }
 
 // closeAfterOutage checks for leaks after abandoned calls and a Close while the server does not respond.
 func closeAfterOutage(e *env) {
-	e.use()
-	before := e.goroutines()
+	e.exerciseClient()
+	before := e.storeGoroutines()
 	s := e.h.Open(e.TB, e.prefix)
 	e.put(s, "k", "v")
 	ctx, cancel := e.callContext()
@@ -94,8 +94,8 @@ func closeAfterOutage(e *env) {
 		e.Fatalf("OpenSession: %v", err)
 	}
 	cancel()
-	unblock := e.disturb(e.h.Block)
-	e.wantReturnWithin(200*time.Millisecond, s, ses)
+	unblock := e.injectFault(e.h.Block)
+	e.wantCallsReturnWithin(200*time.Millisecond, s, ses)
 	closed := make(chan error, 1)
 	go func() { closed <- s.Close() }()
 	select {
@@ -114,6 +114,6 @@ func closeAfterOutage(e *env) {
 func closeConnections(e *env) {
 	none := func() bool { return e.h.Connections() == 0 }
 	e.eventually(e.h.CallTimeout, "the connections of earlier cases are closed", none)
-	e.use()
+	e.exerciseClient()
 	e.eventually(e.h.CallTimeout, "the connections of a closed client are closed", none)
 }

@@ -49,10 +49,10 @@ func commitAllOrNothing(e *env) {
 	s := e.open()
 	e.put(s, "old", "v")
 	at := e.put(s, "kept", "v")
-	ended := e.longSession(s)
+	ended := e.openLongSession(s)
 	e.mustCloseSession(ended, "at once")
 	ops := []dcs.Op{dcs.Put("new", nil), dcs.Put("kept", []byte("w")), dcs.Delete("old")}
-	conds := cond("kept", at)
+	conds := atVersion("kept", at)
 	e.wantCommitError(s, dcs.Txn{If: append(conds, dcs.Cond{Key: "old"}), Then: ops}, dcs.ErrConflict,
 		"with a condition that fails")
 	unbound := append(slices.Clone(ops), dcs.PutSession("bound", nil, ended.ID()))
@@ -71,7 +71,7 @@ func commitAllOrNothing(e *env) {
 func commitResult(e *env) {
 	s := e.open()
 	e.put(s, "deleted", "v")
-	ses := e.longSession(s)
+	ses := e.openLongSession(s)
 	r := e.commit(s, dcs.Txn{Then: []dcs.Op{
 		dcs.Put("a", []byte("v")), dcs.Delete("deleted"), dcs.PutSession("b", []byte("v"), ses.ID()),
 		dcs.Delete("absent"),
@@ -117,26 +117,26 @@ func commitVersions(e *env) {
 		e.remove(s, "k")
 		record(fmt.Sprintf("after a delete, round %d", i), e.put(other, "k", "same"))
 		e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Delete("k"), dcs.Put("else", nil)}})
-		ses := e.longSession(s)
-		record(fmt.Sprintf("bound to a session, round %d", i), e.bind(s, "k", "same", ses))
+		ses := e.openLongSession(s)
+		record(fmt.Sprintf("bound to a session, round %d", i), e.putWithSession(s, "k", "same", ses))
 		e.mustCloseSession(ses, "at once")
 		record(fmt.Sprintf("after the key was deleted with its session, round %d", i), e.put(s, "k", "same"))
 		e.remove(other, "k")
 	}
 	e.put(s, "k", "same")
 	for v, how := range seen {
-		e.wantCommitError(s, dcs.Txn{If: cond("k", v), Then: []dcs.Op{dcs.Delete("k")}}, dcs.ErrConflict,
+		e.wantCommitError(s, dcs.Txn{If: atVersion("k", v), Then: []dcs.Op{dcs.Delete("k")}}, dcs.ErrConflict,
 			"a condition on the version of a put "+how)
 	}
 }
 
-// commitEndedContext checks that a call with a canceled context fails and sends nothing.
-func commitEndedContext(e *env) {
+// commitCanceledContext checks that a call with a canceled context fails and sends nothing.
+func commitCanceledContext(e *env) {
 	s := e.open()
-	ses := e.longSession(s)
-	ctx, cancel := context.WithCancel(e.base())
+	ses := e.openLongSession(s)
+	ctx, cancel := context.WithCancel(e.baseContext())
 	cancel()
-	for _, c := range calls(s, ses) {
+	for _, c := range allCalls(s, ses) {
 		if err := c.do(ctx); err == nil && c.name != "Watch" {
 			e.Errorf("%s with a canceled context returned no error", c.name)
 		} else if isRejection(err) {
@@ -151,15 +151,15 @@ func commitEndedContext(e *env) {
 // neither other calls nor the session, even on a shared connection.
 func commitDuringCancellations(e *env) {
 	s := e.open()
-	ses := e.longSession(s)
+	ses := e.openLongSession(s)
 	done := make(chan struct{})
 	e.concurrently(2, func(i int) error {
 		if i == 0 {
-			return e.busy(s, "busy", done)
+			return e.generateLoad(s, "busy", done)
 		}
 		defer close(done)
 		for i := range 200 {
-			ctx, cancel := context.WithCancel(e.base())
+			ctx, cancel := context.WithCancel(e.baseContext())
 			time.AfterFunc(time.Duration(i%20)*100*time.Microsecond, cancel)
 			if i%2 == 0 {
 				_, _ = s.Read(ctx)

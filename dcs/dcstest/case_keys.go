@@ -31,7 +31,7 @@ func keysOddNames(e *env) {
 			e.Errorf("the key %q reads as %q (exists: %v)", name, it.Value, ok)
 			continue
 		}
-		_, err := e.tryCommit(other, dcs.Txn{If: cond(name, it.Version), Then: []dcs.Op{dcs.Delete(name)}})
+		_, err := e.tryCommit(other, dcs.Txn{If: atVersion(name, it.Version), Then: []dcs.Op{dcs.Delete(name)}})
 		if err != nil {
 			e.Errorf("deleting the key %q at the version read: %v", name, err)
 		}
@@ -63,8 +63,8 @@ func keysOddValues(e *env) {
 				bytes.Equal(it.Value, v))
 		}
 	}
-	ses := e.longSession(s)
-	e.bind(s, "k", "", ses)
+	ses := e.openLongSession(s)
+	e.putWithSession(s, "k", "", ses)
 	if it, ok := e.read(other).Item("k"); !ok || len(it.Value) != 0 || it.Session != ses.ID() {
 		e.Errorf("an empty value bound to a session reads as %+v (exists: %v)", it, ok)
 	}
@@ -120,8 +120,8 @@ func keysPrefixes(e *env) {
 			e.Errorf("the prefix %q has %d keys, want 1: %+v", name, len(items), items)
 		}
 	}
-	ses := e.longSession(stores[0])
-	e.bind(stores[0], "bound", "v", ses)
+	ses := e.openLongSession(stores[0])
+	e.putWithSession(stores[0], "bound", "v", ses)
 	e.remove(stores[0], "k")
 	e.mustCloseSession(ses, "while other prefixes have keys")
 	for i := range names {
@@ -141,7 +141,7 @@ func keysParallel(e *env) {
 	e.concurrently(len(names), func(i int) error {
 		var at dcs.Version
 		for n := range 25 {
-			r, err := e.tryCommit(stores[i], dcs.Txn{If: cond("k", at),
+			r, err := e.tryCommit(stores[i], dcs.Txn{If: atVersion("k", at),
 				Then: []dcs.Op{dcs.Put("k", fmt.Append(nil, n))}})
 			if err != nil {
 				return fmt.Errorf("write %d under %q, which has no other writer: %w", n+1, names[i], err)

@@ -9,12 +9,12 @@ func leaderCalls(e *env) {
 	e.writeLatency(s) // measure while all servers are up
 	old := e.put(s, "k", "1")
 	at := e.put(s, "k", "2")
-	restore := e.disturb(e.h.LoseLeader)
+	restore := e.injectFault(e.h.LoseLeader)
 	e.waitForRecoveryWithin(s, e.h.RecoveryTimeout, "works again without the servers' leader")
 	if it, _ := e.read(s).Item("k"); string(it.Value) != "2" || it.Version != at {
 		e.Errorf("the key was written as 2 at version %d, but after the leader change it is %+v", at, it)
 	}
-	e.wantCommitError(s, dcs.Txn{If: cond("k", old)}, dcs.ErrConflict, "a condition on a version of the former leader")
+	e.wantCommitError(s, dcs.Txn{If: atVersion("k", old)}, dcs.ErrConflict, "a condition on a version of the former leader")
 	if now := e.put(s, "k", "2"); now == at || now == old {
 		e.Errorf("version %d was reused by the new leader", now)
 	}
@@ -26,15 +26,15 @@ func leaderCalls(e *env) {
 // leaderSessions checks that a change of the DCS leader may extend a session but never shortens it.
 func leaderSessions(e *env) {
 	s := e.open()
-	long, short := e.longSession(s), e.session(s, e.ttl(s))
-	e.bind(s, "lasting", "v", long)
-	e.bind(s, "short", "v", short)
-	sent := e.now()
+	long, short := e.openLongSession(s), e.openSession(s, e.shortTTL(s))
+	e.putWithSession(s, "lasting", "v", long)
+	e.putWithSession(s, "short", "v", short)
+	sent := e.elapsed()
 	e.mustRenew(short, "before the leader is lost")
-	restore := e.disturb(e.h.LoseLeader)
+	restore := e.injectFault(e.h.LoseLeader)
 	for {
 		snap, err := e.tryRead(s)
-		done := e.now()
+		done := e.elapsed()
 		if done >= sent+short.TTL() {
 			break
 		}
@@ -42,7 +42,7 @@ func leaderSessions(e *env) {
 			e.Errorf("a leader change expired a session %v after Renew; its TTL is %v", done-sent, short.TTL())
 			break
 		}
-		e.pass(short.TTL() / 20)
+		e.advanceClock(short.TTL() / 20)
 	}
 	e.eventually(e.h.RecoveryTimeout, "Renew succeeds under the new leader", func() bool {
 		return e.renew(long) == nil
@@ -56,5 +56,5 @@ func leaderSessions(e *env) {
 
 func leaderWatch(e *env) {
 	var restore func()
-	e.wantNotificationAfterEach(func() { restore = e.disturb(e.h.LoseLeader) }, func() { restore() })
+	e.wantNotificationAfterEach(func() { restore = e.injectFault(e.h.LoseLeader) }, func() { restore() })
 }

@@ -11,27 +11,27 @@ import (
 func networkSlow(e *env) {
 	s, ses := e.openConnected()
 	ch := e.watch(e.watchContext(), s, "k")
-	e.drain(ch)
-	undo := e.disturb(e.in(Slow))
+	e.drainNotifications(ch)
+	undo := e.injectFault(e.networkFaultHook(Slow))
 	at := e.put(s, "k", "v")
 	e.wantNotification(ch, e.h.CallTimeout, "a put, with slow responses")
 	e.wantValue(s, "k", "v")
-	e.wantCommitError(s, dcs.Txn{If: cond("k", at+1<<40), Then: []dcs.Op{dcs.Put("k", []byte("w"))}}, dcs.ErrConflict,
+	e.wantCommitError(s, dcs.Txn{If: atVersion("k", at+1<<40), Then: []dcs.Op{dcs.Put("k", []byte("w"))}}, dcs.ErrConflict,
 		"a condition that fails, with slow responses")
 	e.mustRenew(ses, "with slow responses")
-	e.bind(s, "bound", "v", e.longSession(s))
+	e.putWithSession(s, "bound", "v", e.openLongSession(s))
 	e.mustCloseSession(ses, "with slow responses")
 	undo()
 	e.wantValue(s, "k", "v")
 }
 
 // networkTooSlow lets the deadline expire while the response is in flight.
-func networkTooSlow(e *env) { e.wantAccurateErrors(e.in(Slow), slowDelay/2) }
+func networkTooSlow(e *env) { e.wantAccurateErrors(e.networkFaultHook(Slow), slowDelay/2) }
 
 // networkLowBandwidth limits the bandwidth so that 100 kB take half a second.
 func networkLowBandwidth(e *env) {
 	s, _ := e.openConnected()
-	undo := e.disturb(e.in(LowBandwidth))
+	undo := e.injectFault(e.networkFaultHook(LowBandwidth))
 	value := bytes.Repeat([]byte("v"), 100_000)
 	e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", value)}})
 	it, ok := e.read(s).Item("k")
@@ -42,7 +42,9 @@ func networkLowBandwidth(e *env) {
 }
 
 // networkRequestLoss drops requests only. Messages from the server still arrive, so the connection looks healthy.
-func networkRequestLoss(e *env) { e.wantAccurateErrors(e.in(RequestLoss), 300*time.Millisecond) }
+func networkRequestLoss(e *env) {
+	e.wantAccurateErrors(e.networkFaultHook(RequestLoss), 300*time.Millisecond)
+}
 
 // networkStalled drops all traffic on open connections without closing them. New connections work.
 func networkStalled(e *env) {
@@ -56,19 +58,19 @@ func networkHalfClosed(e *env) {
 // wantReconnect asserts that calls and watches recover during a fault that affects only existing connections.
 func (e *env) wantReconnect(fault NetworkFault, limit time.Duration, what string) {
 	e.Helper()
-	direct := e.direct()
+	direct := e.openDirect()
 	s, _ := e.openConnected()
-	ses := e.session(s, max(2*limit, s.Limits().MinTTL))
-	e.bind(s, "bound", "v", ses)
+	ses := e.openSession(s, max(2*limit, s.Limits().MinTTL))
+	e.putWithSession(s, "bound", "v", ses)
 	ch := e.verifiedWatch(s, direct)
-	undo := e.disturb(e.in(fault))
+	undo := e.injectFault(e.networkFaultHook(fault))
 	start := time.Now()
 	e.put(direct, "k", "after")
 	e.waitForRecoveryWithin(s, limit, what)
 	e.eventually(limit, "Renew succeeds again", func() bool { return e.renew(ses) == nil })
 	e.wantValue(direct, "bound", "v")
 	e.wantWatchedValue(s, ch, "after", max(limit-time.Since(start), e.h.CallTimeout))
-	e.report.measured(what+", watches included", time.Since(start))
+	e.report.recordDuration(what+", watches included", time.Since(start))
 	undo()
 	e.waitForRecovery(s)
 }

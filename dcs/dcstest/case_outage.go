@@ -10,18 +10,18 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// overrun is how long a call may take to return after its context is done, on a busy machine.
-const overrun = time.Second
+// maxReturnDelay is how long a call may take to return after its context is done, on a busy machine.
+const maxReturnDelay = time.Second
 
 // call is a method with all arguments bound except the context.
 type call struct {
 	name    string
-	changes bool // it changes something on the server
+	mutates bool // it changes something on the server
 	do      func(ctx context.Context) error
 }
 
-// calls returns every method of Store and Session that takes a context. Commit puts the key k.
-func calls(s dcs.Store, ses dcs.Session) []call {
+// allCalls returns every method of Store and Session that takes a context. Commit puts the key k.
+func allCalls(s dcs.Store, ses dcs.Session) []call {
 	const key = "k"
 	return []call{
 		{"Read", false, func(ctx context.Context) error { _, err := s.Read(ctx); return err }},
@@ -44,9 +44,9 @@ func isRejection(err error) bool {
 	return errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrSessionLost)
 }
 
-// wantReturn calls all methods concurrently against an unresponsive server. It asserts that each returns within overrun
+// wantCallsReturnBy calls all methods concurrently against an unresponsive server. It asserts that each returns within overrun
 // of end, with an error that is not a rejection.
-func (e *env) wantReturn(ctx context.Context, end time.Time, list []call) {
+func (e *env) wantCallsReturnBy(ctx context.Context, end time.Time, list []call) {
 	e.Helper()
 	type result struct {
 		err  error
@@ -63,28 +63,28 @@ func (e *env) wantReturn(ctx context.Context, end time.Time, list []call) {
 	for i, c := range list {
 		select {
 		case r := <-results[i]:
-			e.report.measured("returns after its deadline", r.late)
+			e.report.recordDuration("returns after its deadline", r.late)
 			switch {
-			case r.late > overrun:
+			case r.late > maxReturnDelay:
 				e.Errorf("%s returned %v after its context was done", c.name, r.late)
 			case r.err == nil && c.name != "Watch": // a watch may be established later
 				e.Errorf("%s returned no error although the server never responded", c.name)
 			case isRejection(r.err):
 				e.Errorf("%s reports a rejection although the server never responded: %v", c.name, r.err)
 			}
-		case <-time.After(time.Until(end) + overrun + e.h.CallTimeout):
+		case <-time.After(time.Until(end) + maxReturnDelay + e.h.CallTimeout):
 			e.Errorf("%s did not return", c.name)
 		}
 	}
 }
 
-// wantReturnWithin calls wantReturn with a timeout of limit.
-func (e *env) wantReturnWithin(limit time.Duration, s dcs.Store, ses dcs.Session) {
+// wantCallsReturnWithin calls wantReturn with a timeout of limit.
+func (e *env) wantCallsReturnWithin(limit time.Duration, s dcs.Store, ses dcs.Session) {
 	e.Helper()
 	end := time.Now().Add(limit)
-	ctx, cancel := context.WithDeadline(e.base(), end)
+	ctx, cancel := context.WithDeadline(e.baseContext(), end)
 	defer cancel()
-	e.wantReturn(ctx, end, calls(s, ses))
+	e.wantCallsReturnBy(ctx, end, allCalls(s, ses))
 }
 
 // openConnected returns a client whose connection has been used, and a session.
@@ -93,7 +93,7 @@ func (e *env) openConnected() (dcs.Store, dcs.Session) {
 	s := e.open()
 	e.put(s, "warm", "v")
 	e.read(s)
-	return s, e.longSession(s)
+	return s, e.openLongSession(s)
 }
 
 // waitForRecovery waits until a client works again.
@@ -108,7 +108,7 @@ func (e *env) waitForRecoveryWithin(s dcs.Store, limit time.Duration, what strin
 	e.Helper()
 	start, try := time.Now(), min(max(time.Second, 4*e.latency), e.h.CallTimeout)
 	e.eventually(limit, "Read and Commit succeed again", func() bool {
-		ctx, cancel := context.WithTimeout(e.base(), try)
+		ctx, cancel := context.WithTimeout(e.baseContext(), try)
 		defer cancel()
 		_, err := s.Read(ctx)
 		if err == nil {
@@ -116,14 +116,14 @@ func (e *env) waitForRecoveryWithin(s dcs.Store, limit time.Duration, what strin
 		}
 		return err == nil
 	})
-	e.report.measured(what, time.Since(start))
+	e.report.recordDuration(what, time.Since(start))
 }
 
 func outageDeadline(e *env) {
 	s, ses := e.openConnected()
-	unblock := e.disturb(e.h.Block)
+	unblock := e.injectFault(e.h.Block)
 	for range 2 { // a client may behave differently once it has noticed the outage
-		e.wantReturnWithin(300*time.Millisecond, s, ses)
+		e.wantCallsReturnWithin(300*time.Millisecond, s, ses)
 	}
 	unblock()
 	e.waitForRecovery(s)
@@ -131,11 +131,11 @@ func outageDeadline(e *env) {
 
 func outageCancel(e *env) {
 	s, ses := e.openConnected()
-	unblock := e.disturb(e.h.Block)
-	ctx, cancel := context.WithCancel(e.base())
+	unblock := e.injectFault(e.h.Block)
+	ctx, cancel := context.WithCancel(e.baseContext())
 	end := time.Now().Add(200 * time.Millisecond)
 	time.AfterFunc(time.Until(end), cancel)
-	e.wantReturn(ctx, end, calls(s, ses))
+	e.wantCallsReturnBy(ctx, end, allCalls(s, ses))
 	unblock()
 	e.waitForRecovery(s)
 }
@@ -151,24 +151,24 @@ func (e *env) wantAccurateErrors(hook func(testing.TB) func(), limit time.Durati
 	s, ses := e.openConnected()
 	other := e.open()
 	e.read(other)
-	undo := e.disturb(hook)
+	undo := e.injectFault(hook)
 	keys := []string{"lost 1", "lost 2", "lost 3", "lost 4"}
 	unknown := make(map[string]bool)
 	for _, key := range keys {
-		unknown[key] = e.lostCommit(s, key, limit)
+		unknown[key] = e.commitWithoutResponse(s, key, limit)
 	}
-	e.wantReturnWithin(limit, s, ses)
+	e.wantCallsReturnWithin(limit, s, ses)
 	undo()
 	e.waitForRecovery(s)
 	e.waitForRecovery(other)
-	e.checkLost(other, unknown)
+	e.wantFailedCommitsNotApplied(other, unknown)
 	return other, keys
 }
 
-// lostCommit commits while no response can arrive, and reports whether the error was ErrUnknown.
-func (e *env) lostCommit(s dcs.Store, key string, limit time.Duration) (unknown bool) {
+// commitWithoutResponse commits while no response can arrive, and reports whether the error was ErrUnknown.
+func (e *env) commitWithoutResponse(s dcs.Store, key string, limit time.Duration) (unknown bool) {
 	e.Helper()
-	ctx, cancel := context.WithTimeout(e.base(), limit)
+	ctx, cancel := context.WithTimeout(e.baseContext(), limit)
 	defer cancel()
 	_, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: key}}, Then: []dcs.Op{dcs.Put(key, []byte("v"))}})
 	switch {
@@ -182,8 +182,8 @@ func (e *env) lostCommit(s dcs.Store, key string, limit time.Duration) (unknown 
 	return false
 }
 
-// checkLost asserts, over a short period, that no commit was applied whose error said otherwise.
-func (e *env) checkLost(s dcs.Store, unknown map[string]bool) {
+// wantFailedCommitsNotApplied asserts, over a short period, that no commit was applied whose error said otherwise.
+func (e *env) wantFailedCommitsNotApplied(s dcs.Store, unknown map[string]bool) {
 	e.Helper()
 	for range 3 {
 		snap := e.read(s)
@@ -192,7 +192,7 @@ func (e *env) checkLost(s dcs.Store, unknown map[string]bool) {
 				e.Errorf("the Commit of %q was applied, but its error is not ErrUnknown", key)
 			}
 		}
-		wait(50 * time.Millisecond)
+		sleep(50 * time.Millisecond)
 	}
 }
 
@@ -201,8 +201,8 @@ func outageWatch(e *env) {
 	s, _ := e.openConnected()
 	other := e.open()
 	ch := e.verifiedWatch(s, other)
-	unblock := e.disturb(e.h.Block)
-	wait(300 * time.Millisecond)
+	unblock := e.injectFault(e.h.Block)
+	sleep(300 * time.Millisecond)
 	unblock()
 	e.waitForRecovery(other)
 	e.put(other, "k", "after")
@@ -211,26 +211,26 @@ func outageWatch(e *env) {
 
 // outageChange checks that a watch reports a change made during an outage, even if nothing changes afterward.
 func outageChange(e *env) {
-	direct := e.direct()
+	direct := e.openDirect()
 	s, _ := e.openConnected()
 	ch := e.verifiedWatch(s, direct)
-	unblock := e.disturb(e.h.Block)
-	wait(300 * time.Millisecond)
+	unblock := e.injectFault(e.h.Block)
+	sleep(300 * time.Millisecond)
 	e.put(direct, "k", "during")
-	wait(300 * time.Millisecond)
+	sleep(300 * time.Millisecond)
 	unblock()
 	e.wantWatchedValue(s, ch, "during", e.h.RecoveryTimeout)
 }
 
-// outageSettled checks that a Commit with an unknown outcome cannot take effect after a later conditional write to its
+// outageLateCommit checks that a Commit with an unknown outcome cannot take effect after a later conditional write to its
 // key, however late it arrives.
-func outageSettled(e *env) {
+func outageLateCommit(e *env) {
 	for i := range 3 {
 		s, _ := e.openConnected()
 		at := e.put(s, "k", "begin")
-		unblock := e.disturb(e.h.Block)
-		ctx, cancel := context.WithTimeout(e.base(), 200*time.Millisecond)
-		_, err := s.Commit(ctx, dcs.Txn{If: cond("k", at), Then: []dcs.Op{dcs.Put("k", []byte("late"))}})
+		unblock := e.injectFault(e.h.Block)
+		ctx, cancel := context.WithTimeout(e.baseContext(), 200*time.Millisecond)
+		_, err := s.Commit(ctx, dcs.Txn{If: atVersion("k", at), Then: []dcs.Op{dcs.Put("k", []byte("late"))}})
 		cancel()
 		if err == nil || isRejection(err) {
 			e.Fatalf("round %d: Commit during the outage: %v", i+1, err)
@@ -239,13 +239,13 @@ func outageSettled(e *env) {
 		e.waitForRecovery(s)
 		e.eventually(e.h.RecoveryTimeout, "a write at the version read succeeds", func() bool {
 			it, _ := e.read(s).Item("k")
-			_, err := e.tryCommit(s, dcs.Txn{If: cond("k", it.Version),
+			_, err := e.tryCommit(s, dcs.Txn{If: atVersion("k", it.Version),
 				Then: []dcs.Op{dcs.Put("k", []byte("settled"))}})
 			return err == nil
 		})
 		for range 6 {
 			e.wantValue(s, "k", "settled")
-			wait(50 * time.Millisecond)
+			sleep(50 * time.Millisecond)
 		}
 	}
 }
@@ -270,7 +270,7 @@ func (e *env) wantWatchedValue(s dcs.Store, ch <-chan struct{}, want string, lim
 
 // outageLostReply lets the server apply every request and drops the responses.
 func outageLostReply(e *env) {
-	if s, keys := e.wantAccurateErrors(e.h.DropReplies, 300*time.Millisecond); !e.has(s, keys[0]) {
+	if s, keys := e.wantAccurateErrors(e.h.DropReplies, 300*time.Millisecond); !e.hasKey(s, keys[0]) {
 		e.Errorf("the first Commit was not applied: Harness.Mute must let requests through")
 	}
 }
@@ -280,15 +280,15 @@ func outageLostReply(e *env) {
 func outageReplyCutOff(e *env) {
 	for i := range 3 {
 		s, _ := e.openConnected()
-		restoreReplies := e.disturb(e.h.DropReplies)
+		restoreReplies := e.injectFault(e.h.DropReplies)
 		time.AfterFunc(200*time.Millisecond, restoreReplies)
 		key := fmt.Sprintf("cut %d", i)
-		ctx, cancel := context.WithTimeout(e.base(), 2*time.Second)
+		ctx, cancel := context.WithTimeout(e.baseContext(), 2*time.Second)
 		_, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: key}}, Then: []dcs.Op{dcs.Put(key, []byte("v"))}})
 		cancel()
 		restoreReplies()
 		e.waitForRecovery(s)
-		switch exists := e.has(s, key); {
+		switch exists := e.hasKey(s, key); {
 		case exists && err != nil && !errors.Is(err, dcs.ErrUnknown):
 			e.Errorf("the Commit was applied but returned: %v", err)
 		case !exists && err == nil:

@@ -34,9 +34,9 @@ func (e *env) concurrently(n int, f func(i int) error) {
 	}
 }
 
-// race commits one transaction per store concurrently, and asserts that exactly one succeeds and the others conflict.
+// raceCommits commits one transaction per store concurrently, and asserts that exactly one succeeds and the others conflict.
 // It returns the winner and its result.
-func (e *env) race(what string, stores []dcs.Store, txn func(i int) dcs.Txn) (winner int, r dcs.Result) {
+func (e *env) raceCommits(what string, stores []dcs.Store, txn func(i int) dcs.Txn) (winner int, r dcs.Result) {
 	e.Helper()
 	results := make([]dcs.Result, len(stores))
 	won := make([]bool, len(stores))
@@ -69,7 +69,7 @@ func raceCreate(e *env) {
 	stores := e.openMany(racers)
 	for round := range rounds {
 		what := fmt.Sprintf("round %d", round+1)
-		winner, _ := e.race(what, stores, func(i int) dcs.Txn {
+		winner, _ := e.raceCommits(what, stores, func(i int) dcs.Txn {
 			return dcs.Txn{If: []dcs.Cond{{Key: "k"}}, Then: []dcs.Op{dcs.Put("k", fmt.Appendf(nil, "racer %d", i))}}
 		})
 		e.wantValue(stores[round%racers], "k", fmt.Sprintf("racer %d", winner))
@@ -93,8 +93,8 @@ func (e *env) raceUpdates(n int, more func(round int) bool) {
 	seen := map[dcs.Version]bool{version: true}
 	for round := 0; more(round); round++ {
 		what := fmt.Sprintf("round %d", round+1)
-		winner, r := e.race(what, stores, func(i int) dcs.Txn {
-			return dcs.Txn{If: cond("k", version), Then: []dcs.Op{dcs.Put("k", fmt.Appendf(nil, "%d %d", round, i))}}
+		winner, r := e.raceCommits(what, stores, func(i int) dcs.Txn {
+			return dcs.Txn{If: atVersion("k", version), Then: []dcs.Op{dcs.Put("k", fmt.Appendf(nil, "%d %d", round, i))}}
 		})
 		version = r.Versions["k"]
 		if seen[version] {
@@ -112,7 +112,7 @@ func raceTwoKeys(e *env) {
 	var lease, leader dcs.Version
 	for round := range rounds {
 		what := fmt.Sprintf("round %d", round+1)
-		_, r := e.race(what, stores, func(i int) dcs.Txn {
+		_, r := e.raceCommits(what, stores, func(i int) dcs.Txn {
 			value := fmt.Appendf(nil, "racer %d", i)
 			conds := []dcs.Cond{{Key: "lease", Version: lease}, {Key: "leader", Version: leader}}
 			ops := []dcs.Op{dcs.Put("lease", value), dcs.Put("leader", value)}
@@ -130,10 +130,10 @@ func raceSessions(e *env) {
 	for round := range rounds / 4 {
 		sessions := make([]dcs.Session, racers)
 		for i, s := range stores {
-			sessions[i] = e.longSession(s)
+			sessions[i] = e.openLongSession(s)
 		}
 		what := fmt.Sprintf("round %d", round+1)
-		winner, _ := e.race(what, stores, func(i int) dcs.Txn {
+		winner, _ := e.raceCommits(what, stores, func(i int) dcs.Txn {
 			return dcs.Txn{If: []dcs.Cond{{Key: "k"}}, Then: []dcs.Op{dcs.PutSession("k", nil, sessions[i].ID())}}
 		})
 		if it, _ := e.read(stores[round%racers]).Item("k"); it.Session != sessions[winner].ID() {
@@ -159,9 +159,9 @@ func raceSkew(e *env) {
 			for i, key := range keys {
 				versions[i] = prepare(key)
 			}
-			e.race(fmt.Sprintf("round %d, keys that are %s", round+1, what), stores, func(i int) dcs.Txn {
+			e.raceCommits(fmt.Sprintf("round %d, keys that are %s", round+1, what), stores, func(i int) dcs.Txn {
 				return dcs.Txn{
-					If:   cond(keys[1-i], versions[1-i]),
+					If:   atVersion(keys[1-i], versions[1-i]),
 					Then: []dcs.Op{dcs.Put(keys[i], []byte("mine"))},
 				}
 			})

@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func readNothing(e *env) {
+func readEmptyPrefix(e *env) {
 	if snap := e.read(e.open()); len(snap.Items) != 0 {
 		e.Errorf("an unused prefix has %d keys", len(snap.Items))
 	}

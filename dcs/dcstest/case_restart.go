@@ -6,9 +6,9 @@ import (
 
 func restartKeepsData(e *env) {
 	s := e.open()
-	ses := e.longSession(s)
+	ses := e.openLongSession(s)
 	seen := []dcs.Version{e.put(s, "k", "1"), e.put(s, "k", "2")}
-	e.bind(s, "bound", "v", ses)
+	e.putWithSession(s, "bound", "v", ses)
 	before := e.read(s)
 	e.h.Restart(e.TB)
 	e.waitForRecoveryWithin(s, e.h.RecoveryTimeout, "works again after a restart")
@@ -28,7 +28,7 @@ func restartKeepsData(e *env) {
 		if now == version {
 			e.Errorf("version %d was reused after the restart", version)
 		}
-		e.wantCommitError(s, dcs.Txn{If: cond("k", version)}, dcs.ErrConflict,
+		e.wantCommitError(s, dcs.Txn{If: atVersion("k", version)}, dcs.ErrConflict,
 			"a condition on a version from before the restart")
 	}
 }
@@ -42,14 +42,14 @@ func restartWatch(e *env) {
 // restartUnrenewed checks that a restart gives a session at most one more TTL.
 func restartUnrenewed(e *env) {
 	s := e.open()
-	ses := e.session(s, e.ttl(s))
-	e.bind(s, "k", "v", ses)
+	ses := e.openSession(s, e.shortTTL(s))
+	e.putWithSession(s, "k", "v", ses)
 	e.h.Restart(e.TB)
 	e.waitForRecovery(s)
-	e.eventually(e.abandon(s, ses), "a session that was not renewed has expired", func() bool {
+	e.eventually(e.advancePastExpiry(s, ses), "a session that was not renewed has expired", func() bool {
 		snap, err := e.tryRead(s)
 		_, exists := snap.Item("k")
 		return err == nil && !exists
 	})
-	e.wantGone(s, ses, "after expiry")
+	e.wantSessionGone(s, ses, "after expiry")
 }

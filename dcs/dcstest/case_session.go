@@ -15,9 +15,9 @@ func sessionIdentity(e *env) {
 	for _, ttl := range []time.Duration{time.Nanosecond, time.Second, 1700 * time.Millisecond, 8 * time.Second,
 		30 * time.Second} {
 		for _, store := range []dcs.Store{s, other} {
-			ses := e.session(store, ttl)
+			ses := e.openSession(store, ttl)
 			if ttl == time.Nanosecond {
-				e.report.measured("keeps a session at least", ses.TTL())
+				e.report.recordDuration("keeps a session at least", ses.TTL())
 			}
 			if got := ses.TTL(); got < max(ttl, least) || got > max(ttl, least)+time.Second {
 				e.Errorf("a session of %v has the TTL %v; want it rounded up by less than 1 s, not down (MinTTL is %v)",
@@ -33,7 +33,7 @@ func sessionIdentity(e *env) {
 
 func sessionBind(e *env) {
 	s, other := e.open(), e.open()
-	one, two := e.longSession(s), e.longSession(s)
+	one, two := e.openLongSession(s), e.openLongSession(s)
 	bound := func(key, want, why string) {
 		e.Helper()
 		if it, ok := e.read(other).Item(key); !ok || it.Session != want {
@@ -41,16 +41,16 @@ func sessionBind(e *env) {
 		}
 	}
 	for _, key := range []string{"stays", "freed", "moved", "taken"} {
-		e.bind(s, key, "v", one)
+		e.putWithSession(s, key, "v", one)
 		bound(key, one.ID(), "after a bound put")
 	}
 	e.put(s, "freed", "v")
 	bound("freed", "", "after a permanent put")
-	e.bind(s, "moved", "v", two)
+	e.putWithSession(s, "moved", "v", two)
 	bound("moved", two.ID(), "after a put bound to another session")
 	e.put(other, "taken", "v")
 	bound("taken", "", "after another client's permanent put")
-	e.bind(s, "stays", "w", one)
+	e.putWithSession(s, "stays", "w", one)
 	bound("stays", one.ID(), "after another put bound to the same session")
 	e.mustCloseSession(one, "with keys that are no longer bound to it")
 	e.wantAbsent(other, "stays", "its session was closed")
@@ -61,9 +61,9 @@ func sessionBind(e *env) {
 
 func sessionClose(e *env) {
 	s, other := e.open(), e.open()
-	ses := e.longSession(s)
+	ses := e.openLongSession(s)
 	for _, key := range []string{"a", "members/b", "z"} {
-		e.bind(s, key, "v", ses)
+		e.putWithSession(s, key, "v", ses)
 	}
 	e.put(s, "permanent", "v")
 	e.mustCloseSession(ses, "with its keys")
@@ -71,17 +71,17 @@ func sessionClose(e *env) {
 		e.Errorf("right after Close another client reads %d keys, want only the permanent one: %+v", len(items), items)
 	}
 	e.mustCloseSession(ses, "for the second time")
-	e.wantGone(s, ses, "after Close")
+	e.wantSessionGone(s, ses, "after Close")
 }
 
-// wantGone asserts that every use of an expired or closed session is rejected and recreates nothing.
-func (e *env) wantGone(s dcs.Store, ses dcs.Session, when string) {
+// wantSessionGone asserts that every use of an expired or closed session is rejected and recreates nothing.
+func (e *env) wantSessionGone(s dcs.Store, ses dcs.Session, when string) {
 	e.Helper()
 	before := len(e.read(s).Items)
-	e.wantKind("Renew "+when, e.renew(ses), dcs.ErrSessionLost)
+	e.wantErrorIs("Renew "+when, e.renew(ses), dcs.ErrSessionLost)
 	e.wantCommitError(s, dcs.Txn{Then: []dcs.Op{dcs.PutSession("too late", nil, ses.ID())}}, dcs.ErrSessionLost,
 		"a put bound to the session "+when)
-	e.wantKind("the second Renew "+when, e.renew(ses), dcs.ErrSessionLost)
+	e.wantErrorIs("the second Renew "+when, e.renew(ses), dcs.ErrSessionLost)
 	if after := e.read(s).Items; len(after) != before {
 		e.Errorf("%s there were %d keys; after a rejected Renew and a rejected put there are %d: %+v", when, before, len(after), after)
 	}
@@ -89,23 +89,23 @@ func (e *env) wantGone(s dcs.Store, ses dcs.Session, when string) {
 
 func sessionStoreClose(e *env) {
 	s, other := e.open(), e.open()
-	ses := e.longSession(s)
-	e.bind(s, "k", "v", ses)
+	ses := e.openLongSession(s)
+	e.putWithSession(s, "k", "v", ses)
 	if err := s.Close(); err != nil {
 		e.Errorf("Close of the store: %v", err)
 	}
 	for range 5 {
 		e.wantValue(other, "k", "v")
-		wait(10 * time.Millisecond)
+		sleep(10 * time.Millisecond)
 	}
 }
 
 func sessionRenew(e *env) {
 	s := e.open()
-	ses := e.session(s, e.ttl(s))
-	e.bind(s, "k", "v", ses)
-	for end := e.now() + 2*ses.TTL() + s.Limits().MaxExpiryDelay; e.now() < end; {
-		e.pass(ses.TTL() / 4)
+	ses := e.openSession(s, e.shortTTL(s))
+	e.putWithSession(s, "k", "v", ses)
+	for end := e.elapsed() + 2*ses.TTL() + s.Limits().MaxExpiryDelay; e.elapsed() < end; {
+		e.advanceClock(ses.TTL() / 4)
 		e.mustRenew(ses, "every quarter of its TTL")
 	}
 	e.wantValue(s, "k", "v")
@@ -115,16 +115,16 @@ func sessionRenew(e *env) {
 // keep it alive (hazard A2).
 func sessionExpire(e *env) {
 	s, other := e.open(), e.open()
-	ses := e.session(s, e.ttl(s))
-	e.bind(s, "k", "v", ses)
-	e.pass(ses.TTL() / 2)
-	sent := e.now()
+	ses := e.openSession(s, e.shortTTL(s))
+	e.putWithSession(s, "k", "v", ses)
+	e.advanceClock(ses.TTL() / 2)
+	sent := e.elapsed()
 	e.mustRenew(ses, "once")
-	e.report.measured("ends a session after its ttl, at the latest", e.wantExpiry(other, ses, sent, func() {
+	e.report.recordDuration("ends a session after its ttl, at the latest", e.wantExpiry(other, ses, sent, func() {
 		e.put(s, "busy", "v")
 	}))
 	e.wantAbsent(s, "k", "its session expired, as another client saw")
-	e.wantGone(s, ses, "after expiry")
+	e.wantSessionGone(s, ses, "after expiry")
 	e.mustCloseSession(ses, "after expiry")
 	e.wantAbsent(s, "k", "nothing recreates it")
 }
@@ -134,13 +134,13 @@ func sessionExpire(e *env) {
 // slack from now. wantExpiry returns the delay beyond the TTL.
 func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, whileWaiting func()) (late time.Duration) {
 	e.Helper()
-	respondedAt := e.now()
+	respondedAt := e.elapsed()
 	earliest, latest := sent+ses.TTL(), respondedAt+ses.TTL()+s.Limits().MaxExpiryDelay
 	for {
-		begun := e.now()
+		begun := e.elapsed()
 		whileWaiting()
-		if !e.has(s, "k") {
-			if late = e.now() - earliest; late < 0 {
+		if !e.hasKey(s, "k") {
+			if late = e.elapsed() - earliest; late < 0 {
 				e.Errorf("the session expired %v before the end of its TTL of %v", -late, ses.TTL())
 			}
 			return late
@@ -149,7 +149,7 @@ func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, while
 			e.Fatalf("the session still exists %v after its last renewal; TTL %v, slack %v", begun-respondedAt, ses.TTL(),
 				s.Limits().MaxExpiryDelay)
 		}
-		e.pass(expiryStep(e.now(), earliest, latest, ses.TTL()))
+		e.advanceClock(expiryStep(e.elapsed(), earliest, latest, ses.TTL()))
 	}
 }
 
@@ -168,25 +168,25 @@ func expiryStep(now, earliest, latest, ttl time.Duration) time.Duration {
 // sessionEnded lets several sessions expire together and checks that the keys of a live one remain.
 func sessionEnded(e *env) {
 	s := e.open()
-	liveSession := e.longSession(s)
-	e.bind(s, "living", "v", liveSession)
+	liveSession := e.openLongSession(s)
+	e.putWithSession(s, "living", "v", liveSession)
 	var ended []dcs.Session
 	for i := range 3 {
-		ses := e.session(s, e.ttl(s))
-		e.bind(s, fmt.Sprintf("ended %d", i), "v", ses)
+		ses := e.openSession(s, e.shortTTL(s))
+		e.putWithSession(s, fmt.Sprintf("ended %d", i), "v", ses)
 		ended = append(ended, ses)
 	}
-	for end := e.now() + ended[2].TTL() + s.Limits().MaxExpiryDelay + time.Millisecond; e.now() < end; {
-		e.pass(min(ended[2].TTL()/4, max(end-e.now(), time.Millisecond)))
+	for end := e.elapsed() + ended[2].TTL() + s.Limits().MaxExpiryDelay + time.Millisecond; e.elapsed() < end; {
+		e.advanceClock(min(ended[2].TTL()/4, max(end-e.elapsed(), time.Millisecond)))
 		e.mustRenew(liveSession, "while other sessions expire")
 	}
 	if items := e.read(s).Items; len(items) != 1 || items[0].Key != "living" {
 		e.Errorf("want only the key of the live session, got %+v", items)
 	}
 	for _, ses := range ended {
-		e.wantGone(s, ses, "after expiry")
+		e.wantSessionGone(s, ses, "after expiry")
 	}
-	e.bind(s, "living", "w", liveSession)
+	e.putWithSession(s, "living", "w", liveSession)
 	if err := e.renew(liveSession); errors.Is(err, dcs.ErrSessionLost) {
 		e.Errorf("the live session: %v", err)
 	}

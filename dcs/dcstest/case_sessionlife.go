@@ -9,12 +9,12 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// sessionVanished checks that the keys of a client that disappears remain until its session expires.
-func sessionVanished(e *env) {
+// sessionClientGone checks that the keys of a client that disappears remain until its session expires.
+func sessionClientGone(e *env) {
 	s, other := e.open(), e.open()
-	sent := e.now()
-	ses := e.session(s, e.ttl(s))
-	e.bind(s, "k", "v", ses)
+	sent := e.elapsed()
+	ses := e.openSession(s, e.shortTTL(s))
+	e.putWithSession(s, "k", "v", ses)
 	if err := s.Close(); err != nil {
 		e.Errorf("Close of the store: %v", err)
 	}
@@ -25,17 +25,17 @@ func sessionVanished(e *env) {
 func sessionLoad(e *env) {
 	stores := e.openMany(3)
 	s := stores[0]
-	ses := e.session(s, e.ttl(s))
-	e.bind(s, "k", "v", ses)
+	ses := e.openSession(s, e.shortTTL(s))
+	e.putWithSession(s, "k", "v", ses)
 	done := make(chan struct{})
 	e.concurrently(len(stores)+1, func(i int) error {
 		if i < len(stores) {
-			return e.busy(stores[i], fmt.Sprintf("busy %d", i), done)
+			return e.generateLoad(stores[i], fmt.Sprintf("busy %d", i), done)
 		}
 		defer close(done)
-		for end := e.now() + 2*ses.TTL() + s.Limits().MaxExpiryDelay; e.now() < end; {
-			e.pass(ses.TTL() / 4)
-			wait(time.Millisecond) // with a manual clock, let the other goroutines run
+		for end := e.elapsed() + 2*ses.TTL() + s.Limits().MaxExpiryDelay; e.elapsed() < end; {
+			e.advanceClock(ses.TTL() / 4)
+			sleep(time.Millisecond) // with a manual clock, let the other goroutines run
 			if err := e.renew(ses); err != nil {
 				return fmt.Errorf("under load, Renew every quarter of the TTL of %v: %w", ses.TTL(), err)
 			}
@@ -48,8 +48,8 @@ func sessionLoad(e *env) {
 	})
 }
 
-// busy writes and reads continuously until done is closed and it has made 100 rounds or used up Harness.RaceDuration.
-func (e *env) busy(s dcs.Store, key string, done <-chan struct{}) error {
+// generateLoad writes and reads continuously until done is closed and it has made 100 rounds or used up Harness.RaceDuration.
+func (e *env) generateLoad(s dcs.Store, key string, done <-chan struct{}) error {
 	end := time.Now().Add(e.h.RaceDuration)
 	for n := 0; ; n++ {
 		select {
@@ -117,11 +117,11 @@ func (e *env) eachSession(n int, f func(i int) error) {
 // sessionShortOutage checks that a renewal that times out does not end the session before its TTL.
 func sessionShortOutage(e *env) {
 	s, _ := e.openConnected()
-	ses := e.longSession(s)
-	e.bind(s, "k", "v", ses)
-	unblock := e.disturb(e.h.Block)
+	ses := e.openLongSession(s)
+	e.putWithSession(s, "k", "v", ses)
+	unblock := e.injectFault(e.h.Block)
 	for range 3 {
-		ctx, cancel := context.WithTimeout(e.base(), 200*time.Millisecond)
+		ctx, cancel := context.WithTimeout(e.baseContext(), 200*time.Millisecond)
 		if err := ses.Renew(ctx); err == nil || isRejection(err) {
 			e.Errorf("Renew during the outage: %v; want an error that is not a rejection", err)
 		}
@@ -138,16 +138,16 @@ func sessionShortOutage(e *env) {
 // sessionLongOutage checks that a client that was partitioned for too long finds its session lost. The session and its
 // keys must not be recreated.
 func sessionLongOutage(e *env) {
-	direct := e.direct()
+	direct := e.openDirect()
 	s, _ := e.openConnected()
-	ses := e.session(s, e.ttl(s))
-	e.bind(s, "k", "v", ses)
-	unblock := e.disturb(e.h.Block)
-	e.eventually(e.abandon(s, ses), "the session of a disconnected client expires", func() bool {
-		return !e.has(direct, "k")
+	ses := e.openSession(s, e.shortTTL(s))
+	e.putWithSession(s, "k", "v", ses)
+	unblock := e.injectFault(e.h.Block)
+	e.eventually(e.advancePastExpiry(s, ses), "the session of a disconnected client expires", func() bool {
+		return !e.hasKey(direct, "k")
 	})
 	unblock()
 	e.waitForRecovery(s)
-	e.wantGone(s, ses, "after an outage longer than the TTL")
+	e.wantSessionGone(s, ses, "after an outage longer than the TTL")
 	e.wantAbsent(direct, "k", "nothing recreates it")
 }

@@ -22,15 +22,15 @@ func (e *env) watch(ctx context.Context, s dcs.Store, keys ...string) <-chan str
 
 // watchContext returns a context that is canceled when the case finishes.
 func (e *env) watchContext() context.Context {
-	ctx, cancel := context.WithCancel(e.base())
+	ctx, cancel := context.WithCancel(e.baseContext())
 	e.Cleanup(cancel)
 	return ctx
 }
 
-// drain receives notifications until none has arrived for a while, and returns their number.
-func (e *env) drain(chans ...<-chan struct{}) (n int) {
+// drainNotifications receives notifications until none has arrived for a while, and returns their number.
+func (e *env) drainNotifications(chans ...<-chan struct{}) (n int) {
 	e.Helper()
-	for idle := time.Now(); time.Since(idle) < 100*time.Millisecond; wait(2 * time.Millisecond) {
+	for idle := time.Now(); time.Since(idle) < 100*time.Millisecond; sleep(2 * time.Millisecond) {
 		for _, ch := range chans {
 			select {
 			case _, ok := <-ch:
@@ -65,7 +65,7 @@ func (e *env) verifiedWatch(s, writer dcs.Store) <-chan struct{} {
 	ch := e.watch(e.watchContext(), s, "k")
 	e.put(writer, "k", "before")
 	e.wantNotification(ch, e.h.CallTimeout, "a put before any fault")
-	e.drain(ch)
+	e.drainNotifications(ch)
 	return ch
 }
 
@@ -84,13 +84,13 @@ func (e *env) wantNotificationAfterEach(disturbances ...func()) {
 		start := time.Now()
 		e.wantWatchedValue(s, all, value, e.h.RecoveryTimeout)
 		e.wantWatchedValue(s, one, value, e.h.RecoveryTimeout)
-		e.report.measured("wakes a watch after the loss of a server", time.Since(start))
+		e.report.recordDuration("wakes a watch after the loss of a server", time.Since(start))
 	}
 }
 
 func watchChanges(e *env) {
 	s, other := e.open(), e.open()
-	ses := e.longSession(other)
+	ses := e.openLongSession(other)
 	e.put(s, "there", "v")
 	ctx := e.watchContext()
 	watches := map[string]<-chan struct{}{
@@ -107,14 +107,14 @@ func watchChanges(e *env) {
 		{"a put of the same value", func() { e.put(other, "k", "w") }},
 		{"a put by the same client", func() { e.put(s, "k", "x") }},
 		{"a delete", func() { e.remove(other, "k") }},
-		{"a bound put", func() { e.bind(other, "k", "v", ses) }},
+		{"a bound put", func() { e.putWithSession(other, "k", "v", ses) }},
 		{"the Close of its session", func() { _ = e.closeSession(ses) }},
 		{"a put in a transaction with others", func() {
 			e.commit(other, dcs.Txn{If: []dcs.Cond{{Key: "k"}},
 				Then: []dcs.Op{dcs.Put("a", nil), dcs.Put("k", nil), dcs.Put("z", nil)}})
 		}},
 	} {
-		e.drain(slices.Collect(maps.Values(watches))...)
+		e.drainNotifications(slices.Collect(maps.Values(watches))...)
 		step.do()
 		for name, ch := range watches {
 			e.wantNotification(ch, e.h.CallTimeout, step.what+", watching "+name)
@@ -124,22 +124,22 @@ func watchChanges(e *env) {
 
 func watchExpiry(e *env) {
 	s, other := e.open(), e.open()
-	ses := e.session(other, e.ttl(other))
-	e.bind(other, "k", "v", ses)
+	ses := e.openSession(other, e.shortTTL(other))
+	e.putWithSession(other, "k", "v", ses)
 	ctx := e.watchContext()
 	all, one := e.watch(ctx, s), e.watch(ctx, s, "k")
-	e.drain(all, one)
-	limit := e.abandon(s, ses)
+	e.drainNotifications(all, one)
+	limit := e.advancePastExpiry(s, ses)
 	e.wantNotification(all, limit, "the key's session expired, watching all keys")
 	e.wantNotification(one, limit, "the key's session expired, watching the key")
 	// Spurious notifications are allowed, so read until the key is gone.
-	e.eventually(e.h.CallTimeout+s.Limits().MaxExpiryDelay, "the key is deleted", func() bool { return !e.has(s, "k") })
+	e.eventually(e.h.CallTimeout+s.Limits().MaxExpiryDelay, "the key is deleted", func() bool { return !e.hasKey(s, "k") })
 }
 
 // watchKeys checks that several watches on one Store each report their own keys.
 func watchKeys(e *env) {
 	s := e.open()
-	ctx, end := context.WithCancel(e.base())
+	ctx, end := context.WithCancel(e.baseContext())
 	defer end()
 	chans := make([]<-chan struct{}, 4)
 	for i := range chans {
@@ -150,7 +150,7 @@ func watchKeys(e *env) {
 	cancel()
 	e.wantClosed(gone)
 	for i, ch := range chans {
-		e.drain(ch)
+		e.drainNotifications(ch)
 		e.put(s, fmt.Sprintf("k%d", i), "v")
 		e.wantNotification(ch, e.h.CallTimeout, "a put of its key, after another watch ended")
 	}
@@ -165,8 +165,8 @@ func watchCoalesces(e *env) {
 	for i := range changes {
 		e.put(other, "k", fmt.Sprint(i))
 	}
-	wait(100 * time.Millisecond)
-	if n := e.drain(ch); n == 0 || n > changes/4 {
+	sleep(100 * time.Millisecond)
+	if n := e.drainNotifications(ch); n == 0 || n > changes/4 {
 		e.Errorf("%d consecutive changes left %d notifications; want few, but at least one", changes, n)
 	}
 	e.put(other, "k", "once more")
@@ -202,16 +202,16 @@ func (e *env) wantClosed(ch <-chan struct{}) {
 
 func watchCloses(e *env) {
 	s, other := e.open(), e.open()
-	ctx, cancel := context.WithCancel(e.base())
+	ctx, cancel := context.WithCancel(e.baseContext())
 	defer cancel()
 	idle, busy := e.watch(ctx, s, "k"), e.watch(ctx, s)
 	e.put(other, "k", "v")
-	e.drain(idle, busy)
+	e.drainNotifications(idle, busy)
 	e.put(other, "k", "w") // still in the channel when the context is canceled
 	cancel()
 	e.wantClosed(idle)
 	e.wantClosed(busy)
-	deadline, cancel := context.WithTimeout(e.base(), 50*time.Millisecond)
+	deadline, cancel := context.WithTimeout(e.baseContext(), 50*time.Millisecond)
 	defer cancel()
 	if ch, err := s.Watch(deadline, "k"); err == nil {
 		<-deadline.Done()

@@ -1,7 +1,7 @@
 package dcstest
 
-// group holds the cases for one aspect of the contract.
-type group struct {
+// caseGroup holds the cases for one aspect of the contract.
+type caseGroup struct {
 	name  string
 	cases []testCase
 }
@@ -9,20 +9,20 @@ type group struct {
 // testCase is one case. run gets a testing.TB (in env) instead of a *testing.T, so that the suite's own tests can
 // record that a case fails against a broken store.
 type testCase struct {
-	name      string
-	run       func(e *env)
-	needs     string // required hooks, separated by spaces
-	onlyWaits bool   // it only waits for a session to expire, so it may run in parallel with similar cases
+	name          string
+	run           func(e *env)
+	requiredHooks string // required hooks, separated by spaces
+	onlyWaits     bool   // it only waits for a session to expire, so it may run in parallel with similar cases
 }
 
-// groups returns the whole suite.
-func groups() []group { return append(callGroups(), eventGroups()...) }
+// allGroups returns the whole suite.
+func allGroups() []caseGroup { return append(callGroups(), eventGroups()...) }
 
 // callGroups returns the cases about single and concurrent calls.
-func callGroups() []group {
-	return []group{
+func callGroups() []caseGroup {
+	return []caseGroup{
 		{"Read", []testCase{
-			{name: "EmptyPrefix", run: readNothing},
+			{name: "EmptyPrefix", run: readEmptyPrefix},
 			{name: "SeesOwnWrite", run: readOwnWrite},
 			{name: "SeesOthersAcknowledgedWrite", run: readOthersWrite},
 			{name: "SortedByKey", run: readSorted},
@@ -42,7 +42,7 @@ func callGroups() []group {
 			{name: "ResultHasPutVersions", run: commitResult},
 			{name: "DeleteOfAbsentKey", run: commitDeleteAbsent},
 			{name: "VersionsAreNeverReused", run: commitVersions},
-			{name: "CanceledContext", run: commitEndedContext},
+			{name: "CanceledContext", run: commitCanceledContext},
 			{name: "CanceledCallsDoNotAffectOthers", run: commitDuringCancellations},
 		}},
 		{"Races", []testCase{
@@ -54,7 +54,7 @@ func callGroups() []group {
 			{name: "NoWriteSkew", run: raceSkew},
 			{name: "SnapshotsAreConsistent", run: raceSnapshots},
 			{name: "HistoryIsLinearizable", run: historyNoFaults},
-			{name: "HistoryWithLostRepliesIsLinearizable", run: historyDroppedReplies, needs: "Mute"},
+			{name: "HistoryWithLostRepliesIsLinearizable", run: historyDroppedReplies, requiredHooks: "Mute"},
 		}},
 		{"Sessions", []testCase{
 			{name: "IDAndTTL", run: sessionIdentity},
@@ -64,18 +64,18 @@ func callGroups() []group {
 			{name: "RenewKeepsAlive", run: sessionRenew, onlyWaits: true},
 			{name: "ExpireNeitherEarlyNorLate", run: sessionExpire, onlyWaits: true},
 			{name: "ExpiredIsNotRevived", run: sessionEnded, onlyWaits: true},
-			{name: "ExpireAfterClientLoss", run: sessionVanished, onlyWaits: true},
+			{name: "ExpireAfterClientLoss", run: sessionClientGone, onlyWaits: true},
 			{name: "SurviveLoad", run: sessionLoad},
 			{name: "ManyAtOnce", run: sessionMany},
-			{name: "SurviveShortOutage", run: sessionShortOutage, needs: "Block"},
-			{name: "ExpireInLongOutage", run: sessionLongOutage, needs: "Block Direct"},
+			{name: "SurviveShortOutage", run: sessionShortOutage, requiredHooks: "Block"},
+			{name: "ExpireInLongOutage", run: sessionLongOutage, requiredHooks: "Block Direct"},
 		}},
 	}
 }
 
 // eventGroups returns the cases about watches, outages, and server and network faults.
-func eventGroups() []group {
-	return []group{
+func eventGroups() []caseGroup {
+	return []caseGroup{
 		{"Watch", []testCase{
 			{name: "WakesOnEveryChange", run: watchChanges},
 			{name: "WakesOnExpiry", run: watchExpiry},
@@ -85,43 +85,43 @@ func eventGroups() []group {
 			{name: "ClosesOnlyWithItsContext", run: watchCloses},
 		}},
 		{"Outage", []testCase{
-			{name: "NoCallOutlivesItsDeadline", run: outageDeadline, needs: "Block"},
-			{name: "NoCallOutlivesItsCancellation", run: outageCancel, needs: "Block"},
-			{name: "CommitIsUnknownOrNotSent", run: outageCommit, needs: "Block"},
-			{name: "WatchWakesAfterOutage", run: outageWatch, needs: "Block"},
-			{name: "ChangeDuringOutageWakes", run: outageChange, needs: "Block Direct"},
-			{name: "UnknownIsSettledByTheNextWrite", run: outageSettled, needs: "Block"},
-			{name: "LostReplyIsUnknown", run: outageLostReply, needs: "Mute"},
-			{name: "ReplyCutOffIsNotAConflict", run: outageReplyCutOff, needs: "Mute"},
-			{name: "RefusedConnectionIsReportedAccurately", run: outageRefused, needs: "Refuse"},
+			{name: "NoCallOutlivesItsDeadline", run: outageDeadline, requiredHooks: "Block"},
+			{name: "NoCallOutlivesItsCancellation", run: outageCancel, requiredHooks: "Block"},
+			{name: "CommitIsUnknownOrNotSent", run: outageCommit, requiredHooks: "Block"},
+			{name: "WatchWakesAfterOutage", run: outageWatch, requiredHooks: "Block"},
+			{name: "ChangeDuringOutageWakes", run: outageChange, requiredHooks: "Block Direct"},
+			{name: "UnknownIsSettledByTheNextWrite", run: outageLateCommit, requiredHooks: "Block"},
+			{name: "LostReplyIsUnknown", run: outageLostReply, requiredHooks: "Mute"},
+			{name: "ReplyCutOffIsNotAConflict", run: outageReplyCutOff, requiredHooks: "Mute"},
+			{name: "RefusedConnectionIsReportedAccurately", run: outageRefused, requiredHooks: "Refuse"},
 		}},
 		{"Network", []testCase{
-			{name: "SlowResponsesSucceed", run: networkSlow, needs: "Disturb"},
-			{name: "LateResponsesAreUnknown", run: networkTooSlow, needs: "Disturb"},
-			{name: "LargeValuesAtLowBandwidth", run: networkLowBandwidth, needs: "Disturb"},
-			{name: "LostRequestsAreReportedAccurately", run: networkRequestLoss, needs: "Disturb"},
-			{name: "StalledConnectionIsReplaced", run: networkStalled, needs: "Disturb Direct"},
-			{name: "HalfClosedConnectionIsReplaced", run: networkHalfClosed, needs: "Disturb Direct"},
-			{name: "HistoryWithCutConnectionsIsLinearizable", run: historyLossy, needs: "Disturb"},
+			{name: "SlowResponsesSucceed", run: networkSlow, requiredHooks: "Disturb"},
+			{name: "LateResponsesAreUnknown", run: networkTooSlow, requiredHooks: "Disturb"},
+			{name: "LargeValuesAtLowBandwidth", run: networkLowBandwidth, requiredHooks: "Disturb"},
+			{name: "LostRequestsAreReportedAccurately", run: networkRequestLoss, requiredHooks: "Disturb"},
+			{name: "StalledConnectionIsReplaced", run: networkStalled, requiredHooks: "Disturb Direct"},
+			{name: "HalfClosedConnectionIsReplaced", run: networkHalfClosed, requiredHooks: "Disturb Direct"},
+			{name: "HistoryWithCutConnectionsIsLinearizable", run: historyLossy, requiredHooks: "Disturb"},
 		}},
 		{"Restart", []testCase{
-			{name: "DataAndSessionsStay", run: restartKeepsData, needs: "Restart"},
-			{name: "WatchWakes", run: restartWatch, needs: "Restart"},
-			{name: "HistoryIsLinearizable", run: historyRestart, needs: "Restart"},
-			{name: "UnrenewedSessionEnds", run: restartUnrenewed, needs: "Restart"},
+			{name: "DataAndSessionsStay", run: restartKeepsData, requiredHooks: "Restart"},
+			{name: "WatchWakes", run: restartWatch, requiredHooks: "Restart"},
+			{name: "HistoryIsLinearizable", run: historyRestart, requiredHooks: "Restart"},
+			{name: "UnrenewedSessionEnds", run: restartUnrenewed, requiredHooks: "Restart"},
 		}},
 		{"Leader", []testCase{ // the leader of a multi-server DCS fails
-			{name: "CallsContinue", run: leaderCalls, needs: "LoseLeader"},
-			{name: "SessionsSurvive", run: leaderSessions, needs: "LoseLeader"},
-			{name: "WatchContinues", run: leaderWatch, needs: "LoseLeader"},
-			{name: "HistoryIsLinearizable", run: historyLeader, needs: "LoseLeader"},
+			{name: "CallsContinue", run: leaderCalls, requiredHooks: "LoseLeader"},
+			{name: "SessionsSurvive", run: leaderSessions, requiredHooks: "LoseLeader"},
+			{name: "WatchContinues", run: leaderWatch, requiredHooks: "LoseLeader"},
+			{name: "HistoryIsLinearizable", run: historyLeader, requiredHooks: "LoseLeader"},
 		}},
 		{"Close", []testCase{
 			{name: "Twice", run: closeTwice},
 			{name: "OtherClientsContinue", run: closeLeavesOtherStores},
-			{name: "NoGoroutineLeft", run: closeLeavesNothing},
-			{name: "NoGoroutineLeftAfterOutage", run: closeAfterOutage, needs: "Block"},
-			{name: "NoConnectionLeft", run: closeConnections, needs: "Connections"},
+			{name: "NoGoroutineLeft", run: closeLeaksNothing},
+			{name: "NoGoroutineLeftAfterOutage", run: closeAfterOutage, requiredHooks: "Block"},
+			{name: "NoConnectionLeft", run: closeConnections, requiredHooks: "Connections"},
 		}},
 	}
 }

@@ -17,12 +17,12 @@ import (
 // env is the environment of one case.
 type env struct {
 	testing.TB
-	h       Harness
-	prefix  string
-	start   time.Time
-	moved   time.Duration // total passed to Harness.Advance
-	latency time.Duration // see writeLatency
-	report  *report
+	h             Harness
+	prefix        string
+	startedAt     time.Time
+	clockAdvanced time.Duration // total passed to Harness.Advance
+	latency       time.Duration // see writeLatency
+	report        *report
 }
 
 // newEnv applies the defaults of h and chooses a prefix that is unique, even across runs on the same server.
@@ -35,11 +35,11 @@ func newEnv(t testing.TB, h Harness) *env {
 	h.Sessions = cmp.Or(h.Sessions, 30)
 	h = h.withProxyHooks()
 	now := time.Now()
-	prefix := fmt.Sprintf("/dcstest/%x-%x-%d", os.Getpid(), now.UnixNano(), prefixes.Add(1))
-	return &env{TB: t, h: h, prefix: prefix, start: now, report: newReport()}
+	prefix := fmt.Sprintf("/dcstest/%x-%x-%d", os.Getpid(), now.UnixNano(), prefixCounter.Add(1))
+	return &env{TB: t, h: h, prefix: prefix, startedAt: now, report: newReport()}
 }
 
-var prefixes atomic.Int32
+var prefixCounter atomic.Int32
 
 // open returns a new client for the case's prefix. It is closed when the case finishes.
 func (e *env) open() dcs.Store {
@@ -56,8 +56,8 @@ func (e *env) openAt(more string) dcs.Store {
 	return s
 }
 
-// direct returns a client that is not affected by disturbances.
-func (e *env) direct() dcs.Store {
+// openDirect returns a client that is not affected by disturbances.
+func (e *env) openDirect() dcs.Store {
 	e.Helper()
 	s := e.h.Direct(e.TB, e.prefix)
 	e.Cleanup(func() { _ = s.Close() })
@@ -80,13 +80,13 @@ func (e *env) openEach(more []string) []dcs.Store {
 	return stores
 }
 
-// base returns the parent of all contexts. It is never canceled, because sessions and stores are closed after
+// baseContext returns the parent of all contexts. It is never canceled, because sessions and stores are closed after
 // e.Context() is.
-func (e *env) base() context.Context { return context.WithoutCancel(e.Context()) }
+func (e *env) baseContext() context.Context { return context.WithoutCancel(e.Context()) }
 
 // callContext returns a context for one call to a healthy server.
 func (e *env) callContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(e.base(), e.h.CallTimeout)
+	return context.WithTimeout(e.baseContext(), e.h.CallTimeout)
 }
 
 // tryCommit calls Commit with the default timeout. It may be called from any goroutine.
@@ -101,7 +101,7 @@ func (e *env) commit(s dcs.Store, txn dcs.Txn) dcs.Result {
 	e.Helper()
 	r, err := e.tryCommit(s, txn)
 	if err != nil {
-		e.Fatalf("Commit of %s: %v", describe(txn), err)
+		e.Fatalf("Commit of %s: %v", describeTxn(txn), err)
 	}
 	return r
 }
@@ -110,7 +110,7 @@ func (e *env) commit(s dcs.Store, txn dcs.Txn) dcs.Result {
 func (e *env) wantCommitError(s dcs.Store, txn dcs.Txn, kind error, what string) {
 	e.Helper()
 	_, err := e.tryCommit(s, txn)
-	e.wantKind(what, err, kind)
+	e.wantErrorIs(what, err, kind)
 }
 
 // tryPut puts one value unconditionally.
@@ -148,8 +148,8 @@ func (e *env) read(s dcs.Store) dcs.Snapshot {
 	return snap
 }
 
-// has reports whether key exists. It fails the case if Read fails.
-func (e *env) has(s dcs.Store, key string) bool {
+// hasKey reports whether key exists. It fails the case if Read fails.
+func (e *env) hasKey(s dcs.Store, key string) bool {
 	e.Helper()
 	_, ok := e.read(s).Item(key)
 	return ok
@@ -175,17 +175,17 @@ func (e *env) wantAbsent(s dcs.Store, key, why string) {
 	}
 }
 
-// wantKind asserts that err matches want.
-func (e *env) wantKind(what string, err, want error) {
+// wantErrorIs asserts that err matches want.
+func (e *env) wantErrorIs(what string, err, want error) {
 	e.Helper()
 	if !errors.Is(err, want) {
 		e.Errorf("%s: the error is %q, want the kind %q", what, fmt.Sprint(err), want)
 	}
 }
 
-// ttl returns the TTL for sessions that are left to expire. It is long enough for a renewal after other calls, even
+// shortTTL returns the TTL for sessions that are left to expire. It is long enough for a renewal after other calls, even
 // under load.
-func (e *env) ttl(s dcs.Store) time.Duration {
+func (e *env) shortTTL(s dcs.Store) time.Duration {
 	if e.h.TTL > 0 {
 		return e.h.TTL
 	}
@@ -209,8 +209,8 @@ func (e *env) writeLatency(s dcs.Store) time.Duration {
 	return e.latency
 }
 
-// session opens a session or fails the case. The session is closed when the case finishes.
-func (e *env) session(s dcs.Store, ttl time.Duration) dcs.Session {
+// openSession opens a session or fails the case. The session is closed when the case finishes.
+func (e *env) openSession(s dcs.Store, ttl time.Duration) dcs.Session {
 	e.Helper()
 	ctx, cancel := e.callContext()
 	defer cancel()
@@ -222,14 +222,14 @@ func (e *env) session(s dcs.Store, ttl time.Duration) dcs.Session {
 	return ses
 }
 
-// longSession opens a session that does not expire during a case.
-func (e *env) longSession(s dcs.Store) dcs.Session {
+// openLongSession opens a session that does not expire during a case.
+func (e *env) openLongSession(s dcs.Store) dcs.Session {
 	e.Helper()
-	return e.session(s, max(30*time.Second, s.Limits().MinTTL, 60*e.writeLatency(s)))
+	return e.openSession(s, max(30*time.Second, s.Limits().MinTTL, 60*e.writeLatency(s)))
 }
 
-// bind puts a key bound to ses, or fails the case.
-func (e *env) bind(s dcs.Store, key, value string, ses dcs.Session) dcs.Version {
+// putWithSession puts a key bound to ses, or fails the case.
+func (e *env) putWithSession(s dcs.Store, key, value string, ses dcs.Session) dcs.Version {
 	e.Helper()
 	return e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.PutSession(key, []byte(value), ses.ID())}}).Versions[key]
 }
@@ -264,37 +264,37 @@ func (e *env) mustCloseSession(ses dcs.Session, when string) {
 	}
 }
 
-// now returns the time since the case began, on the clock on which sessions expire.
-func (e *env) now() time.Duration {
+// elapsed returns the time since the case began, on the clock on which sessions expire.
+func (e *env) elapsed() time.Duration {
 	if e.h.Advance != nil {
-		return e.moved
+		return e.clockAdvanced
 	}
-	return time.Since(e.start)
+	return time.Since(e.startedAt)
 }
 
-// pass advances the clock on which sessions expire by d, or waits for d.
-func (e *env) pass(d time.Duration) {
+// advanceClock advances the clock on which sessions expire by d, or waits for d.
+func (e *env) advanceClock(d time.Duration) {
 	if e.h.Advance != nil {
-		e.moved += d
+		e.clockAdvanced += d
 		e.h.Advance(d)
 		return
 	}
-	wait(d)
+	sleep(d)
 }
 
-// abandon advances a manual clock past the expiry of a session, and returns how much real time the expiry may still
+// advancePastExpiry advances a manual clock past the expiry of a session, and returns how much real time the expiry may still
 // take.
-func (e *env) abandon(s dcs.Store, ses dcs.Session) time.Duration {
+func (e *env) advancePastExpiry(s dcs.Store, ses dcs.Session) time.Duration {
 	limit := ses.TTL() + s.Limits().MaxExpiryDelay
 	if e.h.Advance == nil {
 		return limit + e.h.CallTimeout
 	}
-	e.pass(limit + time.Nanosecond)
+	e.advanceClock(limit + time.Nanosecond)
 	return e.h.CallTimeout
 }
 
-// wait sleeps for d.
-func wait(d time.Duration) {
+// sleep sleeps for d.
+func sleep(d time.Duration) {
 	if d > 0 {
 		<-time.After(d)
 	}
@@ -303,33 +303,33 @@ func wait(d time.Duration) {
 // eventually polls cond until it is true, and fails the case after limit.
 func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 	e.Helper()
-	for end := time.Now().Add(limit); !cond(); wait(10 * time.Millisecond) {
+	for end := time.Now().Add(limit); !cond(); sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			e.Fatalf("timed out after %v: %s", limit, what)
 		}
 	}
 }
 
-// in returns the hook that injects a network fault, for disturb.
-func (e *env) in(fault NetworkFault) func(testing.TB) func() {
+// networkFaultHook returns the hook that injects a network fault, for disturb.
+func (e *env) networkFaultHook(fault NetworkFault) func(testing.TB) func() {
 	return func(t testing.TB) func() { return e.h.InjectFault(t, fault) }
 }
 
-// disturb calls a fault hook and ensures that it is undone, at the latest when the case finishes.
-func (e *env) disturb(hook func(testing.TB) func()) (undo func()) {
+// injectFault calls a fault hook and ensures that it is undone, at the latest when the case finishes.
+func (e *env) injectFault(hook func(testing.TB) func()) (undo func()) {
 	e.Helper()
 	undo = sync.OnceFunc(hook(e.TB))
 	e.Cleanup(undo)
 	return undo
 }
 
-// cond returns the single condition that key is at version.
-func cond(key string, version dcs.Version) []dcs.Cond {
+// atVersion returns the single condition that key is at version.
+func atVersion(key string, version dcs.Version) []dcs.Cond {
 	return []dcs.Cond{{Key: key, Version: version}}
 }
 
-// describe summarizes a Txn, omitting the values.
-func describe(txn dcs.Txn) string {
+// describeTxn summarizes a Txn, omitting the values.
+func describeTxn(txn dcs.Txn) string {
 	var s string
 	for _, c := range txn.If {
 		s += fmt.Sprintf("if %q at %d ", c.Key, c.Version)

@@ -121,12 +121,12 @@ func Run(t *testing.T, h Harness) Report {
 		return open(t, prefix)
 	}
 	r := newReport()
-	for _, g := range groups() {
+	for _, g := range allGroups() {
 		t.Run(g.name, func(t *testing.T) {
 			for _, c := range g.cases {
 				full := g.name + "/" + c.name
-				switch missing := h.missing(c.needs); {
-				case h.exempt(missing):
+				switch missing := h.firstMissingHook(c.requiredHooks); {
+				case h.isExemptFrom(missing):
 				case missing != "":
 					r.NotRun[missing] = append(r.NotRun[missing], full)
 				default:
@@ -147,8 +147,8 @@ func Run(t *testing.T, h Harness) Report {
 	return r.Report
 }
 
-// exempt reports whether the cases that need a hook do not apply to this store.
-func (h Harness) exempt(hook string) bool {
+// isExemptFrom reports whether the cases that need a hook do not apply to this store.
+func (h Harness) isExemptFrom(hook string) bool {
 	switch hook {
 	case "", "Restart":
 		return false
@@ -158,8 +158,8 @@ func (h Harness) exempt(hook string) bool {
 	return h.NoNetwork
 }
 
-// missing returns the first of the space-separated hooks that is nil, or "".
-func (h Harness) missing(hooks string) string {
+// firstMissingHook returns the first of the space-separated hooks that is nil, or "".
+func (h Harness) firstMissingHook(hooks string) string {
 	exists := map[string]bool{
 		"Block": h.Block != nil, "Mute": h.DropReplies != nil, "Refuse": h.Refuse != nil, "Restart": h.Restart != nil,
 		"Direct": h.Direct != nil, "Disturb": h.InjectFault != nil, "Connections": h.Connections != nil,

@@ -14,37 +14,37 @@ import (
 
 // historyClient makes random calls and records them with their results.
 type historyClient struct {
-	e       *env
-	id      int
-	store   dcs.Store
-	timeout time.Duration // for one call
-	rec     *recording
-	random  *rand.Rand
-	calls   int // made so far
-	seen    historyState
-	at      [len(historyKeys)]dcs.Version // versions of the values in seen
+	e            *env
+	id           int
+	store        dcs.Store
+	timeout      time.Duration // for one call
+	rec          *historyRecorder
+	random       *rand.Rand
+	callCount    int // made so far
+	seenValues   historyState
+	seenVersions [len(historyKeys)]dcs.Version // versions of the values in seen
 }
 
-// step makes one random call: a Read, or more often a transaction on one to three keys with conditions on the last
+// makeRandomCall makes one random call: a Read, or more often a transaction on one to three keys with conditions on the last
 // values seen. The changed keys may differ from the checked ones, and one in ten transactions has no condition.
 //
 // An error means that the failed call was reported as not applied, and is not part of the history.
-func (c *historyClient) step() error {
-	c.calls++
-	ctx, cancel := context.WithTimeout(c.e.base(), c.timeout)
+func (c *historyClient) makeRandomCall() error {
+	c.callCount++
+	ctx, cancel := context.WithTimeout(c.e.baseContext(), c.timeout)
 	defer cancel()
-	call := time.Since(c.rec.start)
+	call := time.Since(c.rec.startedAt)
 	if c.random.IntN(3) == 0 {
 		return c.read(ctx, call)
 	}
-	txn, in := c.transaction()
+	txn, in := c.randomTxn()
 	r, err := c.store.Commit(ctx, txn)
 	switch {
 	case err == nil:
 		c.rec.record(c.id, call, in, historyOutput{})
 		for i, key := range historyKeys {
-			if in.changed[i] {
-				c.seen[i], c.at[i] = in.put[i], r.Versions[key]
+			if in.hasOperation[i] {
+				c.seenValues[i], c.seenVersions[i] = in.put[i], r.Versions[key]
 			}
 		}
 		return nil
@@ -55,26 +55,26 @@ func (c *historyClient) step() error {
 	default:
 		return err
 	}
-	return c.read(ctx, time.Since(c.rec.start))
+	return c.read(ctx, time.Since(c.rec.startedAt))
 }
 
-// transaction returns a random transaction.
-func (c *historyClient) transaction() (dcs.Txn, historyInput) {
+// randomTxn returns a random transaction.
+func (c *historyClient) randomTxn() (dcs.Txn, historyInput) {
 	var txn dcs.Txn
 	var in historyInput
 	if c.random.IntN(10) > 0 {
 		for _, i := range c.random.Perm(len(historyKeys))[:1+c.random.IntN(len(historyKeys))] {
-			in.asked[i], in.want[i] = true, c.seen[i]
-			txn.If = append(txn.If, dcs.Cond{Key: historyKeys[i], Version: c.at[i]})
+			in.hasCondition[i], in.want[i] = true, c.seenValues[i]
+			txn.If = append(txn.If, dcs.Cond{Key: historyKeys[i], Version: c.seenVersions[i]})
 		}
 	}
 	for _, i := range c.random.Perm(len(historyKeys))[:1+c.random.IntN(len(historyKeys))] {
-		in.changed[i] = true
+		in.hasOperation[i] = true
 		if c.random.IntN(5) == 0 {
 			txn.Then = append(txn.Then, dcs.Delete(historyKeys[i]))
 			continue
 		}
-		in.put[i] = fmt.Sprintf("%d.%d.%d", c.id, c.calls, i)
+		in.put[i] = fmt.Sprintf("%d.%d.%d", c.id, c.callCount, i)
 		txn.Then = append(txn.Then, dcs.Put(historyKeys[i], []byte(in.put[i])))
 	}
 	return txn, in
@@ -87,15 +87,15 @@ func (c *historyClient) read(ctx context.Context, call time.Duration) error {
 	}
 	for i, key := range historyKeys {
 		it, _ := snap.Item(key)
-		c.seen[i], c.at[i] = string(it.Value), it.Version
+		c.seenValues[i], c.seenVersions[i] = string(it.Value), it.Version
 	}
-	c.rec.record(c.id, call, historyInput{read: true}, historyOutput{seen: c.seen})
+	c.rec.record(c.id, call, historyInput{isRead: true}, historyOutput{seen: c.seenValues})
 	return nil
 }
 
-// clients opens n clients that share a recording.
-func (e *env) clients(n int, limit time.Duration) ([]*historyClient, *recording) {
-	rec := &recording{start: time.Now()}
+// openHistoryClients opens n clients that share a recording.
+func (e *env) openHistoryClients(n int, limit time.Duration) ([]*historyClient, *historyRecorder) {
+	rec := &historyRecorder{startedAt: time.Now()}
 	list := make([]*historyClient, n)
 	for i := range list {
 		list[i] = &historyClient{id: i, e: e, store: e.open(), timeout: limit, rec: rec,
@@ -105,30 +105,30 @@ func (e *env) clients(n int, limit time.Duration) ([]*historyClient, *recording)
 }
 
 func historyNoFaults(e *env) {
-	clients, rec := e.clients(4, e.h.CallTimeout)
+	clients, rec := e.openHistoryClients(4, e.h.CallTimeout)
 	e.concurrently(len(clients), func(i int) error {
 		for range 60 {
-			if err := clients[i].step(); err != nil {
-				return fmt.Errorf("client %d, call %d: %w", i, clients[i].calls, err)
+			if err := clients[i].makeRandomCall(); err != nil {
+				return fmt.Errorf("client %d, call %d: %w", i, clients[i].callCount, err)
 			}
 		}
 		return nil
 	})
-	e.check(rec)
+	e.checkLinearizable(rec)
 }
 
-// steps runs all clients concurrently, ignoring errors, until done is closed and each has made n more calls.
-func steps(clients []*historyClient, n int, done <-chan struct{}) *sync.WaitGroup {
+// startRandomCalls runs all clients concurrently, ignoring errors, until done is closed and each has made n more calls.
+func startRandomCalls(clients []*historyClient, n int, done <-chan struct{}) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for _, c := range clients {
 		wg.Go(func() {
 			for left := n; left > 0; {
-				_ = c.step()
+				_ = c.makeRandomCall()
 				select {
 				case <-done:
 					left--
 				default:
-					wait(20 * time.Millisecond) // keep the history small enough for porcupine
+					sleep(20 * time.Millisecond) // keep the history small enough for porcupine
 				}
 			}
 		})
@@ -136,30 +136,30 @@ func steps(clients []*historyClient, n int, done <-chan struct{}) *sync.WaitGrou
 	return &wg
 }
 
-// historyThrough records and checks a history across one disturbance for each of the given lengths.
-func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, lengths ...time.Duration) {
+// checkHistoryDuringFault records and checks a history across one disturbance for each of the given lengths.
+func (e *env) checkHistoryDuringFault(hook func(testing.TB) func(), limit time.Duration, lengths ...time.Duration) {
 	e.Helper()
 	const calls = 8
-	clients, rec := e.clients(3, limit)
+	clients, rec := e.openHistoryClients(3, limit)
 	for _, c := range clients {
 		c.timeout = max(limit, 4*e.writeLatency(c.store))
 	}
 	for _, length := range lengths {
 		done := make(chan struct{})
-		all := steps(clients, calls, done)
-		wait(100 * time.Millisecond)
-		undo := e.disturb(hook)
-		wait(length)
+		all := startRandomCalls(clients, calls, done)
+		sleep(100 * time.Millisecond)
+		undo := e.injectFault(hook)
+		sleep(length)
 		undo()
 		close(done)
 		all.Wait()
 		for _, c := range clients {
 			e.eventually(e.h.RecoveryTimeout, "a call succeeds after the disturbance", func() bool {
-				return c.step() == nil
+				return c.makeRandomCall() == nil
 			})
 		}
 	}
-	e.check(rec)
+	e.checkLinearizable(rec)
 }
 
 // historyDroppedReplies drops some responses. Errors must remain accurate; in particular, a client's own successful
@@ -167,21 +167,21 @@ func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, 
 func historyDroppedReplies(e *env) {
 	// After a short disturbance, a call fails with its connection. During a long one, it times out.
 	const short, long = 150 * time.Millisecond, 400 * time.Millisecond
-	e.historyThrough(e.h.DropReplies, 300*time.Millisecond, short, long, short, short, short)
+	e.checkHistoryDuringFault(e.h.DropReplies, 300*time.Millisecond, short, long, short, short, short)
 }
 
 // historyLossy repeatedly cuts connections in the middle of calls.
 func historyLossy(e *env) {
-	e.historyThrough(e.in(Lossy), min(2*time.Second, e.h.CallTimeout), time.Second, time.Second)
+	e.checkHistoryDuringFault(e.networkFaultHook(Lossy), min(2*time.Second, e.h.CallTimeout), time.Second, time.Second)
 }
 
 // historyRestart restarts the server in the middle of calls. No acknowledged write may be lost.
 func historyRestart(e *env) {
 	restart := func(t testing.TB) func() { e.h.Restart(t); return func() {} }
-	e.historyThrough(restart, min(time.Second, e.h.CallTimeout), 0, 0)
+	e.checkHistoryDuringFault(restart, min(time.Second, e.h.CallTimeout), 0, 0)
 }
 
 // historyLeader removes and restores the DCS leader in the middle of calls. A former leader must not serve stale data.
 func historyLeader(e *env) {
-	e.historyThrough(e.h.LoseLeader, min(time.Second, e.h.CallTimeout), 2*time.Second, time.Second)
+	e.checkHistoryDuringFault(e.h.LoseLeader, min(time.Second, e.h.CallTimeout), 2*time.Second, time.Second)
 }

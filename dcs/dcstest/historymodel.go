@@ -24,42 +24,42 @@ type historyState [len(historyKeys)]string
 
 // historyInput is one call: a Read, or a Commit with conditions on the asked keys and operations on the changed keys.
 type historyInput struct {
-	read           bool
-	asked, changed [len(historyKeys)]bool
-	want           historyState // the value that each condition requires, "" for absent
-	put            historyState // the new value, "" for a delete
+	isRead                     bool
+	hasCondition, hasOperation [len(historyKeys)]bool
+	want                       historyState // the value that each condition requires, "" for absent
+	put                        historyState // the new value, "" for a delete
 }
 
 func (in historyInput) String() string {
-	if in.read {
+	if in.isRead {
 		return "read"
 	}
 	s := ""
 	for i, key := range historyKeys {
-		if in.asked[i] {
+		if in.hasCondition[i] {
 			s += fmt.Sprintf("if %s is %q ", key, in.want[i])
 		}
-		if in.changed[i] {
+		if in.hasOperation[i] {
 			s += fmt.Sprintf("%s becomes %q ", key, in.put[i])
 		}
 	}
 	return s
 }
 
-// holds reports whether all conditions hold in s.
-func (in historyInput) holds(s historyState) bool {
+// conditionsHold reports whether all conditions hold in s.
+func (in historyInput) conditionsHold(s historyState) bool {
 	for i := range s {
-		if in.asked[i] && s[i] != in.want[i] {
+		if in.hasCondition[i] && s[i] != in.want[i] {
 			return false
 		}
 	}
 	return true
 }
 
-// after returns the state after the call is applied.
-func (in historyInput) after(s historyState) historyState {
+// applyTo returns the state after the call is applied.
+func (in historyInput) applyTo(s historyState) historyState {
 	for i := range s {
-		if in.changed[i] {
+		if in.hasOperation[i] {
 			s[i] = in.put[i]
 		}
 	}
@@ -79,30 +79,30 @@ func historyModel() porcupine.Model {
 		Step: func(state, input, output any) (bool, any) {
 			s, in, out := state.(historyState), input.(historyInput), output.(historyOutput)
 			switch {
-			case in.read:
+			case in.isRead:
 				return out.seen == s, s
-			case !in.holds(s):
+			case !in.conditionsHold(s):
 				return out.unknown || out.conflict, s
 			case out.conflict:
 				return false, s
 			default:
-				return true, in.after(s)
+				return true, in.applyTo(s)
 			}
 		},
 		DescribeOperation: func(input, output any) string { return fmt.Sprintf("%v: %+v", input, output) },
 	}
 }
 
-// recording collects a history.
-type recording struct {
-	mu    sync.Mutex
-	start time.Time
-	ops   []porcupine.Operation
+// historyRecorder collects a history.
+type historyRecorder struct {
+	mu        sync.Mutex
+	startedAt time.Time
+	ops       []porcupine.Operation
 }
 
 // record records a call that started at the time call and has just returned.
-func (r *recording) record(client int, call time.Duration, in historyInput, out historyOutput) {
-	end := int64(time.Since(r.start))
+func (r *historyRecorder) record(client int, call time.Duration, in historyInput, out historyOutput) {
+	end := int64(time.Since(r.startedAt))
 	if out.unknown {
 		end = math.MaxInt64
 	}
@@ -111,8 +111,8 @@ func (r *recording) record(client int, call time.Duration, in historyInput, out 
 	r.ops = append(r.ops, porcupine.Operation{ClientId: client, Input: in, Call: int64(call), Output: out, Return: end})
 }
 
-// check fails the case unless the history is linearizable.
-func (e *env) check(rec *recording) {
+// checkLinearizable fails the case unless the history is linearizable.
+func (e *env) checkLinearizable(rec *historyRecorder) {
 	e.Helper()
 	switch porcupine.CheckOperationsTimeout(historyModel(), rec.ops, 30*time.Second) {
 	case porcupine.Ok:

@@ -5,22 +5,22 @@ import (
 	"strings"
 )
 
-// goroutines returns the stacks of all goroutines that may belong to a Store, keyed by goroutine ID.
-func (e *env) goroutines() map[string]string {
+// storeGoroutines returns the stacks of all goroutines that may belong to a Store, keyed by goroutine ID.
+func (e *env) storeGoroutines() map[string]string {
 	var stacks strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // writing to a Builder cannot fail
 	all := make(map[string]string)
 	for stack := range strings.SplitSeq(stacks.String(), "\n\n") {
 		head, _, _ := strings.Cut(stack, " [") // "goroutine 12"
-		if !e.foreign(stack) {
+		if !e.isHarnessGoroutine(stack) {
 			all[head] = stack
 		}
 	}
 	return all
 }
 
-// foreign reports whether a goroutine belongs to the test runner, a Proxy or the server.
-func (e *env) foreign(stack string) bool {
+// isHarnessGoroutine reports whether a goroutine belongs to the test runner, a Proxy or the server.
+func (e *env) isHarnessGoroutine(stack string) bool {
 	for _, mark := range append([]string{"testing.(*T).Run(", "testing.runTests", "dcstest.(*Proxy).",
 		"dcstest.(*link)."}, e.h.Ignore...) {
 		if strings.Contains(stack, mark) {
@@ -36,7 +36,7 @@ func (e *env) wantNoNewGoroutines(before map[string]string) {
 	var left []string
 	gone := func() bool {
 		left = left[:0]
-		for number, stack := range e.goroutines() {
+		for number, stack := range e.storeGoroutines() {
 			if _, ok := before[number]; !ok {
 				left = append(left, stack)
 			}

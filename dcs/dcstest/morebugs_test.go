@@ -188,7 +188,7 @@ func writeSkew(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error
 			kept = append(kept, c)
 		}
 	}
-	wait(time.Millisecond)
+	sleep(time.Millisecond)
 	return s.Commit(ctx, dcs.Txn{If: kept, Then: txn.Then})
 }
 

@@ -43,40 +43,40 @@ type Proxy struct {
 	t      testing.TB
 	target string
 
-	mu       sync.Mutex
-	addr     string
-	mode     Mode
-	faults   Faults
-	listener net.Listener // nil while refusing or closed
-	links    map[*link]struct{}
-	closed   bool
-	running  sync.WaitGroup
+	mu         sync.Mutex
+	addr       string
+	mode       Mode
+	faults     Faults
+	listener   net.Listener // nil while refusing or closed
+	conns      map[*proxyConn]struct{}
+	closed     bool
+	goroutines sync.WaitGroup
 
-	passed [2]atomic.Int64 // bytes, in each direction
+	bytesForwarded [2]atomic.Int64 // bytes, in each direction
 }
 
-// link is one connection through the proxy.
-type link struct {
+// proxyConn is one connection through the proxy.
+type proxyConn struct {
 	proxy  *Proxy
 	client net.Conn
 
 	// Guarded by proxy.mu.
 	server       net.Conn // nil until connected; always nil in BlackHole
 	clientClosed bool     // the client has closed its side
-	lossy        [2]bool  // bytes were lost in this direction, so nothing may follow
-	held         bool     // stalled: stays open even if the server closes
+	lostBytes    [2]bool  // bytes were lost in this direction, so nothing may follow
+	stalled      bool     // stalled: stays open even if the server closes
 }
 
 // Directions.
 const (
-	requests = iota
-	replies
+	toServer = iota
+	toClient
 )
 
 // NewProxy starts a proxy to the TCP address target, in the mode Pass. It is closed by t.Cleanup.
 func NewProxy(t testing.TB, target string) *Proxy {
 	t.Helper()
-	p := &Proxy{t: t, target: target, addr: "127.0.0.1:0", links: make(map[*link]struct{})}
+	p := &Proxy{t: t, target: target, addr: "127.0.0.1:0", conns: make(map[*proxyConn]struct{})}
 	if err := p.listen(); err != nil {
 		t.Fatalf("dcstest: proxy to %s: %v", target, err)
 	}
@@ -84,8 +84,8 @@ func NewProxy(t testing.TB, target string) *Proxy {
 	return p
 }
 
-// base returns a context that is never canceled; Close stops everything.
-func (p *Proxy) base() context.Context { return context.WithoutCancel(p.t.Context()) }
+// baseContext returns a context that is never canceled; Close stops everything.
+func (p *Proxy) baseContext() context.Context { return context.WithoutCancel(p.t.Context()) }
 
 // Addr returns the host:port for clients to connect to. It does not change.
 func (p *Proxy) Addr() string {
@@ -103,14 +103,14 @@ func (p *Proxy) SetMode(m Mode) {
 		return
 	}
 	p.mode = m
-	for l := range p.links {
+	for l := range p.conns {
 		switch {
-		case l.lossy[requests] || l.lossy[replies] || m == Refuse:
-			l.cut()
+		case l.lostBytes[toServer] || l.lostBytes[toClient] || m == Refuse:
+			l.reset()
 		case m == Stall:
-			l.lossy, l.held = [2]bool{true, true}, true
+			l.lostBytes, l.stalled = [2]bool{true, true}, true
 		case m == HalfClose:
-			l.lossy[replies] = true
+			l.lostBytes[toClient] = true
 			if tcp, ok := l.client.(*net.TCPConn); ok {
 				_ = tcp.CloseWrite()
 			}
@@ -131,7 +131,7 @@ func (p *Proxy) SetMode(m Mode) {
 func (p *Proxy) Connections() (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for l := range p.links {
+	for l := range p.conns {
 		if !l.clientClosed {
 			n++
 		}
@@ -141,7 +141,7 @@ func (p *Proxy) Connections() (n int) {
 
 // Traffic returns the bytes forwarded from clients and from the server, including TLS overhead.
 func (p *Proxy) Traffic() (sent, received int64) {
-	return p.passed[requests].Load(), p.passed[replies].Load()
+	return p.bytesForwarded[toServer].Load(), p.bytesForwarded[toClient].Load()
 }
 
 // Close resets all connections and waits for the proxy's goroutines to exit.
@@ -152,28 +152,28 @@ func (p *Proxy) Close() {
 		_ = p.listener.Close()
 		p.listener = nil
 	}
-	for l := range p.links {
-		l.cut()
+	for l := range p.conns {
+		l.reset()
 	}
 	p.mu.Unlock()
-	p.running.Wait()
+	p.goroutines.Wait()
 }
 
 // listen starts accepting connections at p.addr and records the assigned port.
 func (p *Proxy) listen() error {
-	l, err := new(net.ListenConfig).Listen(p.base(), "tcp", p.addr)
+	l, err := new(net.ListenConfig).Listen(p.baseContext(), "tcp", p.addr)
 	if err != nil {
 		return fmt.Errorf("listen: %w", err)
 	}
 	p.listener, p.addr = l, l.Addr().String()
-	p.running.Add(1)
+	p.goroutines.Add(1)
 	go p.accept(l)
 	return nil
 }
 
 // listenAgain reopens the port after Refuse. It retries, because an outgoing connection may be using the port briefly.
 func (p *Proxy) listenAgain() {
-	for end := time.Now().Add(10 * time.Second); ; wait(10 * time.Millisecond) {
+	for end := time.Now().Add(10 * time.Second); ; sleep(10 * time.Millisecond) {
 		err := p.listen()
 		if err == nil {
 			return
@@ -186,27 +186,27 @@ func (p *Proxy) listenAgain() {
 }
 
 func (p *Proxy) accept(l net.Listener) {
-	defer p.running.Done()
+	defer p.goroutines.Done()
 	for {
 		c, err := l.Accept()
 		if err != nil {
 			return // closed
 		}
-		k := &link{proxy: p, client: c}
+		k := &proxyConn{proxy: p, client: c}
 		p.mu.Lock()
 		if p.closed || p.mode == Refuse {
-			k.cut()
+			k.reset()
 		} else {
-			p.links[k] = struct{}{}
-			p.running.Add(1)
+			p.conns[k] = struct{}{}
+			p.goroutines.Add(1)
 			go k.run()
 		}
 		p.mu.Unlock()
 	}
 }
 
-// cut resets the link, so that neither side sees a graceful close. proxy.mu must be held.
-func (l *link) cut() {
+// reset resets the link, so that neither side sees a graceful close. proxy.mu must be held.
+func (l *proxyConn) reset() {
 	for _, c := range []net.Conn{l.client, l.server} {
 		if tcp, ok := c.(*net.TCPConn); ok {
 			_ = tcp.SetLinger(0)
@@ -215,12 +215,12 @@ func (l *link) cut() {
 	}
 }
 
-func (l *link) run() {
-	defer l.proxy.running.Done()
+func (l *proxyConn) run() {
+	defer l.proxy.goroutines.Done()
 	defer func() {
 		l.proxy.mu.Lock()
 		defer l.proxy.mu.Unlock()
-		delete(l.proxy.links, l)
+		delete(l.proxy.conns, l)
 		_ = l.client.Close()
 		if l.server != nil {
 			_ = l.server.Close()
@@ -233,50 +233,50 @@ func (l *link) run() {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		l.copy(l.client, l.server, replies)
+		l.copy(l.client, l.server, toClient)
 	}()
-	l.copy(l.server, l.client, requests)
+	l.copy(l.server, l.client, toServer)
 	<-done
 }
 
 // connect connects to the server, unless the mode forbids it.
-func (l *link) connect() bool {
+func (l *proxyConn) connect() bool {
 	p := l.proxy
 	p.mu.Lock()
 	blackHole := p.mode == BlackHole
-	l.lossy = [2]bool{blackHole, blackHole}
+	l.lostBytes = [2]bool{blackHole, blackHole}
 	p.mu.Unlock()
 	if blackHole {
 		return false
 	}
-	server, err := (&net.Dialer{Timeout: 5 * time.Second}).DialContext(p.base(), "tcp", p.target)
+	server, err := (&net.Dialer{Timeout: 5 * time.Second}).DialContext(p.baseContext(), "tcp", p.target)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
-		l.cut() // the server is down, so close the client's connection too
+		l.reset() // the server is down, so close the client's connection too
 		return false
 	}
 	l.server = server
-	if _, exists := p.links[l]; !exists || p.closed || p.mode == Refuse {
-		l.cut()
+	if _, exists := p.conns[l]; !exists || p.closed || p.mode == Refuse {
+		l.reset()
 	}
 	return true
 }
 
 // copy forwards or drops the bytes of one direction until from is closed, and then closes to in the same way.
-func (l *link) copy(to, from net.Conn, direction int) {
+func (l *proxyConn) copy(to, from net.Conn, direction int) {
 	buf := make([]byte, 32<<10)
 	delayed := &delayQueue{link: l, to: to, direction: direction}
-	defer delayed.end()
+	defer delayed.flush()
 	for {
 		n, err := from.Read(buf)
-		if err != nil && direction == requests {
+		if err != nil && direction == toServer {
 			l.proxy.mu.Lock()
 			l.clientClosed = true
 			l.proxy.mu.Unlock()
 		}
 		if n > 0 && l.forwards(direction) {
-			l.proxy.passed[direction].Add(int64(n))
+			l.proxy.bytesForwarded[direction].Add(int64(n))
 			if writeErr := l.forward(to, buf[:n], direction, delayed); writeErr != nil {
 				err = writeErr
 			}
@@ -285,13 +285,13 @@ func (l *link) copy(to, from net.Conn, direction int) {
 			continue
 		}
 		if tcp, ok := to.(*net.TCPConn); ok && errors.Is(err, io.EOF) && l.isIntact(direction) {
-			delayed.end()
+			delayed.flush()
 			_ = tcp.CloseWrite() // a graceful close; the other direction may continue
 			return
 		}
 		l.proxy.mu.Lock()
-		if !l.held || direction == requests { // a stalled client does not learn that the server has closed
-			l.cut()
+		if !l.stalled || direction == toServer { // a stalled client does not learn that the server has closed
+			l.reset()
 		}
 		l.proxy.mu.Unlock()
 		return
@@ -299,25 +299,25 @@ func (l *link) copy(to, from net.Conn, direction int) {
 }
 
 // forwards reports whether bytes are currently forwarded, and records a loss if they are not.
-func (l *link) forwards(direction int) bool {
+func (l *proxyConn) forwards(direction int) bool {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
 	switch l.proxy.mode {
 	case Pass, Stall, HalfClose: // SetMode has already marked the affected links
-		return !l.lossy[direction]
+		return !l.lostBytes[direction]
 	case DropReplies:
-		l.lossy[direction] = l.lossy[direction] || direction == replies
+		l.lostBytes[direction] = l.lostBytes[direction] || direction == toClient
 	case DropRequests:
-		l.lossy[direction] = l.lossy[direction] || direction == requests
+		l.lostBytes[direction] = l.lostBytes[direction] || direction == toServer
 	default:
-		l.lossy[direction] = true
+		l.lostBytes[direction] = true
 	}
-	return !l.lossy[direction]
+	return !l.lostBytes[direction]
 }
 
 // isIntact reports whether no byte was lost in this direction.
-func (l *link) isIntact(direction int) bool {
+func (l *proxyConn) isIntact(direction int) bool {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
-	return !l.lossy[direction]
+	return !l.lostBytes[direction]
 }

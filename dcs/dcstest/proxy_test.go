@@ -116,7 +116,7 @@ func TestProxyModes(t *testing.T) {
 	p.SetMode(DropReplies)
 	expect("drop replies", ask(t, idle, "4", short), "silence")
 	expect("drop replies", ask(t, idle, "5", short), "silence")
-	for end := time.Now().Add(long); lines.Load() != 6; wait(time.Millisecond) {
+	for end := time.Now().Add(long); lines.Load() != 6; sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d lines arrived, want 6: requests must go through", lines.Load())
 		}
@@ -138,7 +138,7 @@ func TestProxyModes(t *testing.T) {
 // connections waits until the proxy has the given number of client connections.
 func connections(t *testing.T, p *Proxy, want int) {
 	t.Helper()
-	for end := time.Now().Add(long); p.Connections() != want; wait(time.Millisecond) {
+	for end := time.Now().Add(long); p.Connections() != want; sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d connections, want %d", p.Connections(), want)
 		}

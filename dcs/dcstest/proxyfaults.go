@@ -28,17 +28,17 @@ func (p *Proxy) SetFaults(f Faults) {
 	p.faults = f
 }
 
-var errLost = errors.New("the proxy lost a reply")
+var errReplyLost = errors.New("the proxy lost a reply")
 
 // forward writes b to its receiver, subject to the faults. delayed is the queue for this direction.
-func (l *link) forward(to net.Conn, b []byte, direction int, delayed *delayQueue) error {
+func (l *proxyConn) forward(to net.Conn, b []byte, direction int, delayed *delayQueue) error {
 	l.proxy.mu.Lock()
 	f := l.proxy.faults
 	l.proxy.mu.Unlock()
 	delay := f.RequestDelay
-	if direction == replies {
+	if direction == toClient {
 		if delay = f.ReplyDelay; f.ReplyLoss > 0 && rand.Float64() < f.ReplyLoss {
-			return errLost
+			return errReplyLost
 		}
 	}
 	if delay > 0 || f.Rate > 0 || delayed.queue != nil {
@@ -51,17 +51,17 @@ func (l *link) forward(to net.Conn, b []byte, direction int, delayed *delayQueue
 
 // delayQueue delays the data of one direction. Once it is used, all data goes through it to preserve the order.
 type delayQueue struct {
-	link      *link
+	link      *proxyConn
 	to        net.Conn
 	direction int
-	last      time.Time // when the previous chunk is due
+	lastDueAt time.Time // when the previous chunk is due
 	queue     chan chunk
 	done      chan struct{}
 }
 
 type chunk struct {
-	data []byte
-	due  time.Time
+	data  []byte
+	dueAt time.Time
 }
 
 // write queues b for delivery after delay, limited by rate.
@@ -72,28 +72,28 @@ func (q *delayQueue) write(b []byte, delay time.Duration, rate int) {
 	}
 	due := time.Now().Add(delay)
 	if rate > 0 {
-		if q.last.After(due) {
-			due = q.last
+		if q.lastDueAt.After(due) {
+			due = q.lastDueAt
 		}
 		due = due.Add(time.Duration(len(b)) * time.Second / time.Duration(rate))
-		q.last = due
+		q.lastDueAt = due
 	}
-	q.queue <- chunk{data: append([]byte(nil), b...), due: due}
+	q.queue <- chunk{data: append([]byte(nil), b...), dueAt: due}
 }
 
 // run writes each chunk when it is due, unless the mode drops it by then.
 func (q *delayQueue) run(queue <-chan chunk) {
 	defer close(q.done)
 	for p := range queue {
-		wait(time.Until(p.due))
+		sleep(time.Until(p.dueAt))
 		if q.link.forwards(q.direction) {
 			_, _ = q.to.Write(p.data) // the reader detects a closed connection itself
 		}
 	}
 }
 
-// end waits until all queued data has been delivered or dropped.
-func (q *delayQueue) end() {
+// flush waits until all queued data has been delivered or dropped.
+func (q *delayQueue) flush() {
 	if q.queue != nil {
 		close(q.queue)
 		q.queue = nil

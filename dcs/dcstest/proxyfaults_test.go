@@ -91,7 +91,7 @@ func TestProxyLosesRequests(t *testing.T) {
 	if _, err := io.WriteString(idle, "3\n"); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(long); lines.Load() != 3; wait(time.Millisecond) {
+	for end := time.Now().Add(long); lines.Load() != 3; sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("a request before the loss did not arrive")
 		}
@@ -161,7 +161,7 @@ func TestProxyHalfCloses(t *testing.T) {
 	if _, err := io.WriteString(c, "2\n"); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(long); lines.Load() != 2; wait(time.Millisecond) {
+	for end := time.Now().Add(long); lines.Load() != 2; sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("data from the client did not arrive")
 		}

@@ -56,7 +56,7 @@ func (h Harness) withProxyHooks() Harness {
 		return h
 	}
 	mode := func(m Mode) func(testing.TB) func() {
-		return func(testing.TB) func() { return disturbed(h.Proxies, m, Faults{}) }
+		return func(testing.TB) func() { return injectProxyFaults(h.Proxies, m, Faults{}) }
 	}
 	for hook, m := range map[*func(testing.TB) func()]Mode{&h.Block: BlackHole, &h.DropReplies: DropReplies,
 		&h.Refuse: Refuse} {
@@ -67,8 +67,8 @@ func (h Harness) withProxyHooks() Harness {
 	if h.InjectFault == nil {
 		h.InjectFault = func(t testing.TB, fault NetworkFault) func() {
 			t.Helper()
-			m, f := network(t, fault)
-			return disturbed(h.Proxies, m, f)
+			m, f := proxySettingsFor(t, fault)
+			return injectProxyFaults(h.Proxies, m, f)
 		}
 	}
 	if h.Connections == nil {
@@ -82,8 +82,8 @@ func (h Harness) withProxyHooks() Harness {
 	return h
 }
 
-// network returns the proxy settings that cause a network fault.
-func network(t testing.TB, fault NetworkFault) (Mode, Faults) {
+// proxySettingsFor returns the proxy settings that cause a network fault.
+func proxySettingsFor(t testing.TB, fault NetworkFault) (Mode, Faults) {
 	t.Helper()
 	switch fault {
 	case Slow:
@@ -104,8 +104,8 @@ func network(t testing.TB, fault NetworkFault) (Mode, Faults) {
 	}
 }
 
-// disturbed applies a mode and faults to all proxies, and returns a function that restores them.
-func disturbed(all []*Proxy, m Mode, f Faults) (undo func()) {
+// injectProxyFaults applies a mode and faults to all proxies, and returns a function that restores them.
+func injectProxyFaults(all []*Proxy, m Mode, f Faults) (undo func()) {
 	for _, p := range all {
 		p.SetFaults(f)
 		p.SetMode(m)

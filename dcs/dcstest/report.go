@@ -40,8 +40,8 @@ func (r *report) setLimits(l dcs.Limits) {
 	r.Limits = l
 }
 
-// measured records a duration, keeping the maximum.
-func (r *report) measured(what string, d time.Duration) {
+// recordDuration records a duration, keeping the maximum.
+func (r *report) recordDuration(what string, d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.Measured[what] = max(r.Measured[what], d)

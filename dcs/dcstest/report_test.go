@@ -49,7 +49,7 @@ func TestReportWithoutANetwork(t *testing.T) {
 	if len(r.NotRun) > 0 {
 		t.Errorf("not run: %v", r.NotRun)
 	}
-	if h.exempt("Restart") {
+	if h.isExemptFrom("Restart") {
 		t.Error("a harness must not be exempt from the restart cases")
 	}
 }
@@ -57,7 +57,7 @@ func TestReportWithoutANetwork(t *testing.T) {
 // Proxies provide all network hooks.
 func TestProxiesFillTheHarness(t *testing.T) {
 	h := Harness{Proxies: []*Proxy{NewProxy(t, "127.0.0.1:1")}}.withProxyHooks()
-	if got := h.missing("Block Mute Refuse Disturb Connections"); got != "" {
+	if got := h.firstMissingHook("Block Mute Refuse Disturb Connections"); got != "" {
 		t.Errorf("a proxy does not provide %s", got)
 	}
 }

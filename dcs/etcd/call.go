@@ -12,15 +12,15 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// run makes a hedged call (see package hedged) and returns by the deadline of ctx.
-func run[R any](ctx context.Context, s *Store, m hedged.RetryPolicy,
+// hedgedCall makes a hedged call (see package hedged) and returns by the deadline of ctx.
+func hedgedCall[R any](ctx context.Context, s *Store, m hedged.RetryPolicy,
 	do func(context.Context, *endpoint, *clientv3.Client) (R, error)) (R, error) {
-	caller := &hedged.Caller[*endpoint]{List: s.pool.list, Deprioritize: s.pool.leave, Alive: alive, Closed: s.ctx,
+	caller := &hedged.Caller[*endpoint]{Endpoints: s.pool.list, Deprioritize: s.pool.deprioritize, Probe: probeEndpoint, StoreContext: s.ctx,
 		Timeout: s.config.Timeout}
 	r, err := hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (R, hedged.Verdict,
 		error) {
 		result, fresh, err := attemptAt(ctx, e, sent, do)
-		v, why := classify(err, sent.Load())
+		v, why := classifyError(err, sent.Load())
 		if v == hedged.Misconfigured && !fresh && !sent.Load() {
 			v = hedged.Failed // an older connection may have used certificates that were replaced since
 		}
@@ -42,7 +42,7 @@ func attemptAt[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 	}
 	defer func() {
 		if status.Code(err) == codes.Unavailable && !sent.Load() {
-			e.drop(cl) // the connection could not be established
+			e.discardClient(cl) // the connection could not be established
 		}
 	}()
 	t := e.pool.tokens
@@ -52,11 +52,11 @@ func attemptAt[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 	}
 	for again := false; ; again = true {
 		sent.Store(false)
-		err = e.verify(ctx, cl)
+		err = e.verifyConnection(ctx, cl)
 		if err == nil {
 			result, err = do(trackSent(ctx, sent), e, cl)
 		}
-		if again || !t.enabled() || !tokenRefused(err) {
+		if again || !t.hasUser() || !isTokenRejected(err) {
 			return result, fresh, err
 		}
 		if err := t.renew(ctx, cl, known); err != nil {
@@ -65,8 +65,8 @@ func attemptAt[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 	}
 }
 
-// alive probes an endpoint with a request that it can serve without a leader.
-func alive(ctx context.Context, e *endpoint) bool {
+// probeEndpoint probes an endpoint with a request that it can serve without a leader.
+func probeEndpoint(ctx context.Context, e *endpoint) bool {
 	cl, _, err := e.connect()
 	if err != nil {
 		return false

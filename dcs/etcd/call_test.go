@@ -113,7 +113,7 @@ func TestRun(t *testing.T) {
 			s, do, calls := fake(t, c.behaviors...)
 			ctx, cancel := context.WithTimeout(context.Background(), 600*time.Millisecond)
 			defer cancel()
-			got, err := run(ctx, s, c.retryPolicy, do)
+			got, err := hedgedCall(ctx, s, c.retryPolicy, do)
 			if got != c.want {
 				t.Errorf("got %q, %v, want %q", got, err, c.want)
 			}
@@ -147,11 +147,11 @@ func TestMembers(t *testing.T) {
 		do   func()
 		want string
 	}{
-		{func() { p.members([]string{"http://127.0.0.1:2", "http://127.0.0.1:3"}) }, "1 2 3"},
-		{func() { p.leave(p.list()[0], hedged.ErrSlow) }, "2 3 1"},
-		{func() { p.members([]string{"http://127.0.0.1:4"}) }, "2 1 4"},
-		{func() { p.members(nil) }, "2 1"},
-		{func() { p.leave(&endpoint{pool: p, deprioritized: make(chan struct{})}, hedged.ErrSlow) }, "2 1"},
+		{func() { p.setDiscoveredEndpoints([]string{"http://127.0.0.1:2", "http://127.0.0.1:3"}) }, "1 2 3"},
+		{func() { p.deprioritize(p.list()[0], hedged.ErrSlow) }, "2 3 1"},
+		{func() { p.setDiscoveredEndpoints([]string{"http://127.0.0.1:4"}) }, "2 1 4"},
+		{func() { p.setDiscoveredEndpoints(nil) }, "2 1"},
+		{func() { p.deprioritize(&endpoint{pool: p, deprioritized: make(chan struct{})}, hedged.ErrSlow) }, "2 1"},
 	} {
 		step.do()
 		if got := urls(); got != step.want {
@@ -159,7 +159,7 @@ func TestMembers(t *testing.T) {
 		}
 	}
 	first, left := p.preferred()
-	p.leave(first, hedged.ErrSlow)
+	p.deprioritize(first, hedged.ErrSlow)
 	select {
 	case <-left:
 	default:
@@ -170,7 +170,7 @@ func TestMembers(t *testing.T) {
 // A different cluster ID is rejected unless all configured endpoints report it.
 func TestIdentify(t *testing.T) {
 	s, _, _ := fake(t, hangs, hangs)
-	s.pool.members([]string{"http://127.0.0.1:3"})
+	s.pool.setDiscoveredEndpoints([]string{"http://127.0.0.1:3"})
 	list := s.pool.list()
 	one, two, found := list[0], list[1], list[2]
 	for i, step := range []struct {
@@ -182,12 +182,12 @@ func TestIdentify(t *testing.T) {
 		{one, 8, false}, {one, 7, true}, {two, 8, false}, {one, 9, false}, {one, 8, true}, // from here on it is 8
 		{two, 8, true}, {found, 8, true}, {two, 7, false}, {found, 7, false}, {one, 8, true},
 	} {
-		err := step.e.identify(nil, &pb.ResponseHeader{ClusterId: step.cluster})
+		err := step.e.checkClusterID(nil, &pb.ResponseHeader{ClusterId: step.cluster})
 		if (err == nil) != step.ok {
 			t.Errorf("step %d: %s responds for cluster %d: %v", i, step.e.url, step.cluster, err)
 		}
 		for _, sent := range []bool{false, true} {
-			v, _ := classify(err, sent)
+			v, _ := classifyError(err, sent)
 			if want := map[bool]hedged.Verdict{false: hedged.Misconfigured, true: hedged.Unknown}[sent]; err != nil &&
 				v != want {
 				t.Errorf("sent %v: verdict %d, want %d", sent, v, want)
@@ -199,7 +199,7 @@ func TestIdentify(t *testing.T) {
 // A stale response is rejected unless all configured endpoints keep returning one.
 func TestAdvance(t *testing.T) {
 	s, _, _ := fake(t, hangs, hangs)
-	s.pool.members([]string{"http://127.0.0.1:3"})
+	s.pool.setDiscoveredEndpoints([]string{"http://127.0.0.1:3"})
 	list := s.pool.list()
 	one, two, found := list[0], list[1], list[2]
 	for i, step := range []struct {
@@ -216,12 +216,12 @@ func TestAdvance(t *testing.T) {
 		{one, 11, 3, true, 3},
 		{two, 3, 3, true, 3}, {one, 3, 2, false, 3},
 	} {
-		if err := step.e.advance(step.seen, step.got); (err == nil) != step.ok || s.pool.newest() != step.newest {
-			t.Errorf("step %d: %v, newest %d; want accepted %v, newest %d", i, err, s.pool.newest(), step.ok,
+		if err := step.e.checkRevision(step.seen, step.got); (err == nil) != step.ok || s.pool.highestRevision() != step.newest {
+			t.Errorf("step %d: %v, newest %d; want accepted %v, newest %d", i, err, s.pool.highestRevision(), step.ok,
 				step.newest)
 		}
 	}
-	if v, _ := classify(&staleError{1, 2}, true); v != hedged.Unknown {
+	if v, _ := classifyError(&staleResponseError{1, 2}, true); v != hedged.Unknown {
 		t.Errorf("verdict %d, want unknown", v)
 	}
 }

@@ -74,7 +74,7 @@ type Config struct {
 	// are discarded.
 	Logger *slog.Logger
 
-	lookup lookupFunc // resolves SRV records; nil: the system resolver
+	lookupSRV lookupFunc // resolves SRV records; nil: the system resolver
 }
 
 // lookupFunc has the signature of net.Resolver.LookupSRV.
@@ -87,8 +87,8 @@ func (c Config) normalize(ctx context.Context) (Config, error) {
 	if err := settings.ApplyDefaults(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
-	if c.lookup == nil {
-		c.lookup = new(net.Resolver).LookupSRV
+	if c.lookupSRV == nil {
+		c.lookupSRV = new(net.Resolver).LookupSRV
 	}
 	if c.Protocol != "" && c.Protocol != "http" && c.Protocol != "https" {
 		return c, fmt.Errorf("protocol is %q: must be http or https", c.Protocol)
@@ -96,7 +96,7 @@ func (c Config) normalize(ctx context.Context) (Config, error) {
 	if c.Port < 0 || c.Port > 65535 {
 		return c, fmt.Errorf("port is %d: must be 1 to 65535", c.Port)
 	}
-	given, err := c.source(ctx)
+	given, err := c.configuredEndpoints(ctx)
 	if err != nil {
 		return c, err
 	}
@@ -116,9 +116,9 @@ func (c Config) normalize(ctx context.Context) (Config, error) {
 	return c, nil
 }
 
-// source returns the configured endpoints. Like Patroni, it uses the first setting that is present, in the order below.
+// configuredEndpoints returns the configured endpoints. Like Patroni, it uses the first setting that is present, in the order below.
 // It logs those that it ignores.
-func (c *Config) source(ctx context.Context) ([]string, error) {
+func (c *Config) configuredEndpoints(ctx context.Context) ([]string, error) {
 	sources := []struct {
 		name string
 		set  bool
@@ -127,7 +127,7 @@ func (c *Config) source(ctx context.Context) ([]string, error) {
 		{"endpoints", len(c.Endpoints) > 0, func() ([]string, error) { return c.Endpoints, nil }},
 		{"proxy", c.Proxy != "", func() ([]string, error) { return []string{c.Proxy}, nil }},
 		{"url", c.URL != "", func() ([]string, error) { return []string{c.URL}, nil }},
-		{"srv", c.SRV != "", func() ([]string, error) { return c.fromSRV(ctx) }},
+		{"srv", c.SRV != "", func() ([]string, error) { return c.endpointsFromSRV(ctx) }},
 		{"hosts", len(c.Hosts) > 0, func() ([]string, error) { return settings.SplitList(c.Hosts), nil }},
 		{"host", c.Host != "", func() ([]string, error) { return []string{c.Host}, nil }},
 	}
@@ -164,7 +164,7 @@ func (c *Config) addEndpoint(text string) error {
 	if strings.Contains(text, "://") {
 		port = defaultPort
 	}
-	address, user, err := settings.URL(text, c.Protocol, port)
+	address, user, err := settings.NormalizeURL(text, c.Protocol, port)
 	if err != nil {
 		return err
 	}
@@ -178,8 +178,8 @@ func (c *Config) addEndpoint(text string) error {
 	return nil
 }
 
-// fromSRV looks up the endpoints in DNS.
-func (c *Config) fromSRV(ctx context.Context) ([]string, error) {
+// endpointsFromSRV looks up the endpoints in DNS.
+func (c *Config) endpointsFromSRV(ctx context.Context) ([]string, error) {
 	suffix := ""
 	if c.SRVSuffix != "" {
 		suffix = "-" + c.SRVSuffix
@@ -188,8 +188,8 @@ func (c *Config) fromSRV(ctx context.Context) ([]string, error) {
 	for _, kind := range []struct{ service, protocol string }{
 		{"etcd-client-ssl", "https"}, {"etcd-client", "http"}, {"etcd-ssl", "https"}, {"etcd", "http"},
 	} {
-		_, records, err := c.lookup(ctx, kind.service+suffix, "tcp", c.SRV)
-		if err != nil && !notFound(err) {
+		_, records, err := c.lookupSRV(ctx, kind.service+suffix, "tcp", c.SRV)
+		if err != nil && !isDNSNotFound(err) {
 			failures = append(failures, err)
 		}
 		var all []string
@@ -209,12 +209,12 @@ func (c *Config) fromSRV(ctx context.Context) ([]string, error) {
 		c.SRV, suffix))
 }
 
-func notFound(err error) bool {
+func isDNSNotFound(err error) bool {
 	var dns *net.DNSError
 	return errors.As(err, &dns) && dns.IsNotFound
 }
 
 // tlsConfig returns the configuration for a new TLS connection.
 func (c Config) tlsConfig() (*tls.Config, error) {
-	return settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
+	return settings.NewTLSConfig(settings.TLSFiles{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
 }

@@ -122,16 +122,16 @@ func TestSRV(t *testing.T) {
 		{"old", "", []string{"http://a.old:2379"}},
 	} {
 		got, err := Config{Prefix: "/x", SRV: c.domain, SRVSuffix: c.suffix,
-			lookup: lookup}.normalize(context.Background())
+			lookupSRV: lookup}.normalize(context.Background())
 		if err != nil || !slices.Equal(got.Endpoints, c.want) {
 			t.Errorf("%s: %q, %v, want %q", c.domain, got.Endpoints, err, c.want)
 		}
 	}
-	_, err := Config{Prefix: "/x", SRV: "broken", lookup: lookup}.normalize(context.Background())
+	_, err := Config{Prefix: "/x", SRV: "broken", lookupSRV: lookup}.normalize(context.Background())
 	if !errors.Is(err, broken) {
 		t.Errorf("DNS fails: %v", err)
 	}
-	_, err = Config{Prefix: "/x", SRV: "none", SRVSuffix: "red", lookup: lookup}.normalize(context.Background())
+	_, err = Config{Prefix: "/x", SRV: "none", SRVSuffix: "red", lookupSRV: lookup}.normalize(context.Background())
 	if err == nil || !strings.Contains(err.Error(),
 		"none has no record _etcd-client-ssl-red._tcp, _etcd-client-red._tcp") {
 		t.Errorf("no records: %v", err)

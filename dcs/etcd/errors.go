@@ -15,12 +15,12 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// classify returns the verdict for an attempt, and an error that matches those of package dcs and explains
+// classifyError returns the verdict for an attempt, and an error that matches those of package dcs and explains
 // configuration problems. sent says whether the server may have received the request.
 //
 // Only etcd's own errors count as a rejection, because a proxy may return anything (hazard C1). When in doubt, the
 // outcome is unknown.
-func classify(err error, sent bool) (hedged.Verdict, error) {
+func classifyError(err error, sent bool) (hedged.Verdict, error) {
 	switch {
 	case err == nil:
 		return hedged.Done, nil
@@ -124,7 +124,7 @@ func explainDialError(err error) (why error, setting bool) {
 		strings.Contains(text, "connection reset"):
 		text = "the server closed the connection (" + text + "); if it uses TLS, set protocol to https, and check cert and key"
 	}
-	return &connectError{text, err}, errors.Is(err, settings.ErrFiles)
+	return &connectError{text, err}, errors.Is(err, settings.ErrTLSFiles)
 }
 
 // connectError replaces the message of a connection error.

@@ -24,7 +24,7 @@ func TestClassifyGRPCCodes(t *testing.T) {
 		if code == codes.Unimplemented {
 			want = hedged.Misconfigured
 		}
-		if v, why := classify(err, true); v != want || errors.Is(why, dcs.ErrConflict) ||
+		if v, why := classifyError(err, true); v != want || errors.Is(why, dcs.ErrConflict) ||
 			errors.Is(why, dcs.ErrSessionLost) {
 			t.Errorf("%v, sent: verdict %d (%v), want %d", code, v, why, want)
 		}
@@ -32,7 +32,7 @@ func TestClassifyGRPCCodes(t *testing.T) {
 		if code == codes.ResourceExhausted {
 			want = hedged.Refused
 		}
-		if v, why := classify(err, false); v != want {
+		if v, why := classifyError(err, false); v != want {
 			t.Errorf("%v, not sent: verdict %d (%v), want %d", code, v, why, want)
 		}
 	}
@@ -57,7 +57,7 @@ func TestClassifyEtcdErrors(t *testing.T) {
 	}
 	for err, want := range definite {
 		for _, form := range []error{err, rpctypes.Error(err), fmt.Errorf("wrapped: %w", rpctypes.Error(err))} {
-			if v, why := classify(form, true); v != want {
+			if v, why := classifyError(form, true); v != want {
 				t.Errorf("%v: verdict %d (%v), want %d", form, v, why, want)
 			}
 		}
@@ -69,11 +69,11 @@ func TestClassifyEtcdErrors(t *testing.T) {
 		rpctypes.ErrGRPCUnhealthy, rpctypes.ErrGRPCCorrupt, rpctypes.ErrGRPCCanceled, rpctypes.ErrGRPCDeadlineExceeded,
 	} {
 		for _, form := range []error{err, rpctypes.Error(err)} {
-			if v, why := classify(form, true); v != hedged.Unknown {
+			if v, why := classifyError(form, true); v != hedged.Unknown {
 				t.Errorf("%v, sent: verdict %d (%v), want unknown", form, v, why)
 			}
 		}
-		if v, why := classify(err, false); v != hedged.Failed {
+		if v, why := classifyError(err, false); v != hedged.Failed {
 			t.Errorf("%v, not sent: verdict %d (%v), want failed", err, v, why)
 		}
 	}
@@ -91,20 +91,20 @@ func TestClassifyKinds(t *testing.T) {
 		{dcs.ErrClosed, dcs.ErrClosed},
 		{context.Canceled, context.Canceled},
 	} {
-		if _, why := classify(c.err, true); !errors.Is(why, c.kind) {
+		if _, why := classifyError(c.err, true); !errors.Is(why, c.kind) {
 			t.Errorf("%v becomes %v, which is not of the kind %v", c.err, why, c.kind)
 		}
 	}
 	// Missing permissions do not mean that the session is lost (hazard C11).
 	for _, err := range []error{rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCInvalidAuthToken,
 		rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCAuthFailed} {
-		if _, why := classify(err, true); errors.Is(why, dcs.ErrSessionLost) {
+		if _, why := classifyError(err, true); errors.Is(why, dcs.ErrSessionLost) {
 			t.Errorf("%v becomes %v", err, why)
 		}
 	}
 	// An error from a proxy is not a rejection.
 	for _, text := range []string{"etcdserver: requested lease not found, said the proxy", "lease not found"} {
-		if v, _ := classify(status.Error(codes.NotFound, text), true); v != hedged.Unknown {
+		if v, _ := classifyError(status.Error(codes.NotFound, text), true); v != hedged.Unknown {
 			t.Errorf("%q: verdict %d, want unknown", text, v)
 		}
 	}

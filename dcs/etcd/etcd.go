@@ -20,12 +20,12 @@ type Store struct {
 	prefix string // Config.Prefix with a trailing '/'
 	pool   *pool
 
-	ctx   context.Context // canceled by Close
-	close context.CancelFunc
+	ctx    context.Context // canceled by Close
+	cancel context.CancelFunc
 
-	minTTL     atomic.Int64 // seconds
-	discovered atomic.Int64 // time of the last member discovery, in nanoseconds since started
-	started    time.Time
+	minTTLSeconds   atomic.Int64 // seconds
+	lastDiscoveryAt atomic.Int64 // time of the last member discovery, in nanoseconds since started
+	createdAt       time.Time
 
 	watches hedged.Watches[*endpoint, *watch]
 }
@@ -56,25 +56,25 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	s := newStore(config)
 	if err := s.checkConnection(ctx); err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), hedged.OpenError(err))
+		return nil, fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), hedged.ClassifyOpenError(err))
 	}
 	return s, nil
 }
 
 // newStore returns a Store without connecting. config must be normalized.
 func newStore(config Config) *Store {
-	s := &Store{config: config, prefix: config.Prefix + "/", pool: newPool(config), started: time.Now()}
-	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
-	s.watches = hedged.Watches[*endpoint, *watch]{First: s.pool.preferred, Deprioritize: s.pool.leave, Logger: config.Logger,
-		Name: "etcd", Closed: s.ctx}
-	s.minTTL.Store(minTTL)
-	s.discovered.Store(-int64(discoveryInterval))
+	s := &Store{config: config, prefix: config.Prefix + "/", pool: newPool(config), createdAt: time.Now()}
+	s.ctx, s.cancel = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
+	s.watches = hedged.Watches[*endpoint, *watch]{Preferred: s.pool.preferred, Deprioritize: s.pool.deprioritize, Logger: config.Logger,
+		Name: "etcd", StoreContext: s.ctx}
+	s.minTTLSeconds.Store(minTTL)
+	s.lastDiscoveryAt.Store(-int64(discoveryInterval))
 	return s
 }
 
 // checkConnection reads the prefix and logs the server's known bugs.
 func (s *Store) checkConnection(ctx context.Context) error {
-	_, err := run(ctx, s, hedged.ReadOnly, func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (struct{},
+	_, err := hedgedCall(ctx, s, hedged.ReadOnly, func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (struct{},
 		error) {
 		_, err := cl.Get(ctx, s.prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		return struct{}{}, err
@@ -83,7 +83,7 @@ func (s *Store) checkConnection(ctx context.Context) error {
 		return err
 	}
 	first, _ := s.pool.preferred()
-	if warning := first.warning(ctx); warning != "" {
+	if warning := first.versionWarning(ctx); warning != "" {
 		s.config.Logger.WarnContext(ctx, "etcd: server version has known bugs", "detail", warning)
 	}
 	return nil
@@ -91,7 +91,7 @@ func (s *Store) checkConnection(ctx context.Context) error {
 
 // Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
-	s.close()
+	s.cancel()
 	s.pool.close()
 	return nil
 }
@@ -109,7 +109,7 @@ func (s *Store) Endpoints() []string {
 
 // Limits implements dcs.Store. MinTTL increases if a granted lease reveals a longer election timeout.
 func (s *Store) Limits() dcs.Limits {
-	return dcs.Limits{MinTTL: time.Duration(s.minTTL.Load()) * time.Second, MaxValue: maxValue, MaxOps: maxOps,
+	return dcs.Limits{MinTTL: time.Duration(s.minTTLSeconds.Load()) * time.Second, MaxValue: maxValue, MaxOps: maxOps,
 		MaxExpiryDelay: sessionSlack}
 }
 
@@ -118,7 +118,7 @@ func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) { retur
 
 // Read implements dcs.Store with one linearizable range request.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
-	resp, err := run(ctx, s, hedged.ReadOnly,
+	resp, err := hedgedCall(ctx, s, hedged.ReadOnly,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (*clientv3.GetResponse, error) {
 			return cl.Get(ctx, s.prefix, clientv3.WithPrefix())
 		})
@@ -134,7 +134,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 		}
 		snap.Items = append(snap.Items, it)
 	}
-	s.compare(resp)
+	s.detectLaggingWatches(resp)
 	return snap, nil
 }
 
@@ -143,16 +143,16 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return dcs.Result{}, err
 	}
-	conds, reads := s.conditions(txn.If)
-	ops, err := s.operations(txn)
+	conds, reads := s.toComparisons(txn.If)
+	ops, err := s.toEtcdOps(txn)
 	if err != nil {
 		return dcs.Result{}, err
 	}
-	resp, err := run(ctx, s, hedged.RetryPolicyOf(txn),
+	resp, err := hedgedCall(ctx, s, hedged.RetryPolicyOf(txn),
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (*clientv3.TxnResponse, error) {
 			resp, err := cl.Txn(ctx).If(conds...).Then(ops...).Else(reads...).Commit()
 			if err == nil && !resp.Succeeded {
-				err = conflict(txn.If, resp)
+				err = conflictError(txn.If, resp)
 			}
 			return resp, err
 		})
@@ -168,8 +168,8 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	return result, nil
 }
 
-// conditions translates conditions to etcd comparisons, and to reads that show which of them failed.
-func (s *Store) conditions(list []dcs.Cond) (conds []clientv3.Cmp, reads []clientv3.Op) {
+// toComparisons translates conditions to etcd comparisons, and to reads that show which of them failed.
+func (s *Store) toComparisons(list []dcs.Cond) (conds []clientv3.Cmp, reads []clientv3.Op) {
 	for _, c := range list {
 		key := s.prefix + c.Key
 		if c.Version == dcs.Absent {
@@ -182,9 +182,9 @@ func (s *Store) conditions(list []dcs.Cond) (conds []clientv3.Cmp, reads []clien
 	return conds, reads
 }
 
-// operations translates a transaction's operations. An empty transaction gets a read, because etcd would otherwise
+// toEtcdOps translates a transaction's operations. An empty transaction gets a read, because etcd would otherwise
 // check its conditions against the member's local state, which may be stale.
-func (s *Store) operations(txn dcs.Txn) ([]clientv3.Op, error) {
+func (s *Store) toEtcdOps(txn dcs.Txn) ([]clientv3.Op, error) {
 	ops := make([]clientv3.Op, 0, len(txn.Then)+1)
 	for _, o := range txn.Then {
 		key := s.prefix + o.Key
@@ -207,8 +207,8 @@ func (s *Store) operations(txn dcs.Txn) ([]clientv3.Op, error) {
 	return ops, nil
 }
 
-// conflict returns the error for the first condition that did not hold.
-func conflict(list []dcs.Cond, resp *clientv3.TxnResponse) error {
+// conflictError returns the error for the first condition that did not hold.
+func conflictError(list []dcs.Cond, resp *clientv3.TxnResponse) error {
 	for i, c := range list {
 		if i >= len(resp.Responses) {
 			break

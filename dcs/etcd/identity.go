@@ -20,19 +20,19 @@ func (e *wrongClusterError) Error() string {
 		"remove it from the configuration, or restart the agent if the cluster was replaced", e.got, e.want)
 }
 
-// staleError reports a response that is older than an earlier one: the member is stale (hazard A13), or the cluster has
+// staleResponseError reports a response that is older than an earlier one: the member is stale (hazard A13), or the cluster has
 // lost data.
-type staleError struct{ got, want int64 }
+type staleResponseError struct{ got, want int64 }
 
 // Error implements error.
-func (e *staleError) Error() string {
+func (e *staleResponseError) Error() string {
 	return fmt.Sprintf("the endpoint is at revision %d, but revision %d was seen earlier: it is stale, or the cluster has "+
 		"lost data; restart the agent if etcd was restored from a backup", e.got, e.want)
 }
 
-// identify checks the cluster ID of a response. The first response sets the expected ID. A new ID is accepted once all
+// checkClusterID checks the cluster ID of a response. The first response sets the expected ID. A new ID is accepted once all
 // configured endpoints report it, which means that the cluster was replaced.
-func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) error {
+func (e *endpoint) checkClusterID(conn *grpc.ClientConn, header *pb.ResponseHeader) error {
 	got := header.GetClusterId()
 	p := e.pool
 	p.mu.Lock()
@@ -40,29 +40,29 @@ func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) er
 	switch {
 	case got == 0: // a response without a header
 		return nil
-	case p.cluster == 0:
-		p.cluster = got
-	case p.cluster != got:
-		p.foreign[e], e.verifiedConn = got, nil
-		if !e.configured || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.configured && p.foreign[o] != got }) {
-			return &wrongClusterError{got, p.cluster}
+	case p.clusterID == 0:
+		p.clusterID = got
+	case p.clusterID != got:
+		p.wrongClusterIDs[e], e.verifiedConn = got, nil
+		if !e.fromConfig || slices.ContainsFunc(p.endpoints, func(o *endpoint) bool { return o.fromConfig && p.wrongClusterIDs[o] != got }) {
+			return &wrongClusterError{got, p.clusterID}
 		}
-		p.config.Logger.Warn("etcd: cluster ID changed", "old", fmt.Sprintf("%x", p.cluster), "new",
+		p.config.Logger.Warn("etcd: cluster ID changed", "old", fmt.Sprintf("%x", p.clusterID), "new",
 			fmt.Sprintf("%x", got))
-		p.cluster, p.revision = got, 0
-		clear(p.foreign)
-		clear(p.behind)
+		p.clusterID, p.revision = got, 0
+		clear(p.wrongClusterIDs)
+		clear(p.staleResponses)
 	}
-	delete(p.foreign, e)
-	e.responded, e.verifiedConn = true, conn
+	delete(p.wrongClusterIDs, e)
+	e.hasResponded, e.verifiedConn = true, conn
 	return nil
 }
 
-// verify checks, before a connection is first used, that it reaches the expected cluster. The very first connection
+// verifyConnection checks, before a connection is first used, that it reaches the expected cluster. The very first connection
 // needs no check.
-func (e *endpoint) verify(ctx context.Context, cl *clientv3.Client) error {
+func (e *endpoint) verifyConnection(ctx context.Context, cl *clientv3.Client) error {
 	e.pool.mu.Lock()
-	known := e.pool.cluster == 0 || e.verifiedConn == cl.ActiveConnection()
+	known := e.pool.clusterID == 0 || e.verifiedConn == cl.ActiveConnection()
 	e.pool.mu.Unlock()
 	if known {
 		return nil
@@ -71,14 +71,14 @@ func (e *endpoint) verify(ctx context.Context, cl *clientv3.Client) error {
 	if err != nil {
 		return err
 	}
-	return e.identify(cl.ActiveConnection(), resp.Header)
+	return e.checkClusterID(cl.ActiveConnection(), resp.Header)
 }
 
-// unary intercepts every request. It fails fast without a connection, whereas the etcd client would wait even if other
+// interceptUnary intercepts every request. It fails fast without a connection, whereas the etcd client would wait even if other
 // endpoints are available. It rejects responses from the wrong cluster and stale responses.
-func (e *endpoint) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
+func (e *endpoint) interceptUnary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	seen := e.pool.newest()
+	seen := e.pool.highestRevision()
 	if err := invoke(ctx, method, req, reply, cc, append(opts, grpc.WaitForReady(false))...); err != nil {
 		return err
 	}
@@ -86,14 +86,14 @@ func (e *endpoint) unary(ctx context.Context, method string, req, reply any, cc 
 	if !ok {
 		return nil
 	}
-	if err := e.identify(cc, r.GetHeader()); err != nil || !linearizable(req) {
+	if err := e.checkClusterID(cc, r.GetHeader()); err != nil || !isLinearizable(req) {
 		return err
 	}
-	return e.advance(seen, r.GetHeader().GetRevision())
+	return e.checkRevision(seen, r.GetHeader().GetRevision())
 }
 
-// linearizable reports whether the response to req must reflect every response received before req was sent.
-func linearizable(req any) bool {
+// isLinearizable reports whether the response to req must reflect every response received before req was sent.
+func isLinearizable(req any) bool {
 	switch r := req.(type) {
 	case *pb.RangeRequest:
 		return !r.Serializable
@@ -103,37 +103,37 @@ func linearizable(req any) bool {
 	return false
 }
 
-// newest returns the highest revision seen in any response.
-func (p *pool) newest() int64 {
+// highestRevision returns the highest revision seen in any response.
+func (p *pool) highestRevision() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.revision
 }
 
-// advance checks the revision of a response. seen is the result of newest when the request was sent. A lower revision
+// checkRevision checks the revision of a response. seen is the result of newest when the request was sent. A lower revision
 // is accepted only after every configured endpoint has returned one twice: the cluster has then lost data, and
 // rejecting its responses would not help.
-func (e *endpoint) advance(seen, got int64) error {
+func (e *endpoint) checkRevision(seen, got int64) error {
 	p := e.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if got >= seen {
-		delete(p.behind, e)
+		delete(p.staleResponses, e)
 		p.revision = max(p.revision, got)
 		return nil
 	}
-	p.behind[e]++
-	if !e.configured || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.configured && p.behind[o] < 2 }) {
-		return &staleError{got, seen}
+	p.staleResponses[e]++
+	if !e.fromConfig || slices.ContainsFunc(p.endpoints, func(o *endpoint) bool { return o.fromConfig && p.staleResponses[o] < 2 }) {
+		return &staleResponseError{got, seen}
 	}
 	p.config.Logger.Error("etcd: revision went backward; the cluster has lost data", "old_revision", seen, "new_revision", got)
 	p.revision = got
-	clear(p.behind)
+	clear(p.staleResponses)
 	return nil
 }
 
-// stream intercepts the creation of every stream, so that it fails fast without a connection.
-func stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
+// interceptStream intercepts the creation of every stream, so that it fails fast without a connection.
+func interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
 	opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	return streamer(ctx, desc, cc, method, append(opts, grpc.WaitForReady(false))...)
 }

@@ -50,7 +50,7 @@ func (e *endpoint) keepAlive(ctx context.Context, conn *grpc.ClientConn, lease c
 
 // checkKeepAlive validates the response to a renewal.
 func (e *endpoint) checkKeepAlive(conn *grpc.ClientConn, resp *pb.LeaseKeepAliveResponse) error {
-	if err := e.identify(conn, resp.Header); err != nil {
+	if err := e.checkClusterID(conn, resp.Header); err != nil {
 		return err // another cluster's response says nothing about the lease
 	}
 	if resp.TTL <= 0 {
@@ -105,8 +105,8 @@ func (r *keepAliveStream) exchange(lease clientv3.LeaseID) (*pb.LeaseKeepAliveRe
 func (e *endpoint) takeKeepAliveStream(conn *grpc.ClientConn) *keepAliveStream {
 	e.pool.mu.Lock()
 	defer e.pool.mu.Unlock()
-	r := e.idle
-	e.idle = nil
+	r := e.idleKeepAlive
+	e.idleKeepAlive = nil
 	if r != nil && r.conn != conn {
 		r.cancel()
 		return nil
@@ -118,9 +118,9 @@ func (e *endpoint) takeKeepAliveStream(conn *grpc.ClientConn) *keepAliveStream {
 func (e *endpoint) returnKeepAliveStream(r *keepAliveStream) {
 	e.pool.mu.Lock()
 	defer e.pool.mu.Unlock()
-	if e.idle != nil || e.pool.closed {
+	if e.idleKeepAlive != nil || e.pool.closed {
 		r.cancel()
 		return
 	}
-	e.idle = r
+	e.idleKeepAlive = r
 }

@@ -75,7 +75,7 @@ func TestLaggingWatch(t *testing.T) {
 		t.Fatal("no notification for the put")
 	}
 	// Simulate a lost event.
-	s.watches.Compare(func(w *watch) (int64, bool) { w.seen.Store(1); return 1, false })
+	s.watches.RestartLagging(func(w *watch) (int64, bool) { w.seenRevision.Store(1); return 1, false })
 	mustRead(t, s)
 	mustRead(t, s)
 	const maxWatchLag = 2 * time.Second // maxWatchLag of package hedged

@@ -25,23 +25,23 @@ func (s *Store) discoverIfDue() {
 	if s.pool.discoveryDisabled() {
 		return
 	}
-	now, last := int64(time.Since(s.started)), s.discovered.Load()
-	if now-last < int64(discoveryInterval) || !s.discovered.CompareAndSwap(last, now) {
+	now, last := int64(time.Since(s.createdAt)), s.lastDiscoveryAt.Load()
+	if now-last < int64(discoveryInterval) || !s.lastDiscoveryAt.CompareAndSwap(last, now) {
 		return
 	}
 	go func() {
 		ctx, cancel := context.WithTimeout(s.ctx, discoveryTimeout)
 		defer cancel()
-		if err := s.discover(ctx); err != nil && s.ctx.Err() == nil {
+		if err := s.discoverMembers(ctx); err != nil && s.ctx.Err() == nil {
 			s.config.Logger.InfoContext(ctx, "etcd: failed to list members", slog.Any("error", err))
 		}
 	}()
 }
 
-// discover adds the members' client URLs to the endpoints. Unreachable ones are harmless, because the configured
+// discoverMembers adds the members' client URLs to the endpoints. Unreachable ones are harmless, because the configured
 // endpoints come first.
-func (s *Store) discover(ctx context.Context) error {
-	urls, err := run(ctx, s, hedged.ReadOnly,
+func (s *Store) discoverMembers(ctx context.Context) error {
+	urls, err := hedgedCall(ctx, s, hedged.ReadOnly,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) ([]string, error) {
 			resp, err := cl.MemberList(ctx)
 			if err != nil {
@@ -64,7 +64,7 @@ func (s *Store) discover(ctx context.Context) error {
 			s.config.Logger.InfoContext(ctx, "etcd: a member advertises an invalid client URL", slog.Any("error", err))
 		}
 	}
-	s.pool.members(probe.Endpoints)
+	s.pool.setDiscoveredEndpoints(probe.Endpoints)
 	return nil
 }
 
@@ -76,7 +76,7 @@ func (s *Store) Warnings(ctx context.Context) []string {
 	found := make([]string, len(list))
 	var asked sync.WaitGroup
 	for i, e := range list {
-		asked.Go(func() { found[i] = e.warning(ctx) })
+		asked.Go(func() { found[i] = e.versionWarning(ctx) })
 	}
 	asked.Wait()
 	var all []string
@@ -88,8 +88,8 @@ func (s *Store) Warnings(ctx context.Context) []string {
 	return all
 }
 
-// warning describes the known bugs of the endpoint's version. It returns "" if there are none or it does not respond.
-func (e *endpoint) warning(ctx context.Context) string {
+// versionWarning describes the known bugs of the endpoint's version. It returns "" if there are none or it does not respond.
+func (e *endpoint) versionWarning(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	cl, _, err := e.connect()
@@ -99,7 +99,7 @@ func (e *endpoint) warning(ctx context.Context) string {
 	resp, err := pb.NewMaintenanceClient(cl.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		if first, _ := e.pool.preferred(); first != e {
-			e.drop(cl) // otherwise gRPC would keep reconnecting
+			e.discardClient(cl) // otherwise gRPC would keep reconnecting
 		}
 		return ""
 	}

@@ -17,30 +17,30 @@ import (
 // pool holds the endpoints in order of preference.
 type pool struct {
 	config Config
-	tokens *tokens
+	tokens *tokenCache
 
-	mu     sync.Mutex
-	order  []*endpoint
-	closed bool
+	mu        sync.Mutex
+	endpoints []*endpoint
+	closed    bool
 
-	cluster uint64               // the expected cluster ID; 0 before the first response
-	foreign map[*endpoint]uint64 // endpoints that last reported another cluster ID
+	clusterID       uint64               // the expected cluster ID; 0 before the first response
+	wrongClusterIDs map[*endpoint]uint64 // endpoints that last reported another cluster ID
 
-	revision int64             // the highest revision seen
-	behind   map[*endpoint]int // consecutive stale responses per endpoint
+	revision       int64             // the highest revision seen
+	staleResponses map[*endpoint]int // consecutive stale responses per endpoint
 }
 
 // endpoint is a client URL and its connection.
 type endpoint struct {
 	pool       *pool
 	url        string
-	configured bool // configured, as opposed to discovered
+	fromConfig bool // configured, as opposed to discovered
 
 	// Guarded by pool.mu.
 	client        *clientv3.Client // nil when there is no connection
 	verifiedConn  *grpc.ClientConn // the connection whose cluster ID was verified
-	responded     bool             // it has responded since it last lost its preference
-	idle          *keepAliveStream // an idle stream, or nil
+	hasResponded  bool             // it has responded since it last lost its preference
+	idleKeepAlive *keepAliveStream // an idle stream, or nil
 	deprioritized chan struct{}    // closed and replaced when the endpoint loses its preference
 }
 
@@ -48,10 +48,10 @@ type endpoint struct {
 func (e *endpoint) String() string { return e.url }
 
 func newPool(c Config) *pool {
-	p := &pool{config: c, tokens: newTokens(c.Username, c.Password), foreign: make(map[*endpoint]uint64),
-		behind: make(map[*endpoint]int)}
+	p := &pool{config: c, tokens: newTokenCache(c.Username, c.Password), wrongClusterIDs: make(map[*endpoint]uint64),
+		staleResponses: make(map[*endpoint]int)}
 	for _, url := range c.Endpoints {
-		p.order = append(p.order, &endpoint{pool: p, url: url, configured: true, deprioritized: make(chan struct{})})
+		p.endpoints = append(p.endpoints, &endpoint{pool: p, url: url, fromConfig: true, deprioritized: make(chan struct{})})
 	}
 	return p
 }
@@ -60,47 +60,47 @@ func newPool(c Config) *pool {
 func (p *pool) list() []*endpoint {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Clone(p.order)
+	return slices.Clone(p.endpoints)
 }
 
 // preferred returns the preferred endpoint and a channel that is closed when it loses its preference.
 func (p *pool) preferred() (*endpoint, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.order[0], p.order[0].deprioritized
+	return p.endpoints[0], p.endpoints[0].deprioritized
 }
 
-// leave moves an endpoint that failed or timed out to the end of the list.
-func (p *pool) leave(e *endpoint, why error) {
+// deprioritize moves an endpoint that failed or timed out to the end of the list.
+func (p *pool) deprioritize(e *endpoint, why error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	i := slices.Index(p.order, e)
-	if i < 0 || len(p.order) == 1 || p.closed {
+	i := slices.Index(p.endpoints, e)
+	if i < 0 || len(p.endpoints) == 1 || p.closed {
 		return
 	}
-	p.order = append(slices.Delete(p.order, i, i+1), e)
+	p.endpoints = append(slices.Delete(p.endpoints, i, i+1), e)
 	close(e.deprioritized)
 	e.deprioritized = make(chan struct{})
-	if i == 0 && e.responded {
+	if i == 0 && e.hasResponded {
 		p.config.Logger.Warn("etcd: switching to another endpoint", slog.String("endpoint", e.url),
-			slog.String("next", p.order[0].url), slog.Any("error", why))
+			slog.String("next", p.endpoints[0].url), slog.Any("error", why))
 	}
-	e.responded = false
+	e.hasResponded = false
 }
 
-// members replaces the discovered endpoints. Configured ones stay, because advertised URLs, such as etcd's default
+// setDiscoveredEndpoints replaces the discovered endpoints. Configured ones stay, because advertised URLs, such as etcd's default
 // http://localhost:2379, may be unusable from this host.
-func (p *pool) members(urls []string) {
+func (p *pool) setDiscoveredEndpoints(urls []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return
 	}
-	p.order = slices.DeleteFunc(p.order, func(e *endpoint) bool {
-		drop := !e.configured && !slices.Contains(urls, e.url)
+	p.endpoints = slices.DeleteFunc(p.endpoints, func(e *endpoint) bool {
+		drop := !e.fromConfig && !slices.Contains(urls, e.url)
 		if drop {
-			delete(p.foreign, e)
-			delete(p.behind, e)
+			delete(p.wrongClusterIDs, e)
+			delete(p.staleResponses, e)
 		}
 		if drop && e.client != nil {
 			closeLater(p.config.Timeout, e.client)
@@ -109,8 +109,8 @@ func (p *pool) members(urls []string) {
 		return drop
 	})
 	for _, url := range urls {
-		if !slices.ContainsFunc(p.order, func(e *endpoint) bool { return e.url == url }) {
-			p.order = append(p.order, &endpoint{pool: p, url: url, deprioritized: make(chan struct{})})
+		if !slices.ContainsFunc(p.endpoints, func(e *endpoint) bool { return e.url == url }) {
+			p.endpoints = append(p.endpoints, &endpoint{pool: p, url: url, deprioritized: make(chan struct{})})
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (p *pool) close() {
 	p.mu.Lock()
 	p.closed = true
 	var all []*clientv3.Client
-	for _, e := range p.order {
+	for _, e := range p.endpoints {
 		if e.client != nil {
 			all = append(all, e.client)
 			e.client = nil
@@ -142,20 +142,20 @@ func (e *endpoint) connect() (cl *clientv3.Client, fresh bool, err error) {
 	case e.client != nil:
 		return e.client, false, nil
 	}
-	if cl, err = e.dial(); err != nil {
+	if cl, err = e.newClient(); err != nil {
 		return nil, true, err
 	}
 	e.client = cl
-	if !slices.Contains(e.pool.order, e) { // the endpoint was removed while the call was in flight
+	if !slices.Contains(e.pool.endpoints, e) { // the endpoint was removed while the call was in flight
 		e.client = nil
 		closeLater(e.pool.config.Timeout, cl)
 	}
 	return cl, true, nil
 }
 
-// drop discards a client that failed to connect. The next connect then retries immediately, with the current
+// discardClient discards a client that failed to connect. The next connect then retries immediately, with the current
 // certificates, instead of waiting for gRPC's backoff.
-func (e *endpoint) drop(cl *clientv3.Client) {
+func (e *endpoint) discardClient(cl *clientv3.Client) {
 	e.pool.mu.Lock()
 	same := cl != nil && e.client == cl
 	if same {
@@ -167,11 +167,11 @@ func (e *endpoint) drop(cl *clientv3.Client) {
 	}
 }
 
-// dial creates a client for the endpoint without connecting.
+// newClient creates a client for the endpoint without connecting.
 //
 // PermitWithoutStream stays off: etcd treats pings on an idle connection as abuse and closes it after the third.
 // Requests detect a dead connection through their own deadlines.
-func (e *endpoint) dial() (*clientv3.Client, error) {
+func (e *endpoint) newClient() (*clientv3.Client, error) {
 	tlsConf, err := e.pool.config.tlsConfig()
 	if err != nil {
 		return nil, err
@@ -190,12 +190,12 @@ func (e *endpoint) dial() (*clientv3.Client, error) {
 					MaxDelay: time.Second},
 				MinConnectTimeout: 5 * time.Second,
 			}),
-			grpc.WithChainUnaryInterceptor(e.unary),
-			grpc.WithChainStreamInterceptor(stream),
+			grpc.WithChainUnaryInterceptor(e.interceptUnary),
+			grpc.WithChainStreamInterceptor(interceptStream),
 			grpc.WithStatsHandler(sentHandler{}),
 		},
 	}
-	if e.pool.tokens.enabled() {
+	if e.pool.tokens.hasUser() {
 		conf.DialOptions = append(conf.DialOptions, grpc.WithPerRPCCredentials(e.pool.tokens))
 	}
 	return clientv3.New(conf)

@@ -34,9 +34,9 @@ func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 	probe := newStore(config)
 	defer func() { _ = probe.Close() }()
 	s.pool.tokens.mu.Lock()
-	for _, before := range []login{s.pool.tokens.previous, s.pool.tokens.user} {
+	for _, before := range []login{s.pool.tokens.previousLogin, s.pool.tokens.user} {
 		if before.name == user.name && before != user {
-			probe.pool.tokens.previous = before
+			probe.pool.tokens.previousLogin = before
 		}
 	}
 	s.pool.tokens.mu.Unlock()
@@ -46,18 +46,18 @@ func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 		return fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), err)
 	}
 	s.pool.mu.Lock()
-	oldID := s.pool.cluster
+	oldID := s.pool.clusterID
 	s.pool.mu.Unlock()
 	probe.pool.mu.Lock()
-	newID := probe.pool.cluster
+	newID := probe.pool.clusterID
 	probe.pool.mu.Unlock()
 	if oldID != 0 && newID != oldID {
 		return fmt.Errorf("etcd: %s: %w", strings.Join(config.Endpoints, ", "), &wrongClusterError{newID, oldID})
 	}
-	s.pool.tokens.replace(user)
+	s.pool.tokens.setLogin(user)
 	s.pool.tokens.copyStateFrom(probe.pool.tokens)
 	s.pool.reconfigure(config)
-	s.discovered.Store(-int64(discoveryInterval)) // the next call refreshes the member list
+	s.lastDiscoveryAt.Store(-int64(discoveryInterval)) // the next call refreshes the member list
 	return nil
 }
 
@@ -73,13 +73,13 @@ func (s *Store) Problems() []problem.Problem {
 }
 
 // copyStateFrom copies the problem and the previous password from another instance for the same user.
-func (t *tokens) copyStateFrom(from *tokens) {
+func (t *tokenCache) copyStateFrom(from *tokenCache) {
 	from.mu.Lock()
-	found, previous := from.problem, from.previous
+	found, previous := from.problem, from.previousLogin
 	from.mu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.problem, t.previous = found, previous
+	t.problem, t.previousLogin = found, previous
 }
 
 // discoveryDisabled reports whether only the configured endpoints are used.
@@ -99,7 +99,7 @@ func (p *pool) reconfigure(c Config) {
 	var old []*clientv3.Client
 	given := make([]*endpoint, len(c.Endpoints))
 	var members []*endpoint
-	for _, e := range p.order {
+	for _, e := range p.endpoints {
 		if e.client != nil {
 			old = append(old, e.client)
 			e.client, e.verifiedConn = nil, nil
@@ -107,20 +107,20 @@ func (p *pool) reconfigure(c Config) {
 		close(e.deprioritized) // reestablish the watches
 		e.deprioritized = make(chan struct{})
 		if i := slices.Index(c.Endpoints, e.url); i >= 0 {
-			e.configured, given[i] = true, e
-		} else if !e.configured && !c.UseProxies {
+			e.fromConfig, given[i] = true, e
+		} else if !e.fromConfig && !c.UseProxies {
 			members = append(members, e)
 		}
 	}
 	for i, url := range c.Endpoints {
 		if given[i] == nil {
-			given[i] = &endpoint{pool: p, url: url, configured: true, deprioritized: make(chan struct{})}
+			given[i] = &endpoint{pool: p, url: url, fromConfig: true, deprioritized: make(chan struct{})}
 		}
 	}
-	p.order = append(given, members...)
+	p.endpoints = append(given, members...)
 	p.config = c
-	clear(p.foreign)
-	clear(p.behind)
+	clear(p.wrongClusterIDs)
+	clear(p.staleResponses)
 	closeLater(c.Timeout, old...)
 }
 

@@ -27,8 +27,8 @@ var _ dcs.Session = (*session)(nil)
 // OpenSession implements dcs.Store. The TTL is rounded up to whole seconds, and the server raises it to at least 1.5
 // election timeouts. An unknown outcome leaves at most a lease without keys, which expires.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	seconds := max(int64(math.Ceil(ttl.Seconds())), s.minTTL.Load())
-	resp, err := run(ctx, s, hedged.Idempotent, func(ctx context.Context, _ *endpoint,
+	seconds := max(int64(math.Ceil(ttl.Seconds())), s.minTTLSeconds.Load())
+	resp, err := hedgedCall(ctx, s, hedged.Idempotent, func(ctx context.Context, _ *endpoint,
 		cl *clientv3.Client) (*clientv3.LeaseGrantResponse, error) {
 		return cl.Grant(ctx, seconds)
 	})
@@ -38,7 +38,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	if resp.TTL > seconds {
 		s.config.Logger.WarnContext(ctx, "etcd: the servers raised the session TTL because of their election timeout",
 			"requested_seconds", seconds, "granted_seconds", resp.TTL)
-		s.minTTL.Store(resp.TTL)
+		s.minTTLSeconds.Store(resp.TTL)
 	}
 	return &session{store: s, lease: resp.ID, ttl: time.Duration(resp.TTL) * time.Second}, nil
 }
@@ -54,7 +54,7 @@ func (n *session) Renew(ctx context.Context) error {
 	if n.ended.Load() {
 		return dcs.ErrSessionLost
 	}
-	_, err := run(ctx, n.store, hedged.Idempotent,
+	_, err := hedgedCall(ctx, n.store, hedged.Idempotent,
 		func(ctx context.Context, e *endpoint, cl *clientv3.Client) (struct{}, error) {
 			return struct{}{}, e.keepAlive(ctx, cl.ActiveConnection(), n.lease)
 		})
@@ -72,7 +72,7 @@ func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {
 		return nil
 	}
-	_, err := run(ctx, n.store, hedged.Idempotent,
+	_, err := hedgedCall(ctx, n.store, hedged.Idempotent,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (struct{}, error) {
 			_, err := cl.Revoke(ctx, n.lease)
 			if errors.Is(err, rpctypes.ErrLeaseNotFound) {

@@ -14,31 +14,31 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// tokens caches the authentication token, which is valid on all members. The etcd client would request a new token,
+// tokenCache caches the authentication token, which is valid on all members. The etcd client would request a new token,
 // which is expensive, for every stream, including those of renewals.
-type tokens struct {
+type tokenCache struct {
 	authLock chan struct{} // held while a new token is requested
 
-	mu        sync.Mutex
-	user      login
-	previous  login // the same user's password before the last Reconfigure; zero if none
-	problem   problem.Problem
-	token     string
-	responses int // see generation
+	mu                sync.Mutex
+	user              login
+	previousLogin     login // the same user's password before the last Reconfigure; zero if none
+	problem           problem.Problem
+	token             string
+	completedRequests int // see generation
 }
 
 // login is an etcd user name and password.
 type login struct{ name, password string }
 
-var _ credentials.PerRPCCredentials = (*tokens)(nil)
+var _ credentials.PerRPCCredentials = (*tokenCache)(nil)
 
-func newTokens(user, password string) *tokens {
-	return &tokens{user: login{user, password}, authLock: make(chan struct{}, 1)}
+func newTokenCache(user, password string) *tokenCache {
+	return &tokenCache{user: login{user, password}, authLock: make(chan struct{}, 1)}
 }
 
 // GetRequestMetadata implements credentials.PerRPCCredentials. Authentication requests carry no token: etcd 3.4 rejects
 // them if the token has expired, which would lock the client out permanently.
-func (t *tokens) GetRequestMetadata(_ context.Context, service ...string) (map[string]string, error) {
+func (t *tokenCache) GetRequestMetadata(_ context.Context, service ...string) (map[string]string, error) {
 	if len(service) > 0 && strings.HasSuffix(service[0], "/etcdserverpb.Auth") {
 		return nil, nil
 	}
@@ -51,17 +51,17 @@ func (t *tokens) GetRequestMetadata(_ context.Context, service ...string) (map[s
 }
 
 // RequireTransportSecurity implements credentials.PerRPCCredentials. The configuration decides whether TLS is used.
-func (t *tokens) RequireTransportSecurity() bool { return false }
+func (t *tokenCache) RequireTransportSecurity() bool { return false }
 
 // generation returns the number of completed token requests.
-func (t *tokens) generation() int {
+func (t *tokenCache) generation() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.responses
+	return t.completedRequests
 }
 
 // ensureToken requests the initial token if necessary, and returns the generation.
-func (t *tokens) ensureToken(ctx context.Context, cl *clientv3.Client) (known int, err error) {
+func (t *tokenCache) ensureToken(ctx context.Context, cl *clientv3.Client) (known int, err error) {
 	if known = t.generation(); known == 0 {
 		err = t.renew(ctx, cl, known)
 		known = t.generation()
@@ -69,33 +69,33 @@ func (t *tokens) ensureToken(ctx context.Context, cl *clientv3.Client) (known in
 	return known, err
 }
 
-// enabled reports whether a user is configured.
-func (t *tokens) enabled() bool {
+// hasUser reports whether a user is configured.
+func (t *tokenCache) hasUser() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.user.name != ""
 }
 
-// replace switches to another user or password. For the same user, the current token is kept until etcd rejects it.
-func (t *tokens) replace(user login) {
+// setLogin switches to another user or password. For the same user, the current token is kept until etcd rejects it.
+func (t *tokenCache) setLogin(user login) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case t.user == user:
 		return
 	case t.user.name == user.name:
-		t.previous = t.user
+		t.previousLogin = t.user
 	default:
-		t.previous, t.token, t.responses = login{}, "", 0
+		t.previousLogin, t.token, t.completedRequests = login{}, "", 0
 	}
 	t.user, t.problem = user, problem.Problem{}
 }
 
 // authenticate requests a token. An operator cannot change a password in etcd and in the configuration at once, so it
 // falls back to the previous password until etcd accepts the new one.
-func (t *tokens) authenticate(ctx context.Context, cl *clientv3.Client) (string, error) {
+func (t *tokenCache) authenticate(ctx context.Context, cl *clientv3.Client) (string, error) {
 	t.mu.Lock()
-	user, previous := t.user, t.previous
+	user, previous := t.user, t.previousLogin
 	t.mu.Unlock()
 	resp, err := cl.Authenticate(ctx, user.name, user.password)
 	var rejected problem.Problem
@@ -127,8 +127,8 @@ func (t *tokens) authenticate(ctx context.Context, cl *clientv3.Client) (string,
 
 // renew requests a new token through cl, unless another goroutine has done so since generation known. It succeeds
 // without a token if authentication is disabled.
-func (t *tokens) renew(ctx context.Context, cl *clientv3.Client, known int) error {
-	if !t.enabled() {
+func (t *tokenCache) renew(ctx context.Context, cl *clientv3.Client, known int) error {
+	if !t.hasUser() {
 		return nil
 	}
 	select {
@@ -146,13 +146,13 @@ func (t *tokens) renew(ctx context.Context, cl *clientv3.Client, known int) erro
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.responses++
+	t.completedRequests++
 	t.token = token
 	return nil
 }
 
-// tokenRefused reports whether the server rejected a request, without applying it, because it needs a new token.
-func tokenRefused(err error) bool {
+// isTokenRejected reports whether the server rejected a request, without applying it, because it needs a new token.
+func isTokenRejected(err error) bool {
 	err = rpctypes.Error(err)
 	return errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrUserEmpty) ||
 		errors.Is(err, rpctypes.ErrAuthOldRevision)

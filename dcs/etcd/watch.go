@@ -30,7 +30,7 @@ type watch struct {
 	keys  []string // full names; empty for the whole prefix
 	ch    chan struct{}
 
-	seen atomic.Int64 // the stream's latest or starting revision; 0 without a stream
+	seenRevision atomic.Int64 // the stream's latest or starting revision; 0 without a stream
 }
 
 // Watch implements dcs.Store. It does not wait for the server; a notification is sent once the watch is established.
@@ -50,7 +50,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	}
 	go func() {
 		defer close(w.ch)
-		s.watches.Keep(ctx, w, w.stream)
+		s.watches.Maintain(ctx, w, w.runAt)
 		<-ctx.Done() // the channel stays open until then, even after Store.Close
 	}()
 	return w.ch, nil
@@ -58,9 +58,9 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 
 var errWatchSetupTimeout = errors.New("timed out establishing the watch")
 
-// stream runs the watch at one endpoint until it fails, and reports whether it was established.
-func (w *watch) stream(ctx context.Context, e *endpoint) (established bool, err error) {
-	defer w.seen.Store(0)
+// runAt runs the watch at one endpoint until it fails, and reports whether it was established.
+func (w *watch) runAt(ctx context.Context, e *endpoint) (established bool, err error) {
+	defer w.seenRevision.Store(0)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	limit := time.AfterFunc(watchSetupTimeout, func() { cancel(errWatchSetupTimeout) })
@@ -73,18 +73,18 @@ func (w *watch) stream(ctx context.Context, e *endpoint) (established bool, err 
 	if err != nil {
 		return false, err
 	}
-	if err = e.verify(ctx, cl); err == nil {
+	if err = e.verifyConnection(ctx, cl); err == nil {
 		established, err = w.receive(ctx, cl, limit)
 	}
 	switch {
 	case ctx.Err() != nil:
-		if err = context.Cause(ctx); errors.Is(err, hedged.ErrLagged) {
-			e.pool.leave(e, err)
+		if err = context.Cause(ctx); errors.Is(err, hedged.ErrWatchLagging) {
+			e.pool.deprioritize(e, err)
 		}
-	case tokenRefused(err):
+	case isTokenRejected(err):
 		err = errors.Join(err, e.pool.tokens.renew(ctx, cl, known))
 	case status.Code(err) == codes.Unavailable && !established:
-		e.drop(cl)
+		e.discardClient(cl)
 	}
 	return established, err
 }
@@ -96,7 +96,7 @@ func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Ti
 	if err != nil {
 		return false, err
 	}
-	requests := w.requests()
+	requests := w.createRequests()
 	for _, r := range requests {
 		err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}})
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -109,7 +109,7 @@ func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Ti
 			return missing == 0, err
 		}
 		if resp.Canceled {
-			return missing == 0, canceled(resp)
+			return missing == 0, watchCancelError(resp)
 		}
 		if resp.Created {
 			missing--
@@ -128,8 +128,8 @@ func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Ti
 	}
 }
 
-// requests returns the watchers to create.
-func (w *watch) requests() []*pb.WatchCreateRequest {
+// createRequests returns the watchers to create.
+func (w *watch) createRequests() []*pb.WatchCreateRequest {
 	if len(w.keys) == 0 {
 		prefix := w.store.prefix
 		return []*pb.WatchCreateRequest{{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix))}}
@@ -141,8 +141,8 @@ func (w *watch) requests() []*pb.WatchCreateRequest {
 	return all
 }
 
-// canceled returns the reason why the server canceled a watch.
-func canceled(resp *pb.WatchResponse) error {
+// watchCancelError returns the reason why the server canceled a watch.
+func watchCancelError(resp *pb.WatchResponse) error {
 	if resp.CompactRevision != 0 {
 		return fmt.Errorf("the watch fell behind: %w", rpctypes.ErrCompacted)
 	}
@@ -157,27 +157,27 @@ func canceled(resp *pb.WatchResponse) error {
 
 // recordRevision records the latest revision that the stream has delivered.
 func (w *watch) recordRevision(resp *pb.WatchResponse) {
-	newest := w.seen.Load()
+	newest := w.seenRevision.Load()
 	if newest == 0 {
 		newest = resp.Header.GetRevision()
 	}
 	for _, event := range resp.Events {
 		newest = max(newest, event.Kv.ModRevision)
 	}
-	w.seen.Store(newest)
+	w.seenRevision.Store(newest)
 }
 
-// compare detects watches that lag behind a Read. etcd is known to lose events and stall streams while other requests
+// detectLaggingWatches detects watches that lag behind a Read. etcd is known to lose events and stall streams while other requests
 // work (hazard C4).
-func (s *Store) compare(read *clientv3.GetResponse) {
-	s.watches.Compare(func(w *watch) (seen int64, behind bool) {
-		seen = w.seen.Load()
-		return seen, seen != 0 && w.newest(read.Kvs) > seen
+func (s *Store) detectLaggingWatches(read *clientv3.GetResponse) {
+	s.watches.RestartLagging(func(w *watch) (seen int64, behind bool) {
+		seen = w.seenRevision.Load()
+		return seen, seen != 0 && w.newestRevision(read.Kvs) > seen
 	})
 }
 
-// newest returns the highest revision among the watched keys.
-func (w *watch) newest(kvs []*mvccpb.KeyValue) int64 {
+// newestRevision returns the highest revision among the watched keys.
+func (w *watch) newestRevision(kvs []*mvccpb.KeyValue) int64 {
 	var newest int64
 	for _, kv := range kvs {
 		watched := len(w.keys) == 0

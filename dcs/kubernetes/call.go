@@ -27,28 +27,28 @@ import (
 // times larger.
 type object struct {
 	Metadata struct {
-		Name        string            `json:"name,omitempty"`
-		UID         string            `json:"uid,omitempty"`
-		Version     string            `json:"resourceVersion,omitempty"`
-		Labels      map[string]string `json:"labels,omitempty"`
-		Annotations map[string]string `json:"annotations,omitempty"`
-		Managed     []managed         `json:"managedFields,omitempty"`
+		Name        string               `json:"name,omitempty"`
+		UID         string               `json:"uid,omitempty"`
+		Version     string               `json:"resourceVersion,omitempty"`
+		Labels      map[string]string    `json:"labels,omitempty"`
+		Annotations map[string]string    `json:"annotations,omitempty"`
+		Managed     []managedFieldsEntry `json:"managedFields,omitempty"`
 	} `json:"metadata"`
 }
 
-// managed is a managedFields entry, the server's record of which client wrote which fields. The entries are as large as
+// managedFieldsEntry is a managedFields entry, the server's record of which client wrote which fields. The entries are as large as
 // the annotations and are sent with every response and event.
-type managed struct {
+type managedFieldsEntry struct {
 	Operation string `json:"operation,omitempty"`
 }
 
-// number returns the object's resourceVersion as a number.
-func (o object) number() int64 { return number(o.Metadata.Version) }
+// resourceVersion returns the object's resourceVersion as a number.
+func (o object) resourceVersion() int64 { return parseResourceVersion(o.Metadata.Version) }
 
 // hasUnusedManagedFields reports whether the object has managedFields that can be dropped, because only server-side
 // apply needs them.
 func (o object) hasUnusedManagedFields() bool {
-	return len(o.Metadata.Managed) > 0 && !slices.ContainsFunc(o.Metadata.Managed, func(m managed) bool {
+	return len(o.Metadata.Managed) > 0 && !slices.ContainsFunc(o.Metadata.Managed, func(m managedFieldsEntry) bool {
 		return m.Operation != "Update"
 	})
 }
@@ -67,20 +67,20 @@ type response struct {
 	} `json:"details"`
 }
 
-// malformed reports whether the request was rejected for an invalid field. A patch that does not match the object's
+// isInvalidFieldError reports whether the request was rejected for an invalid field. A patch that does not match the object's
 // current state has the same status code.
-func (a response) malformed() bool {
+func (a response) isInvalidFieldError() bool {
 	return len(a.Details.Causes) > 0 && a.Details.Causes[0].Field != ""
 }
 
 // request is an API request within the cluster's namespace.
 type request struct {
-	method string
-	group  string // API group path; empty for the core group
-	path   string // "endpoints/demo"
-	query  url.Values
-	format string // content type of the body; empty if there is none
-	body   any
+	method      string
+	apiGroup    string // API group path; empty for the core group
+	path        string // "endpoints/demo"
+	query       url.Values
+	contentType string // content type of the body; empty if there is none
+	body        any
 }
 
 // Content types of request bodies.
@@ -93,20 +93,20 @@ const (
 
 // Rejections by the server, in addition to the errors of package dcs.
 var (
-	errStale         = errors.New("the object was modified concurrently")
-	errAbsent        = errors.New("the object does not exist")
-	errInvalid       = errors.New("the API server rejected the change as invalid")
-	errGone          = errors.New("the resource version is too old")
-	errNotKubernetes = errors.New("the server is not a Kubernetes API server")
+	errObjectModified      = errors.New("the object was modified concurrently")
+	errObjectNotFound      = errors.New("the object does not exist")
+	errInvalidRequest      = errors.New("the API server rejected the change as invalid")
+	errResourceVersionGone = errors.New("the resource version is too old")
+	errNotKubernetes       = errors.New("the server is not a Kubernetes API server")
 )
 
 // call makes a hedged request (see package hedged) and returns by the deadline of ctx.
 func (s *Store) call(ctx context.Context, m hedged.RetryPolicy, r request) (response, error) {
-	caller := &hedged.Caller[*endpoint]{List: s.pool.All, Deprioritize: s.pool.leave, Slow: s.pool.idle, Closed: s.ctx,
+	caller := &hedged.Caller[*endpoint]{Endpoints: s.pool.All, Deprioritize: s.pool.deprioritize, OnSlowResponse: s.pool.closeIdleConnections, StoreContext: s.ctx,
 		Timeout: s.config.Timeout}
 	return hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (response, hedged.Verdict,
 		error) {
-		if err := e.throttled(); err != nil {
+		if err := e.checkThrottled(); err != nil {
 			return response{}, hedged.Failed, err
 		}
 		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }}
@@ -128,7 +128,7 @@ func (s *Store) call(ctx context.Context, m hedged.RetryPolicy, r request) (resp
 // send sends a request to one server.
 func (s *Store) send(ctx context.Context, by *http.Client, e *endpoint, r request) (*http.Response, error) {
 	var body io.Reader
-	if r.format != "" {
+	if r.contentType != "" {
 		text, err := json.Marshal(r.body)
 		if err != nil {
 			return nil, err
@@ -139,7 +139,7 @@ func (s *Store) send(ctx context.Context, by *http.Client, e *endpoint, r reques
 	if err != nil {
 		return nil, err
 	}
-	address := e.url + cmp.Or(r.group, "/api/v1") + "/namespaces/" + s.config.namespace() + "/" + r.path + "?" +
+	address := e.url + cmp.Or(r.apiGroup, "/api/v1") + "/namespaces/" + s.config.namespace() + "/" + r.path + "?" +
 		r.query.Encode()
 	req, err := http.NewRequestWithContext(ctx, r.method, address, body)
 	if err != nil {
@@ -151,8 +151,8 @@ func (s *Store) send(ctx context.Context, by *http.Client, e *endpoint, r reques
 	}
 	req.Header.Set("Accept", "application/json;as="+what+";g=meta.k8s.io;v=v1")
 	req.Header.Set("User-Agent", "pgregent")
-	if r.format != "" {
-		req.Header.Set("Content-Type", r.format)
+	if r.contentType != "" {
+		req.Header.Set("Content-Type", r.contentType)
 	}
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
@@ -166,7 +166,7 @@ func classifyTransportError(err error, sent bool) hedged.Verdict {
 	switch {
 	case sent:
 		return hedged.Unknown
-	case errors.Is(err, settings.ErrFiles), errors.As(err, &invalid):
+	case errors.Is(err, settings.ErrTLSFiles), errors.As(err, &invalid):
 		return hedged.Misconfigured
 	}
 	return hedged.Failed
@@ -181,8 +181,8 @@ func classifyResponse(e *endpoint, resp *http.Response, a response, broken error
 	code := resp.StatusCode
 	if code == http.StatusTooManyRequests { // also from a proxy, which has not forwarded the request
 		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After"))
-		b := &busy{since: time.Now(), retryAfter: time.Duration(max(seconds, 1)) * time.Second}
-		e.busy.Store(b)
+		b := &throttleResponse{receivedAt: time.Now(), retryAfter: time.Duration(max(seconds, 1)) * time.Second}
+		e.lastThrottle.Store(b)
 		return hedged.Failed, b
 	}
 	own := broken == nil && a.Kind == "Status"
@@ -199,15 +199,15 @@ func classifyResponse(e *endpoint, resp *http.Response, a response, broken error
 	case code == http.StatusForbidden:
 		return hedged.Failed, fmt.Errorf("the service account or user lacks an RBAC permission: %w", serverErr)
 	case code == http.StatusNotFound:
-		return hedged.Refused, fmt.Errorf("%w: %w", errAbsent, serverErr)
+		return hedged.Refused, fmt.Errorf("%w: %w", errObjectNotFound, serverErr)
 	case code == http.StatusConflict:
-		return hedged.Refused, fmt.Errorf("%w: %w", errStale, serverErr)
+		return hedged.Refused, fmt.Errorf("%w: %w", errObjectModified, serverErr)
 	case code == http.StatusGone:
-		return hedged.Refused, fmt.Errorf("%w: %w", errGone, serverErr)
+		return hedged.Refused, fmt.Errorf("%w: %w", errResourceVersionGone, serverErr)
 	case code == http.StatusRequestEntityTooLarge, strings.Contains(a.Message, "Too long"):
 		return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, serverErr)
-	case code == http.StatusUnprocessableEntity && !a.malformed():
-		return hedged.Refused, fmt.Errorf("%w: %w", errInvalid, serverErr)
+	case code == http.StatusUnprocessableEntity && !a.isInvalidFieldError():
+		return hedged.Refused, fmt.Errorf("%w: %w", errInvalidRequest, serverErr)
 	}
 	return hedged.Refused, serverErr
 }

@@ -27,7 +27,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	}
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	defer queue(ctx, s.txnSlot)()
+	defer acquireWriteSlot(ctx, s.txnSlot)()
 	for c := s.cachedViewFor(txn); ; c = nil {
 		if c == nil {
 			c, err = s.viewFor(ctx, txn)
@@ -36,23 +36,23 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 			err = c.checkTxn(txn)
 		}
 		if err != nil || len(txn.Then) == 0 {
-			return s.result(nil), err
+			return s.commitResult(nil), err
 		}
-		versions, err := s.decide(ctx, c, txn)
-		if errors.Is(err, errStale) && !errors.Is(err, dcs.ErrUnknown) {
+		versions, err := s.applyTxn(ctx, c, txn)
+		if errors.Is(err, errObjectModified) && !errors.Is(err, dcs.ErrUnknown) {
 			s.recordConflict()
 			continue // lost a race, possibly for other keys
 		}
-		return s.result(versions), err
+		return s.commitResult(versions), err
 	}
 }
 
 // maxQueueWait is the longest that a write waits for other writes of the same Store.
 const maxQueueWait = time.Second
 
-// queue waits until this Store has no other write to the same object in flight, because they would conflict. A hung
+// acquireWriteSlot waits until this Store has no other write to the same object in flight, because they would conflict. A hung
 // write must not cost the lease, so it waits at most a quarter of the remaining time.
-func queue(ctx context.Context, txnSlot chan struct{}) (leave func()) {
+func acquireWriteSlot(ctx context.Context, txnSlot chan struct{}) (leave func()) {
 	wait := maxQueueWait
 	if end, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(end)/4)
@@ -76,31 +76,31 @@ const contentionWindow = 2 * time.Second
 func (s *Store) recordConflict() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.conflict = s.clock.Now()
+	s.lastConflictAt = s.clock.Now()
 }
 
 // cachedViewFor returns the cached view if txn can rely on it: the conditions hold in it, and still hold if the root is
 // unchanged. That excludes conditions on anything that changes independently of the root: other objects, Pods, and
 // other Stores' sessions.
-func (s *Store) cachedViewFor(txn dcs.Txn) *view {
-	c := s.latest()
+func (s *Store) cachedViewFor(txn dcs.Txn) *clusterView {
+	c := s.latestView()
 	s.mu.Lock()
 	ownSessions := maps.Clone(s.ownSessions)
-	uncontended := s.conflict == 0 || s.clock.Now()-s.conflict > contentionWindow
+	uncontended := s.lastConflictAt == 0 || s.clock.Now()-s.lastConflictAt > contentionWindow
 	s.mu.Unlock()
 	if !uncontended || c == nil || s.isRolledBack(c) || len(txn.Then) == 0 || c.checkTxn(txn) != nil {
 		return nil
 	}
 	isCertain := func(session string) bool {
-		return session == "" || ownSessions[session] != nil && ownSessions[session].alive()
+		return session == "" || ownSessions[session] != nil && ownSessions[session].isAlive()
 	}
 	for _, cond := range txn.If {
-		if p, ok := knownLocations[cond.Key]; ok && p.object != root || isMember(cond.Key) || !isCertain(c.items[cond.Key].Session) {
+		if p, ok := knownLocations[cond.Key]; ok && p.objectSuffix != rootSuffix || isMemberKey(cond.Key) || !isCertain(c.items[cond.Key].Session) {
 			return nil
 		}
 	}
 	for _, o := range txn.Then {
-		if _, pod := c.pod(o.Key); !isCertain(o.Session) || isMember(o.Key) && !pod {
+		if _, pod := c.podOfKey(o.Key); !isCertain(o.Session) || isMemberKey(o.Key) && !pod {
 			return nil
 		}
 	}
@@ -139,8 +139,8 @@ func (s *Store) withTimeout(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeout(ctx, s.config.Timeout)
 }
 
-// result converts full keys back to the caller's keys.
-func (s *Store) result(versions map[string]uint64) dcs.Result {
+// commitResult converts full keys back to the caller's keys.
+func (s *Store) commitResult(versions map[string]uint64) dcs.Result {
 	r := dcs.Result{Versions: make(map[string]dcs.Version, len(versions))}
 	for key, version := range versions {
 		r.Versions[key[len(s.keyPrefix):]] = dcs.Version(version)
@@ -149,26 +149,26 @@ func (s *Store) result(versions map[string]uint64) dcs.Result {
 }
 
 // checkTxn verifies that the conditions of txn hold and that its sessions are alive.
-func (c *view) checkTxn(txn dcs.Txn) error {
+func (c *clusterView) checkTxn(txn dcs.Txn) error {
 	for _, cond := range txn.If {
 		if err := cond.Check(c.items[cond.Key].Version); err != nil {
 			return err
 		}
 	}
 	for _, o := range txn.Then {
-		if o.Session != "" && !c.alive(o.Session) {
+		if o.Session != "" && !c.hasSession(o.Session) {
 			return fmt.Errorf("%w: cannot bind %q to session %s", dcs.ErrSessionLost, o.Key, o.Session)
 		}
 	}
 	return nil
 }
 
-// decide applies a transaction whose conditions hold in c, writing the keys in Pods last.
-func (s *Store) decide(ctx context.Context, c *view, txn dcs.Txn) (map[string]uint64, error) {
+// applyTxn applies a transaction whose conditions hold in c, writing the keys in Pods last.
+func (s *Store) applyTxn(ctx context.Context, c *clusterView, txn dcs.Txn) (map[string]uint64, error) {
 	versions, sent := make(map[string]uint64), s.clock.Now()
 	var rest, pods []dcs.Op
 	for _, o := range txn.Then {
-		if _, ok := c.pod(o.Key); ok {
+		if _, ok := c.podOfKey(o.Key); ok {
 			pods = append(pods, o)
 		} else {
 			rest = append(rest, o)
@@ -198,43 +198,43 @@ func (s *Store) decide(ctx context.Context, c *view, txn dcs.Txn) (map[string]ui
 			}
 		}
 	}
-	after.read(s.patroniLeaderExpired)
-	s.remember(after)
+	after.deriveItems(s.patroniLeaderExpired)
+	s.cacheView(after)
 	return versions, nil
 }
 
 // commitRoot writes ops, none of which is stored in a Pod, provided that the root is still as in c. It adds the new
 // versions to versions and returns the resulting view.
-func (s *Store) commitRoot(ctx context.Context, c *view, ops []dcs.Op, versions map[string]uint64) (*view, error) {
+func (s *Store) commitRoot(ctx context.Context, c *clusterView, ops []dcs.Op, versions map[string]uint64) (*clusterView, error) {
 	sent := s.clock.Now()
-	next, change := s.plan(c, ops, versions)
-	c, err := s.prepare(ctx, c, next)
+	next, change := s.planRootUpdate(c, ops, versions)
+	c, err := s.prepareObjects(ctx, c, next)
 	if err != nil {
 		return nil, err
 	}
 	change[txnLogAnnotation] = new(next.encode())
-	o, err := s.write(ctx, root, c.objects[root], change, s.addresses(c, next, ops))
+	o, err := s.writeObject(ctx, rootSuffix, c.objects[rootSuffix], change, s.endpointSubsets(c, next, ops))
 	if err != nil {
 		return nil, err
 	}
-	if _, sign := change[renewed]; sign {
-		s.recordHeartbeat(next.Keys[leader].Session, sent)
+	if _, sign := change[annotationRenewTime]; sign {
+		s.recordHeartbeat(next.Keys[annotationLeader].Session, sent)
 	}
 	s.updateEndpointSlice(next)
-	after := c.with(root, o)
+	after := c.withObject(rootSuffix, o)
 	after.txnLog = next
-	if after, err = s.finish(ctx, after); err != nil {
+	if after, err = s.finishCommit(ctx, after); err != nil {
 		return nil, err
 	}
-	after.read(s.patroniLeaderExpired)
+	after.deriveItems(s.patroniLeaderExpired)
 	return after, nil
 }
 
-// finish writes the pending changes of a transaction that has just committed. It stays committed even if this fails.
-func (s *Store) finish(ctx context.Context, c *view) (*view, error) {
+// finishCommit writes the pending changes of a transaction that has just committed. It stays committed even if this fails.
+func (s *Store) finishCommit(ctx context.Context, c *clusterView) (*clusterView, error) {
 	c, err := s.applyPending(ctx, c)
-	if errors.Is(err, errStale) { // another Store has completed it or is doing so
-		c, err = s.refresh(ctx)
+	if errors.Is(err, errObjectModified) { // another Store has completed it or is doing so
+		c, err = s.refreshView(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: the transaction committed, but not all objects were updated: %w", dcs.ErrUnknown, err)
@@ -242,13 +242,13 @@ func (s *Store) finish(ctx context.Context, c *view) (*view, error) {
 	return c, nil
 }
 
-// plan returns the next log and the changes to the root's other annotations.
-func (s *Store) plan(c *view, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
-	next := txnLog{Last: c.txnLog.number(), Keys: make(map[string]entry), Ahead: make(map[string]map[string]*string)}
+// planRootUpdate returns the next log and the changes to the root's other annotations.
+func (s *Store) planRootUpdate(c *clusterView, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
+	next := txnLog{Last: c.txnLog.nextTxnNumber(), Keys: make(map[string]txnLogEntry), Ahead: make(map[string]map[string]*string)}
 	for key, e := range c.txnLog.Keys {
 		switch p, ok := knownLocations[key]; {
-		case ok && e.Sum != p.sum(c.annotations(p.object)): // overwritten by another program
-		case e.Session != "" && !c.alive(e.Session): // expired with its session
+		case ok && e.Sum != p.checksum(c.annotations(p.objectSuffix)): // overwritten by another program
+		case e.Session != "" && !c.hasSession(e.Session): // expired with its session
 			ops = append([]dcs.Op{dcs.Delete(key)}, ops...)
 		default:
 			next.Keys[key] = e
@@ -258,16 +258,16 @@ func (s *Store) plan(c *view, ops []dcs.Op, versions map[string]uint64) (txnLog,
 	for _, o := range ops {
 		delete(next.Keys, o.Key)
 		value := append([]byte{}, o.Value...) // not nil
-		e := entry{Version: next.Last, Session: o.Session, Value: &value}
+		e := txnLogEntry{Version: next.Last, Session: o.Session, Value: &value}
 		if p, ok := knownLocations[o.Key]; ok {
 			set := change
-			if p.object != root {
-				if next.Ahead[p.object] == nil {
-					next.Ahead[p.object] = make(map[string]*string)
+			if p.objectSuffix != rootSuffix {
+				if next.Ahead[p.objectSuffix] == nil {
+					next.Ahead[p.objectSuffix] = make(map[string]*string)
 				}
-				set = next.Ahead[p.object]
+				set = next.Ahead[p.objectSuffix]
 			}
-			putKnown(c, p, o, set, &e, ttl)
+			planPatroniKeyOp(c, p, o, set, &e, ttl)
 		}
 		if !o.Delete {
 			next.Keys[o.Key], versions[o.Key] = e, next.Last
@@ -283,10 +283,10 @@ func (s *Store) plan(c *view, ops []dcs.Op, versions map[string]uint64) (txnLog,
 	return next, change
 }
 
-// putKnown translates an operation on one of Patroni's keys into annotation changes, and completes its entry.
-func putKnown(c *view, p location, o dcs.Op, set map[string]*string, e *entry, ttl *string) {
+// planPatroniKeyOp translates an operation on one of Patroni's keys into annotation changes, and completes its entry.
+func planPatroniKeyOp(c *clusterView, p keyLocation, o dcs.Op, set map[string]*string, e *txnLogEntry, ttl *string) {
 	if o.Delete {
-		was := c.annotations(p.object)
+		was := c.annotations(p.objectSuffix)
 		for _, f := range p.fields {
 			if _, exists := was[f.name]; exists {
 				set[f.name] = nil
@@ -295,49 +295,51 @@ func putKnown(c *view, p location, o dcs.Op, set map[string]*string, e *entry, t
 		return
 	}
 	maps.Copy(set, p.encode(o.Value))
-	if o.Key == leader {
-		acquire(c.objects[root].Metadata.Annotations, o, ttl, set)
+	if o.Key == annotationLeader {
+		setLeaderAnnotations(c.objects[rootSuffix].Metadata.Annotations, o, ttl, set)
 	}
-	after := changed(c.annotations(p.object), set)
-	e.Sum = p.sum(after)
+	after := withChanges(c.annotations(p.objectSuffix), set)
+	e.Sum = p.checksum(after)
 	if value, ok := p.decode(after); ok && bytes.Equal(value, o.Value) {
 		e.Value = nil
 	}
 }
 
-// isoTime returns the current time in Patroni's format.
-func isoTime() *string { return new(time.Now().UTC().Format("2006-01-02T15:04:05.000000-07:00")) }
+// nowInPatroniFormat returns the current time in Patroni's format.
+func nowInPatroniFormat() *string {
+	return new(time.Now().UTC().Format("2006-01-02T15:04:05.000000-07:00"))
+}
 
-// acquire sets Patroni's leader annotations. As in Patroni, a different name, including one after a release, counts as
+// setLeaderAnnotations sets Patroni's leader annotations. As in Patroni, a different name, including one after a release, counts as
 // a transition, and putting the same name again keeps acquireTime.
-func acquire(was map[string]string, o dcs.Op, ttl *string, set map[string]*string) {
-	now := isoTime()
-	set[acquired], set[renewed], set[annotationTTL] = now, now, ttl
-	n, err := strconv.Atoi(was[transitions])
-	switch since, exists := was[acquired]; {
+func setLeaderAnnotations(was map[string]string, o dcs.Op, ttl *string, set map[string]*string) {
+	now := nowInPatroniFormat()
+	set[annotationAcquireTime], set[annotationRenewTime], set[annotationTTL] = now, now, ttl
+	n, err := strconv.Atoi(was[annotationTransitions])
+	switch since, exists := was[annotationAcquireTime]; {
 	case err != nil: // there has been no leader yet
-	case was[leader] != string(o.Value):
+	case was[annotationLeader] != string(o.Value):
 		n++
 	case exists:
-		set[acquired] = &since
+		set[annotationAcquireTime] = &since
 	}
-	set[transitions] = new(strconv.Itoa(n))
+	set[annotationTransitions] = new(strconv.Itoa(n))
 }
 
 // renewLeader updates renewTime with each lease renewal. It is the only heartbeat that Patroni members see.
-func (s *Store) renewLeader(c *view, next txnLog, change map[string]*string,
+func (s *Store) renewLeader(c *clusterView, next txnLog, change map[string]*string,
 	ttl *string) {
-	e, ok := next.Keys[leader]
-	_, put := change[leader]
-	if put || !ok || s.ownSession(e.Session) == nil || c.items[leader].Version != dcs.Version(e.Version) {
+	e, ok := next.Keys[annotationLeader]
+	_, put := change[annotationLeader]
+	if put || !ok || s.ownSession(e.Session) == nil || c.items[annotationLeader].Version != dcs.Version(e.Version) {
 		return
 	}
-	change[renewed] = isoTime()
-	if *ttl != c.objects[root].Metadata.Annotations[annotationTTL] {
+	change[annotationRenewTime] = nowInPatroniFormat()
+	if *ttl != c.objects[rootSuffix].Metadata.Annotations[annotationTTL] {
 		change[annotationTTL] = ttl
 	}
-	e.Sum = knownLocations[leader].sum(changed(c.objects[root].Metadata.Annotations, change))
-	next.Keys[leader] = e
+	e.Sum = knownLocations[annotationLeader].checksum(withChanges(c.objects[rootSuffix].Metadata.Annotations, change))
+	next.Keys[annotationLeader] = e
 }
 
 // ownSession returns the open session of this Store with the given ID, or nil.
@@ -349,39 +351,39 @@ func (s *Store) ownSession(id string) *session {
 
 // writeMember puts or deletes a member key in its Pod, provided that it has not changed since it was read. An abandoned
 // request may arrive late and must not restore an old state.
-func (s *Store) writeMember(ctx context.Context, c *view, o dcs.Op, versions map[string]uint64) (object, error) {
-	name, _ := c.pod(o.Key)
+func (s *Store) writeMember(ctx context.Context, c *clusterView, o dcs.Op, versions map[string]uint64) (object, error) {
+	name, _ := c.podOfKey(o.Key)
 	was := c.pods[name].Metadata.Annotations
 	path := "/metadata/annotations/"
-	test := step{Op: "test", Path: path + txnLogAnnotation}
+	test := jsonPatchOp{Op: "test", Path: path + txnLogAnnotation}
 	if text, ok := was[txnLogAnnotation]; ok {
 		test.Value = text
 	}
-	all := []step{test}
+	all := []jsonPatchOp{test}
 	if o.Delete {
-		for _, annotation := range []string{status, txnLogAnnotation} {
+		for _, annotation := range []string{annotationStatus, txnLogAnnotation} {
 			if _, exists := was[annotation]; exists {
-				all = append(all, step{Op: "remove", Path: path + annotation})
+				all = append(all, jsonPatchOp{Op: "remove", Path: path + annotation})
 			}
 		}
 	} else {
 		text := strings.ToValidUTF8(string(o.Value), "?")
-		e := entry{Version: uint64(time.Now().UnixMicro()), Session: o.Session, Sum: foldChecksum(memberSum(text))}
+		e := txnLogEntry{Version: uint64(time.Now().UnixMicro()), Session: o.Session, Sum: foldChecksum(memberChecksum(text))}
 		if text != string(o.Value) {
 			e.Value = &o.Value
 		}
 		if len(was) == 0 {
-			all = []step{{Op: "test", Path: path[:len(path)-1]}, {Op: "add", Path: path[:len(path)-1], Value: struct{}{}}}
+			all = []jsonPatchOp{{Op: "test", Path: path[:len(path)-1]}, {Op: "add", Path: path[:len(path)-1], Value: struct{}{}}}
 		}
-		all = append(all, step{Op: "add", Path: path + status, Value: text}, step{Op: "add", Path: path + txnLogAnnotation,
-			Value: txnLog{Last: e.Version, Keys: map[string]entry{name: e}, Kind: s.kind}.encode()})
+		all = append(all, jsonPatchOp{Op: "add", Path: path + annotationStatus, Value: text}, jsonPatchOp{Op: "add", Path: path + txnLogAnnotation,
+			Value: txnLog{Last: e.Version, Keys: map[string]txnLogEntry{name: e}, Kind: s.objectKind}.encode()})
 		versions[o.Key] = e.Version
 	}
-	all = append(all, s.labels(c, name, o.Value)...)
-	a, err := s.call(ctx, hedged.Conditional, request{method: http.MethodPatch, path: "pods/" + name, format: formatJSONPatch,
+	all = append(all, s.podLabelPatch(c, name, o.Value)...)
+	a, err := s.call(ctx, hedged.Conditional, request{method: http.MethodPatch, path: "pods/" + name, contentType: formatJSONPatch,
 		body: all})
-	if errors.Is(err, errInvalid) || errors.Is(err, errAbsent) {
-		err = fmt.Errorf("%w: %w", errStale, err)
+	if errors.Is(err, errInvalidRequest) || errors.Is(err, errObjectNotFound) {
+		err = fmt.Errorf("%w: %w", errObjectModified, err)
 	}
 	return a.object, err
 }

@@ -69,13 +69,13 @@ type Config struct {
 
 // The in-cluster credentials and the default port of the API server.
 const (
-	podToken    = "/var/run/secrets/kubernetes.io/serviceaccount/token"
-	podCACert   = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
-	defaultPort = 443
+	podTokenPath  = "/var/run/secrets/kubernetes.io/serviceaccount/token"
+	podCACertPath = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
+	defaultPort   = 443
 )
 
-// objectName matches valid object names, leaving 40 characters for suffixes of the scope.
-var objectName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]{0,211}[a-z0-9])?$`)
+// objectNamePattern matches valid object names, leaving 40 characters for suffixes of the scope.
+var objectNamePattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]{0,211}[a-z0-9])?$`)
 
 // normalize validates c and applies the defaults.
 func (c Config) normalize() (Config, error) {
@@ -83,7 +83,7 @@ func (c Config) normalize() (Config, error) {
 		return c, err
 	}
 	parts := strings.Split(c.Prefix, "/")
-	if len(parts) < 3 || !objectName.MatchString(parts[1]) || !objectName.MatchString(parts[2]) {
+	if len(parts) < 3 || !objectNamePattern.MatchString(parts[1]) || !objectNamePattern.MatchString(parts[2]) {
 		return c, fmt.Errorf("the prefix is %q: must be /namespace/scope, both valid Kubernetes object names (lowercase letters, digits, '-' and '.')", c.Prefix)
 	}
 	if c.ScopeLabel == "" {
@@ -97,16 +97,16 @@ func (c Config) normalize() (Config, error) {
 		}
 		c.Addresses = []string{net.JoinHostPort(host, port)}
 		if c.TokenFile == "" && c.Token == "" {
-			c.TokenFile = podToken
+			c.TokenFile = podTokenPath
 		}
 		if c.CACert == "" {
-			c.CACert = podCACert
+			c.CACert = podCACertPath
 		}
 	}
 	given := c.Addresses
 	c.Addresses = nil
 	for _, text := range given {
-		address, user, err := settings.URL(text, "https", defaultPort)
+		address, user, err := settings.NormalizeURL(text, "https", defaultPort)
 		if err == nil && user != nil {
 			err = fmt.Errorf("the address %s includes a user name; use a token or a certificate instead", address)
 		}
@@ -141,8 +141,8 @@ func (c Config) labels() map[string]string {
 	return all
 }
 
-// selector returns the query that selects the cluster's objects.
-func (c Config) selector() url.Values {
+// labelSelector returns the query that selects the cluster's objects.
+func (c Config) labelSelector() url.Values {
 	var all []string
 	for name, value := range c.labels() {
 		all = append(all, name+"="+value)
@@ -156,7 +156,7 @@ func (c Config) tlsConfig() (*tls.Config, error) {
 	if c.TLS != nil {
 		return c.TLS.Clone(), nil
 	}
-	return settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
+	return settings.NewTLSConfig(settings.TLSFiles{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
 }
 
 // token returns the bearer token, or "" if none is configured.

@@ -46,7 +46,7 @@ func writeStatus(w http.ResponseWriter, code int, message string) {
 // Every response of an API server or a proxy is classified as done, rejected or unknown.
 func TestFaults(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
-	tlsConfig, err := settings.TLS(settings.Files{CACert: api.CACert()})
+	tlsConfig, err := settings.NewTLSConfig(settings.TLSFiles{CACert: api.CACert()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -256,9 +256,9 @@ func followed(f *apiProxy) {
 			f.Fatal("another client's put did not reach the cache")
 		}
 	}
-	c, err := f.store.list(f.Context())
+	c, err := f.store.listObjectsAndPods(f.Context())
 	f.must(err)
-	if n := c.objects[root].Metadata.Managed; len(n) > 0 {
+	if n := c.objects[rootSuffix].Metadata.Managed; len(n) > 0 {
 		f.Errorf("the server records managed fields: %v", n)
 	}
 }

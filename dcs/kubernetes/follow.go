@@ -11,39 +11,39 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// follower caches the cluster from two watch streams, one for the objects and one for the Pods. All watches of a Store
+// informer caches the cluster from two watch streams, one for the objects and one for the Pods. All watches of a Store
 // share one follower, which runs as long as there is a watch.
-type follower struct {
+type informer struct {
 	store      *Store
 	stop       context.CancelFunc
 	watchAdded chan struct{} // signaled when a watch is added
 
-	mu        sync.Mutex
-	targets   map[*target]struct{}
-	view      *view         // nil while there are no streams
-	lastEvent time.Duration // time of the last event on the objects' stream
+	mu          sync.Mutex
+	watches     map[*keyWatch]struct{}
+	view        *clusterView  // nil while there are no streams
+	lastEventAt time.Duration // time of the last event on the objects' stream
 }
 
-// target is one call of Watch.
-type target struct {
-	keys     map[string]bool // full keys; empty for all
-	ch       chan struct{}
-	versions map[string]dcs.Version // at the last notification; nil before the first
+// keyWatch is one call of Watch.
+type keyWatch struct {
+	keys             map[string]bool // full keys; empty for all
+	ch               chan struct{}
+	notifiedVersions map[string]dcs.Version // at the last notification; nil before the first
 }
 
-// follow adds a watch until ctx is done.
-func (s *Store) follow(ctx context.Context, t *target) {
+// addWatch adds a watch until ctx is done.
+func (s *Store) addWatch(ctx context.Context, t *keyWatch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.follower == nil {
+	if s.informer == nil {
 		followCtx, stop := context.WithCancel(s.ctx)
-		f := &follower{store: s, stop: stop, watchAdded: make(chan struct{}, 1), targets: make(map[*target]struct{})}
-		s.follower = f
-		go s.watches.Keep(followCtx, f, f.serve)
+		f := &informer{store: s, stop: stop, watchAdded: make(chan struct{}, 1), watches: make(map[*keyWatch]struct{})}
+		s.informer = f
+		go s.watches.Maintain(followCtx, f, f.followStreams)
 	}
-	f := s.follower
+	f := s.informer
 	f.mu.Lock()
-	f.targets[t] = struct{}{}
+	f.watches[t] = struct{}{}
 	f.mu.Unlock()
 	notify(f.watchAdded)
 	context.AfterFunc(ctx, func() {
@@ -51,11 +51,11 @@ func (s *Store) follow(ctx context.Context, t *target) {
 		defer s.mu.Unlock()
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		delete(f.targets, t)
+		delete(f.watches, t)
 		close(t.ch)
-		if len(f.targets) == 0 {
+		if len(f.watches) == 0 {
 			f.stop()
-			s.follower = nil
+			s.informer = nil
 		}
 	})
 }
@@ -73,25 +73,25 @@ func notify(ch chan struct{}) {
 // Store. ok is false while no stream is running.
 func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) {
 	s.mu.Lock()
-	f := s.follower
+	f := s.informer
 	s.mu.Unlock()
 	if f == nil {
 		return snap, 0, false
 	}
 	f.mu.Lock()
-	lastEvent, exists := f.lastEvent, f.view != nil
+	lastEvent, exists := f.lastEventAt, f.view != nil
 	f.mu.Unlock()
-	c := s.latest()
+	c := s.latestView()
 	if !exists || c == nil {
 		return snap, 0, false
 	}
 	return s.snapshot(c), s.clock.Now() - lastEvent, true
 }
 
-// latest returns the newest cached view, or nil.
-func (s *Store) latest() *view {
+// latestView returns the newest cached view, or nil.
+func (s *Store) latestView() *clusterView {
 	s.mu.Lock()
-	last, f := s.last, s.follower
+	last, f := s.cachedView, s.informer
 	s.mu.Unlock()
 	if last == nil {
 		return nil
@@ -102,55 +102,55 @@ func (s *Store) latest() *view {
 		shown := f.view
 		f.mu.Unlock()
 		if shown != nil {
-			merged, err := union(shown, last)
+			merged, err := mergeViews(shown, last)
 			if err != nil {
 				return nil
 			}
 			next = *merged
 		}
 	}
-	next.read(s.patroniLeaderExpired)
+	next.deriveItems(s.patroniLeaderExpired)
 	return &next
 }
 
-// union returns the view shown, updated with the objects that are newer in other.
-func union(shown, other *view) (*view, error) {
+// mergeViews returns the view shown, updated with the objects that are newer in other.
+func mergeViews(shown, other *clusterView) (*clusterView, error) {
 	next := *shown
 	next.objects, next.pods = maps.Clone(shown.objects), maps.Clone(shown.pods)
 	for name, o := range other.objects {
-		if o.number() > max(number(shown.version), shown.objects[name].number()) {
+		if o.resourceVersion() > max(parseResourceVersion(shown.objectsVersion), shown.objects[name].resourceVersion()) {
 			next.objects[name] = o
-			next.newest = max(next.newest, o.number())
+			next.newestVersion = max(next.newestVersion, o.resourceVersion())
 		}
 	}
 	for name, o := range other.pods {
-		if o.number() > max(number(shown.podsVersion), shown.pods[name].number()) {
+		if o.resourceVersion() > max(parseResourceVersion(shown.podsVersion), shown.pods[name].resourceVersion()) {
 			next.pods[name] = o
 		}
 	}
 	var err error
-	next.txnLog, err = decodeTxnLog(next.objects[root].Metadata.Annotations[txnLogAnnotation])
+	next.txnLog, err = decodeTxnLog(next.objects[rootSuffix].Metadata.Annotations[txnLogAnnotation])
 	return &next, err
 }
 
-// number parses a resourceVersion for comparison.
-func number(version string) int64 {
+// parseResourceVersion parses a resourceVersion for comparison.
+func parseResourceVersion(version string) int64 {
 	n, _ := strconv.ParseInt(version, 10, 64)
 	return n
 }
 
-// serve follows both streams until one fails. It also expires sessions, because no event would announce their expiry.
-func (f *follower) serve(ctx context.Context, e *endpoint) (established bool, err error) {
+// followStreams follows both streams until one fails. It also expires sessions, because no event would announce their expiry.
+func (f *informer) followStreams(ctx context.Context, e *endpoint) (established bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	c, err := f.store.list(ctx)
+	c, err := f.store.listObjectsAndPods(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer f.setView(nil)
-	events, broken, from, podsFrom := make(chan event), make(chan error, 2), c.version, c.podsVersion
-	go func() { broken <- f.store.tail(ctx, e, f.store.kind, from, events) }()
-	go func() { broken <- f.store.tail(ctx, e, "pods", podsFrom, events) }()
+	events, broken, from, podsFrom := make(chan watchEvent), make(chan error, 2), c.objectsVersion, c.podsVersion
+	go func() { broken <- f.store.forwardEvents(ctx, e, f.store.objectKind, from, events) }()
+	go func() { broken <- f.store.forwardEvents(ctx, e, "pods", podsFrom, events) }()
 	lastEvent := f.store.clock.Now()
 	for {
 		next, err := f.notifyChanged(ctx, c, lastEvent)
@@ -160,10 +160,10 @@ func (f *follower) serve(ctx context.Context, e *endpoint) (established bool, er
 		timer := time.NewTimer(next)
 		select {
 		case ev := <-events:
-			if !ev.pod {
+			if !ev.isPod {
 				lastEvent = f.store.clock.Now()
 			}
-			c, err = f.store.apply(c, ev)
+			c, err = f.store.applyEvent(c, ev)
 		case <-f.watchAdded:
 		case <-timer.C:
 		case err = <-broken:
@@ -176,50 +176,50 @@ func (f *follower) serve(ctx context.Context, e *endpoint) (established bool, er
 }
 
 // setView stores the cached view.
-func (f *follower) setView(c *view) {
+func (f *informer) setView(c *clusterView) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.view = c
 }
 
 // notifyChanged notifies the watches whose keys have changed, and returns the time until it must run again.
-func (f *follower) notifyChanged(ctx context.Context, c *view, lastEvent time.Duration) (next time.Duration, err error) {
+func (f *informer) notifyChanged(ctx context.Context, c *clusterView, lastEvent time.Duration) (next time.Duration, err error) {
 	f.store.mu.Lock()
 	f.store.advanceHighWater(c)
 	f.store.mu.Unlock()
-	expired, next := f.store.due(c)
+	expired, next := f.store.expiredSessions(c)
 	if len(expired) > 0 {
 		// Expiring them causes an event. The streams may lag, so read from the server first.
-		now, err := f.store.refresh(ctx)
+		now, err := f.store.refreshView(ctx)
 		if err != nil {
 			return 0, err
 		}
-		f.store.compare(now)
+		f.store.detectLaggingWatches(now)
 		next = leaderPollInterval
 	}
-	c.read(f.store.patroniLeaderExpired)
-	if it := c.items[leader]; strings.HasPrefix(it.Session, patroniSessionPrefix) {
+	c.deriveItems(f.store.patroniLeaderExpired)
+	if it := c.items[annotationLeader]; strings.HasPrefix(it.Session, patroniSessionPrefix) {
 		next = min(next, leaderPollInterval)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.view, f.lastEvent = c, lastEvent
-	for t := range f.targets {
+	f.view, f.lastEventAt = c, lastEvent
+	for t := range f.watches {
 		t.notifyIfChanged(c)
 	}
 	return next, nil
 }
 
 // notifyIfChanged notifies the watch if one of its keys has changed.
-func (t *target) notifyIfChanged(c *view) {
+func (t *keyWatch) notifyIfChanged(c *clusterView) {
 	versions := make(map[string]dcs.Version)
 	for key, it := range c.items {
 		if len(t.keys) == 0 || t.keys[key] {
 			versions[key] = it.Version
 		}
 	}
-	if t.versions == nil || !maps.Equal(versions, t.versions) {
-		t.versions = versions
+	if t.notifiedVersions == nil || !maps.Equal(versions, t.notifiedVersions) {
+		t.notifiedVersions = versions
 		notify(t.ch)
 	}
 }

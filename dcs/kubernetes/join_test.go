@@ -18,7 +18,7 @@ import (
 // progress. The transaction must fail.
 func TestMemberReturnsDuringTransaction(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
-	tlsConfig, err := settings.TLS(settings.Files{CACert: api.CACert()})
+	tlsConfig, err := settings.NewTLSConfig(settings.TLSFiles{CACert: api.CACert()})
 	if err != nil {
 		t.Fatal(err)
 	}

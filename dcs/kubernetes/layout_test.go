@@ -177,9 +177,9 @@ func objectsWritten(w *world) {
 	before := w.annotations("endpoints/demo")
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte(`{"epoch":1,"counter":2}`))}})
 	after := w.annotations("endpoints/demo")
-	if before[renewed] == after[renewed] || before[acquired] != after[acquired] {
-		w.Errorf("a renewal of the lease changed %s to %s, and %s to %s", before[renewed], after[renewed],
-			before[acquired], after[acquired])
+	if before[annotationRenewTime] == after[annotationRenewTime] || before[annotationAcquireTime] != after[annotationAcquireTime] {
+		w.Errorf("a renewal of the lease changed %s to %s, and %s to %s", before[annotationRenewTime], after[annotationRenewTime],
+			before[annotationAcquireTime], after[annotationAcquireTime])
 	}
 	other := w.open()
 	if it := w.wantItem(other, "leader", "demo-0"); it.Session != n.ID() {
@@ -206,7 +206,7 @@ func objectsRead(w *world) {
 				set[name] = *text
 			}
 		}
-		w.annotate("endpoints/demo"+p.object, set)
+		w.annotate("endpoints/demo"+p.objectSuffix, set)
 	}
 	w.annotate("pods/demo-1", map[string]any{"status": `{"role":"replica"}`})
 	all := patroniKeys()
@@ -334,15 +334,15 @@ func sameName(w *world) {
 // reader completes it.
 func halfWritten(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("sync", []byte(`{"leader":"demo-0"}`))}})
-	c, err := w.store.refresh(w.Context())
+	c, err := w.store.refreshView(w.Context())
 	if err != nil {
 		w.Fatal(err)
 	}
 	ops := []dcs.Op{dcs.Put("lease", []byte("2")), dcs.Put("sync", []byte(`{"leader":"demo-1"}`)),
 		dcs.Put("config", []byte("{}"))}
-	next, change := w.store.plan(c, ops, make(map[string]uint64))
+	next, change := w.store.planRootUpdate(c, ops, make(map[string]uint64))
 	change[txnLogAnnotation] = new(next.encode())
-	if _, err := w.store.write(w.Context(), root, c.objects[root], change, nil); err != nil {
+	if _, err := w.store.writeObject(w.Context(), rootSuffix, c.objects[rootSuffix], change, nil); err != nil {
 		w.Fatal(err)
 	}
 	w.wantAnnotations("endpoints/demo-sync", map[string]string{"leader": "demo-0"})
@@ -352,7 +352,7 @@ func halfWritten(w *world) {
 	w.wantItem(other, "config", "{}")
 	w.wantAnnotations("endpoints/demo-sync", map[string]string{"leader": "demo-1"})
 	w.wantAnnotations("endpoints/demo-config", map[string]string{"config": "{}"})
-	if _, err := w.store.write(w.Context(), syncObject, c.objects[syncObject], late, nil); !errors.Is(err, errStale) {
+	if _, err := w.store.writeObject(w.Context(), syncSuffix, c.objects[syncSuffix], late, nil); !errors.Is(err, errObjectModified) {
 		w.Errorf("a delayed write by the failed member: %v", err)
 	}
 }
@@ -389,10 +389,10 @@ func membersInPods(w *world) {
 // lateMember checks an abandoned request that arrives after a newer one.
 func lateMember(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("members/demo-0", []byte("1"))}})
-	old := w.store.last
+	old := w.store.cachedView
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("members/demo-0", []byte("2"))}})
 	_, err := w.store.writeMember(w.Context(), old, dcs.Put("members/demo-0", []byte("late")), make(map[string]uint64))
-	if !errors.Is(err, errStale) {
+	if !errors.Is(err, errObjectModified) {
 		w.Errorf("a late write: %v", err)
 	}
 	w.wantItem(w.store, "members/demo-0", "2")
@@ -474,7 +474,7 @@ func serviceFollows(w *world) {
 //make:test
 func TestTxnLog(t *testing.T) {
 	value := []byte(strings.Repeat("x", 2*compressThreshold))
-	b := txnLog{Last: 7, Keys: map[string]entry{"k": {Version: 7, Value: &value}}}
+	b := txnLog{Last: 7, Keys: map[string]txnLogEntry{"k": {Version: 7, Value: &value}}}
 	text := b.encode()
 	got, err := decodeTxnLog(text)
 	if err != nil || len(text) > compressThreshold {

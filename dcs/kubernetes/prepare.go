@@ -14,26 +14,26 @@ import (
 // maxAnnotationBytes is the server's limit on an object's annotations, including their names.
 const maxAnnotationBytes = 256 << 10
 
-// prepare ensures, before the commit, that the other objects can accept their changes: a pending change that cannot be
+// prepareObjects ensures, before the commit, that the other objects can accept their changes: a pending change that cannot be
 // written would make the cluster unreadable. A quota, a role or the size limit may prevent it.
-func (s *Store) prepare(ctx context.Context, c *view, next txnLog) (*view, error) {
-	for _, name := range sorted(next.Ahead) {
+func (s *Store) prepareObjects(ctx context.Context, c *clusterView, next txnLog) (*clusterView, error) {
+	for _, name := range sortedKeys(next.Ahead) {
 		was, size := c.objects[name], len(txnLogAnnotation)+len(strconv.FormatUint(next.At, 10))
-		for annotation, text := range changed(was.Metadata.Annotations, next.Ahead[name]) {
+		for annotation, text := range withChanges(was.Metadata.Annotations, next.Ahead[name]) {
 			if annotation != txnLogAnnotation {
 				size += len(annotation) + len(text)
 			}
 		}
 		if size > maxAnnotationBytes {
 			return nil, fmt.Errorf("%w: the annotations of %s would have %d bytes, the limit is %d", dcs.ErrTooLarge,
-				s.name(name), size, maxAnnotationBytes)
+				s.objectName(name), size, maxAnnotationBytes)
 		}
 		if was.Metadata.Version == "" {
-			o, err := s.write(ctx, name, was, nil, nil)
+			o, err := s.writeObject(ctx, name, was, nil, nil)
 			if err != nil {
 				return nil, err
 			}
-			c = c.with(name, o)
+			c = c.withObject(name, o)
 		}
 	}
 	return c, nil
@@ -50,13 +50,13 @@ func (s *Store) missingLabels(o object) map[string]string {
 	return all
 }
 
-// claim restores the labels of an existing object. Applying a manifest can remove them, which makes the object look
+// restoreLabels restores the labels of an existing object. Applying a manifest can remove them, which makes the object look
 // deleted. It returns errStale if the object can now be found. An object with different label values belongs to another
 // cluster or to members with other settings, and is left alone to avoid fighting over it.
-func (s *Store) claim(ctx context.Context, name string) error {
-	path := s.kind + "/" + s.name(name)
+func (s *Store) restoreLabels(ctx context.Context, name string) error {
+	path := s.objectKind + "/" + s.objectName(name)
 	a, err := s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: path})
-	if errors.Is(err, errAbsent) {
+	if errors.Is(err, errObjectNotFound) {
 		return nil
 	}
 	missing := s.missingLabels(a.object)
@@ -67,7 +67,7 @@ func (s *Store) claim(ctx context.Context, name string) error {
 		}
 	}
 	if err == nil && len(missing) > 0 {
-		_, err = s.call(ctx, hedged.Idempotent, request{method: http.MethodPatch, path: path, format: formatMergePatch,
+		_, err = s.call(ctx, hedged.Idempotent, request{method: http.MethodPatch, path: path, contentType: formatMergePatch,
 			body: map[string]any{"metadata": map[string]any{"labels": missing, "resourceVersion": a.Metadata.Version}}})
 		if err == nil {
 			s.config.Logger.WarnContext(ctx, "kubernetes: restored labels that were removed from an object",
@@ -75,22 +75,22 @@ func (s *Store) claim(ctx context.Context, name string) error {
 		}
 	}
 	if err == nil {
-		err = errStale
+		err = errObjectModified
 	}
 	return err
 }
 
 // recoverUnlabeled checks whether objects that disappeared from the list have only lost their labels.
-func (s *Store) recoverUnlabeled(ctx context.Context, c *view) error {
+func (s *Store) recoverUnlabeled(ctx context.Context, c *clusterView) error {
 	s.mu.Lock()
-	last := s.last
+	last := s.cachedView
 	s.mu.Unlock()
 	if last == nil {
 		return nil
 	}
-	for _, name := range sorted(last.objects) {
-		if _, exists := c.objects[name]; !exists && last.objects[name].number() <= number(c.version) {
-			if err := s.claim(ctx, name); err != nil {
+	for _, name := range sortedKeys(last.objects) {
+		if _, exists := c.objects[name]; !exists && last.objects[name].resourceVersion() <= parseResourceVersion(c.objectsVersion) {
+			if err := s.restoreLabels(ctx, name); err != nil {
 				return err
 			}
 		}
@@ -101,16 +101,16 @@ func (s *Store) recoverUnlabeled(ctx context.Context, c *view) error {
 // checkObjectKind fails if other members store the keys in the other kind of object and none uses this kind. The same
 // Pods would otherwise form two clusters, each with a leader.
 func (s *Store) checkObjectKind() (err error) {
-	for name, pod := range s.latest().pods {
+	for name, pod := range s.latestView().pods {
 		b, broken := decodeTxnLog(pod.Metadata.Annotations[txnLogAnnotation])
 		switch own := s.config.Service != nil && s.config.Service.Pod == name; {
 		case broken != nil || b.Kind == "" || own:
-		case b.Kind == s.kind:
+		case b.Kind == s.objectKind:
 			return nil
 		default:
 			err = fmt.Errorf("%s stores this cluster's keys in %s, but this member is configured for %s: "+
 				"set use_endpoints to the same value on all members. To change it, delete the Pods of all members before any "+
-				"starts with the new value", name, b.Kind, s.kind)
+				"starts with the new value", name, b.Kind, s.objectKind)
 		}
 	}
 	return err

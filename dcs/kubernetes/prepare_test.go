@@ -50,7 +50,7 @@ func createForbidden(w *world) {
 		"verbs": []string{"get", "list", "watch", "patch"}}}}, nil)
 	for end := time.Now().Add(10 * time.Second); ; { // the server learns of the change with a delay
 		ctx, cancel := context.WithTimeout(w.Context(), time.Second)
-		_, err := w.store.write(ctx, "-other", object{}, nil, nil)
+		_, err := w.store.writeObject(ctx, "-other", object{}, nil, nil)
 		cancel()
 		if err != nil {
 			break

@@ -12,11 +12,11 @@ func (s *Store) Problems() []problem.Problem {
 	v := s.config.Service
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if v == nil || s.last == nil {
+	if v == nil || s.cachedView == nil {
 		return nil
 	}
-	c := s.last
-	if f := s.follower; f != nil {
+	c := s.cachedView
+	if f := s.informer; f != nil {
 		f.mu.Lock()
 		if f.view != nil {
 			c = f.view
@@ -28,11 +28,11 @@ func (s *Store) Problems() []problem.Problem {
 		all = append(all, problem.Problem{
 			Code: problem.PodLabelsMissing,
 			Cause: fmt.Sprintf("no Pod %s has the labels %s, so its role label is not set and Services that select by "+
-				"role omit this member", v.Pod, s.config.selector().Get("labelSelector")),
+				"role omit this member", v.Pod, s.config.labelSelector().Get("labelSelector")),
 			Remedy: "add these labels to the Pod template of the StatefulSet, or correct the kubernetes section",
 		})
 	}
-	if err := s.sliceState.err; err != nil && s.ownSessions[c.txnLog.Keys[leader].Session] != nil {
+	if err := s.sliceState.lastErr; err != nil && s.ownSessions[c.txnLog.Keys[annotationLeader].Session] != nil {
 		all = append(all, problem.Problem{
 			Code:   problem.ServiceNotUpdated,
 			Cause:  fmt.Sprintf("the Service %s does not route clients to this member, which is the leader: %v", v.Name, err),

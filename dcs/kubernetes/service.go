@@ -32,23 +32,23 @@ type Port struct {
 	Protocol string `json:"protocol,omitempty"`
 }
 
-// addresses returns the Endpoints subsets for a transaction, or nil to leave them unchanged. Each renewal rewrites
+// endpointSubsets returns the Endpoints subsets for a transaction, or nil to leave them unchanged. Each renewal rewrites
 // them, to revert external changes.
-func (s *Store) addresses(c *view, next txnLog, ops []dcs.Op) any {
+func (s *Store) endpointSubsets(c *clusterView, next txnLog, ops []dcs.Op) any {
 	if s.config.Service == nil || !s.config.UseEndpoints {
 		return nil
 	}
 	for _, o := range ops {
-		if o.Key == leader && o.Delete {
+		if o.Key == annotationLeader && o.Delete {
 			return []any{}
 		}
 	}
-	if s.ownSession(next.Keys[leader].Session) == nil {
+	if s.ownSession(next.Keys[annotationLeader].Session) == nil {
 		return nil
 	}
 	v := s.config.Service
 	return []any{map[string]any{"ports": v.Ports, "addresses": []any{map[string]any{"ip": v.IP,
-		"targetRef": v.target(s.config.namespace(), c.pods[v.Pod].Metadata.UID)}}}}
+		"targetRef": v.podReference(s.config.namespace(), c.pods[v.Pod].Metadata.UID)}}}}
 }
 
 const (
@@ -60,12 +60,12 @@ const (
 
 // sliceState tracks this Store's writes of the Service's EndpointSlice.
 type sliceState struct {
-	version      uint64        // version of the leader key at the last write
-	at           time.Duration // time of the last write; 0 if never
-	writtenTwice bool          // written twice for this version; see refreshInterval
-	now          bool          // a write is in flight
-	err          error         // of the last attempt
-	work         sync.WaitGroup
+	leaderKeyVersion uint64        // version of the leader key at the last write
+	lastWriteAt      time.Duration // time of the last write; 0 if never
+	writtenTwice     bool          // written twice for this version; see refreshInterval
+	writeInFlight    bool          // a write is in flight
+	lastErr          error         // of the last attempt
+	writers          sync.WaitGroup
 }
 
 // refreshInterval returns the time until the next write. On a slow server, the previous leader's last write may arrive
@@ -81,28 +81,28 @@ func (p *sliceState) refreshInterval() time.Duration {
 // written on a leader change and not on each renewal: every write makes all nodes rebuild their routing rules, which
 // can delay a failover by a second.
 func (s *Store) updateEndpointSlice(next txnLog) {
-	v, e := s.config.Service, next.Keys[leader]
+	v, e := s.config.Service, next.Keys[annotationLeader]
 	if v == nil || v.Name == "" || s.config.UseEndpoints {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p, now := &s.sliceState, s.clock.Now()
-	if s.ownSessions[e.Session] == nil || p.now || p.version == e.Version && now-p.at < p.refreshInterval() {
+	if s.ownSessions[e.Session] == nil || p.writeInFlight || p.leaderKeyVersion == e.Version && now-p.lastWriteAt < p.refreshInterval() {
 		return
 	}
-	p.now = true
-	p.work.Go(func() {
+	p.writeInFlight = true
+	p.writers.Go(func() {
 		ctx, cancel := context.WithTimeout(s.ctx, sliceWriteTimeout)
 		defer cancel()
-		_, err := s.call(ctx, hedged.Idempotent, request{method: http.MethodPatch, group: "/apis/discovery.k8s.io/v1",
+		_, err := s.call(ctx, hedged.Idempotent, request{method: http.MethodPatch, apiGroup: "/apis/discovery.k8s.io/v1",
 			path: "endpointslices/" + v.Name, query: url.Values{"fieldManager": {"pgregent"}, "force": {"true"}},
-			format: formatApply, body: v.slice(s.config.namespace(), s.config.labels())})
+			contentType: formatApply, body: v.endpointSlice(s.config.namespace(), s.config.labels())})
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		known := p.err != nil
-		if p.now, p.err = false, err; err == nil {
-			p.writtenTwice, p.version, p.at = p.version == e.Version, e.Version, now
+		known := p.lastErr != nil
+		if p.writeInFlight, p.lastErr = false, err; err == nil {
+			p.writtenTwice, p.leaderKeyVersion, p.lastWriteAt = p.leaderKeyVersion == e.Version, e.Version, now
 		} else if s.ctx.Err() == nil && !known { // from now on Problems reports it
 			s.config.Logger.Warn("kubernetes: failed to point the Service at this member", "service", v.Name,
 				"error", err)
@@ -110,9 +110,9 @@ func (s *Store) updateEndpointSlice(next txnLog) {
 	})
 }
 
-// slice returns the EndpointSlice for this member. It has the cluster's labels, so that one selector deletes all the
+// endpointSlice returns the EndpointSlice for this member. It has the cluster's labels, so that one selector deletes all the
 // cluster's objects.
-func (v *Service) slice(namespace string, labels map[string]string) any {
+func (v *Service) endpointSlice(namespace string, labels map[string]string) any {
 	labels["kubernetes.io/service-name"], labels["endpointslice.kubernetes.io/managed-by"] = v.Name, "pgregent"
 	family := "IPv4"
 	if strings.Contains(v.IP, ":") {
@@ -121,12 +121,12 @@ func (v *Service) slice(namespace string, labels map[string]string) any {
 	return map[string]any{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": family,
 		"metadata": map[string]any{"name": v.Name, "labels": labels},
 		"endpoints": []any{map[string]any{"addresses": []string{v.IP}, "conditions": map[string]any{"ready": true},
-			"targetRef": v.target(namespace, "")}},
+			"targetRef": v.podReference(namespace, "")}},
 		"ports": v.Ports}
 }
 
-// target returns a reference to the Pod. uid may be empty.
-func (v *Service) target(namespace, uid string) any {
+// podReference returns a reference to the Pod. uid may be empty.
+func (v *Service) podReference(namespace, uid string) any {
 	all := map[string]any{"kind": "Pod", "namespace": namespace, "name": v.Pod}
 	if uid != "" {
 		all["uid"] = uid
@@ -134,20 +134,20 @@ func (v *Service) target(namespace, uid string) any {
 	return all
 }
 
-// labels returns the patch operations that update a Pod's labels for the value of its member key.
-func (s *Store) labels(c *view, name string, value []byte) (all []step) {
+// podLabelPatch returns the patch operations that update a Pod's labels for the value of its member key.
+func (s *Store) podLabelPatch(c *clusterView, name string, value []byte) (all []jsonPatchOp) {
 	if s.config.Label == nil {
 		return nil
 	}
 	has := c.pods[name].Metadata.Labels
-	want := s.config.Label(value, string(c.items[leader].Value) == name)
+	want := s.config.Label(value, string(c.items[annotationLeader].Value) == name)
 	for _, label := range slices.Sorted(maps.Keys(want)) {
 		path := "/metadata/labels/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(label)
 		switch was, exists := has[label]; {
 		case want[label] != "" && was != want[label]:
-			all = append(all, step{Op: "add", Path: path, Value: want[label]})
+			all = append(all, jsonPatchOp{Op: "add", Path: path, Value: want[label]})
 		case want[label] == "" && exists:
-			all = append(all, step{Op: "remove", Path: path})
+			all = append(all, jsonPatchOp{Op: "remove", Path: path})
 		}
 	}
 	return all

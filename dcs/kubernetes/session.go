@@ -23,39 +23,39 @@ type session struct {
 	ttl   time.Duration
 	ended atomic.Bool // confirmed by the server; a session is never revived
 
-	mu    sync.Mutex
-	count uint64
-	value string        // last known value of the annotation
-	sent  time.Duration // when the last successful renewal or heartbeat was sent; see heartbeats
+	mu                sync.Mutex
+	valueCounter      uint64
+	value             string        // last known value of the annotation
+	lastRenewalSentAt time.Duration // when the last successful renewal or heartbeat was sent; see heartbeats
 }
 
 var _ dcs.Session = (*session)(nil)
 
 // OpenSession implements dcs.Store. An unknown outcome leaves at most a session without keys, which expires.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	n := &session{store: s, id: rand.Text()[:idLength],
+	n := &session{store: s, id: rand.Text()[:sessionIDLength],
 		ttl: max(minTTL, (ttl + time.Millisecond - 1).Truncate(time.Millisecond))}
 	value := n.nextValue()
-	defer queue(ctx, s.sessionSlot)()
+	defer acquireWriteSlot(ctx, s.sessionSlot)()
 	change := map[string]*string{n.id: &value}
 	for {
 		sent := s.clock.Now()
 		// Not repeatable: a duplicate that arrives after Close would revive the session.
-		a, err := s.call(ctx, hedged.AtMostOnce, request{method: http.MethodPatch, path: s.kind + "/" + s.name(sessions),
-			format: formatMergePatch, body: patch(change, s.sessionsManagedFields(), nil)})
-		if errors.Is(err, errAbsent) {
-			a.object, err = s.write(ctx, sessions, object{}, change, nil)
+		a, err := s.call(ctx, hedged.AtMostOnce, request{method: http.MethodPatch, path: s.objectKind + "/" + s.objectName(sessionsSuffix),
+			contentType: formatMergePatch, body: mergePatch(change, s.sessionsManagedFields(), nil)})
+		if errors.Is(err, errObjectNotFound) {
+			a.object, err = s.writeObject(ctx, sessionsSuffix, object{}, change, nil)
 		}
 		if err == nil && len(s.missingLabels(a.object)) > 0 {
-			err = s.claim(ctx, sessions)
+			err = s.restoreLabels(ctx, sessionsSuffix)
 		}
 		switch {
-		case errors.Is(err, errStale): // lost a race; retry
+		case errors.Is(err, errObjectModified): // lost a race; retry
 		case err != nil:
 			return nil, err
 		default:
-			n.value, n.sent = value, sent
-			s.rememberSessions(a.object)
+			n.value, n.lastRenewalSentAt = value, sent
+			s.cacheSessions(a.object)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.ownSessions[n.id] = n
@@ -64,13 +64,13 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	}
 }
 
-// idLength gives session IDs 60 random bits. They are short because every event contains them.
-const idLength = 12
+// sessionIDLength gives session IDs 60 random bits. They are short because every event contains them.
+const sessionIDLength = 12
 
 // nextValue returns a new value for the session's annotation.
 func (n *session) nextValue() string {
-	n.count++
-	return fmt.Sprintf("%d %d", n.ttl.Milliseconds(), n.count)
+	n.valueCounter++
+	return fmt.Sprintf("%d %d", n.ttl.Milliseconds(), n.valueCounter)
 }
 
 // sessionTTL parses the TTL from a session's annotation.
@@ -80,32 +80,32 @@ func sessionTTL(value string) (ttl time.Duration, ok bool) {
 	return time.Duration(ms) * time.Millisecond, n == 2
 }
 
-// patroniTTL is the TTL of a leader without a ttl annotation.
-const patroniTTL = 30 * time.Second
+// defaultPatroniTTL is the TTL of a leader without a ttl annotation.
+const defaultPatroniTTL = 30 * time.Second
 
-// step is one operation of a JSON patch.
-type step struct {
+// jsonPatchOp is one operation of a JSON patch.
+type jsonPatchOp struct {
 	Op    string `json:"op"`
 	Path  string `json:"path"`
 	Value any    `json:"value"` // nil tests for absence
 }
 
 // patchSession patches a session's annotation. It returns errAbsent if there is none.
-func (s *Store) patchSession(ctx context.Context, m hedged.RetryPolicy, id string, all ...step) (response, error) {
+func (s *Store) patchSession(ctx context.Context, m hedged.RetryPolicy, id string, all ...jsonPatchOp) (response, error) {
 	for i := range all {
 		all[i].Path = "/metadata/annotations/" + id
 	}
-	path := s.kind + "/" + s.name(sessions)
-	defer queue(ctx, s.sessionSlot)()
+	path := s.objectKind + "/" + s.objectName(sessionsSuffix)
+	defer acquireWriteSlot(ctx, s.sessionSlot)()
 	for {
-		a, err := s.call(ctx, m, request{method: http.MethodPatch, path: path, format: formatJSONPatch, body: all})
+		a, err := s.call(ctx, m, request{method: http.MethodPatch, path: path, contentType: formatJSONPatch, body: all})
 		switch {
-		case errors.Is(err, errStale): // too many concurrent writers
+		case errors.Is(err, errObjectModified): // too many concurrent writers
 			continue
 		case err == nil:
-			s.rememberSessions(a.object)
+			s.cacheSessions(a.object)
 			return a, nil
-		case !errors.Is(err, errInvalid):
+		case !errors.Is(err, errInvalidRequest):
 			return a, err
 		}
 		now, again := s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: path})
@@ -113,7 +113,7 @@ func (s *Store) patchSession(ctx context.Context, m hedged.RetryPolicy, id strin
 			return now, again
 		}
 		if _, exists := now.Metadata.Annotations[id]; !exists {
-			err = errAbsent
+			err = errObjectNotFound
 		}
 		return now, err
 	}
@@ -133,18 +133,18 @@ func (n *session) Renew(ctx context.Context) error {
 	n.mu.Unlock()
 	for !n.ended.Load() {
 		sent := n.store.clock.Now()
-		a, err := n.store.patchSession(ctx, hedged.Idempotent, n.id, step{Op: "test", Value: was},
-			step{Op: "replace", Value: value})
+		a, err := n.store.patchSession(ctx, hedged.Idempotent, n.id, jsonPatchOp{Op: "test", Value: was},
+			jsonPatchOp{Op: "replace", Value: value})
 		now := a.Metadata.Annotations[n.id]
 		switch {
-		case errors.Is(err, errAbsent):
-			n.end()
-		case err == nil, errors.Is(err, errInvalid) && now == value: // a duplicate of a request that succeeded
+		case errors.Is(err, errObjectNotFound):
+			n.markEnded()
+		case err == nil, errors.Is(err, errInvalidRequest) && now == value: // a duplicate of a request that succeeded
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			n.value, n.sent = now, max(n.sent, sent)
+			n.value, n.lastRenewalSentAt = now, max(n.lastRenewalSentAt, sent)
 			return nil
-		case errors.Is(err, errInvalid) && now != was:
+		case errors.Is(err, errInvalidRequest) && now != was:
 			was = now
 		default:
 			return err
@@ -157,7 +157,7 @@ func (n *session) Renew(ctx context.Context) error {
 func (n *session) Renewed() (ago time.Duration, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.store.clock.Now() - n.sent, true
+	return n.store.clock.Now() - n.lastRenewalSentAt, true
 }
 
 // recordHeartbeat records that a successful write, sent at the given time, has renewed a session.
@@ -165,15 +165,15 @@ func (s *Store) recordHeartbeat(id string, sent time.Duration) {
 	if n := s.ownSession(id); n != nil {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.sent = max(n.sent, sent)
+		n.lastRenewalSentAt = max(n.lastRenewalSentAt, sent)
 	}
 }
 
-// alive reports whether the session cannot have expired yet.
-func (n *session) alive() bool {
+// isAlive reports whether the session cannot have expired yet.
+func (n *session) isAlive() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return !n.ended.Load() && n.store.clock.Now()-n.sent < n.ttl
+	return !n.ended.Load() && n.store.clock.Now()-n.lastRenewalSentAt < n.ttl
 }
 
 // Close implements dcs.Session.
@@ -181,25 +181,25 @@ func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {
 		return nil
 	}
-	_, err := n.store.patchSession(ctx, hedged.Idempotent, n.id, step{Op: "remove"})
-	if err == nil || errors.Is(err, errAbsent) {
-		n.end()
+	_, err := n.store.patchSession(ctx, hedged.Idempotent, n.id, jsonPatchOp{Op: "remove"})
+	if err == nil || errors.Is(err, errObjectNotFound) {
+		n.markEnded()
 		return nil
 	}
 	return err
 }
 
-func (n *session) end() {
+func (n *session) markEnded() {
 	n.ended.Store(true)
 	n.store.mu.Lock()
 	defer n.store.mu.Unlock()
 	delete(n.store.ownSessions, n.id)
 }
 
-// observation tracks how long a value that its owner must keep changing has been unchanged.
-type observation struct {
-	value string
-	since time.Duration // when this value was first seen
+// observedValue tracks how long a value that its owner must keep changing has been unchanged.
+type observedValue struct {
+	value       string
+	firstSeenAt time.Duration // when this value was first seen
 
 	// For a session: its last heartbeat and when that was first seen.
 	heartbeat   string
@@ -208,11 +208,11 @@ type observation struct {
 
 // heartbeats returns, by session, the other values that owners write regularly: the leader's renewTime, and a member's
 // key with its position. A change of these renews the session.
-func (c *view) heartbeats() map[string]string {
+func (c *clusterView) heartbeats() map[string]string {
 	all := make(map[string]string)
 	// A Patroni member that has become the leader leaves the old entry in place, so verify its checksum.
-	if e := c.txnLog.Keys[leader]; e.Session != "" && e.Sum == knownLocations[leader].sum(c.annotations(root)) {
-		all[e.Session] = c.objects[root].Metadata.Annotations[renewed]
+	if e := c.txnLog.Keys[annotationLeader]; e.Session != "" && e.Sum == knownLocations[annotationLeader].checksum(c.annotations(rootSuffix)) {
+		all[e.Session] = c.objects[rootSuffix].Metadata.Annotations[annotationRenewTime]
 	}
 	for name, pod := range c.pods {
 		text := pod.Metadata.Annotations[txnLogAnnotation]
@@ -223,36 +223,36 @@ func (c *view) heartbeats() map[string]string {
 	return all
 }
 
-// unchanged returns how long this process has seen the same value, by its own clock.
-func (s *Store) unchanged(what, value string) time.Duration {
+// unchangedFor returns how long this process has seen the same value, by its own clock.
+func (s *Store) unchangedFor(what, value string) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, was := s.clock.Now(), s.seen[what]
-	if was.value != value || was.since == 0 {
-		was.value, was.since = value, max(now, 1)
-		s.seen[what] = was
+	now, was := s.clock.Now(), s.observedValues[what]
+	if was.value != value || was.firstSeenAt == 0 {
+		was.value, was.firstSeenAt = value, max(now, 1)
+		s.observedValues[what] = was
 	}
-	return now - was.since
+	return now - was.firstSeenAt
 }
 
 // sinceHeartbeat returns the time since a session's last renewal or heartbeat. An empty heartbeat is ignored, because
 // the view may lack the objects that hold it.
 func (s *Store) sinceHeartbeat(id, value, sign string) time.Duration {
-	unchangedFor := s.unchanged(id, value)
+	unchangedFor := s.unchangedFor(id, value)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, was := s.clock.Now(), s.seen[id]
+	now, was := s.clock.Now(), s.observedValues[id]
 	if sign != "" && sign != was.heartbeat {
 		was.heartbeat, was.heartbeatAt = sign, now
-		s.seen[id] = was
+		s.observedValues[id] = was
 	}
 	return min(unchangedFor, now-was.heartbeatAt)
 }
 
-// due returns the expired sessions with their values, and the time until the next may expire.
-func (s *Store) due(c *view) (expired map[string]string, next time.Duration) {
+// expiredSessions returns the expired sessions with their values, and the time until the next may expire.
+func (s *Store) expiredSessions(c *clusterView) (expired map[string]string, next time.Duration) {
 	expired, next = make(map[string]string), time.Hour
-	all, heartbeats := c.objects[sessions].Metadata.Annotations, c.heartbeats()
+	all, heartbeats := c.objects[sessionsSuffix].Metadata.Annotations, c.heartbeats()
 	for id, value := range all {
 		ttl, ok := sessionTTL(value)
 		if !ok {
@@ -267,30 +267,30 @@ func (s *Store) due(c *view) (expired map[string]string, next time.Duration) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id := range s.seen {
-		if _, exists := all[id]; !exists && id != leader {
-			delete(s.seen, id)
+	for id := range s.observedValues {
+		if _, exists := all[id]; !exists && id != annotationLeader {
+			delete(s.observedValues, id)
 		}
 	}
 	return expired, next
 }
 
-// expire removes the annotations of expired sessions, provided that they are still unchanged.
-func (s *Store) expire(ctx context.Context, c *view) (*view, error) {
-	expired, _ := s.due(c)
+// expireSessions removes the annotations of expired sessions, provided that they are still unchanged.
+func (s *Store) expireSessions(ctx context.Context, c *clusterView) (*clusterView, error) {
+	expired, _ := s.expiredSessions(c)
 	for id, value := range expired {
-		a, err := s.patchSession(ctx, hedged.Conditional, id, step{Op: "test", Value: value}, step{Op: "remove"})
-		if errors.Is(err, errAbsent) || errors.Is(err, errInvalid) || errors.Is(err, dcs.ErrUnknown) {
-			return nil, fmt.Errorf("%w: %w", errStale, err)
+		a, err := s.patchSession(ctx, hedged.Conditional, id, jsonPatchOp{Op: "test", Value: value}, jsonPatchOp{Op: "remove"})
+		if errors.Is(err, errObjectNotFound) || errors.Is(err, errInvalidRequest) || errors.Is(err, dcs.ErrUnknown) {
+			return nil, fmt.Errorf("%w: %w", errObjectModified, err)
 		}
 		if err != nil {
 			return nil, err
 		}
-		if keys := c.bound(id); len(keys) > 0 { // a session without keys was merely replaced by its owner
+		if keys := c.keysOfSession(id); len(keys) > 0 { // a session without keys was merely replaced by its owner
 			s.config.Logger.InfoContext(ctx, "kubernetes: deleted the keys of an expired session",
 				"keys", keys, "session", id)
 		}
-		c = c.with(sessions, a.object)
+		c = c.withObject(sessionsSuffix, a.object)
 	}
 	return c, nil
 }
@@ -298,12 +298,12 @@ func (s *Store) expire(ctx context.Context, c *view) (*view, error) {
 // patroniLeaderExpired reports whether a Patroni leader has not renewed within its ttl, by Patroni's own rule.
 func (s *Store) patroniLeaderExpired(annotations map[string]string) bool {
 	var value string
-	for _, name := range []string{leader, acquired, renewed, annotationTTL, transitions} {
+	for _, name := range []string{annotationLeader, annotationAcquireTime, annotationRenewTime, annotationTTL, annotationTransitions} {
 		value += annotations[name] + "\n"
 	}
-	ttl := patroniTTL
+	ttl := defaultPatroniTTL
 	if n, err := strconv.Atoi(annotations[annotationTTL]); err == nil && n > 0 {
 		ttl = time.Duration(n) * time.Second
 	}
-	return s.unchanged(leader, value) > ttl
+	return s.unchangedFor(annotationLeader, value) > ttl
 }

@@ -18,29 +18,29 @@ import (
 
 // Store is a dcs.Store on the Kubernetes API server. It is safe for concurrent use.
 type Store struct {
-	config    Config
-	keyPrefix string // prepended to every key
-	kind      string // "configmaps" or "endpoints"
-	inPod     bool   // the in-cluster configuration is used
-	pool      *pool
-	clock     dcs.Clock
+	config     Config
+	keyPrefix  string // prepended to every key
+	objectKind string // "configmaps" or "endpoints"
+	inPod      bool   // the in-cluster configuration is used
+	pool       *pool
+	clock      dcs.Clock
 
-	ctx   context.Context // canceled by Close
-	close context.CancelFunc
+	ctx    context.Context // canceled by Close
+	cancel context.CancelFunc
 
-	watches hedged.Watches[*endpoint, *follower]
+	watches hedged.Watches[*endpoint, *informer]
 
-	mu          sync.Mutex
-	follower    *follower              // nil while there is no watch
-	seen        map[string]observation // by session ID, and under "leader" for a Patroni leader
-	ownSessions map[string]*session    // opened by this Store, by ID
-	last        *view                  // the newest known view
-	sliceState  sliceState
-	highWater   highWaterMark
+	mu             sync.Mutex
+	informer       *informer                // nil while there is no watch
+	observedValues map[string]observedValue // by session ID, and under "leader" for a Patroni leader
+	ownSessions    map[string]*session      // opened by this Store, by ID
+	cachedView     *clusterView             // the newest known view
+	sliceState     sliceState
+	highWater      highWaterMark
 	// Time of the last conflict with another Store's transaction; 0 if never.
-	conflict time.Duration
+	lastConflictAt time.Duration
 
-	joining sync.Map // member keys that were created in a Pod while the root is not written yet; see finishJoin
+	joiningMembers sync.Map // member keys that were created in a Pod while the root is not written yet; see finishJoin
 
 	txnSlot     chan struct{} // held during a transaction
 	sessionSlot chan struct{} // held while a session is opened, renewed or closed
@@ -67,29 +67,29 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)
 	}
-	s := &Store{config: c, keyPrefix: c.keyPrefix(), kind: "configmaps", inPod: inPod, pool: newPool(c), clock: dcs.ProcessClock(),
-		seen: make(map[string]observation), ownSessions: make(map[string]*session),
+	s := &Store{config: c, keyPrefix: c.keyPrefix(), objectKind: "configmaps", inPod: inPod, pool: newPool(c), clock: dcs.ProcessClock(),
+		observedValues: make(map[string]observedValue), ownSessions: make(map[string]*session),
 		txnSlot: make(chan struct{}, 1), sessionSlot: make(chan struct{}, 1)}
 	if c.UseEndpoints {
-		s.kind = "endpoints"
+		s.objectKind = "endpoints"
 	}
-	s.ctx, s.close = context.WithCancel(context.Background()) // ends with Close, not with the context of Open
-	s.watches = hedged.Watches[*endpoint, *follower]{First: s.pool.First, Deprioritize: s.pool.Deprioritize, Logger: c.Logger,
-		Name: "kubernetes", Closed: s.ctx}
+	s.ctx, s.cancel = context.WithCancel(context.Background()) // ends with Close, not with the context of Open
+	s.watches = hedged.Watches[*endpoint, *informer]{Preferred: s.pool.Preferred, Deprioritize: s.pool.Deprioritize, Logger: c.Logger,
+		Name: "kubernetes", StoreContext: s.ctx}
 	if _, err = s.Read(ctx); err == nil {
 		err = s.checkObjectKind()
 	}
 	if err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("kubernetes: cannot use %s: %w", strings.Join(c.Addresses, ", "), hedged.OpenError(err))
+		return nil, fmt.Errorf("kubernetes: cannot use %s: %w", strings.Join(c.Addresses, ", "), hedged.ClassifyOpenError(err))
 	}
 	return s, nil
 }
 
 // Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
-	s.close()
-	s.pool.idle()
+	s.cancel()
+	s.pool.closeIdleConnections()
 	return nil
 }
 
@@ -101,17 +101,17 @@ func (s *Store) Limits() dcs.Limits {
 // Read implements dcs.Store. The keys in Endpoints or ConfigMaps form a consistent snapshot. Those in Pods come from a
 // separate list that is equally up to date.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
-	c, err := s.refresh(ctx)
+	c, err := s.refreshView(ctx)
 	if err != nil {
 		return dcs.Snapshot{}, err
 	}
-	s.compare(c)
+	s.detectLaggingWatches(c)
 	return s.snapshot(c), nil
 }
 
 // snapshot copies the keys of a view, without the prefix.
-func (s *Store) snapshot(c *view) (snap dcs.Snapshot) {
-	for _, key := range sorted(c.items) {
+func (s *Store) snapshot(c *clusterView) (snap dcs.Snapshot) {
+	for _, key := range sortedKeys(c.items) {
 		it := c.items[key]
 		if rest, ok := strings.CutPrefix(key, s.keyPrefix); ok {
 			it.Key, it.Value = rest, slices.Clone(it.Value)
@@ -121,70 +121,70 @@ func (s *Store) snapshot(c *view) (snap dcs.Snapshot) {
 	return snap
 }
 
-// name returns the name of an object. The root's name depends on the kind.
-func (s *Store) name(object string) string {
-	if object == root && !s.config.UseEndpoints {
+// objectName returns the name of an object. The root's name depends on the kind.
+func (s *Store) objectName(object string) string {
+	if object == rootSuffix && !s.config.UseEndpoints {
 		return s.config.scope() + "-leader"
 	}
 	return s.config.scope() + object
 }
 
-// refresh reads all objects, writes pending changes to where Patroni expects them, and expires sessions.
-func (s *Store) refresh(ctx context.Context) (*view, error) {
+// refreshView reads all objects, writes pending changes to where Patroni expects them, and expires sessions.
+func (s *Store) refreshView(ctx context.Context) (*clusterView, error) {
 	for {
-		known := s.newest()
-		c, err := s.list(ctx)
+		known := s.newestListVersion()
+		c, err := s.listObjectsAndPods(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if number(c.version) < known { // a later request returned an older version
-			s.restored(ctx)
+		if parseResourceVersion(c.objectsVersion) < known { // a later request returned an older version
+			s.resetAfterRestore(ctx)
 		}
 		if err = s.recoverUnlabeled(ctx, c); err == nil && s.isRolledBack(c) {
-			err = s.empty(ctx, c)
+			err = s.clearRolledBackRoot(ctx, c)
 		}
 		if err == nil {
 			c, err = s.applyPending(ctx, c)
 		}
 		if err == nil {
-			c, err = s.expire(ctx, c)
+			c, err = s.expireSessions(ctx, c)
 		}
-		if errors.Is(err, errStale) {
+		if errors.Is(err, errObjectModified) {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		c.read(s.patroniLeaderExpired)
-		s.remember(c)
+		c.deriveItems(s.patroniLeaderExpired)
+		s.cacheView(c)
 		return c, nil
 	}
 }
 
-// remember merges a view into the cache for the next transaction and for Cached. Calls may finish out of order, so
+// cacheView merges a view into the cache for the next transaction and for Cached. Calls may finish out of order, so
 // newer data is never overwritten.
-func (s *Store) remember(c *view) {
+func (s *Store) cacheView(c *clusterView) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.advanceHighWater(c)
-	if last := s.last; last != nil {
-		if number(last.version) > number(c.version) {
+	if last := s.cachedView; last != nil {
+		if parseResourceVersion(last.objectsVersion) > parseResourceVersion(c.objectsVersion) {
 			last, c = c, last
 		}
-		if next, err := union(c, last); err == nil {
+		if next, err := mergeViews(c, last); err == nil {
 			c = next
 		}
 	}
-	s.last = c
+	s.cachedView = c
 }
 
-// rememberSessions caches the sessions object and counts it as an observation of each session.
-func (s *Store) rememberSessions(o object) {
-	s.due(&view{objects: map[string]object{sessions: o}})
+// cacheSessions caches the sessions object and counts it as an observation of each session.
+func (s *Store) cacheSessions(o object) {
+	s.expiredSessions(&clusterView{objects: map[string]object{sessionsSuffix: o}})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.last != nil && o.number() > s.last.objects[sessions].number() {
-		s.last = s.last.with(sessions, o)
+	if s.cachedView != nil && o.resourceVersion() > s.cachedView.objects[sessionsSuffix].resourceVersion() {
+		s.cachedView = s.cachedView.withObject(sessionsSuffix, o)
 	}
 }
 
@@ -192,14 +192,14 @@ func (s *Store) rememberSessions(o object) {
 func (s *Store) sessionsManagedFields() (o object) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.last != nil {
-		o.Metadata.Managed = s.last.objects[sessions].Metadata.Managed
+	if s.cachedView != nil {
+		o.Metadata.Managed = s.cachedView.objects[sessionsSuffix].Metadata.Managed
 	}
 	return o
 }
 
-// list reads the objects and the Pods concurrently, with consistent reads.
-func (s *Store) list(ctx context.Context) (*view, error) {
+// listObjectsAndPods reads the objects and the Pods concurrently, with consistent reads.
+func (s *Store) listObjectsAndPods(ctx context.Context) (*clusterView, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var pods response
@@ -207,9 +207,9 @@ func (s *Store) list(ctx context.Context) (*view, error) {
 	var wait sync.WaitGroup
 	wait.Go(func() {
 		pods, podsErr = s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: "pods",
-			query: s.config.selector()})
+			query: s.config.labelSelector()})
 	})
-	all, err := s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: s.kind, query: s.config.selector()})
+	all, err := s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: s.objectKind, query: s.config.labelSelector()})
 	if err != nil {
 		cancel()
 	}
@@ -217,64 +217,64 @@ func (s *Store) list(ctx context.Context) (*view, error) {
 	if err = errors.Join(err, podsErr); err != nil {
 		return nil, err
 	}
-	c, err := s.view(all.Items, pods.Items)
+	c, err := s.buildView(all.Items, pods.Items)
 	if err == nil {
-		c.version, c.podsVersion = all.Metadata.Version, pods.Metadata.Version
+		c.objectsVersion, c.podsVersion = all.Metadata.Version, pods.Metadata.Version
 	}
 	return c, err
 }
 
-// view builds a view from objects and Pods.
-func (s *Store) view(objects, pods []object) (c *view, err error) {
-	c = &view{objects: make(map[string]object), pods: make(map[string]object)}
-	for _, name := range parts() {
-		i := slices.IndexFunc(objects, func(o object) bool { return o.Metadata.Name == s.name(name) })
+// buildView builds a view from objects and Pods.
+func (s *Store) buildView(objects, pods []object) (c *clusterView, err error) {
+	c = &clusterView{objects: make(map[string]object), pods: make(map[string]object)}
+	for _, name := range objectSuffixes() {
+		i := slices.IndexFunc(objects, func(o object) bool { return o.Metadata.Name == s.objectName(name) })
 		if i >= 0 {
 			c.objects[name] = objects[i]
-			c.newest = max(c.newest, objects[i].number())
+			c.newestVersion = max(c.newestVersion, objects[i].resourceVersion())
 		}
 	}
 	for _, p := range pods {
 		c.pods[p.Metadata.Name] = p
 	}
-	if c.txnLog, err = decodeTxnLog(c.objects[root].Metadata.Annotations[txnLogAnnotation]); err != nil {
+	if c.txnLog, err = decodeTxnLog(c.objects[rootSuffix].Metadata.Annotations[txnLogAnnotation]); err != nil {
 		err = fmt.Errorf("%s/%s is corrupt: %w; delete this annotation, and the members will elect a leader",
-			s.kind, s.name(root), err)
+			s.objectKind, s.objectName(rootSuffix), err)
 	}
 	return c, err
 }
 
-// write changes the annotations of the object was, or creates it if it did not exist. It returns errStale if the object
+// writeObject changes the annotations of the object was, or creates it if it did not exist. It returns errStale if the object
 // has changed since. subsets are the Endpoints subsets; nil leaves them unchanged.
-func (s *Store) write(ctx context.Context, name string, was object, change map[string]*string, subsets any) (object,
+func (s *Store) writeObject(ctx context.Context, name string, was object, change map[string]*string, subsets any) (object,
 	error) {
 	next := struct {
 		object
 		Subsets any `json:"subsets,omitempty"`
 	}{Subsets: subsets}
-	next.Metadata.Name = s.name(name)
+	next.Metadata.Name = s.objectName(name)
 	if was.Metadata.Version == "" {
-		next.Metadata.Labels, next.Metadata.Annotations = s.config.labels(), changed(nil, change)
-		if name != root && s.config.UseEndpoints {
+		next.Metadata.Labels, next.Metadata.Annotations = s.config.labels(), withChanges(nil, change)
+		if name != rootSuffix && s.config.UseEndpoints {
 			// Without this, the Kubernetes controllers delete Endpoints that have no Service when they start.
 			next.Metadata.Annotations["control-plane.alpha.kubernetes.io/leader"] = ""
 		}
-		a, err := s.call(ctx, hedged.AtMostOnce, request{method: http.MethodPost, path: s.kind, format: formatJSON, body: next})
-		if errors.Is(err, errStale) { // it already exists
-			err = cmp.Or(s.claim(ctx, name), errStale)
+		a, err := s.call(ctx, hedged.AtMostOnce, request{method: http.MethodPost, path: s.objectKind, contentType: formatJSON, body: next})
+		if errors.Is(err, errObjectModified) { // it already exists
+			err = cmp.Or(s.restoreLabels(ctx, name), errObjectModified)
 		}
 		return a.object, err
 	}
-	a, err := s.call(ctx, hedged.Conditional, request{method: http.MethodPatch, path: s.kind + "/" + s.name(name),
-		format: formatMergePatch, body: patch(change, was, subsets)})
-	if errors.Is(err, errAbsent) { // it was deleted
-		err = fmt.Errorf("%w: %w", errStale, err)
+	a, err := s.call(ctx, hedged.Conditional, request{method: http.MethodPatch, path: s.objectKind + "/" + s.objectName(name),
+		contentType: formatMergePatch, body: mergePatch(change, was, subsets)})
+	if errors.Is(err, errObjectNotFound) { // it was deleted
+		err = fmt.Errorf("%w: %w", errObjectModified, err)
 	}
 	return a.object, err
 }
 
-// patch returns a merge patch for annotations and subsets, conditional on the resourceVersion of was if it has one.
-func patch(change map[string]*string, was object, subsets any) any {
+// mergePatch returns a merge patch for annotations and subsets, conditional on the resourceVersion of was if it has one.
+func mergePatch(change map[string]*string, was object, subsets any) any {
 	metadata := map[string]any{"annotations": change}
 	if was.Metadata.Version != "" {
 		metadata["resourceVersion"] = was.Metadata.Version
@@ -291,17 +291,17 @@ func patch(change map[string]*string, was object, subsets any) any {
 
 // applyPending writes committed changes to the objects that lack them. Any Store does this, because the one that
 // committed them may have died.
-func (s *Store) applyPending(ctx context.Context, c *view) (*view, error) {
-	for _, name := range c.unwritten() {
+func (s *Store) applyPending(ctx context.Context, c *clusterView) (*clusterView, error) {
+	for _, name := range c.objectsWithPendingChanges() {
 		change := map[string]*string{txnLogAnnotation: new(strconv.FormatUint(c.txnLog.At, 10))}
 		for annotation, text := range c.txnLog.Ahead[name] {
 			change[annotation] = text
 		}
-		o, err := s.write(ctx, name, c.objects[name], change, nil)
+		o, err := s.writeObject(ctx, name, c.objects[name], change, nil)
 		if err != nil {
-			return nil, fmt.Errorf("apply committed changes to %s: %w", s.name(name), err)
+			return nil, fmt.Errorf("apply committed changes to %s: %w", s.objectName(name), err)
 		}
-		c = c.with(name, o)
+		c = c.withObject(name, o)
 	}
 	return c, nil
 }

@@ -24,7 +24,7 @@ type txnLog struct {
 	// current time in microseconds, so that a recreated root does not reuse a number.
 	Last uint64 `json:"last"`
 
-	Keys map[string]entry `json:"-"`
+	Keys map[string]txnLogEntry `json:"-"`
 
 	// Ahead holds the annotation changes that transaction At committed for other objects. They are in effect whether or
 	// not they have been written there. An object has them once its appliedTxn is At or higher.
@@ -35,9 +35,9 @@ type txnLog struct {
 	Kind string `json:"kind,omitempty"`
 }
 
-// entry is one key in the log. Every member receives the log with each change, so it is encoded compactly as a list:
+// txnLogEntry is one key in the log. Every member receives the log with each change, so it is encoded compactly as a list:
 // Last minus Version, followed by the other fields that are set.
-type entry struct {
+type txnLogEntry struct {
 	Version uint64
 
 	// Sum is the checksum of the key's annotations, or 0 if it has none. A mismatch means that another program has
@@ -50,8 +50,8 @@ type entry struct {
 	Value *[]byte
 }
 
-// list encodes the entry for a log whose last transaction is last.
-func (e entry) list(last uint64) []any {
+// encode encodes the entry for a log whose last transaction is last.
+func (e txnLogEntry) encode(last uint64) []any {
 	all := []any{last - e.Version, e.Sum, e.Session, e.Value}
 	switch {
 	case e.Value != nil:
@@ -62,8 +62,8 @@ func (e entry) list(last uint64) []any {
 	return all[:2]
 }
 
-// parse is the inverse of list.
-func (e *entry) parse(last uint64, list []json.RawMessage) error {
+// decode is the inverse of list.
+func (e *txnLogEntry) decode(last uint64, list []json.RawMessage) error {
 	for i, into := range []any{&e.Version, &e.Sum, &e.Session, &e.Value} {
 		if i < len(list) {
 			if err := json.Unmarshal(list[i], into); err != nil {
@@ -83,7 +83,7 @@ const compressThreshold = 8 << 10
 func (b txnLog) encode() string {
 	lists := make(map[string][]any, len(b.Keys))
 	for key, e := range b.Keys {
-		lists[key] = e.list(b.Last)
+		lists[key] = e.encode(b.Last)
 	}
 	text, _ := json.Marshal(struct { // cannot fail
 		txnLog
@@ -121,10 +121,10 @@ func decodeTxnLog(text string) (b txnLog, err error) {
 	}
 	err = json.Unmarshal([]byte(text), &written)
 	b = written.txnLog
-	b.Keys = make(map[string]entry, len(written.Keys))
+	b.Keys = make(map[string]txnLogEntry, len(written.Keys))
 	for key, list := range written.Keys {
-		var e entry
-		err = errors.Join(err, e.parse(b.Last, list))
+		var e txnLogEntry
+		err = errors.Join(err, e.decode(b.Last, list))
 		b.Keys[key] = e
 	}
 	if err != nil {
@@ -136,8 +136,8 @@ func decodeTxnLog(text string) (b txnLog, err error) {
 // foldChecksum reduces a checksum to the 32 bits of an entry.
 func foldChecksum(sum uint64) uint32 { return uint32(sum ^ sum>>32) }
 
-// number returns the number of the next transaction.
-func (b txnLog) number() uint64 {
+// nextTxnNumber returns the number of the next transaction.
+func (b txnLog) nextTxnNumber() uint64 {
 	if b.Last == 0 {
 		return uint64(time.Now().UnixMicro())
 	}

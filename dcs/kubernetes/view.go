@@ -11,29 +11,29 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// view holds the cluster's objects from one list request and its Pods from another.
-type view struct {
-	objects map[string]object // by name suffix
-	pods    map[string]object // by name
-	txnLog  txnLog
-	items   map[string]dcs.Item // by full key
-	newest  int64               // the highest resourceVersion of an object
+// clusterView holds the cluster's objects from one list request and its Pods from another.
+type clusterView struct {
+	objects       map[string]object // by name suffix
+	pods          map[string]object // by name
+	txnLog        txnLog
+	items         map[string]dcs.Item // by full key
+	newestVersion int64               // the highest resourceVersion of an object
 
-	version, podsVersion string // resourceVersions of the two lists
+	objectsVersion, podsVersion string // resourceVersions of the two lists
 }
 
 // annotations returns an object's annotations with its pending changes applied.
-func (c *view) annotations(name string) map[string]string {
+func (c *clusterView) annotations(name string) map[string]string {
 	o := c.objects[name]
 	if change, ok := c.txnLog.Ahead[name]; ok && appliedTxn(o) < c.txnLog.At {
-		return changed(o.Metadata.Annotations, change)
+		return withChanges(o.Metadata.Annotations, change)
 	}
 	return o.Metadata.Annotations
 }
 
-// unwritten returns the objects that have pending changes.
-func (c *view) unwritten() (names []string) {
-	for _, name := range sorted(c.txnLog.Ahead) {
+// objectsWithPendingChanges returns the objects that have pending changes.
+func (c *clusterView) objectsWithPendingChanges() (names []string) {
+	for _, name := range sortedKeys(c.txnLog.Ahead) {
 		if appliedTxn(c.objects[name]) < c.txnLog.At {
 			names = append(names, name)
 		}
@@ -41,17 +41,17 @@ func (c *view) unwritten() (names []string) {
 	return names
 }
 
-// alive reports whether a session exists. Keys bound to one that does not are absent, whatever the objects contain.
-func (c *view) alive(session string) bool {
-	_, ok := c.objects[sessions].Metadata.Annotations[session]
+// hasSession reports whether a session exists. Keys bound to one that does not are absent, whatever the objects contain.
+func (c *clusterView) hasSession(session string) bool {
+	_, ok := c.objects[sessionsSuffix].Metadata.Annotations[session]
 	return ok
 }
 
-// bound returns the keys that are bound to a session.
-func (c *view) bound(session string) (keys []string) {
+// keysOfSession returns the keys that are bound to a session.
+func (c *clusterView) keysOfSession(session string) (keys []string) {
 	all := *c
-	all.read(func(map[string]string) bool { return true })
-	for _, key := range sorted(all.items) {
+	all.deriveItems(func(map[string]string) bool { return true })
+	for _, key := range sortedKeys(all.items) {
 		if all.items[key].Session == session {
 			keys = append(keys, key)
 		}
@@ -61,14 +61,14 @@ func (c *view) bound(session string) (keys []string) {
 
 // leaderTTL returns the ttl annotation for Patroni members, in seconds, after ops are applied. It is the TTL of the
 // lease record or, without one, of the leader's session.
-func (c *view) leaderTTL(ops []dcs.Op) *string {
-	text, ttl := []byte(c.objects[root].Metadata.Annotations["lease"]), patroniTTL.Seconds()
+func (c *clusterView) leaderTTL(ops []dcs.Op) *string {
+	text, ttl := []byte(c.objects[rootSuffix].Metadata.Annotations["lease"]), defaultPatroniTTL.Seconds()
 	for _, o := range ops {
 		switch o.Key {
 		case "lease":
 			text = o.Value
-		case leader:
-			if given, ok := sessionTTL(c.objects[sessions].Metadata.Annotations[o.Session]); ok {
+		case annotationLeader:
+			if given, ok := sessionTTL(c.objects[sessionsSuffix].Metadata.Annotations[o.Session]); ok {
 				ttl = given.Seconds()
 			}
 		}
@@ -82,40 +82,40 @@ func (c *view) leaderTTL(ops []dcs.Op) *string {
 	return new(strconv.Itoa(int(math.Ceil(ttl))))
 }
 
-// read derives the keys from the objects. gone reports whether a Patroni leader has expired.
-func (c *view) read(gone func(annotations map[string]string) bool) {
+// deriveItems derives the keys from the objects. gone reports whether a Patroni leader has expired.
+func (c *clusterView) deriveItems(gone func(annotations map[string]string) bool) {
 	c.items = make(map[string]dcs.Item)
 	put := func(key string, value []byte, version uint64, session string) {
 		c.items[key] = dcs.Item{Key: key, Value: value, Version: dcs.Version(version), Session: session}
 	}
 	for key, e := range c.txnLog.Keys {
 		_, ok := knownLocations[key]
-		_, pod := c.pod(key)
-		if !ok && !pod && e.Value != nil && (e.Session == "" || c.alive(e.Session)) {
+		_, pod := c.podOfKey(key)
+		if !ok && !pod && e.Value != nil && (e.Session == "" || c.hasSession(e.Session)) {
 			put(key, *e.Value, e.Version, e.Session)
 		}
 	}
 	for key, p := range knownLocations {
-		annotations := c.annotations(p.object)
+		annotations := c.annotations(p.objectSuffix)
 		value, exists := p.decode(annotations)
 		e, logged := c.txnLog.Keys[key]
 		switch {
-		case logged && e.Sum == p.sum(annotations):
+		case logged && e.Sum == p.checksum(annotations):
 			if e.Value != nil {
 				value = *e.Value
 			}
-			if e.Session == "" || c.alive(e.Session) {
+			if e.Session == "" || c.hasSession(e.Session) {
 				put(key, value, e.Version, e.Session)
 			}
 		case !exists:
-		case key != leader:
+		case key != annotationLeader:
 			put(key, value, c.foreignVersion(p, annotations), "")
 		case len(value) > 0 && !gone(annotations):
 			put(key, value, c.foreignVersion(p, annotations), patroniSessionPrefix+string(value))
 		}
 	}
 	for name, pod := range c.pods {
-		if text, ok := pod.Metadata.Annotations[status]; ok {
+		if text, ok := pod.Metadata.Annotations[annotationStatus]; ok {
 			c.readMember(name, text, pod, put)
 		}
 	}
@@ -123,14 +123,14 @@ func (c *view) read(gone func(annotations map[string]string) bool) {
 
 // foreignVersion returns the version of a key that another program wrote. For the leader key it ignores renewTime,
 // because a renewal is not a new leader. For other keys, any write to the object counts as a new value.
-func (c *view) foreignVersion(p location, annotations map[string]string) uint64 {
+func (c *clusterView) foreignVersion(p keyLocation, annotations map[string]string) uint64 {
 	h := fnv.New64a()
-	if p.fields[0].name == leader && p.object == root {
-		for _, name := range []string{leader, acquired, transitions} {
-			add(h, annotations, name)
+	if p.fields[0].name == annotationLeader && p.objectSuffix == rootSuffix {
+		for _, name := range []string{annotationLeader, annotationAcquireTime, annotationTransitions} {
+			hashAnnotation(h, annotations, name)
 		}
 	} else {
-		add(h, map[string]string{"": c.objects[p.object].Metadata.Version}, "")
+		hashAnnotation(h, map[string]string{"": c.objects[p.objectSuffix].Metadata.Version}, "")
 	}
 	return foreignVersionOf(h.Sum64())
 }
@@ -138,25 +138,25 @@ func (c *view) foreignVersion(p location, annotations map[string]string) uint64 
 // patroniSessionPrefix starts the placeholder session ID of a Patroni leader, which has no real session.
 const patroniSessionPrefix = "patroni/"
 
-// status is the annotation of a Pod that holds the member's key.
-const status = "status"
+// annotationStatus is the annotation of a Pod that holds the member's key.
+const annotationStatus = "status"
 
-// memberSum returns the checksum of a member key in a Pod.
-func memberSum(text string) uint64 {
+// memberChecksum returns the checksum of a member key in a Pod.
+func memberChecksum(text string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(text))
 	return h.Sum64()
 }
 
 // readMember reads a member key from its Pod.
-func (c *view) readMember(name, text string, pod object, put func(string, []byte, uint64, string)) {
-	sum := memberSum(text)
+func (c *clusterView) readMember(name, text string, pod object, put func(string, []byte, uint64, string)) {
+	sum := memberChecksum(text)
 	b, err := decodeTxnLog(pod.Metadata.Annotations[txnLogAnnotation])
 	e := b.Keys[name]
 	switch {
 	case err != nil || e.Sum != foldChecksum(sum):
 		put(membersPrefix+name, []byte(text), foreignVersionOf(sum), "")
-	case e.Session == "" || c.alive(e.Session):
+	case e.Session == "" || c.hasSession(e.Session):
 		value := []byte(text)
 		if e.Value != nil {
 			value = *e.Value
@@ -167,8 +167,8 @@ func (c *view) readMember(name, text string, pod object, put func(string, []byte
 	}
 }
 
-// pod returns the Pod that holds a key, if any.
-func (c *view) pod(key string) (name string, ok bool) {
+// podOfKey returns the Pod that holds a key, if any.
+func (c *clusterView) podOfKey(key string) (name string, ok bool) {
 	name, ok = strings.CutPrefix(key, membersPrefix)
 	if ok {
 		_, ok = c.pods[name]
@@ -176,8 +176,8 @@ func (c *view) pod(key string) (name string, ok bool) {
 	return name, ok
 }
 
-// with returns a copy of the view with one object replaced.
-func (c *view) with(name string, o object) *view {
+// withObject returns a copy of the view with one object replaced.
+func (c *clusterView) withObject(name string, o object) *clusterView {
 	next := *c
 	next.objects = maps.Clone(c.objects)
 	next.objects[name] = o
@@ -185,7 +185,7 @@ func (c *view) with(name string, o object) *view {
 }
 
 // withPod returns a copy of the view with one Pod replaced.
-func (c *view) withPod(pod object) *view {
+func (c *clusterView) withPod(pod object) *clusterView {
 	next := *c
 	next.pods = maps.Clone(c.pods)
 	next.pods[pod.Metadata.Name] = pod

@@ -34,27 +34,27 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	if s.ctx.Err() != nil {
 		return nil, dcs.ErrClosed
 	}
-	t := &target{keys: make(map[string]bool), ch: make(chan struct{}, 1)}
+	t := &keyWatch{keys: make(map[string]bool), ch: make(chan struct{}, 1)}
 	for _, k := range keys {
 		t.keys[s.keyPrefix+k] = true
 	}
-	s.follow(ctx, t)
+	s.addWatch(ctx, t)
 	return t.ch, nil
 }
 
-// compare detects watches that lag behind a Read, now and again after recheckDelay. It sends no request.
-func (s *Store) compare(read *view) {
-	if s.behind(read.newest) {
-		time.AfterFunc(recheckDelay, func() { s.behind(read.newest) })
+// detectLaggingWatches detects watches that lag behind a Read, now and again after recheckDelay. It sends no request.
+func (s *Store) detectLaggingWatches(read *clusterView) {
+	if s.checkWatchLag(read.newestVersion) {
+		time.AfterFunc(recheckDelay, func() { s.checkWatchLag(read.newestVersion) })
 	}
 }
 
-func (s *Store) behind(newest int64) (lagging bool) {
-	s.watches.Compare(func(f *follower) (seen int64, behind bool) {
+func (s *Store) checkWatchLag(newest int64) (lagging bool) {
+	s.watches.RestartLagging(func(f *informer) (seen int64, behind bool) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if f.view != nil {
-			seen = f.view.newest
+			seen = f.view.newestVersion
 		}
 		behind = seen != 0 && newest > seen
 		lagging = lagging || behind
@@ -63,27 +63,27 @@ func (s *Store) behind(newest int64) (lagging bool) {
 	return lagging
 }
 
-// event is an event of a watch stream.
-type event struct {
+// watchEvent is an event of a watch stream.
+type watchEvent struct {
 	Type   string `json:"type"`
 	Object object `json:"object"`
-	pod    bool
+	isPod  bool
 }
 
-// apply returns the view after an event.
-func (s *Store) apply(c *view, ev event) (*view, error) {
+// applyEvent returns the view after an event.
+func (s *Store) applyEvent(c *clusterView, ev watchEvent) (*clusterView, error) {
 	version, podsVersion := ev.Object.Metadata.Version, c.podsVersion
-	if ev.pod {
-		version, podsVersion = c.version, version
+	if ev.isPod {
+		version, podsVersion = c.objectsVersion, version
 	}
-	next, err := s.applied(c, ev)
+	next, err := s.withEventObject(c, ev)
 	if err == nil {
-		next.version, next.podsVersion = version, podsVersion
+		next.objectsVersion, next.podsVersion = version, podsVersion
 	}
 	return next, err
 }
 
-func (s *Store) applied(c *view, ev event) (*view, error) {
+func (s *Store) withEventObject(c *clusterView, ev watchEvent) (*clusterView, error) {
 	if ev.Type == "BOOKMARK" { // no change up to this version
 		same := *c
 		return &same, nil
@@ -91,32 +91,32 @@ func (s *Store) applied(c *view, ev event) (*view, error) {
 	objects, pods := maps.Clone(c.objects), maps.Clone(c.pods)
 	name := ev.Object.Metadata.Name
 	all := pods
-	if !ev.pod {
+	if !ev.isPod {
 		all = objects
-		i := slices.IndexFunc(parts(), func(part string) bool { return s.name(part) == name })
+		i := slices.IndexFunc(objectSuffixes(), func(part string) bool { return s.objectName(part) == name })
 		if i < 0 {
 			same := *c
 			return &same, nil
 		}
-		name = parts()[i]
+		name = objectSuffixes()[i]
 	}
 	if ev.Type == "DELETED" {
 		delete(all, name)
 	} else {
 		all[name] = ev.Object
 	}
-	next, err := s.view(slices.Collect(maps.Values(objects)), slices.Collect(maps.Values(pods)))
-	if err == nil && ev.Type == "DELETED" && !ev.pod {
-		next.newest = max(next.newest, ev.Object.number())
+	next, err := s.buildView(slices.Collect(maps.Values(objects)), slices.Collect(maps.Values(pods)))
+	if err == nil && ev.Type == "DELETED" && !ev.isPod {
+		next.newestVersion = max(next.newestVersion, ev.Object.resourceVersion())
 	}
 	return next, err
 }
 
-// tail forwards the events for one kind of object after version. It reopens a stream that ends normally, and returns
+// forwardEvents forwards the events for one kind of object after version. It reopens a stream that ends normally, and returns
 // when one fails.
-func (s *Store) tail(ctx context.Context, e *endpoint, kind, version string, events chan<- event) error {
+func (s *Store) forwardEvents(ctx context.Context, e *endpoint, kind, version string, events chan<- watchEvent) error {
 	for {
-		next, err := s.stream(ctx, e, kind, version, events)
+		next, err := s.runWatchStream(ctx, e, kind, version, events)
 		if err != nil {
 			return err
 		}
@@ -124,26 +124,26 @@ func (s *Store) tail(ctx context.Context, e *endpoint, kind, version string, eve
 	}
 }
 
-// stream runs one stream for tail and returns the last version received.
-func (s *Store) stream(ctx context.Context, e *endpoint, kind, version string, events chan<- event) (string, error) {
+// runWatchStream runs one stream for tail and returns the last version received.
+func (s *Store) runWatchStream(ctx context.Context, e *endpoint, kind, version string, events chan<- watchEvent) (string, error) {
 	last := streamDuration
-	if e.checked.Load() {
+	if e.usesHTTP2Pings.Load() {
 		last = http2StreamDuration
 	}
 	ctx, cancel := context.WithTimeout(ctx, last+streamGrace)
 	defer cancel()
-	query := s.config.selector()
+	query := s.config.labelSelector()
 	query.Set("watch", "true")
 	query.Set("allowWatchBookmarks", "true")
 	query.Set("resourceVersion", version)
 	query.Set("timeoutSeconds", strconv.Itoa(int(last/time.Second)))
 	e.waitIfThrottled(ctx)
-	resp, err := s.send(ctx, s.pool.streams, e, request{method: http.MethodGet, path: kind, query: query})
+	resp, err := s.send(ctx, s.pool.streamClient, e, request{method: http.MethodGet, path: kind, query: query})
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	e.checked.Store(resp.ProtoMajor == 2)
+	e.usesHTTP2Pings.Store(resp.ProtoMajor == 2)
 	if resp.StatusCode != http.StatusOK {
 		var a response
 		err := json.NewDecoder(resp.Body).Decode(&a)
@@ -151,7 +151,7 @@ func (s *Store) stream(ctx context.Context, e *endpoint, kind, version string, e
 		return "", err
 	}
 	for d := json.NewDecoder(resp.Body); ; {
-		ev := event{pod: kind == "pods"}
+		ev := watchEvent{isPod: kind == "pods"}
 		switch err := d.Decode(&ev); {
 		case errors.Is(err, io.EOF):
 			return version, nil

@@ -22,7 +22,7 @@ var _ dcs.Clock = (*ManualClock)(nil)
 // manualTimer is one pending call.
 type manualTimer struct {
 	clock *ManualClock
-	due   time.Duration
+	dueAt time.Duration
 	fire  func()
 	c     chan struct{} // nil for AfterFunc
 }
@@ -42,10 +42,10 @@ func (c *ManualClock) Now() time.Duration {
 func (c *ManualClock) Advance(d time.Duration) {
 	c.mu.Lock()
 	target := c.now + max(d, 0)
-	for len(c.pending) > 0 && c.pending[0].due <= target {
+	for len(c.pending) > 0 && c.pending[0].dueAt <= target {
 		t := c.pending[0]
 		c.pending = c.pending[1:]
-		c.now = max(c.now, t.due)
+		c.now = max(c.now, t.dueAt)
 		c.mu.Unlock()
 		t.fire()
 		c.mu.Lock()
@@ -61,7 +61,7 @@ func (c *ManualClock) Next() (time.Duration, bool) {
 	if len(c.pending) == 0 {
 		return 0, false
 	}
-	return max(c.pending[0].due-c.now, 0), true
+	return max(c.pending[0].dueAt-c.now, 0), true
 }
 
 // Timer implements dcs.Clock. If d is 0 or less, the timer fires immediately.
@@ -72,7 +72,7 @@ func (c *ManualClock) Timer(d time.Duration) dcs.Timer {
 		t.fire()
 		return t
 	}
-	c.add(t, d)
+	c.schedule(t, d)
 	return t
 }
 
@@ -80,18 +80,18 @@ func (c *ManualClock) Timer(d time.Duration) dcs.Timer {
 // wait for one that has started.
 func (c *ManualClock) AfterFunc(d time.Duration, f func()) (stop func()) {
 	t := &manualTimer{clock: c, fire: f}
-	c.add(t, d)
+	c.schedule(t, d)
 	return t.Stop
 }
 
-func (c *ManualClock) add(t *manualTimer, d time.Duration) {
+func (c *ManualClock) schedule(t *manualTimer, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if t.due = c.now + max(d, 0); t.due < c.now {
-		t.due = math.MaxInt64 // the sum overflowed
+	if t.dueAt = c.now + max(d, 0); t.dueAt < c.now {
+		t.dueAt = math.MaxInt64 // the sum overflowed
 	}
 	i := len(c.pending)
-	for i > 0 && c.pending[i-1].due > t.due {
+	for i > 0 && c.pending[i-1].dueAt > t.dueAt {
 		i--
 	}
 	c.pending = slices.Insert(c.pending, i, t)

@@ -39,29 +39,29 @@ var (
 // Faults holds the faults injected into a Store, or into a Server for all its current and future Stores. A Store's own
 // faults take precedence.
 type Faults struct {
-	server *Server // its mutex guards the other fields
-	rules  []rule
-	hung   chan struct{} // closed by Clear to release hanging calls; nil if there are none
+	server      *Server // its mutex guards the other fields
+	rules       []faultRule
+	releaseHung chan struct{} // closed by Clear to release hanging calls; nil if there are none
 }
 
-// rule is one injected fault.
-type rule struct {
-	fault Fault
-	left  int // remaining calls; 0: unlimited
-	calls []dcs.Call
-	stale []entry
+// faultRule is one injected fault.
+type faultRule struct {
+	fault          Fault
+	remainingCalls int // remaining calls; 0: unlimited
+	calls          []dcs.Call
+	staleEntries   []entry
 }
 
-// next consumes and returns the fault that applies to call, or 0. For Stale it also returns the old keys.
-func (f *Faults) next(call dcs.Call) (Fault, []entry) {
+// takeFault consumes and returns the fault that applies to call, or 0. For Stale it also returns the old keys.
+func (f *Faults) takeFault(call dcs.Call) (Fault, []entry) {
 	for i := range f.rules {
 		r := &f.rules[i]
 		if len(r.calls) > 0 && !slices.Contains(r.calls, call) {
 			continue
 		}
-		fault, stale := r.fault, r.stale
-		if r.left > 0 {
-			if r.left--; r.left == 0 {
+		fault, stale := r.fault, r.staleEntries
+		if r.remainingCalls > 0 {
+			if r.remainingCalls--; r.remainingCalls == 0 {
 				f.rules = slices.Delete(f.rules, i, i+1)
 			}
 		}
@@ -75,18 +75,18 @@ func (f *Faults) Clear() {
 	f.server.mu.Lock()
 	defer f.server.mu.Unlock()
 	f.rules = nil
-	if f.hung != nil {
-		close(f.hung)
-		f.hung = nil
+	if f.releaseHung != nil {
+		close(f.releaseHung)
+		f.releaseHung = nil
 	}
 }
 
 // hang releases the mutex while it waits until ctx is done or f is cleared.
 func (f *Faults) hang(ctx context.Context) error {
-	if f.hung == nil {
-		f.hung = make(chan struct{})
+	if f.releaseHung == nil {
+		f.releaseHung = make(chan struct{})
 	}
-	cleared := f.hung
+	cleared := f.releaseHung
 	f.server.mu.Unlock()
 	defer f.server.mu.Lock()
 	select {
@@ -102,10 +102,10 @@ func (f *Faults) hang(ctx context.Context) error {
 func (f *Faults) Inject(fault Fault, count int, calls ...dcs.Call) {
 	f.server.mu.Lock()
 	defer f.server.mu.Unlock()
-	r := rule{fault: fault, left: count, calls: slices.Clone(calls)}
+	r := faultRule{fault: fault, remainingCalls: count, calls: slices.Clone(calls)}
 	if fault == Stale {
-		f.server.expire()
-		r.calls, r.stale = []dcs.Call{dcs.CallRead}, slices.Clone(f.server.entries)
+		f.server.expireSessions()
+		r.calls, r.staleEntries = []dcs.Call{dcs.CallRead}, slices.Clone(f.server.entries)
 	}
 	f.rules = append(f.rules, r)
 }
@@ -115,17 +115,17 @@ func (f *Faults) Inject(fault Fault, count int, calls ...dcs.Call) {
 func (s *Store) DeliverLate() int {
 	s.server.mu.Lock()
 	defer s.server.mu.Unlock()
-	s.server.expire()
-	n := len(s.late)
-	for _, perform := range s.late {
+	s.server.expireSessions()
+	n := len(s.delayedCalls)
+	for _, perform := range s.delayedCalls {
 		perform()
 	}
-	s.late = nil
+	s.delayedCalls = nil
 	return n
 }
 
-// lost returns the error of a call that got no response.
-func lost(call dcs.Call, err error) error {
+// noResponseError returns the error of a call that got no response.
+func noResponseError(call dcs.Call, err error) error {
 	if call == dcs.CallRead || call == dcs.CallWatch {
 		return err
 	}

@@ -28,14 +28,14 @@ import (
 type Server struct {
 	clock dcs.Clock
 
-	mu       sync.Mutex
-	limits   dcs.Limits
-	entries  []entry // in ascending order of key
-	revision dcs.Version
-	sessions map[string]*session
-	opened   uint64 // sessions ever opened, for their IDs
-	watches  []*watch
-	disarm   func() // cancels the timer for the next session expiry
+	mu              sync.Mutex
+	limits          dcs.Limits
+	entries         []entry // in ascending order of key
+	revision        dcs.Version
+	sessions        map[string]*session
+	sessionCounter  uint64 // sessions ever opened, for their IDs
+	watches         []*watch
+	stopExpiryTimer func() // cancels the timer for the next session expiry
 
 	Faults
 }
@@ -49,18 +49,18 @@ type entry struct {
 }
 
 type session struct {
-	id  string
-	ttl time.Duration
-	end time.Duration // expiry time on the server's clock
+	id        string
+	ttl       time.Duration
+	expiresAt time.Duration // expiry time on the server's clock
 }
 
 // NewServer returns an empty server whose sessions expire on clock.
 func NewServer(clock dcs.Clock) *Server {
 	s := &Server{
-		clock:    clock,
-		sessions: make(map[string]*session),
-		disarm:   func() {},
-		limits:   dcs.Limits{MinTTL: time.Millisecond, MaxValue: 1 << 20, MaxOps: 128},
+		clock:           clock,
+		sessions:        make(map[string]*session),
+		stopExpiryTimer: func() {},
+		limits:          dcs.Limits{MinTTL: time.Millisecond, MaxValue: 1 << 20, MaxOps: 128},
 	}
 	s.Faults.server = s
 	return s
@@ -87,12 +87,12 @@ func (s *Server) Open(prefix string) *Store {
 func (s *Server) ExpireSession(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.expire()
+	s.expireSessions()
 	if s.sessions[id] == nil {
 		return false
 	}
 	s.deleteSession(id)
-	s.arm()
+	s.armExpiryTimer()
 	return true
 }
 
@@ -101,19 +101,19 @@ func (s *Server) ExpireSession(id string) bool {
 func (s *Server) Restart() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.expire()
+	s.expireSessions()
 	for _, ses := range s.sessions {
-		ses.end = s.expiryOf(ses.ttl)
+		ses.expiresAt = s.expiryOf(ses.ttl)
 	}
 	for _, w := range s.watches {
-		w.wake()
+		w.notify()
 	}
 }
 
 // find returns the index or insertion point of key.
-func (s *Server) find(key string) (int, bool) { return find(s.entries, key) }
+func (s *Server) find(key string) (int, bool) { return findEntry(s.entries, key) }
 
-func find(entries []entry, key string) (int, bool) {
+func findEntry(entries []entry, key string) (int, bool) {
 	return slices.BinarySearchFunc(entries, key, func(e entry, key string) int { return strings.Compare(e.key, key) })
 }
 
@@ -133,21 +133,21 @@ func (s *Server) put(key string, value []byte, session string) dcs.Version {
 	} else {
 		s.entries = slices.Insert(s.entries, i, e)
 	}
-	s.changed(key)
+	s.notifyWatches(key)
 	return e.version
 }
 
 func (s *Server) remove(key string) {
 	if i, ok := s.find(key); ok {
 		s.entries = slices.Delete(s.entries, i, i+1)
-		s.changed(key)
+		s.notifyWatches(key)
 	}
 }
 
-// read copies the entries under prefix. The values share one allocation; their capacity is capped so that they cannot
+// snapshotOf copies the entries under prefix. The values share one allocation; their capacity is capped so that they cannot
 // overlap.
-func read(entries []entry, prefix string) dcs.Snapshot {
-	from, _ := find(entries, prefix)
+func snapshotOf(entries []entry, prefix string) dcs.Snapshot {
+	from, _ := findEntry(entries, prefix)
 	to, size := from, 0
 	for ; to < len(entries) && strings.HasPrefix(entries[to].key, prefix); to++ {
 		size += len(entries[to].value)
@@ -196,21 +196,21 @@ func (s *Server) commit(prefix string, txn dcs.Txn) (dcs.Result, error) {
 	return r, nil
 }
 
-func (s *Server) open(ttl time.Duration) *session {
-	s.opened++
+func (s *Server) openSession(ttl time.Duration) *session {
+	s.sessionCounter++
 	ttl = max(ttl, s.limits.MinTTL)
-	ses := &session{id: fmt.Sprintf("session-%d", s.opened), ttl: ttl, end: s.expiryOf(ttl)}
+	ses := &session{id: fmt.Sprintf("session-%d", s.sessionCounter), ttl: ttl, expiresAt: s.expiryOf(ttl)}
 	s.sessions[ses.id] = ses
-	s.arm()
+	s.armExpiryTimer()
 	return ses
 }
 
-func (s *Server) renew(id string) error {
+func (s *Server) renewSession(id string) error {
 	ses := s.sessions[id]
 	if ses == nil {
 		return fmt.Errorf("%w: %q", dcs.ErrSessionLost, id)
 	}
-	ses.end = s.expiryOf(ses.ttl)
+	ses.expiresAt = s.expiryOf(ses.ttl)
 	return nil
 }
 
@@ -221,19 +221,19 @@ func (s *Server) deleteSession(id string) {
 		if e.session != id {
 			return false
 		}
-		s.changed(e.key)
+		s.notifyWatches(e.key)
 		return true
 	})
 }
 
-// expire deletes expired sessions. Every call runs it first.
-func (s *Server) expire() {
+// expireSessions deletes expired sessions. Every call runs it first.
+func (s *Server) expireSessions() {
 	if len(s.sessions) == 0 {
 		return
 	}
 	now := s.clock.Now()
 	for id, ses := range s.sessions {
-		if ses.end <= now {
+		if ses.expiresAt <= now {
 			s.deleteSession(id)
 		}
 	}

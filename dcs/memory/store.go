@@ -16,16 +16,16 @@ type Store struct {
 	prefix string
 
 	// Guarded by server.mu.
-	closed bool
-	late   []func()
+	closed       bool
+	delayedCalls []func()
 
 	Faults
 }
 
 var _ dcs.Store = (*Store)(nil)
 
-// do calls perform under the server's mutex, subject to the injected faults. Only Read passes stale.
-func (s *Store) do(ctx context.Context, call dcs.Call, perform func() error, stale func([]entry)) error {
+// callWithFaults calls perform under the server's mutex, subject to the injected faults. Only Read passes stale.
+func (s *Store) callWithFaults(ctx context.Context, call dcs.Call, perform func() error, stale func([]entry)) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -34,12 +34,12 @@ func (s *Store) do(ctx context.Context, call dcs.Call, perform func() error, sta
 	if s.closed {
 		return dcs.ErrClosed
 	}
-	s.server.expire()
+	s.server.expireSessions()
 	from := &s.Faults
-	f, old := from.next(call)
+	f, old := from.takeFault(call)
 	if f == 0 {
 		from = &s.server.Faults
-		f, old = from.next(call)
+		f, old = from.takeFault(call)
 	}
 	switch f {
 	case 0:
@@ -50,15 +50,15 @@ func (s *Store) do(ctx context.Context, call dcs.Call, perform func() error, sta
 		if f == DropResponse {
 			_ = perform()
 		}
-		return lost(call, from.hang(ctx))
+		return noResponseError(call, from.hang(ctx))
 	case LoseRequest:
-		return lost(call, ErrLost)
+		return noResponseError(call, ErrLost)
 	case DelayRequest:
-		s.late = append(s.late, func() { _ = perform() })
-		return lost(call, ErrLost)
+		s.delayedCalls = append(s.delayedCalls, func() { _ = perform() })
+		return noResponseError(call, ErrLost)
 	case LoseReply:
 		_ = perform()
-		return lost(call, ErrLost)
+		return noResponseError(call, ErrLost)
 	case Stale:
 		stale(old)
 		return nil
@@ -70,10 +70,10 @@ func (s *Store) do(ctx context.Context, call dcs.Call, perform func() error, sta
 // Read implements dcs.Store. The caller may modify the returned values.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	var snap dcs.Snapshot
-	err := s.do(ctx, dcs.CallRead, func() error {
-		snap = read(s.server.entries, s.prefix)
+	err := s.callWithFaults(ctx, dcs.CallRead, func() error {
+		snap = snapshotOf(s.server.entries, s.prefix)
 		return nil
-	}, func(old []entry) { snap = read(old, s.prefix) })
+	}, func(old []entry) { snap = snapshotOf(old, s.prefix) })
 	if err != nil {
 		return dcs.Snapshot{}, err
 	}
@@ -86,7 +86,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 		return dcs.Result{}, err
 	}
 	var r dcs.Result
-	err := s.do(ctx, dcs.CallCommit, func() (err error) {
+	err := s.callWithFaults(ctx, dcs.CallCommit, func() (err error) {
 		r, err = s.server.commit(s.prefix, txn)
 		return err
 	}, nil)
@@ -99,8 +99,8 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 // Watch implements dcs.Store.
 func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	var c <-chan struct{}
-	err := s.do(ctx, dcs.CallWatch, func() error {
-		c = s.server.watch(ctx, s.prefix, keys)
+	err := s.callWithFaults(ctx, dcs.CallWatch, func() error {
+		c = s.server.addWatch(ctx, s.prefix, keys)
 		return nil
 	}, nil)
 	if err != nil {
@@ -112,8 +112,8 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 // OpenSession implements dcs.Store.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	var opened *memorySession
-	err := s.do(ctx, dcs.CallOpenSession, func() error {
-		ses := s.server.open(ttl)
+	err := s.callWithFaults(ctx, dcs.CallOpenSession, func() error {
+		ses := s.server.openSession(ttl)
 		opened = &memorySession{store: s, id: ses.id, ttl: ses.ttl}
 		return nil
 	}, nil)
@@ -161,7 +161,7 @@ func (s *memorySession) TTL() time.Duration { return s.ttl }
 
 // Renew implements dcs.Session.
 func (s *memorySession) Renew(ctx context.Context) error {
-	return s.store.do(ctx, dcs.CallRenew, func() error { return s.store.server.renew(s.id) }, nil)
+	return s.store.callWithFaults(ctx, dcs.CallRenew, func() error { return s.store.server.renewSession(s.id) }, nil)
 }
 
 // Renewed implements dcs.Session. Only Renew renews the session.
@@ -169,9 +169,9 @@ func (s *memorySession) Renewed() (ago time.Duration, ok bool) { return 0, false
 
 // Close implements dcs.Session.
 func (s *memorySession) Close(ctx context.Context) error {
-	return s.store.do(ctx, dcs.CallCloseSession, func() error {
+	return s.store.callWithFaults(ctx, dcs.CallCloseSession, func() error {
 		s.store.server.deleteSession(s.id)
-		s.store.server.arm()
+		s.store.server.armExpiryTimer()
 		return nil
 	}, nil)
 }

@@ -18,8 +18,8 @@ type watch struct {
 	c      chan struct{}
 }
 
-// wake sends a notification unless one is already pending.
-func (w *watch) wake() {
+// notify sends a notification unless one is already pending.
+func (w *watch) notify() {
 	select {
 	case w.c <- struct{}{}:
 	default:
@@ -33,28 +33,28 @@ func (w *watch) matches(key string) bool {
 	return slices.Contains(w.keys, key)
 }
 
-// changed notifies the watches of key.
-func (s *Server) changed(key string) {
+// notifyWatches notifies the watches of key.
+func (s *Server) notifyWatches(key string) {
 	for _, w := range s.watches {
 		if w.matches(key) {
-			w.wake()
+			w.notify()
 		}
 	}
 }
 
-// watch registers a watch until ctx is done.
-func (s *Server) watch(ctx context.Context, prefix string, keys []string) <-chan struct{} {
+// addWatch registers a watch until ctx is done.
+func (s *Server) addWatch(ctx context.Context, prefix string, keys []string) <-chan struct{} {
 	w := &watch{prefix: prefix, c: make(chan struct{}, 1)}
 	for _, k := range keys {
 		w.keys = append(w.keys, prefix+k)
 	}
 	s.watches = append(s.watches, w)
-	s.arm()
+	s.armExpiryTimer()
 	context.AfterFunc(ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.watches = slices.DeleteFunc(s.watches, func(other *watch) bool { return other == w })
-		s.arm()
+		s.armExpiryTimer()
 		close(w.c)
 	})
 	return w.c
@@ -65,30 +65,30 @@ type afterFuncer interface {
 	AfterFunc(d time.Duration, f func()) (stop func())
 }
 
-// arm sets a timer for the next session expiry. Calls expire sessions themselves, but without the timer a watch would
+// armExpiryTimer sets a timer for the next session expiry. Calls expire sessions themselves, but without the timer a watch would
 // not be notified until the next call. If the session is renewed meanwhile, the timer fires early and is set again.
-func (s *Server) arm() {
-	s.disarm()
+func (s *Server) armExpiryTimer() {
+	s.stopExpiryTimer()
 	if len(s.sessions) == 0 || len(s.watches) == 0 {
 		return
 	}
 	next := time.Duration(math.MaxInt64)
 	for _, ses := range s.sessions {
-		next = min(next, ses.end)
+		next = min(next, ses.expiresAt)
 	}
 	d := next - s.clock.Now()
 	if clock, ok := s.clock.(afterFuncer); ok {
-		s.disarm = clock.AfterFunc(d, s.onExpiry)
+		s.stopExpiryTimer = clock.AfterFunc(d, s.onExpiry)
 	} else {
-		s.disarm = afterFunc(s.clock.Timer(d), s.onExpiry)
+		s.stopExpiryTimer = afterFunc(s.clock.Timer(d), s.onExpiry)
 	}
 }
 
 func (s *Server) onExpiry() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.expire()
-	s.arm()
+	s.expireSessions()
+	s.armExpiryTimer()
 }
 
 // afterFunc calls f when t fires. stop cancels the wait and releases t; it does not wait for a running f.

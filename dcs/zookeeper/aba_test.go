@@ -40,11 +40,11 @@ func TestReplacedDuringCommit(t *testing.T) {
 		"a delete of an absent key": {If: []dcs.Cond{{Key: "l"}}, Then: []dcs.Op{dcs.Put("k", nil), dcs.Delete("n")}},
 	}
 	for name, txn := range txns {
-		w, err := s.prepare(txn)
+		w, err := s.prepareCommit(txn)
 		if err != nil {
 			t.Fatal(err)
 		}
-		l, err := s.acquire(ctx)
+		l, err := s.awaitSharedClient(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,11 +63,11 @@ func TestReplacedDuringCommit(t *testing.T) {
 		for range counter { // the first put creates the key, with a counter of 1
 			must(put)
 		}
-		now, err := get(ctx, l, nodes["k"].path)
+		now, err := getNode(ctx, l, nodes["k"].path)
 		if err != nil || now.stat.Version != counter {
 			t.Fatalf("%s: the counter is %+v (%v), want %d again", name, now, err, counter)
 		}
-		if _, done, err := w.commit(ctx, l, prefix, nodes); done || err != nil {
+		if _, done, err := w.commitMulti(ctx, l, prefix, nodes); done || err != nil {
 			t.Errorf("%s: done %v, %v; want a retry", name, done, err)
 		}
 		for {
@@ -99,7 +99,7 @@ func TestConflictIsFresh(t *testing.T) {
 	if _, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}}); err != nil {
 		t.Fatal(err)
 	}
-	w, err := s.prepare(dcs.Txn{If: []dcs.Cond{{Key: "k", Version: 1}}, Then: []dcs.Op{dcs.Delete("k")}})
+	w, err := s.prepareCommit(dcs.Txn{If: []dcs.Cond{{Key: "k", Version: 1}}, Then: []dcs.Op{dcs.Delete("k")}})
 	if err != nil {
 		t.Fatal(err)
 	}

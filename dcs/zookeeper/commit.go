@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// write is the state of one Commit.
+// pendingCommit is the state of one Commit.
 //
 // # Avoiding the ABA problem
 //
@@ -27,53 +27,53 @@ import (
 // 1 or more, so they always differ for the leader key, which Patroni only creates. A key that Patroni creates in that
 // interval is detected if the Txn puts it. If the Txn only requires it to be absent, it may be treated as if it had
 // been created just after the Commit.
-type write struct {
+type pendingCommit struct {
 	store   *Store
 	txn     dcs.Txn
 	session *session // the session that keys are bound to, or nil
 	paths   map[string]string
 
-	skipRead     bool  // the next attempt need not read the nodes first
-	syncedLink   *link // the link whose server is current enough to justify a conflict
-	unknownCause error // non-nil if an earlier attempt may have been applied
+	skipRead     bool      // the next attempt need not read the nodes first
+	syncedClient *zkClient // the link whose server is current enough to justify a conflict
+	unknownCause error     // non-nil if an earlier attempt may have been applied
 }
 
 // Commit implements dcs.Store.
 func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
-	if err := s.usable(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return dcs.Result{}, err
 	}
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	w, err := s.prepare(txn)
+	w, err := s.prepareCommit(txn)
 	if err != nil {
 		return dcs.Result{}, err
 	}
 	if len(txn.Then) == 0 {
-		return dcs.Result{}, s.check(ctx, txn.If)
+		return dcs.Result{}, s.checkConditions(ctx, txn.If)
 	}
 	for {
 		result, done, err := w.attempt(ctx)
 		if done || err != nil {
-			return result, w.outcome(err)
+			return result, w.finalError(err)
 		}
 	}
 }
 
-// prepare validates a transaction without contacting a server.
-func (s *Store) prepare(txn dcs.Txn) (*write, error) {
+// prepareCommit validates a transaction without contacting a server.
+func (s *Store) prepareCommit(txn dcs.Txn) (*pendingCommit, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return nil, err
 	}
-	w := &write{store: s, txn: txn, paths: make(map[string]string)}
+	w := &pendingCommit{store: s, txn: txn, paths: make(map[string]string)}
 	var bytes int
 	for _, c := range txn.If {
-		if err := w.add(c.Key); err != nil {
+		if err := w.addKey(c.Key); err != nil {
 			return nil, err
 		}
 	}
 	for _, o := range txn.Then {
-		if err := w.add(o.Key); err != nil {
+		if err := w.addKey(o.Key); err != nil {
 			return nil, err
 		}
 		if string(o.Value) == dirMarker {
@@ -100,13 +100,13 @@ func (s *Store) prepare(txn dcs.Txn) (*write, error) {
 	return w, nil
 }
 
-func (w *write) add(key string) (err error) {
+func (w *pendingCommit) addKey(key string) (err error) {
 	w.paths[key], err = w.store.pathOf(key)
 	return err
 }
 
-// check evaluates a transaction that has only conditions.
-func (s *Store) check(ctx context.Context, list []dcs.Cond) error {
+// checkConditions evaluates a transaction that has only conditions.
+func (s *Store) checkConditions(ctx context.Context, list []dcs.Cond) error {
 	snap, err := s.Read(ctx)
 	if err != nil {
 		return err
@@ -120,8 +120,8 @@ func (s *Store) check(ctx context.Context, list []dcs.Cond) error {
 	return nil
 }
 
-// outcome returns the error of the call. It is unknown if an earlier attempt may have been applied.
-func (w *write) outcome(err error) error {
+// finalError returns the error of the call. It is unknown if an earlier attempt may have been applied.
+func (w *pendingCommit) finalError(err error) error {
 	if err == nil || w.unknownCause == nil {
 		return err
 	}
@@ -133,26 +133,26 @@ func (w *write) outcome(err error) error {
 }
 
 // connect waits for the connection that the transaction needs.
-func (w *write) connect(ctx context.Context) (*link, error) {
+func (w *pendingCommit) connect(ctx context.Context) (*zkClient, error) {
 	if w.session == nil {
-		return w.store.acquire(ctx)
+		return w.store.awaitSharedClient(ctx)
 	}
-	if err := w.session.usable(ctx); err != nil {
+	if err := w.session.awaitConnection(ctx); err != nil {
 		return nil, err
 	}
-	return w.session.link, nil
+	return w.session.client, nil
 }
 
 // attempt reads the nodes and commits if the conditions hold. The caller retries if it returns neither done nor an
 // error.
-func (w *write) attempt(ctx context.Context) (r dcs.Result, done bool, err error) {
+func (w *pendingCommit) attempt(ctx context.Context) (r dcs.Result, done bool, err error) {
 	l, err := w.connect(ctx)
 	if err != nil {
 		return r, false, err
 	}
 	if w.skipRead {
 		w.skipRead = false
-		return w.commit(ctx, l, nil, nil)
+		return w.commitMulti(ctx, l, nil, nil)
 	}
 	prefix, nodes, err := w.readNodes(ctx, l)
 	if err != nil {
@@ -162,27 +162,27 @@ func (w *write) attempt(ctx context.Context) (r dcs.Result, done bool, err error
 		if prefix == nil { // the multi needs the prefix's counter
 			return r, false, w.createParents(ctx, l)
 		}
-		if w.syncedLink == l {
+		if w.syncedClient == l {
 			return r, false, err
 		}
 		// The server may be lagging.
-		if err := w.store.barrier(ctx, l); err != nil {
+		if err := w.store.syncWithLeader(ctx, l); err != nil {
 			return r, false, w.handleError(ctx, l, err)
 		}
-		w.syncedLink = l
+		w.syncedClient = l
 		return r, false, nil
 	}
-	return w.commit(ctx, l, prefix, nodes)
+	return w.commitMulti(ctx, l, prefix, nodes)
 }
 
-// commit sends the multi for the nodes as they were read. Its results are those of attempt.
-func (w *write) commit(ctx context.Context, l *link, prefix *node, nodes map[string]*node) (r dcs.Result, done bool,
+// commitMulti sends the multi for the nodes as they were read. Its results are those of attempt.
+func (w *pendingCommit) commitMulti(ctx context.Context, l *zkClient, prefix *znode, nodes map[string]*znode) (r dcs.Result, done bool,
 	err error) {
-	ops, puts, err := w.plan(prefix, nodes)
+	ops, puts, err := w.planMulti(prefix, nodes)
 	if err != nil {
 		return r, false, err
 	}
-	responses, err := w.send(ctx, l, ops)
+	responses, err := w.sendMulti(ctx, l, ops)
 	switch {
 	case err == nil:
 		r.Versions = make(map[string]dcs.Version)
@@ -191,20 +191,20 @@ func (w *write) commit(ctx context.Context, l *link, prefix *node, nodes map[str
 		}
 		return r, true, nil
 	case errors.Is(err, zk.ErrBadVersion), errors.Is(err, zk.ErrNodeExists), errors.Is(err, zk.ErrNotEmpty):
-		w.syncedLink = l // a rejected multi is a transaction too, so this server is now current
+		w.syncedClient = l // a rejected multi is a transaction too, so this server is now current
 		return r, false, nil
 	case errors.Is(err, zk.ErrNoNode):
-		w.syncedLink = l
+		w.syncedClient = l
 		return r, false, w.createParents(ctx, l)
 	case isNoResponse(err):
 		w.unknownCause = err
 		if hedged.RetryPolicyOf(w.txn) != hedged.Conditional {
 			return r, false, fmt.Errorf("%w: %w", dcs.ErrUnknown, w.unknownCause)
 		}
-		w.leave(ctx, l, err)
+		w.abandonClient(ctx, l, err)
 		return r, false, nil
 	case !isRejection(err):
-		return r, false, fmt.Errorf("%w: %s: %w", dcs.ErrUnknown, l.server(), err)
+		return r, false, fmt.Errorf("%w: %s: %w", dcs.ErrUnknown, l.serverHost(), err)
 	}
 	return r, false, w.handleError(ctx, l, err)
 }
@@ -216,8 +216,8 @@ func isRejection(err error) bool {
 		zk.ErrAuthFailed, zk.ErrBadArguments, zk.ErrNoChildrenForEphemerals, zk.ErrSessionExpired)
 }
 
-// send commits the multi. If it may be repeated, it gets only a share of the remaining time.
-func (w *write) send(ctx context.Context, l *link, ops []any) ([]zk.MultiResponse, error) {
+// sendMulti commits the multi. If it may be repeated, it gets only a share of the remaining time.
+func (w *pendingCommit) sendMulti(ctx context.Context, l *zkClient, ops []any) ([]zk.MultiResponse, error) {
 	do := request[[]zk.MultiResponse]
 	if hedged.RetryPolicyOf(w.txn) == hedged.Conditional {
 		do = hedgedRequest[[]zk.MultiResponse]
@@ -232,13 +232,13 @@ func (w *write) send(ctx context.Context, l *link, ops []any) ([]zk.MultiRespons
 }
 
 // handleError converts a failed request to the error of the call, or returns nil if it should be retried.
-func (w *write) handleError(ctx context.Context, l *link, err error) error {
+func (w *pendingCommit) handleError(ctx context.Context, l *zkClient, err error) error {
 	switch {
 	case errors.Is(err, zk.ErrSessionExpired) && w.session != nil:
 		l.stop(dcs.ErrSessionLost)
 		return dcs.ErrSessionLost
 	case isRetryable(err):
-		w.leave(ctx, l, err)
+		w.abandonClient(ctx, l, err)
 		if ctx.Err() != nil {
 			return fmt.Errorf("nothing was written: %w", err)
 		}
@@ -247,37 +247,37 @@ func (w *write) handleError(ctx context.Context, l *link, err error) error {
 		return fmt.Errorf("%w: ZooKeeper does not allow a key below one that is bound to a session",
 			dcs.ErrMalformed)
 	}
-	return fmt.Errorf("%s: %w", l.server(), err)
+	return fmt.Errorf("%s: %w", l.serverHost(), err)
 }
 
-// leave abandons an unresponsive connection. For a canceled context, see request.
-func (w *write) leave(ctx context.Context, l *link, err error) {
-	w.syncedLink = nil
+// abandonClient abandons an unresponsive connection. For a canceled context, see request.
+func (w *pendingCommit) abandonClient(ctx context.Context, l *zkClient, err error) {
+	w.syncedClient = nil
 	switch {
-	case cancelled(ctx):
+	case isCanceled(ctx):
 	case l.reconnect:
-		l.cut(l.connection())
+		l.dropConnection(l.connection())
 	default:
 		l.stop(err)
 	}
 }
 
 // readNodes reads the prefix and then the transaction's nodes. Absent nodes are nil.
-func (w *write) readNodes(ctx context.Context, l *link) (prefix *node, nodes map[string]*node, err error) {
-	if prefix, err = get(ctx, l, w.store.prefix); err != nil {
+func (w *pendingCommit) readNodes(ctx context.Context, l *zkClient) (prefix *znode, nodes map[string]*znode, err error) {
+	if prefix, err = getNode(ctx, l, w.store.prefix); err != nil {
 		return nil, nil, err
 	}
 	keys := make([]string, 0, len(w.paths))
 	for key := range w.paths {
 		keys = append(keys, key)
 	}
-	list, err := gather(ctx, keys, func(ctx context.Context, key string) (*node, error) {
-		return get(ctx, l, w.paths[key])
+	list, err := mapConcurrently(ctx, keys, func(ctx context.Context, key string) (*znode, error) {
+		return getNode(ctx, l, w.paths[key])
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	nodes = make(map[string]*node, len(keys))
+	nodes = make(map[string]*znode, len(keys))
 	for i, key := range keys {
 		nodes[key] = list[i]
 	}
@@ -285,7 +285,7 @@ func (w *write) readNodes(ctx context.Context, l *link) (prefix *node, nodes map
 }
 
 // failedCondition returns the error of the first condition that does not hold.
-func (w *write) failedCondition(nodes map[string]*node) error {
+func (w *pendingCommit) failedCondition(nodes map[string]*znode) error {
 	for _, c := range w.txn.If {
 		if err := c.Check(nodes[c.Key].version()); err != nil {
 			return err
@@ -296,7 +296,7 @@ func (w *write) failedCondition(nodes map[string]*node) error {
 
 // createParents creates the prefix and the parents of the keys. This happens outside the transaction, because
 // directories are not keys.
-func (w *write) createParents(ctx context.Context, l *link) error {
+func (w *pendingCommit) createParents(ctx context.Context, l *zkClient) error {
 	dirs := append(parentsOf(w.store.prefix), w.store.prefix)
 	seen := make(map[string]bool)
 	for _, o := range w.txn.Then {

@@ -44,11 +44,11 @@ func (e Exhibitor) normalize() (Exhibitor, error) {
 	return e, nil
 }
 
-// find queries the hosts in turn and returns the first list of servers, sorted.
-func (e Exhibitor) find(ctx context.Context) ([]string, error) {
+// findServers queries the hosts in turn and returns the first list of servers, sorted.
+func (e Exhibitor) findServers(ctx context.Context) ([]string, error) {
 	var failures []error
 	for _, host := range e.Hosts {
-		servers, err := e.ask(ctx, "http://"+net.JoinHostPort(host, strconv.Itoa(e.Port))+exhibitorPath)
+		servers, err := e.fetchServers(ctx, "http://"+net.JoinHostPort(host, strconv.Itoa(e.Port))+exhibitorPath)
 		if err == nil {
 			return servers, nil
 		}
@@ -60,7 +60,7 @@ func (e Exhibitor) find(ctx context.Context) ([]string, error) {
 	return nil, fmt.Errorf("exhibitor: no host returned the list of servers: %w", errors.Join(failures...))
 }
 
-func (e Exhibitor) ask(ctx context.Context, url string) ([]string, error) {
+func (e Exhibitor) fetchServers(ctx context.Context, url string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, exhibitorTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
@@ -101,7 +101,7 @@ func (e Exhibitor) poll(ctx context.Context, s *Store) {
 			return
 		case <-tick.C:
 		}
-		found, err := e.find(ctx)
+		found, err := e.findServers(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return

@@ -23,37 +23,37 @@ const (
 	maxBackoff       = 500 * time.Millisecond
 )
 
-// link is a client of the library with its state. It has at most one connection at a time. It either stops with its
+// zkClient is a client of the library with its state. It has at most one connection at a time. It either stops with its
 // first connection, or reconnects to the hosts in turn for as long as its session exists.
-type link struct {
+type zkClient struct {
 	zk        *zk.Conn
 	reconnect bool // reconnect, but only to the same session
 
-	config Config
-	hosts  func() []string // in order of preference
-	event  func(zk.Event)  // receives node events; may be nil
+	config      Config
+	hosts       func() []string // in order of preference
+	onNodeEvent func(zk.Event)  // receives node events; may be nil
 
-	ctx  context.Context // canceled when the link stops
-	stop context.CancelCauseFunc
-	gone chan struct{} // closed when the library's goroutines have exited
+	ctx    context.Context // canceled when the link stops
+	stop   context.CancelCauseFunc
+	exited chan struct{} // closed when the library's goroutines have exited
 
-	mu       sync.Mutex
-	wire     *wire
-	up       bool
-	changed  chan struct{} // closed, and replaced, when up changes
-	session  int64
-	ttl      time.Duration
-	closed   chan struct{} // closed when the server confirms that it closed the session
-	order    []string      // the hosts of the current round
-	failures int           // consecutive connections that yielded no session
-	last     map[string]error
+	mu               sync.Mutex
+	conn             *sniffingConn
+	connected        bool
+	connectedChanged chan struct{} // closed, and replaced, when up changes
+	sessionID        int64
+	ttl              time.Duration
+	closeConfirmed   chan struct{} // closed when the server confirms that it closed the session
+	roundHosts       []string      // the hosts of the current round
+	failures         int           // consecutive connections that yielded no session
+	lastErrByHost    map[string]error
 }
 
-// newLink starts a link. The server may adjust ttl.
-func newLink(s *Store, ttl time.Duration, reconnect bool, hosts func() []string, event func(zk.Event)) (*link, error) {
-	l := &link{reconnect: reconnect, config: s.config, hosts: hosts, event: event,
-		gone: make(chan struct{}), changed: make(chan struct{}), closed: make(chan struct{}),
-		last: make(map[string]error)}
+// newZKClient starts a link. The server may adjust ttl.
+func newZKClient(s *Store, ttl time.Duration, reconnect bool, hosts func() []string, event func(zk.Event)) (*zkClient, error) {
+	l := &zkClient{reconnect: reconnect, config: s.config, hosts: hosts, onNodeEvent: event,
+		exited: make(chan struct{}), connectedChanged: make(chan struct{}), closeConfirmed: make(chan struct{}),
+		lastErrByHost: make(map[string]error)}
 	l.ctx, l.stop = context.WithCancelCause(s.ctx)
 	conn, events, err := zk.Connect([]string{"127.0.0.1:1"}, ttl, zk.WithHostProvider(hostProvider{l}),
 		zk.WithDialer(l.connect),
@@ -66,17 +66,17 @@ func newLink(s *Store, ttl time.Duration, reconnect bool, hosts func() []string,
 	go func() {
 		for range events { // closed when the library exits
 		}
-		close(l.gone)
+		close(l.exited)
 	}()
 	context.AfterFunc(l.ctx, func() {
-		l.cut(l.connection())
+		l.dropConnection(l.connection())
 		l.zk.Close() // returns within a second, because the connection is closed
 	})
 	return l, nil
 }
 
 // debugLogger forwards the library's log at debug level. Calls return the same information as errors.
-type debugLogger struct{ l *link }
+type debugLogger struct{ l *zkClient }
 
 // Printf implements zk.Logger.
 func (q debugLogger) Printf(format string, args ...any) {
@@ -84,7 +84,7 @@ func (q debugLogger) Printf(format string, args ...any) {
 }
 
 // hostProvider supplies the next host. The library's own providers wait a second after each round.
-type hostProvider struct{ l *link }
+type hostProvider struct{ l *zkClient }
 
 func (p hostProvider) Init([]string) error { return nil }
 func (p hostProvider) Len() int            { return len(p.l.hosts()) }
@@ -96,30 +96,30 @@ func (p hostProvider) Next() (string, bool) {
 	l := p.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.order) == 0 {
-		l.order = l.round()
+	if len(l.roundHosts) == 0 {
+		l.roundHosts = l.nextRoundHosts()
 	}
-	if len(l.order) == 0 || l.ctx.Err() != nil {
+	if len(l.roundHosts) == 0 || l.ctx.Err() != nil {
 		return "", l.ctx.Err() != nil
 	}
-	host := l.order[0]
-	l.order = l.order[1:]
+	host := l.roundHosts[0]
+	l.roundHosts = l.roundHosts[1:]
 	return host, false
 }
 
-// round returns the hosts for the next attempts, with the most recently used one last.
-func (l *link) round() []string {
+// nextRoundHosts returns the hosts for the next attempts, with the most recently used one last.
+func (l *zkClient) nextRoundHosts() []string {
 	all := l.hosts()
-	if l.wire != nil {
-		if i := slices.Index(all, l.wire.server); i >= 0 {
-			all = append(slices.Delete(all, i, i+1), l.wire.server)
+	if l.conn != nil {
+		if i := slices.Index(all, l.conn.server); i >= 0 {
+			all = append(slices.Delete(all, i, i+1), l.conn.server)
 		}
 	}
 	return all
 }
 
 // connect is the library's dialer. It always fails once the link has stopped, so that no new session is created.
-func (l *link) connect(_, host string, _ time.Duration) (net.Conn, error) {
+func (l *zkClient) connect(_, host string, _ time.Duration) (net.Conn, error) {
 	if err := l.backOff(); err != nil {
 		return nil, err
 	}
@@ -127,26 +127,26 @@ func (l *link) connect(_, host string, _ time.Duration) (net.Conn, error) {
 	defer cancel()
 	c, err := l.config.dial(ctx, host)
 	if err != nil {
-		l.failed(host, err)
+		l.recordHostFailure(host, err)
 		return nil, err
 	}
-	w := &wire{Conn: c, server: host, until: time.Now().Add(handshakeTimeout), broken: make(chan struct{}),
-		onHandshake: l.onHandshake, closed: sync.OnceFunc(func() { close(l.closed) })}
+	w := &sniffingConn{Conn: c, server: host, handshakeDeadline: time.Now().Add(handshakeTimeout), closed: make(chan struct{}),
+		onHandshake: l.onHandshake, onCloseAck: sync.OnceFunc(func() { close(l.closeConfirmed) })}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ctx.Err() != nil {
 		_ = c.Close()
 		return nil, context.Cause(l.ctx)
 	}
-	if l.wire != nil {
-		_ = l.wire.Close() // the library does not close all of them
+	if l.conn != nil {
+		_ = l.conn.Close() // the library does not close all of them
 	}
-	l.wire = w
+	l.conn = w
 	return w, nil
 }
 
 // backOff waits after all hosts have failed, longer with each round.
-func (l *link) backOff() error {
+func (l *zkClient) backOff() error {
 	l.mu.Lock()
 	rounds := l.failures / max(len(l.hosts()), 1)
 	begin := l.failures%max(len(l.hosts()), 1) == 0
@@ -157,11 +157,11 @@ func (l *link) backOff() error {
 	return context.Cause(l.ctx)
 }
 
-// failed records that a host granted no session. It stops a link that does not reconnect.
-func (l *link) failed(host string, err error) {
+// recordHostFailure records that a host granted no session. It stops a link that does not reconnect.
+func (l *zkClient) recordHostFailure(host string, err error) {
 	l.mu.Lock()
 	l.failures++
-	l.last[host] = fmt.Errorf("%s: %w", host, err)
+	l.lastErrByHost[host] = fmt.Errorf("%s: %w", host, err)
 	l.mu.Unlock()
 	if !l.reconnect {
 		l.stop(fmt.Errorf("%s: %w", host, err))
@@ -169,26 +169,26 @@ func (l *link) failed(host string, err error) {
 }
 
 // onHandshake handles the server's connect response. A session ID of 0 means that the session has expired.
-func (l *link) onHandshake(ttl time.Duration, session int64) {
+func (l *zkClient) onHandshake(ttl time.Duration, session int64) {
 	if session == 0 {
 		l.stop(dcs.ErrSessionLost)
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.session = session
+	l.sessionID = session
 	l.ttl = ttl
 	l.failures = 0
-	l.order = nil
-	clear(l.last)
+	l.roundHosts = nil
+	clear(l.lastErrByHost)
 }
 
 // onEvent is the library's event callback.
-func (l *link) onEvent(e zk.Event) {
+func (l *zkClient) onEvent(e zk.Event) {
 	switch {
 	case e.Type != zk.EventSession:
-		if l.event != nil {
-			l.event(e)
+		if l.onNodeEvent != nil {
+			l.onNodeEvent(e)
 		}
 	case e.State == zk.StateHasSession:
 		l.setConnected(true)
@@ -198,35 +198,35 @@ func (l *link) onEvent(e zk.Event) {
 }
 
 // onDisconnect handles a closed connection.
-func (l *link) onDisconnect() {
+func (l *zkClient) onDisconnect() {
 	l.mu.Lock()
-	w := l.wire
-	served := w != nil && w.served
+	w := l.conn
+	served := w != nil && w.sessionEstablished
 	l.mu.Unlock()
 	switch {
 	case w == nil:
 	case !served:
-		l.failed(w.server, errNoSession)
+		l.recordHostFailure(w.server, errNoSession)
 	case !l.reconnect:
 		l.stop(fmt.Errorf("%s: %w", w.server, errConnClosed))
 	}
 	l.setConnected(false)
 }
 
-func (l *link) setConnected(up bool) {
+func (l *zkClient) setConnected(up bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.setConnectedLocked(up)
 }
 
-func (l *link) setConnectedLocked(up bool) {
+func (l *zkClient) setConnectedLocked(up bool) {
 	if up {
-		l.wire.served = true
+		l.conn.sessionEstablished = true
 	}
-	if l.up != up {
-		l.up = up
-		close(l.changed)
-		l.changed = make(chan struct{})
+	if l.connected != up {
+		l.connected = up
+		close(l.connectedChanged)
+		l.connectedChanged = make(chan struct{})
 	}
 }
 
@@ -237,11 +237,11 @@ var (
 	errTimeout    = errors.New("timed out waiting for a response")
 )
 
-// await waits for a connection. It returns the cause if the link stops or ctx is done first.
-func (l *link) await(ctx context.Context) error {
+// awaitConnection waits for a connection. It returns the cause if the link stops or ctx is done first.
+func (l *zkClient) awaitConnection(ctx context.Context) error {
 	for {
 		l.mu.Lock()
-		up, changed := l.up, l.changed
+		up, changed := l.connected, l.connectedChanged
 		l.mu.Unlock()
 		if l.ctx.Err() != nil {
 			return context.Cause(l.ctx)
@@ -259,45 +259,45 @@ func (l *link) await(ctx context.Context) error {
 }
 
 // lastErrors returns the last error of each host.
-func (l *link) lastErrors() (all []error) {
+func (l *zkClient) lastErrors() (all []error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, host := range slices.Sorted(maps.Keys(l.last)) {
-		if err := l.last[host]; err != nil {
+	for _, host := range slices.Sorted(maps.Keys(l.lastErrByHost)) {
+		if err := l.lastErrByHost[host]; err != nil {
 			all = append(all, err)
 		}
 	}
 	return all
 }
 
-// cut closes w, which fails all its calls, and marks the link as disconnected. It does nothing if w is no longer the
+// dropConnection closes w, which fails all its calls, and marks the link as disconnected. It does nothing if w is no longer the
 // current connection.
-func (l *link) cut(w *wire) {
+func (l *zkClient) dropConnection(w *sniffingConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if w != nil && w == l.wire {
+	if w != nil && w == l.conn {
 		_ = w.Close()
 		l.setConnectedLocked(false)
 	}
 }
 
 // connection returns the most recent connection, or nil.
-func (l *link) connection() *wire {
+func (l *zkClient) connection() *sniffingConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.wire
+	return l.conn
 }
 
-// zxid returns the latest transaction that the server is known to have.
-func (l *link) zxid() int64 {
+// latestZxid returns the latest transaction that the server is known to have.
+func (l *zkClient) latestZxid() int64 {
 	w := l.connection()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.zxid
 }
 
-// server returns the host of the connection.
-func (l *link) server() string {
+// serverHost returns the host of the connection.
+func (l *zkClient) serverHost() string {
 	if w := l.connection(); w != nil {
 		return w.server
 	}
@@ -307,7 +307,7 @@ func (l *link) server() string {
 // request runs f and returns by the time ctx is done. On a timeout it closes the connection, because the library cannot
 // abort a request. A cancellation says nothing about the server, so the shared connection then gets maxAttemptTimeout
 // to respond before it is closed.
-func request[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (R, error) {
+func request[R any](ctx context.Context, l *zkClient, f func(*zk.Conn) (R, error)) (R, error) {
 	type reply struct {
 		r   R
 		err error
@@ -322,7 +322,7 @@ func request[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (
 	case p := <-replies:
 		return p.r, p.err
 	case <-ctx.Done():
-		if cancelled(ctx) {
+		if isCanceled(ctx) {
 			go func() {
 				timer := time.NewTimer(maxAttemptTimeout)
 				defer timer.Stop()
@@ -330,19 +330,19 @@ func request[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (
 				case <-replies:
 				case <-l.ctx.Done():
 				case <-timer.C:
-					l.cut(w)
+					l.dropConnection(w)
 				}
 			}()
 		} else {
-			l.cut(w)
+			l.dropConnection(w)
 		}
 		var none R
-		return none, fmt.Errorf("%s: %w: %w", l.server(), errTimeout, context.Cause(ctx))
+		return none, fmt.Errorf("%s: %w: %w", l.serverHost(), errTimeout, context.Cause(ctx))
 	}
 }
 
-// cancelled reports whether ctx was canceled before its deadline.
-func cancelled(ctx context.Context) bool { return errors.Is(ctx.Err(), context.Canceled) }
+// isCanceled reports whether ctx was canceled before its deadline.
+func isCanceled(ctx context.Context) bool { return errors.Is(ctx.Err(), context.Canceled) }
 
 // isNoResponse reports whether a request got no response, so that its outcome is unknown.
 func isNoResponse(err error) bool {

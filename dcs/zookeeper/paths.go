@@ -16,22 +16,24 @@ func (s *Store) pathOf(key string) (string, error) {
 	if strings.Contains("/"+key+"/", "//") {
 		return "", fmt.Errorf("%w: the key %q has an empty component, which ZooKeeper does not allow", dcs.ErrMalformed, key)
 	}
-	return s.prefix + "/" + encode(key), nil
+	return s.prefix + "/" + escapePath(key), nil
 }
 
 // keyOf is the inverse of pathOf.
-func (s *Store) keyOf(node string) string { return decode(strings.TrimPrefix(node, s.prefix+"/")) }
+func (s *Store) keyOf(node string) string {
+	return unescapePath(strings.TrimPrefix(node, s.prefix+"/"))
+}
 
-// encode escapes a key or a prefix.
-func encode(path string) string {
+// escapePath escapes a key or a prefix.
+func escapePath(path string) string {
 	parts := strings.Split(path, "/")
 	for i, p := range parts {
-		parts[i] = encodePart(p)
+		parts[i] = escapePathPart(p)
 	}
 	return strings.Join(parts, "/")
 }
 
-func encodePart(part string) string {
+func escapePathPart(part string) string {
 	if part == "." || part == ".." {
 		return strings.ReplaceAll(part, ".", "%2E")
 	}
@@ -62,7 +64,7 @@ func isValidRune(r rune, bytes int) bool {
 	return true
 }
 
-func decode(path string) string {
+func unescapePath(path string) string {
 	var b strings.Builder
 	for i := 0; i < len(path); i++ {
 		if c, ok := unhex(path[i:]); ok {

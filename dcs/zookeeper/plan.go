@@ -8,18 +8,18 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// plan translates the transaction into the operations of one multi, for the nodes as they were read. Without a read,
+// planMulti translates the transaction into the operations of one multi, for the nodes as they were read. Without a read,
 // all nodes are assumed to be absent and the prefix's counter is incremented unconditionally. puts maps each key that
 // is put to the operation whose response has its version.
-func (w *write) plan(prefix *node, nodes map[string]*node) (ops []any, puts map[string]int, err error) {
-	p := planner{acl: w.store.config.acl, puts: make(map[string]int)}
+func (w *pendingCommit) planMulti(prefix *znode, nodes map[string]*znode) (ops []any, puts map[string]int, err error) {
+	p := multiBuilder{acl: w.store.config.acl, puts: make(map[string]int)}
 	if w.session != nil {
-		p.owner = w.session.id
+		p.ownerSession = w.session.id
 	}
 	changed := make(map[string]bool)
 	for _, o := range w.txn.Then {
 		changed[o.Key] = true
-		if err := p.change(o, w.paths[o.Key], nodes[o.Key]); err != nil {
+		if err := p.addKeyOp(o, w.paths[o.Key], nodes[o.Key]); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -33,7 +33,7 @@ func (w *write) plan(prefix *node, nodes map[string]*node) (ops []any, puts map[
 	if prefix != nil {
 		version = prefix.stat.Version
 	}
-	if p.structural {
+	if p.createsOrDeletes {
 		p.add(&zk.SetDataRequest{Path: w.store.prefix, Data: []byte(dirMarker), Version: version})
 	} else {
 		p.add(&zk.CheckVersionRequest{Path: w.store.prefix, Version: version})
@@ -56,27 +56,27 @@ func onlyCreates(txn dcs.Txn) bool {
 	return len(txn.If) == len(txn.Then)
 }
 
-// planner collects the operations of a multi.
-type planner struct {
-	acl        []zk.ACL
-	owner      int64 // the session of bound keys
-	ops        []any
-	puts       map[string]int
-	structural bool // a node is created or deleted
+// multiBuilder collects the operations of a multi.
+type multiBuilder struct {
+	acl              []zk.ACL
+	ownerSession     int64 // the session of bound keys
+	ops              []any
+	puts             map[string]int
+	createsOrDeletes bool // a node is created or deleted
 }
 
-func (p *planner) add(op any) { p.ops = append(p.ops, op) }
+func (p *multiBuilder) add(op any) { p.ops = append(p.ops, op) }
 
-// change adds the requests for one operation.
-func (p *planner) change(o dcs.Op, path string, n *node) error {
+// addKeyOp adds the requests for one operation.
+func (p *multiBuilder) addKeyOp(o dcs.Op, path string, n *znode) error {
 	if o.Delete {
-		p.remove(path, n)
+		p.addDelete(path, n)
 		return nil
 	}
 	var owner int64
 	var flags int32
 	if o.Session != "" {
-		owner, flags = p.owner, zk.FlagEphemeral
+		owner, flags = p.ownerSession, zk.FlagEphemeral
 	}
 	version := int32(0)
 	switch {
@@ -90,21 +90,21 @@ func (p *planner) change(o dcs.Op, path string, n *node) error {
 			p.add(&zk.DeleteRequest{Path: path, Version: n.stat.Version})
 		}
 		p.add(&zk.CreateRequest{Path: path, Acl: p.acl, Flags: flags})
-		p.structural = true
+		p.createsOrDeletes = true
 	}
 	p.puts[o.Key] = len(p.ops)
 	p.add(&zk.SetDataRequest{Path: path, Data: o.Value, Version: version})
 	return nil
 }
 
-// remove deletes an existing key. A key with children becomes a directory.
-func (p *planner) remove(path string, n *node) {
+// addDelete deletes an existing key. A key with children becomes a directory.
+func (p *multiBuilder) addDelete(path string, n *znode) {
 	switch {
 	case !n.isKey():
 	case n.stat.NumChildren > 0:
 		p.add(&zk.SetDataRequest{Path: path, Data: []byte(dirMarker), Version: n.stat.Version})
 	default:
 		p.add(&zk.DeleteRequest{Path: path, Version: n.stat.Version})
-		p.structural = true
+		p.createsOrDeletes = true
 	}
 }

@@ -18,20 +18,20 @@ import (
 // dirMarker is the data of a node that was written but is a directory. It is stored in the DCS, so it must not change.
 const dirMarker = "pgregent: this node is a folder\n"
 
-// node is a znode with its data and metadata.
-type node struct {
+// znode is a znode with its data and metadata.
+type znode struct {
 	path string
 	data []byte
 	stat zk.Stat
 }
 
 // isKey reports whether a node is a key; see the package comment. A nil node is absent.
-func (n *node) isKey() bool {
+func (n *znode) isKey() bool {
 	return n != nil && (n.stat.Version > 0 || len(n.data) > 0) && string(n.data) != dirMarker
 }
 
 // version returns the key's version, or dcs.Absent.
-func (n *node) version() dcs.Version {
+func (n *znode) version() dcs.Version {
 	if !n.isKey() {
 		return dcs.Absent
 	}
@@ -44,20 +44,20 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	defer cancel()
 	var last error
 	for {
-		l, err := s.acquire(ctx)
+		l, err := s.awaitSharedClient(ctx)
 		if err != nil {
 			return dcs.Snapshot{}, withLastError(err, last)
 		}
-		if err = s.barrier(ctx, l); err == nil {
-			var nodes []*node
-			if nodes, err = s.collect(ctx, l); err == nil {
+		if err = s.syncWithLeader(ctx, l); err == nil {
+			var nodes []*znode
+			if nodes, err = s.readConsistentTree(ctx, l); err == nil {
 				return s.snapshot(nodes), nil
 			}
 		}
-		if !isRetryable(err) || errors.Is(err, errChanged) {
-			return dcs.Snapshot{}, fmt.Errorf("%s: %w", l.server(), err)
+		if !isRetryable(err) || errors.Is(err, errTreeChanged) {
+			return dcs.Snapshot{}, fmt.Errorf("%s: %w", l.serverHost(), err)
 		}
-		if !cancelled(ctx) {
+		if !isCanceled(ctx) {
 			l.stop(err) // the next connection goes to another server
 		}
 		last = err
@@ -75,7 +75,7 @@ func withLastError(err, last error) error {
 	return hedged.Failures{err, last}
 }
 
-func (s *Store) snapshot(nodes []*node) dcs.Snapshot {
+func (s *Store) snapshot(nodes []*znode) dcs.Snapshot {
 	var snap dcs.Snapshot
 	for _, n := range nodes {
 		if n.path == s.prefix || !n.isKey() {
@@ -91,75 +91,75 @@ func (s *Store) snapshot(nodes []*node) dcs.Snapshot {
 	return snap
 }
 
-// errChanged reports that the tree changed while it was being read.
-var errChanged = errors.New("the keys changed during the read")
+// errTreeChanged reports that the tree changed while it was being read.
+var errTreeChanged = errors.New("the keys changed during the read")
 
-// collect returns a consistent snapshot of the prefix and all nodes under it. A node's mzxid is its last change, its
+// readConsistentTree returns a consistent snapshot of the prefix and all nodes under it. A node's mzxid is its last change, its
 // czxid its creation, and its pzxid the last creation or deletion of a child.
 //
 // Usually the snapshot is at the zxid that the server was known to have before the first read: a node whose three zxids
 // are not newer has not changed since. Otherwise all nodes are read again. If both passes agree, the snapshot was valid
 // between them.
-func (s *Store) collect(ctx context.Context, l *link) ([]*node, error) {
+func (s *Store) readConsistentTree(ctx context.Context, l *zkClient) ([]*znode, error) {
 	for {
-		z := l.zxid()
-		nodes, err := s.walk(ctx, l)
+		z := l.latestZxid()
+		nodes, err := s.walkTree(ctx, l)
 		if err == nil && !unchangedSince(nodes, z) {
-			err = s.verify(ctx, l, nodes)
+			err = s.verifyUnchanged(ctx, l, nodes)
 		}
-		if !errors.Is(err, errChanged) {
+		if !errors.Is(err, errTreeChanged) {
 			return nodes, err
 		}
 		if err := ctx.Err(); err != nil {
-			return nil, fmt.Errorf("%w: %w: %w", errTimeout, errChanged, context.Cause(ctx))
+			return nil, fmt.Errorf("%w: %w: %w", errTimeout, errTreeChanged, context.Cause(ctx))
 		}
 	}
 }
 
 // unchangedSince reports whether no node has changed after z.
-func unchangedSince(nodes []*node, z int64) bool {
-	return !slices.ContainsFunc(nodes, func(n *node) bool { return max(n.stat.Czxid, n.stat.Mzxid, n.stat.Pzxid) > z })
+func unchangedSince(nodes []*znode, z int64) bool {
+	return !slices.ContainsFunc(nodes, func(n *znode) bool { return max(n.stat.Czxid, n.stat.Mzxid, n.stat.Pzxid) > z })
 }
 
-// walk reads the tree level by level. The nodes of the previous Read are prefetched concurrently, so the levels cost no
+// walkTree reads the tree level by level. The nodes of the previous Read are prefetched concurrently, so the levels cost no
 // extra round trips unless nodes were created or deleted.
-func (s *Store) walk(ctx context.Context, l *link) (all []*node, err error) {
+func (s *Store) walkTree(ctx context.Context, l *zkClient) (all []*znode, err error) {
 	known, err := s.prefetch(ctx, l)
 	if err != nil {
 		return nil, err
 	}
 	for level := []string{s.prefix}; len(level) > 0; {
-		nodes, err := gather(ctx, level, func(ctx context.Context, path string) (*node, error) {
+		nodes, err := mapConcurrently(ctx, level, func(ctx context.Context, path string) (*znode, error) {
 			if a, ok := known[path]; ok {
 				return a.node, nil
 			}
-			return get(ctx, l, path)
+			return getNode(ctx, l, path)
 		})
 		if err != nil {
 			return nil, err
 		}
-		var parents []*node
+		var parents []*znode
 		for _, n := range nodes {
 			switch {
 			case n == nil && len(all) == 0:
 				return nil, nil // the prefix does not exist
 			case n == nil:
-				return nil, errChanged
+				return nil, errTreeChanged
 			case n.stat.NumChildren > 0:
 				parents = append(parents, n)
 			}
 		}
 		all = append(all, nodes...)
-		names, err := gather(ctx, parents, func(ctx context.Context, n *node) ([]string, error) {
+		names, err := mapConcurrently(ctx, parents, func(ctx context.Context, n *znode) ([]string, error) {
 			c := known[n.path].children
 			if c == nil {
 				var err error
-				if c, err = list(ctx, l, n.path); err != nil {
+				if c, err = listChildren(ctx, l, n.path); err != nil {
 					return nil, err
 				}
 			}
 			if c.pzxid != n.stat.Pzxid { // the children were listed at a different time
-				return nil, errChanged
+				return nil, errTreeChanged
 			}
 			return c.paths, nil
 		})
@@ -168,31 +168,31 @@ func (s *Store) walk(ctx context.Context, l *link) (all []*node, err error) {
 		}
 		level = slices.Concat(names...)
 	}
-	s.remember(all)
+	s.rememberNodes(all)
 	return all, nil
 }
 
-// verify returns errChanged if any node has changed since it was read.
-func (s *Store) verify(ctx context.Context, l *link, nodes []*node) error {
-	_, err := gather(ctx, nodes, func(ctx context.Context, n *node) (struct{}, error) {
-		stat, err := exists(ctx, l, n.path)
+// verifyUnchanged returns errChanged if any node has changed since it was read.
+func (s *Store) verifyUnchanged(ctx context.Context, l *zkClient, nodes []*znode) error {
+	_, err := mapConcurrently(ctx, nodes, func(ctx context.Context, n *znode) (struct{}, error) {
+		stat, err := statNode(ctx, l, n.path)
 		if err == nil && (stat == nil || stat.Czxid != n.stat.Czxid || stat.Mzxid != n.stat.Mzxid ||
 			stat.Pzxid != n.stat.Pzxid) {
-			err = errChanged
+			err = errTreeChanged
 		}
 		return struct{}{}, err
 	})
 	return err
 }
 
-// get reads one node. It returns nil if the node does not exist.
-func get(ctx context.Context, l *link, path string) (*node, error) {
-	n, err := hedgedRequest(ctx, l, func(c *zk.Conn) (*node, error) {
+// getNode reads one node. It returns nil if the node does not exist.
+func getNode(ctx context.Context, l *zkClient, path string) (*znode, error) {
+	n, err := hedgedRequest(ctx, l, func(c *zk.Conn) (*znode, error) {
 		data, stat, err := c.Get(path)
 		if err != nil {
 			return nil, err
 		}
-		return &node{path: path, data: bytes.Clone(data), stat: *stat}, nil
+		return &znode{path: path, data: bytes.Clone(data), stat: *stat}, nil
 	})
 	if errors.Is(err, zk.ErrNoNode) {
 		return nil, nil
@@ -200,14 +200,14 @@ func get(ctx context.Context, l *link, path string) (*node, error) {
 	return n, err
 }
 
-// listing holds the paths of a node's children at a given pzxid.
-type listing struct {
+// childList holds the paths of a node's children at a given pzxid.
+type childList struct {
 	paths []string
 	pzxid int64
 }
 
-func list(ctx context.Context, l *link, path string) (*listing, error) {
-	c, err := hedgedRequest(ctx, l, func(c *zk.Conn) (*listing, error) {
+func listChildren(ctx context.Context, l *zkClient, path string) (*childList, error) {
+	c, err := hedgedRequest(ctx, l, func(c *zk.Conn) (*childList, error) {
 		names, stat, err := c.Children(path)
 		if err != nil {
 			return nil, err
@@ -215,44 +215,44 @@ func list(ctx context.Context, l *link, path string) (*listing, error) {
 		for i := range names {
 			names[i] = path + "/" + names[i]
 		}
-		return &listing{names, stat.Pzxid}, nil
+		return &childList{names, stat.Pzxid}, nil
 	})
 	if errors.Is(err, zk.ErrNoNode) {
-		err = errChanged
+		err = errTreeChanged
 	}
 	return c, err
 }
 
-// prefetched is the result of prefetching one path.
-type prefetched struct {
-	node     *node
-	children *listing // nil if not requested or the node is gone
+// prefetchedNode is the result of prefetching one path.
+type prefetchedNode struct {
+	node     *znode
+	children *childList // nil if not requested or the node is gone
 }
 
 // prefetch reads all nodes of the previous Read concurrently.
-func (s *Store) prefetch(ctx context.Context, l *link) (map[string]prefetched, error) {
+func (s *Store) prefetch(ctx context.Context, l *zkClient) (map[string]prefetchedNode, error) {
 	type query struct {
 		path     string
 		children bool
 	}
 	var queries []query
 	s.mu.Lock()
-	for path, parent := range s.seen {
+	for path, parent := range s.lastReadNodes {
 		queries = append(queries, query{path, false})
 		if parent {
 			queries = append(queries, query{path, true})
 		}
 	}
 	s.mu.Unlock()
-	results, err := gather(ctx, queries, func(ctx context.Context, q query) (a prefetched, err error) {
+	results, err := mapConcurrently(ctx, queries, func(ctx context.Context, q query) (a prefetchedNode, err error) {
 		if !q.children {
-			a.node, err = get(ctx, l, q.path)
-		} else if a.children, err = list(ctx, l, q.path); errors.Is(err, errChanged) {
+			a.node, err = getNode(ctx, l, q.path)
+		} else if a.children, err = listChildren(ctx, l, q.path); errors.Is(err, errTreeChanged) {
 			err = nil
 		}
 		return a, err
 	})
-	known := map[string]prefetched{}
+	known := map[string]prefetchedNode{}
 	for i, a := range results {
 		q := queries[i]
 		k := known[q.path]
@@ -266,18 +266,18 @@ func (s *Store) prefetch(ctx context.Context, l *link) (map[string]prefetched, e
 	return known, err
 }
 
-func (s *Store) remember(all []*node) {
+func (s *Store) rememberNodes(all []*znode) {
 	seen := map[string]bool{}
 	for _, n := range all {
 		seen[n.path] = n.stat.NumChildren > 0
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.seen = seen
+	s.lastReadNodes = seen
 }
 
-// gather calls ask concurrently for all elements. It returns the first error, preferring others to errChanged.
-func gather[T, R any](ctx context.Context, list []T, ask func(context.Context, T) (R, error)) ([]R, error) {
+// mapConcurrently calls ask concurrently for all elements. It returns the first error, preferring others to errChanged.
+func mapConcurrently[T, R any](ctx context.Context, list []T, ask func(context.Context, T) (R, error)) ([]R, error) {
 	results := make([]R, len(list))
 	errs := make([]error, len(list))
 	var wg sync.WaitGroup
@@ -286,7 +286,7 @@ func gather[T, R any](ctx context.Context, list []T, ask func(context.Context, T
 	}
 	wg.Wait()
 	for _, err := range errs {
-		if err != nil && !errors.Is(err, errChanged) {
+		if err != nil && !errors.Is(err, errTreeChanged) {
 			return nil, err
 		}
 	}

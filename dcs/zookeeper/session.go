@@ -17,29 +17,29 @@ import (
 
 // session is a ZooKeeper session with its own connection, which carries the puts bound to it.
 type session struct {
-	store *Store
-	link  *link
-	id    int64
-	ttl   time.Duration
-	timer *time.Timer // closes the session if Renew is not called for the TTL
+	store       *Store
+	client      *zkClient
+	id          int64
+	ttl         time.Duration
+	expiryTimer *time.Timer // closes the session if Renew is not called for the TTL
 
-	closing chan struct{} // held during Close
+	closeLock chan struct{} // held during Close
 
-	mu       sync.Mutex
-	renewing int       // calls of Renew in flight
-	renewed  time.Time // time of the last successful Renew
-	expired  bool      // by the timer
+	mu               sync.Mutex
+	renewalsInFlight int       // calls of Renew in flight
+	lastRenewedAt    time.Time // time of the last successful Renew
+	expired          bool      // by the timer
 }
 
 var _ dcs.Session = (*session)(nil)
 
 const expiryRecheckInterval = 50 * time.Millisecond // while a late Renew is in flight
 
-// errUnrenewed is the error of a session that the client closed because it was not renewed.
-var errUnrenewed = fmt.Errorf("%w: it was not renewed within its TTL", dcs.ErrSessionLost)
+// errNotRenewed is the error of a session that the client closed because it was not renewed.
+var errNotRenewed = fmt.Errorf("%w: it was not renewed within its TTL", dcs.ErrSessionLost)
 
-// errUnconfirmed is the error of a session whose Close got no response.
-var errUnconfirmed = errors.New("no server confirmed that the session was closed")
+// errCloseUnconfirmed is the error of a session whose Close got no response.
+var errCloseUnconfirmed = errors.New("no server confirmed that the session was closed")
 
 // OpenSession implements dcs.Store. A TTL below Limits.MinTTL is raised. A TTL above the servers' maximum (by default
 // 20 ticks, or 40 s) is an error, because they would shorten it. An unknown outcome leaves at most a session without
@@ -47,7 +47,7 @@ var errUnconfirmed = errors.New("no server confirmed that the session was closed
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	if err := s.usable(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	ttl = max(ttl.Round(0), time.Duration(s.minTTL.Load()))
@@ -56,43 +56,43 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 		return nil, fmt.Errorf("%w: session TTL %v exceeds ZooKeeper's maximum of %v", dcs.ErrMalformed, ttl,
 			math.MaxInt32*time.Millisecond)
 	}
-	n := &session{store: s, closing: make(chan struct{}, 1)}
+	n := &session{store: s, closeLock: make(chan struct{}, 1)}
 	var err error
-	if n.link, err = newLink(s, ttl, true, s.rotation, nil); err != nil {
+	if n.client, err = newZKClient(s, ttl, true, s.hostsInOrder, nil); err != nil {
 		return nil, err
 	}
-	if err = n.link.await(ctx); err == nil {
-		err = s.authenticate(ctx, n.link)
+	if err = n.client.awaitConnection(ctx); err == nil {
+		err = s.authenticate(ctx, n.client)
 	}
 	if err != nil {
-		n.link.stop(err)
+		n.client.stop(err)
 		if s.closing.Load() {
 			err = dcs.ErrClosed
 		}
 		return nil, fmt.Errorf("%w: %w", dcs.ErrUnknown, err)
 	}
-	n.link.mu.Lock()
-	n.id, n.ttl = n.link.session, n.link.ttl
-	n.link.mu.Unlock()
+	n.client.mu.Lock()
+	n.id, n.ttl = n.client.sessionID, n.client.ttl
+	n.client.mu.Unlock()
 	if n.ttl < ttl {
-		n.link.closeGracefully(time.Second)
+		n.client.closeGracefully(time.Second)
 		s.maxTTL.Store(int64(n.ttl))
 		return nil, fmt.Errorf("%s limits sessions to %v, but %v is needed; raise maxSessionTimeout or tickTime on the servers",
-			n.link.server(), n.ttl, ttl)
+			n.client.serverHost(), n.ttl, ttl)
 	}
 	if n.ttl > ttl {
 		s.minTTL.Store(max(s.minTTL.Load(), int64(n.ttl)))
 	}
 	n.mu.Lock()
-	n.renewed = time.Now()
-	n.timer = time.AfterFunc(n.ttl, n.expire)
+	n.lastRenewedAt = time.Now()
+	n.expiryTimer = time.AfterFunc(n.ttl, n.expire)
 	n.mu.Unlock()
 	s.mu.Lock()
 	s.sessions[n.ID()] = n
 	s.mu.Unlock()
-	context.AfterFunc(n.link.ctx, func() {
+	context.AfterFunc(n.client.ctx, func() {
 		n.mu.Lock()
-		n.timer.Stop()
+		n.expiryTimer.Stop()
 		n.mu.Unlock()
 		s.mu.Lock()
 		delete(s.sessions, n.ID())
@@ -104,22 +104,22 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 // expire closes a session that was not renewed. The library's pings would otherwise keep it alive forever.
 func (n *session) expire() {
 	n.mu.Lock()
-	if n.link.ctx.Err() != nil { // already closed
+	if n.client.ctx.Err() != nil { // already closed
 		n.mu.Unlock()
 		return
 	}
-	left := n.ttl - time.Since(n.renewed)
-	if n.renewing > 0 { // wait for the outcome of the Renew in flight
+	left := n.ttl - time.Since(n.lastRenewedAt)
+	if n.renewalsInFlight > 0 { // wait for the outcome of the Renew in flight
 		left = max(left, expiryRecheckInterval)
 	}
 	if left > 0 {
-		n.timer.Reset(left)
+		n.expiryTimer.Reset(left)
 		n.mu.Unlock()
 		return
 	}
 	n.expired = true
 	n.mu.Unlock()
-	n.link.end(errUnrenewed, time.Second)
+	n.client.closeWithReason(errNotRenewed, time.Second)
 }
 
 // ID implements dcs.Session. It returns ZooKeeper's session ID in 16 hexadecimal digits.
@@ -134,16 +134,16 @@ func (n *session) Renew(ctx context.Context) error {
 	n.mu.Lock()
 	if n.expired {
 		n.mu.Unlock()
-		return errUnrenewed
+		return errNotRenewed
 	}
-	n.renewing++ // keeps the timer from expiring the session meanwhile
+	n.renewalsInFlight++ // keeps the timer from expiring the session meanwhile
 	n.mu.Unlock()
 	err := n.renew(ctx)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.renewing--
+	n.renewalsInFlight--
 	if err == nil {
-		n.renewed = time.Now()
+		n.lastRenewedAt = time.Now()
 	}
 	return err
 }
@@ -156,22 +156,22 @@ func (n *session) renew(ctx context.Context) error {
 	defer cancel()
 	var last error
 	for {
-		if err := n.usable(ctx); err != nil {
-			return unknownOutcome(err, last)
+		if err := n.awaitConnection(ctx); err != nil {
+			return unknownOutcomeError(err, last)
 		}
-		err := n.store.touch(ctx, n.link)
+		err := n.store.commitNoop(ctx, n.client)
 		switch {
-		case err == nil && n.link.ctx.Err() == nil:
+		case err == nil && n.client.ctx.Err() == nil:
 			return nil
 		case errors.Is(err, zk.ErrSessionExpired):
-			n.link.stop(dcs.ErrSessionLost)
+			n.client.stop(dcs.ErrSessionLost)
 		case errors.Is(err, zk.ErrNoNode):
-			if err = n.store.mkdirs(ctx, n.link, append(parentsOf(n.store.prefix), n.store.prefix)); err != nil &&
+			if err = n.store.mkdirs(ctx, n.client, append(parentsOf(n.store.prefix), n.store.prefix)); err != nil &&
 				!isNoResponse(err) {
 				return err
 			}
 		case err != nil && !isNoResponse(err):
-			return fmt.Errorf("%s: %w", n.link.server(), err)
+			return fmt.Errorf("%s: %w", n.client.serverHost(), err)
 		}
 		if err != nil {
 			last = err
@@ -179,23 +179,23 @@ func (n *session) renew(ctx context.Context) error {
 	}
 }
 
-// usable waits for the session's connection, or returns the reason why there is none.
-func (n *session) usable(ctx context.Context) error {
+// awaitConnection waits for the session's connection, or returns the reason why there is none.
+func (n *session) awaitConnection(ctx context.Context) error {
 	if n.store.closing.Load() {
 		return dcs.ErrClosed
 	}
 	if err := ctx.Err(); err != nil {
 		return context.Cause(ctx)
 	}
-	err := n.link.await(ctx)
+	err := n.client.awaitConnection(ctx)
 	if err != nil && n.store.closing.Load() {
 		return dcs.ErrClosed
 	}
 	return err
 }
 
-// unknownOutcome returns the error of a call. It wraps dcs.ErrUnknown if an earlier attempt failed with last.
-func unknownOutcome(err, last error) error {
+// unknownOutcomeError returns the error of a call. It wraps dcs.ErrUnknown if an earlier attempt failed with last.
+func unknownOutcomeError(err, last error) error {
 	switch {
 	case errors.Is(err, dcs.ErrSessionLost) || last == nil:
 		return err
@@ -210,12 +210,12 @@ func (n *session) Close(ctx context.Context) error {
 	ctx, cancel := n.store.withTimeout(ctx)
 	defer cancel()
 	select {
-	case n.closing <- struct{}{}:
+	case n.closeLock <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	defer func() { <-n.closing }()
-	switch err := n.usable(ctx); {
+	defer func() { <-n.closeLock }()
+	switch err := n.awaitConnection(ctx); {
 	case errors.Is(err, dcs.ErrSessionLost):
 		return nil
 	case err != nil:
@@ -225,20 +225,22 @@ func (n *session) Close(ctx context.Context) error {
 	if end, callTimeout := ctx.Deadline(); callTimeout {
 		limit = time.Until(end)
 	}
-	stop := context.AfterFunc(ctx, func() { n.link.cut(n.link.connection()) })
+	stop := context.AfterFunc(ctx, func() { n.client.dropConnection(n.client.connection()) })
 	defer stop()
-	if !n.link.end(errUnconfirmed, limit) {
-		return fmt.Errorf("%w: %w", dcs.ErrUnknown, errUnconfirmed)
+	if !n.client.closeWithReason(errCloseUnconfirmed, limit) {
+		return fmt.Errorf("%w: %w", dcs.ErrUnknown, errCloseUnconfirmed)
 	}
 	return nil
 }
 
 // closeGracefully closes the link's session, waiting up to timeout, and then stops the link. It reports whether the
 // server confirmed.
-func (l *link) closeGracefully(timeout time.Duration) bool { return l.end(dcs.ErrClosed, timeout) }
+func (l *zkClient) closeGracefully(timeout time.Duration) bool {
+	return l.closeWithReason(dcs.ErrClosed, timeout)
+}
 
-// end is like closeGracefully. If the server does not confirm, later calls fail with reason.
-func (l *link) end(reason error, timeout time.Duration) (confirmed bool) {
+// closeWithReason is like closeGracefully. If the server does not confirm, later calls fail with reason.
+func (l *zkClient) closeWithReason(reason error, timeout time.Duration) (confirmed bool) {
 	defer func() {
 		if confirmed {
 			reason = dcs.ErrSessionLost
@@ -246,7 +248,7 @@ func (l *link) end(reason error, timeout time.Duration) (confirmed bool) {
 		l.stop(reason)
 	}()
 	l.mu.Lock()
-	up, w := l.up, l.wire
+	up, w := l.connected, l.conn
 	l.mu.Unlock()
 	if !up {
 		return false
@@ -255,14 +257,14 @@ func (l *link) end(reason error, timeout time.Duration) (confirmed bool) {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
-	case <-l.closed:
+	case <-l.closeConfirmed:
 		return true
-	case <-w.broken:
+	case <-w.closed:
 	case <-l.ctx.Done():
 	case <-timer.C:
 	}
 	select {
-	case <-l.closed:
+	case <-l.closeConfirmed:
 		return true
 	default:
 		return false

@@ -19,25 +19,25 @@ import (
 
 // Store is a dcs.Store on a ZooKeeper ensemble. It is safe for concurrent use.
 type Store struct {
-	config Config
-	prefix string // node path of Config.Prefix
-	hub    *hub
+	config   Config
+	prefix   string // node path of Config.Prefix
+	watchHub *watchHub
 
-	ctx     context.Context // canceled by Close
-	close   context.CancelFunc
-	running sync.WaitGroup
-	closing atomic.Bool // Close was called
+	ctx        context.Context // canceled by Close
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
+	closing    atomic.Bool // Close was called
 
 	minTTL atomic.Int64
 	maxTTL atomic.Int64 // 0 until a session has been rejected as too long
 
-	mu       sync.Mutex
-	hosts    []string
-	current  *link         // shared by everything except sessions; nil while disconnected
-	changed  chan struct{} // closed, and replaced, when current changes
-	last     map[string]error
-	sessions map[string]*session
-	seen     map[string]bool // the nodes of the last Read, and whether they had children
+	mu                  sync.Mutex
+	hosts               []string
+	sharedClient        *zkClient     // shared by everything except sessions; nil while disconnected
+	sharedClientChanged chan struct{} // closed, and replaced, when current changes
+	lastErrByHost       map[string]error
+	sessions            map[string]*session
+	lastReadNodes       map[string]bool // the nodes of the last Read, and whether they had children
 }
 
 var _ dcs.Store = (*Store)(nil)
@@ -66,24 +66,24 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("zookeeper: %w", err)
 	}
-	s := &Store{config: config, prefix: encode(config.Prefix), hosts: config.Hosts, changed: make(chan struct{}),
-		last: make(map[string]error), sessions: make(map[string]*session)}
+	s := &Store{config: config, prefix: escapePath(config.Prefix), hosts: config.Hosts, sharedClientChanged: make(chan struct{}),
+		lastErrByHost: make(map[string]error), sessions: make(map[string]*session)}
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
+	s.ctx, s.cancel = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
 	s.minTTL.Store(int64(minTTL))
-	s.hub = newHub(s)
+	s.watchHub = newWatchHub(s)
 	if len(s.hosts) == 0 {
-		found, err := config.Exhibitor.find(ctx)
+		found, err := config.Exhibitor.findServers(ctx)
 		if err != nil {
-			s.close()
+			s.cancel()
 			return nil, fmt.Errorf("zookeeper: %w", hedged.Unavailable(err))
 		}
 		s.setHosts(found)
-		s.running.Go(func() { config.Exhibitor.poll(s.ctx, s) })
+		s.goroutines.Go(func() { config.Exhibitor.poll(s.ctx, s) })
 	}
-	s.running.Go(s.maintainConnection)
-	s.running.Go(s.hub.run)
+	s.goroutines.Go(s.maintainConnection)
+	s.goroutines.Go(s.watchHub.run)
 	if err := s.checkConnection(ctx); err != nil {
 		_ = s.Close()
 		if !isAny(err, zk.ErrNoAuth, zk.ErrAuthFailed, zk.ErrInvalidACL, zk.ErrBadArguments) {
@@ -110,13 +110,13 @@ func (s *Store) checkConnection(ctx context.Context) error {
 // Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
 	s.mu.Lock()
-	l := s.current
+	l := s.sharedClient
 	s.mu.Unlock()
 	if !s.closing.Swap(true) && l != nil {
 		l.closeGracefully(100 * time.Millisecond)
 	}
-	s.close()
-	s.running.Wait()
+	s.cancel()
+	s.goroutines.Wait()
 	return nil
 }
 
@@ -133,13 +133,13 @@ func (s *Store) setHosts(hosts []string) {
 	s.hosts = hosts
 }
 
-// rotation returns the hosts, starting with the connected one.
-func (s *Store) rotation() []string {
+// hostsInOrder returns the hosts, starting with the connected one.
+func (s *Store) hostsInOrder() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := slices.Clone(s.hosts)
-	if s.current != nil {
-		if i := slices.Index(all, s.current.server()); i > 0 {
+	if s.sharedClient != nil {
+		if i := slices.Index(all, s.sharedClient.serverHost()); i > 0 {
 			all[0], all[i] = all[i], all[0]
 		}
 	}
@@ -176,8 +176,8 @@ func (s *Store) maintainConnection() {
 		}
 		host := order[0]
 		order = order[1:]
-		l, err := s.open(s.ctx, host)
-		s.publish(l, host, err)
+		l, err := s.connectHost(s.ctx, host)
+		s.setSharedClient(l, host, err)
 		if err != nil {
 			failed++
 			if n := len(s.Hosts()); failed%n == 0 {
@@ -186,70 +186,70 @@ func (s *Store) maintainConnection() {
 			continue
 		}
 		failed = 0
-		s.hub.use(l)
+		s.watchHub.switchClient(l)
 		<-l.ctx.Done()
 		if !s.closing.Load() {
 			s.config.Logger.InfoContext(s.ctx, "zookeeper: connection lost", "host", host, "error",
 				context.Cause(l.ctx))
 		}
-		s.publish(nil, host, context.Cause(l.ctx))
-		<-l.gone
+		s.setSharedClient(nil, host, context.Cause(l.ctx))
+		<-l.exited
 	}
 }
 
-// publish makes l the current link.
-func (s *Store) publish(l *link, host string, err error) {
+// setSharedClient makes l the current link.
+func (s *Store) setSharedClient(l *zkClient, host string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.current = l
+	s.sharedClient = l
 	if err != nil {
-		s.last[host] = err
+		s.lastErrByHost[host] = err
 	} else {
-		clear(s.last)
+		clear(s.lastErrByHost)
 	}
-	close(s.changed)
-	s.changed = make(chan struct{})
+	close(s.sharedClientChanged)
+	s.sharedClientChanged = make(chan struct{})
 }
 
-// open connects to one host for the shared link.
-func (s *Store) open(ctx context.Context, host string) (*link, error) {
-	l, err := newLink(s, sharedSessionTTL, false, func() []string { return []string{host} }, s.hub.onEvent)
+// connectHost connects to one host for the shared link.
+func (s *Store) connectHost(ctx context.Context, host string) (*zkClient, error) {
+	l, err := newZKClient(s, sharedSessionTTL, false, func() []string { return []string{host} }, s.watchHub.onEvent)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout+2*handshakeTimeout)
 	defer cancel()
-	if err = l.await(ctx); err == nil {
+	if err = l.awaitConnection(ctx); err == nil {
 		err = s.authenticate(ctx, l)
 	}
 	if err != nil {
 		l.stop(err)
-		<-l.gone
+		<-l.exited
 		return nil, err
 	}
 	return l, nil
 }
 
 // authenticate sends the credentials. The library resends them after each reconnect.
-func (s *Store) authenticate(ctx context.Context, l *link) error {
+func (s *Store) authenticate(ctx context.Context, l *zkClient) error {
 	for scheme, credential := range s.config.AuthData {
 		_, err := request(ctx, l, func(c *zk.Conn) (struct{}, error) {
 			return struct{}{}, c.AddAuth(scheme, []byte(credential))
 		})
 		if err != nil {
-			return fmt.Errorf("%s: authenticate with auth_data scheme %s: %w", l.server(), scheme, err)
+			return fmt.Errorf("%s: authenticate with auth_data scheme %s: %w", l.serverHost(), scheme, err)
 		}
 	}
 	return nil
 }
 
-// acquire waits for the shared link.
-func (s *Store) acquire(ctx context.Context) (*link, error) {
+// awaitSharedClient waits for the shared link.
+func (s *Store) awaitSharedClient(ctx context.Context) (*zkClient, error) {
 	for {
 		s.mu.Lock()
-		l, changed := s.current, s.changed
+		l, changed := s.sharedClient, s.sharedClientChanged
 		s.mu.Unlock()
-		if err := s.usable(ctx); err != nil {
+		if err := s.checkOpen(ctx); err != nil {
 			return nil, err
 		}
 		if l != nil && l.ctx.Err() == nil {
@@ -263,8 +263,8 @@ func (s *Store) acquire(ctx context.Context) (*link, error) {
 	}
 }
 
-// usable returns an error if the Store is closed or ctx is done. In the latter case it includes the hosts' last errors.
-func (s *Store) usable(ctx context.Context) error {
+// checkOpen returns an error if the Store is closed or ctx is done. In the latter case it includes the hosts' last errors.
+func (s *Store) checkOpen(ctx context.Context) error {
 	switch {
 	case s.closing.Load():
 		return dcs.ErrClosed
@@ -275,7 +275,7 @@ func (s *Store) usable(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, h := range s.hosts {
-		if err := s.last[h]; err != nil {
+		if err := s.lastErrByHost[h]; err != nil {
 			all = append(all, err)
 		}
 	}
@@ -297,23 +297,23 @@ func attemptContext(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // hedgedRequest makes a repeatable request, leaving time to retry it at other servers.
-func hedgedRequest[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (R, error) {
+func hedgedRequest[R any](ctx context.Context, l *zkClient, f func(*zk.Conn) (R, error)) (R, error) {
 	ctx, cancel := attemptContext(ctx)
 	defer cancel()
 	return request(ctx, l, f)
 }
 
-// barrier waits until the link's server has every write that was acknowledged before the call. It uses a no-op multi,
+// syncWithLeader waits until the link's server has every write that was acknowledged before the call. It uses a no-op multi,
 // which the quorum commits even if its check fails.
-func (s *Store) barrier(ctx context.Context, l *link) error {
-	if err := s.touch(ctx, l); !errors.Is(err, zk.ErrNoNode) {
+func (s *Store) syncWithLeader(ctx context.Context, l *zkClient) error {
+	if err := s.commitNoop(ctx, l); !errors.Is(err, zk.ErrNoNode) {
 		return err
 	}
 	return nil
 }
 
-// touch commits a multi that only checks that the prefix exists.
-func (s *Store) touch(ctx context.Context, l *link) error {
+// commitNoop commits a multi that only checks that the prefix exists.
+func (s *Store) commitNoop(ctx context.Context, l *zkClient) error {
 	_, err := hedgedRequest(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
 		return c.Multi(&zk.CheckVersionRequest{Path: s.prefix, Version: -1})
 	})
@@ -321,12 +321,12 @@ func (s *Store) touch(ctx context.Context, l *link) error {
 }
 
 // mkdirs creates the missing directories, in order.
-func (s *Store) mkdirs(ctx context.Context, l *link, dirs []string) error {
+func (s *Store) mkdirs(ctx context.Context, l *zkClient, dirs []string) error {
 	for _, dir := range dirs {
 		_, err := hedgedRequest(ctx, l, func(c *zk.Conn) (string, error) { return c.Create(dir, nil, 0, s.config.acl) })
 		if err != nil && !errors.Is(err, zk.ErrNodeExists) {
 			// ZooKeeper checks permissions before existence.
-			if stat, _ := exists(ctx, l, dir); stat != nil {
+			if stat, _ := statNode(ctx, l, dir); stat != nil {
 				continue
 			}
 			return fmt.Errorf("create the directory %s: %w", dir, err)
@@ -335,8 +335,8 @@ func (s *Store) mkdirs(ctx context.Context, l *link, dirs []string) error {
 	return nil
 }
 
-// exists returns the metadata of a node, or nil if it does not exist.
-func exists(ctx context.Context, l *link, path string) (*zk.Stat, error) {
+// statNode returns the metadata of a node, or nil if it does not exist.
+func statNode(ctx context.Context, l *zkClient, path string) (*zk.Stat, error) {
 	return hedgedRequest(ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
 		found, stat, err := c.Exists(path)
 		if !found {

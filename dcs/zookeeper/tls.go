@@ -11,16 +11,16 @@ import (
 
 // tlsConfig returns the configuration for a new TLS connection. It reads the files each time.
 func (c Config) tlsConfig() (*tls.Config, error) {
-	t, err := settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key,
-		Decrypt: func(key []byte) ([]byte, error) { return decrypt(key, c.KeyPassword) }})
+	t, err := settings.NewTLSConfig(settings.TLSFiles{CACert: c.CACert, Cert: c.Cert, Key: c.Key,
+		Decrypt: func(key []byte) ([]byte, error) { return decryptPEMKey(key, c.KeyPassword) }})
 	if err == nil {
 		t.InsecureSkipVerify = c.Insecure // verify: false asks for it
 	}
 	return t, err
 }
 
-// decrypt decrypts the key in a PEM file, if it is encrypted.
-func decrypt(text []byte, password string) ([]byte, error) {
+// decryptPEMKey decrypts the key in a PEM file, if it is encrypted.
+func decryptPEMKey(text []byte, password string) ([]byte, error) {
 	key, err := pemkey.Decrypt(text, password)
 	switch {
 	case err == nil:

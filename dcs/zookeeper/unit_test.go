@@ -26,7 +26,7 @@ import (
 )
 
 func TestPaths(t *testing.T) {
-	s := &Store{prefix: encode("/service/a b%2F")}
+	s := &Store{prefix: escapePath("/service/a b%2F")}
 	if s.prefix != "/service/a b%252F" {
 		t.Errorf("the prefix is %q", s.prefix)
 	}
@@ -104,10 +104,10 @@ func TestHosts(t *testing.T) {
 
 // TestKinds checks how a Commit classifies the library's errors.
 func TestKinds(t *testing.T) {
-	s := &Store{last: map[string]error{}}
+	s := &Store{lastErrByHost: map[string]error{}}
 	ctx := context.Background()
-	newLink := func() *link {
-		l := &link{}
+	newLink := func() *zkClient {
+		l := &zkClient{}
 		l.ctx, l.stop = context.WithCancelCause(ctx)
 		return l
 	}
@@ -131,7 +131,7 @@ func TestKinds(t *testing.T) {
 			t.Errorf("%v is classified as a rejection", err)
 		}
 	}
-	w := &write{store: s, session: &session{}}
+	w := &pendingCommit{store: s, session: &session{}}
 	l := newLink()
 	if err := w.handleError(ctx, l, zk.ErrSessionExpired); !errors.Is(err, dcs.ErrSessionLost) || l.ctx.Err() == nil {
 		t.Errorf("an expired session: %v", err)
@@ -143,12 +143,12 @@ func TestKinds(t *testing.T) {
 	if err := w.handleError(ctx, newLink(), zk.ErrNoAuth); !errors.Is(err, zk.ErrNoAuth) || errors.Is(err, dcs.ErrUnknown) {
 		t.Errorf("no permission: %v", err)
 	}
-	if err := w.outcome(dcs.ErrConflict); !errors.Is(err, dcs.ErrConflict) {
+	if err := w.finalError(dcs.ErrConflict); !errors.Is(err, dcs.ErrConflict) {
 		t.Errorf("a rejection: %v", err)
 	}
 	w.unknownCause = zk.ErrConnectionClosed
 	for _, err := range []error{dcs.ErrConflict, dcs.ErrSessionLost, context.DeadlineExceeded} {
-		got := w.outcome(err)
+		got := w.finalError(err)
 		if !errors.Is(got, dcs.ErrUnknown) || errors.Is(got, dcs.ErrConflict) || errors.Is(got, dcs.ErrSessionLost) {
 			t.Errorf("%v after an attempt that may have been applied: %v", err, got)
 		}
@@ -169,11 +169,11 @@ func TestWire(t *testing.T) {
 		var ttl time.Duration
 		var id int64
 		closed := 0
-		w := &wire{onHandshake: func(d time.Duration, session int64) {
+		w := &sniffingConn{onHandshake: func(d time.Duration, session int64) {
 			ttl, id = d, session
-		}, closed: func() { closed++ }, closing: true, closeXid: 9}
+		}, onCloseAck: func() { closed++ }, closeSent: true, closeXid: 9}
 		for part := range slices.Chunk(stream, size) {
-			w.scan(part)
+			w.scanMessages(part)
 		}
 		if ttl != 4*time.Second || id != 7 || closed != 1 || w.zxid != 300 {
 			t.Errorf("in pieces of %d: ttl %v, session %d, closed %d times", size, ttl, id, closed)
@@ -197,7 +197,7 @@ func TestExhibitor(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	e := Exhibitor{Hosts: []string{"127.0.0.2.invalid", u.Hostname()}, Port: port, PollInterval: 10 * time.Millisecond}
-	got, err := e.find(ctx)
+	got, err := e.findServers(ctx)
 	if want := []string{"10.0.0.1:2181", "10.0.0.2:2181"}; err != nil || !slices.Equal(got, want) {
 		t.Fatalf("%q, %v; want %q", got, err, want)
 	}
@@ -216,11 +216,11 @@ func TestExhibitor(t *testing.T) {
 	}
 	for _, bad := range []string{"", "[]", `{"servers":[],"port":2181}`, `{"servers":["x"],"port":0}`} {
 		response.Store(bad)
-		if _, err := e.ask(ctx, server.URL+exhibitorPath); err == nil {
+		if _, err := e.fetchServers(ctx, server.URL+exhibitorPath); err == nil {
 			t.Errorf("%q was accepted as a response", bad)
 		}
 	}
-	if _, err := e.ask(ctx, server.URL); err == nil || !strings.Contains(err.Error(), "404") {
+	if _, err := e.fetchServers(ctx, server.URL); err == nil || !strings.Contains(err.Error(), "404") {
 		t.Errorf("the wrong path: %v", err)
 	}
 	stop()
@@ -242,16 +242,16 @@ func TestDecrypt(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := pem.EncodeToMemory(block)
-	plain, err := decrypt(text, "canary")
+	plain, err := decryptPEMKey(text, "canary")
 	if b, _ := pem.Decode(plain); err != nil || b == nil || !slices.Equal(b.Bytes, der) {
 		t.Errorf("decrypt: %v", err)
 	}
 	for password, want := range map[string]string{"": "key_password is empty", "wrong": "cannot decrypt the key"} {
-		if _, err := decrypt(text, password); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := decryptPEMKey(text, password); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("with %q: %v, want %q", password, err, want)
 		}
 	}
-	if _, err := decrypt(pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY"}), "x"); err == nil {
+	if _, err := decryptPEMKey(pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY"}), "x"); err == nil {
 		t.Error("an encrypted PKCS #8 key was treated as unencrypted")
 	}
 }

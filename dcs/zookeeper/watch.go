@@ -15,46 +15,46 @@ import (
 )
 
 const (
-	maxWatched   = 128         // keys per Watch
-	watchBackoff = time.Second // after a server rejected a watch
-	watchedData  = 1           // a node's value, creation and deletion
-	watchedChild = 2           // its children
+	maxWatchedKeys = 128         // keys per Watch
+	watchBackoff   = time.Second // after a server rejected a watch
+	watchedData    = 1           // a node's value, creation and deletion
+	watchedChild   = 2           // its children
 )
 
 // watch is the state of one call of Watch.
 type watch struct {
-	paths map[string]bool // nil for the whole prefix
-	ch    chan struct{}
-	due   bool // a notification is owed; guarded by hub.mu
+	paths       map[string]bool // nil for the whole prefix
+	ch          chan struct{}
+	needsNotify bool // a notification is owed; guarded by hub.mu
 }
 
-// hub maintains ZooKeeper's one-shot watches for all calls of Watch. It resets a watch before it notifies the callers,
+// watchHub maintains ZooKeeper's one-shot watches for all calls of Watch. It resets a watch before it notifies the callers,
 // so that a change during their Read fires it again. On a new connection it sets all watches again and sends one
 // notification for anything missed.
-type hub struct {
-	store *Store
-	kick  chan struct{} // signals that watches must be set or callers notified
+type watchHub struct {
+	store  *Store
+	wakeup chan struct{} // signals that watches must be set or callers notified
 
-	mu       sync.Mutex
-	watches  map[*watch]struct{}
-	link     *link
-	set      map[string]int      // watches set on the current link, by path
-	children map[string][]string // last known children, by path
+	mu           sync.Mutex
+	watches      map[*watch]struct{}
+	client       *zkClient
+	armedWatches map[string]int      // watches set on the current link, by path
+	children     map[string][]string // last known children, by path
 }
 
-func newHub(s *Store) *hub {
-	return &hub{store: s, kick: make(chan struct{}, 1), watches: make(map[*watch]struct{})}
+func newWatchHub(s *Store) *watchHub {
+	return &watchHub{store: s, wakeup: make(chan struct{}, 1), watches: make(map[*watch]struct{})}
 }
 
 // Watch implements dcs.Store. It does not wait for the server; a notification is sent once the watch is established.
 func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
-	if err := s.usable(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
-	if len(keys) > maxWatched {
-		return nil, fmt.Errorf("%w: %d keys to watch, the limit is %d", dcs.ErrTooLarge, len(keys), maxWatched)
+	if len(keys) > maxWatchedKeys {
+		return nil, fmt.Errorf("%w: %d keys to watch, the limit is %d", dcs.ErrTooLarge, len(keys), maxWatchedKeys)
 	}
-	w := &watch{ch: make(chan struct{}, 1), due: true}
+	w := &watch{ch: make(chan struct{}, 1), needsNotify: true}
 	for _, k := range keys {
 		path, err := s.pathOf(k)
 		if err != nil {
@@ -65,7 +65,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 		}
 		w.paths[path] = true
 	}
-	h := s.hub
+	h := s.watchHub
 	h.mu.Lock()
 	h.watches[w] = struct{}{}
 	h.mu.Unlock()
@@ -79,19 +79,19 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	return w.ch, nil
 }
 
-func (h *hub) wake() {
+func (h *watchHub) wake() {
 	select {
-	case h.kick <- struct{}{}:
+	case h.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// use switches to a new connection.
-func (h *hub) use(l *link) {
+// switchClient switches to a new connection.
+func (h *watchHub) switchClient(l *zkClient) {
 	h.mu.Lock()
-	h.link, h.set, h.children = l, make(map[string]int), make(map[string][]string)
+	h.client, h.armedWatches, h.children = l, make(map[string]int), make(map[string][]string)
 	for w := range h.watches {
-		w.due = true
+		w.needsNotify = true
 	}
 	h.mu.Unlock()
 	h.wake()
@@ -99,7 +99,7 @@ func (h *hub) use(l *link) {
 
 // onEvent handles a fired watch and must not block. Events from an old connection are harmless: at worst a watch is set
 // twice and fires twice.
-func (h *hub) onEvent(e zk.Event) {
+func (h *watchHub) onEvent(e zk.Event) {
 	fired := watchedData
 	switch e.Type {
 	case zk.EventNodeChildrenChanged:
@@ -112,30 +112,30 @@ func (h *hub) onEvent(e zk.Event) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.set == nil {
+	if h.armedWatches == nil {
 		return
 	}
-	h.set[e.Path] &^= fired
+	h.armedWatches[e.Path] &^= fired
 	if e.Type == zk.EventNodeDeleted {
 		delete(h.children, e.Path)
-		delete(h.set, e.Path)
+		delete(h.armedWatches, e.Path)
 	}
 	below := e.Path == h.store.prefix || strings.HasPrefix(e.Path, h.store.prefix+"/")
 	for w := range h.watches {
-		w.due = w.due || w.paths[e.Path] || w.paths == nil && below
+		w.needsNotify = w.needsNotify || w.paths[e.Path] || w.paths == nil && below
 	}
 	h.wake()
 }
 
 // run sets watches and notifies callers until the Store is closed.
-func (h *hub) run() {
+func (h *watchHub) run() {
 	for {
 		select {
 		case <-h.store.ctx.Done():
 			return
-		case <-h.kick:
+		case <-h.wakeup:
 		}
-		if err := h.round(); err != nil && !isRetryable(err) && h.store.ctx.Err() == nil {
+		if err := h.armAndNotify(); err != nil && !isRetryable(err) && h.store.ctx.Err() == nil {
 			h.store.config.Logger.WarnContext(h.store.ctx, "zookeeper: failed to set watches", "error", err)
 			hedged.Sleep(h.store.ctx, watchBackoff)
 			h.wake()
@@ -143,17 +143,17 @@ func (h *hub) run() {
 	}
 }
 
-// round sets the missing watches and then sends the notifications that are due. After a connection error, use starts
+// armAndNotify sets the missing watches and then sends the notifications that are due. After a connection error, use starts
 // over.
-func (h *hub) round() error {
+func (h *watchHub) armAndNotify() error {
 	h.mu.Lock()
-	l := h.link
+	l := h.client
 	var due []*watch
 	all, paths := false, make(map[string]bool)
 	for w := range h.watches {
-		if w.due {
+		if w.needsNotify {
 			due = append(due, w)
-			w.due = false
+			w.needsNotify = false
 		}
 		all = all || w.paths == nil
 		for p := range w.paths {
@@ -161,7 +161,7 @@ func (h *hub) round() error {
 		}
 	}
 	h.mu.Unlock()
-	err := h.arm(l, all, paths)
+	err := h.armWatches(l, all, paths)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, w := range due {
@@ -169,7 +169,7 @@ func (h *hub) round() error {
 			continue
 		}
 		if err != nil {
-			w.due = true
+			w.needsNotify = true
 			continue
 		}
 		select {
@@ -180,8 +180,8 @@ func (h *hub) round() error {
 	return err
 }
 
-// arm sets the missing watches.
-func (h *hub) arm(l *link, all bool, paths map[string]bool) error {
+// armWatches sets the missing watches.
+func (h *watchHub) armWatches(l *zkClient, all bool, paths map[string]bool) error {
 	if l == nil || l.ctx.Err() != nil {
 		return errConnClosed
 	}
@@ -194,7 +194,7 @@ func (h *hub) arm(l *link, all bool, paths map[string]bool) error {
 		return nil
 	}
 	for level := []string{h.store.prefix}; len(level) > 0; {
-		children, err := gather(h.store.ctx, level, func(_ context.Context, p string) ([]string, error) {
+		children, err := mapConcurrently(h.store.ctx, level, func(_ context.Context, p string) ([]string, error) {
 			return h.armNode(l, p)
 		})
 		if err != nil {
@@ -210,17 +210,17 @@ func (h *hub) arm(l *link, all bool, paths map[string]bool) error {
 
 // armNode watches a node and its children, and returns their paths. For the prefix itself, it watches only the children
 // or, if it does not exist, its creation.
-func (h *hub) armNode(l *link, path string) ([]string, error) {
+func (h *watchHub) armNode(l *zkClient, path string) ([]string, error) {
 	if path != h.store.prefix {
 		if err := h.armData(l, path); err != nil {
 			return nil, err
 		}
 	}
 	h.mu.Lock()
-	set := h.set[path]&watchedChild != 0
+	set := h.armedWatches[path]&watchedChild != 0
 	known := h.children[path]
 	if !set {
-		h.set[path] |= watchedChild // before the request, because the watch may fire before the response is processed
+		h.armedWatches[path] |= watchedChild // before the request, because the watch may fire before the response is processed
 	}
 	h.mu.Unlock()
 	if set {
@@ -231,14 +231,14 @@ func (h *hub) armNode(l *link, path string) ([]string, error) {
 		return names, err
 	})
 	if errors.Is(err, zk.ErrNoNode) {
-		h.unset(path, watchedChild)
+		h.markUnarmed(path, watchedChild)
 		if path != h.store.prefix {
 			return nil, nil // the data watch reports the deletion
 		}
 		return nil, h.armData(l, path)
 	}
 	if err != nil {
-		h.unset(path, watchedChild)
+		h.markUnarmed(path, watchedChild)
 		return nil, err
 	}
 	for i := range names {
@@ -250,17 +250,17 @@ func (h *hub) armNode(l *link, path string) ([]string, error) {
 	return names, nil
 }
 
-func (h *hub) unset(path string, what int) {
+func (h *watchHub) markUnarmed(path string, what int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.set[path] &^= what
+	h.armedWatches[path] &^= what
 }
 
 // armData watches the value, creation and deletion of a node.
-func (h *hub) armData(l *link, path string) error {
+func (h *watchHub) armData(l *zkClient, path string) error {
 	h.mu.Lock()
-	set := h.set[path]&watchedData != 0
-	h.set[path] |= watchedData // before the request, because the watch may fire before the response is processed
+	set := h.armedWatches[path]&watchedData != 0
+	h.armedWatches[path] |= watchedData // before the request, because the watch may fire before the response is processed
 	h.mu.Unlock()
 	if set {
 		return nil
@@ -270,13 +270,13 @@ func (h *hub) armData(l *link, path string) error {
 		return stat, err
 	})
 	if err != nil {
-		h.unset(path, watchedData)
+		h.markUnarmed(path, watchedData)
 		return err
 	}
 	if stat != nil && stat.EphemeralOwner != 0 { // an ephemeral node has no children
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.set[path] |= watchedChild
+		h.armedWatches[path] |= watchedChild
 	}
 	return nil
 }

@@ -10,56 +10,56 @@ import (
 // The parts of ZooKeeper's wire protocol (jute) needed to learn what the library does not expose: the TTL that the
 // server granted, and whether a close request was acknowledged.
 const (
-	headBytes = 20  // a message's length prefix and its first 16 bytes
-	opClose   = -11 // closeSession
+	headerSize = 20  // a message's length prefix and its first 16 bytes
+	opClose    = -11 // closeSession
 )
 
-// wire wraps a TCP connection of the library. It limits the handshake, for which the library allows ten times the
+// sniffingConn wraps a TCP connection of the library. It limits the handshake, for which the library allows ten times the
 // normal timeout, and inspects the message headers.
-type wire struct {
+type sniffingConn struct {
 	net.Conn
-	server string
-	until  time.Time // deadline of the handshake
+	server            string
+	handshakeDeadline time.Time // deadline of the handshake
 
 	onHandshake func(ttl time.Duration, session int64)
-	closed      func() // called when the server acknowledges the close request
+	onCloseAck  func() // called when the server acknowledges the close request
 
-	broken chan struct{} // closed by Close
-	once   sync.Once
-	served bool // a session was established; guarded by link.mu
+	closed             chan struct{} // closed by Close
+	closeOnce          sync.Once
+	sessionEstablished bool // a session was established; guarded by link.mu
 
 	mu            sync.Mutex
 	handshakeDone bool  // the connect response has arrived
-	closing       bool  // the close request was sent
+	closeSent     bool  // the close request was sent
 	closeXid      int32 // its xid
-	head          []byte
+	headerBuf     []byte
 	zxid          int64 // highest zxid in a response; the server has everything up to it
-	skip          int   // remaining bytes of the current message
+	bytesToSkip   int   // remaining bytes of the current message
 }
 
 // SetReadDeadline implements net.Conn.
-func (w *wire) SetReadDeadline(t time.Time) error {
+func (w *sniffingConn) SetReadDeadline(t time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.handshakeDone {
-		t = w.until
+		t = w.handshakeDeadline
 	}
 	return w.Conn.SetReadDeadline(t)
 }
 
 // Close implements net.Conn.
-func (w *wire) Close() error {
-	w.once.Do(func() { close(w.broken) })
+func (w *sniffingConn) Close() error {
+	w.closeOnce.Do(func() { close(w.closed) })
 	return w.Conn.Close()
 }
 
 // Write implements net.Conn. The library writes one whole request per call. A failure closes the connection but is not
 // returned; the library notices when it reads. After a write error it would complete the request twice, or three times
 // during Close, which overflows the response channel and blocks its goroutine forever.
-func (w *wire) Write(b []byte) (int, error) {
+func (w *sniffingConn) Write(b []byte) (int, error) {
 	if len(b) >= 12 && int32(binary.BigEndian.Uint32(b[8:])) == opClose {
 		w.mu.Lock()
-		w.closing, w.closeXid = true, int32(binary.BigEndian.Uint32(b[4:]))
+		w.closeSent, w.closeXid = true, int32(binary.BigEndian.Uint32(b[4:]))
 		w.mu.Unlock()
 	}
 	if _, err := w.Conn.Write(b); err != nil {
@@ -69,33 +69,33 @@ func (w *wire) Write(b []byte) (int, error) {
 }
 
 // Read implements net.Conn.
-func (w *wire) Read(b []byte) (int, error) {
+func (w *sniffingConn) Read(b []byte) (int, error) {
 	n, err := w.Conn.Read(b)
-	w.scan(b[:n])
+	w.scanMessages(b[:n])
 	return n, err
 }
 
-// scan tracks the message boundaries in received bytes.
-func (w *wire) scan(b []byte) {
+// scanMessages tracks the message boundaries in received bytes.
+func (w *sniffingConn) scanMessages(b []byte) {
 	for len(b) > 0 {
-		if n := min(w.skip, len(b)); n > 0 {
-			w.skip -= n
+		if n := min(w.bytesToSkip, len(b)); n > 0 {
+			w.bytesToSkip -= n
 			b = b[n:]
 			continue
 		}
-		n := min(headBytes-len(w.head), len(b))
-		w.head = append(w.head, b[:n]...)
+		n := min(headerSize-len(w.headerBuf), len(b))
+		w.headerBuf = append(w.headerBuf, b[:n]...)
 		b = b[n:]
-		if len(w.head) == headBytes {
-			w.skip = max(int(binary.BigEndian.Uint32(w.head))-(headBytes-4), 0)
-			w.message(w.head)
-			w.head = w.head[:0]
+		if len(w.headerBuf) == headerSize {
+			w.bytesToSkip = max(int(binary.BigEndian.Uint32(w.headerBuf))-(headerSize-4), 0)
+			w.handleHeader(w.headerBuf)
+			w.headerBuf = w.headerBuf[:0]
 		}
 	}
 }
 
-// message processes the header of a received message.
-func (w *wire) message(head []byte) {
+// handleHeader processes the header of a received message.
+func (w *sniffingConn) handleHeader(head []byte) {
 	w.mu.Lock()
 	first := !w.handshakeDone
 	w.handshakeDone = true
@@ -103,13 +103,13 @@ func (w *wire) message(head []byte) {
 	if xid := int32(binary.BigEndian.Uint32(head[4:])); !first && xid > 0 {
 		w.zxid = max(w.zxid, int64(binary.BigEndian.Uint64(head[8:])))
 	}
-	closeAcked := w.closing && int32(binary.BigEndian.Uint32(head[4:])) == w.closeXid
+	closeAcked := w.closeSent && int32(binary.BigEndian.Uint32(head[4:])) == w.closeXid
 	w.mu.Unlock()
 	switch {
 	case first:
 		ttl := time.Duration(int32(binary.BigEndian.Uint32(head[8:]))) * time.Millisecond
 		w.onHandshake(ttl, int64(binary.BigEndian.Uint64(head[12:])))
 	case closeAcked:
-		w.closed()
+		w.onCloseAck()
 	}
 }

@@ -88,7 +88,7 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 	lose := func() {
 		p.until("the server responds", func(st postgres.Status) bool { return st.Responding })
 		p.observer.sem <- struct{}{}
-		p.observer.drop()
+		p.observer.closeConnections()
 		<-p.observer.sem
 	}
 	next := p.cfg.publicAccounts()

@@ -9,5 +9,5 @@ import (
 // CertificateExpiry returns the time at which a PEM certificate chain expires, which is the earliest expiry among its
 // certificates. It returns false if pemData holds no certificate.
 func CertificateExpiry(pemData []byte) (expiry time.Time, ok bool) {
-	return certs.Expiry(pemData)
+	return certs.EarliestExpiry(pemData)
 }

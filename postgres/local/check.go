@@ -20,10 +20,10 @@ import (
 // BinNames, changes nothing, and may be called by any user.
 func CheckPrograms(ctx context.Context, cfg Config, parameters []string) (unknown []string, err error) {
 	runner := programs.New(logqueue.New(cfg.Log))
-	if err := runner.Find(cfg.BinDir, cfg.BinNames); err != nil {
+	if err := runner.LocatePrograms(cfg.BinDir, cfg.BinNames); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
-	described, err := runner.Run(ctx, programs.Tool{Program: "postgres", Args: []string{"--describe-config"}})
+	described, err := runner.Run(ctx, programs.Invocation{Program: "postgres", Args: []string{"--describe-config"}})
 	if err != nil {
 		return nil, fmt.Errorf("local: list the parameters: %w", err)
 	}
@@ -35,8 +35,8 @@ func CheckPrograms(ctx context.Context, cfg Config, parameters []string) (unknow
 			continue
 		}
 		// The list is incomplete. The server rejects an unknown option before it looks for its data directory.
-		out, _ := runner.Run(ctx, programs.Tool{Program: "postgres", Args: []string{"-C", "port", "-D", os.DevNull, "-c", lower + "=0"}})
-		if pgconf.IsUnknownParameter(lower, out.Stderr) && !slices.Contains(unknown, name) {
+		out, _ := runner.Run(ctx, programs.Invocation{Program: "postgres", Args: []string{"-C", "port", "-D", os.DevNull, "-c", lower + "=0"}})
+		if pgconf.IsUnknownParameterError(lower, out.Stderr) && !slices.Contains(unknown, name) {
 			unknown = append(unknown, name)
 		}
 	}

@@ -22,14 +22,14 @@ import (
 // file can override them. For example, with restart_after_crash a primary would find standby.signal and come back as a
 // replica.
 func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Command, err error) {
-	defer op.Wrap(&err, "command")
+	defer op.WrapError(&err, "command")
 	if err := ctx.Err(); err != nil {
 		return postgres.Command{}, err
 	}
 	if role != postgres.RolePrimary && role != postgres.RoleReplica {
 		return postgres.Command{}, errors.New("invalid role: expected primary or replica")
 	}
-	conf := s.conf.Applied()
+	conf := s.conf.LastApplied()
 	if conf == nil {
 		return postgres.Command{}, errors.New("Configure must be called before Command")
 	}
@@ -37,7 +37,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if state != postgres.DataReady {
 		return postgres.Command{}, fmt.Errorf("%w: %s", postgres.ErrDataDir, cmp.Or(problem, "it is empty"))
 	}
-	if err := datadir.MustBeComplete(s.cfg.DataDir, control); err != nil {
+	if err := datadir.CheckComplete(s.cfg.DataDir, control); err != nil {
 		return postgres.Command{}, err
 	}
 	if control.CatalogMajor != s.programs.Major {
@@ -59,18 +59,18 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 		return postgres.Command{}, err
 	}
 	if role == postgres.RoleReplica && conf.Upstream().Remote && control.State == postgres.ControlShutDown {
-		s.archiver.ArchiveLast(ctx, control)
+		s.archiver.ArchiveShutdownSegment(ctx, control)
 	}
 	parameters := conf.Parameters
 	if role == postgres.RoleReplica {
-		parameters = pgconf.RaiseToPrimary(parameters, control.Settings)
+		parameters = pgconf.RaiseToPrimaryValues(parameters, control.Settings)
 	}
 	if err := s.dir.SetStandbySignal(role == postgres.RoleReplica); err != nil {
 		return postgres.Command{}, err
 	}
-	s.serverLog.Begin(role)
+	s.serverLog.MarkServerStart(role)
 	return postgres.Command{Path: s.programs.Paths["postgres"],
-		Args: s.conf.CommandArgs(s.cfg.DataDir, s.dir.ConfigFile(), parameters), Env: env, Dir: s.cfg.DataDir,
+		Args: s.conf.PostmasterArgs(s.cfg.DataDir, s.dir.ConfigFile(), parameters), Env: env, Dir: s.cfg.DataDir,
 		Log: s.cfg.ServerLog}, nil
 }
 
@@ -82,7 +82,7 @@ func (s *Server) commandEnv() ([]string, error) {
 	if s.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+s.cfg.KerberosService)
 	}
-	p, err := pgproc.ReadPID(s.cfg.DataDir)
+	p, err := pgproc.ReadPIDFile(s.cfg.DataDir)
 	if errors.Is(err, pgproc.ErrInvalidPID) {
 		return nil, fmt.Errorf("%w: %s contains no valid PID; remove the file if PostgreSQL is not running in that directory",
 			postgres.ErrDataDir, s.dir.Join("postmaster.pid"))

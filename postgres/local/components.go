@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 )
 
-// assemble creates the components, each from those before it. s.programs must be set.
-func (s *Server) assemble() {
+// createComponents creates the components, each from those before it. s.programs must be set.
+func (s *Server) createComponents() {
 	cfg := s.cfg
 	s.dir = &datadir.Dir{
 		Path:           cfg.DataDir,
@@ -33,7 +33,7 @@ func (s *Server) assemble() {
 		PGPass:          cfg.PGPass,
 		UseUnixSocket:   cfg.UseUnixSocket,
 		Now:             cfg.Now,
-		ListenHosts:     s.hosts,
+		ListenHosts:     s.listenHosts,
 		Port:            s.port,
 		PeerHost:        s.peerHost,
 		PeerPort:        s.peerPort,
@@ -47,7 +47,7 @@ func (s *Server) assemble() {
 		CustomConf:       cfg.CustomConf,
 		PGPass:           cfg.PGPass,
 		UseUnixSocket:    cfg.UseUnixSocket,
-		ListenHosts:      s.hosts,
+		ListenHosts:      s.listenHosts,
 		Port:             s.port,
 		ReplicaAddresses: s.replicaAddresses,
 	}, s.dir, s.programs, s.client, s.certificates, s.log)
@@ -57,14 +57,14 @@ func (s *Server) assemble() {
 		UseUnixSocketRepl: cfg.UseUnixSocketRepl,
 		Now:               cfg.Now,
 	}, s.dir, s.programs, s.client, s.log)
-	s.assembleDataOperations()
+	s.createDataComponents()
 
 	s.observer.init()
-	s.files = fileObserver{s: s, sem: make(chan struct{}, 1)}
+	s.dataDirObserver = dataDirObserver{s: s, sem: make(chan struct{}, 1)}
 }
 
-// assembleDataOperations creates the components that archive, rewind, clone and create the data.
-func (s *Server) assembleDataOperations() {
+// createDataComponents creates the components that archive, rewind, clone and create the data.
+func (s *Server) createDataComponents() {
 	cfg := s.cfg
 	s.archiver = archive.New(s.dir, s.programs, s.client, s.conf, s.log)
 	s.rewinder = rewind.New(rewind.Config{
@@ -75,7 +75,7 @@ func (s *Server) assembleDataOperations() {
 		Scope:             cfg.Scope,
 		BasebackupOptions: cfg.BasebackupOptions,
 		VerifyBackup:      cfg.VerifyBackup,
-		CopyIdle:          cfg.CopyIdle,
+		CopyStallTimeout:  cfg.CopyIdle,
 	}, s.dir, s.programs, s.client, s.remote, s.wal, s.log)
 	s.bootstrapper = bootstrap.New(bootstrap.Config{
 		Scope:                cfg.Scope,
@@ -85,7 +85,7 @@ func (s *Server) assembleDataOperations() {
 		Bootstrap:            cfg.Bootstrap,
 		BootstrapHBA:         cfg.BootstrapHBA,
 		InitdbOptions:        cfg.InitdbOptions,
-		CopyIdle:             cfg.CopyIdle,
+		CopyStallTimeout:     cfg.CopyIdle,
 		PostBootstrap:        cfg.PostBootstrap,
 		PostBootstrapTimeout: cfg.PostBootstrapTimeout,
 	}, s.dir, s.programs, s.client, s.conf, s.cloner, s.log)
@@ -93,7 +93,7 @@ func (s *Server) assembleDataOperations() {
 
 // socketDirs returns the configured value of unix_socket_directories, or "" before the first Configure.
 func (s *Server) socketDirs() string {
-	conf := s.conf.Applied()
+	conf := s.conf.LastApplied()
 	if conf == nil {
 		return ""
 	}
@@ -104,5 +104,5 @@ func (s *Server) socketDirs() string {
 func (s *Server) replicaAddresses() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.replicas
+	return s.replicaAddrs
 }

@@ -19,10 +19,10 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 		return reported && rejected
 	}
 	sessionRejected := problem.Find(st.Problems, problem.SessionRejected).Code != ""
-	if p := s.lockout.current(); p.Code != "" && !sessionRejected && !passwordBlocks(pgclient.Superuser) {
+	if p := s.lockout.currentProblem(); p.Code != "" && !sessionRejected && !passwordBlocks(pgclient.Superuser) {
 		st.Problems = append(st.Problems, p)
 	}
-	if p := s.streamError.problem(); p.Code != "" && !passwordBlocks(pgclient.Replication) {
+	if p := s.streamTracker.problem(); p.Code != "" && !passwordBlocks(pgclient.Replication) {
 		st.Problems = append(st.Problems, p)
 	}
 }

@@ -22,7 +22,7 @@ import (
 func (r *rig) awaitStatus(what string, ok func(postgres.Status) bool) (st postgres.Status) {
 	r.t.Helper()
 	require.Eventually(r.t, func() bool {
-		r.observer.drop()
+		r.observer.closeConnections()
 		st = r.Observe(r.t.Context())
 		return ok(st)
 	}, time.Minute, 50*time.Millisecond, what)
@@ -50,7 +50,7 @@ func TestLockoutIsReported(t *testing.T) {
 	account := func(change func(*Credentials)) (restore func()) {
 		changed := r.cfg.Superuser
 		change(&changed)
-		return r.client.Override(pgclient.Superuser, pgclient.Credentials(changed))
+		return r.client.OverrideCredentials(pgclient.Superuser, pgclient.Credentials(changed))
 	}
 	for want, provoke := range map[string]func() (restore func()){
 		"pg_hba.conf rejects": func() func() { return r.replaceFile("pg_hba.conf", "host all all all reject\n") },
@@ -63,9 +63,9 @@ func TestLockoutIsReported(t *testing.T) {
 		},
 		"too many clients": func() func() {
 			var sessions []*pgconn.PgConn
-			r.observer.drop()
+			r.observer.closeConnections()
 			r.awaitStatus("all slots are used", func(st postgres.Status) bool {
-				r.observer.drop()
+				r.observer.closeConnections()
 				for {
 					conn, err := r.client.ConnectLocal(t.Context(), nil)
 					if err != nil {

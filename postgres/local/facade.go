@@ -14,13 +14,13 @@ import (
 //
 // The server must be stopped. Use it only for a cluster whose PrepareCluster never finished.
 func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
-	return s.bootstrapper.Abandon(ctx)
+	return s.bootstrapper.AbandonCluster(ctx)
 }
 
 // Archive implements postgres.Archiver. A standby marks all received WAL as archived, so PostgreSQL does not archive
 // it after promotion, even if the old primary never did.
 func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
-	return s.archiver.Archive(ctx, from, history)
+	return s.archiver.ArchiveInheritedWAL(ctx, from, history)
 }
 
 // CheckWAL implements postgres.WALInspector. It starts streaming and disconnects after the first chunk. That is the only
@@ -81,14 +81,14 @@ func (s *Server) Reload(ctx context.Context) error {
 
 // CheckClone implements postgres.Cloner. It succeeds if at least one method passes its checks.
 func (s *Server) CheckClone(ctx context.Context, from postgres.Source) error {
-	return s.cloner.Check(ctx, from)
+	return s.cloner.CheckClone(ctx, from)
 }
 
 // PrepareCluster implements postgres.Bootstrapper. In the same order as Patroni, it sets the superuser's password, runs
 // PostBootstrap, creates the replication user, and creates the rewind user with access to the four functions that
 // pg_rewind calls. Each step can be repeated. It returns when everything is committed.
 func (s *Server) PrepareCluster(ctx context.Context) error {
-	return s.bootstrapper.Prepare(ctx)
+	return s.bootstrapper.PrepareCluster(ctx)
 }
 
 // Rewind implements postgres.Rewinder. The caller must ensure that the source has completed a checkpoint since its
@@ -104,13 +104,13 @@ func (s *Server) Rewind(ctx context.Context, from postgres.Source, progress func
 
 // CopySlots implements postgres.SlotManager.
 func (s *Server) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
-	return s.slots.Copy(ctx, w, names)
+	return s.slots.CopyFromLeader(ctx, w, names)
 }
 
 // WALEnd implements postgres.Controller. It runs pg_waldump from the last checkpoint, on the newest timeline in pg_wal,
 // up to the first invalid record.
 func (s *Server) WALEnd(ctx context.Context) (wal.Position, error) {
-	return s.wal.End(ctx)
+	return s.wal.FindEnd(ctx)
 }
 
 // ExpediteShutdown implements postgres.ShutdownExpediter.

@@ -32,15 +32,15 @@ func TestFailoverStartsNothing(t *testing.T) {
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {
 		t.Fatalf("status of a replica: %+v", st)
 	}
-	pgsql.Close(b.observer.repl) // opened by an observation before the receiver started
-	b.observer.repl = nil
+	pgsql.Close(b.observer.replicationConn) // opened by an observation before the receiver started
+	b.observer.replicationConn = nil
 	a.proc.Stop(syscall.SIGINT)
 	deadline := time.Now().Add(time.Minute)
 	for b.Observe(t.Context()).Streaming && time.Now().Before(deadline) {
 		<-time.After(5 * time.Millisecond)
 	}
-	if st := b.Observe(t.Context()); st.Streaming || st.Timeline != 1 || b.observer.repl != nil {
-		t.Errorf("status of a replica that lost its upstream: %+v; a session was opened: %v", st, b.observer.repl != nil)
+	if st := b.Observe(t.Context()); st.Streaming || st.Timeline != 1 || b.observer.replicationConn != nil {
+		t.Errorf("status of a replica that lost its upstream: %+v; a session was opened: %v", st, b.observer.replicationConn != nil)
 	}
 	for _, up := range []postgres.Upstream{{}, {Name: "c", Host: "127.0.0.1", Port: 1, Slot: "b"}} {
 		if done, err := b.Configure(t.Context(), b.settings(), postgres.RoleReplica, up); err != nil || !done.Changed {

@@ -83,7 +83,7 @@ include_if_exists 'postgresql.sync.conf'
 	}
 	r.checkFile(r.dir.BaseConfigFile(), string(original), 0o600)
 	r.checkFile(r.dir.Join("postgresql.auto.conf"), "# Do not edit\nwork_mem = '5MB'\n", 0o600)
-	r.checkFile(r.dir.Join("pg_hba.conf"), pgconf.Header+"host all all 127.0.0.1/32 trust\n", 0o600)
+	r.checkFile(r.dir.Join("pg_hba.conf"), pgconf.GeneratedHeader+"host all all 127.0.0.1/32 trust\n", 0o600)
 	r.checkFile(r.cfg.PGPass, `\:\:1:5433:*:repl:canary-4712`+"\n", 0o600)
 	before, err := os.Stat(r.dir.ConfigFile())
 	r.must(err)

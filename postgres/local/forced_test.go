@@ -62,7 +62,7 @@ func TestForcedParameters(t *testing.T) {
 				if bad[h.Name] == "" {
 					continue
 				}
-				row, err := pgsql.ReplicationRow(t.Context(), sender, "SHOW "+h.Name, 1)
+				row, err := pgsql.QueryReplicationRow(t.Context(), sender, "SHOW "+h.Name, 1)
 				r.must(err)
 				if string(row[0]) != h.Value {
 					t.Errorf("a WAL sender has %s = %s, want %s", h.Name, row[0], h.Value)

@@ -27,7 +27,7 @@ const inspectSQL = `SELECT json_build_object(
 // Inspect queries the running server over a connection of its own. It is safe for concurrent use. Pass it as
 // rest.Options.Inspect to make the result available to `pgregent check`.
 func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, err error) {
-	defer op.Wrap(&err, "inspect")
+	defer op.WrapError(&err, "inspect")
 	// The server cancels the query even if the client has given up.
 	conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "10s"})
 	if err != nil {

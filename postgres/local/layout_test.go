@@ -81,10 +81,10 @@ func TestExternalDirectories(t *testing.T) {
 	b.reconfigure(func(c *Config) { c.BasebackupOptions = c.BasebackupOptions[:1] })
 	a.proc.Stop(syscall.SIGINT)
 	a.must(os.Rename(sourceDir, filepath.Join(space, "source")))
-	a.must(datadir.Relink(a.cfg.DataDir, sourceDir, filepath.Join(space, "source")))
+	a.must(datadir.RetargetLinks(a.cfg.DataDir, sourceDir, filepath.Join(space, "source")))
 	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
 	a.sql("INSERT INTO public.t VALUES (0)")
-	b.must(datadir.Relink(b.cfg.DataDir, here, filepath.Join(space, "source2")))
+	b.must(datadir.RetargetLinks(b.cfg.DataDir, here, filepath.Join(space, "source2")))
 	b.must(os.Rename(here, filepath.Join(space, "source2")))
 	b.reconfigure(func(c *Config) {
 		c.BasebackupOptions = append(c.BasebackupOptions,
@@ -120,7 +120,7 @@ func TestCloneInPlace(t *testing.T) {
 	b.must(os.Chmod(parent, 0o500))
 	t.Cleanup(func() { os.Chmod(parent, 0o700) })
 	// Simulate an interrupted clone.
-	b.must(b.dir.Mark(datadir.MarkClone, "in place"))
+	b.must(b.dir.WriteMarker(datadir.CloneMarker, "in place"))
 	b.must(os.WriteFile(b.dir.Join("PG_VERSION"), []byte("15\n"), 0o600))
 	if st := b.Observe(t.Context()); st.Data != postgres.DataInterrupted {
 		t.Errorf("state after an interrupted in-place clone: %v", st.Data)
@@ -131,7 +131,7 @@ func TestCloneInPlace(t *testing.T) {
 		t.Errorf("after a clone in place: %v %s", st.Data, st.DataErr)
 	}
 	b.must(b.Clone(t.Context(), a.source(), nil))
-	if st := b.Observe(t.Context()); st.Data != postgres.DataReady || !fsutil.Exists(b.dir.Join(clone.OldInside, "PG_VERSION")) {
+	if st := b.Observe(t.Context()); st.Data != postgres.DataReady || !fsutil.Exists(b.dir.Join(clone.InnerOldDir, "PG_VERSION")) {
 		t.Errorf("after a clone over data that cannot be renamed: %v %s", st.Data, st.DataErr)
 	}
 }

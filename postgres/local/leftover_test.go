@@ -29,7 +29,7 @@ func TestLeftoverRecoverySettings(t *testing.T) {
 		"recovery_min_apply_delay": "1h",
 		"primary_conninfo":         "host=127.0.0.1 port=1",
 	})
-	leave := func(r *rig, settings string) { r.must(fsutil.AppendTo(r.dir.Join("postgresql.auto.conf"), settings)) }
+	leave := func(r *rig, settings string) { r.must(fsutil.AppendText(r.dir.Join("postgresql.auto.conf"), settings)) }
 	follows := func(standby, primary *rig, why string) {
 		t.Helper()
 		require.False(t, standby.Observe(ctx).Control.Restore.Prepared, why)

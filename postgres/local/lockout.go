@@ -18,11 +18,11 @@ import (
 // errors are normal for a moment while the server starts, crashes or is being bootstrapped.
 const unreachableGrace = 5 * time.Second
 
-// lockout tracks why the agent cannot query a server that is ready to accept connections.
-type lockout struct {
-	mu      sync.Mutex
-	since   time.Duration // first failure of the current series; 0: none
-	problem problem.Problem
+// lockoutTracker tracks why the agent cannot query a server that is ready to accept connections.
+type lockoutTracker struct {
+	mu             sync.Mutex
+	firstFailureAt time.Duration // first failure of the current series; 0: none
+	problem        problem.Problem
 }
 
 // trackLockout sets st.LockedOut and records the problem, based on st.Err.
@@ -33,14 +33,14 @@ func (s *Server) trackLockout(st *postgres.Status, ready bool) {
 	starting := errors.Is(st.Err, postgres.ErrStarting)
 	stopped := errors.Is(st.Err, postgres.ErrNotRunning) || errors.Is(st.Err, pgclient.ErrStopping)
 	if st.Err == nil || starting || stopped || !ready {
-		l.since = 0
+		l.firstFailureAt = 0
 		l.problem = problem.Problem{}
 		return
 	}
-	if l.since == 0 {
-		l.since = st.At
+	if l.firstFailureAt == 0 {
+		l.firstFailureAt = st.At
 	}
-	persistent := st.At-l.since >= unreachableGrace
+	persistent := st.At-l.firstFailureAt >= unreachableGrace
 	cause, remedy, rejected := pgclient.ExplainLoginError(st.Err)
 	switch {
 	case rejected && (persistent || st.Data == postgres.DataReady):
@@ -60,7 +60,7 @@ func (s *Server) trackLockout(st *postgres.Status, ready bool) {
 	}
 }
 
-func (l *lockout) current() problem.Problem {
+func (l *lockoutTracker) currentProblem() problem.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.problem
@@ -71,7 +71,7 @@ func (s *Server) isReady(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
 	ready, read := op.RunCancellable(ctx, func() bool {
-		p, _ := pgproc.ReadPID(s.cfg.DataDir)
+		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
 		return p.Status == "ready" && pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
 	})
 	return ready || !read

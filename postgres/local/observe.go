@@ -31,51 +31,51 @@ const fileReadDelay = 100 * time.Millisecond
 
 // sqlObserver holds the persistent connections. One observation uses them at a time.
 type sqlObserver struct {
-	archived wal.LSN         // the last known postgres.Status.Archived
-	sem      chan struct{}   // semaphore, held during an observation
-	closed   context.Context // cancelled by close
-	cancel   context.CancelFunc
-	conn     *pgconn.PgConn
-	since    time.Duration // when conn was opened
-	repl     *pgconn.PgConn
-	text     []byte // the last result of statusSQL
-	row      statusRow
-	timeline timelineCache
-	history  historyCache
+	archivedLSN     wal.LSN         // the last known postgres.Status.Archived
+	sem             chan struct{}   // semaphore, held during an observation
+	lifetimeCtx     context.Context // cancelled by close
+	cancel          context.CancelFunc
+	conn            *pgconn.PgConn
+	connectedAt     time.Duration // when conn was opened
+	replicationConn *pgconn.PgConn
+	lastStatusJSON  []byte // the last result of statusSQL
+	lastStatusRow   statusRow
+	timeline        timelineCache
+	history         historyCache
 
-	suspended suspension
+	suspendDetector suspendDetector
 }
 
 // historyCache caches the history of the last observed timeline. It is valid only for one server start, because a clone
 // or rewind may bring a different timeline with the same number (hazard B10).
 type historyCache struct {
-	started int64
-	history wal.History
+	serverStartMicros int64
+	history           wal.History
 }
 
 // timelineCache caches the highest timeline observed on a replica since its start. pg_control records a new timeline only
 // at the next restartpoint.
 type timelineCache struct {
-	started  int64
-	timeline wal.Timeline
+	serverStartMicros int64
+	timeline          wal.Timeline
 }
 
 func (l *sqlObserver) init() {
 	l.sem = make(chan struct{}, 1)
-	l.closed, l.cancel = context.WithCancel(context.Background())
+	l.lifetimeCtx, l.cancel = context.WithCancel(context.Background())
 }
 
 func (l *sqlObserver) close() {
 	l.sem <- struct{}{}
 	defer func() { <-l.sem }()
 	l.cancel()
-	l.drop()
+	l.closeConnections()
 }
 
-func (l *sqlObserver) drop() {
+func (l *sqlObserver) closeConnections() {
 	pgsql.Close(l.conn)
-	pgsql.Close(l.repl)
-	l.conn, l.repl = nil, nil
+	pgsql.Close(l.replicationConn)
+	l.conn, l.replicationConn = nil, nil
 }
 
 // Observe implements postgres.Controller. It reads the files and runs the status query concurrently.
@@ -86,47 +86,47 @@ func (s *Server) Observe(ctx context.Context) postgres.Status {
 // ObserveCached implements postgres.Controller. It reuses the previous file data while the same server responds with the same
 // role and timeline.
 func (s *Server) ObserveCached(ctx context.Context) postgres.Status {
-	return s.completeStatus(s.observe(ctx, s.fileCache.Load()))
+	return s.completeStatus(s.observe(ctx, s.dataDirCache.Load()))
 }
 
 // completeStatus adds the state that is tracked between observations to st.
 func (s *Server) completeStatus(st postgres.Status) postgres.Status {
-	s.client.MaybeVerifyLogins(s.observer.closed, st)
+	s.client.MaybeVerifyLogins(s.observer.lifetimeCtx, st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
 		st.Problems = s.problems()
 	}
 	s.addConnectionProblems(&st)
 	for i, slot := range st.Slots {
 		if slot.Unready != "" {
-			st.Slots[i].Unready = s.slots.Unready(slot.Name)
+			st.Slots[i].Unready = s.slots.UnreadyReason(slot.Name)
 		}
 	}
-	s.certificates.Report(&st, time.Now())
+	s.certificates.FillStatus(&st, time.Now())
 	st.RecoveryCommandIdle = s.recoveryCommandIdle.Load()
 	st.CancelledWaits = s.serverLog.CancelledWaits()
 	return st
 }
 
-// cachedFiles caches the file data from when the server last responded.
-type cachedFiles struct {
-	seen        fileState
+// cachedDataDirState caches the file data from when the server last responded.
+type cachedDataDirState struct {
+	state       dataDirState
 	incarnation incarnation
 }
 
 // incarnation identifies the period since a server's start or promotion.
 type incarnation struct {
-	started  time.Time
-	role     postgres.Role
-	timeline wal.Timeline
+	startedAt time.Time
+	role      postgres.Role
+	timeline  wal.Timeline
 }
 
-func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Status {
+func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgres.Status {
 	st := postgres.Status{At: s.cfg.Now()}
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	startRead := sync.OnceValue(func() chan fileState {
-		files := make(chan fileState, 1)
-		go func() { files <- s.files.observe(ctx) }()
+	startRead := sync.OnceValue(func() chan dataDirState {
+		files := make(chan dataDirState, 1)
+		go func() { files <- s.dataDirObserver.observe(ctx) }()
 		return files
 	})
 	if known == nil {
@@ -136,24 +136,24 @@ func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Statu
 		late := time.AfterFunc(fileReadDelay, func() { startRead() })
 		defer late.Stop()
 	}
-	effective, err := s.observer.sql(ctx, s, &st)
-	var seen fileState
+	effective, err := s.observer.observeStatus(ctx, s, &st)
+	var seen dataDirState
 	if known != nil && err == nil && known.incarnation == (incarnation{st.PostmasterStart, st.Role, st.Timeline}) {
-		seen = known.seen
+		seen = known.state
 	} else {
 		seen = <-startRead()
 	}
-	st.Data, st.DataErr, st.Control, st.Disks = seen.data, seen.problem, seen.control.Control, seen.disks
-	st.Incomplete = seen.missing
+	st.Data, st.DataErr, st.Control, st.Disks = seen.data, seen.dataProblem, seen.control.Control, seen.disks
+	st.Incomplete = seen.missingParts
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
-			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missing}
+			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts}
 		s.trackLockout(&st, s.isReady(context.WithoutCancel(ctx)))
 		s.trackStreaming(ctx, st)
 		return st
 	}
 	if st.Timeline != 0 && st.Data == postgres.DataReady {
-		s.fileCache.Store(&cachedFiles{seen, incarnation{st.PostmasterStart, st.Role, st.Timeline}})
+		s.dataDirCache.Store(&cachedDataDirState{seen, incarnation{st.PostmasterStart, st.Role, st.Timeline}})
 	}
 	st.Responding = true
 	s.trackLockout(&st, true)
@@ -170,62 +170,62 @@ func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Statu
 	return st
 }
 
-// sql runs the status query, reconnecting once if the persistent connection is dead. It also returns the effective
+// observeStatus runs the status query, reconnecting once if the persistent connection is dead. It also returns the effective
 // values of pgconf.StandbyParameters.
-func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (effective map[string]int, err error) {
+func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres.Status) (effective map[string]int, err error) {
 	if err := l.acquire(ctx); err != nil {
 		return nil, err
 	}
 	defer func() { <-l.sem }()
-	if l.closed.Err() != nil {
+	if l.lifetimeCtx.Err() != nil {
 		return nil, errors.New("the controller is closed")
 	}
 	kept := l.conn != nil
-	row, err := l.query(ctx, s)
+	row, err := l.queryStatusRow(ctx, s)
 	if err != nil && ctx.Err() == nil && (kept || isPromotionRace(err)) {
-		row, err = l.query(ctx, s)
+		row, err = l.queryStatusRow(ctx, s)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := row.status(st); err != nil {
+	if err := row.fillStatus(st); err != nil {
 		return nil, err
 	}
 	if st.Role == postgres.RoleReplica {
-		l.replicaTimeline(ctx, s, st)
+		l.fillReplicaTimeline(ctx, s, st)
 	} else {
-		pgsql.Close(l.repl)
-		l.repl = nil
+		pgsql.Close(l.replicationConn)
+		l.replicationConn = nil
 	}
-	if err := l.pending(ctx, row.Pending, st); err != nil {
+	if err := l.fillPendingRestart(ctx, row.Pending, st); err != nil {
 		return nil, err
 	}
 	if row.Segment != 0 {
 		// A slow directory listing must not make the server appear unresponsive.
 		if at, err := s.archiver.ArchivedTo(ctx, st.Current, row.Segment); err == nil {
-			l.archived = at
-		} else if l.archived == 0 {
+			l.archivedLSN = at
+		} else if l.archivedLSN == 0 {
 			return nil, err
 		}
-		st.Archived = l.archived
+		st.Archived = l.archivedLSN
 	}
 	s.client.PollPasswordChanges(ctx, l.conn)
 	s.certificates.Poll(ctx, l.conn)
 	problems := append(row.durabilityProblems(), l.writeBlockers(ctx, s, row)...)
-	if p := l.suspended.check(ctx, s); p.Code != "" {
+	if p := l.suspendDetector.check(ctx, s); p.Code != "" {
 		problems = append(problems, p)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.settingProblems = problems
-	s.replicas = s.replicas[:0:0]
+	s.replicaAddrs = s.replicaAddrs[:0:0]
 	for _, w := range st.Walsenders {
 		if w.User == s.client.Credentials(pgclient.Replication).Username {
-			s.replicas = append(s.replicas, w.ClientAddr)
+			s.replicaAddrs = append(s.replicaAddrs, w.ClientAddr)
 		}
 	}
-	if conf := s.conf.Applied(); conf != nil {
-		st.PendingRestart = pgconf.AddRaisedToPending(st.PendingRestart, row.Standby, conf.Parameters)
+	if conf := s.conf.LastApplied(); conf != nil {
+		st.PendingRestart = pgconf.AddRaisedToPendingRestart(st.PendingRestart, row.Standby, conf.Parameters)
 	}
 	return row.Standby, nil
 }
@@ -246,11 +246,11 @@ func isPromotionRace(err error) bool {
 	return errors.As(err, &pgErr) && pgErr.Code == "55000"
 }
 
-// query connects if necessary and runs the status query.
-func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
-	if l.conn == nil || l.conn.IsClosed() || s.client.SessionProblem() != "" && s.cfg.Now()-l.since > pgclient.SessionRetryInterval {
-		l.drop()
-		l.since = s.cfg.Now()
+// queryStatusRow connects if necessary and runs the status query.
+func (l *sqlObserver) queryStatusRow(ctx context.Context, s *Server) (statusRow, error) {
+	if l.conn == nil || l.conn.IsClosed() || s.client.SessionProblem() != "" && s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval {
+		l.closeConnections()
+		l.connectedAt = s.cfg.Now()
 		conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "2000",
 			"synchronous_commit": pgclient.UseServerDefault, "default_transaction_read_only": pgclient.UseServerDefault})
 		if err != nil {
@@ -258,7 +258,7 @@ func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
 		}
 		if _, err := conn.Prepare(ctx, "look", statusSQL, nil); err != nil {
 			pgsql.Close(conn)
-			return statusRow{}, s.client.Classify(err)
+			return statusRow{}, s.client.ClassifyError(err)
 		}
 		l.conn = conn
 	}
@@ -267,37 +267,37 @@ func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
 		if l.conn.IsClosed() {
 			l.conn = nil
 		}
-		return statusRow{}, s.client.Classify(result.Err)
+		return statusRow{}, s.client.ClassifyError(result.Err)
 	}
 	if len(result.Rows) != 1 || len(result.Rows[0]) != 1 {
 		return statusRow{}, fmt.Errorf("the status query returned %d rows, expected one", len(result.Rows))
 	}
 	text := result.Rows[0][0]
-	if bytes.Equal(text, l.text) {
-		return l.row, nil // an idle server returns the same result, so skip decoding
+	if bytes.Equal(text, l.lastStatusJSON) {
+		return l.lastStatusRow, nil // an idle server returns the same result, so skip decoding
 	}
 	var row statusRow
 	if err := json.Unmarshal(text, &row); err != nil {
 		return statusRow{}, fmt.Errorf("parse the result of the status query: %w", err)
 	}
-	l.text, l.row = text, row
+	l.lastStatusJSON, l.lastStatusRow = text, row
 	return row, nil
 }
 
-// replicaTimeline determines the timeline of a replica without a WAL receiver. The cached timeline is valid unless
+// fillReplicaTimeline determines the timeline of a replica without a WAL receiver. The cached timeline is valid unless
 // pg_wal has a later history file, which the server stores before it switches (readTimeLineHistory in the PostgreSQL
 // source). Otherwise only the replication protocol reveals the timeline. If that fails, the highest timeline observed
 // since the server's start is used.
-func (l *sqlObserver) replicaTimeline(ctx context.Context, s *Server, st *postgres.Status) {
+func (l *sqlObserver) fillReplicaTimeline(ctx context.Context, s *Server, st *postgres.Status) {
 	started := st.PostmasterStart.UnixMicro()
-	if l.timeline.started != started {
-		l.timeline = timelineCache{started: started}
+	if l.timeline.serverStartMicros != started {
+		l.timeline = timelineCache{serverStartMicros: started}
 	}
 	if st.Timeline == 0 && l.timeline.timeline != 0 && hasNoLaterTimeline(ctx, s.cfg.DataDir, l.timeline.timeline) {
 		st.Timeline = l.timeline.timeline // usual during a failover, when a new session is costly
 	}
 	if st.Timeline == 0 {
-		line, err := l.identify(ctx, s)
+		line, err := l.identifyTimeline(ctx, s)
 		if err != nil {
 			s.log.DebugContext(ctx, "failed to determine the timeline of a replica that is not streaming", "error", err)
 		}
@@ -318,8 +318,8 @@ func hasNoLaterTimeline(ctx context.Context, dataDir string, timeline wal.Timeli
 	return none
 }
 
-func (l *sqlObserver) identify(ctx context.Context, s *Server) (wal.Timeline, error) {
-	if l.repl == nil || l.repl.IsClosed() {
+func (l *sqlObserver) identifyTimeline(ctx context.Context, s *Server) (wal.Timeline, error) {
+	if l.replicationConn == nil || l.replicationConn.IsClosed() {
 		host, port := s.client.LocalAddress(s.cfg.UseUnixSocketRepl)
 		ctx, cancel := context.WithTimeout(ctx, pgclient.DialTimeout)
 		defer cancel()
@@ -327,15 +327,15 @@ func (l *sqlObserver) identify(ctx context.Context, s *Server) (wal.Timeline, er
 		if err != nil {
 			return 0, err
 		}
-		l.repl = conn
+		l.replicationConn = conn
 	}
-	info, err := pgsql.IdentifySystem(ctx, l.repl)
+	info, err := pgsql.IdentifySystem(ctx, l.replicationConn)
 	return info.Position.Timeline, err
 }
 
-// pending fills in st.PendingRestart, with the new values from the configuration files. It omits parameters that were
+// fillPendingRestart fills in st.PendingRestart, with the new values from the configuration files. It omits parameters that were
 // removed again before a restart, which PostgreSQL still flags.
-func (l *sqlObserver) pending(ctx context.Context, names map[string]string, st *postgres.Status) error {
+func (l *sqlObserver) fillPendingRestart(ctx context.Context, names map[string]string, st *postgres.Status) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -376,18 +376,18 @@ func (l *sqlObserver) historyOf(ctx context.Context, s *Server, started time.Tim
 		return wal.History{}
 	}
 	defer func() { <-l.sem }()
-	if l.history.history.Tip == tip && l.history.started == started.UnixMicro() {
+	if l.history.history.Tip == tip && l.history.serverStartMicros == started.UnixMicro() {
 		return l.history.history
 	}
 	history, ok := op.RunCancellable(ctx, func() wal.History {
-		h, err := datadir.ReadHistory(s.cfg.DataDir, tip)
+		h, err := datadir.ReadTimelineHistory(s.cfg.DataDir, tip)
 		if err != nil {
 			s.log.WarnContext(ctx, "failed to read the timeline history file", "timeline", uint32(tip), "error", err)
 		}
 		return h
 	})
 	if ok {
-		l.history = historyCache{started: started.UnixMicro(), history: history}
+		l.history = historyCache{serverStartMicros: started.UnixMicro(), history: history}
 	}
 	return history
 }

@@ -20,13 +20,13 @@ import (
 )
 
 const (
-	promotePoll = 2 * time.Millisecond
+	promotePollInterval = 2 * time.Millisecond
 	// promoteRetryInterval is the interval at which the promotion request is repeated. If the startup process gets it while
 	// checking on its WAL receiver, which has just exited in every switchover, it still sleeps for
 	// wal_retrieve_retry_interval unless woken (WaitForWALToBecomeAvailable in the PostgreSQL source). That would add
 	// half a second of downtime to some promotions.
 	promoteRetryInterval = 10 * time.Millisecond
-	acceptPoll           = 10 * time.Millisecond
+	acceptPollInterval   = 10 * time.Millisecond
 	// acceptGrace is how long WaitAccepting waits for a newly started postmaster to write postmaster.pid.
 	acceptGrace = 5 * time.Second
 )
@@ -37,19 +37,19 @@ const (
 // SQL, because a session would cost a new backend at a critical moment and may be refused by max_connections. Once
 // requested, the promotion can happen at any time, so Promote keeps waiting until the server exits or ctx ends.
 func (s *Server) Promote(ctx context.Context) (err error) {
-	defer op.Wrap(&err, "promote")
-	pid, err := s.dir.Postmaster()
+	defer op.WrapError(&err, "promote")
+	pid, err := s.dir.PostmasterPID()
 	if err != nil {
 		return err
 	}
 	if s.dir.IsPrimary() {
 		return nil
 	}
-	c, err := datadir.ControlOf(s.cfg.DataDir)
+	c, err := datadir.ReadFullControl(s.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	if err := datadir.MustBeComplete(s.cfg.DataDir, c); err != nil {
+	if err := datadir.CheckComplete(s.cfg.DataDir, c); err != nil {
 		return err
 	}
 	start := time.Now()
@@ -62,10 +62,10 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	defer stopWatching()
 	go s.watchRecoveryCommand(watch, pid)
 	for again := time.Now().Add(promoteRetryInterval); !s.dir.IsPrimary(); {
-		if pgproc.IsGone(pid) {
+		if pgproc.HasExited(pid) {
 			return postgres.ErrNotRunning
 		}
-		if err := op.Sleep(ctx, promotePoll); err != nil {
+		if err := op.Sleep(ctx, promotePollInterval); err != nil {
 			return err
 		}
 		if time.Now().After(again) {
@@ -94,7 +94,7 @@ func (s *Server) requestPromotion(ctx context.Context, pid int) error {
 
 // Checkpoint implements postgres.Controller.
 func (s *Server) Checkpoint(ctx context.Context) (err error) {
-	defer op.Wrap(&err, "checkpoint")
+	defer op.WrapError(&err, "checkpoint")
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go s.resumeCheckpointer(ctx)
@@ -104,30 +104,30 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	}
 	defer pgsql.Close(conn)
 	if err = pgsql.Exec(ctx, conn, "CHECKPOINT"); err != nil {
-		err = s.client.Classify(err)
+		err = s.client.ClassifyError(err)
 	}
 	return err
 }
 
 // resumeCheckpointer resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
 func (s *Server) resumeCheckpointer(ctx context.Context) {
-	for op.Sleep(ctx, shutdown.Grace) == nil {
-		postmaster, err := s.dir.Postmaster()
+	for op.Sleep(ctx, shutdown.PhaseGrace) == nil {
+		postmaster, err := s.dir.PostmasterPID()
 		if err != nil {
 			return
 		}
-		checkpointers := slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.Is("checkpointer") })
+		checkpointers := slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.HasType("checkpointer") })
 		for _, c := range pgproc.ResumeStopped(checkpointers) {
 			s.log.WarnContext(ctx, "resumed the stopped checkpointer", "pid", c.InnerPID)
 		}
 	}
 }
 
-// afterStart records the working settings, copies the configuration files for later clones, and records the system
+// recordSuccessfulStart records the working settings, copies the configuration files for later clones, and records the system
 // identifier. The server is running, so failures are only logged.
-func (s *Server) afterStart(ctx context.Context) {
+func (s *Server) recordSuccessfulStart(ctx context.Context) {
 	s.conf.RecordStart(ctx)
-	if err := s.dir.SaveConfigs(); err != nil {
+	if err := s.dir.BackUpConfigFiles(); err != nil {
 		s.log.WarnContext(ctx, "failed to back up the configuration files", "error", err)
 	}
 	if err := s.dir.SaveSystemID(); err != nil {
@@ -142,7 +142,7 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 	begin := time.Now()
 	seen := false
 	for {
-		p, _ := pgproc.ReadPID(s.cfg.DataDir)
+		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
 		alive := pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
 		seen = seen || alive
 		if !alive && (seen || time.Since(begin) > acceptGrace) {
@@ -156,7 +156,7 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 			return fmt.Errorf("local: wait for PostgreSQL to start: %w", postgres.ErrNotRunning)
 		}
 		if alive && (p.Status == "ready" || p.Status == "standby") {
-			conn, err := s.client.ConnectRegular(ctx, s.cfg.Database, nil)
+			conn, err := s.client.ConnectLocalWithoutFallback(ctx, s.cfg.Database, nil)
 			transient := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
 			if err != nil && !transient && !s.conf.RevertLockout(ctx) {
 				if conn, err = s.client.ConnectLocal(ctx, nil); err != nil {
@@ -165,11 +165,11 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 			}
 			if err == nil {
 				pgsql.Close(conn)
-				s.afterStart(ctx)
+				s.recordSuccessfulStart(ctx)
 				return nil
 			}
 		}
-		if err := op.Sleep(ctx, acceptPoll); err != nil {
+		if err := op.Sleep(ctx, acceptPollInterval); err != nil {
 			return fmt.Errorf("local: wait for PostgreSQL to start: %w", err)
 		}
 	}

@@ -89,8 +89,8 @@ func TestMarkers(t *testing.T) {
 	if _, err := r.Configure(ctx, r.settings(), postgres.RoleReplica, postgres.Upstream{}); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{datadir.MarkRewind, datadir.MarkClone} {
-		r.must(r.dir.Mark(name, "test"))
+	for _, name := range []string{datadir.RewindMarker, datadir.CloneMarker} {
+		r.must(r.dir.WriteMarker(name, "test"))
 		st := r.Observe(ctx)
 		if st.Data != postgres.DataInterrupted || st.DataErr == "" || st.Control.SystemID == "" {
 			t.Errorf("with marker %s: %+v", name, st)

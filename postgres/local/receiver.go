@@ -20,8 +20,8 @@ import (
 // a reload before accepting another connection, and it confirms a replay pause only after it has reloaded. After that
 // confirmation it requests no receiver for the old upstream, although one requested just before may still appear.
 func (s *Server) StopReceiving(ctx context.Context) (err error) {
-	defer op.Wrap(&err, "stop the WAL receiver")
-	conn, err := s.afterReload(ctx)
+	defer op.WrapError(&err, "stop the WAL receiver")
+	conn, err := s.reloadAndConnect(ctx)
 	if err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 const (
 	// unblockDelay is how long an operation may wait for replay before recovery conflicts are resolved. Most finish
 	// sooner and then need no extra connection.
-	unblockDelay = 100 * time.Millisecond
-	unblockPoll  = 20 * time.Millisecond
+	unblockDelay        = 100 * time.Millisecond
+	unblockPollInterval = 20 * time.Millisecond
 )
 
 // terminateReplayBlockersSQL terminates the sessions that the startup process is waiting for, and returns them.
@@ -51,7 +51,7 @@ func (s *Server) UnblockReplay(ctx context.Context) {
 		conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "2000"})
 		for err == nil {
 			if err = s.terminateReplayBlockers(ctx, conn, reported); err == nil {
-				err = op.Sleep(ctx, unblockPoll)
+				err = op.Sleep(ctx, unblockPollInterval)
 			}
 		}
 		pgsql.Close(conn)
@@ -91,7 +91,7 @@ func (s *Server) terminateReplayBlockers(ctx context.Context, conn *pgconn.PgCon
 		return result.Err
 	}
 	// A session that outlives the signal may be stopped, or waiting for a program.
-	postmaster, err := s.dir.Postmaster()
+	postmaster, err := s.dir.PostmasterPID()
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	restorePoll = 500 * time.Millisecond
+	restorePollInterval = 500 * time.Millisecond
 	// restoreIdleAfter is how long a recovery command must transfer almost nothing before it is reported as idle.
 	restoreIdleAfter = 3 * time.Second
 )
@@ -23,8 +23,8 @@ func (s *Server) watchRecoveryCommand(ctx context.Context, postmaster int) {
 	var command int
 	var transferred uint64
 	var since time.Time
-	for op.Sleep(ctx, restorePoll) == nil {
-		current, total := pgproc.RecoveryCommand(postmaster)
+	for op.Sleep(ctx, restorePollInterval) == nil {
+		current, total := pgproc.FindRecoveryCommand(postmaster)
 		if current != command || total >= transferred+pgproc.MinProgressRate {
 			command = current
 			transferred = total

@@ -194,7 +194,7 @@ func TestRewindKilled(t *testing.T) {
 	restore := func() {
 		a.must(os.RemoveAll(a.cfg.DataDir))
 		copyTo(saved, a.cfg.DataDir)
-		a.must(a.dir.Unmark(datadir.MarkRewind))
+		a.must(a.dir.RemoveMarker(datadir.RewindMarker))
 	}
 	seen := map[postgres.DataState]int{}
 	for _, later := range []time.Duration{0, 20 * time.Millisecond} { // while it writes

@@ -104,5 +104,5 @@ func (r *rig) sql(statement string) string {
 // the archiver.
 func (r *rig) reconfigure(change func(*Config)) {
 	change(&r.cfg)
-	r.assembleDataOperations()
+	r.createDataComponents()
 }

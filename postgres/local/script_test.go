@@ -23,7 +23,7 @@ import (
 func scriptServer(dir string, idle time.Duration) *Server {
 	s := &Server{cfg: Config{DataDir: filepath.Join(dir, "data"), StateDir: dir, CopyIdle: idle}, log: slog.New(slog.DiscardHandler)}
 	s.programs = programs.New(s.log)
-	s.assemble()
+	s.createComponents()
 	return s
 }
 
@@ -62,7 +62,7 @@ func TestPartialCloneIsRemoved(t *testing.T) {
 	half := s.cfg.DataDir + ".new-ABCDEFGHIJKL"
 	require.NoError(t, os.MkdirAll(filepath.Join(half, "base"), 0o700))
 	require.NoError(t, os.MkdirAll(s.dir.Join("base"), 0o700))
-	s.readFiles()
+	s.observeDataDir()
 	require.Eventually(t, func() bool { return !fsutil.Exists(half) }, time.Minute, 10*time.Millisecond)
 	require.DirExists(t, s.dir.Join("base"))
 }

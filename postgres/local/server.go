@@ -34,12 +34,12 @@ import (
 // Server manages one PostgreSQL server and its data directory. It implements postgres.Controller, which documents the
 // concurrency rules.
 type Server struct {
-	cfg      Config
-	log      *slog.Logger
-	hosts    []string // listen_addresses
-	port     int
-	peerHost string // Config.Connect
-	peerPort int
+	cfg         Config
+	log         *slog.Logger
+	listenHosts []string // listen_addresses
+	port        int
+	peerHost    string // Config.Connect
+	peerPort    int
 
 	// The components; see assemble.
 	programs     *programs.Runner
@@ -57,16 +57,16 @@ type Server struct {
 	bootstrapper *bootstrap.Bootstrapper
 
 	// The state of observations.
-	observer            sqlObserver  // persistent connections and cached state
-	files               fileObserver // reads pg_control and markers concurrently with the status query
-	fileCache           atomic.Pointer[cachedFiles]
-	lockout             lockout
-	streamError         streamError
+	observer            sqlObserver     // persistent connections and cached state
+	dataDirObserver     dataDirObserver // reads pg_control and markers concurrently with the status query
+	dataDirCache        atomic.Pointer[cachedDataDirState]
+	lockout             lockoutTracker
+	streamTracker       streamTracker
 	streamGrace         time.Duration // the constant of that name; shorter in tests
 	recoveryCommandIdle atomic.Bool   // see watchRecoveryCommand
 
 	mu              sync.Mutex
-	replicas        []string          // addresses from which replicas stream
+	replicaAddrs    []string          // addresses from which replicas stream
 	settingProblems []problem.Problem // the last result of statusRow.durabilityProblems
 
 	syncVerifiedPID int // PID of the postmaster under which a commit was seen waiting for a standby
@@ -90,15 +90,15 @@ func Open(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, log: cfg.Log, programs: programs.New(cfg.Log)}
 	s.streamGrace = streamGrace
-	s.hosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has validated both
+	s.listenHosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has validated both
 	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
-	if err := s.programs.Find(cfg.BinDir, cfg.BinNames); err != nil {
+	if err := s.programs.LocatePrograms(cfg.BinDir, cfg.BinNames); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
 	if err := s.checkDataDir(); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
-	s.assemble()
+	s.createComponents()
 	return s, nil
 }
 

@@ -67,14 +67,14 @@ func TestServerLogIsBounded(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	path := r.cfg.ServerLog
 	require.Equal(t, filepath.Join(r.cfg.StateDir, "postgresql.log"), path)
-	r.must(fsutil.AppendTo(path, strings.Repeat("LOG:  filler\n", serverlog.MaxSize/13+1)))
+	r.must(fsutil.AppendText(path, strings.Repeat("LOG:  filler\n", serverlog.MaxSize/13+1)))
 	r.Observe(t.Context())
-	require.Less(t, fsutil.Size(path), int64(serverlog.MaxSize))
-	require.Greater(t, fsutil.Size(path+".1"), int64(serverlog.MaxSize), "the old content must be preserved")
-	before := fsutil.Size(path)
+	require.Less(t, fsutil.FileSize(path), int64(serverlog.MaxSize))
+	require.Greater(t, fsutil.FileSize(path+".1"), int64(serverlog.MaxSize), "the old content must be preserved")
+	before := fsutil.FileSize(path)
 	r.sql("DO $$ BEGIN RAISE LOG 'after the change'; END $$")
 	deadline := time.Now().Add(10 * time.Second)
-	for fsutil.Size(path) == before && time.Now().Before(deadline) {
+	for fsutil.FileSize(path) == before && time.Now().Before(deadline) {
 		r.Observe(t.Context())
 	}
 	b, err := os.ReadFile(path)

@@ -29,7 +29,7 @@ func TestRejectedSessions(t *testing.T) {
 		{"template1", "ALTER DATABASE postgres ALLOW_CONNECTIONS false",
 			"ALTER DATABASE postgres ALLOW_CONNECTIONS true", "template1"},
 	} {
-		conn, err := r.client.ConnectRegular(t.Context(), c.in, map[string]string{"search_path": "public"})
+		conn, err := r.client.ConnectLocalWithoutFallback(t.Context(), c.in, map[string]string{"search_path": "public"})
 		r.must(err)
 		r.must(pgsql.Exec(t.Context(), conn, c.statement))
 		pgsql.Close(conn)

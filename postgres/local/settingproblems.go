@@ -13,11 +13,11 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// exemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both fields
+// syncExemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both fields
 // are empty, it applies to all.
-type exemption struct{ Role, Database string }
+type syncExemption struct{ Role, Database string }
 
-func (e exemption) String() string {
+func (e syncExemption) String() string {
 	var parts []string
 	if e.Role != "" {
 		parts = append(parts, "role "+e.Role)
@@ -85,7 +85,7 @@ func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRo
 	}
 	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
 		// The caller of SetSyncStandbys reports on its own value.
-		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncFile() {
+		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncStandbysFile() {
 			found = append(found, problem.Problem{
 				Code: problem.SyncStandbyNamesUnmet,
 				Cause: fmt.Sprintf("all commits are blocked: synchronous_standby_names is %q in %s, "+
@@ -113,7 +113,7 @@ func lacksSyncStandbys(names string, senders []postgres.Walsender) bool {
 		return false
 	}
 	need, have := 1, 0
-	if number := syncNumber.FindStringSubmatch(names); number != nil {
+	if number := syncStandbyCountPattern.FindStringSubmatch(names); number != nil {
 		need, _ = strconv.Atoi(number[1])
 	}
 	for _, w := range senders {
@@ -124,8 +124,8 @@ func lacksSyncStandbys(names string, senders []postgres.Walsender) bool {
 	return have < need
 }
 
-// syncNumber matches the number of standbys in synchronous_standby_names. The default is one.
-var syncNumber = regexp.MustCompile(`(?i)^\s*(?:first\s+|any\s+)?(\d+)\s*\(`)
+// syncStandbyCountPattern matches the number of standbys in synchronous_standby_names. The default is one.
+var syncStandbyCountPattern = regexp.MustCompile(`(?i)^\s*(?:first\s+|any\s+)?(\d+)\s*\(`)
 
 // problems returns the problems with passwords, sessions and the last observed settings.
 func (s *Server) problems() []problem.Problem {

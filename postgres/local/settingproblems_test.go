@@ -76,7 +76,7 @@ func TestWriteBlockers(t *testing.T) {
 }
 
 func TestManyExemptionsAreNotAllNamed(t *testing.T) {
-	all := []exemption{{}, {Role: "a"}, {Role: "b"}, {Role: "c"}, {Role: "d"}, {Role: "e"}, {Role: "f"}}
+	all := []syncExemption{{}, {Role: "a"}, {Role: "b"}, {Role: "c"}, {Role: "d"}, {Role: "e"}, {Role: "f"}}
 	text := statusRow{Exempt: all}.durabilityProblems()[0].Cause
 	require.Contains(t, text, "for all roles, role a, role b, role c, role d, 2 more: ")
 }
@@ -131,6 +131,6 @@ func TestWriteBlockersFollowAlterSystem(t *testing.T) {
 
 	r = newRig(t, postgrestest.Newest(), nil).primary()
 	r.sql("ALTER ROLE CURRENT_USER SET default_transaction_read_only = on")
-	r.observer.drop()
+	r.observer.closeConnections()
 	require.Empty(t, r.Observe(t.Context()).Problems, "a setting of the agent's role does not affect clients")
 }

@@ -50,7 +50,7 @@ func (r *rig) stalledStandby(name string) {
 // fastShutdown requests a fast shutdown, and returns the result of ExpediteShutdown.
 func (r *rig) fastShutdown(ctx context.Context, plan postgres.Shutdown) <-chan []string {
 	r.t.Helper()
-	pid, err := r.dir.Postmaster()
+	pid, err := r.dir.PostmasterPID()
 	r.must(err)
 	r.must(syscall.Kill(pid, syscall.SIGINT))
 	lingering := make(chan []string, 1)
@@ -141,8 +141,8 @@ func TestExpediteShutdownKeepsTheCandidate(t *testing.T) {
 	}
 
 	a.fastShutdown(t.Context(), plan)
-	a.eventually("the other standby is disconnected", func() bool { return pgproc.IsGone(plan.Expendable[0].PID) })
-	require.False(t, pgproc.IsGone(plan.Protected[0].PID))
+	a.eventually("the other standby is disconnected", func() bool { return pgproc.HasExited(plan.Expendable[0].PID) })
+	require.False(t, pgproc.HasExited(plan.Protected[0].PID))
 	b.must(syscall.Kill(receiver, syscall.SIGCONT))
 	a.eventually("the shutdown is clean", func() bool { return a.controlState() == postgres.ControlShutDown })
 	control, err := datadir.ReadControl(a.cfg.DataDir)

@@ -14,7 +14,7 @@ import (
 // Most calls only advance slots or do nothing, and use the persistent status connection. A new connection, whose
 // password hashing costs more than everything else, is opened only for other changes.
 func (s *Server) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
-	defer op.Wrap(&err, "slots")
+	defer op.WrapError(&err, "slots")
 	if s.advanceSlots(ctx, w) {
 		return nil, nil
 	}
@@ -34,5 +34,5 @@ func (s *Server) advanceSlots(ctx context.Context, w postgres.DesiredSlots) (don
 	if conn == nil || conn.IsClosed() {
 		return false
 	}
-	return s.slots.Advance(ctx, conn, w)
+	return s.slots.AdvancePhysical(ctx, conn, w)
 }

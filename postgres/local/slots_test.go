@@ -27,7 +27,7 @@ func TestSyncSlotsFastPath(t *testing.T) {
 	}
 	r.sql("SELECT pg_switch_wal()")
 	wrong := pgclient.Credentials{Username: r.cfg.Superuser.Username, Password: "wrong"}
-	restore := r.client.Override(pgclient.Superuser, wrong)
+	restore := r.client.OverrideCredentials(pgclient.Superuser, wrong)
 	r.must(r.slotsAt(want))
 	newer := r.Observe(t.Context()).Current
 	r.must(r.slotsAt(map[string]wal.LSN{"b": newer, "c": 0}))
@@ -41,7 +41,7 @@ func TestSyncSlotsFastPath(t *testing.T) {
 	}
 	restore()
 	r.sql("SELECT pg_drop_replication_slot('c')")
-	restore = r.client.Override(pgclient.Superuser, wrong)
+	restore = r.client.OverrideCredentials(pgclient.Superuser, wrong)
 	if err := r.slotsAt(want); err == nil {
 		t.Error("creating c needs a connection, which must fail")
 	}

@@ -24,7 +24,7 @@ func TestSocketFallback(t *testing.T) {
 	unresponsive, err := net.Listen("tcp", net.JoinHostPort("127.0.0.2", strconv.Itoa(r.port)))
 	require.NoError(t, err)
 	defer unresponsive.Close()
-	r.hosts = []string{"127.0.0.2"}
-	r.assemble()
+	r.listenHosts = []string{"127.0.0.2"}
+	r.createComponents()
 	require.Equal(t, "1", r.sql("SELECT 1"))
 }

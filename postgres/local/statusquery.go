@@ -69,13 +69,13 @@ type statusRow struct {
 
 	ReadOnly bool `json:"read_only"` // default_transaction_read_only
 
-	Fsync          string      `json:"fsync"`
-	FullPageWrites string      `json:"full_page_writes"`
-	Exempt         []exemption `json:"exempt"` // set only on a primary with synchronous standbys
+	Fsync          string          `json:"fsync"`
+	FullPageWrites string          `json:"full_page_writes"`
+	Exempt         []syncExemption `json:"exempt"` // set only on a primary with synchronous standbys
 }
 
-// status copies the row into st.
-func (r statusRow) status(st *postgres.Status) error {
+// fillStatus copies the row into st.
+func (r statusRow) fillStatus(st *postgres.Status) error {
 	at := st.At
 	*st = r.Status
 	st.At, st.Role, st.PostmasterStart = at, postgres.RolePrimary, time.UnixMicro(r.Start)

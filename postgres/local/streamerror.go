@@ -21,17 +21,17 @@ const (
 	streamIdleGrace = 30 * time.Second
 )
 
-// streamError finds out why a replica does not stream. PostgreSQL reports that only in its log.
-type streamError struct {
-	mu        sync.Mutex
-	upstream  upstreamAddress
-	streaming bool             // at the previous observation
-	since     time.Duration    // when the replica was first seen disconnected
-	offsets   map[string]int64 // sizes of the log files at that time; nil: it is not disconnected
-	message   string           // the last error that was logged since
-	replayed  wal.LSN          // at the previous observation
-	activeAt  time.Duration    // when the replica last streamed or had WAL to replay
-	idle      bool             // activeAt is at least streamIdleGrace ago
+// streamTracker finds out why a replica does not stream. PostgreSQL reports that only in its log.
+type streamTracker struct {
+	mu              sync.Mutex
+	upstream        upstreamAddress
+	wasStreaming    bool             // at the previous observation
+	disconnectedAt  time.Duration    // when the replica was first seen disconnected
+	logOffsets      map[string]int64 // sizes of the log files at that time; nil: it is not disconnected
+	lastLoggedError string           // the last error that was logged since
+	lastReplayLSN   wal.LSN          // at the previous observation
+	lastActiveAt    time.Duration    // when the replica last streamed or had WAL to replay
+	idle            bool             // activeAt is at least streamIdleGrace ago
 }
 
 type upstreamAddress struct {
@@ -41,63 +41,63 @@ type upstreamAddress struct {
 
 // trackStreaming updates the state from an observation.
 func (s *Server) trackStreaming(ctx context.Context, st postgres.Status) {
-	e := &s.streamError
+	e := &s.streamTracker
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	upstream := upstreamAddress{st.FollowsHost, st.FollowsPort}
 	expected := st.Responding && st.Role == postgres.RoleReplica && upstream.host != ""
 	// A receiver that fails right after connecting appears to stream for a moment.
-	steady := st.Streaming && e.streaming
-	e.streaming = st.Streaming
-	if !expected || st.Streaming || upstream != e.upstream || st.Replayed != e.replayed || st.Received > st.Replayed {
-		e.activeAt = st.At
+	steady := st.Streaming && e.wasStreaming
+	e.wasStreaming = st.Streaming
+	if !expected || st.Streaming || upstream != e.upstream || st.Replayed != e.lastReplayLSN || st.Received > st.Replayed {
+		e.lastActiveAt = st.At
 	}
-	e.replayed = st.Replayed
-	e.idle = st.At-e.activeAt >= streamIdleGrace
+	e.lastReplayLSN = st.Replayed
+	e.idle = st.At-e.lastActiveAt >= streamIdleGrace
 	if !expected || steady || upstream != e.upstream {
 		e.upstream = upstream
-		e.offsets = nil
-		e.message = ""
+		e.logOffsets = nil
+		e.lastLoggedError = ""
 	}
 	switch {
 	case !expected || st.Streaming:
-	case e.offsets == nil:
-		e.since = st.At
-		e.offsets, _ = op.RunCancellable(ctx, s.serverLog.Sizes)
-	case st.At-e.since >= s.streamGrace:
-		offsets := e.offsets
+	case e.logOffsets == nil:
+		e.disconnectedAt = st.At
+		e.logOffsets, _ = op.RunCancellable(ctx, s.serverLog.FileSizes)
+	case st.At-e.disconnectedAt >= s.streamGrace:
+		offsets := e.logOffsets
 		if message, _ := op.RunCancellable(ctx, func() string { return s.serverLog.LastReceiverError(offsets) }); message != "" {
-			e.message = message
+			e.lastLoggedError = message
 		}
 	}
 }
 
 // problem returns the entry for Status.Problems, or the zero value.
-func (e *streamError) problem() problem.Problem {
+func (e *streamTracker) problem() problem.Problem {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	remedy := "check the upstream server and the network"
 	switch {
-	case e.message == "" && e.idle:
+	case e.lastLoggedError == "" && e.idle:
 		return problem.Problem{
 			Code:   problem.NotStreaming,
 			Cause:  "this replica does not stream, and no error was found in PostgreSQL's log",
 			Remedy: "check for a restore_command or WAL receiver process that hangs, and check the network",
 		}
-	case e.message == "", strings.Contains(e.message, "has already been removed"): // the HA loop reports missing WAL
+	case e.lastLoggedError == "", strings.Contains(e.lastLoggedError, "has already been removed"): // the HA loop reports missing WAL
 		return problem.Problem{}
-	case strings.Contains(e.message, "pg_hba.conf"), strings.Contains(e.message, "authentication failed"):
+	case strings.Contains(e.lastLoggedError, "pg_hba.conf"), strings.Contains(e.lastLoggedError, "authentication failed"):
 		remedy = "check pg_hba on the upstream server and postgresql.authentication.replication"
-	case strings.Contains(e.message, "is not permitted to log in"):
+	case strings.Contains(e.lastLoggedError, "is not permitted to log in"):
 		remedy = "run ALTER ROLE ... LOGIN for the replication user on the primary"
-	case strings.Contains(e.message, "max_wal_senders"):
+	case strings.Contains(e.lastLoggedError, "max_wal_senders"):
 		remedy = "raise max_wal_senders"
-	case strings.Contains(e.message, "replication slot"):
+	case strings.Contains(e.lastLoggedError, "replication slot"):
 		remedy = "check the replication slots and max_replication_slots on the upstream server"
-	case strings.Contains(e.message, "SSL"), strings.Contains(e.message, "certificate"):
+	case strings.Contains(e.lastLoggedError, "SSL"), strings.Contains(e.lastLoggedError, "certificate"):
 		remedy = "check the ssl settings in postgresql.authentication.replication and on the upstream server"
-	case strings.Contains(e.message, "timeline"), strings.Contains(e.message, "identifier differs"):
+	case strings.Contains(e.lastLoggedError, "timeline"), strings.Contains(e.lastLoggedError, "identifier differs"):
 		remedy = "if it persists, run `pgregent reinit`"
 	}
-	return problem.Problem{Code: problem.NotStreaming, Cause: "this replica cannot stream (" + e.message + ")", Remedy: remedy}
+	return problem.Problem{Code: problem.NotStreaming, Cause: "this replica cannot stream (" + e.lastLoggedError + ")", Remedy: remedy}
 }

@@ -19,7 +19,7 @@ func TestIdleReplicaWithoutLoggedError(t *testing.T) {
 	problemAfter := func(d time.Duration) string {
 		st.At += d
 		r.trackStreaming(t.Context(), st)
-		return r.streamError.problem().String()
+		return r.streamTracker.problem().String()
 	}
 	require.Empty(t, problemAfter(time.Hour))
 	st.Replayed++

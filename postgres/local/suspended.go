@@ -12,28 +12,28 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// suspendedInterval is the time between two checks of the postmaster's process state.
-const suspendedInterval = 5 * time.Second
+// suspendCheckInterval is the time between two checks of the postmaster's process state.
+const suspendCheckInterval = 5 * time.Second
 
-// suspension detects a postmaster that was suspended by a signal or a debugger. Existing sessions, including the
+// suspendDetector detects a postmaster that was suspended by a signal or a debugger. Existing sessions, including the
 // agent's, keep working then, while every new connection hangs.
-type suspension struct {
-	nextCheck time.Duration
-	problem   problem.Problem
+type suspendDetector struct {
+	nextCheckAt time.Duration
+	problem     problem.Problem
 }
 
 // check returns the problem to report, or the zero value if the postmaster is running.
-func (w *suspension) check(ctx context.Context, s *Server) problem.Problem {
+func (w *suspendDetector) check(ctx context.Context, s *Server) problem.Problem {
 	now := s.cfg.Now()
-	if now < w.nextCheck {
+	if now < w.nextCheckAt {
 		return w.problem
 	}
-	w.nextCheck = now + suspendedInterval
+	w.nextCheckAt = now + suspendCheckInterval
 	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
 	found, ok := op.RunCancellable(ctx, func() problem.Problem {
-		p, _ := pgproc.ReadPID(s.cfg.DataDir)
-		stat, _ := os.ReadFile(pgproc.File(p.PID, "stat"))
+		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
+		stat, _ := os.ReadFile(pgproc.ProcPath(p.PID, "stat"))
 		state := stat[bytes.LastIndexByte(stat, ')')+1:]
 		if !bytes.HasPrefix(state, []byte(" T")) && !bytes.HasPrefix(state, []byte(" t")) {
 			return problem.Problem{}

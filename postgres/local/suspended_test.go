@@ -16,7 +16,7 @@ import (
 func TestSuspendedPostmasterIsReported(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	require.Empty(t, r.Observe(t.Context()).Problems)
-	pid, err := r.dir.Postmaster()
+	pid, err := r.dir.PostmasterPID()
 	r.must(err)
 	reported := func() bool {
 		return problem.Find(r.Observe(t.Context()).Problems, problem.PostmasterSuspended).Code != ""

@@ -48,11 +48,11 @@ func TestCloneInFixedDirectories(t *testing.T) {
 		if to, err := os.Readlink(b.dir.Join("pg_wal")); err != nil || to != wal {
 			t.Errorf("pg_wal points to %q, %v", to, err)
 		}
-		if to, err := os.Readlink(b.dir.Join(clone.OldInside, "pg_wal")); err != nil || to != filepath.Join(wal, clone.OldInside) {
+		if to, err := os.Readlink(b.dir.Join(clone.InnerOldDir, "pg_wal")); err != nil || to != filepath.Join(wal, clone.InnerOldDir) {
 			t.Errorf("pg_wal of the previous clone points to %q, %v", to, err)
 		}
-		if fsutil.Exists(b.dir.Join(clone.NewInside)) || fsutil.Exists(b.dir.Join("of-the-first-copy")) ||
-			!fsutil.Exists(filepath.Join(wal, clone.OldInside, "archive_status")) {
+		if fsutil.Exists(b.dir.Join(clone.InnerStagingDir)) || fsutil.Exists(b.dir.Join("of-the-first-copy")) ||
+			!fsutil.Exists(filepath.Join(wal, clone.InnerOldDir, "archive_status")) {
 			t.Error("old and new are mixed")
 		}
 	}
@@ -71,7 +71,7 @@ func TestCheckClone(t *testing.T) {
 	}
 	b.must(b.CheckClone(t.Context(), a.source()))
 	refused("another cluster", "belongs to another cluster", other)
-	restore := b.client.Override(pgclient.Replication, pgclient.Credentials{Username: b.cfg.Replication.Username, Password: "wrong"})
+	restore := b.client.OverrideCredentials(pgclient.Replication, pgclient.Credentials{Username: b.cfg.Replication.Username, Password: "wrong"})
 	refused("a wrong password", "password authentication failed", a)
 	restore()
 	program := b.programs.Paths["pg_basebackup"]

@@ -32,21 +32,21 @@ func (s *Server) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 }
 
 func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
-	content := pgconf.Header
+	content := pgconf.GeneratedHeader
 	if names != "" {
-		content += "synchronous_standby_names = '" + pgconf.Quote(names) + "'\n"
+		content += "synchronous_standby_names = '" + pgconf.Escape(names) + "'\n"
 	}
-	if _, err := fsutil.WriteFile(s.dir.InConfigDir(s.dir.SyncFile()), []byte(content), s.dir.FileMode()); err != nil {
+	if _, err := fsutil.WriteFile(s.dir.ResolveConfigPath(s.dir.SyncStandbysFile()), []byte(content), s.dir.FileMode()); err != nil {
 		return 0, err
 	}
-	pid, err := s.dir.Postmaster()
+	pid, err := s.dir.PostmasterPID()
 	if errors.Is(err, postgres.ErrNotRunning) {
 		return 0, nil
 	}
 	if err != nil {
 		return 0, err
 	}
-	conn, err := s.afterReload(ctx)
+	conn, err := s.reloadAndConnect(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -64,7 +64,7 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 			return 0, err
 		}
 		pgsql.Close(conn)
-		if conn, err = s.afterReload(ctx); err != nil {
+		if conn, err = s.reloadAndConnect(ctx); err != nil {
 			return 0, err
 		}
 	}
@@ -86,9 +86,9 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 // emitMessageSQL commits an empty logical message and returns its end LSN.
 const emitMessageSQL = "SELECT pg_logical_emit_message(true, 'pgregent', '')"
 
-// afterReload reloads the server and returns a session that started after the reload. The postmaster reads the files
+// reloadAndConnect reloads the server and returns a session that started after the reload. The postmaster reads the files
 // and signals its children before it accepts another connection.
-func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
+func (s *Server) reloadAndConnect(ctx context.Context) (*pgconn.PgConn, error) {
 	signaledAt := time.Now()
 	if err := s.Reload(ctx); err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) er
 			_, ended = pgsql.QueryText(ctx, conn, emitMessageSQL)
 		}
 	}()
-	err = watchCommits(ctx, conn.PID(), watch, done)
+	err = awaitSyncRepWait(ctx, conn.PID(), watch, done)
 	if err != nil {
 		cancel()
 	}
@@ -145,8 +145,8 @@ func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) er
 
 var errSessionEnded = errors.New("the session that verifies synchronous replication was terminated")
 
-// watchCommits polls until the session waits for a standby, and then terminates it.
-func watchCommits(ctx context.Context, session uint32, watch *pgconn.PgConn, done <-chan struct{}) error {
+// awaitSyncRepWait polls until the session waits for a standby, and then terminates it.
+func awaitSyncRepWait(ctx context.Context, session uint32, watch *pgconn.PgConn, done <-chan struct{}) error {
 	pid := strconv.FormatUint(uint64(session), 10)
 	for {
 		event, err := pgsql.QueryText(ctx, watch, "SELECT wait_event FROM pg_stat_activity WHERE pid = $1", pid)

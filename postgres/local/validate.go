@@ -92,11 +92,11 @@ func checkPaths(c *Config) error {
 		}
 		*path = filepath.Clean(*path)
 	}
-	if within(c.StateDir, c.DataDir) {
+	if isWithinDir(c.StateDir, c.DataDir) {
 		return fmt.Errorf("StateDir %s is inside DataDir, where a rewind or a clone would destroy it: move it out of the data directory",
 			c.StateDir)
 	}
-	if within(c.PGPass, c.DataDir) {
+	if isWithinDir(c.PGPass, c.DataDir) {
 		return fmt.Errorf("PGPass %s is inside DataDir, where base backups would include the passwords: "+
 			"move it out of the data directory",
 			c.PGPass)
@@ -108,8 +108,8 @@ func checkPaths(c *Config) error {
 	return nil
 }
 
-// within reports whether path is dir or below it.
-func within(path, dir string) bool {
+// isWithinDir reports whether path is dir or below it.
+func isWithinDir(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, dir+string(filepath.Separator))
 }
 

@@ -108,7 +108,7 @@ func TestSwitchedByShutdown(t *testing.T) {
 			c, err = ReadControl(r.cfg.DataDir)
 			r.must(err)
 			// PostgreSQL may have logged the running transactions meanwhile.
-			if c.SwitchLSN < end || c.SwitchLSN > end+1000 || c.Checkpoint.LSN != end-end%size+size+datadir.SegmentHeader {
+			if c.SwitchLSN < end || c.SwitchLSN > end+1000 || c.Checkpoint.LSN != end-end%size+size+datadir.SegmentHeaderSize {
 				t.Errorf("written up to %v; switched at %v, checkpoint at %v", end, c.SwitchLSN,
 					c.Checkpoint.LSN)
 			}
@@ -159,7 +159,7 @@ func (r *rig) fillTo(size int) wal.LSN {
 		if length+overhead <= inPage && int(now-at)-length < 300 {
 			overhead = int(now-at) - length
 			if now%datadir.PageSize < 1024 && now%datadir.PageSize > 0 {
-				overhead -= datadir.PageHeader // it crossed a page boundary
+				overhead -= datadir.PageHeaderSize // it crossed a page boundary
 			}
 		}
 		at = now

@@ -20,7 +20,7 @@ func Versions() []string {
 	}
 	var versions []string
 	for _, major := range []string{"14", "15", "16", "17", "18", "19"} {
-		if _, found := binaries(major); found || major == "15" {
+		if _, found := findBinDir(major); found || major == "15" {
 			versions = append(versions, major)
 		}
 	}
@@ -38,7 +38,7 @@ func Newest() string {
 func Binaries(t testing.TB, major string) string {
 	t.Helper()
 	requireLinux(t)
-	dir, found := binaries(major)
+	dir, found := findBinDir(major)
 	if !found {
 		Require(t, fmt.Sprintf("PostgreSQL %s is not installed: set PGREGENT_PG%s to its bin directory", major, major))
 	}
@@ -49,13 +49,13 @@ func Binaries(t testing.TB, major string) string {
 // "make test" sets it.
 func Require(t testing.TB, missing string) {
 	t.Helper()
-	if required() {
+	if binariesRequired() {
 		t.Fatal(missing)
 	}
 	t.Skip(missing)
 }
 
-func required() bool { return os.Getenv("PGREGENT_REQUIRE") == "1" }
+func binariesRequired() bool { return os.Getenv("PGREGENT_REQUIRE") == "1" }
 
 func requireLinux(t testing.TB) {
 	t.Helper()
@@ -64,7 +64,7 @@ func requireLinux(t testing.TB) {
 	}
 }
 
-func binaries(major string) (dir string, found bool) {
+func findBinDir(major string) (dir string, found bool) {
 	for _, dir := range []string{os.Getenv("PGREGENT_PG" + major), filepath.Join("/usr/lib/postgresql", major, "bin")} {
 		if dir == "" {
 			continue

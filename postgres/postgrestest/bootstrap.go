@@ -17,16 +17,16 @@ func testBootstrap(t *testing.T, h Harness) {
 		st.Control.SystemID == "" {
 		t.Errorf("after initdb: %+v", st)
 	}
-	if !n.exists("standby.signal") {
+	if !n.hasFile("standby.signal") {
 		t.Error("no standby.signal after initdb: a manually started server would accept writes")
 	}
 	if err := n.caps.Bootstrap.Initdb(n.ctx(), nil); !errors.Is(err, postgres.ErrDataDir) {
 		t.Errorf("initdb over a cluster: %v", err)
 	}
-	n.start(postgres.RolePrimary, postgres.Upstream{})
+	n.startAndWait(postgres.RolePrimary, postgres.Upstream{})
 	n.must("prepare cluster", n.caps.Bootstrap.PrepareCluster(n.ctx()))
 	n.must("prepare cluster again", n.caps.Bootstrap.PrepareCluster(n.ctx()))
-	n.sql("CREATE TABLE t AS SELECT 1 AS i")
+	n.queryValue("CREATE TABLE t AS SELECT 1 AS i")
 	checkPrimary(t, n)
 	if strings.Contains(n.srv.Log(), "SCRAM-SHA-256$") || strings.Contains(n.srv.Log(), n.setup.ReplicationPassword) {
 		t.Error("the server log contains a password")

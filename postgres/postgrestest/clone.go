@@ -13,7 +13,7 @@ import (
 // testClone checks that a clone streams and reports its position, and that a second clone preserves the first.
 func testClone(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
-	a.sql("CREATE TABLE t AS SELECT generate_series(1, 100000) AS i")
+	a.queryValue("CREATE TABLE t AS SELECT generate_series(1, 100000) AS i")
 	b := newNode(t, h, "b")
 	var last postgres.Progress
 	a.createSlots("b")
@@ -21,13 +21,13 @@ func testClone(t *testing.T, h Harness) {
 	if last.DoneBytes == 0 || last.TotalBytes == 0 {
 		t.Errorf("the progress of a base backup ended at %+v", last)
 	}
-	if !b.exists("standby.signal") {
+	if !b.hasFile("standby.signal") {
 		t.Error("a clone has no standby.signal: a manually started server would accept writes")
 	}
-	b.start(postgres.RoleReplica, a.upstream(b))
+	b.startAndWait(postgres.RoleReplica, a.upstream(b))
 	b.waitStreaming(a)
 	b.waitReplayed(a)
-	if got := b.sql("SELECT count(*) FROM t"); got != "100000" {
+	if got := b.queryValue("SELECT count(*) FROM t"); got != "100000" {
 		t.Errorf("the clone has %s rows", got)
 	}
 	if err := b.caps.Clone.Clone(b.ctx(), a.source(), nil); err == nil {
@@ -38,10 +38,10 @@ func testClone(t *testing.T, h Harness) {
 		t.Fatal(err)
 	}
 	b.must("clone again", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
-	if _, err := os.Stat(filepath.Join(b.setup.DataDir+".old", "mine")); err != nil || b.exists("mine") {
+	if _, err := os.Stat(filepath.Join(b.setup.DataDir+".old", "mine")); err != nil || b.hasFile("mine") {
 		t.Errorf("the previous data directory was not preserved: %v", err)
 	}
-	b.start(postgres.RoleReplica, a.upstream(b))
+	b.startAndWait(postgres.RoleReplica, a.upstream(b))
 	b.waitStreaming(a)
 }
 
@@ -49,7 +49,7 @@ func testClone(t *testing.T, h Harness) {
 // removes its leftovers (hazard D3).
 func testCloneInterrupted(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
-	a.sql("CREATE TABLE t AS SELECT generate_series(1, 1000000) AS i")
+	a.queryValue("CREATE TABLE t AS SELECT generate_series(1, 1000000) AS i")
 	b := newNode(t, h, "b")
 	interrupt := func() {
 		t.Helper()
@@ -64,14 +64,14 @@ func testCloneInterrupted(t *testing.T, h Harness) {
 	if st := b.ctl.Observe(b.ctx()); st.Data != postgres.DataEmpty && st.Data != postgres.DataInterrupted {
 		t.Errorf("after an interrupted first clone: %v", st.Data)
 	}
-	b.open()
+	b.openController()
 	b.must("clone", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
 	interrupt()
 	if st := b.ctl.Observe(b.ctx()); st.Data != postgres.DataReady {
 		t.Errorf("an interrupted clone changed the data directory: %v %s", st.Data, st.DataErr)
 	}
 	b.must("clone", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
-	b.start(postgres.RoleReplica, postgres.Upstream{Name: "a", Host: a.setup.Host, Port: a.setup.Port})
+	b.startAndWait(postgres.RoleReplica, postgres.Upstream{Name: "a", Host: a.setup.Host, Port: a.setup.Port})
 	b.waitStreaming(a)
 	left, err := filepath.Glob(filepath.Join(b.setup.Home, "*new*"))
 	if err != nil || len(left) > 0 {

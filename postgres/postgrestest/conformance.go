@@ -64,7 +64,7 @@ func conformanceGroups(caps postgres.Capabilities) []conformanceGroup {
 		}},
 		{"Rewind", caps.Rewind != nil, []conformanceCase{
 			{"Diverged", testDiverged, true},
-			{"NotDiverged", testRewindOfNothing, true},
+			{"NotDiverged", testRewindNotNeeded, true},
 			{"ForeignCluster", testRewindForeignCluster, false},
 		}},
 		{"RewindAndClone", caps.Rewind != nil && caps.Clone != nil, []conformanceCase{

@@ -27,8 +27,8 @@ func testPrimary(t *testing.T, h Harness) {
 		st.Control.SystemID == "" {
 		t.Errorf("after initdb: %+v", st)
 	}
-	n.start(postgres.RolePrimary, postgres.Upstream{})
-	if n.exists("standby.signal") {
+	n.startAndWait(postgres.RolePrimary, postgres.Upstream{})
+	if n.hasFile("standby.signal") {
 		t.Error("standby.signal exists after Command for a primary")
 	}
 	n.prepareCluster()
@@ -81,7 +81,7 @@ func testFollow(t *testing.T, h Harness) {
 	checkReplica(t, a, b)
 	c := newReplica(t, h, "c", a)
 	b.createSlots("c", "a")
-	a.sql("CREATE TABLE t AS SELECT 1 AS i")
+	a.queryValue("CREATE TABLE t AS SELECT 1 AS i")
 	a.stop()
 	end := b.waitFor("caught up", func(st postgres.Status) bool { return st.Responding && !st.Streaming })
 	if end.Timeline != 1 {
@@ -90,7 +90,7 @@ func testFollow(t *testing.T, h Harness) {
 	begin := time.Now()
 	b.must("promote", b.ctl.Promote(b.ctx()))
 	t.Logf("promoted in %v", time.Since(begin))
-	b.sql("INSERT INTO t VALUES (2)")
+	b.queryValue("INSERT INTO t VALUES (2)")
 	st := b.ctl.Observe(b.ctx())
 	if st.Role != postgres.RolePrimary || st.Timeline != 2 || st.History.Tip != 2 || len(st.History.Switches) != 1 {
 		t.Errorf("after the promotion: %+v", st)
@@ -105,7 +105,7 @@ func testFollow(t *testing.T, h Harness) {
 	c.waitStreaming(b)
 	t.Logf("follows the new leader after %v", time.Since(begin))
 	c.waitReplayed(b)
-	if got := c.sql("SELECT count(*) FROM t"); got != "2" || c.srv.PID() != pid {
+	if got := c.queryValue("SELECT count(*) FROM t"); got != "2" || c.srv.PID() != pid {
 		t.Errorf("the follower has %s rows", got)
 	}
 	if done, err := c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, b.upstream(c)); done.Changed ||
@@ -123,7 +123,7 @@ func testFollow(t *testing.T, h Harness) {
 	_, err = c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, postgres.Upstream{Keep: true})
 	c.must("keep the upstream", err)
 	c.stop()
-	c.start(postgres.RoleReplica, postgres.Upstream{Keep: true})
+	c.startAndWait(postgres.RoleReplica, postgres.Upstream{Keep: true})
 	c.waitStreaming(b)
 	_, err = c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, postgres.Upstream{})
 	c.must("remove the upstream", err)
@@ -138,29 +138,29 @@ func testFollow(t *testing.T, h Harness) {
 	if end, err := a.ctl.WALEnd(a.ctx()); err != nil || end != st.History.From(2) {
 		t.Errorf("WALEnd of the old primary is %v, %v; the new timeline begins at %v", end, err, st.History.From(2))
 	}
-	a.start(postgres.RoleReplica, b.upstream(a))
+	a.startAndWait(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
 }
 
-// diverge creates a cluster whose old primary a was killed with a row that the new primary b lacks. end is a's flush
+// newDivergedCluster creates a cluster whose old primary a was killed with a row that the new primary b lacks. end is a's flush
 // position.
-func diverge(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
+func newDivergedCluster(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 	t.Helper()
 	a = newPrimary(t, h, "a")
-	a.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
+	a.queryValue("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
 	b = newReplica(t, h, "b", a)
 	b.waitReplayed(a)
 	b.stop()
-	a.sql("INSERT INTO t VALUES (-1)")
+	a.queryValue("INSERT INTO t VALUES (-1)")
 	end = a.ctl.Observe(a.ctx()).Current
 	a.srv.Kill()
 	// The guard keeps this file there while a primary runs (hazard A17).
 	if err := os.WriteFile(filepath.Join(a.setup.DataDir, "standby.signal"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b.start(postgres.RoleReplica, postgres.Upstream{})
+	b.startAndWait(postgres.RoleReplica, postgres.Upstream{})
 	b.must("promote", b.ctl.Promote(b.ctx()))
-	b.sql("INSERT INTO t VALUES (-2)")
+	b.queryValue("INSERT INTO t VALUES (-2)")
 	b.must("checkpoint", b.ctl.Checkpoint(b.ctx())) // hazard B11: pg_rewind reads the timeline from pg_control
 	b.createSlots("a")
 	return a, b, end
@@ -168,7 +168,7 @@ func diverge(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 
 // testCrash checks that WALEnd and Identify reveal that a killed primary has diverged from its successor.
 func testCrash(t *testing.T, h Harness) {
-	a, b, flushed := diverge(t, h)
+	a, b, flushed := newDivergedCluster(t, h)
 	// The server may have written a few more records before it was killed.
 	if _, end := findFork(a, b); end.Timeline != 1 || end.LSN < flushed || end.LSN > flushed+1<<16 {
 		t.Errorf("the WAL of the killed primary ends at %v, it had flushed %v", end, flushed)

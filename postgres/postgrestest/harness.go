@@ -64,12 +64,12 @@ func newNode(t *testing.T, h Harness, name string) *node {
 		Port:      FreePort(t),
 		Superuser: "admin", SuperuserPassword: `pa:ss\'wo rd`, Replication: "replicator", ReplicationPassword: "secret",
 	}}
-	n.open()
+	n.openController()
 	return n
 }
 
-// open creates a new controller, as an agent restart would.
-func (n *node) open() {
+// openController creates a new controller, as an agent restart would.
+func (n *node) openController() {
 	n.t.Helper()
 	if n.ctl != nil {
 		_ = n.ctl.Close() // the cleanup closes it again and reports any error
@@ -114,8 +114,8 @@ func (n *node) settings() postgres.Settings {
 	return s
 }
 
-// start configures and starts the server, and waits until it accepts connections.
-func (n *node) start(role postgres.Role, up postgres.Upstream) {
+// startAndWait configures and starts the server, and waits until it accepts connections.
+func (n *node) startAndWait(role postgres.Role, up postgres.Upstream) {
 	n.t.Helper()
 	n.launch(role, up)
 	ctx := n.ctx()
@@ -158,7 +158,7 @@ func newPrimary(t *testing.T, h Harness, name string) *node {
 	t.Helper()
 	n := newNode(t, h, name)
 	n.initdb()
-	n.start(postgres.RolePrimary, postgres.Upstream{})
+	n.startAndWait(postgres.RolePrimary, postgres.Upstream{})
 	n.prepareCluster()
 	return n
 }
@@ -168,8 +168,8 @@ func newReplica(t *testing.T, h Harness, name string, from *node) *node {
 	t.Helper()
 	n := newNode(t, h, name)
 	from.createSlots(name)
-	n.clone(from)
-	n.start(postgres.RoleReplica, from.upstream(n))
+	n.cloneFrom(from)
+	n.startAndWait(postgres.RoleReplica, from.upstream(n))
 	n.waitStreaming(from)
 	return n
 }
@@ -211,8 +211,8 @@ func (n *node) waitReplayed(from *node) {
 	})
 }
 
-// sql runs a statement as superuser and returns the first column of the last row.
-func (n *node) sql(statement string) string {
+// queryValue runs a statement as superuser and returns the first column of the last row.
+func (n *node) queryValue(statement string) string {
 	n.t.Helper()
 	ctx := n.ctx()
 	cfg, err := pgconn.ParseConfig(fmt.Sprintf("host=%s port=%d user=%s dbname=postgres sslmode=disable", n.setup.Host,
@@ -239,8 +239,8 @@ func (n *node) stop() {
 	n.srv.Stop(syscall.SIGINT)
 }
 
-// exists reports whether a file exists in the data directory.
-func (n *node) exists(elem ...string) bool {
+// hasFile reports whether a file exists in the data directory.
+func (n *node) hasFile(elem ...string) bool {
 	_, err := os.Lstat(filepath.Join(append([]string{n.setup.DataDir}, elem...)...))
 	return err == nil
 }

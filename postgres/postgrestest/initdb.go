@@ -23,12 +23,12 @@ import (
 func Initdb(t testing.TB, major string) string {
 	t.Helper()
 	real := filepath.Join(Binaries(t, major), "initdb")
-	templates.Lock()
-	defer templates.Unlock()
-	if templates.dir == "" {
+	initdbTemplates.Lock()
+	defer initdbTemplates.Unlock()
+	if initdbTemplates.dir == "" {
 		t.Fatal("postgrestest.Initdb needs a TestMain that calls Main")
 	}
-	dir := filepath.Join(templates.dir, major)
+	dir := filepath.Join(initdbTemplates.dir, major)
 	program := filepath.Join(dir, initdbName)
 	if _, err := os.Lstat(program); err == nil {
 		return program
@@ -44,8 +44,8 @@ func Initdb(t testing.TB, major string) string {
 // initdbName is the program name under which the test binary acts as initdb.
 const initdbName = "initdb-or-copy"
 
-// templates holds the directory of the initdb replacement and its cached clusters. Main creates and removes it.
-var templates struct {
+// initdbTemplates holds the directory of the initdb replacement and its cached clusters. Main creates and removes it.
+var initdbTemplates struct {
 	sync.Mutex
 	dir string
 }
@@ -57,9 +57,9 @@ func withTemplates(f func() int) (code int, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	templates.Lock()
-	templates.dir = dir
-	templates.Unlock()
+	initdbTemplates.Lock()
+	initdbTemplates.dir = dir
+	initdbTemplates.Unlock()
 	return f(), nil
 }
 
@@ -153,7 +153,7 @@ func resetSystemID(data string) error {
 	if err != nil {
 		return err
 	}
-	crc := checksumAt(control)
+	crc := controlCRCOffset(control)
 	if crc < 0 {
 		return fmt.Errorf("%s has no checksum at the expected offset", path)
 	}
@@ -192,9 +192,9 @@ func setWALSystemID(file string, from, to []byte) (written bool, err error) {
 	return written, errors.Join(err, f.Close())
 }
 
-// checksumAt returns the version-dependent offset of pg_control's CRC: the first word that equals the CRC of everything
+// controlCRCOffset returns the version-dependent offset of pg_control's CRC: the first word that equals the CRC of everything
 // before it.
-func checksumAt(control []byte) int {
+func controlCRCOffset(control []byte) int {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	for at := 200; at+4 <= min(512, len(control)); at += 4 {
 		if binary.NativeEndian.Uint32(control[at:]) == crc32.Checksum(control[:at], table) {

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// reexecuted is the environment variable that marks a test binary re-executed by Main as the unprivileged user.
-const reexecuted = "PGREGENT_TEST_REEXECUTED"
+// reexecutedEnv is the environment variable that marks a test binary re-executed by Main as the unprivileged user.
+const reexecutedEnv = "PGREGENT_TEST_REEXECUTED"
 
 // Main runs the tests and returns the exit code. Call it from TestMain:
 //
@@ -32,10 +32,10 @@ type Privileges struct {
 	Cgroup  bool      // a cgroup v2 directory delegated to the user
 }
 
-// privilegedTests are the tests that MainPrivileged runs, and privilegedEnv is set in their environment.
+// privilegedTestPattern are the tests that MainPrivileged runs, and privilegedEnv is set in their environment.
 const (
-	privilegedTests = "^TestPrivileged"
-	privilegedEnv   = "PGREGENT_TEST_PRIVILEGED"
+	privilegedTestPattern = "^TestPrivileged"
+	privilegedEnv         = "PGREGENT_TEST_PRIVILEGED"
 )
 
 // Privileged reports whether this process was started by MainPrivileged.

@@ -36,7 +36,7 @@ func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
 			}
 		} else if f := flag.Lookup("test.skip"); f != nil {
 			flag.Parse() // parse first, or the command line would override this pattern
-			_ = f.Value.Set(strings.TrimPrefix(f.Value.String()+"|"+privilegedTests, "|"))
+			_ = f.Value.Set(strings.TrimPrefix(f.Value.String()+"|"+privilegedTestPattern, "|"))
 		}
 		if err := becomeSubreaper(); err != nil {
 			fmt.Fprintln(os.Stderr, "postgrestest: become a child subreaper:", err)
@@ -49,12 +49,12 @@ func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
 		}
 		return code
 	}
-	if os.Getenv(reexecuted) != "" {
+	if os.Getenv(reexecutedEnv) != "" {
 		fmt.Fprintln(os.Stderr, "postgrestest: still root after changing the user")
 		return 2
 	}
 	code, err := runAsUser(p, change)
-	if err != nil && len(p.Caps) > 0 && !required() { // Root in a container often lacks these privileges.
+	if err != nil && len(p.Caps) > 0 && !binariesRequired() { // Root in a container often lacks these privileges.
 		fmt.Fprintln(os.Stderr, "postgrestest: skipping the privileged tests:", err)
 		return 0
 	}
@@ -102,18 +102,18 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	}
 	profile, args := childArgs(os.Args[1:], filepath.Join(dir, "cover.out"))
 	cmd := exec.Command(binary, args...) // "go test" has its own time-out
-	cmd.Env = append(os.Environ(), reexecuted+"=1", "HOME="+dir, "TMPDIR="+dir)
+	cmd.Env = append(os.Environ(), reexecutedEnv+"=1", "HOME="+dir, "TMPDIR="+dir)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = userAttr(cred)
 	if len(p.Caps) > 0 {
-		switch own := pattern(args); {
+		switch own := testRunPattern(args); {
 		case own == "":
-			cmd.Args = append(cmd.Args, "-test.run="+privilegedTests)
+			cmd.Args = append(cmd.Args, "-test.run="+privilegedTestPattern)
 		case !strings.Contains(own, "Privileged"):
 			return 0, nil
 		}
 		cmd.Env = append(cmd.Env, privilegedEnv+"=1")
-		done, err := privileged(cmd.SysProcAttr, p, cred)
+		done, err := grantPrivileges(cmd.SysProcAttr, p, cred)
 		if err != nil {
 			return 0, err
 		}
@@ -150,8 +150,8 @@ func copyProfile(from, to string) error {
 	return nil
 }
 
-// pattern returns the value of the flag -test.run.
-func pattern(args []string) string {
+// testRunPattern returns the value of the flag -test.run.
+func testRunPattern(args []string) string {
 	for i, arg := range args {
 		name, value, ok := strings.Cut(strings.TrimLeft(arg, "-"), "=")
 		if name == "test.run" && ok {
@@ -203,8 +203,8 @@ func childArgs(args []string, cover string) (profile string, out []string) {
 	return profile, out
 }
 
-// privileged sets up attr to grant the privileges. done releases the resources.
-func privileged(attr *syscall.SysProcAttr, p Privileges, cred *syscall.Credential) (done func(), err error) {
+// grantPrivileges sets up attr to grant the privileges. done releases the resources.
+func grantPrivileges(attr *syscall.SysProcAttr, p Privileges, cred *syscall.Credential) (done func(), err error) {
 	attr.AmbientCaps = p.Caps
 	if p.Network {
 		attr.Cloneflags |= syscall.CLONE_NEWNET
@@ -212,7 +212,7 @@ func privileged(attr *syscall.SysProcAttr, p Privileges, cred *syscall.Credentia
 	if !p.Cgroup {
 		return func() {}, nil
 	}
-	mount, err := cgroup2()
+	mount, err := cgroup2MountPoint()
 	if err != nil {
 		return nil, err
 	}
@@ -241,8 +241,8 @@ func privileged(attr *syscall.SysProcAttr, p Privileges, cred *syscall.Credentia
 	}, nil
 }
 
-// cgroup2 returns the mount point of cgroup v2.
-func cgroup2() (string, error) {
+// cgroup2MountPoint returns the mount point of cgroup v2.
+func cgroup2MountPoint() (string, error) {
 	b, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return "", err

@@ -31,11 +31,11 @@ func (n *node) prepareCluster() {
 		n.must("prepare cluster", n.caps.Bootstrap.PrepareCluster(n.ctx()))
 		return
 	}
-	n.sql(fmt.Sprintf("CREATE ROLE %s LOGIN REPLICATION PASSWORD '%s'", n.setup.Replication, n.setup.ReplicationPassword))
+	n.queryValue(fmt.Sprintf("CREATE ROLE %s LOGIN REPLICATION PASSWORD '%s'", n.setup.Replication, n.setup.ReplicationPassword))
 }
 
-// clone fills the node's empty data directory with a base backup of another node.
-func (n *node) clone(from *node) {
+// cloneFrom fills the node's empty data directory with a base backup of another node.
+func (n *node) cloneFrom(from *node) {
 	n.t.Helper()
 	if n.caps.Clone != nil {
 		n.must("clone", n.caps.Clone.Clone(n.ctx(), from.source(), nil))

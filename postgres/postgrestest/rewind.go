@@ -13,7 +13,7 @@ import (
 
 // testDiverged checks that a killed primary's diverged WAL is found, preserved and rewound.
 func testDiverged(t *testing.T, h Harness) {
-	a, b, flushed := diverge(t, h)
+	a, b, flushed := newDivergedCluster(t, h)
 	fork, end := findFork(a, b)
 	if end.Timeline != 1 || end.LSN != flushed {
 		t.Errorf("the WAL of the killed primary ends at %+v, it had flushed %X", end, uint64(flushed))
@@ -29,7 +29,7 @@ func testDiverged(t *testing.T, h Harness) {
 		t.Errorf("preserving no WAL: %+v, %v", none, err)
 	}
 	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source(), nil))
-	if !a.exists("standby.signal") {
+	if !a.hasFile("standby.signal") {
 		t.Error("a rewound directory has no standby.signal")
 	}
 	if _, err := a.ctl.Configure(a.ctx(), a.settings(), postgres.RoleReplica, b.upstream(a)); err != nil {
@@ -38,10 +38,10 @@ func testDiverged(t *testing.T, h Harness) {
 	if _, err := a.ctl.Command(a.ctx(), postgres.RolePrimary); !errors.Is(err, postgres.ErrDataDir) {
 		t.Errorf("Command accepted a replica's directory as a primary without a promotion: %v", err)
 	}
-	a.start(postgres.RoleReplica, b.upstream(a))
+	a.startAndWait(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
 	a.waitReplayed(b)
-	if got := a.sql("SELECT string_agg(i::text, ',' ORDER BY i) FROM t WHERE i < 0"); got != "-2" {
+	if got := a.queryValue("SELECT string_agg(i::text, ',' ORDER BY i) FROM t WHERE i < 0"); got != "-2" {
 		t.Errorf("after the rewind the rows are %s, want only -2", got)
 	}
 }
@@ -68,7 +68,7 @@ func checkDivergedWAL(t *testing.T, n *node, loss postgres.DivergedWAL, bytes ui
 // testRewindInterrupted checks that an interrupted rewind never leaves a directory that could be started by mistake
 // (hazard D5).
 func testRewindInterrupted(t *testing.T, h Harness) {
-	a, b, _ := diverge(t, h)
+	a, b, _ := newDivergedCluster(t, h)
 	for _, wait := range []string{"immediately", "midway"} {
 		ctx, cancel := context.WithCancel(a.ctx())
 		if wait == "immediately" {
@@ -91,11 +91,11 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 		if st.Data != postgres.DataReady && st.Data != postgres.DataInterrupted {
 			t.Errorf("%s: an interrupted rewind left %v: %s", wait, st.Data, st.DataErr)
 		}
-		if st.Data == postgres.DataReady && !a.exists("standby.signal") {
+		if st.Data == postgres.DataReady && !a.hasFile("standby.signal") {
 			t.Errorf("%s: an interrupted rewind left a directory that would start writable", wait)
 		}
 	}
-	a.open()
+	a.openController()
 	if a.ctl.Observe(a.ctx()).Data == postgres.DataInterrupted {
 		if _, err := a.ctl.Command(a.ctx(), postgres.RoleReplica); !errors.Is(err, postgres.ErrDataDir) {
 			t.Errorf("Command accepted a directory with an interrupted rewind: %v", err)
@@ -105,15 +105,15 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 		}
 	}
 	a.must("clone", a.caps.Clone.Clone(a.ctx(), b.source(), nil))
-	a.start(postgres.RoleReplica, b.upstream(a))
+	a.startAndWait(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
 }
 
-// testRewindOfNothing checks that a killed primary that replicated all its WAL rejoins without a rewind.
-func testRewindOfNothing(t *testing.T, h Harness) {
+// testRewindNotNeeded checks that a killed primary that replicated all its WAL rejoins without a rewind.
+func testRewindNotNeeded(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newReplica(t, h, "b", a)
-	a.sql("CREATE TABLE t AS SELECT 1 AS i")
+	a.queryValue("CREATE TABLE t AS SELECT 1 AS i")
 	b.waitReplayed(a)
 	a.srv.Kill()
 	b.must("promote", b.ctl.Promote(b.ctx()))
@@ -124,7 +124,7 @@ func testRewindOfNothing(t *testing.T, h Harness) {
 	if after := a.ctl.Observe(a.ctx()).Control; after.State != before.State || after.Checkpoint != before.Checkpoint {
 		t.Errorf("an unnecessary rewind changed the directory: %+v, before %+v", after, before)
 	}
-	a.start(postgres.RoleReplica, b.upstream(a))
+	a.startAndWait(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
 }
 
@@ -132,7 +132,7 @@ func testRewindOfNothing(t *testing.T, h Harness) {
 // that is ahead must be reported as impossible, and cloning it must work.
 func testSameTimeline(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
-	a.sql("CREATE TABLE t (i int)")
+	a.queryValue("CREATE TABLE t (i int)")
 	b := newReplica(t, h, "b", a)
 	c := newReplica(t, h, "c", a)
 	a.stop()
@@ -140,8 +140,8 @@ func testSameTimeline(t *testing.T, h Harness) {
 		n.waitFor("disconnected", func(st postgres.Status) bool { return !st.Streaming })
 		n.must("promote", n.ctl.Promote(n.ctx()))
 	}
-	b.sql("INSERT INTO t VALUES (1)")
-	c.sql("INSERT INTO t SELECT generate_series(1, 10000)")
+	b.queryValue("INSERT INTO t VALUES (1)")
+	c.queryValue("INSERT INTO t SELECT generate_series(1, 10000)")
 	c.must("checkpoint", c.ctl.Checkpoint(c.ctx()))
 	c.srv.Kill()
 	end, err := c.ctl.WALEnd(c.ctx())
@@ -159,10 +159,10 @@ func testSameTimeline(t *testing.T, h Harness) {
 	}
 	b.createSlots("c")
 	c.must("clone", c.caps.Clone.Clone(c.ctx(), b.source(), nil))
-	c.start(postgres.RoleReplica, b.upstream(c))
+	c.startAndWait(postgres.RoleReplica, b.upstream(c))
 	c.waitStreaming(b)
 	c.waitReplayed(b)
-	if got := c.sql("SELECT count(*) FROM t"); got != "1" {
+	if got := c.queryValue("SELECT count(*) FROM t"); got != "1" {
 		t.Errorf("the clone has %s rows", got)
 	}
 }

@@ -101,7 +101,7 @@ func (s *Server) Kill() {
 	}
 	children := childrenOf(pid)
 	all := append([]int{pid}, children...)
-	memory := sharedMemory(all)
+	memory := sharedMemoryFiles(all)
 	for _, p := range all {
 		_ = osproc.Kill(p, syscall.SIGKILL)
 	}
@@ -164,8 +164,8 @@ func (s *Server) waitExit() {
 	}
 }
 
-// sharedMemory lists the server's files in /dev/shm, which outlive its processes.
-func sharedMemory(pids []int) []string {
+// sharedMemoryFiles lists the server's files in /dev/shm, which outlive its processes.
+func sharedMemoryFiles(pids []int) []string {
 	var paths []string
 	for _, pid := range pids {
 		maps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid)) // it may have exited
@@ -181,7 +181,7 @@ func sharedMemory(pids []int) []string {
 
 // isStopped reports whether a process is stopped or has exited.
 func isStopped(pid int) bool {
-	state, _ := stateOf(pid)
+	state, _ := processState(pid)
 	return state == "" || strings.Contains("TtZX", state)
 }
 
@@ -194,15 +194,15 @@ func childrenOf(pid int) []int {
 		if err != nil {
 			continue
 		}
-		if _, parent := stateOf(child); parent == pid {
+		if _, parent := processState(child); parent == pid {
 			children = append(children, child)
 		}
 	}
 	return children
 }
 
-// stateOf returns a process's state letter and parent PID, or zero values if it does not exist.
-func stateOf(pid int) (state string, parent int) {
+// processState returns a process's state letter and parent PID, or zero values if it does not exist.
+func processState(pid int) (state string, parent int) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return "", 0

@@ -7,8 +7,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// slots reconciles the server to the given unused physical slots, ignoring the slot named operators.
-func (n *node) slots(at map[string]wal.LSN) error {
+// syncSlots reconciles the server to the given unused physical slots, ignoring the slot named operators.
+func (n *node) syncSlots(at map[string]wal.LSN) error {
 	w := postgres.DesiredSlots{LeaderKnown: true, Ignored: []postgres.SlotMatch{{Name: "operators", Type: "physical"}},
 		Wanted: map[string]postgres.DesiredSlot{}}
 	for name, at := range at {
@@ -28,7 +28,7 @@ func (n *node) createSlots(members ...string) {
 	for _, name := range members {
 		at[name] = 0
 	}
-	n.must("slots", n.slots(at))
+	n.must("slots", n.syncSlots(at))
 }
 
 // testSlots checks that slots are created and advanced in both roles, and dropped when no longer desired.
@@ -42,15 +42,15 @@ func testSlots(t *testing.T, h Harness) {
 		sender.Slots[0].Type != "physical" {
 		t.Errorf("status of the slot: %+v", sender.Slots)
 	}
-	a.sql("SELECT pg_create_physical_replication_slot('operators'), pg_create_physical_replication_slot('forgotten')")
+	a.queryValue("SELECT pg_create_physical_replication_slot('operators'), pg_create_physical_replication_slot('forgotten')")
 	for _, n := range []*node{a, b} {
-		n.must("slots", n.slots(map[string]wal.LSN{"c": 0, "d": 0, "b": 0}))
+		n.must("slots", n.syncSlots(map[string]wal.LSN{"c": 0, "d": 0, "b": 0}))
 	}
-	a.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
+	a.queryValue("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
 	b.waitReplayed(a)
 	to := b.ctl.Observe(b.ctx()).Replayed
 	for _, n := range []*node{a, b} {
-		n.must("advance", n.slots(map[string]wal.LSN{"c": to, "d": to + 1<<40, "b": 0}))
+		n.must("advance", n.syncSlots(map[string]wal.LSN{"c": to, "d": to + 1<<40, "b": 0}))
 		slots := map[string]postgres.Slot{}
 		for _, s := range n.ctl.Observe(n.ctx()).Slots {
 			slots[s.Name] = s
@@ -59,8 +59,8 @@ func testSlots(t *testing.T, h Harness) {
 			t.Errorf("%s: slots were not advanced to %X: %+v", n.setup.Name, uint64(to), slots)
 		}
 	}
-	a.open() // slot ownership survives an agent restart
-	a.must("drop", a.slots(map[string]wal.LSN{"c": 0}))
+	a.openController() // slot ownership survives an agent restart
+	a.must("drop", a.syncSlots(map[string]wal.LSN{"c": 0}))
 	names := map[string]bool{}
 	for _, s := range a.ctl.Observe(a.ctx()).Slots {
 		names[s.Name] = true
@@ -68,9 +68,9 @@ func testSlots(t *testing.T, h Harness) {
 	if !names["c"] || !names["b"] || !names["operators"] || len(names) != 3 {
 		t.Errorf("the slots are %v; want c, b because it is in use, and operators because it is ignored", names)
 	}
-	if err := a.slots(map[string]wal.LSN{"Bad-Name": 0, "e": 0}); err == nil {
+	if err := a.syncSlots(map[string]wal.LSN{"Bad-Name": 0, "e": 0}); err == nil {
 		t.Error("an invalid slot name returned no error")
-	} else if a.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'e'") != "1" {
+	} else if a.queryValue("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'e'") != "1" {
 		t.Error("an invalid slot name prevented the creation of the other slots")
 	}
 }

@@ -26,7 +26,7 @@ func testNotRunning(t *testing.T, h Harness) {
 	ctx := n.ctx()
 	errs := map[string]error{"promote": n.ctl.Promote(ctx), "reload": n.ctl.Reload(ctx), "checkpoint": n.ctl.Checkpoint(ctx)}
 	if n.caps.Slots != nil {
-		errs["slots"] = n.slots(map[string]wal.LSN{"b": 0})
+		errs["slots"] = n.syncSlots(map[string]wal.LSN{"b": 0})
 	}
 	if n.caps.Bootstrap != nil {
 		errs["prepare"] = n.caps.Bootstrap.PrepareCluster(ctx)
@@ -65,7 +65,7 @@ func testNotRunning(t *testing.T, h Harness) {
 func testStarting(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newNode(t, h, "b")
-	b.clone(a)
+	b.cloneFrom(a)
 	segments, err := filepath.Glob(filepath.Join(b.setup.DataDir, "pg_wal", "0*"))
 	if err != nil || len(segments) == 0 {
 		t.Fatalf("the clone has no WAL: %v", err)
@@ -124,7 +124,7 @@ func testFrozen(t *testing.T, h Harness) {
 	n.srv.Thaw()
 	n.waitFor("answering", func(st postgres.Status) bool { return st.Responding })
 	n.srv.Stop(syscall.SIGQUIT)
-	n.start(postgres.RolePrimary, postgres.Upstream{}) // a restart breaks the persistent connection
+	n.startAndWait(postgres.RolePrimary, postgres.Upstream{}) // a restart breaks the persistent connection
 	if st := n.ctl.Observe(n.ctx()); !st.Responding {
 		t.Errorf("the first Observe after a restart: %v", st.Err)
 	}
@@ -135,7 +135,7 @@ func testWrongPassword(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newNode(t, h, "b")
 	b.setup.ReplicationPassword, b.setup.SuperuserPassword = "wrong1", "wrong2"
-	b.open()
+	b.openController()
 	errs := map[string]error{}
 	_, errs["identify"] = b.ctl.Identify(b.ctx(), a.source())
 	if b.caps.Clone != nil {
@@ -150,7 +150,7 @@ func testWrongPassword(t *testing.T, h Harness) {
 		t.Errorf("a clone with a wrong password left %v", st.Data)
 	}
 	a.setup.SuperuserPassword = "wrong3"
-	a.open()
+	a.openController()
 	st := a.ctl.Observe(a.ctx())
 	if st.Responding || st.Err == nil || !strings.Contains(st.Err.Error(), "password") ||
 		errors.Is(st.Err, postgres.ErrNotRunning) {
@@ -198,5 +198,5 @@ func testGarbagePID(t *testing.T, h Harness) {
 	if err := os.WriteFile(path, stale, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n.start(postgres.RolePrimary, postgres.Upstream{})
+	n.startAndWait(postgres.RolePrimary, postgres.Upstream{})
 }

@@ -98,8 +98,8 @@ func ParseHistory(tip Timeline, data []byte) (History, error) {
 	return h, nil
 }
 
-// plainPromotion is the reason that PostgreSQL records when recovery ends by promotion or at the end of WAL.
-const plainPromotion = "no recovery target specified"
+// plainPromotionReason is the reason that PostgreSQL records when recovery ends by promotion or at the end of WAL.
+const plainPromotionReason = "no recovery target specified"
 
 // appendSwitch adds the end of a timeline and reports whether a restore caused it.
 func (h *History) appendSwitch(s Switch) (restored bool) {
@@ -108,11 +108,11 @@ func (h *History) appendSwitch(s Switch) (restored bool) {
 		s.Timeline, restored = h.Switches[k-1].Timeline, true
 		h.Switches = h.Switches[:k-1]
 	}
-	if restored && (s.Reason == "" || s.Reason == plainPromotion) {
+	if restored && (s.Reason == "" || s.Reason == plainPromotionReason) {
 		s.Reason = "restored to before an earlier change of timeline"
 	}
 	h.Switches = append(h.Switches, s)
-	return s.Reason != "" && s.Reason != plainPromotion
+	return s.Reason != "" && s.Reason != plainPromotionReason
 }
 
 // cutField splits off the first word of s.
@@ -145,8 +145,8 @@ func (h History) String() string {
 // Known reports whether h is a known history, as opposed to the zero value.
 func (h History) Known() bool { return h.Tip != 0 }
 
-// end returns the LSN at which tl ends, and whether tl is part of h. The tip ends at the maximum LSN.
-func (h History) end(tl Timeline) (at LSN, on bool) {
+// endOf returns the LSN at which tl ends, and whether tl is part of h. The tip ends at the maximum LSN.
+func (h History) endOf(tl Timeline) (at LSN, on bool) {
 	if tl == h.Tip && tl != 0 {
 		return ^LSN(0), true
 	}
@@ -159,7 +159,7 @@ func (h History) end(tl Timeline) (at LSN, on bool) {
 
 // Begin returns the LSN at which tl begins, or 0 for the first timeline. ok is false if tl is not part of h.
 func (h History) Begin(tl Timeline) (at LSN, ok bool) {
-	if _, ok = h.end(tl); ok {
+	if _, ok = h.endOf(tl); ok {
 		at = h.From(tl).LSN
 	}
 	return at, ok
@@ -178,7 +178,7 @@ func (h History) From(tl Timeline) (at Position) {
 // Contains reports whether WAL that ends at p is part of this history. That is true for any position on the tip, and
 // for positions on an earlier timeline up to and including its switch point.
 func (h History) Contains(p Position) bool {
-	at, on := h.end(p.Timeline)
+	at, on := h.endOf(p.Timeline)
 	return on && p.LSN <= at
 }
 
@@ -192,7 +192,7 @@ func (h History) Fork(other History, end Position) (at Position, ok bool) {
 	if !h.Contains(end) {
 		return Position{}, false
 	}
-	local, remote := h.all(), other.all()
+	local, remote := h.allTimelines(), other.allTimelines()
 	skip := slices.IndexFunc(remote, func(s Switch) bool { return s.Timeline == local[0].Timeline })
 	if skip < 0 {
 		return Position{}, false
@@ -215,8 +215,8 @@ func (h History) Fork(other History, end Position) (at Position, ok bool) {
 	return at, ok
 }
 
-// all returns the timelines of h, oldest first, with the tip ending at the maximum LSN. It returns nil if h is unknown.
-func (h History) all() []Switch {
+// allTimelines returns the timelines of h, oldest first, with the tip ending at the maximum LSN. It returns nil if h is unknown.
+func (h History) allTimelines() []Switch {
 	if !h.Known() {
 		return nil
 	}

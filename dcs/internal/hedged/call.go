@@ -24,20 +24,20 @@ const (
 type call[E Endpoint, R any] struct {
 	*Caller[E]
 	retryPolicy RetryPolicy
-	try         Try[E, R]
+	try         AttemptFunc[E, R]
 
-	ctx     context.Context
-	replies chan reply[E, R]
-	done    chan struct{} // closed when replies are no longer received
-	running []*attempt[E]
-	probed  bool
+	ctx             context.Context
+	replies         chan reply[E, R]
+	done            chan struct{} // closed when replies are no longer received
+	runningAttempts []*attempt[E]
+	probeStarted    bool
 
-	tried         map[E]bool  // failed in this round
-	last          map[E]error // the last failure of each endpoint
-	misconfigured map[E]bool  // only a configuration change can fix the endpoint
-	unknownCause  error       // non-nil if the outcome may be unknown
-	rejection     error       // a rejection received while the outcome may be unknown
-	backoff       time.Duration
+	failedThisRound map[E]bool  // failed in this round
+	lastErrors      map[E]error // the last failure of each endpoint
+	misconfigured   map[E]bool  // only a configuration change can fix the endpoint
+	unknownCause    error       // non-nil if the outcome may be unknown
+	rejection       error       // a rejection received while the outcome may be unknown
+	backoff         time.Duration
 }
 
 // attempt is a request to one endpoint.
@@ -61,22 +61,22 @@ func (c *call[E, R]) loop() (R, error) {
 	hedge := hedgeDelay(c.ctx)
 	timer := time.NewTimer(hedge)
 	defer timer.Stop()
-	c.start(1)
+	c.startAttempt(1)
 	for {
 		select {
 		case r := <-c.replies:
 			if c.ctx.Err() != nil { // the reply may only reflect the cancellation
-				go c.deliver(r)
+				go c.deliverReply(r)
 				return c.onContextDone()
 			}
 			result, finished, err := c.handleReply(r)
 			if finished {
 				return result, err
 			}
-			started := c.mayStart() && c.start(1)
-			if !started && len(c.running) == 0 { // every endpoint has failed in this round
+			started := c.canStartAttempt() && c.startAttempt(1)
+			if !started && len(c.runningAttempts) == 0 { // every endpoint has failed in this round
 				if c.allMisconfigured() {
-					return none, c.failure(nil)
+					return none, c.combinedError(nil)
 				}
 				c.backoff = min(max(2*c.backoff, initialBackoff), maxBackoff)
 				timer.Reset(c.backoff) // onHedgeTimeout starts the next round
@@ -98,38 +98,38 @@ func hedgeDelay(ctx context.Context) time.Duration {
 	return min(max(time.Until(end)/3, minHedgeDelay), maxHedgeDelay)
 }
 
-// start starts an attempt at the least busy endpoint that has fewer than limit running attempts and has not failed in
+// startAttempt starts an attempt at the least busy endpoint that has fewer than limit running attempts and has not failed in
 // this round. It reports whether there was such an endpoint.
-func (c *call[E, R]) start(limit int) bool {
+func (c *call[E, R]) startAttempt(limit int) bool {
 	var next E
 	found := false
-	for _, e := range c.List() {
+	for _, e := range c.Endpoints() {
 		n := 0
-		for _, a := range c.running {
+		for _, a := range c.runningAttempts {
 			if a.endpoint == e {
 				n++
 			}
 		}
-		if !c.tried[e] && n < limit {
+		if !c.failedThisRound[e] && n < limit {
 			next, limit, found = e, n, true
 		}
 	}
 	if found {
-		c.attempt(next)
+		c.runAttempt(next)
 	}
 	return found
 }
 
-// mayStart reports whether another concurrent attempt is allowed.
-func (c *call[E, R]) mayStart() bool {
-	return c.rejection == nil && (c.retryPolicy != AtMostOnce || len(c.running) == 0)
+// canStartAttempt reports whether another concurrent attempt is allowed.
+func (c *call[E, R]) canStartAttempt() bool {
+	return c.rejection == nil && (c.retryPolicy != AtMostOnce || len(c.runningAttempts) == 0)
 }
 
-func (c *call[E, R]) attempt(e E) {
+func (c *call[E, R]) runAttempt(e E) {
 	a := &attempt[E]{endpoint: e}
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	a.cancel = cancel
-	c.running = append(c.running, a)
+	c.runningAttempts = append(c.runningAttempts, a)
 	go func() {
 		defer cancel(nil)
 		result, v, err := c.try(ctx, e, &a.sent)
@@ -139,12 +139,12 @@ func (c *call[E, R]) attempt(e E) {
 				v = Unknown
 			}
 		}
-		c.deliver(reply[E, R]{a, result, v, err})
+		c.deliverReply(reply[E, R]{a, result, v, err})
 	}()
 }
 
-// deliver passes a reply to the call, unless the call has returned.
-func (c *call[E, R]) deliver(r reply[E, R]) {
+// deliverReply passes a reply to the call, unless the call has returned.
+func (c *call[E, R]) deliverReply(r reply[E, R]) {
 	select {
 	case c.replies <- r:
 	case <-c.done:
@@ -158,7 +158,7 @@ func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err er
 	why := fmt.Errorf("%s: %w", e, r.err)
 	switch r.verdict {
 	case Done:
-		for _, slow := range c.running {
+		for _, slow := range c.runningAttempts {
 			if slow.endpoint != e {
 				c.Deprioritize(slow.endpoint, ErrSlow)
 			}
@@ -171,14 +171,14 @@ func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err er
 		c.rejection = why
 		return result, c.rejectedAndIdle(), c.finalError() // a running attempt may still report success
 	case Unknown:
-		c.unknownCause, c.last[e], c.tried[e] = why, why, true
+		c.unknownCause, c.lastErrors[e], c.failedThisRound[e] = why, why, true
 		c.Deprioritize(e, r.err)
 		return result, c.retryPolicy == AtMostOnce || c.rejectedAndIdle(), c.finalError()
 	default:
-		c.tried[e] = true
+		c.failedThisRound[e] = true
 		// Keep an earlier configuration error: a TLS alert may be lost when the server closes the connection.
 		if !c.misconfigured[e] {
-			c.last[e], c.misconfigured[e] = why, r.verdict == Misconfigured
+			c.lastErrors[e], c.misconfigured[e] = why, r.verdict == Misconfigured
 		}
 		c.Deprioritize(e, r.err)
 		return result, c.rejectedAndIdle(), c.finalError()
@@ -191,46 +191,46 @@ func (c *call[E, R]) finalError() error {
 	if c.rejection != nil && c.unknownCause == nil {
 		return c.rejection
 	}
-	return c.failure(nil)
+	return c.combinedError(nil)
 }
 
 // rejectionIsFinal reports whether a rejection is the outcome of the call. It is not if an earlier attempt may have
 // succeeded and thereby caused it.
 func (c *call[E, R]) rejectionIsFinal() bool {
-	return c.retryPolicy != Conditional || c.unknownCause == nil && !slices.ContainsFunc(c.running, func(a *attempt[E]) bool {
+	return c.retryPolicy != Conditional || c.unknownCause == nil && !slices.ContainsFunc(c.runningAttempts, func(a *attempt[E]) bool {
 		return a.sent.Load()
 	})
 }
 
 // rejectedAndIdle reports whether an attempt was rejected and no other attempt is still running.
-func (c *call[E, R]) rejectedAndIdle() bool { return c.rejection != nil && len(c.running) == 0 }
+func (c *call[E, R]) rejectedAndIdle() bool { return c.rejection != nil && len(c.runningAttempts) == 0 }
 
 func (c *call[E, R]) removeAttempt(a *attempt[E]) {
-	c.running = slices.DeleteFunc(c.running, func(r *attempt[E]) bool { return r == a })
+	c.runningAttempts = slices.DeleteFunc(c.runningAttempts, func(r *attempt[E]) bool { return r == a })
 }
 
 // onHedgeTimeout runs when no reply has arrived in time. It tries another endpoint, one that failed earlier, or the
 // same one again. Retrying the same one helps when it forwarded the request to a leader that it did not yet know was
 // dead. A call that must not be repeated keeps waiting, unless it was not sent yet or its endpoint is known to be dead.
 func (c *call[E, R]) onHedgeTimeout(hedge time.Duration) {
-	if c.Slow != nil {
-		c.Slow()
+	if c.OnSlowResponse != nil {
+		c.OnSlowResponse()
 	}
 	switch {
 	case c.rejection != nil: // only wait for the attempts already sent
-	case c.mayStart():
-		clear(c.tried)
-		c.start(maxAttemptsPerEndpoint)
-	case !c.running[0].sent.Load():
+	case c.canStartAttempt():
+		clear(c.failedThisRound)
+		c.startAttempt(maxAttemptsPerEndpoint)
+	case !c.runningAttempts[0].sent.Load():
 		// The reply says whether the request was sent after all. If not, the next endpoint is tried.
-		c.running[0].cancel(ErrSlow)
-	case !c.probed && c.Alive != nil:
-		c.probed = true
-		a := c.running[0]
+		c.runningAttempts[0].cancel(ErrSlow)
+	case !c.probeStarted && c.Probe != nil:
+		c.probeStarted = true
+		a := c.runningAttempts[0]
 		go func() {
 			ctx, cancel := context.WithTimeout(c.ctx, hedge)
 			defer cancel()
-			if !c.Alive(ctx, a.endpoint) && c.ctx.Err() == nil {
+			if !c.Probe(ctx, a.endpoint) && c.ctx.Err() == nil {
 				a.cancel(ErrSlow)
 			}
 		}()
@@ -243,7 +243,7 @@ func (c *call[E, R]) onContextDone() (R, error) {
 	cause := context.Cause(c.ctx)
 	graceTimer := time.NewTimer(cancelGrace)
 	defer graceTimer.Stop()
-	for len(c.running) > 0 {
+	for len(c.runningAttempts) > 0 {
 		select {
 		case r := <-c.replies:
 			c.removeAttempt(r.attempt)
@@ -253,42 +253,42 @@ func (c *call[E, R]) onContextDone() (R, error) {
 				return r.result, nil // just in time
 			case r.verdict == Unknown:
 				c.unknownCause = cause
-				c.last[e] = fmt.Errorf("%s: no response", e)
+				c.lastErrors[e] = fmt.Errorf("%s: no response", e)
 			case r.verdict == Refused && c.rejectionIsFinal():
 				return none, fmt.Errorf("%s: %w", e, r.err)
 			case r.verdict == Refused:
 				c.unknownCause = cause
-			case c.last[e] == nil:
-				c.last[e] = fmt.Errorf("%s: no connection yet", e)
+			case c.lastErrors[e] == nil:
+				c.lastErrors[e] = fmt.Errorf("%s: no connection yet", e)
 			}
 			if errors.Is(cause, context.DeadlineExceeded) {
 				c.Deprioritize(e, ErrSlow)
-				if c.Slow != nil {
-					c.Slow()
+				if c.OnSlowResponse != nil {
+					c.OnSlowResponse()
 				}
 			}
 		case <-graceTimer.C:
 			c.unknownCause = cause
-			return none, c.failure(cause)
+			return none, c.combinedError(cause)
 		}
 	}
-	return none, c.failure(cause)
+	return none, c.combinedError(cause)
 }
 
 // allMisconfigured reports whether every endpoint will fail until the configuration changes.
 func (c *call[E, R]) allMisconfigured() bool {
-	return c.unknownCause == nil && !slices.ContainsFunc(c.List(), func(e E) bool { return !c.misconfigured[e] })
+	return c.unknownCause == nil && !slices.ContainsFunc(c.Endpoints(), func(e E) bool { return !c.misconfigured[e] })
 }
 
-// failure returns the last error of each endpoint, wrapped in dcs.ErrUnknown if the request may have been applied.
+// combinedError returns the last error of each endpoint, wrapped in dcs.ErrUnknown if the request may have been applied.
 // cause is the context's cause, if it is done.
-func (c *call[E, R]) failure(cause error) error {
+func (c *call[E, R]) combinedError(cause error) error {
 	var all Failures
 	if cause != nil {
 		all = append(all, cause)
 	}
-	for _, e := range c.List() {
-		if err := c.last[e]; err != nil {
+	for _, e := range c.Endpoints() {
+		if err := c.lastErrors[e]; err != nil {
 			all = append(all, err)
 		}
 	}

@@ -71,51 +71,51 @@ type Endpoint interface {
 
 // Caller gives access to the endpoints of one DCS. Its functions must be safe for concurrent use.
 type Caller[E Endpoint] struct {
-	// List returns the endpoints in order of preference.
-	List func() []E
+	// Endpoints returns the endpoints in order of preference.
+	Endpoints func() []E
 
 	// Deprioritize moves an endpoint to the end of the list, because it failed or another was faster.
 	Deprioritize func(e E, why error)
 
 	// Slow, if not nil, is called when a response is overdue, which suggests that idle connections are dead too.
-	Slow func()
+	OnSlowResponse func()
 
 	// Alive, if not nil, probes an endpoint with a request that it can serve locally. If the probe fails, a call that
 	// must not be repeated returns an unknown outcome early instead of waiting for its deadline.
-	Alive func(ctx context.Context, e E) bool
+	Probe func(ctx context.Context, e E) bool
 
-	// Closed is canceled when the store is closed, which cancels all calls.
-	Closed context.Context
+	// StoreContext is canceled when the store is closed, which cancels all calls.
+	StoreContext context.Context
 
 	// Timeout applies to a call whose context has no deadline.
 	Timeout time.Duration
 }
 
-// Try makes one attempt at an endpoint and classifies the result. It must return promptly when ctx is done. It must set
+// AttemptFunc makes one attempt at an endpoint and classifies the result. It must return promptly when ctx is done. It must set
 // sent before the server can receive the request; until then the attempt may be moved to another endpoint.
-type Try[E Endpoint, R any] func(ctx context.Context, e E, sent *atomic.Bool) (R, Verdict, error)
+type AttemptFunc[E Endpoint, R any] func(ctx context.Context, e E, sent *atomic.Bool) (R, Verdict, error)
 
 // Do makes a call and returns by the deadline of ctx. The error is a rejection as defined by dcs.Store, dcs.ErrClosed,
 // or the last error of each endpoint. The latter wraps dcs.ErrUnknown if a write may have been applied.
-func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m RetryPolicy, try Try[E, R]) (R, error) {
+func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m RetryPolicy, try AttemptFunc[E, R]) (R, error) {
 	var none R
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
-	if caller.Closed.Err() != nil {
+	if caller.StoreContext.Err() != nil {
 		return none, dcs.ErrClosed
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(caller.Closed, func() { cancel(dcs.ErrClosed) })()
+	defer context.AfterFunc(caller.StoreContext, func() { cancel(dcs.ErrClosed) })()
 	if _, limited := ctx.Deadline(); !limited {
 		var stop context.CancelFunc
 		ctx, stop = context.WithTimeout(ctx, caller.Timeout)
 		defer stop()
 	}
 	c := &call[E, R]{Caller: caller, retryPolicy: m, try: try, ctx: ctx, replies: make(chan reply[E, R]),
-		done:  make(chan struct{}),
-		tried: make(map[E]bool), last: make(map[E]error), misconfigured: make(map[E]bool)}
+		done:            make(chan struct{}),
+		failedThisRound: make(map[E]bool), lastErrors: make(map[E]error), misconfigured: make(map[E]bool)}
 	defer close(c.done)
 	return c.loop()
 }

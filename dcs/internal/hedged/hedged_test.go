@@ -109,8 +109,8 @@ func fake(behave ...behavior) *store {
 	}
 	closed, cancel := context.WithCancel(context.Background())
 	s.close = cancel
-	s.Caller = hedged.Caller[endpoint]{List: s.list, Deprioritize: s.leave, Closed: closed, Timeout: time.Second,
-		Alive: func(ctx context.Context, _ endpoint) bool { <-ctx.Done(); return false }}
+	s.Caller = hedged.Caller[endpoint]{Endpoints: s.list, Deprioritize: s.leave, StoreContext: closed, Timeout: time.Second,
+		Probe: func(ctx context.Context, _ endpoint) bool { <-ctx.Done(); return false }}
 	return s
 }
 

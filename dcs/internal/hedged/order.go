@@ -10,50 +10,50 @@ import (
 	"time"
 )
 
-// Order holds the endpoints of a DCS in order of preference. Its methods fit the fields of Caller and Watches.
-type Order[E comparable] struct {
-	mu    sync.Mutex
-	list  []E
-	moved chan struct{} // closed when the preferred endpoint changes
+// EndpointOrder holds the endpoints of a DCS in order of preference. Its methods fit the fields of Caller and Watches.
+type EndpointOrder[E comparable] struct {
+	mu               sync.Mutex
+	list             []E
+	preferredChanged chan struct{} // closed when the preferred endpoint changes
 }
 
-// NewOrder returns an Order that starts with the given list.
-func NewOrder[E comparable](list []E) *Order[E] {
-	return &Order[E]{list: list, moved: make(chan struct{})}
+// NewEndpointOrder returns an Order that starts with the given list.
+func NewEndpointOrder[E comparable](list []E) *EndpointOrder[E] {
+	return &EndpointOrder[E]{list: list, preferredChanged: make(chan struct{})}
 }
 
 // All returns the endpoints, the preferred one first.
-func (o *Order[E]) All() []E {
+func (o *EndpointOrder[E]) All() []E {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.list)
 }
 
-// First returns the preferred endpoint and a channel that is closed when another becomes preferred.
-func (o *Order[E]) First() (E, <-chan struct{}) {
+// Preferred returns the preferred endpoint and a channel that is closed when another becomes preferred.
+func (o *EndpointOrder[E]) Preferred() (E, <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.list[0], o.moved
+	return o.list[0], o.preferredChanged
 }
 
 // Deprioritize moves e to the end of the list.
-func (o *Order[E]) Deprioritize(e E, _ error) {
+func (o *EndpointOrder[E]) Deprioritize(e E, _ error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	i := slices.Index(o.list, e)
 	o.list = append(slices.Delete(o.list, i, i+1), e)
 	if i == 0 && len(o.list) > 1 {
-		close(o.moved)
-		o.moved = make(chan struct{})
+		close(o.preferredChanged)
+		o.preferredChanged = make(chan struct{})
 	}
 }
 
 // dialTimeout limits a connection attempt, which may outlive the call that started it.
 const dialTimeout = 10 * time.Second
 
-// Transport returns an HTTP/1.1 transport, so that canceling a call closes its connection without affecting other
+// NewTransport returns an HTTP/1.1 transport, so that canceling a call closes its connection without affecting other
 // calls. certificates is called for each new connection, because the files may have been replaced.
-func Transport(certificates func() (*tls.Config, error)) *http.Transport {
+func NewTransport(certificates func() (*tls.Config, error)) *http.Transport {
 	// TCP keepalives detect a dead peer after about 10 s. Until then, each call relies on its deadline.
 	dialer := &net.Dialer{Timeout: dialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second, Count: 5}}

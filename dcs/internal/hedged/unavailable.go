@@ -16,9 +16,9 @@ type unavailableError struct{ error }
 // Unwrap supports errors.Is and errors.As.
 func (e unavailableError) Unwrap() []error { return []error{e.error, dcs.ErrUnavailable} }
 
-// OpenError classifies the error of the first request of a backend's Open. Do retries until its deadline unless the
+// ClassifyOpenError classifies the error of the first request of a backend's Open. Do retries until its deadline unless the
 // server rejects the request or every endpoint is misconfigured, so a timeout means that the DCS is unavailable.
-func OpenError(err error) error {
+func ClassifyOpenError(err error) error {
 	// After a power failure, the clock can be far in the past until it is synchronized.
 	text := err.Error()
 	clockBehind := strings.Contains(text, "not yet valid: current time") && strings.Contains(text, " is before ")

@@ -53,9 +53,9 @@ func SplitList(list []string) []string {
 	return all
 }
 
-// URL normalizes a server address to scheme://host:port. text is a URL or a form that SplitHostPort accepts. scheme
+// NormalizeURL normalizes a server address to scheme://host:port. text is a URL or a form that SplitHostPort accepts. scheme
 // (http if empty) and port are the defaults. user is the URL's user information, or nil.
-func URL(text, scheme string, port int) (address string, user *url.Userinfo, err error) {
+func NormalizeURL(text, scheme string, port int) (address string, user *url.Userinfo, err error) {
 	const want = "must be http://host:port or https://host:port"
 	scheme, rest := cmp.Or(scheme, "http"), text
 	if strings.Contains(text, "://") {
@@ -99,11 +99,11 @@ func SplitHostPort(text string, port int) (host, portText string, err error) {
 	return host, portText, nil
 }
 
-// ErrFiles is wrapped by all errors about certificate files.
-var ErrFiles = errors.New("certificates")
+// ErrTLSFiles is wrapped by all errors about certificate files.
+var ErrTLSFiles = errors.New("certificates")
 
-// Files names a client's PEM files. All are optional.
-type Files struct {
+// TLSFiles names a client's PEM files. All are optional.
+type TLSFiles struct {
 	CACert string // CA certificates for verifying the server; default: the system's
 	Cert   string // client certificate
 	Key    string // client key; default: read from Cert
@@ -112,40 +112,42 @@ type Files struct {
 	Decrypt func(key []byte) ([]byte, error)
 }
 
-// TLS returns a client TLS configuration. It reads all files now, and Cert and Key again for each connection, so that a
+// NewTLSConfig returns a client TLS configuration. It reads all files now, and Cert and Key again for each connection, so that a
 // renewed certificate takes effect without a restart. Errors wrap ErrFiles.
-func TLS(f Files) (*tls.Config, error) {
+func NewTLSConfig(f TLSFiles) (*tls.Config, error) {
 	t := &tls.Config{MinVersion: tls.VersionTLS12}
 	if f.CACert != "" {
 		pem, err := os.ReadFile(f.CACert)
 		if err != nil {
-			return nil, fmt.Errorf("%w: cacert: %w", ErrFiles, err)
+			return nil, fmt.Errorf("%w: cacert: %w", ErrTLSFiles, err)
 		}
 		t.RootCAs = x509.NewCertPool()
 		if !t.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%w: cacert: %s contains no PEM certificate", ErrFiles, f.CACert)
+			return nil, fmt.Errorf("%w: cacert: %s contains no PEM certificate", ErrTLSFiles, f.CACert)
 		}
 	}
 	if f.Cert == "" {
 		if f.Key != "" {
-			return nil, fmt.Errorf("%w: key is %s but cert is empty; set both or neither", ErrFiles, f.Key)
+			return nil, fmt.Errorf("%w: key is %s but cert is empty; set both or neither", ErrTLSFiles, f.Key)
 		}
 		return t, nil
 	}
-	if _, err := f.certificate(); err != nil {
+	if _, err := f.loadCertificate(); err != nil {
 		return nil, err
 	}
-	t.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return f.certificate() }
+	t.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return f.loadCertificate() }
 	return t, nil
 }
 
-// certificate reads the client's certificate.
-func (f Files) certificate() (*tls.Certificate, error) {
+// loadCertificate reads the client's certificate.
+func (f TLSFiles) loadCertificate() (*tls.Certificate, error) {
 	file := f.Key
 	if file == "" {
 		file = f.Cert
 	}
-	wrap := func(err error) error { return fmt.Errorf("%w: cert %s with key %s: %w", ErrFiles, f.Cert, file, err) }
+	wrap := func(err error) error {
+		return fmt.Errorf("%w: cert %s with key %s: %w", ErrTLSFiles, f.Cert, file, err)
+	}
 	cert, err := os.ReadFile(f.Cert)
 	if err != nil {
 		return nil, wrap(fmt.Errorf("cert: %w", err))

@@ -42,10 +42,10 @@ func TestTLS(t *testing.T) {
 	if err := os.WriteFile(bad, []byte("no PEM"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range []settings.Files{{CACert: dir + "/none"}, {CACert: bad}, {Key: bad}, {Cert: dir + "/none"},
+	for _, f := range []settings.TLSFiles{{CACert: dir + "/none"}, {CACert: bad}, {Key: bad}, {Cert: dir + "/none"},
 		{Cert: bad}} {
-		_, err := settings.TLS(f)
-		if !errors.Is(err, settings.ErrFiles) || !strings.Contains(err.Error(), dir) {
+		_, err := settings.NewTLSConfig(f)
+		if !errors.Is(err, settings.ErrTLSFiles) || !strings.Contains(err.Error(), dir) {
 			t.Errorf("%+v: %v", f, err)
 		}
 	}
@@ -63,7 +63,7 @@ func TestTLS(t *testing.T) {
 		}
 	}
 	copyOf(one.File("client.pem"))
-	c, err := settings.TLS(settings.Files{CACert: one.File("ca.crt"), Cert: file})
+	c, err := settings.NewTLSConfig(settings.TLSFiles{CACert: one.File("ca.crt"), Cert: file})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ type Archiver struct {
 	conf     *settings.Manager
 	log      *slog.Logger
 
-	listing atomic.Bool // archive_status is being read
+	listingInProgress atomic.Bool // archive_status is being read
 
 	mu       sync.Mutex
 	archived archivedFiles // progress of Archive
@@ -53,35 +53,35 @@ func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, con
 }
 
 // Suffixes of the files in archive_status.
-const dotReady, dotDone = ".ready", ".done"
+const readySuffix, doneSuffix = ".ready", ".done"
 
 // maxArchiveFailures is the number of rejected files after which the archive is considered broken. Some rejections are
 // expected, because the new primary has already archived some files. Only this server may have the rest.
 const maxArchiveFailures = 10
 
-// ArchiveReady archives the pending WAL files up to the fork. A rewind removes them, which would leave a gap in the
+// ArchiveUpToFork archives the pending WAL files up to the fork. A rewind removes them, which would leave a gap in the
 // archive that no other member can fill (hazard B12). WAL after the fork is not part of the cluster's history and is
 // skipped. Failures are logged and do not stop the rewind.
-func (a *Archiver) ArchiveReady(ctx context.Context, c datadir.Control, fork wal.Position) {
+func (a *Archiver) ArchiveUpToFork(ctx context.Context, c datadir.Control, fork wal.Position) {
 	command, _, _ := a.archiveSettings()
 	if command == "" {
 		return
 	}
-	waiting, err := filepath.Glob(filepath.Join(fsutil.GlobEscape(a.dir.Join("pg_wal")), "archive_status", "*"+dotReady))
+	waiting, err := filepath.Glob(filepath.Join(fsutil.GlobEscape(a.dir.Join("pg_wal")), "archive_status", "*"+readySuffix))
 	if err != nil {
 		return
 	}
 	failed := 0
 	for _, path := range waiting {
-		file := strings.TrimSuffix(filepath.Base(path), dotReady)
+		file := strings.TrimSuffix(filepath.Base(path), readySuffix)
 		if isAfterFork(file, fork, c.SegmentSize) || !fsutil.Exists(a.dir.WALFile(file)) {
 			continue
 		}
-		if err = a.archive(ctx, command, file); err != nil && a.inArchive(ctx, file) {
+		if err = a.runArchiveCommand(ctx, command, file); err != nil && a.inArchive(ctx, file) {
 			err = nil // the new primary archived it first
 		}
 		if err == nil {
-			err = os.Rename(path, strings.TrimSuffix(path, dotReady)+dotDone)
+			err = os.Rename(path, strings.TrimSuffix(path, readySuffix)+doneSuffix)
 		}
 		if err != nil && !errors.Is(err, context.Canceled) {
 			a.log.WarnContext(ctx, "failed to archive a WAL file before the rewind", "file", file, "error", err)
@@ -114,15 +114,15 @@ func isAfterFork(file string, fork wal.Position, size uint64) bool {
 // end must be queried first: a segment is marked ready before the server reports a position beyond it.
 func (a *Archiver) ArchivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
 	var failed error
-	if !a.listing.CompareAndSwap(false, true) {
+	if !a.listingInProgress.CompareAndSwap(false, true) {
 		return 0, errors.New("a previous read of pg_wal/archive_status has not finished")
 	}
 	first, ok := op.RunCancellable(ctx, func() wal.LSN {
-		defer a.listing.Store(false)
+		defer a.listingInProgress.Store(false)
 		first := end - end%wal.LSN(size)
 		entries, err := os.ReadDir(a.dir.Join("pg_wal", "archive_status"))
 		for _, e := range entries {
-			file, waits := strings.CutSuffix(e.Name(), dotReady)
+			file, waits := strings.CutSuffix(e.Name(), readySuffix)
 			if _, start, err := wal.ParseSegmentName(file, size); err == nil && waits {
 				first = min(first, start)
 			}
@@ -136,10 +136,10 @@ func (a *Archiver) ArchivedTo(ctx context.Context, end wal.LSN, size uint64) (wa
 	return first, failed
 }
 
-// Archive implements local.Server.Archive, which documents it.
-func (a *Archiver) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
-	defer op.Wrap(&err, "archive WAL of previous primaries")
-	c, err := datadir.ControlOf(a.dir.Path)
+// ArchiveInheritedWAL implements local.Server.Archive, which documents it.
+func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
+	defer op.WrapError(&err, "archive WAL of previous primaries")
+	c, err := datadir.ReadFullControl(a.dir.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func (a *Archiver) Archive(ctx context.Context, from wal.LSN, history wal.Histor
 	var refused []string
 	var why error
 	done := func(file string) { // record progress immediately, so that the next call resumes here
-		err = errors.Join(err, a.setArchiveStatus(file, dotReady, dotDone))
+		err = errors.Join(err, a.setArchiveStatus(file, readySuffix, doneSuffix))
 		a.mu.Lock()
 		a.archived.files[file] = true
 		a.mu.Unlock()
@@ -158,7 +158,7 @@ func (a *Archiver) Archive(ctx context.Context, from wal.LSN, history wal.Histor
 	for _, file := range a.withoutArchived(history.Tip, inheritedWALFiles(history, from, c.SegmentSize)) {
 		here := fsutil.Exists(a.dir.WALFile(file))
 		if here && library != "" { // an archive library compares the file with an existing one
-			err = errors.Join(err, a.setArchiveStatus(file, dotDone, dotReady))
+			err = errors.Join(err, a.setArchiveStatus(file, doneSuffix, readySuffix))
 			a.mu.Lock()
 			a.archived.files[file] = true
 			a.mu.Unlock()
@@ -166,7 +166,7 @@ func (a *Archiver) Archive(ctx context.Context, from wal.LSN, history wal.Histor
 		}
 		var refusal error
 		if here {
-			refusal = a.archive(ctx, command, file)
+			refusal = a.runArchiveCommand(ctx, command, file)
 		}
 		switch {
 		case here && refusal == nil:
@@ -182,7 +182,7 @@ func (a *Archiver) Archive(ctx context.Context, from wal.LSN, history wal.Histor
 			missing = append(missing, file)
 		}
 	}
-	if len(refused) > 0 && (!a.countRejections(refused) || !a.archiveAcceptsOthers(ctx, refused)) {
+	if len(refused) > 0 && (!a.countRejections(refused) || !a.archiveAcceptsOtherFiles(ctx, refused)) {
 		return nil, fmt.Errorf("archive_command failed for %s: %w", refused[len(refused)-1], why)
 	}
 	for _, file := range refused {
@@ -193,9 +193,9 @@ func (a *Archiver) Archive(ctx context.Context, from wal.LSN, history wal.Histor
 
 // archivedFiles tracks the files of earlier timelines that Archive has handled, so that none is uploaded repeatedly.
 type archivedFiles struct {
-	tip     wal.Timeline
-	files   map[string]bool
-	refused map[string]int // number of rejections by file
+	timeline   wal.Timeline
+	files      map[string]bool
+	rejections map[string]int // number of rejections by file
 }
 
 // minRejections is how often the archive must reject a file before it may be assumed to have it. A single failure can
@@ -208,8 +208,8 @@ func (a *Archiver) countRejections(files []string) bool {
 	defer a.mu.Unlock()
 	enough := true
 	for _, file := range files {
-		a.archived.refused[file]++
-		enough = enough && a.archived.refused[file] >= minRejections
+		a.archived.rejections[file]++
+		enough = enough && a.archived.rejections[file] >= minRejections
 	}
 	return enough
 }
@@ -218,8 +218,8 @@ func (a *Archiver) countRejections(files []string) bool {
 func (a *Archiver) withoutArchived(tip wal.Timeline, files []string) []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.archived.tip != tip {
-		a.archived = archivedFiles{tip: tip, files: map[string]bool{}, refused: map[string]int{}}
+	if a.archived.timeline != tip {
+		a.archived = archivedFiles{timeline: tip, files: map[string]bool{}, rejections: map[string]int{}}
 	}
 	return slices.DeleteFunc(files, func(file string) bool { return a.archived.files[file] })
 }
@@ -253,7 +253,7 @@ func (a *Archiver) setArchiveStatus(file, from, to string) error {
 
 // inArchive reports whether restore_command, if configured, can fetch the file.
 func (a *Archiver) inArchive(ctx context.Context, file string) bool {
-	conf := a.conf.Applied()
+	conf := a.conf.LastApplied()
 	if conf == nil {
 		return false
 	}
@@ -265,14 +265,14 @@ func (a *Archiver) inArchive(ctx context.Context, file string) bool {
 	// Use PostgreSQL's own file name: restore tools recognize it, and a primary does not use it.
 	const fetched = "pg_wal/RECOVERYXLOG"
 	defer os.Remove(a.dir.Join(fetched))
-	err := a.programs.Shell(ctx, a.dir.Path, command, "%p", fetched, "%f", file, "%r", file)
+	err := a.programs.RunShell(ctx, a.dir.Path, command, "%p", fetched, "%f", file, "%r", file)
 	return err == nil && fsutil.Exists(a.dir.Join(fetched))
 }
 
-// archiveAcceptsOthers reports whether the archive accepts files other than the rejected ones, which implies that it already has
+// archiveAcceptsOtherFiles reports whether the archive accepts files other than the rejected ones, which implies that it already has
 // those. Many commands reject duplicates, and PostgreSQL's archiver may be stuck on one too, but it archives its
 // timeline's history file first.
-func (a *Archiver) archiveAcceptsOthers(ctx context.Context, refused []string) bool {
+func (a *Archiver) archiveAcceptsOtherFiles(ctx context.Context, refused []string) bool {
 	conn, err := a.client.ConnectLocal(ctx, nil)
 	if err != nil {
 		return false
@@ -286,7 +286,7 @@ func (a *Archiver) archiveAcceptsOthers(ctx context.Context, refused []string) b
 
 // archiveSettings returns the effective archive_command and archive_library, and whether archive_mode is always.
 func (a *Archiver) archiveSettings() (command, library string, always bool) {
-	conf := a.conf.Applied()
+	conf := a.conf.LastApplied()
 	if conf == nil {
 		return "", "", false
 	}
@@ -298,22 +298,22 @@ func (a *Archiver) archiveSettings() (command, library string, always bool) {
 	return conf.Parameters["archive_command"], conf.Parameters["archive_library"], always
 }
 
-// archive runs archive_command for a WAL file, as PostgreSQL does.
-func (a *Archiver) archive(ctx context.Context, command, file string) error {
-	return a.programs.Shell(ctx, a.dir.Path, command, "%p", "pg_wal/"+file, "%f", file)
+// runArchiveCommand runs archive_command for a WAL file, as PostgreSQL does.
+func (a *Archiver) runArchiveCommand(ctx context.Context, command, file string) error {
+	return a.programs.RunShell(ctx, a.dir.Path, command, "%p", "pg_wal/"+file, "%f", file)
 }
 
-// ArchiveLast archives the segment with the shutdown checkpoint of a primary whose cluster becomes a standby cluster.
+// ArchiveShutdownSegment archives the segment with the shutdown checkpoint of a primary whose cluster becomes a standby cluster.
 // PostgreSQL archives the preceding WAL but writes that checkpoint to a new segment. Without it, a cluster that
 // restores from the archive would be promoted at an earlier LSN, and this server could not follow it. The segment is
 // final, because this timeline receives no more writes.
-func (a *Archiver) ArchiveLast(ctx context.Context, c datadir.Control) {
+func (a *Archiver) ArchiveShutdownSegment(ctx context.Context, c datadir.Control) {
 	command, _, _ := a.archiveSettings()
 	if command == "" {
 		return
 	}
 	file := wal.SegmentName(c.Checkpoint.Timeline, c.Checkpoint.LSN, c.SegmentSize)
-	if err := a.archive(ctx, command, file); err != nil {
+	if err := a.runArchiveCommand(ctx, command, file); err != nil {
 		a.log.WarnContext(ctx, "failed to archive the last WAL segment; a cluster that replays this archive will miss the "+
 			"shutdown checkpoint", "file", file, "error", err)
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
-// Abandon implements local.Server.AbandonCluster, which documents it.
-func (b *Bootstrapper) Abandon(ctx context.Context) (kept string, err error) {
-	defer op.Wrap(&err, "abandon cluster")
-	if err := b.dir.MustBeStopped(); err != nil {
+// AbandonCluster implements local.Server.AbandonCluster, which documents it.
+func (b *Bootstrapper) AbandonCluster(ctx context.Context) (kept string, err error) {
+	defer op.WrapError(&err, "abandon cluster")
+	if err := b.dir.CheckStopped(); err != nil {
 		return "", err
 	}
 	kept = b.dir.Path + ".failed"
@@ -40,16 +40,16 @@ func (b *Bootstrapper) Abandon(ctx context.Context) (kept string, err error) {
 	b.log.WarnContext(ctx, "preserved the data directory of a failed bootstrap", "moved_to", kept)
 	wal := filepath.Join(kept, "pg_wal")
 	if target, err := os.Readlink(wal); err == nil {
-		if err := moveWAL(wal, target); err != nil {
+		if err := preserveExternalWALDir(wal, target); err != nil {
 			return kept, fmt.Errorf("move WAL directory: %w", err)
 		}
 	}
 	// Forget the abandoned cluster, so that another one can be bootstrapped here.
-	return kept, errors.Join(b.dir.Unmark(datadir.SystemIDFile), fsutil.Sync(filepath.Dir(kept)))
+	return kept, errors.Join(b.dir.RemoveMarker(datadir.SystemIDFile), fsutil.Sync(filepath.Dir(kept)))
 }
 
-// moveWAL renames the external WAL directory, creates an empty one in its place, and points link to the renamed one.
-func moveWAL(link, target string) error {
+// preserveExternalWALDir renames the external WAL directory, creates an empty one in its place, and points link to the renamed one.
+func preserveExternalWALDir(link, target string) error {
 	aside := target + ".failed"
 	if err := os.RemoveAll(aside); err != nil {
 		return err

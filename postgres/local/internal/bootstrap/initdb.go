@@ -30,7 +30,7 @@ type Config struct {
 	Bootstrap            postgres.Method
 	BootstrapHBA         []string
 	InitdbOptions        []string // with leading dashes
-	CopyIdle             time.Duration
+	CopyStallTimeout     time.Duration
 	PostBootstrap        string
 	PostBootstrapTimeout time.Duration
 }
@@ -62,11 +62,11 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 
 // Initdb implements local.Server.Initdb, which documents it.
 func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progress)) (err error) {
-	defer op.Wrap(&err, cmp.Or(b.cfg.Bootstrap.Name, "initdb"))
+	defer op.WrapError(&err, cmp.Or(b.cfg.Bootstrap.Name, "initdb"))
 	if err := b.cloner.KillScripts(); err != nil {
 		return err
 	}
-	if text, found := b.dir.Marked(datadir.MarkInitdb); found && text == fromBackup && b.dir.MustBeStopped() == nil {
+	if text, found := b.dir.ReadMarker(datadir.InitdbMarker); found && text == markerFromBackup && b.dir.CheckStopped() == nil {
 		if err := fsutil.RemoveContent(b.dir.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -75,16 +75,16 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 		return err
 	}
 	if m := b.cfg.Bootstrap; m.Name != "" && m.Name != "initdb" {
-		return b.restoreCluster(ctx, m, progress)
+		return b.bootstrapFromBackup(ctx, m, progress)
 	}
-	if err := b.cloner.RemoveUnfinished(); err != nil {
+	if err := b.cloner.RemoveStagingLeftovers(); err != nil {
 		return err
 	}
 	waldir := programs.OptionValue(b.cfg.InitdbOptions, "waldir")
-	if err := b.emptyWALDir(waldir); err != nil {
+	if err := b.ensureEmptyWALDir(waldir); err != nil {
 		return err
 	}
-	if err := b.dir.Mark(datadir.MarkInitdb, waldir); err != nil {
+	if err := b.dir.WriteMarker(datadir.InitdbMarker, waldir); err != nil {
 		return err
 	}
 	work, err := b.cloner.NewStagingDir()
@@ -92,17 +92,17 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 		return err
 	}
 	if err := b.runInitdb(ctx, work.Path); err != nil {
-		return errors.Join(err, work.Remove(), b.emptyWALDir(waldir), b.dir.Unmark(datadir.MarkInitdb))
+		return errors.Join(err, work.Remove(), b.ensureEmptyWALDir(waldir), b.dir.RemoveMarker(datadir.InitdbMarker))
 	}
 	if err := work.MoveInto(b.dir.Path); err != nil {
 		return err
 	}
-	return b.dir.Unmark(datadir.MarkInitdb)
+	return b.dir.RemoveMarker(datadir.InitdbMarker)
 }
 
 // checkInitdb returns an error if initdb could endanger existing data.
 func (b *Bootstrapper) checkInitdb() error {
-	if err := b.dir.MustBeStopped(); err != nil {
+	if err := b.dir.CheckStopped(); err != nil {
 		return err
 	}
 	empty, err := fsutil.IsEmptyDir(b.dir.Path)
@@ -112,7 +112,7 @@ func (b *Bootstrapper) checkInitdb() error {
 	if !empty {
 		return fmt.Errorf("%w: %s is not empty", postgres.ErrDataDir, b.dir.Path)
 	}
-	if id, found := b.dir.Marked(datadir.SystemIDFile); found {
+	if id, found := b.dir.ReadMarker(datadir.SystemIDFile); found {
 		return fmt.Errorf("%w: this member previously held the data of cluster %s, but %s is now empty; "+
 			"check that its file system is mounted, or remove %s to initialize a new cluster",
 			postgres.ErrDataDir, id, b.dir.Path, filepath.Join(b.dir.StateDir, datadir.SystemIDFile))
@@ -120,9 +120,9 @@ func (b *Bootstrapper) checkInitdb() error {
 	return nil
 }
 
-// emptyWALDir ensures that an external WAL directory is empty. It deletes content only if the marker shows that
+// ensureEmptyWALDir ensures that an external WAL directory is empty. It deletes content only if the marker shows that
 // pgregent's own initdb created it.
-func (b *Bootstrapper) emptyWALDir(waldir string) error {
+func (b *Bootstrapper) ensureEmptyWALDir(waldir string) error {
 	if waldir == "" {
 		return nil
 	}
@@ -130,7 +130,7 @@ func (b *Bootstrapper) emptyWALDir(waldir string) error {
 	if err != nil || empty {
 		return err
 	}
-	if left, found := b.dir.Marked(datadir.MarkInitdb); !found || left != waldir {
+	if left, found := b.dir.ReadMarker(datadir.InitdbMarker); !found || left != waldir {
 		return fmt.Errorf("the waldir directory %s is not empty", waldir)
 	}
 	return fsutil.RemoveContent(waldir)
@@ -148,7 +148,7 @@ func (b *Bootstrapper) runInitdb(ctx context.Context, dir string) error {
 	}
 	args := append([]string{"--pgdata=" + dir, "--username=" + b.client.Credentials(pgclient.Superuser).Username}, options...)
 	if password := b.client.Credentials(pgclient.Superuser).Password; password != "" {
-		path, remove, err := b.dir.SecretFile(password + "\n")
+		path, remove, err := b.dir.CreateSecretFile(password + "\n")
 		if err != nil {
 			return err
 		}
@@ -156,7 +156,7 @@ func (b *Bootstrapper) runInitdb(ctx context.Context, dir string) error {
 		args = append(args, "--pwfile="+path)
 	}
 	// A new cluster takes its locale from the environment, so initdb must inherit it.
-	if _, err := b.programs.Run(ctx, programs.Tool{Program: "initdb", Args: args, Locale: true}); err != nil {
+	if _, err := b.programs.Run(ctx, programs.Invocation{Program: "initdb", Args: args, InheritLocale: true}); err != nil {
 		return err
 	}
 	if err := fsutil.AppendLines(filepath.Join(dir, "pg_hba.conf"), hba...); err != nil {

@@ -59,8 +59,8 @@ func (b *Bootstrapper) recoverIsolated(ctx context.Context, c datadir.Control, r
 	ended := make(chan struct{})
 	defer close(ended)
 	go b.stopWhenReady(ended)
-	out, err := b.programs.Run(ctx, programs.Tool{Program: "postgres", Args: append([]string{"-D", b.dir.Path}, args...),
-		Dir: b.dir.Path, UserProgram: true, Server: true, StallTimeout: b.cfg.CopyIdle})
+	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: append([]string{"-D", b.dir.Path}, args...),
+		Dir: b.dir.Path, IsUserProgram: true, IsPostmaster: true, StallTimeout: b.cfg.CopyStallTimeout})
 	if ctx.Err() != nil {
 		return fmt.Errorf("recover the backup: %w", err)
 	}
@@ -95,7 +95,7 @@ func (b *Bootstrapper) stopWhenReady(ended <-chan struct{}) {
 			return
 		case <-tick.C:
 		}
-		p, err := pgproc.ReadPID(b.dir.Path)
+		p, err := pgproc.ReadPIDFile(b.dir.Path)
 		if err == nil && p.Status == "ready" && pgproc.IsPostmaster(p.PID, b.dir.Path) {
 			_ = osproc.Kill(p.PID, syscall.SIGINT) // it may have exited
 			return
@@ -105,18 +105,18 @@ func (b *Bootstrapper) stopWhenReady(ended <-chan struct{}) {
 
 // isolatedArgs writes the configuration for an isolated server and returns the arguments that select it.
 func (b *Bootstrapper) isolatedArgs(parameters map[string]string) (args []string, remove func(), err error) {
-	hba, removeHBA, err := b.dir.SecretFile("local all all reject\n")
+	hba, removeHBA, err := b.dir.CreateSecretFile("local all all reject\n")
 	if err != nil {
 		return nil, nil, err
 	}
-	ident, removeIdent, err := b.dir.SecretFile("\n")
+	ident, removeIdent, err := b.dir.CreateSecretFile("\n")
 	if err != nil {
 		removeHBA()
 		return nil, nil, err
 	}
 	parameters = maps.Clone(parameters)
 	parameters["hba_file"], parameters["ident_file"] = hba, ident
-	conf, removeConf, err := b.dir.SecretFile(pgconf.FormatAutoConf(parameters))
+	conf, removeConf, err := b.dir.CreateSecretFile(pgconf.FormatAutoConf(parameters))
 	remove = func() { removeHBA(); removeIdent(); removeConf() }
 	if err != nil {
 		removeHBA()
@@ -126,10 +126,10 @@ func (b *Bootstrapper) isolatedArgs(parameters map[string]string) (args []string
 	return []string{"--config_file=" + conf}, remove, nil
 }
 
-// resetSuperuser sets the configured superuser's password in single-user mode, because a restored cluster has the
+// resetSuperuserPassword sets the configured superuser's password in single-user mode, because a restored cluster has the
 // passwords of the original. If other is true, it also disables subscriptions, which would consume changes meant for
 // the original cluster.
-func (b *Bootstrapper) resetSuperuser(ctx context.Context, other bool) error {
+func (b *Bootstrapper) resetSuperuserPassword(ctx context.Context, other bool) error {
 	a := b.client.Credentials(pgclient.Superuser)
 	create := fmt.Sprintf("BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = %s) THEN CREATE ROLE %s; END IF; END",
 		pgsql.QuoteLiteral(a.Username), pgsql.QuoteIdent(a.Username))
@@ -147,7 +147,7 @@ func (b *Bootstrapper) resetSuperuser(ctx context.Context, other bool) error {
 		return err
 	}
 	defer remove()
-	out, err := b.programs.Run(ctx, programs.Tool{Program: "postgres", Dir: b.dir.Path, Stdin: sql,
+	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Dir: b.dir.Path, Stdin: sql,
 		Args: append(append([]string{"--single", "-D", b.dir.Path}, args...), "template1")})
 	if err != nil && ctx.Err() == nil {
 		return fmt.Errorf("set the superuser's password: %s", serverlog.StartupError(out.Stderr))

@@ -14,22 +14,22 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// Prepare implements local.Server.PrepareCluster, which documents it.
-func (b *Bootstrapper) Prepare(ctx context.Context) (err error) {
-	defer op.Wrap(&err, "prepare cluster")
-	conn, err := b.client.ConnectLocal(ctx, quietSession())
+// PrepareCluster implements local.Server.PrepareCluster, which documents it.
+func (b *Bootstrapper) PrepareCluster(ctx context.Context) (err error) {
+	defer op.WrapError(&err, "prepare cluster")
+	conn, err := b.client.ConnectLocal(ctx, noLoggingSettings())
 	if err != nil {
 		return err
 	}
 	defer pgsql.Close(conn)
-	if err := b.setRole(ctx, conn, b.client.Credentials(pgclient.Superuser), "SUPERUSER LOGIN"); err != nil {
+	if err := b.ensureRole(ctx, conn, b.client.Credentials(pgclient.Superuser), "SUPERUSER LOGIN"); err != nil {
 		return fmt.Errorf("cannot set up the superuser: %w", err)
 	}
 	if err := b.runPostBootstrap(ctx); err != nil {
 		return err
 	}
 	if b.client.Credentials(pgclient.Replication).Username != b.client.Credentials(pgclient.Superuser).Username {
-		if err := b.setRole(ctx, conn, b.client.Credentials(pgclient.Replication), "REPLICATION LOGIN"); err != nil {
+		if err := b.ensureRole(ctx, conn, b.client.Credentials(pgclient.Replication), "REPLICATION LOGIN"); err != nil {
 			return fmt.Errorf("cannot set up the replication user: %w", err)
 		}
 	}
@@ -41,9 +41,9 @@ func (b *Bootstrapper) Prepare(ctx context.Context) (err error) {
 	return b.dir.SaveSystemID()
 }
 
-// quietSession returns session settings that keep passwords out of the server log and pg_stat_activity (hazard E2).
+// noLoggingSettings returns session settings that keep passwords out of the server log and pg_stat_activity (hazard E2).
 // They require a superuser and are passed at session start.
-func quietSession() map[string]string {
+func noLoggingSettings() map[string]string {
 	return map[string]string{
 		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_duration_sample": "-1",
 		"log_transaction_sample_rate": "0",
@@ -52,8 +52,8 @@ func quietSession() map[string]string {
 	}
 }
 
-// setRole creates a role or sets its password and attributes.
-func (b *Bootstrapper) setRole(ctx context.Context, conn *pgconn.PgConn, a pgclient.Credentials, attributes string) error {
+// ensureRole creates a role or sets its password and attributes.
+func (b *Bootstrapper) ensureRole(ctx context.Context, conn *pgconn.PgConn, a pgclient.Credentials, attributes string) error {
 	found, err := pgsql.QueryText(ctx, conn, "SELECT 1 FROM pg_roles WHERE rolname = $1", a.Username)
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (b *Bootstrapper) setRole(ctx context.Context, conn *pgconn.PgConn, a pgcli
 // replication user, only the grants are added.
 func (b *Bootstrapper) prepareRewindUser(ctx context.Context, conn *pgconn.PgConn) error {
 	if b.client.Credentials(pgclient.Rewind).Username != b.client.Credentials(pgclient.Replication).Username {
-		if err := b.setRole(ctx, conn, b.client.Credentials(pgclient.Rewind), "LOGIN"); err != nil {
+		if err := b.ensureRole(ctx, conn, b.client.Credentials(pgclient.Rewind), "LOGIN"); err != nil {
 			return err
 		}
 	}
@@ -100,7 +100,7 @@ func (b *Bootstrapper) runPostBootstrap(ctx context.Context) error {
 		return fmt.Errorf("invalid post_bootstrap command %q: %w", b.cfg.PostBootstrap, err)
 	}
 	host, port := b.client.LocalAddress(b.cfg.UseUnixSocket)
-	env, remove, err := b.client.ScriptPassFile(b.client.Credentials(pgclient.Superuser), host, port)
+	env, remove, err := b.client.CreateScriptPassFile(b.client.Credentials(pgclient.Superuser), host, port)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (b *Bootstrapper) runPostBootstrap(ctx context.Context) error {
 	args := append(words[1:], b.client.ScriptConnInfo(b.client.Credentials(pgclient.Superuser), host, port))
 	ctx, cancel := exec.WithTimeout(ctx, b.cfg.PostBootstrapTimeout)
 	defer cancel()
-	if _, err := b.programs.Run(ctx, programs.Tool{Program: words[0], Args: args, Env: env, Dir: ".", UserProgram: true, EchoOutput: true}); err != nil {
+	if _, err := b.programs.Run(ctx, programs.Invocation{Program: words[0], Args: args, Env: env, Dir: ".", IsUserProgram: true, EchoOutput: true}); err != nil {
 		return fmt.Errorf("post_bootstrap: %w", err)
 	}
 	return nil

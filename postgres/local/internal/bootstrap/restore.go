@@ -22,16 +22,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// fromBackup is the text of datadir.MarkInitdb while a cluster is bootstrapped from a backup directly in the data directory.
-const fromBackup = "from a backup"
+// markerFromBackup is the text of datadir.MarkInitdb while a cluster is bootstrapped from a backup directly in the data directory.
+const markerFromBackup = "from a backup"
 
-// restoreCluster bootstraps a cluster from a backup. Like initdb, it leaves a cleanly shut down primary data directory
+// bootstrapFromBackup bootstraps a cluster from a backup. Like initdb, it leaves a cleanly shut down primary data directory
 // with the configured superuser. Until then the server accepts no connections, has no upstream and archives nothing.
 //
 // A cluster that is restored under another name gets a new identity; see resetClusterIdentity.
-func (b *Bootstrapper) restoreCluster(ctx context.Context, m postgres.Method, progress func(postgres.Progress)) error {
+func (b *Bootstrapper) bootstrapFromBackup(ctx context.Context, m postgres.Method, progress func(postgres.Progress)) error {
 	ownConfig := fsutil.Exists(b.dir.ConfigFile()) || fsutil.Exists(b.dir.BaseConfigFile()) // user-provided, in a separate ConfigDir
-	if err := errors.Join(b.cloner.RemoveUnfinished(), b.dir.Mark(datadir.MarkInitdb, fromBackup)); err != nil {
+	if err := errors.Join(b.cloner.RemoveStagingLeftovers(), b.dir.WriteMarker(datadir.InitdbMarker, markerFromBackup)); err != nil {
 		return err
 	}
 	report := func(p postgres.Progress) {
@@ -40,21 +40,21 @@ func (b *Bootstrapper) restoreCluster(ctx context.Context, m postgres.Method, pr
 		}
 	}
 	report(postgres.Progress{})
-	external, err := b.fetchCluster(ctx, m, ownConfig, report)
+	external, err := b.restoreAndRecover(ctx, m, ownConfig, report)
 	if err == nil {
 		err = errors.Join(b.cloner.SwapExternalDirs(external, b.dir.Path), datadir.WriteStandbySignal(b.dir.Path, ""))
 	}
 	if err != nil {
-		err = errors.Join(err, external.Remove())
+		err = errors.Join(err, external.RemoveStaging())
 		if empty := fsutil.RemoveContent(b.dir.Path); !errors.Is(empty, fs.ErrNotExist) {
 			err = errors.Join(err, empty)
 		}
 	}
-	return errors.Join(err, b.dir.Unmark(datadir.MarkInitdb))
+	return errors.Join(err, b.dir.RemoveMarker(datadir.InitdbMarker))
 }
 
-// fetchCluster restores and recovers the backup. A built-in method stages tablespaces in the returned directories.
-func (b *Bootstrapper) fetchCluster(ctx context.Context, m postgres.Method, ownConfig bool,
+// restoreAndRecover restores and recovers the backup. A built-in method stages tablespaces in the returned directories.
+func (b *Bootstrapper) restoreAndRecover(ctx context.Context, m postgres.Method, ownConfig bool,
 	progress func(postgres.Progress)) (clone.ExternalDirs, error) {
 	var recovery map[string]string
 	var external clone.ExternalDirs
@@ -73,7 +73,7 @@ func (b *Bootstrapper) fetchCluster(ctx context.Context, m postgres.Method, ownC
 // recoverCluster turns the backup in the data directory into a new cluster.
 func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ownConfig bool,
 	recovery map[string]string) error {
-	c, err := datadir.ControlOf(b.dir.Path)
+	c, err := datadir.ReadFullControl(b.dir.Path)
 	if err != nil {
 		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
 	}
@@ -82,7 +82,7 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 			c.CatalogMajor, b.programs.Major)
 	}
 	other := b.needsNewIdentity(m)
-	if err := errors.Join(datadir.RestrictMode(b.dir.Path), b.dir.RestoreConfigs()); err != nil {
+	if err := errors.Join(datadir.RestrictPermissions(b.dir.Path), b.dir.RestoreConfigFiles()); err != nil {
 		return err
 	}
 	// Disable ALTER SYSTEM settings during recovery: they may require resources that this machine lacks.
@@ -102,7 +102,7 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 			return err
 		}
 	}
-	if err := b.resetSuperuser(ctx, other); err != nil {
+	if err := b.resetSuperuserPassword(ctx, other); err != nil {
 		return err
 	}
 	if _, err := fsutil.WriteFile(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
@@ -158,7 +158,7 @@ func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method)
 		"datadir"} {
 		delete(given, name)
 	}
-	args := clone.Arguments(given)
+	args := clone.ScriptArgs(given)
 	if !m.Has("no_params") {
 		args = append([]string{"--scope=" + b.cfg.Scope, "--datadir=" + b.dir.Path}, args...)
 	}
@@ -176,7 +176,7 @@ func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method)
 		}
 		return out, nil
 	case m.Has("keep_existing_recovery_conf") && prepared:
-		if err := b.dir.RestoreConfigs(); err != nil {
+		if err := b.dir.RestoreConfigFiles(); err != nil {
 			return nil, err
 		}
 		return b.conf.ReadRecoveryParameters(ctx)
@@ -214,18 +214,18 @@ func (b *Bootstrapper) resetClusterIdentity(ctx context.Context, ownConfig bool)
 		return err
 	}
 	order := binary.NativeEndian
-	at, known := datadir.LayoutOf(order.Uint32(data[datadir.AtVersion:]))
+	at, known := datadir.ControlLayoutOf(order.Uint32(data[datadir.OffsetVersion:]))
 	if !known {
 		return errors.New("unsupported pg_control format")
 	}
-	if _, err := rand.Read(data[datadir.AtSystemID : datadir.AtSystemID+8]); err != nil {
+	if _, err := rand.Read(data[datadir.OffsetSystemID : datadir.OffsetSystemID+8]); err != nil {
 		return err
 	}
-	id := order.Uint64(data[datadir.AtSystemID:])>>1 | 1<<62 // 19 digits, like every system identifier
-	order.PutUint64(data[datadir.AtSystemID:], id)
-	order.PutUint32(data[datadir.AtTimeline:], 1)
-	order.PutUint32(data[datadir.AtTimeline+4:], 1)
-	order.PutUint32(data[at.Crc:], crc32.Checksum(data[:at.Crc], crc32.MakeTable(crc32.Castagnoli)))
+	id := order.Uint64(data[datadir.OffsetSystemID:])>>1 | 1<<62 // 19 digits, like every system identifier
+	order.PutUint64(data[datadir.OffsetSystemID:], id)
+	order.PutUint32(data[datadir.OffsetTimeline:], 1)
+	order.PutUint32(data[datadir.OffsetTimeline+4:], 1)
+	order.PutUint32(data[at.CRCOffset:], crc32.Checksum(data[:at.CRCOffset], crc32.MakeTable(crc32.Castagnoli)))
 	if _, err := fsutil.WriteFile(path, data, b.dir.FileMode()); err != nil {
 		return err
 	}
@@ -238,7 +238,7 @@ func (b *Bootstrapper) resetClusterIdentity(ctx context.Context, ownConfig bool)
 	}
 	// WAL pages contain the system identifier too.
 	reset := filepath.Join(filepath.Dir(b.programs.Paths["postgres"]), "pg_resetwal")
-	if _, err := b.programs.Run(ctx, programs.Tool{Program: reset, Args: []string{"-D", b.dir.Path}}); err != nil {
+	if _, err := b.programs.Run(ctx, programs.Invocation{Program: reset, Args: []string{"-D", b.dir.Path}}); err != nil {
 		return fmt.Errorf("assign a new system identifier: %w", err)
 	}
 	b.log.InfoContext(ctx, "assigned a new system identifier to the restored cluster", "system_identifier", id)

@@ -56,12 +56,12 @@ type Watcher struct {
 	polledAt time.Duration // zero: never
 	polling  bool          // a goroutine is reading the files
 
-	files    tlsFiles
-	digest   [sha256.Size]byte // of the files when they were last usable
-	expiry   time.Time         // of the server certificate at that time; zero: unknown
-	unusable error             // why the files cannot be loaded now
-	changes  uint64
-	reloaded uint64 // the value of changes at the last TakeChange
+	files            tlsFiles
+	digest           [sha256.Size]byte // of the files when they were last usable
+	expiresAt        time.Time         // of the server certificate at that time; zero: unknown
+	loadErr          error             // why the files cannot be loaded now
+	changeCount      uint64
+	takenChangeCount uint64 // the value of changes at the last TakeChange
 }
 
 // NewWatcher returns a watcher for the server in dataDir. now is a monotonic clock.
@@ -112,20 +112,20 @@ func (w *Watcher) update(files tlsFiles, state tlsState, loadedAt time.Time) (ch
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.polling = false
-	w.unusable = state.err
+	w.loadErr = state.err
 	if state.err != nil {
 		return false
 	}
 	if files == w.files {
 		changed = state.digest != w.digest
 	} else {
-		changed = state.modified.After(loadedAt)
+		changed = state.modifiedAt.After(loadedAt)
 	}
 	w.files = files
 	w.digest = state.digest
-	w.expiry = state.expiry
+	w.expiresAt = state.expiresAt
 	if changed {
-		w.changes++
+		w.changeCount++
 	}
 	return changed
 }
@@ -134,33 +134,33 @@ func (w *Watcher) update(files tlsFiles, state tlsState, loadedAt time.Time) (ch
 func (w *Watcher) TakeChange() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	changed := w.reloaded != w.changes
-	w.reloaded = w.changes
+	changed := w.takenChangeCount != w.changeCount
+	w.takenChangeCount = w.changeCount
 	return changed
 }
 
-// Report adds the watcher's findings to st.
-func (w *Watcher) Report(st *postgres.Status, now time.Time) {
+// FillStatus adds the watcher's findings to st.
+func (w *Watcher) FillStatus(st *postgres.Status, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	st.CertificateChanges = w.changes
-	if !w.expiry.IsZero() {
-		st.CertificateExpiry = map[string]time.Time{"ssl_cert_file": w.expiry}
+	st.CertificateChanges = w.changeCount
+	if !w.expiresAt.IsZero() {
+		st.CertificateExpiry = map[string]time.Time{"ssl_cert_file": w.expiresAt}
 	}
 	if !st.Responding || st.Data != postgres.DataReady { // a stopped server reports its own error when it is started
 		return
 	}
 	switch {
-	case w.unusable != nil:
+	case w.loadErr != nil:
 		st.Problems = append(st.Problems, problem.Problem{
 			Code:   problem.TLSFilesInvalid,
-			Cause:  fmt.Sprintf("PostgreSQL cannot load its TLS files: %v", w.unusable),
+			Cause:  fmt.Sprintf("PostgreSQL cannot load its TLS files: %v", w.loadErr),
 			Remedy: "correct the files; PostgreSQL keeps the previous certificate but would fail to restart",
 		})
-	case !w.expiry.IsZero() && now.After(w.expiry):
+	case !w.expiresAt.IsZero() && now.After(w.expiresAt):
 		st.Problems = append(st.Problems, problem.Problem{
 			Code:   problem.CertificateExpired,
-			Cause:  fmt.Sprintf("PostgreSQL's certificate %s expired on %s", w.files.Cert, w.expiry.UTC().Format(time.DateOnly)),
+			Cause:  fmt.Sprintf("PostgreSQL's certificate %s expired on %s", w.files.Cert, w.expiresAt.UTC().Format(time.DateOnly)),
 			Remedy: "replace the certificate",
 		})
 	}
@@ -168,10 +168,10 @@ func (w *Watcher) Report(st *postgres.Status, now time.Time) {
 
 // tlsState describes the contents of tlsFiles.
 type tlsState struct {
-	digest   [sha256.Size]byte
-	modified time.Time // the latest modification time
-	expiry   time.Time
-	err      error // why PostgreSQL would reject the files
+	digest     [sha256.Size]byte
+	modifiedAt time.Time // the latest modification time
+	expiresAt  time.Time
+	err        error // why PostgreSQL would reject the files
 }
 
 // readTLSFiles examines files. Relative paths are relative to dataDir.
@@ -191,8 +191,8 @@ func readTLSFiles(dataDir string, files tlsFiles) (state tlsState) {
 		if err != nil {
 			return nil, nil, err
 		}
-		if info.ModTime().After(state.modified) {
-			state.modified = info.ModTime()
+		if info.ModTime().After(state.modifiedAt) {
+			state.modifiedAt = info.ModTime()
 		}
 		data, err := fsutil.ReadHead(path, maxTLSFileSize)
 		fmt.Fprintf(hash, "%s %v %x\n", path, info.Mode(), sha256.Sum256(data))
@@ -226,7 +226,7 @@ func readTLSFiles(dataDir string, files tlsFiles) (state tlsState) {
 		}
 	}
 	hash.Sum(state.digest[:0])
-	state.expiry, _ = Expiry(cert)
+	state.expiresAt, _ = EarliestExpiry(cert)
 	return state
 }
 
@@ -255,8 +255,8 @@ func ownedByRoot(info os.FileInfo) bool {
 	return fsutil.OwnerOf(info) == 0
 }
 
-// Expiry returns the earliest expiry among the certificates in pemData, or false if there is none.
-func Expiry(pemData []byte) (expiry time.Time, ok bool) {
+// EarliestExpiry returns the earliest expiry among the certificates in pemData, or false if there is none.
+func EarliestExpiry(pemData []byte) (expiry time.Time, ok bool) {
 	for block, rest := pem.Decode(pemData); block != nil; block, rest = pem.Decode(rest) {
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err == nil && (!ok || cert.NotAfter.Before(expiry)) {

@@ -42,7 +42,7 @@ func TestCertificateWatcher(t *testing.T) {
 		t.Helper()
 		w.update(files, readTLSFiles(dir, files), now)
 		st := postgres.Status{Responding: true, Data: postgres.DataReady}
-		w.Report(&st, now)
+		w.FillStatus(&st, now)
 		require.Equal(t, reload, w.TakeChange(), step)
 		require.Equal(t, problem, len(st.Problems) > 0, step)
 		require.Equal(t, expiry, st.CertificateExpiry["ssl_cert_file"], step)

@@ -32,7 +32,7 @@ type Config struct {
 	Scope             string
 	BasebackupOptions []string // with leading dashes
 	VerifyBackup      string
-	CopyIdle          time.Duration
+	CopyStallTimeout  time.Duration
 }
 
 // Cloner replaces the data directory of a stopped server.
@@ -45,8 +45,8 @@ type Cloner struct {
 	wal      *pgwal.Files
 	log      *slog.Logger
 
-	crashCleanup sync.Once      // runs cleanUpAfterCrash
-	removing     sync.WaitGroup // background deletions started by cleanUpAfterCrash
+	crashCleanup       sync.Once      // runs cleanUpAfterCrash
+	backgroundRemovals sync.WaitGroup // background deletions started by cleanUpAfterCrash
 }
 
 // New returns a Cloner. It does no I/O.
@@ -65,11 +65,11 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 
 // Clone implements local.Server.Clone, which documents it.
 func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
-	defer op.Wrap(&err, "clone from "+cmp.Or(from.Name, "a backup"))
-	if err := cl.dir.MustBeStopped(); err != nil {
+	defer op.WrapError(&err, "clone from "+cmp.Or(from.Name, "a backup"))
+	if err := cl.dir.CheckStopped(); err != nil {
 		return err
 	}
-	if err := cl.checkCopy(ctx, from); err != nil {
+	if err := cl.checkClonePreconditions(ctx, from); err != nil {
 		return err
 	}
 	cl.crashCleanup.Do(func() {}) // skip crash cleanup: from now on, a running script may be ours
@@ -84,8 +84,8 @@ func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func
 		return err
 	}
 	cl.warnOfLostLinks(relocated)
-	for _, name := range []string{datadir.MarkClone, datadir.MarkRewind, datadir.MarkInitdb} {
-		err = errors.Join(err, cl.dir.Unmark(name))
+	for _, name := range []string{datadir.CloneMarker, datadir.RewindMarker, datadir.InitdbMarker} {
+		err = errors.Join(err, cl.dir.RemoveMarker(name))
 	}
 	return errors.Join(err, cl.dir.SaveSystemID())
 }
@@ -146,23 +146,23 @@ func (cl *Cloner) cloneWith(ctx context.Context, m postgres.Method, from postgre
 		return err
 	}
 	if work.inPlace {
-		if err := cl.dir.Mark(datadir.MarkClone, "in place"); err != nil {
+		if err := cl.dir.WriteMarker(datadir.CloneMarker, "in place"); err != nil {
 			return err
 		}
 	}
 	var external ExternalDirs
 	if m.Name == "pgbackrest" {
-		external, err = cl.fromBackRest(ctx, m, from, work.Path, progress)
+		external, err = cl.cloneWithBackRest(ctx, m, from, work.Path, progress)
 	} else {
-		external, err = cl.basebackup(ctx, from, work.Path, progress)
+		external, err = cl.runBasebackup(ctx, from, work.Path, progress)
 	}
 	if err == nil {
 		err = cl.checkCopyComplete(work.Path)
 	}
 	if err != nil {
-		err = errors.Join(err, work.Remove(), external.Remove())
+		err = errors.Join(err, work.Remove(), external.RemoveStaging())
 		if work.inPlace {
-			err = errors.Join(err, cl.dir.Unmark(datadir.MarkClone))
+			err = errors.Join(err, cl.dir.RemoveMarker(datadir.CloneMarker))
 		}
 		return err
 	}
@@ -187,21 +187,21 @@ func (cl *Cloner) checkSource(ctx context.Context, from postgres.Source) error {
 	return nil
 }
 
-func (cl *Cloner) oldDir() string { return cl.dir.Path + ".old" }
+func (cl *Cloner) oldDataDir() string { return cl.dir.Path + ".old" }
 
 // prepareClone removes the leftovers of earlier attempts. If the data directory is a complete cluster, it becomes the
 // preserved copy, so the earlier copy is deleted first to free space.
 func (cl *Cloner) prepareClone() error {
-	if err := cl.RemoveUnfinished(); err != nil {
+	if err := cl.RemoveStagingLeftovers(); err != nil {
 		return err
 	}
-	if text, found := cl.dir.Marked(datadir.MarkClone); found && text == "in place" {
+	if text, found := cl.dir.ReadMarker(datadir.CloneMarker); found && text == "in place" {
 		return fsutil.RemoveContent(cl.dir.Path)
 	}
 	if state, _, _ := cl.dir.State(); state != postgres.DataReady {
 		return nil // not a complete cluster: the earlier copy may be better
 	}
-	for _, old := range []string{cl.oldDir(), cl.dir.Join(OldInside)} {
+	for _, old := range []string{cl.oldDataDir(), cl.dir.Join(InnerOldDir)} {
 		if fsutil.Exists(old) {
 			cl.log.Info("removing the previous copy of the data directory to free disk space", "path", old)
 			if err := os.RemoveAll(old); err != nil {
@@ -212,17 +212,17 @@ func (cl *Cloner) prepareClone() error {
 	return nil
 }
 
-// basebackup runs pg_basebackup into dir and checks the result.
-func (cl *Cloner) basebackup(ctx context.Context, from postgres.Source, dir string,
+// runBasebackup runs pg_basebackup into dir and checks the result.
+func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir string,
 	progress func(postgres.Progress)) (ExternalDirs, error) {
 	external, err := cl.externalDirsOf(ctx, from)
 	if err == nil {
-		err = external.Remove()
+		err = external.RemoveStaging()
 	}
 	if err != nil {
 		return external, err
 	}
-	env, remove, err := cl.client.ToolPassFile(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
+	env, remove, err := cl.client.CreateToolPassFile(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
 	if err != nil {
 		return external, err
 	}
@@ -236,14 +236,14 @@ func (cl *Cloner) basebackup(ctx context.Context, from postgres.Source, dir stri
 		args = append(args, "--checkpoint=fast") // a spread checkpoint takes minutes
 	}
 	for _, option := range cl.cfg.BasebackupOptions {
-		if !external.replaces(option) {
+		if !external.overridesOption(option) {
 			args = append(args, option)
 		}
 	}
-	args = append(args, external.options()...)
-	reader := programs.ProgressReader(progress)
-	if _, err := cl.programs.Run(ctx, programs.Tool{Program: "pg_basebackup", Args: args, Env: env, Lines: reader,
-		StallTimeout: cl.cfg.CopyIdle}); err != nil {
+	args = append(args, external.basebackupOptions()...)
+	reader := programs.NewProgressParser(progress)
+	if _, err := cl.programs.Run(ctx, programs.Invocation{Program: "pg_basebackup", Args: args, Env: env, OnStderrLine: reader,
+		StallTimeout: cl.cfg.CopyStallTimeout}); err != nil {
 		return external, explainNoSpace(err, dir)
 	}
 	if err := cl.verifyBackup(ctx, dir); err != nil {
@@ -252,7 +252,7 @@ func (cl *Cloner) basebackup(ctx context.Context, from postgres.Source, dir stri
 	if err := fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")); err != nil {
 		return external, err
 	}
-	return external, datadir.WriteStandbySignal(dir, datadir.CopiedMarker)
+	return external, datadir.WriteStandbySignal(dir, datadir.CopiedSignalContent)
 }
 
 // explainNoSpace adds advice to a disk-full error.
@@ -276,7 +276,7 @@ func (cl *Cloner) verifyBackup(ctx context.Context, dir string) error {
 	if cl.cfg.VerifyBackup == "sizes" {
 		args = append(args, "--skip-checksums")
 	}
-	if _, err := cl.programs.Run(ctx, programs.Tool{Program: program, Args: append(args, dir)}); err != nil {
+	if _, err := cl.programs.Run(ctx, programs.Invocation{Program: program, Args: append(args, dir)}); err != nil {
 		return fmt.Errorf("the base backup does not match its manifest: %w", err)
 	}
 	return nil
@@ -290,57 +290,57 @@ func (cl *Cloner) installClone(w stagingDir, external ExternalDirs) error {
 	}
 	parent := filepath.Dir(cl.dir.Path)
 	if len(external) > 0 {
-		if err := cl.dir.Mark(datadir.MarkClone, "swap"); err != nil {
+		if err := cl.dir.WriteMarker(datadir.CloneMarker, "swap"); err != nil {
 			return err
 		}
 		if err := cl.SwapExternalDirs(external, w.Path); err != nil {
 			return err
 		}
 	}
-	if isInside(w.Path) {
-		return cl.replaceContent()
+	if isInnerStagingDir(w.Path) {
+		return cl.swapDataDirContents()
 	}
 	if empty, err := fsutil.IsEmptyDir(cl.dir.Path); err != nil {
 		return err
 	} else if empty {
 		return w.MoveInto(cl.dir.Path)
 	}
-	if err := os.RemoveAll(cl.oldDir()); err != nil {
+	if err := os.RemoveAll(cl.oldDataDir()); err != nil {
 		return fmt.Errorf("remove the previous copy of the data directory: %w", err)
 	}
-	if err := os.Rename(w.Path, cl.oldDir()); err != nil {
+	if err := os.Rename(w.Path, cl.oldDataDir()); err != nil {
 		return fmt.Errorf("install the new data directory: %w", err)
 	}
 	if err := fsutil.Sync(parent); err != nil {
 		return err
 	}
-	err := fsutil.Exchange(cl.oldDir(), cl.dir.Path)
+	err := fsutil.RenameExchange(cl.oldDataDir(), cl.dir.Path)
 	if err != nil {
 		err = cl.swapByRename()
 	}
 	if err != nil {
 		return fmt.Errorf("install the new data directory: %w", err)
 	}
-	cl.log.Info("replaced the data directory", "previous_copy", cl.oldDir())
+	cl.log.Info("replaced the data directory", "previous_copy", cl.oldDataDir())
 	return fsutil.Sync(parent)
 }
 
 // swapByRename emulates RENAME_EXCHANGE with three renames, for file systems that lack it.
 func (cl *Cloner) swapByRename() error {
-	if err := cl.dir.Mark(datadir.MarkClone, "swap"); err != nil {
+	if err := cl.dir.WriteMarker(datadir.CloneMarker, "swap"); err != nil {
 		return err
 	}
 	next := cl.dir.Path + ".new-000000000000"
-	return errors.Join(os.Rename(cl.oldDir(), next), os.Rename(cl.dir.Path, cl.oldDir()),
+	return errors.Join(os.Rename(cl.oldDataDir(), next), os.Rename(cl.dir.Path, cl.oldDataDir()),
 		os.Rename(next, cl.dir.Path))
 }
 
 // checkCopyComplete checks a new copy in dir before it replaces the data directory. It catches an incomplete source
 // that accepts only replication connections, which CheckComplete cannot ask.
 func (cl *Cloner) checkCopyComplete(dir string) error {
-	c, err := datadir.ControlOf(dir)
+	c, err := datadir.ReadFullControl(dir)
 	if err == nil {
-		err = datadir.MustBeComplete(dir, c)
+		err = datadir.CheckComplete(dir, c)
 	}
 	if err != nil {
 		return fmt.Errorf("the new copy is unusable; check the file systems of its source: %w", err)

@@ -22,9 +22,9 @@ import (
 // externalDir is a directory outside the data directory that belongs to it: a tablespace or an external pg_wal (hazard
 // D8). Like the data directory, its copy is staged next to it and swapped in at the end.
 type externalDir struct {
-	at, new, old string
-	option       string
-	leftover     bool // at holds files of a data directory that is gone
+	path, stagingPath, preservedPath string
+	basebackupOption                 string
+	holdsLeftovers                   bool // at holds files of a data directory that is gone
 }
 
 // ExternalDirs is the plan for the external directories of a new data directory.
@@ -34,22 +34,22 @@ type ExternalDirs []externalDir
 func (cl *Cloner) externalDirsOf(ctx context.Context, from postgres.Source) (ExternalDirs, error) {
 	var dirs []externalDir
 	if waldir := cl.walDir(); waldir != "" {
-		dirs = append(dirs, externalDir{at: waldir, option: "--waldir="})
+		dirs = append(dirs, externalDir{path: waldir, basebackupOption: "--waldir="})
 	}
-	locations, err := cl.tablespaces(ctx, from)
+	locations, err := cl.sourceTablespaces(ctx, from)
 	if err != nil {
 		cl.log.WarnContext(ctx, "failed to query the source's tablespaces; any tablespaces are copied to their original paths",
 			"source", from.Name, "error", err)
 	}
 	for _, oid := range slices.Sorted(maps.Keys(locations)) {
 		source := locations[oid]
-		at := cmp.Or(cl.mappedTablespace(source), cl.ownLocation(filepath.Join("pg_tblspc", oid)), source)
-		dirs = append(dirs, externalDir{at: filepath.Clean(at),
-			option: "--tablespace-mapping=" + escapeEquals(source) + "="})
+		at := cmp.Or(cl.mappedTablespace(source), cl.localExternalDir(filepath.Join("pg_tblspc", oid)), source)
+		dirs = append(dirs, externalDir{path: filepath.Clean(at),
+			basebackupOption: "--tablespace-mapping=" + escapeEquals(source) + "="})
 	}
 	systemID := from.SystemID
 	if systemID == "" {
-		systemID, _ = cl.dir.Marked(datadir.SystemIDFile)
+		systemID, _ = cl.dir.ReadMarker(datadir.SystemIDFile)
 	}
 	return cl.planExternalDirs(dirs, systemID)
 }
@@ -60,12 +60,12 @@ func (cl *Cloner) walDir() string {
 	if dir := programs.OptionValue(cl.cfg.BasebackupOptions, "waldir"); dir != "" {
 		return filepath.Clean(dir)
 	}
-	return cl.ownLocation("pg_wal")
+	return cl.localExternalDir("pg_wal")
 }
 
-// replaces reports whether the plan takes the place of a configured option of pg_basebackup.
-func (o ExternalDirs) replaces(option string) bool {
-	return slices.ContainsFunc(o, func(d externalDir) bool { return strings.HasPrefix(option, d.option) })
+// overridesOption reports whether the plan takes the place of a configured option of pg_basebackup.
+func (o ExternalDirs) overridesOption(option string) bool {
+	return slices.ContainsFunc(o, func(d externalDir) bool { return strings.HasPrefix(option, d.basebackupOption) })
 }
 
 // mappedTablespace returns the location to which the option tablespace-mapping moves a tablespace, or "".
@@ -85,29 +85,29 @@ func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (Externa
 	ours := cl.linkTargets()
 	for i := range plan {
 		d := &plan[i]
-		if _, err := fsutil.IsEmptyDir(d.at); err != nil {
+		if _, err := fsutil.IsEmptyDir(d.path); err != nil {
 			return nil, err
 		}
 		// An interrupted clone may have left its own directory inside.
-		unlinked := !ours[d.at] && !fsutil.HasNoContent(d.at, NewInside, OldInside)
-		if unlinked && !cl.isLeftover(d.at, systemID) {
+		unlinked := !ours[d.path] && !fsutil.HasNoContent(d.path, InnerStagingDir, InnerOldDir)
+		if unlinked && !cl.isLeftover(d.path, systemID) {
 			return nil, fmt.Errorf(
 				"clone target %s is not empty and does not belong to %s: move its contents elsewhere, or choose another directory with the "+
-					"basebackup option tablespace-mapping or waldir, or the pgbackrest option tablespace-map", d.at, cl.dir.Path)
+					"basebackup option tablespace-mapping or waldir, or the pgbackrest option tablespace-map", d.path, cl.dir.Path)
 		}
-		if strings.HasPrefix(d.option, "--tablespace") {
-			if err := cl.checkTablespaceLocation(d.at); err != nil {
+		if strings.HasPrefix(d.basebackupOption, "--tablespace") {
+			if err := cl.checkTablespaceLocation(d.path); err != nil {
 				return nil, err
 			}
 		}
-		d.new, d.old = stagingPaths(d.at)
+		d.stagingPath, d.preservedPath = stagingPaths(d.path)
 		if unlinked {
-			d.old = leftoverName(d.old)
-			d.leftover = true
+			d.preservedPath = leftoverName(d.preservedPath)
+			d.holdsLeftovers = true
 		}
-		if !fsutil.Writable(d.at) && (fsutil.Exists(d.at) || !fsutil.Writable(fsutil.NearestExisting(filepath.Dir(d.at)))) {
+		if !fsutil.IsWritable(d.path) && (fsutil.Exists(d.path) || !fsutil.IsWritable(fsutil.NearestExistingDir(filepath.Dir(d.path)))) {
 			return nil, fmt.Errorf(
-				"clone target %s is not writable: make the user that runs PostgreSQL its owner", d.at)
+				"clone target %s is not writable: make the user that runs PostgreSQL its owner", d.path)
 		}
 	}
 	return plan, nil
@@ -135,8 +135,8 @@ func (cl *Cloner) checkTablespaceLocation(location string) error {
 
 func escapeEquals(path string) string { return strings.ReplaceAll(path, "=", `\=`) }
 
-// tablespaces returns the locations of the source's tablespaces by OID.
-func (cl *Cloner) tablespaces(ctx context.Context, from postgres.Source) (map[string]string, error) {
+// sourceTablespaces returns the locations of the source's tablespaces by OID.
+func (cl *Cloner) sourceTablespaces(ctx context.Context, from postgres.Source) (map[string]string, error) {
 	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
 		Params: map[string]string{"statement_timeout": "5000"}})
 	if err != nil {
@@ -159,32 +159,32 @@ func (cl *Cloner) linkTargets() map[string]bool {
 	targets := map[string]bool{}
 	for _, to := range datadir.ExternalLinks(cl.dir.Path) {
 		targets[to] = true
-		if _, found := cl.dir.Marked(datadir.MarkClone); found { // a swap was interrupted; see SwapExternalDirs
-			targets[strings.TrimSuffix(strings.TrimSuffix(to, ".old"), "/"+OldInside)] = true
+		if _, found := cl.dir.ReadMarker(datadir.CloneMarker); found { // a swap was interrupted; see SwapExternalDirs
+			targets[strings.TrimSuffix(strings.TrimSuffix(to, ".old"), "/"+InnerOldDir)] = true
 		}
 	}
 	return targets
 }
 
-// options returns the arguments for pg_basebackup.
-func (o ExternalDirs) options() []string {
+// basebackupOptions returns the arguments for pg_basebackup.
+func (o ExternalDirs) basebackupOptions() []string {
 	var args []string
 	for _, d := range o {
-		value := d.new
-		if strings.HasPrefix(d.option, "--tablespace") {
+		value := d.stagingPath
+		if strings.HasPrefix(d.basebackupOption, "--tablespace") {
 			value = escapeEquals(value)
 		}
-		args = append(args, d.option+value)
+		args = append(args, d.basebackupOption+value)
 	}
 	return args
 }
 
-// Remove deletes the staging directories.
-func (o ExternalDirs) Remove() error {
+// RemoveStaging deletes the staging directories.
+func (o ExternalDirs) RemoveStaging() error {
 	var err error
 	for _, d := range o {
-		if d.new != "" {
-			err = errors.Join(err, os.RemoveAll(d.new))
+		if d.stagingPath != "" {
+			err = errors.Join(err, os.RemoveAll(d.stagingPath))
 		}
 	}
 	return err
@@ -195,14 +195,14 @@ func (o ExternalDirs) Remove() error {
 func (cl *Cloner) SwapExternalDirs(o ExternalDirs, dir string) error {
 	for _, d := range o {
 		err := d.swap(cl)
-		if err == nil && d.leftover {
-			cl.log.Warn("preserved leftover files of an earlier data directory", "directory", d.at, "moved_to", d.old)
+		if err == nil && d.holdsLeftovers {
+			cl.log.Warn("preserved leftover files of an earlier data directory", "directory", d.path, "moved_to", d.preservedPath)
 		}
 		if err == nil && dir != cl.dir.Path {
-			err = datadir.Relink(cl.dir.Path, d.at, d.old)
+			err = datadir.RetargetLinks(cl.dir.Path, d.path, d.preservedPath)
 		}
 		if err == nil {
-			err = datadir.Relink(dir, d.new, d.at)
+			err = datadir.RetargetLinks(dir, d.stagingPath, d.path)
 		}
 		if err != nil {
 			return err
@@ -213,27 +213,27 @@ func (cl *Cloner) SwapExternalDirs(o ExternalDirs, dir string) error {
 
 // swap installs the staged directory and preserves the old one.
 func (d externalDir) swap(cl *Cloner) error {
-	preserved := cl.linkTargets()[d.old] // an interrupted swap has already moved the original directory
-	if isInside(d.new) {                 // it cannot be renamed
+	preserved := cl.linkTargets()[d.preservedPath] // an interrupted swap has already moved the original directory
+	if isInnerStagingDir(d.stagingPath) {          // it cannot be renamed
 		if preserved {
-			return overwriteInside(d.at)
+			return overwriteContents(d.path)
 		}
-		return swapInside(d.at, func() error { return nil })
+		return swapContents(d.path, func() error { return nil })
 	}
-	gone := d.old
+	gone := d.preservedPath
 	if preserved {
-		gone = d.at
+		gone = d.path
 	}
 	if err := os.RemoveAll(gone); err != nil {
 		return err
 	}
-	if fsutil.Exists(d.at) {
-		if err := os.Rename(d.at, d.old); err != nil {
-			return fmt.Errorf("cannot move the previous contents of %s aside: %w", d.at, err)
+	if fsutil.Exists(d.path) {
+		if err := os.Rename(d.path, d.preservedPath); err != nil {
+			return fmt.Errorf("cannot move the previous contents of %s aside: %w", d.path, err)
 		}
 	}
-	if err := os.Rename(d.new, d.at); err != nil {
-		return fmt.Errorf("cannot move the cloned files into %s: %w", d.at, err)
+	if err := os.Rename(d.stagingPath, d.path); err != nil {
+		return fmt.Errorf("cannot move the cloned files into %s: %w", d.path, err)
 	}
-	return fsutil.Sync(filepath.Dir(d.at))
+	return fsutil.Sync(filepath.Dir(d.path))
 }

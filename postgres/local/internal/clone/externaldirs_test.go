@@ -38,13 +38,13 @@ func clonerWithLink(t *testing.T, name string) (*Cloner, string) {
 func TestSharedTablespaceLocation(t *testing.T) {
 	script := postgres.Method{Name: "script", Section: map[string]any{"command": "true"}}
 	for name, refused := range map[string]bool{
-		"lost+found": false, NewInside: false, OldInside: false, "backups": true, "PG_14_202107181": true,
+		"lost+found": false, InnerStagingDir: false, InnerOldDir: false, "backups": true, "PG_14_202107181": true,
 	} {
 		t.Run(name, func(t *testing.T) {
 			cl, at := clonerWithLink(t, "pg_tblspc/16384")
 			touch(t, at, "PG_15_202209061", "file")
 			touch(t, at, name, "file")
-			_, planErr := cl.planExternalDirs([]externalDir{{at: at, option: "--tablespace-mapping=/ts="}}, "")
+			_, planErr := cl.planExternalDirs([]externalDir{{path: at, basebackupOption: "--tablespace-mapping=/ts="}}, "")
 			for _, err := range []error{planErr, cl.checkScript(script)} {
 				if refused {
 					require.ErrorContains(t, err, name)
@@ -60,21 +60,21 @@ func TestSharedTablespaceLocation(t *testing.T) {
 func TestRepeatedSwapKeepsOriginal(t *testing.T) {
 	for name, staging := range map[string][2]string{
 		"renamed":     {".new", ".old"},
-		"mount point": {"/" + NewInside, "/" + OldInside},
+		"mount point": {"/" + InnerStagingDir, "/" + InnerOldDir},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cl, at := clonerWithLink(t, "pg_wal")
 			touch(t, at, "original")
-			d := externalDir{at: at, new: at + staging[0], old: at + staging[1]}
-			require.NoError(t, cl.dir.Mark(datadir.MarkClone, "swap"))
+			d := externalDir{path: at, stagingPath: at + staging[0], preservedPath: at + staging[1]}
+			require.NoError(t, cl.dir.WriteMarker(datadir.CloneMarker, "swap"))
 			for _, attempt := range []string{"first", "second"} {
-				touch(t, d.new, attempt)
+				touch(t, d.stagingPath, attempt)
 				require.NoError(t, cl.SwapExternalDirs(ExternalDirs{d}, t.TempDir()))
 				require.FileExists(t, cl.dir.Join("pg_wal", "original"), attempt)
 				require.FileExists(t, filepath.Join(at, attempt))
 			}
 			require.NoFileExists(t, filepath.Join(at, "first"))
-			require.NoDirExists(t, d.new)
+			require.NoDirExists(t, d.stagingPath)
 		})
 	}
 }

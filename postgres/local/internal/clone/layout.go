@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-// ownLocation returns the external directory where this member keeps pg_wal or pg_tblspc/OID, or "" if it has none.
-func (cl *Cloner) ownLocation(name string) string {
-	_, swapping := cl.dir.Marked(datadir.MarkClone)
+// localExternalDir returns the external directory where this member keeps pg_wal or pg_tblspc/OID, or "" if it has none.
+func (cl *Cloner) localExternalDir(name string) string {
+	_, swapping := cl.dir.ReadMarker(datadir.CloneMarker)
 	if fsutil.Exists(cl.dir.Join(name)) && !swapping {
 		return datadir.ExternalLinks(cl.dir.Path)[name]
 	}
@@ -36,7 +36,7 @@ func (cl *Cloner) isLeftover(dir, systemID string) bool {
 // leftoverName returns the name under which a leftover directory is preserved, given the usual name old. An existing
 // directory of that name belongs to the preserved data directory, and is not replaced.
 func leftoverName(old string) string {
-	if !fsutil.Exists(old) || filepath.Base(old) == OldInside {
+	if !fsutil.Exists(old) || filepath.Base(old) == InnerOldDir {
 		return old
 	}
 	return old + "-" + time.Now().UTC().Format("20060102T150405.000Z")

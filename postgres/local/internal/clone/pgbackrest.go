@@ -25,15 +25,15 @@ func (cl *Cloner) checkSpaceForBackup(b pgbackrest.Backup) error {
 	return cl.checkFreeSpace(b.Info.Size, "the backup "+b.Label)
 }
 
-// fromBackRest restores the newest backup into dir for a replica. The leader supplies only the WAL that the archive
+// cloneWithBackRest restores the newest backup into dir for a replica. The leader supplies only the WAL that the archive
 // lacks.
-func (cl *Cloner) fromBackRest(ctx context.Context, m postgres.Method, from postgres.Source, dir string,
+func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from postgres.Source, dir string,
 	progress func(postgres.Progress)) (ExternalDirs, error) {
-	b, err := pgbackrest.Parse(m)
+	b, err := pgbackrest.ParseMethod(m)
 	if err != nil {
 		return nil, err
 	}
-	last, err := b.Last(ctx, cl.programs, cl.cfg.CopyIdle)
+	last, err := b.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -46,11 +46,11 @@ func (cl *Cloner) fromBackRest(ctx context.Context, m postgres.Method, from post
 	}
 	spaces := cl.tablespacesOf(b, last)
 	if waldir := cl.walDir(); waldir != "" {
-		spaces = append(spaces, externalDir{at: waldir})
+		spaces = append(spaces, externalDir{path: waldir})
 	}
 	external, err := cl.planExternalDirs(spaces, last.SystemID)
 	if err == nil {
-		err = external.Remove()
+		err = external.RemoveStaging()
 	}
 	if err == nil {
 		err = cl.restoreBackup(ctx, b, last, dir, external, progress, "--type=none")
@@ -59,7 +59,7 @@ func (cl *Cloner) fromBackRest(ctx context.Context, m postgres.Method, from post
 		err = external.moveWAL(dir)
 	}
 	if err == nil {
-		err = cl.makeReplica(ctx, dir, from, b.RestoreCommand(cl.dir.Path))
+		err = cl.prepareAsReplica(ctx, dir, from, b.RestoreCommand(cl.dir.Path))
 	}
 	return external, err
 }
@@ -74,7 +74,7 @@ func (cl *Cloner) tablespacesOf(b pgbackrest.Method, last pgbackrest.Backup) (sp
 			at = filepath.Join(all, t.Name)
 		}
 		at = filepath.Clean(cmp.Or(programs.OptionValue(b.Options, "tablespace-map="+t.Name), at))
-		spaces = append(spaces, externalDir{at: at, option: "--tablespace-map=" + t.Name + "="})
+		spaces = append(spaces, externalDir{path: at, basebackupOption: "--tablespace-map=" + t.Name + "="})
 	}
 	return spaces
 }
@@ -84,8 +84,8 @@ func (cl *Cloner) restoreBackup(ctx context.Context, b pgbackrest.Method, last p
 	progress func(postgres.Progress), more ...string) error {
 	more = append(more, "--pg1-path="+dir, "--log-level-console=off", "--log-level-stderr=detail")
 	for _, d := range external {
-		if d.option != "" {
-			more = append(more, d.option+d.new)
+		if d.basebackupOption != "" {
+			more = append(more, d.basebackupOption+d.stagingPath)
 		}
 	}
 	if programs.OptionValue(b.Options, "set") == "" && last.Label != "" {
@@ -102,18 +102,18 @@ func (cl *Cloner) restoreBackup(ctx context.Context, b pgbackrest.Method, last p
 				TotalBytes: last.Info.Size})
 		}
 	}
-	_, err := cl.programs.Run(ctx, programs.Tool{Program: "pgbackrest", Args: b.Args("restore", more...), UserProgram: true, Lines: lines,
-		StallTimeout: cl.cfg.CopyIdle})
+	_, err := cl.programs.Run(ctx, programs.Invocation{Program: "pgbackrest", Args: b.Args("restore", more...), IsUserProgram: true, OnStderrLine: lines,
+		StallTimeout: cl.cfg.CopyStallTimeout})
 	return explainNoSpace(err, dir)
 }
 
 // moveWAL moves pg_wal to the external WAL directory, if there is one.
 func (o ExternalDirs) moveWAL(dir string) error {
 	for _, d := range o {
-		if d.option != "" {
+		if d.basebackupOption != "" {
 			continue // a tablespace
 		}
-		if err := fsutil.MoveAndLink(filepath.Join(dir, "pg_wal"), d.new); err != nil {
+		if err := fsutil.MoveAndLink(filepath.Join(dir, "pg_wal"), d.stagingPath); err != nil {
 			return err
 		}
 	}
@@ -123,11 +123,11 @@ func (o ExternalDirs) moveWAL(dir string) error {
 // RestoreWithBackRest restores a pgBackRest backup into the data directory and returns its recovery parameters.
 func (cl *Cloner) RestoreWithBackRest(ctx context.Context, m postgres.Method,
 	progress func(postgres.Progress)) (map[string]string, ExternalDirs, error) {
-	b, err := pgbackrest.Parse(m)
+	b, err := pgbackrest.ParseMethod(m)
 	if err != nil {
 		return nil, nil, err
 	}
-	last, err := b.Last(ctx, cl.programs, cl.cfg.CopyIdle)
+	last, err := b.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout)
 	if err == nil {
 		err = cl.checkSpaceForBackup(last)
 	}
@@ -136,12 +136,12 @@ func (cl *Cloner) RestoreWithBackRest(ctx context.Context, m postgres.Method,
 	}
 	external, err := cl.planExternalDirs(cl.tablespacesOf(b, last), last.SystemID)
 	if err == nil {
-		err = errors.Join(external.Remove(), os.MkdirAll(cl.dir.Path, 0o700))
+		err = errors.Join(external.RemoveStaging(), os.MkdirAll(cl.dir.Path, 0o700))
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	last.Label = "" // pgBackRest selects the backup by the recovery target
 	b.Recovery["restore_command"] = b.RestoreCommand(cl.dir.Path)
-	return b.Recovery, external, cl.restoreBackup(ctx, b, last, cl.dir.Path, external, progress, b.Target()...)
+	return b.Recovery, external, cl.restoreBackup(ctx, b, last, cl.dir.Path, external, progress, b.TargetOptions()...)
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// Check implements local.Server.CheckClone, which documents it.
-func (cl *Cloner) Check(ctx context.Context, from postgres.Source) error {
-	if err := cl.checkCopy(ctx, from); err != nil {
+// CheckClone implements local.Server.CheckClone, which documents it.
+func (cl *Cloner) CheckClone(ctx context.Context, from postgres.Source) error {
+	if err := cl.checkClonePreconditions(ctx, from); err != nil {
 		return err
 	}
 	var all []error
@@ -32,19 +32,19 @@ func (cl *Cloner) Check(ctx context.Context, from postgres.Source) error {
 	return errors.Join(all...)
 }
 
-// checkCopy checks what every method needs: a matching source and writable directories.
-func (cl *Cloner) checkCopy(ctx context.Context, from postgres.Source) error {
+// checkClonePreconditions checks what every method needs: a matching source and writable directories.
+func (cl *Cloner) checkClonePreconditions(ctx context.Context, from postgres.Source) error {
 	if from.Host != "" {
 		if err := cl.checkSource(ctx, from); err != nil {
 			return err
 		}
 		// A source that cannot be asked is not refused here: checkCopyComplete checks the result.
-		if err := cl.remote.CheckComplete(ctx, from); errors.Is(err, postgres.ErrIncomplete) {
+		if err := cl.remote.CheckTablespaces(ctx, from); errors.Is(err, postgres.ErrIncomplete) {
 			return err
 		}
 	}
 	for dir, what := range map[string]string{cl.dir.StateDir: "the state directory", cl.dir.Path: "the data directory"} {
-		if !fsutil.Writable(fsutil.NearestExisting(dir)) {
+		if !fsutil.IsWritable(fsutil.NearestExistingDir(dir)) {
 			return fmt.Errorf("%s %s is not writable", what, dir)
 		}
 	}
@@ -57,11 +57,11 @@ func (cl *Cloner) checkMethod(ctx context.Context, m postgres.Method, from postg
 		if err := cl.checkScript(m); err != nil || m.Has("keep_data") {
 			return err
 		}
-		return cl.checkSpace(ctx, from)
+		return cl.checkSpaceForSource(ctx, from)
 	}
 	switch m.Name {
 	case "pgbackrest":
-		_, err := pgbackrest.Parse(m)
+		_, err := pgbackrest.ParseMethod(m)
 		return err
 	case "basebackup":
 	default:
@@ -73,12 +73,12 @@ func (cl *Cloner) checkMethod(ctx context.Context, m postgres.Method, from postg
 	if _, err := cl.externalDirsOf(ctx, from); err != nil {
 		return err
 	}
-	return cl.checkSpace(ctx, from)
+	return cl.checkSpaceForSource(ctx, from)
 }
 
-// checkSpace compares the size of the source's data directory with the local free space. It succeeds if the size cannot
+// checkSpaceForSource compares the size of the source's data directory with the local free space. It succeeds if the size cannot
 // be queried.
-func (cl *Cloner) checkSpace(ctx context.Context, from postgres.Source) error {
+func (cl *Cloner) checkSpaceForSource(ctx context.Context, from postgres.Source) error {
 	if from.Host == "" {
 		return nil
 	}
@@ -104,11 +104,11 @@ func (cl *Cloner) checkFreeSpace(need uint64, what string) error {
 	if fsutil.IsUnmovable(cl.dir.Path) {
 		place = cl.dir.Path
 	}
-	free, err := fsutil.FreeSpace(fsutil.NearestExisting(place))
+	free, err := fsutil.FreeSpace(fsutil.NearestExistingDir(place))
 	if err != nil || free >= need {
 		return err
 	}
-	free += fsutil.TreeSize(cl.oldDir()) + fsutil.TreeSize(cl.dir.Join(OldInside))
+	free += fsutil.TreeSize(cl.oldDataDir()) + fsutil.TreeSize(cl.dir.Join(InnerOldDir))
 	if free < need {
 		return fmt.Errorf("not enough disk space: %s needs %d MB, but %s has %d MB free; the existing data is kept until "+
 			"the copy is complete", what, need>>20, place, free>>20)

@@ -16,13 +16,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// makeReplica prepares a restored backup to start as a replica. It rejects data of another cluster or major version,
+// prepareAsReplica prepares a restored backup to start as a replica. It rejects data of another cluster or major version,
 // and a backup that is not on the source's timeline history. restore is the restore_command for WAL that the source no
 // longer has; if it is empty, the settings apply.
 //
 // Without a source, the directory is treated like any other restored backup; see datadir.RestoreFile.
-func (cl *Cloner) makeReplica(ctx context.Context, dir string, from postgres.Source, restore string) error {
-	c, err := datadir.ControlOf(dir)
+func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgres.Source, restore string) error {
+	c, err := datadir.ReadFullControl(dir)
 	if err != nil {
 		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
 	}
@@ -34,7 +34,7 @@ func (cl *Cloner) makeReplica(ctx context.Context, dir string, from postgres.Sou
 		return fmt.Errorf("%w: the backup has system identifier %s, but the cluster has %s", postgres.ErrSystemID, c.SystemID,
 			from.SystemID)
 	}
-	kept := datadir.RestoreFile{Recovery: map[string]string{}, Replica: from.Host != ""}
+	kept := datadir.PendingRecovery{Recovery: map[string]string{}, Replica: from.Host != ""}
 	if restore != "" {
 		kept.Recovery["restore_command"] = restore
 	}
@@ -50,7 +50,7 @@ func (cl *Cloner) makeReplica(ctx context.Context, dir string, from postgres.Sou
 	if err := datadir.WriteStandbySignal(dir, string(content)+"\n"); err != nil {
 		return err
 	}
-	return errors.Join(fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")), fsutil.Sync(dir), datadir.RestrictMode(dir))
+	return errors.Join(fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")), fsutil.Sync(dir), datadir.RestrictPermissions(dir))
 }
 
 // checkBackupHistory checks that a backup is on the source's timeline history. It also fetches the history file of the backup's
@@ -68,7 +68,7 @@ func (cl *Cloner) checkBackupHistory(ctx context.Context, dir string, c datadir.
 			"source", from.Name, "error", err)
 		if !known {
 			restore = strings.ReplaceAll(restore, cl.dir.Path, dir) // the data is still in the staging directory
-			err = cl.programs.Shell(ctx, dir, restore, "%p", path, "%f", name, "%r", name)
+			err = cl.programs.RunShell(ctx, dir, restore, "%p", path, "%f", name, "%r", name)
 		} else {
 			err = nil
 		}
@@ -94,7 +94,7 @@ func (cl *Cloner) checkBackupHistory(ctx context.Context, dir string, c datadir.
 		return err
 	}
 	defer pgsql.Close(conn)
-	row, err := pgsql.ReplicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", c.Checkpoint.Timeline), 2)
+	row, err := pgsql.QueryReplicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", c.Checkpoint.Timeline), 2)
 	if err != nil {
 		return err
 	}

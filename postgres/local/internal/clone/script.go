@@ -39,9 +39,9 @@ const missingSuffix = ".pgregent-missing"
 
 // Texts of datadir.MarkClone while a script fills the data directory.
 const (
-	scriptIntoEmpty  = "a script fills it, and it was empty"
-	scriptOldMoved   = "a script fills it, and the old data is aside"
-	scriptOverwrites = "a script works over the old data" // keep_data
+	markerScriptIntoEmpty  = "a script fills it, and it was empty"
+	markerScriptOldMoved   = "a script fills it, and the old data is aside"
+	markerScriptOverwrites = "a script works over the old data" // keep_data
 )
 
 // cloneWithScript clones with a user's script.
@@ -50,25 +50,25 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 	if err != nil {
 		return err
 	}
-	walLocation := cl.ownLocation("pg_wal")
+	walLocation := cl.localExternalDir("pg_wal")
 	over := m.Has("keep_data") && !empty
 	switch {
 	case over:
 		if err = cl.preserveBeforeOverwrite(ctx, from); err == nil {
-			err = cl.dir.Mark(datadir.MarkClone, scriptOverwrites)
+			err = cl.dir.WriteMarker(datadir.CloneMarker, markerScriptOverwrites)
 		}
 	case empty:
-		if err = cl.RemoveUnfinished(); err == nil {
-			err = cl.dir.Mark(datadir.MarkClone, scriptIntoEmpty)
+		if err = cl.RemoveStagingLeftovers(); err == nil {
+			err = cl.dir.WriteMarker(datadir.CloneMarker, markerScriptIntoEmpty)
 		}
 	default:
 		err = cl.MoveOldData()
 	}
 	if err == nil {
-		err = cl.runMethod(ctx, m, from)
+		err = cl.runMethodScript(ctx, m, from)
 	}
 	if err == nil {
-		err = cl.makeReplica(ctx, cl.dir.Path, from, pgconf.ReadAutoConf(cl.dir.Path)["restore_command"])
+		err = cl.prepareAsReplica(ctx, cl.dir.Path, from, pgconf.ReadAutoConf(cl.dir.Path)["restore_command"])
 	}
 	if err == nil {
 		err = cl.checkCopyComplete(cl.dir.Path)
@@ -84,13 +84,13 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 	case empty:
 		return nil
 	}
-	if err := os.RemoveAll(cl.oldDir()); err != nil {
+	if err := os.RemoveAll(cl.oldDataDir()); err != nil {
 		return fmt.Errorf("remove the previous copy of the data directory: %w", err)
 	}
-	if err := os.Rename(cl.dir.Path+beforeScriptSuffix, cl.oldDir()); err != nil {
+	if err := os.Rename(cl.dir.Path+beforeScriptSuffix, cl.oldDataDir()); err != nil {
 		return err
 	}
-	cl.log.InfoContext(ctx, "replaced the data directory", "method", m.Name, "previous_copy", cl.oldDir())
+	cl.log.InfoContext(ctx, "replaced the data directory", "method", m.Name, "previous_copy", cl.oldDataDir())
 	return fsutil.Sync(filepath.Dir(cl.dir.Path))
 }
 
@@ -101,7 +101,7 @@ func ValidateMethod(m postgres.Method) error {
 			return errors.New("command is empty or has an unterminated quote")
 		}
 	} else if m.Name == "pgbackrest" {
-		_, err := pgbackrest.Parse(m)
+		_, err := pgbackrest.ParseMethod(m)
 		return err
 	}
 	return nil
@@ -141,7 +141,7 @@ func (cl *Cloner) MoveOldData() error {
 	if err := cl.prepareClone(); err != nil {
 		return err
 	}
-	if err := cl.dir.Mark(datadir.MarkClone, scriptOldMoved); err != nil {
+	if err := cl.dir.WriteMarker(datadir.CloneMarker, markerScriptOldMoved); err != nil {
 		return err
 	}
 	aside := cl.dir.Path + beforeScriptSuffix
@@ -160,13 +160,13 @@ func (cl *Cloner) MoveOldData() error {
 // restoreExternalDir what to undo after an interruption.
 func moveExternalDir(dataDir, at string) error {
 	if !fsutil.Exists(at) {
-		return datadir.Relink(dataDir, at, at+missingSuffix)
+		return datadir.RetargetLinks(dataDir, at, at+missingSuffix)
 	}
 	old := at + ".old"
 	if err := os.RemoveAll(old); err != nil {
 		return err
 	}
-	if err := datadir.Relink(dataDir, at, old); err != nil {
+	if err := datadir.RetargetLinks(dataDir, at, old); err != nil {
 		return err
 	}
 	return os.Rename(at, old)
@@ -184,7 +184,7 @@ func (cl *Cloner) restoreExternalDir(dataDir, target string) error {
 			}
 			cl.log.Warn("preserved a directory that appeared while a script ran", "directory", at, "moved_to", kept)
 		}
-		return datadir.Relink(dataDir, target, at)
+		return datadir.RetargetLinks(dataDir, target, at)
 	}
 	at, moved := strings.CutSuffix(target, ".old")
 	if !moved {
@@ -198,20 +198,20 @@ func (cl *Cloner) restoreExternalDir(dataDir, target string) error {
 			return err
 		}
 	}
-	return datadir.Relink(dataDir, target, at)
+	return datadir.RetargetLinks(dataDir, target, at)
 }
 
 // rollBackScript rolls back a failed or interrupted script and restores the previous data. External directories that the
 // script created are left alone, because their owner is unknown.
 func (cl *Cloner) rollBackScript() error {
-	switch text, _ := cl.dir.Marked(datadir.MarkClone); text {
-	case scriptIntoEmpty:
+	switch text, _ := cl.dir.ReadMarker(datadir.CloneMarker); text {
+	case markerScriptIntoEmpty:
 		if err := fsutil.RemoveContent(cl.dir.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		return errors.Join(fsutil.Sync(filepath.Dir(cl.dir.Path)), cl.dir.Unmark(datadir.MarkClone))
-	case scriptOldMoved:
-		return errors.Join(cl.restoreOldData(), cl.RemoveUnfinished())
+		return errors.Join(fsutil.Sync(filepath.Dir(cl.dir.Path)), cl.dir.RemoveMarker(datadir.CloneMarker))
+	case markerScriptOldMoved:
+		return errors.Join(cl.restoreOldData(), cl.RemoveStagingLeftovers())
 	}
 	return nil
 }
@@ -223,11 +223,11 @@ func (cl *Cloner) CleanUpOnce() { cl.crashCleanup.Do(cl.cleanUpAfterCrash) }
 // restores data that was moved away for a script, which may be the only copy if the cluster has no leader. It also
 // deletes partial copies next to intact data, because no later clone may come to do so.
 func (cl *Cloner) cleanUpAfterCrash() {
-	text, found := cl.dir.Marked(datadir.MarkClone)
-	if left := cl.unfinished(); !found && len(left) > 0 {
-		cl.removing.Go(func() { _ = cl.removeAll(left) }) // slow; the next clone retries on failure
+	text, found := cl.dir.ReadMarker(datadir.CloneMarker)
+	if left := cl.leftoverStagingDirs(); !found && len(left) > 0 {
+		cl.backgroundRemovals.Go(func() { _ = cl.removeAll(left) }) // slow; the next clone retries on failure
 	}
-	if text != scriptOldMoved || cl.dir.MustBeStopped() != nil {
+	if text != markerScriptOldMoved || cl.dir.CheckStopped() != nil {
 		return
 	}
 	if err := errors.Join(cl.KillScripts(), cl.restoreOldData()); err != nil {
@@ -240,7 +240,7 @@ func (cl *Cloner) cleanUpAfterCrash() {
 func (cl *Cloner) restoreOldData() error {
 	aside, half := cl.dir.Path+beforeScriptSuffix, cl.dir.Path+".new-"+rand.Text()[:12]
 	if !fsutil.Exists(aside) { // it was never moved, or the new data is installed
-		return cl.dir.Unmark(datadir.MarkClone)
+		return cl.dir.RemoveMarker(datadir.CloneMarker)
 	}
 	if err := os.Rename(cl.dir.Path, half); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -254,12 +254,12 @@ func (cl *Cloner) restoreOldData() error {
 		return err
 	}
 	cl.log.Info("restored the previous data directory after a replica creation script did not finish", "partial_output", half)
-	return errors.Join(fsutil.Sync(filepath.Dir(cl.dir.Path)), cl.dir.Unmark(datadir.MarkClone))
+	return errors.Join(fsutil.Sync(filepath.Dir(cl.dir.Path)), cl.dir.RemoveMarker(datadir.CloneMarker))
 }
 
 // preserveBeforeOverwrite preserves diverged WAL before a script overwrites the data.
 func (cl *Cloner) preserveBeforeOverwrite(ctx context.Context, from postgres.Source) error {
-	c, err := datadir.ControlOf(cl.dir.Path)
+	c, err := datadir.ReadFullControl(cl.dir.Path)
 	if err != nil || from.Host == "" {
 		return nil // there is no WAL here that anybody could read
 	}
@@ -267,7 +267,7 @@ func (cl *Cloner) preserveBeforeOverwrite(ctx context.Context, from postgres.Sou
 	if err != nil {
 		return err
 	}
-	end, err := cl.wal.End(ctx)
+	end, err := cl.wal.FindEnd(ctx)
 	if err != nil {
 		cl.log.WarnContext(ctx, "failed to find the end of WAL; diverged WAL is not preserved", "error", err)
 		return nil
@@ -278,9 +278,9 @@ func (cl *Cloner) preserveBeforeOverwrite(ctx context.Context, from postgres.Sou
 	return err
 }
 
-// runMethod runs a script with the same arguments and environment as Patroni: the settings of its section and, unless
+// runMethodScript runs a script with the same arguments and environment as Patroni: the settings of its section and, unless
 // no_params is set, the standard arguments. It runs in the agent's working directory.
-func (cl *Cloner) runMethod(ctx context.Context, m postgres.Method, from postgres.Source) error {
+func (cl *Cloner) runMethodScript(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	given, without := maps.Clone(m.Section), []string{"command"}
 	if m.Has("no_params") {
 		without = append(without, "no_params", "no_leader", "keep_data")
@@ -290,7 +290,7 @@ func (cl *Cloner) runMethod(ctx context.Context, m postgres.Method, from postgre
 	env := []string(nil)
 	connection := ""
 	if from.Host != "" {
-		pass, remove, err := cl.client.ScriptPassFile(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
+		pass, remove, err := cl.client.CreateScriptPassFile(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
 		if err != nil {
 			return err
 		}
@@ -304,7 +304,7 @@ func (cl *Cloner) runMethod(ctx context.Context, m postgres.Method, from postgre
 			delete(given, name)
 		}
 	}
-	return cl.RunUserCommand(ctx, m.Command(), append(Arguments(given), always...), env)
+	return cl.RunUserCommand(ctx, m.Command(), append(ScriptArgs(given), always...), env)
 }
 
 // scriptTagEnv returns the environment variable that tags every process started by a script. It includes the member's name,
@@ -319,8 +319,8 @@ func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []s
 	if err != nil || len(words) == 0 {
 		return fmt.Errorf("invalid command line: %w", err)
 	}
-	_, err = cl.programs.Run(ctx, programs.Tool{Program: words[0], Args: append(words[1:], args...), Dir: ".", UserProgram: true, EchoOutput: true,
-		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.cfg.CopyIdle, ProgressDir: cl.dir.Path})
+	_, err = cl.programs.Run(ctx, programs.Invocation{Program: words[0], Args: append(words[1:], args...), Dir: ".", IsUserProgram: true, EchoOutput: true,
+		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.cfg.CopyStallTimeout, ProgressDir: cl.dir.Path})
 	return errors.Join(err, cl.KillScripts())
 }
 
@@ -349,8 +349,8 @@ func (cl *Cloner) KillScripts() error {
 	}
 }
 
-// Arguments converts settings to command line arguments, formatting values as Python does.
-func Arguments(settings map[string]any) []string {
+// ScriptArgs converts settings to command line arguments, formatting values as Python does.
+func ScriptArgs(settings map[string]any) []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		text := fmt.Sprint(settings[name])

@@ -23,7 +23,7 @@ import (
 func scriptCloner(dir string, idle time.Duration) *Cloner {
 	log := slog.New(slog.DiscardHandler)
 	data := &datadir.Dir{Path: filepath.Join(dir, "data"), StateDir: dir}
-	return New(Config{CopyIdle: idle}, data, programs.New(log), nil, nil, nil, log)
+	return New(Config{CopyStallTimeout: idle}, data, programs.New(log), nil, nil, nil, log)
 }
 
 // gone reports whether the process whose PID is in file has exited.
@@ -85,7 +85,7 @@ echo '[{"backup":[{"label":"1F","info":{"size":9000000000000000},"tablespace":[{
 `), 0o700))
 	cl.programs.Paths = map[string]string{"pgbackrest": program}
 	m := postgres.Method{Name: "pgbackrest", Section: map[string]any{"stanza": "demo"}}
-	_, err := cl.fromBackRest(t.Context(), m, postgres.Source{}, filepath.Join(dir, "new"), nil)
+	_, err := cl.cloneWithBackRest(t.Context(), m, postgres.Source{}, filepath.Join(dir, "new"), nil)
 	require.ErrorContains(t, err, "it has begun")
 	_, _, err = cl.RestoreWithBackRest(t.Context(), m, nil)
 	require.ErrorContains(t, err, "it has begun")

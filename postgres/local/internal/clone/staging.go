@@ -35,7 +35,7 @@ func (cl *Cloner) NewStagingDir() (stagingDir, error) {
 			cl.dir.Path, cmp.Or(err, errors.New("mount point")))
 	}
 	if empty, _ := fsutil.IsEmptyDir(cl.dir.Path); !empty {
-		path := cl.dir.Join(NewInside)
+		path := cl.dir.Join(InnerStagingDir)
 		return stagingDir{Path: path}, errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700))
 	}
 	return stagingDir{Path: cl.dir.Path, inPlace: true}, os.Chmod(cl.dir.Path, 0o700)
@@ -61,18 +61,18 @@ func (w stagingDir) MoveInto(dataDir string) error {
 	return fsutil.Sync(filepath.Dir(dataDir))
 }
 
-// RemoveUnfinished deletes the staging directories and password files of an interrupted initdb or base backup (hazard
+// RemoveStagingLeftovers deletes the staging directories and password files of an interrupted initdb or base backup (hazard
 // D3). Their names are distinctive, so nothing else matches.
-func (cl *Cloner) RemoveUnfinished() error {
-	cl.removing.Wait()
+func (cl *Cloner) RemoveStagingLeftovers() error {
+	cl.backgroundRemovals.Wait()
 	cl.dir.RemoveStalePassFiles()
-	return cl.removeAll(cl.unfinished())
+	return cl.removeAll(cl.leftoverStagingDirs())
 }
 
-func (cl *Cloner) unfinished() []string {
+func (cl *Cloner) leftoverStagingDirs() []string {
 	left, _ := filepath.Glob(fsutil.GlobEscape(cl.dir.Path) + ".new-????????????")
-	if fsutil.Exists(cl.dir.Join(NewInside)) {
-		left = append(left, cl.dir.Join(NewInside))
+	if fsutil.Exists(cl.dir.Join(InnerStagingDir)) {
+		left = append(left, cl.dir.Join(InnerStagingDir))
 	}
 	return left
 }

@@ -24,14 +24,14 @@ func TestTablespaceInPlace(t *testing.T) {
 	require.NoError(t, os.MkdirAll(at, 0o700))
 	require.NoError(t, os.WriteFile(old, nil, 0o600))
 	require.NoError(t, os.Symlink(at, cl.dir.Join("pg_tblspc", "99999")))
-	plan := ExternalDirs{{at: at, new: at + ".new", old: at + ".old", option: "--tablespace-mapping="}}
+	plan := ExternalDirs{{path: at, stagingPath: at + ".new", preservedPath: at + ".old", basebackupOption: "--tablespace-mapping="}}
 	next := cl.dir.Path + ".new-aaaaaaaaaaaa"
 	require.NoError(t, os.MkdirAll(filepath.Join(next, "pg_tblspc"), 0o700))
 	require.NoError(t, os.MkdirAll(filepath.Join(at+".new", "new file"), 0o700))
 	require.NoError(t, os.Symlink(at+".new", filepath.Join(next, "pg_tblspc", "12345")))
 	require.NoError(t, cl.installClone(stagingDir{Path: next}, plan))
 	for path, want := range map[string]string{
-		cl.dir.Join("pg_tblspc", "12345"): at, filepath.Join(cl.oldDir(), "pg_tblspc", "99999"): at + ".old",
+		cl.dir.Join("pg_tblspc", "12345"): at, filepath.Join(cl.oldDataDir(), "pg_tblspc", "99999"): at + ".old",
 	} {
 		if to, err := os.Readlink(path); err != nil || to != want {
 			t.Errorf("%s points to %q (%v), want %q", path, to, err, want)
@@ -44,7 +44,7 @@ func TestTablespaceInPlace(t *testing.T) {
 
 // The next clone recovers from a content swap that was interrupted at any point, without losing or mixing files.
 func TestInterruptedContent(t *testing.T) {
-	for text, want := range map[string]string{movingOut: "old", movingIn: "new"} {
+	for text, want := range map[string]string{markerMovingOut: "old", markerMovingIn: "new"} {
 		cl := scriptCloner(t.TempDir(), 0)
 		put := func(content string, path ...string) {
 			p := cl.dir.Join(path...)
@@ -55,18 +55,18 @@ func TestInterruptedContent(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if text == movingOut { // one of two files was moved out, and the new ones are staged
-			put("old", OldInside, "a")
+		if text == markerMovingOut { // one of two files was moved out, and the new ones are staged
+			put("old", InnerOldDir, "a")
 			put("old", "b")
-			put("new", NewInside, "a")
-			put("new", NewInside, "b")
+			put("new", InnerStagingDir, "a")
+			put("new", InnerStagingDir, "b")
 		} else {
-			put("old", OldInside, "a")
-			put("old", OldInside, "b")
-			put("new", NewInside, "a")
+			put("old", InnerOldDir, "a")
+			put("old", InnerOldDir, "b")
+			put("new", InnerStagingDir, "a")
 			put("new", "b")
 		}
-		if err := cl.dir.Mark(datadir.MarkClone, text); err != nil {
+		if err := cl.dir.WriteMarker(datadir.CloneMarker, text); err != nil {
 			t.Fatal(err)
 		}
 		if err := cl.recoverContentSwap(); err != nil {
@@ -77,7 +77,7 @@ func TestInterruptedContent(t *testing.T) {
 				t.Errorf("%s: %s is %q, %v", text, name, got, err)
 			}
 		}
-		if _, found := cl.dir.Marked(datadir.MarkClone); found {
+		if _, found := cl.dir.ReadMarker(datadir.CloneMarker); found {
 			t.Errorf("%s: still marked", text)
 		}
 	}

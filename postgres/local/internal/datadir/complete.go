@@ -18,25 +18,25 @@ import (
 // dropTablespaceDelay is the time allowed for DROP TABLESPACE to remove the link after it has removed the directory.
 const dropTablespaceDelay = 200 * time.Millisecond
 
-// MissingParts describes the unavailable parts of the data directory dir. It returns "" if there are none.
-func MissingParts(dir string, c Control) string {
+// DescribeMissingParts describes the unavailable parts of the data directory dir. It returns "" if there are none.
+func DescribeMissingParts(dir string, c Control) string {
 	missing := missingTablespaces(dir, c)
 	if len(missing) > 0 && fsutil.Exists(filepath.Join(dir, "postmaster.pid")) {
 		time.Sleep(dropTablespaceDelay)
 		missing = missingTablespaces(dir, c)
 	}
-	if why := MissingWAL(dir, c); why != "" {
+	if why := DescribeMissingWAL(dir, c); why != "" {
 		missing = append(missing, why)
 	}
 	// These directories are never empty in a cluster. Administrators sometimes move them and leave a link.
 	for _, name := range []string{"base", "pg_xact", "pg_multixact"} {
-		if why := brokenLink(dir, name, false); why != "" {
+		if why := describeBrokenLink(dir, name, false); why != "" {
 			missing = append(missing, why)
 		}
 	}
 	for _, name := range fsutil.SymlinksIn(filepath.Join(dir, "base")) {
 		mayBeEmpty := name == "pgsql_tmp"
-		if why := brokenLink(dir, filepath.Join("base", name), mayBeEmpty); why != "" {
+		if why := describeBrokenLink(dir, filepath.Join("base", name), mayBeEmpty); why != "" {
 			missing = append(missing, why)
 		}
 	}
@@ -59,28 +59,28 @@ func missingTablespaces(dir string, c Control) []string {
 		}
 		if _, err := os.Stat(filepath.Join(link, version)); err != nil {
 			missing = append(missing, fmt.Sprintf("tablespace %s: %s: %v", oid, filepath.Join(location, version),
-				fsutil.Cause(err)))
+				fsutil.StripPath(err)))
 		}
 	}
 	return missing
 }
 
-// MissingWAL describes a pg_wal link that leads to no WAL. The pg_wal of a backup may be empty before its recovery.
-func MissingWAL(dir string, c Control) string {
+// DescribeMissingWAL describes a pg_wal link that leads to no WAL. The pg_wal of a backup may be empty before its recovery.
+func DescribeMissingWAL(dir string, c Control) string {
 	isBackup := c.BackupLabel || c.Restore.Prepared
-	return brokenLink(dir, "pg_wal", isBackup)
+	return describeBrokenLink(dir, "pg_wal", isBackup)
 }
 
-// brokenLink describes the link dir/name if its target is unavailable, or is empty and must not be. It returns "" for
+// describeBrokenLink describes the link dir/name if its target is unavailable, or is empty and must not be. It returns "" for
 // anything that is not a link.
-func brokenLink(dir, name string, mayBeEmpty bool) string {
+func describeBrokenLink(dir, name string, mayBeEmpty bool) string {
 	link := filepath.Join(dir, name)
 	target, ok := fsutil.LinkTarget(link)
 	if !ok {
 		return ""
 	}
 	if _, err := os.Stat(link); err != nil {
-		return fmt.Sprintf("%s: %s: %v", name, target, fsutil.Cause(err))
+		return fmt.Sprintf("%s: %s: %v", name, target, fsutil.StripPath(err))
 	}
 	if !mayBeEmpty && fsutil.HasNoContent(link) {
 		return fmt.Sprintf("%s: %s is empty", name, target)
@@ -88,9 +88,9 @@ func brokenLink(dir, name string, mayBeEmpty bool) string {
 	return ""
 }
 
-// MustBeComplete returns ErrIncomplete if a part of the data directory dir is unavailable.
-func MustBeComplete(dir string, c Control) error {
-	if missing := MissingParts(dir, c); missing != "" {
+// CheckComplete returns ErrIncomplete if a part of the data directory dir is unavailable.
+func CheckComplete(dir string, c Control) error {
+	if missing := DescribeMissingParts(dir, c); missing != "" {
 		return fmt.Errorf("%w: %s", postgres.ErrIncomplete, missing)
 	}
 	return nil

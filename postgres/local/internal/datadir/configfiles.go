@@ -9,15 +9,15 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-// configNames returns the files that are kept as .backup copies in the data directory.
-func (d *Dir) configNames() []string {
+// configFileNames returns the files that are kept as .backup copies in the data directory.
+func (d *Dir) configFileNames() []string {
 	return []string{d.ConfigBaseName + ".conf", d.ConfigBaseName + ".base.conf", "pg_hba.conf", "pg_ident.conf",
 		"pg_hba.conf" + OriginalSuffix, "pg_ident.conf" + OriginalSuffix}
 }
 
-// SaveConfigs copies the configuration files into the data directory after a start, so that clones include them.
-func (d *Dir) SaveConfigs() error {
-	for _, name := range d.configNames() {
+// BackUpConfigFiles copies the configuration files into the data directory after a start, so that clones include them.
+func (d *Dir) BackUpConfigFiles() error {
+	for _, name := range d.configFileNames() {
 		content, err := os.ReadFile(filepath.Join(d.ConfigDir, name))
 		if errors.Is(err, os.ErrNotExist) {
 			continue
@@ -32,13 +32,13 @@ func (d *Dir) SaveConfigs() error {
 	return nil
 }
 
-// RestoreConfigs restores missing configuration files from their .backup copies or, after initdb with a separate
+// RestoreConfigFiles restores missing configuration files from their .backup copies or, after initdb with a separate
 // ConfigDir, from the data directory.
-func (d *Dir) RestoreConfigs() error {
+func (d *Dir) RestoreConfigFiles() error {
 	if err := os.MkdirAll(d.ConfigDir, 0o700); err != nil {
 		return fmt.Errorf("create configuration directory: %w", err)
 	}
-	for _, name := range d.configNames() {
+	for _, name := range d.configFileNames() {
 		path := filepath.Join(d.ConfigDir, name)
 		if fsutil.Exists(path) {
 			continue
@@ -57,8 +57,8 @@ func (d *Dir) RestoreConfigs() error {
 	return nil
 }
 
-// InConfigDir resolves path relative to ConfigDir.
-func (d *Dir) InConfigDir(path string) string {
+// ResolveConfigPath resolves path relative to ConfigDir.
+func (d *Dir) ResolveConfigPath(path string) string {
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path)
 	}
@@ -82,6 +82,6 @@ func (d *Dir) BaseConfigFile() string {
 	return filepath.Join(d.ConfigDir, d.ConfigBaseName+".base.conf")
 }
 
-// SyncFile returns the name of the included file that holds only synchronous_standby_names. A separate file lets the
+// SyncStandbysFile returns the name of the included file that holds only synchronous_standby_names. A separate file lets the
 // value change without a dry run and survive restarts of the agent and the server.
-func (d *Dir) SyncFile() string { return d.ConfigBaseName + ".sync.conf" }
+func (d *Dir) SyncStandbysFile() string { return d.ConfigBaseName + ".sync.conf" }

@@ -26,13 +26,13 @@ type Control struct {
 // Offsets in pg_control (ControlFileData in the PostgreSQL source) that are the same in every version, assuming 8-byte
 // alignment.
 const (
-	AtSystemID   = 0
-	AtVersion    = 8
-	atCatalog    = 12
-	atState      = 16
-	atCheckpoint = 32
-	atRedo       = 40
-	AtTimeline   = 48
+	OffsetSystemID       = 0
+	OffsetVersion        = 8
+	offsetCatalogVersion = 12
+	offsetState          = 16
+	offsetCheckpoint     = 32
+	offsetRedo           = 40
+	OffsetTimeline       = 48
 
 	// controlSize is PG_CONTROL_MAX_SAFE_SIZE, which PostgreSQL writes atomically and no version exceeds. The rest of
 	// the 8 kB file is zeros.
@@ -43,23 +43,23 @@ const (
 
 // controlLayout holds the version-dependent offsets in pg_control.
 type controlLayout struct {
-	minRecovery int // the LSN, followed by the timeline
-	settings    int // pgconf.StandbyParameters, preceded by wal_log_hints
-	segmentSize int
-	checksums   int
-	Crc         int // covers everything before it
+	minRecoveryOffset     int // the LSN, followed by the timeline
+	settingsOffset        int // pgconf.StandbyParameters, preceded by wal_log_hints
+	segmentSizeOffset     int
+	checksumVersionOffset int
+	CRCOffset             int // covers everything before it
 }
 
-// LayoutOf returns the layout for a pg_control format version.
-func LayoutOf(version uint32) (layout controlLayout, known bool) {
+// ControlLayoutOf returns the layout for a pg_control format version.
+func ControlLayoutOf(version uint32) (layout controlLayout, known bool) {
 	switch version {
 	case 1300, 1700: // PostgreSQL 14 to 17
-		return controlLayout{minRecovery: 136, settings: 180, segmentSize: 228, checksums: 252, Crc: 288}, true
+		return controlLayout{minRecoveryOffset: 136, settingsOffset: 180, segmentSizeOffset: 228, checksumVersionOffset: 252, CRCOffset: 288}, true
 	case 1800: // PostgreSQL 18 added one flag before the CRC
-		return controlLayout{minRecovery: 136, settings: 180, segmentSize: 228, checksums: 252, Crc: 292}, true
+		return controlLayout{minRecoveryOffset: 136, settingsOffset: 180, segmentSizeOffset: 228, checksumVersionOffset: 252, CRCOffset: 292}, true
 	// PostgreSQL 19 widened multixact offsets, and added the SLRU segment size and initdb's checksum choice.
 	case 1905:
-		return controlLayout{minRecovery: 144, settings: 188, segmentSize: 240, checksums: 268, Crc: 308}, true
+		return controlLayout{minRecoveryOffset: 144, settingsOffset: 188, segmentSizeOffset: 240, checksumVersionOffset: 268, CRCOffset: 308}, true
 	}
 	return controlLayout{}, false
 }
@@ -76,7 +76,7 @@ func ReadControl(dataDir string) (Control, error) {
 		}
 		var c Control
 		if c, torn = ParseControl(data); torn == nil {
-			c.SwitchLSN = switchedAt(dataDir, c)
+			c.SwitchLSN = switchLSN(dataDir, c)
 			return c, nil
 		}
 	}
@@ -91,29 +91,29 @@ func ParseControl(data []byte) (Control, error) {
 	order := binary.NativeEndian
 	u32 := func(at int) uint32 { return order.Uint32(data[at:]) }
 	u64 := func(at int) uint64 { return order.Uint64(data[at:]) }
-	at, known := LayoutOf(u32(AtVersion))
+	at, known := ControlLayoutOf(u32(OffsetVersion))
 	if !known {
 		return Control{}, fmt.Errorf("unsupported format version %d on %s: PostgreSQL %d to %d are supported",
-			u32(AtVersion), runtime.GOARCH, MinMajor, MaxMajor)
+			u32(OffsetVersion), runtime.GOARCH, MinMajor, MaxMajor)
 	}
-	if crc32.Checksum(data[:at.Crc], crc32.MakeTable(crc32.Castagnoli)) != u32(at.Crc) {
+	if crc32.Checksum(data[:at.CRCOffset], crc32.MakeTable(crc32.Castagnoli)) != u32(at.CRCOffset) {
 		return Control{}, errors.New("checksum mismatch: the file is corrupt")
 	}
-	state, err := controlState(u32(atState))
+	state, err := controlState(u32(offsetState))
 	if err != nil {
 		return Control{}, err
 	}
-	c := Control{Redo: wal.LSN(u64(atRedo)), SegmentSize: uint64(u32(at.segmentSize))}
+	c := Control{Redo: wal.LSN(u64(offsetRedo)), SegmentSize: uint64(u32(at.segmentSizeOffset))}
 	c.State, c.WALSegmentSize = state, c.SegmentSize
-	c.catalogVersion = u32(atCatalog)
-	c.SystemID = strconv.FormatUint(u64(AtSystemID), 10)
-	c.Checkpoint = wal.Position{Timeline: wal.Timeline(u32(AtTimeline)), LSN: wal.LSN(u64(atCheckpoint))}
-	c.MinRecovery = wal.Position{Timeline: wal.Timeline(u32(at.minRecovery + 8)), LSN: wal.LSN(u64(at.minRecovery))}
-	c.WALLogHints = data[at.settings-4] != 0
-	c.DataChecksums = u32(at.checksums) == checksumsOn
+	c.catalogVersion = u32(offsetCatalogVersion)
+	c.SystemID = strconv.FormatUint(u64(OffsetSystemID), 10)
+	c.Checkpoint = wal.Position{Timeline: wal.Timeline(u32(OffsetTimeline)), LSN: wal.LSN(u64(offsetCheckpoint))}
+	c.MinRecovery = wal.Position{Timeline: wal.Timeline(u32(at.minRecoveryOffset + 8)), LSN: wal.LSN(u64(at.minRecoveryOffset))}
+	c.WALLogHints = data[at.settingsOffset-4] != 0
+	c.DataChecksums = u32(at.checksumVersionOffset) == checksumsOn
 	c.Settings = map[string]int{}
 	for i, name := range pgconf.StandbyParameters() {
-		c.Settings[name] = int(int32(u32(at.settings + 4*i)))
+		c.Settings[name] = int(int32(u32(at.settingsOffset + 4*i)))
 	}
 	if n := c.SegmentSize; n < 1<<20 || n > 1<<30 || n&(n-1) != 0 {
 		return Control{}, fmt.Errorf("invalid WAL segment size of %d bytes", n)

@@ -29,21 +29,21 @@ type Dir struct {
 // State returns the state of the data directory, the reason if it is unusable, and its pg_control.
 func (d *Dir) State() (postgres.DataState, string, Control) {
 	for name, what := range map[string]string{
-		MarkRewind: "pg_rewind was interrupted; the data directory must be reinitialized",
-		MarkClone:  "a base backup was interrupted; the data directory must be reinitialized",
-		MarkInitdb: "initdb was interrupted and must be run again",
+		RewindMarker: "pg_rewind was interrupted; the data directory must be reinitialized",
+		CloneMarker:  "a base backup was interrupted; the data directory must be reinitialized",
+		InitdbMarker: "initdb was interrupted and must be run again",
 	} {
 		// DataInterrupted gets the data replaced, so it requires a marker that is known to exist. Lstat also works
 		// when the process is out of file descriptors.
 		switch _, err := os.Lstat(filepath.Join(d.StateDir, name)); {
 		case err == nil:
-			c, _ := ControlOf(d.Path)
+			c, _ := ReadFullControl(d.Path)
 			return postgres.DataInterrupted, what, c
 		case !errors.Is(err, fs.ErrNotExist):
 			return postgres.DataUnknown, fmt.Sprintf("the state directory cannot be read: %v", err), Control{}
 		}
 	}
-	c, err := ControlOf(d.Path)
+	c, err := ReadFullControl(d.Path)
 	if err == nil {
 		return postgres.DataReady, "", c
 	}
@@ -65,8 +65,8 @@ func (d *Dir) State() (postgres.DataState, string, Control) {
 // errNotACluster reports that PG_VERSION is invalid.
 var errNotACluster = errors.New("not a PostgreSQL data directory")
 
-// ControlOf reads pg_control and the other files that make up postgres.Control.
-func ControlOf(dir string) (Control, error) {
+// ReadFullControl reads pg_control and the other files that make up postgres.Control.
+func ReadFullControl(dir string) (Control, error) {
 	major, err := ReadMajor(dir)
 	if err != nil {
 		return Control{}, err
@@ -79,12 +79,12 @@ func ControlOf(dir string) (Control, error) {
 	c.SignalStandby = fsutil.Exists(filepath.Join(dir, "standby.signal"))
 	c.SignalRecovery = fsutil.Exists(filepath.Join(dir, "recovery.signal"))
 	c.BackupLabel = fsutil.Exists(filepath.Join(dir, "backup_label"))
-	c.Restore = restoreOf(dir, c)
+	c.Restore = describePendingRestore(dir, c)
 	if c.BackupLabel && (c.Restore.Prepared || c.Checkpoint.LSN == noCheckpoint) {
 		applyBackupLabel(dir, &c)
 	}
 	tip := max(c.Checkpoint.Timeline, c.MinRecovery.Timeline)
-	if h, err := ReadHistory(dir, tip); err == nil {
+	if h, err := ReadTimelineHistory(dir, tip); err == nil {
 		c.TimelineHistory = h
 	}
 	return c, nil
@@ -127,7 +127,7 @@ const (
 
 // ReadMajor reads PG_VERSION.
 func ReadMajor(dir string) (int, error) {
-	data, err := fsutil.ReadHead(filepath.Join(dir, "PG_VERSION"), fsutil.SmallFile)
+	data, err := fsutil.ReadHead(filepath.Join(dir, "PG_VERSION"), fsutil.SmallFileLimit)
 	if err != nil {
 		return 0, err
 	}
@@ -148,8 +148,8 @@ func WriteStandbySignal(dir, content string) error {
 	return err
 }
 
-// RestrictMode fixes the mode of a data directory created by a script. PostgreSQL rejects a world-accessible one.
-func RestrictMode(dir string) error {
+// RestrictPermissions fixes the mode of a data directory created by a script. PostgreSQL rejects a world-accessible one.
+func RestrictPermissions(dir string) error {
 	info, err := os.Stat(dir)
 	if err == nil && info.Mode().Perm()&^0o750 != 0 {
 		err = os.Chmod(dir, 0o700)

@@ -23,16 +23,16 @@ func TestMissingParts(t *testing.T) {
 			require.NoError(t, os.MkdirAll(filepath.Join(disk, content), 0o700))
 			require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700))
 			require.NoError(t, os.Symlink(disk, filepath.Join(dir, name)))
-			require.Empty(t, MissingParts(dir, c))
+			require.Empty(t, DescribeMissingParts(dir, c))
 
 			require.NoError(t, os.Rename(filepath.Join(disk, content), filepath.Join(disk, "lost+found")))
-			require.Contains(t, MissingParts(dir, c), disk, "a new file system")
+			require.Contains(t, DescribeMissingParts(dir, c), disk, "a new file system")
 			backup := c
 			backup.BackupLabel = true
-			require.Equal(t, name == "pg_wal", MissingParts(dir, backup) == "", "only a backup's WAL may be empty")
+			require.Equal(t, name == "pg_wal", DescribeMissingParts(dir, backup) == "", "only a backup's WAL may be empty")
 
 			require.NoError(t, os.RemoveAll(disk))
-			require.Contains(t, MissingParts(dir, backup), disk, "a dangling link")
+			require.Contains(t, DescribeMissingParts(dir, backup), disk, "a dangling link")
 		})
 	}
 }

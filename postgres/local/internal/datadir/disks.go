@@ -19,7 +19,7 @@ func (d *Dir) Disks(segment uint64) []postgres.Disk {
 	if segment == 0 {
 		segment = 16 << 20
 	}
-	dir := fsutil.NearestExisting(d.Path) // a clone would be created there
+	dir := fsutil.NearestExistingDir(d.Path) // a clone would be created there
 	data, ok := diskOf("data", dir)
 	if !ok {
 		return nil

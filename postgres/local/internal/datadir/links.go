@@ -51,8 +51,8 @@ func UsedByRunningServer(dir string) bool {
 	})
 }
 
-// Relink redirects the links in dataDir that point to from, so that they point to to.
-func Relink(dataDir, from, to string) error {
+// RetargetLinks redirects the links in dataDir that point to from, so that they point to to.
+func RetargetLinks(dataDir, from, to string) error {
 	links, err := filepath.Glob(filepath.Join(fsutil.GlobEscape(dataDir), "pg_tblspc", "*"))
 	if err != nil {
 		return err

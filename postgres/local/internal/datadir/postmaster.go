@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
-// Postmaster returns the process id of the running postmaster of the data directory, or ErrNotRunning.
-func (d *Dir) Postmaster() (int, error) {
-	p, err := pgproc.ReadPID(d.Path)
+// PostmasterPID returns the process id of the running postmaster of the data directory, or ErrNotRunning.
+func (d *Dir) PostmasterPID() (int, error) {
+	p, err := pgproc.ReadPIDFile(d.Path)
 	if err != nil && !errors.Is(err, pgproc.ErrInvalidPID) {
 		return 0, err
 	}
@@ -20,9 +20,9 @@ func (d *Dir) Postmaster() (int, error) {
 	return p.PID, nil
 }
 
-// MustBeStopped returns an error when a postmaster runs in the data directory.
-func (d *Dir) MustBeStopped() error {
-	if pid, err := d.Postmaster(); err == nil {
+// CheckStopped returns an error when a postmaster runs in the data directory.
+func (d *Dir) CheckStopped() error {
+	if pid, err := d.PostmasterPID(); err == nil {
 		return fmt.Errorf("PostgreSQL is running with PID %d: stop it first", pid)
 	}
 	return nil
@@ -31,7 +31,7 @@ func (d *Dir) MustBeStopped() error {
 // IsPrimary reports whether the running server has left recovery and accepts writes. Until the postmaster reports that
 // it has started, pg_control may still be a copy of another primary's.
 func (d *Dir) IsPrimary() bool {
-	if p, _ := pgproc.ReadInnerPID(d.Path); p.Status != "ready" && p.Status != "standby" {
+	if p, _ := pgproc.ReadRawPIDFile(d.Path); p.Status != "ready" && p.Status != "standby" {
 		return false
 	}
 	c, err := ReadControl(d.Path)
@@ -40,6 +40,6 @@ func (d *Dir) IsPrimary() bool {
 
 // IsRunning reports whether a postmaster may be running. It returns true if postmaster.pid cannot be read.
 func (d *Dir) IsRunning() bool {
-	_, err := d.Postmaster()
+	_, err := d.PostmasterPID()
 	return !errors.Is(err, postgres.ErrNotRunning)
 }

@@ -25,21 +25,21 @@ import (
 // The recovery parameters are saved inside standby.signal. PostgreSQL ignores the file's content and removes it exactly
 // when recovery ends, so after any crash the file shows whether recovery is still pending.
 
-// CopiedMarker is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label does not come
+// CopiedSignalContent is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label does not come
 // from a restore.
-const CopiedMarker = "copied by pgregent\n"
+const CopiedSignalContent = "copied by pgregent\n"
 
-// RestoreFile is the content of standby.signal while the recovery of a restored backup is pending.
-type RestoreFile struct {
+// PendingRecovery is the content of standby.signal while the recovery of a restored backup is pending.
+type PendingRecovery struct {
 	Recovery map[string]string `json:"recovery"` // the non-empty recovery parameters
 	// Replica reports whether the restored data has become a replica of another member. Only the parameters that supply
 	// WAL still apply then.
 	Replica bool `json:"replica,omitempty"`
 }
 
-// Target returns the recovery target as a line of a configuration file, or "".
-func (r RestoreFile) Target() string {
-	for _, name := range pgconf.TargetParameters() {
+// TargetLine returns the recovery target as a line of a configuration file, or "".
+func (r PendingRecovery) TargetLine() string {
+	for _, name := range pgconf.RecoveryTargetParameters() {
 		if value := r.Recovery[name]; value != "" {
 			return name + " = '" + value + "'"
 		}
@@ -47,44 +47,44 @@ func (r RestoreFile) Target() string {
 	return ""
 }
 
-func (r RestoreFile) restore() postgres.Restore {
+func (r PendingRecovery) toRestore() postgres.Restore {
 	if r.Replica {
 		return postgres.Restore{}
 	}
-	return postgres.Restore{Prepared: true, Target: r.Target(), Action: r.Recovery["recovery_target_action"]}
+	return postgres.Restore{Prepared: true, Target: r.TargetLine(), Action: r.Recovery["recovery_target_action"]}
 }
 
-// ReadRestoreFile reads standby.signal. ok is false if it contains no RestoreFile.
-func ReadRestoreFile(dir string) (r RestoreFile, content string, ok bool) {
+// ReadPendingRecovery reads standby.signal. ok is false if it contains no RestoreFile.
+func ReadPendingRecovery(dir string) (r PendingRecovery, content string, ok bool) {
 	path := filepath.Join(dir, "standby.signal")
 	if info, err := os.Lstat(path); err != nil || info.Size() == 0 {
 		return r, "", false
 	}
-	data, err := fsutil.ReadHead(path, fsutil.SmallFile)
+	data, err := fsutil.ReadHead(path, fsutil.SmallFileLimit)
 	if err != nil {
 		return r, "", false
 	}
 	return r, string(data), json.Unmarshal(data, &r) == nil && r.Recovery != nil
 }
 
-// restoreOf describes the pending recovery of a restored backup in dir, if any.
-func restoreOf(dir string, c Control) postgres.Restore {
-	kept, content, ok := ReadRestoreFile(dir)
+// describePendingRestore describes the pending recovery of a restored backup in dir, if any.
+func describePendingRestore(dir string, c Control) postgres.Restore {
+	kept, content, ok := ReadPendingRecovery(dir)
 	if ok && !c.SignalRecovery {
-		return kept.restore()
+		return kept.toRestore()
 	}
-	if !c.SignalRecovery && (content == CopiedMarker || fsutil.Exists(filepath.Join(dir, "postmaster.pid"))) {
+	if !c.SignalRecovery && (content == CopiedSignalContent || fsutil.Exists(filepath.Join(dir, "postmaster.pid"))) {
 		return postgres.Restore{}
 	}
 	begun := c.State == postgres.ControlInArchiveRecovery || c.State == postgres.ControlShutDownInRecovery
 	if !c.SignalRecovery && !c.BackupLabel && !(c.SignalStandby && begun) {
 		return postgres.Restore{}
 	}
-	seen := RestoreFile{Recovery: pgconf.ReadAutoConf(dir)}
-	if !c.SignalRecovery && !c.BackupLabel && (seen.Target() == "" || isLeftoverTarget(dir, c, seen.Recovery)) {
+	seen := PendingRecovery{Recovery: pgconf.ReadAutoConf(dir)}
+	if !c.SignalRecovery && !c.BackupLabel && (seen.TargetLine() == "" || isLeftoverTarget(dir, c, seen.Recovery)) {
 		return postgres.Restore{} // an ordinary stopped standby
 	}
-	return seen.restore()
+	return seen.toRestore()
 }
 
 // noCheckpoint is the invalid checkpoint location that pgBackRest writes to pg_control until recovery starts.
@@ -92,7 +92,7 @@ const noCheckpoint = 0xDEAD
 
 // applyBackupLabel replaces the positions in c with those from backup_label.
 func applyBackupLabel(dir string, c *Control) {
-	data, err := fsutil.ReadHead(filepath.Join(dir, "backup_label"), fsutil.SmallFile)
+	data, err := fsutil.ReadHead(filepath.Join(dir, "backup_label"), fsutil.SmallFileLimit)
 	if err != nil {
 		return
 	}
@@ -117,12 +117,12 @@ func CheckRecovered(c Control) error {
 		postgres.ErrDataDir)
 }
 
-// SaveRestoreFile saves r in standby.signal and then removes recovery.signal. After a crash in between, the parameters are
+// SavePendingRecovery saves r in standby.signal and then removes recovery.signal. After a crash in between, the parameters are
 // read again.
-func (d *Dir) SaveRestoreFile(r RestoreFile) error {
-	if !r.Replica && r.Target() != "" && r.Recovery["recovery_target_action"] == "shutdown" {
+func (d *Dir) SavePendingRecovery(r PendingRecovery) error {
+	if !r.Replica && r.TargetLine() != "" && r.Recovery["recovery_target_action"] == "shutdown" {
 		return fmt.Errorf("recovery to %s with recovery_target_action = shutdown is not supported: "+
-			"start PostgreSQL manually, or set recovery_target_action to promote or pause in postgresql.auto.conf", r.Target())
+			"start PostgreSQL manually, or set recovery_target_action to promote or pause in postgresql.auto.conf", r.TargetLine())
 	}
 	data, err := json.Marshal(r)
 	if err != nil {
@@ -140,7 +140,7 @@ func (d *Dir) SaveRestoreFile(r RestoreFile) error {
 func isLeftoverTarget(dir string, c Control, parameters map[string]string) bool {
 	// pgregent and Patroni pass cluster_name on the command line, so the server last ran as an ordinary member.
 	// Backups omit postmaster.opts, and a restore that pgregent runs is recorded in standby.signal.
-	options, _ := fsutil.ReadHead(filepath.Join(dir, "postmaster.opts"), fsutil.SmallFile)
+	options, _ := fsutil.ReadHead(filepath.Join(dir, "postmaster.opts"), fsutil.SmallFileLimit)
 	if bytes.Contains(options, []byte(`"--cluster_name=`)) {
 		return true
 	}

@@ -45,7 +45,7 @@ func TestRestoreOf(t *testing.T) {
 			"postgresql.auto.conf": pgBackRest}, postgres.ControlInArchiveRecovery, toTime},
 		"treated as a replica": {map[string]string{"standby.signal": `{"recovery":{"restore_command":"x"},"replica":true}`}, postgres.ControlInArchiveRecovery,
 			none},
-		"a clone by the agent": {map[string]string{"standby.signal": CopiedMarker, "backup_label": label},
+		"a clone by the agent": {map[string]string{"standby.signal": CopiedSignalContent, "backup_label": label},
 			postgres.ControlInProduction, none},
 		"a stopped standby": {map[string]string{"standby.signal": ""}, postgres.ControlShutDownInRecovery,
 			none},
@@ -65,7 +65,7 @@ func TestRestoreOf(t *testing.T) {
 			_, seen.SignalRecovery = c.files["recovery.signal"]
 			_, seen.SignalStandby = c.files["standby.signal"]
 			_, seen.BackupLabel = c.files["backup_label"]
-			require.Equal(t, c.want, restoreOf(dir, seen))
+			require.Equal(t, c.want, describePendingRestore(dir, seen))
 		})
 	}
 
@@ -80,7 +80,7 @@ func TestRestoreOf(t *testing.T) {
 
 func TestShutdownActionIsRefused(t *testing.T) {
 	d := &Dir{Path: t.TempDir()}
-	err := d.SaveRestoreFile(RestoreFile{Recovery: map[string]string{"recovery_target_name": "here",
+	err := d.SavePendingRecovery(PendingRecovery{Recovery: map[string]string{"recovery_target_name": "here",
 		"recovery_target_action": "shutdown"}})
 	require.ErrorContains(t, err, "start PostgreSQL manually")
 	require.NoFileExists(t, d.Join("standby.signal"))

@@ -14,13 +14,13 @@ import (
 
 // Names of the marker files in StateDir that indicate an unfinished operation.
 const (
-	MarkRewind = "rewinding"
-	MarkClone  = "cloning" // the data directory itself is being replaced or filled
-	MarkInitdb = "initializing"
+	RewindMarker = "rewinding"
+	CloneMarker  = "cloning" // the data directory itself is being replaced or filled
+	InitdbMarker = "initializing"
 )
 
-// Mark durably writes a marker file before an operation whose interruption must be detectable.
-func (d *Dir) Mark(name, text string) error {
+// WriteMarker durably writes a marker file before an operation whose interruption must be detectable.
+func (d *Dir) WriteMarker(name, text string) error {
 	if err := d.WriteStateFile(name, []byte(text+"\n")); err != nil {
 		return fmt.Errorf("write marker file: %w", err)
 	}
@@ -36,23 +36,23 @@ func (d *Dir) WriteStateFile(name string, content []byte) error {
 	return err
 }
 
-// Unmark durably removes a marker file. A missing one is not an error.
-func (d *Dir) Unmark(name string) error {
+// RemoveMarker durably removes a marker file. A missing one is not an error.
+func (d *Dir) RemoveMarker(name string) error {
 	return fsutil.RemoveFile(filepath.Join(d.StateDir, name))
 }
 
-// Marked reads a marker file. An unreadable marker counts as found.
-func (d *Dir) Marked(name string) (text string, found bool) {
-	data, err := fsutil.ReadHead(filepath.Join(d.StateDir, name), fsutil.SmallFile)
+// ReadMarker reads a marker file. An unreadable marker counts as found.
+func (d *Dir) ReadMarker(name string) (text string, found bool) {
+	data, err := fsutil.ReadHead(filepath.Join(d.StateDir, name), fsutil.SmallFileLimit)
 	if err != nil {
 		return "", !errors.Is(err, fs.ErrNotExist)
 	}
 	return strings.TrimSpace(string(data)), true
 }
 
-// SecretFile creates a file in StateDir that only the owner can read. If remove is never called, RemoveStalePassFiles
+// CreateSecretFile creates a file in StateDir that only the owner can read. If remove is never called, RemoveStalePassFiles
 // deletes it.
-func (d *Dir) SecretFile(content string) (path string, remove func(), err error) {
+func (d *Dir) CreateSecretFile(content string) (path string, remove func(), err error) {
 	name := "pgpass-" + rand.Text()
 	path = filepath.Join(d.StateDir, name)
 	return path, func() { _ = os.Remove(path) }, d.WriteStateFile(name, []byte(content))
@@ -76,5 +76,5 @@ func (d *Dir) SaveSystemID() error {
 	if err != nil {
 		return err
 	}
-	return d.Mark(SystemIDFile, c.SystemID)
+	return d.WriteMarker(SystemIDFile, c.SystemID)
 }

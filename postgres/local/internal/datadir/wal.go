@@ -16,17 +16,17 @@ import (
 
 // Sizes in the WAL format, in bytes. They are the same in every supported build.
 const (
-	PageSize      = 8192
-	PageHeader    = 24
-	SegmentHeader = 40 // of the first page of a segment
-	recordHeader  = 24
+	PageSize          = 8192
+	PageHeaderSize    = 24
+	SegmentHeaderSize = 40 // of the first page of a segment
+	recordHeaderSize  = 24
 )
 
 // segmentSet is a set of WAL segments, keyed by timeline and segment number.
 type segmentSet map[wal.Timeline]map[uint64]bool
 
-// Segments lists the WAL segments in pg_wal, given the segment size in bytes.
-func (d *Dir) Segments(size uint64) (segmentSet, error) {
+// ListWALSegments lists the WAL segments in pg_wal, given the segment size in bytes.
+func (d *Dir) ListWALSegments(size uint64) (segmentSet, error) {
 	entries, err := os.ReadDir(d.Join("pg_wal"))
 	if err != nil {
 		return nil, err
@@ -43,10 +43,10 @@ func (d *Dir) Segments(size uint64) (segmentSet, error) {
 	return set, nil
 }
 
-// switchedAt computes postgres.Control.SwitchLSN. After such a shutdown, the checkpoint is the first record in its
+// switchLSN computes postgres.Control.SwitchLSN. After such a shutdown, the checkpoint is the first record in its
 // segment, and the previous record is a WAL switch, the only kind that consists of just a header.
-func switchedAt(dataDir string, c Control) wal.LSN {
-	if c.State != postgres.ControlShutDown || uint64(c.Checkpoint.LSN)%c.SegmentSize != SegmentHeader {
+func switchLSN(dataDir string, c Control) wal.LSN {
+	if c.State != postgres.ControlShutDown || uint64(c.Checkpoint.LSN)%c.SegmentSize != SegmentHeaderSize {
 		return 0
 	}
 	head := func(at wal.LSN) []byte { // xl_tot_len, xl_xid and xl_prev
@@ -59,7 +59,7 @@ func switchedAt(dataDir string, c Control) wal.LSN {
 		return b
 	}
 	before := wal.LSN(binary.NativeEndian.Uint64(head(c.Checkpoint.LSN)[8:]))
-	if binary.NativeEndian.Uint32(head(before)) != recordHeader {
+	if binary.NativeEndian.Uint32(head(before)) != recordHeaderSize {
 		return 0
 	}
 	return before
@@ -76,15 +76,15 @@ func HoldsWALOf(dir, systemID string) bool {
 			return false
 		}
 		// The system identifier follows the standard header on the first page (XLogLongPageHeaderData).
-		header, err := fsutil.ReadHead(filepath.Join(dir, e.Name()), SegmentHeader)
-		return err == nil && len(header) == SegmentHeader &&
-			strconv.FormatUint(binary.NativeEndian.Uint64(header[PageHeader:]), 10) == systemID
+		header, err := fsutil.ReadHead(filepath.Join(dir, e.Name()), SegmentHeaderSize)
+		return err == nil && len(header) == SegmentHeaderSize &&
+			strconv.FormatUint(binary.NativeEndian.Uint64(header[PageHeaderSize:]), 10) == systemID
 	})
 }
 
-// ReadHistory reads a timeline's history from pg_wal. Timeline 1 has no history file. For any other, a missing file
+// ReadTimelineHistory reads a timeline's history from pg_wal. Timeline 1 has no history file. For any other, a missing file
 // yields the zero History, which means unknown.
-func ReadHistory(dir string, tip wal.Timeline) (wal.History, error) {
+func ReadTimelineHistory(dir string, tip wal.Timeline) (wal.History, error) {
 	if tip <= 1 {
 		return wal.History{Tip: tip}, nil
 	}

@@ -73,8 +73,8 @@ func MoveAndLink(dir, target string) error {
 	return errors.Join(os.RemoveAll(dir), os.Symlink(target, dir), Sync(filepath.Dir(dir)))
 }
 
-// NearestExisting returns dir or its nearest existing ancestor.
-func NearestExisting(dir string) string {
+// NearestExistingDir returns dir or its nearest existing ancestor.
+func NearestExistingDir(dir string) string {
 	for !Exists(dir) && dir != "/" {
 		dir = filepath.Dir(dir)
 	}
@@ -124,5 +124,5 @@ func IsEmptyDir(path string) (bool, error) {
 
 // IsUnmovable reports whether dir exists and cannot be renamed.
 func IsUnmovable(dir string) bool {
-	return Exists(dir) && (IsMountPoint(dir) || !Writable(filepath.Dir(dir)))
+	return Exists(dir) && (IsMountPoint(dir) || !IsWritable(filepath.Dir(dir)))
 }

@@ -25,7 +25,7 @@ func WriteFile(path string, content []byte, mode fs.FileMode) (changed bool, err
 	dir := filepath.Dir(path)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".tmp")
 	if err != nil {
-		return false, fmt.Errorf("write %s: %w", path, Cause(err))
+		return false, fmt.Errorf("write %s: %w", path, StripPath(err))
 	}
 	temp := f.Name()
 	_, err = f.Write(content)
@@ -35,14 +35,14 @@ func WriteFile(path string, content []byte, mode fs.FileMode) (changed bool, err
 	}
 	if err != nil {
 		_ = os.Remove(temp)
-		return false, fmt.Errorf("write %s: %w", path, Cause(err))
+		return false, fmt.Errorf("write %s: %w", path, StripPath(err))
 	}
 	return true, Sync(dir)
 }
 
-// Cause strips the path from a file error. The random name of a temporary file would make one recurring problem
+// StripPath strips the path from a file error. The random name of a temporary file would make one recurring problem
 // look like many.
-func Cause(err error) error {
+func StripPath(err error) error {
 	var path *fs.PathError
 	var link *os.LinkError
 	switch {
@@ -85,8 +85,8 @@ func Exists(path string) bool {
 	return err == nil
 }
 
-// SmallFile is the read limit for the small files that every observation reads.
-const SmallFile = 16 << 10
+// SmallFileLimit is the read limit for the small files that every observation reads.
+const SmallFileLimit = 16 << 10
 
 // ReadHead reads up to limit bytes of a file. It is on the polling path and avoids os.Open, which makes six extra
 // system calls to find out that a regular file is not pollable.
@@ -118,8 +118,8 @@ func CopyFile(to, from string) error {
 	return errors.Join(err, out.Close())
 }
 
-// AppendTo appends text to a file, which it creates if necessary. It does not sync.
-func AppendTo(path, text string) error {
+// AppendText appends text to a file, which it creates if necessary. It does not sync.
+func AppendText(path, text string) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -128,8 +128,8 @@ func AppendTo(path, text string) error {
 	return errors.Join(err, f.Close())
 }
 
-// Size returns the size of a file in bytes, or 0 on error.
-func Size(path string) int64 {
+// FileSize returns the size of a file in bytes, or 0 on error.
+func FileSize(path string) int64 {
 	info, err := os.Stat(path)
 	if err != nil {
 		return 0
@@ -137,8 +137,8 @@ func Size(path string) int64 {
 	return info.Size()
 }
 
-// IsFull reports whether err indicates a full file system or an exceeded quota.
-func IsFull(err error) bool {
+// IsDiskFull reports whether err indicates a full file system or an exceeded quota.
+func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
@@ -158,7 +158,7 @@ func AppendLines(path string, lines ...string) error {
 	if len(lines) == 0 {
 		return nil
 	}
-	return errors.Join(AppendTo(path, "\n"+strings.Join(lines, "\n")+"\n"), Sync(path))
+	return errors.Join(AppendText(path, "\n"+strings.Join(lines, "\n")+"\n"), Sync(path))
 }
 
 // SameFile reports whether two paths resolve to the same file or directory.

@@ -34,8 +34,8 @@ func FreeSpace(dir string) (uint64, error) {
 	return st.Bavail * uint64(st.Bsize), nil
 }
 
-// Writable reports whether this process can create files in dir.
-func Writable(dir string) bool { return syscall.Access(dir, 0x2|0x1) == nil }
+// IsWritable reports whether this process can create files in dir.
+func IsWritable(dir string) bool { return syscall.Access(dir, 0x2|0x1) == nil }
 
 // OwnerOf returns the user ID of a file's owner, or -1 if it is unknown.
 func OwnerOf(info os.FileInfo) int {
@@ -45,7 +45,7 @@ func OwnerOf(info os.FileInfo) int {
 	return -1
 }
 
-// Exchange swaps two paths atomically.
-func Exchange(a, b string) error {
+// RenameExchange swaps two paths atomically.
+func RenameExchange(a, b string) error {
 	return unix.Renameat2(unix.AT_FDCWD, a, unix.AT_FDCWD, b, unix.RENAME_EXCHANGE)
 }

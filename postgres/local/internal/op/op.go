@@ -31,8 +31,8 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Wrap prefixes a non-nil *err with the name of the operation. Call it with defer.
-func Wrap(err *error, what string) {
+// WrapError prefixes a non-nil *err with the name of the operation. Call it with defer.
+func WrapError(err *error, what string) {
 	if *err != nil {
 		*err = fmt.Errorf("local: %s: %w", what, *err)
 	}

@@ -21,16 +21,16 @@ import (
 // Method holds the settings of the pgbackrest method (`postgresql.pgbackrest`, or `bootstrap.pgbackrest` for a new
 // cluster). Everything else is in pgBackRest's own configuration file.
 type Method struct {
-	stanza  string
-	config  string   // configuration file; empty: pgBackRest's default
-	Repo    string   // repository number; empty: pgBackRest chooses
-	Options []string // options of the restore command
+	stanza     string
+	configFile string   // configuration file; empty: pgBackRest's default
+	Repo       string   // repository number; empty: pgBackRest chooses
+	Options    []string // options of the restore command
 	// Recovery holds the recovery target of a new cluster. If it is empty, the whole archive is replayed.
 	Recovery map[string]string
 }
 
-// Parse parses the method's section.
-func Parse(m postgres.Method) (Method, error) {
+// ParseMethod parses the method's section.
+func ParseMethod(m postgres.Method) (Method, error) {
 	b := Method{Recovery: map[string]string{}}
 	for _, name := range slices.Sorted(maps.Keys(m.Section)) {
 		value := fmt.Sprint(cmp.Or(m.Section[name], any("")))
@@ -38,7 +38,7 @@ func Parse(m postgres.Method) (Method, error) {
 		case "stanza":
 			b.stanza = value
 		case "config":
-			b.config = value
+			b.configFile = value
 		case "repo":
 			b.Repo = value
 		case "options":
@@ -68,8 +68,8 @@ func Parse(m postgres.Method) (Method, error) {
 // Args returns the arguments for a pgBackRest command, including those that select the repository.
 func (b Method) Args(command string, more ...string) []string {
 	args := []string{"--stanza=" + b.stanza}
-	if b.config != "" {
-		args = append(args, "--config="+b.config)
+	if b.configFile != "" {
+		args = append(args, "--config="+b.configFile)
 	}
 	if b.Repo != "" {
 		args = append(args, "--repo="+b.Repo)
@@ -83,9 +83,9 @@ func (b Method) Args(command string, more ...string) []string {
 	return append(append(args, more...), command)
 }
 
-// Target returns the options that select the newest backup before the recovery target. pgBackRest cannot do that for a
+// TargetOptions returns the options that select the newest backup before the recovery target. pgBackRest cannot do that for a
 // named restore point.
-func (b Method) Target() []string {
+func (b Method) TargetOptions() []string {
 	for _, kind := range []string{"time", "lsn"} {
 		if at := b.Recovery["recovery_target_"+kind]; at != "" {
 			return []string{"--type=" + kind, "--target=" + at}
@@ -103,11 +103,11 @@ func (b Method) RestoreCommand(dataDir string) string {
 	return "pgbackrest " + strings.Join(quoted, " ") + ` %f "%p"`
 }
 
-// plainWord matches words that need no shell quoting.
-var plainWord = regexp.MustCompile(`^[A-Za-z0-9_./:=,@+-]+$`)
+// shellSafePattern matches words that need no shell quoting.
+var shellSafePattern = regexp.MustCompile(`^[A-Za-z0-9_./:=,@+-]+$`)
 
 func quoteShell(word string) string {
-	if plainWord.MatchString(word) {
+	if shellSafePattern.MatchString(word) {
 		return word
 	}
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
@@ -131,13 +131,13 @@ type Backup struct {
 	SystemID string `json:"-"`
 }
 
-// info lists the stanza's backups, oldest first. Given a label, it returns that backup with its tablespaces.
-func (b Method) info(ctx context.Context, runner *programs.Runner, stallTimeout time.Duration, label string) ([]Backup, error) {
+// listBackups lists the stanza's backups, oldest first. Given a label, it returns that backup with its tablespaces.
+func (b Method) listBackups(ctx context.Context, runner *programs.Runner, stallTimeout time.Duration, label string) ([]Backup, error) {
 	args := []string{"--output=json"}
 	if label != "" {
 		args = append(args, "--set="+label)
 	}
-	out, err := runner.Run(ctx, programs.Tool{Program: "pgbackrest", Args: b.Args("info", args...), UserProgram: true, StallTimeout: stallTimeout})
+	out, err := runner.Run(ctx, programs.Invocation{Program: "pgbackrest", Args: b.Args("info", args...), IsUserProgram: true, StallTimeout: stallTimeout})
 	if err != nil {
 		return nil, err
 	}
@@ -169,9 +169,9 @@ func (b Method) info(ctx context.Context, runner *programs.Runner, stallTimeout 
 	return stanza.Backups, nil
 }
 
-// Last returns the newest usable backup, or the one named by the option set.
-func (b Method) Last(ctx context.Context, runner *programs.Runner, stallTimeout time.Duration) (Backup, error) {
-	all, err := b.info(ctx, runner, stallTimeout, "")
+// SelectBackup returns the newest usable backup, or the one named by the option set.
+func (b Method) SelectBackup(ctx context.Context, runner *programs.Runner, stallTimeout time.Duration) (Backup, error) {
+	all, err := b.listBackups(ctx, runner, stallTimeout, "")
 	if err != nil {
 		return Backup{}, err
 	}
@@ -179,7 +179,7 @@ func (b Method) Last(ctx context.Context, runner *programs.Runner, stallTimeout 
 	for _, one := range slices.Backward(all) {
 		if !one.Damaged && (wanted == "" || wanted == one.Label) {
 			b.Repo = strconv.Itoa(one.Database.Repo)
-			set, err := b.info(ctx, runner, stallTimeout, one.Label) // only this form lists the tablespaces
+			set, err := b.listBackups(ctx, runner, stallTimeout, one.Label) // only this form lists the tablespaces
 			if err == nil && len(set) > 0 {
 				one.Tablespaces = set[0].Tablespaces
 			}

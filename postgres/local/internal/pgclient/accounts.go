@@ -37,33 +37,33 @@ func (a Accounts) of(w Account) Credentials {
 	return [...]Credentials{a.Superuser, a.Replication, a.Rewind}[w]
 }
 
-// account holds one user's credentials. A password is rotated in two steps, on the server and in the configuration, in
+// accountState holds one user's credentials. A password is rotated in two steps, on the server and in the configuration, in
 // either order. The previous password is used until the server accepts the new one.
-type account struct {
+type accountState struct {
 	current, previous Credentials // previous is zero if there is no previous password
-	rejection         rejection
+	rejection         passwordRejection
 }
 
-// rejection records that a server rejected the current password.
-type rejection struct {
+// passwordRejection records that a server rejected the current password.
+type passwordRejection struct {
 	address       string // the server's address; empty: not rejected
 	previousWorks bool   // the server accepts the previous password
 }
 
-// accounts holds the credentials and schedules their verification. A password that was changed only on the server goes
+// accountSet holds the credentials and schedules their verification. A password that was changed only on the server goes
 // unnoticed while connections stay open, and breaks replication at the next reconnect, perhaps weeks later.
-type accounts struct {
+type accountSet struct {
 	mu       sync.Mutex
-	list     [accountCount]account
+	list     [accountCount]accountState
 	upstream postgres.Upstream // from the last Configure; zero: none
 
-	changes         int           // number of password changes, in the configuration or on the server
+	passwordChanges int           // number of password changes, in the configuration or on the server
 	serverDigest    string        // digest of these roles in pg_authid
 	digestCheckedAt time.Duration // when the digest was last queried
 	disconnectedAt  time.Duration // when the replica stopped streaming; 0: it is streaming
-	nextCheck       time.Duration // time of the next verification; 0: none scheduled
+	nextCheckAt     time.Duration // time of the next verification; 0: none scheduled
 	backoff         time.Duration
-	checking        bool
+	checkInProgress bool
 }
 
 // Timing of password change detection and of login verification.
@@ -75,7 +75,7 @@ const (
 	loginCheckTimeout    = 5 * time.Second
 )
 
-func (a *accounts) get(w Account) account {
+func (a *accountSet) get(w Account) accountState {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.list[w]
@@ -86,7 +86,7 @@ func (cl *Client) AccountsVersion() int {
 	a := &cl.accounts
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return 1 + a.changes
+	return 1 + a.passwordChanges
 }
 
 // Credentials returns the account with the password that is known to work, for programs that cannot try two.
@@ -105,22 +105,22 @@ func isWrongPassword(err error) bool {
 }
 
 // recordLogin records whether a server accepted the current password of an account.
-func (a *accounts) recordLogin(t Target, c Credentials, r rejection) {
+func (a *accountSet) recordLogin(t Target, c Credentials, r passwordRejection) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	address := fmt.Sprintf("%s port %d", t.Host, t.Port)
 	is := &a.list[t.Account]
 	switch {
 	case is.current != c:
-	case r != (rejection{}):
+	case r != (passwordRejection{}):
 		r.address = address
 		is.rejection = r
-		if a.nextCheck == 0 {
+		if a.nextCheckAt == 0 {
 			a.backoff = minLoginBackoff
-			a.nextCheck = 1 // as soon as possible
+			a.nextCheckAt = 1 // as soon as possible
 		}
 	case is.rejection.address == address:
-		is.rejection = rejection{}
+		is.rejection = passwordRejection{}
 	}
 }
 
@@ -173,21 +173,21 @@ func (cl *Client) SetAccounts(ctx context.Context, next Accounts) (warnings []st
 	return append(warnings, problem.Texts(cl.PasswordProblems())...), nil
 }
 
-// Override replaces an account's credentials without verifying them and without a fallback, until restore is called.
+// OverrideCredentials replaces an account's credentials without verifying them and without a fallback, until restore is called.
 // Tests use it to provoke failed logins.
-func (cl *Client) Override(w Account, c Credentials) (restore func()) {
-	set := func(a account) {
+func (cl *Client) OverrideCredentials(w Account, c Credentials) (restore func()) {
+	set := func(a accountState) {
 		cl.accounts.mu.Lock()
 		defer cl.accounts.mu.Unlock()
 		cl.accounts.list[w] = a
 	}
 	original := cl.accounts.get(w)
-	set(account{current: c})
+	set(accountState{current: c})
 	return func() { set(original) }
 }
 
 // replace installs new credentials and remembers the previous ones.
-func (a *accounts) replace(next Accounts) (before [accountCount]account, changed bool) {
+func (a *accountSet) replace(next Accounts) (before [accountCount]accountState, changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	before = a.list
@@ -201,12 +201,12 @@ func (a *accounts) replace(next Accounts) (before [accountCount]account, changed
 			if works.Username != c.Username { // there is no fallback to a different user
 				works = Credentials{}
 			}
-			*is = account{current: c, previous: works}
+			*is = accountState{current: c, previous: works}
 			changed = true
 		}
 	}
 	if changed {
-		a.changes++
+		a.passwordChanges++
 	}
 	return before, changed
 }
@@ -234,7 +234,7 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 	for _, t := range cl.loginTargets() {
 		cl.accounts.mu.Lock()
 		if is := &cl.accounts.list[t.Account]; is.rejection.address != fmt.Sprintf("%s port %d", t.Host, t.Port) {
-			is.rejection = rejection{} // that server is no longer relevant
+			is.rejection = passwordRejection{} // that server is no longer relevant
 		}
 		cl.accounts.mu.Unlock()
 		conn, err := cl.Connect(ctx, t)
@@ -259,7 +259,7 @@ func (cl *Client) WriteReceiverPassFile() error {
 	if up.Host == "" {
 		return nil
 	}
-	lines := passLines(cl.Credentials(Replication), up.Port, up.Host)
+	lines := passFileLines(cl.Credentials(Replication), up.Port, up.Host)
 	if len(lines) == 0 {
 		return nil
 	}
@@ -291,13 +291,13 @@ func (cl *Client) MaybeVerifyLogins(closed context.Context, st postgres.Status) 
 		a.disconnectedAt = 0
 	case a.disconnectedAt == 0:
 		a.disconnectedAt = st.At
-	case st.At-a.disconnectedAt > disconnectedGrace && a.nextCheck == 0:
-		a.nextCheck = st.At
+	case st.At-a.disconnectedAt > disconnectedGrace && a.nextCheckAt == 0:
+		a.nextCheckAt = st.At
 	}
-	if a.nextCheck == 0 || st.At < a.nextCheck || a.checking {
+	if a.nextCheckAt == 0 || st.At < a.nextCheckAt || a.checkInProgress {
 		return
 	}
-	a.checking = true
+	a.checkInProgress = true
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), loginCheckTimeout)
 		defer cancel()
@@ -308,16 +308,16 @@ func (cl *Client) MaybeVerifyLogins(closed context.Context, st postgres.Status) 
 }
 
 // scheduleCheck schedules the next verification.
-func (a *accounts) scheduleCheck(now time.Duration) {
+func (a *accountSet) scheduleCheck(now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.checking = false
-	if a.disconnectedAt == 0 && !slices.ContainsFunc(a.list[:], func(is account) bool { return is.rejection.address != "" }) {
-		a.nextCheck, a.backoff = 0, 0
+	a.checkInProgress = false
+	if a.disconnectedAt == 0 && !slices.ContainsFunc(a.list[:], func(is accountState) bool { return is.rejection.address != "" }) {
+		a.nextCheckAt, a.backoff = 0, 0
 		return
 	}
 	a.backoff = min(max(2*a.backoff, minLoginBackoff), maxLoginBackoff)
-	a.nextCheck = now + a.backoff
+	a.nextCheckAt = now + a.backoff
 }
 
 // PollPasswordChanges periodically checks whether an account's password has changed on the server. Only a digest leaves the
@@ -343,11 +343,11 @@ func (cl *Client) PollPasswordChanges(ctx context.Context, conn *pgconn.PgConn) 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if digest != a.serverDigest {
-		a.backoff, a.nextCheck = 0, now
+		a.backoff, a.nextCheckAt = 0, now
 		if a.serverDigest == "" {
-			a.nextCheck += passwordPollInterval // do not add load to a server that may have just started
+			a.nextCheckAt += passwordPollInterval // do not add load to a server that may have just started
 		} else {
-			a.changes++
+			a.passwordChanges++
 		}
 		a.serverDigest = digest
 	}

@@ -52,7 +52,7 @@ type Client struct {
 	programs *programs.Runner
 	log      *slog.Logger
 
-	accounts   accounts
+	accounts   accountSet
 	passFileMu sync.Mutex // serializes writes of the WAL receiver's password file
 
 	mu             sync.Mutex
@@ -95,25 +95,25 @@ func (cl *Client) Connect(ctx context.Context, t Target) (*pgconn.PgConn, error)
 	a := cl.accounts.get(t.Account)
 	conn, err := cl.connectAs(ctx, t, a.current)
 	if err == nil {
-		cl.accounts.recordLogin(t, a.current, rejection{})
+		cl.accounts.recordLogin(t, a.current, passwordRejection{})
 	}
 	if !isWrongPassword(err) {
 		return conn, err
 	}
 	if a.previous != (Credentials{}) {
 		if conn, err := cl.connectAs(ctx, t, a.previous); err == nil {
-			cl.accounts.recordLogin(t, a.current, rejection{previousWorks: true})
+			cl.accounts.recordLogin(t, a.current, passwordRejection{previousWorks: true})
 			return conn, nil
 		}
 	}
-	cl.accounts.recordLogin(t, a.current, rejection{address: "?"})
+	cl.accounts.recordLogin(t, a.current, passwordRejection{address: "?"})
 	return nil, err
 }
 
 // connectAs opens a connection with the given credentials. The password is passed in memory. Of libpq's environment,
 // only the default socket directory applies.
 func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgconn.PgConn, error) {
-	info := append(cl.ConnInfo(a, t.Host, t.Port, "/dev/null"), keyword{"target_session_attrs", "any"})
+	info := append(cl.ConnInfo(a, t.Host, t.Port, "/dev/null"), connParam{"target_session_attrs", "any"})
 	cfg, err := pgconn.ParseConfig(info.String())
 	if err != nil {
 		return nil, fmt.Errorf("connection settings of %s: %w", a, err)
@@ -136,7 +136,7 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 		}
 	}
 	if cfg.TLSConfig != nil && len(cfg.Fallbacks) > 0 {
-		again := reusingDialer{dial: cfg.DialFunc, parked: map[string]net.Conn{}}
+		again := reusingDialer{dial: cfg.DialFunc, parkedConns: map[string]net.Conn{}}
 		defer again.closeParked()
 		cfg.DialFunc = again.connect
 	}
@@ -204,8 +204,8 @@ func (cl *Client) connectWithSocketFallback(ctx context.Context, t Target) (*pgc
 	return cl.Connect(ctx, t)
 }
 
-// Classify wraps a connection or query error in ErrNotRunning or ErrStarting where they apply.
-func (cl *Client) Classify(err error) error {
+// ClassifyError wraps a connection or query error in ErrNotRunning or ErrStarting where they apply.
+func (cl *Client) ClassifyError(err error) error {
 	var pgErr *pgconn.PgError
 	if errors.As(err, &pgErr) {
 		text := strings.ToLower(pgErr.Message)
@@ -214,7 +214,7 @@ func (cl *Client) Classify(err error) error {
 		}
 		return err
 	}
-	p, _ := pgproc.ReadPID(cl.dir.Path)
+	p, _ := pgproc.ReadPIDFile(cl.dir.Path)
 	if !pgproc.IsPostmaster(p.PID, cl.dir.Path) {
 		return fmt.Errorf("%w: %w", postgres.ErrNotRunning, err)
 	}

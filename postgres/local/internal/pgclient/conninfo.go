@@ -10,14 +10,14 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// keyword is one entry of a libpq connection string.
-type keyword struct{ name, value string }
+// connParam is one entry of a libpq connection string.
+type connParam struct{ name, value string }
 
 // ConnInfo is a list of connection keywords, in the order in which Patroni writes them.
-type ConnInfo []keyword
+type ConnInfo []connParam
 
 // With appends a keyword. The last occurrence of a name wins.
-func (c ConnInfo) With(name, value string) ConnInfo { return append(c, keyword{name, value}) }
+func (c ConnInfo) With(name, value string) ConnInfo { return append(c, connParam{name, value}) }
 
 // String returns the connection string without empty values. It escapes quotes, backslashes and all whitespace, which
 // would otherwise let a host from the DCS add keywords.
@@ -45,10 +45,10 @@ func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string
 		{"gssencmode", cmp.Or(a.GSSEncMode, "prefer")}, {"channel_binding", cmp.Or(a.ChannelBinding, "prefer")},
 	}
 	if cl.programs.Major >= 17 { // libpq has the same version as the server
-		c = append(c, keyword{"sslnegotiation", cmp.Or(a.SSLNegotiation, "postgres")})
+		c = append(c, connParam{"sslnegotiation", cmp.Or(a.SSLNegotiation, "postgres")})
 	}
 	if strings.Contains(host, ",") {
-		c = append(c, keyword{"target_session_attrs", "read-write"})
+		c = append(c, connParam{"target_session_attrs", "read-write"})
 	}
 	return c
 }
@@ -57,29 +57,29 @@ func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string
 func (cl *Client) ScriptConnInfo(a Credentials, host string, port int) string {
 	given := map[string]string{"sslmode": a.SSLMode, "gssencmode": a.GSSEncMode, "channel_binding": a.ChannelBinding,
 		"sslnegotiation": a.SSLNegotiation, "application_name": ""}
-	return slices.DeleteFunc(cl.ConnInfo(a, host, port, ""), func(k keyword) bool {
+	return slices.DeleteFunc(cl.ConnInfo(a, host, port, ""), func(k connParam) bool {
 		value, ours := given[k.name]
 		return ours && value == ""
 	}).String()
 }
 
-// ScriptPassFile prepares a password file for a user script. Unlike for a PostgreSQL tool, it sets no connect timeout.
-func (cl *Client) ScriptPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
-	env, remove, err = cl.ToolPassFile(a, host, port)
+// CreateScriptPassFile prepares a password file for a user script. Unlike for a PostgreSQL tool, it sets no connect timeout.
+func (cl *Client) CreateScriptPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
+	env, remove, err = cl.CreateToolPassFile(a, host, port)
 	return slices.DeleteFunc(env, func(kv string) bool { return kv == connectTimeoutEnv }), remove, err
 }
 
-// keywordValue matches one keyword and its optionally quoted value in a connection string.
-var keywordValue = regexp.MustCompile(`(?s)(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s\\]|\\.)*))`)
+// connParamPattern matches one keyword and its optionally quoted value in a connection string.
+var connParamPattern = regexp.MustCompile(`(?s)(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s\\]|\\.)*))`)
 
-var escaped = regexp.MustCompile(`(?s)\\(.)`)
+var backslashEscapePattern = regexp.MustCompile(`(?s)\\(.)`)
 
 // ParseHostPort returns the host and port of a connection string. The rest must not be exposed, because it may contain a
 // password (hazard E2).
 func ParseHostPort(conninfo string) (host string, port int) {
 	port = 5432
-	for _, pair := range keywordValue.FindAllStringSubmatch(conninfo, -1) {
-		value := escaped.ReplaceAllString(pair[2]+pair[3], "$1")
+	for _, pair := range connParamPattern.FindAllStringSubmatch(conninfo, -1) {
+		value := backslashEscapePattern.ReplaceAllString(pair[2]+pair[3], "$1")
 		switch pair[1] {
 		case "host":
 			host = value
@@ -90,9 +90,9 @@ func ParseHostPort(conninfo string) (host string, port int) {
 	return host, port
 }
 
-// passLines returns the password file lines for an account at the given hosts. A socket directory also gets a line for
+// passFileLines returns the password file lines for an account at the given hosts. A socket directory also gets a line for
 // localhost, which libpq looks up for the default directory.
-func passLines(a Credentials, port int, hosts ...string) []string {
+func passFileLines(a Credentials, port int, hosts ...string) []string {
 	if a.Password == "" {
 		return nil
 	}
@@ -117,10 +117,10 @@ func passLines(a Credentials, port int, hosts ...string) []string {
 // connectTimeoutEnv limits how long a tool waits for an unreachable server.
 const connectTimeoutEnv = "PGCONNECT_TIMEOUT=5"
 
-// ToolPassFile writes a private password file in StateDir for one run of a tool. env points to it, and remove deletes it.
+// CreateToolPassFile writes a private password file in StateDir for one run of a tool. env points to it, and remove deletes it.
 // Tools do not share the WAL receiver's file, because they may connect to a different server at the same time.
-func (cl *Client) ToolPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
-	path, remove, err := cl.dir.SecretFile(strings.Join(passLines(a, port, host), "\n") + "\n")
+func (cl *Client) CreateToolPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
+	path, remove, err := cl.dir.CreateSecretFile(strings.Join(passFileLines(a, port, host), "\n") + "\n")
 	env = []string{"PGPASSFILE=" + path, connectTimeoutEnv}
 	if cl.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+cl.cfg.KerberosService)

@@ -45,7 +45,7 @@ func FuzzConninfo(f *testing.F) {
 func TestPassLines(t *testing.T) {
 	a := Credentials{Username: `u:1`, Password: `a\b:c`}
 	want := []string{`h:5432:*:u\:1:a\\b\:c`, `/run/x:5432:*:u\:1:a\\b\:c`, `localhost:5432:*:u\:1:a\\b\:c`}
-	if got := passLines(a, 5432, "h", "/run/x", "h"); !slices.Equal(got, want) {
+	if got := passFileLines(a, 5432, "h", "/run/x", "h"); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

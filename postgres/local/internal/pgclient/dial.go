@@ -16,9 +16,9 @@ import (
 // It is safe for concurrent use, because pgconn may dial a cancel request concurrently, even after the connect has
 // returned.
 type reusingDialer struct {
-	dial   pgconn.DialFunc
-	mu     sync.Mutex
-	parked map[string]net.Conn // by address; nil once connecting has finished
+	dial        pgconn.DialFunc
+	mu          sync.Mutex
+	parkedConns map[string]net.Conn // by address; nil once connecting has finished
 }
 
 func (s *reusingDialer) connect(ctx context.Context, network, address string) (net.Conn, error) {
@@ -35,18 +35,18 @@ func (s *reusingDialer) connect(ctx context.Context, network, address string) (n
 func (s *reusingDialer) takeParked(address string) net.Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := s.parked[address]
-	delete(s.parked, address)
+	c := s.parkedConns[address]
+	delete(s.parkedConns, address)
 	return c
 }
 
 func (s *reusingDialer) park(address string, c net.Conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.parked == nil {
+	if s.parkedConns == nil {
 		return c.Close()
 	}
-	s.parked[address] = c
+	s.parkedConns[address] = c
 	return nil
 }
 
@@ -54,31 +54,31 @@ func (s *reusingDialer) park(address string, c net.Conn) error {
 func (s *reusingDialer) closeParked() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, c := range s.parked {
+	for _, c := range s.parkedConns {
 		_ = c.Close()
 	}
-	s.parked = nil
+	s.parkedConns = nil
 }
 
 type tlsProbeConn struct {
 	net.Conn
-	park    func() error
-	read    int
-	refused bool
+	park        func() error
+	bytesRead   int
+	tlsDeclined bool
 }
 
 // Read detects a declined SSLRequest, which pgconn reads as a single byte (PostgreSQL documentation, "SSL Session
 // Encryption").
 func (a *tlsProbeConn) Read(b []byte) (int, error) {
 	n, err := a.Conn.Read(b)
-	a.refused = err == nil && a.read == 0 && len(b) == 1 && n == 1 && b[0] == 'N'
-	a.read += n
+	a.tlsDeclined = err == nil && a.bytesRead == 0 && len(b) == 1 && n == 1 && b[0] == 'N'
+	a.bytesRead += n
 	return n, err
 }
 
 func (a *tlsProbeConn) Close() error {
-	if a.refused {
-		a.refused = false
+	if a.tlsDeclined {
+		a.tlsDeclined = false
 		return a.park()
 	}
 	return a.Conn.Close()

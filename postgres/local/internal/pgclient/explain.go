@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// varyingText matches the parts of a TLS or network error that differ between attempts.
-var varyingText = regexp.MustCompile(`: current time .*|\S+:\d+->`)
+// varyingTextPattern matches the parts of a TLS or network error that differ between attempts.
+var varyingTextPattern = regexp.MustCompile(`: current time .*|\S+:\d+->`)
 
 // ExplainLoginError describes an error of the agent's own connection. rejected reports whether the login failed
 // although the server is responsive, so that other clients may be unaffected.
@@ -36,12 +36,12 @@ func ExplainLoginError(err error) (cause, remedy string, rejected bool) {
 		case "53300":
 			return cause, "terminate some sessions, or raise superuser_reserved_connections or max_connections", true
 		}
-		return cause, "see PostgreSQL's log", refusesSession(server.Code)
+		return cause, "see PostgreSQL's log", isSessionSetupError(server.Code)
 	case login != nil:
 		err = login.Unwrap()
 	}
 	cause, _, _ = strings.Cut(err.Error(), "\n")
-	cause = varyingText.ReplaceAllString(cause, "")
+	cause = varyingTextPattern.ReplaceAllString(cause, "")
 	for _, word := range []string{"refused TLS", "tls: ", "x509: ", "channel binding"} {
 		if strings.Contains(cause, word) {
 			return cause, checkTLS, true

@@ -44,9 +44,9 @@ const UseServerDefault = "as clients"
 // If the session is rejected, it retries without the preload libraries that ALTER ROLE or ALTER DATABASE may set, and
 // then in template1. The cluster must not lose its primary because one database is inaccessible.
 func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*pgconn.PgConn, error) {
-	conn, err := cl.ConnectRegular(ctx, cl.cfg.Database, params)
+	conn, err := cl.ConnectLocalWithoutFallback(ctx, cl.cfg.Database, params)
 	var why *pgconn.PgError
-	if err == nil || !errors.As(err, &why) || !refusesSession(why.Code) {
+	if err == nil || !errors.As(err, &why) || !isSessionSetupError(why.Code) {
 		cl.setSessionProblem("")
 		return conn, err
 	}
@@ -55,7 +55,7 @@ func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*
 	text := fmt.Sprintf("PostgreSQL rejects sessions of user %q in database %q (%s)",
 		cl.Credentials(Superuser).Username, cl.cfg.Database, why.Message)
 	for _, database := range []string{cl.cfg.Database, "template1"} {
-		if conn, again := cl.ConnectRegular(ctx, database, session); again == nil {
+		if conn, again := cl.ConnectLocalWithoutFallback(ctx, database, session); again == nil {
 			if database != cl.cfg.Database {
 				text += ", so the agent connects to " + database + ", which can make CREATE DATABASE fail"
 			}
@@ -67,9 +67,9 @@ func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*
 	return nil, err
 }
 
-// refusesSession reports whether a login's SQLSTATE concerns session setup, as opposed to authentication or the state
+// isSessionSetupError reports whether a login's SQLSTATE concerns session setup, as opposed to authentication or the state
 // of the server.
-func refusesSession(code string) bool {
+func isSessionSetupError(code string) bool {
 	switch code[:min(2, len(code))] {
 	case "08", "28", "53", "57":
 		return false
@@ -90,11 +90,11 @@ func (cl *Client) SessionProblem() string {
 	return cl.sessionProblem
 }
 
-// ConnectRegular is ConnectLocal without the fallbacks.
-func (cl *Client) ConnectRegular(ctx context.Context, database string, params map[string]string) (*pgconn.PgConn,
+// ConnectLocalWithoutFallback is ConnectLocal without the fallbacks.
+func (cl *Client) ConnectLocalWithoutFallback(ctx context.Context, database string, params map[string]string) (*pgconn.PgConn,
 	error) {
-	if p, _ := pgproc.ReadInnerPID(cl.dir.Path); p.Status == "stopping" {
-		return nil, cl.Classify(ErrStopping) // a rejected connection forks a process that delays the shutdown
+	if p, _ := pgproc.ReadRawPIDFile(cl.dir.Path); p.Status == "stopping" {
+		return nil, cl.ClassifyError(ErrStopping) // a rejected connection forks a process that delays the shutdown
 	}
 	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
 	session := cl.agentSessionSettings()
@@ -102,12 +102,12 @@ func (cl *Client) ConnectRegular(ctx context.Context, database string, params ma
 	maps.DeleteFunc(session, func(_, value string) bool { return value == UseServerDefault })
 	conn, err := cl.connectWithSocketFallback(ctx, Target{Host: host, Port: port, Account: Superuser, Params: session, Database: database})
 	if err != nil {
-		return nil, cl.Classify(err)
+		return nil, cl.ClassifyError(err)
 	}
 	dir, err := pgsql.QueryText(ctx, conn, "SELECT pg_catalog.current_setting('data_directory')")
 	if err != nil {
 		pgsql.Close(conn)
-		return nil, cl.Classify(err)
+		return nil, cl.ClassifyError(err)
 	}
 	if !fsutil.SameFile(dir, cl.dir.Path) {
 		pgsql.Close(conn)

@@ -32,9 +32,9 @@ func StandbyParameters() []string {
 		"max_locks_per_transaction"}
 }
 
-// AddRaisedToPending adds to pending the parameters that were raised above their configured values at start because pg_control
+// AddRaisedToPendingRestart adds to pending the parameters that were raised above their configured values at start because pg_control
 // required it. PostgreSQL would flag them only after the next reload.
-func AddRaisedToPending(pending map[string]postgres.Change, effective map[string]int,
+func AddRaisedToPendingRestart(pending map[string]postgres.Change, effective map[string]int,
 	parameters map[string]string) map[string]postgres.Change {
 	for name, have := range effective {
 		want, err := strconv.Atoi(strings.TrimSpace(parameters[name]))
@@ -62,13 +62,13 @@ func InsufficientParameter(effective, control map[string]int) string {
 
 // IsParameterName reports whether name is a syntactically valid parameter name, including custom ones. Names are
 // written to postgresql.conf verbatim, so a newline could inject unvalidated parameters.
-func IsParameterName(name string) bool { return parameterName.MatchString(name) }
+func IsParameterName(name string) bool { return parameterNamePattern.MatchString(name) }
 
-var parameterName = regexp.MustCompile(`^[a-z_][a-z0-9_.$]*$`)
+var parameterNamePattern = regexp.MustCompile(`^[a-z_][a-z0-9_.$]*$`)
 
-// RaiseToPrimary returns a copy of parameters, raised to the primary's values in control. With lower values a standby would fail
+// RaiseToPrimaryValues returns a copy of parameters, raised to the primary's values in control. With lower values a standby would fail
 // to start or pause replay.
-func RaiseToPrimary(parameters map[string]string, control map[string]int) map[string]string {
+func RaiseToPrimaryValues(parameters map[string]string, control map[string]int) map[string]string {
 	out := maps.Clone(parameters)
 	for name, need := range control {
 		have, err := strconv.Atoi(strings.TrimSpace(out[name]))
@@ -81,17 +81,17 @@ func RaiseToPrimary(parameters map[string]string, control map[string]int) map[st
 
 // RestoreParameters returns the parameters that define an archive recovery.
 func RestoreParameters() []string {
-	return append(TargetParameters(), "restore_command", "archive_cleanup_command", "recovery_end_command",
+	return append(RecoveryTargetParameters(), "restore_command", "archive_cleanup_command", "recovery_end_command",
 		"recovery_target_inclusive", "recovery_target_timeline", "recovery_target_action")
 }
 
-// TargetParameters returns the recovery target parameters, of which at most one may be set.
-func TargetParameters() []string {
+// RecoveryTargetParameters returns the recovery target parameters, of which at most one may be set.
+func RecoveryTargetParameters() []string {
 	return []string{"recovery_target", "recovery_target_time", "recovery_target_name", "recovery_target_lsn",
 		"recovery_target_xid"}
 }
 
-// IsUnknownParameter reports whether a message of PostgreSQL says that it has no parameter of that name.
-func IsUnknownParameter(name, message string) bool {
+// IsUnknownParameterError reports whether a message of PostgreSQL says that it has no parameter of that name.
+func IsUnknownParameterError(name, message string) bool {
 	return strings.Contains(message, `unrecognized configuration parameter "`+name+`"`)
 }

@@ -20,7 +20,7 @@ type Login struct {
 // evaluated is assumed to match unless it rejects.
 func Allows(hba string, l Login) bool {
 	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
-		f := fields(line)
+		f := splitFields(line)
 		if len(f) == 0 {
 			continue
 		}
@@ -49,8 +49,8 @@ func Allows(hba string, l Login) bool {
 	return false
 }
 
-// fields splits a line into fields. Spaces inside quotes or after a comma do not separate fields.
-func fields(line string) []string {
+// splitFields splits a line into fields. Spaces inside quotes or after a comma do not separate fields.
+func splitFields(line string) []string {
 	var fields []string
 	var b strings.Builder
 	end := func() {
@@ -108,13 +108,13 @@ func matchAddress(f []string, from netip.Addr, sure *bool) (match bool, method s
 	return true, method
 }
 
-// Restrict restricts hba to the users in own, keeping their authentication methods. If hba includes other files,
+// RestrictToUsers restricts hba to the users in own, keeping their authentication methods. If hba includes other files,
 // whose content is unknown, it is returned unchanged.
-func Restrict(hba string, own []string) string {
+func RestrictToUsers(hba string, own []string) string {
 	var b strings.Builder
-	b.WriteString(pgconf.Header + "# Application connections are rejected until the synchronous standbys have received every visible commit.\n")
+	b.WriteString(pgconf.GeneratedHeader + "# Application connections are rejected until the synchronous standbys have received every visible commit.\n")
 	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
-		f := fields(line)
+		f := splitFields(line)
 		if len(f) > 0 && strings.HasPrefix(f[0], "include") {
 			return hba
 		}

@@ -15,11 +15,11 @@ import (
 // Child is a process below the postmaster. It is read from /proc, because a server that is shutting down
 // accepts no SQL connections.
 type Child struct {
-	PID      int
-	InnerPID int    // the process ID that PostgreSQL reports; differs from pid in a PID namespace
-	Title    string // as shown by ps
-	Stopped  bool   // by SIGSTOP
-	programs []int  // descendants, such as the command of COPY ... PROGRAM
+	PID            int
+	InnerPID       int    // the process ID that PostgreSQL reports; differs from pid in a PID namespace
+	Title          string // as shown by ps
+	Stopped        bool   // by SIGSTOP
+	descendantPIDs []int  // descendants, such as the command of COPY ... PROGRAM
 }
 
 // Children lists the live children of a postmaster.
@@ -32,7 +32,7 @@ func Children(postmaster int) []Child {
 		if err != nil {
 			continue
 		}
-		stat, _ := os.ReadFile(File(pid, "stat"))
+		stat, _ := os.ReadFile(ProcPath(pid, "stat"))
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 		if len(fields) < 2 || isZombie(stat) {
 			continue
@@ -43,7 +43,7 @@ func Children(postmaster int) []Child {
 	}
 	var children []Child
 	for _, pid := range byParent[postmaster] {
-		cmdline, _ := os.ReadFile(File(pid, "cmdline"))
+		cmdline, _ := os.ReadFile(ProcPath(pid, "cmdline"))
 		title := strings.TrimSpace(strings.ReplaceAll(string(cmdline), "\x00", " "))
 		if title == "" { // The process is exiting.
 			continue
@@ -53,17 +53,17 @@ func Children(postmaster int) []Child {
 			programs = append(programs, byParent[programs[i]]...)
 		}
 		children = append(children, Child{PID: pid, InnerPID: innerPID(pid), Title: title,
-			Stopped: stopped[pid], programs: programs})
+			Stopped: stopped[pid], descendantPIDs: programs})
 	}
 	return children
 }
 
-// File returns the path of a process's file in /proc.
-func File(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
+// ProcPath returns the path of a process's file in /proc.
+func ProcPath(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
 
 // innerPID returns the ID that a process has in its own PID namespace.
 func innerPID(pid int) int {
-	status, _ := os.ReadFile(File(pid, "status"))
+	status, _ := os.ReadFile(ProcPath(pid, "status"))
 	_, line, _ := strings.Cut(string(status), "\nNSpid:")
 	line, _, _ = strings.Cut(line, "\n")
 	if ids := strings.Fields(line); len(ids) > 0 {
@@ -74,8 +74,8 @@ func innerPID(pid int) int {
 	return pid
 }
 
-// Is reports whether the process title names one of the given process types.
-func (c Child) Is(types ...string) bool {
+// HasType reports whether the process title names one of the given process types.
+func (c Child) HasType(types ...string) bool {
 	return slices.ContainsFunc(types, func(name string) bool { return strings.Contains(c.Title+" ", ": "+name+" ") })
 }
 
@@ -83,19 +83,19 @@ func (c Child) Is(types ...string) bool {
 // It never sends SIGKILL to a server process: the postmaster would treat that as a crash.
 func (c Child) Terminate() {
 	_ = osproc.Kill(c.PID, syscall.SIGTERM)
-	for _, pid := range c.programs {
+	for _, pid := range c.descendantPIDs {
 		_ = osproc.Kill(pid, syscall.SIGKILL)
 	}
 }
 
-// maxResumed limits how many stopped processes are resumed. The guard stops all sessions on purpose when there are too
+// maxResumedProcesses limits how many stopped processes are resumed. The guard stops all sessions on purpose when there are too
 // many to exit before the lease deadline, and they must stay stopped until it kills them.
-const maxResumed = 16
+const maxResumedProcesses = 16
 
 // ResumeStopped sends SIGCONT to the stopped processes, which cannot act on any other signal, and returns them.
 func ResumeStopped(children []Child) []Child {
 	stopped := slices.DeleteFunc(slices.Clone(children), func(c Child) bool { return !c.Stopped })
-	if len(stopped) > maxResumed {
+	if len(stopped) > maxResumedProcesses {
 		return nil
 	}
 	for _, c := range stopped {
@@ -104,11 +104,11 @@ func ResumeStopped(children []Child) []Child {
 	return stopped
 }
 
-// SendQueue returns the number of bytes that the peer of a process's TCP connection has not acknowledged. ok is false
+// UnackedBytes returns the number of bytes that the peer of a process's TCP connection has not acknowledged. ok is false
 // if the process has no TCP connection.
-func (c Child) SendQueue() (queued uint64, ok bool) {
+func (c Child) UnackedBytes() (queued uint64, ok bool) {
 	sockets := map[string]bool{}
-	descriptors, _ := filepath.Glob(File(c.PID, "fd/*"))
+	descriptors, _ := filepath.Glob(ProcPath(c.PID, "fd/*"))
 	for _, fd := range descriptors {
 		target, _ := os.Readlink(fd)
 		if inode, isSocket := strings.CutPrefix(target, "socket:["); isSocket {
@@ -116,7 +116,7 @@ func (c Child) SendQueue() (queued uint64, ok bool) {
 		}
 	}
 	for _, table := range []string{"net/tcp", "net/tcp6"} {
-		text, _ := os.ReadFile(File(c.PID, table))
+		text, _ := os.ReadFile(ProcPath(c.PID, table))
 		for line := range strings.Lines(string(text)) {
 			// See proc_net(5): the fifth field is tx_queue:rx_queue, and the tenth is the inode.
 			if fields := strings.Fields(line); len(fields) > 9 && sockets[fields[9]] {

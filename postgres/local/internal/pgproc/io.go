@@ -40,19 +40,19 @@ func ProcessGroupIO(group int) (sum uint64, ok bool) {
 	return sum, ok
 }
 
-// RecoveryCommand returns the process ID of the command that the startup process is running, or 0, and the number of
+// FindRecoveryCommand returns the process ID of the command that the startup process is running, or 0, and the number of
 // bytes that the command and its descendants have read and written.
-func RecoveryCommand(postmaster int) (pid int, transferred uint64) {
+func FindRecoveryCommand(postmaster int) (pid int, transferred uint64) {
 	children := Children(postmaster)
-	i := slices.IndexFunc(children, func(c Child) bool { return c.Is("startup") && len(c.programs) > 0 })
+	i := slices.IndexFunc(children, func(c Child) bool { return c.HasType("startup") && len(c.descendantPIDs) > 0 })
 	if i < 0 {
 		return 0, 0
 	}
-	for _, program := range children[i].programs {
-		counts, _ := os.ReadFile(File(program, "io"))
+	for _, program := range children[i].descendantPIDs {
+		counts, _ := os.ReadFile(ProcPath(program, "io"))
 		transferred += transferredBytes(string(counts))
 	}
-	return children[i].programs[0], transferred
+	return children[i].descendantPIDs[0], transferred
 }
 
 // transferredBytes returns the sum of the bytes read and written according to the content of /proc/PID/io.

@@ -25,21 +25,21 @@ type PIDFile struct {
 // ErrInvalidPID reports that postmaster.pid exists but contains no valid PID.
 var ErrInvalidPID = errors.New("postmaster.pid contains no valid PID")
 
-// ReadPID reads postmaster.pid. A missing file is a zero value, not an error.
-func ReadPID(dataDir string) (PIDFile, error) {
-	p, err := ReadInnerPID(dataDir)
+// ReadPIDFile reads postmaster.pid. A missing file is a zero value, not an error.
+func ReadPIDFile(dataDir string) (PIDFile, error) {
+	p, err := ReadRawPIDFile(dataDir)
 	if p.PID == 1 {
-		if outer := namespaced(dataDir); outer != 0 {
+		if outer := findNamespacedPostmaster(dataDir); outer != 0 {
 			p.PID = outer
 		}
 	}
 	return p, err
 }
 
-// ReadInnerPID reads postmaster.pid with the process id as the postmaster sees it, which is 1 in a PID namespace of its
+// ReadRawPIDFile reads postmaster.pid with the process id as the postmaster sees it, which is 1 in a PID namespace of its
 // own.
-func ReadInnerPID(dataDir string) (PIDFile, error) {
-	data, err := fsutil.ReadHead(filepath.Join(dataDir, "postmaster.pid"), fsutil.SmallFile)
+func ReadRawPIDFile(dataDir string) (PIDFile, error) {
+	data, err := fsutil.ReadHead(filepath.Join(dataDir, "postmaster.pid"), fsutil.SmallFileLimit)
 	if errors.Is(err, fs.ErrNotExist) {
 		return PIDFile{}, nil
 	}
@@ -61,9 +61,9 @@ func ReadInnerPID(dataDir string) (PIDFile, error) {
 	return p, nil
 }
 
-// namespaced returns the host PID of the process that works in dataDir as PID 1 of a PID namespace, or 0. A postmaster
+// findNamespacedPostmaster returns the host PID of the process that works in dataDir as PID 1 of a PID namespace, or 0. A postmaster
 // in its own namespace (an optional fencing mechanism, see docs/safety.md) writes 1 to postmaster.pid.
-func namespaced(dataDir string) int {
+func findNamespacedPostmaster(dataDir string) int {
 	files, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range files {
 		if !fsutil.SameFile(filepath.Join(filepath.Dir(file), "cwd"), dataDir) {
@@ -97,8 +97,8 @@ func IsPostmaster(pid int, dataDir string) bool {
 		strings.HasPrefix(string(stat[bytes.IndexByte(stat, '(')+1:]), "postgres")
 }
 
-// IsGone reports whether a process has definitely exited.
-func IsGone(pid int) bool {
+// HasExited reports whether a process has definitely exited.
+func HasExited(pid int) bool {
 	if errors.Is(osproc.Kill(pid, 0), syscall.ESRCH) {
 		return true
 	}

@@ -61,7 +61,7 @@ func QuoteLiteral(text string) string {
 
 // IdentifySystem runs IDENTIFY_SYSTEM. A standby reports its flush or replay position.
 func IdentifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.TimelineInfo, error) {
-	row, err := ReplicationRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
+	row, err := QueryReplicationRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
 	if err != nil {
 		return postgres.TimelineInfo{}, err
 	}
@@ -76,8 +76,8 @@ func IdentifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.Timeline
 	return postgres.TimelineInfo{SystemID: string(row[0]), Position: wal.Position{Timeline: timeline, LSN: lsn}}, nil
 }
 
-// ReplicationRow runs a replication command that returns one row.
-func ReplicationRow(ctx context.Context, conn *pgconn.PgConn, command string, columns int) ([][]byte, error) {
+// QueryReplicationRow runs a replication command that returns one row.
+func QueryReplicationRow(ctx context.Context, conn *pgconn.PgConn, command string, columns int) ([][]byte, error) {
 	results, err := conn.Exec(ctx, command).ReadAll()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", command, err)
@@ -88,9 +88,9 @@ func ReplicationRow(ctx context.Context, conn *pgconn.PgConn, command string, co
 	return results[0].Rows[0], nil
 }
 
-// UntilDeadline returns a statement_timeout that matches ctx. The server keeps running a statement after its client
+// StatementTimeoutFor returns a statement_timeout that matches ctx. The server keeps running a statement after its client
 // disconnects.
-func UntilDeadline(ctx context.Context) map[string]string {
+func StatementTimeoutFor(ctx context.Context) map[string]string {
 	limit := 5 * time.Second
 	if at, ok := ctx.Deadline(); ok {
 		limit = max(time.Until(at), time.Millisecond)

@@ -35,13 +35,13 @@ type divergenceReport struct {
 
 // PreserveDiverged implements local.Server.PreserveDivergedWAL, which documents it.
 func (w *Files) PreserveDiverged(ctx context.Context, fork, end wal.Position) (loss postgres.DivergedWAL, err error) {
-	defer op.Wrap(&err, "preserve diverged WAL")
+	defer op.WrapError(&err, "preserve diverged WAL")
 	loss = postgres.DivergedWAL{Fork: fork, End: end}
 	if end.LSN <= fork.LSN {
 		return loss, nil
 	}
 	loss.Bytes = uint64(end.LSN - fork.LSN)
-	c, err := datadir.ControlOf(w.dir.Path)
+	c, err := datadir.ReadFullControl(w.dir.Path)
 	if err != nil {
 		return loss, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
@@ -55,7 +55,7 @@ func (w *Files) PreserveDiverged(ctx context.Context, fork, end wal.Position) (l
 		ForkTimeline:  uint32(fork.Timeline), Fork: fork.LSN.String(), EndTimeline: uint32(end.Timeline),
 		End: end.LSN.String(),
 	}
-	if dir, earlier, found := sameReport(root, rep); found {
+	if dir, earlier, found := findMatchingReport(root, rep); found {
 		loss.SavedTo, loss.Segments = dir, earlier.Segments
 		return loss, nil
 	}
@@ -74,8 +74,8 @@ func (w *Files) PreserveDiverged(ctx context.Context, fork, end wal.Position) (l
 	return loss, nil
 }
 
-// sameReport looks for a directory that already holds the same WAL.
-func sameReport(root string, want divergenceReport) (dir string, found divergenceReport, ok bool) {
+// findMatchingReport looks for a directory that already holds the same WAL.
+func findMatchingReport(root string, want divergenceReport) (dir string, found divergenceReport, ok bool) {
 	paths, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(root), "*", "report.json"))
 	for _, path := range paths {
 		data, err := os.ReadFile(path)
@@ -93,7 +93,7 @@ func sameReport(root string, want divergenceReport) (dir string, found divergenc
 // divergedFiles lists the WAL segments from fork to end on all timelines in between, and the history files of the
 // timelines after the fork.
 func (w *Files) divergedFiles(c datadir.Control, fork, end wal.Position) (files, missing []string, err error) {
-	have, err := w.dir.Segments(c.SegmentSize)
+	have, err := w.dir.ListWALSegments(c.SegmentSize)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -42,25 +42,25 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, log *slog.Logger
 	}
 }
 
-// End implements local.Server.WALEnd, which documents it.
-func (w *Files) End(ctx context.Context) (_ wal.Position, err error) {
-	defer op.Wrap(&err, "find the end of WAL")
-	if err := w.dir.MustBeStopped(); err != nil {
+// FindEnd implements local.Server.WALEnd, which documents it.
+func (w *Files) FindEnd(ctx context.Context) (_ wal.Position, err error) {
+	defer op.WrapError(&err, "find the end of WAL")
+	if err := w.dir.CheckStopped(); err != nil {
 		return wal.Position{}, err
 	}
-	c, err := datadir.ControlOf(w.dir.Path)
+	c, err := datadir.ReadFullControl(w.dir.Path)
 	if err != nil {
 		return wal.Position{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
-	if missing := datadir.MissingWAL(w.dir.Path, c); missing != "" {
+	if missing := datadir.DescribeMissingWAL(w.dir.Path, c); missing != "" {
 		return wal.Position{}, fmt.Errorf("%w: %s", postgres.ErrIncomplete, missing)
 	}
-	return w.EndAfter(ctx, c)
+	return w.FindEndFromControl(ctx, c)
 }
 
-// EndAfter returns the end of the WAL of a stopped server whose pg_control is c.
-func (w *Files) EndAfter(ctx context.Context, c datadir.Control) (wal.Position, error) {
-	have, err := w.dir.Segments(c.SegmentSize)
+// FindEndFromControl returns the end of the WAL of a stopped server whose pg_control is c.
+func (w *Files) FindEndFromControl(ctx context.Context, c datadir.Control) (wal.Position, error) {
+	have, err := w.dir.ListWALSegments(c.SegmentSize)
 	if err != nil {
 		return wal.Position{}, err
 	}
@@ -73,10 +73,10 @@ func (w *Files) EndAfter(ctx context.Context, c datadir.Control) (wal.Position, 
 		if !ok || !have[t][uint64(start)/c.SegmentSize] {
 			continue
 		}
-		lsn, err := w.scan(ctx, c, t, start, have[t])
+		lsn, err := w.scanToEnd(ctx, c, t, start, have[t])
 		return wal.Position{Timeline: t, LSN: lsn}, err
 	}
-	lsn, err := w.scan(ctx, c, c.Checkpoint.Timeline, c.Checkpoint.LSN, have[c.Checkpoint.Timeline])
+	lsn, err := w.scanToEnd(ctx, c, c.Checkpoint.Timeline, c.Checkpoint.LSN, have[c.Checkpoint.Timeline])
 	return wal.Position{Timeline: c.Checkpoint.Timeline, LSN: lsn}, err
 }
 
@@ -86,7 +86,7 @@ func (w *Files) scanStart(c datadir.Control, t wal.Timeline) (wal.LSN, bool) {
 	if t == c.Checkpoint.Timeline {
 		return c.Checkpoint.LSN, true
 	}
-	h, err := datadir.ReadHistory(w.dir.Path, t)
+	h, err := datadir.ReadTimelineHistory(w.dir.Path, t)
 	if err != nil || len(h.Switches) == 0 {
 		return 0, false
 	}
@@ -98,9 +98,9 @@ func (w *Files) scanStart(c datadir.Control, t wal.Timeline) (wal.LSN, bool) {
 	return 0, false
 }
 
-// scan finds the end of the last valid record at or after start. It passes the end of the available segments to
+// scanToEnd finds the end of the last valid record at or after start. It passes the end of the available segments to
 // pg_waldump, which would wait five seconds for a missing one.
-func (w *Files) scan(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN,
+func (w *Files) scanToEnd(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN,
 	error) {
 	files := uint64(start) / c.SegmentSize
 	for have[files] {
@@ -115,14 +115,14 @@ func (w *Files) scan(ctx context.Context, c datadir.Control, t wal.Timeline, sta
 	dump := func(from wal.LSN, options ...string) (programs.Output, error) {
 		args := append(options, "--start="+from.String(), "--end="+limit.String(),
 			w.dir.WALFile(wal.SegmentName(t, from, c.SegmentSize)), w.dir.WALFile(wal.SegmentName(t, limit-1, c.SegmentSize)))
-		return w.programs.Run(ctx, programs.Tool{Program: "pg_waldump", Args: args})
+		return w.programs.Run(ctx, programs.Invocation{Program: "pg_waldump", Args: args})
 	}
 	out, err := dump(start, "--quiet")
 	if ctx.Err() != nil {
 		return 0, err
 	}
-	if at, ok := invalidRecord(out.Stderr); ok {
-		return headerless(at, c.SegmentSize), nil
+	if at, ok := parseInvalidRecordLSN(out.Stderr); ok {
+		return beforePageHeader(at, c.SegmentSize), nil
 	}
 	if strings.Contains(out.Stderr, "could not find a valid record after") {
 		if start == c.Checkpoint.LSN {
@@ -137,7 +137,7 @@ func (w *Files) scan(ctx context.Context, c datadir.Control, t wal.Timeline, sta
 		if ctx.Err() != nil {
 			return 0, err
 		}
-		if lsn, length, isSwitch, ok := lastRecord(out.Stdout); ok && isSwitch {
+		if lsn, length, isSwitch, ok := parseLastRecord(out.Stdout); ok && isSwitch {
 			return lsn - lsn%wal.LSN(c.SegmentSize) + wal.LSN(c.SegmentSize), nil // the rest of the segment is unused
 		} else if ok {
 			return wal.RecordEnd(lsn, length, c.SegmentSize), nil
@@ -146,9 +146,9 @@ func (w *Files) scan(ctx context.Context, c datadir.Control, t wal.Timeline, sta
 	return 0, fmt.Errorf("no valid WAL record at or after %s: %s", start, programs.LastLines(out.Stderr, 2))
 }
 
-// invalidRecord parses the position of the first invalid record, the end of the last valid one, from pg_waldump's
+// parseInvalidRecordLSN parses the position of the first invalid record, the end of the last valid one, from pg_waldump's
 // error.
-func invalidRecord(stderr string) (wal.LSN, bool) {
+func parseInvalidRecordLSN(stderr string) (wal.LSN, bool) {
 	m := regexp.MustCompile(`(?:invalid record length|record with incorrect prev-link [0-9A-F/]+|invalid resource manager ID \d+|` +
 		`resource manager data checksum in record|record length \d+) at ([0-9A-F]+/[0-9A-F]+)`).FindStringSubmatch(stderr)
 	if m == nil {
@@ -158,20 +158,20 @@ func invalidRecord(stderr string) (wal.LSN, bool) {
 	return lsn, err == nil
 }
 
-// headerless subtracts a page header that the reader has skipped: a record that fills its page ends at the page
+// beforePageHeader subtracts a page header that the reader has skipped: a record that fills its page ends at the page
 // boundary.
-func headerless(at wal.LSN, segmentSize uint64) wal.LSN {
+func beforePageHeader(at wal.LSN, segmentSize uint64) wal.LSN {
 	switch {
-	case uint64(at)%segmentSize == datadir.SegmentHeader:
-		return at - datadir.SegmentHeader
-	case at%datadir.PageSize == datadir.PageHeader && uint64(at)%segmentSize > datadir.PageSize:
-		return at - datadir.PageHeader
+	case uint64(at)%segmentSize == datadir.SegmentHeaderSize:
+		return at - datadir.SegmentHeaderSize
+	case at%datadir.PageSize == datadir.PageHeaderSize && uint64(at)%segmentSize > datadir.PageSize:
+		return at - datadir.PageHeaderSize
 	}
 	return at
 }
 
-// lastRecord parses the position and length of the last record that pg_waldump printed, and whether it is a WAL switch.
-func lastRecord(stdout string) (lsn wal.LSN, length uint64, isSwitch, ok bool) {
+// parseLastRecord parses the position and length of the last record that pg_waldump printed, and whether it is a WAL switch.
+func parseLastRecord(stdout string) (lsn wal.LSN, length uint64, isSwitch, ok bool) {
 	all := regexp.MustCompile(`rmgr: (\w+) +len \(rec/tot\): +\d+/ *(\d+), .*?lsn: ([0-9A-F]+/[0-9A-F]+),.*? desc: (\w*)`).FindAllStringSubmatch(stdout, -1)
 	if len(all) == 0 {
 		return 0, 0, false, false

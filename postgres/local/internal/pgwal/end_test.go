@@ -28,7 +28,7 @@ func TestRecordEnd(t *testing.T) {
 	}
 	for in, want := range map[wal.LSN]wal.LSN{0x1002018: 0x1002000, 0x1000028: 0x1000000, 0x1002028: 0x1002028,
 		0x1002020: 0x1002020, 0x1000018: 0x1000018} {
-		if got := headerless(in, size); got != want {
+		if got := beforePageHeader(in, size); got != want {
 			t.Errorf("headerless %v = %v, want %v", in, got, want)
 		}
 	}
@@ -43,13 +43,13 @@ func TestInvalidRecord(t *testing.T) {
 		"error in WAL record at 0/1: invalid resource manager ID 77 at 2/A0":                                                   0x2000000A0,
 		"incorrect resource manager data checksum in record at 2/A0":                                                           0x2000000A0,
 	} {
-		if got, ok := invalidRecord(text); !ok || got != want {
+		if got, ok := parseInvalidRecordLSN(text); !ok || got != want {
 			t.Errorf("%q: %v %v", text, got, ok)
 		}
 	}
 	for _, text := range []string{"", "could not find file \"000000010000000000000005\"",
 		"invalid magic number 0000 in log segment 000000010000000000000002, offset 0"} {
-		if got, ok := invalidRecord(text); ok {
+		if got, ok := parseInvalidRecordLSN(text); ok {
 			t.Errorf("%q: %v", text, got)
 		}
 	}

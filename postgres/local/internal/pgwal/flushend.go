@@ -16,8 +16,8 @@ import (
 
 // FlushEnd implements local.Server.FlushEnd, which documents it.
 func (w *Files) FlushEnd(ctx context.Context, end wal.Position) (_ wal.LSN, err error) {
-	defer op.Wrap(&err, "find the end of flushed WAL")
-	c, err := datadir.ControlOf(w.dir.Path)
+	defer op.WrapError(&err, "find the end of flushed WAL")
+	c, err := datadir.ReadFullControl(w.dir.Path)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
@@ -45,7 +45,7 @@ func flushEnd(ctx context.Context, end wal.LSN, read func(at wal.LSN, n int) ([]
 		page = end - end%datadir.PageSize + datadir.PageSize
 	}
 	for ; ctx.Err() == nil; page += datadir.PageSize {
-		header, err := read(page, datadir.PageHeader)
+		header, err := read(page, datadir.PageHeaderSize)
 		if errors.Is(err, fs.ErrNotExist) {
 			return page, nil
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
 
-// Find locates all programs, so that a missing one is reported at startup and not during a failover.
-func (r *Runner) Find(binDir string, binNames map[string]string) error {
+// LocatePrograms locates all programs, so that a missing one is reported at startup and not during a failover.
+func (r *Runner) LocatePrograms(binDir string, binNames map[string]string) error {
 	names := []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump", "pg_verifybackup"}
 	for _, name := range names {
 		file := cmp.Or(binNames[name], name)
@@ -43,7 +43,7 @@ func (r *Runner) Find(binDir string, binNames map[string]string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	out, err := r.Run(ctx, Tool{Program: "postgres", Args: []string{"--version"}})
+	out, err := r.Run(ctx, Invocation{Program: "postgres", Args: []string{"--version"}})
 	if err != nil {
 		return fmt.Errorf("determine the PostgreSQL version: %w", err)
 	}

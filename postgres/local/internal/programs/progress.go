@@ -6,8 +6,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// ProgressReader parses the progress lines of pg_basebackup and pg_rewind, which begin with "12345/67890 kB".
-func ProgressReader(progress func(postgres.Progress)) func(string) {
+// NewProgressParser parses the progress lines of pg_basebackup and pg_rewind, which begin with "12345/67890 kB".
+func NewProgressParser(progress func(postgres.Progress)) func(string) {
 	if progress == nil {
 		return nil
 	}

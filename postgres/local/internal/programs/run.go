@@ -35,21 +35,21 @@ func New(log *slog.Logger) *Runner {
 	return &Runner{Paths: map[string]string{}, log: log}
 }
 
-// Tool describes one run of an external program. Arguments and environment must not contain passwords, which are passed
+// Invocation describes one run of an external program. Arguments and environment must not contain passwords, which are passed
 // in a password file (hazard E2).
-type Tool struct {
-	Program      string // a key of Runner.Paths, or a path
-	Args         []string
-	Env          []string
-	Dir          string // working directory; by default /
-	Stdin        string
-	Locale       bool              // inherit the locale, so messages may be translated
-	UserProgram  bool              // a user's program: it gets the environment from scriptEnv
-	EchoOutput   bool              // copy its output to the agent's standard error, as for callbacks
-	Server       bool              // a postmaster, whose children have their own process groups
-	StallTimeout time.Duration     // terminate it after this long without progress; 0: never
-	ProgressDir  string            // a directory whose growth counts as progress
-	Lines        func(line string) // called with each line of standard error; may be nil
+type Invocation struct {
+	Program       string // a key of Runner.Paths, or a path
+	Args          []string
+	Env           []string
+	Dir           string // working directory; by default /
+	Stdin         string
+	InheritLocale bool              // inherit the locale, so messages may be translated
+	IsUserProgram bool              // a user's program: it gets the environment from scriptEnv
+	EchoOutput    bool              // copy its output to the agent's standard error, as for callbacks
+	IsPostmaster  bool              // a postmaster, whose children have their own process groups
+	StallTimeout  time.Duration     // terminate it after this long without progress; 0: never
+	ProgressDir   string            // a directory whose growth counts as progress
+	OnStderrLine  func(line string) // called with each line of standard error; may be nil
 }
 
 // Output is what a tool printed: the last 64 kB of each stream.
@@ -59,14 +59,14 @@ type Output struct {
 
 // Run runs the tool to completion in its own process group. It is killed when ctx ends or the agent dies. The error
 // includes the last lines of its standard error.
-func (r *Runner) Run(ctx context.Context, t Tool) (Output, error) {
+func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	path := cmp.Or(r.Paths[t.Program], t.Program)
-	var stdout, stderr tail
+	var stdout, stderr tailBuffer
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	cmd := exec.CommandContext(ctx, path, t.Args...)
-	cmd.Env = append(toolEnv(os.Environ(), t.Locale), t.Env...)
-	if t.UserProgram {
+	cmd.Env = append(toolEnv(os.Environ(), t.InheritLocale), t.Env...)
+	if t.IsUserProgram {
 		cmd.Env = append(scriptEnv(os.Environ()), t.Env...)
 	}
 	cmd.Dir = cmp.Or(t.Dir, "/")
@@ -75,8 +75,8 @@ func (r *Runner) Run(ctx context.Context, t Tool) (Output, error) {
 	}
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
-	if t.Lines != nil {
-		cmd.Stderr = io.MultiWriter(&stderr, &lineWriter{each: t.Lines})
+	if t.OnStderrLine != nil {
+		cmd.Stderr = io.MultiWriter(&stderr, &lineWriter{onLine: t.OnStderrLine})
 	}
 	if t.EchoOutput {
 		cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, os.Stderr), io.MultiWriter(&stderr, os.Stderr)
@@ -84,12 +84,12 @@ func (r *Runner) Run(ctx context.Context, t Tool) (Output, error) {
 	cmd.SysProcAttr = osproc.Attr{NewGroup: true, DieWithParent: true}.SysProcAttr()
 	cmd.Cancel = func() error { return osproc.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second
-	if t.Server { // SIGQUIT makes it terminate its children
+	if t.IsPostmaster { // SIGQUIT makes it terminate its children
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 		cmd.WaitDelay = 10 * time.Second
 	}
 	begin := time.Now()
-	err := runLocked(cmd, func() { go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout) })
+	err := runOnLockedThread(cmd, func() { go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout) })
 	r.log.DebugContext(ctx, "program exited", "program", filepath.Base(path), "duration", time.Since(begin), "ok",
 		err == nil)
 	out := Output{Stdout: stdout.String(), Stderr: stderr.String()}
@@ -105,9 +105,9 @@ func (r *Runner) Run(ctx context.Context, t Tool) (Output, error) {
 	return out, fmt.Errorf("%s: %w", filepath.Base(path), err)
 }
 
-// runLocked starts cmd and waits for it on a locked OS thread. Pdeathsig fires when the forking thread exits, which the
+// runOnLockedThread starts cmd and waits for it on a locked OS thread. Pdeathsig fires when the forking thread exits, which the
 // Go runtime could otherwise cause at any time.
-func runLocked(cmd *exec.Cmd, started func()) error {
+func runOnLockedThread(cmd *exec.Cmd, started func()) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
@@ -165,10 +165,10 @@ func LastLines(text string, n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "; ")
 }
 
-// tail keeps the last 64 kB written to it.
-type tail struct{ buf []byte }
+// tailBuffer keeps the last 64 kB written to it.
+type tailBuffer struct{ buf []byte }
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *tailBuffer) Write(p []byte) (int, error) {
 	const limit = 64 << 10
 	t.buf = append(t.buf, p...)
 	if over := len(t.buf) - limit; over > 0 {
@@ -177,36 +177,36 @@ func (t *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (t *tail) String() string { return string(t.buf) }
+func (t *tailBuffer) String() string { return string(t.buf) }
 
 // lineWriter calls each for every complete line. A carriage return also ends a line, as in progress output.
 type lineWriter struct {
-	each func(string)
-	rest []byte
+	onLine      func(string)
+	partialLine []byte
 }
 
 func (w *lineWriter) Write(p []byte) (int, error) {
-	w.rest = append(w.rest, p...)
+	w.partialLine = append(w.partialLine, p...)
 	for {
-		i := bytes.IndexAny(w.rest, "\r\n")
+		i := bytes.IndexAny(w.partialLine, "\r\n")
 		if i < 0 {
 			break
 		}
-		if line := string(w.rest[:i]); line != "" {
-			w.each(line)
+		if line := string(w.partialLine[:i]); line != "" {
+			w.onLine(line)
 		}
-		w.rest = w.rest[i+1:]
+		w.partialLine = w.partialLine[i+1:]
 	}
-	if len(w.rest) > 64<<10 {
-		w.rest = nil
+	if len(w.partialLine) > 64<<10 {
+		w.partialLine = nil
 	}
 	return len(p), nil
 }
 
-// Shell substitutes the placeholders in a configured command and runs it in dir.
-func (r *Runner) Shell(ctx context.Context, dir, command string, placeholders ...string) error {
+// RunShell substitutes the placeholders in a configured command and runs it in dir.
+func (r *Runner) RunShell(ctx context.Context, dir, command string, placeholders ...string) error {
 	command = strings.NewReplacer(append([]string{"%%", "%"}, placeholders...)...).Replace(command)
-	_, err := r.Run(ctx, Tool{Program: "/bin/sh", Args: []string{"-c", command}, Dir: dir, Locale: true})
+	_, err := r.Run(ctx, Invocation{Program: "/bin/sh", Args: []string{"-c", command}, Dir: dir, InheritLocale: true})
 	return err
 }
 

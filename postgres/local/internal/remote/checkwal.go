@@ -15,24 +15,24 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// undefinedFile is the SQLSTATE of "requested WAL segment ... has already been removed", in every language.
-const undefinedFile = "58P01"
+// sqlstateUndefinedFile is the SQLSTATE of "requested WAL segment ... has already been removed", in every language.
+const sqlstateUndefinedFile = "58P01"
 
 // CheckWAL implements local.Server.CheckWAL, which documents it.
 func (in *Inspector) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
-	_, err := in.walFrom(ctx, from, at)
+	_, err := in.fetchWALChunk(ctx, from, at)
 	return err
 }
 
-// walFrom returns the first chunk of another server's WAL at the given position.
-func (in *Inspector) walFrom(ctx context.Context, from postgres.Source, at wal.Position) (piece []byte, err error) {
+// fetchWALChunk returns the first chunk of another server's WAL at the given position.
+func (in *Inspector) fetchWALChunk(ctx context.Context, from postgres.Source, at wal.Position) (piece []byte, err error) {
 	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Replication, Replication: true})
 	if err == nil {
 		defer pgsql.Close(conn)
 		piece, err = firstWALChunk(ctx, conn, at)
 	}
 	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) && pgErr.Code == undefinedFile {
+	if errors.As(err, &pgErr) && pgErr.Code == sqlstateUndefinedFile {
 		err = fmt.Errorf("%w: %w", postgres.ErrWALRemoved, err)
 	}
 	if err != nil {

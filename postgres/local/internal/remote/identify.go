@@ -41,7 +41,7 @@ func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, log
 }
 
 // Identify implements local.Server.Identify, which documents it.
-func (in *Inspector) Identify(ctx context.Context, from postgres.Source) (line postgres.TimelineInfo, err error) {
+func (in *Inspector) Identify(ctx context.Context, from postgres.Source) (info postgres.TimelineInfo, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	hosts := strings.Split(from.Host, ",")
@@ -67,55 +67,55 @@ func (in *Inspector) Identify(ctx context.Context, from postgres.Source) (line p
 		}
 	}
 	if best < 0 {
-		return line, errors.Join(errs...)
+		return info, errors.Join(errs...)
 	}
 	return lines[best], nil
 }
 
-func (in *Inspector) identify(ctx context.Context, from postgres.Source) (line postgres.TimelineInfo, err error) {
-	defer op.Wrap(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
+func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info postgres.TimelineInfo, err error) {
+	defer op.WrapError(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
 	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Replication, Replication: true})
 	if err != nil {
-		return line, err
+		return info, err
 	}
 	defer pgsql.Close(conn)
 	// The server reports this setting at the start of a session (PostgreSQL 14 and later), and again after a promotion.
 	// It is read first, so that a standby's position is never taken for that of a primary.
 	replica := conn.ParameterStatus("in_hot_standby") == "on"
-	if line, err = pgsql.IdentifySystem(ctx, conn); err != nil {
-		return line, err
+	if info, err = pgsql.IdentifySystem(ctx, conn); err != nil {
+		return info, err
 	}
-	if err := in.sameMajor(from.Name, conn.ParameterStatus("server_version")); err != nil {
+	if err := in.checkSameMajor(from.Name, conn.ParameterStatus("server_version")); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
-	line.Replica = replica
-	line.History = wal.History{Tip: line.Position.Timeline}
-	if line.Position.Timeline > 1 {
-		row, err := pgsql.ReplicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", line.Position.Timeline), 2)
+	info.Replica = replica
+	info.History = wal.History{Tip: info.Position.Timeline}
+	if info.Position.Timeline > 1 {
+		row, err := pgsql.QueryReplicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", info.Position.Timeline), 2)
 		if err != nil {
-			return line, err
+			return info, err
 		}
-		if line.History, err = wal.ParseHistory(line.Position.Timeline, row[1]); err != nil {
-			return line, err
+		if info.History, err = wal.ParseHistory(info.Position.Timeline, row[1]); err != nil {
+			return info, err
 		}
 	}
 	if from.Remote {
-		if line.ConflictingTimeline, err = in.conflictingTimeline(ctx, from, line.History); err != nil {
+		if info.ConflictingTimeline, err = in.conflictingTimeline(ctx, from, info.History); err != nil {
 			in.log.DebugContext(ctx, "failed to compare timelines with the remote server", "error", err)
 		}
 	}
 	if from.Compare {
-		line.MatchingTimeline, err = in.matchingTimeline(ctx, from, line.History)
+		info.MatchingTimeline, err = in.matchingTimeline(ctx, from, info.History)
 		if err != nil && !errors.Is(err, postgres.ErrWALRemoved) && !errors.Is(err, fs.ErrNotExist) {
-			return line, err // the source may be out of connections, and an unknown result would cause a full clone
+			return info, err // the source may be out of connections, and an unknown result would cause a full clone
 		}
 	}
-	return line, nil
+	return info, nil
 }
 
-// sameMajor returns ErrMajor for a source of another major version, whose incompatible files pg_basebackup would copy
+// checkSameMajor returns ErrMajor for a source of another major version, whose incompatible files pg_basebackup would copy
 // anyway. version has the form "19.1 (Debian 19.1-1)". An unparsable version is left for PostgreSQL to reject.
-func (in *Inspector) sameMajor(name, version string) error {
+func (in *Inspector) checkSameMajor(name, version string) error {
 	major, err := programs.ParseMajor("postgres (PostgreSQL) " + version)
 	if err != nil || major == in.programs.Major {
 		return nil

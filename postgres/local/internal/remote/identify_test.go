@@ -48,7 +48,7 @@ func TestIdentifyDuringPromotion(t *testing.T) {
 	runner := programs.New(log)
 	accounts := pgclient.Accounts{Replication: pgclient.Credentials{Username: "replicator", SSLMode: "disable"}}
 	in := New(nil, runner, pgclient.New(pgclient.Config{Accounts: accounts}, nil, runner, log), log)
-	line, err := in.Identify(t.Context(), postgres.Source{Host: "127.0.0.1", Port: listener.Addr().(*net.TCPAddr).Port})
+	info, err := in.Identify(t.Context(), postgres.Source{Host: "127.0.0.1", Port: listener.Addr().(*net.TCPAddr).Port})
 	require.NoError(t, err)
-	require.True(t, line.Replica)
+	require.True(t, info.Replica)
 }

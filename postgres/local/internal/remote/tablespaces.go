@@ -17,8 +17,8 @@ const missingTablespacesSQL = `SELECT string_agg(format('tablespace %I (pg_tblsp
 		current_setting('server_version_num')::int / 10000,
 		(SELECT catalog_version_no FROM pg_catalog.pg_control_system())), true)).isdir IS NOT TRUE`
 
-// CheckComplete returns ErrIncomplete if the source lacks a tablespace, and another error if it cannot be asked.
-func (in *Inspector) CheckComplete(ctx context.Context, from postgres.Source) error {
+// CheckTablespaces returns ErrIncomplete if the source lacks a tablespace, and another error if it cannot be asked.
+func (in *Inspector) CheckTablespaces(ctx context.Context, from postgres.Source) error {
 	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
 		Params: map[string]string{"statement_timeout": "10000"}})
 	if err != nil {

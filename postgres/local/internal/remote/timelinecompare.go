@@ -16,7 +16,7 @@ import (
 // timeline that starts at the same position in both histories. The result is unknown if either server has removed that
 // WAL.
 func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Source, remote wal.History) (wal.Timeline, error) {
-	c, err := datadir.ControlOf(in.dir.Path)
+	c, err := datadir.ReadFullControl(in.dir.Path)
 	if err != nil {
 		return 0, nil // there is nothing to compare
 	}
@@ -26,11 +26,11 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 		if !here || begin == 0 || remote.From(tl.Timeline) != mine.From(tl.Timeline) {
 			continue
 		}
-		at := timelineMatch{host: from.Host, port: from.Port, at: wal.Position{Timeline: tl.Timeline, LSN: begin}}
+		at := timelineMatch{host: from.Host, port: from.Port, start: wal.Position{Timeline: tl.Timeline, LSN: begin}}
 		if last := in.lastMatch.Load(); last != nil && *last == at {
 			return 0, nil
 		}
-		same, err := in.sameFirstRecord(ctx, from, at.at, c.SegmentSize)
+		same, err := in.sameFirstRecord(ctx, from, at.start, c.SegmentSize)
 		switch {
 		case err != nil:
 			return 0, err
@@ -47,7 +47,7 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 // earlier promotion.
 func (in *Inspector) matchingTimeline(ctx context.Context, from postgres.Source, remote wal.History) (wal.Timeline, error) {
 	begin, on := remote.Begin(remote.Tip)
-	c, err := datadir.ControlOf(in.dir.Path)
+	c, err := datadir.ReadFullControl(in.dir.Path)
 	if err != nil || !on || begin == 0 {
 		return 0, err
 	}
@@ -60,13 +60,13 @@ func (in *Inspector) matchingTimeline(ctx context.Context, from postgres.Source,
 
 // sameFirstRecord reports whether a timeline starts with the same record locally and on the source.
 func (in *Inspector) sameFirstRecord(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
-	first := firstRecord(at.LSN, segment)
+	first := bytesThroughRecordHeader(at.LSN, segment)
 	own, err := fsutil.ReadAt(in.dir.WALFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
 		int64(uint64(at.LSN)%segment), first)
 	if err != nil {
 		return false, fmt.Errorf("read the start of timeline %d from local WAL: %w", at.Timeline, err)
 	}
-	other, err := in.walFrom(ctx, from, at)
+	other, err := in.fetchWALChunk(ctx, from, at)
 	if err == nil && len(other) < first {
 		err = fmt.Errorf("the source has not yet written the start of timeline %d", at.Timeline)
 	}
@@ -75,14 +75,14 @@ func (in *Inspector) sameFirstRecord(ctx context.Context, from postgres.Source, 
 
 // timelineMatch identifies a timeline start that was found to match on another server.
 type timelineMatch struct {
-	host string
-	port int
-	at   wal.Position
+	host  string
+	port  int
+	start wal.Position
 }
 
-// firstRecord returns the number of bytes from at to the end of the record header there, including page headers
+// bytesThroughRecordHeader returns the number of bytes from at to the end of the record header there, including page headers
 // (xlogrecord.h and xlog_internal.h in the PostgreSQL source).
-func firstRecord(at wal.LSN, segment uint64) int {
+func bytesThroughRecordHeader(at wal.LSN, segment uint64) int {
 	const page, record, short, long = 8192, 24, 24, 40
 	switch in := uint64(at) % page; {
 	case uint64(at)%segment == 0:

@@ -64,11 +64,11 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 
 // Rewind implements local.Server.Rewind, which documents it.
 func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
-	defer op.Wrap(&err, "rewind to "+from.Name)
-	if err := r.dir.MustBeStopped(); err != nil {
+	defer op.WrapError(&err, "rewind to "+from.Name)
+	if err := r.dir.CheckStopped(); err != nil {
 		return err
 	}
-	c, err := r.rewindable()
+	c, err := r.checkRewindable()
 	if err != nil {
 		return err
 	}
@@ -80,11 +80,11 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 		return fmt.Errorf("%w: %s has system identifier %s, but %s has %s", postgres.ErrSystemID, r.dir.Path,
 			c.SystemID, from.Name, line.SystemID)
 	}
-	end, err := r.wal.EndAfter(ctx, c)
+	end, err := r.wal.FindEndFromControl(ctx, c)
 	if err != nil {
 		return err
 	}
-	local, err := datadir.ReadHistory(r.dir.Path, end.Timeline)
+	local, err := datadir.ReadTimelineHistory(r.dir.Path, end.Timeline)
 	if err != nil {
 		return err
 	}
@@ -101,11 +101,11 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 		return err
 	}
 	// pg_rewind deletes every file that the source lacks.
-	if err := r.remote.CheckComplete(ctx, from); err != nil {
+	if err := r.remote.CheckTablespaces(ctx, from); err != nil {
 		return err
 	}
-	r.archiver.ArchiveReady(ctx, c, fork)
-	return r.rewind(ctx, from, c, progress)
+	r.archiver.ArchiveUpToFork(ctx, c, fork)
+	return r.runRewind(ctx, from, c, progress)
 }
 
 // checkpointTimeout is how long a source may take to complete a checkpoint on its new timeline.
@@ -144,14 +144,14 @@ func (r *Rewinder) awaitCheckpoint(ctx context.Context, from postgres.Source, tl
 	}
 }
 
-// rewindable reads pg_control and returns an error if pg_rewind cannot work on the data directory.
-func (r *Rewinder) rewindable() (datadir.Control, error) {
+// checkRewindable reads pg_control and returns an error if pg_rewind cannot work on the data directory.
+func (r *Rewinder) checkRewindable() (datadir.Control, error) {
 	state, problem, c := r.dir.State()
 	if state != postgres.DataReady {
 		return datadir.Control{}, fmt.Errorf("%w: %w: %s", postgres.ErrRewindImpossible, postgres.ErrDataDir,
 			cmp.Or(problem, "it is empty"))
 	}
-	if err := datadir.MustBeComplete(r.dir.Path, c); err != nil {
+	if err := datadir.CheckComplete(r.dir.Path, c); err != nil {
 		return datadir.Control{}, err
 	}
 	if !c.WALLogHints && !c.DataChecksums {
@@ -188,9 +188,9 @@ func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo)
 	return fork, fork != end, nil
 }
 
-// rewind brings the directory to a clean state and runs pg_rewind.
-func (r *Rewinder) rewind(ctx context.Context, from postgres.Source, c datadir.Control, progress func(postgres.Progress)) error {
-	env, remove, err := r.client.ToolPassFile(r.client.Credentials(pgclient.Rewind), from.Host, from.Port)
+// runRewind brings the directory to a clean state and runs pg_rewind.
+func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadir.Control, progress func(postgres.Progress)) error {
+	env, remove, err := r.client.CreateToolPassFile(r.client.Credentials(pgclient.Rewind), from.Host, from.Port)
 	if err != nil {
 		return err
 	}
@@ -205,16 +205,16 @@ func (r *Rewinder) rewind(ctx context.Context, from postgres.Source, c datadir.C
 			return errors.Join(err, r.dir.SetStandbySignal(true))
 		}
 	}
-	if err := r.dir.Mark(datadir.MarkRewind, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
+	if err := r.dir.WriteMarker(datadir.RewindMarker, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
 		return err
 	}
 	args := []string{"--target-pgdata=" + r.dir.Path,
 		"--source-server=" + r.client.ConnInfo(r.client.Credentials(pgclient.Rewind), from.Host, from.Port, "").String(), "--progress"}
-	args = append(args, r.restoreOptions(ctx)...)
+	args = append(args, r.restoreWALOptions(ctx)...)
 	args = append(args, r.cfg.RewindOptions...)
 	writing := false
-	readProgress := programs.ProgressReader(progress)
-	out, err := r.programs.Run(ctx, programs.Tool{Program: "pg_rewind", Args: args, Env: env, Lines: func(line string) {
+	readProgress := programs.NewProgressParser(progress)
+	out, err := r.programs.Run(ctx, programs.Invocation{Program: "pg_rewind", Args: args, Env: env, OnStderrLine: func(line string) {
 		writing = writing || strings.Contains(line, "need to copy")
 		if readProgress != nil {
 			readProgress(line)
@@ -225,14 +225,14 @@ func (r *Rewinder) rewind(ctx context.Context, from postgres.Source, c datadir.C
 			return err
 		}
 		r.log.InfoContext(ctx, "pg_rewind completed", "source", from.Name)
-		return errors.Join(datadir.WriteStandbySignal(r.dir.Path, datadir.CopiedMarker), r.dir.Unmark(datadir.MarkRewind))
+		return errors.Join(datadir.WriteStandbySignal(r.dir.Path, datadir.CopiedSignalContent), r.dir.RemoveMarker(datadir.RewindMarker))
 	}
 	writing = writing || strings.Contains(out.Stderr, "need to copy")
 	if writing {
 		return fmt.Errorf("%w: pg_rewind failed after it began to modify files, so the member must be reinitialized: %w",
 			postgres.ErrRewindImpossible, err)
 	}
-	if err := errors.Join(r.dir.SetStandbySignal(true), r.dir.Unmark(datadir.MarkRewind)); err != nil {
+	if err := errors.Join(r.dir.SetStandbySignal(true), r.dir.RemoveMarker(datadir.RewindMarker)); err != nil {
 		return err
 	}
 	return r.classifyRewindError(ctx, from, err)
@@ -256,7 +256,7 @@ func (r *Rewinder) checkRewound(c datadir.Control, archive bool) error {
 	if err != nil {
 		return err
 	}
-	have, err := r.dir.Segments(c.SegmentSize)
+	have, err := r.dir.ListWALSegments(c.SegmentSize)
 	if err != nil {
 		return err
 	}
@@ -301,14 +301,14 @@ func (r *Rewinder) recoverSingleUser(ctx context.Context) error {
 		args = append(args, "-c", "config_file="+r.dir.ConfigFile(), "-c", "archive_mode=on", "-c", "archive_command=false")
 	}
 	args = append(args, "template1")
-	if _, err := r.programs.Run(ctx, programs.Tool{Program: "postgres", Args: args}); err != nil {
+	if _, err := r.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: args}); err != nil {
 		return fmt.Errorf("crash recovery before the rewind: %w", err)
 	}
 	return nil
 }
 
-// restoreOptions lets pg_rewind fetch WAL from the archive when there is a restore_command that it can find.
-func (r *Rewinder) restoreOptions(ctx context.Context) []string {
+// restoreWALOptions lets pg_rewind fetch WAL from the archive when there is a restore_command that it can find.
+func (r *Rewinder) restoreWALOptions(ctx context.Context) []string {
 	if r.dir.ConfigDir != r.dir.Path && r.programs.Major < 15 || !fsutil.Exists(r.dir.ConfigFile()) {
 		return nil
 	}
@@ -316,7 +316,7 @@ func (r *Rewinder) restoreOptions(ctx context.Context) []string {
 	if r.programs.Major >= 15 {
 		args = append(args, "--config-file="+r.dir.ConfigFile())
 	}
-	if command, err := r.conf.Setting(ctx, r.dir.ConfigFile(), "restore_command"); err == nil && command != "" {
+	if command, err := r.conf.ReadParameter(ctx, r.dir.ConfigFile(), "restore_command"); err == nil && command != "" {
 		args = append(args, "--restore-target-wal")
 	}
 	return args

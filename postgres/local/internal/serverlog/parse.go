@@ -14,8 +14,8 @@ type logEntry struct {
 	Message, Detail, Hint string
 }
 
-// severityText matches the severity after any log_line_prefix.
-var severityText = regexp.MustCompile(`(?:^|[^A-Za-z])(DEBUG[1-5]?|INFO|NOTICE|WARNING|ERROR|LOG|FATAL|PANIC|DETAIL|HINT|STATEMENT|CONTEXT|LOCATION|QUERY):  `)
+// severityPattern matches the severity after any log_line_prefix.
+var severityPattern = regexp.MustCompile(`(?:^|[^A-Za-z])(DEBUG[1-5]?|INFO|NOTICE|WARNING|ERROR|LOG|FATAL|PANIC|DETAIL|HINT|STATEMENT|CONTEXT|LOCATION|QUERY):  `)
 
 // parseText parses the stderr log format. Output that is not from PostgreSQL, such as the dynamic linker's, has no
 // severity.
@@ -26,7 +26,7 @@ func parseText(text string) []logEntry {
 			continue // continuation of a message or statement
 		}
 		line = strings.TrimSpace(line)
-		at := severityText.FindStringSubmatchIndex(line)
+		at := severityPattern.FindStringSubmatchIndex(line)
 		if at == nil {
 			if line != "" && !strings.Contains(line, startMark) {
 				all = append(all, logEntry{Message: line})
@@ -104,8 +104,8 @@ var (
 // IsDataDamage reports whether an exit reason points to the contents of the data directory.
 func IsDataDamage(reason string) bool { return dataDamagedPattern.MatchString(reason) }
 
-// IsEnvironmental reports whether an exit reason can clear without a configuration change.
-func IsEnvironmental(reason string) bool { return environmentErrorPattern.MatchString(reason) }
+// IsEnvironmentError reports whether an exit reason can clear without a configuration change.
+func IsEnvironmentError(reason string) bool { return environmentErrorPattern.MatchString(reason) }
 
 // logRedirected reports whether the server redirected its log output.
 func logRedirected(all []logEntry) bool {
@@ -150,18 +150,18 @@ func findExitReason(all []logEntry, served bool) string {
 // pidPattern matches process IDs, which would make one recurring problem look like many.
 var pidPattern = regexp.MustCompile(` \(PID \d+\)|(xlogtemp)\.\d+`)
 
-// quotedAccess matches the pg_hba.conf text that PostgreSQL quotes in parse errors. It may contain an LDAP or RADIUS
+// quotedHBAPattern matches the pg_hba.conf text that PostgreSQL quotes in parse errors. It may contain an LDAP or RADIUS
 // password.
-var quotedAccess = regexp.MustCompile(`(authentication option not in name=value format|could not parse RADIUS secret list).*`)
+var quotedHBAPattern = regexp.MustCompile(`(authentication option not in name=value format|could not parse RADIUS secret list).*`)
 
-// quotedCommand matches the command line in messages about a failed ssl_passphrase_command, archive_command,
+// quotedCommandPattern matches the command line in messages about a failed ssl_passphrase_command, archive_command,
 // archive_cleanup_command or recovery_end_command. Command lines often contain credentials.
-var quotedCommand = regexp.MustCompile(`(command) ".*"|(command was:) .*`)
+var quotedCommandPattern = regexp.MustCompile(`(command) ".*"|(command was:) .*`)
 
-// withoutSecrets redacts a message for publication in the DCS and in GET /patroni.
-func withoutSecrets(message string) string {
-	message = quotedCommand.ReplaceAllString(message, "$1$2 <redacted>")
-	return quotedAccess.ReplaceAllString(message, "$1")
+// redactSecrets redacts a message for publication in the DCS and in GET /patroni.
+func redactSecrets(message string) string {
+	message = quotedCommandPattern.ReplaceAllString(message, "$1$2 <redacted>")
+	return quotedHBAPattern.ReplaceAllString(message, "$1")
 }
 
 // causeOf returns the message that explains e if e is only a summary, and "" otherwise.
@@ -187,7 +187,7 @@ func (e logEntry) text() string {
 			s += " (" + strings.TrimSuffix(more, ".") + ")"
 		}
 	}
-	s = withoutSecrets(pidPattern.ReplaceAllString(s, "$1"))
+	s = redactSecrets(pidPattern.ReplaceAllString(s, "$1"))
 	const maxSize = 600
 	if len(s) > maxSize {
 		s = strings.ToValidUTF8(s[:maxSize], "") + "..."

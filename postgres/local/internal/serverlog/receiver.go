@@ -11,20 +11,20 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-// streamLogTail is how much of a log file is searched for the WAL receiver's error, in bytes.
-const streamLogTail = 64 << 10
+// receiverLogTailBytes is how much of a log file is searched for the WAL receiver's error, in bytes.
+const receiverLogTailBytes = 64 << 10
 
-// receiverError matches the messages with which PostgreSQL gives up an attempt to stream.
-var receiverError = regexp.MustCompile(`^(streaming replication receiver .*could not connect|` +
+// receiverErrorPattern matches the messages with which PostgreSQL gives up an attempt to stream.
+var receiverErrorPattern = regexp.MustCompile(`^(streaming replication receiver .*could not connect|` +
 	`could not connect to the primary server|could not start WAL streaming|could not receive (data from WAL stream|` +
 	`database system identifier|timeline history)|database system identifier differs|highest timeline |` +
 	`terminating walreceiver due to timeout|new timeline \d+ (forked off|is not a child))`)
 
-// Sizes returns the current size of each file that the server logs to.
-func (l *Log) Sizes() map[string]int64 {
-	sizes := map[string]int64{l.path: fsutil.Size(l.path)}
+// FileSizes returns the current size of each file that the server logs to.
+func (l *Log) FileSizes() map[string]int64 {
+	sizes := map[string]int64{l.path: fsutil.FileSize(l.path)}
 	for _, file := range l.collectorFiles() {
-		sizes[file] = fsutil.Size(file)
+		sizes[file] = fsutil.FileSize(file)
 	}
 	return sizes
 }
@@ -40,7 +40,7 @@ func (l *Log) LastReceiverError(offsets map[string]int64) string {
 			parse = parseJSON
 		}
 		for _, entry := range slices.Backward(parse(readTail(file, offsets[file]))) {
-			if entry.Severity != "" && receiverError.MatchString(entry.Message) {
+			if entry.Severity != "" && receiverErrorPattern.MatchString(entry.Message) {
 				entry.Message, _, _ = strings.Cut(entry.Message, "\n")
 				return entry.text()
 			}
@@ -56,11 +56,11 @@ func readTail(path string, offset int64) string {
 		return ""
 	}
 	defer func() { _ = f.Close() }()
-	end := fsutil.Size(path)
+	end := fsutil.FileSize(path)
 	if offset > end { // the file was truncated
 		offset = 0
 	}
-	start := max(offset, end-streamLogTail)
+	start := max(offset, end-receiverLogTailBytes)
 	b, _ := io.ReadAll(io.NewSectionReader(f, start, end-start))
 	text := string(b)
 	if start > offset {

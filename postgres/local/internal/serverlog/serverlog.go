@@ -31,12 +31,12 @@ type Log struct {
 	dataDir string
 
 	mu sync.Mutex
-	// from holds the offsets at which the output of the latest start begins, for this file and for the logging
+	// startOffsets holds the offsets at which the output of the latest start begins, for this file and for the logging
 	// collector's files at that time.
-	from map[string]int64
-	// counted holds the offsets up to which each file has been searched for cancelled waits.
-	counted   map[string]int64
-	cancelled atomic.Uint64
+	startOffsets map[string]int64
+	// scannedOffsets holds the offsets up to which each file has been searched for cancelled waits.
+	scannedOffsets map[string]int64
+	cancelledWaits atomic.Uint64
 }
 
 // New returns the log at path of the server in dataDir.
@@ -45,10 +45,10 @@ func New(path, dataDir string) *Log {
 }
 
 // CancelledWaits returns the number of cancelled waits for synchronous standbys that Maintain has counted.
-func (l *Log) CancelledWaits() uint64 { return l.cancelled.Load() }
+func (l *Log) CancelledWaits() uint64 { return l.cancelledWaits.Load() }
 
-// Begin marks the start of a new server's output. It ignores errors, which must not prevent the start.
-func (l *Log) Begin(role postgres.Role) {
+// MarkServerStart marks the start of a new server's output. It ignores errors, which must not prevent the start.
+func (l *Log) MarkServerStart(role postgres.Role) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_ = os.MkdirAll(filepath.Dir(l.path), 0o700)
@@ -58,56 +58,56 @@ func (l *Log) Begin(role postgres.Role) {
 		as = "the primary"
 	}
 	line := time.Now().UTC().Format("2006-01-02 15:04:05.000 UTC") + startMark + as + "\n"
-	if err := fsutil.AppendTo(l.path, line); fsutil.IsFull(err) {
+	if err := fsutil.AppendText(l.path, line); fsutil.IsDiskFull(err) {
 		// On a full disk, make room for the reason why the server does not start.
 		_ = os.Remove(l.path + ".1")
 		_ = os.Truncate(l.path, 0)
-		_ = fsutil.AppendTo(l.path, line)
+		_ = fsutil.AppendText(l.path, line)
 	}
-	l.from = map[string]int64{l.path: fsutil.Size(l.path)}
+	l.startOffsets = map[string]int64{l.path: fsutil.FileSize(l.path)}
 	for _, file := range l.collectorFiles() {
-		l.from[file] = fsutil.Size(file)
+		l.startOffsets[file] = fsutil.FileSize(file)
 	}
 }
 
-// Maintain counts cancelled waits and rotates the log.
-func (l *Log) Maintain() {
+// ScanAndRotate counts cancelled waits and rotates the log.
+func (l *Log) ScanAndRotate() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.countCancelled()
+	l.countCancelledWaits()
 	l.rotate(MaxSize)
 }
 
-// waitCancelled is the warning that PostgreSQL logs when a client cancels a commit's wait for synchronous standbys. The
+// waitCancelledMessage is the warning that PostgreSQL logs when a client cancels a commit's wait for synchronous standbys. The
 // client gets the same warning, and its commit succeeds. PostgreSQL has no counter for this.
-const waitCancelled = "canceling wait for synchronous replication due to user request"
+const waitCancelledMessage = "canceling wait for synchronous replication due to user request"
 
-// countCancelled searches the output since the last call. The logging collector writes each message once per format, so
+// countCancelledWaits searches the output since the last call. The logging collector writes each message once per format, so
 // its first file is enough. A newly seen file is searched only from its current end, because it may be an old file that
 // is reused.
-func (l *Log) countCancelled() {
-	for file, from := range l.counted {
-		if fsutil.Size(file) < from {
+func (l *Log) countCancelledWaits() {
+	for file, from := range l.scannedOffsets {
+		if fsutil.FileSize(file) < from {
 			from = 0
 		}
-		n, to := count(file, from, waitCancelled)
-		l.cancelled.Add(n)
-		l.counted[file] = to
+		n, to := countInFile(file, from, waitCancelledMessage)
+		l.cancelledWaits.Add(n)
+		l.scannedOffsets[file] = to
 	}
 	files, counted := append([]string{l.path}, l.collectorFiles()...), map[string]int64{}
 	for _, file := range files[:min(len(files), 2)] {
-		to, known := l.counted[file]
+		to, known := l.scannedOffsets[file]
 		if !known {
-			to = fsutil.Size(file)
+			to = fsutil.FileSize(file)
 		}
 		counted[file] = to
 	}
-	l.counted = counted
+	l.scannedOffsets = counted
 }
 
-// count counts text in the complete lines of a file after offset from, and returns the offset where they end.
-func count(path string, from int64, text string) (n uint64, to int64) {
-	if fsutil.Size(path) <= from {
+// countInFile counts text in the complete lines of a file after offset from, and returns the offset where they end.
+func countInFile(path string, from int64, text string) (n uint64, to int64) {
+	if fsutil.FileSize(path) <= from {
 		return 0, from
 	}
 	f, err := os.Open(path)
@@ -131,23 +131,23 @@ func count(path string, from int64, text string) (n uint64, to int64) {
 
 // rotate rotates the log if it is larger than limit. On a full disk the old content is discarded.
 func (l *Log) rotate(limit int64) {
-	if fsutil.Size(l.path) <= limit {
+	if fsutil.FileSize(l.path) <= limit {
 		return
 	}
 	if err := fsutil.CopyFile(l.path+".1", l.path); err != nil {
 		_ = os.Remove(l.path + ".1")
 	}
 	if os.Truncate(l.path, 0) == nil {
-		if l.counted != nil {
-			l.counted[l.path] = 0
+		if l.scannedOffsets != nil {
+			l.scannedOffsets[l.path] = 0
 		}
-		delete(l.from, l.path)
+		delete(l.startOffsets, l.path)
 	}
 }
 
 // collectorFiles returns the logging collector's files, from current_logfiles.
 func (l *Log) collectorFiles() []string {
-	b, err := fsutil.ReadHead(filepath.Join(l.dataDir, "current_logfiles"), fsutil.SmallFile)
+	b, err := fsutil.ReadHead(filepath.Join(l.dataDir, "current_logfiles"), fsutil.SmallFileLimit)
 	if err != nil {
 		return nil
 	}
@@ -170,13 +170,13 @@ func (l *Log) collectorFiles() []string {
 func (l *Log) ExitReason() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	text, cut := l.output(l.path)
+	text, cut := l.readLastOutput(l.path)
 	own := parseText(text)
 	if !logRedirected(own) && !cut && len(own) > 0 {
 		return findExitReason(own, false)
 	}
 	for _, file := range l.collectorFiles() {
-		text, cut := l.output(file)
+		text, cut := l.readLastOutput(file)
 		parse := parseText
 		switch filepath.Ext(file) {
 		case ".csv":
@@ -191,8 +191,8 @@ func (l *Log) ExitReason() string {
 	return findExitReason(own, cut)
 }
 
-// output returns the tail of the last server's output in a file. cut reports whether earlier output is missing.
-func (l *Log) output(path string) (text string, cut bool) {
+// readLastOutput returns the tail of the last server's output in a file. cut reports whether earlier output is missing.
+func (l *Log) readLastOutput(path string) (text string, cut bool) {
 	const maxSize = 64 << 10
 	f, err := os.Open(path)
 	if err != nil {
@@ -203,7 +203,7 @@ func (l *Log) output(path string) (text string, cut bool) {
 	if err != nil {
 		return "", false
 	}
-	from, known := l.from[path]
+	from, known := l.startOffsets[path]
 	if from > end {
 		from, known = 0, false
 	}

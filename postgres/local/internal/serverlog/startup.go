@@ -7,13 +7,13 @@ import (
 )
 
 var (
-	logPrefix  = regexp.MustCompile(`^.*?\b(LOG|ERROR|FATAL|PANIC|CONTEXT|WARNING|DETAIL|HINT):\s+`)
-	fileAndRow = regexp.MustCompile(` (in|of configuration) file "[^"]*"( line \d+)?`)
+	logPrefixPattern    = regexp.MustCompile(`^.*?\b(LOG|ERROR|FATAL|PANIC|CONTEXT|WARNING|DETAIL|HINT):\s+`)
+	filePositionPattern = regexp.MustCompile(` (in|of configuration) file "[^"]*"( line \d+)?`)
 )
 
 // CleanMessage removes file positions and secrets from a message of the server.
 func CleanMessage(line string) string {
-	return withoutSecrets(strings.TrimSpace(fileAndRow.ReplaceAllString(strings.TrimPrefix(line, "postgres: "), "")))
+	return redactSecrets(strings.TrimSpace(filePositionPattern.ReplaceAllString(strings.TrimPrefix(line, "postgres: "), "")))
 }
 
 // StartupError extracts the cause of a failed start from the server's output. If the last line only says that a file has
@@ -22,10 +22,10 @@ func StartupError(stderr string) string {
 	var last, before string
 	for line := range strings.Lines(stderr) {
 		level := ""
-		if found := logPrefix.FindStringSubmatch(line); found != nil {
+		if found := logPrefixPattern.FindStringSubmatch(line); found != nil {
 			level = found[1]
 		}
-		text := CleanMessage(logPrefix.ReplaceAllString(strings.TrimSpace(line), ""))
+		text := CleanMessage(logPrefixPattern.ReplaceAllString(strings.TrimSpace(line), ""))
 		switch {
 		case text == "" || level == "HINT" || level == "DETAIL" || strings.HasPrefix(text, "starting PostgreSQL"),
 			strings.HasPrefix(text, "listening on"),

@@ -42,14 +42,14 @@ func (m *Manager) installAutoConf(c *configChange, usable map[string]string) (ch
 		return false, err
 	}
 	if c.autoConf == nil {
-		c.autoConf = c.altered
-		c.alteredSince = map[string]bool{}
+		c.autoConf = c.alterSystem
+		c.concurrentlyAltered = map[string]bool{}
 	}
-	for _, name := range configItems(current).diff(c.autoConf) {
-		c.alteredSince[name] = true
+	for _, name := range configItems(current).changedKeys(c.autoConf) {
+		c.concurrentlyAltered[name] = true
 	}
-	names := slices.Collect(maps.Keys(c.alteredSince))
-	wanted := configItems(c.altered).withValuesFrom(current, names...)
+	names := slices.Collect(maps.Keys(c.concurrentlyAltered))
+	wanted := configItems(c.alterSystem).withValuesFrom(current, names...)
 	usable = configItems(usable).withValuesFrom(current, names...)
 	if changed, err = m.writeAutoConf(wanted, usable); err == nil {
 		c.autoConf = maps.Clone(usable)

@@ -53,7 +53,7 @@ func TestAlteredSettingsAreNotLost(t *testing.T) {
 func TestSuspectsAreNamed(t *testing.T) {
 	m := &Manager{dir: &datadir.Dir{StateDir: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
 	m.loadHistory().LastWorking = configItems{"work_mem": "4MB"}
-	m.configured = &Applied{items: configItems{"work_mem": "4MB", itemAlterSystem + "jit": "off", itemHBA: "x"}}
+	m.lastApplied = &AppliedConfig{items: configItems{"work_mem": "4MB", itemAlterSystem + "jit": "off", itemHBA: "x"}}
 	m.RecordStartFailure("FATAL: no")
 	const want = "PostgreSQL failed to start after a change to jit (set by ALTER SYSTEM), pg_hba: FATAL: no"
 	require.Equal(t, map[string]itemFailure{
@@ -67,7 +67,7 @@ func TestAlterSystemDuringDryRunIsPreserved(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, []byte("work_mem = '5MB'\njit = 'off'\n"), 0o600))
 	altered, err := m.alterSystemParameters()
 	require.NoError(t, err)
-	c := &configChange{altered: altered}
+	c := &configChange{alterSystem: altered}
 
 	const concurrent = "work_mem = '6MB'\nlock_timeout = '1s'\n" // changed, added, and jit is reset
 	require.NoError(t, os.WriteFile(path, []byte(concurrent), 0o600))

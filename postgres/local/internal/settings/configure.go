@@ -49,16 +49,16 @@ type Manager struct {
 	// DryRunTimeout bounds one PostgreSQL invocation of a dry run. Tests shorten it.
 	DryRunTimeout time.Duration
 
-	mu         sync.Mutex
-	configured *Applied // what the last Configure wrote
-	stale      bool     // the running server may not have loaded the current files
+	mu          sync.Mutex
+	lastApplied *AppliedConfig // what the last Configure wrote
+	needsReload bool           // the running server may not have loaded the current files
 
 	// Validation state of the settings. Only the serialized methods use it.
-	history    *settingsHistory
-	proven     string          // digest of the running configuration, under which the agent can log in
-	provenFor  int             // the accounts version for which lockouts were last retried
-	readable   string          // digest of the startup items that last passed a dry run
-	needsStart map[string]bool // parameters that require a restart
+	history                *settingsHistory
+	loginVerifiedDigest    string          // digest of the running configuration, under which the agent can log in
+	retriedAccountsVersion int             // the accounts version for which lockouts were last retried
+	passedStartupDigest    string          // digest of the startup items that last passed a dry run
+	restartParameters      map[string]bool // parameters that require a restart
 }
 
 // New returns a Manager. It does no I/O.
@@ -72,50 +72,50 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 		certificates:  certificates,
 		log:           log,
 		DryRunTimeout: dryRunTimeout,
-		stale:         true,
+		needsReload:   true,
 	}
 }
 
-// Applied records what the last Configure wrote.
-type Applied struct {
+// AppliedConfig records what the last Configure wrote.
+type AppliedConfig struct {
 	Parameters map[string]string
 	items      configItems
 	change     *configChange
 }
 
 // Settings returns the settings that were requested.
-func (a *Applied) Settings() postgres.Settings { return a.change.settings }
+func (a *AppliedConfig) Settings() postgres.Settings { return a.change.settings }
 
 // Upstream returns the upstream that was requested.
-func (a *Applied) Upstream() postgres.Upstream { return a.change.up }
+func (a *AppliedConfig) Upstream() postgres.Upstream { return a.change.upstream }
 
-// Applied returns what the last Configure wrote, or nil. The caller must not modify it.
-func (m *Manager) Applied() *Applied {
+// LastApplied returns what the last Configure wrote, or nil. The caller must not modify it.
+func (m *Manager) LastApplied() *AppliedConfig {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.configured
+	return m.lastApplied
 }
 
 // configChange holds the state of one Configure call.
 type configChange struct {
-	layout   layout
-	settings postgres.Settings
-	role     postgres.Role
-	up       postgres.Upstream
-	altered  map[string]string // settings requested by ALTER SYSTEM
-	wanted   string            // digest of the requested configuration
-	// prepared holds the recovery parameters of a restore. They are not part of the settings and are never rejected.
-	prepared map[string]string
+	paths           configPaths
+	settings        postgres.Settings
+	role            postgres.Role
+	upstream        postgres.Upstream
+	alterSystem     map[string]string // settings requested by ALTER SYSTEM
+	requestedDigest string            // digest of the requested configuration
+	// restoreParameters holds the recovery parameters of a restore. They are not part of the settings and are never rejected.
+	restoreParameters map[string]string
 	// autoConf is what postgresql.auto.conf requested after this change last wrote it, or nil before that.
 	autoConf map[string]string
-	// alteredSince holds the parameters that ALTER SYSTEM has set or reset since altered was read.
-	alteredSince map[string]bool
+	// concurrentlyAltered holds the parameters that ALTER SYSTEM has set or reset since altered was read.
+	concurrentlyAltered map[string]bool
 }
 
 // Configure implements local.Server.Configure, which documents it.
 func (m *Manager) Configure(ctx context.Context, settings postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (_ postgres.ConfigureResult, err error) {
-	defer op.Wrap(&err, "configure")
+	defer op.WrapError(&err, "configure")
 	if _, err := datadir.ReadMajor(m.dir.Path); err != nil {
 		return postgres.ConfigureResult{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
@@ -123,15 +123,15 @@ func (m *Manager) Configure(ctx context.Context, settings postgres.Settings, rol
 		return postgres.ConfigureResult{}, errors.New("invalid role: expected primary or replica")
 	}
 	m.client.SetUpstream(up)
-	return m.configure(ctx, &configChange{settings: settings, role: role, up: up})
+	return m.configure(ctx, &configChange{settings: settings, role: role, upstream: up})
 }
 
 func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres.ConfigureResult, err error) {
 	if c.role == postgres.RoleReplica {
-		if c.prepared, err = m.pendingRestoreParameters(ctx, c); err != nil { // before any file is rewritten
+		if c.restoreParameters, err = m.pendingRestoreParameters(ctx, c); err != nil { // before any file is rewritten
 			return done, err
 		}
-	} else if control, err := datadir.ControlOf(m.dir.Path); err == nil && !m.dir.IsRunning() {
+	} else if control, err := datadir.ReadFullControl(m.dir.Path); err == nil && !m.dir.IsRunning() {
 		if err := datadir.CheckRecovered(control); err != nil { // the files still hold the recovery parameters
 			return done, err
 		}
@@ -147,18 +147,18 @@ func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres
 	if err != nil {
 		return done, err
 	}
-	c.wanted = wanted.digest()
+	c.requestedDigest = wanted.digest()
 	usable, refused, err := m.validateConfig(ctx, c, wanted)
 	if err != nil {
 		return done, err
 	}
 	usable, lockouts, changed, err := m.applyConfig(ctx, c, usable)
-	done = postgres.ConfigureResult{Changed: changed, Rejected: m.reportRejected(c, slices.Concat(invalid, refused, lockouts))}
+	done = postgres.ConfigureResult{Changed: changed, Rejected: m.toRejectedSettings(c, slices.Concat(invalid, refused, lockouts))}
 	if err != nil {
 		return done, err
 	}
 	m.mu.Lock()
-	m.configured = &Applied{Parameters: usable.parameters(), items: usable, change: c}
+	m.lastApplied = &AppliedConfig{Parameters: usable.parameters(), items: usable, change: c}
 	m.mu.Unlock()
 	return done, nil
 }
@@ -167,19 +167,19 @@ func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres
 // when the same configuration is requested again, because a missing file may exist by now, but not if that would delay
 // a start.
 func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted configItems) (configItems, []rejectedItem, error) {
-	l, key := m.history, c.wanted
-	if version := m.client.AccountsVersion(); version != m.provenFor && m.dir.IsRunning() {
-		m.provenFor = version
+	l, key := m.history, c.requestedDigest
+	if version := m.client.AccountsVersion(); version != m.retriedAccountsVersion && m.dir.IsRunning() {
+		m.retriedAccountsVersion = version
 		// A configuration that locked the agent out may work with the new password.
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest != "" })
 	}
 	if slices.Contains(l.Passed, key) {
-		usable, failed := l.withoutFailed(wanted, wanted, nil)
+		usable, failed := l.revertFailedItems(wanted, wanted, nil)
 		return usable, failed, nil
 	}
-	again := m.dir.IsRunning() && m.configured != nil && m.configured.change.up == c.up
+	again := m.dir.IsRunning() && m.lastApplied != nil && m.lastApplied.change.upstream == c.upstream
 	if l.Tried == key && !again {
-		usable, refused := l.withoutFailed(wanted, l.Usable, l.Refused)
+		usable, refused := l.revertFailedItems(wanted, l.Usable, l.Refused)
 		return usable, refused, nil
 	}
 	if ran := m.configAfterCrash(c, wanted); ran != nil {
@@ -191,7 +191,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 	}
 	defer r.close()
 	var why string
-	for _, last := range m.fallbacks(c) {
+	for _, last := range m.bisectBaselines(c) {
 		usable, refused, ok, err := bisectConfig(ctx, last, wanted, r.run)
 		if ctx.Err() != nil {
 			return nil, nil, fmt.Errorf("preflight check of the settings: %w", err)
@@ -209,7 +209,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 		} else {
 			l.Tried, l.Usable, l.Refused = key, usable, refused
 		}
-		usable, refused = l.withoutFailed(wanted, usable, refused)
+		usable, refused = l.revertFailedItems(wanted, usable, refused)
 		m.saveHistory()
 		return usable, refused, nil
 	}
@@ -242,7 +242,7 @@ func (m *Manager) lastWorkingConfig(c *configChange, wanted configItems) (ran co
 	if c.role == postgres.RolePrimary {
 		ran = ran.asPrimary()
 	}
-	return ran, slices.DeleteFunc(wanted.diff(ran), func(name string) bool {
+	return ran, slices.DeleteFunc(wanted.changedKeys(ran), func(name string) bool {
 		return !strings.HasPrefix(name, itemAlterSystem) && !m.isManuallyEdited(c, name)
 	})
 }
@@ -257,7 +257,7 @@ func (m *Manager) configWithoutDryRun(c *configChange, wanted configItems, why e
 	ran, onlyCopies := m.lastWorkingConfig(c, wanted)
 	usable := ran.withValuesFrom(wanted, onlyCopies...)
 	var refused []rejectedItem
-	for _, name := range wanted.diff(usable) {
+	for _, name := range wanted.changedKeys(usable) {
 		refused = append(refused, rejectedItem{name, "the preflight check could not run: " + why.Error()})
 	}
 	return usable, refused, nil
@@ -269,25 +269,25 @@ func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable confi
 	err error) {
 	l := m.history
 	install := func(p configItems) error {
-		written, err := m.install(c, p)
-		m.stale = m.stale || written
+		written, err := m.installFiles(c, p)
+		m.needsReload = m.needsReload || written
 		changed = changed || written
 		return err
 	}
 	if !m.dir.IsRunning() {
-		if unproven := len(usable.diff(l.LastWorking)) > 0; unproven != l.Unproven {
+		if unproven := len(usable.changedKeys(l.LastWorking)) > 0; unproven != l.Unproven {
 			l.Unproven = unproven
 			m.saveHistory()
 		}
 		err = install(usable)
-		m.stale = false // the server reads the files when it starts
+		m.needsReload = false // the server reads the files when it starts
 		return usable, nil, changed, err
 	}
 	if m.certificates.TakeChange() {
-		m.stale = true
+		m.needsReload = true
 	}
-	if m.proven == usable.digest() {
-		if err = install(usable); err == nil && m.stale {
+	if m.loginVerifiedDigest == usable.digest() {
+		if err = install(usable); err == nil && m.needsReload {
 			changed, err = true, m.Reload(ctx)
 		}
 		return usable, nil, changed, err
@@ -318,8 +318,8 @@ func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable confi
 		return effective, refused, true, err
 	}
 	for _, r := range refused {
-		l.recordFailure(r.Item, itemFailure{Value: usable[r.Item], Reason: r.Reason, ConfigDigest: c.wanted})
+		l.recordFailure(r.Item, itemFailure{Value: usable[r.Item], Reason: r.Reason, ConfigDigest: c.requestedDigest})
 	}
-	m.recordWorking(ctx, effective, false)
+	m.recordWorkingConfig(ctx, effective, false)
 	return effective, refused, true, nil
 }

@@ -35,14 +35,14 @@ const bisectTimeout = 3 * time.Second
 type dryRun struct {
 	m       *Manager
 	role    postgres.Role
-	layout  layout
+	paths   configPaths
 	dir     string
 	timeout time.Duration // for one invocation
 }
 
 // newDryRun creates the scratch directory. close removes it.
 func (m *Manager) newDryRun(c *configChange) (*dryRun, error) {
-	r := &dryRun{m: m, role: c.role, layout: c.layout, dir: filepath.Join(m.dir.StateDir, "rehearsal"),
+	r := &dryRun{m: m, role: c.role, paths: c.paths, dir: filepath.Join(m.dir.StateDir, "rehearsal"),
 		timeout: m.DryRunTimeout}
 	r.close() // remove the leftovers of a killed agent
 	for _, dir := range []string{"global", "pg_notify", "pg_dynshmem"} {
@@ -60,7 +60,7 @@ func (m *Manager) newDryRun(c *configChange) (*dryRun, error) {
 			return nil, err
 		}
 	}
-	if _, err := fsutil.WriteFile(filepath.Join(r.dir, m.dir.SyncFile()), nil, 0o600); err != nil {
+	if _, err := fsutil.WriteFile(filepath.Join(r.dir, m.dir.SyncStandbysFile()), nil, 0o600); err != nil {
 		return nil, err
 	}
 	return r, r.linkUserFiles()
@@ -110,26 +110,26 @@ func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err err
 		if err != nil {
 			return "", err
 		}
-		parameters = pgconf.RaiseToPrimary(parameters, c.Settings)
+		parameters = pgconf.RaiseToPrimaryValues(parameters, c.Settings)
 	}
-	if err := r.write(p); err != nil {
+	if err := r.writeFiles(p); err != nil {
 		return "", err
 	}
 	variable := "shared_memory_size"
 	if r.m.programs.Major < 15 {
 		variable = "config_file"
 	}
-	out, reason, err := r.postgres(ctx, parameters, "-C", variable)
+	out, reason, err := r.runPostgres(ctx, parameters, "-C", variable)
 	if reason != "" || err != nil {
 		return reason, err
 	}
 	if size, err := strconv.ParseUint(strings.TrimSpace(out.Stdout), 10, 40); err == nil {
-		if why := r.m.lacksMemory(size<<20, r.hugePages(ctx, p, parameters)); why != "" {
+		if why := r.m.checkSharedMemory(size<<20, r.needsHugePages(ctx, p, parameters)); why != "" {
 			return why, nil
 		}
 	}
 	if libraries := sessionLibraries(p); libraries != "" {
-		if _, reason, err := r.postgres(ctx, parameters, "--shared_preload_libraries="+libraries, "-C",
+		if _, reason, err := r.runPostgres(ctx, parameters, "--shared_preload_libraries="+libraries, "-C",
 			variable); reason != "" || err != nil {
 			return reason, err
 		}
@@ -137,15 +137,15 @@ func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err err
 	return r.checkAccessFiles(ctx, p, parameters)
 }
 
-// setsHugePages matches a line that sets huge_pages or includes a file that might.
-var setsHugePages = regexp.MustCompile(`(?m)^\s*(huge_pages|include)`)
+// hugePagesPattern matches a line that sets huge_pages or includes a file that might.
+var hugePagesPattern = regexp.MustCompile(`(?m)^\s*(huge_pages|include)`)
 
-// hugePages reports whether the configuration requires huge pages.
-func (r *dryRun) hugePages(ctx context.Context, p configItems, parameters map[string]string) bool {
-	if p["huge_pages"]+p[itemAlterSystem+"huge_pages"] == "" && !setsHugePages.MatchString(p[itemBase]) {
+// needsHugePages reports whether the configuration requires huge pages.
+func (r *dryRun) needsHugePages(ctx context.Context, p configItems, parameters map[string]string) bool {
+	if p["huge_pages"]+p[itemAlterSystem+"huge_pages"] == "" && !hugePagesPattern.MatchString(p[itemBase]) {
 		return false
 	}
-	out, _, _ := r.postgres(ctx, parameters, "-C", "huge_pages") // an earlier invocation has reported any error
+	out, _, _ := r.runPostgres(ctx, parameters, "-C", "huge_pages") // an earlier invocation has reported any error
 	return strings.TrimSpace(out.Stdout) == "on"
 }
 
@@ -170,7 +170,7 @@ func sessionLibraries(p configItems) string {
 // where it looks for pg_wal.
 func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters map[string]string) (reason string, err error) {
 	key := r.m.startupItems(ctx, p).digest()
-	if r.m.readable == key {
+	if r.m.passedStartupDigest == key {
 		return "", nil
 	}
 	small := maps.Clone(parameters)
@@ -187,7 +187,7 @@ func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters
 	if r.m.programs.Major >= 16 {
 		args = append(args, "--reserved_connections=0")
 	}
-	out, reason, err := r.postgres(ctx, small, args...)
+	out, reason, err := r.runPostgres(ctx, small, args...)
 	if err != nil {
 		return "", err
 	}
@@ -200,23 +200,23 @@ func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters
 	if why := r.m.checkHBALockout(p[itemHBA]); why != "" {
 		return why, nil
 	}
-	r.m.readable = key
+	r.m.passedStartupDigest = key
 	return "", nil
 }
 
 // identErrorPattern matches errors in pg_ident.conf. PostgreSQL only logs them, starts anyway, and ignores the file.
 var identErrorPattern = regexp.MustCompile(`LOG:\s+((?:missing entry|multiple values in ident|could not open usermap|could not open file|invalid regular expression).*)`)
 
-// postgres runs postgres in the scratch directory. reason is its error message if it fails.
-func (r *dryRun) postgres(ctx context.Context, parameters map[string]string, more ...string) (out programs.Output,
+// runPostgres runs postgres in the scratch directory. reason is its error message if it fails.
+func (r *dryRun) runPostgres(ctx context.Context, parameters map[string]string, more ...string) (out programs.Output,
 	reason string, err error) {
 	call, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	args := append(r.m.CommandArgs(r.dir, filepath.Join(r.dir, "postgresql.conf"), parameters),
+	args := append(r.m.PostmasterArgs(r.dir, filepath.Join(r.dir, "postgresql.conf"), parameters),
 		"--data_directory="+r.dir, "--external_pid_file=",
 		"--logging_collector=off", "--log_destination=stderr", "--log_min_messages=warning",
 		"--log_error_verbosity=default", "--lc_messages=C", "--fsync=off")
-	out, err = r.m.programs.Run(call, programs.Tool{Program: "postgres", Args: append(args, more...), Dir: r.dir})
+	out, err = r.m.programs.Run(call, programs.Invocation{Program: "postgres", Args: append(args, more...), Dir: r.dir})
 	var exit *exec.ExitError
 	switch {
 	case err == nil:
@@ -233,24 +233,24 @@ func (r *dryRun) postgres(ctx context.Context, parameters map[string]string, mor
 	return out, "", err
 }
 
-// write writes the configuration files for the dry run.
-func (r *dryRun) write(p configItems) error {
-	f := confFiles{parameters: p.parameters(), recovery: p.withPrefix(itemRecovery)}
+// writeFiles writes the configuration files for the dry run.
+func (r *dryRun) writeFiles(p configItems) error {
+	f := confInputs{parameters: p.parameters(), recovery: p.withPrefix(itemRecovery)}
 	var err error
-	if f.include, err = r.pathFor(p, itemBase, r.layout.base, filepath.Join(r.dir, "base.conf")); err != nil {
+	if f.include, err = r.pathFor(p, itemBase, r.paths.baseConf, filepath.Join(r.dir, "base.conf")); err != nil {
 		return err
 	}
-	if f.hba, err = r.pathFor(p, itemHBA, r.layout.hba, r.accessFilePath("pg_hba.conf")); err != nil {
+	if f.hba, err = r.pathFor(p, itemHBA, r.paths.hba, r.accessFilePath("pg_hba.conf")); err != nil {
 		return err
 	}
-	if f.ident, err = r.pathFor(p, itemIdent, r.layout.ident, r.accessFilePath("pg_ident.conf")); err != nil {
+	if f.ident, err = r.pathFor(p, itemIdent, r.paths.ident, r.accessFilePath("pg_ident.conf")); err != nil {
 		return err
 	}
 	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(p.withPrefix(itemAlterSystem))),
 		0o600); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(r.dir, "postgresql.conf"), []byte(r.m.confContent(f)), 0o600)
+	return os.WriteFile(filepath.Join(r.dir, "postgresql.conf"), []byte(r.m.renderConf(f)), 0o600)
 }
 
 // pathFor returns the path to use for a file item. That is effective if the item is absent or the file already has its

@@ -14,20 +14,20 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 )
 
-// confFiles holds the inputs for postgresql.conf.
-type confFiles struct {
+// confInputs holds the inputs for postgresql.conf.
+type confInputs struct {
 	parameters, recovery map[string]string
 	include, hba, ident  string // paths
 }
 
-// confContent renders postgresql.conf.
-func (m *Manager) confContent(f confFiles) string {
+// renderConf renders postgresql.conf.
+func (m *Manager) renderConf(f confInputs) string {
 	var b strings.Builder
-	b.WriteString(pgconf.Header)
+	b.WriteString(pgconf.GeneratedHeader)
 	if f.include != "" {
-		fmt.Fprintf(&b, "include '%s'\n\n", pgconf.Quote(f.include))
+		fmt.Fprintf(&b, "include '%s'\n\n", pgconf.Escape(f.include))
 	}
-	write := func(name, value string) { fmt.Fprintf(&b, "%s = '%s'\n", name, pgconf.Quote(value)) }
+	write := func(name, value string) { fmt.Fprintf(&b, "%s = '%s'\n", name, pgconf.Escape(value)) }
 	for _, name := range slices.Sorted(maps.Keys(f.parameters)) {
 		if name != "hba_file" && name != "ident_file" {
 			write(name, f.parameters[name])
@@ -42,7 +42,7 @@ func (m *Manager) confContent(f confFiles) string {
 		}
 	}
 	// Included last so that it takes precedence. synchronous_standby_names is managed separately from the settings.
-	fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", m.dir.SyncFile())
+	fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", m.dir.SyncStandbysFile())
 	return b.String()
 }
 
@@ -77,12 +77,12 @@ func userRecoveryParameters(user map[string]string) map[string]string {
 	return out
 }
 
-// recoverySection returns a replica's recovery parameters and writes the password file that they refer to.
-func (m *Manager) recoverySection(user map[string]string, settings postgres.Settings,
+// prepareRecoveryParameters returns a replica's recovery parameters and writes the password file that they refer to.
+func (m *Manager) prepareRecoveryParameters(user map[string]string, settings postgres.Settings,
 	up postgres.Upstream) (map[string]string, error) {
 	// The included base file may name an upstream from an earlier manual setup.
 	out := map[string]string{"recovery_target_timeline": "latest", "primary_conninfo": "", "primary_slot_name": ""}
-	for _, name := range pgconf.TargetParameters() {
+	for _, name := range pgconf.RecoveryTargetParameters() {
 		out[name] = ""
 	}
 	if m.programs.Major < 16 { // also overrides the base file
@@ -126,12 +126,12 @@ func (m *Manager) recoverySection(user map[string]string, settings postgres.Sett
 // ensureBaseConfig preserves the original postgresql.conf by renaming it to postgresql.base.conf, which is included from then
 // on. Files that a clone has only as .backup copies are restored first.
 func (m *Manager) ensureBaseConfig() error {
-	if err := m.dir.RestoreConfigs(); err != nil {
+	if err := m.dir.RestoreConfigFiles(); err != nil {
 		return err
 	}
 	// Without this file, the server would log its absence at every reload.
-	if path := m.dir.InConfigDir(m.dir.SyncFile()); !fsutil.Exists(path) {
-		if _, err := fsutil.WriteFile(path, []byte(pgconf.Header), m.dir.FileMode()); err != nil {
+	if path := m.dir.ResolveConfigPath(m.dir.SyncStandbysFile()); !fsutil.Exists(path) {
+		if _, err := fsutil.WriteFile(path, []byte(pgconf.GeneratedHeader), m.dir.FileMode()); err != nil {
 			return err
 		}
 	}

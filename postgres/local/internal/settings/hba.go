@@ -41,8 +41,8 @@ func (m *Manager) checkHBALockout(hba string) string {
 	return ""
 }
 
-// withoutClients restricts hba to the cluster's own accounts.
-func (m *Manager) withoutClients(hba string) string {
+// restrictHBAToOwnAccounts restricts hba to the cluster's own accounts.
+func (m *Manager) restrictHBAToOwnAccounts(hba string) string {
 	own := []string{m.client.Credentials(pgclient.Superuser).Username, m.client.Credentials(pgclient.Rewind).Username, m.client.Credentials(pgclient.Replication).Username}
-	return pghba.Restrict(hba, own)
+	return pghba.RestrictToUsers(hba, own)
 }

@@ -64,8 +64,8 @@ func (l *settingsHistory) clearFailures(which func(itemFailure) bool) {
 	maps.DeleteFunc(l.Failures, func(_ string, d itemFailure) bool { return which(d) })
 }
 
-// withoutFailed reverts the items of usable that are known to fail, and appends them to refused.
-func (l *settingsHistory) withoutFailed(wanted, usable configItems, refused []rejectedItem) (configItems, []rejectedItem) {
+// revertFailedItems reverts the items of usable that are known to fail, and appends them to refused.
+func (l *settingsHistory) revertFailedItems(wanted, usable configItems, refused []rejectedItem) (configItems, []rejectedItem) {
 	key, known := "", refused
 	refused = slices.Clone(refused)
 	// A failed start is blamed on all changed items. If one of them changes again, the others are retried, because it
@@ -93,13 +93,13 @@ func (l *settingsHistory) withoutFailed(wanted, usable configItems, refused []re
 	return usable, refused
 }
 
-// maxPassed bounds Passed. It is enough for each role before and after a change.
-const maxPassed = 8
+// maxPassedDigests bounds Passed. It is enough for each role before and after a change.
+const maxPassedDigests = 8
 
 // recordPassed records that a configuration passed the dry run.
 func (l *settingsHistory) recordPassed(digest string) {
 	l.Passed = append(slices.DeleteFunc(l.Passed, func(d string) bool { return d == digest }), digest)
-	l.Passed = l.Passed[max(0, len(l.Passed)-maxPassed):]
+	l.Passed = l.Passed[max(0, len(l.Passed)-maxPassedDigests):]
 	l.Tried, l.Usable, l.Refused = "", nil, nil
 }
 
@@ -136,8 +136,8 @@ func (m *Manager) saveHistory() {
 	}
 }
 
-// reportRejected converts rejected items to their user-facing form.
-func (m *Manager) reportRejected(c *configChange, refused []rejectedItem) []postgres.RejectedSetting {
+// toRejectedSettings converts rejected items to their user-facing form.
+func (m *Manager) toRejectedSettings(c *configChange, refused []rejectedItem) []postgres.RejectedSetting {
 	var out []postgres.RejectedSetting
 	slices.SortFunc(refused, func(a, b rejectedItem) int { return strings.Compare(a.Item, b.Item) })
 	for _, r := range refused {
@@ -146,7 +146,7 @@ func (m *Manager) reportRejected(c *configChange, refused []rejectedItem) []post
 			r.Reason += "; your edited file is saved as " + own + datadir.RefusedSuffix
 		}
 		out = append(out, postgres.RejectedSetting{Setting: m.displayName(r.Item), Reason: r.Reason,
-			Unknown: pgconf.IsUnknownParameter(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
+			Unknown: pgconf.IsUnknownParameterError(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
 	}
 	return out
 }

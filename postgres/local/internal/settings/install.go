@@ -17,42 +17,42 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// layout holds the paths of the configuration items that are whole files.
-type layout struct {
-	base       string // absolute path of the file that postgresql.conf includes
-	include    string // the same file, as written in the include directive
-	hba, ident string
+// configPaths holds the paths of the configuration items that are whole files.
+type configPaths struct {
+	baseConf    string // absolute path of the file that postgresql.conf includes
+	includePath string // the same file, as written in the include directive
+	hba, ident  string
 }
 
 // requestedItems returns the requested configuration and the items that fail static validation. It fills in c.layout.
 func (m *Manager) requestedItems(c *configChange) (configItems, []rejectedItem, error) {
 	parameters, recovery, refused := m.serverParameters(c.settings)
-	c.layout = layout{base: m.dir.BaseConfigFile(), include: filepath.Base(m.dir.BaseConfigFile())}
+	c.paths = configPaths{baseConf: m.dir.BaseConfigFile(), includePath: filepath.Base(m.dir.BaseConfigFile())}
 	if m.cfg.CustomConf != "" {
-		c.layout.base, c.layout.include = m.dir.InConfigDir(m.cfg.CustomConf), m.cfg.CustomConf
+		c.paths.baseConf, c.paths.includePath = m.dir.ResolveConfigPath(m.cfg.CustomConf), m.cfg.CustomConf
 	}
 	p := configItems(parameters)
 	var err error
-	if c.layout.hba, err = m.wantedAccess(p, itemHBA, c.settings.HBA); err != nil {
+	if c.paths.hba, err = m.addAccessFileItem(p, itemHBA, c.settings.HBA); err != nil {
 		return nil, nil, err
 	}
-	if c.layout.ident, err = m.wantedAccess(p, itemIdent, c.settings.Ident); err != nil {
+	if c.paths.ident, err = m.addAccessFileItem(p, itemIdent, c.settings.Ident); err != nil {
 		return nil, nil, err
 	}
-	if content, err := os.ReadFile(c.layout.base); err == nil {
+	if content, err := os.ReadFile(c.paths.baseConf); err == nil {
 		p[itemBase] = string(content)
 	} else { // let the server report the error
-		p[itemBase] = fmt.Sprintf("include '%s'\n", pgconf.Quote(c.layout.base))
+		p[itemBase] = fmt.Sprintf("include '%s'\n", pgconf.Escape(c.paths.baseConf))
 	}
 	if c.role == postgres.RoleReplica {
 		for name, value := range userRecoveryParameters(recovery) {
 			p[itemRecovery+name] = value
 		}
 	}
-	if c.altered, err = m.alterSystemParameters(); err != nil {
+	if c.alterSystem, err = m.alterSystemParameters(); err != nil {
 		return nil, nil, err
 	}
-	for name, value := range c.altered {
+	for name, value := range c.alterSystem {
 		p[itemAlterSystem+name] = value
 	}
 	return p, refused, nil
@@ -67,17 +67,17 @@ func (m *Manager) accessFile(part string) (parameter, own string) {
 	return "hba_file", filepath.Join(m.dir.ConfigDir, "pg_hba.conf")
 }
 
-// wantedAccess adds pg_hba.conf or pg_ident.conf to p and returns its path. The content comes from a user-managed file,
+// addAccessFileItem adds pg_hba.conf or pg_ident.conf to p and returns its path. The content comes from a user-managed file,
 // from the settings, or, if they define no lines, from the original file.
-func (m *Manager) wantedAccess(p configItems, part string, lines []string) (path string, err error) {
+func (m *Manager) addAccessFileItem(p configItems, part string, lines []string) (path string, err error) {
 	parameter, own := m.accessFile(part)
 	path = own
 	if value := p[parameter]; value != "" {
-		path = m.dir.InConfigDir(value)
+		path = m.dir.ResolveConfigPath(value)
 	}
 	delete(p, parameter)
 	if path == own && len(lines) > 0 {
-		p[part] = pgconf.Header + strings.Join(lines, "\n") + "\n"
+		p[part] = pgconf.GeneratedHeader + strings.Join(lines, "\n") + "\n"
 		return path, nil
 	}
 	content, err := os.ReadFile(path)
@@ -97,47 +97,47 @@ func (m *Manager) wantedAccess(p configItems, part string, lines []string) (path
 // operator edits it manually.
 func (m *Manager) isManuallyEdited(c *configChange, part string) bool {
 	_, own := m.accessFile(part)
-	return part == itemHBA && c.layout.hba == own && len(c.settings.HBA) == 0 ||
-		part == itemIdent && c.layout.ident == own && len(c.settings.Ident) == 0
+	return part == itemHBA && c.paths.hba == own && len(c.settings.HBA) == 0 ||
+		part == itemIdent && c.paths.ident == own && len(c.settings.Ident) == 0
 }
 
-// install writes the configuration files that have changed.
-func (m *Manager) install(c *configChange, p configItems) (changed bool, err error) {
+// installFiles writes the configuration files that have changed.
+func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, err error) {
 	note := func(written bool, e error) {
 		changed = changed || written
 		err = errors.Join(err, e)
 	}
-	f := confFiles{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots)}
+	f := confInputs{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots)}
 	if c.settings.RejectClients {
-		p = p.withValuesFrom(configItems{itemHBA: m.withoutClients(p[itemHBA])}, itemHBA)
+		p = p.withValuesFrom(configItems{itemHBA: m.restrictHBAToOwnAccounts(p[itemHBA])}, itemHBA)
 	}
-	f.hba = m.installAccess(p, itemHBA, c.layout.hba, note)
-	f.ident = m.installAccess(p, itemIdent, c.layout.ident, note)
+	f.hba = m.installAccessFile(p, itemHBA, c.paths.hba, note)
+	f.ident = m.installAccessFile(p, itemIdent, c.paths.ident, note)
 	if base, ok := p[itemBase]; ok {
-		f.include = c.layout.include
-		if now, e := os.ReadFile(c.layout.base); e != nil || string(now) != base {
+		f.include = c.paths.includePath
+		if now, e := os.ReadFile(c.paths.baseConf); e != nil || string(now) != base {
 			f.include = m.dir.ConfigBaseName + ".base.last.conf"
-			note(fsutil.WriteFile(m.dir.InConfigDir(f.include), []byte(base), m.dir.FileMode()))
+			note(fsutil.WriteFile(m.dir.ResolveConfigPath(f.include), []byte(base), m.dir.FileMode()))
 		}
 	}
 	note(m.installAutoConf(c, p.withPrefix(itemAlterSystem)))
 	if c.role == postgres.RoleReplica {
 		var e error
-		f.recovery, e = m.recoverySection(p.withPrefix(itemRecovery), c.settings, c.up)
-		f.recovery = withPrepared(f.recovery, c.prepared)
+		f.recovery, e = m.prepareRecoveryParameters(p.withPrefix(itemRecovery), c.settings, c.upstream)
+		f.recovery = withRestoreParameters(f.recovery, c.restoreParameters)
 		err = errors.Join(err, e)
 	}
 	if err != nil {
 		return changed, err
 	}
-	note(fsutil.WriteFile(m.dir.ConfigFile(), []byte(m.confContent(f)), m.dir.FileMode()))
+	note(fsutil.WriteFile(m.dir.ConfigFile(), []byte(m.renderConf(f)), m.dir.FileMode()))
 	return changed, err
 }
 
-// installAccess returns the path of a file with the item's content. It never overwrites a user-managed file, and writes
+// installAccessFile returns the path of a file with the item's content. It never overwrites a user-managed file, and writes
 // a substitute instead. A server that was started with the substitute uses it until it restarts, so the substitute is
 // kept up to date.
-func (m *Manager) installAccess(p configItems, part, path string, note func(bool, error)) string {
+func (m *Manager) installAccessFile(p configItems, part, path string, note func(bool, error)) string {
 	content, ok := p[part]
 	if !ok {
 		return path
@@ -211,9 +211,9 @@ func (m *Manager) itemsOnDisk(c *configChange) configItems {
 	return p
 }
 
-// fallbacks returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and the
+// bisectBaselines returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and the
 // defaults with a minimal pg_hba.conf.
-func (m *Manager) fallbacks(c *configChange) []configItems {
+func (m *Manager) bisectBaselines(c *configChange) []configItems {
 	var all []configItems
 	if ran := m.history.LastWorking; ran != nil {
 		if c.role == postgres.RolePrimary {
@@ -236,7 +236,7 @@ func (m *Manager) fallbacks(c *configChange) []configItems {
 // minimalHBA returns a pg_hba.conf that allows only password logins by the cluster's own accounts.
 func (m *Manager) minimalHBA() string {
 	var b strings.Builder
-	b.WriteString(pgconf.Header)
+	b.WriteString(pgconf.GeneratedHeader)
 	for _, a := range []pgclient.Credentials{m.client.Credentials(pgclient.Superuser), m.client.Credentials(pgclient.Rewind)} {
 		fmt.Fprintf(&b, "local all %s scram-sha-256\nhost all %[1]s all scram-sha-256\n", pgsql.QuoteIdent(a.Username))
 	}

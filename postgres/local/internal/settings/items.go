@@ -33,8 +33,8 @@ func (p configItems) digest() string {
 	return hex.EncodeToString(sum[:])
 }
 
-// diff returns the sorted keys whose values differ or that exist in only one of p and q.
-func (p configItems) diff(q configItems) []string {
+// changedKeys returns the sorted keys whose values differ or that exist in only one of p and q.
+func (p configItems) changedKeys(q configItems) []string {
 	all := configItems{}
 	maps.Copy(all, p)
 	maps.Copy(all, q)
@@ -123,8 +123,8 @@ func bisectConfig(ctx context.Context, last, wanted configItems, passes configCh
 		return wanted, []rejectedItem{{Reason: reason}}, false, err
 	}
 	for reason != "" && err == nil {
-		changes := usable.diff(last)
-		named := mentioned(changes, usable, reason)
+		changes := usable.changedKeys(last)
+		named := itemsMentionedIn(changes, usable, reason)
 		if len(named) == 1 {
 			without := usable.withValuesFrom(last, named[0])
 			if next := try(without); next != reason { // it was a culprit, though there may be more
@@ -152,8 +152,8 @@ func bisectConfig(ctx context.Context, last, wanted configItems, passes configCh
 	return usable, refused, err == nil, err
 }
 
-// mentioned returns the changed items whose name or value appears in message.
-func mentioned(changes []string, p configItems, message string) []string {
+// itemsMentionedIn returns the changed items whose name or value appears in message.
+func itemsMentionedIn(changes []string, p configItems, message string) []string {
 	var found []string
 	for _, name := range changes {
 		_, short, prefixed := strings.Cut(name, ":")

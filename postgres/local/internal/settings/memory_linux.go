@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lacksMemory returns a reason if the kernel would refuse the server's shared memory. It maps the memory as the server
+// checkSharedMemory returns a reason if the kernel would refuse the server's shared memory. It maps the memory as the server
 // does and unmaps it untouched.
-func (m *Manager) lacksMemory(size uint64, huge bool) string {
+func (m *Manager) checkSharedMemory(size uint64, huge bool) string {
 	flags := unix.MAP_SHARED | unix.MAP_ANONYMOUS
 	kind := "shared memory"
 	if huge {
@@ -39,8 +39,8 @@ func (m *Manager) lacksMemory(size uint64, huge bool) string {
 	// With strict accounting, the running server holds memory that it would release before restarting.
 	mode, _ := os.ReadFile("/proc/sys/vm/overcommit_memory")
 	if huge || strings.TrimSpace(string(mode)) == "2" {
-		if pid, err := m.dir.Postmaster(); err == nil {
-			if held := sharedMemory(pid); held > 0 && grants(size-min(size, held)) {
+		if pid, err := m.dir.PostmasterPID(); err == nil {
+			if held := sharedMemorySize(pid); held > 0 && grants(size-min(size, held)) {
 				return ""
 			}
 		}
@@ -48,8 +48,8 @@ func (m *Manager) lacksMemory(size uint64, huge bool) string {
 	return fmt.Sprintf("PostgreSQL would need %d MB of %s, which this machine cannot allocate", size>>20, kind)
 }
 
-// sharedMemory returns the size of a postmaster's shared memory in bytes.
-func sharedMemory(pid int) uint64 {
+// sharedMemorySize returns the size of a postmaster's shared memory in bytes.
+func sharedMemorySize(pid int) uint64 {
 	maps, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "maps"))
 	var sum uint64
 	for line := range strings.Lines(string(maps)) {

@@ -74,7 +74,7 @@ func (m *Manager) serverParameters(settings postgres.Settings) (parameters, reco
 // PostgreSQL accepts such values, and a user who writes 60 usually means seconds but gets milliseconds.
 func checkReplicationTimeouts(p configItems) string {
 	for _, name := range []string{"wal_sender_timeout", "wal_receiver_timeout"} {
-		found := milliseconds.FindStringSubmatch(p.setting(name))
+		found := millisecondsPattern.FindStringSubmatch(p.setting(name))
 		if found == nil {
 			continue
 		}
@@ -88,10 +88,10 @@ func checkReplicationTimeouts(p configItems) string {
 
 const minReplicationTimeoutMillis = 1000
 
-var milliseconds = regexp.MustCompile(`^\s*([\d.]+)\s*(?:ms)?\s*$`)
+var millisecondsPattern = regexp.MustCompile(`^\s*([\d.]+)\s*(?:ms)?\s*$`)
 
-// CommandArgs returns the postmaster's arguments, which include the protected and forced parameters.
-func (m *Manager) CommandArgs(dataDir, configFile string, parameters map[string]string) []string {
+// PostmasterArgs returns the postmaster's arguments, which include the protected and forced parameters.
+func (m *Manager) PostmasterArgs(dataDir, configFile string, parameters map[string]string) []string {
 	args := []string{"-D", dataDir, "--config_file=" + configFile}
 	for _, name := range []string{"listen_addresses", "port", "cluster_name"} {
 		args = append(args, "--"+name+"="+parameters[name])

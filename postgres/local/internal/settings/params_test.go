@@ -59,7 +59,7 @@ func TestServerParameters(t *testing.T) {
 		"recovery_min_apply_delay": "1h"}; !reflect.DeepEqual(recovery, want) {
 		t.Errorf("recovery %v, want %v", recovery, want)
 	}
-	raised := pgconf.RaiseToPrimary(parameters, map[string]int{"max_connections": 300, "max_wal_senders": 3,
+	raised := pgconf.RaiseToPrimaryValues(parameters, map[string]int{"max_connections": 300, "max_wal_senders": 3,
 		"max_prepared_transactions": 5})
 	if raised["max_connections"] != "300" || raised["max_wal_senders"] != "7" ||
 		raised["max_prepared_transactions"] != "5" || parameters["max_connections"] != "100" {
@@ -74,7 +74,7 @@ func TestPreparedSettings(t *testing.T) {
 		"recovery_target_time": "", "restore_command": "own"}
 	require.Equal(t, map[string]string{"recovery_target_timeline": "latest", "recovery_target_name": "here",
 		"restore_command": "own"},
-		withPrepared(standby, map[string]string{"recovery_target_name": "here"}))
+		withRestoreParameters(standby, map[string]string{"recovery_target_name": "here"}))
 }
 
 // recovery_conf is written last, so it would override the parameters that come from postgresql.listen and scope.

@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	loginTimeout  = 5 * time.Second // for a new connection, which the settings may have made slow
-	reloadTimeout = 2 * time.Second // for the postmaster to reload its files
-	reloadPoll    = 5 * time.Millisecond
+	loginTimeout       = 5 * time.Second // for a new connection, which the settings may have made slow
+	reloadTimeout      = 2 * time.Second // for the postmaster to reload its files
+	reloadPollInterval = 5 * time.Millisecond
 )
 
 // reloadAndCheckLogin reloads the server and returns the reason if the agent can then no longer log in. Errors from a server that
@@ -51,7 +51,7 @@ func (m *Manager) reloadAndCheckLogin(ctx context.Context) (reason string, err e
 		default:
 			return "the agent could no longer log in: " + strings.ReplaceAll(err.Error(), "\n", " "), nil
 		}
-		if err := op.Sleep(ctx, reloadPoll); err != nil {
+		if err := op.Sleep(ctx, reloadPollInterval); err != nil {
 			return "", err
 		}
 	}
@@ -60,7 +60,7 @@ func (m *Manager) reloadAndCheckLogin(ctx context.Context) (reason string, err e
 // hasReloaded reports whether the postmaster has reloaded its configuration since the given time. It opens a new
 // connection, because a new backend inherits the postmaster's load time.
 func (m *Manager) hasReloaded(ctx context.Context, since time.Time) (bool, error) {
-	conn, err := m.client.ConnectRegular(ctx, m.cfg.Database, nil)
+	conn, err := m.client.ConnectLocalWithoutFallback(ctx, m.cfg.Database, nil)
 	if err != nil {
 		return false, err
 	}
@@ -71,20 +71,20 @@ func (m *Manager) hasReloaded(ctx context.Context, since time.Time) (bool, error
 
 // needsRestart reports whether an item takes effect only at server start.
 func (m *Manager) needsRestart(ctx context.Context, part string) bool {
-	if m.needsStart == nil {
-		out, err := m.programs.Run(ctx, programs.Tool{Program: "postgres", Args: []string{"--describe-config"}})
+	if m.restartParameters == nil {
+		out, err := m.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: []string{"--describe-config"}})
 		if err != nil {
 			m.log.WarnContext(ctx, "failed to list PostgreSQL's parameters", "error", err)
 			return false
 		}
-		m.needsStart = map[string]bool{}
+		m.restartParameters = map[string]bool{}
 		for line := range strings.Lines(out.Stdout) {
 			if fields := strings.SplitN(line, "\t", 3); len(fields) == 3 && fields[1] == "postmaster" {
-				m.needsStart[strings.ToLower(fields[0])] = true
+				m.restartParameters[strings.ToLower(fields[0])] = true
 			}
 		}
 	}
-	return m.needsStart[strings.TrimPrefix(part, itemAlterSystem)]
+	return m.restartParameters[strings.TrimPrefix(part, itemAlterSystem)]
 }
 
 // startupItems returns the items that are read at server start: files, TLS settings and postmaster parameters.
@@ -100,11 +100,11 @@ func (m *Manager) startupItems(ctx context.Context, p configItems) configItems {
 
 // Reload implements local.Server.Reload, which documents it.
 func (m *Manager) Reload(ctx context.Context) (err error) {
-	defer op.Wrap(&err, "reload")
+	defer op.WrapError(&err, "reload")
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	pid, err := m.dir.Postmaster()
+	pid, err := m.dir.PostmasterPID()
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (m *Manager) Reload(ctx context.Context) (err error) {
 		return fmt.Errorf("signal process %d: %w", pid, err)
 	}
 	m.mu.Lock()
-	m.stale = false
+	m.needsReload = false
 	m.mu.Unlock()
 	return nil
 }

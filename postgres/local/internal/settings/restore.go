@@ -19,10 +19,10 @@ import (
 // pendingRestoreParameters returns the parameters of a pending restore, or nil. Before the first start it has PostgreSQL read them from
 // the existing configuration, and saves them. The configuration files may be rewritten after that.
 func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange) (map[string]string, error) {
-	kept, _, ok := datadir.ReadRestoreFile(m.dir.Path)
-	_, notRunning := m.dir.Postmaster()
+	kept, _, ok := datadir.ReadPendingRecovery(m.dir.Path)
+	_, notRunning := m.dir.PostmasterPID()
 	if errors.Is(notRunning, postgres.ErrNotRunning) {
-		now, err := datadir.ControlOf(m.dir.Path)
+		now, err := datadir.ReadFullControl(m.dir.Path)
 		if err != nil {
 			return nil, err
 		}
@@ -35,15 +35,15 @@ func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange)
 			}
 			kept.Replica = false
 		}
-		kept.Replica = kept.Replica || c.up.Name != "" || c.up.Host != ""
-		if err := m.dir.SaveRestoreFile(kept); err != nil {
+		kept.Replica = kept.Replica || c.upstream.Name != "" || c.upstream.Host != ""
+		if err := m.dir.SavePendingRecovery(kept); err != nil {
 			return nil, err
 		}
 	} else if !ok {
 		return nil, nil
-	} else if !kept.Replica && kept.Target() == "" && c.up.Name+c.up.Host != "" { // the running server gets an upstream
+	} else if !kept.Replica && kept.TargetLine() == "" && c.upstream.Name+c.upstream.Host != "" { // the running server gets an upstream
 		kept.Replica = true
-		if err := m.dir.SaveRestoreFile(kept); err != nil {
+		if err := m.dir.SavePendingRecovery(kept); err != nil {
 			return nil, err
 		}
 	}
@@ -53,18 +53,18 @@ func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange)
 		maps.DeleteFunc(out, func(name, _ string) bool {
 			return strings.HasPrefix(name, "recovery_") || c.settings.RecoveryConf[name]+c.settings.Parameters[name] != ""
 		})
-	} else if kept.Target() != "" {
+	} else if kept.TargetLine() != "" {
 		out["recovery_target_action"] = "pause" // see restore.go in package datadir
 	}
 	return out, nil
 }
 
-// withPrepared overlays a restore's parameters on the standby defaults. It removes the other target parameters, because
+// withRestoreParameters overlays a restore's parameters on the standby defaults. It removes the other target parameters, because
 // PostgreSQL rejects a second target even if it is empty.
-func withPrepared(recovery, prepared map[string]string) map[string]string {
+func withRestoreParameters(recovery, prepared map[string]string) map[string]string {
 	set := func(name string) bool { return prepared[name] != "" }
-	if slices.ContainsFunc(pgconf.TargetParameters(), set) {
-		for _, name := range pgconf.TargetParameters() {
+	if slices.ContainsFunc(pgconf.RecoveryTargetParameters(), set) {
+		for _, name := range pgconf.RecoveryTargetParameters() {
 			delete(recovery, name)
 		}
 	}
@@ -74,7 +74,7 @@ func withPrepared(recovery, prepared map[string]string) map[string]string {
 
 // ReadRecoveryParameters asks PostgreSQL for the recovery parameters in the existing configuration files.
 func (m *Manager) ReadRecoveryParameters(ctx context.Context) (map[string]string, error) {
-	if err := m.dir.RestoreConfigs(); err != nil {
+	if err := m.dir.RestoreConfigFiles(); err != nil {
 		return nil, err
 	}
 	file := m.dir.ConfigFile()
@@ -83,7 +83,7 @@ func (m *Manager) ReadRecoveryParameters(ctx context.Context) (map[string]string
 	}
 	all := map[string]string{}
 	for _, name := range pgconf.RestoreParameters() {
-		value, err := m.Setting(ctx, file, name)
+		value, err := m.ReadParameter(ctx, file, name)
 		if err != nil {
 			return nil, err
 		}
@@ -94,9 +94,9 @@ func (m *Manager) ReadRecoveryParameters(ctx context.Context) (map[string]string
 	return all, nil
 }
 
-// Setting returns a parameter's value from a configuration file and its includes, using postgres -C.
-func (m *Manager) Setting(ctx context.Context, configFile, name string) (string, error) {
-	out, err := m.programs.Run(ctx, programs.Tool{Program: "postgres",
+// ReadParameter returns a parameter's value from a configuration file and its includes, using postgres -C.
+func (m *Manager) ReadParameter(ctx context.Context, configFile, name string) (string, error) {
+	out, err := m.programs.Run(ctx, programs.Invocation{Program: "postgres",
 		Args: []string{"-D", m.dir.Path, "--config_file=" + configFile, "-C", name}})
 	return strings.TrimRight(out.Stdout, "\n"), err
 }

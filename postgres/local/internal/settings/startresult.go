@@ -8,31 +8,31 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
-// recordWorking records p as working. Unless the server was started with p, items that need a restart keep their old values.
-func (m *Manager) recordWorking(ctx context.Context, p configItems, started bool) {
+// recordWorkingConfig records p as working. Unless the server was started with p, items that need a restart keep their old values.
+func (m *Manager) recordWorkingConfig(ctx context.Context, p configItems, started bool) {
 	l := m.history
 	ran := p
 	if !started && l.LastWorking != nil {
 		var waiting []string
-		for _, name := range p.diff(l.LastWorking) {
+		for _, name := range p.changedKeys(l.LastWorking) {
 			if m.needsRestart(ctx, name) {
 				waiting = append(waiting, name)
 			}
 		}
 		ran = p.withValuesFrom(l.LastWorking, waiting...)
 	}
-	m.proven = p.digest()
-	l.LastWorking, l.Unproven, l.StartFailed = ran, len(p.diff(ran)) > 0, false
+	m.loginVerifiedDigest = p.digest()
+	l.LastWorking, l.Unproven, l.StartFailed = ran, len(p.changedKeys(ran)) > 0, false
 	m.saveHistory()
 }
 
 // RecordStart records that the server started with the current configuration.
 func (m *Manager) RecordStart(ctx context.Context) {
 	m.loadHistory().clearFailures(func(d itemFailure) bool { return d.Transient })
-	if m.configured != nil && (m.history.Unproven || m.history.StartFailed || m.history.LastWorking == nil) {
-		m.recordWorking(ctx, m.configured.items, true)
-	} else if m.configured != nil {
-		m.proven = m.configured.items.digest()
+	if m.lastApplied != nil && (m.history.Unproven || m.history.StartFailed || m.history.LastWorking == nil) {
+		m.recordWorkingConfig(ctx, m.lastApplied.items, true)
+	} else if m.lastApplied != nil {
+		m.loginVerifiedDigest = m.lastApplied.items.digest()
 	}
 }
 
@@ -43,18 +43,18 @@ func (m *Manager) RecordStart(ctx context.Context) {
 // If the log names a cause that is independent of the settings, the next start uses the same configuration. If that
 // fails too, the changed items are excluded only until the server runs.
 func (m *Manager) RecordStartFailure(why string) {
-	if m.configured == nil {
+	if m.lastApplied == nil {
 		return
 	}
 	l := m.loadHistory()
-	passing := serverlog.IsDataDamage(why) || serverlog.IsEnvironmental(why)
+	passing := serverlog.IsDataDamage(why) || serverlog.IsEnvironmentError(why)
 	if passing && !l.StartFailed {
 		l.StartFailed = true
 		m.saveHistory()
 		return
 	}
 	l.Passed, l.Tried, l.StartFailed = nil, "", true
-	suspects := narrowSuspects(m.configured.items.diff(l.LastWorking), why)
+	suspects := narrowSuspects(m.lastApplied.items.changedKeys(l.LastWorking), why)
 	if l.LastWorking == nil || len(suspects) == 0 {
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest == "" })
 	} else {
@@ -67,7 +67,7 @@ func (m *Manager) RecordStartFailure(why string) {
 			reason += ": " + why
 		}
 		for _, name := range suspects {
-			l.recordFailure(name, itemFailure{Value: m.configured.items[name], Reason: reason, Transient: passing})
+			l.recordFailure(name, itemFailure{Value: m.lastApplied.items[name], Reason: reason, Transient: passing})
 		}
 	}
 	m.saveHistory()
@@ -83,7 +83,7 @@ func narrowSuspects(changed []string, why string) []string {
 
 // RevertLockout reverts the settings that lock the agent out of a newly started server. It reports whether that helped.
 func (m *Manager) RevertLockout(ctx context.Context) bool {
-	conf := m.Applied()
+	conf := m.LastApplied()
 	if conf == nil || !m.loadHistory().Unproven {
 		return false
 	}
@@ -94,6 +94,6 @@ func (m *Manager) RevertLockout(ctx context.Context) bool {
 	m.log.WarnContext(ctx, "reverted settings that prevent the agent from logging in", "settings", refused)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.configured = &Applied{Parameters: effective.parameters(), items: effective, change: conf.change}
+	m.lastApplied = &AppliedConfig{Parameters: effective.parameters(), items: effective, change: conf.change}
 	return true
 }

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// Grace is how long a process may delay one phase of a fast shutdown.
-	Grace = 400 * time.Millisecond
+	// PhaseGrace is how long a process may delay one phase of a fast shutdown.
+	PhaseGrace = 400 * time.Millisecond
 	// archiverGrace is longer, because interrupting a working archive_command can leave a partial file in the archive.
 	archiverGrace = 3 * time.Second
-	shutdownPoll  = 100 * time.Millisecond
-	// maxNamed is the number of processes that one log line names.
-	maxNamed = 10
+	pollInterval  = 100 * time.Millisecond
+	// maxLoggedProcesses is the number of processes that one log line names.
+	maxLoggedProcesses = 10
 )
 
 // shutdownPhase is what a fast shutdown is waiting for. PostgreSQL has no timeout for any phase.
@@ -43,16 +43,16 @@ const (
 
 // Expedite implements postgres.ShutdownExpediter for the server in dataDir.
 func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *slog.Logger) []string {
-	e := expediter{dataDir: dataDir, log: log, plan: plan, reported: map[int]bool{}}
+	e := expediter{dataDir: dataDir, log: log, plan: plan, loggedPIDs: map[int]bool{}}
 	phase := phaseRunning
 	since := time.Now()
-	for op.Sleep(ctx, shutdownPoll) == nil {
-		current, children := e.observe()
+	for op.Sleep(ctx, pollInterval) == nil {
+		current, children := e.observePhase()
 		if current != phase {
 			phase = current
-			since = time.Now().Add(-shutdownPoll)
+			since = time.Now().Add(-pollInterval)
 		}
-		if phase == phaseRunning || time.Since(since) < Grace || ctx.Err() != nil {
+		if phase == phaseRunning || time.Since(since) < PhaseGrace || ctx.Err() != nil {
 			continue
 		}
 		switch phase {
@@ -61,35 +61,35 @@ func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *
 		case phaseWalsenders:
 			e.disconnectWalsenders(ctx, children)
 		case phaseDraining:
-			archiving := slices.ContainsFunc(children, func(c pgproc.Child) bool { return c.Is("archiver") })
+			archiving := slices.ContainsFunc(children, func(c pgproc.Child) bool { return c.HasType("archiver") })
 			if archiving && time.Since(since) < archiverGrace {
 				break
 			}
-			idle := func(c pgproc.Child) bool { return c.Is("logger", "checkpointer", "io worker") && !c.Stopped }
+			idle := func(c pgproc.Child) bool { return c.HasType("logger", "checkpointer", "io worker") && !c.Stopped }
 			if lingering := slices.DeleteFunc(children, idle); len(lingering) > 0 {
-				return e.describe(lingering)
+				return e.describeProcesses(lingering)
 			}
 		}
-		e.report(ctx, "resumed stopped processes that delay the shutdown", pgproc.ResumeStopped(children))
+		e.logProcessesOnce(ctx, "resumed stopped processes that delay the shutdown", pgproc.ResumeStopped(children))
 	}
 	return nil
 }
 
 // expediter is the state of one call of Expedite.
 type expediter struct {
-	dataDir  string
-	log      *slog.Logger
-	plan     postgres.Shutdown
-	previous map[int]bool   // the children at the previous poll
-	queues   map[int]uint64 // the send queues of physical WAL senders at the previous poll
-	reported map[int]bool
+	dataDir            string
+	log                *slog.Logger
+	plan               postgres.Shutdown
+	previousPIDs       map[int]bool   // the children at the previous poll
+	previousSendQueues map[int]uint64 // the send queues of physical WAL senders at the previous poll
+	loggedPIDs         map[int]bool
 }
 
-// observe returns the phase of the shutdown and the children that also existed at the previous poll. That leaves out
+// observePhase returns the phase of the shutdown and the children that also existed at the previous poll. That leaves out
 // the short-lived processes that reject new connections.
-func (e *expediter) observe() (shutdownPhase, []pgproc.Child) {
+func (e *expediter) observePhase() (shutdownPhase, []pgproc.Child) {
 	dir := e.dataDir
-	postmaster, _ := pgproc.ReadPID(dir)
+	postmaster, _ := pgproc.ReadPIDFile(dir)
 	if postmaster.Status != "stopping" || !pgproc.IsPostmaster(postmaster.PID, dir) {
 		return phaseRunning, nil
 	}
@@ -97,11 +97,11 @@ func (e *expediter) observe() (shutdownPhase, []pgproc.Child) {
 	current := map[int]bool{}
 	for _, c := range pgproc.Children(postmaster.PID) {
 		current[c.PID] = true
-		if e.previous == nil || e.previous[c.PID] {
+		if e.previousPIDs == nil || e.previousPIDs[c.PID] {
 			children = append(children, c)
 		}
 	}
-	e.previous = current
+	e.previousPIDs = current
 
 	control, _ := datadir.ReadControl(dir)
 	switch {
@@ -120,7 +120,7 @@ func (e *expediter) isBackend(c pgproc.Child) bool {
 	if _, known := e.walsender(c); known {
 		return false
 	}
-	return !c.Is("walsender", "checkpointer", "archiver", "logger", "io worker", "stats collector")
+	return !c.HasType("walsender", "checkpointer", "archiver", "logger", "io worker", "stats collector")
 }
 
 // walsender returns the row of pg_stat_replication that belongs to a process.
@@ -143,7 +143,7 @@ func (e *expediter) terminateBackends(ctx context.Context, children []pgproc.Chi
 			backends = append(backends, c)
 		}
 	}
-	e.report(ctx, "terminating backends that delay the shutdown", backends)
+	e.logProcessesOnce(ctx, "terminating backends that delay the shutdown", backends)
 }
 
 // disconnectWalsenders terminates the expendable WAL senders that delay the shutdown checkpoint: every logical one, and
@@ -157,9 +157,9 @@ func (e *expediter) disconnectWalsenders(ctx context.Context, children []pgproc.
 			continue
 		}
 		if !w.Logical {
-			queued, isTCP := c.SendQueue()
+			queued, isTCP := c.UnackedBytes()
 			queues[c.PID] = queued
-			stalled := queued > 0 && queued == e.queues[c.PID]
+			stalled := queued > 0 && queued == e.previousSendQueues[c.PID]
 			if isTCP && !stalled {
 				continue
 			}
@@ -167,28 +167,28 @@ func (e *expediter) disconnectWalsenders(ctx context.Context, children []pgproc.
 		c.Terminate()
 		blockers = append(blockers, c)
 	}
-	e.queues = queues
-	e.report(ctx, "disconnecting replication clients that delay the shutdown", blockers)
+	e.previousSendQueues = queues
+	e.logProcessesOnce(ctx, "disconnecting replication clients that delay the shutdown", blockers)
 }
 
-// report logs the processes that have not been logged before.
-func (e *expediter) report(ctx context.Context, message string, processes []pgproc.Child) {
+// logProcessesOnce logs the processes that have not been logged before.
+func (e *expediter) logProcessesOnce(ctx context.Context, message string, processes []pgproc.Child) {
 	var unreported []pgproc.Child
 	for _, c := range processes {
-		if !e.reported[c.PID] {
-			e.reported[c.PID] = true
+		if !e.loggedPIDs[c.PID] {
+			e.loggedPIDs[c.PID] = true
 			unreported = append(unreported, c)
 		}
 	}
 	if len(unreported) > 0 {
-		e.log.WarnContext(ctx, message, "count", len(unreported), "processes", e.describe(unreported))
+		e.log.WarnContext(ctx, message, "count", len(unreported), "processes", e.describeProcesses(unreported))
 	}
 }
 
-// describe names up to maxNamed processes for the log.
-func (e *expediter) describe(processes []pgproc.Child) []string {
+// describeProcesses names up to maxNamed processes for the log.
+func (e *expediter) describeProcesses(processes []pgproc.Child) []string {
 	var names []string
-	for _, c := range processes[:min(len(processes), maxNamed)] {
+	for _, c := range processes[:min(len(processes), maxLoggedProcesses)] {
 		name := fmt.Sprintf("pid %d (%s)", c.InnerPID, c.Title)
 		if w, ok := e.walsender(c); ok {
 			name += " application_name=" + w.ApplicationName

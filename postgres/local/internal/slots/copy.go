@@ -29,20 +29,20 @@ type leaderSlot struct {
 	State []byte `json:"state"` // the file in pg_replslot
 }
 
-// slotChecks determines which copied logical slots are safe to use after a promotion. The leader may already have
+// slotReadiness determines which copied logical slots are safe to use after a promotion. The leader may already have
 // removed catalog rows that a copy needs, because it retains them only once hot_standby_feedback has reported the copy.
 // As in Patroni, a copy is ready when the catalog_xmin of the physical slot has reached the one that the leader's
 // logical slot had at that time.
-type slotChecks struct {
-	ready map[string]bool
-	needs map[string]uint32 // catalog_xmin of the leader's slot when feedback was first seen
-	why   string            // why the other slots are not ready
+type slotReadiness struct {
+	ready               map[string]bool
+	requiredCatalogXmin map[string]uint32 // catalog_xmin of the leader's slot when feedback was first seen
+	unreadyReason       string            // why the other slots are not ready
 }
 
-// due reports whether any slot still needs a readiness check.
-func (c *slotChecks) due(v *slotView) bool { return len(c.unready(v)) > 0 }
+// needsCheck reports whether any slot still needs a readiness check.
+func (c *slotReadiness) needsCheck(v *slotPlanner) bool { return len(c.unreadySlots(v)) > 0 }
 
-func (c *slotChecks) unready(v *slotView) (names []string) {
+func (c *slotReadiness) unreadySlots(v *slotPlanner) (names []string) {
 	for name, slot := range v.existing {
 		if v.inRecovery && v.Wanted[name].Logical() && slot.Type == "logical" && !slot.Synced && !slot.Temporary &&
 			!c.ready[name] && v.Leader.Host != "" {
@@ -54,59 +54,59 @@ func (c *slotChecks) unready(v *slotView) (names []string) {
 }
 
 // update updates readiness from the leader's slots and returns the slots that became ready.
-func (c *slotChecks) update(v *slotView, names []string, leader map[string]*leaderSlot) (ready []string) {
+func (c *slotReadiness) update(v *slotPlanner, names []string, leader map[string]*leaderSlot) (ready []string) {
 	through := leader[v.LeaderSlot]
 	if through == nil || through.CatalogXmin == 0 {
-		c.why = fmt.Sprintf("slot %s on the leader has no catalog_xmin: enable hot_standby_feedback on this member and on "+
+		c.unreadyReason = fmt.Sprintf("slot %s on the leader has no catalog_xmin: enable hot_standby_feedback on this member and on "+
 			"every intermediate standby", v.LeaderSlot)
 		return nil
 	}
-	c.why = "the leader may have removed catalog rows that the slot needs before it received feedback for this copy; " +
+	c.unreadyReason = "the leader may have removed catalog rows that the slot needs before it received feedback for this copy; " +
 		"this clears after further transactions"
-	if c.needs == nil {
-		c.needs, c.ready = map[string]uint32{}, map[string]bool{}
+	if c.requiredCatalogXmin == nil {
+		c.requiredCatalogXmin, c.ready = map[string]uint32{}, map[string]bool{}
 	}
 	for _, name := range names {
 		there := leader[name]
-		if _, ok := c.needs[name]; !ok && there != nil {
-			c.needs[name] = there.CatalogXmin
+		if _, ok := c.requiredCatalogXmin[name]; !ok && there != nil {
+			c.requiredCatalogXmin[name] = there.CatalogXmin
 		}
-		need, ok := c.needs[name]
-		if ok && !precedes(through.CatalogXmin, need) && !precedes(v.existing[name].CatalogXmin, through.CatalogXmin) {
+		need, ok := c.requiredCatalogXmin[name]
+		if ok && !xidPrecedes(through.CatalogXmin, need) && !xidPrecedes(v.existing[name].CatalogXmin, through.CatalogXmin) {
 			c.ready[name] = true
-			delete(c.needs, name)
+			delete(c.requiredCatalogXmin, name)
 			ready = append(ready, name)
 		}
 	}
 	return ready
 }
 
-// precedes compares transaction IDs with wraparound, as PostgreSQL does.
-func precedes(a, b uint32) bool { return int32(a-b) < 0 }
+// xidPrecedes compares transaction IDs with wraparound, as PostgreSQL does.
+func xidPrecedes(a, b uint32) bool { return int32(a-b) < 0 }
 
-// Unready returns why a consumer of a logical slot could lose changes after a promotion, or "".
-func (m *Manager) Unready(name string) string {
+// UnreadyReason returns why a consumer of a logical slot could lose changes after a promotion, or "".
+func (m *Manager) UnreadyReason(name string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch c := &m.state.checks; {
+	switch c := &m.state.readiness; {
 	case c.ready[name]:
 		return ""
-	case c.why != "":
-		return c.why
+	case c.unreadyReason != "":
+		return c.unreadyReason
 	}
 	return "the slot has not been checked against the leader yet"
 }
 
 // checkLeaderSlots queries the leader about missing slots and about copies that are not ready. It returns the slots for
 // Copy, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
-func (m *Manager) checkLeaderSlots(ctx context.Context, v *slotView, missing []string) ([]string, error) {
+func (m *Manager) checkLeaderSlots(ctx context.Context, v *slotPlanner, missing []string) ([]string, error) {
 	m.mu.Lock()
-	for name := range m.state.checks.ready {
+	for name := range m.state.readiness.ready {
 		if v.existing[name] == nil || slices.Contains(missing, name) {
-			delete(m.state.checks.ready, name)
+			delete(m.state.readiness.ready, name)
 		}
 	}
-	unready := m.state.checks.unready(v)
+	unready := m.state.readiness.unreadySlots(v)
 	m.mu.Unlock()
 	unwanted := slices.DeleteFunc(slices.Clone(missing), func(name string) bool { return v.Wanted[name].Logical() })
 	missing = slices.DeleteFunc(missing, func(name string) bool { return !v.Wanted[name].Logical() })
@@ -114,18 +114,18 @@ func (m *Manager) checkLeaderSlots(ctx context.Context, v *slotView, missing []s
 		return unwanted, nil
 	}
 	// Fetch the state files too, to verify that they are readable before the replica is restarted for them.
-	leader, err := m.leaderSlots(ctx, v.Leader, len(missing) > 0, slices.Concat(missing, unready, []string{v.LeaderSlot}))
+	leader, err := m.queryLeaderSlots(ctx, v.Leader, len(missing) > 0, slices.Concat(missing, unready, []string{v.LeaderSlot}))
 	if err != nil {
 		return unwanted, fmt.Errorf("query the replication slots of %s: %w", v.Leader.Name, err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, name := range m.state.checks.update(v, unready, leader) {
+	for _, name := range m.state.readiness.update(v, unready, leader) {
 		m.log.InfoContext(ctx, "logical slot is ready for failover", "slot", name)
 	}
 	missing = slices.DeleteFunc(missing, func(name string) bool {
 		there := leader[name]
-		return there == nil || differs(v.Wanted[name], &there.slotRow) != "" || there.Failover && v.synced() ||
+		return there == nil || describeMismatch(v.Wanted[name], &there.slotRow) != "" || there.Failover && v.usesNativeSync() ||
 			!m.hasWAL(there.RestartLSN)
 	})
 	return append(unwanted, missing...), nil
@@ -138,7 +138,7 @@ func (m *Manager) hasWAL(from wal.LSN) bool {
 	if err != nil {
 		return false
 	}
-	set, _ := m.dir.Segments(c.SegmentSize) // empty on error
+	set, _ := m.dir.ListWALSegments(c.SegmentSize) // empty on error
 	for _, have := range set {
 		if have[uint64(from)/c.SegmentSize] {
 			return true
@@ -147,10 +147,10 @@ func (m *Manager) hasWAL(from wal.LSN) bool {
 	return false
 }
 
-// leaderSlots queries the leader's slots. Reading their state files requires a superuser or the rewind user.
-func (m *Manager) leaderSlots(ctx context.Context, from postgres.Source, files bool,
+// queryLeaderSlots queries the leader's slots. Reading their state files requires a superuser or the rewind user.
+func (m *Manager) queryLeaderSlots(ctx context.Context, from postgres.Source, files bool,
 	names []string) (map[string]*leaderSlot, error) {
-	conn, err := m.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind, Params: pgsql.UntilDeadline(ctx)})
+	conn, err := m.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind, Params: pgsql.StatementTimeoutFor(ctx)})
 	if err != nil {
 		return nil, err
 	}
@@ -188,10 +188,10 @@ func (m *Manager) leaderSlots(ctx context.Context, from postgres.Source, files b
 	return out, nil
 }
 
-// Copy implements local.Server.CopySlots, which documents it.
-func (m *Manager) Copy(ctx context.Context, w postgres.DesiredSlots, names []string) (err error) {
-	defer op.Wrap(&err, "copy slots")
-	if err := m.dir.MustBeStopped(); err != nil {
+// CopyFromLeader implements local.Server.CopySlots, which documents it.
+func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, names []string) (err error) {
+	defer op.WrapError(&err, "copy slots")
+	if err := m.dir.CheckStopped(); err != nil {
 		return err
 	}
 	var errs []error
@@ -206,34 +206,34 @@ func (m *Manager) Copy(ctx context.Context, w postgres.DesiredSlots, names []str
 	if len(names) == 0 {
 		return errors.Join(errs...)
 	}
-	leader, err := m.leaderSlots(ctx, w.Leader, true, names)
+	leader, err := m.queryLeaderSlots(ctx, w.Leader, true, names)
 	if err != nil {
 		return errors.Join(append(errs, fmt.Errorf("query the replication slots of %s: %w", w.Leader.Name, err))...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(leader)) {
 		slot := leader[name]
-		if !IsValidName(name) || differs(w.Wanted[name], &slot.slotRow) != "" || !m.hasWAL(slot.RestartLSN) {
+		if !IsValidName(name) || describeMismatch(w.Wanted[name], &slot.slotRow) != "" || !m.hasWAL(slot.RestartLSN) {
 			continue
 		}
 		state, err := ClearSyncedFlag(slot.State)
 		if err == nil {
-			err = m.putSlot(name, state)
+			err = m.installSlotState(name, state)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 			continue
 		}
 		m.mu.Lock()
-		delete(m.state.checks.ready, name)
-		delete(m.state.checks.needs, name)
+		delete(m.state.readiness.ready, name)
+		delete(m.state.readiness.requiredCatalogXmin, name)
 		m.mu.Unlock()
 		m.log.InfoContext(ctx, "copied logical slot", "slot", name, "source", w.Leader.Name)
 	}
 	return errors.Join(errs...)
 }
 
-// putSlot installs a slot as PostgreSQL does, through a .tmp directory that the server removes at start if it is left.
-func (m *Manager) putSlot(name string, state []byte) error {
+// installSlotState installs a slot as PostgreSQL does, through a .tmp directory that the server removes at start if it is left.
+func (m *Manager) installSlotState(name string, state []byte) error {
 	all := m.dir.Join("pg_replslot")
 	info, err := os.Stat(m.dir.Path)
 	if err != nil {
@@ -260,34 +260,34 @@ func (m *Manager) putSlot(name string, state []byte) error {
 
 // Offsets in a slot's state file (ReplicationSlotOnDisk in the PostgreSQL source).
 const (
-	slotChecksum  = 4   // CRC-32C of everything from slotVersion on
-	slotVersion   = 8   // format version, in native byte order
-	slotSynced    = 193 // from version 5 on, PostgreSQL 17
-	slotSyncedEnd = 200
+	stateChecksumOffset  = 4   // CRC-32C of everything from slotVersion on
+	stateVersionOffset   = 8   // format version, in native byte order
+	stateSyncedOffset    = 193 // from version 5 on, PostgreSQL 17
+	stateSyncedEndOffset = 200
 )
 
 // ClearSyncedFlag clears the synced flag in a slot's state file. A leader that used to be a replica still has it set, and a
 // synced slot can be neither advanced nor dropped on a replica.
 func ClearSyncedFlag(state []byte) ([]byte, error) {
-	if len(state) < slotVersion+4 {
+	if len(state) < stateVersionOffset+4 {
 		return nil, errors.New("the slot's state file on the leader is truncated")
 	}
-	if binary.NativeEndian.Uint32(state[slotVersion:]) < 5 {
+	if binary.NativeEndian.Uint32(state[stateVersionOffset:]) < 5 {
 		return state, nil
 	}
-	if len(state) != slotSyncedEnd {
+	if len(state) != stateSyncedEndOffset {
 		return nil, errors.New("the slot's state file on the leader has an unsupported format")
 	}
 	out := slices.Clone(state)
-	out[slotSynced] = 0
-	binary.NativeEndian.PutUint32(out[slotChecksum:],
-		crc32.Checksum(out[slotVersion:], crc32.MakeTable(crc32.Castagnoli)))
+	out[stateSyncedOffset] = 0
+	binary.NativeEndian.PutUint32(out[stateChecksumOffset:],
+		crc32.Checksum(out[stateVersionOffset:], crc32.MakeTable(crc32.Castagnoli)))
 	return out, nil
 }
 
-// markFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do
+// enableFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do
 // that.
-func (m *Manager) markFailover(ctx context.Context, database, name string) error {
+func (m *Manager) enableFailover(ctx context.Context, database, name string) error {
 	host, port := m.client.LocalAddress(m.cfg.UseUnixSocketRepl)
 	conn, err := m.client.Connect(ctx, pgclient.Target{Host: host, Port: port, Account: pgclient.Superuser,
 		Params: map[string]string{"replication": "database"}, Database: database})

@@ -38,24 +38,24 @@ const (
 type slotStep struct {
 	name   string
 	action slotAction
-	why    string // the reason for a destructive action
+	reason string // the reason for a destructive action
 	err    error  // why the desired state cannot be reached
 }
 
-// slotView holds the inputs for planning slot actions.
-type slotView struct {
+// slotPlanner holds the inputs for planning slot actions.
+type slotPlanner struct {
 	postgres.DesiredSlots
 	existing   map[string]*slotRow
 	inRecovery bool
 	major      int
 	owned      map[string]bool                 // slots that pgregent created or adopted, and drops when no longer desired
-	unused     func(name string) time.Duration // how long a slot has been unused
+	unusedFor  func(name string) time.Duration // how long a slot has been unused
 }
 
-// adopt takes ownership of desired failover slots. PostgreSQL 17 and later create them on a replica automatically, and
+// adoptFailoverSlots takes ownership of desired failover slots. PostgreSQL 17 and later create them on a replica automatically, and
 // they would otherwise count as unmanaged after a failover. It also forgets slots that have disappeared. It reports
 // whether anything changed.
-func (v *slotView) adopt() (changed bool) {
+func (v *slotPlanner) adoptFailoverSlots() (changed bool) {
 	for name := range v.owned {
 		if _, wanted := v.Wanted[name]; !wanted && v.existing[name] == nil {
 			delete(v.owned, name)
@@ -70,12 +70,12 @@ func (v *slotView) adopt() (changed bool) {
 	return changed
 }
 
-// synced reports whether PostgreSQL itself synchronizes failover slots on this server.
-func (v *slotView) synced() bool { return v.inRecovery && v.Direct && v.major >= 17 }
+// usesNativeSync reports whether PostgreSQL itself synchronizes failover slots on this server.
+func (v *slotPlanner) usesNativeSync() bool { return v.inRecovery && v.Direct && v.major >= 17 }
 
-// steps returns the planned actions, sorted by name, with logical slots last. Creating a logical slot can wait hours
+// plan returns the planned actions, sorted by name, with logical slots last. Creating a logical slot can wait hours
 // for open transactions, and standbys must not wait for that.
-func (v *slotView) steps() []slotStep {
+func (v *slotPlanner) plan() []slotStep {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(v.Wanted)), maps.Keys(v.existing))
 	slices.Sort(names)
 	var steps []slotStep
@@ -84,7 +84,7 @@ func (v *slotView) steps() []slotStep {
 		desired, wanted := v.Wanted[name]
 		switch slot := v.existing[name]; {
 		case !wanted:
-			step.action, step.why = v.unwanted(slot)
+			step.action, step.reason = v.planUnwanted(slot)
 		case !IsValidName(name):
 			step.err = errors.New("invalid slot name: use at most 63 characters from a-z, 0-9 and _")
 		case slot == nil && !desired.Logical() || slot == nil && !v.inRecovery:
@@ -92,15 +92,15 @@ func (v *slotView) steps() []slotStep {
 		case slot == nil && desired.At != 0: // otherwise the leader has not created it yet
 			step.action = slotCopy
 		case slot == nil:
-		case differs(desired, slot) != "":
-			step.action, step.why, step.err = v.mismatched(slot, differs(desired, slot))
+		case describeMismatch(desired, slot) != "":
+			step.action, step.reason, step.err = v.planMismatched(slot, describeMismatch(desired, slot))
 		case slot.Active || slot.Temporary: // a temporary slot is about to be synchronized
 		case slot.WALStatus == "lost" && !v.Keep:
-			step.action, step.why = slotRecreate, "its WAL has been removed"
+			step.action, step.reason = slotRecreate, "its WAL has been removed"
 		case desired.Logical():
-			step.action, step.why = v.logical(desired, slot)
+			step.action, step.reason = v.planLogical(desired, slot)
 		default:
-			step.action, step.why = v.physical(desired, slot)
+			step.action, step.reason = v.planPhysical(desired, slot)
 		}
 		if step.action != slotKeep || step.err != nil {
 			steps = append(steps, step)
@@ -111,8 +111,8 @@ func (v *slotView) steps() []slotStep {
 	return append(slices.DeleteFunc(steps, func(step slotStep) bool { return !physical(step) }), logical...)
 }
 
-// differs describes how a slot differs from the desired one, or returns "".
-func differs(w postgres.DesiredSlot, slot *slotRow) string {
+// describeMismatch describes how a slot differs from the desired one, or returns "".
+func describeMismatch(w postgres.DesiredSlot, slot *slotRow) string {
 	switch kind := "physical"; {
 	case w.Logical() && slot.Type == "logical":
 		if slot.Plugin != w.Plugin || slot.Database != w.Database {
@@ -128,15 +128,15 @@ func differs(w postgres.DesiredSlot, slot *slotRow) string {
 	return ""
 }
 
-func (v *slotView) mismatched(slot *slotRow, why string) (slotAction, string, error) {
+func (v *slotPlanner) planMismatched(slot *slotRow, why string) (slotAction, string, error) {
 	if slot.Active || slot.Temporary || v.Keep {
 		return slotKeep, "", errors.New("a slot with this name already exists: " + why)
 	}
 	return slotRecreate, why, nil
 }
 
-// unwanted chooses the action for a slot that is not desired.
-func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
+// planUnwanted chooses the action for a slot that is not desired.
+func (v *slotPlanner) planUnwanted(slot *slotRow) (slotAction, string) {
 	switch {
 	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.matches):
 	case slot.Failover && (v.inRecovery || !v.owned[slot.Name]):
@@ -153,7 +153,7 @@ func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
 		return slotDrop, "it is no longer needed by a member or by the configuration"
 	case v.inRecovery:
 		return slotDrop, "it is not listed in slots or ignore_slots in the dynamic configuration, and on a replica it only retains WAL"
-	case v.unused(slot.Name) >= v.UnusedTimeout:
+	case v.unusedFor(slot.Name) >= v.UnusedTimeout:
 		return slotDrop, fmt.Sprintf("it is not listed in slots or ignore_slots in the dynamic configuration, and has been "+
 			"inactive for %v", v.UnusedTimeout)
 	}
@@ -166,8 +166,8 @@ func (r *slotRow) matches(m postgres.SlotMatch) bool {
 		(m.Database == "" || m.Database == r.Database) && (m.Plugin == "" || m.Plugin == r.Plugin)
 }
 
-// physical chooses the action that keeps a physical slot usable and as far advanced as possible.
-func (v *slotView) physical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
+// planPhysical chooses the action that keeps a physical slot usable and as far advanced as possible.
+func (v *slotPlanner) planPhysical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
 	mayDrop := v.LeaderKnown && !v.Keep
 	switch {
 	case slot.RestartLSN == 0:
@@ -180,13 +180,13 @@ func (v *slotView) physical(w postgres.DesiredSlot, slot *slotRow) (slotAction, 
 	return slotKeep, ""
 }
 
-// logical chooses the action that keeps a logical slot at its consumer's position.
-func (v *slotView) logical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
+// planLogical chooses the action that keeps a logical slot at its consumer's position.
+func (v *slotPlanner) planLogical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
 	switch {
 	case !v.inRecovery && v.major >= 17 && !slot.Failover:
 		return slotFailover, ""
 	case !v.inRecovery || slot.Synced:
-	case v.synced() && slot.Failover && v.Leader.Host != "" && !v.Keep:
+	case v.usesNativeSync() && slot.Failover && v.Leader.Host != "" && !v.Keep:
 		return slotDrop, "PostgreSQL's slot synchronization will recreate it from the leader's slot"
 	case w.At > slot.Confirmed:
 		return slotAdvance, ""

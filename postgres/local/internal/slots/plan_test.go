@@ -24,13 +24,13 @@ func TestAbandonedSlotWithXmin(t *testing.T) {
 		"no leader":           {want: slotAdvance},
 	} {
 		t.Run(name, func(t *testing.T) {
-			v := slotView{
+			v := slotPlanner{
 				DesiredSlots: postgres.DesiredSlots{Keep: c.keep, LeaderKnown: c.settled,
 					Wanted: map[string]postgres.DesiredSlot{"b": {At: 200}}},
 				existing: map[string]*slotRow{
 					"b": {Slot: postgres.Slot{Name: "b", Type: "physical", RestartLSN: 100, HasXmin: true}}},
 			}
-			steps := v.steps()
+			steps := v.plan()
 			require.Len(t, steps, 1)
 			require.Equal(t, c.want, steps[0].action)
 		})
@@ -48,11 +48,11 @@ func TestSlotOfRemovedMember(t *testing.T) {
 		"logical":      {postgres.Slot{Name: "b", Type: "logical"}, slotKeep},
 		"another name": {postgres.Slot{Name: "c", Type: "physical"}, slotKeep},
 	} {
-		v := slotView{
+		v := slotPlanner{
 			DesiredSlots: postgres.DesiredSlots{Removed: "b", UnusedTimeout: time.Hour},
-			unused:       func(string) time.Duration { return 0 },
+			unusedFor:    func(string) time.Duration { return 0 },
 		}
-		action, _ := v.unwanted(&slotRow{Slot: c.slot})
+		action, _ := v.planUnwanted(&slotRow{Slot: c.slot})
 		require.Equal(t, c.want, action, name)
 	}
 }

@@ -41,7 +41,7 @@ type Manager struct {
 	log      *slog.Logger
 
 	mu    sync.Mutex // guards state.checks against Unready
-	state slotState
+	state syncState
 }
 
 // New returns a Manager. It does no I/O.
@@ -55,35 +55,35 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 	}
 }
 
-// slotsFile is the file in StateDir that lists the slots created by Sync.
-const slotsFile = "slots.json"
+// ownedSlotsFile is the file in StateDir that lists the slots created by Sync.
+const ownedSlotsFile = "slots.json"
 
-// slotState holds the state of Sync between calls.
-type slotState struct {
-	unused map[string]slotIdleState // slots that are not desired
-	checks slotChecks
+// syncState holds the state of Sync between calls.
+type syncState struct {
+	idleSlots map[string]slotIdleState // slots that are not desired
+	readiness slotReadiness
 }
 
 // slotIdleState records since when a slot has been inactive at the same position. The position matters because a consumer
 // may poll the slot with SQL.
 type slotIdleState struct {
-	since         time.Duration
-	at, confirmed wal.LSN
+	idleSince                time.Duration
+	restartLSN, confirmedLSN wal.LSN
 }
 
 // Sync reconciles the slots over a new connection. It returns the slots that Copy must handle.
 func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
-	conn, err := m.client.ConnectLocal(ctx, pgsql.UntilDeadline(ctx))
+	conn, err := m.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
 	if err != nil {
 		return nil, err
 	}
 	defer pgsql.Close(conn)
-	v, err := m.viewSlots(ctx, conn, w)
+	v, err := m.loadSlotPlanner(ctx, conn, w)
 	if err != nil {
 		return nil, err
 	}
-	steps, before := v.steps(), maps.Clone(v.owned)
-	v.adopt()
+	steps, before := v.plan(), maps.Clone(v.owned)
+	v.adoptFailoverSlots()
 	for _, step := range steps {
 		if step.action == slotCreate {
 			v.owned[step.name] = true
@@ -97,7 +97,7 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 	for _, step := range steps {
 		err := cmp.Or(step.err, m.applySlotStep(ctx, conn, v, step))
 		switch {
-		case walIsGone(err) && step.action == slotAdvance && v.Wanted[step.name].Logical():
+		case isWALRemovedError(err) && step.action == slotAdvance && v.Wanted[step.name].Logical():
 			m.log.WarnContext(ctx, "cannot advance logical slot; copying it from the leader again", "slot", step.name, "error",
 				err)
 			missing = append(missing, step.name)
@@ -112,19 +112,19 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 	return missing, errors.Join(append(errs, err)...)
 }
 
-// walIsGone reports whether err indicates that a slot's WAL has been removed.
-func walIsGone(err error) bool {
+// isWALRemovedError reports whether err indicates that a slot's WAL has been removed.
+func isWALRemovedError(err error) bool {
 	var pgErr *pgconn.PgError
 	return errors.As(err, &pgErr) && (pgErr.Code == "58P01" || pgErr.Code == "55000")
 }
 
-// Advance advances physical slots over conn. It returns false if it fails, or if the slots need Sync.
-func (m *Manager) Advance(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (done bool) {
-	v, err := m.viewSlots(ctx, conn, w)
-	if err != nil || m.state.checks.due(v) || v.adopt() {
+// AdvancePhysical advances physical slots over conn. It returns false if it fails, or if the slots need Sync.
+func (m *Manager) AdvancePhysical(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (done bool) {
+	v, err := m.loadSlotPlanner(ctx, conn, w)
+	if err != nil || m.state.readiness.needsCheck(v) || v.adoptFailoverSlots() {
 		return false
 	}
-	steps := v.steps()
+	steps := v.plan()
 	if slices.ContainsFunc(steps, func(step slotStep) bool {
 		return step.err != nil || step.action != slotAdvance || v.Wanted[step.name].Logical()
 	}) {
@@ -138,14 +138,14 @@ func (m *Manager) Advance(ctx context.Context, conn *pgconn.PgConn, w postgres.D
 	return true
 }
 
-// viewSlots queries the existing slots.
-func (m *Manager) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (*slotView, error) {
+// loadSlotPlanner queries the existing slots.
+func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (*slotPlanner, error) {
 	text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
 		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL, 'WALStatus', wal_status,
 		'Database', database, 'Plugin', plugin, 'Confirmed', confirmed_flush_lsn, 'temporary', temporary, 'catalog_xmin', catalog_xmin::text::bigint,
 		'failover', (to_jsonb(s)->>'failover')::bool, 'synced', (to_jsonb(s)->>'synced')::bool)) FROM pg_replication_slots s))`)
 	if err != nil {
-		return nil, m.client.Classify(err)
+		return nil, m.client.ClassifyError(err)
 	}
 	var answer struct {
 		Recovery bool       `json:"recovery"`
@@ -154,26 +154,26 @@ func (m *Manager) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
 		return nil, fmt.Errorf("parse the list of slots: %w", err)
 	}
-	v := &slotView{DesiredSlots: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: m.programs.Major}
+	v := &slotPlanner{DesiredSlots: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: m.programs.Major}
 	now, unused := m.cfg.Now(), map[string]slotIdleState{}
 	for _, slot := range answer.Slots {
 		v.existing[slot.Name] = slot
 		if _, wanted := w.Wanted[slot.Name]; !wanted && !slot.Active {
-			rest := slotIdleState{since: now, at: slot.RestartLSN, confirmed: slot.Confirmed}
-			if last, ok := m.state.unused[slot.Name]; ok && last.at == rest.at && last.confirmed == rest.confirmed {
-				rest.since = last.since
+			rest := slotIdleState{idleSince: now, restartLSN: slot.RestartLSN, confirmedLSN: slot.Confirmed}
+			if last, ok := m.state.idleSlots[slot.Name]; ok && last.restartLSN == rest.restartLSN && last.confirmedLSN == rest.confirmedLSN {
+				rest.idleSince = last.idleSince
 			}
 			unused[slot.Name] = rest
 		}
 	}
-	m.state.unused = unused
-	v.unused = func(name string) time.Duration { return now - unused[name].since }
+	m.state.idleSlots = unused
+	v.unusedFor = func(name string) time.Duration { return now - unused[name].idleSince }
 	v.owned, err = m.loadOwnedSlots()
 	return v, err
 }
 
 // applySlotStep executes one step and logs dropped slots.
-func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slotView, step slotStep) (err error) {
+func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slotPlanner, step slotStep) (err error) {
 	desired := v.Wanted[step.name]
 	switch step.action {
 	case slotKeep, slotCopy:
@@ -186,10 +186,10 @@ func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slo
 		level := slog.LevelInfo
 		if !v.inRecovery && desired.Logical() && v.existing[step.name].WALStatus == "lost" {
 			level = slog.LevelWarn
-			step.why += "; its consumer will miss changes without an error and must be resynchronized"
+			step.reason += "; its consumer will miss changes without an error and must be resynchronized"
 		}
 		m.log.Log(ctx, level, "dropped replication slot", "slot", step.name, "type", v.existing[step.name].Type, "reason",
-			step.why)
+			step.reason)
 		if step.action == slotDrop || desired.Logical() && v.inRecovery { // a logical slot is copied next
 			delete(v.owned, step.name)
 			return nil
@@ -198,7 +198,7 @@ func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slo
 	}
 	switch {
 	case step.action == slotFailover:
-		return m.markFailover(ctx, desired.Database, step.name)
+		return m.enableFailover(ctx, desired.Database, step.name)
 	case desired.Logical():
 		return m.applyLogicalStep(ctx, v, step)
 	case step.action == slotAdvance:
@@ -218,9 +218,9 @@ const advanceSQL = `SELECT end_lsn FROM (SELECT LEAST($2::pg_lsn,
 	pg_replication_slot_advance($1, l) WHERE l > $3::pg_lsn`
 
 // applyLogicalStep creates or advances a logical slot, which requires a connection to its database.
-func (m *Manager) applyLogicalStep(ctx context.Context, v *slotView, step slotStep) error {
+func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slotStep) error {
 	desired := v.Wanted[step.name]
-	conn, err := m.client.ConnectRegular(ctx, desired.Database, pgsql.UntilDeadline(ctx))
+	conn, err := m.client.ConnectLocalWithoutFallback(ctx, desired.Database, pgsql.StatementTimeoutFor(ctx))
 	if err != nil {
 		return err
 	}
@@ -265,7 +265,7 @@ func dropSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool,
 
 func (m *Manager) loadOwnedSlots() (map[string]bool, error) {
 	made := map[string]bool{}
-	data, err := os.ReadFile(filepath.Join(m.dir.StateDir, slotsFile))
+	data, err := os.ReadFile(filepath.Join(m.dir.StateDir, ownedSlotsFile))
 	if errors.Is(err, os.ErrNotExist) {
 		return made, nil
 	}
@@ -275,7 +275,7 @@ func (m *Manager) loadOwnedSlots() (map[string]bool, error) {
 	var names []string
 	if err := json.Unmarshal(data, &names); err != nil {
 		m.log.Warn("ignoring corrupt list of managed replication slots", "file",
-			filepath.Join(m.dir.StateDir, slotsFile), "error", err)
+			filepath.Join(m.dir.StateDir, ownedSlotsFile), "error", err)
 	}
 	for _, name := range names {
 		made[name] = true
@@ -291,5 +291,5 @@ func (m *Manager) saveOwnedSlots(before, made map[string]bool) error {
 	if err != nil {
 		return err
 	}
-	return m.dir.WriteStateFile(slotsFile, append(data, '\n'))
+	return m.dir.WriteStateFile(ownedSlotsFile, append(data, '\n'))
 }
