@@ -46,8 +46,8 @@ func (c Call) mutates() bool { return c != CallRead && c != CallWatch }
 // it may be more precise ("not sent"). A conforming backend returns within this time.
 const abandonGrace = 10 * time.Millisecond
 
-// runCall makes one call with the Client's timeout, counts it and wraps its error. If onLateResult is not nil, it receives
-// the result of an abandoned call that eventually succeeded.
+// runCall makes one call with the Client's timeout, counts it and wraps its error. If onLateResult is not nil, it
+// receives the result of an abandoned call that eventually succeeded.
 func runCall[R any](ctx context.Context, c *Client, call Call, subj callSubject, do func(context.Context) (R, error),
 	onLateResult func(R)) (R, error) {
 	var none R
@@ -112,9 +112,9 @@ func callOrAbandon[R any](ctx context.Context, do func(context.Context) (R, erro
 	return p.r, p.err
 }
 
-// classifyError wraps err in ErrUnknown if the request may have been sent without a response. Once the context is done, it
-// does not rely on the backend for this: treating a rejection as unknown costs one read, while the reverse can create a
-// second primary.
+// classifyError wraps err in ErrUnknown if the request may have been sent without a response. Once the context is done,
+// it does not rely on the backend for this: treating a rejection as unknown costs one read, while the reverse can
+// create a second primary.
 func classifyError(ctx context.Context, call Call, err error) error {
 	switch {
 	case err == nil || !call.mutates() || isClassified(err):

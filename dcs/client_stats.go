@@ -75,7 +75,7 @@ func (l Latency) Count() uint64 {
 }
 
 const (
-	latencyBuckets   = 15                     // bounds double from firstBound: 250 µs to 4.1 s
+	latencyBuckets   = 15                     // bounds double from firstBucketBound: 250 µs to 4.1 s
 	firstBucketBound = 250 * time.Microsecond // a DCS in the same rack responds in about 1 ms
 )
 

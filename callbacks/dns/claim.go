@@ -23,8 +23,8 @@ type contestedClaim struct {
 	renewalsSeen   int
 }
 
-// chooseClaim returns the claim that the primary described by e should write, given the current claim found. It returns found
-// if that already belongs to this member.
+// chooseClaim returns the claim that the primary described by e should write, given the current claim found. It returns
+// found if that already belongs to this member.
 func (n *updater) chooseClaim(found string, e callbacks.Event) (string, error) {
 	// Escaping removes spaces and all characters that a TXT record would quote.
 	scope, member := url.QueryEscape(e.Scope), url.QueryEscape(e.Member)
@@ -69,8 +69,8 @@ func (n *updater) claimRecord(claim string) dns.RR {
 		Txt: []string{claim}}
 }
 
-// addPrerequisites adds the update prerequisites: the claim still equals found and, if all is set, the name has the desired
-// records.
+// addPrerequisites adds the update prerequisites: the claim still equals found and, if all is set, the name has the
+// desired records.
 func (n *updater) addPrerequisites(found string, all bool) func(*dns.Msg) {
 	return func(m *dns.Msg) {
 		if found == "" {

@@ -155,7 +155,7 @@ type updater struct {
 
 	lastEvent      callbacks.Event // the last event applied
 	lastErr        error           // its result
-	cachedUntil    time.Time       // result is reused until this time
+	cachedUntil    time.Time       // lastErr is reused until this time
 	lastClaim      string          // the last claim written
 	contestedClaim contestedClaim
 }

@@ -43,8 +43,8 @@ func (n *updater) sendUpdate(ctx context.Context, server string, parts ...func(*
 	return err == nil && r.Rcode == dns.RcodeSuccess, err
 }
 
-// sendSigned signs and sends a message and validates the response. A response returned without an error is signed, and reports
-// success, a missing name or a failed prerequisite.
+// sendSigned signs and sends a message and validates the response. A response returned without an error is signed, and
+// reports success, a missing name or a failed prerequisite.
 func (n *updater) sendSigned(ctx context.Context, server string, m *dns.Msg) (*dns.Msg, error) {
 	network := "udp"
 	if n.useTCP {

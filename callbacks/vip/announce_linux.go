@@ -39,8 +39,8 @@ func arpAnnouncement(mac net.HardwareAddr, ip netip.Addr) []byte {
 	return append(append(p, make([]byte, 6)...), ip.AsSlice()...)
 }
 
-// neighborAdvertisement returns an unsolicited neighbor advertisement to all nodes (RFC 4861 section 7.2.6) with the override
-// flag set.
+// neighborAdvertisement returns an unsolicited neighbor advertisement to all nodes (RFC 4861 section 7.2.6) with the
+// override flag set.
 func neighborAdvertisement(mac net.HardwareAddr, ip netip.Addr) []byte {
 	const header, length = 40, 32
 	p := make([]byte, header+length)

@@ -58,7 +58,8 @@ func networkOrder(v uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, v))
 }
 
-// isTakeoverAnnouncement reports whether packet is an ARP packet or neighbor advertisement in which another host claims ip.
+// isTakeoverAnnouncement reports whether packet is an ARP packet or neighbor advertisement in which another host claims
+// ip.
 func isTakeoverAnnouncement(packet []byte, own net.HardwareAddr, ip netip.Addr) bool {
 	if ip.Is6() {
 		return len(packet) >= 24 && packet[0] == 136 && bytes.Equal(packet[8:24], ip.AsSlice())

@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// hedgedCall makes a hedged call (see package hedged) and returns by the deadline of ctx. After a slow call it closes idle
-// connections, which may be dead too.
+// hedgedCall makes a hedged call (see package hedged) and returns by the deadline of ctx. After a slow call it closes
+// idle connections, which may be dead too.
 func hedgedCall[R any](ctx context.Context, s *Store, m hedged.RetryPolicy, do func(context.Context, *api.Client) (R, error)) (R,
 	error) {
 	caller := &hedged.Caller[*endpoint]{Endpoints: s.pool.All, Deprioritize: s.pool.Deprioritize, OnSlowResponse: s.pool.close, StoreContext: s.ctx,

@@ -78,9 +78,9 @@ func (s *Store) createSession(ctx context.Context, cl *api.Client, ttl time.Dura
 	return id, err
 }
 
-// findServerNode returns the node name of a Consul server, or "" if none can be found. A session belongs to a catalog node,
-// by default the agent's. A restarted agent takes seconds to rejoin the catalog, which is too long for a leader (hazard
-// A8). A session without checks can use any node.
+// findServerNode returns the node name of a Consul server, or "" if none can be found. A session belongs to a catalog
+// node, by default the agent's. A restarted agent takes seconds to rejoin the catalog, which is too long for a leader
+// (hazard A8). A session without checks can use any node.
 func findServerNode(ctx context.Context, cl *api.Client) string {
 	servers, _, err := cl.Catalog().Service("consul", "", new(api.QueryOptions).WithContext(ctx))
 	if err != nil || len(servers) == 0 {

@@ -21,8 +21,8 @@ const (
 	maxQueriesPerWatch = 16 // keys per watch; above that, the whole prefix is watched
 )
 
-// blockingQuery is a repeated blocking query for one key or the whole prefix. The first query returns immediately and triggers
-// one notification for all earlier changes, so no index has to be kept across errors.
+// blockingQuery is a repeated blocking query for one key or the whole prefix. The first query returns immediately and
+// triggers one notification for all earlier changes, so no index has to be kept across errors.
 type blockingQuery struct {
 	store *Store
 	key   string // relative; empty for the whole prefix
@@ -141,8 +141,8 @@ func (t *blockingQuery) fetch(cl *api.Client, q *api.QueryOptions) (keyCount int
 	return 0, 0, meta, err
 }
 
-// detectLaggingWatches detects watches that lag behind a Read: a query may hang at a frozen or partitioned server while other calls
-// use another one (hazard C4). It sends no request.
+// detectLaggingWatches detects watches that lag behind a Read: a query may hang at a frozen or partitioned server while
+// other calls use another one (hazard C4). It sends no request.
 func (s *Store) detectLaggingWatches(read dcs.Snapshot) {
 	s.watches.RestartLagging(func(t *blockingQuery) (seen int64, behind bool) {
 		newest, keyCount := t.newestVersion(read)

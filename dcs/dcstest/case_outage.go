@@ -44,8 +44,8 @@ func isRejection(err error) bool {
 	return errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrSessionLost)
 }
 
-// wantCallsReturnBy calls all methods concurrently against an unresponsive server. It asserts that each returns within overrun
-// of end, with an error that is not a rejection.
+// wantCallsReturnBy calls all methods concurrently against an unresponsive server. It asserts that each returns within
+// overrun of end, with an error that is not a rejection.
 func (e *env) wantCallsReturnBy(ctx context.Context, end time.Time, list []call) {
 	e.Helper()
 	type result struct {
@@ -78,7 +78,7 @@ func (e *env) wantCallsReturnBy(ctx context.Context, end time.Time, list []call)
 	}
 }
 
-// wantCallsReturnWithin calls wantReturn with a timeout of limit.
+// wantCallsReturnWithin calls wantCallsReturnBy with a timeout of limit.
 func (e *env) wantCallsReturnWithin(limit time.Duration, s dcs.Store, ses dcs.Session) {
 	e.Helper()
 	end := time.Now().Add(limit)

@@ -34,8 +34,8 @@ func (e *env) concurrently(n int, f func(i int) error) {
 	}
 }
 
-// raceCommits commits one transaction per store concurrently, and asserts that exactly one succeeds and the others conflict.
-// It returns the winner and its result.
+// raceCommits commits one transaction per store concurrently, and asserts that exactly one succeeds and the others
+// conflict. It returns the winner and its result.
 func (e *env) raceCommits(what string, stores []dcs.Store, txn func(i int) dcs.Txn) (winner int, r dcs.Result) {
 	e.Helper()
 	results := make([]dcs.Result, len(stores))

@@ -48,7 +48,8 @@ func sessionLoad(e *env) {
 	})
 }
 
-// generateLoad writes and reads continuously until done is closed and it has made 100 rounds or used up Harness.RaceDuration.
+// generateLoad writes and reads continuously until done is closed and it has made 100 rounds or used up
+// Harness.RaceDuration.
 func (e *env) generateLoad(s dcs.Store, key string, done <-chan struct{}) error {
 	end := time.Now().Add(e.h.RaceDuration)
 	for n := 0; ; n++ {

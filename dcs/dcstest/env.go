@@ -282,8 +282,8 @@ func (e *env) advanceClock(d time.Duration) {
 	sleep(d)
 }
 
-// advancePastExpiry advances a manual clock past the expiry of a session, and returns how much real time the expiry may still
-// take.
+// advancePastExpiry advances a manual clock past the expiry of a session, and returns how much real time the expiry may
+// still take.
 func (e *env) advancePastExpiry(s dcs.Store, ses dcs.Session) time.Duration {
 	limit := ses.TTL() + s.Limits().MaxExpiryDelay
 	if e.h.Advance == nil {
@@ -310,7 +310,7 @@ func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 	}
 }
 
-// networkFaultHook returns the hook that injects a network fault, for disturb.
+// networkFaultHook returns the hook that injects a network fault, for injectFault.
 func (e *env) networkFaultHook(fault NetworkFault) func(testing.TB) func() {
 	return func(t testing.TB) func() { return e.h.InjectFault(t, fault) }
 }

@@ -22,11 +22,11 @@ type historyClient struct {
 	random       *rand.Rand
 	callCount    int // made so far
 	seenValues   historyState
-	seenVersions [len(historyKeys)]dcs.Version // versions of the values in seen
+	seenVersions [len(historyKeys)]dcs.Version // versions of the values in seenValues
 }
 
-// makeRandomCall makes one random call: a Read, or more often a transaction on one to three keys with conditions on the last
-// values seen. The changed keys may differ from the checked ones, and one in ten transactions has no condition.
+// makeRandomCall makes one random call: a Read, or more often a transaction on one to three keys with conditions on the
+// last values seen. The changed keys may differ from the checked ones, and one in ten transactions has no condition.
 //
 // An error means that the failed call was reported as not applied, and is not part of the history.
 func (c *historyClient) makeRandomCall() error {

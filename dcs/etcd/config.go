@@ -116,8 +116,8 @@ func (c Config) normalize(ctx context.Context) (Config, error) {
 	return c, nil
 }
 
-// configuredEndpoints returns the configured endpoints. Like Patroni, it uses the first setting that is present, in the order below.
-// It logs those that it ignores.
+// configuredEndpoints returns the configured endpoints. Like Patroni, it uses the first setting that is present, in the
+// order below. It logs those that it ignores.
 func (c *Config) configuredEndpoints(ctx context.Context) ([]string, error) {
 	sources := []struct {
 		name string

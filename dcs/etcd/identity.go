@@ -20,8 +20,8 @@ func (e *wrongClusterError) Error() string {
 		"remove it from the configuration, or restart the agent if the cluster was replaced", e.got, e.want)
 }
 
-// staleResponseError reports a response that is older than an earlier one: the member is stale (hazard A13), or the cluster has
-// lost data.
+// staleResponseError reports a response that is older than an earlier one: the member is stale (hazard A13), or the
+// cluster has lost data.
 type staleResponseError struct{ got, want int64 }
 
 // Error implements error.
@@ -30,8 +30,8 @@ func (e *staleResponseError) Error() string {
 		"lost data; restart the agent if etcd was restored from a backup", e.got, e.want)
 }
 
-// checkClusterID checks the cluster ID of a response. The first response sets the expected ID. A new ID is accepted once all
-// configured endpoints report it, which means that the cluster was replaced.
+// checkClusterID checks the cluster ID of a response. The first response sets the expected ID. A new ID is accepted
+// once all configured endpoints report it, which means that the cluster was replaced.
 func (e *endpoint) checkClusterID(conn *grpc.ClientConn, header *pb.ResponseHeader) error {
 	got := header.GetClusterId()
 	p := e.pool
@@ -58,8 +58,8 @@ func (e *endpoint) checkClusterID(conn *grpc.ClientConn, header *pb.ResponseHead
 	return nil
 }
 
-// verifyConnection checks, before a connection is first used, that it reaches the expected cluster. The very first connection
-// needs no check.
+// verifyConnection checks, before a connection is first used, that it reaches the expected cluster. The very first
+// connection needs no check.
 func (e *endpoint) verifyConnection(ctx context.Context, cl *clientv3.Client) error {
 	e.pool.mu.Lock()
 	known := e.pool.clusterID == 0 || e.verifiedConn == cl.ActiveConnection()
@@ -74,8 +74,8 @@ func (e *endpoint) verifyConnection(ctx context.Context, cl *clientv3.Client) er
 	return e.checkClusterID(cl.ActiveConnection(), resp.Header)
 }
 
-// interceptUnary intercepts every request. It fails fast without a connection, whereas the etcd client would wait even if other
-// endpoints are available. It rejects responses from the wrong cluster and stale responses.
+// interceptUnary intercepts every request. It fails fast without a connection, whereas the etcd client would wait even
+// if other endpoints are available. It rejects responses from the wrong cluster and stale responses.
 func (e *endpoint) interceptUnary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	seen := e.pool.highestRevision()
@@ -110,8 +110,8 @@ func (p *pool) highestRevision() int64 {
 	return p.revision
 }
 
-// checkRevision checks the revision of a response. seen is the result of newest when the request was sent. A lower revision
-// is accepted only after every configured endpoint has returned one twice: the cluster has then lost data, and
+// checkRevision checks the revision of a response. seen is the result of newest when the request was sent. A lower
+// revision is accepted only after every configured endpoint has returned one twice: the cluster has then lost data, and
 // rejecting its responses would not help.
 func (e *endpoint) checkRevision(seen, got int64) error {
 	p := e.pool

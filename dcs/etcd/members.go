@@ -88,7 +88,8 @@ func (s *Store) Warnings(ctx context.Context) []string {
 	return all
 }
 
-// versionWarning describes the known bugs of the endpoint's version. It returns "" if there are none or it does not respond.
+// versionWarning describes the known bugs of the endpoint's version. It returns "" if there are none or it does not
+// respond.
 func (e *endpoint) versionWarning(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -88,8 +88,8 @@ func (p *pool) deprioritize(e *endpoint, why error) {
 	e.hasResponded = false
 }
 
-// setDiscoveredEndpoints replaces the discovered endpoints. Configured ones stay, because advertised URLs, such as etcd's default
-// http://localhost:2379, may be unusable from this host.
+// setDiscoveredEndpoints replaces the discovered endpoints. Configured ones stay, because advertised URLs, such as
+// etcd's default http://localhost:2379, may be unusable from this host.
 func (p *pool) setDiscoveredEndpoints(urls []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

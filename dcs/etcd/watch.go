@@ -167,8 +167,8 @@ func (w *watch) recordRevision(resp *pb.WatchResponse) {
 	w.seenRevision.Store(newest)
 }
 
-// detectLaggingWatches detects watches that lag behind a Read. etcd is known to lose events and stall streams while other requests
-// work (hazard C4).
+// detectLaggingWatches detects watches that lag behind a Read. etcd is known to lose events and stall streams while
+// other requests work (hazard C4).
 func (s *Store) detectLaggingWatches(read *clientv3.GetResponse) {
 	s.watches.RestartLagging(func(w *watch) (seen int64, behind bool) {
 		seen = w.seenRevision.Load()

@@ -36,8 +36,8 @@ type object struct {
 	} `json:"metadata"`
 }
 
-// managedFieldsEntry is a managedFields entry, the server's record of which client wrote which fields. The entries are as large as
-// the annotations and are sent with every response and event.
+// managedFieldsEntry is a managedFields entry, the server's record of which client wrote which fields. The entries are
+// as large as the annotations and are sent with every response and event.
 type managedFieldsEntry struct {
 	Operation string `json:"operation,omitempty"`
 }
@@ -67,8 +67,8 @@ type response struct {
 	} `json:"details"`
 }
 
-// isInvalidFieldError reports whether the request was rejected for an invalid field. A patch that does not match the object's
-// current state has the same status code.
+// isInvalidFieldError reports whether the request was rejected for an invalid field. A patch that does not match the
+// object's current state has the same status code.
 func (a response) isInvalidFieldError() bool {
 	return len(a.Details.Causes) > 0 && a.Details.Causes[0].Field != ""
 }

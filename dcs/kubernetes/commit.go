@@ -50,8 +50,8 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 // maxQueueWait is the longest that a write waits for other writes of the same Store.
 const maxQueueWait = time.Second
 
-// acquireWriteSlot waits until this Store has no other write to the same object in flight, because they would conflict. A hung
-// write must not cost the lease, so it waits at most a quarter of the remaining time.
+// acquireWriteSlot waits until this Store has no other write to the same object in flight, because they would conflict.
+// A hung write must not cost the lease, so it waits at most a quarter of the remaining time.
 func acquireWriteSlot(ctx context.Context, txnSlot chan struct{}) (leave func()) {
 	wait := maxQueueWait
 	if end, ok := ctx.Deadline(); ok {
@@ -230,7 +230,8 @@ func (s *Store) commitRoot(ctx context.Context, c *clusterView, ops []dcs.Op, ve
 	return after, nil
 }
 
-// finishCommit writes the pending changes of a transaction that has just committed. It stays committed even if this fails.
+// finishCommit writes the pending changes of a transaction that has just committed. It stays committed even if this
+// fails.
 func (s *Store) finishCommit(ctx context.Context, c *clusterView) (*clusterView, error) {
 	c, err := s.applyPending(ctx, c)
 	if errors.Is(err, errObjectModified) { // another Store has completed it or is doing so
@@ -310,8 +311,8 @@ func nowInPatroniFormat() *string {
 	return new(time.Now().UTC().Format("2006-01-02T15:04:05.000000-07:00"))
 }
 
-// setLeaderAnnotations sets Patroni's leader annotations. As in Patroni, a different name, including one after a release, counts as
-// a transition, and putting the same name again keeps acquireTime.
+// setLeaderAnnotations sets Patroni's leader annotations. As in Patroni, a different name, including one after a
+// release, counts as a transition, and putting the same name again keeps acquireTime.
 func setLeaderAnnotations(was map[string]string, o dcs.Op, ttl *string, set map[string]*string) {
 	now := nowInPatroniFormat()
 	set[annotationAcquireTime], set[annotationRenewTime], set[annotationTTL] = now, now, ttl

@@ -139,7 +139,8 @@ func parseResourceVersion(version string) int64 {
 	return n
 }
 
-// followStreams follows both streams until one fails. It also expires sessions, because no event would announce their expiry.
+// followStreams follows both streams until one fails. It also expires sessions, because no event would announce their
+// expiry.
 func (f *informer) followStreams(ctx context.Context, e *endpoint) (established bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

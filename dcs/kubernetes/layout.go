@@ -42,7 +42,8 @@ type keyLocation struct {
 	relatedAnnotations []string
 }
 
-// annotationField is a member of a JSON object. Its annotation holds the string itself if text is set, and JSON otherwise.
+// annotationField is a member of a JSON object. Its annotation holds the string itself if text is set, and JSON
+// otherwise.
 type annotationField struct {
 	name     string
 	isString bool

@@ -58,7 +58,8 @@ func (e *endpoint) checkThrottled() error {
 	return nil
 }
 
-// deprioritize moves a server to the end of the list, unless it is only throttling: it still responds, so the streams stay.
+// deprioritize moves a server to the end of the list, unless it is only throttling: it still responds, so the streams
+// stay.
 func (p *pool) deprioritize(e *endpoint, why error) {
 	if b := (*throttleResponse)(nil); !errors.As(why, &b) {
 		p.Deprioritize(e, why)

@@ -14,8 +14,8 @@ import (
 // maxAnnotationBytes is the server's limit on an object's annotations, including their names.
 const maxAnnotationBytes = 256 << 10
 
-// prepareObjects ensures, before the commit, that the other objects can accept their changes: a pending change that cannot be
-// written would make the cluster unreadable. A quota, a role or the size limit may prevent it.
+// prepareObjects ensures, before the commit, that the other objects can accept their changes: a pending change that
+// cannot be written would make the cluster unreadable. A quota, a role or the size limit may prevent it.
 func (s *Store) prepareObjects(ctx context.Context, c *clusterView, next txnLog) (*clusterView, error) {
 	for _, name := range sortedKeys(next.Ahead) {
 		was, size := c.objects[name], len(txnLogAnnotation)+len(strconv.FormatUint(next.At, 10))
@@ -50,9 +50,9 @@ func (s *Store) missingLabels(o object) map[string]string {
 	return all
 }
 
-// restoreLabels restores the labels of an existing object. Applying a manifest can remove them, which makes the object look
-// deleted. It returns errStale if the object can now be found. An object with different label values belongs to another
-// cluster or to members with other settings, and is left alone to avoid fighting over it.
+// restoreLabels restores the labels of an existing object. Applying a manifest can remove them, which makes the object
+// look deleted. It returns errObjectModified if the object can now be found. An object with different label values
+// belongs to another cluster or to members with other settings, and is left alone to avoid fighting over it.
 func (s *Store) restoreLabels(ctx context.Context, name string) error {
 	path := s.objectKind + "/" + s.objectName(name)
 	a, err := s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: path})

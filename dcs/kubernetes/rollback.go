@@ -25,8 +25,8 @@ func (s *Store) newestListVersion() int64 {
 	return parseResourceVersion(s.cachedView.objectsVersion)
 }
 
-// resetAfterRestore discards the cache after resourceVersions went backward, which means that the API server's etcd was restored
-// from a backup. Earlier versions are no longer comparable.
+// resetAfterRestore discards the cache after resourceVersions went backward, which means that the API server's etcd was
+// restored from a backup. Earlier versions are no longer comparable.
 func (s *Store) resetAfterRestore(ctx context.Context) {
 	s.mu.Lock()
 	s.highWater, s.cachedView = highWaterMark{}, nil
@@ -42,9 +42,9 @@ func (s *Store) isRolledBack(c *clusterView) bool {
 	return c.txnLog.Last != 0 && c.txnLog.Last < s.highWater.lastTxn && c.objects[rootSuffix].resourceVersion() > s.highWater.rootVersion
 }
 
-// clearRolledBackRoot clears a root that was rolled back. Its lease record is stale: the holder it names would release it, and
-// another member would acquire it while the current leader still accepts writes. With the record absent, candidates
-// wait for the longest possible lease instead.
+// clearRolledBackRoot clears a root that was rolled back. Its lease record is stale: the holder it names would release
+// it, and another member would acquire it while the current leader still accepts writes. With the record absent,
+// candidates wait for the longest possible lease instead.
 func (s *Store) clearRolledBackRoot(ctx context.Context, c *clusterView) error {
 	s.mu.Lock()
 	next := txnLog{Last: s.highWater.lastTxn + 1} // never reuse a version

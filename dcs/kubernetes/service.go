@@ -110,8 +110,8 @@ func (s *Store) updateEndpointSlice(next txnLog) {
 	})
 }
 
-// endpointSlice returns the EndpointSlice for this member. It has the cluster's labels, so that one selector deletes all the
-// cluster's objects.
+// endpointSlice returns the EndpointSlice for this member. It has the cluster's labels, so that one selector deletes
+// all the cluster's objects.
 func (v *Service) endpointSlice(namespace string, labels map[string]string) any {
 	labels["kubernetes.io/service-name"], labels["endpointslice.kubernetes.io/managed-by"] = v.Name, "pgregent"
 	family := "IPv4"

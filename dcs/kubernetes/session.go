@@ -90,7 +90,7 @@ type jsonPatchOp struct {
 	Value any    `json:"value"` // nil tests for absence
 }
 
-// patchSession patches a session's annotation. It returns errAbsent if there is none.
+// patchSession patches a session's annotation. It returns errObjectNotFound if there is none.
 func (s *Store) patchSession(ctx context.Context, m hedged.RetryPolicy, id string, all ...jsonPatchOp) (response, error) {
 	for i := range all {
 		all[i].Path = "/metadata/annotations/" + id

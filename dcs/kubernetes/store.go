@@ -244,8 +244,8 @@ func (s *Store) buildView(objects, pods []object) (c *clusterView, err error) {
 	return c, err
 }
 
-// writeObject changes the annotations of the object was, or creates it if it did not exist. It returns errStale if the object
-// has changed since. subsets are the Endpoints subsets; nil leaves them unchanged.
+// writeObject changes the annotations of the object was, or creates it if it did not exist. It returns
+// errObjectModified if the object has changed since. subsets are the Endpoints subsets; nil leaves them unchanged.
 func (s *Store) writeObject(ctx context.Context, name string, was object, change map[string]*string, subsets any) (object,
 	error) {
 	next := struct {

@@ -35,8 +35,8 @@ type txnLog struct {
 	Kind string `json:"kind,omitempty"`
 }
 
-// txnLogEntry is one key in the log. Every member receives the log with each change, so it is encoded compactly as a list:
-// Last minus Version, followed by the other fields that are set.
+// txnLogEntry is one key in the log. Every member receives the log with each change, so it is encoded compactly as a
+// list: Last minus Version, followed by the other fields that are set.
 type txnLogEntry struct {
 	Version uint64
 
@@ -62,7 +62,7 @@ func (e txnLogEntry) encode(last uint64) []any {
 	return all[:2]
 }
 
-// decode is the inverse of list.
+// decode is the inverse of encode.
 func (e *txnLogEntry) decode(last uint64, list []json.RawMessage) error {
 	for i, into := range []any{&e.Version, &e.Sum, &e.Session, &e.Value} {
 		if i < len(list) {

@@ -112,8 +112,8 @@ func (s *Store) withEventObject(c *clusterView, ev watchEvent) (*clusterView, er
 	return next, err
 }
 
-// forwardEvents forwards the events for one kind of object after version. It reopens a stream that ends normally, and returns
-// when one fails.
+// forwardEvents forwards the events for one kind of object after version. It reopens a stream that ends normally, and
+// returns when one fails.
 func (s *Store) forwardEvents(ctx context.Context, e *endpoint, kind, version string, events chan<- watchEvent) error {
 	for {
 		next, err := s.runWatchStream(ctx, e, kind, version, events)

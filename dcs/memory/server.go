@@ -144,8 +144,8 @@ func (s *Server) remove(key string) {
 	}
 }
 
-// snapshotOf copies the entries under prefix. The values share one allocation; their capacity is capped so that they cannot
-// overlap.
+// snapshotOf copies the entries under prefix. The values share one allocation; their capacity is capped so that they
+// cannot overlap.
 func snapshotOf(entries []entry, prefix string) dcs.Snapshot {
 	from, _ := findEntry(entries, prefix)
 	to, size := from, 0

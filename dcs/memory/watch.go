@@ -65,8 +65,9 @@ type afterFuncer interface {
 	AfterFunc(d time.Duration, f func()) (stop func())
 }
 
-// armExpiryTimer sets a timer for the next session expiry. Calls expire sessions themselves, but without the timer a watch would
-// not be notified until the next call. If the session is renewed meanwhile, the timer fires early and is set again.
+// armExpiryTimer sets a timer for the next session expiry. Calls expire sessions themselves, but without the timer a
+// watch would not be notified until the next call. If the session is renewed meanwhile, the timer fires early and is
+// set again.
 func (s *Server) armExpiryTimer() {
 	s.stopExpiryTimer()
 	if len(s.sessions) == 0 || len(s.watches) == 0 {

@@ -34,7 +34,7 @@ type pendingCommit struct {
 	paths   map[string]string
 
 	skipRead     bool      // the next attempt need not read the nodes first
-	syncedClient *zkClient // the link whose server is current enough to justify a conflict
+	syncedClient *zkClient // the client whose server is current enough to justify a conflict
 	unknownCause error     // non-nil if an earlier attempt may have been applied
 }
 

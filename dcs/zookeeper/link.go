@@ -33,14 +33,14 @@ type zkClient struct {
 	hosts       func() []string // in order of preference
 	onNodeEvent func(zk.Event)  // receives node events; may be nil
 
-	ctx    context.Context // canceled when the link stops
+	ctx    context.Context // canceled when the client stops
 	stop   context.CancelCauseFunc
 	exited chan struct{} // closed when the library's goroutines have exited
 
 	mu               sync.Mutex
 	conn             *sniffingConn
 	connected        bool
-	connectedChanged chan struct{} // closed, and replaced, when up changes
+	connectedChanged chan struct{} // closed, and replaced, when connected changes
 	sessionID        int64
 	ttl              time.Duration
 	closeConfirmed   chan struct{} // closed when the server confirms that it closed the session
@@ -49,7 +49,7 @@ type zkClient struct {
 	lastErrByHost    map[string]error
 }
 
-// newZKClient starts a link. The server may adjust ttl.
+// newZKClient starts a client. The server may adjust ttl.
 func newZKClient(s *Store, ttl time.Duration, reconnect bool, hosts func() []string, event func(zk.Event)) (*zkClient, error) {
 	l := &zkClient{reconnect: reconnect, config: s.config, hosts: hosts, onNodeEvent: event,
 		exited: make(chan struct{}), connectedChanged: make(chan struct{}), closeConfirmed: make(chan struct{}),
@@ -118,7 +118,7 @@ func (l *zkClient) nextRoundHosts() []string {
 	return all
 }
 
-// connect is the library's dialer. It always fails once the link has stopped, so that no new session is created.
+// connect is the library's dialer. It always fails once the client has stopped, so that no new session is created.
 func (l *zkClient) connect(_, host string, _ time.Duration) (net.Conn, error) {
 	if err := l.backOff(); err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func (l *zkClient) backOff() error {
 	return context.Cause(l.ctx)
 }
 
-// recordHostFailure records that a host granted no session. It stops a link that does not reconnect.
+// recordHostFailure records that a host granted no session. It stops a client that does not reconnect.
 func (l *zkClient) recordHostFailure(host string, err error) {
 	l.mu.Lock()
 	l.failures++
@@ -237,7 +237,7 @@ var (
 	errTimeout    = errors.New("timed out waiting for a response")
 )
 
-// awaitConnection waits for a connection. It returns the cause if the link stops or ctx is done first.
+// awaitConnection waits for a connection. It returns the cause if the client stops or ctx is done first.
 func (l *zkClient) awaitConnection(ctx context.Context) error {
 	for {
 		l.mu.Lock()
@@ -270,8 +270,8 @@ func (l *zkClient) lastErrors() (all []error) {
 	return all
 }
 
-// dropConnection closes w, which fails all its calls, and marks the link as disconnected. It does nothing if w is no longer the
-// current connection.
+// dropConnection closes w, which fails all its calls, and marks the client as disconnected. It does nothing if w is no
+// longer the current connection.
 func (l *zkClient) dropConnection(w *sniffingConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -94,8 +94,8 @@ func (s *Store) snapshot(nodes []*znode) dcs.Snapshot {
 // errTreeChanged reports that the tree changed while it was being read.
 var errTreeChanged = errors.New("the keys changed during the read")
 
-// readConsistentTree returns a consistent snapshot of the prefix and all nodes under it. A node's mzxid is its last change, its
-// czxid its creation, and its pzxid the last creation or deletion of a child.
+// readConsistentTree returns a consistent snapshot of the prefix and all nodes under it. A node's mzxid is its last
+// change, its czxid its creation, and its pzxid the last creation or deletion of a child.
 //
 // Usually the snapshot is at the zxid that the server was known to have before the first read: a node whose three zxids
 // are not newer has not changed since. Otherwise all nodes are read again. If both passes agree, the snapshot was valid
@@ -121,8 +121,8 @@ func unchangedSince(nodes []*znode, z int64) bool {
 	return !slices.ContainsFunc(nodes, func(n *znode) bool { return max(n.stat.Czxid, n.stat.Mzxid, n.stat.Pzxid) > z })
 }
 
-// walkTree reads the tree level by level. The nodes of the previous Read are prefetched concurrently, so the levels cost no
-// extra round trips unless nodes were created or deleted.
+// walkTree reads the tree level by level. The nodes of the previous Read are prefetched concurrently, so the levels
+// cost no extra round trips unless nodes were created or deleted.
 func (s *Store) walkTree(ctx context.Context, l *zkClient) (all []*znode, err error) {
 	known, err := s.prefetch(ctx, l)
 	if err != nil {
@@ -172,7 +172,7 @@ func (s *Store) walkTree(ctx context.Context, l *zkClient) (all []*znode, err er
 	return all, nil
 }
 
-// verifyUnchanged returns errChanged if any node has changed since it was read.
+// verifyUnchanged returns errTreeChanged if any node has changed since it was read.
 func (s *Store) verifyUnchanged(ctx context.Context, l *zkClient, nodes []*znode) error {
 	_, err := mapConcurrently(ctx, nodes, func(ctx context.Context, n *znode) (struct{}, error) {
 		stat, err := statNode(ctx, l, n.path)
@@ -276,7 +276,8 @@ func (s *Store) rememberNodes(all []*znode) {
 	s.lastReadNodes = seen
 }
 
-// mapConcurrently calls ask concurrently for all elements. It returns the first error, preferring others to errChanged.
+// mapConcurrently calls ask concurrently for all elements. It returns the first error, preferring others to
+// errTreeChanged.
 func mapConcurrently[T, R any](ctx context.Context, list []T, ask func(context.Context, T) (R, error)) ([]R, error) {
 	results := make([]R, len(list))
 	errs := make([]error, len(list))

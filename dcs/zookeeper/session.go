@@ -233,7 +233,7 @@ func (n *session) Close(ctx context.Context) error {
 	return nil
 }
 
-// closeGracefully closes the link's session, waiting up to timeout, and then stops the link. It reports whether the
+// closeGracefully closes the client's session, waiting up to timeout, and then stops the client. It reports whether the
 // server confirmed.
 func (l *zkClient) closeGracefully(timeout time.Duration) bool {
 	return l.closeWithReason(dcs.ErrClosed, timeout)
@@ -253,7 +253,7 @@ func (l *zkClient) closeWithReason(reason error, timeout time.Duration) (confirm
 	if !up {
 		return false
 	}
-	go l.zk.Close() // takes at most a second, or less once the link stops
+	go l.zk.Close() // takes at most a second, or less once the client stops
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {

@@ -34,7 +34,7 @@ type Store struct {
 	mu                  sync.Mutex
 	hosts               []string
 	sharedClient        *zkClient     // shared by everything except sessions; nil while disconnected
-	sharedClientChanged chan struct{} // closed, and replaced, when current changes
+	sharedClientChanged chan struct{} // closed, and replaced, when sharedClient changes
 	lastErrByHost       map[string]error
 	sessions            map[string]*session
 	lastReadNodes       map[string]bool // the nodes of the last Read, and whether they had children
@@ -167,7 +167,7 @@ func (s *Store) withTimeout(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeout(ctx, s.config.Timeout)
 }
 
-// maintainConnection keeps the shared link connected until Close.
+// maintainConnection keeps the shared client connected until Close.
 func (s *Store) maintainConnection() {
 	var order []string
 	for failed := 0; !s.closing.Load(); {
@@ -197,7 +197,7 @@ func (s *Store) maintainConnection() {
 	}
 }
 
-// setSharedClient makes l the current link.
+// setSharedClient makes l the current client.
 func (s *Store) setSharedClient(l *zkClient, host string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -211,7 +211,7 @@ func (s *Store) setSharedClient(l *zkClient, host string, err error) {
 	s.sharedClientChanged = make(chan struct{})
 }
 
-// connectHost connects to one host for the shared link.
+// connectHost connects to one host for the shared client.
 func (s *Store) connectHost(ctx context.Context, host string) (*zkClient, error) {
 	l, err := newZKClient(s, sharedSessionTTL, false, func() []string { return []string{host} }, s.watchHub.onEvent)
 	if err != nil {
@@ -243,7 +243,7 @@ func (s *Store) authenticate(ctx context.Context, l *zkClient) error {
 	return nil
 }
 
-// awaitSharedClient waits for the shared link.
+// awaitSharedClient waits for the shared client.
 func (s *Store) awaitSharedClient(ctx context.Context) (*zkClient, error) {
 	for {
 		s.mu.Lock()
@@ -263,7 +263,8 @@ func (s *Store) awaitSharedClient(ctx context.Context) (*zkClient, error) {
 	}
 }
 
-// checkOpen returns an error if the Store is closed or ctx is done. In the latter case it includes the hosts' last errors.
+// checkOpen returns an error if the Store is closed or ctx is done. In the latter case it includes the hosts' last
+// errors.
 func (s *Store) checkOpen(ctx context.Context) error {
 	switch {
 	case s.closing.Load():
@@ -303,8 +304,8 @@ func hedgedRequest[R any](ctx context.Context, l *zkClient, f func(*zk.Conn) (R,
 	return request(ctx, l, f)
 }
 
-// syncWithLeader waits until the link's server has every write that was acknowledged before the call. It uses a no-op multi,
-// which the quorum commits even if its check fails.
+// syncWithLeader waits until the client's server has every write that was acknowledged before the call. It uses a no-op
+// multi, which the quorum commits even if its check fails.
 func (s *Store) syncWithLeader(ctx context.Context, l *zkClient) error {
 	if err := s.commitNoop(ctx, l); !errors.Is(err, zk.ErrNoNode) {
 		return err

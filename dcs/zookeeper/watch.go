@@ -25,12 +25,12 @@ const (
 type watch struct {
 	paths       map[string]bool // nil for the whole prefix
 	ch          chan struct{}
-	needsNotify bool // a notification is owed; guarded by hub.mu
+	needsNotify bool // a notification is owed; guarded by watchHub.mu
 }
 
-// watchHub maintains ZooKeeper's one-shot watches for all calls of Watch. It resets a watch before it notifies the callers,
-// so that a change during their Read fires it again. On a new connection it sets all watches again and sends one
-// notification for anything missed.
+// watchHub maintains ZooKeeper's one-shot watches for all calls of Watch. It resets a watch before it notifies the
+// callers, so that a change during their Read fires it again. On a new connection it sets all watches again and sends
+// one notification for anything missed.
 type watchHub struct {
 	store  *Store
 	wakeup chan struct{} // signals that watches must be set or callers notified
@@ -38,7 +38,7 @@ type watchHub struct {
 	mu           sync.Mutex
 	watches      map[*watch]struct{}
 	client       *zkClient
-	armedWatches map[string]int      // watches set on the current link, by path
+	armedWatches map[string]int      // watches set on the current client, by path
 	children     map[string][]string // last known children, by path
 }
 
@@ -143,8 +143,8 @@ func (h *watchHub) run() {
 	}
 }
 
-// armAndNotify sets the missing watches and then sends the notifications that are due. After a connection error, use starts
-// over.
+// armAndNotify sets the missing watches and then sends the notifications that are due. After a connection error, use
+// starts over.
 func (h *watchHub) armAndNotify() error {
 	h.mu.Lock()
 	l := h.client

@@ -26,7 +26,7 @@ type sniffingConn struct {
 
 	closed             chan struct{} // closed by Close
 	closeOnce          sync.Once
-	sessionEstablished bool // a session was established; guarded by link.mu
+	sessionEstablished bool // a session was established; guarded by zkClient.mu
 
 	mu            sync.Mutex
 	handshakeDone bool  // the connect response has arrived

@@ -170,8 +170,8 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	return st
 }
 
-// observeStatus runs the status query, reconnecting once if the persistent connection is dead. It also returns the effective
-// values of pgconf.StandbyParameters.
+// observeStatus runs the status query, reconnecting once if the persistent connection is dead. It also returns the
+// effective values of pgconf.StandbyParameters.
 func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres.Status) (effective map[string]int, err error) {
 	if err := l.acquire(ctx); err != nil {
 		return nil, err
@@ -333,8 +333,8 @@ func (l *sqlObserver) identifyTimeline(ctx context.Context, s *Server) (wal.Time
 	return info.Position.Timeline, err
 }
 
-// fillPendingRestart fills in st.PendingRestart, with the new values from the configuration files. It omits parameters that were
-// removed again before a restart, which PostgreSQL still flags.
+// fillPendingRestart fills in st.PendingRestart, with the new values from the configuration files. It omits parameters
+// that were removed again before a restart, which PostgreSQL still flags.
 func (l *sqlObserver) fillPendingRestart(ctx context.Context, names map[string]string, st *postgres.Status) error {
 	if len(names) == 0 {
 		return nil

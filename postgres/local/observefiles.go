@@ -23,8 +23,8 @@ type dataDirState struct {
 	missingParts string // see postgres.Status.Incomplete
 }
 
-// dataDirObserver reads the files in a separate goroutine, because a read from hung storage cannot be cancelled. The caller
-// returns when its context ends. At most one read is outstanding.
+// dataDirObserver reads the files in a separate goroutine, because a read from hung storage cannot be cancelled. The
+// caller returns when its context ends. At most one read is outstanding.
 type dataDirObserver struct {
 	s             *Server
 	sem           chan struct{}     // semaphore, held during a read
@@ -69,7 +69,8 @@ func (s *Server) observeDataDir() dataDirState {
 	return seen
 }
 
-// recordExternalLinks updates datadir.LinksFile from a complete data directory. Only readFiles calls it, one call at a time.
+// recordExternalLinks updates datadir.LinksFile from a complete data directory. Only observeDataDir calls it, one call
+// at a time.
 func (s *Server) recordExternalLinks() {
 	links := datadir.ExternalLinks(s.cfg.DataDir)
 	if s.dataDirObserver.externalLinks == nil {

@@ -123,8 +123,8 @@ func (s *Server) resumeCheckpointer(ctx context.Context) {
 	}
 }
 
-// recordSuccessfulStart records the working settings, copies the configuration files for later clones, and records the system
-// identifier. The server is running, so failures are only logged.
+// recordSuccessfulStart records the working settings, copies the configuration files for later clones, and records the
+// system identifier. The server is running, so failures are only logged.
 func (s *Server) recordSuccessfulStart(ctx context.Context) {
 	s.conf.RecordStart(ctx)
 	if err := s.dir.BackUpConfigFiles(); err != nil {

@@ -41,7 +41,7 @@ type Server struct {
 	peerHost    string // Config.Connect
 	peerPort    int
 
-	// The components; see assemble.
+	// The components; see createComponents.
 	programs     *programs.Runner
 	dir          *datadir.Dir
 	serverLog    *serverlog.Log

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// syncExemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both fields
-// are empty, it applies to all.
+// syncExemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both
+// fields are empty, it applies to all.
 type syncExemption struct{ Role, Database string }
 
 func (e syncExemption) String() string {

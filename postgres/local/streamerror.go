@@ -31,7 +31,7 @@ type streamTracker struct {
 	lastLoggedError string           // the last error that was logged since
 	lastReplayLSN   wal.LSN          // at the previous observation
 	lastActiveAt    time.Duration    // when the replica last streamed or had WAL to replay
-	idle            bool             // activeAt is at least streamIdleGrace ago
+	idle            bool             // lastActiveAt is at least streamIdleGrace ago
 }
 
 type upstreamAddress struct {

@@ -142,8 +142,8 @@ func testFollow(t *testing.T, h Harness) {
 	a.waitStreaming(b)
 }
 
-// newDivergedCluster creates a cluster whose old primary a was killed with a row that the new primary b lacks. end is a's flush
-// position.
+// newDivergedCluster creates a cluster whose old primary a was killed with a row that the new primary b lacks. end is
+// a's flush position.
 func newDivergedCluster(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 	t.Helper()
 	a = newPrimary(t, h, "a")

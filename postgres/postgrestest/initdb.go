@@ -192,8 +192,8 @@ func setWALSystemID(file string, from, to []byte) (written bool, err error) {
 	return written, errors.Join(err, f.Close())
 }
 
-// controlCRCOffset returns the version-dependent offset of pg_control's CRC: the first word that equals the CRC of everything
-// before it.
+// controlCRCOffset returns the version-dependent offset of pg_control's CRC: the first word that equals the CRC of
+// everything before it.
 func controlCRCOffset(control []byte) int {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	for at := 200; at+4 <= min(512, len(control)); at += 4 {

@@ -215,7 +215,8 @@ func (h History) Fork(other History, end Position) (at Position, ok bool) {
 	return at, ok
 }
 
-// allTimelines returns the timelines of h, oldest first, with the tip ending at the maximum LSN. It returns nil if h is unknown.
+// allTimelines returns the timelines of h, oldest first, with the tip ending at the maximum LSN. It returns nil if h is
+// unknown.
 func (h History) allTimelines() []Switch {
 	if !h.Known() {
 		return nil

@@ -98,8 +98,8 @@ func hedgeDelay(ctx context.Context) time.Duration {
 	return min(max(time.Until(end)/3, minHedgeDelay), maxHedgeDelay)
 }
 
-// startAttempt starts an attempt at the least busy endpoint that has fewer than limit running attempts and has not failed in
-// this round. It reports whether there was such an endpoint.
+// startAttempt starts an attempt at the least busy endpoint that has fewer than limit running attempts and has not
+// failed in this round. It reports whether there was such an endpoint.
 func (c *call[E, R]) startAttempt(limit int) bool {
 	var next E
 	found := false

@@ -77,10 +77,10 @@ type Caller[E Endpoint] struct {
 	// Deprioritize moves an endpoint to the end of the list, because it failed or another was faster.
 	Deprioritize func(e E, why error)
 
-	// Slow, if not nil, is called when a response is overdue, which suggests that idle connections are dead too.
+	// OnSlowResponse, if not nil, is called when a response is overdue, which suggests that idle connections are dead too.
 	OnSlowResponse func()
 
-	// Alive, if not nil, probes an endpoint with a request that it can serve locally. If the probe fails, a call that
+	// Probe, if not nil, probes an endpoint with a request that it can serve locally. If the probe fails, a call that
 	// must not be repeated returns an unknown outcome early instead of waiting for its deadline.
 	Probe func(ctx context.Context, e E) bool
 
@@ -91,8 +91,8 @@ type Caller[E Endpoint] struct {
 	Timeout time.Duration
 }
 
-// AttemptFunc makes one attempt at an endpoint and classifies the result. It must return promptly when ctx is done. It must set
-// sent before the server can receive the request; until then the attempt may be moved to another endpoint.
+// AttemptFunc makes one attempt at an endpoint and classifies the result. It must return promptly when ctx is done. It
+// must set sent before the server can receive the request; until then the attempt may be moved to another endpoint.
 type AttemptFunc[E Endpoint, R any] func(ctx context.Context, e E, sent *atomic.Bool) (R, Verdict, error)
 
 // Do makes a call and returns by the deadline of ctx. The error is a rejection as defined by dcs.Store, dcs.ErrClosed,

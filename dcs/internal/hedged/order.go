@@ -17,7 +17,7 @@ type EndpointOrder[E comparable] struct {
 	preferredChanged chan struct{} // closed when the preferred endpoint changes
 }
 
-// NewEndpointOrder returns an Order that starts with the given list.
+// NewEndpointOrder returns an EndpointOrder that starts with the given list.
 func NewEndpointOrder[E comparable](list []E) *EndpointOrder[E] {
 	return &EndpointOrder[E]{list: list, preferredChanged: make(chan struct{})}
 }

@@ -16,8 +16,8 @@ type unavailableError struct{ error }
 // Unwrap supports errors.Is and errors.As.
 func (e unavailableError) Unwrap() []error { return []error{e.error, dcs.ErrUnavailable} }
 
-// ClassifyOpenError classifies the error of the first request of a backend's Open. Do retries until its deadline unless the
-// server rejects the request or every endpoint is misconfigured, so a timeout means that the DCS is unavailable.
+// ClassifyOpenError classifies the error of the first request of a backend's Open. Do retries until its deadline unless
+// the server rejects the request or every endpoint is misconfigured, so a timeout means that the DCS is unavailable.
 func ClassifyOpenError(err error) error {
 	// After a power failure, the clock can be far in the past until it is synchronized.
 	text := err.Error()

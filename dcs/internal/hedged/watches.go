@@ -46,9 +46,9 @@ type watchLag struct {
 	exceeded     chan struct{} // signaled when the lag exceeds maxWatchLag
 }
 
-// Maintain maintains a watch until ctx is done or the store is closed. serve runs the watch at one endpoint until it fails
-// or its context is canceled, which also happens when the preferred endpoint changes. It reports whether the watch was
-// established.
+// Maintain maintains a watch until ctx is done or the store is closed. serve runs the watch at one endpoint until it
+// fails or its context is canceled, which also happens when the preferred endpoint changes. It reports whether the
+// watch was established.
 func (s *Watches[E, W]) Maintain(ctx context.Context, w W, serve func(ctx context.Context, e E) (established bool, err error)) {
 	l := &watchLag{exceeded: make(chan struct{}, 1)}
 	s.mu.Lock()
@@ -109,9 +109,9 @@ func (l *watchLag) supervise(ctx context.Context, moved <-chan struct{},
 	return established, err
 }
 
-// RestartLagging reestablishes watches that keep lagging behind Read. A stream can stall, or a query can hang at a partitioned
-// server, while everything else works (hazard C4). Compare sends no request. progress returns a watch's revision and
-// whether the Read was newer.
+// RestartLagging reestablishes watches that keep lagging behind Read. A stream can stall, or a query can hang at a
+// partitioned server, while everything else works (hazard C4). Compare sends no request. progress returns a watch's
+// revision and whether the Read was newer.
 func (s *Watches[E, W]) RestartLagging(progress func(W) (seen int64, behind bool)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -53,8 +53,8 @@ func SplitList(list []string) []string {
 	return all
 }
 
-// NormalizeURL normalizes a server address to scheme://host:port. text is a URL or a form that SplitHostPort accepts. scheme
-// (http if empty) and port are the defaults. user is the URL's user information, or nil.
+// NormalizeURL normalizes a server address to scheme://host:port. text is a URL or a form that SplitHostPort accepts.
+// scheme (http if empty) and port are the defaults. user is the URL's user information, or nil.
 func NormalizeURL(text, scheme string, port int) (address string, user *url.Userinfo, err error) {
 	const want = "must be http://host:port or https://host:port"
 	scheme, rest := cmp.Or(scheme, "http"), text
@@ -112,8 +112,8 @@ type TLSFiles struct {
 	Decrypt func(key []byte) ([]byte, error)
 }
 
-// NewTLSConfig returns a client TLS configuration. It reads all files now, and Cert and Key again for each connection, so that a
-// renewed certificate takes effect without a restart. Errors wrap ErrFiles.
+// NewTLSConfig returns a client TLS configuration. It reads all files now, and Cert and Key again for each connection,
+// so that a renewed certificate takes effect without a restart. Errors wrap ErrTLSFiles.
 func NewTLSConfig(f TLSFiles) (*tls.Config, error) {
 	t := &tls.Config{MinVersion: tls.VersionTLS12}
 	if f.CACert != "" {

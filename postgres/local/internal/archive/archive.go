@@ -37,7 +37,7 @@ type Archiver struct {
 	listingInProgress atomic.Bool // archive_status is being read
 
 	mu       sync.Mutex
-	archived archivedFiles // progress of Archive
+	archived archivedFiles // progress of ArchiveInheritedWAL
 }
 
 // New returns an Archiver. It does no I/O.
@@ -191,7 +191,8 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	return missing, err
 }
 
-// archivedFiles tracks the files of earlier timelines that Archive has handled, so that none is uploaded repeatedly.
+// archivedFiles tracks the files of earlier timelines that ArchiveInheritedWAL has handled, so that none is uploaded
+// repeatedly.
 type archivedFiles struct {
 	timeline   wal.Timeline
 	files      map[string]bool
@@ -214,7 +215,7 @@ func (a *Archiver) countRejections(files []string) bool {
 	return enough
 }
 
-// withoutArchived removes the files that Archive has already handled.
+// withoutArchived removes the files that ArchiveInheritedWAL has already handled.
 func (a *Archiver) withoutArchived(tip wal.Timeline, files []string) []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -269,9 +270,9 @@ func (a *Archiver) inArchive(ctx context.Context, file string) bool {
 	return err == nil && fsutil.Exists(a.dir.Join(fetched))
 }
 
-// archiveAcceptsOtherFiles reports whether the archive accepts files other than the rejected ones, which implies that it already has
-// those. Many commands reject duplicates, and PostgreSQL's archiver may be stuck on one too, but it archives its
-// timeline's history file first.
+// archiveAcceptsOtherFiles reports whether the archive accepts files other than the rejected ones, which implies that
+// it already has those. Many commands reject duplicates, and PostgreSQL's archiver may be stuck on one too, but it
+// archives its timeline's history file first.
 func (a *Archiver) archiveAcceptsOtherFiles(ctx context.Context, refused []string) bool {
 	conn, err := a.client.ConnectLocal(ctx, nil)
 	if err != nil {
@@ -303,10 +304,10 @@ func (a *Archiver) runArchiveCommand(ctx context.Context, command, file string) 
 	return a.programs.RunShell(ctx, a.dir.Path, command, "%p", "pg_wal/"+file, "%f", file)
 }
 
-// ArchiveShutdownSegment archives the segment with the shutdown checkpoint of a primary whose cluster becomes a standby cluster.
-// PostgreSQL archives the preceding WAL but writes that checkpoint to a new segment. Without it, a cluster that
-// restores from the archive would be promoted at an earlier LSN, and this server could not follow it. The segment is
-// final, because this timeline receives no more writes.
+// ArchiveShutdownSegment archives the segment with the shutdown checkpoint of a primary whose cluster becomes a standby
+// cluster. PostgreSQL archives the preceding WAL but writes that checkpoint to a new segment. Without it, a cluster
+// that restores from the archive would be promoted at an earlier LSN, and this server could not follow it. The segment
+// is final, because this timeline receives no more writes.
 func (a *Archiver) ArchiveShutdownSegment(ctx context.Context, c datadir.Control) {
 	command, _, _ := a.archiveSettings()
 	if command == "" {

@@ -48,7 +48,8 @@ func (b *Bootstrapper) AbandonCluster(ctx context.Context) (kept string, err err
 	return kept, errors.Join(b.dir.RemoveMarker(datadir.SystemIDFile), fsutil.Sync(filepath.Dir(kept)))
 }
 
-// preserveExternalWALDir renames the external WAL directory, creates an empty one in its place, and points link to the renamed one.
+// preserveExternalWALDir renames the external WAL directory, creates an empty one in its place, and points link to the
+// renamed one.
 func preserveExternalWALDir(link, target string) error {
 	aside := target + ".failed"
 	if err := os.RemoveAll(aside); err != nil {

@@ -22,11 +22,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// markerFromBackup is the text of datadir.MarkInitdb while a cluster is bootstrapped from a backup directly in the data directory.
+// markerFromBackup is the text of datadir.InitdbMarker while a cluster is bootstrapped from a backup directly in the
+// data directory.
 const markerFromBackup = "from a backup"
 
-// bootstrapFromBackup bootstraps a cluster from a backup. Like initdb, it leaves a cleanly shut down primary data directory
-// with the configured superuser. Until then the server accepts no connections, has no upstream and archives nothing.
+// bootstrapFromBackup bootstraps a cluster from a backup. Like initdb, it leaves a cleanly shut down primary data
+// directory with the configured superuser. Until then the server accepts no connections, has no upstream and archives
+// nothing.
 //
 // A cluster that is restored under another name gets a new identity; see resetClusterIdentity.
 func (b *Bootstrapper) bootstrapFromBackup(ctx context.Context, m postgres.Method, progress func(postgres.Progress)) error {

@@ -24,7 +24,7 @@ import (
 type externalDir struct {
 	path, stagingPath, preservedPath string
 	basebackupOption                 string
-	holdsLeftovers                   bool // at holds files of a data directory that is gone
+	holdsLeftovers                   bool // path holds files of a data directory that is gone
 }
 
 // ExternalDirs is the plan for the external directories of a new data directory.

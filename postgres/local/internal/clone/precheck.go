@@ -51,7 +51,7 @@ func (cl *Cloner) checkClonePreconditions(ctx context.Context, from postgres.Sou
 	return nil
 }
 
-// checkMethod checks what one method needs. The space for pgBackRest is checked in fromBackRest.
+// checkMethod checks what one method needs. The space for pgBackRest is checked in cloneWithBackRest.
 func (cl *Cloner) checkMethod(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	if m.Command() != "" {
 		if err := cl.checkScript(m); err != nil || m.Has("keep_data") {
@@ -76,8 +76,8 @@ func (cl *Cloner) checkMethod(ctx context.Context, m postgres.Method, from postg
 	return cl.checkSpaceForSource(ctx, from)
 }
 
-// checkSpaceForSource compares the size of the source's data directory with the local free space. It succeeds if the size cannot
-// be queried.
+// checkSpaceForSource compares the size of the source's data directory with the local free space. It succeeds if the
+// size cannot be queried.
 func (cl *Cloner) checkSpaceForSource(ctx context.Context, from postgres.Source) error {
 	if from.Host == "" {
 		return nil

@@ -20,7 +20,7 @@ import (
 // and a backup that is not on the source's timeline history. restore is the restore_command for WAL that the source no
 // longer has; if it is empty, the settings apply.
 //
-// Without a source, the directory is treated like any other restored backup; see datadir.RestoreFile.
+// Without a source, the directory is treated like any other restored backup; see datadir.PendingRecovery.
 func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgres.Source, restore string) error {
 	c, err := datadir.ReadFullControl(dir)
 	if err != nil {

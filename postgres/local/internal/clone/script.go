@@ -37,7 +37,7 @@ const beforeScriptSuffix = ".before"
 // link does not lead to what the script creates. No file has that name.
 const missingSuffix = ".pgregent-missing"
 
-// Texts of datadir.MarkClone while a script fills the data directory.
+// Texts of datadir.CloneMarker while a script fills the data directory.
 const (
 	markerScriptIntoEmpty  = "a script fills it, and it was empty"
 	markerScriptOldMoved   = "a script fills it, and the old data is aside"
@@ -278,8 +278,8 @@ func (cl *Cloner) preserveBeforeOverwrite(ctx context.Context, from postgres.Sou
 	return err
 }
 
-// runMethodScript runs a script with the same arguments and environment as Patroni: the settings of its section and, unless
-// no_params is set, the standard arguments. It runs in the agent's working directory.
+// runMethodScript runs a script with the same arguments and environment as Patroni: the settings of its section and,
+// unless no_params is set, the standard arguments. It runs in the agent's working directory.
 func (cl *Cloner) runMethodScript(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	given, without := maps.Clone(m.Section), []string{"command"}
 	if m.Has("no_params") {

@@ -61,8 +61,8 @@ func (w stagingDir) MoveInto(dataDir string) error {
 	return fsutil.Sync(filepath.Dir(dataDir))
 }
 
-// RemoveStagingLeftovers deletes the staging directories and password files of an interrupted initdb or base backup (hazard
-// D3). Their names are distinctive, so nothing else matches.
+// RemoveStagingLeftovers deletes the staging directories and password files of an interrupted initdb or base backup
+// (hazard D3). Their names are distinctive, so nothing else matches.
 func (cl *Cloner) RemoveStagingLeftovers() error {
 	cl.backgroundRemovals.Wait()
 	cl.dir.RemoveStalePassFiles()

@@ -70,7 +70,7 @@ func swapContents(dir string, between func() error) error {
 	return os.Remove(fresh)
 }
 
-// overwriteContents replaces the contents of dir with those staged inside it. Unlike swapInside, it deletes the current
+// overwriteContents replaces the contents of dir with those staged inside it. Unlike swapContents, it deletes the current
 // contents and keeps those that were preserved earlier.
 func overwriteContents(dir string) error {
 	entries, err := os.ReadDir(dir)
@@ -104,8 +104,8 @@ func (cl *Cloner) swapDataDirContents() error {
 	return err
 }
 
-// recoverContentSwap recovers from an interrupted replaceContent: it rolls back the first phase or completes the second. A
-// name never exists in both places.
+// recoverContentSwap recovers from an interrupted swapDataDirContents: it rolls back the first phase or completes the
+// second. A name never exists in both places.
 func (cl *Cloner) recoverContentSwap() error {
 	text, _ := cl.dir.ReadMarker(datadir.CloneMarker)
 	var err error

@@ -65,14 +65,15 @@ func missingTablespaces(dir string, c Control) []string {
 	return missing
 }
 
-// DescribeMissingWAL describes a pg_wal link that leads to no WAL. The pg_wal of a backup may be empty before its recovery.
+// DescribeMissingWAL describes a pg_wal link that leads to no WAL. The pg_wal of a backup may be empty before its
+// recovery.
 func DescribeMissingWAL(dir string, c Control) string {
 	isBackup := c.BackupLabel || c.Restore.Prepared
 	return describeBrokenLink(dir, "pg_wal", isBackup)
 }
 
-// describeBrokenLink describes the link dir/name if its target is unavailable, or is empty and must not be. It returns "" for
-// anything that is not a link.
+// describeBrokenLink describes the link dir/name if its target is unavailable, or is empty and must not be. It returns
+// "" for anything that is not a link.
 func describeBrokenLink(dir, name string, mayBeEmpty bool) string {
 	link := filepath.Join(dir, name)
 	target, ok := fsutil.LinkTarget(link)

@@ -105,7 +105,7 @@ func (d *Dir) Join(elem ...string) string {
 }
 
 // SetStandbySignal durably creates or removes standby.signal, and always removes recovery.signal. It preserves the content of
-// an existing standby.signal; see RestoreFile.
+// an existing standby.signal; see PendingRecovery.
 func (d *Dir) SetStandbySignal(standby bool) error {
 	if err := fsutil.RemoveFile(d.Join("recovery.signal")); err != nil {
 		return err
@@ -138,7 +138,7 @@ func ReadMajor(dir string) (int, error) {
 	return major, nil
 }
 
-// WriteStandbySignal writes standby.signal in dir. content is CopiedMarker, an encoded RestoreFile, or empty.
+// WriteStandbySignal writes standby.signal in dir. content is CopiedSignalContent, an encoded PendingRecovery, or empty.
 func WriteStandbySignal(dir, content string) error {
 	info, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {

@@ -25,8 +25,8 @@ import (
 // The recovery parameters are saved inside standby.signal. PostgreSQL ignores the file's content and removes it exactly
 // when recovery ends, so after any crash the file shows whether recovery is still pending.
 
-// CopiedSignalContent is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label does not come
-// from a restore.
+// CopiedSignalContent is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label
+// does not come from a restore.
 const CopiedSignalContent = "copied by pgregent\n"
 
 // PendingRecovery is the content of standby.signal while the recovery of a restored backup is pending.
@@ -54,7 +54,7 @@ func (r PendingRecovery) toRestore() postgres.Restore {
 	return postgres.Restore{Prepared: true, Target: r.TargetLine(), Action: r.Recovery["recovery_target_action"]}
 }
 
-// ReadPendingRecovery reads standby.signal. ok is false if it contains no RestoreFile.
+// ReadPendingRecovery reads standby.signal. ok is false if it contains no PendingRecovery.
 func ReadPendingRecovery(dir string) (r PendingRecovery, content string, ok bool) {
 	path := filepath.Join(dir, "standby.signal")
 	if info, err := os.Lstat(path); err != nil || info.Size() == 0 {
@@ -117,8 +117,8 @@ func CheckRecovered(c Control) error {
 		postgres.ErrDataDir)
 }
 
-// SavePendingRecovery saves r in standby.signal and then removes recovery.signal. After a crash in between, the parameters are
-// read again.
+// SavePendingRecovery saves r in standby.signal and then removes recovery.signal. After a crash in between, the
+// parameters are read again.
 func (d *Dir) SavePendingRecovery(r PendingRecovery) error {
 	if !r.Replica && r.TargetLine() != "" && r.Recovery["recovery_target_action"] == "shutdown" {
 		return fmt.Errorf("recovery to %s with recovery_target_action = shutdown is not supported: "+

@@ -50,8 +50,8 @@ func (d *Dir) ReadMarker(name string) (text string, found bool) {
 	return strings.TrimSpace(string(data)), true
 }
 
-// CreateSecretFile creates a file in StateDir that only the owner can read. If remove is never called, RemoveStalePassFiles
-// deletes it.
+// CreateSecretFile creates a file in StateDir that only the owner can read. If remove is never called,
+// RemoveStalePassFiles deletes it.
 func (d *Dir) CreateSecretFile(content string) (path string, remove func(), err error) {
 	name := "pgpass-" + rand.Text()
 	path = filepath.Join(d.StateDir, name)

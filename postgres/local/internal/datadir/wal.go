@@ -82,8 +82,8 @@ func HoldsWALOf(dir, systemID string) bool {
 	})
 }
 
-// ReadTimelineHistory reads a timeline's history from pg_wal. Timeline 1 has no history file. For any other, a missing file
-// yields the zero History, which means unknown.
+// ReadTimelineHistory reads a timeline's history from pg_wal. Timeline 1 has no history file. For any other, a missing
+// file yields the zero History, which means unknown.
 func ReadTimelineHistory(dir string, tip wal.Timeline) (wal.History, error) {
 	if tip <= 1 {
 		return wal.History{Tip: tip}, nil

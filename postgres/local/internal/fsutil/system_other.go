@@ -16,11 +16,11 @@ func OnDifferentFileSystems(_, _ string) bool { return false }
 // FreeSpace is not supported.
 func FreeSpace(string) (uint64, error) { return 0, osproc.ErrUnsupported }
 
-// Writable returns false.
-func Writable(string) bool { return false }
+// IsWritable returns false.
+func IsWritable(string) bool { return false }
 
 // OwnerOf returns -1.
 func OwnerOf(os.FileInfo) int { return -1 }
 
-// Exchange is not supported.
-func Exchange(_, _ string) error { return osproc.ErrUnsupported }
+// RenameExchange is not supported.
+func RenameExchange(_, _ string) error { return osproc.ErrUnsupported }

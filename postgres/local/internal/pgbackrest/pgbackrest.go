@@ -83,8 +83,8 @@ func (b Method) Args(command string, more ...string) []string {
 	return append(append(args, more...), command)
 }
 
-// TargetOptions returns the options that select the newest backup before the recovery target. pgBackRest cannot do that for a
-// named restore point.
+// TargetOptions returns the options that select the newest backup before the recovery target. pgBackRest cannot do that
+// for a named restore point.
 func (b Method) TargetOptions() []string {
 	for _, kind := range []string{"time", "lsn"} {
 		if at := b.Recovery["recovery_target_"+kind]; at != "" {

@@ -37,8 +37,8 @@ func (a Accounts) of(w Account) Credentials {
 	return [...]Credentials{a.Superuser, a.Replication, a.Rewind}[w]
 }
 
-// accountState holds one user's credentials. A password is rotated in two steps, on the server and in the configuration, in
-// either order. The previous password is used until the server accepts the new one.
+// accountState holds one user's credentials. A password is rotated in two steps, on the server and in the
+// configuration, in either order. The previous password is used until the server accepts the new one.
 type accountState struct {
 	current, previous Credentials // previous is zero if there is no previous password
 	rejection         passwordRejection
@@ -173,8 +173,8 @@ func (cl *Client) SetAccounts(ctx context.Context, next Accounts) (warnings []st
 	return append(warnings, problem.Texts(cl.PasswordProblems())...), nil
 }
 
-// OverrideCredentials replaces an account's credentials without verifying them and without a fallback, until restore is called.
-// Tests use it to provoke failed logins.
+// OverrideCredentials replaces an account's credentials without verifying them and without a fallback, until restore is
+// called. Tests use it to provoke failed logins.
 func (cl *Client) OverrideCredentials(w Account, c Credentials) (restore func()) {
 	set := func(a accountState) {
 		cl.accounts.mu.Lock()

@@ -63,7 +63,8 @@ func (cl *Client) ScriptConnInfo(a Credentials, host string, port int) string {
 	}).String()
 }
 
-// CreateScriptPassFile prepares a password file for a user script. Unlike for a PostgreSQL tool, it sets no connect timeout.
+// CreateScriptPassFile prepares a password file for a user script. Unlike for a PostgreSQL tool, it sets no connect
+// timeout.
 func (cl *Client) CreateScriptPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
 	env, remove, err = cl.CreateToolPassFile(a, host, port)
 	return slices.DeleteFunc(env, func(kv string) bool { return kv == connectTimeoutEnv }), remove, err
@@ -90,8 +91,8 @@ func ParseHostPort(conninfo string) (host string, port int) {
 	return host, port
 }
 
-// passFileLines returns the password file lines for an account at the given hosts. A socket directory also gets a line for
-// localhost, which libpq looks up for the default directory.
+// passFileLines returns the password file lines for an account at the given hosts. A socket directory also gets a line
+// for localhost, which libpq looks up for the default directory.
 func passFileLines(a Credentials, port int, hosts ...string) []string {
 	if a.Password == "" {
 		return nil
@@ -117,8 +118,9 @@ func passFileLines(a Credentials, port int, hosts ...string) []string {
 // connectTimeoutEnv limits how long a tool waits for an unreachable server.
 const connectTimeoutEnv = "PGCONNECT_TIMEOUT=5"
 
-// CreateToolPassFile writes a private password file in StateDir for one run of a tool. env points to it, and remove deletes it.
-// Tools do not share the WAL receiver's file, because they may connect to a different server at the same time.
+// CreateToolPassFile writes a private password file in StateDir for one run of a tool. env points to it, and remove
+// deletes it. Tools do not share the WAL receiver's file, because they may connect to a different server at the same
+// time.
 func (cl *Client) CreateToolPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
 	path, remove, err := cl.dir.CreateSecretFile(strings.Join(passFileLines(a, port, host), "\n") + "\n")
 	env = []string{"PGPASSFILE=" + path, connectTimeoutEnv}

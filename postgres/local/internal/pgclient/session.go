@@ -67,8 +67,8 @@ func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*
 	return nil, err
 }
 
-// isSessionSetupError reports whether a login's SQLSTATE concerns session setup, as opposed to authentication or the state
-// of the server.
+// isSessionSetupError reports whether a login's SQLSTATE concerns session setup, as opposed to authentication or the
+// state of the server.
 func isSessionSetupError(code string) bool {
 	switch code[:min(2, len(code))] {
 	case "08", "28", "53", "57":

@@ -32,8 +32,8 @@ func StandbyParameters() []string {
 		"max_locks_per_transaction"}
 }
 
-// AddRaisedToPendingRestart adds to pending the parameters that were raised above their configured values at start because pg_control
-// required it. PostgreSQL would flag them only after the next reload.
+// AddRaisedToPendingRestart adds to pending the parameters that were raised above their configured values at start
+// because pg_control required it. PostgreSQL would flag them only after the next reload.
 func AddRaisedToPendingRestart(pending map[string]postgres.Change, effective map[string]int,
 	parameters map[string]string) map[string]postgres.Change {
 	for name, have := range effective {
@@ -66,8 +66,8 @@ func IsParameterName(name string) bool { return parameterNamePattern.MatchString
 
 var parameterNamePattern = regexp.MustCompile(`^[a-z_][a-z0-9_.$]*$`)
 
-// RaiseToPrimaryValues returns a copy of parameters, raised to the primary's values in control. With lower values a standby would fail
-// to start or pause replay.
+// RaiseToPrimaryValues returns a copy of parameters, raised to the primary's values in control. With lower values a
+// standby would fail to start or pause replay.
 func RaiseToPrimaryValues(parameters map[string]string, control map[string]int) map[string]string {
 	out := maps.Clone(parameters)
 	for name, need := range control {

@@ -46,7 +46,7 @@ var confEscapes = strings.NewReplacer(`'`, `''`, `\`, `\\`, "\n", `\n`, "\r", `\
 // Escape escapes a value for the inside of single quotes in a configuration file.
 func Escape(value string) string { return confEscapes.Replace(value) }
 
-// Unquote strips the quotes and reverses Quote. It returns an unquoted value unchanged.
+// Unquote strips the quotes and reverses Escape. It returns an unquoted value unchanged.
 func Unquote(value string) string {
 	if len(value) < 2 || value[0] != '\'' || value[len(value)-1] != '\'' {
 		return value

@@ -88,8 +88,8 @@ func (c Child) Terminate() {
 	}
 }
 
-// maxResumedProcesses limits how many stopped processes are resumed. The guard stops all sessions on purpose when there are too
-// many to exit before the lease deadline, and they must stay stopped until it kills them.
+// maxResumedProcesses limits how many stopped processes are resumed. The guard stops all sessions on purpose when there
+// are too many to exit before the lease deadline, and they must stay stopped until it kills them.
 const maxResumedProcesses = 16
 
 // ResumeStopped sends SIGCONT to the stopped processes, which cannot act on any other signal, and returns them.

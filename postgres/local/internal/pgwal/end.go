@@ -170,7 +170,8 @@ func beforePageHeader(at wal.LSN, segmentSize uint64) wal.LSN {
 	return at
 }
 
-// parseLastRecord parses the position and length of the last record that pg_waldump printed, and whether it is a WAL switch.
+// parseLastRecord parses the position and length of the last record that pg_waldump printed, and whether it is a WAL
+// switch.
 func parseLastRecord(stdout string) (lsn wal.LSN, length uint64, isSwitch, ok bool) {
 	all := regexp.MustCompile(`rmgr: (\w+) +len \(rec/tot\): +\d+/ *(\d+), .*?lsn: ([0-9A-F]+/[0-9A-F]+),.*? desc: (\w*)`).FindAllStringSubmatch(stdout, -1)
 	if len(all) == 0 {

@@ -22,7 +22,7 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 )
 
-// Runner runs programs. After Find has returned, it is safe for concurrent use.
+// Runner runs programs. After LocatePrograms has returned, it is safe for concurrent use.
 type Runner struct {
 	Paths map[string]string // the PostgreSQL programs by name
 	Major int               // their major version
@@ -30,13 +30,13 @@ type Runner struct {
 	log *slog.Logger
 }
 
-// New returns a Runner that has not located the PostgreSQL programs yet; see Find.
+// New returns a Runner that has not located the PostgreSQL programs yet; see LocatePrograms.
 func New(log *slog.Logger) *Runner {
 	return &Runner{Paths: map[string]string{}, log: log}
 }
 
-// Invocation describes one run of an external program. Arguments and environment must not contain passwords, which are passed
-// in a password file (hazard E2).
+// Invocation describes one run of an external program. Arguments and environment must not contain passwords, which are
+// passed in a password file (hazard E2).
 type Invocation struct {
 	Program       string // a key of Runner.Paths, or a path
 	Args          []string
@@ -105,8 +105,8 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	return out, fmt.Errorf("%s: %w", filepath.Base(path), err)
 }
 
-// runOnLockedThread starts cmd and waits for it on a locked OS thread. Pdeathsig fires when the forking thread exits, which the
-// Go runtime could otherwise cause at any time.
+// runOnLockedThread starts cmd and waits for it on a locked OS thread. Pdeathsig fires when the forking thread exits,
+// which the Go runtime could otherwise cause at any time.
 func runOnLockedThread(cmd *exec.Cmd, started func()) error {
 	done := make(chan error, 1)
 	go func() {

@@ -113,8 +113,8 @@ func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info p
 	return info, nil
 }
 
-// checkSameMajor returns ErrMajor for a source of another major version, whose incompatible files pg_basebackup would copy
-// anyway. version has the form "19.1 (Debian 19.1-1)". An unparsable version is left for PostgreSQL to reject.
+// checkSameMajor returns ErrMajor for a source of another major version, whose incompatible files pg_basebackup would
+// copy anyway. version has the form "19.1 (Debian 19.1-1)". An unparsable version is left for PostgreSQL to reject.
 func (in *Inspector) checkSameMajor(name, version string) error {
 	major, err := programs.ParseMajor("postgres (PostgreSQL) " + version)
 	if err != nil || major == in.programs.Major {

@@ -80,8 +80,8 @@ type timelineMatch struct {
 	start wal.Position
 }
 
-// bytesThroughRecordHeader returns the number of bytes from at to the end of the record header there, including page headers
-// (xlogrecord.h and xlog_internal.h in the PostgreSQL source).
+// bytesThroughRecordHeader returns the number of bytes from at to the end of the record header there, including page
+// headers (xlogrecord.h and xlog_internal.h in the PostgreSQL source).
 func bytesThroughRecordHeader(at wal.LSN, segment uint64) int {
 	const page, record, short, long = 8192, 24, 24, 40
 	switch in := uint64(at) % page; {

@@ -49,7 +49,7 @@ func (l *Log) LastReceiverError(offsets map[string]int64) string {
 	return ""
 }
 
-// readTail returns the complete lines of a file after an offset, at most the last streamLogTail bytes.
+// readTail returns the complete lines of a file after an offset, at most the last receiverLogTailBytes bytes.
 func readTail(path string, offset int64) string {
 	f, err := os.Open(path)
 	if err != nil {

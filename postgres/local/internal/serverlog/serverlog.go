@@ -44,7 +44,7 @@ func New(path, dataDir string) *Log {
 	return &Log{path: path, dataDir: dataDir}
 }
 
-// CancelledWaits returns the number of cancelled waits for synchronous standbys that Maintain has counted.
+// CancelledWaits returns the number of cancelled waits for synchronous standbys that ScanAndRotate has counted.
 func (l *Log) CancelledWaits() uint64 { return l.cancelledWaits.Load() }
 
 // MarkServerStart marks the start of a new server's output. It ignores errors, which must not prevent the start.
@@ -78,13 +78,13 @@ func (l *Log) ScanAndRotate() {
 	l.rotate(MaxSize)
 }
 
-// waitCancelledMessage is the warning that PostgreSQL logs when a client cancels a commit's wait for synchronous standbys. The
-// client gets the same warning, and its commit succeeds. PostgreSQL has no counter for this.
+// waitCancelledMessage is the warning that PostgreSQL logs when a client cancels a commit's wait for synchronous
+// standbys. The client gets the same warning, and its commit succeeds. PostgreSQL has no counter for this.
 const waitCancelledMessage = "canceling wait for synchronous replication due to user request"
 
-// countCancelledWaits searches the output since the last call. The logging collector writes each message once per format, so
-// its first file is enough. A newly seen file is searched only from its current end, because it may be an old file that
-// is reused.
+// countCancelledWaits searches the output since the last call. The logging collector writes each message once per
+// format, so its first file is enough. A newly seen file is searched only from its current end, because it may be an
+// old file that is reused.
 func (l *Log) countCancelledWaits() {
 	for file, from := range l.scannedOffsets {
 		if fsutil.FileSize(file) < from {

@@ -104,7 +104,8 @@ type configChange struct {
 	upstream        postgres.Upstream
 	alterSystem     map[string]string // settings requested by ALTER SYSTEM
 	requestedDigest string            // digest of the requested configuration
-	// restoreParameters holds the recovery parameters of a restore. They are not part of the settings and are never rejected.
+	// restoreParameters holds the recovery parameters of a restore. They are not part of the settings and are never
+	// rejected.
 	restoreParameters map[string]string
 	// autoConf is what postgresql.auto.conf requested after this change last wrote it, or nil before that.
 	autoConf map[string]string

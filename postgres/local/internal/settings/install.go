@@ -67,8 +67,8 @@ func (m *Manager) accessFile(part string) (parameter, own string) {
 	return "hba_file", filepath.Join(m.dir.ConfigDir, "pg_hba.conf")
 }
 
-// addAccessFileItem adds pg_hba.conf or pg_ident.conf to p and returns its path. The content comes from a user-managed file,
-// from the settings, or, if they define no lines, from the original file.
+// addAccessFileItem adds pg_hba.conf or pg_ident.conf to p and returns its path. The content comes from a user-managed
+// file, from the settings, or, if they define no lines, from the original file.
 func (m *Manager) addAccessFileItem(p configItems, part string, lines []string) (path string, err error) {
 	parameter, own := m.accessFile(part)
 	path = own
@@ -134,9 +134,9 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 	return changed, err
 }
 
-// installAccessFile returns the path of a file with the item's content. It never overwrites a user-managed file, and writes
-// a substitute instead. A server that was started with the substitute uses it until it restarts, so the substitute is
-// kept up to date.
+// installAccessFile returns the path of a file with the item's content. It never overwrites a user-managed file, and
+// writes a substitute instead. A server that was started with the substitute uses it until it restarts, so the
+// substitute is kept up to date.
 func (m *Manager) installAccessFile(p configItems, part, path string, note func(bool, error)) string {
 	content, ok := p[part]
 	if !ok {
@@ -211,8 +211,8 @@ func (m *Manager) itemsOnDisk(c *configChange) configItems {
 	return p
 }
 
-// bisectBaselines returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and the
-// defaults with a minimal pg_hba.conf.
+// bisectBaselines returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and
+// the defaults with a minimal pg_hba.conf.
 func (m *Manager) bisectBaselines(c *configChange) []configItems {
 	var all []configItems
 	if ran := m.history.LastWorking; ran != nil {

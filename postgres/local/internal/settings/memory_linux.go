@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// checkSharedMemory returns a reason if the kernel would refuse the server's shared memory. It maps the memory as the server
-// does and unmaps it untouched.
+// checkSharedMemory returns a reason if the kernel would refuse the server's shared memory. It maps the memory as the
+// server does and unmaps it untouched.
 func (m *Manager) checkSharedMemory(size uint64, huge bool) string {
 	flags := unix.MAP_SHARED | unix.MAP_ANONYMOUS
 	kind := "shared memory"

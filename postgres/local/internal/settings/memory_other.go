@@ -2,5 +2,5 @@
 
 package settings
 
-// lacksMemory only makes the package compile: local.Open fails on this system.
-func (*Manager) lacksMemory(uint64, bool) string { return "" }
+// checkSharedMemory only makes the package compile: local.Open fails on this system.
+func (*Manager) checkSharedMemory(uint64, bool) string { return "" }

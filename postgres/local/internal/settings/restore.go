@@ -59,8 +59,8 @@ func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange)
 	return out, nil
 }
 
-// withRestoreParameters overlays a restore's parameters on the standby defaults. It removes the other target parameters, because
-// PostgreSQL rejects a second target even if it is empty.
+// withRestoreParameters overlays a restore's parameters on the standby defaults. It removes the other target
+// parameters, because PostgreSQL rejects a second target even if it is empty.
 func withRestoreParameters(recovery, prepared map[string]string) map[string]string {
 	set := func(name string) bool { return prepared[name] != "" }
 	if slices.ContainsFunc(pgconf.RecoveryTargetParameters(), set) {

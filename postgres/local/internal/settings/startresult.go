@@ -8,7 +8,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
-// recordWorkingConfig records p as working. Unless the server was started with p, items that need a restart keep their old values.
+// recordWorkingConfig records p as working. Unless the server was started with p, items that need a restart keep their
+// old values.
 func (m *Manager) recordWorkingConfig(ctx context.Context, p configItems, started bool) {
 	l := m.history
 	ran := p

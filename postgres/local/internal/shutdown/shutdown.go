@@ -185,7 +185,7 @@ func (e *expediter) logProcessesOnce(ctx context.Context, message string, proces
 	}
 }
 
-// describeProcesses names up to maxNamed processes for the log.
+// describeProcesses names up to maxLoggedProcesses processes for the log.
 func (e *expediter) describeProcesses(processes []pgproc.Child) []string {
 	var names []string
 	for _, c := range processes[:min(len(processes), maxLoggedProcesses)] {

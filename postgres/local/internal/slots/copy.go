@@ -98,7 +98,7 @@ func (m *Manager) UnreadyReason(name string) string {
 }
 
 // checkLeaderSlots queries the leader about missing slots and about copies that are not ready. It returns the slots for
-// Copy, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
+// CopyFromLeader, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
 func (m *Manager) checkLeaderSlots(ctx context.Context, v *slotPlanner, missing []string) ([]string, error) {
 	m.mu.Lock()
 	for name := range m.state.readiness.ready {
@@ -232,7 +232,8 @@ func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, n
 	return errors.Join(errs...)
 }
 
-// installSlotState installs a slot as PostgreSQL does, through a .tmp directory that the server removes at start if it is left.
+// installSlotState installs a slot as PostgreSQL does, through a .tmp directory that the server removes at start if it
+// is left.
 func (m *Manager) installSlotState(name string, state []byte) error {
 	all := m.dir.Join("pg_replslot")
 	info, err := os.Stat(m.dir.Path)
@@ -260,7 +261,7 @@ func (m *Manager) installSlotState(name string, state []byte) error {
 
 // Offsets in a slot's state file (ReplicationSlotOnDisk in the PostgreSQL source).
 const (
-	stateChecksumOffset  = 4   // CRC-32C of everything from slotVersion on
+	stateChecksumOffset  = 4   // CRC-32C of everything from stateVersionOffset on
 	stateVersionOffset   = 8   // format version, in native byte order
 	stateSyncedOffset    = 193 // from version 5 on, PostgreSQL 17
 	stateSyncedEndOffset = 200

@@ -52,9 +52,9 @@ type slotPlanner struct {
 	unusedFor  func(name string) time.Duration // how long a slot has been unused
 }
 
-// adoptFailoverSlots takes ownership of desired failover slots. PostgreSQL 17 and later create them on a replica automatically, and
-// they would otherwise count as unmanaged after a failover. It also forgets slots that have disappeared. It reports
-// whether anything changed.
+// adoptFailoverSlots takes ownership of desired failover slots. PostgreSQL 17 and later create them on a replica
+// automatically, and they would otherwise count as unmanaged after a failover. It also forgets slots that have
+// disappeared. It reports whether anything changed.
 func (v *slotPlanner) adoptFailoverSlots() (changed bool) {
 	for name := range v.owned {
 		if _, wanted := v.Wanted[name]; !wanted && v.existing[name] == nil {

@@ -31,8 +31,8 @@ type Config struct {
 	Now               func() time.Duration
 }
 
-// Manager manages the replication slots of the local server. Calls of Sync, Advance and Copy must be serialized; Unready
-// may run concurrently with them.
+// Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical and CopyFromLeader must be
+// serialized; UnreadyReason may run concurrently with them.
 type Manager struct {
 	cfg      Config
 	dir      *datadir.Dir
@@ -40,7 +40,7 @@ type Manager struct {
 	client   *pgclient.Client
 	log      *slog.Logger
 
-	mu    sync.Mutex // guards state.checks against Unready
+	mu    sync.Mutex // guards state.readiness against UnreadyReason
 	state syncState
 }
 
@@ -71,7 +71,7 @@ type slotIdleState struct {
 	restartLSN, confirmedLSN wal.LSN
 }
 
-// Sync reconciles the slots over a new connection. It returns the slots that Copy must handle.
+// Sync reconciles the slots over a new connection. It returns the slots that CopyFromLeader must handle.
 func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
 	conn, err := m.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
 	if err != nil {
