@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// acquire acquires the lease and opens the epoch (rules R4 to R6).
-func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
+// acquireLease acquires the lease and opens the epoch (rules R4 to R6).
+func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	v := n.failsafe.Voter()
 	if err := v.BeginAcquire(); err != nil {
 		return err
@@ -26,36 +26,36 @@ func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
 	if err := n.lease.RenewSession(ctx); err != nil {
 		return err
 	}
-	fresh, configured := n.lease.Fresh(), n.store.Config.Present
-	step, err := n.lease.Acquire(n.host.Now(), sent, n.lease.SessionID(), n.lease.RecordTTL(), fresh)
+	fresh, configured := n.lease.IsNewCluster(), n.store.Config.Present
+	step, err := n.lease.Acquire(n.host.Now(), sent, n.lease.SessionID(), n.lease.LeaseRecordTTL(), fresh)
 	if err != nil {
 		return err
 	}
 	if err := n.fillAcquireTxn(&step, a, fresh); err != nil {
 		return err
 	}
-	res, err := n.lease.Send(ctx, step.Txn)
+	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	deadline := n.lease.Settle(step, res, err)
 	if err != nil {
 		return err
 	}
 	if a.Bootstrap {
-		n.bootstrap.began(n.lease.Epoch(), n.guard.Nonce, !configured)
+		n.bootstrap.recordStart(n.lease.Epoch(), n.guard.Nonce, !configured)
 	}
 	n.counters["lease_acquisitions_total"]++
-	n.applySnapshot(n.store.Snap.Apply(step.Txn, res), sent)
+	n.applySnapshot(n.store.Snapshot.Apply(step.Txn, res), sent)
 	n.store.MarkAcquired()
-	n.server.LeaseAcquired()
-	n.slots.LeaseAcquired()
-	v.EpochOpening()
-	term := n.lease.Term(deadline, sent)
+	n.server.OnLeaseAcquired()
+	n.slots.OnLeaseAcquired()
+	v.MarkEpochOpening()
+	term := n.lease.GuardTerm(deadline, sent)
 	if err := sched.WithTimeout(ctx, n.host, fencing.CallTimeout, func(ctx context.Context) error {
 		return n.guard.OpenEpoch(ctx, term)
 	}); err != nil {
 		n.closeEpoch() // The guard has no such epoch, so nothing runs under it and it can be released (R8).
 		return fmt.Errorf("open epoch %d in the guard: %w", n.lease.Epoch(), err)
 	}
-	n.publisher.notifyLeaseDeadline(n.lease.Until())
+	n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
 	n.log.Info("acquired leader lease", "epoch", n.lease.Epoch())
 	return nil
 }
@@ -77,9 +77,9 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 	step.Txn.Then = append(step.Txn.Then, n.dropSyncKeyOps()...)
 	if n.config.SynchronousMode != "" { // Eligibility was decided from the sync key.
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
-		now := replication.Votes(n.store.Sync)
-		if next := now.AfterTakeover(n.cfg.Name, n.inheritsFrom()); !reflect.DeepEqual(next, now) {
-			step.Txn.Then = append(step.Txn.Then, replication.PutVotes(next))
+		now := replication.VotesFromSyncKey(n.store.Sync)
+		if next := now.AfterTakeover(n.cfg.Name, n.cleanPredecessor()); !reflect.DeepEqual(next, now) {
+			step.Txn.Then = append(step.Txn.Then, replication.SyncKeyPutOp(next))
 		}
 	}
 	if fresh || a.Bootstrap {
@@ -89,7 +89,7 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 	if a.Bootstrap {
 		step.Txn.Then = append(step.Txn.Then, dcs.Put(cluster.KeyInitialize, []byte(n.server.Control.SystemID)))
 		if c := n.store.Config; !c.Present {
-			b, err := json.Marshal(n.firstConfig())
+			b, err := json.Marshal(n.initialDynamicConfig())
 			if err != nil {
 				return fmt.Errorf("encode bootstrap configuration: %w", err)
 			}
@@ -107,12 +107,12 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 	return nil
 }
 
-// inheritsFrom returns the previous leader if it shut down cleanly and this node has all its WAL, or "".
-func (n *Node) inheritsFrom() string {
+// cleanPredecessor returns the previous leader if it shut down cleanly and this node has all its WAL, or "".
+func (n *Node) cleanPredecessor() string {
 	r, _, ok, _ := n.lease.Record()
 	metadata, known := n.lease.Metadata()
 	if !ok || !known || metadata.End.LSN == 0 ||
-		n.lineage.Branch().End.LSN < max(metadata.End.LSN, n.store.Status.Optime) {
+		n.lineage.LocalBranch().End.LSN < max(metadata.End.LSN, n.store.Status.Optime) {
 		return ""
 	}
 	return r.Holder

@@ -15,9 +15,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// act carries out a decision. Its actions run in order until one fails. It returns a description of the failure, and
-// whether the next HA cycle should start immediately because something has changed.
-func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (failed string, again bool) {
+// executeDecision carries out a decision. Its actions run in order until one fails. It returns a description of the
+// failure, and whether the next HA cycle should start immediately because something has changed.
+func (n *Node) executeDecision(ctx context.Context, v policy.View, d policy.Decision) (failed string, again bool) {
 	if d.PollPeers {
 		unreachable := ""
 		if v.Lease.HolderUnreachableFor > 0 {
@@ -27,7 +27,7 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 	}
 	if d.Probe != "" {
 		metadata, _ := n.lease.Metadata()
-		n.peers.Probe(ctx, d.Probe, n.lineage.UnverifiedPromotion(metadata.Promotion), v.Server.Branch.End)
+		n.peers.ProbeTimeline(ctx, d.Probe, n.lineage.UnverifiedPromotion(metadata.Promotion), v.Server.Branch.End)
 	}
 	if d.RequestGrants {
 		n.failsafe.RequestGrants(ctx)
@@ -35,12 +35,12 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 	if d.RequestVotes {
 		n.failsafe.RequestVotes(ctx)
 	}
-	failed, again = n.actions(ctx, v, d.Actions)
+	failed, again = n.runActions(ctx, v, d.Actions)
 	_, isLeader := n.lease.Open()
 	if n.stopping && !isLeader {
-		n.lease.Leave()
+		n.lease.MarkExiting()
 	}
-	if n.lease.SessionDue() && (failed == "" || !isLeader) {
+	if n.lease.SessionRenewalDue() && (failed == "" || !isLeader) {
 		// A member that is not the leader renews its session even if it is busy, or if an action such as "follow" fails
 		// in every cycle.
 		if err := n.lease.RenewSession(ctx); err != nil && ctx.Err() == nil && failed == "" {
@@ -50,10 +50,10 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 	return failed, again
 }
 
-// actions runs the actions in order and stops at the first failure.
-func (n *Node) actions(ctx context.Context, v policy.View, all []policy.Action) (failed string, again bool) {
+// runActions runs the actions in order and stops at the first failure.
+func (n *Node) runActions(ctx context.Context, v policy.View, all []policy.Action) (failed string, again bool) {
 	for _, a := range all {
-		changed, err := n.do(ctx, v, a)
+		changed, err := n.runAction(ctx, v, a)
 		again = again || changed
 		if err != nil {
 			n.logActionError(ctx, a, err)
@@ -69,39 +69,39 @@ func (n *Node) actions(ctx context.Context, v policy.View, all []policy.Action) 
 	return "", again
 }
 
-// do runs one action. changed reports whether the next observation will differ as a result.
-func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed bool, err error) {
+// runAction runs one action. changed reports whether the next observation will differ as a result.
+func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (changed bool, err error) {
 	switch a := a.(type) {
 	case policy.Renew:
-		return a.Announce.ID != "", n.renew(ctx, a)
+		return a.Announce.ID != "", n.renewLease(ctx, a)
 	case policy.Acquire:
-		err := n.acquire(ctx, a)
-		n.lease.RecordAcquire(err)
+		err := n.acquireLease(ctx, a)
+		n.lease.RecordAcquireResult(err)
 		return true, err
 	case policy.Release:
-		return true, n.release(ctx, a, fence.ProofEmpty)
+		return true, n.releaseLease(ctx, a, fence.ProofEmpty)
 	case policy.DropOrphan:
-		return true, n.lease.DeleteOrphanedKey(ctx)
+		return true, n.lease.DeleteOrphanedLeaderKey(ctx)
 	case policy.RaceInitialize:
-		return true, n.lease.RaceInitialize(ctx)
+		return true, n.lease.ClaimInitializeKey(ctx)
 	case policy.DropInitialize:
 		return true, n.lease.Commit(ctx, n.store.InitializeTxn(dcs.Delete(cluster.KeyInitialize)))
 	case policy.WriteInitialize:
 		return true, n.lease.Commit(ctx, n.store.InitializeTxn(dcs.Put(cluster.KeyInitialize, []byte(a.SystemID))))
 	case policy.ClearFailover:
-		n.log.Info("removing failover request from DCS", component.WithoutEmpty("cause", a.Why)...)
+		n.log.Info("removing failover request from DCS", component.OmitEmptyAttrs("cause", a.Why)...)
 		return true, n.lease.Commit(ctx, n.store.ClearFailoverTxn(a.Why))
 	case policy.Follow:
-		n.lineage.SettleIntent()
-		err := n.follow(ctx, a.Member)
+		n.lineage.ResolveIntent()
+		err := n.followMember(ctx, a.Member)
 		if err == nil && a.Member != "" {
-			n.server.MarkCompared()
+			n.server.MarkUpstreamVerified()
 		}
 		return false, err
 	case policy.StartWhilePaused:
 		return true, n.startForRestart()
 	case policy.Refuse:
-		n.requests.refuse(a)
+		n.requests.refuseRequest(a)
 		return true, nil
 	case policy.Cancel:
 		if n.tasks.Current != nil {
@@ -125,7 +125,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 			return err
 		}
 		metadata, _ := n.lease.Metadata()
-		n.requests.copying()
+		n.requests.markCloneStarted()
 		n.tasks.start(ctx, policy.TaskClone, a.Member, func(ctx context.Context, t *task) error {
 			return n.clone(ctx, t, src, metadata)
 		})
@@ -153,14 +153,14 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		}
 		epoch, head := n.lease.Epoch(), n.lease.Deadline()-n.host.Now()
 		n.tasks.start(ctx, policy.TaskFence, "", func(ctx context.Context, _ *task) error {
-			return n.fence(ctx, epoch, head)
+			return n.fencePrimary(ctx, epoch, head)
 		})
 	case policy.Restart:
 		return n.beginRestart(ctx, a)
 	case policy.Disconnect:
 		n.beginStopStreaming(ctx)
 	case policy.Stop:
-		if n.requests.Reinit != nil {
+		if n.requests.PendingReinit != nil {
 			if err := n.lineage.MarkRestartDue(); err != nil {
 				return err
 			}
@@ -174,7 +174,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 }
 
 func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Position) error {
-	src, err := n.config.Source(a.Member)
+	src, err := n.config.SourceFor(a.Member)
 	if err != nil {
 		return err
 	}
@@ -186,8 +186,8 @@ func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Positio
 }
 
 func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
-	n.server.MarkCompared()
-	n.lineage.SettleIntent()
+	n.server.MarkUpstreamVerified()
+	n.lineage.ResolveIntent()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
 	if _, isLeader := n.lease.Open(); isLeader { // It is about to be promoted, so the cluster is waiting for it.
 		limit = n.config.StartTimeout()

@@ -21,9 +21,9 @@ import (
 // other activities run. They must not embed what they wrap: a promoted method would block without yielding. Without
 // embedding, a method that is added to an interface does not compile until its adapter has it.
 
-// adapted returns d with each blocking dependency wrapped in its adapter, except for Postgres, whose adapter
+// withAdapters returns d with each blocking dependency wrapped in its adapter, except for Postgres, whose adapter
 // sched.Postgres has a type of its own.
-func (d Deps) adapted() Deps {
+func (d Deps) withAdapters() Deps {
 	d.Store = storeAdapter{d.Store, d.Host}
 	d.Peers = peersAdapter{d.Peers, d.Host, d.Trusted}
 	d.Machine = machineAdapter{d.Machine, d.Host}
@@ -90,8 +90,8 @@ func (s sessionAdapter) Renew(ctx context.Context) error {
 
 func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) { return s.session.Renewed() }
 
-// peersGrace replaces sched.UserCodeGrace for requests to members, because elections wait for them.
-const peersGrace = 20 * time.Millisecond
+// peerRequestGrace replaces sched.UserCodeGrace for requests to members, because elections wait for them.
+const peerRequestGrace = 20 * time.Millisecond
 
 type peersAdapter struct {
 	peers   peers.Client
@@ -100,14 +100,14 @@ type peersAdapter struct {
 }
 
 func (p peersAdapter) Status(ctx context.Context, apiURL string) (api.Status, error) {
-	return callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (api.Status, error) {
+	return callOrAbandon(ctx, p.host, p.trusted, peerRequestGrace, func() (api.Status, error) {
 		return p.peers.Status(ctx, apiURL)
 	})
 }
 
 func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time,
 	newest int) (events.Lines, error) {
-	return callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (events.Lines, error) {
+	return callOrAbandon(ctx, p.host, p.trusted, peerRequestGrace, func() (events.Lines, error) {
 		return p.peers.Events(ctx, apiURL, since, newest)
 	})
 }
@@ -117,7 +117,7 @@ func (p peersAdapter) Post(ctx context.Context, url string, body []byte) (text s
 		text string
 		code int
 	}
-	got, err := callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (a response, err error) {
+	got, err := callOrAbandon(ctx, p.host, p.trusted, peerRequestGrace, func() (a response, err error) {
 		a.text, a.code, err = p.peers.Post(ctx, url, body)
 		return a, err
 	})
@@ -209,7 +209,7 @@ type diskAdapter struct {
 func (d diskAdapter) Load(name string) ([]byte, error) { return d.disk.Load(name) }
 
 func (d diskAdapter) Save(ctx context.Context, name string, b []byte) error {
-	if journal.IsFile(name) { // The event log is not worth waiting for a stalled disk.
+	if journal.IsEventLogFile(name) { // The event log is not worth waiting for a stalled disk.
 		_, err := callOrAbandon(ctx, d.host, d.trusted, 0, func() (struct{}, error) {
 			return struct{}{}, d.disk.Save(ctx, name, b)
 		})

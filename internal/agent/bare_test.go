@@ -14,9 +14,9 @@ import (
 func bare(t *testing.T, c Config) *Node {
 	c.Log = slog.New(slog.DiscardHandler)
 	n := NewOn(c, Deps{Host: sched.New(dcs.ProcessClock()), Postgres: fakepg.NewFake(),
-		Disk: dirDisk{state: t.TempDir()}})
+		Disk: dirDisk{stateDir: t.TempDir()}})
 	n.host.Go(func() {
-		for n.host.Await(t.Context(), sched.NoTimeout, n.inbox.Pending) {
+		for n.host.Await(t.Context(), sched.NoTimeout, n.inbox.HasPending) {
 			n.inbox.Drain()
 		}
 	})
@@ -24,7 +24,7 @@ func bare(t *testing.T, c Config) *Node {
 }
 
 // intends calls RecordIntent under the host.
-func (n *Node) intends(t *testing.T, task *task, in lineage.Intent) (err error) {
-	n.host.Do(func() { err = n.recordIntent(t.Context(), task, in) })
+func (n *Node) intends(t *testing.T, task *task, in lineage.PromotionIntent) (err error) {
+	n.host.Do(func() { err = n.recordPromotionIntent(t.Context(), task, in) })
 	return err
 }

@@ -20,26 +20,26 @@ type decisionProblems struct {
 
 // stuckState tracks a state that is normal for a short time and a problem if it lasts.
 type stuckState struct {
-	since      time.Duration // 0 if the member is not in the state
-	reportedAt time.Duration
-	reason     policy.Reason // of the decision last reported
+	enteredAt      time.Duration // 0 if the member is not in the state
+	reportedAt     time.Duration
+	reportedReason policy.Reason // of the decision last reported
 }
 
-// due records that the member is in the state, and reports whether to raise or update the problem. That is first the
-// case after two ttls, which is longer than a failover takes. Updates are rate-limited, because the numbers in a
-// decision's detail may change in every cycle.
-func (s *stuckState) due(reason policy.Reason, now, ttl time.Duration) bool {
-	if s.since == 0 {
-		s.since = max(now, 1)
+// shouldReport records that the member is in the state, and reports whether to raise or update the problem. That is
+// first the case after two ttls, which is longer than a failover takes. Updates are rate-limited, because the numbers
+// in a decision's detail may change in every cycle.
+func (s *stuckState) shouldReport(reason policy.Reason, now, ttl time.Duration) bool {
+	if s.enteredAt == 0 {
+		s.enteredAt = max(now, 1)
 	}
-	interval := component.RepeatInterval
-	if reason != s.reason {
+	interval := component.LogRepeatInterval
+	if reason != s.reportedReason {
 		interval = min(ttl, interval)
 	}
-	if now-s.since < 2*ttl || s.reason != "" && now-s.reportedAt < interval {
+	if now-s.enteredAt < 2*ttl || s.reportedReason != "" && now-s.reportedAt < interval {
 		return false
 	}
-	s.reason = reason
+	s.reportedReason = reason
 	s.reportedAt = now
 	return true
 }
@@ -81,20 +81,20 @@ var joinRemedies = map[policy.Reason]string{
 	policy.ReasonDataProblem:       remedyDataDir,
 }
 
-// joinCauses are the problems that already explain why a member does not follow the leader.
-var joinCauses = []problem.Code{
+// problemsExplainingJoinFailure are the problems that already explain why a member does not follow the leader.
+var problemsExplainingJoinFailure = []problem.Code{
 	problem.CloneFailed, problem.DataDirIncomplete, problem.LeaderCertificateInvalid, problem.MajorVersionMismatch,
 	problem.NotStreaming, problem.PostgresNotRunning, problem.ReplicationRefused, problem.RewindFailed, problem.WALRemoved,
 }
 
 // update raises and clears the problems for one decision. While the DCS is unreachable, they stay as they are.
 func (b *decisionProblems) update(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
-	reportRestore(p, v, d)
+	reportRestoredData(p, v, d)
 	if !v.Store.Known || v.Store.Failed {
 		return
 	}
 	if d.Reason == policy.ReasonForeignData {
-		p.SetExplained(problem.SystemIDMismatch, d.Detail)
+		p.SetFromExplanation(problem.SystemIDMismatch, d.Detail)
 	} else if d.Reason != policy.ReasonBusy {
 		p.Clear(problem.SystemIDMismatch)
 	}
@@ -111,14 +111,14 @@ func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, 
 		p.Clear(problem.NoLeader)
 		return
 	}
-	if b.noLeader.since == 0 {
-		b.noLeader.since = max(v.Now, 1)
+	if b.noLeader.enteredAt == 0 {
+		b.noLeader.enteredAt = max(v.Now, 1)
 	}
 	remedy, stuck := noLeaderRemedies[d.Reason]
 	// Members poll each other between two more informative decisions.
 	polling := d.Reason == policy.ReasonNoLeader && d.PollPeers
 	leaderInFailsafe := v.Failsafe.GrantedTo != "" && v.Server.Streaming
-	if !stuck || polling || leaderInFailsafe || !b.noLeader.due(d.Reason, v.Now, c.Dynamic.TTL) {
+	if !stuck || polling || leaderInFailsafe || !b.noLeader.shouldReport(d.Reason, v.Now, c.Dynamic.TTL) {
 		return
 	}
 	cause := d.Detail
@@ -140,12 +140,12 @@ func (b *decisionProblems) reportCannotJoin(p *component.Problems, v policy.View
 	leader := v.Cluster.Leader.Name
 	remedy, stuck := joinRemedies[d.Reason]
 	shouldFollow := leader != "" && leader != v.Self.Name
-	if !stuck || !shouldFollow || v.Server.Streaming || slices.ContainsFunc(joinCauses, p.Has) {
+	if !stuck || !shouldFollow || v.Server.Streaming || slices.ContainsFunc(problemsExplainingJoinFailure, p.Has) {
 		b.cannotJoin = stuckState{}
 		p.Clear(problem.CannotJoin, problem.DataDirUnusable)
 		return
 	}
-	if !b.cannotJoin.due(d.Reason, v.Now, c.Dynamic.TTL) {
+	if !b.cannotJoin.shouldReport(d.Reason, v.Now, c.Dynamic.TTL) {
 		return
 	}
 	code, other := problem.CannotJoin, problem.DataDirUnusable
@@ -156,12 +156,12 @@ func (b *decisionProblems) reportCannotJoin(p *component.Problems, v policy.View
 	p.Set(code, d.Detail, remedy)
 }
 
-// reportRestore reports restored data that needs an operator's action.
-func reportRestore(p *component.Problems, v policy.View, d policy.Decision) {
+// reportRestoredData reports restored data that needs an operator's action.
+func reportRestoredData(p *component.Problems, v policy.View, d policy.Decision) {
 	r := v.Server.Restore
 	switch {
 	case d.Reason == policy.ReasonRestored:
-		p.SetExplained(problem.BackupRestored, d.Detail)
+		p.SetFromExplanation(problem.BackupRestored, d.Detail)
 		p.Clear(problem.RecoveryFailed)
 	case v.LastTask.Kind == policy.TaskStartReplica && v.LastTask.Failed != "" && r.Present && r.Prepared:
 		p.Set(problem.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,

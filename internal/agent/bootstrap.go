@@ -17,34 +17,34 @@ import (
 
 // bootstrap is the state of a cluster creation by this process.
 type bootstrap struct {
-	Failed  string        // why this node no longer tries to create a cluster; empty if it may
-	Seeded  bool          // this node's bootstrap wrote the config key
-	Epoch   uint64        // in which this process created the cluster; 0 if it did not
-	Nonce   string        // of the guard in which that epoch was opened
-	Next    time.Duration // next attempt to create the users of an earlier bootstrap
-	backoff time.Duration
+	FailureReason  string        // why this node no longer tries to create a cluster; empty if it may
+	WroteConfigKey bool          // this node's bootstrap wrote the config key
+	Epoch          uint64        // in which this process created the cluster; 0 if it did not
+	GuardNonce     string        // of the guard in which that epoch was opened
+	NextAttemptAt  time.Duration // next attempt to create the users of an earlier bootstrap
+	backoff        time.Duration
 }
 
-// began records that this node has acquired the lease to create a cluster.
-func (b *bootstrap) began(epoch uint64, nonce string, seeded bool) {
-	b.Epoch, b.Nonce, b.Seeded = epoch, nonce, seeded
+// recordStart records that this node has acquired the lease to create a cluster.
+func (b *bootstrap) recordStart(epoch uint64, nonce string, seeded bool) {
+	b.Epoch, b.GuardNonce, b.WroteConfigKey = epoch, nonce, seeded
 }
 
-// failed records why the bootstrap failed.
-func (b *bootstrap) failed(why error) { b.Failed = why.Error() }
+// recordFailure records why the bootstrap failed.
+func (b *bootstrap) recordFailure(why error) { b.FailureReason = why.Error() }
 
-// postpone schedules the next attempt with exponential backoff and returns the delay.
-func (b *bootstrap) postpone(now time.Duration) time.Duration {
-	b.backoff = min(max(2*b.backoff, prepareMinBackoff), prepareMaxBackoff)
-	b.Next = now + b.backoff
+// scheduleRetry schedules the next attempt with exponential backoff and returns the delay.
+func (b *bootstrap) scheduleRetry(now time.Duration) time.Duration {
+	b.backoff = min(max(2*b.backoff, createUsersMinBackoff), createUsersMaxBackoff)
+	b.NextAttemptAt = now + b.backoff
 	return b.backoff
 }
 
-// firstConfig returns the dynamic configuration to write to a DCS that has none. An existing cluster keeps its last
-// configuration, because bootstrap.dcs may be outdated: it may lack synchronous_mode or slots, or still name a remote
-// cluster to follow.
-func (n *Node) firstConfig() map[string]any {
-	if last := n.config.Stored(); last != nil && !n.lineage.Unprepared {
+// initialDynamicConfig returns the dynamic configuration to write to a DCS that has none. An existing cluster keeps its
+// last configuration, because bootstrap.dcs may be outdated: it may lack synchronous_mode or slots, or still name a
+// remote cluster to follow.
+func (n *Node) initialDynamicConfig() map[string]any {
+	if last := n.config.RawDynamic(); last != nil && !n.lineage.BootstrapIncomplete {
 		return last
 	}
 	return settings.BootstrapConfig(n.cfg.Bootstrap)
@@ -59,40 +59,40 @@ func (n *Node) initdb(ctx context.Context, t *task) error {
 	if control.SystemID == "" {
 		return errors.New("cannot read the system identifier of the new cluster")
 	}
-	return n.inbox.InLoop(ctx, func() error { return n.lineage.Created(control.SystemID, control.TimelineHistory.Tip) })
+	return n.inbox.RunInLoop(ctx, func() error { return n.lineage.RecordClusterCreated(control.SystemID, control.TimelineHistory.Tip) })
 }
 
 // Backoff between attempts to create the users of a cluster that an earlier process created.
 const (
-	prepareMinBackoff = 10 * time.Second
-	prepareMaxBackoff = 5 * time.Minute
+	createUsersMinBackoff = 10 * time.Second
+	createUsersMaxBackoff = 5 * time.Minute
 )
 
-// prepareCluster creates the new cluster's users and runs post_bootstrap. It runs again if the agent was killed before
-// it recorded completion.
+// createUsersAndPostBootstrap creates the new cluster's users and runs post_bootstrap. It runs again if the agent was
+// killed before it recorded completion.
 //
 // Safety: a failed bootstrap is undone only by the process that acquired the lease to create the cluster, and only in
 // that epoch. Such a cluster was never complete, and its data is preserved. A cluster that an earlier process created
 // may have been in use and hold the only copy of acknowledged commits (invariant I16), so there the failure is reported
 // and retried with backoff. The task still succeeds: the server is running, and must be restarted without delay if it
 // crashes.
-func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
+func (n *Node) createUsersAndPostBootstrap(ctx context.Context, epoch uint64) error {
 	var unprepared bool
-	if err := n.inbox.InLoop(ctx, func() error { unprepared = n.lineage.Unprepared; return nil }); err != nil || !unprepared {
+	if err := n.inbox.RunInLoop(ctx, func() error { unprepared = n.lineage.BootstrapIncomplete; return nil }); err != nil || !unprepared {
 		return err
 	}
 	err := n.postgres.PrepareCluster(ctx)
 	switch {
 	case err == nil:
-		return n.inbox.InLoop(ctx, func() error { n.lineage.Prepared(); return nil })
+		return n.inbox.RunInLoop(ctx, func() error { n.lineage.RecordBootstrapComplete(); return nil })
 	case ctx.Err() != nil:
 		return err // This node is stopping or fenced. The next start resumes the bootstrap.
 	case n.bootstrap.Epoch == epoch:
 		return n.abandonBootstrap(ctx, epoch, err)
 	}
-	return n.inbox.InLoop(ctx, func() error {
+	return n.inbox.RunInLoop(ctx, func() error {
 		n.log.Error("failed to complete interrupted bootstrap; will retry", "error", err,
-			"retry_in", n.bootstrap.postpone(n.host.Now()))
+			"retry_in", n.bootstrap.scheduleRetry(n.host.Now()))
 		return nil
 	})
 }
@@ -100,12 +100,12 @@ func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
 // resumeBootstrap continues a bootstrap that an agent restart interrupted while it was creating the users.
 func (n *Node) resumeBootstrap(ctx context.Context) {
 	epoch, open := n.lease.Open()
-	if !n.lineage.Unprepared || !open || n.server.Role != postgres.RolePrimary || n.host.Now() < n.bootstrap.Next {
+	if !n.lineage.BootstrapIncomplete || !open || n.server.Role != postgres.RolePrimary || n.host.Now() < n.bootstrap.NextAttemptAt {
 		return
 	}
 	n.tasks.start(ctx, policy.TaskStartPrimary, "", func(ctx context.Context, _ *task) error {
 		defer n.postgres.Lock()()
-		return n.prepareCluster(ctx, epoch)
+		return n.createUsersAndPostBootstrap(ctx, epoch)
 	})
 }
 
@@ -115,14 +115,14 @@ func (n *Node) resumeBootstrap(ctx context.Context) {
 func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) error {
 	why = fmt.Errorf("bootstrap failed: %w", why)
 	var nonce string
-	if err := n.inbox.InLoop(ctx, func() error {
+	if err := n.inbox.RunInLoop(ctx, func() error {
 		n.server.ExpectExit(true)
-		nonce = n.bootstrap.Nonce
+		nonce = n.bootstrap.GuardNonce
 		return nil
 	}); err != nil {
 		return errors.Join(why, err)
 	}
-	if err := n.guard.StopHard(ctx); err != nil {
+	if err := n.guard.StopImmediate(ctx); err != nil {
 		return errors.Join(why, err)
 	}
 	if err := n.guard.CloseEpoch(ctx, epoch); err != nil {
@@ -135,10 +135,10 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 	} else {
 		why = fmt.Errorf("%w; the data directory is preserved in %s", why, kept)
 	}
-	err = n.inbox.InLoop(ctx, func() error {
+	err = n.inbox.RunInLoop(ctx, func() error {
 		n.closeEpoch()
-		n.bootstrap.failed(why)
-		return n.lineage.Abandoned(preserved)
+		n.bootstrap.recordFailure(why)
+		return n.lineage.RecordBootstrapAbandoned(preserved)
 	})
 	n.log.Error("bootstrap failed and was rolled back", "error", why, "remedy", remedyBootstrap)
 	err = errors.Join(err, n.awaitKeysRemoved(ctx, epoch, nonce))
@@ -151,7 +151,7 @@ var errGuardReplaced = errors.New("the guard was restarted and cannot prove that
 // awaitKeysRemoved retries removeClusterKeys until it succeeds or is no longer permitted.
 func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string) error {
 	for ctx.Err() == nil {
-		err := n.inbox.InLoop(ctx, func() error { return n.removeClusterKeys(ctx, epoch, nonce) })
+		err := n.inbox.RunInLoop(ctx, func() error { return n.removeClusterKeys(ctx, epoch, nonce) })
 		switch {
 		case err == nil:
 			return nil
@@ -193,10 +193,10 @@ func (n *Node) removeClusterKeys(ctx context.Context, epoch uint64, nonce string
 	step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeyInitialize,
 		Version: dcs.Version(n.store.Initialize.Version)})
 	step.Txn.Then = append(step.Txn.Then, dcs.Delete(cluster.KeyInitialize))
-	if n.bootstrap.Seeded {
+	if n.bootstrap.WroteConfigKey {
 		step.Txn.Then = append(step.Txn.Then, dcs.Delete(cluster.KeyConfig))
 	}
-	res, err := n.lease.Send(ctx, step.Txn)
+	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	n.lease.Settle(step, res, err)
 	return err
 }

@@ -31,19 +31,19 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, metadata
 		tip := n.server.ObserveNow(ctx).Control.TimelineHistory.Tip
 		line = slices.DeleteFunc(slices.Clone(line), func(p cluster.Promotion) bool { return p.Timeline > tip })
 	}
-	return n.inbox.InLoop(ctx, func() error {
+	return n.inbox.RunInLoop(ctx, func() error {
 		n.problems.Set(problem.CloneFallback, failed, "repair the method that failed, or remove it from create_replica_methods")
-		n.walAvailability.Recloned()
+		n.walAvailability.ResetAfterClone()
 		if src.SystemID != "" {
 			// Otherwise the next observation discards the lineage, and a new member clones twice.
 			n.lineage.SetSystemID(src.SystemID)
 		}
-		n.peers.DataReplaced()
+		n.peers.ClearAheadOfPrimary()
 		if src.Remote && src.Host != "" {
 			n.peers.ResetProbe()
-			n.publisher.dataCopied()
-			return n.lineage.ReplacedFromRemote(metadata, was)
+			n.publisher.markClonedFromRemote()
+			return n.lineage.RecordDataFromRemote(metadata, was)
 		}
-		return n.lineage.Replaced(line)
+		return n.lineage.RecordDataReplaced(line)
 	})
 }

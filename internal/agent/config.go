@@ -12,7 +12,7 @@
 // Each component with a state of its own is a subpackage, or a small type with a constructor such as tasks. The methods
 // of Node are the steps that involve several components. ARCHITECTURE.md lists the subpackages.
 //
-// To read the code, start with Node.cycle in node.go, then observe.go, view.go and act.go. Package sched
+// To read the code, start with Node.runCycle in node.go, then observe.go, view.go and act.go. Package sched
 // describes the concurrency model.
 package agent
 
@@ -151,7 +151,7 @@ func (noPeers) Events(context.Context, string, time.Time, int) (events.Lines, er
 // field.
 func New(c Config) (*Node, error) {
 	c.Log = logqueue.New(c.Log)
-	if err := c.check(); err != nil {
+	if err := c.applyDefaultsAndValidate(); err != nil {
 		return nil, err
 	}
 	if c.Clock == nil {
@@ -168,16 +168,17 @@ func New(c Config) (*Node, error) {
 	return newNode(c), nil
 }
 
-// client wraps the store in a dcs.Client, so that a custom backend that ignores cancellation cannot block the loop.
-func (c *Config) client() *dcs.Client {
+// newDCSClient wraps the store in a dcs.Client, so that a custom backend that ignores cancellation cannot block the
+// loop.
+func (c *Config) newDCSClient() *dcs.Client {
 	if client, ok := c.Store.(*dcs.Client); ok {
 		return client
 	}
 	return dcs.NewClient(c.Store, nil)
 }
 
-// options returns the fields that package settings manages.
-func (c *Config) options(caps postgres.Capabilities) settings.Options {
+// settingsOptions returns the fields that package settings manages.
+func (c *Config) settingsOptions(caps postgres.Capabilities) settings.Options {
 	return settings.Options{
 		Local:             c.Local,
 		Tags:              c.Tags,
@@ -191,8 +192,9 @@ func (c *Config) options(caps postgres.Capabilities) settings.Options {
 	}
 }
 
-// check fills in defaults from the Controller and returns one error that lists every missing or contradictory field.
-func (c *Config) check() error {
+// applyDefaultsAndValidate fills in defaults from the Controller and returns one error that lists every missing or
+// contradictory field.
+func (c *Config) applyDefaultsAndValidate() error {
 	var errs []error
 	refuse := func(format string, args ...any) { errs = append(errs, fmt.Errorf("ha: "+format, args...)) }
 	if c.Name == "" || strings.Contains(c.Name, "/") {

@@ -34,36 +34,36 @@ func (t *tasks) reportDataProblems() {
 			"mount the missing file system, or run `pgregent reinit` if its files are lost")
 	case t.problems.Has(problem.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
 		t.problems.Clear(problem.DataDirIncomplete)
-		t.Last.retries = nil // Failures caused by the missing files must not lead to a reinitialization.
+		t.LastOutcome.retries = nil // Failures caused by the missing files must not lead to a reinitialization.
 	}
 	if t.Current == nil && t.server.Responding && t.guard.Postmaster.Running {
-		t.problems.Replace(component.SourceDataTask, nil)
+		t.problems.ReplaceForSource(component.SourceDataTask, nil)
 	}
 }
 
-// reportDataTask publishes the error of a task that creates or repairs the data directory. The problem stays during
-// retries, so that a member that fails repeatedly does not appear merely stopped.
-func (t *tasks) reportDataTask(ended *task) {
+// reportDataTaskError publishes the error of a task that creates or repairs the data directory. The problem stays
+// during retries, so that a member that fails repeatedly does not appear merely stopped.
+func (t *tasks) reportDataTaskError(ended *task) {
 	p, ok := dataTaskProblems[ended.kind]
-	if !ok || errors.Is(ended.failed, context.Canceled) {
+	if !ok || errors.Is(ended.err, context.Canceled) {
 		return
 	}
 	var found []problem.Problem
-	if ended.failed != nil {
+	if ended.err != nil {
 		if ended.member != "" {
 			p.Cause += " from " + ended.member
 		}
-		p.Cause += " failed: " + ended.failed.Error()
+		p.Cause += " failed: " + ended.err.Error()
 		found = append(found, p)
 	}
-	t.problems.Replace(component.SourceDataTask, found)
+	t.problems.ReplaceForSource(component.SourceDataTask, found)
 }
 
 // reportAbandonedBootstrap publishes why this node no longer tries to create the cluster, until the cluster exists.
 func (n *Node) reportAbandonedBootstrap() {
 	text := ""
-	if n.bootstrap.Failed != "" && !n.store.Initialize.Valid() {
-		text = n.bootstrap.Failed
+	if n.bootstrap.FailureReason != "" && !n.store.Initialize.Valid() {
+		text = n.bootstrap.FailureReason
 	}
 	n.problems.Set(problem.BootstrapFailed, text, remedyBootstrap)
 }
@@ -73,12 +73,12 @@ func (n *Node) reportAbandonedBootstrap() {
 func (n *Node) reportRefusedRejoin() {
 	leader, refused, unverified := n.store.Leader.Name, "", ""
 	waiting := !n.guard.Postmaster.Running && leader != n.cfg.Name
-	if refusal := serverRefusal(n.peers.ProbeError(leader)); waiting && refusal != "" {
+	if refusal := connectionRefusalReason(n.peers.ProbeError(leader)); waiting && refusal != "" {
 		refused = "this member cannot join because the leader refuses its replication connection (" + refusal + ")"
 	}
 	// A running replica that already points at the leader reports the error of its WAL receiver instead.
-	redirecting := leader != n.cfg.Name && n.server.Upstream() != leader
-	if cause := certificateError(n.peers.ProbeError(leader)); cause != "" && (waiting || redirecting) {
+	redirecting := leader != n.cfg.Name && n.server.UpstreamMember() != leader
+	if cause := certificateRejectionReason(n.peers.ProbeError(leader)); cause != "" && (waiting || redirecting) {
 		unverified = "this member cannot join because it cannot verify the leader's certificate (" + cause + ")"
 	}
 	n.problems.Set(problem.ReplicationRefused, refused,
@@ -87,8 +87,8 @@ func (n *Node) reportRefusedRejoin() {
 		"check the certificate, and sslmode and sslrootcert in postgresql.authentication.replication")
 }
 
-// certificateError returns the reason if err says that the server's certificate was rejected, or "".
-func certificateError(err error) string {
+// certificateRejectionReason returns the reason if err says that the server's certificate was rejected, or "".
+func certificateRejectionReason(err error) string {
 	if err == nil {
 		return ""
 	}
@@ -98,8 +98,9 @@ func certificateError(err error) string {
 	return cause
 }
 
-// serverRefusal returns PostgreSQL's error if err says that it is out of connections or rejects the login, or "".
-func serverRefusal(err error) string {
+// connectionRefusalReason returns PostgreSQL's error if err says that it is out of connections or rejects the login, or
+// "".
+func connectionRefusalReason(err error) string {
 	var refusal interface {
 		error
 		SQLState() string

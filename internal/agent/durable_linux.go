@@ -2,7 +2,7 @@ package agent
 
 import "golang.org/x/sys/unix"
 
-// exchange swaps two files atomically.
-func exchange(a, b string) error {
+// swapFiles swaps two files atomically.
+func swapFiles(a, b string) error {
 	return unix.Renameat2(unix.AT_FDCWD, a, unix.AT_FDCWD, b, unix.RENAME_EXCHANGE)
 }

@@ -9,10 +9,10 @@ import (
 )
 
 func TestServerRefusal(t *testing.T) {
-	require.NotEmpty(t, serverRefusal(fmt.Errorf("identify: %w", sqlStateError("53300"))))
-	require.Empty(t, serverRefusal(sqlStateError("57P03")), "the leader is starting up")
-	require.Empty(t, serverRefusal(errors.New("connection refused")))
-	require.Empty(t, serverRefusal(nil))
+	require.NotEmpty(t, connectionRefusalReason(fmt.Errorf("identify: %w", sqlStateError("53300"))))
+	require.Empty(t, connectionRefusalReason(sqlStateError("57P03")), "the leader is starting up")
+	require.Empty(t, connectionRefusalReason(errors.New("connection refused")))
+	require.Empty(t, connectionRefusalReason(nil))
 }
 
 type sqlStateError string

@@ -30,7 +30,7 @@ type hung struct {
 }
 
 func (h hung) Save(ctx context.Context, name string, b []byte) error {
-	if journal.IsFile(name) {
+	if journal.IsEventLogFile(name) {
 		<-h.end
 		return fs.ErrClosed
 	}
@@ -68,6 +68,6 @@ func (n *Node) HangPast(end <-chan struct{}) {
 
 // HasCachedEvents reports whether the node has cached the members' events.
 func (n *Node) HasCachedEvents() (yes bool) {
-	n.host.Do(func() { yes = n.overviewCache.eventCache.Last.Outages != nil && n.overviewCache.computed })
+	n.host.Do(func() { yes = n.overviewCache.eventCache.LastReport.Outages != nil && n.overviewCache.hasOverview })
 	return yes
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// follow points the running replica at a member.
-func (n *Node) follow(ctx context.Context, member string) error {
+// followMember points the running replica at a member.
+func (n *Node) followMember(ctx context.Context, member string) error {
 	defer n.postgres.Lock()()
 	call, cancel := n.host.Within(ctx, 2*time.Second)
 	defer cancel()
-	settings := n.postgres.SettingsOf(postgres.RoleReplica, n.config.Settings.For(n.roleName(postgres.RoleReplica)))
-	done, err := n.postgres.Apply(call, settings, postgres.RoleReplica, n.upstreamOf(member))
+	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica, n.config.Settings.For(n.roleName(postgres.RoleReplica)))
+	done, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, n.upstreamOf(member))
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (n *Node) follow(ctx context.Context, member string) error {
 	} else {
 		n.log.Info("updated primary_conninfo", "upstream", member)
 	}
-	n.publisher.notify(callbacks.OnReload, n.roleName(postgres.RoleReplica), 0)
+	n.publisher.notifyCallbacks(callbacks.OnReload, n.roleName(postgres.RoleReplica), 0)
 	return nil
 }
 
@@ -49,7 +49,7 @@ func (n *Node) upstreamOf(member string) postgres.Upstream {
 	if member == "" {
 		return up
 	}
-	up.Host, up.Port = n.config.Address(member)
+	up.Host, up.Port = n.config.PostgresAddress(member)
 	switch {
 	case member == cluster.RemotePrimary:
 		up.Slot = n.config.Remote.Slot
@@ -59,18 +59,18 @@ func (n *Node) upstreamOf(member string) postgres.Upstream {
 	return up
 }
 
-// runsAs returns the role and upstream of the running server. An unresponsive server has the role that the guard
-// started it in, and keeps the upstream in its configuration files.
-func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
+// runningRoleAndUpstream returns the role and upstream of the running server. An unresponsive server has the role that
+// the guard started it in, and keeps the upstream in its configuration files.
+func (n *Node) runningRoleAndUpstream() (postgres.Role, postgres.Upstream) {
 	s, p := n.server.Status, n.guard.Postmaster
 	if !p.Running || p.Adopted || s.Responding && s.Role == postgres.RolePrimary {
 		n.postgres.ForgetUpstream()
 	}
 	switch {
-	case s.Responding && s.Role == postgres.RoleReplica && n.server.Upstream() == "?":
+	case s.Responding && s.Role == postgres.RoleReplica && n.server.UpstreamMember() == "?":
 		return postgres.RoleUnknown, postgres.Upstream{} // Wait until the upstream is known.
 	case s.Responding:
-		return s.Role, n.upstreamOf(n.postgres.ExpectedUpstream(n.server.Upstream()))
+		return s.Role, n.upstreamOf(n.postgres.ExpectedUpstream(n.server.UpstreamMember()))
 	case !p.Running || p.Adopted || errors.Is(s.Err, postgres.ErrNotRunning):
 		return postgres.RoleUnknown, postgres.Upstream{}
 	case p.Primary:
@@ -98,24 +98,24 @@ func (n *Node) roleName(r postgres.Role) string {
 // the end of the WAL read.
 func (n *Node) beginStopStreaming(ctx context.Context) {
 	record, _, _, _ := n.lease.Record()
-	stamp, settings := record.Stamp(), n.postgres.SettingsOf(postgres.RoleReplica,
+	stamp, settings := record.Stamp(), n.postgres.LastAppliedSettings(postgres.RoleReplica,
 		n.config.Settings.For(n.roleName(postgres.RoleReplica)))
 	n.tasks.start(ctx, policy.TaskDisconnect, record.Holder, func(ctx context.Context, _ *task) error {
 		var err error
-		n.host.Call(func() { err = n.failsafe.Voter().Disconnect(stamp) })
+		n.host.Call(func() { err = n.failsafe.Voter().RecordDisconnect(stamp) })
 		if err != nil {
 			return err
 		}
 		defer n.postgres.Lock()()
 		call, cancel := n.host.Within(ctx, 2*time.Second)
 		defer cancel()
-		if _, err := n.postgres.Apply(call, settings, postgres.RoleReplica, postgres.Upstream{}); err != nil {
+		if _, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, postgres.Upstream{}); err != nil {
 			return err
 		}
 		if err := n.postgres.StopReceiving(call); err != nil {
 			return err
 		}
-		return n.inbox.InLoop(ctx, func() error {
+		return n.inbox.RunInLoop(ctx, func() error {
 			n.revocation.MarkDisconnected(stamp)
 			n.counters["leader_disconnects_total"]++
 			return nil

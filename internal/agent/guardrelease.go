@@ -47,7 +47,7 @@ func Release(ctx context.Context, store interface {
 	var b json.RawMessage // nil keeps the metadata unchanged
 	if err == nil {
 		metadata.Target, metadata.End = "", wal.Position{}
-		rolledBack := lineage.EndsBeforeFlushed(control.Checkpoint, metadata.Flushed.For(control.SystemID), record.Holder)
+		rolledBack := lineage.EndsBeforeFlushedWAL(control.Checkpoint, metadata.Flushed.For(control.SystemID), record.Holder)
 		if control.State == postgres.ControlShutDown && !rolledBack {
 			metadata.End = control.Checkpoint
 		}

@@ -79,8 +79,8 @@ var decisionMessages = map[policy.Reason]string{
 
 // logDecision logs a decision if its reason or actions differ from the previous one's.
 func (r *report) logDecision(v policy.View, d policy.Decision) {
-	previous := r.decision
-	r.decision = d
+	previous := r.lastDecision
+	r.lastDecision = d
 	if d.Reason == previous.Reason && sameActions(d.Actions, previous.Actions) {
 		return
 	}
@@ -93,7 +93,7 @@ func (r *report) logDecision(v policy.View, d policy.Decision) {
 	case policy.ReasonLeader:
 		detail = ""
 	}
-	args := component.WithoutEmpty("reason", string(d.Reason), "leader", leader, "detail", detail,
+	args := component.OmitEmptyAttrs("reason", string(d.Reason), "leader", leader, "detail", detail,
 		"actions", strings.Join(withoutRenewals(d.Actions), ", "))
 	if v.Lease.Open {
 		args = append(args, "epoch", v.Lease.Epoch)
@@ -107,7 +107,7 @@ func (n *Node) logActionError(ctx context.Context, a policy.Action, err error) {
 		n.log.Info("another write to the DCS came first; deciding again", "action", a.String(), "error", err)
 		return
 	}
-	n.log.Log(ctx, n.repeats.Level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(), "error", err)
+	n.log.Log(ctx, n.logLimiter.Level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(), "error", err)
 }
 
 // taskMessages holds the log message for each task whose success is of interest to an operator.
@@ -133,7 +133,7 @@ func taskAttrs(t *task) []any {
 	case policy.TaskDemote:
 		role = "candidate"
 	}
-	return component.WithoutEmpty("task", string(t.kind), role, t.member)
+	return component.OmitEmptyAttrs("task", string(t.kind), role, t.member)
 }
 
 func (t *tasks) logTaskStart(started *task) {

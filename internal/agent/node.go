@@ -41,8 +41,8 @@ type Node struct {
 	inbox        *component.Inbox
 	problems     *component.Problems
 	counters     component.Counters
-	repeats      component.LogLimiter
-	trace        *journal.Tracer
+	logLimiter   component.LogLimiter
+	tracer       *journal.Tracer
 	writeTracker *journal.WriteTracker
 
 	// The DCS, the configuration and the local processes.
@@ -82,16 +82,16 @@ type Node struct {
 
 	bootstrap bootstrap
 
-	stopping    bool
-	stopAt      time.Duration // when the stop was requested
-	storeClosed bool          // the node is stopping because its store was closed
-	detaching   bool          // Run is to return without stopping anything
+	stopping        bool
+	stopRequestedAt time.Duration // when the stop was requested
+	storeClosed     bool          // the node is stopping because its store was closed
+	detaching       bool          // Run is to return without stopping anything
 }
 
 // NewOn is like New but takes the node's dependencies explicitly, for example from a simulator. They replace the
 // corresponding fields of c.
 func NewOn(c Config, deps Deps) *Node {
-	deps = deps.adapted()
+	deps = deps.withAdapters()
 	if deps.Decide == nil {
 		deps.Decide = policy.Decide
 	}
@@ -106,13 +106,13 @@ func NewOn(c Config, deps Deps) *Node {
 		inbox:        env.Inbox,
 		problems:     env.Problems,
 		counters:     env.Counters,
-		trace:        journal.NewTracer(env.Host),
+		tracer:       journal.NewTracer(env.Host),
 		writeTracker: &journal.WriteTracker{},
 	}
 
 	// Each component depends only on those above it.
 	n.store = dcsstate.New(env, deps.Store, deps.Decode)
-	n.config = settings.New(env, n.store, c.options(deps.Postgres.Capabilities()))
+	n.config = settings.New(env, n.store, c.settingsOptions(deps.Postgres.Capabilities()))
 	n.postgres = pgserver.NewController(env, deps.Postgres)
 	n.server = pgserver.New(env, n.store, n.config, n.postgres, n.writeTracker)
 	n.guard = fencing.New(env, n.writeTracker, deps.Machine, c.FenceRequired)
@@ -138,7 +138,7 @@ func NewOn(c Config, deps Deps) *Node {
 	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, deps.Votes,
 		n.publisher.notifyLeaseDeadline)
 
-	n.tasks = newTasks(env, n.config, n.server, n.guard, n.trace)
+	n.tasks = newTasks(env, n.config, n.server, n.guard, n.tracer)
 	n.requests = newRequests(env, n.config, n.server)
 	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
 	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.report)
@@ -162,7 +162,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 			return
 		}
 		if ctx.Err() != nil {
-			n.stopping, n.stopAt = true, n.host.Now() // Stop before acquiring anything.
+			n.stopping, n.stopRequestedAt = true, n.host.Now() // Stop before acquiring anything.
 		}
 		defer context.AfterFunc(ctx, n.Stop)()
 		err = n.serve(ctx)
@@ -178,18 +178,18 @@ const logFlushTimeout = time.Second
 func (n *Node) Stop() {
 	n.inbox.PostExternal(func() {
 		if !n.stopping {
-			n.stopping, n.stopAt = true, n.host.Now()
+			n.stopping, n.stopRequestedAt = true, n.host.Now()
 		}
 	})
 }
 
 func (n *Node) serve(ctx context.Context) error {
-	defer n.releaseName()
+	defer n.releaseMemberName()
 	// The loop outlives ctx, because a graceful shutdown needs the DCS and PostgreSQL.
 	runCtx, end := n.host.Within(context.WithoutCancel(ctx), sched.NoTimeout)
 	defer end()
 	// Open the guard first. It terminates what its predecessor left, which must not wait for the DCS.
-	err := n.open(ctx, runCtx)
+	err := n.loadStateAndConnect(ctx, runCtx)
 	if err == nil || errors.Is(err, fence.ErrInUse) {
 		if nameErr := n.peers.CheckName(ctx); nameErr != nil {
 			n.guard.Disconnect(runCtx)
@@ -203,22 +203,23 @@ func (n *Node) serve(ctx context.Context) error {
 		return err
 	}
 	n.host.Go(func() { n.server.Run(runCtx) })
-	n.host.Go(func() { n.revocation.Monitor(runCtx) })
-	watched := n.deps.Watch(runCtx, n.store.Changed)
+	n.host.Go(func() { n.revocation.MonitorLeader(runCtx) })
+	watched := n.deps.Watch(runCtx, n.store.NotifyKeyChanged)
 	err = n.loop(runCtx)
 	n.eventLog.Close(context.WithoutCancel(ctx), n.exitReason(err), n.detaching)
 	end()
 	n.host.Call(watched)
 	n.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return n.server.ObserverDone })
-	n.config.AwaitCopy()
+	n.config.AwaitDynamicFileSave()
 	n.store.Tracker.AwaitSave(context.WithoutCancel(ctx))
 	n.host.Call(n.publisher.close) // Callbacks own a virtual IP until the guard is disconnected.
 	_ = n.guard.Close()
 	return err
 }
 
-// open loads the persistent state and connects to the guard. Background work that it starts ends with runCtx.
-func (n *Node) open(ctx, runCtx context.Context) error {
+// loadStateAndConnect loads the persistent state and connects to the guard. Background work that it starts ends with
+// runCtx.
+func (n *Node) loadStateAndConnect(ctx, runCtx context.Context) error {
 	if err := n.lineage.Open(); err != nil {
 		return err
 	}
@@ -226,20 +227,20 @@ func (n *Node) open(ctx, runCtx context.Context) error {
 	n.config.Load()
 	n.store.Tracker.Load()
 	n.scripts.configureScripts()
-	if err := n.guard.Connect(ctx, runCtx, n.onGuard); err != nil {
+	if err := n.guard.Connect(ctx, runCtx, n.handleGuardEvent); err != nil {
 		return err
 	}
 	n.failsafe.Open()
 	n.lease.Reset()
 	if _, open := n.lease.Open(); open { // The primary outlived the previous agent. Callbacks need its deadline too.
-		n.publisher.notifyLeaseDeadline(n.lease.Until())
+		n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
 	}
 	return nil
 }
 
-// releaseName clears the published instance, so that a name check by another node finds the name free.
-func (n *Node) releaseName() {
-	n.report.change(func(r *api.Report) { r.Instance = "" })
+// releaseMemberName clears the published instance, so that a name check by another node finds the name free.
+func (n *Node) releaseMemberName() {
+	n.report.update(func(r *api.Report) { r.Instance = "" })
 	n.inbox.Close()
 }
 
@@ -247,7 +248,7 @@ func (n *Node) loop(runCtx context.Context) error {
 	busyCycles := 0 // consecutive cycles that changed something
 	n.inbox.Drain() // A stop may already have been requested.
 	for iteration := 0; ; iteration++ {
-		d, again := n.cycle(runCtx)
+		d, again := n.runCycle(runCtx)
 		n.stopIfStoreClosed()
 		if iteration == 0 && n.cfg.Ready != nil {
 			go n.notifyReady()
@@ -268,7 +269,7 @@ func (n *Node) loop(runCtx context.Context) error {
 		if busyCycles++; !again {
 			busyCycles = 0
 		}
-		if !n.wait(runCtx, d.Wake, busyCycles) {
+		if !n.waitForEvent(runCtx, d.Wake, busyCycles) {
 			return fmt.Errorf("ha: %s did not stop gracefully within %v (%s: %s); the guard fences a primary at its lease deadline",
 				n.cfg.Name, n.cfg.StopTimeout, d.Reason, d.Detail)
 		}
@@ -285,7 +286,7 @@ func (n *Node) notifyReady() {
 func (n *Node) stopIfStoreClosed() {
 	if n.store.Closed && !n.stopping && !n.detaching {
 		n.log.Error("DCS client was closed while the agent was running; stopping PostgreSQL")
-		n.stopping, n.stopAt, n.storeClosed = true, n.host.Now(), true
+		n.stopping, n.stopRequestedAt, n.storeClosed = true, n.host.Now(), true
 	}
 }
 
@@ -298,16 +299,16 @@ func (n *Node) storeClosedError() error {
 		dcs.ErrClosed, n.cfg.Name)
 }
 
-// cycle runs one HA cycle: observe, decide, act. again reports that something has changed, so the next cycle should
+// runCycle runs one HA cycle: observe, decide, act. again reports that something has changed, so the next cycle should
 // start immediately.
-func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
+func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	began, date := n.host.Now(), n.host.Date()
-	n.awaitIntent(ctx)
+	n.awaitPromotionIntent(ctx)
 	v := n.observe(ctx)
 	rules := policy.Config{Dynamic: n.config.Dynamic}
 	d = n.deps.Decide(v, rules)
-	for once := false; n.store.Err == nil && (destructive(d) && !once || n.store.FromCache && !isPassive(d)); {
-		once = destructive(d)
+	for once := false; n.store.ReadErr == nil && (isDestructive(d) && !once || n.store.FromCache && !isPassive(d)); {
+		once = isDestructive(d)
 		n.store.ForceRead()
 		n.store.AllowCache(false)
 		v = n.observe(ctx)
@@ -316,27 +317,27 @@ func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 	}
 	n.store.AllowCache(isPassive(d)) // A failed write disallows it again.
 	n.report.logDecision(v, d)
-	n.rollback.Record(v, d)
-	n.report.blocked.update(n.problems, v, rules, d)
+	n.rollback.RecordDecision(v, d)
+	n.report.decisionProblems.update(n.problems, v, rules, d)
 	ended := n.traceDecision(v, d)
 	n.recordEvents(ctx, v, d, ended)
 	last := n.tasks.Current
-	outcome, again := n.act(ctx, v, d)
-	n.requests.expire(d)
-	n.overviewCache.expire()
+	outcome, again := n.executeDecision(ctx, v, d)
+	n.requests.expireRestart(d)
+	n.overviewCache.expireEventCache()
 	n.store.Tracker.Save(ctx)
 	// A promotion waits for this cycle to end, so publishing is left to the next one.
 	if t := n.tasks.Current; !n.store.JustAcquired && (t == nil || t == last || t.kind != policy.TaskPromote) {
-		n.publish(ctx)
+		n.publishMemberState(ctx)
 	}
-	n.sendReport(v, d)
+	n.publishReport(v, d)
 	n.report.recordDecision(policy.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again
 }
 
-// destructive reports whether a decision irreversibly replaces data. Such a decision is carried out only if a second
+// isDestructive reports whether a decision irreversibly replaces data. Such a decision is carried out only if a second
 // observation confirms it.
-func destructive(d policy.Decision) bool {
+func isDestructive(d policy.Decision) bool {
 	return slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
 		switch a.(type) {
 		case policy.Clone, policy.Rewind:
@@ -354,8 +355,8 @@ func isPassive(d policy.Decision) bool {
 	})
 }
 
-// wait blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.
-func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) bool {
+// waitForEvent blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.
+func (n *Node) waitForEvent(ctx context.Context, wake time.Duration, busyCycles int) bool {
 	n.store.ForceRead()
 	eventCount := 0
 	if busyCycles > 0 {
@@ -369,16 +370,16 @@ func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) boo
 	if wake > 0 || busyCycles == 0 {
 		wake = max(wake, 5*time.Millisecond)
 		if n.stopping {
-			wake = min(wake, max(n.stopAt+n.cfg.StopTimeout-n.host.Now(), 0))
+			wake = min(wake, max(n.stopRequestedAt+n.cfg.StopTimeout-n.host.Now(), 0))
 		}
-		if !n.host.Await(ctx, wake, n.inbox.Pending) {
+		if !n.host.Await(ctx, wake, n.inbox.HasPending) {
 			eventCount++
 		}
 	}
 	if eventCount += n.inbox.Drain(); eventCount != 1 {
 		n.store.ForceRead()
 	}
-	return !n.stopping || n.host.Now() < n.stopAt+n.cfg.StopTimeout
+	return !n.stopping || n.host.Now() < n.stopRequestedAt+n.cfg.StopTimeout
 }
 
 // exitReason describes why Run returns.

@@ -21,12 +21,12 @@ import (
 
 // Messages that Patroni's clients expect. Package policy has the others.
 const (
-	textInProgress    = " already in progress"
-	textScheduled     = "Another restart is already scheduled"
-	textStillStarting = "postgres is still starting"
-	textRestartFailed = "restart failed"
-	textNoLeader      = "Cluster has no leader, can not reinitialize"
-	textLeader        = "I am the leader, can not reinitialize"
+	msgAlreadyInProgress       = " already in progress"
+	msgRestartAlreadyScheduled = "Another restart is already scheduled"
+	msgStillStarting           = "postgres is still starting"
+	msgRestartFailed           = "restart failed"
+	msgReinitWithoutLeader     = "Cluster has no leader, can not reinitialize"
+	msgReinitOnLeader          = "I am the leader, can not reinitialize"
 )
 
 // Detach makes Run return as soon as no task is running, leaving the guard, PostgreSQL and the lease untouched. Use it
@@ -50,7 +50,7 @@ func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *u
 	var err error
 	n.host.Do(func() {
 		_, err = n.store.Commit(ctx, txn)
-		n.inbox.Wake()
+		n.inbox.WakeLoop()
 	})
 	return err
 }
@@ -66,11 +66,11 @@ func (n *Node) Restart(ctx context.Context, r api.RestartRequest) (err error) {
 // ScheduleRestart schedules a restart for r.At and publishes it in the member key as scheduled_restart. Only one
 // restart can be scheduled. As in Patroni, it is lost when the agent exits.
 func (n *Node) ScheduleRestart(r api.RestartRequest) error {
-	return n.inbox.Request(func() error {
-		if n.requests.Scheduled != nil {
-			return &api.Refusal{Text: textScheduled, Conflict: true}
+	return n.inbox.RunInLoopExternal(func() error {
+		if n.requests.ScheduledRestart != nil {
+			return &api.Refusal{Text: msgRestartAlreadyScheduled, Conflict: true}
 		}
-		n.requests.schedule(&r)
+		n.requests.setScheduledRestart(&r)
 		n.log.Info("restart scheduled", "at", r.At)
 		return nil
 	})
@@ -78,7 +78,7 @@ func (n *Node) ScheduleRestart(r api.RestartRequest) error {
 
 // CancelRestart cancels the scheduled restart and reports whether there was one.
 func (n *Node) CancelRestart() (existed bool) {
-	_ = n.inbox.Request(func() error { existed = n.requests.schedule(nil); return nil })
+	_ = n.inbox.RunInLoopExternal(func() error { existed = n.requests.setScheduledRestart(nil); return nil })
 	return existed
 }
 
@@ -87,7 +87,7 @@ func (n *Node) CancelRestart() (existed bool) {
 // returns a *api.Refusal without stopping the replica.
 func (n *Node) Reinitialize(r api.ReinitializeRequest) error {
 	var from postgres.Source
-	err := n.inbox.Request(func() (err error) {
+	err := n.inbox.RunInLoopExternal(func() (err error) {
 		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}
@@ -107,12 +107,12 @@ func (n *Node) Reinitialize(r api.ReinitializeRequest) error {
 	if err != nil {
 		return &api.Refusal{Text: "can not reinitialize (nothing was changed): " + err.Error()}
 	}
-	return n.inbox.Request(func() error {
+	return n.inbox.RunInLoopExternal(func() error {
 		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}
 		n.log.Info("reinitialization requested", "force", r.Force, "from_leader", r.FromLeader)
-		n.requests.reinitialize(&r)
+		n.requests.setPendingReinit(&r)
 		return nil
 	})
 }
@@ -126,19 +126,19 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	leader := n.store.Leader.Name
 	switch {
 	case leader == "" && !open:
-		return &api.Refusal{Text: textNoLeader}
+		return &api.Refusal{Text: msgReinitWithoutLeader}
 	case open || leader == n.cfg.Name:
-		return &api.Refusal{Text: textLeader}
+		return &api.Refusal{Text: msgReinitOnLeader}
 	case n.stopping:
 		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}
-	case n.store.Err != nil:
-		return &api.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.ErrorText()}
+	case n.store.ReadErr != nil:
+		return &api.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.ReadErrorText()}
 	case n.Report().Reason == string(policy.ReasonForeignData):
 		return &api.Refusal{Text: "can not reinitialize: " + n.Report().Detail}
-	case n.requests.Reinit != nil && !r.Force:
-		return &api.Refusal{Text: string(policy.RequestReinit) + textInProgress}
+	case n.requests.PendingReinit != nil && !r.Force:
+		return &api.Refusal{Text: string(policy.RequestReinit) + msgAlreadyInProgress}
 	case n.tasks.Current != nil && !r.Force:
-		return &api.Refusal{Text: n.taskName() + textInProgress}
+		return &api.Refusal{Text: n.taskName() + msgAlreadyInProgress}
 	}
 	return nil
 }
@@ -146,11 +146,11 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 // CancelReinitialize cancels a running or pending reinitialization and reports whether there was one. The member then
 // starts normally with its previous data, or clones automatically if it has none.
 func (n *Node) CancelReinitialize() (existed bool) {
-	_ = n.inbox.Request(func() error {
-		if existed = n.requests.Reinit != nil; !existed {
+	_ = n.inbox.RunInLoopExternal(func() error {
+		if existed = n.requests.PendingReinit != nil; !existed {
 			return nil
 		}
-		n.requests.reinitialize(nil)
+		n.requests.setPendingReinit(nil)
 		n.log.Info("reinitialization canceled")
 		if n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskClone {
 			n.tasks.Current.cancel()
@@ -164,7 +164,7 @@ func (n *Node) CancelReinitialize() (existed bool) {
 // values. After dcs.ErrUnknown it reads the key once to find out whether the write succeeded.
 func (n *Node) ChangeConfig(ctx context.Context, once bool,
 	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
-	return sched.Do(n.host, func() (json.RawMessage, error) { return n.config.Change(ctx, once, change) })
+	return sched.Do(n.host, func() (json.RawMessage, error) { return n.config.UpdateDynamicConfig(ctx, once, change) })
 }
 
 // Reload rereads the local settings with Config.OnReload and waits until the loop has applied them or ctx is done. The
@@ -174,7 +174,7 @@ func (n *Node) Reload(ctx context.Context) ([]string, error) {
 	if n.cfg.OnReload == nil {
 		return nil, nil
 	}
-	return sched.Do(n.host, func() ([]string, error) { return n.config.Reload(ctx, n.postgres.SettingsDue) })
+	return sched.Do(n.host, func() ([]string, error) { return n.config.Reload(ctx, n.postgres.MarkSettingsDue) })
 }
 
 // Ask fetches the status of the members concurrently, with a timeout of under a second. The results are in the order of
@@ -195,26 +195,28 @@ func (n *Node) CheckName(ctx context.Context) (err error) {
 		if n.cfg.Guard != nil {
 			given = guardAdapter{n.cfg.Guard, n.host}
 		}
-		if !n.guard.Probe(ctx, given) {
-			err = n.peers.AwaitName(ctx, n.report.waitingForDCS)
+		if !n.guard.TriggerOrphanCleanup(ctx, given) {
+			err = n.peers.AwaitNameCheck(ctx, n.report.reportWaitingForDCS)
 		}
 	})
 	return err
 }
 
 // Grant handles a leader's request for a failsafe grant (rule R12). It does not wait for the loop.
-func (n *Node) Grant(q lease.GrantRequest) lease.VoterResponse { return n.failsafe.Grant(q) }
+func (n *Node) Grant(q lease.GrantRequest) lease.VoterResponse {
+	return n.failsafe.HandleGrantRequest(q)
+}
 
 // Vote handles a candidate's vote request (rule R13). It does not wait for the loop.
-func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse { return n.failsafe.Vote(q) }
+func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse { return n.failsafe.HandleVoteRequest(q) }
 
 // Accept handles a Patroni leader's failsafe request. It does not wait for the loop.
-func (n *Node) Accept(leader string) (wal.LSN, error) { return n.failsafe.Accept(leader) }
+func (n *Node) Accept(leader string) (wal.LSN, error) { return n.failsafe.HandlePatroniRequest(leader) }
 
 // Events returns this node's events since the given time, oldest first. The zero time selects all events. If newest is
 // positive, only that many of the latest are returned. About a megabyte of events is kept in the state directory.
 func (n *Node) Events(since time.Time, newest int) events.Lines {
-	return n.eventLog.Since(since, newest)
+	return n.eventLog.EventsSince(since, newest)
 }
 
 // Overview describes the state of the cluster; see forecast.NewOverview. It reads the DCS and polls the members at most
@@ -231,7 +233,7 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (forecast.Forecast, e
 		if err != nil {
 			return snap, err
 		}
-		statuses = n.overviewCache.pollAll(ctx, dcsstate.Decode(snap))
+		statuses = n.overviewCache.pollAllMembers(ctx, dcsstate.Decode(snap))
 		return snap, nil
 	})
 	if err != nil {

@@ -26,12 +26,12 @@ type overviewCache struct {
 	eventLog *journal.Log
 	report   *report
 
-	eventCache journal.Cache
-	last       api.Overview
-	err        error
-	computed   bool
-	at         time.Duration
-	busy       bool // a refresh is in progress
+	eventCache   journal.Cache
+	lastOverview api.Overview
+	lastErr      error
+	hasOverview  bool
+	computedAt   time.Duration
+	refreshing   bool // a refresh is in progress
 }
 
 func newOverviewCache(env component.Env, store *dcsstate.Store, peers *peers.Poller, eventLog *journal.Log,
@@ -54,58 +54,58 @@ const (
 
 // get returns the last overview, and computes a new one first if it is older than overviewMaxAge.
 func (c *overviewCache) get(ctx context.Context) (api.Overview, error) {
-	if !c.busy && (!c.computed || c.host.Now()-c.at >= overviewMaxAge) {
-		c.busy = true
+	if !c.refreshing && (!c.hasOverview || c.host.Now()-c.computedAt >= overviewMaxAge) {
+		c.refreshing = true
 		c.host.Go(func() {
 			next, err := c.compute(context.WithoutCancel(ctx))
-			forecast.CarryLastContact(next.Members, c.last)
-			c.last, c.err = next, err
-			c.at = c.host.Now()
-			c.computed = true
-			c.busy = false
+			forecast.CarryLastContact(next.Members, c.lastOverview)
+			c.lastOverview, c.lastErr = next, err
+			c.computedAt = c.host.Now()
+			c.hasOverview = true
+			c.refreshing = false
 		})
 	}
-	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.busy }) {
+	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.refreshing }) {
 		return api.Overview{}, ctx.Err()
 	}
-	return c.last, c.err
+	return c.lastOverview, c.lastErr
 }
 
-// expire frees the cached events when no overview has been requested for overviewRetention.
-func (c *overviewCache) expire() {
-	if c.computed && !c.busy && c.host.Now()-c.at >= overviewRetention {
+// expireEventCache frees the cached events when no overview has been requested for overviewRetention.
+func (c *overviewCache) expireEventCache() {
+	if c.hasOverview && !c.refreshing && c.host.Now()-c.computedAt >= overviewRetention {
 		c.eventCache = journal.Cache{}
-		c.computed = false
-		c.last.Leaderships, c.last.Outages = nil, nil
+		c.hasOverview = false
+		c.lastOverview.Leaderships, c.lastOverview.Outages = nil, nil
 	}
 }
 
 // compute reads the DCS, polls the members and builds an overview.
 func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error) {
 	limit := overviewReadTimeout
-	if c.store.Err != nil {
+	if c.store.ReadErr != nil {
 		limit /= 10 // Do not wait for a DCS that is known to be down. The loop notices its recovery.
 	}
 	call, cancel := c.host.Within(ctx, limit)
 	defer cancel()
 	snap, err := c.store.Read(call)
 	dcsDown := err != nil
-	if dcsDown && !c.store.Seen {
+	if dcsDown && !c.store.HasRead {
 		return o, fmt.Errorf("cannot read the DCS: %w", err)
 	}
 	if dcsDown {
-		snap = c.store.Snap
+		snap = c.store.Snapshot
 	}
 	state := dcsstate.Decode(snap)
-	statuses := c.pollAll(ctx, state)
+	statuses := c.pollAllMembers(ctx, state)
 	c.fetchEvents(ctx, state.Known(true), statuses)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
-	now, report, cached := c.host.Date(), c.eventCache.Last, c.eventCache.Clone()
-	rebuild := c.eventCache.Changed || report.Outages == nil
+	now, report, cached := c.host.Date(), c.eventCache.LastReport, c.eventCache.Clone()
+	rebuild := c.eventCache.ChangedSinceReport || report.Outages == nil
 	err = sched.CallErr(c.host, func() error {
 		return sched.RecoverPanic(func() error {
 			if rebuild {
-				report = journal.NewReport(cached.All(), now)
+				report = journal.NewReport(cached.AllEvents(), now)
 			}
 			o = forecast.LocalOverview(c.self, snap, statuses, dcsDown, &report, now)
 			return nil
@@ -117,8 +117,8 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 	return o, err
 }
 
-// pollAll fetches the status of all members. The local status is read directly.
-func (c *overviewCache) pollAll(ctx context.Context, state cluster.Cluster) []api.PollResult {
+// pollAllMembers fetches the status of all members. The local status is read directly.
+func (c *overviewCache) pollAllMembers(ctx context.Context, state cluster.Cluster) []api.PollResult {
 	others := slices.DeleteFunc(slices.Clone(state.Known(state.Config.FailsafeMode)), func(m cluster.Member) bool {
 		return m.Name == c.self.Name || m.APIURL == ""
 	})
@@ -157,7 +157,7 @@ func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Membe
 func (c *overviewCache) memberEvents(ctx context.Context, m cluster.Member,
 	since time.Time, newest int) (events.Lines, error) {
 	if m.Name == c.self.Name {
-		return sched.CallUserCode(ctx, c.host, 0, func() (events.Lines, error) { return c.eventLog.Since(since, newest), nil })
+		return sched.CallUserCode(ctx, c.host, 0, func() (events.Lines, error) { return c.eventLog.EventsSince(since, newest), nil })
 	}
 	return c.peers.Client.Events(ctx, m.APIURL, since, newest)
 }

@@ -25,17 +25,17 @@ import (
 )
 
 func newNode(c Config) *Node {
-	client, disk := c.client(), dirDisk{state: c.StateDir, data: c.Postgres.Paths().DataDir, writeCopy: writeAndRename}
+	client, disk := c.newDCSClient(), dirDisk{stateDir: c.StateDir, dataDir: c.Postgres.Paths().DataDir, writeCopy: writeAndRename}
 	return NewOn(c, Deps{
 		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
 		Machine: &machine{cfg: c}, Scripts: c.Scripts, Disk: disk, Votes: disk,
-		Watch:    func(ctx context.Context, changed func(bool)) func() { return watch(ctx, client, changed) },
+		Watch:    func(ctx context.Context, changed func(bool)) func() { return watchDCS(ctx, client, changed) },
 		Instance: rand.Text(), PID: os.Getpid(),
 	})
 }
 
-// watch reports changes of the keys that affect decisions. record is true for changes of the lease record.
-func watch(ctx context.Context, store dcs.Store, changed func(record bool)) (ended func()) {
+// watchDCS reports changes of the keys that affect decisions. record is true for changes of the lease record.
+func watchDCS(ctx context.Context, store dcs.Store, changed func(record bool)) (ended func()) {
 	var done sync.WaitGroup
 	follow := func(record bool, keys ...string) {
 		for ctx.Err() == nil {
@@ -116,29 +116,29 @@ func (m *machine) KillAll() error {
 	return fence.KillAll(m.cfg.Postgres.Paths().DataDir, m.cfg.Fence.Program)
 }
 
-// dirDisk is the Disk used in production. Files are in the state directory, except settings.DynamicFile, which is in
-// the data directory.
+// dirDisk is the Disk used in production. Files are in the state directory, except settings.DynamicConfigFileName,
+// which is in the data directory.
 type dirDisk struct {
-	state, data string
-	writeCopy   func(ctx context.Context, path string, b []byte) error
+	stateDir, dataDir string
+	writeCopy         func(ctx context.Context, path string, b []byte) error
 }
 
 func (f dirDisk) path(name string) string {
-	if name == settings.DynamicFile {
-		return filepath.Join(f.data, name)
+	if name == settings.DynamicConfigFileName {
+		return filepath.Join(f.dataDir, name)
 	}
-	return filepath.Join(f.state, name)
+	return filepath.Join(f.stateDir, name)
 }
 
 func (f dirDisk) Load(name string) ([]byte, error) { return os.ReadFile(f.path(name)) }
 
 func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
-	if name == settings.DynamicFile {
+	if name == settings.DynamicConfigFileName {
 		return f.writeCopy(ctx, f.path(name), b)
 	}
-	if journal.IsFile(name) { // No space is reserved for events.
+	if journal.IsEventLogFile(name) { // No space is reserved for events.
 		tmp := f.path(name) + ".tmp"
-		if err := overwrite(tmp, b); err != nil {
+		if err := overwriteFile(tmp, b); err != nil {
 			return errors.Join(err, os.Remove(tmp))
 		}
 		return os.Rename(tmp, f.path(name))
@@ -156,7 +156,7 @@ func writeAndRename(ctx context.Context, path string, b []byte) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, b) {
 		return nil
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), "."+settings.DynamicFile)
+	tmp, err := os.CreateTemp(filepath.Dir(path), "."+settings.DynamicConfigFileName)
 	if err != nil {
 		return err
 	}
@@ -177,14 +177,14 @@ func writeAndRename(ctx context.Context, path string, b []byte) error {
 // can therefore be saved even if the disk is full.
 func writeDurably(path string, b []byte) error {
 	tmp := path + ".tmp"
-	if err := overwrite(tmp, b); err != nil {
+	if err := overwriteFile(tmp, b); err != nil {
 		return err
 	}
-	if exchange(tmp, path) != nil { // The file does not exist yet, or the file system cannot swap.
+	if swapFiles(tmp, path) != nil { // The file does not exist yet, or the file system cannot swap.
 		if err := os.Rename(tmp, path); err != nil {
 			return err
 		}
-		_ = overwrite(tmp, b)
+		_ = overwriteFile(tmp, b)
 	}
 	if runtime.GOOS == "windows" { // Windows cannot sync a directory; only tests run a node there.
 		return nil
@@ -196,8 +196,8 @@ func writeDurably(path string, b []byte) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// overwrite writes a file in place, without freeing its blocks first.
-func overwrite(path string, b []byte) error {
+// overwriteFile writes a file in place, without freeing its blocks first.
+func overwriteFile(path string, b []byte) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err

@@ -20,29 +20,29 @@ import (
 // so that the promotion can be identified after a crash (hazard D4). See intent for the order of steps.
 func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote) {
 	epoch, limit := n.lease.Epoch(), n.config.PrimaryStartTimeout
-	in := lineage.Intent{Epoch: epoch, ID: a.Promotion.ID, From: v.Server.Branch.End}
+	in := lineage.PromotionIntent{Epoch: epoch, ID: a.Promotion.ID, From: v.Server.Branch.End}
 	n.tasks.start(ctx, policy.TaskPromote, "", func(ctx context.Context, t *task) error {
-		if err := n.scripts.prePromote(ctx, limit); err != nil {
+		if err := n.scripts.runPrePromote(ctx, limit); err != nil {
 			return err
 		}
-		if err := n.recordIntent(ctx, t, in); err != nil {
+		if err := n.recordPromotionIntent(ctx, t, in); err != nil {
 			return err
 		}
-		n.slots.BeforePromotion()
+		n.slots.LogUnreadySlots()
 		defer n.postgres.Lock()()
-		if err := n.beforePromotion(ctx); err != nil {
+		if err := n.setSyncStandbysForPromotion(ctx); err != nil {
 			return err
 		}
 		if err := n.guard.AllowPromote(ctx, epoch); err != nil {
 			return err
 		}
-		n.trace.Step(journal.StepPromote)
+		n.tracer.StartPhase(journal.StepPromote)
 		if err := n.postgres.Promote(ctx); err != nil {
 			return err
 		}
 		n.tasks.endStepDown()
-		n.writeTracker.Accepting(n.host.Now())
-		n.publisher.notify(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
+		n.writeTracker.RecordWritesStarted(n.host.Now())
+		n.publisher.notifyCallbacks(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		return nil
 	})
 }
@@ -50,17 +50,17 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 // trackPromotion records the replay progress of a running promotion, and reports one that is slow or stalled.
 func (t *tasks) trackPromotion() {
 	stalled, slow := "", ""
-	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.finishedRunning && c.intentSubmitted {
+	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.hasReturned && c.intentSubmitted {
 		now := t.host.Now()
-		if c.replayedAt == 0 || t.server.Replayed > c.replayed {
-			c.replayed = t.server.Replayed
-			c.replayedAt = now
+		if c.replayAdvancedAt == 0 || t.server.Replayed > c.replayLSN {
+			c.replayLSN = t.server.Replayed
+			c.replayAdvancedAt = now
 		}
 		timeout := policy.PromotionTimeout(policy.Config{Dynamic: t.config.Dynamic})
 		switch {
 		case c.stalledFor(now) > timeout/2:
 			stalled = "promotion is not making progress"
-		case now-c.since > timeout:
+		case now-c.startedAt > timeout:
 			slow = "promotion is waiting for WAL replay, which is making progress"
 		}
 	}
@@ -71,30 +71,30 @@ func (t *tasks) trackPromotion() {
 // stalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own timeout,
 // does not count.
 func (t *task) stalledFor(now time.Duration) time.Duration {
-	if t.finishedRunning || t.replayedAt == 0 {
+	if t.hasReturned || t.replayAdvancedAt == 0 {
 		return 0
 	}
-	return now - t.replayedAt
+	return now - t.replayAdvancedAt
 }
 
-// errReplaced ends a promotion whose task has been replaced.
-var errReplaced = errors.New("promotion was canceled by a more urgent task")
+// errTaskReplaced ends a promotion whose task has been replaced.
+var errTaskReplaced = errors.New("promotion was canceled by a more urgent task")
 
 // errWALPositionChanged ends a promotion if the server's WAL position has changed since the decision.
 var errWALPositionChanged = errors.New("the WAL position changed after the decision to promote")
 
-// recordIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
+// recordPromotionIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
 //
 // in.From is the position that the decision compared with the lease metadata and the other members. pre_promote may
 // have run for a long time since. A server at another position has WAL that was never compared (invariant I12), so the
 // promotion is abandoned and decided again.
-func (n *Node) recordIntent(ctx context.Context, t *task, in lineage.Intent) error {
-	return n.inbox.InLoop(ctx, func() error {
+func (n *Node) recordPromotionIntent(ctx context.Context, t *task, in lineage.PromotionIntent) error {
+	return n.inbox.RunInLoop(ctx, func() error {
 		t.intentSubmitted = true
 		if n.tasks.Current != t || ctx.Err() != nil {
-			return errReplaced // For example by a fence. Nothing is promoted, so no intent is needed.
+			return errTaskReplaced // For example by a fence. Nothing is promoted, so no intent is needed.
 		}
-		n.lineage.SettleIntent() // An earlier attempt may have succeeded.
+		n.lineage.ResolveIntent() // An earlier attempt may have succeeded.
 		if s := n.server.Status; !s.Responding || s.Role != postgres.RoleReplica || s.Position() != in.From {
 			return fmt.Errorf("%w (from %v to %v)", errWALPositionChanged, in.From, s.Position())
 		}
@@ -102,18 +102,18 @@ func (n *Node) recordIntent(ctx context.Context, t *task, in lineage.Intent) err
 	})
 }
 
-// intentWait is how long the loop waits for a new promotion task to submit its intent.
-const intentWait = 20 * time.Millisecond
+// promotionIntentTimeout is how long the loop waits for a new promotion task to submit its intent.
+const promotionIntentTimeout = 20 * time.Millisecond
 
-// awaitIntent lets a new promotion task write its intent before the loop reads the DCS again, which would prolong the
-// outage. A task that is delayed by pre_promote is waited for only once.
-func (n *Node) awaitIntent(ctx context.Context) {
+// awaitPromotionIntent lets a new promotion task write its intent before the loop reads the DCS again, which would
+// prolong the outage. A task that is delayed by pre_promote is waited for only once.
+func (n *Node) awaitPromotionIntent(ctx context.Context) {
 	t := n.tasks.Current
-	if t == nil || t.kind != policy.TaskPromote || t.finishedRunning || t.intentSubmitted || n.host.Now()-t.since >= intentWait {
+	if t == nil || t.kind != policy.TaskPromote || t.hasReturned || t.intentSubmitted || n.host.Now()-t.startedAt >= promotionIntentTimeout {
 		return
 	}
-	for until := n.host.Now() + intentWait; n.tasks.Current == t && !t.intentSubmitted && !t.finishedRunning; {
-		if !n.host.Await(ctx, until-n.host.Now(), n.inbox.Pending) {
+	for until := n.host.Now() + promotionIntentTimeout; n.tasks.Current == t && !t.intentSubmitted && !t.hasReturned; {
+		if !n.host.Await(ctx, until-n.host.Now(), n.inbox.HasPending) {
 			return
 		}
 		n.inbox.Drain()
@@ -121,11 +121,11 @@ func (n *Node) awaitIntent(ctx context.Context) {
 	}
 }
 
-// refusedPromotion returns the error of pre_promote if it refused a promotion less than a ttl ago, or "". During that
+// prePromoteRefusal returns the error of pre_promote if it refused a promotion less than a ttl ago, or "". During that
 // time this node leaves the lease to other members.
-func (n *Node) refusedPromotion() string {
-	l := n.tasks.Last
-	if l.Kind != policy.TaskPromote || !l.Permanent || n.host.Now()-l.at >= n.config.TTL {
+func (n *Node) prePromoteRefusal() string {
+	l := n.tasks.LastOutcome
+	if l.Kind != policy.TaskPromote || !l.Permanent || n.host.Now()-l.finishedAt >= n.config.TTL {
 		return ""
 	}
 	return l.Failed
@@ -151,17 +151,17 @@ func (n *Node) trackHungRestore() {
 	n.postgres.UpdateRestoreSuspension(hung, isPrimary || otherIsPrimary || n.config.StandbyCluster)
 }
 
-// beforePromotion sets synchronous_standby_names to the members that the next election will consult, so that the next
-// leader has every commit. If there is no sync key yet, as in a former standby cluster, commits block until a
-// synchronous standby is chosen.
-func (n *Node) beforePromotion(ctx context.Context) error {
+// setSyncStandbysForPromotion sets synchronous_standby_names to the members that the next election will consult, so
+// that the next leader has every commit. If there is no sync key yet, as in a former standby cluster, commits block
+// until a synchronous standby is chosen.
+func (n *Node) setSyncStandbysForPromotion(ctx context.Context) error {
 	key := n.store.Sync
 	if n.syncRep.HoldClients(strings.EqualFold(key.Leader, n.cfg.Name) || n.lineage.IsOwnTimeline()) {
 		s := n.config.Settings.For(n.roleName(postgres.RoleReplica))
 		s.RejectClients = true
-		if _, err := n.postgres.Apply(ctx, s, postgres.RoleReplica, postgres.Upstream{Keep: true}); err != nil {
+		if _, err := n.postgres.ApplySettings(ctx, s, postgres.RoleReplica, postgres.Upstream{Keep: true}); err != nil {
 			n.log.Warn("failed to reject client connections until synchronous standbys catch up", "error", err)
 		}
 	}
-	return n.syncRep.WaitForVoters(ctx)
+	return n.syncRep.SetStandbyNamesToVoters(ctx)
 }

@@ -27,81 +27,81 @@ type publisher struct {
 	host     sched.Host
 	problems *component.Problems
 
-	keys             map[string]dcs.Op // the last write of each key
-	callbacks        *callbackrunner.Runner
-	notified         bool   // the callbacks have been notified of this server
-	role             string // the role last sent to the callbacks
-	clonedFromRemote bool   // this process cloned the data from a remote cluster
-	duplicate        duplicateMember
+	lastWriteByKey    map[string]dcs.Op // the last write of each key
+	callbacks         *callbackrunner.Runner
+	callbacksNotified bool   // the callbacks have been notified of this server
+	notifiedRole      string // the role last sent to the callbacks
+	clonedFromRemote  bool   // this process cloned the data from a remote cluster
+	duplicateMember   duplicateMember
 	// WasPrimary reports whether the role last sent to the callbacks was primary or demoted.
 	WasPrimary bool
 }
 
 func newPublisher(env component.Env, runner *callbackrunner.Runner) *publisher {
 	return &publisher{
-		self:      env.Self,
-		host:      env.Host,
-		problems:  env.Problems,
-		callbacks: runner,
-		keys:      map[string]dcs.Op{},
+		self:           env.Self,
+		host:           env.Host,
+		problems:       env.Problems,
+		callbacks:      runner,
+		lastWriteByKey: map[string]dcs.Op{},
 	}
 }
 
-// changed reports whether op differs from the last write of its key.
-func (t *publisher) changed(op dcs.Op) bool {
-	last, ok := t.keys[op.Key]
+// differsFromLastWrite reports whether op differs from the last write of its key.
+func (t *publisher) differsFromLastWrite(op dcs.Op) bool {
+	last, ok := t.lastWriteByKey[op.Key]
 	return !ok || !bytes.Equal(last.Value, op.Value) || last.Session != op.Session
 }
 
 // recordWrites records successful writes.
 func (t *publisher) recordWrites(ops []dcs.Op) {
 	for _, op := range ops {
-		t.keys[op.Key] = op
+		t.lastWriteByKey[op.Key] = op
 	}
 }
 
-// forgetKeys makes this member publish its keys again.
-func (t *publisher) forgetKeys() { clear(t.keys) }
+// forgetWrittenKeys makes this member publish its keys again.
+func (t *publisher) forgetWrittenKeys() { clear(t.lastWriteByKey) }
 
 // callbackGrace is how long a running callback may continue when Run ends.
 const callbackGrace = 5 * time.Second
 
-// notify sends an event to the callbacks. They run asynchronously and never delay fencing (hazard E4).
-func (t *publisher) notify(action callbacks.Action, role string, epoch uint64) {
+// notifyCallbacks sends an event to the callbacks. They run asynchronously and never delay fencing (hazard E4).
+func (t *publisher) notifyCallbacks(action callbacks.Action, role string, epoch uint64) {
 	if action != callbacks.OnReload {
-		t.notified = true
-		t.role = role
+		t.callbacksNotified = true
+		t.notifiedRole = role
 		t.WasPrimary = role == cluster.RolePrimary || role == cluster.RoleDemoted
 	}
 	t.callbacks.Notify(callbacks.Event{Action: action, Role: callbacks.Role(role), Scope: t.self.Scope,
 		Member: t.self.Name, Epoch: epoch})
 }
 
-// dataCopied records that this process cloned the data from a remote cluster.
-func (t *publisher) dataCopied() { t.clonedFromRemote = true }
+// markClonedFromRemote records that this process cloned the data from a remote cluster.
+func (t *publisher) markClonedFromRemote() { t.clonedFromRemote = true }
 
-// startedReplica notifies the callbacks that a replica has started. As in Patroni, a former primary reports only a role
-// change. A standby leader with existing data first reports a start as a replica and then a role change, because
+// notifyReplicaStarted notifies the callbacks that a replica has started. As in Patroni, a former primary reports only
+// a role change. A standby leader with existing data first reports a start as a replica and then a role change, because
 // Patroni acquires the lease in that order and scripts depend on it.
-func (t *publisher) startedReplica(role string) {
+func (t *publisher) notifyReplicaStarted(role string) {
 	switch {
 	case t.WasPrimary:
-		t.notify(callbacks.OnRoleChange, role, 0)
+		t.notifyCallbacks(callbacks.OnRoleChange, role, 0)
 		return
-	case role == cluster.RoleStandbyLeader && !t.notified && !t.clonedFromRemote:
-		t.notify(callbacks.OnStart, cluster.RoleReplica, 0)
-		t.notify(callbacks.OnRoleChange, role, 0)
+	case role == cluster.RoleStandbyLeader && !t.callbacksNotified && !t.clonedFromRemote:
+		t.notifyCallbacks(callbacks.OnStart, cluster.RoleReplica, 0)
+		t.notifyCallbacks(callbacks.OnRoleChange, role, 0)
 		return
 	}
-	t.notify(callbacks.OnStart, role, 0)
+	t.notifyCallbacks(callbacks.OnStart, role, 0)
 }
 
 // notifyLeaseDeadline notifies the callbacks of when the leadership ends unless it is renewed.
 func (t *publisher) notifyLeaseDeadline(until time.Time) { t.callbacks.LeaseRenewed(until) }
 
-// joined notifies the callbacks of a role that no task has reported: a server that was already running when the agent
-// started, a promotion that completed after its task gave up, or a change of the standby leader.
-func (t *publisher) joined(role string, epoch uint64, isLeader bool) {
+// notifyCurrentRole notifies the callbacks of a role that no task has reported: a server that was already running when
+// the agent started, a promotion that completed after its task gave up, or a change of the standby leader.
+func (t *publisher) notifyCurrentRole(role string, epoch uint64, isLeader bool) {
 	if role == cluster.RolePrimary && !isLeader {
 		return
 	}
@@ -109,18 +109,18 @@ func (t *publisher) joined(role string, epoch uint64, isLeader bool) {
 		epoch = 0
 	}
 	switch {
-	case !t.notified:
-		t.notify(callbacks.OnStart, role, epoch)
-	case role != t.role && (role != cluster.RoleReplica || t.role == cluster.RoleStandbyLeader):
-		t.notify(callbacks.OnRoleChange, role, epoch)
+	case !t.callbacksNotified:
+		t.notifyCallbacks(callbacks.OnStart, role, epoch)
+	case role != t.notifiedRole && (role != cluster.RoleReplica || t.notifiedRole == cluster.RoleStandbyLeader):
+		t.notifyCallbacks(callbacks.OnRoleChange, role, epoch)
 	}
 }
 
-// released notifies the callbacks of a demotion if they still know this member as the primary, as happens when
-// PostgreSQL could not be restarted.
-func (t *publisher) released(epoch uint64) {
-	if t.role == cluster.RolePrimary {
-		t.notify(callbacks.OnRoleChange, cluster.RoleDemoted, epoch)
+// notifyLeaseReleased notifies the callbacks of a demotion if they still know this member as the primary, as happens
+// when PostgreSQL could not be restarted.
+func (t *publisher) notifyLeaseReleased(epoch uint64) {
+	if t.notifiedRole == cluster.RolePrimary {
+		t.notifyCallbacks(callbacks.OnRoleChange, cluster.RoleDemoted, epoch)
 	}
 }
 
@@ -130,54 +130,54 @@ func (t *publisher) callbackProblems() []problem.Problem { return t.callbacks.Pr
 // close waits up to callbackGrace for running callbacks.
 func (t *publisher) close() { t.callbacks.Close(callbackGrace) }
 
-// publish runs at the end of an HA cycle. It updates the member key and reconciles replication, slots and settings.
-// Failures are reported and retried, and do not affect the decision.
-func (n *Node) publish(ctx context.Context) {
+// publishMemberState runs at the end of an HA cycle. It updates the member key and reconciles replication, slots and
+// settings. Failures are reported and retried, and do not affect the decision.
+func (n *Node) publishMemberState(ctx context.Context) {
 	defer n.syncRep.ReportBlockedCommits()
 	n.reportRefusedRejoin()
-	if n.store.Err != nil {
+	if n.store.ReadErr != nil {
 		if n.tasks.Current == nil {
 			n.slots.Reconcile(ctx)
 		}
 		return
 	}
 	if n.lease.SessionID() != "" {
-		if ops := n.memberKey(); ops != nil {
+		if ops := n.memberKeyOps(); ops != nil {
 			if err := n.lease.Commit(ctx, dcs.Txn{Then: ops}); err == nil {
 				n.publisher.recordWrites(ops)
 			} else if ctx.Err() == nil {
-				n.log.Log(ctx, n.repeats.Level(err.Error(), n.host.Now()), "failed to update member key in DCS", "error", err)
+				n.log.Log(ctx, n.logLimiter.Level(err.Error(), n.host.Now()), "failed to update member key in DCS", "error", err)
 			}
 		}
 	}
 	if epoch, isLeader := n.lease.Open(); n.tasks.Current == nil && n.server.Responding {
-		n.publisher.joined(n.roleName(n.server.Role), epoch, isLeader)
+		n.publisher.notifyCurrentRole(n.roleName(n.server.Role), epoch, isLeader)
 		n.resumeBootstrap(ctx)
 	}
-	n.lineage.Reconcile()
+	n.lineage.RetryFailedSave()
 	if n.tasks.Current != nil {
 		return
 	}
 	if op := n.syncRep.Reconcile(ctx); op != nil { // First, because clients may be waiting for it.
 		n.writeSyncKey(ctx, *op)
 	}
-	n.walAvailability.Reconcile(ctx, n.peers.Remote.End)
+	n.walAvailability.Reconcile(ctx, n.peers.RemoteCluster.End)
 	n.archive.Reconcile(ctx)
 	n.slots.Reconcile(ctx)
-	n.slots.FinishRemoval(ctx)
-	if role, up := n.runsAs(); role != postgres.RoleUnknown {
+	n.slots.FinishMemberRemoval(ctx)
+	if role, up := n.runningRoleAndUpstream(); role != postgres.RoleUnknown {
 		settings := n.config.Settings.For(n.roleName(role))
 		settings.RejectClients = n.lineage.RejectClients && role == postgres.RolePrimary
-		n.postgres.Reconcile(ctx, settings, role, up, func() {
+		n.postgres.ReconcileSettings(ctx, settings, role, up, func() {
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
 				epoch, _ = n.lease.Open()
 			}
-			n.publisher.notify(callbacks.OnReload, n.roleName(role), epoch)
+			n.publisher.notifyCallbacks(callbacks.OnReload, n.roleName(role), epoch)
 		})
 	}
 	if n.server.Data == postgres.DataReady { // Do not write into a directory that is about to be initialized.
-		n.config.SaveCopy(ctx)
+		n.config.SaveDynamicFile(ctx)
 	}
 	if _, isLeader := n.lease.Open(); isLeader {
 		n.server.CheckpointAfterPromotion(ctx)
@@ -188,10 +188,10 @@ func (n *Node) publish(ctx context.Context) {
 	n.reachability.Reconcile(ctx)
 }
 
-// memberKey returns the write of this member's key, or nil if the key is up to date.
-func (n *Node) memberKey() []dcs.Op {
-	op := dcs.PutSession(cluster.MembersPrefix+n.cfg.Name, cluster.EncodeMember(n.member()), n.lease.SessionID())
-	if have, ok := n.store.Member(n.cfg.Name); ok && have.Session == op.Session && !n.publisher.changed(op) {
+// memberKeyOps returns the write of this member's key, or nil if the key is up to date.
+func (n *Node) memberKeyOps() []dcs.Op {
+	op := dcs.PutSession(cluster.MembersPrefix+n.cfg.Name, cluster.EncodeMember(n.localMember()), n.lease.SessionID())
+	if have, ok := n.store.Member(n.cfg.Name); ok && have.Session == op.Session && !n.publisher.differsFromLastWrite(op) {
 		return nil
 	}
 	return []dcs.Op{op}
@@ -208,23 +208,23 @@ func (n *Node) dropSyncKeyOps() []dcs.Op {
 	return []dcs.Op{dcs.Delete(cluster.KeySync)}
 }
 
-// leaderKeys returns the writes of the leader's changed keys, which are sent with a renewal.
-func (n *Node) leaderKeys() []dcs.Op {
-	ops := append(n.memberKey(), n.dropSyncKeyOps()...)
+// leaderKeyOps returns the writes of the leader's changed keys, which are sent with a renewal.
+func (n *Node) leaderKeyOps() []dcs.Op {
+	ops := append(n.memberKeyOps(), n.dropSyncKeyOps()...)
 	if !n.server.Responding || n.server.Role != postgres.RolePrimary && !n.config.StandbyCluster {
 		return ops
 	}
-	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.Status())); n.publisher.changed(op) {
+	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.LeaderStatus())); n.publisher.differsFromLastWrite(op) {
 		ops = append(ops, op)
 	}
-	if h := n.server.HistoryKey(); h != nil && (n.server.Timeline <= 1 || n.publisher.changed(dcs.Put(cluster.KeyHistory, h))) {
+	if h := n.server.HistoryKeyUpdate(); h != nil && (n.server.Timeline <= 1 || n.publisher.differsFromLastWrite(dcs.Put(cluster.KeyHistory, h))) {
 		ops = append(ops, dcs.Put(cluster.KeyHistory, h))
 	}
 	return ops
 }
 
-// member returns the content of this member's key.
-func (n *Node) member() cluster.Member {
+// localMember returns the content of this member's key.
+func (n *Node) localMember() cluster.Member {
 	s := n.server.Status
 	state, role := n.stateAndRole()
 	_, isLeader := n.lease.Open()
@@ -239,7 +239,7 @@ func (n *Node) member() cluster.Member {
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
 		LeaseSeen:            n.lease.MissingStamp(),
 		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
-		CheckpointAfterPromo: n.server.Checkpointed || !isLeader || role != cluster.RolePrimary,
+		CheckpointAfterPromo: n.server.PromotionCheckpointDone || !isLeader || role != cluster.RolePrimary,
 		Tags:                 n.config.Tags().Published(), Pause: n.config.Pause,
 		Problems: problem.Texts(n.problems.All()), Unreached: n.reachability.UnreachableMembers(),
 	}
@@ -251,9 +251,9 @@ func (n *Node) member() cluster.Member {
 		m.PendingRestartReason[k] = cluster.PendingChange(c)
 	}
 	if role == cluster.RoleStandbyLeader {
-		m.Remote = n.peers.Remote
+		m.Remote = n.peers.RemoteCluster
 	}
-	m.ScheduledRestart = n.requests.scheduledKey()
+	m.ScheduledRestart = n.requests.scheduledRestartValue()
 	if !s.Responding {
 		return m
 	}
@@ -307,7 +307,7 @@ func (n *Node) stateAndRole() (state, role string) {
 		return cluster.StateStarting, role
 	case n.guard.Postmaster.Running:
 		return cluster.StateStarting, role
-	case n.server.Crashed() && !n.config.Pause: // In a pause it stays down, and tools wait for "stopped".
+	case n.server.IsDownAfterCrash() && !n.config.Pause: // In a pause it stays down, and tools wait for "stopped".
 		return cluster.StateCrashed, role
 	}
 	return cluster.StateStopped, role
@@ -315,19 +315,19 @@ func (n *Node) stateAndRole() (state, role string) {
 
 // writeSyncKey writes the sync key, provided that it is unchanged and this node still holds the lease.
 func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
-	record, _ := n.store.Snap.Item(lease.KeyLease)
+	record, _ := n.store.Snapshot.Item(lease.KeyLease)
 	txn := dcs.Txn{Then: []dcs.Op{op}, If: []dcs.Cond{{Key: lease.KeyLease, Version: record.Version},
 		{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)}}}
 	sent := n.host.Now()
-	res, err := n.lease.Send(ctx, txn)
-	n.syncRep.KeyWritten(err)
+	res, err := n.lease.CommitWithResult(ctx, txn)
+	n.syncRep.RecordSyncKeyWrite(err)
 	if err != nil {
-		n.log.Log(ctx, n.repeats.Level(err.Error(), n.host.Now()), "failed to update sync state in DCS", "error", err)
+		n.log.Log(ctx, n.logLimiter.Level(err.Error(), n.host.Now()), "failed to update sync state in DCS", "error", err)
 		n.store.ForceRead()
 		return
 	}
-	n.applySnapshot(n.store.Snap.Apply(txn, res), sent)
+	n.applySnapshot(n.store.Snapshot.Apply(txn, res), sent)
 	n.log.Info("updated sync state in DCS", "sync_standby", cmp.Or(strings.Join(n.store.Sync.Standbys, ","), "(none)"),
 		"quorum", n.store.Sync.Quorum)
-	n.inbox.Wake()
+	n.inbox.WakeLoop()
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// release releases the lease (rule R8). Nothing is sent unless the guard has proved that the epoch is closed.
+// releaseLease releases the lease (rule R8). Nothing is sent unless the guard has proved that the epoch is closed.
 // pg_control supplies the end of the WAL.
-func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof) error {
+func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.Proof) error {
 	call, cancel := n.host.Within(ctx, fencing.CallTimeout)
 	defer cancel()
 	st, err := n.guard.Client.State(call)
@@ -32,9 +32,9 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 		}
 	}
 	n.closeEpoch()
-	n.publisher.released(n.lease.Epoch()) // Whether or not the DCS responds, another member may take over at once.
+	n.publisher.notifyLeaseReleased(n.lease.Epoch()) // Whether or not the DCS responds, another member may take over at once.
 	metadata, _ := n.lease.Metadata()
-	if p, b := metadata.Promotion, n.lineage.Branch(); p.ID != "" && p.Member() == n.cfg.Name && !n.lineage.StartedPromotion(p.ID) &&
+	if p, b := metadata.Promotion, n.lineage.LocalBranch(); p.ID != "" && p.Member() == n.cfg.Name && !n.lineage.HasStartedPromotion(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
 		metadata = metadata.WithoutPromotion() // The announced promotion never happened. No member may follow it or be compared with it.
 	}
@@ -43,7 +43,7 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 	if n.server.Control.State == postgres.ControlShutDown && metadata.End.LSN == 0 && !a.Unable {
 		metadata.End = n.server.Control.Checkpoint
 	}
-	metadata = n.rollback.ReleaseMetadata(metadata, policy.RolledBack(n.view()))
+	metadata = n.rollback.ReleaseMetadata(metadata, policy.RolledBack(n.buildPolicyView()))
 	b, err := json.Marshal(metadata)
 	if err != nil {
 		return err
@@ -53,10 +53,10 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 		return err
 	}
 	withFinalOptime(&step, n.store.Status, metadata.End.LSN, n.server.Control)
-	res, err := n.lease.Send(ctx, step.Txn)
+	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	n.lease.Settle(step, res, err)
 	if err == nil {
-		n.log.Info("released leader lease", component.WithoutEmpty("epoch", n.lease.Epoch(), "candidate", a.Target)...)
+		n.log.Info("released leader lease", component.OmitEmptyAttrs("epoch", n.lease.Epoch(), "candidate", a.Target)...)
 	}
 	return err
 }
@@ -65,6 +65,6 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 // the leader before this node's next cycle, and health checks must not find two primaries.
 func (n *Node) closeEpoch() {
 	n.lease.Close()
-	n.store.AwaitEcho(false)
-	n.report.change(func(r *api.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })
+	n.store.ExpectOwnRenewalEvent(false)
+	n.report.update(func(r *api.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })
 }

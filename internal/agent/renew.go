@@ -13,20 +13,20 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// renew renews the lease (rule R1). The same transaction writes the leader's other keys if they have changed.
-func (n *Node) renew(ctx context.Context, a policy.Renew) error {
+// renewLease renews the lease (rule R1). The same transaction writes the leader's other keys if they have changed.
+func (n *Node) renewLease(ctx context.Context, a policy.Renew) error {
 	sent := n.host.Now()
-	if !n.lease.SessionLasts() {
+	if !n.lease.SessionOutlivesLease() {
 		if err := n.lease.RenewSession(ctx); err != nil {
 			return err
 		}
 	}
 	// After a pause, the lease stays unbounded for one more renewal if the previous renewal is too old to serve as a
 	// deadline.
-	n.lease.SetPaused(n.config.Pause || n.lease.Unbounded() &&
+	n.lease.SetPaused(n.config.Pause || n.lease.HasNoDeadline() &&
 		n.lease.Deadline()-n.host.Now() < lease.Validity(n.lease.TTL())/2)
-	ttl := n.lease.RecordTTL()
-	if t := n.tasks.Current; t != nil && t.clientsPaused && !t.finishedRunning {
+	ttl := n.lease.LeaseRecordTTL()
+	if t := n.tasks.Current; t != nil && t.clientsPaused && !t.hasReturned {
 		ttl = min(ttl, leaseholder.PausedClientsTTL)
 	}
 	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.leaderMetadata(a.Announce))
@@ -35,25 +35,25 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	}
 	if step.Shorten != 0 {
 		// R10: the guard's deadline is shortened before the write is sent.
-		if err := n.guard.SetDeadline(ctx, n.lease.Term(step.Shorten, sent)); err != nil {
+		if err := n.guard.SetDeadline(ctx, n.lease.GuardTerm(step.Shorten, sent)); err != nil {
 			return fmt.Errorf("shorten the guard's deadline: %w", err)
 		}
 	}
-	ops := append(n.leaderKeys(), n.failsafe.KeyUpdate(step.Members())...)
+	ops := append(n.leaderKeyOps(), n.failsafe.FailsafeKeyOps(step.Members())...)
 	step.Txn.Then = append(step.Txn.Then, ops...)
-	res, err := n.lease.Send(ctx, step.Txn)
+	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	deadline := n.lease.Settle(step, res, err)
-	n.counters.Timed("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
+	n.counters.RecordOperation("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
 	if err != nil {
 		return err
 	}
 	n.publisher.recordWrites(ops)
-	n.applySnapshot(n.store.Snap.Apply(step.Txn, res), sent)
-	n.store.AwaitEcho(true)
-	if err := n.lease.Extend(ctx, deadline, sent); err != nil {
+	n.applySnapshot(n.store.Snapshot.Apply(step.Txn, res), sent)
+	n.store.ExpectOwnRenewalEvent(true)
+	if err := n.lease.ExtendGuardDeadline(ctx, deadline, sent); err != nil {
 		return err
 	}
-	n.publisher.notifyLeaseDeadline(n.lease.Until())
+	n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
 	return nil
 }
 
@@ -63,17 +63,17 @@ func (n *Node) pauseClients(ctx context.Context) {
 	if n.cfg.BeforeDemotion == nil {
 		return
 	}
-	err := n.inbox.InLoop(ctx, func() error {
-		if ctx.Err() != nil || n.config.Pause || !n.lease.CanShorten() {
+	err := n.inbox.RunInLoop(ctx, func() error {
+		if ctx.Err() != nil || n.config.Pause || !n.lease.CanShortenLease() {
 			return ctx.Err()
 		}
 		n.tasks.Current.clientsPaused = true
-		return n.renew(ctx, policy.Renew{})
+		return n.renewLease(ctx, policy.Renew{})
 	})
 	if err != nil {
 		n.log.Warn("failed to shorten lease before pausing clients", "error", err)
 	}
-	n.scripts.beforeDemotion(ctx)
+	n.scripts.runDemotionHook(ctx)
 }
 
 // leaderMetadata returns the new lease metadata, or nil if it is unchanged. The metadata names the promotion that this
@@ -89,12 +89,12 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 	metadata = n.standbyLeaderMetadata(metadata)
 	changed = changed || last.StandbyLeader != metadata.StandbyLeader || !last.SameLineage(metadata)
 	if announce.ID != "" {
-		metadata, changed = metadata.WithPromotion(announce, n.lineage.Branch()), true
+		metadata, changed = metadata.WithPromotion(announce, n.lineage.LocalBranch()), true
 	}
 	if n.server.Responding && n.server.Role == postgres.RolePrimary {
 		for _, p := range n.lineage.Promotions {
 			if p.Timeline == n.server.Timeline && p != metadata.Promotion {
-				metadata, changed = metadata.WithPromotion(p, n.lineage.Branch()), true
+				metadata, changed = metadata.WithPromotion(p, n.lineage.LocalBranch()), true
 			}
 		}
 	}
@@ -117,10 +117,10 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 // standbyLeaderMetadata adapts the metadata if this node follows a remote cluster, or has its data from one and no
 // member has been promoted since. Otherwise it returns note unchanged.
 func (n *Node) standbyLeaderMetadata(metadata cluster.LeaseMetadata) cluster.LeaseMetadata {
-	stillRemote := n.lineage.RemoteData && (metadata.StandbyLeader || metadata.Promotion.ID == "")
+	stillRemote := n.lineage.DataFromRemoteCluster && (metadata.StandbyLeader || metadata.Promotion.ID == "")
 	if (n.config.StandbyCluster || stillRemote) && n.server.Role != postgres.RolePrimary {
-		receives := n.server.Streaming && n.server.Upstream() == cluster.RemotePrimary || n.config.Remote.Host == ""
-		return metadata.ForStandbyLeader(n.lineage.Branch(), receives)
+		receives := n.server.Streaming && n.server.UpstreamMember() == cluster.RemotePrimary || n.config.Remote.Host == ""
+		return metadata.ForStandbyLeader(n.lineage.LocalBranch(), receives)
 	}
 	return metadata
 }

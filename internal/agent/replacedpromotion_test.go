@@ -16,7 +16,7 @@ func TestReplacedPromotionRecordsNoIntent(t *testing.T) {
 	n := bare(t, Config{})
 	require.NoError(t, n.lineage.Open())
 	n.tasks.Current = &task{}
-	require.ErrorIs(t, n.intends(t, &task{}, lineage.Intent{ID: "2-b/s"}), errReplaced)
+	require.ErrorIs(t, n.intends(t, &task{}, lineage.PromotionIntent{ID: "2-b/s"}), errTaskReplaced)
 	require.Nil(t, n.lineage.Intent)
 }
 
@@ -35,7 +35,7 @@ func TestWALPositionChangedAfterDecision(t *testing.T) {
 	running := func(h wal.History, lsn wal.LSN) postgres.Status {
 		return postgres.Status{Responding: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h, Received: lsn}
 	}
-	decided := lineage.Intent{Epoch: 2, ID: "2-b/s", From: wal.Position{Timeline: 1, LSN: 50}}
+	decided := lineage.PromotionIntent{Epoch: 2, ID: "2-b/s", From: wal.Position{Timeline: 1, LSN: 50}}
 	for what, c := range map[string]struct {
 		server postgres.Status
 		moved  bool

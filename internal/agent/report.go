@@ -30,9 +30,9 @@ type report struct {
 	counters component.Counters
 
 	atomic.Pointer[api.Report]
-	ring
-	decision policy.Decision // the last one
-	blocked  decisionProblems
+	decisionRing
+	lastDecision     policy.Decision // the last one
+	decisionProblems decisionProblems
 }
 
 func newReport(env component.Env) *report {
@@ -44,8 +44,8 @@ func newReport(env component.Env) *report {
 	}
 }
 
-// change updates the published status before the cycle ends.
-func (r *report) change(f func(*api.Report)) {
+// update updates the published status before the cycle ends.
+func (r *report) update(f func(*api.Report)) {
 	now := *r.Load()
 	f(&now)
 	r.Store(&now)
@@ -56,7 +56,7 @@ func (r *report) setLeaderUnreachable(unreachable bool) (changed bool) {
 	if unreachable == r.Load().LeaderUnreachable {
 		return false
 	}
-	r.change(func(now *api.Report) { now.LeaderUnreachable = unreachable })
+	r.update(func(now *api.Report) { now.LeaderUnreachable = unreachable })
 	return true
 }
 
@@ -66,16 +66,16 @@ func (n *Node) Report() *api.Report { return n.report.Load() }
 // Decisions returns the most recent decision records, oldest first.
 func (n *Node) Decisions() []api.DecisionRecord { return n.report.all() }
 
-// sendReport publishes the status that the REST API serves.
-func (n *Node) sendReport(v policy.View, d policy.Decision) {
+// publishReport publishes the status that the REST API serves.
+func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	state, role := n.stateAndRole()
 	s := n.server.Status
-	n.lease.ReportWrites()
-	n.problems.Replace(component.SourceDCS, n.store.Problems())
-	n.problems.Replace(component.SourceCallbacks, n.publisher.callbackProblems())
+	n.lease.ReportDCSWriteFailures()
+	n.problems.ReplaceForSource(component.SourceDCS, n.store.Problems())
+	n.problems.ReplaceForSource(component.SourceCallbacks, n.publisher.callbackProblems())
 	n.config.ReportWarnings()
-	n.problems.Set(problem.FenceDegraded, n.guard.Unfenced(), fencing.Remedy)
-	n.problems.Set(problem.LogBlocked, logProblem(n.log),
+	n.problems.Set(problem.FenceDegraded, n.guard.UnfencedReason(), fencing.DegradedRemedy)
+	n.problems.Set(problem.LogBlocked, describeBlockedLog(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
 	n.failsafe.ReportUnexpectedGrant(v.Failsafe)
 	slots, archived := n.slots.Positions()
@@ -87,21 +87,21 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 			Ineligible: cmp.Or(ineligible, v.Self.StepDown), LastResort: ineligible == "" && v.Self.StepDown != "",
 			Problems: problem.Texts(problems), ProblemDetails: problems, Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
-			Replayed: s.Replayed, ReplayingLocalWAL: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.Report(),
+			Replayed: s.Replayed, ReplayingLocalWAL: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.FenceStatus(),
 		},
 		Name: n.cfg.Name, Scope: n.cfg.Scope, Tags: n.config.Tags(),
-		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.Age()),
+		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.StatusAge()),
 		SystemID: n.store.Initialize.SystemID,
-		Cluster:  n.store.Cluster, Snapshot: n.store.Snap, ClusterAt: n.store.Date,
-		ClusterFresh: n.store.Seen && n.store.Err == nil, StoreError: n.store.ErrorText(), TTL: n.config.TTL,
+		Cluster:  n.store.Cluster, Snapshot: n.store.Snapshot, ClusterAt: n.store.ReadWallTime,
+		ClusterFresh: n.store.HasRead && n.store.ReadErr == nil, StoreError: n.store.ReadErrorText(), TTL: n.config.TTL,
 		LoopWait: n.config.LoopWait, MaxLag: n.config.MaximumLagOnFailover,
 		Paused: n.config.Pause, FailsafeEnabled: n.config.FailsafeMode,
 		Unlocked: n.store.Leader.Name == "", PendingRestart: s.PendingRestart, LoopAt: n.host.Date(),
 		LeaseLeft: v.Lease.Remaining, Counters: maps.Clone(n.counters),
-		Operations: n.trace.Operations, Histograms: n.trace.Histograms,
+		Operations: n.tracer.Operations, Histograms: n.tracer.Histograms,
 	}
 	r.CertificateExpiry = n.config.CertificateExpiry()
-	n.lease.DescribeWrites(r)
+	n.lease.FillDCSWriteStatus(r)
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
 	r.RolledBack = policy.RolledBack(v)
 	if v.Server.Disconnected {
@@ -112,11 +112,11 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	if r.SystemID == "" {
 		r.SystemID = s.Control.SystemID
 	}
-	if w := n.requests.Scheduled; w != nil {
+	if w := n.requests.ScheduledRestart; w != nil {
 		at := w.RestartRequest
 		r.ScheduledRestart = &at
 	}
-	if n.requests.Reinit != nil {
+	if n.requests.PendingReinit != nil {
 		r.Task = string(policy.RequestReinit)
 	}
 	r.Store = new(n.store.Stats())
@@ -134,8 +134,8 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	n.report.Store(r)
 }
 
-// logProblem describes a blocked log handler, or returns "".
-func logProblem(log *slog.Logger) string {
+// describeBlockedLog describes a blocked log handler, or returns "".
+func describeBlockedLog(log *slog.Logger) string {
 	if !logqueue.Stalled(log) {
 		return ""
 	}
@@ -144,7 +144,7 @@ func logProblem(log *slog.Logger) string {
 
 // taskName returns the display name of the running task. All steps of a reinitialization share one name.
 func (n *Node) taskName() string {
-	if k := n.tasks.Current.kind; n.requests.Reinit == nil || k != policy.TaskStop && k != policy.TaskClone {
+	if k := n.tasks.Current.kind; n.requests.PendingReinit == nil || k != policy.TaskStop && k != policy.TaskClone {
 		return string(k)
 	}
 	return string(policy.RequestReinit)
@@ -171,7 +171,7 @@ func actionNames(as []policy.Action) []string {
 func (r *report) recordDecision(q policy.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
 	ended *api.Operation) {
 	took := r.host.Now() - began
-	r.counters.Timed("loop_cycles_total", "loop_seconds_total", "", took, nil)
+	r.counters.RecordOperation("loop_cycles_total", "loop_seconds_total", "", took, nil)
 	record := api.DecisionRecord{
 		At: date, Reason: string(d.Reason), Detail: d.Detail, Actions: actionNames(d.Actions),
 		Outcome: failed, Duration: took, View: q.View, Operation: ended,
@@ -182,15 +182,15 @@ func (r *report) recordDecision(q policy.Input, d policy.Decision, failed string
 	r.add(record)
 }
 
-// ring holds the most recent decision records. Of consecutive identical ones it keeps only the last.
-type ring struct {
+// decisionRing holds the most recent decision records. Of consecutive identical ones it keeps only the last.
+type decisionRing struct {
 	mu      sync.Mutex
 	records []api.DecisionRecord
 }
 
-const ringSize = 200
+const decisionRingSize = 200
 
-func (r *ring) add(d api.DecisionRecord) {
+func (r *decisionRing) add(d api.DecisionRecord) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if k := len(r.records); k > 0 {
@@ -202,7 +202,7 @@ func (r *ring) add(d api.DecisionRecord) {
 			return
 		}
 	}
-	if len(r.records) == ringSize {
+	if len(r.records) == decisionRingSize {
 		r.records = slices.Delete(r.records, 0, 1)
 	}
 	r.records = append(r.records, d)
@@ -217,15 +217,15 @@ func withoutLoneRenewal(actions []string) []string {
 	return actions
 }
 
-func (r *ring) all() []api.DecisionRecord {
+func (r *decisionRing) all() []api.DecisionRecord {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.records)
 }
 
-// waitingForDCS logs and reports that the node cannot start because the DCS is unavailable. The first HA cycle
+// reportWaitingForDCS logs and reports that the node cannot start because the DCS is unavailable. The first HA cycle
 // replaces the report.
-func (r *report) waitingForDCS(err error) {
+func (r *report) reportWaitingForDCS(err error) {
 	cause := strings.ReplaceAll(err.Error(), "\n", "; ")
 	r.log.Warn("waiting for the DCS", "error", cause)
 	problems := []problem.Problem{{
@@ -233,7 +233,7 @@ func (r *report) waitingForDCS(err error) {
 		Cause:  "PostgreSQL is not started until the DCS responds: " + cause,
 		Remedy: "check the DCS servers and the network, or correct the DCS settings and restart the agent",
 	}}
-	r.change(func(report *api.Report) {
+	r.update(func(report *api.Report) {
 		report.Detail = "waiting for the DCS"
 		report.StoreError = cause
 		report.Problems = problem.Texts(problems)
@@ -243,11 +243,11 @@ func (r *report) waitingForDCS(err error) {
 
 // traceDecision passes a decision to the tracer, unless a task is running, which reports its own steps.
 func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Operation {
-	if n.tasks.Current != nil && !n.tasks.Current.finishedRunning {
+	if n.tasks.Current != nil && !n.tasks.Current.hasReturned {
 		return nil
 	}
 	released := d.Reason == policy.ReasonAcquiring && v.Lease.Present && !v.Lease.Held
-	op := n.trace.Decided(d.Reason, released, v.Lease.Epoch)
+	op := n.tracer.RecordDecision(d.Reason, released, v.Lease.Epoch)
 	if op != nil {
 		n.counters[fmt.Sprintf("operations_total{operation=%q,result=%q}", op.Kind, op.Result)]++
 	}
@@ -258,16 +258,16 @@ func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Operation {
 func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decision, ended *api.Operation) {
 	record, _, _, _ := n.lease.Record()
 	n.eventLog.RecordCycle(ctx, journal.Cycle{
-		View:            v,
-		Config:          policy.Config{Dynamic: n.config.Dynamic},
-		Decision:        d,
-		Ended:           ended,
-		Record:          record,
-		ReplayedAt:      n.server.ReplayedAt,
-		ExitReason:      n.server.ExitCause(),
-		PostmasterStart: n.server.PostmasterStart,
-		ObservedAt:      n.host.Now() - n.server.Age(),
-		GrantedAt:       n.failsafe.Voter().Saved().GrantedAt(),
+		View:                 v,
+		Config:               policy.Config{Dynamic: n.config.Dynamic},
+		Decision:             d,
+		EndedOperation:       ended,
+		LeaseRecord:          record,
+		LastReplayedCommitAt: n.server.ReplayedAt,
+		ExitReason:           n.server.ExitCause(),
+		PostmasterStart:      n.server.PostmasterStart,
+		ObservedAt:           n.host.Now() - n.server.StatusAge(),
+		GrantedAt:            n.failsafe.Voter().SavedState().GrantedAt(),
 	})
 }
 

@@ -16,7 +16,7 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork, e
 	metadata cluster.LeaseMetadata) error {
 	was := n.peers.LastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.Lock()()
-	n.trace.Step(journal.StepPreserveWAL)
+	n.tracer.StartPhase(journal.StepPreserveWAL)
 	loss, err := n.postgres.PreserveDivergedWAL(ctx, fork, end)
 	if err != nil {
 		return fmt.Errorf("pg_rewind was not run because the diverged WAL could not be preserved: %w", err)
@@ -25,7 +25,7 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork, e
 		"fork", loss.Fork.String(), "end", loss.End.String(), "bytes", loss.Bytes, "saved_to", loss.SavedTo)
 	n.eventLog.RecordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
-	n.trace.Step(journal.StepRewind)
+	n.tracer.StartPhase(journal.StepRewind)
 	if err := n.postgres.Rewind(ctx, src, func(p postgres.Progress) { t.progress.Store(&p) }); err != nil {
 		return err
 	}
@@ -36,13 +36,13 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork, e
 		return fmt.Errorf("pg_rewind had no effect: the local WAL is still on timeline %d, and %s is on timeline %d",
 			tip, src.Name, metadata.Promotion.Timeline)
 	}
-	return n.inbox.InLoop(ctx, func() error {
+	return n.inbox.RunInLoop(ctx, func() error {
 		n.counters["rewound_bytes_total"] += float64(loss.Bytes)
 		if src.Remote {
 			n.peers.ResetProbe()
-			return n.lineage.ReplacedFromRemote(metadata, was)
+			return n.lineage.RecordDataFromRemote(metadata, was)
 		}
-		return n.lineage.Replaced(metadata.Lineage())
+		return n.lineage.RecordDataReplaced(metadata.Lineage())
 	})
 }
 
@@ -52,5 +52,5 @@ func (n *Node) measureWALEnd(ctx context.Context, _ *task) error {
 	if err != nil {
 		return err
 	}
-	return n.inbox.InLoop(ctx, func() error { n.lineage.SetWALEnd(end); return nil })
+	return n.inbox.RunInLoop(ctx, func() error { n.lineage.SetWALEnd(end); return nil })
 }

@@ -31,8 +31,8 @@ type Scripts interface {
 // prePromoteTimeout limits pre_promote if primary_start_timeout does not. The cluster has no primary in the meantime.
 const prePromoteTimeout = time.Minute
 
-// errPrePromote marks a promotion that pre_promote refused.
-var errPrePromote = errors.New("pre_promote refused the promotion")
+// errPrePromoteRefused marks a promotion that pre_promote refused.
+var errPrePromoteRefused = errors.New("pre_promote refused the promotion")
 
 // scripts runs the operator's Scripts.
 type scripts struct {
@@ -43,7 +43,7 @@ type scripts struct {
 	demotionHook func(context.Context) error // Config.BeforeDemotion; may be nil
 
 	Scripts
-	latestConfig *scriptsConfig // the latest call to Configure; nil without Scripts
+	latestConfig *scriptsConfigResult // the latest call to Configure; nil without Scripts
 }
 
 func newScripts(env component.Env, config *settings.Config, hooks Scripts,
@@ -58,15 +58,15 @@ func newScripts(env component.Env, config *settings.Config, hooks Scripts,
 	}
 }
 
-// scriptsConfig is the result of a call to Scripts.Configure.
-type scriptsConfig struct {
+// scriptsConfigResult is the result of a call to Scripts.Configure.
+type scriptsConfigResult struct {
 	done bool
 	err  error // valid once done is set
 }
 
-// scriptsConfigureWait is how long the loop waits for Scripts.Configure. That is enough for a quick implementation, so
-// that callbacks of the same cycle already use the new configuration.
-const scriptsConfigureWait = 20 * time.Millisecond
+// scriptsConfigureTimeout is how long the loop waits for Scripts.Configure. That is enough for a quick implementation,
+// so that callbacks of the same cycle already use the new configuration.
+const scriptsConfigureTimeout = 20 * time.Millisecond
 
 // configureScripts passes the dynamic configuration to the scripts in the background, so that a blocked call cannot
 // cost the lease.
@@ -74,7 +74,7 @@ func (s *scripts) configureScripts() {
 	if s.Scripts == nil {
 		return
 	}
-	section, before, now := s.config.PostgreSQL, s.latestConfig, &scriptsConfig{}
+	section, before, now := s.config.PostgreSQL, s.latestConfig, &scriptsConfigResult{}
 	s.latestConfig = now
 	ctx := context.Background()
 	s.host.Go(func() {
@@ -87,11 +87,12 @@ func (s *scripts) configureScripts() {
 		}
 		s.problems.Set(problem.ScriptsFailed, text, "correct the implementation of Config.Scripts")
 	})
-	s.host.Await(ctx, scriptsConfigureWait, func() bool { return now.done })
+	s.host.Await(ctx, scriptsConfigureTimeout, func() bool { return now.done })
 }
 
-// script runs f once the scripts have the current configuration, because an old one may name another program.
-func (s *scripts) script(ctx context.Context, f func(context.Context) error) error {
+// runWhenConfigured runs f once the scripts have the current configuration, because an old one may name another
+// program.
+func (s *scripts) runWhenConfigured(ctx context.Context, f func(context.Context) error) error {
 	h := s.latestConfig
 	if !s.host.Await(ctx, sched.NoTimeout, func() bool { return h.done }) || h.err != nil {
 		return fmt.Errorf("the dynamic configuration has not been applied to the scripts: %w", cmp.Or(h.err, ctx.Err()))
@@ -99,27 +100,27 @@ func (s *scripts) script(ctx context.Context, f func(context.Context) error) err
 	return s.callUserCode(ctx, f)
 }
 
-// prePromote runs pre_promote with a timeout.
-func (s *scripts) prePromote(ctx context.Context, timeout time.Duration) error {
+// runPrePromote runs pre_promote with a timeout.
+func (s *scripts) runPrePromote(ctx context.Context, timeout time.Duration) error {
 	if s.Scripts == nil {
 		return nil
 	}
 	if timeout <= 0 {
 		timeout = prePromoteTimeout
 	}
-	err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.script(ctx, s.PrePromote) })
+	err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.runWhenConfigured(ctx, s.PrePromote) })
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return fmt.Errorf("%w: %w", errPrePromote, err)
+	return fmt.Errorf("%w: %w", errPrePromoteRefused, err)
 }
 
-// beforeStop runs before_stop with a timeout. It is not used for fencing.
-func (s *scripts) beforeStop(ctx context.Context, timeout time.Duration) {
+// runBeforeStop runs before_stop with a timeout. It is not used for fencing.
+func (s *scripts) runBeforeStop(ctx context.Context, timeout time.Duration) {
 	if s.Scripts == nil || ctx.Err() != nil {
 		return
 	}
-	if err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.script(ctx, s.BeforeStop) }); err != nil {
+	if err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.runWhenConfigured(ctx, s.BeforeStop) }); err != nil {
 		s.log.Warn("before_stop failed; stopping PostgreSQL anyway", "error", err)
 	}
 }
@@ -127,8 +128,8 @@ func (s *scripts) beforeStop(ctx context.Context, timeout time.Duration) {
 // beforeDemotionTimeout limits Config.BeforeDemotion.
 const beforeDemotionTimeout = 10 * time.Second
 
-// beforeDemotion calls Config.BeforeDemotion before a graceful stop of the primary. It is not used for fencing.
-func (s *scripts) beforeDemotion(ctx context.Context) {
+// runDemotionHook calls Config.BeforeDemotion before a graceful stop of the primary. It is not used for fencing.
+func (s *scripts) runDemotionHook(ctx context.Context) {
 	if s.demotionHook == nil || ctx.Err() != nil {
 		return
 	}

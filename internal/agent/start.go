@@ -24,26 +24,26 @@ import (
 // R7, hazard A17).
 func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Duration) error {
 	defer n.postgres.Lock()()
-	settings := n.loopSettings(ctx, postgres.RolePrimary, true)
+	settings := n.settingsBetweenCycles(ctx, postgres.RolePrimary, true)
 	if n.store.Sync.Leader != "" {
-		if err := n.syncRep.WaitForVoters(ctx); err != nil {
+		if err := n.syncRep.SetStandbyNamesToVoters(ctx); err != nil {
 			return err
 		}
 	}
-	if n.bootstrap.Epoch != epoch || !n.lineage.Unprepared { // A cluster that was just created has no WAL to lose.
-		if err := n.rollback.CheckWAL(ctx); err != nil {
+	if n.bootstrap.Epoch != epoch || !n.lineage.BootstrapIncomplete { // A cluster that was just created has no WAL to lose.
+		if err := n.rollback.VerifyNoWALLost(ctx); err != nil {
 			return err
 		}
 	}
-	if err := n.startWithin(ctx, timeout, postgres.RolePrimary, settings, postgres.Upstream{}, epoch); err != nil {
+	if err := n.startWithTimeout(ctx, timeout, postgres.RolePrimary, settings, postgres.Upstream{}, epoch); err != nil {
 		return err
 	}
 	if n.bootstrap.Epoch == epoch { // resumeBootstrap handles a bootstrap from an earlier epoch.
-		if err := n.prepareCluster(ctx, epoch); err != nil {
+		if err := n.createUsersAndPostBootstrap(ctx, epoch); err != nil {
 			return err
 		}
 	}
-	n.publisher.notify(callbacks.OnStart, cluster.RolePrimary, epoch)
+	n.publisher.notifyCallbacks(callbacks.OnStart, cluster.RolePrimary, epoch)
 	return nil
 }
 
@@ -51,10 +51,10 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Dura
 // take hours.
 func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, timeout time.Duration) error {
 	defer n.postgres.Lock()()
-	if err := n.startWithin(ctx, cmp.Or(timeout, sched.NoTimeout), postgres.RoleReplica, s, up, 0); err != nil {
+	if err := n.startWithTimeout(ctx, cmp.Or(timeout, sched.NoTimeout), postgres.RoleReplica, s, up, 0); err != nil {
 		return err
 	}
-	n.publisher.startedReplica(n.roleName(postgres.RoleReplica))
+	n.publisher.notifyReplicaStarted(n.roleName(postgres.RoleReplica))
 	return nil
 }
 
@@ -66,8 +66,8 @@ var errStillStarting = errors.New("PostgreSQL was started but did not accept con
 // writes would be lost.
 var errStandbyCluster = errors.New("the cluster has become a standby cluster")
 
-// startWithin is configureAndStart with a timeout. A server that is not ready by then keeps starting.
-func (n *Node) startWithin(ctx context.Context, timeout time.Duration, role postgres.Role, s postgres.Settings,
+// startWithTimeout is configureAndStart with a timeout. A server that is not ready by then keeps starting.
+func (n *Node) startWithTimeout(ctx context.Context, timeout time.Duration, role postgres.Role, s postgres.Settings,
 	up postgres.Upstream, epoch uint64) error {
 	call, cancel := n.host.Within(ctx, timeout)
 	defer cancel()
@@ -83,30 +83,30 @@ func (n *Node) startWithin(ctx context.Context, timeout time.Duration, role post
 func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s postgres.Settings, up postgres.Upstream,
 	epoch uint64) error {
 	s = s.For(n.roleName(role))
-	n.trace.Step(journal.StepConfigure)
-	if _, err := n.postgres.Apply(ctx, s, role, up); err != nil {
-		return notStarted(ctx, err)
+	n.tracer.StartPhase(journal.StepConfigure)
+	if _, err := n.postgres.ApplySettings(ctx, s, role, up); err != nil {
+		return classifyStartError(ctx, err)
 	}
-	defer n.postgres.SettingsDue() // Rejected settings may become apparent only now.
+	defer n.postgres.MarkSettingsDue() // Rejected settings may become apparent only now.
 	if role == postgres.RolePrimary && n.config.StandbyCluster {
 		return errStandbyCluster
 	}
-	err := n.launch(ctx, role, epoch)
+	err := n.launchPostmaster(ctx, role, epoch)
 	if !errors.Is(err, postgres.ErrNotRunning) || ctx.Err() != nil {
 		return err
 	}
-	if done, e := n.postgres.Apply(ctx, s, role, up); e != nil || !done.Changed {
+	if done, e := n.postgres.ApplySettings(ctx, s, role, up); e != nil || !done.Changed {
 		return err
 	}
 	n.log.Warn("PostgreSQL failed to start; retrying with the last working settings", "error", err)
-	return n.launch(ctx, role, epoch)
+	return n.launchPostmaster(ctx, role, epoch)
 }
 
-// launch starts the configured server through the guard and waits until it accepts connections.
-func (n *Node) launch(ctx context.Context, role postgres.Role, epoch uint64) error {
+// launchPostmaster starts the configured server through the guard and waits until it accepts connections.
+func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch uint64) error {
 	cmd, err := n.postgres.Command(ctx, role)
 	if err != nil {
-		return notStarted(ctx, err)
+		return classifyStartError(ctx, err)
 	}
 	if ctx.Err() != nil {
 		// Restore standby.signal, which a stopped data directory must have (hazard A17).
@@ -115,26 +115,26 @@ func (n *Node) launch(ctx context.Context, role postgres.Role, epoch uint64) err
 		}
 		return errors.Join(ctx.Err(), err)
 	}
-	n.trace.Step(journal.StepStart)
+	n.tracer.StartPhase(journal.StepStart)
 	_, err = n.guard.Start(ctx, fence.StartRequest{
 		Path: cmd.Path, Args: cmd.Args, Env: cmd.Env, Dir: cmd.Dir, Log: cmd.Log,
 		Primary: role == postgres.RolePrimary, Epoch: epoch,
 	})
 	if err != nil {
-		return notStarted(ctx, err)
+		return classifyStartError(ctx, err)
 	}
 	n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}); n.server.RequestRefresh() })
-	n.trace.Step(journal.StepAccept)
+	n.tracer.StartPhase(journal.StepAwaitConnections)
 	err = n.postgres.WaitAccepting(ctx)
 	if err == nil && role == postgres.RolePrimary {
-		n.writeTracker.Accepting(n.host.Now())
+		n.writeTracker.RecordWritesStarted(n.host.Now())
 	}
 	return err
 }
 
-// notStarted classifies the error of a start that created no process. It is permanent, unless the guard refused because
-// of the lease or the remains of another server.
-func notStarted(ctx context.Context, err error) error {
+// classifyStartError classifies the error of a start that created no process. It is permanent, unless the guard refused
+// because of the lease or the remains of another server.
+func classifyStartError(ctx context.Context, err error) error {
 	for _, passes := range []error{fence.ErrRunning, fence.ErrNoEpoch, fence.ErrGuardLost, fence.ErrInUse,
 		fence.ErrWatchdog} {
 		if errors.Is(err, passes) {
@@ -160,46 +160,46 @@ func (n *Node) startForRestart() error {
 func (n *Node) markRestartDue() error {
 	err := n.lineage.MarkRestartDue()
 	if err != nil {
-		n.requests.respond(&api.Refusal{Text: textRestartFailed, Err: api.ErrFailed})
+		n.requests.completeRestart(&api.Refusal{Text: msgRestartFailed, Err: api.ErrFailed})
 	}
 	return err
 }
 
 // beginRestart starts the restart task, for an operator or because a parameter requires it.
 func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
-	limit, awaited := n.requests.begin(a.Scheduled)
+	limit, awaited := n.requests.claimRestart(a.Scheduled)
 	if err := n.markRestartDue(); err != nil {
 		return err
 	}
 	n.server.ExpectExitOf(n.guard.Postmaster.PID)
-	r := restart{role: postgres.RoleReplica, up: n.upstreamOf(a.Member), start: n.requests.setStartTimeout(limit),
-		stop: n.config.PrimaryStopTimeout}
+	r := restartParams{role: postgres.RoleReplica, upstream: n.upstreamOf(a.Member), startTimeout: n.requests.setStartTimeout(limit),
+		stopTimeout: n.config.PrimaryStopTimeout}
 	if a.Primary {
-		r.role, r.up, r.epoch = postgres.RolePrimary, postgres.Upstream{}, n.lease.Epoch()
+		r.role, r.upstream, r.epoch = postgres.RolePrimary, postgres.Upstream{}, n.lease.Epoch()
 	}
 	t := n.tasks.start(ctx, policy.TaskRestart, a.Member, func(ctx context.Context, _ *task) error {
 		return n.restartServer(ctx, r)
 	})
 	if awaited {
-		t.done = func(err error) {
+		t.onDone = func(err error) {
 			switch {
 			case errors.Is(err, errStillStarting):
-				err = &api.Refusal{Text: textStillStarting, Err: api.ErrOutcomeUnknown}
+				err = &api.Refusal{Text: msgStillStarting, Err: api.ErrOutcomeUnknown}
 			case err != nil:
-				err = &api.Refusal{Text: textRestartFailed, Err: api.ErrFailed}
+				err = &api.Refusal{Text: msgRestartFailed, Err: api.ErrFailed}
 			}
-			n.requests.respond(err)
+			n.requests.completeRestart(err)
 		}
 	}
 	return nil
 }
 
-// restart holds the parameters of a restart.
-type restart struct {
-	role        postgres.Role
-	up          postgres.Upstream
-	epoch       uint64
-	start, stop time.Duration // timeouts; a stop of 0 means fencing.FastShutdownTimeout
+// restartParams holds the parameters of a restart.
+type restartParams struct {
+	role                      postgres.Role
+	upstream                  postgres.Upstream
+	epoch                     uint64
+	startTimeout, stopTimeout time.Duration // timeouts; a stop of 0 means fencing.FastShutdownTimeout
 }
 
 // restartServer performs a fast shutdown and starts PostgreSQL again in the same role.
@@ -208,62 +208,62 @@ type restart struct {
 // before its deadline (lease rule R7), and terminates it at the deadline regardless of this task. The loop keeps
 // renewing in the meantime. If the lease is lost, it replaces this task with a fence, which cancels ctx, so nothing is
 // started. The restarted primary is therefore the only one, and continues its own timeline.
-func (n *Node) restartServer(ctx context.Context, r restart) error {
+func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	defer n.postgres.Lock()()
-	if r.stop <= 0 {
-		r.stop = fencing.FastShutdownTimeout
+	if r.stopTimeout <= 0 {
+		r.stopTimeout = fencing.FastShutdownTimeout
 	}
-	n.trace.Step(journal.StepConfigure)
+	n.tracer.StartPhase(journal.StepConfigure)
 	// Validate recently changed settings while the server is still running.
 	try, cancel := n.host.Within(ctx, pgserver.ApplyTimeout)
-	if _, err := n.postgres.Apply(try, n.loopSettings(ctx, r.role, false), r.role, r.up); err != nil {
+	if _, err := n.postgres.ApplySettings(try, n.settingsBetweenCycles(ctx, r.role, false), r.role, r.upstream); err != nil {
 		n.log.Warn("failed to apply settings before restart", "error", err)
 	}
 	cancel()
-	n.trace.Step(journal.StepCheckpoint)
+	n.tracer.StartPhase(journal.StepCheckpoint)
 	if r.role == postgres.RolePrimary { // This shortens the shutdown checkpoint.
-		if err := sched.WithTimeout(ctx, n.host, r.stop, n.postgres.Checkpoint); err != nil {
+		if err := sched.WithTimeout(ctx, n.host, r.stopTimeout, n.postgres.Checkpoint); err != nil {
 			n.log.Warn("checkpoint before restart failed", "error", err)
 		}
 	}
 	if r.role == postgres.RoleReplica {
-		n.syncRep.AwaitRemoval(ctx)
+		n.syncRep.AwaitRemovalFromSyncSet(ctx)
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	n.trace.Step(journal.StepBeforeStop)
-	n.scripts.beforeStop(ctx, r.stop)
+	n.tracer.StartPhase(journal.StepBeforeStop)
+	n.scripts.runBeforeStop(ctx, r.stopTimeout)
 	if r.role == postgres.RolePrimary {
 		n.pauseClients(ctx)
 	}
-	n.trace.Step(journal.StepStop)
+	n.tracer.StartPhase(journal.StepStop)
 	if err := n.stopPostgres(ctx, n.server.PlanShutdown(ctx, "")); err != nil {
 		return err
 	}
 	if r.role == postgres.RoleReplica {
-		n.slots.Copy(ctx)
+		n.slots.CopyMissingSlots(ctx)
 	}
-	settings := n.loopSettings(ctx, r.role, true)
+	settings := n.settingsBetweenCycles(ctx, r.role, true)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if r.role == postgres.RolePrimary {
-		if err := n.rollback.CheckRestart(ctx); err != nil {
+		if err := n.rollback.VerifyCleanShutdown(ctx); err != nil {
 			return err
 		}
 	}
-	if err := n.startWithin(ctx, r.start, r.role, settings, r.up, r.epoch); err != nil {
+	if err := n.startWithTimeout(ctx, r.startTimeout, r.role, settings, r.upstream, r.epoch); err != nil {
 		return err
 	}
-	n.publisher.notify(callbacks.OnRestart, n.roleName(r.role), r.epoch)
+	n.publisher.notifyCallbacks(callbacks.OnRestart, n.roleName(r.role), r.epoch)
 	return nil
 }
 
-// loopSettings returns the settings for a role, read between two HA cycles. starts reports whether a server is about to
-// be started with them.
-func (n *Node) loopSettings(ctx context.Context, role postgres.Role, starts bool) (s postgres.Settings) {
-	_ = n.inbox.InLoop(ctx, func() error {
+// settingsBetweenCycles returns the settings for a role, read between two HA cycles. starts reports whether a server is
+// about to be started with them.
+func (n *Node) settingsBetweenCycles(ctx context.Context, role postgres.Role, starts bool) (s postgres.Settings) {
+	_ = n.inbox.RunInLoop(ctx, func() error {
 		s = n.config.Settings.For(n.roleName(role))
 		if role == postgres.RolePrimary {
 			s.RejectClients = starts && n.syncRep.HoldClients(true) || !starts && n.lineage.RejectClients

@@ -28,32 +28,32 @@ const (
 	releaseRetryInterval = 100 * time.Millisecond
 )
 
-// demotion holds the parameters of a planned demotion, captured when it began.
-type demotion struct {
+// demotionParams holds the parameters of a planned demotion, captured when it began.
+type demotionParams struct {
 	epoch          uint64
 	target         string        // cluster.RemotePrimary if this node becomes the standby leader
 	targetOptional bool          // proceed even without the target; any member with all WAL may take over
 	stepTimeout    time.Duration // timeout of each step
 	// patroniCandidate is a Patroni candidate, which must have all WAL before the release; see AwaitPatroniCandidate.
 	patroniCandidate cluster.Member
-	to               cluster.Member
-	consumers        map[string]wal.LSN // positions of the logical slots
-	// unhealthy is why this primary is expected to fail, such as a full disk. It is empty for a healthy one.
-	unhealthy string
+	targetMember     cluster.Member
+	logicalSlotLSNs  map[string]wal.LSN // positions of the logical slots
+	// unhealthyReason is why this primary is expected to fail, such as a full disk. It is empty for a healthy one.
+	unhealthyReason string
 }
 
 func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 	n.server.ExpectExit(true)
-	d := demotion{epoch: n.lease.Epoch(), target: a.Target, targetOptional: a.Force, stepTimeout: n.config.PrimaryStopTimeout}
+	d := demotionParams{epoch: n.lease.Epoch(), target: a.Target, targetOptional: a.Force, stepTimeout: n.config.PrimaryStopTimeout}
 	if d.stepTimeout <= 0 {
 		d.stepTimeout = 30 * time.Second
 	}
-	d.to, _ = n.store.Member(a.Target)
-	if d.to.Name != "" && d.to.Pgregent == "" {
-		d.patroniCandidate = d.to
+	d.targetMember, _ = n.store.Member(a.Target)
+	if d.targetMember.Name != "" && d.targetMember.Pgregent == "" {
+		d.patroniCandidate = d.targetMember
 	}
-	d.consumers = n.slots.Consumers()
-	d.unhealthy = n.yieldReason()
+	d.logicalSlotLSNs = n.slots.LogicalSlotTargets()
+	d.unhealthyReason = n.preferOtherLeaderReason()
 	n.tasks.start(ctx, policy.TaskDemote, a.Target, func(ctx context.Context, _ *task) error {
 		return n.demote(ctx, d)
 	})
@@ -62,46 +62,46 @@ func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 // demote performs a planned demotion. A checkpoint runs while writes are still accepted, to shorten the shutdown
 // checkpoint. The lease is released as soon as the guard has proof of the shutdown, without waiting for the archiver or
 // slow replicas (hazard A19).
-func (n *Node) demote(ctx context.Context, d demotion) error {
-	// beforeDemotion clears a target that is behind. It may be the only standby, so its WAL sender stays protected.
+func (n *Node) demote(ctx context.Context, d demotionParams) error {
+	// prepareDemotion clears a target that is behind. It may be the only standby, so its WAL sender stays protected.
 	candidate := d.target
-	if err := n.beforeDemotion(ctx, &d); err != nil {
+	if err := n.prepareDemotion(ctx, &d); err != nil {
 		return err
 	}
-	n.trace.Step(journal.StepStop)
+	n.tracer.StartPhase(journal.StepStop)
 	plan := n.server.PlanShutdown(ctx, candidate)
 	stop, cancel := n.host.Within(ctx, d.stepTimeout)
-	n.server.ExpediteShutdown(stop, plan, func([]string) {}) // Retire returns at the checkpoint; see stopRemaining.
-	n.writeTracker.Stopping(n.host.Now())
+	n.server.ExpediteShutdown(stop, plan, func([]string) {}) // Retire returns at the checkpoint; see awaitArchiverAndSenders.
+	n.writeTracker.RecordStopRequest(n.host.Now())
 	proof, err := n.guard.Retire(stop, d.epoch)
 	cancel()
 	if err != nil {
 		n.log.Warn("fast shutdown did not complete; performing immediate shutdown", "timeout", d.stepTimeout, "error", err)
-		if err := n.guard.StopHard(ctx); err != nil {
+		if err := n.guard.StopImmediate(ctx); err != nil {
 			return err
 		}
 		if err := n.guard.CloseEpoch(ctx, d.epoch); err != nil {
 			return err
 		}
 	}
-	n.trace.Step(journal.StepRelease)
-	n.publisher.notify(callbacks.OnStop, cluster.RoleDemoted, d.epoch)
+	n.tracer.StartPhase(journal.StepRelease)
+	n.publisher.notifyCallbacks(callbacks.OnStop, cluster.RoleDemoted, d.epoch)
 	status := n.server.ObserveNow(ctx)
 	clean := err == nil && status.Control.State == postgres.ControlShutDown
-	if err == nil && !clean && d.unhealthy != "" {
+	if err == nil && !clean && d.unhealthyReason != "" {
 		// PostgreSQL crashed in its shutdown checkpoint. Starting it again here would only repeat that.
-		n.tasks.stepDown(d.unhealthy)
+		n.tasks.stepDown(d.unhealthyReason)
 	}
 	kept := error(nil)
 	if clean {
 		kept = n.peers.AwaitPatroniCandidate(ctx, d.patroniCandidate, status.Control.Checkpoint.LSN, takeoverTimeout)
 	}
 	var unreleased error
-	err = n.inbox.InLoop(ctx, func() error {
+	err = n.inbox.RunInLoop(ctx, func() error {
 		n.server.SetStatus(status)
 		n.closeEpoch()
 		if proof == fence.ProofShutdown && clean && kept == nil && d.target != cluster.RemotePrimary {
-			unreleased = n.release(ctx, policy.Release{Target: d.target}, proof)
+			unreleased = n.releaseLease(ctx, policy.Release{Target: d.target}, proof)
 		}
 		return nil
 	})
@@ -110,15 +110,15 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 		return err
 	case kept != nil:
 		// The lease was not released, so this node reacquires it before any other member can.
-		return errors.Join(kept, n.guard.StopHard(ctx))
+		return errors.Join(kept, n.guard.StopImmediate(ctx))
 	case d.target == cluster.RemotePrimary: // The remote cluster must get all WAL, however slow it is.
 		if err := n.guard.StopServer(ctx); err != nil {
 			return err
 		}
 	case proof == fence.ProofShutdown:
 		n.retryRelease(ctx, d.target, unreleased)
-		n.trace.Step(journal.StepDrain)
-		if err := n.stopRemaining(ctx); err != nil {
+		n.tracer.StartPhase(journal.StepDrain)
+		if err := n.awaitArchiverAndSenders(ctx); err != nil {
 			return err
 		}
 	}
@@ -128,38 +128,38 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 	return nil
 }
 
-// beforeDemotion runs the steps of a demotion during which writes are still accepted. If it fails, nothing was stopped
+// prepareDemotion runs the steps of a demotion during which writes are still accepted. If it fails, nothing was stopped
 // and this node remains the primary.
-func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
-	n.trace.Step(journal.StepCheckpoint)
-	n.slots.AwaitCandidate(ctx, d.to, d.consumers)
-	why := n.server.AwaitReceived(ctx, d.target) // Check before the checkpoint, which may be slow.
+func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
+	n.tracer.StartPhase(journal.StepCheckpoint)
+	n.slots.AwaitCandidateSlots(ctx, d.targetMember, d.logicalSlotLSNs)
+	why := n.server.AwaitCandidateFlush(ctx, d.target) // Check before the checkpoint, which may be slow.
 	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
-	if (why == nil || d.targetOptional) && d.unhealthy == "" {
+	if (why == nil || d.targetOptional) && d.unhealthyReason == "" {
 		if err := sched.WithTimeout(ctx, n.host, d.stepTimeout, n.postgres.Checkpoint); err != nil {
 			n.log.Warn("checkpoint before demotion failed", "error", err)
 		}
 	}
 	if why == nil {
-		why = n.server.AwaitReceived(ctx, d.target)
+		why = n.server.AwaitCandidateFlush(ctx, d.target)
 	}
 	// A primary that must stop in any case does not wait: the promotion terminates whatever blocks replay.
-	if mustStop := d.targetOptional || d.unhealthy != ""; why == nil && !mustStop {
-		why = n.server.AwaitReplay(ctx, d.target)
+	if mustStop := d.targetOptional || d.unhealthyReason != ""; why == nil && !mustStop {
+		why = n.server.AwaitCandidateReplay(ctx, d.target)
 	}
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case why != nil && !d.targetOptional:
-		_ = n.inbox.InLoop(ctx, func() error { n.server.ExpectExit(false); return nil })
+		_ = n.inbox.RunInLoop(ctx, func() error { n.server.ExpectExit(false); return nil })
 		return why
 	case why != nil:
 		n.log.Warn("candidate is behind; any member with all WAL may acquire the lease", "candidate", d.target)
 		d.target, d.patroniCandidate = "", cluster.Member{}
 	}
-	n.trace.Step(journal.StepBeforeStop)
+	n.tracer.StartPhase(journal.StepBeforeStop)
 	// Run it late, because nothing undoes its effects if the demotion is canceled.
-	n.scripts.beforeStop(ctx, d.stepTimeout)
+	n.scripts.runBeforeStop(ctx, d.stepTimeout)
 	if d.target != cluster.RemotePrimary { // Otherwise no member of this cluster would resume the clients.
 		n.pauseClients(ctx)
 	}
@@ -174,26 +174,26 @@ func (n *Node) retryRelease(ctx context.Context, target string, failed error) {
 		if n.host.Now()-began >= takeoverTimeout || !sched.Sleep(ctx, n.host, releaseRetryInterval) {
 			return // A later cycle releases it, once all processes have exited.
 		}
-		failed = n.inbox.InLoop(ctx, func() error {
+		failed = n.inbox.RunInLoop(ctx, func() error {
 			if !n.lease.Unreleased() {
 				return nil // The earlier attempt succeeded.
 			}
-			return n.release(ctx, policy.Release{Target: target}, fence.ProofShutdown)
+			return n.releaseLease(ctx, policy.Release{Target: target}, fence.ProofShutdown)
 		})
 	}
 }
 
-// stopRemaining waits for the archiver and WAL senders to exit after the lease has been released. If no member takes
-// over, the standby that they wait for will not catch up, so they are terminated and this node can resume.
-func (n *Node) stopRemaining(ctx context.Context) error {
-	if err := n.guard.StopWithin(ctx, takeoverTimeout, fence.ModeFast); err == nil || ctx.Err() != nil {
+// awaitArchiverAndSenders waits for the archiver and WAL senders to exit after the lease has been released. If no
+// member takes over, the standby that they wait for will not catch up, so they are terminated and this node can resume.
+func (n *Node) awaitArchiverAndSenders(ctx context.Context) error {
+	if err := n.guard.StopWithTimeout(ctx, takeoverTimeout, fence.ModeFast); err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	successor := n.store.Successor(ctx)
+	successor := n.store.NextLeaseHolder(ctx)
 	if successor == "" {
 		n.log.Warn("no member acquired the released lease; terminating remaining PostgreSQL processes to resume here",
 			"timeout", takeoverTimeout)
-		return n.guard.StopHard(ctx)
+		return n.guard.StopImmediate(ctx)
 	}
 	if successor == dcsstate.UnknownSuccessor { // The candidate may still need the rest of the WAL.
 		return n.guard.StopServer(ctx)
@@ -201,11 +201,11 @@ func (n *Node) stopRemaining(ctx context.Context) error {
 	return n.stopPostgres(ctx, postgres.Shutdown{})
 }
 
-// fence forcibly stops the primary: a fast shutdown while there is time, then an immediate one, then SIGKILL. It never
-// waits for the DCS, SQL or the disk (invariant I21).
-func (n *Node) fence(ctx context.Context, epoch uint64, left time.Duration) error {
-	if err := n.guard.StopWithin(ctx, min(max(left, 0), time.Second), fence.ModeFast); err != nil {
-		if err := n.guard.StopHard(ctx); err != nil {
+// fencePrimary forcibly stops the primary: a fast shutdown while there is time, then an immediate one, then SIGKILL. It
+// never waits for the DCS, SQL or the disk (invariant I21).
+func (n *Node) fencePrimary(ctx context.Context, epoch uint64, left time.Duration) error {
+	if err := n.guard.StopWithTimeout(ctx, min(max(left, 0), time.Second), fence.ModeFast); err != nil {
+		if err := n.guard.StopImmediate(ctx); err != nil {
 			return err
 		}
 	}
@@ -214,18 +214,18 @@ func (n *Node) fence(ctx context.Context, epoch uint64, left time.Duration) erro
 			return err
 		}
 	}
-	n.publisher.notify(callbacks.OnStop, cluster.RoleDemoted, epoch)
-	return n.inbox.InLoop(ctx, func() error { n.closeEpoch(); return nil })
+	n.publisher.notifyCallbacks(callbacks.OnStop, cluster.RoleDemoted, epoch)
+	return n.inbox.RunInLoop(ctx, func() error { n.closeEpoch(); return nil })
 }
 
 func (n *Node) stopReplica(ctx context.Context, _ *task) error {
 	if n.stopping {
-		n.syncRep.AwaitRemoval(ctx)
+		n.syncRep.AwaitRemovalFromSyncSet(ctx)
 	}
-	n.scripts.beforeStop(ctx, fencing.FastShutdownTimeout)
+	n.scripts.runBeforeStop(ctx, fencing.FastShutdownTimeout)
 	err := n.stopPostgres(ctx, n.server.PlanShutdown(ctx, ""))
 	if err == nil {
-		n.publisher.notify(callbacks.OnStop, cluster.RoleReplica, 0)
+		n.publisher.notifyCallbacks(callbacks.OnStop, cluster.RoleReplica, 0)
 	}
 	return err
 }
@@ -242,9 +242,9 @@ func (n *Node) stopPostgres(ctx context.Context, plan postgres.Shutdown) error {
 		n.log.Warn("terminating processes that delay the shutdown after its checkpoint", "processes", lingering)
 		cancel()
 	})
-	err := n.guard.StopWithin(fast, fencing.FastShutdownTimeout, fence.ModeFast)
+	err := n.guard.StopWithTimeout(fast, fencing.FastShutdownTimeout, fence.ModeFast)
 	if err != nil && ctx.Err() == nil {
-		err = n.guard.StopHard(ctx)
+		err = n.guard.StopImmediate(ctx)
 	}
 	return err
 }

@@ -33,12 +33,12 @@ type tasks struct {
 	config   *settings.Config
 	server   *pgserver.Server
 	guard    *fencing.Guard
-	trace    *journal.Tracer
+	tracer   *journal.Tracer
 
-	Current *task // nil if no task is running
-	Last    outcome
+	Current     *task // nil if no task is running
+	LastOutcome taskOutcome
 
-	steppedDown stepDown
+	lastStepDown stepDown
 }
 
 func newTasks(env component.Env, config *settings.Config, server *pgserver.Server, guard *fencing.Guard,
@@ -52,37 +52,37 @@ func newTasks(env component.Env, config *settings.Config, server *pgserver.Serve
 		config:   config,
 		server:   server,
 		guard:    guard,
-		trace:    trace,
+		tracer:   trace,
 	}
 }
 
 // task is a long-running action that runs concurrently with the loop.
 type task struct {
-	kind            policy.TaskKind
-	member          string
-	since           time.Duration
-	cancel          context.CancelFunc
-	finishedRunning bool // it has returned; see finished and failed
-	intentSubmitted bool // a promotion has submitted its intent
-	clientsPaused   bool // clients are paused until it ends
-	finished        time.Duration
-	observations    uint64 // the server's observation count when it returned
-	failed          error
-	done            func(error) // if not nil, called in the loop with the result
-	progress        atomic.Pointer[postgres.Progress]
+	kind              policy.TaskKind
+	member            string
+	startedAt         time.Duration
+	cancel            context.CancelFunc
+	hasReturned       bool // it has returned; see finishedAt and err
+	intentSubmitted   bool // a promotion has submitted its intent
+	clientsPaused     bool // clients are paused until it ends
+	finishedAt        time.Duration
+	observationsAtEnd uint64 // the server's observation count when it returned
+	err               error
+	onDone            func(error) // if not nil, called in the loop with the result
+	progress          atomic.Pointer[postgres.Progress]
 
-	// replayed is the replay position of a promotion, and replayedAt is when it last changed.
-	replayed   wal.LSN
-	replayedAt time.Duration
+	// replayLSN is the replay position of a promotion, and replayAdvancedAt is when it last changed.
+	replayLSN        wal.LSN
+	replayAdvancedAt time.Duration
 }
 
-// outcome is how the last task ended.
-type outcome struct {
+// taskOutcome is how the last task ended.
+type taskOutcome struct {
 	policy.Outcome
-	at      time.Duration
-	err     error
-	retries policy.Retries // the results of this and earlier tasks
-	crash   time.Duration  // time of a crash that is not yet in retries, or 0
+	finishedAt time.Duration
+	err        error
+	retries    policy.Retries // the results of this and earlier tasks
+	crashedAt  time.Duration  // time of a crash that is not yet in retries, or 0
 }
 
 // start runs f as the current task. A running task is canceled, and its outcome is ignored.
@@ -91,64 +91,64 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	if t.Current != nil {
 		t.log.Debug("replacing task", "task", string(t.Current.kind), "new_task", string(kind))
 		t.Current.cancel()
-		t.Current.notify()
+		t.Current.callOnDone()
 	}
 	call, cancel := t.host.Within(ctx, sched.NoTimeout)
-	next := &task{kind: kind, member: member, since: t.host.Now(), cancel: cancel}
+	next := &task{kind: kind, member: member, startedAt: t.host.Now(), cancel: cancel}
 	t.Current = next
-	t.trace.Step(string(kind))
+	t.tracer.StartPhase(string(kind))
 	t.logTaskStart(next)
 	t.host.Go(func() {
 		err := f(call, next)
 		cancel()
-		t.inbox.Post(func() { t.ended(next, err) })
+		t.inbox.Post(func() { t.recordTaskEnd(next, err) })
 	})
 	return next
 }
 
-// ended records that a task has returned. The policy sees it as running until PostgreSQL has been observed again,
-// because a decision based on an older observation could repeat the task.
-func (t *tasks) ended(old *task, err error) {
+// recordTaskEnd records that a task has returned. The policy sees it as running until PostgreSQL has been observed
+// again, because a decision based on an older observation could repeat the task.
+func (t *tasks) recordTaskEnd(old *task, err error) {
 	now := t.host.Now()
-	took := now - old.since
+	took := now - old.startedAt
 	name := api.TaskCounter(old.kind)
-	t.counters.Timed(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
+	t.counters.RecordOperation(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
 	t.logTaskResult(old, took, err)
-	old.finishedRunning, old.finished, old.failed, old.observations = true, now, err, t.server.Observations
-	t.trace.Step(journal.StepObserve)
+	old.hasReturned, old.finishedAt, old.err, old.observationsAtEnd = true, now, err, t.server.ObservationCount
+	t.tracer.StartPhase(journal.StepObserve)
 	if t.Current != old {
-		old.notify()
+		old.callOnDone()
 	}
 	t.server.RequestRefresh()
 }
 
-// notify calls done for a finished task. For the current task this waits until settle, or the caller's next request
+// callOnDone calls done for a finished task. For the current task this waits until settle, or the caller's next request
 // would find it still running.
-func (t *task) notify() {
-	if t.finishedRunning && t.done != nil {
-		t.done(t.failed)
-		t.done = nil
+func (t *task) callOnDone() {
+	if t.hasReturned && t.onDone != nil {
+		t.onDone(t.err)
+		t.onDone = nil
 	}
 }
 
-// settle turns a finished task into the last outcome, once an observation of PostgreSQL has started after its end. It
-// returns that task, or nil.
-func (t *tasks) settle(observation uint64) *task {
+// collectFinishedTask turns a finished task into the last outcome, once an observation of PostgreSQL has started after
+// its end. It returns that task, or nil.
+func (t *tasks) collectFinishedTask(observation uint64) *task {
 	old := t.Current
-	if old == nil || !old.finishedRunning || observation <= old.observations {
+	if old == nil || !old.hasReturned || observation <= old.observationsAtEnd {
 		return nil
 	}
 	t.Current = nil
-	old.notify()
-	next := outcome{at: old.finished, err: old.failed, retries: t.Last.retries, crash: t.Last.crash,
+	old.callOnDone()
+	next := taskOutcome{finishedAt: old.finishedAt, err: old.err, retries: t.LastOutcome.retries, crashedAt: t.LastOutcome.crashedAt,
 		Outcome: policy.Outcome{Kind: old.kind, Member: old.member}}
-	if err := old.failed; err != nil {
+	if err := old.err; err != nil {
 		next.Failed, next.Failures = err.Error(), 1
-		if t.Last.Kind == old.kind && t.Last.Failed != "" {
-			next.Failures += t.Last.Failures
+		if t.LastOutcome.Kind == old.kind && t.LastOutcome.Failed != "" {
+			next.Failures += t.LastOutcome.Failures
 		}
 		next.Permanent = errors.Is(err, postgres.ErrRewindImpossible) || errors.Is(err, postgres.ErrSystemID) ||
-			errors.Is(err, errPrePromote) ||
+			errors.Is(err, errPrePromoteRefused) ||
 			// Another member should take over if it can.
 			old.kind == policy.TaskStartReplica && errors.Is(err, errStillStarting)
 		if start := (*postgres.StartError)(nil); errors.As(err, &start) {
@@ -156,26 +156,27 @@ func (t *tasks) settle(observation uint64) *task {
 		}
 	}
 	// Neither says anything about the outcome of a next try.
-	if !errors.Is(old.failed, context.Canceled) && !errors.Is(old.failed, lineage.ErrStartDeclined) {
-		next.retries = next.retries.TaskFinished(next.Outcome, next.at)
+	if !errors.Is(old.err, context.Canceled) && !errors.Is(old.err, lineage.ErrStartDeclined) {
+		next.retries = next.retries.TaskFinished(next.Outcome, next.finishedAt)
 	}
-	t.reportDataTask(old)
-	t.Last = next
+	t.reportDataTaskError(old)
+	t.LastOutcome = next
 	return old
 }
 
-// exited records that the postmaster has exited, possibly in a crash.
-func (t *tasks) exited(e fence.Event) {
+// recordPostmasterExit records that the postmaster has exited, possibly in a crash.
+func (t *tasks) recordPostmasterExit(e fence.Event) {
 	if t.server.RecordExit(e) && e.Signal == 0 {
-		t.Last.crash = t.host.Now()
+		t.LastOutcome.crashedAt = t.host.Now()
 	}
 }
 
-// recordOutage reports why PostgreSQL is not running: its last fatal log entry, or the error that prevents its start.
-func (t *tasks) recordOutage() {
-	if t.Last.crash != 0 && t.Current == nil {
+// reportPostgresDown reports why PostgreSQL is not running: its last fatal log entry, or the error that prevents its
+// start.
+func (t *tasks) reportPostgresDown() {
+	if t.LastOutcome.crashedAt != 0 && t.Current == nil {
 		why := cmp.Or(t.server.ExitReason, "no error was logged")
-		t.Last.retries, t.Last.crash = t.Last.retries.Crashed(why, t.Last.crash), 0
+		t.LastOutcome.retries, t.LastOutcome.crashedAt = t.LastOutcome.retries.Crashed(why, t.LastOutcome.crashedAt), 0
 	}
 	running := t.guard.Err != nil || t.guard.Postmaster.Running
 	var start *postgres.StartError
@@ -184,16 +185,16 @@ func (t *tasks) recordOutage() {
 	case t.server.Responding && running:
 		t.problems.Clear(problem.PostgresNotRunning)
 		if t.Current == nil {
-			t.Last.retries = t.Last.retries.Responded(t.host.Now())
+			t.LastOutcome.retries = t.LastOutcome.retries.Responded(t.host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
 		t.problems.Clear(problem.PostgresNotRunning)
 	case t.server.ExitReason != "" && !running:
 		t.problems.Set(problem.PostgresNotRunning, "PostgreSQL is not running: "+t.server.ExitReason, remedy)
-	case t.Current == nil && errors.As(t.Last.err, &start):
+	case t.Current == nil && errors.As(t.LastOutcome.err, &start):
 		t.problems.Set(problem.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
 	}
-	if t.server.TrackDisks() {
-		t.Last.retries = nil // Retry immediately what failed for lack of space.
+	if t.server.ReportFullDisks() {
+		t.LastOutcome.retries = nil // Retry immediately what failed for lack of space.
 	}
 }

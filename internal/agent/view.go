@@ -13,57 +13,57 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// view assembles the policy's input from all components.
-func (n *Node) view() policy.View {
+// buildPolicyView assembles the policy's input from all components.
+func (n *Node) buildPolicyView() policy.View {
 	now := n.host.Now()
 	v := policy.View{
 		Now: now,
 		Self: policy.Self{
 			Name: n.cfg.Name, Session: n.lease.SessionID(), Tags: n.config.Tags(),
-			Bootstrap: !n.cfg.NoBootstrap && n.config.BootstrapError == "", BootstrapFailed: n.bootstrap.Failed,
+			Bootstrap: !n.cfg.NoBootstrap && n.config.BootstrapError == "", BootstrapFailed: n.bootstrap.FailureReason,
 			CanRewind:             n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
 			CanCloneWithoutLeader: n.config.CanCloneWithoutLeader(),
-			Ineligible:            n.ineligibleReason(), StepDown: n.yieldReason(), Unfenced: n.guard.Unfenced(),
+			Ineligible:            n.ineligibleReason(), StepDown: n.preferOtherLeaderReason(), Unfenced: n.guard.UnfencedReason(),
 			FenceHeadStart: lease.FenceHeadStart(n.lease.TTL()),
 		},
-		Store: policy.Store{Known: n.store.Seen, Failed: n.store.Err != nil,
-			Refused: n.store.Err != nil && n.store.Refused, SinceRead: now - n.store.Sent},
+		Store: policy.Store{Known: n.store.HasRead, Failed: n.store.ReadErr != nil,
+			Refused: n.store.ReadErr != nil && n.store.ReadRefused, SinceRead: now - n.store.ReadSentAt},
 		Cluster:  n.store.Cluster,
 		Lease:    n.lease.View(now),
 		Server:   n.serverView(now),
 		Timeline: n.peers.TimelineView(now),
 		Failsafe: n.failsafe.View(now),
 		Peers:    n.peers.View(now),
-		LastTask: n.tasks.Last.Outcome,
-		Retries:  n.tasks.Last.retries,
+		LastTask: n.tasks.LastOutcome.Outcome,
+		Retries:  n.tasks.LastOutcome.retries,
 		Stopping: n.stopping,
 	}
-	n.requests.view(&v)
-	if n.store.Tracker.Describes(v.Server.SystemID) {
-		v.Store.LastHolder = n.store.Tracker.Holder
+	n.requests.addToView(&v)
+	if n.store.Tracker.MatchesSystemID(v.Server.SystemID) {
+		v.Store.LastHolder = n.store.Tracker.LeaseHolder
 	}
 	if v.LastTask.Kind != policy.TaskNone {
-		v.LastTask.Ago = now - n.tasks.Last.at
+		v.LastTask.Ago = now - n.tasks.LastOutcome.finishedAt
 	}
-	if since := max(n.config.Unpaused, n.store.Since); since > 0 {
+	if since := max(n.config.ResumedAt, n.store.ReachableSince); since > 0 {
 		v.StableFor = max(now-since, time.Nanosecond)
 	}
 	if n.stopping {
-		v.StoppingFor = now - n.stopAt
+		v.StoppingFor = now - n.stopRequestedAt
 	}
 	if n.store.Failover.Requested() {
-		v.RequestedFor = now - n.store.RequestAt
+		v.RequestedFor = now - n.store.FailoverRequestSeenAt
 	}
 	v.Cluster.Config.Dynamic = n.config.Dynamic
 	if n.tasks.Current != nil {
 		v.Task = policy.Task{Kind: n.tasks.Current.kind, Member: n.tasks.Current.member,
-			For: now - n.tasks.Current.since, StalledFor: n.tasks.Current.stalledFor(now)}
+			For: now - n.tasks.Current.startedAt, StalledFor: n.tasks.Current.stalledFor(now)}
 	}
 	if at := n.store.Failover.ScheduledAt; !at.IsZero() {
 		v.ScheduledIn = at.Sub(n.host.Date())
 	}
-	n.revocation.Evaluate(&v, policy.Config{Dynamic: n.config.Dynamic})
-	v.Lease.Unconfirmed = n.lease.Unconfirmed(now, v.Server.SystemID)
+	n.revocation.ApplyToView(&v, policy.Config{Dynamic: n.config.Dynamic})
+	v.Lease.Unconfirmed = n.lease.UnconfirmedView(now, v.Server.SystemID)
 	return v
 }
 
@@ -76,23 +76,23 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		s.Responding = false // The response came from a server that has since exited.
 	}
 	v := policy.Server{
-		Process: n.guard.Process(), Responsive: s.Responding, Starting: isStarting(s),
+		Process: n.guard.ProcessView(), Responsive: s.Responding, Starting: isStarting(s),
 		Data: policy.Data(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
 		Incomplete: s.Incomplete,
-		Branch:     n.lineage.Branch(),
+		Branch:     n.lineage.LocalBranch(),
 		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
-		Upstream:   n.server.Upstream(),
-		Streaming:  s.Streaming && n.walAvailability.Missing == "", UpstreamLost: n.server.UpstreamLost, Reconnected: n.server.Reconnected,
-		MissingWAL: n.walAvailability.Missing, CloneBlocked: n.walAvailability.CloneBlocked,
-		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.AwaitingRestart(),
+		Upstream:   n.server.UpstreamMember(),
+		Streaming:  s.Streaming && n.walAvailability.MissingWALMessage == "", UpstreamLost: n.server.UpstreamLost, Reconnected: n.server.ReconnectedUnverified,
+		MissingWAL: n.walAvailability.MissingWALMessage, CloneBlocked: n.walAvailability.CloneBlockedReason,
+		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.DescribeSlotsAwaitingRestart(),
 		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, ParameterTooLow: s.InsufficientParameter,
 		DownFor: n.server.DownFor(now), StartPending: n.lineage.RestartDue, StartTimeout: n.requests.StartTimeout,
-		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.RemoteData,
+		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.DataFromRemoteCluster,
 	}
 	v.LockedOut = s.LockedOut
 	v.ReplayingLocalWAL = s.Responding && s.Reading
 	v.Rollback = n.rollback.View()
-	if at := n.server.StandbyLost; at > 0 {
+	if at := n.server.StandbyLostAt; at > 0 {
 		v.SinceStandbyLost = max(now-at, 1)
 	}
 	if n.guard.Postmaster.Running {
@@ -125,7 +125,7 @@ const (
 // ineligibleReason returns why this node must not be the leader, or "".
 func (n *Node) ineligibleReason() string {
 	why := slices.Clone(n.config.Unsupported)
-	for _, w := range []string{n.guard.Unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.IncompleteReason(),
+	for _, w := range []string{n.guard.UnfencedReason(), n.prePromoteRefusal(), n.missingScriptsMessage(), n.server.IncompleteDataReason(),
 		n.config.MissingCapability} {
 		if w != "" {
 			why = append(why, w)
@@ -139,8 +139,9 @@ func (n *Node) ineligibleReason() string {
 	return strings.Join(why, "; ")
 }
 
-// scriptsMissing returns a message if the dynamic configuration names a script and this node has no Scripts, or "".
-func (n *Node) scriptsMissing() string {
+// missingScriptsMessage returns a message if the dynamic configuration names a script and this node has no Scripts, or
+// "".
+func (n *Node) missingScriptsMessage() string {
 	for _, key := range [...]string{"pre_promote", "before_stop"} {
 		if line, _ := n.config.PostgreSQL[key].(string); line != "" && n.scripts.Scripts == nil {
 			return fmt.Sprintf("postgresql.%s is set, but this member cannot run scripts (Config.Scripts is nil)", key)
@@ -149,8 +150,8 @@ func (n *Node) scriptsMissing() string {
 	return ""
 }
 
-// yieldReason returns why another member should be the leader if one is eligible, or "".
-func (n *Node) yieldReason() string {
+// preferOtherLeaderReason returns why another member should be the leader if one is eligible, or "".
+func (n *Node) preferOtherLeaderReason() string {
 	if n.server.DiskProblem != "" {
 		return n.server.DiskProblem
 	}
@@ -162,5 +163,5 @@ func (n *Node) yieldReason() string {
 	if why := n.tasks.stepDownReason(); why != "" {
 		return why
 	}
-	return n.tasks.Last.retries.Unstartable(n.host.Now(), n.config.TTL)
+	return n.tasks.LastOutcome.retries.Unstartable(n.host.Now(), n.config.TTL)
 }

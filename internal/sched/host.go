@@ -39,45 +39,45 @@ const NoTimeout = time.Duration(math.MaxInt64)
 // goroutineHost is the Host used in production.
 type goroutineHost struct {
 	clock dcs.Clock
-	// running is held by the current activity. next is closed when that activity yields, to wake those in Await.
-	running sync.Mutex
-	next    chan struct{}
-	waiting int
+	// runMu is held by the current activity. wakeCh is closed when that activity yields, to wake those in Await.
+	runMu       sync.Mutex
+	wakeCh      chan struct{}
+	waiterCount int
 }
 
 // New returns the Host used in production. Its activities are goroutines.
 func New(clock dcs.Clock) Host {
-	return &goroutineHost{clock: clock, next: make(chan struct{})}
+	return &goroutineHost{clock: clock, wakeCh: make(chan struct{})}
 }
 
 func (g *goroutineHost) Now() time.Duration { return g.clock.Now() }
 
 func (g *goroutineHost) Date() time.Time { return time.Now() }
 
-// broadcast makes the activities in Await check their conditions again once the current one yields.
-func (g *goroutineHost) broadcast() {
-	if g.waiting > 0 {
-		close(g.next)
-		g.next = make(chan struct{})
+// wakeWaiters makes the activities in Await check their conditions again once the current one yields.
+func (g *goroutineHost) wakeWaiters() {
+	if g.waiterCount > 0 {
+		close(g.wakeCh)
+		g.wakeCh = make(chan struct{})
 	}
 }
 
 func (g *goroutineHost) unlock() {
-	g.broadcast()
-	g.running.Unlock()
+	g.wakeWaiters()
+	g.runMu.Unlock()
 }
 
 func (g *goroutineHost) Go(work func()) { go g.Do(work) }
 
 func (g *goroutineHost) Do(work func()) {
-	g.running.Lock()
+	g.runMu.Lock()
 	defer g.unlock()
 	work()
 }
 
 func (g *goroutineHost) Call(f func()) {
 	g.unlock()
-	defer g.running.Lock()
+	defer g.runMu.Lock()
 	f()
 }
 
@@ -91,12 +91,12 @@ func (g *goroutineHost) Await(ctx context.Context, timeout time.Duration, done f
 		defer t.Stop()
 		expired = t.C()
 	}
-	g.broadcast()
-	g.waiting++
-	defer func() { g.waiting-- }()
+	g.wakeWaiters()
+	g.waiterCount++
+	defer func() { g.waiterCount-- }()
 	for ended := false; !ended; {
-		next := g.next
-		g.running.Unlock() // Checking the condition changed nothing, so there is no broadcast.
+		next := g.wakeCh
+		g.runMu.Unlock() // Checking the condition changed nothing, so there is no broadcast.
 		select {
 		case <-next:
 		case <-expired:
@@ -104,7 +104,7 @@ func (g *goroutineHost) Await(ctx context.Context, timeout time.Duration, done f
 		case <-ctx.Done():
 			ended = true
 		}
-		g.running.Lock()
+		g.runMu.Lock()
 		if done() {
 			return true
 		}

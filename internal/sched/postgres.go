@@ -15,80 +15,80 @@ import (
 // It has the methods of the core and of all capabilities. Unless documented otherwise, a method whose capability is
 // missing returns an error that names the capability and wraps errors.ErrUnsupported.
 type Postgres struct {
-	host Host
-	core postgres.Controller
-	caps postgres.Capabilities
+	host       Host
+	controller postgres.Controller
+	caps       postgres.Capabilities
 }
 
 // NewPostgres returns the adapter for c.
 func NewPostgres(h Host, c postgres.Controller) *Postgres {
-	return &Postgres{host: h, core: c, caps: c.Capabilities()}
+	return &Postgres{host: h, controller: c, caps: c.Capabilities()}
 }
 
-func unsupported(capability string) error {
+func unsupportedError(capability string) error {
 	return fmt.Errorf("%w: the PostgreSQL controller lacks the %s capability", errors.ErrUnsupported, capability)
 }
 
 // Paths is the method of postgres.Controller.
-func (p *Postgres) Paths() postgres.Paths { return p.core.Paths() }
+func (p *Postgres) Paths() postgres.Paths { return p.controller.Paths() }
 
 // Observe is the method of postgres.Controller.
 func (p *Postgres) Observe(ctx context.Context) (s postgres.Status) {
-	p.host.Call(func() { s = p.core.Observe(ctx) })
+	p.host.Call(func() { s = p.controller.Observe(ctx) })
 	return s
 }
 
 // ObserveCached is the method of postgres.Controller.
 func (p *Postgres) ObserveCached(ctx context.Context) (s postgres.Status) {
-	p.host.Call(func() { s = p.core.ObserveCached(ctx) })
+	p.host.Call(func() { s = p.controller.ObserveCached(ctx) })
 	return s
 }
 
 // WALEnd is the method of postgres.Controller.
 func (p *Postgres) WALEnd(ctx context.Context) (wal.Position, error) {
-	return Call(p.host, func() (wal.Position, error) { return p.core.WALEnd(ctx) })
+	return Call(p.host, func() (wal.Position, error) { return p.controller.WALEnd(ctx) })
 }
 
 // Identify is the method of postgres.Controller.
 func (p *Postgres) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
-	return Call(p.host, func() (postgres.TimelineInfo, error) { return p.core.Identify(ctx, from) })
+	return Call(p.host, func() (postgres.TimelineInfo, error) { return p.controller.Identify(ctx, from) })
 }
 
 // Configure is the method of postgres.Controller.
 func (p *Postgres) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
-	return Call(p.host, func() (postgres.ConfigureResult, error) { return p.core.Configure(ctx, s, role, up) })
+	return Call(p.host, func() (postgres.ConfigureResult, error) { return p.controller.Configure(ctx, s, role, up) })
 }
 
 // Command is the method of postgres.Controller.
 func (p *Postgres) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
-	return Call(p.host, func() (postgres.Command, error) { return p.core.Command(ctx, role) })
+	return Call(p.host, func() (postgres.Command, error) { return p.controller.Command(ctx, role) })
 }
 
 // WaitAccepting is the method of postgres.Controller.
 func (p *Postgres) WaitAccepting(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.core.WaitAccepting(ctx) })
+	return CallErr(p.host, func() error { return p.controller.WaitAccepting(ctx) })
 }
 
 // Reload is the method of postgres.Controller.
 func (p *Postgres) Reload(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.core.Reload(ctx) })
+	return CallErr(p.host, func() error { return p.controller.Reload(ctx) })
 }
 
 // Promote is the method of postgres.Controller.
 func (p *Postgres) Promote(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.core.Promote(ctx) })
+	return CallErr(p.host, func() error { return p.controller.Promote(ctx) })
 }
 
 // Checkpoint is the method of postgres.Controller.
 func (p *Postgres) Checkpoint(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.core.Checkpoint(ctx) })
+	return CallErr(p.host, func() error { return p.controller.Checkpoint(ctx) })
 }
 
 // Initdb is the method of postgres.Bootstrapper.
 func (p *Postgres) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
 	if p.caps.Bootstrap == nil {
-		return unsupported("Bootstrap")
+		return unsupportedError("Bootstrap")
 	}
 	return CallErr(p.host, func() error { return p.caps.Bootstrap.Initdb(ctx, progress) })
 }
@@ -96,7 +96,7 @@ func (p *Postgres) Initdb(ctx context.Context, progress func(postgres.Progress))
 // PrepareCluster is the method of postgres.Bootstrapper.
 func (p *Postgres) PrepareCluster(ctx context.Context) error {
 	if p.caps.Bootstrap == nil {
-		return unsupported("Bootstrap")
+		return unsupportedError("Bootstrap")
 	}
 	return CallErr(p.host, func() error { return p.caps.Bootstrap.PrepareCluster(ctx) })
 }
@@ -104,7 +104,7 @@ func (p *Postgres) PrepareCluster(ctx context.Context) error {
 // AbandonCluster is the method of postgres.Bootstrapper.
 func (p *Postgres) AbandonCluster(ctx context.Context) (string, error) {
 	if p.caps.Bootstrap == nil {
-		return "", unsupported("Bootstrap")
+		return "", unsupportedError("Bootstrap")
 	}
 	return Call(p.host, func() (string, error) { return p.caps.Bootstrap.AbandonCluster(ctx) })
 }
@@ -112,7 +112,7 @@ func (p *Postgres) AbandonCluster(ctx context.Context) (string, error) {
 // CheckClone is the method of postgres.Cloner.
 func (p *Postgres) CheckClone(ctx context.Context, from postgres.Source) error {
 	if p.caps.Clone == nil {
-		return unsupported("Clone")
+		return unsupportedError("Clone")
 	}
 	return CallErr(p.host, func() error { return p.caps.Clone.CheckClone(ctx, from) })
 }
@@ -120,7 +120,7 @@ func (p *Postgres) CheckClone(ctx context.Context, from postgres.Source) error {
 // Clone is the method of postgres.Cloner.
 func (p *Postgres) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if p.caps.Clone == nil {
-		return unsupported("Clone")
+		return unsupportedError("Clone")
 	}
 	return CallErr(p.host, func() error { return p.caps.Clone.Clone(ctx, from, progress) })
 }
@@ -128,7 +128,7 @@ func (p *Postgres) Clone(ctx context.Context, from postgres.Source, progress fun
 // PreserveDivergedWAL is the method of postgres.Rewinder.
 func (p *Postgres) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
 	if p.caps.Rewind == nil {
-		return postgres.DivergedWAL{}, unsupported("Rewind")
+		return postgres.DivergedWAL{}, unsupportedError("Rewind")
 	}
 	return Call(p.host, func() (postgres.DivergedWAL, error) {
 		return p.caps.Rewind.PreserveDivergedWAL(ctx, fork, end)
@@ -138,7 +138,7 @@ func (p *Postgres) PreserveDivergedWAL(ctx context.Context, fork, end wal.Positi
 // Rewind is the method of postgres.Rewinder.
 func (p *Postgres) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if p.caps.Rewind == nil {
-		return unsupported("Rewind")
+		return unsupportedError("Rewind")
 	}
 	return CallErr(p.host, func() error { return p.caps.Rewind.Rewind(ctx, from, progress) })
 }
@@ -146,7 +146,7 @@ func (p *Postgres) Rewind(ctx context.Context, from postgres.Source, progress fu
 // SyncSlots is the method of postgres.SlotManager.
 func (p *Postgres) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
 	if p.caps.Slots == nil {
-		return nil, unsupported("Slots")
+		return nil, unsupportedError("Slots")
 	}
 	return Call(p.host, func() ([]string, error) { return p.caps.Slots.SyncSlots(ctx, w) })
 }
@@ -154,7 +154,7 @@ func (p *Postgres) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]st
 // CopySlots is the method of postgres.SlotManager.
 func (p *Postgres) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
 	if p.caps.Slots == nil {
-		return unsupported("Slots")
+		return unsupportedError("Slots")
 	}
 	return CallErr(p.host, func() error { return p.caps.Slots.CopySlots(ctx, w, names) })
 }
@@ -162,7 +162,7 @@ func (p *Postgres) CopySlots(ctx context.Context, w postgres.DesiredSlots, names
 // SetSyncStandbys is the method of postgres.SyncReplicator.
 func (p *Postgres) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
 	if p.caps.SyncReplication == nil {
-		return 0, unsupported("SyncReplication")
+		return 0, unsupportedError("SyncReplication")
 	}
 	return Call(p.host, func() (wal.LSN, error) { return p.caps.SyncReplication.SetSyncStandbys(ctx, names) })
 }
@@ -170,7 +170,7 @@ func (p *Postgres) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, 
 // StopReceiving is the method of postgres.SyncReplicator.
 func (p *Postgres) StopReceiving(ctx context.Context) error {
 	if p.caps.SyncReplication == nil {
-		return unsupported("SyncReplication")
+		return unsupportedError("SyncReplication")
 	}
 	return CallErr(p.host, func() error { return p.caps.SyncReplication.StopReceiving(ctx) })
 }
@@ -186,7 +186,7 @@ func (p *Postgres) UnblockReplay(ctx context.Context) {
 // Archive is the method of postgres.Archiver.
 func (p *Postgres) Archive(ctx context.Context, from wal.LSN, history wal.History) ([]string, error) {
 	if p.caps.Archive == nil {
-		return nil, unsupported("Archive")
+		return nil, unsupportedError("Archive")
 	}
 	return Call(p.host, func() ([]string, error) { return p.caps.Archive.Archive(ctx, from, history) })
 }
@@ -202,7 +202,7 @@ func (p *Postgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, err
 // CheckWAL is the method of postgres.WALInspector.
 func (p *Postgres) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
 	if p.caps.InspectWAL == nil {
-		return unsupported("InspectWAL")
+		return unsupportedError("InspectWAL")
 	}
 	return CallErr(p.host, func() error { return p.caps.InspectWAL.CheckWAL(ctx, from, at) })
 }

@@ -39,7 +39,7 @@ func codeBugs() []codeBug {
 		Only: true, Focus: []string{"roll-back"}}
 	return []codeBug{
 		{"the DCS is not read again before data is replaced", "internal/agent/node.go",
-			"(destructive(d) && !once ||", "(false && !once ||", reliableDCS("cut", "kill-new")},
+			"(isDestructive(d) && !once ||", "(false && !once ||", reliableDCS("cut", "kill-new")},
 		{"the lease is renewed without its session", "internal/agent/leaseholder/holder.go", "err := l.session.Renew(call)\n",
 			"err := error(nil)\n", patroni()},
 		{"the deadline is computed from the time of the response", "internal/agent/renew.go",
@@ -49,7 +49,7 @@ func codeBugs() []codeBug {
 		{"the saved promotion intent is ignored", "internal/agent/lineage/state.go",
 			"if in == nil || h.Tip <= in.From.Timeline || s.hasPromotionID(h.Tip) {", "if true {",
 			sim.Options{ReliableDCS: true, Focus: []string{"kill-new"}, Only: true}},
-		{"a primary restarts without checking its WAL", "internal/agent/start.go", "if err := n.rollback.CheckWAL(ctx); err != nil {",
+		{"a primary restarts without checking its WAL", "internal/agent/start.go", "if err := n.rollback.VerifyNoWALLost(ctx); err != nil {",
 			"if err := error(nil); err != nil {", rollback},
 		{"a primary ignores the positions of its standbys", "internal/agent/lineage/rollback.go", "standbys := r.standbyPositions(ctx)",
 			"var standbys []standbyPosition", rollback},
@@ -96,7 +96,7 @@ func codeBugs() []codeBug {
 			sim.Options{Focus: []string{"kill-postmaster"}}},
 		{"the revocation quorum is too small by one", "internal/policy/revoke.go", "return have > s.Quorum",
 			"return have >= s.Quorum", early},
-		{"a standby does not save its disconnection", "internal/agent/follow.go", "n.host.Call(func() { err = n.failsafe.Voter().Disconnect(stamp) })\n", "",
+		{"a standby does not save its disconnection", "internal/agent/follow.go", "n.host.Call(func() { err = n.failsafe.Voter().RecordDisconnect(stamp) })\n", "",
 			again},
 		{"a disconnection from an older record is counted", "internal/agent/peers/revocation.go",
 			"p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) == record.Stamp()",
@@ -106,8 +106,8 @@ func codeBugs() []codeBug {
 		{"an early failover ignores a change of the sync key", "internal/agent/acquire.go",
 			"step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})\n",
 			"", early},
-		{"a deposed leader updates the sync key", "internal/agent/publish.go", "res, err := n.lease.Send(ctx, txn)\n",
-			"txn.If = txn.If[1:]\n\t_ = record\n\tres, err := n.lease.Send(ctx, txn)\n", early},
+		{"a deposed leader updates the sync key", "internal/agent/publish.go", "res, err := n.lease.CommitWithResult(ctx, txn)\n",
+			"txn.If = txn.If[1:]\n\t_ = record\n\tres, err := n.lease.CommitWithResult(ctx, txn)\n", early},
 	}
 }
 

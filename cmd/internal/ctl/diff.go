@@ -84,8 +84,8 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 		a.printLine("%s (%s): %s", m.Name, role, summarizePlan(p))
 		for _, c := range p.Changes {
 			why := ""
-			if c.Why != "" {
-				why = " (" + c.Why + ")"
+			if c.Explanation != "" {
+				why = " (" + c.Explanation + ")"
 			}
 			a.printLine("  %s: %s -> %s: %s%s", c.Name, orUnset(c.Old), orUnset(c.New), c.Effect, why)
 		}
@@ -98,9 +98,9 @@ func summarizePlan(p settings.Plan) string {
 	switch {
 	case len(p.Changes) == 0:
 		return "no change"
-	case p.Restart:
+	case p.NeedsRestart:
 		return "reload, then a manual restart"
-	case p.Reload:
+	case p.NeedsReload:
 		return "reload"
 	}
 	return "no reload needed"
@@ -123,7 +123,7 @@ func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[st
 		return nil, err
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(call)) }()
-	rows, err := queryStrings(call, conn, settings.PlanSQL)
+	rows, err := queryStrings(call, conn, settings.ParametersQuery)
 	if err != nil {
 		return nil, err
 	}

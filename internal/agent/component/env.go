@@ -54,7 +54,7 @@ type Disk interface {
 
 // Timeouts that several components have to agree on.
 const (
-	PeerTimeout  = 700 * time.Millisecond // one request to another member
-	ProbeTimeout = 2 * time.Second        // one probe of another server's WAL
-	SaveGrace    = time.Second            // how long the agent waits on exit for a file that is being written
+	PeerTimeout     = 700 * time.Millisecond // one request to another member
+	ProbeTimeout    = 2 * time.Second        // one probe of another server's WAL
+	ExitSaveTimeout = time.Second            // how long the agent waits on exit for a file that is being written
 )

@@ -30,11 +30,11 @@ func (in *Inbox) Close() { in.closed = true }
 // Closed reports whether Close has been called.
 func (in *Inbox) Closed() bool { return in.closed }
 
-// Pending reports whether any callback is queued.
-func (in *Inbox) Pending() bool { return len(in.queue) > 0 }
+// HasPending reports whether any callback is queued.
+func (in *Inbox) HasPending() bool { return len(in.queue) > 0 }
 
-// Wake makes the loop run another HA cycle.
-func (in *Inbox) Wake() { in.Post(func() {}) }
+// WakeLoop makes the loop run another HA cycle.
+func (in *Inbox) WakeLoop() { in.Post(func() {}) }
 
 // Post queues f for the loop and wakes it.
 func (in *Inbox) Post(f func()) {
@@ -56,9 +56,9 @@ func (in *Inbox) Drain() (count int) {
 	return count
 }
 
-// InLoop runs f between two HA cycles and waits for it. Tasks and API requests use it to change state that a cycle
+// RunInLoop runs f between two HA cycles and waits for it. Tasks and API requests use it to change state that a cycle
 // relies on.
-func (in *Inbox) InLoop(ctx context.Context, f func() error) (err error) {
+func (in *Inbox) RunInLoop(ctx context.Context, f func() error) (err error) {
 	done := false
 	in.Post(func() { err, done = f(), true })
 	in.host.Await(ctx, sched.NoTimeout, func() bool { return done || in.closed })
@@ -75,15 +75,15 @@ func (in *Inbox) InLoop(ctx context.Context, f func() error) (err error) {
 // which take less time.
 const requestTimeout = 15 * time.Second
 
-// Request is like InLoop for callers that do not run under the host. It fails immediately before Open.
-func (in *Inbox) Request(f func() error) error {
+// RunInLoopExternal is like RunInLoop for callers that do not run under the host. It fails immediately before Open.
+func (in *Inbox) RunInLoopExternal(f func() error) error {
 	ctx, cancel := in.host.Within(context.Background(), requestTimeout)
 	defer cancel()
 	_, err := sched.Do(in.host, func() (any, error) {
 		if !in.opened {
 			return nil, &api.Refusal{Text: "the agent has not started yet"}
 		}
-		return nil, in.InLoop(ctx, f)
+		return nil, in.RunInLoop(ctx, f)
 	})
 	return err
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// WithoutEmpty returns the key-value pairs whose value is not the empty string.
-func WithoutEmpty(pairs ...any) []any {
+// OmitEmptyAttrs returns the key-value pairs whose value is not the empty string.
+func OmitEmptyAttrs(pairs ...any) []any {
 	kept := make([]any, 0, len(pairs))
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
@@ -20,26 +20,26 @@ func WithoutEmpty(pairs ...any) []any {
 // OneLine joins the lines of text with semicolons.
 func OneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
 
-// RepeatInterval is the minimum time between two warnings with the same text.
-const RepeatInterval = time.Minute
+// LogRepeatInterval is the minimum time between two warnings with the same text.
+const LogRepeatInterval = time.Minute
 
 // LogLimiter keeps a failure that recurs in every HA cycle from flooding the log. A message is a warning once per
-// RepeatInterval and a debug message otherwise. Only the loop uses it.
-type LogLimiter struct{ lastLogged map[string]time.Duration }
+// LogRepeatInterval and a debug message otherwise. Only the loop uses it.
+type LogLimiter struct{ lastLoggedAt map[string]time.Duration }
 
 // Level returns the level at which to log a message now.
 func (r *LogLimiter) Level(sentence string, now time.Duration) slog.Level {
-	for s, at := range r.lastLogged {
-		if now-at >= RepeatInterval {
-			delete(r.lastLogged, s)
+	for s, at := range r.lastLoggedAt {
+		if now-at >= LogRepeatInterval {
+			delete(r.lastLoggedAt, s)
 		}
 	}
-	if _, ok := r.lastLogged[sentence]; ok {
+	if _, ok := r.lastLoggedAt[sentence]; ok {
 		return slog.LevelDebug
 	}
-	if r.lastLogged == nil {
-		r.lastLogged = map[string]time.Duration{}
+	if r.lastLoggedAt == nil {
+		r.lastLoggedAt = map[string]time.Duration{}
 	}
-	r.lastLogged[sentence] = now
+	r.lastLoggedAt[sentence] = now
 	return slog.LevelWarn
 }

@@ -21,11 +21,11 @@ type Problems struct {
 
 type activeProblem struct {
 	problem.Problem
-	source Source
-	since  time.Duration
+	source   Source
+	raisedAt time.Duration
 }
 
-// Source identifies a component that reports all of its problems at once; see Problems.Replace.
+// Source identifies a component that reports all of its problems at once; see Problems.ReplaceForSource.
 type Source int
 
 // Sources of problems.
@@ -50,8 +50,8 @@ func (p *Problems) Set(code problem.Code, cause, remedy string) {
 	p.raise(sourceNone, problem.Problem{Code: code, Cause: cause, Remedy: remedy})
 }
 
-// SetExplained is like Set for an explanation that ends with its remedy.
-func (p *Problems) SetExplained(code problem.Code, explanation string) {
+// SetFromExplanation is like Set for an explanation that ends with its remedy.
+func (p *Problems) SetFromExplanation(code problem.Code, explanation string) {
 	cause, remedy := SplitRemedy(explanation)
 	p.Set(code, cause, remedy)
 }
@@ -77,8 +77,8 @@ func (p *Problems) Clear(codes ...problem.Code) {
 	p.clearIf(func(a activeProblem) bool { return slices.Contains(codes, a.Code) })
 }
 
-// Replace makes found the only problems of a source. It ignores entries without a cause.
-func (p *Problems) Replace(source Source, found []problem.Problem) {
+// ReplaceForSource makes found the only problems of a source. It ignores entries without a cause.
+func (p *Problems) ReplaceForSource(source Source, found []problem.Problem) {
 	p.clearIf(func(a activeProblem) bool {
 		return a.source == source && !slices.ContainsFunc(found, func(f problem.Problem) bool {
 			return f.Cause != "" && compareProblems(a, f) == 0
@@ -95,14 +95,14 @@ func (p *Problems) raise(source Source, next problem.Problem) {
 	next.Cause = OneLine(next.Cause)
 	i, exists := slices.BinarySearchFunc(p.active, next, compareProblems)
 	if !exists {
-		p.active = slices.Insert(p.active, i, activeProblem{source: source, since: p.now()})
+		p.active = slices.Insert(p.active, i, activeProblem{source: source, raisedAt: p.now()})
 	}
 	if p.active[i].Problem == next {
 		return
 	}
 	p.active[i].Problem = next
 	p.log.Warn("condition needs attention",
-		WithoutEmpty("condition", string(next.Code), "cause", next.Cause, "remedy", next.Remedy)...)
+		OmitEmptyAttrs("condition", string(next.Code), "cause", next.Cause, "remedy", next.Remedy)...)
 }
 
 func (p *Problems) clearIf(resolved func(activeProblem) bool) {
@@ -110,8 +110,8 @@ func (p *Problems) clearIf(resolved func(activeProblem) bool) {
 		if !resolved(a) {
 			return false
 		}
-		p.log.Info("condition cleared", WithoutEmpty("condition", string(a.Code), "subject", a.Subject,
-			"duration", (p.now()-a.since).Round(time.Millisecond))...)
+		p.log.Info("condition cleared", OmitEmptyAttrs("condition", string(a.Code), "subject", a.Subject,
+			"duration", (p.now()-a.raisedAt).Round(time.Millisecond))...)
 		return true
 	})
 }

@@ -36,11 +36,11 @@ func TestReplaceAffectsOnlyItsSource(t *testing.T) {
 	vip := problem.Problem{Code: problem.CallbackFailed, Subject: "vip", Cause: "denied"}
 	disk := problem.Problem{Code: problem.DiskFull, Cause: "full"}
 
-	p.Replace(SourceDisks, []problem.Problem{disk})
-	p.Replace(SourceCallbacks, []problem.Problem{vip, dns, {}})
+	p.ReplaceForSource(SourceDisks, []problem.Problem{disk})
+	p.ReplaceForSource(SourceCallbacks, []problem.Problem{vip, dns, {}})
 	require.Equal(t, []problem.Problem{dns, vip, disk}, p.All())
-	p.Replace(SourceCallbacks, []problem.Problem{vip})
+	p.ReplaceForSource(SourceCallbacks, []problem.Problem{vip})
 	require.Equal(t, []problem.Problem{vip, disk}, p.All())
-	p.Replace(SourceCallbacks, nil)
+	p.ReplaceForSource(SourceCallbacks, nil)
 	require.Equal(t, []problem.Problem{disk}, p.All())
 }

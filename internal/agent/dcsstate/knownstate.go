@@ -23,26 +23,26 @@ const knownStateFile = "dcs-state.json"
 // memberRetention is how long a member's key must be absent before the member is dropped from knownState.Members.
 const memberRetention = time.Hour
 
-// knownKeys are the keys that a knownState holds.
-var knownKeys = append([]string{cluster.KeyRestored}, repairedKeys...)
+// trackedKeys are the keys that a knownState holds.
+var trackedKeys = append([]string{cluster.KeyRestored}, keysToRepair...)
 
 // knownState is the newest DCS content that this member has read. The stamp of the lease record dates it: a DCS with
 // an older record was restored from a backup.
 type knownState struct {
-	SystemID string            `json:"system_id"`
-	Stamp    lease.Stamp       `json:"stamp"`
-	Holder   string            `json:"holder,omitempty"`  // of the record with that stamp
-	Metadata string            `json:"note,omitempty"`    // of the same record: the lineage of the leader's WAL
-	Keys     map[string]string `json:"keys"`              // the values of knownKeys; an absent key has no entry
-	Members  []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
+	SystemID      string            `json:"system_id"`
+	Stamp         lease.Stamp       `json:"stamp"`
+	LeaseHolder   string            `json:"holder,omitempty"`  // of the record with that stamp
+	LeaseMetadata string            `json:"note,omitempty"`    // of the same record: the lineage of the leader's WAL
+	Keys          map[string]string `json:"keys"`              // the values of trackedKeys; an absent key has no entry
+	Members       []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
 
-	// MetadataStamp is the stamp of the record that Metadata was read from. Stamp is greater if it came from another
+	// MetadataStamp is the stamp of the record that LeaseMetadata was read from. Stamp is greater if it came from another
 	// member.
 	MetadataStamp lease.Stamp `json:"note_stamp,omitzero"`
 
-	// Complete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that may
-	// have been restored.
-	Complete bool `json:"complete,omitempty"`
+	// MembersComplete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that
+	// may have been restored.
+	MembersComplete bool `json:"complete,omitempty"`
 }
 
 // Tracker maintains the knownState and saves it in the background.
@@ -57,11 +57,11 @@ type Tracker struct {
 
 	knownState
 
-	lastSeen  map[string]time.Duration // by member: when its key was last present
-	changedAt lease.Stamp              // the stamp of the last change, until a greater one has been saved
-	repeats   component.LogLimiter
-	dirty     bool
-	saving    bool
+	memberLastSeenAt map[string]time.Duration // by member: when its key was last present
+	lastChangeStamp  lease.Stamp              // the stamp of the last change, until a greater one has been saved
+	logLimiter       component.LogLimiter
+	dirty            bool
+	saving           bool
 }
 
 // newTracker returns a tracker that knows nothing until Load or Observe is called.
@@ -102,27 +102,27 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	}
 	changed := t.observeKeys(snap, c)
 	changed = t.observeMembers(c.Members) || changed
-	if confirmed && !t.Complete {
-		t.Complete = true
+	if confirmed && !t.MembersComplete {
+		t.MembersComplete = true
 		changed = true
 	}
 	if marker := parseRestoreMarker(t.Keys[cluster.KeyRestored]); marker.Stamp.Compare(t.Stamp) > 0 {
 		t.Stamp = marker.Stamp
-		t.Holder = ""
+		t.LeaseHolder = ""
 	}
 	if stamp := record.Stamp(); stamp.Compare(t.Stamp) > 0 {
 		changed = changed || t.lineageChanged(record)
-		t.Metadata = string(record.Metadata)
+		t.LeaseMetadata = string(record.Metadata)
 		t.MetadataStamp = stamp
 		t.Stamp = stamp
-		t.Holder = record.Holder
+		t.LeaseHolder = record.Holder
 	}
 	switch {
 	case changed:
-		t.changedAt = t.Stamp
+		t.lastChangeStamp = t.Stamp
 		t.dirty = true
-	case t.changedAt != lease.Stamp{} && t.changedAt != t.Stamp:
-		t.changedAt = lease.Stamp{}
+	case t.lastChangeStamp != lease.Stamp{} && t.lastChangeStamp != t.Stamp:
+		t.lastChangeStamp = lease.Stamp{}
 		t.dirty = true
 	}
 }
@@ -130,16 +130,16 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 // lineageChanged reports whether record is newer than the known one and has another epoch or another lineage.
 func (t *Tracker) lineageChanged(record lease.Record) bool {
 	stamp := record.Stamp()
-	return stamp.Compare(t.Stamp) > 0 && (stamp.Epoch != t.Stamp.Epoch || string(record.Metadata) != t.Metadata)
+	return stamp.Compare(t.Stamp) > 0 && (stamp.Epoch != t.Stamp.Epoch || string(record.Metadata) != t.LeaseMetadata)
 }
 
-// WalMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline number between the known
+// WALMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline number between the known
 // record and this one. That takes a rewind, so either a remote cluster to follow or another leader in between.
-func (t *Tracker) WalMayBeReplaced(record lease.Record) bool {
+func (t *Tracker) WALMayBeReplaced(record lease.Record) bool {
 	if t.SystemID == "" || !t.lineageChanged(record) {
 		return false
 	}
-	before, _ := cluster.ParseLeaseMetadata([]byte(t.Metadata))
+	before, _ := cluster.ParseLeaseMetadata([]byte(t.LeaseMetadata))
 	after, _ := cluster.ParseLeaseMetadata(record.Metadata)
 	skippedEpoch := record.Stamp().Epoch > t.Stamp.Epoch+1
 	followed := before.StandbyLeader || after.StandbyLeader || len(after.RemotePromotions) > len(before.RemotePromotions)
@@ -150,13 +150,13 @@ func (t *Tracker) WalMayBeReplaced(record lease.Record) bool {
 	return followed || abandoned || skippedEpoch
 }
 
-// observeKeys copies knownKeys and reports whether a change has to be saved. The status key changes with every commit,
-// so it is saved only along with the others.
+// observeKeys copies trackedKeys and reports whether a change has to be saved. The status key changes with every
+// commit, so it is saved only along with the others.
 func (t *Tracker) observeKeys(snap dcs.Snapshot, c *cluster.Cluster) (changed bool) {
 	if t.Keys == nil {
 		t.Keys = make(map[string]string)
 	}
-	for _, key := range knownKeys {
+	for _, key := range trackedKeys {
 		item, _ := snap.Item(key)
 		if string(item.Value) == t.Keys[key] {
 			continue
@@ -189,12 +189,12 @@ func (t *Tracker) warnIfAsynchronous(next cluster.Dynamic) {
 // observeMembers updates Members and reports whether the list changed.
 func (t *Tracker) observeMembers(members []cluster.Member) (changed bool) {
 	now := t.host.Now()
-	if t.lastSeen == nil {
-		t.lastSeen = make(map[string]time.Duration)
+	if t.memberLastSeenAt == nil {
+		t.memberLastSeenAt = make(map[string]time.Duration)
 	}
 	for i := range members {
 		name := members[i].Name
-		t.lastSeen[name] = now
+		t.memberLastSeenAt[name] = now
 		if at, found := slices.BinarySearch(t.Members, name); !found {
 			t.Members = slices.Insert(t.Members, at, name)
 			changed = true
@@ -202,10 +202,10 @@ func (t *Tracker) observeMembers(members []cluster.Member) (changed bool) {
 	}
 	count := len(t.Members)
 	t.Members = slices.DeleteFunc(t.Members, func(name string) bool {
-		if _, ok := t.lastSeen[name]; !ok {
-			t.lastSeen[name] = now // It was loaded from the file.
+		if _, ok := t.memberLastSeenAt[name]; !ok {
+			t.memberLastSeenAt[name] = now // It was loaded from the file.
 		}
-		return now-t.lastSeen[name] > memberRetention
+		return now-t.memberLastSeenAt[name] > memberRetention
 	})
 	return changed || len(t.Members) != count
 }
@@ -215,8 +215,8 @@ func (t *Tracker) FailsafeMembers() []string {
 	return slices.Sorted(maps.Keys(jsonObject(t.Keys[cluster.KeyFailsafe])))
 }
 
-// Describes reports whether the state is that of the cluster with the given system identifier.
-func (t *Tracker) Describes(systemID string) bool {
+// MatchesSystemID reports whether the state is that of the cluster with the given system identifier.
+func (t *Tracker) MatchesSystemID(systemID string) bool {
 	return systemID != "" && systemID == t.SystemID
 }
 
@@ -237,7 +237,7 @@ func (t *Tracker) Save(ctx context.Context) {
 			}
 			if err != nil {
 				t.dirty = true
-				t.log.Log(ctx, t.repeats.Level(knownStateFile, t.host.Now()), "failed to save the copy of the DCS state",
+				t.log.Log(ctx, t.logLimiter.Level(knownStateFile, t.host.Now()), "failed to save the copy of the DCS state",
 					"file", knownStateFile, "error", err)
 				return
 			}
@@ -245,9 +245,9 @@ func (t *Tracker) Save(ctx context.Context) {
 	})
 }
 
-// AwaitSave waits up to component.SaveGrace for a save in progress.
+// AwaitSave waits up to component.ExitSaveTimeout for a save in progress.
 func (t *Tracker) AwaitSave(ctx context.Context) {
-	t.host.Await(ctx, component.SaveGrace, func() bool { return !t.saving })
+	t.host.Await(ctx, component.ExitSaveTimeout, func() bool { return !t.saving })
 }
 
 // jsonObject decodes a JSON object. It returns nil for anything else.

@@ -19,12 +19,12 @@ func TestWALMayBeReplaced(t *testing.T) {
 	}
 	first := cluster.Promotion{Timeline: 3, LSN: 0x100, ID: "4-b/s1"}
 	known := record(4, cluster.LeaseMetadata{Promotion: first})
-	tracker := Tracker{knownState: knownState{SystemID: "1", Stamp: known.Stamp(), Metadata: string(known.Metadata)}}
+	tracker := Tracker{knownState: knownState{SystemID: "1", Stamp: known.Stamp(), LeaseMetadata: string(known.Metadata)}}
 
 	sameTimeline := cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 0x200, ID: "5-b/s1"}}
-	require.True(t, tracker.WalMayBeReplaced(record(5, sameTimeline)))
+	require.True(t, tracker.WALMayBeReplaced(record(5, sameTimeline)))
 
 	nextTimeline := cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 4, LSN: 0x200, ID: "5-b/s1"},
 		Promotions: []cluster.Promotion{first}}
-	require.False(t, tracker.WalMayBeReplaced(record(5, nextTimeline)))
+	require.False(t, tracker.WALMayBeReplaced(record(5, nextTimeline)))
 }

@@ -37,9 +37,9 @@ func (s *Store) WithMemberNames(status postgres.Status) postgres.Status {
 	return status
 }
 
-// CaseTwin returns another member whose name differs from name only in case, or "". PostgreSQL and the sync key cannot
-// tell such members apart, so either could be promoted for commits that only the other has.
-func CaseTwin(members []cluster.Member, name string) string {
+// NameDifferingOnlyInCase returns another member whose name differs from name only in case, or "". PostgreSQL and the
+// sync key cannot tell such members apart, so either could be promoted for commits that only the other has.
+func NameDifferingOnlyInCase(members []cluster.Member, name string) string {
 	for _, m := range members {
 		if m.Name != name && strings.EqualFold(m.Name, name) {
 			return m.Name

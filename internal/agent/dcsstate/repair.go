@@ -19,18 +19,18 @@ import (
 // with the lease record. A member that has read newer content writes that content back before it uses anything that it
 // has read (rule R16).
 
-// repairedKeys are the permanent keys that decide durability and elections.
-var repairedKeys = []string{
+// keysToRepair are the permanent keys that decide durability and elections.
+var keysToRepair = []string{
 	cluster.KeyConfig, cluster.KeySync, cluster.KeyHistory, cluster.KeyFailsafe, cluster.KeyStatus, cluster.KeyFailover,
 }
 
 // restoreMarker is the value of cluster.KeyRestored. It says how recent the content is that was last written back, so
 // that a member with older knowledge does not overwrite it.
 type restoreMarker struct {
-	Stamp     lease.Stamp `json:"stamp"`
-	First     lease.Stamp `json:"first"` // the Stamp of the first repair after the restore; identifies the restore
-	By        string      `json:"by"`
-	ConfigSum string      `json:"config_sum"` // identifies the configuration that was written
+	Stamp            lease.Stamp `json:"stamp"`
+	FirstRepairStamp lease.Stamp `json:"first"` // the Stamp of the first repair after the restore; identifies the restore
+	RepairedBy       string      `json:"by"`
+	ConfigChecksum   string      `json:"config_sum"` // identifies the configuration that was written
 }
 
 // parseRestoreMarker returns the zero marker for a key that is absent or unreadable.
@@ -47,12 +47,12 @@ func RepairedStamp(snap dcs.Snapshot) lease.Stamp {
 	return parseRestoreMarker(keyValue(snap, cluster.KeyRestored)).Stamp
 }
 
-// RepairedSince reports whether snap shows a repair after a restore that the known state does not include.
-func (t *Tracker) RepairedSince(snap dcs.Snapshot) bool {
+// HasNewerRepair reports whether snap shows a repair after a restore that the known state does not include.
+func (t *Tracker) HasNewerRepair(snap dcs.Snapshot) bool {
 	return keyValue(snap, cluster.KeyRestored) != t.Keys[cluster.KeyRestored]
 }
 
-func configSum(config string) string {
+func configChecksum(config string) string {
 	sum := sha256.Sum256([]byte(config))
 	return fmt.Sprintf("%x", sum[:8])
 }
@@ -65,13 +65,13 @@ func keyValue(snap dcs.Snapshot, key string) string {
 
 // repairPlan says how to repair the DCS.
 type repairPlan struct {
-	keys  []string    // to be written back where they differ
-	first lease.Stamp // see restoreMarker.First
+	keysToRestore    []string    // to be written back where they differ
+	firstRepairStamp lease.Stamp // see restoreMarker.FirstRepairStamp
 }
 
 // planRepair compares snap with the known state. It returns nil if the DCS is up to date.
 func (t *Tracker) planRepair(snap dcs.Snapshot) *repairPlan {
-	if !t.Describes(keyValue(snap, cluster.KeyInitialize)) {
+	if !t.MatchesSystemID(keyValue(snap, cluster.KeyInitialize)) {
 		return nil
 	}
 	item, _ := snap.Item(lease.KeyLease)
@@ -83,38 +83,38 @@ func (t *Tracker) planRepair(snap dcs.Snapshot) *repairPlan {
 	knownMarker := parseRestoreMarker(t.Keys[cluster.KeyRestored])
 
 	// The holder changes the sync key between two renewals, so at an equal stamp its knowledge wins.
-	winsTie := t.Holder == t.self.Name && marker != knownMarker && marker.By != t.self.Name
+	winsTie := t.LeaseHolder == t.self.Name && marker != knownMarker && marker.RepairedBy != t.self.Name
 	order := t.Stamp.Compare(marker.Stamp)
 	if order < 0 || order == 0 && !winsTie {
 		return nil
 	}
 
-	missedRepair := marker.First.Compare(knownMarker.First) > 0
+	missedRepair := marker.FirstRepairStamp.Compare(knownMarker.FirstRepairStamp) > 0
 	leaderSinceRepair := record.Stamp().Compare(marker.Stamp) > 0
 	switch {
 	case missedRepair && leaderSinceRepair:
 		// A member with older knowledge has repaired the DCS, and a leader has maintained the keys since. Only the
 		// configuration is still outdated, unless it has been edited since.
-		plan := &repairPlan{first: marker.First}
-		if marker.ConfigSum == configSum(keyValue(snap, cluster.KeyConfig)) {
-			plan.keys = []string{cluster.KeyConfig}
+		plan := &repairPlan{firstRepairStamp: marker.FirstRepairStamp}
+		if marker.ConfigChecksum == configChecksum(keyValue(snap, cluster.KeyConfig)) {
+			plan.keysToRestore = []string{cluster.KeyConfig}
 		}
 		return plan
 	case record.Stamp().Compare(t.Stamp) >= 0:
 		return nil
 	case missedRepair:
-		return &repairPlan{keys: repairedKeys, first: marker.First}
+		return &repairPlan{keysToRestore: keysToRepair, firstRepairStamp: marker.FirstRepairStamp}
 	}
-	return &repairPlan{keys: repairedKeys, first: t.Stamp}
+	return &repairPlan{keysToRestore: keysToRepair, firstRepairStamp: t.Stamp}
 }
 
 // repairTxn returns the transaction that carries out plan, provided that the DCS still holds snap.
 func (t *Tracker) repairTxn(snap dcs.Snapshot, plan *repairPlan) (dcs.Txn, error) {
 	marker, err := json.Marshal(restoreMarker{
-		Stamp:     t.Stamp,
-		First:     plan.first,
-		By:        t.self.Name,
-		ConfigSum: configSum(t.Keys[cluster.KeyConfig]),
+		Stamp:            t.Stamp,
+		FirstRepairStamp: plan.firstRepairStamp,
+		RepairedBy:       t.self.Name,
+		ConfigChecksum:   configChecksum(t.Keys[cluster.KeyConfig]),
 	})
 	if err != nil {
 		return dcs.Txn{}, err
@@ -130,7 +130,7 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot, plan *repairPlan) (dcs.Txn, error
 	if keyValue(snap, cluster.KeyRemoveMember) != "" { // The member may have rejoined since the backup.
 		txn.Then = append(txn.Then, dcs.Delete(cluster.KeyRemoveMember))
 	}
-	for _, key := range plan.keys {
+	for _, key := range plan.keysToRestore {
 		var op dcs.Op
 		switch known := t.Keys[key]; {
 		case known == keyValue(snap, key):
@@ -156,9 +156,9 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot, plan *repairPlan) (dcs.Txn, error
 	return txn, nil
 }
 
-// readRepaired reads the DCS, and repairs it first if it was restored from a backup. It never returns content that is
+// readAndRepair reads the DCS, and repairs it first if it was restored from a backup. It never returns content that is
 // older than the known state: if the repair fails, so does the read.
-func (s *Store) readRepaired(ctx context.Context) (dcs.Snapshot, error) {
+func (s *Store) readAndRepair(ctx context.Context) (dcs.Snapshot, error) {
 	for {
 		snap, err := s.Client.Read(ctx)
 		if err != nil {

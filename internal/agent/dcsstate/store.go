@@ -24,30 +24,31 @@ type Store struct {
 
 	Client
 	cluster.Cluster
-	Snap      dcs.Snapshot // from which Cluster was decoded
-	Sent      time.Duration
-	Date      time.Time
-	Seen      bool          // a read has succeeded at least once
-	Err       error         // of the last read
-	Refused   bool          // Err was immediate, not a timeout
-	Closed    bool          // the caller has closed the store
-	Since     time.Duration // start of the current series of successful reads
-	LeaseAt   time.Duration // when a change of the lease record was last observed
-	RequestAt time.Duration // when the current failover request was first observed
-	// PresentSince holds since when each member has been continuously present.
-	PresentSince map[string]time.Duration
-	// OldStatus is the version of the status key when the current leader was first observed, which a previous leader
-	// wrote.
-	OldStatus uint64
-	decode    func(dcs.Snapshot) cluster.Cluster
-	Tracker   *Tracker // the newest content that this member has read
+	Snapshot              dcs.Snapshot // from which Cluster was decoded
+	ReadSentAt            time.Duration
+	ReadWallTime          time.Time
+	HasRead               bool          // a read has succeeded at least once
+	ReadErr               error         // of the last read
+	ReadRefused           bool          // ReadErr was immediate, not a timeout
+	Closed                bool          // the caller has closed the store
+	ReachableSince        time.Duration // start of the current series of successful reads
+	LeaseChangedAt        time.Duration // when a change of the lease record was last observed
+	FailoverRequestSeenAt time.Duration // when the current failover request was first observed
+	// MemberPresentSince holds since when each member has been continuously present.
+	MemberPresentSince map[string]time.Duration
+	// PreviousLeaderStatusVersion is the version of the status key when the current leader was first observed, which a
+	// previous leader wrote.
+	PreviousLeaderStatusVersion uint64
+	decode                      func(dcs.Snapshot) cluster.Cluster
+	Tracker                     *Tracker // the newest content that this member has read
 
 	// JustAcquired reports whether the DCS content is known from the response to this node's acquisition, which wrote
 	// the lease and leader keys atomically (rule R7). The next cycle skips its read.
 	JustAcquired bool
-	// renewed reports whether this node has renewed the lease since the last watch event. awaitingEcho reports whether
-	// the watch event for that renewal is the only event since the last cycle, so the DCS content is already known.
-	renewed, awaitingEcho bool
+	// renewedSinceWatchEvent reports whether this node has renewed the lease since the last watch event.
+	// onlyOwnRenewalSeen reports whether the watch event for that renewal is the only event since the last cycle, so the
+	// DCS content is already known.
+	renewedSinceWatchEvent, onlyOwnRenewalSeen bool
 	// cacheAllowed reports whether the next cycle may use the watch cache, because the last one only renewed the lease
 	// and no other key has changed since. FromCache reports whether the current cycle did.
 	cacheAllowed, FromCache bool
@@ -73,7 +74,7 @@ func New(env component.Env, client Client, decode func(dcs.Snapshot) cluster.Clu
 // for a write that would time out too.
 const fastRefusalThreshold = 100 * time.Millisecond
 
-// Refresh reads all keys of the cluster and reports whether it returns a snapshot. A failure is recorded in Err and
+// Refresh reads all keys of the cluster and reports whether it returns a snapshot. A failure is recorded in ReadErr and
 // leaves the last content in place. fresh is the maximum age of the watch cache.
 func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap dcs.Snapshot, sent time.Duration,
 	ok bool) {
@@ -81,21 +82,21 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	if s.JustAcquired {
 		// Clients are waiting for this cycle. The next one starts immediately and reads the other members' changes.
 		s.JustAcquired = false
-		s.inbox.Wake()
+		s.inbox.WakeLoop()
 		return snap, 0, false
 	}
-	if s.awaitingEcho && s.Err == nil {
+	if s.onlyOwnRenewalSeen && s.ReadErr == nil {
 		// Skipping the read is safe. This cycle writes at the known versions, so a change that the watch coalesced with
 		// the renewal makes the write fail. A member that acquires the lease also writes the leader key, which triggers
 		// a read. And the guard enforces the deadline.
 		return snap, 0, false
 	}
 	if timeout <= 0 {
-		s.Err = context.DeadlineExceeded
+		s.ReadErr = context.DeadlineExceeded
 		return snap, 0, false
 	}
-	if s.cacheAllowed && s.Seen && s.Err == nil {
-		// Only passive decisions are based on the cache; see agent.Node.cycle. If the lease is not renewed in time, the
+	if s.cacheAllowed && s.HasRead && s.ReadErr == nil {
+		// Only passive decisions are based on the cache; see agent.Node.runCycle. If the lease is not renewed in time, the
 		// DCS is read.
 		if shown, age, up := s.Client.Cached(); up && age < fresh && s.Tracker.planRepair(shown) == nil {
 			s.FromCache = true
@@ -105,67 +106,67 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	sent = s.host.Now()
 	call, cancel := s.host.Within(ctx, timeout)
 	defer cancel()
-	snap, err := s.readRepaired(call)
+	snap, err := s.readAndRepair(call)
 	if err != nil {
-		if s.Err == nil && ctx.Err() == nil {
+		if s.ReadErr == nil && ctx.Err() == nil {
 			s.log.Warn("DCS is unreachable", "condition", string(problem.DCSUnreachable), "cause", component.OneLine(err.Error()),
 				"remedy", "check the DCS servers, the network and this member's DCS credentials")
 		}
-		s.Err, s.Refused, s.Closed = err, s.host.Now()-sent < fastRefusalThreshold, errors.Is(err, dcs.ErrClosed)
+		s.ReadErr, s.ReadRefused, s.Closed = err, s.host.Now()-sent < fastRefusalThreshold, errors.Is(err, dcs.ErrClosed)
 		return snap, 0, false
 	}
-	if s.Err != nil {
+	if s.ReadErr != nil {
 		s.log.Info("DCS is reachable again")
 	}
-	if s.Err != nil || !s.Seen {
-		s.Since = sent
+	if s.ReadErr != nil || !s.HasRead {
+		s.ReachableSince = sent
 	}
-	s.Err, s.Seen = nil, true
+	s.ReadErr, s.HasRead = nil, true
 	return snap, sent, true
 }
 
-// ErrorText returns the error of the last read on one line, or "".
-func (s *Store) ErrorText() string {
-	if s.Err == nil {
+// ReadErrorText returns the error of the last read on one line, or "".
+func (s *Store) ReadErrorText() string {
+	if s.ReadErr == nil {
 		return ""
 	}
-	return strings.ReplaceAll(s.Err.Error(), "\n", "; ")
+	return strings.ReplaceAll(s.ReadErr.Error(), "\n", "; ")
 }
 
-// Update stores a snapshot and reports whether the leader or the failover request has changed.
-func (s *Store) Update(snap dcs.Snapshot, sent time.Duration) (other bool) {
-	s.Sent, s.Date = sent, s.host.Date()
-	before, _ := s.Snap.Item(lease.KeyLease)
+// ApplySnapshot stores a snapshot and reports whether the leader or the failover request has changed.
+func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool) {
+	s.ReadSentAt, s.ReadWallTime = sent, s.host.Date()
+	before, _ := s.Snapshot.Item(lease.KeyLease)
 	if now, _ := snap.Item(lease.KeyLease); now.Version != before.Version {
-		s.LeaseAt = s.host.Now()
+		s.LeaseChangedAt = s.host.Now()
 	}
 	leader, request, last := s.Leader.Version, s.Failover.Version, s.Cluster
-	s.Snap, s.Cluster = snap, s.decode(snap)
+	s.Snapshot, s.Cluster = snap, s.decode(snap)
 	if request != s.Failover.Version {
-		s.RequestAt = s.host.Now()
+		s.FailoverRequestSeenAt = s.host.Now()
 	}
-	previous := s.PresentSince
-	s.PresentSince = make(map[string]time.Duration, len(s.Members))
+	previous := s.MemberPresentSince
+	s.MemberPresentSince = make(map[string]time.Duration, len(s.Members))
 	for _, m := range s.Members {
 		since, ok := previous[m.Name]
 		// A failed member's key remains for a while. A new session shows that it has returned.
 		if old, _ := last.Member(m.Name); !ok || old.Session != m.Session {
 			since = s.host.Now()
 		}
-		s.PresentSince[m.Name] = since
+		s.MemberPresentSince[m.Name] = since
 	}
 	if leader != s.Leader.Version {
-		s.OldStatus = s.Status.Version
+		s.PreviousLeaderStatusVersion = s.Status.Version
 	}
 	return leader != s.Leader.Version || request != s.Failover.Version
 }
 
-// Changed wakes the loop when a key that affects decisions has changed. record is true for the lease record. The member
-// and status keys are not watched, because every write would wake every node.
-func (s *Store) Changed(record bool) {
+// NotifyKeyChanged wakes the loop when a key that affects decisions has changed. record is true for the lease record.
+// The member and status keys are not watched, because every write would wake every node.
+func (s *Store) NotifyKeyChanged(record bool) {
 	s.inbox.PostExternal(func() {
 		if record {
-			s.awaitingEcho, s.renewed = s.renewed, false
+			s.onlyOwnRenewalSeen, s.renewedSinceWatchEvent = s.renewedSinceWatchEvent, false
 		} else {
 			s.cacheAllowed = false
 		}
@@ -175,14 +176,14 @@ func (s *Store) Changed(record bool) {
 // AllowCache sets whether the next cycle may use the watch cache.
 func (s *Store) AllowCache(allowed bool) { s.cacheAllowed = allowed }
 
-// AwaitEcho sets whether the next watch event is expected to be this node's own renewal.
-func (s *Store) AwaitEcho(renewed bool) { s.renewed = renewed }
+// ExpectOwnRenewalEvent sets whether the next watch event is expected to be this node's own renewal.
+func (s *Store) ExpectOwnRenewalEvent(renewed bool) { s.renewedSinceWatchEvent = renewed }
 
 // MarkAcquired records that this node has acquired the lease and knows the resulting DCS content.
 func (s *Store) MarkAcquired() { s.JustAcquired = true }
 
 // ForceRead records that there are events other than the echo of this node's own renewal.
-func (s *Store) ForceRead() { s.awaitingEcho = false }
+func (s *Store) ForceRead() { s.onlyOwnRenewalSeen = false }
 
 // Decode decodes the cluster state from a DCS snapshot.
 func Decode(snap dcs.Snapshot) cluster.Cluster { return new(Decoder).Decode(snap) }
@@ -191,9 +192,11 @@ func Decode(snap dcs.Snapshot) cluster.Cluster { return new(Decoder).Decode(snap
 type Decoder struct{ cluster.Decoder }
 
 // Decode is like the function Decode, but faster if little has changed since the previous call.
-func (d *Decoder) Decode(snap dcs.Snapshot) cluster.Cluster { return d.Decoder.Decode(records(snap)) }
+func (d *Decoder) Decode(snap dcs.Snapshot) cluster.Cluster {
+	return d.Decoder.Decode(snapshotItems(snap))
+}
 
-func records(snap dcs.Snapshot) []cluster.Item {
+func snapshotItems(snap dcs.Snapshot) []cluster.Item {
 	items := make([]cluster.Item, len(snap.Items))
 	for i, it := range snap.Items {
 		items[i] = cluster.Item{Key: it.Key, Value: it.Value, Version: uint64(it.Version), Session: it.Session}
@@ -245,9 +248,9 @@ type Client interface {
 // UnknownSuccessor is the result of successor while the DCS is unreachable.
 const UnknownSuccessor = "?"
 
-// Successor returns the member that has acquired the lease since this node's epoch ended, "" if there is none, or
+// NextLeaseHolder returns the member that has acquired the lease since this node's epoch ended, "" if there is none, or
 // UnknownSuccessor.
-func (s *Store) Successor(ctx context.Context) string {
+func (s *Store) NextLeaseHolder(ctx context.Context) string {
 	call, cancel := s.host.Within(ctx, time.Second)
 	defer cancel()
 	snap, err := s.Read(call)

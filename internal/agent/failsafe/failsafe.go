@@ -28,104 +28,106 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Mode is the loop's state for failsafe mode (lease rules R12 to R14). Only Grant, Vote, Accept and Voter may be
+// Mode is the loop's state for failsafe mode (lease rules R12 to R14). Only the Handle methods and Voter may be
 // called without the host.
 type Mode struct {
-	self     component.Identity
-	host     sched.Host
-	log      *slog.Logger
-	inbox    *component.Inbox
-	problems *component.Problems
-	counters component.Counters
-	store    *dcsstate.Store
-	config   *settings.Config
-	server   *pgserver.Server
-	guard    *fencing.Guard
-	lease    *leaseholder.Holder
-	peers    *peers.Poller
-	slots    *replication.Slots
-	votes    component.Disk        // used without the host
-	extended func(until time.Time) // called when grants have extended the deadline
+	self               component.Identity
+	host               sched.Host
+	log                *slog.Logger
+	inbox              *component.Inbox
+	problems           *component.Problems
+	counters           component.Counters
+	store              *dcsstate.Store
+	config             *settings.Config
+	server             *pgserver.Server
+	guard              *fencing.Guard
+	lease              *leaseholder.Holder
+	peers              *peers.Poller
+	slots              *replication.Slots
+	voterDisk          component.Disk        // used without the host
+	onDeadlineExtended func(until time.Time) // called when grants have extended the deadline
 
 	voter atomic.Pointer[Voter] // nil before Open
 
 	filter atomic.Pointer[requestFilter] // set before voter
 
-	round       *lease.Round  // the last round of grant requests
-	roundStart  time.Duration // when it began
-	roundActive bool
-	hadQuorum   bool // the last round that ended or extended the deadline had a quorum
-	granted     []string
-	no          []string
+	grantRound     *lease.Round  // the last round of grant requests
+	roundStartedAt time.Duration // when it began
+	roundActive    bool
+	hadQuorum      bool // the last round that ended or extended the deadline had a quorum
+	grantedBy      []string
+	notGrantedBy   []string
 
-	voting       bool
-	voted        time.Duration
-	polled       bool
-	votedVersion dcs.Version // the version that was voted on
-	refused      []policy.Refusal
+	voteInProgress   bool
+	votesRequestedAt time.Duration
+	voteCompleted    bool
+	votedVersion     dcs.Version // the version that was voted on
+	voteRefusals     []policy.Refusal
 }
 
 // New returns a Mode that refuses all requests until Open is called.
 func New(env component.Env, store *dcsstate.Store, config *settings.Config, server *pgserver.Server,
 	guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller, slots *replication.Slots, votes component.Disk, extended func(until time.Time)) *Mode {
 	return &Mode{
-		self:     env.Self,
-		host:     env.Host,
-		log:      env.Log,
-		inbox:    env.Inbox,
-		problems: env.Problems,
-		counters: env.Counters,
-		store:    store,
-		config:   config,
-		server:   server,
-		guard:    guard,
-		lease:    lease,
-		peers:    peers,
-		slots:    slots,
-		votes:    votes,
-		extended: extended,
-		voted:    -time.Hour,
+		self:               env.Self,
+		host:               env.Host,
+		log:                env.Log,
+		inbox:              env.Inbox,
+		problems:           env.Problems,
+		counters:           env.Counters,
+		store:              store,
+		config:             config,
+		server:             server,
+		guard:              guard,
+		lease:              lease,
+		peers:              peers,
+		slots:              slots,
+		voterDisk:          votes,
+		onDeadlineExtended: extended,
+		votesRequestedAt:   -time.Hour,
 	}
 }
 
-// Grant handles a leader's request for a failsafe grant (rule R12). It is safe for concurrent use and does not wait
-// for the loop.
-func (f *Mode) Grant(q lease.GrantRequest) lease.VoterResponse {
+// HandleGrantRequest handles a leader's request for a failsafe grant (rule R12). It is safe for concurrent use and does
+// not wait for the loop.
+func (f *Mode) HandleGrantRequest(q lease.GrantRequest) lease.VoterResponse {
 	v := f.Voter()
-	if v.serving() {
+	if v.isServing() {
 		if err := f.requestFilter().checkGrant(q); err != nil {
 			return v.refuse(err)
 		}
 	}
-	return v.Grant(q)
+	return v.HandleGrantRequest(q)
 }
 
-// Vote handles a candidate's vote request (rule R13). It is safe for concurrent use and does not wait for the loop.
-func (f *Mode) Vote(q lease.VoteRequest) lease.VoterResponse {
+// HandleVoteRequest handles a candidate's vote request (rule R13). It is safe for concurrent use and does not wait for
+// the loop.
+func (f *Mode) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 	v := f.Voter()
-	if v.serving() {
+	if v.isServing() {
 		if err := f.requestFilter().checkVote(q); err != nil {
 			return v.refuse(err)
 		}
 	}
-	return v.Vote(q)
+	return v.HandleVoteRequest(q)
 }
 
-// Accept handles a Patroni leader's failsafe request. It is safe for concurrent use and does not wait for the loop.
-func (f *Mode) Accept(leader string) (wal.LSN, error) {
+// HandlePatroniRequest handles a Patroni leader's failsafe request. It is safe for concurrent use and does not wait for
+// the loop.
+func (f *Mode) HandlePatroniRequest(leader string) (wal.LSN, error) {
 	v := f.Voter()
-	if v.serving() && !v.primary.Load() { // A primary refuses every sender, in Patroni's words.
+	if v.isServing() && !v.isPrimary.Load() { // A primary refuses every sender, in Patroni's words.
 		if err := f.requestFilter().checkPatroniLeader(leader); err != nil {
 			return 0, err
 		}
 	}
-	return v.Accept(leader)
+	return v.HandlePatroniRequest(leader)
 }
 
 // Open loads the request filter and the voter's state.
 func (f *Mode) Open() {
-	f.filter.Store(openRequestFilter(f.votes, f.host, f.log, f.config.TTL))
-	f.voter.Store(openVoter(f.votes, f.guard.BootID, f.host, f.log, f.config.TTL))
+	f.filter.Store(openRequestFilter(f.voterDisk, f.host, f.log, f.config.TTL))
+	f.voter.Store(openVoter(f.voterDisk, f.guard.BootID, f.host, f.log, f.config.TTL))
 }
 
 // Voter returns the voter, or nil before open.
@@ -134,8 +136,8 @@ func (f *Mode) Voter() *Voter { return f.voter.Load() }
 // requestFilter returns the filter for other members' requests. It is not nil once the voter is loaded.
 func (f *Mode) requestFilter() *requestFilter { return f.filter.Load() }
 
-// Observe updates the failsafe state from the last DCS read.
-func (f *Mode) Observe() {
+// UpdateFromDCS updates the failsafe state from the last DCS read.
+func (f *Mode) UpdateFromDCS() {
 	now, on := f.host.Now(), f.config.FailsafeMode
 	f.lease.SetFailsafe(on, now)
 	if m := f.store.Failsafe.Members; len(m) > 0 {
@@ -148,20 +150,20 @@ func (f *Mode) Observe() {
 	if on {
 		filter := f.filter.Load()
 		filter.update(f.nextFilterState(filter.state.Load()))
-		f.announceVoteAhead()
+		f.notifyHolderOfLaterVote()
 	}
-	v.enabled.Store(on)
-	v.ttl.Store(int64(f.config.TTL))
+	v.failsafeEnabled.Store(on)
+	v.patroniLeaderTTL.Store(int64(f.config.TTL))
 	if ok {
 		id := f.store.Initialize
 		if !id.Valid() {
 			id.SystemID = ""
 		}
-		v.seen(id.SystemID, r.Stamp(), r.List().Has(f.self.Name))
+		v.observeLeaseRecord(id.SystemID, r.Stamp(), r.List().Has(f.self.Name))
 	}
 	if _, open := f.lease.Open(); open && (on || len(r.Members) > 0) {
 		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.ListHolder{
-			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, Unanimous: r.Unanimous, ReachableFor: now - f.store.Since,
+			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, Unanimous: r.Unanimous, ReachableFor: now - f.store.ReachableSince,
 		})
 		f.lease.SetDesiredList(lease.List{Members: members, Unanimous: unanimous})
 	}
@@ -172,15 +174,15 @@ func (f *Mode) Observe() {
 func (f *Mode) UpdateVoter() {
 	v := f.Voter()
 	st := f.guard.State
-	v.closed.Store(f.guard.Err == nil && !st.Open)
-	v.primary.Store(f.server.Responding && f.server.Role == postgres.RolePrimary ||
+	v.epochClosed.Store(f.guard.Err == nil && !st.Open)
+	v.isPrimary.Store(f.server.Responding && f.server.Role == postgres.RolePrimary ||
 		st.Postmaster.Running && st.Postmaster.Primary)
 	v.lsn.Store(uint64(f.server.Position().LSN))
 }
 
-// KeyUpdate returns the write of the failsafe key, if it has changed. The key mirrors the list for Patroni members,
-// and is written with the renewal that changes the list.
-func (f *Mode) KeyUpdate(members []string) []dcs.Op {
+// FailsafeKeyOps returns the write of the failsafe key, if it has changed. The key mirrors the list for Patroni
+// members, and is written with the renewal that changes the list.
+func (f *Mode) FailsafeKeyOps(members []string) []dcs.Op {
 	if !f.config.FailsafeMode {
 		return nil
 	}
@@ -194,20 +196,20 @@ func (f *Mode) KeyUpdate(members []string) []dcs.Op {
 // View returns the policy's view of failsafe mode.
 func (f *Mode) View(now time.Duration) policy.Failsafe {
 	r, _, _, _ := f.lease.Record()
-	v := policy.Failsafe{List: r.Members, RoundActive: f.roundActive, SinceRound: now - f.roundStart, Voting: f.voting,
-		SinceVoteRequest: now - f.voted}
+	v := policy.Failsafe{List: r.Members, RoundActive: f.roundActive, SinceRound: now - f.roundStartedAt, Voting: f.voteInProgress,
+		SinceVoteRequest: now - f.votesRequestedAt}
 	_, open := f.lease.Open()
 	v.ListPending = open && !f.lease.ListSettled()
-	if f.round != nil && f.round.Epoch == f.lease.Epoch() && f.round.Sent > f.lease.Renewed() {
-		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.granted, f.no, r.List().GrantQuorum(), f.hadQuorum
+	if f.grantRound != nil && f.grantRound.Epoch == f.lease.Epoch() && f.grantRound.Sent > f.lease.Renewed() {
+		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.grantedBy, f.notGrantedBy, r.List().GrantQuorum(), f.hadQuorum
 	}
-	if b, needed := f.lease.Ballot(f.lease.Fresh()); needed {
+	if b, needed := f.lease.Ballot(f.lease.IsNewCluster()); needed {
 		v.Voters = b.Members
-		if v.Polled = f.polled && f.votedVersion == b.Version; v.Polled {
-			v.Refused = f.refused
+		if v.Polled = f.voteCompleted && f.votedVersion == b.Version; v.Polled {
+			v.Refused = f.voteRefusals
 		}
 	}
-	m := f.Voter().snapshot.Load()
+	m := f.Voter().savedState.Load()
 	v.GrantedTo, v.GrantRemaining = m.ActiveGrant(now)
 	v.GrantedToPatroni = m.GrantedToPatroni(now)
 	v.VoterStateLost = f.VoterStateLost()
@@ -216,14 +218,14 @@ func (f *Mode) View(now time.Duration) policy.Failsafe {
 
 // VoterStateLost reports whether this member has lost the record of its grants (R14).
 func (f *Mode) VoterStateLost() bool {
-	return f.config.FailsafeMode && !f.Voter().snapshot.Load().Joined()
+	return f.config.FailsafeMode && !f.Voter().savedState.Load().Joined()
 }
 
 // recipient is the recipient of a failsafe request. If neither flag is set, its software is unknown.
 type recipient struct {
-	name, url string
-	patroni   bool // known to run Patroni
-	pgregent  bool // known to run pgregent
+	name, url    string
+	runsPatroni  bool // known to run Patroni
+	runsPgregent bool // known to run pgregent
 }
 
 func (f *Mode) recipients(names []string) []recipient {
@@ -231,7 +233,7 @@ func (f *Mode) recipients(names []string) []recipient {
 	for _, name := range names {
 		a := recipient{name: name, url: f.store.Failsafe.Members[name]}
 		if m, ok := f.store.Member(name); ok {
-			a.patroni, a.pgregent = m.Pgregent == "", m.Pgregent != ""
+			a.runsPatroni, a.runsPgregent = m.Pgregent == "", m.Pgregent != ""
 			if m.APIURL != "" {
 				a.url = m.APIURL
 			}
@@ -253,17 +255,17 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 	if f.roundActive || err != nil {
 		return
 	}
-	if f.round == nil || f.round.Sent <= f.lease.Renewed() {
-		f.granted, f.no, f.hadQuorum = nil, nil, false // These belong to an earlier DCS outage.
+	if f.grantRound == nil || f.grantRound.Sent <= f.lease.Renewed() {
+		f.grantedBy, f.notGrantedBy, f.hadQuorum = nil, nil, false // These belong to an earlier DCS outage.
 	}
-	f.round, f.roundStart, f.roundActive = r, sent, true
+	f.grantRound, f.roundStartedAt, f.roundActive = r, sent, true
 	members := f.recipients(r.Members)
 	leader := failsaferpc.PatroniLeader{Name: f.self.Name, ConnURL: f.self.ConnURL, APIURL: f.self.APIURL,
 		Slots: map[string]uint64{}}
-	for name, at := range f.slots.Status().Slots {
+	for name, at := range f.slots.LeaderStatus().Slots {
 		leader.Slots[name] = uint64(at)
 	}
-	f.settleRound(ctx, r)
+	f.extendDeadlineOnQuorum(ctx, r)
 	left := len(members)
 	if left == 0 {
 		f.endRound(r)
@@ -276,13 +278,13 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 			defer cancel()
 			granted, accepted, reached := f.requestGrant(call, m, leader, r.Request)
 			f.inbox.Post(func() {
-				f.slots.RecordReceived(m.name, reached)
+				f.slots.RecordReceivedLSN(m.name, reached)
 				if granted {
 					r.AddGrant(m.name)
 				} else if accepted {
 					r.AddPatroniConsent(m.name)
 				}
-				f.settleRound(ctx, r)
+				f.extendDeadlineOnQuorum(ctx, r)
 				if left--; left == 0 {
 					f.endRound(r)
 				}
@@ -295,7 +297,7 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 func (f *Mode) requestGrant(ctx context.Context, m recipient, leader failsaferpc.PatroniLeader,
 	q lease.GrantRequest) (granted, accepted bool, reached wal.LSN) {
 	var err error
-	if !m.patroni {
+	if !m.runsPatroni {
 		var a failsaferpc.GrantResponse
 		a, err = failsaferpc.RequestGrant(ctx, f.peers, m.url, f.newRequest(m.name), q)
 		if err == nil && !a.Yes {
@@ -304,7 +306,7 @@ func (f *Mode) requestGrant(ctx context.Context, m recipient, leader failsaferpc
 			return true, false, a.LSN
 		}
 	}
-	if m.patroni || errors.Is(err, failsaferpc.ErrNoVoter) && !m.pgregent {
+	if m.runsPatroni || errors.Is(err, failsaferpc.ErrNoVoter) && !m.runsPgregent {
 		err = failsaferpc.RequestPatroniFailsafe(ctx, f.peers, m.url, leader)
 		if err == nil {
 			return false, true, 0
@@ -314,42 +316,42 @@ func (f *Mode) requestGrant(ctx context.Context, m recipient, leader failsaferpc
 	return false, false, 0
 }
 
-// settleRound extends the deadline, once per round, when the round has a quorum. The extension takes effect only when
-// the guard has it.
-func (f *Mode) settleRound(ctx context.Context, r *lease.Round) {
+// extendDeadlineOnQuorum extends the deadline, once per round, when the round has a quorum. The extension takes effect
+// only when the guard has it.
+func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.Round) {
 	deadline := f.lease.SettleRound(r)
 	if deadline == 0 {
 		return
 	}
-	f.hadQuorum, f.granted, f.no = true, r.Granted(), r.NotGranted()
-	if err := f.lease.Extend(ctx, deadline, r.Sent); err != nil {
+	f.hadQuorum, f.grantedBy, f.notGrantedBy = true, r.Granted(), r.NotGranted()
+	if err := f.lease.ExtendGuardDeadline(ctx, deadline, r.Sent); err != nil {
 		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
 	} else {
-		f.extended(f.lease.Until())
+		f.onDeadlineExtended(f.lease.EpochExpiresAt())
 	}
 	f.counters["failsafe_rounds_total"]++
 }
 
 func (f *Mode) endRound(r *lease.Round) {
-	if f.round != r {
+	if f.grantRound != r {
 		return
 	}
-	f.roundActive, f.granted, f.no = false, r.Granted(), r.NotGranted()
+	f.roundActive, f.grantedBy, f.notGrantedBy = false, r.Granted(), r.NotGranted()
 	if !r.HasQuorum() {
 		f.hadQuorum = false
 		f.counters["failsafe_rounds_failed_total"]++
-		f.log.Warn("not enough failsafe grants to remain primary without the DCS", component.WithoutEmpty(
+		f.log.Warn("not enough failsafe grants to remain primary without the DCS", component.OmitEmptyAttrs(
 			"granted", strings.Join(r.Granted(), ","), "missing", strings.Join(r.NotGranted(), ","))...)
 	}
 }
 
 // RequestVotes requests votes from the failsafe list, including this node (R13).
 func (f *Mode) RequestVotes(ctx context.Context) {
-	b, needed := f.lease.Ballot(f.lease.Fresh())
-	if f.voting || !needed {
+	b, needed := f.lease.Ballot(f.lease.IsNewCluster())
+	if f.voteInProgress || !needed {
 		return
 	}
-	f.voting, f.voted = true, f.host.Now()
+	f.voteInProgress, f.votesRequestedAt = true, f.host.Now()
 	v := f.Voter()
 	left := len(b.Members)
 	var refused []policy.Refusal
@@ -364,7 +366,7 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 			return
 		}
 		slices.SortFunc(refused, func(a, b policy.Refusal) int { return strings.Compare(a.Member, b.Member) })
-		f.voting, f.polled, f.votedVersion, f.refused = false, true, b.Version, refused
+		f.voteInProgress, f.voteCompleted, f.votedVersion, f.voteRefusals = false, true, b.Version, refused
 		f.log.Debug("requested failsafe votes", "lease_version", b.Request.Stamp.String(),
 			"voters", strings.Join(b.Members, ","), "refused", len(refused))
 	}
@@ -372,7 +374,7 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 		f.host.Go(func() {
 			var a lease.VoterResponse
 			if m.name == f.self.Name {
-				f.host.Call(func() { a = v.Vote(b.Request) }) // This writes to disk.
+				f.host.Call(func() { a = v.HandleVoteRequest(b.Request) }) // This writes to disk.
 			} else {
 				a = f.requestVote(ctx, m, b.Request)
 			}
@@ -380,12 +382,12 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 		})
 	}
 	if left == 0 {
-		f.voting, f.polled, f.votedVersion, f.refused = false, true, b.Version, nil
+		f.voteInProgress, f.voteCompleted, f.votedVersion, f.voteRefusals = false, true, b.Version, nil
 	}
 }
 
 func (f *Mode) requestVote(ctx context.Context, m recipient, q lease.VoteRequest) lease.VoterResponse {
-	if m.patroni {
+	if m.runsPatroni {
 		return lease.VoterResponse{Why: "it is a Patroni member"}
 	}
 	call, cancel := f.host.Within(ctx, component.PeerTimeout)

@@ -42,9 +42,9 @@ type knownPeers struct {
 	Members []string `json:"members"`
 	// PatroniSenders may send POST /failsafe.
 	PatroniSenders []string `json:"patroni_senders"`
-	// Holder and Nonce are those of the last readable lease record.
-	Holder string `json:"holder"`
-	Nonce  string `json:"nonce"`
+	// LeaseHolder and LeaseNonce are those of the last readable lease record.
+	LeaseHolder string `json:"holder"`
+	LeaseNonce  string `json:"nonce"`
 	// Epoch is that of the lease record's stamp, or 0 if the record is absent, unreadable or outdated.
 	Epoch uint64 `json:"epoch"`
 	// MaxTTL is the longest grant that a lease holder can request.
@@ -54,15 +54,15 @@ type knownPeers struct {
 // filterState is an immutable copy of what the HA loop knows, for use by REST handlers.
 type filterState struct {
 	knownPeers
-	loaded bool // knownPeers was read from the DCS or from disk; otherwise only MaxTTL is set
+	peersLoaded bool // knownPeers was read from the DCS or from disk; otherwise only MaxTTL is set
 
 	// The remaining fields are set once this process has read a usable lease record.
-	stamp        lease.Stamp
-	recordTTL    time.Duration
-	list         []string
-	epochSince   time.Duration // when this process first read the epoch
-	readAt       time.Duration // when the last read was sent
-	olderStampAt time.Duration // when the last read was sent that returned an older stamp; 0 if none did
+	leaseStamp       lease.Stamp
+	recordTTL        time.Duration
+	failsafeMembers  []string
+	epochSince       time.Duration // when this process first read the epoch
+	readAt           time.Duration // when the last read was sent
+	olderStampReadAt time.Duration // when the last read was sent that returned an older stamp; 0 if none did
 }
 
 // requestFilter refuses failsafe requests that no member of the cluster can have sent (rule R14). It is safe for
@@ -75,13 +75,13 @@ type requestFilter struct {
 	disk component.Disk
 	log  *slog.Logger
 
-	state  atomic.Pointer[filterState]
-	saving atomic.Bool
-	saved  knownPeers // owned by the HA loop
+	state      atomic.Pointer[filterState]
+	saving     atomic.Bool
+	savedPeers knownPeers // owned by the HA loop
 
-	mu       sync.Mutex
-	nextLog  time.Duration
-	unlogged int
+	mu               sync.Mutex
+	nextLogAt        time.Duration
+	unloggedRefusals int
 }
 
 // openRequestFilter loads the peers that an earlier process saved. ttl is the configured ttl.
@@ -90,11 +90,11 @@ func openRequestFilter(disk component.Disk, host sched.Host, log *slog.Logger, t
 	state := &filterState{knownPeers: knownPeers{MaxTTL: ttl}}
 	data, err := disk.Load(peersFileName)
 	if err == nil {
-		err = json.Unmarshal(data, &f.saved)
+		err = json.Unmarshal(data, &f.savedPeers)
 	}
 	switch {
 	case err == nil:
-		state = &filterState{knownPeers: f.saved, loaded: true}
+		state = &filterState{knownPeers: f.savedPeers, peersLoaded: true}
 	case !errors.Is(err, fs.ErrNotExist):
 		log.Warn("failed to load known failsafe peers", "file", peersFileName, "error", err)
 	}
@@ -105,10 +105,10 @@ func openRequestFilter(disk component.Disk, host sched.Host, log *slog.Logger, t
 // update publishes a new state and saves its peers in the background if they have changed. Only the HA loop calls it.
 func (f *requestFilter) update(state *filterState) {
 	f.state.Store(state)
-	if reflect.DeepEqual(state.knownPeers, f.saved) || !f.saving.CompareAndSwap(false, true) {
+	if reflect.DeepEqual(state.knownPeers, f.savedPeers) || !f.saving.CompareAndSwap(false, true) {
 		return
 	}
-	f.saved = state.knownPeers
+	f.savedPeers = state.knownPeers
 	f.host.Go(func() {
 		defer f.saving.Store(false)
 		data, err := json.Marshal(state.knownPeers)
@@ -123,26 +123,26 @@ func (f *requestFilter) update(state *filterState) {
 
 // checkGrant returns an error if the request cannot come from a lease holder.
 func (f *requestFilter) checkGrant(q lease.GrantRequest) error {
-	return f.check("grant", q.Holder, func(s *filterState, now time.Duration) error { return s.checkGrant(q, now) })
+	return f.applyRule("grant", q.Holder, func(s *filterState, now time.Duration) error { return s.checkGrant(q, now) })
 }
 
 // checkVote returns an error if the request cannot come from a candidate that has waited for the lease to expire.
 func (f *requestFilter) checkVote(q lease.VoteRequest) error {
-	return f.check("vote", q.Candidate, func(s *filterState, now time.Duration) error { return s.checkVote(q, now) })
+	return f.applyRule("vote", q.Candidate, func(s *filterState, now time.Duration) error { return s.checkVote(q, now) })
 }
 
 // checkPatroniLeader returns an error if the named member cannot have sent POST /failsafe.
 func (f *requestFilter) checkPatroniLeader(name string) error {
-	return f.check("failsafe", name, func(s *filterState, _ time.Duration) error {
-		if s.loaded && !slices.Contains(s.PatroniSenders, name) {
+	return f.applyRule("failsafe", name, func(s *filterState, _ time.Duration) error {
+		if s.peersLoaded && !slices.Contains(s.PatroniSenders, name) {
 			return errors.New("the sender is not a Patroni member of this cluster")
 		}
 		return nil
 	})
 }
 
-// check applies a rule and logs a refusal, at most once per refusalLogInterval.
-func (f *requestFilter) check(request, sender string, rule func(*filterState, time.Duration) error) error {
+// applyRule applies a rule and logs a refusal, at most once per refusalLogInterval.
+func (f *requestFilter) applyRule(request, sender string, rule func(*filterState, time.Duration) error) error {
 	now := f.host.Now()
 	err := rule(f.state.Load(), now)
 	if err == nil {
@@ -150,20 +150,20 @@ func (f *requestFilter) check(request, sender string, rule func(*filterState, ti
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now < f.nextLog {
-		f.unlogged++
+	if now < f.nextLogAt {
+		f.unloggedRefusals++
 		return err
 	}
 	f.log.Warn("refused implausible failsafe request", "request", request, "sender", sender, "error", err,
-		"suppressed", f.unlogged)
-	f.nextLog = now + refusalLogInterval
-	f.unlogged = 0
+		"suppressed", f.unloggedRefusals)
+	f.nextLogAt = now + refusalLogInterval
+	f.unloggedRefusals = 0
 	return err
 }
 
 func (s *filterState) checkSenderAndEpoch(sender string, epoch uint64) error {
 	switch {
-	case s.loaded && !slices.Contains(s.Members, sender):
+	case s.peersLoaded && !slices.Contains(s.Members, sender):
 		return errors.New("the sender is not another member of this cluster")
 	case s.Epoch != 0 && epoch > s.Epoch && epoch-s.Epoch > maxMissedEpochs:
 		return fmt.Errorf("epoch %d is too far ahead of the lease's epoch %d", epoch, s.Epoch)
@@ -175,7 +175,7 @@ func (s *filterState) checkGrant(q lease.GrantRequest, now time.Duration) error 
 	if err := s.checkSenderAndEpoch(q.Holder, q.Stamp.Epoch); err != nil {
 		return err
 	}
-	fromHolder := q.Holder == s.Holder && q.Nonce == s.Nonce
+	fromHolder := q.Holder == s.LeaseHolder && q.Nonce == s.LeaseNonce
 	// For one ttl a replaced holder may still ask, and the voter decides by R13.
 	epochEstablished := s.recordTTL > 0 && now-s.epochSince > s.MaxTTL
 	switch ttl := time.Duration(q.TTL); {
@@ -203,10 +203,10 @@ func (s *filterState) checkVote(q lease.VoteRequest, now time.Duration) error {
 	}
 	window := s.recordTTL * 3 / 4
 	justRead := now-s.readAt < window
-	justRenewed := s.olderStampAt != 0 && now-s.olderStampAt < window
-	switch order := q.Stamp.Compare(s.stamp); {
+	justRenewed := s.olderStampReadAt != 0 && now-s.olderStampReadAt < window
+	switch order := q.Stamp.Compare(s.leaseStamp); {
 	case order > 0 && justRead:
-		return fmt.Errorf("lease version %v is ahead of the lease record in the DCS (%v)", q.Stamp, s.stamp)
+		return fmt.Errorf("lease version %v is ahead of the lease record in the DCS (%v)", q.Stamp, s.leaseStamp)
 	case order >= 0 && justRenewed:
 		return errors.New("the lease was renewed less than a ttl ago")
 	}
@@ -216,29 +216,29 @@ func (s *filterState) checkVote(q lease.VoteRequest, now time.Duration) error {
 // nextFilterState derives the filter's state from the last DCS read. While the lease record is unusable, the holder
 // and the failsafe list of the last usable one remain known: that holder may still be running on grants.
 func (f *Mode) nextFilterState(last *filterState) *filterState {
-	next := &filterState{loaded: true, list: last.list}
-	next.Holder = last.Holder
-	next.Nonce = last.Nonce
+	next := &filterState{peersLoaded: true, failsafeMembers: last.failsafeMembers}
+	next.LeaseHolder = last.LeaseHolder
+	next.LeaseNonce = last.LeaseNonce
 	next.MaxTTL = max(f.config.TTL, last.MaxTTL)
 	record, _, usable, _ := f.lease.Record()
 	if usable {
-		next.Holder = record.Holder
-		next.Nonce = record.Nonce
+		next.LeaseHolder = record.Holder
+		next.LeaseNonce = record.Nonce
 		next.Epoch = record.Stamp().Epoch
 		next.MaxTTL = max(f.config.TTL, time.Duration(record.TTL))
-		next.stamp = record.Stamp()
+		next.leaseStamp = record.Stamp()
 		next.recordTTL = time.Duration(record.TTL)
-		next.list = record.Members
+		next.failsafeMembers = record.Members
 		next.epochSince = f.lease.EpochSince()
-		next.readAt = f.store.Sent
-		next.olderStampAt = last.olderStampAt
-		if last.stamp.Compare(next.stamp) < 0 {
-			next.olderStampAt = last.readAt
+		next.readAt = f.store.ReadSentAt
+		next.olderStampReadAt = last.olderStampReadAt
+		if last.leaseStamp.Compare(next.leaseStamp) < 0 {
+			next.olderStampReadAt = last.readAt
 		}
 	}
 
-	names := slices.Concat(next.list, slices.Collect(maps.Keys(f.store.Failsafe.Members)))
-	names = append(names, cmp.Or(next.Holder, f.self.Name))
+	names := slices.Concat(next.failsafeMembers, slices.Collect(maps.Keys(f.store.Failsafe.Members)))
+	names = append(names, cmp.Or(next.LeaseHolder, f.self.Name))
 	for _, m := range f.store.Members {
 		names = append(names, m.Name)
 	}

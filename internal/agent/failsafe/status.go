@@ -13,7 +13,7 @@ import (
 // Status returns the member's failsafe state for GET /patroni, or nil if failsafe mode is not in effect.
 func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 	record, _, _, _ := f.lease.Record()
-	ballot, _ := f.lease.Ballot(f.lease.Fresh())
+	ballot, _ := f.lease.Ballot(f.lease.IsNewCluster())
 	if len(record.Members) == 0 && len(ballot.Members) == 0 {
 		return nil
 	}
@@ -24,7 +24,7 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
 	}
 	if stored := f.lease.Stored(); len(stored.Members) > 0 {
-		voter := f.Voter().snapshot.Load().State()
+		voter := f.Voter().savedState.Load().State()
 		grantedToOther := v.GrantedTo != "" && voter.Grant.Nonce != stored.Nonce
 		status.RefusesHolder = grantedToOther || voter.Closed.Compare(stored.Stamp()) > 0
 	}
@@ -39,7 +39,7 @@ func (f *Mode) ReportUnexpectedGrant(v policy.Failsafe) {
 		return
 	}
 	record := f.lease.Stored()
-	grant := f.Voter().snapshot.Load().State().Grant
+	grant := f.Voter().savedState.Load().State().Grant
 	leader := f.store.Leader.Name
 	otherProcess := record.Nonce != "" && !v.GrantedToPatroni && grant.Nonce != record.Nonce
 	var faults []string
@@ -59,14 +59,14 @@ func (f *Mode) ReportUnexpectedGrant(v policy.Failsafe) {
 		"if no former leader requested it, restrict access to the REST API")
 }
 
-// announceVoteAhead tells the lease holder about a vote for a later stamp than the record's, which would make this
-// member refuse its grant requests. The holder then renews with a higher rank (R4d).
+// notifyHolderOfLaterVote tells the lease holder about a vote for a later stamp than the record's, which would make
+// this member refuse its grant requests. The holder then renews with a higher rank (R4d).
 //
 // Safety: the vote still binds. The renewal changes the record's version, so the acquisition that the vote was given
 // for fails its compare-and-swap.
-func (f *Mode) announceVoteAhead() {
+func (f *Mode) notifyHolderOfLaterVote() {
 	record, _, usable, _ := f.lease.Record()
-	voted := f.Voter().snapshot.Load().State().Closed
+	voted := f.Voter().savedState.Load().State().Closed
 	if usable && voted.Compare(record.Stamp()) > 0 {
 		f.lease.ReportStamp(voted, f.host.Now())
 	}

@@ -22,32 +22,32 @@ import (
 // independent of the loop, which may be blocked on the DCS. The loop passes its state in atomic flags, which err on the
 // side of refusing.
 //
-// mu is held during disk writes, so the loop never acquires it (invariant I21). The loop reads snapshot, and its writes
-// run in the background.
+// mu is held during disk writes, so the loop never acquires it (invariant I21). The loop reads savedState, and its
+// writes run in the background.
 type Voter struct {
 	disk  component.Disk
 	clock interface{ Now() time.Duration }
-	// background runs a write on behalf of the loop without blocking it.
-	background func(func())
-	log        *slog.Logger
+	// runInBackground runs a write on behalf of the loop without blocking it.
+	runInBackground func(func())
+	log             *slog.Logger
 
-	mu    sync.Mutex
-	voter *lease.Voter
-	scope string // the system identifier that the state belongs to, if known
+	mu       sync.Mutex
+	voter    *lease.Voter
+	systemID string // the system identifier that the state belongs to, if known
 
-	snapshot  atomic.Pointer[lease.Voter] // the last saved state; immutable
-	scopeSeen atomic.Pointer[string]
+	savedState       atomic.Pointer[lease.Voter] // the last saved state; immutable
+	observedSystemID atomic.Pointer[string]
 
 	// Set by the loop.
-	enabled   atomic.Bool  // failsafe mode is on, as last read
-	ttl       atomic.Int64 // how long an accepted Patroni leader is not challenged
-	closed    atomic.Bool  // the guard's epoch is certainly closed
-	primary   atomic.Bool  // PostgreSQL runs as primary here
-	lsn       atomic.Uint64
-	acquiring atomic.Bool // an acquisition is in progress
-	joining   atomic.Bool
+	failsafeEnabled  atomic.Bool  // failsafe mode is on, as last read
+	patroniLeaderTTL atomic.Int64 // how long an accepted Patroni leader is not challenged
+	epochClosed      atomic.Bool  // the guard's epoch is certainly closed
+	isPrimary        atomic.Bool  // PostgreSQL runs as primary here
+	lsn              atomic.Uint64
+	acquiring        atomic.Bool // an acquisition is in progress
+	joining          atomic.Bool
 
-	accepting atomic.Int32 // number of Accept calls in progress
+	patroniRequestsInFlight atomic.Int32 // number of HandlePatroniRequest calls in progress
 }
 
 // voterFile is the voter's persistent state.
@@ -65,11 +65,11 @@ var errSaveVoter = errors.New("failed to save failsafe state")
 // openVoter loads the voter's state. If it is missing or corrupt, the member gives no grants or votes until the leader
 // has added it to the failsafe list again (R14).
 func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *Voter {
-	v := &Voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot), background: func(write func()) {
+	v := &Voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot), runInBackground: func(write func()) {
 		host.Go(func() { host.Call(write) })
 	}}
-	v.ttl.Store(int64(ttl))
-	v.enabled.Store(true) // Until the configuration is known, an unneeded grant is harmless.
+	v.patroniLeaderTTL.Store(int64(ttl))
+	v.failsafeEnabled.Store(true) // Until the configuration is known, an unneeded grant is harmless.
 	b, err := d.Load(voterFileName)
 	var f voterFile
 	switch {
@@ -79,30 +79,30 @@ func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger,
 			err = fmt.Errorf("unknown file version %d", f.Version)
 		}
 		if err == nil {
-			v.voter, v.scope = lease.LoadVoter(f.State, boot, 0, host.Now()), f.SystemID
+			v.voter, v.systemID = lease.LoadVoter(f.State, boot, 0, host.Now()), f.SystemID
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Error("failed to load failsafe state; no grants or votes until the leader adds this member to the failsafe list again",
 			"file", voterFileName, "error", err)
 	}
-	v.publish()
+	v.publishSavedState()
 	return v
 }
 
-func (v *Voter) publish() {
-	c, scope := *v.voter, v.scope
-	v.snapshot.Store(&c)
-	v.scopeSeen.Store(&scope)
+func (v *Voter) publishSavedState() {
+	c, scope := *v.voter, v.systemID
+	v.savedState.Store(&c)
+	v.observedSystemID.Store(&scope)
 }
 
 // save writes the state durably and then publishes it. The caller holds mu.
 func (v *Voter) save() error {
-	b, err := json.Marshal(voterFile{Version: 1, SystemID: v.scope, State: v.voter.State()})
+	b, err := json.Marshal(voterFile{Version: 1, SystemID: v.systemID, State: v.voter.State()})
 	if err == nil {
 		err = v.disk.Save(context.Background(), voterFileName, append(b, '\n'))
 	}
-	v.publish() // Publish even on failure: the restrictions still apply, and nothing was granted.
+	v.publishSavedState() // Publish even on failure: the restrictions still apply, and nothing was granted.
 	if err != nil {
 		v.log.Error("failed to save failsafe state", "error", err)
 		return errSaveVoter
@@ -110,21 +110,21 @@ func (v *Voter) save() error {
 	return nil
 }
 
-var errStarting = errors.New("this member is starting")
+var errMemberStarting = errors.New("this member is starting")
 
-// serving reports whether the voter is loaded and failsafe mode is on. Otherwise it refuses every request.
-func (v *Voter) serving() bool { return v != nil && v.enabled.Load() }
+// isServing reports whether the voter is loaded and failsafe mode is on. Otherwise it refuses every request.
+func (v *Voter) isServing() bool { return v != nil && v.failsafeEnabled.Load() }
 
 // refuse returns a negative answer without changing any state.
 func (v *Voter) refuse(err error) lease.VoterResponse {
-	return lease.VoterResponse{Why: err.Error(), Known: v.snapshot.Load().State().Known}
+	return lease.VoterResponse{Why: err.Error(), Known: v.savedState.Load().State().Known}
 }
 
 func (v *Voter) respond(f func(now time.Duration) lease.VoterResponse) lease.VoterResponse {
 	if v == nil {
-		return lease.VoterResponse{Why: errStarting.Error()}
+		return lease.VoterResponse{Why: errMemberStarting.Error()}
 	}
-	if !v.enabled.Load() {
+	if !v.failsafeEnabled.Load() {
 		return lease.VoterResponse{Why: api.ErrFailsafeOff.Error()}
 	}
 	v.mu.Lock()
@@ -138,37 +138,37 @@ func (v *Voter) respond(f func(now time.Duration) lease.VoterResponse) lease.Vot
 	return a
 }
 
-// Grant implements rule R12. It reads the time before it saves the state. The holder counts from before its request,
-// so a slow disk shortens the grant's useful life and never extends what the holder assumes.
-func (v *Voter) Grant(q lease.GrantRequest) lease.VoterResponse {
+// HandleGrantRequest implements rule R12. It reads the time before it saves the state. The holder counts from before
+// its request, so a slow disk shortens the grant's useful life and never extends what the holder assumes.
+func (v *Voter) HandleGrantRequest(q lease.GrantRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
-		return v.voter.Grant(now, v.closed.Load() && !v.primary.Load(), q)
+		return v.voter.Grant(now, v.epochClosed.Load() && !v.isPrimary.Load(), q)
 	})
 }
 
-// Vote implements rule R13.
-func (v *Voter) Vote(q lease.VoteRequest) lease.VoterResponse {
-	return v.respond(func(now time.Duration) lease.VoterResponse { return v.voter.Vote(now, v.closed.Load(), q) })
+// HandleVoteRequest implements rule R13.
+func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
+	return v.respond(func(now time.Duration) lease.VoterResponse { return v.voter.Vote(now, v.epochClosed.Load(), q) })
 }
 
-// Accept agrees not to challenge a Patroni leader for one ttl. Accept and BeginAcquire exclude each other without a
-// lock: each sets its own flag before it checks the other's.
-func (v *Voter) Accept(leader string) (wal.LSN, error) {
+// HandlePatroniRequest agrees not to challenge a Patroni leader for one ttl. It and BeginAcquire exclude each other
+// without a lock: each sets its own flag before it checks the other's.
+func (v *Voter) HandlePatroniRequest(leader string) (wal.LSN, error) {
 	if v == nil {
-		return 0, errStarting
+		return 0, errMemberStarting
 	}
-	v.accepting.Add(1)
-	defer v.accepting.Add(-1)
+	v.patroniRequestsInFlight.Add(1)
+	defer v.patroniRequestsInFlight.Add(-1)
 	switch {
-	case !v.enabled.Load():
+	case !v.failsafeEnabled.Load():
 		return 0, api.ErrFailsafeOff
-	case v.primary.Load():
+	case v.isPrimary.Load():
 		return 0, api.ErrPrimary
 	case v.acquiring.Load():
 		return 0, errors.New("this member is acquiring the lease")
 	}
 	a := v.respond(func(now time.Duration) lease.VoterResponse {
-		return v.voter.GrantToPatroni(now, v.closed.Load(), leader, time.Duration(v.ttl.Load()))
+		return v.voter.GrantToPatroni(now, v.epochClosed.Load(), leader, time.Duration(v.patroniLeaderTTL.Load()))
 	})
 	if !a.Yes {
 		return 0, errors.New(a.Why)
@@ -176,9 +176,9 @@ func (v *Voter) Accept(leader string) (wal.LSN, error) {
 	return wal.LSN(v.lsn.Load()), nil
 }
 
-// Disconnect durably records that this replica must not stream from the holder of the record with that stamp (rule
-// R15).
-func (v *Voter) Disconnect(stamp lease.Stamp) error {
+// RecordDisconnect durably records that this replica must not stream from the holder of the record with that stamp
+// (rule R15).
+func (v *Voter) RecordDisconnect(stamp lease.Stamp) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.voter.Disconnect(stamp)
@@ -186,13 +186,15 @@ func (v *Voter) Disconnect(stamp lease.Stamp) error {
 }
 
 // MustNotStream reports whether this replica must not stream from the holder of the record with that stamp.
-func (v *Voter) MustNotStream(stamp lease.Stamp) bool { return v.snapshot.Load().MustNotStream(stamp) }
+func (v *Voter) MustNotStream(stamp lease.Stamp) bool {
+	return v.savedState.Load().MustNotStream(stamp)
+}
 
 // BeginAcquire marks an acquisition as in progress (R13). It fails while a Patroni leader is accepted.
 func (v *Voter) BeginAcquire() error {
 	v.acquiring.Store(true)
-	s := v.snapshot.Load()
-	if v.accepting.Load() > 0 || s.GrantedToPatroni(v.clock.Now()) {
+	s := v.savedState.Load()
+	if v.patroniRequestsInFlight.Load() > 0 || s.GrantedToPatroni(v.clock.Now()) {
 		v.acquiring.Store(false)
 		return errors.New("this member has agreed that a Patroni leader continues in failsafe mode")
 	}
@@ -202,28 +204,28 @@ func (v *Voter) BeginAcquire() error {
 // EndAcquire marks the acquisition as ended.
 func (v *Voter) EndAcquire() { v.acquiring.Store(false) }
 
-// EpochOpening must be called before the guard opens an epoch: when in doubt, the voter gives no vote or grant.
-func (v *Voter) EpochOpening() { v.closed.Store(false) }
+// MarkEpochOpening must be called before the guard opens an epoch: when in doubt, the voter gives no vote or grant.
+func (v *Voter) MarkEpochOpening() { v.epochClosed.Store(false) }
 
-// Saved returns the last saved state, which must not be modified. It does not block.
-func (v *Voter) Saved() *lease.Voter { return v.snapshot.Load() }
+// SavedState returns the last saved state, which must not be modified. It does not block.
+func (v *Voter) SavedState() *lease.Voter { return v.savedState.Load() }
 
-// seen processes a lease record that was read. listed reports whether its failsafe list includes this member. State
-// that belongs to another cluster is discarded. Any write runs in the background.
-func (v *Voter) seen(systemID string, stamp lease.Stamp, listed bool) {
-	other := systemID != "" && *v.scopeSeen.Load() != systemID
-	if (!other && (listed || v.snapshot.Load().Joined())) || !v.joining.CompareAndSwap(false, true) {
+// observeLeaseRecord processes a lease record that was read. listed reports whether its failsafe list includes this
+// member. State that belongs to another cluster is discarded. Any write runs in the background.
+func (v *Voter) observeLeaseRecord(systemID string, stamp lease.Stamp, listed bool) {
+	other := systemID != "" && *v.observedSystemID.Load() != systemID
+	if (!other && (listed || v.savedState.Load().Joined())) || !v.joining.CompareAndSwap(false, true) {
 		return
 	}
-	v.background(func() {
+	v.runInBackground(func() {
 		defer v.joining.Store(false)
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		if other {
-			if v.scope != "" {
+			if v.systemID != "" {
 				v.voter = lease.NewVoter(v.voter.State().Boot)
 			}
-			v.scope = systemID
+			v.systemID = systemID
 		}
 		if !listed {
 			v.voter.Join(stamp)

@@ -19,15 +19,15 @@ import (
 
 func openTestVoter(dir, boot string, clock dcs.Clock) *Voter {
 	v := openVoter(testDisk(dir), boot, sched.New(clock), slog.New(slog.DiscardHandler), 8*time.Second)
-	v.closed.Store(true)
+	v.epochClosed.Store(true)
 	return v
 }
 
 func joinedVoter(t *testing.T, dir string, clock dcs.Clock) *Voter {
 	v := openTestVoter(dir, "boot", clock)
-	v.seen("7000000000000000001", lease.Stamp{Epoch: 1, Counter: 1}, false)
+	v.observeLeaseRecord("7000000000000000001", lease.Stamp{Epoch: 1, Counter: 1}, false)
 	require.Eventually(t, func() bool {
-		return v.snapshot.Load().Joined() && !v.joining.Load()
+		return v.savedState.Load().Joined() && !v.joining.Load()
 	}, 5*time.Second, time.Millisecond)
 	return v
 }
@@ -41,21 +41,21 @@ func grantRequest(nonce string, counter uint64) lease.GrantRequest {
 func TestVoterRemembers(t *testing.T) {
 	dir, clock := t.TempDir(), memory.NewManualClock()
 	v := joinedVoter(t, dir, clock)
-	require.True(t, v.Grant(grantRequest("n", 2)).Yes)
+	require.True(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
 	clock.Advance(3 * time.Second)
 	v = openTestVoter(dir, "boot", clock)
-	_, left := v.snapshot.Load().ActiveGrant(clock.Now())
+	_, left := v.savedState.Load().ActiveGrant(clock.Now())
 	require.Equal(t, 5*time.Second, left)
-	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
+	require.False(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
 	clock.Advance(5 * time.Second)
-	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
+	require.True(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
 	v = openTestVoter(dir, "boot", clock)
-	require.False(t, v.Grant(grantRequest("n", 2)).Yes, "a vote must survive a restart")
-	require.True(t, v.Grant(grantRequest("n", 3)).Yes)
+	require.False(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes, "a vote must survive a restart")
+	require.True(t, v.HandleGrantRequest(grantRequest("n", 3)).Yes)
 	require.NoError(t, os.Remove(filepath.Join(dir, "voter.json")))
 	v = openTestVoter(dir, "boot", clock)
-	require.False(t, v.Grant(grantRequest("n", 9)).Yes, "no grants after the state was lost")
-	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes)
+	require.False(t, v.HandleGrantRequest(grantRequest("n", 9)).Yes, "no grants after the state was lost")
+	require.False(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes)
 }
 
 // A voter that cannot save its state grants nothing.
@@ -63,51 +63,51 @@ func TestVoterThatCannotWrite(t *testing.T) {
 	dir := t.TempDir()
 	v := joinedVoter(t, dir, memory.NewManualClock())
 	require.NoError(t, os.RemoveAll(dir))
-	a := v.Grant(grantRequest("n", 2))
+	a := v.HandleGrantRequest(grantRequest("n", 2))
 	require.False(t, a.Yes)
 	require.Equal(t, errSaveVoter.Error(), a.Why)
-	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes,
+	require.False(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes,
 		"the restrictions of an unsaved state must still apply")
 }
 
 func TestVoterFlags(t *testing.T) {
 	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
 	vote := lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}
-	v.closed.Store(false)
-	require.False(t, v.Grant(grantRequest("n", 2)).Yes)
-	require.False(t, v.Vote(vote).Yes)
-	v.closed.Store(true)
-	v.enabled.Store(false)
-	require.False(t, v.Grant(grantRequest("n", 2)).Yes)
-	_, err := v.Accept("p")
+	v.epochClosed.Store(false)
+	require.False(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
+	require.False(t, v.HandleVoteRequest(vote).Yes)
+	v.epochClosed.Store(true)
+	v.failsafeEnabled.Store(false)
+	require.False(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
+	_, err := v.HandlePatroniRequest("p")
 	require.ErrorIs(t, err, api.ErrFailsafeOff)
-	v.enabled.Store(true)
-	v.primary.Store(true)
-	_, err = v.Accept("p")
+	v.failsafeEnabled.Store(true)
+	v.isPrimary.Store(true)
+	_, err = v.HandlePatroniRequest("p")
 	require.ErrorIs(t, err, api.ErrPrimary)
-	v.primary.Store(false)
+	v.isPrimary.Store(false)
 
 	require.NoError(t, v.BeginAcquire())
-	_, err = v.Accept("p")
+	_, err = v.HandlePatroniRequest("p")
 	require.ErrorContains(t, err, "acquiring the lease")
 	v.EndAcquire()
-	_, err = v.Accept("p")
+	_, err = v.HandlePatroniRequest("p")
 	require.NoError(t, err)
 	require.ErrorContains(t, v.BeginAcquire(), "Patroni leader")
 	require.False(t, v.acquiring.Load())
-	require.False(t, v.Vote(vote).Yes)
+	require.False(t, v.HandleVoteRequest(vote).Yes)
 }
 
 // State from another cluster is discarded.
 func TestVoterOfAnotherCluster(t *testing.T) {
 	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
-	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
-	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, true)
+	require.True(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
+	v.observeLeaseRecord("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, true)
 	require.Eventually(t, func() bool { return !v.joining.Load() }, time.Minute, time.Millisecond)
-	require.False(t, v.snapshot.Load().Joined(), "a listed member must be added to the failsafe list again")
-	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, false)
-	require.Eventually(t, func() bool { return v.snapshot.Load().Joined() }, time.Minute, time.Millisecond)
-	require.True(t, v.Grant(grantRequest("n", 2)).Yes)
+	require.False(t, v.savedState.Load().Joined(), "a listed member must be added to the failsafe list again")
+	v.observeLeaseRecord("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, false)
+	require.Eventually(t, func() bool { return v.savedState.Load().Joined() }, time.Minute, time.Millisecond)
+	require.True(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
 }
 
 // Accept and BeginAcquire never both succeed, however they interleave.
@@ -116,7 +116,7 @@ func TestAcceptExcludesAcquire(t *testing.T) {
 	for range 30 {
 		v := joinedVoter(t, dir, dcs.ProcessClock())
 		done := make(chan bool)
-		go func() { _, err := v.Accept("p"); done <- err == nil }()
+		go func() { _, err := v.HandlePatroniRequest("p"); done <- err == nil }()
 		took := v.BeginAcquire() == nil
 		require.False(t, <-done && took)
 		require.NoError(t, os.Remove(filepath.Join(dir, "voter.json")))

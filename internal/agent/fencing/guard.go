@@ -23,12 +23,12 @@ import (
 // Guard is the connection to the guard and its last known state. The loop may replace a dead guard while tasks still
 // use it. generation counts the connections.
 type Guard struct {
-	host         sched.Host
-	log          *slog.Logger
-	inbox        *component.Inbox
-	writeTracker *journal.WriteTracker
-	machine      Machine
-	required     bool // no primary may run unless the guard can enforce its deadline
+	host          sched.Host
+	log           *slog.Logger
+	inbox         *component.Inbox
+	writeTracker  *journal.WriteTracker
+	machine       Machine
+	fenceRequired bool // no primary may run unless the guard can enforce its deadline
 
 	Client
 	generation int
@@ -39,12 +39,12 @@ type Guard struct {
 // New returns a Guard that is not connected until Connect is called.
 func New(env component.Env, writeTracker *journal.WriteTracker, machine Machine, required bool) *Guard {
 	return &Guard{
-		host:         env.Host,
-		log:          env.Log,
-		inbox:        env.Inbox,
-		writeTracker: writeTracker,
-		machine:      machine,
-		required:     required,
+		host:          env.Host,
+		log:           env.Log,
+		inbox:         env.Inbox,
+		writeTracker:  writeTracker,
+		machine:       machine,
+		fenceRequired: required,
 	}
 }
 
@@ -58,14 +58,14 @@ func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(fence.Event)) 
 	if err != nil {
 		return fmt.Errorf("ha: open guard: %w", err)
 	}
-	g.logFence(g.State)
+	g.logFenceMechanisms(g.State)
 	return nil
 }
 
-// Probe connects to a guard briefly, which makes it terminate what its predecessor left, before the agent waits for the
-// DCS. It reports whether a server is running or an epoch is open. If client is not nil, Probe uses it instead
-// and leaves it connected.
-func (g *Guard) Probe(ctx context.Context, client Client) (busy bool) {
+// TriggerOrphanCleanup connects to a guard briefly, which makes it terminate what its predecessor left, before the
+// agent waits for the DCS. It reports whether a server is running or an epoch is open. If client is not nil, it uses
+// that client instead and leaves it connected.
+func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client Client) (busy bool) {
 	call, cancel := g.host.Within(ctx, CallTimeout)
 	defer cancel()
 	if client == nil {
@@ -91,10 +91,10 @@ func (g *Guard) attach(runCtx context.Context, client Client, onEvent func(fence
 				return
 			}
 			if e.Kind == fence.EventExit || e.Kind == fence.EventGuardLost {
-				g.writeTracker.Stopped(g.host.Now())
+				g.writeTracker.RecordWritesStopped(g.host.Now())
 			}
 			if e.Kind == fence.EventGuardLost {
-				g.killUnguarded() // Do not wait for the loop, which may be blocked on the DCS.
+				g.killUnguardedProcesses() // Do not wait for the loop, which may be blocked on the DCS.
 			}
 			g.inbox.Post(func() {
 				if g.generation == nth {
@@ -105,9 +105,9 @@ func (g *Guard) attach(runCtx context.Context, client Client, onEvent func(fence
 	})
 }
 
-// killUnguarded kills the processes that a dead guard has left. The kernel signals the postmaster, but that affects
-// neither a stopped process nor orphaned backends. A manually started server is left alone.
-func (g *Guard) killUnguarded() {
+// killUnguardedProcesses kills the processes that a dead guard has left. The kernel signals the postmaster, but that
+// affects neither a stopped process nor orphaned backends. A manually started server is left alone.
+func (g *Guard) killUnguardedProcesses() {
 	if !g.machine.GuardAlive(g.PID) && !g.Postmaster.Adopted {
 		g.killAll()
 	}
@@ -138,8 +138,8 @@ func (g *Guard) Disconnect(ctx context.Context) {
 	_ = g.Close()
 }
 
-// Process returns the policy's view of the processes in the data directory.
-func (g *Guard) Process() policy.Process {
+// ProcessView returns the policy's view of the processes in the data directory.
+func (g *Guard) ProcessView() policy.Process {
 	switch {
 	case g.Err != nil:
 		return policy.ProcessUnknown
@@ -171,14 +171,14 @@ func (g *Guard) Refresh(ctx context.Context, onEvent func(fence.Event)) (other b
 	}
 	other = st.Nonce != g.Nonce
 	if other || !slices.Equal(st.Mechanisms, g.Mechanisms) || st.Problem != g.Problem {
-		g.logFence(st)
+		g.logFenceMechanisms(st)
 	}
 	g.State = st
 	return other
 }
 
-// MarkLost records that the connection is lost.
-func (g *Guard) MarkLost() {
+// MarkConnectionLost records that the connection is lost.
+func (g *Guard) MarkConnectionLost() {
 	g.Err = errors.New("lost connection to the guard")
 	if g.machine.GuardAlive(g.PID) {
 		g.log.Warn("lost connection to guard; it still enforces the lease deadline")
@@ -187,9 +187,9 @@ func (g *Guard) MarkLost() {
 	g.log.Error("guard process died, which also terminates PostgreSQL")
 }
 
-// AdoptForeign looks for a postmaster in the data directory that the guard did not start, and has the guard adopt it.
-// It reports whether it did.
-func (g *Guard) AdoptForeign(ctx context.Context, seen postgres.Status) bool {
+// AdoptForeignPostmaster looks for a postmaster in the data directory that the guard did not start, and has the guard
+// adopt it. It reports whether it did.
+func (g *Guard) AdoptForeignPostmaster(ctx context.Context, seen postgres.Status) bool {
 	if g.Err != nil || g.Postmaster.Running || g.Orphans > 0 || seen.Control.PostmasterPIDNow == 0 && !seen.Responding {
 		return false
 	}
@@ -213,16 +213,16 @@ func (g *Guard) SetDeadline(ctx context.Context, t fence.Term) error {
 	return sched.WithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
 }
 
-// Remedy is the remedy for problem.FenceDegraded.
-const Remedy = "provide the missing prerequisite (see docs/safety.md) and restart the agent and PostgreSQL"
+// DegradedRemedy is the remedy for problem.FenceDegraded.
+const DegradedRemedy = "provide the missing prerequisite (see docs/safety.md) and restart the agent and PostgreSQL"
 
-// logFence logs the active fencing mechanisms and their guarantee.
-func (g *Guard) logFence(st fence.State) {
-	g.log.Info("fencing is active", component.WithoutEmpty("mechanisms", strings.Join(mechanismNames(st), ","),
+// logFenceMechanisms logs the active fencing mechanisms and their guarantee.
+func (g *Guard) logFenceMechanisms(st fence.State) {
+	g.log.Info("fencing is active", component.OmitEmptyAttrs("mechanisms", strings.Join(mechanismNames(st), ","),
 		"guarantee", st.Guarantee, "inactive", st.Problem, "guard_pid", st.PID)...)
 	if !st.Bounded {
-		g.log.Warn("fencing cannot guarantee that a primary stops by its lease deadline", component.WithoutEmpty(
-			"condition", string(problem.FenceDegraded), "cause", cmp.Or(st.Problem, st.Guarantee), "remedy", Remedy)...)
+		g.log.Warn("fencing cannot guarantee that a primary stops by its lease deadline", component.OmitEmptyAttrs(
+			"condition", string(problem.FenceDegraded), "cause", cmp.Or(st.Problem, st.Guarantee), "remedy", DegradedRemedy)...)
 	}
 }
 
@@ -234,15 +234,15 @@ func mechanismNames(st fence.State) []string {
 	return names
 }
 
-// Report describes the active fencing mechanisms for the node's status.
-func (g *Guard) Report() api.Fence {
+// FenceStatus describes the active fencing mechanisms for the node's status.
+func (g *Guard) FenceStatus() api.Fence {
 	return api.Fence{Mechanisms: mechanismNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
-		Problem: g.Problem, Required: g.required}
+		Problem: g.Problem, Required: g.fenceRequired}
 }
 
-// Unfenced returns why no primary may run here for lack of fencing, or "".
-func (g *Guard) Unfenced() string {
-	if !g.required || g.Err != nil || g.Bounded {
+// UnfencedReason returns why no primary may run here for lack of fencing, or "".
+func (g *Guard) UnfencedReason() string {
+	if !g.fenceRequired || g.Err != nil || g.Bounded {
 		return ""
 	}
 	return "fence.mode is required, but the guard cannot guarantee that a primary stops by its lease deadline: " +

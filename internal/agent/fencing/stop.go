@@ -10,32 +10,32 @@ import (
 
 // Timeouts of a shutdown. No step may wait indefinitely (hazard A5).
 const (
-	quitTimeout         = 200 * time.Millisecond // from SIGQUIT to SIGKILL, as in the guard's own escalation
-	FastShutdownTimeout = 30 * time.Second       // when no other member waits for the shutdown
+	immediateShutdownTimeout = 200 * time.Millisecond // from SIGQUIT to SIGKILL, as in the guard's own escalation
+	FastShutdownTimeout      = 30 * time.Second       // when no other member waits for the shutdown
 )
 
-// StopWithin stops the server in the given mode, with a timeout.
-func (g *Guard) StopWithin(ctx context.Context, timeout time.Duration, mode fence.Mode) error {
-	g.writeTracker.Stopping(g.host.Now())
+// StopWithTimeout stops the server in the given mode, with a timeout.
+func (g *Guard) StopWithTimeout(ctx context.Context, timeout time.Duration, mode fence.Mode) error {
+	g.writeTracker.RecordStopRequest(g.host.Now())
 	return sched.WithTimeout(ctx, g.host, timeout, func(ctx context.Context) error { return g.Stop(ctx, mode) })
 }
 
 // StopServer performs a fast shutdown and escalates if it times out.
 func (g *Guard) StopServer(ctx context.Context) error {
-	err := g.StopWithin(ctx, FastShutdownTimeout, fence.ModeFast)
+	err := g.StopWithTimeout(ctx, FastShutdownTimeout, fence.ModeFast)
 	if err != nil && ctx.Err() == nil {
-		err = g.StopHard(ctx)
+		err = g.StopImmediate(ctx)
 	}
 	return err
 }
 
-// StopHard performs an immediate shutdown, and kills all processes if it times out.
-func (g *Guard) StopHard(ctx context.Context) error {
-	err := g.StopWithin(ctx, quitTimeout, fence.ModeImmediate)
+// StopImmediate performs an immediate shutdown, and kills all processes if it times out.
+func (g *Guard) StopImmediate(ctx context.Context) error {
+	err := g.StopWithTimeout(ctx, immediateShutdownTimeout, fence.ModeImmediate)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	if timeoutErr := sched.WithTimeout(ctx, g.host, quitTimeout, func(ctx context.Context) error {
+	if timeoutErr := sched.WithTimeout(ctx, g.host, immediateShutdownTimeout, func(ctx context.Context) error {
 		_, err := g.Client.State(ctx)
 		return err
 	}); timeoutErr != nil {

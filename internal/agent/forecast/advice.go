@@ -16,29 +16,29 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 	outages = slices.Clone(outages)
 	for i := range outages {
 		o := &outages[i]
-		o.PhaseSummary, o.Advice = describePhases(*o), s.advice(*o)
+		o.PhaseSummary, o.Advice = describePhases(*o), s.outageAdvice(*o)
 		if o.Loss.Certain && o.Loss.Bytes > 0 {
 			o.Advice += " To inspect the lost transactions, see docs/tasks/repair.md."
 		}
-		if i == 0 && o.Kind == events.KindFailover && s.Leader.Name != "" && s.next.Leader != "" {
-			o.Advice += " If the current leader fails: " + s.replacement() + "."
+		if i == 0 && o.Kind == events.KindFailover && s.Leader.Name != "" && s.leaderLossForecast.Leader != "" {
+			o.Advice += " If the current leader fails: " + s.describeLeaderReplacement() + "."
 		}
 	}
 	return outages
 }
 
-// advice explains when such an outage recurs and what to do about it.
-func (s *clusterView) advice(o events.Outage) string {
+// outageAdvice explains when such an outage recurs and what to do about it.
+func (s *clusterView) outageAdvice(o events.Outage) string {
 	server := fmt.Sprintf("Check the end of the PostgreSQL log on %s. The outage can recur until the cause is fixed.", o.From)
 	switch {
 	case o.By != "":
 		return fmt.Sprintf("Restore the DCS first, because failover is impossible without it. Then check %s.", o.From)
 	case o.Kind == events.KindVacancy && s.Config.StandbyCluster:
 		return "No action is needed. This is a standby cluster, which does not accept writes."
-	case o.Kind == events.KindVacancy && s.next.Leader != "":
-		return fmt.Sprintf("No action is needed. %s will be promoted within %v.", s.next.Leader, s.next.Outage)
+	case o.Kind == events.KindVacancy && s.leaderLossForecast.Leader != "":
+		return fmt.Sprintf("No action is needed. %s will be promoted within %v.", s.leaderLossForecast.Leader, s.leaderLossForecast.Outage)
 	case o.Kind == events.KindVacancy:
-		return "No member can be promoted: " + s.next.Why + describeRemedies(s.next) + "."
+		return "No member can be promoted: " + s.leaderLossForecast.Why + describeRemedies(s.leaderLossForecast) + "."
 	}
 	switch policy.Reason(o.Reason) {
 	case policy.ReasonSwitchover, policy.ReasonRestartRequested:
@@ -135,7 +135,7 @@ func describePhase(phase string, o events.Outage) string {
 		return "acquiring the lease"
 	case policy.ReasonPromoting, journal.StepPromote:
 		return "promoting PostgreSQL"
-	case policy.ReasonRestarting, policy.ReasonStarting, policy.ReasonRejoining, journal.StepStart, journal.StepConfigure, journal.StepAccept,
+	case policy.ReasonRestarting, policy.ReasonStarting, policy.ReasonRejoining, journal.StepStart, journal.StepConfigure, journal.StepAwaitConnections,
 		policy.Reason(policy.TaskStartPrimary), policy.Reason(policy.TaskStartReplica):
 		return "starting PostgreSQL"
 	case journal.StepStop, journal.StepCheckpoint, journal.StepDrain, journal.StepBeforeStop, policy.ReasonDeadline, policy.ReasonFencing,

@@ -26,8 +26,8 @@ func TestDelayed(t *testing.T) {
 	o := events.Outage{Kind: events.KindFailover, From: "a", To: "b", Reason: events.ReasonLost,
 		Phases: []events.Phase{{Name: events.PhaseStore, Took: lease.Seconds(7 * time.Second)},
 			{Name: string(policy.ReasonRepointing), Took: lease.Seconds(time.Second)}}}
-	require.Contains(t, (&clusterView{}).advice(o), "Check the health of the DCS")
+	require.Contains(t, (&clusterView{}).outageAdvice(o), "Check the health of the DCS")
 	require.Equal(t, "7.0 s while the DCS was unreachable, 1.0 s waiting for the lease of a to expire", describePhases(o))
 	o.Phases[0].Name = events.PhasePaused
-	require.Contains(t, (&clusterView{}).advice(o), "pgregent resume")
+	require.Contains(t, (&clusterView{}).outageAdvice(o), "pgregent resume")
 }

@@ -10,24 +10,24 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// candidate is a remaining member's eligibility as leader, seen by a neutral observer. needs lists the changes that
-// would make it eligible.
+// candidate is a remaining member's eligibility as leader, seen by a neutral observer. requiredFixes lists the changes
+// that would make it eligible.
 type candidate struct {
 	policy.Candidate
-	needs []string
+	requiredFixes []string
 }
 
-// candidates evaluates all remaining members at the time at which the simulation ended.
-func (w *simulation) candidates() map[string]candidate {
+// evaluateCandidates evaluates all remaining members at the time at which the simulation ended.
+func (w *simulation) evaluateCandidates() map[string]candidate {
 	all := map[string]candidate{}
-	for _, s := range w.remaining {
+	for _, s := range w.survivors {
 		v := w.observerView(s)
-		p := candidate{Candidate: promotable(v, w.policyConfig, s.Member)}
+		p := candidate{Candidate: evaluateCandidate(v, w.policyConfig, s.Member)}
 		if !p.Eligible {
-			p.needs = w.needs(v, s)
+			p.requiredFixes = w.minimalFixes(v, s)
 		}
-		if s.dcsFailure != "" {
-			p = candidate{Candidate: policy.Candidate{Peer: p.Peer, Why: s.dcsFailure}}
+		if s.dcsFailureReason != "" {
+			p = candidate{Candidate: policy.Candidate{Peer: p.Peer, Why: s.dcsFailureReason}}
 		}
 		all[s.Member] = p
 	}
@@ -36,29 +36,29 @@ func (w *simulation) candidates() map[string]candidate {
 
 // observerView returns a member's view as seen by a non-candidate, with the member itself among the peers.
 func (w *simulation) observerView(s *simMember) policy.View {
-	v := w.view(s, w.at)
+	v := w.memberView(s, w.endedAt)
 	v.Self, v.Server, v.Peers = policy.Self{}, policy.Server{}, append(slices.Clone(v.Peers), s.peer)
 	return v
 }
 
-func promotable(v policy.View, c policy.Config, name string) policy.Candidate {
+func evaluateCandidate(v policy.View, c policy.Config, name string) policy.Candidate {
 	all := policy.Promotable(v, c)
 	return all[slices.IndexFunc(all, func(c policy.Candidate) bool { return c.Name == name })]
 }
 
-// change is a hypothetical fix for one reason why a member is ineligible.
-type change struct {
-	text  string // an instruction for the operator
-	apply func(*policy.View, *policy.Peer)
+// eligibilityFix is a hypothetical fix for one reason why a member is ineligible.
+type eligibilityFix struct {
+	instruction string // an instruction for the operator
+	apply       func(*policy.View, *policy.Peer)
 }
 
-// changes returns the fixes that an operator can make, least invasive first.
-func (w *simulation) changes(s *simMember) []change {
-	name, line, voter := s.Member, w.bestBranch(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
+// possibleFixes returns the fixes that an operator can make, least invasive first.
+func (w *simulation) possibleFixes(s *simMember) []eligibilityFix {
+	name, line, voter := s.Member, w.mostAdvancedBranch(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
 	if s.peer.Tags.NoSync() {
 		voter = "make it a synchronous standby (remove its nosync tag)"
 	}
-	changes := []change{
+	changes := []eligibilityFix{
 		{"remove its nofailover tag", func(_ *policy.View, p *policy.Peer) {
 			tags := cluster.Tags{}
 			maps.Copy(tags, p.Tags)
@@ -68,10 +68,10 @@ func (w *simulation) changes(s *simMember) []change {
 		{"start its PostgreSQL", func(_ *policy.View, p *policy.Peer) { p.Running, p.InRecovery = true, true }},
 		{"restore its connection to the DCS", func(_ *policy.View, p *policy.Peer) { p.StoreAge = 0 }},
 	}
-	if w.now.Leader.Name == "" { // The other fixes require a leader.
+	if w.beforeFailure.Leader.Name == "" { // The other fixes require a leader.
 		return changes
 	}
-	return append(changes, []change{
+	return append(changes, []eligibilityFix{
 		{"wait for the leader to add it to the failsafe member list", func(v *policy.View,
 			_ *policy.Peer) {
 			if f := &v.Failsafe; len(f.Voters) > 0 && !slices.Contains(f.Voters, name) {
@@ -92,13 +92,13 @@ func (w *simulation) changes(s *simMember) []change {
 	}...)
 }
 
-// bestBranch returns the WAL of the failed leader, or else of the most advanced member other than name.
-func (w *simulation) bestBranch(name string) (best cluster.Branch) {
-	for _, a := range w.polled {
+// mostAdvancedBranch returns the WAL of the failed leader, or else of the most advanced member other than name.
+func (w *simulation) mostAdvancedBranch(name string) (best cluster.Branch) {
+	for _, a := range w.statuses {
 		p := a.Peer(cluster.Member{})
-		if a.Err == nil && a.Member != name && (a.Member == w.now.Leader.Name || best.End.Compare(p.End) < 0) {
+		if a.Err == nil && a.Member != name && (a.Member == w.beforeFailure.Leader.Name || best.End.Compare(p.End) < 0) {
 			best = cluster.Branch{End: p.End, History: p.History, Promotions: p.Promotions}
-			if a.Member == w.now.Leader.Name {
+			if a.Member == w.beforeFailure.Leader.Name {
 				break
 			}
 		}
@@ -106,17 +106,17 @@ func (w *simulation) bestBranch(name string) (best cluster.Branch) {
 	return best
 }
 
-// needs returns a minimal set of changes that make a member eligible, or nil if there is none.
-func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
-	left := w.changes(s)
-	sufficient := func(subset []change) bool {
+// minimalFixes returns a minimal set of changes that make a member eligible, or nil if there is none.
+func (w *simulation) minimalFixes(v policy.View, s *simMember) (texts []string) {
+	left := w.possibleFixes(s)
+	sufficient := func(subset []eligibilityFix) bool {
 		with, peer := v, s.peer
 		for _, c := range subset {
 			c.apply(&with, &peer)
 		}
 		with.Peers = slices.Clone(v.Peers)
 		with.Peers[len(with.Peers)-1] = peer
-		return promotable(with, w.policyConfig, s.Member).Eligible
+		return evaluateCandidate(with, w.policyConfig, s.Member).Eligible
 	}
 	if !sufficient(left) {
 		return nil
@@ -127,7 +127,7 @@ func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
 		}
 	}
 	for _, c := range left {
-		texts = append(texts, c.text)
+		texts = append(texts, c.instruction)
 	}
 	return texts
 }
@@ -142,12 +142,12 @@ func (s *clusterView) describeCandidate(name string) (text string, eligible bool
 		return "cannot be promoted: it is unreachable", false
 	case !p.Eligible:
 		text = map[bool]string{true: "cannot be promoted yet: ", false: "cannot be promoted: "}[p.Transient] + p.Why
-		if len(p.needs) > 0 {
-			text += "; to fix: " + strings.Join(p.needs, ", and ")
+		if len(p.requiredFixes) > 0 {
+			text += "; to fix: " + strings.Join(p.requiredFixes, ", and ")
 		}
 		return text, false
 	case s.successor == nil:
-		return "is eligible, but failover is blocked: " + s.next.Why, false
+		return "is eligible, but failover is blocked: " + s.leaderLossForecast.Why, false
 	case p.Why != "":
 		return fmt.Sprintf("is eligible, but %s is preferred: %s", s.successor.Member, p.Why), true
 	}

@@ -9,21 +9,21 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 )
 
-// dcsRepaired is the remedy for members that cannot use the DCS.
-const dcsRepaired = "restore the members' read and write access to the DCS"
+// remedyRepairDCS is the remedy for members that cannot use the DCS.
+const remedyRepairDCS = "restore the members' read and write access to the DCS"
 
-// dcsFailure explains why a member can neither renew nor acquire the lease. It returns "" if the member can.
+// describeDCSFailure explains why a member can neither renew nor acquire the lease. It returns "" if the member can.
 //
 // An idle replica does not write, so it does not notice that the DCS refuses writes. It is assumed to be affected if
 // the leader's writes fail (without a leader: anybody's), unless one of its own has succeeded since.
-func dcsFailure(member api.PollResult, all []api.PollResult, leader string) string {
+func describeDCSFailure(member api.PollResult, all []api.PollResult, leader string) string {
 	own := member.Status.Pgregent
 	switch {
 	case own == nil:
 	case own.DCSReadError != "":
 		return fmt.Sprintf("%s cannot read the DCS (%s)", member.Member, own.DCSReadError)
 	case own.DCSWriteError != "":
-		return writesRefused(member)
+		return describeRefusedDCSWrites(member)
 	}
 	for _, other := range all {
 		witness := other.Status.Pgregent
@@ -33,13 +33,13 @@ func dcsFailure(member api.PollResult, all []api.PollResult, leader string) stri
 		}
 		wroteSince := own != nil && own.DCSWriteAge > 0 && own.DCSWriteAge < witness.DCSFailingFor
 		if !wroteSince {
-			return writesRefused(other)
+			return describeRefusedDCSWrites(other)
 		}
 	}
 	return ""
 }
 
-func writesRefused(a api.PollResult) string {
+func describeRefusedDCSWrites(a api.PollResult) string {
 	return fmt.Sprintf("the DCS does not accept writes from %s (%s)", a.Member, a.Status.Pgregent.DCSWriteError)
 }
 
@@ -50,16 +50,16 @@ func (w *simulation) recordDCSFailures() {
 		return
 	}
 	usable := false
-	for _, s := range w.remaining {
-		s.dcsFailure = dcsFailure(s.PollResult, w.polled, w.now.Leader.Name)
-		usable = usable || s.dcsFailure == ""
+	for _, s := range w.survivors {
+		s.dcsFailureReason = describeDCSFailure(s.PollResult, w.statuses, w.beforeFailure.Leader.Name)
+		usable = usable || s.dcsFailureReason == ""
 		if own := s.Status.Pgregent; own != nil && own.DCSReadError != "" {
 			s.peer.StoreAge = time.Hour // it keeps growing, and the others do not wait for such a member
 		}
 	}
-	if len(w.remaining) > 0 && !usable {
+	if len(w.survivors) > 0 && !usable {
 		w.dcsDown = true
-		w.dcsFailure = w.remaining[0].dcsFailure
+		w.dcsFailureReason = w.survivors[0].dcsFailureReason
 	}
 }
 
@@ -67,17 +67,17 @@ func (w *simulation) recordDCSFailures() {
 // failsafe mode does not keep it running: it stops when its lease expires.
 func newSimulationWithDCS(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
 	w := newSimulation(snap, statuses, lost)
-	i := slices.IndexFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name })
-	if i < 0 || w.dcsDown || w.remaining[i].dcsFailure == "" || w.policyConfig.Dynamic.Pause {
+	i := slices.IndexFunc(w.survivors, func(s *simMember) bool { return s.Member == w.beforeFailure.Leader.Name })
+	if i < 0 || w.dcsDown || w.survivors[i].dcsFailureReason == "" || w.policyConfig.Dynamic.Pause {
 		return w
 	}
-	leader := w.remaining[i]
+	leader := w.survivors[i]
 	if w.hasEnoughGrants(leader) { // this advances the leader's lease, so w cannot be reused
 		return newSimulation(snap, statuses, lost)
 	}
 	w = newSimulation(snap, statuses, append(slices.Clone(lost), leader.Member))
-	w.lost = lost
-	w.voters = append(w.voters, leader.Member)
+	w.failedMembers = lost
+	w.voteOnlyMembers = append(w.voteOnlyMembers, leader.Member)
 	return w
 }
 

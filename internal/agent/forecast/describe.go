@@ -52,14 +52,14 @@ func describeDurability(c cluster.Cluster) string {
 		max(len(c.Members), len(key.Standbys)+1), mode, by)
 }
 
-const noFailoverWithoutDCS = "no failover while the DCS is unreachable"
+const msgNoFailoverWithoutDCS = "no failover while the DCS is unreachable"
 
-// replacement describes how soon the leader is replaced if its machine fails, and why not sooner.
-func (s *clusterView) replacement() string {
-	f := s.next
+// describeLeaderReplacement describes how soon the leader is replaced if its machine fails, and why not sooner.
+func (s *clusterView) describeLeaderReplacement() string {
+	f := s.leaderLossForecast
 	switch {
 	case s.dcsDown:
-		return noFailoverWithoutDCS
+		return msgNoFailoverWithoutDCS
 	case s.Leader.Name == "" && f.Leader == "":
 		return "the cluster has no leader, and no member can be promoted: " + f.Why + describeRemedies(f)
 	case s.Leader.Name == "":
@@ -68,7 +68,7 @@ func (s *clusterView) replacement() string {
 		return "no automatic failover, because the cluster is paused"
 	case f.Leader == "":
 		return "no member can be promoted: " + f.Why
-	case s.successor.earlyFailover:
+	case s.successor.canSkipLeaseExpiry:
 		return fmt.Sprintf("failover to %s takes about %v (synchronous standbys do not wait for the lease to expire)",
 			f.Leader, f.Outage)
 	}
@@ -123,12 +123,12 @@ func describeFailsafe(leader string, statuses []api.PollResult) string {
 		grantors = "(all members, because one runs Patroni) from "
 	}
 	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s%s. Automatic failover needs %s unless the "+
-		"leader releases its lease (see docs/safety.md)", plural(f.Grants, "failsafe grant"),
-		grantors, strings.Join(f.List, ", "), plural(f.Votes, "vote"))
+		"leader releases its lease (see docs/safety.md)", formatCount(f.Grants, "failsafe grant"),
+		grantors, strings.Join(f.List, ", "), formatCount(f.Votes, "vote"))
 }
 
-// plural formats a count with its noun.
-func plural[T int | int64](n T, noun string) string {
+// formatCount formats a count with its noun.
+func formatCount[T int | int64](n T, noun string) string {
 	if n != 1 {
 		noun += "s"
 	}
@@ -158,7 +158,7 @@ func describeForecast(f Forecast, leader string) string {
 		after = fmt.Sprintf(" within %v", f.Outage)
 	}
 	if f.Loses {
-		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", plural(f.Lacks, "byte"))
+		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", formatCount(f.Lacks, "byte"))
 	}
 	help := describeRemedies(f)
 	switch {

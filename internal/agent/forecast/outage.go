@@ -11,24 +11,24 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// dcsRestored is the remedy for a DCS outage.
-const dcsRestored = "restore the DCS"
+// remedyRestoreDCS is the remedy for a DCS outage.
+const remedyRestoreDCS = "restore the DCS"
 
 // revocationTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
 const revocationTime = time.Second
 
-// revoke simulates the early revocation of a failed leader's lease (rule R15).
-func (w *simulation) revoke(s *simMember, v *policy.View) {
+// revokeLeaseEarly simulates the early revocation of a failed leader's lease (rule R15).
+func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
-	if s.lease.Revoke(false); v.Now < revocationTime || w.dcsDown || !w.commitsWait() || s.peer.Patroni ||
-		slices.ContainsFunc(w.remaining, lost) {
+	if s.lease.Revoke(false); v.Now < revocationTime || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
+		slices.ContainsFunc(w.survivors, lost) {
 		return
 	}
 	v.Lease.HolderUnreachableFor, v.Server.Disconnected = v.Now, v.Server.Responsive
 	for i := range v.Peers {
 		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
 	}
-	if s.earlyFailover = policy.Revoked(*v, w.policyConfig); s.earlyFailover {
+	if s.canSkipLeaseExpiry = policy.Revoked(*v, w.policyConfig); s.canSkipLeaseExpiry {
 		s.lease.Revoke(true)
 		t := s.lease.CheckAcquire(v.Now, false)
 		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
@@ -37,9 +37,9 @@ func (w *simulation) revoke(s *simMember, v *policy.View) {
 
 // whyWaitsForLease explains why a failed leader is replaced only after its lease has expired.
 func (w *simulation) whyWaitsForLease() string {
-	leader, _ := w.now.Member(w.now.Leader.Name)
-	eligibleCount, key := 0, w.now.Sync
-	for _, s := range w.remaining {
+	leader, _ := w.beforeFailure.Member(w.beforeFailure.Leader.Name)
+	eligibleCount, key := 0, w.beforeFailure.Sync
+	for _, s := range w.survivors {
 		if key.IsVoter(s.Member) && s.peer.Running && !s.peer.Patroni {
 			eligibleCount++
 		}
@@ -47,7 +47,7 @@ func (w *simulation) whyWaitsForLease() string {
 	switch why := policy.WhyNoEarlyFailover(key, w.policyConfig, leader.Name); {
 	case why != "":
 		return why
-	case !w.commitsWait() || leader.AsyncCommit:
+	case !w.commitsWaitForStandbys() || leader.AsyncCommit:
 		return "the synchronous_commit setting does not wait for standbys"
 	case leader.Pgregent == "":
 		return "the leader runs Patroni"
@@ -58,7 +58,7 @@ func (w *simulation) whyWaitsForLease() string {
 // leaderWithoutDCS returns the member that is still the leader during a DCS outage after its lease would have expired,
 // or nil.
 func (w *simulation) leaderWithoutDCS() *simMember {
-	for _, s := range w.remaining {
+	for _, s := range w.survivors {
 		if w.becomesLeader(s, lease.Validity(w.policyConfig.Dynamic.TTL)) {
 			return s
 		}
@@ -81,7 +81,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	if err != nil || !w.policyConfig.Dynamic.FailsafeMode {
 		return false
 	}
-	for _, o := range w.remaining {
+	for _, o := range w.survivors {
 		switch {
 		case o.peer.Patroni:
 			round.AddPatroniConsent(o.Member)
@@ -98,13 +98,13 @@ func (w *simulation) describeMissingGrants() string {
 	r, _ := lease.ParseRecord(item.Value)
 	l := r.List()
 	isPresent := func(name string) bool {
-		return slices.ContainsFunc(w.remaining, func(s *simMember) bool {
+		return slices.ContainsFunc(w.survivors, func(s *simMember) bool {
 			return s.Member == name && (s.peer.Patroni || s.grantsToHolder())
 		})
 	}
 	missing := slices.DeleteFunc(slices.Clone(l.Members), isPresent)
 	switch {
-	case !isPresent(w.now.Leader.Name):
+	case !isPresent(w.beforeFailure.Leader.Name):
 		return "failover is impossible without a working DCS"
 	case len(l.Members) == 0:
 		return "the failsafe member list is still empty, so the leader cannot continue without the DCS"
@@ -112,15 +112,15 @@ func (w *simulation) describeMissingGrants() string {
 		return "the leader cannot continue without the DCS"
 	}
 	return fmt.Sprintf("without the DCS, the leader needs %s from %s (including its own) but gets only %d; missing: %s",
-		plural(l.GrantQuorum(), "failsafe grant"), strings.Join(l.Members, ", "),
+		formatCount(l.GrantQuorum(), "failsafe grant"), strings.Join(l.Members, ", "),
 		len(l.Members)-len(missing), strings.Join(missing, ", "))
 }
 
 // patroniSurvivesOutage is the counterpart of hasEnoughGrants for a Patroni leader, which needs the consent of every
 // member.
 func (w *simulation) patroniSurvivesOutage() bool {
-	for name := range w.now.Failsafe.Members {
-		if !slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == name }) {
+	for name := range w.beforeFailure.Failsafe.Members {
+		if !slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Member == name }) {
 			return false
 		}
 	}

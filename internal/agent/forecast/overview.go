@@ -28,10 +28,10 @@ type clusterView struct {
 	dcsDown  bool // the DCS is unreachable, and snap is its last known content
 
 	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
-	next       Forecast
-	simulation *simulation
-	successor  *simMember
-	candidates map[string]candidate
+	leaderLossForecast Forecast
+	simulation         *simulation
+	successor          *simMember
+	candidates         map[string]candidate
 }
 
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
@@ -42,7 +42,7 @@ func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now
 	for _, a := range statuses {
 		all = append(all, a.Events...)
 	}
-	return s.overview(scope, journal.NewReport(all, now), now)
+	return s.buildOverview(scope, journal.NewReport(all, now), now)
 }
 
 // LocalOverview is like NewOverview, as seen by one member. dcsDown reports that the member cannot reach the DCS, and
@@ -52,7 +52,7 @@ func LocalOverview(self component.Identity, snap dcs.Snapshot, statuses []api.Po
 	history *journal.Report,
 	now time.Time) api.Overview {
 	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, statuses: statuses, dcsDown: dcsDown}
-	o := s.overview(self.Scope, *history, now)
+	o := s.buildOverview(self.Scope, *history, now)
 	history.Outages = o.Outages
 	o.By = self.Name
 	s.correctForDCSOutage(&o)
@@ -64,31 +64,31 @@ func (s *clusterView) forecastWithout(members ...string) (f Forecast, w *simulat
 	if s.dcsDown {
 		members = append(members, LostDCS)
 	}
-	return predict(s.snap, s.statuses, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
+	return simulateFailure(s.snap, s.statuses, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
 }
 
-func (s *clusterView) overview(scope string, history journal.Report, now time.Time) api.Overview {
-	s.next, s.simulation, s.successor = s.forecastWithout(s.Leader.Name)
-	s.candidates = s.simulation.candidates()
+func (s *clusterView) buildOverview(scope string, history journal.Report, now time.Time) api.Overview {
+	s.leaderLossForecast, s.simulation, s.successor = s.forecastWithout(s.Leader.Name)
+	s.candidates = s.simulation.evaluateCandidates()
 	o := api.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
-		Commits: describeDurability(s.Cluster), LostLeader: s.replacement(), Archive: describeArchive(s.Cluster),
-		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: scheduled(s.Failover),
+		Commits: describeDurability(s.Cluster), LostLeader: s.describeLeaderReplacement(), Archive: describeArchive(s.Cluster),
+		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
 		Members:     []api.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
 	for _, m := range s.Known(s.Config.FailsafeMode) {
-		o.Members = append(o.Members, s.member(m))
+		o.Members = append(o.Members, s.memberOverview(m))
 	}
-	o.Gone, o.MissingEvents = s.describeDeparted(), s.withoutEvents(o)
+	o.Gone, o.MissingEvents = s.describeDepartedMembers(), s.membersWithoutEvents(o)
 	if o.Since, o.Why = history.LeaderSince(o.Leader); o.Since.IsZero() {
-		o.Since = s.since()
+		o.Since = s.leaderPromotedAt()
 	}
 	o.AcceptsWrites = acceptsWrites(s.statusOf(o.Leader))
 	o.Summary, o.Healthy = s.summary(o)
 	return o
 }
 
-// since returns when the leader was promoted according to the history key, or the zero time.
-func (s *clusterView) since() time.Time {
+// leaderPromotedAt returns when the leader was promoted according to the history key, or the zero time.
+func (s *clusterView) leaderPromotedAt() time.Time {
 	lines := s.History.Lines
 	if len(lines) == 0 || s.Leader.Name == "" || lines[len(lines)-1].NewLeader != s.Leader.Name {
 		return time.Time{}
@@ -97,9 +97,9 @@ func (s *clusterView) since() time.Time {
 	return at
 }
 
-// withoutEvents returns the members whose events are unavailable, including those of the last outage whose keys have
-// expired.
-func (s *clusterView) withoutEvents(o api.Overview) (names []string) {
+// membersWithoutEvents returns the members whose events are unavailable, including those of the last outage whose keys
+// have expired.
+func (s *clusterView) membersWithoutEvents(o api.Overview) (names []string) {
 	for _, m := range o.Members {
 		names = append(names, m.Name)
 	}
@@ -116,24 +116,24 @@ func (s *clusterView) withoutEvents(o api.Overview) (names []string) {
 func (s *clusterView) statusOf(name string) api.PollResult {
 	i := slices.IndexFunc(s.statuses, func(a api.PollResult) bool { return a.Member == name })
 	if i < 0 {
-		return api.PollResult{Member: name, Err: errNotAsked}
+		return api.PollResult{Member: name, Err: errNotPolled}
 	}
 	return s.statuses[i]
 }
 
-// end returns the last known end of the leader's WAL.
-func (s *clusterView) end() wal.LSN {
+// leaderWALEnd returns the last known end of the leader's WAL.
+func (s *clusterView) leaderWALEnd() wal.LSN {
 	return max(s.Status.Optime, s.statusOf(s.Leader.Name).Status.Location)
 }
 
-func (s *clusterView) member(m cluster.Member) api.MemberOverview {
+func (s *clusterView) memberOverview(m cluster.Member) api.MemberOverview {
 	a := s.statusOf(m.Name)
-	o := api.MemberOverview{Name: m.Name, Role: s.role(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
-		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: pendingRestarts(m)}
+	o := api.MemberOverview{Name: m.Name, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
+		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: describePendingRestarts(m)}
 	if host, port := m.HostPort(); host != "" {
 		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
-	o.Upstream = s.upstream(m.Name)
+	o.Upstream = s.upstreamOf(m.Name)
 	if m.Pgregent != "" { // Patroni has no status page.
 		o.Page = api.UIURL(m.APIURL)
 	}
@@ -161,14 +161,14 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 	}
 	if !o.Reachable {
 		if o.State = unreachableState(a.Err); o.State == stateUnreachable {
-			o.LastContact = s.lastContact(m.Name)
+			o.LastContact = s.lastContactWith(m.Name)
 		}
 	}
 	if m.Name == s.Leader.Name {
-		o.IfLost = describeForecast(s.next, m.Name)
+		o.IfLost = describeForecast(s.leaderLossForecast, m.Name)
 		return o
 	}
-	if end := s.end(); o.LSN > 0 && end > 0 {
+	if end := s.leaderWALEnd(); o.LSN > 0 && end > 0 {
 		o.Lag = new(int64(max(end, o.LSN) - o.LSN))
 	}
 	o.Next, o.Eligible = s.describeCandidate(m.Name)
@@ -179,8 +179,8 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 	return o
 }
 
-// upstream returns the member whose pg_stat_replication shows the given member as streaming, or "".
-func (s *clusterView) upstream(member string) string {
+// upstreamOf returns the member whose pg_stat_replication shows the given member as streaming, or "".
+func (s *clusterView) upstreamOf(member string) string {
 	for _, a := range s.statuses {
 		if a.Err == nil && slices.Contains(a.Status.Streams, member) {
 			return a.Member
@@ -194,7 +194,7 @@ func unreachableState(err error) string {
 	switch {
 	case errors.Is(err, api.ErrNoStatus):
 		return "status unavailable"
-	case errors.Is(err, errNotAsked):
+	case errors.Is(err, errNotPolled):
 		return "no API address"
 	}
 	return stateUnreachable
@@ -202,8 +202,8 @@ func unreachableState(err error) string {
 
 const stateUnreachable = "unreachable"
 
-// lastContact returns when any member last heard from the given one. Only the leader is monitored.
-func (s *clusterView) lastContact(member string) (at time.Time) {
+// lastContactWith returns when any member last heard from the given one. Only the leader is monitored.
+func (s *clusterView) lastContactWith(member string) (at time.Time) {
 	for _, a := range s.statuses {
 		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderLastSeen.After(at) {
 			at = p.LeaderLastSeen
@@ -212,16 +212,16 @@ func (s *clusterView) lastContact(member string) (at time.Time) {
 	return at
 }
 
-// role returns the role that `pgregent list` shows.
-func (s *clusterView) role(m cluster.Member) string {
+// displayRole returns the role that `pgregent list` shows.
+func (s *clusterView) displayRole(m cluster.Member) string {
 	if _, present := s.Member(m.Name); present {
 		return strings.ReplaceAll(s.ListedRole(m.Name), "_", " ")
 	}
 	return cluster.RoleReplica
 }
 
-// describeDeparted describes the members that have left the DCS and whose slots the leader still retains.
-func (s *clusterView) describeDeparted() string {
+// describeDepartedMembers describes the members that have left the DCS and whose slots the leader still retains.
+func (s *clusterView) describeDepartedMembers() string {
 	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
 		of := func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot }
 		return slices.ContainsFunc(s.Known(true), of)
@@ -270,22 +270,22 @@ func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 	issues, eligibleCount := s.problems(o)
 	a := s.statusOf(o.Leader)
 	switch {
-	case o.Leader == "" && s.next.Leader != "":
+	case o.Leader == "" && s.leaderLossForecast.Leader != "":
 		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %v",
-			s.next.Leader, s.next.Outage), false
+			s.leaderLossForecast.Leader, s.leaderLossForecast.Outage), false
 	case o.Leader == "":
-		return "The cluster has no leader and accepts no writes. Cause: " + s.next.Why, false
+		return "The cluster has no leader and accepts no writes. Cause: " + s.leaderLossForecast.Why, false
 	case s.Config.StandbyCluster:
 		text = o.Leader + " is the standby leader and replicates from the remote cluster"
 	case errors.Is(a.Err, api.ErrNoStatus):
 		return o.Leader + " is the leader, but its status is unavailable: " + a.Err.Error(), false
-	case a.Err != nil && s.next.Leader != "":
+	case a.Err != nil && s.leaderLossForecast.Leader != "":
 		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable; if it has failed, %s will be "+
-			"promoted within %v", o.Leader, s.next.Leader, s.next.Outage), false
+			"promoted within %v", o.Leader, s.leaderLossForecast.Leader, s.leaderLossForecast.Outage), false
 	case a.Err != nil:
 		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable. If it has failed, no member "+
 			"can be promoted: %s%s",
-			o.Leader, s.next.Why, describeRemedies(s.next)), false
+			o.Leader, s.leaderLossForecast.Why, describeRemedies(s.leaderLossForecast)), false
 	case !o.AcceptsWrites && s.dcsDown:
 		return o.Leader + " is the leader but does not accept writes; failover is impossible while the DCS is unreachable", false
 	case !o.AcceptsWrites:
@@ -310,8 +310,8 @@ func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 	return text + ". Warning: " + strings.Join(issues, "; "), false
 }
 
-// errNotAsked is the error of a member that was not polled.
-var errNotAsked = errors.New("the member has no REST API address in the DCS")
+// errNotPolled is the error of a member that was not polled.
+var errNotPolled = errors.New("the member has no REST API address in the DCS")
 
 // CarryLastContact fills in the last contact with unreachable members from the previous overview.
 func CarryLastContact(members []api.MemberOverview, last api.Overview) {

@@ -22,7 +22,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unre
 	if s.Config.StandbyCluster { // The remote cluster accepts the writes, as before.
 		return u, false
 	}
-	u = events.UnreachableLeader{By: by, Leader: leader, LastSeen: s.lastContact(leader)}
+	u = events.UnreachableLeader{By: by, Leader: leader, LastSeen: s.lastContactWith(leader)}
 	streams := false // a member still streams, or has not noticed the failure yet
 	for _, a := range s.statuses {
 		switch {
@@ -76,7 +76,7 @@ func (s *clusterView) correctForDCSOutage(o *api.Overview) {
 	o.Outages = append(s.withAdvice(o.Outages[:1]), o.Outages[1:]...)
 	o.Leader, o.Since, o.Why = "", time.Time{}, ""
 	o.Commits = "none, because " + o.By + " cannot reach a leader"
-	o.LostLeader = noFailoverWithoutDCS
+	o.LostLeader = msgNoFailoverWithoutDCS
 	o.Summary = fmt.Sprintf("No member is known to accept writes: %s has been unable to reach the DCS or the last "+
 		"leader, %s, since about %s",
 		o.By, u.Leader, o.Outages[0].Began.Format("15:04:05 MST"))

@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// pendingRestarts describes a member's pending and scheduled restarts, one sentence each.
-func pendingRestarts(m cluster.Member) (all []string) {
+// describePendingRestarts describes a member's pending and scheduled restarts, one sentence each.
+func describePendingRestarts(m cluster.Member) (all []string) {
 	if m.PendingRestart {
 		text := "PostgreSQL needs a restart"
 		var changes []string
@@ -29,8 +29,8 @@ func pendingRestarts(m cluster.Member) (all []string) {
 	return all
 }
 
-// scheduled describes the scheduled switchover, or returns "" if there is none.
-func scheduled(f cluster.Failover) string {
+// describeScheduledSwitchover describes the scheduled switchover, or returns "" if there is none.
+func describeScheduledSwitchover(f cluster.Failover) string {
 	if f.ScheduledAt.IsZero() || !f.Requested() {
 		return ""
 	}

@@ -18,54 +18,54 @@ import (
 
 // simulation models a cluster from the moment at which some members fail.
 type simulation struct {
-	now          cluster.Cluster // the DCS content until the failed members' sessions expire
-	afterFailure cluster.Cluster // the DCS content afterwards
-	snap         dcs.Snapshot    // afterFailure as a snapshot
-	policyConfig policy.Config
-	polled       []api.PollResult
-	lost         []string
-	request      cluster.Failover
-	remaining    []*simMember
-	voters       []string      // additional members that only vote
-	dcsDown      bool          // the DCS has failed too
-	at           time.Duration // when a leader was found, or when the simulation ended
+	beforeFailure   cluster.Cluster // the DCS content until the failed members' sessions expire
+	afterFailure    cluster.Cluster // the DCS content afterwards
+	snap            dcs.Snapshot    // afterFailure as a snapshot
+	policyConfig    policy.Config
+	statuses        []api.PollResult
+	failedMembers   []string
+	failoverRequest cluster.Failover
+	survivors       []*simMember
+	voteOnlyMembers []string      // additional members that only vote
+	dcsDown         bool          // the DCS has failed too
+	endedAt         time.Duration // when a leader was found, or when the simulation ended
 
-	// dcsFailure explains why dcsDown is set although the DCS was not named as failed. See recordDCSFailures.
-	dcsFailure string
+	// dcsFailureReason explains why dcsDown is set although the DCS was not named as failed. See recordDCSFailures.
+	dcsFailureReason string
 }
 
 // simMember is a remaining member, with its own view of the lease.
 type simMember struct {
 	api.PollResult
-	peer          policy.Peer // as the other members see it
-	lease         *lease.Lease
-	session       string
-	decision      policy.Decision // its latest decision
-	earlyFailover bool            // it need not wait for the failed leader's lease to expire
+	peer               policy.Peer // as the other members see it
+	lease              *lease.Lease
+	session            string
+	lastDecision       policy.Decision // its latest decision
+	canSkipLeaseExpiry bool            // it need not wait for the failed leader's lease to expire
 
-	dcsFailure string // why it can neither renew nor acquire the lease; empty: it can
+	dcsFailureReason string // why it can neither renew nor acquire the lease; empty: it can
 }
 
 func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
-	w := &simulation{now: dcsstate.Decode(snap), polled: statuses, lost: lost}
-	w.policyConfig.Dynamic = w.now.Config.Dynamic
-	_, member := w.now.Member(LostDCS)
+	w := &simulation{beforeFailure: dcsstate.Decode(snap), statuses: statuses, failedMembers: lost}
+	w.policyConfig.Dynamic = w.beforeFailure.Config.Dynamic
+	_, member := w.beforeFailure.Member(LostDCS)
 	w.dcsDown = slices.Contains(lost, LostDCS) && !member
 	for _, a := range statuses {
-		if m, ok := w.now.Member(a.Member); ok && a.Err == nil && !slices.Contains(lost, a.Member) {
-			w.remaining = append(w.remaining, w.newMember(a, m, snap))
+		if m, ok := w.beforeFailure.Member(a.Member); ok && a.Err == nil && !slices.Contains(lost, a.Member) {
+			w.survivors = append(w.survivors, w.newMember(a, m, snap))
 		}
 	}
 	isPresent := func(name string) bool {
-		return slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == name })
+		return slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Member == name })
 	}
 	w.snap.Items = slices.DeleteFunc(slices.Clone(snap.Items), func(i dcs.Item) bool {
 		name, member := strings.CutPrefix(i.Key, cluster.MembersPrefix)
 		return member && !isPresent(name) || i.Key == cluster.KeyLeader && !isPresent(string(i.Value))
 	})
 	w.afterFailure = dcsstate.Decode(w.snap)
-	slices.SortFunc(w.remaining, func(a, b *simMember) int { // Patroni members wait slightly longer.
-		return cmp.Or(falseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
+	slices.SortFunc(w.survivors, func(a, b *simMember) int { // Patroni members wait slightly longer.
+		return cmp.Or(compareFalseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
 	w.recordDCSFailures()
 	return w
@@ -80,13 +80,13 @@ func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snap
 	id := lease.Identity{Name: a.Member}
 	// A holder that has lost the leader key counts as an ordinary candidate. If it could release the lease, it would have
 	// done so already; usually it has rebooted and has another nonce.
-	if err == nil && r.Holder == a.Member && w.now.Leader.Name == a.Member {
+	if err == nil && r.Holder == a.Member && w.beforeFailure.Leader.Name == a.Member {
 		id.Nonce, s.session = r.Nonce, r.Session
 	}
 	s.lease = lease.NewLease(id)
 	s.lease.SetConfiguredTTL(w.policyConfig.Dynamic.TTL)
 	s.lease.SetFailsafe(w.policyConfig.Dynamic.FailsafeMode, 0)
-	s.lease.SetListCopy(slices.Collect(maps.Keys(w.now.Failsafe.Members)))
+	s.lease.SetListCopy(slices.Collect(maps.Keys(w.beforeFailure.Failsafe.Members)))
 	if id.Nonce != "" && r.State == lease.Held {
 		s.lease.Resume(r.Epoch, true, lease.Validity(time.Duration(r.TTL)))
 	}
@@ -104,32 +104,32 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 	// This exceeds the longest time that a member defers to another.
 	end := 2*(d.TTL+d.RetryTimeout+d.LoopWait) + 15*time.Second
 	var longestGrant time.Duration
-	for _, s := range w.remaining {
+	for _, s := range w.survivors {
 		longestGrant = max(longestGrant, s.grantRemaining(0))
 	}
 	end += longestGrant * 101 / 100 // The steps below grow with end.
 	for ; at <= end; at += max(end/500, 50*time.Millisecond) {
-		for _, s := range w.remaining {
+		for _, s := range w.survivors {
 			if w.becomesLeader(s, at) {
-				w.at = at
+				w.endedAt = at
 				return s, at
 			}
 		}
 	}
-	w.at = end
+	w.endedAt = end
 	return nil, 0
 }
 
 // becomesLeader reports whether a member holds or acquires the lease at the given time.
 func (w *simulation) becomesLeader(s *simMember, at time.Duration) bool {
-	if s.peer.Patroni && w.now.Leader.Name == s.Member {
+	if s.peer.Patroni && w.beforeFailure.Leader.Name == s.Member {
 		return !w.dcsDown || w.patroniSurvivesOutage()
 	}
 	if at >= w.policyConfig.Dynamic.TTL {
 		s.lease.Observe(w.snap, at)
 	}
-	v := w.view(s, at)
-	s.decision = policy.Decide(v, w.policyConfig)
+	v := w.memberView(s, at)
+	s.lastDecision = policy.Decide(v, w.policyConfig)
 	gone := func(a policy.Action) bool {
 		switch a.(type) {
 		case policy.Release, policy.Demote, policy.Fence:
@@ -137,21 +137,21 @@ func (w *simulation) becomesLeader(s *simMember, at time.Duration) bool {
 		}
 		return false
 	}
-	keeps := v.Lease.Open && !slices.ContainsFunc(s.decision.Actions, gone)
-	tries := slices.ContainsFunc(s.decision.Actions, func(a policy.Action) bool { _, isAcquire := a.(policy.Acquire); return isAcquire })
-	return keeps || tries && s.dcsFailure == ""
+	keeps := v.Lease.Open && !slices.ContainsFunc(s.lastDecision.Actions, gone)
+	tries := slices.ContainsFunc(s.lastDecision.Actions, func(a policy.Action) bool { _, isAcquire := a.(policy.Acquire); return isAcquire })
+	return keeps || tries && s.dcsFailureReason == ""
 }
 
-// view returns a member's view at the given time, assuming that it has just polled all members.
-func (w *simulation) view(s *simMember, at time.Duration) policy.View {
+// memberView returns a member's view at the given time, assuming that it has just polled all members.
+func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	c := w.afterFailure
 	if at < w.policyConfig.Dynamic.TTL {
-		c = w.now
+		c = w.beforeFailure
 	}
-	c.Failover, c.Config.Dynamic = w.request, w.policyConfig.Dynamic
-	s.lease.AllowAcquirePaused(w.request.Candidate == s.Member)
-	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.votes(s, at),
-		Lease: leaseholder.PolicyView(s.lease, s.session, at, !c.Initialize.Present), Server: s.server(w.now.Leader.Name),
+	c.Failover, c.Config.Dynamic = w.failoverRequest, w.policyConfig.Dynamic
+	s.lease.AllowAcquirePaused(w.failoverRequest.Candidate == s.Member)
+	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
+		Lease: leaseholder.PolicyView(s.lease, s.session, at, !c.Initialize.Present), Server: s.serverView(w.beforeFailure.Leader.Name),
 		Self: policy.Self{Name: s.Member, Session: s.session, Tags: s.peer.Tags,
 			FenceHeadStart: lease.FenceHeadStart(w.policyConfig.Dynamic.TTL)}}
 	if own := s.Status.Pgregent; own != nil && own.LastResort {
@@ -173,34 +173,34 @@ func (w *simulation) view(s *simMember, at time.Duration) policy.View {
 	}
 	for _, m := range c.Known(w.policyConfig.Dynamic.FailsafeMode) {
 		p := policy.Peer{Name: m.Name, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote}
-		if i := slices.IndexFunc(w.remaining, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 {
-			p = w.remaining[i].peer
+		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 {
+			p = w.survivors[i].peer
 			p.Connected = slices.Contains(s.Status.Streams, m.Name)
 		}
 		if m.Name != s.Member {
 			v.Peers = append(v.Peers, p)
 		}
 	}
-	w.revoke(s, &v)
+	w.revokeLeaseEarly(s, &v)
 	return v
 }
 
-// votes returns a member's failsafe view. If it needs votes, every remaining member that is able to vote does.
-func (w *simulation) votes(s *simMember, at time.Duration) policy.Failsafe {
+// failsafeView returns a member's failsafe view. If it needs votes, every remaining member that is able to vote does.
+func (w *simulation) failsafeView(s *simMember, at time.Duration) policy.Failsafe {
 	r, _, _, _ := s.lease.Record()
 	f := policy.Failsafe{List: r.Members, VoterStateLost: w.policyConfig.Dynamic.FailsafeMode && s.peer.VoterStateLost}
 	if left := s.grantRemaining(at); left > 0 {
-		f.GrantedTo = s.failsafe().GrantedTo
+		f.GrantedTo = s.failsafeStatus().GrantedTo
 		f.GrantRemaining = left
-		f.GrantedToPatroni = s.failsafe().GrantedToPatroni
+		f.GrantedToPatroni = s.failsafeStatus().GrantedToPatroni
 	}
-	b, needed := s.lease.Ballot(!w.now.Initialize.Present)
+	b, needed := s.lease.Ballot(!w.beforeFailure.Initialize.Present)
 	if !needed {
 		return f
 	}
 	f.Voters, f.Polled, f.SinceVoteRequest = b.Members, true, time.Hour
 	for _, m := range b.Members {
-		if slices.Contains(w.voters, m) || slices.ContainsFunc(w.remaining, func(o *simMember) bool {
+		if slices.Contains(w.voteOnlyMembers, m) || slices.ContainsFunc(w.survivors, func(o *simMember) bool {
 			votes := !o.peer.Patroni && !o.peer.VoterStateLost && o.grantRemaining(at) == 0
 			return o.Member == m && votes
 		}) {
@@ -212,8 +212,8 @@ func (w *simulation) votes(s *simMember, at time.Duration) policy.Failsafe {
 	return f
 }
 
-// server returns the policy's view of the member's PostgreSQL, derived from its status.
-func (s *simMember) server(leader string) policy.Server {
+// serverView returns the policy's view of the member's PostgreSQL, derived from its status.
+func (s *simMember) serverView(leader string) policy.Server {
 	p, own := s.peer, s.Status.Pgregent
 	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
 		Branch: cluster.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
@@ -250,21 +250,21 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 		return next.Member + " can acquire the lease, but its PostgreSQL is not running"
 	}
 	switch {
-	case len(w.remaining) == 0:
+	case len(w.survivors) == 0:
 		return "no other member is reachable"
-	case w.dcsFailure != "":
+	case w.dcsFailureReason != "":
 		outage := *w
-		outage.dcsFailure = ""
-		return w.dcsFailure + "; " + outage.whyNoLeader(nil)
+		outage.dcsFailureReason = ""
+		return w.dcsFailureReason + "; " + outage.whyNoLeader(nil)
 	case w.dcsDown && !w.policyConfig.Dynamic.FailsafeMode &&
-		slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name }):
+		slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Member == w.beforeFailure.Leader.Name }):
 		return "failsafe_mode is off, so the leader is demoted when it cannot renew its lease in the DCS"
 	case w.dcsDown:
 		return w.describeMissingGrants()
 	}
 	var all []string
-	for _, s := range w.remaining {
-		all = append(all, s.Member+": "+cmp.Or(s.dcsFailure, s.decision.Obstacle()))
+	for _, s := range w.survivors {
+		all = append(all, s.Member+": "+cmp.Or(s.dcsFailureReason, s.lastDecision.Obstacle()))
 	}
 	return strings.Join(all, "; ")
 }
@@ -281,48 +281,48 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult) (all
 			all = append(all, text)
 		}
 	}
-	if slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.dcsFailure != "" }) {
-		if next, _ := newSimulation(snap, withoutDCSFailures(statuses), w.lost).run(); next != nil && next.isRunning() {
-			all = append(all, dcsRepaired)
+	if slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.dcsFailureReason != "" }) {
+		if next, _ := newSimulation(snap, withoutDCSFailures(statuses), w.failedMembers).run(); next != nil && next.isRunning() {
+			all = append(all, remedyRepairDCS)
 		}
 	}
-	if w.dcsFailure != "" {
+	if w.dcsFailureReason != "" {
 		return all
 	}
 	if w.dcsDown { // Once the leader has stopped, nothing helps without the DCS.
 		statuses = withoutDCSFailures(statuses)
-		try(dcsRestored, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == LostDCS }),
+		try(remedyRestoreDCS, slices.DeleteFunc(slices.Clone(w.failedMembers), func(n string) bool { return n == LostDCS }),
 			func(*simulation) {})
 		return all
 	}
 	resumed := func(o *simulation) { o.policyConfig.Dynamic.Pause = false }
 	andResume := ""
 	if w.policyConfig.Dynamic.Pause { // Nothing is started while the cluster is paused.
-		try("resume the cluster (pgregent resume)", w.lost, resumed)
+		try("resume the cluster (pgregent resume)", w.failedMembers, resumed)
 		andResume = " and resume the cluster"
 	}
-	for _, name := range w.lost {
-		try(restoreMemberRemedy(name)+andResume, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == name }), resumed)
+	for _, name := range w.failedMembers {
+		try(restoreMemberRemedy(name)+andResume, slices.DeleteFunc(slices.Clone(w.failedMembers), func(n string) bool { return n == name }), resumed)
 	}
 	item, _ := snap.Item(lease.KeyLease)
 	last, _ := lease.ParseRecord(item.Value)
 	for _, name := range last.Members { // A member whose key has expired still has a vote.
-		if _, known := w.now.Member(name); !known {
-			try(restoreMemberRemedy(name)+andResume, w.lost, func(o *simulation) { resumed(o); o.voters = append(o.voters, name) })
+		if _, known := w.beforeFailure.Member(name); !known {
+			try(restoreMemberRemedy(name)+andResume, w.failedMembers, func(o *simulation) { resumed(o); o.voteOnlyMembers = append(o.voteOnlyMembers, name) })
 		}
 	}
 	if w.policyConfig.Dynamic.FailsafeMode {
 		try("make sure that PostgreSQL is not running on "+last.Holder+", then set failsafe_mode to false",
-			w.lost, func(o *simulation) {
+			w.failedMembers, func(o *simulation) {
 				o.policyConfig.Dynamic.FailsafeMode = false
-				for _, s := range o.remaining {
+				for _, s := range o.survivors {
 					s.lease.SetFailsafe(false, 0)
 				}
 			})
 	}
-	for _, s := range w.remaining {
-		try("force a failover to "+s.Member+", which discards any WAL that it has not received", w.lost, func(o *simulation) {
-			o.request = cluster.Failover{Candidate: s.Member}
+	for _, s := range w.survivors {
+		try("force a failover to "+s.Member+", which discards any WAL that it has not received", w.failedMembers, func(o *simulation) {
+			o.failoverRequest = cluster.Failover{Candidate: s.Member}
 		})
 	}
 	return all
@@ -330,11 +330,11 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult) (all
 
 // grantRemaining returns how long the member's grant remains outstanding, counted from a time in the forecast.
 func (s *simMember) grantRemaining(at time.Duration) time.Duration {
-	return max(time.Duration(s.failsafe().GrantLeft*float64(time.Second))-at, 0)
+	return max(time.Duration(s.failsafeStatus().GrantLeft*float64(time.Second))-at, 0)
 }
 
-// failsafe returns the failsafe state that the member reported, or the zero value.
-func (s *simMember) failsafe() api.FailsafeStatus {
+// failsafeStatus returns the failsafe state that the member reported, or the zero value.
+func (s *simMember) failsafeStatus() api.FailsafeStatus {
 	if own := s.Status.Pgregent; own != nil && own.Failsafe != nil {
 		return *own.Failsafe
 	}
@@ -343,11 +343,11 @@ func (s *simMember) failsafe() api.FailsafeStatus {
 
 // grantsToHolder reports whether a pgregent member would give the current lease holder a grant.
 func (s *simMember) grantsToHolder() bool {
-	return !s.peer.VoterStateLost && !s.failsafe().RefusesHolder
+	return !s.peer.VoterStateLost && !s.failsafeStatus().RefusesHolder
 }
 
-// falseFirst is a comparison function that sorts false before true.
-func falseFirst(a, b bool) int {
+// compareFalseFirst is a comparison function that sorts false before true.
+func compareFalseFirst(a, b bool) int {
 	switch {
 	case a == b:
 		return 0

@@ -13,46 +13,47 @@ import (
 // mayLoseCommits reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it
 // currently lacks.
 func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes int64) {
-	end := w.now.Status.Optime
-	for _, a := range w.polled {
-		if a.Member == w.now.Leader.Name && a.Err == nil {
+	end := w.beforeFailure.Status.Optime
+	for _, a := range w.statuses {
+		if a.Member == w.beforeFailure.Leader.Name && a.Err == nil {
 			end = max(end, a.Peer(cluster.Member{}).End.LSN)
 		}
 	}
 	if have := next.peer.End.LSN; end > have {
 		missingBytes = int64(end - have)
 	}
-	return !w.policyConfig.Dynamic.StandbyCluster && (w.now.Sync.Leader == "" || !w.commitsWait()), missingBytes
+	return !w.policyConfig.Dynamic.StandbyCluster && (w.beforeFailure.Sync.Leader == "" || !w.commitsWaitForStandbys()), missingBytes
 }
 
-// commitsWait reports whether commits wait for synchronous standbys.
-func (w *simulation) commitsWait() bool {
+// commitsWaitForStandbys reports whether commits wait for synchronous standbys.
+func (w *simulation) commitsWaitForStandbys() bool {
 	parameters, _ := w.policyConfig.Dynamic.PostgreSQL["parameters"].(map[string]any)
 	return w.policyConfig.Dynamic.SynchronousMode != "" && cluster.WaitsForStandbys(parameters["synchronous_commit"])
 }
 
-// reconnectTime is how long a new leader takes to replace its synchronous standbys, rounded up.
-const reconnectTime = time.Second
+// standbyReplacementTime is how long a new leader takes to replace its synchronous standbys, rounded up.
+const standbyReplacementTime = time.Second
 
 // commitStall describes what blocks commits.
 type commitStall struct {
-	duration time.Duration // from the failure or promotion until the failed standbys are no longer required
-	why      string        // why commits stay blocked, if they do
-	remedies []string
+	duration      time.Duration // from the failure or promotion until the failed standbys are no longer required
+	blockedReason string        // why commits stay blocked, if they do
+	remedies      []string
 }
 
-// commits determines whether commits complete under the given leader, by running package syncrep until it settles.
-func (w *simulation) commits(leader string) commitStall {
+// predictCommitStall determines whether commits complete under the given leader, by running package syncrep until it
+// settles.
+func (w *simulation) predictCommitStall(leader string) commitStall {
 	d := w.policyConfig.Dynamic
 	switch {
 	case d.StandbyCluster:
-		return commitStall{why: "this is a standby cluster, which does not accept writes"}
-	case !w.commitsWait():
+		return commitStall{blockedReason: "this is a standby cluster, which does not accept writes"}
+	case !w.commitsWaitForStandbys():
 		return commitStall{}
 	}
-	key := replication.Votes(w.now.Sync)
+	key := replication.VotesFromSyncKey(w.beforeFailure.Sync)
 	state := syncrep.State{Votes: key}
-	if leader == w.now.Leader.Name {
+	if leader == w.beforeFailure.Leader.Name {
 		state.Acks = syncrep.Acks{Count: len(key.Voters) - key.Quorum, Members: key.Voters}
 	} else if key.Leader != "" {
 		state = state.Promoted(leader, d.SynchronousNodeCount)
@@ -60,10 +61,10 @@ func (w *simulation) commits(leader string) commitStall {
 	wanted := w.syncTarget(leader)
 	switch now := state.BlocksCommits(wanted.Active); {
 	case state.Settled(wanted).BlocksCommits(wanted.Active):
-		h := commitStall{why: fmt.Sprintf(
+		h := commitStall{blockedReason: fmt.Sprintf(
 			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
-		for _, name := range w.lost {
-			if m, ok := w.now.Member(name); ok && !m.Tags.NoSync() {
+		for _, name := range w.failedMembers {
+			if m, ok := w.beforeFailure.Member(name); ok && !m.Tags.NoSync() {
 				h.remedies = append(h.remedies, restoreMemberRemedy(name))
 			}
 		}
@@ -71,31 +72,31 @@ func (w *simulation) commits(leader string) commitStall {
 			"on the primary")
 		return h
 	case now && w.dcsDown: // The synchronous standbys cannot change without the sync key.
-		return commitStall{why: "commits block because a synchronous standby is down and cannot be replaced while " +
+		return commitStall{blockedReason: "commits block because a synchronous standby is down and cannot be replaced while " +
 			"the DCS is unreachable",
-			remedies: []string{dcsRestored}}
-	case now && leader != w.now.Leader.Name:
-		return commitStall{duration: reconnectTime} // A new leader selects only standbys that stream from it.
+			remedies: []string{remedyRestoreDCS}}
+	case now && leader != w.beforeFailure.Leader.Name:
+		return commitStall{duration: standbyReplacementTime} // A new leader selects only standbys that stream from it.
 	case now:
 		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.
 	}
 	return commitStall{}
 }
 
-// syncTarget is the simulated counterpart of replication.Sync.target.
+// syncTarget is the simulated counterpart of replication.Sync.targetState.
 func (w *simulation) syncTarget(leader string) syncrep.Target {
 	d := w.policyConfig.Dynamic
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var names []string
-	for _, s := range w.remaining {
+	for _, s := range w.survivors {
 		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
 			names = append(names, s.Member)
 		}
 	}
-	voters := w.now.Sync.Standbys
+	voters := w.beforeFailure.Sync.Standbys
 	slices.SortStableFunc(names, func(a, b string) int { // Current synchronous standbys are preferred.
-		return falseFirst(!slices.Contains(voters, a), !slices.Contains(voters, b))
+		return compareFalseFirst(!slices.Contains(voters, a), !slices.Contains(voters, b))
 	})
 	if v.All {
 		names = names[:min(len(names), v.Count)]

@@ -45,15 +45,15 @@ func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (Forec
 			return Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
 		}
 	}
-	f, _, _ := predict(snap, statuses, lost)
+	f, _, _ := simulateFailure(snap, statuses, lost)
 	return f, nil
 }
 
-// predict returns a forecast, the simulation behind it, and the resulting leader.
-func predict(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
+// simulateFailure returns a forecast, the simulation behind it, and the resulting leader.
+func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
 	w = newSimulationWithDCS(snap, statuses, f.Lost)
-	now := w.now
+	now := w.beforeFailure
 	next, after := w.run()
 	if next == nil || !next.isRunning() {
 		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses)
@@ -70,8 +70,8 @@ func predict(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f For
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
 	}
-	wait := w.commits(next.Member)
-	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.why, wait.why == ""
+	wait := w.predictCommitStall(next.Member)
+	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.blockedReason, wait.blockedReason == ""
 	if !f.Writes {
 		f.Remedies = wait.remedies
 	}
@@ -81,11 +81,11 @@ func predict(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f For
 // dependsOnFullDisk reports whether next would have to be promoted with an unwritable disk, and no member with room would take
 // over if that failed.
 func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, statuses []api.PollResult) bool {
-	if m, _ := w.now.Member(next.Member); !m.DiskUnwritable || next.Member == w.now.Leader.Name {
+	if m, _ := w.beforeFailure.Member(next.Member); !m.DiskUnwritable || next.Member == w.beforeFailure.Leader.Name {
 		return false
 	}
-	retry := newSimulationWithDCS(snap, statuses, append(slices.Clone(w.lost), next.Member))
-	retry.voters = []string{next.Member} // Its agent keeps running.
+	retry := newSimulationWithDCS(snap, statuses, append(slices.Clone(w.failedMembers), next.Member))
+	retry.voteOnlyMembers = []string{next.Member} // Its agent keeps running.
 	other, _ := retry.run()
 	return other == nil || !other.isRunning() || retry.dependsOnFullDisk(other, snap, statuses)
 }

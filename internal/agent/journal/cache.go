@@ -15,22 +15,22 @@ import (
 // Cache caches the members' events for repeated overviews. Only new events are fetched, and the incident report is
 // rebuilt only if there are any.
 type Cache struct {
-	byMember map[string]memberEvents // the values are immutable
-	Changed  bool                    // since the last report
-	Last     Report
+	byMember           map[string]memberEvents // the values are immutable
+	ChangedSinceReport bool                    // since the last report
+	LastReport         Report
 }
 
 // memberEvents holds one member's events, oldest first.
 type memberEvents struct {
-	compressed packed
-	recent     events.Lines // the events from since on, which are fetched again
-	since      time.Time
+	olderCompressed compressedEvents
+	recentLines     events.Lines // the events from recentSince on, which are fetched again
+	recentSince     time.Time
 }
 
-// packed holds events compressed to about a tenth of their size.
-type packed []byte
+// compressedEvents holds events compressed to about a tenth of their size.
+type compressedEvents []byte
 
-func pack(lines events.Lines) packed {
+func compressEvents(lines events.Lines) compressedEvents {
 	var b bytes.Buffer
 	w, _ := flate.NewWriter(&b, flate.BestSpeed) // The level is valid, and writes to a buffer cannot fail.
 	_, _ = w.Write(lines)
@@ -38,7 +38,7 @@ func pack(lines events.Lines) packed {
 	return bytes.Clone(b.Bytes())
 }
 
-func (p packed) lines() events.Lines {
+func (p compressedEvents) decompress() events.Lines {
 	lines, _ := io.ReadAll(flate.NewReader(bytes.NewReader(p)))
 	return lines
 }
@@ -46,8 +46,8 @@ func (p packed) lines() events.Lines {
 const (
 	// maxCachedEvents limits the events per member. That is typically months of events and a third of a megabyte.
 	maxCachedEvents = 1000
-	// eventOverlap is how far out of chronological order a member may record an event.
-	eventOverlap = time.Minute
+	// maxEventDisorder is how far out of chronological order a member may record an event.
+	maxEventDisorder = time.Minute
 	// maxTimelineEvents is how many of the newest events a report uses. A thousand outages take less than 100 ms.
 	maxTimelineEvents = 15_000
 )
@@ -92,8 +92,8 @@ func (a Report) LeaderSince(leader string) (since time.Time, why string) {
 func (m *Cache) Update(host sched.Host, member string,
 	fetch func(since time.Time, newest int) (events.Lines, error)) error {
 	last := m.byMember[member]
-	got, err := fetch(last.since, maxCachedEvents)
-	if err != nil || last.compressed != nil && bytes.Equal(last.recent, got) {
+	got, err := fetch(last.recentSince, maxCachedEvents)
+	if err != nil || last.olderCompressed != nil && bytes.Equal(last.recentLines, got) {
 		return err
 	}
 	now := host.Date()
@@ -108,19 +108,19 @@ func (m *Cache) put(member string, r memberEvents) {
 	if m.byMember == nil {
 		m.byMember = map[string]memberEvents{}
 	}
-	m.byMember[member], m.Changed = r, true
+	m.byMember[member], m.ChangedSinceReport = r, true
 }
 
 // SetReport stores the report for the currently cached events.
-func (m *Cache) SetReport(a Report) { m.Last, m.Changed = a, false }
+func (m *Cache) SetReport(a Report) { m.LastReport, m.ChangedSinceReport = a, false }
 
 // Clone returns a copy that may be read without the host's lock.
 func (m *Cache) Clone() Cache { return Cache{byMember: maps.Clone(m.byMember)} }
 
 // merge returns the newest events of r and got. It allows for a member whose clock was ahead at some point.
 func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents) {
-	merged := slices.Concat(r.compressed.lines(), got)
-	all := entries(merged)
+	merged := slices.Concat(r.olderCompressed.decompress(), got)
+	all := parseEntries(merged)
 	all = all[max(0, len(all)-maxCachedEvents):]
 	newest := time.Time{}
 	for _, e := range all {
@@ -129,25 +129,25 @@ func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents)
 		}
 	}
 	if !newest.IsZero() {
-		next.since = newest.Add(-eventOverlap)
+		next.recentSince = newest.Add(-maxEventDisorder)
 	}
 	old := make(events.Lines, 0, len(merged))
 	for _, e := range all {
 		to := &old
-		if !e.At.Before(next.since) {
-			to = &next.recent
+		if !e.At.Before(next.recentSince) {
+			to = &next.recentLines
 		}
 		*to = append(append(*to, e.text...), '\n')
 	}
-	next.compressed = pack(old)
+	next.olderCompressed = compressEvents(old)
 	return next
 }
 
-// All returns the cached events of all members.
-func (m Cache) All() (all []events.Event) {
+// AllEvents returns the cached events of all members.
+func (m Cache) AllEvents() (all []events.Event) {
 	for _, name := range slices.Sorted(maps.Keys(m.byMember)) {
-		all = append(all, m.byMember[name].compressed.lines().Parse()...)
-		all = append(all, m.byMember[name].recent.Parse()...)
+		all = append(all, m.byMember[name].olderCompressed.decompress().Parse()...)
+		all = append(all, m.byMember[name].recentLines.Parse()...)
 	}
 	return all
 }

@@ -27,15 +27,15 @@ func TestMemberEventsMerge(t *testing.T) {
 	now := all[len(all)-1].At
 	future := incident(1 << 20) // The member's clock was ahead.
 	r := memberEvents{}.merge(toLines(t, append(all[:maxCachedEvents:maxCachedEvents], future)...), now)
-	require.Equal(t, all[maxCachedEvents-1].At.Add(-eventOverlap), r.since)
-	require.Equal(t, toLines(t, all[maxCachedEvents-1], future), r.recent)
-	require.Less(t, 10*len(r.compressed), len(r.compressed.lines()))
+	require.Equal(t, all[maxCachedEvents-1].At.Add(-maxEventDisorder), r.recentSince)
+	require.Equal(t, toLines(t, all[maxCachedEvents-1], future), r.recentLines)
+	require.Less(t, 10*len(r.olderCompressed), len(r.olderCompressed.decompress()))
 
 	r = r.merge(toLines(t, all[maxCachedEvents-1:]...), now)
 	m := Cache{byMember: map[string]memberEvents{"a": r, "b": {}}}
-	require.Equal(t, all[maxCachedEvents:], m.All())
-	require.Equal(t, toLines(t, all[len(all)-1]), r.recent)
-	require.Equal(t, r, r.merge(r.recent, now))
+	require.Equal(t, all[maxCachedEvents:], m.AllEvents())
+	require.Equal(t, toLines(t, all[len(all)-1]), r.recentLines)
+	require.Equal(t, r, r.merge(r.recentLines, now))
 }
 
 // BenchmarkMemberEventsMerge measures the first overview's cost for a member with many events.
@@ -47,7 +47,7 @@ func BenchmarkMemberEventsMerge(b *testing.B) {
 	}
 	for b.Loop() {
 		r := memberEvents{}.merge(lines, incident(maxCachedEvents).At)
-		if n := len(Cache{byMember: map[string]memberEvents{"a": r}}.All()); n != maxCachedEvents {
+		if n := len(Cache{byMember: map[string]memberEvents{"a": r}}.AllEvents()); n != maxCachedEvents {
 			b.Fatal(n)
 		}
 	}

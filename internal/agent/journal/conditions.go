@@ -10,10 +10,10 @@ import (
 
 // conditions tracks the circumstances that explain why no failover took place.
 type conditions struct {
-	paused       time.Time // start of the current pause
-	dcsDownSince time.Time // start of the current DCS outage
-	present      []string  // the members present in the DCS
-	absentSince  map[string]time.Time
+	pausedSince    time.Time // start of the current pause
+	dcsDownSince   time.Time // start of the current DCS outage
+	presentMembers []string  // the members present in the DCS
+	absentSince    map[string]time.Time
 }
 
 const (
@@ -24,14 +24,14 @@ const (
 
 // recordConditions records the start and end of a pause, DCS outages, and absences of members.
 func (r *recorder) recordConditions(m Cycle) {
-	now := m.date.Round(time.Millisecond)
+	now := m.wallTime.Round(time.Millisecond)
 	switch on := m.Dynamic.Pause; {
-	case on && r.paused.IsZero():
-		r.paused = now
+	case on && r.pausedSince.IsZero():
+		r.pausedSince = now
 		r.emit(events.Event{What: events.Paused, At: now})
-	case !on && !r.paused.IsZero():
-		r.emit(events.Event{What: events.Paused, Since: r.paused, At: now})
-		r.paused = time.Time{}
+	case !on && !r.pausedSince.IsZero():
+		r.emit(events.Event{What: events.Paused, Since: r.pausedSince, At: now})
+		r.pausedSince = time.Time{}
 	}
 	switch {
 	case m.Store.Failed && r.dcsDownSince.IsZero():
@@ -43,7 +43,7 @@ func (r *recorder) recordConditions(m Cycle) {
 		r.dcsDownSince = time.Time{}
 	}
 	if slices.ContainsFunc(m.Cluster.Members, func(o cluster.Member) bool { return o.Pgregent == "" }) {
-		r.Patroni = now
+		r.PatroniLastSeenAt = now
 	}
 	if !m.Store.Failed {
 		r.recordMembers(m.Cluster.Members, now)
@@ -52,13 +52,13 @@ func (r *recorder) recordConditions(m Cycle) {
 
 // recordMembers tracks which members are present and records those that return.
 func (r *recorder) recordMembers(members []cluster.Member, now time.Time) {
-	if slices.EqualFunc(r.present, members, func(name string, m cluster.Member) bool { return m.Name == name }) {
+	if slices.EqualFunc(r.presentMembers, members, func(name string, m cluster.Member) bool { return m.Name == name }) {
 		return
 	}
-	previous := r.present
-	r.present = nil
+	previous := r.presentMembers
+	r.presentMembers = nil
 	for _, m := range members {
-		r.present = append(r.present, m.Name)
+		r.presentMembers = append(r.presentMembers, m.Name)
 		if since, was := r.absentSince[m.Name]; was && now.Sub(since) >= minRecordedAbsence {
 			r.emit(events.Event{What: events.MemberAbsent, Other: m.Name, Since: since, At: now})
 		}
@@ -68,7 +68,7 @@ func (r *recorder) recordMembers(members []cluster.Member, now time.Time) {
 		r.absentSince = map[string]time.Time{}
 	}
 	for _, name := range previous {
-		if !slices.Contains(r.present, name) {
+		if !slices.Contains(r.presentMembers, name) {
 			r.absentSince[name] = now
 		}
 	}

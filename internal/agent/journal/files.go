@@ -25,40 +25,42 @@ type fileRing struct {
 	disk component.Disk
 
 	mu           sync.Mutex // readers run on any goroutine
-	head         fileHeader
-	lines        []byte // content of the current file
+	header       fileHeader
+	currentLines []byte // content of the current file
 	previousFile []byte // the previous file, until it has been written
 	saving       bool
-	dirty        time.Duration // time of the oldest unwritten event; 0 if there is none
+	dirtySince   time.Duration // time of the oldest unwritten event; 0 if there is none
 }
 
 // fileHeader is the first line of a file.
 type fileHeader struct {
-	File      uint64    `json:"file"`           // sequence number, starting at 1
-	Alive     time.Time `json:"alive,omitzero"` // last heartbeat; only in the current file
-	CleanExit bool      `json:"over,omitempty"` // the agent exited gracefully
+	Sequence        uint64    `json:"file"`           // sequence number, starting at 1
+	LastHeartbeatAt time.Time `json:"alive,omitzero"` // last heartbeat; only in the current file
+	CleanExit       bool      `json:"over,omitempty"` // the agent exited gracefully
 	recorderState
 }
 
 const (
-	eventsFile     = "events.json" // the current file; older ones have a numeric suffix
-	eventsFileSize = 32 << 10      // in bytes
-	eventsFiles    = 32
+	eventsFile      = "events.json" // the current file; older ones have a numeric suffix
+	eventsFileSize  = 32 << 10      // in bytes
+	eventsFileCount = 32
 )
 
-// IsFile reports whether name is that of a file of the event log.
-func IsFile(name string) bool { return strings.HasPrefix(name, eventsFile) }
+// IsEventLogFile reports whether name is that of a file of the event log.
+func IsEventLogFile(name string) bool { return strings.HasPrefix(name, eventsFile) }
 
-func oldEvents(file uint64) string { return fmt.Sprintf("%s.%d", eventsFile, file%eventsFiles) }
+func rotatedFileName(file uint64) string {
+	return fmt.Sprintf("%s.%d", eventsFile, file%eventsFileCount)
+}
 
-// load returns a file's header and lines. The error wraps fs.ErrNotExist if the file does not exist.
-func (j *fileRing) load(name string) (h fileHeader, lines []byte, err error) {
+// readFile returns a file's header and lines. The error wraps fs.ErrNotExist if the file does not exist.
+func (j *fileRing) readFile(name string) (h fileHeader, lines []byte, err error) {
 	b, err := j.disk.Load(name)
 	if err != nil {
 		return h, nil, err
 	}
 	first, lines, _ := bytes.Cut(b, []byte("\n"))
-	if err := json.Unmarshal(first, &h); err != nil || h.File == 0 {
+	if err := json.Unmarshal(first, &h); err != nil || h.Sequence == 0 {
 		return fileHeader{}, nil, fmt.Errorf("%s is corrupt: %w", name, err)
 	}
 	return h, lines, nil
@@ -67,22 +69,22 @@ func (j *fileRing) load(name string) (h fileHeader, lines []byte, err error) {
 // open continues the journal of the previous run. lost reports whether its current file is missing or unreadable. In
 // that case since is the time of the last surviving event, or zero if there is none.
 func (j *fileRing) open() (lost bool, since time.Time) {
-	h, lines, err := j.load(eventsFile)
+	h, lines, err := j.readFile(eventsFile)
 	lost = err != nil && !errors.Is(err, fs.ErrNotExist)
-	for i := uint64(0); err != nil && i < eventsFiles; i++ { // The current file is corrupt or missing.
-		old, text, bad := j.load(oldEvents(i))
+	for i := uint64(0); err != nil && i < eventsFileCount; i++ { // The current file is corrupt or missing.
+		old, text, bad := j.readFile(rotatedFileName(i))
 		lost = lost || !errors.Is(bad, fs.ErrNotExist)
-		if bad == nil && old.File >= h.File {
-			h = fileHeader{File: old.File + 1}
+		if bad == nil && old.Sequence >= h.Sequence {
+			h = fileHeader{Sequence: old.Sequence + 1}
 			if all := events.Lines(text).Parse(); len(all) > 0 {
 				since = all[len(all)-1].At
 			}
 		}
 	}
-	h.File = max(h.File, 1)
+	h.Sequence = max(h.Sequence, 1)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.head, j.lines = h, slices.Clip(lines)
+	j.header, j.currentLines = h, slices.Clip(lines)
 	return lost, since
 }
 
@@ -95,31 +97,31 @@ func (j *fileRing) add(now time.Duration, all ...events.Event) {
 		if err != nil {
 			continue
 		}
-		if len(j.lines)+len(line) >= eventsFileSize {
-			j.previousFile, j.lines = j.file(fileHeader{File: j.head.File}), nil
-			j.head.File++
+		if len(j.currentLines)+len(line) >= eventsFileSize {
+			j.previousFile, j.currentLines = j.encodeFile(fileHeader{Sequence: j.header.Sequence}), nil
+			j.header.Sequence++
 		}
-		j.lines = append(append(j.lines, line...), '\n')
+		j.currentLines = append(append(j.currentLines, line...), '\n')
 	}
-	if j.dirty == 0 {
-		j.dirty = max(now, 1)
+	if j.dirtySince == 0 {
+		j.dirtySince = max(now, 1)
 	}
 }
 
-func (j *fileRing) file(h fileHeader) []byte {
+func (j *fileRing) encodeFile(h fileHeader) []byte {
 	first, err := json.Marshal(h)
 	if err != nil {
 		return nil
 	}
-	return slices.Concat(first, []byte("\n"), j.lines)
+	return slices.Concat(first, []byte("\n"), j.currentLines)
 }
 
 // save writes the header and all pending events.
 func (j *fileRing) save(ctx context.Context, alive time.Time, known recorderState, cleanExit bool) error {
 	j.mu.Lock()
-	j.head.Alive, j.head.recorderState, j.head.CleanExit = alive, known, cleanExit
-	old, full, now := oldEvents(j.head.File-1), j.previousFile, j.file(j.head)
-	j.dirty = 0
+	j.header.LastHeartbeatAt, j.header.recorderState, j.header.CleanExit = alive, known, cleanExit
+	old, full, now := rotatedFileName(j.header.Sequence-1), j.previousFile, j.encodeFile(j.header)
+	j.dirtySince = 0
 	j.mu.Unlock()
 	if full != nil {
 		if err := j.disk.Save(ctx, old, full); err != nil {
@@ -132,46 +134,46 @@ func (j *fileRing) save(ctx context.Context, alive time.Time, known recorderStat
 	return j.disk.Save(ctx, eventsFile, now)
 }
 
-// entry is one line of the journal. A corrupt line has an empty What.
-type entry struct {
+// logEntry is one line of the journal. A corrupt line has an empty What.
+type logEntry struct {
 	events.Header
 	text []byte
 }
 
-func entries(text []byte) (all []entry) {
+func parseEntries(text []byte) (all []logEntry) {
 	for e, text := range events.Lines(text).Headers() {
-		all = append(all, entry{e, text})
+		all = append(all, logEntry{e, text})
 	}
 	return all
 }
 
-// Since returns the events since from, oldest first. If newest is positive, only that many of the latest are returned.
-// A gap is represented by an events.LogGap event.
-func (j *fileRing) Since(from time.Time, newest int) events.Lines {
+// EventsSince returns the events since from, oldest first. If newest is positive, only that many of the latest are
+// returned. A gap is represented by an events.LogGap event.
+func (j *fileRing) EventsSince(from time.Time, newest int) events.Lines {
 	j.mu.Lock()
-	file, parts := j.head.File, [][]entry{entries(j.lines)}
+	file, parts := j.header.Sequence, [][]logEntry{parseEntries(j.currentLines)}
 	if j.previousFile != nil {
 		_, lines, _ := bytes.Cut(j.previousFile, []byte("\n"))
-		parts, file = append(parts, entries(lines)), file-1
+		parts, file = append(parts, parseEntries(lines)), file-1
 	}
 	j.mu.Unlock()
-	known := func(e entry) bool { return e.What != "" }
-	wanted := func(e entry) bool { return known(e) && !e.At.Before(from) }
+	known := func(e logEntry) bool { return e.What != "" }
+	wanted := func(e logEntry) bool { return known(e) && !e.At.Before(from) }
 	maxEvents := cmp.Or(newest, math.MaxInt)
-	for n := uint64(1); n < eventsFiles && n < file; n++ {
+	for n := uint64(1); n < eventsFileCount && n < file; n++ {
 		last := parts[len(parts)-1]
-		if maxEvents -= count(last, wanted); maxEvents <= 0 || count(last, wanted) == 0 && count(last, known) > 0 {
+		if maxEvents -= countEntries(last, wanted); maxEvents <= 0 || countEntries(last, wanted) == 0 && countEntries(last, known) > 0 {
 			break
 		}
-		h, lines, err := j.load(oldEvents(file - n))
-		if err != nil || h.File != file-n {
+		h, lines, err := j.readFile(rotatedFileName(file - n))
+		if err != nil || h.Sequence != file-n {
 			lines = []byte("lost")
 		}
-		parts = append(parts, entries(lines))
+		parts = append(parts, parseEntries(lines))
 	}
 	slices.Reverse(parts)
-	all := slices.DeleteFunc(markGaps(slices.Concat(parts...)), func(e entry) bool { return !wanted(e) })
-	slices.SortStableFunc(all, func(a, b entry) int { return a.At.Compare(b.At) })
+	all := slices.DeleteFunc(markGaps(slices.Concat(parts...)), func(e logEntry) bool { return !wanted(e) })
+	slices.SortStableFunc(all, func(a, b logEntry) int { return a.At.Compare(b.At) })
 	if newest > 0 {
 		all = all[max(0, len(all)-newest):]
 	}
@@ -182,7 +184,7 @@ func (j *fileRing) Since(from time.Time, newest int) events.Lines {
 	return result
 }
 
-func count(all []entry, of func(entry) bool) (n int) {
+func countEntries(all []logEntry, of func(logEntry) bool) (n int) {
 	for _, one := range all {
 		if of(one) {
 			n++
@@ -193,7 +195,7 @@ func count(all []entry, of func(entry) bool) (n int) {
 
 // markGaps replaces each run of corrupt entries with a gap event that spans the time between the intact entries around
 // it.
-func markGaps(all []entry) (out []entry) {
+func markGaps(all []logEntry) (out []logEntry) {
 	last := time.Time{}
 	for i, one := range all {
 		switch {

@@ -66,27 +66,27 @@ func TestJournalIsBounded(t *testing.T) {
 		if n%1000 == 0 { // Restart.
 			require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{WritableEpoch: uint64(n)}, false))
 			j = opened(disk)
-			require.Equal(t, uint64(n), j.head.WritableEpoch)
+			require.Equal(t, uint64(n), j.header.WritableEpoch)
 		}
 		j.add(0, incident(n))
 		if n%3 == 0 {
 			require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{}, false))
 		}
 	}
-	all := j.Since(time.Time{}, 0).Parse()
+	all := j.EventsSince(time.Time{}, 0).Parse()
 	require.Greater(t, len(all), 3000)
 	require.Less(t, disk.size(), 1<<20+eventsFileSize)
 	for i, e := range all {
 		require.Equal(t, incident(total-len(all)+1+i), e)
 	}
-	require.Equal(t, all[len(all)-10:], j.Since(all[len(all)-10].At, 0).Parse())
-	require.Equal(t, all[len(all)-700:], j.Since(all[len(all)-700].At, 0).Parse())
-	require.Equal(t, all, opened(disk).Since(time.Time{}, 0).Parse())
+	require.Equal(t, all[len(all)-10:], j.EventsSince(all[len(all)-10].At, 0).Parse())
+	require.Equal(t, all[len(all)-700:], j.EventsSince(all[len(all)-700].At, 0).Parse())
+	require.Equal(t, all, opened(disk).EventsSince(time.Time{}, 0).Parse())
 	for _, newest := range []int{1, 10, 700} {
-		require.Equal(t, all[len(all)-newest:], j.Since(time.Time{}, newest).Parse())
-		require.Equal(t, all[len(all)-newest:], j.Since(all[5].At, newest).Parse())
+		require.Equal(t, all[len(all)-newest:], j.EventsSince(time.Time{}, newest).Parse())
+		require.Equal(t, all[len(all)-newest:], j.EventsSince(all[5].At, newest).Parse())
 	}
-	require.Equal(t, all[len(all)-7:], j.Since(all[len(all)-7].At, 10).Parse())
+	require.Equal(t, all[len(all)-7:], j.EventsSince(all[len(all)-7].At, 10).Parse())
 }
 
 // On a full disk, the journal's memory use is bounded and existing files are kept.
@@ -100,12 +100,12 @@ func TestJournalOnFullDisk(t *testing.T) {
 		j.add(0, incident(n))
 		require.Error(t, j.save(t.Context(), time.Time{}, recorderState{}, false))
 	}
-	require.LessOrEqual(t, len(j.lines)+len(j.previousFile), 2*eventsFileSize+200)
-	all := j.Since(time.Time{}, 0).Parse()
+	require.LessOrEqual(t, len(j.currentLines)+len(j.previousFile), 2*eventsFileSize+200)
+	all := j.EventsSince(time.Time{}, 0).Parse()
 	require.Equal(t, incident(2000), all[len(all)-1])
 	disk.full = false
 	require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{}, false))
-	require.Equal(t, all, opened(disk).Since(time.Time{}, 0).Parse())
+	require.Equal(t, all, opened(disk).EventsSince(time.Time{}, 0).Parse())
 }
 
 // A corrupt file loses only its own events, and the gap is reported.
@@ -116,20 +116,20 @@ func TestJournalDamaged(t *testing.T) {
 		j.add(0, incident(n))
 		require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{}, false))
 	}
-	whole := j.Since(time.Time{}, 0).Parse()
+	whole := j.EventsSince(time.Time{}, 0).Parse()
 	require.Len(t, whole, 400)
 	growing := disk.files[eventsFile]
 	for _, damage := range []string{"", "{", "\n\n\n", "nonsense\x00\n{}\n[]", `{"file": "x"}` + "\n" + `{"at": 7}`} {
 		disk.files[eventsFile] = []byte(damage)
 		j = &fileRing{disk: disk}
 		lost, since := j.open()
-		left := j.Since(time.Time{}, 0).Parse()
+		left := j.EventsSince(time.Time{}, 0).Parse()
 		require.Greater(t, len(left), 200, "%q", damage)
 		require.True(t, lost)
 		require.Equal(t, left[len(left)-1].At, since)
 		j.add(0, incident(500))
 		require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{}, false))
-		again := opened(disk).Since(time.Time{}, 0).Parse()
+		again := opened(disk).EventsSince(time.Time{}, 0).Parse()
 		require.Equal(t, append(left, incident(500)), again, "%q", damage)
 	}
 	delete(disk.files, eventsFile)
@@ -137,10 +137,10 @@ func TestJournalDamaged(t *testing.T) {
 	require.True(t, lost)
 
 	disk.files[eventsFile] = growing
-	second := disk.files[oldEvents(2)]
+	second := disk.files[rotatedFileName(2)]
 	for _, damage := range [][]byte{nil, []byte("\x00"), bytes.Replace(second, []byte("epoch"), []byte("\x00"), 1)} {
-		disk.files[oldEvents(2)] = damage
-		left := opened(disk).Since(time.Time{}, 0).Parse()
+		disk.files[rotatedFileName(2)] = damage
+		left := opened(disk).EventsSince(time.Time{}, 0).Parse()
 		i := slices.IndexFunc(left, func(e events.Event) bool { return e.What == events.LogGap })
 		require.Positive(t, i)
 		gap := events.Event{What: events.LogGap, Member: "a", Since: left[i-1].At, At: left[i+1].At}
@@ -148,11 +148,11 @@ func TestJournalDamaged(t *testing.T) {
 		inside := func(e events.Event) bool { return e.At.After(gap.Since) && e.At.Before(gap.At) }
 		require.Equal(t, slices.DeleteFunc(slices.Clone(whole), inside), slices.Delete(left, i, i+1))
 	}
-	for i := range eventsFiles {
+	for i := range eventsFileCount {
 		disk.files[fmt.Sprintf("%s.%d", eventsFile, i)] = []byte("\x00\x00")
 	}
 	disk.files[eventsFile] = nil
-	require.Empty(t, opened(disk).Since(time.Time{}, 0).Parse())
+	require.Empty(t, opened(disk).EventsSince(time.Time{}, 0).Parse())
 	lost, since := (&fileRing{disk: disk}).open()
 	require.True(t, lost && since.IsZero())
 	lost, _ = (&fileRing{disk: &memDisk{}}).open()

@@ -9,77 +9,77 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// seenLeader is what this node has observed of a leader.
-type seenLeader struct {
-	name             string
-	epoch            uint64
-	timeline         wal.Timeline // of a Patroni member, which has no epochs
-	version          uint64       // of the key that the leader keeps updating
-	lastSeen         time.Time
-	by               string
-	lastGrantRequest time.Time // its last grant request, which does not imply that it accepted writes
-	read             time.Time // the last successful DCS read
-	// outageStart and outageEnd are the last read before and the first read after the latest DCS outage.
-	outageStart, outageEnd time.Time
+// observedLeader is what this node has observed of a leader.
+type observedLeader struct {
+	name               string
+	epoch              uint64
+	timeline           wal.Timeline // of a Patroni member, which has no epochs
+	keyVersion         uint64       // of the key that the leader keeps updating
+	lastSeenAt         time.Time
+	livenessEvidence   string
+	lastGrantRequestAt time.Time // its last grant request, which does not imply that it accepted writes
+	lastDCSReadAt      time.Time // the last successful DCS read
+	// dcsOutageStart and dcsOutageEnd are the last read before and the first read after the latest DCS outage.
+	dcsOutageStart, dcsOutageEnd time.Time
 }
 
 // trackLeader updates the time of the leader's last sign of life.
 func (r *recorder) trackLeader(m Cycle) {
 	name := m.Cluster.Leader.Name
-	if name == "" || name == r.name {
+	if name == "" || name == r.memberName {
 		return
 	}
 	member, ok := m.Cluster.Member(name)
-	now := seenLeader{name: name, version: member.Key.Version, by: "its member key",
-		read: m.when(m.Now - m.Store.SinceRead)}
-	at := now.read
-	if m.Record.Holder == name && m.Record.State == lease.Held {
-		now.epoch, now.version, now.by = m.Record.Epoch, m.Record.Counter, "the lease record"
-		at = m.when(m.Now - m.Lease.VersionAge)
+	now := observedLeader{name: name, keyVersion: member.Key.Version, livenessEvidence: "its member key",
+		lastDCSReadAt: m.wallTimeOf(m.Now - m.Store.SinceRead)}
+	at := now.lastDCSReadAt
+	if m.LeaseRecord.Holder == name && m.LeaseRecord.State == lease.Held {
+		now.epoch, now.keyVersion, now.livenessEvidence = m.LeaseRecord.Epoch, m.LeaseRecord.Counter, "the lease record"
+		at = m.wallTimeOf(m.Now - m.Lease.VersionAge)
 	}
 	if now.epoch == 0 {
 		now.timeline = member.Timeline
 	}
 	long := m.Dynamic.LoopWait + time.Second
-	if last := r.leader.read; !last.IsZero() && now.read.Sub(last) > long {
-		r.leader.outageStart, r.leader.outageEnd = r.leader.read, now.read
+	if last := r.lastLeader.lastDCSReadAt; !last.IsZero() && now.lastDCSReadAt.Sub(last) > long {
+		r.lastLeader.dcsOutageStart, r.lastLeader.dcsOutageEnd = r.lastLeader.lastDCSReadAt, now.lastDCSReadAt
 	}
-	if l := r.leader; l.name != name || l.epoch != now.epoch || l.timeline != now.timeline {
-		now.outageStart, now.outageEnd = l.outageStart, l.outageEnd
-		r.leader = now // The time of the write is unknown.
+	if l := r.lastLeader; l.name != name || l.epoch != now.epoch || l.timeline != now.timeline {
+		now.dcsOutageStart, now.dcsOutageEnd = l.dcsOutageStart, l.dcsOutageEnd
+		r.lastLeader = now // The time of the write is unknown.
 		return
 	}
-	if now.read.Sub(r.leader.outageEnd) < long { // The write may be much older than the read.
-		at = r.leader.outageStart
+	if now.lastDCSReadAt.Sub(r.lastLeader.dcsOutageEnd) < long { // The write may be much older than the read.
+		at = r.lastLeader.dcsOutageStart
 	}
-	r.leader.read = now.read
-	now.outageStart, now.outageEnd, now.lastGrantRequest = r.leader.outageStart, r.leader.outageEnd, r.leader.lastGrantRequest
-	if ok && member.State == cluster.StateRunning && now.version != r.leader.version &&
+	r.lastLeader.lastDCSReadAt = now.lastDCSReadAt
+	now.dcsOutageStart, now.dcsOutageEnd, now.lastGrantRequestAt = r.lastLeader.dcsOutageStart, r.lastLeader.dcsOutageEnd, r.lastLeader.lastGrantRequestAt
+	if ok && member.State == cluster.StateRunning && now.keyVersion != r.lastLeader.keyVersion &&
 		(now.epoch != 0 || member.Role == cluster.RolePrimary) { // A Patroni member may have restarted as a replica.
-		now.lastSeen = at
-		r.leader = now
+		now.lastSeenAt = at
+		r.lastLeader = now
 	}
-	if m.ReplayedAt.After(r.leader.lastSeen) && m.Server.Streaming {
-		r.leader.lastSeen, r.leader.by = m.ReplayedAt.Round(time.Millisecond), evidenceReplicatedCommit
+	if m.LastReplayedCommitAt.After(r.lastLeader.lastSeenAt) && m.Server.Streaming {
+		r.lastLeader.lastSeenAt, r.lastLeader.livenessEvidence = m.LastReplayedCommitAt.Round(time.Millisecond), evidenceReplicatedCommit
 	}
 	if m.Failsafe.GrantedTo == name {
-		r.leader.lastGrantRequest = m.when(m.GrantedAt)
+		r.lastLeader.lastGrantRequestAt = m.wallTimeOf(m.GrantedAt)
 	}
 }
 
 // evidenceReplicatedCommit is the evidence recorded when a replicated commit was the leader's last sign of life.
 const evidenceReplicatedCommit = "a commit that was replicated"
 
-// last returns what is known about the previous leader.
-func (r *recorder) last(m Cycle) events.PreviousLeader {
-	l := events.PreviousLeader{Member: r.leader.name, Epoch: r.leader.epoch, Timeline: r.leader.timeline, LastSeen: r.leader.lastSeen,
-		By: r.leader.by}
+// previousLeader returns what is known about the previous leader.
+func (r *recorder) previousLeader(m Cycle) events.PreviousLeader {
+	l := events.PreviousLeader{Member: r.lastLeader.name, Epoch: r.lastLeader.epoch, Timeline: r.lastLeader.timeline, LastSeen: r.lastLeader.lastSeenAt,
+		By: r.lastLeader.livenessEvidence}
 	if l.Member == "" {
-		l.Member, l.Epoch = m.Record.Holder, m.Record.Epoch
+		l.Member, l.Epoch = m.LeaseRecord.Holder, m.LeaseRecord.Epoch
 	}
 	if l.By != evidenceReplicatedCommit && !l.LastSeen.IsZero() {
-		l.Version = r.leader.version
+		l.Version = r.lastLeader.keyVersion
 	}
-	l.Released = m.Record.State == lease.Released && m.Record.Holder == l.Member
+	l.Released = m.LeaseRecord.State == lease.Released && m.LeaseRecord.Holder == l.Member
 	return l
 }

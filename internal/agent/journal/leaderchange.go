@@ -9,22 +9,22 @@ import (
 
 // takeover describes why this node acquired the lease from another member.
 type takeover struct {
-	switchover bool
-	cause      string
+	isSwitchover bool
+	cause        string
 }
 
 // classifyTakeover classifies an acquisition from what the DCS shows of the previous leader. Only that member's own log
 // says why it stopped.
 func classifyTakeover(m Cycle, last events.PreviousLeader) takeover {
 	request := m.Cluster.Failover
-	requested := request.Requested() && request.ScheduledAt.Before(m.date)
+	requested := request.Requested() && request.ScheduledAt.Before(m.wallTime)
 	// A Patroni leader does not record the end of its WAL, so its missing key is the only sign of a handover.
 	handedOver := last.Complete || last.Epoch == 0 && requested && request.Leader == last.Member
 	switch {
 	case handedOver && requested:
-		return takeover{switchover: true, cause: "requested by an operator"}
+		return takeover{isSwitchover: true, cause: "requested by an operator"}
 	case handedOver:
-		return takeover{switchover: true, cause: "the old leader shut down PostgreSQL and released the lease"}
+		return takeover{isSwitchover: true, cause: "the old leader shut down PostgreSQL and released the lease"}
 	case requested && request.Candidate == m.Self.Name:
 		return takeover{cause: "requested by an operator"}
 	case last.Released:
@@ -53,7 +53,7 @@ func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
 		"old_leader", e.Last.Member, "new_leader", e.Member, "cause", t.cause, "max_outage", outage,
 		"data_loss", describeDataLoss(*e.Last), "timeline", uint32(e.Timeline), "epoch", e.Epoch,
 	}
-	if t.switchover {
+	if t.isSwitchover {
 		log.Info("switchover completed", args...)
 	} else {
 		log.Warn("failover completed", args...)

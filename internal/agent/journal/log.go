@@ -20,11 +20,11 @@ type Log struct {
 
 	recorder
 	fileRing
-	previousHeader fileHeader    // as the previous run left it
-	gapEvent       events.Event  // describes a gap in the log; zero if there is none
-	alive          time.Duration // when the heartbeat was last written
-	began          bool
-	failed         bool // the last write failed
+	previousHeader  fileHeader    // as the previous run left it
+	gapEvent        events.Event  // describes a gap in the log; zero if there is none
+	lastHeartbeatAt time.Duration // when the heartbeat was last written
+	startRecorded   bool
+	lastWriteFailed bool // the last write failed
 }
 
 // NewLog returns a Log. Call Open before recording events.
@@ -34,7 +34,7 @@ func NewLog(env component.Env, writeTracker *WriteTracker, onEvent func(events.E
 		log:          env.Log,
 		writeTracker: writeTracker,
 		onEvent:      onEvent,
-		recorder:     recorder{name: env.Self.Name},
+		recorder:     recorder{memberName: env.Self.Name},
 		fileRing:     fileRing{disk: env.Disk},
 	}
 }
@@ -55,26 +55,26 @@ const (
 func ReadEvents(d component.Disk) []events.Event {
 	j := fileRing{disk: d}
 	j.open()
-	return j.Since(time.Time{}, 0).Parse()
+	return j.EventsSince(time.Time{}, 0).Parse()
 }
 
 // Open continues the log of the previous run. wasRunning reports whether there was one.
 func (d *Log) Open(wasRunning bool) {
 	lost, since := d.fileRing.open()
-	if d.previousHeader, d.recorderState = d.head, d.head.recorderState; lost || wasRunning && d.head.Alive.IsZero() {
+	if d.previousHeader, d.recorderState = d.header, d.header.recorderState; lost || wasRunning && d.header.LastHeartbeatAt.IsZero() {
 		d.gapEvent = events.Event{What: events.LogGap, Since: since}
 	}
 }
 
-// startEvents returns the events that mark the start of the agent.
-func (d *Log) startEvents(date time.Time) (all []events.Event) {
-	e := events.Event{At: date.Round(time.Millisecond), Member: d.name, What: events.Started}
+// agentStartEvents returns the events that mark the start of the agent.
+func (d *Log) agentStartEvents(date time.Time) (all []events.Event) {
+	e := events.Event{At: date.Round(time.Millisecond), Member: d.memberName, What: events.Started}
 	if d.gapEvent.What != "" {
-		d.gapEvent.At, d.gapEvent.Member = e.At, d.name
+		d.gapEvent.At, d.gapEvent.Member = e.At, d.memberName
 		all = append(all, d.gapEvent)
 	}
-	if h := d.previousHeader; !h.CleanExit && !h.Alive.IsZero() {
-		e.Last = &events.PreviousLeader{Member: d.name, Epoch: h.WritableEpoch, LastSeen: h.Alive}
+	if h := d.previousHeader; !h.CleanExit && !h.LastHeartbeatAt.IsZero() {
+		e.Last = &events.PreviousLeader{Member: d.memberName, Epoch: h.WritableEpoch, LastSeen: h.LastHeartbeatAt}
 		e.Detail = "the previous agent process exited without recording a shutdown"
 	}
 	return append(all, e)
@@ -84,32 +84,32 @@ func (d *Log) startEvents(date time.Time) (all []events.Event) {
 func (d *Log) RecordCycle(ctx context.Context, m Cycle) {
 	now := d.host.Now()
 	date := d.host.Date().Add(m.Now - now)
-	if !d.began {
-		d.began = true
-		d.add(now, d.startEvents(date)...)
+	if !d.startRecorded {
+		d.startRecorded = true
+		d.add(now, d.agentStartEvents(date)...)
 	}
-	m.date = date
-	m.changes = d.writeTracker.drain()
-	m.unseen = d.writeTracker.unseen
-	m.alive = d.previousHeader.Alive
-	all := d.recorder.cycle(m)
+	m.wallTime = date
+	m.writeTransitions = d.writeTracker.drainTransitions()
+	m.hasObservationGap = d.writeTracker.hasObservationGap
+	m.previousHeartbeatAt = d.previousHeader.LastHeartbeatAt
+	all := d.recorder.eventsForCycle(m)
 	for _, e := range all {
 		logLeaderChange(d.log, e, d.takeover)
 	}
 	if len(all) > 0 {
 		d.add(now, all...)
 	}
-	d.reconcile(ctx, now, steady(m.Decision.Reason))
+	d.flushIfDue(ctx, now, isSteadyState(m.Decision.Reason))
 }
 
-// reconcile writes pending events or a heartbeat in the background when they are due.
-func (d *Log) reconcile(ctx context.Context, now time.Duration, steadyState bool) {
-	waits := d.dirty != 0 && (steadyState && now-d.dirty >= eventsFlushDelay || now-d.dirty >= eventsMaxFlushDelay)
-	heartbeatDue := d.WritableEpoch != 0 && steadyState && now-d.alive >= heartbeatInterval
+// flushIfDue writes pending events or a heartbeat in the background when they are due.
+func (d *Log) flushIfDue(ctx context.Context, now time.Duration, steadyState bool) {
+	waits := d.dirtySince != 0 && (steadyState && now-d.dirtySince >= eventsFlushDelay || now-d.dirtySince >= eventsMaxFlushDelay)
+	heartbeatDue := d.WritableEpoch != 0 && steadyState && now-d.lastHeartbeatAt >= heartbeatInterval
 	if d.saving || !waits && !heartbeatDue {
 		return
 	}
-	d.saving, d.alive = true, now
+	d.saving, d.lastHeartbeatAt = true, now
 	date, known := d.host.Date(), d.recorderState
 	d.host.Go(func() {
 		defer func() { d.saving = false }()
@@ -118,21 +118,21 @@ func (d *Log) reconcile(ctx context.Context, now time.Duration, steadyState bool
 }
 
 func (d *Log) logSaveError(err error) {
-	if err != nil && !d.failed {
+	if err != nil && !d.lastWriteFailed {
 		d.log.Warn("failed to save event log", "error", err)
 	}
-	d.failed = err != nil
+	d.lastWriteFailed = err != nil
 }
 
 // LastContact returns the last sign of life of another member that is the leader, or the zero time if there was none.
 func (d *Log) LastContact(leader string) time.Time {
-	if leader == "" || leader != d.leader.name || leader == d.name {
+	if leader == "" || leader != d.lastLeader.name || leader == d.memberName {
 		return time.Time{}
 	}
-	if d.leader.lastGrantRequest.After(d.leader.lastSeen) {
-		return d.leader.lastGrantRequest
+	if d.lastLeader.lastGrantRequestAt.After(d.lastLeader.lastSeenAt) {
+		return d.lastLeader.lastGrantRequestAt
 	}
-	return d.leader.lastSeen
+	return d.lastLeader.lastSeenAt
 }
 
 // RecordDivergence is called before the local data is replaced. divergence describes the preserved WAL, or is nil if
@@ -162,7 +162,7 @@ func (d *Log) Close(ctx context.Context, why string, detaching bool) {
 	if detaching {
 		limit /= 10
 	}
-	d.add(d.host.Now(), events.Event{At: date.Round(time.Millisecond), Member: d.name, What: events.AgentStopped, Detail: why})
+	d.add(d.host.Now(), events.Event{At: date.Round(time.Millisecond), Member: d.memberName, What: events.AgentStopped, Detail: why})
 	d.flush(ctx, true, limit)
 }
 

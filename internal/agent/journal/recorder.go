@@ -15,22 +15,22 @@ import (
 
 // recorder derives events from the view and decision of each HA cycle. It performs no I/O and affects no decision.
 type recorder struct {
-	name string
+	memberName string
 	recorderState
 	conditions
-	out []events.Event
+	cycleEvents []events.Event
 
-	leader           seenLeader        // the last leader seen
-	acquisition      *events.Event     // why the current lease was acquired
-	takeover         takeover          // how the current lease was acquired
-	stopCause        *events.Event     // why the local server is about to be stopped
-	lastFollows      events.Event      // the last Follows event
-	changes          []writeTransition // not yet recorded
-	noLeaderRecorded bool              // the absence of a leader has been recorded
-	reason           policy.Reason     // of the last decision
-	startupEpoch     uint64            // the epoch found in the DCS at startup
-	history          uint64            // the version of the history key last processed
-	decisionCount    int               // decisions recorded since the last steady state
+	lastLeader         observedLeader    // the last leader seen
+	acquisitionEvent   *events.Event     // why the current lease was acquired
+	takeover           takeover          // how the current lease was acquired
+	stopCause          *events.Event     // why the local server is about to be stopped
+	lastFollowsEvent   events.Event      // the last Follows event
+	pendingTransitions []writeTransition // not yet recorded
+	noLeaderRecorded   bool              // the absence of a leader has been recorded
+	lastReason         policy.Reason     // of the last decision
+	startupEpoch       uint64            // the epoch found in the DCS at startup
+	historyKeyVersion  uint64            // the version of the history key last processed
+	decisionCount      int               // decisions recorded since the last steady state
 }
 
 // recorderState is the part of the recorder's state that survives a restart.
@@ -39,50 +39,50 @@ type recorderState struct {
 	WasLeader     bool   `json:"led,omitempty"`   // it was the leader and has not followed another since
 	// Divergence describes what has happened since to WAL that the new leader lacks, or is nil.
 	Divergence *events.Divergence `json:"aside,omitempty"`
-	// End is the end of the WAL when this node was last seen accepting writes.
-	End wal.Position `json:"end,omitzero"`
-	// Patroni is when a Patroni member was last present.
-	Patroni time.Time `json:"patroni,omitzero"`
-	// LastHistoryEntry is the time of the newest known entry of the history key.
-	LastHistoryEntry time.Time `json:"line,omitzero"`
+	// WritableWALEnd is the end of the WAL when this node was last seen accepting writes.
+	WritableWALEnd wal.Position `json:"end,omitzero"`
+	// PatroniLastSeenAt is when a Patroni member was last present.
+	PatroniLastSeenAt time.Time `json:"patroni,omitzero"`
+	// LastHistoryEntryAt is the time of the newest known entry of the history key.
+	LastHistoryEntryAt time.Time `json:"line,omitzero"`
 }
 
 // Cycle is what the recorder receives from one HA cycle.
 type Cycle struct {
 	policy.View
 	policy.Config
-	Decision        policy.Decision
-	Ended           *api.Operation
-	Record          lease.Record  // as last read; zero if there is none
-	ReplayedAt      time.Time     // commit time of the last transaction replayed here
-	ExitReason      string        // why PostgreSQL exited, according to its log
-	PostmasterStart time.Time     // start time of the postmaster
-	ObservedAt      time.Duration // start of the PostgreSQL observation in View
-	GrantedAt       time.Duration // when this node last gave a failsafe grant
+	Decision             policy.Decision
+	EndedOperation       *api.Operation
+	LeaseRecord          lease.Record  // as last read; zero if there is none
+	LastReplayedCommitAt time.Time     // commit time of the last transaction replayed here
+	ExitReason           string        // why PostgreSQL exited, according to its log
+	PostmasterStart      time.Time     // start time of the postmaster
+	ObservedAt           time.Duration // start of the PostgreSQL observation in View
+	GrantedAt            time.Duration // when this node last gave a failsafe grant
 
 	// Log.RecordCycle fills in the remaining fields.
-	date    time.Time // at View.Now
-	changes []writeTransition
-	unseen  bool      // the server was unobserved for a while since its last transition
-	alive   time.Time // last heartbeat of the previous run
+	wallTime            time.Time // at View.Now
+	writeTransitions    []writeTransition
+	hasObservationGap   bool      // the server was unobserved for a while since its last transition
+	previousHeartbeatAt time.Time // last heartbeat of the previous run
 }
 
-func (m Cycle) when(at time.Duration) time.Time {
-	return m.date.Add(at - m.Now).Round(time.Millisecond)
+func (m Cycle) wallTimeOf(at time.Duration) time.Time {
+	return m.wallTime.Add(at - m.Now).Round(time.Millisecond)
 }
 
-// cycle returns the events of one HA cycle.
-func (r *recorder) cycle(m Cycle) []events.Event {
-	r.out = nil
+// eventsForCycle returns the events of one HA cycle.
+func (r *recorder) eventsForCycle(m Cycle) []events.Event {
+	r.cycleEvents = nil
 	r.recordConditions(m)
-	r.changes = append(r.changes, m.changes...)
-	for len(r.changes) > 0 {
-		c := r.changes[0]
-		if c.writes && len(r.changes) == 1 && m.Server.Role != policy.RolePrimary {
+	r.pendingTransitions = append(r.pendingTransitions, m.writeTransitions...)
+	for len(r.pendingTransitions) > 0 {
+		c := r.pendingTransitions[0]
+		if c.acceptsWrites && len(r.pendingTransitions) == 1 && m.Server.Role != policy.RolePrimary {
 			break // Wait for the next observation, which shows the timeline.
 		}
-		r.changes = r.changes[1:]
-		if c.writes {
+		r.pendingTransitions = r.pendingTransitions[1:]
+		if c.acceptsWrites {
 			r.recordWritesStarted(m, c)
 		} else {
 			r.recordWritesStopped(m, c)
@@ -90,18 +90,18 @@ func (r *recorder) cycle(m Cycle) []events.Event {
 	}
 	if r.WritableEpoch != 0 && m.Lease.Open && r.WritableEpoch != m.Lease.Epoch {
 		r.WritableEpoch = m.Lease.Epoch
-		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.ContinuedPrimary, Epoch: r.WritableEpoch,
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), What: events.ContinuedPrimary, Epoch: r.WritableEpoch,
 			Detail: "this node reacquired the lease while PostgreSQL kept running"})
 	}
 	if r.startupEpoch == 0 {
-		r.startupEpoch = m.Record.Epoch
+		r.startupEpoch = m.LeaseRecord.Epoch
 	}
 	r.recordPromotions(m)
 	if r.WritableEpoch != 0 && m.Server.Role == policy.RolePrimary {
-		r.End = m.Server.Branch.End
+		r.WritableWALEnd = m.Server.Branch.End
 	}
 	r.trackLeader(m)
-	if steady(m.Decision.Reason) {
+	if isSteadyState(m.Decision.Reason) {
 		r.decisionCount, r.stopCause = 0, nil // The planned stop did not happen.
 	}
 	for _, a := range m.Decision.Actions {
@@ -111,34 +111,34 @@ func (r *recorder) cycle(m Cycle) []events.Event {
 		r.recordOtherLeader(m)
 	}
 	r.recordDecision(m)
-	if op := m.Ended; op != nil && op.Kind != "repoint" {
-		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.Operation, Reason: op.Kind,
-			Epoch: op.Epoch, Took: rounded(op.Took), Phases: phasesOf(op)})
+	if op := m.EndedOperation; op != nil && op.Kind != "repoint" {
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), What: events.Operation, Reason: op.Kind,
+			Epoch: op.Epoch, Took: roundSeconds(op.Took), Phases: phasesOf(op)})
 	}
-	return r.out
+	return r.cycleEvents
 }
 
 func (r *recorder) emit(e events.Event) {
-	e.Member = r.name
+	e.Member = r.memberName
 	if len(e.Detail) > maxDetailBytes {
 		e.Detail = e.Detail[:maxDetailBytes] + "..."
 	}
-	r.out = append(r.out, e)
+	r.cycleEvents = append(r.cycleEvents, e)
 }
 
 const (
-	maxDetailBytes = 400 // of an event's Detail
-	maxDecisions   = 8   // recorded between two steady states
+	maxDetailBytes       = 400 // of an event's Detail
+	maxRecordedDecisions = 8   // recorded between two steady states
 )
 
-func rounded(s lease.Seconds) lease.Seconds {
+func roundSeconds(s lease.Seconds) lease.Seconds {
 	return lease.Seconds(time.Duration(s).Round(time.Millisecond))
 }
 
 func phasesOf(op *api.Operation) []events.Phase {
-	phases := slices.Clone(op.Phases[:min(len(op.Phases), 2*maxDecisions)])
+	phases := slices.Clone(op.Phases[:min(len(op.Phases), 2*maxRecordedDecisions)])
 	for i := range phases {
-		phases[i].Took = rounded(phases[i].Took)
+		phases[i].Took = roundSeconds(phases[i].Took)
 	}
 	return phases
 }
@@ -150,31 +150,31 @@ func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
 	}
 	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was restarted in place"}
 	switch {
-	case r.WritableEpoch == m.Lease.Epoch && c.after == 0: // the agent's first observation
+	case r.WritableEpoch == m.Lease.Epoch && c.earliestAt == 0: // the agent's first observation
 		e = events.Event{What: events.ContinuedPrimary, Detail: "PostgreSQL kept running while the agent was down"}
-	case c.after == 0:
+	case c.earliestAt == 0:
 		e = events.Event{Detail: "PostgreSQL was already accepting writes when the agent started"}
-	case r.acquisition != nil && r.acquisition.Epoch < m.Lease.Epoch:
-		e = *r.acquisition
+	case r.acquisitionEvent != nil && r.acquisitionEvent.Epoch < m.Lease.Epoch:
+		e = *r.acquisitionEvent
 	}
 	e.What, e.Epoch = cmp.Or(e.What, events.BecamePrimary), m.Lease.Epoch
 	if m.Server.Role == policy.RolePrimary {
 		e.Timeline = m.Server.Branch.End.Timeline
 	}
-	e.At, e.Unseen = m.when(c.at), c.unseen && r.WasLeader
-	if e.Since = m.when(c.after); c.after == 0 {
-		e.Since = m.alive
-		if m.alive.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
+	e.At, e.Unseen = m.wallTimeOf(c.latestAt), c.hasObservationGap && r.WasLeader
+	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
+		e.Since = m.previousHeartbeatAt
+		if m.previousHeartbeatAt.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
 			if e.Since = m.PostmasterStart; e.Timeline <= 1 {
 				e.At, e.Since = m.PostmasterStart, time.Time{} // It was never promoted.
 			}
 		}
-		if at := promotedAt(m, events.Event{Other: r.name, Timeline: e.Timeline}); at.After(e.Since) {
+		if at := promotedAt(m, events.Event{Other: r.memberName, Timeline: e.Timeline}); at.After(e.Since) {
 			e.At, e.Since = at, time.Time{}
 		}
 	}
-	r.WritableEpoch, r.WasLeader, r.noLeaderRecorded, r.stopCause, r.acquisition, r.Divergence = m.Lease.Epoch, true, false, nil, nil, nil
-	r.leader = seenLeader{name: r.name, epoch: m.Lease.Epoch}
+	r.WritableEpoch, r.WasLeader, r.noLeaderRecorded, r.stopCause, r.acquisitionEvent, r.Divergence = m.Lease.Epoch, true, false, nil, nil, nil
+	r.lastLeader = observedLeader{name: r.memberName, epoch: m.Lease.Epoch}
 	r.emit(e)
 }
 
@@ -185,7 +185,7 @@ func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
 	}
 	e := events.Event{Reason: events.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
 	switch {
-	case r.stopCause != nil && c.ordered:
+	case r.stopCause != nil && c.stopWasRequested:
 		e = *r.stopCause
 	case !m.Lease.Open:
 		e = events.Event{Reason: string(policy.ReasonDeadline),
@@ -193,9 +193,9 @@ func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
 	case m.ExitReason != "":
 		e.Detail += ": " + m.ExitReason
 	}
-	e.What, e.At, e.Epoch = events.StoppedWrites, m.when(c.at), r.WritableEpoch
-	if e.Since = m.when(c.after); c.after == 0 { // Only the previous run saw it accept writes.
-		e.Since, e.Reason, e.Detail = m.alive, events.ReasonLost, "PostgreSQL stopped while the agent was down"
+	e.What, e.At, e.Epoch = events.StoppedWrites, m.wallTimeOf(c.latestAt), r.WritableEpoch
+	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 { // Only the previous run saw it accept writes.
+		e.Since, e.Reason, e.Detail = m.previousHeartbeatAt, events.ReasonLost, "PostgreSQL stopped while the agent was down"
 	}
 	r.WritableEpoch, r.stopCause = 0, nil
 	r.emit(e)
@@ -206,20 +206,20 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 	order := &events.Event{Reason: string(m.Decision.Reason), Detail: m.Decision.Detail}
 	switch a := a.(type) {
 	case policy.Acquire:
-		last := r.last(m)
-		last.AcquiredAt = m.date.Round(time.Millisecond)
+		last := r.previousLeader(m)
+		last.AcquiredAt = m.wallTime.Round(time.Millisecond)
 		has := policy.AssessLoss(m.View, m.Config)
-		last.Complete = has.Complete && last.Member == m.Record.Holder && last.Epoch == m.Record.Epoch
+		last.Complete = has.Complete && last.Member == m.LeaseRecord.Holder && last.Epoch == m.LeaseRecord.Epoch
 		last.Kept, last.MissingBytes = has.Synchronous, has.MissingBytes
 		last.RolledBack = has.RolledBack
 		last.Synchronous = m.Dynamic.SynchronousMode
-		last.Patroni = m.date.Sub(r.Patroni) < time.Hour
-		order.Last, order.Other, order.Epoch = &last, last.Member, m.Record.Epoch
-		r.acquisition = order
+		last.Patroni = m.wallTime.Sub(r.PatroniLastSeenAt) < time.Hour
+		order.Last, order.Other, order.Epoch = &last, last.Member, m.LeaseRecord.Epoch
+		r.acquisitionEvent = order
 		r.takeover = classifyTakeover(m, last)
 	case policy.Promote:
-		if r.acquisition != nil {
-			r.acquisition.Last.From = m.Server.Branch.End
+		if r.acquisitionEvent != nil {
+			r.acquisitionEvent.Last.From = m.Server.Branch.End
 		}
 	case policy.Demote:
 		order.Other, order.Planned = a.Target, true
@@ -239,7 +239,7 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 // leaderAwaitsPromotion reports whether the lease holder runs as a replica and has not announced its promotion yet.
 func leaderAwaitsPromotion(m Cycle) bool {
 	leader, ok := m.Cluster.Member(m.Cluster.Leader.Name)
-	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.Record.Epoch, leader.Name)
+	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.LeaseRecord.Epoch, leader.Name)
 	primary := leader.Role == cluster.RolePrimary
 	return ok && leader.Pgregent != "" && !primary && !announced &&
 		!m.Cluster.Config.StandbyCluster
@@ -250,11 +250,11 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 	switch m.Decision.Reason {
 	case policy.ReasonFollower:
 		e := events.Event{What: events.Follows, Other: m.Cluster.Leader.Name, Timeline: m.Server.Branch.End.Timeline}
-		if m.Record.Holder == e.Other {
-			e.Epoch = m.Record.Epoch
+		if m.LeaseRecord.Holder == e.Other {
+			e.Epoch = m.LeaseRecord.Epoch
 		}
 		if e.Epoch != 0 && e.Epoch != r.startupEpoch { // Otherwise the epoch predates this agent.
-			e.Since = m.when(m.Now - m.Lease.EpochAge)
+			e.Since = m.wallTimeOf(m.Now - m.Lease.EpochAge)
 		}
 		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Metadata.Promotion.Timeline ||
 			ok && l.Pgregent == "" && (l.Role != cluster.RolePrimary || e.Timeline != l.Timeline) ||
@@ -264,50 +264,50 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 		if leaderAwaitsPromotion(m) {
 			return // Streaming from it does not show that it accepts writes.
 		}
-		if f := r.lastFollows; !r.noLeaderRecorded && !r.WasLeader && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
+		if f := r.lastFollowsEvent; !r.noLeaderRecorded && !r.WasLeader && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
 			return
 		}
-		r.lastFollows = e
-		e.At, e.Began = m.when(m.ObservedAt), promotedAt(m, e)
+		r.lastFollowsEvent = e
+		e.At, e.Began = m.wallTimeOf(m.ObservedAt), promotedAt(m, e)
 		if r.WasLeader {
-			e.Unseen = m.unseen
-			e.Divergence = cmp.Or(r.Divergence, r.replaced(m), &events.Divergence{})
+			e.Unseen = m.hasObservationGap
+			e.Divergence = cmp.Or(r.Divergence, r.detectReplacedData(m), &events.Divergence{})
 		}
 		r.noLeaderRecorded, r.WasLeader, r.Divergence = false, false, nil
 		r.emit(e)
 	case policy.ReasonNoLeader, policy.ReasonWaitLease, policy.ReasonWaitTarget, policy.ReasonNotEligible,
 		policy.ReasonNotBest, policy.ReasonWaitVotes:
-		if last := r.last(m); !r.noLeaderRecorded && last.Member != "" {
+		if last := r.previousLeader(m); !r.noLeaderRecorded && last.Member != "" {
 			r.noLeaderRecorded = true
-			r.emit(events.Event{What: events.NoLeader, At: m.date.Round(time.Millisecond), Other: last.Member,
+			r.emit(events.Event{What: events.NoLeader, At: m.wallTime.Round(time.Millisecond), Other: last.Member,
 				Epoch: last.Epoch, Last: &last})
 		}
 	}
 }
 
-// replaced detects that another tool, such as Patroni, has replaced the data since this node was the leader. It returns
-// nil if there is no sign of that.
-func (r *recorder) replaced(m Cycle) *events.Divergence {
-	if r.End.LSN == 0 || m.Server.Branch.History.Contains(r.End) || r.End.Timeline == m.Server.Branch.End.Timeline {
+// detectReplacedData detects that another tool, such as Patroni, has replaced the data since this node was the leader.
+// It returns nil if there is no sign of that.
+func (r *recorder) detectReplacedData(m Cycle) *events.Divergence {
+	if r.WritableWALEnd.LSN == 0 || m.Server.Branch.History.Contains(r.WritableWALEnd) || r.WritableWALEnd.Timeline == m.Server.Branch.End.Timeline {
 		return nil
 	}
-	return &events.Divergence{End: r.End, Copied: true}
+	return &events.Divergence{End: r.WritableWALEnd, Copied: true}
 }
 
 // recordPromotions records the new entries of the history key.
 func (r *recorder) recordPromotions(m Cycle) {
 	key := m.Cluster.History
-	if key.Version == r.history || key.Err != nil {
+	if key.Version == r.historyKeyVersion || key.Err != nil {
 		return
 	}
-	r.history = key.Version
+	r.historyKeyVersion = key.Version
 	lines := key.Lines[max(0, len(key.Lines)-maxLearnedPromotions):]
 	for i, l := range lines {
 		at, err := time.Parse(time.RFC3339Nano, l.At)
 		filled := i+1 < len(lines) && lines[i+1].At == l.At // backfilled by the next leader, with its own time
-		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntry) && !filled {
-			r.LastHistoryEntry = at
-			r.emit(events.Event{At: m.date.Round(time.Millisecond), Began: at, What: events.Promoted,
+		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntryAt) && !filled {
+			r.LastHistoryEntryAt = at
+			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, What: events.Promoted,
 				Other: l.NewLeader, Timeline: l.Timeline + 1})
 		}
 	}
@@ -331,15 +331,15 @@ func promotedAt(m Cycle, e events.Event) time.Time {
 	return at
 }
 
-// recordDecision records the first maxDecisions decisions between two steady states.
+// recordDecision records the first maxRecordedDecisions decisions between two steady states.
 func (r *recorder) recordDecision(m Cycle) {
 	d := m.Decision
 	switch {
-	case steady(d.Reason), d.Reason == r.reason, d.Reason == policy.ReasonBusy, r.decisionCount == maxDecisions:
+	case isSteadyState(d.Reason), d.Reason == r.lastReason, d.Reason == policy.ReasonBusy, r.decisionCount == maxRecordedDecisions:
 	default:
 		r.decisionCount++
-		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.Decided, Reason: string(d.Reason),
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), What: events.Decided, Reason: string(d.Reason),
 			Detail: d.Detail, Epoch: m.Lease.Epoch})
 	}
-	r.reason = d.Reason
+	r.lastReason = d.Reason
 }

@@ -15,17 +15,17 @@ import (
 // Tracer splits the time between two steady states into phases, from the reasons of decisions and the steps of tasks.
 // It affects no decision.
 type Tracer struct {
-	clock func() time.Duration // monotonic
-	date  func() time.Time
+	monotonicNow func() time.Duration // monotonic
+	wallNow      func() time.Time
 
-	from   policy.Reason // the previous steady state; empty after the agent's start
-	open   bool
-	began  time.Duration
-	wall   time.Time
-	phase  string
-	since  time.Duration
-	phases []api.Phase
-	seen   map[string]bool // reasons and steps
+	previousSteadyReason policy.Reason // the previous steady state; empty after the agent's start
+	inOperation          bool
+	operationStartedAt   time.Duration
+	operationWallStart   time.Time
+	currentPhase         string
+	phaseStartedAt       time.Duration
+	phases               []api.Phase
+	seenPhases           map[string]bool // reasons and steps
 
 	// The next fields are shared with Report, so they are replaced and never modified.
 	Operations []api.Operation // the most recent, oldest first
@@ -34,15 +34,15 @@ type Tracer struct {
 }
 
 // NewTracer returns a Tracer that uses the host's clocks.
-func NewTracer(host sched.Host) *Tracer { return &Tracer{clock: host.Now, date: host.Date} }
+func NewTracer(host sched.Host) *Tracer { return &Tracer{monotonicNow: host.Now, wallNow: host.Date} }
 
 const (
 	maxOperations = 50
 	maxPhases     = 200 // per operation; the rest is merged into a phase "more"
 )
 
-// steady reports whether a decision with reason r ends an operation.
-func steady(r policy.Reason) bool {
+// isSteadyState reports whether a decision with reason r ends an operation.
+func isSteadyState(r policy.Reason) bool {
 	switch r {
 	case policy.ReasonLeader, policy.ReasonFollower, policy.ReasonPaused, policy.ReasonPausedLeader,
 		policy.ReasonStopped, policy.ReasonScheduled,
@@ -52,86 +52,87 @@ func steady(r policy.Reason) bool {
 	return false
 }
 
-// Decided records a decision made while no task is running. It returns the operation that the decision ends, or nil.
-func (t *Tracer) Decided(r policy.Reason, released bool, epoch uint64) *api.Operation {
-	if !steady(r) {
-		t.Step(string(r))
+// RecordDecision records a decision made while no task is running. It returns the operation that the decision ends, or
+// nil.
+func (t *Tracer) RecordDecision(r policy.Reason, released bool, epoch uint64) *api.Operation {
+	if !isSteadyState(r) {
+		t.StartPhase(string(r))
 		if released {
-			t.seen["released"] = true
+			t.seenPhases["released"] = true
 		}
 		return nil
 	}
-	if !t.open {
-		t.from = r
+	if !t.inOperation {
+		t.previousSteadyReason = r
 		return nil
 	}
-	t.end()
-	op := api.Operation{Kind: t.kind(r), Began: t.wall, Took: lease.Seconds(t.clock() - t.began), Result: string(r),
+	t.endPhase()
+	op := api.Operation{Kind: t.operationKind(r), Began: t.operationWallStart, Took: lease.Seconds(t.monotonicNow() - t.operationStartedAt), Result: string(r),
 		Epoch: epoch, Phases: t.phases}
-	t.open, t.from, t.phases, t.seen, t.phase = false, r, nil, nil, ""
+	t.inOperation, t.previousSteadyReason, t.phases, t.seenPhases, t.currentPhase = false, r, nil, nil, ""
 	t.Operations = append(slices.Clip(t.Operations[max(0, len(t.Operations)+1-maxOperations):]), op)
 	before := t.Histograms
 	t.Histograms = make(map[string]api.Histogram, len(before))
 	maps.Copy(t.Histograms, before)
-	t.count(fmt.Sprintf("operation_seconds{operation=%q}", op.Kind), time.Duration(op.Took))
+	t.observeDuration(fmt.Sprintf("operation_seconds{operation=%q}", op.Kind), time.Duration(op.Took))
 	for _, p := range op.Phases {
-		t.count(fmt.Sprintf("phase_seconds{operation=%q,phase=%q}", op.Kind, p.Name), time.Duration(p.Took))
+		t.observeDuration(fmt.Sprintf("phase_seconds{operation=%q,phase=%q}", op.Kind, p.Name), time.Duration(p.Took))
 	}
 	return &op
 }
 
-// Step ends the current phase and starts the named one, unless it is the same.
-func (t *Tracer) Step(name string) {
-	now := t.clock()
-	if !t.open {
-		t.open, t.began, t.wall, t.seen = true, now, t.date(), map[string]bool{}
+// StartPhase ends the current phase and starts the named one, unless it is the same.
+func (t *Tracer) StartPhase(name string) {
+	now := t.monotonicNow()
+	if !t.inOperation {
+		t.inOperation, t.operationStartedAt, t.operationWallStart, t.seenPhases = true, now, t.wallNow(), map[string]bool{}
 	}
-	t.seen[name] = true
-	if name == t.phase {
+	t.seenPhases[name] = true
+	if name == t.currentPhase {
 		return
 	}
-	t.end()
-	t.phase, t.since = name, now
+	t.endPhase()
+	t.currentPhase, t.phaseStartedAt = name, now
 }
 
-func (t *Tracer) end() {
+func (t *Tracer) endPhase() {
 	switch {
-	case t.phase == "":
+	case t.currentPhase == "":
 	case len(t.phases) < maxPhases:
-		t.phases = append(t.phases, api.Phase{Name: t.phase, Took: lease.Seconds(t.clock() - t.since)})
+		t.phases = append(t.phases, api.Phase{Name: t.currentPhase, Took: lease.Seconds(t.monotonicNow() - t.phaseStartedAt)})
 	default: // A long outage or a crash loop has many phases. Keep the total correct.
 		last := &t.phases[len(t.phases)-1]
-		last.Name, last.Took = "more", last.Took+lease.Seconds(t.clock()-t.since)
+		last.Name, last.Took = "more", last.Took+lease.Seconds(t.monotonicNow()-t.phaseStartedAt)
 	}
 }
 
-// kind classifies an operation that ends with r; see api.Operation.
-func (t *Tracer) kind(r policy.Reason) string {
+// operationKind classifies an operation that ends with r; see api.Operation.
+func (t *Tracer) operationKind(r policy.Reason) string {
 	isLeaderReason := func(r policy.Reason) bool {
 		return r == policy.ReasonLeader || r == policy.ReasonPausedLeader || r == policy.ReasonScheduled ||
 			r == policy.ReasonFailsafe
 	}
 	saw := func(reasons ...policy.Reason) bool {
-		return slices.ContainsFunc(reasons, func(r policy.Reason) bool { return t.seen[string(r)] })
+		return slices.ContainsFunc(reasons, func(r policy.Reason) bool { return t.seenPhases[string(r)] })
 	}
 	switch {
 	case r == policy.ReasonStopped:
 		return "stop"
 	case saw(policy.ReasonBootstrapping):
 		return "bootstrap"
-	case t.from == "":
+	case t.previousSteadyReason == "":
 		return "start"
-	case isLeaderReason(t.from) && isLeaderReason(r) && saw(policy.ReasonRestarting, StepStart):
+	case isLeaderReason(t.previousSteadyReason) && isLeaderReason(r) && saw(policy.ReasonRestarting, StepStart):
 		return "restart"
-	case isLeaderReason(t.from) && isLeaderReason(r):
+	case isLeaderReason(t.previousSteadyReason) && isLeaderReason(r):
 		return "stall"
-	case isLeaderReason(r) && t.seen["released"]:
+	case isLeaderReason(r) && t.seenPhases["released"]:
 		return "switchover"
 	case isLeaderReason(r):
 		return "failover"
-	case isLeaderReason(t.from) && t.seen[StepRelease]:
+	case isLeaderReason(t.previousSteadyReason) && t.seenPhases[StepRelease]:
 		return "handover"
-	case isLeaderReason(t.from):
+	case isLeaderReason(t.previousSteadyReason):
 		return "demotion"
 	case saw(policy.ReasonRejoining, policy.ReasonCloning, policy.ReasonDiverged, policy.ReasonRestarting):
 		return "rejoin"
@@ -139,13 +140,15 @@ func (t *Tracer) kind(r policy.Reason) string {
 	return "repoint"
 }
 
-// bounds returns the histogram buckets in seconds.
-func bounds() []float64 { return []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60} }
+// histogramBuckets returns the histogram buckets in seconds.
+func histogramBuckets() []float64 {
+	return []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60}
+}
 
-func (t *Tracer) count(name string, took time.Duration) {
+func (t *Tracer) observeDuration(name string, took time.Duration) {
 	h, ok := t.Histograms[name]
 	if !ok {
-		h = api.Histogram{Bounds: bounds(), Counts: make([]uint64, len(bounds())+1)}
+		h = api.Histogram{Bounds: histogramBuckets(), Counts: make([]uint64, len(histogramBuckets())+1)}
 	}
 	h.Counts = slices.Clone(h.Counts)
 	i, _ := slices.BinarySearch(h.Bounds, took.Seconds())
@@ -156,16 +159,16 @@ func (t *Tracer) count(name string, took time.Duration) {
 
 // Phase names for the steps of tasks.
 const (
-	StepCheckpoint  = "checkpoint"
-	StepBeforeStop  = "before-stop" // the script
-	StepStop        = "stop"
-	StepRelease     = "release"
-	StepDrain       = "finish-shutdown" // waiting for the archiver and WAL senders after the release
-	StepConfigure   = "configure"
-	StepStart       = "start"
-	StepAccept      = "accept"
-	StepPromote     = "promote"
-	StepPreserveWAL = "preserve-wal"
-	StepRewind      = "rewind"
-	StepObserve     = "observe" // observing the result of a task
+	StepCheckpoint       = "checkpoint"
+	StepBeforeStop       = "before-stop" // the script
+	StepStop             = "stop"
+	StepRelease          = "release"
+	StepDrain            = "finish-shutdown" // waiting for the archiver and WAL senders after the release
+	StepConfigure        = "configure"
+	StepStart            = "start"
+	StepAwaitConnections = "accept"
+	StepPromote          = "promote"
+	StepPreserveWAL      = "preserve-wal"
+	StepRewind           = "rewind"
+	StepObserve          = "observe" // observing the result of a task
 )

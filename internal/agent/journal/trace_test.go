@@ -21,15 +21,15 @@ type traceStep struct {
 func traceOf(t *testing.T, lines []traceStep, released bool) []rest.Operation {
 	t.Helper()
 	var now time.Duration
-	tr := &Tracer{clock: func() time.Duration { return now }, date: time.Now}
+	tr := &Tracer{monotonicNow: func() time.Duration { return now }, wallNow: time.Now}
 	steps := map[string]bool{"demote": true, "promote": true, "start replica": true, StepCheckpoint: true,
 		StepStop: true, StepRelease: true, StepObserve: true}
 	for _, l := range lines {
 		now += time.Duration(l.after) * time.Millisecond
 		if steps[l.what] {
-			tr.Step(l.what)
+			tr.StartPhase(l.what)
 		} else {
-			tr.Decided(policy.Reason(l.what), released && l.what == "acquiring", 2)
+			tr.RecordDecision(policy.Reason(l.what), released && l.what == "acquiring", 2)
 		}
 	}
 	return tr.Operations
@@ -73,10 +73,10 @@ func TestTrace(t *testing.T) {
 
 // The list of operations is bounded, but the histograms count all of them.
 func TestTraceKept(t *testing.T) {
-	tr := &Tracer{clock: func() time.Duration { return 0 }, date: time.Now}
+	tr := &Tracer{monotonicNow: func() time.Duration { return 0 }, wallNow: time.Now}
 	for range 3 * maxOperations {
-		tr.Decided(policy.ReasonFollower, false, 0)
-		tr.Decided(policy.ReasonRepointing, false, 0)
+		tr.RecordDecision(policy.ReasonFollower, false, 0)
+		tr.RecordDecision(policy.ReasonRepointing, false, 0)
 	}
 	require.Len(t, tr.Operations, maxOperations)
 	all := tr.Histograms

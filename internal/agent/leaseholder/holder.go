@@ -36,15 +36,15 @@ type Holder struct {
 	session            dcs.Session
 	sessionRenewedAt   time.Duration
 	lastCommitDuration time.Duration // duration of the last DCS transaction
-	leaving            bool          // the agent is exiting, so its keys should expire soon
-	raw                []byte        // the lease metadata as last read
-	parsed             cluster.LeaseMetadata
+	agentExiting       bool          // the agent is exiting, so its keys should expire soon
+	rawMetadata        []byte        // the lease metadata as last read
+	parsedMetadata     cluster.LeaseMetadata
 	metadataErr        error
 	acquireBackoff     backoff
-	writes             dcsWrites
+	dcsWrites          dcsWrites
 
-	confirmation   confirmation
-	savedListVotes bool // see CheckSavedList
+	confirmation              confirmation
+	savedFailsafeListMustVote bool // see CheckSavedFailsafeList
 }
 
 // New returns a Holder without a session. Call Reset once the guard is connected.
@@ -78,13 +78,13 @@ func (l *Holder) Reset() {
 	l.Resume(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
 }
 
-// Update processes a DCS read that was sent at the given time. It also passes on every other known stamp: from the
-// other members, and from this member's persistent grants and promotions.
-func (l *Holder) Update(snap dcs.Snapshot, sent time.Duration, grantedStamp lease.Stamp, promotions []cluster.Promotion) {
+// ApplySnapshot processes a DCS read that was sent at the given time. It also passes on every other known stamp: from
+// the other members, and from this member's persistent grants and promotions.
+func (l *Holder) ApplySnapshot(snap dcs.Snapshot, sent time.Duration, grantedStamp lease.Stamp, promotions []cluster.Promotion) {
 	now := l.host.Now()
 	l.Observe(snap, now)
 	l.CheckStale(sent, now) // It may parse the record again, so it comes first.
-	l.RestoreMetadata(l.store.Tracker.MetadataStamp, l.store.Tracker.Metadata)
+	l.RestoreMetadata(l.store.Tracker.MetadataStamp, l.store.Tracker.LeaseMetadata)
 	l.ReportStamp(grantedStamp, now)
 	for _, p := range promotions {
 		l.ReportStamp(lease.Stamp{Epoch: p.Epoch()}, now)
@@ -108,8 +108,8 @@ func (l *Holder) MissingStamp() string {
 	return ""
 }
 
-// RecordAcquire records the result of an attempt to acquire the lease.
-func (l *Holder) RecordAcquire(err error) { l.acquireBackoff.ended(err, l.host.Now()) }
+// RecordAcquireResult records the result of an attempt to acquire the lease.
+func (l *Holder) RecordAcquireResult(err error) { l.acquireBackoff.recordResult(err, l.host.Now()) }
 
 // Epoch returns the open epoch or, if none is open, the last one.
 func (l *Holder) Epoch() uint64 { e, _ := l.Open(); return e }
@@ -128,44 +128,45 @@ func (l *Holder) Metadata() (cluster.LeaseMetadata, bool) {
 	if !ok {
 		return cluster.LeaseMetadata{}, false
 	}
-	if !bytes.Equal(l.raw, r.Metadata) || l.raw == nil {
-		l.raw = r.Metadata
-		l.parsed, l.metadataErr = cluster.ParseLeaseMetadata(r.Metadata)
-		l.parsed.Promotions = slices.Clip(l.parsed.Promotions) // Callers append to it.
+	if !bytes.Equal(l.rawMetadata, r.Metadata) || l.rawMetadata == nil {
+		l.rawMetadata = r.Metadata
+		l.parsedMetadata, l.metadataErr = cluster.ParseLeaseMetadata(r.Metadata)
+		l.parsedMetadata.Promotions = slices.Clip(l.parsedMetadata.Promotions) // Callers append to it.
 	}
-	return l.parsed, l.metadataErr == nil
+	return l.parsedMetadata, l.metadataErr == nil
 }
 
-// Fresh reports whether the cluster is new in the sense of rule R4d: it is uninitialized, or this node is about to
-// initialize it.
-func (l *Holder) Fresh() bool {
+// IsNewCluster reports whether the cluster is new in the sense of rule R4d: it is uninitialized, or this node is about
+// to initialize it.
+func (l *Holder) IsNewCluster() bool {
 	i := l.store.Initialize
 	if !i.Present {
-		return l.store.Seen && !l.savedListVotes
+		return l.store.HasRead && !l.savedFailsafeListMustVote
 	}
-	return l.store.Seen && i.SystemID == "" && i.Session != "" && i.Session == l.SessionID()
+	return l.store.HasRead && i.SystemID == "" && i.Session != "" && i.Session == l.SessionID()
 }
 
-// CheckSavedList determines whether the saved failsafe list has to vote before an empty DCS is initialized (rule R4d).
-// It has to if the saved state belongs to the local data directory, because a leader of that cluster may still be
-// serving on grants. A restored backup is exempt: it is started alone, and the operator has stopped the other members.
-func (l *Holder) CheckSavedList(systemID string, restored bool) {
+// CheckSavedFailsafeList determines whether the saved failsafe list has to vote before an empty DCS is initialized
+// (rule R4d). It has to if the saved state belongs to the local data directory, because a leader of that cluster may
+// still be serving on grants. A restored backup is exempt: it is started alone, and the operator has stopped the other
+// members.
+func (l *Holder) CheckSavedFailsafeList(systemID string, restored bool) {
 	known := l.store.Tracker
-	sameCluster := known.Complete && known.Describes(systemID)
-	l.savedListVotes = !l.store.Initialize.Present && l.config.FailsafeMode && sameCluster && !restored &&
+	sameCluster := known.MembersComplete && known.MatchesSystemID(systemID)
+	l.savedFailsafeListMustVote = !l.store.Initialize.Present && l.config.FailsafeMode && sameCluster && !restored &&
 		len(known.FailsafeMembers()) > 0
 }
 
-// Unbounded reports whether the guard has no deadline and the record says so (lease.Record.Paused), so that the lease
-// does not expire for other members. This lasts beyond the end of a pause until a renewal succeeds, so a DCS outage at
-// that moment does not stop the primary.
-func (l *Holder) Unbounded() bool {
+// HasNoDeadline reports whether the guard has no deadline and the record says so (lease.Record.Paused), so that the
+// lease does not expire for other members. This lasts beyond the end of a pause until a renewal succeeds, so a DCS
+// outage at that moment does not stop the primary.
+func (l *Holder) HasNoDeadline() bool {
 	r, _, ok, _ := l.Record()
 	return ok && r.Paused && l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
 }
 
-// Term describes the open epoch to the guard, with a deadline that counts from sent.
-func (l *Holder) Term(deadline, sent time.Duration) fence.Term {
+// GuardTerm describes the open epoch to the guard, with a deadline that counts from sent.
+func (l *Holder) GuardTerm(deadline, sent time.Duration) fence.Term {
 	// This matches the policy while a changed ttl has not yet reached the record.
 	head := lease.FenceHeadStart(min(l.config.TTL, l.TTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.self.Name && !m.Tags.NoFailover() }
@@ -173,56 +174,56 @@ func (l *Holder) Term(deadline, sent time.Duration) fence.Term {
 		LoopWait: l.config.LoopWait, NoCandidates: !slices.ContainsFunc(l.store.Members, other)}
 }
 
-// Extend passes a deadline to the guard; only then is it in effect. While the record marks the cluster as paused
-// (lease.Record.Paused), the guard has no deadline (hazard A20).
-func (l *Holder) Extend(ctx context.Context, deadline, sent time.Duration) error {
+// ExtendGuardDeadline passes a deadline to the guard; only then is it in effect. While the record marks the cluster as
+// paused (lease.Record.Paused), the guard has no deadline (hazard A20).
+func (l *Holder) ExtendGuardDeadline(ctx context.Context, deadline, sent time.Duration) error {
 	if r, _, ok, _ := l.Record(); ok && r.Paused {
 		deadline = l.host.Now() + 100*365*24*time.Hour
 	}
-	if err := l.guard.SetDeadline(ctx, l.Term(deadline, sent)); err != nil {
+	if err := l.guard.SetDeadline(ctx, l.GuardTerm(deadline, sent)); err != nil {
 		return fmt.Errorf("extend the guard's deadline: %w", err)
 	}
 	return nil
 }
 
-// Until returns when the epoch ends without a renewal, or the zero time while the cluster is paused.
-func (l *Holder) Until() time.Time {
+// EpochExpiresAt returns when the epoch ends without a renewal, or the zero time while the cluster is paused.
+func (l *Holder) EpochExpiresAt() time.Time {
 	if r, _, ok, _ := l.Record(); ok && r.Paused {
 		return time.Time{}
 	}
 	return l.host.Date().Add(l.Deadline() - l.host.Now())
 }
 
-// CallTimeout returns the timeout of one DCS call. It is at most retry_timeout and, on the leader, at most the time
+// DCSCallTimeout returns the timeout of one DCS call. It is at most retry_timeout and, on the leader, at most the time
 // until fencing begins (lease rule R1).
-func (l *Holder) CallTimeout() time.Duration {
+func (l *Holder) DCSCallTimeout() time.Duration {
 	limit := l.config.RetryTimeout
-	if _, open := l.Open(); open && !l.config.Pause && !l.Unbounded() {
+	if _, open := l.Open(); open && !l.config.Pause && !l.HasNoDeadline() {
 		left := l.Deadline() - lease.FenceHeadStart(l.TTL()) - l.host.Now()
 		if r, _, ok, _ := l.Record(); ok && len(r.Members) > 0 && l.config.FailsafeMode {
 			// Leave time to request failsafe grants if this call times out (R12).
 			left = max(left-component.PeerTimeout, left/2)
-			if l.store.Err != nil {
+			if l.store.ReadErr != nil {
 				limit = min(limit, time.Second)
 			}
 		}
 		return min(limit, left)
 	}
-	if l.store.Err != nil {
+	if l.store.ReadErr != nil {
 		limit = min(limit, time.Second) // During a DCS outage the loop has other work to do.
 	}
 	return limit
 }
 
-// Commit sends one transaction within CallTimeout.
+// Commit sends one transaction within DCSCallTimeout.
 func (l *Holder) Commit(ctx context.Context, txn dcs.Txn) error {
-	_, err := l.Send(ctx, txn)
+	_, err := l.CommitWithResult(ctx, txn)
 	return err
 }
 
-// Send is like commit but also returns the result.
-func (l *Holder) Send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
-	limit := l.CallTimeout()
+// CommitWithResult is like commit but also returns the result.
+func (l *Holder) CommitWithResult(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	limit := l.DCSCallTimeout()
 	if limit <= 0 {
 		return dcs.Result{}, errors.New("no time left for a DCS write before the lease deadline")
 	}
@@ -231,7 +232,7 @@ func (l *Holder) Send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	began := l.host.Now()
 	res, err := l.store.Commit(call, txn)
 	l.lastCommitDuration = l.host.Now() - began
-	l.writes.committed(txn, err, l.host.Now())
+	l.dcsWrites.recordCommit(txn, err, l.host.Now())
 	if err != nil {
 		l.store.AllowCache(false)
 	}
@@ -245,16 +246,16 @@ func (l *Holder) Send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 // only the next leader resumes them, and it has to wait for the lease to expire.
 const PausedClientsTTL = 3 * time.Second
 
-// CanShorten reports whether the DCS is fast enough for several renewals within PausedClientsTTL.
-func (l *Holder) CanShorten() bool {
-	return !l.Unbounded() && l.lastCommitDuration <= PausedClientsTTL/20
+// CanShortenLease reports whether the DCS is fast enough for several renewals within PausedClientsTTL.
+func (l *Holder) CanShortenLease() bool {
+	return !l.HasNoDeadline() && l.lastCommitDuration <= PausedClientsTTL/20
 }
 
 // RenewSession opens or renews the session that owns this member's keys. Its ttl is never shorter than the lease
 // record's (rule R1), so it is raised before the record's and lowered after it.
 func (l *Holder) RenewSession(ctx context.Context) (err error) {
-	defer func() { l.writes.session.record(err, l.host.Now()) }()
-	call, cancel := l.host.Within(ctx, max(l.CallTimeout(), time.Millisecond))
+	defer func() { l.dcsWrites.sessionFailures.record(err, l.host.Now()) }()
+	call, cancel := l.host.Within(ctx, max(l.DCSCallTimeout(), time.Millisecond))
 	defer cancel()
 	ttl := l.sessionTTL()
 	if r, _, ok, _ := l.Record(); ok && r.State == lease.Held && r.Holder == l.self.Name {
@@ -289,18 +290,18 @@ func (l *Holder) RenewSession(ctx context.Context) (err error) {
 func (l *Holder) sessionTTL() time.Duration {
 	_, _, isHolder, _ := l.Record()
 	// Other members may be waiting for the bootstrapping member's session to expire.
-	if l.leaving || !isHolder && !l.store.Initialize.Valid() {
+	if l.agentExiting || !isHolder && !l.store.Initialize.Valid() {
 		return l.supportedTTL()
 	}
 	return max(l.supportedTTL(), l.store.Limits().PreferredTTL)
 }
 
-// Leave records that this node is no longer the leader and is about to exit.
-func (l *Holder) Leave() { l.leaving = true }
+// MarkExiting records that this node is no longer the leader and is about to exit.
+func (l *Holder) MarkExiting() { l.agentExiting = true }
 
-// SessionLasts reports whether the session, without a renewal, outlives a lease record written now (rule R1).
-func (l *Holder) SessionLasts() bool {
-	return l.store.Limits().PreferredTTL > 0 && l.session != nil && !l.leaving && l.session.TTL() >= l.sessionTTL() &&
+// SessionOutlivesLease reports whether the session, without a renewal, outlives a lease record written now (rule R1).
+func (l *Holder) SessionOutlivesLease() bool {
+	return l.store.Limits().PreferredTTL > 0 && l.session != nil && !l.agentExiting && l.session.TTL() >= l.sessionTTL() &&
 		l.sessionAge() < l.sessionRenewInterval()
 }
 
@@ -336,15 +337,15 @@ func (l *Holder) supportedTTL() time.Duration {
 	return ttl
 }
 
-// RecordTTL returns the ttl for the lease record, which never exceeds the session's (rule R1).
-func (l *Holder) RecordTTL() time.Duration { return min(l.config.TTL, l.session.TTL()) }
+// LeaseRecordTTL returns the ttl for the lease record, which never exceeds the session's (rule R1).
+func (l *Holder) LeaseRecordTTL() time.Duration { return min(l.config.TTL, l.session.TTL()) }
 
-// SessionDue reports whether the session must be opened, renewed, or replaced by one with another ttl.
-func (l *Holder) SessionDue() bool {
-	if l.store.Err != nil || l.session == nil {
-		return l.store.Err == nil
+// SessionRenewalDue reports whether the session must be opened, renewed, or replaced by one with another ttl.
+func (l *Holder) SessionRenewalDue() bool {
+	if l.store.ReadErr != nil || l.session == nil {
+		return l.store.ReadErr == nil
 	}
-	if l.leaving && l.session.TTL() >= 2*max(l.sessionTTL(), l.store.Limits().MinTTL) {
+	if l.agentExiting && l.session.TTL() >= 2*max(l.sessionTTL(), l.store.Limits().MinTTL) {
 		return true
 	}
 	return l.session.TTL() < l.sessionTTL() || l.sessionAge() >= l.sessionRenewInterval()
@@ -358,32 +359,32 @@ func (l *Holder) SessionID() string {
 	return l.session.ID()
 }
 
-// Held reports whether the lease in the DCS belongs to the epoch that is open here.
-func (l *Holder) Held() bool { return l.Status(l.SessionID()) == lease.StatusHeld }
+// HoldsLease reports whether the lease in the DCS belongs to the epoch that is open here.
+func (l *Holder) HoldsLease() bool { return l.Status(l.SessionID()) == lease.StatusHeld }
 
 // View returns the policy's view of the lease.
 func (l *Holder) View(now time.Duration) policy.Lease {
 	f := l.store.Failover
 	l.AllowAcquirePaused(f.Err == nil && f.Candidate == l.self.Name && f.ScheduledAt.IsZero())
-	v := PolicyView(l.Lease, l.SessionID(), now, l.Fresh())
+	v := PolicyView(l.Lease, l.SessionID(), now, l.IsNewCluster())
 	if !v.Held { // Grace periods derive from the ttl, which the last leader may have shortened before it stopped.
 		v.TTL = max(v.TTL, l.config.TTL)
 	}
 	if v.Open {
 		// The guard shortens the deadline by itself when the wall clock jumps.
 		v.Remaining, v.SinceRenewal = min(l.Deadline(), l.guard.Deadline)-now, now-l.Renewed()
-		if l.Unbounded() {
+		if l.HasNoDeadline() {
 			v.Remaining = max(v.Remaining, lease.Validity(l.TTL()))
 		}
 		v.RenewEvery = l.RenewEvery(l.config.TTL, l.config.LoopWait)
 	}
 	if v.Present {
 		v.Metadata, _ = l.Metadata()
-		if at, ok := l.store.PresentSince[v.Holder]; ok {
+		if at, ok := l.store.MemberPresentSince[v.Holder]; ok {
 			v.HolderPresentFor = max(now-at, 1)
 		}
 	}
-	v.AcquireBackoff, v.AcquireError = l.acquireBackoff.remaining(now), l.acquireBackoff.why
+	v.AcquireBackoff, v.AcquireError = l.acquireBackoff.remaining(now), l.acquireBackoff.lastError
 	return v
 }
 
@@ -410,17 +411,17 @@ func PolicyView(l *lease.Lease, session string, now time.Duration, fresh bool) p
 
 // backoff computes the delay before a retry: none after the first failure, then increasing. Only the loop uses it.
 type backoff struct {
-	why      string
-	failures int
-	at       time.Duration
+	lastError    string
+	failures     int
+	lastFailedAt time.Duration
 }
 
-func (b *backoff) ended(err error, now time.Duration) {
-	if err == nil || now-b.at > 2*time.Minute {
+func (b *backoff) recordResult(err error, now time.Duration) {
+	if err == nil || now-b.lastFailedAt > 2*time.Minute {
 		b.failures = 0
 	}
 	if err != nil {
-		b.why, b.failures, b.at = err.Error(), b.failures+1, now
+		b.lastError, b.failures, b.lastFailedAt = err.Error(), b.failures+1, now
 	}
 }
 
@@ -429,12 +430,12 @@ func (b *backoff) remaining(now time.Duration) time.Duration {
 		return 0
 	}
 	n := time.Duration(min(b.failures-1, 16))
-	return max(b.at+min(n*n*250*time.Millisecond, 30*time.Second)-now, 0)
+	return max(b.lastFailedAt+min(n*n*250*time.Millisecond, 30*time.Second)-now, 0)
 }
 
-// RaceInitialize claims the bootstrap by creating an empty initialize key. The key belongs to this node's session, so
-// that a claimant that dies does not block the others (hazard C8).
-func (l *Holder) RaceInitialize(ctx context.Context) error {
+// ClaimInitializeKey claims the bootstrap by creating an empty initialize key. The key belongs to this node's session,
+// so that a claimant that dies does not block the others (hazard C8).
+func (l *Holder) ClaimInitializeKey(ctx context.Context) error {
 	if err := l.RenewSession(ctx); err != nil {
 		return err
 	}
@@ -445,13 +446,13 @@ func (l *Holder) RaceInitialize(ctx context.Context) error {
 	})
 }
 
-// DeleteOrphanedKey deletes a leader key that no lease backs; see lease.Lease.DropOrphan.
-func (l *Holder) DeleteOrphanedKey(ctx context.Context) error {
+// DeleteOrphanedLeaderKey deletes a leader key that no lease backs; see lease.Lease.DropOrphan.
+func (l *Holder) DeleteOrphanedLeaderKey(ctx context.Context) error {
 	step, err := l.DropOrphan(l.SessionID())
 	if err != nil {
 		return err
 	}
-	res, err := l.Send(ctx, step.Txn)
+	res, err := l.CommitWithResult(ctx, step.Txn)
 	l.Settle(step, res, err)
 	return err
 }

@@ -29,8 +29,8 @@ type FormerRemote struct {
 	lease    *leaseholder.Holder
 	lineage  *Tracker
 
-	polling  bool
-	lastPoll time.Duration // time of the last poll
+	polling    bool
+	lastPollAt time.Duration // time of the last poll
 }
 
 // NewFormerRemote returns a FormerRemote that has not polled yet.
@@ -50,54 +50,55 @@ func NewFormerRemote(env component.Env, store *dcsstate.Store, config *settings.
 }
 
 const (
-	formerPollInterval = 10 * time.Second
-	// formerPollPeriod is how long polling continues after the promotion. Later the addresses may have been reassigned.
-	formerPollPeriod = 30 * 24 * time.Hour
+	formerRemotePollInterval = 10 * time.Second
+	// formerRemotePollDuration is how long polling continues after the promotion. Later the addresses may have been
+	// reassigned.
+	formerRemotePollDuration = 30 * 24 * time.Hour
 )
 
 // Reconcile records the remote cluster while it is followed, and polls it afterwards.
 func (f *FormerRemote) Reconcile(ctx context.Context) {
 	now, date := f.host.Now(), f.host.Date()
 	if f.config.StandbyCluster {
-		f.lineage.setFollowed(followed{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
+		f.lineage.setFollowedRemote(remoteAddress{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
 	}
-	to := f.lineage.Followed
+	to := f.lineage.FollowedRemote
 	if _, isLeader := f.lease.Open(); !isLeader || f.config.StandbyCluster || to.Host == "" ||
 		f.server.Role != postgres.RolePrimary {
 		f.problems.Clear(problem.RemotePrimaryWritable)
 		return
 	}
 	if to.Until.IsZero() {
-		to.Until = date.Add(formerPollPeriod)
-		f.lineage.setFollowed(to)
+		to.Until = date.Add(formerRemotePollDuration)
+		f.lineage.setFollowedRemote(to)
 	}
 	switch {
 	case date.After(to.Until):
-		f.lineage.setFollowed(followed{})
+		f.lineage.setFollowedRemote(remoteAddress{})
 		return
-	case f.polling || f.lastPoll != 0 && now-f.lastPoll < formerPollInterval:
+	case f.polling || f.lastPollAt != 0 && now-f.lastPollAt < formerRemotePollInterval:
 		return
 	}
-	f.polling, f.lastPoll = true, now
+	f.polling, f.lastPollAt = true, now
 	f.host.Go(func() {
 		call, cancel := f.host.Within(ctx, 2*component.ProbeTimeout)
 		defer cancel()
 		got, err := f.postgres.Identify(call, postgres.Source{Name: "the former remote primary", Host: to.Host,
 			Port: to.Port, Remote: true})
-		f.inbox.Post(func() { f.handleResult(to, got, err) })
+		f.inbox.Post(func() { f.handlePollResult(to, got, err) })
 	})
 }
 
-// handleResult processes the result of a poll. A replica there does not end the monitoring, because its primary may
+// handlePollResult processes the result of a poll. A replica there does not end the monitoring, because its primary may
 // come back.
-func (f *FormerRemote) handleResult(to followed, got postgres.TimelineInfo, err error) {
+func (f *FormerRemote) handlePollResult(to remoteAddress, got postgres.TimelineInfo, err error) {
 	f.polling = false
 	cause, remedy := "", ""
 	switch {
-	case to != f.lineage.Followed || err != nil:
+	case to != f.lineage.FollowedRemote || err != nil:
 	case got.SystemID != f.server.Control.SystemID,
 		got.Replica && got.ConflictingTimeline == 0 && got.Position.Timeline >= f.server.Timeline: // It follows this cluster.
-		f.lineage.setFollowed(followed{})
+		f.lineage.setFollowedRemote(remoteAddress{})
 	case !got.Replica:
 		host, port, _ := f.store.Address()
 		cause = fmt.Sprintf("the cluster at %s port %d, which this cluster followed until its promotion, "+

@@ -42,12 +42,12 @@ type Rollback struct {
 	lineage  *Tracker
 
 	// The next fields describe this node as the primary of epoch; see policy.Rollback.
-	epoch       uint64
-	flushed     wal.Position
-	unconfirmed bool
+	epoch                uint64
+	knownFlushedPosition wal.Position
+	walEndUnconfirmed    bool
 
-	verifiedStart time.Time // start time of the standby's postmaster that has reached its recorded position
-	AheadOfEpoch  uint64    // the epoch whose primary this standby is ahead of
+	verifiedPostmasterStart time.Time // start time of the standby's postmaster that has reached its recorded position
+	AheadOfEpoch            uint64    // the epoch whose primary this standby is ahead of
 }
 
 // NewRollback returns a Rollback that knows of no lost WAL.
@@ -78,17 +78,17 @@ func (r *Rollback) Observe() {
 	}
 	if r.epoch != epoch {
 		r.epoch = epoch
-		r.flushed = wal.Position{}
-		r.unconfirmed = false
+		r.knownFlushedPosition = wal.Position{}
+		r.walEndUnconfirmed = false
 	}
 	if !s.Responding {
 		return
 	}
 	at := s.Position()
 	if s.Role == postgres.RolePrimary && open {
-		r.unconfirmed = false
-		if at.LSN.IsRecordEnd() && at.Compare(r.flushed) > 0 {
-			r.flushed = at
+		r.walEndUnconfirmed = false
+		if at.LSN.IsRecordEnd() && at.Compare(r.knownFlushedPosition) > 0 {
+			r.knownFlushedPosition = at
 		}
 	}
 	metadata, known := r.lease.Metadata()
@@ -98,16 +98,16 @@ func (r *Rollback) Observe() {
 		// Also in a pause and without the lease, when the policy does not fence it.
 		r.lineage.markOverwritten(at.Timeline)
 	}
-	if s.Role == postgres.RoleReplica && known && r.store.Err == nil && at.LSN >= recorded.LSN {
-		r.verifiedStart = s.PostmasterStart
+	if s.Role == postgres.RoleReplica && known && r.store.ReadErr == nil && at.LSN >= recorded.LSN {
+		r.verifiedPostmasterStart = s.PostmasterStart
 	}
-	r.lineage.reachedTimeline(s.Timeline)
+	r.lineage.clearRollbackMarks(s.Timeline)
 }
 
-// overwrittenEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible
+// overwrittenWALEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible
 // LSN if that is unknown. It returns the zero Position if the server wrote none.
-func (r *Rollback) overwrittenEnd() wal.Position {
-	timeline, end := r.lineage.OverwroteOn, r.lineage.Branch().End
+func (r *Rollback) overwrittenWALEnd() wal.Position {
+	timeline, end := r.lineage.OverwrittenTimeline, r.lineage.LocalBranch().End
 	switch {
 	case timeline == 0:
 		return wal.Position{}
@@ -122,40 +122,40 @@ func (r *Rollback) View() policy.Rollback {
 	s := r.server.Status
 	standby := s.Responding && s.Role == postgres.RoleReplica
 	return policy.Rollback{
-		Flushed:     r.flushed,
-		Verified:    standby && !r.verifiedStart.IsZero() && r.verifiedStart.Equal(s.PostmasterStart),
-		Unconfirmed: r.unconfirmed,
-		Overwrote:   r.lineage.OverwroteOn != 0,
-		AheadOn:     r.lineage.AheadOn,
+		Flushed:     r.knownFlushedPosition,
+		Verified:    standby && !r.verifiedPostmasterStart.IsZero() && r.verifiedPostmasterStart.Equal(s.PostmasterStart),
+		Unconfirmed: r.walEndUnconfirmed,
+		Overwrote:   r.lineage.OverwrittenTimeline != 0,
+		AheadOn:     r.lineage.AheadOfPrimaryTimeline,
 	}
 }
 
-// Record remembers the findings of a decision and shows them in the member's problems.
-func (r *Rollback) Record(v policy.View, d policy.Decision) {
+// RecordDecision remembers the findings of a decision and shows them in the member's problems.
+func (r *Rollback) RecordDecision(v policy.View, d policy.Decision) {
 	timeline := v.Server.Branch.End.Timeline
 	switch d.Reason {
 	case policy.ReasonRolledBack:
 		if v.Server.Role == policy.RolePrimary {
 			r.lineage.markOverwritten(timeline)
 		} else {
-			r.problems.SetExplained(problem.WALRolledBack, policy.RollbackProblem(v))
+			r.problems.SetFromExplanation(problem.WALRolledBack, policy.RollbackProblem(v))
 			r.problems.Clear(problem.AheadOfPrimary)
 		}
 	case policy.ReasonAheadOfPrimary:
 		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Timeline.Member {
 			r.AheadOfEpoch = record.Epoch
 		}
-		r.lineage.markAhead(timeline)
-		r.problems.SetExplained(problem.AheadOfPrimary, d.Detail)
+		r.lineage.markAheadOfPrimary(timeline)
+		r.problems.SetFromExplanation(problem.AheadOfPrimary, d.Detail)
 		r.problems.Clear(problem.WALRolledBack)
 	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonDCSUnreachable:
 	default:
-		stillAhead := r.lineage.AheadOn != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
+		stillAhead := r.lineage.AheadOfPrimaryTimeline != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
 			r.problems.Clear(problem.WALRolledBack, problem.AheadOfPrimary)
 		}
 	}
-	if r.lineage.AheadOn == 0 {
+	if r.lineage.AheadOfPrimaryTimeline == 0 {
 		r.AheadOfEpoch = 0
 	}
 }
@@ -168,13 +168,13 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	}
 	if announce.ID != "" {
 		// The promotion abandons whatever this node lacks, whether an election or an operator chose it.
-		branch := r.lineage.Branch()
+		branch := r.lineage.LocalBranch()
 		f := metadata.Flushed.For(s.Control.SystemID).Within(branch.History, branch.End)
 		f.Primary = r.self.Name
 		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
 			f = f.Raise(r.self.Name, branch.End)
 		}
-		if end := r.overwrittenEnd(); end.Compare(f.Overwritten) > 0 {
+		if end := r.overwrittenWALEnd(); end.Compare(f.Overwritten) > 0 {
 			f.Overwritten = end
 		}
 		if announce.Timeline <= f.Overwritten.Timeline {
@@ -193,8 +193,8 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 		}
 	}
 	raise(r.self.Name, s.Current)
-	if r.flushed.Timeline == s.Timeline {
-		raise(r.self.Name, r.flushed.LSN)
+	if r.knownFlushedPosition.Timeline == s.Timeline {
+		raise(r.self.Name, r.knownFlushedPosition.LSN)
 	}
 	for _, w := range s.Walsenders {
 		if m, ok := r.store.Member(w.ApplicationName); ok && m.Name != r.self.Name {
@@ -205,7 +205,7 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	return f.Retain(func(name string) bool {
 		_, present := r.store.Member(name)
 		voter := r.store.Sync.IsVoter(name) || strings.EqualFold(r.store.Sync.Leader, name)
-		return name == r.self.Name || present || voter || r.server.Connected(name)
+		return name == r.self.Name || present || voter || r.server.IsStreamingTo(name)
 	})
 }
 
@@ -217,24 +217,24 @@ func (r *Rollback) ReleaseMetadata(metadata cluster.LeaseMetadata, rolledBack bo
 		return metadata
 	}
 	f := metadata.Flushed.For(r.server.Control.SystemID)
-	if r.flushed.LSN != 0 && f.SystemID != "" {
-		f = f.Raise(r.self.Name, r.flushed)
+	if r.knownFlushedPosition.LSN != 0 && f.SystemID != "" {
+		f = f.Raise(r.self.Name, r.knownFlushedPosition)
 		f.Primary = r.self.Name
 		metadata.Flushed = f
 	}
-	if end := r.overwrittenEnd(); end.LSN != 0 {
+	if end := r.overwrittenWALEnd(); end.LSN != 0 {
 		metadata.Flushed = f
 		metadata.Flushed.Overwritten = end
 	}
 	metadata.RolledBack = rolledBack
-	if metadata.RolledBack || EndsBeforeFlushed(metadata.End, f, r.self.Name) {
+	if metadata.RolledBack || EndsBeforeFlushedWAL(metadata.End, f, r.self.Name) {
 		metadata.End = wal.Position{}
 	}
 	return metadata
 }
 
-// EndsBeforeFlushed reports whether end lies before the position that member has published as the primary.
-func EndsBeforeFlushed(end wal.Position, f cluster.FlushedWAL, member string) bool {
+// EndsBeforeFlushedWAL reports whether end lies before the position that member has published as the primary.
+func EndsBeforeFlushedWAL(end wal.Position, f cluster.FlushedWAL, member string) bool {
 	flushed := f.Members[member]
 	return f.Primary == member && end.Timeline <= flushed.Timeline && end.LSN < flushed.LSN
 }
@@ -243,20 +243,20 @@ func EndsBeforeFlushed(end wal.Position, f cluster.FlushedWAL, member string) bo
 // releases the lease or promotes to a new timeline, so this does not count as a failed start.
 var ErrStartDeclined = errors.New("PostgreSQL was not started on its old timeline")
 
-// CheckRestart verifies that the data directory still holds the clean shutdown that a restart has just made. If not,
-// it makes the full check.
-func (r *Rollback) CheckRestart(ctx context.Context) error {
+// VerifyCleanShutdown verifies that the data directory still holds the clean shutdown that a restart has just made. If
+// not, it makes the full check.
+func (r *Rollback) VerifyCleanShutdown(ctx context.Context) error {
 	control := r.server.ObserveNow(ctx).Control
-	if control.State != postgres.ControlShutDown || control.Checkpoint.Compare(r.flushed) < 0 {
-		return r.CheckWAL(ctx)
+	if control.State != postgres.ControlShutDown || control.Checkpoint.Compare(r.knownFlushedPosition) < 0 {
+		return r.VerifyNoWALLost(ctx)
 	}
 	return nil
 }
 
-// CheckWAL verifies that the stopped primary still has all WAL that it is known to have flushed, and that no standby
-// has more. It runs immediately before the start, because the data directory can be replaced at any time while
+// VerifyNoWALLost verifies that the stopped primary still has all WAL that it is known to have flushed, and that no
+// standby has more. It runs immediately before the start, because the data directory can be replaced at any time while
 // PostgreSQL is stopped. It returns ErrStartDeclined if the primary must not continue its timeline.
-func (r *Rollback) CheckWAL(ctx context.Context) error {
+func (r *Rollback) VerifyNoWALLost(ctx context.Context) error {
 	standbys := r.standbyPositions(ctx)
 	end, err := r.postgres.WALEnd(ctx)
 	var flushEnd wal.LSN
@@ -266,9 +266,9 @@ func (r *Rollback) CheckWAL(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return r.inbox.InLoop(ctx, func() error {
+	return r.inbox.RunInLoop(ctx, func() error {
 		if err != nil {
-			r.unconfirmed = true
+			r.walEndUnconfirmed = true
 			return fmt.Errorf("%w: %w", ErrStartDeclined, err)
 		}
 		declined := r.compareWithStandbys(end, flushEnd, standbys)
@@ -279,14 +279,14 @@ func (r *Rollback) CheckWAL(ctx context.Context) error {
 	})
 }
 
-// compareWithStandbys is the verdict of CheckWAL. The last complete record ends at end, and the WAL at flushEnd.
+// compareWithStandbys is the verdict of VerifyNoWALLost. The last complete record ends at end, and the WAL at flushEnd.
 func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition) error {
-	own := r.lineage.Branch()
+	own := r.lineage.LocalBranch()
 	metadata, _ := r.lease.Metadata()
 	recorded := metadata.Flushed.For(r.server.Control.SystemID)
 	var unconfirmed []string
 	for _, s := range standbys {
-		if !s.current {
+		if !s.justReported {
 			unconfirmed = append(unconfirmed, s.name)
 		}
 		if s.branch.End.Timeline != end.Timeline || s.branch.End.LSN <= flushEnd {
@@ -295,18 +295,18 @@ func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, stand
 		streamed := recorded.Members[s.name].Timeline == end.Timeline
 		if relation, _ := cluster.Compare(s.branch, own); !streamed && relation != cluster.RelationBehind {
 			unconfirmed = append(unconfirmed, s.name) // It may be on another promotion to the same timeline number.
-		} else if s.branch.End.Compare(r.flushed) > 0 {
-			r.flushed = s.branch.End
+		} else if s.branch.End.Compare(r.knownFlushedPosition) > 0 {
+			r.knownFlushedPosition = s.branch.End
 		}
 	}
-	if expected := recorded.Raise(r.self.Name, r.flushed).Members[r.self.Name]; end.Timeline <= expected.Timeline &&
+	if expected := recorded.Raise(r.self.Name, r.knownFlushedPosition).Members[r.self.Name]; end.Timeline <= expected.Timeline &&
 		end.LSN < expected.LSN {
-		r.flushed = expected
+		r.knownFlushedPosition = expected
 		return fmt.Errorf("%w: its WAL ends at %v, but it had flushed %v", ErrStartDeclined, end, expected)
 	}
 	// A snapshot of a running server never shows a clean shutdown, and every start is published at once.
 	if len(unconfirmed) > 0 && r.server.Control.State != postgres.ControlShutDown {
-		r.unconfirmed = true
+		r.walEndUnconfirmed = true
 		return fmt.Errorf("%w: the WAL position of %s is unknown", ErrStartDeclined,
 			strings.Join(slices.Compact(unconfirmed), ", "))
 	}
@@ -315,9 +315,9 @@ func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, stand
 
 // standbyPosition is where the WAL of another member ends.
 type standbyPosition struct {
-	name    string
-	branch  cluster.Branch // End is a lower bound unless current is set
-	current bool           // its PostgreSQL has just reported the end of its WAL
+	name         string
+	branch       cluster.Branch // End is a lower bound unless justReported is set
+	justReported bool           // its PostgreSQL has just reported the end of its WAL
 }
 
 // standbyPositions asks every member that may have received WAL from this node for its position. It takes at most
@@ -343,7 +343,7 @@ func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 		if m, ok := r.store.Member(name); ok && m.APIURL != "" {
 			members = append(members, m)
 		}
-		source, err := r.config.Source(name)
+		source, err := r.config.SourceFor(name)
 		if err != nil {
 			continue
 		}
@@ -366,7 +366,7 @@ func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	positions := make([]standbyPosition, len(names))
 	for i, name := range names {
 		info, agent := infos[i], agents[name]
-		p := standbyPosition{name: name, current: info.Position.LSN != 0 && !agent.ReplayingLocalWAL}
+		p := standbyPosition{name: name, justReported: info.Position.LSN != 0 && !agent.ReplayingLocalWAL}
 		p.branch = cluster.Branch{History: info.History, End: info.Position, Promotions: agent.Promotions}
 		if agent.End.Compare(info.Position) > 0 {
 			p.branch.History = agent.History

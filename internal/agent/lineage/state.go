@@ -14,45 +14,46 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// state is the node's persistent state, which must outlive both the process and the data directory (hazards B10, D2,
-// D4). It holds the promotions that the local WAL has passed through and any promotion in progress. Promotions have IDs
-// because two of them can share a timeline number.
-type state struct {
-	disk    component.Disk
-	unsaved bool // the last save failed
+// persistentState is the node's persistent state, which must outlive both the process and the data directory (hazards
+// B10, D2, D4). It holds the promotions that the local WAL has passed through and any promotion in progress. Promotions
+// have IDs because two of them can share a timeline number.
+type persistentState struct {
+	disk       component.Disk
+	saveFailed bool // the last save failed
 
 	// SystemID identifies the cluster that the other fields belong to. A different one resets them.
 	SystemID   string              `json:"system_id,omitempty"`
 	Promotions []cluster.Promotion `json:"promotions,omitempty"` // ascending by timeline
 	// Intent is a started promotion whose timeline is not known yet.
-	Intent *Intent `json:"intent,omitempty"`
-	// Unprepared reports whether this node created the cluster and has not created all its users yet. It is cleared by
-	// a clone, a rewind, a promotion or another system identifier, which show that the data was replaced or is in use.
-	Unprepared bool `json:"unprepared,omitempty"`
+	Intent *PromotionIntent `json:"intent,omitempty"`
+	// BootstrapIncomplete reports whether this node created the cluster and has not created all its users yet. It is
+	// cleared by a clone, a rewind, a promotion or another system identifier, which show that the data was replaced or is
+	// in use.
+	BootstrapIncomplete bool `json:"unprepared,omitempty"`
 	// InitialTimeline is the timeline on which this node created the cluster.
 	InitialTimeline wal.Timeline `json:"born,omitempty"`
-	// Restored reports whether the data was restored from a backup and has been neither the leader nor its replica
-	// since.
-	Restored bool `json:"restored,omitempty"`
-	// AheadOn is the timeline on which the data here was found ahead of its primary; 0 if it was not. It is kept
-	// because positions no longer show that once the primary has written more.
-	AheadOn wal.Timeline `json:"ahead_on,omitempty"`
-	// OverwroteOn is the timeline on which the server here ran as primary after it had lost WAL; 0 if it did not.
-	OverwroteOn wal.Timeline `json:"overwrote_on,omitempty"`
-	// RemoteData reports whether the data was cloned from or rewound to a remote cluster and has seen no local
+	// RestoredFromBackup reports whether the data was restored from a backup and has been neither the leader nor its
+	// replica since.
+	RestoredFromBackup bool `json:"restored,omitempty"`
+	// AheadOfPrimaryTimeline is the timeline on which the data here was found ahead of its primary; 0 if it was not. It is
+	// kept because positions no longer show that once the primary has written more.
+	AheadOfPrimaryTimeline wal.Timeline `json:"ahead_on,omitempty"`
+	// OverwrittenTimeline is the timeline on which the server here ran as primary after it had lost WAL; 0 if it did not.
+	OverwrittenTimeline wal.Timeline `json:"overwrote_on,omitempty"`
+	// DataFromRemoteCluster reports whether the data was cloned from or rewound to a remote cluster and has seen no local
 	// promotion since. The lease metadata must say so.
-	RemoteData bool `json:"outside,omitempty"`
-	// Followed is the remote cluster that this one follows or last followed, if any.
-	Followed followed `json:"followed,omitzero"`
+	DataFromRemoteCluster bool `json:"outside,omitempty"`
+	// FollowedRemote is the remote cluster that this one follows or last followed, if any.
+	FollowedRemote remoteAddress `json:"followed,omitzero"`
 	// RestartDue reports whether PostgreSQL was stopped for an operator's request and has not been started again.
 	RestartDue bool `json:"due,omitempty"`
 	// RejectClients reports whether the primary rejects clients until its standbys have caught up.
 	RejectClients bool `json:"clients_out,omitempty"`
 }
 
-// followed is the address of a remote cluster. Until is when its monitoring ends after a promotion. It is zero while
-// the cluster is followed.
-type followed struct {
+// remoteAddress is the address of a remote cluster. Until is when its monitoring ends after a promotion. It is zero
+// while the cluster is followed.
+type remoteAddress struct {
 	Host  string    `json:"host"`
 	Port  int       `json:"port"`
 	Until time.Time `json:"until,omitzero"`
@@ -61,8 +62,8 @@ type followed struct {
 // stateFile holds the state in the state directory.
 const stateFile = "state.json"
 
-func loadState(d component.Disk) (*state, error) {
-	s := &state{disk: d}
+func loadState(d component.Disk) (*persistentState, error) {
+	s := &persistentState{disk: d}
 	b, err := d.Load(stateFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
@@ -78,8 +79,8 @@ func loadState(d component.Disk) (*state, error) {
 }
 
 // save writes the state durably.
-func (s *state) save() error {
-	s.unsaved = true
+func (s *persistentState) save() error {
+	s.saveFailed = true
 	b, err := json.Marshal(s)
 	if err == nil {
 		err = s.disk.Save(context.Background(), stateFile, append(b, '\n'))
@@ -87,13 +88,13 @@ func (s *state) save() error {
 	if err != nil {
 		return fmt.Errorf("ha: save member state: %w", err)
 	}
-	s.unsaved = false
+	s.saveFailed = false
 	return nil
 }
 
 // addPromotion records that the local WAL is on p and drops promotions to later timelines. It reports whether anything
 // changed.
-func (s *state) addPromotion(p cluster.Promotion) bool {
+func (s *persistentState) addPromotion(p cluster.Promotion) bool {
 	i, found := slices.BinarySearchFunc(s.Promotions, p.Timeline,
 		func(have cluster.Promotion, tl wal.Timeline) int { return int(have.Timeline) - int(tl) })
 	if found && s.Promotions[i].ID == p.ID {
@@ -103,33 +104,33 @@ func (s *state) addPromotion(p cluster.Promotion) bool {
 		s.Promotions = s.Promotions[:i+1]
 		return true
 	}
-	s.Promotions, s.Unprepared, s.RemoteData = append(slices.Clone(s.Promotions[:i]), p), false, false
+	s.Promotions, s.BootstrapIncomplete, s.DataFromRemoteCluster = append(slices.Clone(s.Promotions[:i]), p), false, false
 	if n := len(s.Promotions); n > cluster.MaxPromotions {
 		s.Promotions = s.Promotions[n-cluster.MaxPromotions:]
 	}
 	return true
 }
 
-// replace adopts the promotions of the server that the data directory was cloned from or rewound to.
-func (s *state) replace(all []cluster.Promotion) {
-	s.Promotions, s.Intent, s.Unprepared, s.Restored, s.RemoteData = all, nil, false, false, false
-	s.AheadOn = 0
-	s.OverwroteOn = 0
+// replacePromotions adopts the promotions of the server that the data directory was cloned from or rewound to.
+func (s *persistentState) replacePromotions(all []cluster.Promotion) {
+	s.Promotions, s.Intent, s.BootstrapIncomplete, s.RestoredFromBackup, s.DataFromRemoteCluster = all, nil, false, false, false
+	s.AheadOfPrimaryTimeline = 0
+	s.OverwrittenTimeline = 0
 }
 
 // SetSystemID resets the state if it belongs to another cluster, and reports whether it did.
-func (s *state) SetSystemID(systemID string) bool {
+func (s *persistentState) SetSystemID(systemID string) bool {
 	if s.SystemID == systemID {
 		return false
 	}
-	s.SystemID, s.Promotions, s.Intent, s.Unprepared, s.RemoteData = systemID, nil, nil, false, false
-	s.AheadOn = 0
-	s.OverwroteOn = 0
+	s.SystemID, s.Promotions, s.Intent, s.BootstrapIncomplete, s.DataFromRemoteCluster = systemID, nil, nil, false, false
+	s.AheadOfPrimaryTimeline = 0
+	s.OverwrittenTimeline = 0
 	return true
 }
 
-// Intent is a started promotion whose timeline is not known yet (hazards B10, D4). It answers one question: is the
-// newest local timeline this node's own promotion? Dropping it too early leaves a timeline that cannot be told from
+// PromotionIntent is a started promotion whose timeline is not known yet (hazards B10, D4). It answers one question: is
+// the newest local timeline this node's own promotion? Dropping it too early leaves a timeline that cannot be told from
 // another promotion to the same number. Keeping it too long attributes another member's promotion to this node, so that
 // a healthy replica is cloned again and the last copy of the data may be ineligible as leader.
 //
@@ -147,16 +148,16 @@ func (s *state) SetSystemID(systemID string) bool {
 //
 // In all other cases the intent stays. After AllowPromote, the promotion can still happen until that postmaster has
 // exited, which the guard ensures before the lease passes on, and pg_control may predate the last timeline switch.
-type Intent struct {
+type PromotionIntent struct {
 	Epoch uint64       `json:"epoch"`
 	ID    string       `json:"id"`
 	From  wal.Position `json:"from"`
-	// Postmaster identifies the postmaster to be promoted; see Tracker.postmaster. Earlier versions left it empty.
-	Postmaster string `json:"postmaster,omitempty"`
+	// PostmasterID identifies the postmaster to be promoted; see Tracker.postmasterID. Earlier versions left it empty.
+	PostmasterID string `json:"postmaster,omitempty"`
 }
 
 // intendedPromotion returns the intent's promotion if h shows that it happened and it is not recorded yet.
-func (s *state) intendedPromotion(h wal.History) (cluster.Promotion, bool) {
+func (s *persistentState) intendedPromotion(h wal.History) (cluster.Promotion, bool) {
 	in := s.Intent
 	if in == nil || h.Tip <= in.From.Timeline || s.hasPromotionID(h.Tip) {
 		return cluster.Promotion{}, false
@@ -165,10 +166,10 @@ func (s *state) intendedPromotion(h wal.History) (cluster.Promotion, bool) {
 	return cluster.Promotion{Timeline: h.Tip, LSN: begin, ID: in.ID}, true
 }
 
-// settle resolves the intent, as described at its type, and reports whether it did. The promotion is recorded if h
-// shows that it happened. The intent is dropped if h is on a later, identified timeline, or if finished reports that
+// resolveIntent resolves the intent, as described at its type, and reports whether it did. The promotion is recorded if
+// h shows that it happened. The intent is dropped if h is on a later, identified timeline, or if finished reports that
 // the promotion has not happened and no longer can.
-func (s *state) settle(h wal.History, finished bool) bool {
+func (s *persistentState) resolveIntent(h wal.History, finished bool) bool {
 	if s.Intent == nil {
 		return false
 	}
@@ -182,11 +183,11 @@ func (s *state) settle(h wal.History, finished bool) bool {
 }
 
 // hasPromotionID reports whether the promotion that created a timeline is identified.
-func (s *state) hasPromotionID(tl wal.Timeline) bool {
+func (s *persistentState) hasPromotionID(tl wal.Timeline) bool {
 	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.Timeline == tl && p.ID != "" })
 }
 
-// promoted reports whether the local WAL is known to include a promotion.
-func (s *state) promoted(id string) bool {
+// includesPromotion reports whether the local WAL is known to include a promotion.
+func (s *persistentState) includesPromotion(id string) bool {
 	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.ID == id })
 }

@@ -22,8 +22,8 @@ type Tracker struct {
 	server *pgserver.Server
 	guard  *fencing.Guard
 
-	*state              // the persistent part
-	end    wal.Position // end of the WAL, measured on the stopped server; zero if unknown
+	*persistentState              // the persistent part
+	walEnd           wal.Position // end of the WAL, measured on the stopped server; zero if unknown
 }
 
 // NewTracker returns a Tracker. Call Open before any other method.
@@ -39,7 +39,7 @@ func NewTracker(env component.Env, server *pgserver.Server, guard *fencing.Guard
 
 // Open loads the persistent state.
 func (p *Tracker) Open() (err error) {
-	p.state, err = loadState(p.disk)
+	p.persistentState, err = loadState(p.disk)
 	return err
 }
 
@@ -50,36 +50,36 @@ func (p *Tracker) persist() {
 	}
 }
 
-// Reconcile retries a failed save.
-func (p *Tracker) Reconcile() {
-	if p.unsaved {
+// RetryFailedSave retries a failed save.
+func (p *Tracker) RetryFailedSave() {
+	if p.saveFailed {
 		p.persist()
 	}
 }
 
-// setFollowed records the remote cluster that this one follows or followed.
-func (p *Tracker) setFollowed(to followed) {
-	if p.Followed != to {
-		p.Followed = to
+// setFollowedRemote records the remote cluster that this one follows or followed.
+func (p *Tracker) setFollowedRemote(to remoteAddress) {
+	if p.FollowedRemote != to {
+		p.FollowedRemote = to
 		p.persist()
 	}
 }
 
 // SetWALEnd records the end of the WAL. The zero position invalidates it.
-func (p *Tracker) SetWALEnd(end wal.Position) { p.end = end }
+func (p *Tracker) SetWALEnd(end wal.Position) { p.walEnd = end }
 
-// Replaced records that the data now comes from a server with the given promotions.
-func (p *Tracker) Replaced(info []cluster.Promotion) error {
-	p.end = wal.Position{}
-	p.replace(info)
+// RecordDataReplaced records that the data now comes from a server with the given promotions.
+func (p *Tracker) RecordDataReplaced(info []cluster.Promotion) error {
+	p.walEnd = wal.Position{}
+	p.replacePromotions(info)
 	return p.save()
 }
 
-// ReplacedFromRemote records that the data now comes from a remote cluster, whose timeline history does not identify
+// RecordDataFromRemote records that the data now comes from a remote cluster, whose timeline history does not identify
 // its promotions. As far as the histories agree, they keep the identities known from the lease record and from this
 // node. From info.ConflictingTimeline on they differ. That promotion gets a new identity, because the members know
 // another one under its number.
-func (p *Tracker) ReplacedFromRemote(metadata cluster.LeaseMetadata, info postgres.TimelineInfo) error {
+func (p *Tracker) RecordDataFromRemote(metadata cluster.LeaseMetadata, info postgres.TimelineInfo) error {
 	now := cluster.Branch{History: info.History}
 	for _, promotion := range p.Promotions {
 		begin, on := info.History.Begin(promotion.Timeline)
@@ -91,29 +91,29 @@ func (p *Tracker) ReplacedFromRemote(metadata cluster.LeaseMetadata, info postgr
 		now.Promotions = append(now.Promotions,
 			cluster.Promotion{Timeline: info.ConflictingTimeline, LSN: begin, ID: cluster.RemotePrimary})
 	}
-	p.end = wal.Position{}
-	p.replace(metadata.ForStandbyLeader(now, true).Lineage())
-	p.RemoteData = true
+	p.walEnd = wal.Position{}
+	p.replacePromotions(metadata.ForStandbyLeader(now, true).Lineage())
+	p.DataFromRemoteCluster = true
 	return p.save()
 }
 
-// Created records that this node has created a cluster whose users do not exist yet. A cluster that was restored from a
-// backup continues its timelines, so on may be greater than 1.
-func (p *Tracker) Created(systemID string, on wal.Timeline) error {
+// RecordClusterCreated records that this node has created a cluster whose users do not exist yet. A cluster that was
+// restored from a backup continues its timelines, so on may be greater than 1.
+func (p *Tracker) RecordClusterCreated(systemID string, on wal.Timeline) error {
 	p.SetSystemID(systemID)
-	p.Promotions, p.Intent, p.Unprepared, p.InitialTimeline = nil, nil, true, on
+	p.Promotions, p.Intent, p.BootstrapIncomplete, p.InitialTimeline = nil, nil, true, on
 	return p.save()
 }
 
-// Prepared records that the new cluster's users exist.
-func (p *Tracker) Prepared() {
-	p.Unprepared = false
+// RecordBootstrapComplete records that the new cluster's users exist.
+func (p *Tracker) RecordBootstrapComplete() {
+	p.BootstrapIncomplete = false
 	p.persist()
 }
 
-// Abandoned records that the bootstrap was given up. preserved reports whether its data was moved away.
-func (p *Tracker) Abandoned(preserved bool) error {
-	p.Unprepared, p.Promotions = !preserved, nil // Data that remains still has no users.
+// RecordBootstrapAbandoned records that the bootstrap was given up. preserved reports whether its data was moved away.
+func (p *Tracker) RecordBootstrapAbandoned(preserved bool) error {
+	p.BootstrapIncomplete, p.Promotions = !preserved, nil // Data that remains still has no users.
 	return p.save()
 }
 
@@ -131,14 +131,14 @@ func (p *Tracker) MarkRestartDue() error {
 // IsOwnTimeline reports whether this node created the timeline on which its WAL ends. If so, no other member has
 // written on it, whatever the sync key says: this node may not have updated the key as the leader.
 func (p *Tracker) IsOwnTimeline() bool {
-	b := p.Branch()
+	b := p.LocalBranch()
 	return slices.ContainsFunc(b.Promotions, func(promotion cluster.Promotion) bool {
 		return promotion.Timeline == b.End.Timeline && promotion.Member() == p.self.Name
 	})
 }
 
-// HoldClients durably records whether clients are rejected.
-func (p *Tracker) HoldClients(yes bool) {
+// SetRejectClients durably records whether clients are rejected.
+func (p *Tracker) SetRejectClients(yes bool) {
 	if p.RejectClients != yes {
 		p.RejectClients = yes
 		p.persist()
@@ -163,23 +163,23 @@ func (p *Tracker) UnverifiedPromotion(promotion cluster.Promotion) cluster.Promo
 	return promotion
 }
 
-// Learn records new knowledge about the promotions in the local WAL (hazard B10). metadata is the leader's lease
-// metadata. shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
-func (p *Tracker) Learn(isLeader bool, metadata cluster.LeaseMetadata, shares bool) {
+// UpdatePromotions records new knowledge about the promotions in the local WAL (hazard B10). metadata is the leader's
+// lease metadata. shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
+func (p *Tracker) UpdatePromotions(isLeader bool, metadata cluster.LeaseMetadata, shares bool) {
 	s := p.server
 	if s.Data == postgres.DataReady && s.Control.SystemID != "" {
-		if p.SetSystemID(s.Control.SystemID) || p.promotedUnprepared() {
+		if p.SetSystemID(s.Control.SystemID) || p.endBootstrapIfPromoted() {
 			p.persist()
 		}
 	}
-	p.learnRestore(isLeader)
+	p.detectRestoredBackup(isLeader)
 	m := p.guard.Postmaster
 	if !s.Responding || s.Timeline == 0 || !m.Running || m.Adopted {
 		return // The WAL of a manually started server was never compared with its upstream's.
 	}
 	switch s.Role {
 	case postgres.RolePrimary:
-		p.learnOwn()
+		p.recordOwnPromotion()
 	case postgres.RoleReplica:
 		// A replica is pointed at a member only after their WAL has been compared. So if it is on that member's
 		// timeline, it is on that member's promotion, whether or not it is connected. The exception is a timeline
@@ -189,11 +189,11 @@ func (p *Tracker) Learn(isLeader bool, metadata cluster.LeaseMetadata, shares bo
 		// DCS outage. If it was already on this timeline then and has reconnected by itself, not even the WAL is
 		// evidence, because what it had received may have been overwritten.
 		promotion := metadata.Promotion
-		compared := promotion.Member() == s.Upstream() && !s.UpstreamLost || shares && (!s.Reconnected || s.UpstreamLostOn < promotion.Timeline)
+		compared := promotion.Member() == s.UpstreamMember() && !s.UpstreamLost || shares && (!s.ReconnectedUnverified || s.UpstreamLostTimeline < promotion.Timeline)
 		if promotion.Timeline == s.Timeline && promotion.Member() != "" && compared &&
-			(!p.hasPromotionID(s.Timeline) || p.promoted(promotion.ID)) {
+			(!p.hasPromotionID(s.Timeline) || p.includesPromotion(promotion.ID)) {
 			learned := p.addPromotion(promotion)
-			settled := !m.Primary && p.settle(s.History, false)
+			settled := !m.Primary && p.resolveIntent(s.History, false)
 			if learned || settled {
 				p.persist()
 			}
@@ -201,21 +201,21 @@ func (p *Tracker) Learn(isLeader bool, metadata cluster.LeaseMetadata, shares bo
 	}
 }
 
-// promotedUnprepared ends an incomplete bootstrap if the cluster has been promoted since, and reports whether it did.
-// Such a cluster has been in use, so post_bootstrap must not run in it.
-func (p *Tracker) promotedUnprepared() bool {
+// endBootstrapIfPromoted ends an incomplete bootstrap if the cluster has been promoted since, and reports whether it
+// did. Such a cluster has been in use, so post_bootstrap must not run in it.
+func (p *Tracker) endBootstrapIfPromoted() bool {
 	tip := max(p.server.Timeline, p.server.Control.TimelineHistory.Tip)
-	if !p.Unprepared || (tip <= max(p.InitialTimeline, 1) && len(p.Promotions) == 0) {
+	if !p.BootstrapIncomplete || (tip <= max(p.InitialTimeline, 1) && len(p.Promotions) == 0) {
 		return false
 	}
 	p.log.Warn("skipping user creation and post_bootstrap because the cluster failed over during bootstrap",
 		"timeline", uint32(tip))
-	p.Unprepared = false
+	p.BootstrapIncomplete = false
 	return true
 }
 
-// learnOwn turns the intent into a recorded promotion once its timeline and start LSN are known.
-func (p *Tracker) learnOwn() {
+// recordOwnPromotion turns the intent into a recorded promotion once its timeline and start LSN are known.
+func (p *Tracker) recordOwnPromotion() {
 	in, s := p.Intent, p.server
 	if in == nil || s.Timeline == in.From.Timeline {
 		return
@@ -229,20 +229,20 @@ func (p *Tracker) learnOwn() {
 	p.persist()
 }
 
-// learnRestore detects a backup that was restored into the data directory, which invalidates the known promotions.
-// PostgreSQL forgets the restore when recovery ends, so the state file remembers it until the server has been the
-// leader or has streamed from one.
-func (p *Tracker) learnRestore(isLeader bool) {
+// detectRestoredBackup detects a backup that was restored into the data directory, which invalidates the known
+// promotions. PostgreSQL forgets the restore when recovery ends, so the state file remembers it until the server has
+// been the leader or has streamed from one.
+func (p *Tracker) detectRestoredBackup(isLeader bool) {
 	s, prepared := p.server, p.server.Control.Restore
 	finished := s.Responding && !prepared.Prepared && (s.Streaming || isLeader && s.Role == postgres.RolePrimary)
 	switch {
-	case prepared.Prepared && !p.Restored:
+	case prepared.Prepared && !p.RestoredFromBackup:
 		p.log.Warn("data directory was restored from a backup",
-			component.WithoutEmpty("recovery_target", prepared.Target, "recovery_target_action", prepared.Action)...)
-		p.replace(nil)
-		p.Restored = true
-	case finished && p.Restored:
-		p.Restored = false
+			component.OmitEmptyAttrs("recovery_target", prepared.Target, "recovery_target_action", prepared.Action)...)
+		p.replacePromotions(nil)
+		p.RestoredFromBackup = true
+	case finished && p.RestoredFromBackup:
+		p.RestoredFromBackup = false
 	default:
 		return
 	}
@@ -253,13 +253,13 @@ func (p *Tracker) learnRestore(isLeader bool) {
 func (p *Tracker) RestoreView() policy.Restore {
 	c := p.server.Control
 	return policy.Restore{
-		Present: p.Restored, Prepared: c.Restore.Prepared || c.BackupLabel, Target: c.Restore.Target,
+		Present: p.RestoredFromBackup, Prepared: c.Restore.Prepared || c.BackupLabel, Target: c.Restore.Target,
 		Action: c.Restore.Action,
 	}
 }
 
-// Branch describes the local WAL for comparison with other members.
-func (p *Tracker) Branch() cluster.Branch {
+// LocalBranch describes the local WAL for comparison with other members.
+func (p *Tracker) LocalBranch() cluster.Branch {
 	s := p.server
 	b := cluster.Branch{Promotions: p.Promotions}
 	if s.Responding {
@@ -278,23 +278,23 @@ func (p *Tracker) Branch() cluster.Branch {
 	if p.guard.Postmaster.Running {
 		return b
 	}
-	b.End = p.end
+	b.End = p.walEnd
 	if s.Control.BackupLabel && b.End.LSN == 0 {
 		b.End = s.Control.Checkpoint // A fresh base backup has no WAL of its own.
 	}
 	return b
 }
 
-// StartedPromotion reports whether this node has ever started the given promotion, which may then have taken place.
-func (p *Tracker) StartedPromotion(id string) bool {
+// HasStartedPromotion reports whether this node has ever started the given promotion, which may then have taken place.
+func (p *Tracker) HasStartedPromotion(id string) bool {
 	return p.Intent != nil && p.Intent.ID == id ||
 		slices.ContainsFunc(p.Promotions, func(promotion cluster.Promotion) bool { return promotion.ID == id })
 }
 
 // RecordIntent durably records the intent to promote. It drops known promotions to later timelines: the local WAL does
 // not include them, and one with the new timeline's number would be mistaken for this promotion (hazard B10).
-func (p *Tracker) RecordIntent(in Intent) error {
-	in.Postmaster = p.postmaster()
+func (p *Tracker) RecordIntent(in PromotionIntent) error {
+	in.PostmasterID = p.postmasterID()
 	before, promotions := p.Intent, p.Promotions
 	p.Intent = &in
 	p.Promotions = slices.DeleteFunc(slices.Clone(promotions), func(other cluster.Promotion) bool {
@@ -307,9 +307,9 @@ func (p *Tracker) RecordIntent(in Intent) error {
 	return nil
 }
 
-// SettleIntent resolves the intent, if possible, before PostgreSQL streams from another member. A timeline that arrives
-// afterwards is not the result of that promotion.
-func (p *Tracker) SettleIntent() {
+// ResolveIntent resolves the intent, if possible, before PostgreSQL streams from another member. A timeline that
+// arrives afterwards is not the result of that promotion.
+func (p *Tracker) ResolveIntent() {
 	in := p.Intent
 	if in == nil {
 		return
@@ -322,22 +322,22 @@ func (p *Tracker) SettleIntent() {
 	case m.Running && (!s.Responding || s.Role != postgres.RoleReplica || m.Primary):
 		return // The promotion may still happen.
 	case m.Running:
-		h, finished = s.History, in.Postmaster != "" && in.Postmaster == p.postmaster()
+		h, finished = s.History, in.PostmasterID != "" && in.PostmasterID == p.postmasterID()
 	default:
-		finished = p.end.LSN != 0 && p.end.Timeline == in.From.Timeline
+		finished = p.walEnd.LSN != 0 && p.walEnd.Timeline == in.From.Timeline
 	}
-	if !p.settle(h, finished) {
+	if !p.resolveIntent(h, finished) {
 		return
 	}
-	p.log.Info("resolved outcome of earlier promotion attempt", "promotion", in.ID, "promoted", p.promoted(in.ID))
+	p.log.Info("resolved outcome of earlier promotion attempt", "promotion", in.ID, "promoted", p.includesPromotion(in.ID))
 	if err := p.save(); err != nil {
 		p.Intent = in // Match the disk. A later cycle retries.
 		p.log.Error("failed to save member state", "error", err)
 	}
 }
 
-// postmaster returns a unique identifier of the running postmaster, or "" if it is unknown.
-func (p *Tracker) postmaster() string {
+// postmasterID returns a unique identifier of the running postmaster, or "" if it is unknown.
+func (p *Tracker) postmasterID() string {
 	m, started := p.guard.Postmaster, p.server.PostmasterStart
 	if !m.Running || !p.server.Responding || started.IsZero() {
 		return ""
@@ -345,28 +345,28 @@ func (p *Tracker) postmaster() string {
 	return fmt.Sprintf("%s/%d/%d", p.guard.Nonce, m.PID, started.UnixMicro())
 }
 
-// markAhead records durably that the local WAL was ahead of the primary's on a timeline.
-func (p *Tracker) markAhead(timeline wal.Timeline) {
-	if p.AheadOn != timeline {
-		p.AheadOn = timeline
+// markAheadOfPrimary records durably that the local WAL was ahead of the primary's on a timeline.
+func (p *Tracker) markAheadOfPrimary(timeline wal.Timeline) {
+	if p.AheadOfPrimaryTimeline != timeline {
+		p.AheadOfPrimaryTimeline = timeline
 		p.persist()
 	}
 }
 
 // markOverwritten records durably that the local server ran as primary on rolled-back data.
 func (p *Tracker) markOverwritten(timeline wal.Timeline) {
-	if p.OverwroteOn != timeline {
-		p.OverwroteOn = timeline
+	if p.OverwrittenTimeline != timeline {
+		p.OverwrittenTimeline = timeline
 		p.persist()
 	}
 }
 
-// reachedTimeline clears both marks once the local server has left the timeline that they refer to.
-func (p *Tracker) reachedTimeline(timeline wal.Timeline) {
-	if timeline > p.AheadOn {
-		p.markAhead(0)
+// clearRollbackMarks clears both marks once the local server has left the timeline that they refer to.
+func (p *Tracker) clearRollbackMarks(timeline wal.Timeline) {
+	if timeline > p.AheadOfPrimaryTimeline {
+		p.markAheadOfPrimary(0)
 	}
-	if timeline > p.OverwroteOn {
+	if timeline > p.OverwrittenTimeline {
 		p.markOverwritten(0)
 	}
 }

@@ -92,23 +92,23 @@ func TestSettleIntent(t *testing.T) {
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			p := trackerOf(t, at(replica(stayed), 50))
-			require.NoError(t, p.RecordIntent(Intent{Epoch: 2, ID: "2-b/s",
+			require.NoError(t, p.RecordIntent(PromotionIntent{Epoch: 2, ID: "2-b/s",
 				From: wal.Position{Timeline: 1, LSN: 50}}))
 			c.guard.Nonce = "g"
 			p.server.Status = c.server
 			p.guard.State = c.guard
-			p.end = c.walEnd
+			p.walEnd = c.walEnd
 			p.Promotions = c.known
 			if c.other {
 				p.guard.Postmaster.PID++
 			}
-			p.SettleIntent()
+			p.ResolveIntent()
 			disk, err := loadState(p.disk)
 			require.NoError(t, err)
 			require.Equal(t, p.Intent, disk.Intent)
 			require.Equal(t, c.want == kept, p.Intent != nil)
-			require.Equal(t, c.want == recorded, p.promoted("2-b/s"))
-			require.Equal(t, c.want == recorded, disk.promoted("2-b/s"))
+			require.Equal(t, c.want == recorded, p.includesPromotion("2-b/s"))
+			require.Equal(t, c.want == recorded, disk.includesPromotion("2-b/s"))
 		})
 	}
 }
@@ -119,7 +119,7 @@ func TestIntentForgetsLaterPromotions(t *testing.T) {
 	p := trackerOf(t, postgres.Status{Responding: true, Role: postgres.RoleReplica, Timeline: 2,
 		History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 20}}}, Received: 50})
 	p.Promotions = []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}, {Timeline: 3, LSN: 70, ID: "3-c/s"}}
-	require.NoError(t, p.RecordIntent(Intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 2, LSN: 50}}))
+	require.NoError(t, p.RecordIntent(PromotionIntent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 2, LSN: 50}}))
 	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}}, p.Promotions)
 	promotion, ok := p.intendedPromotion(wal.History{Tip: 3,
 		Switches: []wal.Switch{{Timeline: 1, LSN: 20}, {Timeline: 2, LSN: 50}}})
@@ -130,11 +130,11 @@ func TestIntentForgetsLaterPromotions(t *testing.T) {
 // The start LSN of this node's promotion comes from the timeline history, not from the intent.
 func TestLearnOwnPromotion(t *testing.T) {
 	p := trackerOf(t, postgres.Status{Responding: true, Role: postgres.RolePrimary, Timeline: 3})
-	p.Intent = &Intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 1, LSN: 40}}
-	p.learnOwn()
+	p.Intent = &PromotionIntent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 1, LSN: 40}}
+	p.recordOwnPromotion()
 	require.NotNil(t, p.Intent, "its history is not known yet")
 	p.server.History = wal.History{Tip: 3, Switches: []wal.Switch{{Timeline: 1, LSN: 50}, {Timeline: 2, LSN: 90}}}
-	p.learnOwn()
+	p.recordOwnPromotion()
 	require.Nil(t, p.Intent)
 	require.Equal(t, []cluster.Promotion{{Timeline: 3, LSN: 90, ID: "5-b/s"}}, p.Promotions)
 }

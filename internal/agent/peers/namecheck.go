@@ -18,9 +18,9 @@ import (
 // ErrNameTaken is returned if a running member already uses the node's name.
 var ErrNameTaken = errors.New("a member with this name is already running")
 
-// AwaitName returns an error that wraps ErrNameTaken if a running member uses this node's name. It waits until the DCS
-// responds or ctx is done, and calls waiting after each failed read.
-func (p *Poller) AwaitName(ctx context.Context, waiting func(error)) error {
+// AwaitNameCheck returns an error that wraps ErrNameTaken if a running member uses this node's name. It waits until the
+// DCS responds or ctx is done, and calls waiting after each failed read.
+func (p *Poller) AwaitNameCheck(ctx context.Context, waiting func(error)) error {
 	c, err := p.store.ReadCluster(ctx)
 	for err != nil {
 		if ctx.Err() == nil {
@@ -31,17 +31,18 @@ func (p *Poller) AwaitName(ctx context.Context, waiting func(error)) error {
 		}
 		c, err = p.store.ReadCluster(ctx)
 	}
-	p.nameFree = true
-	return p.nameTaken(ctx, c)
+	p.nameChecked = true
+	return p.checkNameConflict(ctx, c)
 }
 
 // nameCheckTimeout limits CheckName. It is short because this may be a leader's restarted agent, whose lease is
 // running down.
 const nameCheckTimeout = time.Second
 
-// CheckName is like AwaitName, but an unreachable DCS does not prevent the start. It does nothing after AwaitName.
+// CheckName is like AwaitNameCheck, but an unreachable DCS does not prevent the start. It does nothing after
+// AwaitNameCheck.
 func (p *Poller) CheckName(ctx context.Context) error {
-	if p.nameFree {
+	if p.nameChecked {
 		return nil
 	}
 	call, cancel := p.host.Within(ctx, nameCheckTimeout)
@@ -50,13 +51,13 @@ func (p *Poller) CheckName(ctx context.Context) error {
 	if err != nil {
 		return nil
 	}
-	return p.nameTaken(ctx, c)
+	return p.checkNameConflict(ctx, c)
 }
 
-// nameTaken contacts the address published under this node's name, and returns an error if another node with that name
-// responds.
-func (p *Poller) nameTaken(ctx context.Context, c cluster.Cluster) error {
-	if twin := dcsstate.CaseTwin(c.Members, p.self.Name); twin != "" {
+// checkNameConflict contacts the address published under this node's name, and returns an error if another node with
+// that name responds.
+func (p *Poller) checkNameConflict(ctx context.Context, c cluster.Cluster) error {
+	if twin := dcsstate.NameDifferingOnlyInCase(c.Members, p.self.Name); twin != "" {
 		return fmt.Errorf("ha: %w: %q differs from the member %q only in case, which PostgreSQL ignores; "+
 			"give this node another name", ErrNameTaken, p.self.Name, twin)
 	}

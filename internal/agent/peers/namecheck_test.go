@@ -26,6 +26,6 @@ func TestNameIsNotTakenAfterTurningOnTLS(t *testing.T) {
 	p := &Poller{self: self, host: host, Client: rest.NewClient(rest.ClientOptions{})}
 	c := cluster.Cluster{Members: []cluster.Member{{Name: "a", APIURL: strings.Replace(server.URL, "https", "http", 1)}}}
 	var err error
-	host.Do(func() { err = p.nameTaken(t.Context(), c) })
+	host.Do(func() { err = p.checkNameConflict(t.Context(), c) })
 	require.NoError(t, err)
 }

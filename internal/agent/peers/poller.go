@@ -33,17 +33,17 @@ type Poller struct {
 	lease    *leaseholder.Holder
 
 	Client
-	lastProbe probeResult
-	Remote    cluster.RemoteStatus // status of the cluster that a standby cluster follows
-	responses map[string]response
-	polling   bool
-	lastPoll  time.Duration // time of the last poll
-	hasPolled bool          // lastPoll is valid; zero is a valid time
+	lastProbe     probeResult
+	RemoteCluster cluster.RemoteStatus // status of the cluster that a standby cluster follows
+	responses     map[string]response
+	polling       bool
+	lastPollAt    time.Duration // time of the last poll
+	hasPolled     bool          // lastPollAt is valid; zero is a valid time
 	// pollingUnreachable is set while previously unreachable members are polled separately.
 	pollingUnreachable bool
-	probing            probeID // the probe in progress; zero if there is none
+	activeProbe        probeID // the probe in progress; zero if there is none
 
-	nameFree bool // CheckName has already run
+	nameChecked bool // CheckName has already run
 }
 
 // NewPoller returns a Poller that has no responses yet.
@@ -69,13 +69,14 @@ const minPollInterval = 100 * time.Millisecond
 
 // response is a member's latest response.
 type response struct {
-	sent   time.Duration
-	status api.Status
-	err    error
+	requestedAt time.Duration
+	status      api.Status
+	err         error
 }
 
-// Forget discards all responses. Those from before a leader change or a failover request must not affect the decision.
-func (p *Poller) Forget() {
+// DiscardResponses discards all responses. Those from before a leader change or a failover request must not affect the
+// decision.
+func (p *Poller) DiscardResponses() {
 	p.hasPolled = false
 	clear(p.responses)
 }
@@ -86,19 +87,19 @@ func (p *Poller) Forget() {
 func (p *Poller) PollInBackground(ctx context.Context, suspect string) {
 	pause := minPollInterval
 	if suspect != "" {
-		pause = tickInterval
+		pause = overdueCheckInterval
 	}
-	if p.polling || (p.hasPolled && p.host.Now()-p.lastPoll < pause) {
+	if p.polling || (p.hasPolled && p.host.Now()-p.lastPollAt < pause) {
 		return
 	}
-	p.lastPoll = p.host.Now()
+	p.lastPollAt = p.host.Now()
 	p.hasPolled = true
 	var members, unreachable []cluster.Member
 	for _, m := range p.store.Known(p.config.FailsafeMode) {
 		switch {
 		case m.Name == p.self.Name:
 		case m.Name == suspect: // Its heartbeat has just failed, so do not wait for it.
-			p.responses[m.Name] = response{sent: p.lastPoll, err: errLeaderUnreachable}
+			p.responses[m.Name] = response{requestedAt: p.lastPollAt, err: errLeaderUnreachable}
 		case m.APIURL == "":
 		case suspect != "" && p.responses[m.Name].err != nil:
 			unreachable = append(unreachable, m)
@@ -121,7 +122,7 @@ func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, inProg
 		p.inbox.Post(func() {
 			*inProgress = false
 			for _, a := range got {
-				p.responses[a.Member] = response{sent: sent, status: a.Status, err: a.Err}
+				p.responses[a.Member] = response{requestedAt: sent, status: a.Status, err: a.Err}
 				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // It is the leader.
 					p.lease.ReportStamp(lease.Stamp{Epoch: g.Epoch}, p.host.Now())
 				}
@@ -179,13 +180,13 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			continue
 		}
 		one := policy.Peer{Name: m.Name, Tags: m.Tags, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote,
-			Connected: p.server.Connected(m.Name)}
+			Connected: p.server.IsStreamingTo(m.Name)}
 		if m.APIURL == "" {
 			one.Polled = true // It cannot be polled, so the election does not wait for it.
 		} else if a, ok := p.responses[m.Name]; ok {
 			connected := one.Connected
 			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
-			one.Age, one.Connected = now-a.sent, connected
+			one.Age, one.Connected = now-a.requestedAt, connected
 		}
 		peers = append(peers, one)
 	}

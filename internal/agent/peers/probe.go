@@ -15,40 +15,40 @@ import (
 
 // probeResult is what a member reported about its WAL over the replication protocol.
 type probeResult struct {
-	member    string
-	sent      time.Duration
-	timeout   time.Duration // the timeout used
-	got       postgres.TimelineInfo
-	err       error
-	attempted bool
-	// compared reports whether the member's timeline was compared with the local one.
-	compared bool
+	member       string
+	sentAt       time.Duration
+	timeout      time.Duration // the timeout used
+	timelineInfo postgres.TimelineInfo
+	err          error
+	attempted    bool
+	// timelinesCompared reports whether the member's timeline was compared with the local one.
+	timelinesCompared bool
 	// sharedPromotion is the ID of the promotion behind the timeline if both are the same, and otherwise empty.
 	sharedPromotion string
-	// ahead is policy.Line.Ahead.
-	ahead bool
+	// localAheadOfPrimary is policy.Line.Ahead.
+	localAheadOfPrimary bool
 }
 
 // probeID identifies a probe.
 type probeID struct {
 	member string
-	sent   time.Duration
+	sentAt time.Duration
 }
 
-// Probe asks a member for its timeline history and WAL position over the replication protocol. Probes are rate-limited,
-// unless the lease was written since the last one, which may signal that the member now accepts writes. If promotion is
-// not zero, the probe also checks whether the local WAL includes that promotion. end is the known end of the local WAL
-// before the probe is sent.
-func (p *Poller) Probe(ctx context.Context, member string, promotion cluster.Promotion, end wal.Position) {
-	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sent < minPollInterval
-	if p.probing.member == member || recent && p.lastProbe.sent >= p.store.LeaseAt {
+// ProbeTimeline asks a member for its timeline history and WAL position over the replication protocol. Probes are
+// rate-limited, unless the lease was written since the last one, which may signal that the member now accepts writes.
+// If promotion is not zero, the probe also checks whether the local WAL includes that promotion. end is the known end
+// of the local WAL before the probe is sent.
+func (p *Poller) ProbeTimeline(ctx context.Context, member string, promotion cluster.Promotion, end wal.Position) {
+	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sentAt < minPollInterval
+	if p.activeProbe.member == member || recent && p.lastProbe.sentAt >= p.store.LeaseChangedAt {
 		return
 	}
-	from, err := p.config.Source(member)
+	from, err := p.config.SourceFor(member)
 	switch {
 	case err == nil && member == cluster.RemotePrimary:
 		from.Host = p.config.Remote.Host // all of its hosts
-	case member == cluster.RemotePrimary && p.server.Upstream() == "?": // It was just removed from the configuration.
+	case member == cluster.RemotePrimary && p.server.UpstreamMember() == "?": // It was just removed from the configuration.
 		from = postgres.Source{Name: member, Host: p.server.FollowsHost, Port: p.server.FollowsPort}
 	case err != nil:
 		return
@@ -61,25 +61,25 @@ func (p *Poller) Probe(ctx context.Context, member string, promotion cluster.Pro
 	}
 	sent := p.host.Now()
 	asked := probeID{member, sent}
-	p.probing = asked
+	p.activeProbe = asked
 	p.host.Go(func() {
 		call, cancel := p.host.Within(ctx, limit)
 		defer cancel()
 		got, err := p.postgres.Identify(call, from)
 		p.inbox.Post(func() {
-			if p.probing != asked { // The leader has changed.
+			if p.activeProbe != asked { // The leader has changed.
 				return
 			}
-			p.probing = probeID{}
-			p.lastProbe = probeResult{member: member, sent: sent, timeout: limit, got: got, err: err, attempted: true,
-				compared: from.Compare}
-			p.lastProbe.ahead = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
+			p.activeProbe = probeID{}
+			p.lastProbe = probeResult{member: member, sentAt: sent, timeout: limit, timelineInfo: got, err: err, attempted: true,
+				timelinesCompared: from.Compare}
+			p.lastProbe.localAheadOfPrimary = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
 			if from.Compare && err == nil && !got.Replica && got.MatchingTimeline == promotion.Timeline {
 				p.lastProbe.sharedPromotion = promotion.ID
 			}
 			p.reportMajorMismatch(err)
 			if member == cluster.RemotePrimary {
-				p.recordRemote(got, err)
+				p.recordRemoteStatus(got, err)
 			}
 		})
 	})
@@ -99,26 +99,26 @@ func (p *Poller) IncludesPromotion(promotion cluster.Promotion) bool {
 }
 
 // LastTimelineInfo returns the result of the last probe.
-func (p *Poller) LastTimelineInfo() postgres.TimelineInfo { return p.lastProbe.got }
+func (p *Poller) LastTimelineInfo() postgres.TimelineInfo { return p.lastProbe.timelineInfo }
 
 // ResetProbe discards the last probe and any in progress, after the local data or the upstream has been replaced.
-func (p *Poller) ResetProbe() { p.lastProbe, p.probing = probeResult{}, probeID{} }
+func (p *Poller) ResetProbe() { p.lastProbe, p.activeProbe = probeResult{}, probeID{} }
 
-// DataReplaced forgets that the previous data directory was ahead of the primary.
-func (p *Poller) DataReplaced() { p.lastProbe.ahead = false }
+// ClearAheadOfPrimary forgets that the previous data directory was ahead of the primary.
+func (p *Poller) ClearAheadOfPrimary() { p.lastProbe.localAheadOfPrimary = false }
 
-// recordRemote records the remote cluster's position and reachability, against which a promotion of the standby cluster
-// is checked.
-func (p *Poller) recordRemote(got postgres.TimelineInfo, err error) {
+// recordRemoteStatus records the remote cluster's position and reachability, against which a promotion of the standby
+// cluster is checked.
+func (p *Poller) recordRemoteStatus(got postgres.TimelineInfo, err error) {
 	switch {
 	case err == nil:
-		p.Remote = cluster.RemoteStatus{End: got.Position.LSN, Replica: got.Replica}
+		p.RemoteCluster = cluster.RemoteStatus{End: got.Position.LSN, Replica: got.Replica}
 		if !got.Replica {
 			got.Host = ""
 		}
 		p.config.SetFallbackHost(got.Host)
-	case p.Remote.UnreachableSince.IsZero():
-		p.Remote.UnreachableSince = p.host.Date().Truncate(time.Second)
+	case p.RemoteCluster.UnreachableSince.IsZero():
+		p.RemoteCluster.UnreachableSince = p.host.Date().Truncate(time.Second)
 	}
 }
 
@@ -140,14 +140,14 @@ func (p *Poller) TimelineView(now time.Duration) policy.TimelineInfo {
 	if !l.attempted {
 		return policy.TimelineInfo{}
 	}
-	v := policy.TimelineInfo{Member: l.member, Age: now - l.sent, Known: l.err == nil, Compared: l.compared}
+	v := policy.TimelineInfo{Member: l.member, Age: now - l.sentAt, Known: l.err == nil, Compared: l.timelinesCompared}
 	if l.err != nil {
 		v.Problem = l.err.Error()
 		return v
 	}
-	v.Ahead = l.ahead
-	v.SystemID, v.Replica = l.got.SystemID, l.got.Replica
-	v.Branch, v.ConflictingTimeline = cluster.Branch{History: l.got.History, End: l.got.Position}, l.got.ConflictingTimeline
+	v.Ahead = l.localAheadOfPrimary
+	v.SystemID, v.Replica = l.timelineInfo.SystemID, l.timelineInfo.Replica
+	v.Branch, v.ConflictingTimeline = cluster.Branch{History: l.timelineInfo.History, End: l.timelineInfo.Position}, l.timelineInfo.ConflictingTimeline
 	// If the member holds the lease, the lease metadata identifies its promotions.
 	if r, _, ok, _ := p.lease.Record(); ok && r.Holder == l.member {
 		if metadata, ok := p.lease.Metadata(); ok {

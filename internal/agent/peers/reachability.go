@@ -49,12 +49,12 @@ func NewReachability(env component.Env, store *dcsstate.Store, server *pgserver.
 
 // pollResult is the result of the last poll of a member.
 type pollResult struct {
-	url      string
-	at       time.Duration
-	failures int // consecutive failures
-	why      string
-	since    time.Duration // time of the first failure
-	key      uint64        // version of the member's key at the first failure
+	url                 string
+	polledAt            time.Duration
+	consecutiveFailures int
+	failureReason       string
+	failingSince        time.Duration // time of the first failure
+	keyVersionAtFailure uint64        // version of the member's key at the first failure
 }
 
 const (
@@ -70,11 +70,11 @@ func (r *Reachability) Reconcile(ctx context.Context) {
 	now := r.host.Now()
 	maps.DeleteFunc(r.results, func(name string, t pollResult) bool {
 		m, ok := r.store.Member(name)
-		return !ok || !r.watches(m) || m.APIURL != t.url
+		return !ok || !r.shouldPoll(m) || m.APIURL != t.url
 	})
 	var due []cluster.Member
 	for _, m := range r.store.Members {
-		if now >= r.nextTry(m.Name) && r.watches(m) {
+		if now >= r.nextPollAt(m.Name) && r.shouldPoll(m) {
 			due = append(due, m)
 		}
 	}
@@ -87,25 +87,25 @@ func (r *Reachability) Reconcile(ctx context.Context) {
 		before := r.UnreachableMembers()
 		r.recordResults(due, got, now) // No cycle relies on this, so it need not run in the loop.
 		if !maps.Equal(before, r.UnreachableMembers()) {
-			r.inbox.Wake()
+			r.inbox.WakeLoop()
 		}
 	})
 }
 
-func (r *Reachability) nextTry(member string) time.Duration {
+func (r *Reachability) nextPollAt(member string) time.Duration {
 	t, ok := r.results[member]
 	switch {
 	case !ok:
-		return r.store.PresentSince[member] + firstPollDelay
-	case t.failures > 0:
-		return t.at + reachRetryInterval
+		return r.store.MemberPresentSince[member] + firstPollDelay
+	case t.consecutiveFailures > 0:
+		return t.polledAt + reachRetryInterval
 	}
-	return t.at + reachPollInterval
+	return t.polledAt + reachPollInterval
 }
 
-// watches reports whether this member polls m. The leader polls the others, and the first of the others polls the
+// shouldPoll reports whether this member polls m. The leader polls the others, and the first of the others polls the
 // leader, so that each problem has one reporter.
-func (r *Reachability) watches(m cluster.Member) bool {
+func (r *Reachability) shouldPoll(m cluster.Member) bool {
 	canPoll := func(o cluster.Member) bool { return o.Name != m.Name && o.Pgregent != "" }
 	if m.Name == r.self.Name || m.Pgregent == "" || m.APIURL == "" || r.store.Leader.Name == "" {
 		return false
@@ -120,12 +120,12 @@ func (r *Reachability) watches(m cluster.Member) bool {
 func (r *Reachability) recordResults(asked []cluster.Member, got []api.PollResult, at time.Duration) {
 	r.polling = false
 	for i, m := range asked {
-		t := pollResult{url: m.APIURL, at: at}
+		t := pollResult{url: m.APIURL, polledAt: at}
 		if err := got[i].Err; err != nil {
 			last := r.results[m.Name]
-			t.failures, t.why, t.since, t.key = last.failures+1, rootCause(err).Error(), last.since, last.key
-			if last.failures == 0 {
-				t.since, t.key = at, m.Key.Version
+			t.consecutiveFailures, t.failureReason, t.failingSince, t.keyVersionAtFailure = last.consecutiveFailures+1, rootCause(err).Error(), last.failingSince, last.keyVersionAtFailure
+			if last.consecutiveFailures == 0 {
+				t.failingSince, t.keyVersionAtFailure = at, m.Key.Version
 			}
 		}
 		r.results[m.Name] = t
@@ -136,11 +136,11 @@ func (r *Reachability) recordResults(asked []cluster.Member, got []api.PollResul
 func (r *Reachability) UnreachableMembers() map[string]string {
 	var all map[string]string
 	for name, t := range r.results {
-		if t.failures >= reachFailureThreshold && r.isAlive(name, t) {
+		if t.consecutiveFailures >= reachFailureThreshold && r.isAlive(name, t) {
 			if all == nil {
 				all = map[string]string{}
 			}
-			all[name] = t.why
+			all[name] = t.failureReason
 		}
 	}
 	return all
@@ -150,8 +150,8 @@ func (r *Reachability) UnreachableMembers() map[string]string {
 // reachability problem, but its key can outlive it by minutes on Kubernetes.
 func (r *Reachability) isAlive(name string, t pollResult) bool {
 	m, _ := r.store.Member(name)
-	return m.Key.Version != t.key || name == r.store.Leader.Name && r.store.LeaseAt > t.since ||
-		r.server.Connected(name)
+	return m.Key.Version != t.keyVersionAtFailure || name == r.store.Leader.Name && r.store.LeaseChangedAt > t.failingSince ||
+		r.server.IsStreamingTo(name)
 }
 
 // reportProblem reports a problem if another member cannot reach this one.

@@ -34,17 +34,17 @@ type Revocation struct {
 	peers             *Poller
 	reportUnreachable func(bool) (changed bool) // publishes whether the leader's host is unreachable
 
-	monitoring bool
-	to         string        // the leader being monitored
-	slowest    time.Duration // the longest recent response time
-	byAgent    heartbeat
-	byServer   heartbeat
+	monitoring        bool
+	monitoredLeader   string        // the leader being monitored
+	slowestResponse   time.Duration // the longest recent response time
+	agentHeartbeat    heartbeat
+	postgresHeartbeat heartbeat
 
 	DisconnectedFrom lease.Stamp   // the record whose holder it no longer streams from
-	at               time.Duration // streaming had stopped by this time
+	disconnectedAt   time.Duration // streaming had stopped by this time
 }
 
-// NewRevocation returns a Revocation. It sends no heartbeats until Monitor runs.
+// NewRevocation returns a Revocation. It sends no heartbeats until MonitorLeader runs.
 func NewRevocation(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, lease *leaseholder.Holder, peers *Poller, reportUnreachable func(bool) (changed bool)) *Revocation {
 	return &Revocation{
@@ -64,18 +64,18 @@ func NewRevocation(env component.Env, store *dcsstate.Store, config *settings.Co
 // Heartbeat timing. A heartbeat costs the leader one status request.
 const (
 	heartbeatPollInterval = 200 * time.Millisecond // between two heartbeats
-	tickInterval          = 50 * time.Millisecond  // between two checks while a response is overdue
+	overdueCheckInterval  = 50 * time.Millisecond  // between two checks while a response is overdue
 	heartbeatTimeout      = time.Second
 	// minUnreachableTime is the least time without a response after which the leader's machine counts as failed. It
-	// tolerates stalls of a few hundred milliseconds. A slow machine gets slownessFactor times its recent response
+	// tolerates stalls of a few hundred milliseconds. A slow machine gets responseTimeMultiplier times its recent response
 	// time. If connections are refused, slowness is ruled out and minRefusedTime applies.
-	minUnreachableTime = 600 * time.Millisecond
-	slownessFactor     = 3
-	minRefusedTime     = 300 * time.Millisecond
-	// An agent that has not responded for agentGone is down or serves no REST API. Its PostgreSQL is then polled only
-	// every serverPollInterval, because each poll costs it a process.
-	agentGone          = 3 * time.Second
-	serverPollInterval = time.Second
+	minUnreachableTime     = 600 * time.Millisecond
+	responseTimeMultiplier = 3
+	minRefusedTime         = 300 * time.Millisecond
+	// An agent that has not responded for agentDownAfter is down or serves no REST API. Its PostgreSQL is then polled only
+	// every postgresPollInterval, because each poll costs it a process.
+	agentDownAfter       = 3 * time.Second
+	postgresPollInterval = time.Second
 )
 
 // errLeaderUnreachable is the error recorded for an unreachable leader, which is not polled because that would delay
@@ -85,61 +85,61 @@ var errLeaderUnreachable = errors.New("its host is unreachable")
 // heartbeat tracks the leader's agent or its PostgreSQL: when the last request was sent, when the last answered one was
 // sent, and whether the last connection was refused.
 type heartbeat struct {
-	sent, received time.Duration
-	refused        bool
+	lastSentAt, lastAnsweredSentAt time.Duration
+	connectionRefused              bool
 }
 
-// Monitor sends heartbeats to the leader's machine while early revocation is possible. It polls the agent and, if that
-// does not respond, PostgreSQL, which keeps running under the guard.
-func (r *Revocation) Monitor(ctx context.Context) {
+// MonitorLeader sends heartbeats to the leader's machine while early revocation is possible. It polls the agent and, if
+// that does not respond, PostgreSQL, which keeps running under the guard.
+func (r *Revocation) MonitorLeader(ctx context.Context) {
 	for pause := heartbeatPollInterval; sched.Sleep(ctx, r.host, pause); {
 		pause = heartbeatPollInterval
 		leader, ok := r.store.Member(r.store.Leader.Name)
 		if !r.monitoring || !ok || leader.Pgregent == "" {
-			r.to = ""
+			r.monitoredLeader = ""
 			continue
 		}
 		now := r.host.Now()
-		if r.to != leader.Name {
-			r.to, r.slowest, r.byAgent, r.byServer = leader.Name, minUnreachableTime/2, heartbeat{received: now}, heartbeat{}
+		if r.monitoredLeader != leader.Name {
+			r.monitoredLeader, r.slowestResponse, r.agentHeartbeat, r.postgresHeartbeat = leader.Name, minUnreachableTime/2, heartbeat{lastAnsweredSentAt: now}, heartbeat{}
 		}
-		if now-r.byAgent.sent >= heartbeatPollInterval {
-			r.ask(ctx, leader.Name, &r.byAgent, func(ctx context.Context) error {
+		if now-r.agentHeartbeat.lastSentAt >= heartbeatPollInterval {
+			r.sendHeartbeat(ctx, leader.Name, &r.agentHeartbeat, func(ctx context.Context) error {
 				_, err := r.peers.Status(ctx, leader.APIURL)
 				return err
 			})
 		}
-		if now-r.byAgent.received < heartbeatPollInterval*3/2 {
+		if now-r.agentHeartbeat.lastAnsweredSentAt < heartbeatPollInterval*3/2 {
 			continue
 		}
-		if r.serverInterval() == heartbeatPollInterval {
-			pause = tickInterval
+		if r.postgresHeartbeatInterval() == heartbeatPollInterval {
+			pause = overdueCheckInterval
 		}
-		if from, err := r.config.Source(leader.Name); err == nil && now-r.byServer.sent >= r.serverInterval() {
-			r.ask(ctx, leader.Name, &r.byServer, func(ctx context.Context) error {
+		if from, err := r.config.SourceFor(leader.Name); err == nil && now-r.postgresHeartbeat.lastSentAt >= r.postgresHeartbeatInterval() {
+			r.sendHeartbeat(ctx, leader.Name, &r.postgresHeartbeat, func(ctx context.Context) error {
 				_, err := r.postgres.Identify(ctx, from)
 				return err
 			})
 		}
-		r.publish()
+		r.publishReachability()
 	}
 }
 
-// ask sends one heartbeat in the background.
-func (r *Revocation) ask(ctx context.Context, leader string, of *heartbeat, check func(context.Context) error) {
+// sendHeartbeat sends one heartbeat in the background.
+func (r *Revocation) sendHeartbeat(ctx context.Context, leader string, of *heartbeat, check func(context.Context) error) {
 	sent := r.host.Now()
-	of.sent = sent
+	of.lastSentAt = sent
 	r.host.Go(func() {
 		call, cancel := r.host.Within(ctx, heartbeatTimeout)
 		defer cancel()
 		err := check(call)
-		of.refused = errors.Is(err, syscall.ECONNREFUSED)
-		if r.to != leader || !isResponse(err) {
+		of.connectionRefused = errors.Is(err, syscall.ECONNREFUSED)
+		if r.monitoredLeader != leader || !isResponse(err) {
 			return
 		}
-		of.received = max(of.received, sent)
-		r.slowest = max(r.slowest*99/100, r.host.Now()-sent)
-		r.publish()
+		of.lastAnsweredSentAt = max(of.lastAnsweredSentAt, sent)
+		r.slowestResponse = max(r.slowestResponse*99/100, r.host.Now()-sent)
+		r.publishReachability()
 	})
 }
 
@@ -151,48 +151,50 @@ func isResponse(err error) bool {
 		errors.As(err, &sqlErr) && sqlErr.SQLState() != "57P03"
 }
 
-// serverInterval returns the time between two polls of the leader's PostgreSQL.
-func (r *Revocation) serverInterval() time.Duration {
-	if r.host.Now()-r.byAgent.received > agentGone {
-		return serverPollInterval
+// postgresHeartbeatInterval returns the time between two polls of the leader's PostgreSQL.
+func (r *Revocation) postgresHeartbeatInterval() time.Duration {
+	if r.host.Now()-r.agentHeartbeat.lastAnsweredSentAt > agentDownAfter {
+		return postgresPollInterval
 	}
 	return heartbeatPollInterval
 }
 
-// publish updates the report as soon as the leader's reachability changes, because the other members wait for that.
-func (r *Revocation) publish() {
-	if r.reportUnreachable(r.unreachableFor() > 0) {
-		r.inbox.Wake()
+// publishReachability updates the report as soon as the leader's reachability changes, because the other members wait
+// for that.
+func (r *Revocation) publishReachability() {
+	if r.reportUnreachable(r.leaderUnreachableFor() > 0) {
+		r.inbox.WakeLoop()
 	}
 }
 
-// unreachableFor returns how long the leader's machine has been unreachable, or 0 if that is within the tolerance.
-func (r *Revocation) unreachableFor() time.Duration {
-	if r.to == "" || r.to != r.store.Leader.Name {
+// leaderUnreachableFor returns how long the leader's machine has been unreachable, or 0 if that is within the
+// tolerance.
+func (r *Revocation) leaderUnreachableFor() time.Duration {
+	if r.monitoredLeader == "" || r.monitoredLeader != r.store.Leader.Name {
 		return 0
 	}
-	limit := max(minUnreachableTime, slownessFactor*r.slowest, r.serverInterval()*5/2)
-	if r.byAgent.refused && r.byServer.refused {
+	limit := max(minUnreachableTime, responseTimeMultiplier*r.slowestResponse, r.postgresHeartbeatInterval()*5/2)
+	if r.agentHeartbeat.connectionRefused && r.postgresHeartbeat.connectionRefused {
 		limit = minRefusedTime
 	}
-	if d := r.host.Now() - max(r.byAgent.received, r.byServer.received); d > limit {
+	if d := r.host.Now() - max(r.agentHeartbeat.lastAnsweredSentAt, r.postgresHeartbeat.lastAnsweredSentAt); d > limit {
 		return d
 	}
 	return 0
 }
 
-// Evaluate adds the inputs for early revocation to a view, and marks the lease as revoked if the policy allows it.
-func (r *Revocation) Evaluate(v *policy.View, c policy.Config) {
+// ApplyToView adds the inputs for early revocation to a view, and marks the lease as revoked if the policy allows it.
+func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 	record, _, ok, _ := r.lease.Record()
 	// A lease without a deadline is never taken over, and its holder may never renew it, so a replica could stay
 	// disconnected forever.
-	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWait()
+	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWaitForStandbys()
 	if !r.monitoring {
 		r.lease.Revoke(false)
 		return
 	}
-	v.Lease.HolderUnreachableFor = r.unreachableFor()
-	v.Server.Disconnected = r.DisconnectedFrom == record.Stamp() && r.server.Responding && r.server.SeenSince(r.at)
+	v.Lease.HolderUnreachableFor = r.leaderUnreachableFor()
+	v.Server.Disconnected = r.DisconnectedFrom == record.Stamp() && r.server.Responding && r.server.ObservedSince(r.disconnectedAt)
 	for i := range v.Peers {
 		p := &v.Peers[i]
 		p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) == record.Stamp()
@@ -201,18 +203,18 @@ func (r *Revocation) Evaluate(v *policy.View, c policy.Config) {
 	r.lease.Revoke(revoked)
 	if revoked {
 		v.Lease = r.lease.View(v.Now)
-		v.Lease.HolderUnreachableFor = r.unreachableFor()
+		v.Lease.HolderUnreachableFor = r.leaderUnreachableFor()
 	}
 }
 
-// commitsWait reports whether synchronous_commit makes commits wait for standbys. If not, the leader acknowledges
-// commits until its deadline even without any standby.
-func (r *Revocation) commitsWait() bool {
+// commitsWaitForStandbys reports whether synchronous_commit makes commits wait for standbys. If not, the leader
+// acknowledges commits until its deadline even without any standby.
+func (r *Revocation) commitsWaitForStandbys() bool {
 	return cluster.WaitsForStandbys(r.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"])
 }
 
 // MarkDisconnected records that streaming has stopped. Observations from now on show the final end of the WAL.
 func (r *Revocation) MarkDisconnected(stamp lease.Stamp) {
-	r.DisconnectedFrom, r.at = stamp, r.host.Now()
+	r.DisconnectedFrom, r.disconnectedAt = stamp, r.host.Now()
 	r.log.Info("stopped streaming from unreachable leader until it renews its lease", "lease_version", stamp.String())
 }

@@ -29,20 +29,20 @@ type Controller struct {
 
 	// The next fields describe the settings last applied. Changes are applied in the background and retried until they
 	// succeed.
-	applied *postgres.Settings // nil forces the next attempt
-	role    postgres.Role
-	at      time.Duration
-	due     bool // apply the settings even if they are unchanged
-	refused bool // some settings were rejected, and may become valid later
-	failed  bool // the last attempt failed
-	backoff time.Duration
+	appliedSettings     *postgres.Settings // nil forces the next attempt
+	appliedRole         postgres.Role
+	lastApplyAt         time.Duration
+	applyDue            bool // apply the settings even if they are unchanged
+	hasRejectedSettings bool // some settings were rejected, and may become valid later
+	lastApplyFailed     bool // the last attempt failed
+	backoff             time.Duration
 
-	// newUpstream is the upstream that was last configured, until an observation shows it; see ExpectedUpstream.
-	newUpstream *string
+	// pendingUpstream is the upstream that was last configured, until an observation shows it; see ExpectedUpstream.
+	pendingUpstream *string
 
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 
-	unknown []string // parameters that warnUnknown has logged
+	loggedUnknownParameters []string // parameters that warnUnknownParameters has logged
 
 	restoreSuspended bool // restore_command is left out of the configuration; see trackHungRestore
 }
@@ -58,8 +58,8 @@ func NewController(env component.Env, pg postgres.Controller) *Controller {
 	}
 }
 
-// Apply passes settings to the Controller and reports the rejected ones as a problem.
-func (p *Controller) Apply(ctx context.Context, s postgres.Settings, role postgres.Role,
+// ApplySettings passes settings to the Controller and reports the rejected ones as a problem.
+func (p *Controller) ApplySettings(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	if p.restoreSuspended {
 		s = withoutRestoreCommand(s)
@@ -67,58 +67,59 @@ func (p *Controller) Apply(ctx context.Context, s postgres.Settings, role postgr
 	done, err := p.Configure(ctx, s, role, up)
 	// A failed attempt to disconnect may have taken effect, and must not be undone either.
 	if role == postgres.RoleReplica && !up.Keep && (err == nil || up.Name == "") {
-		p.newUpstream = new(up.Name)
+		p.pendingUpstream = new(up.Name)
 	}
 	if err != nil {
 		return done, err
 	}
-	refused := p.warnUnknown(done.Rejected)
-	p.refused = len(refused) > 0
+	refused := p.warnUnknownParameters(done.Rejected)
+	p.hasRejectedSettings = len(refused) > 0
 	p.problems.Clear(problem.SettingsNotApplied)
-	p.problems.Set(problem.SettingsRejected, refusedText(refused),
+	p.problems.Set(problem.SettingsRejected, describeRejectedSettings(refused),
 		"correct or revert them with `pgregent edit-config` or in the local configuration file")
 	return done, nil
 }
 
-// warnUnknown logs each parameter that PostgreSQL does not recognize once, and returns the other refused settings. An
-// unknown parameter is not a problem: it is often meant for another major version, and the server runs without it.
-func (p *Controller) warnUnknown(all []postgres.RejectedSetting) (others []postgres.RejectedSetting) {
+// warnUnknownParameters logs each parameter that PostgreSQL does not recognize once, and returns the other refused
+// settings. An unknown parameter is not a problem: it is often meant for another major version, and the server runs
+// without it.
+func (p *Controller) warnUnknownParameters(all []postgres.RejectedSetting) (others []postgres.RejectedSetting) {
 	for _, r := range all {
 		switch {
 		case !r.Unknown:
 			others = append(others, r)
-		case !slices.Contains(p.unknown, r.Setting):
-			p.unknown = append(p.unknown, r.Setting)
+		case !slices.Contains(p.loggedUnknownParameters, r.Setting):
+			p.loggedUnknownParameters = append(p.loggedUnknownParameters, r.Setting)
 			p.log.Warn("ignoring a parameter that this version of PostgreSQL does not recognize", "parameter", r.Setting)
 		}
 	}
 	return others
 }
 
-// Reconcile applies changed settings to the running server. It does so even if the server is unresponsive,
+// ReconcileSettings applies changed settings to the running server. It does so even if the server is unresponsive,
 // because the old settings may be the cause. It calls reloaded after the server has reloaded them.
-func (p *Controller) Reconcile(ctx context.Context, settings postgres.Settings, role postgres.Role,
+func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Settings, role postgres.Role,
 	up postgres.Upstream, reloaded func()) {
 	now := p.host.Now()
 	switch {
-	case p.due || p.refused && now-p.at >= refusedRetryInterval:
-		p.applied, p.due = nil, false
-	case !p.failed:
+	case p.applyDue || p.hasRejectedSettings && now-p.lastApplyAt >= rejectedSettingsRetryInterval:
+		p.appliedSettings, p.applyDue = nil, false
+	case !p.lastApplyFailed:
 		p.backoff = time.Second
-	case now-p.at >= p.backoff:
-		p.applied, p.backoff = nil, min(2*p.backoff, refusedRetryInterval)
+	case now-p.lastApplyAt >= p.backoff:
+		p.appliedSettings, p.backoff = nil, min(2*p.backoff, rejectedSettingsRetryInterval)
 	}
-	if p.applied != nil && reflect.DeepEqual(*p.applied, settings) {
+	if p.appliedSettings != nil && reflect.DeepEqual(*p.appliedSettings, settings) {
 		return
 	}
 	wanted := settings // A separate variable keeps the comparison above free of heap allocations.
-	p.applied, p.role, p.at = &wanted, role, now
-	begun := p.Background(ctx, "configuration", ApplyTimeout, func(ctx context.Context) error {
-		done, err := p.Apply(ctx, wanted, role, up)
-		p.failed = err != nil
+	p.appliedSettings, p.appliedRole, p.lastApplyAt = &wanted, role, now
+	begun := p.TryRunInBackground(ctx, "configuration", ApplyTimeout, func(ctx context.Context) error {
+		done, err := p.ApplySettings(ctx, wanted, role, up)
+		p.lastApplyFailed = err != nil
 		switch {
 		case err != nil && errors.Is(ctx.Err(), context.Canceled): // preempted by Lock
-			p.due = true
+			p.applyDue = true
 			return err
 		case err != nil:
 			p.problems.Set(problem.SettingsNotApplied, "failed to apply PostgreSQL settings: "+err.Error(),
@@ -129,7 +130,7 @@ func (p *Controller) Reconcile(ctx context.Context, settings postgres.Settings, 
 		return nil
 	})
 	if !begun {
-		p.due = true // The Controller is busy. Retry in the next cycle.
+		p.applyDue = true // The Controller is busy. Retry in the next cycle.
 	}
 }
 
@@ -138,39 +139,39 @@ func (p *Controller) Reconcile(ctx context.Context, settings postgres.Settings, 
 // Safety: the observation may predate the last change of the upstream. Writing it back would reconnect a replica that
 // was just disconnected, without a comparison of its WAL with the upstream's (invariant I10).
 func (p *Controller) ExpectedUpstream(observed string) string {
-	if p.newUpstream != nil && *p.newUpstream != observed {
-		return *p.newUpstream
+	if p.pendingUpstream != nil && *p.pendingUpstream != observed {
+		return *p.pendingUpstream
 	}
-	p.newUpstream = nil
+	p.pendingUpstream = nil
 	return observed
 }
 
 // ForgetUpstream discards the last configured upstream, once the server is no longer the replica it was meant for.
-func (p *Controller) ForgetUpstream() { p.newUpstream = nil }
+func (p *Controller) ForgetUpstream() { p.pendingUpstream = nil }
 
-// SettingsDue makes the next cycle apply the settings again.
-func (p *Controller) SettingsDue() { p.due = true }
+// MarkSettingsDue makes the next cycle apply the settings again.
+func (p *Controller) MarkSettingsDue() { p.applyDue = true }
 
 // trackCertificateChanges schedules a reload if PostgreSQL's TLS files have changed. The reload goes through Configure,
 // so it never overlaps a promotion or another change of the configuration files.
 func (p *Controller) trackCertificateChanges(count uint64) {
 	if count > p.certificateChanges {
 		p.certificateChanges = count
-		p.inbox.Post(p.SettingsDue)
+		p.inbox.Post(p.MarkSettingsDue)
 	}
 }
 
-// SettingsOf returns the settings last applied for the role, or now if there are none. This keeps untested settings off
-// the critical path.
-func (p *Controller) SettingsOf(role postgres.Role, now postgres.Settings) postgres.Settings {
-	if p.applied != nil && p.role == role {
-		return *p.applied
+// LastAppliedSettings returns the settings last applied for the role, or now if there are none. This keeps untested
+// settings off the critical path.
+func (p *Controller) LastAppliedSettings(role postgres.Role, now postgres.Settings) postgres.Settings {
+	if p.appliedSettings != nil && p.appliedRole == role {
+		return *p.appliedSettings
 	}
 	return now
 }
 
-// refusedText lists the rejected settings with their reasons.
-func refusedText(refused []postgres.RejectedSetting) string {
+// describeRejectedSettings lists the rejected settings with their reasons.
+func describeRejectedSettings(refused []postgres.RejectedSetting) string {
 	if len(refused) == 0 {
 		return ""
 	}
@@ -181,8 +182,8 @@ func refusedText(refused []postgres.RejectedSetting) string {
 	return "invalid PostgreSQL settings were not applied: " + strings.Join(all, "; ")
 }
 
-// Background runs f in the background if the Controller is idle, and reports whether it did.
-func (p *Controller) Background(ctx context.Context, what string, timeout time.Duration,
+// TryRunInBackground runs f in the background if the Controller is idle, and reports whether it did.
+func (p *Controller) TryRunInBackground(ctx context.Context, what string, timeout time.Duration,
 	f func(context.Context) error) bool {
 	if p.busy {
 		return false
@@ -216,6 +217,6 @@ func (p *Controller) Lock() (done func()) {
 const (
 	// ApplyTimeout leaves time to find the invalid setting among many. Lock cancels the call earlier.
 	ApplyTimeout = 30 * time.Second
-	// refusedRetryInterval is the time between attempts to apply rejected settings.
-	refusedRetryInterval = 30 * time.Second
+	// rejectedSettingsRetryInterval is the time between attempts to apply rejected settings.
+	rejectedSettingsRetryInterval = 30 * time.Second
 )

@@ -6,8 +6,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// HistoryKey returns the new value of the history key in Patroni's format, or nil if no update is needed.
-func (s *Server) HistoryKey() []byte {
+// HistoryKeyUpdate returns the new value of the history key in Patroni's format, or nil if no update is needed.
+func (s *Server) HistoryKeyUpdate() []byte {
 	key := s.store.History
 	if s.Timeline <= 1 {
 		if len(key.Lines) == 0 {

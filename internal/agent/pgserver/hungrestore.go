@@ -14,7 +14,7 @@ func (p *Controller) UpdateRestoreSuspension(hung, finished bool) {
 		return
 	}
 	p.restoreSuspended = suspend
-	p.SettingsDue()
+	p.MarkSettingsDue()
 	cause := ""
 	if suspend {
 		cause = "restore_command hung during a promotion, so PostgreSQL runs without it until the cluster has " +

@@ -38,26 +38,26 @@ type Server struct {
 
 	postgres.Status
 	observedAt time.Duration // start of the observation that produced Status
-	// StandbyLost is when a streaming standby last disconnected, or 0.
-	StandbyLost time.Duration
+	// StandbyLostAt is when a streaming standby last disconnected, or 0.
+	StandbyLostAt time.Duration
 	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The
-	// upstream may have different WAL at the same positions since. Reconnected reports whether the receiver has then
-	// reconnected by itself. UpstreamLostOn is its timeline at the latest such loss.
-	UpstreamLost, Reconnected bool
-	UpstreamLostOn            wal.Timeline
-	stall                     stall
-	observer                  observer
-	Observations              uint64 // number of observations started
-	ObserverDone              bool   // the observer has exited
+	// upstream may have different WAL at the same positions since. ReconnectedUnverified reports whether the receiver has
+	// then reconnected by itself. UpstreamLostTimeline is its timeline at the latest such loss.
+	UpstreamLost, ReconnectedUnverified bool
+	UpstreamLostTimeline                wal.Timeline
+	loopStall                           loopStall
+	observer                            observer
+	ObservationCount                    uint64 // number of observations started
+	ObserverDone                        bool   // the observer has exited
 
-	expected    bool            // the postmaster is expected to exit
-	stoppingPID int             // PID of the postmaster that a restart is stopping
-	Crashes     []time.Duration // times of the unexpected exits in the last five minutes
-	Signal      int             // that caused the last crash, or 0
-	leaderSince time.Duration   // when this node last acquired the lease
-	downSince   time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
+	exitExpected     bool            // the postmaster is expected to exit
+	stoppingPID      int             // PID of the postmaster that a restart is stopping
+	RecentCrashTimes []time.Duration // times of the unexpected exits in the last five minutes
+	LastCrashSignal  int             // that caused the last crash, or 0
+	leaderSince      time.Duration   // when this node last acquired the lease
+	downSince        time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
 
-	Checkpointed, checkpointing bool // state of the checkpoint after a promotion
+	PromotionCheckpointDone, checkpointing bool // state of the checkpoint after a promotion
 
 	DiskProblem string          // why PostgreSQL cannot write to its disks; empty if it can
 	fullDisks   map[string]bool // by postgres.Disk.Name
@@ -78,57 +78,57 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, pg *
 		postgres:     pg,
 		writeTracker: writeTracker,
 		fullDisks:    map[string]bool{},
-		observer:     observer{startedAt: -idleObserveInterval - staleObservationAge, requestedAt: -1},
+		observer:     observer{lastStartedAt: -idleObserveInterval - staleObservationAge, requestedAt: -1},
 	}
 }
 
 // ExpectExit sets whether the postmaster is expected to exit.
-func (s *Server) ExpectExit(yes bool) { s.expected = yes }
+func (s *Server) ExpectExit(yes bool) { s.exitExpected = yes }
 
 // ExpectExitOf expects only the given postmaster to exit, as in a restart.
-func (s *Server) ExpectExitOf(pid int) { s.expected, s.stoppingPID = false, pid }
+func (s *Server) ExpectExitOf(pid int) { s.exitExpected, s.stoppingPID = false, pid }
 
 // RecordExit records an exit of the postmaster and reports whether it was unexpected.
 func (s *Server) RecordExit(e fence.Event) bool {
-	if s.expected || e.PID != 0 && e.PID == s.stoppingPID {
+	if s.exitExpected || e.PID != 0 && e.PID == s.stoppingPID {
 		return false
 	}
-	s.Crashes = append(s.Crashes, s.host.Now())
+	s.RecentCrashTimes = append(s.RecentCrashTimes, s.host.Now())
 	if e.Signal != 0 {
 		s.log.Warn("PostgreSQL exited unexpectedly", "signal", e.Signal)
 	} else {
 		s.log.Warn("PostgreSQL exited unexpectedly", "exit_code", e.Code)
 	}
-	s.Signal = e.Signal
+	s.LastCrashSignal = e.Signal
 	return true
 }
 
 // ExitCause returns why PostgreSQL exited: its last fatal log entry, or else the signal that killed it.
 func (s *Server) ExitCause() string {
 	switch {
-	case s.ExitReason != "" || s.Signal == 0:
+	case s.ExitReason != "" || s.LastCrashSignal == 0:
 		return s.ExitReason
-	case s.Signal == int(syscall.SIGKILL):
+	case s.LastCrashSignal == int(syscall.SIGKILL):
 		return "killed by signal 9, possibly by the OOM killer (check the kernel log)"
 	}
-	return fmt.Sprintf("terminated by signal %d", s.Signal)
+	return fmt.Sprintf("terminated by signal %d", s.LastCrashSignal)
 }
 
-// Crashed reports whether PostgreSQL is down after a crash.
-func (s *Server) Crashed() bool {
+// IsDownAfterCrash reports whether PostgreSQL is down after a crash.
+func (s *Server) IsDownAfterCrash() bool {
 	c := s.Control.State
-	return len(s.Crashes) > 0 && !s.expected && c != postgres.ControlShutDown && c != postgres.ControlShutDownInRecovery
+	return len(s.RecentCrashTimes) > 0 && !s.exitExpected && c != postgres.ControlShutDown && c != postgres.ControlShutDownInRecovery
 }
 
-// maxCrashes is the number of crashes in five minutes after which another member is preferred as leader.
-const maxCrashes = 6
+// crashLoopThreshold is the number of crashes in five minutes after which another member is preferred as leader.
+const crashLoopThreshold = 6
 
 // CrashLoopReason returns why the leader should step down if its server keeps crashing, or "". After each crash the
 // server is restarted in place, because replicas may lack commits. Once it runs, they catch up and a graceful handover
 // follows.
 func (s *Server) CrashLoopReason() string {
-	n := len(s.Crashes)
-	if n < maxCrashes || s.Crashes[n-1] < s.leaderSince {
+	n := len(s.RecentCrashTimes)
+	if n < crashLoopThreshold || s.RecentCrashTimes[n-1] < s.leaderSince {
 		return ""
 	}
 	return fmt.Sprintf("PostgreSQL crashed %d times in five minutes", n)
@@ -143,7 +143,7 @@ func (s *Server) TrackDowntime(isLeader, running bool) {
 	case s.downSince == 0:
 		s.downSince = now
 	}
-	s.Crashes = slices.DeleteFunc(s.Crashes, func(at time.Duration) bool { return at < now-5*time.Minute })
+	s.RecentCrashTimes = slices.DeleteFunc(s.RecentCrashTimes, func(at time.Duration) bool { return at < now-5*time.Minute })
 }
 
 // DownFor returns how long the leader's PostgreSQL has been unavailable, or 0.
@@ -154,13 +154,13 @@ func (s *Server) DownFor(now time.Duration) time.Duration {
 	return max(now-s.downSince, time.Millisecond)
 }
 
-// TrackDisks reports full disks as problems, because a primary that cannot write WAL crashes. It returns true when the
-// last of them has recovered. Recovery requires twice the minimum free space, so that the leadership does not flap.
-func (s *Server) TrackDisks() (recovered bool) {
+// ReportFullDisks reports full disks as problems, because a primary that cannot write WAL crashes. It returns true when
+// the last of them has recovered. Recovery requires twice the minimum free space, so that the leadership does not flap.
+func (s *Server) ReportFullDisks() (recovered bool) {
 	var why []string
 	var found []problem.Problem
 	for _, disk := range s.Disks {
-		what := diskProblem(disk, s.fullDisks[disk.Name])
+		what := describeDiskProblem(disk, s.fullDisks[disk.Name])
 		recovered = recovered || s.fullDisks[disk.Name] && what == ""
 		s.fullDisks[disk.Name] = what != ""
 		if what != "" {
@@ -172,7 +172,7 @@ func (s *Server) TrackDisks() (recovered bool) {
 	}
 	if len(s.Disks) > 0 { // Otherwise the disks could not be examined.
 		s.DiskProblem = strings.Join(why, "; ")
-		s.problems.Replace(component.SourceDisks, found)
+		s.problems.ReplaceForSource(component.SourceDisks, found)
 		s.problems.Set(problem.SlotsFillingDisk, s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]),
 			"start their consumers, or remove them from slots in the dynamic configuration and drop them; "+
 				"max_slot_wal_keep_size limits the WAL that slots retain")
@@ -197,7 +197,7 @@ func (s *Server) describeSlotsFillingDisk(disk postgres.Disk) string {
 		disk.Path, strings.Join(names, ", "))
 }
 
-func diskProblem(d postgres.Disk, before bool) string {
+func describeDiskProblem(d postgres.Disk, before bool) string {
 	need := d.Need
 	if before {
 		need *= 2
@@ -216,11 +216,11 @@ func diskProblem(d postgres.Disk, before bool) string {
 // Timing of observations.
 const (
 	observeTimeout = 3 * time.Second // one observation of PostgreSQL
-	// observeWait is how long a cycle waits for the observation that it requested. A hung server causes this delay only
-	// once.
-	observeWait         = 100 * time.Millisecond
-	observeInterval     = time.Second     // between periodic observations, so that a replica notices a lost upstream
-	idleObserveInterval = 2 * time.Second // replaces observeInterval if loop_wait is long
+	// cycleObservationWait is how long a cycle waits for the observation that it requested. A hung server causes this
+	// delay only once.
+	cycleObservationWait = 100 * time.Millisecond
+	observeInterval      = time.Second     // between periodic observations, so that a replica notices a lost upstream
+	idleObserveInterval  = 2 * time.Second // replaces observeInterval if loop_wait is long
 	// An observation is stale once it is older than staleObservationAge plus the poll interval.
 	staleObservationAge = 3 * time.Second
 )
@@ -228,14 +228,14 @@ const (
 // observer is the state of the background observation of PostgreSQL.
 type observer struct {
 	refreshRequested bool // a new observation has been requested
-	last             postgres.Status
-	startedAt        time.Duration // start of the observation that produced last
-	seq              uint64        // its sequence number
+	lastStatus       postgres.Status
+	lastStartedAt    time.Duration // start of the observation that produced lastStatus
+	lastSeq          uint64        // its sequence number
 	// requestedAt and requestedSeq are the start and number of the last requested observation. A cycle that requested
 	// one does not accept a periodic observation, which may use cached data.
-	requestedAt  time.Duration
-	requestedSeq uint64
-	busy         time.Duration // start of the observation in progress, or 0
+	requestedAt     time.Duration
+	requestedSeq    uint64
+	inProgressSince time.Duration // start of the observation in progress, or 0
 }
 
 // RequestRefresh requests a new observation. Requests are coalesced until it starts.
@@ -267,34 +267,34 @@ func (s *Server) Run(ctx context.Context) {
 			observe = s.postgres.ObserveCached
 		}
 		begun := s.host.Now()
-		l.busy = begun
-		s.Observations++
-		nth := s.Observations
+		l.inProgressSince = begun
+		s.ObservationCount++
+		nth := s.ObservationCount
 		call, cancel := s.host.Within(ctx, observeTimeout)
 		seen := s.store.WithMemberNames(observe(call))
 		cancel()
 		if ctx.Err() != nil {
 			return
 		}
-		s.writeTracker.Observed(begun, seen)
-		s.problems.Replace(component.SourcePostgres, seen.Problems)
+		s.writeTracker.RecordObservation(begun, seen)
+		s.problems.ReplaceForSource(component.SourcePostgres, seen.Problems)
 		s.postgres.trackCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
 			s.counters["commit_waits_cancelled_total"] = float64(n)
 		}
-		changed := affectsDecision(l.last, seen) ||
+		changed := affectsDecision(l.lastStatus, seen) ||
 			// Commits may be waiting for a standby.
-			s.config.SynchronousMode != "" && standbysOf(l.last) != standbysOf(seen)
-		if standbysOf(seen) < standbysOf(l.last) {
-			s.StandbyLost = s.host.Now()
+			s.config.SynchronousMode != "" && countStreamingStandbys(l.lastStatus) != countStreamingStandbys(seen)
+		if countStreamingStandbys(seen) < countStreamingStandbys(l.lastStatus) {
+			s.StandbyLostAt = s.host.Now()
 		}
-		late := s.host.Now()-begun > observeWait
-		l.last, l.startedAt, l.seq, l.busy = seen, begun, nth, 0
+		late := s.host.Now()-begun > cycleObservationWait
+		l.lastStatus, l.lastStartedAt, l.lastSeq, l.inProgressSince = seen, begun, nth, 0
 		if requested {
 			l.requestedAt, l.requestedSeq = begun, nth
 		}
 		if changed || late {
-			s.inbox.Wake() // No cycle is waiting for this result, so start one.
+			s.inbox.WakeLoop() // No cycle is waiting for this result, so start one.
 		}
 	}
 }
@@ -305,8 +305,8 @@ func affectsDecision(a, b postgres.Status) bool {
 		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete || a.LockedOut != b.LockedOut
 }
 
-// standbysOf counts the streaming standbys.
-func standbysOf(s postgres.Status) (n int) {
+// countStreamingStandbys counts the streaming standbys.
+func countStreamingStandbys(s postgres.Status) (n int) {
 	for _, w := range s.Walsenders {
 		if w.State == "streaming" {
 			n++
@@ -321,22 +321,22 @@ func standbysOf(s postgres.Status) (n int) {
 func (s *Server) Refresh(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
 	l := &s.observer
 	content := func() bool { return l.requestedAt >= asked && l.requestedSeq > after }
-	hung := l.busy != 0 && s.host.Now()-l.busy > observeWait
-	fresh := content() || !hung && s.host.Await(ctx, observeWait, content) || ctx.Err() != nil
-	s.Status, s.observedAt = l.last, l.startedAt
-	if stale := s.pollInterval() + staleObservationAge; !fresh && s.host.Now()-l.startedAt > stale {
-		s.Status = postgres.Status{Data: l.last.Data, Disks: l.last.Disks, DataErr: l.last.DataErr,
-			Control: l.last.Control, Incomplete: l.last.Incomplete,
+	hung := l.inProgressSince != 0 && s.host.Now()-l.inProgressSince > cycleObservationWait
+	fresh := content() || !hung && s.host.Await(ctx, cycleObservationWait, content) || ctx.Err() != nil
+	s.Status, s.observedAt = l.lastStatus, l.lastStartedAt
+	if stale := s.pollInterval() + staleObservationAge; !fresh && s.host.Now()-l.lastStartedAt > stale {
+		s.Status = postgres.Status{Data: l.lastStatus.Data, Disks: l.lastStatus.Disks, DataErr: l.lastStatus.DataErr,
+			Control: l.lastStatus.Control, Incomplete: l.lastStatus.Incomplete,
 			Err: errors.New("PostgreSQL has not responded for " + stale.String())}
 	}
-	return l.seq
+	return l.lastSeq
 }
 
-// SeenSince reports whether Status comes from an observation that started at the given time or later.
-func (s *Server) SeenSince(at time.Duration) bool { return s.observedAt >= at }
+// ObservedSince reports whether Status comes from an observation that started at the given time or later.
+func (s *Server) ObservedSince(at time.Duration) bool { return s.observedAt >= at }
 
-// Age returns the time since the observation behind Status started.
-func (s *Server) Age() time.Duration { return s.host.Now() - s.observedAt }
+// StatusAge returns the time since the observation behind Status started.
+func (s *Server) StatusAge() time.Duration { return s.host.Now() - s.observedAt }
 
 // ObserveNow observes PostgreSQL synchronously, for a task that needs the result to continue.
 func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
@@ -348,24 +348,24 @@ func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
 // SetStatus makes a task's observation the current Status.
 func (s *Server) SetStatus(seen postgres.Status) { s.Status, s.observedAt = seen, s.host.Now() }
 
-// LeaseAcquired records that this node has just acquired the lease.
-func (s *Server) LeaseAcquired() { s.Checkpointed, s.leaderSince = false, s.host.Now() }
+// OnLeaseAcquired records that this node has just acquired the lease.
+func (s *Server) OnLeaseAcquired() { s.PromotionCheckpointDone, s.leaderSince = false, s.host.Now() }
 
 // CheckpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
 // (hazard B11).
 func (s *Server) CheckpointAfterPromotion(ctx context.Context) {
-	if s.Checkpointed || s.checkpointing || !s.Responding || s.Role != postgres.RolePrimary {
+	if s.PromotionCheckpointDone || s.checkpointing || !s.Responding || s.Role != postgres.RolePrimary {
 		return
 	}
 	if s.Control.Checkpoint.Timeline == s.Timeline {
-		s.Checkpointed = true
+		s.PromotionCheckpointDone = true
 		return
 	}
 	s.checkpointing = true
 	s.host.Go(func() {
 		err := s.postgres.Checkpoint(ctx)
 		s.inbox.Post(func() {
-			s.checkpointing, s.Checkpointed = false, err == nil
+			s.checkpointing, s.PromotionCheckpointDone = false, err == nil
 			if err != nil {
 				s.log.Warn("checkpoint after promotion failed", "error", err)
 			}
@@ -374,32 +374,33 @@ func (s *Server) CheckpointAfterPromotion(ctx context.Context) {
 	})
 }
 
-// TrackUpstreamLoss updates UpstreamLost and Reconnected. They stay set until the server is pointed at a member again.
+// TrackUpstreamLoss updates UpstreamLost and ReconnectedUnverified. They stay set until the server is pointed at a
+// member again.
 func (s *Server) TrackUpstreamLoss() {
 	switch {
 	case s.Responding && s.Role != postgres.RoleReplica:
-		s.MarkCompared()
+		s.MarkUpstreamVerified()
 	case !s.Responding:
 	case s.Streaming: // Without the DCS, it is unknown what happened before this agent started.
-		s.Reconnected = s.Reconnected || s.UpstreamLost || !s.store.Seen
-	case s.store.Err != nil:
-		s.UpstreamLost, s.UpstreamLostOn = true, s.Timeline
+		s.ReconnectedUnverified = s.ReconnectedUnverified || s.UpstreamLost || !s.store.HasRead
+	case s.store.ReadErr != nil:
+		s.UpstreamLost, s.UpstreamLostTimeline = true, s.Timeline
 	}
 }
 
-// MarkCompared records that the local WAL has been compared with that of the server's upstream.
-func (s *Server) MarkCompared() { s.UpstreamLost, s.Reconnected = false, false }
+// MarkUpstreamVerified records that the local WAL has been compared with that of the server's upstream.
+func (s *Server) MarkUpstreamVerified() { s.UpstreamLost, s.ReconnectedUnverified = false, false }
 
-// Connected reports whether a member streams from the local server.
-func (s *Server) Connected(member string) bool {
+// IsStreamingTo reports whether a member streams from the local server.
+func (s *Server) IsStreamingTo(member string) bool {
 	return slices.ContainsFunc(s.Walsenders, func(w postgres.Walsender) bool {
 		return w.ApplicationName == member && w.State == "streaming"
 	})
 }
 
-// Upstream returns the member that the server is configured to stream from, "" if there is none, or "?" if the host is
-// not a member.
-func (s *Server) Upstream() string {
+// UpstreamMember returns the member that the server is configured to stream from, "" if there is none, or "?" if the
+// host is not a member.
+func (s *Server) UpstreamMember() string {
 	if s.FollowsHost == "" {
 		return ""
 	}
@@ -412,14 +413,14 @@ func (s *Server) Upstream() string {
 			return m.Name
 		}
 	}
-	if h, p := s.config.Address(cluster.RemotePrimary); h == s.FollowsHost && p == s.FollowsPort {
+	if h, p := s.config.PostgresAddress(cluster.RemotePrimary); h == s.FollowsHost && p == s.FollowsPort {
 		return cluster.RemotePrimary
 	}
 	return "?"
 }
 
-// IncompleteReason returns why an incomplete data directory keeps this node from being the leader, or "".
-func (s *Server) IncompleteReason() string {
+// IncompleteDataReason returns why an incomplete data directory keeps this node from being the leader, or "".
+func (s *Server) IncompleteDataReason() string {
 	if s.Incomplete == "" {
 		return ""
 	}

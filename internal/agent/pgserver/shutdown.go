@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// walsendersTimeout limits the query for the WAL senders just before a shutdown. Clients may already be paused.
-const walsendersTimeout = 250 * time.Millisecond
+// walSenderQueryTimeout limits the query for the WAL senders just before a shutdown. Clients may already be paused.
+const walSenderQueryTimeout = 250 * time.Millisecond
 
 // PlanShutdown decides which WAL senders may be disconnected if they delay the shutdown that is about to begin.
 // candidate is the target of a switchover, or empty.
@@ -17,7 +17,7 @@ const walsendersTimeout = 250 * time.Millisecond
 // Safety: the candidate needs the shutdown checkpoint (invariant I15), so its WAL sender is protected. If another
 // cluster takes over, its name is unknown, so every physical WAL sender is protected that does not serve a member.
 func (s *Server) PlanShutdown(ctx context.Context, candidate string) postgres.Shutdown {
-	call, cancel := s.host.Within(ctx, walsendersTimeout)
+	call, cancel := s.host.Within(ctx, walSenderQueryTimeout)
 	defer cancel()
 	status := s.store.WithMemberNames(s.postgres.ObserveCached(call))
 	if !status.Responding {

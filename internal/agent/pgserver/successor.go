@@ -13,18 +13,20 @@ import (
 )
 
 const (
-	// replayTimeout is how long a switchover waits for its candidate's replay to catch up. Writes continue meanwhile.
-	replayTimeout = 5 * time.Second
+	// candidateReplayTimeout is how long a switchover waits for its candidate's replay to catch up. Writes continue
+	// meanwhile.
+	candidateReplayTimeout = 5 * time.Second
 	// maxReplayLag is how far, in time, the candidate's replay may be behind what it has received. A promotion must
 	// replay all of that first, so the lag adds to the outage.
 	maxReplayLag = time.Second
 )
 
-// AwaitReplay returns nil once the candidate of a switchover has replayed, within maxReplayLag, all the WAL that it had
-// received at some moment. It uses the standby's feedback to its WAL sender, so it also works for Patroni members.
+// AwaitCandidateReplay returns nil once the candidate of a switchover has replayed, within maxReplayLag, all the WAL
+// that it had received at some moment. It uses the standby's feedback to its WAL sender, so it also works for Patroni
+// members.
 //
 // This limits the outage and is not needed for durability.
-func (s *Server) AwaitReplay(ctx context.Context, candidate string) error {
+func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) error {
 	if candidate == "" || candidate == cluster.RemotePrimary {
 		return nil
 	}
@@ -50,7 +52,7 @@ func (s *Server) AwaitReplay(ctx context.Context, candidate string) error {
 			}
 		}
 		switch {
-		case s.host.Now()-began < replayTimeout && sched.Sleep(ctx, s.host, delay):
+		case s.host.Now()-began < candidateReplayTimeout && sched.Sleep(ctx, s.host, delay):
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case i < 0:
@@ -64,15 +66,15 @@ func (s *Server) AwaitReplay(ctx context.Context, candidate string) error {
 	}
 }
 
-// receiveTimeout is how long the candidate of a switchover has to receive the WAL written so far.
-const receiveTimeout = 5 * time.Second
+// candidateReceiveTimeout is how long the candidate of a switchover has to receive the WAL written so far.
+const candidateReceiveTimeout = 5 * time.Second
 
-// AwaitReceived waits until the target has flushed the WAL written so far. A connection alone proves nothing, because a
-// stalled WAL receiver looks healthy until wal_sender_timeout.
+// AwaitCandidateFlush waits until the target has flushed the WAL written so far. A connection alone proves nothing,
+// because a stalled WAL receiver looks healthy until wal_sender_timeout.
 //
 // This keeps the outage short and is not needed for durability. The release ensures that, by recording the end of the
 // WAL.
-func (s *Server) AwaitReceived(ctx context.Context, target string) error {
+func (s *Server) AwaitCandidateFlush(ctx context.Context, target string) error {
 	if target == "" || target == cluster.RemotePrimary {
 		return nil
 	}
@@ -84,14 +86,14 @@ func (s *Server) AwaitReceived(ctx context.Context, target string) error {
 		switch {
 		case i >= 0 && mark != 0 && seen.Walsenders[i].Flushed >= mark:
 			return nil
-		case s.host.Now()-began < receiveTimeout && sched.Sleep(ctx, s.host, pause):
+		case s.host.Now()-began < candidateReceiveTimeout && sched.Sleep(ctx, s.host, pause):
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case i < 0:
 			return fmt.Errorf("%s is not streaming from the primary, which keeps running", target)
 		default:
 			return fmt.Errorf("%s did not catch up within %v (flushed %v of %v), so the primary keeps running; "+
-				"check its WAL receiver and the network", target, receiveTimeout, seen.Walsenders[i].Flushed, mark)
+				"check its WAL receiver and the network", target, candidateReceiveTimeout, seen.Walsenders[i].Flushed, mark)
 		}
 		if seen = s.ObserveNow(ctx); mark == 0 {
 			mark = seen.Current // The first observation failed.

@@ -29,18 +29,18 @@ type Archive struct {
 	server   *pgserver.Server
 	lease    *leaseholder.Holder
 
-	timeline       wal.Timeline  // the timeline that the other fields refer to; 0 if not the leader
-	from           wal.LSN       // start of the WAL that the previous leader had not archived; 0 if none is known
-	settled        bool          // all WAL since from has been processed
-	missing        []string      // WAL files that were not found
-	inFlight       bool          // a call to Archive is running
-	cancel         func()        // cancels that call; nil before the first one
-	next           time.Duration // time of the next attempt
-	backoff        time.Duration
-	leaderPosition wal.LSN // archive position reported by the leader, while it is polled directly
+	timeline        wal.Timeline  // the timeline that the other fields refer to; 0 if not the leader
+	backlogStartLSN wal.LSN       // start of the WAL that the previous leader had not archived; 0 if none is known
+	backlogDone     bool          // all WAL since backlogStartLSN has been processed
+	missingWALFiles []string      // WAL files that were not found
+	inFlight        bool          // a call to Archive is running
+	cancel          func()        // cancels that call; nil before the first one
+	nextAttemptAt   time.Duration // time of the next attempt
+	backoff         time.Duration
+	leaderPosition  wal.LSN // archive position reported by the leader, while it is polled directly
 
-	oldestPending wal.LSN       // start of the oldest segment that waits to be archived; 0 if none does
-	pendingSince  time.Duration // when that segment became the oldest
+	oldestPendingLSN wal.LSN       // start of the oldest segment that waits to be archived; 0 if none does
+	pendingSince     time.Duration // when that segment became the oldest
 }
 
 // NewArchive returns an Archive without a backlog.
@@ -83,24 +83,24 @@ func (a *Archive) status() cluster.Archive {
 	if a.timeline != seen.Timeline {
 		// WAL that is pending here may have been archived by another leader in the meantime.
 		a.timeline = seen.Timeline
-		a.from = min(last.Until, seen.Archived)
-		a.settled = false
-		a.missing = nil
+		a.backlogStartLSN = min(last.Until, seen.Archived)
+		a.backlogDone = false
+		a.missingWALFiles = nil
 		a.leaderPosition = 0
 		a.backoff = archiveMinBackoff
-		a.next = a.host.Now() + a.config.LoopWait // leave the first moments to clients
+		a.nextAttemptAt = a.host.Now() + a.config.LoopWait // leave the first moments to clients
 		if len(seen.History.Switches) == 0 || last.Until == 0 || last.Timeline == seen.Timeline {
-			a.settled = true // for example by an earlier run of this agent
+			a.backlogDone = true // for example by an earlier run of this agent
 			if last.Timeline == seen.Timeline {
-				a.missing = last.Missing
+				a.missingWALFiles = last.Missing
 			}
-			a.from = 0
+			a.backlogStartLSN = 0
 		}
 	}
-	if !a.settled {
+	if !a.backlogDone {
 		return last
 	}
-	return cluster.Archive{Until: seen.Archived, Timeline: seen.Timeline, Missing: a.missing}
+	return cluster.Archive{Until: seen.Archived, Timeline: seen.Timeline, Missing: a.missingWALFiles}
 }
 
 // Reconcile archives the backlog, and retries while files are missing, because a former leader that rejoins may supply
@@ -117,11 +117,11 @@ func (a *Archive) Reconcile(ctx context.Context) {
 		return
 	}
 	if !seen.Responding || seen.Role != postgres.RolePrimary || a.timeline != seen.Timeline ||
-		seen.History.Tip != a.timeline || a.from == 0 || a.inFlight || now < a.next {
+		seen.History.Tip != a.timeline || a.backlogStartLSN == 0 || a.inFlight || now < a.nextAttemptAt {
 		return
 	}
 	a.inFlight = true
-	of, from := a.timeline, a.from
+	of, from := a.timeline, a.backlogStartLSN
 	call, cancel := a.host.Within(ctx, archiveTimeout)
 	a.cancel = cancel
 	a.host.Go(func() {
@@ -143,8 +143,8 @@ func (a *Archive) reportStall(isLeader bool) {
 	if isLeader && size != 0 && seen.Archived+size <= seen.Current {
 		oldest = seen.Archived
 	}
-	if oldest != a.oldestPending {
-		a.oldestPending, a.pendingSince = oldest, now
+	if oldest != a.oldestPendingLSN {
+		a.oldestPendingLSN, a.pendingSince = oldest, now
 	}
 	if oldest == 0 || now-a.pendingSince < archiveStallTimeout {
 		a.problems.Clear(problem.ArchiveStalled)
@@ -161,7 +161,7 @@ func (a *Archive) handleResult(of wal.Timeline, missing []string, err error) {
 	if of != a.timeline {
 		return
 	}
-	a.next, a.backoff = a.host.Now()+a.backoff, min(2*a.backoff, archiveMaxBackoff)
+	a.nextAttemptAt, a.backoff = a.host.Now()+a.backoff, min(2*a.backoff, archiveMaxBackoff)
 	if err != nil {
 		if a.backoff > archiveReportAfter {
 			a.problems.Set(problem.ArchiveFailing, "archiving the WAL left by the previous leader failed: "+err.Error(),
@@ -169,17 +169,17 @@ func (a *Archive) handleResult(of wal.Timeline, missing []string, err error) {
 		}
 		return
 	}
-	a.settled, a.missing = true, missing
+	a.backlogDone, a.missingWALFiles = true, missing
 	if len(missing) == 0 {
-		a.from = 0
+		a.backlogStartLSN = 0
 	}
 	if len(missing) > 2 {
-		a.missing = []string{missing[0], missing[len(missing)-1]}
+		a.missingWALFiles = []string{missing[0], missing[len(missing)-1]}
 	}
 	a.problems.Clear(problem.ArchiveFailing)
 	cause := ""
-	if len(a.missing) > 0 {
-		cause = "WAL from before the last leader change (" + strings.Join(a.missing, " to ") +
+	if len(a.missingWALFiles) > 0 {
+		cause = "WAL from before the last leader change (" + strings.Join(a.missingWALFiles, " to ") +
 			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
 	}
 	a.problems.Set(problem.ArchiveGap, cause, "take a new base backup")

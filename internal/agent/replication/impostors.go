@@ -26,11 +26,11 @@ import (
 
 // senderCheck is the verification of the WAL senders that carry one member's name.
 type senderCheck struct {
-	pids     []int
-	mark     wal.LSN       // the primary's position when this set of senders was first observed
-	deadline time.Duration // for the member's confirmation; 0 until a sender has passed the mark
-	verified bool
-	suspect  bool
+	pids              []int
+	challengeLSN      wal.LSN       // the primary's position when this set of senders was first observed
+	confirmDeadline   time.Duration // for the member's confirmation; 0 until a sender has passed the mark
+	verified          bool
+	suspectedImpostor bool
 }
 
 // observe updates the check. confirmed is the position that the member reports as streamed from the leader, or 0.
@@ -42,28 +42,28 @@ func (k *senderCheck) observe(senders []postgres.Walsender, current, confirmed w
 		pids = append(pids, w.PID)
 	}
 	if !slices.Equal(pids, k.pids) {
-		*k = senderCheck{pids: pids, mark: current, suspect: k.suspect}
-		return len(pids) > 1 || k.suspect
+		*k = senderCheck{pids: pids, challengeLSN: current, suspectedImpostor: k.suspectedImpostor}
+		return len(pids) > 1 || k.suspectedImpostor
 	}
 	// The sender of a broken connection lingers until wal_sender_timeout, but never passes the mark.
 	advancing := 0
 	for _, w := range senders {
-		if w.Flushed > k.mark {
+		if w.Flushed > k.challengeLSN {
 			advancing++
 		}
 	}
 	switch {
 	case advancing > 1:
 		k.verified = false
-		k.suspect = true
+		k.suspectedImpostor = true
 	case advancing == 0 || k.verified:
-	case confirmed > k.mark:
+	case confirmed > k.challengeLSN:
 		k.verified = true
-		k.suspect = false
-	case k.deadline == 0:
-		k.deadline = now + timeout
-	case now >= k.deadline:
-		k.suspect = true
+		k.suspectedImpostor = false
+	case k.confirmDeadline == 0:
+		k.confirmDeadline = now + timeout
+	case now >= k.confirmDeadline:
+		k.suspectedImpostor = true
 	}
 	return false
 }
@@ -78,35 +78,35 @@ func (c *Sync) confirmTimeout() time.Duration {
 func (c *Sync) verifySenders() (needWAL bool) {
 	byName := map[string][]postgres.Walsender{}
 	for _, w := range c.server.Walsenders {
-		if name, ok := c.mayAcknowledge(w.ApplicationName); ok && w.Flushed != 0 {
+		if name, ok := c.acknowledgingMember(w.ApplicationName); ok && w.Flushed != 0 {
 			byName[name] = append(byName[name], w)
 		}
 	}
-	maps.DeleteFunc(c.checks, func(name string, _ *senderCheck) bool { return byName[name] == nil })
+	maps.DeleteFunc(c.senderChecks, func(name string, _ *senderCheck) bool { return byName[name] == nil })
 	var suspects []problem.Problem
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		if c.checks[name] == nil {
-			c.checks[name] = &senderCheck{}
+		if c.senderChecks[name] == nil {
+			c.senderChecks[name] = &senderCheck{}
 		}
-		check := c.checks[name]
-		if check.observe(byName[name], c.server.Current, c.confirmedBy(name), c.host.Now(), c.confirmTimeout()) {
+		check := c.senderChecks[name]
+		if check.observe(byName[name], c.server.Current, c.lsnConfirmedBy(name), c.host.Now(), c.confirmTimeout()) {
 			needWAL = true
 		}
-		if check.suspect {
+		if check.suspectedImpostor {
 			suspects = append(suspects, impostorProblem(name, byName[name]))
 		}
 	}
-	c.problems.Replace(component.SourceSenders, suspects)
+	c.problems.ReplaceForSource(component.SourceSenders, suspects)
 	return needWAL
 }
 
-// mayAcknowledge returns the member name for an application name that commits wait for, may come to wait for, or that
-// is already being checked.
-func (c *Sync) mayAcknowledge(application string) (name string, ok bool) {
-	if m, running := c.memberOf(application); running && !m.Tags.NoSync() && m.Name != c.self.Name {
+// acknowledgingMember returns the member name for an application name that commits wait for, may come to wait for, or
+// that is already being checked.
+func (c *Sync) acknowledgingMember(application string) (name string, ok bool) {
+	if m, running := c.memberByApplicationName(application); running && !m.Tags.NoSync() && m.Name != c.self.Name {
 		return m.Name, true
 	}
-	for _, name := range slices.Concat(c.acks.Members, slices.Sorted(maps.Keys(c.checks))) {
+	for _, name := range slices.Concat(c.acks.Members, slices.Sorted(maps.Keys(c.senderChecks))) {
 		if strings.EqualFold(name, application) {
 			return name, true
 		}
@@ -114,8 +114,8 @@ func (c *Sync) mayAcknowledge(application string) (name string, ok bool) {
 	return "", false
 }
 
-// confirmedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
-func (c *Sync) confirmedBy(name string) wal.LSN {
+// lsnConfirmedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
+func (c *Sync) lsnConfirmedBy(name string) wal.LSN {
 	m, _ := c.store.Member(name)
 	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
 	streaming := m.ReplicationState == cluster.ReplicationStreaming || unreported
@@ -126,19 +126,19 @@ func (c *Sync) confirmedBy(name string) wal.LSN {
 	return max(m.Location, m.ReceiveLSN)
 }
 
-// isSuspect reports whether another server may be acknowledging commits under a member's name.
-func (c *Sync) isSuspect(name string) bool {
-	for checked, check := range c.checks {
-		if check.suspect && strings.EqualFold(checked, name) {
+// isSuspectedImpostor reports whether another server may be acknowledging commits under a member's name.
+func (c *Sync) isSuspectedImpostor(name string) bool {
+	for checked, check := range c.senderChecks {
+		if check.suspectedImpostor && strings.EqualFold(checked, name) {
 			return true
 		}
 	}
 	return false
 }
 
-// trustsSuspect reports whether the sync key allows the promotion of a member whose name is suspect.
-func (c *Sync) trustsSuspect(v syncrep.Votes) bool {
-	return c.isSuspect(v.Leader) || slices.ContainsFunc(v.Voters, c.isSuspect)
+// syncKeyListsImpostor reports whether the sync key allows the promotion of a member whose name is suspect.
+func (c *Sync) syncKeyListsImpostor(v syncrep.Votes) bool {
+	return c.isSuspectedImpostor(v.Leader) || slices.ContainsFunc(v.Voters, c.isSuspectedImpostor)
 }
 
 func impostorProblem(name string, senders []postgres.Walsender) problem.Problem {

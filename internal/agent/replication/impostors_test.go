@@ -49,7 +49,7 @@ func TestSenderCheck(t *testing.T) {
 					}
 				}
 				check.observe(senders, s.current, s.confirmed, time.Duration(i)*time.Second, 2*time.Second)
-				require.Equal(t, s.suspect, check.suspect, "step %d", i)
+				require.Equal(t, s.suspect, check.suspectedImpostor, "step %d", i)
 			}
 		})
 	}

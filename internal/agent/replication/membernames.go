@@ -33,7 +33,7 @@ func mapNames(names syncrep.Names, f func(string) string) syncrep.Names {
 
 // whyNameNotSynchronous returns why the name of m keeps it from being a synchronous standby, or "".
 func whyNameNotSynchronous(members []cluster.Member, m cluster.Member) string {
-	switch twin := dcsstate.CaseTwin(members, m.Name); {
+	switch twin := dcsstate.NameDifferingOnlyInCase(members, m.Name); {
 	case twin != "":
 		return "its name differs from that of " + twin + " only in case"
 	case strings.Contains(m.Name, ",") || strings.TrimSpace(m.Name) != m.Name:
@@ -44,8 +44,9 @@ func whyNameNotSynchronous(members []cluster.Member, m cluster.Member) string {
 	return ""
 }
 
-// unusableNames describes the members that cannot be synchronous standbys because of their names, or returns "".
-func (c *Sync) unusableNames() string {
+// describeUnusableNames describes the members that cannot be synchronous standbys because of their names, or returns
+// "".
+func (c *Sync) describeUnusableNames() string {
 	var all []string
 	for _, m := range c.store.Members {
 		if why := whyNameNotSynchronous(c.store.Members, m); why != "" && !m.Tags.NoSync() {

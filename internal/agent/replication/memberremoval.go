@@ -18,9 +18,9 @@ import (
 // Each step follows from the DCS content, so a new leader continues where the previous one stopped. The request affects
 // nothing else; see "Removing a member" in docs/safety.md.
 
-// removalRequest returns the pending request to remove a member, and the name of that member's slot.
-func (s *Slots) removalRequest() (request dcs.Item, slot string, ok bool) {
-	request, ok = s.store.Snap.Item(cluster.KeyRemoveMember)
+// memberRemovalRequest returns the pending request to remove a member, and the name of that member's slot.
+func (s *Slots) memberRemovalRequest() (request dcs.Item, slot string, ok bool) {
+	request, ok = s.store.Snapshot.Item(cluster.KeyRemoveMember)
 	if !ok {
 		return dcs.Item{}, "", false
 	}
@@ -34,7 +34,7 @@ func (s *Slots) hasOwner(slot string) bool {
 
 // slotToRemove returns the slot whose retention an operator has ended, or "". A request waits during a pause.
 func (s *Slots) slotToRemove() string {
-	if _, slot, ok := s.removalRequest(); ok && !s.config.Pause && !s.hasOwner(slot) {
+	if _, slot, ok := s.memberRemovalRequest(); ok && !s.config.Pause && !s.hasOwner(slot) {
 		return slot
 	}
 	return ""
@@ -48,16 +48,16 @@ func (s *Slots) slotToDrop() string {
 	return ""
 }
 
-// FinishRemoval deletes the request, on the leader, when it has been carried out or the member has returned. After a
-// failure, the next cycle tries again.
-func (s *Slots) FinishRemoval(ctx context.Context) {
-	request, slot, ok := s.removalRequest()
+// FinishMemberRemoval deletes the request, on the leader, when it has been carried out or the member has returned.
+// After a failure, the next cycle tries again.
+func (s *Slots) FinishMemberRemoval(ctx context.Context) {
+	request, slot, ok := s.memberRemovalRequest()
 	if !ok {
 		return
 	}
 	_, isLeader := s.lease.Open()
 	returned := s.hasOwner(slot)
-	done := slot == s.slotToDrop() && (slot == s.dropped || !s.config.Settings.UseSlots)
+	done := slot == s.slotToDrop() && (slot == s.lastDroppedSlot || !s.config.Settings.UseSlots)
 	if !isLeader || !returned && !done {
 		return
 	}

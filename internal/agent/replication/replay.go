@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// unblockTimeout and unblockInterval limit the polling on a standby whose replay is behind for another reason than
-	// a recovery conflict.
-	unblockTimeout  = 500 * time.Millisecond
-	unblockInterval = time.Second
+	// unblockReplayTimeout and unblockReplayInterval limit the polling on a standby whose replay is behind for another
+	// reason than a recovery conflict.
+	unblockReplayTimeout  = 500 * time.Millisecond
+	unblockReplayInterval = time.Second
 	// replayStalledAfter is how long replay must stay at one position before that is reported.
 	replayStalledAfter = 10 * time.Second
 )
@@ -33,11 +33,11 @@ type Replay struct {
 	postgres *pgserver.Controller
 	server   *pgserver.Server
 
-	position    wal.LSN       // of replay, while the standby is disconnected; otherwise 0
-	since       time.Duration // when replay reached position
-	nextUnblock time.Duration // earliest time of the next call of UnblockReplay
-	paused      bool          // replay was paused in the previous HA cycle
-	pausedSince time.Duration
+	replayLSN      wal.LSN       // of replay, while the standby is disconnected; otherwise 0
+	replayLSNSince time.Duration // when replay reached replayLSN
+	nextUnblockAt  time.Duration // earliest time of the next call of UnblockReplay
+	wasPaused      bool          // replay was paused in the previous HA cycle
+	pausedSince    time.Duration
 }
 
 // NewReplay returns a Replay that has not observed the server yet.
@@ -60,10 +60,10 @@ func (r *Replay) ReportPausedReplay() {
 	s := r.server
 	now := r.host.Now()
 	paused := s.Responding && s.ReplayPaused && s.Streaming && s.InsufficientParameter == "" && !s.Control.Restore.Prepared
-	if !r.paused {
+	if !r.wasPaused {
 		r.pausedSince = now
 	}
-	r.paused = paused
+	r.wasPaused = paused
 	cause := ""
 	if paused && now-r.pausedSince >= replayStalledAfter {
 		cause = "WAL replay is paused, so queries return stale data and a switchover to this member is refused"
@@ -81,16 +81,16 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 	now := r.host.Now()
 	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && r.store.Leader.Name != ""
 	if !disconnected || s.Received <= s.Replayed {
-		r.position = 0
+		r.replayLSN = 0
 		r.problems.Clear(problem.ReplayBlocked)
 		return
 	}
-	if r.position != s.Replayed {
-		r.position = s.Replayed
-		r.since = now
+	if r.replayLSN != s.Replayed {
+		r.replayLSN = s.Replayed
+		r.replayLSNSince = now
 	}
 	cause := ""
-	if now-r.since >= replayStalledAfter {
+	if now-r.replayLSNSince >= replayStalledAfter {
 		cause = "the standby cannot resume streaming until it has replayed its local WAL, and replay is not advancing"
 	}
 	r.problems.Set(problem.ReplayBlocked, cause,
@@ -100,12 +100,12 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 		return
 	}
 	required := r.config.SynchronousModeStrict && !r.config.Tags().NoSync() || r.store.Sync.IsVoter(r.self.Name)
-	if !required || now < r.nextUnblock {
+	if !required || now < r.nextUnblockAt {
 		return
 	}
-	r.nextUnblock = now + unblockInterval
+	r.nextUnblockAt = now + unblockReplayInterval
 	r.host.Go(func() {
-		call, cancel := r.host.Within(ctx, unblockTimeout)
+		call, cancel := r.host.Within(ctx, unblockReplayTimeout)
 		defer cancel()
 		r.postgres.UnblockReplay(call)
 	})

@@ -15,75 +15,76 @@ import (
 // slotCopies tracks the logical slots that this replica can get only through a restart. Before PostgreSQL 17, their
 // files are copied from the leader, as in Patroni.
 type slotCopies struct {
-	missing []string
-	since   time.Duration // when slots were first missing
-	bySlot  map[string]slotCopy
+	missingSlots  []string
+	missingSince  time.Duration // when slots were first missing
+	backoffBySlot map[string]slotCopyBackoff
 }
 
-// slotCopy is the backoff for copying one slot.
-type slotCopy struct{ next, backoff time.Duration }
+// slotCopyBackoff is the backoff for copying one slot.
+type slotCopyBackoff struct{ nextAttemptAt, backoff time.Duration }
 
 const (
-	// slotCopyStagger separates the restarts of different replicas.
-	slotCopyStagger      = 2 * time.Second
-	slotCopyMinBackoff   = time.Minute // between copies of one slot; doubles each time
-	slotCopyMaxBackoff   = 4 * time.Hour
-	slotsCatchUpTimeout  = 5 * time.Second
-	slotsCatchUpInterval = 200 * time.Millisecond // between polls of the candidate's slots
+	// slotCopyRestartSpacing separates the restarts of different replicas.
+	slotCopyRestartSpacing = 2 * time.Second
+	slotCopyMinBackoff     = time.Minute // between copies of one slot; doubles each time
+	slotCopyMaxBackoff     = 4 * time.Hour
+	slotsCatchUpTimeout    = 5 * time.Second
+	slotsCatchUpInterval   = 200 * time.Millisecond // between polls of the candidate's slots
 )
 
-// recordMissing records which slots are missing.
-func (s *Slots) recordMissing(missing []string) {
+// recordMissingSlots records which slots are missing.
+func (s *Slots) recordMissingSlots(missing []string) {
 	if len(missing) == 0 {
-		s.since = 0
-	} else if s.since == 0 {
-		s.since = max(s.host.Now(), 1)
+		s.missingSince = 0
+	} else if s.missingSince == 0 {
+		s.missingSince = max(s.host.Now(), 1)
 	}
-	s.missing = missing
+	s.missingSlots = missing
 }
 
-// toCopy returns the missing slots that are due to be copied.
-func (s *Slots) toCopy() []string {
-	if len(s.missing) == 0 {
+// slotsDueForCopy returns the missing slots that are due to be copied.
+func (s *Slots) slotsDueForCopy() []string {
+	if len(s.missingSlots) == 0 {
 		return nil
 	}
 	now, stagger := s.host.Now(), time.Duration(0)
 	for _, m := range s.store.Members {
 		if m.Name < s.self.Name && m.Name != s.store.Leader.Name && s.otherReplicaNeedsCopy(m) {
-			stagger += slotCopyStagger
+			stagger += slotCopyRestartSpacing
 		}
 	}
-	if now-s.since < stagger {
+	if now-s.missingSince < stagger {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(s.missing), func(name string) bool { return now < s.bySlot[name].next })
+	return slices.DeleteFunc(slices.Clone(s.missingSlots), func(name string) bool { return now < s.backoffBySlot[name].nextAttemptAt })
 }
 
 // otherReplicaNeedsCopy reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17
 // on, only cascading replicas do. In a standby cluster, any member may need one to remove slots.
 func (s *Slots) otherReplicaNeedsCopy(m cluster.Member) bool {
-	o := s.owner()
+	o := s.localOwner()
 	if o.standby {
 		return true
 	}
 	o.name, o.tags = m.Name, m.Tags
-	return len(o.logical()) > 0 && (s.server.Version < 170000 || len(o.path()) > 1)
+	return len(o.logicalSlotNames()) > 0 && (s.server.Version < 170000 || len(o.replicationChain()) > 1)
 }
 
-// AwaitingRestart lists the slots for which this replica needs a restart, or returns "".
-func (s *Slots) AwaitingRestart() string { return strings.Join(s.toCopy(), ", ") }
+// DescribeSlotsAwaitingRestart lists the slots for which this replica needs a restart, or returns "".
+func (s *Slots) DescribeSlotsAwaitingRestart() string { return strings.Join(s.slotsDueForCopy(), ", ") }
 
-// Copy copies the missing slots while the replica is stopped for a restart, whatever the reason for the restart.
-func (s *Slots) Copy(ctx context.Context) {
-	if len(s.missing) == 0 {
+// CopyMissingSlots copies the missing slots while the replica is stopped for a restart, whatever the reason for the
+// restart.
+func (s *Slots) CopyMissingSlots(ctx context.Context) {
+	if len(s.missingSlots) == 0 {
 		return
 	}
 	var desired postgres.DesiredSlots // as last desired; the stopped server cannot be consulted
 	var names []string
-	if s.inbox.InLoop(ctx, func() error { desired, names = s.lastDesired, s.toCopy(); return nil }) != nil || len(names) == 0 {
+	if s.inbox.RunInLoop(ctx, func() error { desired, names = s.lastDesired, s.slotsDueForCopy(); return nil }) != nil || len(names) == 0 {
 		return
 	}
-	err := sched.WithTimeout(ctx, s.host, slotsTimeout, func(ctx context.Context) error {
+	err := sched.WithTimeout(ctx, s.host, slotSyncTimeout, func(ctx context.Context) error {
 		return s.postgres.CopySlots(ctx, desired, names)
 	})
 	if err != nil {
@@ -91,19 +92,19 @@ func (s *Slots) Copy(ctx context.Context) {
 	}
 	s.inbox.Post(func() {
 		now := s.host.Now()
-		if s.bySlot == nil {
-			s.bySlot = map[string]slotCopy{}
+		if s.backoffBySlot == nil {
+			s.backoffBySlot = map[string]slotCopyBackoff{}
 		}
 		for _, name := range names {
-			c := s.bySlot[name]
-			if now > c.next+slotCopyMaxBackoff {
+			c := s.backoffBySlot[name]
+			if now > c.nextAttemptAt+slotCopyMaxBackoff {
 				c.backoff = 0
 			}
 			c.backoff = min(max(2*c.backoff, slotCopyMinBackoff), slotCopyMaxBackoff)
-			c.next = now + c.backoff
-			s.bySlot[name] = c
+			c.nextAttemptAt = now + c.backoff
+			s.backoffBySlot[name] = c
 		}
-		s.missing, s.since, s.retry = nil, 0, true
+		s.missingSlots, s.missingSince, s.retryNeeded = nil, 0, true
 	})
 }
 
@@ -112,15 +113,15 @@ func (s *Slots) Copy(ctx context.Context) {
 func (s *Slots) switchoverPending() bool {
 	request := s.store.Failover
 	return s.server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
-		s.host.Now()-s.store.RequestAt < 2*slotsCatchUpTimeout
+		s.host.Now()-s.store.FailoverRequestSeenAt < 2*slotsCatchUpTimeout
 }
 
-// Consumers returns the positions that the logical slots should have on the next leader. Unless a switchover is
-// pending, the slots only need to exist, and a consumer that does not track its own position receives some changes
+// LogicalSlotTargets returns the positions that the logical slots should have on the next leader. Unless a switchover
+// is pending, the slots only need to exist, and a consumer that does not track its own position receives some changes
 // again.
-func (s *Slots) Consumers() map[string]wal.LSN {
-	out, all := map[string]wal.LSN{}, s.Status().Slots
-	for _, name := range s.owner().logical() {
+func (s *Slots) LogicalSlotTargets() map[string]wal.LSN {
+	out, all := map[string]wal.LSN{}, s.LeaderStatus().Slots
+	for _, name := range s.localOwner().logicalSlotNames() {
 		switch at := all[name]; {
 		case at != 0 && s.switchoverPending():
 			out[name] = at
@@ -131,10 +132,10 @@ func (s *Slots) Consumers() map[string]wal.LSN {
 	return out
 }
 
-// AwaitCandidate waits, while the primary still accepts writes, until the candidate's logical slots have reached the
-// given positions, so that consumers neither lose changes nor receive many again. It waits at most slotsCatchUpTimeout,
-// and not at all for a Patroni member, which does not report its slots.
-func (s *Slots) AwaitCandidate(ctx context.Context, to cluster.Member, consumers map[string]wal.LSN) {
+// AwaitCandidateSlots waits, while the primary still accepts writes, until the candidate's logical slots have reached
+// the given positions, so that consumers neither lose changes nor receive many again. It waits at most
+// slotsCatchUpTimeout, and not at all for a Patroni member, which does not report its slots.
+func (s *Slots) AwaitCandidateSlots(ctx context.Context, to cluster.Member, consumers map[string]wal.LSN) {
 	if len(consumers) == 0 || to.Pgregent == "" || to.APIURL == "" {
 		return
 	}

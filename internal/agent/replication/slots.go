@@ -38,17 +38,17 @@ type Slots struct {
 	peers    *peers.Poller
 	archive  *Archive
 
-	seen    map[string]time.Duration // by slot: when its member was last present
-	dropped string                   // DesiredSlots.Removed of the last successful SyncSlots
+	memberLastSeenAt map[string]time.Duration // by slot: when its member was last present
+	lastDroppedSlot  string                   // DesiredSlots.Removed of the last successful SyncSlots
 
-	lastDesired  postgres.DesiredSlots // as passed to the last SyncSlots
-	at           time.Duration         // time of that call
-	retry        bool                  // the call was skipped or canceled, so repeat it
-	failures     int                   // consecutive failures
-	timeout      time.Duration         // timeout of the next call; logical slots can be slow
-	leaderSlots  map[string]wal.LSN    // positions reported by the leader, while it is polled directly
-	reportedLSNs map[string]wal.LSN    // positions that members reported during a DCS outage
-	unreadySince time.Duration         // since when a logical slot is not ready for a failover, or 0
+	lastDesired    postgres.DesiredSlots // as passed to the last SyncSlots
+	lastSyncAt     time.Duration         // time of that call
+	retryNeeded    bool                  // the call was skipped or canceled, so repeat it
+	failures       int                   // consecutive failures
+	timeout        time.Duration         // timeout of the next call; logical slots can be slow
+	leaderSlotLSNs map[string]wal.LSN    // positions reported by the leader, while it is polled directly
+	reportedLSNs   map[string]wal.LSN    // positions that members reported during a DCS outage
+	unreadySince   time.Duration         // since when a logical slot is not ready for a failover, or 0
 
 	slotCopies
 }
@@ -72,33 +72,33 @@ func NewSlots(env component.Env, store *dcsstate.Store, config *settings.Config,
 	}
 }
 
-// slotsInterval is the time between checks of slots that are up to date.
-const slotsInterval = 10 * time.Second
+// slotSyncInterval is the time between checks of slots that are up to date.
+const slotSyncInterval = 10 * time.Second
 
 // Timeout of one call. It grows with each attempt, because a statement may wait for transactions or read much WAL.
 const (
-	slotsTimeout    = 5 * time.Second
-	slotsMaxTimeout = time.Minute
+	slotSyncTimeout    = 5 * time.Second
+	slotSyncMaxTimeout = time.Minute
 )
 
-// owner returns this member as a slotOwner.
-func (s *Slots) owner() slotOwner {
+// localOwner returns this member as a slotOwner.
+func (s *Slots) localOwner() slotOwner {
 	_, isLeader := s.lease.Open()
 	o := newSlotOwner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
 		isLeader || s.server.Role == postgres.RolePrimary)
-	o.reported = s.reportedLSNs
-	if s.leaderSlots != nil {
-		o.status.Slots = s.leaderSlots
+	o.reportedLSNs = s.reportedLSNs
+	if s.leaderSlotLSNs != nil {
+		o.leaderStatus.Slots = s.leaderSlotLSNs
 	}
 	return o
 }
 
-// Status returns the content of the status key: the leader's position and the position of each slot.
-func (s *Slots) Status() cluster.LeaderStatus {
+// LeaderStatus returns the content of the status key: the leader's position and the position of each slot.
+func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 	seen := s.server.Status
-	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retained(),
+	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retainedMemberSlots(),
 		Archive: s.archive.status()}
-	wanted, _ := s.owner().slots()
+	wanted, _ := s.localOwner().desiredSlots()
 	add := func(name string, at wal.LSN) {
 		if _, permanent := s.config.Slots[name]; at != 0 && (permanent || s.config.MemberSlotsTTL > 0) {
 			st.Slots[name] = at
@@ -117,26 +117,26 @@ func (s *Slots) Status() cluster.LeaderStatus {
 	return st
 }
 
-// retained returns the slots of members that were present within member_slots_ttl, so that a returning member finds its
-// slot and its WAL. A new leader continues with the previous leader's list.
-func (s *Slots) retained() []string {
+// retainedMemberSlots returns the slots of members that were present within member_slots_ttl, so that a returning
+// member finds its slot and its WAL. A new leader continues with the previous leader's list.
+func (s *Slots) retainedMemberSlots() []string {
 	now := s.host.Now()
-	if s.seen == nil {
-		s.seen = map[string]time.Duration{}
+	if s.memberLastSeenAt == nil {
+		s.memberLastSeenAt = map[string]time.Duration{}
 	}
 	for _, name := range s.store.Status.RetainSlots {
-		if _, ok := s.seen[name]; !ok {
-			s.seen[name] = now
+		if _, ok := s.memberLastSeenAt[name]; !ok {
+			s.memberLastSeenAt[name] = now
 		}
 	}
 	for _, m := range s.store.Members {
 		if !m.Tags.NoStream() {
-			s.seen[cluster.SlotName(m.Name)] = now
+			s.memberLastSeenAt[cluster.SlotName(m.Name)] = now
 		}
 	}
-	delete(s.seen, s.slotToRemove())
+	delete(s.memberLastSeenAt, s.slotToRemove())
 	var names []string
-	for name, seen := range s.seen {
+	for name, seen := range s.memberLastSeenAt {
 		if slot, permanent := s.config.Slots[name]; now-seen < s.config.MemberSlotsTTL &&
 			(!permanent || slot.Logical()) {
 			names = append(names, name)
@@ -146,18 +146,18 @@ func (s *Slots) retained() []string {
 	return names
 }
 
-// LeaseAcquired is called when this node has acquired the lease. It restarts the retention of the previous leader's
+// OnLeaseAcquired is called when this node has acquired the lease. It restarts the retention of the previous leader's
 // slots.
-func (s *Slots) LeaseAcquired() { s.seen = nil }
+func (s *Slots) OnLeaseAcquired() { s.memberLastSeenAt = nil }
 
-// desired returns the slots that the server should have.
-func (s *Slots) desired() postgres.DesiredSlots {
-	o, seen := s.owner(), s.server.Status
-	w := postgres.DesiredSlots{Keep: s.config.Pause || s.store.Err != nil, UnusedTimeout: s.config.MemberSlotsTTL,
+// desiredSlots returns the slots that the server should have.
+func (s *Slots) desiredSlots() postgres.DesiredSlots {
+	o, seen := s.localOwner(), s.server.Status
+	w := postgres.DesiredSlots{Keep: s.config.Pause || s.store.ReadErr != nil, UnusedTimeout: s.config.MemberSlotsTTL,
 		LeaderSlot: o.leaderSlotName(), StandbyCluster: o.standby,
 		LeaderKnown: o.leader != "" && (o.leader != o.name || seen.Role == postgres.RolePrimary || o.standby)}
 	var faults []string
-	w.Wanted, faults = o.slots()
+	w.Wanted, faults = o.desiredSlots()
 	if !w.Keep {
 		w.Removed = s.slotToDrop()
 	}
@@ -171,7 +171,7 @@ func (s *Slots) desired() postgres.DesiredSlots {
 			slot.At = 0 // Its consumer advances it.
 		case !slot.Logical() && held != 0:
 			slot.At = min(slot.At, held)
-		case slot.Logical() && slot.At != 0 && s.leaderSlots == nil && s.store.Status.Version == s.store.OldStatus:
+		case slot.Logical() && slot.At != 0 && s.leaderSlotLSNs == nil && s.store.Status.Version == s.store.PreviousLeaderStatusVersion:
 			// A consumer may have been ahead of every standby when the previous leader failed. It must not skip what
 			// the new leader wrote at those positions.
 			slot.At = 1
@@ -182,19 +182,19 @@ func (s *Slots) desired() postgres.DesiredSlots {
 		w.Ignored = append(w.Ignored, postgres.SlotMatch(m))
 	}
 	if seen.Role == postgres.RoleReplica && o.leader != "" && o.leader != o.name {
-		w.Leader, _ = s.config.Source(o.leader) // Without an address, the leader is not contacted.
-		w.Direct = s.server.Upstream() == o.leader
+		w.Leader, _ = s.config.SourceFor(o.leader) // Without an address, the leader is not contacted.
+		w.Direct = s.server.UpstreamMember() == o.leader
 	}
 	s.problems.Set(problem.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
 	return w
 }
 
-// due reports whether the slots should be synchronized now. A changed set of slots is due immediately, because standbys
-// wait for theirs. With permanent slots, it is also due once per loop_wait if positions have changed or the last call
-// failed.
-func (s *Slots) due(w postgres.DesiredSlots) bool {
-	since := s.host.Now() - s.at
-	if s.retry || since >= slotsInterval {
+// isSyncDue reports whether the slots should be synchronized now. A changed set of slots is due immediately, because
+// standbys wait for theirs. With permanent slots, it is also due once per loop_wait if positions have changed or the
+// last call failed.
+func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
+	since := s.host.Now() - s.lastSyncAt
+	if s.retryNeeded || since >= slotSyncInterval {
 		return true
 	}
 	if len(s.config.Slots) > 0 && since >= max(s.config.LoopWait, time.Second) {
@@ -220,49 +220,49 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	if !s.server.Responding || !s.config.Settings.UseSlots {
 		return
 	}
-	every, asks := s.pollsLeader()
+	every, asks := s.leaderPollInterval()
 	if !asks {
-		s.leaderSlots = nil
+		s.leaderSlotLSNs = nil
 		s.archive.setLeaderPosition(0)
 	}
-	if s.store.Err == nil {
+	if s.store.ReadErr == nil {
 		s.reportedLSNs = nil
 	} else if !asks && len(s.reportedLSNs) == 0 {
 		return
 	}
-	w := s.desired()
-	s.reportUnready()
-	if !s.due(w) && !(asks && s.host.Now()-s.at >= every) {
+	w := s.desiredSlots()
+	s.reportUnreadySlots()
+	if !s.isSyncDue(w) && !(asks && s.host.Now()-s.lastSyncAt >= every) {
 		return
 	}
-	s.lastDesired, s.at, s.retry = w, s.host.Now(), false
-	limit := max(s.timeout, slotsTimeout)
-	begun := s.postgres.Background(ctx, "replication slots", limit, func(ctx context.Context) error {
+	s.lastDesired, s.lastSyncAt, s.retryNeeded = w, s.host.Now(), false
+	limit := max(s.timeout, slotSyncTimeout)
+	begun := s.postgres.TryRunInBackground(ctx, "replication slots", limit, func(ctx context.Context) error {
 		if asks {
 			s.pollLeader(ctx)
-			w = s.desired()
+			w = s.desiredSlots()
 		}
 		missing, err := s.postgres.SyncSlots(ctx, w)
-		s.recordMissing(missing)
+		s.recordMissingSlots(missing)
 		if err == nil {
-			s.dropped = w.Removed
+			s.lastDroppedSlot = w.Removed
 		}
 		if asks && every == slotsCatchUpInterval {
 			sched.Sleep(ctx, s.host, every)
-			s.inbox.Wake() // Poll again.
+			s.inbox.WakeLoop() // Poll again.
 		} else if len(missing) > 0 {
-			s.inbox.Wake() // The next cycle handles them.
+			s.inbox.WakeLoop() // The next cycle handles them.
 		}
-		return s.ended(ctx, err)
+		return s.recordSyncResult(ctx, err)
 	})
 	if !begun { // The Controller is busy. Standbys wait for their slots, so retry in the next cycle.
-		s.retry = true
+		s.retryNeeded = true
 	}
 }
 
-// RecordReceived records how far a member has received WAL. That is the only way to advance the slot of a cascading
+// RecordReceivedLSN records how far a member has received WAL. That is the only way to advance the slot of a cascading
 // member.
-func (s *Slots) RecordReceived(member string, at wal.LSN) {
+func (s *Slots) RecordReceivedLSN(member string, at wal.LSN) {
 	if at == 0 {
 		return
 	}
@@ -272,18 +272,18 @@ func (s *Slots) RecordReceived(member string, at wal.LSN) {
 	s.reportedLSNs[member] = at
 }
 
-// ended records the result of a call. Repeated failures are reported as a problem instead of being logged.
-func (s *Slots) ended(ctx context.Context, err error) error {
+// recordSyncResult records the result of a call. Repeated failures are reported as a problem instead of being logged.
+func (s *Slots) recordSyncResult(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled): // preempted by Controller.Lock
-		s.retry = true
+		s.retryNeeded = true
 		return err
 	case err == nil:
 		s.failures, s.timeout = 0, 0
 		s.problems.Clear(problem.SlotUpdateFailed)
 		return nil
 	case ctx.Err() != nil:
-		s.timeout = min(2*max(s.timeout, slotsTimeout), slotsMaxTimeout)
+		s.timeout = min(2*max(s.timeout, slotSyncTimeout), slotSyncMaxTimeout)
 	}
 	if s.failures++; s.failures < 2 {
 		return err
@@ -293,14 +293,14 @@ func (s *Slots) ended(ctx context.Context, err error) error {
 	return nil
 }
 
-// pollsLeader reports whether a replica polls the leader directly for slot positions, and how often. It does so during
-// a DCS outage, because slots that do not advance would fill the disk, and during a switchover, which waits for the
-// logical slots and would be delayed by going through the DCS.
-func (s *Slots) pollsLeader() (every time.Duration, ok bool) {
+// leaderPollInterval reports whether a replica polls the leader directly for slot positions, and how often. It does so
+// during a DCS outage, because slots that do not advance would fill the disk, and during a switchover, which waits for
+// the logical slots and would be delayed by going through the DCS.
+func (s *Slots) leaderPollInterval() (every time.Duration, ok bool) {
 	switch {
 	case s.server.Role != postgres.RoleReplica:
 		return 0, false
-	case s.store.Err != nil:
+	case s.store.ReadErr != nil:
 		return max(s.config.LoopWait, time.Second), true
 	}
 	return slotsCatchUpInterval, len(s.config.Slots) > 0 && s.switchoverPending()
@@ -313,34 +313,34 @@ func (s *Slots) pollLeader(ctx context.Context) {
 		return
 	}
 	if a := s.peers.Poll(ctx, []cluster.Member{leader})[0]; a.Err == nil && a.Status.Pgregent != nil {
-		s.leaderSlots = a.Status.Pgregent.Slots
+		s.leaderSlotLSNs = a.Status.Pgregent.Slots
 		s.archive.setLeaderPosition(a.Status.Pgregent.Archived)
 	}
 }
 
-// Settings returns the PostgreSQL settings that logical slots require.
-func (s *Slots) Settings() postgres.SlotSettings {
+// RequiredSettings returns the PostgreSQL settings that logical slots require.
+func (s *Slots) RequiredSettings() postgres.SlotSettings {
 	var out postgres.SlotSettings
 	if !s.config.Settings.UseSlots || s.config.StandbyCluster {
 		return out
 	}
-	o := s.owner()
+	o := s.localOwner()
 	// A synchronized slot that is no longer configured still needs these settings: only PostgreSQL can drop it from a
 	// replica, after the leader has dropped it.
 	left := s.server.Version >= 170000 && s.server.Role == postgres.RoleReplica &&
 		slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Type == "logical" })
-	out.Feedback = o.feedback() || left
-	if len(o.logical()) == 0 && !left || !strings.EqualFold(s.config.Settings.Parameters["wal_level"], "logical") {
+	out.Feedback = o.needsHotStandbyFeedback() || left
+	if len(o.logicalSlotNames()) == 0 && !left || !strings.EqualFold(s.config.Settings.Parameters["wal_level"], "logical") {
 		return out
 	}
-	out.Synced = len(o.path()) == 1
+	out.Synced = len(o.replicationChain()) == 1
 	if !o.selfIsLeader || s.server.Version < 170000 {
 		return out
 	}
 	for _, m := range s.store.Members {
 		slot := cluster.SlotName(m.Name)
 		votes := s.config.SynchronousMode == "" || s.store.Sync.Leader == "" || s.store.Sync.IsVoter(m.Name)
-		if !m.Tags.NoFailover() && votes && s.server.Connected(m.Name) &&
+		if !m.Tags.NoFailover() && votes && s.server.IsStreamingTo(m.Name) &&
 			slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Name == slot && l.Active }) {
 			out.Standbys = append(out.Standbys, slot)
 		}
@@ -355,7 +355,7 @@ func (s *Slots) Positions() (out map[string]wal.LSN, archived wal.LSN) {
 		return nil, 0
 	}
 	if s.server.Role == postgres.RolePrimary {
-		st := s.Status()
+		st := s.LeaderStatus()
 		return st.Slots, st.Archive.Until
 	}
 	for _, slot := range s.server.Slots {
@@ -369,11 +369,12 @@ func (s *Slots) Positions() (out map[string]wal.LSN, archived wal.LSN) {
 	return out, 0
 }
 
-// unreadySlots describes the logical slots whose consumers would lose changes if this replica were promoted now.
-func (s *Slots) unreadySlots() string {
+// describeUnreadySlots describes the logical slots whose consumers would lose changes if this replica were promoted
+// now.
+func (s *Slots) describeUnreadySlots() string {
 	var out []string
 	ready, _ := s.Positions()
-	for _, name := range s.owner().logical() {
+	for _, name := range s.localOwner().logicalSlotNames() {
 		if _, ok := ready[name]; ok || s.store.Status.Slots[name] == 0 {
 			continue // If the leader has no such slot either, nothing is lost.
 		}
@@ -394,11 +395,11 @@ func (s *Slots) unreadySlots() string {
 // slotReadyTimeout is how long a logical slot may be unready before that is reported.
 const slotReadyTimeout = 2 * time.Minute
 
-// reportUnready reports logical slots that have not been ready for a failover for slotReadyTimeout.
-func (s *Slots) reportUnready() {
+// reportUnreadySlots reports logical slots that have not been ready for a failover for slotReadyTimeout.
+func (s *Slots) reportUnreadySlots() {
 	text := ""
 	if s.server.Role == postgres.RoleReplica {
-		text = s.unreadySlots()
+		text = s.describeUnreadySlots()
 	}
 	switch now := s.host.Now(); {
 	case text == "":
@@ -414,9 +415,9 @@ func (s *Slots) reportUnready() {
 	s.problems.Set(problem.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover")
 }
 
-// BeforePromotion logs the slots whose consumers will lose changes. It never prevents the promotion.
-func (s *Slots) BeforePromotion() {
-	if text := s.unreadySlots(); text != "" {
+// LogUnreadySlots logs the slots whose consumers will lose changes. It never prevents the promotion.
+func (s *Slots) LogUnreadySlots() {
+	if text := s.describeUnreadySlots(); text != "" {
 		s.log.Warn("logical slots are not ready at promotion; their consumers must be resynchronized", "slots", text)
 	}
 }

@@ -27,23 +27,23 @@ func idOfSender(w postgres.Walsender) senderID { return senderID{w.ApplicationNa
 
 // pendingFlush is the state of a standby that has WAL outstanding.
 type pendingFlush struct {
-	written, flushed wal.LSN
-	since            time.Duration // when these positions were first observed
-	stalled          bool
+	writeLSN, flushLSN wal.LSN
+	unchangedSince     time.Duration // when these positions were first observed
+	stalled            bool
 }
 
-// next returns the state after an observation of the primary.
-func (p senderProgress) next(s postgres.Status) senderProgress {
+// afterObservation returns the state after an observation of the primary.
+func (p senderProgress) afterObservation(s postgres.Status) senderProgress {
 	next := senderProgress{}
 	for _, w := range s.Walsenders {
 		if w.Flushed == 0 || w.Flushed >= s.Current {
 			continue
 		}
 		pending, known := p[idOfSender(w)]
-		if !known || pending.written != w.Written || pending.flushed != w.Flushed {
-			pending = pendingFlush{written: w.Written, flushed: w.Flushed, since: s.At}
+		if !known || pending.writeLSN != w.Written || pending.flushLSN != w.Flushed {
+			pending = pendingFlush{writeLSN: w.Written, flushLSN: w.Flushed, unchangedSince: s.At}
 		}
-		pending.stalled = s.At-pending.since >= senderStalledAfter
+		pending.stalled = s.At-pending.unchangedSince >= senderStalledAfter
 		next[idOfSender(w)] = pending
 	}
 	return next
@@ -54,9 +54,9 @@ func (p senderProgress) next(s postgres.Status) senderProgress {
 // Safety: a stalled standby only becomes the last choice. It is replaced through the usual steps, and never dropped
 // without a replacement.
 func (c *Sync) trackStalledStandbys() {
-	c.progress = c.progress.next(c.server.Status)
+	c.senderProgress = c.senderProgress.afterObservation(c.server.Status)
 	var names []string
-	for _, s := range c.standbys() {
+	for _, s := range c.eligibleStandbys() {
 		if s.stalled {
 			names = append(names, s.name)
 		}

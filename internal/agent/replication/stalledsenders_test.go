@@ -15,7 +15,7 @@ func TestSenderProgress(t *testing.T) {
 	var now time.Duration
 	stalled := func(pid int, flushed, current wal.LSN) bool {
 		now += senderStalledAfter
-		progress = progress.next(postgres.Status{At: now, Current: current,
+		progress = progress.afterObservation(postgres.Status{At: now, Current: current,
 			Walsenders: []postgres.Walsender{{PID: pid, Written: flushed, Flushed: flushed}}})
 		return progress[senderID{pid: pid}].stalled
 	}

@@ -61,22 +61,22 @@ func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, 
 
 // syncState describes one run of the primary.
 type syncState struct {
-	postmasterStart time.Time     // of the server that the other fields describe; zero if not the leader
-	acks            syncrep.Acks  // the synchronous standbys in effect
-	text            string        // acks as a value of synchronous_standby_names
-	known           bool          // acks and from are known to be accurate
-	from            wal.LSN       // a standby that has flushed this has every commit acknowledged before acks
-	next            *syncrep.Acks // the change in progress; until it completes, either value may apply
-	seen            time.Duration // when an eligible standby was last connected
-	refreshPending  bool          // refreshSoon has scheduled an observation
-	mismatch        bool          // the server reports a value other than text
-	// writeInDoubt reports whether a write to the sync key with an unknown outcome may still be applied. Until that is
-	// resolved, synchronous_standby_names must not be changed based on the key's old value.
-	writeInDoubt bool
-	// writeFailed reports whether the last attempt to update the `sync` key failed.
-	writeFailed bool
-	checks      map[string]*senderCheck // by member name
-	progress    senderProgress
+	postmasterStart      time.Time     // of the server that the other fields describe; zero if not the leader
+	acks                 syncrep.Acks  // the synchronous standbys in effect
+	standbyNames         string        // acks as a value of synchronous_standby_names
+	acksKnown            bool          // acks and catchUpLSN are known to be accurate
+	catchUpLSN           wal.LSN       // a standby that has flushed this has every commit acknowledged before acks
+	pendingAcks          *syncrep.Acks // the change in progress; until it completes, either value may apply
+	standbyLastSeenAt    time.Duration // when an eligible standby was last connected
+	refreshPending       bool          // scheduleEarlyObservation has scheduled an observation
+	standbyNamesMismatch bool          // the server reports a value other than standbyNames
+	// syncKeyWriteInDoubt reports whether a write to the sync key with an unknown outcome may still be applied. Until that
+	// is resolved, synchronous_standby_names must not be changed based on the key's old value.
+	syncKeyWriteInDoubt bool
+	// syncKeyWriteFailed reports whether the last attempt to update the `sync` key failed.
+	syncKeyWriteFailed bool
+	senderChecks       map[string]*senderCheck // by member name
+	senderProgress     senderProgress
 }
 
 // HoldClients is called before a server starts to accept writes, and reports whether it must reject clients at first.
@@ -88,7 +88,7 @@ type syncState struct {
 func (c *Sync) HoldClients(again bool) bool {
 	key := c.store.Sync
 	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
-	c.lineage.HoldClients(again && c.config.SynchronousMode != "" && !noSyncStandbys)
+	c.lineage.SetRejectClients(again && c.config.SynchronousMode != "" && !noSyncStandbys)
 	return c.lineage.RejectClients
 }
 
@@ -101,19 +101,20 @@ func (c *Sync) admitClients(ready syncrep.Names) {
 		}
 	}
 	if c.lineage.RejectClients && have >= c.acks.Count {
-		c.lineage.HoldClients(false)
+		c.lineage.SetRejectClients(false)
 		c.log.Info("synchronous standbys caught up; accepting client connections")
 	}
 }
 
 // Reconcile takes the next step of synchronous replication at the end of the leader's HA cycle. If that step
-// is a write of the sync key, it returns the write. The caller commits it immediately and then calls KeyWritten.
+// is a write of the sync key, it returns the write. The caller commits it immediately and then calls
+// RecordSyncKeyWrite.
 //
 // Safety: an open epoch is not sufficient. While the cluster is paused, a replaced leader may keep running until its
 // deadline. The sync key then belongs to its successor, even if that has released the lease.
 func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	s, key := c.server.Status, c.store.Sync
-	isLeader := c.lease.Held()
+	isLeader := c.lease.HoldsLease()
 	on := c.config.SynchronousMode != ""
 	if !isLeader || !on {
 		c.problems.Clear(problem.SynchronousCommitOff, problem.CommitsBlocked, problem.NoSyncStandby,
@@ -124,70 +125,70 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 		return nil
 	}
 	if !c.postmasterStart.Equal(s.PostmasterStart) {
-		c.begin(s)
+		c.resetForNewPrimary(s)
 	}
 	switch {
-	case c.next != nil:
-		c.applyAcks(ctx, *c.next)
+	case c.pendingAcks != nil:
+		c.setStandbyNames(ctx, *c.pendingAcks)
 	case !on && c.lineage.RejectClients:
-		c.lineage.HoldClients(false)
+		c.lineage.SetRejectClients(false)
 	case !on && key.Leader != "":
 		// Delete the key first: it must not guarantee more than commits wait for.
 		return new(dcs.Delete(cluster.KeySync))
 	case !on && c.acks.Count > 0:
-		c.applyAcks(ctx, syncrep.Acks{}) // The configured value applies again.
+		c.setStandbyNames(ctx, syncrep.Acks{}) // The configured value applies again.
 	case !on:
-	case !c.known:
-		c.applyAcks(ctx, c.acks)
-	case c.changedExternally(s.SyncNames):
-		c.refreshSoon(ctx)
-	case c.writeInDoubt && strings.EqualFold(key.Leader, c.self.Name):
-		return new(PutVotes(Votes(key))) // A new version makes the in-doubt write fail.
+	case !c.acksKnown:
+		c.setStandbyNames(ctx, c.acks)
+	case c.standbyNamesChangedExternally(s.SyncNames):
+		c.scheduleEarlyObservation(ctx)
+	case c.syncKeyWriteInDoubt && strings.EqualFold(key.Leader, c.self.Name):
+		return new(SyncKeyPutOp(VotesFromSyncKey(key))) // A new version makes the in-doubt write fail.
 	case key.Leader == "":
-		return new(PutVotes(syncrep.Votes{Leader: c.self.Name}))
+		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	default:
-		return c.step(ctx, syncrep.State{Acks: c.acks, Votes: Votes(key)})
+		return c.reconcileStep(ctx, syncrep.State{Acks: c.acks, Votes: VotesFromSyncKey(key)})
 	}
 	return nil
 }
 
-// KeyWritten records the result of the write that Reconcile returned.
-func (c *Sync) KeyWritten(err error) {
-	c.writeFailed = err != nil
-	c.writeInDoubt = err != nil
+// RecordSyncKeyWrite records the result of the write that Reconcile returned.
+func (c *Sync) RecordSyncKeyWrite(err error) {
+	c.syncKeyWriteFailed = err != nil
+	c.syncKeyWriteInDoubt = err != nil
 }
 
-// step is Reconcile for a primary whose synchronous_standby_names and sync key are both known.
-func (c *Sync) step(ctx context.Context, state syncrep.State) *dcs.Op {
+// reconcileStep is Reconcile for a primary whose synchronous_standby_names and sync key are both known.
+func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	if c.verifySenders() {
-		c.known = false // Applying synchronous_standby_names again writes a WAL record.
-		c.refreshSoon(ctx)
+		c.acksKnown = false // Applying synchronous_standby_names again writes a WAL record.
+		c.scheduleEarlyObservation(ctx)
 	}
-	c.problems.Set(problem.SyncStandbyNameInvalid, c.unusableNames(), "rename the member")
+	c.problems.Set(problem.SyncStandbyNameInvalid, c.describeUnusableNames(), "rename the member")
 	c.trackStalledStandbys()
-	wanted := c.target()
+	wanted := c.targetState()
 	c.admitClients(wanted.Ready)
 	if len(wanted.Active) > 0 {
-		c.seen = c.host.Now()
+		c.standbyLastSeenAt = c.host.Now()
 	}
 	c.reportProblems(wanted)
-	if len(wanted.Active) == 0 && c.trustsSuspect(state.Votes) {
+	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Strict mode would keep waiting for the voters, and so keep accepting the suspect's acknowledgements.
-		return new(PutVotes(syncrep.Votes{Leader: c.self.Name}))
+		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	}
-	if len(wanted.Active) == 0 && !wanted.Strict && c.host.Now()-c.seen < c.config.LoopWait {
-		c.refreshSoon(ctx) // Standbys reconnect shortly after a leader change or a restart.
+	if len(wanted.Active) == 0 && !wanted.Strict && c.host.Now()-c.standbyLastSeenAt < c.config.LoopWait {
+		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
 		return nil
 	}
 	switch step := syncrep.Next(state, wanted); {
 	case step.Kind == syncrep.StepVotes:
-		return new(PutVotes(step.Votes))
+		return new(SyncKeyPutOp(step.Votes))
 	case step.Kind == syncrep.StepAcks:
-		c.applyAcks(ctx, step.Acks)
-	case syncStandbyNames(c.acks, wanted.All) != c.text:
-		c.applyAcks(ctx, c.acks) // The mode has changed, and with it the syntax.
+		c.setStandbyNames(ctx, step.Acks)
+	case syncStandbyNames(c.acks, wanted.All) != c.standbyNames:
+		c.setStandbyNames(ctx, c.acks) // The mode has changed, and with it the syntax.
 	case len(wanted.Ready) < len(wanted.Active):
-		c.refreshSoon(ctx)
+		c.scheduleEarlyObservation(ctx)
 	}
 	return nil
 }
@@ -198,7 +199,7 @@ func (c *Sync) ReportBlockedCommits() {
 	s := c.server.Status
 	_, isLeader := c.lease.Open()
 	managed := isLeader && c.config.SynchronousMode != "" && s.Responding && c.postmasterStart.Equal(s.PostmasterStart)
-	dcsFailing := c.store.Err != nil || c.writeFailed
+	dcsFailing := c.store.ReadErr != nil || c.syncKeyWriteFailed
 	text := ""
 	if managed && dcsFailing {
 		var connected []string
@@ -217,7 +218,7 @@ func (c *Sync) ReportBlockedCommits() {
 // absence of standbys.
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
-	standbysAbsent := len(w.Active) == 0 && c.host.Now()-c.seen >= c.config.LoopWait
+	standbysAbsent := len(w.Active) == 0 && c.host.Now()-c.standbyLastSeenAt >= c.config.LoopWait
 	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
@@ -241,7 +242,7 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member" + detail
 		p.Remedy = remedy
 	}
-	c.problems.Replace(component.SourceCommits, []problem.Problem{p})
+	c.problems.ReplaceForSource(component.SourceCommits, []problem.Problem{p})
 }
 
 // explainAbsentStandbys returns a suffix for the cause of a problem that names the members tagged nosync, if there are
@@ -261,52 +262,53 @@ func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 		"remove the tag from a replica's configuration file and reload it, or start another replica"
 }
 
-// begin resets the state for a server that has just become the leader's primary. Its current synchronous_standby_names
-// is in effect, but it is not yet known which standbys have the earlier commits.
-func (c *Sync) begin(s postgres.Status) {
-	c.syncState = syncState{postmasterStart: s.PostmasterStart, text: s.SyncNames, seen: c.host.Now(),
-		writeInDoubt: true} // An earlier agent may have a write in flight.
-	c.checks = map[string]*senderCheck{}
+// resetForNewPrimary resets the state for a server that has just become the leader's primary. Its current
+// synchronous_standby_names is in effect, but it is not yet known which standbys have the earlier commits.
+func (c *Sync) resetForNewPrimary(s postgres.Status) {
+	c.syncState = syncState{postmasterStart: s.PostmasterStart, standbyNames: s.SyncNames, standbyLastSeenAt: c.host.Now(),
+		syncKeyWriteInDoubt: true} // An earlier agent may have a write in flight.
+	c.senderChecks = map[string]*senderCheck{}
 	var err error
 	if c.acks, err = parseSyncStandbyNames(s.SyncNames, c.store); err != nil {
 		c.log.Warn("replacing unrecognized synchronous_standby_names", "value", s.SyncNames, "error", err)
 	}
 }
 
-// changedExternally reports whether synchronous_standby_names differs from the value that this agent set. The first
-// mismatch may come from an observation that predates the agent's own change. The second one invalidates the known
-// state.
-func (c *Sync) changedExternally(names string) bool {
-	again := c.mismatch
-	c.mismatch = names != c.text
-	c.known = !c.mismatch || !again
-	return c.mismatch
+// standbyNamesChangedExternally reports whether synchronous_standby_names differs from the value that this agent set.
+// The first mismatch may come from an observation that predates the agent's own change. The second one invalidates the
+// known state.
+func (c *Sync) standbyNamesChangedExternally(names string) bool {
+	again := c.standbyNamesMismatch
+	c.standbyNamesMismatch = names != c.standbyNames
+	c.acksKnown = !c.standbyNamesMismatch || !again
+	return c.standbyNamesMismatch
 }
 
-// applyAcks sets synchronous_standby_names in the background.
-func (c *Sync) applyAcks(ctx context.Context, acks syncrep.Acks) {
-	c.next = &acks
+// setStandbyNames sets synchronous_standby_names in the background.
+func (c *Sync) setStandbyNames(ctx context.Context, acks syncrep.Acks) {
+	c.pendingAcks = &acks
 	text, began := syncStandbyNames(acks, c.config.SynchronousMode == "on"), c.postmasterStart
-	begun := c.postgres.Background(ctx, "synchronous_standby_names", 10*time.Second, func(ctx context.Context) error {
+	begun := c.postgres.TryRunInBackground(ctx, "synchronous_standby_names", 10*time.Second, func(ctx context.Context) error {
 		from, err := c.postgres.SetSyncStandbys(ctx, text)
 		if err != nil || from == 0 || !c.postmasterStart.Equal(began) {
 			return err // If from is 0, the server has stopped and its standbys' positions prove nothing.
 		}
-		if text != c.text {
-			c.log.Info("updated synchronous_standby_names", "old", cmp.Or(c.text, "(none)"), "new", cmp.Or(text, "(none)"))
+		if text != c.standbyNames {
+			c.log.Info("updated synchronous_standby_names", "old", cmp.Or(c.standbyNames, "(none)"), "new", cmp.Or(text, "(none)"))
 		}
-		c.acks, c.text, c.next, c.from, c.known = acks, text, nil, from, true
+		c.acks, c.standbyNames, c.pendingAcks, c.catchUpLSN, c.acksKnown = acks, text, nil, from, true
 		c.server.RequestRefresh()
-		c.inbox.Wake()
+		c.inbox.WakeLoop()
 		return nil
 	})
 	if !begun {
-		c.refreshSoon(ctx)
+		c.scheduleEarlyObservation(ctx)
 	}
 }
 
-// refreshSoon schedules an early observation of PostgreSQL, because the next step waits for a change there.
-func (c *Sync) refreshSoon(ctx context.Context) {
+// scheduleEarlyObservation schedules an early observation of PostgreSQL, because the next step waits for a change
+// there.
+func (c *Sync) scheduleEarlyObservation(ctx context.Context) {
 	if c.refreshPending {
 		return
 	}
@@ -315,33 +317,33 @@ func (c *Sync) refreshSoon(ctx context.Context) {
 		sched.Sleep(ctx, c.host, 50*time.Millisecond)
 		c.refreshPending = false
 		c.server.RequestRefresh()
-		c.inbox.Wake()
+		c.inbox.WakeLoop()
 	})
 }
 
-// Votes converts the sync key for package syncrep.
-func Votes(k cluster.Sync) syncrep.Votes {
+// VotesFromSyncKey converts the sync key for package syncrep.
+func VotesFromSyncKey(k cluster.Sync) syncrep.Votes {
 	return syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.Set(k.Standbys...)}
 }
 
-// PutVotes returns the write that sets the sync key to v.
-func PutVotes(v syncrep.Votes) dcs.Op {
+// SyncKeyPutOp returns the write that sets the sync key to v.
+func SyncKeyPutOp(v syncrep.Votes) dcs.Op {
 	return dcs.Put(cluster.KeySync, cluster.EncodeSync(cluster.Sync{Leader: v.Leader, Quorum: v.Quorum,
 		Standbys: v.Voters}))
 }
 
-// target returns the target state of synchronous replication, using Patroni's selection rules.
-func (c *Sync) target() syncrep.Target {
+// targetState returns the target state of synchronous replication, using Patroni's selection rules.
+func (c *Sync) targetState() syncrep.Target {
 	d := c.config.Dynamic
 	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.self.Name,
 		Count: max(d.SynchronousNodeCount, 1)}
-	all := c.standbys()
+	all := c.eligibleStandbys()
 	for i, s := range all {
 		if i >= w.Count && (w.All || s.tags.NoFailover()) {
 			break
 		}
 		w.Active = append(w.Active, s.name)
-		if s.Flushed >= c.from {
+		if s.Flushed >= c.catchUpLSN {
 			w.Ready = append(w.Ready, s.name)
 		}
 	}
@@ -358,17 +360,17 @@ type standby struct {
 	postgres.Walsender
 }
 
-// standbys returns the eligible standbys in order of preference.
-func (c *Sync) standbys() []standby {
+// eligibleStandbys returns the eligible standbys in order of preference.
+func (c *Sync) eligibleStandbys() []standby {
 	var all []standby
-	most, at := wal.LSN(0), c.position()
+	most, at := wal.LSN(0), c.commitLSNSelector()
 	for _, s := range c.server.Walsenders {
-		m, ok := c.memberOf(s.ApplicationName)
+		m, ok := c.memberByApplicationName(s.ApplicationName)
 		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.self.Name
-		identified := ok && !c.isSuspect(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
+		identified := ok && !c.isSuspectedImpostor(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
 			all = append(all, standby{name: m.Name, tags: m.Tags, diskFull: m.DiskFull,
-				stalled: c.progress[idOfSender(s)].stalled, Walsender: s})
+				stalled: c.senderProgress[idOfSender(s)].stalled, Walsender: s})
 			most = max(most, at(s))
 		}
 	}
@@ -384,17 +386,17 @@ func (c *Sync) standbys() []standby {
 		return slices.Index([]string{"sync", "quorum", "potential", "async"}, s.SyncState)
 	}
 	slices.SortFunc(all, func(a, b standby) int {
-		return cmp.Or(boolLast(a.tags.NoFailover(), b.tags.NoFailover()),
-			boolLast(a.stalled, b.stalled),
-			boolLast(a.diskFull, b.diskFull), // Its promotion would probably fail.
+		return cmp.Or(compareTrueLast(a.tags.NoFailover(), b.tags.NoFailover()),
+			compareTrueLast(a.stalled, b.stalled),
+			compareTrueLast(a.diskFull, b.diskFull), // Its promotion would probably fail.
 			cmp.Compare(b.tags.SyncPriority(), a.tags.SyncPriority()), cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(at(b.Walsender), at(a.Walsender)), strings.Compare(a.name, b.name))
 	})
 	return all
 }
 
-// position returns a function that selects the standby position that synchronous_commit waits for.
-func (c *Sync) position() func(postgres.Walsender) wal.LSN {
+// commitLSNSelector returns a function that selects the standby position that synchronous_commit waits for.
+func (c *Sync) commitLSNSelector() func(postgres.Walsender) wal.LSN {
 	switch c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"] {
 	case "remote_apply":
 		return func(s postgres.Walsender) wal.LSN { return s.Replayed }
@@ -404,7 +406,7 @@ func (c *Sync) position() func(postgres.Walsender) wal.LSN {
 	return func(s postgres.Walsender) wal.LSN { return s.Flushed }
 }
 
-func boolLast(a, b bool) int {
+func compareTrueLast(a, b bool) int {
 	switch {
 	case a == b:
 		return 0
@@ -414,8 +416,8 @@ func boolLast(a, b bool) int {
 	return -1
 }
 
-// memberOf returns the running member that streams under the given application_name.
-func (c *Sync) memberOf(application string) (cluster.Member, bool) {
+// memberByApplicationName returns the running member that streams under the given application_name.
+func (c *Sync) memberByApplicationName(application string) (cluster.Member, bool) {
 	i := slices.IndexFunc(c.store.Members, func(m cluster.Member) bool {
 		return strings.EqualFold(m.Name, application) && m.State == cluster.StateRunning
 	})
@@ -425,49 +427,49 @@ func (c *Sync) memberOf(application string) (cluster.Member, bool) {
 	return c.store.Members[i], true
 }
 
-// WaitForVoters sets synchronous_standby_names to the members that the next election will consult. A restarted server
-// may have an outdated value: a member that acquired the lease in the meantime has changed the sync key, even if it
-// never accepted writes.
-func (c *Sync) WaitForVoters(ctx context.Context) error {
+// SetStandbyNamesToVoters sets synchronous_standby_names to the members that the next election will consult. A
+// restarted server may have an outdated value: a member that acquired the lease in the meantime has changed the sync
+// key, even if it never accepted writes.
+func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 	key, d := c.store.Sync, c.config.Dynamic
 	if d.SynchronousMode == "" {
 		return nil
 	}
 	var acks syncrep.Acks
 	if key.Leader != "" {
-		acks = syncrep.State{Votes: Votes(key)}.Promoted(c.self.Name, d.SynchronousNodeCount).Acks
+		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.Promoted(c.self.Name, d.SynchronousNodeCount).Acks
 	}
-	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.others(c.self.Name)) {
+	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.self.Name)) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
 	}
 	_, err := c.postgres.SetSyncStandbys(ctx, syncStandbyNames(acks, d.SynchronousMode == "on"))
 	return err
 }
 
-// AwaitRemoval is called before a graceful stop of a standby. It waits until the leader has removed it from the
-// synchronous standbys or cannot do without it. The leader learns of the stop from the member key, which it reads once
-// per loop_wait.
-func (c *Sync) AwaitRemoval(ctx context.Context) {
-	if !c.needed() {
+// AwaitRemovalFromSyncSet is called before a graceful stop of a standby. It waits until the leader has removed it from
+// the synchronous standbys or cannot do without it. The leader learns of the stop from the member key, which it reads
+// once per loop_wait.
+func (c *Sync) AwaitRemovalFromSyncSet(ctx context.Context) {
+	if !c.blocksCommitsNeedlessly() {
 		return
 	}
 	began := c.host.Now()
-	c.host.Await(ctx, min(2*c.config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.needed() })
-	c.log.Info("waited for removal from synchronous standbys before stopping", "removed", !c.needed(),
+	c.host.Await(ctx, min(2*c.config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.blocksCommitsNeedlessly() })
+	c.log.Info("waited for removal from synchronous standbys before stopping", "removed", !c.blocksCommitsNeedlessly(),
 		"duration", (c.host.Now() - began).Round(time.Millisecond))
 	sched.Sleep(ctx, c.host, 500*time.Millisecond) // The sync key changes before synchronous_standby_names does.
 }
 
-// needed reports whether every commit waits for this standby although the leader could do without it.
-func (c *Sync) needed() bool {
+// blocksCommitsNeedlessly reports whether every commit waits for this standby although the leader could do without it.
+func (c *Sync) blocksCommitsNeedlessly() bool {
 	key, leader := c.store.Sync, c.store.Leader.Name
-	return c.config.SynchronousMode != "" && c.store.Err == nil && key.Quorum == 0 && key.IsVoter(c.self.Name) &&
+	return c.config.SynchronousMode != "" && c.store.ReadErr == nil && key.Quorum == 0 && key.IsVoter(c.self.Name) &&
 		leader != c.self.Name && strings.EqualFold(leader, key.Leader) &&
-		(!c.config.SynchronousModeStrict || c.others(leader))
+		(!c.config.SynchronousModeStrict || c.hasOtherSyncCandidate(leader))
 }
 
-// others reports whether a member other than this one and the leader can be a synchronous standby.
-func (c *Sync) others(leader string) bool {
+// hasOtherSyncCandidate reports whether a member other than this one and the leader can be a synchronous standby.
+func (c *Sync) hasOtherSyncCandidate(leader string) bool {
 	return slices.ContainsFunc(c.store.Members, func(m cluster.Member) bool {
 		return m.Name != c.self.Name && m.Name != leader && m.State == cluster.StateRunning && !m.Tags.NoSync()
 	})

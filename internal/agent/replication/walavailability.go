@@ -60,22 +60,23 @@ func NewWALAvailability(env component.Env, store *dcsstate.Store, config *settin
 
 // walGap is a WAL position at which the replica is stuck.
 type walGap struct {
-	from         string // the leader that is checked
-	at           wal.Position
-	since        time.Duration // when the replica reached at
-	checking     bool
-	next         time.Duration // time of the next check
-	checkBackoff time.Duration
-	misses       int // consecutive checks that found the WAL removed
+	leader            string // the leader that is checked
+	stuckPosition     wal.Position
+	stuckSince        time.Duration // when the replica reached stuckPosition
+	checking          bool
+	nextCheckAt       time.Duration // time of the next check
+	checkBackoff      time.Duration
+	consecutiveMisses int // consecutive checks that found the WAL removed
 
-	Missing      string // describes the removed WAL; empty if none is known
-	CloneBlocked string // why the replica cannot be cloned again; empty if it can
+	MissingWALMessage  string // describes the removed WAL; empty if none is known
+	CloneBlockedReason string // why the replica cannot be cloned again; empty if it can
 
-	// An automatic clone replaces the data that the previous one preserved, so the next one waits until notBefore.
-	notBefore, recloneBackoff time.Duration
+	// An automatic clone replaces the data that the previous one preserved, so the next one waits until nextRecloneAt.
+	nextRecloneAt, recloneBackoff time.Duration
 
-	// lastRetry is the time of the last reload that only made the WAL receiver retry, and retryBackoff is the backoff.
-	lastRetry, retryBackoff time.Duration
+	// lastReceiverRetryAt is the time of the last reload that only made the WAL receiver retry, and receiverRetryBackoff
+	// is the backoff.
+	lastReceiverRetryAt, receiverRetryBackoff time.Duration
 }
 
 // Reconcile checks whether the leader still has the WAL that this replica needs, if the replica is behind and has not
@@ -88,22 +89,22 @@ func (s *WALAvailability) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	if leader == s.self.Name && s.config.Remote.Host != "" {
 		leader, end = cluster.RemotePrimary, remoteLSN
 	}
-	if !seen.Responding && leader == s.from {
+	if !seen.Responding && leader == s.leader {
 		return // Keep the result while the server is stopped for a clone.
 	}
 	at := seen.Position()
-	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.self.Name || leader != s.from || at != s.at ||
+	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.self.Name || leader != s.leader || at != s.stuckPosition ||
 		end <= at.LSN {
-		s.walGap = walGap{from: leader, at: at, since: now, checking: s.checking, notBefore: s.notBefore, recloneBackoff: s.recloneBackoff}
+		s.walGap = walGap{leader: leader, stuckPosition: at, stuckSince: now, checking: s.checking, nextRecloneAt: s.nextRecloneAt, recloneBackoff: s.recloneBackoff}
 		s.problems.Clear(problem.WALRemoved)
 		return
 	}
-	if now-s.since < walCheckDelay || now < s.next || s.checking || s.config.Tags().NoStream() {
+	if now-s.stuckSince < walCheckDelay || now < s.nextCheckAt || s.checking || s.config.Tags().NoStream() {
 		return
 	}
 	sources := make([]postgres.Source, 0, 2)
-	for _, name := range []string{leader, s.server.Upstream()} { // With replicatefrom, either may have the WAL.
-		if src, err := s.config.Source(name); err == nil && (len(sources) == 0 || name != leader) {
+	for _, name := range []string{leader, s.server.UpstreamMember()} { // With replicatefrom, either may have the WAL.
+		if src, err := s.config.SourceFor(name); err == nil && (len(sources) == 0 || name != leader) {
 			sources = append(sources, src)
 		}
 	}
@@ -115,13 +116,14 @@ func (s *WALAvailability) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	s.host.Go(func() {
 		call, cancel := s.host.Within(ctx, 2*component.ProbeTimeout)
 		defer cancel()
-		gone, noCopy := s.ask(call, sources, at)
-		s.inbox.Post(func() { s.handleResult(leader, at, archive, gone, noCopy) })
+		gone, noCopy := s.checkWALRemoved(call, sources, at)
+		s.inbox.Post(func() { s.handleCheckResult(leader, at, archive, gone, noCopy) })
 	})
 }
 
-// ask reports whether all sources have removed the WAL and, if so, what would prevent a clone from the first one.
-func (s *WALAvailability) ask(ctx context.Context, sources []postgres.Source, at wal.Position) (gone bool,
+// checkWALRemoved reports whether all sources have removed the WAL and, if so, what would prevent a clone from the
+// first one.
+func (s *WALAvailability) checkWALRemoved(ctx context.Context, sources []postgres.Source, at wal.Position) (gone bool,
 	noCopy error) {
 	for _, src := range sources {
 		if err := s.postgres.CheckWAL(ctx, src, at); !errors.Is(err, postgres.ErrWALRemoved) {
@@ -131,23 +133,23 @@ func (s *WALAvailability) ask(ctx context.Context, sources []postgres.Source, at
 	return true, s.postgres.CheckClone(ctx, sources[0])
 }
 
-// handleResult processes the result of a check. It takes two misses, because the replica may just have restored the WAL
-// from the archive.
-func (s *WALAvailability) handleResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
+// handleCheckResult processes the result of a check. It takes two misses, because the replica may just have restored
+// the WAL from the archive.
+func (s *WALAvailability) handleCheckResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
 	now := s.host.Now()
 	s.checking = false
-	if s.from != leader || s.at != at {
+	if s.leader != leader || s.stuckPosition != at {
 		return
 	}
 	s.checkBackoff = min(max(2*s.checkBackoff, walCheckMinBackoff), walCheckMaxBackoff)
-	s.next = now + s.checkBackoff
+	s.nextCheckAt = now + s.checkBackoff
 	if !gone {
-		s.misses, s.Missing, s.CloneBlocked = 0, "", ""
+		s.consecutiveMisses, s.MissingWALMessage, s.CloneBlockedReason = 0, "", ""
 		s.problems.Clear(problem.WALRemoved)
 		return
 	}
-	s.misses++
-	if s.misses < 2 {
+	s.consecutiveMisses++
+	if s.consecutiveMisses < 2 {
 		return
 	}
 	missing := fmt.Sprintf("the WAL that this replica needs next (%s on timeline %d) has been removed from %s", at.LSN,
@@ -162,25 +164,25 @@ func (s *WALAvailability) handleResult(leader string, at wal.Position, archive, 
 		remedy = "correct what prevents the clone, or make the missing WAL available to restore_command"
 	}
 	s.problems.Set(problem.WALRemoved, cause, remedy)
-	if archive && now-s.since < walArchiveWait || now < s.notBefore {
+	if archive && now-s.stuckSince < walArchiveWait || now < s.nextRecloneAt {
 		return
 	}
-	s.Missing, s.CloneBlocked = missing, ""
+	s.MissingWALMessage, s.CloneBlockedReason = missing, ""
 	if noCopy != nil {
-		s.CloneBlocked = noCopy.Error()
+		s.CloneBlockedReason = noCopy.Error()
 	}
 }
 
-// Recloned resets the state after a clone.
-func (s *WALAvailability) Recloned() {
+// ResetAfterClone resets the state after a clone.
+func (s *WALAvailability) ResetAfterClone() {
 	s.clonedAt = s.host.Now()
-	now, after := s.host.Now(), walGap{checking: s.checking, notBefore: s.notBefore, recloneBackoff: s.recloneBackoff}
-	if s.Missing != "" {
-		if now > s.notBefore+recloneMaxBackoff {
+	now, after := s.host.Now(), walGap{checking: s.checking, nextRecloneAt: s.nextRecloneAt, recloneBackoff: s.recloneBackoff}
+	if s.MissingWALMessage != "" {
+		if now > s.nextRecloneAt+recloneMaxBackoff {
 			after.recloneBackoff = 0
 		}
 		after.recloneBackoff = min(max(2*after.recloneBackoff, recloneMinBackoff), recloneMaxBackoff)
-		after.notBefore = now + after.recloneBackoff
+		after.nextRecloneAt = now + after.recloneBackoff
 	}
 	s.walGap = after
 }
@@ -189,17 +191,17 @@ func (s *WALAvailability) Recloned() {
 // exponentially, because each attempt costs the leader a session and both servers a log line.
 func (s *WALAvailability) ShouldRetryReceiver() bool {
 	now := s.host.Now()
-	if now-s.lastRetry < s.retryBackoff {
+	if now-s.lastReceiverRetryAt < s.receiverRetryBackoff {
 		return false
 	}
-	s.lastRetry, s.retryBackoff = now, min(max(2*s.retryBackoff, time.Second), time.Minute)
+	s.lastReceiverRetryAt, s.receiverRetryBackoff = now, min(max(2*s.receiverRetryBackoff, time.Second), time.Minute)
 	return true
 }
 
 // ReplicationState returns the replication_state to publish.
 func (s *WALAvailability) ReplicationState() string {
 	switch {
-	case s.server.Streaming && s.misses < 2:
+	case s.server.Streaming && s.consecutiveMisses < 2:
 		return cluster.ReplicationStreaming
 	case s.server.RestoreCommand:
 		return cluster.ReplicationFromArchive

@@ -15,27 +15,27 @@ import (
 
 // slotOwner computes the slots of one member from the cluster state. Its methods are pure functions.
 type slotOwner struct {
-	name         string
-	tags         cluster.Tags
-	selfIsLeader bool
-	ttl          time.Duration // member_slots_ttl
-	members      []cluster.Member
-	leader       string
-	status       cluster.LeaderStatus
-	reported     map[string]wal.LSN // positions that members reported directly, bypassing the DCS
-	// permanent holds the configured slots. standby is true in a standby cluster.
-	permanent map[string]cluster.PermanentSlot
-	standby   bool
+	name           string
+	tags           cluster.Tags
+	selfIsLeader   bool
+	memberSlotsTTL time.Duration // member_slots_ttl
+	members        []cluster.Member
+	leader         string
+	leaderStatus   cluster.LeaderStatus
+	reportedLSNs   map[string]wal.LSN // positions that members reported directly, bypassing the DCS
+	// permanentSlots holds the configured slots. standby is true in a standby cluster.
+	permanentSlots map[string]cluster.PermanentSlot
+	standby        bool
 }
 
 func newSlotOwner(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster.Tags, isLeader bool) slotOwner {
-	return slotOwner{name: name, tags: tags, selfIsLeader: isLeader, ttl: d.MemberSlotsTTL, members: c.Members,
-		leader: c.Leader.Name, status: c.Status, permanent: d.Slots, standby: d.StandbyCluster}
+	return slotOwner{name: name, tags: tags, selfIsLeader: isLeader, memberSlotsTTL: d.MemberSlotsTTL, members: c.Members,
+		leader: c.Leader.Name, leaderStatus: c.Status, permanentSlots: d.Slots, standby: d.StandbyCluster}
 }
 
-// slots returns the slots that the member should have: one for every other member, so that each finds its slot after a
-// failover, and the permanent ones. faults describes name conflicts.
-func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []string) {
+// desiredSlots returns the slots that the member should have: one for every other member, so that each finds its slot
+// after a failover, and the permanent ones. faults describes name conflicts.
+func (o slotOwner) desiredSlots() (wanted map[string]postgres.DesiredSlot, faults []string) {
 	wanted = map[string]postgres.DesiredSlot{}
 	owners := map[string]string{}
 	for _, m := range o.members {
@@ -43,7 +43,7 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 		switch {
 		case m.Name == o.name || m.Tags.NoStream():
 			continue
-		case o.ttl <= 0 && !used, o.cannotBeLeader() && m.Tags.ReplicateFrom() != o.name:
+		case o.memberSlotsTTL <= 0 && !used, o.cannotBeLeader() && m.Tags.ReplicateFrom() != o.name:
 			continue
 		}
 		slot := cluster.SlotName(m.Name)
@@ -57,24 +57,24 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 	if o.cannotBeLeader() {
 		return wanted, faults // It needs slots only for the members that stream from it.
 	}
-	for _, slot := range o.status.RetainSlots {
+	for _, slot := range o.leaderStatus.RetainSlots {
 		if _, ok := wanted[slot]; !ok && slot != own {
 			// The leader leaves the slot untouched for its absent owner. A recreated slot would not retain the older
 			// WAL.
-			wanted[slot] = postgres.DesiredSlot{At: o.status.Slots[slot], Used: o.selfIsLeader}
+			wanted[slot] = postgres.DesiredSlot{At: o.leaderStatus.Slots[slot], Used: o.selfIsLeader}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(o.permanent)) {
-		slot, at := o.permanent[name], o.status.Slots[name]
+	for _, name := range slices.Sorted(maps.Keys(o.permanentSlots)) {
+		slot, at := o.permanentSlots[name], o.leaderStatus.Slots[name]
 		_, taken := wanted[name]
 		switch {
-		case !o.applies(slot):
+		case !o.shouldHaveSlot(slot):
 		case slot.Logical() && (taken || name == own):
 			faults = append(faults, fmt.Sprintf("the permanent logical slot %s has the same name as a member's slot", name))
 		case slot.Logical():
 			wanted[name] = postgres.DesiredSlot{Database: slot.Database, Plugin: slot.Plugin, At: at, Used: o.selfIsLeader}
 		case !taken && name != own:
-			wanted[name] = o.physical(name)
+			wanted[name] = o.permanentPhysicalSlot(name)
 		}
 	}
 	return wanted, faults
@@ -86,50 +86,50 @@ func (o slotOwner) cannotBeLeader() bool { return o.tags.NoFailover() && !o.isLe
 
 func (o slotOwner) isLeader() bool { return o.selfIsLeader || o.name == o.leader }
 
-// physical returns a permanent physical slot. One that is named after a member tracks that member, wherever it streams
-// from.
-func (o slotOwner) physical(name string) postgres.DesiredSlot {
+// permanentPhysicalSlot returns a permanent physical slot. One that is named after a member tracks that member,
+// wherever it streams from.
+func (o slotOwner) permanentPhysicalSlot(name string) postgres.DesiredSlot {
 	for _, m := range o.members {
 		if cluster.SlotName(m.Name) == name {
 			return postgres.DesiredSlot{At: o.positionOf(name, m), Used: o.isUpstreamOf(m)}
 		}
 	}
-	return postgres.DesiredSlot{At: o.status.Slots[name], Used: o.selfIsLeader}
+	return postgres.DesiredSlot{At: o.leaderStatus.Slots[name], Used: o.selfIsLeader}
 }
 
 // isUpstreamOf reports whether m should stream from this member.
 func (o slotOwner) isUpstreamOf(m cluster.Member) bool {
-	from := o.source(m.Name, m.Tags)
+	from := o.cascadeSource(m.Name, m.Tags)
 	if o.selfIsLeader {
 		return from == "" || from == o.name
 	}
 	return from == o.name && m.Name != o.leader
 }
 
-// source returns the member that another one cascades from, or "" if it follows the leader.
-func (o slotOwner) source(name string, tags cluster.Tags) string {
+// cascadeSource returns the member that another one cascades from, or "" if it follows the leader.
+func (o slotOwner) cascadeSource(name string, tags cluster.Tags) string {
 	return (&cluster.Cluster{Members: o.members}).Upstream(name, tags)
 }
 
-func (o slotOwner) member(name string) (cluster.Member, bool) {
+func (o slotOwner) findMember(name string) (cluster.Member, bool) {
 	return (&cluster.Cluster{Members: o.members}).Member(name)
 }
 
 // positionOf returns the position of a slot's owner. The status key reflects the leader's slots, which do not advance
 // while their owner streams from another member.
 func (o slotOwner) positionOf(slot string, m cluster.Member) wal.LSN {
-	at := o.status.Slots[slot]
-	leader, _ := o.member(o.leader)
+	at := o.leaderStatus.Slots[slot]
+	leader, _ := o.findMember(o.leader)
 	major, err := strconv.Atoi(strings.Split(leader.Version, ".")[0])
 	// Patroni before version 4 does not publish member slots.
 	if m.Tags.ReplicateFrom() != "" || err == nil && major < 4 {
-		return max(at, m.Location, o.reported[m.Name])
+		return max(at, m.Location, o.reportedLSNs[m.Name])
 	}
 	return at
 }
 
-// applies reports whether a permanent slot belongs on this member.
-func (o slotOwner) applies(slot cluster.PermanentSlot) bool {
+// shouldHaveSlot reports whether a permanent slot belongs on this member.
+func (o slotOwner) shouldHaveSlot(slot cluster.PermanentSlot) bool {
 	other := "standby"
 	if o.standby {
 		other = cluster.RolePrimary
@@ -137,23 +137,23 @@ func (o slotOwner) applies(slot cluster.PermanentSlot) bool {
 	if slot.ClusterType == other { // As in Patroni, any other value is ignored, so that a typo drops no slot.
 		return false
 	}
-	return !slot.Logical() || !o.standby && (o.isLeader() || len(o.path()) > 0)
+	return !slot.Logical() || !o.standby && (o.isLeader() || len(o.replicationChain()) > 0)
 }
 
-// path returns the replication chain from this member up to the one that follows the leader. It is empty if the chain
-// includes a nostream member or has a cycle.
-func (o slotOwner) path() (names []string) {
+// replicationChain returns the replication chain from this member up to the one that follows the leader. It is empty if
+// the chain includes a nostream member or has a cycle.
+func (o slotOwner) replicationChain() (names []string) {
 	name, tags := o.name, o.tags
 	for range len(o.members) + 1 {
 		if tags.NoStream() {
 			return nil
 		}
 		names = append(names, name)
-		from := o.source(name, tags)
+		from := o.cascadeSource(name, tags)
 		if from == "" {
 			return names
 		}
-		m, _ := o.member(from)
+		m, _ := o.findMember(from)
 		name, tags = m.Name, m.Tags
 	}
 	return nil
@@ -161,16 +161,16 @@ func (o slotOwner) path() (names []string) {
 
 // leaderSlotName returns the slot on the leader that retains what this member needs, or "".
 func (o slotOwner) leaderSlotName() string {
-	if path := o.path(); len(path) > 0 {
+	if path := o.replicationChain(); len(path) > 0 {
 		return cluster.SlotName(path[len(path)-1])
 	}
 	return ""
 }
 
-// asksForLogical reports whether any permanent logical slot is configured. It is a shortcut for the common case of
-// none.
-func (o slotOwner) asksForLogical() bool {
-	for _, slot := range o.permanent {
+// hasPermanentLogicalSlot reports whether any permanent logical slot is configured. It is a shortcut for the common
+// case of none.
+func (o slotOwner) hasPermanentLogicalSlot() bool {
+	for _, slot := range o.permanentSlots {
 		if slot.Logical() {
 			return true
 		}
@@ -178,13 +178,13 @@ func (o slotOwner) asksForLogical() bool {
 	return false
 }
 
-// logical returns the logical slots that the member should have as a replica.
-func (o slotOwner) logical() (names []string) {
-	if !o.asksForLogical() {
+// logicalSlotNames returns the logical slots that the member should have as a replica.
+func (o slotOwner) logicalSlotNames() (names []string) {
+	if !o.hasPermanentLogicalSlot() {
 		return nil
 	}
 	o.selfIsLeader = false
-	wanted, _ := o.slots()
+	wanted, _ := o.desiredSlots()
 	for name, slot := range wanted {
 		if slot.Logical() {
 			names = append(names, name)
@@ -194,18 +194,18 @@ func (o slotOwner) logical() (names []string) {
 	return names
 }
 
-// feedback reports whether the member needs hot_standby_feedback, for its own logical slots or those of members that
-// cascade from it.
-func (o slotOwner) feedback() bool {
-	if !o.asksForLogical() {
+// needsHotStandbyFeedback reports whether the member needs hot_standby_feedback, for its own logical slots or those of
+// members that cascade from it.
+func (o slotOwner) needsHotStandbyFeedback() bool {
+	if !o.hasPermanentLogicalSlot() {
 		return false
 	}
-	if len(o.logical()) > 0 {
+	if len(o.logicalSlotNames()) > 0 {
 		return true
 	}
 	return slices.ContainsFunc(o.members, func(m cluster.Member) bool {
 		other := o
 		other.name, other.tags = m.Name, m.Tags
-		return m.Name != o.leader && slices.Contains(other.path(), o.name) && len(other.logical()) > 0
+		return m.Name != o.leader && slices.Contains(other.replicationChain(), o.name) && len(other.logicalSlotNames()) > 0
 	})
 }

@@ -107,12 +107,12 @@ func (c slotCase) check(t *testing.T) {
 	var feedback []string
 	for _, m := range members {
 		owner := newSlotOwner(store, config, m.Name, m.Tags, m.Name == "a")
-		got, faults := owner.slots()
+		got, faults := owner.desiredSlots()
 		if want, ok := c.want[m.Name]; ok {
 			require.Equal(t, want, got, "of %s", m.Name)
 			require.Len(t, faults, c.faults, "of %s", m.Name)
 		}
-		if owner.feedback() && m.Name != "a" {
+		if owner.needsHotStandbyFeedback() && m.Name != "a" {
 			feedback = append(feedback, m.Name)
 		}
 	}

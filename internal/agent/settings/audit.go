@@ -13,38 +13,38 @@ import (
 // configAudit logs every change of the dynamic configuration in the DCS, whichever tool made it. Every member does so,
 // not only the leader, so that a change is also recorded while there is no leader or the leader is a Patroni member.
 type configAudit struct {
-	started bool           // the configuration has been observed at least once
-	last    dcs.Item       // the key as last observed; zero if it was absent
-	valid   map[string]any // its last value that was valid JSON
+	hasBaseline     bool           // the configuration has been observed at least once
+	lastItem        dcs.Item       // the key as last observed; zero if it was absent
+	lastValidConfig map[string]any // its last value that was valid JSON
 }
 
-// observe logs the difference between the configuration in snap, decoded as stored, and the one observed before. On
+// logChanges logs the difference between the configuration in snap, decoded as stored, and the one observed before. On
 // the first call it compares with saved, the copy from the previous run of the agent, if there is one.
-func (a *configAudit) observe(log *slog.Logger, snap dcs.Snapshot, stored cluster.Config, saved map[string]any) {
+func (a *configAudit) logChanges(log *slog.Logger, snap dcs.Snapshot, stored cluster.Config, saved map[string]any) {
 	item, present := snap.Item(cluster.KeyConfig)
-	previous := a.last
-	a.last = item
-	if a.started && bytes.Equal(item.Value, previous.Value) {
+	previous := a.lastItem
+	a.lastItem = item
+	if a.hasBaseline && bytes.Equal(item.Value, previous.Value) {
 		return
 	}
-	if !a.started {
-		a.started = present
-		a.valid = saved
+	if !a.hasBaseline {
+		a.hasBaseline = present
+		a.lastValidConfig = saved
 		if saved == nil {
-			a.valid = stored.Raw
+			a.lastValidConfig = stored.Raw
 		}
 	}
 
 	var changes []string
 	switch {
-	case !a.started:
+	case !a.hasBaseline:
 	case !present:
 		changes = []string{"(key deleted)"}
 	case stored.Err != nil:
 		changes = []string{"(key is not a JSON object)"}
 	default:
-		changes = cluster.DiffConfig(a.valid, stored.Raw)
-		a.valid = stored.Raw
+		changes = cluster.DiffConfig(a.lastValidConfig, stored.Raw)
+		a.lastValidConfig = stored.Raw
 	}
 	if len(changes) == 0 {
 		return

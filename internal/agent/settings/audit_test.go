@@ -27,7 +27,7 @@ func TestConfigAudit(t *testing.T) {
 			}
 		}
 		var out bytes.Buffer
-		audit.observe(slog.New(slog.NewJSONHandler(&out, nil)), snap, dcsstate.Decode(snap).Config, saved)
+		audit.logChanges(slog.New(slog.NewJSONHandler(&out, nil)), snap, dcsstate.Decode(snap).Config, saved)
 		if out.Len() > 0 {
 			require.NoError(t, json.Unmarshal(out.Bytes(), &logged))
 		}

@@ -16,9 +16,9 @@ import (
 type requirement struct {
 	setting    string
 	capability string
-	// leaderNeedsIt reports whether a leader without the capability would lose commits or keep its replicas from
+	// requiredForLeader reports whether a leader without the capability would lose commits or keep its replicas from
 	// streaming.
-	leaderNeedsIt bool
+	requiredForLeader bool
 }
 
 // String names the setting and the missing capability.
@@ -83,7 +83,7 @@ func (c *Config) reportUnsupported() {
 	unmet := UnmetRequirements(c.options.Capabilities, c.options.Local, c.Dynamic)
 	c.problems.Set(problem.CapabilityMissing, describeRequirements(unmet),
 		"turn the setting off, or use a controller that has the capability")
-	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r requirement) bool { return !r.leaderNeedsIt }))
+	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r requirement) bool { return !r.requiredForLeader }))
 }
 
 // disableUnsupported turns off the settings that the node can do without if their capability is missing.

@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// Change updates the config key by compare-and-swap and wakes the loop. Unless once is set, it retries after a
-// conflict.
-func (c *Config) Change(ctx context.Context, once bool,
+// UpdateDynamicConfig updates the config key by compare-and-swap and wakes the loop. Unless once is set, it retries
+// after a conflict.
+func (c *Config) UpdateDynamicConfig(ctx context.Context, once bool,
 	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
 	for {
 		snap, err := c.store.Read(ctx)
@@ -46,14 +46,14 @@ func (c *Config) Change(ctx context.Context, once bool,
 		})
 		switch {
 		case err == nil:
-			c.inbox.Wake()
+			c.inbox.WakeLoop()
 			return next, nil
 		case errors.Is(err, dcs.ErrConflict) && !once:
 			continue
 		case errors.Is(err, dcs.ErrUnknown):
 			if snap, rerr := c.store.Read(ctx); rerr == nil {
 				if it, ok := snap.Item(cluster.KeyConfig); ok && bytes.Equal(it.Value, next) {
-					c.inbox.Wake()
+					c.inbox.WakeLoop()
 					return next, nil
 				}
 			}

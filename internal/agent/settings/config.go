@@ -54,27 +54,27 @@ type Config struct {
 	options  Options
 
 	cluster.Dynamic
-	Settings postgres.Settings
-	Unpaused time.Duration  // when the cluster was last resumed; 0 if never
-	merged   bool           // the configuration from the DCS has been applied
-	raw      map[string]any // Dynamic in the form of the config key; nil until one is read
+	Settings       postgres.Settings
+	ResumedAt      time.Duration  // when the cluster was last resumed; 0 if never
+	dynamicApplied bool           // the configuration from the DCS has been applied
+	rawDynamic     map[string]any // Dynamic in the form of the config key; nil until one is read
 	// BootstrapError explains why bootstrap.dcs is invalid. It is empty if bootstrap.dcs is valid.
 	BootstrapError string
 	// MissingCapability names the settings that keep this member from being the leader, because its controller does
 	// not support them. It is empty if there are none.
 	MissingCapability string
 
-	slots postgres.SlotSettings
-	// fallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
-	fallbackHost string
+	slotSettings postgres.SlotSettings
+	// remoteFallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
+	remoteFallbackHost string
 
-	localCopy []byte // content of the copy in the data directory
-	copying   bool   // the copy is being written
+	dynamicFileContent []byte // content of the copy in the data directory
+	savingDynamicFile  bool   // the copy is being written
 
 	audit configAudit
 
-	reloading bool       // serializes reloads
-	reading   sync.Mutex // held during Options.OnReload, which may outlive its reload
+	reloading  bool       // serializes reloads
+	onReloadMu sync.Mutex // held during Options.OnReload, which may outlive its reload
 }
 
 // New returns the configuration that applies until the DCS is read: the local settings and bootstrap.dcs.
@@ -103,7 +103,7 @@ func (c *Config) CertificateExpiry() map[string]time.Time { return c.options.Cer
 // bootstrap.dcs stays in effect.
 func (c *Config) Load() {
 	c.disableUnsupported()
-	b, err := c.disk.Load(DynamicFile)
+	b, err := c.disk.Load(DynamicConfigFileName)
 	var raw map[string]any
 	if err == nil {
 		err = json.Unmarshal(b, &raw)
@@ -115,37 +115,37 @@ func (c *Config) Load() {
 	case errors.Is(err, fs.ErrNotExist):
 		return
 	case err != nil:
-		c.log.Warn("ignoring unreadable copy of the dynamic configuration", "file", DynamicFile, "error", err)
+		c.log.Warn("ignoring unreadable copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
 		return
 	}
-	c.use(c.usable(cluster.Config{Raw: raw, Dynamic: cluster.ParseDynamic(raw)}))
-	c.log.Debug("using saved dynamic configuration until the DCS responds", "file", DynamicFile)
+	c.applyDynamic(c.usableDynamic(cluster.Config{Raw: raw, Dynamic: cluster.ParseDynamic(raw)}))
+	c.log.Debug("using saved dynamic configuration until the DCS responds", "file", DynamicConfigFileName)
 }
 
-// usable returns the valid and permitted part of a configuration.
-func (c *Config) usable(stored cluster.Config) cluster.Dynamic {
+// usableDynamic returns the valid and permitted part of a configuration.
+func (c *Config) usableDynamic(stored cluster.Config) cluster.Dynamic {
 	if len(stored.Dynamic.Unusable) == 0 {
-		c.raw = stored.Raw
-		return c.permitted(stored.Dynamic)
+		c.rawDynamic = stored.Raw
+		return c.withoutForbiddenSettings(stored.Dynamic)
 	}
-	c.raw = cluster.EffectiveConfig(stored.Raw, c.raw)
-	return c.permitted(cluster.ParseDynamic(c.raw))
+	c.rawDynamic = cluster.EffectiveConfig(stored.Raw, c.rawDynamic)
+	return c.withoutForbiddenSettings(cluster.ParseDynamic(c.rawDynamic))
 }
 
-// Stored returns the configuration in effect in the form of the config key, or nil if none has been read.
-func (c *Config) Stored() map[string]any { return c.raw }
+// RawDynamic returns the configuration in effect in the form of the config key, or nil if none has been read.
+func (c *Config) RawDynamic() map[string]any { return c.rawDynamic }
 
-func (c *Config) use(d cluster.Dynamic) {
+func (c *Config) applyDynamic(d cluster.Dynamic) {
 	c.Dynamic, c.Settings = d, mergeSettings(standbySettings(c.options.Local, d.Remote), d.PostgreSQL)
-	c.Settings.Slots = c.slots
+	c.Settings.Slots = c.slotSettings
 	c.reportUnsupported()
 	c.disableUnsupported()
 }
 
-// Address returns the PostgreSQL address of a member, or of the remote cluster for cluster.RemotePrimary.
-func (c *Config) Address(name string) (host string, port int) {
+// PostgresAddress returns the PostgreSQL address of a member, or of the remote cluster for cluster.RemotePrimary.
+func (c *Config) PostgresAddress(name string) (host string, port int) {
 	if name == cluster.RemotePrimary {
-		return cmp.Or(c.fallbackHost, c.Remote.Host), c.Remote.Port
+		return cmp.Or(c.remoteFallbackHost, c.Remote.Host), c.Remote.Port
 	}
 	m, _ := c.store.Member(name)
 	return m.HostPort()
@@ -156,12 +156,12 @@ func (c *Config) SetFallbackHost(host string) {
 	if c.Remote.Host == "" {
 		host = "" // This is no longer a standby cluster.
 	}
-	c.fallbackHost = host
+	c.remoteFallbackHost = host
 }
 
-// Source returns the named member as a source for cloning, rewinding or probing.
-func (c *Config) Source(name string) (postgres.Source, error) {
-	host, port := c.Address(name)
+// SourceFor returns the named member as a source for cloning, rewinding or probing.
+func (c *Config) SourceFor(name string) (postgres.Source, error) {
+	host, port := c.PostgresAddress(name)
 	if host == "" {
 		return postgres.Source{}, fmt.Errorf("member %q has no conn_url in the DCS", name)
 	}
@@ -170,30 +170,30 @@ func (c *Config) Source(name string) (postgres.Source, error) {
 
 // SetSlotSettings sets the PostgreSQL settings that logical slots require. They depend on the members and the
 // configuration.
-func (c *Config) SetSlotSettings(s postgres.SlotSettings) { c.slots, c.Settings.Slots = s, s }
+func (c *Config) SetSlotSettings(s postgres.SlotSettings) { c.slotSettings, c.Settings.Slots = s, s }
 
-// ApplyStored applies the configuration last read from the DCS and reports whether it changed.
-func (c *Config) ApplyStored() bool {
+// ApplyFromDCS applies the configuration last read from the DCS and reports whether it changed.
+func (c *Config) ApplyFromDCS() bool {
 	c.reportProblems()
-	c.audit.observe(c.log, c.store.Snap, c.store.Config, c.raw)
+	c.audit.logChanges(c.log, c.store.Snapshot, c.store.Config, c.rawDynamic)
 	stored := c.store.Config
 	if !stored.Present || stored.Err != nil {
 		return false // As in Patroni, the current configuration stays in effect.
 	}
-	now := c.usable(stored)
+	now := c.usableDynamic(stored)
 	// The first configuration from the DCS is applied even if it equals the file's, because until then PostgreSQL had
 	// only the local settings.
-	if c.merged && reflect.DeepEqual(now, c.Dynamic) {
+	if c.dynamicApplied && reflect.DeepEqual(now, c.Dynamic) {
 		return false
 	}
-	c.merged = true
+	c.dynamicApplied = true
 	for _, w := range now.Warnings {
 		c.log.Warn("questionable setting in dynamic configuration", "detail", w)
 	}
 	if c.Pause && !now.Pause {
-		c.Unpaused = c.host.Now()
+		c.ResumedAt = c.host.Now()
 	}
-	c.use(now)
+	c.applyDynamic(now)
 	return true
 }
 
@@ -238,8 +238,8 @@ func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error)
 	c.reloading = true
 	defer func() { c.reloading = false }()
 	r, err := sched.CallUserCode(ctx, c.host, sched.UserCodeGrace, func() (Reloaded, error) {
-		c.reading.Lock() // An abandoned call may still be running.
-		defer c.reading.Unlock()
+		c.onReloadMu.Lock() // An abandoned call may still be running.
+		defer c.onReloadMu.Unlock()
 		return c.options.OnReload(ctx)
 	})
 	if err != nil {
@@ -247,12 +247,12 @@ func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error)
 		c.problems.Set(problem.LocalConfigInvalid,
 			"the local configuration is invalid, so the previous one stays in effect: "+reason,
 			"check the file with `pgregent validate`, correct it and reload")
-		c.inbox.Wake()
+		c.inbox.WakeLoop()
 		return nil, errors.New(reason)
 	}
-	err = c.inbox.InLoop(ctx, func() error { // This runs even if ctx is done in the meantime.
+	err = c.inbox.RunInLoop(ctx, func() error { // This runs even if ctx is done in the meantime.
 		c.options.Tags, c.options.Local = component.DeepCopy(r.Tags), component.DeepCopy(r.Local)
-		c.use(c.Dynamic)
+		c.applyDynamic(c.Dynamic)
 		c.problems.Clear(problem.LocalConfigInvalid)
 		c.problems.Set(problem.AgentRestartRequired, r.Waiting, "restart the agent, or revert the change and reload")
 		c.options.Warnings = slices.Clone(r.Warnings)
@@ -270,47 +270,47 @@ func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error)
 	return r.Messages, nil
 }
 
-// DynamicFile is the copy of the config key in the data directory. It applies until the DCS responds. Patroni uses the
-// same file, and a copy that it wrote is read too.
-const DynamicFile = "patroni.dynamic.json"
+// DynamicConfigFileName is the copy of the config key in the data directory. It applies until the DCS responds. Patroni
+// uses the same file, and a copy that it wrote is read too.
+const DynamicConfigFileName = "patroni.dynamic.json"
 
-// SaveCopy keeps DynamicFile equal to the config key. It leaves out invalid values, so that the last valid ones survive
-// a restart. Writes run in the background, because a stalled disk must not block the loop, and one at a time, so that
-// an older copy never replaces a newer one.
-func (c *Config) SaveCopy(ctx context.Context) {
+// SaveDynamicFile keeps DynamicConfigFileName equal to the config key. It leaves out invalid values, so that the last
+// valid ones survive a restart. Writes run in the background, because a stalled disk must not block the loop, and one
+// at a time, so that an older copy never replaces a newer one.
+func (c *Config) SaveDynamicFile(ctx context.Context) {
 	stored := c.store.Config
-	it, ok := c.store.Snap.Item(cluster.KeyConfig)
-	if !ok || stored.Err != nil || c.copying {
+	it, ok := c.store.Snapshot.Item(cluster.KeyConfig)
+	if !ok || stored.Err != nil || c.savingDynamicFile {
 		return
 	}
 	value := it.Value
 	if len(stored.Dynamic.Unusable) > 0 {
-		value = cluster.EncodeConfig(c.raw)
+		value = cluster.EncodeConfig(c.rawDynamic)
 	}
-	if bytes.Equal(value, c.localCopy) {
+	if bytes.Equal(value, c.dynamicFileContent) {
 		return
 	}
 	value = bytes.Clone(value)
-	c.localCopy, c.copying = value, true // A failed write is retried at the next change.
+	c.dynamicFileContent, c.savingDynamicFile = value, true // A failed write is retried at the next change.
 	c.host.Go(func() {
-		err := c.disk.Save(ctx, DynamicFile, value)
-		c.copying = false
+		err := c.disk.Save(ctx, DynamicConfigFileName, value)
+		c.savingDynamicFile = false
 		c.inbox.Post(func() {
 			if err != nil {
-				c.log.Warn("failed to save copy of the dynamic configuration", "file", DynamicFile, "error", err)
+				c.log.Warn("failed to save copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
 			}
 		})
 	})
 }
 
-// AwaitCopy waits up to component.SaveGrace for a write in progress when the agent exits. The write's context is
-// already canceled, so a write that is stalled on the disk does not replace the file later, unless it is stalled in the
-// rename itself.
-func (c *Config) AwaitCopy() {
-	if !c.host.Await(context.Background(), component.SaveGrace, func() bool {
-		return !c.copying
+// AwaitDynamicFileSave waits up to component.ExitSaveTimeout for a write in progress when the agent exits. The write's
+// context is already canceled, so a write that is stalled on the disk does not replace the file later, unless it is
+// stalled in the rename itself.
+func (c *Config) AwaitDynamicFileSave() {
+	if !c.host.Await(context.Background(), component.ExitSaveTimeout, func() bool {
+		return !c.savingDynamicFile
 	}) {
-		c.log.Warn("timed out saving copy of the dynamic configuration", "file", DynamicFile)
+		c.log.Warn("timed out saving copy of the dynamic configuration", "file", DynamicConfigFileName)
 	}
 }
 

@@ -9,8 +9,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// protected reports whether only the dynamic configuration may set a parameter, because all members must agree on it.
-func protected(name string) bool {
+// isProtectedParameter reports whether only the dynamic configuration may set a parameter, because all members must
+// agree on it.
+func isProtectedParameter(name string) bool {
 	p, ok := postgres.ProtectedParameter(name)
 	return ok && !p.FileOnly
 }
@@ -20,13 +21,13 @@ func protected(name string) bool {
 // applies to role-specific settings.
 func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 	s := local
-	s.Parameters = mergeParameters(local.Parameters, section(dynamic, "parameters"))
+	s.Parameters = mergeParameters(local.Parameters, configSection(dynamic, "parameters"))
 	s.HBA, s.Ident = mergeList(local.HBA, dynamic["pg_hba"]), mergeList(local.Ident, dynamic["pg_ident"])
-	if rc := section(dynamic, "recovery_conf"); len(rc) > 0 {
+	if rc := configSection(dynamic, "recovery_conf"); len(rc) > 0 {
 		merged := map[string]string{}
 		for k, v := range rc {
 			if v != nil {
-				merged[k] = text(v)
+				merged[k] = formatParameterValue(v)
 			}
 		}
 		maps.Copy(merged, local.RecoveryConf)
@@ -80,11 +81,11 @@ func mergeParameters(local map[string]string, dynamic map[string]any) map[string
 		if command, ok := cluster.BooleanCommand(k, v); ok {
 			merged[strings.ToLower(k)] = command
 		} else if v != nil { // null means unset. An empty value would keep PostgreSQL from starting.
-			merged[strings.ToLower(k)] = text(v)
+			merged[strings.ToLower(k)] = formatParameterValue(v)
 		}
 	}
 	for k, v := range local {
-		if !protected(k) {
+		if !isProtectedParameter(k) {
 			merged[strings.ToLower(k)] = v
 		}
 	}
@@ -110,7 +111,7 @@ func mergeList(local []string, dynamic any) []string {
 	if local != nil {
 		return local
 	}
-	return list(dynamic)
+	return toStringList(dynamic)
 }
 
 // mergeRoles merges the role-specific settings. It returns nil if there are none.
@@ -122,7 +123,7 @@ func mergeRoles(local map[string]postgres.RoleSettings, dynamic map[string]any) 
 			HBA: mergeList(l.HBA, dynamic["pg_hba_"+role]), Ident: mergeList(l.Ident, dynamic["pg_ident_"+role]),
 			RecoveryConf: l.RecoveryConf,
 		}
-		if d := section(dynamic, "parameters_"+role); len(d)+len(l.Parameters) > 0 {
+		if d := configSection(dynamic, "parameters_"+role); len(d)+len(l.Parameters) > 0 {
 			r.Parameters = mergeParameters(l.Parameters, d)
 		}
 		if r.Parameters == nil && r.HBA == nil && r.Ident == nil && r.RecoveryConf == nil {
@@ -136,25 +137,25 @@ func mergeRoles(local map[string]postgres.RoleSettings, dynamic map[string]any) 
 	return out
 }
 
-func section(m map[string]any, key string) map[string]any {
+func configSection(m map[string]any, key string) map[string]any {
 	s, _ := m[key].(map[string]any)
 	return s
 }
 
-func list(v any) []string {
+func toStringList(v any) []string {
 	items, ok := v.([]any)
 	if !ok {
 		return nil
 	}
 	out := make([]string, 0, len(items))
 	for _, it := range items {
-		out = append(out, text(it))
+		out = append(out, formatParameterValue(it))
 	}
 	return out
 }
 
-// text formats a value for postgresql.conf.
-func text(v any) string {
+// formatParameterValue formats a value for postgresql.conf.
+func formatParameterValue(v any) string {
 	switch v := v.(type) {
 	case string:
 		return v

@@ -13,11 +13,11 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// PlanSQL is the query for the server parameters that PlanChange needs. Each row has five text columns: the name, then
-// the fields of Parameter in order. It requires no privileges.
-const PlanSQL = `SELECT name, setting, COALESCE(unit, ''), vartype, context FROM pg_catalog.pg_settings ORDER BY name`
+// ParametersQuery is the query for the server parameters that PlanChange needs. Each row has five text columns: the
+// name, then the fields of Parameter in order. It requires no privileges.
+const ParametersQuery = `SELECT name, setting, COALESCE(unit, ''), vartype, context FROM pg_catalog.pg_settings ORDER BY name`
 
-// Parameter describes a parameter of a running server. It is one row of PlanSQL.
+// Parameter describes a parameter of a running server. It is one row of ParametersQuery.
 type Parameter struct {
 	Setting string // the current value, in Unit
 	Unit    string // such as "8kB" or "ms"; may be empty
@@ -30,10 +30,10 @@ type Effect string
 
 // Effects, in increasing order of disruption.
 const (
-	EffectNone    Effect = "nothing" // no change: overridden locally, or an equivalent value
-	EffectLoop    Effect = "at once" // applied by the agent in its next HA cycle
-	EffectReload  Effect = "reload"  // PostgreSQL reloads its configuration
-	EffectRestart Effect = "restart" // pending_restart until PostgreSQL is restarted
+	EffectNone        Effect = "nothing" // no change: overridden locally, or an equivalent value
+	EffectNextHACycle Effect = "at once" // applied by the agent in its next HA cycle
+	EffectReload      Effect = "reload"  // PostgreSQL reloads its configuration
+	EffectRestart     Effect = "restart" // pending_restart until PostgreSQL is restarted
 )
 
 // PlannedChange describes one changed setting.
@@ -45,31 +45,32 @@ type PlannedChange struct {
 	Old    string `json:"old_value"`
 	New    string `json:"new_value"`
 	Effect Effect `json:"effect"`
-	// Why optionally explains the effect.
-	Why string `json:"why,omitempty"`
+	// Explanation optionally explains the effect.
+	Explanation string `json:"why,omitempty"`
 }
 
 // Plan describes what a configuration change would do on one member.
 type Plan struct {
 	Changes []PlannedChange `json:"changes"` // sorted by name, parameters first
-	// Reload reports whether PostgreSQL would reload its configuration, and Restart whether it would need a restart.
-	Reload  bool `json:"reload"`
-	Restart bool `json:"restart"`
-	// Refused lists the invalid values for which the whole change would be rejected.
-	Refused []string `json:"refused,omitempty"`
+	// NeedsReload reports whether PostgreSQL would reload its configuration, and NeedsRestart whether it would need a
+	// restart.
+	NeedsReload  bool `json:"reload"`
+	NeedsRestart bool `json:"restart"`
+	// InvalidValues lists the invalid values for which the whole change would be rejected.
+	InvalidValues []string `json:"refused,omitempty"`
 	// Warnings lists clamped values, unknown names and unsupported settings in the new configuration.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
 // PlanChange is a dry run of changing the config key from old to new on one member. local holds the member's local
-// settings, role is "primary", "replica" or "standby_leader", and server holds the result of PlanSQL by name.
+// settings, role is "primary", "replica" or "standby_leader", and server holds the result of ParametersQuery by name.
 //
 // If local is empty, overrides in the member's file are not detected. If server is nil, only the parameters that are
 // passed on the command line are known to need a restart; the others are reported as a reload, with a caveat.
 func PlanChange(local postgres.Settings, old, new map[string]any, role string, server map[string]Parameter) Plan {
 	var p Plan
 	for _, f := range cluster.ValidateChange(old, new) {
-		p.Refused = append(p.Refused, f.Text)
+		p.InvalidValues = append(p.InvalidValues, f.Text)
 	}
 	old = cluster.EffectiveConfig(old, nil)
 	new = cluster.EffectiveConfig(new, old)
@@ -77,40 +78,40 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	p.Warnings = append(slices.Clone(after.Warnings), after.Unsupported...)
 	was := mergeSettings(local, before.PostgreSQL).For(role)
 	next := mergeSettings(local, after.PostgreSQL).For(role)
-	p.parameters(was, next, server)
-	p.others(was, next)
-	p.overridden(local, before, after)
-	p.loop(old, new)
+	p.addParameterChanges(was, next, server)
+	p.addNonParameterChanges(was, next)
+	p.addOverriddenParameters(local, before, after)
+	p.addAgentSettingChanges(old, new)
 	for _, c := range p.Changes {
-		p.Reload = p.Reload || c.Effect == EffectReload || c.Effect == EffectRestart
-		p.Restart = p.Restart || c.Effect == EffectRestart
+		p.NeedsReload = p.NeedsReload || c.Effect == EffectReload || c.Effect == EffectRestart
+		p.NeedsRestart = p.NeedsRestart || c.Effect == EffectRestart
 	}
 	return p
 }
 
-// parameters adds the changed PostgreSQL parameters.
-func (p *Plan) parameters(was, next postgres.Settings, server map[string]Parameter) {
-	for _, name := range namesOf(was.Parameters, next.Parameters) {
+// addParameterChanges adds the changed PostgreSQL parameters.
+func (p *Plan) addParameterChanges(was, next postgres.Settings, server map[string]Parameter) {
+	for _, name := range sortedKeyUnion(was.Parameters, next.Parameters) {
 		a, existed := was.Parameters[name]
 		b, has := next.Parameters[name]
 		if a == b && existed == has {
 			continue
 		}
 		c := PlannedChange{Name: name, Old: a, New: b}
-		c.Effect, c.Why = effectOf(name, b, has, server)
+		c.Effect, c.Explanation = parameterEffect(name, b, has, server)
 		p.Changes = append(p.Changes, c)
 	}
 }
 
-// namesOf returns the sorted union of the keys of a and b.
-func namesOf[V any](a, b map[string]V) []string {
+// sortedKeyUnion returns the sorted union of the keys of a and b.
+func sortedKeyUnion[V any](a, b map[string]V) []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// effectOf determines the effect of one parameter from the server's description of it.
-func effectOf(name, value string, given bool, server map[string]Parameter) (Effect, string) {
+// parameterEffect determines the effect of one parameter from the server's description of it.
+func parameterEffect(name, value string, given bool, server map[string]Parameter) (Effect, string) {
 	row, known := server[strings.ToLower(name)]
 	if h, ok := postgres.ForcedParameter(name); ok {
 		return EffectNone, fmt.Sprintf("pgregent always sets it to %s: %s", h.Value, h.Why)
@@ -121,18 +122,18 @@ func effectOf(name, value string, given bool, server map[string]Parameter) (Effe
 			value = d.Default
 		case !d.Accept(value):
 			why := fmt.Sprintf("%s is not allowed; the default, %s, is used", value, d.Default)
-			if known && sameSetting(row, d.Default) {
+			if known && equalsCurrentSetting(row, d.Default) {
 				return EffectNone, why
 			}
-			return protectedEffect(d), why
+			return protectedParameterEffect(d), why
 		}
 		if strings.EqualFold(value, "hot_standby") {
 			value = "replica" // the name of PostgreSQL 9.5 and before
 		}
-		if known && sameSetting(row, value) {
+		if known && equalsCurrentSetting(row, value) {
 			return EffectNone, "the server already has this value"
 		}
-		return protectedEffect(d), ""
+		return protectedParameterEffect(d), ""
 	}
 	switch {
 	case !known && server == nil:
@@ -143,7 +144,7 @@ func effectOf(name, value string, given bool, server map[string]Parameter) (Effe
 		return EffectReload, "unknown parameter; it is omitted if PostgreSQL rejects it"
 	case row.Context == "internal":
 		return EffectNone, "read-only parameter"
-	case given && sameSetting(row, value):
+	case given && equalsCurrentSetting(row, value):
 		return EffectNone, "the server already has this value"
 	case row.Context == "postmaster":
 		return EffectRestart, ""
@@ -153,15 +154,15 @@ func effectOf(name, value string, given bool, server map[string]Parameter) (Effe
 	return EffectReload, ""
 }
 
-func protectedEffect(d postgres.Protected) Effect {
+func protectedParameterEffect(d postgres.Protected) Effect {
 	if d.FileOnly {
 		return EffectReload
 	}
 	return EffectRestart
 }
 
-// others adds the changes to the postgresql section that are not parameters.
-func (p *Plan) others(was, next postgres.Settings) {
+// addNonParameterChanges adds the changes to the postgresql section that are not parameters.
+func (p *Plan) addNonParameterChanges(was, next postgres.Settings) {
 	add := func(name string, a, b []string, same bool) {
 		if !same {
 			p.Changes = append(p.Changes, PlannedChange{Name: name, Old: strings.Join(a, "\n"),
@@ -170,19 +171,19 @@ func (p *Plan) others(was, next postgres.Settings) {
 	}
 	add("postgresql.pg_hba", was.HBA, next.HBA, slices.Equal(was.HBA, next.HBA))
 	add("postgresql.pg_ident", was.Ident, next.Ident, slices.Equal(was.Ident, next.Ident))
-	add("postgresql.recovery_conf", pairs(was.RecoveryConf), pairs(next.RecoveryConf),
+	add("postgresql.recovery_conf", formatKeyValues(was.RecoveryConf), formatKeyValues(next.RecoveryConf),
 		maps.Equal(was.RecoveryConf, next.RecoveryConf))
 	flag := func(name string, a, b bool) {
 		if a != b {
 			p.Changes = append(p.Changes, PlannedChange{Name: name, Old: fmt.Sprint(a), New: fmt.Sprint(b),
-				Effect: EffectLoop})
+				Effect: EffectNextHACycle})
 		}
 	}
 	flag("postgresql.use_slots", was.UseSlots, next.UseSlots)
 	flag("postgresql.use_pg_rewind", was.UseRewind, next.UseRewind)
 }
 
-func pairs(m map[string]string) []string {
+func formatKeyValues(m map[string]string) []string {
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		out = append(out, k+" = "+m[k])
@@ -190,27 +191,27 @@ func pairs(m map[string]string) []string {
 	return out
 }
 
-// overridden adds the changed parameters that have no effect because the local file overrides them.
-func (p *Plan) overridden(local postgres.Settings, before, after cluster.Dynamic) {
-	a, b := section(before.PostgreSQL, "parameters"), section(after.PostgreSQL, "parameters")
+// addOverriddenParameters adds the changed parameters that have no effect because the local file overrides them.
+func (p *Plan) addOverriddenParameters(local postgres.Settings, before, after cluster.Dynamic) {
+	a, b := configSection(before.PostgreSQL, "parameters"), configSection(after.PostgreSQL, "parameters")
 	for _, name := range slices.Sorted(maps.Keys(local.Parameters)) {
 		_, existed := a[name]
 		_, has := b[name]
-		if protected(name) || existed == has && text(a[name]) == text(b[name]) {
+		if isProtectedParameter(name) || existed == has && formatParameterValue(a[name]) == formatParameterValue(b[name]) {
 			continue
 		}
-		p.Changes = append(p.Changes, PlannedChange{Name: name, Old: text(a[name]), New: text(b[name]),
-			Effect: EffectNone,
-			Why:    fmt.Sprintf("overridden by this member's configuration file, which sets it to %s", local.Parameters[name])})
+		p.Changes = append(p.Changes, PlannedChange{Name: name, Old: formatParameterValue(a[name]), New: formatParameterValue(b[name]),
+			Effect:      EffectNone,
+			Explanation: fmt.Sprintf("overridden by this member's configuration file, which sets it to %s", local.Parameters[name])})
 	}
 }
 
-// loop adds the changed settings of the agent itself.
-func (p *Plan) loop(old, new map[string]any) {
-	for _, n := range namesOf(old, new) {
+// addAgentSettingChanges adds the changed settings of the agent itself.
+func (p *Plan) addAgentSettingChanges(old, new map[string]any) {
+	for _, n := range sortedKeyUnion(old, new) {
 		if n != "postgresql" && !reflect.DeepEqual(old[n], new[n]) {
 			p.Changes = append(p.Changes, PlannedChange{Name: n, Old: formatValue(old[n]), New: formatValue(new[n]),
-				Effect: EffectLoop})
+				Effect: EffectNextHACycle})
 		}
 	}
 }
@@ -219,12 +220,12 @@ func formatValue(v any) string {
 	if b, ok := v.(bool); ok {
 		return strconv.FormatBool(b)
 	}
-	return text(v)
+	return formatParameterValue(v)
 }
 
-// sameSetting reports whether a value in configuration file syntax equals the server's current one, taking its type and
-// unit into account.
-func sameSetting(row Parameter, value string) bool {
+// equalsCurrentSetting reports whether a value in configuration file syntax equals the server's current one, taking its
+// type and unit into account.
+func equalsCurrentSetting(row Parameter, value string) bool {
 	value = strings.TrimSpace(value)
 	switch row.Type {
 	case "bool":
@@ -234,8 +235,8 @@ func sameSetting(row Parameter, value string) bool {
 	case "enum":
 		return strings.EqualFold(row.Setting, value)
 	case "integer", "real":
-		a, ok1 := quantity(row.Setting, row.Unit)
-		b, ok2 := quantity(value, row.Unit)
+		a, ok1 := parseQuantity(row.Setting, row.Unit)
+		b, ok2 := parseQuantity(value, row.Unit)
 		if !ok1 || !ok2 {
 			return false
 		}
@@ -248,8 +249,8 @@ func sameSetting(row Parameter, value string) bool {
 	return row.Setting == value
 }
 
-// quantity parses a number with a unit into bytes or milliseconds. own is the default unit.
-func quantity(text, own string) (float64, bool) {
+// parseQuantity parses a number with a unit into bytes or milliseconds. own is the default unit.
+func parseQuantity(text, own string) (float64, bool) {
 	digits := strings.TrimRight(text, "kKMGTBbmsinhdu ")
 	n, err := strconv.ParseFloat(digits, 64)
 	if err != nil {

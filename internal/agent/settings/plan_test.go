@@ -74,10 +74,10 @@ func TestPlanChange(t *testing.T) {
 			map[string]settings.Effect{"wal_level": settings.EffectNone}},
 		{"the agent's own", local, map[string]any{"ttl": 30.0, "pause": true}, map[string]any{"ttl": 20.0}, "primary",
 			server,
-			map[string]settings.Effect{"ttl": settings.EffectLoop, "pause": settings.EffectLoop}},
+			map[string]settings.Effect{"ttl": settings.EffectNextHACycle, "pause": settings.EffectNextHACycle}},
 		{"files", local, map[string]any{}, map[string]any{"postgresql": map[string]any{"pg_hba": []any{"local all all peer"}, "use_slots": false,
 			"recovery_conf": map[string]any{"restore_command": "cp a b"}}}, "replica", server,
-			map[string]settings.Effect{"postgresql.pg_hba": settings.EffectReload, "postgresql.use_slots": settings.EffectLoop,
+			map[string]settings.Effect{"postgresql.pg_hba": settings.EffectReload, "postgresql.use_slots": settings.EffectNextHACycle,
 				"postgresql.recovery_conf":    settings.EffectReload,
 				"wal_retrieve_retry_interval": settings.EffectReload}},
 		{"another role", local, map[string]any{},
@@ -96,11 +96,11 @@ func TestPlanChange(t *testing.T) {
 				restart = restart || ch.Effect == settings.EffectRestart
 			}
 			require.Equal(t, c.want, got)
-			require.Equal(t, [2]bool{reload, restart}, [2]bool{p.Reload, p.Restart})
+			require.Equal(t, [2]bool{reload, restart}, [2]bool{p.NeedsReload, p.NeedsRestart})
 		})
 	}
 	p := settings.PlanChange(local, nil, map[string]any{"citus": map[string]any{"group": 0}, "ttl": "x"}, "primary", nil)
 	require.Len(t, p.Warnings, 1)
-	require.Equal(t, []string{`ttl is "x", expected a whole number of seconds without a unit`}, p.Refused)
+	require.Equal(t, []string{`ttl is "x", expected a whole number of seconds without a unit`}, p.InvalidValues)
 	require.Len(t, p.Changes, 1, "what is refused changes nothing")
 }

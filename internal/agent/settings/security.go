@@ -14,9 +14,9 @@ import (
 // maxForbiddenShown bounds the number of setting names in the problem that permitted reports.
 const maxForbiddenShown = 10
 
-// permitted returns the part of a configuration from the DCS that this node may apply (Options.ForbidDCSCommands), and
-// reports the rest as a problem.
-func (c *Config) permitted(d cluster.Dynamic) cluster.Dynamic {
+// withoutForbiddenSettings returns the part of a configuration from the DCS that this node may apply
+// (Options.ForbidDCSCommands), and reports the rest as a problem.
+func (c *Config) withoutForbiddenSettings(d cluster.Dynamic) cluster.Dynamic {
 	if !c.options.ForbidDCSCommands {
 		return d
 	}
@@ -41,5 +41,5 @@ func (c *Config) ReportWarnings() {
 		cause, remedy, _ := strings.Cut(warning, "; ")
 		found = append(found, problem.Problem{Code: problem.InsecureConfig, Subject: cause, Cause: cause, Remedy: remedy})
 	}
-	c.problems.Replace(component.SourceWarnings, found)
+	c.problems.ReplaceForSource(component.SourceWarnings, found)
 }

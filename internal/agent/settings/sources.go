@@ -11,7 +11,7 @@ func (c *Config) CloneSource(member string, plain bool) (src postgres.Source, er
 	if member == cluster.RemotePrimary && c.Remote.Host == "" { // the remote cluster's archive
 		src = postgres.Source{Name: member, Remote: true}
 	} else if member != "" {
-		if src, err = c.Source(member); err != nil {
+		if src, err = c.SourceFor(member); err != nil {
 			return src, err
 		}
 	}
