@@ -4,5 +4,5 @@ package agent
 
 import "errors"
 
-// exchange is not supported on this platform. The caller falls back to a rename.
-func exchange(_, _ string) error { return errors.ErrUnsupported }
+// swapFiles is not supported on this platform. The caller falls back to a rename.
+func swapFiles(_, _ string) error { return errors.ErrUnsupported }
