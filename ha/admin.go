@@ -39,7 +39,7 @@ func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader stri
 		o.Leader = c.Leader.Name
 	}
 	leader, err = rest.Switchover(ctx, n.agent, cluster.Failover{Leader: o.Leader, Candidate: o.Candidate, ScheduledAt: o.At})
-	return leader, wrap("switchover", err)
+	return leader, wrapError("switchover", err)
 }
 
 // Failover promotes candidate even if the cluster has no leader, or if the candidate lags or is not a synchronous
@@ -47,26 +47,26 @@ func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader stri
 // The results are those of Switchover. If there is no leader, Failover may also wait for the lease to expire.
 func (n *Node) Failover(ctx context.Context, candidate string) (leader string, err error) {
 	leader, err = rest.Failover(ctx, n.agent, candidate)
-	return leader, wrap("failover", err)
+	return leader, wrapError("failover", err)
 }
 
 // Pause puts the cluster into maintenance mode, in which no member is promoted, started or stopped automatically. It
 // returns when the setting is stored in the DCS; each member reports [Status.Paused] after its next HA cycle. Pausing a
 // paused cluster does nothing.
 func (n *Node) Pause(ctx context.Context) error {
-	return wrap("pause", rest.PatchConfig(ctx, n.agent, map[string]any{"pause": true}))
+	return wrapError("pause", rest.PatchConfig(ctx, n.agent, map[string]any{"pause": true}))
 }
 
 // Resume ends maintenance mode. Like [Node.Pause], it does not wait for the members.
 func (n *Node) Resume(ctx context.Context) error {
-	return wrap("resume", rest.PatchConfig(ctx, n.agent, map[string]any{"pause": nil}))
+	return wrapError("resume", rest.PatchConfig(ctx, n.agent, map[string]any{"pause": nil}))
 }
 
 // PatchConfig merges patch into the cluster's dynamic configuration, like PATCH /config. Nested maps are merged, and a
 // nil value removes a setting. It returns when the result is stored in the DCS, or [ErrInvalid] if the patch introduces
 // an invalid or unsupported value.
 func (n *Node) PatchConfig(ctx context.Context, patch map[string]any) error {
-	return wrap("patch configuration", rest.PatchConfig(ctx, n.agent, patch))
+	return wrapError("patch configuration", rest.PatchConfig(ctx, n.agent, patch))
 }
 
 // RestartOptions configures [Node.Restart]. The zero value restarts unconditionally.
@@ -95,7 +95,7 @@ func (n *Node) Restart(ctx context.Context, o RestartOptions) error {
 	var refusal *rest.Refusal
 	switch {
 	case err == nil || errors.As(err, &refusal):
-		return wrap("restart", err)
+		return wrapError("restart", err)
 	case ctx.Err() != nil:
 		return fmt.Errorf("ha: restart: %w: %w", ErrOutcomeUnknown, err)
 	}
@@ -112,10 +112,10 @@ type ReinitializeOptions struct {
 // accepted; follow the progress with [Node.Status]. It returns [ErrRejected], without stopping the server, if this node
 // is the leader, the cluster has no leader, or a preflight check of the clone fails.
 func (n *Node) Reinitialize(o ReinitializeOptions) error {
-	return wrap("reinitialize", n.agent.Reinitialize(rest.ReinitializeRequest{Force: o.Force, FromLeader: o.FromLeader}))
+	return wrapError("reinitialize", n.agent.Reinitialize(rest.ReinitializeRequest{Force: o.Force, FromLeader: o.FromLeader}))
 }
 
-func wrap(operation string, err error) error {
+func wrapError(operation string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -39,7 +39,7 @@ func New(c Config) (*Node, error) {
 // was closed (dcs.ErrClosed, after stopping PostgreSQL).
 func (n *Node) Run(ctx context.Context) error {
 	if n.started.CompareAndSwap(false, true) { // a second call fails and must not end the subscriptions
-		defer n.subscribers.close()
+		defer n.subscribers.closeAll()
 	}
 	return n.agent.Run(ctx)
 }

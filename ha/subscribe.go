@@ -25,18 +25,18 @@ func (n *Node) Subscribe(ctx context.Context) <-chan events.Event {
 // subscribers distributes events to the channels returned by Subscribe.
 type subscribers struct {
 	mu     sync.Mutex
-	all    map[*subscriber]struct{}
+	active map[*subscriber]struct{}
 	closed bool
 }
 
 type subscriber struct {
-	events   chan events.Event // has one extra slot, for the event that reports a gap
-	dropping bool              // the latest event was dropped, and the gap has been reported
-	stop     func() bool       // stops watching the subscriber's context
+	events              chan events.Event // has one extra slot, for the event that reports a gap
+	dropping            bool              // the latest event was dropped, and the gap has been reported
+	stopWatchingContext func() bool       // stops watching the subscriber's context
 }
 
 func newSubscribers() *subscribers {
-	return &subscribers{all: map[*subscriber]struct{}{}}
+	return &subscribers{active: map[*subscriber]struct{}{}}
 }
 
 func (s *subscribers) add(ctx context.Context) <-chan events.Event {
@@ -47,16 +47,16 @@ func (s *subscribers) add(ctx context.Context) <-chan events.Event {
 		close(sub.events)
 		return sub.events
 	}
-	s.all[sub] = struct{}{}
-	sub.stop = context.AfterFunc(ctx, func() { s.remove(sub) })
+	s.active[sub] = struct{}{}
+	sub.stopWatchingContext = context.AfterFunc(ctx, func() { s.remove(sub) })
 	return sub.events
 }
 
 func (s *subscribers) remove(sub *subscriber) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, ok := s.all[sub]; ok {
-		delete(s.all, sub)
+	if _, ok := s.active[sub]; ok {
+		delete(s.active, sub)
 		close(sub.events)
 	}
 }
@@ -65,7 +65,7 @@ func (s *subscribers) remove(sub *subscriber) {
 func (s *subscribers) publish(e events.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for sub := range s.all {
+	for sub := range s.active {
 		switch {
 		case len(sub.events) < subscriptionBuffer:
 			sub.events <- e
@@ -77,14 +77,14 @@ func (s *subscribers) publish(e events.Event) {
 	}
 }
 
-// close ends all current and future subscriptions.
-func (s *subscribers) close() {
+// closeAll ends all current and future subscriptions.
+func (s *subscribers) closeAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	for sub := range s.all {
-		sub.stop()
+	for sub := range s.active {
+		sub.stopWatchingContext()
 		close(sub.events)
 	}
-	clear(s.all)
+	clear(s.active)
 }

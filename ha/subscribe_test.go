@@ -18,7 +18,7 @@ func TestSlowSubscriberIsNotifiedOfGap(t *testing.T) {
 		require.Equal(t, events.Decided, (<-received).What)
 	}
 	s.publish(events.Event{What: events.BecamePrimary})
-	s.close()
+	s.closeAll()
 	require.Equal(t, events.LogGap, (<-received).What)
 	require.Equal(t, events.BecamePrimary, (<-received).What)
 	_, open := <-received

@@ -47,7 +47,7 @@ func serveAPI(c *config.Config, node rest.Node, server *local.Server, log *slog.
 			r.Listen, err)
 	}
 	if r.CertFile != "" {
-		l = tls.NewListener(l, rest.LatestTLS(&a.tlsConfig))
+		l = tls.NewListener(l, rest.ReloadableTLSConfig(&a.tlsConfig))
 	}
 	a.server = rest.NewServer(a.api, log)
 	go func() {
@@ -113,7 +113,7 @@ func newPeerClient(c config.Ctl) (*rest.Client, error) {
 	// As in Patroni, certificates are not verified without a CA.
 	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""}
 	if c.CACert != "" {
-		pool, err := rest.LoadPool("ctl.cacert", c.CACert)
+		pool, err := rest.LoadCertPool("ctl.cacert", c.CACert)
 		if err != nil {
 			return nil, err
 		}

@@ -97,7 +97,7 @@ func hold(t *testing.T, s dcs.Store) (h *holder, stop func()) {
 			tick.Reset(loopWait)
 			h.mu.Lock()
 			switch {
-			case errors.Is(err, lease.ErrNotHeld), errors.Is(err, lease.ErrForeignKey):
+			case errors.Is(err, lease.ErrNotHeld), errors.Is(err, lease.ErrForeignLeaderKey):
 				h.lost = err
 			case err != nil:
 				h.failures++
@@ -127,7 +127,7 @@ func (h *holder) step() error {
 		return err
 	}
 	var step lease.Step
-	_, open := h.lease.Open()
+	_, open := h.lease.LatestEpoch()
 	if open {
 		step, err = h.lease.Renew(sent, h.ses.ID(), ttl, nil)
 	} else {
@@ -137,8 +137,8 @@ func (h *holder) step() error {
 		return err
 	}
 	result, err := h.store.Commit(ctx, step.Txn)
-	before, last := h.lease.Deadline(), h.lease.Renewed()
-	h.lease.Settle(step, result, err)
+	before, last := h.lease.Deadline(), h.lease.LastRenewedAt()
+	h.lease.RecordOutcome(step, result, err)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if now := h.clock.Now(); err == nil && open {

@@ -41,8 +41,8 @@ func competeForLease(ctx context.Context, store dcs.Store, name string, ttl time
 // runCycle reads the store and performs one protocol step.
 func (m *member) runCycle(ctx context.Context) {
 	sent := m.clock.Now() // the deadline counts from before the first request
-	if epoch, open := m.lease.Open(); open && sent >= m.lease.Deadline() {
-		m.lease.Close() // a real service must have stopped serving by now
+	if epoch, open := m.lease.LatestEpoch(); open && sent >= m.lease.Deadline() {
+		m.lease.MarkEpochClosed() // a real service must have stopped serving by now
 		m.printChange("epoch %d expired before it was renewed", epoch)
 	}
 	err := m.stepLease(ctx, sent)
@@ -75,7 +75,7 @@ func (m *member) stepLease(ctx context.Context, sent time.Duration) (err error) 
 	}
 	m.lease.Observe(snap, m.clock.Now())
 	var step lease.Step
-	if _, open := m.lease.Open(); open {
+	if _, open := m.lease.LatestEpoch(); open {
 		step, err = m.lease.Renew(sent, m.session.ID(), m.ttl, nil)
 	} else {
 		_, known := snap.Item(lease.KeyLease)
@@ -85,25 +85,25 @@ func (m *member) stepLease(ctx context.Context, sent time.Duration) (err error) 
 		return err
 	}
 	result, err := m.store.Commit(ctx, step.Txn)
-	m.lease.Settle(step, result, err)
+	m.lease.RecordOutcome(step, result, err)
 	return err
 }
 
 // releaseAndClose releases the lease, so that other members need not wait for it to expire, and closes the session.
 func (m *member) releaseAndClose(ctx context.Context) error {
-	if _, open := m.lease.Open(); open {
+	if _, open := m.lease.LatestEpoch(); open {
 		snap, err := m.store.Read(ctx)
 		if err != nil {
 			return err
 		}
 		m.lease.Observe(snap, m.clock.Now())
-		m.lease.Close()
+		m.lease.MarkEpochClosed()
 		step, err := m.lease.Release(lease.ProofEmpty, nil)
 		if err != nil {
 			return err
 		}
 		result, err := m.store.Commit(ctx, step.Txn)
-		m.lease.Settle(step, result, err)
+		m.lease.RecordOutcome(step, result, err)
 		if err != nil {
 			return err
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// thirdPerson rewrites a member's own message, replacing "this node" with its name.
-func thirdPerson(member, text string) string {
+// toThirdPerson rewrites a member's own message, replacing "this node" with its name.
+func toThirdPerson(member, text string) string {
 	return strings.NewReplacer("this node is", member+" was", "this node has", member+" had", "this node", member).Replace(text)
 }
 
@@ -20,7 +20,7 @@ func whyDeferredTo(next term, decisions []Decision) (why string) {
 	for _, n := range decisions {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
 		if n.Reason == reasonNotBest && n.Member != next.member && slices.Contains(words, next.member) {
-			why = fmt.Sprintf("%s deferred to it (%s)", n.Member, thirdPerson(n.Member, n.Detail))
+			why = fmt.Sprintf("%s deferred to it (%s)", n.Member, toThirdPerson(n.Member, n.Detail))
 		}
 	}
 	return why
@@ -39,17 +39,17 @@ func formatCount(n int) string {
 
 func formatTimeOfDay(t time.Time) string { return t.Format(time.TimeOnly) }
 
-// cause describes why a term ended.
-func (h *history) cause(t term) string {
-	if e := t.end; e != nil && e.Reason != ReasonLost {
-		return thirdPerson(t.member, e.Detail)
+// describeTermEnd describes why a term ended.
+func (h *history) describeTermEnd(t term) string {
+	if e := t.endEvent; e != nil && e.Reason != ReasonLost {
+		return toThirdPerson(t.member, e.Detail)
 	}
-	if h.gap(t.member, t.until.earliest(), t.until.at.Add(1)) != nil {
+	if h.findLogGap(t.member, t.until.earliest(), t.until.at.Add(1)) != nil {
 		return fmt.Sprintf("unknown; %s was last seen at %s, and its event log for that time is missing",
 			t.member, formatTimeOfDay(t.until.earliest()))
 	}
-	for e := range h.from(t.until.after, Started) {
-		if e.Member == t.member && e.Last != nil && e.At.After(t.until.after) {
+	for e := range h.eventsSince(t.until.lowerBound, Started) {
+		if e.Member == t.member && e.Last != nil && e.At.After(t.until.lowerBound) {
 			return fmt.Sprintf("the host of %s failed, or all of its processes were killed; its agent restarted at %s",
 				t.member, formatTimeOfDay(e.At))
 		}
@@ -59,9 +59,9 @@ func (h *history) cause(t term) string {
 
 // nextRoleEvent returns the member's first role event after the term, or nil if that is unknown.
 func (h *history) nextRoleEvent(t term) *Event {
-	for e := range h.from(t.until.at, Follows, BecamePrimary) {
+	for e := range h.eventsSince(t.until.at, Follows, BecamePrimary) {
 		if e.Member == t.member && e.At.After(t.until.at) {
-			if h.gap(t.member, t.until.at, e.At) != nil {
+			if h.findLogGap(t.member, t.until.at, e.At) != nil {
 				return nil // an earlier one may be lost
 			}
 			return e
@@ -80,16 +80,16 @@ func (h *history) rejoinEvent(t term) *Event {
 
 // rejoinAfterGap returns the member's first Follows event after both the term and a gap in its log, or nil.
 func (h *history) rejoinAfterGap(t term) *Event {
-	for e := range h.from(t.until.at, Follows) {
-		if e.Member == t.member && h.gap(t.member, t.until.at, e.At) != nil {
+	for e := range h.eventsSince(t.until.at, Follows) {
+		if e.Member == t.member && h.findLogGap(t.member, t.until.at, e.At) != nil {
 			return e
 		}
 	}
 	return nil
 }
 
-// after describes what happened to the last leader.
-func (h *history) after(last, next term) string {
+// describeLastLeaderFate describes what happened to the last leader.
+func (h *history) describeLastLeaderFate(last, next term) string {
 	e := h.rejoinEvent(last)
 	switch {
 	case last.member == next.member:
@@ -124,7 +124,7 @@ func (a *Divergence) bytesBeyond(from wal.Position) int64 {
 // rollbackLoss is the loss of a leader change that involved a rolled-back data directory. What such a member has
 // afterwards says nothing about what it had written.
 func rollbackLoss(last, next term) (Loss, bool) {
-	l := predecessorInfo(last, next)
+	l := previousLeaderInfo(last, next)
 	switch {
 	case l.RolledBack == "" || l.Kept || l.Complete:
 		return Loss{}, false
@@ -135,8 +135,8 @@ func rollbackLoss(last, next term) (Loss, bool) {
 	return Loss{Text: fmt.Sprintf("unknown; the data directory of %s was rolled back", l.RolledBack)}, true
 }
 
-// loss describes the commits that the next leader lacked.
-func (h *history) loss(last, next term) Loss {
+// assessLoss describes the commits that the next leader lacked.
+func (h *history) assessLoss(last, next term) Loss {
 	if n := h.unrecordedLeaders(last, next); n > 0 {
 		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", formatCount(n))}
 	}
@@ -146,7 +146,7 @@ func (h *history) loss(last, next term) Loss {
 	if last.member == next.member {
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s continued with its own data", next.member)}
 	}
-	l, rejoin := predecessorInfo(last, next), h.rejoinEvent(last)
+	l, rejoin := previousLeaderInfo(last, next), h.rejoinEvent(last)
 	from := l.From
 	if from.LSN == 0 && rejoin != nil && rejoin.Epoch != 0 && next.hasEpoch(rejoin.Other, rejoin.Epoch) {
 		from = rejoin.Divergence.Fork // the next leader did not record it; use the fork point that the last one found
@@ -160,7 +160,7 @@ func (h *history) loss(last, next term) Loss {
 			"(synchronous_mode: %s)",
 			next.member, l.Synchronous)}
 	// A Patroni leader is excluded: Patroni may have rewound the data without a record.
-	case rejoin != nil && !rejoin.Divergence.Copied && rejoin.Divergence.Bytes == 0 && next.first != 0 && rejoin.Epoch != 0:
+	case rejoin != nil && !rejoin.Divergence.Copied && rejoin.Divergence.Bytes == 0 && next.firstEpoch != 0 && rejoin.Epoch != 0:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s rejoined, and %s had all of its WAL",
 			last.member, next.member)}
 	case rejoin != nil && rejoin.Divergence.bytesBeyond(from) > 0:

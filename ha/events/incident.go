@@ -33,7 +33,7 @@ func Incidents(all []Event, now time.Time) (incidents []Incident) {
 		}
 	}
 	h := newHistory(relevant, now)
-	for _, e := range h.gaps {
+	for _, e := range h.logGaps {
 		when := "before " + formatDate(e.At)
 		if !e.Since.IsZero() {
 			when = formatInterval(e.Since, e.At)
@@ -41,22 +41,22 @@ func Incidents(all []Event, now time.Time) (incidents []Incident) {
 		incidents = append(incidents, Incident{Kind: IncidentEventsMissing, Members: []string{e.Member}, From: e.Since, Until: e.At,
 			Text: fmt.Sprintf("the events of %s %s are lost or corrupt, so this report may be incomplete", e.Member, when)})
 	}
-	for _, a := range h.spans(MemberAbsent, func(e *Event) string { return e.Other }, true) {
+	for _, a := range h.incidentsOfKind(MemberAbsent, func(e *Event) string { return e.Other }, true) {
 		a.Text = fmt.Sprintf("%s was absent %s", a.Members[0], formatInterval(a.From, a.Until))
 		incidents = append(incidents, a)
 	}
-	for _, s := range h.dcsDown {
+	for _, s := range h.dcsIncidents {
 		s.Text = fmt.Sprintf("%s could not reach the DCS %s", strings.Join(s.Members, ", "), formatInterval(s.From, s.Until))
 		incidents = append(incidents, s)
 	}
-	for _, p := range h.paused {
+	for _, p := range h.pauseIncidents {
 		p.Text = "the cluster was paused " + formatInterval(p.From, p.Until)
 		if p.Until.IsZero() {
 			p.Text = "the cluster has been paused since " + formatDate(p.From)
 		}
 		incidents = append(incidents, p)
 	}
-	slices.SortStableFunc(incidents, func(a, b Incident) int { return b.end(now).Compare(a.end(now)) })
+	slices.SortStableFunc(incidents, func(a, b Incident) int { return b.endTime(now).Compare(a.endTime(now)) })
 	return incidents
 }
 
@@ -66,7 +66,7 @@ func formatInterval(from, until time.Time) string {
 	return "from " + formatDate(from) + " to " + formatDate(until)
 }
 
-func (r Incident) end(now time.Time) time.Time {
+func (r Incident) endTime(now time.Time) time.Time {
 	if r.Until.IsZero() {
 		return now
 	}
@@ -78,16 +78,16 @@ func (r Incident) overlap(from, until time.Time) time.Duration {
 	if r.From.After(from) {
 		from = r.From
 	}
-	if end := r.end(until); end.Before(until) {
+	if end := r.endTime(until); end.Before(until) {
 		until = end
 	}
 	return max(until.Sub(from), 0)
 }
 
-// gap returns an event that marks a gap in member's log between from and to, or nil. An empty member matches all
+// findLogGap returns an event that marks a gap in member's log between from and to, or nil. An empty member matches all
 // members.
-func (h *history) gap(member string, from, to time.Time) *Event {
-	for _, e := range h.gaps {
+func (h *history) findLogGap(member string, from, to time.Time) *Event {
+	for _, e := range h.logGaps {
 		if (e.Member == member || member == "") && e.At.After(from) && e.Since.Before(to) {
 			return e
 		}
@@ -95,15 +95,15 @@ func (h *history) gap(member string, from, to time.Time) *Event {
 	return nil
 }
 
-// dcsOutages returns the intervals in which the DCS was unreachable, with overlapping ones merged.
-func (h *history) dcsOutages() []Incident {
-	return h.spans(DCSUnreachable, func(e *Event) string { return e.Member }, false)
+// findDCSOutages returns the intervals in which the DCS was unreachable, with overlapping ones merged.
+func (h *history) findDCSOutages() []Incident {
+	return h.incidentsOfKind(DCSUnreachable, func(e *Event) string { return e.Member }, false)
 }
 
-// spans returns the intervals that events of one kind describe. Overlapping intervals are merged per member if each is
+// incidentsOfKind returns the intervals that events of one kind describe. Overlapping intervals are merged per member if each is
 // true, and across members otherwise.
-func (h *history) spans(what string, memberOf func(*Event) string, each bool) (all []Incident) {
-	for e := range h.of(what) {
+func (h *history) incidentsOfKind(what string, memberOf func(*Event) string, each bool) (all []Incident) {
+	for e := range h.eventsOfKind(what) {
 		name := memberOf(e)
 		i := len(all) - 1
 		for each && i >= 0 && all[i].Members[0] != name {
@@ -128,11 +128,11 @@ func (h *history) spans(what string, memberOf func(*Event) string, each bool) (a
 	return all
 }
 
-// pauses returns the intervals in which the cluster was paused. Each member records the start and the end of a pause,
+// findPauses returns the intervals in which the cluster was paused. Each member records the start and the end of a pause,
 // and records the start again after its agent restarts.
-func (h *history) pauses() (all []Incident) {
+func (h *history) findPauses() (all []Incident) {
 	open := map[string]bool{} // members that recorded the start of the latest pause but not its end
-	for e := range h.of(Paused, Started) {
+	for e := range h.eventsOfKind(Paused, Started) {
 		i := len(all) - 1
 		on := i >= 0 && all[i].Until.IsZero()
 		switch {
@@ -155,14 +155,14 @@ func (h *history) pauses() (all []Incident) {
 	return all
 }
 
-// obstacles returns a clause about pauses and DCS outages that caused or prolonged the outage.
-func (h *history) obstacles(o Outage, until time.Time) (text string) {
-	for _, p := range h.paused {
+// describeObstacles returns a clause about pauses and DCS outages that caused or prolonged the outage.
+func (h *history) describeObstacles(o Outage, until time.Time) (text string) {
+	for _, p := range h.pauseIncidents {
 		if o.Kind != KindSwitchover && p.overlap(o.Began, until) >= outageMargin {
 			text += "; the cluster was paused " + p.timeRange() + ", which disables automatic restart and failover"
 		}
 	}
-	for _, s := range h.dcsDown {
+	for _, s := range h.dcsIncidents {
 		if o.Kind != KindSwitchover && s.overlap(o.Began.Add(-outageMargin), until) >= outageMargin {
 			text += fmt.Sprintf("; %s could not reach the DCS %s", strings.Join(s.Members, ", "), s.timeRange())
 		}
@@ -192,8 +192,8 @@ func (h *history) splitNoticePhase(o Outage) []Phase {
 			}
 		}
 	}
-	wait(PhasePaused, h.paused, func(Incident) bool { return true })
-	wait(PhaseStore, h.dcsDown, func(r Incident) bool { return slices.Contains(r.Members, o.To) })
+	wait(PhasePaused, h.pauseIncidents, func(Incident) bool { return true })
+	wait(PhaseStore, h.dcsIncidents, func(r Incident) bool { return slices.Contains(r.Members, o.To) })
 	if rest > 0 {
 		phases = append(phases, Phase{Name: PhaseNotice, Took: Seconds(rest)})
 	}

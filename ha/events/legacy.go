@@ -1,7 +1,7 @@
 package events
 
-// currentName translates a reason code or phase name that an older build recorded.
-func currentName(name string) string {
+// translateLegacyName translates a reason code or phase name that an older build recorded.
+func translateLegacyName(name string) string {
 	switch name {
 	case "taking":
 		return "acquiring"

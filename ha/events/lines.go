@@ -24,9 +24,9 @@ func (l Lines) Parse() []Event {
 	for line := range bytes.Lines(l) {
 		var e Event
 		if json.Unmarshal(line, &e) == nil && e.What != "" {
-			e.Reason = currentName(e.Reason)
+			e.Reason = translateLegacyName(e.Reason)
 			for i := range e.Phases {
-				e.Phases[i].Name = currentName(e.Phases[i].Name)
+				e.Phases[i].Name = translateLegacyName(e.Phases[i].Name)
 			}
 			once(&e.Member)
 			once(&e.What)

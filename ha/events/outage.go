@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// outage describes the interval between two terms. The argument next is nil if no member has taken over yet.
-func (h *history) outage(last term, next *term) Outage {
-	o := Outage{Kind: KindVacancy, Began: last.until.earliest(), AtMost: !last.until.observed(), From: last.member,
-		Cause: h.cause(last)}
+// outageBetween describes the interval between two terms. The argument next is nil if no member has taken over yet.
+func (h *history) outageBetween(last term, next *term) Outage {
+	o := Outage{Kind: KindVacancy, Began: last.until.earliest(), AtMost: !last.until.isObserved(), From: last.member,
+		Cause: h.describeTermEnd(last)}
 	if next == nil {
-		o.Patroni = last.withPatroni
-		o.AtMost, o.Between = o.AtMost || o.Patroni, unrecordedText(o)
+		o.Patroni = last.mayIncludePatroni
+		o.AtMost, o.Between = o.AtMost || o.Patroni, describeUnrecordedLeaders(o)
 		o.Loss = Loss{Text: "unknown until a member is promoted"}
 		o.Notes = h.decisionsAround(o.Began, h.now)
-		o.Cause += h.obstacles(o, h.now)
+		o.Cause += h.describeObstacles(o, h.now)
 		return o
 	}
 	o.Ended, o.To = next.from.at, next.member
@@ -22,28 +22,28 @@ func (h *history) outage(last term, next *term) Outage {
 		o.Began = o.Ended
 	}
 	o.Unknown, o.Patroni = h.unrecordedLeaders(last, *next), patroniMayHaveLed(last, *next)
-	o.Between = unrecordedText(o)
-	o.AtMost = o.AtMost || !next.from.observed() || o.Unknown > 0 || o.Patroni || h.mayHaveResumed(last, *next)
-	o.Kind = h.kind(last, *next)
-	if e := next.begin; e != nil && o.Kind != KindRestart {
-		o.Why = thirdPerson(e.Member, e.Detail)
+	o.Between = describeUnrecordedLeaders(o)
+	o.AtMost = o.AtMost || !next.from.isObserved() || o.Unknown > 0 || o.Patroni || h.mayHaveResumed(last, *next)
+	o.Kind = h.classifyOutage(last, *next)
+	if e := next.startEvent; e != nil && o.Kind != KindRestart {
+		o.Why = toThirdPerson(e.Member, e.Detail)
 	}
-	o.Loss, o.After = h.loss(last, *next), h.after(last, *next)
+	o.Loss, o.After = h.assessLoss(last, *next), h.describeLastLeaderFate(last, *next)
 	if why := h.whyLeaderUnknown(last, *next, o); why != "" {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
 		o.Loss = Loss{Text: "unknown; " + why}
 	}
 	o.Notes = h.decisionsAround(o.Began, o.Ended)
-	if next.begin == nil && o.Kind != KindRestart {
+	if next.startEvent == nil && o.Kind != KindRestart {
 		o.Why = whyDeferredTo(*next, o.Notes)
 	}
 	if o.Cause != "" {
-		o.Cause += h.obstacles(o, o.Ended)
+		o.Cause += h.describeObstacles(o, o.Ended)
 	}
-	for e := range h.from(o.Ended, Operation) {
+	for e := range h.eventsSince(o.Ended, Operation) {
 		if e.Member == next.member {
 			if !e.At.Add(time.Duration(-e.Took)).After(o.Ended) {
-				o.Phases = clipPhases(o, *e)
+				o.Phases = clipPhasesToOutage(o, *e)
 				o.Phases = h.splitNoticePhase(o)
 			}
 			break // later operations began after the outage
@@ -56,8 +56,8 @@ func (h *history) outage(last term, next *term) Outage {
 // epoch, the epochs cannot rule out another leader in between.
 func (h *history) whyLeaderUnknown(last, next term, o Outage) string {
 	switch {
-	case last.last != 0 && next.first != 0:
-	case h.gap("", o.Began, o.Ended) != nil:
+	case last.lastEpoch != 0 && next.firstEpoch != 0:
+	case h.findLogGap("", o.Began, o.Ended) != nil:
 		return "the event logs for that time are missing"
 	case last.member == next.member:
 		return fmt.Sprintf("%s was the leader before, but another member may have been the leader in between", last.member)
@@ -65,13 +65,13 @@ func (h *history) whyLeaderUnknown(last, next term, o Outage) string {
 	return ""
 }
 
-// kind classifies an outage that has ended.
-func (h *history) kind(last, next term) string {
-	previous, e := predecessorInfo(last, next), last.end
+// classifyOutage classifies an outage that has ended.
+func (h *history) classifyOutage(last, next term) string {
+	previous, e := previousLeaderInfo(last, next), last.endEvent
 	switch {
 	case last.member == next.member:
 		return KindRestart
-	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.observed() || previous.Released):
+	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isObserved() || previous.Released):
 		return KindSwitchover
 	case e == nil && previous.Complete:
 		return KindSwitchover // it shut down cleanly and published that
@@ -79,9 +79,9 @@ func (h *history) kind(last, next term) string {
 	return KindFailover
 }
 
-// predecessorInfo returns what the next leader recorded about the last one, or the zero value.
-func predecessorInfo(last, next term) PreviousLeader {
-	if e := next.begin; e != nil && e.Last != nil && last.matches(*e.Last) {
+// previousLeaderInfo returns what the next leader recorded about the last one, or the zero value.
+func previousLeaderInfo(last, next term) PreviousLeader {
+	if e := next.startEvent; e != nil && e.Last != nil && last.matches(*e.Last) {
 		return *e.Last
 	}
 	return PreviousLeader{}
@@ -91,17 +91,17 @@ func predecessorInfo(last, next term) PreviousLeader {
 // skipped epochs, from timelines that Patroni members created, or from a different recorded predecessor.
 func (h *history) unrecordedLeaders(last, next term) int {
 	n := 0
-	if next.first != 0 && last.last != 0 {
-		n = int(next.first) - int(last.last) - 1
+	if next.firstEpoch != 0 && last.lastEpoch != 0 {
+		n = int(next.firstEpoch) - int(last.lastEpoch) - 1
 	} else {
 		n = int(next.timeline) - int(last.timeline) - 1
 	}
-	if e := next.begin; n <= 0 && e != nil && e.Last != nil && e.Last.Member != "" && e.Last.Member != last.member {
+	if e := next.startEvent; n <= 0 && e != nil && e.Last != nil && e.Last.Member != "" && e.Last.Member != last.member {
 		n = 1
 	}
-	for _, e := range h.leaderInfos {
-		if l := e.Last; n <= 0 && last.last != 0 && l.Epoch > last.last && l.Member != last.member &&
-			(next.first == 0 || l.Epoch < next.first) && e.At.After(last.from.at) && e.At.Before(next.from.at) {
+	for _, e := range h.previousLeaderEvents {
+		if l := e.Last; n <= 0 && last.lastEpoch != 0 && l.Epoch > last.lastEpoch && l.Member != last.member &&
+			(next.firstEpoch == 0 || l.Epoch < next.firstEpoch) && e.At.After(last.from.at) && e.At.Before(next.from.at) {
 			n = 1
 		}
 	}
@@ -110,15 +110,15 @@ func (h *history) unrecordedLeaders(last, next term) int {
 
 // patroniMayHaveLed reports whether a Patroni member may have been the leader between two terms without being observed.
 func patroniMayHaveLed(last, next term) bool {
-	least := observationWindow
-	if next.first == 0 { // next may itself have been the leader briefly before
+	least := maxObservedUncertainty
+	if next.firstEpoch == 0 { // next may itself have been the leader briefly before
 		least = time.Second
 	}
-	return (last.withPatroni || next.withPatroni) && next.from.at.Sub(last.until.earliest()) > least
+	return (last.mayIncludePatroni || next.mayIncludePatroni) && next.from.at.Sub(last.until.earliest()) > least
 }
 
-// unrecordedText returns a sentence about possible unrecorded leaders during the outage.
-func unrecordedText(o Outage) string {
+// describeUnrecordedLeaders returns a sentence about possible unrecorded leaders during the outage.
+func describeUnrecordedLeaders(o Outage) string {
 	switch {
 	case o.Unknown > 0:
 		return fmt.Sprintf("the lease was acquired %s by members that did not record it", formatCount(o.Unknown))
@@ -135,7 +135,7 @@ func (h *history) mayHaveResumed(last, next term) bool {
 	if next.member == last.member {
 		starts = -1 // do not count the start that began the next term
 	}
-	for e := range h.from(last.until.at, Decided) {
+	for e := range h.eventsSince(last.until.at, Decided) {
 		if e.At.After(next.from.at) {
 			break
 		}
@@ -146,10 +146,10 @@ func (h *history) mayHaveResumed(last, next term) bool {
 	if starts > 0 {
 		return true
 	}
-	if e := h.nextRoleEvent(last); e != nil && e.Unseen || h.gap(last.member, last.until.at, next.from.at) != nil {
+	if e := h.nextRoleEvent(last); e != nil && e.Unseen || h.findLogGap(last.member, last.until.at, next.from.at) != nil {
 		return true
 	}
-	for _, e := range h.leaderInfos {
+	for _, e := range h.previousLeaderEvents {
 		if e.What == Started && e.Member == last.member && e.At.After(last.until.at) {
 			return e.Last.LastSeen.Before(next.from.at)
 		}
@@ -162,7 +162,7 @@ const outageMargin = 2 * time.Second
 
 // decisionsAround returns the decisions of all members around an outage.
 func (h *history) decisionsAround(from, to time.Time) (decisions []Decision) {
-	for e := range h.from(from.Add(-outageMargin), Decided) {
+	for e := range h.eventsSince(from.Add(-outageMargin), Decided) {
 		if e.At.After(to.Add(outageMargin)) {
 			break
 		}

@@ -11,9 +11,9 @@ const (
 	PhaseStore  = "dcs-unreachable" // the part in which the next leader could not reach the DCS
 )
 
-// clipPhases clips the phases of the next leader's operation to the outage that it ended, so that they add up to the
+// clipPhasesToOutage clips the phases of the next leader's operation to the outage that it ended, so that they add up to the
 // outage's duration.
-func clipPhases(o Outage, op Event) (phases []Phase) {
+func clipPhasesToOutage(o Outage, op Event) (phases []Phase) {
 	at := op.At.Add(-time.Duration(op.Took))
 	if at.After(o.Began) {
 		phases = append(phases, Phase{Name: PhaseNotice, Took: Seconds(at.Sub(o.Began))})

@@ -16,7 +16,7 @@ func TestPhases(t *testing.T) {
 		return Event{At: at(began), Phases: []Phase{phase("acquiring", 3), phase("promote", 4), phase("observe", 5)}}
 	}
 	require.Equal(t, []Phase{phase(PhaseNotice, 2), phase("acquiring", 3), phase("promote", 4), phase("observe", 1)},
-		clipPhases(o, op(102)))
-	require.Equal(t, []Phase{phase("acquiring", 1), phase("promote", 4), phase("observe", 5)}, clipPhases(o, op(98)))
-	require.Equal(t, []Phase{phase("acquiring", 3), phase("promote", 4), phase("observe", 3)}, clipPhases(o, op(100)))
+		clipPhasesToOutage(o, op(102)))
+	require.Equal(t, []Phase{phase("acquiring", 1), phase("promote", 4), phase("observe", 5)}, clipPhasesToOutage(o, op(98)))
+	require.Equal(t, []Phase{phase("acquiring", 3), phase("promote", 4), phase("observe", 3)}, clipPhasesToOutage(o, op(100)))
 }

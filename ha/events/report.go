@@ -16,16 +16,16 @@ func Reconstruct(all []Event, now time.Time) (leaderships []Leadership, outages 
 	h := newHistory(all, now)
 	terms := h.terms()
 	for i, t := range terms {
-		leaderships = append(leaderships, t.leadership())
+		leaderships = append(leaderships, t.toLeadership())
 		switch {
 		case i+1 < len(terms):
-			outages = append(outages, h.outage(t, &terms[i+1]))
+			outages = append(outages, h.outageBetween(t, &terms[i+1]))
 		case !t.until.at.IsZero():
-			outages = append(outages, h.outage(t, nil))
+			outages = append(outages, h.outageBetween(t, nil))
 		}
 	}
 	for i := range outages {
-		outages[i].Reason = terms[i].reason()
+		outages[i].Reason = terms[i].endReason()
 	}
 	slices.Reverse(leaderships)
 	slices.Reverse(outages)
@@ -34,12 +34,12 @@ func Reconstruct(all []Event, now time.Time) (leaderships []Leadership, outages 
 
 // history holds the events of all members, sorted and deduplicated.
 type history struct {
-	events      []*Event
-	now         time.Time
-	leaderInfos []*Event // events that describe a previous leader
-	gaps        []*Event // events that mark a gap in a member's log
+	events               []*Event
+	now                  time.Time
+	previousLeaderEvents []*Event // events that describe a previous leader
+	logGaps              []*Event // events that mark a gap in a member's log
 
-	paused, dcsDown []Incident // cluster pauses and DCS outages
+	pauseIncidents, dcsIncidents []Incident // cluster pauses and DCS outages
 }
 
 func newHistory(all []Event, now time.Time) *history {
@@ -59,13 +59,13 @@ func newHistory(all []Event, now time.Time) *history {
 	h.events = once
 	for _, e := range h.events {
 		if e.Last != nil && e.Last.Member != "" {
-			h.leaderInfos = append(h.leaderInfos, e)
+			h.previousLeaderEvents = append(h.previousLeaderEvents, e)
 		}
 		if e.What == LogGap {
-			h.gaps = append(h.gaps, e)
+			h.logGaps = append(h.logGaps, e)
 		}
 	}
-	h.paused, h.dcsDown = h.pauses(), h.dcsOutages()
+	h.pauseIncidents, h.dcsIncidents = h.findPauses(), h.findDCSOutages()
 	return h
 }
 
@@ -83,48 +83,48 @@ func isDuplicate(before []*Event, e *Event) bool {
 	return false
 }
 
-// instant is a point in time that lies between after and at. The field at is zero if it has not occurred, and after is
+// uncertainTime is a point in time that lies between after and at. The field at is zero if it has not occurred, and after is
 // zero if no lower bound is known. The field imprecise is true if no member observed it.
-type instant struct {
-	after, at time.Time
-	imprecise bool
+type uncertainTime struct {
+	lowerBound, at time.Time
+	imprecise      bool
 }
 
-// observationWindow is the largest uncertainty at which an instant counts as observed. A server is polled about once
+// maxObservedUncertainty is the largest uncertainty at which an instant counts as observed. A server is polled about once
 // per second.
-const observationWindow = 2500 * time.Millisecond
+const maxObservedUncertainty = 2500 * time.Millisecond
 
-func (i instant) observed() bool {
-	return !i.imprecise && (i.after.IsZero() || i.at.Sub(i.after) <= observationWindow)
+func (i uncertainTime) isObserved() bool {
+	return !i.imprecise && (i.lowerBound.IsZero() || i.at.Sub(i.lowerBound) <= maxObservedUncertainty)
 }
 
 // earliest returns the lower bound of the instant, or at if it was observed or has no lower bound.
-func (i instant) earliest() time.Time {
-	if i.after.IsZero() || i.observed() {
+func (i uncertainTime) earliest() time.Time {
+	if i.lowerBound.IsZero() || i.isObserved() {
 		return i.at
 	}
-	return i.after
+	return i.lowerBound
 }
 
-func instantOf(e *Event) instant {
-	return instant{after: e.Since, at: e.At, imprecise: e.Reason == ReasonLost}
+func uncertainTimeOf(e *Event) uncertainTime {
+	return uncertainTime{lowerBound: e.Since, at: e.At, imprecise: e.Reason == ReasonLost}
 }
 
-// notBefore raises the lower bound to at if that is within the interval.
-func (i *instant) notBefore(at time.Time) {
-	if at.After(i.after) && !at.After(i.at) {
-		i.after = at
+// raiseLowerBound raises the lower bound to at if that is within the interval.
+func (i *uncertainTime) raiseLowerBound(at time.Time) {
+	if at.After(i.lowerBound) && !at.After(i.at) {
+		i.lowerBound = at
 	}
 }
 
-// of iterates over the events of the given kinds.
-func (h *history) of(kinds ...string) func(yield func(*Event) bool) {
-	return h.from(time.Time{}, kinds...)
+// eventsOfKind iterates over the events of the given kinds.
+func (h *history) eventsOfKind(kinds ...string) func(yield func(*Event) bool) {
+	return h.eventsSince(time.Time{}, kinds...)
 }
 
-// from iterates over the events of the given kinds, starting at the given time. Callers that run once per outage should
+// eventsSince iterates over the events of the given kinds, starting at the given time. Callers that run once per outage should
 // stop early, because there may be a thousand outages.
-func (h *history) from(at time.Time, kinds ...string) func(yield func(*Event) bool) {
+func (h *history) eventsSince(at time.Time, kinds ...string) func(yield func(*Event) bool) {
 	return func(yield func(*Event) bool) {
 		i, _ := slices.BinarySearchFunc(h.events, at, func(e *Event, at time.Time) int { return e.At.Compare(at) })
 		for ; i < len(h.events); i++ {

@@ -10,68 +10,68 @@ import (
 
 // term is an interval during which one member accepted writes.
 type term struct {
-	member      string
-	first, last uint64 // first and last epoch; 0 if unknown
-	timeline    wal.Timeline
-	from, until instant
-	begin, end  *Event // the member's own events for the start and the end; nil if missing
-	withPatroni bool   // the cluster may have had Patroni members; see markPatroniTerms
+	member                string
+	firstEpoch, lastEpoch uint64 // first and last epoch; 0 if unknown
+	timeline              wal.Timeline
+	from, until           uncertainTime
+	startEvent, endEvent  *Event // the member's own events for the start and the end; nil if missing
+	mayIncludePatroni     bool   // the cluster may have had Patroni members; see markPatroniTerms
 }
 
-func (t term) leadership() Leadership {
-	l := Leadership{Member: t.member, Epoch: t.last, Timeline: t.timeline, From: t.from.earliest(), Until: t.until.earliest()}
-	if l.Approximate = !t.from.observed(); t.begin != nil {
+func (t term) toLeadership() Leadership {
+	l := Leadership{Member: t.member, Epoch: t.lastEpoch, Timeline: t.timeline, From: t.from.earliest(), Until: t.until.earliest()}
+	if l.Approximate = !t.from.isObserved(); t.startEvent != nil {
 		l.From = t.from.at
 	}
 	if !l.Until.IsZero() && l.Until.Before(l.From) { // neither the start nor the end was observed
 		l.From = t.from.earliest()
 	}
-	l.Presumed = !l.Until.IsZero() && !t.until.observed()
+	l.Presumed = !l.Until.IsZero() && !t.until.isObserved()
 	return l
 }
 
 // hasEpoch reports whether the term includes the given epoch of member.
 func (t term) hasEpoch(member string, epoch uint64) bool {
-	return t.member == member && t.first <= epoch && epoch <= t.last
+	return t.member == member && t.firstEpoch <= epoch && epoch <= t.lastEpoch
 }
 
 // matches reports whether t is the term that l describes.
 func (t term) matches(l PreviousLeader) bool {
-	return t.hasEpoch(l.Member, l.Epoch) && (t.last != 0 || l.Timeline == 0 || l.Timeline == t.timeline)
+	return t.hasEpoch(l.Member, l.Epoch) && (t.lastEpoch != 0 || l.Timeline == 0 || l.Timeline == t.timeline)
 }
 
-// reason returns the reason code for the end of the term, or "" if it is unknown.
-func (t term) reason() string {
-	if t.end == nil {
+// endReason returns the reason code for the end of the term, or "" if it is unknown.
+func (t term) endReason() string {
+	if t.endEvent == nil {
 		return ""
 	}
-	return t.end.Reason
+	return t.endEvent.Reason
 }
 
 // terms returns all known terms, oldest first.
 func (h *history) terms() []term {
-	terms, ends := h.selfReported()
+	terms, ends := h.selfReportedTerms()
 	others := h.inferredTerms(terms)
 	for _, e := range ends {
 		if i := slices.IndexFunc(others, func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }); i >= 0 {
-			others[i].until, others[i].end = instantOf(e), e
+			others[i].until, others[i].endEvent = uncertainTimeOf(e), e
 			continue
 		}
 		known := func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }
 		if !e.Since.IsZero() && !slices.ContainsFunc(terms, known) { // only the term's end was recorded
-			others = append(others, term{member: e.Member, first: e.Epoch, last: e.Epoch, end: e, until: instantOf(e),
-				from: instant{at: e.Since, imprecise: true}})
+			others = append(others, term{member: e.Member, firstEpoch: e.Epoch, lastEpoch: e.Epoch, endEvent: e, until: uncertainTimeOf(e),
+				from: uncertainTime{at: e.Since, imprecise: true}})
 		}
 	}
 	for i := range others {
 		t := &others[i]
-		if h.gap(t.member, t.from.at.Add(-maxClockSkew), t.from.at) != nil {
+		if h.findLogGap(t.member, t.from.at.Add(-maxClockSkew), t.from.at) != nil {
 			t.from.imprecise = true // the other members may have noticed late
 		}
 	}
 	terms = append(terms, others...)
 	slices.SortStableFunc(terms, func(a, b term) int {
-		return cmp.Or(a.from.at.Compare(b.from.at), cmp.Compare(a.last, b.last))
+		return cmp.Or(a.from.at.Compare(b.from.at), cmp.Compare(a.lastEpoch, b.lastEpoch))
 	})
 	terms = slices.DeleteFunc(terms, func(t term) bool { return isStaleRestart(t, terms) })
 	markPatroniTerms(terms)
@@ -80,7 +80,7 @@ func (h *history) terms() []term {
 		if i+1 < len(terms) {
 			next = &terms[i+1]
 		}
-		h.resolveEnd(&terms[i], next)
+		h.resolveTermEnd(&terms[i], next)
 	}
 	return terms
 }
@@ -90,13 +90,13 @@ func (h *history) terms() []term {
 func markPatroniTerms(terms []term) {
 	near := func(i int, at *time.Time, found *bool) {
 		t := &terms[i]
-		if t.begin != nil && t.begin.Last != nil {
-			*found = t.begin.Last.Patroni
+		if t.startEvent != nil && t.startEvent.Last != nil {
+			*found = t.startEvent.Last.Patroni
 		}
-		if *found = *found || t.last == 0; *found {
+		if *found = *found || t.lastEpoch == 0; *found {
 			*at = t.from.at
 		}
-		t.withPatroni = t.withPatroni || *found || !at.IsZero() && t.from.at.Sub(*at).Abs() < time.Hour
+		t.mayIncludePatroni = t.mayIncludePatroni || *found || !at.IsZero() && t.from.at.Sub(*at).Abs() < time.Hour
 	}
 	for at, found, i := (time.Time{}), false, 0; i < len(terms); i++ {
 		near(i, &at, &found)
@@ -110,10 +110,10 @@ func markPatroniTerms(terms []term) {
 // isStaleRestart reports whether t is only the restart of a server whose agent did not know yet that another member had
 // replaced it. Such a server has no standbys, so no commit completed on it.
 func isStaleRestart(t term, all []term) bool {
-	return t.begin != nil && t.begin.Reason == reasonRestarting && slices.ContainsFunc(all, func(other term) bool {
-		return other.member != t.member && other.first > t.last && other.from.at.Before(t.from.at) &&
+	return t.startEvent != nil && t.startEvent.Reason == reasonRestarting && slices.ContainsFunc(all, func(other term) bool {
+		return other.member != t.member && other.firstEpoch > t.lastEpoch && other.from.at.Before(t.from.at) &&
 			slices.ContainsFunc(all, func(before term) bool {
-				return before.hasEpoch(t.member, t.last) && before.from.at.Before(other.from.at)
+				return before.hasEpoch(t.member, t.lastEpoch) && before.from.at.Before(other.from.at)
 			})
 	})
 }
@@ -121,29 +121,29 @@ func isStaleRestart(t term, all []term) bool {
 // reasonRestarting is the reason code of a restart in place (policy.ReasonRestarting).
 const reasonRestarting = "restarting"
 
-// selfReported returns the terms that members recorded themselves, and the stop events of terms whose start is lost.
-func (h *history) selfReported() (terms []term, ends []*Event) {
+// selfReportedTerms returns the terms that members recorded themselves, and the stop events of terms whose start is lost.
+func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
 	open := map[string]int{} // index of the member's open term
-	for e := range h.of(BecamePrimary, ContinuedPrimary, StoppedWrites) {
+	for e := range h.eventsOfKind(BecamePrimary, ContinuedPrimary, StoppedWrites) {
 		i, is := open[e.Member]
-		forgot := is && terms[i].last != e.Epoch && h.gap(e.Member, terms[i].from.at, e.At) != nil
+		forgot := is && terms[i].lastEpoch != e.Epoch && h.findLogGap(e.Member, terms[i].from.at, e.At) != nil
 		switch {
 		case e.What == StoppedWrites && (!is || forgot):
 			ends = append(ends, e)
 			delete(open, e.Member)
 		case is && e.What == ContinuedPrimary && !forgot:
-			terms[i].last = max(terms[i].last, e.Epoch)
-		case is && e.What == BecamePrimary && e.Last == nil && e.Reason != reasonRestarting && terms[i].last == e.Epoch:
+			terms[i].lastEpoch = max(terms[i].lastEpoch, e.Epoch)
+		case is && e.What == BecamePrimary && e.Last == nil && e.Reason != reasonRestarting && terms[i].lastEpoch == e.Epoch:
 			// The member lost its log and is repeating a known term.
 		case e.What == StoppedWrites:
 			t := &terms[i]
-			if t.until, t.end = instantOf(e), e; !t.from.observed() && !t.until.after.After(t.from.at) {
-				t.until.after = t.from.after // neither was observed
+			if t.until, t.endEvent = uncertainTimeOf(e), e; !t.from.isObserved() && !t.until.lowerBound.After(t.from.at) {
+				t.until.lowerBound = t.from.lowerBound // neither was observed
 			}
 			delete(open, e.Member)
 		default:
-			terms = append(terms, term{member: e.Member, first: e.Epoch, last: e.Epoch, timeline: e.Timeline,
-				from: h.termStart(e, terms), begin: e})
+			terms = append(terms, term{member: e.Member, firstEpoch: e.Epoch, lastEpoch: e.Epoch, timeline: e.Timeline,
+				from: h.termStart(e, terms), startEvent: e})
 			open[e.Member] = len(terms) - 1
 		}
 	}
@@ -153,24 +153,24 @@ func (h *history) selfReported() (terms []term, ends []*Event) {
 // termStart returns the start of a term according to the member's own event. If the event does not record a lease
 // acquisition, and the member either lost events or was restarted after an unrecorded term, it was already the leader
 // before. The other members' events are then more accurate.
-func (h *history) termStart(e *Event, before []term) instant {
-	at := instantOf(e)
-	if e.Last != nil || e.Reason != reasonRestarting && h.gap(e.Member, time.Time{}, e.At) == nil ||
+func (h *history) termStart(e *Event, before []term) uncertainTime {
+	at := uncertainTimeOf(e)
+	if e.Last != nil || e.Reason != reasonRestarting && h.findLogGap(e.Member, time.Time{}, e.At) == nil ||
 		slices.ContainsFunc(before, func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }) {
 		return at
 	}
-	for f := range h.of(Follows, Promoted) {
+	for f := range h.eventsOfKind(Follows, Promoted) {
 		same := f.What == Follows && f.Epoch == e.Epoch && e.Epoch != 0 ||
 			f.What == Promoted && f.Timeline == e.Timeline
 		if f.Other != e.Member || !same {
 			continue
 		}
-		switch seen := h.inferredStart(f, nil, nil); {
+		switch seen := h.inferredTermStart(f, nil, nil); {
 		case !seen.at.Before(at.at):
 		case e.Reason != reasonRestarting:
 			at = seen
-		case at.after.IsZero() || seen.at.Before(at.after): // the server stopped in between
-			at.after = seen.at
+		case at.lowerBound.IsZero() || seen.at.Before(at.lowerBound): // the server stopped in between
+			at.lowerBound = seen.at
 		}
 	}
 	at.imprecise = true
@@ -180,28 +180,28 @@ func (h *history) termStart(e *Event, before []term) instant {
 // inferredTerms returns the terms that their leaders did not record, from the events of their replicas and from the
 // `history` key. A Patroni member has no epochs, so its terms are distinguished by timeline.
 func (h *history) inferredTerms(own []term) (terms []term) {
-	for e := range h.of(Promoted) {
+	for e := range h.eventsOfKind(Promoted) {
 		same := func(t term) bool { // Patroni members may report one promotion under several timeline IDs
-			return t.member == e.Other && (t.timeline == e.Timeline || (t.timeline == 0 || t.last == 0) &&
-				t.from.at.Sub(e.Began).Abs() < observationWindow)
+			return t.member == e.Other && (t.timeline == e.Timeline || (t.timeline == 0 || t.lastEpoch == 0) &&
+				t.from.at.Sub(e.Began).Abs() < maxObservedUncertainty)
 		}
 		if !slices.ContainsFunc(own, same) && !slices.ContainsFunc(terms, same) {
 			// The start was not observed, and the leader may have recorded it late.
-			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: instant{at: e.Began, imprecise: true}})
+			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: uncertainTime{at: e.Began, imprecise: true}})
 		}
 	}
-	for e := range h.of(Follows) {
+	for e := range h.eventsOfKind(Follows) {
 		same := func(t term) bool {
-			return t.member == e.Other && (t.last != 0 && t.hasEpoch(e.Other, e.Epoch) ||
-				(t.last == 0 || e.Epoch == 0) && t.timeline == e.Timeline)
+			return t.member == e.Other && (t.lastEpoch != 0 && t.hasEpoch(e.Other, e.Epoch) ||
+				(t.lastEpoch == 0 || e.Epoch == 0) && t.timeline == e.Timeline)
 		}
 		if slices.ContainsFunc(own, same) {
 			continue
 		}
-		from := h.inferredStart(e, own, terms)
+		from := h.inferredTermStart(e, own, terms)
 		i := slices.IndexFunc(terms, same)
 		if i < 0 {
-			i = continuedTerm(e, own, terms)
+			i = continuedTermIndex(e, own, terms)
 		}
 		if i < 0 {
 			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: from})
@@ -210,26 +210,26 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 			terms[i].from = from
 		}
 		t := &terms[i]
-		if acquiredAt := e.Since; !acquiredAt.IsZero() && acquiredAt.Before(t.from.at) && (t.from.after.IsZero() ||
-			acquiredAt.Before(t.from.after)) {
-			t.from.after = acquiredAt // the leader may have recorded its start late
+		if acquiredAt := e.Since; !acquiredAt.IsZero() && acquiredAt.Before(t.from.at) && (t.from.lowerBound.IsZero() ||
+			acquiredAt.Before(t.from.lowerBound)) {
+			t.from.lowerBound = acquiredAt // the leader may have recorded its start late
 		}
-		t.first, t.last, t.timeline = max(t.first, e.Epoch), max(t.last, e.Epoch), max(t.timeline, e.Timeline)
+		t.firstEpoch, t.lastEpoch, t.timeline = max(t.firstEpoch, e.Epoch), max(t.lastEpoch, e.Epoch), max(t.timeline, e.Timeline)
 	}
 	return terms
 }
 
-// continuedTerm returns the index of the term to which e belongs if e shows a Patroni leader with an unknown start.
+// continuedTermIndex returns the index of the term to which e belongs if e shows a Patroni leader with an unknown start.
 // That is the member's latest term, unless there has been another leader since. Timelines are not compared, because the
 // `history` key may have a different ID. It returns -1 if there is no such term.
-func continuedTerm(e *Event, own, others []term) int {
+func continuedTermIndex(e *Event, own, others []term) int {
 	last := -1
 	for i, t := range others {
 		if !t.from.at.After(e.At) && (last < 0 || t.from.at.After(others[last].from.at)) {
 			last = i
 		}
 	}
-	if e.Epoch != 0 || !e.Began.IsZero() || last < 0 || others[last].member != e.Other || others[last].last != 0 ||
+	if e.Epoch != 0 || !e.Began.IsZero() || last < 0 || others[last].member != e.Other || others[last].lastEpoch != 0 ||
 		slices.ContainsFunc(own, func(t term) bool {
 			return t.from.at.After(others[last].from.at) && t.from.at.Before(e.At)
 		}) {
@@ -238,30 +238,30 @@ func continuedTerm(e *Event, own, others []term) int {
 	return last
 }
 
-// inferredStart returns when the leader that e refers to began to accept writes. That is when it created its timeline,
+// inferredTermStart returns when the leader that e refers to began to accept writes. That is when it created its timeline,
 // provided it did so in this term.
-func (h *history) inferredStart(e *Event, own, others []term) instant {
+func (h *history) inferredTermStart(e *Event, own, others []term) uncertainTime {
 	earlier := func(t term) bool {
-		return t.member == e.Other && t.timeline == e.Timeline && t.last < e.Epoch
+		return t.member == e.Other && t.timeline == e.Timeline && t.lastEpoch < e.Epoch
 	}
 	if !e.Began.IsZero() && !slices.ContainsFunc(own, earlier) && !slices.ContainsFunc(others, earlier) {
-		return instant{at: e.Began}
+		return uncertainTime{at: e.Began}
 	}
-	return instant{after: e.Since, at: e.At, imprecise: e.Since.IsZero()}
+	return uncertainTime{lowerBound: e.Since, at: e.At, imprecise: e.Since.IsZero()}
 }
 
 // maxClockSkew is the assumed bound on the difference between members' clocks. Terms that overlap by more than this
 // really overlapped, which means that fencing failed.
 const maxClockSkew = 2 * time.Second
 
-// resolveEnd determines when a term ended: from the member's own event, or else between its last sign of activity and
+// resolveTermEnd determines when a term ended: from the member's own event, or else between its last sign of activity and
 // the start of the next term.
-func (h *history) resolveEnd(t, next *term) {
+func (h *history) resolveTermEnd(t, next *term) {
 	if t.until.at.IsZero() {
 		if next != nil {
-			t.until = instant{after: t.from.earliest(), at: next.from.at, imprecise: true}
-		} else if at := h.vacantSince(*t); !at.IsZero() {
-			t.until = instant{after: t.from.earliest(), at: at, imprecise: true}
+			t.until = uncertainTime{lowerBound: t.from.earliest(), at: next.from.at, imprecise: true}
+		} else if at := h.leaderlessSince(*t); !at.IsZero() {
+			t.until = uncertainTime{lowerBound: t.from.earliest(), at: at, imprecise: true}
 		} else {
 			return
 		}
@@ -269,14 +269,14 @@ func (h *history) resolveEnd(t, next *term) {
 	if next != nil && t.until.at.After(next.from.at) && t.until.at.Sub(next.from.at) < maxClockSkew {
 		t.until.at = next.from.at
 	}
-	t.until.notBefore(h.lastActivity(*t))
+	t.until.raiseLowerBound(h.lastActivityAt(*t))
 }
 
-// lastActivity returns the leader's last sign of activity, or zero if none is recorded. If several members saw the same
+// lastActivityAt returns the leader's last sign of activity, or zero if none is recorded. If several members saw the same
 // lease record, the earliest observation counts.
-func (h *history) lastActivity(t term) (at time.Time) {
+func (h *history) lastActivityAt(t term) (at time.Time) {
 	version, first := uint64(0), time.Time{}
-	for _, e := range h.leaderInfos {
+	for _, e := range h.previousLeaderEvents {
 		l := e.Last
 		if !t.matches(*l) || !e.At.After(t.from.at) || e.What == Started && l.Epoch == 0 {
 			continue // epochs restart if the record is deleted, and a previous run need not have been leader
@@ -294,13 +294,13 @@ func (h *history) lastActivity(t term) (at time.Time) {
 	return at
 }
 
-// vacantSince returns when other members found the cluster without a leader after term t, or zero if they did not. A
+// leaderlessSince returns when other members found the cluster without a leader after term t, or zero if they did not. A
 // member that never saw a Patroni member as the leader names the leader before it.
-func (h *history) vacantSince(t term) (at time.Time) {
-	for e := range h.of(NoLeader, Follows) {
+func (h *history) leaderlessSince(t term) (at time.Time) {
+	for e := range h.eventsOfKind(NoLeader, Follows) {
 		switch {
 		case !e.At.After(t.from.at):
-		case e.What == NoLeader && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.last == 0 && e.At.Sub(t.from.at) > observationWindow):
+		case e.What == NoLeader && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.lastEpoch == 0 && e.At.Sub(t.from.at) > maxObservedUncertainty):
 			at = e.At
 		case e.What == Follows && t.hasEpoch(e.Other, e.Epoch):
 			at = time.Time{}

@@ -30,15 +30,15 @@ func (u UnreachableLeader) Presume(leaderships []Leadership, outages []Outage, n
 		last.Until, last.Presumed = u.LastSeen, true
 		leaderships = append([]Leadership{last}, leaderships[1:]...)
 	}
-	o := Outage{Kind: KindVacancy, Began: u.LastSeen, AtMost: true, By: u.By, From: u.Leader, Between: u.caveats(now),
+	o := Outage{Kind: KindVacancy, Began: u.LastSeen, AtMost: true, By: u.By, From: u.Leader, Between: u.describePossibleWriters(now),
 		Cause: fmt.Sprintf("unknown; %s is unreachable from %s and was last seen at %s; %s has not reached the DCS since %s",
 			u.Leader, u.By, formatDate(u.LastSeen), u.By, formatDate(u.Store)),
 		Loss: Loss{Text: "unknown; " + u.By + " knows of no new leader"}}
 	return leaderships, append([]Outage{o}, outages...)
 }
 
-// caveats describes which members may still accept writes. It returns "" if none can.
-func (u UnreachableLeader) caveats(now time.Time) string {
+// describePossibleWriters describes which members may still accept writes. It returns "" if none can.
+func (u UnreachableLeader) describePossibleWriters(now time.Time) string {
 	var possibilities []string
 	switch {
 	case u.Lease.IsZero():

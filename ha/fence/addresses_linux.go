@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// addresses tracks the removal of Options.Addresses while this host runs no primary.
-type addresses struct {
-	agentUntil time.Duration // the agent may keep them until then; 0: remove them now
-	closed     time.Duration // when the last epoch was closed
-	checked    bool          // checked since an address could last have been added
-	removing   bool          // a background goroutine is removing them
+// addressRemoval tracks the removal of Options.Addresses while this host runs no primary.
+type addressRemoval struct {
+	agentKeepsUntil     time.Duration // the agent may keep them until then; 0: remove them now
+	epochClosedAt       time.Duration // when the last epoch was closed
+	checkedSinceLastAdd bool          // checked since an address could last have been added
+	inProgress          bool          // a background goroutine is removing them
 }
 
 // addressHandoverTimeout is how long after the epoch closes the agent may keep the addresses while it waits for the
@@ -26,24 +26,24 @@ const addressHandoverTimeout = 2 * time.Second
 
 // reconcileAddresses removes the primary's addresses once this host no longer runs a primary.
 func (g *guard) reconcileAddresses() {
-	a := &g.addresses
-	a.agentUntil = 0
+	a := &g.addressRemoval
+	a.agentKeepsUntil = 0
 	if len(g.options.Addresses) == 0 {
 		return
 	}
-	if g.rules.Busy() && g.rules.State().Postmaster.Primary {
-		a.checked = false
+	if g.rules.HasLiveProcesses() && g.rules.State().Postmaster.Primary {
+		a.checkedSinceLastAdd = false
 		return
 	}
 	if until := g.agentKeepsAddressesUntil(); g.clock.Now() < until {
-		a.agentUntil, a.checked = until, false
+		a.agentKeepsUntil, a.checkedSinceLastAdd = until, false
 		return
 	}
-	if a.checked || a.removing {
+	if a.checkedSinceLastAdd || a.inProgress {
 		return
 	}
-	a.checked, a.removing = true, true
-	all, dir, busy := g.options.Addresses, g.dir, g.rules.Busy()
+	a.checkedSinceLastAdd, a.inProgress = true, true
+	all, dir, busy := g.options.Addresses, g.dataDir, g.rules.HasLiveProcesses()
 	go func() { // the kernel or the disk may be slow, and must not delay a start of PostgreSQL
 		var err error
 		// A primary that was started manually, or left by a paused Patroni, keeps them until an agent adopts it.
@@ -51,14 +51,14 @@ func (g *guard) reconcileAddresses() {
 			err = removeAddresses(all)
 		}
 		g.completions <- func() {
-			a.removing = false
+			a.inProgress = false
 			g.setProblem(&g.problems.addresses, err)
 		}
 	}()
 }
 
-// settled reports whether no address removal is pending, so that the guard may exit.
-func (a *addresses) settled() bool { return a.agentUntil == 0 && !a.removing }
+// isDone reports whether no address removal is pending, so that the guard may exit.
+func (a *addressRemoval) isDone() bool { return a.agentKeepsUntil == 0 && !a.inProgress }
 
 // agentKeepsAddressesUntil returns how long the agent may keep the addresses without a primary, to restart the server
 // or to wait for the next primary. Connections are refused meanwhile.
@@ -73,7 +73,7 @@ func (g *guard) agentKeepsAddressesUntil() time.Duration {
 	case s.Open:
 		return s.Deadline
 	}
-	return min(s.Deadline, g.addresses.closed+addressHandoverTimeout)
+	return min(s.Deadline, g.addressRemoval.epochClosedAt+addressHandoverTimeout)
 }
 
 // removeAddresses removes the addresses from all interfaces.
@@ -130,7 +130,7 @@ func removeAddress(payload []byte) error {
 	}
 	defer func() { _ = unix.Close(s) }()
 	_ = unix.SetsockoptTimeval(s, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 1})
-	request := append(header(unix.RTM_DELADDR, unix.NLM_F_REQUEST|unix.NLM_F_ACK, len(payload)), payload...)
+	request := append(netlinkHeader(unix.RTM_DELADDR, unix.NLM_F_REQUEST|unix.NLM_F_ACK, len(payload)), payload...)
 	if err := unix.Sendto(s, request, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err
 	}
@@ -139,5 +139,5 @@ func removeAddress(payload []byte) error {
 	if err != nil {
 		return err
 	}
-	return acknowledged(reply[:n])
+	return parseNetlinkAck(reply[:n])
 }

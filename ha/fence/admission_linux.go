@@ -14,27 +14,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// admission uses nftables to cut TCP clients off from a primary at its deadline, without help from user space. When a
+// admissionControl uses nftables to cut TCP clients off from a primary at its deadline, without help from user space. When a
 // set element times out, the kernel drops all packets to and from the port, including those of established connections,
 // so a statement that finishes late cannot be acknowledged. It requires CAP_NET_ADMIN and the nft program, and does not
 // cover Unix-domain sockets. The port is open while the server is a replica. A nil admission does nothing.
 //
 // nft creates the table once, while no server runs. After that the guard uses netlink directly: it must not start a
 // program while a primary runs (invariant I21), and its child would be mistaken for one of PostgreSQL's.
-type admission struct {
+type admissionControl struct {
 	port         uint16
-	table        string
-	socket       int
+	nftTable     string
+	netlinkFD    int
 	inLeaseSet   bool // the port was added to the set `lease`; it may have timed out since
 	inLeadingSet bool // the port is in the set `leading`
 }
 
 // newAdmission recreates the table, which opens the port. No process of an earlier primary may remain.
-func newAdmission(port int) (*admission, error) {
+func newAdmission(port int) (*admissionControl, error) {
 	if port <= 0 || port > 65535 {
 		return nil, fmt.Errorf("cannot create firewall rules for the invalid PostgreSQL port %d", port)
 	}
-	a := &admission{port: uint16(port), table: fmt.Sprintf("pgregent_%d", port)}
+	a := &admissionControl{port: uint16(port), nftTable: fmt.Sprintf("pgregent_%d", port)}
 	nft, err := exec.LookPath("nft")
 	if err != nil {
 		nft = "/usr/sbin/nft"
@@ -47,7 +47,7 @@ table inet NAME {
  chain in { type filter hook input priority -10; policy accept; tcp dport @leading tcp dport != @lease drop; }
  chain out { type filter hook output priority -10; policy accept; tcp sport @leading tcp sport != @lease drop; }
 }
-`, "NAME", a.table)
+`, "NAME", a.nftTable)
 	// This blocks the guard's main goroutine, which is the one that waits for children, so the timeout is short.
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -57,34 +57,34 @@ table inet NAME {
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("cannot create the firewall rules for fence.admission: %s: %w: %s", nft, err, bytes.TrimSpace(output))
 	}
-	if a.socket, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC,
+	if a.netlinkFD, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC,
 		unix.NETLINK_NETFILTER); err != nil {
 		return nil, fmt.Errorf("cannot open a netlink socket for fence.admission: %w", err)
 	}
-	_ = unix.SetsockoptTimeval(a.socket, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000})
+	_ = unix.SetsockoptTimeval(a.netlinkFD, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000})
 	return a, nil
 }
 
-func (a *admission) active() bool { return a != nil }
+func (a *admissionControl) active() bool { return a != nil }
 
-// admit accepts clients for the duration d.
-func (a *admission) admit(d time.Duration) error {
+// admitClientsFor accepts clients for the duration d.
+func (a *admissionControl) admitClientsFor(d time.Duration) error {
 	if a == nil {
 		return nil
 	}
 	ms := max(d.Milliseconds(), 1)
 	batch := [][]byte{}
 	if a.inLeaseSet {
-		batch = append(batch, a.element(unix.NFT_MSG_DELSETELEM, "lease", 0))
+		batch = append(batch, a.setElementMessage(unix.NFT_MSG_DELSETELEM, "lease", 0))
 	}
-	batch = append(batch, a.element(unix.NFT_MSG_NEWSETELEM, "lease", ms))
+	batch = append(batch, a.setElementMessage(unix.NFT_MSG_NEWSETELEM, "lease", ms))
 	if !a.inLeadingSet {
-		batch = append(batch, a.element(unix.NFT_MSG_NEWSETELEM, "leading", 0))
+		batch = append(batch, a.setElementMessage(unix.NFT_MSG_NEWSETELEM, "leading", 0))
 	}
-	err := a.send(batch)
+	err := a.sendBatch(batch)
 	if errors.Is(err, unix.ENOENT) && a.inLeaseSet { // it has timed out
 		a.inLeaseSet = false
-		return a.admit(d)
+		return a.admitClientsFor(d)
 	}
 	if err == nil {
 		a.inLeaseSet, a.inLeadingSet = true, true
@@ -92,12 +92,12 @@ func (a *admission) admit(d time.Duration) error {
 	return err
 }
 
-// open lifts admission control. No process of a primary may remain.
-func (a *admission) open() error {
+// admitAll lifts admission control. No process of a primary may remain.
+func (a *admissionControl) admitAll() error {
 	if a == nil || !a.inLeadingSet {
 		return nil
 	}
-	err := a.send([][]byte{a.element(unix.NFT_MSG_DELSETELEM, "leading", 0)})
+	err := a.sendBatch([][]byte{a.setElementMessage(unix.NFT_MSG_DELSETELEM, "leading", 0)})
 	if err == nil || errors.Is(err, unix.ENOENT) {
 		a.inLeadingSet = false
 		return nil
@@ -105,60 +105,60 @@ func (a *admission) open() error {
 	return err
 }
 
-// element returns a message that adds the port to a set or removes it (linux/netfilter/nf_tables.h).
-func (a *admission) element(kind uint16, set string, timeout int64) []byte {
-	key := attribute(unix.NFTA_DATA_VALUE, binary.BigEndian.AppendUint16(nil, a.port))
-	elem := nested(unix.NFTA_SET_ELEM_KEY, key)
+// setElementMessage returns a message that adds the port to a set or removes it (linux/netfilter/nf_tables.h).
+func (a *admissionControl) setElementMessage(kind uint16, set string, timeout int64) []byte {
+	key := netlinkAttribute(unix.NFTA_DATA_VALUE, binary.BigEndian.AppendUint16(nil, a.port))
+	elem := nestedNetlinkAttribute(unix.NFTA_SET_ELEM_KEY, key)
 	if timeout > 0 {
-		elem = append(elem, attribute(unix.NFTA_SET_ELEM_TIMEOUT,
+		elem = append(elem, netlinkAttribute(unix.NFTA_SET_ELEM_TIMEOUT,
 			binary.BigEndian.AppendUint64(nil, uint64(timeout)))...)
 	}
 	var body []byte
-	body = append(body, attribute(unix.NFTA_SET_ELEM_LIST_TABLE, append([]byte(a.table), 0))...)
-	body = append(body, attribute(unix.NFTA_SET_ELEM_LIST_SET, append([]byte(set), 0))...)
-	body = append(body, nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, elem))...)
+	body = append(body, netlinkAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, append([]byte(a.nftTable), 0))...)
+	body = append(body, netlinkAttribute(unix.NFTA_SET_ELEM_LIST_SET, append([]byte(set), 0))...)
+	body = append(body, nestedNetlinkAttribute(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nestedNetlinkAttribute(unix.NFTA_LIST_ELEM, elem))...)
 	flags := uint16(unix.NLM_F_REQUEST | unix.NLM_F_ACK)
 	if kind == unix.NFT_MSG_NEWSETELEM {
 		flags |= unix.NLM_F_CREATE
 	}
-	return message(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, unix.NFPROTO_INET, 0, body)
+	return nfnetlinkMessage(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, unix.NFPROTO_INET, 0, body)
 }
 
-// send submits messages as one nftables transaction and returns the first error.
-func (a *admission) send(batch [][]byte) error {
-	b := message(unix.NFNL_MSG_BATCH_BEGIN, unix.NLM_F_REQUEST, unix.AF_UNSPEC, unix.NFNL_SUBSYS_NFTABLES, nil)
+// sendBatch submits messages as one nftables transaction and returns the first error.
+func (a *admissionControl) sendBatch(batch [][]byte) error {
+	b := nfnetlinkMessage(unix.NFNL_MSG_BATCH_BEGIN, unix.NLM_F_REQUEST, unix.AF_UNSPEC, unix.NFNL_SUBSYS_NFTABLES, nil)
 	for _, m := range batch {
 		b = append(b, m...)
 	}
-	b = append(b, message(unix.NFNL_MSG_BATCH_END, unix.NLM_F_REQUEST, unix.AF_UNSPEC, unix.NFNL_SUBSYS_NFTABLES,
+	b = append(b, nfnetlinkMessage(unix.NFNL_MSG_BATCH_END, unix.NLM_F_REQUEST, unix.AF_UNSPEC, unix.NFNL_SUBSYS_NFTABLES,
 		nil)...)
-	if err := unix.Sendto(a.socket, b, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
+	if err := unix.Sendto(a.netlinkFD, b, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return fmt.Errorf("cannot update the firewall rules for fence.admission: %w", err)
 	}
 	var buf [8192]byte
 	for range batch {
-		n, _, err := unix.Recvfrom(a.socket, buf[:], 0)
+		n, _, err := unix.Recvfrom(a.netlinkFD, buf[:], 0)
 		if err != nil {
 			return fmt.Errorf("the kernel did not confirm the update of the firewall rules for fence.admission: %w", err)
 		}
-		if err := acknowledged(buf[:n]); err != nil {
-			a.drain(buf[:])
+		if err := parseNetlinkAck(buf[:n]); err != nil {
+			a.drainResponses(buf[:])
 			return fmt.Errorf("cannot update the firewall rules for fence.admission: %w", err)
 		}
 	}
 	return nil
 }
 
-// drain discards the remaining responses.
-func (a *admission) drain(buf []byte) {
+// drainResponses discards the remaining responses.
+func (a *admissionControl) drainResponses(buf []byte) {
 	for {
-		if _, _, err := unix.Recvfrom(a.socket, buf, unix.MSG_DONTWAIT); err != nil {
+		if _, _, err := unix.Recvfrom(a.netlinkFD, buf, unix.MSG_DONTWAIT); err != nil {
 			return
 		}
 	}
 }
 
-func acknowledged(b []byte) error {
+func parseNetlinkAck(b []byte) error {
 	const header = unix.SizeofNlMsghdr
 	if len(b) < header+4 || binary.NativeEndian.Uint16(b[4:]) != unix.NLMSG_ERROR {
 		return errors.New("the kernel's response is not an acknowledgement")
@@ -169,22 +169,22 @@ func acknowledged(b []byte) error {
 	return nil
 }
 
-// message returns an nfnetlink message: header, struct nfgenmsg and attributes.
-func message(kind, flags uint16, family byte, resource uint16, body []byte) []byte {
-	b := append(header(kind, flags, 4+len(body)), family, 0)
+// nfnetlinkMessage returns an nfnetlink message: header, struct nfgenmsg and attributes.
+func nfnetlinkMessage(kind, flags uint16, family byte, resource uint16, body []byte) []byte {
+	b := append(netlinkHeader(kind, flags, 4+len(body)), family, 0)
 	b = binary.BigEndian.AppendUint16(b, resource)
 	return append(b, body...)
 }
 
-// header returns a netlink header for a payload of the given length.
-func header(kind, flags uint16, length int) []byte {
+// netlinkHeader returns a netlink header for a payload of the given length.
+func netlinkHeader(kind, flags uint16, length int) []byte {
 	b := binary.NativeEndian.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+length))
 	b = binary.NativeEndian.AppendUint16(b, kind)
 	b = binary.NativeEndian.AppendUint16(b, flags)
 	return append(b, 0, 0, 0, 0, 0, 0, 0, 0) // sequence number and port ID are unused: responses arrive in order
 }
 
-func attribute(kind uint16, value []byte) []byte {
+func netlinkAttribute(kind uint16, value []byte) []byte {
 	b := binary.NativeEndian.AppendUint16(nil, uint16(4+len(value)))
 	b = binary.NativeEndian.AppendUint16(b, kind)
 	b = append(b, value...)
@@ -194,4 +194,6 @@ func attribute(kind uint16, value []byte) []byte {
 	return b
 }
 
-func nested(kind uint16, value []byte) []byte { return attribute(kind|unix.NLA_F_NESTED, value) }
+func nestedNetlinkAttribute(kind uint16, value []byte) []byte {
+	return netlinkAttribute(kind|unix.NLA_F_NESTED, value)
+}

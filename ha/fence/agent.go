@@ -33,12 +33,12 @@ type Config struct {
 
 // File names in Config.Dir, and the environment variable that tells a process to run as the guard.
 const (
-	socketName = "guard.sock"
-	lockName   = "guard.lock"
-	logName    = "guard.log"
-	noncesName = "guard.nonces"
-	maxNonces  = 32
-	guardEnv   = "PGREGENT_GUARD_DIR"
+	socketName     = "guard.sock"
+	lockFileName   = "guard.lock"
+	logFileName    = "guard.log"
+	noncesFileName = "guard.nonces"
+	maxNonces      = 32
+	guardEnv       = "PGREGENT_GUARD_DIR"
 )
 
 // mainCalled records that Main was called, so this executable can serve as the guard.
@@ -46,14 +46,14 @@ var mainCalled atomic.Bool
 
 // Guard is the agent's connection to its guard. It is safe for concurrent use.
 type Guard struct {
-	conn    net.Conn
-	release func() // releases the claim on the data directory
-	events  chan Event
+	conn           net.Conn
+	releaseDataDir func() // releases the claim on the data directory
+	events         chan Event
 
-	mu      sync.Mutex
-	next    uint64
-	waiting map[uint64]chan reply
-	lost    bool
+	mu             sync.Mutex
+	lastRequestID  uint64
+	pendingReplies map[uint64]chan reply
+	disconnected   bool
 }
 
 // Open connects to the guard in c.Dir, starting one if necessary.
@@ -76,15 +76,15 @@ func Open(ctx context.Context, c Config) (*Guard, error) {
 	var err error
 	for range 5 {
 		var g *Guard
-		if g, err = open(ctx, c); !errors.Is(err, ErrGuardLost) {
+		if g, err = connectOrSpawnGuard(ctx, c); !errors.Is(err, ErrGuardLost) {
 			return g, err
 		}
 	}
 	return nil, err
 }
 
-func open(ctx context.Context, c Config) (_ *Guard, err error) {
-	release, err := claim(ctx, c.Options.DataDir)
+func connectOrSpawnGuard(ctx context.Context, c Config) (_ *Guard, err error) {
+	release, err := claimDataDir(ctx, c.Options.DataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -93,17 +93,17 @@ func open(ctx context.Context, c Config) (_ *Guard, err error) {
 			release()
 		}
 	}()
-	conn, err := dial(c.Dir)
+	conn, err := dialGuard(c.Dir)
 	if err != nil {
-		if err := spawn(c); err != nil {
+		if err := spawnGuard(c); err != nil {
 			return nil, err
 		}
 		if conn, err = waitForGuard(ctx, c.Dir); err != nil {
-			return nil, fmt.Errorf("fence: the guard did not start, see %s: %w", filepath.Join(c.Dir, logName), err)
+			return nil, fmt.Errorf("fence: the guard did not start, see %s: %w", filepath.Join(c.Dir, logFileName), err)
 		}
 	}
-	g := &Guard{conn: conn, release: release, events: make(chan Event, 64), waiting: map[uint64]chan reply{}}
-	go g.read()
+	g := &Guard{conn: conn, releaseDataDir: release, events: make(chan Event, 64), pendingReplies: map[uint64]chan reply{}}
+	go g.readLoop()
 	if _, err := g.call(ctx, request{Op: opHello, Version: protocolVersion, Options: &c.Options}); err != nil {
 		_ = conn.Close()
 		return nil, err
@@ -111,8 +111,8 @@ func open(ctx context.Context, c Config) (_ *Guard, err error) {
 	return g, nil
 }
 
-// dial connects through a descriptor of the directory, so that a long path does not exceed the socket address limit.
-func dial(dir string) (net.Conn, error) {
+// dialGuard connects through a descriptor of the directory, so that a long path does not exceed the socket address limit.
+func dialGuard(dir string) (net.Conn, error) {
 	var conn net.Conn
 	err := withSocketPath(dir, func(path string) (err error) {
 		conn, err = net.DialTimeout("unix", path, time.Second)
@@ -130,8 +130,8 @@ func withSocketPath(dir string, f func(path string) error) error {
 	return f(fmt.Sprintf("/proc/self/fd/%d/%s", d.Fd(), socketName))
 }
 
-// spawn starts a guard in its own session, so that it survives the agent's exit and signals to its process group.
-func spawn(c Config) error {
+// spawnGuard starts a guard in its own session, so that it survives the agent's exit and signals to its process group.
+func spawnGuard(c Config) error {
 	program := c.Program
 	if len(program) == 0 {
 		self, err := os.Executable()
@@ -140,7 +140,7 @@ func spawn(c Config) error {
 		}
 		program = []string{self}
 	}
-	out, err := os.OpenFile(filepath.Join(c.Dir, logName), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	out, err := os.OpenFile(filepath.Join(c.Dir, logFileName), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("fence: open the guard's log file: %w", err)
 	}
@@ -170,7 +170,7 @@ func waitForGuard(ctx context.Context, dir string) (net.Conn, error) {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		conn, err := dial(dir)
+		conn, err := dialGuard(dir)
 		if err == nil {
 			return conn, nil
 		}
@@ -182,41 +182,41 @@ func waitForGuard(ctx context.Context, dir string) (net.Conn, error) {
 	}
 }
 
-// read dispatches replies and events until the connection closes.
-func (g *Guard) read() {
+// readLoop dispatches replies and events until the connection closes.
+func (g *Guard) readLoop() {
 	s := bufio.NewScanner(g.conn)
-	s.Buffer(make([]byte, 4096), maxMessage)
+	s.Buffer(make([]byte, 4096), maxMessageSize)
 	for s.Scan() {
 		var r reply
 		if json.Unmarshal(s.Bytes(), &r) != nil {
 			break
 		}
 		if r.Event != nil {
-			g.push(*r.Event)
+			g.pushEvent(*r.Event)
 			continue
 		}
 		g.mu.Lock()
-		ch := g.waiting[r.ID]
-		delete(g.waiting, r.ID)
+		ch := g.pendingReplies[r.ID]
+		delete(g.pendingReplies, r.ID)
 		g.mu.Unlock()
 		if ch != nil {
 			ch <- r
 		}
 	}
 	g.mu.Lock()
-	g.lost = true
-	for id, ch := range g.waiting {
-		delete(g.waiting, id)
+	g.disconnected = true
+	for id, ch := range g.pendingReplies {
+		delete(g.pendingReplies, id)
 		close(ch)
 	}
 	g.mu.Unlock()
-	g.release() // a new guard may be opened soon
-	g.push(Event{Kind: EventGuardLost})
+	g.releaseDataDir() // a new guard may be opened soon
+	g.pushEvent(Event{Kind: EventGuardLost})
 	close(g.events)
 }
 
-// push drops the event if the channel is full. State remains authoritative.
-func (g *Guard) push(e Event) {
+// pushEvent drops the event if the channel is full. State remains authoritative.
+func (g *Guard) pushEvent(e Event) {
 	select {
 	case g.events <- e:
 	default:
@@ -227,10 +227,10 @@ func (g *Guard) push(e Event) {
 // EventGuardLost.
 func (g *Guard) Events() <-chan Event { return g.events }
 
-// send assigns the next ID to a request and sends it. g.mu must be held.
-func (g *Guard) send(r request) (id uint64, err error) {
-	g.next++
-	r.ID = g.next
+// sendRequest assigns the next ID to a request and sends it. g.mu must be held.
+func (g *Guard) sendRequest(r request) (id uint64, err error) {
+	g.lastRequestID++
+	r.ID = g.lastRequestID
 	b, err := json.Marshal(r)
 	if err == nil {
 		_ = g.conn.SetWriteDeadline(time.Now().Add(time.Second))
@@ -242,12 +242,12 @@ func (g *Guard) send(r request) (id uint64, err error) {
 func (g *Guard) call(ctx context.Context, r request) (reply, error) {
 	ch := make(chan reply, 1)
 	g.mu.Lock()
-	if g.lost {
+	if g.disconnected {
 		g.mu.Unlock()
 		return reply{}, ErrGuardLost
 	}
-	id, err := g.send(r)
-	g.waiting[id] = ch
+	id, err := g.sendRequest(r)
+	g.pendingReplies[id] = ch
 	g.mu.Unlock()
 	if err != nil {
 		return reply{}, fmt.Errorf("%w: %w", ErrGuardLost, err)
@@ -266,7 +266,7 @@ func (g *Guard) call(ctx context.Context, r request) (reply, error) {
 		return got, nil
 	case <-ctx.Done():
 		g.mu.Lock()
-		delete(g.waiting, id)
+		delete(g.pendingReplies, id)
 		g.mu.Unlock()
 		return reply{}, fmt.Errorf("fence: %s: %w", r.Op, ctx.Err())
 	}
@@ -275,12 +275,12 @@ func (g *Guard) call(ctx context.Context, r request) (reply, error) {
 // AgentPID returns the process ID of the agent connected to the guard in dir, or 0 if there is no guard or no agent. It
 // is for commands that signal a node's agent.
 func AgentPID(ctx context.Context, dir string) (int, error) {
-	conn, err := dial(dir)
+	conn, err := dialGuard(dir)
 	if err != nil {
 		return 0, nil
 	}
-	g := &Guard{conn: conn, release: func() {}, events: make(chan Event, 64), waiting: map[uint64]chan reply{}}
-	go g.read()
+	g := &Guard{conn: conn, releaseDataDir: func() {}, events: make(chan Event, 64), pendingReplies: map[uint64]chan reply{}}
+	go g.readLoop()
 	defer func() { _ = conn.Close() }()
 	r, err := g.call(ctx, request{Op: opState})
 	if errors.Is(err, ErrInUse) {
@@ -365,8 +365,8 @@ func (g *Guard) Shutdown(ctx context.Context) error {
 // Close disconnects from the guard, which keeps running. A clean disconnect does not trigger Options.AwaitAgent.
 func (g *Guard) Close() error {
 	g.mu.Lock()
-	_, _ = g.send(request{Op: opLeave}) // fails only if the guard is gone
+	_, _ = g.sendRequest(request{Op: opLeave}) // fails only if the guard is gone
 	g.mu.Unlock()
-	g.release()
+	g.releaseDataDir()
 	return g.conn.Close()
 }

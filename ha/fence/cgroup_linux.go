@@ -27,7 +27,7 @@ type cgroup struct {
 // newCgroup creates a cgroup and removes those left by earlier guards of the same directory. unique must differ from
 // all their names.
 func newCgroup(guardDir, unique string) (*cgroup, error) {
-	own, err := ownCgroup()
+	own, err := ownCgroupDir()
 	if err != nil {
 		return nil, err
 	}
@@ -56,8 +56,8 @@ func newCgroup(guardDir, unique string) (*cgroup, error) {
 	return c, nil
 }
 
-// ownCgroup returns the directory of the guard's cgroup in the v2 hierarchy.
-func ownCgroup() (string, error) {
+// ownCgroupDir returns the directory of the guard's cgroup in the v2 hierarchy.
+func ownCgroupDir() (string, error) {
 	b, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return "", err
@@ -101,8 +101,8 @@ func (c *cgroup) descriptor() (fd int, ok bool) {
 	return int(c.dir.Fd()), true
 }
 
-// populated reports whether the cgroup contains a process.
-func (c *cgroup) populated() bool {
+// hasProcesses reports whether the cgroup contains a process.
+func (c *cgroup) hasProcesses() bool {
 	if c == nil {
 		return false
 	}

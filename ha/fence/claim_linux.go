@@ -13,16 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// claimTimeout is how long to wait for the previous agent of a data directory to exit.
-const claimTimeout = time.Second
+// dataDirClaimTimeout is how long to wait for the previous agent of a data directory to exit.
+const dataDirClaimTimeout = time.Second
 
 // statTimeout limits the stat call that identifies the data directory.
 const statTimeout = 200 * time.Millisecond
 
-// claim makes this agent the only one for a data directory until release is called. Two agents with separate guards
+// claimDataDir makes this agent the only one for a data directory until release is called. Two agents with separate guards
 // would keep killing each other's server. The claim is an abstract socket name, which the kernel frees when the process
 // exits, regardless of files and of PostgreSQL. Agents in different network namespaces do not see each other's claims.
-func claim(ctx context.Context, dataDir string) (release func(), err error) {
+func claimDataDir(ctx context.Context, dataDir string) (release func(), err error) {
 	noop := func() {}
 	id := dataDirID(ctx, dataDir)
 	if id == "" {
@@ -37,7 +37,7 @@ func claim(ctx context.Context, dataDir string) (release func(), err error) {
 			// A concurrent second call also waits until the name is free, so it can be claimed again immediately.
 			return sync.OnceFunc(func() { _ = l.Close() }), nil
 		}
-		holder, timedOut := holderOf(name), time.Since(began) > claimTimeout
+		holder, timedOut := claimHolderPID(name), time.Since(began) > dataDirClaimTimeout
 		timedOut = timedOut || holder == os.Getpid() // this process releases its claim before it claims again
 		switch {
 		case holder < 0, holder == 0 && timedOut: // held by another user, or abstract sockets are unavailable: do not block startup
@@ -91,14 +91,14 @@ func acceptAndClose(l net.Listener) {
 	}
 }
 
-// holderOf returns the ID of the process that holds the name, 0 if there is none, or -1 if it belongs to another user.
-func holderOf(name *net.UnixAddr) int {
+// claimHolderPID returns the ID of the process that holds the name, 0 if there is none, or -1 if it belongs to another user.
+func claimHolderPID(name *net.UnixAddr) int {
 	conn, err := net.DialUnix("unix", nil, name)
 	if err != nil {
 		return 0
 	}
 	defer func() { _ = conn.Close() }()
-	cred, err := peer(conn)
+	cred, err := peerCredentials(conn)
 	if err != nil || int(cred.Uid) != os.Geteuid() {
 		return -1
 	}

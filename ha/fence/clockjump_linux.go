@@ -25,13 +25,13 @@ func watchWallClock(clock dcs.Clock, jumped func(by time.Duration)) {
 	f := os.NewFile(uintptr(fd), "timerfd")
 	defer func() { _ = f.Close() }()
 	never := unix.ItimerSpec{Value: unix.Timespec{Sec: math.MaxInt32}}
-	last := offset(clock)
+	last := wallClockOffset(clock)
 	var b [8]byte
 	for unix.TimerfdSettime(fd, unix.TFD_TIMER_ABSTIME|unix.TFD_TIMER_CANCEL_ON_SET, &never, nil) == nil {
 		if _, err := f.Read(b[:]); !errors.Is(err, unix.ECANCELED) {
 			return
 		}
-		now := offset(clock)
+		now := wallClockOffset(clock)
 		if now > last {
 			jumped(now - last)
 		}
@@ -39,7 +39,7 @@ func watchWallClock(clock dcs.Clock, jumped func(by time.Duration)) {
 	}
 }
 
-// offset returns the difference between the wall clock and the deadline clock.
-func offset(clock dcs.Clock) time.Duration {
+// wallClockOffset returns the difference between the wall clock and the deadline clock.
+func wallClockOffset(clock dcs.Clock) time.Duration {
 	return time.Duration(time.Now().UnixNano()) - clock.Now()
 }

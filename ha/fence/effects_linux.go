@@ -9,112 +9,112 @@ import (
 	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
-// apply performs the effects in order.
-func (g *guard) apply(effects []fencerules.Effect) {
+// applyEffects performs the effects in order.
+func (g *guard) applyEffects(effects []fencerules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
-		case fencerules.Signal:
+		case fencerules.SignalPostmaster:
 			sig, _ := signalOf(e.Mode)
-			g.signal(sig)
-		case fencerules.Kill:
-			g.kill(e.First)
-		case fencerules.Freeze:
-			g.frozen = g.freeze()
+			g.signalPostmaster(sig)
+		case fencerules.KillProcesses:
+			g.killServerProcesses(e.First)
+		case fencerules.FreezeSessions:
+			g.freezer = g.freezeSessions()
 		case fencerules.StopFreezing:
-			g.frozen.end()
-			g.frozen = nil
+			g.freezer.cancel()
+			g.freezer = nil
 		case fencerules.SetKernelTimer:
 			if !unguarded {
-				g.kernel.set(e.At)
+				g.kernelTimer.set(e.At)
 			}
-		case fencerules.Admit:
+		case fencerules.AdmitClients:
 			if g.admission != nil {
-				g.setProblem(&g.problems.admission, g.admission.admit(e.Until-g.clock.Now()))
+				g.setProblem(&g.problems.admission, g.admission.admitClientsFor(e.Until-g.clock.Now()))
 			}
-		case fencerules.AdmitAll:
-			g.setProblem(&g.problems.admission, g.admission.open())
+		case fencerules.AdmitAllClients:
+			g.setProblem(&g.problems.admission, g.admission.admitAll())
 		case fencerules.WriteStandbySignal:
-			g.beginMark()
+			g.writeStandbySignalAsync()
 		case fencerules.WatchControlFile:
-			g.beginProof()
+			g.watchForCleanShutdown()
 		case fencerules.ServerGone:
 			g.onServerGone()
-		case fencerules.Closed:
+		case fencerules.EpochClosed:
 			g.watchdog.disarm()
-			g.addresses.closed = g.clock.Now()
+			g.addressRemoval.epochClosedAt = g.clock.Now()
 		case fencerules.Respond:
-			w := e.To.(waiter)
-			w.to.send(reply{ID: w.id, Proof: e.Proof})
-		case fencerules.Release:
-			g.release(e)
-		case fencerules.Push:
-			g.push(e.Event)
+			w := e.To.(deferredRequest)
+			w.conn.sendReply(reply{ID: w.requestID, Proof: e.Proof})
+		case fencerules.ReleaseLease:
+			g.startReleaseProgram(e)
+		case fencerules.PushEvent:
+			g.pushEvent(e.Event)
 		}
 	}
 }
 
-// applyOrFail applies the effects of a call to the rules and passes its error through.
-func (g *guard) applyOrFail(effects []fencerules.Effect, err error) error {
-	g.apply(effects)
+// applyEffectsOrFail applies the effects of a call to the rules and passes its error through.
+func (g *guard) applyEffectsOrFail(effects []fencerules.Effect, err error) error {
+	g.applyEffects(effects)
 	return err
 }
 
-// arm sets the guard's timer and the kernel timer for the next step.
-func (g *guard) arm() {
+// armTimers sets the guard's timer and the kernel timer for the next step.
+func (g *guard) armTimers() {
 	if g.timer != nil {
 		g.timer.Stop()
 		g.timer = nil
 	}
 	now := g.clock.Now()
-	at, ok := g.rules.Next(now)
+	at, ok := g.rules.NextStepAt(now)
 	ok = ok && (!unguarded || g.rules.ShuttingDown())
-	if until := g.addresses.agentUntil; until > 0 && (!ok || until < at) {
+	if until := g.addressRemoval.agentKeepsUntil; until > 0 && (!ok || until < at) {
 		at, ok = until, true
 	}
 	if ok {
 		g.timer = g.clock.Timer(max(at-now, 0))
 	}
-	g.apply(g.rules.Arm(now))
+	g.applyEffects(g.rules.ArmKernelTimer(now))
 }
 
-// step performs the step that is due.
-func (g *guard) step() {
+// runDueStep performs the step that is due.
+func (g *guard) runDueStep() {
 	now := g.clock.Now()
-	g.apply(g.rules.Step(now, g.observeSessions(now)))
+	g.applyEffects(g.rules.Step(now, g.observeSessions(now)))
 }
 
 // observeSessions tells the rules whether freezing is complete, and returns the number of the postmaster's children if
 // the step that is due needs it.
 func (g *guard) observeSessions(now time.Duration) int {
-	if g.frozen.complete() {
-		g.rules.Frozen()
+	if g.freezer.isComplete() {
+		g.rules.SessionsFrozen()
 	}
 	if !g.rules.NeedsChildCount(now) {
 		return 0
 	}
-	return len(children(g.rules.State().Postmaster.PID))
+	return len(childPIDs(g.rules.State().Postmaster.PID))
 }
 
-func (g *guard) signal(sig syscall.Signal) {
+func (g *guard) signalPostmaster(sig syscall.Signal) {
 	switch p := g.rules.State().Postmaster; {
 	case !p.Running:
-	case g.foreign != nil:
-		g.foreign.signal(sig)
+	case g.adoptedPostmaster != nil:
+		g.adoptedPostmaster.signal(sig)
 	default:
 		_ = syscall.Kill(p.PID, sig)
 	}
 }
 
-// kill sends one round of SIGKILL.
-func (g *guard) kill(first bool) {
-	stopped := g.frozen.end()
-	g.frozen = nil
+// killServerProcesses sends one round of SIGKILL.
+func (g *guard) killServerProcesses(first bool) {
+	stopped := g.freezer.cancel()
+	g.freezer = nil
 	if first {
-		g.signaled = map[int]bool{}
+		g.killedPIDs = map[int]bool{}
 	}
 	before := g.serverProcesses()
-	g.apply(g.rules.Killing(len(before)))
-	g.signal(syscall.SIGKILL)
+	g.applyEffects(g.rules.BeforeKill(len(before)))
+	g.signalPostmaster(syscall.SIGKILL)
 	if unguarded {
 		return
 	}
@@ -124,14 +124,14 @@ func (g *guard) kill(first bool) {
 		if stopped[pid] {
 			continue
 		}
-		if !g.signaled[pid] {
-			g.signaled[pid] = true
+		if !g.killedPIDs[pid] {
+			g.killedPIDs[pid] = true
 			newlySignaled++
 		}
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 	if newlySignaled == 0 || len(stopped) > 0 {
-		g.apply(g.rules.Killed())
+		g.applyEffects(g.rules.AfterKill())
 	}
 	for pid := range stopped {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
@@ -144,35 +144,35 @@ func (g *guard) kill(first bool) {
 func (g *guard) serverProcesses() []int {
 	self := os.Getpid()
 	switch p := g.rules.State().Postmaster; {
-	case g.foreign != nil:
-		return append(g.descendantsExceptReleaser(self, g.foreign.pid), leftovers(g.dir, g.foreign.program)...)
-	case !listsChildren():
+	case g.adoptedPostmaster != nil:
+		return append(g.descendantsExceptReleaser(self, g.adoptedPostmaster.pid), findLeftoverProcesses(g.dataDir, g.adoptedPostmaster.executable)...)
+	case !kernelListsChildren():
 		return g.descendantsExceptReleaser(self)
 	case p.Running:
 		// The order matters: when the postmaster exits, its children are reparented to the guard.
-		return append(children(p.PID), children(self)...)
+		return append(childPIDs(p.PID), childPIDs(self)...)
 	}
-	return children(self)
+	return childPIDs(self)
 }
 
-// reap collects the exited postmaster and orphans, and tells the rules how many processes remain.
-func (g *guard) reap() {
-	none := g.wait()
-	running, occupied, orphans := g.rules.State().Postmaster.Running, g.rules.Occupied(), 0
-	if !running && g.foreign != nil {
-		none = len(leftovers(g.dir, g.foreign.program)) == 0
+// reapServerProcesses collects the exited postmaster and orphans, and tells the rules how many processes remain.
+func (g *guard) reapServerProcesses() {
+	none := g.reapExitedChildren()
+	running, occupied, orphans := g.rules.State().Postmaster.Running, g.rules.ServerPresent(), 0
+	if !running && g.adoptedPostmaster != nil {
+		none = len(findLeftoverProcesses(g.dataDir, g.adoptedPostmaster.executable)) == 0
 	}
-	if !running && !unguarded && (!none || occupied && g.cgroup.populated()) {
+	if !running && !unguarded && (!none || occupied && g.cgroup.hasProcesses()) {
 		orphans = max(len(g.serverProcesses()), 1)
 	}
-	g.apply(g.rules.Left(g.clock.Now(), orphans))
-	if occupied && !g.rules.Occupied() {
+	g.applyEffects(g.rules.SetOrphanCount(g.clock.Now(), orphans))
+	if occupied && !g.rules.ServerPresent() {
 		g.updateGuarantee()
 	}
 }
 
-// wait reaps the exited children of this thread, and reports whether no children remain.
-func (g *guard) wait() (none bool) {
+// reapExitedChildren reaps the exited children of this thread, and reports whether no children remain.
+func (g *guard) reapExitedChildren() (none bool) {
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WNOTHREAD, nil)
@@ -182,23 +182,23 @@ func (g *guard) wait() (none bool) {
 			return true // ECHILD
 		case pid <= 0:
 			return false
-		case pid == p.PID && p.Running && g.foreign == nil:
-			g.exited(pid, status)
+		case pid == p.PID && p.Running && g.adoptedPostmaster == nil:
+			g.onProcessExited(pid, status)
 		}
 	}
 }
 
-func (g *guard) exited(pid int, status syscall.WaitStatus) {
+func (g *guard) onProcessExited(pid int, status syscall.WaitStatus) {
 	e := Exit{PID: pid, Code: status.ExitStatus()}
 	if status.Signaled() {
 		e.Signal = int(status.Signal())
 	}
-	g.apply(g.rules.Exited(e))
+	g.applyEffects(g.rules.PostmasterExited(e))
 }
 
 // onServerGone releases the resources of a server whose processes have all exited.
 func (g *guard) onServerGone() {
-	g.closeForeign()
+	g.closeAdoptedPostmaster()
 	g.idleSince = g.clock.Now()
 	if g.cancelServerCtx != nil {
 		g.cancelServerCtx()

@@ -83,8 +83,8 @@ func signalOf(m Mode) (syscall.Signal, bool) {
 	return 0, false
 }
 
-// idleExit is how long a guard without a server and without an agent waits before it exits.
-const idleExit = 30 * time.Second
+// idleExitTimeout is how long a guard without a server and without an agent waits before it exits.
+const idleExitTimeout = 30 * time.Second
 
 // Options configure the guard. The agent sends them each time it connects.
 type Options struct {
@@ -114,8 +114,8 @@ type Options struct {
 	Release Program `json:"release,omitzero"`
 }
 
-// awaitAgent returns AwaitAgent, or 0 if there is no Release program.
-func (o *Options) awaitAgent() time.Duration {
+// agentGracePeriod returns AwaitAgent, or 0 if there is no Release program.
+func (o *Options) agentGracePeriod() time.Duration {
 	if len(o.Release.Args) == 0 {
 		return 0
 	}

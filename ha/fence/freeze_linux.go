@@ -9,35 +9,35 @@ import (
 	"time"
 )
 
-// freezeInterval is the time between scans for new sessions.
-const freezeInterval = 10 * time.Millisecond
+// freezeScanInterval is the time between scans for new sessions.
+const freezeScanInterval = 10 * time.Millisecond
 
-// freezer tracks the sessions that were sent SIGSTOP and can no longer respond to clients.
-type freezer struct {
-	mu      sync.Mutex
-	pids    map[int]bool
-	all     bool // all sessions that existed at the start are stopped
-	stopped bool // send no more signals
+// sessionFreezer tracks the sessions that were sent SIGSTOP and can no longer respond to clients.
+type sessionFreezer struct {
+	mu                    sync.Mutex
+	frozenPIDs            map[int]bool
+	initialSessionsFrozen bool // all sessions that existed at the start are stopped
+	canceled              bool // send no more signals
 }
 
-// freeze sends SIGSTOP to client backends (rules.Freeze). It runs in the background, because reading process titles may
+// freezeSessions sends SIGSTOP to client backends (rules.Freeze). It runs in the background, because reading process titles may
 // block on swapped-out memory.
 //
 // Safety: if the guard dies from here on, the postmaster still receives SIGQUIT. It forwards the signal and kills the
 // remaining backends 5 s later; until then the stopped ones acknowledge nothing (hazards A2, A4). Other PostgreSQL
 // processes keep running: without its logger, the postmaster could block forever while logging the shutdown request.
-func (g *guard) freeze() *freezer {
-	f := &freezer{pids: map[int]bool{}}
+func (g *guard) freezeSessions() *sessionFreezer {
+	f := &sessionFreezer{frozenPIDs: map[int]bool{}}
 	postmaster := g.rules.State().Postmaster.PID
 	go func() {
-		for seen := map[int]bool{}; ; time.Sleep(freezeInterval) { // new clients may still connect
-			for _, pid := range children(postmaster) {
-				if !seen[pid] && isSession(pid) {
+		for seen := map[int]bool{}; ; time.Sleep(freezeScanInterval) { // new clients may still connect
+			for _, pid := range childPIDs(postmaster) {
+				if !seen[pid] && isClientBackend(pid) {
 					seen[pid] = true
-					f.stop(pid)
+					f.freezeProcess(pid)
 				}
 			}
-			if !f.finishPass() {
+			if !f.finishScan() {
 				return
 			}
 		}
@@ -45,46 +45,46 @@ func (g *guard) freeze() *freezer {
 	return f
 }
 
-func (f *freezer) stop(pid int) {
+func (f *sessionFreezer) freezeProcess(pid int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.stopped {
-		f.pids[pid] = syscall.Kill(pid, syscall.SIGSTOP) == nil
+	if !f.canceled {
+		f.frozenPIDs[pid] = syscall.Kill(pid, syscall.SIGSTOP) == nil
 	}
 }
 
-// finishPass records that a scan is complete and reports whether to scan again.
-func (f *freezer) finishPass() (more bool) {
+// finishScan records that a scan is complete and reports whether to scan again.
+func (f *sessionFreezer) finishScan() (more bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.all = true
-	return !f.stopped
+	f.initialSessionsFrozen = true
+	return !f.canceled
 }
 
-func (f *freezer) complete() bool {
+func (f *sessionFreezer) isComplete() bool {
 	if f == nil {
 		return false
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.all
+	return f.initialSessionsFrozen
 }
 
-// end stops the freezer and returns the processes that it signaled.
-func (f *freezer) end() map[int]bool {
+// cancel stops the freezer and returns the processes that it signaled.
+func (f *sessionFreezer) cancel() map[int]bool {
 	if f == nil {
 		return nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.stopped = true
-	return f.pids
+	f.canceled = true
+	return f.frozenPIDs
 }
 
-// isSession reports whether a PostgreSQL process is a client backend. Only the titles of client backends and walsenders
+// isClientBackend reports whether a PostgreSQL process is a client backend. Only the titles of client backends and walsenders
 // contain a client address, "[local] " or "host(port) ". A process with an unreadable or different title keeps running
 // until SIGKILL.
-func isSession(pid int) bool {
+func isClientBackend(pid int) bool {
 	title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
 	return (bytes.Contains(title, []byte("[local] ")) || bytes.Contains(title, []byte(") "))) &&
 		!bytes.Contains(title, []byte("walsender "))

@@ -17,26 +17,26 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 	server := exec.Command("/bin/bash", "-c", "(exec -a 'postgres: u d [local] idle' sleep 60) & wait")
 	require.NoError(t, server.Start())
 	t.Cleanup(func() {
-		for _, pid := range append(children(server.Process.Pid), server.Process.Pid) {
+		for _, pid := range append(childPIDs(server.Process.Pid), server.Process.Pid) {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
 		_ = server.Wait()
 	})
 	g := &guard{clock: dcs.Boottime(), rules: fencerules.New(1)}
 	now := g.clock.Now()
-	require.NoError(t, g.applyOrFail(g.rules.Open(now, Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
-	g.rules.Started(server.Process.Pid, true, 1)
-	g.apply(g.rules.Step(now, 1000))
-	f := g.frozen
+	require.NoError(t, g.applyEffectsOrFail(g.rules.OpenEpoch(now, Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
+	g.rules.PostmasterStarted(server.Process.Pid, true, 1)
+	g.applyEffects(g.rules.Step(now, 1000))
+	f := g.freezer
 	require.Eventually(t, func() bool {
-		for _, pid := range children(server.Process.Pid) {
-			if stat := statOf(pid); stat != nil && stat[0] == "T" {
+		for _, pid := range childPIDs(server.Process.Pid) {
+			if stat := procStatFields(pid); stat != nil && stat[0] == "T" {
 				return true
 			}
 		}
 		return false
 	}, 10*time.Second, time.Millisecond)
-	g.apply(g.rules.Exited(Exit{PID: server.Process.Pid}))
-	g.apply(g.rules.Left(g.clock.Now(), 0))
-	require.False(t, f.finishPass(), "no further process may be stopped")
+	g.applyEffects(g.rules.PostmasterExited(Exit{PID: server.Process.Pid}))
+	g.applyEffects(g.rules.SetOrphanCount(g.clock.Now(), 0))
+	require.False(t, f.finishScan(), "no further process may be stopped")
 }

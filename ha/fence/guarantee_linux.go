@@ -18,19 +18,19 @@ func (g *guard) updateGuarantee() {
 	foreign := p.Running && p.Adopted
 	namespace := g.options.PIDNamespace && !foreign
 	add(MechanismDeadline, !unguarded)
-	add(MechanismKernelTimer, !unguarded && g.kernel.ready && !foreign)
+	add(MechanismKernelTimer, !unguarded && g.kernelTimer.created && !foreign)
 	add(MechanismCgroup, g.cgroup != nil && !foreign)
 	add(MechanismAdmission, g.admission.active())
 	add(MechanismPIDNamespace, namespace)
 	add(MechanismWatchdog, g.watchdog.active())
-	s.Bounded = !unguarded && g.kernel.ready && !foreign
+	s.Bounded = !unguarded && g.kernelTimer.created && !foreign
 	switch {
 	case unguarded:
 		s.Guarantee = "none: this guard is a test build with fencing disabled"
 	case foreign:
 		s.Guarantee = "the guard stops the primary by the lease deadline; it did not start PostgreSQL, so nothing stops " +
 			"the primary if the guard is killed or frozen"
-	case !g.kernel.ready:
+	case !g.kernelTimer.created:
 		s.Guarantee = "the guard stops the primary by the lease deadline; the kernel timer is unavailable, so nothing " +
 			"stops the primary if the guard is frozen"
 	case namespace:
@@ -42,13 +42,13 @@ func (g *guard) updateGuarantee() {
 		s.Guarantee = "no commit is acknowledged after the lease deadline; open sessions may continue only if the agent, " +
 			"guard and postmaster are all killed or frozen"
 	}
-	s.Problem = strings.Join(slices.DeleteFunc([]string{g.problems.kernel, g.problems.cgroup, g.problems.admission,
-		g.problems.watchdog, g.problems.atRest, g.problems.addresses},
+	s.Problem = strings.Join(slices.DeleteFunc([]string{g.problems.kernelTimer, g.problems.cgroup, g.problems.admission,
+		g.problems.watchdog, g.problems.standbySignal, g.problems.addresses},
 		func(p string) bool { return p == "" }), "; ")
 }
 
-// problemSet holds, for each mechanism, the reason why it is not active.
-type problemSet struct{ kernel, cgroup, admission, watchdog, atRest, addresses string }
+// mechanismProblems holds, for each mechanism, the reason why it is not active.
+type mechanismProblems struct{ kernelTimer, cgroup, admission, watchdog, standbySignal, addresses string }
 
 func errorText(err error) string {
 	if err == nil {

@@ -36,7 +36,7 @@ func Main() {
 	err := lockMainThread()
 	_ = os.Unsetenv(guardEnv)
 	if err == nil {
-		err = serve(dir)
+		err = runGuard(dir)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, time.Now().Format(time.RFC3339), "guard:", err)
@@ -61,59 +61,59 @@ func lockMainThread() error {
 //
 // The main goroutine never blocks on disk I/O while a primary runs (invariant I21); it opens what it needs beforehand.
 type guard struct {
-	dir             string // the data directory
-	stateDir        string // Config.Dir
-	rules           *fencerules.Machine
-	state           State // excludes the fields that the rules hold; see report
-	options         Options
-	problems        problemSet
-	clock           dcs.Clock
-	requests        chan incoming
-	agent           *client
-	timer           dcs.Timer
-	kernel          kernelTimer
-	cgroup          *cgroup
-	starts          int
-	admission       *admission
-	watchdog        *watchdog
-	frozen          *freezer        // non-nil while sessions are being frozen
-	signaled        map[int]bool    // processes that were sent SIGKILL
-	foreign         *foreign        // the postmaster, when it is not a child
-	serverCtx       context.Context // canceled when the server is gone
-	cancelServerCtx context.CancelFunc
-	completions     chan func() // results of background work, run on the main goroutine
-	writingSignal   bool        // standby.signal is not written yet
-	watching        bool        // polling for an unauthorized promotion
-	lockFile        os.FileInfo // postmaster.pid as it was before the postmaster was started
-	idleSince       time.Duration
-	releaserPID     atomic.Int64 // the running Options.Release process; 0 if none
-	addresses       addresses
-	exiting         bool // exit once no work remains
+	dataDir              string // the data directory
+	stateDir             string // Config.Dir
+	rules                *fencerules.Machine
+	state                State // excludes the fields that the rules hold; see report
+	options              Options
+	problems             mechanismProblems
+	clock                dcs.Clock
+	requests             chan incomingRequest
+	agent                *agentConn
+	timer                dcs.Timer
+	kernelTimer          kernelTimer
+	cgroup               *cgroup
+	cgroupSequence       int
+	admission            *admissionControl
+	watchdog             *watchdog
+	freezer              *sessionFreezer    // non-nil while sessions are being frozen
+	killedPIDs           map[int]bool       // processes that were sent SIGKILL
+	adoptedPostmaster    *adoptedPostmaster // the postmaster, when it is not a child
+	serverCtx            context.Context    // canceled when the server is gone
+	cancelServerCtx      context.CancelFunc
+	completions          chan func() // results of background work, run on the main goroutine
+	writingStandbySignal bool        // standby.signal is not written yet
+	watchingForPromotion bool        // polling for an unauthorized promotion
+	previousPIDFile      os.FileInfo // postmaster.pid as it was before the postmaster was started
+	idleSince            time.Duration
+	releaserPID          atomic.Int64 // the running Options.Release process; 0 if none
+	addressRemoval       addressRemoval
+	exiting              bool // exit once no work remains
 }
 
-type client struct {
-	conn    *net.UnixConn
-	pid     int
-	leaving bool // it has announced a clean disconnect
+type agentConn struct {
+	conn                *net.UnixConn
+	pid                 int
+	announcedDisconnect bool // it has announced a clean disconnect
 }
 
-type incoming struct {
-	from         *client
+type incomingRequest struct {
+	from         *agentConn
 	req          request
 	disconnected bool
 }
 
-// waiter identifies a request that the rules answer later.
-type waiter struct {
-	to *client
-	id uint64
+// deferredRequest identifies a request that the rules answer later.
+type deferredRequest struct {
+	conn      *agentConn
+	requestID uint64
 }
 
-func serve(dir string) error {
+func runGuard(dir string) error {
 	cpus := runtime.GOMAXPROCS(2) // the previous value is the number of usable CPUs
 	debug.SetGCPercent(20)
 	debug.SetMemoryLimit(24 << 20)
-	held, err := lock(dir)
+	held, err := lockStateDir(dir)
 	if err != nil {
 		return err
 	}
@@ -123,23 +123,23 @@ func serve(dir string) error {
 	}
 	// Not signal.Ignore, because children inherit ignored signals.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
-	l, err := listen(dir)
+	l, err := listenForAgents(dir)
 	if err != nil {
 		return err
 	}
-	g := &guard{stateDir: dir, rules: fencerules.New(cpus), clock: dcs.Boottime(), requests: make(chan incoming, 16),
+	g := &guard{stateDir: dir, rules: fencerules.New(cpus), clock: dcs.Boottime(), requests: make(chan incomingRequest, 16),
 		completions: make(chan func(), 1)}
 	g.idleSince = g.clock.Now()
 	g.state = State{Version: protocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
 	if g.state.PreviousNonces, err = rememberNonce(dir, g.state.Nonce); err != nil {
 		return err
 	}
-	protect()
-	dropAmbient()
+	protectGuardProcess()
+	dropAmbientCapabilities()
 	closeInheritedOnExec()
-	g.problems.kernel = errorText(g.kernel.create())
+	g.problems.kernelTimer = errorText(g.kernelTimer.create())
 	go watchWallClock(g.clock, func(by time.Duration) {
-		g.completions <- func() { g.apply(g.rules.ClockJumped(g.clock.Now(), by)) }
+		g.completions <- func() { g.applyEffects(g.rules.ClockJumped(g.clock.Now(), by)) }
 	})
 	g.updateGuarantee()
 	// The garbage collector allocates its own structures in its first cycles. Run them now, so that fencing needs no
@@ -147,16 +147,16 @@ func serve(dir string) error {
 	for range 4 {
 		runtime.GC()
 	}
-	go g.accept(l)
+	go g.acceptAgents(l)
 	g.loop()
 	g.cgroup.remove()
 	_ = withSocketPath(dir, os.Remove)
 	return nil
 }
 
-// lock makes this the only guard of the directory. It retries because the previous guard may be exiting.
-func lock(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, lockName), os.O_CREATE|os.O_RDWR, 0o600)
+// lockStateDir makes this the only guard of the directory. It retries because the previous guard may be exiting.
+func lockStateDir(dir string) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(dir, lockFileName), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func lock(dir string) (*os.File, error) {
 // rememberNonce durably adds the nonce to the directory's list and returns the earlier ones. No server runs yet, so it
 // may block.
 func rememberNonce(dir, nonce string) (earlier []string, err error) {
-	path := filepath.Join(dir, noncesName)
+	path := filepath.Join(dir, noncesFileName)
 	if b, err := os.ReadFile(path); err == nil {
 		earlier = strings.Fields(string(b))
 	}
@@ -192,7 +192,7 @@ func bootID() string {
 	return strings.TrimSpace(string(b))
 }
 
-func listen(dir string) (*net.UnixListener, error) {
+func listenForAgents(dir string) (*net.UnixListener, error) {
 	var l *net.UnixListener
 	err := withSocketPath(dir, func(path string) (err error) {
 		_ = os.Remove(path) // we hold the lock, so no guard uses it
@@ -206,23 +206,23 @@ func listen(dir string) (*net.UnixListener, error) {
 	return l, err
 }
 
-// accept accepts connections from the same user only, and starts a reader for each.
-func (g *guard) accept(l *net.UnixListener) {
+// acceptAgents accepts connections from the same user only, and starts a reader for each.
+func (g *guard) acceptAgents(l *net.UnixListener) {
 	for {
 		conn, err := l.AcceptUnix()
 		if err != nil {
 			return
 		}
-		cred, err := peer(conn)
+		cred, err := peerCredentials(conn)
 		if err != nil || int(cred.Uid) != os.Geteuid() {
 			_ = conn.Close()
 			continue
 		}
-		go g.readClient(&client{conn: conn, pid: int(cred.Pid)})
+		go g.readRequests(&agentConn{conn: conn, pid: int(cred.Pid)})
 	}
 }
 
-func peer(conn *net.UnixConn) (*unix.Ucred, error) {
+func peerCredentials(conn *net.UnixConn) (*unix.Ucred, error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return nil, err
@@ -235,21 +235,21 @@ func peer(conn *net.UnixConn) (*unix.Ucred, error) {
 	return cred, errors.Join(err, inner)
 }
 
-func (g *guard) readClient(c *client) {
+func (g *guard) readRequests(c *agentConn) {
 	s := bufio.NewScanner(c.conn)
-	s.Buffer(make([]byte, 4096), maxMessage)
+	s.Buffer(make([]byte, 4096), maxMessageSize)
 	for s.Scan() {
 		r, err := parseRequest(s.Bytes())
 		if err != nil && r.ID != 0 {
-			c.send(reply{ID: r.ID, Error: err.Error()})
+			c.sendReply(reply{ID: r.ID, Error: err.Error()})
 			continue
 		}
 		if err != nil {
 			break // protocol violation
 		}
-		g.requests <- incoming{from: c, req: r}
+		g.requests <- incomingRequest{from: c, req: r}
 	}
-	g.requests <- incoming{from: c, disconnected: true}
+	g.requests <- incomingRequest{from: c, disconnected: true}
 }
 
 func (g *guard) loop() {
@@ -260,42 +260,42 @@ func (g *guard) loop() {
 	signal.Notify(children, syscall.SIGCHLD)
 	tick, ticks := time.NewTicker(5*time.Second), 0
 	for ended := false; !ended; {
-		g.arm()
+		g.armTimers()
 		var due <-chan struct{}
 		if g.timer != nil {
 			due = g.timer.C()
 		}
 		select {
 		case in := <-g.requests:
-			g.handle(in)
+			g.handleRequest(in)
 		case <-children:
 		case <-due:
-			g.step()
+			g.runDueStep()
 		case complete := <-g.completions:
 			complete()
 		case <-tick.C:
-			g.checkIdle()
-			g.addresses.checked = false
+			g.exitIfIdle()
+			g.addressRemoval.checkedSinceLastAdd = false
 			if ticks++; ticks%collectEvery == 1 {
 				go runtime.GC()
 			}
 		}
-		g.reap()
+		g.reapServerProcesses()
 		g.reconcileAddresses()
-		ended = g.exiting && !g.writingSignal && !g.rules.Busy() && g.addresses.settled()
+		ended = g.exiting && !g.writingStandbySignal && !g.rules.HasLiveProcesses() && g.addressRemoval.isDone()
 	}
 }
 
-// checkIdle makes the guard exit after idleExit without a server or an agent.
-func (g *guard) checkIdle() {
-	if g.agent != nil || g.rules.Busy() || g.writingSignal {
+// exitIfIdle makes the guard exit after idleExit without a server or an agent.
+func (g *guard) exitIfIdle() {
+	if g.agent != nil || g.rules.HasLiveProcesses() || g.writingStandbySignal {
 		g.idleSince = g.clock.Now()
 	}
-	g.exiting = g.exiting || g.clock.Now()-g.idleSince > idleExit
+	g.exiting = g.exiting || g.clock.Now()-g.idleSince > idleExitTimeout
 }
 
-// report returns the State sent to the agent.
-func (g *guard) report() *State {
+// currentState returns the State sent to the agent.
+func (g *guard) currentState() *State {
 	s, r := g.state, g.rules.State()
 	s.Epoch = r.Epoch
 	s.Open = r.Open
@@ -306,14 +306,14 @@ func (g *guard) report() *State {
 	return &s
 }
 
-func (g *guard) push(e Event) {
+func (g *guard) pushEvent(e Event) {
 	if g.agent != nil {
-		g.agent.send(reply{Event: &e})
+		g.agent.sendReply(reply{Event: &e})
 	}
 }
 
-// send disconnects an agent that does not read, so that it never blocks the guard for long.
-func (c *client) send(r reply) {
+// sendReply disconnects an agent that does not read, so that it never blocks the guard for long.
+func (c *agentConn) sendReply(r reply) {
 	b, err := json.Marshal(r)
 	if err != nil {
 		return

@@ -78,7 +78,7 @@ func agent(dir string) {
 	select {}
 }
 
-func open(t *testing.T, dir string) *fence.Guard {
+func connectOrSpawnGuard(t *testing.T, dir string) *fence.Guard {
 	t.Helper()
 	g, err := fence.Open(ctx(t), fence.Config{Dir: dir})
 	require.NoError(t, err)
@@ -126,7 +126,7 @@ func sleeper() fence.StartRequest {
 }
 
 func TestStartStop(t *testing.T) {
-	g := open(t, t.TempDir())
+	g := connectOrSpawnGuard(t, t.TempDir())
 	pid, err := g.Start(ctx(t), sleeper())
 	require.NoError(t, err)
 	require.Equal(t, fence.Postmaster{Running: true, PID: pid}, state(t, g).Postmaster)
@@ -144,7 +144,7 @@ func TestStartStop(t *testing.T) {
 
 // A primary starts only in the open epoch and before its deadline; epochs only increase and never reopen (rule R7).
 func TestEpochRules(t *testing.T) {
-	g := open(t, t.TempDir())
+	g := connectOrSpawnGuard(t, t.TempDir())
 	now := dcs.Boottime().Now
 	primary := sleeper()
 	primary.Primary, primary.Epoch = true, 1
@@ -234,12 +234,12 @@ func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 
 // A child that survives its postmaster is killed before the guard reports EventEmpty (hazard A4).
 func TestOrphans(t *testing.T) {
-	g := open(t, t.TempDir())
+	g := connectOrSpawnGuard(t, t.TempDir())
 	pid, err := g.Start(ctx(t), fence.StartRequest{Path: "/bin/sh", Args: []string{"-c", "setsid sleep 601 & wait"},
 		Dir: "/", Env: os.Environ()})
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return len(children(pid)) == 1 }, 5*time.Second, 5*time.Millisecond)
-	orphan := children(pid)[0]
+	require.Eventually(t, func() bool { return len(childPIDs(pid)) == 1 }, 5*time.Second, 5*time.Millisecond)
+	orphan := childPIDs(pid)[0]
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 	await(t, g, fence.EventExit)
 	await(t, g, fence.EventEmpty)
@@ -249,7 +249,7 @@ func TestOrphans(t *testing.T) {
 	require.Zero(t, s.Orphans)
 }
 
-func children(parent int) []int {
+func childPIDs(parent int) []int {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", parent, parent))
 	var out []int
 	for f := range strings.FieldsSeq(string(b)) {
@@ -261,7 +261,7 @@ func children(parent int) []int {
 
 // If the guard dies, its child exits and the agent is notified.
 func TestGuardKilled(t *testing.T) {
-	g := open(t, t.TempDir())
+	g := connectOrSpawnGuard(t, t.TempDir())
 	pid, err := g.Start(ctx(t), sleeper())
 	require.NoError(t, err)
 	require.NoError(t, syscall.Kill(state(t, g).PID, syscall.SIGKILL))
@@ -278,7 +278,7 @@ func TestGuardKilled(t *testing.T) {
 // Protocol violations do not affect the connected agent.
 func TestGarbageOnTheSocket(t *testing.T) {
 	dir := t.TempDir()
-	g := open(t, dir)
+	g := connectOrSpawnGuard(t, dir)
 	for _, garbage := range []string{"\n", "{}\n", "GET / HTTP/1.1\r\n\r\n", `{"id":1,"op":"start"}` + "\n",
 		strings.Repeat("x", 2<<20)} {
 		cmd := exec.Command("python3", "-c", `
@@ -303,7 +303,7 @@ func TestOpenWhileGuardExits(t *testing.T) {
 		require.NoError(t, g.Shutdown(ctx(t)))
 		_ = g.Close()
 	}
-	open(t, dir)
+	connectOrSpawnGuard(t, dir)
 }
 
 // A program that does not call fence.Main gets an error instead of starting itself recursively.

@@ -12,8 +12,8 @@ import (
 // cannot outlast its deadline (hazard A2). The Go runtime is not involved. The clock keeps running while the machine is
 // suspended.
 type kernelTimer struct {
-	id    int32
-	ready bool
+	id      int32
+	created bool
 }
 
 // sigevent is the kernel's 64-byte struct sigevent. SIGEV_SIGNAL is 0.
@@ -31,13 +31,13 @@ func (k *kernelTimer) create() error {
 	if errno != 0 {
 		return fmt.Errorf("failed to create the kernel timer, so a frozen guard will not be killed: %w", errno)
 	}
-	k.ready = true
+	k.created = true
 	return nil
 }
 
 // set arms the timer for a CLOCK_BOOTTIME reading; 0 disarms it (timer_settime(2)).
 func (k *kernelTimer) set(at time.Duration) {
-	if !k.ready {
+	if !k.created {
 		return
 	}
 	const absolute = 1 // TIMER_ABSTIME

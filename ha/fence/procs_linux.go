@@ -33,15 +33,15 @@ func FindPostmaster(dataDir string) (pid int, ok bool) {
 	if pid == 1 {
 		return findInPIDNamespace(dataDir)
 	}
-	if !hasWorkingDir(pid, dataDir) && !isOpaquePostgres(pid) {
+	if !hasWorkingDir(pid, dataDir) && !isUninspectablePostgres(pid) {
 		return 0, false
 	}
 	return pid, Alive(pid)
 }
 
-// isOpaquePostgres reports whether a process looks like PostgreSQL but its working directory is unreadable, for example
+// isUninspectablePostgres reports whether a process looks like PostgreSQL but its working directory is unreadable, for example
 // because it has more capabilities. The lock file is trusted in that case.
-func isOpaquePostgres(pid int) bool {
+func isUninspectablePostgres(pid int) bool {
 	_, err := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))
 	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 	return errors.Is(err, fs.ErrPermission) && strings.HasPrefix(string(name), "postgres")
@@ -49,7 +49,7 @@ func isOpaquePostgres(pid int) bool {
 
 // findInPIDNamespace finds the init process of a PID namespace whose working directory is dataDir.
 func findInPIDNamespace(dataDir string) (int, bool) {
-	for _, pid := range processes() {
+	for _, pid := range listPIDs() {
 		if !hasWorkingDir(pid, dataDir) {
 			continue
 		}
@@ -63,13 +63,13 @@ func findInPIDNamespace(dataDir string) (int, bool) {
 	return 0, false
 }
 
-// leftovers returns the live processes that run the named executable in dataDir: the orphans of a postmaster, or all
+// findLeftoverProcesses returns the live processes that run the named executable in dataDir: the orphans of a postmaster, or all
 // processes of a server that is not the guard's child.
-func leftovers(dataDir, name string) []int {
+func findLeftoverProcesses(dataDir, name string) []int {
 	var out []int
 	self := os.Getpid()
-	for _, pid := range processes() {
-		if pid != self && hasWorkingDir(pid, dataDir) && filepath.Base(program(pid)) == name && Alive(pid) {
+	for _, pid := range listPIDs() {
+		if pid != self && hasWorkingDir(pid, dataDir) && filepath.Base(executablePath(pid)) == name && Alive(pid) {
 			out = append(out, pid)
 		}
 	}
@@ -85,8 +85,8 @@ func hasWorkingDir(pid int, dir string) bool {
 	return err == nil && os.SameFile(a, b)
 }
 
-// processes returns all visible process IDs.
-func processes() []int {
+// listPIDs returns all visible process IDs.
+func listPIDs() []int {
 	entries, _ := os.ReadDir("/proc")
 	var out []int
 	for _, e := range entries {
@@ -97,11 +97,11 @@ func processes() []int {
 	return out
 }
 
-// descendants returns the live descendants of the given processes.
-func descendants(roots ...int) []int {
+// descendantPIDs returns the live descendants of the given processes.
+func descendantPIDs(roots ...int) []int {
 	parent := map[int]int{}
-	for _, pid := range processes() {
-		if p, ok := parentOf(pid); ok {
+	for _, pid := range listPIDs() {
+		if p, ok := parentPID(pid); ok {
 			parent[pid] = p
 		}
 	}
@@ -121,10 +121,10 @@ func descendants(roots ...int) []int {
 	return out
 }
 
-// children returns the children of a process's main thread, including zombies. The kernel may omit some while others
+// childPIDs returns the children of a process's main thread, including zombies. The kernel may omit some while others
 // are exiting (proc(5)).
-func children(pid int) []int {
-	f, err := os.Open(childrenOf(pid))
+func childPIDs(pid int) []int {
+	f, err := os.Open(procChildrenPath(pid))
 	if err != nil {
 		return nil
 	}
@@ -139,17 +139,17 @@ func children(pid int) []int {
 	return out
 }
 
-func childrenOf(pid int) string { return fmt.Sprintf("/proc/%d/task/%d/children", pid, pid) }
+func procChildrenPath(pid int) string { return fmt.Sprintf("/proc/%d/task/%d/children", pid, pid) }
 
-// listsChildren reports whether the kernel provides lists of children (CONFIG_PROC_CHILDREN).
-func listsChildren() bool {
-	_, err := os.Stat(childrenOf(os.Getpid()))
+// kernelListsChildren reports whether the kernel provides lists of children (CONFIG_PROC_CHILDREN).
+func kernelListsChildren() bool {
+	_, err := os.Stat(procChildrenPath(os.Getpid()))
 	return err == nil
 }
 
-// statOf returns the fields of /proc/PID/stat starting with the state, or nil if the process does not exist. The
+// procStatFields returns the fields of /proc/PID/stat starting with the state, or nil if the process does not exist. The
 // command name before them may contain any character, so parsing starts after the last parenthesis.
-func statOf(pid int) []string {
+func procStatFields(pid int) []string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
 	if len(f) < 20 {
@@ -158,9 +158,9 @@ func statOf(pid int) []string {
 	return f
 }
 
-// parentOf returns the parent of a live process.
-func parentOf(pid int) (parent int, ok bool) {
-	f := statOf(pid)
+// parentPID returns the parent of a live process.
+func parentPID(pid int) (parent int, ok bool) {
+	f := procStatFields(pid)
 	if f == nil || f[0] == "Z" || f[0] == "X" {
 		return 0, false
 	}
@@ -170,23 +170,23 @@ func parentOf(pid int) (parent int, ok bool) {
 
 // Alive reports whether a process exists and is not a zombie.
 func Alive(pid int) bool {
-	_, ok := parentOf(pid)
+	_, ok := parentPID(pid)
 	return ok
 }
 
-// childName is the file in the guard's directory that identifies its postmaster, for the next guard.
-const childName = "postmaster"
+// postmasterIDFileName is the file in the guard's directory that identifies its postmaster, for the next guard.
+const postmasterIDFileName = "postmaster"
 
 // recordPostmaster writes that file in the background, because the main goroutine must not block on disk I/O while a
 // primary runs.
 func (g *guard) recordPostmaster(pid int) {
-	path, id := filepath.Join(g.stateDir, childName), []byte(identity(pid))
+	path, id := filepath.Join(g.stateDir, postmasterIDFileName), []byte(processIdentity(pid))
 	go func() { _ = os.WriteFile(path, id, 0o600) }()
 }
 
-// identity returns the process ID and start time, which together are unique within a boot.
-func identity(pid int) string {
-	f := statOf(pid)
+// processIdentity returns the process ID and start time, which together are unique within a boot.
+func processIdentity(pid int) string {
+	f := procStatFields(pid)
 	if f == nil {
 		return ""
 	}
@@ -198,16 +198,16 @@ func identity(pid int) string {
 // postmaster that was stopped when its guard died and never handled the signal (hazards A4, A5). A postmaster that no
 // guard started is left alone.
 func (g *guard) killPredecessorProcesses() error {
-	if pid, ok := FindPostmaster(g.dir); ok {
-		b, err := os.ReadFile(filepath.Join(g.stateDir, childName))
-		if err != nil || string(b) == "" || string(b) != identity(pid) {
+	if pid, ok := FindPostmaster(g.dataDir); ok {
+		b, err := os.ReadFile(filepath.Join(g.stateDir, postmasterIDFileName))
+		if err != nil || string(b) == "" || string(b) != processIdentity(pid) {
 			return nil
 		}
 	}
-	if err := KillAll(g.dir, g.options.Program); err != nil {
+	if err := KillAll(g.dataDir, g.options.Program); err != nil {
 		return err
 	}
-	g.problems.atRest = errorText(writeSignal(g.dir))
+	g.problems.standbySignal = errorText(writeStandbySignal(g.dataDir))
 	return nil
 }
 
@@ -218,7 +218,7 @@ func KillAll(dataDir, program string) error {
 		program = "postgres"
 	}
 	for range 50 {
-		left := leftovers(dataDir, program)
+		left := findLeftoverProcesses(dataDir, program)
 		if len(left) == 0 {
 			return nil
 		}
@@ -230,10 +230,10 @@ func KillAll(dataDir, program string) error {
 	return fmt.Errorf("%w: PostgreSQL processes in %s still exist after SIGKILL", ErrRunning, dataDir)
 }
 
-// clearLeftovers kills the orphans of an earlier postmaster, which a killed guard could not do. An orphan in the middle
+// killLeftoverProcesses kills the orphans of an earlier postmaster, which a killed guard could not do. An orphan in the middle
 // of a statement would still acknowledge it (hazard A4). If a postmaster is running, it returns ErrRunning and leaves
 // the decision to the agent.
-func clearLeftovers(dataDir, name string) error {
+func killLeftoverProcesses(dataDir, name string) error {
 	if pid, ok := FindPostmaster(dataDir); ok {
 		return fmt.Errorf("%w: this guard did not start the postmaster with PID %d", ErrRunning, pid)
 	}
@@ -257,8 +257,8 @@ func pollExit(fd, ms int) {
 	})
 }
 
-// program returns the executable of a process, without the suffix that marks a replaced file.
-func program(pid int) string {
+// executablePath returns the executable of a process, without the suffix that marks a replaced file.
+func executablePath(pid int) string {
 	exe, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 	return strings.TrimSuffix(exe, " (deleted)")
 }

@@ -22,15 +22,15 @@ const (
 // Prioritize raises the CPU priority of this process. A program that embeds a node may call it at startup, so that a
 // busy PostgreSQL server cannot delay lease renewals or make the host appear to have failed. It does nothing without
 // CAP_SYS_NICE. The guard, PostgreSQL and the programs that a node runs do not inherit the priority.
-func Prioritize() { prioritize(agentNice) }
+func Prioritize() { setNice(agentNice) }
 
-// protect raises the guard's priority and disables the OOM killer for it, ignoring permission errors.
-func protect() {
+// protectGuardProcess raises the guard's priority and disables the OOM killer for it, ignoring permission errors.
+func protectGuardProcess() {
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0)
-	prioritize(guardNice)
+	setNice(guardNice)
 }
 
-func prioritize(nice int) {
+func setNice(nice int) {
 	// With autogroup scheduling, a nice value applies only within the session's group, which has its own nice value
 	// (sched(7)).
 	go func() {
@@ -52,18 +52,18 @@ func prioritize(nice int) {
 	}
 }
 
-// dropAmbient prevents children from inheriting the capabilities that the guard needs for fencing. It affects only the
+// dropAmbientCapabilities prevents children from inheriting the capabilities that the guard needs for fencing. It affects only the
 // calling thread, which must be the one that forks.
-func dropAmbient() {
+func dropAmbientCapabilities() {
 	_ = unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 }
 
 // closeInheritedOnExec prevents PostgreSQL from inheriting descriptors that the guard inherited from its agent.
 func closeInheritedOnExec() { _ = unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) }
 
-// unprotect resets the priority and OOM score of a new postmaster: the OOM killer should pick a backend that exhausts
+// resetPriorityAndOOMScore resets the priority and OOM score of a new postmaster: the OOM killer should pick a backend that exhausts
 // memory.
-func unprotect(pid int) {
+func resetPriorityAndOOMScore(pid int) {
 	_ = unix.Setpriority(unix.PRIO_PROCESS, pid, 0)
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("0"), 0)
 }

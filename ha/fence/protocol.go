@@ -13,7 +13,7 @@ import (
 // also checks the peer's credentials. The agent's first request is "hello".
 const (
 	protocolVersion = 2
-	maxMessage      = 1 << 20
+	maxMessageSize  = 1 << 20
 )
 
 // errorCodes maps the protocol's error codes to errors.
@@ -24,7 +24,7 @@ func errorCodes() map[string]error {
 	}
 }
 
-func code(err error) string {
+func errorCode(err error) string {
 	for name, e := range errorCodes() {
 		if errors.Is(err, e) {
 			return name
@@ -97,7 +97,7 @@ func parseRequest(b []byte) (request, error) {
 			return r, fmt.Errorf("unknown stop mode %q", r.Mode)
 		}
 	case opOpen, opExtend:
-		if err := checkTerm(r.Term); err != nil {
+		if err := validateTerm(r.Term); err != nil {
 			return r, err
 		}
 	case opAdopt:
@@ -118,7 +118,7 @@ func parseRequest(b []byte) (request, error) {
 // maxDeadline is far above any real deadline and far below the overflow of time.Duration.
 const maxDeadline = 200 * 365 * 24 * time.Hour
 
-func checkTerm(t *Term) error {
+func validateTerm(t *Term) error {
 	switch {
 	case t == nil || t.Epoch == 0:
 		return errors.New("term has no epoch")

@@ -35,12 +35,12 @@ type ClosedEpoch struct {
 	Proof Proof  `json:"proof"`
 }
 
-// endedEnv is the environment variable that passes Ended to Options.Release.
-const endedEnv = "PGREGENT_ENDED_EPOCH"
+// closedEpochEnv is the environment variable that passes Ended to Options.Release.
+const closedEpochEnv = "PGREGENT_ENDED_EPOCH"
 
 // ClosedEpochFromEnv returns the epoch whose lease must be released, if the guard started this process as Options.Release.
 // Otherwise ok is false. The program should open the DCS and pass the epoch to ha.Release.
 func ClosedEpochFromEnv() (e ClosedEpoch, ok bool) {
-	err := json.Unmarshal([]byte(os.Getenv(endedEnv)), &e)
+	err := json.Unmarshal([]byte(os.Getenv(closedEpochEnv)), &e)
 	return e, err == nil && e.Epoch != 0
 }

@@ -17,15 +17,15 @@ import (
 // releaseTimeout limits the Options.Release program. It is shorter than idleExit, so the guard outlives it.
 const releaseTimeout = 20 * time.Second
 
-// release starts the program that releases the lease. If it fails, the lease expires.
+// startReleaseProgram starts the program that releases the lease. If it fails, the lease expires.
 //
 // The program is started from a dedicated thread, because children of the main thread are treated as PostgreSQL's
 // orphans and killed.
-func (g *guard) release(e fencerules.Release) {
+func (g *guard) startReleaseProgram(e fencerules.ReleaseLease) {
 	o, ended := g.options, ClosedEpoch{Nonce: g.state.Nonce, Epoch: e.Epoch, Proof: e.Proof}
 	go func() {
 		runtime.LockOSThread()
-		dropAmbient()
+		dropAmbientCapabilities()
 		logError := func(what string, err error) {
 			fmt.Fprintf(os.Stderr, "%s guard: %s: %v\n", time.Now().Format(time.RFC3339), what, err)
 		}
@@ -37,7 +37,7 @@ func (g *guard) release(e fencerules.Release) {
 		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
 		c := exec.CommandContext(ctx, o.Release.Args[0], o.Release.Args[1:]...)
-		c.Env = append(append(os.Environ(), o.Release.Env...), endedEnv+"="+string(payload))
+		c.Env = append(append(os.Environ(), o.Release.Env...), closedEpochEnv+"="+string(payload))
 		c.Dir, c.Stdout, c.Stderr = o.Release.Dir, os.Stderr, os.Stderr
 		if c.Dir == "" {
 			c.Dir = "/"
@@ -56,5 +56,5 @@ func (g *guard) release(e fencerules.Release) {
 
 // descendantsExceptReleaser returns the descendants of the given processes, except the Options.Release program.
 func (g *guard) descendantsExceptReleaser(roots ...int) []int {
-	return slices.DeleteFunc(descendants(roots...), func(pid int) bool { return int64(pid) == g.releaserPID.Load() })
+	return slices.DeleteFunc(descendantPIDs(roots...), func(pid int) bool { return int64(pid) == g.releaserPID.Load() })
 }

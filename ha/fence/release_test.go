@@ -51,7 +51,7 @@ func TestReleaseAfterAgentLoss(t *testing.T) {
 	}, 10*time.Second, 5*time.Millisecond)
 	t.Logf("after %v", time.Since(began))
 
-	g := open(t, dir)
+	g := connectOrSpawnGuard(t, dir)
 	s := state(t, g)
 	require.False(t, s.Open || s.Postmaster.Running || s.Orphans > 0, "%+v", s)
 	require.Equal(t, []string{"1", "empty", s.Nonce, "secret"}, words[:4])

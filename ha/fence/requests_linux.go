@@ -8,22 +8,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handle responds to one request, or passes it to the rules for a later response.
-func (g *guard) handle(in incoming) {
+// handleRequest responds to one request, or passes it to the rules for a later response.
+func (g *guard) handleRequest(in incomingRequest) {
 	c, r := in.from, in.req
 	if in.disconnected {
 		_ = c.conn.Close()
-		g.addresses.checked = false // the agent may have added an address just before it disconnected
+		g.addressRemoval.checkedSinceLastAdd = false // the agent may have added an address just before it disconnected
 		if g.agent == c {
 			g.agent, g.idleSince = nil, g.clock.Now()
-			if !c.leaving {
+			if !c.announcedDisconnect {
 				g.rules.AgentLost(g.clock.Now())
 			}
 		}
 		return
 	}
-	if r.Op == opHello && (g.agent == nil || g.agent == c || !Alive(g.agent.pid) || g.agent.disconnected()) {
-		c.send(g.hello(c, r))
+	if r.Op == opHello && (g.agent == nil || g.agent == c || !Alive(g.agent.pid) || g.agent.isDisconnected()) {
+		c.sendReply(g.handleHello(c, r))
 		return
 	}
 	if g.agent != c {
@@ -31,22 +31,22 @@ func (g *guard) handle(in incoming) {
 		if g.agent != nil {
 			pid = g.agent.pid
 		}
-		c.send(reply{ID: r.ID, PID: pid, Code: "in_use",
+		c.sendReply(reply{ID: r.ID, PID: pid, Code: "in_use",
 			Error: fmt.Sprintf("the guard is in use by the agent with PID %d; stop that agent, or give this member its own "+
 				"state directory", pid)})
 		_ = c.conn.Close()
 		return
 	}
-	out, deferred := g.perform(c, r)
+	out, deferred := g.executeRequest(c, r)
 	if !deferred {
 		out.ID = r.ID
-		c.send(out)
+		c.sendReply(out)
 	}
 }
 
-// disconnected reports whether the peer has closed the connection, even if its last requests and the EOF have not been
+// isDisconnected reports whether the peer has closed the connection, even if its last requests and the EOF have not been
 // read yet.
-func (c *client) disconnected() bool {
+func (c *agentConn) isDisconnected() bool {
 	raw, err := c.conn.SyscallConn()
 	if err != nil {
 		return true
@@ -59,10 +59,10 @@ func (c *client) disconnected() bool {
 	return err != nil || fds[0].Revents != 0
 }
 
-// hello starts serving an agent. The previous agent, if any, is gone; a killed process keeps its socket open briefly.
-func (g *guard) hello(c *client, r request) reply {
+// handleHello starts serving an agent. The previous agent, if any, is gone; a killed process keeps its socket open briefly.
+func (g *guard) handleHello(c *agentConn, r request) reply {
 	if r.Version != protocolVersion {
-		return reply{ID: r.ID, Code: code(ErrVersion), Error: fmt.Sprintf(
+		return reply{ID: r.ID, Code: errorCode(ErrVersion), Error: fmt.Sprintf(
 			"the guard uses protocol version %d and the agent version %d: stop PostgreSQL with the pgregent version that "+
 				"started it, or kill the guard (PID %d), which also stops PostgreSQL",
 			protocolVersion, r.Version, g.state.PID)}
@@ -70,27 +70,27 @@ func (g *guard) hello(c *client, r request) reply {
 	if g.agent != nil && g.agent != c {
 		_ = g.agent.conn.Close()
 	}
-	if err := g.configure(*r.Options); err != nil {
-		return reply{ID: r.ID, Code: code(err), Error: err.Error()}
+	if err := g.applyOptions(*r.Options); err != nil {
+		return reply{ID: r.ID, Code: errorCode(err), Error: err.Error()}
 	}
 	g.agent, g.exiting = c, false
-	g.rules.AgentConnected(r.Options.awaitAgent())
+	g.rules.AgentConnected(r.Options.agentGracePeriod())
 	return reply{ID: r.ID}
 }
 
-// configure applies an agent's options. Those that affect a running server take effect at its next start.
-func (g *guard) configure(o Options) error {
+// applyOptions applies an agent's options. Those that affect a running server take effect at its next start.
+func (g *guard) applyOptions(o Options) error {
 	if o.Program == "" {
 		o.Program = "postgres"
 	}
 	namespace := g.options.PIDNamespace
 	previous := g.options.Watchdog
 	g.options = o
-	g.addresses.checked = false
-	if g.rules.Busy() {
+	g.addressRemoval.checkedSinceLastAdd = false
+	if g.rules.HasLiveProcesses() {
 		g.options.PIDNamespace = namespace
 	} else if o.DataDir != "" {
-		g.dir = o.DataDir
+		g.dataDir = o.DataDir
 		if err := g.killPredecessorProcesses(); err != nil {
 			return err
 		}
@@ -103,80 +103,80 @@ func (g *guard) configure(o Options) error {
 	return nil
 }
 
-// perform executes a request. deferred means that the rules respond later.
-func (g *guard) perform(c *client, r request) (out reply, deferred bool) {
+// executeRequest executes a request. deferred means that the rules respond later.
+func (g *guard) executeRequest(c *agentConn, r request) (out reply, deferred bool) {
 	var err error
 	switch r.Op {
 	case opState:
-		return reply{State: g.report()}, false
+		return reply{State: g.currentState()}, false
 	case opStart:
-		out.PID, err = g.start(*r.Start)
+		out.PID, err = g.startServer(*r.Start)
 	case opAdopt:
-		err = g.adopt(r.PID)
+		err = g.adoptPostmaster(r.PID)
 	case opStop, opRetire, opClose:
-		g.stop(r, waiter{to: c, id: r.ID})
+		g.stopServer(r, deferredRequest{conn: c, requestID: r.ID})
 		return reply{}, true
 	case opOpen:
-		err = g.open(*r.Term)
+		err = g.openEpoch(*r.Term)
 	case opExtend:
-		err = g.extend(*r.Term)
+		err = g.extendDeadline(*r.Term)
 	case opPromote:
-		err = g.applyOrFail(g.rules.AllowPromote(g.clock.Now(), r.Epoch))
+		err = g.applyEffectsOrFail(g.rules.AllowPromote(g.clock.Now(), r.Epoch))
 	case opLeave:
-		c.leaving = true
+		c.announcedDisconnect = true
 	case opShutdown:
-		if g.rules.Busy() {
+		if g.rules.HasLiveProcesses() {
 			err = ErrRunning
 			break
 		}
 		g.exiting = true // after standby.signal is written
 	}
 	if err != nil {
-		return reply{Code: code(err), Error: err.Error()}, false
+		return reply{Code: errorCode(err), Error: err.Error()}, false
 	}
 	return out, false
 }
 
-// open opens an epoch unless a required watchdog fails.
-func (g *guard) open(t Term) error {
-	if err := g.rules.CheckOpen(t); err != nil {
+// openEpoch opens an epoch unless a required watchdog fails.
+func (g *guard) openEpoch(t Term) error {
+	if err := g.rules.CheckOpenEpoch(t); err != nil {
 		return err
 	}
-	if err := g.feed(t); err != nil {
+	if err := g.feedWatchdog(t); err != nil {
 		return err
 	}
-	return g.applyOrFail(g.rules.Open(g.clock.Now(), t))
+	return g.applyEffectsOrFail(g.rules.OpenEpoch(g.clock.Now(), t))
 }
 
-// extend moves the deadline of the open epoch.
-func (g *guard) extend(t Term) error {
-	if err := g.applyOrFail(g.rules.Extend(g.clock.Now(), t)); err != nil {
+// extendDeadline moves the deadline of the open epoch.
+func (g *guard) extendDeadline(t Term) error {
+	if err := g.applyEffectsOrFail(g.rules.ExtendDeadline(g.clock.Now(), t)); err != nil {
 		return err
 	}
-	return g.feed(t)
+	return g.feedWatchdog(t)
 }
 
-// stop stops the server and, if requested, closes the epoch.
-func (g *guard) stop(r request, requester waiter) {
+// stopServer stops the server and, if requested, closes the epoch.
+func (g *guard) stopServer(r request, requester deferredRequest) {
 	s := g.rules.State()
 	if p := s.Postmaster; s.Open && r.Epoch == s.Epoch && p.Running && !p.Primary &&
-		isPrimary(g.dir, p.PID, g.lockFile) {
-		g.onPrimary() // just promoted without the guard's permission
+		isPrimary(g.dataDir, p.PID, g.previousPIDFile) {
+		g.onBecamePrimary() // just promoted without the guard's permission
 	}
 	now := g.clock.Now()
 	sessions := g.observeSessions(now)
 	switch r.Op {
 	case opStop:
-		g.apply(g.rules.Stop(now, sessions, r.Mode, requester))
+		g.applyEffects(g.rules.StopServer(now, sessions, r.Mode, requester))
 	case opRetire:
-		g.apply(g.rules.Retire(now, sessions, r.Epoch, requester))
+		g.applyEffects(g.rules.RetireEpoch(now, sessions, r.Epoch, requester))
 	case opClose:
-		g.apply(g.rules.Close(now, sessions, r.Epoch, requester))
+		g.applyEffects(g.rules.CloseEpoch(now, sessions, r.Epoch, requester))
 	}
 }
 
-// feed sends the watchdog a keepalive. While the cluster is paused there is no deadline, so it disarms the watchdog.
-func (g *guard) feed(t Term) error {
+// feedWatchdog sends the watchdog a keepalive. While the cluster is paused there is no deadline, so it disarms the watchdog.
+func (g *guard) feedWatchdog(t Term) error {
 	if t.Paused(g.clock.Now()) {
 		g.watchdog.disarm()
 		g.updateGuarantee()

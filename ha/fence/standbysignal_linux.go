@@ -18,15 +18,15 @@ import (
 // primary, when it no longer reads it, and is removed only for a start as a primary.
 
 const (
-	signalName    = "standby.signal"
-	markInterval  = 20 * time.Millisecond
-	proofInterval = 5 * time.Millisecond
-	roleInterval  = 500 * time.Millisecond
-	// inProduction is DB_IN_PRODUCTION of enum DBState, at offset 16 of global/pg_control in every version since 9.x
+	standbySignalName     = "standby.signal"
+	primaryUpPollInterval = 20 * time.Millisecond
+	shutdownPollInterval  = 5 * time.Millisecond
+	promotionPollInterval = 500 * time.Millisecond
+	// dbStateInProduction is DB_IN_PRODUCTION of enum DBState, at offset 16 of global/pg_control in every version since 9.x
 	// (src/include/catalog/pg_control.h).
-	inProduction  = 6
-	shutDown      = 1 // DB_SHUTDOWNED
-	controlOffset = 16
+	dbStateInProduction = 6
+	dbStateShutDown     = 1 // DB_SHUTDOWNED
+	dbStateOffset       = 16
 )
 
 // pollUntil calls cond at each interval. It returns true once cond does, or false when ctx is done. It must not run on
@@ -46,35 +46,35 @@ func pollUntil(ctx context.Context, interval time.Duration, cond func() bool) bo
 	}
 }
 
-// beginMark writes standby.signal as soon as the server is up as a primary or has exited.
-func (g *guard) beginMark() {
-	g.writingSignal = true
-	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dir, g.lockFile
+// writeStandbySignalAsync writes standby.signal as soon as the server is up as a primary or has exited.
+func (g *guard) writeStandbySignalAsync() {
+	g.writingStandbySignal = true
+	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
 	go func() {
-		pollUntil(serverCtx, markInterval, func() bool { return isPrimary(dir, pid, old) })
-		err := writeSignal(dir)
+		pollUntil(serverCtx, primaryUpPollInterval, func() bool { return isPrimary(dir, pid, old) })
+		err := writeStandbySignal(dir)
 		g.completions <- func() {
-			g.writingSignal = false
-			g.rules.Marked(pid, err == nil)
+			g.writingStandbySignal = false
+			g.rules.StandbySignalDone(pid, err == nil)
 			if pid == g.rules.State().Postmaster.PID {
-				g.setProblem(&g.problems.atRest, err)
+				g.setProblem(&g.problems.standbySignal, err)
 			}
 		}
 	}()
 }
 
-// beginProof polls pg_control of a stopping primary until its state is "shut down".
-func (g *guard) beginProof() {
-	serverCtx, dir := g.serverCtx, g.dir
+// watchForCleanShutdown polls pg_control of a stopping primary until its state is "shut down".
+func (g *guard) watchForCleanShutdown() {
+	serverCtx, dir := g.serverCtx, g.dataDir
 	cond := func() bool {
-		state, ok := controlState(dir)
-		return ok && state == shutDown
+		state, ok := readControlState(dir)
+		return ok && state == dbStateShutDown
 	}
 	go func() {
-		if pollUntil(serverCtx, proofInterval, cond) {
+		if pollUntil(serverCtx, shutdownPollInterval, cond) {
 			g.completions <- func() {
 				if serverCtx.Err() == nil {
-					g.apply(g.rules.ShutdownProved(g.clock.Now()))
+					g.applyEffects(g.rules.ShutdownProved(g.clock.Now()))
 				}
 			}
 		}
@@ -93,7 +93,7 @@ func isPrimary(dir string, pid int, old os.FileInfo) bool {
 		old != nil && os.SameFile(info, old) && info.ModTime().Equal(old.ModTime()) {
 		return false
 	}
-	b, ok := readHead(path, 4096)
+	b, ok := readFilePrefix(path, 4096)
 	if !ok {
 		return false
 	}
@@ -102,22 +102,22 @@ func isPrimary(dir string, pid int, old os.FileInfo) bool {
 	if !own || len(lines) < 8 || strings.TrimSpace(lines[7]) != "ready" {
 		return false
 	}
-	state, ok := controlState(dir)
-	return ok && state == inProduction
+	state, ok := readControlState(dir)
+	return ok && state == dbStateInProduction
 }
 
-// controlState returns the cluster state in pg_control.
-func controlState(dir string) (state uint32, ok bool) {
-	control, ok := readHead(filepath.Join(dir, "global", "pg_control"), controlOffset+4)
-	if !ok || len(control) < controlOffset+4 {
+// readControlState returns the cluster state in pg_control.
+func readControlState(dir string) (state uint32, ok bool) {
+	control, ok := readFilePrefix(filepath.Join(dir, "global", "pg_control"), dbStateOffset+4)
+	if !ok || len(control) < dbStateOffset+4 {
 		return 0, false
 	}
-	return binary.NativeEndian.Uint32(control[controlOffset:]), true
+	return binary.NativeEndian.Uint32(control[dbStateOffset:]), true
 }
 
-// readHead reads up to limit bytes of a file with a single read. It avoids os.Open, whose attempt to register the file
+// readFilePrefix reads up to limit bytes of a file with a single read. It avoids os.Open, whose attempt to register the file
 // with the poller costs six more system calls, several times a second.
-func readHead(path string, limit int) ([]byte, bool) {
+func readFilePrefix(path string, limit int) ([]byte, bool) {
 	fd, err := retryOnEINTR(func() (int, error) { return unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0) })
 	if err != nil {
 		return nil, false
@@ -136,31 +136,31 @@ func retryOnEINTR(call func() (int, error)) (n int, err error) {
 	return n, err
 }
 
-// watchRole detects a replica that becomes a primary without the guard's permission, through a manual promotion or a
+// watchForPromotion detects a replica that becomes a primary without the guard's permission, through a manual promotion or a
 // recovery target.
-func (g *guard) watchRole() {
-	g.watching = true
-	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dir, g.lockFile
+func (g *guard) watchForPromotion() {
+	g.watchingForPromotion = true
+	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
 	go func() {
-		if pollUntil(serverCtx, roleInterval, func() bool { return isPrimary(dir, pid, old) }) {
+		if pollUntil(serverCtx, promotionPollInterval, func() bool { return isPrimary(dir, pid, old) }) {
 			g.completions <- func() {
-				if serverCtx.Err() == nil && g.watching {
-					g.onPrimary()
-					g.push(Event{Kind: EventPrimary, PID: pid})
+				if serverCtx.Err() == nil && g.watchingForPromotion {
+					g.onBecamePrimary()
+					g.pushEvent(Event{Kind: EventPrimary, PID: pid})
 				}
 			}
 		}
 	}()
 }
 
-// onPrimary records that the server has become a primary.
-func (g *guard) onPrimary() {
-	g.watching = false
-	g.apply(g.rules.FoundPrimary(g.clock.Now()))
+// onBecamePrimary records that the server has become a primary.
+func (g *guard) onBecamePrimary() {
+	g.watchingForPromotion = false
+	g.applyEffects(g.rules.FoundPrimary(g.clock.Now()))
 }
 
-// writeSignal durably creates standby.signal. It does nothing if dir is not a data directory.
-func writeSignal(dir string) error {
+// writeStandbySignal durably creates standby.signal. It does nothing if dir is not a data directory.
+func writeStandbySignal(dir string) error {
 	info, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -168,15 +168,15 @@ func writeSignal(dir string) error {
 	if err != nil {
 		return err
 	}
-	f, err := os.OpenFile(filepath.Join(dir, signalName), os.O_CREATE|os.O_WRONLY, info.Mode().Perm())
+	f, err := os.OpenFile(filepath.Join(dir, standbySignalName), os.O_CREATE|os.O_WRONLY, info.Mode().Perm())
 	if err != nil {
 		return err
 	}
 	return errors.Join(f.Sync(), f.Close(), syncDir(dir))
 }
 
-func removeSignal(dir string) error {
-	if err := os.Remove(filepath.Join(dir, signalName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func removeStandbySignal(dir string) error {
+	if err := os.Remove(filepath.Join(dir, standbySignalName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return syncDir(dir)

@@ -10,26 +10,26 @@ import (
 	"syscall"
 )
 
-// start starts a postmaster. No process of another server may remain in the directory, regardless of who started it:
+// startServer starts a postmaster. No process of another server may remain in the directory, regardless of who started it:
 // two postmasters are two writers, and an orphan can still acknowledge a write (hazards A4, A17).
-func (g *guard) start(req StartRequest) (int, error) {
-	if g.rules.Busy() {
+func (g *guard) startServer(req StartRequest) (int, error) {
+	if g.rules.HasLiveProcesses() {
 		return 0, ErrRunning
 	}
 	pid, err := g.startPostmaster(req)
 	if err != nil {
 		if req.Primary { // standby.signal was removed for this start
-			err = errors.Join(err, writeSignal(req.Dir))
+			err = errors.Join(err, writeStandbySignal(req.Dir))
 		}
 		return 0, err
 	}
-	g.dir = req.Dir
+	g.dataDir = req.Dir
 	g.serverCtx, g.cancelServerCtx = context.WithCancel(context.Background())
-	g.apply(g.rules.Started(pid, req.Primary, req.Epoch))
+	g.applyEffects(g.rules.PostmasterStarted(pid, req.Primary, req.Epoch))
 	if !req.Primary {
-		g.watchRole()
+		g.watchForPromotion()
 	}
-	unprotect(pid)
+	resetPriorityAndOOMScore(pid)
 	g.recordPostmaster(pid)
 	g.updateGuarantee()
 	return pid, nil
@@ -39,25 +39,25 @@ func (g *guard) startPostmaster(req StartRequest) (int, error) {
 	if err := g.rules.CheckStart(); err != nil {
 		return 0, err
 	}
-	if err := clearLeftovers(req.Dir, filepath.Base(req.Path)); err != nil {
+	if err := killLeftoverProcesses(req.Dir, filepath.Base(req.Path)); err != nil {
 		return 0, err
 	}
 	if req.Primary {
 		if err := g.rules.CheckEpoch(g.clock.Now(), req.Epoch); err != nil {
 			return 0, err
 		}
-		if err := removeSignal(req.Dir); err != nil {
+		if err := removeStandbySignal(req.Dir); err != nil {
 			return 0, fmt.Errorf("remove standby.signal to start as primary: %w", err)
 		}
 	}
 	g.prepareMechanisms()
-	g.lockFile, _ = os.Stat(filepath.Join(req.Dir, "postmaster.pid"))
+	g.previousPIDFile, _ = os.Stat(filepath.Join(req.Dir, "postmaster.pid"))
 	if req.Primary {
-		if err := g.applyOrFail(g.rules.Starting(g.clock.Now(), req.Epoch)); err != nil { // the disk or nft may have been slow
+		if err := g.applyEffectsOrFail(g.rules.BeforePrimaryStart(g.clock.Now(), req.Epoch)); err != nil { // the disk or nft may have been slow
 			return 0, err
 		}
 	}
-	pid, err := g.fork(req)
+	pid, err := g.forkPostmaster(req)
 	if err != nil {
 		return 0, fmt.Errorf("start %s: %w", req.Path, err)
 	}
@@ -71,8 +71,8 @@ func (g *guard) prepareMechanisms() {
 		g.cgroup = nil
 	}
 	if g.options.Cgroup && g.cgroup == nil {
-		g.starts++
-		c, err := newCgroup(g.stateDir, fmt.Sprintf("%s-%d", g.state.Nonce, g.starts))
+		g.cgroupSequence++
+		c, err := newCgroup(g.stateDir, fmt.Sprintf("%s-%d", g.state.Nonce, g.cgroupSequence))
 		g.cgroup, g.problems.cgroup = c, errorText(err)
 	}
 	if port := g.options.AdmissionPort; port != 0 && (g.admission == nil || int(g.admission.port) != port) {
@@ -81,10 +81,10 @@ func (g *guard) prepareMechanisms() {
 	}
 }
 
-// fork creates the postmaster, which inherits no descriptor except its log. It receives SIGQUIT when the guard dies,
+// forkPostmaster creates the postmaster, which inherits no descriptor except its log. It receives SIGQUIT when the guard dies,
 // and then terminates its sessions; SIGKILL would let busy ones finish (hazard A4). As the init process of a PID
 // namespace it receives SIGKILL, and the kernel kills the rest.
-func (g *guard) fork(req StartRequest) (int, error) {
+func (g *guard) forkPostmaster(req StartRequest) (int, error) {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
 		return 0, err

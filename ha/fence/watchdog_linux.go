@@ -20,14 +20,14 @@ type watchdog struct {
 	timeout time.Duration // as set
 }
 
-const defaultWatchdog = "/dev/watchdog"
+const defaultWatchdogDevice = "/dev/watchdog"
 
 func newWatchdog(c Watchdog) *watchdog {
 	if c.Mode == "" || c.Mode == WatchdogOff {
 		return nil
 	}
 	if c.Device == "" {
-		c.Device = defaultWatchdog
+		c.Device = defaultWatchdogDevice
 	}
 	return &watchdog{config: c}
 }
@@ -35,12 +35,12 @@ func newWatchdog(c Watchdog) *watchdog {
 // Usable checks, without arming it, that the watchdog can be used with the given lease TTL and loop_wait. In mode
 // "required", the agent calls it before it acquires the lease.
 func (c Watchdog) Usable(ttl, loopWait time.Duration) error {
-	if _, err := c.timeout(ttl, loopWait); err != nil {
+	if _, err := c.deviceTimeout(ttl, loopWait); err != nil {
 		return err
 	}
 	device := c.Device
 	if device == "" {
-		device = defaultWatchdog
+		device = defaultWatchdogDevice
 	}
 	if err := unix.Access(device, unix.W_OK); err != nil {
 		return fmt.Errorf("watchdog device %s is not writable: %w", device, err)
@@ -48,10 +48,10 @@ func (c Watchdog) Usable(ttl, loopWait time.Duration) error {
 	return nil
 }
 
-// timeout returns the device timeout: ttl minus the safety margin, as in Patroni, but at least the time that fencing
+// deviceTimeout returns the device timeout: ttl minus the safety margin, as in Patroni, but at least the time that fencing
 // needs, so that the machine is not reset when a demotion suffices or while the agent restarts. It fails if the timeout
 // would be shorter than one HA cycle.
-func (c Watchdog) timeout(ttl, loopWait time.Duration) (time.Duration, error) {
+func (c Watchdog) deviceTimeout(ttl, loopWait time.Duration) (time.Duration, error) {
 	timeout := ttl - c.Margin
 	if c.Margin < 0 {
 		timeout = ttl / 2
@@ -70,7 +70,7 @@ func (w *watchdog) feed(t Term) error {
 	if w == nil {
 		return nil
 	}
-	timeout, err := w.config.timeout(t.TTL, t.LoopWait)
+	timeout, err := w.config.deviceTimeout(t.TTL, t.LoopWait)
 	if err == nil && w.file == nil {
 		err = w.open()
 	}

@@ -79,12 +79,12 @@ type Cluster struct {
 
 // member is a simulated host.
 type member struct {
-	name     string
-	stateDir string
-	postgres *fakepg.Fake
-	guard    *fencetest.Guard
-	store    *memory.Store
-	boots    int
+	name      string
+	stateDir  string
+	postgres  *fakepg.Fake
+	guard     *fencetest.Guard
+	store     *memory.Store
+	bootCount int
 
 	node   *ha.Node
 	cancel context.CancelFunc
@@ -112,24 +112,24 @@ func Start(t testing.TB, o Options) *Cluster {
 			postgres: fakepg.NewFake(),
 			store:    server.Open("/service/" + scope),
 		}
-		m.postgres.Update(func(s *fakepg.FakeState) { s.StartTime = startupTime })
+		m.postgres.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = startupTime })
 		m.postgres.SetPaths(postgres.Paths{DataDir: t.TempDir()})
 		m.guard = fencetest.New(m.postgres, c.clock, m.name)
 		c.members = append(c.members, m)
 	}
-	c.connectReplication()
+	c.updateReplicationLinks()
 	t.Cleanup(c.shutdown)
 
-	c.start(c.members[0])
+	c.startMember(c.members[0])
 	c.WaitForLeader()
 	for _, m := range c.members[1:] {
-		c.start(m)
+		c.startMember(m)
 	}
 	c.WaitForReplicas()
 	return c
 }
 
-func (c *Cluster) start(m *member) {
+func (c *Cluster) startMember(m *member) {
 	c.t.Helper()
 	config := ha.Config{
 		Name:      m.name,
@@ -138,7 +138,7 @@ func (c *Cluster) start(m *member) {
 		Postgres:  m.postgres,
 		APIURL:    "http://" + m.name + "/patroni",
 		ConnURL:   "postgres://" + m.name + ":5432/postgres",
-		Peers:     rest.NewClient(rest.ClientOptions{Transport: transport{from: m, members: c.members}}),
+		Peers:     rest.NewClient(rest.ClientOptions{Transport: inMemoryTransport{from: m, members: c.members}}),
 		StateDir:  m.stateDir,
 		Callbacks: append([]callbacks.Callback(nil), c.options.Callbacks...),
 		Guard:     m.guard,
@@ -182,8 +182,8 @@ func (c *Cluster) shutdown() {
 
 // powerOff kills the server and replaces the guard.
 func (m *member) powerOff() {
-	m.boots++
-	m.guard.Replace(fmt.Sprintf("%s-%d", m.name, m.boots))
+	m.bootCount++
+	m.guard.SimulateRestart(fmt.Sprintf("%s-%d", m.name, m.bootCount))
 	synctest.Wait()
 	for len(m.guard.Events()) > 0 { // the next node must not see the old server's exit
 		<-m.guard.Events()
@@ -215,8 +215,8 @@ func (c *Cluster) Kill(name string) {
 	if m.killed.Swap(true) {
 		c.t.Fatalf("hatest: %s was already killed", name)
 	}
-	m.connectStore()
-	c.connectReplication()
+	m.updateDCSConnection()
+	c.updateReplicationLinks()
 	m.node.Detach()
 	<-m.done
 	m.cancel()
@@ -230,9 +230,9 @@ func (c *Cluster) Revive(name string) {
 	if !m.killed.Swap(false) {
 		c.t.Fatalf("hatest: %s is already running", name)
 	}
-	m.connectStore()
-	c.connectReplication()
-	c.start(m)
+	m.updateDCSConnection()
+	c.updateReplicationLinks()
+	c.startMember(m)
 }
 
 // Partition cuts a member off from the DCS and from all other members. The member keeps running; a primary demotes
@@ -250,8 +250,8 @@ func (c *Cluster) Heal(name string) {
 
 func (c *Cluster) setPartitioned(m *member, partitioned bool) {
 	m.partitioned.Store(partitioned)
-	m.connectStore()
-	c.connectReplication()
+	m.updateDCSConnection()
+	c.updateReplicationLinks()
 }
 
 // Switchover hands leadership to candidate, or to any replica if candidate is empty. It returns the new leader like
@@ -298,7 +298,7 @@ func (c *Cluster) WaitForReplicas() {
 
 func (c *Cluster) allFollow(leader *member) bool {
 	for _, m := range c.members {
-		if m != leader && m.connected() && !m.follows(leader) {
+		if m != leader && m.isConnected() && !m.follows(leader) {
 			return false
 		}
 	}
@@ -312,7 +312,7 @@ func (m *member) follows(leader *member) bool {
 
 func (c *Cluster) leader() *member {
 	for _, m := range c.members {
-		if m.node != nil && m.connected() && m.node.Status().Writable {
+		if m.node != nil && m.isConnected() && m.node.Status().Writable {
 			return m
 		}
 	}
@@ -326,13 +326,13 @@ func (c *Cluster) WaitFor(description string, condition func() bool) {
 	deadline := time.Now().Add(waitTimeout)
 	for synctest.Wait(); !condition(); synctest.Wait() {
 		if time.Now().After(deadline) {
-			c.t.Fatalf("hatest: timed out waiting for %s:%s", description, c.describe())
+			c.t.Fatalf("hatest: timed out waiting for %s:%s", description, c.describeMembers())
 		}
 		<-time.After(pollInterval)
 	}
 }
 
-func (c *Cluster) describe() string {
+func (c *Cluster) describeMembers() string {
 	var b strings.Builder
 	for _, m := range c.members {
 		switch {

@@ -9,19 +9,19 @@ import (
 	"github.com/pgregent/pgregent/internal/fakepg"
 )
 
-// connected reports whether the member can reach the DCS and other connected members.
-func (m *member) connected() bool { return !m.killed.Load() && !m.partitioned.Load() }
+// isConnected reports whether the member can reach the DCS and other connected members.
+func (m *member) isConnected() bool { return !m.killed.Load() && !m.partitioned.Load() }
 
-// connectStore makes the member's DCS connection reflect its state.
-func (m *member) connectStore() {
+// updateDCSConnection makes the member's DCS connection reflect its state.
+func (m *member) updateDCSConnection() {
 	m.store.Clear()
-	if !m.connected() {
+	if !m.isConnected() {
 		m.store.Inject(memory.Refuse, 0)
 	}
 }
 
-// connectReplication lets the servers of connected members reach each other, and isolates all others.
-func (c *Cluster) connectReplication() {
+// updateReplicationLinks lets the servers of connected members reach each other, and isolates all others.
+func (c *Cluster) updateReplicationLinks() {
 	// join connects the selected servers. To them, each of the others appears as a stopped server.
 	join := func(selected func(*member) bool) {
 		servers := map[string]*fakepg.Fake{}
@@ -32,31 +32,31 @@ func (c *Cluster) connectReplication() {
 				servers[m.name] = fakepg.NewFake()
 			}
 		}
-		fakepg.Join(servers)
+		fakepg.Connect(servers)
 	}
-	join((*member).connected)
+	join((*member).isConnected)
 	for _, isolated := range c.members {
-		if !isolated.connected() {
+		if !isolated.isConnected() {
 			join(func(m *member) bool { return m == isolated })
 		}
 	}
 }
 
-// transport passes one member's HTTP requests directly to the handlers of the others. A real connection would keep the
+// inMemoryTransport passes one member's HTTP requests directly to the handlers of the others. A real connection would keep the
 // time in a synctest bubble from advancing.
-type transport struct {
+type inMemoryTransport struct {
 	from    *member
 	members []*member
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
+func (t inMemoryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Body != nil {
 		defer func() { _ = req.Body.Close() }()
 	}
 	for _, to := range t.members {
 		handler := to.handler.Load()
-		reachable := to == t.from || to.connected() && t.from.connected()
+		reachable := to == t.from || to.isConnected() && t.from.isConnected()
 		if to.name == req.URL.Hostname() && handler != nil && reachable {
 			received := httptest.NewRequestWithContext(req.Context(), req.Method, req.URL.String(), req.Body)
 			received.Header, received.ContentLength = req.Header.Clone(), req.ContentLength

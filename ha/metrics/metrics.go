@@ -61,12 +61,12 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	r, now := c.node.Report(), time.Now()
 	for _, m := range c.metrics {
 		for _, s := range m.Samples(r, now) {
-			to <- m.sample(s)
+			to <- m.toPrometheus(s)
 		}
 	}
 }
 
-func (m metric) sample(s rest.Sample) prometheus.Metric {
+func (m metric) toPrometheus(s rest.Sample) prometheus.Metric {
 	if h := s.Histogram; h != nil {
 		count, buckets := uint64(0), map[float64]uint64{}
 		for i, n := range h.Counts {

@@ -35,7 +35,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 		return err
 	}
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
-	deadline := n.lease.Settle(step, res, err)
+	deadline := n.lease.RecordOutcome(step, res, err)
 	if err != nil {
 		return err
 	}

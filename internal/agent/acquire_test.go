@@ -37,7 +37,7 @@ func TestAcquireWithoutPreviousLeader(t *testing.T) {
 		old, other := b.leader(), b.replica()
 		other.cancel()
 		require.NoError(t, <-other.done)
-		require.True(t, old.fake.Write(1000))
+		require.True(t, old.fake.WriteWAL(1000))
 		old.cancel()
 		require.NoError(t, <-old.done)
 

@@ -36,7 +36,7 @@ func (n *Node) executeDecision(ctx context.Context, v policy.View, d policy.Deci
 		n.failsafe.RequestVotes(ctx)
 	}
 	failed, again = n.runActions(ctx, v, d.Actions)
-	_, isLeader := n.lease.Open()
+	_, isLeader := n.lease.LatestEpoch()
 	if n.stopping && !isLeader {
 		n.lease.MarkExiting()
 	}
@@ -189,7 +189,7 @@ func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	n.server.MarkUpstreamVerified()
 	n.lineage.ResolveIntent()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
-	if _, isLeader := n.lease.Open(); isLeader { // It is about to be promoted, so the cluster is waiting for it.
+	if _, isLeader := n.lease.LatestEpoch(); isLeader { // It is about to be promoted, so the cluster is waiting for it.
 		limit = n.config.StartTimeout()
 	}
 	n.server.ExpectExit(false)

@@ -22,7 +22,7 @@ func TestSettingsApplyToUnresponsiveServer(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		for i, n := range []*bubbleNode{b.replica(), b.leader()} {
 			up := n.fake.State().Upstream
-			n.fake.Update(func(s *fakepg.FakeState) { s.Hung = true })
+			n.fake.UpdateState(func(s *fakepg.FakeState) { s.Hung = true })
 			value := fmt.Sprint(i+1, "MB")
 			b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"` + value +
 				`"}}}`)
@@ -30,7 +30,7 @@ func TestSettingsApplyToUnresponsiveServer(t *testing.T) {
 				return n.fake.Settings().Parameters["work_mem"] == value
 			})
 			require.Equal(t, up, n.fake.State().Upstream)
-			n.fake.Update(func(s *fakepg.FakeState) { s.Hung = false })
+			n.fake.UpdateState(func(s *fakepg.FakeState) { s.Hung = false })
 		}
 	})
 }
@@ -43,7 +43,7 @@ func TestSettingsThatCannotBeHandedOver(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		n := b.leader()
 		<-time.After(10 * time.Second)
-		n.fake.Fail("Configure", errors.New("no space left on device"))
+		n.fake.FailMethod("Configure", errors.New("no space left on device"))
 		before := len(n.fake.Calls())
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`)
 		b.until("the problem is reported", 10*time.Second, func() bool { return n.reports(problem.SettingsNotApplied, "no space left") })
@@ -56,7 +56,7 @@ func TestSettingsThatCannotBeHandedOver(t *testing.T) {
 		}
 		require.LessOrEqual(t, tries, 9)
 		require.GreaterOrEqual(t, tries, 3)
-		n.fake.Fail("Configure", nil)
+		n.fake.FailMethod("Configure", nil)
 		b.until("the problem clears", time.Minute, func() bool {
 			return len(n.node.Report().Problems) == 0 && n.fake.Settings().Parameters["work_mem"] == "7MB"
 		})
@@ -72,7 +72,7 @@ func TestSlotAfterSomethingElse(t *testing.T) {
 		a := b.nodes["a"]
 		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() == a })
 		<-time.After(20 * time.Second)
-		a.fake.Delay("Configure", 4*time.Second)
+		a.fake.DelayMethod("Configure", 4*time.Second)
 		before := len(a.fake.Calls())
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`)
 		b.until("the server is busy", time.Minute, func() bool {
@@ -80,7 +80,7 @@ func TestSlotAfterSomethingElse(t *testing.T) {
 				return c.Method == "Configure"
 			})
 		})
-		fakepg.Join(map[string]*fakepg.Fake{"a": a.fake, "b": b.make("b")})
+		fakepg.Connect(map[string]*fakepg.Fake{"a": a.fake, "b": b.make("b")})
 		b.start("b")
 		took := b.until("the slot exists", time.Minute, func() bool {
 			_, ok := a.fake.State().Slots["b"]

@@ -23,7 +23,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		defer b.stop()
 		const archived = wal.LSN(0x1000000)
 		for _, n := range b.nodes {
-			n.fake.Update(func(s *fakepg.FakeState) { s.Archived = archived })
+			n.fake.UpdateState(func(s *fakepg.FakeState) { s.ArchivedLSN = archived })
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
 		old := b.leader()
@@ -36,7 +36,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 			return reported().Until == archived && reported().Timeline == 1
 		})
 		for range 100 { // Archiving is failing.
-			old.fake.Write(1 << 20)
+			old.fake.WriteWAL(1 << 20)
 		}
 		held := func(n *bubbleNode) bool {
 			at := n.fake.State().Slots[old.name]
@@ -49,8 +49,8 @@ func TestArchiveAfterFailover(t *testing.T) {
 
 		nowhere := []string{"000000010000000000000002", "000000010000000000000003", "000000010000000000000005"}
 		for _, n := range b.others() {
-			n.fake.Update(func(s *fakepg.FakeState) { s.Archived, s.Missing = 0x8000000, nowhere })
-			n.fake.Fail("Archive", errors.New("no space left"))
+			n.fake.UpdateState(func(s *fakepg.FakeState) { s.ArchivedLSN, s.MissingWALFiles = 0x8000000, nowhere })
+			n.fake.FailMethod("Archive", errors.New("no space left"))
 		}
 		old.cancel()
 		require.NoError(t, <-old.done)
@@ -62,14 +62,14 @@ func TestArchiveAfterFailover(t *testing.T) {
 		i := slices.IndexFunc(calls, func(c fakepg.Call) bool { return c.Method == "Archive" })
 		require.Equal(t, archived.String(), calls[i].Detail)
 
-		l.fake.Fail("Archive", nil)
+		l.fake.FailMethod("Archive", nil)
 		b.until("the gap is reported", time.Minute, func() bool {
 			return l.reports(problem.ArchiveGap, "000000010000000000000002", "000000010000000000000005")
 		})
 		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(reported().Missing) == 2 })
 		require.Equal(t, cluster.Archive{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
 			reported())
-		l.fake.Update(func(s *fakepg.FakeState) { s.Missing = nil }) // The former leader supplied the files.
+		l.fake.UpdateState(func(s *fakepg.FakeState) { s.MissingWALFiles = nil }) // The former leader supplied the files.
 		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problem.ArchiveGap) && len(reported().Missing) == 0 })
 		b.start(old.name)
 	})
@@ -83,22 +83,22 @@ func TestStalledArchivingIsReported(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
-		l.fake.Write(segment)
-		catchUp := func(s *fakepg.FakeState) { s.SegmentSize, s.Archived = segment, s.LSN-s.LSN%segment }
-		l.fake.Update(catchUp)
+		l.fake.WriteWAL(segment)
+		catchUp := func(s *fakepg.FakeState) { s.SegmentSize, s.ArchivedLSN = segment, s.LSN-s.LSN%segment }
+		l.fake.UpdateState(catchUp)
 		<-time.After(3 * time.Minute)
-		l.fake.Write(10 * segment)
+		l.fake.WriteWAL(10 * segment)
 		for range 5 {
 			<-time.After(40 * time.Second)
-			l.fake.Update(func(s *fakepg.FakeState) { s.Archived += segment })
+			l.fake.UpdateState(func(s *fakepg.FakeState) { s.ArchivedLSN += segment })
 		}
 		require.NotContains(t, l.logged.String(), problem.ArchiveStalled)
 
 		b.until("the stall is reported", 2*time.Minute, func() bool {
-			return l.reports(problem.ArchiveStalled, l.fake.State().Archived.String())
+			return l.reports(problem.ArchiveStalled, l.fake.State().ArchivedLSN.String())
 		})
 		require.Contains(t, l.logged.String(), problem.ArchiveStalled)
-		l.fake.Update(catchUp)
+		l.fake.UpdateState(catchUp)
 		b.until("the problem clears", 20*time.Second, func() bool { return !l.reports(problem.ArchiveStalled) })
 	})
 }

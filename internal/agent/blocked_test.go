@@ -49,14 +49,14 @@ func TestMemberThatCannotJoinIsDiagnosed(t *testing.T) {
 		b.join("a", "b")
 		b.start("a")
 		late := b.nodes["b"]
-		late.fake.Fail("Identify", errors.New("no route to host"))
+		late.fake.FailMethod("Identify", errors.New("no route to host"))
 		<-time.After(10 * time.Second)
 		b.start("b")
 		defer b.stop()
 
 		b.awaitDiagnosis(late, problem.CannotJoin, "no route to host")
 
-		late.fake.Fail("Identify", nil)
+		late.fake.FailMethod("Identify", nil)
 		b.until("the problem clears", time.Minute, func() bool { return b.healthy() && !late.reports(problem.CannotJoin) })
 	})
 }

@@ -99,7 +99,7 @@ func (n *Node) createUsersAndPostBootstrap(ctx context.Context, epoch uint64) er
 
 // resumeBootstrap continues a bootstrap that an agent restart interrupted while it was creating the users.
 func (n *Node) resumeBootstrap(ctx context.Context) {
-	epoch, open := n.lease.Open()
+	epoch, open := n.lease.LatestEpoch()
 	if !n.lineage.BootstrapIncomplete || !open || n.server.Role != postgres.RolePrimary || n.host.Now() < n.bootstrap.NextAttemptAt {
 		return
 	}
@@ -177,7 +177,7 @@ func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string)
 // closed, so the result is then errGuardReplaced and the record is left to expire (rule R4b).
 func (n *Node) removeClusterKeys(ctx context.Context, epoch uint64, nonce string) error {
 	r, _, ok, err := n.lease.Record()
-	if err == nil && (!ok || r.Epoch != epoch || r.Nonce != nonce || r.State == lease.Released) {
+	if err == nil && (!ok || r.Epoch != epoch || r.Nonce != nonce || r.State == lease.StateReleased) {
 		return nil
 	}
 	if n.guard.Nonce != nonce {
@@ -187,7 +187,7 @@ func (n *Node) removeClusterKeys(ctx context.Context, epoch uint64, nonce string
 	if err != nil {
 		return err
 	}
-	if err := step.MarkVoid(); err != nil {
+	if err := step.MarkBootstrapFailed(); err != nil {
 		return err
 	}
 	step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeyInitialize,
@@ -197,6 +197,6 @@ func (n *Node) removeClusterKeys(ctx context.Context, epoch uint64, nonce string
 		step.Txn.Then = append(step.Txn.Then, dcs.Delete(cluster.KeyConfig))
 	}
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
-	n.lease.Settle(step, res, err)
+	n.lease.RecordOutcome(step, res, err)
 	return err
 }

@@ -18,12 +18,12 @@ import (
 // failingBootstrap returns a cluster in which member a is undoing a failed bootstrap and member b has not started.
 func failingBootstrap(t *testing.T, dynamic map[string]any) (b *bubble, other *bubbleNode) {
 	b = newBubbleWith(t, dynamic)
-	fakepg.Join(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
+	fakepg.Connect(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 	a, other := b.nodes["a"], b.nodes["b"]
 	delete(b.nodes, "b")
 	b.start("a")
-	a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
-	a.fake.Delay("AbandonCluster", 1900*time.Millisecond)
+	a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
+	a.fake.DelayMethod("AbandonCluster", 1900*time.Millisecond)
 	b.until("the bootstrap is abandoned", 20*time.Second, func() bool { return calls(a, "AbandonCluster") == 1 })
 	return b, other
 }
@@ -126,11 +126,11 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 			defer b.stop()
 			b.make("a")
 			a := b.nodes["a"]
-			a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
-			a.fake.Delay("PrepareCluster", 3*time.Second)
+			a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
+			a.fake.DelayMethod("PrepareCluster", 3*time.Second)
 			b.start("a")
 			b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
-			a.guard.Replace("nonce-a2")
+			a.guard.SimulateRestart("nonce-a2")
 			abandoned(b)
 		})
 	})
@@ -143,7 +143,7 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 			b.until("the agent waits for the DCS", 20*time.Second, func() bool {
 				return strings.Contains(a.logged.String(), waits)
 			})
-			a.guard.Replace("nonce-a2")
+			a.guard.SimulateRestart("nonce-a2")
 			<-time.After(2500 * time.Millisecond) // The loop notices the new guard.
 			a.store.Clear()
 			abandoned(b)

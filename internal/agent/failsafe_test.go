@@ -46,7 +46,7 @@ func (b *bubble) outage(d time.Duration) time.Duration {
 	for range d / step {
 		wrote := false
 		for _, n := range b.nodes {
-			wrote = n.fake.Write(1) || wrote
+			wrote = n.fake.WriteWAL(1) || wrote
 		}
 		if !wrote {
 			down += step
@@ -131,7 +131,7 @@ func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 					return nil
 				}), callbacks.Options{ReapplyOnRenewal: true})}
 		}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		for name := range fakes {
 			b.start(name)
 		}
@@ -162,19 +162,19 @@ func TestLeaderContinuesThenFails(t *testing.T) {
 				b.down.set(true, name)
 			}
 		}
-		b.until("the old leader stops accepting writes", 10*time.Second, func() bool { return !old.fake.Write(1) })
+		b.until("the old leader stops accepting writes", 10*time.Second, func() bool { return !old.fake.WriteWAL(1) })
 		b.down.Clear()
 		b.down.set(true, old.name)
 		took := b.until("another member is the leader", 20*time.Second, func() bool {
 			for _, n := range b.nodes {
-				if n != old && n.fake.Write(1) {
+				if n != old && n.fake.WriteWAL(1) {
 					return true
 				}
 			}
 			return false
 		})
 		t.Logf("failover took %v", took)
-		require.False(t, old.fake.Write(1))
+		require.False(t, old.fake.WriteWAL(1))
 		b.down.Clear()
 		old.store.Clear()
 		b.until("the cluster is healthy again", 60*time.Second, b.healthy)
@@ -235,7 +235,7 @@ func TestLeaseGoneAndAgentsRestarted(t *testing.T) {
 		}
 		for _, n := range b.nodes {
 			require.NoError(t, <-n.done)
-			n.guard.Replace("another-" + n.name)
+			n.guard.SimulateRestart("another-" + n.name)
 		}
 		s := b.server.Open("/service/demo")
 		_, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease),

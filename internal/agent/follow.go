@@ -40,7 +40,7 @@ func (n *Node) followMember(ctx context.Context, member string) error {
 
 // upstreamOf returns the connection details for streaming from a member.
 func (n *Node) upstreamOf(member string) postgres.Upstream {
-	if r := n.lease.Stored(); member == r.Holder && n.failsafe.Voter().MustNotStream(r.Stamp()) {
+	if r := n.lease.StoredRecord(); member == r.Holder && n.failsafe.Voter().MustNotStream(r.Stamp()) {
 		// Other members may rely on this replica not streaming from the holder (rule R15), even if this node has since
 		// learned that the record is outdated.
 		member = ""
@@ -81,7 +81,7 @@ func (n *Node) runningRoleAndUpstream() (postgres.Role, postgres.Upstream) {
 
 // roleName returns the role name that selects the server's role-specific settings.
 func (n *Node) roleName(r postgres.Role) string {
-	switch _, isLeader := n.lease.Open(); {
+	switch _, isLeader := n.lease.LatestEpoch(); {
 	case r == postgres.RolePrimary:
 		return cluster.RolePrimary
 	case isLeader && n.config.StandbyCluster:

@@ -22,7 +22,7 @@ func TestForecastWithoutInodes(t *testing.T) {
 		forecastWithFull := func(full ...*bubbleNode) forecast.Forecast {
 			for _, n := range standbys {
 				disk := postgres.Disk{Name: "data", Free: 1 << 30, Exhausted: slices.Contains(full, n)}
-				n.fake.Update(func(s *fakepg.FakeState) { s.Disks = []postgres.Disk{disk} })
+				n.fake.UpdateState(func(s *fakepg.FakeState) { s.Disks = []postgres.Disk{disk} })
 			}
 			<-time.After(30 * time.Second)
 			f, err := leader.node.WhatIf(t.Context(), leader.name)

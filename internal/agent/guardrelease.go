@@ -37,17 +37,17 @@ func Release(ctx context.Context, store interface {
 		return fmt.Errorf("ha: read lease: %w", err)
 	}
 	l := lease.NewLease(lease.Identity{Nonce: ended.Nonce})
-	l.Resume(ended.Epoch, false, 0)
+	l.ResumeEpoch(ended.Epoch, false, 0)
 	l.Observe(snap, 0)
 	record, _, _, _ := l.Record()
-	if !l.Unreleased() || record.Epoch != ended.Epoch { // A restarted agent may have reacquired the lease.
+	if !l.NeedsRelease() || record.Epoch != ended.Epoch { // A restarted agent may have reacquired the lease.
 		return nil
 	}
 	metadata, err := cluster.ParseLeaseMetadata(record.Metadata)
 	var b json.RawMessage // nil keeps the metadata unchanged
 	if err == nil {
 		metadata.Target, metadata.End = "", wal.Position{}
-		rolledBack := lineage.EndsBeforeFlushedWAL(control.Checkpoint, metadata.Flushed.For(control.SystemID), record.Holder)
+		rolledBack := lineage.EndsBeforeFlushedWAL(control.Checkpoint, metadata.Flushed.ForSystemID(control.SystemID), record.Holder)
 		if control.State == postgres.ControlShutDown && !rolledBack {
 			metadata.End = control.Checkpoint
 		}

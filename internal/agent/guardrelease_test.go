@@ -31,17 +31,17 @@ func TestRelease(t *testing.T) {
 		back    bool
 		end     wal.Position
 	}{
-		"held":                       {lease.Record{Epoch: 7, Nonce: "n", State: lease.Held}, postgres.ControlShutDown, true, end},
-		"unclean shutdown":           {lease.Record{Epoch: 7, Nonce: "n", State: lease.Held}, postgres.ControlInProduction, true, wal.Position{}},
-		"reacquired":                 {lease.Record{Epoch: 8, Nonce: "n", State: lease.Held}, postgres.ControlShutDown, false, end},
-		"acquired by another member": {lease.Record{Epoch: 7, Nonce: "m", State: lease.Held}, postgres.ControlShutDown, false, end},
-		"already released":           {lease.Record{Epoch: 7, Nonce: "n", State: lease.Released}, postgres.ControlShutDown, false, end},
+		"held":                       {lease.Record{Epoch: 7, Nonce: "n", State: lease.StateHeld}, postgres.ControlShutDown, true, end},
+		"unclean shutdown":           {lease.Record{Epoch: 7, Nonce: "n", State: lease.StateHeld}, postgres.ControlInProduction, true, wal.Position{}},
+		"reacquired":                 {lease.Record{Epoch: 8, Nonce: "n", State: lease.StateHeld}, postgres.ControlShutDown, false, end},
+		"acquired by another member": {lease.Record{Epoch: 7, Nonce: "m", State: lease.StateHeld}, postgres.ControlShutDown, false, end},
+		"already released":           {lease.Record{Epoch: 7, Nonce: "n", State: lease.StateReleased}, postgres.ControlShutDown, false, end},
 	} {
 		t.Run(name, func(t *testing.T) {
 			store := memory.NewServer(memory.NewManualClock()).Open("")
 			c.record.TTL, c.record.Holder = lease.Seconds(8*time.Second), "a"
 			c.record.Metadata = json.RawMessage(`{"promotion":{"timeline":3,"lsn":"0/9","id":"p"},"target":"b"}`)
-			before, err := c.record.Value()
+			before, err := c.record.Encode()
 			require.NoError(t, err)
 			_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease, before),
 				dcs.Put(lease.KeyLeader, []byte("a"))}})
@@ -59,7 +59,7 @@ func TestRelease(t *testing.T) {
 			}
 			after, err := lease.ParseRecord(item.Value)
 			require.NoError(t, err)
-			require.Equal(t, []any{lease.Released, "shutdown", uint64(7)}, []any{after.State, after.Proof, after.Epoch})
+			require.Equal(t, []any{lease.StateReleased, "shutdown", uint64(7)}, []any{after.State, after.Proof, after.Epoch})
 			metadata, err := cluster.ParseLeaseMetadata(after.Metadata)
 			require.NoError(t, err)
 			require.Equal(t, cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 9, ID: "p"}, End: c.end}, metadata)
@@ -96,7 +96,7 @@ func TestReleaseAfterASwitch(t *testing.T) {
 		old, other := b.leader(), b.replica()
 		other.cancel()
 		require.NoError(t, <-other.done)
-		require.True(t, old.fake.Write(100))
+		require.True(t, old.fake.WriteWAL(100))
 		old.cancel()
 		require.NoError(t, <-old.done)
 		old.done <- nil // for stop

@@ -65,22 +65,22 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				isVoter := func() bool { return b.isVoter(standby.name) }
 				b.until("the standby is synchronous", 20*time.Second, isVoter)
 
-				standby.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = true })
+				standby.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = true })
 				server.name.Store(&standby.name)
-				commit := func() { leader.fake.Update(func(s *fakepg.FakeState) { s.LSN += 8 }) }
+				commit := func() { leader.fake.UpdateState(func(s *fakepg.FakeState) { s.LSN += 8 }) }
 				window := b.until("the standby is not promotable", 12*time.Second, func() bool {
 					commit()
 					return !isVoter()
 				})
 				require.Greater(t, window, 5*time.Second, "the window is shorter than documented")
 				b.until("commits do not wait for the name", 5*time.Second, func() bool {
-					return !strings.Contains(leader.fake.State().SyncNames, standby.name) &&
+					return !strings.Contains(leader.fake.State().SyncStandbyNames, standby.name) &&
 						leader.reports(problem.SyncStandbyUnverified, standby.name)
 				})
-				require.Equal(t, config["synchronous_mode_strict"] == true, leader.fake.State().SyncNames != "")
+				require.Equal(t, config["synchronous_mode_strict"] == true, leader.fake.State().SyncStandbyNames != "")
 
 				server.name.Store(nil)
-				standby.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = false })
+				standby.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
 				b.until("the standby is synchronous again", 20*time.Second, func() bool {
 					commit()
 					return isVoter() && !leader.reports(problem.SyncStandbyUnverified, standby.name)

@@ -93,7 +93,7 @@ func TestRefusedByTheGuard(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		n, other := b.others()[0], b.others()[1]
 		// Otherwise the loop may act on an observation from the same instant.
-		other.fake.Delay("Promote", 50*time.Millisecond)
+		other.fake.DelayMethod("Promote", 50*time.Millisecond)
 		var asked atomic.Int32
 		n.guard.OnPromote = func() error {
 			asked.Add(1)
@@ -159,7 +159,7 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 			crash[name] = &crashing{Fake: n.fake, then: func() { n.store.Inject(memory.Hang, 0) }}
 			n.control = crash[name]
 		}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		for name := range b.nodes {
 			b.start(name)
 		}
@@ -197,13 +197,13 @@ func TestWALPositionChangedDuringPrePromote(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		old, n := b.leader(), b.others()[0]
-		n.fake.Delay("Promote", 50*time.Millisecond)
+		n.fake.DelayMethod("Promote", 50*time.Millisecond)
 		var asked atomic.Int32
 		n.scripts.set(func(s *bubbleScripts) {
 			s.prePromote = func(context.Context) error {
 				if asked.Add(1) == 1 {
-					n.fake.Update(func(s *fakepg.FakeState) { s.LSN += 100 }) // for example from the archive
-					<-time.After(5 * time.Second)                             // The loop observes the change.
+					n.fake.UpdateState(func(s *fakepg.FakeState) { s.LSN += 100 }) // for example from the archive
+					<-time.After(5 * time.Second)                                  // The loop observes the change.
 				}
 				return nil
 			}

@@ -18,12 +18,12 @@ func TestTimelineReceivedThroughFormerLeader(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		oldLeader, next, late := b.leader(), b.others()[0], b.others()[1]
 		server := late.fake.Process()
-		late.fake.Fail("Configure", errors.New("no space left on device"))
+		late.fake.FailMethod("Configure", errors.New("no space left on device"))
 		b.ask(oldLeader.name, next.name)
 		b.until("the replica has the new timeline", 20*time.Second, func() bool { return late.fake.State().Timeline == 2 })
 		require.Equal(t, oldLeader.name, late.fake.State().Upstream.Name)
 
-		late.fake.Fail("Configure", nil)
+		late.fake.FailMethod("Configure", nil)
 		b.until("the replica follows the new leader", 20*time.Second, func() bool {
 			return late.fake.State().Upstream.Name == next.name && b.healthy()
 		})

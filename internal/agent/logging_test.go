@@ -9,7 +9,7 @@ import (
 )
 
 func TestEveryReasonHasALogMessage(t *testing.T) {
-	for _, e := range policy.Explain() {
+	for _, e := range policy.ReasonExplanations() {
 		require.NotEmpty(t, decisionMessages[e.Reason], e.Reason)
 	}
 }

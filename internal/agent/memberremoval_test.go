@@ -152,7 +152,7 @@ func TestRemoveMemberKeepsQuorums(t *testing.T) {
 
 				leader.node.Detach() // it keeps the lease, as in a crash
 				synctest.Wait()
-				leader.guard.Replace("rebooted")
+				leader.guard.SimulateRestart("rebooted")
 				for _, n := range []*bubbleNode{leader, r.gone} {
 					n.store.Inject(memory.Hang, 0)
 					b.down.set(true, n.name)

@@ -232,7 +232,7 @@ func (n *Node) loadStateAndConnect(ctx, runCtx context.Context) error {
 	}
 	n.failsafe.Open()
 	n.lease.Reset()
-	if _, open := n.lease.Open(); open { // The primary outlived the previous agent. Callbacks need its deadline too.
+	if _, open := n.lease.LatestEpoch(); open { // The primary outlived the previous agent. Callbacks need its deadline too.
 		n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
 	}
 	return nil
@@ -292,7 +292,7 @@ func (n *Node) stopIfStoreClosed() {
 
 // storeClosedError returns Run's error if closing the store prevented a graceful handover, or nil.
 func (n *Node) storeClosedError() error {
-	if !n.store.Closed || !n.storeClosed && !n.lease.Unreleased() {
+	if !n.store.Closed || !n.storeClosed && !n.lease.NeedsRelease() {
 		return nil
 	}
 	return fmt.Errorf("ha: %w: %s stopped without a switchover; close the store only after Run has returned",

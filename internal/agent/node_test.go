@@ -186,13 +186,13 @@ func (b *bubble) join(names ...string) {
 	for _, name := range names {
 		fakes[name] = b.make(name)
 	}
-	fakepg.Join(fakes)
+	fakepg.Connect(fakes)
 }
 
 // make creates a node without starting it.
 func (b *bubble) make(name string) *fakepg.Fake {
 	f := fakepg.NewFake()
-	f.Update(func(s *fakepg.FakeState) { s.StartTime = 100 * time.Millisecond })
+	f.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 100 * time.Millisecond })
 	b.nodes[name] = &bubbleNode{name: name, fake: f, guard: fencetest.New(f, b.clock, "nonce-"+name),
 		store:  b.server.Open("/service/demo"),
 		events: make(chan callbacks.Event, 100), scripts: &bubbleScripts{}}
@@ -319,7 +319,7 @@ func TestBootstrapAndSwitchover(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		old := b.leader()
-		require.True(t, old.fake.Write(100))
+		require.True(t, old.fake.WriteWAL(100))
 		c, err := old.node.ReadCluster(t.Context())
 		require.NoError(t, err)
 		f := c.Failover
@@ -369,11 +369,11 @@ func TestLeaderCutFromTheStore(t *testing.T) {
 		old.store.Inject(memory.Hang, 0)
 		var ended, began time.Time
 		b.until("another member is the leader", 30*time.Second, func() bool {
-			if ended.IsZero() && !old.fake.Write(1) {
+			if ended.IsZero() && !old.fake.WriteWAL(1) {
 				ended = time.Now()
 			}
 			for _, n := range b.nodes {
-				if n != old && n.fake.Write(1) {
+				if n != old && n.fake.WriteWAL(1) {
 					began = time.Now()
 				}
 			}
@@ -394,7 +394,7 @@ func TestPostgresCrash(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
 		l.fake.Process().Signal(syscall.SIGKILL)
-		took := b.until("the primary accepts writes again", 5*time.Second, func() bool { return l.fake.Write(1) })
+		took := b.until("the primary accepts writes again", 5*time.Second, func() bool { return l.fake.WriteWAL(1) })
 		require.Less(t, took, time.Second)
 		require.EqualValues(t, 1, l.fake.State().Timeline, "restarted in place")
 	})
@@ -407,14 +407,14 @@ func TestHungPostgresDoesNotStopTheLoop(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
-		l.fake.Delay("Observe", time.Hour)
+		l.fake.DelayMethod("Observe", time.Hour)
 		for range 20 {
 			<-time.After(time.Second)
 			synctest.Wait()
 			require.Less(t, time.Since(l.node.Report().LoopAt), 3*time.Second)
 			require.True(t, l.node.Report().IsLeader, b.status())
 		}
-		l.fake.Delay("Observe", 0)
+		l.fake.DelayMethod("Observe", 0)
 		b.until("the cluster is healthy", 20*time.Second, b.healthy)
 	})
 }

@@ -35,7 +35,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	if n.guard.AdoptForeignPostmaster(ctx, n.server.Status) {
 		n.refreshGuardState(ctx)
 	}
-	_, isLeader := n.lease.Open()
+	_, isLeader := n.lease.LatestEpoch()
 	n.server.TrackDowntime(isLeader, n.guard.Postmaster.Running)
 	n.server.TrackUpstreamLoss()
 	n.tasks.reportPostgresDown()
@@ -72,7 +72,7 @@ func (n *Node) refreshGuardState(ctx context.Context) {
 		n.lease.Observe(n.store.Snapshot, n.host.Now())
 		n.lease.SetFailsafe(n.config.FailsafeMode, n.host.Now())
 	}
-	if epoch, open := n.lease.Open(); open && (!n.guard.Open || n.guard.Epoch != epoch) {
+	if epoch, open := n.lease.LatestEpoch(); open && (!n.guard.Open || n.guard.Epoch != epoch) {
 		// The guard closed the epoch by itself, because the deadline passed or no agent was connected.
 		n.closeEpoch()
 		if t := n.tasks.Current; t != nil && (t.kind == policy.TaskDemote || t.kind == policy.TaskFence) {
@@ -113,10 +113,10 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 		n.scripts.configureScripts()
 	}
 	confirmed := n.lease.ConfirmRecordCurrent(snap)
-	n.server.CheckLineageAfterStall(sent, n.store.Tracker.WALMayBeReplaced(n.lease.Stored()))
+	n.server.CheckLineageAfterStall(sent, n.store.Tracker.WALMayBeReplaced(n.lease.StoredRecord()))
 	if n.store.Tracker.HasNewerRepair(snap) {
 		n.publisher.forgetWrittenKeys() // The restore has reverted what this member had published.
 	}
-	n.store.Tracker.Observe(snap, &n.store.Cluster, n.lease.Stored(), confirmed)
+	n.store.Tracker.Observe(snap, &n.store.Cluster, n.lease.StoredRecord(), confirmed)
 	n.failsafe.UpdateFromDCS()
 }

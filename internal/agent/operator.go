@@ -122,7 +122,7 @@ const checkCloneTimeout = 10 * time.Second
 
 // checkReinitialize returns a *api.Refusal if the member cannot be reinitialized now.
 func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
-	_, open := n.lease.Open()
+	_, open := n.lease.LatestEpoch()
 	leader := n.store.Leader.Name
 	switch {
 	case leader == "" && !open:

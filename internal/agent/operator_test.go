@@ -51,7 +51,7 @@ func refused(t *testing.T, err error, text string) {
 func TestRestartAgain(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		for _, n := range []*bubbleNode{b.leader(), b.replica()} {
-			n.fake.Delay("Observe", 500*time.Millisecond)
+			n.fake.DelayMethod("Observe", 500*time.Millisecond)
 			for range 3 {
 				require.NoError(t, n.node.Restart(t.Context(), rest.RestartRequest{}))
 			}
@@ -63,9 +63,9 @@ func TestRestartAgain(t *testing.T) {
 func TestRestartPrimary(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		l := b.leader()
-		require.True(t, l.fake.Write(1))
+		require.True(t, l.fake.WriteWAL(1))
 		before, epoch := l.fake.Process(), l.node.Report().Epoch
-		l.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 20 * time.Second }) // longer than the lease
+		l.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 20 * time.Second }) // longer than the lease
 		done := make(chan error, 1)
 		go func() { done <- l.node.Restart(t.Context(), rest.RestartRequest{Role: "primary"}) }()
 		b.until("the restart begins", 5*time.Second, func() bool { return l.node.Report().Task == "restart" })
@@ -75,7 +75,7 @@ func TestRestartPrimary(t *testing.T) {
 		b.until("PostgreSQL is running again", 30*time.Second, func() bool {
 			r := l.node.Report()
 			require.True(t, r.IsLeader && time.Now().Before(r.LeaderUntil), "the lease is kept: %s", b.status())
-			return l.fake.Write(1)
+			return l.fake.WriteWAL(1)
 		})
 		require.NoError(t, <-done)
 		require.NotEqual(t, before, l.fake.Process())
@@ -109,12 +109,12 @@ func TestRestartConditions(t *testing.T) {
 func TestRestartTakesTooLong(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		l := b.leader()
-		l.fake.Update(func(s *fakepg.FakeState) { s.StartTime = time.Hour })
+		l.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = time.Hour })
 		refused(t, l.node.Restart(t.Context(), rest.RestartRequest{Timeout: 5 * time.Second}),
 			"postgres is still starting")
 		b.until("another member is the leader", 20*time.Second, func() bool { n := b.leader(); return n != nil && n != l })
-		require.False(t, l.fake.Write(1))
-		l.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 0 })
+		require.False(t, l.fake.WriteWAL(1))
+		l.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 0 })
 		if p := l.fake.Process(); p != nil { // Otherwise its start would take an hour.
 			p.Signal(syscall.SIGKILL)
 		}
@@ -126,7 +126,7 @@ func TestRestartTakesTooLong(t *testing.T) {
 func TestRestartLosesTheLease(t *testing.T) {
 	inBubble(t, map[string]any{"failsafe_mode": false}, func(t *testing.T, b *bubble) {
 		l := b.leader()
-		l.fake.Delay("Command", 20*time.Second) // between the stop and the start
+		l.fake.DelayMethod("Command", 20*time.Second) // between the stop and the start
 		done := make(chan error, 1)
 		go func() { done <- l.node.Restart(t.Context(), rest.RestartRequest{}) }()
 		b.until("PostgreSQL is down", 5*time.Second, func() bool { return l.fake.Process() == nil })
@@ -135,9 +135,9 @@ func TestRestartLosesTheLease(t *testing.T) {
 		require.NoError(t, err)
 		var refusal *rest.Refusal
 		require.ErrorAs(t, <-done, &refusal)
-		l.fake.Delay("Command", 0)
+		l.fake.DelayMethod("Command", 0)
 		b.until("another member is the leader", 30*time.Second, func() bool {
-			if l.fake.Write(1) {
+			if l.fake.WriteWAL(1) {
 				require.NotEqual(t, uint64(1), l.node.Report().Epoch, "the member accepts writes in the epoch that it lost")
 			}
 			return b.leader() != nil
@@ -189,14 +189,14 @@ func TestReinitialize(t *testing.T) {
 		l, r := b.leader(), b.replica()
 		refused(t, l.node.Reinitialize(rest.ReinitializeRequest{}), "I am the leader, can not reinitialize")
 		require.False(t, r.node.CancelReinitialize())
-		r.fake.Delay("Clone", 10*time.Second)
-		r.fake.Fail("CheckClone", errors.New("a copy of a needs 100 MB, and /srv has 3 MB free"))
+		r.fake.DelayMethod("Clone", 10*time.Second)
+		r.fake.FailMethod("CheckClone", errors.New("a copy of a needs 100 MB, and /srv has 3 MB free"))
 		server := r.fake.Process()
 		refused(t, r.node.Reinitialize(rest.ReinitializeRequest{}),
 			"can not reinitialize (nothing was changed): a copy of a needs 100 MB, and /srv has 3 MB free")
 		<-time.After(10 * time.Second)
 		require.Same(t, server, r.fake.Process(), "a replica must not be stopped for an impossible clone")
-		r.fake.Fail("CheckClone", nil)
+		r.fake.FailMethod("CheckClone", nil)
 		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{}))
 		refused(t, r.node.Reinitialize(rest.ReinitializeRequest{}), "reinitialize already in progress")
 		clones := func() (k int) {

@@ -32,9 +32,9 @@ func (n *bubbleNode) reports(code problem.Code, values ...string) bool {
 func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
 	for name, fault := range map[string]func(f *fakepg.Fake, text string){
 		"fatal log entry": func(f *fakepg.Fake, text string) {
-			f.Update(func(s *fakepg.FakeState) { s.StartFailure = text })
+			f.UpdateState(func(s *fakepg.FakeState) { s.StartFailure = text })
 		},
-		"start error": func(f *fakepg.Fake, text string) { f.Fail("Command", failure(text)) },
+		"start error": func(f *fakepg.Fake, text string) { f.FailMethod("Command", failure(text)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestLeaderThatCannotStartHandsOver(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		old := b.leader()
-		old.fake.Fail("Command", errors.New("postmaster.pid holds no process number"))
+		old.fake.FailMethod("Command", errors.New("postmaster.pid holds no process number"))
 		old.fake.Process().Signal(syscall.SIGKILL)
 		took := b.until("another member is the leader", 20*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 		require.Less(t, took, 3*time.Second)
@@ -86,7 +86,7 @@ func TestLeaderThatCannotStartHandsOver(t *testing.T) {
 			}
 		}
 		require.Less(t, tries, 10, "retries must back off")
-		old.fake.Fail("Command", nil)
+		old.fake.FailMethod("Command", nil)
 		b.until("the member recovers automatically", time.Minute, b.healthy)
 	})
 }
@@ -101,7 +101,7 @@ func TestFullDisk(t *testing.T) {
 		old := b.leader()
 		disk := func(n *bubbleNode, d postgres.Disk) {
 			d.Name, d.Path, d.Size, d.Need = "wal", "/wal", 1<<30, 32<<20
-			n.fake.Update(func(s *fakepg.FakeState) { s.Disks = []postgres.Disk{d} })
+			n.fake.UpdateState(func(s *fakepg.FakeState) { s.Disks = []postgres.Disk{d} })
 		}
 		for _, full := range []postgres.Disk{{Free: 31 << 20}, {Free: 1 << 30, ReadOnly: true},
 			{Free: 1 << 30, NoFiles: true}} {
@@ -139,11 +139,11 @@ func TestReplicaThatRecoversForEverHandsOver(t *testing.T) {
 		lost.cancel()
 		require.NoError(t, <-lost.done)
 		slow, other := back[0], back[1]
-		slow.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 1000 * time.Hour })
+		slow.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 1000 * time.Hour })
 		b.start(slow.name)
 		b.start(other.name)
 		b.until("another member is the leader", 2*time.Minute, func() bool { return b.leader() == other })
-		slow.fake.Update(func(s *fakepg.FakeState) { s.StartTime = time.Second })
+		slow.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = time.Second })
 		b.start(lost.name)
 		b.until("healthy", 3*time.Minute, b.healthy)
 	})
@@ -153,12 +153,12 @@ func TestReplicaThatRecoversForEverHandsOver(t *testing.T) {
 func TestReplicaThatStartsFollowsTheNextLeader(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		old, slow := b.leader(), b.replica()
-		slow.fake.Update(func(s *fakepg.FakeState) { s.StartTime = 1000 * time.Hour })
+		slow.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 1000 * time.Hour })
 		slow.fake.Process().Signal(syscall.SIGKILL)
 		b.until("PostgreSQL is starting", 10*time.Second, func() bool {
 			return slow.node.Report().State == cluster.StateStarting && slow.fake.Process() != nil
 		})
-		slow.fake.Update(func(s *fakepg.FakeState) { s.StartTime = time.Second })
+		slow.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = time.Second })
 		old.cancel()
 		require.NoError(t, <-old.done)
 		b.until("another member is the leader", 20*time.Second, func() bool { return b.leader() != nil })

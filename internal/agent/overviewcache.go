@@ -98,7 +98,7 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 	}
 	state := dcsstate.Decode(snap)
 	statuses := c.pollAllMembers(ctx, state)
-	c.fetchEvents(ctx, state.Known(true), statuses)
+	c.fetchEvents(ctx, state.KnownMembers(true), statuses)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
 	now, report, cached := c.host.Date(), c.eventCache.LastReport, c.eventCache.Clone()
 	rebuild := c.eventCache.ChangedSinceReport || report.Outages == nil
@@ -119,7 +119,7 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 
 // pollAllMembers fetches the status of all members. The local status is read directly.
 func (c *overviewCache) pollAllMembers(ctx context.Context, state cluster.Cluster) []api.PollResult {
-	others := slices.DeleteFunc(slices.Clone(state.Known(state.Config.FailsafeMode)), func(m cluster.Member) bool {
+	others := slices.DeleteFunc(slices.Clone(state.KnownMembers(state.Config.FailsafeMode)), func(m cluster.Member) bool {
 		return m.Name == c.self.Name || m.APIURL == ""
 	})
 	own := api.PollResult{Member: c.self.Name, Status: c.report.Load().PeerStatus(c.host.Date())}

@@ -79,10 +79,10 @@ func TestPausedPromotionIsRetried(t *testing.T) {
 		n := b.others()[0]
 		b.pause(true)
 		server := n.fake.Process()
-		n.fake.Fail("Promote", errors.New("out of memory"))
+		n.fake.FailMethod("Promote", errors.New("out of memory"))
 		b.ask(b.leader().name, n.name)
 		b.until("the promotion was attempted five times", 40*time.Second, func() bool { return calls(n, "Promote") == 5 })
-		n.fake.Fail("Promote", nil)
+		n.fake.FailMethod("Promote", nil)
 		b.until("the member is the leader", 40*time.Second, func() bool { return b.leader() == n })
 		require.Same(t, server, n.fake.Process(), "PostgreSQL must not be stopped")
 		require.EqualValues(t, 2, n.node.Report().Epoch, "the epoch must not change")
@@ -100,7 +100,7 @@ func TestPausedPromotionMayStillHappen(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		n := b.others()[0]
 		b.pause(true)
-		n.fake.Fail("Promote", errors.New("out of memory"))
+		n.fake.FailMethod("Promote", errors.New("out of memory"))
 		b.ask(b.leader().name, n.name)
 		b.until("the promotion was attempted", 20*time.Second, func() bool { return calls(n, "Promote") == 1 })
 		refuse(n)
@@ -115,7 +115,7 @@ func TestPausedPromotionMayStillHappen(t *testing.T) {
 			require.True(t, known)
 			require.Greater(t, n.node.Report().LeaseLeft, 4*time.Second)
 		}
-		n.fake.Fail("Promote", nil)
+		n.fake.FailMethod("Promote", nil)
 		n.scripts.set(func(s *bubbleScripts) { s.prePromote = nil })
 		b.until("the member is the leader", 40*time.Second, func() bool { return b.leader() == n })
 		require.EqualValues(t, 2, n.node.Report().Epoch, "the epoch must not change")

@@ -150,7 +150,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 			}
 		}
 	}
-	if epoch, isLeader := n.lease.Open(); n.tasks.Current == nil && n.server.Responding {
+	if epoch, isLeader := n.lease.LatestEpoch(); n.tasks.Current == nil && n.server.Responding {
 		n.publisher.notifyCurrentRole(n.roleName(n.server.Role), epoch, isLeader)
 		n.resumeBootstrap(ctx)
 	}
@@ -171,7 +171,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 		n.postgres.ReconcileSettings(ctx, settings, role, up, func() {
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
-				epoch, _ = n.lease.Open()
+				epoch, _ = n.lease.LatestEpoch()
 			}
 			n.publisher.notifyCallbacks(callbacks.OnReload, n.roleName(role), epoch)
 		})
@@ -179,7 +179,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	if n.server.Data == postgres.DataReady { // Do not write into a directory that is about to be initialized.
 		n.config.SaveDynamicFile(ctx)
 	}
-	if _, isLeader := n.lease.Open(); isLeader {
+	if _, isLeader := n.lease.LatestEpoch(); isLeader {
 		n.server.CheckpointAfterPromotion(ctx)
 	}
 	n.replay.UnblockStreaming(ctx)
@@ -227,7 +227,7 @@ func (n *Node) leaderKeyOps() []dcs.Op {
 func (n *Node) localMember() cluster.Member {
 	s := n.server.Status
 	state, role := n.stateAndRole()
-	_, isLeader := n.lease.Open()
+	_, isLeader := n.lease.LatestEpoch()
 	m := cluster.Member{
 		Name: n.cfg.Name, ConnURL: n.cfg.ConnURL, APIURL: n.cfg.APIURL, ProxyURL: n.cfg.ProxyURL,
 		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
@@ -278,7 +278,7 @@ func (n *Node) stateAndRole() (state, role string) {
 		s.Control.State == postgres.ControlInProduction):
 		role = cluster.RoleDemoted
 	}
-	if _, isLeader := n.lease.Open(); isLeader && role == cluster.RoleReplica {
+	if _, isLeader := n.lease.LatestEpoch(); isLeader && role == cluster.RoleReplica {
 		role = n.roleName(postgres.RoleReplica)
 	}
 	kind := policy.TaskNone
@@ -291,7 +291,7 @@ func (n *Node) stateAndRole() (state, role string) {
 	case policy.TaskClone:
 		return cluster.StateCreatingReplica, cluster.RoleUninitialized
 	case policy.TaskRestart:
-		if _, isLeader := n.lease.Open(); isLeader && !n.config.StandbyCluster {
+		if _, isLeader := n.lease.LatestEpoch(); isLeader && !n.config.StandbyCluster {
 			role = cluster.RolePrimary
 		}
 		return cluster.StateRestarting, role

@@ -43,7 +43,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	if n.server.Control.State == postgres.ControlShutDown && metadata.End.LSN == 0 && !a.Unable {
 		metadata.End = n.server.Control.Checkpoint
 	}
-	metadata = n.rollback.ReleaseMetadata(metadata, policy.RolledBack(n.buildPolicyView()))
+	metadata = n.rollback.ReleaseMetadata(metadata, policy.IsRolledBack(n.buildPolicyView()))
 	b, err := json.Marshal(metadata)
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	}
 	withFinalOptime(&step, n.store.Status, metadata.End.LSN, n.server.Control)
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
-	n.lease.Settle(step, res, err)
+	n.lease.RecordOutcome(step, res, err)
 	if err == nil {
 		n.log.Info("released leader lease", component.OmitEmptyAttrs("epoch", n.lease.Epoch(), "candidate", a.Target)...)
 	}
@@ -64,7 +64,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 // closeEpoch records that the guard has closed the epoch, and updates the report immediately. Another member may become
 // the leader before this node's next cycle, and health checks must not find two primaries.
 func (n *Node) closeEpoch() {
-	n.lease.Close()
+	n.lease.MarkEpochClosed()
 	n.store.ExpectOwnRenewalEvent(false)
 	n.report.update(func(r *api.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })
 }

@@ -39,10 +39,10 @@ func (n *Node) renewLease(ctx context.Context, a policy.Renew) error {
 			return fmt.Errorf("shorten the guard's deadline: %w", err)
 		}
 	}
-	ops := append(n.leaderKeyOps(), n.failsafe.FailsafeKeyOps(step.Members())...)
+	ops := append(n.leaderKeyOps(), n.failsafe.FailsafeKeyOps(step.FailsafeMembers())...)
 	step.Txn.Then = append(step.Txn.Then, ops...)
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
-	deadline := n.lease.Settle(step, res, err)
+	deadline := n.lease.RecordOutcome(step, res, err)
 	n.counters.RecordOperation("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
 	if err != nil {
 		return err

@@ -19,11 +19,11 @@ func TestPausedReplayIsReported(t *testing.T) {
 		standby := b.replica()
 		reported := func() bool { return standby.reports(problem.ReplayPaused) }
 
-		standby.fake.Update(func(s *fakepg.FakeState) { s.ReplayPaused = true })
+		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.ReplayPaused = true })
 		<-time.After(5 * time.Second) // fake time
 		require.False(t, reported(), "a short pause is not a problem")
 		b.until("the pause is reported", 20*time.Second, reported)
-		standby.fake.Update(func(s *fakepg.FakeState) { s.ReplayPaused = false })
+		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.ReplayPaused = false })
 		b.until("the problem is cleared", 10*time.Second, func() bool { return !reported() })
 	})
 }
@@ -36,9 +36,9 @@ func TestStalledReplayOfDisconnectedStandbyIsReported(t *testing.T) {
 		standby := b.replica()
 		reported := func() bool { return standby.reports(problem.ReplayBlocked) }
 
-		standby.fake.Update(func(s *fakepg.FakeState) { s.Partitioned, s.ReplayLag = true, 100 })
+		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.ReplayLag = true, 100 })
 		b.until("the stall is reported", 20*time.Second, reported)
-		standby.fake.Update(func(s *fakepg.FakeState) { s.Partitioned, s.ReplayLag = false, 0 })
+		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.ReplayLag = false, 0 })
 		b.until("the problem is cleared", 10*time.Second, func() bool { return !reported() })
 	})
 }

@@ -80,7 +80,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.failsafe.ReportUnexpectedGrant(v.Failsafe)
 	slots, archived := n.slots.Positions()
 	problems := n.problems.All()
-	ineligible := cmp.Or(v.Self.Ineligible, policy.WhyUnlisted(v))
+	ineligible := cmp.Or(v.Self.Ineligible, policy.WhyNotInFailsafeList(v))
 	r := &api.Report{
 		PgregentStatus: api.PgregentStatus{
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
@@ -103,7 +103,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.CertificateExpiry = n.config.CertificateExpiry()
 	n.lease.FillDCSWriteStatus(r)
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
-	r.RolledBack = policy.RolledBack(v)
+	r.RolledBack = policy.IsRolledBack(v)
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom
 	}
@@ -124,7 +124,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		r.Task, r.Progress = n.taskName(), n.tasks.Current.progress.Load()
 	}
 	// The lease may have been released during this cycle.
-	if _, open := n.lease.Open(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictHeld && v.Lease.Remaining > 0 {
+	if _, open := n.lease.LatestEpoch(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictHeld && v.Lease.Remaining > 0 {
 		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Remaining)
 		if n.config.Pause {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)
@@ -267,7 +267,7 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 		ExitReason:           n.server.ExitCause(),
 		PostmasterStart:      n.server.PostmasterStart,
 		ObservedAt:           n.host.Now() - n.server.StatusAge(),
-		GrantedAt:            n.failsafe.Voter().SavedState().GrantedAt(),
+		GrantedAt:            n.failsafe.Voter().SavedState().LastGrantedAt(),
 	})
 }
 

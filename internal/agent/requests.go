@@ -160,7 +160,7 @@ func (w *requests) refuseRequest(a policy.Refuse) {
 		}
 	case policy.RequestReinit:
 		w.PendingReinit = nil
-		w.reportDropped(problem.ReinitDropped, api.ReinitDropped+a.Why)
+		w.reportDropped(problem.ReinitDropped, api.ReinitDroppedPrefix+a.Why)
 	}
 }
 

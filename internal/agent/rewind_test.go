@@ -36,18 +36,18 @@ func TestRewindWithoutEffect(t *testing.T) {
 			"postgresql": map[string]any{"use_pg_rewind": true}})
 		defer b.stop()
 		fakes := map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		for name, f := range fakes {
 			b.nodes[name].control = &idleRewind{f, 1}
 			b.start(name)
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
 		old, other := b.leader(), b.replica()
-		other.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = true })
-		require.True(t, old.fake.Write(1000))
+		other.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = true })
+		require.True(t, old.fake.WriteWAL(1000))
 		old.store.Inject(memory.Hang, 0)
 		b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == other })
-		other.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = false })
+		other.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
 		old.store.Clear()
 		b.until("the old leader follows", time.Minute, b.healthy)
 		require.Contains(t, old.logged.String(),

@@ -180,7 +180,7 @@ func TestHungScriptDoesNotDelayTheFence(t *testing.T) {
 			defer old.scripts.mu.Unlock()
 			return old.scripts.stops == 1
 		})
-		require.True(t, old.fake.Write(1), "the server still runs")
+		require.True(t, old.fake.WriteWAL(1), "the server still runs")
 		old.store.Inject(memory.Hang, 0)
 		var deadline time.Time
 		b.until("the primary is fenced", 10*time.Second, func() bool {
@@ -206,11 +206,11 @@ func TestBootstrapFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()
-		fakepg.Join(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
+		fakepg.Connect(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 		a, other := b.nodes["a"], b.nodes["b"]
 		delete(b.nodes, "b")
 		b.start("a")
-		a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
+		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
 		b.until("the bootstrap is abandoned", 20*time.Second, func() bool {
 			return a.node.Report().Server.Data == postgres.DataEmpty && a.fake.Process() == nil &&
 				calls(a, "AbandonCluster") > 0
@@ -293,14 +293,14 @@ func TestSettingsAreNotForgotten(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
-		l.fake.Fail("Configure", errors.New("the disk is full"))
+		l.fake.FailMethod("Configure", errors.New("the disk is full"))
 		before := calls(l, "Configure")
 		store := b.server.Open("/service/demo")
 		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyConfig,
 			[]byte(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`))}})
 		require.NoError(t, err)
 		b.until("the configuration was attempted twice", 20*time.Second, func() bool { return calls(l, "Configure") >= before+2 })
-		l.fake.Fail("Configure", nil)
+		l.fake.FailMethod("Configure", nil)
 		reloaded := func() bool {
 			for len(l.events) > 0 {
 				if e := <-l.events; e.Action == callbacks.OnReload {

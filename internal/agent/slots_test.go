@@ -32,7 +32,7 @@ func TestLogicalSlots(t *testing.T) {
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":true,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
 		everywhere := func() bool {
 			for _, n := range b.nodes {
-				if n.fake.State().Logical["l"] == 0 {
+				if n.fake.State().LogicalSlots["l"] == 0 {
 					return false
 				}
 			}
@@ -57,13 +57,13 @@ func TestLogicalSlots(t *testing.T) {
 		require.Greater(t, copies[1]-copies[0], time.Second, "replicas must restart one at a time")
 
 		consumed := func() {
-			leader.fake.Write(1000)
+			leader.fake.WriteWAL(1000)
 			s := leader.fake.State()
-			leader.fake.Update(func(f *fakepg.FakeState) { f.Logical = map[string]wal.LSN{"l": s.LSN} })
+			leader.fake.UpdateState(func(f *fakepg.FakeState) { f.LogicalSlots = map[string]wal.LSN{"l": s.LSN} })
 		}
 		moved := func() bool {
 			for _, n := range b.nodes {
-				if n.fake.State().Logical["l"] < leader.fake.State().Logical["l"] {
+				if n.fake.State().LogicalSlots["l"] < leader.fake.State().LogicalSlots["l"] {
 					return false
 				}
 			}
@@ -89,21 +89,21 @@ func TestLastLogicalSlot(t *testing.T) {
 		defer b.stop()
 		b.join("a", "b")
 		for _, n := range b.nodes {
-			n.fake.Update(func(s *fakepg.FakeState) { s.Version = 170000 })
+			n.fake.UpdateState(func(s *fakepg.FakeState) { s.Version = 170000 })
 			b.start(n.name)
 		}
 		b.until("healthy", 40*time.Second, b.healthy)
 		const head = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"wal_level":"logical"}}`
 		b.writeConfig(head + `,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
 		replica := b.replica().fake
-		b.until("the slot exists", time.Minute, func() bool { return replica.State().Logical["l"] != 0 && b.healthy() })
-		replica.Fail("SyncSlots", errors.New(`cannot drop replication slot "l"`))
+		b.until("the slot exists", time.Minute, func() bool { return replica.State().LogicalSlots["l"] != 0 && b.healthy() })
+		replica.FailMethod("SyncSlots", errors.New(`cannot drop replication slot "l"`))
 		b.writeConfig(head + "}")
 		<-time.After(20 * time.Second)
 		slots := replica.Settings().Slots
 		require.True(t, slots.Synced && slots.Feedback, "%+v", slots)
-		replica.Fail("SyncSlots", nil)
-		replica.Update(func(s *fakepg.FakeState) { s.Logical = nil })
+		replica.FailMethod("SyncSlots", nil)
+		replica.UpdateState(func(s *fakepg.FakeState) { s.LogicalSlots = nil })
 		b.until("slot synchronization stops", 20*time.Second, func() bool {
 			slots := replica.Settings().Slots
 			return !slots.Synced && !slots.Feedback
@@ -119,15 +119,15 @@ func TestLogicalSlotsAtSwitchover(t *testing.T) {
 		b.until("healthy", 40*time.Second, b.healthy)
 		b.writeConfig(`{"ttl":30,"loop_wait":10,"retry_timeout":10,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
 		leader, next := b.leader(), b.replica()
-		b.until("the slot exists", 2*time.Minute, func() bool { return next.fake.State().Logical["l"] != 0 && b.healthy() })
+		b.until("the slot exists", 2*time.Minute, func() bool { return next.fake.State().LogicalSlots["l"] != 0 && b.healthy() })
 		<-time.After(time.Minute)
-		leader.fake.Write(1000)
+		leader.fake.WriteWAL(1000)
 		consumed := leader.fake.State().LSN
-		leader.fake.Update(func(f *fakepg.FakeState) { f.Logical = map[string]wal.LSN{"l": consumed} })
+		leader.fake.UpdateState(func(f *fakepg.FakeState) { f.LogicalSlots = map[string]wal.LSN{"l": consumed} })
 		<-time.After(time.Second)
 		b.ask(leader.name, next.name)
 		took := b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == next })
-		require.Equal(t, consumed, next.fake.State().Logical["l"])
+		require.Equal(t, consumed, next.fake.State().LogicalSlots["l"])
 		require.Less(t, took, 2*time.Second)
 	})
 }
@@ -142,12 +142,12 @@ func TestSlotsOfLostLeader(t *testing.T) {
 		b.writeConfig(`{"ttl":30,"loop_wait":10,"retry_timeout":10,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
 		b.until("the slot exists on all members", 2*time.Minute, func() bool {
 			return b.healthy() && !slices.ContainsFunc(b.others(), func(n *bubbleNode) bool {
-				return n.fake.State().Logical["l"] == 0
+				return n.fake.State().LogicalSlots["l"] == 0
 			})
 		})
 		old := b.leader()
 		ahead := old.fake.State().LSN + 1000
-		old.fake.Update(func(f *fakepg.FakeState) { f.Logical = map[string]wal.LSN{"l": ahead} })
+		old.fake.UpdateState(func(f *fakepg.FakeState) { f.LogicalSlots = map[string]wal.LSN{"l": ahead} })
 		b.until("the DCS has the slot's position", 20*time.Second, func() bool {
 			c, err := old.node.ReadCluster(t.Context())
 			return err == nil && c.Status.Slots["l"] == ahead
@@ -156,11 +156,11 @@ func TestSlotsOfLostLeader(t *testing.T) {
 		b.down.set(true, old.name)
 		b.until("another member is the leader", time.Minute, func() bool { return b.leader() != nil && b.leader() != old })
 		next := b.leader()
-		next.fake.Write(5000)
+		next.fake.WriteWAL(5000)
 		for range 400 {
 			for _, n := range b.others() {
 				if n != old {
-					require.LessOrEqual(t, n.fake.State().Logical["l"], next.fake.State().Logical["l"])
+					require.LessOrEqual(t, n.fake.State().LogicalSlots["l"], next.fake.State().LogicalSlots["l"])
 				}
 			}
 			<-time.After(100 * time.Millisecond)
@@ -177,7 +177,7 @@ func TestSlotUpdateIsRetried(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 40*time.Second, b.healthy)
 		fake := b.leader().fake
-		fake.Fail("SyncSlots", errors.New("logical decoding requires wal_level >= logical"))
+		fake.FailMethod("SyncSlots", errors.New("logical decoding requires wal_level >= logical"))
 		tries := func() (n int) {
 			for _, c := range fake.Calls() {
 				if c.Method == "SyncSlots" {
@@ -189,14 +189,14 @@ func TestSlotUpdateIsRetried(t *testing.T) {
 		before := tries()
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
 		b.until("the slot update fails", 10*time.Second, func() bool { return tries() > before })
-		fake.Fail("SyncSlots", nil)
-		b.until("the slot exists", 5*time.Second, func() bool { return fake.State().Logical["l"] != 0 })
+		fake.FailMethod("SyncSlots", nil)
+		b.until("the slot exists", 5*time.Second, func() bool { return fake.State().LogicalSlots["l"] != 0 })
 	})
 }
 
 // archives makes the leader publish an archive position.
 func (b *bubble) archives(leader *bubbleNode) {
-	leader.fake.Update(func(f *fakepg.FakeState) { f.Archived = 0x1000000 })
+	leader.fake.UpdateState(func(f *fakepg.FakeState) { f.ArchivedLSN = 0x1000000 })
 	b.until("the DCS has the archive position", 20*time.Second, func() bool {
 		c, err := leader.node.ReadCluster(b.t.Context())
 		return err == nil && c.Status.Archive.Until != 0
@@ -215,10 +215,10 @@ func TestSlotsWithoutStore(t *testing.T) {
 		b.archives(leader)
 		b.freeze()
 		<-time.After(30 * time.Second)
-		leader.fake.Write(3 << 24)
+		leader.fake.WriteWAL(3 << 24)
 		at := leader.fake.State().LSN
-		leader.fake.Update(func(f *fakepg.FakeState) {
-			f.Archived = at
+		leader.fake.UpdateState(func(f *fakepg.FakeState) {
+			f.ArchivedLSN = at
 			for name := range f.Slots {
 				f.Slots[name] = at
 			}
@@ -242,7 +242,7 @@ func TestSlotOfCascadeWithoutStore(t *testing.T) {
 		b.until("healthy", 40*time.Second, b.healthy)
 		from := b.others()[0].name
 		c := b.make("c")
-		fakepg.Join(map[string]*fakepg.Fake{"a": b.nodes["a"].fake, "b": b.nodes["b"].fake, "c": c})
+		fakepg.Connect(map[string]*fakepg.Fake{"a": b.nodes["a"].fake, "b": b.nodes["b"].fake, "c": c})
 		b.nodes["c"].tags = cluster.Tags{"replicatefrom": from}
 		b.start("c")
 		b.until("the failsafe list is complete", 60*time.Second, func() bool { return len(b.listed()) == 3 })
@@ -250,7 +250,7 @@ func TestSlotOfCascadeWithoutStore(t *testing.T) {
 		b.archives(leader)
 		b.freeze()
 		<-time.After(20 * time.Second)
-		leader.fake.Write(3 << 24)
+		leader.fake.WriteWAL(3 << 24)
 		at := leader.fake.State().LSN
 		b.until("the slot advances", 30*time.Second, func() bool { return leader.fake.State().Slots["c"] >= at })
 		b.thaw()
@@ -267,7 +267,7 @@ func TestSlotThatFillsTheDisk(t *testing.T) {
 		leader := b.leader()
 		free := func(room uint64) {
 			at := leader.fake.State().LSN
-			leader.fake.Update(func(s *fakepg.FakeState) {
+			leader.fake.UpdateState(func(s *fakepg.FakeState) {
 				s.LSN, s.Slots["forgotten"] = at+10<<30, at
 				s.Disks = []postgres.Disk{{Name: "data", Path: "/data", Free: room, Size: 1 << 40, Need: 32 << 20}}
 			})

@@ -175,7 +175,7 @@ func (n *Node) retryRelease(ctx context.Context, target string, failed error) {
 			return // A later cycle releases it, once all processes have exited.
 		}
 		failed = n.inbox.RunInLoop(ctx, func() error {
-			if !n.lease.Unreleased() {
+			if !n.lease.NeedsRelease() {
 				return nil // The earlier attempt succeeded.
 			}
 			return n.releaseLease(ctx, policy.Release{Target: target}, fence.ProofShutdown)

@@ -31,19 +31,19 @@ func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 		b.until("the problem clears without synchronous_mode", 10*time.Second, func() bool { return !shown() })
 
 		b.writeConfig(timing + `"synchronous_mode":true}`)
-		l.fake.Update(func(s *fakepg.FakeState) { s.SyncCommit = "off" }) // as after ALTER SYSTEM
+		l.fake.UpdateState(func(s *fakepg.FakeState) { s.SyncCommit = "off" }) // as after ALTER SYSTEM
 		b.until("the effective value is reported", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
 			return m.AsyncCommit && l.reports(problem.SynchronousCommitOff, "is off")
 		})
-		l.fake.Update(func(s *fakepg.FakeState) { s.SyncCommit = "on" })
+		l.fake.UpdateState(func(s *fakepg.FakeState) { s.SyncCommit = "on" })
 		b.until("the problem clears", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
 			return !m.AsyncCommit && !l.reports(problem.SynchronousCommitOff, "is off")
 		})
 
 		require.NotContains(t, l.node.Report().Counters, "commit_waits_cancelled_total")
-		l.fake.Update(func(s *fakepg.FakeState) { s.CancelledWaits = 3 })
+		l.fake.UpdateState(func(s *fakepg.FakeState) { s.CancelledWaits = 3 })
 		b.until("cancelled waits are counted", 10*time.Second, func() bool {
 			return l.node.Report().Counters["commit_waits_cancelled_total"] == 3
 		})

@@ -46,7 +46,7 @@ func TestNoVoteWithoutWALPosition(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"synchronous_mode": true})
 		defer b.stop()
 		fakes := map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		servers := map[string]*endedServer{}
 		for name, f := range fakes {
 			servers[name] = &endedServer{Fake: f}
@@ -139,28 +139,28 @@ func TestLateVotes(t *testing.T) {
 			stores[name] = &delayedSyncStore{Store: b.nodes[name].store}
 			b.nodes[name].through = stores[name]
 		}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		for name := range fakes {
 			b.start(name)
 		}
 		state := func() syncrep.State {
 			snap, err := b.server.Open("/service/demo").Read(t.Context())
 			require.NoError(t, err)
-			acks, err := syncrep.ParseAcks(b.leader().fake.State().SyncNames)
+			acks, err := syncrep.ParseAcks(b.leader().fake.State().SyncStandbyNames)
 			require.NoError(t, err)
 			key := dcsstate.Decode(snap).Sync
 			return syncrep.State{Acks: acks, Votes: syncrep.Votes{Leader: key.Leader, Quorum: key.Quorum,
-				Voters: syncrep.Set(key.Standbys...)}}
+				Voters: syncrep.NewNames(key.Standbys...)}}
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
 		b.until("both standbys are in the sync key", 20*time.Second, func() bool { return len(state().Votes.Voters) == 2 })
 		late, other := stores[b.leader().name], b.replica().fake
 		late.next.Store(true)
-		other.Update(func(s *fakepg.FakeState) { s.Partitioned = true })
+		other.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = true })
 		b.until("the change is in progress", 20*time.Second, func() bool { return !late.next.Load() })
-		other.Update(func(s *fakepg.FakeState) { s.Partitioned = false })
+		other.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
 		b.until("both standbys are synchronous", 20*time.Second, func() bool { return len(state().Acks.Members) == 2 })
 		late.DeliverLate()
-		require.NoError(t, state().Safe(b.leader().name), "%+v", state())
+		require.NoError(t, state().CheckSafe(b.leader().name), "%+v", state())
 	})
 }

@@ -111,7 +111,7 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 func (t *tasks) recordTaskEnd(old *task, err error) {
 	now := t.host.Now()
 	took := now - old.startedAt
-	name := api.TaskCounter(old.kind)
+	name := api.TaskCounterPrefix(old.kind)
 	t.counters.RecordOperation(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
 	t.logTaskResult(old, took, err)
 	old.hasReturned, old.finishedAt, old.err, old.observationsAtEnd = true, now, err, t.server.ObservationCount
@@ -176,7 +176,7 @@ func (t *tasks) recordPostmasterExit(e fence.Event) {
 func (t *tasks) reportPostgresDown() {
 	if t.LastOutcome.crashedAt != 0 && t.Current == nil {
 		why := cmp.Or(t.server.ExitReason, "no error was logged")
-		t.LastOutcome.retries, t.LastOutcome.crashedAt = t.LastOutcome.retries.Crashed(why, t.LastOutcome.crashedAt), 0
+		t.LastOutcome.retries, t.LastOutcome.crashedAt = t.LastOutcome.retries.ServerCrashed(why, t.LastOutcome.crashedAt), 0
 	}
 	running := t.guard.Err != nil || t.guard.Postmaster.Running
 	var start *postgres.StartError
@@ -185,7 +185,7 @@ func (t *tasks) reportPostgresDown() {
 	case t.server.Responding && running:
 		t.problems.Clear(problem.PostgresNotRunning)
 		if t.Current == nil {
-			t.LastOutcome.retries = t.LastOutcome.retries.Responded(t.host.Now())
+			t.LastOutcome.retries = t.LastOutcome.retries.ServerResponded(t.host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
 		t.problems.Clear(problem.PostgresNotRunning)

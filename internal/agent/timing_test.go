@@ -122,7 +122,7 @@ func TestTTLBeyondTheStore(t *testing.T) {
 			fakes[name] = b.make(name)
 			b.nodes[name].through = &shortSessions{Store: b.nodes[name].store, most: 40 * time.Second}
 		}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		b.start("a")
 		b.start("b")
 		defer b.stop()
@@ -161,7 +161,7 @@ func TestFailingAcquisitionsBackOff(t *testing.T) {
 			return r.Epoch
 		}
 		l.guard.RefuseEpochs(true)
-		l.guard.Replace("another") // This also ends its server and its epoch.
+		l.guard.SimulateRestart("another") // This also ends its server and its epoch.
 		before := epoch()
 		<-time.After(2 * time.Minute)
 		synctest.Wait()

@@ -38,14 +38,14 @@ func TestUnpreparedIsOfOneCluster(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBubble(t)
 				defer b.stop()
-				fakepg.Join(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
+				fakepg.Connect(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 				n := b.nodes["b"]
 				delete(b.nodes, "b")
 				b.start("a")
 				b.until("created", 20*time.Second, func() bool { return b.leader() != nil })
 				b.nodes["b"] = n
 				withStateFile(t, n, text)
-				n.fake.Fail("PrepareCluster", errors.New("post_bootstrap: the table exists"))
+				n.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: the table exists"))
 				b.start("b")
 				b.until("healthy", 20*time.Second, b.healthy)
 				require.NotContains(t, n.state(t), "unprepared")
@@ -71,7 +71,7 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 		require.NoError(t, <-a.done)
 		require.Equal(t, 1, calls(a, "PrepareCluster"))
 		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
-		a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: too many clients"))
+		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: too many clients"))
 		b.start("a")
 		b.until("user creation was retried", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 2 })
 		<-time.After(time.Minute)
@@ -82,7 +82,7 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 		tries := calls(a, "PrepareCluster")
 		require.Greater(t, tries, 2)
 		require.LessOrEqual(t, tries, 5, "retries must back off")
-		a.fake.Fail("PrepareCluster", nil)
+		a.fake.FailMethod("PrepareCluster", nil)
 		b.until("the users are created", 2*time.Minute, func() bool { return calls(a, "PrepareCluster") > tries })
 		<-time.After(10 * time.Minute)
 		require.Equal(t, tries+1, calls(a, "PrepareCluster"))
@@ -100,7 +100,7 @@ func TestUnpreparedEndsWithTheFirstTimeline(t *testing.T) {
 		b.until("created", 20*time.Second, func() bool { return b.leader() != nil })
 		a.node.Detach()
 		require.NoError(t, <-a.done)
-		a.fake.Update(func(s *fakepg.FakeState) {
+		a.fake.UpdateState(func(s *fakepg.FakeState) {
 			s.Timeline, s.History = 2, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: s.LSN}}}
 		})
 		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
@@ -123,11 +123,11 @@ func TestUnpreparedDoesNotDelayARestart(t *testing.T) {
 		a.node.Detach()
 		require.NoError(t, <-a.done)
 		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
-		a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: too many clients"))
+		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: too many clients"))
 		b.start("a")
 		b.until("user creation was retried four times", 5*time.Minute, func() bool { return calls(a, "PrepareCluster") == 5 })
 		a.fake.Process().Signal(syscall.SIGKILL)
-		took := b.until("the primary accepts writes again", time.Minute, func() bool { return a.fake.Write(1) })
+		took := b.until("the primary accepts writes again", time.Minute, func() bool { return a.fake.WriteWAL(1) })
 		require.Less(t, took, time.Second)
 	})
 }
@@ -139,7 +139,7 @@ func TestPreparedStateIsPersisted(t *testing.T) {
 		defer b.stop()
 		b.make("a")
 		a := b.nodes["a"]
-		a.fake.Delay("PrepareCluster", time.Second)
+		a.fake.DelayMethod("PrepareCluster", time.Second)
 		b.start("a")
 		b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
 		obstacle := filepath.Join(a.stateDir, "state.json.tmp")

@@ -155,7 +155,7 @@ func (n *Node) preferOtherLeaderReason() string {
 	if n.server.DiskProblem != "" {
 		return n.server.DiskProblem
 	}
-	if _, isLeader := n.lease.Open(); isLeader && n.server.Responding {
+	if _, isLeader := n.lease.LatestEpoch(); isLeader && n.server.Responding {
 		if text := n.server.CrashLoopReason(); text != "" {
 			return text
 		}
@@ -163,5 +163,5 @@ func (n *Node) preferOtherLeaderReason() string {
 	if why := n.tasks.stepDownReason(); why != "" {
 		return why
 	}
-	return n.tasks.LastOutcome.retries.Unstartable(n.host.Now(), n.config.TTL)
+	return n.tasks.LastOutcome.retries.PersistentStartError(n.host.Now(), n.config.TTL)
 }

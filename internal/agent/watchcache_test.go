@@ -109,7 +109,7 @@ func TestWatchCache(t *testing.T) {
 			stores[name] = &watchCacheStore{readStore: readStore{Store: b.nodes[name].store}}
 			b.nodes[name].through = stores[name]
 		}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		for name := range fakes {
 			b.start(name)
 		}

@@ -25,7 +25,7 @@ func TestNodeMethods(t *testing.T) {
 		node := b.leader().node
 		v := node.View()
 		require.True(t, v.Lease.Open)
-		all := policy.Promotable(v, policy.Config{Dynamic: v.Cluster.Config.Dynamic})
+		all := policy.EvaluateCandidates(v, policy.Config{Dynamic: v.Cluster.Config.Dynamic})
 		require.Len(t, all, 1)
 
 		f, err := node.WhatIf(t.Context(), v.Self.Name)

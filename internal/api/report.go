@@ -101,9 +101,9 @@ type DecisionRecord struct {
 	Operation *Operation `json:"operation,omitempty"`
 }
 
-// TaskCounter returns the prefix of a task's counters. Append _total, _seconds_total or _failed_total to get a key of
+// TaskCounterPrefix returns the prefix of a task's counters. Append _total, _seconds_total or _failed_total to get a key of
 // Report.Counters.
-func TaskCounter(kind policy.TaskKind) string {
+func TaskCounterPrefix(kind policy.TaskKind) string {
 	return "task_" + strings.ReplaceAll(string(kind), " ", "_")
 }
 

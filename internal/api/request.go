@@ -29,7 +29,7 @@ func (r RestartRequest) Published() map[string]any {
 		m["role"] = r.Role
 	}
 	if r.Below != 0 {
-		m["postgres_version"] = versionText(r.Below)
+		m["postgres_version"] = formatVersion(r.Below)
 	}
 	if r.Timeout != 0 {
 		m["timeout"] = int64(r.Timeout / time.Second)
@@ -40,8 +40,8 @@ func (r RestartRequest) Published() map[string]any {
 	return m
 }
 
-// versionText is the inverse of ParseVersion.
-func versionText(v int) string {
+// formatVersion is the inverse of ParseVersion.
+func formatVersion(v int) string {
 	if v >= 100000 {
 		return fmt.Sprintf("%d.%d", v/10000, v%10000)
 	}
@@ -54,9 +54,9 @@ type ReinitializeRequest struct {
 	FromLeader bool // take a base backup from the leader
 }
 
-// ReinitDropped begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted and then
+// ReinitDroppedPrefix begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted and then
 // could not be started.
-const ReinitDropped = "the requested reinitialization was not carried out: "
+const ReinitDroppedPrefix = "the requested reinitialization was not carried out: "
 
 type authorKey struct{}
 

@@ -22,38 +22,38 @@ import (
 // affect the others. Each callback handles one event at a time, and a newer event cancels the one being applied. A
 // Runner is safe for concurrent use.
 type Runner struct {
-	log  *slog.Logger
-	done sync.WaitGroup
+	log          *slog.Logger
+	runningCalls sync.WaitGroup
 
-	mu      sync.Mutex
-	closed  bool // no new events, no retries
-	aborted bool // queued events are dropped
-	until   time.Time
-	workers []*worker
+	mu           sync.Mutex
+	closed       bool // no new events, no retries
+	aborted      bool // queued events are dropped
+	primaryUntil time.Time
+	workers      []*worker
 }
 
 // worker delivers events to one callback, in order. A callback with Options.NoRetry has a second worker for reloads, as in
 // Patroni (reference section 5.23).
 type worker struct {
 	callbacks.Options
-	callback callbacks.Callback
-	reloads  bool
+	callback       callbacks.Callback
+	handlesReloads bool
 
-	event      *callbacks.Event // the newest event; nil before the first
-	pending    bool             // event has not been applied yet
-	busy       bool
-	startedAt  time.Time
-	cancel     context.CancelFunc
-	failures   int
-	lastError  string          // error of the last attempt; empty after a success
-	lastPanic  callbacks.Event // the last event that caused a panic; accessed only by the calling goroutine
-	retryTimer *time.Timer
+	newestEvent    *callbacks.Event // the newest event; nil before the first
+	eventPending   bool             // event has not been applied yet
+	callRunning    bool
+	callStartedAt  time.Time
+	cancel         context.CancelFunc
+	failures       int
+	lastError      string          // error of the last attempt; empty after a success
+	lastPanicEvent callbacks.Event // the last event that caused a panic; accessed only by the calling goroutine
+	retryTimer     *time.Timer
 }
 
 // Timeouts and backoff of a call.
 const (
 	defaultTimeout = 30 * time.Second
-	stalledAfter   = 10 * time.Second // a call that has not returned after this long is reported
+	stallThreshold = 10 * time.Second // a call that has not returned after this long is reported
 	initialBackoff = time.Second      // doubles with each retry
 	maxBackoff     = time.Minute
 )
@@ -72,7 +72,7 @@ func New(all []callbacks.Callback, log *slog.Logger) *Runner {
 		r.workers = append(r.workers, &w)
 		if w.NoRetry {
 			reloadWorker := w
-			reloadWorker.reloads = true
+			reloadWorker.handlesReloads = true
 			r.workers = append(r.workers, &reloadWorker)
 		}
 	}
@@ -88,9 +88,9 @@ func (r *Runner) Notify(e callbacks.Event) {
 	}
 	e.At = time.Now()
 	for _, w := range r.workers {
-		if w.reloads == (e.Action == callbacks.OnReload) {
-			w.event, w.failures = &e, 0
-			r.start(w)
+		if w.handlesReloads == (e.Action == callbacks.OnReload) {
+			w.newestEvent, w.failures = &e, 0
+			r.scheduleCall(w)
 		}
 	}
 }
@@ -100,33 +100,33 @@ func (r *Runner) Notify(e callbacks.Event) {
 func (r *Runner) LeaseRenewed(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.until = until
+	r.primaryUntil = until
 	for _, w := range r.workers {
-		idleAsPrimary := !w.busy && w.event != nil && w.event.Primary()
+		idleAsPrimary := !w.callRunning && w.newestEvent != nil && w.newestEvent.Primary()
 		if w.ReapplyOnRenewal && idleAsPrimary && !r.closed {
-			r.start(w)
+			r.scheduleCall(w)
 		}
 	}
 }
 
-// start applies the worker's newest event, now or after the running call returns. r.mu must be held.
-func (r *Runner) start(w *worker) {
-	w.pending = true
+// scheduleCall applies the worker's newest event, now or after the running call returns. r.mu must be held.
+func (r *Runner) scheduleCall(w *worker) {
+	w.eventPending = true
 	if w.retryTimer != nil {
 		w.retryTimer.Stop()
 	}
-	if w.busy {
+	if w.callRunning {
 		w.cancel()
 		return
 	}
-	r.applyNewest(w)
+	r.applyNewestEvent(w)
 }
 
-// applyNewest calls the callback with the newest event in a new goroutine. r.mu must be held.
-func (r *Runner) applyNewest(w *worker) {
-	e := *w.event
+// applyNewestEvent calls the callback with the newest event in a new goroutine. r.mu must be held.
+func (r *Runner) applyNewestEvent(w *worker) {
+	e := *w.newestEvent
 	if e.Primary() {
-		e.Until = r.until
+		e.Until = r.primaryUntil
 	}
 	timeout := w.Timeout
 	if timeout == 0 && !w.NoRetry {
@@ -136,12 +136,12 @@ func (r *Runner) applyNewest(w *worker) {
 		timeout = math.MaxInt64
 	}
 	ctx, cancel := context.WithTimeoutCause(context.Background(), timeout, fmt.Errorf("timed out after %v", timeout))
-	w.pending = false
-	w.busy = true
-	w.startedAt = time.Now()
+	w.eventPending = false
+	w.callRunning = true
+	w.callStartedAt = time.Now()
 	w.cancel = cancel
-	r.done.Go(func() {
-		err := r.apply(ctx, w, e)
+	r.runningCalls.Go(func() {
+		err := r.invokeCallback(ctx, w, e)
 		cancel()
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -151,15 +151,15 @@ func (r *Runner) applyNewest(w *worker) {
 
 // finishCall handles the result of a call: it applies a newer event or schedules a retry. r.mu must be held.
 func (r *Runner) finishCall(w *worker, err error) {
-	w.busy = false
+	w.callRunning = false
 	switch {
 	case r.aborted:
-	case w.pending:
-		r.applyNewest(w)
+	case w.eventPending:
+		r.applyNewestEvent(w)
 	case err == nil:
 		w.failures, w.lastError = 0, ""
 	case !w.NoRetry:
-		w.lastError = localEndpoint.ReplaceAllString(err.Error(), "")
+		w.lastError = localAddressPattern.ReplaceAllString(err.Error(), "")
 		if r.closed {
 			return
 		}
@@ -168,23 +168,23 @@ func (r *Runner) finishCall(w *worker, err error) {
 		w.retryTimer = time.AfterFunc(backoff, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if !r.closed && !w.busy {
-				r.applyNewest(w)
+			if !r.closed && !w.callRunning {
+				r.applyNewestEvent(w)
 			}
 		})
 	}
 }
 
-// localEndpoint matches the local address in an error from package net. The port differs on each attempt, which would
+// localAddressPattern matches the local address in an error from package net. The port differs on each attempt, which would
 // make every retry look like a new problem.
-var localEndpoint = regexp.MustCompile(`\S+:[0-9]+->`)
+var localAddressPattern = regexp.MustCompile(`\S+:[0-9]+->`)
 
-func (r *Runner) apply(ctx context.Context, w *worker, e callbacks.Event) error {
+func (r *Runner) invokeCallback(ctx context.Context, w *worker, e callbacks.Event) error {
 	log := r.log.With("callback", w.Name, "action", string(e.Action), "role", string(e.Role))
 	returned := make(chan struct{})
 	defer close(returned)
 	defer context.AfterFunc(ctx, func() {
-		if !closedWithin(returned, stalledAfter) {
+		if !closedWithin(returned, stallThreshold) {
 			log.Error("callback ignores cancellation; it receives no events until it returns")
 		}
 	})()
@@ -206,8 +206,8 @@ func applyWithRecover(ctx context.Context, w *worker, e callbacks.Event, log *sl
 			err = fmt.Errorf("panic: %v", p)
 			event := e
 			event.Until = time.Time{} // the only field that a renewal changes
-			if event != w.lastPanic {
-				w.lastPanic = event
+			if event != w.lastPanicEvent {
+				w.lastPanicEvent = event
 				log.Error("callback panicked", "error", err, "stack", string(debug.Stack()))
 			}
 		}
@@ -232,20 +232,20 @@ func (r *Runner) Problems() []problem.Problem {
 // early to tell. A callback with Options.NoRetry has no desired state, so it never has a problem.
 func (w *worker) problem() problem.Problem {
 	switch {
-	case w.NoRetry || w.event == nil:
+	case w.NoRetry || w.newestEvent == nil:
 	case w.lastError != "":
 		return problem.Problem{
 			Code:    problem.CallbackFailed,
 			Subject: w.Name,
-			Cause:   fmt.Sprintf("callback %s failed for role %s: %s", w.Name, w.event.Role, w.lastError),
+			Cause:   fmt.Sprintf("callback %s failed for role %s: %s", w.Name, w.newestEvent.Role, w.lastError),
 			Remedy:  "correct the error, because clients may still be routed by the previous role; pgregent keeps retrying",
 		}
-	case w.busy && time.Since(w.startedAt) > stalledAfter:
+	case w.callRunning && time.Since(w.callStartedAt) > stallThreshold:
 		return problem.Problem{
 			Code:    problem.CallbackStalled,
 			Subject: w.Name,
-			Cause: fmt.Sprintf("callback %s for role %s has been running since %s", w.Name, w.event.Role,
-				w.startedAt.Format(time.TimeOnly)),
+			Cause: fmt.Sprintf("callback %s for role %s has been running since %s", w.Name, w.newestEvent.Role,
+				w.callStartedAt.Format(time.TimeOnly)),
 			Remedy: "check the system that the callback updates",
 		}
 	}
@@ -263,11 +263,11 @@ func (r *Runner) Close(grace time.Duration) {
 	r.closed = true
 	r.mu.Unlock()
 	done := make(chan struct{})
-	go func() { r.done.Wait(); close(done) }()
+	go func() { r.runningCalls.Wait(); close(done) }()
 	if !closedWithin(done, grace) {
-		r.abort()
+		r.abortCalls()
 		if !closedWithin(done, closeGrace) {
-			r.logAbandoned()
+			r.logAbandonedCallbacks()
 		}
 	}
 	for _, p := range r.Problems() {
@@ -275,12 +275,12 @@ func (r *Runner) Close(grace time.Duration) {
 	}
 }
 
-// logAbandoned logs the callbacks that are still running.
-func (r *Runner) logAbandoned() {
+// logAbandonedCallbacks logs the callbacks that are still running.
+func (r *Runner) logAbandonedCallbacks() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, w := range r.workers {
-		if w.busy {
+		if w.callRunning {
 			r.log.Error("abandoning a callback that ignores cancellation", "callback", w.Name)
 		}
 	}
@@ -298,13 +298,13 @@ func closedWithin(done <-chan struct{}, d time.Duration) bool {
 	}
 }
 
-// abort drops queued events and cancels running calls.
-func (r *Runner) abort() {
+// abortCalls drops queued events and cancels running calls.
+func (r *Runner) abortCalls() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.aborted = true
 	for _, w := range r.workers {
-		if w.busy {
+		if w.callRunning {
 			w.cancel()
 		}
 	}

@@ -66,9 +66,9 @@ func (c *Cluster) Member(name string) (Member, bool) {
 	return Member{}, false
 }
 
-// Known returns the members sorted by name. If failsafe is true, it includes members that are listed only in the
+// KnownMembers returns the members sorted by name. If failsafe is true, it includes members that are listed only in the
 // `failsafe` key: their member keys have expired, but their WAL positions still count in an election, as in Patroni.
-func (c *Cluster) Known(failsafe bool) []Member {
+func (c *Cluster) KnownMembers(failsafe bool) []Member {
 	known := c.Members
 	for name, url := range c.Failsafe.Members {
 		if _, ok := c.Member(name); !ok && failsafe {
@@ -213,8 +213,8 @@ type Archive struct {
 	Missing []string
 }
 
-// Gap describes the missing WAL and its consequence. It returns "" if nothing is missing.
-func (a Archive) Gap() string {
+// DescribeGap describes the missing WAL and its consequence. It returns "" if nothing is missing.
+func (a Archive) DescribeGap() string {
 	if len(a.Missing) == 0 {
 		return ""
 	}
@@ -272,9 +272,9 @@ type LeaseMetadata struct {
 	Flushed FlushedWAL `json:"flushed,omitzero"`
 }
 
-// maxBefore limits the length of the Before chain, that is, the number of consecutive announced promotions whose
+// maxBeforeChainLength limits the length of the Before chain, that is, the number of consecutive announced promotions whose
 // outcome is unknown.
-const maxBefore = 4
+const maxBeforeChainLength = 4
 
 // maxRemotePromotions limits the number of remote promotions in the lease metadata, and thus how many of them a member
 // may miss.

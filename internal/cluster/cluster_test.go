@@ -31,12 +31,12 @@ func TestMemberFields(t *testing.T) {
 func TestAddress(t *testing.T) {
 	c := Cluster{Members: []Member{{Name: "a", ConnURL: "postgres://10.2.0.1:5433/postgres"}, {Name: "new"},
 		{Name: "b", ConnURL: "postgres://10.2.0.2:5433/postgres"}}}
-	host, port, ok := c.Address()
+	host, port, ok := c.UpstreamHostPort()
 	require.True(t, ok)
 	require.Equal(t, "10.2.0.1,10.2.0.2", host)
 	require.Equal(t, 5433, port)
 	c.Members[2].ConnURL = "postgres://10.2.0.2:5434/postgres"
-	_, _, ok = c.Address()
+	_, _, ok = c.UpstreamHostPort()
 	require.False(t, ok)
 }
 
@@ -138,16 +138,16 @@ func TestYAMLValues(t *testing.T) {
 		require.False(t, truthy(v), "%#v", v)
 	}
 	for _, v := range []any{"7", json.Number("7"), json.Number("7.2")} {
-		require.EqualValues(t, 7, lsn(v), "%#v", v)
+		require.EqualValues(t, 7, asLSN(v), "%#v", v)
 	}
 	for _, v := range []any{nil, true, "-7", "x", json.Number("-7.5"), json.Number("1e300"), json.Number("x")} {
-		require.EqualValues(t, 0, lsn(v), "%#v", v)
+		require.EqualValues(t, 0, asLSN(v), "%#v", v)
 	}
 	for in, want := range map[float64]int64{math.Inf(1): math.MaxInt64, math.Inf(-1): math.MinInt64, math.NaN(): 0,
 		2.5: 2, 3.5: 4} {
 		require.Equal(t, want, roundInt(in), "%v", in)
 	}
-	require.Equal(t, "nan inf -inf", pyStr(math.NaN())+" "+pyStr(math.Inf(1))+" "+pyStr(math.Inf(-1)))
+	require.Equal(t, "nan inf -inf", pythonStr(math.NaN())+" "+pythonStr(math.Inf(1))+" "+pythonStr(math.Inf(-1)))
 }
 
 // The lineage omits promotions on branches that a later promotion abandoned.
@@ -190,6 +190,6 @@ func TestReplacedLineageIsKept(t *testing.T) {
 	for n := &again; n != nil; n = n.Before {
 		depth++
 	}
-	require.Equal(t, maxBefore+1, depth)
+	require.Equal(t, maxBeforeChainLength+1, depth)
 	require.Empty(t, LeaseMetadata{Promotion: Promotion{2, 9, "3-c/s"}}.WithoutPromotion().Lineage())
 }

@@ -46,7 +46,7 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 		}
 		switch matchPromotion(local, remote, tl) {
 		case matchDifferent:
-			return RelationOtherPromotion, forkBefore(local.History, remote.History, tl)
+			return RelationOtherPromotion, forkPointBefore(local.History, remote.History, tl)
 		case matchUnpublished:
 			return RelationUnknown, wal.Position{}
 		}
@@ -110,7 +110,7 @@ func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 		}
 	}
 	// Any of the later remote timeline IDs, up to end, may also occur in the unknown part of local.
-	for _, tl := range timelines(remote) {
+	for _, tl := range branchTimelines(remote) {
 		if tl > tip && tl <= end {
 			return RelationOtherPromotion, fork
 		}
@@ -118,8 +118,8 @@ func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 	return RelationDiverged, fork
 }
 
-// timelines returns the timelines of b in order.
-func timelines(b Branch) []wal.Timeline {
+// branchTimelines returns the timelines of b in order.
+func branchTimelines(b Branch) []wal.Timeline {
 	var out []wal.Timeline
 	for _, s := range b.History.Switches {
 		out = append(out, s.Timeline)
@@ -129,16 +129,16 @@ func timelines(b Branch) []wal.Timeline {
 
 // timelinesWithWAL returns the timelines of b in order, up to the one on which its WAL ends.
 func timelinesWithWAL(b Branch) []wal.Timeline {
-	out := timelines(b)
+	out := branchTimelines(b)
 	if i := slices.Index(out, b.End.Timeline); i >= 0 {
 		out = out[:i+1]
 	}
 	return out
 }
 
-// forkBefore returns the last position that both histories share before timeline tl of local. It returns zero if tl is
+// forkPointBefore returns the last position that both histories share before timeline tl of local. It returns zero if tl is
 // the first timeline.
-func forkBefore(local, remote wal.History, tl wal.Timeline) wal.Position {
+func forkPointBefore(local, remote wal.History, tl wal.Timeline) wal.Position {
 	i := slices.IndexFunc(local.Switches, func(s wal.Switch) bool { return s.Timeline >= tl })
 	if i < 0 {
 		i = len(local.Switches)
@@ -229,8 +229,8 @@ func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 	}
 	relabeled := false
 	for _, old := range n.Lineage() {
-		if p.ID != "" && n.isAmbiguous(old, local) {
-			old.ID = unverifiedPrefix + strconv.FormatUint(p.Epoch(), 10)
+		if p.ID != "" && n.isTimelineAmbiguous(old, local) {
+			old.ID = unverifiedIDPrefix + strconv.FormatUint(p.Epoch(), 10)
 			relabeled = true
 		}
 		add(old)
@@ -243,7 +243,7 @@ func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 		line = line[k-MaxPromotions:]
 	}
 	replaced := n.Promotion.ID != "" && n.Promotion.ID != p.ID && (relabeled || !slices.Contains(line, n.Promotion))
-	before := n.Before.truncateChain(maxBefore - 1)
+	before := n.Before.truncateBeforeChain(maxBeforeChainLength - 1)
 	if n.Before = nil; replaced {
 		n.Before = &LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
 			Before: before}
@@ -255,14 +255,14 @@ func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 	return n
 }
 
-// unverifiedPrefix starts the ID of a timeline that exists in two versions, when the promoted member does not know which
+// unverifiedIDPrefix starts the ID of a timeline that exists in two versions, when the promoted member does not know which
 // one it has. No other member has that ID, so none streams or rewinds across that timeline by mistake.
-const unverifiedPrefix = "unverified:"
+const unverifiedIDPrefix = "unverified:"
 
-// isAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and local does not show
+// isTimelineAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and local does not show
 // which one it has. The ID RemotePrimary is given only to a timeline that both clusters have created.
-func (n LeaseMetadata) isAmbiguous(old Promotion, local Branch) bool {
-	if old.ID != RemotePrimary && !strings.HasPrefix(old.ID, unverifiedPrefix) {
+func (n LeaseMetadata) isTimelineAmbiguous(old Promotion, local Branch) bool {
+	if old.ID != RemotePrimary && !strings.HasPrefix(old.ID, unverifiedIDPrefix) {
 		return false
 	}
 	if _, known := promotionIDAt(local, old.Timeline); known {
@@ -321,13 +321,13 @@ func (n LeaseMetadata) popPromotion() LeaseMetadata {
 	return n
 }
 
-// truncateChain returns a copy of n whose Before chain has at most the given length, including n itself.
-func (n *LeaseMetadata) truncateChain(maximum int) *LeaseMetadata {
+// truncateBeforeChain returns a copy of n whose Before chain has at most the given length, including n itself.
+func (n *LeaseMetadata) truncateBeforeChain(maximum int) *LeaseMetadata {
 	if n == nil || maximum <= 0 {
 		return nil
 	}
 	return &LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
-		Before: n.Before.truncateChain(maximum - 1)}
+		Before: n.Before.truncateBeforeChain(maximum - 1)}
 }
 
 // WithoutPromotion returns the metadata as it was before Promotion was announced. Use it if that promotion never happened.

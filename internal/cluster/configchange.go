@@ -20,20 +20,20 @@ type configAuthor struct {
 	Change string `json:"change"`
 }
 
-func changeID(replacedVersion uint64, config []byte) string {
+func configChangeID(replacedVersion uint64, config []byte) string {
 	return fmt.Sprintf("%d:%x", replacedVersion, sha256.Sum256(config))
 }
 
 // EncodeConfigAuthor returns the value of [KeyConfigAuthor] for a write of config over replacedVersion of [KeyConfig].
 func EncodeConfigAuthor(author string, replacedVersion uint64, config []byte) []byte {
-	return []byte(jsonText(configAuthor{Author: author, Change: changeID(replacedVersion, config)}))
+	return []byte(jsonText(configAuthor{Author: author, Change: configChangeID(replacedVersion, config)}))
 }
 
 // ConfigAuthor returns the author in record, a value of [KeyConfigAuthor], if it describes the write of config over
 // replacedVersion. Otherwise it returns the empty string.
 func ConfigAuthor(record []byte, replacedVersion uint64, config []byte) string {
 	var a configAuthor
-	if json.Unmarshal(record, &a) != nil || a.Change != changeID(replacedVersion, config) {
+	if json.Unmarshal(record, &a) != nil || a.Change != configChangeID(replacedVersion, config) {
 		return ""
 	}
 	return a.Author
@@ -42,10 +42,10 @@ func ConfigAuthor(record []byte, replacedVersion uint64, config []byte) string {
 // DiffConfig describes the differences between two dynamic configurations, one setting per element, in the form
 // "path: old -> new" and sorted by path. Values are redacted as by [Redact]; a changed secret is still listed.
 func DiffConfig(before, after map[string]any) []string {
-	return diff(nil, before, after)
+	return diffValues(nil, before, after)
 }
 
-func diff(path []string, before, after any) []string {
+func diffValues(path []string, before, after any) []string {
 	oldMap, wasMap := before.(map[string]any)
 	newMap, isMap := after.(map[string]any)
 	bothMappings := (wasMap || before == nil) && (isMap || after == nil)
@@ -59,7 +59,7 @@ func diff(path []string, before, after any) []string {
 			newValue, exists := newMap[name]
 			switch {
 			case oldValue != nil || newValue != nil:
-				lines = append(lines, diff(at, oldValue, newValue)...)
+				lines = append(lines, diffValues(at, oldValue, newValue)...)
 			case exists && !existed: // a null is significant: it defines a physical slot
 				lines = append(lines, strings.Join(at, ".")+": (unset) -> null")
 			case existed && !exists:

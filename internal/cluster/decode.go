@@ -24,8 +24,8 @@ type Item struct {
 	Session string
 }
 
-// parse decodes a single JSON value, keeping numbers exact.
-func parse[T any](value []byte) (v T, err error) {
+// parseJSON decodes a single JSON value, keeping numbers exact.
+func parseJSON[T any](value []byte) (v T, err error) {
 	d := json.NewDecoder(bytes.NewReader(value))
 	d.UseNumber()
 	if err = d.Decode(&v); err == nil && d.More() {
@@ -34,8 +34,8 @@ func parse[T any](value []byte) (v T, err error) {
 	return v, err
 }
 
-func object(value []byte) (map[string]any, error) {
-	m, err := parse[map[string]any](value)
+func parseJSONObject(value []byte) (map[string]any, error) {
+	m, err := parseJSON[map[string]any](value)
 	if err == nil && m == nil {
 		err = errors.New("the value is null")
 	}
@@ -45,21 +45,21 @@ func object(value []byte) (map[string]any, error) {
 	return m, nil
 }
 
-// object decodes value as a JSON object. On failure it sets k.Err and returns nil.
-func (k *Key) object(name string, value []byte) map[string]any {
-	m, err := object(value)
+// decodeObject decodes value as a JSON object. On failure it sets k.Err and returns nil.
+func (k *Key) decodeObject(name string, value []byte) map[string]any {
+	m, err := parseJSONObject(value)
 	if err != nil {
-		*k = k.withError(name, err)
+		*k = k.withParseError(name, err)
 	}
 	return m
 }
 
-func (k Key) withError(name string, err error) Key {
+func (k Key) withParseError(name string, err error) Key {
 	k.Err = fmt.Errorf("cluster: cannot parse the %s key: %w", name, err)
 	return k
 }
 
-func str(v any) string {
+func asString(v any) string {
 	switch v := v.(type) {
 	case string:
 		return v
@@ -69,8 +69,8 @@ func str(v any) string {
 	return ""
 }
 
-// number converts a JSON number or a numeric string to an integer.
-func number(v any) (int64, bool) {
+// asInt converts a JSON number or a numeric string to an integer.
+func asInt(v any) (int64, bool) {
 	switch v := v.(type) {
 	case json.Number:
 		if i, err := v.Int64(); err == nil {
@@ -85,15 +85,15 @@ func number(v any) (int64, bool) {
 	return 0, false
 }
 
-func lsn(v any) wal.LSN {
-	if i, ok := number(v); ok && i > 0 {
+func asLSN(v any) wal.LSN {
+	if i, ok := asInt(v); ok && i > 0 {
 		return wal.LSN(i)
 	}
 	return 0
 }
 
 func decodeConfig(k Key, value []byte) Config {
-	m := k.object(KeyConfig, value)
+	m := k.decodeObject(KeyConfig, value)
 	return Config{Key: k, Raw: m, Dynamic: ParseDynamic(m)}
 }
 
@@ -104,18 +104,18 @@ func decodeFailover(k Key, value []byte) Failover {
 	if text == "" || text == "null" {
 		return Failover{Key: k}
 	}
-	m, err := object(value)
+	m, err := parseJSONObject(value)
 	if err != nil {
 		parts := strings.Split(text, ":")
 		if len(parts) < 2 || strings.ContainsAny(text, `{}[]"`) || !utf8.ValidString(text) {
-			return Failover{Key: k.withError(KeyFailover, err)}
+			return Failover{Key: k.withParseError(KeyFailover, err)}
 		}
 		return Failover{Key: k, Leader: strings.TrimSpace(parts[0]), Candidate: strings.TrimSpace(parts[1])}
 	}
-	f := Failover{Key: k, Leader: str(m["leader"]), Candidate: str(m["member"]), Refused: str(m["refused"])}
-	if at := str(m["scheduled_at"]); at != "" {
+	f := Failover{Key: k, Leader: asString(m["leader"]), Candidate: asString(m["member"]), Refused: asString(m["refused"])}
+	if at := asString(m["scheduled_at"]); at != "" {
 		if f.ScheduledAt, err = ParseTime(at); err != nil {
-			f = Failover{Key: k.withError(KeyFailover, err)}
+			f = Failover{Key: k.withParseError(KeyFailover, err)}
 		}
 	}
 	return f
@@ -145,18 +145,18 @@ func decodeSync(k Key, value []byte) Sync {
 	if string(bytes.TrimSpace(value)) == "null" {
 		return Sync{Key: k}
 	}
-	m := k.object(KeySync, value)
-	s := Sync{Key: k, Leader: str(m["leader"])}
+	m := k.decodeObject(KeySync, value)
+	s := Sync{Key: k, Leader: asString(m["leader"])}
 	if s.Leader == "" {
 		return s
 	}
-	for name := range strings.SplitSeq(str(m["sync_standby"]), ",") {
+	for name := range strings.SplitSeq(asString(m["sync_standby"]), ",") {
 		if name = strings.TrimSpace(name); name != "" {
 			s.Standbys = append(s.Standbys, name)
 		}
 	}
 	slices.Sort(s.Standbys)
-	if q, ok := number(m["quorum"]); ok && q > 0 && q < 1000 {
+	if q, ok := asInt(m["quorum"]); ok && q > 0 && q < 1000 {
 		s.Quorum = int(q)
 	}
 	return s
@@ -164,38 +164,38 @@ func decodeSync(k Key, value []byte) Sync {
 
 // decodeStatus also accepts a bare integer, and objects that are encoded as JSON strings.
 func decodeStatus(k Key, value []byte) LeaderStatus {
-	if _, ok := number(string(value)); ok {
-		return LeaderStatus{Key: k, Optime: lsn(string(value))}
+	if _, ok := asInt(string(value)); ok {
+		return LeaderStatus{Key: k, Optime: asLSN(string(value))}
 	}
-	m := k.object(KeyStatus, value)
-	s := LeaderStatus{Key: k, Optime: lsn(m["optime"])}
-	if slots, ok := decodeEmbedded(m["slots"]).(map[string]any); ok {
+	m := k.decodeObject(KeyStatus, value)
+	s := LeaderStatus{Key: k, Optime: asLSN(m["optime"])}
+	if slots, ok := decodeEmbeddedJSON(m["slots"]).(map[string]any); ok {
 		s.Slots = map[string]wal.LSN{}
 		for name, v := range slots {
-			s.Slots[name] = lsn(v)
+			s.Slots[name] = asLSN(v)
 		}
 	}
-	if names, ok := decodeEmbedded(m["retain_slots"]).([]any); ok {
+	if names, ok := decodeEmbeddedJSON(m["retain_slots"]).([]any); ok {
 		for _, n := range names {
-			if name := str(n); name != "" {
+			if name := asString(n); name != "" {
 				s.RetainSlots = append(s.RetainSlots, name)
 			}
 		}
 	}
 	if a, ok := m["archive"].(map[string]any); ok {
-		tl, _ := number(a["timeline"])
-		s.Archive = Archive{Until: lsn(a["until"]), Timeline: wal.Timeline(tl), Missing: strings.Fields(str(a["missing"]))}
+		tl, _ := asInt(a["timeline"])
+		s.Archive = Archive{Until: asLSN(a["until"]), Timeline: wal.Timeline(tl), Missing: strings.Fields(asString(a["missing"]))}
 	}
 	return s
 }
 
-// decodeEmbedded decodes v as JSON if it is a string, and returns it unchanged otherwise.
-func decodeEmbedded(v any) any {
+// decodeEmbeddedJSON decodes v as JSON if it is a string, and returns it unchanged otherwise.
+func decodeEmbeddedJSON(v any) any {
 	s, ok := v.(string)
 	if !ok {
 		return v
 	}
-	out, err := parse[any]([]byte(s))
+	out, err := parseJSON[any]([]byte(s))
 	if err != nil {
 		return nil
 	}
@@ -203,28 +203,28 @@ func decodeEmbedded(v any) any {
 }
 
 func decodeHistory(k Key, value []byte) History {
-	lines, err := parse[[][]any](value)
+	lines, err := parseJSON[[][]any](value)
 	if err == nil && lines == nil {
 		err = errors.New("expected a list, got null")
 	}
 	if err != nil {
-		return History{Key: k.withError(KeyHistory, err)}
+		return History{Key: k.withParseError(KeyHistory, err)}
 	}
 	h := History{Key: k}
 	for _, l := range lines {
 		if len(l) < 3 {
 			continue
 		}
-		tl, ok := number(l[0])
+		tl, ok := asInt(l[0])
 		if !ok || tl <= 0 || tl > math.MaxUint32 {
-			return History{Key: k.withError(KeyHistory, fmt.Errorf("%v is not a timeline", l[0]))}
+			return History{Key: k.withParseError(KeyHistory, fmt.Errorf("%v is not a timeline", l[0]))}
 		}
-		entry := HistoryEntry{Timeline: wal.Timeline(tl), LSN: lsn(l[1]), Reason: str(l[2])}
+		entry := HistoryEntry{Timeline: wal.Timeline(tl), LSN: asLSN(l[1]), Reason: asString(l[2])}
 		if len(l) > 3 {
-			entry.At = str(l[3])
+			entry.At = asString(l[3])
 		}
 		if len(l) > 4 {
-			entry.NewLeader = str(l[4])
+			entry.NewLeader = asString(l[4])
 		}
 		h.Lines = append(h.Lines, entry)
 	}
@@ -232,10 +232,10 @@ func decodeHistory(k Key, value []byte) History {
 }
 
 func decodeFailsafe(k Key, value []byte) Failsafe {
-	m := k.object(KeyFailsafe, value)
+	m := k.decodeObject(KeyFailsafe, value)
 	f := Failsafe{Key: k, Members: map[string]string{}}
 	for name, v := range m {
-		f.Members[name] = str(v)
+		f.Members[name] = asString(v)
 	}
 	return f
 }
@@ -245,7 +245,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	if bytes.HasPrefix(value, []byte("postgres")) { // legacy: a URL with the api_url as application_name
 		u, err := url.Parse(string(value))
 		if err != nil {
-			m.Key = k.withError(MembersPrefix+name, err)
+			m.Key = k.withParseError(MembersPrefix+name, err)
 			return m
 		}
 		m.APIURL = u.Query().Get("application_name")
@@ -253,30 +253,30 @@ func decodeMember(k Key, name string, value []byte) Member {
 		m.ConnURL = u.String()
 		return m
 	}
-	o := m.object(MembersPrefix+name, value)
-	m.ConnURL, m.APIURL, m.ProxyURL = str(o["conn_url"]), str(o["api_url"]), str(o["proxy_url"])
-	m.State, m.Role, m.Version, m.Pgregent = str(o["state"]), str(o["role"]), str(o["version"]), str(o["pgregent"])
-	m.NoVote, m.AsyncCommit, m.LeaseSeen = o["no_vote"] == true, o["unwaited"] == true, str(o["lease_seen"])
+	o := m.decodeObject(MembersPrefix+name, value)
+	m.ConnURL, m.APIURL, m.ProxyURL = asString(o["conn_url"]), asString(o["api_url"]), asString(o["proxy_url"])
+	m.State, m.Role, m.Version, m.Pgregent = asString(o["state"]), asString(o["role"]), asString(o["version"]), asString(o["pgregent"])
+	m.NoVote, m.AsyncCommit, m.LeaseSeen = o["no_vote"] == true, o["unwaited"] == true, asString(o["lease_seen"])
 	m.Incomplete = o["incomplete"] == true
 	m.DiskFull = o["disk_full"] == true
 	m.DiskUnwritable = o["disk_unwritable"] == true
 	m.Stopping = o["stopping"] == true
-	m.AheadOfEpoch = uint64(lsn(o["ahead_of_epoch"]))
+	m.AheadOfEpoch = uint64(asLSN(o["ahead_of_epoch"]))
 	if all, ok := o["problems"].([]any); ok {
 		for _, p := range all {
-			m.Problems = append(m.Problems, str(p))
+			m.Problems = append(m.Problems, asString(p))
 		}
 	}
 	if all, ok := o["unreached"].(map[string]any); ok {
 		m.Unreached = make(map[string]string, len(all))
 		for member, why := range all {
-			m.Unreached[member] = str(why)
+			m.Unreached[member] = asString(why)
 		}
 	}
 	if out, ok := o["outside"].(map[string]any); ok {
-		m.Remote.End, _ = wal.ParseLSN(str(out["end"]))
+		m.Remote.End, _ = wal.ParseLSN(asString(out["end"]))
 		m.Remote.Replica = out["replica"] == true
-		m.Remote.UnreachableSince, _ = time.Parse(time.RFC3339, str(out["silent"]))
+		m.Remote.UnreachableSince, _ = time.Parse(time.RFC3339, asString(out["silent"]))
 	}
 	if m.Role == "master" {
 		m.Role = RolePrimary
@@ -285,19 +285,19 @@ func decodeMember(k Key, name string, value []byte) Member {
 		m.CheckpointAfterPromo = v
 	}
 	if t, ok := o["tags"].(map[string]any); ok {
-		m.Tags = plainNumbers(t)
+		m.Tags = convertJSONNumbers(t)
 	}
 	m.PendingRestart, _ = o["pending_restart"].(bool)
 	if reasons, ok := o["pending_restart_reason"].(map[string]any); ok {
 		m.PendingRestartReason = map[string]PendingChange{}
 		for name, v := range reasons {
 			r, _ := v.(map[string]any)
-			m.PendingRestartReason[name] = PendingChange{Old: str(r["old_value"]), New: str(r["new_value"])}
+			m.PendingRestartReason[name] = PendingChange{Old: asString(r["old_value"]), New: asString(r["new_value"])}
 		}
 	}
-	m.Location, m.ReplayLSN, m.ReceiveLSN = lsn(o["xlog_location"]), lsn(o["replay_lsn"]), lsn(o["receive_lsn"])
-	m.ReplicationState = str(o["replication_state"])
-	if tl, ok := number(o["timeline"]); ok && tl > 0 && tl <= math.MaxUint32 {
+	m.Location, m.ReplayLSN, m.ReceiveLSN = asLSN(o["xlog_location"]), asLSN(o["replay_lsn"]), asLSN(o["receive_lsn"])
+	m.ReplicationState = asString(o["replication_state"])
+	if tl, ok := asInt(o["timeline"]); ok && tl > 0 && tl <= math.MaxUint32 {
 		m.Timeline = wal.Timeline(tl)
 	}
 	m.ScheduledRestart, _ = o["scheduled_restart"].(map[string]any)
@@ -305,8 +305,8 @@ func decodeMember(k Key, name string, value []byte) Member {
 	return m
 }
 
-// plainNumbers converts json.Number values to int or float64, the types that the YAML decoder produces.
-func plainNumbers(m map[string]any) Tags {
+// convertJSONNumbers converts json.Number values to int or float64, the types that the YAML decoder produces.
+func convertJSONNumbers(m map[string]any) Tags {
 	t := Tags{}
 	for k, v := range m {
 		if n, ok := v.(json.Number); ok {

@@ -13,12 +13,12 @@ func Decode(items []Item) Cluster { return new(Decoder).Decode(items) }
 // Decoder decodes successive DCS snapshots like [Decode], but reuses the records of unchanged items. The returned
 // clusters share those records and must not be modified. The zero value is ready to use. A Decoder is not safe for
 // concurrent use.
-type Decoder struct{ last map[string]cachedItem }
+type Decoder struct{ cache map[string]cachedItem }
 
 // cachedItem is an item with the function that stores its record in a Cluster. The function is nil for unknown keys.
 type cachedItem struct {
-	item  Item
-	apply func(*Cluster)
+	item           Item
+	storeInCluster func(*Cluster)
 }
 
 // Decode is like the function [Decode], but reuses records from the previous call.
@@ -26,16 +26,16 @@ func (d *Decoder) Decode(items []Item) Cluster {
 	var c Cluster
 	seen := make(map[string]cachedItem, len(items))
 	for _, it := range items {
-		now, ok := d.last[it.Key]
+		now, ok := d.cache[it.Key]
 		if !ok || !now.item.equal(it) {
 			now = cachedItem{it, decodeItem(it)}
 		}
 		seen[it.Key] = now
-		if now.apply != nil {
-			now.apply(&c)
+		if now.storeInCluster != nil {
+			now.storeInCluster(&c)
 		}
 	}
-	d.last = seen
+	d.cache = seen
 	if !c.Config.Present || c.Config.Err != nil {
 		c.Config.Dynamic = ParseDynamic(nil)
 	}

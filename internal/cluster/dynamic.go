@@ -18,11 +18,11 @@ func DefaultDynamic() map[string]any {
 // whose agent hangs; here the guard enforces the deadline (hazard A2). A ttl below fastTTL causes a warning about the
 // requirements on the DCS.
 const (
-	minTTL       = 3
-	minLoopWait  = 1
-	minRetry     = 3
-	minRetryFast = 1 // applies if ttl < 2*minRetry+minLoopWait, so that retry_timeout fits
-	fastTTL      = 7
+	minTTL                  = 3
+	minLoopWait             = 1
+	minRetryTimeout         = 3
+	minRetryTimeoutShortTTL = 1 // applies if ttl < 2*minRetry+minLoopWait, so that retry_timeout fits
+	minRecommendedTTL       = 7
 )
 
 // MaxTTL is the largest allowed ttl. It duplicates lease.MaxTTL to avoid a dependency on the DCS; package ha checks
@@ -34,19 +34,19 @@ const MaxTTL = time.Hour
 // values with their defaults and lists them in the result, along with unsupported settings that must not be ignored.
 func ParseDynamic(raw map[string]any) Dynamic {
 	p := dynamicParser{raw: raw}
-	faults, warnings := validate(raw)
+	faults, warnings := validateConfig(raw)
 	p.warnings = warnings
 	d := Dynamic{
-		MaximumLagOnFailover:  p.int("maximum_lag_on_failover", 1<<20),
-		MaximumLagOnSyncNode:  p.int("maximum_lag_on_syncnode", -1),
-		MaxTimelinesHistory:   int(max(0, min(p.int("max_timelines_history", 0), math.MaxInt32))),
-		PrimaryStartTimeout:   p.timeout(300, "primary_start_timeout", "master_start_timeout"),
-		PrimaryStopTimeout:    p.timeout(0, "primary_stop_timeout", "master_stop_timeout"),
-		SynchronousModeStrict: p.bool("synchronous_mode_strict"),
-		FailsafeMode:          p.bool("failsafe_mode"),
-		EarlyFailover:         raw["early_failover"] == nil || p.bool("early_failover"),
-		CheckTimeline:         p.bool("check_timeline"),
-		Pause:                 p.bool("pause"),
+		MaximumLagOnFailover:  p.intSetting("maximum_lag_on_failover", 1<<20),
+		MaximumLagOnSyncNode:  p.intSetting("maximum_lag_on_syncnode", -1),
+		MaxTimelinesHistory:   int(max(0, min(p.intSetting("max_timelines_history", 0), math.MaxInt32))),
+		PrimaryStartTimeout:   p.timeoutSetting(300, "primary_start_timeout", "master_start_timeout"),
+		PrimaryStopTimeout:    p.timeoutSetting(0, "primary_stop_timeout", "master_stop_timeout"),
+		SynchronousModeStrict: p.boolSetting("synchronous_mode_strict"),
+		FailsafeMode:          p.boolSetting("failsafe_mode"),
+		EarlyFailover:         raw["early_failover"] == nil || p.boolSetting("early_failover"),
+		CheckTimeline:         p.boolSetting("check_timeline"),
+		Pause:                 p.boolSetting("pause"),
 		MemberSlotsTTL:        p.memberSlotsTTL(),
 	}
 	d.Slots, d.IgnoreSlots = p.permanentSlots()
@@ -56,15 +56,15 @@ func ParseDynamic(raw map[string]any) Dynamic {
 	if d.Remote, d.StandbyCluster = parseRemote(section); d.StandbyCluster {
 		d.SynchronousMode = ""
 	}
-	d.SynchronousNodeCount = int(max(0, min(p.int("synchronous_node_count", 1), math.MaxInt32)))
+	d.SynchronousNodeCount = int(max(0, min(p.intSetting("synchronous_node_count", 1), math.MaxInt32)))
 	if d.SynchronousModeStrict {
 		d.SynchronousNodeCount = max(1, d.SynchronousNodeCount)
 	}
 	d.PostgreSQL, _ = raw["postgresql"].(map[string]any)
-	p.timing(&d)
+	p.clampTimeouts(&d)
 	p.warnIgnored(d)
 	d.Unusable = faults
-	d.Unsupported = unsupported(raw, d)
+	d.Unsupported = unsupportedSettings(raw, d)
 	d.Warnings = p.warnings
 	return d
 }
@@ -78,32 +78,32 @@ func (p *dynamicParser) warn(format string, args ...any) {
 	p.warnings = append(p.warnings, fmt.Sprintf(format, args...))
 }
 
-func (p *dynamicParser) int(key string, def int64) int64 {
+func (p *dynamicParser) intSetting(key string, def int64) int64 {
 	if i, ok := parseInt(p.raw[key]); ok {
 		return i
 	}
 	return def
 }
 
-func (p *dynamicParser) bool(key string) bool { return ParseBool(p.raw[key]) }
+func (p *dynamicParser) boolSetting(key string) bool { return ParseBool(p.raw[key]) }
 
 // synchronousMode returns "", "on" or "quorum".
 func (p *dynamicParser) synchronousMode() string {
 	const key = "synchronous_mode"
 	switch v := p.raw[key]; {
-	case strings.EqualFold(pyStr(v), "quorum"):
+	case strings.EqualFold(pythonStr(v), "quorum"):
 		return "quorum"
-	case p.bool(key):
+	case p.boolSetting(key):
 		return "on"
 	}
 	return ""
 }
 
-// timeout returns the seconds under the first key that is present, even if its value is null, as Patroni does.
-func (p *dynamicParser) timeout(def int64, keys ...string) time.Duration {
+// timeoutSetting returns the seconds under the first key that is present, even if its value is null, as Patroni does.
+func (p *dynamicParser) timeoutSetting(def int64, keys ...string) time.Duration {
 	for _, k := range keys {
 		if _, present := p.raw[k]; present {
-			s := p.int(k, def)
+			s := p.intSetting(k, def)
 			if s < 0 || s > math.MaxInt32 {
 				s = def
 			}
@@ -127,10 +127,10 @@ func (p *dynamicParser) memberSlotsTTL() time.Duration {
 	return time.Duration(max(s, 0)) * time.Second
 }
 
-// timing clamps ttl, loop_wait and retry_timeout so that loop_wait + 2*retry_timeout <= ttl. This is Patroni's rule
+// clampTimeouts clamps ttl, loop_wait and retry_timeout so that loop_wait + 2*retry_timeout <= ttl. This is Patroni's rule
 // with two lower minimums: ttl may be 3, and retry_timeout may be 1 if ttl is below 7, where Patroni's minimum of 3
 // does not fit.
-func (p *dynamicParser) timing(d *Dynamic) {
+func (p *dynamicParser) clampTimeouts(d *Dynamic) {
 	clamp := func(key string, v, minimum int64) int64 {
 		if v < minimum {
 			p.warn("%s is %d; using the minimum, %d", key, v, minimum)
@@ -138,17 +138,17 @@ func (p *dynamicParser) timing(d *Dynamic) {
 		}
 		return min(v, math.MaxInt32)
 	}
-	ttl := clamp("ttl", p.int("ttl", 30), minTTL)
+	ttl := clamp("ttl", p.intSetting("ttl", 30), minTTL)
 	if maximum := int64(MaxTTL / time.Second); ttl > maximum {
 		p.warn("ttl is %d; using the maximum, %d", ttl, maximum)
 		ttl = maximum
 	}
-	loop := clamp("loop_wait", p.int("loop_wait", 10), minLoopWait)
-	retryFloor := int64(minRetry)
-	if ttl < 2*minRetry+minLoopWait {
-		retryFloor = minRetryFast
+	loop := clamp("loop_wait", p.intSetting("loop_wait", 10), minLoopWait)
+	retryFloor := int64(minRetryTimeout)
+	if ttl < 2*minRetryTimeout+minLoopWait {
+		retryFloor = minRetryTimeoutShortTTL
 	}
-	retry := clamp("retry_timeout", p.int("retry_timeout", 10), retryFloor)
+	retry := clamp("retry_timeout", p.intSetting("retry_timeout", 10), retryFloor)
 	switch {
 	case minLoopWait+2*retry > ttl:
 		newRetry := (ttl - minLoopWait) / 2
@@ -160,7 +160,7 @@ func (p *dynamicParser) timing(d *Dynamic) {
 		p.warn("loop_wait %d is too large for ttl %d with retry_timeout %d; using %d", loop, ttl, retry, ttl-2*retry)
 		loop = ttl - 2*retry
 	}
-	if ttl < fastTTL {
+	if ttl < minRecommendedTTL {
 		p.warn("ttl is %d; a DCS leader election that takes longer than 300 ms will demote a healthy primary",
 			ttl)
 	}
@@ -168,9 +168,9 @@ func (p *dynamicParser) timing(d *Dynamic) {
 		time.Duration(retry)*time.Second
 }
 
-// unsupported lists settings that affect safety but are not implemented. A member that sees one runs as a replica but
+// unsupportedSettings lists settings that affect safety but are not implemented. A member that sees one runs as a replica but
 // does not acquire the lease, because a leader that ignored the setting would break its guarantee.
-func unsupported(raw map[string]any, d Dynamic) []string {
+func unsupportedSettings(raw map[string]any, d Dynamic) []string {
 	var out []string
 	no := func(key, why string) {
 		out = append(out, fmt.Sprintf("%s = %v is not supported yet: %s", key, redact([]string{key}, raw[key]), why))

@@ -12,11 +12,11 @@ import (
 
 func TestPatch(t *testing.T) {
 	base := map[string]any{"ttl": 30, "postgresql": map[string]any{"parameters": map[string]any{"a": "1"}}, "gone": 1}
-	require.True(t, Patch(base, map[string]any{"gone": nil, "slots": map[string]any{"x": nil},
+	require.True(t, ApplyPatch(base, map[string]any{"gone": nil, "slots": map[string]any{"x": nil},
 		"postgresql": map[string]any{"parameters": map[string]any{"b": 2}}}))
 	require.Equal(t, map[string]any{"ttl": 30, "slots": map[string]any{"x": nil},
 		"postgresql": map[string]any{"parameters": map[string]any{"a": "1", "b": 2}}}, base)
-	require.False(t, Patch(base, map[string]any{"ttl": "30", "never": nil}))
+	require.False(t, ApplyPatch(base, map[string]any{"ttl": "30", "never": nil}))
 }
 
 func TestTags(t *testing.T) {
@@ -116,15 +116,15 @@ func TestTimingRule(t *testing.T) {
 		for loop := range int64(20) {
 			for retry := range int64(18) {
 				d := ParseDynamic(map[string]any{"ttl": ttl, "loop_wait": loop, "retry_timeout": retry})
-				minimum := time.Duration(minRetry) * time.Second
-				if d.TTL < fastTTL*time.Second {
+				minimum := time.Duration(minRetryTimeout) * time.Second
+				if d.TTL < minRecommendedTTL*time.Second {
 					minimum = time.Second
 				}
 				require.LessOrEqual(t, d.LoopWait+2*d.RetryTimeout, d.TTL, "%d %d %d", ttl, loop, retry)
 				require.GreaterOrEqual(t, d.TTL, 3*time.Second)
 				require.GreaterOrEqual(t, d.LoopWait, time.Second)
 				require.GreaterOrEqual(t, d.RetryTimeout, minimum, "%d %d %d", ttl, loop, retry)
-				if ttl >= fastTTL && loop >= 1 && retry >= 3 && loop+2*retry <= ttl {
+				if ttl >= minRecommendedTTL && loop >= 1 && retry >= 3 && loop+2*retry <= ttl {
 					require.Empty(t, d.Warnings)
 					require.Equal(t, []time.Duration{time.Duration(ttl), time.Duration(loop), time.Duration(retry)},
 						[]time.Duration{d.TTL / time.Second, d.LoopWait / time.Second, d.RetryTimeout / time.Second})

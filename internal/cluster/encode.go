@@ -14,10 +14,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// encode serializes v as Patroni does (compact, ASCII only, same key order), so that neither program detects a spurious
+// encodePatroniJSON serializes v as Patroni does (compact, ASCII only, same key order), so that neither program detects a spurious
 // change. Keys are sorted where Patroni's order depends on its input (tags, slots, config); readers do not depend on
 // the order.
-func encode(v any) []byte {
+func encodePatroniJSON(v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -43,32 +43,32 @@ func encode(v any) []byte {
 	return out
 }
 
-// normalize converts decoded YAML or JSON so that it encodes as in Python: map keys and timestamps become strings,
+// normalizeForPython converts decoded YAML or JSON so that it encodes as in Python: map keys and timestamps become strings,
 // floats have a decimal point or an exponent, and values that JSON cannot represent, such as infinity, become null.
-func normalize(v any) any {
+func normalizeForPython(v any) any {
 	switch v := v.(type) {
 	case Tags:
-		return normalize(map[string]any(v))
+		return normalizeForPython(map[string]any(v))
 	case map[string]any:
 		m := make(map[string]any, len(v))
 		for k, e := range v {
-			m[k] = normalize(e)
+			m[k] = normalizeForPython(e)
 		}
 		return m
 	case map[any]any:
 		m := make(map[string]any, len(v))
 		for k, e := range v {
-			m[jsonKey(k)] = normalize(e)
+			m[pythonJSONKey(k)] = normalizeForPython(e)
 		}
 		return m
 	case []any:
 		list := make([]any, len(v))
 		for i, e := range v {
-			list[i] = normalize(e)
+			list[i] = normalizeForPython(e)
 		}
 		return list
 	case float64:
-		return normalize(json.Number(PythonFloat(v)))
+		return normalizeForPython(json.Number(PythonFloat(v)))
 	case json.Number:
 		if !json.Valid([]byte(v)) {
 			return nil
@@ -79,15 +79,15 @@ func normalize(v any) any {
 	return v
 }
 
-// jsonKey formats a map key like Python's json.dumps.
-func jsonKey(k any) string {
+// pythonJSONKey formats a map key like Python's json.dumps.
+func pythonJSONKey(k any) string {
 	switch k := k.(type) {
 	case nil:
 		return "null"
 	case bool:
 		return strconv.FormatBool(k)
 	}
-	return pyStr(k)
+	return pythonStr(k)
 }
 
 // ISOFormat formats t like Python's datetime.isoformat, with microseconds only if they are nonzero.
@@ -128,7 +128,7 @@ type memberJSON struct {
 	ReceiveLSN           uint64                   `json:"receive_lsn,omitempty"`
 	ReplicationState     string                   `json:"replication_state,omitempty"`
 	Timeline             wal.Timeline             `json:"timeline,omitempty"`
-	ScheduledRestart     scheduledRestart         `json:"scheduled_restart,omitempty"`
+	ScheduledRestart     scheduledRestartJSON     `json:"scheduled_restart,omitempty"`
 	Pause                bool                     `json:"pause,omitempty"`
 }
 
@@ -145,7 +145,7 @@ func EncodeMember(m Member) []byte {
 		Stopping:       m.Stopping,
 		Problems:       m.Problems, Unreached: m.Unreached, Remote: m.Remote, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,
-		Tags:           normalize(m.Tags).(map[string]any),
+		Tags:           normalizeForPython(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),
 		ReplayLSN: uint64(m.ReplayLSN), ReceiveLSN: uint64(m.ReceiveLSN), ReplicationState: m.ReplicationState,
 		Timeline:         m.Timeline,
@@ -157,21 +157,21 @@ func EncodeMember(m Member) []byte {
 	if m.PendingRestart {
 		j.PendingRestartReason = m.PendingRestartReason
 	}
-	return encode(j)
+	return encodePatroniJSON(j)
 }
 
-// scheduledRestart encodes schedule first and postmaster_start_time last, around the request's filters, as Patroni
+// scheduledRestartJSON encodes schedule first and postmaster_start_time last, around the request's filters, as Patroni
 // does.
-type scheduledRestart map[string]any
+type scheduledRestartJSON map[string]any
 
 // MarshalJSON implements json.Marshaler.
-func (s scheduledRestart) MarshalJSON() ([]byte, error) {
+func (s scheduledRestartJSON) MarshalJSON() ([]byte, error) {
 	const first, last = "schedule", "postmaster_start_time"
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(s)), func(k string) bool { return k == first || k == last })
 	var fields [][]byte
 	for _, k := range slices.Concat([]string{first}, names, []string{last}) {
 		if v, ok := s[k]; ok {
-			fields = append(fields, slices.Concat(encode(k), []byte(":"), encode(normalize(v))))
+			fields = append(fields, slices.Concat(encodePatroniJSON(k), []byte(":"), encodePatroniJSON(normalizeForPython(v))))
 		}
 	}
 	return slices.Concat([]byte("{"), bytes.Join(fields, []byte(",")), []byte("}")), nil
@@ -188,13 +188,13 @@ func EncodeFailover(f Failover) []byte {
 	}
 	if !f.Requested() {
 		j.Refused = f.Refused
-		return encode(j)
+		return encodePatroniJSON(j)
 	}
 	j.Leader, j.Candidate = f.Leader, f.Candidate
 	if !f.ScheduledAt.IsZero() {
 		j.ScheduledAt = ISOFormat(f.ScheduledAt)
 	}
-	return encode(j)
+	return encodePatroniJSON(j)
 }
 
 // EncodeSync returns the value of the `sync` key.
@@ -204,15 +204,15 @@ func EncodeSync(s Sync) []byte {
 		all := strings.Join(s.Standbys, ",")
 		standbys = &all
 	}
-	return encode(struct {
+	return encodePatroniJSON(struct {
 		Leader   string  `json:"leader"`
 		Quorum   int     `json:"quorum"`
 		Standbys *string `json:"sync_standby"`
 	}{s.Leader, s.Quorum, standbys})
 }
 
-// archiveRecord is the JSON form of Archive in the `status` key.
-type archiveRecord struct {
+// archiveJSON is the JSON form of Archive in the `status` key.
+type archiveJSON struct {
 	Until    uint64 `json:"until,omitempty"`
 	Timeline uint64 `json:"timeline,omitempty"`
 	Missing  string `json:"missing,omitempty"`
@@ -224,12 +224,12 @@ func EncodeStatus(s LeaderStatus) []byte {
 	for name, at := range s.Slots {
 		slots[name] = uint64(at)
 	}
-	return encode(struct {
+	return encodePatroniJSON(struct {
 		Optime      uint64            `json:"optime"`
 		Slots       map[string]uint64 `json:"slots,omitempty"`
 		RetainSlots []string          `json:"retain_slots,omitempty"`
-		Archive     archiveRecord     `json:"archive,omitzero"`
-	}{uint64(s.Optime), slots, slices.Sorted(slices.Values(s.RetainSlots)), archiveRecord{
+		Archive     archiveJSON       `json:"archive,omitzero"`
+	}{uint64(s.Optime), slots, slices.Sorted(slices.Values(s.RetainSlots)), archiveJSON{
 		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}})
 }
 
@@ -252,7 +252,7 @@ func EncodeHistory(lines []HistoryEntry) []byte {
 	for i, l := range lines {
 		rows[i] = l.Row()
 	}
-	return encode(rows)
+	return encodePatroniJSON(rows)
 }
 
 // EncodeFailsafe returns the value of the `failsafe` key.
@@ -260,12 +260,12 @@ func EncodeFailsafe(members map[string]string) []byte {
 	if members == nil {
 		members = map[string]string{}
 	}
-	return encode(members)
+	return encodePatroniJSON(members)
 }
 
 // EncodeConfig returns the value of the `config` key, with keys sorted at every level. Decoded numbers keep their
 // original text.
-func EncodeConfig(raw map[string]any) []byte { return JSON(raw) }
+func EncodeConfig(raw map[string]any) []byte { return PythonJSON(raw) }
 
-// JSON encodes v as Python does, without spaces.
-func JSON(v any) []byte { return encode(normalize(v)) }
+// PythonJSON encodes v as Python does, without spaces.
+func PythonJSON(v any) []byte { return encodePatroniJSON(normalizeForPython(v)) }

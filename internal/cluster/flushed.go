@@ -23,8 +23,8 @@ type FlushedWAL struct {
 	Overwritten wal.Position `json:"overwritten,omitzero"`
 }
 
-// For returns the positions if they belong to the database system, and an empty set for that system otherwise.
-func (f FlushedWAL) For(systemID string) FlushedWAL {
+// ForSystemID returns the positions if they belong to the database system, and an empty set for that system otherwise.
+func (f FlushedWAL) ForSystemID(systemID string) FlushedWAL {
 	if f.SystemID != systemID {
 		return FlushedWAL{SystemID: systemID}
 	}
@@ -37,8 +37,8 @@ func (f FlushedWAL) Equal(other FlushedWAL) bool {
 		maps.Equal(f.Members, other.Members)
 }
 
-// Raise returns the positions with that of member raised to at. It never lowers an LSN or a timeline.
-func (f FlushedWAL) Raise(member string, at wal.Position) FlushedWAL {
+// AdvanceMember returns the positions with that of member raised to at. It never lowers an LSN or a timeline.
+func (f FlushedWAL) AdvanceMember(member string, at wal.Position) FlushedWAL {
 	old := f.Members[member]
 	raised := wal.Position{Timeline: max(old.Timeline, at.Timeline), LSN: max(old.LSN, at.LSN)}
 	if raised == old || raised.LSN == 0 {
@@ -51,16 +51,16 @@ func (f FlushedWAL) Raise(member string, at wal.Position) FlushedWAL {
 	return f
 }
 
-// Retain returns the positions of the members for which keep returns true.
-func (f FlushedWAL) Retain(keep func(member string) bool) FlushedWAL {
+// FilterMembers returns the positions of the members for which keep returns true.
+func (f FlushedWAL) FilterMembers(keep func(member string) bool) FlushedWAL {
 	f.Members = maps.Clone(f.Members)
 	maps.DeleteFunc(f.Members, func(member string, _ wal.Position) bool { return !keep(member) })
 	return f
 }
 
-// Within returns the positions limited to WAL that has the given history and ends at end. WAL beyond a timeline switch
+// ClampToHistory returns the positions limited to WAL that has the given history and ends at end. WAL beyond a timeline switch
 // was abandoned by a promotion, so no member is expected to have it any longer.
-func (f FlushedWAL) Within(history wal.History, end wal.Position) FlushedWAL {
+func (f FlushedWAL) ClampToHistory(history wal.History, end wal.Position) FlushedWAL {
 	limits := map[wal.Timeline]wal.LSN{end.Timeline: end.LSN}
 	for _, s := range history.Switches {
 		if s.Timeline < end.Timeline {

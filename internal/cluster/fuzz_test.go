@@ -58,7 +58,7 @@ func FuzzDynamic(f *testing.F) {
 	f.Add([]byte(live(f, "config")), []byte(`{"slots":{"x":null},"ttl":"0x1f"}`))
 	f.Add([]byte(`{"ttl":1e400,"loop_wait":-1,"member_slots_ttl":"5 d"}`), []byte(`{"ttl":null}`))
 	f.Fuzz(func(t *testing.T, config, patch []byte) {
-		base, err := object(config)
+		base, err := parseJSONObject(config)
 		if err != nil {
 			return
 		}
@@ -66,18 +66,18 @@ func FuzzDynamic(f *testing.F) {
 		require.LessOrEqual(t, d.LoopWait+2*d.RetryTimeout, d.TTL)
 		require.Positive(t, d.LoopWait)
 		require.Positive(t, d.RetryTimeout)
-		p, err := object(patch)
+		p, err := parseJSONObject(patch)
 		if err != nil {
 			return
 		}
 		before := EncodeConfig(base)
-		if changed := Patch(base, p); !changed {
-			old, err := object(before)
+		if changed := ApplyPatch(base, p); !changed {
+			old, err := parseJSONObject(before)
 			require.NoError(t, err)
 			require.True(t, sameObject(old, base) || len(before) > len(EncodeConfig(base)), "%s and %s", before,
 				EncodeConfig(base))
 		}
-		require.False(t, Patch(base, p) && !hasNull(p), "a second application must change nothing: %s", patch)
+		require.False(t, ApplyPatch(base, p) && !hasNull(p), "a second application must change nothing: %s", patch)
 	})
 }
 
@@ -145,11 +145,11 @@ func FuzzNames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name, tags string) {
 		slot := SlotName(name)
 		require.Regexp(t, "^[a-z0-9_]{0,63}$", slot)
-		m, err := object([]byte(tags))
+		m, err := parseJSONObject([]byte(tags))
 		if err != nil {
 			return
 		}
-		given := plainNumbers(m)
+		given := convertJSONNumbers(m)
 		shown := given.Published()
 		require.Equal(t, given.NoFailover(), shown.NoFailover(), "the published form must be equivalent")
 		require.Equal(t, given.FailoverPriority(), shown.FailoverPriority())

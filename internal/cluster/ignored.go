@@ -16,12 +16,12 @@ func (p *dynamicParser) warnIgnored(d Dynamic) {
 	p.warnShadowed("postgresql.", d.PostgreSQL, "create_replica_methods", "create_replica_method")
 	p.warnOverridden(d)
 	p.warnSlotOptions()
-	p.warnings = append(p.warnings, IgnoredParameters(d.PostgreSQL)...)
+	p.warnings = append(p.warnings, IgnoredParameterWarnings(d.PostgreSQL)...)
 }
 
 // warnUnimplemented warns about settings that Patroni takes from the dynamic configuration and pgregent does not.
 func (p *dynamicParser) warnUnimplemented(pg map[string]any) {
-	if p.int("primary_race_backoff", 0) != 0 {
+	if p.intSetting("primary_race_backoff", 0) != 0 {
 		p.warn("primary_race_backoff is ignored: a failover is not delayed; raise ttl to wait longer for a leader")
 	}
 	if value, ok := ParseBoolStrict(p.raw["check_timeline"]); ok && !value {
@@ -50,7 +50,7 @@ func (p *dynamicParser) warnShadowed(prefix string, section map[string]any, name
 		case !truthy(value) && !isNumber:
 		case used == "":
 			used = name
-		case !sameRepr(section[used], value):
+		case !samePythonRepr(section[used], value):
 			p.warn("%s%s is ignored because %s%s is set", prefix, name, prefix, used)
 		}
 	}
@@ -65,7 +65,7 @@ func (p *dynamicParser) warnOverridden(d Dynamic) {
 	if d.SynchronousModeStrict && !requested {
 		p.warn("synchronous_mode_strict has no effect while synchronous_mode is off")
 	}
-	if d.SynchronousModeStrict && p.int("synchronous_node_count", 1) == 0 {
+	if d.SynchronousModeStrict && p.intSetting("synchronous_node_count", 1) == 0 {
 		p.warn("synchronous_node_count is 0; 1 is used because synchronous_mode_strict is on")
 	}
 	if seconds, ok := ParseSeconds(p.raw["member_slots_ttl"]); ok && seconds < 0 {
@@ -86,7 +86,7 @@ func (p *dynamicParser) warnSlotOptions() {
 	warnUnknown := func(path string, options map[string]any, known ...string) {
 		for _, option := range slices.Sorted(maps.Keys(options)) {
 			if !slices.Contains(known, option) {
-				p.warn("%s: %s is ignored; the options are %s", path, sanitize(option), strings.Join(known, ", "))
+				p.warn("%s: %s is ignored; the options are %s", path, sanitizeForMessage(option), strings.Join(known, ", "))
 			}
 		}
 	}
@@ -94,7 +94,7 @@ func (p *dynamicParser) warnSlotOptions() {
 		slots, _ := p.raw[key].(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(slots)) {
 			options, _ := slots[name].(map[string]any)
-			slot, ok := permanentSlot(slots[name])
+			slot, ok := parsePermanentSlot(slots[name])
 			if !ok || !IsSlotName(name) {
 				continue // permanentSlots warns
 			}
@@ -121,22 +121,22 @@ func ParameterSections() []string {
 		"parameters_" + RoleStandbyLeader, "recovery_conf"}
 }
 
-// IgnoredParameters returns a warning for each parameter in a postgresql section, dynamic or local, that the agent sets
+// IgnoredParameterWarnings returns a warning for each parameter in a postgresql section, dynamic or local, that the agent sets
 // itself.
-func IgnoredParameters(pg map[string]any) (warnings []string) {
+func IgnoredParameterWarnings(pg map[string]any) (warnings []string) {
 	for _, section := range ParameterSections() {
 		parameters, _ := pg[section].(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
-			if why := whyManaged(strings.ToLower(name), parameters[name]); why != "" {
-				warnings = append(warnings, fmt.Sprintf("postgresql.%s.%s is ignored: %s", section, sanitize(name), why))
+			if why := whyParameterIgnored(strings.ToLower(name), parameters[name]); why != "" {
+				warnings = append(warnings, fmt.Sprintf("postgresql.%s.%s is ignored: %s", section, sanitizeForMessage(name), why))
 			}
 		}
 	}
 	return warnings
 }
 
-// whyManaged returns why a value of a parameter is not used, or "".
-func whyManaged(name string, value any) string {
+// whyParameterIgnored returns why a value of a parameter is not used, or "".
+func whyParameterIgnored(name string, value any) string {
 	switch {
 	case value == nil, name == "recovery_target_timeline" && value == "latest":
 		return ""
@@ -167,7 +167,7 @@ func (t Tags) Warnings() []string {
 		switch {
 		case value == nil:
 		case slices.Contains(switches, name) && truthy(value) && !on:
-			warn("tags.%s is %q, which means true, as in Patroni; write true or false without quotes", name, sanitize(pyStr(value)))
+			warn("tags.%s is %q, which means true, as in Patroni; write true or false without quotes", name, sanitizeForMessage(pythonStr(value)))
 		case name == "nostream" && !isSwitch:
 			warn("tags.nostream is ignored: expected true or false")
 		case slices.Contains(priorities, name) && !isNumber:
@@ -175,8 +175,8 @@ func (t Tags) Warnings() []string {
 		case name == "replicatefrom" && !isText:
 			warn("tags.replicatefrom is ignored: expected a member name in quotes")
 		case !slices.Contains(known, name):
-			if near := Nearest(name, known); near != "" {
-				warn("tags.%s is a custom tag and has no effect; did you mean %s?", sanitize(name), near)
+			if near := SuggestName(name, known); near != "" {
+				warn("tags.%s is a custom tag and has no effect; did you mean %s?", sanitizeForMessage(name), near)
 			}
 		}
 	}

@@ -19,39 +19,39 @@ func sameValue(a, b any) bool {
 	case ok1 || ok2:
 		return false
 	case isList(a) || isList(b):
-		return sameRepr(a, b)
+		return samePythonRepr(a, b)
 	}
-	return pyStr(a) == pyStr(b)
+	return pythonStr(a) == pythonStr(b)
 }
 
 func isList(v any) bool { _, ok := v.([]any); return ok }
 
-// sameRepr compares values like Python's repr, which Patroni applies to list elements. Types matter: [1] differs from
+// samePythonRepr compares values like Python's repr, which Patroni applies to list elements. Types matter: [1] differs from
 // ["1"].
-func sameRepr(a, b any) bool {
+func samePythonRepr(a, b any) bool {
 	switch x := a.(type) {
 	case string:
 		y, ok := b.(string)
 		return ok && x == y
 	case []any:
 		y, ok := b.([]any)
-		return ok && slices.EqualFunc(x, y, sameRepr)
+		return ok && slices.EqualFunc(x, y, samePythonRepr)
 	case map[string]any:
 		y, ok := b.(map[string]any)
-		return ok && maps.EqualFunc(x, y, sameRepr)
+		return ok && maps.EqualFunc(x, y, samePythonRepr)
 	}
 	switch b.(type) {
 	case string, []any, map[string]any:
 		return false
 	}
-	return pyStr(a) == pyStr(b)
+	return pythonStr(a) == pythonStr(b)
 }
 
-// Patch merges patch into base as PATCH /config does, and reports whether base changed visibly. A null deletes an
+// ApplyPatch merges patch into base as PATCH /config does, and reports whether base changed visibly. A null deletes an
 // existing key, mappings are merged, and other values are replaced if they differ as strings. A key that base lacks is
 // stored unmodified, including nested nulls, which is how {"slots":{"x":null}} creates a permanent slot. Afterward base
 // shares such values with patch. A nil base is left unchanged.
-func Patch(base, patch map[string]any) (changed bool) {
+func ApplyPatch(base, patch map[string]any) (changed bool) {
 	if base == nil {
 		return false
 	}
@@ -66,7 +66,7 @@ func Patch(base, patch map[string]any) (changed bool) {
 		into, intoMap := old.(map[string]any)
 		switch {
 		case exists && isMap && intoMap:
-			changed = Patch(into, sub) || changed
+			changed = ApplyPatch(into, sub) || changed
 		case !exists || !sameValue(old, v):
 			base[k], changed = v, true
 		}

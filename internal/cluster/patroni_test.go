@@ -50,13 +50,13 @@ func resultFor(t *testing.T, v vector) any {
 	case "slot":
 		return SlotName(text)
 	case "tags":
-		tags := plainNumbers(object)
+		tags := convertJSONNumbers(object)
 		shown := orEmpty(tags.Published())
 		return map[string]any{"published": shown, "nofailover": shown.NoFailover(),
 			"failover_priority": shown.FailoverPriority(),
 			"nosync":            shown.NoSync(), "sync_priority": shown.SyncPriority()}
 	case "flags":
-		tags := plainNumbers(object)
+		tags := convertJSONNumbers(object)
 		return map[string]any{"published": orEmpty(tags.Published()), "noloadbalance": tags.NoLoadBalance(),
 			"clonefrom": tags.CloneFrom(),
 			"nostream":  tags.NoStream()}
@@ -64,7 +64,7 @@ func resultFor(t *testing.T, v vector) any {
 		return sameObject(pair[0].(map[string]any), pair[1].(map[string]any))
 	case "patch":
 		base := pair[0].(map[string]any)
-		changed := Patch(base, pair[1].(map[string]any))
+		changed := ApplyPatch(base, pair[1].(map[string]any))
 		return map[string]any{"changed": changed, "config": base}
 	case "timing":
 		d := ParseDynamic(object)
@@ -72,7 +72,7 @@ func resultFor(t *testing.T, v vector) any {
 	case "dynamic":
 		return dynamicResult(ParseDynamic(object))
 	case "json":
-		return string(encode(normalize(v.In)))
+		return string(encodePatroniJSON(normalizeForPython(v.In)))
 	}
 	return recordResult(t, v.What, text)
 }
@@ -135,7 +135,7 @@ func orEmpty(t Tags) Tags {
 
 // differs reports whether the result for v intentionally differs: numbers beyond int64 are clamped, unlike in Python.
 func differs(v vector) bool {
-	return (v.What == "int" || v.What == "seconds") && pyStr(v.In) == "1e+20"
+	return (v.What == "int" || v.What == "seconds") && pythonStr(v.In) == "1e+20"
 }
 
 // TestPatroniVectors compares this package's results with Patroni's. Every kind of vector must occur.

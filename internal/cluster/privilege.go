@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// RunsCode reports whether the setting at path in the dynamic configuration lets its author run code on a member.
+// SettingRunsCode reports whether the setting at path in the dynamic configuration lets its author run code on a member.
 // That is the case if it names a command, a library or a file that PostgreSQL writes or reads as configuration, or if
 // it controls client authentication, because a superuser can run programs. For a mapping, the result covers only the
 // mapping itself; the caller checks its entries separately.
-func RunsCode(path []string) bool {
+func SettingRunsCode(path []string) bool {
 	if len(path) < 2 {
 		return false
 	}
 	name := path[1]
 	switch path[0] {
 	case "standby_cluster":
-		return isMethodList(name) || parameterRunsCode(name)
+		return isReplicaMethodList(name) || parameterRunsCode(name)
 	case "postgresql":
 	default:
 		return false
@@ -25,7 +25,7 @@ func RunsCode(path []string) bool {
 	switch kind, isKnown := settingTypes["postgresql."+name]; {
 	case kind == TypeParameters:
 		return len(path) > 2 && parameterRunsCode(path[2])
-	case kind == TypeList, isMethodList(name): // pg_hba and pg_ident are the lists
+	case kind == TypeList, isReplicaMethodList(name): // pg_hba and pg_ident are the lists
 		return true
 	case slices.Contains([]string{"callbacks", "pre_promote", "before_stop"}, name):
 		return true
@@ -40,7 +40,7 @@ func RunsCode(path []string) bool {
 // RequiresAdmin reports whether changing the setting at path is reserved for administrators. In addition to the
 // settings of [RunsCode], these are the settings that affect transport security, privileges or crash safety.
 func RequiresAdmin(path []string) bool {
-	if RunsCode(path) || slices.Contains(path, "command") {
+	if SettingRunsCode(path) || slices.Contains(path, "command") {
 		return true
 	}
 	if len(path) < 2 || path[0] != "postgresql" {
@@ -52,7 +52,7 @@ func RequiresAdmin(path []string) bool {
 	return isLocalOnly("postgresql", path[1]) || path[1] == "krbsrvname"
 }
 
-func isMethodList(name string) bool {
+func isReplicaMethodList(name string) bool {
 	return name == "create_replica_methods" || name == "create_replica_method"
 }
 
@@ -93,15 +93,15 @@ func hasAnySuffix(s string, suffixes []string) bool {
 	return slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(s, suffix) })
 }
 
-// LoadsFile reports whether the slot's output plugin is given as a path. Creating such a slot loads that file as a
+// PluginIsPath reports whether the slot's output plugin is given as a path. Creating such a slot loads that file as a
 // library, whereas a plain name can only refer to an installed plugin.
-func (s PermanentSlot) LoadsFile() bool { return strings.Contains(s.Plugin, "/") }
+func (s PermanentSlot) PluginIsPath() bool { return strings.Contains(s.Plugin, "/") }
 
-// WithoutCode returns d without the settings that run code (see [RunsCode]), and the sorted names of the settings it
+// WithoutExecutableSettings returns d without the settings that run code (see [RunsCode]), and the sorted names of the settings it
 // removed. A list of replica creation methods is kept if it names only basebackup and localMethods. A standby cluster
 // remains one even if restore_command was its only source of WAL, because its leader would otherwise be promoted.
 // d is not modified.
-func (d Dynamic) WithoutCode(localMethods []string) (_ Dynamic, removed []string) {
+func (d Dynamic) WithoutExecutableSettings(localMethods []string) (_ Dynamic, removed []string) {
 	allLocal := func(methods []string) bool {
 		return !slices.ContainsFunc(methods, func(m string) bool {
 			return m != "basebackup" && !slices.Contains(localMethods, m)
@@ -115,10 +115,10 @@ func (d Dynamic) WithoutCode(localMethods []string) (_ Dynamic, removed []string
 			inner, isMap := value.(map[string]any)
 			switch {
 			case value == nil:
-			case len(at) == 2 && isMethodList(name) && allLocal(ReplicaMethods(map[string]any{name: value})):
-			case RunsCode(at):
+			case len(at) == 2 && isReplicaMethodList(name) && allLocal(ReplicaMethods(map[string]any{name: value})):
+			case SettingRunsCode(at):
 				delete(kept, name)
-				removed = append(removed, sanitize(strings.Join(at, ".")))
+				removed = append(removed, sanitizeForMessage(strings.Join(at, ".")))
 			case isMap:
 				kept[name] = filter(at, inner)
 			}
@@ -142,7 +142,7 @@ func (d Dynamic) WithoutCode(localMethods []string) (_ Dynamic, removed []string
 
 	d.Slots = maps.Clone(d.Slots)
 	for _, name := range slices.Sorted(maps.Keys(d.Slots)) {
-		if d.Slots[name].LoadsFile() {
+		if d.Slots[name].PluginIsPath() {
 			delete(d.Slots, name)
 			d.IgnoreSlots = append(slices.Clone(d.IgnoreSlots), SlotMatch{Name: name}) // do not drop an existing slot
 			removed = append(removed, "slots."+name)

@@ -9,7 +9,7 @@ import (
 
 func configOf(t *testing.T, text string) map[string]any {
 	t.Helper()
-	m, err := object([]byte(text))
+	m, err := parseJSONObject([]byte(text))
 	require.NoError(t, err)
 	return m
 }
@@ -30,7 +30,7 @@ func TestWithoutCode(t *testing.T) {
 				"ssl_passphrase_command": "canary", "include": "canary", "hba_file": "canary", "log_filename": "canary",
 				"plperl.on_init": "canary", "basebackup_to_shell.command": "canary"}}}`
 	d := ParseDynamic(configOf(t, text))
-	got, removed := d.WithoutCode([]string{"mine"})
+	got, removed := d.WithoutExecutableSettings([]string{"mine"})
 
 	require.Equal(t, ParseDynamic(configOf(t, text)), d, "the original is unchanged")
 	require.Len(t, removed, strings.Count(text, "canary"))

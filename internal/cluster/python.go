@@ -14,8 +14,8 @@ import (
 // This file reproduces the Python and PostgreSQL rules that Patroni uses to parse numbers, evaluate truth and compare
 // values.
 
-// pyStr returns Python's str(v) for a scalar, which is what Patroni compares and parses.
-func pyStr(v any) string {
+// pythonStr returns Python's str(v) for a scalar, which is what Patroni compares and parses.
+func pythonStr(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return "None"
@@ -78,7 +78,7 @@ func truthy(v any) bool {
 	case []any:
 		return len(v) > 0
 	}
-	f, err := strconv.ParseFloat(pyStr(v), 64)
+	f, err := strconv.ParseFloat(pythonStr(v), 64)
 	return err != nil || f != 0 // any other object is true
 }
 
@@ -90,7 +90,7 @@ func ParseBool(v any) bool {
 
 // ParseBoolStrict is like ParseBool but also reports whether v is a valid boolean. The false values are off, false, no and 0.
 func ParseBoolStrict(v any) (value, ok bool) {
-	switch strings.ToLower(pyStr(v)) {
+	switch strings.ToLower(pythonStr(v)) {
 	case "on", "true", "yes", "1":
 		return true, true
 	case "off", "false", "no", "0":
@@ -108,22 +108,22 @@ func parseInt(v any) (int64, bool) {
 	case int:
 		return int64(v), true
 	}
-	number, unit := cutNumber(strings.TrimSpace(pyStr(v)))
+	number, unit := cutLeadingNumber(strings.TrimSpace(pythonStr(v)))
 	if unit != "" {
 		return 0, false
 	}
-	if i, ok := intOf(number); ok { // beyond 2^53 a float64 would not be exact
+	if i, ok := parseClampedInt(number); ok { // beyond 2^53 a float64 would not be exact
 		return i, true
 	}
-	f, ok := floatOf(number)
+	f, ok := parseFloatLiteral(number)
 	return roundInt(f), ok
 }
 
 // ParseSeconds parses a number of seconds, or a duration with a PostgreSQL unit, into whole seconds. As in PostgreSQL,
 // a fractional value is first rounded to the next smaller unit.
 func ParseSeconds(v any) (int64, bool) {
-	number, unit := cutNumber(strings.TrimSpace(pyStr(v)))
-	f, ok := floatOf(number)
+	number, unit := cutLeadingNumber(strings.TrimSpace(pythonStr(v)))
+	f, ok := parseFloatLiteral(number)
 	if !ok {
 		return 0, false
 	}
@@ -149,8 +149,8 @@ func ParseSeconds(v any) (int64, bool) {
 // ParseBytes parses a number of bytes, or a size with a PostgreSQL unit. A fractional value is first rounded to the
 // next smaller unit.
 func ParseBytes(v any) (int64, bool) {
-	number, unit := cutNumber(strings.TrimSpace(pyStr(v)))
-	f, ok := floatOf(number)
+	number, unit := cutLeadingNumber(strings.TrimSpace(pythonStr(v)))
+	f, ok := parseFloatLiteral(number)
 	at := slices.Index([]string{"B", "kB", "MB", "GB", "TB"}, unit)
 	switch {
 	case !ok || at < 0 && unit != "":
@@ -163,30 +163,30 @@ func ParseBytes(v any) (int64, bool) {
 
 // The numeric prefixes that strtol and strtod accept.
 var (
-	integerPrefix = regexp.MustCompile(`^[-+]?(0x[0-9a-fA-F]+|0[0-7]*|[1-9][0-9]*)`)
-	floatPrefix   = regexp.MustCompile(`^[-+]?([0-9]+(\.[0-9]+)?|\.[0-9]+)([eE][-+]?[0-9]+)?`)
+	integerPrefixPattern = regexp.MustCompile(`^[-+]?(0x[0-9a-fA-F]+|0[0-7]*|[1-9][0-9]*)`)
+	floatPrefixPattern   = regexp.MustCompile(`^[-+]?([0-9]+(\.[0-9]+)?|\.[0-9]+)([eE][-+]?[0-9]+)?`)
 )
 
-// cutNumber splits s after its leading number, which is an integer unless a fraction or an exponent follows.
-func cutNumber(s string) (number, rest string) {
-	number = integerPrefix.FindString(s)
+// cutLeadingNumber splits s after its leading number, which is an integer unless a fraction or an exponent follows.
+func cutLeadingNumber(s string) (number, rest string) {
+	number = integerPrefixPattern.FindString(s)
 	if rest = s[len(number):]; number == "" || strings.IndexAny(rest, ".eE") == 0 && !strings.Contains(number, "x") {
-		number = floatPrefix.FindString(s)
+		number = floatPrefixPattern.FindString(s)
 	}
 	return number, strings.TrimSpace(s[len(number):])
 }
 
-// intOf parses a result of cutNumber as an integer, clamped to int64.
-func intOf(number string) (int64, bool) {
+// parseClampedInt parses a result of cutNumber as an integer, clamped to int64.
+func parseClampedInt(number string) (int64, bool) {
 	i, err := strconv.ParseInt(number, 0, 64)
 	return i, err == nil || errors.Is(err, strconv.ErrRange)
 }
 
-func floatOf(number string) (float64, bool) {
+func parseFloatLiteral(number string) (float64, bool) {
 	if number == "" {
 		return 0, false
 	}
-	if i, ok := intOf(number); ok {
+	if i, ok := parseClampedInt(number); ok {
 		return float64(i), true
 	}
 	f, err := strconv.ParseFloat(number, 64)

@@ -12,20 +12,22 @@ import (
 const Redacted = "<redacted>"
 
 var (
-	// secretName matches names of settings whose value is a secret.
-	secretName = regexp.MustCompile(`(?i)pass(wd|word|phrase)|secret|token|credential|(^|[._-])(key|apikey|salt|pass|pwd|dsn|auth_data)$`)
-	// secretAssignment matches password=value in a connection string or a pg_hba.conf line.
-	secretAssignment = regexp.MustCompile(`(?i)([\w.-]*(?:passwd|password|secrets?|token)\s*=\s*)(?:"(?:[^"]|"")*"|'(?:[^'\\]|\\.)*'|\\.|\S)+`)
-	// urlPassword matches the password in scheme://user:password@host.
-	urlPassword = regexp.MustCompile(`(://[^/:@\s"]*:)[^/\s"]+@`)
+	// secretNamePattern matches names of settings whose value is a secret.
+	secretNamePattern = regexp.MustCompile(`(?i)pass(wd|word|phrase)|secret|token|credential|(^|[._-])(key|apikey|salt|pass|pwd|dsn|auth_data)$`)
+	// passwordAssignmentPattern matches password=value in a connection string or a pg_hba.conf line.
+	passwordAssignmentPattern = regexp.MustCompile(`(?i)([\w.-]*(?:passwd|password|secrets?|token)\s*=\s*)(?:"(?:[^"]|"")*"|'(?:[^'\\]|\\.)*'|\\.|\S)+`)
+	// urlPasswordPattern matches the password in scheme://user:password@host.
+	urlPasswordPattern = regexp.MustCompile(`(://[^/:@\s"]*:)[^/\s"]+@`)
 )
 
 func isSecretName(name string) bool {
-	return secretName.MatchString(name) && !strings.EqualFold(name, "password_encryption")
+	return secretNamePattern.MatchString(name) && !strings.EqualFold(name, "password_encryption")
 }
 
 // RedactURLs replaces the passwords of all URLs in text.
-func RedactURLs(text string) string { return urlPassword.ReplaceAllString(text, "${1}"+Redacted+"@") }
+func RedactURLs(text string) string {
+	return urlPasswordPattern.ReplaceAllString(text, "${1}"+Redacted+"@")
+}
 
 // Redact returns a copy of the dynamic configuration in which everything that may be a secret is replaced by
 // [Redacted]: command lines, connection strings, the options of replica creation methods, settings named like a
@@ -58,7 +60,7 @@ func redact(path []string, value any) any {
 		if v != "" && (hasSecretName(path) || isCommandText(path)) {
 			return Redacted
 		}
-		return RedactURLs(secretAssignment.ReplaceAllString(v, "${1}"+Redacted))
+		return RedactURLs(passwordAssignmentPattern.ReplaceAllString(v, "${1}"+Redacted))
 	case json.Number, float64, int:
 		if hasSecretName(path) {
 			return Redacted
@@ -131,7 +133,7 @@ func unredact(path []string, next, current any) (_ any, err error) {
 		}
 		return out, nil
 	}
-	return nil, fmt.Errorf("%s contains %s; supply the actual value", sanitize(strings.Join(path, ".")), Redacted)
+	return nil, fmt.Errorf("%s contains %s; supply the actual value", sanitizeForMessage(strings.Join(path, ".")), Redacted)
 }
 
 func containsRedacted(value any) bool { return strings.Contains(jsonText(value), Redacted) }

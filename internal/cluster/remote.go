@@ -36,7 +36,7 @@ func parseRemote(section map[string]any) (r Remote, ok bool) {
 		if !truthy(section[key]) {
 			return ""
 		}
-		return pyStr(section[key])
+		return pythonStr(section[key])
 	}
 	r = Remote{Host: text("host"), Slot: text("primary_slot_name"), RestoreCommand: text("restore_command"),
 		ArchiveCleanupCommand: text("archive_cleanup_command"), MinApplyDelay: text("recovery_min_apply_delay")}
@@ -64,10 +64,10 @@ type RemoteStatus struct {
 	UnreachableSince time.Time `json:"silent,omitzero"`
 }
 
-// Address returns the standby_cluster host and port with which another cluster can follow this one across leader
+// UpstreamHostPort returns the standby_cluster host and port with which another cluster can follow this one across leader
 // changes. The host is a comma-separated list of all members. The result ok is false if the members use different
 // ports, because standby_cluster has only one.
-func (c Cluster) Address() (host string, port int, ok bool) {
+func (c Cluster) UpstreamHostPort() (host string, port int, ok bool) {
 	var hosts []string
 	ok = true
 	for _, m := range c.Members {

@@ -24,9 +24,9 @@ func ReplicaMethods(pg map[string]any) []string {
 	return nil
 }
 
-// MethodSections returns the mappings in a `postgresql` section that define replica creation methods, that is, all that
+// ReplicaMethodSections returns the mappings in a `postgresql` section that define replica creation methods, that is, all that
 // are not known settings. It returns nil if there are none.
-func MethodSections(pg map[string]any) map[string]map[string]any {
+func ReplicaMethodSections(pg map[string]any) map[string]map[string]any {
 	var out map[string]map[string]any
 	for name, v := range pg {
 		m, ok := v.(map[string]any)

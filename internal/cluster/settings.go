@@ -2,33 +2,33 @@ package cluster
 
 import "slices"
 
-// Type is the value type of a setting in the dynamic configuration.
-type Type string
+// SettingType is the value type of a setting in the dynamic configuration.
+type SettingType string
 
 // Setting types.
 const (
-	TypeSeconds    Type = "seconds"  // an integer without a unit
-	TypeBytes      Type = "bytes"    // an integer without a unit
-	TypeNumber     Type = "number"   // an integer
-	TypeDuration   Type = "duration" // seconds, or a number with a PostgreSQL unit
-	TypeBool       Type = "bool"     // on, true, yes, 1 or their opposites, ignoring case
-	TypeSync       Type = "bool or quorum"
-	TypeText       Type = "text"
-	TypeMapping    Type = "mapping"    // a mapping with arbitrary values
-	TypeParameters Type = "parameters" // a mapping of PostgreSQL parameters to scalars
-	TypeList       Type = "list"       // a list of strings
-	TypeMappings   Type = "list of mappings"
-	TypeMethods    Type = "text or list"
+	TypeSeconds         SettingType = "seconds"  // an integer without a unit
+	TypeBytes           SettingType = "bytes"    // an integer without a unit
+	TypeNumber          SettingType = "number"   // an integer
+	TypeDuration        SettingType = "duration" // seconds, or a number with a PostgreSQL unit
+	TypeBool            SettingType = "bool"     // on, true, yes, 1 or their opposites, ignoring case
+	TypeSynchronousMode SettingType = "bool or quorum"
+	TypeText            SettingType = "text"
+	TypeMapping         SettingType = "mapping"    // a mapping with arbitrary values
+	TypeParameters      SettingType = "parameters" // a mapping of PostgreSQL parameters to scalars
+	TypeList            SettingType = "list"       // a list of strings
+	TypeMappings        SettingType = "list of mappings"
+	TypeReplicaMethods  SettingType = "text or list"
 )
 
 // Setting describes one key of the dynamic configuration. The parser, the REST API, the command-line tools and the
 // reference documentation share these descriptions.
 type Setting struct {
-	Name    string // dot-separated path
-	Type    Type
-	Default string
-	Refused bool // if the key is set, no member acquires the lease; see Dynamic.Unsupported
-	Text    string
+	Name        string // dot-separated path
+	Type        SettingType
+	Default     string
+	Unsupported bool // if the key is set, no member acquires the lease; see Dynamic.Unsupported
+	Description string
 }
 
 // Settings returns the keys that ParseDynamic reads, in documentation order. Each takes effect on every member as soon
@@ -82,10 +82,10 @@ func Settings() []Setting {
 		{"postgresql.callbacks", TypeMapping, "", false, "Callback commands by action. See the local setting of the same name."},
 		{"postgresql.pre_promote", TypeText, "", false, "See the local setting of the same name."},
 		{"postgresql.before_stop", TypeText, "", false, "See the local setting of the same name."},
-		{"postgresql.create_replica_methods", TypeMethods, "basebackup", false,
+		{"postgresql.create_replica_methods", TypeReplicaMethods, "basebackup", false,
 			"Methods for creating a replica, tried in order: basebackup, pgbackrest, or the name of a section that " +
 				"defines a command. See the local setting of the same name."},
-		{"synchronous_mode", TypeSync, "off", false,
+		{"synchronous_mode", TypeSynchronousMode, "off", false,
 			"Enables synchronous replication, so that a failover loses no acknowledged commits. With on, commits " +
 				"wait for all synchronous standbys. With quorum, they wait for any synchronous_node_count of them."},
 		{"synchronous_mode_strict", TypeBool, "off", false,
@@ -104,7 +104,7 @@ func Settings() []Setting {
 		{"standby_cluster.archive_cleanup_command", TypeText, "", false, "Replaces the members' own archive_cleanup_command."},
 		{"standby_cluster.recovery_min_apply_delay", TypeDuration, "", false, "Delays replay on the standby leader. " +
 			"The other members add no further delay."},
-		{"standby_cluster.create_replica_methods", TypeMethods, "basebackup", false, "Methods for creating the " +
+		{"standby_cluster.create_replica_methods", TypeReplicaMethods, "basebackup", false, "Methods for creating the " +
 			"standby leader; see postgresql.create_replica_methods."},
 		{"slots", TypeMapping, "", false,
 			"Permanent replication slots, which survive a failover, by name: {type: physical} or {type: logical, " +
@@ -118,11 +118,11 @@ func Settings() []Setting {
 
 // settingTypes maps each typed key to its type. It covers Settings, their aliases and per-role variants, and Patroni
 // settings that pgregent ignores.
-var settingTypes = func() map[string]Type {
-	m := map[string]Type{
+var settingTypes = func() map[string]SettingType {
+	m := map[string]SettingType{
 		"master_start_timeout": TypeSeconds, "master_stop_timeout": TypeSeconds, "primary_race_backoff": TypeSeconds,
 		"permanent_slots": TypeMapping, "permanent_replication_slots": TypeMapping,
-		"postgresql.create_replica_method": TypeMethods, "postgresql.pg_ctl_timeout": TypeSeconds,
+		"postgresql.create_replica_method": TypeReplicaMethods, "postgresql.pg_ctl_timeout": TypeSeconds,
 		"postgresql.remove_data_directory_on_rewind_failure":     TypeBool,
 		"postgresql.remove_data_directory_on_diverged_timelines": TypeBool,
 	}

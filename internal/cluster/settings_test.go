@@ -11,7 +11,7 @@ import (
 func TestSettings(t *testing.T) {
 	d := ParseDynamic(nil)
 	for _, s := range Settings() {
-		require.NotEmpty(t, s.Text, s.Name)
+		require.NotEmpty(t, s.Description, s.Name)
 		value := any(s.Default)
 		switch s.Type {
 		case TypeMapping:
@@ -20,9 +20,9 @@ func TestSettings(t *testing.T) {
 			value = map[string]any{"host": "h"}
 		case TypeMappings:
 			value = []any{map[string]any{"name": "x"}}
-		case TypeList, TypeMethods:
+		case TypeList, TypeReplicaMethods:
 			value = []any{"x"}
-		case TypeBool, TypeSync:
+		case TypeBool, TypeSynchronousMode:
 			value = "on"
 		}
 		raw := map[string]any{s.Name: value}
@@ -31,7 +31,7 @@ func TestSettings(t *testing.T) {
 		}
 		set := ParseDynamic(raw)
 		require.Empty(t, set.Unusable, s.Name)
-		require.Equal(t, s.Refused, len(set.Unsupported) > 0, s.Name)
+		require.Equal(t, s.Unsupported, len(set.Unsupported) > 0, s.Name)
 		if value == any(s.Default) && set.PostgreSQL == nil {
 			set.Warnings, set.Unsupported = d.Warnings, d.Unsupported
 			require.Equal(t, d, set, "%s = %s is the default", s.Name, s.Default)

@@ -36,10 +36,10 @@ func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignore
 		}
 		out := map[string]PermanentSlot{}
 		for _, name := range slices.Sorted(maps.Keys(all)) {
-			slot, ok := permanentSlot(all[name])
+			slot, ok := parsePermanentSlot(all[name])
 			switch {
 			case !IsSlotName(name):
-				p.warn("%s: %s is not a valid slot name; use 1 to 63 characters from a-z, 0-9 and _", key, sanitize(name))
+				p.warn("%s: %s is not a valid slot name; use 1 to 63 characters from a-z, 0-9 and _", key, sanitizeForMessage(name))
 			case !ok:
 				ignored = append(ignored, SlotMatch{Name: name})
 				p.warn("%s.%s is ignored: expected {type: physical} or {type: logical, database: ..., plugin: ...}", key, name)
@@ -52,8 +52,8 @@ func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignore
 	return nil, nil
 }
 
-// permanentSlot parses one slot definition. An empty value means a physical slot.
-func permanentSlot(v any) (slot PermanentSlot, ok bool) {
+// parsePermanentSlot parses one slot definition. An empty value means a physical slot.
+func parsePermanentSlot(v any) (slot PermanentSlot, ok bool) {
 	m, isMap := v.(map[string]any)
 	if !truthy(v) {
 		return PermanentSlot{}, true

@@ -2,9 +2,9 @@ package cluster
 
 import "strings"
 
-// Nearest suggests a correction for a misspelled name. It returns the known name with the smallest edit distance, or ""
+// SuggestName suggests a correction for a misspelled name. It returns the known name with the smallest edit distance, or ""
 // if no distance is small relative to the name's length.
-func Nearest(name string, known []string) string {
+func SuggestName(name string, known []string) string {
 	name = strings.ToLower(name)
 	if len(name) > 200 {
 		return ""

@@ -10,7 +10,7 @@ import (
 
 // NoFailover reports whether the member must never become the leader: nofailover is true, or it is unset and
 // failover_priority is 0 or less.
-func (t Tags) NoFailover() bool { return t.excluded("nofailover", "failover_priority") }
+func (t Tags) NoFailover() bool { return t.isExcluded("nofailover", "failover_priority") }
 
 // FailoverPriority returns the priority that breaks ties between members with the same WAL position; the higher wins.
 // It is 0 with nofailover and 1 by default. A member with priority 0 and an explicit nofailover: false is still
@@ -19,13 +19,13 @@ func (t Tags) FailoverPriority() int { return t.priority("nofailover", "failover
 
 // NoSync reports whether the member must never be a synchronous standby: nosync is true, or it is unset and
 // sync_priority is 0 or less.
-func (t Tags) NoSync() bool { return t.excluded("nosync", "sync_priority") }
+func (t Tags) NoSync() bool { return t.isExcluded("nosync", "sync_priority") }
 
 // SyncPriority is like FailoverPriority, for the choice of synchronous standbys.
 func (t Tags) SyncPriority() int { return t.priority("nosync", "sync_priority") }
 
-// excluded returns the flag, or whether the priority is 0 or less if the flag is missing or null.
-func (t Tags) excluded(flag, priority string) bool {
+// isExcluded returns the flag, or whether the priority is 0 or less if the flag is missing or null.
+func (t Tags) isExcluded(flag, priority string) bool {
 	if v := t[flag]; v != nil {
 		return truthy(v)
 	}
@@ -51,7 +51,7 @@ func (t Tags) Conflicts() (all []string) {
 		n, ok := parseInt(t[names[1]])
 		if ok && value != nil && truthy(value) == (n > 0) {
 			all = append(all, fmt.Sprintf("Conflicting configuration between %s: %s and %s: %d. Defaulting to %s: %s",
-				flag, pyStr(value), names[1], n, flag, pyStr(value)))
+				flag, pythonStr(value), names[1], n, flag, pythonStr(value)))
 		}
 	}
 	return all
@@ -96,7 +96,7 @@ func SlotName(member string) string {
 			b.WriteByte('_')
 		case name[i] == 'İ': // Python uses Unicode's full case mapping: i and a combining dot above
 			b.WriteString("iu0775")
-		case name[i] == 'Σ' && endsWord(name, i):
+		case name[i] == 'Σ' && isFinalSigmaPosition(name, i):
 			b.WriteString("u0962") // ς
 		case r == '_' || (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9'):
 			b.WriteRune(r)
@@ -107,9 +107,9 @@ func SlotName(member string) string {
 	return b.String()[:min(b.Len(), 63)]
 }
 
-// endsWord implements Unicode's Final_Sigma condition: a cased letter precedes position i and none follows it, skipping
+// isFinalSigmaPosition implements Unicode's Final_Sigma condition: a cased letter precedes position i and none follows it, skipping
 // case-ignorable characters.
-func endsWord(name []rune, i int) bool {
+func isFinalSigmaPosition(name []rune, i int) bool {
 	isCased := func(r rune) bool {
 		return unicode.In(r, unicode.Lu, unicode.Ll, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)
 	}

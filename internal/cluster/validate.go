@@ -24,10 +24,10 @@ func (f InvalidValue) String() string { return f.Text }
 // in last, or removed so that its default applies. The argument last is the previous result, or nil. A mistake in one
 // setting therefore affects neither other settings nor the value that was in effect.
 func EffectiveConfig(raw, last map[string]any) map[string]any {
-	faults, _ := validate(raw)
+	faults, _ := validateConfig(raw)
 	for _, f := range faults {
 		value, ok := valueAt(last, f.Path)
-		raw = withValue(raw, f.Path, value, ok)
+		raw = withValueAt(raw, f.Path, value, ok)
 	}
 	return raw
 }
@@ -35,11 +35,11 @@ func EffectiveConfig(raw, last map[string]any) map[string]any {
 // ValidateChange returns the invalid values that a change from before to after would introduce. Invalid values that stay
 // unchanged are not reported, so that an operator can still pause the cluster or fix settings one at a time.
 func ValidateChange(before, after map[string]any) []InvalidValue {
-	faults, _ := validate(after)
+	faults, _ := validateConfig(after)
 	return slices.DeleteFunc(faults, func(f InvalidValue) bool {
 		is, _ := valueAt(after, f.Path)
 		was, ok := valueAt(before, f.Path)
-		return ok && sameRepr(was, is)
+		return ok && samePythonRepr(was, is)
 	})
 }
 
@@ -54,12 +54,12 @@ func valueAt(m map[string]any, path []string) (v any, ok bool) {
 	return nil, false
 }
 
-// withValue returns a copy of m with v at path, or without that path if keep is false.
-func withValue(m map[string]any, path []string, v any, keep bool) map[string]any {
+// withValueAt returns a copy of m with v at path, or without that path if keep is false.
+func withValueAt(m map[string]any, path []string, v any, keep bool) map[string]any {
 	m = maps.Clone(m)
 	if len(path) > 1 {
 		inner, _ := m[path[0]].(map[string]any)
-		m[path[0]] = withValue(inner, path[1:], v, keep)
+		m[path[0]] = withValueAt(inner, path[1:], v, keep)
 		return m
 	}
 	if delete(m, path[0]); keep {
@@ -68,8 +68,8 @@ func withValue(m map[string]any, path []string, v any, keep bool) map[string]any
 	return m
 }
 
-// validate returns the invalid values in raw and warnings about unknown keys. A null is always valid and means unset.
-func validate(raw map[string]any) (faults []InvalidValue, warnings []string) {
+// validateConfig returns the invalid values in raw and warnings about unknown keys. A null is always valid and means unset.
+func validateConfig(raw map[string]any) (faults []InvalidValue, warnings []string) {
 	for _, parent := range []string{"", "postgresql", "standby_cluster"} {
 		in, path := raw, []string{}
 		if parent != "" {
@@ -94,7 +94,7 @@ func unknownKeyWarnings(parent, name string, in map[string]any) []string {
 	msg := path + " is not a known setting and is ignored"
 	names := slices.Sorted(maps.Keys(settingTypes))
 	switch _, inside := settingTypes["postgresql."+name]; {
-	case parent != "" && (isPatroniOnly(name) || isCustomMethod(in, name)):
+	case parent != "" && (isPatroniOnly(name) || isCustomReplicaMethod(in, name)):
 		return nil
 	case isLocalOnly(parent, name):
 		return []string{path + " is ignored in the dynamic configuration; set it in each member's configuration file"}
@@ -105,27 +105,27 @@ func unknownKeyWarnings(parent, name string, in map[string]any) []string {
 	case parent != "" && settingTypes[name] != "":
 		return []string{msg + "; move it to the top level, out of " + parent}
 	}
-	if near := Nearest(path, names); near != "" {
+	if near := SuggestName(path, names); near != "" {
 		msg += "; did you mean " + near + "?"
 	}
 	return []string{msg}
 }
 
-// isCustomMethod reports whether a mapping under postgresql defines a replica creation method.
-func isCustomMethod(pg map[string]any, name string) bool {
+// isCustomReplicaMethod reports whether a mapping under postgresql defines a replica creation method.
+func isCustomReplicaMethod(pg map[string]any, name string) bool {
 	m, ok := pg[name].(map[string]any)
 	_, command := m["command"]
 	return ok && (command || name == "pgbackrest" || slices.Contains(ReplicaMethods(pg), name))
 }
 
 // validate checks v against the type.
-func (t Type) validate(path []string, v any) []InvalidValue {
+func (t SettingType) validate(path []string, v any) []InvalidValue {
 	if v == nil {
 		return nil
 	}
 	name := strings.Join(path, ".")
-	if want := t.expects(name, v); want != "" {
-		return []InvalidValue{{path, fmt.Sprintf("%s is %s, expected %s", name, t.describe(v), want)}}
+	if want := t.expectationIfInvalid(name, v); want != "" {
+		return []InvalidValue{{path, fmt.Sprintf("%s is %s, expected %s", name, t.describeValue(v), want)}}
 	}
 	m, _ := v.(map[string]any)
 	if t != TypeParameters {
@@ -133,13 +133,13 @@ func (t Type) validate(path []string, v any) []InvalidValue {
 	}
 	var out []InvalidValue
 	for _, p := range slices.Sorted(maps.Keys(m)) {
-		at, full := append(slices.Clone(path), p), name+"."+sanitize(p)
+		at, full := append(slices.Clone(path), p), name+"."+sanitizeForMessage(p)
 		switch _, isMap := m[p].(map[string]any); {
-		case len(p) > 127 || !parameterName.MatchString(p):
+		case len(p) > 127 || !parameterNamePattern.MatchString(p):
 			out = append(out, InvalidValue{at, full + " is not a valid parameter name"})
 		case isMap || isList(m[p]):
 			out = append(out, InvalidValue{at, fmt.Sprintf("%s is %s, expected a string, a number or a boolean", full,
-				t.describe(m[p]))})
+				t.describeValue(m[p]))})
 		case strings.EqualFold(p, "promote_trigger_file") && m[p] != nil:
 			out = append(out, InvalidValue{at, full + " is not allowed because it would promote every replica; use a " +
 				"switchover instead"})
@@ -148,14 +148,14 @@ func (t Type) validate(path []string, v any) []InvalidValue {
 	return out
 }
 
-// expects describes the expected value if v is invalid, and returns "" otherwise.
-func (t Type) expects(name string, v any) string {
+// expectationIfInvalid describes the expected value if v is invalid, and returns "" otherwise.
+func (t SettingType) expectationIfInvalid(name string, v any) string {
 	_, isMap := v.(map[string]any)
 	list, isList := v.([]any)
 	_, isText := v.(string)
 	switch t {
 	case TypeSeconds, TypeBytes, TypeNumber:
-		return t.expectsNumber(name, v)
+		return t.numberExpectationIfInvalid(name, v)
 	case TypeDuration:
 		if s, ok := ParseSeconds(v); !ok || s > math.MaxInt32 {
 			return "seconds, or a duration such as 30min"
@@ -164,8 +164,8 @@ func (t Type) expects(name string, v any) string {
 		if _, ok := ParseBoolStrict(v); !ok {
 			return "on or off"
 		}
-	case TypeSync:
-		if _, ok := ParseBoolStrict(v); !ok && !strings.EqualFold(pyStr(v), "quorum") {
+	case TypeSynchronousMode:
+		if _, ok := ParseBoolStrict(v); !ok && !strings.EqualFold(pythonStr(v), "quorum") {
 			return "on, off or quorum"
 		}
 	case TypeText:
@@ -188,7 +188,7 @@ func (t Type) expects(name string, v any) string {
 		if !isList || slices.ContainsFunc(list, func(e any) bool { _, m := e.(map[string]any); return !m }) {
 			return "a list of mappings"
 		}
-	case TypeMethods:
+	case TypeReplicaMethods:
 		if !isList && !isText {
 			return "a list of names"
 		}
@@ -196,9 +196,9 @@ func (t Type) expects(name string, v any) string {
 	return ""
 }
 
-// expectsNumber implements expects for integers. Units are rejected because Patroni ignores a value with a unit and
+// numberExpectationIfInvalid implements expects for integers. Units are rejected because Patroni ignores a value with a unit and
 // uses the default.
-func (t Type) expectsNumber(name string, v any) string {
+func (t SettingType) numberExpectationIfInvalid(name string, v any) string {
 	minimum, maximum := intRange(name)
 	n, ok := parseInt(v)
 	if ok && n >= minimum && n <= maximum {
@@ -240,8 +240,8 @@ func intRange(name string) (minimum, maximum int64) {
 	return 0, math.MaxInt32
 }
 
-// describe describes v for an error message. It includes the value only if it cannot be a secret.
-func (t Type) describe(v any) string {
+// describeValue describes v for an error message. It includes the value only if it cannot be a secret.
+func (t SettingType) describeValue(v any) string {
 	switch v.(type) {
 	case map[string]any:
 		return "a mapping"
@@ -252,25 +252,25 @@ func (t Type) describe(v any) string {
 		return "a list"
 	}
 	switch t {
-	case TypeMapping, TypeParameters, TypeList, TypeMappings, TypeMethods, TypeText:
+	case TypeMapping, TypeParameters, TypeList, TypeMappings, TypeReplicaMethods, TypeText:
 		if _, ok := v.(string); ok {
 			return "a string"
 		}
 		return "a single value"
 	}
-	if s, ok := v.(string); ok && !harmless.MatchString(s) {
+	if s, ok := v.(string); ok && !nonSecretValuePattern.MatchString(s) {
 		return "a string"
 	} else if ok {
 		return strconv.Quote(s)
 	}
-	return sanitize(strings.ToLower(pyStr(v)))
+	return sanitizeForMessage(strings.ToLower(pythonStr(v)))
 }
 
-// harmless matches strings that look like a mistyped number or boolean rather than a password.
-var harmless = regexp.MustCompile(`^(?:[-+]?[0-9][0-9. ]{0,20}[A-Za-z]{0,8}|[A-Za-z]{0,12})$`)
+// nonSecretValuePattern matches strings that look like a mistyped number or boolean rather than a password.
+var nonSecretValuePattern = regexp.MustCompile(`^(?:[-+]?[0-9][0-9. ]{0,20}[A-Za-z]{0,8}|[A-Za-z]{0,12})$`)
 
-// sanitize truncates untrusted text and replaces unprintable characters, so that it stays on one line.
-func sanitize(s string) string {
+// sanitizeForMessage truncates untrusted text and replaces unprintable characters, so that it stays on one line.
+func sanitizeForMessage(s string) string {
 	if r := []rune(s); len(r) > 60 {
 		s = string(r[:60]) + "..."
 	}
@@ -282,5 +282,5 @@ func sanitize(s string) string {
 	}, s)
 }
 
-// parameterName matches valid names in postgresql.conf, which prevents the injection of other lines.
-var parameterName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.$-]*$`)
+// parameterNamePattern matches valid names in postgresql.conf, which prevents the injection of other lines.
+var parameterNamePattern = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.$-]*$`)

@@ -9,7 +9,7 @@ import (
 
 func config(t *testing.T, text string) map[string]any {
 	t.Helper()
-	m, err := object([]byte(text))
+	m, err := parseJSONObject([]byte(text))
 	require.NoError(t, err, text)
 	return m
 }

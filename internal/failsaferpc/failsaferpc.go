@@ -58,8 +58,8 @@ type PatroniLeader struct {
 	Slots   map[string]uint64 `json:"slots"`
 }
 
-// Accepted is the exact response body that Patroni expects.
-const Accepted = "Accepted"
+// PatroniAcceptedBody is the exact response body that Patroni expects.
+const PatroniAcceptedBody = "Accepted"
 
 // Poster sends POST requests. *rest.Client implements it.
 type Poster interface {
@@ -67,23 +67,23 @@ type Poster interface {
 	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
 }
 
-// ErrNoVoter indicates that a member does not support grant and vote requests because it does not run pgregent.
-var ErrNoVoter = errors.New("the member does not support failsafe grants and votes")
+// ErrVotingUnsupported indicates that a member does not support grant and vote requests because it does not run pgregent.
+var ErrVotingUnsupported = errors.New("the member does not support failsafe grants and votes")
 
 // RequestGrant requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
 func RequestGrant(ctx context.Context, p Poster, apiURL string, q Request, r lease.GrantRequest) (GrantResponse, error) {
 	q.Epoch, q.Counter, q.Nonce, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, r.Nonce, time.Duration(r.TTL).Seconds()
-	return send(ctx, p, apiURL, "/pgregent/promise", q)
+	return sendRequest(ctx, p, apiURL, "/pgregent/promise", q)
 }
 
 // RequestVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.
 func RequestVote(ctx context.Context, p Poster, apiURL string, q Request, r lease.VoteRequest) (lease.VoterResponse, error) {
 	q.Epoch, q.Counter = r.Stamp.Epoch, r.Stamp.Counter
-	a, err := send(ctx, p, apiURL, "/pgregent/vote", q)
+	a, err := sendRequest(ctx, p, apiURL, "/pgregent/vote", q)
 	return a.VoterResponse, err
 }
 
-func send(ctx context.Context, p Poster, apiURL, path string, q Request) (GrantResponse, error) {
+func sendRequest(ctx context.Context, p Poster, apiURL, path string, q Request) (GrantResponse, error) {
 	q.Version = Version
 	b, err := json.Marshal(q)
 	if err != nil {
@@ -98,7 +98,7 @@ func send(ctx context.Context, p Poster, apiURL, path string, q Request) (GrantR
 	case err != nil:
 		return GrantResponse{}, err
 	case code == http.StatusNotFound || code == http.StatusNotImplemented:
-		return GrantResponse{}, ErrNoVoter
+		return GrantResponse{}, ErrVotingUnsupported
 	case code != http.StatusOK:
 		return GrantResponse{}, fmt.Errorf("%s: %d %.200s", u, code, text)
 	}
@@ -121,7 +121,7 @@ func RequestPatroniFailsafe(ctx context.Context, p Poster, apiURL string, leader
 		return err
 	}
 	text, code, err := p.Post(ctx, u, b)
-	if err == nil && (code != http.StatusOK || text != Accepted) {
+	if err == nil && (code != http.StatusOK || text != PatroniAcceptedBody) {
 		err = fmt.Errorf("%s: %d %.200s", u, code, text)
 	}
 	return err

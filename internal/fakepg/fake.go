@@ -22,50 +22,50 @@ import (
 // Fake is safe for concurrent use and works inside a testing/synctest bubble. It does not model replication: there is
 // no lag, and histories are compared only by timeline number.
 type Fake struct {
-	mu       sync.Mutex
-	begin    time.Time
-	state    FakeState
-	process  *FakeProcess
-	peers    map[string]*Fake
-	failures map[string]error
-	delays   map[string]time.Duration
-	calls    []Call
-	settings postgres.Settings
-	closed   bool
-	paths    postgres.Paths
+	mu             sync.Mutex
+	createdAt      time.Time
+	state          FakeState
+	process        *FakeProcess
+	peers          map[string]*Fake
+	errorsByMethod map[string]error
+	delaysByMethod map[string]time.Duration
+	calls          []Call
+	settings       postgres.Settings
+	closed         bool
+	paths          postgres.Paths
 }
 
 // FakeState is the state of a Fake's data directory and server. Change it with Update.
 type FakeState struct {
-	Data     postgres.DataState
-	DataErr  string
-	SystemID string
-	Control  postgres.ControlState
-	Signal   bool // standby.signal exists
+	Data             postgres.DataState
+	DataErr          string
+	SystemID         string
+	Control          postgres.ControlState
+	HasStandbySignal bool // standby.signal exists
 
 	Timeline wal.Timeline
 	LSN      wal.LSN
 	History  wal.History
 
-	Role         postgres.Role     // of the running server
-	Upstream     postgres.Upstream // as configured
-	Partitioned  bool              // the replica cannot reach its upstream
-	Hung         bool              // the server is running but does not respond
-	Disks        []postgres.Disk
-	StartFailure string             // if set, the server exits at startup with this message
-	Slots        map[string]wal.LSN // physical slots
-	Logical      map[string]wal.LSN
-	Archived     wal.LSN  // reported by a primary; 0: archiving is off
-	SegmentSize  uint64   // reported as Control.WALSegmentSize
-	Missing      []string // the files that Archive reports as missing
+	Role            postgres.Role     // of the running server
+	Upstream        postgres.Upstream // as configured
+	Partitioned     bool              // the replica cannot reach its upstream
+	Hung            bool              // the server is running but does not respond
+	Disks           []postgres.Disk
+	StartFailure    string             // if set, the server exits at startup with this message
+	Slots           map[string]wal.LSN // physical slots
+	LogicalSlots    map[string]wal.LSN
+	ArchivedLSN     wal.LSN  // reported by a primary; 0: archiving is off
+	SegmentSize     uint64   // reported as Control.WALSegmentSize
+	MissingWALFiles []string // the files that Archive reports as missing
 
-	ReplayPaused   bool    // only reported; replay continues
-	ReplayLag      wal.LSN // subtracted from the reported replay position
-	CancelledWaits uint64
-	SyncNames      string
-	SyncCommit     string // empty: as the settings have it
+	ReplayPaused     bool    // only reported; replay continues
+	ReplayLag        wal.LSN // subtracted from the reported replay position
+	CancelledWaits   uint64
+	SyncStandbyNames string
+	SyncCommit       string // empty: as the settings have it
 
-	StartTime    time.Duration // time from Launch until the server responds
+	StartupDelay time.Duration // time from Launch until the server responds
 	NextSystemID string        // the system identifier that Initdb assigns
 	Version      int
 }
@@ -82,15 +82,15 @@ var _ postgres.Controller = (*Fake)(nil)
 // NewFake returns a Fake with an empty data directory.
 func NewFake() *Fake {
 	return &Fake{
-		begin: time.Now(), peers: map[string]*Fake{}, failures: map[string]error{}, delays: map[string]time.Duration{},
+		createdAt: time.Now(), peers: map[string]*Fake{}, errorsByMethod: map[string]error{}, delaysByMethod: map[string]time.Duration{},
 		paths: postgres.Paths{DataDir: "/nonexistent/pgregent-fake"},
 		state: FakeState{Data: postgres.DataEmpty, NextSystemID: "7000000000000000001", Version: 150000,
-			Slots: map[string]wal.LSN{}, Logical: map[string]wal.LSN{}},
+			Slots: map[string]wal.LSN{}, LogicalSlots: map[string]wal.LSN{}},
 	}
 }
 
-// Join lets fakes reach each other under their names, as sources and upstreams.
-func Join(fakes map[string]*Fake) {
+// Connect lets fakes reach each other under their names, as sources and upstreams.
+func Connect(fakes map[string]*Fake) {
 	for _, f := range fakes {
 		f.mu.Lock()
 		for name, peer := range fakes {
@@ -107,8 +107,8 @@ func (f *Fake) SetPaths(p postgres.Paths) {
 	f.paths = p
 }
 
-// Update changes the state.
-func (f *Fake) Update(change func(*FakeState)) {
+// UpdateState changes the state.
+func (f *Fake) UpdateState(change func(*FakeState)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(&f.state)
@@ -121,29 +121,29 @@ func (f *Fake) State() FakeState {
 	return f.state
 }
 
-// Write advances a running primary's position by n bytes. It returns false if the server is not a running primary.
-func (f *Fake) Write(n uint64) bool {
+// WriteWAL advances a running primary's position by n bytes. It returns false if the server is not a running primary.
+func (f *Fake) WriteWAL(n uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.responds() || f.state.Role != postgres.RolePrimary {
+	if !f.respondsToSQL() || f.state.Role != postgres.RolePrimary {
 		return false
 	}
 	f.state.LSN += wal.LSN(n)
 	return true
 }
 
-// Fail makes all later calls of a method return err. For Observe, err becomes Status.Err. A nil err clears the fault.
-func (f *Fake) Fail(method string, err error) {
+// FailMethod makes all later calls of a method return err. For Observe, err becomes Status.Err. A nil err clears the fault.
+func (f *Fake) FailMethod(method string, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.failures[method] = err
+	f.errorsByMethod[method] = err
 }
 
-// Delay makes all later calls of a method block for d or until their context ends.
-func (f *Fake) Delay(method string, d time.Duration) {
+// DelayMethod makes all later calls of a method block for d or until their context ends.
+func (f *Fake) DelayMethod(method string, d time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.delays[method] = d
+	f.delaysByMethod[method] = d
 }
 
 // Calls returns the calls so far, without Observe.
@@ -169,12 +169,12 @@ func (f *Fake) Closed() bool {
 
 // FakeProcess is the postmaster of a Fake.
 type FakeProcess struct {
-	killedBy syscall.Signal
-	f        *Fake
-	ready    time.Time
-	started  time.Time
-	pid      int
-	exited   chan struct{}
+	killedBy  syscall.Signal
+	server    *Fake
+	readyAt   time.Time
+	startedAt time.Time
+	pid       int
+	exited    chan struct{}
 }
 
 // Launch starts the server from a Command that this Fake returned. Like a second postmaster, it fails if the server is
@@ -191,10 +191,10 @@ func (f *Fake) Launch(command postgres.Command) (*FakeProcess, error) {
 		return nil, errors.New("fake: the data directory has no cluster")
 	}
 	now := time.Now()
-	f.process = &FakeProcess{f: f, started: now, ready: now.Add(f.state.StartTime), pid: 10000 + len(f.calls),
+	f.process = &FakeProcess{server: f, startedAt: now, readyAt: now.Add(f.state.StartupDelay), pid: 10000 + len(f.calls),
 		exited: make(chan struct{})}
 	f.state.Role, f.state.Control = postgres.RolePrimary, postgres.ControlInProduction
-	if f.state.Signal {
+	if f.state.HasStandbySignal {
 		f.state.Role, f.state.Control = postgres.RoleReplica, postgres.ControlInArchiveRecovery
 	}
 	return f.process, nil
@@ -212,8 +212,8 @@ func (p *FakeProcess) PID() int { return p.pid }
 
 // KilledBy returns SIGKILL if that signal terminated the postmaster, and 0 otherwise.
 func (p *FakeProcess) KilledBy() syscall.Signal {
-	p.f.mu.Lock()
-	defer p.f.mu.Unlock()
+	p.server.mu.Lock()
+	defer p.server.mu.Unlock()
 	return p.killedBy
 }
 
@@ -223,18 +223,18 @@ func (p *FakeProcess) Exited() <-chan struct{} { return p.exited }
 // Signal simulates a signal, with immediate effect. SIGINT and SIGTERM cause a clean shutdown, and SIGQUIT and SIGKILL
 // a crash. Other signals are ignored. A hung server reacts only to SIGKILL.
 func (p *FakeProcess) Signal(sig syscall.Signal) {
-	p.f.mu.Lock()
-	defer p.f.mu.Unlock()
-	if p.f.process != p {
+	p.server.mu.Lock()
+	defer p.server.mu.Unlock()
+	if p.server.process != p {
 		return
 	}
-	st := &p.f.state
+	st := &p.server.state
 	switch sig {
 	case syscall.SIGINT, syscall.SIGTERM:
 		if st.Hung {
 			return
 		}
-		p.f.follow()
+		p.server.catchUpWithUpstream()
 		st.Control = postgres.ControlShutDown
 		if st.Role == postgres.RoleReplica {
 			st.Control = postgres.ControlShutDownInRecovery
@@ -249,20 +249,20 @@ func (p *FakeProcess) Signal(sig syscall.Signal) {
 		return
 	}
 	st.Role, st.Hung = postgres.RoleUnknown, false
-	p.f.process = nil
+	p.server.process = nil
 	close(p.exited)
 }
 
-// responds reports whether the server responds to SQL. The caller must hold the lock.
-func (f *Fake) responds() bool {
-	return f.process != nil && !f.state.Hung && !time.Now().Before(f.process.ready)
+// respondsToSQL reports whether the server responds to SQL. The caller must hold the lock.
+func (f *Fake) respondsToSQL() bool {
+	return f.process != nil && !f.state.Hung && !time.Now().Before(f.process.readyAt)
 }
 
 // timelineInfo returns what Identify reports about this server.
 func (f *Fake) timelineInfo() (postgres.TimelineInfo, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.responds() {
+	if !f.respondsToSQL() {
 		return postgres.TimelineInfo{}, postgres.ErrNotRunning
 	}
 	return postgres.TimelineInfo{
@@ -271,10 +271,10 @@ func (f *Fake) timelineInfo() (postgres.TimelineInfo, error) {
 	}, nil
 }
 
-// follow advances a streaming replica to its upstream's position. The caller must hold the lock, which is released
+// catchUpWithUpstream advances a streaming replica to its upstream's position. The caller must hold the lock, which is released
 // while the upstream's is held.
-func (f *Fake) follow() (streaming bool) {
-	if !f.responds() || f.state.Role != postgres.RoleReplica || f.state.Partitioned {
+func (f *Fake) catchUpWithUpstream() (streaming bool) {
+	if !f.respondsToSQL() || f.state.Role != postgres.RoleReplica || f.state.Partitioned {
 		return false
 	}
 	peer := f.peers[f.state.Upstream.Name]
@@ -297,23 +297,23 @@ func (f *Fake) follow() (streaming bool) {
 	return true
 }
 
-// enter records the call, applies the delay from Delay, and returns the error from Fail.
-func (f *Fake) enter(ctx context.Context, method, detail string) error {
+// beginCall records the call, applies the delay from Delay, and returns the error from Fail.
+func (f *Fake) beginCall(ctx context.Context, method, detail string) error {
 	f.mu.Lock()
 	if method != "Observe" {
-		f.calls = append(f.calls, Call{Method: method, Detail: detail, At: time.Since(f.begin)})
+		f.calls = append(f.calls, Call{Method: method, Detail: detail, At: time.Since(f.createdAt)})
 	}
-	d := f.delays[method]
+	d := f.delaysByMethod[method]
 	f.mu.Unlock()
-	if err := wait(ctx, d); err != nil {
+	if err := sleep(ctx, d); err != nil {
 		return fmt.Errorf("fake: %s: %w", method, err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.failures[method]
+	return f.errorsByMethod[method]
 }
 
-func wait(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return context.Cause(ctx)
 	}

@@ -40,32 +40,32 @@ func TestFakeLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		a, b := fakepg.NewFake(), fakepg.NewFake()
-		fakepg.Join(map[string]*fakepg.Fake{"a": a, "b": b})
+		fakepg.Connect(map[string]*fakepg.Fake{"a": a, "b": b})
 		if st := a.Observe(ctx); st.Data != postgres.DataEmpty || !errors.Is(st.Err, postgres.ErrNotRunning) {
 			t.Errorf("initial status: %+v", st)
 		}
 		if err := a.Initdb(ctx, nil); err != nil {
 			t.Fatal(err)
 		}
-		a.Update(func(s *fakepg.FakeState) { s.StartTime = time.Second })
+		a.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = time.Second })
 		pa := launch(t, a, postgres.RolePrimary, "")
 		if err := b.Clone(ctx, postgres.Source{Name: "a"}, nil); err != nil {
 			t.Fatal(err)
 		}
 		launch(t, b, postgres.RoleReplica, "a")
-		a.Write(100)
+		a.WriteWAL(100)
 		sa, sb := a.Observe(ctx), b.Observe(ctx)
 		if sa.Role != postgres.RolePrimary || !sb.Streaming || sb.Replayed != sa.Current {
 			t.Errorf("primary %+v, replica %+v", sa, sb)
 		}
-		b.Update(func(s *fakepg.FakeState) { s.Partitioned = true })
-		a.Write(50)
+		b.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = true })
+		a.WriteWAL(50)
 		pa.Signal(syscall.SIGKILL)
 		<-pa.Exited()
 		if err := b.Promote(ctx); err != nil {
 			t.Fatal(err)
 		}
-		b.Update(func(s *fakepg.FakeState) { s.Partitioned = false })
+		b.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
 		end, err := a.WALEnd(ctx)
 		info, err2 := a.Identify(ctx, postgres.Source{Name: "b"})
 		if err := errors.Join(err, err2); err != nil {
@@ -90,15 +90,15 @@ func TestFakeFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := fakepg.NewFake()
 		broken := errors.New("broken")
-		f.Fail("Initdb", broken)
+		f.FailMethod("Initdb", broken)
 		if err := f.Initdb(t.Context(), nil); !errors.Is(err, broken) {
 			t.Errorf("initdb: %v", err)
 		}
-		f.Fail("Initdb", nil)
+		f.FailMethod("Initdb", nil)
 		if err := f.Initdb(t.Context(), nil); err != nil {
 			t.Fatal(err)
 		}
-		f.Update(func(s *fakepg.FakeState) { s.StartTime = time.Minute })
+		f.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = time.Minute })
 		command, err := f.Command(t.Context(), postgres.RolePrimary)
 		if err != nil {
 			t.Fatal(err)
@@ -113,13 +113,13 @@ func TestFakeFaults(t *testing.T) {
 		if st := f.Observe(t.Context()); !errors.Is(st.Err, postgres.ErrStarting) {
 			t.Errorf("starting: %v", st.Err)
 		}
-		f.Delay("Promote", time.Hour)
+		f.DelayMethod("Promote", time.Hour)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := f.Promote(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("promote: %v", err)
 		}
-		f.Update(func(s *fakepg.FakeState) { s.Hung, s.StartTime = true, 0 })
+		f.UpdateState(func(s *fakepg.FakeState) { s.Hung, s.StartupDelay = true, 0 })
 		p.Signal(syscall.SIGQUIT)
 		if st := f.Observe(t.Context()); st.Responding || errors.Is(st.Err, postgres.ErrNotRunning) {
 			t.Errorf("hung: %+v", st)

@@ -29,7 +29,7 @@ func (f *Fake) ObserveCached(ctx context.Context) postgres.Status { return f.Obs
 
 // Observe implements postgres.Controller.
 func (f *Fake) Observe(ctx context.Context) postgres.Status {
-	err := f.enter(ctx, "Observe", "")
+	err := f.beginCall(ctx, "Observe", "")
 	st := f.observe(err)
 	if st.Responding && st.Role == postgres.RolePrimary {
 		st.Walsenders = f.walsenders()
@@ -51,7 +51,7 @@ func (f *Fake) walsenders() []postgres.Walsender {
 		}
 		peer.mu.Lock()
 		from := peer.state.Upstream.Name
-		ok := from != "" && peers[from] == f && peer.follow()
+		ok := from != "" && peers[from] == f && peer.catchUpWithUpstream()
 		at := peer.state.LSN
 		peer.mu.Unlock()
 		if ok {
@@ -65,15 +65,15 @@ func (f *Fake) walsenders() []postgres.Walsender {
 func (f *Fake) observe(err error) postgres.Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	st := postgres.Status{At: time.Since(f.begin)}
-	streaming := f.follow()
+	st := postgres.Status{At: time.Since(f.createdAt)}
+	streaming := f.catchUpWithUpstream()
 	s := &f.state
 	st.Data, st.DataErr, st.Disks = s.Data, s.DataErr, s.Disks
 	if s.Data == postgres.DataReady || s.Data == postgres.DataInterrupted {
 		at := wal.Position{Timeline: s.Timeline, LSN: s.LSN}
 		st.Control = postgres.Control{
 			State: s.Control, SystemID: s.SystemID, Checkpoint: at, WALLogHints: true, CatalogMajor: s.Version / 10000,
-			SignalStandby: s.Signal, TimelineHistory: s.History, Settings: map[string]int{"max_connections": 100},
+			SignalStandby: s.HasStandbySignal, TimelineHistory: s.History, Settings: map[string]int{"max_connections": 100},
 			WALSegmentSize: s.SegmentSize,
 		}
 		if s.Control == postgres.ControlInArchiveRecovery || s.Control == postgres.ControlShutDownInRecovery {
@@ -90,21 +90,21 @@ func (f *Fake) observe(err error) postgres.Status {
 		st.Err, st.ExitReason = postgres.ErrNotRunning, s.StartFailure
 	case s.Hung:
 		st.Err = context.DeadlineExceeded
-	case !f.responds():
+	case !f.respondsToSQL():
 		st.Err = postgres.ErrStarting
 	default:
-		f.fill(&st, streaming)
+		f.fillQueryStatus(&st, streaming)
 	}
 	return st
 }
 
-// fill sets the fields that come from the status query.
-func (f *Fake) fill(st *postgres.Status, streaming bool) {
+// fillQueryStatus sets the fields that come from the status query.
+func (f *Fake) fillQueryStatus(st *postgres.Status, streaming bool) {
 	s := &f.state
-	st.Responding, st.Role, st.Version, st.PostmasterStart = true, s.Role, s.Version, f.process.started
+	st.Responding, st.Role, st.Version, st.PostmasterStart = true, s.Role, s.Version, f.process.startedAt
 	st.SystemID, st.Timeline, st.History = s.SystemID, s.Timeline, s.History
 	if s.Role == postgres.RolePrimary {
-		st.Current, st.SyncNames, st.SyncCommit, st.Archived = s.LSN, s.SyncNames, s.SyncCommit, s.Archived
+		st.Current, st.SyncNames, st.SyncCommit, st.Archived = s.LSN, s.SyncStandbyNames, s.SyncCommit, s.ArchivedLSN
 	} else {
 		st.Received, st.Written, st.Replayed, st.LatestEnd = s.LSN, s.LSN, s.LSN, s.LSN
 		st.Replayed -= s.ReplayLag
@@ -120,20 +120,20 @@ func (f *Fake) fill(st *postgres.Status, streaming bool) {
 		st.Slots = append(st.Slots, postgres.Slot{Name: name, Type: "physical", RestartLSN: s.Slots[name],
 			WALStatus: "reserved"})
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Logical)) {
-		st.Slots = append(st.Slots, postgres.Slot{Name: name, Type: "logical", RestartLSN: s.Logical[name],
-			Confirmed: s.Logical[name], WALStatus: "reserved"})
+	for _, name := range slices.Sorted(maps.Keys(s.LogicalSlots)) {
+		st.Slots = append(st.Slots, postgres.Slot{Name: name, Type: "logical", RestartLSN: s.LogicalSlots[name],
+			Confirmed: s.LogicalSlots[name], WALStatus: "reserved"})
 	}
 }
 
 // FlushEnd implements postgres.WALInspector. The WAL of a Fake has no incomplete records.
 func (f *Fake) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
-	return end.LSN, f.enter(ctx, "FlushEnd", "")
+	return end.LSN, f.beginCall(ctx, "FlushEnd", "")
 }
 
 // WALEnd implements postgres.Controller.
 func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
-	if err := f.enter(ctx, "WALEnd", ""); err != nil {
+	if err := f.beginCall(ctx, "WALEnd", ""); err != nil {
 		return wal.Position{}, err
 	}
 	f.mu.Lock()
@@ -146,7 +146,7 @@ func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
 
 // Identify implements postgres.Controller. Only peers connected by Join are reachable.
 func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
-	if err := f.enter(ctx, "Identify", from.Name); err != nil {
+	if err := f.beginCall(ctx, "Identify", from.Name); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
 	info, err := f.identifyPeer(from)
@@ -174,7 +174,7 @@ func (f *Fake) identifyPeer(from postgres.Source) (postgres.TimelineInfo, error)
 // Configure implements postgres.Controller.
 func (f *Fake) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
-	if err := f.enter(ctx, "Configure", fmt.Sprintf("%d %s", role, up.Name)); err != nil {
+	if err := f.beginCall(ctx, "Configure", fmt.Sprintf("%d %s", role, up.Name)); err != nil {
 		return postgres.ConfigureResult{}, err
 	}
 	f.mu.Lock()
@@ -193,7 +193,7 @@ func (f *Fake) Configure(ctx context.Context, s postgres.Settings, role postgres
 
 // Command implements postgres.Controller. Its Path is "fake", for Launch.
 func (f *Fake) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
-	if err := f.enter(ctx, "Command", fmt.Sprint(role)); err != nil {
+	if err := f.beginCall(ctx, "Command", fmt.Sprint(role)); err != nil {
 		return postgres.Command{}, err
 	}
 	f.mu.Lock()
@@ -205,25 +205,25 @@ func (f *Fake) Command(ctx context.Context, role postgres.Role) (postgres.Comman
 		f.state.Control == postgres.ControlShutDownInRecovery) {
 		return postgres.Command{}, fmt.Errorf("fake: %w: the data directory belongs to a replica", postgres.ErrDataDir)
 	}
-	f.state.Signal = role == postgres.RoleReplica
+	f.state.HasStandbySignal = role == postgres.RoleReplica
 	return postgres.Command{Path: "fake"}, nil
 }
 
 // Initdb implements postgres.Bootstrapper.
 func (f *Fake) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
-	return f.do(ctx, "Initdb", "", func(s *FakeState) error {
+	return f.runCall(ctx, "Initdb", "", func(s *FakeState) error {
 		if s.Data != postgres.DataEmpty {
 			return postgres.ErrDataDir
 		}
 		s.Data, s.Control, s.SystemID = postgres.DataReady, postgres.ControlShutDown, s.NextSystemID
-		s.Timeline, s.LSN, s.History, s.Signal = 1, 0x1500000, wal.History{Tip: 1}, true
+		s.Timeline, s.LSN, s.History, s.HasStandbySignal = 1, 0x1500000, wal.History{Tip: 1}, true
 		return nil
 	})
 }
 
-// do runs work on the state, as a call of the given method.
-func (f *Fake) do(ctx context.Context, method, detail string, work func(*FakeState) error) error {
-	if err := f.enter(ctx, method, detail); err != nil {
+// runCall runs work on the state, as a call of the given method.
+func (f *Fake) runCall(ctx context.Context, method, detail string, work func(*FakeState) error) error {
+	if err := f.beginCall(ctx, method, detail); err != nil {
 		return err
 	}
 	f.mu.Lock()
@@ -231,10 +231,10 @@ func (f *Fake) do(ctx context.Context, method, detail string, work func(*FakeSta
 	return work(&f.state)
 }
 
-// onServer is like do but requires a responding server.
-func (f *Fake) onServer(ctx context.Context, method, detail string, work func(*FakeState)) error {
-	return f.do(ctx, method, detail, func(s *FakeState) error {
-		if !f.responds() {
+// runServerCall is like do but requires a responding server.
+func (f *Fake) runServerCall(ctx context.Context, method, detail string, work func(*FakeState)) error {
+	return f.runCall(ctx, method, detail, func(s *FakeState) error {
+		if !f.respondsToSQL() {
 			return postgres.ErrNotRunning
 		}
 		work(s)
@@ -244,12 +244,12 @@ func (f *Fake) onServer(ctx context.Context, method, detail string, work func(*F
 
 // PrepareCluster implements postgres.Bootstrapper.
 func (f *Fake) PrepareCluster(ctx context.Context) error {
-	return f.onServer(ctx, "PrepareCluster", "", func(*FakeState) {})
+	return f.runServerCall(ctx, "PrepareCluster", "", func(*FakeState) {})
 }
 
 // AbandonCluster implements postgres.Bootstrapper. It empties the data directory.
 func (f *Fake) AbandonCluster(ctx context.Context) (string, error) {
-	return "aside", f.do(ctx, "AbandonCluster", "", func(s *FakeState) error {
+	return "aside", f.runCall(ctx, "AbandonCluster", "", func(s *FakeState) error {
 		s.Data, s.SystemID, s.Timeline, s.LSN, s.History = postgres.DataEmpty, "", 0, 0, wal.History{}
 		return nil
 	})
@@ -257,14 +257,14 @@ func (f *Fake) AbandonCluster(ctx context.Context) (string, error) {
 
 // SetSyncStandbys implements postgres.SyncReplicator. A Fake only records the value.
 func (f *Fake) SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error) {
-	return from, f.do(ctx, "SetSyncStandbys", names, func(s *FakeState) error {
-		from, s.SyncNames = s.LSN, names
+	return from, f.runCall(ctx, "SetSyncStandbys", names, func(s *FakeState) error {
+		from, s.SyncStandbyNames = s.LSN, names
 		return nil
 	})
 }
 
 // StopReceiving implements postgres.SyncReplicator.
-func (f *Fake) StopReceiving(ctx context.Context) error { return f.enter(ctx, "StopReceiving", "") }
+func (f *Fake) StopReceiving(ctx context.Context) error { return f.beginCall(ctx, "StopReceiving", "") }
 
 // UnblockReplay implements postgres.SyncReplicator: a Fake has no sessions.
 func (f *Fake) UnblockReplay(context.Context) {}
@@ -274,20 +274,20 @@ func (f *Fake) ExpediteShutdown(context.Context, postgres.Shutdown) []string { r
 
 // CheckWAL implements postgres.WALInspector. It succeeds unless Fail has set an error.
 func (f *Fake) CheckWAL(ctx context.Context, from postgres.Source, _ wal.Position) error {
-	return f.enter(ctx, "CheckWAL", from.Name)
+	return f.beginCall(ctx, "CheckWAL", from.Name)
 }
 
 // Archive implements postgres.Archiver. It reports FakeState.Missing as missing.
 func (f *Fake) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
-	return missing, f.do(ctx, "Archive", from.String(), func(s *FakeState) error {
-		missing = s.Missing
+	return missing, f.runCall(ctx, "Archive", from.String(), func(s *FakeState) error {
+		missing = s.MissingWALFiles
 		return nil
 	})
 }
 
 // CheckClone implements postgres.Cloner.
 func (f *Fake) CheckClone(ctx context.Context, from postgres.Source) error {
-	if err := f.enter(ctx, "CheckClone", from.Name); err != nil {
+	if err := f.beginCall(ctx, "CheckClone", from.Name); err != nil {
 		return err
 	}
 	info, err := f.identifyPeer(from)
@@ -312,7 +312,7 @@ func (f *Fake) Rewind(ctx context.Context, from postgres.Source, _ func(postgres
 
 func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source,
 	progress func(postgres.Progress)) error {
-	if err := f.enter(ctx, method, from.Name); err != nil {
+	if err := f.beginCall(ctx, method, from.Name); err != nil {
 		return err
 	}
 	info, err := f.identifyPeer(from)
@@ -334,14 +334,14 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 		progress(postgres.Progress{DoneBytes: 1 << 20, TotalBytes: 1 << 20})
 	}
 	s.Data, s.DataErr, s.Control, s.SystemID = postgres.DataReady, "", postgres.ControlInArchiveRecovery, info.SystemID
-	s.Timeline, s.LSN, s.History, s.Signal = info.Position.Timeline, info.Position.LSN, info.History, true
+	s.Timeline, s.LSN, s.History, s.HasStandbySignal = info.Position.Timeline, info.Position.LSN, info.History, true
 	return nil
 }
 
 // PreserveDivergedWAL implements postgres.Rewinder.
 func (f *Fake) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
 	loss := postgres.DivergedWAL{Fork: fork, End: end}
-	if err := f.enter(ctx, "PreserveDivergedWAL", fmt.Sprintf("%d/%d to %d/%d", fork.Timeline, fork.LSN, end.Timeline,
+	if err := f.beginCall(ctx, "PreserveDivergedWAL", fmt.Sprintf("%d/%d to %d/%d", fork.Timeline, fork.LSN, end.Timeline,
 		end.LSN)); err != nil {
 		return loss, err
 	}
@@ -353,21 +353,21 @@ func (f *Fake) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) 
 
 // Promote implements postgres.Controller.
 func (f *Fake) Promote(ctx context.Context) error {
-	return f.onServer(ctx, "Promote", "", func(s *FakeState) {
+	return f.runServerCall(ctx, "Promote", "", func(s *FakeState) {
 		if s.Role == postgres.RolePrimary {
 			return
 		}
 		s.History.Switches = append(slices.Clone(s.History.Switches),
 			wal.Switch{Timeline: s.Timeline, LSN: s.LSN, Reason: "no recovery target specified"})
 		s.Timeline++
-		s.History.Tip, s.Role, s.Control, s.Signal = s.Timeline, postgres.RolePrimary, postgres.ControlInProduction,
+		s.History.Tip, s.Role, s.Control, s.HasStandbySignal = s.Timeline, postgres.RolePrimary, postgres.ControlInProduction,
 			false
 	})
 }
 
 // Reload implements postgres.Controller.
 func (f *Fake) Reload(ctx context.Context) error {
-	return f.do(ctx, "Reload", "", func(*FakeState) error {
+	return f.runCall(ctx, "Reload", "", func(*FakeState) error {
 		if f.process == nil {
 			return postgres.ErrNotRunning
 		}
@@ -377,17 +377,17 @@ func (f *Fake) Reload(ctx context.Context) error {
 
 // Checkpoint implements postgres.Controller.
 func (f *Fake) Checkpoint(ctx context.Context) error {
-	return f.onServer(ctx, "Checkpoint", "", func(*FakeState) {})
+	return f.runServerCall(ctx, "Checkpoint", "", func(*FakeState) {})
 }
 
 // WaitAccepting implements postgres.Controller.
 func (f *Fake) WaitAccepting(ctx context.Context) error {
-	if err := f.enter(ctx, "WaitAccepting", ""); err != nil {
+	if err := f.beginCall(ctx, "WaitAccepting", ""); err != nil {
 		return err
 	}
 	for {
 		f.mu.Lock()
-		process, accepting, broken := f.process, f.responds(), f.state.StartFailure
+		process, accepting, broken := f.process, f.respondsToSQL(), f.state.StartFailure
 		f.mu.Unlock()
 		if broken != "" {
 			if process != nil {
@@ -401,7 +401,7 @@ func (f *Fake) WaitAccepting(ctx context.Context) error {
 		if process == nil {
 			return postgres.ErrNotRunning
 		}
-		if err := wait(ctx, 10*time.Millisecond); err != nil {
+		if err := sleep(ctx, 10*time.Millisecond); err != nil {
 			return err
 		}
 	}

@@ -14,11 +14,11 @@ import (
 // SyncSlots implements postgres.SlotManager.
 func (f *Fake) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
 	names := slices.Sorted(maps.Keys(w.Wanted))
-	err = f.onServer(ctx, "SyncSlots", fmt.Sprint(names), func(s *FakeState) {
+	err = f.runServerCall(ctx, "SyncSlots", fmt.Sprint(names), func(s *FakeState) {
 		physical, logical := map[string]wal.LSN{}, map[string]wal.LSN{}
 		for _, name := range names {
 			desired := w.Wanted[name]
-			at, ok := s.Logical[name]
+			at, ok := s.LogicalSlots[name]
 			switch {
 			case !desired.Logical():
 				physical[name] = max(desired.At, s.Slots[name])
@@ -32,19 +32,19 @@ func (f *Fake) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing 
 				missing = append(missing, name)
 			}
 		}
-		s.Slots, s.Logical = physical, logical
+		s.Slots, s.LogicalSlots = physical, logical
 	})
 	return missing, err
 }
 
 // CopySlots implements postgres.SlotManager.
 func (f *Fake) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
-	return f.do(ctx, "CopySlots", fmt.Sprint(names), func(s *FakeState) error {
+	return f.runCall(ctx, "CopySlots", fmt.Sprint(names), func(s *FakeState) error {
 		if f.process != nil {
 			return errors.New("fake: the server is running")
 		}
 		for _, name := range names {
-			s.Logical[name] = w.Wanted[name].At
+			s.LogicalSlots[name] = w.Wanted[name].At
 		}
 		return nil
 	})

@@ -7,29 +7,29 @@ type Effect interface{ effect() }
 
 // Effects on processes.
 type (
-	// Signal requests a fast (ModeFast) or immediate (ModeImmediate) shutdown from the postmaster.
-	Signal struct{ Mode Mode }
-	// Kill is one round of SIGKILL: first to the postmaster, so that it stops forking, then to all its descendants.
+	// SignalPostmaster requests a fast (ModeFast) or immediate (ModeImmediate) shutdown from the postmaster.
+	SignalPostmaster struct{ Mode Mode }
+	// KillProcesses is one round of SIGKILL: first to the postmaster, so that it stops forking, then to all its descendants.
 	// Because a fork can race with it, it is repeated until Left reports that no process remains. SIGKILL also
 	// terminates stopped processes, and a process blocked on disk I/O never returns to user space to respond to a
 	// client.
 	//
 	// The caller must call Killing before sending the signal, and Killed once it is pending in every process.
-	Kill struct {
+	KillProcesses struct {
 		First bool // first round: no process has been signaled yet
 	}
-	// Freeze sends SIGSTOP to all client backends, including new ones, until StopFreezing or Kill. It is a cheap
+	// FreezeSessions sends SIGSTOP to all client backends, including new ones, until StopFreezing or Kill. It is a cheap
 	// substitute for a fast shutdown: the backends acknowledge nothing more, while walsenders still ship their WAL. The
 	// next step is SIGKILL. The caller must call Frozen once all backends that existed at the start are stopped.
-	Freeze struct{}
+	FreezeSessions struct{}
 	// StopFreezing cancels Freeze, because the process IDs may soon be reused.
 	StopFreezing struct{}
 	// SetKernelTimer sets the kernel timer that kills the guard itself. An At of 0 clears it.
 	SetKernelTimer struct{ At time.Duration }
-	// Admit lets TCP clients connect until the given time, if admission control is active.
-	Admit struct{ Until time.Duration }
-	// AdmitAll lifts admission control because no primary remains.
-	AdmitAll struct{}
+	// AdmitClients lets TCP clients connect until the given time, if admission control is active.
+	AdmitClients struct{ Until time.Duration }
+	// AdmitAllClients lifts admission control because no primary remains.
+	AdmitAllClients struct{}
 )
 
 // Effects on files, observers and the agent.
@@ -42,34 +42,34 @@ type (
 	WatchControlFile struct{}
 	// ServerGone reports that all server processes have exited, so their resources can be released.
 	ServerGone struct{}
-	// Closed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the watchdog
+	// EpochClosed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the watchdog
 	// can be disarmed.
-	Closed struct{ Proof Proof }
+	EpochClosed struct{ Proof Proof }
 	// Respond responds to the requester of Stop, Retire or Close, with the proof of completion.
 	Respond struct {
 		To    any
 		Proof Proof
 	}
-	// Release releases the lease of a closed epoch on behalf of an agent that was killed.
-	Release struct {
+	// ReleaseLease releases the lease of a closed epoch on behalf of an agent that was killed.
+	ReleaseLease struct {
 		Epoch uint64
 		Proof Proof
 	}
-	// Push sends an event to the agent immediately.
-	Push struct{ Event Event }
+	// PushEvent sends an event to the agent immediately.
+	PushEvent struct{ Event Event }
 )
 
-func (Signal) effect()             {}
-func (Kill) effect()               {}
-func (Freeze) effect()             {}
+func (SignalPostmaster) effect()   {}
+func (KillProcesses) effect()      {}
+func (FreezeSessions) effect()     {}
 func (StopFreezing) effect()       {}
 func (SetKernelTimer) effect()     {}
-func (Admit) effect()              {}
-func (AdmitAll) effect()           {}
+func (AdmitClients) effect()       {}
+func (AdmitAllClients) effect()    {}
 func (WriteStandbySignal) effect() {}
 func (WatchControlFile) effect()   {}
 func (ServerGone) effect()         {}
-func (Closed) effect()             {}
+func (EpochClosed) effect()        {}
 func (Respond) effect()            {}
-func (Release) effect()            {}
-func (Push) effect()               {}
+func (ReleaseLease) effect()       {}
+func (PushEvent) effect()          {}

@@ -7,17 +7,17 @@ import "time"
 // extended meanwhile, a fast shutdown gets fastShutdownGrace in total, because an immediate shutdown would lose the WAL
 // that walsenders have not shipped yet.
 type escalation struct {
-	stage     stage
-	startedAt time.Duration // start of stageFast
-	at        time.Duration // when the next step is due
-	frozen    bool          // in stageFrozen: all sessions that existed at its start are stopped
-	by        time.Duration // the deadline when stageFrozen began
+	stage            shutdownStage
+	fastShutdownAt   time.Duration // start of stageFast
+	nextStepAt       time.Duration // when the next step is due
+	sessionsFrozen   bool          // in stageFrozen: all sessions that existed at its start are stopped
+	deadlineAtFreeze time.Duration // the deadline when stageFrozen began
 }
 
-type stage int
+type shutdownStage int
 
 const (
-	stageNone stage = iota
+	stageNone shutdownStage = iota
 	stageFast
 	stageFrozen // replaces stageFast and stageImmediate when there are many sessions
 	stageImmediate
@@ -36,30 +36,32 @@ func (m *Machine) setEscalation(l escalation) {
 func (m *Machine) ShuttingDown() bool { return m.escalation.stage != stageNone }
 
 // HasNoDeadline reports whether there is no deadline because the cluster is paused.
-func (m *Machine) HasNoDeadline(now time.Duration) bool { return m.state.Deadline-now > noDeadline }
+func (m *Machine) HasNoDeadline(now time.Duration) bool {
+	return m.state.Deadline-now > noDeadlineThreshold
+}
 
-// Arm sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was sent to all
+// ArmKernelTimer sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was sent to all
 // its processes or they have exited, so a guard that freezes at any point in between cannot keep the primary alive. The
 // timer must be set before forking a primary and before responding to a request that creates one or moves the deadline.
 // Call Arm after every other input too.
-func (m *Machine) Arm(now time.Duration) []Effect {
-	m.armKernel(now)
+func (m *Machine) ArmKernelTimer(now time.Duration) []Effect {
+	m.armKernelTimer(now)
 	return m.takeEffects()
 }
 
-func (m *Machine) armKernel(now time.Duration) {
+func (m *Machine) armKernelTimer(now time.Duration) {
 	switch {
 	// An adopted postmaster would survive the guard's death.
 	case !m.hasPrimary() || m.HasNoDeadline(now) || m.state.Postmaster.Adopted:
-		m.setKernel(0)
+		m.setKernelTimer(0)
 	case m.state.Open && m.escalation.stage != stageKill:
-		m.setKernel(m.kernelDeadline)
+		m.setKernelTimer(m.kernelDeadline)
 	}
 }
 
-func (m *Machine) setKernel(at time.Duration) {
-	if at != m.kernelTimer {
-		m.kernelTimer = at
+func (m *Machine) setKernelTimer(at time.Duration) {
+	if at != m.kernelTimerAt {
+		m.kernelTimerAt = at
 		m.emit(SetKernelTimer{At: at})
 	}
 }
@@ -71,28 +73,28 @@ func (m *Machine) setDeadline(now, at time.Duration) {
 	m.kernelDeadline = max(at, now) + kernelTimerDelay
 }
 
-// Next returns the time at which Step must be called, unless other input arrives first. ok is false if nothing is
+// NextStepAt returns the time at which Step must be called, unless other input arrives first. ok is false if nothing is
 // scheduled.
-func (m *Machine) Next(now time.Duration) (at time.Duration, ok bool) {
+func (m *Machine) NextStepAt(now time.Duration) (at time.Duration, ok bool) {
 	switch m.escalation.stage {
 	case stageKill, stageFast:
-		return m.escalation.at, true
+		return m.escalation.nextStepAt, true
 	case stageFrozen:
-		return min(m.escalation.at, m.state.Deadline), true // the deadline may have been shortened
+		return min(m.escalation.nextStepAt, m.state.Deadline), true // the deadline may have been shortened
 	case stageImmediate:
-		return m.escalation.at + killDelay, true
+		return m.escalation.nextStepAt + killDelay, true
 	}
 	switch {
 	case !m.state.Open || m.HasNoDeadline(now):
 		return 0, false
 	case m.awaitingAgent():
-		return min(m.agentLoss.until, m.fenceAt()), true
+		return min(m.agentLoss.graceEndsAt, m.fencingStartsAt()), true
 	}
-	return m.fenceAt(), true
+	return m.fencingStartsAt(), true
 }
 
-func (m *Machine) due(now time.Duration) bool {
-	at, ok := m.Next(now)
+func (m *Machine) isStepDue(now time.Duration) bool {
+	at, ok := m.NextStepAt(now)
 	return ok && now >= at
 }
 
@@ -100,7 +102,7 @@ func (m *Machine) due(now time.Duration) bool {
 // Stop, Close and Retire use their children argument.
 func (m *Machine) NeedsChildCount(now time.Duration) bool {
 	inTime := m.escalation.stage == stageNone && m.hasPrimary() && now < m.state.Deadline
-	return m.due(now) && !m.state.Postmaster.Adopted && (m.escalation.stage == stageFast || inTime)
+	return m.isStepDue(now) && !m.state.Postmaster.Adopted && (m.escalation.stage == stageFast || inTime)
 }
 
 // Step performs the step that is due, if any.
@@ -110,44 +112,44 @@ func (m *Machine) Step(now time.Duration, children int) []Effect {
 }
 
 func (m *Machine) step(now time.Duration, children int) {
-	if !m.due(now) {
+	if !m.isStepDue(now) {
 		return
 	}
 	switch m.escalation.stage {
 	case stageFrozen:
 		// Dying processes compete for the CPU and stopped ones do not, so stop all of them first if the deadline
 		// allows.
-		if !m.escalation.frozen && now < min(m.escalation.by, m.state.Deadline) {
-			m.escalation.at = now + killInterval
+		if !m.escalation.sessionsFrozen && now < min(m.escalation.deadlineAtFreeze, m.state.Deadline) {
+			m.escalation.nextStepAt = now + killInterval
 			return
 		}
 		m.kill(now)
 	case stageKill, stageImmediate:
 		m.kill(now)
 	case stageFast:
-		if !m.state.Postmaster.Adopted && children > maxForImmediateStop {
+		if !m.state.Postmaster.Adopted && children > maxProcessesForImmediateStop {
 			m.kill(now)
 			return
 		}
 		m.escalation.stage = stageImmediate
-		m.emit(Signal{ModeImmediate})
+		m.emit(SignalPostmaster{ModeImmediate})
 	case stageNone:
-		if now < m.fenceAt() {
+		if now < m.fencingStartsAt() {
 			m.retireWithoutAgent(now, children)
 			return
 		}
 		if !m.hasPrimary() {
 			m.closeEpoch(ProofEmpty) // no primary runs in this epoch
-			m.emit(Push{Event{Kind: EventFenced, Epoch: m.state.Epoch}})
+			m.emit(PushEvent{Event{Kind: EventFenced, Epoch: m.state.Epoch}})
 			return
 		}
 		if left := m.state.Deadline - now; left > 0 && m.tooManyToStopGracefully(children, left) {
-			m.setEscalation(escalation{stage: stageFrozen, at: m.state.Deadline - left/2, by: m.state.Deadline})
-			m.emit(Freeze{})
+			m.setEscalation(escalation{stage: stageFrozen, nextStepAt: m.state.Deadline - left/2, deadlineAtFreeze: m.state.Deadline})
+			m.emit(FreezeSessions{})
 			return
 		}
-		m.setEscalation(escalation{stage: stageFast, startedAt: now, at: m.state.Deadline})
-		m.emit(Signal{ModeFast})
+		m.setEscalation(escalation{stage: stageFast, fastShutdownAt: now, nextStepAt: m.state.Deadline})
+		m.emit(SignalPostmaster{ModeFast})
 	}
 }
 
@@ -158,29 +160,29 @@ func (m *Machine) tooManyToStopGracefully(children int, within time.Duration) bo
 	return !m.state.Postmaster.Adopted && time.Duration(children)*sessionExitCost > within*time.Duration(m.cpus)
 }
 
-// Frozen records that all sessions that existed at the time of Freeze are stopped.
-func (m *Machine) Frozen() { m.escalation.frozen = m.escalation.stage == stageFrozen }
+// SessionsFrozen records that all sessions that existed at the time of Freeze are stopped.
+func (m *Machine) SessionsFrozen() { m.escalation.sessionsFrozen = m.escalation.stage == stageFrozen }
 
 func (m *Machine) kill(now time.Duration) {
 	first := m.escalation.stage != stageKill
 	if first {
 		m.setEscalation(escalation{stage: stageKill})
 	}
-	m.escalation.at = now + killInterval
-	m.emit(Kill{First: first})
+	m.escalation.nextStepAt = now + killInterval
+	m.emit(KillProcesses{First: first})
 }
 
-// Killing records the number of processes just before the first of them is sent SIGKILL.
-func (m *Machine) Killing(processes int) []Effect {
-	if processes > maxForImmediateStop && m.kernelTimer != 0 {
-		m.setKernel(m.kernelDeadline + massKillExtension)
+// BeforeKill records the number of processes just before the first of them is sent SIGKILL.
+func (m *Machine) BeforeKill(processes int) []Effect {
+	if processes > maxProcessesForImmediateStop && m.kernelTimerAt != 0 {
+		m.setKernelTimer(m.kernelDeadline + massKillExtension)
 	}
 	return m.takeEffects()
 }
 
-// Killed records that SIGKILL is pending in every process that could respond to a client. It clears the kernel timer,
+// AfterKill records that SIGKILL is pending in every process that could respond to a client. It clears the kernel timer,
 // which would now only kill a guard that is still needed.
-func (m *Machine) Killed() []Effect {
-	m.setKernel(0)
+func (m *Machine) AfterKill() []Effect {
+	m.setKernelTimer(0)
 	return m.takeEffects()
 }

@@ -9,33 +9,33 @@ import (
 
 // Machine is the state machine of one guard. It is not safe for concurrent use.
 type Machine struct {
-	state           State
-	cpus            int
-	kernelDeadline  time.Duration // when the kernel kills a frozen guard
-	kernelTimer     time.Duration // current setting of the kernel timer; 0 if cleared
-	clockJumps      []clockJump   // recent forward jumps of the wall clock
-	escalation      escalation
-	occupied        bool     // see Occupied
-	writingSignal   bool     // standby.signal is not written yet
-	watchingControl bool     // pg_control is being watched
-	waiters         []waiter // requests waiting for the server to stop
-	closeProof      Proof    // proof with which the last epoch was closed
-	agentLoss       agentLoss
-	effects         []Effect // accumulated for the current input
+	state                State
+	cpus                 int
+	kernelDeadline       time.Duration // when the kernel kills a frozen guard
+	kernelTimerAt        time.Duration // current setting of the kernel timer; 0 if cleared
+	clockJumps           []clockJump   // recent forward jumps of the wall clock
+	escalation           escalation
+	serverPresent        bool         // see Occupied
+	writingStandbySignal bool         // standby.signal is not written yet
+	watchingControlFile  bool         // pg_control is being watched
+	stopWaiters          []stopWaiter // requests waiting for the server to stop
+	closeProof           Proof        // proof with which the last epoch was closed
+	agentLoss            agentLoss
+	effects              []Effect // accumulated for the current input
 }
 
-// waiter is a request that completes when all processes have exited or, with acceptShutdownProof, when pg_control
+// stopWaiter is a request that completes when all processes have exited or, with acceptShutdownProof, when pg_control
 // proves a shutdown.
-type waiter struct {
-	to                  any
-	close               uint64 // the epoch to close on completion; 0 for none
+type stopWaiter struct {
+	requester           any
+	epochToClose        uint64 // the epoch to close on completion; 0 for none
 	acceptShutdownProof bool
 
 	noRequester bool // created by retireWithoutAgent
 }
 
 // clockJump is a forward jump of the wall clock.
-type clockJump struct{ at, by time.Duration }
+type clockJump struct{ at, amount time.Duration }
 
 // New returns the Machine of a newly started guard. cpus is the number of CPUs available to PostgreSQL.
 func New(cpus int) *Machine { return &Machine{cpus: cpus, closeProof: ProofEmpty} }
@@ -43,17 +43,17 @@ func New(cpus int) *Machine { return &Machine{cpus: cpus, closeProof: ProofEmpty
 // State returns the current state.
 func (m *Machine) State() State { return m.state }
 
-// Busy reports whether a postmaster or any of its orphans is running.
-func (m *Machine) Busy() bool { return m.state.Postmaster.Running || m.state.Orphans > 0 }
+// HasLiveProcesses reports whether a postmaster or any of its orphans is running.
+func (m *Machine) HasLiveProcesses() bool { return m.state.Postmaster.Running || m.state.Orphans > 0 }
 
-// Occupied reports whether a postmaster was started or adopted and Left has not yet confirmed that all its processes
+// ServerPresent reports whether a postmaster was started or adopted and Left has not yet confirmed that all its processes
 // have exited.
-func (m *Machine) Occupied() bool { return m.occupied }
+func (m *Machine) ServerPresent() bool { return m.serverPresent }
 
 // hasPrimary reports whether any process remains of a primary that belongs to the last epoch or to no epoch.
 func (m *Machine) hasPrimary() bool {
 	p := m.state.Postmaster
-	return m.Busy() && p.Primary && (p.Epoch == m.state.Epoch || p.Epoch == 0)
+	return m.HasLiveProcesses() && p.Primary && (p.Epoch == m.state.Epoch || p.Epoch == 0)
 }
 
 func (m *Machine) emit(e Effect) { m.effects = append(m.effects, e) }
@@ -65,12 +65,12 @@ func (m *Machine) takeEffects() []Effect {
 	return e
 }
 
-// CheckOpen returns the error that Open would return: ErrRunning if a primary of an earlier epoch is still running, or
+// CheckOpenEpoch returns the error that Open would return: ErrRunning if a primary of an earlier epoch is still running, or
 // ErrNoEpoch if the epoch is not higher than all earlier ones. A closed epoch never reopens.
-func (m *Machine) CheckOpen(t Term) error {
+func (m *Machine) CheckOpenEpoch(t Term) error {
 	p := m.state.Postmaster
 	unclaimed := p.Epoch == 0 && m.escalation.stage == stageNone
-	if m.Busy() && p.Primary && !unclaimed {
+	if m.HasLiveProcesses() && p.Primary && !unclaimed {
 		return fmt.Errorf("%w: a primary of epoch %d", ErrRunning, p.Epoch)
 	}
 	if t.Epoch <= m.state.Epoch {
@@ -79,10 +79,10 @@ func (m *Machine) CheckOpen(t Term) error {
 	return nil
 }
 
-// Open opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See CheckOpen for the
+// OpenEpoch opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See CheckOpen for the
 // errors.
-func (m *Machine) Open(now time.Duration, t Term) ([]Effect, error) {
-	if err := m.CheckOpen(t); err != nil {
+func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
+	if err := m.CheckOpenEpoch(t); err != nil {
 		return nil, err
 	}
 	m.state.Epoch = t.Epoch
@@ -92,15 +92,15 @@ func (m *Machine) Open(now time.Duration, t Term) ([]Effect, error) {
 	m.setDeadline(now, m.adjustForClockJumps(now, t))
 	if p := &m.state.Postmaster; p.Running && p.Primary {
 		p.Epoch = t.Epoch
-		m.armKernel(now)
-		m.startMark()
+		m.armKernelTimer(now)
+		m.requestStandbySignal()
 	}
 	return m.takeEffects(), nil
 }
 
-// Extend moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if t.Epoch is not open or its
+// ExtendDeadline moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if t.Epoch is not open or its
 // deadline has passed.
-func (m *Machine) Extend(now time.Duration, t Term) ([]Effect, error) {
+func (m *Machine) ExtendDeadline(now time.Duration, t Term) ([]Effect, error) {
 	if !m.state.Open || t.Epoch != m.state.Epoch {
 		return nil, fmt.Errorf("%w: epoch %d", ErrNoEpoch, t.Epoch)
 	}
@@ -112,12 +112,12 @@ func (m *Machine) Extend(now time.Duration, t Term) ([]Effect, error) {
 	m.setDeadline(now, m.adjustForClockJumps(now, t))
 	switch m.escalation.stage {
 	case stageFast:
-		m.escalation.at = min(m.state.Deadline, max(m.escalation.at, m.escalation.startedAt+fastShutdownGrace))
+		m.escalation.nextStepAt = min(m.state.Deadline, max(m.escalation.nextStepAt, m.escalation.fastShutdownAt+fastShutdownGrace))
 	case stageImmediate:
-		m.escalation.at = min(m.escalation.at, m.state.Deadline)
+		m.escalation.nextStepAt = min(m.escalation.nextStepAt, m.state.Deadline)
 	}
-	m.armKernel(now)
-	m.admit()
+	m.armKernelTimer(now)
+	m.admitClients()
 	return m.takeEffects(), nil
 }
 
@@ -142,9 +142,9 @@ func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error
 	}
 	m.state.Postmaster.Primary = true
 	m.state.Postmaster.Epoch = epoch
-	m.armKernel(now)
-	m.admit()
-	m.startMark()
+	m.armKernelTimer(now)
+	m.admitClients()
+	m.requestStandbySignal()
 	return m.takeEffects(), nil
 }
 
@@ -152,46 +152,46 @@ func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error
 // orphan can still acknowledge a write.
 func (m *Machine) CheckStart() error {
 	switch {
-	case m.Busy():
+	case m.HasLiveProcesses():
 		return ErrRunning
-	case m.writingSignal:
+	case m.writingStandbySignal:
 		return fmt.Errorf("%w: standby.signal is still being written after the previous server exited; try again", ErrRunning)
 	}
 	return nil
 }
 
-// Starting must be called immediately before forking a primary. It checks the epoch again, because the preparations may
+// BeforePrimaryStart must be called immediately before forking a primary. It checks the epoch again, because the preparations may
 // have been slow, and sets the kernel timer.
-func (m *Machine) Starting(now time.Duration, epoch uint64) ([]Effect, error) {
+func (m *Machine) BeforePrimaryStart(now time.Duration, epoch uint64) ([]Effect, error) {
 	if err := m.CheckEpoch(now, epoch); err != nil {
 		return nil, err
 	}
 	if !m.HasNoDeadline(now) {
-		m.setKernel(m.kernelDeadline)
+		m.setKernelTimer(m.kernelDeadline)
 	}
 	return m.takeEffects(), nil
 }
 
-// Started records that a postmaster was started. epoch is used only for a primary.
-func (m *Machine) Started(pid int, primary bool, epoch uint64) []Effect {
+// PostmasterStarted records that a postmaster was started. epoch is used only for a primary.
+func (m *Machine) PostmasterStarted(pid int, primary bool, epoch uint64) []Effect {
 	m.setPostmaster(Postmaster{Running: true, PID: pid, Primary: primary})
 	if primary {
 		m.state.Postmaster.Epoch = epoch
-		m.admit()
-		m.startMark()
+		m.admitClients()
+		m.requestStandbySignal()
 	}
 	return m.takeEffects()
 }
 
-// Adopted records that the guard has taken charge of a postmaster that it did not start.
-func (m *Machine) Adopted(pid int, primary bool) []Effect {
+// PostmasterAdopted records that the guard has taken charge of a postmaster that it did not start.
+func (m *Machine) PostmasterAdopted(pid int, primary bool) []Effect {
 	m.setPostmaster(Postmaster{Running: true, PID: pid, Adopted: true, Primary: primary})
 	return m.takeEffects()
 }
 
 func (m *Machine) setPostmaster(p Postmaster) {
 	m.setEscalation(escalation{})
-	m.occupied = true
+	m.serverPresent = true
 	m.state.Postmaster = p
 }
 
@@ -206,33 +206,33 @@ func (m *Machine) FoundPrimary(now time.Duration) []Effect {
 	if m.state.Open {
 		p.Epoch = m.state.Epoch
 	}
-	m.armKernel(now)
-	m.admit()
-	m.startMark()
+	m.armKernelTimer(now)
+	m.admitClients()
+	m.requestStandbySignal()
 	return m.takeEffects()
 }
 
-// admit lets TCP clients connect until the deadline.
-func (m *Machine) admit() {
+// admitClients lets TCP clients connect until the deadline.
+func (m *Machine) admitClients() {
 	if m.state.Open && m.hasPrimary() {
-		m.emit(Admit{Until: m.state.Deadline})
+		m.emit(AdmitClients{Until: m.state.Deadline})
 	}
 }
 
-// startMark requests standby.signal. It must not be written before the server is up as a primary, or the server would
+// requestStandbySignal requests standby.signal. It must not be written before the server is up as a primary, or the server would
 // read it (hazard A17).
-func (m *Machine) startMark() {
-	if m.writingSignal {
+func (m *Machine) requestStandbySignal() {
+	if m.writingStandbySignal {
 		return
 	}
-	m.writingSignal = true
+	m.writingStandbySignal = true
 	m.state.Postmaster.StandbySignalWritten = false
 	m.emit(WriteStandbySignal{})
 }
 
-// Marked records the result of a Mark effect for the postmaster with the given process ID.
-func (m *Machine) Marked(pid int, written bool) {
-	m.writingSignal = false
+// StandbySignalDone records the result of a Mark effect for the postmaster with the given process ID.
+func (m *Machine) StandbySignalDone(pid int, written bool) {
+	m.writingStandbySignal = false
 	if pid == m.state.Postmaster.PID {
 		m.state.Postmaster.StandbySignalWritten = written
 	}
@@ -242,7 +242,7 @@ func (m *Machine) Marked(pid int, written bool) {
 func (m *Machine) adjustForClockJumps(now time.Duration, t Term) time.Duration {
 	for _, l := range m.clockJumps {
 		if t.Sent != 0 && t.Sent < l.at && !t.Paused(now) {
-			t.Deadline -= l.by
+			t.Deadline -= l.amount
 		}
 	}
 	return t.Deadline
@@ -260,6 +260,6 @@ func (m *Machine) ClockJumped(now, by time.Duration) []Effect {
 		return nil
 	}
 	m.setDeadline(now, m.state.Deadline-by)
-	m.emit(Push{Event{Kind: EventJump, Epoch: m.state.Epoch, By: by}})
+	m.emit(PushEvent{Event{Kind: EventJump, Epoch: m.state.Epoch, By: by}})
 	return m.takeEffects()
 }

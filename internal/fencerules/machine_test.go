@@ -180,18 +180,18 @@ func TestCounts(t *testing.T) {
 // A restarted agent can recover everything it needs from State (rule R11).
 func TestState(t *testing.T) {
 	m := fencerules.New(1)
-	_, err := m.Open(0, fencerules.Term{Epoch: 3, Deadline: 10 * time.Second, HeadStart: time.Second})
+	_, err := m.OpenEpoch(0, fencerules.Term{Epoch: 3, Deadline: 10 * time.Second, HeadStart: time.Second})
 	require.NoError(t, err)
-	m.Started(7, true, 3)
+	m.PostmasterStarted(7, true, 3)
 	require.Equal(t, fencerules.State{Epoch: 3, Open: true, Deadline: 10 * time.Second, HeadStart: time.Second,
 		Postmaster: fencerules.Postmaster{Running: true, PID: 7, Primary: true, Epoch: 3}}, m.State())
-	m.Marked(7, true)
+	m.StandbySignalDone(7, true)
 	require.True(t, m.State().Postmaster.StandbySignalWritten)
-	m.Exited(fencerules.Exit{PID: 7, Signal: 9})
-	m.Left(time.Second, 2)
+	m.PostmasterExited(fencerules.Exit{PID: 7, Signal: 9})
+	m.SetOrphanCount(time.Second, 2)
 	require.Equal(t, 2, m.State().Orphans)
-	require.True(t, m.Busy())
-	m.Left(time.Second, 0)
+	require.True(t, m.HasLiveProcesses())
+	m.SetOrphanCount(time.Second, 0)
 	require.Equal(t, fencerules.State{Epoch: 3, Open: true, Deadline: 10 * time.Second, HeadStart: time.Second,
 		Postmaster: fencerules.Postmaster{PID: 7, StandbySignalWritten: true}, LastExit: fencerules.Exit{PID: 7, Signal: 9}}, m.State())
 }
@@ -200,10 +200,10 @@ func TestState(t *testing.T) {
 // moment would fence again.
 func TestEpochClosesWithLastProcess(t *testing.T) {
 	m := fencerules.New(2)
-	_, err := m.Open(0, fencerules.Term{Epoch: 1, Deadline: 10 * time.Second, HeadStart: time.Second})
+	_, err := m.OpenEpoch(0, fencerules.Term{Epoch: 1, Deadline: 10 * time.Second, HeadStart: time.Second})
 	require.NoError(t, err)
-	m.Started(101, true, 1)
-	m.Exited(fencerules.Exit{PID: 101})
-	m.Left(10*time.Second, 0)
+	m.PostmasterStarted(101, true, 1)
+	m.PostmasterExited(fencerules.Exit{PID: 101})
+	m.SetOrphanCount(10*time.Second, 0)
 	require.False(t, m.State().Open)
 }

@@ -20,17 +20,17 @@ const (
 	killDelay        = 200 * time.Millisecond // from SIGQUIT to SIGKILL
 	kernelTimerDelay = 300 * time.Millisecond // from the deadline until the kernel kills a stalled guard
 	// added to kernelTimerDelay once the guard is killing many processes, so that it can finish
-	massKillExtension = 200 * time.Millisecond
-	killInterval      = 10 * time.Millisecond  // between rounds of SIGKILL
-	fastShutdownGrace = 3 * time.Second        // for a fast shutdown whose lease is renewed after it started
-	retiredTimeout    = 30 * time.Second       // for the archiver and walsenders to exit after a shutdown proof
-	minClockJump      = 100 * time.Millisecond // smaller jumps are within the assumed clock drift
-	noDeadline        = 24 * time.Hour         // a more distant deadline means that the cluster is paused (hazard A20)
+	massKillExtension       = 200 * time.Millisecond
+	killInterval            = 10 * time.Millisecond  // between rounds of SIGKILL
+	fastShutdownGrace       = 3 * time.Second        // for a fast shutdown whose lease is renewed after it started
+	postShutdownExitTimeout = 30 * time.Second       // for the archiver and walsenders to exit after a shutdown proof
+	minClockJump            = 100 * time.Millisecond // smaller jumps are within the assumed clock drift
+	noDeadlineThreshold     = 24 * time.Hour         // a more distant deadline means that the cluster is paused (hazard A20)
 )
 
-// maxForImmediateStop is the number of processes above which SIGQUIT is skipped at the deadline. Their signal handlers
+// maxProcessesForImmediateStop is the number of processes above which SIGQUIT is skipped at the deadline. Their signal handlers
 // would starve the guard of the CPU time that it needs to send SIGKILL, which runs no code in the target.
-const maxForImmediateStop = 50
+const maxProcessesForImmediateStop = 50
 
 // sessionExitCost is the CPU time that a session needs to exit gracefully. The slowest machine measured, with 10 µs
 // page faults, took 17 ms; a tenth of that is typical. SIGKILL costs an eighth as much.
@@ -67,7 +67,7 @@ type Term struct {
 }
 
 // Paused reports whether there is no deadline because the cluster is paused.
-func (t Term) Paused(now time.Duration) bool { return t.Deadline-now > noDeadline }
+func (t Term) Paused(now time.Duration) bool { return t.Deadline-now > noDeadlineThreshold }
 
 // State is the observable state of a Machine.
 type State struct {

@@ -79,21 +79,21 @@ func (g *guard) command(words []string) error {
 		return g.start(words[1] == "primary", epoch)
 	case "adopt": // adopt primary, adopt replica
 		g.pid, g.running = g.pid+1, true
-		g.apply(g.m.Adopted(g.pid, last == "primary"))
+		g.apply(g.m.PostmasterAdopted(g.pid, last == "primary"))
 	case "promote":
 		return g.applyOrFail(g.m.AllowPromote(g.now, epoch))
 	case "found": // promoted without the guard's permission
 		g.apply(g.m.FoundPrimary(g.now))
 	case "marked": // standby.signal is written
-		g.m.Marked(g.pid, true)
+		g.m.StandbySignalDone(g.pid, true)
 	case "proved": // pg_control says "shut down"
 		g.apply(g.m.ShutdownProved(g.now))
 	case "stop":
-		g.apply(g.m.Stop(g.now, g.count(), fencerules.Mode(last), "stop"))
+		g.apply(g.m.StopServer(g.now, g.count(), fencerules.Mode(last), "stop"))
 	case "retire":
-		g.apply(g.m.Retire(g.now, g.count(), epoch, "retire"))
+		g.apply(g.m.RetireEpoch(g.now, g.count(), epoch, "retire"))
 	case "close":
-		g.apply(g.m.Close(g.now, g.count(), epoch, "close"))
+		g.apply(g.m.CloseEpoch(g.now, g.count(), epoch, "close"))
 	case "served": // served 1s: an agent connects, with this grace period
 		g.m.AgentConnected(g.duration(last))
 	case "alone", "others": // whether another candidate exists, for subsequent renewals
@@ -134,9 +134,9 @@ func (g *guard) term(words []string) error {
 		term.Sent = g.duration(words[5])
 	}
 	if words[0] == "open" {
-		return g.applyOrFail(g.m.Open(g.now, term))
+		return g.applyOrFail(g.m.OpenEpoch(g.now, term))
 	}
-	return g.applyOrFail(g.m.Extend(g.now, term))
+	return g.applyOrFail(g.m.ExtendDeadline(g.now, term))
 }
 
 func (g *guard) start(primary bool, epoch uint64) error {
@@ -144,7 +144,7 @@ func (g *guard) start(primary bool, epoch uint64) error {
 		return err
 	}
 	if primary {
-		if err := g.applyOrFail(g.m.Starting(g.now, epoch)); err != nil {
+		if err := g.applyOrFail(g.m.BeforePrimaryStart(g.now, epoch)); err != nil {
 			return err
 		}
 	}
@@ -152,7 +152,7 @@ func (g *guard) start(primary bool, epoch uint64) error {
 		return nil
 	}
 	g.pid, g.running = g.pid+1, true
-	g.apply(g.m.Started(g.pid, primary, epoch))
+	g.apply(g.m.PostmasterStarted(g.pid, primary, epoch))
 	return nil
 }
 
@@ -166,7 +166,7 @@ func (g *guard) count() int {
 // advanceTo advances the clock step by step.
 func (g *guard) advanceTo(until time.Duration) {
 	for {
-		at, ok := g.m.Next(g.now)
+		at, ok := g.m.NextStepAt(g.now)
 		if !ok || at > until {
 			g.now = max(g.now, until)
 			return
@@ -180,17 +180,17 @@ func (g *guard) advanceTo(until time.Duration) {
 // settle reports exited processes, as the guard's loop does after every event.
 func (g *guard) settle() {
 	if s := g.m.State().Postmaster; s.Running && !g.running {
-		g.apply(g.m.Exited(fencerules.Exit{PID: g.pid}))
+		g.apply(g.m.PostmasterExited(fencerules.Exit{PID: g.pid}))
 	}
 	left := 0
 	if !g.running {
 		left = g.children
 	}
-	g.apply(g.m.Left(g.now, left))
+	g.apply(g.m.SetOrphanCount(g.now, left))
 	if !g.running && g.children == 0 && left > 0 {
-		g.apply(g.m.Left(g.now, 0))
+		g.apply(g.m.SetOrphanCount(g.now, 0))
 	}
-	g.apply(g.m.Arm(g.now))
+	g.apply(g.m.ArmKernelTimer(g.now))
 }
 
 func (g *guard) applyOrFail(effects []fencerules.Effect, err error) error {
@@ -205,24 +205,24 @@ func (g *guard) record(format string, args ...any) {
 func (g *guard) apply(effects []fencerules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
-		case fencerules.Signal:
+		case fencerules.SignalPostmaster:
 			g.record("signal %s", e.Mode)
 			if !g.ignoresSignals {
 				g.running, g.children = false, 0
 			}
-		case fencerules.Kill:
+		case fencerules.KillProcesses:
 			g.record("kill")
-			g.apply(g.m.Killing(g.children))
+			g.apply(g.m.BeforeKill(g.children))
 			if !g.hung {
 				g.running, g.children = false, 0
 			}
 			if !e.First {
-				g.apply(g.m.Killed())
+				g.apply(g.m.AfterKill())
 			}
-		case fencerules.Freeze:
+		case fencerules.FreezeSessions:
 			g.record("freeze")
 			if !g.slow {
-				g.m.Frozen()
+				g.m.SessionsFrozen()
 			}
 		case fencerules.SetKernelTimer:
 			if e.At == 0 {
@@ -230,17 +230,17 @@ func (g *guard) apply(effects []fencerules.Effect) {
 				continue
 			}
 			g.record("kernel %v", e.At)
-		case fencerules.Admit:
+		case fencerules.AdmitClients:
 			g.record("admit until %v", e.Until)
 		case fencerules.Respond:
 			g.record("answer %v: %s", e.To, e.Proof)
-		case fencerules.Release:
+		case fencerules.ReleaseLease:
 			g.record("release %d: %s", e.Epoch, e.Proof)
-		case fencerules.Push:
+		case fencerules.PushEvent:
 			g.record("event %s", e.Event.Kind)
 		case fencerules.StopFreezing:
 			g.record("stopfreezing")
-		case fencerules.AdmitAll:
+		case fencerules.AdmitAllClients:
 			g.record("admitall")
 		case fencerules.WriteStandbySignal:
 			g.record("mark")
@@ -248,7 +248,7 @@ func (g *guard) apply(effects []fencerules.Effect) {
 			g.record("prove")
 		case fencerules.ServerGone:
 			g.record("gone")
-		case fencerules.Closed:
+		case fencerules.EpochClosed:
 			g.record("closed")
 		default:
 			g.t.Fatalf("unhandled effect: %T", e)

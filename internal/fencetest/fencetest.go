@@ -27,19 +27,19 @@ type Guard struct {
 	// use.
 	OnPromote func() error
 
-	fake  *fakepg.Fake
-	clock dcs.Clock
+	server *fakepg.Fake
+	clock  dcs.Clock
 
-	mu     sync.Mutex
-	refuse bool
-	state  fence.State
-	events chan fence.Event
+	mu           sync.Mutex
+	refuseEpochs bool
+	state        fence.State
+	events       chan fence.Event
 }
 
 // New returns a guard for a server that is not running yet. clock is the clock of the deadlines; use dcs.ProcessClock
 // inside a testing/synctest bubble. nonce identifies this guard.
 func New(f *fakepg.Fake, clock dcs.Clock, nonce string) *Guard {
-	return &Guard{fake: f, clock: clock, state: fence.State{Nonce: nonce, BootID: "boot"},
+	return &Guard{server: f, clock: clock, state: fence.State{Nonce: nonce, BootID: "boot"},
 		events: make(chan fence.Event, 64)}
 }
 
@@ -53,25 +53,25 @@ func (g *Guard) Close() error { return nil }
 func (g *Guard) State(context.Context) (fence.State, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.enforce()
-	g.state.Postmaster.Running = g.fake.Process() != nil
+	g.enforceDeadline()
+	g.state.Postmaster.Running = g.server.Process() != nil
 	return g.state, nil
 }
 
-// enforce kills the primary and closes the epoch if the deadline has passed. g.mu must be held.
-func (g *Guard) enforce() {
+// enforceDeadline kills the primary and closes the epoch if the deadline has passed. g.mu must be held.
+func (g *Guard) enforceDeadline() {
 	if !g.state.Open || g.clock.Now() < g.state.Deadline {
 		return
 	}
-	if p := g.fake.Process(); p != nil && g.state.Postmaster.Primary {
+	if p := g.server.Process(); p != nil && g.state.Postmaster.Primary {
 		p.Signal(syscall.SIGKILL)
 	}
 	g.state.Open = false
 }
 
-// opened enforces the deadline and reports whether the epoch is still open. g.mu must be held.
-func (g *Guard) opened(epoch uint64) bool {
-	g.enforce()
+// isEpochOpen enforces the deadline and reports whether the epoch is still open. g.mu must be held.
+func (g *Guard) isEpochOpen(epoch uint64) bool {
+	g.enforceDeadline()
 	return g.state.Open && g.state.Epoch == epoch
 }
 
@@ -79,10 +79,10 @@ func (g *Guard) opened(epoch uint64) bool {
 func (g *Guard) Start(_ context.Context, req fence.StartRequest) (int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if open := g.opened(req.Epoch); req.Primary && !open {
+	if open := g.isEpochOpen(req.Epoch); req.Primary && !open {
 		return 0, fence.ErrNoEpoch
 	}
-	p, err := g.fake.Launch(postgres.Command{Path: req.Path, Args: req.Args})
+	p, err := g.server.Launch(postgres.Command{Path: req.Path, Args: req.Args})
 	if err != nil {
 		return 0, err
 	}
@@ -96,7 +96,7 @@ func (g *Guard) Start(_ context.Context, req fence.StartRequest) (int, error) {
 
 // Stop stops the server and waits until it has exited or ctx is done.
 func (g *Guard) Stop(ctx context.Context, mode fence.Mode) error {
-	p := g.fake.Process()
+	p := g.server.Process()
 	if p == nil {
 		return nil
 	}
@@ -119,7 +119,7 @@ func (g *Guard) Adopt(context.Context, int) error {
 func (g *Guard) OpenEpoch(_ context.Context, t fence.Term) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if t.Epoch <= g.state.Epoch || g.refuse {
+	if t.Epoch <= g.state.Epoch || g.refuseEpochs {
 		return fence.ErrNoEpoch
 	}
 	g.state.Epoch, g.state.Open, g.state.Deadline = t.Epoch, true, t.Deadline
@@ -130,14 +130,14 @@ func (g *Guard) OpenEpoch(_ context.Context, t fence.Term) error {
 func (g *Guard) RefuseEpochs(on bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.refuse = on
+	g.refuseEpochs = on
 }
 
 // Extend moves the deadline of the open epoch. It returns fence.ErrNoEpoch if t.Epoch is not open or has expired.
 func (g *Guard) Extend(_ context.Context, t fence.Term) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.opened(t.Epoch) {
+	if !g.isEpochOpen(t.Epoch) {
 		return fence.ErrNoEpoch
 	}
 	g.state.Deadline = t.Deadline
@@ -171,7 +171,7 @@ func (g *Guard) AllowPromote(_ context.Context, epoch uint64) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.opened(epoch) {
+	if !g.isEpochOpen(epoch) {
 		return fence.ErrNoEpoch
 	}
 	g.state.Postmaster.Primary, g.state.Postmaster.Epoch = true, epoch
@@ -181,11 +181,11 @@ func (g *Guard) AllowPromote(_ context.Context, epoch uint64) error {
 // Shutdown implements ha.Guard.
 func (g *Guard) Shutdown(context.Context) error { return nil }
 
-// Replace simulates a guard restart: it kills the server and continues with the given nonce and no epoch.
-func (g *Guard) Replace(nonce string) {
+// SimulateRestart simulates a guard restart: it kills the server and continues with the given nonce and no epoch.
+func (g *Guard) SimulateRestart(nonce string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if p := g.fake.Process(); p != nil {
+	if p := g.server.Process(); p != nil {
 		p.Signal(syscall.SIGKILL)
 	}
 	g.state = fence.State{Nonce: nonce, BootID: g.state.BootID,

@@ -31,7 +31,7 @@ func Example() {
 			return err
 		}
 		result, err := store.Commit(ctx, step.Txn)
-		fmt.Println("may serve until", lease.Settle(step, result, err).Round(10*time.Millisecond))
+		fmt.Println("may serve until", lease.RecordOutcome(step, result, err).Round(10*time.Millisecond))
 		return err
 	}
 

@@ -26,58 +26,58 @@ func (s Stamp) Compare(o Stamp) int {
 
 func (s Stamp) String() string { return fmt.Sprintf("%d.%d", s.Epoch, s.Counter) }
 
-func newer(a, b Stamp) Stamp {
+func maxStamp(a, b Stamp) Stamp {
 	if a.Compare(b) >= 0 {
 		return a
 	}
 	return b
 }
 
-// List returns the record's failsafe list (rule R12).
-func (r Record) List() List { return List{r.Members, r.Unanimous} }
+// FailsafeList returns the record's failsafe list (rule R12).
+func (r Record) FailsafeList() FailsafeList { return FailsafeList{r.Members, r.Unanimous} }
 
 // pendingRenewal is a renewal with an unknown outcome that may have changed the failsafe list or lowered the ttl.
 type pendingRenewal struct {
-	// base is the version that the renewal replaces. Once that is gone, the renewal has been applied or never will be.
-	base dcs.Version
-	list List
-	ttl  time.Duration
+	// replacedVersion is the version that the renewal replaces. Once that is gone, the renewal has been applied or never will be.
+	replacedVersion dcs.Version
+	list            FailsafeList
+	ttl             time.Duration
 }
 
 // SetDesiredList sets the desired failsafe list. Each renewal moves the list toward it by one member, and nothing else
 // changes the list (R12). Until the first call, the list stays unchanged.
-func (l *Lease) SetDesiredList(want List) {
+func (l *Lease) SetDesiredList(want FailsafeList) {
 	slices.Sort(want.Members)
 	want.Members = slices.Compact(want.Members)
 	want.Unanimous = want.Unanimous && len(want.Members) > 0
-	l.want = &want
+	l.desiredList = &want
 }
 
 // ListSettled reports whether the record has the desired list and no change has an unknown outcome.
 func (l *Lease) ListSettled() bool {
-	return len(l.pending) == 0 && (l.want == nil || l.record.List().Equal(*l.want))
+	return len(l.pendingRenewals) == 0 && (l.desiredList == nil || l.record.FailsafeList().Equal(*l.desiredList))
 }
 
 // nextList returns the list that the next renewal writes.
-func (l *Lease) nextList() List {
-	if l.want == nil {
-		return l.record.List()
+func (l *Lease) nextList() FailsafeList {
+	if l.desiredList == nil {
+		return l.record.FailsafeList()
 	}
-	return l.record.List().stepToward(*l.want, l.id.Name)
+	return l.record.FailsafeList().stepToward(*l.desiredList, l.id.Name)
 }
 
-// trackPending records the list and ttl that a renewal about to be sent may put into effect.
-func (l *Lease) trackPending(r Record) {
-	if !r.List().Equal(l.record.List()) || r.TTL < l.record.TTL {
-		l.pending = append(l.pending, pendingRenewal{l.item.Version, r.List(), time.Duration(r.TTL)})
+// trackPendingRenewal records the list and ttl that a renewal about to be sent may put into effect.
+func (l *Lease) trackPendingRenewal(r Record) {
+	if !r.FailsafeList().Equal(l.record.FailsafeList()) || r.TTL < l.record.TTL {
+		l.pendingRenewals = append(l.pendingRenewals, pendingRenewal{l.recordItem.Version, r.FailsafeList(), time.Duration(r.TTL)})
 	}
 }
 
 // possibleLists returns all lists that may be in effect as far as the holder knows, and the shortest such ttl. R12
 // requires a quorum of grants in both the old and the new list.
-func (l *Lease) possibleLists() (lists []List, ttl time.Duration) {
-	lists, ttl = []List{l.record.List()}, time.Duration(l.record.TTL)
-	for _, s := range l.pending {
+func (l *Lease) possibleLists() (lists []FailsafeList, ttl time.Duration) {
+	lists, ttl = []FailsafeList{l.record.FailsafeList()}, time.Duration(l.record.TTL)
+	for _, s := range l.pendingRenewals {
 		lists, ttl = append(lists, s.list), min(ttl, s.ttl)
 	}
 	return lists, ttl
@@ -97,59 +97,59 @@ type VoteRequest struct {
 	Stamp     Stamp // the version of the record that will be replaced
 }
 
-// Round is one round of grant requests. The caller owns it until SettleRound. It is not safe for concurrent use.
-type Round struct {
+// GrantRound is one round of grant requests. The caller owns it until SettleRound. It is not safe for concurrent use.
+type GrantRound struct {
 	Sent    time.Duration // the time just before the first request
 	Epoch   uint64        // the open epoch
 	Request GrantRequest
 	// Members are the members to ask: those of every list that may be in effect, except the holder.
 	Members []string
 
-	lists    []List
-	granted  map[string]bool
-	accepted map[string]bool
+	lists           []FailsafeList
+	grants          map[string]bool
+	patroniConsents map[string]bool
 }
 
 // ErrNotRenewed indicates that this process has not yet successfully written the record in the current epoch.
 var ErrNotRenewed = errors.New("this process has not renewed the lease yet")
 
-// ErrNoList indicates that the record has no failsafe list, so grants have no effect.
-var ErrNoList = errors.New("the lease record has no failsafe member list")
+// ErrNoFailsafeList indicates that the record has no failsafe list, so grants have no effect.
+var ErrNoFailsafeList = errors.New("the lease record has no failsafe member list")
 
 // patroniMinTTL is the minimum time for which a Patroni member honors its consent. Patroni uses the configured ttl
 // instead of the requested one, and accepts no ttl below this value. The configuration may have changed since the
 // holder last read it.
 const patroniMinTTL = 20 * time.Second
 
-// Round starts a round of grant requests (R12). sent is the current time, before any request is sent, and ttl is the
+// StartGrantRound starts a round of grant requests (R12). sent is the current time, before any request is sent, and ttl is the
 // maximum duration of a grant.
 //
 // The epoch must be open, and the last known record must be this node's. This process must also have acquired or
 // renewed the lease itself: an earlier process may have sent a renewal with another list that is still in flight, and
 // only a later version of the record invalidates it (R11).
-func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
-	if !l.read {
+func (l *Lease) StartGrantRound(sent, ttl time.Duration) (*GrantRound, error) {
+	if !l.hasObserved {
 		return nil, ErrNotObserved
 	}
-	if !l.open || !l.holdsRecord() {
+	if !l.epochOpen || !l.holdsRecord() {
 		return nil, ErrNotHeld
 	}
-	if l.ownVersion == dcs.Absent { // the first renewal of a process rewrites the leader key (R6)
+	if l.ownLeaderKeyVersion == dcs.Absent { // the first renewal of a process rewrites the leader key (R6)
 		return nil, ErrNotRenewed
 	}
 	lists, least := l.possibleLists()
-	if slices.ContainsFunc(lists, func(list List) bool { return list.Unanimous }) {
+	if slices.ContainsFunc(lists, func(list FailsafeList) bool { return list.Unanimous }) {
 		least = min(least, patroniMinTTL)
 	}
-	r := &Round{
+	r := &GrantRound{
 		Sent: sent, Epoch: l.epoch, lists: lists,
-		granted: map[string]bool{l.id.Name: true}, accepted: map[string]bool{},
+		grants: map[string]bool{l.id.Name: true}, patroniConsents: map[string]bool{},
 		Request: GrantRequest{Holder: l.id.Name, Nonce: l.id.Nonce, Stamp: l.record.Stamp(),
 			TTL: Seconds(min(ttl, least))},
 	}
 	for _, list := range lists {
 		if len(list.Members) == 0 {
-			return nil, ErrNoList
+			return nil, ErrNoFailsafeList
 		}
 		for _, m := range list.Members {
 			if m != l.id.Name && !slices.Contains(r.Members, m) {
@@ -162,44 +162,44 @@ func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
 }
 
 // AddGrant records a member's durable grant (R14).
-func (r *Round) AddGrant(member string) { r.granted[member] = true }
+func (r *GrantRound) AddGrant(member string) { r.grants[member] = true }
 
 // AddPatroniConsent records the consent of a Patroni member, which gives no durable grants. It counts only in unanimous lists.
-func (r *Round) AddPatroniConsent(member string) { r.accepted[member] = true }
+func (r *GrantRound) AddPatroniConsent(member string) { r.patroniConsents[member] = true }
 
 // HasQuorum reports whether the round has a quorum of grants in every list that may be in effect.
-func (r *Round) HasQuorum() bool { return r.hasQuorumIn(r.lists) }
+func (r *GrantRound) HasQuorum() bool { return r.hasQuorumIn(r.lists) }
 
-func (r *Round) hasQuorumIn(lists []List) bool {
+func (r *GrantRound) hasQuorumIn(lists []FailsafeList) bool {
 	for _, list := range lists {
-		if len(list.Members) == 0 || r.count(list) < list.GrantQuorum() {
+		if len(list.Members) == 0 || r.countGrants(list) < list.GrantQuorum() {
 			return false
 		}
 	}
 	return true
 }
 
-func (r *Round) count(list List) int {
+func (r *GrantRound) countGrants(list FailsafeList) int {
 	n := 0
 	for _, m := range list.Members {
-		if r.granted[m] || list.Unanimous && r.accepted[m] {
+		if r.grants[m] || list.Unanimous && r.patroniConsents[m] {
 			n++
 		}
 	}
 	return n
 }
 
-// Granted returns the members that consented, including the holder.
-func (r *Round) Granted() []string { return r.split(true) }
+// GrantedMembers returns the members that consented, including the holder.
+func (r *GrantRound) GrantedMembers() []string { return r.membersByConsent(true) }
 
-// NotGranted returns the members that have not consented so far.
-func (r *Round) NotGranted() []string { return r.split(false) }
+// NotGrantedMembers returns the members that have not consented so far.
+func (r *GrantRound) NotGrantedMembers() []string { return r.membersByConsent(false) }
 
-func (r *Round) split(yes bool) []string {
+func (r *GrantRound) membersByConsent(yes bool) []string {
 	var out []string
 	for _, list := range r.lists {
 		for _, m := range list.Members {
-			if (r.granted[m] || r.accepted[m]) == yes && !slices.Contains(out, m) {
+			if (r.grants[m] || r.patroniConsents[m]) == yes && !slices.Contains(out, m) {
 				out = append(out, m)
 			}
 		}
@@ -208,15 +208,15 @@ func (r *Round) split(yes bool) []string {
 	return out
 }
 
-// SettleRound extends the deadline to Sent + Validity(ttl) if the round has a quorum. It never shortens the deadline.
+// FinishGrantRound extends the deadline to Sent + Validity(ttl) if the round has a quorum. It never shortens the deadline.
 // It returns the deadline to pass to the guard, or 0 if there is no extension.
 //
 // Safety (R12): Sent precedes the first request, so every grant lasts longer on its member's clock than the deadline
 // does on this one. A candidate needs votes from members without an active grant (R13). The quorum is required in the
 // lists from the start of the round and in the current ones, because a list sent meanwhile may already be in the
 // record.
-func (l *Lease) SettleRound(r *Round) (deadline time.Duration) {
-	if !l.open || !l.holdsRecord() || r.Epoch != l.epoch || r.Request.Nonce != l.id.Nonce {
+func (l *Lease) FinishGrantRound(r *GrantRound) (deadline time.Duration) {
+	if !l.epochOpen || !l.holdsRecord() || r.Epoch != l.epoch || r.Request.Nonce != l.id.Nonce {
 		return 0
 	}
 	lists, ttl := l.possibleLists()
@@ -235,10 +235,10 @@ func (l *Lease) SettleRound(r *Round) (deadline time.Duration) {
 // is how an operator declares the holder dead. Members then stop giving grants, and the waiting time of R4 restarts, so
 // that those who see the change have stopped before any acquisition.
 func (l *Lease) SetFailsafe(on bool, now time.Duration) {
-	if l.failsafe && !on {
-		l.since = now
+	if l.failsafeEnabled && !on {
+		l.versionFirstSeenAt = now
 	}
-	l.failsafe = on
+	l.failsafeEnabled = on
 }
 
 // SetListCopy records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
@@ -260,34 +260,34 @@ type Ballot struct {
 // Ballot returns the ballot and whether the acquisition requires one. It does not if the record is released or held
 // under this node's guard, the cluster is new, there is no list, or failsafe mode is off.
 func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
-	fresh = l.isNew(fresh)
-	b := Ballot{Version: l.item.Version, Request: VoteRequest{Candidate: l.id.Name, Stamp: l.record.Stamp()}}
-	lists := []List{l.record.List()}
+	fresh = l.isNewCluster(fresh)
+	b := Ballot{Version: l.recordItem.Version, Request: VoteRequest{Candidate: l.id.Name, Stamp: l.record.Stamp()}}
+	lists := []FailsafeList{l.record.FailsafeList()}
 	switch {
-	case !l.failsafe || !l.read || fresh && l.item.Version == dcs.Absent:
+	case !l.failsafeEnabled || !l.hasObserved || fresh && l.recordItem.Version == dcs.Absent:
 		return Ballot{}, false
-	case l.item.Version == dcs.Absent || l.recordErr != nil:
+	case l.recordItem.Version == dcs.Absent || l.recordErr != nil:
 		// R4d with R13. The list in effect is unknown, so every possible list needs a quorum. The non-unanimous quorum
 		// is used, because it is the larger one. The stamp closes every known epoch; a member that knows a later one
 		// refuses.
-		b.Request.Stamp = Stamp{l.newest.Epoch, math.MaxUint64}
+		b.Request.Stamp = Stamp{l.newestStamp.Epoch, math.MaxUint64}
 		lists = nil
 		for _, members := range [][]string{l.listCopy, l.lastList.Members} {
 			if len(members) > 0 {
-				lists = append(lists, List{Members: members})
+				lists = append(lists, FailsafeList{Members: members})
 			}
 		}
 		if len(lists) == 0 && l.listKnown {
 			return Ballot{}, false // the last record that this node read had no list
 		}
-	case l.record.State == Released || l.record.Nonce == l.id.Nonce || len(l.record.Members) == 0:
+	case l.record.State == StateReleased || l.record.Nonce == l.id.Nonce || len(l.record.Members) == 0:
 		return Ballot{}, false
 	}
-	l.count(&b, lists)
+	l.tallyVotes(&b, lists)
 	return b, true
 }
 
-func (l *Lease) count(b *Ballot, lists []List) {
+func (l *Lease) tallyVotes(b *Ballot, lists []FailsafeList) {
 	for m := range l.votes {
 		b.Have = append(b.Have, m)
 	}
@@ -318,7 +318,7 @@ func (l *Lease) count(b *Ballot, lists []List) {
 
 // AddVotes records votes for a version of the record. They are ignored unless that is the version last read.
 func (l *Lease) AddVotes(version dcs.Version, members ...string) {
-	if !l.read || version != l.item.Version {
+	if !l.hasObserved || version != l.recordItem.Version {
 		return
 	}
 	for _, m := range members {
@@ -329,8 +329,8 @@ func (l *Lease) AddVotes(version dcs.Version, members ...string) {
 	}
 }
 
-// withVotes applies rule R13 to an acquisition that R4b or R4d allows.
-func (l *Lease) withVotes(t AcquireCheck, fresh bool) AcquireCheck {
+// applyVoteRule applies rule R13 to an acquisition that R4b or R4d allows.
+func (l *Lease) applyVoteRule(t AcquireCheck, fresh bool) AcquireCheck {
 	b, needed := l.Ballot(fresh)
 	if !t.Allowed || !needed {
 		return t

@@ -16,10 +16,10 @@ import (
 func TestQuorums(t *testing.T) {
 	for n, want := range [][2]int{1: {1, 1}, 2: {2, 1}, 3: {2, 2}, 4: {3, 2}, 5: {3, 3}} {
 		if n == 0 {
-			require.Zero(t, lease.List{}.VoteQuorum())
+			require.Zero(t, lease.FailsafeList{}.VoteQuorum())
 			continue
 		}
-		l := lease.List{Members: []string{"a", "b", "c", "d", "e"}[:n]}
+		l := lease.FailsafeList{Members: []string{"a", "b", "c", "d", "e"}[:n]}
 		require.Equal(t, want, [2]int{l.GrantQuorum(), l.VoteQuorum()}, "%d members", n)
 		l.Unanimous = true
 		require.Equal(t, [2]int{n, 1}, [2]int{l.GrantQuorum(), l.VoteQuorum()}, "%d members, all", n)
@@ -27,7 +27,7 @@ func TestQuorums(t *testing.T) {
 	// Every grant quorum intersects every vote quorum.
 	for n := 1; n <= 5; n++ {
 		for _, all := range []bool{false, true} {
-			l := lease.List{Members: []string{"a", "b", "c", "d", "e"}[:n], Unanimous: all}
+			l := lease.FailsafeList{Members: []string{"a", "b", "c", "d", "e"}[:n], Unanimous: all}
 			for p := range uint(1 << n) {
 				for v := range uint(1 << n) {
 					if bits.OnesCount(p) >= l.GrantQuorum() && bits.OnesCount(v) >= l.VoteQuorum() {
@@ -47,7 +47,7 @@ func holding(t *testing.T, list ...string) (*memory.ManualClock, *member, *membe
 	require.NoError(t, h.take(true))
 	h.lease.SetFailsafe(true, 0)
 	k.lease.SetFailsafe(true, 0)
-	h.lease.SetDesiredList(lease.List{Members: list})
+	h.lease.SetDesiredList(lease.FailsafeList{Members: list})
 	for !h.lease.ListSettled() {
 		h.observe()
 		_, err := h.renew(ttl)
@@ -58,9 +58,9 @@ func holding(t *testing.T, list ...string) (*memory.ManualClock, *member, *membe
 	return clock, h, k
 }
 
-func (m *member) list() lease.List {
+func (m *member) list() lease.FailsafeList {
 	r, _, _, _ := m.lease.Record()
-	return r.List()
+	return r.FailsafeList()
 }
 
 func TestListChangesOneAtATime(t *testing.T) {
@@ -68,7 +68,7 @@ func TestListChangesOneAtATime(t *testing.T) {
 	h := newMember(t, clock, memory.NewServer(clock), "h", "n")
 	require.NoError(t, h.take(true))
 	var seen []string
-	step := func(want lease.List) {
+	step := func(want lease.FailsafeList) {
 		h.lease.SetDesiredList(want)
 		for range 10 {
 			if h.lease.ListSettled() {
@@ -80,11 +80,11 @@ func TestListChangesOneAtATime(t *testing.T) {
 		}
 		t.Fatal("the list did not converge")
 	}
-	step(lease.List{Members: []string{"h", "b", "a"}})
-	step(lease.List{Members: []string{"c", "h", "b"}})
-	step(lease.List{Members: []string{"b", "c", "h", "p"}, Unanimous: true})
-	step(lease.List{Members: []string{"b", "c", "h"}})
-	step(lease.List{})
+	step(lease.FailsafeList{Members: []string{"h", "b", "a"}})
+	step(lease.FailsafeList{Members: []string{"c", "h", "b"}})
+	step(lease.FailsafeList{Members: []string{"b", "c", "h", "p"}, Unanimous: true})
+	step(lease.FailsafeList{Members: []string{"b", "c", "h"}})
+	step(lease.FailsafeList{})
 	require.Equal(t, []string{
 		"h", "a, h", "a, b, h", "a, b, c, h", "b, c, h", "b, c, h, p (all)", "b, c, h", "c, h", "h", "",
 	}, seen)
@@ -94,29 +94,29 @@ func TestGrantsExtendDeadline(t *testing.T) {
 	clock, h, _ := holding(t, "h", "k", "x")
 	before := h.lease.Deadline()
 	clock.Advance(4 * time.Second)
-	r, err := h.lease.Round(clock.Now(), ttl)
+	r, err := h.lease.StartGrantRound(clock.Now(), ttl)
 	require.NoError(t, err)
 	require.Equal(t, []string{"k", "x"}, r.Members)
 	require.Equal(t, "nonce-h", r.Request.Nonce)
 	sent := clock.Now()
 	clock.Advance(time.Second)
-	require.Zero(t, h.lease.SettleRound(r), "one grant of three is not a quorum")
+	require.Zero(t, h.lease.FinishGrantRound(r), "one grant of three is not a quorum")
 	require.Equal(t, before, h.lease.Deadline())
 	r.AddPatroniConsent("x")
-	require.Zero(t, h.lease.SettleRound(r), "a Patroni member's consent does not count in a majority list")
+	require.Zero(t, h.lease.FinishGrantRound(r), "a Patroni member's consent does not count in a majority list")
 	r.AddGrant("k")
 	require.True(t, r.HasQuorum())
-	require.Equal(t, []string{"h", "k", "x"}, r.Granted())
-	require.Equal(t, sent+lease.Validity(ttl), h.lease.SettleRound(r), "the deadline counts from before the first request")
-	require.Zero(t, h.lease.SettleRound(r), "settling a round twice must not extend the deadline")
-	r2, err := h.lease.Round(clock.Now(), 3*time.Second)
+	require.Equal(t, []string{"h", "k", "x"}, r.GrantedMembers())
+	require.Equal(t, sent+lease.Validity(ttl), h.lease.FinishGrantRound(r), "the deadline counts from before the first request")
+	require.Zero(t, h.lease.FinishGrantRound(r), "settling a round twice must not extend the deadline")
+	r2, err := h.lease.StartGrantRound(clock.Now(), 3*time.Second)
 	require.NoError(t, err)
 	r2.AddGrant("k")
-	require.Zero(t, h.lease.SettleRound(r2), "the deadline must never shrink")
-	h.lease.Close()
+	require.Zero(t, h.lease.FinishGrantRound(r2), "the deadline must never shrink")
+	h.lease.MarkEpochClosed()
 	r.AddGrant("x")
-	require.Zero(t, h.lease.SettleRound(r), "the epoch is closed")
-	_, err = h.lease.Round(clock.Now(), ttl)
+	require.Zero(t, h.lease.FinishGrantRound(r), "the epoch is closed")
+	_, err = h.lease.StartGrantRound(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNotHeld)
 }
 
@@ -124,25 +124,25 @@ func TestGrantsExtendDeadline(t *testing.T) {
 // has renewed (R11).
 func TestNoRoundBeforeARenewalOfThisProcess(t *testing.T) {
 	clock, h, _ := holding(t, "h", "k", "x")
-	epoch, _ := h.lease.Open()
+	epoch, _ := h.lease.LatestEpoch()
 	l := lease.NewLease(lease.Identity{Name: "h", Nonce: "nonce-h"})
-	l.Resume(epoch, true, h.lease.Deadline())
+	l.ResumeEpoch(epoch, true, h.lease.Deadline())
 	h.lease = l
-	_, err := h.lease.Round(clock.Now(), ttl)
+	_, err := h.lease.StartGrantRound(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNotObserved)
 	h.observe()
-	_, err = h.lease.Round(clock.Now(), ttl)
+	_, err = h.lease.StartGrantRound(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNotRenewed)
 	_, err = h.renew(ttl)
 	require.NoError(t, err)
-	_, err = h.lease.Round(clock.Now(), ttl)
+	_, err = h.lease.StartGrantRound(clock.Now(), ttl)
 	require.NoError(t, err)
 }
 
 func TestNoGrantsWithoutList(t *testing.T) {
 	clock, h, k := holding(t)
-	_, err := h.lease.Round(clock.Now(), ttl)
-	require.ErrorIs(t, err, lease.ErrNoList)
+	_, err := h.lease.StartGrantRound(clock.Now(), ttl)
+	require.ErrorIs(t, err, lease.ErrNoFailsafeList)
 	clock.Advance(ttl)
 	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "no votes are needed")
 }
@@ -150,18 +150,18 @@ func TestNoGrantsWithoutList(t *testing.T) {
 // While a change of the list has an unknown outcome, both lists count (R12), whichever is in the record.
 func TestUnconfirmedListWriteCountsBothLists(t *testing.T) {
 	for _, c := range []struct {
-		old, want lease.List
+		old, want lease.FailsafeList
 		grants    []string
 		enough    bool
 	}{
-		{lease.List{Members: []string{"c", "h", "k"}}, lease.List{Members: []string{"h", "k"}}, []string{"c"}, false},
-		{lease.List{Members: []string{"c", "h", "k"}}, lease.List{Members: []string{"h", "k"}}, []string{"k"}, true},
-		{lease.List{Members: []string{"h", "k"}}, lease.List{Members: []string{"c", "h", "k"}}, []string{"c"}, false},
-		{lease.List{Members: []string{"c", "h", "k"}}, lease.List{Members: []string{"c", "h", "k"}, Unanimous: true},
+		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"h", "k"}}, []string{"c"}, false},
+		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"h", "k"}}, []string{"k"}, true},
+		{lease.FailsafeList{Members: []string{"h", "k"}}, lease.FailsafeList{Members: []string{"c", "h", "k"}}, []string{"c"}, false},
+		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"c", "h", "k"}, Unanimous: true},
 			[]string{"k"}, false},
-		{lease.List{Members: []string{"c", "h", "k"}}, lease.List{Members: []string{"c", "h", "k"}, Unanimous: true},
+		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"c", "h", "k"}, Unanimous: true},
 			[]string{"c", "k"}, true},
-		{lease.List{Members: []string{"h"}}, lease.List{}, []string{"c", "k"}, false},
+		{lease.FailsafeList{Members: []string{"h"}}, lease.FailsafeList{}, []string{"c", "k"}, false},
 	} {
 		for _, performed := range []bool{false, true} {
 			t.Run(fmt.Sprint(c, performed), func(t *testing.T) {
@@ -173,15 +173,15 @@ func TestUnconfirmedListWriteCountsBothLists(t *testing.T) {
 					_, err = h.store.Commit(t.Context(), step.Txn)
 					require.NoError(t, err)
 				}
-				h.lease.Settle(step, dcs.Result{}, dcs.ErrUnknown)
+				h.lease.RecordOutcome(step, dcs.Result{}, dcs.ErrUnknown)
 				require.False(t, h.lease.ListSettled())
 				clock.Advance(time.Second)
-				r, err := h.lease.Round(clock.Now(), ttl)
+				r, err := h.lease.StartGrantRound(clock.Now(), ttl)
 				if err == nil {
 					for _, p := range c.grants {
 						r.AddGrant(p)
 					}
-					require.Equal(t, c.enough, h.lease.SettleRound(r) != 0)
+					require.Equal(t, c.enough, h.lease.FinishGrantRound(r) != 0)
 				} else {
 					require.False(t, c.enough)
 				}
@@ -201,15 +201,15 @@ func TestUnconfirmedListWriteCountsBothLists(t *testing.T) {
 func TestListSentDuringARound(t *testing.T) {
 	clock, h, _ := holding(t, "c", "h", "k")
 	clock.Advance(time.Second)
-	r, err := h.lease.Round(clock.Now(), ttl)
+	r, err := h.lease.StartGrantRound(clock.Now(), ttl)
 	require.NoError(t, err)
 	r.AddGrant("c")
-	h.lease.SetDesiredList(lease.List{Members: []string{"h", "k"}})
+	h.lease.SetDesiredList(lease.FailsafeList{Members: []string{"h", "k"}})
 	_, err = h.lease.Renew(clock.Now(), h.session.ID(), ttl, nil)
 	require.NoError(t, err)
-	require.Zero(t, h.lease.SettleRound(r))
+	require.Zero(t, h.lease.FinishGrantRound(r))
 	r.AddGrant("k")
-	require.NotZero(t, h.lease.SettleRound(r))
+	require.NotZero(t, h.lease.FinishGrantRound(r))
 }
 
 func TestVotesForAcquisition(t *testing.T) {
@@ -244,7 +244,7 @@ func TestVotesForAcquisition(t *testing.T) {
 
 func TestNoVotesForAReleaseOrTheOwnRecord(t *testing.T) {
 	_, h, k := holding(t, "c", "h", "k")
-	h.lease.Close()
+	h.lease.MarkEpochClosed()
 	require.True(t, h.lease.CheckAcquire(0, false).Allowed, "R4c")
 	step, err := h.lease.Release(lease.ProofEmpty, nil)
 	require.NoError(t, err)
@@ -299,13 +299,13 @@ func TestFailsafeOff(t *testing.T) {
 func TestPatroniGrantUsesItsOwnTTL(t *testing.T) {
 	for unanimous, want := range map[bool]time.Duration{false: time.Minute, true: 20 * time.Second} {
 		clock, h, _ := holding(t, "c", "h", "k")
-		h.lease.SetDesiredList(lease.List{Members: []string{"c", "h", "k"}, Unanimous: unanimous})
+		h.lease.SetDesiredList(lease.FailsafeList{Members: []string{"c", "h", "k"}, Unanimous: unanimous})
 		for range 3 { // the list, and the ttl of the one before it
 			_, err := h.renew(time.Minute)
 			require.NoError(t, err)
 			h.observe()
 		}
-		r, err := h.lease.Round(clock.Now(), time.Minute)
+		r, err := h.lease.StartGrantRound(clock.Now(), time.Minute)
 		require.NoError(t, err)
 		require.Equal(t, lease.Seconds(want), r.Request.TTL)
 	}

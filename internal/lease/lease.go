@@ -24,45 +24,45 @@ type Lease struct {
 	id Identity
 
 	// The epoch of this process's guard. open is false once a release has been sent, whatever its outcome (R8).
-	epoch    uint64
-	open     bool
-	deadline time.Duration
-	renewed  time.Duration // start of the last successful renewal
-	// ownVersion is the version of the leader key that this process wrote in this epoch, or Absent. Only that version
+	epoch         uint64
+	epochOpen     bool
+	deadline      time.Duration
+	lastRenewedAt time.Duration // start of the last successful renewal
+	// ownLeaderKeyVersion is the version of the leader key that this process wrote in this epoch, or Absent. Only that version
 	// counts as ours (R6).
-	ownVersion dcs.Version
-	ownSession string
+	ownLeaderKeyVersion dcs.Version
+	ownLeaderKeySession string
 
 	// The record as last read.
-	read         bool     // at least one snapshot has been observed
-	item         dcs.Item // zero when absent
-	record       Record
-	recordErr    error
-	since        time.Duration // when this version, or the record's absence, was first observed (R4b, R4d)
-	sinceVersion dcs.Version   // the version that since refers to
-	epochSince   time.Duration // when the record's epoch was first observed
-	leader       dcs.Item      // zero when absent
+	hasObserved        bool     // at least one snapshot has been observed
+	recordItem         dcs.Item // zero when absent
+	record             Record
+	recordErr          error
+	versionFirstSeenAt time.Duration // when this version, or the record's absence, was first observed (R4b, R4d)
+	firstSeenVersion   dcs.Version   // the version that since refers to
+	epochFirstSeenAt   time.Duration // when the record's epoch was first observed
+	leaderItem         dcs.Item      // zero when absent
 
-	// revoked is the version of the record whose holder can no longer acknowledge commits (R15), or Absent.
-	revoked dcs.Version
+	// revokedVersion is the version of the record whose holder can no longer acknowledge commits (R15), or Absent.
+	revokedVersion dcs.Version
 
-	paused        bool // the value of Record.Paused in the next renewal
-	acquirePaused bool
+	paused           bool // the value of Record.Paused in the next renewal
+	mayAcquirePaused bool
 
-	ttls       knownTTLs // the ttls under which a holder may be serving (R4d)
-	newest     Stamp     // the newest write that this process has seen or has accepted from a report (R4d)
-	reported   Stamp     // the newest write that another member has reported; see ReportStamp
-	reportedAt time.Duration
-	seen       bool // a record was seen or the guard had an epoch, so the cluster is not new (R4d)
+	ttls            knownTTLs // the ttls under which a holder may be serving (R4d)
+	newestStamp     Stamp     // the newest write that this process has seen or has accepted from a report (R4d)
+	reportedStamp   Stamp     // the newest write that another member has reported; see ReportStamp
+	stampReportedAt time.Duration
+	clusterExisted  bool // a record was seen or the guard had an epoch, so the cluster is not new (R4d)
 
 	// Failsafe mode (R12, R13); see failsafe.go.
-	want      *List            // the desired list; nil leaves the list unchanged
-	pending   []pendingRenewal // renewals with an unknown outcome that change the list or ttl
-	failsafe  bool             // failsafe mode is on, as last read
-	lastList  List             // from the last readable record
-	listKnown bool
-	listCopy  []string        // the copy of the list in the failsafe key
-	votes     map[string]bool // for the version last read
+	desiredList     *FailsafeList    // the desired list; nil leaves the list unchanged
+	pendingRenewals []pendingRenewal // renewals with an unknown outcome that change the list or ttl
+	failsafeEnabled bool             // failsafe mode is on, as last read
+	lastList        FailsafeList     // from the last readable record
+	listKnown       bool
+	listCopy        []string        // the copy of the list in the failsafe key
+	votes           map[string]bool // for the version last read
 }
 
 // Identity identifies the node that a Lease acts for.
@@ -77,19 +77,19 @@ type Identity struct {
 // NewLease returns the state of a process that holds no lease.
 func NewLease(id Identity) *Lease { return &Lease{id: id} }
 
-// Resume restores the state that the guard holds for a previous agent process (rule R11). epoch and deadline must come
+// ResumeEpoch restores the state that the guard holds for a previous agent process (rule R11). epoch and deadline must come
 // from the guard, never from the record. open must be false if the deadline has passed.
-func (l *Lease) Resume(epoch uint64, open bool, deadline time.Duration) {
-	l.epoch, l.open, l.deadline = epoch, open, deadline
-	l.newest.Epoch = max(l.newest.Epoch, epoch)
-	l.seen = l.seen || epoch != 0
-	l.ownVersion, l.ownSession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
+func (l *Lease) ResumeEpoch(epoch uint64, open bool, deadline time.Duration) {
+	l.epoch, l.epochOpen, l.deadline = epoch, open, deadline
+	l.newestStamp.Epoch = max(l.newestStamp.Epoch, epoch)
+	l.clusterExisted = l.clusterExisted || epoch != 0
+	l.ownLeaderKeyVersion, l.ownLeaderKeySession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
 }
 
 // SetConfiguredTTL records the currently configured ttl, which any holder might use (R4d).
 func (l *Lease) SetConfiguredTTL(ttl time.Duration) {
 	l.ttls.configured = ttl
-	l.ttls.record(ttl)
+	l.ttls.markInUse(ttl)
 }
 
 // SetPaused sets whether future renewals mark the record as paused, which allows the guard to run without a deadline.
@@ -102,50 +102,50 @@ func (l *Lease) SetPaused(on bool) { l.paused = on }
 
 // AllowAcquirePaused sets whether a paused record expires like any other. The caller enables it when an operator, who knows
 // that the holder is gone, has named this node.
-func (l *Lease) AllowAcquirePaused(on bool) { l.acquirePaused = on }
+func (l *Lease) AllowAcquirePaused(on bool) { l.mayAcquirePaused = on }
 
-// Remember copies what R4d requires from the Lease of this process's previous guard: the newest stamp and the known
+// InheritFrom copies what R4d requires from the Lease of this process's previous guard: the newest stamp and the known
 // ttls. A new guard is a new identity (R11), but that knowledge remains valid.
-func (l *Lease) Remember(last *Lease) {
-	l.newest, l.seen = newer(l.newest, last.newest), last.seen
-	l.ttls.add(last.ttls)
+func (l *Lease) InheritFrom(last *Lease) {
+	l.newestStamp, l.clusterExisted = maxStamp(l.newestStamp, last.newestStamp), last.clusterExisted
+	l.ttls.merge(last.ttls)
 }
 
 // Observe records the result of a DCS read and the time of its arrival. Reads must not overlap, and snapshots must be
 // passed in the order in which their reads began.
 func (l *Lease) Observe(snap dcs.Snapshot, arrived time.Duration) {
 	item, _ := snap.Item(KeyLease)
-	if !l.read || item.Version != l.sinceVersion {
-		l.since, l.sinceVersion = arrived, item.Version
+	if !l.hasObserved || item.Version != l.firstSeenVersion {
+		l.versionFirstSeenAt, l.firstSeenVersion = arrived, item.Version
 		l.votes = nil
 	}
 	// A renewal whose base version is gone has either been applied or never will be.
-	l.pending = slices.DeleteFunc(l.pending, func(s pendingRenewal) bool { return s.base != item.Version })
+	l.pendingRenewals = slices.DeleteFunc(l.pendingRenewals, func(s pendingRenewal) bool { return s.replacedVersion != item.Version })
 	before := l.record.Epoch
 	l.setRecord(item)
-	l.ttls.read(time.Duration(l.record.TTL), arrived)
-	if !l.read || l.record.Epoch != before {
-		l.epochSince = arrived
+	l.ttls.updateAfterRead(time.Duration(l.record.TTL), arrived)
+	if !l.hasObserved || l.record.Epoch != before {
+		l.epochFirstSeenAt = arrived
 	}
-	l.read = true
-	l.leader, _ = snap.Item(KeyLeader)
+	l.hasObserved = true
+	l.leaderItem, _ = snap.Item(KeyLeader)
 }
 
 func (l *Lease) setRecord(item dcs.Item) {
-	if l.read && item.Version == l.item.Version && bytes.Equal(item.Value, l.item.Value) {
+	if l.hasObserved && item.Version == l.recordItem.Version && bytes.Equal(item.Value, l.recordItem.Value) {
 		return
 	}
-	l.item, l.record, l.recordErr = item, Record{}, nil
+	l.recordItem, l.record, l.recordErr = item, Record{}, nil
 	l.evaluateRecord()
 }
 
 // Errors returned by the methods that create a Step, if the protocol forbids it. Nothing has been sent.
 var (
-	ErrNotHeld       = errors.New("this node does not hold the lease")
-	ErrMayNotAcquire = errors.New("the lease cannot be acquired")
-	ErrForeignKey    = errors.New("another member holds the leader key")
-	ErrNotClosed     = errors.New("the epoch is still open")
-	ErrNotObserved   = errors.New("the DCS has not been read yet")
+	ErrNotHeld          = errors.New("this node does not hold the lease")
+	ErrMayNotAcquire    = errors.New("the lease cannot be acquired")
+	ErrForeignLeaderKey = errors.New("another member holds the leader key")
+	ErrEpochNotClosed   = errors.New("the epoch is still open")
+	ErrNotObserved      = errors.New("the DCS has not been read yet")
 )
 
 // stepKind identifies the operation of a Step.
@@ -167,10 +167,10 @@ type Step struct {
 	// Shorten, if not 0, is a deadline that the guard must acknowledge before the transaction is sent (R10).
 	Shorten time.Duration
 
-	kind      stepKind
-	record    Record
-	session   string
-	putLeader bool
+	kind            stepKind
+	record          Record
+	session         string
+	writesLeaderKey bool
 }
 
 // Renew returns the step of rule R1. The caller has just renewed session, whose ttl must not be shorter than ttl, and
@@ -180,10 +180,10 @@ type Step struct {
 // that this process wrote in this epoch, or the step writes it because it was absent or left from an earlier epoch or
 // process of this node (R6, R11).
 func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, meta json.RawMessage) (Step, error) {
-	if !l.read {
+	if !l.hasObserved {
 		return Step{}, ErrNotObserved
 	}
-	if !l.open || !l.holdsRecord() {
+	if !l.epochOpen || !l.holdsRecord() {
 		return Step{}, ErrNotHeld
 	}
 	r := l.record
@@ -201,34 +201,34 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 		next.Members = nil // matches the decoded form
 	}
 	r.Members, r.Unanimous = next.Members, next.Unanimous
-	r = r.withStampAbove(l.newest)
+	r = r.withStampAbove(l.newestStamp)
 	step := Step{Sent: sent, kind: stepRenew, record: r, session: session}
 	if ttl < old || pauseEnds {
 		step.Shorten = min(l.deadline, sent+Validity(min(ttl, old)))
 	}
 	if !l.leaderKeyCurrent(session) {
-		if l.leader.Version != dcs.Absent && !l.leaderKeyRewritable(session) {
-			return Step{}, ErrForeignKey
+		if l.leaderItem.Version != dcs.Absent && !l.leaderKeyRewritable(session) {
+			return Step{}, ErrForeignLeaderKey
 		}
-		step.putLeader = true
+		step.writesLeaderKey = true
 	}
-	l.trackPending(r)
-	return step, step.fill(l.item.Version, l.leader.Version, l.id.Name)
+	l.trackPendingRenewal(r)
+	return step, step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
 }
 
-// Members returns the failsafe list that the step writes, so that the caller can update its copy in the same
+// FailsafeMembers returns the failsafe list that the step writes, so that the caller can update its copy in the same
 // transaction.
-func (s Step) Members() []string { return s.record.Members }
+func (s Step) FailsafeMembers() []string { return s.record.Members }
 
-// fill builds the transaction: conditions on the versions of both keys, and the writes.
-func (s *Step) fill(lease, leader dcs.Version, name string) error {
-	value, err := s.record.Value()
+// buildTxn builds the transaction: conditions on the versions of both keys, and the writes.
+func (s *Step) buildTxn(lease, leader dcs.Version, name string) error {
+	value, err := s.record.Encode()
 	if err != nil {
 		return fmt.Errorf("lease: cannot encode the record: %w", err)
 	}
 	s.Txn.If = []dcs.Cond{{Key: KeyLease, Version: lease}, {Key: KeyLeader, Version: leader}}
 	s.Txn.Then = []dcs.Op{dcs.Put(KeyLease, value)}
-	if s.putLeader {
+	if s.writesLeaderKey {
 		s.Txn.Then = append(s.Txn.Then, dcs.PutSession(KeyLeader, []byte(name), s.session))
 	}
 	return nil
@@ -240,12 +240,12 @@ func (s *Step) Epoch() uint64 { return s.record.Epoch }
 // SetMetadata replaces the metadata that the step writes. It must be called before the step is sent.
 func (s *Step) SetMetadata(meta json.RawMessage) error {
 	s.record.Metadata = meta
-	return s.rewrite()
+	return s.updateTxnRecord()
 }
 
-// rewrite updates the record in the transaction.
-func (s *Step) rewrite() error {
-	value, err := s.record.Value()
+// updateTxnRecord updates the record in the transaction.
+func (s *Step) updateTxnRecord() error {
+	value, err := s.record.Encode()
 	if err != nil {
 		return fmt.Errorf("lease: cannot encode the record: %w", err)
 	}
@@ -254,68 +254,68 @@ func (s *Step) rewrite() error {
 	return nil
 }
 
-// MarkVoid marks a release as the end of a failed bootstrap, and clears the metadata and the failsafe list.
-func (s *Step) MarkVoid() error {
+// MarkBootstrapFailed marks a release as the end of a failed bootstrap, and clears the metadata and the failsafe list.
+func (s *Step) MarkBootstrapFailed() error {
 	s.record.Void, s.record.Metadata, s.record.Members, s.record.Unanimous = true, nil, nil, false
-	return s.rewrite()
+	return s.updateTxnRecord()
 }
 
-// Close records that the guard has closed the epoch: none of its processes is running, and it never reopens.
-func (l *Lease) Close() { l.open = false }
+// MarkEpochClosed records that the guard has closed the epoch: none of its processes is running, and it never reopens.
+func (l *Lease) MarkEpochClosed() { l.epochOpen = false }
 
 // Release returns the step of rule R8. Close must have been called. Once the step is sent the epoch is over, whatever
 // the outcome; the caller can only release again or acquire a new epoch.
 func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
-	if l.open {
-		return Step{}, ErrNotClosed
+	if l.epochOpen {
+		return Step{}, ErrEpochNotClosed
 	}
-	if !l.read {
+	if !l.hasObserved {
 		return Step{}, ErrNotObserved
 	}
-	if !l.Unreleased() {
+	if !l.NeedsRelease() {
 		return Step{}, ErrNotHeld
 	}
 	r := l.record
 	r.Counter++
-	r.State, r.Proof = Released, proof
+	r.State, r.Proof = StateReleased, proof
 	if meta != nil {
 		r.Metadata = meta
 	}
-	r = r.withStampAbove(l.newest)
+	r = r.withStampAbove(l.newestStamp)
 	step := Step{kind: stepRelease, record: r}
-	value, err := r.Value()
+	value, err := r.Encode()
 	if err != nil {
 		return Step{}, fmt.Errorf("lease: cannot encode the record: %w", err)
 	}
-	step.Txn.If = []dcs.Cond{{Key: KeyLease, Version: l.item.Version}}
+	step.Txn.If = []dcs.Cond{{Key: KeyLease, Version: l.recordItem.Version}}
 	step.Txn.Then = []dcs.Op{dcs.Put(KeyLease, value)}
-	if l.ownVersion != dcs.Absent && l.leader.Version == l.ownVersion {
-		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: KeyLeader, Version: l.ownVersion})
+	if l.ownLeaderKeyVersion != dcs.Absent && l.leaderItem.Version == l.ownLeaderKeyVersion {
+		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: KeyLeader, Version: l.ownLeaderKeyVersion})
 		step.Txn.Then = append(step.Txn.Then, dcs.Delete(KeyLeader))
 	}
 	return step, nil
 }
 
-// DropOrphan returns the step of rule R9, which deletes a leader key that is bound to this node's session although the
+// DropOrphanLeaderKey returns the step of rule R9, which deletes a leader key that is bound to this node's session although the
 // node does not hold the record.
-func (l *Lease) DropOrphan(session string) (Step, error) {
-	if !l.Orphan(session) {
-		return Step{}, ErrForeignKey
+func (l *Lease) DropOrphanLeaderKey(session string) (Step, error) {
+	if !l.HasOrphanLeaderKey(session) {
+		return Step{}, ErrForeignLeaderKey
 	}
 	return Step{kind: stepDropOrphan, Txn: dcs.Txn{
-		If:   []dcs.Cond{{Key: KeyLeader, Version: l.leader.Version}},
+		If:   []dcs.Cond{{Key: KeyLeader, Version: l.leaderItem.Version}},
 		Then: []dcs.Op{dcs.Delete(KeyLeader)},
 	}}, nil
 }
 
-// Settle records the outcome of a step; result and err are the return values of Commit. It returns the new deadline
+// RecordOutcome records the outcome of a step; result and err are the return values of Commit. It returns the new deadline
 // until which the guard may run PostgreSQL as primary, or 0 if there is none to pass on.
 //
 // After a rejected or unknown outcome the old deadline stands, and the caller must read before the next step (R2, R3).
 // A read never extends the deadline.
-func (l *Lease) Settle(step Step, result dcs.Result, err error) (deadline time.Duration) {
+func (l *Lease) RecordOutcome(step Step, result dcs.Result, err error) (deadline time.Duration) {
 	if step.kind == stepRelease {
-		l.open = false // the epoch is over, whatever the outcome
+		l.epochOpen = false // the epoch is over, whatever the outcome
 	}
 	if step.Shorten != 0 {
 		l.deadline = min(l.deadline, step.Shorten) // the guard acknowledged it before the step was sent (R10)
@@ -324,31 +324,31 @@ func (l *Lease) Settle(step Step, result dcs.Result, err error) (deadline time.D
 		return 0
 	}
 	if step.kind == stepDropOrphan {
-		l.leader, l.ownVersion = dcs.Item{}, dcs.Absent
+		l.leaderItem, l.ownLeaderKeyVersion = dcs.Item{}, dcs.Absent
 		return 0
 	}
-	value, _ := step.record.Value()
-	l.item = dcs.Item{Key: KeyLease, Value: value, Version: result.Versions[KeyLease]}
+	value, _ := step.record.Encode()
+	l.recordItem = dcs.Item{Key: KeyLease, Value: value, Version: result.Versions[KeyLease]}
 	l.record, l.recordErr = step.record, nil
-	l.newest, l.seen = newer(l.newest, step.record.Stamp()), true
-	l.ttls.record(time.Duration(step.record.TTL))
-	l.lastList, l.listKnown = step.record.List(), true
-	l.pending, l.votes = nil, nil // both refer to the version that was just replaced
-	if step.putLeader {
-		l.ownVersion, l.ownSession = result.Versions[KeyLeader], step.session
-		l.leader = dcs.Item{Key: KeyLeader, Value: []byte(l.id.Name), Version: l.ownVersion, Session: step.session}
+	l.newestStamp, l.clusterExisted = maxStamp(l.newestStamp, step.record.Stamp()), true
+	l.ttls.markInUse(time.Duration(step.record.TTL))
+	l.lastList, l.listKnown = step.record.FailsafeList(), true
+	l.pendingRenewals, l.votes = nil, nil // both refer to the version that was just replaced
+	if step.writesLeaderKey {
+		l.ownLeaderKeyVersion, l.ownLeaderKeySession = result.Versions[KeyLeader], step.session
+		l.leaderItem = dcs.Item{Key: KeyLeader, Value: []byte(l.id.Name), Version: l.ownLeaderKeyVersion, Session: step.session}
 	}
 	switch step.kind {
 	case stepRelease:
-		if l.ownVersion != dcs.Absent && l.leader.Version == l.ownVersion {
-			l.leader = dcs.Item{}
+		if l.ownLeaderKeyVersion != dcs.Absent && l.leaderItem.Version == l.ownLeaderKeyVersion {
+			l.leaderItem = dcs.Item{}
 		}
-		l.ownVersion = dcs.Absent
+		l.ownLeaderKeyVersion = dcs.Absent
 		return 0
 	case stepAcquire:
-		l.epoch, l.open, l.deadline = step.record.Epoch, true, 0
+		l.epoch, l.epochOpen, l.deadline = step.record.Epoch, true, 0
 	}
-	l.renewed = step.Sent
+	l.lastRenewedAt = step.Sent
 	// This is never less than the deadline from an earlier renewal or grant round: those were sent earlier, and Shorten
 	// has already accounted for a lower ttl. The unlimited deadline that a resumed guard held during a pause ends here.
 	l.deadline = step.Sent + Validity(time.Duration(step.record.TTL))

@@ -74,7 +74,7 @@ func (m *member) renew(ttl time.Duration) (time.Duration, error) {
 }
 
 func (m *member) release() {
-	m.lease.Close()
+	m.lease.MarkEpochClosed()
 	m.observe()
 	step, err := m.lease.Release(lease.ProofEmpty, nil)
 	require.NoError(m.t, err)
@@ -84,7 +84,7 @@ func (m *member) release() {
 
 func (m *member) send(step lease.Step) (time.Duration, error) {
 	res, err := m.store.Commit(context.Background(), step.Txn)
-	return m.lease.Settle(step, res, err), err
+	return m.lease.RecordOutcome(step, res, err), err
 }
 
 func (m *member) put(key, value string) {
@@ -203,7 +203,7 @@ func TestKnownEpochs(t *testing.T) {
 	b.observe()
 	clock.Advance(ttl)
 	require.NoError(t, b.take(false))
-	epoch, _ := b.lease.Open()
+	epoch, _ := b.lease.LatestEpoch()
 	require.EqualValues(t, 8, epoch)
 }
 
@@ -231,7 +231,7 @@ func TestCandidateWaitsForExpiry(t *testing.T) {
 	_, err := a.renew(ttl)
 	require.NoError(t, err)
 	b.observe() // a new version restarts the wait
-	require.Equal(t, seen, b.lease.EpochSince(), "the epoch is the same")
+	require.Equal(t, seen, b.lease.EpochFirstSeenAt(), "the epoch is the same")
 	clock.Advance(ttl - time.Millisecond)
 	b.observe()
 	require.Equal(t, time.Millisecond, b.lease.CheckAcquire(clock.Now(), false).In)
@@ -239,13 +239,13 @@ func TestCandidateWaitsForExpiry(t *testing.T) {
 	b.observe()
 	require.NoError(t, b.take(false))
 	require.Equal(t, "b", b.value(lease.KeyLeader))
-	epoch, open := b.lease.Open()
+	epoch, open := b.lease.LatestEpoch()
 	require.True(t, open)
 	require.EqualValues(t, 2, epoch)
 
 	a.observe()
 	require.Equal(t, lease.StatusLost, a.lease.Status(a.session.ID()))
-	require.Equal(t, clock.Now(), a.lease.EpochSince())
+	require.Equal(t, clock.Now(), a.lease.EpochFirstSeenAt())
 }
 
 // R4d: an absent record is waited for, unless the cluster is new.
@@ -258,7 +258,7 @@ func TestAbsentRecordIsWaitedFor(t *testing.T) {
 	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 	clock.Advance(ttl)
 	require.NoError(t, b.take(false))
-	epoch, _ := b.lease.Open()
+	epoch, _ := b.lease.LatestEpoch()
 	require.EqualValues(t, 2, epoch, "the epoch must be the highest known one plus one")
 }
 
@@ -269,7 +269,7 @@ func TestRememberAcrossGuards(t *testing.T) {
 	require.NoError(t, a.take(true))
 	last := a.lease
 	a.lease = lease.NewLease(lease.Identity{Name: "a", Nonce: "another"})
-	a.lease.Remember(last)
+	a.lease.InheritFrom(last)
 	a.delete(lease.KeyLease)
 	a.delete(lease.KeyLeader)
 	a.observe()
@@ -277,7 +277,7 @@ func TestRememberAcrossGuards(t *testing.T) {
 	require.ErrorIs(t, a.take(false), lease.ErrMayNotAcquire)
 	clock.Advance(12 * time.Second)
 	require.NoError(t, a.take(false))
-	epoch, _ := a.lease.Open()
+	epoch, _ := a.lease.LatestEpoch()
 	require.EqualValues(t, 2, epoch)
 }
 
@@ -338,9 +338,9 @@ func TestForeignLeader(t *testing.T) {
 	_, err = a.renew(ttl)
 	require.ErrorIs(t, err, dcs.ErrConflict)
 	a.observe()
-	require.Equal(t, lease.StatusForeign, a.lease.Status(a.session.ID()))
+	require.Equal(t, lease.StatusForeignLeaderKey, a.lease.Status(a.session.ID()))
 	_, err = a.renew(ttl)
-	require.ErrorIs(t, err, lease.ErrForeignKey)
+	require.ErrorIs(t, err, lease.ErrForeignLeaderKey)
 }
 
 // R3: an unknown outcome leaves the old deadline; our own late write is recognised; no read yields a deadline.
@@ -367,12 +367,12 @@ func TestUnknownAcquisition(t *testing.T) {
 	_, _, a, _ := pair(t)
 	a.store.Inject(memory.LoseReply, 1, dcs.CallCommit)
 	require.ErrorIs(t, a.take(true), dcs.ErrUnknown)
-	_, open := a.lease.Open()
+	_, open := a.lease.LatestEpoch()
 	require.False(t, open)
 	a.observe()
-	require.True(t, a.lease.Unreleased())
+	require.True(t, a.lease.NeedsRelease())
 	require.NoError(t, a.take(false))
-	epoch, open := a.lease.Open()
+	epoch, open := a.lease.LatestEpoch()
 	require.True(t, open)
 	require.EqualValues(t, 2, epoch)
 }
@@ -382,8 +382,8 @@ func TestRelease(t *testing.T) {
 	_, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	_, err := a.lease.Release(lease.ProofEmpty, nil)
-	require.ErrorIs(t, err, lease.ErrNotClosed)
-	a.lease.Close()
+	require.ErrorIs(t, err, lease.ErrEpochNotClosed)
+	a.lease.MarkEpochClosed()
 	_, err = a.renew(ttl)
 	require.ErrorIs(t, err, lease.ErrNotHeld, "a closed epoch is not renewed")
 
@@ -393,7 +393,7 @@ func TestRelease(t *testing.T) {
 	_, err = a.send(step)
 	require.ErrorIs(t, err, dcs.ErrUnknown)
 	a.observe()
-	require.True(t, a.lease.Unreleased(), "it is released again")
+	require.True(t, a.lease.NeedsRelease(), "it is released again")
 	step, err = a.lease.Release(lease.ProofShutdown, json.RawMessage(`{"target":"b"}`))
 	require.NoError(t, err)
 	_, err = a.send(step)
@@ -417,8 +417,8 @@ func TestOrphan(t *testing.T) {
 		dcs.Txn{Then: []dcs.Op{dcs.PutSession(lease.KeyLeader, []byte("b"), b.session.ID())}})
 	require.NoError(t, err)
 	b.observe()
-	require.True(t, b.lease.Orphan(b.session.ID()))
-	step, err := b.lease.DropOrphan(b.session.ID())
+	require.True(t, b.lease.HasOrphanLeaderKey(b.session.ID()))
+	step, err := b.lease.DropOrphanLeaderKey(b.session.ID())
 	require.NoError(t, err)
 	_, err = b.send(step)
 	require.NoError(t, err)
@@ -444,9 +444,9 @@ func TestLoweringTTL(t *testing.T) {
 func TestResume(t *testing.T) {
 	clock, srv, a, _ := pair(t)
 	require.NoError(t, a.take(true))
-	epoch, _ := a.lease.Open()
+	epoch, _ := a.lease.LatestEpoch()
 	again := newMember(t, clock, srv, "a", "nonce-a")
-	again.lease.Resume(epoch, true, a.lease.Deadline())
+	again.lease.ResumeEpoch(epoch, true, a.lease.Deadline())
 	again.observe()
 	require.Equal(t, lease.StatusHeld, again.lease.Status(again.session.ID()))
 	_, err := again.renew(ttl)

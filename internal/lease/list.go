@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// List is a failsafe list: the members that give grants to a holder that cannot reach the DCS, and votes to a
+// FailsafeList is a failsafe list: the members that give grants to a holder that cannot reach the DCS, and votes to a
 // candidate. An empty list means that failsafe mode is off, so grants have no effect and no votes are needed.
 //
 // Safety (R12, R13): for a list of n > 0 members, GrantQuorum + VoteQuorum = n + 1. So the two quorums always share a
 // member, which refuses whichever request comes second.
-type List struct {
+type FailsafeList struct {
 	Members []string // sorted
 	// Unanimous indicates that the list contains a Patroni member, which never votes, so all members must consent.
 	Unanimous bool
@@ -18,7 +18,7 @@ type List struct {
 
 // GrantQuorum returns the number of grants that a holder needs, including its own: a majority, or all if the list is
 // unanimous.
-func (l List) GrantQuorum() int {
+func (l FailsafeList) GrantQuorum() int {
 	if l.Unanimous {
 		return len(l.Members)
 	}
@@ -26,7 +26,7 @@ func (l List) GrantQuorum() int {
 }
 
 // VoteQuorum returns the number of votes that a candidate needs, including its own. It is 0 for an empty list.
-func (l List) VoteQuorum() int {
+func (l FailsafeList) VoteQuorum() int {
 	if len(l.Members) == 0 {
 		return 0
 	}
@@ -34,14 +34,14 @@ func (l List) VoteQuorum() int {
 }
 
 // Has reports whether the member is in the list.
-func (l List) Has(member string) bool { return slices.Contains(l.Members, member) }
+func (l FailsafeList) Has(member string) bool { return slices.Contains(l.Members, member) }
 
 // Equal reports whether two lists have the same members and quorums.
-func (l List) Equal(o List) bool {
+func (l FailsafeList) Equal(o FailsafeList) bool {
 	return l.Unanimous == o.Unanimous && slices.Equal(l.Members, o.Members)
 }
 
-func (l List) String() string {
+func (l FailsafeList) String() string {
 	if l.Unanimous {
 		return strings.Join(l.Members, ", ") + " (all)"
 	}
@@ -51,8 +51,8 @@ func (l List) String() string {
 // stepToward returns the list after one step toward want, which adds or removes one member (R12). Additions come first,
 // so that the list is never smaller than necessary. self is added first and removed last. Unanimous is set with the
 // first step and cleared with the last.
-func (l List) stepToward(want List, self string) List {
-	missing := func(from, in List) (m string, found bool) {
+func (l FailsafeList) stepToward(want FailsafeList, self string) FailsafeList {
+	missing := func(from, in FailsafeList) (m string, found bool) {
 		for _, m = range from.Members {
 			if !in.Has(m) && m != self {
 				return m, true
@@ -60,7 +60,7 @@ func (l List) stepToward(want List, self string) List {
 		}
 		return self, from.Has(self) && !in.Has(self)
 	}
-	next := List{Members: slices.Clone(l.Members)}
+	next := FailsafeList{Members: slices.Clone(l.Members)}
 	add, exists := missing(want, l)
 	if want.Has(self) && !l.Has(self) {
 		add = self

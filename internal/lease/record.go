@@ -18,8 +18,8 @@ const (
 
 // Lease states of a Record.
 const (
-	Held     = "held"
-	Released = "released"
+	StateHeld     = "held"
+	StateReleased = "released"
 )
 
 // Proofs that nothing of an epoch can acknowledge a write any more (lease rule R8).
@@ -90,19 +90,19 @@ func ParseRecord(b []byte) (Record, error) {
 	switch {
 	case r.Epoch == 0:
 		return Record{}, fmt.Errorf("lease: key %q: epoch is missing", KeyLease)
-	case r.State != Held && r.State != Released:
-		return Record{}, fmt.Errorf("lease: key %q: state %q is neither %q nor %q", KeyLease, r.State, Held, Released)
-	case r.State == Held && (r.Nonce == "" || r.TTL <= 0):
+	case r.State != StateHeld && r.State != StateReleased:
+		return Record{}, fmt.Errorf("lease: key %q: state %q is neither %q nor %q", KeyLease, r.State, StateHeld, StateReleased)
+	case r.State == StateHeld && (r.Nonce == "" || r.TTL <= 0):
 		return Record{}, errors.New(`lease: key "lease": a held record needs a nonce and a ttl`)
-	case r.State == Released && r.Proof != ProofEmpty && r.Proof != ProofShutdown:
+	case r.State == StateReleased && r.Proof != ProofEmpty && r.Proof != ProofShutdown:
 		return Record{}, fmt.Errorf("lease: key %q: unknown release proof %q", KeyLease, r.Proof)
 	}
 	r.TTL = min(r.TTL, Seconds(MaxTTL))
 	return r, nil
 }
 
-// Value returns the record as it is stored in the DCS.
-func (r Record) Value() ([]byte, error) { return json.Marshal(r) }
+// Encode returns the record as it is stored in the DCS.
+func (r Record) Encode() ([]byte, error) { return json.Marshal(r) }
 
 // MaxClockDrift is the assumed bound on clock drift: every clock runs at between 1-drift and 1+drift times the real rate.
 const MaxClockDrift = 0.1
@@ -127,8 +127,8 @@ func FenceHeadStart(ttl time.Duration) time.Duration {
 	return min(time.Second, Validity(ttl)/5)
 }
 
-// RenewEvery returns the maximum interval between the starts of two renewals (rule R1). It allows two attempts before
+// RenewInterval returns the maximum interval between the starts of two renewals (rule R1). It allows two attempts before
 // fencing starts.
-func RenewEvery(ttl, loopWait time.Duration) time.Duration {
+func RenewInterval(ttl, loopWait time.Duration) time.Duration {
 	return min(loopWait, (Validity(ttl)-FenceHeadStart(ttl))/2)
 }

@@ -37,8 +37,8 @@ func (r Record) withStampAbove(newest Stamp) Record {
 // passed to CheckStale. An implausible stamp (see maxEpochJump) is ignored, because it could exhaust the epochs. If it
 // is genuine, the voters still know it and refuse anything lower.
 func (l *Lease) ReportStamp(s Stamp, now time.Duration) {
-	if s.Compare(l.reported) > 0 && (s.Epoch <= l.newest.Epoch || s.Epoch-l.newest.Epoch <= maxEpochJump) {
-		l.reported, l.reportedAt = s, now
+	if s.Compare(l.reportedStamp) > 0 && (s.Epoch <= l.newestStamp.Epoch || s.Epoch-l.newestStamp.Epoch <= maxEpochJump) {
+		l.reportedStamp, l.stampReportedAt = s, now
 	}
 }
 
@@ -46,12 +46,12 @@ func (l *Lease) ReportStamp(s Stamp, now time.Duration) {
 // older record comes from a backup of the DCS. The waiting time then restarts, because the holder may have renewed long
 // after that record.
 func (l *Lease) CheckStale(sent, arrived time.Duration) {
-	if l.reportedAt >= sent || l.reported.Compare(l.newest) <= 0 {
+	if l.stampReportedAt >= sent || l.reportedStamp.Compare(l.newestStamp) <= 0 {
 		return
 	}
-	l.newest = l.reported
+	l.newestStamp = l.reportedStamp
 	if l.evaluateRecord(); errors.Is(l.recordErr, errStaleRecord) {
-		l.since, l.votes = arrived, nil
+		l.versionFirstSeenAt, l.votes = arrived, nil
 	}
 }
 
@@ -64,41 +64,41 @@ func (l *Lease) RestoreMetadata(stamp Stamp, metadata string) {
 	}
 }
 
-// Outdated returns the newest known stamp if the DCS has an older record, and the zero Stamp otherwise. The holder
+// NewerKnownStamp returns the newest known stamp if the DCS has an older record, and the zero Stamp otherwise. The holder
 // raises its record's stamp when it learns of that. An absent record is not reported, because a failed bootstrap is
 // discarded and another member may retry at once.
-func (l *Lease) Outdated() Stamp {
+func (l *Lease) NewerKnownStamp() Stamp {
 	if errors.Is(l.recordErr, errStaleRecord) {
-		return l.newest
+		return l.newestStamp
 	}
 	return Stamp{}
 }
 
 // evaluateRecord parses the last observed record, if any, and checks whether it is stale.
 func (l *Lease) evaluateRecord() {
-	if l.item.Version == dcs.Absent {
+	if l.recordItem.Version == dcs.Absent {
 		return
 	}
-	l.record, l.recordErr = ParseRecord(l.item.Value)
+	l.record, l.recordErr = ParseRecord(l.recordItem.Value)
 	if l.recordErr != nil {
 		return
 	}
-	l.seen = true
-	if s := l.record.Stamp(); s.Compare(l.newest) < 0 && !l.isOwnRecord(l.record) {
-		l.recordErr = fmt.Errorf("%w (it has epoch %d, but epoch %d was already seen)", errStaleRecord, s.Epoch, l.newest.Epoch)
-		if s.Epoch == l.newest.Epoch {
+	l.clusterExisted = true
+	if s := l.record.Stamp(); s.Compare(l.newestStamp) < 0 && !l.isOwnRecord(l.record) {
+		l.recordErr = fmt.Errorf("%w (it has epoch %d, but epoch %d was already seen)", errStaleRecord, s.Epoch, l.newestStamp.Epoch)
+		if s.Epoch == l.newestStamp.Epoch {
 			l.recordErr = fmt.Errorf("%w (it has renewal %d, but renewal %d was already seen)",
-				errStaleRecord, s.Counter, l.newest.Counter)
+				errStaleRecord, s.Counter, l.newestStamp.Counter)
 		}
 		l.record = Record{}
 		return
 	}
-	l.newest = newer(l.newest, l.record.Stamp())
-	l.lastList, l.listKnown = l.record.List(), true
+	l.newestStamp = maxStamp(l.newestStamp, l.record.Stamp())
+	l.lastList, l.listKnown = l.record.FailsafeList(), true
 }
 
 // isOwnRecord reports whether r belongs to this node's open epoch. Such a record is never stale, so that another
 // member's report cannot demote a leader. Once the epoch is closed, another member may have acquired the lease after r.
 func (l *Lease) isOwnRecord(r Record) bool {
-	return l.open && r.Nonce == l.id.Nonce && r.Epoch == l.epoch
+	return l.epochOpen && r.Nonce == l.id.Nonce && r.Epoch == l.epoch
 }

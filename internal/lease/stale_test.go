@@ -27,16 +27,16 @@ func TestStaleRecord(t *testing.T) {
 	require.True(t, b.lease.CheckAcquire(clock.Now(), false).Allowed)
 	b.lease.ReportStamp(newest, clock.Now())
 	b.observe()
-	require.Zero(t, b.lease.Outdated(), "a read that was sent earlier proves nothing")
+	require.Zero(t, b.lease.NewerKnownStamp(), "a read that was sent earlier proves nothing")
 	require.False(t, b.lease.CheckAcquire(clock.Now(), false).Allowed)
 	clock.Advance(time.Second)
 	b.observe()
-	require.Equal(t, newest, b.lease.Outdated())
+	require.Equal(t, newest, b.lease.NewerKnownStamp())
 	require.ErrorContains(t, b.take(false), "it has renewal 1, but renewal 4 was already seen); waited 0s of the 8s ttl")
 	clock.Advance(ttl)
 	require.NoError(t, b.take(false))
 	require.Equal(t, "2.1", b.stamp().String())
-	require.Zero(t, b.lease.Outdated())
+	require.Zero(t, b.lease.NewerKnownStamp())
 }
 
 // A holder that was restored together with the DCS, or has acquired a restored record, raises its stamp above all that
@@ -59,19 +59,19 @@ func TestHolderLearnsOfNewerWrites(t *testing.T) {
 	clock.Advance(time.Second)
 	c.renewed(t)
 	b.observe()
-	require.Equal(t, "2.4", b.lease.Outdated().String(), "it has seen its own release")
+	require.Equal(t, "2.4", b.lease.NewerKnownStamp().String(), "it has seen its own release")
 
-	c.lease.ReportStamp(b.lease.Outdated(), clock.Now())
+	c.lease.ReportStamp(b.lease.NewerKnownStamp(), clock.Now())
 	clock.Advance(time.Second)
 	c.observe()
 	require.Equal(t, lease.StatusHeld, c.lease.Status(c.session.ID()), "another member's report must not demote a leader")
 	c.renewed(t)
 	b.observe()
-	require.Zero(t, b.lease.Outdated())
+	require.Zero(t, b.lease.NewerKnownStamp())
 	require.Equal(t, "3.3", c.stamp().String())
 	c.release()
 	require.NoError(t, b.take(false))
-	epoch, _ := b.lease.Open()
+	epoch, _ := b.lease.LatestEpoch()
 	require.EqualValues(t, 4, epoch, "its own guard has had no later epoch")
 }
 
@@ -111,7 +111,7 @@ func TestOwnRecordFromABackup(t *testing.T) {
 	a.observe()
 	b.observe()
 	clock.Advance(ttl) // a cannot reach the DCS, and its guard fences the server
-	a.lease.Close()
+	a.lease.MarkEpochClosed()
 	require.NoError(t, b.take(false))
 	b.delete(lease.KeyLeader)
 	b.put(lease.KeyLease, backup)

@@ -29,46 +29,46 @@ const stillUsed = -1
 // is within a second ttl, and the third covers clock drift. A read that finds no record counts too, so the ttl in
 // effect until then is waited for in full.
 type knownTTLs struct {
-	all        []knownTTL
+	entries    []knownTTL
 	configured time.Duration // from the configuration as last read
 }
 
-func (k *knownTTLs) record(ttl time.Duration) {
+func (k *knownTTLs) markInUse(ttl time.Duration) {
 	ttl = min(ttl, MaxTTL)
-	i := slices.IndexFunc(k.all, func(o knownTTL) bool { return o.ttl == ttl })
+	i := slices.IndexFunc(k.entries, func(o knownTTL) bool { return o.ttl == ttl })
 	switch {
 	case ttl <= 0:
 	case i < 0:
-		k.all = append(k.all, knownTTL{ttl, stillUsed})
+		k.entries = append(k.entries, knownTTL{ttl, stillUsed})
 	default:
-		k.all[i].unusedSince = stillUsed
+		k.entries[i].unusedSince = stillUsed
 	}
 }
 
-// read records the result of a DCS read. record is the record's ttl, or 0 if the record is absent or unreadable.
-func (k *knownTTLs) read(record, now time.Duration) {
-	k.record(record)
-	k.record(k.configured)
-	for i := range k.all {
-		if o := &k.all[i]; o.unusedSince == stillUsed && o.ttl != record && o.ttl != min(k.configured, MaxTTL) {
+// updateAfterRead records the result of a DCS read. record is the record's ttl, or 0 if the record is absent or unreadable.
+func (k *knownTTLs) updateAfterRead(record, now time.Duration) {
+	k.markInUse(record)
+	k.markInUse(k.configured)
+	for i := range k.entries {
+		if o := &k.entries[i]; o.unusedSince == stillUsed && o.ttl != record && o.ttl != min(k.configured, MaxTTL) {
 			o.unusedSince = now
 		}
 	}
-	k.all = slices.DeleteFunc(k.all, func(o knownTTL) bool { return o.unusedSince != stillUsed && now-o.unusedSince > 3*o.ttl })
+	k.entries = slices.DeleteFunc(k.entries, func(o knownTTL) bool { return o.unusedSince != stillUsed && now-o.unusedSince > 3*o.ttl })
 }
 
 // longest returns the longest known ttl, or 0 if there is none.
 func (k *knownTTLs) longest() (ttl time.Duration) {
-	for _, o := range k.all {
+	for _, o := range k.entries {
 		ttl = max(ttl, o.ttl)
 	}
 	return ttl
 }
 
-func (k *knownTTLs) add(o knownTTLs) {
-	for _, t := range o.all {
-		if i := slices.IndexFunc(k.all, func(known knownTTL) bool { return known.ttl == t.ttl }); i < 0 {
-			k.all = append(k.all, t)
+func (k *knownTTLs) merge(o knownTTLs) {
+	for _, t := range o.entries {
+		if i := slices.IndexFunc(k.entries, func(known knownTTL) bool { return known.ttl == t.ttl }); i < 0 {
+			k.entries = append(k.entries, t)
 		}
 	}
 }

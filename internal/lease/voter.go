@@ -9,7 +9,7 @@ import (
 // Voter is one member's failsafe state: the grants that it gives to a holder that cannot reach the DCS (R12), and the
 // votes that it gives to candidates (R13). It performs no I/O and reads no clock. The caller must persist State before
 // sending a positive response (R14). Voter is not safe for concurrent use.
-type Voter struct{ s VoterState }
+type Voter struct{ state VoterState }
 
 // VoterState is the state that a Voter must keep across restarts (R14). Times are on the monotonic clock of the boot
 // that Boot identifies. The JSON names must not change, or an upgrade or downgrade would forget a grant.
@@ -57,21 +57,21 @@ func LoadVoter(s VoterState, boot string, bootAt, now time.Duration) *Voter {
 	case now < s.Grant.Given:
 		v.restartGrant(now)
 	}
-	v.s.Boot = boot
+	v.state.Boot = boot
 	return v
 }
 
 func (v *Voter) restartGrant(from time.Duration) {
-	if p := &v.s.Grant; p.Nonce != "" {
+	if p := &v.state.Grant; p.Nonce != "" {
 		p.Given, p.Until = from, from+time.Duration(p.TTL)
 	}
 }
 
 // State returns the state to persist.
-func (v *Voter) State() VoterState { return v.s }
+func (v *Voter) State() VoterState { return v.state }
 
-// Joined reports whether this voter may give votes and grants.
-func (v *Voter) Joined() bool { return v.s.Joined }
+// HasJoined reports whether this voter may give votes and grants.
+func (v *Voter) HasJoined() bool { return v.state.Joined }
 
 // Join activates a voter without state, after a record was read whose list does not contain this member (R14). It
 // reports whether the state changed and must be persisted.
@@ -79,28 +79,28 @@ func (v *Voter) Joined() bool { return v.s.Joined }
 // Safety: a list that contains this member again is committed by a later write. A holder or candidate that uses an
 // earlier list has a stamp that is not above this one, so it gets no grant and its compare-and-swap fails.
 func (v *Voter) Join(stamp Stamp) bool {
-	if v.s.Joined {
+	if v.state.Joined {
 		return false
 	}
-	v.s.Joined, v.s.Closed = true, newer(v.s.Closed, stamp)
+	v.state.Joined, v.state.Closed = true, maxStamp(v.state.Closed, stamp)
 	return true
 }
 
 // ActiveGrant returns the holder of the active grant and its remaining time, or zero values if there is none.
 func (v *Voter) ActiveGrant(now time.Duration) (to string, left time.Duration) {
-	if p := v.s.Grant; p.Nonce != "" && now < p.Until {
+	if p := v.state.Grant; p.Nonce != "" && now < p.Until {
 		return p.To, p.Until - now
 	}
 	return "", 0
 }
 
-// GrantedAt returns when the last grant was given, on this member's clock, or 0 if there was none.
-func (v *Voter) GrantedAt() time.Duration { return v.s.Grant.Given }
+// LastGrantedAt returns when the last grant was given, on this member's clock, or 0 if there was none.
+func (v *Voter) LastGrantedAt() time.Duration { return v.state.Grant.Given }
 
 // GrantedToPatroni reports whether the active grant was given to a Patroni leader by Accept.
 func (v *Voter) GrantedToPatroni(now time.Duration) bool {
 	_, left := v.ActiveGrant(now)
-	return left > 0 && strings.HasPrefix(v.s.Grant.Nonce, patroniNoncePrefix)
+	return left > 0 && strings.HasPrefix(v.state.Grant.Nonce, patroniNoncePrefix)
 }
 
 // patroniNoncePrefix starts the placeholder nonce of a grant to a Patroni leader. A guard's nonce has no colon.
@@ -116,29 +116,29 @@ const maxEpochJump = 1 << 20
 func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterResponse {
 	switch to, left := v.ActiveGrant(now); {
 	case q.TTL <= 0 || q.Nonce == "":
-		return v.refuse(0, "the request has no nonce or no ttl")
-	case !v.s.Joined:
-		return v.refuse(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
+		return v.refusal(0, "the request has no nonce or no ttl")
+	case !v.state.Joined:
+		return v.refusal(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
 	case !closed:
-		return v.refuse(0, "this member is the leader")
-	case q.Stamp.Compare(v.s.Closed) <= 0:
-		return v.refuse(0, fmt.Sprintf("this member has voted to replace the holder of lease version %v, and the "+
-			"request's version (%v) is not newer", v.s.Closed, q.Stamp))
-	case left > 0 && v.s.Grant.Nonce != q.Nonce:
-		return v.refuse(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
+		return v.refusal(0, "this member is the leader")
+	case q.Stamp.Compare(v.state.Closed) <= 0:
+		return v.refusal(0, fmt.Sprintf("this member has voted to replace the holder of lease version %v, and the "+
+			"request's version (%v) is not newer", v.state.Closed, q.Stamp))
+	case left > 0 && v.state.Grant.Nonce != q.Nonce:
+		return v.refusal(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	case v.whyImplausible(q.Stamp) != "":
-		return v.refuse(0, v.whyImplausible(q.Stamp))
-	case q.Stamp.Epoch < v.s.Known.Epoch:
-		return v.refuse(0, fmt.Sprintf("this member has seen a later epoch (lease version %v)", v.s.Known))
+		return v.refusal(0, v.whyImplausible(q.Stamp))
+	case q.Stamp.Epoch < v.state.Known.Epoch:
+		return v.refusal(0, fmt.Sprintf("this member has seen a later epoch (lease version %v)", v.state.Known))
 	}
-	v.s.Known = newer(v.s.Known, q.Stamp)
+	v.state.Known = maxStamp(v.state.Known, q.Stamp)
 	v.recordGrant(now, q.Holder, q.Nonce, time.Duration(q.TTL))
-	return VoterResponse{Yes: true, Known: v.s.Known}
+	return VoterResponse{Yes: true, Known: v.state.Known}
 }
 
 // whyImplausible returns why s exceeds maxEpochJump, or "" if it does not.
 func (v *Voter) whyImplausible(s Stamp) string {
-	known := max(v.s.Known.Epoch, v.s.Closed.Epoch)
+	known := max(v.state.Known.Epoch, v.state.Closed.Epoch)
 	if s.Epoch > known && s.Epoch-known > maxEpochJump {
 		return fmt.Sprintf("epoch %d is implausibly far ahead of the last epoch that this member has seen (%d)", s.Epoch, known)
 	}
@@ -148,10 +148,10 @@ func (v *Voter) whyImplausible(s Stamp) string {
 // recordGrant records a grant. An existing grant to the same holder is never shortened.
 func (v *Voter) recordGrant(now time.Duration, to, nonce string, ttl time.Duration) {
 	p := Grant{To: to, Nonce: nonce, TTL: Seconds(ttl), Given: now, Until: now + ttl}
-	if old := v.s.Grant; old.Nonce == nonce && old.Until > p.Until {
+	if old := v.state.Grant; old.Nonce == nonce && old.Until > p.Until {
 		p.TTL, p.Given, p.Until = old.TTL, old.Given, old.Until
 	}
-	v.s.Grant = p
+	v.state.Grant = p
 }
 
 // GrantToPatroni handles the failsafe request of a Patroni leader, which has no epochs. While the resulting grant lasts, this
@@ -161,12 +161,12 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 	nonce := patroniNoncePrefix + leader
 	switch to, left := v.ActiveGrant(now); {
 	case !closed:
-		return v.refuse(0, "this member is the leader")
-	case left > 0 && v.s.Grant.Nonce != nonce:
-		return v.refuse(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
+		return v.refusal(0, "this member is the leader")
+	case left > 0 && v.state.Grant.Nonce != nonce:
+		return v.refusal(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	}
 	v.recordGrant(now, leader, nonce, ttl)
-	return VoterResponse{Yes: true, Known: v.s.Known}
+	return VoterResponse{Yes: true, Known: v.state.Known}
 }
 
 // Vote handles a candidate's request for a vote (R13). A vote is binding: afterwards, a holder whose newest write is
@@ -174,34 +174,36 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 // gone.
 func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterResponse {
 	switch to, left := v.ActiveGrant(now); {
-	case !v.s.Joined:
-		return v.refuse(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
+	case !v.state.Joined:
+		return v.refusal(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
 	case !closed:
-		return v.refuse(0, "this member is the leader")
+		return v.refusal(0, "this member is the leader")
 	case left > 0:
-		return v.refuse(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
+		return v.refusal(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	case v.whyImplausible(q.Stamp) != "":
-		return v.refuse(0, v.whyImplausible(q.Stamp))
-	case q.Stamp.Compare(v.s.Known) < 0:
-		return v.refuse(0, fmt.Sprintf("this member has seen a newer lease record (version %v)", v.s.Known))
+		return v.refusal(0, v.whyImplausible(q.Stamp))
+	case q.Stamp.Compare(v.state.Known) < 0:
+		return v.refusal(0, fmt.Sprintf("this member has seen a newer lease record (version %v)", v.state.Known))
 	}
-	v.s.Closed = newer(v.s.Closed, q.Stamp)
-	return VoterResponse{Yes: true, Known: v.s.Known}
+	v.state.Closed = maxStamp(v.state.Closed, q.Stamp)
+	return VoterResponse{Yes: true, Known: v.state.Known}
 }
 
-// Disconnect records that this member must not stream from the holder of the record with this stamp until the record changes
+// MarkDisconnected records that this member must not stream from the holder of the record with this stamp until the record changes
 // (R15). The caller must persist State and then stop the WAL receiver before reporting this to other members. The
 // holder gets no more grants either, because a candidate that relies on this member does not wait for its deadline.
-func (v *Voter) Disconnect(stamp Stamp) {
-	v.s.Disconnected, v.s.Closed = stamp, newer(v.s.Closed, stamp)
+func (v *Voter) MarkDisconnected(stamp Stamp) {
+	v.state.Disconnected, v.state.Closed = stamp, maxStamp(v.state.Closed, stamp)
 }
 
 // MustNotStream reports whether this member must not stream from the holder of the record with this stamp.
 //
 // Safety: reads of the record are linearizable and versions never repeat. So a different stamp is a later one, and the
 // DCS rejects the acquisition that relied on this member (R15).
-func (v *Voter) MustNotStream(stamp Stamp) bool { return stamp == v.s.Disconnected && stamp != Stamp{} }
+func (v *Voter) MustNotStream(stamp Stamp) bool {
+	return stamp == v.state.Disconnected && stamp != Stamp{}
+}
 
-func (v *Voter) refuse(left time.Duration, why string) VoterResponse {
-	return VoterResponse{Why: why, Left: left, Known: v.s.Known}
+func (v *Voter) refusal(left time.Duration, why string) VoterResponse {
+	return VoterResponse{Why: why, Left: left, Known: v.state.Known}
 }

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	writeWait  = 50 * time.Millisecond // how long a caller waits for its record to be written
-	maxQueued  = 4096                  // records buffered while the handler is stalled
-	stuckAfter = 10 * time.Second      // a handler that takes longer for one record is reported as stuck
+	writeTimeout     = 50 * time.Millisecond // how long a caller waits for its record to be written
+	maxQueuedRecords = 4096                  // records buffered while the handler is stalled
+	stallThreshold   = 10 * time.Second      // a handler that takes longer for one record is reported as stuck
 )
 
 // New returns a logger that passes records to the handler of l in a separate goroutine. While the handler keeps up,
@@ -39,7 +39,7 @@ func Flush(l *slog.Logger, timeout time.Duration) {
 		return
 	}
 	h.queue.mu.Lock()
-	last := h.queue.last
+	last := h.queue.newestWritten
 	h.queue.mu.Unlock()
 	if last != nil {
 		closedWithin(last, timeout)
@@ -54,7 +54,7 @@ func Stalled(l *slog.Logger) bool {
 	}
 	h.queue.mu.Lock()
 	defer h.queue.mu.Unlock()
-	return h.queue.busy && time.Since(h.queue.began) > stuckAfter
+	return h.queue.draining && time.Since(h.queue.writeStartedAt) > stallThreshold
 }
 
 // handler queues records for the embedded Handler, which also decides which levels are enabled.
@@ -76,7 +76,7 @@ func (h *handler) WithGroup(name string) slog.Handler {
 // Handle implements slog.Handler. It never returns an error.
 func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 	l := entry{context.WithoutCancel(ctx), h.Handler, r.Clone(), make(chan struct{})}
-	if h.queue.add(l) && !closedWithin(l.written, writeWait) {
+	if h.queue.add(l) && !closedWithin(l.written, writeTimeout) {
 		h.queue.markSlow()
 	}
 	return nil
@@ -92,43 +92,43 @@ type entry struct {
 
 // queue is shared by a logger and the loggers derived from it.
 type queue struct {
-	mu      sync.Mutex
-	entries []entry
-	last    chan struct{} // the written channel of the newest entry
-	busy    bool          // a goroutine is draining the queue
-	began   time.Time     // when it started on the current entry
-	slow    bool          // callers do not wait until the queue has drained
-	dropped int
+	mu             sync.Mutex
+	entries        []entry
+	newestWritten  chan struct{} // the written channel of the newest entry
+	draining       bool          // a goroutine is draining the queue
+	writeStartedAt time.Time     // when it started on the current entry
+	handlerSlow    bool          // callers do not wait until the queue has drained
+	droppedCount   int
 }
 
 // add queues an entry and reports whether the caller should wait for it.
 func (q *queue) add(l entry) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.entries) >= maxQueued {
-		q.dropped++
+	if len(q.entries) >= maxQueuedRecords {
+		q.droppedCount++
 		return false
 	}
-	q.entries, q.last = append(q.entries, l), l.written
-	if !q.busy {
-		q.busy, q.began = true, time.Now()
-		go q.run()
+	q.entries, q.newestWritten = append(q.entries, l), l.written
+	if !q.draining {
+		q.draining, q.writeStartedAt = true, time.Now()
+		go q.drain()
 	}
-	return !q.slow
+	return !q.handlerSlow
 }
 
 // markSlow stops callers from waiting until the queue has drained.
 func (q *queue) markSlow() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.slow = q.busy
+	q.handlerSlow = q.draining
 }
 
-// run drains the queue.
-func (q *queue) run() {
+// drain drains the queue.
+func (q *queue) drain() {
 	for l, ok := q.next(); ok; l, ok = q.next() {
 		written := l.write()
-		if dropped := q.takeDropped(written); dropped > 0 {
+		if dropped := q.takeDroppedCount(written); dropped > 0 {
 			r := slog.NewRecord(time.Now(), slog.LevelWarn,
 				"dropped log messages because the log output was blocked", 0)
 			r.Add("lines", dropped)
@@ -141,23 +141,23 @@ func (q *queue) next() (entry, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.entries) == 0 {
-		q.entries, q.busy, q.slow = nil, false, false
+		q.entries, q.draining, q.handlerSlow = nil, false, false
 		return entry{}, false
 	}
 	l := q.entries[0]
-	q.entries, q.began = q.entries[1:], time.Now()
+	q.entries, q.writeStartedAt = q.entries[1:], time.Now()
 	return l, true
 }
 
-// takeDropped counts a failed write. Once the queue is empty, it returns and resets the number of dropped records.
-func (q *queue) takeDropped(written bool) (dropped int) {
+// takeDroppedCount counts a failed write. Once the queue is empty, it returns and resets the number of dropped records.
+func (q *queue) takeDroppedCount(written bool) (dropped int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !written {
-		q.dropped++
+		q.droppedCount++
 	}
 	if len(q.entries) == 0 {
-		dropped, q.dropped = q.dropped, 0
+		dropped, q.droppedCount = q.droppedCount, 0
 	}
 	return dropped
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// bootstrap decides while the cluster has no system identifier. As in Patroni, one node creates the cluster and the
+// decideBootstrap decides while the cluster has no system identifier. As in Patroni, one node creates the cluster and the
 // others wait for it.
-func bootstrap(v View, c Config) Decision {
+func decideBootstrap(v View, c Config) Decision {
 	key := v.Cluster.Initialize
 	switch {
 	case !key.Present:
-		return uninitialized(v, c)
+		return decideUninitialized(v, c)
 	case v.Self.Session != "" && key.Session == v.Self.Session && key.SystemID == "":
-		return bootstrapping(v, c)
+		return decideAsBootstrapper(v, c)
 	case key.SystemID == "":
 		return Decision{Reason: ReasonWaitBootstrap, Detail: "waiting for another member to finish bootstrapping the cluster",
 			Wake: time.Second}
@@ -26,9 +26,9 @@ func bootstrap(v View, c Config) Decision {
 			"cluster's system identifier to it or delete it", key.SystemID)}
 }
 
-// uninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the cluster. An
+// decideUninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the cluster. An
 // existing data directory of a primary is adopted instead.
-func uninitialized(v View, c Config) Decision {
+func decideUninitialized(v View, c Config) Decision {
 	switch {
 	case v.Lease.Present && v.Lease.Held && !v.Lease.Acquirable:
 		return Decision{Reason: ReasonWaitLease,
@@ -39,7 +39,7 @@ func uninitialized(v View, c Config) Decision {
 			Detail: "bootstrap failed and is not retried until the agent is restarted: " + v.Self.BootstrapFailed,
 			Wake:   time.Second}
 	case v.Server.Data == DataReady:
-		return adopting(v, c)
+		return adoptExistingData(v, c)
 	case v.Server.Data != DataEmpty && v.Server.Data != DataInterrupted:
 		return Decision{Reason: ReasonDataProblem, Detail: "the data directory is unusable: " + v.Server.Problem,
 			Wake: c.Dynamic.LoopWait}
@@ -54,13 +54,13 @@ func uninitialized(v View, c Config) Decision {
 	if lacksRemoteSource(v, c) { // checked before claiming, to avoid a claim and release loop
 		return Decision{Reason: ReasonDataProblem, Detail: textNoRemoteSource, Wake: 5 * time.Second}
 	}
-	if wait := retryIn(v, bootstrapTask(c)); wait > 0 { // the key stays free for other members meanwhile
+	if wait := timeUntilRetry(v, bootstrapTask(c)); wait > 0 { // the key stays free for other members meanwhile
 		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
 			Detail: fmt.Sprintf("bootstrap failed (%s); retrying in %v",
-				v.Retries.of(bootstrapTask(c)).Failed, round(wait))}
+				v.Retries.lastAttempt(bootstrapTask(c)).Failed, roundForDisplay(wait))}
 	}
 	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster is not initialized; trying to claim the initialize key",
-		Actions: []Action{RaceInitialize{}}, Wake: shortInterval}
+		Actions: []Action{RaceInitialize{}}, Wake: leaderlessCycleInterval}
 }
 
 const textNoRemoteSource = "cannot bootstrap the standby cluster because it has no data source; set " +
@@ -89,9 +89,9 @@ func memberWithData(v View) string {
 	return ""
 }
 
-// bootstrapping decides for the node that has claimed the initialize key.
-func bootstrapping(v View, c Config) Decision {
-	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: shortInterval}
+// decideAsBootstrapper decides for the node that has claimed the initialize key.
+func decideAsBootstrapper(v View, c Config) Decision {
+	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: leaderlessCycleInterval}
 	switch v.Server.Data {
 	case DataReady:
 		if v.Lease.NeedVotes {
@@ -104,9 +104,9 @@ func bootstrapping(v View, c Config) Decision {
 		d.Actions = []Action{Acquire{Bootstrap: true}}
 		return d
 	case DataEmpty, DataInterrupted:
-		if retryIn(v, bootstrapTask(c)) > 0 {
+		if timeUntilRetry(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
-				v.Retries.of(bootstrapTask(c)).Failed)
+				v.Retries.lastAttempt(bootstrapTask(c)).Failed)
 			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
 			return d
 		}
@@ -117,9 +117,9 @@ func bootstrapping(v View, c Config) Decision {
 			return d
 		case c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "":
 			d.Detail = "bootstrapping the standby cluster from a backup"
-			return attempt(v, TaskClone, d, Clone{Member: cluster.RemotePrimary})
+			return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: cluster.RemotePrimary})
 		case c.Dynamic.StandbyCluster:
-			return cloning(v, c, cluster.RemotePrimary, "bootstrapping the standby cluster", false)
+			return decideClone(v, c, cluster.RemotePrimary, "bootstrapping the standby cluster", false)
 		}
 		d.Actions = []Action{Initdb{}}
 		return d
@@ -129,13 +129,13 @@ func bootstrapping(v View, c Config) Decision {
 	return d
 }
 
-// adopting initializes an empty DCS from an existing data directory. The directory must have been last written by a
+// adoptExistingData initializes an empty DCS from an existing data directory. The directory must have been last written by a
 // primary, and must be the most advanced among the reachable members.
-func adopting(v View, c Config) Decision {
-	if d, ok := prepareForRace(v, c); ok {
+func adoptExistingData(v View, c Config) Decision {
+	if d, ok := prepareForLeaderRace(v, c); ok {
 		return d
 	}
-	if why := whyRestoredWaits(v); v.Server.Restore.Present && why != "" {
+	if why := whyRestoredDataWaits(v); v.Server.Restore.Present && why != "" {
 		return skipLeaderRace(v, ReasonRestored, why)
 	}
 	// A primary that was fenced during the DCS outage has been restarted read-only.
@@ -146,7 +146,7 @@ func adopting(v View, c Config) Decision {
 				"the former primary first"}
 	}
 	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Present
-	if superseded && c.Dynamic.SynchronousMode != "" && !explicitlyChosen(v) {
+	if superseded && c.Dynamic.SynchronousMode != "" && !failoverRequestedAfterRestore(v) {
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
 			"the DCS has lost its keys, and this node may lack commits that the previous leader, %s, acknowledged; "+
 				"start that member, or accept the loss with pgregent failover --candidate %s --force",
@@ -170,13 +170,13 @@ func adopting(v View, c Config) Decision {
 			p.Tags = cluster.Tags{"nofailover": true}
 		}
 	}
-	d := leaderRace(v, c, v.Server.Restore.Present && explicitlyChosen(v))
+	d := runLeaderRace(v, c, v.Server.Restore.Present && failoverRequestedAfterRestore(v))
 	if d.Reason == ReasonAcquiring {
 		d.Detail = "the DCS is empty, and this node has the former primary's data directory; initializing the DCS from it"
 		if v.Server.Restore.Present {
 			d.Detail = "the DCS is empty, and this node has a restored backup; initializing the DCS from it"
 		}
-		d.Actions = []Action{Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && requestDue(v)}}
+		d.Actions = []Action{Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && failoverRequestDue(v)}}
 	}
 	return d
 }

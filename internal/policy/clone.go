@@ -7,9 +7,9 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// rewinding runs pg_rewind if that can work, and reinitializes the member otherwise.
-func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
-	if wait, ok := awaitSource(v, name, d.Detail); ok {
+// rewindOrClone runs pg_rewind if that can work, and reinitializes the member otherwise.
+func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision {
+	if wait, ok := awaitCompleteSource(v, name, d.Detail); ok {
 		return wait
 	}
 	m, _ := v.Cluster.Member(name)
@@ -19,8 +19,8 @@ func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 			// The standby leader's WAL is not the remote primary's yet: the leader may itself have to rewind.
 			b := v.Server.Branch
 			newer := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions, "") == "" // than the leader's WAL
-			if !newer && idleFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
-				return cloning(v, c, name, d.Detail+"; "+name+" is not streaming from the remote cluster", true)
+			if !newer && idleUnderLeaderFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
+				return decideClone(v, c, name, d.Detail+"; "+name+" is not streaming from the remote cluster", true)
 			}
 			d.Detail += "; waiting for the standby leader to stream from the remote cluster"
 			return d
@@ -28,36 +28,36 @@ func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 	}
 	switch {
 	case v.Server.Reconnected:
-		return cloning(v, c, name, d.Detail+"; pg_rewind cannot be used because PostgreSQL has already reconnected "+
+		return decideClone(v, c, name, d.Detail+"; pg_rewind cannot be used because PostgreSQL has already reconnected "+
 			"to its upstream and received WAL", false)
 	case !v.Self.CanRewind:
-		return cloning(v, c, name, d.Detail+"; pg_rewind cannot be used (it requires use_pg_rewind, and data "+
+		return decideClone(v, c, name, d.Detail+"; pg_rewind cannot be used (it requires use_pg_rewind, and data "+
 			"checksums or wal_log_hints)", false)
 	case v.LastTask.Kind == TaskRewind && v.LastTask.Failed != "" && (v.LastTask.Permanent || v.LastTask.Failures >= 2):
-		return cloning(v, c, name, "pg_rewind failed: "+v.LastTask.Failed, false)
+		return decideClone(v, c, name, "pg_rewind failed: "+v.LastTask.Failed, false)
 	case v.LastTask.Kind == TaskRewind && v.LastTask.Member == a.Member && v.LastTask.Failed == "" && v.LastTask.Ago < time.Minute:
-		return cloning(v, c, name, "pg_rewind found nothing to rewind, but "+d.Detail, false)
+		return decideClone(v, c, name, "pg_rewind found nothing to rewind, but "+d.Detail, false)
 	case !m.CheckpointAfterPromo:
 		// Its control file still shows the timeline from before the promotion.
 		d.Detail += "; waiting for the leader's checkpoint before running pg_rewind"
 		return d
 	}
-	return attempt(v, TaskRewind, d, a)
+	return startTaskUnlessBackingOff(v, TaskRewind, d, a)
 }
 
-// idleFor returns how long this node has known the current leader without finishing a task.
-func idleFor(v View) time.Duration {
+// idleUnderLeaderFor returns how long this node has known the current leader without finishing a task.
+func idleUnderLeaderFor(v View) time.Duration {
 	if v.LastTask.Kind == TaskNone {
 		return v.Lease.EpochAge
 	}
 	return min(v.Lease.EpochAge, v.LastTask.Ago)
 }
 
-// cloning reinitializes the data directory from the leader or a clonefrom member. The existing data is preserved under
+// decideClone reinitializes the data directory from the leader or a clonefrom member. The existing data is preserved under
 // another name. Nothing starts before the leader has responded, because the local data may be the last copy (invariant
 // I16).
-func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
-	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: shortInterval}
+func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
+	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: leaderlessCycleInterval}
 	if ok, reason := leaderTimelineKnown(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+reason
 		if v.Timeline.Member == name && !v.Timeline.Known {
@@ -79,12 +79,12 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 	if v.LastTask.Kind == TaskClone && v.LastTask.Failed != "" && v.LastTask.Member != name {
 		source = name // cloning from the clonefrom member failed
 	}
-	if wait, ok := awaitSource(v, source, why); ok {
+	if wait, ok := awaitCompleteSource(v, source, why); ok {
 		return wait
 	}
 	d.Detail = fmt.Sprintf("%s; cloning from %s", why, source)
 	// Data that does not start, or whose next WAL is unavailable, may have come from a backup. Do not use backups
 	// again.
-	plain := fromLeader || v.Server.MissingWAL != "" || v.Retries.of(TaskStartReplica).Damaged
-	return attempt(v, TaskClone, d, Clone{Member: source, BaseBackup: plain})
+	plain := fromLeader || v.Server.MissingWAL != "" || v.Retries.lastAttempt(TaskStartReplica).Damaged
+	return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: source, BaseBackup: plain})
 }

@@ -15,9 +15,9 @@ type Config struct {
 
 // The HA loop runs immediately when an event occurs. These intervals apply when none does.
 const (
-	maxProbeAge      = 5 * time.Second        // the leader's TimelineInfo is fetched again after this long
-	shortInterval    = 250 * time.Millisecond // between HA cycles while there is no leader; adds to the downtime
-	dcsRetryInterval = 500 * time.Millisecond // between retries during a DCS outage
+	maxProbeAge             = 5 * time.Second        // the leader's TimelineInfo is fetched again after this long
+	leaderlessCycleInterval = 250 * time.Millisecond // between HA cycles while there is no leader; adds to the downtime
+	dcsRetryInterval        = 500 * time.Millisecond // between retries during a DCS outage
 )
 
 // Decide returns what the node should do next. It is a pure function and is safe for concurrent use.
@@ -25,7 +25,7 @@ const (
 // Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
 // decision depends on the state of the cluster.
 func Decide(v View, c Config) Decision {
-	d := backOffAcquire(v, awaitConfirmation(v, keepLease(v, c, refuseFailover(v, c, decideByState(v, c)))))
+	d := backOffAcquire(v, awaitNoHiddenLeader(v, addLeaseRenewal(v, c, refuseFailover(v, c, decideByState(v, c)))))
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
@@ -46,77 +46,77 @@ func backOffAcquire(v View, d Decision) Decision {
 	}
 	d.Reason, d.Actions, d.Wake = ReasonWaitLease, d.Actions[:i], v.Lease.AcquireBackoff
 	d.Detail = fmt.Sprintf("acquiring the lease failed repeatedly (%s); retrying in %v",
-		v.Lease.AcquireError, round(v.Lease.AcquireBackoff))
+		v.Lease.AcquireError, roundForDisplay(v.Lease.AcquireBackoff))
 	return d
 }
 
 func decideByState(v View, c Config) Decision {
-	if d, ok := fenceFirst(v, c); ok {
+	if d, ok := fenceIfLeaseUnsafe(v, c); ok {
 		return d
 	}
-	if d, ok := stalledPromotion(v, c); ok {
+	if d, ok := abortStalledPromotion(v, c); ok {
 		return d
 	}
 	if v.Task.Kind != TaskNone {
-		return busy(v)
+		return decideWhileTaskRuns(v)
 	}
 	if v.Stopping {
-		return stop(v, c)
+		return decideShutdown(v, c)
 	}
 	if v.Store.Failed || !v.Store.Known {
-		return dcsOutage(v, c)
+		return decideDuringDCSOutage(v, c)
 	}
-	if d, ok := foreignData(v, c); ok {
+	if d, ok := refuseForeignData(v, c); ok {
 		return d
 	}
 	if d, ok := cleanUpLease(v); ok {
 		return d
 	}
-	if d, ok := operatorRequest(v, c); ok {
+	if d, ok := handleOperatorRequest(v, c); ok {
 		return d
 	}
-	if d, ok := revoke(v, c); ok {
+	if d, ok := decideEarlyFailover(v, c); ok {
 		return d
 	}
-	if d, ok := stopIncomplete(v, c); ok {
+	if d, ok := stopIfDataIncomplete(v, c); ok {
 		return d
 	}
 	switch {
 	case c.Dynamic.Pause:
-		return paused(v, c)
+		return decideWhilePaused(v, c)
 	case v.Lease.Open:
-		return leader(v, c)
+		return decideAsLeader(v, c)
 	case v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name && !v.Lease.mayAcquire():
 		// The acquisition removes a dead holder's leader key (rule R5), so failover does not wait for its DCS session
 		// to expire.
-		d := follower(v, c)
+		d := decideAsFollower(v, c)
 		if in := v.Lease.AcquirableIn; in > 0 {
-			d.Wake = shorter(d.Wake, in)
+			d.Wake = minWakeInterval(d.Wake, in)
 		}
 		return d
 	case v.Failsafe.GrantedTo != "":
 		if d, ok := followGrantee(v, c); ok {
 			return d
 		}
-		return noLeader(v, c)
+		return decideWithoutLeader(v, c)
 	case !v.Cluster.Initialize.Valid() && !v.Lease.Present:
 		// A lease record proves that the cluster exists. With one, a missing initialize key does not cause a second
 		// bootstrap, and the next leader restores the key.
-		return bootstrap(v, c)
+		return decideBootstrap(v, c)
 	default:
-		return noLeader(v, c)
+		return decideWithoutLeader(v, c)
 	}
 }
 
-// fenceFirst fences a primary that has no lease, or whose lease is lost or about to expire.
+// fenceIfLeaseUnsafe fences a primary that has no lease, or whose lease is lost or about to expire.
 //
 // Safety: this runs before any other rule, and covers every case in which a primary may be running without a lease that
 // outlasts the time needed for fencing (invariants I1, I2, I14). The guard enforces the same deadline independently;
 // this is the graceful path.
-func fenceFirst(v View, c Config) (Decision, bool) {
+func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 	if v.Task.Kind == TaskFence {
 		return Decision{Reason: ReasonFencing, Detail: fmt.Sprintf("fencing of PostgreSQL has been in progress for %v",
-			round(v.Task.For)),
+			roundForDisplay(v.Task.For)),
 			Wake: 100 * time.Millisecond}, true
 	}
 	fence := func(reason Reason, format string, args ...any) (Decision, bool) {
@@ -137,12 +137,12 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 		return fence(ReasonLeaseLost, "lost the lease: %q holds the leader key (local epoch %d)",
 			v.Cluster.Leader.Name, v.Lease.Epoch)
 	case v.Lease.Open && !pause && v.Lease.Remaining <= v.Self.FenceHeadStart:
-		since := fmt.Sprintf("for %v", round(v.Lease.SinceRenewal))
+		since := fmt.Sprintf("for %v", roundForDisplay(v.Lease.SinceRenewal))
 		if v.Lease.SinceRenewal > v.Lease.EpochAge { // the agent has restarted and has not renewed the lease since
 			since = "in time"
 		}
 		return fence(ReasonDeadline, "the lease is about to expire: it was not renewed %s (%v left)", since,
-			round(v.Lease.Remaining))
+			roundForDisplay(v.Lease.Remaining))
 	case !pause && whyPrimaryLostWAL(v) != "":
 		return fence(ReasonRolledBack, "%s", whyPrimaryLostWAL(v))
 	case primary && v.Self.Unfenced != "" && !pause:
@@ -158,9 +158,9 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 	return Decision{}, false
 }
 
-// busy decides while a task is running. The task continues unless there is a reason to cancel it.
-func busy(v View) Decision {
-	d := refuseBusy(v, Decision{Reason: ReasonBusy, Detail: fmt.Sprintf("task in progress: %s", taskName(v.Task))})
+// decideWhileTaskRuns decides while a task is running. The task continues unless there is a reason to cancel it.
+func decideWhileTaskRuns(v View) Decision {
+	d := refuseRestartWhileBusy(v, Decision{Reason: ReasonBusy, Detail: fmt.Sprintf("task in progress: %s", taskName(v.Task))})
 	if v.Stopping && (v.Task.Kind == TaskClone || v.Task.Kind == TaskInitdb || v.Task.Kind == TaskFindWALEnd ||
 		v.Task.Kind == TaskRewind) {
 		d.Actions = append(d.Actions, Cancel{Why: "the agent is shutting down"})
@@ -181,7 +181,7 @@ func busy(v View) Decision {
 	}
 	if name := v.Cluster.Leader.Name; v.Task.Kind == TaskStop && name != "" && name != v.Self.Name && !v.Store.Failed &&
 		v.Server.Responsive && v.Server.Role == RoleReplica {
-		d = detach(v, d, name) // during a slow stop, the old upstream may return with different WAL
+		d = detachFromUpstream(v, d, name) // during a slow stop, the old upstream may return with different WAL
 	}
 	return d
 }
@@ -189,7 +189,7 @@ func busy(v View) Decision {
 // startsWithOldUpstream reports whether the starting server streams from a member that it should no longer follow.
 func startsWithOldUpstream(v View) bool {
 	name := v.Cluster.Leader.Name
-	return name != "" && name != v.Self.Name && v.Task.Member != name && v.Task.Member != upstream(v, name)
+	return name != "" && name != v.Self.Name && v.Task.Member != name && v.Task.Member != chooseUpstream(v, name)
 }
 
 func taskName(t Task) string {
@@ -199,17 +199,17 @@ func taskName(t Task) string {
 	return fmt.Sprintf("%s (%s)", t.Kind, t.Member)
 }
 
-func shorter(a, b time.Duration) time.Duration {
+func minWakeInterval(a, b time.Duration) time.Duration {
 	if a <= 0 {
 		return b
 	}
 	return min(a, b)
 }
 
-// foreignData refuses to start, join or delete a data directory that belongs to another cluster. As in Patroni, a
+// refuseForeignData refuses to start, join or delete a data directory that belongs to another cluster. As in Patroni, a
 // running server is left alone while the cluster is paused, because that is when operators replace data directories. A
 // lease that is held while nothing runs is released even then.
-func foreignData(v View, c Config) (Decision, bool) {
+func refuseForeignData(v View, c Config) (Decision, bool) {
 	id := v.Cluster.Initialize
 	if !id.Valid() || v.Server.SystemID == "" || v.Server.SystemID == id.SystemID {
 		return Decision{}, false
@@ -238,18 +238,18 @@ func cleanUpLease(v View) (Decision, bool) {
 	case v.Lease.Unreleased && v.Server.Role != RolePrimary && v.Server.Process != ProcessUnknown &&
 		v.Server.Process != ProcessOrphans &&
 		(v.Server.Process != ProcessRunning || v.Server.StartedAs != RolePrimary):
-		if d, ok := measureOverwritten(v); ok {
+		if d, ok := findOverwrittenWALEnd(v); ok {
 			return d, true
 		}
 		if demotedToStandby(v) {
-			return Decision{Reason: ReasonAcquiring, Wake: shortInterval, Actions: []Action{Acquire{}},
+			return Decision{Reason: ReasonAcquiring, Wake: leaderlessCycleInterval, Actions: []Action{Acquire{}},
 				Detail: "acquiring the lease as standby leader after the primary was shut down"}, true
 		}
 		r, detail := releaseAction(v), "releasing the lease because this node no longer runs a primary"
 		if r.Target != "" {
 			detail = fmt.Sprintf("releasing the lease to %s after shutting down PostgreSQL", r.Target)
 		}
-		d := Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: shortInterval}
+		d := Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: leaderlessCycleInterval}
 		if demotionFailed(v) {
 			reacquireInPlace(v, &d)
 		}
@@ -258,7 +258,7 @@ func cleanUpLease(v View) (Decision, bool) {
 	case v.Lease.Orphan && v.Server.Process != ProcessUnknown && v.Server.Process != ProcessOrphans:
 		return Decision{Reason: ReasonOrphanKey,
 			Detail:  "deleting a leftover leader key, because this node does not hold the lease",
-			Actions: []Action{DropOrphan{}}, Wake: shortInterval}, true
+			Actions: []Action{DropOrphan{}}, Wake: leaderlessCycleInterval}, true
 	}
 	return Decision{}, false
 }
@@ -276,7 +276,7 @@ func demotionFailed(v View) bool {
 func reacquireInPlace(v View, d *Decision) {
 	why := "the demotion failed: " + v.LastTask.Failed
 	t := Acquire{}
-	if f := v.Cluster.Failover; f.Err == nil && f.Requested() && requestDue(v) {
+	if f := v.Cluster.Failover; f.Err == nil && f.Requested() && failoverRequestDue(v) {
 		t.ClearFailover, t.Why = true, why
 	}
 	d.Reason, d.Detail, d.Actions = ReasonAcquiring,
@@ -290,4 +290,4 @@ func nameOrAnyMember(name string) string {
 	return name
 }
 
-func round(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
+func roundForDisplay(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }

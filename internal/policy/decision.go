@@ -227,7 +227,7 @@ func (a Clone) String() string           { return "clone from " + cmp.Or(a.Membe
 func (FindWALEnd) String() string        { return "find WAL end" }
 func (a Rewind) String() string          { return fmt.Sprintf("rewind from %s, fork %v", a.Member, a.Fork) }
 func (StartPrimary) String() string      { return "start as primary" }
-func (a StartReplica) String() string    { return "start as replica " + withUpstream(a.Member) }
+func (a StartReplica) String() string    { return "start as replica " + upstreamPhrase(a.Member) }
 func (Promote) String() string           { return "promote" }
 func (a Demote) String() string          { return "demote in favor of " + nameOrAnyMember(a.Target) }
 func (Fence) String() string             { return "fence" }
@@ -240,5 +240,5 @@ func (a Restart) String() string {
 	if a.Primary {
 		return "restart as primary"
 	}
-	return "restart as replica " + withUpstream(a.Member)
+	return "restart as replica " + upstreamPhrase(a.Member)
 }

@@ -16,27 +16,27 @@ func verdictNames() []string { return []string{"none", "mine", "lost", "leader f
 func (r Role) MarshalText() ([]byte, error) { return []byte(roleNames()[r]), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (r *Role) UnmarshalText(b []byte) error { return parse(r, roleNames(), b) }
+func (r *Role) UnmarshalText(b []byte) error { return parseEnum(r, roleNames(), b) }
 
 // MarshalText implements encoding.TextMarshaler.
 func (p Process) MarshalText() ([]byte, error) { return []byte(processNames()[p]), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (p *Process) UnmarshalText(b []byte) error { return parse(p, processNames(), b) }
+func (p *Process) UnmarshalText(b []byte) error { return parseEnum(p, processNames(), b) }
 
 // MarshalText implements encoding.TextMarshaler.
 func (d Data) MarshalText() ([]byte, error) { return []byte(dataNames()[d]), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (d *Data) UnmarshalText(b []byte) error { return parse(d, dataNames(), b) }
+func (d *Data) UnmarshalText(b []byte) error { return parseEnum(d, dataNames(), b) }
 
 // MarshalText implements encoding.TextMarshaler.
 func (v Verdict) MarshalText() ([]byte, error) { return []byte(verdictNames()[v]), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (v *Verdict) UnmarshalText(b []byte) error { return parse(v, verdictNames(), b) }
+func (v *Verdict) UnmarshalText(b []byte) error { return parseEnum(v, verdictNames(), b) }
 
-func parse[T ~int](into *T, names []string, b []byte) error {
+func parseEnum[T ~int](into *T, names []string, b []byte) error {
 	i := slices.Index(names, string(b))
 	if i < 0 {
 		return fmt.Errorf("invalid value %q, expected one of %q", b, names)

@@ -64,10 +64,10 @@ func (f Failsafe) whyNoVote(member string, lost bool) string {
 	return ""
 }
 
-// WhyUnlisted returns why the failsafe list excludes this node from an election without a usable lease record, or "" if
+// WhyNotInFailsafeList returns why the failsafe list excludes this node from an election without a usable lease record, or "" if
 // it does not. Each member then uses the last list that it has read, and the lists can differ. The node therefore
 // reports that it is ineligible, or the others could wait for it indefinitely.
-func WhyUnlisted(v View) string {
+func WhyNotInFailsafeList(v View) string {
 	if v.Lease.Present {
 		return ""
 	}
@@ -79,8 +79,8 @@ func WhyUnlisted(v View) string {
 // the list shrank to the leader alone in that time and the leader then failed, no member could replace it.
 func FailsafeRemovalDelay(d cluster.Dynamic) time.Duration { return 2*d.LoopWait + time.Second }
 
-// ListHolder describes the leader for which FailsafeList computes the list.
-type ListHolder struct {
+// FailsafeListLeader describes the leader for which FailsafeList computes the list.
+type FailsafeListLeader struct {
 	Self           string
 	VoterStateLost bool          // the leader lost its voter state
 	List           []string      // the list in the record; see FailsafeRemovalDelay
@@ -95,7 +95,7 @@ type ListHolder struct {
 // A member that stops gracefully leaves the list at once, although its key remains until its session expires.
 //
 // A leader that lost its voter state also leaves the list. It can rejoin after reading a record that does not list it.
-func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h ListHolder) (members []string, unanimous bool) {
+func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h FailsafeListLeader) (members []string, unanimous bool) {
 	if !d.FailsafeMode {
 		return nil, false
 	}
@@ -155,13 +155,13 @@ func followGrantee(v View, c Config) (Decision, bool) {
 	}
 	leader := f.GrantedTo
 	v.Cluster.Leader.Name = leader
-	d := follower(v, c)
+	d := decideAsFollower(v, c)
 	if d.Reason == ReasonFollower {
 		d.Reason = ReasonFailsafeGranted
 	}
 	d.Detail = fmt.Sprintf("%s is the leader in failsafe mode (this node's grant expires in %v); %s",
-		leader, round(f.GrantRemaining), d.Detail)
-	d.Wake = shorter(d.Wake, max(f.GrantRemaining, 5*time.Millisecond))
+		leader, roundForDisplay(f.GrantRemaining), d.Detail)
+	d.Wake = minWakeInterval(d.Wake, max(f.GrantRemaining, 5*time.Millisecond))
 	return d, true
 }
 

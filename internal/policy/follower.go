@@ -10,44 +10,44 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// follower decides while another member is the leader. It starts, streams or rewinds only after that member has become
+// decideAsFollower decides while another member is the leader. It starts, streams or rewinds only after that member has become
 // a primary and its WAL has been compared with the local WAL.
-func follower(v View, c Config) Decision { return follow(v, c, v.Cluster.Leader.Name) }
+func decideAsFollower(v View, c Config) Decision { return followLeader(v, c, v.Cluster.Leader.Name) }
 
-// follow keeps the local server replicating from a leader, which is a member or the primary of the remote cluster.
-func follow(v View, c Config, name string) Decision {
+// followLeader keeps the local server replicating from a leader, which is a member or the primary of the remote cluster.
+func followLeader(v View, c Config, name string) Decision {
 	switch v.Server.Data {
 	case DataEmpty, DataInterrupted:
-		return cloning(v, c, name, "the data directory is empty or was left by an interrupted clone", false)
+		return decideClone(v, c, name, "the data directory is empty or was left by an interrupted clone", false)
 	case DataInvalid, DataUnknown:
 		return Decision{Reason: ReasonDataProblem, Detail: "the data directory is unusable: " + v.Server.Problem,
 			Wake: c.Dynamic.LoopWait}
 	}
-	if d, ok := holdRestored(v, name); ok {
+	if d, ok := holdRestoredData(v, name); ok {
 		return d
 	}
 	switch v.Server.Process {
 	case ProcessNone:
-		return rejoining(v, c, name)
+		return rejoinAsReplica(v, c, name)
 	case ProcessForeign:
 		return Decision{Reason: ReasonForeignServer, Actions: []Action{Stop{}}, Wake: time.Second,
 			Detail: "PostgreSQL was started outside pgregent; restarting it under the guard process"}
 	case ProcessUnknown:
 		d := Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
 		if v.Server.Responsive && v.Server.Role == RoleReplica { // detaching does not need the guard
-			d = detach(v, d, upstream(v, name))
+			d = detachFromUpstream(v, d, chooseUpstream(v, name))
 		}
 		return d
 	}
 	if !v.Server.Responsive {
-		return followerUnresponsive(v, c, name)
+		return decideUnresponsiveFollower(v, c, name)
 	}
-	return following(v, c, name)
+	return keepStreaming(v, c, name)
 }
 
-// upstream returns the member to stream from: none with nostream, the replicatefrom member if it is a running replica,
+// chooseUpstream returns the member to stream from: none with nostream, the replicatefrom member if it is a running replica,
 // and otherwise the leader.
-func upstream(v View, leader string) string {
+func chooseUpstream(v View, leader string) string {
 	if v.Self.Tags.NoStream() {
 		return ""
 	}
@@ -57,51 +57,51 @@ func upstream(v View, leader string) string {
 	return cmp.Or(v.Cluster.Upstream(v.Self.Name, v.Self.Tags), leader)
 }
 
-// following keeps a running replica streaming from its upstream.
-func following(v View, c Config, name string) Decision {
-	want := upstream(v, name)
+// keepStreaming keeps a running replica streaming from its upstream.
+func keepStreaming(v View, c Config, name string) Decision {
+	want := chooseUpstream(v, name)
 	rest := c.Dynamic.LoopWait + 500*time.Millisecond // the leader's renewal normally wakes this node earlier
 	if v.Server.ParameterTooLow != "" && v.Server.ReplayPaused && !c.Dynamic.Pause {
 		// PostgreSQL 14 and later pause replay instead of exiting. A restart takes the value from pg_control.
-		d, _ := restart(v, c, Restart{}, "restarting PostgreSQL because replay is paused: "+v.Server.ParameterTooLow)
+		d, _ := restartOrRefuse(v, c, Restart{}, "restarting PostgreSQL because replay is paused: "+v.Server.ParameterTooLow)
 		d.Reason = ReasonParameters
-		if wait := retryIn(v, TaskRestart); wait > 0 {
+		if wait := timeUntilRetry(v, TaskRestart); wait > 0 {
 			d.Actions, d.Wake = nil, wait
 		}
 		return d
 	}
 	if v.Server.MissingWAL != "" {
-		return walUnavailable(v, c, name)
+		return recloneForMissingWAL(v, c, name)
 	}
 	if v.Server.Upstream == want && v.Server.Streaming && v.Server.Slots != "" && !c.Dynamic.Pause {
-		d, _ := restart(v, c, Restart{}, "restarting PostgreSQL to copy or drop logical replication slots: "+
+		d, _ := restartOrRefuse(v, c, Restart{}, "restarting PostgreSQL to copy or drop logical replication slots: "+
 			v.Server.Slots)
 		d.Reason = ReasonSlots
 		return d
 	}
 	if v.Server.Upstream == want && (v.Server.Streaming && !v.Server.Reconnected || want == "") {
 		d := Decision{Reason: ReasonFollower, Wake: rest,
-			Detail: fmt.Sprintf("this node is a replica %s, at %v", withUpstream(want), v.Server.Branch.End)}
+			Detail: fmt.Sprintf("this node is a replica %s, at %v", upstreamPhrase(want), v.Server.Branch.End)}
 		if want != name && timelineUnverified(v, name) {
 			d.Probe = name
 		}
-		return scheduledRestart(v, c, d)
+		return handleScheduledRestart(v, c, d)
 	}
-	d := notFollowing(v, name, want)
+	d := pendingWALComparison(v, name, want)
 	if ok, why := leaderTimelineKnown(v, name); !ok {
 		d = probeLeader(v, d, name, why)
 		if oldUpstreamStopped(v) {
 			return d // the next cycle is at most a second away
 		}
-		return detach(v, d, want)
+		return detachFromUpstream(v, d, want)
 	}
-	if d, ok := aheadOfPrimary(v, name); ok {
+	if d, ok := holdIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	if timelineUnverified(v, name) {
 		d.Detail, d.Probe, d.Wake = d.Detail+"; verifying that the local timeline comes from the leader's promotion",
 			name, time.Second
-		return detach(v, d, want)
+		return detachFromUpstream(v, d, want)
 	}
 	switch rel, fork := compareWithLeader(v); rel {
 	case cluster.RelationBehind:
@@ -110,20 +110,20 @@ func following(v View, c Config, name string) Decision {
 		}
 		d.Actions = []Action{Follow{Member: want}} // also cuts the WAL receiver's retry delay short
 	case cluster.RelationDiverged, cluster.RelationOtherPromotion, cluster.RelationRestored:
-		d.Reason, d.Detail = ReasonDiverged, divergence(v, name, rel, fork)+"; stopping PostgreSQL first"
+		d.Reason, d.Detail = ReasonDiverged, describeDivergence(v, name, rel, fork)+"; stopping PostgreSQL first"
 		d.Actions = []Action{Stop{}}
 	default:
-		return detach(v, awaitHistory(v, d, name), want)
+		return detachFromUpstream(v, awaitLeaderHistory(v, d, name), want)
 	}
 	return d
 }
 
-// notFollowing returns the initial decision for a running replica whose WAL must be compared with the leader's.
-func notFollowing(v View, name, want string) Decision {
+// pendingWALComparison returns the initial decision for a running replica whose WAL must be compared with the leader's.
+func pendingWALComparison(v View, name, want string) Decision {
 	d := Decision{Reason: ReasonNotStreaming, Wake: time.Second}
 	switch {
 	case v.Server.Upstream != want:
-		d.Reason, d.Wake = ReasonRepointing, shortInterval
+		d.Reason, d.Wake = ReasonRepointing, leaderlessCycleInterval
 		d.Detail = fmt.Sprintf("switching to the leader %s (current upstream: %s)", name, upstreamName(v.Server.Upstream))
 	case v.Server.Streaming:
 		d.Reason = ReasonFollower
@@ -145,12 +145,12 @@ func timelineUnverified(v View, leader string) bool {
 		(v.Timeline.Member != leader || !v.Timeline.Compared || v.Timeline.Age > time.Minute)
 }
 
-// walUnavailable reinitializes a replica whose next WAL is no longer available anywhere.
+// recloneForMissingWAL reinitializes a replica whose next WAL is no longer available anywhere.
 //
 // Safety: the replica is stopped only while another member is the primary of this cluster, can be cloned, and has a
 // history that includes all local WAL. So this is not the last copy of any data (invariant I16). The old data is
 // preserved.
-func walUnavailable(v View, c Config, name string) Decision {
+func recloneForMissingWAL(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonWALMissing, Detail: v.Server.MissingWAL, Wake: c.Dynamic.LoopWait}
 	switch {
 	case c.Dynamic.Pause:
@@ -164,37 +164,37 @@ func walUnavailable(v View, c Config, name string) Decision {
 		d.Wake = time.Second
 		return probeLeader(v, d, name, why)
 	}
-	if d, ok := aheadOfPrimary(v, name); ok {
+	if d, ok := holdIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	if rel, fork := compareWithLeader(v); rel != cluster.RelationBehind {
-		d.Detail = divergence(v, name, rel, fork)
+		d.Detail = describeDivergence(v, name, rel, fork)
 		if rel != cluster.RelationUnknown {
 			d.Reason, d.Detail, d.Actions = ReasonDiverged, d.Detail+"; stopping PostgreSQL first", []Action{Stop{}}
 			return d
 		}
-		return awaitHistory(v, d, name)
+		return awaitLeaderHistory(v, d, name)
 	}
 	d.Detail += "; stopping PostgreSQL to reinitialize this replica"
-	return attempt(v, TaskStop, d, Stop{})
+	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{})
 }
 
-// promotionTime is how long a new leader is given to finish its promotion before it is probed.
-const promotionTime = 3 * time.Second
+// promotionGracePeriod is how long a new leader is given to finish its promotion before it is probed.
+const promotionGracePeriod = 3 * time.Second
 
-// stillPromoting reports whether a new leader has not yet published that it is promoted. It does so with a renewal,
+// leaderStillPromoting reports whether a new leader has not yet published that it is promoted. It does so with a renewal,
 // which wakes this node.
-func stillPromoting(v View, leader string) bool {
+func leaderStillPromoting(v View, leader string) bool {
 	m, ok := v.Cluster.Member(leader)
 	return ok && m.Pgregent != "" && m.Role == cluster.RoleReplica && !v.Cluster.Config.StandbyCluster &&
 		v.Lease.Held && v.Lease.Holder == leader &&
-		v.Lease.EpochAge < promotionTime
+		v.Lease.EpochAge < promotionGracePeriod
 }
 
 // probeLeader requests the leader's TimelineInfo, unless the leader is still being promoted. Each probe starts a
 // backend there just when all clients are waiting, and would only show that the promotion is unfinished.
 func probeLeader(v View, d Decision, leader, why string) Decision {
-	if stillPromoting(v, leader) {
+	if leaderStillPromoting(v, leader) {
 		why, d.Wake = "waiting for "+leader+" to be promoted", time.Second
 	} else {
 		d.Probe = leader
@@ -205,19 +205,19 @@ func probeLeader(v View, d Decision, leader, why string) Decision {
 	return d
 }
 
-// detach removes the upstream of a replica that may not follow the leader yet. Otherwise the WAL receiver would keep
+// detachFromUpstream removes the upstream of a replica that may not follow the leader yet. Otherwise the WAL receiver would keep
 // retrying the old upstream, and would stream from it if it returned with different WAL at the same positions.
-func detach(v View, d Decision, want string) Decision {
-	other := v.Server.Upstream != want || mayChange(v, want) || v.Server.UpstreamLost || whyDiverged(v) != ""
+func detachFromUpstream(v View, d Decision, want string) Decision {
+	other := v.Server.Upstream != want || upstreamWALMayChange(v, want) || v.Server.UpstreamLost || whyDiverged(v) != ""
 	if v.Server.Upstream != "" && other && !v.Server.Streaming {
 		d.Actions = append(d.Actions, Follow{})
 	}
 	return d
 }
 
-// mayChange reports whether an upstream may return with different WAL than it had. A primary's WAL only grows. A
+// upstreamWALMayChange reports whether an upstream may return with different WAL than it had. A primary's WAL only grows. A
 // standby leader may be rewound to or cloned from the remote cluster, and may be promoted right afterwards.
-func mayChange(v View, upstream string) bool {
+func upstreamWALMayChange(v View, upstream string) bool {
 	m, _ := v.Cluster.Member(upstream)
 	return v.Cluster.Config.StandbyCluster || m.Role != cluster.RolePrimary && m.Role != cluster.RoleDemoted
 }
@@ -228,12 +228,12 @@ func mayChange(v View, upstream string) bool {
 func oldUpstreamStopped(v View) bool {
 	m, ok := v.Cluster.Member(v.Server.Upstream)
 	return ok && m.Pgregent != "" && (m.State == cluster.StateStopping || m.State == cluster.StateStopped) &&
-		v.Lease.Held && v.Lease.EpochAge < promotionTime
+		v.Lease.Held && v.Lease.EpochAge < promotionGracePeriod
 }
 
-// awaitHistory waits until the leader's history can be compared. The response to a probe starts an HA cycle, so probes
+// awaitLeaderHistory waits until the leader's history can be compared. The response to a probe starts an HA cycle, so probes
 // are rate limited.
-func awaitHistory(v View, d Decision, name string) Decision {
+func awaitLeaderHistory(v View, d Decision, name string) Decision {
 	d.Detail += "; the timeline histories cannot be compared yet"
 	d.Wake = time.Second
 	if v.Timeline.Age > d.Wake/2 {
@@ -245,14 +245,14 @@ func awaitHistory(v View, d Decision, name string) Decision {
 // compareWithLeader compares the local WAL with the leader's. A leader that does not hold the lease is a Patroni
 // member. It has no promotion IDs, so only timeline switch points are compared, as in Patroni.
 func compareWithLeader(v View) (cluster.Relation, wal.Position) {
-	if mayHaveOtherVersion(v) {
+	if mayHaveOtherTimelineVersion(v) {
 		return cluster.RelationRestored, wal.Position{}
 	}
-	return cluster.Compare(branches(v))
+	return cluster.Compare(localAndLeaderBranches(v))
 }
 
-// branches returns the local branch and the leader's, prepared for comparison.
-func branches(v View) (local, remote cluster.Branch) {
+// localAndLeaderBranches returns the local branch and the leader's, prepared for comparison.
+func localAndLeaderBranches(v View) (local, remote cluster.Branch) {
 	local, remote = v.Server.Branch, v.Timeline.Branch
 	if v.Lease.Holder != v.Timeline.Member || !v.Lease.Held {
 		local.Promotions, remote.Promotions = nil, nil
@@ -272,8 +272,8 @@ func branches(v View) (local, remote cluster.Branch) {
 	return local, remote
 }
 
-// withUpstream returns the phrase that follows "replica" in a message.
-func withUpstream(name string) string {
+// upstreamPhrase returns the phrase that follows "replica" in a message.
+func upstreamPhrase(name string) string {
 	if name == "" {
 		return "without an upstream"
 	}
@@ -291,9 +291,9 @@ func upstreamName(name string) string {
 	return name
 }
 
-// followerUnresponsive decides for a replica that runs but does not respond. A server that is starting up is left
+// decideUnresponsiveFollower decides for a replica that runs but does not respond. A server that is starting up is left
 // alone, unless it is waiting for WAL from a former leader.
-func followerUnresponsive(v View, c Config, name string) Decision {
+func decideUnresponsiveFollower(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonStarting, Detail: "PostgreSQL is starting up", Wake: time.Second}
 	if !v.Server.Starting {
 		d.Reason, d.Detail = ReasonUnresponsive, "PostgreSQL is running but not responding"
@@ -302,7 +302,7 @@ func followerUnresponsive(v View, c Config, name string) Decision {
 		}
 		return d
 	}
-	want := upstream(v, name)
+	want := chooseUpstream(v, name)
 	if v.LastTask.Kind == TaskStartReplica && v.LastTask.Member != want && v.LastTask.Ago > 5*time.Second {
 		d.Detail = fmt.Sprintf("restarting PostgreSQL because it is waiting for WAL from an old upstream (%s); the leader is %s",
 			upstreamName(v.LastTask.Member), name)
@@ -336,51 +336,51 @@ func leaderTimelineKnown(v View, name string) (ok bool, why string) {
 	return true, ""
 }
 
-// rejoining brings a stopped server back as a replica. It finds the end of the local WAL, compares it with the
+// rejoinAsReplica brings a stopped server back as a replica. It finds the end of the local WAL, compares it with the
 // leader's, and then starts, rewinds or clones.
-func rejoining(v View, c Config, name string) Decision {
+func rejoinAsReplica(v View, c Config, name string) Decision {
 	if v.Server.Incomplete != "" {
-		return awaitComplete(v)
+		return awaitCompleteData(v)
 	}
 	d := Decision{Reason: ReasonRejoining, Detail: fmt.Sprintf("preparing to rejoin as a replica of %s", name),
-		Wake: shortInterval}
+		Wake: leaderlessCycleInterval}
 	if v.Server.Branch.End.LSN == 0 {
 		d.Detail += "; finding the end of the local WAL"
-		if e := v.Retries.of(TaskFindWALEnd); e.Failures >= 3 {
-			return cloning(v, c, name, "cannot find the end of the local WAL: "+e.Failed, false)
+		if e := v.Retries.lastAttempt(TaskFindWALEnd); e.Failures >= 3 {
+			return decideClone(v, c, name, "cannot find the end of the local WAL: "+e.Failed, false)
 		}
-		return attempt(v, TaskFindWALEnd, probeLeader(v, d, name, ""), FindWALEnd{})
+		return startTaskUnlessBackingOff(v, TaskFindWALEnd, probeLeader(v, d, name, ""), FindWALEnd{})
 	}
 	if ok, why := leaderTimelineKnown(v, name); !ok {
 		return probeLeader(v, d, name, why)
 	}
-	if d, ok := aheadOfPrimary(v, name); ok {
+	if d, ok := holdIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	rel, fork := compareWithLeader(v)
 	switch rel {
 	case cluster.RelationBehind:
 		if v.Server.MissingWAL != "" {
-			return cloning(v, c, name, v.Server.MissingWAL, false)
+			return decideClone(v, c, name, v.Server.MissingWAL, false)
 		}
 		if v.Retries.needsClone(v.Now) { // a clone would not fix other causes, such as a full disk or a missing binary
-			return cloning(v, c, name, v.Retries.of(TaskStartReplica).Failed, false)
+			return decideClone(v, c, name, v.Retries.lastAttempt(TaskStartReplica).Failed, false)
 		}
-		d.Detail = fmt.Sprintf("starting PostgreSQL as a replica %s, at %v", withUpstream(upstream(v, name)), v.Server.Branch.End)
-		return attempt(v, TaskStartReplica, d, StartReplica{Member: upstream(v, name)})
+		d.Detail = fmt.Sprintf("starting PostgreSQL as a replica %s, at %v", upstreamPhrase(chooseUpstream(v, name)), v.Server.Branch.End)
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{Member: chooseUpstream(v, name)})
 	case cluster.RelationDiverged:
-		d.Reason, d.Detail = ReasonDiverged, divergence(v, name, rel, fork)
-		return rewinding(v, c, d, name, Rewind{Member: name, Fork: fork})
+		d.Reason, d.Detail = ReasonDiverged, describeDivergence(v, name, rel, fork)
+		return rewindOrClone(v, c, d, name, Rewind{Member: name, Fork: fork})
 	case cluster.RelationOtherPromotion:
-		return cloning(v, c, name, divergence(v, name, rel, fork)+", which pg_rewind cannot repair", false)
+		return decideClone(v, c, name, describeDivergence(v, name, rel, fork)+", which pg_rewind cannot repair", false)
 	case cluster.RelationRestored:
-		return cloning(v, c, name, divergence(v, name, rel, fork), mayHaveOtherVersion(v))
+		return decideClone(v, c, name, describeDivergence(v, name, rel, fork), mayHaveOtherTimelineVersion(v))
 	}
-	return awaitHistory(v, d, name)
+	return awaitLeaderHistory(v, d, name)
 }
 
-func divergence(v View, name string, rel cluster.Relation, fork any) string {
-	if mayHaveOtherVersion(v) {
+func describeDivergence(v View, name string, rel cluster.Relation, fork any) string {
+	if mayHaveOtherTimelineVersion(v) {
 		return fmt.Sprintf("timeline %d exists in two versions since a rollback, and %s may have the other one",
 			v.Server.Branch.End.Timeline, name)
 	}

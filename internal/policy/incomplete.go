@@ -6,47 +6,47 @@ import "time"
 // started, promoted, rewound or reinitialized automatically: the missing files probably still exist, and WAL replayed
 // without them would corrupt them. Self.Ineligible keeps it from acquiring the lease.
 
-func incompleteDetail(v View) string {
+func describeIncompleteData(v View) string {
 	return "the data directory is incomplete: " + v.Server.Incomplete
 }
 
-// stopIncomplete stops a standby that runs on an incomplete data directory. That also removes it from the synchronous
+// stopIfDataIncomplete stops a standby that runs on an incomplete data directory. That also removes it from the synchronous
 // standbys.
-func stopIncomplete(v View, c Config) (Decision, bool) {
+func stopIfDataIncomplete(v View, c Config) (Decision, bool) {
 	s := v.Server
 	runsAsStandby := s.Process == ProcessRunning && s.StartedAs == RoleReplica && s.Role != RolePrimary
 	if s.Incomplete == "" || !runsAsStandby || v.Lease.Open || c.Dynamic.Pause {
 		return Decision{}, false
 	}
-	d := Decision{Reason: ReasonDataIncomplete, Detail: incompleteDetail(v) + "; stopping PostgreSQL", Wake: shortInterval}
-	return attempt(v, TaskStop, d, Stop{}), true
+	d := Decision{Reason: ReasonDataIncomplete, Detail: describeIncompleteData(v) + "; stopping PostgreSQL", Wake: leaderlessCycleInterval}
+	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
 }
 
-// awaitComplete keeps PostgreSQL stopped.
-func awaitComplete(v View) Decision {
+// awaitCompleteData keeps PostgreSQL stopped.
+func awaitCompleteData(v View) Decision {
 	return Decision{Reason: ReasonDataIncomplete, Wake: time.Second,
-		Detail: incompleteDetail(v) + "; PostgreSQL stays stopped until it is complete"}
+		Detail: describeIncompleteData(v) + "; PostgreSQL stays stopped until it is complete"}
 }
 
-// incompleteLeader decides for a leader whose PostgreSQL is down and must not be started. It releases the lease if
+// decideLeaderWithIncompleteData decides for a leader whose PostgreSQL is down and must not be started. It releases the lease if
 // another member can be promoted.
-func incompleteLeader(v View, c Config) Decision {
-	d := awaitComplete(v)
+func decideLeaderWithIncompleteData(v View, c Config) Decision {
+	d := awaitCompleteData(v)
 	if !peersFresh(v) {
 		d.PollPeers = true
 		return d
 	}
-	overdue := v.Server.DownFor > startTimeout(v, c)
-	if best, ok := replacement(v, c, overdue); ok {
-		d.Detail = incompleteDetail(v) + "; releasing the lease so that " + best + " can take over"
+	overdue := v.Server.DownFor > primaryStartTimeout(v, c)
+	if best, ok := replacementLeader(v, c, overdue); ok {
+		d.Detail = describeIncompleteData(v) + "; releasing the lease so that " + best + " can take over"
 		d.Actions = []Action{Release{Unable: true}}
 	}
 	return d
 }
 
-// awaitSource postpones a rewind or clone while its source reports an incomplete data directory. The local data may be
+// awaitCompleteSource postpones a rewind or clone while its source reports an incomplete data directory. The local data may be
 // the only complete copy (invariant I16).
-func awaitSource(v View, source, why string) (Decision, bool) {
+func awaitCompleteSource(v View, source, why string) (Decision, bool) {
 	if m, _ := v.Cluster.Member(source); !m.Incomplete {
 		return Decision{}, false
 	}

@@ -37,28 +37,28 @@ func (q Input) Decide() Decision {
 
 // Diff returns the JSON differences between before and q, as used in scenario files. A null removes a value.
 func (q Input) Diff(before Input) (string, error) {
-	old, err := tree(before)
+	old, err := inputToJSONMap(before)
 	if err != nil {
 		return "", err
 	}
-	now, err := tree(q)
+	now, err := inputToJSONMap(q)
 	if err != nil {
 		return "", err
 	}
-	return layout(differences(old, now), 0), nil
+	return formatJSON(diffJSONMaps(old, now), 0), nil
 }
 
 // Apply applies differences that were written by Diff to q, and returns the result.
 func (q Input) Apply(text string) (next Input, err error) {
-	all, err := tree(q)
+	all, err := inputToJSONMap(q)
 	if err != nil {
 		return next, err
 	}
-	changes, err := object([]byte(text))
+	changes, err := parseJSONObject([]byte(text))
 	if err != nil {
 		return next, err
 	}
-	merge(all, changes)
+	applyJSONDiff(all, changes)
 	b, err := json.Marshal(all)
 	if err != nil {
 		return next, err
@@ -78,21 +78,21 @@ func (d Decision) String() string {
 	return text
 }
 
-func tree(q Input) (map[string]any, error) {
+func inputToJSONMap(q Input) (map[string]any, error) {
 	b, err := json.Marshal(q)
 	if err != nil {
 		return nil, err
 	}
-	return object(b)
+	return parseJSONObject(b)
 }
 
-func object(b []byte) (all map[string]any, err error) {
+func parseJSONObject(b []byte) (all map[string]any, err error) {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
 	return all, d.Decode(&all)
 }
 
-func differences(old, now map[string]any) map[string]any {
+func diffJSONMaps(old, now map[string]any) map[string]any {
 	changes := map[string]any{}
 	for key, value := range now {
 		before, known := old[key]
@@ -100,7 +100,7 @@ func differences(old, now map[string]any) map[string]any {
 		b, ok2 := value.(map[string]any)
 		switch {
 		case ok && ok2:
-			if inner := differences(a, b); len(inner) > 0 {
+			if inner := diffJSONMaps(a, b); len(inner) > 0 {
 				changes[key] = inner
 			}
 		case !known || !reflect.DeepEqual(before, value):
@@ -115,7 +115,7 @@ func differences(old, now map[string]any) map[string]any {
 	return changes
 }
 
-func merge(all, changes map[string]any) {
+func applyJSONDiff(all, changes map[string]any) {
 	for key, value := range changes {
 		a, ok := all[key].(map[string]any)
 		b, ok2 := value.(map[string]any)
@@ -123,7 +123,7 @@ func merge(all, changes map[string]any) {
 		case value == nil:
 			delete(all, key)
 		case ok && ok2:
-			merge(a, b)
+			applyJSONDiff(a, b)
 		default:
 			all[key] = value
 		}
@@ -133,8 +133,8 @@ func merge(all, changes map[string]any) {
 // lineWidth is the length above which an object is split into several lines.
 const lineWidth = 110
 
-// layout formats an object on one line or, if that is too long, with one entry per line.
-func layout(v any, indent int) string {
+// formatJSON formats an object on one line or, if that is too long, with one entry per line.
+func formatJSON(v any, indent int) string {
 	var line bytes.Buffer
 	e := json.NewEncoder(&line)
 	e.SetEscapeHTML(false)
@@ -149,7 +149,7 @@ func layout(v any, indent int) string {
 	space, lines := strings.Repeat(" ", indent+1), []string{}
 	for _, key := range slices.Sorted(maps.Keys(entries)) {
 		name := fmt.Sprintf("%q: ", key)
-		lines = append(lines, space+name+layout(entries[key], indent+1))
+		lines = append(lines, space+name+formatJSON(entries[key], indent+1))
 	}
 	return "{\n" + strings.Join(lines, ",\n") + "}"
 }

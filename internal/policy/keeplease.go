@@ -9,15 +9,15 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// keepLease adds lease maintenance to any decision of the lease holder: the renewal and, while renewals fail, requests
+// addLeaseRenewal adds lease maintenance to any decision of the lease holder: the renewal and, while renewals fail, requests
 // for failsafe grants. Every decision passes through here, so individual rules need not handle either.
 //
 // Safety: the renewal is the first action, and its failure ends the Decision, so nothing is done under a lease that
 // could not be renewed. Grants are safe whether or not the DCS is reachable (R12). Only lease.Lease extends the
 // deadline, counting from before the first request. A candidate needs votes, and a member with an active grant does not
 // vote (R13).
-func keepLease(v View, c Config, d Decision) Decision {
-	if !v.Lease.Open || v.Lease.Verdict != VerdictHeld || skipRenewal(v, c, d) {
+func addLeaseRenewal(v View, c Config, d Decision) Decision {
+	if !v.Lease.Open || v.Lease.Verdict != VerdictHeld || shouldSkipRenewal(v, c, d) {
 		return d
 	}
 	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
@@ -29,9 +29,9 @@ func keepLease(v View, c Config, d Decision) Decision {
 		// Renew even after a rejected read, because rule R1 needs no read. The transaction is conditional on the known
 		// versions of both keys.
 		d.Actions = append([]Action{Renew{}}, d.Actions...)
-		d.Wake = shorter(d.Wake, every)
+		d.Wake = minWakeInterval(d.Wake, every)
 	default:
-		d.Wake = shorter(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
+		d.Wake = minWakeInterval(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
 	}
 	if unreachable || RenewalOverdue(v) {
 		return requestGrants(v, c, d)
@@ -41,11 +41,11 @@ func keepLease(v View, c Config, d Decision) Decision {
 
 func isDemote(a Action) bool { _, is := a.(Demote); return is }
 
-// skipRenewal reports whether a decision is left unchanged because it gives up the lease, exits the agent, or already
+// shouldSkipRenewal reports whether a decision is left unchanged because it gives up the lease, exits the agent, or already
 // renews. Renewals are also skipped while the guard is unresponsive, unless a task may be keeping it busy: they could
 // not extend its deadline and would only delay failover. That does not apply while the cluster is paused, when the
 // guard has no deadline.
-func skipRenewal(v View, c Config, d Decision) bool {
+func shouldSkipRenewal(v View, c Config, d Decision) bool {
 	guardUnresponsive := v.Server.Process == ProcessUnknown && v.Task.Kind == TaskNone && !v.Store.Failed && !c.Dynamic.Pause
 	if guardUnresponsive || v.Task.Kind == TaskFence || d.Reason == ReasonStopped {
 		return true
@@ -62,8 +62,8 @@ func skipRenewal(v View, c Config, d Decision) bool {
 // renewalDue reports whether to renew now, because the interval has elapsed or there is something to publish.
 func renewalDue(v View, c Config) bool {
 	return v.Lease.SinceRenewal >= v.Lease.RenewEvery*9/10 ||
-		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostStandby(v) || promotionUnpublished(v) || lineageUnpublished(v) ||
-			startUnpublished(v) || v.Failsafe.ListPending)
+		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostSyncStandbySinceRenewal(v) || promotionUnpublished(v) || lineageUnpublished(v) ||
+			primaryStartUnpublished(v) || v.Failsafe.ListPending)
 }
 
 // RenewalOverdue reports whether this node holds the lease and its last successful renewal is significantly older than the
@@ -98,18 +98,18 @@ func lineageUnpublished(v View) bool {
 		(!meta.StandbyLeader || !meta.SameLineage(now))
 }
 
-// startUnpublished reports whether the local server began to accept writes after the last renewal. An immediate renewal
+// primaryStartUnpublished reports whether the local server began to accept writes after the last renewal. An immediate renewal
 // wakes the members that are waiting to follow or clone it. Otherwise they would only notice at their next probe.
-func startUnpublished(v View) bool {
+func primaryStartUnpublished(v View) bool {
 	if !v.Server.Responsive || v.Server.Role != RolePrimary || v.LastTask.Failed != "" || v.Lease.SinceRenewal <= v.LastTask.Ago {
 		return false
 	}
 	return v.LastTask.Kind == TaskPromote || v.LastTask.Kind == TaskStartPrimary || v.LastTask.Kind == TaskRestart
 }
 
-// lostStandby reports whether a synchronous standby has disconnected since the last renewal. It may consider this node
+// lostSyncStandbySinceRenewal reports whether a synchronous standby has disconnected since the last renewal. It may consider this node
 // dead and wait for a renewal before it streams again (rule R15), which may be blocking all commits.
-func lostStandby(v View) bool {
+func lostSyncStandbySinceRenewal(v View) bool {
 	return v.Cluster.Sync.Leader != "" && v.Server.SinceStandbyLost > 0 && v.Server.SinceStandbyLost < v.Lease.SinceRenewal
 }
 
@@ -128,10 +128,10 @@ func requestGrants(v View, c Config, d Decision) Decision {
 		pause = min(pause, grantRetryInterval)
 	}
 	d.RequestGrants = !f.RoundActive && (len(f.Granted) == 0 || f.SinceRound >= pause)
-	d.Wake = shorter(d.Wake, max(min(dcsRetryInterval, (v.Lease.Remaining-v.Self.FenceHeadStart)/3), 5*time.Millisecond))
-	why := fmt.Sprintf("the DCS is reachable, but the lease has not been renewed for %v", round(v.Lease.SinceRenewal))
+	d.Wake = minWakeInterval(d.Wake, max(min(dcsRetryInterval, (v.Lease.Remaining-v.Self.FenceHeadStart)/3), 5*time.Millisecond))
+	why := fmt.Sprintf("the DCS is reachable, but the lease has not been renewed for %v", roundForDisplay(v.Lease.SinceRenewal))
 	if v.Store.Failed {
-		why = fmt.Sprintf("the DCS has been unreachable for %v", round(v.Store.SinceRead))
+		why = fmt.Sprintf("the DCS has been unreachable for %v", roundForDisplay(v.Store.SinceRead))
 	}
 	switch {
 	case len(f.Granted) == 0:

@@ -21,12 +21,12 @@ import (
 // It cannot be known for certain before the shutdown that the target is still receiving WAL. If it is not, the cost is
 // an outage of seconds, and no commit is lost.
 
-// missingBytes returns how many bytes of the previous leader's WAL this node lacks, according to the release. It
+// missingWALBytes returns how many bytes of the previous leader's WAL this node lacks, according to the release. It
 // returns 0 if the release records no position.
-func missingBytes(v View) int64 { return missingBytesAt(v, v.Server.Branch.End.LSN) }
+func missingWALBytes(v View) int64 { return missingWALBytesAt(v, v.Server.Branch.End.LSN) }
 
-// missingBytesAt is like missingBytes for a member whose WAL ends at the given position.
-func missingBytesAt(v View, at wal.LSN) int64 {
+// missingWALBytesAt is like missingBytes for a member whose WAL ends at the given position.
+func missingWALBytesAt(v View, at wal.LSN) int64 {
 	end := v.Lease.Metadata.End.LSN
 	if v.Lease.Held || !v.Lease.Present || end <= at {
 		return 0
@@ -40,7 +40,7 @@ func missingBytesAt(v View, at wal.LSN) int64 {
 func releaseAction(v View) Release {
 	b, last := v.Server.Branch, v.LastTask
 	switch {
-	case RolledBack(v):
+	case IsRolledBack(v):
 		return Release{Unable: true}
 	case last.Kind == TaskDemote && last.Failed == "" && last.Ago < 30*time.Second:
 		return Release{Target: last.Member, End: b.End}
@@ -52,40 +52,40 @@ func releaseAction(v View) Release {
 	return Release{End: b.End}
 }
 
-// awaitedLeader returns the previous leader if it is another member that can still resume with all of its WAL: its
+// resumableLastLeader returns the previous leader if it is another member that can still resume with all of its WAL: its
 // member key exists and reports data. It returns "" if that member is gone, is this node, or has failed to resume for
 // so long that it is evidently unable to (it may be tagged nofailover, be ineligible, or have unusable data). While the
 // cluster is paused, that timeout does not apply.
-func awaitedLeader(v View, c Config) string {
+func resumableLastLeader(v View, c Config) string {
 	m, ok := v.Cluster.Member(v.Lease.Holder)
 	if !ok || m.Name == v.Self.Name || m.Role == cluster.RoleUninitialized {
 		return ""
 	}
-	if p, _ := peer(v, m.Name); p.RolledBack {
+	if p, _ := peerByName(v, m.Name); p.RolledBack {
 		return ""
 	}
-	elapsed := v.releasedFor()
+	elapsed := v.timeSinceRelease()
 	if presentFor := v.Lease.HolderPresentFor; presentFor > 0 { // time during which it was absent does not count
 		elapsed = min(elapsed, presentFor)
 	}
-	if !c.Dynamic.Pause && elapsed > 2*(v.Lease.TTL+targetTimeout(c)) { // outlasts withinYieldPeriod
+	if !c.Dynamic.Pause && elapsed > 2*(v.Lease.TTL+releaseTargetTimeout(c)) { // outlasts withinYieldPeriod
 		return ""
 	}
 	return m.Name
 }
 
-// releasedFor returns the time since the lease was released, counting only since the end of the last pause or DCS
+// timeSinceRelease returns the time since the lease was released, counting only since the end of the last pause or DCS
 // outage, because no member could resume during those.
-func (v View) releasedFor() time.Duration {
+func (v View) timeSinceRelease() time.Duration {
 	if v.StableFor > 0 {
 		return min(v.StableFor, v.Lease.VersionAge)
 	}
 	return v.Lease.VersionAge
 }
 
-// mayResume reports whether this node released the lease to another member after a clean shutdown, and so may have to
+// mayResumeAsLeader reports whether this node released the lease to another member after a clean shutdown, and so may have to
 // resume as the leader.
-func mayResume(v View) bool {
+func mayResumeAsLeader(v View) bool {
 	n := v.Lease.Metadata
 	return v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && n.End.LSN != 0 && n.Target != "" &&
 		n.Target != v.Self.Name
@@ -94,7 +94,7 @@ func mayResume(v View) bool {
 // awaitLastLeader leaves the lease to the previous leader, or to a target that is about to have all of its WAL.
 func awaitLastLeader(v View, last string) Decision {
 	n := v.Lease.Metadata
-	d := Decision{Reason: ReasonWaitTarget, Wake: shortInterval, Detail: fmt.Sprintf(
+	d := Decision{Reason: ReasonWaitTarget, Wake: leaderlessCycleInterval, Detail: fmt.Sprintf(
 		"waiting for a member that has all WAL of the previous leader, %s (it ends at %v, the local WAL at %v); if "+
 			"%s cannot resume, stop its agent or run pgregent failover",
 		last, n.End, v.Server.Branch.End, last)}
@@ -106,11 +106,11 @@ func awaitLastLeader(v View, last string) Decision {
 
 // whySwitchoverFailed returns why the switchover failed, for a demoted leader that acquires the lease again.
 func whySwitchoverFailed(v View) string {
-	if !mayResume(v) {
+	if !mayResumeAsLeader(v) {
 		return ""
 	}
 	n := v.Lease.Metadata
-	if p, ok := peer(v, n.Target); ok && p.Reachable && p.End.LSN < n.End.LSN {
+	if p, ok := peerByName(v, n.Target); ok && p.Reachable && p.End.LSN < n.End.LSN {
 		return fmt.Sprintf("%s received WAL only up to %v, but the WAL of %s ends at %v; %s remains the leader, and "+
 			"no data is lost", n.Target, p.End, v.Self.Name, n.End, v.Self.Name)
 	}
@@ -120,7 +120,7 @@ func whySwitchoverFailed(v View) string {
 // describeLoss returns a suffix for Decision.Detail that describes the WAL lost by an acquisition, or "" if no loss is
 // known.
 func describeLoss(v View) string {
-	lag := max(missingBytes(v), lagBehind(v, v.Server.Branch.End.LSN))
+	lag := max(missingWALBytes(v), lagBehindLeader(v, v.Server.Branch.End.LSN))
 	if lag == 0 {
 		return ""
 	}

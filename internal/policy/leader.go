@@ -9,15 +9,15 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// leader decides for the node that holds the lease.
-func leader(v View, c Config) Decision {
+// decideAsLeader decides for the node that holds the lease.
+func decideAsLeader(v View, c Config) Decision {
 	if v.Lease.Verdict != VerdictHeld {
 		return Decision{Reason: ReasonLeaseUnclear, Detail: "waiting to read the lease record after acquiring the lease",
-			Wake: shortInterval}
+			Wake: leaderlessCycleInterval}
 	}
 	s := v.Server
 	if s.Data == DataEmpty || s.Data == DataInterrupted || s.Data == DataInvalid {
-		return lostData(v)
+		return stepDownWithoutData(v)
 	}
 	switch {
 	case s.Process == ProcessOrphans:
@@ -25,47 +25,47 @@ func leader(v View, c Config) Decision {
 			"remaining processes",
 			Wake: 20 * time.Millisecond}
 	case s.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: shortInterval}
+		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: leaderlessCycleInterval}
 	case s.Incomplete != "" && s.Process == ProcessNone:
-		return incompleteLeader(v, c)
+		return decideLeaderWithIncompleteData(v, c)
 	case c.Dynamic.StandbyCluster:
-		return standbyLeader(v, c)
+		return decideAsStandbyLeader(v, c)
 	case s.Process == ProcessNone:
-		return leaderDown(v, c)
+		return decideLeaderDown(v, c)
 	case s.Process == ProcessForeign:
 		return Decision{Reason: ReasonForeignServer, Wake: time.Second,
 			Actions: []Action{Fence{Why: "PostgreSQL was started outside pgregent"}},
 			Detail:  "PostgreSQL was started outside pgregent; restarting it under the guard process"}
 	case !s.Responsive:
-		return leaderUnresponsive(v, c)
+		return decideUnresponsiveLeader(v, c)
 	case s.Role == RoleReplica:
-		return promoting(v, c)
+		return decidePromotion(v, c)
 	}
-	return leading(v, c)
+	return decideHealthyPrimary(v, c)
 }
 
-// leading decides for a healthy primary. Operator requests come before routine work.
-func leading(v View, c Config) Decision {
-	if d, ok := switchover(v, c); ok {
+// decideHealthyPrimary decides for a healthy primary. Operator requests come before routine work.
+func decideHealthyPrimary(v View, c Config) Decision {
+	if d, ok := handleSwitchover(v, c); ok {
 		if d.Reason == ReasonScheduled {
-			d = scheduledRestart(v, c, d)
+			d = handleScheduledRestart(v, c, d)
 		}
 		return d
 	}
 	d := Decision{Reason: ReasonLeader, Detail: fmt.Sprintf("this node is the leader (epoch %d, WAL position %v)", v.Lease.Epoch,
 		v.Server.Branch.End)}
 	if v.Self.Ineligible != "" || v.Self.StepDown != "" {
-		return ineligibleLeader(v, c)
+		return decideIneligibleLeader(v, c)
 	}
 	if !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
 		d.Actions = append(d.Actions, WriteInitialize{SystemID: v.Server.SystemID})
 		return d
 	}
-	return scheduledRestart(v, c, d)
+	return handleScheduledRestart(v, c, d)
 }
 
-// ineligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than none.
-func ineligibleLeader(v View, c Config) Decision {
+// decideIneligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than none.
+func decideIneligibleLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not be the leader: " + v.Self.Ineligible, PollPeers: !peersFresh(v),
 		Wake: c.Dynamic.LoopWait}
 	if v.Self.Ineligible == "" {
@@ -74,18 +74,18 @@ func ineligibleLeader(v View, c Config) Decision {
 	if d.PollPeers {
 		return d
 	}
-	if best := bestCandidate(Promotable(v, c)); mayHandOver(v, best) {
+	if best := bestCandidate(EvaluateCandidates(v, c)); mayHandOver(v, best) {
 		d.Detail += "; switching over to " + best.Name
-		return attempt(v, TaskDemote, d, handOver(v, best))
+		return startTaskUnlessBackingOff(v, TaskDemote, d, handOverAction(v, best))
 	}
 	d.Detail += "; it remains the leader because no other member can take over"
 	return d
 }
 
-// lostData gives up the lease because the leader has no usable data directory.
-func lostData(v View) Decision {
+// stepDownWithoutData gives up the lease because the leader has no usable data directory.
+func stepDownWithoutData(v View) Decision {
 	d := Decision{Reason: ReasonDataLost, Detail: "the leader's data directory is empty or unusable: " + v.Server.Problem,
-		Wake: shortInterval}
+		Wake: leaderlessCycleInterval}
 	if v.Server.Process == ProcessNone {
 		d.Actions = []Action{Release{}}
 	} else {
@@ -94,9 +94,9 @@ func lostData(v View) Decision {
 	return d
 }
 
-// promoting promotes the local replica, provided that enough of the lease remains (invariant I12).
-func promoting(v View, c Config) Decision {
-	if d, ok := releaseRolledBack(v, c); ok {
+// decidePromotion promotes the local replica, provided that enough of the lease remains (invariant I12).
+func decidePromotion(v View, c Config) Decision {
+	if d, ok := releaseIfRolledBack(v, c); ok {
 		return d
 	}
 	d := Decision{Reason: ReasonPromoting, Detail: fmt.Sprintf("acquired the lease (epoch %d); promoting PostgreSQL at %v",
@@ -113,17 +113,17 @@ func promoting(v View, c Config) Decision {
 	}
 	announced := v.Lease.Metadata.Promotion.ID == p.ID
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
-		return refusedPromotion(v, c, d)
+		return handleRefusedPromotion(v, c, d)
 	}
 	if v.Server.Incomplete != "" && v.Server.StartedAs != RolePrimary {
 		d.Reason = ReasonDataIncomplete
-		d.Detail = incompleteDetail(v) + "; releasing the lease instead of promoting"
+		d.Detail = describeIncompleteData(v) + "; releasing the lease instead of promoting"
 		d.Actions = []Action{Release{}}
 		return d
 	}
 	if why := whyDiverged(v); why != "" && !announced && !v.Server.Restore.Present {
 		if (v.Lease.Metadata.Promotion.ID != "" || v.Lease.Metadata.StandbyLeader) && !peersFresh(v) {
-			d.PollPeers, d.Wake = true, shortInterval // see effectiveMetadata
+			d.PollPeers, d.Wake = true, leaderlessCycleInterval // see effectiveMetadata
 			return d
 		}
 		d.Reason, d.Detail = ReasonNotEligible, "releasing the lease because this node cannot be promoted: "+why
@@ -132,7 +132,7 @@ func promoting(v View, c Config) Decision {
 	}
 	if v.Lease.Remaining <= 2*v.Self.FenceHeadStart {
 		d.Detail = "waiting for a lease renewal before promoting, because the lease expires too soon"
-		d.Wake = shortInterval
+		d.Wake = leaderlessCycleInterval
 		return d
 	}
 	if d, more := awaitRemoteWAL(v, d); more {
@@ -140,10 +140,10 @@ func promoting(v View, c Config) Decision {
 	}
 	if !announced {
 		d.Detail = fmt.Sprintf("%s after recording the promotion in the DCS", d.Detail)
-		d.Actions, d.Wake = []Action{Renew{Announce: p}}, shortInterval
+		d.Actions, d.Wake = []Action{Renew{Announce: p}}, leaderlessCycleInterval
 		return d
 	}
-	d = attempt(v, TaskPromote, d, Promote{Promotion: p})
+	d = startTaskUnlessBackingOff(v, TaskPromote, d, Promote{Promotion: p})
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Failed != "" && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
 		d.Detail = fmt.Sprintf("promotion failed %d times (%s); stepping down so that another member can try",
 			v.LastTask.Failures, v.LastTask.Failed)
@@ -159,10 +159,10 @@ func nextPromotion(v View) cluster.Promotion {
 	return cluster.Promotion{Timeline: end.Timeline + 1, LSN: end.LSN}
 }
 
-// refusedPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may still
+// handleRefusedPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may still
 // complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster is
 // paused.
-func refusedPromotion(v View, c Config, d Decision) Decision {
+func handleRefusedPromotion(v View, c Config, d Decision) Decision {
 	d.Reason, d.Detail = ReasonNotEligible, "releasing the lease instead of promoting: "+v.LastTask.Failed
 	switch {
 	case v.Server.StartedAs != RolePrimary:
@@ -180,15 +180,15 @@ func refusedPromotion(v View, c Config, d Decision) Decision {
 // connections. Existing sessions may continue meanwhile, and their commits may not have been replicated.
 const unresponsiveTimeout = 10 * time.Second
 
-// leaderUnresponsive waits up to primary_start_timeout for a server that runs but does not respond.
-func leaderUnresponsive(v View, c Config) Decision {
-	limit := startTimeout(v, c)
+// decideUnresponsiveLeader waits up to primary_start_timeout for a server that runs but does not respond.
+func decideUnresponsiveLeader(v View, c Config) Decision {
+	limit := primaryStartTimeout(v, c)
 	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not responded for %v (timeout %v)",
-		round(v.Server.DownFor), limit), Wake: time.Second}
+		roundForDisplay(v.Server.DownFor), limit), Wake: time.Second}
 	if v.Server.LockedOut != "" {
 		d.Reason = ReasonUnresponsive
 		d.Detail = fmt.Sprintf("PostgreSQL has rejected the agent's login for %v (primary_start_timeout is %v): %s",
-			round(v.Server.DownFor), limit, v.Server.LockedOut)
+			roundForDisplay(v.Server.DownFor), limit, v.Server.LockedOut)
 	}
 	overdue := v.Server.DownFor > cmp.Or(limit, unresponsiveTimeout)
 	if overdue || v.Self.StepDown != "" && v.Server.DownFor > unresponsiveTimeout {
@@ -200,7 +200,7 @@ func leaderUnresponsive(v View, c Config) Decision {
 			d.PollPeers = true
 			return d
 		}
-		if best, ok := replacement(v, c, overdue); ok {
+		if best, ok := replacementLeader(v, c, overdue); ok {
 			d.Detail += "; stopping PostgreSQL so that " + best + " can take over"
 			d.Actions = []Action{Fence{Why: d.Detail}}
 			return d
@@ -210,28 +210,28 @@ func leaderUnresponsive(v View, c Config) Decision {
 	return d
 }
 
-// startTimeout returns how long a primary may take to start. As in Patroni, the timeout of a restart request overrides
+// primaryStartTimeout returns how long a primary may take to start. As in Patroni, the timeout of a restart request overrides
 // primary_start_timeout.
-func startTimeout(v View, c Config) time.Duration {
+func primaryStartTimeout(v View, c Config) time.Duration {
 	if v.Server.StartTimeout > 0 {
 		return v.Server.StartTimeout
 	}
 	return c.Dynamic.PrimaryStartTimeout
 }
 
-// leaderDown restarts PostgreSQL in place, or releases the lease.
-func leaderDown(v View, c Config) Decision {
-	if d, ok := releaseRolledBack(v, c); ok {
+// decideLeaderDown restarts PostgreSQL in place, or releases the lease.
+func decideLeaderDown(v View, c Config) Decision {
+	if d, ok := releaseIfRolledBack(v, c); ok {
 		return d
 	}
-	limit := startTimeout(v, c)
+	limit := primaryStartTimeout(v, c)
 	// Hand over early only for a failure that also keeps this node from acquiring the lease again at once. For any
 	// other failure, the start is retried.
 	broken := v.Self.StepDown
 	overdue := v.Server.DownFor > limit && v.Server.WasPrimary
 	if overdue || broken != "" {
 		d := Decision{Reason: ReasonStartTimeout,
-			Detail: fmt.Sprintf("PostgreSQL has been down for %v (timeout %v)", round(v.Server.DownFor), limit)}
+			Detail: fmt.Sprintf("PostgreSQL has been down for %v (timeout %v)", roundForDisplay(v.Server.DownFor), limit)}
 		if broken != "" {
 			d.Reason, d.Detail = ReasonStartFailed, broken
 		}
@@ -239,12 +239,12 @@ func leaderDown(v View, c Config) Decision {
 			d.PollPeers, d.Wake = true, time.Second
 			return d
 		}
-		if best, ok := replacement(v, c, overdue); ok {
+		if best, ok := replacementLeader(v, c, overdue); ok {
 			d.Detail += "; releasing the lease so that " + best + " can take over"
 			d.Actions = []Action{Release{Unable: true}}
 			return d
 		}
-		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && retryIn(v, TaskFindWALEnd) == 0 {
+		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && timeUntilRetry(v, TaskFindWALEnd) == 0 {
 			d.Detail += "; finding the end of the local WAL"
 			d.Actions = []Action{FindWALEnd{}}
 			return d
@@ -256,23 +256,23 @@ func leaderDown(v View, c Config) Decision {
 // startLeader starts the leader's PostgreSQL again.
 func startLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonRestarting}
-	if v.Retries.of(TaskStartPrimary).persistent() {
+	if v.Retries.lastAttempt(TaskStartPrimary).isPersistentFailure() {
 		d.Reason = ReasonStartFailed
 	}
 	if mayContinueTimeline(v) {
 		d.Detail = fmt.Sprintf("PostgreSQL is down; starting it as primary on timeline %d", localTimeline(v))
-		return attempt(v, TaskStartPrimary, d, StartPrimary{})
+		return startTaskUnlessBackingOff(v, TaskStartPrimary, d, StartPrimary{})
 	}
 	d.Detail = "this node is the leader, but PostgreSQL is down; starting it as a replica to promote it"
-	return attempt(v, TaskStartReplica, d, StartReplica{})
+	return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 }
 
-// replacement returns the member that should replace this leader, whose PostgreSQL is down or unresponsive. A member
+// replacementLeader returns the member that should replace this leader, whose PostgreSQL is down or unresponsive. A member
 // whose server is also down qualifies, because it can be started. Until the start timeout has expired, such a member
 // must have all of the local WAL, so that no data is lost in a failover that waiting might have avoided.
-func replacement(v View, c Config, overdue bool) (name string, ok bool) {
+func replacementLeader(v View, c Config, overdue bool) (name string, ok bool) {
 	local := v.Server.Branch.End.LSN
-	for _, p := range Promotable(v, c) {
+	for _, p := range EvaluateCandidates(v, c) {
 		if p.Eligible && (p.Running || overdue || local != 0 && p.End.LSN >= local) {
 			return p.Name, true
 		}

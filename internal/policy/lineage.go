@@ -47,7 +47,7 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.
 func noMemberOnLineage(v View, meta cluster.LeaseMetadata) bool {
 	b, writer := v.Server.Branch, v.Lease.Holder == v.Self.Name
 	for _, p := range v.Peers {
-		if !p.Reachable || !noData(v, p) && whyOffLineage(meta, p.History, p.End, p.Promotions, "") == "" {
+		if !p.Reachable || !peerHasNoData(v, p) && whyOffLineage(meta, p.History, p.End, p.Promotions, "") == "" {
 			return false
 		}
 		writer = writer || p.Name == v.Lease.Holder
@@ -61,7 +61,7 @@ func noMemberOnLineage(v View, meta cluster.LeaseMetadata) bool {
 func noMemberOnHistory(v View) bool {
 	lines, b := v.Cluster.History.Lines, v.Server.Branch
 	return whyOffHistory(lines, b.History, b.End) != "" && !slices.ContainsFunc(v.Peers, func(p Peer) bool {
-		return !p.Reachable || !noData(v, p) && whyOffHistory(lines, p.History, p.End) == ""
+		return !p.Reachable || !peerHasNoData(v, p) && whyOffHistory(lines, p.History, p.End) == ""
 	})
 }
 
@@ -106,11 +106,11 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 	}
 	end, primary, none := v.Server.Branch.End, v.Server.Role == RolePrimary, v.Server.Data == DataEmpty
 	if announcer != v.Self.Name {
-		p, ok := peer(v, announcer)
+		p, ok := peerByName(v, announcer)
 		if !ok || !p.Reachable || p.Age > maxPeerAge {
 			return false
 		}
-		end, primary, none = p.End, p.Running && !p.InRecovery, noData(v, p)
+		end, primary, none = p.End, p.Running && !p.InRecovery, peerHasNoData(v, p)
 	}
 	return none || end.LSN != 0 && end.Timeline != 0 && end.Timeline < announced.Timeline && !primary
 }
@@ -130,9 +130,9 @@ func neverPromotedHere(v View, announced cluster.Promotion) bool {
 	return s.Branch.End.LSN != 0 && neverPrimary && !promotedHere
 }
 
-// noData reports whether a reachable member has no data. Its member key must agree, because an agent that has just
+// peerHasNoData reports whether a reachable member has no data. Its member key must agree, because an agent that has just
 // started has not inspected its data directory yet.
-func noData(v View, p Peer) bool {
+func peerHasNoData(v View, p Peer) bool {
 	m, _ := v.Cluster.Member(p.Name)
 	return !p.Patroni && !p.Running && p.End == wal.Position{} && !p.History.Known() &&
 		m.Role == cluster.RoleUninitialized

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// ineligibleTimeout is how long a candidate may be ineligible before it refuses the request that names it.
-const ineligibleTimeout = 5 * time.Second
+// ineligibleCandidateTimeout is how long a candidate may be ineligible before it refuses the request that names it.
+const ineligibleCandidateTimeout = 5 * time.Second
 
 // FailsafeRemedy tells an operator what to do when a failover lacks the votes of the failsafe list (R13).
 const FailsafeRemedy = "start the missing members; or, only if you are certain that the previous leader is down " +
@@ -19,20 +19,20 @@ const FailsafeRemedy = "start the missing members; or, only if you are certain t
 func refuseFailover(v View, c Config, d Decision) Decision {
 	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayAcquire()
 	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stopping
-	if !namesThisNode(v) || !leaderless || !idle || v.Store.Failed {
+	if !failoverNamesThisNode(v) || !leaderless || !idle || v.Store.Failed {
 		return d
 	}
-	why := failoverObstacle(v, c, d)
+	why := whyFailoverRefused(v, c, d)
 	if why == "" {
 		return d
 	}
 	why = fmt.Sprintf("%s cannot become the leader: %s", v.Self.Name, why)
 	return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
-		Wake: shortInterval}
+		Wake: leaderlessCycleInterval}
 }
 
-// failoverObstacle returns why the request has to be refused, or "" if it may still succeed.
-func failoverObstacle(v View, c Config, d Decision) string {
+// whyFailoverRefused returns why the request has to be refused, or "" if it may still succeed.
+func whyFailoverRefused(v View, c Config, d Decision) string {
 	f := v.Failsafe
 	if why := f.whyNoVote(v.Self.Name, f.VoterStateLost); why != "" {
 		return why + "; " + FailsafeRemedy
@@ -54,13 +54,13 @@ func failoverObstacle(v View, c Config, d Decision) string {
 	}
 
 	// After a release, the candidate and then the previous leader each have targetTimeout to acquire the lease.
-	handingOver := v.Lease.Present && !v.Lease.Held && v.releasedFor() <= 2*targetTimeout(c)
-	if v.RequestedFor <= ineligibleTimeout || handingOver {
+	handingOver := v.Lease.Present && !v.Lease.Held && v.timeSinceRelease() <= 2*releaseTargetTimeout(c)
+	if v.RequestedFor <= ineligibleCandidateTimeout || handingOver {
 		return ""
 	}
 	switch d.Reason {
 	case ReasonNotEligible, ReasonWaitTarget, ReasonRestored, ReasonForeignData, ReasonDataProblem:
-		return d.Obstacle()
+		return d.IneligibilityDetail()
 	}
 	return ""
 }

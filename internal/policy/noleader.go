@@ -7,48 +7,48 @@ import (
 	"time"
 )
 
-// noLeader decides while an initialized cluster has no leader. It prepares this node for the leader race and determines
+// decideWithoutLeader decides while an initialized cluster has no leader. It prepares this node for the leader race and determines
 // whether it should acquire the lease.
-func noLeader(v View, c Config) Decision {
-	if d, ok := prepareForRace(v, c); ok {
+func decideWithoutLeader(v View, c Config) Decision {
+	if d, ok := prepareForLeaderRace(v, c); ok {
 		return d
 	}
 	if (v.Server.Data == DataEmpty || v.Server.Data == DataInterrupted) && v.Self.CanCloneWithoutLeader &&
 		v.Cluster.Initialize.Valid() {
 		// Restored data becomes the leader automatically only if no other member can have data; see restored.
-		return attempt(v, TaskClone, Decision{Reason: ReasonCloning, Wake: shortInterval,
+		return startTaskUnlessBackingOff(v, TaskClone, Decision{Reason: ReasonCloning, Wake: leaderlessCycleInterval,
 			Detail: "no leader, and this node has no data; restoring from a backup"}, Clone{})
 	}
-	if RolledBack(v) && (!v.Server.Restore.Present || v.Server.Process == ProcessNone) {
-		return rolledBack(v, c)
+	if IsRolledBack(v) && (!v.Server.Restore.Present || v.Server.Process == ProcessNone) {
+		return decideRolledBack(v, c)
 	}
 	if v.Server.Restore.Present {
-		return restored(v, c)
+		return decideRestoredData(v, c)
 	}
-	overrule := forcedTakeover(v, c)
-	targeted := !v.Lease.Held && v.Lease.Metadata.Target == v.Self.Name && missingBytes(v) == 0
-	if last := awaitedLeader(v, c); missingBytes(v) > 0 && last != "" && !overrule {
+	overrule := isForcedTakeover(v, c)
+	targeted := !v.Lease.Held && v.Lease.Metadata.Target == v.Self.Name && missingWALBytes(v) == 0
+	if last := resumableLastLeader(v, c); missingWALBytes(v) > 0 && last != "" && !overrule {
 		return awaitLastLeader(v, last)
 	}
-	if why := whySelfIneligible(v, c, overrule || targeted || mayResume(v)); why != "" {
+	if why := whySelfIneligible(v, c, overrule || targeted || mayResumeAsLeader(v)); why != "" {
 		return skipLeaderRace(v, ReasonNotEligible, textIneligible+why)
 	}
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
 	}
 	if targeted {
-		return acquire(v, "the previous leader handed over to this node")
+		return acquireLease(v, "the previous leader handed over to this node")
 	}
-	if d, ok := honorRelease(v, c); ok && !overrule {
+	if d, ok := waitForReleaseConditions(v, c); ok && !overrule {
 		return d
 	}
-	return leaderRace(v, c, overrule)
+	return runLeaderRace(v, c, overrule)
 }
 
 const textIneligible = "no leader, and this node cannot be promoted: "
 
-// Obstacle returns Detail without the introduction of an ineligible member, for use in a sentence about that member.
-func (d Decision) Obstacle() string { return strings.TrimPrefix(d.Detail, textIneligible) }
+// IneligibilityDetail returns Detail without the introduction of an ineligible member, for use in a sentence about that member.
+func (d Decision) IneligibilityDetail() string { return strings.TrimPrefix(d.Detail, textIneligible) }
 
 // skipLeaderRace leaves the lease to other members. It still polls them, because their responses may show that the
 // promotion that disqualifies this node never happened (see effectiveMetadata).
@@ -56,23 +56,23 @@ func skipLeaderRace(v View, r Reason, why string) Decision {
 	return Decision{Reason: r, Detail: why, PollPeers: !peersFresh(v), Wake: time.Second}
 }
 
-// prepareForRace establishes the preconditions of the leader race: no server runs outside the guard, and the end of the
+// prepareForLeaderRace establishes the preconditions of the leader race: no server runs outside the guard, and the end of the
 // local WAL is known.
-func prepareForRace(v View, c Config) (Decision, bool) {
-	d := Decision{Reason: ReasonNoLeader, Wake: shortInterval}
+func prepareForLeaderRace(v View, c Config) (Decision, bool) {
+	d := Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval}
 	switch {
 	case v.Server.Data == DataReady && v.Server.Process == ProcessForeign:
 		d.Detail = "no leader; stopping a PostgreSQL server that was started outside pgregent"
 		d.Actions = []Action{Stop{}}
 		return d, true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Restore.Prepared:
-		return recovering(v, d), true
+		return startBackupRecovery(v, d), true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Branch.End.LSN == 0:
 		d.Detail = "no leader; finding the end of the local WAL"
-		return attempt(v, TaskFindWALEnd, d, FindWALEnd{}), true
+		return startTaskUnlessBackingOff(v, TaskFindWALEnd, d, FindWALEnd{}), true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && historyIncomplete(v) && whyDiverged(v) != "":
 		d.Detail = "no leader; starting PostgreSQL read-only to read the history of its latest timeline"
-		return attempt(v, TaskStartReplica, d, StartReplica{}), true
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	}
 	return d, false
 }
@@ -88,7 +88,7 @@ func historyIncomplete(v View) bool {
 // delay the failover.
 func waitForLease(v View) Decision {
 	d := Decision{Reason: ReasonWaitLease, Detail: "no leader, and the lease is not available yet: " +
-		v.Lease.AcquireDetail, Wake: shortInterval}
+		v.Lease.AcquireDetail, Wake: leaderlessCycleInterval}
 	if in := v.Lease.AcquirableIn; in > 0 {
 		d.Wake = in
 		if ahead := in - time.Second; ahead > 0 {
@@ -100,13 +100,13 @@ func waitForLease(v View) Decision {
 	return d
 }
 
-// honorRelease waits if the release names another member or records a WAL position beyond the local one. A member with
+// waitForReleaseConditions waits if the release names another member or records a WAL position beyond the local one. A member with
 // less WAL does not acquire the lease while another, including the previous leader, may have all of it.
-func honorRelease(v View, c Config) (Decision, bool) {
+func waitForReleaseConditions(v View, c Config) (Decision, bool) {
 	if v.Lease.Held {
 		return Decision{}, false
 	}
-	left := targetTimeout(c) - v.releasedFor()
+	left := releaseTargetTimeout(c) - v.timeSinceRelease()
 	if left <= 0 {
 		return Decision{}, false
 	}
@@ -116,30 +116,30 @@ func honorRelease(v View, c Config) (Decision, bool) {
 	case n.Target != "" && n.Target != v.Self.Name:
 		// If this node has all of the WAL and the target does not, do not wait for the full timeout. Poll the target
 		// again once it has had time to determine its position.
-		if p, ok := peer(v, n.Target); ok && v.Lease.VersionAge > maxPeerAge && n.End.LSN != 0 &&
+		if p, ok := peerByName(v, n.Target); ok && v.Lease.VersionAge > maxPeerAge && n.End.LSN != 0 &&
 			n.End.LSN <= v.Server.Branch.End.LSN {
 			if !p.Polled || p.Age > maxPeerAge/2 {
-				d.PollPeers, d.Wake = true, shortInterval
+				d.PollPeers, d.Wake = true, leaderlessCycleInterval
 			} else if !p.Reachable || p.End.LSN < n.End.LSN {
 				return Decision{}, false
 			}
 		} else {
-			d.Wake = min(d.Wake, max(maxPeerAge-v.Lease.VersionAge, shortInterval))
+			d.Wake = min(d.Wake, max(maxPeerAge-v.Lease.VersionAge, leaderlessCycleInterval))
 		}
-		d.Detail = fmt.Sprintf("waiting for the switchover candidate %s to acquire the lease (%v left)", n.Target, round(left))
+		d.Detail = fmt.Sprintf("waiting for the switchover candidate %s to acquire the lease (%v left)", n.Target, roundForDisplay(left))
 		return d, true
 	case n.End.LSN > v.Server.Branch.End.LSN:
 		d.Detail = fmt.Sprintf("waiting for a member that has all of the previous leader's WAL (it ends at %v, the "+
-			"local WAL at %v; %v left)", n.End, v.Server.Branch.End, round(left))
-		d.Wake = min(d.Wake, shortInterval)
+			"local WAL at %v; %v left)", n.End, v.Server.Branch.End, roundForDisplay(left))
+		d.Wake = min(d.Wake, leaderlessCycleInterval)
 		return d, true
 	}
 	return Decision{}, false
 }
 
-// leaderRace runs the election on recent responses from the peers. A request that names a member breaks ties. With
+// runLeaderRace runs the election on recent responses from the peers. A request that names a member breaks ties. With
 // overrule set, the request wins regardless of WAL positions.
-func leaderRace(v View, c Config, overrule bool) Decision {
+func runLeaderRace(v View, c Config, overrule bool) Decision {
 	if !peersFresh(v) {
 		d := Decision{Reason: ReasonNoLeader, Detail: "no leader; polling the other members", PollPeers: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
@@ -148,17 +148,17 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 		}
 		return d
 	}
-	all, r, local := Promotable(v, c), v.Cluster.Failover, v.Server.Branch.End
-	if i := slices.IndexFunc(all, positionPending(v, c)); i >= 0 && !overrule {
+	all, r, local := EvaluateCandidates(v, c), v.Cluster.Failover, v.Server.Branch.End
+	if i := slices.IndexFunc(all, walEndPending(v, c)); i >= 0 && !overrule {
 		return Decision{Reason: ReasonNoLeader, Detail: fmt.Sprintf(
-			"no leader; waiting for %s to report its WAL position", all[i].Name), PollPeers: true, Wake: positionTimeout / 50}
+			"no leader; waiting for %s to report its WAL position", all[i].Name), PollPeers: true, Wake: walEndTimeout / 50}
 	}
 	lost := func(to Candidate, why string) Decision {
 		// Check again soon: the positions were read at different times, and the other member may not act.
-		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > shortInterval, Wake: shortInterval}
+		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > leaderlessCycleInterval, Wake: leaderlessCycleInterval}
 	}
 	if p := candidateByName(all, r.Candidate); p.Eligible && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
-		(requestOverrules(v, c) || p.End.LSN >= local.LSN) {
+		(failoverOverridesChecks(v, c) || p.End.LSN >= local.LSN) {
 		return lost(p, fmt.Sprintf("%s is the requested candidate and is healthy", p.Name))
 	}
 	me := selfAsPeer(v)
@@ -168,7 +168,7 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 			// As in Patroni, do not promote while a Patroni primary has not yet noticed that it lost the leader key.
 			return lost(p, fmt.Sprintf("not promoting because %s (a Patroni member) is still running as primary",
 				p.Name))
-		case !p.Eligible, overrule, compareCandidates(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= local.LSN,
+		case !p.Eligible, overrule, compareCandidates(p.Peer, me) > 0, failoverNamesThisNode(v) && p.End.LSN <= local.LSN,
 			lacksQuorum(v, c, p.Peer):
 		case p.Patroni && (p.End == local || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
 			// A Patroni member defers to any member with more WAL, on any branch, so do not wait for it indefinitely.
@@ -178,28 +178,28 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 	}
 	if why := whyNoQuorum(v, c); why != "" && !overrule {
 		return Decision{Reason: ReasonNotEligible, Detail: textIneligible + why, PollPeers: true,
-			Wake: shortInterval / 2} // a response may have been too old
+			Wake: leaderlessCycleInterval / 2} // a response may have been too old
 	}
-	return acquire(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRank(v), local))
+	return acquireLease(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), local))
 }
 
-// positionPending returns a predicate for members that have data and are about to know the end of their WAL. Without
+// walEndPending returns a predicate for members that have data and are about to know the end of their WAL. Without
 // waiting for them, the first member to know its position after a power failure or a pause would acquire the lease,
 // even if another has more acknowledged commits. A member that cannot reach the DCS cannot become the leader and is not
 // waited for.
-func positionPending(v View, c Config) func(Candidate) bool {
-	free := v.releasedFor()
+func walEndPending(v View, c Config) func(Candidate) bool {
+	free := v.timeSinceRelease()
 	if v.Lease.Held {
 		free = min(v.Lease.VersionAge-v.Lease.TTL, free)
 	}
 	return func(p Candidate) bool {
 		unknown := p.Transient && p.End.LSN == 0 && !p.Running || (p.Eligible || p.RolledBack) && p.ReplayingLocalWAL
-		return free <= positionTimeout && unknown && !p.Patroni && p.History.Known() && p.StoreAge <= c.Dynamic.LoopWait
+		return free <= walEndTimeout && unknown && !p.Patroni && p.History.Known() && p.StoreAge <= c.Dynamic.LoopWait
 	}
 }
 
-// positionTimeout is how long to wait for a member to find the end of its WAL. That usually takes less than a second.
-const positionTimeout = 4 * time.Second
+// walEndTimeout is how long to wait for a member to find the end of its WAL. That usually takes less than a second.
+const walEndTimeout = 4 * time.Second
 
 // selfAsPeer returns this node as a Peer, for comparison with other candidates.
 func selfAsPeer(v View) Peer {
@@ -208,15 +208,15 @@ func selfAsPeer(v View) Peer {
 		Replayed: s.Replayed, InRecovery: s.Process == ProcessRunning || !s.WasPrimary}
 }
 
-// describeRank describes the winner of the leader race.
-func describeRank(v View) string {
-	if n := reachablePeers(v); n > 0 {
+// describeRaceWinner describes the winner of the leader race.
+func describeRaceWinner(v View) string {
+	if n := countReachablePeers(v); n > 0 {
 		return fmt.Sprintf("the best candidate among %d reachable members", n+1)
 	}
 	return "the only reachable member"
 }
 
-func reachablePeers(v View) int {
+func countReachablePeers(v View) int {
 	n := 0
 	for _, p := range v.Peers {
 		if p.Reachable {
@@ -226,16 +226,16 @@ func reachablePeers(v View) int {
 	return n
 }
 
-func acquire(v View, why string) Decision {
+func acquireLease(v View, why string) Decision {
 	if v.Lease.NeedVotes {
 		return requestVotes(v)
 	}
 	r := v.Cluster.Failover
 	t := Acquire{}
-	if r.Present && r.Err == nil && r.Requested() && requestDue(v) {
+	if r.Present && r.Err == nil && r.Requested() && failoverRequestDue(v) {
 		t.ClearFailover, t.Why = true, whySwitchoverFailed(v)
 	}
-	if _, present := v.Cluster.Member(v.Lease.Holder); missingBytes(v) > 0 && !present {
+	if _, present := v.Cluster.Member(v.Lease.Holder); missingWALBytes(v) > 0 && !present {
 		t.IfAbsent = v.Lease.Holder // it may return while the transaction is in flight
 	}
 	if v.Server.Responsive && v.Server.Role == RoleReplica && !v.Cluster.Config.StandbyCluster {
@@ -243,9 +243,9 @@ func acquire(v View, why string) Decision {
 		// before the announcement. Combining the two shortens the outage by one DCS transaction.
 		t.Announce = nextPromotion(v)
 	}
-	return Decision{Reason: ReasonAcquiring, Detail: why + "; " + v.Lease.AcquireDetail + describeLoss(v), Wake: shortInterval,
+	return Decision{Reason: ReasonAcquiring, Detail: why + "; " + v.Lease.AcquireDetail + describeLoss(v), Wake: leaderlessCycleInterval,
 		Actions: []Action{t}}
 }
 
-// targetTimeout returns how long a released lease is reserved for the member that the release names.
-func targetTimeout(c Config) time.Duration { return c.Dynamic.RetryTimeout + c.Dynamic.LoopWait }
+// releaseTargetTimeout returns how long a released lease is reserved for the member that the release names.
+func releaseTargetTimeout(c Config) time.Duration { return c.Dynamic.RetryTimeout + c.Dynamic.LoopWait }

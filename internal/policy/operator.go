@@ -9,36 +9,36 @@ import (
 
 // Patroni's messages, which its clients depend on.
 const (
-	textUnmet       = "restart conditions are not satisfied"
-	textInProgress  = " already in progress"
-	textNoLeader    = "Cluster has no leader, can not reinitialize"
-	textLeader      = "I am the leader, can not reinitialize"
-	textNotRestart  = "restart failed"
-	staleAfterLoops = 1.5 // a scheduled restart is skipped if it is more than this many loop_wait late
+	textRestartConditionsUnmet = "restart conditions are not satisfied"
+	textInProgress             = " already in progress"
+	textReinitWithoutLeader    = "Cluster has no leader, can not reinitialize"
+	textReinitOnLeader         = "I am the leader, can not reinitialize"
+	textRestartFailed          = "restart failed"
+	maxRestartDelayLoops       = 1.5 // a scheduled restart is skipped if it is more than this many loop_wait late
 )
 
-// operatorRequest carries out or refuses a pending restart or reinitialize request. A request that first needs a
+// handleOperatorRequest carries out or refuses a pending restart or reinitialize request. A request that first needs a
 // renewal or a response from the leader stays pending.
-func operatorRequest(v View, c Config) (Decision, bool) {
+func handleOperatorRequest(v View, c Config) (Decision, bool) {
 	if v.Restart != nil {
-		if d, ok := restartRequested(v, c); ok {
+		if d, ok := handleRestartRequest(v, c); ok {
 			return d, true
 		}
 	}
 	if v.Reinit != nil {
-		return reinitRequested(v, c)
+		return handleReinitRequest(v, c)
 	}
 	return Decision{}, false
 }
 
-func refuse(r Request, why, detail string) Decision {
+func refuseRequest(r Request, why, detail string) Decision {
 	return Decision{Reason: ReasonRequestRefused, Detail: detail, Actions: []Action{Refuse{Request: r, Why: why}},
-		Wake: shortInterval}
+		Wake: leaderlessCycleInterval}
 }
 
-// refuseBusy refuses a restart request while a task is running, and names the task. A forced reinitialization cancels
+// refuseRestartWhileBusy refuses a restart request while a task is running, and names the task. A forced reinitialization cancels
 // the task instead, if it can be interrupted safely.
-func refuseBusy(v View, d Decision) Decision {
+func refuseRestartWhileBusy(v View, d Decision) Decision {
 	if v.Restart != nil {
 		d.Actions = append(d.Actions, Refuse{Request: RequestRestart, Why: string(v.Task.Kind) + textInProgress})
 	}
@@ -51,19 +51,19 @@ func refuseBusy(v View, d Decision) Decision {
 	return d
 }
 
-// restartRequested handles a request for an immediate restart.
-func restartRequested(v View, c Config) (Decision, bool) {
+// handleRestartRequest handles a request for an immediate restart.
+func handleRestartRequest(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Reinit != nil:
-		return refuse(RequestRestart, string(RequestReinit)+textInProgress,
+		return refuseRequest(RequestRestart, string(RequestReinit)+textInProgress,
 			"restart refused: this replica is being reinitialized"), true
-	case unmetCondition(v, *v.Restart) != "":
-		return refuse(RequestRestart, textUnmet, "restart refused: "+unmetCondition(v, *v.Restart)), true
+	case unmetRestartCondition(v, *v.Restart) != "":
+		return refuseRequest(RequestRestart, textRestartConditionsUnmet, "restart refused: "+unmetRestartCondition(v, *v.Restart)), true
 	}
-	return restart(v, c, Restart{}, "a restart was requested")
+	return restartOrRefuse(v, c, Restart{}, "a restart was requested")
 }
 
-// restart starts a restart of PostgreSQL, or refuses it.
+// restartOrRefuse starts a restart of PostgreSQL, or refuses it.
 //
 // Safety: a primary is restarted under its epoch, and the lease is renewed throughout. The record excludes other
 // members just as it does while the primary runs, and fencing does not depend on the task. If the lease is lost or
@@ -73,14 +73,14 @@ func restartRequested(v View, c Config) (Decision, bool) {
 //
 // A streaming replica is restarted with the same upstream. Any other replica is restarted without one and then compares
 // its WAL with the leader's, because its upstream may have different WAL at the same positions by now.
-func restart(v View, c Config, a Restart, why string) (Decision, bool) {
+func restartOrRefuse(v View, c Config, a Restart, why string) (Decision, bool) {
 	request := RequestRestart
 	if a.Scheduled {
 		request = RequestScheduled
 	}
 	no := func(format string, args ...any) (Decision, bool) {
 		detail := why + ", but " + fmt.Sprintf(format, args...)
-		return refuse(request, textNotRestart+": "+fmt.Sprintf(format, args...), detail), true
+		return refuseRequest(request, textRestartFailed+": "+fmt.Sprintf(format, args...), detail), true
 	}
 	d := Decision{Reason: ReasonRestartRequested, Detail: why}
 	s := v.Server
@@ -89,13 +89,13 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	case request == RequestRestart && s.Process == ProcessNone && c.Dynamic.Pause:
 		return startWhilePaused(v, why)
 	case s.Incomplete != "":
-		return no("%s", incompleteDetail(v))
+		return no("%s", describeIncompleteData(v))
 	case s.Process == ProcessForeign:
 		return no("PostgreSQL was started outside pgregent")
 	case s.Process != ProcessRunning:
 		return no("PostgreSQL is not running")
 	case !primary && v.Lease.Open && !c.Dynamic.StandbyCluster:
-		return refuse(request, string(TaskPromote)+textInProgress, why+", but this node is about to be promoted"), true
+		return refuseRequest(request, string(TaskPromote)+textInProgress, why+", but this node is about to be promoted"), true
 	case !primary:
 		if s.Streaming && !s.Reconnected && s.Upstream != "?" {
 			a.Member = s.Upstream
@@ -105,7 +105,7 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	case !v.Lease.Open || v.Lease.Verdict != VerdictHeld || s.Role == RoleReplica:
 		return no("PostgreSQL is running as primary without the lease and could not be started again")
 	case v.Lease.Remaining <= 2*v.Self.FenceHeadStart && !c.Dynamic.Pause:
-		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", shortInterval
+		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", leaderlessCycleInterval
 		return d, true
 	}
 	a.Primary = true
@@ -118,20 +118,20 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 // member is promoted while the cluster is paused.
 func startWhilePaused(v View, why string) (Decision, bool) {
 	if v.Server.Incomplete != "" {
-		return refuse(RequestRestart, textNotRestart+": "+incompleteDetail(v), why+", but "+incompleteDetail(v)), true
+		return refuseRequest(RequestRestart, textRestartFailed+": "+describeIncompleteData(v), why+", but "+describeIncompleteData(v)), true
 	}
 	leader := v.Cluster.Leader.Name
 	if v.Server.Data != DataReady || leader == "" || leader == v.Self.Name || v.Lease.Open {
 		detail := "PostgreSQL is not running, and there is no leader for it to follow"
-		return refuse(RequestRestart, textNotRestart+": "+detail, why+", but "+detail), true
+		return refuseRequest(RequestRestart, textRestartFailed+": "+detail, why+", but "+detail), true
 	}
 	return Decision{Reason: ReasonRestartRequested,
 		Detail: "the cluster is paused; " + why + "; starting PostgreSQL", Actions: []Action{StartWhilePaused{}},
-		Wake: shortInterval}, true
+		Wake: leaderlessCycleInterval}, true
 }
 
-// unmetCondition returns the condition of a restart request that is not satisfied, or "" if all are.
-func unmetCondition(v View, r RestartRequest) string {
+// unmetRestartCondition returns the condition of a restart request that is not satisfied, or "" if all are.
+func unmetRestartCondition(v View, r RestartRequest) string {
 	s, role := v.Server, cluster.RoleReplica
 	if s.Role == RolePrimary || s.Role == RoleUnknown && s.StartedAs == RolePrimary {
 		role = cluster.RolePrimary
@@ -152,15 +152,15 @@ func unmetCondition(v View, r RestartRequest) string {
 	return ""
 }
 
-// scheduledRestart carries out a scheduled restart in a healthy cluster that is not paused. d is the decision that
+// handleScheduledRestart carries out a scheduled restart in a healthy cluster that is not paused. d is the decision that
 // applies otherwise.
-func scheduledRestart(v View, c Config, d Decision) Decision {
+func handleScheduledRestart(v View, c Config, d Decision) Decision {
 	r := v.Scheduled
 	if r == nil || c.Dynamic.Pause {
 		return d
 	}
 	forget := func(why string) Decision {
-		unneeded := r.AlreadyRestarted || unmetCondition(v, *r) != ""
+		unneeded := r.AlreadyRestarted || unmetRestartCondition(v, *r) != ""
 		d.Actions = append(d.Actions, Refuse{Request: RequestScheduled, Why: why, Unneeded: unneeded})
 		return d
 	}
@@ -169,43 +169,43 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 	case r.AlreadyRestarted:
 		return forget("PostgreSQL has been restarted since the restart was scheduled")
 	case r.In > 0:
-		d.Wake = shorter(d.Wake, r.In)
+		d.Wake = minWakeInterval(d.Wake, r.In)
 		return d
-	case late > time.Duration(staleAfterLoops*float64(c.Dynamic.LoopWait)):
+	case late > time.Duration(maxRestartDelayLoops*float64(c.Dynamic.LoopWait)):
 		return forget(fmt.Sprintf("it is %v overdue", late.Round(time.Second)))
-	case unmetCondition(v, *r) != "":
-		return forget(textUnmet + ": " + unmetCondition(v, *r))
+	case unmetRestartCondition(v, *r) != "":
+		return forget(textRestartConditionsUnmet + ": " + unmetRestartCondition(v, *r))
 	}
-	now, _ := restart(v, c, Restart{Scheduled: true}, "a scheduled restart is due")
+	now, _ := restartOrRefuse(v, c, Restart{Scheduled: true}, "a scheduled restart is due")
 	return now
 }
 
-// reinitRequested reinitializes a replica. PostgreSQL is stopped once the leader has responded, and the old data is
+// handleReinitRequest reinitializes a replica. PostgreSQL is stopped once the leader has responded, and the old data is
 // preserved. The request is refused on the leader and while there is no leader, because the local copy may then be
 // needed.
-func reinitRequested(v View, c Config) (Decision, bool) {
+func handleReinitRequest(v View, c Config) (Decision, bool) {
 	name := v.Cluster.Leader.Name
 	why := "reinitialization was requested"
 	primary := v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary && v.Server.Process == ProcessRunning
 	switch {
 	case v.Lease.Open || name == v.Self.Name:
-		return refuse(RequestReinit, textLeader, why+", but this node is the leader"), true
+		return refuseRequest(RequestReinit, textReinitOnLeader, why+", but this node is the leader"), true
 	case name == "" || v.Lease.mayAcquire():
-		return refuse(RequestReinit, textNoLeader, why+", but the cluster has no leader"), true
+		return refuseRequest(RequestReinit, textReinitWithoutLeader, why+", but the cluster has no leader"), true
 	case primary:
-		return refuse(RequestReinit, "PostgreSQL is running as primary, can not reinitialize",
+		return refuseRequest(RequestReinit, "PostgreSQL is running as primary, can not reinitialize",
 			why+", but PostgreSQL is running as primary"), true
 	case v.Server.Process == ProcessUnknown:
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: why + ", but the guard process is not responding",
-			Wake: shortInterval}, true
+			Wake: leaderlessCycleInterval}, true
 	case v.Server.Process == ProcessNone:
-		return cloning(v, c, name, why, v.Reinit.FromLeader), true
+		return decideClone(v, c, name, why, v.Reinit.FromLeader), true
 	}
-	d := Decision{Reason: ReasonReinit, Detail: why, Wake: shortInterval}
+	d := Decision{Reason: ReasonReinit, Detail: why, Wake: leaderlessCycleInterval}
 	if ok, reason := leaderTimelineKnown(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+reason
 		return d, true
 	}
 	d.Detail += "; stopping PostgreSQL first"
-	return attempt(v, TaskStop, d, Stop{}), true
+	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
 }

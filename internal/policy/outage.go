@@ -2,10 +2,10 @@ package policy
 
 import "fmt"
 
-// dcsOutage decides while the DCS is unreachable, which does not mean that the lease is lost. A leader serves until it
+// decideDuringDCSOutage decides while the DCS is unreachable, which does not mean that the lease is lost. A leader serves until it
 // must be fenced, or continues on failsafe grants. A replica keeps running, and is not promoted. A fenced primary is
 // restarted read-only.
-func dcsOutage(v View, c Config) Decision {
+func decideDuringDCSOutage(v View, c Config) Decision {
 	d := Decision{Reason: ReasonDCSUnreachable, Wake: dcsRetryInterval}
 	switch {
 	case !v.Store.Known:
@@ -14,16 +14,16 @@ func dcsOutage(v View, c Config) Decision {
 	case v.Lease.Open:
 		left := v.Lease.Remaining - v.Self.FenceHeadStart
 		d.Detail = fmt.Sprintf("the DCS has been unreachable for %v; this node remains the leader for another %v",
-			round(v.Store.SinceRead),
-			round(left))
+			roundForDisplay(v.Store.SinceRead),
+			roundForDisplay(left))
 		d.Wake = min(dcsRetryInterval, max(left, 0)/3)
 		return d
 	}
-	d.Detail = fmt.Sprintf("the DCS has been unreachable for %v", round(v.Store.SinceRead))
+	d.Detail = fmt.Sprintf("the DCS has been unreachable for %v", roundForDisplay(v.Store.SinceRead))
 	startable := v.Server.Data == DataReady && v.Server.Incomplete == ""
 	if v.Server.Process == ProcessNone && startable && v.LastTask.Kind == TaskFence && !c.Dynamic.Pause {
 		d.Detail += "; starting PostgreSQL read-only, without an upstream"
-		return attempt(v, TaskStartReplica, d, StartReplica{})
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
 	return d
 }

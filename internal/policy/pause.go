@@ -5,48 +5,48 @@ import (
 	"time"
 )
 
-// paused decides while the cluster is paused (Patroni's maintenance mode). The leader renews its lease, and a member
+// decideWhilePaused decides while the cluster is paused (Patroni's maintenance mode). The leader renews its lease, and a member
 // acquires the lease only if an unscheduled request names it. PostgreSQL is neither started nor stopped, except to
 // complete an operator's request. The guard has no deadline meanwhile.
-func paused(v View, c Config) Decision {
+func decideWhilePaused(v View, c Config) Decision {
 	otherLeader := v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name
 	demoted := v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone
 	rejoining := v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind
 	switch {
 	case v.Lease.Open && v.Lease.Verdict == VerdictHeld && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
-		d := standbyLeader(v, c)
+		d := decideAsStandbyLeader(v, c)
 		d.Detail = "the cluster is paused; " + d.Detail
 		if d.Reason == ReasonDiverged || d.Reason == ReasonWALMissing {
 			d.Actions = nil
 		}
 		return d
 	case v.Lease.Open && v.Lease.Verdict == VerdictHeld:
-		return pausedLeader(v, c)
+		return decidePausedLeader(v, c)
 	case v.Server.StartPending && v.Server.Process == ProcessNone && otherLeader:
-		d := follower(v, c)
+		d := decideAsFollower(v, c)
 		d.Detail = "starting PostgreSQL on request while the cluster is paused; " + d.Detail
 		return d
 	case (demoted || rejoining) && otherLeader:
-		d := follower(v, c)
+		d := decideAsFollower(v, c)
 		d.Detail = "completing a switchover while the cluster is paused; " + d.Detail
 		return d
-	case mayResume(v) && v.Cluster.Leader.Name == "" && v.Server.Process == ProcessNone:
-		d := noLeader(v, c)
+	case mayResumeAsLeader(v) && v.Cluster.Leader.Name == "" && v.Server.Process == ProcessNone:
+		d := decideWithoutLeader(v, c)
 		d.Detail = "completing a switchover while the cluster is paused; " + d.Detail
 		return d
-	case namesThisNode(v) && v.Cluster.Leader.Name == "" && v.Lease.mayAcquire():
-		if last := awaitedLeader(v, c); missingBytes(v) > 0 && last != "" && !requestOverrules(v, c) {
+	case failoverNamesThisNode(v) && v.Cluster.Leader.Name == "" && v.Lease.mayAcquire():
+		if last := resumableLastLeader(v, c); missingWALBytes(v) > 0 && last != "" && !failoverOverridesChecks(v, c) {
 			return awaitLastLeader(v, last)
 		}
-		if why := whySelfIneligible(v, c, missingBytes(v) == 0 || requestOverrules(v, c)); why != "" {
+		if why := whySelfIneligible(v, c, missingWALBytes(v) == 0 || failoverOverridesChecks(v, c)); why != "" {
 			return skipLeaderRace(v, ReasonNotEligible, "the cluster is paused, and this node is the requested candidate "+
 				"but cannot be promoted: "+why)
 		}
-		return acquire(v, "this node is the requested candidate in a paused cluster")
+		return acquireLease(v, "this node is the requested candidate in a paused cluster")
 	}
 	if v.Server.Role == RoleReplica && v.Server.Process == ProcessRunning && v.Cluster.Leader.Name != "" &&
 		v.Cluster.Leader.Name != v.Self.Name {
-		d := following(v, c, v.Cluster.Leader.Name)
+		d := keepStreaming(v, c, v.Cluster.Leader.Name)
 		d.Detail = "the cluster is paused; " + d.Detail
 		if d.Reason == ReasonDiverged {
 			d.Actions = nil
@@ -62,15 +62,15 @@ func paused(v View, c Config) Decision {
 	return Decision{Reason: ReasonPaused, Detail: fmt.Sprintf("the cluster is paused; PostgreSQL is not managed (%s)", what)}
 }
 
-// pausedLeader keeps the lease while the cluster is paused. It releases the lease if PostgreSQL is no longer the
+// decidePausedLeader keeps the lease while the cluster is paused. It releases the lease if PostgreSQL is no longer the
 // primary or pre_promote refused the promotion, so that a request can name another member. A promotion that failed for
 // another reason is retried. The lease is not released while a server runs whose promotion the guard has authorized.
-func pausedLeader(v View, c Config) Decision {
+func decidePausedLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonPausedLeader, Detail: fmt.Sprintf("the cluster is paused; this node is the leader (epoch %d)",
 		v.Lease.Epoch)}
 	switch {
 	case v.Server.Role == RolePrimary:
-		if s, ok := switchover(v, c); ok {
+		if s, ok := handleSwitchover(v, c); ok {
 			return s
 		}
 	case v.Server.Process == ProcessRunning && v.Server.Role == RoleReplica && v.Server.Upstream == "?" &&
@@ -78,14 +78,14 @@ func pausedLeader(v View, c Config) Decision {
 		d.Detail += " and will be promoted when the cluster is resumed, because standby_cluster was removed"
 	case v.Server.Process == ProcessRunning && v.Server.Role == RoleReplica &&
 		(v.LastTask.Kind != TaskPromote || v.LastTask.Failed != ""):
-		return promoting(v, c)
+		return decidePromotion(v, c)
 	case v.Server.Process == ProcessForeign && v.Server.Role == RoleReplica:
 		d.Reason, d.Detail = ReasonReleasing, "the cluster is paused; releasing the lease because PostgreSQL was "+
 			"started as a replica outside pgregent"
 		d.Actions = []Action{Release{}}
 		return d
 	case v.Server.Process == ProcessNone && (v.Server.StartPending || stoppedBySwitchover(v)):
-		return leader(v, c)
+		return decideAsLeader(v, c)
 	case v.Server.Process == ProcessNone:
 		d.Reason, d.Detail = ReasonReleasing, "the cluster is paused; releasing the lease because PostgreSQL is not running"
 		d.Actions = []Action{Release{}}

@@ -20,12 +20,12 @@ type Candidate struct {
 	Transient bool
 }
 
-// Promotable evaluates all members other than v.Self for promotion. It returns the eligible members first, best to
+// EvaluateCandidates evaluates all members other than v.Self for promotion. It returns the eligible members first, best to
 // worst, followed by the others sorted by name. A request in the failover key is taken into account.
 //
 // Elections, switchovers, the REST API and the command line all use it. A caller outside the cluster passes as much of
 // the leader's View as it knows.
-func Promotable(v View, c Config) []Candidate {
+func EvaluateCandidates(v View, c Config) []Candidate {
 	all := make([]Candidate, len(v.Peers))
 	for i, p := range v.Peers {
 		p.Connected = p.Connected && runsPrimary(v) // only a running primary sends its remaining WAL
@@ -34,7 +34,7 @@ func Promotable(v View, c Config) []Candidate {
 	}
 	slices.SortStableFunc(all, func(a, b Candidate) int {
 		if !a.Eligible || !b.Eligible {
-			return boolFirst(a.Eligible, b.Eligible)
+			return compareTrueFirst(a.Eligible, b.Eligible)
 		}
 		return compareCandidates(a.Peer, b.Peer)
 	})
@@ -88,14 +88,14 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 	case p.Tags.NoFailover():
 		return "it is tagged nofailover", false
 	// If this node is also degraded, WAL positions decide as usual.
-	case p.Ineligible && !(v.Self.StepDown != "" && !v.Lease.Open && withinYieldPeriod(v, c)):
+	case p.Ineligible && !(v.Self.StepDown != "" && !v.Lease.Open && withinDeferralPeriod(v, c)):
 		return "it reports itself as ineligible" + detail, false
 	case !p.Running && (planned || p.Patroni):
 		return "its PostgreSQL is not responding", false
 	case !p.InRecovery && planned:
 		return "its PostgreSQL is not a replica", false
 	case !p.Patroni && p.StoreAge > c.Dynamic.TTL:
-		return fmt.Sprintf("it has not reached the DCS for %v", round(p.StoreAge)), true
+		return fmt.Sprintf("it has not reached the DCS for %v", roundForDisplay(p.StoreAge)), true
 	case p.End.LSN == 0:
 		return "its WAL position is unknown", true
 	}
@@ -113,18 +113,18 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 	}
 	asked := r.Err == nil && r.Candidate == p.Name && (r.Leader == "" || !planned) // the operator accepts data loss
 	// A switchover, or a failover that was requested before the leader was lost, must not lose commits.
-	accepted := asked && r.Leader == "" && (planned || requestOverrules(v, c))
+	accepted := asked && r.Leader == "" && (planned || failoverOverridesChecks(v, c))
 	if p.RolledBack && !accepted {
 		return "it has lost WAL that it had flushed and has not caught up yet", true
 	}
-	if why := whyAsync(v, c, p.Name, p.End.LSN); why != "" && !accepted {
+	if why := whyMayLackCommits(v, c, p.Name, p.End.LSN); why != "" && !accepted {
 		return why, false
 	}
-	if missing := missingBytesAt(v, p.End.LSN); missing > 0 && missingBytes(v) == 0 && !asked {
+	if missing := missingWALBytesAt(v, p.End.LSN); missing > 0 && missingWALBytes(v) == 0 && !asked {
 		// This holds on any timeline, and that member waits as well.
 		return fmt.Sprintf("it lacks %d bytes of the previous leader's WAL, which this node has", missing), false
 	}
-	if lag := lagBehind(v, p.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
+	if lag := lagBehindLeader(v, p.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
 		return fmt.Sprintf("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag,
 			c.Dynamic.MaximumLagOnFailover), true
 	}
@@ -149,11 +149,11 @@ func compareCandidates(a, b Peer) int {
 	if a.Connected && b.Connected {
 		byWAL, byPriority = cmp.Or(byPriority, replayed), byWAL
 	}
-	return cmp.Or(boolFirst(a.Connected, b.Connected), byWAL, boolFirst(a.Running, b.Running), byPriority,
-		boolFirst(!a.InRecovery, !b.InRecovery), replayed, cmp.Compare(a.Name, b.Name))
+	return cmp.Or(compareTrueFirst(a.Connected, b.Connected), byWAL, compareTrueFirst(a.Running, b.Running), byPriority,
+		compareTrueFirst(!a.InRecovery, !b.InRecovery), replayed, cmp.Compare(a.Name, b.Name))
 }
 
-func boolFirst(a, b bool) int {
+func compareTrueFirst(a, b bool) int {
 	switch {
 	case a == b:
 		return 0
@@ -198,8 +198,8 @@ func describeRejections(all []Candidate) string {
 	return strings.Join(why, "; ")
 }
 
-// lagBehind returns how many bytes a position is behind the last position that the leader published.
-func lagBehind(v View, at wal.LSN) int64 {
+// lagBehindLeader returns how many bytes a position is behind the last position that the leader published.
+func lagBehindLeader(v View, at wal.LSN) int64 {
 	end := v.Cluster.Status.Optime
 	if end <= at {
 		return 0
@@ -214,7 +214,7 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 	switch {
 	case v.Self.Ineligible != "":
 		return v.Self.Ineligible
-	case v.Self.StepDown != "" && !asked && yieldsToHealthier(v, c):
+	case v.Self.StepDown != "" && !asked && defersToHealthierMember(v, c):
 		return v.Self.StepDown
 	case v.Self.Tags.NoFailover() && !asked:
 		return "it is tagged nofailover"
@@ -231,10 +231,10 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 		return why
 	}
 	if s.Restore.Present {
-		return whyRestoredWaits(v)
+		return whyRestoredDataWaits(v)
 	}
 	if why := whyRolledBack(v); why != "" {
-		if acceptsLoss(v) {
+		if acceptsRolledBackData(v) {
 			return ""
 		}
 		return why
@@ -243,26 +243,26 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 		return why
 	}
 	// The previous leader and its target had all of its WAL, but a Patroni member may have been the leader since.
-	if why := whyAsync(v, c, v.Self.Name, s.Branch.End.LSN); why != "" && !forcedTakeover(v, c) {
+	if why := whyMayLackCommits(v, c, v.Self.Name, s.Branch.End.LSN); why != "" && !isForcedTakeover(v, c) {
 		return why
 	}
-	if lag := lagBehind(v, s.Branch.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
+	if lag := lagBehindLeader(v, s.Branch.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
 		return fmt.Sprintf("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag,
 			c.Dynamic.MaximumLagOnFailover)
 	}
 	return ""
 }
 
-// yieldsToHealthier reports whether this degraded node leaves the lease to a healthy member. It does so for a limited
+// defersToHealthierMember reports whether this degraded node leaves the lease to a healthy member. It does so for a limited
 // time: that member may be blocked by something not visible here, and a primary with a nearly full disk is better than
 // none. Without a lease record it never yields, because the waiting time is unknown and a replica's data is not
 // adopted.
-func yieldsToHealthier(v View, c Config) bool {
+func defersToHealthierMember(v View, c Config) bool {
 	better := func(p Candidate) bool { return p.Eligible && !p.Ineligible }
-	return v.Lease.Present && withinYieldPeriod(v, c) && (!peersFresh(v) || slices.ContainsFunc(Promotable(v, c), better))
+	return v.Lease.Present && withinDeferralPeriod(v, c) && (!peersFresh(v) || slices.ContainsFunc(EvaluateCandidates(v, c), better))
 }
 
-// withinYieldPeriod reports whether other members still have time to acquire the lease before a degraded one does.
-func withinYieldPeriod(v View, c Config) bool {
-	return !v.Lease.Present || v.Lease.VersionAge <= 2*v.Lease.TTL+targetTimeout(c)
+// withinDeferralPeriod reports whether other members still have time to acquire the lease before a degraded one does.
+func withinDeferralPeriod(v View, c Config) bool {
+	return !v.Lease.Present || v.Lease.VersionAge <= 2*v.Lease.TTL+releaseTargetTimeout(c)
 }

@@ -23,10 +23,10 @@ func TestHandoverFollowsPriority(t *testing.T) {
 	v := View{Peers: []Peer{replica("b", "1", 0x3000100), replica("c", "2", 0x3000000), replica("d", "2", 0x3000080)}}
 	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20}}
 	v.Server = Server{Process: ProcessRunning, Role: RolePrimary}
-	require.Equal(t, "d", Promotable(v, c)[0].Name)
+	require.Equal(t, "d", EvaluateCandidates(v, c)[0].Name)
 
 	v.Peers[0].Connected, v.Peers[1].Connected, v.Peers[2].Connected = false, false, false
-	require.Equal(t, "b", Promotable(v, c)[0].Name, "a member that is not streaming receives no more WAL")
+	require.Equal(t, "b", EvaluateCandidates(v, c)[0].Name, "a member that is not streaming receives no more WAL")
 }
 
 // Promotable orders the members by preference, and gives a reason for all but the best.
@@ -56,7 +56,7 @@ func TestPromotableGivesReasons(t *testing.T) {
 	v.Cluster.Status.Optime = 0x3000000
 	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20, TTL: 8 * time.Second}}
 	var got []string
-	for _, p := range Promotable(v, c) {
+	for _, p := range EvaluateCandidates(v, c) {
 		got = append(got, fmt.Sprintf("%s %v %v %s", p.Name, p.Eligible, p.Transient, p.Why))
 	}
 	require.Equal(t, []string{
@@ -73,9 +73,9 @@ func TestPromotableGivesReasons(t *testing.T) {
 	}, got)
 
 	v.Cluster.Failover = cluster.Failover{Candidate: "e"}
-	require.True(t, candidateByName(Promotable(v, c), "e").Eligible, "a manual failover accepts the lag")
+	require.True(t, candidateByName(EvaluateCandidates(v, c), "e").Eligible, "a manual failover accepts the lag")
 	v.Server = Server{}
-	require.True(t, candidateByName(Promotable(v, c), "j").Eligible, "a server that is down is started when there is no primary")
+	require.True(t, candidateByName(EvaluateCandidates(v, c), "j").Eligible, "a server that is down is started when there is no primary")
 }
 
 // A later timeline does not help a member that lacks some of the previous leader's WAL. It waits for members that have
@@ -86,12 +86,12 @@ func TestTheLastLeadersWALComesBeforeTimelines(t *testing.T) {
 	v.Server.Branch.End = v.Lease.Metadata.End
 	v.Peers = []Peer{{Name: "a", Polled: true, Reachable: true, End: wal.Position{Timeline: 3, LSN: 0x30007C8}}}
 	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20}}
-	a := Promotable(v, c)[0]
+	a := EvaluateCandidates(v, c)[0]
 	require.False(t, a.Eligible)
 	require.Equal(t, "it lacks 24 bytes of the previous leader's WAL, which this node has", a.Why)
 
 	v.Cluster.Failover.Candidate = "a"
-	require.True(t, Promotable(v, c)[0].Eligible, "a manual failover accepts the loss")
+	require.True(t, EvaluateCandidates(v, c)[0].Eligible, "a manual failover accepts the loss")
 }
 
 // The history key may be older than all remaining data. It disqualifies diverged members only if some member matches
@@ -118,7 +118,7 @@ func TestCrashedStandbyStartsToReadItsHistory(t *testing.T) {
 	v.Cluster.History.Lines = []cluster.HistoryEntry{{Timeline: 1, LSN: 0x3000100}}
 	v.Peers = []Peer{{Name: "b", Reachable: true, End: end, History: history}}
 	v.Server = Server{Data: DataReady, Process: ProcessNone, Branch: cluster.Branch{History: wal.History{Tip: 1}, End: end}}
-	require.Equal(t, []Action{StartReplica{}}, noLeader(v, Config{}).Actions)
+	require.Equal(t, []Action{StartReplica{}}, decideWithoutLeader(v, Config{}).Actions)
 
 	v.Server.Branch.History = history
 	require.Empty(t, whyDiverged(v))

@@ -9,8 +9,8 @@ import (
 const (
 	// minPromotionTimeout keeps a short ttl from aborting a promotion on a busy machine.
 	minPromotionTimeout = 10 * time.Second
-	// lastResortTimeout replaces a primary_start_timeout of 0 for a promotion that no other member can take over.
-	lastResortTimeout = 5 * time.Minute
+	// lastResortPromotionTimeout replaces a primary_start_timeout of 0 for a promotion that no other member can take over.
+	lastResortPromotionTimeout = 5 * time.Minute
 )
 
 // PromotionTimeout returns how long a promotion may go without replay progress before another member gets its chance:
@@ -20,22 +20,22 @@ func PromotionTimeout(c Config) time.Duration {
 	return min(timeout, cmp.Or(c.Dynamic.PrimaryStartTimeout, timeout))
 }
 
-// stalledPromotion aborts a promotion that makes no progress. Replay that advances is never interrupted, however long
+// abortStalledPromotion aborts a promotion that makes no progress. Replay that advances is never interrupted, however long
 // it takes. If no other member can take over, aborting only restarts PostgreSQL, and a single slow WAL record would
 // then never finish. That case waits for primary_start_timeout.
 //
 // Safety: the promotion may still complete at any moment, so the lease is not released here. Fence stops PostgreSQL
 // and closes the epoch, and a later decision releases the lease (rule R8).
-func stalledPromotion(v View, c Config) (Decision, bool) {
+func abortStalledPromotion(v View, c Config) (Decision, bool) {
 	promoting := v.Task.Kind == TaskPromote && v.Lease.Open && v.Server.Role != RolePrimary
 	if !promoting || v.Task.StalledFor < PromotionTimeout(c) || c.Dynamic.Pause {
 		return Decision{}, false
 	}
 	const why = "its promotion made no progress and was aborted"
-	d := refuseBusy(v, Decision{Reason: ReasonPromoteTimeout, Wake: time.Second,
-		Detail: fmt.Sprintf("promotion has made no progress for %v", round(v.Task.StalledFor))})
-	overdue := v.Task.StalledFor >= cmp.Or(c.Dynamic.PrimaryStartTimeout, lastResortTimeout)
-	successor, replaceable := replacement(v, c, true)
+	d := refuseRestartWhileBusy(v, Decision{Reason: ReasonPromoteTimeout, Wake: time.Second,
+		Detail: fmt.Sprintf("promotion has made no progress for %v", roundForDisplay(v.Task.StalledFor))})
+	overdue := v.Task.StalledFor >= cmp.Or(c.Dynamic.PrimaryStartTimeout, lastResortPromotionTimeout)
+	successor, replaceable := replacementLeader(v, c, true)
 	switch {
 	case v.Stopping || overdue:
 		d.Detail += "; stopping PostgreSQL"

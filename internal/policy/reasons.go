@@ -67,15 +67,15 @@ const (
 	ReasonStopped           Reason = "stopped"
 )
 
-// Explanation describes a Reason.
-type Explanation struct {
+// ReasonExplanation describes a Reason.
+type ReasonExplanation struct {
 	Reason Reason
 	Text   string
 }
 
-// Explain returns a description of every Reason, in the order of the constants.
-func Explain() []Explanation {
-	return []Explanation{
+// ReasonExplanations returns a description of every Reason, in the order of the constants.
+func ReasonExplanations() []ReasonExplanation {
+	return []ReasonExplanation{
 		{ReasonLeader, "This node holds the lease and the leader key, and PostgreSQL is running as primary. The " +
 			"agent renews the lease."},
 		{ReasonStandbyLeader, "This node holds the lease in a standby cluster. PostgreSQL replicates from the remote " +

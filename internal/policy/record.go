@@ -19,8 +19,8 @@ import (
 // repeats it. Everything that a decision depends on survives the round trip. The keys are the Go field names, zero values
 // are omitted, durations use Go syntax, and lists of named entries are written as objects keyed by name.
 
-// unrecorded reports whether a field is left out. Such fields affect no decision, and are large or may hold a password.
-func unrecorded(of reflect.Type, field string) bool {
+// isFieldOmitted reports whether a field is left out. Such fields affect no decision, and are large or may hold a password.
+func isFieldOmitted(of reflect.Type, field string) bool {
 	switch of {
 	case reflect.TypeFor[cluster.Config]():
 		return field == "Raw"
@@ -35,19 +35,23 @@ func unrecorded(of reflect.Type, field string) bool {
 }
 
 // MarshalJSON encodes the view without secrets.
-func (v View) MarshalJSON() ([]byte, error) { return json.Marshal(compactOrZero(reflect.ValueOf(v))) }
+func (v View) MarshalJSON() ([]byte, error) {
+	return json.Marshal(toCompactJSONOrZero(reflect.ValueOf(v)))
+}
 
 // UnmarshalJSON decodes the output of MarshalJSON.
-func (v *View) UnmarshalJSON(b []byte) error { return decodeRecord(b, v) }
+func (v *View) UnmarshalJSON(b []byte) error { return decodeCompactJSON(b, v) }
 
 // MarshalJSON encodes the configuration without secrets.
-func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(compactOrZero(reflect.ValueOf(c))) }
+func (c Config) MarshalJSON() ([]byte, error) {
+	return json.Marshal(toCompactJSONOrZero(reflect.ValueOf(c)))
+}
 
 // UnmarshalJSON decodes the output of MarshalJSON.
-func (c *Config) UnmarshalJSON(b []byte) error { return decodeRecord(b, c) }
+func (c *Config) UnmarshalJSON(b []byte) error { return decodeCompactJSON(b, c) }
 
-// compact converts v to a JSON value without zero fields. It returns nil if v itself is zero.
-func compact(v reflect.Value) any {
+// toCompactJSON converts v to a JSON value without zero fields. It returns nil if v itself is zero.
+func toCompactJSON(v reflect.Value) any {
 	if v.IsZero() {
 		return nil
 	}
@@ -61,36 +65,36 @@ func compact(v reflect.Value) any {
 	}
 	switch v.Kind() {
 	case reflect.Pointer:
-		return compactOrZero(v.Elem())
+		return toCompactJSONOrZero(v.Elem())
 	case reflect.Struct:
 		fields := map[string]any{}
 		for i := range v.NumField() {
-			if f := v.Type().Field(i); !unrecorded(v.Type(), f.Name) {
-				put(fields, f.Name, compact(v.Field(i)))
+			if f := v.Type().Field(i); !isFieldOmitted(v.Type(), f.Name) {
+				setIfNotNil(fields, f.Name, toCompactJSON(v.Field(i)))
 			}
 		}
 		return fields
 	case reflect.Slice:
-		return compactList(v)
+		return sliceToCompactJSON(v)
 	case reflect.Map:
 		entries := map[string]any{}
 		for _, k := range v.MapKeys() {
-			entries[k.String()] = compactOrZero(v.MapIndex(k))
+			entries[k.String()] = toCompactJSONOrZero(v.MapIndex(k))
 		}
 		return entries
 	}
 	return v.Interface()
 }
 
-func put(fields map[string]any, name string, value any) {
+func setIfNotNil(fields map[string]any, name string, value any) {
 	if value != nil {
 		fields[name] = value
 	}
 }
 
-// compactOrZero is like compact but also represents a zero value.
-func compactOrZero(v reflect.Value) any {
-	switch inner := compact(v); {
+// toCompactJSONOrZero is like compact but also represents a zero value.
+func toCompactJSONOrZero(v reflect.Value) any {
+	switch inner := toCompactJSON(v); {
 	case inner != nil:
 		return inner
 	case v.Kind() == reflect.Struct:
@@ -99,11 +103,11 @@ func compactOrZero(v reflect.Value) any {
 	return v.Interface()
 }
 
-// compactList converts a slice to a JSON array, or to an object keyed by name if its entries are named and sorted.
-func compactList(v reflect.Value) any {
+// sliceToCompactJSON converts a slice to a JSON array, or to an object keyed by name if its entries are named and sorted.
+func sliceToCompactJSON(v reflect.Value) any {
 	list, entries, last := make([]any, v.Len()), map[string]any{}, ""
 	for i := range list {
-		list[i] = compactOrZero(v.Index(i))
+		list[i] = toCompactJSONOrZero(v.Index(i))
 		entry, _ := list[i].(map[string]any)
 		name, _ := entry[nameField].(string)
 		if name > last {
@@ -119,18 +123,18 @@ func compactList(v reflect.Value) any {
 
 const nameField = "Name"
 
-// decodeRecord decodes the JSON form of a value that compact produced.
-func decodeRecord(b []byte, into any) error {
+// decodeCompactJSON decodes the JSON form of a value that compact produced.
+func decodeCompactJSON(b []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
 	var from any
 	if err := d.Decode(&from); err != nil {
 		return err
 	}
-	return fill(reflect.ValueOf(into).Elem(), from)
+	return setFromJSON(reflect.ValueOf(into).Elem(), from)
 }
 
-func fill(v reflect.Value, from any) error {
+func setFromJSON(v reflect.Value, from any) error {
 	if from == nil {
 		return nil
 	}
@@ -150,12 +154,12 @@ func fill(v reflect.Value, from any) error {
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		return fill(v.Elem(), from)
+		return setFromJSON(v.Elem(), from)
 	case reflect.Struct, reflect.Map, reflect.Slice:
-		return fillComposite(v, from)
+		return setCompositeFromJSON(v, from)
 	case reflect.Interface:
 		if n, ok := from.(json.Number); ok {
-			from = numberOf(n)
+			from = convertJSONNumber(n)
 		}
 		v.Set(reflect.ValueOf(from))
 		return nil
@@ -167,8 +171,8 @@ func fill(v reflect.Value, from any) error {
 	return json.Unmarshal(b, v.Addr().Interface())
 }
 
-// numberOf converts n to an int or float64, as the decoders of DCS keys do.
-func numberOf(n json.Number) any {
+// convertJSONNumber converts n to an int or float64, as the decoders of DCS keys do.
+func convertJSONNumber(n json.Number) any {
 	if i, err := strconv.Atoi(n.String()); err == nil {
 		return i
 	}
@@ -176,14 +180,14 @@ func numberOf(n json.Number) any {
 	return f
 }
 
-func fillComposite(v reflect.Value, from any) error {
+func setCompositeFromJSON(v reflect.Value, from any) error {
 	entries, named := from.(map[string]any)
 	list, listed := from.([]any)
 	switch {
 	case v.Kind() == reflect.Struct && named:
 		for name, value := range entries {
 			if f := v.FieldByName(name); f.IsValid() { // another version may record other fields
-				if err := fill(f, value); err != nil {
+				if err := setFromJSON(f, value); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
 				}
 			}
@@ -193,7 +197,7 @@ func fillComposite(v reflect.Value, from any) error {
 		v.Set(reflect.MakeMap(v.Type()))
 		for name, value := range entries {
 			one := reflect.New(v.Type().Elem()).Elem()
-			if err := fill(one, value); err != nil {
+			if err := setFromJSON(one, value); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
 			v.SetMapIndex(reflect.ValueOf(name).Convert(v.Type().Key()), one)
@@ -211,7 +215,7 @@ func fillComposite(v reflect.Value, from any) error {
 	}
 	v.Set(reflect.MakeSlice(v.Type(), len(list), len(list)))
 	for i, value := range list {
-		if err := fill(v.Index(i), value); err != nil {
+		if err := setFromJSON(v.Index(i), value); err != nil {
 			return err
 		}
 	}

@@ -29,7 +29,7 @@ func full(t *testing.T, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if !unrecorded(v.Type(), v.Type().Field(i).Name) {
+			if !isFieldOmitted(v.Type(), v.Type().Field(i).Name) {
 				full(t, v.Field(i))
 			}
 		}

@@ -22,18 +22,18 @@ type Restore struct {
 	Action   string // the configured recovery_target_action
 }
 
-// recovering starts a backup read-only while the cluster has no leader, so that it recovers as configured.
-func recovering(v View, d Decision) Decision {
+// startBackupRecovery starts a backup read-only while the cluster has no leader, so that it recovers as configured.
+func startBackupRecovery(v View, d Decision) Decision {
 	d.Detail = "no leader; recovering the backup in the data directory"
 	if v.Server.Restore.Target != "" {
 		d.Detail += " to " + v.Server.Restore.Target
 	}
-	return attempt(v, TaskStartReplica, d, StartReplica{})
+	return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 }
 
-// restored decides for restored data while the cluster has no leader.
-func restored(v View, c Config) Decision {
-	if why := whyRestoredWaits(v); why != "" {
+// decideRestoredData decides for restored data while the cluster has no leader.
+func decideRestoredData(v View, c Config) Decision {
+	if why := whyRestoredDataWaits(v); why != "" {
 		return skipLeaderRace(v, ReasonRestored, why)
 	}
 	if why := whySelfIneligible(v, c, false); why != "" {
@@ -42,19 +42,19 @@ func restored(v View, c Config) Decision {
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
 	}
-	return leaderRace(v, c, explicitlyChosen(v))
+	return runLeaderRace(v, c, failoverRequestedAfterRestore(v))
 }
 
-// explicitlyChosen reports whether an operator requested a failover to this node after its data was restored. A request
+// failoverRequestedAfterRestore reports whether an operator requested a failover to this node after its data was restored. A request
 // that already existed when this node first saw the lease may be one for which an earlier leader was demoted.
-func explicitlyChosen(v View) bool {
-	return namesThisNode(v) && v.Cluster.Failover.Leader == "" &&
-		(!v.Lease.Present || v.RequestedFor+shortInterval < v.Lease.VersionAge)
+func failoverRequestedAfterRestore(v View) bool {
+	return failoverNamesThisNode(v) && v.Cluster.Failover.Leader == "" &&
+		(!v.Lease.Present || v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge)
 }
 
-// whyRestoredWaits returns why restored data may not become the leader. If it returns "", neither the lag nor the
+// whyRestoredDataWaits returns why restored data may not become the leader. If it returns "", neither the lag nor the
 // history of the data matters.
-func whyRestoredWaits(v View) string {
+func whyRestoredDataWaits(v View) string {
 	r := v.Server.Restore
 	byRequest := fmt.Sprintf("to promote it, run pgregent failover --candidate %s --force", v.Self.Name)
 	switch {
@@ -63,19 +63,19 @@ func whyRestoredWaits(v View) string {
 		return fmt.Sprintf("recovery from a backup has not reached its target (%s); if it makes no more progress, "+
 			"the archive ends before the target. To promote it as it is, stop the agent, add \"%s = ''\" to "+
 			"postgresql.auto.conf, create an empty recovery.signal and start the agent", r.Target, parameter)
-	case explicitlyChosen(v):
+	case failoverRequestedAfterRestore(v):
 		return ""
 	case r.Prepared && r.Target != "" && r.Action != "promote":
 		return fmt.Sprintf("recovery from a backup is paused at its target (%s); check the data; %s", r.Target, byRequest)
-	case mayHaveData(v) != "":
-		return fmt.Sprintf("this node was restored from a backup, and %s may have newer data; %s", mayHaveData(v),
+	case memberThatMayHaveData(v) != "":
+		return fmt.Sprintf("this node was restored from a backup, and %s may have newer data; %s", memberThatMayHaveData(v),
 			byRequest)
 	}
 	return ""
 }
 
-// mayHaveData returns another member that has data of this cluster or whose state is unknown, or "" if there is none.
-func mayHaveData(v View) string {
+// memberThatMayHaveData returns another member that has data of this cluster or whose state is unknown, or "" if there is none.
+func memberThatMayHaveData(v View) string {
 	empty := []string{v.Self.Name, cluster.SlotName(v.Self.Name)}
 	for _, p := range v.Peers {
 		if !p.Reachable || p.Age > maxPeerAge || p.Patroni || p.Running || p.End.LSN != 0 || p.History.Known() {
@@ -97,9 +97,9 @@ func mayHaveData(v View) string {
 	return ""
 }
 
-// holdRestored leaves a point-in-time restore untouched while another member is the leader. Following the leader would
+// holdRestoredData leaves a point-in-time restore untouched while another member is the leader. Following the leader would
 // undo the restore, and only the operator knows its purpose.
-func holdRestored(v View, leader string) (Decision, bool) {
+func holdRestoredData(v View, leader string) (Decision, bool) {
 	if v.Server.Restore.Target == "" {
 		return Decision{}, false
 	}

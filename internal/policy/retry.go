@@ -26,24 +26,24 @@ type Attempt struct {
 // minUptime is how long a server must run before its start counts as successful.
 const minUptime = 10 * time.Second
 
-// countsAs returns the kind under which a task's failures are counted. A server that does not start as a primary does
+// retryKind returns the kind under which a task's failures are counted. A server that does not start as a primary does
 // not start as a replica either.
-func countsAs(kind TaskKind, impossible bool) TaskKind {
+func retryKind(kind TaskKind, impossible bool) TaskKind {
 	if kind == TaskStartPrimary || kind == TaskRestart && impossible {
 		return TaskStartReplica
 	}
 	return kind
 }
 
-func (t Retries) of(kind TaskKind) Attempt {
-	i := slices.IndexFunc(t, func(e Attempt) bool { return e.Kind == countsAs(kind, false) })
+func (t Retries) lastAttempt(kind TaskKind) Attempt {
+	i := slices.IndexFunc(t, func(e Attempt) bool { return e.Kind == retryKind(kind, false) })
 	if i < 0 {
 		return Attempt{}
 	}
 	return t[i]
 }
 
-func (t Retries) with(e Attempt) Retries {
+func (t Retries) withAttempt(e Attempt) Retries {
 	out := slices.DeleteFunc(slices.Clone(t), func(old Attempt) bool { return old.Kind == e.Kind })
 	if e.Failed == "" && e.SucceededAt == 0 {
 		return out
@@ -53,44 +53,44 @@ func (t Retries) with(e Attempt) Retries {
 
 // TaskFinished records the outcome of a task.
 func (t Retries) TaskFinished(o Outcome, at time.Duration) Retries {
-	e := t.of(countsAs(o.Kind, o.Permanent))
-	e.Kind = countsAs(o.Kind, o.Permanent)
+	e := t.lastAttempt(retryKind(o.Kind, o.Permanent))
+	e.Kind = retryKind(o.Kind, o.Permanent)
 	switch {
 	case o.Failed != "":
-		return t.failed(e, o, at)
+		return t.withFailure(e, o, at)
 	case e.Kind == TaskStartReplica:
 		e.SucceededAt = at
-		return t.with(e)
+		return t.withAttempt(e)
 	case e.Kind == TaskClone: // earlier start failures do not apply to the new data
-		return t.with(Attempt{Kind: TaskStartReplica}).with(Attempt{Kind: TaskClone, SucceededAt: at})
+		return t.withAttempt(Attempt{Kind: TaskStartReplica}).withAttempt(Attempt{Kind: TaskClone, SucceededAt: at})
 	}
-	return t.with(Attempt{Kind: e.Kind})
+	return t.withAttempt(Attempt{Kind: e.Kind})
 }
 
-// Crashed records that the server exited unexpectedly. Shortly after a start, that counts as a failed start.
-func (t Retries) Crashed(why string, at time.Duration) Retries {
-	e := t.of(TaskStartReplica)
+// ServerCrashed records that the server exited unexpectedly. Shortly after a start, that counts as a failed start.
+func (t Retries) ServerCrashed(why string, at time.Duration) Retries {
+	e := t.lastAttempt(TaskStartReplica)
 	if e.SucceededAt == 0 || at-e.SucceededAt >= minUptime {
 		return t
 	}
-	return t.failed(e, Outcome{Failed: "PostgreSQL exited right after starting: " + why}, at)
+	return t.withFailure(e, Outcome{Failed: "PostgreSQL exited right after starting: " + why}, at)
 }
 
-// Responded records that the server responds. Its start may already have been counted as failed because it timed out.
-func (t Retries) Responded(at time.Duration) Retries {
-	e := t.of(TaskStartReplica)
+// ServerResponded records that the server responds. Its start may already have been counted as failed because it timed out.
+func (t Retries) ServerResponded(at time.Duration) Retries {
+	e := t.lastAttempt(TaskStartReplica)
 	if e.Failed == "" || e.SucceededAt != 0 {
 		return t
 	}
 	e.SucceededAt = at
-	return t.with(e)
+	return t.withAttempt(e)
 }
 
-func (t Retries) failed(e Attempt, o Outcome, at time.Duration) Retries {
+func (t Retries) withFailure(e Attempt, o Outcome, at time.Duration) Retries {
 	if e.SucceededAt != 0 && at-e.SucceededAt >= minUptime {
 		e.Failures = 0 // the server ran long enough in between
 	}
-	return t.with(Attempt{Kind: e.Kind, Failed: o.Failed, Permanent: o.Permanent, Damaged: o.Damaged, Failures: e.Failures + 1,
+	return t.withAttempt(Attempt{Kind: e.Kind, Failed: o.Failed, Permanent: o.Permanent, Damaged: o.Damaged, Failures: e.Failures + 1,
 		At: at})
 }
 
@@ -102,42 +102,42 @@ func backoff(times int) time.Duration {
 	return min(time.Duration(times*times)*500*time.Millisecond, maxBackoff)
 }
 
-// Unstartable returns the error if the node should leave the lease to others because its server persistently fails to
+// PersistentStartError returns the error if the node should leave the lease to others because its server persistently fails to
 // start, and "" otherwise. The condition expires, because the node may be the only candidate. The others get one ttl to
 // take over, and more after each failure, so that members that all fail do not pass the lease around rapidly.
-func (t Retries) Unstartable(now, ttl time.Duration) string {
-	e := t.of(TaskStartReplica)
-	if !e.persistent() || now-e.At >= min(2*backoff(e.Failures), maxBackoff)+ttl {
+func (t Retries) PersistentStartError(now, ttl time.Duration) string {
+	e := t.lastAttempt(TaskStartReplica)
+	if !e.isPersistentFailure() || now-e.At >= min(2*backoff(e.Failures), maxBackoff)+ttl {
 		return ""
 	}
 	return e.Failed
 }
 
-// persistent reports whether a retry is unlikely to help.
-func (e Attempt) persistent() bool {
+// isPersistentFailure reports whether a retry is unlikely to help.
+func (e Attempt) isPersistentFailure() bool {
 	return e.Failed != "" && e.SucceededAt == 0 && (e.Permanent || e.Failures >= 3)
 }
 
 // needsClone reports whether the server fails to start because its data is damaged, and no clone was made recently.
 func (t Retries) needsClone(now time.Duration) bool {
-	e, copied := t.of(TaskStartReplica), t.of(TaskClone)
+	e, copied := t.lastAttempt(TaskStartReplica), t.lastAttempt(TaskClone)
 	return e.Damaged && e.SucceededAt == 0 && e.Failures >= 2 && (copied.SucceededAt == 0 || now-copied.SucceededAt > time.Hour)
 }
 
-// retryIn returns the time until a failed task may be retried, or 0 if it may run now.
-func retryIn(v View, kind TaskKind) time.Duration {
-	e := v.Retries.of(kind)
+// timeUntilRetry returns the time until a failed task may be retried, or 0 if it may run now.
+func timeUntilRetry(v View, kind TaskKind) time.Duration {
+	e := v.Retries.lastAttempt(kind)
 	if e.Failed == "" || e.SucceededAt != 0 {
 		return 0
 	}
 	return max(backoff(e.Failures)-(v.Now-e.At), 0)
 }
 
-// attempt adds an action that starts a task to d, unless that kind of task is backing off after a failure.
-func attempt(v View, kind TaskKind, d Decision, a Action) Decision {
-	if wait := retryIn(v, kind); wait > 0 {
+// startTaskUnlessBackingOff adds an action that starts a task to d, unless that kind of task is backing off after a failure.
+func startTaskUnlessBackingOff(v View, kind TaskKind, d Decision, a Action) Decision {
+	if wait := timeUntilRetry(v, kind); wait > 0 {
 		d.Detail = fmt.Sprintf("%s; the last attempt failed (%s); retrying in %v", d.Detail,
-			v.Retries.of(kind).Failed, round(wait))
+			v.Retries.lastAttempt(kind).Failed, roundForDisplay(wait))
 		d.Wake = max(wait, 5*time.Millisecond)
 		return d
 	}

@@ -18,12 +18,12 @@ func TestLateStartIsAStart(t *testing.T) {
 	for range 4 {
 		now += 24 * time.Hour
 		tries = tries.TaskFinished(late, now)
-		require.Empty(t, tries.Unstartable(now, 8*time.Second))
-		tries = tries.Responded(now + time.Second)
+		require.Empty(t, tries.PersistentStartError(now, 8*time.Second))
+		tries = tries.ServerResponded(now + time.Second)
 	}
 	late.Permanent = true
 	tries = tries.TaskFinished(late, now+time.Hour)
-	require.NotEmpty(t, tries.Unstartable(now+time.Hour, 8*time.Second))
-	tries = tries.Responded(now + time.Hour + time.Second)
-	require.Empty(t, tries.Unstartable(now+time.Hour+time.Second, 8*time.Second))
+	require.NotEmpty(t, tries.PersistentStartError(now+time.Hour, 8*time.Second))
+	tries = tries.ServerResponded(now + time.Hour + time.Second)
+	require.Empty(t, tries.PersistentStartError(now+time.Hour+time.Second, 8*time.Second))
 }

@@ -29,10 +29,10 @@ func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
 	return ""
 }
 
-// revocable reports whether this node may take part in an early failover. It may not while the leader's member key
+// mayJoinEarlyFailover reports whether this node may take part in an early failover. It may not while the leader's member key
 // reports asynchronous commits. Nor may it while that key still reports a replica: other members would later mistake
 // the old leader for one and might stream from it (see cluster.Cluster.Upstream).
-func revocable(v View, c Config) bool {
+func mayJoinEarlyFailover(v View, c Config) bool {
 	s, holder := v.Cluster.Sync, v.Lease.Holder
 	m, _ := v.Cluster.Member(holder)
 	return !v.Lease.Open && v.Lease.Held && holder != v.Self.Name && m.Role != cluster.RoleReplica && !m.AsyncCommit &&
@@ -40,23 +40,25 @@ func revocable(v View, c Config) bool {
 }
 
 // MonitorsLeader reports whether this node must monitor the reachability of the leader's host for early failover.
-func MonitorsLeader(v View, c Config) bool { return revocable(v, c) && v.Server.Role == RoleReplica }
+func MonitorsLeader(v View, c Config) bool {
+	return mayJoinEarlyFailover(v, c) && v.Server.Role == RoleReplica
+}
 
-// Revoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous standbys
+// LeaseRevoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous standbys
 // has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
-func Revoked(v View, c Config) bool {
-	return revocable(v, c) && v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0 && hasQuorum(v.Cluster.Sync, v, isDisconnected)
+func LeaseRevoked(v View, c Config) bool {
+	return mayJoinEarlyFailover(v, c) && v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0 && hasSyncQuorum(v.Cluster.Sync, v, isDisconnected)
 }
 
 func isDisconnected(p Peer) bool { return p.Disconnected }
 
 func cannotReachLeader(p Peer) bool {
-	return p.Disconnected || p.LeaderUnreachable && p.Age <= shortInterval
+	return p.Disconnected || p.LeaderUnreachable && p.Age <= leaderlessCycleInterval
 }
 
-// hasQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one of
+// hasSyncQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one of
 // themselves.
-func hasQuorum(s cluster.Sync, v View, pred func(Peer) bool) bool {
+func hasSyncQuorum(s cluster.Sync, v View, pred func(Peer) bool) bool {
 	have := 1
 	for _, p := range v.Peers {
 		if p.Reachable && s.IsVoter(p.Name) && pred(p) {
@@ -66,16 +68,16 @@ func hasQuorum(s cluster.Sync, v View, pred func(Peer) bool) bool {
 	return have > s.Quorum
 }
 
-// isolated reports whether the DCS lists members other than this node and the leader, and none of them responds. This
+// isIsolated reports whether the DCS lists members other than this node and the leader, and none of them responds. This
 // node is then the partitioned one. If every standby has every commit, it needs no agreement, and would otherwise
 // replace a leader that all other members can reach.
-func isolated(v View) bool {
+func isIsolated(v View) bool {
 	others := false
 	for _, m := range v.Cluster.Members {
 		if m.Name == v.Self.Name || m.Name == v.Lease.Holder || m.APIURL == "" {
 			continue
 		}
-		if p, _ := peer(v, m.Name); p.Reachable {
+		if p, _ := peerByName(v, m.Name); p.Reachable {
 			return false
 		}
 		others = true
@@ -97,10 +99,10 @@ func revokeBackingOff(v View) bool {
 	return v.LastTask.Kind == TaskDisconnect && v.LastTask.Ago < v.Lease.HolderUnreachableFor/4 && !slices.ContainsFunc(v.Peers, isDisconnected)
 }
 
-// revoke decides while the leader's host is unreachable. A synchronous standby that can still reach it vetoes the early
+// decideEarlyFailover decides while the leader's host is unreachable. A synchronous standby that can still reach it vetoes the early
 // failover, because then only the network path has failed.
-func revoke(v View, c Config) (Decision, bool) {
-	if !revocable(v, c) || v.Lease.mayAcquire() || !v.Server.Responsive || v.Server.Role != RoleReplica {
+func decideEarlyFailover(v View, c Config) (Decision, bool) {
+	if !mayJoinEarlyFailover(v, c) || v.Lease.mayAcquire() || !v.Server.Responsive || v.Server.Role != RoleReplica {
 		return Decision{}, false
 	}
 	holder, unreachable := v.Lease.Holder, v.Lease.HolderUnreachableFor
@@ -112,9 +114,9 @@ func revoke(v View, c Config) (Decision, bool) {
 	case unreachable == 0:
 		return Decision{}, false
 	}
-	d.Detail = fmt.Sprintf("the leader %s has been unreachable for %v", holder, round(unreachable))
+	d.Detail = fmt.Sprintf("the leader %s has been unreachable for %v", holder, roundForDisplay(unreachable))
 	for _, p := range v.Peers {
-		if p.Reachable && p.Age <= shortInterval && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
+		if p.Reachable && p.Age <= leaderlessCycleInterval && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
 			d.Detail += fmt.Sprintf(", but %s can still reach it", p.Name)
 			return d, true
 		}
@@ -126,9 +128,9 @@ func revoke(v View, c Config) (Decision, bool) {
 		d.Detail += ", but disconnecting from it failed (" + v.LastTask.Failed + "); retrying later"
 	case revokeBackingOff(v):
 		d.Detail += ", but it is still renewing its lease; retrying later"
-	case !isolated(v) && hasQuorum(v.Cluster.Sync, v, cannotReachLeader):
+	case !isIsolated(v) && hasSyncQuorum(v.Cluster.Sync, v, cannotReachLeader):
 		d.Detail += "; disconnecting from it to start an early failover"
-		d = attempt(v, TaskDisconnect, d, Disconnect{})
+		d = startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{})
 	default:
 		d.Detail += "; checking whether the other synchronous standbys can reach it"
 	}

@@ -17,7 +17,7 @@ func TestFailedDisconnectIsReported(t *testing.T) {
 		Server:   Server{Responsive: true, Role: RoleReplica},
 		LastTask: Outcome{Kind: TaskDisconnect, Failed: "the replay is paused"},
 	}
-	d, ok := revoke(v, Config{Dynamic: cluster.Dynamic{SynchronousMode: "on", EarlyFailover: true}})
+	d, ok := decideEarlyFailover(v, Config{Dynamic: cluster.Dynamic{SynchronousMode: "on", EarlyFailover: true}})
 	require.True(t, ok)
 	require.Empty(t, d.Actions)
 	require.Contains(t, d.Detail, v.LastTask.Failed)

@@ -31,7 +31,7 @@ func flushedWAL(v View) cluster.FlushedWAL {
 	if v.Cluster.Config.StandbyCluster || v.Lease.Metadata.StandbyLeader {
 		return cluster.FlushedWAL{} // The WAL comes from the remote cluster, which still has it.
 	}
-	return v.Lease.Metadata.Flushed.For(v.Server.SystemID)
+	return v.Lease.Metadata.Flushed.ForSystemID(v.Server.SystemID)
 }
 
 // endsBefore reports whether WAL that ends at end lacks the position at. WAL on a later timeline does not: a promotion
@@ -40,9 +40,9 @@ func endsBefore(end, at wal.Position) bool {
 	return end.LSN != 0 && end.Timeline <= at.Timeline && end.LSN < at.LSN
 }
 
-// lostBytes returns how much WAL this node is known to have lost. An asynchronous standby that has lost WAL is only a
+// lostWALBytes returns how much WAL this node is known to have lost. An asynchronous standby that has lost WAL is only a
 // lagging standby, so the result is 0 for it.
-func lostBytes(v View) int64 {
+func lostWALBytes(v View) int64 {
 	s, flushed := v.Server, flushedWAL(v)
 	expected := []wal.Position{s.Rollback.Flushed}
 	wasPrimary := flushed.Primary == v.Self.Name
@@ -59,27 +59,27 @@ func lostBytes(v View) int64 {
 	return lost
 }
 
-// isOverwritten reports whether the local WAL ends in a range that exists in two versions.
-func isOverwritten(v View) bool {
+// endsInOverwrittenWAL reports whether the local WAL ends in a range that exists in two versions.
+func endsInOverwrittenWAL(v View) bool {
 	end, overwritten := v.Server.Branch.End, flushedWAL(v).Overwritten
 	return end.LSN != 0 && end.Timeline == overwritten.Timeline && end.LSN <= overwritten.LSN
 }
 
-// RolledBack reports whether this node may lack commits that it once had. Such a node neither becomes the leader nor
+// IsRolledBack reports whether this node may lack commits that it once had. Such a node neither becomes the leader nor
 // counts toward another candidate's quorum, unless an operator forces a failover to it.
-func RolledBack(v View) bool { return whyRolledBack(v) != "" }
+func IsRolledBack(v View) bool { return whyRolledBack(v) != "" }
 
 // whyRolledBack describes the evidence for RolledBack, or returns "" if there is none.
 func whyRolledBack(v View) string {
 	end, promotion := v.Server.Branch.End, v.Lease.Metadata.Promotion
 	forced := v.Lease.Open && promotion.Timeline > end.Timeline && promotion.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
 	switch {
-	case (v.Server.Rollback.Overwrote || isOverwritten(v)) && !forced:
+	case (v.Server.Rollback.Overwrote || endsInOverwrittenWAL(v)) && !forced:
 		return fmt.Sprintf("a primary ran on a rolled-back data directory, so timeline %d exists in two versions "+
 			"and this member may lack acknowledged commits", end.Timeline)
-	case lostBytes(v) > 0:
+	case lostWALBytes(v) > 0:
 		return fmt.Sprintf("the data directory was rolled back: its WAL ends at %v, at least %d bytes before the "+
-			"position that this member had flushed", end, lostBytes(v))
+			"position that this member had flushed", end, lostWALBytes(v))
 	}
 	return ""
 }
@@ -108,17 +108,17 @@ func whyPrimaryLostWAL(v View) string {
 	return whyRolledBack(v)
 }
 
-// releaseRolledBack releases the lease of a leader that has lost WAL and does not run as primary.
-func releaseRolledBack(v View, c Config) (Decision, bool) {
+// releaseIfRolledBack releases the lease of a leader that has lost WAL and does not run as primary.
+func releaseIfRolledBack(v View, c Config) (Decision, bool) {
 	why := whyRolledBack(v)
 	if why == "" {
 		return Decision{}, false
 	}
-	if v.Server.ReplayingLocalWAL && v.LastTask.Ago < startTimeout(v, c) {
-		return Decision{Reason: ReasonStarting, Wake: shortInterval / 5,
+	if v.Server.ReplayingLocalWAL && v.LastTask.Ago < primaryStartTimeout(v, c) {
+		return Decision{Reason: ReasonStarting, Wake: leaderlessCycleInterval / 5,
 			Detail: "waiting for PostgreSQL to replay its local WAL before the promotion"}, true
 	}
-	d := Decision{Reason: ReasonRolledBack, Detail: why + "; releasing the lease", Wake: shortInterval,
+	d := Decision{Reason: ReasonRolledBack, Detail: why + "; releasing the lease", Wake: leaderlessCycleInterval,
 		Actions: []Action{Release{Unable: true}}}
 	if v.Server.StartedAs == RolePrimary { // An earlier promotion may still complete.
 		d.Actions = []Action{Fence{Why: why}}
@@ -126,32 +126,32 @@ func releaseRolledBack(v View, c Config) (Decision, bool) {
 	return d, true
 }
 
-// measureOverwritten finds the end of the WAL that a fenced primary wrote on rolled-back data, so that the release can
+// findOverwrittenWALEnd finds the end of the WAL that a fenced primary wrote on rolled-back data, so that the release can
 // record it. After a failure the release goes ahead and records the whole timeline.
-func measureOverwritten(v View) (Decision, bool) {
+func findOverwrittenWALEnd(v View) (Decision, bool) {
 	s := v.Server
-	measurable := s.Process == ProcessNone && s.Data == DataReady && v.Retries.of(TaskFindWALEnd).Failed == ""
+	measurable := s.Process == ProcessNone && s.Data == DataReady && v.Retries.lastAttempt(TaskFindWALEnd).Failed == ""
 	if !s.Rollback.Overwrote || s.Branch.End.LSN != 0 || !measurable {
 		return Decision{}, false
 	}
-	return Decision{Reason: ReasonReleasing, Wake: shortInterval, Actions: []Action{FindWALEnd{}},
+	return Decision{Reason: ReasonReleasing, Wake: leaderlessCycleInterval, Actions: []Action{FindWALEnd{}},
 		Detail: "finding the end of the local WAL before releasing the lease"}, true
 }
 
-// rolledBack decides for a node that has lost WAL while the cluster has no leader. The data is treated like a restored
+// decideRolledBack decides for a node that has lost WAL while the cluster has no leader. The data is treated like a restored
 // backup: it is started read-only, and it becomes the primary, on a new timeline, only if an operator asks for that or
 // no other member can have data.
-func rolledBack(v View, c Config) Decision {
+func decideRolledBack(v View, c Config) Decision {
 	why := whyRolledBack(v)
 	if v.Server.Process == ProcessNone {
-		d := Decision{Reason: ReasonRolledBack, Detail: why + "; starting PostgreSQL read-only", Wake: shortInterval}
-		return attempt(v, TaskStartReplica, d, StartReplica{})
+		d := Decision{Reason: ReasonRolledBack, Detail: why + "; starting PostgreSQL read-only", Wake: leaderlessCycleInterval}
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
-	if v.Server.ReplayingLocalWAL && !explicitlyChosen(v) {
-		return Decision{Reason: ReasonNoLeader, Wake: shortInterval,
+	if v.Server.ReplayingLocalWAL && !failoverRequestedAfterRestore(v) {
+		return Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval,
 			Detail: "no leader; waiting for PostgreSQL to replay its local WAL"}
 	}
-	if !acceptsLoss(v) {
+	if !acceptsRolledBackData(v) {
 		if v.Lease.SoleCandidate && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
 			return acquireToRelease(v, why)
 		}
@@ -163,7 +163,7 @@ func rolledBack(v View, c Config) Decision {
 	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
 	}
-	return leaderRace(v, c, true)
+	return runLeaderRace(v, c, true)
 }
 
 // acquireToRelease acquires a record that this node renewed in a pause, which no other member can acquire by waiting
@@ -178,20 +178,20 @@ func acquireToRelease(v View, why string) Decision {
 	case v.Lease.NeedVotes:
 		return requestVotes(v)
 	}
-	return Decision{Reason: ReasonAcquiring, Detail: why, Wake: shortInterval, Actions: []Action{Acquire{}}}
+	return Decision{Reason: ReasonAcquiring, Detail: why, Wake: leaderlessCycleInterval, Actions: []Action{Acquire{}}}
 }
 
-// acceptsLoss reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so that the
+// acceptsRolledBackData reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so that the
 // acquisition of the lease announces a promotion and thereby resets the recorded positions.
-func acceptsLoss(v View) bool {
-	onlyCopy := mayHaveData(v) == "" && len(v.Peers) == 0
-	return v.Server.Role == RoleReplica && (explicitlyChosen(v) || onlyCopy)
+func acceptsRolledBackData(v View) bool {
+	onlyCopy := memberThatMayHaveData(v) == "" && len(v.Peers) == 0
+	return v.Server.Role == RoleReplica && (failoverRequestedAfterRestore(v) || onlyCopy)
 }
 
-// aheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only what it
+// holdIfAheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only what it
 // has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL as soon as
 // the primary wrote past its position, and its data is not touched. The leader's TimelineInfo must be known.
-func aheadOfPrimary(v View, leader string) (Decision, bool) {
+func holdIfAheadOfPrimary(v View, leader string) (Decision, bool) {
 	timeline := v.Timeline.Branch.History.Tip
 	ahead := v.Timeline.Ahead || v.Server.Rollback.AheadOn == timeline
 	if !ahead || v.Cluster.Config.StandbyCluster || v.Server.Branch.End.Timeline != timeline {
@@ -213,9 +213,9 @@ func aheadOfPrimary(v View, leader string) (Decision, bool) {
 	return d, true
 }
 
-// mayHaveOtherVersion reports whether the local WAL may be another version of a timeline in the leader's history.
+// mayHaveOtherTimelineVersion reports whether the local WAL may be another version of a timeline in the leader's history.
 // Neither streaming nor pg_rewind can detect that, so the member must be reinitialized.
-func mayHaveOtherVersion(v View) bool {
+func mayHaveOtherTimelineVersion(v View) bool {
 	end, overwritten := v.Server.Branch.End, flushedWAL(v).Overwritten
 	for _, s := range v.Timeline.Branch.History.Switches {
 		switch {

@@ -27,36 +27,36 @@ func demotedToStandby(v View) bool {
 		v.LastTask.Ago < 30*time.Second && v.Server.Data == DataReady && !v.Stopping
 }
 
-// standbyLeader decides for the lease holder of a standby cluster.
-func standbyLeader(v View, c Config) Decision {
+// decideAsStandbyLeader decides for the lease holder of a standby cluster.
+func decideAsStandbyLeader(v View, c Config) Decision {
 	if runsPrimary(v) {
-		return attempt(v, TaskDemote, Decision{Reason: ReasonStandbyLeader, Wake: shortInterval,
+		return startTaskUnlessBackingOff(v, TaskDemote, Decision{Reason: ReasonStandbyLeader, Wake: leaderlessCycleInterval,
 			Detail: "converting to a standby cluster; shutting down the primary and sending its remaining WAL"},
 			Demote{Target: cluster.RemotePrimary, Force: true})
 	}
 	for _, other := range []func() (Decision, bool){
 		func() (Decision, bool) {
-			return ineligibleLeader(v, c), v.Self.Ineligible != "" || v.Self.StepDown != ""
+			return decideIneligibleLeader(v, c), v.Self.Ineligible != "" || v.Self.StepDown != ""
 		},
 		func() (Decision, bool) {
-			return leaderUnresponsive(v, c), v.Server.Process == ProcessRunning && !v.Server.Responsive
+			return decideUnresponsiveLeader(v, c), v.Server.Process == ProcessRunning && !v.Server.Responsive
 		},
-		func() (Decision, bool) { return switchover(v, c) },
+		func() (Decision, bool) { return handleSwitchover(v, c) },
 	} {
 		if d, ok := other(); ok && (d.PollPeers || len(d.Actions) > 0) {
 			return d
 		}
 	}
-	d := followRemote(v, c)
+	d := followRemoteCluster(v, c)
 	if len(d.Actions) == 0 && !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
 		d.Actions = []Action{WriteInitialize{SystemID: v.Server.SystemID}}
 	}
 	return d
 }
 
-// followRemote keeps the standby leader replicating from the remote cluster. The server stays readable while the remote
+// followRemoteCluster keeps the standby leader replicating from the remote cluster. The server stays readable while the remote
 // cluster is unreachable or behind, because the remote cluster may need to fetch the missing WAL from it.
-func followRemote(v View, c Config) Decision {
+func followRemoteCluster(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStandbyLeader, Wake: c.Dynamic.LoopWait}
 	known, why := leaderTimelineKnown(v, cluster.RemotePrimary)
 	asked := v.Timeline.Member == cluster.RemotePrimary && v.Timeline.Age <= maxProbeAge
@@ -65,7 +65,7 @@ func followRemote(v View, c Config) Decision {
 	}
 	switch s := v.Server; {
 	case known || !asked:
-		d = follow(v, c, cluster.RemotePrimary)
+		d = followLeader(v, c, cluster.RemotePrimary)
 		if d.Reason == ReasonFollower {
 			d.Reason, d.Detail = ReasonStandbyLeader, fmt.Sprintf("this node is the standby leader (epoch %d, WAL position %v)",
 				v.Lease.Epoch,
@@ -73,9 +73,9 @@ func followRemote(v View, c Config) Decision {
 		}
 	case s.Process == ProcessNone:
 		d.Detail = "starting PostgreSQL as the standby leader; " + why
-		return attempt(v, TaskStartReplica, d, StartReplica{})
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	case s.Process == ProcessForeign:
-		return follow(v, c, cluster.RemotePrimary)
+		return followLeader(v, c, cluster.RemotePrimary)
 	default:
 		d.Detail = fmt.Sprintf("this node is the standby leader (epoch %d, WAL position %v); %s", v.Lease.Epoch, s.Branch.End,
 			why)
@@ -83,7 +83,7 @@ func followRemote(v View, c Config) Decision {
 			d.Actions = []Action{Follow{}}
 		}
 		if c.Dynamic.Remote.Host == "" {
-			return scheduledRestart(v, c, d)
+			return handleScheduledRestart(v, c, d)
 		}
 		d.Wake = time.Second
 	}
@@ -96,7 +96,7 @@ func followRemote(v View, c Config) Decision {
 // leaderBehind reports whether the probed server is on an earlier timeline and has no WAL that this node lacks. Such a
 // server is a replica that will catch up.
 func leaderBehind(v View) bool {
-	local, remote := branches(v)
+	local, remote := localAndLeaderBranches(v)
 	rel, _ := cluster.Compare(remote, local)
 	return rel == cluster.RelationBehind && remote.End.Timeline < local.End.Timeline
 }
@@ -126,7 +126,7 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 		return d, false
 	}
 	if l.Member != cluster.RemotePrimary {
-		d.Probe, d.Wake = cluster.RemotePrimary, shortInterval
+		d.Probe, d.Wake = cluster.RemotePrimary, leaderlessCycleInterval
 		d.Detail = "requesting the remote cluster's WAL position before promoting"
 		return d, true
 	}
@@ -137,7 +137,7 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 	}
 	d.Wake = 20 * time.Millisecond
 	if l.Age > reconnectTimeout {
-		d.Wake = shortInterval
+		d.Wake = leaderlessCycleInterval
 	}
 	d.Detail = fmt.Sprintf("waiting for the remote cluster's remaining WAL before promoting (it ends at %v, the "+
 		"local WAL at %v)",
@@ -154,7 +154,7 @@ func mayHandOver(v View, to Candidate) bool {
 	return to.Eligible && (to.Connected || isStandbyClusterReplica(v) && to.Running)
 }
 
-func handOver(v View, to Candidate) Action {
+func handOverAction(v View, to Candidate) Action {
 	if isStandbyClusterReplica(v) {
 		return Release{Target: to.Name}
 	}

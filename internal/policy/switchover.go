@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// switchover carries out the request in the failover key, on the leader. A request that cannot be carried out is
+// handleSwitchover carries out the request in the failover key, on the leader. A request that cannot be carried out is
 // cleared, and the reason is reported.
-func switchover(v View, c Config) (Decision, bool) {
+func handleSwitchover(v View, c Config) (Decision, bool) {
 	r := v.Cluster.Failover
 	if r.Err != nil || !r.Requested() {
 		return Decision{}, false
@@ -15,7 +15,7 @@ func switchover(v View, c Config) (Decision, bool) {
 	drop := func(format string, args ...any) (Decision, bool) {
 		why := fmt.Sprintf(format, args...)
 		return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
-			Wake: shortInterval}, true
+			Wake: leaderlessCycleInterval}, true
 	}
 	scheduled := !r.ScheduledAt.IsZero()
 	switch {
@@ -33,14 +33,14 @@ func switchover(v View, c Config) (Decision, bool) {
 		return drop("the scheduled switchover is %v overdue", (-v.ScheduledIn).Round(time.Second))
 	case r.Candidate == "" && c.Dynamic.Pause:
 		return drop("a switchover needs a candidate while the cluster is paused")
-	case v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < dueFor(v):
+	case v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < failoverRequestDueFor(v):
 		return drop("the demotion failed: %s", v.LastTask.Failed)
 	}
 	if !peersFresh(v) {
 		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested; polling the other members", PollPeers: true,
 			Wake: time.Second}, true
 	}
-	all := Promotable(v, c)
+	all := EvaluateCandidates(v, c)
 	to := bestCandidate(all)
 	if r.Candidate != "" {
 		to = candidateByName(all, r.Candidate)
@@ -48,9 +48,9 @@ func switchover(v View, c Config) (Decision, bool) {
 	switch {
 	case mayHandOver(v, to):
 		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested; handing over to " + to.Name,
-			Actions: []Action{handOver(v, to)}}, true
-	case (to.Eligible || to.Transient && r.Candidate != "") && dueFor(v) <= connectTimeout:
-		return awaitConnection(to.Name), true
+			Actions: []Action{handOverAction(v, to)}}, true
+	case (to.Eligible || to.Transient && r.Candidate != "") && failoverRequestDueFor(v) <= targetConnectTimeout:
+		return awaitTargetStreaming(to.Name), true
 	case r.Candidate == "":
 		return drop("no other member can be promoted: %s", describeRejections(all))
 	case to.Name == "":
@@ -59,13 +59,13 @@ func switchover(v View, c Config) (Decision, bool) {
 	return drop("the candidate %q cannot be promoted: %s", r.Candidate, to.Why)
 }
 
-// connectTimeout is how long a planned leader change waits for its target to stream from the leader.
-const connectTimeout = 5 * time.Second
+// targetConnectTimeout is how long a planned leader change waits for its target to stream from the leader.
+const targetConnectTimeout = 5 * time.Second
 
-// awaitConnection delays a switchover until the target streams. A clean shutdown sends the remaining WAL only to
+// awaitTargetStreaming delays a switchover until the target streams. A clean shutdown sends the remaining WAL only to
 // connected standbys, so handing over to any other member would lose acknowledged writes.
-func awaitConnection(target string) Decision {
+func awaitTargetStreaming(target string) Decision {
 	return Decision{Reason: ReasonSwitchover,
 		Detail: fmt.Sprintf("switchover requested; waiting for %s to stream from this node", target), PollPeers: true,
-		Wake: shortInterval}
+		Wake: leaderlessCycleInterval}
 }

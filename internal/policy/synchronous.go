@@ -19,7 +19,7 @@ import (
 // record unchanged, but updates the status key.
 func hasAllWAL(v View, at wal.LSN) bool {
 	l := v.Lease
-	return l.Present && !l.Held && l.Metadata.End.LSN != 0 && at >= l.Metadata.End.LSN && lagBehind(v, l.Metadata.End.LSN) == 0
+	return l.Present && !l.Held && l.Metadata.End.LSN != 0 && at >= l.Metadata.End.LSN && lagBehindLeader(v, l.Metadata.End.LSN) == 0
 }
 
 // LossAssessment describes how much of the previous leader's data a member has when it acquires the lease.
@@ -37,22 +37,22 @@ type LossAssessment struct {
 // AssessLoss returns the LossAssessment for this node if it acquires the lease now.
 func AssessLoss(v View, c Config) LossAssessment {
 	end := v.Server.Branch.End.LSN
-	i := LossAssessment{Complete: hasAllWAL(v, end), MissingBytes: max(missingBytes(v), lagBehind(v, end))}
+	i := LossAssessment{Complete: hasAllWAL(v, end), MissingBytes: max(missingWALBytes(v), lagBehindLeader(v, end))}
 	i.Synchronous = c.Dynamic.SynchronousMode != "" && v.Cluster.Sync.Leader != "" && !i.Complete &&
-		whyAsync(v, c, v.Self.Name, end) == "" && whyNoQuorum(v, c) == ""
-	if RolledBack(v) {
-		return LossAssessment{MissingBytes: max(i.MissingBytes, lostBytes(v)), RolledBack: v.Self.Name}
+		whyMayLackCommits(v, c, v.Self.Name, end) == "" && whyNoQuorum(v, c) == ""
+	if IsRolledBack(v) {
+		return LossAssessment{MissingBytes: max(i.MissingBytes, lostWALBytes(v)), RolledBack: v.Self.Name}
 	}
 	last := flushedWAL(v).Primary
-	if p, _ := peer(v, last); p.RolledBack || last == v.Lease.Holder && v.Lease.Metadata.RolledBack {
+	if p, _ := peerByName(v, last); p.RolledBack || last == v.Lease.Holder && v.Lease.Metadata.RolledBack {
 		i.RolledBack = last
 	}
 	return i
 }
 
-// whyAsync returns why a member whose WAL ends at the given position may lack acknowledged commits. It returns "" if
+// whyMayLackCommits returns why a member whose WAL ends at the given position may lack acknowledged commits. It returns "" if
 // the member has them all or replication is asynchronous.
-func whyAsync(v View, c Config, name string, at wal.LSN) string {
+func whyMayLackCommits(v View, c Config, name string, at wal.LSN) string {
 	s := v.Cluster.Sync
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.IsVoter(name) ||
 		hasAllWAL(v, at) {

@@ -15,10 +15,10 @@ type Unconfirmed struct {
 	Members []string
 }
 
-// awaitConfirmation delays an acquisition until no leader that the DCS has forgotten can accept writes: every member
+// awaitNoHiddenLeader delays an acquisition until no leader that the DCS has forgotten can accept writes: every member
 // has responded that it is not the leader, or a ttl has passed. It delays a release in the same way, because the other
 // members take any write of the record for a confirmation.
-func awaitConfirmation(v View, d Decision) Decision {
+func awaitNoHiddenLeader(v View, d Decision) Decision {
 	u := v.Lease.Unconfirmed
 	i := slices.IndexFunc(d.Actions, func(a Action) bool {
 		switch a.(type) {
@@ -30,21 +30,21 @@ func awaitConfirmation(v View, d Decision) Decision {
 	if i < 0 || u.Remaining <= 0 || v.Lease.Open { // A release that closes an open epoch never waits.
 		return d
 	}
-	why := whyUnconfirmed(v)
+	why := whyHiddenLeaderPossible(v)
 	if why == "" {
 		return d
 	}
 	d.Reason = ReasonWaitLease
 	d.Detail = fmt.Sprintf("no leader; waiting up to %v in case the DCS was restored from a backup (%s)",
-		round(u.Remaining), why)
+		roundForDisplay(u.Remaining), why)
 	d.Actions = d.Actions[:i]
 	d.PollPeers = true
-	d.Wake = min(u.Remaining, shortInterval)
+	d.Wake = min(u.Remaining, leaderlessCycleInterval)
 	return d
 }
 
-// whyUnconfirmed says why another member could be the leader. It returns "" if none can.
-func whyUnconfirmed(v View) string {
+// whyHiddenLeaderPossible says why another member could be the leader. It returns "" if none can.
+func whyHiddenLeaderPossible(v View) string {
 	names := slices.Clone(v.Lease.Unconfirmed.Members)
 	if len(names) == 0 {
 		return "this node has no saved state"
@@ -57,7 +57,7 @@ func whyUnconfirmed(v View) string {
 		if name == "" || name == v.Self.Name {
 			continue
 		}
-		p, _ := peer(v, name)
+		p, _ := peerByName(v, name)
 		switch {
 		case !p.Reachable || p.Age > maxPeerAge:
 			return name + " has not responded"

@@ -340,7 +340,7 @@ func peersFresh(v View) bool {
 	return !slices.ContainsFunc(v.Peers, func(p Peer) bool { return !p.Polled || p.Age > maxPeerAge })
 }
 
-func peer(v View, name string) (Peer, bool) {
+func peerByName(v View, name string) (Peer, bool) {
 	i := slices.IndexFunc(v.Peers, func(p Peer) bool { return p.Name == name })
 	if i < 0 {
 		return Peer{}, false

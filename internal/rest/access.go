@@ -19,16 +19,16 @@ func (w *textResponse) Error() string { return w.text }
 
 // user is a Credential with its name and password hashed.
 type user struct {
-	name, password [sha256.Size]byte
-	displayName    string
-	role           Role
+	nameHash, passwordHash [sha256.Size]byte
+	displayName            string
+	role                   Role
 }
 
 // caller is the authenticated identity of a request's sender.
 type caller struct {
-	name string // empty if anonymous
-	cert string // common name of a verified client certificate
-	role Role
+	name           string // empty if anonymous
+	certCommonName string // common name of a verified client certificate
+	role           Role
 }
 
 // usersOf returns the users that can authenticate with a password.
@@ -46,12 +46,12 @@ func usersOf(o Options) (users []user) {
 // authDisabled reports whether neither users nor certificate names are configured.
 func (s *settings) authDisabled() bool { return len(s.users) == 0 && len(s.Certificates) == 0 }
 
-// identify authenticates the sender of a request. The result known is false if the credentials match no user.
-func (s *settings) identify(req *http.Request) (principal caller, known bool) {
+// authenticate authenticates the sender of a request. The result known is false if the credentials match no user.
+func (s *settings) authenticate(req *http.Request) (principal caller, known bool) {
 	if req.TLS != nil && len(req.TLS.VerifiedChains) > 0 {
-		principal.cert = req.TLS.VerifiedChains[0][0].Subject.CommonName
-		principal.role = s.certificateRole(principal.cert)
-		principal.name = principal.cert
+		principal.certCommonName = req.TLS.VerifiedChains[0][0].Subject.CommonName
+		principal.role = s.certificateRole(principal.certCommonName)
+		principal.name = principal.certCommonName
 	}
 	if s.authDisabled() {
 		principal.role = RoleAdmin
@@ -64,21 +64,21 @@ func (s *settings) identify(req *http.Request) (principal caller, known bool) {
 	known = len(s.users) == 0
 	n, p := sha256.Sum256([]byte(name)), sha256.Sum256([]byte(password))
 	for _, u := range s.users { // check every user to avoid a timing leak
-		if subtle.ConstantTimeCompare(n[:], u.name[:])&subtle.ConstantTimeCompare(p[:], u.password[:]) == 1 {
+		if subtle.ConstantTimeCompare(n[:], u.nameHash[:])&subtle.ConstantTimeCompare(p[:], u.passwordHash[:]) == 1 {
 			principal.name, principal.role, known = u.displayName, max(principal.role, u.role), true
 		}
 	}
 	return principal, known
 }
 
-// admit applies access control to a state-changing request. It checks the origin, the allowlist, the client
+// authorizeWrite applies access control to a state-changing request. It checks the origin, the allowlist, the client
 // certificate, and then the caller's identity and role.
-func (s *settings) admit(a *API, x *exchange) *textResponse {
+func (s *settings) authorizeWrite(a *API, x *exchange) *textResponse {
 	if rejection := s.checkOrigin(x.req); rejection != nil {
 		return rejection
 	}
-	if (len(s.Allow) > 0 || s.AllowMembers && !x.endpoint.member) && !s.allowed(x.req.RemoteAddr) &&
-		!(s.AllowMembers && a.members.has(x.req.Context(), x.req.RemoteAddr, x.report)) {
+	if (len(s.Allow) > 0 || s.AllowMembers && !x.endpoint.memberToMember) && !s.inAllowlist(x.req.RemoteAddr) &&
+		!(s.AllowMembers && a.memberHosts.isMemberAddr(x.req.Context(), x.req.RemoteAddr, x.report)) {
 		return &textResponse{http.StatusForbidden, "Access is denied"}
 	}
 	if s.ClientCert && (x.req.TLS == nil || len(x.req.TLS.VerifiedChains) == 0) {
@@ -104,10 +104,10 @@ func (s *settings) authorize(x *exchange, login loginResult, need Role) *textRes
 	}
 	switch {
 	case login == loginThrottled && principal.role < need:
-		x.w.Header().Set("Retry-After", strconv.Itoa(int(loginInterval.Seconds())))
+		x.w.Header().Set("Retry-After", strconv.Itoa(int(loginRefillInterval.Seconds())))
 		return &textResponse{http.StatusTooManyRequests, "too many failed logins from this address; try again later"}
 	case login == loginRejected:
-		x.caller = caller{cert: principal.cert}
+		x.caller = caller{certCommonName: principal.certCommonName}
 		return challenge("not authenticated")
 	case principal.role >= need:
 		return nil

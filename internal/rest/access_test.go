@@ -45,7 +45,7 @@ func TestRolesOverAllEndpoints(t *testing.T) {
 					}
 					code, text, _ := call(n, o, m, e.Path, bodies[e.Path], auth...)
 					need := e.Role
-					if protect && need == RoleNone && !e.open {
+					if protect && need == RoleNone && !e.isHealthCheck {
 						need = RoleRead
 					}
 					what := m + " " + e.Path + " by " + user + ": " + text
@@ -218,8 +218,8 @@ func TestAudit(t *testing.T) {
 		for text := range strings.Lines(audit.String()) {
 			var l auditLine
 			require.NoError(t, json.Unmarshal([]byte(text), &l))
-			require.Equal(t, w.Header().Get("X-Request-Id"), l.Request)
-			require.NotEmpty(t, l.Request)
+			require.Equal(t, w.Header().Get("X-Request-Id"), l.RequestID)
+			require.NotEmpty(t, l.RequestID)
 			require.Equal(t, w.Code, l.Code)
 			out = append(out, l)
 		}
@@ -227,9 +227,9 @@ func TestAudit(t *testing.T) {
 	}
 	got := lines("POST", "/switchover?x=y", `{"leader":"a","candidate":"b"}`, "ops", "abc-1")
 	require.Len(t, got, 1)
-	require.Equal(t, "abc-1", got[0].Request)
+	require.Equal(t, "abc-1", got[0].RequestID)
 	got[0].Time, got[0].Seconds = "", 0
-	require.Equal(t, auditLine{Request: "abc-1", User: "ops", Role: "operator", From: "192.0.2.1:1234",
+	require.Equal(t, auditLine{RequestID: "abc-1", User: "ops", Role: "operator", From: "192.0.2.1:1234",
 		Endpoint: "POST /switchover",
 		Details:  map[string]any{"leader": "a", "candidate": "b"}, Outcome: "accepted", Code: 200,
 		Response: `Successfully switched over to "b"`}, got[0])
@@ -237,7 +237,7 @@ func TestAudit(t *testing.T) {
 	got = lines("PATCH", "/config", `{"ttl":30,"postgresql":{"parameters":{"x.password":"canary"}}}`, "ops",
 		"not sane\"")
 	require.Len(t, got, 1)
-	require.Len(t, got[0].Request, 16)
+	require.Len(t, got[0].RequestID, 16)
 	require.Equal(t, map[string]any{"ttl": 30.0, "postgresql": "changed", "postgresql.parameters": "changed",
 		"postgresql.parameters.x.password": "changed"}, got[0].Details)
 

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// resolveAll converts an allowlist to networks. Entries that are neither networks nor addresses are resolved as host
+// resolveAllowlist converts an allowlist to networks. Entries that are neither networks nor addresses are resolved as host
 // names.
-func resolveAll(ctx context.Context, entries []string, log *slog.Logger) []netip.Prefix {
+func resolveAllowlist(ctx context.Context, entries []string, log *slog.Logger) []netip.Prefix {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var out []netip.Prefix
@@ -21,7 +21,7 @@ func resolveAll(ctx context.Context, entries []string, log *slog.Logger) []netip
 			out = append(out, p.Masked())
 			continue
 		}
-		found, err := resolve(ctx, e)
+		found, err := resolveHost(ctx, e)
 		if err != nil {
 			log.Error("failed to resolve restapi.allowlist entry; it matches no client", "entry", e, "error", err)
 		}
@@ -30,20 +30,20 @@ func resolveAll(ctx context.Context, entries []string, log *slog.Logger) []netip
 	return out
 }
 
-// resolve returns the addresses of host as single-address prefixes.
-func resolve(ctx context.Context, host string) ([]netip.Prefix, error) {
+// resolveHost returns the addresses of host as single-address prefixes.
+func resolveHost(ctx context.Context, host string) ([]netip.Prefix, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
-		return []netip.Prefix{single(a)}, nil
+		return []netip.Prefix{singleAddrPrefix(a)}, nil
 	}
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	var out []netip.Prefix
 	for _, a := range addrs {
-		out = append(out, single(a))
+		out = append(out, singleAddrPrefix(a))
 	}
 	return out, err
 }
 
-func single(a netip.Addr) netip.Prefix {
+func singleAddrPrefix(a netip.Addr) netip.Prefix {
 	a = a.Unmap().WithZone("")
 	return netip.PrefixFrom(a, a.BitLen())
 }
@@ -54,7 +54,7 @@ func clientAddr(remote string) (netip.Addr, bool) {
 	return ap.Addr().Unmap().WithZone(""), err == nil
 }
 
-func contains(networks []netip.Prefix, a netip.Addr) bool {
+func networksContain(networks []netip.Prefix, a netip.Addr) bool {
 	for _, p := range networks {
 		if p.Contains(a) {
 			return true
@@ -63,60 +63,60 @@ func contains(networks []netip.Prefix, a netip.Addr) bool {
 	return false
 }
 
-func (s *settings) allowed(remote string) bool {
+func (s *settings) inAllowlist(remote string) bool {
 	a, ok := clientAddr(remote)
-	return ok && contains(s.allow, a)
+	return ok && networksContain(s.allowedNetworks, a)
 }
 
-// memberHosts caches the addresses of the members' REST APIs. Host names are resolved on demand.
-type memberHosts struct {
-	mu    sync.Mutex
-	known map[string]memberHost
+// memberHostCache caches the addresses of the members' REST APIs. Host names are resolved on demand.
+type memberHostCache struct {
+	mu     sync.Mutex
+	byHost map[string]memberHost
 }
 
 type memberHost struct {
-	networks []netip.Prefix
-	until    time.Time
+	networks  []netip.Prefix
+	expiresAt time.Time
 }
 
 // memberHostTTL is how long the result of a lookup, including a failure, is cached.
 const memberHostTTL = time.Minute
 
-func (m *memberHosts) has(ctx context.Context, remote string, r *Report) bool {
+func (m *memberHostCache) isMemberAddr(ctx context.Context, remote string, r *Report) bool {
 	a, ok := clientAddr(remote)
 	if !ok {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	for _, member := range r.Cluster.Known(true) {
+	for _, member := range r.Cluster.KnownMembers(true) {
 		u, err := url.Parse(member.APIURL)
 		if err != nil || u.Hostname() == "" {
 			continue
 		}
-		if contains(m.lookup(ctx, u.Hostname()), a) {
+		if networksContain(m.lookup(ctx, u.Hostname()), a) {
 			return true
 		}
 	}
 	return false
 }
 
-func (m *memberHosts) lookup(ctx context.Context, host string) []netip.Prefix {
+func (m *memberHostCache) lookup(ctx context.Context, host string) []netip.Prefix {
 	m.mu.Lock()
-	h, ok := m.known[host]
+	h, ok := m.byHost[host]
 	m.mu.Unlock()
-	if ok && time.Now().Before(h.until) {
+	if ok && time.Now().Before(h.expiresAt) {
 		return h.networks
 	}
-	found, err := resolve(ctx, host)
+	found, err := resolveHost(ctx, host)
 	if err != nil {
 		found = h.networks // keep the last result: DNS may fail with the DCS, just when members need each other
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.known == nil || len(m.known) > 1000 {
-		m.known = map[string]memberHost{}
+	if m.byHost == nil || len(m.byHost) > 1000 {
+		m.byHost = map[string]memberHost{}
 	}
-	m.known[host] = memberHost{found, time.Now().Add(memberHostTTL)}
+	m.byHost[host] = memberHost{found, time.Now().Add(memberHostTTL)}
 	return found
 }

@@ -28,7 +28,7 @@ func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
 		return nil, nil
 	case n == 0:
 		return nil, badRequest("request body is missing; send a JSON object")
-	case n > maxRequest:
+	case n > maxRequestSize:
 		return nil, &textResponse{http.StatusRequestEntityTooLarge, "request body exceeds 64 kB"}
 	}
 	b, err := io.ReadAll(io.LimitReader(x.req.Body, x.req.ContentLength))
@@ -38,9 +38,9 @@ func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
 	return b, nil
 }
 
-// object reads the request body as a single JSON object, which must not be empty unless it is optional. Numbers keep
+// readJSONObject reads the request body as a single JSON object, which must not be empty unless it is optional. Numbers keep
 // their original text.
-func (x *exchange) object(optional bool) (map[string]any, *textResponse) {
+func (x *exchange) readJSONObject(optional bool) (map[string]any, *textResponse) {
 	b, rejection := x.readBody(optional)
 	if rejection != nil || b == nil {
 		return nil, rejection
@@ -81,14 +81,14 @@ func simplifyJSONError(err error) error {
 	return errors.New("unexpected end of input")
 }
 
-// rejectMisspelled rejects a field whose name is close to a known one, because ignoring it would change the meaning of
+// rejectMisspelledField rejects a field whose name is close to a known one, because ignoring it would change the meaning of
 // the request. Other unknown fields are ignored, as in Patroni, because clients add their own.
-func rejectMisspelled(m map[string]any, known ...string) *textResponse {
+func rejectMisspelledField(m map[string]any, known ...string) *textResponse {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(known, k) {
 			continue
 		}
-		if near := cluster.Nearest(k, known); near != "" {
+		if near := cluster.SuggestName(k, known); near != "" {
 			return badRequest("%s: unknown field; did you mean %s?", quoteInput(k), near)
 		}
 	}
@@ -106,27 +106,27 @@ func quoteInput(k string) string {
 	return k
 }
 
-// fields reads the fields of a request and keeps the first error. A null is treated as missing.
-type fields struct {
-	m         map[string]any
+// fieldReader reads the fields of a request and keeps the first error. A null is treated as missing.
+type fieldReader struct {
+	values    map[string]any
 	rejection *textResponse
 }
 
-func (f *fields) reject(key, what string) {
+func (f *fieldReader) reject(key, what string) {
 	if f.rejection == nil {
 		f.rejection = badRequest("%s: %s", key, what)
 	}
 }
 
-// text returns the first nonempty string among the keys.
-func (f *fields) text(keys ...string) (found string) {
+// firstString returns the first nonempty string among the keys.
+func (f *fieldReader) firstString(keys ...string) (found string) {
 	for _, k := range keys {
-		v, ok := f.m[k].(string)
+		v, ok := f.values[k].(string)
 		switch {
-		case !ok && f.m[k] != nil:
+		case !ok && f.values[k] != nil:
 			f.reject(k, "must be a string")
-		case len(v) > maxName:
-			f.reject(k, fmt.Sprintf("must not exceed %d bytes", maxName))
+		case len(v) > maxNameLength:
+			f.reject(k, fmt.Sprintf("must not exceed %d bytes", maxNameLength))
 		case found == "":
 			found = v
 		}
@@ -134,11 +134,11 @@ func (f *fields) text(keys ...string) (found string) {
 	return found
 }
 
-// bool reports whether any of the keys is true. It accepts the same forms as the dynamic configuration.
-func (f *fields) bool(keys ...string) (found bool) {
+// anyTrue reports whether any of the keys is true. It accepts the same forms as the dynamic configuration.
+func (f *fieldReader) anyTrue(keys ...string) (found bool) {
 	for _, k := range keys {
-		v, ok := cluster.ParseBoolStrict(f.m[k])
-		if !ok && f.m[k] != nil {
+		v, ok := cluster.ParseBoolStrict(f.values[k])
+		if !ok && f.values[k] != nil {
 			f.reject(k, "must be true or false")
 		}
 		found = found || v

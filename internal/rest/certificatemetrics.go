@@ -12,7 +12,7 @@ func certificateMetrics() []Metric {
 		Kind:   "gauge",
 		Help:   "Expiry of a certificate as Unix time, labeled by the setting that names its file. Absent without TLS.",
 		Labels: []string{"certificate"},
-		read: func(r *Report, _ time.Time) []Sample {
+		collect: func(r *Report, _ time.Time) []Sample {
 			var samples []Sample
 			for _, expiry := range []map[string]time.Time{r.CertificateExpiry, r.Server.CertificateExpiry} {
 				for _, name := range slices.Sorted(maps.Keys(expiry)) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// suites returns Go's TLS 1.2 cipher suites in order of preference.
-func suites() []uint16 {
+// supportedCipherSuites returns Go's TLS 1.2 cipher suites in order of preference.
+func supportedCipherSuites() []uint16 {
 	return []uint16{
 		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
 		tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
@@ -28,16 +28,16 @@ func suites() []uint16 {
 	}
 }
 
-// openSSL returns the OpenSSL name of a suite.
-func openSSL(id uint16) string {
+// openSSLName returns the OpenSSL name of a suite.
+func openSSLName(id uint16) string {
 	return strings.NewReplacer("TLS_RSA_WITH_", "", "TLS_", "", "_WITH_", "-", "AES_", "AES", "_CBC", "",
 		"POLY1305_SHA256", "POLY1305", "_", "-").Replace(tls.CipherSuiteName(id))
 }
 
-// cipherSuites parses an OpenSSL cipher list, limited to the suites that Go supports. Names are added in order. The
+// parseCipherList parses an OpenSSL cipher list, limited to the suites that Go supports. Names are added in order. The
 // prefixes ! and - remove suites and also accept names unknown to Go, such as aNULL. An empty list yields nil, which
 // selects Go's defaults.
-func cipherSuites(list string) ([]uint16, error) {
+func parseCipherList(list string) ([]uint16, error) {
 	if strings.TrimSpace(list) == "" {
 		return nil, nil
 	}
@@ -51,7 +51,7 @@ func cipherSuites(list string) ([]uint16, error) {
 			strings.HasPrefix(word, "TLS_CHACHA20_") {
 			continue // a directive such as @STRENGTH, or a TLS 1.3 suite, which is always enabled
 		}
-		found := matching(word)
+		found := suitesMatching(word)
 		switch {
 		case op == '!':
 			excluded = append(excluded, found...)
@@ -59,7 +59,7 @@ func cipherSuites(list string) ([]uint16, error) {
 			out = slices.DeleteFunc(out, func(id uint16) bool { return slices.Contains(found, id) })
 		case op == '+':
 		case len(found) == 0:
-			return nil, fmt.Errorf("unsupported cipher suite %q; use an OpenSSL name such as %s", token, openSSL(suites()[0]))
+			return nil, fmt.Errorf("unsupported cipher suite %q; use an OpenSSL name such as %s", token, openSSLName(supportedCipherSuites()[0]))
 		}
 		for _, id := range found {
 			if op != '!' && op != '-' && op != '+' && !slices.Contains(out, id) {
@@ -74,14 +74,14 @@ func cipherSuites(list string) ([]uint16, error) {
 	return out, nil
 }
 
-// matching returns the suites selected by a name or by keywords joined with +.
-func matching(expression string) []uint16 {
-	return slices.DeleteFunc(suites(), func(id uint16) bool {
-		if expression == openSSL(id) || expression == tls.CipherSuiteName(id) {
+// suitesMatching returns the suites selected by a name or by keywords joined with +.
+func suitesMatching(expression string) []uint16 {
+	return slices.DeleteFunc(supportedCipherSuites(), func(id uint16) bool {
+		if expression == openSSLName(id) || expression == tls.CipherSuiteName(id) {
 			return false
 		}
 		for word := range strings.SplitSeq(strings.ToUpper(expression), "+") {
-			if !includes(word, strings.ReplaceAll(tls.CipherSuiteName(id), "AES_", "AES")) {
+			if !keywordSelectsSuite(word, strings.ReplaceAll(tls.CipherSuiteName(id), "AES_", "AES")) {
 				return true
 			}
 		}
@@ -89,8 +89,8 @@ func matching(expression string) []uint16 {
 	})
 }
 
-// includes reports whether an OpenSSL keyword selects the suite.
-func includes(word, suite string) bool {
+// keywordSelectsSuite reports whether an OpenSSL keyword selects the suite.
+func keywordSelectsSuite(word, suite string) bool {
 	switch word {
 	case "ALL", "DEFAULT", "HIGH":
 		return true

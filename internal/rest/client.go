@@ -35,23 +35,23 @@ type ClientOptions struct {
 // Client sends requests to other members. It reuses connections, so that a request during an election takes one round
 // trip.
 type Client struct {
-	http http.Client
-	o    ClientOptions
+	http    http.Client
+	options ClientOptions
 }
 
-// maxBody limits the size of a response body.
-const maxBody = 1 << 20
+// maxResponseSize limits the size of a response body.
+const maxResponseSize = 1 << 20
 
 // NewClient returns a client that is safe for concurrent use.
 func NewClient(o ClientOptions) *Client {
 	if o.Transport != nil {
-		return &Client{o: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
+		return &Client{options: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
 	}
 	t := o.TLS
 	if t == nil {
 		t = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as in Patroni, members do not verify each other unless ctl.cacert is set
 	}
-	return &Client{o: o, http: http.Client{Transport: &http.Transport{
+	return &Client{options: o, http: http.Client{Transport: &http.Transport{
 		TLSClientConfig:     t,
 		DialContext:         (&net.Dialer{Timeout: 500 * time.Millisecond}).DialContext,
 		MaxIdleConnsPerHost: 2,
@@ -94,8 +94,8 @@ func (c *Client) Post(ctx context.Context, url string, body []byte) (text string
 	return c.Do(ctx, http.MethodPost, url, body)
 }
 
-// maxEventsBody limits large responses. It exceeds the size of a node's event log.
-const maxEventsBody = 8 << 20
+// maxLargeResponseSize limits large responses. It exceeds the size of a node's event log.
+const maxLargeResponseSize = 8 << 20
 
 // Events fetches a member's events from since onward, oldest first. A zero since selects all events. If newest is
 // positive, only that many of the latest are returned. Patroni members have no event log.
@@ -112,7 +112,7 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 		query.Set("newest", strconv.Itoa(newest))
 	}
 	u += "?" + query.Encode()
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err e
 	if err != nil {
 		return o, err
 	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &o) != nil) {
 		err = fmt.Errorf("rest: %s: unexpected response to overview request: %d %s", u, code, truncate(text))
 	}
@@ -155,7 +155,7 @@ func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err e
 
 // Do sends a request, with a JSON body unless body is nil, and returns the response body and status code.
 func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text string, code int, err error) {
-	return c.do(ctx, method, url, body, maxBody)
+	return c.do(ctx, method, url, body, maxResponseSize)
 }
 
 func (c *Client) do(ctx context.Context, method, url string, body []byte,
@@ -164,9 +164,9 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 	if err != nil {
 		return "", 0, fmt.Errorf("rest: api_url %q: %w", url, err)
 	}
-	withheld := c.o.Username != "" && c.o.RequireTLS && req.URL.Scheme != "https"
-	if c.o.Username != "" && !withheld {
-		req.SetBasicAuth(c.o.Username, c.o.Password)
+	withheld := c.options.Username != "" && c.options.RequireTLS && req.URL.Scheme != "https"
+	if c.options.Username != "" && !withheld {
+		req.SetBasicAuth(c.options.Username, c.options.Password)
 	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")

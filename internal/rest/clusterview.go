@@ -30,8 +30,8 @@ type MemberView struct {
 	LSN        string `json:"lsn,omitempty"`
 }
 
-// ScheduledView is a scheduled switchover.
-type ScheduledView struct {
+// ScheduledSwitchoverView is a scheduled switchover.
+type ScheduledSwitchoverView struct {
 	At   string `json:"at"`
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
@@ -39,26 +39,26 @@ type ScheduledView struct {
 
 // ClusterView is the body of GET /cluster.
 type ClusterView struct {
-	Members   []MemberView   `json:"members"`
-	Pause     bool           `json:"pause,omitempty"`
-	Scheduled *ScheduledView `json:"scheduled_switchover,omitempty"`
-	Scope     string         `json:"scope"`
+	Members             []MemberView             `json:"members"`
+	Pause               bool                     `json:"pause,omitempty"`
+	ScheduledSwitchover *ScheduledSwitchoverView `json:"scheduled_switchover,omitempty"`
+	Scope               string                   `json:"scope"`
 }
 
-// ViewCluster returns the body of GET /cluster for the given DCS state.
-func ViewCluster(c cluster.Cluster, scope string) ClusterView {
+// NewClusterView returns the body of GET /cluster for the given DCS state.
+func NewClusterView(c cluster.Cluster, scope string) ClusterView {
 	v := ClusterView{Members: []MemberView{}, Scope: scope, Pause: c.Config.Pause}
 	if at := c.Failover.ScheduledAt; !at.IsZero() && c.Failover.Requested() {
-		v.Scheduled = &ScheduledView{At: cluster.ISOFormat(at), From: c.Failover.Leader, To: c.Failover.Candidate}
+		v.ScheduledSwitchover = &ScheduledSwitchoverView{At: cluster.ISOFormat(at), From: c.Failover.Leader, To: c.Failover.Candidate}
 	}
 	for _, m := range c.Members {
-		v.Members = append(v.Members, memberView(m, c))
+		v.Members = append(v.Members, newMemberView(m, c))
 	}
 	slices.SortFunc(v.Members, func(a, b MemberView) int { return strings.Compare(a.Name, b.Name) })
 	return v
 }
 
-func memberView(m cluster.Member, c cluster.Cluster) MemberView {
+func newMemberView(m cluster.Member, c cluster.Cluster) MemberView {
 	host, port := m.HostPort()
 	v := MemberView{
 		Name: m.Name, Role: c.ListedRole(m.Name), State: m.State, APIURL: m.APIURL, Host: host, Port: port,
@@ -75,14 +75,14 @@ func memberView(m cluster.Member, c cluster.Cluster) MemberView {
 		v.State = m.ReplicationState
 	}
 	end := c.Status.Optime
-	v.ReceiveLSN, v.ReceiveLag = lagOf(m.ReceiveLSN, end)
-	v.ReplayLSN, v.ReplayLag = lagOf(m.ReplayLSN, end)
-	v.LSN, v.Lag = lagOf(m.Location, end)
+	v.ReceiveLSN, v.ReceiveLag = formatLSNAndLag(m.ReceiveLSN, end)
+	v.ReplayLSN, v.ReplayLag = formatLSNAndLag(m.ReplayLSN, end)
+	v.LSN, v.Lag = formatLSNAndLag(m.Location, end)
 	return v
 }
 
-// lagOf returns the position as text and its distance in bytes from the leader's position.
-func lagOf(at, end wal.LSN) (text string, lag any) {
+// formatLSNAndLag returns the position as text and its distance in bytes from the leader's position.
+func formatLSNAndLag(at, end wal.LSN) (text string, lag any) {
 	if at == 0 {
 		return "unknown", "unknown"
 	}

@@ -20,7 +20,7 @@ func (a *API) getConfig(x *exchange) *textResponse {
 	if !c.Present || c.Err != nil {
 		return &textResponse{http.StatusBadGateway, "the dynamic configuration is unavailable"}
 	}
-	return x.write(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
+	return x.writeResponse(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
 }
 
 // PatchConfig runs the code of PATCH /config on n without access control. It merges patch into the dynamic
@@ -31,7 +31,7 @@ func PatchConfig(ctx context.Context, n Node, patch map[string]any) error {
 		patch, err = parseObject(body)
 	}
 	if err != nil {
-		return invalid("invalid configuration patch: " + err.Error())
+		return invalidRequestError("invalid configuration patch: " + err.Error())
 	}
 	_, err = updateConfig(ctx, n, mergePatch(patch), nil)
 	var rejection *textResponse
@@ -39,16 +39,16 @@ func PatchConfig(ctx context.Context, n Node, patch map[string]any) error {
 	case err == nil:
 		return nil
 	case !errors.As(err, &rejection):
-		return &Refusal{Text: "failed to update the dynamic configuration: " + err.Error(), Err: writeError(err)}
+		return &Refusal{Text: "failed to update the dynamic configuration: " + err.Error(), Err: classifyDCSWriteError(err)}
 	case rejection.code == http.StatusServiceUnavailable:
 		return &Refusal{Text: rejection.text}
 	}
-	return invalid(rejection.text)
+	return invalidRequestError(rejection.text)
 }
 
 // patchConfig handles PATCH /config.
 func (a *API) patchConfig(x *exchange) *textResponse {
-	patch, rejection := x.object(false)
+	patch, rejection := x.readJSONObject(false)
 	if rejection != nil {
 		return rejection
 	}
@@ -64,14 +64,14 @@ func mergePatch(patch map[string]any) configChange {
 			return nil, &textResponse{http.StatusServiceUnavailable,
 				"there is no dynamic configuration: the cluster is not initialized or the config key was deleted; create it with PUT /config"}
 		}
-		cluster.Patch(current, patch)
+		cluster.ApplyPatch(current, patch)
 		return current, nil
 	}
 }
 
 // putConfig handles PUT /config.
 func (a *API) putConfig(x *exchange) *textResponse {
-	config, rejection := x.object(false)
+	config, rejection := x.readJSONObject(false)
 	if rejection != nil {
 		return rejection
 	}
@@ -80,17 +80,17 @@ func (a *API) putConfig(x *exchange) *textResponse {
 	})
 }
 
-// errUnchanged aborts a configuration change that has no effect.
-var errUnchanged = errors.New("configuration unchanged")
+// errConfigUnchanged aborts a configuration change that has no effect.
+var errConfigUnchanged = errors.New("configuration unchanged")
 
 // changeConfig updates the `config` key and responds with its new value. The argument failed is the status code for a
 // failed DCS write.
 func (a *API) changeConfig(x *exchange, failed int, change configChange) *textResponse {
-	config, err := updateConfig(api.WithAuthor(x.req.Context(), x.author()), a.node, change, x.authorizeChange)
+	config, err := updateConfig(api.WithAuthor(x.req.Context(), x.configAuthor()), a.node, change, x.authorizeConfigChange)
 	var rejection *textResponse
 	switch {
 	case err == nil:
-		return x.write(http.StatusOK, "application/json", x.visibleConfig(config))
+		return x.writeResponse(http.StatusOK, "application/json", x.visibleConfig(config))
 	case errors.As(err, &rejection):
 		return rejection
 	case errors.Is(err, dcs.ErrConflict):
@@ -105,7 +105,7 @@ func (a *API) changeConfig(x *exchange, failed int, change configChange) *textRe
 func updateConfig(ctx context.Context, n Node, change configChange,
 	authorize func(old, next map[string]any) *textResponse) (map[string]any, error) {
 	var now map[string]any
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	_, err := n.ChangeConfig(ctx, false, func(stored json.RawMessage) (json.RawMessage, error) {
 		old, rejection := decodeConfig(stored)
@@ -122,7 +122,7 @@ func updateConfig(ctx context.Context, n Node, change configChange,
 			return nil, badRequest("%v", err)
 		}
 		if faults := cluster.ValidateChange(old, next); len(faults) > 0 {
-			return nil, badRequest("%s", formatInvalid(faults))
+			return nil, badRequest("%s", formatInvalidValues(faults))
 		}
 		if authorize != nil {
 			if rejection := authorize(old, next); rejection != nil {
@@ -132,13 +132,13 @@ func updateConfig(ctx context.Context, n Node, change configChange,
 		if rejection := rejectUnsupported(old, next); rejection != nil {
 			return nil, rejection
 		}
-		if now = next; stored != nil && len(differences(old, next)) == 0 {
-			return nil, errUnchanged
+		if now = next; stored != nil && len(diffConfigs(old, next)) == 0 {
+			return nil, errConfigUnchanged
 		}
 		return cluster.EncodeConfig(next), nil
 	})
 	switch {
-	case errors.Is(err, errUnchanged):
+	case errors.Is(err, errConfigUnchanged):
 		err = nil
 	case errors.Is(err, ErrInvalid): // The node's controller does not support a setting.
 		err = &textResponse{http.StatusUnprocessableEntity, err.Error()}
@@ -159,11 +159,11 @@ func decodeConfig(stored json.RawMessage) (map[string]any, *textResponse) {
 	return m, nil
 }
 
-// authorizeChange records a configuration change for the audit log, and rejects it if it needs a role that the caller
+// authorizeConfigChange records a configuration change for the audit log, and rejects it if it needs a role that the caller
 // lacks.
-func (x *exchange) authorizeChange(old, next map[string]any) *textResponse {
-	changes := differences(old, next)
-	x.auditDetails = auditChanges(changes)
+func (x *exchange) authorizeConfigChange(old, next map[string]any) *textResponse {
+	changes := diffConfigs(old, next)
+	x.auditDetails = configAuditDetails(changes)
 	return x.checkPrivileges(old, next, changes)
 }
 
@@ -172,14 +172,14 @@ func rejectUnsupported(old, next map[string]any) *textResponse {
 	before := cluster.ParseDynamic(old).Unsupported
 	for _, u := range cluster.ParseDynamic(next).Unsupported {
 		if !slices.Contains(before, u) {
-			return &textResponse{http.StatusUnprocessableEntity, withoutValue(u)}
+			return &textResponse{http.StatusUnprocessableEntity, stripSettingValue(u)}
 		}
 	}
 	return nil
 }
 
-// formatInvalid lists several invalid values at once, so that the user does not have to find them one by one.
-func formatInvalid(faults []cluster.InvalidValue) string {
+// formatInvalidValues lists several invalid values at once, so that the user does not have to find them one by one.
+func formatInvalidValues(faults []cluster.InvalidValue) string {
 	const limit = 10
 	var all []string
 	for _, f := range faults[:min(limit, len(faults))] {
@@ -191,8 +191,8 @@ func formatInvalid(faults []cluster.InvalidValue) string {
 	return strings.Join(all, "\n")
 }
 
-// withoutValue removes the value, which could contain a password, from "key = value is not supported yet: reason".
-func withoutValue(s string) string {
+// stripSettingValue removes the value, which could contain a password, from "key = value is not supported yet: reason".
+func stripSettingValue(s string) string {
 	const words = " is not supported yet: "
 	key, rest, ok := strings.Cut(s, " = ")
 	at := strings.LastIndex(rest, words)
@@ -202,29 +202,29 @@ func withoutValue(s string) string {
 	return key + rest[at:]
 }
 
-// difference is a changed setting. Mappings are compared recursively, other values as a whole.
-type difference struct {
-	path []string
-	new  any // nil if deleted or null
+// configDiff is a changed setting. Mappings are compared recursively, other values as a whole.
+type configDiff struct {
+	path     []string
+	newValue any // nil if deleted or null
 }
 
-func (d difference) key() string { return strings.Join(d.path, ".") }
+func (d configDiff) key() string { return strings.Join(d.path, ".") }
 
-// differences returns the changes from a to b, sorted by path.
-func differences(a, b map[string]any) []difference {
-	var out []difference
+// diffConfigs returns the changes from a to b, sorted by path.
+func diffConfigs(a, b map[string]any) []configDiff {
+	var out []configDiff
 	var walk func(path []string, a, b any)
 	walk = func(path []string, a, b any) {
 		m, isMap := a.(map[string]any)
 		n, isMap2 := b.(map[string]any)
 		if !isMap && !isMap2 || len(path) > 100 {
 			if !sameJSON(a, b) {
-				out = append(out, difference{slices.Clone(path), b})
+				out = append(out, configDiff{slices.Clone(path), b})
 			}
 			return
 		}
 		if isMap != isMap2 {
-			out = append(out, difference{slices.Clone(path), b})
+			out = append(out, configDiff{slices.Clone(path), b})
 		}
 		both := map[string]any{}
 		maps.Copy(both, m)
@@ -233,7 +233,7 @@ func differences(a, b map[string]any) []difference {
 			va, in := m[k]
 			vb, in2 := n[k]
 			if in != in2 && va == nil && vb == nil { // adding or removing a null is a change: {"slots":{"x":null}}
-				out = append(out, difference{append(slices.Clone(path), k), nil})
+				out = append(out, configDiff{append(slices.Clone(path), k), nil})
 				continue
 			}
 			walk(append(slices.Clone(path), k), va, vb)
@@ -244,14 +244,14 @@ func differences(a, b map[string]any) []difference {
 }
 
 func sameJSON(a, b any) bool {
-	x, err := marshal(a)
-	y, err2 := marshal(b)
+	x, err := marshalJSON(a)
+	y, err2 := marshalJSON(b)
 	return err == nil && err2 == nil && string(x) == string(y)
 }
 
-// auditChanges summarizes changed settings for the audit log. Values other than numbers and booleans are omitted
+// configAuditDetails summarizes changed settings for the audit log. Values other than numbers and booleans are omitted
 // because they could contain a password.
-func auditChanges(changes []difference) map[string]any {
+func configAuditDetails(changes []configDiff) map[string]any {
 	const limit = 50
 	out := map[string]any{}
 	for i, c := range changes {
@@ -259,9 +259,9 @@ func auditChanges(changes []difference) map[string]any {
 			out["..."] = fmt.Sprintf("and %d more", len(changes)-limit)
 			break
 		}
-		switch c.new.(type) {
+		switch c.newValue.(type) {
 		case nil, bool, json.Number:
-			out[truncate(c.key())] = c.new
+			out[truncate(c.key())] = c.newValue
 		default:
 			out[truncate(c.key())] = "changed"
 		}

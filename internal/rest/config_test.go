@@ -97,7 +97,7 @@ func TestConfig(t *testing.T) {
 func jsonEqual(a, b string) bool {
 	x, _ := parseObject([]byte(a))
 	y, _ := parseObject([]byte(b))
-	return len(differences(x, y)) == 0
+	return len(diffConfigs(x, y)) == 0
 }
 
 func TestConfigErrors(t *testing.T) {

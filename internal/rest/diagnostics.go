@@ -50,44 +50,44 @@ type StandbyLag struct {
 
 const (
 	inspectTimeout = 2 * time.Second
-	// inspectInterval is how long an inspection is reused, which bounds the load that clients can put on PostgreSQL.
-	inspectInterval = time.Second
+	// inspectionCacheTTL is how long an inspection is reused, which bounds the load that clients can put on PostgreSQL.
+	inspectionCacheTTL = time.Second
 )
 
-// inspector runs one inspection at a time and shares its result among requests.
-type inspector struct {
-	mu     sync.Mutex
-	at     time.Time // when the last inspection finished
-	result postgres.Inspection
-	err    error
+// inspectionCache runs one inspection at a time and shares its result among requests.
+type inspectionCache struct {
+	mu              sync.Mutex
+	lastInspectedAt time.Time // when the last inspection finished
+	lastInspection  postgres.Inspection
+	lastErr         error
 }
 
-func (i *inspector) get(ctx context.Context, inspect func(context.Context) (postgres.Inspection, error)) (postgres.Inspection, error) {
+func (i *inspectionCache) get(ctx context.Context, inspect func(context.Context) (postgres.Inspection, error)) (postgres.Inspection, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if time.Since(i.at) >= inspectInterval {
+	if time.Since(i.lastInspectedAt) >= inspectionCacheTTL {
 		// Other requests share the result, so it must not depend on this client's connection.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
 		defer cancel()
-		i.result, i.err = inspect(ctx)
-		i.at = time.Now()
+		i.lastInspection, i.lastErr = inspect(ctx)
+		i.lastInspectedAt = time.Now()
 	}
-	return i.result, i.err
+	return i.lastInspection, i.lastErr
 }
 
-// diagnostics handles GET /diagnostics.
-func (a *API) diagnostics(x *exchange) *textResponse {
+// getDiagnostics handles GET /diagnostics.
+func (a *API) getDiagnostics(x *exchange) *textResponse {
 	s := x.settings
 	d := newDiagnostics(x.report)
 	d.Authentication = !s.authDisabled() || s.ClientCert || len(s.Allow) > 0 || s.AllowMembers
 	if s.Inspect != nil && x.report.Server.Responding {
-		if inspection, err := a.inspector.get(x.req.Context(), s.Inspect); err != nil {
+		if inspection, err := a.inspectionCache.get(x.req.Context(), s.Inspect); err != nil {
 			d.InspectionError = err.Error()
 		} else {
 			d.Inspection = &inspection
 		}
 	}
-	return x.json(d)
+	return x.writeJSON(d)
 }
 
 // newDiagnostics returns the diagnostics that the HA loop has already observed.
@@ -132,7 +132,7 @@ func (c *Client) Diagnostics(ctx context.Context, apiURL string) (Diagnostics, e
 	if err != nil {
 		return d, err
 	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
 	if err != nil {
 		return d, err
 	}

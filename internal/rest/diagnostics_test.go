@@ -68,7 +68,7 @@ func TestInspectionsAreLimited(t *testing.T) {
 		request()
 		request()
 		require.Equal(t, 1, calls)
-		<-time.After(inspectInterval)
+		<-time.After(inspectionCacheTTL)
 		request()
 		require.Equal(t, 2, calls)
 	})

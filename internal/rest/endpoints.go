@@ -20,8 +20,8 @@ type Endpoint struct {
 	// Extension reports whether the endpoint is a pgregent extension that Patroni does not have.
 	Extension bool
 
-	member bool // used between members
-	open   bool // a health check, which stays public with ProtectReads but omits its body
+	memberToMember bool // used between members
+	isHealthCheck  bool // a health check, which stays public with ProtectReads but omits its body
 	// serve handles the request. It returns the response to send, or nil if it has already responded.
 	serve func(*API, *exchange) *textResponse
 }
@@ -39,7 +39,7 @@ func healthEndpoints() []Endpoint {
 	const lag, tags = "lag", "tag_<name>"
 	e := func(path, what, query string) Endpoint {
 		return Endpoint{Method: "GET, HEAD, OPTIONS", Path: path, Description: what, Query: query, Codes: "200 503",
-			open: true}
+			isHealthCheck: true}
 	}
 	return []Endpoint{
 		e("/", "Alias of /primary.", ""),
@@ -56,13 +56,15 @@ func healthEndpoints() []Endpoint {
 		e("/health", "200 if PostgreSQL is running and responds.", tags),
 		{Method: "GET, HEAD, OPTIONS", Path: "/liveness",
 			Description: "200 if the last HA cycle started within ttl (2 * ttl on a replica), or the cluster is paused.",
-			Codes:       "200 503", open: true, serve: func(a *API, x *exchange) *textResponse {
-				return x.status(liveness(x.report, x.now))
+			Codes:       "200 503", isHealthCheck: true, serve: func(a *API, x *exchange) *textResponse {
+				return x.writeStatusCode(livenessStatus(x.report, x.now))
 			}},
 		{Method: "GET, HEAD, OPTIONS", Path: "/readiness",
 			Description: "200 on the leader, and on a streaming replica that is at most lag bytes behind.",
-			Query:       "lag, mode=apply|write", Codes: "200 503", open: true,
-			serve: func(a *API, x *exchange) *textResponse { return x.status(readiness(x.report, x.query(), x.now)) }},
+			Query:       "lag, mode=apply|write", Codes: "200 503", isHealthCheck: true,
+			serve: func(a *API, x *exchange) *textResponse {
+				return x.writeStatusCode(readinessStatus(x.report, x.query(), x.now))
+			}},
 	}
 }
 
@@ -71,36 +73,38 @@ func readEndpoints() []Endpoint {
 		return Endpoint{Method: "GET", Path: path, Description: what, Codes: codes, serve: serve}
 	}
 	decisions := e("/decisions", "Recent HA decisions with their inputs, oldest first.", "200", func(a *API, x *exchange) *textResponse {
-		return x.json(a.node.Decisions())
+		return x.writeJSON(a.node.Decisions())
 	})
 	decisions.Extension = true
 	operations := e("/operations", "This member's recent state changes and their phases, oldest first.", "200",
-		func(_ *API, x *exchange) *textResponse { return x.json(append([]Operation{}, x.report.Operations...)) })
+		func(_ *API, x *exchange) *textResponse {
+			return x.writeJSON(append([]Operation{}, x.report.Operations...))
+		})
 	operations.Extension = true
 	eventLog := e("/events", "This member's event log, oldest first.",
-		"200 400", (*API).events)
+		"200 400", (*API).getEvents)
 	eventLog.Extension, eventLog.Query = true, "since=TIME (RFC 3339), newest=N"
 	overview := e("/overview", "Cluster summary: health, members, failover forecast and outage history.",
-		"200 502", (*API).overview)
+		"200 502", (*API).getOverview)
 	overview.Extension = true
 	held := e("/store", "This member's last snapshot of the DCS, for clients that cannot reach the DCS.",
 		"200 503", serveSnapshot)
 	held.Extension = true
-	ui := e("/ui", "The status page, or its live data with Accept: "+eventStream+".", "200 503", (*API).ui)
+	ui := e("/ui", "The status page, or its live data with Accept: "+eventStreamContentType+".", "200 503", (*API).getUI)
 	ui.Extension = true
 	diagnostics := e("/diagnostics", "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions.",
-		"200", (*API).diagnostics)
+		"200", (*API).getDiagnostics)
 	diagnostics.Extension = true
 	diagnostics.Role = RoleRead
 	return []Endpoint{
 		e("/patroni", "This member's status. Health checks return the same body.", "200", func(a *API, x *exchange) *textResponse {
 			return a.writeStatus(x, http.StatusOK)
 		}),
-		e("/cluster", "All members, read directly from the DCS.", "200 502", (*API).cluster),
-		e("/history", "Timeline history: [timeline, LSN, reason, time, new leader].", "200", (*API).history),
+		e("/cluster", "All members, read directly from the DCS.", "200 502", (*API).getCluster),
+		e("/history", "Timeline history: [timeline, LSN, reason, time, new leader].", "200", (*API).getHistory),
 		e("/config", "The dynamic configuration. Commands and passwords are redacted except for the admin role.", "200 502", (*API).getConfig),
 		e("/failsafe", "The failsafe list: member names and API URLs.", "200 502", (*API).getFailsafe),
-		e("/metrics", "Prometheus metrics.", "200", (*API).metrics),
+		e("/metrics", "Prometheus metrics.", "200", (*API).getMetrics),
 		overview,
 		held,
 		eventLog,
@@ -127,52 +131,52 @@ func changeEndpoints() []Endpoint {
 			"200 409 422 502", (*API).putConfig),
 		e("POST", "/switchover", "Performs or schedules a switchover. An immediate one returns when the new leader accepts writes.",
 			"leader, candidate, member, scheduled_at", "200 202 412 422 503", func(a *API, x *exchange) *textResponse {
-				return a.failover(x, "switchover")
+				return a.postFailover(x, "switchover")
 			}),
 		e("DELETE", "/switchover", "Cancels the scheduled switchover.", "", "200 404 409 503", (*API).deleteSwitchover),
 		e("POST", "/failover", "Fails over to candidate, even if there is no leader, and returns when it accepts writes.",
 			"candidate, member, leader", "200 412 503", func(a *API, x *exchange) *textResponse {
-				return a.failover(x, "failover")
+				return a.postFailover(x, "failover")
 			}),
 		e("POST", "/restart", "Performs or schedules a restart of PostgreSQL if the given conditions hold. An immediate one returns when it is complete.",
 			"schedule, role, postgres_version, timeout, restart_pending; optional", "200 202 409 422 500 503",
-			(*API).restart),
+			(*API).postRestart),
 		e("DELETE", "/restart", "Cancels the scheduled restart.", "", "200 404", (*API).deleteRestart),
 		e("POST", "/reinitialize", "Clones the replica again from another member and preserves its old data directory.",
-			"force, from_leader; optional", "200 503", (*API).reinitialize),
+			"force, from_leader; optional", "200 503", (*API).postReinitialize),
 		cancel,
 		e("POST", "/reload", "Reloads the local configuration, like SIGHUP, and lists the changes that have not taken effect. "+
-			"An invalid configuration returns 422 and is not applied.", "", "202 422", (*API).reload),
+			"An invalid configuration returns 422 and is not applied.", "", "202 422", (*API).postReload),
 		e("POST", "/sigterm", "Returns Patroni's response but has no effect.", "", "202", func(*API, *exchange) *textResponse {
 			return &textResponse{http.StatusAccepted, "shutdown scheduled"}
 		}),
-		e("POST", "/citus", "Citus is not supported.", "", "501", noCitus),
+		e("POST", "/citus", "Citus is not supported.", "", "501", rejectCitusRequest),
 		e("POST", "/mpp", "Citus is not supported. Unlike in Patroni, access control applies.", "", "501",
-			noCitus),
+			rejectCitusRequest),
 	}
 }
 
-func noCitus(*API, *exchange) *textResponse {
+func rejectCitusRequest(*API, *exchange) *textResponse {
 	return &textResponse{http.StatusNotImplemented, "Citus is not supported"}
 }
 
 func memberEndpoints() []Endpoint {
 	e := func(path, what, body, codes string, isExtension bool, serve func(*API, *exchange) *textResponse) Endpoint {
 		return Endpoint{Method: "POST", Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
-			Extension: isExtension, member: true, serve: serve}
+			Extension: isExtension, memberToMember: true, serve: serve}
 	}
 	return []Endpoint{
 		e("/failsafe", "Used by a Patroni leader to remain the primary during a DCS outage.", "name, conn_url, api_url, slots",
-			"200 500 502", false, (*API).failsafe),
+			"200 500 502", false, (*API).postFailsafe),
 		e("/pgregent/promise", "Used by the leader to request a failsafe grant during a DCS outage.",
-			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).failsafeRequest),
+			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).postGrantOrVote),
 		e("/pgregent/vote", "Used by a candidate to request a failsafe vote.", "version, scope, from, to, epoch, counter",
-			"200 409", true, (*API).failsafeRequest),
+			"200 409", true, (*API).postGrantOrVote),
 	}
 }
 
-// routes indexes the endpoints by method and first path segment, which is how Patroni routes requests.
-func routes() map[string]map[string]*Endpoint {
+// buildRoutes indexes the endpoints by method and first path segment, which is how Patroni routes requests.
+func buildRoutes() map[string]map[string]*Endpoint {
 	table := map[string]map[string]*Endpoint{}
 	list := Endpoints()
 	for i := range list {
@@ -195,11 +199,11 @@ func firstSegment(path string) string {
 	return first
 }
 
-// methodsOf returns the Allow header for a first path segment.
-func (a *API) methodsOf(first string) string {
+// allowedMethods returns the Allow header for a first path segment.
+func (a *API) allowedMethods(first string) string {
 	allowed := []string{"GET", "HEAD", "OPTIONS"}
 	for _, m := range []string{"DELETE", "PATCH", "POST", "PUT"} {
-		if a.table[m][first] != nil {
+		if a.routes[m][first] != nil {
 			allowed = append(allowed, m)
 		}
 	}

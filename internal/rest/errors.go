@@ -19,10 +19,10 @@ var (
 	ErrNoStatus       = api.ErrNoStatus
 )
 
-func invalid(text string) error { return &Refusal{Text: text, Err: ErrInvalid} }
+func invalidRequestError(text string) error { return &Refusal{Text: text, Err: ErrInvalid} }
 
-// writeError classifies the error of a write to the DCS.
-func writeError(err error) error {
+// classifyDCSWriteError classifies the error of a write to the DCS.
+func classifyDCSWriteError(err error) error {
 	switch {
 	case errors.Is(err, dcs.ErrConflict):
 		return errors.Join(ErrRejected, err)
@@ -32,8 +32,8 @@ func writeError(err error) error {
 	return errors.Join(ErrUnavailable, err)
 }
 
-// failoverResponse returns Patroni's response to a switchover or failover request that ended with err.
-func failoverResponse(err error) *textResponse {
+// failoverErrorResponse returns Patroni's response to a switchover or failover request that ended with err.
+func failoverErrorResponse(err error) *textResponse {
 	var refusal *Refusal
 	code := http.StatusServiceUnavailable
 	switch {

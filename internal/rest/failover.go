@@ -17,21 +17,21 @@ import (
 // returns the name of the new leader once that member accepts writes. A scheduled switchover returns an empty name as
 // soon as it is stored. The error is a *Refusal.
 func Switchover(ctx context.Context, n Node, f cluster.Failover) (leader string, err error) {
-	return validateAndMove(ctx, n, f, "switchover")
+	return validateAndMoveLeader(ctx, n, f, "switchover")
 }
 
 // Failover is like [Switchover] but runs the code of POST /failover.
 func Failover(ctx context.Context, n Node, candidate string) (leader string, err error) {
-	return validateAndMove(ctx, n, cluster.Failover{Candidate: candidate}, "failover")
+	return validateAndMoveLeader(ctx, n, cluster.Failover{Candidate: candidate}, "failover")
 }
 
-func validateAndMove(ctx context.Context, n Node, f cluster.Failover, action string) (leader string, err error) {
+func validateAndMoveLeader(ctx context.Context, n Node, f cluster.Failover, action string) (leader string, err error) {
 	paused, scheduled := n.Report().Paused, !f.ScheduledAt.IsZero()
-	if err := validateAction(f, action, scheduled, paused); err != nil {
+	if err := validateFailoverAction(f, action, scheduled, paused); err != nil {
 		return "", err
 	}
 	if scheduled && f.ScheduledAt.Before(time.Now()) {
-		return "", invalid("Cannot schedule switchover in the past")
+		return "", invalidRequestError("Cannot schedule switchover in the past")
 	}
 	if err := validateCandidate(f, paused); err != nil {
 		return "", err
@@ -39,9 +39,9 @@ func validateAndMove(ctx context.Context, n Node, f cluster.Failover, action str
 	return moveLeader(ctx, n, f, action)
 }
 
-// failover handles POST /switchover and POST /failover.
-func (a *API) failover(x *exchange, action string) *textResponse {
-	m, rejection := x.object(false)
+// postFailover handles POST /switchover and POST /failover.
+func (a *API) postFailover(x *exchange, action string) *textResponse {
+	m, rejection := x.readJSONObject(false)
 	if rejection != nil {
 		return rejection
 	}
@@ -52,13 +52,13 @@ func (a *API) failover(x *exchange, action string) *textResponse {
 	if f.Leader != "" {
 		action = "switchover" // even if the request was sent to /failover
 	}
-	x.auditDetails = failoverView(f)
+	x.auditDetails = failoverAuditDetails(f)
 	leader, err := moveLeader(x.req.Context(), a.node, f, action)
 	x.extendWriteDeadline()
 	done := map[string]string{"switchover": "switched over", "failover": "failed over"}[action]
 	switch {
 	case err != nil:
-		return failoverResponse(err)
+		return failoverErrorResponse(err)
 	case !f.ScheduledAt.IsZero():
 		return &textResponse{http.StatusAccepted, capitalize(action) + " scheduled"}
 	case f.Candidate != "" && leader != f.Candidate:
@@ -76,7 +76,7 @@ func moveLeader(ctx context.Context, n Node, f cluster.Failover, action string) 
 	}
 	scheduled := !f.ScheduledAt.IsZero()
 	if !scheduled {
-		if text := whyImpossible(ctx, n, c, f, action); text != "" {
+		if text := whyFailoverImpossible(ctx, n, c, f, action); text != "" {
 			return "", &Refusal{Text: text}
 		}
 	} else if f.Leader != c.Leader.Name { // The leader would discard the request at once.
@@ -89,7 +89,7 @@ func moveLeader(ctx context.Context, n Node, f cluster.Failover, action string) 
 }
 
 func readCluster(ctx context.Context, n Node) (cluster.Cluster, error) {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	c, err := n.ReadCluster(ctx)
 	if err != nil {
@@ -108,19 +108,19 @@ func (a *API) readCluster(x *exchange, failed int) (cluster.Cluster, *textRespon
 }
 
 func writeFailover(ctx context.Context, n Node, f cluster.Failover, version *uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	err := n.WriteFailover(ctx, f, version)
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, dcs.ErrConflict):
-		return &Refusal{Text: "the switchover request was modified concurrently; try again", Conflict: true, Err: writeError(err)}
+		return &Refusal{Text: "the switchover request was modified concurrently; try again", Conflict: true, Err: classifyDCSWriteError(err)}
 	}
-	return &Refusal{Text: "failed to write failover key into DCS: " + err.Error(), Err: writeError(err)}
+	return &Refusal{Text: "failed to write failover key into DCS: " + err.Error(), Err: classifyDCSWriteError(err)}
 }
 
-func failoverView(f cluster.Failover) map[string]string {
+func failoverAuditDetails(f cluster.Failover) map[string]string {
 	m := map[string]string{"leader": f.Leader, "candidate": f.Candidate}
 	if !f.ScheduledAt.IsZero() {
 		m["scheduled_at"] = cluster.ISOFormat(f.ScheduledAt)
@@ -133,14 +133,14 @@ func capitalize(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 
 // parseFailover parses the request and validates it in the same order as Patroni.
 func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f cluster.Failover, rejection *textResponse) {
-	in := fields{m: m}
-	f.Leader, f.Candidate = in.text("leader"), in.text("candidate", "member")
-	at := in.text("scheduled_at")
+	in := fieldReader{values: m}
+	f.Leader, f.Candidate = in.firstString("leader"), in.firstString("candidate", "member")
+	at := in.firstString("scheduled_at")
 	if in.rejection != nil {
 		return f, in.rejection
 	}
-	if err := validateAction(f, action, at != "", r.Paused); err != nil {
-		return f, failoverResponse(err)
+	if err := validateFailoverAction(f, action, at != "", r.Paused); err != nil {
+		return f, failoverErrorResponse(err)
 	}
 	if at != "" {
 		if f.ScheduledAt, rejection = parseSchedule(at, "switchover", now); rejection != nil {
@@ -148,22 +148,22 @@ func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f
 		}
 	}
 	if err := validateCandidate(f, r.Paused); err != nil {
-		return f, failoverResponse(err)
+		return f, failoverErrorResponse(err)
 	}
-	return f, rejectMisspelled(m, "leader", "candidate", "member", "scheduled_at")
+	return f, rejectMisspelledField(m, "leader", "candidate", "member", "scheduled_at")
 }
 
-// validateAction checks that f names the member that the action needs, and that the action can be scheduled.
-func validateAction(f cluster.Failover, action string, scheduled, paused bool) error {
+// validateFailoverAction checks that f names the member that the action needs, and that the action can be scheduled.
+func validateFailoverAction(f cluster.Failover, action string, scheduled, paused bool) error {
 	switch {
 	case action == "failover" && f.Candidate == "":
-		return invalid("Failover could be performed only to a specific candidate")
+		return invalidRequestError("Failover could be performed only to a specific candidate")
 	case action == "switchover" && f.Leader == "":
-		return invalid("Switchover could be performed only from a specific leader")
+		return invalidRequestError("Switchover could be performed only from a specific leader")
 	case scheduled && action == "failover":
-		return invalid("Failover can't be scheduled")
+		return invalidRequestError("Failover can't be scheduled")
 	case scheduled && paused:
-		return invalid("Can't schedule switchover in the paused state")
+		return invalidRequestError("Can't schedule switchover in the paused state")
 	}
 	return nil
 }
@@ -171,15 +171,15 @@ func validateAction(f cluster.Failover, action string, scheduled, paused bool) e
 func validateCandidate(f cluster.Failover, paused bool) error {
 	switch {
 	case paused && f.Candidate == "":
-		return invalid("Switchover is possible only to a specific candidate in a paused state")
+		return invalidRequestError("Switchover is possible only to a specific candidate in a paused state")
 	case f.Leader != "" && f.Leader == f.Candidate:
-		return invalid("Switchover target and source are the same")
+		return invalidRequestError("Switchover target and source are the same")
 	}
 	return nil
 }
 
-// whyImpossible returns why the request cannot succeed now, or "" if it may.
-func whyImpossible(ctx context.Context, n Node, c cluster.Cluster, f cluster.Failover, action string) string {
+// whyFailoverImpossible returns why the request cannot succeed now, or "" if it may.
+func whyFailoverImpossible(ctx context.Context, n Node, c cluster.Cluster, f cluster.Failover, action string) string {
 	if f.Leader != "" && f.Leader != c.Leader.Name {
 		return "leader name does not match"
 	}
@@ -212,12 +212,12 @@ func whyImpossible(ctx context.Context, n Node, c cluster.Cluster, f cluster.Fai
 		return "" // Patroni accepts a failover to the current leader and reports its failure later
 	}
 	if c.Leader.Name == "" && c.Config.FailsafeMode {
-		if why := MissingVotes(c, f.Candidate, n.Ask(ctx, c.Known(true))); why != "" {
+		if why := WhyVotesMissing(c, f.Candidate, n.Ask(ctx, c.KnownMembers(true))); why != "" {
 			return action + " is not possible: " + why
 		}
 	}
 	var why []string
-	for _, p := range Promotable(c, f, n.Ask(ctx, ask)) {
+	for _, p := range EvaluateCandidates(c, f, n.Ask(ctx, ask)) {
 		if p.Eligible || p.Transient { // the leader waits briefly for a candidate that is almost ready
 			return ""
 		}
@@ -244,7 +244,7 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 		moved := err == nil && now != "" && now != old
 		switch {
 		case err != nil:
-		case moved && !promoted(c):
+		case moved && !leaderIsPromoted(c):
 			lastState = ": " + now + " is the leader but does not accept writes yet"
 		case moved:
 			return now, nil
@@ -265,8 +265,8 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 	}
 }
 
-// promoted reports whether the leader's PostgreSQL is running as primary or standby leader.
-func promoted(c cluster.Cluster) bool {
+// leaderIsPromoted reports whether the leader's PostgreSQL is running as primary or standby leader.
+func leaderIsPromoted(c cluster.Cluster) bool {
 	m, _ := c.Member(c.Leader.Name)
 	return m.State == cluster.StateRunning && (m.Role == cluster.RolePrimary || m.Role == cluster.RoleStandbyLeader)
 }
@@ -280,9 +280,9 @@ func (a *API) deleteSwitchover(x *exchange) *textResponse {
 	if !c.Failover.Requested() || c.Failover.ScheduledAt.IsZero() {
 		return &textResponse{http.StatusNotFound, "no switchover is scheduled"}
 	}
-	x.auditDetails = failoverView(c.Failover)
+	x.auditDetails = failoverAuditDetails(c.Failover)
 	if err := writeFailover(x.req.Context(), a.node, cluster.Failover{}, &c.Failover.Version); err != nil {
-		return failoverResponse(err)
+		return failoverErrorResponse(err)
 	}
 	return &textResponse{http.StatusOK, "scheduled switchover deleted"}
 }

@@ -29,8 +29,8 @@ type Voter interface {
 	Accept(leader string) (wal.LSN, error)
 }
 
-// maxName limits the length of the names in a request.
-const maxName = 512
+// maxNameLength limits the length of the names in a request.
+const maxNameLength = 512
 
 // parseFailsafeRequest parses a request strictly: it must be a single object with a known version, only known fields,
 // and values in range.
@@ -48,8 +48,8 @@ func parseFailsafeRequest(b []byte, isGrant bool) (failsaferpc.Request, error) {
 	case q.Version != failsaferpc.Version:
 		return q, fmt.Errorf("version: unsupported protocol version %d, expected %d; run compatible pgregent versions on all members",
 			q.Version, failsaferpc.Version)
-	case q.Scope == "" || q.From == "" || q.To == "" || len(q.Scope)+len(q.From)+len(q.To)+len(q.Nonce) > maxName:
-		return q, fmt.Errorf("scope, from, to: required, and limited to %d bytes in total", maxName)
+	case q.Scope == "" || q.From == "" || q.To == "" || len(q.Scope)+len(q.From)+len(q.To)+len(q.Nonce) > maxNameLength:
+		return q, fmt.Errorf("scope, from, to: required, and limited to %d bytes in total", maxNameLength)
 	case isGrant && q.Epoch == 0: // a candidate may know no record; voters then report theirs (rule R4d)
 		return q, errors.New("epoch: required")
 	case isGrant && q.Nonce == "":
@@ -60,9 +60,9 @@ func parseFailsafeRequest(b []byte, isGrant bool) (failsaferpc.Request, error) {
 	return q, nil
 }
 
-// failsafeRequest handles POST /pgregent/promise and POST /pgregent/vote. It responds with 200 and a yes or no, 400 for
+// postGrantOrVote handles POST /pgregent/promise and POST /pgregent/vote. It responds with 200 and a yes or no, 400 for
 // a malformed request, or 409 for a request addressed to another member.
-func (a *API) failsafeRequest(x *exchange) *textResponse {
+func (a *API) postGrantOrVote(x *exchange) *textResponse {
 	isGrant := x.req.URL.Path == "/pgregent/promise"
 	if !isGrant && x.req.URL.Path != "/pgregent/vote" {
 		return &textResponse{http.StatusNotFound, "unknown endpoint"}
@@ -77,7 +77,7 @@ func (a *API) failsafeRequest(x *exchange) *textResponse {
 	}
 	x.settings.Log.Debug("handled failsafe request", "path", x.req.URL.Path, "body", string(b), "granted", v.Yes,
 		"reason", v.Why)
-	return x.json(v)
+	return x.writeJSON(v)
 }
 
 // evaluateFailsafeRequest validates a request and passes it to the node.
@@ -116,15 +116,15 @@ func HandleFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (text 
 	return string(b), http.StatusOK
 }
 
-// failsafe handles POST /failsafe from a Patroni leader during a DCS outage. Unknown fields are ignored, because a
+// postFailsafe handles POST /failsafe from a Patroni leader during a DCS outage. Unknown fields are ignored, because a
 // future Patroni may send more and a rejection would demote its primary.
-func (a *API) failsafe(x *exchange) *textResponse {
-	m, rejection := x.object(false)
+func (a *API) postFailsafe(x *exchange) *textResponse {
+	m, rejection := x.readJSONObject(false)
 	if rejection != nil {
 		return rejection
 	}
 	for _, key := range []string{"name", "conn_url", "api_url"} {
-		if s, ok := m[key].(string); !ok || s == "" || len(s) > maxName {
+		if s, ok := m[key].(string); !ok || s == "" || len(s) > maxNameLength {
 			return badRequest("%s: must be a string", key)
 		}
 	}
@@ -137,5 +137,5 @@ func (a *API) failsafe(x *exchange) *textResponse {
 	case lsn != 0:
 		x.w.Header().Set("lsn", strconv.FormatUint(uint64(lsn), 10))
 	}
-	return &textResponse{http.StatusOK, failsaferpc.Accepted}
+	return &textResponse{http.StatusOK, failsaferpc.PatroniAcceptedBody}
 }

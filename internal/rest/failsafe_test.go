@@ -73,7 +73,7 @@ func TestInvalidFailsafeResponses(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	_, err := failsaferpc.RequestVote(t.Context(), canned{"", 501}, "http://a/patroni", q, lease.VoteRequest{})
-	require.ErrorIs(t, err, failsaferpc.ErrNoVoter)
+	require.ErrorIs(t, err, failsaferpc.ErrVotingUnsupported)
 	for _, c := range []canned{{"Accepted\n", 200}, {"accepted", 200}, {"Accepted", 202},
 		{"Running as a leader", 500}} {
 		require.Error(t, failsaferpc.RequestPatroniFailsafe(t.Context(), c, "http://a/patroni", failsaferpc.PatroniLeader{}))
@@ -133,7 +133,7 @@ func TestInvalidFailsafeRequests(t *testing.T) {
 		require.Equal(t, 400, code, bad)
 		require.Empty(t, n.grants)
 	}
-	for body, want := range map[string]int{"": 411, validGrant + strings.Repeat(" ", maxRequest): 413} {
+	for body, want := range map[string]int{"": 411, validGrant + strings.Repeat(" ", maxRequestSize): 413} {
 		code, _, _ := call(primaryNode(), Options{}, "POST", "/pgregent/promise", body)
 		require.Equal(t, want, code)
 	}

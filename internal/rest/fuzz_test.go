@@ -126,7 +126,7 @@ func FuzzHeader(f *testing.F) {
 			if !known && (w.Code != 401 && w.Code != 403 || n.changes() > 0) {
 				t.Fatalf("%s %s returned %d for %q", e.Method, e.Path, w.Code, auth)
 			}
-			if got := w.Header().Get("X-Request-Id"); !validRequestID.MatchString(got) {
+			if got := w.Header().Get("X-Request-Id"); !requestIDPattern.MatchString(got) {
 				t.Fatalf("unexpected request ID %q", got)
 			}
 		}

@@ -15,23 +15,23 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// health returns the status code for a health check path. As in Patroni, the first matching case wins.
+// healthCheckStatus returns the status code for a health check path. As in Patroni, the first matching case wins.
 //
 // There is one intentional difference: /primary, / and /read-write return 200 only once PostgreSQL accepts writes, not
 // as soon as the node holds the leader lock, so that a proxy never routes writes to a read-only server.
-func health(r *Report, path string, query url.Values, now time.Time) int {
+func healthCheckStatus(r *Report, path string, query url.Values, now time.Time) int {
 	h := checkRoles(r, query, now)
-	tagged := func(ok bool) int { return healthCode(ok && tagsMatch(r.Tags, query)) }
+	tagged := func(ok bool) int { return okOrUnavailable(ok && tagsMatch(r.Tags, query)) }
 	has := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(path, p) })
 	}
 	switch {
 	case has("standby_leader", "standby-leader"):
-		return healthCode(h.standbyLeader)
+		return okOrUnavailable(h.standbyLeader)
 	case has("leader"):
-		return healthCode(h.leader)
+		return okOrUnavailable(h.leader)
 	case has("master", "primary", "read-write") || path == "/" || path == "":
-		return healthCode(h.primary)
+		return okOrUnavailable(h.primary)
 	case has("replica"):
 		return tagged(h.replica)
 	case has("read-only") && !has("sync", "quorum"):
@@ -39,7 +39,7 @@ func health(r *Report, path string, query url.Values, now time.Time) int {
 	case has("health"):
 		return tagged(r.State == cluster.StateRunning && (r.Server.Responding || r.Server.RunsAsPrimary()))
 	case !r.ClusterFresh:
-		return healthCode(false)
+		return okOrUnavailable(false)
 	}
 	switch path {
 	case "/sync", "/synchronous":
@@ -53,21 +53,21 @@ func health(r *Report, path string, query url.Values, now time.Time) int {
 	case "/read-only-sync", "/read-only-synchronous":
 		return tagged(h.primary || h.standbyLeader || h.replica && h.sync)
 	}
-	return healthCode(false)
+	return okOrUnavailable(false)
 }
 
-// healthCode returns 200 if ok is true and 503 otherwise.
-func healthCode(ok bool) int {
+// okOrUnavailable returns 200 if ok is true and 503 otherwise.
+func okOrUnavailable(ok bool) int {
 	if ok {
 		return http.StatusOK
 	}
 	return http.StatusServiceUnavailable
 }
 
-type roleChecks struct{ leader, primary, standbyLeader, replica, sync, quorum bool }
+type roleCheckResults struct{ leader, primary, standbyLeader, replica, sync, quorum bool }
 
-func checkRoles(r *Report, query url.Values, now time.Time) roleChecks {
-	var j roleChecks
+func checkRoles(r *Report, query url.Values, now time.Time) roleCheckResults {
+	var j roleCheckResults
 	s := r.Server
 	j.sync, j.quorum = syncRole(r)
 	standby := r.Cluster.Config.StandbyCluster
@@ -89,29 +89,29 @@ func checkRoles(r *Report, query url.Values, now time.Time) roleChecks {
 	want := query.Get("replication_state")
 	j.replica = !isLeader && isReplica && r.State == cluster.StateRunning &&
 		!(standby && r.Role == cluster.RoleStandbyLeader) &&
-		!r.Tags.NoLoadBalance() && !lagging(r, query.Get("lag")) && (want == "" || want == r.ReplicationState())
+		!r.Tags.NoLoadBalance() && !exceedsMaxLag(r, query.Get("lag")) && (want == "" || want == r.ReplicationState())
 	return j
 }
 
-// leaderEnd returns the leader's last known WAL position. It ignores stale data from the DCS.
-func leaderEnd(r *Report) wal.LSN {
+// leaderLSN returns the leader's last known WAL position. It ignores stale data from the DCS.
+func leaderLSN(r *Report) wal.LSN {
 	if !r.ClusterFresh {
 		return r.Server.LatestEnd
 	}
 	return max(r.Cluster.Status.Optime, r.Server.LatestEnd)
 }
 
-func lagging(r *Report, lag string) bool {
+func exceedsMaxLag(r *Report, lag string) bool {
 	if lag == "" {
 		return false
 	}
 	limit, ok := cluster.ParseBytes(lag)
-	end := leaderEnd(r)
-	return ok && end > 0 && behind(end, r.Server.Replayed) > limit
+	end := leaderLSN(r)
+	return ok && end > 0 && bytesBehind(end, r.Server.Replayed) > limit
 }
 
-// behind returns how many bytes at is behind end. The result is negative if at is ahead.
-func behind(end, at wal.LSN) int64 {
+// bytesBehind returns how many bytes at is behind end. The result is negative if at is ahead.
+func bytesBehind(end, at wal.LSN) int64 {
 	if end >= at {
 		return int64(min(uint64(end-at), math.MaxInt64))
 	}
@@ -130,15 +130,15 @@ func tagsMatch(tags cluster.Tags, query url.Values) bool {
 			published = tags.Published()
 		}
 		have, ok := published[name]
-		if !ok || have == nil || tagText(have) != want[0] {
+		if !ok || have == nil || formatTagValue(have) != want[0] {
 			return false
 		}
 	}
 	return true
 }
 
-// tagText formats a tag value as Patroni does for comparison: values other than strings are lowercased.
-func tagText(v any) string {
+// formatTagValue formats a tag value as Patroni does for comparison: values other than strings are lowercased.
+func formatTagValue(v any) string {
 	switch v := v.(type) {
 	case string:
 		return v
@@ -150,18 +150,18 @@ func tagText(v any) string {
 	return strings.ToLower(fmt.Sprint(v))
 }
 
-// liveness returns the status code of /liveness, which checks that the HA loop is running.
-func liveness(r *Report, now time.Time) int {
+// livenessStatus returns the status code of /liveness, which checks that the HA loop is running.
+func livenessStatus(r *Report, now time.Time) int {
 	limit := 2 * r.TTL
 	if r.Server.Responding && r.Server.Role == postgres.RolePrimary {
 		limit = r.TTL
 	}
-	return healthCode(r.Paused || limit == 0 || now.Sub(r.LoopAt) < limit+r.LoopWait)
+	return okOrUnavailable(r.Paused || limit == 0 || now.Sub(r.LoopAt) < limit+r.LoopWait)
 }
 
-// readiness returns the status code of /readiness, which tells rolling updates, for example, that the node is in
+// readinessStatus returns the status code of /readiness, which tells rolling updates, for example, that the node is in
 // service.
-func readiness(r *Report, query url.Values, now time.Time) int {
+func readinessStatus(r *Report, query url.Values, now time.Time) int {
 	s := r.Server
 	if checkRoles(r, nil, now).leader {
 		return http.StatusOK
@@ -169,9 +169,9 @@ func readiness(r *Report, query url.Values, now time.Time) int {
 	if !s.Responding || r.State != cluster.StateRunning || !s.Streaming {
 		return http.StatusServiceUnavailable
 	}
-	end := leaderEnd(r)
+	end := leaderLSN(r)
 	if !r.ClusterFresh && end == 0 {
-		return healthCode(r.FailsafeActive)
+		return okOrUnavailable(r.FailsafeActive)
 	}
 	limit, ok := cluster.ParseBytes(query.Get("lag"))
 	if !ok {
@@ -181,5 +181,5 @@ func readiness(r *Report, query url.Values, now time.Time) int {
 	if query.Get("mode") == "write" {
 		have = max(s.Received, s.Written, s.Replayed)
 	}
-	return healthCode(behind(end, have) <= limit)
+	return okOrUnavailable(bytesBehind(end, have) <= limit)
 }

@@ -43,7 +43,7 @@ func counterMetrics() []Metric {
 		{policy.TaskStartReplica, "starts as replica"}, {policy.TaskStop, "replica shutdowns"},
 		{policy.TaskDisconnect, "attempts to stop streaming from an unreachable leader"},
 	} {
-		name := api.TaskCounter(task.kind)
+		name := api.TaskCounterPrefix(task.kind)
 		all = append(all,
 			counter(name+"_failed_total", "Number of failed "+task.what+"."),
 			counter(name+"_seconds_total", "Total time spent in "+task.what+"."),
@@ -55,12 +55,12 @@ func counterMetrics() []Metric {
 func counter(name, help string, labels ...string) Metric {
 	m := Metric{Name: "pgregent_" + name, Kind: "counter", Help: help, Labels: labels}
 	if len(labels) > 0 {
-		m.read = func(r *Report, _ time.Time) []Sample {
+		m.collect = func(r *Report, _ time.Time) []Sample {
 			return labeledSamples(m, r.Counters, func(v float64) Sample { return Sample{Value: v} })
 		}
 		return m
 	}
-	m.read = func(r *Report, _ time.Time) []Sample { return []Sample{{Value: r.Counters[name]}} }
+	m.collect = func(r *Report, _ time.Time) []Sample { return []Sample{{Value: r.Counters[name]}} }
 	return m
 }
 
@@ -68,7 +68,7 @@ func counter(name, help string, labels ...string) Metric {
 func histogramMetrics() []Metric {
 	histogram := func(name, help string, labels ...string) Metric {
 		m := Metric{Name: "pgregent_" + name, Kind: "histogram", Help: help, Labels: labels}
-		m.read = func(r *Report, _ time.Time) []Sample {
+		m.collect = func(r *Report, _ time.Time) []Sample {
 			return labeledSamples(m, r.Histograms, func(h Histogram) Sample { return Sample{Histogram: &h} })
 		}
 		return m

@@ -18,8 +18,8 @@ type Metric struct {
 	// Labels lists the label names other than scope and name, which every metric has.
 	Labels []string
 
-	digits int // minimum width of the value; Patroni's version has a leading zero
-	read   func(r *Report, now time.Time) []Sample
+	minDigits int // minimum width of the value; Patroni's version has a leading zero
+	collect   func(r *Report, now time.Time) []Sample
 }
 
 // Sample is one value of a Metric.
@@ -37,34 +37,34 @@ var allMetrics = sync.OnceValue(func() []Metric {
 })
 
 // Samples returns the values of the metric in r at the given time. The result is empty if the metric does not apply.
-func (m Metric) Samples(r *Report, now time.Time) []Sample { return m.read(r, now) }
+func (m Metric) Samples(r *Report, now time.Time) []Sample { return m.collect(r, now) }
 
-// metrics returns the body of GET /metrics.
-func metrics(r *Report, now time.Time) []byte {
+// renderMetrics returns the body of GET /metrics.
+func renderMetrics(r *Report, now time.Time) []byte {
 	var b bytes.Buffer
 	b.Grow(24 << 10)
-	all := `scope="` + escape(r.Scope) + `",name="` + escape(r.Name) + `"`
+	all := `scope="` + escapeLabelValue(r.Scope) + `",name="` + escapeLabelValue(r.Name) + `"`
 	for _, m := range allMetrics() {
 		samples := m.Samples(r, now)
 		if len(samples) > 0 {
-			write(&b, "# HELP ", m.Name, " ", m.Help, "\n# TYPE ", m.Name, " ", m.Kind, "\n")
+			writeStrings(&b, "# HELP ", m.Name, " ", m.Help, "\n# TYPE ", m.Name, " ", m.Kind, "\n")
 		}
 		for _, s := range samples {
 			labels := all
 			for i, name := range m.Labels {
-				labels += "," + name + `="` + escape(s.Labels[i]) + `"`
+				labels += "," + name + `="` + escapeLabelValue(s.Labels[i]) + `"`
 			}
 			if s.Histogram != nil {
 				writeHistogram(&b, m.Name, labels, *s.Histogram)
 				continue
 			}
-			write(&b, m.Name, "{", labels, "} ", m.number(s.Value), "\n")
+			writeStrings(&b, m.Name, "{", labels, "} ", m.formatValue(s.Value), "\n")
 		}
 	}
 	return b.Bytes()
 }
 
-func write(b *bytes.Buffer, parts ...string) {
+func writeStrings(b *bytes.Buffer, parts ...string) {
 	for _, part := range parts {
 		b.WriteString(part)
 	}
@@ -78,52 +78,52 @@ func writeHistogram(b *bytes.Buffer, name, labels string, h Histogram) {
 			bound = strconv.FormatFloat(h.Bounds[i], 'g', -1, 64)
 		}
 		sum += c
-		write(b, name, "_bucket{", labels, `,le="`, bound, `"} `, strconv.FormatUint(sum, 10), "\n")
+		writeStrings(b, name, "_bucket{", labels, `,le="`, bound, `"} `, strconv.FormatUint(sum, 10), "\n")
 	}
-	write(b, name, "_sum{", labels, "} ", number(h.Sum), "\n")
-	write(b, name, "_count{", labels, "} ", strconv.FormatUint(sum, 10), "\n")
+	writeStrings(b, name, "_sum{", labels, "} ", formatFloat(h.Sum), "\n")
+	writeStrings(b, name, "_count{", labels, "} ", strconv.FormatUint(sum, 10), "\n")
 }
 
-func (m Metric) number(v float64) string {
-	if m.digits > 0 {
-		return fmt.Sprintf("%0*d", m.digits, int64(v))
+func (m Metric) formatValue(v float64) string {
+	if m.minDigits > 0 {
+		return fmt.Sprintf("%0*d", m.minDigits, int64(v))
 	}
-	return number(v)
+	return formatFloat(v)
 }
 
-func number(v float64) string {
+func formatFloat(v float64) string {
 	if v == float64(int64(v)) {
 		return strconv.FormatInt(int64(v), 10)
 	}
 	return strconv.FormatFloat(v, 'f', 6, 64)
 }
 
-func escape(s string) string {
+func escapeLabelValue(s string) string {
 	if !strings.ContainsAny(s, "\\\"\n") {
 		return s
 	}
 	return strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace(s)
 }
 
-// scalar returns a metric with a single value.
-func scalar(kind, name, help string, value func(r *Report, now time.Time) float64) Metric {
-	return Metric{Name: name, Kind: kind, Help: help, read: func(r *Report, now time.Time) []Sample {
+// scalarMetric returns a metric with a single value.
+func scalarMetric(kind, name, help string, value func(r *Report, now time.Time) float64) Metric {
+	return Metric{Name: name, Kind: kind, Help: help, collect: func(r *Report, now time.Time) []Sample {
 		return []Sample{{Value: value(r, now)}}
 	}}
 }
 
 func gauge(name, help string, value func(r *Report) float64) Metric {
-	return scalar("gauge", name, help, func(r *Report, _ time.Time) float64 { return value(r) })
+	return scalarMetric("gauge", name, help, func(r *Report, _ time.Time) float64 { return value(r) })
 }
 
 func boolGauge(name, help string, on func(r *Report) bool) Metric {
 	return gauge(name, help, func(r *Report) float64 { return valueIf(on(r), 1) })
 }
 
-// when returns a copy of m that has samples only for reports that satisfy the condition.
-func (m Metric) when(condition func(r *Report) bool) Metric {
-	read := m.read
-	m.read = func(r *Report, now time.Time) []Sample {
+// onlyWhen returns a copy of m that has samples only for reports that satisfy the condition.
+func (m Metric) onlyWhen(condition func(r *Report) bool) Metric {
+	read := m.collect
+	m.collect = func(r *Report, now time.Time) []Sample {
 		if !condition(r) {
 			return nil
 		}

@@ -15,16 +15,16 @@ func (s *settings) checkOrigin(req *http.Request) *textResponse {
 	if protection.Check(req) != nil {
 		return &textResponse{http.StatusForbidden, "cross-origin browser requests are not allowed"}
 	}
-	if s.authDisabled() && isRebound(req) {
+	if s.authDisabled() && isDNSRebinding(req) {
 		return &textResponse{http.StatusForbidden,
 			"browser requests to a loopback address under another host name require restapi.authentication"}
 	}
 	return nil
 }
 
-// isRebound reports whether a browser reached a loopback address under a DNS name. A site can point its own name at
+// isDNSRebinding reports whether a browser reached a loopback address under a DNS name. A site can point its own name at
 // the loopback address (DNS rebinding), after which its requests count as same-origin.
-func isRebound(req *http.Request) bool {
+func isDNSRebinding(req *http.Request) bool {
 	local, _ := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if req.Header.Get("Origin") == "" || local == nil || !local.IP.IsLoopback() {
 		return false

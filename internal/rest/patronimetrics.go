@@ -21,7 +21,7 @@ func isStandbyLeader(r *Report) bool {
 func patroniMetrics() []Metric {
 	version := gauge("patroni_version", "Patroni semver without periods.",
 		func(*Report) float64 { return versionNumber(cluster.ProtocolVersion) })
-	version.digits = 6
+	version.minDigits = 6
 	return append([]Metric{
 		version,
 		boolGauge("patroni_postgres_running", "Value is 1 if Postgres is running, 0 otherwise.",
@@ -31,7 +31,7 @@ func patroniMetrics() []Metric {
 		gauge("patroni_postmaster_start_time", "Epoch seconds since Postgres started.",
 			func(r *Report) float64 { return unixSeconds(r.Server.PostmasterStart) }),
 		boolGauge("patroni_primary", "Value is 1 if this node is the leader, 0 otherwise.", isPrimary),
-		position("patroni_xlog_location", "Current location of the Postgres transaction log, 0 if this node is not the leader.",
+		walPositionMetric("patroni_xlog_location", "Current location of the Postgres transaction log, 0 if this node is not the leader.",
 			func(r *Report) float64 { return valueIf(isPrimary(r), float64(r.Server.Current)) }),
 		boolGauge("patroni_standby_leader", "Value is 1 if this node is the standby_leader, 0 otherwise.", isStandbyLeader),
 		boolGauge("patroni_replica", "Value is 1 if this node is a replica, 0 otherwise.",
@@ -44,23 +44,23 @@ func patroniMetrics() []Metric {
 			_, quorum := syncRole(r)
 			return quorum && isReplica(r)
 		}),
-	}, append(patroniReplication(), patroniCluster()...)...)
+	}, append(patroniReplicationMetrics(), patroniClusterMetrics()...)...)
 }
 
-// position returns a metric for a WAL position, which Patroni exports as a counter.
-func position(name, help string, at func(r *Report) float64) Metric {
-	return scalar("counter", name, help, func(r *Report, _ time.Time) float64 { return at(r) })
+// walPositionMetric returns a metric for a WAL position, which Patroni exports as a counter.
+func walPositionMetric(name, help string, at func(r *Report) float64) Metric {
+	return scalarMetric("counter", name, help, func(r *Report, _ time.Time) float64 { return at(r) })
 }
 
-func patroniReplication() []Metric {
+func patroniReplicationMetrics() []Metric {
 	responding := func(r *Report) bool { return r.Server.Responding } // Patroni requires a known version of 9.6 or later
 	return []Metric{
-		position("patroni_xlog_received_location",
+		walPositionMetric("patroni_xlog_received_location",
 			"Current location of the received Postgres transaction log, 0 if this node is not a replica.",
 			func(r *Report) float64 {
 				return valueIf(isReplica(r), float64(max(r.Server.Received, r.Server.Written, r.Server.Replayed)))
 			}),
-		position("patroni_xlog_replayed_location",
+		walPositionMetric("patroni_xlog_replayed_location",
 			"Current location of the replayed Postgres transaction log, 0 if this node is not a replica.",
 			func(r *Report) float64 { return valueIf(isReplica(r), float64(r.Server.Replayed)) }),
 		gauge("patroni_xlog_replayed_timestamp", "Current timestamp of the replayed Postgres transaction log, 0 if null.",
@@ -68,15 +68,15 @@ func patroniReplication() []Metric {
 		boolGauge("patroni_xlog_paused", "Value is 1 if the Postgres xlog is paused, 0 otherwise.",
 			func(r *Report) bool { return isReplica(r) && r.Server.ReplayPaused }),
 		boolGauge("patroni_postgres_streaming", "Value is 1 if Postgres is streaming, 0 otherwise.",
-			func(r *Report) bool { return isReplica(r) && r.Server.Streaming }).when(responding),
+			func(r *Report) bool { return isReplica(r) && r.Server.Streaming }).onlyWhen(responding),
 		boolGauge("patroni_postgres_in_archive_recovery", "Value is 1 if Postgres is replicating from archive, 0 otherwise.",
 			func(r *Report) bool {
 				return isReplica(r) && !r.Server.Streaming && r.Server.RestoreCommand
-			}).when(responding),
+			}).onlyWhen(responding),
 	}
 }
 
-func patroniCluster() []Metric {
+func patroniClusterMetrics() []Metric {
 	return []Metric{
 		gauge("patroni_postgres_server_version", "Version of Postgres (if running), 0 otherwise.",
 			func(r *Report) float64 { return float64(r.Server.Version) }),
@@ -94,12 +94,12 @@ func patroniCluster() []Metric {
 		gauge("patroni_postgres_timeline", "Postgres timeline of this node (if running), 0 otherwise.",
 			func(r *Report) float64 { return float64(r.Server.Timeline) }),
 		gauge("patroni_dcs_last_seen", "Epoch timestamp when DCS was last contacted successfully by Patroni.",
-			func(r *Report) float64 { return float64(unixOr0(r.ClusterAt)) }),
+			func(r *Report) float64 { return float64(unixOrZero(r.ClusterAt)) }),
 		boolGauge("patroni_pending_restart", "Value is 1 if the node needs a restart, 0 otherwise.",
 			func(r *Report) bool { return len(r.PendingRestart) > 0 }),
 		boolGauge("patroni_is_paused", "Value is 1 if auto failover is disabled, 0 otherwise.",
 			func(r *Report) bool { return r.Paused }),
-		gauge("patroni_postgres_state", "Numeric representation of Postgres state.\n# Values: "+stateNumbers(), stateNumber),
+		gauge("patroni_postgres_state", "Numeric representation of Postgres state.\n# Values: "+stateNumbersHelp(), stateNumber),
 		gauge("patroni_failover_priority", "Failover priority of the node.",
 			func(r *Report) float64 { return float64(r.Tags.FailoverPriority()) }),
 	}
@@ -115,8 +115,8 @@ func versionNumber(v string) float64 {
 	return float64(n)
 }
 
-// states returns the member states in Patroni's numeric order, each with the enum name that the help text shows.
-func states() [][2]string {
+// patroniStates returns the member states in Patroni's numeric order, each with the enum name that the help text shows.
+func patroniStates() [][2]string {
 	return [][2]string{{"initializing new cluster", "initdb"}, {"initdb failed", "initdb_failed"},
 		{"running custom bootstrap script", "custom_bootstrap"},
 		{"custom bootstrap failed", "custom_bootstrap_failed"}, {"creating replica", "creating_replica"},
@@ -127,9 +127,9 @@ func states() [][2]string {
 		{"stop failed", "stop_failed"}, {"crashed", "crashed"}}
 }
 
-func stateNumbers() string {
+func stateNumbersHelp() string {
 	var values []string
-	for i, s := range states() {
+	for i, s := range patroniStates() {
 		values = append(values, fmt.Sprintf("%d=%s", i, s[1]))
 	}
 	return strings.Join(values, ", ")
@@ -137,7 +137,7 @@ func stateNumbers() string {
 
 // stateNumber returns the number of the member's state, or -1 if it has none.
 func stateNumber(r *Report) float64 {
-	for i, s := range states() {
+	for i, s := range patroniStates() {
 		if s[0] == r.State && (r.Server.Responding || r.Server.RunsAsPrimary() || r.State != cluster.StateRunning) {
 			return float64(i)
 		}

@@ -15,21 +15,21 @@ import (
 // pgregentMetrics returns the metrics that Patroni does not have.
 func pgregentMetrics() []Metric {
 	return slices.Concat([]Metric{
-		scalar("gauge", "pgregent_writable", "Whether this member holds the lease and PostgreSQL accepts writes.",
+		scalarMetric("gauge", "pgregent_writable", "Whether this member holds the lease and PostgreSQL accepts writes.",
 			func(r *Report, now time.Time) float64 { return valueIf(r.Writable && now.Before(r.LeaderUntil), 1) }),
-		scalar("gauge", "pgregent_lease_remaining_seconds",
+		scalarMetric("gauge", "pgregent_lease_remaining_seconds",
 			"Seconds until the leader is fenced unless it renews the lease; 0 on other members.",
 			func(r *Report, now time.Time) float64 {
 				return valueIf(r.IsLeader, max(r.LeaderUntil.Sub(now).Seconds(), 0))
 			}),
 		gauge("pgregent_lease_epoch", "Epoch of the lease that this member last held.",
 			func(r *Report) float64 { return float64(r.Epoch) }),
-		scalar("gauge", "pgregent_loop_age_seconds", "Seconds since the last HA cycle started.",
+		scalarMetric("gauge", "pgregent_loop_age_seconds", "Seconds since the last HA cycle started.",
 			func(r *Report, now time.Time) float64 {
 				return valueIf(!r.LoopAt.IsZero(), max(now.Sub(r.LoopAt).Seconds(), 0))
 			}),
 		gauge("pgregent_ttl_seconds", "Lease duration (the ttl setting). Absent until the configuration is known.",
-			func(r *Report) float64 { return r.TTL.Seconds() }).when(func(r *Report) bool { return r.TTL > 0 }),
+			func(r *Report) float64 { return r.TTL.Seconds() }).onlyWhen(func(r *Report) bool { return r.TTL > 0 }),
 		boolGauge("pgregent_ineligible",
 			"Whether this member is ineligible as leader, or eligible only as a last resort. GET /patroni gives the reason.",
 			func(r *Report) bool { return r.Ineligible != "" }),
@@ -49,7 +49,7 @@ func fenceMetrics() []Metric {
 		{
 			Name: "pgregent_fence_mechanism_active", Kind: "gauge", Help: "Whether a fencing mechanism is active.",
 			Labels: []string{"mechanism"},
-			read: func(r *Report, _ time.Time) (all []Sample) {
+			collect: func(r *Report, _ time.Time) (all []Sample) {
 				for _, name := range mechanisms {
 					active := slices.Contains(r.Fence.Mechanisms, name)
 					all = append(all, Sample{Labels: []string{name}, Value: valueIf(active, 1)})
@@ -66,8 +66,8 @@ func commitMetrics() []Metric {
 		gauge("pgregent_lag_bytes",
 			"Replication lag in bytes, as used in leader elections. Absent if unknown.",
 			func(r *Report) float64 {
-				return valueIf(!r.IsLeader, float64(max(behind(r.Cluster.Status.Optime, r.End.LSN), 0)))
-			}).when(func(r *Report) bool { return r.IsLeader || r.End.LSN != 0 }),
+				return valueIf(!r.IsLeader, float64(max(bytesBehind(r.Cluster.Status.Optime, r.End.LSN), 0)))
+			}).onlyWhen(func(r *Report) bool { return r.IsLeader || r.End.LSN != 0 }),
 		gauge("pgregent_maximum_lag_bytes",
 			"Lag above which a replica is not promoted (the maximum_lag_on_failover setting).",
 			func(r *Report) float64 { return float64(r.MaxLag) }),
@@ -75,12 +75,12 @@ func commitMetrics() []Metric {
 			func(r *Report) bool { return r.Cluster.Config.SynchronousMode != "" }),
 		gauge("pgregent_synchronous_standbys",
 			"Number of standbys that must confirm each commit; 0 if this member is not the leader.",
-			commitStandbys),
+			requiredStandbyAcks),
 	}
 }
 
-// commitStandbys derives the count from the `sync` key, which never overstates it.
-func commitStandbys(r *Report) float64 {
+// requiredStandbyAcks derives the count from the `sync` key, which never overstates it.
+func requiredStandbyAcks(r *Report) float64 {
 	key, settings := r.Cluster.Sync, r.Cluster.Config
 	parameters, _ := settings.PostgreSQL["parameters"].(map[string]any)
 	counts := r.IsLeader && settings.SynchronousMode != "" && strings.EqualFold(key.Leader, r.Name) &&
@@ -92,7 +92,7 @@ func commitStandbys(r *Report) float64 {
 func diskMetrics() []Metric {
 	disks := func(name, help string, value func(postgres.Disk) uint64) Metric {
 		return Metric{Name: name, Kind: "gauge", Help: help, Labels: []string{"disk"},
-			read: func(r *Report, _ time.Time) []Sample {
+			collect: func(r *Report, _ time.Time) []Sample {
 				var all []Sample
 				for _, d := range r.Server.Disks {
 					all = append(all, Sample{Labels: []string{d.Name}, Value: float64(value(d))})
@@ -121,7 +121,7 @@ func dcsMetrics() []Metric {
 	return []Metric{{
 		Name: "pgregent_dcs_calls_total", Kind: "counter", Help: "Number of DCS calls, by outcome.",
 		Labels: []string{"call", "outcome"},
-		read: func(r *Report, _ time.Time) (all []Sample) {
+		collect: func(r *Report, _ time.Time) (all []Sample) {
 			calls(r, func(name string, c dcs.CallStats) {
 				for _, outcome := range slices.Sorted(maps.Keys(c.Outcomes)) {
 					all = append(all, Sample{Labels: []string{name, string(outcome)},
@@ -133,7 +133,7 @@ func dcsMetrics() []Metric {
 	}, {
 		Name: "pgregent_dcs_call_seconds", Kind: "histogram",
 		Help: "Duration of DCS calls, including failed ones.", Labels: []string{"call"},
-		read: func(r *Report, _ time.Time) (all []Sample) {
+		collect: func(r *Report, _ time.Time) (all []Sample) {
 			calls(r, func(name string, c dcs.CallStats) {
 				h := Histogram{Counts: c.Latency.Counts, Sum: c.Latency.Sum.Seconds()}
 				for _, b := range c.Latency.Bounds {

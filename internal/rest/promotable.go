@@ -7,9 +7,9 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// Promotable evaluates policy.Promotable outside the HA loop: which of the polled members could replace the leader if f
+// EvaluateCandidates evaluates policy.Promotable outside the HA loop: which of the polled members could replace the leader if f
 // were written to the DCS now. If statuses lacks the leader's status, it trusts each member's claim to be streaming.
-func Promotable(c cluster.Cluster, f cluster.Failover, statuses []PollResult) []policy.Candidate {
+func EvaluateCandidates(c cluster.Cluster, f cluster.Failover, statuses []PollResult) []policy.Candidate {
 	c.Failover = f
 	v := policy.View{Cluster: c, Self: policy.Self{Name: c.Leader.Name}}
 	if c.Leader.Name != "" {
@@ -31,5 +31,5 @@ func Promotable(c cluster.Cluster, f cluster.Failover, statuses []PollResult) []
 		}
 		v.Peers = append(v.Peers, p)
 	}
-	return policy.Promotable(v, policy.Config{Dynamic: c.Config.Dynamic})
+	return policy.EvaluateCandidates(v, policy.Config{Dynamic: c.Config.Dynamic})
 }

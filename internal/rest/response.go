@@ -11,40 +11,40 @@ import (
 
 // cachedStatus is the encoded status of one Report, shared by all health checks until the next Report.
 type cachedStatus struct {
-	report *Report
-	until  time.Time // after this time the ages in body are stale
-	body   []byte
-	length []string // the Content-Length header
+	report        *Report
+	expiresAt     time.Time // after this time the ages in body are stale
+	body          []byte
+	contentLength []string // the Content-Length header
 }
 
 // statusCacheTTL limits how stale the ages in a cached status can be.
 const statusCacheTTL = 100 * time.Millisecond
 
-// statusOf returns the encoded status of r. It encodes it again if the report has changed or the cache has expired.
-func (a *API) statusOf(r *Report, now time.Time) (*cachedStatus, error) {
-	if e := a.cache.Load(); e != nil && e.report == r && now.Before(e.until) {
+// encodedStatus returns the encoded status of r. It encodes it again if the report has changed or the cache has expired.
+func (a *API) encodedStatus(r *Report, now time.Time) (*cachedStatus, error) {
+	if e := a.statusCache.Load(); e != nil && e.report == r && now.Before(e.expiresAt) {
 		return e, nil
 	}
-	b, err := marshal(status(r, now))
+	b, err := marshalJSON(newStatusJSON(r, now))
 	if err != nil {
 		return nil, err
 	}
-	e := &cachedStatus{report: r, until: now.Add(statusCacheTTL), body: b, length: []string{strconv.Itoa(len(b))}}
-	if r.Writable && now.Before(r.LeaderUntil) && r.LeaderUntil.Before(e.until) {
-		e.until = r.LeaderUntil // the node stops being writable then
+	e := &cachedStatus{report: r, expiresAt: now.Add(statusCacheTTL), body: b, contentLength: []string{strconv.Itoa(len(b))}}
+	if r.Writable && now.Before(r.LeaderUntil) && r.LeaderUntil.Before(e.expiresAt) {
+		e.expiresAt = r.LeaderUntil // the node stops being writable then
 	}
-	a.cache.Store(e)
+	a.statusCache.Store(e)
 	return e, nil
 }
 
 func (a *API) writeStatus(x *exchange, code int) *textResponse {
-	e, err := a.statusOf(x.report, x.now)
+	e, err := a.encodedStatus(x.report, x.now)
 	if err != nil {
 		return encodingError(err)
 	}
 	h := x.w.Header()
-	h["Content-Type"], h["Content-Length"] = a.json, e.length
-	x.code = code
+	h["Content-Type"], h["Content-Length"] = a.jsonContentType, e.contentLength
+	x.statusCode = code
 	x.w.WriteHeader(code)
 	_, _ = x.w.Write(e.body)
 	return nil
@@ -54,8 +54,8 @@ func encodingError(err error) *textResponse {
 	return &textResponse{http.StatusInternalServerError, fmt.Sprintf("failed to encode response: %v", err)}
 }
 
-// marshal encodes v as JSON without HTML escaping.
-func marshal(v any) ([]byte, error) {
+// marshalJSON encodes v as JSON without HTML escaping.
+func marshalJSON(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -65,13 +65,13 @@ func marshal(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
 }
 
-// json sends v as a JSON response.
-func (x *exchange) json(v any) *textResponse {
-	b, err := marshal(v)
+// writeJSON sends v as a JSON response.
+func (x *exchange) writeJSON(v any) *textResponse {
+	b, err := marshalJSON(v)
 	if err != nil {
 		return encodingError(err)
 	}
-	return x.write(http.StatusOK, "application/json", b)
+	return x.writeResponse(http.StatusOK, "application/json", b)
 }
 
 // writeText sends w. A nil w means that the handler has already responded. Patroni uses text/html, but 4xx responses
@@ -85,21 +85,21 @@ func (x *exchange) writeText(w *textResponse) {
 		kind = "text/plain; charset=utf-8"
 	}
 	x.responseText = w.text
-	x.write(w.code, kind, []byte(w.text))
+	x.writeResponse(w.code, kind, []byte(w.text))
 }
 
-// status sends a response without a body.
-func (x *exchange) status(code int) *textResponse { return x.write(code, "", nil) }
+// writeStatusCode sends a response without a body.
+func (x *exchange) writeStatusCode(code int) *textResponse { return x.writeResponse(code, "", nil) }
 
-// write sends a response. It always returns nil, so that handlers can return its result.
-func (x *exchange) write(code int, kind string, b []byte) *textResponse {
+// writeResponse sends a response. It always returns nil, so that handlers can return its result.
+func (x *exchange) writeResponse(code int, kind string, b []byte) *textResponse {
 	h := x.w.Header()
 	if kind != "" {
 		h.Set("Content-Type", kind)
 		h.Set("X-Content-Type-Options", "nosniff")
 	}
 	h.Set("Content-Length", strconv.Itoa(len(b)))
-	x.code = code
+	x.statusCode = code
 	x.w.WriteHeader(code)
 	_, _ = x.w.Write(b)
 	return nil

@@ -15,9 +15,9 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// restart handles POST /restart. It schedules the restart, or restarts immediately and waits for completion.
-func (a *API) restart(x *exchange) *textResponse {
-	m, rejection := x.object(true)
+// postRestart handles POST /restart. It schedules the restart, or restarts immediately and waits for completion.
+func (a *API) postRestart(x *exchange) *textResponse {
+	m, rejection := x.readJSONObject(true)
 	if rejection != nil {
 		return rejection
 	}
@@ -63,9 +63,9 @@ func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection 
 			return r, badRequest("Unknown filter for the scheduled restart: %s", quoteInput(k))
 		}
 	}
-	in := fields{m: m}
-	at, version := in.text("schedule"), in.text("postgres_version")
-	r.Role, r.Pending = in.text("role"), in.bool("restart_pending")
+	in := fieldReader{values: m}
+	at, version := in.firstString("schedule"), in.firstString("postgres_version")
+	r.Role, r.Pending = in.firstString("role"), in.anyTrue("restart_pending")
 	if in.rejection != nil {
 		return r, in.rejection
 	}
@@ -121,16 +121,16 @@ func (a *API) deleteRestart(*exchange) *textResponse {
 	return &textResponse{http.StatusOK, "scheduled restart deleted"}
 }
 
-// reinitialize handles POST /reinitialize. It accepts both from-leader, which Patroni documents, and from_leader, which
+// postReinitialize handles POST /reinitialize. It accepts both from-leader, which Patroni documents, and from_leader, which
 // Patroni's code reads.
-func (a *API) reinitialize(x *exchange) *textResponse {
-	m, rejection := x.object(true)
+func (a *API) postReinitialize(x *exchange) *textResponse {
+	m, rejection := x.readJSONObject(true)
 	if rejection != nil {
 		return rejection
 	}
-	in := fields{m: m}
-	r := ReinitializeRequest{Force: in.bool("force"), FromLeader: in.bool("from_leader", "from-leader")}
-	if rejection := cmp.Or(rejectMisspelled(m, "force", "from_leader", "from-leader"), in.rejection); rejection != nil {
+	in := fieldReader{values: m}
+	r := ReinitializeRequest{Force: in.anyTrue("force"), FromLeader: in.anyTrue("from_leader", "from-leader")}
+	if rejection := cmp.Or(rejectMisspelledField(m, "force", "from_leader", "from-leader"), in.rejection); rejection != nil {
 		return rejection
 	}
 	x.auditDetails = map[string]any{"force": r.Force, "from_leader": r.FromLeader}

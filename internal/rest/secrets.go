@@ -7,20 +7,20 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// seesSecrets reports whether the caller has authenticated as an administrator. An API without access control treats
+// maySeeSecrets reports whether the caller has authenticated as an administrator. An API without access control treats
 // everybody as one, but shows secrets to nobody.
-func (x *exchange) seesSecrets() bool { return x.caller.role >= RoleAdmin && x.caller.name != "" }
+func (x *exchange) maySeeSecrets() bool { return x.caller.role >= RoleAdmin && x.caller.name != "" }
 
 // visibleConfig encodes the dynamic configuration as the caller may see it.
 func (x *exchange) visibleConfig(raw map[string]any) []byte {
-	if !x.seesSecrets() {
+	if !x.maySeeSecrets() {
 		raw = cluster.Redact(raw)
 	}
 	return cluster.EncodeConfig(raw)
 }
 
 // checkPrivileges refuses a configuration change that needs the admin role if the caller does not have it.
-func (x *exchange) checkPrivileges(old, next map[string]any, changes []difference) *textResponse {
+func (x *exchange) checkPrivileges(old, next map[string]any, changes []configDiff) *textResponse {
 	if x.caller.role >= RoleAdmin {
 		return nil
 	}
@@ -40,18 +40,18 @@ func (x *exchange) checkPrivileges(old, next map[string]any, changes []differenc
 		return refuse("standby_cluster.host", "members send the replication password to that server")
 	}
 	for slotName, slot := range after.Slots {
-		if slot.LoadsFile() && slot != before.Slots[slotName] {
+		if slot.PluginIsPath() && slot != before.Slots[slotName] {
 			return refuse("slots."+slotName+".plugin", "a path loads an arbitrary library")
 		}
 	}
 	return nil
 }
 
-// author describes the caller for the record of a configuration change.
-func (x *exchange) author() string {
+// configAuthor describes the caller for the record of a configuration change.
+func (x *exchange) configAuthor() string {
 	user := "anonymous"
 	if x.caller.name != "" {
 		user = x.caller.name
 	}
-	return fmt.Sprintf("%s from %s (REST API of %s, request %s)", user, x.req.RemoteAddr, x.report.Name, x.id)
+	return fmt.Sprintf("%s from %s (REST API of %s, request %s)", user, x.req.RemoteAddr, x.report.Name, x.requestID)
 }

@@ -180,7 +180,7 @@ func TestFailedLoginsAreThrottled(t *testing.T) {
 			require.Equal(t, 401, send(from, "POST", "/pgregent/vote", "x").Code)
 		}
 
-		<-time.After(loginInterval)
+		<-time.After(loginRefillInterval)
 		require.Equal(t, 202, send(attacker, "POST", "/reload", "root-secret").Code)
 		require.Equal(t, 401, send(attacker, "POST", "/reload", "another").Code)
 		require.Equal(t, 429, send(attacker, "POST", "/reload", "root-secret").Code)
@@ -192,14 +192,14 @@ func TestThrottleMemoryIsBounded(t *testing.T) {
 	now := time.Now()
 	first := netip.MustParseAddr("10.0.0.0")
 	for i := range loginBurst {
-		throttle.attempt(first, fmt.Sprint(i), false, now)
+		throttle.recordAttempt(first, fmt.Sprint(i), false, now)
 	}
 	addr := first
 	for range maxTrackedClients + 10 {
 		addr = addr.Next()
-		throttle.attempt(addr, "x", false, now)
+		throttle.recordAttempt(addr, "x", false, now)
 	}
-	require.Len(t, throttle.clients, maxTrackedClients)
-	throttled, _ := throttle.attempt(first, "x", true, now)
+	require.Len(t, throttle.failuresByNetwork, maxTrackedClients)
+	throttled, _ := throttle.recordAttempt(first, "x", true, now)
 	require.True(t, throttled, "filling the table does not reset a throttled client")
 }

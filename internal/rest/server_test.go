@@ -95,7 +95,7 @@ func TestTLS(t *testing.T) {
 	clientCert, clientKey := ca.issue("client", "ops.example")
 	pair, err := tls.LoadX509KeyPair(clientCert, clientKey)
 	require.NoError(t, err)
-	pool, err := LoadPool("x", filepath.Join(ca.dir, "ca.pem"))
+	pool, err := LoadCertPool("x", filepath.Join(ca.dir, "ca.pem"))
 	require.NoError(t, err)
 	o := TLSOptions{CertFile: certFile, KeyFile: keyFile, CAFile: filepath.Join(ca.dir, "ca.pem"),
 		VerifyClient: "optional"}
@@ -109,7 +109,7 @@ func TestTLS(t *testing.T) {
 	}
 	require.NoError(t, reload())
 	n := primaryNode()
-	address := serve(t, NewHandler(n, Options{ClientCert: true}), LatestTLS(&side))
+	address := serve(t, NewHandler(n, Options{ClientCert: true}), ReloadableTLSConfig(&side))
 
 	ask := func(method, path string, certs ...tls.Certificate) (int, string, error) {
 		client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool,
@@ -204,15 +204,15 @@ func TestCiphers(t *testing.T) {
 		"ECDHE+AESGCM:!ECDSA:!aNULL:@STRENGTH":                                        {first[1], first[0]},
 		"TLS_AES_256_GCM_SHA384:AES256-SHA":                                           {tls.TLS_RSA_WITH_AES_256_CBC_SHA},
 	} {
-		got, err := cipherSuites(list)
+		got, err := parseCipherList(list)
 		require.NoError(t, err, list)
 		require.Equal(t, want, got, list)
 	}
-	got, err := cipherSuites("HIGH:!aNULL:!MD5:!SHA1")
+	got, err := parseCipherList("HIGH:!aNULL:!MD5:!SHA1")
 	require.NoError(t, err)
 	require.Len(t, got, 8)
 	for _, bad := range []string{"x", "!AES", "HIGH:!HIGH"} {
-		_, err := cipherSuites(bad)
+		_, err := parseCipherList(bad)
 		require.Error(t, err, bad)
 	}
 }

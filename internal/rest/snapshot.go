@@ -54,7 +54,7 @@ func serveSnapshot(_ *API, x *exchange) *textResponse {
 		switch {
 		case it.Key == lease.KeyLease:
 			value = redactNonce(value)
-		case x.seesSecrets():
+		case x.maySeeSecrets():
 		case it.Key == cluster.KeyConfigAuthor, it.Key == cluster.KeyRestored: // user names, and digests of the unredacted configuration
 			continue
 		case it.Key == cluster.KeyConfig:
@@ -67,7 +67,7 @@ func serveSnapshot(_ *API, x *exchange) *textResponse {
 		}
 		s.Keys = append(s.Keys, DCSKey{Key: it.Key, Value: string(value), Version: it.Version, Session: it.Session})
 	}
-	return x.json(s)
+	return x.writeJSON(s)
 }
 
 // redactNonce hides the holder's nonce in a lease record.
@@ -89,7 +89,7 @@ func (c *Client) DCSSnapshot(ctx context.Context, apiURL string) (s DCSSnapshot,
 	if err != nil {
 		return s, err
 	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &s) != nil) {
 		err = fmt.Errorf("rest: %s: unexpected response to DCS snapshot request: %d %s", u, code, truncate(text))
 	}

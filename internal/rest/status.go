@@ -14,28 +14,28 @@ import (
 
 // statusJSON is the body of GET /patroni and of the health checks. The fields are in Patroni's order.
 type statusJSON struct {
-	State           string                     `json:"state"`
-	PostmasterStart string                     `json:"postmaster_start_time,omitempty"`
-	Role            string                     `json:"role"`
-	ServerVersion   int                        `json:"server_version,omitempty"`
-	XLog            any                        `json:"xlog,omitempty"` // primaryXLog or replicaXLog
-	SyncStandby     bool                       `json:"sync_standby,omitempty"`
-	QuorumStandby   bool                       `json:"quorum_standby,omitempty"`
-	Timeline        wal.Timeline               `json:"timeline,omitempty"`
-	Replication     []replicationJSON          `json:"replication,omitempty"`
-	ReplState       string                     `json:"replication_state,omitempty"`
-	Pause           bool                       `json:"pause,omitempty"`
-	Unlocked        bool                       `json:"cluster_unlocked,omitempty"`
-	FailsafeActive  bool                       `json:"failsafe_mode_is_active,omitempty"`
-	DCSLastSeen     int64                      `json:"dcs_last_seen"`
-	Tags            cluster.Tags               `json:"tags,omitempty"`
-	SystemID        string                     `json:"database_system_identifier,omitempty"`
-	PendingRestart  bool                       `json:"pending_restart,omitempty"`
-	PendingReason   map[string]postgres.Change `json:"pending_restart_reason,omitempty"`
-	Patroni         patroniJSON                `json:"patroni"`
-	Scheduled       map[string]any             `json:"scheduled_restart,omitempty"`
-	WatchdogFailed  bool                       `json:"watchdog_failed,omitempty"`
-	Pgregent        *pgregentJSON              `json:"pgregent,omitempty"`
+	State                string                     `json:"state"`
+	PostmasterStart      string                     `json:"postmaster_start_time,omitempty"`
+	Role                 string                     `json:"role"`
+	ServerVersion        int                        `json:"server_version,omitempty"`
+	XLog                 any                        `json:"xlog,omitempty"` // primaryXLog or replicaXLog
+	SyncStandby          bool                       `json:"sync_standby,omitempty"`
+	QuorumStandby        bool                       `json:"quorum_standby,omitempty"`
+	Timeline             wal.Timeline               `json:"timeline,omitempty"`
+	Replication          []replicationJSON          `json:"replication,omitempty"`
+	ReplicationState     string                     `json:"replication_state,omitempty"`
+	Pause                bool                       `json:"pause,omitempty"`
+	ClusterUnlocked      bool                       `json:"cluster_unlocked,omitempty"`
+	FailsafeActive       bool                       `json:"failsafe_mode_is_active,omitempty"`
+	DCSLastSeen          int64                      `json:"dcs_last_seen"`
+	Tags                 cluster.Tags               `json:"tags,omitempty"`
+	SystemID             string                     `json:"database_system_identifier,omitempty"`
+	PendingRestart       bool                       `json:"pending_restart,omitempty"`
+	PendingRestartReason map[string]postgres.Change `json:"pending_restart_reason,omitempty"`
+	Patroni              patroniJSON                `json:"patroni"`
+	ScheduledRestart     map[string]any             `json:"scheduled_restart,omitempty"`
+	WatchdogFailed       bool                       `json:"watchdog_failed,omitempty"`
+	Pgregent             *pgregentJSON              `json:"pgregent,omitempty"`
 }
 
 type primaryXLog struct {
@@ -43,19 +43,19 @@ type primaryXLog struct {
 }
 
 type replicaXLog struct {
-	Received  uint64  `json:"received_location"`
-	Replayed  uint64  `json:"replayed_location"`
-	Timestamp *string `json:"replayed_timestamp"` // null until a transaction is replayed
-	Paused    bool    `json:"paused"`
+	ReceivedLSN       uint64  `json:"received_location"`
+	ReplayedLSN       uint64  `json:"replayed_location"`
+	ReplayedTimestamp *string `json:"replayed_timestamp"` // null until a transaction is replayed
+	Paused            bool    `json:"paused"`
 }
 
 type replicationJSON struct {
-	User     string  `json:"usename"`
-	Name     string  `json:"application_name"`
-	Addr     *string `json:"client_addr"` // null for a Unix socket
-	State    string  `json:"state"`
-	Sync     string  `json:"sync_state"`
-	Priority int     `json:"sync_priority"`
+	User            string  `json:"usename"`
+	ApplicationName string  `json:"application_name"`
+	ClientAddr      *string `json:"client_addr"` // null for a Unix socket
+	State           string  `json:"state"`
+	SyncState       string  `json:"sync_state"`
+	SyncPriority    int     `json:"sync_priority"`
 }
 
 type patroniJSON struct {
@@ -67,21 +67,21 @@ type patroniJSON struct {
 // pythonTime formats t as Patroni does, as in 2026-11-22 19:55:24.909680+00:00. A zero fraction is omitted.
 func pythonTime(t time.Time) string { return strings.Replace(cluster.ISOFormat(t.UTC()), "T", " ", 1) }
 
-// status builds the status body from a report.
-func status(r *Report, now time.Time) statusJSON {
+// newStatusJSON builds the status body from a report.
+func newStatusJSON(r *Report, now time.Time) statusJSON {
 	s := r.Server
 	p := r.PeerStatus(now)
 	b := statusJSON{
-		State: p.State, Role: p.Role, DCSLastSeen: unixOr0(r.ClusterAt), Tags: p.Tags, SystemID: p.SystemID,
-		Pause: r.Paused, Unlocked: r.Unlocked || !r.ClusterFresh, FailsafeActive: r.FailsafeActive,
-		PendingRestart: len(r.PendingRestart) > 0, PendingReason: r.PendingRestart,
-		ServerVersion: p.ServerVersion, Timeline: p.Timeline, ReplState: p.ReplicationState,
+		State: p.State, Role: p.Role, DCSLastSeen: unixOrZero(r.ClusterAt), Tags: p.Tags, SystemID: p.SystemID,
+		Pause: r.Paused, ClusterUnlocked: r.Unlocked || !r.ClusterFresh, FailsafeActive: r.FailsafeActive,
+		PendingRestart: len(r.PendingRestart) > 0, PendingRestartReason: r.PendingRestart,
+		ServerVersion: p.ServerVersion, Timeline: p.Timeline, ReplicationState: p.ReplicationState,
 		WatchdogFailed: p.WatchdogFailed,
 		Patroni:        patroniJSON{p.Version, p.Scope, p.Name},
 		Pgregent:       newPgregentJSON(p.Pgregent),
 	}
 	if r.ScheduledRestart != nil {
-		b.Scheduled = r.ScheduledRestart.Published()
+		b.ScheduledRestart = r.ScheduledRestart.Published()
 	}
 	if !s.Responding {
 		return b
@@ -91,18 +91,18 @@ func status(r *Report, now time.Time) statusJSON {
 	case postgres.RolePrimary:
 		b.XLog = primaryXLog{uint64(p.Location)}
 	case postgres.RoleReplica:
-		x := replicaXLog{Received: uint64(p.Received), Replayed: uint64(p.Replayed), Paused: s.ReplayPaused}
+		x := replicaXLog{ReceivedLSN: uint64(p.Received), ReplayedLSN: uint64(p.Replayed), Paused: s.ReplayPaused}
 		if !s.ReplayedAt.IsZero() {
-			x.Timestamp = new(pythonTime(s.ReplayedAt))
+			x.ReplayedTimestamp = new(pythonTime(s.ReplayedAt))
 		}
 		b.XLog = x
 		b.SyncStandby, b.QuorumStandby = syncRole(r)
 	}
 	for _, w := range s.Walsenders {
-		row := replicationJSON{User: w.User, Name: w.ApplicationName, State: w.State, Sync: w.SyncState,
-			Priority: w.SyncPriority}
+		row := replicationJSON{User: w.User, ApplicationName: w.ApplicationName, State: w.State, SyncState: w.SyncState,
+			SyncPriority: w.SyncPriority}
 		if w.ClientAddr != "" {
-			row.Addr = new(w.ClientAddr)
+			row.ClientAddr = new(w.ClientAddr)
 		}
 		b.Replication = append(b.Replication, row)
 	}
@@ -119,7 +119,7 @@ func syncRole(r *Report) (sync, quorum bool) {
 	return !quorum, quorum
 }
 
-func unixOr0(t time.Time) int64 {
+func unixOrZero(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}
@@ -149,7 +149,7 @@ func parseStatus(body []byte) (Status, error) {
 func (b statusJSON) peerStatus() Status {
 	s := Status{
 		State: b.State, Role: b.Role, ServerVersion: b.ServerVersion, Timeline: b.Timeline,
-		ReplicationState: b.ReplState, Tags: b.Tags, SystemID: b.SystemID, WatchdogFailed: b.WatchdogFailed,
+		ReplicationState: b.ReplicationState, Tags: b.Tags, SystemID: b.SystemID, WatchdogFailed: b.WatchdogFailed,
 		Version: b.Patroni.Version, Name: b.Patroni.Name, Scope: b.Patroni.Scope, Pgregent: b.Pgregent.status(),
 		HasPosition: b.XLog != nil,
 	}
@@ -158,18 +158,18 @@ func (b statusJSON) peerStatus() Status {
 	}
 	for _, r := range b.Replication {
 		if r.State == "streaming" {
-			s.Streams = append(s.Streams, r.Name)
+			s.Streams = append(s.Streams, r.ApplicationName)
 		}
 	}
 	if x, ok := b.XLog.(map[string]any); ok {
-		s.Location, s.Received, s.Replayed = lsn(x["location"]), lsn(x["received_location"]),
-			lsn(x["replayed_location"])
+		s.Location, s.Received, s.Replayed = asLSN(x["location"]), asLSN(x["received_location"]),
+			asLSN(x["replayed_location"])
 	}
 	s.InRecovery = s.Location == 0 && s.Role != cluster.RolePrimary
 	return s
 }
 
-func lsn(v any) wal.LSN {
+func asLSN(v any) wal.LSN {
 	f, _ := v.(float64)
 	return wal.LSN(max(f, 0))
 }

@@ -11,8 +11,8 @@ import (
 const (
 	// loginBurst is the number of different wrong credentials that a client may present before it is throttled.
 	loginBurst = 10
-	// loginInterval is the time after which a throttled client gets one more attempt.
-	loginInterval = 6 * time.Second
+	// loginRefillInterval is the time after which a throttled client gets one more attempt.
+	loginRefillInterval = 6 * time.Second
 	// maxTrackedClients bounds the memory of a loginThrottle.
 	maxTrackedClients = 4096
 )
@@ -23,18 +23,18 @@ const (
 // While a client is throttled, its passwords are not checked at all, because accepting the right one would reveal it.
 // Requests between members must not be locked out that way; see (*API).login.
 type loginThrottle struct {
-	mu      sync.Mutex
-	clients map[netip.Prefix]*loginFailures
-	peers   map[peerLogin]bool
+	mu                 sync.Mutex
+	failuresByNetwork  map[netip.Prefix]*loginFailures
+	authenticatedPeers map[peerLogin]bool
 }
 
 // loginFailures is the token bucket of one client.
 type loginFailures struct {
 	// clearAt is when all failures are forgotten. Each failure moves it forward by loginInterval.
 	clearAt time.Time
-	// recent holds digests of the last wrong credentials. Repeating one is no new guess, so a client that keeps
+	// recentDigests holds digests of the last wrong credentials. Repeating one is no new guess, so a client that keeps
 	// sending an outdated password does not lock out others at its address.
-	recent [][sha256.Size]byte
+	recentDigests [][sha256.Size]byte
 }
 
 // peerLogin is an address and a user name that have authenticated a request between members.
@@ -51,55 +51,55 @@ func clientNetwork(addr netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(addr, 32)
 }
 
-func (f *loginFailures) throttled(now time.Time) bool {
-	return f != nil && f.clearAt.Sub(now) > (loginBurst-1)*loginInterval
+func (f *loginFailures) isThrottled(now time.Time) bool {
+	return f != nil && f.clearAt.Sub(now) > (loginBurst-1)*loginRefillInterval
 }
 
-// attempt accounts for a login whose credentials were valid or not. It reports whether the client was throttled, in
+// recordAttempt accounts for a login whose credentials were valid or not. It reports whether the client was throttled, in
 // which case the caller must not reveal the outcome, and whether this attempt used up its allowance.
-func (t *loginThrottle) attempt(addr netip.Addr, credentials string, valid bool, now time.Time) (throttled, exhausted bool) {
+func (t *loginThrottle) recordAttempt(addr netip.Addr, credentials string, valid bool, now time.Time) (throttled, exhausted bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	network := clientNetwork(addr)
-	f := t.clients[network]
-	if f.throttled(now) {
+	f := t.failuresByNetwork[network]
+	if f.isThrottled(now) {
 		return true, false
 	}
 	if valid {
 		return false, false
 	}
 	if f == nil {
-		f = t.track(network, now)
+		f = t.trackClient(network, now)
 	}
 	digest := sha256.Sum256([]byte(credentials))
-	if slices.Contains(f.recent, digest) {
+	if slices.Contains(f.recentDigests, digest) {
 		return false, false
 	}
-	f.recent = append(f.recent[max(0, len(f.recent)-loginBurst+1):], digest)
+	f.recentDigests = append(f.recentDigests[max(0, len(f.recentDigests)-loginBurst+1):], digest)
 	if f.clearAt.Before(now) {
 		f.clearAt = now
 	}
-	f.clearAt = f.clearAt.Add(loginInterval)
-	return false, f.throttled(now)
+	f.clearAt = f.clearAt.Add(loginRefillInterval)
+	return false, f.isThrottled(now)
 }
 
-// track adds a client. If the table is full, it evicts the client with the fewest outstanding failures.
-func (t *loginThrottle) track(network netip.Prefix, now time.Time) *loginFailures {
-	if t.clients == nil {
-		t.clients = map[netip.Prefix]*loginFailures{}
+// trackClient adds a client. If the table is full, it evicts the client with the fewest outstanding failures.
+func (t *loginThrottle) trackClient(network netip.Prefix, now time.Time) *loginFailures {
+	if t.failuresByNetwork == nil {
+		t.failuresByNetwork = map[netip.Prefix]*loginFailures{}
 	}
-	if len(t.clients) >= maxTrackedClients {
+	if len(t.failuresByNetwork) >= maxTrackedClients {
 		var victim netip.Prefix
 		var earliest *loginFailures
-		for n, f := range t.clients {
+		for n, f := range t.failuresByNetwork {
 			if earliest == nil || f.clearAt.Before(earliest.clearAt) {
 				victim, earliest = n, f
 			}
 		}
-		delete(t.clients, victim)
+		delete(t.failuresByNetwork, victim)
 	}
 	f := &loginFailures{clearAt: now}
-	t.clients[network] = f
+	t.failuresByNetwork[network] = f
 	return f
 }
 
@@ -107,16 +107,16 @@ func (t *loginThrottle) track(network netip.Prefix, now time.Time) *loginFailure
 func (t *loginThrottle) addPeer(p peerLogin) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.peers == nil || len(t.peers) >= maxTrackedClients {
-		t.peers = map[peerLogin]bool{}
+	if t.authenticatedPeers == nil || len(t.authenticatedPeers) >= maxTrackedClients {
+		t.authenticatedPeers = map[peerLogin]bool{}
 	}
-	t.peers[p] = true
+	t.authenticatedPeers[p] = true
 }
 
 func (t *loginThrottle) isPeer(p peerLogin) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.peers[p]
+	return t.authenticatedPeers[p]
 }
 
 // loginResult is the outcome of checking a request's credentials.
@@ -135,7 +135,7 @@ const (
 // or from an address and user that have authenticated such a request before, as behind a NAT or a service mesh. An
 // attacker who shares that address can therefore not disable failover.
 func (a *API) login(x *exchange) loginResult {
-	principal, valid := x.settings.identify(x.req)
+	principal, valid := x.settings.authenticate(x.req)
 	result := loginAccepted
 	if !valid {
 		result = loginRejected
@@ -149,20 +149,20 @@ func (a *API) login(x *exchange) loginResult {
 	addr, _ := clientAddr(x.req.RemoteAddr)
 	user, _, _ := x.req.BasicAuth()
 	peer := peerLogin{addr: addr, user: user}
-	betweenMembers := x.endpoint.member || x.endpoint.Path == "/patroni"
-	throttled, exhausted := a.throttle.attempt(addr, credentials, valid, x.now)
+	betweenMembers := x.endpoint.memberToMember || x.endpoint.Path == "/patroni"
+	throttled, exhausted := a.loginThrottle.recordAttempt(addr, credentials, valid, x.now)
 	if exhausted {
-		x.settings.Log.Warn("throttling failed REST API logins", "from", addr, "retry_after", loginInterval)
+		x.settings.Log.Warn("throttling failed REST API logins", "from", addr, "retry_after", loginRefillInterval)
 	}
 	if throttled {
-		exempt := betweenMembers && (a.throttle.isPeer(peer) || a.members.has(x.req.Context(), x.req.RemoteAddr, x.report))
+		exempt := betweenMembers && (a.loginThrottle.isPeer(peer) || a.memberHosts.isMemberAddr(x.req.Context(), x.req.RemoteAddr, x.report))
 		if !exempt {
-			x.caller = caller{name: principal.cert, cert: principal.cert, role: x.settings.certificateRole(principal.cert)}
+			x.caller = caller{name: principal.certCommonName, certCommonName: principal.certCommonName, role: x.settings.certificateRole(principal.certCommonName)}
 			return loginThrottled
 		}
 	}
 	if betweenMembers && valid && principal.role >= RoleOperator {
-		a.throttle.addPeer(peer)
+		a.loginThrottle.addPeer(peer)
 	}
 	return result
 }

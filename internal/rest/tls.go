@@ -23,8 +23,8 @@ type TLSOptions struct {
 	Ciphers string
 }
 
-// LatestTLS returns a listener configuration that loads current for each new connection.
-func LatestTLS(current *atomic.Pointer[tls.Config]) *tls.Config {
+// ReloadableTLSConfig returns a listener configuration that loads current for each new connection.
+func ReloadableTLSConfig(current *atomic.Pointer[tls.Config]) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS12,
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return current.Load(), nil },
@@ -38,7 +38,7 @@ func (o TLSOptions) Config() (*tls.Config, error) {
 		return nil, err
 	}
 	c := &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}, SessionTicketsDisabled: true}
-	if c.CipherSuites, err = cipherSuites(o.Ciphers); err != nil {
+	if c.CipherSuites, err = parseCipherList(o.Ciphers); err != nil {
 		return nil, fmt.Errorf("restapi.ciphers: %w", err)
 	}
 	switch o.VerifyClient {
@@ -52,7 +52,7 @@ func (o TLSOptions) Config() (*tls.Config, error) {
 	}
 	switch {
 	case o.CAFile != "":
-		if c.ClientCAs, err = LoadPool("restapi.cafile", o.CAFile); err != nil {
+		if c.ClientCAs, err = LoadCertPool("restapi.cafile", o.CAFile); err != nil {
 			return nil, err
 		}
 	case c.ClientAuth != tls.NoClientCert:
@@ -83,8 +83,8 @@ func LoadKeyPair(section, certFile, keyFile, password string) (tls.Certificate, 
 	return pair, nil
 }
 
-// LoadPool loads CA certificates from file. Errors name the setting field.
-func LoadPool(field, file string) (*x509.CertPool, error) {
+// LoadCertPool loads CA certificates from file. Errors name the setting field.
+func LoadCertPool(field, file string) (*x509.CertPool, error) {
 	b, err := os.ReadFile(file)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", field, err)

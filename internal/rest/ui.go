@@ -19,15 +19,15 @@ var (
 	pageScript string
 )
 
-// page returns the status page as a single document with inline style and script.
-var page = sync.OnceValue(func() []byte {
+// statusPage returns the status page as a single document with inline style and script.
+var statusPage = sync.OnceValue(func() []byte {
 	inline := strings.NewReplacer("<style>", "<style>"+pageStyle, "<script>", "<script>"+pageScript)
 	return []byte(inline.Replace(pageHTML))
 })
 
-// pagePolicy returns the page's Content-Security-Policy. It allows only the page's own style and script, whatever a
+// statusPageCSP returns the page's Content-Security-Policy. It allows only the page's own style and script, whatever a
 // member name or an error message contains.
-var pagePolicy = sync.OnceValue(func() string {
+var statusPageCSP = sync.OnceValue(func() string {
 	hash := func(text string) string {
 		sum := sha256.Sum256([]byte(text))
 		return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
@@ -36,19 +36,19 @@ var pagePolicy = sync.OnceValue(func() string {
 		"; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 })
 
-// ui handles GET /ui. It serves the page, or its data to clients that accept server-sent events.
-func (a *API) ui(x *exchange) *textResponse {
-	if strings.Contains(x.req.Header.Get("Accept"), eventStream) {
-		return a.live(x)
+// getUI handles GET /ui. It serves the page, or its data to clients that accept server-sent events.
+func (a *API) getUI(x *exchange) *textResponse {
+	if strings.Contains(x.req.Header.Get("Accept"), eventStreamContentType) {
+		return a.streamUIEvents(x)
 	}
 	h := x.w.Header()
 	if x.req.URL.Path == "/ui/" { // the trailing slash would break the page's relative links
 		h.Set("Location", "../ui")
-		return x.status(http.StatusPermanentRedirect)
+		return x.writeStatusCode(http.StatusPermanentRedirect)
 	}
-	h.Set("Content-Security-Policy", pagePolicy())
+	h.Set("Content-Security-Policy", statusPageCSP())
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-cache")
 	h.Set("Vary", "Accept")
-	return x.write(http.StatusOK, "text/html; charset=utf-8", page())
+	return x.writeResponse(http.StatusOK, "text/html; charset=utf-8", statusPage())
 }

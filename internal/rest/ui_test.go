@@ -169,19 +169,19 @@ func TestLive(t *testing.T) {
 		step(t, v, "history", 0, 0)
 		step(t, v, "overview", 0, 0)
 		for range 20 { // longer than the server's request timeouts
-			step(t, v, "overview", viewKeepalive, viewKeepalive)
+			step(t, v, "overview", uiKeepaliveInterval, uiKeepaliveInterval)
 		}
 		n.update(func() { n.over.Leader = "b" })
-		step(t, v, "overview", 0, viewInterval)
+		step(t, v, "overview", 0, uiPollInterval)
 		n.update(func() { n.over.Outages = []events.Outage{{Kind: events.KindFailover}} })
-		step(t, v, "overview", 0, viewInterval)
+		step(t, v, "overview", 0, uiPollInterval)
 		n.update(func() { n.over.Outages = append([]events.Outage{{Kind: events.KindRestart}}, n.over.Outages...) })
-		step(t, v, "history", 0, viewInterval)
+		step(t, v, "history", 0, uiPollInterval)
 		step(t, v, "overview", 0, 0)
 		n.update(func() { n.err = errors.New("the DCS is unreachable") })
-		step(t, v, "unavailable", 0, viewInterval)
+		step(t, v, "unavailable", 0, uiPollInterval)
 		n.update(func() { n.err = nil })
-		step(t, v, "overview", 0, viewInterval)
+		step(t, v, "overview", 0, uiPollInterval)
 	})
 }
 
@@ -217,7 +217,7 @@ func TestManyViewers(t *testing.T) {
 		n.update(func() { n.polls = 0 })
 		for range 2 {
 			for _, v := range all {
-				step(t, v, "overview", 0, viewKeepalive)
+				step(t, v, "overview", 0, uiKeepaliveInterval)
 			}
 		}
 		n.update(func() { require.InDelta(t, 10, n.polls, 2) })
@@ -225,7 +225,7 @@ func TestManyViewers(t *testing.T) {
 			_ = v.Close()
 		}
 		synctest.Wait()
-		require.Nil(t, a.views.last)
+		require.Nil(t, a.uiStreams.lastSnapshot)
 		n.update(func() { n.polls = 0 })
 		<-time.After(time.Minute)
 		n.update(func() { require.Zero(t, n.polls) })
@@ -237,10 +237,10 @@ func TestSlowViewers(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *watchedNode, w pipeListener, _ *http.Server, a *API) {
 		w.watch(t, "")
 		synctest.Wait()
-		require.EqualValues(t, 1, a.views.viewers.Load())
+		require.EqualValues(t, 1, a.uiStreams.viewerCount.Load())
 		<-time.After(responseTimeout + time.Second)
 		synctest.Wait()
-		require.Zero(t, a.views.viewers.Load())
+		require.Zero(t, a.uiStreams.viewerCount.Load())
 
 		n.update(func() { n.hangs = make(chan struct{}) })
 		v := w.watch(t, "")
@@ -248,7 +248,7 @@ func TestSlowViewers(t *testing.T) {
 		before := time.Now()
 		require.Equal(t, 200, get(t, n, "/health"))
 		require.Zero(t, time.Since(before))
-		step(t, v, "unavailable", viewTimeout, viewTimeout)
+		step(t, v, "unavailable", overviewTimeout, overviewTimeout)
 	})
 }
 
@@ -277,7 +277,7 @@ func TestLiveEnds(t *testing.T) {
 				}()
 				end(a, s)
 				<-over
-				require.LessOrEqual(t, time.Since(began), viewMaxLifetime+time.Second)
+				require.LessOrEqual(t, time.Since(began), uiStreamMaxLifetime+time.Second)
 				if name != "maximum lifetime" {
 					require.LessOrEqual(t, time.Since(began), 2*time.Second)
 				}

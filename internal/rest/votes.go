@@ -10,11 +10,11 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// MissingVotes returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without a
+// WhyVotesMissing returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without a
 // leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. statuses must
 // include every member of c.Known(true) that responds.
-func MissingVotes(c cluster.Cluster, candidate string, statuses []PollResult) string {
-	own := failsafeOf(candidate, statuses)
+func WhyVotesMissing(c cluster.Cluster, candidate string, statuses []PollResult) string {
+	own := failsafeStatusOf(candidate, statuses)
 	if c.Leader.Name != "" || !c.Config.FailsafeMode || own == nil {
 		return ""
 	}
@@ -59,8 +59,8 @@ func whyNoVote(member string, statuses []PollResult, ttl time.Duration) string {
 	return ""
 }
 
-// failsafeOf returns the failsafe state that a member reported, or nil.
-func failsafeOf(member string, statuses []PollResult) *FailsafeStatus {
+// failsafeStatusOf returns the failsafe state that a member reported, or nil.
+func failsafeStatusOf(member string, statuses []PollResult) *FailsafeStatus {
 	for _, a := range statuses {
 		if a.Member == member && a.Err == nil && a.Status.Pgregent != nil {
 			return a.Status.Pgregent.Failsafe

@@ -36,15 +36,15 @@ func TestMissingVotes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var state cluster.Cluster
 			state.Config.TTL = 8 * time.Second
-			require.Empty(t, MissingVotes(state, "b", c.statuses), "failsafe mode is off")
+			require.Empty(t, WhyVotesMissing(state, "b", c.statuses), "failsafe mode is off")
 			state.Config.FailsafeMode = true
-			if why := MissingVotes(state, "b", c.statuses); c.refused {
+			if why := WhyVotesMissing(state, "b", c.statuses); c.refused {
 				require.Contains(t, why, policy.FailsafeRemedy)
 			} else {
 				require.Empty(t, why)
 			}
 			state.Leader.Name = "a"
-			require.Empty(t, MissingVotes(state, "b", c.statuses), "the leader releases the lease")
+			require.Empty(t, WhyVotesMissing(state, "b", c.statuses), "the leader releases the lease")
 		})
 	}
 }

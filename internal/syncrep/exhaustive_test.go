@@ -98,7 +98,7 @@ func (w *walk) renamed(s world, leader string) world {
 			}
 			out = append(out, n)
 		}
-		return Set(out...)
+		return NewNames(out...)
 	}
 	s.Acks.Members, s.Votes.Voters, s.old, s.new = rename(s.Acks.Members), rename(s.Votes.Voters), rename(s.old),
 		rename(s.new)
@@ -129,7 +129,7 @@ func (w *walk) observe(v *visit) {
 			for _, wanted.Ready = range subsets(active.intersect(v.Acks.Members).intersect(v.old)) {
 				w.steps++
 				next := v.world
-				next.State = v.apply(Next(v.State, wanted))
+				next.State = v.apply(NextStep(v.State, wanted))
 				if w.mode.Strict && v.Acks.Count > 0 && next.Acks.Count == 0 {
 					w.t.Fatalf("commits wait for no standby: %+v%v", next, v)
 				}
@@ -155,7 +155,7 @@ func (w *walk) commit(v *visit) {
 	for _, by := range subsets(v.Acks.Members) {
 		if len(by) == v.Acks.Count {
 			next := v.world
-			next.any, next.new, next.old = true, by, v.old.plus(by...)
+			next.any, next.new, next.old = true, by, v.old.with(by...)
 			w.add(next, "a", v, fmt.Sprintf("%v acknowledge a commit", by))
 		}
 	}
@@ -167,9 +167,9 @@ func (w *walk) catchUp(v *visit) {
 		next := v.world
 		switch {
 		case !v.old.Has(n):
-			next.old = v.old.plus(n)
+			next.old = v.old.with(n)
 		case v.any && !v.new.Has(n):
-			next.new = v.new.plus(n)
+			next.new = v.new.with(n)
 		default:
 			continue
 		}
@@ -186,7 +186,7 @@ func (w *walk) elect(v *visit) {
 	if len(v.Votes.Voters) == 0 {
 		return
 	}
-	for _, electing := range subsets(v.Votes.Voters.plus(v.Votes.Leader).minus(Names{"a"})) {
+	for _, electing := range subsets(v.Votes.Voters.with(v.Votes.Leader).without(Names{"a"})) {
 		if len(electing) != v.Votes.Quorum+1 {
 			continue
 		}
@@ -199,7 +199,7 @@ func (w *walk) elect(v *visit) {
 			s := v.State
 			s.Votes = s.Votes.AfterTakeover(next, "a")
 			for count := 1; count < len(w.members) && (count == 1 || !w.mode.All); count++ {
-				w.add(world{State: s.Promoted(next, count), old: Names{"a"}.plus(next)}, next, v, next+" is promoted")
+				w.add(world{State: s.AfterPromotion(next, count), old: Names{"a"}.with(next)}, next, v, next+" is promoted")
 			}
 		}
 	}
@@ -215,7 +215,7 @@ func (w *walk) revoke(v *visit) {
 	for _, active := range subsets(w.members[1:]) {
 		for _, ready := range subsets(active) {
 			for count := 1; count <= len(w.members)-1; count++ {
-				step := Next(v.State, Target{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count,
+				step := NextStep(v.State, Target{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count,
 					Active: active, Ready: ready})
 				if step.Kind == StepAcks {
 					acks = append(acks, step.Acks)
@@ -225,7 +225,7 @@ func (w *walk) revoke(v *visit) {
 	}
 	for _, disconnected := range subsets(v.Votes.Voters) {
 		for _, a := range acks {
-			if len(disconnected) == v.Votes.Quorum+1 && len(a.Members.minus(disconnected)) >= a.Count {
+			if len(disconnected) == v.Votes.Quorum+1 && len(a.Members.without(disconnected)) >= a.Count {
 				w.t.Fatalf("%v are disconnected, but %+v still acknowledges commits%v", disconnected, a, v)
 			}
 		}
@@ -237,7 +237,7 @@ func (w *walk) converge(v *visit, want Target) {
 	s := v.State
 	for range 20 {
 		want.Ready = want.Active.intersect(s.Acks.Members)
-		step := Next(s, want)
+		step := NextStep(s, want)
 		if step.Kind == StepNone {
 			break
 		}
@@ -248,7 +248,7 @@ func (w *walk) converge(v *visit, want Target) {
 		n = len(want.Active)
 	}
 	if want.Strict && n == 0 {
-		require.Equal(w.t, StepNone, Next(s, want).Kind)
+		require.Equal(w.t, StepNone, NextStep(s, want).Kind)
 		require.Positive(w.t, s.Acks.Count)
 		return
 	}

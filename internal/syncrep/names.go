@@ -9,14 +9,14 @@ import (
 // Methods do not modify the receiver.
 type Names []string
 
-// Set returns the set of the given names.
-func Set(names ...string) Names {
+// NewNames returns the set of the given names.
+func NewNames(names ...string) Names {
 	s := Names(slices.Clone(names))
-	slices.SortFunc(s, compare)
+	slices.SortFunc(s, compareNames)
 	return slices.CompactFunc(s, strings.EqualFold)
 }
 
-func compare(a, b string) int { return strings.Compare(strings.ToLower(a), strings.ToLower(b)) }
+func compareNames(a, b string) int { return strings.Compare(strings.ToLower(a), strings.ToLower(b)) }
 
 // Has reports whether s contains name.
 func (s Names) Has(name string) bool {
@@ -27,11 +27,11 @@ func (s Names) Has(name string) bool {
 func (s Names) Equal(t Names) bool { return slices.EqualFunc(s, t, strings.EqualFold) }
 
 // SubsetOf reports whether s is a subset of t.
-func (s Names) SubsetOf(t Names) bool { return len(s.minus(t)) == 0 }
+func (s Names) SubsetOf(t Names) bool { return len(s.without(t)) == 0 }
 
-func (s Names) plus(t ...string) Names { return Set(append(slices.Clone(s), t...)...) }
+func (s Names) with(t ...string) Names { return NewNames(append(slices.Clone(s), t...)...) }
 
-func (s Names) minus(t Names) Names { return s.filter(func(n string) bool { return !t.Has(n) }) }
+func (s Names) without(t Names) Names { return s.filter(func(n string) bool { return !t.Has(n) }) }
 
 func (s Names) intersect(t Names) Names { return s.filter(t.Has) }
 

@@ -11,27 +11,27 @@ import (
 // steps are the safe prefix of the plan.
 func Plan(s State, w Target) ([]Step, error) {
 	s.Acks.Count = min(s.Acks.Count, len(s.Acks.Members))
-	p := &planner{State: s, Target: w, confirmed: len(w.Ready.intersect(s.Acks.Members))}
+	p := &planner{State: s, Target: w, confirmedStandbys: len(w.Ready.intersect(s.Acks.Members))}
 	p.run()
 	if p.err != nil {
-		return p.merged(), fmt.Errorf("%w: %w", ErrState, p.err)
+		return p.mergedSteps(), fmt.Errorf("%w: %w", ErrNoSafeStep, p.err)
 	}
-	return p.merged(), nil
+	return p.mergedSteps(), nil
 }
 
-// ErrState indicates a state from which there is no safe step.
-var ErrState = errors.New("inconsistent synchronous replication state")
+// ErrNoSafeStep indicates a state from which there is no safe step.
+var ErrNoSafeStep = errors.New("inconsistent synchronous replication state")
 
 type planner struct {
 	State
 	Target
-	confirmed int // number of synchronous standbys known to have every commit
-	steps     []Step
-	err       error // the first error; it stops planning
+	confirmedStandbys int // number of synchronous standbys known to have every commit
+	steps             []Step
+	err               error // the first error; it stops planning
 }
 
-// merged collapses consecutive steps of the same kind, whose intermediate states nobody would observe.
-func (p *planner) merged() (out []Step) {
+// mergedSteps collapses consecutive steps of the same kind, whose intermediate states nobody would observe.
+func (p *planner) mergedSteps() (out []Step) {
 	for i, s := range p.steps {
 		if i+1 < len(p.steps) && p.steps[i+1].Kind == s.Kind {
 			continue
@@ -50,26 +50,26 @@ func (p *planner) fail(format string, args ...any) {
 	}
 }
 
-// vote plans a change of the `sync` key. While fewer standbys are confirmed than a commit needs, an election must
+// planSyncKeyChange plans a change of the `sync` key. While fewer standbys are confirmed than a commit needs, an election must
 // involve more voters; if pending is true, the shortfall is added to quorum.
-func (p *planner) vote(quorum int, voters Names, pending bool) {
+func (p *planner) planSyncKeyChange(quorum int, voters Names, pending bool) {
 	switch {
 	case quorum < 0 || quorum > 0 && quorum >= len(voters):
 		p.fail("quorum %d is invalid for %d voters", quorum, len(voters))
 		return
-	case p.confirmed == 0 && len(p.Votes.Voters) == 0:
+	case p.confirmedStandbys == 0 && len(p.Votes.Voters) == 0:
 		quorum, voters = 0, nil // no standby is confirmed, so there are no voters
 	case pending:
-		quorum += max(p.Acks.Count-p.confirmed, 0)
+		quorum += max(p.Acks.Count-p.confirmedStandbys, 0)
 	}
 	p.setVotes(Votes{Leader: p.Votes.Leader, Quorum: quorum, Voters: voters})
-	if p.err == nil && !p.check() {
+	if p.err == nil && !p.checkSafe() {
 		p.steps = p.steps[:len(p.steps)-1]
 	}
 }
 
-func (p *planner) check() bool {
-	err := p.Safe(p.Leader)
+func (p *planner) checkSafe() bool {
+	err := p.CheckSafe(p.Leader)
 	if err != nil {
 		p.fail("%w", err)
 	}
@@ -90,8 +90,8 @@ func (p *planner) setVotes(next Votes) {
 	p.steps = append(p.steps, Step{Kind: StepVotes, Votes: next})
 }
 
-// acknowledge plans a change of synchronous_standby_names.
-func (p *planner) acknowledge(count int, members Names) {
+// planStandbyNamesChange plans a change of synchronous_standby_names.
+func (p *planner) planStandbyNamesChange(count int, members Names) {
 	if p.err != nil {
 		return
 	}
@@ -100,126 +100,126 @@ func (p *planner) acknowledge(count int, members Names) {
 		return
 	}
 	p.Acks = Acks{Count: count, Members: members}
-	if p.check() {
+	if p.checkSafe() {
 		p.steps = append(p.steps, Step{Kind: StepAcks, Acks: p.Acks, Votes: Votes{Leader: p.Votes.Leader}})
 	}
 }
 
 func (p *planner) run() {
 	if p.Votes.Leader != p.Leader {
-		p.takeOver()
-		if p.Safe(p.Leader) == nil && len(p.Acks.Members.intersect(p.Active)) == 0 {
+		p.makeOldLeaderVoter()
+		if p.CheckSafe(p.Leader) == nil && len(p.Acks.Members.intersect(p.Active)) == 0 {
 			return // the standbys are about to connect; do not drop them yet
 		}
 	}
-	if p.Safe(p.Leader) != nil {
-		p.vote(len(p.Acks.Members)-p.Acks.Count, p.Acks.Members, true)
+	if p.CheckSafe(p.Leader) != nil {
+		p.planSyncKeyChange(len(p.Acks.Members)-p.Acks.Count, p.Acks.Members, true)
 	}
-	if connected := p.Acks.Members.intersect(p.Active); p.confirmed == 0 && len(connected) > 0 {
-		p.confirmed = min(len(connected), len(p.Votes.Voters)-p.Votes.Quorum) // the number that the quorum already relies on
+	if connected := p.Acks.Members.intersect(p.Active); p.confirmedStandbys == 0 && len(connected) > 0 {
+		p.confirmedStandbys = min(len(connected), len(p.Votes.Voters)-p.Votes.Quorum) // the number that the quorum already relies on
 	}
-	for _, phase := range []func(){p.finishInterrupted, p.finishCountChange, p.removeInactive, p.addNew, p.resize} {
+	for _, phase := range []func(){p.finishInterruptedChange, p.finishCountChange, p.removeInactiveStandbys, p.addActiveStandbys, p.adjustAckCount} {
 		if phase(); p.err != nil {
 			return
 		}
 	}
 }
 
-// takeOver turns the former leader into a voter. If no synchronous standbys are set, commits first wait for the voters.
-func (p *planner) takeOver() {
-	voters := p.Votes.Voters.minus(Names{p.Leader}).plus(p.Votes.Leader)
+// makeOldLeaderVoter turns the former leader into a voter. If no synchronous standbys are set, commits first wait for the voters.
+func (p *planner) makeOldLeaderVoter() {
+	voters := p.Votes.Voters.without(Names{p.Leader}).with(p.Votes.Leader)
 	if len(p.Acks.Members) == 0 {
-		p.acknowledge(len(voters)-p.Votes.Quorum, voters)
+		p.planStandbyNamesChange(len(voters)-p.Votes.Quorum, voters)
 	}
 	p.setVotes(Votes{Leader: p.Leader, Quorum: p.Votes.Quorum, Voters: voters})
 }
 
-// finishInterrupted completes a change that was interrupted halfway, leaving Acks.Members and the voters different.
-func (p *planner) finishInterrupted() {
+// finishInterruptedChange completes a change that was interrupted halfway, leaving Acks.Members and the voters different.
+func (p *planner) finishInterruptedChange() {
 	acks, voters := p.Acks.Members, p.Votes.Voters
 	switch {
 	case acks.Equal(voters):
 	case acks.SubsetOf(voters):
-		if inactive := voters.minus(acks).minus(p.Active); len(inactive) > 0 {
-			p.vote(len(voters)-len(inactive)-p.Acks.Count, voters.minus(inactive), len(acks.minus(p.Active)) == 0)
+		if inactive := voters.without(acks).without(p.Active); len(inactive) > 0 {
+			p.planSyncKeyChange(len(voters)-len(inactive)-p.Acks.Count, voters.without(inactive), len(acks.without(p.Active)) == 0)
 		}
-		if back := p.Votes.Voters.intersect(p.Active).minus(acks); len(back) > 0 {
-			p.acknowledge(p.Acks.Count, acks.plus(back...))
+		if back := p.Votes.Voters.intersect(p.Active).without(acks); len(back) > 0 {
+			p.planStandbyNamesChange(p.Acks.Count, acks.with(back...))
 		}
 	case voters.SubsetOf(acks):
-		p.finishGrowth()
+		p.finishAddingVoters()
 	}
 	if p.err == nil && !p.Acks.Members.Equal(p.Votes.Voters) {
 		p.fail("synchronous_standby_names has %v, but the sync key has %v", p.Acks.Members, p.Votes.Voters)
 	}
 }
 
-// finishGrowth completes an interrupted change in which the voters are a proper subset of Acks.Members.
-func (p *planner) finishGrowth() {
-	inactive := p.Acks.Members.minus(p.Active)
-	if left := p.Acks.Members.minus(inactive); len(inactive) > 0 && len(left) > 0 &&
+// finishAddingVoters completes an interrupted change in which the voters are a proper subset of Acks.Members.
+func (p *planner) finishAddingVoters() {
+	inactive := p.Acks.Members.without(p.Active)
+	if left := p.Acks.Members.without(inactive); len(inactive) > 0 && len(left) > 0 &&
 		(len(p.Votes.Voters) == 0 || len(left.intersect(p.Votes.Voters)) > 0) {
-		p.acknowledge(min(p.Acks.Count, len(left)), left)
+		p.planStandbyNamesChange(min(p.Acks.Count, len(left)), left)
 	}
-	if add := p.Acks.Members.minus(p.Votes.Voters).intersect(p.Active); len(add) > 0 {
-		voters := p.Votes.Voters.plus(add...)
-		p.vote(len(voters)-p.Acks.Count, voters, true)
+	if add := p.Acks.Members.without(p.Votes.Voters).intersect(p.Active); len(add) > 0 {
+		voters := p.Votes.Voters.with(add...)
+		p.planSyncKeyChange(len(voters)-p.Acks.Count, voters, true)
 	}
-	if rest := p.Acks.Members.minus(p.Votes.Voters); len(rest) > 0 {
-		left := p.Acks.Members.minus(rest)
-		p.acknowledge(min(p.Acks.Count, len(left)), left)
+	if rest := p.Acks.Members.without(p.Votes.Voters); len(rest) > 0 {
+		left := p.Acks.Members.without(rest)
+		p.planStandbyNamesChange(min(p.Acks.Count, len(left)), left)
 	}
 }
 
 // finishCountChange completes an interrupted change of Acks.Count, which leaves the quorum larger than necessary.
 func (p *planner) finishCountChange() {
 	all := len(p.Acks.Members)
-	switch margin := p.Votes.Quorum + min(p.Acks.Count, p.confirmed) - all; {
+	switch margin := p.Votes.Quorum + min(p.Acks.Count, p.confirmedStandbys) - all; {
 	case margin > 0 && p.Acks.Count > p.Count:
-		p.acknowledge(max(p.Count, len(p.Votes.Voters)-p.Votes.Quorum), p.Acks.Members)
+		p.planStandbyNamesChange(max(p.Count, len(p.Votes.Voters)-p.Votes.Quorum), p.Acks.Members)
 	case margin > 0:
-		p.vote(all-p.Acks.Count, p.Votes.Voters, true)
-	case p.Acks.Count == p.Count && p.Votes.Quorum+p.Acks.Count > all && p.Acks.Count > p.confirmed:
-		p.vote(all-p.Acks.Count, p.Votes.Voters, true)
+		p.planSyncKeyChange(all-p.Acks.Count, p.Votes.Voters, true)
+	case p.Acks.Count == p.Count && p.Votes.Quorum+p.Acks.Count > all && p.Acks.Count > p.confirmedStandbys:
+		p.planSyncKeyChange(all-p.Acks.Count, p.Votes.Voters, true)
 	}
 }
 
-// removeInactive removes standbys that are no longer active: first as many as the quorum can spare, then the rest by
+// removeInactiveStandbys removes standbys that are no longer active: first as many as the quorum can spare, then the rest by
 // lowering Acks.Count.
-func (p *planner) removeInactive() {
-	inactive := p.Acks.Members.minus(p.Active)
+func (p *planner) removeInactiveStandbys() {
+	inactive := p.Acks.Members.without(p.Active)
 	if len(inactive) == 0 {
 		return
 	}
 	if len(inactive) == len(p.Acks.Members) {
-		p.vote(0, nil, false)
-		p.acknowledge(0, nil)
+		p.planSyncKeyChange(0, nil, false)
+		p.planStandbyNamesChange(0, nil)
 		return
 	}
 	if spare := p.Votes.Quorum; spare > 0 {
 		drop := slices.Clone(inactive)
 		slices.Reverse(drop)
 		drop = drop[:min(spare, len(drop))]
-		members := p.Acks.Members.minus(drop)
-		p.acknowledge(min(max(p.Acks.Count, p.Count), len(members)), members)
-		voters := p.Votes.Voters.minus(drop)
+		members := p.Acks.Members.without(drop)
+		p.planStandbyNamesChange(min(max(p.Acks.Count, p.Count), len(members)), members)
+		voters := p.Votes.Voters.without(drop)
 		inactive = inactive.intersect(p.Acks.Members)
-		p.vote(len(voters)-p.Acks.Count, voters, len(inactive) == 0)
+		p.planSyncKeyChange(len(voters)-p.Acks.Count, voters, len(inactive) == 0)
 	}
 	if len(inactive) > 0 && p.err == nil {
-		members, voters, count := p.Acks.Members.minus(inactive), p.Votes.Voters.minus(inactive), p.Acks.Count-len(inactive)
+		members, voters, count := p.Acks.Members.without(inactive), p.Votes.Voters.without(inactive), p.Acks.Count-len(inactive)
 		quorum := 0
 		if fewer := count - min(p.Count, len(members)); fewer != 0 {
 			quorum = min(fewer, len(voters)-1)
 		}
-		p.vote(quorum, voters, false)
-		p.acknowledge(count, members)
+		p.planSyncKeyChange(quorum, voters, false)
+		p.planStandbyNamesChange(count, members)
 	}
 }
 
-// addNew adds standbys that have become active.
-func (p *planner) addNew() {
-	add := p.Active.minus(p.Acks.Members)
+// addActiveStandbys adds standbys that have become active.
+func (p *planner) addActiveStandbys() {
+	add := p.Active.without(p.Acks.Members)
 	if len(add) == 0 {
 		return
 	}
@@ -228,29 +228,29 @@ func (p *planner) addNew() {
 		if len(p.Acks.Members) > 0 { // otherwise there is only the leader, and all can be added at once
 			subset = add[:min(missing, len(add))]
 		}
-		p.acknowledge(p.Acks.Count+min(missing, len(subset)), p.Acks.Members.plus(subset...))
-		voters := p.Votes.Voters.plus(subset...)
-		p.vote(max(len(voters)-p.Count, 0), voters, true)
-		add = add.minus(p.Acks.Members)
+		p.planStandbyNamesChange(p.Acks.Count+min(missing, len(subset)), p.Acks.Members.with(subset...))
+		voters := p.Votes.Voters.with(subset...)
+		p.planSyncKeyChange(max(len(voters)-p.Count, 0), voters, true)
+		add = add.without(p.Acks.Members)
 	}
 	if len(add) > 0 {
-		voters := p.Votes.Voters.plus(add...)
-		p.vote(len(voters)-p.Count, voters, p.Count > p.confirmed)
-		p.acknowledge(p.Count, p.Acks.Members.plus(add...))
+		voters := p.Votes.Voters.with(add...)
+		p.planSyncKeyChange(len(voters)-p.Count, voters, p.Count > p.confirmedStandbys)
+		p.planStandbyNamesChange(p.Count, p.Acks.Members.with(add...))
 	}
 }
 
-// resize changes the number of standbys that must acknowledge a commit.
-func (p *planner) resize() {
+// adjustAckCount changes the number of standbys that must acknowledge a commit.
+func (p *planner) adjustAckCount() {
 	more := min(p.Count, len(p.Acks.Members)) - p.Acks.Count
 	switch {
 	case more > 0:
-		p.acknowledge(p.Acks.Count+more, p.Acks.Members)
-		p.vote(len(p.Votes.Voters)-p.Acks.Count, p.Votes.Voters, true)
+		p.planStandbyNamesChange(p.Acks.Count+more, p.Acks.Members)
+		p.planSyncKeyChange(len(p.Votes.Voters)-p.Acks.Count, p.Votes.Voters, true)
 	case more < 0:
 		if p.Votes.Quorum-more < len(p.Votes.Voters) {
-			p.vote(len(p.Votes.Voters)-p.Acks.Count-more, p.Votes.Voters, p.Count > p.confirmed)
+			p.planSyncKeyChange(len(p.Votes.Voters)-p.Acks.Count-more, p.Votes.Voters, p.Count > p.confirmedStandbys)
 		}
-		p.acknowledge(p.Acks.Count+more, p.Acks.Members)
+		p.planStandbyNamesChange(p.Acks.Count+more, p.Acks.Members)
 	}
 }

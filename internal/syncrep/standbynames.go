@@ -9,18 +9,18 @@ import (
 )
 
 var (
-	plainName   = regexp.MustCompile(`^[A-Za-z_][A-Za-z_0-9$]*$`)
-	countedList = regexp.MustCompile(`(?is)^\s*(?:(any|first)\s+)?(\d+)\s*\((.*)\)\s*$`)
-	listElement = regexp.MustCompile(`\s*(?:"((?:[^"]|"")*)"|([^\s,"]+))\s*(,|$)`)
+	unquotedNamePattern = regexp.MustCompile(`^[A-Za-z_][A-Za-z_0-9$]*$`)
+	countedListPattern  = regexp.MustCompile(`(?is)^\s*(?:(any|first)\s+)?(\d+)\s*\((.*)\)\s*$`)
+	listElementPattern  = regexp.MustCompile(`\s*(?:"((?:[^"]|"")*)"|([^\s,"]+))\s*(,|$)`)
 )
 
-// Text formats a as a value of synchronous_standby_names, as Patroni does. If all is true, every member must
+// FormatStandbyNames formats a as a value of synchronous_standby_names, as Patroni does. If all is true, every member must
 // acknowledge a commit; otherwise any Count of them.
-func (a Acks) Text(all bool) string {
+func (a Acks) FormatStandbyNames(all bool) string {
 	names := make([]string, len(a.Members))
 	for i, n := range a.Members {
 		names[i] = n
-		if !plainName.MatchString(n) || strings.EqualFold(n, "any") || strings.EqualFold(n, "first") {
+		if !unquotedNamePattern.MatchString(n) || strings.EqualFold(n, "any") || strings.EqualFold(n, "first") {
 			names[i] = `"` + strings.ReplaceAll(n, `"`, `""`) + `"`
 		}
 	}
@@ -41,7 +41,7 @@ func (a Acks) Text(all bool) string {
 // ones.
 func ParseAcks(text string) (Acks, error) {
 	a := Acks{Count: 1}
-	if m := countedList.FindStringSubmatch(text); m != nil {
+	if m := countedListPattern.FindStringSubmatch(text); m != nil {
 		a.Count, _ = strconv.Atoi(m[2])
 		text = m[3]
 	}
@@ -50,7 +50,7 @@ func ParseAcks(text string) (Acks, error) {
 	}
 	var names []string
 	for text != "" {
-		m := listElement.FindStringSubmatchIndex(text)
+		m := listElementPattern.FindStringSubmatchIndex(text)
 		if m == nil || m[0] != 0 {
 			return Acks{}, errors.New("synchronous_standby_names is not a list of names")
 		}
@@ -63,7 +63,7 @@ func ParseAcks(text string) (Acks, error) {
 		names = append(names, name)
 		text = text[m[1]:]
 	}
-	a.Members = Set(names...)
+	a.Members = NewNames(names...)
 	a.Count = min(a.Count, len(a.Members))
 	return a, nil
 }

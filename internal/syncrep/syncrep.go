@@ -65,14 +65,14 @@ type Step struct {
 	Votes Votes
 }
 
-// Safe returns an error if an acknowledged commit could be lost should leader fail now.
+// CheckSafe returns an error if an acknowledged commit could be lost should leader fail now.
 //
 // Any Count of Acks.Members can acknowledge a commit, which the leader also has. Any Quorum+1 among the voters and the
 // former leader can elect one of themselves. The two sets intersect if their sizes add up to more than the number of
 // members.
-func (s State) Safe(leader string) error {
-	voters, members := s.Votes.Voters.plus(s.Votes.Leader), s.Acks.Members.plus(leader)
-	all := len(voters.plus(members...))
+func (s State) CheckSafe(leader string) error {
+	voters, members := s.Votes.Voters.with(s.Votes.Leader), s.Acks.Members.with(leader)
+	all := len(voters.with(members...))
 	if len(s.Votes.Voters) > 0 && all > s.Votes.Quorum+s.Acks.Count+1 {
 		return fmt.Errorf("commits need %d of %v and promotion needs %d of %v, so the two sets may not overlap",
 			s.Acks.Count, s.Acks.Members, s.Votes.Quorum+1, voters)
@@ -84,12 +84,12 @@ func (s State) Safe(leader string) error {
 	return nil
 }
 
-// Next returns the next step from s toward w. Its kind is StepNone if there is nothing to do, or if more standbys must
+// NextStep returns the next step from s toward w. Its kind is StepNone if there is nothing to do, or if more standbys must
 // catch up first. Call Next again after the step has taken effect or failed.
-func Next(s State, w Target) Step {
+func NextStep(s State, w Target) Step {
 	switch {
 	case w.Strict && len(w.Active) == 0:
-		return s.blockCommits(w.Leader)
+		return s.blockCommitsStep(w.Leader)
 	case w.All:
 		return s.nextRequiringAll(w)
 	}
@@ -113,10 +113,10 @@ func Next(s State, w Target) Step {
 // standby is available.
 const StrictPlaceholder = "__patroni_strict_sync_replica_placeholder__"
 
-// blockCommits returns the step that makes commits wait for the voters, or indefinitely if there are none. After a
+// blockCommitsStep returns the step that makes commits wait for the voters, or indefinitely if there are none. After a
 // leader change, the former leader becomes a voter.
-func (s State) blockCommits(leader string) Step {
-	members := s.Votes.Voters.plus(s.Votes.Leader).minus(Names{leader})
+func (s State) blockCommitsStep(leader string) Step {
+	members := s.Votes.Voters.with(s.Votes.Leader).without(Names{leader})
 	if s.Votes.Leader != leader && len(s.Votes.Voters) > 0 {
 		return Step{Kind: StepVotes, Votes: Votes{Leader: leader, Quorum: s.Votes.Quorum, Voters: members}}
 	}
@@ -133,7 +133,7 @@ func (s State) blockCommits(leader string) Step {
 // nextRequiringAll implements Next for the mode in which every synchronous standby acknowledges every commit, so that
 // any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
 func (s State) nextRequiringAll(w Target) Step {
-	keep, all := s.Votes.Voters.intersect(w.Active).minus(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
+	keep, all := s.Votes.Voters.intersect(w.Active).without(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
 	if s.Votes.Leader != w.Leader || s.Votes.Quorum != 0 || !keep.Equal(s.Votes.Voters) {
 		if !all || !keep.SubsetOf(s.Acks.Members) {
 			keep = nil
@@ -146,7 +146,7 @@ func (s State) nextRequiringAll(w Target) Step {
 	if !all || !s.Acks.Members.Equal(w.Active) {
 		return Step{Kind: StepAcks, Acks: Acks{Count: len(w.Active), Members: w.Active}}
 	}
-	if voters := keep.plus(w.Active.intersect(w.Ready)...); !voters.Equal(keep) {
+	if voters := keep.with(w.Active.intersect(w.Ready)...); !voters.Equal(keep) {
 		return Step{Kind: StepVotes, Votes: Votes{Leader: w.Leader, Voters: voters}}
 	}
 	return Step{}
@@ -155,8 +155,8 @@ func (s State) nextRequiringAll(w Target) Step {
 // withSafeQuorum returns next with a quorum large enough to include a member that has every commit. The current quorum
 // suffices for a subset of the current voters. Otherwise an election must involve more voters than are not ready.
 func (v Votes) withSafeQuorum(next Votes, ready Names) Votes {
-	if next.Quorum < v.Quorum || !next.Voters.SubsetOf(v.Voters.plus(v.Leader)) || len(v.Voters) == 0 {
-		next.Quorum = max(next.Quorum, len(next.Voters.minus(ready)))
+	if next.Quorum < v.Quorum || !next.Voters.SubsetOf(v.Voters.with(v.Leader)) || len(v.Voters) == 0 {
+		next.Quorum = max(next.Quorum, len(next.Voters.without(ready)))
 	}
 	next.Quorum = min(next.Quorum, len(next.Voters)) // a quorum cannot exceed the number of voters
 	return next
@@ -169,7 +169,7 @@ func (s State) recoverySteps(w Target) []Step {
 	next := s
 	next.Votes = Votes{Leader: w.Leader, Voters: connected,
 		Quorum: len(s.Acks.Members) - s.Acks.Count}
-	if next.Safe(w.Leader) != nil {
+	if next.CheckSafe(w.Leader) != nil {
 		return nil
 	}
 	return []Step{{Kind: StepVotes, Votes: next.Votes}}
@@ -186,10 +186,10 @@ func (s State) apply(step Step) State {
 	return s
 }
 
-// Settled returns the state that repeated calls to Next converge to if w does not change.
-func (s State) Settled(w Target) State {
+// ConvergedState returns the state that repeated calls to Next converge to if w does not change.
+func (s State) ConvergedState(w Target) State {
 	for range 20 { // longer than any plan
-		step := Next(s, w)
+		step := NextStep(s, w)
 		if step.Kind == StepNone {
 			break
 		}
@@ -211,21 +211,21 @@ func (s State) BlocksCommits(connected Names) bool {
 // A member that is not a voter can take over if last, a leader that never wrote the `sync` key, shut down cleanly and
 // next has all of its WAL. Only these two are then known to have every commit. In all other cases last is empty.
 func (v Votes) AfterTakeover(next, last string) Votes {
-	switch all := v.Voters.plus(v.Leader); {
+	switch all := v.Voters.with(v.Leader); {
 	case v.Leader == "":
 	case !all.Has(next) && last != "":
-		v = Votes{Leader: last, Voters: Names{next}.minus(Names{last})}
+		v = Votes{Leader: last, Voters: Names{next}.without(Names{last})}
 	case len(v.Voters) > 0 && all.Has(next):
 		v.Quorum = max(v.Quorum, len(all)-2)
 	}
 	return v
 }
 
-// Promoted returns the state in which next may start to accept writes after a failover. Its commits wait for enough of
+// AfterPromotion returns the state in which next may start to accept writes after a failover. Its commits wait for enough of
 // the other members that any winner of an election under the current votes has them, and for at least count. If there
 // are no voters, only the leader itself or a candidate named by an operator may be promoted.
-func (s State) Promoted(next string, count int) State {
-	s.Acks.Members = s.Votes.Voters.plus(s.Votes.Leader).minus(Names{next})
+func (s State) AfterPromotion(next string, count int) State {
+	s.Acks.Members = s.Votes.Voters.with(s.Votes.Leader).without(Names{next})
 	all := len(s.Acks.Members)
 	s.Acks.Count = min(max(all-s.Votes.Quorum, count, 1), all)
 	return s

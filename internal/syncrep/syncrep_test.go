@@ -27,9 +27,9 @@ type vector struct {
 
 func (v vector) plan() ([]Step, error) {
 	in := v.In
-	return Plan(State{Acks{in.Numsync, Set(in.Sync...)}, Votes{in.Leader, in.Quorum, Set(in.Voters...)}},
-		Target{Leader: in.Wanted, Count: in.Count, Active: Set(in.Active...),
-			Ready: Set(in.Sync...)[:min(in.Confirmed, len(in.Sync))]})
+	return Plan(State{Acks{in.Numsync, NewNames(in.Sync...)}, Votes{in.Leader, in.Quorum, NewNames(in.Voters...)}},
+		Target{Leader: in.Wanted, Count: in.Count, Active: NewNames(in.Active...),
+			Ready: NewNames(in.Sync...)[:min(in.Confirmed, len(in.Sync))]})
 }
 
 // TestVectors checks that Plan takes the same steps as Patroni 4.1.5 in 2,000 states, and fails where Patroni does.
@@ -77,20 +77,20 @@ func TestVectors(t *testing.T) {
 func TestText(t *testing.T) {
 	for text, acks := range map[string]Acks{
 		``:                     {},
-		`"node-1"`:             {1, Set("node-1")},
-		`node1`:                {1, Set("node1")},
-		`2 ("a-1","b-1")`:      {2, Set("b-1", "a-1")},
-		`3 (_b,"Any","fi""x")`: {3, Set("Any", `fi"x`, "_b")},
+		`"node-1"`:             {1, NewNames("node-1")},
+		`node1`:                {1, NewNames("node1")},
+		`2 ("a-1","b-1")`:      {2, NewNames("b-1", "a-1")},
+		`3 (_b,"Any","fi""x")`: {3, NewNames("Any", `fi"x`, "_b")},
 	} {
-		require.Equal(t, text, acks.Text(true))
+		require.Equal(t, text, acks.FormatStandbyNames(true))
 		got, err := ParseAcks(text)
 		require.NoError(t, err, text)
 		require.Equal(t, acks, got)
 	}
-	require.Equal(t, `ANY 1 (b,"first")`, Acks{1, Set("first", "b")}.Text(false))
+	require.Equal(t, `ANY 1 (b,"first")`, Acks{1, NewNames("first", "b")}.FormatStandbyNames(false))
 	for text, acks := range map[string]Acks{
-		"any 2 ( a , \"b c\" ,C)": {2, Set("a", "b c", "C")}, "FIRST 1 (x,y)": {1, Set("x", "y")},
-		" a, b ": {1, Set("a", "b")}, "5 (a)": {1, Set("a")}, "ANY 1 (a,A)": {1, Set("a")},
+		"any 2 ( a , \"b c\" ,C)": {2, NewNames("a", "b c", "C")}, "FIRST 1 (x,y)": {1, NewNames("x", "y")},
+		" a, b ": {1, NewNames("a", "b")}, "5 (a)": {1, NewNames("a")}, "ANY 1 (a,A)": {1, NewNames("a")},
 	} {
 		got, err := ParseAcks(text)
 		require.NoError(t, err, text)
@@ -104,16 +104,16 @@ func TestText(t *testing.T) {
 
 // After the promotion of a non-voter that an operator named, commits wait for more standbys than for a voter.
 func TestPromotionOfNonVoter(t *testing.T) {
-	s := State{Votes: Votes{Leader: "a", Voters: Set("b")}}
-	require.Equal(t, Acks{Count: 1, Members: Set("a")}, s.Promoted("b", 1).Acks)
-	require.Equal(t, Acks{Count: 2, Members: Set("a", "b")}, s.Promoted("c", 1).Acks)
+	s := State{Votes: Votes{Leader: "a", Voters: NewNames("b")}}
+	require.Equal(t, Acks{Count: 1, Members: NewNames("a")}, s.AfterPromotion("b", 1).Acks)
+	require.Equal(t, Acks{Count: 2, Members: NewNames("a", "b")}, s.AfterPromotion("c", 1).Acks)
 }
 
 // Member b succeeded a without writing the `sync` key, and shut down cleanly. Member c has all of b's WAL, which
 // becomes readable, but a does not.
 func TestTakeoverByNonVoter(t *testing.T) {
-	v := Votes{Leader: "a", Voters: Set("b")}
-	require.Equal(t, Votes{Leader: "b", Voters: Set("c")}, v.AfterTakeover("c", "b"))
+	v := Votes{Leader: "a", Voters: NewNames("b")}
+	require.Equal(t, Votes{Leader: "b", Voters: NewNames("c")}, v.AfterTakeover("c", "b"))
 	require.Equal(t, v, v.AfterTakeover("c", ""), "a member that an operator promoted may lack commits")
 	require.Empty(t, Votes{}.AfterTakeover("c", "b").Leader, "an empty sync key guarantees nothing")
 }

@@ -43,7 +43,7 @@ func (n *libNode) configure(t *testing.T, patch map[string]any) {
 		if err := json.Unmarshal(current, &config); err != nil {
 			return nil, err
 		}
-		cluster.Patch(config, patch)
+		cluster.ApplyPatch(config, patch)
 		return json.Marshal(config)
 	})
 	require.NoError(t, err)

@@ -68,7 +68,7 @@ func TestTLSGuide(t *testing.T) {
 	run(first, createPassword)
 	require.NoError(t, os.Link(filepath.Join(tlsDir(first), "api-password"), filepath.Join(tlsDir(second), "api-password")))
 
-	roots, err := rest.LoadPool("ca", filepath.Join(c.RootDir, "ca.crt"))
+	roots, err := rest.LoadCertPool("ca", filepath.Join(c.RootDir, "ca.crt"))
 	require.NoError(t, err)
 	client := rest.NewClient(rest.ClientOptions{TLS: &tls.Config{RootCAs: roots}})
 	get := func(n *rig.Node, path string) string {

@@ -63,7 +63,7 @@ func TestAlerts(t *testing.T) {
 		}, map[string]int{"PgregentLeaseRenewalsFailing": 1}},
 		{"a disk fills up", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
-			c.replica().fake.Update(func(s *fakepg.FakeState) {
+			c.replica().fake.UpdateState(func(s *fakepg.FakeState) {
 				s.Disks = []postgres.Disk{{Name: "data", Free: 20e6, Size: 100e9, Need: 32e6}}
 			})
 			c.advance(20 * time.Minute)
@@ -72,7 +72,7 @@ func TestAlerts(t *testing.T) {
 			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
 				if n != c.leader() {
-					n.fake.Update(func(s *fakepg.FakeState) { s.Partitioned = true })
+					n.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = true })
 				}
 			}
 			c.advance(10 * time.Minute)

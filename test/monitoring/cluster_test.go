@@ -68,8 +68,8 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 		c.t, c.began = t, time.Now()
 		for _, name := range []string{"pg1", "pg2", "pg3"} {
 			fake := fakepg.NewFake()
-			fake.Update(func(s *fakepg.FakeState) {
-				s.StartTime = time.Second
+			fake.UpdateState(func(s *fakepg.FakeState) {
+				s.StartupDelay = time.Second
 				s.Disks = []postgres.Disk{{Name: "data", Free: 60e9, Size: 100e9, Need: 32e6}}
 			})
 			n := &node{fake: fake, guard: &guard{Guard: fencetest.New(fake, clock, "guard of "+name)},
@@ -83,7 +83,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 			require.NoError(t, err)
 			c.nodes[name], fakes[name] = n, fake
 		}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		for _, n := range c.nodes {
 			ctx, cancel := context.WithCancel(t.Context())
 			n.cancel = cancel
@@ -141,7 +141,7 @@ func (c *testCluster) advance(d time.Duration) {
 				c.series.add(int(time.Since(c.began)/interval), name, scrape(c.t, n))
 			}
 			if n.Report().Writable {
-				n.fake.Write(100_000)
+				n.fake.WriteWAL(100_000)
 			}
 		}
 	}
@@ -176,7 +176,7 @@ func (c *testCluster) replica() *node {
 func (c *testCluster) lose(n *node) {
 	n.lost = true
 	n.store.Inject(memory.Hang, 0)
-	n.fake.Update(func(s *fakepg.FakeState) { s.Partitioned, s.Hung = true, true })
+	n.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.Hung = true, true })
 }
 
 // network implements ha.Peers in memory, because real network I/O does not work with synctest.

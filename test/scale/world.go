@@ -55,11 +55,11 @@ func startClusters(ctx context.Context, addr, dir string, n int, times map[strin
 		fakes := map[string]*fakepg.Fake{}
 		for j := range 3 {
 			m := &member{name: fmt.Sprintf("c%dm%d", i, j), fakePostgres: fakepg.NewFake()}
-			m.fakePostgres.Update(func(s *fakepg.FakeState) { s.StartTime = 100 * time.Millisecond })
+			m.fakePostgres.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 100 * time.Millisecond })
 			fakes[m.name], w.members[m.name] = m.fakePostgres, m
 			g.members = append(g.members, m)
 		}
-		fakepg.Join(fakes)
+		fakepg.Connect(fakes)
 		w.clusters = append(w.clusters, g)
 		for _, m := range g.members {
 			if err := w.openMember(ctx, m, addr, fmt.Sprintf("/service/c%d", i), filepath.Join(dir, m.name),
@@ -150,7 +150,7 @@ func (w *clusterSet) countHealthy() int {
 func (w *clusterSet) advanceWAL() {
 	for _, g := range w.clusters {
 		if l := g.leader(); l != nil {
-			l.fakePostgres.Write(8192)
+			l.fakePostgres.WriteWAL(8192)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	}
 
 	state := ha.Decode(facts.Snapshot)
-	for _, m := range state.Known(state.Config.FailsafeMode) {
+	for _, m := range state.KnownMembers(state.Config.FailsafeMode) {
 		facts.Members = append(facts.Members, Member{Name: m.Name, APIURL: m.APIURL})
 	}
 	listed := slices.ContainsFunc(facts.Members, func(m Member) bool { return m.Name == source.LocalName })

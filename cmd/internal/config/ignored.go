@@ -52,7 +52,7 @@ func warnIgnored(r *reader) {
 
 // checkParameters checks the PostgreSQL parameters of the local file.
 func checkParameters(r *reader) {
-	r.warnings = append(r.warnings, cluster.IgnoredParameters(r.mapping("postgresql"))...)
+	r.warnings = append(r.warnings, cluster.IgnoredParameterWarnings(r.mapping("postgresql"))...)
 	for _, section := range cluster.ParameterSections() {
 		parameters := r.mapping("postgresql." + section)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {

@@ -31,7 +31,7 @@ func bootstrapMethod(r *reader) postgres.Method {
 // replicaMethods returns the methods that create a replica.
 func replicaMethods(r *reader) postgres.Methods {
 	pg := r.mapping("postgresql")
-	all := postgres.Methods{Order: cluster.ReplicaMethods(pg), Sections: cluster.MethodSections(pg)}
+	all := postgres.Methods{Order: cluster.ReplicaMethods(pg), Sections: cluster.ReplicaMethodSections(pg)}
 	for _, m := range all.Named(all.Order) {
 		// A missing section may be in the dynamic configuration.
 		if err := local.CheckMethod(m); err != nil && m.Section != nil {

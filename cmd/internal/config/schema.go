@@ -46,7 +46,7 @@ func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 			case table != nil && describesMethod(tree, path):
 			default:
 				w := fmt.Sprintf("%s is not a known setting and is ignored", path)
-				if near := cluster.Nearest(path, slices.Sorted(maps.Keys(schema()))); near != "" {
+				if near := cluster.SuggestName(path, slices.Sorted(maps.Keys(schema()))); near != "" {
 					w += "; did you mean " + near + "?"
 				}
 				warnings = append(warnings, w)

@@ -166,7 +166,7 @@ func (c *Config) trustWarnings() (warnings []string) {
 			"set ctl.cacert and remove ctl.insecure")
 	}
 	if c.ForbidDCSCommands {
-		_, removed := cluster.ParseDynamic(c.BootstrapDCS).WithoutCode(slices.Collect(maps.Keys(c.LocalSettings.Methods.Sections)))
+		_, removed := cluster.ParseDynamic(c.BootstrapDCS).WithoutExecutableSettings(slices.Collect(maps.Keys(c.LocalSettings.Methods.Sections)))
 		for _, name := range removed {
 			warnings = append(warnings, "bootstrap.dcs."+name+" is ignored because of pgregent.forbid_dcs_commands; "+
 				"move it out of bootstrap.dcs")

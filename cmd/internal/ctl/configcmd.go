@@ -71,7 +71,7 @@ func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, e
 		if err != nil {
 			return nil, err
 		}
-		cluster.Patch(after, m)
+		cluster.ApplyPatch(after, m)
 	}
 	pairs := append([]string{}, o.assignments...)
 	for _, p := range o.pgAssignments {

@@ -61,7 +61,7 @@ func describeLoss(candidate string, has, last wal.LSN, exact bool) string {
 func (s *session) leaderShutDownCleanly() bool {
 	item, _ := s.snap.Item(lease.KeyLease)
 	record, err := lease.ParseRecord(item.Value)
-	if err != nil || record.State != lease.Released {
+	if err != nil || record.State != lease.StateReleased {
 		return false
 	}
 	metadata, err := cluster.ParseLeaseMetadata(record.Metadata)

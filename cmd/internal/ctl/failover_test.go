@@ -93,7 +93,7 @@ func TestFailoverThroughDCSReportsRefusal(t *testing.T) {
 
 func TestReinitWaitReportsDroppedRequest(t *testing.T) {
 	api := func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, `{"state":"running","pgregent":{"problems":["`+api.ReinitDropped+`the reason"]}}`)
+		_, _ = io.WriteString(w, `{"state":"running","pgregent":{"problems":["`+api.ReinitDroppedPrefix+`the reason"]}}`)
 	}
 	_, err := runAgainstMember(t, nil, api, nil, "reinit", "b", "--force", "--wait")
 	require.ErrorContains(t, err, "the reason")

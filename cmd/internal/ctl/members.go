@@ -139,7 +139,7 @@ type memberUpstream struct {
 
 func (s *session) upstreams() []memberUpstream {
 	all := []memberUpstream{}
-	for _, m := range rest.ViewCluster(s.clusterState, s.config.Scope).Members {
+	for _, m := range rest.NewClusterView(s.clusterState, s.config.Scope).Members {
 		u := memberUpstream{Member: m.Name, Role: m.Role, State: m.State}
 		if m.Name != s.clusterState.Leader.Name {
 			u.Upstream = cmp.Or(s.clusterState.Upstream(m.Name, m.Tags), s.clusterState.Leader.Name)
@@ -151,7 +151,7 @@ func (s *session) upstreams() []memberUpstream {
 
 // printMembers prints the member table as patronictl does.
 func (s *session) printMembers(extended bool, format string) error {
-	v := rest.ViewCluster(s.clusterState, s.config.Scope)
+	v := rest.NewClusterView(s.clusterState, s.config.Scope)
 	t := table{title: " Cluster: " + s.config.Scope + " (" + s.systemIDLabel() + ") ",
 		rightAlignedColumns: []string{"TL", "Receive LSN", "Replay LSN", "Lag"}}
 	t.columns = []string{"Cluster", "Member", "Host", "Role", "State", "TL", "Receive LSN", "Receive Lag", "Replay LSN",
@@ -368,7 +368,7 @@ func printFooter(out io.Writer, v rest.ClusterView) {
 	if v.Pause {
 		fmt.Fprintln(out, " Maintenance mode: on")
 	}
-	if s := v.Scheduled; s != nil {
+	if s := v.ScheduledSwitchover; s != nil {
 		fmt.Fprintf(out, " Switchover scheduled at: %s\n", s.At)
 		for _, end := range [][2]string{{"from", s.From}, {"to", s.To}} {
 			if end[1] != "" {

@@ -72,10 +72,10 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 	if s.clusterState.Leader.Name == "" {
 		var statuses []rest.PollResult
 		if !a.patronictlMode { // patronictl uses the member keys alone.
-			statuses = s.fetchStatuses(ctx, s.clusterState.Known(s.clusterState.Config.FailsafeMode))
+			statuses = s.fetchStatuses(ctx, s.clusterState.KnownMembers(s.clusterState.Config.FailsafeMode))
 		}
 		s.printFailoverLoss(m.candidate, statuses)
-		if why := rest.MissingVotes(s.clusterState, m.candidate, statuses); why != "" && m.isDryRun {
+		if why := rest.WhyVotesMissing(s.clusterState, m.candidate, statuses); why != "" && m.isDryRun {
 			a.printDryRun("refuse the %s: %s", m.action, why)
 			return nil
 		}
@@ -225,7 +225,7 @@ func (s *session) confirmLeaderChange(m leaderChange, when string) error {
 func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, when string) {
 	a, leaderName := s.app, s.clusterState.Leader.Name
 	to := ""
-	for _, p := range rest.Promotable(s.clusterState, cluster.Failover{Leader: m.leader, Candidate: m.candidate},
+	for _, p := range rest.EvaluateCandidates(s.clusterState, cluster.Failover{Leader: m.leader, Candidate: m.candidate},
 		s.fetchStatuses(ctx, s.clusterState.Members)) {
 		switch {
 		case m.candidate != "" && p.Name != m.candidate:

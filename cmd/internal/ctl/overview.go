@@ -94,7 +94,7 @@ func (s *session) buildOverview(ctx context.Context, withEvents bool) (rest.Over
 		defer cancel()
 		return s.client.Overview(call, s.config.RestAPI.URL())
 	}
-	members := s.clusterState.Known(s.clusterState.Config.FailsafeMode)
+	members := s.clusterState.KnownMembers(s.clusterState.Config.FailsafeMode)
 	statuses := s.fetchStatuses(ctx, members)
 	var wg sync.WaitGroup
 	for i, a := range statuses {

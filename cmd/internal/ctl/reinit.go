@@ -115,7 +115,7 @@ func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) err
 			}
 			if body.Pgregent != nil {
 				for _, problem := range body.Pgregent.Problems {
-					if strings.HasPrefix(problem, api.ReinitDropped) {
+					if strings.HasPrefix(problem, api.ReinitDroppedPrefix) {
 						s.app.outcome.setMemberOutcome(memberOutcome{Name: m.Name, Message: problem})
 						dropped = append(dropped, fmt.Errorf("%s: %s", m.Name, problem))
 						return true

@@ -90,7 +90,7 @@ func (s *session) changeClusterRole(ctx context.Context, o actionOptions, sectio
 	}
 	if o.isDryRun {
 		a.printDryRun("set %s in the dynamic configuration, making %s the %s",
-			cluster.JSON(map[string]any{"standby_cluster": value}), leader, strings.ReplaceAll(r.targetRole, "_", " "))
+			cluster.PythonJSON(map[string]any{"standby_cluster": value}), leader, strings.ReplaceAll(r.targetRole, "_", " "))
 		return nil
 	}
 	if !o.force {

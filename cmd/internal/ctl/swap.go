@@ -49,7 +49,7 @@ func (s *session) swapClusterRoles(ctx context.Context, o actionOptions, file st
 	}
 	defer next.close()
 	if section["host"] == nil || section["port"] == nil {
-		host, port, ok := next.clusterState.Address()
+		host, port, ok := next.clusterState.UpstreamHostPort()
 		if !ok {
 			return fmt.Errorf("the members of %s use different ports, but standby_cluster has only one; specify --host and --port",
 				next.config.Scope)

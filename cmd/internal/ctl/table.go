@@ -84,7 +84,7 @@ var jsonTokenPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[,:]`)
 
 // pythonJSON encodes v as JSON with a space after each comma and colon.
 func pythonJSON(v any) string {
-	return jsonTokenPattern.ReplaceAllStringFunc(string(cluster.JSON(v)), func(part string) string {
+	return jsonTokenPattern.ReplaceAllStringFunc(string(cluster.PythonJSON(v)), func(part string) string {
 		if part == "," || part == ":" {
 			part += " "
 		}

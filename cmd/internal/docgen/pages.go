@@ -78,8 +78,8 @@ func settingsPage() string {
 		"supported and affects safety: while it is set, a member runs only as a replica and reports the reason.\n\n")
 	p.writeTableHeader("setting", "type", "default", "description")
 	for _, s := range cluster.Settings() {
-		what := s.Text
-		if s.Refused {
+		what := s.Description
+		if s.Unsupported {
 			what = "*Refused.* " + what
 		}
 		p.writeRow(inlineCode(s.Name), string(s.Type), s.Default, what)
@@ -117,7 +117,7 @@ func reasonsPage() string {
 	p.writeText("Every HA decision has one of these codes. It appears as `pgregent.reason` in `GET /patroni`, in `GET /decisions`, and in\n" +
 		"the log when it changes. Scripts can match on it.\n\n")
 	p.writeTableHeader("reason", "meaning")
-	for _, e := range policy.Explain() {
+	for _, e := range policy.ReasonExplanations() {
 		p.writeRow(inlineCode(string(e.Reason)), e.Text)
 	}
 	return p.String()

@@ -51,8 +51,8 @@ type Mode struct {
 
 	filter atomic.Pointer[requestFilter] // set before voter
 
-	grantRound     *lease.Round  // the last round of grant requests
-	roundStartedAt time.Duration // when it began
+	grantRound     *lease.GrantRound // the last round of grant requests
+	roundStartedAt time.Duration     // when it began
 	roundActive    bool
 	hadQuorum      bool // the last round that ended or extended the deadline had a quorum
 	grantedBy      []string
@@ -159,13 +159,13 @@ func (f *Mode) UpdateFromDCS() {
 		if !id.Valid() {
 			id.SystemID = ""
 		}
-		v.observeLeaseRecord(id.SystemID, r.Stamp(), r.List().Has(f.self.Name))
+		v.observeLeaseRecord(id.SystemID, r.Stamp(), r.FailsafeList().Has(f.self.Name))
 	}
-	if _, open := f.lease.Open(); open && (on || len(r.Members) > 0) {
-		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.ListHolder{
+	if _, open := f.lease.LatestEpoch(); open && (on || len(r.Members) > 0) {
+		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.FailsafeListLeader{
 			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, Unanimous: r.Unanimous, ReachableFor: now - f.store.ReachableSince,
 		})
-		f.lease.SetDesiredList(lease.List{Members: members, Unanimous: unanimous})
+		f.lease.SetDesiredList(lease.FailsafeList{Members: members, Unanimous: unanimous})
 	}
 }
 
@@ -198,10 +198,10 @@ func (f *Mode) View(now time.Duration) policy.Failsafe {
 	r, _, _, _ := f.lease.Record()
 	v := policy.Failsafe{List: r.Members, RoundActive: f.roundActive, SinceRound: now - f.roundStartedAt, Voting: f.voteInProgress,
 		SinceVoteRequest: now - f.votesRequestedAt}
-	_, open := f.lease.Open()
+	_, open := f.lease.LatestEpoch()
 	v.ListPending = open && !f.lease.ListSettled()
-	if f.grantRound != nil && f.grantRound.Epoch == f.lease.Epoch() && f.grantRound.Sent > f.lease.Renewed() {
-		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.grantedBy, f.notGrantedBy, r.List().GrantQuorum(), f.hadQuorum
+	if f.grantRound != nil && f.grantRound.Epoch == f.lease.Epoch() && f.grantRound.Sent > f.lease.LastRenewedAt() {
+		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.grantedBy, f.notGrantedBy, r.FailsafeList().GrantQuorum(), f.hadQuorum
 	}
 	if b, needed := f.lease.Ballot(f.lease.IsNewCluster()); needed {
 		v.Voters = b.Members
@@ -218,7 +218,7 @@ func (f *Mode) View(now time.Duration) policy.Failsafe {
 
 // VoterStateLost reports whether this member has lost the record of its grants (R14).
 func (f *Mode) VoterStateLost() bool {
-	return f.config.FailsafeMode && !f.Voter().savedState.Load().Joined()
+	return f.config.FailsafeMode && !f.Voter().savedState.Load().HasJoined()
 }
 
 // recipient is the recipient of a failsafe request. If neither flag is set, its software is unknown.
@@ -251,11 +251,11 @@ func (f *Mode) newRequest(to string) failsaferpc.Request {
 // soon as there is a quorum, so an unreachable member causes no delay.
 func (f *Mode) RequestGrants(ctx context.Context) {
 	sent := f.host.Now()
-	r, err := f.lease.Round(sent, f.config.TTL)
+	r, err := f.lease.StartGrantRound(sent, f.config.TTL)
 	if f.roundActive || err != nil {
 		return
 	}
-	if f.grantRound == nil || f.grantRound.Sent <= f.lease.Renewed() {
+	if f.grantRound == nil || f.grantRound.Sent <= f.lease.LastRenewedAt() {
 		f.grantedBy, f.notGrantedBy, f.hadQuorum = nil, nil, false // These belong to an earlier DCS outage.
 	}
 	f.grantRound, f.roundStartedAt, f.roundActive = r, sent, true
@@ -306,7 +306,7 @@ func (f *Mode) requestGrant(ctx context.Context, m recipient, leader failsaferpc
 			return true, false, a.LSN
 		}
 	}
-	if m.runsPatroni || errors.Is(err, failsaferpc.ErrNoVoter) && !m.runsPgregent {
+	if m.runsPatroni || errors.Is(err, failsaferpc.ErrVotingUnsupported) && !m.runsPgregent {
 		err = failsaferpc.RequestPatroniFailsafe(ctx, f.peers, m.url, leader)
 		if err == nil {
 			return false, true, 0
@@ -318,12 +318,12 @@ func (f *Mode) requestGrant(ctx context.Context, m recipient, leader failsaferpc
 
 // extendDeadlineOnQuorum extends the deadline, once per round, when the round has a quorum. The extension takes effect
 // only when the guard has it.
-func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.Round) {
-	deadline := f.lease.SettleRound(r)
+func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) {
+	deadline := f.lease.FinishGrantRound(r)
 	if deadline == 0 {
 		return
 	}
-	f.hadQuorum, f.grantedBy, f.notGrantedBy = true, r.Granted(), r.NotGranted()
+	f.hadQuorum, f.grantedBy, f.notGrantedBy = true, r.GrantedMembers(), r.NotGrantedMembers()
 	if err := f.lease.ExtendGuardDeadline(ctx, deadline, r.Sent); err != nil {
 		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
 	} else {
@@ -332,16 +332,16 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.Round) {
 	f.counters["failsafe_rounds_total"]++
 }
 
-func (f *Mode) endRound(r *lease.Round) {
+func (f *Mode) endRound(r *lease.GrantRound) {
 	if f.grantRound != r {
 		return
 	}
-	f.roundActive, f.grantedBy, f.notGrantedBy = false, r.Granted(), r.NotGranted()
+	f.roundActive, f.grantedBy, f.notGrantedBy = false, r.GrantedMembers(), r.NotGrantedMembers()
 	if !r.HasQuorum() {
 		f.hadQuorum = false
 		f.counters["failsafe_rounds_failed_total"]++
 		f.log.Warn("not enough failsafe grants to remain primary without the DCS", component.OmitEmptyAttrs(
-			"granted", strings.Join(r.Granted(), ","), "missing", strings.Join(r.NotGranted(), ","))...)
+			"granted", strings.Join(r.GrantedMembers(), ","), "missing", strings.Join(r.NotGrantedMembers(), ","))...)
 	}
 }
 

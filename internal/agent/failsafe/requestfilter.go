@@ -229,7 +229,7 @@ func (f *Mode) nextFilterState(last *filterState) *filterState {
 		next.leaseStamp = record.Stamp()
 		next.recordTTL = time.Duration(record.TTL)
 		next.failsafeMembers = record.Members
-		next.epochSince = f.lease.EpochSince()
+		next.epochSince = f.lease.EpochFirstSeenAt()
 		next.readAt = f.store.ReadSentAt
 		next.olderStampReadAt = last.olderStampReadAt
 		if last.leaseStamp.Compare(next.leaseStamp) < 0 {

@@ -17,13 +17,13 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 	if len(record.Members) == 0 && len(ballot.Members) == 0 {
 		return nil
 	}
-	list := record.List()
+	list := record.FailsafeList()
 	status := &api.FailsafeStatus{
 		List: list.Members, All: list.Unanimous, Grants: list.GrantQuorum(), Votes: list.VoteQuorum(),
 		GrantedTo: v.GrantedTo, GrantLeft: v.GrantRemaining.Seconds(), GrantedToPatroni: v.GrantedToPatroni,
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
 	}
-	if stored := f.lease.Stored(); len(stored.Members) > 0 {
+	if stored := f.lease.StoredRecord(); len(stored.Members) > 0 {
 		voter := f.Voter().savedState.Load().State()
 		grantedToOther := v.GrantedTo != "" && voter.Grant.Nonce != stored.Nonce
 		status.RefusesHolder = grantedToOther || voter.Closed.Compare(stored.Stamp()) > 0
@@ -38,7 +38,7 @@ func (f *Mode) ReportUnexpectedGrant(v policy.Failsafe) {
 		f.problems.Clear(problem.UnexpectedFailsafeGrant)
 		return
 	}
-	record := f.lease.Stored()
+	record := f.lease.StoredRecord()
 	grant := f.Voter().savedState.Load().State().Grant
 	leader := f.store.Leader.Name
 	otherProcess := record.Nonce != "" && !v.GrantedToPatroni && grant.Nonce != record.Nonce

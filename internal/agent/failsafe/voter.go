@@ -181,7 +181,7 @@ func (v *Voter) HandlePatroniRequest(leader string) (wal.LSN, error) {
 func (v *Voter) RecordDisconnect(stamp lease.Stamp) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.voter.Disconnect(stamp)
+	v.voter.MarkDisconnected(stamp)
 	return v.save()
 }
 
@@ -214,7 +214,7 @@ func (v *Voter) SavedState() *lease.Voter { return v.savedState.Load() }
 // member. State that belongs to another cluster is discarded. Any write runs in the background.
 func (v *Voter) observeLeaseRecord(systemID string, stamp lease.Stamp, listed bool) {
 	other := systemID != "" && *v.observedSystemID.Load() != systemID
-	if (!other && (listed || v.savedState.Load().Joined())) || !v.joining.CompareAndSwap(false, true) {
+	if (!other && (listed || v.savedState.Load().HasJoined())) || !v.joining.CompareAndSwap(false, true) {
 		return
 	}
 	v.runInBackground(func() {

@@ -27,7 +27,7 @@ func joinedVoter(t *testing.T, dir string, clock dcs.Clock) *Voter {
 	v := openTestVoter(dir, "boot", clock)
 	v.observeLeaseRecord("7000000000000000001", lease.Stamp{Epoch: 1, Counter: 1}, false)
 	require.Eventually(t, func() bool {
-		return v.savedState.Load().Joined() && !v.joining.Load()
+		return v.savedState.Load().HasJoined() && !v.joining.Load()
 	}, 5*time.Second, time.Millisecond)
 	return v
 }
@@ -104,9 +104,9 @@ func TestVoterOfAnotherCluster(t *testing.T) {
 	require.True(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
 	v.observeLeaseRecord("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, true)
 	require.Eventually(t, func() bool { return !v.joining.Load() }, time.Minute, time.Millisecond)
-	require.False(t, v.savedState.Load().Joined(), "a listed member must be added to the failsafe list again")
+	require.False(t, v.savedState.Load().HasJoined(), "a listed member must be added to the failsafe list again")
 	v.observeLeaseRecord("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, false)
-	require.Eventually(t, func() bool { return v.savedState.Load().Joined() }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return v.savedState.Load().HasJoined() }, time.Minute, time.Millisecond)
 	require.True(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
 }
 

@@ -42,7 +42,7 @@ func (w *simulation) observerView(s *simMember) policy.View {
 }
 
 func evaluateCandidate(v policy.View, c policy.Config, name string) policy.Candidate {
-	all := policy.Promotable(v, c)
+	all := policy.EvaluateCandidates(v, c)
 	return all[slices.IndexFunc(all, func(c policy.Candidate) bool { return c.Name == name })]
 }
 

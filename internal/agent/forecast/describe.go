@@ -97,7 +97,7 @@ func describeArchive(c cluster.Cluster) string {
 	case a.Until == 0:
 		return "not reported by the leader"
 	case len(a.Missing) > 0:
-		return a.Gap()
+		return a.DescribeGap()
 	case a.Timeline != leader.Timeline:
 		return "complete up to " + a.Until.String() + "; the WAL that the previous leader did not archive is still pending"
 	case a.Until < c.Status.Optime && c.Status.Optime-a.Until > 1<<30:

@@ -20,7 +20,7 @@ const revocationTime = time.Second
 // revokeLeaseEarly simulates the early revocation of a failed leader's lease (rule R15).
 func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
-	if s.lease.Revoke(false); v.Now < revocationTime || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
+	if s.lease.SetRevoked(false); v.Now < revocationTime || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
 		slices.ContainsFunc(w.survivors, lost) {
 		return
 	}
@@ -28,8 +28,8 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	for i := range v.Peers {
 		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
 	}
-	if s.canSkipLeaseExpiry = policy.Revoked(*v, w.policyConfig); s.canSkipLeaseExpiry {
-		s.lease.Revoke(true)
+	if s.canSkipLeaseExpiry = policy.LeaseRevoked(*v, w.policyConfig); s.canSkipLeaseExpiry {
+		s.lease.SetRevoked(true)
 		t := s.lease.CheckAcquire(v.Now, false)
 		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
 	}
@@ -75,9 +75,9 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 		return false
 	}
 	item, _ := w.snap.Item(lease.KeyLease)
-	s.lease.Settle(step, dcs.Result{Versions: map[string]dcs.Version{lease.KeyLease: item.Version + 1,
+	s.lease.RecordOutcome(step, dcs.Result{Versions: map[string]dcs.Version{lease.KeyLease: item.Version + 1,
 		lease.KeyLeader: item.Version + 1}}, nil)
-	round, err := s.lease.Round(0, w.policyConfig.Dynamic.TTL)
+	round, err := s.lease.StartGrantRound(0, w.policyConfig.Dynamic.TTL)
 	if err != nil || !w.policyConfig.Dynamic.FailsafeMode {
 		return false
 	}
@@ -96,7 +96,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 func (w *simulation) describeMissingGrants() string {
 	item, _ := w.snap.Item(lease.KeyLease)
 	r, _ := lease.ParseRecord(item.Value)
-	l := r.List()
+	l := r.FailsafeList()
 	isPresent := func(name string) bool {
 		return slices.ContainsFunc(w.survivors, func(s *simMember) bool {
 			return s.Member == name && (s.peer.Patroni || s.grantsToHolder())

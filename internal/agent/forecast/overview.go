@@ -75,7 +75,7 @@ func (s *clusterView) buildOverview(scope string, history journal.Report, now ti
 		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
 		Members:     []api.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
-	for _, m := range s.Known(s.Config.FailsafeMode) {
+	for _, m := range s.KnownMembers(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.memberOverview(m))
 	}
 	o.Gone, o.MissingEvents = s.describeDepartedMembers(), s.membersWithoutEvents(o)
@@ -224,7 +224,7 @@ func (s *clusterView) displayRole(m cluster.Member) string {
 func (s *clusterView) describeDepartedMembers() string {
 	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
 		of := func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot }
-		return slices.ContainsFunc(s.Known(true), of)
+		return slices.ContainsFunc(s.KnownMembers(true), of)
 	})
 	if len(names) == 0 {
 		return ""

@@ -87,8 +87,8 @@ func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snap
 	s.lease.SetConfiguredTTL(w.policyConfig.Dynamic.TTL)
 	s.lease.SetFailsafe(w.policyConfig.Dynamic.FailsafeMode, 0)
 	s.lease.SetListCopy(slices.Collect(maps.Keys(w.beforeFailure.Failsafe.Members)))
-	if id.Nonce != "" && r.State == lease.Held {
-		s.lease.Resume(r.Epoch, true, lease.Validity(time.Duration(r.TTL)))
+	if id.Nonce != "" && r.State == lease.StateHeld {
+		s.lease.ResumeEpoch(r.Epoch, true, lease.Validity(time.Duration(r.TTL)))
 	}
 	s.lease.Observe(snap, 0)
 	return s
@@ -171,7 +171,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 			v.Lease.Remaining -= at
 		}
 	}
-	for _, m := range c.Known(w.policyConfig.Dynamic.FailsafeMode) {
+	for _, m := range c.KnownMembers(w.policyConfig.Dynamic.FailsafeMode) {
 		p := policy.Peer{Name: m.Name, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote}
 		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 {
 			p = w.survivors[i].peer
@@ -264,7 +264,7 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 	}
 	var all []string
 	for _, s := range w.survivors {
-		all = append(all, s.Member+": "+cmp.Or(s.dcsFailureReason, s.lastDecision.Obstacle()))
+		all = append(all, s.Member+": "+cmp.Or(s.dcsFailureReason, s.lastDecision.IneligibilityDetail()))
 	}
 	return strings.Join(all, "; ")
 }

@@ -56,11 +56,11 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 	if leader == w.beforeFailure.Leader.Name {
 		state.Acks = syncrep.Acks{Count: len(key.Voters) - key.Quorum, Members: key.Voters}
 	} else if key.Leader != "" {
-		state = state.Promoted(leader, d.SynchronousNodeCount)
+		state = state.AfterPromotion(leader, d.SynchronousNodeCount)
 	}
 	wanted := w.syncTarget(leader)
 	switch now := state.BlocksCommits(wanted.Active); {
-	case state.Settled(wanted).BlocksCommits(wanted.Active):
+	case state.ConvergedState(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{blockedReason: fmt.Sprintf(
 			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
 		for _, name := range w.failedMembers {
@@ -101,7 +101,7 @@ func (w *simulation) syncTarget(leader string) syncrep.Target {
 	if v.All {
 		names = names[:min(len(names), v.Count)]
 	}
-	v.Active = syncrep.Set(names...)
+	v.Active = syncrep.NewNames(names...)
 	v.Ready = v.Active
 	return v
 }

@@ -41,7 +41,7 @@ func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (Forec
 	now := dcsstate.Decode(snap)
 	for _, name := range lost {
 		known := func(m cluster.Member) bool { return m.Name == name }
-		if name != LostDCS && !slices.ContainsFunc(now.Known(true), known) {
+		if name != LostDCS && !slices.ContainsFunc(now.KnownMembers(true), known) {
 			return Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
 		}
 	}

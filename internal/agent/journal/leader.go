@@ -33,7 +33,7 @@ func (r *recorder) trackLeader(m Cycle) {
 	now := observedLeader{name: name, keyVersion: member.Key.Version, livenessEvidence: "its member key",
 		lastDCSReadAt: m.wallTimeOf(m.Now - m.Store.SinceRead)}
 	at := now.lastDCSReadAt
-	if m.LeaseRecord.Holder == name && m.LeaseRecord.State == lease.Held {
+	if m.LeaseRecord.Holder == name && m.LeaseRecord.State == lease.StateHeld {
 		now.epoch, now.keyVersion, now.livenessEvidence = m.LeaseRecord.Epoch, m.LeaseRecord.Counter, "the lease record"
 		at = m.wallTimeOf(m.Now - m.Lease.VersionAge)
 	}
@@ -80,6 +80,6 @@ func (r *recorder) previousLeader(m Cycle) events.PreviousLeader {
 	if l.By != evidenceReplicatedCommit && !l.LastSeen.IsZero() {
 		l.Version = r.lastLeader.keyVersion
 	}
-	l.Released = m.LeaseRecord.State == lease.Released && m.LeaseRecord.Holder == l.Member
+	l.Released = m.LeaseRecord.State == lease.StateReleased && m.LeaseRecord.Holder == l.Member
 	return l
 }

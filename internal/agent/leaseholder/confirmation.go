@@ -54,7 +54,7 @@ func (l *Holder) UnconfirmedView(now time.Duration, systemID string) policy.Unco
 	if c.confirmed || left <= 0 {
 		return policy.Unconfirmed{}
 	}
-	heldByOther := valid && record.State == lease.Held && record.Nonce != l.guard.Nonce
+	heldByOther := valid && record.State == lease.StateHeld && record.Nonce != l.guard.Nonce
 	if heldByOther && now-since >= time.Duration(record.TTL) {
 		return policy.Unconfirmed{} // Rule R4b has waited, and rule R13 asks for votes.
 	}

@@ -84,7 +84,7 @@ func (w *dcsWrites) oldestFailure() (oldest writeFailure) {
 // ReportDCSWriteFailures sets or clears the problem. The problem is part of the member key, so that the key is written
 // in every HA cycle while it lasts, and the first write that succeeds clears it.
 func (l *Holder) ReportDCSWriteFailures() {
-	_, isLeader := l.Open()
+	_, isLeader := l.LatestEpoch()
 	switch {
 	case l.store.ReadErr != nil: // reads fail too, which is reported as an outage
 		l.dcsWrites = dcsWrites{lastCommitAt: l.dcsWrites.lastCommitAt}

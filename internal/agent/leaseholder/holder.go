@@ -73,9 +73,9 @@ func (l *Holder) Reset() {
 	})
 	l.SetConfiguredTTL(l.config.TTL)
 	if last != nil {
-		l.Remember(last)
+		l.InheritFrom(last)
 	}
-	l.Resume(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
+	l.ResumeEpoch(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
 }
 
 // ApplySnapshot processes a DCS read that was sent at the given time. It also passes on every other known stamp: from
@@ -90,7 +90,7 @@ func (l *Holder) ApplySnapshot(snap dcs.Snapshot, sent time.Duration, grantedSta
 		l.ReportStamp(lease.Stamp{Epoch: p.Epoch()}, now)
 	}
 	l.ReportStamp(dcsstate.RepairedStamp(snap), now)
-	if l.Stored().Epoch == 0 { // The next epoch must be greater than those that the DCS has lost.
+	if l.StoredRecord().Epoch == 0 { // The next epoch must be greater than those that the DCS has lost.
 		l.ReportStamp(l.store.Tracker.Stamp, now)
 	}
 	for _, m := range l.store.Members {
@@ -102,7 +102,7 @@ func (l *Holder) ApplySnapshot(snap dcs.Snapshot, sent time.Duration, grantedSta
 
 // MissingStamp returns the newest known stamp if the DCS holds an older record, or "".
 func (l *Holder) MissingStamp() string {
-	if s := l.Outdated(); s != (lease.Stamp{}) {
+	if s := l.NewerKnownStamp(); s != (lease.Stamp{}) {
 		return s.String()
 	}
 	return ""
@@ -112,7 +112,7 @@ func (l *Holder) MissingStamp() string {
 func (l *Holder) RecordAcquireResult(err error) { l.acquireBackoff.recordResult(err, l.host.Now()) }
 
 // Epoch returns the open epoch or, if none is open, the last one.
-func (l *Holder) Epoch() uint64 { e, _ := l.Open(); return e }
+func (l *Holder) Epoch() uint64 { e, _ := l.LatestEpoch(); return e }
 
 // TTL returns the ttl of the lease record, or the configured ttl if there is no record.
 func (l *Holder) TTL() time.Duration {
@@ -198,7 +198,7 @@ func (l *Holder) EpochExpiresAt() time.Time {
 // until fencing begins (lease rule R1).
 func (l *Holder) DCSCallTimeout() time.Duration {
 	limit := l.config.RetryTimeout
-	if _, open := l.Open(); open && !l.config.Pause && !l.HasNoDeadline() {
+	if _, open := l.LatestEpoch(); open && !l.config.Pause && !l.HasNoDeadline() {
 		left := l.Deadline() - lease.FenceHeadStart(l.TTL()) - l.host.Now()
 		if r, _, ok, _ := l.Record(); ok && len(r.Members) > 0 && l.config.FailsafeMode {
 			// Leave time to request failsafe grants if this call times out (R12).
@@ -258,7 +258,7 @@ func (l *Holder) RenewSession(ctx context.Context) (err error) {
 	call, cancel := l.host.Within(ctx, max(l.DCSCallTimeout(), time.Millisecond))
 	defer cancel()
 	ttl := l.sessionTTL()
-	if r, _, ok, _ := l.Record(); ok && r.State == lease.Held && r.Holder == l.self.Name {
+	if r, _, ok, _ := l.Record(); ok && r.State == lease.StateHeld && r.Holder == l.self.Name {
 		ttl = max(ttl, time.Duration(r.TTL))
 	}
 	sent := l.host.Now()
@@ -372,11 +372,11 @@ func (l *Holder) View(now time.Duration) policy.Lease {
 	}
 	if v.Open {
 		// The guard shortens the deadline by itself when the wall clock jumps.
-		v.Remaining, v.SinceRenewal = min(l.Deadline(), l.guard.Deadline)-now, now-l.Renewed()
+		v.Remaining, v.SinceRenewal = min(l.Deadline(), l.guard.Deadline)-now, now-l.LastRenewedAt()
 		if l.HasNoDeadline() {
 			v.Remaining = max(v.Remaining, lease.Validity(l.TTL()))
 		}
-		v.RenewEvery = l.RenewEvery(l.config.TTL, l.config.LoopWait)
+		v.RenewEvery = l.RenewInterval(l.config.TTL, l.config.LoopWait)
 	}
 	if v.Present {
 		v.Metadata, _ = l.Metadata()
@@ -390,19 +390,19 @@ func (l *Holder) View(now time.Duration) policy.Lease {
 
 // PolicyView returns the policy's view of a lease, without the metadata.
 func PolicyView(l *lease.Lease, session string, now time.Duration, fresh bool) policy.Lease {
-	epoch, open := l.Open()
-	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.Unreleased(), Orphan: l.Orphan(session)}
+	epoch, open := l.LatestEpoch()
+	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.NeedsRelease(), Orphan: l.HasOrphanLeaderKey(session)}
 	switch l.Status(session) {
 	case lease.StatusHeld:
 		v.Verdict = policy.VerdictHeld
 	case lease.StatusLost:
 		v.Verdict = policy.VerdictLost
-	case lease.StatusForeign:
+	case lease.StatusForeignLeaderKey:
 		v.Verdict = policy.VerdictLeaderForeign
 	}
 	if r, since, ok, _ := l.Record(); ok && !r.Void {
-		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.Held
-		v.TTL, v.VersionAge, v.EpochAge = time.Duration(r.TTL), now-since, now-l.EpochSince()
+		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.StateHeld
+		v.TTL, v.VersionAge, v.EpochAge = time.Duration(r.TTL), now-since, now-l.EpochFirstSeenAt()
 	}
 	t := l.CheckAcquire(now, fresh)
 	v.Acquirable, v.AcquirableIn, v.AcquireDetail, v.NeedVotes, v.SoleCandidate = t.Allowed, t.In, t.Why, t.NeedVotes, t.SoleCandidate
@@ -448,11 +448,11 @@ func (l *Holder) ClaimInitializeKey(ctx context.Context) error {
 
 // DeleteOrphanedLeaderKey deletes a leader key that no lease backs; see lease.Lease.DropOrphan.
 func (l *Holder) DeleteOrphanedLeaderKey(ctx context.Context) error {
-	step, err := l.DropOrphan(l.SessionID())
+	step, err := l.DropOrphanLeaderKey(l.SessionID())
 	if err != nil {
 		return err
 	}
 	res, err := l.CommitWithResult(ctx, step.Txn)
-	l.Settle(step, res, err)
+	l.RecordOutcome(step, res, err)
 	return err
 }

@@ -63,7 +63,7 @@ func (f *FormerRemote) Reconcile(ctx context.Context) {
 		f.lineage.setFollowedRemote(remoteAddress{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
 	}
 	to := f.lineage.FollowedRemote
-	if _, isLeader := f.lease.Open(); !isLeader || f.config.StandbyCluster || to.Host == "" ||
+	if _, isLeader := f.lease.LatestEpoch(); !isLeader || f.config.StandbyCluster || to.Host == "" ||
 		f.server.Role != postgres.RolePrimary {
 		f.problems.Clear(problem.RemotePrimaryWritable)
 		return
@@ -100,7 +100,7 @@ func (f *FormerRemote) handlePollResult(to remoteAddress, got postgres.TimelineI
 		got.Replica && got.ConflictingTimeline == 0 && got.Position.Timeline >= f.server.Timeline: // It follows this cluster.
 		f.lineage.setFollowedRemote(remoteAddress{})
 	case !got.Replica:
-		host, port, _ := f.store.Address()
+		host, port, _ := f.store.UpstreamHostPort()
 		cause = fmt.Sprintf("the cluster at %s port %d, which this cluster followed until its promotion, "+
 			"also accepts writes, so the two are diverging", to.Host, to.Port)
 		remedy = fmt.Sprintf("block client access to it, and make it a standby of this cluster with "+

@@ -72,8 +72,8 @@ func NewRollback(env component.Env, store *dcsstate.Store, config *settings.Conf
 // Observe updates what is known from the latest observation of PostgreSQL and the DCS.
 func (r *Rollback) Observe() {
 	s := r.server.Status
-	epoch, open := r.lease.Open()
-	if !open && !r.lease.Unreleased() {
+	epoch, open := r.lease.LatestEpoch()
+	if !open && !r.lease.NeedsRelease() {
 		epoch = 0
 	}
 	if r.epoch != epoch {
@@ -92,7 +92,7 @@ func (r *Rollback) Observe() {
 		}
 	}
 	metadata, known := r.lease.Metadata()
-	recorded := metadata.Flushed.For(s.Control.SystemID).Members[r.self.Name]
+	recorded := metadata.Flushed.ForSystemID(s.Control.SystemID).Members[r.self.Name]
 	lost := at.Timeline == recorded.Timeline && at.LSN < recorded.LSN
 	if s.Role == postgres.RolePrimary && r.guard.Postmaster.Running && lost {
 		// Also in a pause and without the lease, when the policy does not fence it.
@@ -169,10 +169,10 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	if announce.ID != "" {
 		// The promotion abandons whatever this node lacks, whether an election or an operator chose it.
 		branch := r.lineage.LocalBranch()
-		f := metadata.Flushed.For(s.Control.SystemID).Within(branch.History, branch.End)
+		f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(branch.History, branch.End)
 		f.Primary = r.self.Name
 		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
-			f = f.Raise(r.self.Name, branch.End)
+			f = f.AdvanceMember(r.self.Name, branch.End)
 		}
 		if end := r.overwrittenWALEnd(); end.Compare(f.Overwritten) > 0 {
 			f.Overwritten = end
@@ -185,11 +185,11 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	if !s.Responding || s.Role != postgres.RolePrimary || !s.History.Known() || s.Control.SystemID == "" {
 		return metadata.Flushed
 	}
-	f := metadata.Flushed.For(s.Control.SystemID).Within(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
+	f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
 	f.Primary = r.self.Name
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
-			f = f.Raise(member, wal.Position{Timeline: s.Timeline, LSN: lsn})
+			f = f.AdvanceMember(member, wal.Position{Timeline: s.Timeline, LSN: lsn})
 		}
 	}
 	raise(r.self.Name, s.Current)
@@ -202,7 +202,7 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 			raise(m.Name, w.Replayed)
 		}
 	}
-	return f.Retain(func(name string) bool {
+	return f.FilterMembers(func(name string) bool {
 		_, present := r.store.Member(name)
 		voter := r.store.Sync.IsVoter(name) || strings.EqualFold(r.store.Sync.Leader, name)
 		return name == r.self.Name || present || voter || r.server.IsStreamingTo(name)
@@ -216,9 +216,9 @@ func (r *Rollback) ReleaseMetadata(metadata cluster.LeaseMetadata, rolledBack bo
 	if metadata.StandbyLeader || r.config.StandbyCluster {
 		return metadata
 	}
-	f := metadata.Flushed.For(r.server.Control.SystemID)
+	f := metadata.Flushed.ForSystemID(r.server.Control.SystemID)
 	if r.knownFlushedPosition.LSN != 0 && f.SystemID != "" {
-		f = f.Raise(r.self.Name, r.knownFlushedPosition)
+		f = f.AdvanceMember(r.self.Name, r.knownFlushedPosition)
 		f.Primary = r.self.Name
 		metadata.Flushed = f
 	}
@@ -283,7 +283,7 @@ func (r *Rollback) VerifyNoWALLost(ctx context.Context) error {
 func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition) error {
 	own := r.lineage.LocalBranch()
 	metadata, _ := r.lease.Metadata()
-	recorded := metadata.Flushed.For(r.server.Control.SystemID)
+	recorded := metadata.Flushed.ForSystemID(r.server.Control.SystemID)
 	var unconfirmed []string
 	for _, s := range standbys {
 		if !s.justReported {
@@ -299,7 +299,7 @@ func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, stand
 			r.knownFlushedPosition = s.branch.End
 		}
 	}
-	if expected := recorded.Raise(r.self.Name, r.knownFlushedPosition).Members[r.self.Name]; end.Timeline <= expected.Timeline &&
+	if expected := recorded.AdvanceMember(r.self.Name, r.knownFlushedPosition).Members[r.self.Name]; end.Timeline <= expected.Timeline &&
 		end.LSN < expected.LSN {
 		r.knownFlushedPosition = expected
 		return fmt.Errorf("%w: its WAL ends at %v, but it had flushed %v", ErrStartDeclined, end, expected)
@@ -325,7 +325,7 @@ type standbyPosition struct {
 // position of a stopped server.
 func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	metadata, _ := r.lease.Metadata()
-	names := slices.Collect(maps.Keys(metadata.Flushed.For(r.server.Control.SystemID).Members))
+	names := slices.Collect(maps.Keys(metadata.Flushed.ForSystemID(r.server.Control.SystemID).Members))
 	for _, m := range r.store.Members {
 		names = append(names, m.Name)
 	}

@@ -95,7 +95,7 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string) {
 	p.lastPollAt = p.host.Now()
 	p.hasPolled = true
 	var members, unreachable []cluster.Member
-	for _, m := range p.store.Known(p.config.FailsafeMode) {
+	for _, m := range p.store.KnownMembers(p.config.FailsafeMode) {
 		switch {
 		case m.Name == p.self.Name:
 		case m.Name == suspect: // Its heartbeat has just failed, so do not wait for it.
@@ -175,7 +175,7 @@ func (p *Poller) disconnectedFrom(member string) lease.Stamp {
 // View returns the policy's view of the other members.
 func (p *Poller) View(now time.Duration) []policy.Peer {
 	var peers []policy.Peer
-	for _, m := range p.store.Known(p.config.FailsafeMode) {
+	for _, m := range p.store.KnownMembers(p.config.FailsafeMode) {
 		if m.Name == p.self.Name {
 			continue
 		}

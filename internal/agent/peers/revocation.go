@@ -190,7 +190,7 @@ func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 	// disconnected forever.
 	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWaitForStandbys()
 	if !r.monitoring {
-		r.lease.Revoke(false)
+		r.lease.SetRevoked(false)
 		return
 	}
 	v.Lease.HolderUnreachableFor = r.leaderUnreachableFor()
@@ -199,8 +199,8 @@ func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 		p := &v.Peers[i]
 		p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) == record.Stamp()
 	}
-	revoked := policy.Revoked(*v, c)
-	r.lease.Revoke(revoked)
+	revoked := policy.LeaseRevoked(*v, c)
+	r.lease.SetRevoked(revoked)
 	if revoked {
 		v.Lease = r.lease.View(v.Now)
 		v.Lease.HolderUnreachableFor = r.leaderUnreachableFor()

@@ -106,7 +106,7 @@ func (a *Archive) status() cluster.Archive {
 // Reconcile archives the backlog, and retries while files are missing, because a former leader that rejoins may supply
 // them.
 func (a *Archive) Reconcile(ctx context.Context) {
-	_, isLeader := a.lease.Open()
+	_, isLeader := a.lease.LatestEpoch()
 	seen, now := a.server.Status, a.host.Now()
 	a.reportStall(isLeader)
 	if !isLeader {

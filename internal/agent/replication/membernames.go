@@ -13,7 +13,7 @@ import (
 // syncStandbyNames formats synchronous_standby_names. See syncrep.Acks.Text for all.
 func syncStandbyNames(acks syncrep.Acks, all bool) string {
 	acks.Members = mapNames(acks.Members, postgres.ApplicationName)
-	return acks.Text(all)
+	return acks.FormatStandbyNames(all)
 }
 
 // parseSyncStandbyNames is the inverse of syncStandbyNames.
@@ -28,7 +28,7 @@ func mapNames(names syncrep.Names, f func(string) string) syncrep.Names {
 	for _, name := range names {
 		mapped = append(mapped, f(name))
 	}
-	return syncrep.Set(mapped...)
+	return syncrep.NewNames(mapped...)
 }
 
 // whyNameNotSynchronous returns why the name of m keeps it from being a synchronous standby, or "".

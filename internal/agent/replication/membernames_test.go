@@ -16,7 +16,7 @@ func TestSyncStandbyNamesRoundTrip(t *testing.T) {
 	var s dcsstate.Store
 	s.Members = []cluster.Member{{Name: long + "1"}, {Name: "*"}}
 	s.Sync = cluster.Sync{Leader: "dbä", Standbys: []string{long + "2"}} // These two have no member key.
-	acks := syncrep.Acks{Count: 2, Members: syncrep.Set(long+"1", long+"2", "*", "dbä", "plain")}
+	acks := syncrep.Acks{Count: 2, Members: syncrep.NewNames(long+"1", long+"2", "*", "dbä", "plain")}
 	text := syncStandbyNames(acks, false)
 	require.NotContains(t, text, long)
 	parsed, err := parseSyncStandbyNames(text, &s)

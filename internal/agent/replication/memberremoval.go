@@ -55,7 +55,7 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 	if !ok {
 		return
 	}
-	_, isLeader := s.lease.Open()
+	_, isLeader := s.lease.LatestEpoch()
 	returned := s.hasOwner(slot)
 	done := slot == s.slotToDrop() && (slot == s.lastDroppedSlot || !s.config.Settings.UseSlots)
 	if !isLeader || !returned && !done {

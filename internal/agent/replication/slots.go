@@ -83,7 +83,7 @@ const (
 
 // localOwner returns this member as a slotOwner.
 func (s *Slots) localOwner() slotOwner {
-	_, isLeader := s.lease.Open()
+	_, isLeader := s.lease.LatestEpoch()
 	o := newSlotOwner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
 		isLeader || s.server.Role == postgres.RolePrimary)
 	o.reportedLSNs = s.reportedLSNs

@@ -180,7 +180,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
 		return nil
 	}
-	switch step := syncrep.Next(state, wanted); {
+	switch step := syncrep.NextStep(state, wanted); {
 	case step.Kind == syncrep.StepVotes:
 		return new(SyncKeyPutOp(step.Votes))
 	case step.Kind == syncrep.StepAcks:
@@ -197,7 +197,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 // replace, because it cannot update the `sync` key.
 func (c *Sync) ReportBlockedCommits() {
 	s := c.server.Status
-	_, isLeader := c.lease.Open()
+	_, isLeader := c.lease.LatestEpoch()
 	managed := isLeader && c.config.SynchronousMode != "" && s.Responding && c.postmasterStart.Equal(s.PostmasterStart)
 	dcsFailing := c.store.ReadErr != nil || c.syncKeyWriteFailed
 	text := ""
@@ -206,7 +206,7 @@ func (c *Sync) ReportBlockedCommits() {
 		for _, sender := range s.Walsenders {
 			connected = append(connected, sender.ApplicationName)
 		}
-		if (syncrep.State{Acks: c.acks}).BlocksCommits(syncrep.Set(connected...)) {
+		if (syncrep.State{Acks: c.acks}).BlocksCommits(syncrep.NewNames(connected...)) {
 			text = "commits wait for a disconnected synchronous standby, which cannot be replaced while the DCS " +
 				"is unavailable or rejects writes"
 		}
@@ -323,7 +323,7 @@ func (c *Sync) scheduleEarlyObservation(ctx context.Context) {
 
 // VotesFromSyncKey converts the sync key for package syncrep.
 func VotesFromSyncKey(k cluster.Sync) syncrep.Votes {
-	return syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.Set(k.Standbys...)}
+	return syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.NewNames(k.Standbys...)}
 }
 
 // SyncKeyPutOp returns the write that sets the sync key to v.
@@ -347,7 +347,7 @@ func (c *Sync) targetState() syncrep.Target {
 			w.Ready = append(w.Ready, s.name)
 		}
 	}
-	w.Active, w.Ready = syncrep.Set(w.Active...), syncrep.Set(w.Ready...)
+	w.Active, w.Ready = syncrep.NewNames(w.Active...), syncrep.NewNames(w.Ready...)
 	return w
 }
 
@@ -437,7 +437,7 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 	}
 	var acks syncrep.Acks
 	if key.Leader != "" {
-		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.Promoted(c.self.Name, d.SynchronousNodeCount).Acks
+		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.AfterPromotion(c.self.Name, d.SynchronousNodeCount).Acks
 	}
 	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.self.Name)) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}

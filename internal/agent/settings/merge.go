@@ -95,7 +95,7 @@ func mergeParameters(local map[string]string, dynamic map[string]any) map[string
 // mergeMethods merges the replica creation methods. A local order takes precedence, and so does each local method
 // section as a whole.
 func mergeMethods(local postgres.Methods, dynamic map[string]any) postgres.Methods {
-	m := postgres.Methods{Order: local.Order, Sections: cluster.MethodSections(dynamic)}
+	m := postgres.Methods{Order: local.Order, Sections: cluster.ReplicaMethodSections(dynamic)}
 	if len(m.Order) == 0 {
 		m.Order = cluster.ReplicaMethods(dynamic)
 	}

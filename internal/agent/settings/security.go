@@ -20,7 +20,7 @@ func (c *Config) withoutForbiddenSettings(d cluster.Dynamic) cluster.Dynamic {
 	if !c.options.ForbidDCSCommands {
 		return d
 	}
-	d, removed := d.WithoutCode(slices.Collect(maps.Keys(c.options.Local.Methods.Sections)))
+	d, removed := d.WithoutExecutableSettings(slices.Collect(maps.Keys(c.options.Local.Methods.Sections)))
 	if more := len(removed) - maxForbiddenShown; more > 0 {
 		removed = append(removed[:maxForbiddenShown], fmt.Sprintf("and %d more", more))
 	}

@@ -252,10 +252,10 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	if s == nil {
 		return // written by an operator
 	}
-	if (!known || rec.Epoch != old.Epoch) && rec.State == lease.Held {
+	if (!known || rec.Epoch != old.Epoch) && rec.State == lease.StateHeld {
 		w.checkAcquire(s, before, old, known, rec)
 	}
-	if rec.State == lease.Released && (!known || old.State == lease.Held) {
+	if rec.State == lease.StateReleased && (!known || old.State == lease.StateHeld) {
 		t.releasedNonceByEpoch[rec.Epoch] = rec.Nonce
 		w.checkPatroniTarget(s.sender, rec)
 		for _, n := range w.nodes {
@@ -306,7 +306,7 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 	waited := s.observation.wasObserved && s.observation.version == was.Version &&
 		now-s.observation.firstSeenAt >= time.Duration(old.TTL)
 	switch {
-	case known && old.State == lease.Released:
+	case known && old.State == lease.StateReleased:
 	case known && old.Nonce == rec.Nonce && s.hadNoOpenEpoch:
 	case known && w.nodeOf(old.Holder) != nil && w.nodeOf(old.Holder).cannotAcknowledge(old.Stamp()):
 		t.revokedEpochs[old.Epoch] = true
@@ -336,7 +336,7 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 	metadata, _ := cluster.ParseLeaseMetadata(old.Metadata)
 	end := metadata.End
-	if old.State != lease.Released || old.Epoch < w.oracle.highestEpoch || end.LSN == 0 || old.Holder == n.name ||
+	if old.State != lease.StateReleased || old.Epoch < w.oracle.highestEpoch || end.LSN == 0 || old.Holder == n.name ||
 		n.disk.walTip == nil || n.disk.walTip.lsn >= end.LSN {
 		return
 	}
@@ -369,7 +369,7 @@ func (w *World) isNewCluster(n *Node, before dcs.Snapshot) bool {
 
 // onLeaseStepConfirmed records that the sender of a lease write has received the response, and may now rely on it.
 func (w *World) onLeaseStepConfirmed(s *inFlightLeaseStep) {
-	if s.record.State != lease.Held {
+	if s.record.State != lease.StateHeld {
 		return
 	}
 	until := s.sentAt + lease.Validity(time.Duration(s.record.TTL))

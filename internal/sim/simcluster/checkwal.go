@@ -196,7 +196,7 @@ func (w *World) checkNoSpuriousFence(a *agent, why string) {
 	rec, err := lease.ParseRecord(w.store.item(lease.KeyLease).Value)
 	key := w.store.item(lease.KeyLeader)
 	se := w.store.sessions[key.Session]
-	if err != nil || rec.Nonce != g.nonce || rec.Epoch != g.epoch() || rec.State != lease.Held || se == nil ||
+	if err != nil || rec.Nonce != g.nonce || rec.Epoch != g.epoch() || rec.State != lease.StateHeld || se == nil ||
 		se.host != n {
 		return
 	}

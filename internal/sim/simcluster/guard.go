@@ -82,7 +82,7 @@ func (g *guard) applyAndReport(effects []fencerules.Effect) {
 	if g.n.pg.state == pgStopped && !g.n.w.hasBug(BugIgnoresOrphans) {
 		left = g.n.orphansOf(g)
 	}
-	g.performEffects(g.rules.Left(g.n.clock(), left))
+	g.performEffects(g.rules.SetOrphanCount(g.n.clock(), left))
 	g.scheduleStep()
 	responses := g.pendingResponses
 	g.pendingResponses = nil
@@ -103,16 +103,16 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 	n := g.n
 	for _, e := range effects {
 		switch e := e.(type) {
-		case fencerules.Signal:
+		case fencerules.SignalPostmaster:
 			if n.w.hasBug(BugEarlyRelease) && g.agent == nil && g.hasOpenEpoch() {
-				g.startReleaser(fencerules.Release{Epoch: g.epoch(), Proof: fencerules.ProofShutdown})
+				g.startReleaser(fencerules.ReleaseLease{Epoch: g.epoch(), Proof: fencerules.ProofShutdown})
 			}
 			if e.Mode == fencerules.ModeFast {
 				n.pgFastShutdown(g.serverGeneration)
 			} else {
 				n.pgQuit(g.serverGeneration, "immediate shutdown")
 			}
-		case fencerules.Kill:
+		case fencerules.KillProcesses:
 			g.killServer(e)
 		case fencerules.SetKernelTimer:
 			g.setKernelTimer(e.At)
@@ -123,14 +123,14 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 			g.awaitedGeneration = g.serverGeneration
 		case fencerules.ServerGone:
 			n.disk.writeStandbySignal(n.w)
-			g.rules.Marked(g.serverGeneration, true)
-		case fencerules.Closed:
+			g.rules.StandbySignalDone(g.serverGeneration, true)
+		case fencerules.EpochClosed:
 			n.w.logf(n, "guard: epoch %d is closed, proof %s", g.epoch(), e.Proof)
 		case fencerules.Respond:
 			g.pendingResponses = append(g.pendingResponses, func() { e.To.(func(fence.Proof))(e.Proof) })
-		case fencerules.Release:
+		case fencerules.ReleaseLease:
 			g.startReleaser(e)
-		case fencerules.Push:
+		case fencerules.PushEvent:
 			n.notifyAgent(e.Event)
 		}
 	}
@@ -146,16 +146,16 @@ func (g *guard) writeStandbySignal() {
 		if n.pg.generation == gen {
 			n.disk.writeStandbySignal(n.w)
 			n.pg.writingStandbySignal = false
-			g.rules.Marked(gen, true)
+			g.rules.StandbySignalDone(gen, true)
 		}
 	})
 }
 
 // killServer sends SIGKILL to all server processes. It may take effect late, and repeating it does not speed it up.
-func (g *guard) killServer(e fencerules.Kill) {
+func (g *guard) killServer(e fencerules.KillProcesses) {
 	n := g.n
 	if !e.First {
-		g.performEffects(g.rules.Killed())
+		g.performEffects(g.rules.AfterKill())
 	}
 	server := g.serverGeneration
 	if g.killingGeneration == server {
@@ -193,8 +193,8 @@ func (g *guard) setKernelTimer(at time.Duration) {
 // scheduleStep schedules the next step.
 func (g *guard) scheduleStep() {
 	n := g.n
-	g.performEffects(g.rules.Arm(n.clock()))
-	at, ok := g.rules.Next(n.clock())
+	g.performEffects(g.rules.ArmKernelTimer(n.clock()))
+	at, ok := g.rules.NextStepAt(n.clock())
 	if !ok || n.w.hasBug(BugNoGuardDeadline) && !g.rules.ShuttingDown() {
 		at = 0
 	}
@@ -228,7 +228,7 @@ func (g *guard) step() {
 // onPostmasterStarted is called when a postmaster has been started.
 func (g *guard) onPostmasterStarted(gen int, s startParams) {
 	g.serverGeneration = gen
-	g.applyAndReport(g.rules.Started(gen, s.asPrimary, s.epoch))
+	g.applyAndReport(g.rules.PostmasterStarted(gen, s.asPrimary, s.epoch))
 }
 
 // die terminates the guard. The kernel sends SIGQUIT to the postmaster, and the agent sees its connection close.

@@ -123,7 +123,7 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 			return fence.ErrRunning
 		}
 		if req.Primary {
-			effects, err := g.rules.Starting(n.clock(), req.Epoch)
+			effects, err := g.rules.BeforePrimaryStart(n.clock(), req.Epoch)
 			if err != nil {
 				return err
 			}
@@ -136,7 +136,7 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 			n.lastExitErr = refused
 			n.pg.generation++
 			g.onPostmasterStarted(n.pg.generation, s)
-			g.applyAndReport(g.rules.Exited(fence.Exit{PID: n.pg.generation, Code: 1}))
+			g.applyAndReport(g.rules.PostmasterExited(fence.Exit{PID: n.pg.generation, Code: 1}))
 		}
 		return nil
 	})
@@ -156,7 +156,7 @@ func (c *guardClient) callAsync(ctx context.Context,
 func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
 	c.a.checkYields("Guard.Stop")
 	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
-		return c.g.rules.Stop(now, 0, mode, requester)
+		return c.g.rules.StopServer(now, 0, mode, requester)
 	})
 	return err
 }
@@ -166,14 +166,14 @@ func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, er
 	c.a.n.pg.stoppingForHandover = true
 	return c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		c.a.n.pg.ignoresFastShutdown = c.a.n.consumeFailure("stop")
-		return c.g.rules.Retire(now, 0, epoch, requester)
+		return c.g.rules.RetireEpoch(now, 0, epoch, requester)
 	})
 }
 
 func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
 	c.a.checkYields("Guard.CloseEpoch")
 	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
-		return c.g.rules.Close(now, 0, epoch, requester)
+		return c.g.rules.CloseEpoch(now, 0, epoch, requester)
 	})
 	return err
 }
@@ -182,11 +182,11 @@ func (c *guardClient) Adopt(ctx context.Context, pid int) error {
 	c.a.checkYields("Guard.Adopt")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
-		if g.rules.Busy() || n.pg.state == pgStopped || n.pg.generation != pid {
+		if g.rules.HasLiveProcesses() || n.pg.state == pgStopped || n.pg.generation != pid {
 			return fence.ErrRunning
 		}
 		g.serverGeneration = pid
-		g.applyAndReport(g.rules.Adopted(pid, n.pg.isPrimary))
+		g.applyAndReport(g.rules.PostmasterAdopted(pid, n.pg.isPrimary))
 		return nil
 	})
 }
@@ -195,7 +195,7 @@ func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
 	c.a.checkYields("Guard.OpenEpoch")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
-		effects, err := g.rules.Open(n.clock(), t)
+		effects, err := g.rules.OpenEpoch(n.clock(), t)
 		if err == nil {
 			n.w.logf(n, "guard: epoch %d is open", t.Epoch)
 			g.applyAndReport(effects)
@@ -209,7 +209,7 @@ func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		paused := g.isInPauseMode()
-		if err := g.applyAndReportErr(g.rules.Extend(n.clock(), t)); err != nil {
+		if err := g.applyAndReportErr(g.rules.ExtendDeadline(n.clock(), t)); err != nil {
 			return err
 		}
 		if paused && !g.isInPauseMode() {
@@ -238,7 +238,7 @@ func (c *guardClient) Events() <-chan fence.Event { return nil }
 func (c *guardClient) Shutdown(ctx context.Context) error {
 	c.a.checkYields("Guard.Shutdown")
 	return c.call(ctx, func() error {
-		if c.g.rules.Busy() {
+		if c.g.rules.HasLiveProcesses() {
 			return fence.ErrRunning
 		}
 		c.a.n.endGuard()

@@ -111,7 +111,7 @@ func TestGuardFences(t *testing.T) {
 	n.pgStop(func() {})
 	w.Run(time.Second)
 	term := fence.Term{Epoch: 1, Deadline: n.clock() + 5*time.Second, HeadStart: time.Second}
-	require.NoError(t, n.guard.applyAndReportErr(n.guard.rules.Open(n.clock(), term)))
+	require.NoError(t, n.guard.applyAndReportErr(n.guard.rules.OpenEpoch(n.clock(), term)))
 	n.writeEntitlement = writeEntitlement{epoch: 1, validUntil: n.guard.deadline()}
 	n.pgStart(startParams{parentGuard: n.guard, asPrimary: true, epoch: 1}, func(error) {})
 	w.Run(time.Second)
@@ -123,7 +123,7 @@ func TestGuardFences(t *testing.T) {
 	if n.Writable() || n.guard.hasOpenEpoch() {
 		t.Error("the server is writable or the epoch is open after the deadline")
 	}
-	require.ErrorIs(t, n.guard.applyAndReportErr(n.guard.rules.Open(n.clock(), term)), fence.ErrNoEpoch,
+	require.ErrorIs(t, n.guard.applyAndReportErr(n.guard.rules.OpenEpoch(n.clock(), term)), fence.ErrNoEpoch,
 		"a closed epoch was opened again")
 	if v := w.Violations(); len(v) > 0 {
 		t.Error(v)

@@ -49,7 +49,7 @@ func (p *patroni) passesSyncRule(votes int, ahead bool) bool {
 func (p *patroni) syncState() syncrep.State {
 	k := p.clusterState.Sync
 	return syncrep.State{Acks: p.n.pg.acks,
-		Votes: syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.Set(k.Standbys...)}}
+		Votes: syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.NewNames(k.Standbys...)}}
 }
 
 // writeSyncKey updates the sync key, provided that this member is still the leader.
@@ -70,7 +70,7 @@ func (p *patroni) writeSyncKey(v syncrep.Votes) bool {
 
 func (p *patroni) setSyncStandbyNames(a syncrep.Acks) bool {
 	c := controller{a: p.agent, n: p.n}
-	from, err := c.SetSyncStandbys(context.Background(), a.Text(p.clusterState.Config.SynchronousMode == "on"))
+	from, err := c.SetSyncStandbys(context.Background(), a.FormatStandbyNames(p.clusterState.Config.SynchronousMode == "on"))
 	if err != nil {
 		return false
 	}
@@ -92,9 +92,9 @@ func (p *patroni) preparePromotion() bool {
 	case !p.isSyncMode():
 		return true
 	case p.clusterState.Config.SynchronousMode != "on":
-		return p.setSyncStandbyNames(state.Promoted(p.n.name, 1).Acks)
+		return p.setSyncStandbyNames(state.AfterPromotion(p.n.name, 1).Acks)
 	default:
-		voters := state.Promoted(p.n.name, 1).Acks.Members
+		voters := state.AfterPromotion(p.n.name, 1).Acks.Members
 		if !p.clusterState.Config.SynchronousModeStrict {
 			voters = nil
 		}
@@ -118,12 +118,12 @@ func (p *patroni) reconcileSync() {
 			if w.All && len(w.Active) == w.Count {
 				break
 			}
-			w.Active = syncrep.Set(append(w.Active, s.ApplicationName)...)
+			w.Active = syncrep.NewNames(append(w.Active, s.ApplicationName)...)
 			if s.Flushed >= p.sync.catchUpLSN {
-				w.Ready = syncrep.Set(append(w.Ready, s.ApplicationName)...)
+				w.Ready = syncrep.NewNames(append(w.Ready, s.ApplicationName)...)
 			}
 		}
-		step := syncrep.Next(p.syncState(), w)
+		step := syncrep.NextStep(p.syncState(), w)
 		if step.Kind == syncrep.StepVotes && !p.writeSyncKey(step.Votes) || step.Kind == syncrep.StepAcks &&
 			!p.setSyncStandbyNames(step.Acks) || step.Kind == syncrep.StepNone || step.Kind == syncrep.StepRefresh {
 			return

@@ -376,7 +376,7 @@ func (n *Node) onPostmasterExit(why string) {
 		gone.Signal = 9
 	}
 	if g := n.guard; g != nil && g.serverGeneration == old.generation {
-		g.run(func() { g.applyAndReport(g.rules.Exited(gone)) })
+		g.run(func() { g.applyAndReport(g.rules.PostmasterExited(gone)) })
 	}
 }
 

@@ -27,7 +27,7 @@ func (g *guard) onAgentLost(a *agent) {
 
 // startReleaser starts the process that releases the lease of a closed epoch. Like an agent, it has a DCS client and
 // runs production code. It outlives the guard.
-func (g *guard) startReleaser(e fencerules.Release) {
+func (g *guard) startReleaser(e fencerules.ReleaseLease) {
 	n, w := g.n, g.n.w
 	n.endReleaser()
 	a := &agent{process: process{n: n}, w: w}

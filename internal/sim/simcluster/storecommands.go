@@ -141,7 +141,7 @@ func (w *World) Status() string {
 		}
 	}
 	if len(rec.Members) > 0 {
-		fmt.Fprintf(&b, ", failsafe list %v", rec.List())
+		fmt.Fprintf(&b, ", failsafe list %v", rec.FailsafeList())
 	}
 	if key.Version == dcs.Absent {
 		b.WriteString(", no leader\n")

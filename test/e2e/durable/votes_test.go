@@ -65,7 +65,7 @@ func (w *votesWatch) sample(conn *pgconn.PgConn, _ *bool) error {
 	acks, err := syncrep.ParseAcks(names)
 	for _, n := range w.f.c.Nodes {
 		if n.PGPort == int(port(conn)) {
-			if err = errors.Join(err, syncrep.State{Acks: acks, Votes: votes}.Safe(n.Name)); err != nil {
+			if err = errors.Join(err, syncrep.State{Acks: acks, Votes: votes}.CheckSafe(n.Name)); err != nil {
 				w.unsafe[fmt.Sprintf("%s (%s) is the leader, %s, synchronous_standby_names = '%s': %v", n.Name, runs(n),
 					key.Value, names, err)]++
 			}
@@ -113,7 +113,7 @@ func parseVotes(value string) (v syncrep.Votes, err error) {
 	v.Leader, v.Quorum = *key.Leader, *key.Quorum
 	if key.Standbys != nil {
 		names := strings.Split(*key.Standbys, ",")
-		v.Voters = syncrep.Set(names...)
+		v.Voters = syncrep.NewNames(names...)
 		if !slices.Equal(names, v.Voters) || v.Voters.Has("") || v.Voters.Has(v.Leader) {
 			return v, fmt.Errorf("%s: the standbys are unsorted or include the leader", value)
 		}

@@ -147,7 +147,7 @@ func (c *Cluster) checkFailsafeList(state *cluster.Cluster, statuses map[string]
 		return err
 	}
 	for name, s := range statuses {
-		if len(record.Members) != len(statuses) || !record.List().Has(name) {
+		if len(record.Members) != len(statuses) || !record.FailsafeList().Has(name) {
 			return fmt.Errorf("the failsafe list is %v", record.Members)
 		}
 		if f := s.Pgregent.Failsafe; f == nil || f.NoVote || !slices.Equal(f.List, record.Members) {
