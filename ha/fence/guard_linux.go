@@ -64,7 +64,7 @@ type guard struct {
 	dataDir              string // the data directory
 	stateDir             string // Config.Dir
 	rules                *fencerules.Machine
-	state                State // excludes the fields that the rules hold; see report
+	state                State // excludes the fields that the rules hold; see currentState
 	options              Options
 	problems             mechanismProblems
 	clock                dcs.Clock
@@ -286,7 +286,7 @@ func (g *guard) loop() {
 	}
 }
 
-// exitIfIdle makes the guard exit after idleExit without a server or an agent.
+// exitIfIdle makes the guard exit after idleExitTimeout without a server or an agent.
 func (g *guard) exitIfIdle() {
 	if g.agent != nil || g.rules.HasLiveProcesses() || g.writingStandbySignal {
 		g.idleSince = g.clock.Now()

@@ -32,4 +32,6 @@ func (Watchdog) Usable(ttl, loopWait time.Duration) error {
 	return fmt.Errorf("use a watchdog: %w", osproc.ErrUnsupported)
 }
 
-func claim(context.Context, string) (release func(), err error) { return nil, osproc.ErrUnsupported }
+func claimDataDir(context.Context, string) (release func(), err error) {
+	return nil, osproc.ErrUnsupported
+}

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
-// releaseTimeout limits the Options.Release program. It is shorter than idleExit, so the guard outlives it.
+// releaseTimeout limits the Options.Release program. It is shorter than idleExitTimeout, so the guard outlives it.
 const releaseTimeout = 20 * time.Second
 
 // startReleaseProgram starts the program that releases the lease. If it fails, the lease expires.

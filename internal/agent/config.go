@@ -105,7 +105,7 @@ type Config struct {
 	// Local holds the local PostgreSQL settings. As in Patroni, they override the dynamic configuration.
 	Local postgres.Settings
 	// ForbidDCSCommands makes this node ignore the settings of the dynamic configuration that run code (see
-	// cluster.RunsCode) and report them as a problem. Only Local and Scripts can then supply them.
+	// cluster.SettingRunsCode) and report them as a problem. Only Local and Scripts can then supply them.
 	ForbidDCSCommands bool
 	// Warnings describe weaknesses of the local configuration. They are reported among the node's problems.
 	Warnings []string

@@ -271,7 +271,7 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 	})
 }
 
-// View returns the input of the node's last decision, for use with functions such as policy.Promotable. The result may
+// View returns the input of the node's last decision, for use with functions such as policy.EvaluateCandidates. The result may
 // be retained but must not be modified.
 func (n *Node) View() policy.View {
 	all := n.report.all()

@@ -61,7 +61,7 @@ type PgregentStatus struct {
 	// ProblemDetails holds the code, cause and remedy of each entry of Problems. Earlier versions omit it; use
 	// problem.Merge to read both fields.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
-	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.RolledBack.
+	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.IsRolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
 	// DisconnectedFrom is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
 	// an early failover. LeaderUnreachable reports that the holder's host is unreachable from this node.

@@ -15,13 +15,13 @@ func DefaultDynamic() map[string]any {
 }
 
 // Limits of the timing settings, in seconds. Patroni requires a ttl of at least 20 because nothing fences a primary
-// whose agent hangs; here the guard enforces the deadline (hazard A2). A ttl below fastTTL causes a warning about the
+// whose agent hangs; here the guard enforces the deadline (hazard A2). A ttl below minRecommendedTTL causes a warning about the
 // requirements on the DCS.
 const (
 	minTTL                  = 3
 	minLoopWait             = 1
 	minRetryTimeout         = 3
-	minRetryTimeoutShortTTL = 1 // applies if ttl < 2*minRetry+minLoopWait, so that retry_timeout fits
+	minRetryTimeoutShortTTL = 1 // applies if ttl < 2*minRetryTimeout+minLoopWait, so that retry_timeout fits
 	minRecommendedTTL       = 7
 )
 

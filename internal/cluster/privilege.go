@@ -38,7 +38,7 @@ func SettingRunsCode(path []string) bool {
 }
 
 // RequiresAdmin reports whether changing the setting at path is reserved for administrators. In addition to the
-// settings of [RunsCode], these are the settings that affect transport security, privileges or crash safety.
+// settings of [SettingRunsCode], these are the settings that affect transport security, privileges or crash safety.
 func RequiresAdmin(path []string) bool {
 	if SettingRunsCode(path) || slices.Contains(path, "command") {
 		return true
@@ -56,7 +56,7 @@ func isReplicaMethodList(name string) bool {
 	return name == "create_replica_methods" || name == "create_replica_method"
 }
 
-// parameterRunsCode is RunsCode for a PostgreSQL parameter. It matches suffixes so that it also covers extensions and
+// parameterRunsCode is SettingRunsCode for a PostgreSQL parameter. It matches suffixes so that it also covers extensions and
 // future PostgreSQL versions that follow the naming conventions.
 func parameterRunsCode(name string) bool {
 	name = strings.ToLower(strings.TrimSpace(name))
@@ -97,7 +97,7 @@ func hasAnySuffix(s string, suffixes []string) bool {
 // library, whereas a plain name can only refer to an installed plugin.
 func (s PermanentSlot) PluginIsPath() bool { return strings.Contains(s.Plugin, "/") }
 
-// WithoutExecutableSettings returns d without the settings that run code (see [RunsCode]), and the sorted names of the settings it
+// WithoutExecutableSettings returns d without the settings that run code (see [SettingRunsCode]), and the sorted names of the settings it
 // removed. A list of replica creation methods is kept if it names only basebackup and localMethods. A standby cluster
 // remains one even if restore_command was its only source of WAL, because its leader would otherwise be promoted.
 // d is not modified.

@@ -176,7 +176,7 @@ func cutLeadingNumber(s string) (number, rest string) {
 	return number, strings.TrimSpace(s[len(number):])
 }
 
-// parseClampedInt parses a result of cutNumber as an integer, clamped to int64.
+// parseClampedInt parses a result of cutLeadingNumber as an integer, clamped to int64.
 func parseClampedInt(number string) (int64, bool) {
 	i, err := strconv.ParseInt(number, 0, 64)
 	return i, err == nil || errors.Is(err, strconv.ErrRange)

@@ -196,7 +196,7 @@ func (t SettingType) expectationIfInvalid(name string, v any) string {
 	return ""
 }
 
-// numberExpectationIfInvalid implements expects for integers. Units are rejected because Patroni ignores a value with a unit and
+// numberExpectationIfInvalid implements expectationIfInvalid for integers. Units are rejected because Patroni ignores a value with a unit and
 // uses the default.
 func (t SettingType) numberExpectationIfInvalid(name string, v any) string {
 	minimum, maximum := intRange(name)

@@ -17,7 +17,7 @@ import (
 // complete instantly: Initdb creates a cluster, Clone copies another Fake's, and Promote starts a new timeline. A
 // running replica whose upstream is a running Fake always reports the upstream's position.
 //
-// Tests change its state with Update, inject faults with Fail and Delay, and inspect it with Calls.
+// Tests change its state with UpdateState, inject faults with FailMethod and DelayMethod, and inspect it with Calls.
 //
 // Fake is safe for concurrent use and works inside a testing/synctest bubble. It does not model replication: there is
 // no lag, and histories are compared only by timeline number.
@@ -35,7 +35,7 @@ type Fake struct {
 	paths          postgres.Paths
 }
 
-// FakeState is the state of a Fake's data directory and server. Change it with Update.
+// FakeState is the state of a Fake's data directory and server. Change it with UpdateState.
 type FakeState struct {
 	Data             postgres.DataState
 	DataErr          string
@@ -297,7 +297,7 @@ func (f *Fake) catchUpWithUpstream() (streaming bool) {
 	return true
 }
 
-// beginCall records the call, applies the delay from Delay, and returns the error from Fail.
+// beginCall records the call, applies the delay from DelayMethod, and returns the error from FailMethod.
 func (f *Fake) beginCall(ctx context.Context, method, detail string) error {
 	f.mu.Lock()
 	if method != "Observe" {

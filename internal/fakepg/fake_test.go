@@ -85,7 +85,7 @@ func TestFakeLife(t *testing.T) {
 	})
 }
 
-// TestFakeFaults covers Fail, Delay, Calls and the states of an unresponsive server.
+// TestFakeFaults covers FailMethod, DelayMethod, Calls and the states of an unresponsive server.
 func TestFakeFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := fakepg.NewFake()

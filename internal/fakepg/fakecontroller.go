@@ -144,7 +144,7 @@ func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
 	return wal.Position{Timeline: f.state.Timeline, LSN: f.state.LSN}, nil
 }
 
-// Identify implements postgres.Controller. Only peers connected by Join are reachable.
+// Identify implements postgres.Controller. Only peers connected by Connect are reachable.
 func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
 	if err := f.beginCall(ctx, "Identify", from.Name); err != nil {
 		return postgres.TimelineInfo{}, err
@@ -231,7 +231,7 @@ func (f *Fake) runCall(ctx context.Context, method, detail string, work func(*Fa
 	return work(&f.state)
 }
 
-// runServerCall is like do but requires a responding server.
+// runServerCall is like runCall but requires a responding server.
 func (f *Fake) runServerCall(ctx context.Context, method, detail string, work func(*FakeState)) error {
 	return f.runCall(ctx, method, detail, func(s *FakeState) error {
 		if !f.respondsToSQL() {
@@ -272,12 +272,12 @@ func (f *Fake) UnblockReplay(context.Context) {}
 // ExpediteShutdown implements postgres.ShutdownExpediter: a Fake has no processes that could delay a shutdown.
 func (f *Fake) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
 
-// CheckWAL implements postgres.WALInspector. It succeeds unless Fail has set an error.
+// CheckWAL implements postgres.WALInspector. It succeeds unless FailMethod has set an error.
 func (f *Fake) CheckWAL(ctx context.Context, from postgres.Source, _ wal.Position) error {
 	return f.beginCall(ctx, "CheckWAL", from.Name)
 }
 
-// Archive implements postgres.Archiver. It reports FakeState.Missing as missing.
+// Archive implements postgres.Archiver. It reports FakeState.MissingWALFiles as missing.
 func (f *Fake) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
 	return missing, f.runCall(ctx, "Archive", from.String(), func(s *FakeState) error {
 		missing = s.MissingWALFiles

@@ -10,19 +10,19 @@ type (
 	// SignalPostmaster requests a fast (ModeFast) or immediate (ModeImmediate) shutdown from the postmaster.
 	SignalPostmaster struct{ Mode Mode }
 	// KillProcesses is one round of SIGKILL: first to the postmaster, so that it stops forking, then to all its descendants.
-	// Because a fork can race with it, it is repeated until Left reports that no process remains. SIGKILL also
+	// Because a fork can race with it, it is repeated until SetOrphanCount reports that no process remains. SIGKILL also
 	// terminates stopped processes, and a process blocked on disk I/O never returns to user space to respond to a
 	// client.
 	//
-	// The caller must call Killing before sending the signal, and Killed once it is pending in every process.
+	// The caller must call BeforeKill before sending the signal, and AfterKill once it is pending in every process.
 	KillProcesses struct {
 		First bool // first round: no process has been signaled yet
 	}
-	// FreezeSessions sends SIGSTOP to all client backends, including new ones, until StopFreezing or Kill. It is a cheap
+	// FreezeSessions sends SIGSTOP to all client backends, including new ones, until StopFreezing or KillProcesses. It is a cheap
 	// substitute for a fast shutdown: the backends acknowledge nothing more, while walsenders still ship their WAL. The
-	// next step is SIGKILL. The caller must call Frozen once all backends that existed at the start are stopped.
+	// next step is SIGKILL. The caller must call SessionsFrozen once all backends that existed at the start are stopped.
 	FreezeSessions struct{}
-	// StopFreezing cancels Freeze, because the process IDs may soon be reused.
+	// StopFreezing cancels FreezeSessions, because the process IDs may soon be reused.
 	StopFreezing struct{}
 	// SetKernelTimer sets the kernel timer that kills the guard itself. An At of 0 clears it.
 	SetKernelTimer struct{ At time.Duration }
@@ -35,7 +35,7 @@ type (
 // Effects on files, observers and the agent.
 type (
 	// WriteStandbySignal writes standby.signal once the server is up as a primary, or as soon as it is Gone. The caller must then
-	// call Marked.
+	// call StandbySignalDone.
 	WriteStandbySignal struct{}
 	// WatchControlFile polls pg_control until its state is "shut down" or the server is Gone. In the first case the caller must
 	// call ShutdownProved.
@@ -45,7 +45,7 @@ type (
 	// EpochClosed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the watchdog
 	// can be disarmed.
 	EpochClosed struct{ Proof Proof }
-	// Respond responds to the requester of Stop, Retire or Close, with the proof of completion.
+	// Respond responds to the requester of StopServer, RetireEpoch or CloseEpoch, with the proof of completion.
 	Respond struct {
 		To    any
 		Proof Proof

@@ -43,7 +43,7 @@ func (m *Machine) HasNoDeadline(now time.Duration) bool {
 // ArmKernelTimer sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was sent to all
 // its processes or they have exited, so a guard that freezes at any point in between cannot keep the primary alive. The
 // timer must be set before forking a primary and before responding to a request that creates one or moves the deadline.
-// Call Arm after every other input too.
+// Call ArmKernelTimer after every other input too.
 func (m *Machine) ArmKernelTimer(now time.Duration) []Effect {
 	m.armKernelTimer(now)
 	return m.takeEffects()
@@ -99,7 +99,7 @@ func (m *Machine) isStepDue(now time.Duration) bool {
 }
 
 // NeedsChildCount reports whether the step that is due depends on the number of the postmaster's children. Only then do Step,
-// Stop, Close and Retire use their children argument.
+// StopServer, CloseEpoch and RetireEpoch use their children argument.
 func (m *Machine) NeedsChildCount(now time.Duration) bool {
 	inTime := m.escalation.stage == stageNone && m.hasPrimary() && now < m.state.Deadline
 	return m.isStepDue(now) && !m.state.Postmaster.Adopted && (m.escalation.stage == stageFast || inTime)
@@ -160,7 +160,7 @@ func (m *Machine) tooManyToStopGracefully(children int, within time.Duration) bo
 	return !m.state.Postmaster.Adopted && time.Duration(children)*sessionExitCost > within*time.Duration(m.cpus)
 }
 
-// SessionsFrozen records that all sessions that existed at the time of Freeze are stopped.
+// SessionsFrozen records that all sessions that existed at the time of FreezeSessions are stopped.
 func (m *Machine) SessionsFrozen() { m.escalation.sessionsFrozen = m.escalation.stage == stageFrozen }
 
 func (m *Machine) kill(now time.Duration) {

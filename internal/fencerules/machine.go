@@ -15,7 +15,7 @@ type Machine struct {
 	kernelTimerAt        time.Duration // current setting of the kernel timer; 0 if cleared
 	clockJumps           []clockJump   // recent forward jumps of the wall clock
 	escalation           escalation
-	serverPresent        bool         // see Occupied
+	serverPresent        bool         // see ServerPresent
 	writingStandbySignal bool         // standby.signal is not written yet
 	watchingControlFile  bool         // pg_control is being watched
 	stopWaiters          []stopWaiter // requests waiting for the server to stop
@@ -46,7 +46,7 @@ func (m *Machine) State() State { return m.state }
 // HasLiveProcesses reports whether a postmaster or any of its orphans is running.
 func (m *Machine) HasLiveProcesses() bool { return m.state.Postmaster.Running || m.state.Orphans > 0 }
 
-// ServerPresent reports whether a postmaster was started or adopted and Left has not yet confirmed that all its processes
+// ServerPresent reports whether a postmaster was started or adopted and SetOrphanCount has not yet confirmed that all its processes
 // have exited.
 func (m *Machine) ServerPresent() bool { return m.serverPresent }
 
@@ -65,7 +65,7 @@ func (m *Machine) takeEffects() []Effect {
 	return e
 }
 
-// CheckOpenEpoch returns the error that Open would return: ErrRunning if a primary of an earlier epoch is still running, or
+// CheckOpenEpoch returns the error that OpenEpoch would return: ErrRunning if a primary of an earlier epoch is still running, or
 // ErrNoEpoch if the epoch is not higher than all earlier ones. A closed epoch never reopens.
 func (m *Machine) CheckOpenEpoch(t Term) error {
 	p := m.state.Postmaster
@@ -79,7 +79,7 @@ func (m *Machine) CheckOpenEpoch(t Term) error {
 	return nil
 }
 
-// OpenEpoch opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See CheckOpen for the
+// OpenEpoch opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See CheckOpenEpoch for the
 // errors.
 func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
 	if err := m.CheckOpenEpoch(t); err != nil {
@@ -230,7 +230,7 @@ func (m *Machine) requestStandbySignal() {
 	m.emit(WriteStandbySignal{})
 }
 
-// StandbySignalDone records the result of a Mark effect for the postmaster with the given process ID.
+// StandbySignalDone records the result of a WriteStandbySignal effect for the postmaster with the given process ID.
 func (m *Machine) StandbySignalDone(pid int, written bool) {
 	m.writingStandbySignal = false
 	if pid == m.state.Postmaster.PID {

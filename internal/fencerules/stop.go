@@ -26,14 +26,14 @@ func (m *Machine) stopServer(now time.Duration, children int, mode Mode, w stopW
 	m.stopWaiters = append(m.stopWaiters, w)
 }
 
-// CloseEpoch kills the epoch's primary, if any, and then closes the epoch permanently. The arguments are as for Stop.
+// CloseEpoch kills the epoch's primary, if any, and then closes the epoch permanently. The arguments are as for StopServer.
 func (m *Machine) CloseEpoch(now time.Duration, children int, epoch uint64, requester any) []Effect {
 	m.stopAndCloseEpoch(now, children, ModeKill, stopWaiter{requester: requester, epochToClose: epoch})
 	return m.takeEffects()
 }
 
 // RetireEpoch performs a fast shutdown of the epoch's primary and closes the epoch permanently, as soon as the server has
-// exited or pg_control proves that it can no longer acknowledge writes. The arguments are as for Stop.
+// exited or pg_control proves that it can no longer acknowledge writes. The arguments are as for StopServer.
 func (m *Machine) RetireEpoch(now time.Duration, children int, epoch uint64, requester any) []Effect {
 	m.stopAndCloseEpoch(now, children, ModeFast, stopWaiter{requester: requester, epochToClose: epoch, acceptShutdownProof: true})
 	return m.takeEffects()

@@ -97,7 +97,7 @@ type VoteRequest struct {
 	Stamp     Stamp // the version of the record that will be replaced
 }
 
-// GrantRound is one round of grant requests. The caller owns it until SettleRound. It is not safe for concurrent use.
+// GrantRound is one round of grant requests. The caller owns it until FinishGrantRound. It is not safe for concurrent use.
 type GrantRound struct {
 	Sent    time.Duration // the time just before the first request
 	Epoch   uint64        // the open epoch

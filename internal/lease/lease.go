@@ -12,13 +12,13 @@ import (
 )
 
 // Lease is one node's state machine for rules R1 to R11 of the lease protocol. It performs no I/O and reads no clock.
-// The caller passes the result of each DCS read to Observe, obtains a Step from Renew, Acquire, Release or DropOrphan,
-// commits the step's transaction, and reports the outcome to Settle. The simulator runs the same code.
+// The caller passes the result of each DCS read to Observe, obtains a Step from Renew, Acquire, Release or DropOrphanLeaderKey,
+// commits the step's transaction, and reports the outcome to RecordOutcome. The simulator runs the same code.
 //
 // All times are on one monotonic clock of this process. Lease is not safe for concurrent use: the HA loop owns it, so
 // that a stalled loop stops renewing.
 //
-// Lease does not fence. The deadline that Settle returns is effective only because the guard enforces it, so the caller
+// Lease does not fence. The deadline that RecordOutcome returns is effective only because the guard enforces it, so the caller
 // must pass it to the guard before relying on it.
 type Lease struct {
 	id Identity
@@ -263,7 +263,7 @@ func (s *Step) MarkBootstrapFailed() error {
 // MarkEpochClosed records that the guard has closed the epoch: none of its processes is running, and it never reopens.
 func (l *Lease) MarkEpochClosed() { l.epochOpen = false }
 
-// Release returns the step of rule R8. Close must have been called. Once the step is sent the epoch is over, whatever
+// Release returns the step of rule R8. MarkEpochClosed must have been called. Once the step is sent the epoch is over, whatever
 // the outcome; the caller can only release again or acquire a new epoch.
 func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	if l.epochOpen {

@@ -74,7 +74,7 @@ type Record struct {
 	// in the record because holder and candidate must use the same quorums.
 	Unanimous bool   `json:"unanimous,omitempty"`
 	State     string `json:"state"`
-	Proof     string `json:"proof,omitempty"` // set if State is Released
+	Proof     string `json:"proof,omitempty"` // set if State is StateReleased
 	// Void indicates that the epoch's bootstrap failed, so another member may create the cluster.
 	Void     bool            `json:"void,omitempty"`
 	Metadata json.RawMessage `json:"note,omitempty"` // lease metadata, opaque to this package

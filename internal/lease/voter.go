@@ -97,7 +97,7 @@ func (v *Voter) ActiveGrant(now time.Duration) (to string, left time.Duration) {
 // LastGrantedAt returns when the last grant was given, on this member's clock, or 0 if there was none.
 func (v *Voter) LastGrantedAt() time.Duration { return v.state.Grant.Given }
 
-// GrantedToPatroni reports whether the active grant was given to a Patroni leader by Accept.
+// GrantedToPatroni reports whether the active grant was given to a Patroni leader by GrantToPatroni.
 func (v *Voter) GrantedToPatroni(now time.Duration) bool {
 	_, left := v.ActiveGrant(now)
 	return left > 0 && strings.HasPrefix(v.state.Grant.Nonce, patroniNoncePrefix)

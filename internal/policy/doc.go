@@ -9,7 +9,7 @@
 // Where to start reading:
 //   - What a node does next: Decide, and one file per situation, such as leader.go, noleader.go, follower.go and
 //     pause.go.
-//   - Which members may be promoted, and why others may not: [Promotable].
+//   - Which members may be promoted, and why others may not: [EvaluateCandidates].
 //   - How the lease is renewed regardless of the decision: keeplease.go.
 //   - Whether a member's WAL belongs to the cluster's history: lineage.go.
 //   - When failed tasks are retried: retry.go.

@@ -25,7 +25,7 @@ import (
 // returns 0 if the release records no position.
 func missingWALBytes(v View) int64 { return missingWALBytesAt(v, v.Server.Branch.End.LSN) }
 
-// missingWALBytesAt is like missingBytes for a member whose WAL ends at the given position.
+// missingWALBytesAt is like missingWALBytes for a member whose WAL ends at the given position.
 func missingWALBytesAt(v View, at wal.LSN) int64 {
 	end := v.Lease.Metadata.End.LSN
 	if v.Lease.Held || !v.Lease.Present || end <= at {
@@ -68,7 +68,7 @@ func resumableLastLeader(v View, c Config) string {
 	if presentFor := v.Lease.HolderPresentFor; presentFor > 0 { // time during which it was absent does not count
 		elapsed = min(elapsed, presentFor)
 	}
-	if !c.Dynamic.Pause && elapsed > 2*(v.Lease.TTL+releaseTargetTimeout(c)) { // outlasts withinYieldPeriod
+	if !c.Dynamic.Pause && elapsed > 2*(v.Lease.TTL+releaseTargetTimeout(c)) { // outlasts withinDeferralPeriod
 		return ""
 	}
 	return m.Name

@@ -15,7 +15,7 @@ const FailsafeRemedy = "start the missing members; or, only if you are certain t
 	"and repeat the failover if there is still no leader"
 
 // refuseFailover removes a request that names this member and that it cannot carry out, and leaves the reason for the
-// operator. While the cluster has a leader, the leader does that (see switchover). d is the decision without a refusal.
+// operator. While the cluster has a leader, the leader does that (see handleSwitchover). d is the decision without a refusal.
 func refuseFailover(v View, c Config, d Decision) Decision {
 	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayAcquire()
 	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stopping
@@ -53,7 +53,7 @@ func whyFailoverRefused(v View, c Config, d Decision) string {
 			"it, then repeat the failover", f.GrantedTo)
 	}
 
-	// After a release, the candidate and then the previous leader each have targetTimeout to acquire the lease.
+	// After a release, the candidate and then the previous leader each have releaseTargetTimeout to acquire the lease.
 	handingOver := v.Lease.Present && !v.Lease.Held && v.timeSinceRelease() <= 2*releaseTargetTimeout(c)
 	if v.RequestedFor <= ineligibleCandidateTimeout || handingOver {
 		return ""

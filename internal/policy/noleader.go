@@ -15,7 +15,7 @@ func decideWithoutLeader(v View, c Config) Decision {
 	}
 	if (v.Server.Data == DataEmpty || v.Server.Data == DataInterrupted) && v.Self.CanCloneWithoutLeader &&
 		v.Cluster.Initialize.Valid() {
-		// Restored data becomes the leader automatically only if no other member can have data; see restored.
+		// Restored data becomes the leader automatically only if no other member can have data; see decideRestoredData.
 		return startTaskUnlessBackingOff(v, TaskClone, Decision{Reason: ReasonCloning, Wake: leaderlessCycleInterval,
 			Detail: "no leader, and this node has no data; restoring from a backup"}, Clone{})
 	}

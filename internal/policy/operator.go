@@ -67,7 +67,7 @@ func handleRestartRequest(v View, c Config) (Decision, bool) {
 //
 // Safety: a primary is restarted under its epoch, and the lease is renewed throughout. The record excludes other
 // members just as it does while the primary runs, and fencing does not depend on the task. If the lease is lost or
-// expires, fenceFirst replaces the task. Independently, the guard starts no primary once the epoch is closed or its
+// expires, fenceIfLeaseUnsafe replaces the task. Independently, the guard starts no primary once the epoch is closed or its
 // deadline has passed (rule R7). The server continues the timeline that it wrote in the same epoch, so no comparison is
 // needed.
 //

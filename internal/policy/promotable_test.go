@@ -29,7 +29,7 @@ func TestHandoverFollowsPriority(t *testing.T) {
 	require.Equal(t, "b", EvaluateCandidates(v, c)[0].Name, "a member that is not streaming receives no more WAL")
 }
 
-// Promotable orders the members by preference, and gives a reason for all but the best.
+// EvaluateCandidates orders the members by preference, and gives a reason for all but the best.
 func TestPromotableGivesReasons(t *testing.T) {
 	peer := func(name string, change func(*Peer)) Peer {
 		p := Peer{Name: name, Polled: true, Reachable: true, Running: true, InRecovery: true, Connected: true,

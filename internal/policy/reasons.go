@@ -3,7 +3,7 @@ package policy
 // Reason identifies why a Decision was made. The values are stable, so tools may match on them.
 type Reason string
 
-// Reasons for decisions. Explain describes the evidence for each, and its effect.
+// Reasons for decisions. ReasonExplanations describes the evidence for each, and its effect.
 const (
 	ReasonLeader            Reason = "leader"
 	ReasonStandbyLeader     Reason = "standby-leader"

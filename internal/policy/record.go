@@ -92,7 +92,7 @@ func setIfNotNil(fields map[string]any, name string, value any) {
 	}
 }
 
-// toCompactJSONOrZero is like compact but also represents a zero value.
+// toCompactJSONOrZero is like toCompactJSON but also represents a zero value.
 func toCompactJSONOrZero(v reflect.Value) any {
 	switch inner := toCompactJSON(v); {
 	case inner != nil:
@@ -123,7 +123,7 @@ func sliceToCompactJSON(v reflect.Value) any {
 
 const nameField = "Name"
 
-// decodeCompactJSON decodes the JSON form of a value that compact produced.
+// decodeCompactJSON decodes the JSON form of a value that toCompactJSON produced.
 func decodeCompactJSON(b []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()

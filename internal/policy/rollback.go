@@ -69,7 +69,7 @@ func endsInOverwrittenWAL(v View) bool {
 // counts toward another candidate's quorum, unless an operator forces a failover to it.
 func IsRolledBack(v View) bool { return whyRolledBack(v) != "" }
 
-// whyRolledBack describes the evidence for RolledBack, or returns "" if there is none.
+// whyRolledBack describes the evidence for IsRolledBack, or returns "" if there is none.
 func whyRolledBack(v View) string {
 	end, promotion := v.Server.Branch.End, v.Lease.Metadata.Promotion
 	forced := v.Lease.Open && promotion.Timeline > end.Timeline && promotion.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
@@ -84,7 +84,7 @@ func whyRolledBack(v View) string {
 	return ""
 }
 
-// RollbackProblem returns the cause and the remedy for a node that is RolledBack, and "" for any other.
+// RollbackProblem returns the cause and the remedy for a node that IsRolledBack, and "" for any other.
 func RollbackProblem(v View) string {
 	why := whyRolledBack(v)
 	if why == "" {
@@ -167,7 +167,7 @@ func decideRolledBack(v View, c Config) Decision {
 }
 
 // acquireToRelease acquires a record that this node renewed in a pause, which no other member can acquire by waiting
-// (rule R4b). It announces no promotion, so the recorded positions remain and releaseRolledBack releases the lease.
+// (rule R4b). It announces no promotion, so the recorded positions remain and releaseIfRolledBack releases the lease.
 func acquireToRelease(v View, why string) Decision {
 	why += "; this node held the lease while the cluster was paused, and acquires it only to release it"
 	switch {

@@ -13,7 +13,7 @@ import (
 //
 // Safety: while the remote cluster accepts writes, no epoch of this cluster has a primary. A primary that is running
 // when the standby_cluster section is added is shut down cleanly, sends all of its WAL, and restarts as a replica. When
-// the section is removed, the leader is promoted in the usual way under the lease that it holds (see promoting).
+// the section is removed, the leader is promoted in the usual way under the lease that it holds (see decidePromotion).
 
 // isStandbyClusterReplica reports whether this node is in a standby cluster and runs a replica or no server at all.
 func isStandbyClusterReplica(v View) bool {

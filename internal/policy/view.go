@@ -281,7 +281,7 @@ type Peer struct {
 	Detail            string        // why it is ineligible or unreachable, if known
 	HoldsLease        bool          // it reports an open epoch; false for Patroni members
 	VoterStateLost    bool          // it lost its failsafe voter state
-	RolledBack        bool          // it reports that it has lost WAL; see RolledBack
+	RolledBack        bool          // it reports that it has lost WAL; see IsRolledBack
 	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
 	Disconnected      bool
 	LeaderUnreachable bool

@@ -17,7 +17,7 @@ func badRequest(format string, args ...any) *textResponse {
 	return &textResponse{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// readBody reads the request body, which must have a Content-Length of at most maxRequest. It returns nil for a missing
+// readBody reads the request body, which must have a Content-Length of at most maxRequestSize. It returns nil for a missing
 // optional body.
 func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
 	switch n := x.req.ContentLength; {

@@ -123,7 +123,7 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 	return all, nil
 }
 
-// parseEventArray is the inverse of eventArray. It puts each event on one line, regardless of how the array is
+// parseEventArray is the inverse of eventsToJSONArray. It puts each event on one line, regardless of how the array is
 // formatted.
 func parseEventArray(text string) (events.Lines, error) {
 	d, all := json.NewDecoder(strings.NewReader(text)), bytes.NewBuffer(make([]byte, 0, len(text)))

@@ -26,7 +26,7 @@ func (a *API) getConfig(x *exchange) *textResponse {
 // PatchConfig runs the code of PATCH /config on n without access control. It merges patch into the dynamic
 // configuration; a nil value removes a setting. The change is attributed to api.Author(ctx). The error is a *Refusal.
 func PatchConfig(ctx context.Context, n Node, patch map[string]any) error {
-	body, err := json.Marshal(patch) // cluster.Patch expects the types of decoded JSON
+	body, err := json.Marshal(patch) // cluster.ApplyPatch expects the types of decoded JSON
 	if err == nil {
 		patch, err = parseObject(body)
 	}

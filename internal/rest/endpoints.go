@@ -34,7 +34,7 @@ func Endpoints() []Endpoint {
 	return append(list, memberEndpoints()...)
 }
 
-// healthEndpoints returns the health checks. Those without a serve function are evaluated by health.
+// healthEndpoints returns the health checks. Those without a serve function are evaluated by healthCheckStatus.
 func healthEndpoints() []Endpoint {
 	const lag, tags = "lag", "tag_<name>"
 	e := func(path, what, query string) Endpoint {

@@ -30,7 +30,7 @@ type loginThrottle struct {
 
 // loginFailures is the token bucket of one client.
 type loginFailures struct {
-	// clearAt is when all failures are forgotten. Each failure moves it forward by loginInterval.
+	// clearAt is when all failures are forgotten. Each failure moves it forward by loginRefillInterval.
 	clearAt time.Time
 	// recentDigests holds digests of the last wrong credentials. Repeating one is no new guess, so a client that keeps
 	// sending an outdated password does not lock out others at its address.

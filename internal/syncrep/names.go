@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Names is a sorted set of member names. Names are case-insensitive, as in PostgreSQL and Patroni. Create one with Set.
+// Names is a sorted set of member names. Names are case-insensitive, as in PostgreSQL and Patroni. Create one with NewNames.
 // Methods do not modify the receiver.
 type Names []string
 

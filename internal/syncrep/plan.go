@@ -7,7 +7,7 @@ import (
 )
 
 // Plan returns the steps that lead from s to w, or none if there is nothing to do. Execute only the first step and then
-// call Plan again, because later steps depend on the state observed after it. If the error wraps ErrState, the returned
+// call Plan again, because later steps depend on the state observed after it. If the error wraps ErrNoSafeStep, the returned
 // steps are the safe prefix of the plan.
 func Plan(s State, w Target) ([]Step, error) {
 	s.Acks.Count = min(s.Acks.Count, len(s.Acks.Members))

@@ -3,7 +3,7 @@
 //
 // The state lives in two places that cannot be updated atomically: PostgreSQL's synchronous_standby_names ([Acks]) and
 // the `sync` key in the DCS ([Votes]). The leader may crash between any two steps, so every step preserves the
-// invariant that [State.Safe] checks: each set of standbys that can acknowledge a commit intersects each set that can
+// invariant that [State.CheckSafe] checks: each set of standbys that can acknowledge a commit intersects each set that can
 // elect a new leader.
 package syncrep
 
@@ -85,7 +85,7 @@ func (s State) CheckSafe(leader string) error {
 }
 
 // NextStep returns the next step from s toward w. Its kind is StepNone if there is nothing to do, or if more standbys must
-// catch up first. Call Next again after the step has taken effect or failed.
+// catch up first. Call NextStep again after the step has taken effect or failed.
 func NextStep(s State, w Target) Step {
 	switch {
 	case w.Strict && len(w.Active) == 0:
@@ -130,7 +130,7 @@ func (s State) blockCommitsStep(leader string) Step {
 	return Step{Kind: StepAcks, Acks: next}
 }
 
-// nextRequiringAll implements Next for the mode in which every synchronous standby acknowledges every commit, so that
+// nextRequiringAll implements NextStep for the mode in which every synchronous standby acknowledges every commit, so that
 // any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
 func (s State) nextRequiringAll(w Target) Step {
 	keep, all := s.Votes.Voters.intersect(w.Active).without(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
@@ -186,7 +186,7 @@ func (s State) apply(step Step) State {
 	return s
 }
 
-// ConvergedState returns the state that repeated calls to Next converge to if w does not change.
+// ConvergedState returns the state that repeated calls to NextStep converge to if w does not change.
 func (s State) ConvergedState(w Target) State {
 	for range 20 { // longer than any plan
 		step := NextStep(s, w)

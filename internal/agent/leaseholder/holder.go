@@ -446,7 +446,7 @@ func (l *Holder) ClaimInitializeKey(ctx context.Context) error {
 	})
 }
 
-// DeleteOrphanedLeaderKey deletes a leader key that no lease backs; see lease.Lease.DropOrphan.
+// DeleteOrphanedLeaderKey deletes a leader key that no lease backs; see lease.Lease.DropOrphanLeaderKey.
 func (l *Holder) DeleteOrphanedLeaderKey(ctx context.Context) error {
 	step, err := l.DropOrphanLeaderKey(l.SessionID())
 	if err != nil {

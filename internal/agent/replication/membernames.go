@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// syncStandbyNames formats synchronous_standby_names. See syncrep.Acks.Text for all.
+// syncStandbyNames formats synchronous_standby_names. See syncrep.Acks.FormatStandbyNames for all.
 func syncStandbyNames(acks syncrep.Acks, all bool) string {
 	acks.Members = mapNames(acks.Members, postgres.ApplicationName)
 	return acks.FormatStandbyNames(all)
