@@ -52,7 +52,6 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	if err := datadir.CheckComplete(s.cfg.DataDir, c); err != nil {
 		return err
 	}
-	start := time.Now()
 	defer func() { _ = os.Remove(s.dir.Join("promote")) }() // the last request may have come after the promotion
 	if err := s.requestPromotion(ctx, pid); err != nil {
 		return err
@@ -73,7 +72,6 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 			again = time.Now().Add(promoteRetryInterval)
 		}
 	}
-	s.log.InfoContext(ctx, "promoted", "took", time.Since(start))
 	return nil
 }
 
