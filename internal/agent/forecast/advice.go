@@ -123,7 +123,7 @@ func describePhase(phase string, o events.Outage) string {
 	case policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonNotBest, policy.ReasonRepointing,
 		policy.ReasonFailsafeGranted:
 		return fmt.Sprintf("waiting for the lease of %s to expire", o.From)
-	case policy.ReasonRevoking:
+	case policy.ReasonRevoking, policy.Reason(policy.TaskDisconnect):
 		return fmt.Sprintf("revoking the lease of %s", o.From)
 	case policy.ReasonNoLeader:
 		return "comparing WAL positions"

@@ -19,6 +19,8 @@ func TestDescribePhases(t *testing.T) {
 	o := events.Outage{From: "a", To: "b", Phases: []events.Phase{phase(events.PhaseNotice, 1.8), phase("wait-lease", 5),
 		phase("not-best", .5), phase("acquiring", .04), phase("promoting", .1), phase("promote", .4)}}
 	require.Equal(t, "1.8 s until b detected the failure, 5.5 s waiting for the lease of a to expire, 0.5 s promoting PostgreSQL", describePhases(o))
+	o.Phases = []events.Phase{phase("revoking", .2), phase("disconnect", .1)}
+	require.Equal(t, "0.3 s revoking the lease of a", describePhases(o))
 }
 
 // The advice for a failover names the avoidable delays.

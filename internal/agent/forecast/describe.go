@@ -95,7 +95,7 @@ func describeArchive(c cluster.Cluster) string {
 	leader, _ := c.Member(c.Leader.Name)
 	switch {
 	case a.Until == 0:
-		return "not reported by the leader"
+		return "unknown; archiving is off, or the leader has not reported its position"
 	case len(a.Missing) > 0:
 		return a.DescribeGap()
 	case a.Timeline != leader.Timeline:
@@ -146,7 +146,7 @@ func describeFence(a api.PollResult, paused bool) string {
 	case p == nil:
 		return "managed by Patroni; without a watchdog, a primary can outlive its lease"
 	case p.Fence.Problem != "":
-		return p.Fence.Guarantee + " (not active: " + p.Fence.Problem + ")"
+		return p.Fence.Guarantee + " (a fencing mechanism is unavailable: " + p.Fence.Problem + ")"
 	}
 	return cmp.Or(p.Fence.Guarantee, "not reported")
 }

@@ -5,8 +5,17 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
+
+// During a bootstrap, the summary does not list every member as waiting for another one.
+func TestSummaryDuringBootstrap(t *testing.T) {
+	s := &clusterView{Cluster: cluster.Decode([]cluster.Item{{Key: cluster.KeyInitialize}})}
+	text, healthy := s.summary(api.Overview{})
+	require.Contains(t, text, "until a member has finished bootstrapping")
+	require.False(t, healthy)
+}
 
 // TestWhatCommitsSurvive covers the keys as both pgregent and Patroni write them.
 func TestWhatCommitsSurvive(t *testing.T) {

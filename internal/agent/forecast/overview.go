@@ -273,6 +273,8 @@ func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 	case o.Leader == "" && s.leaderLossForecast.Leader != "":
 		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %v",
 			s.leaderLossForecast.Leader, s.leaderLossForecast.Outage), false
+	case o.Leader == "" && s.Initialize.Present && s.Initialize.SystemID == "" && !s.dcsDown:
+		return "The cluster has no leader and accepts no writes until a member has finished bootstrapping it", false
 	case o.Leader == "":
 		return "The cluster has no leader and accepts no writes. Cause: " + s.leaderLossForecast.Why, false
 	case s.Config.StandbyCluster:
