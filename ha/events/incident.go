@@ -100,8 +100,8 @@ func (h *history) findDCSOutages() []Incident {
 	return h.incidentsOfKind(DCSUnreachable, func(e *Event) string { return e.Member }, false)
 }
 
-// incidentsOfKind returns the intervals that events of one kind describe. Overlapping intervals are merged per member if each is
-// true, and across members otherwise.
+// incidentsOfKind returns the intervals that events of one kind describe. Overlapping intervals are merged per member
+// if each is true, and across members otherwise.
 func (h *history) incidentsOfKind(what string, memberOf func(*Event) string, each bool) (all []Incident) {
 	for e := range h.eventsOfKind(what) {
 		name := memberOf(e)
@@ -128,8 +128,8 @@ func (h *history) incidentsOfKind(what string, memberOf func(*Event) string, eac
 	return all
 }
 
-// findPauses returns the intervals in which the cluster was paused. Each member records the start and the end of a pause,
-// and records the start again after its agent restarts.
+// findPauses returns the intervals in which the cluster was paused. Each member records the start and the end of a
+// pause, and records the start again after its agent restarts.
 func (h *history) findPauses() (all []Incident) {
 	open := map[string]bool{} // members that recorded the start of the latest pause but not its end
 	for e := range h.eventsOfKind(Paused, Started) {

@@ -11,8 +11,8 @@ const (
 	PhaseStore  = "dcs-unreachable" // the part in which the next leader could not reach the DCS
 )
 
-// clipPhasesToOutage clips the phases of the next leader's operation to the outage that it ended, so that they add up to the
-// outage's duration.
+// clipPhasesToOutage clips the phases of the next leader's operation to the outage that it ended, so that they add up
+// to the outage's duration.
 func clipPhasesToOutage(o Outage, op Event) (phases []Phase) {
 	at := op.At.Add(-time.Duration(op.Took))
 	if at.After(o.Began) {

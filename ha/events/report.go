@@ -83,15 +83,15 @@ func isDuplicate(before []*Event, e *Event) bool {
 	return false
 }
 
-// uncertainTime is a point in time that lies between lowerBound and at. The field at is zero if it has not occurred, and after is
-// zero if no lower bound is known. The field imprecise is true if no member observed it.
+// uncertainTime is a point in time that lies between lowerBound and at. The field at is zero if it has not occurred,
+// and after is zero if no lower bound is known. The field imprecise is true if no member observed it.
 type uncertainTime struct {
 	lowerBound, at time.Time
 	imprecise      bool
 }
 
-// maxObservedUncertainty is the largest uncertainty at which an instant counts as observed. A server is polled about once
-// per second.
+// maxObservedUncertainty is the largest uncertainty at which an instant counts as observed. A server is polled about
+// once per second.
 const maxObservedUncertainty = 2500 * time.Millisecond
 
 func (i uncertainTime) isObserved() bool {
@@ -122,8 +122,8 @@ func (h *history) eventsOfKind(kinds ...string) func(yield func(*Event) bool) {
 	return h.eventsSince(time.Time{}, kinds...)
 }
 
-// eventsSince iterates over the events of the given kinds, starting at the given time. Callers that run once per outage should
-// stop early, because there may be a thousand outages.
+// eventsSince iterates over the events of the given kinds, starting at the given time. Callers that run once per outage
+// should stop early, because there may be a thousand outages.
 func (h *history) eventsSince(at time.Time, kinds ...string) func(yield func(*Event) bool) {
 	return func(yield func(*Event) bool) {
 		i, _ := slices.BinarySearchFunc(h.events, at, func(e *Event, at time.Time) int { return e.At.Compare(at) })

@@ -121,7 +121,8 @@ func isStaleRestart(t term, all []term) bool {
 // reasonRestarting is the reason code of a restart in place (policy.ReasonRestarting).
 const reasonRestarting = "restarting"
 
-// selfReportedTerms returns the terms that members recorded themselves, and the stop events of terms whose start is lost.
+// selfReportedTerms returns the terms that members recorded themselves, and the stop events of terms whose start is
+// lost.
 func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
 	open := map[string]int{} // index of the member's open term
 	for e := range h.eventsOfKind(BecamePrimary, ContinuedPrimary, StoppedWrites) {
@@ -219,9 +220,9 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 	return terms
 }
 
-// continuedTermIndex returns the index of the term to which e belongs if e shows a Patroni leader with an unknown start.
-// That is the member's latest term, unless there has been another leader since. Timelines are not compared, because the
-// `history` key may have a different ID. It returns -1 if there is no such term.
+// continuedTermIndex returns the index of the term to which e belongs if e shows a Patroni leader with an unknown
+// start. That is the member's latest term, unless there has been another leader since. Timelines are not compared,
+// because the `history` key may have a different ID. It returns -1 if there is no such term.
 func continuedTermIndex(e *Event, own, others []term) int {
 	last := -1
 	for i, t := range others {
@@ -238,8 +239,8 @@ func continuedTermIndex(e *Event, own, others []term) int {
 	return last
 }
 
-// inferredTermStart returns when the leader that e refers to began to accept writes. That is when it created its timeline,
-// provided it did so in this term.
+// inferredTermStart returns when the leader that e refers to began to accept writes. That is when it created its
+// timeline, provided it did so in this term.
 func (h *history) inferredTermStart(e *Event, own, others []term) uncertainTime {
 	earlier := func(t term) bool {
 		return t.member == e.Other && t.timeline == e.Timeline && t.lastEpoch < e.Epoch
@@ -254,8 +255,8 @@ func (h *history) inferredTermStart(e *Event, own, others []term) uncertainTime 
 // really overlapped, which means that fencing failed.
 const maxClockSkew = 2 * time.Second
 
-// resolveTermEnd determines when a term ended: from the member's own event, or else between its last sign of activity and
-// the start of the next term.
+// resolveTermEnd determines when a term ended: from the member's own event, or else between its last sign of activity
+// and the start of the next term.
 func (h *history) resolveTermEnd(t, next *term) {
 	if t.until.at.IsZero() {
 		if next != nil {
@@ -272,8 +273,8 @@ func (h *history) resolveTermEnd(t, next *term) {
 	t.until.raiseLowerBound(h.lastActivityAt(*t))
 }
 
-// lastActivityAt returns the leader's last sign of activity, or zero if none is recorded. If several members saw the same
-// lease record, the earliest observation counts.
+// lastActivityAt returns the leader's last sign of activity, or zero if none is recorded. If several members saw the
+// same lease record, the earliest observation counts.
 func (h *history) lastActivityAt(t term) (at time.Time) {
 	version, first := uint64(0), time.Time{}
 	for _, e := range h.previousLeaderEvents {
@@ -294,8 +295,8 @@ func (h *history) lastActivityAt(t term) (at time.Time) {
 	return at
 }
 
-// leaderlessSince returns when other members found the cluster without a leader after term t, or zero if they did not. A
-// member that never saw a Patroni member as the leader names the leader before it.
+// leaderlessSince returns when other members found the cluster without a leader after term t, or zero if they did not.
+// A member that never saw a Patroni member as the leader names the leader before it.
 func (h *history) leaderlessSince(t term) (at time.Time) {
 	for e := range h.eventsOfKind(NoLeader, Follows) {
 		switch {

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// admissionControl uses nftables to cut TCP clients off from a primary at its deadline, without help from user space. When a
-// set element times out, the kernel drops all packets to and from the port, including those of established connections,
-// so a statement that finishes late cannot be acknowledged. It requires CAP_NET_ADMIN and the nft program, and does not
-// cover Unix-domain sockets. The port is open while the server is a replica. A nil admission does nothing.
+// admissionControl uses nftables to cut TCP clients off from a primary at its deadline, without help from user space.
+// When a set element times out, the kernel drops all packets to and from the port, including those of established
+// connections, so a statement that finishes late cannot be acknowledged. It requires CAP_NET_ADMIN and the nft program,
+// and does not cover Unix-domain sockets. The port is open while the server is a replica. A nil admission does nothing.
 //
 // nft creates the table once, while no server runs. After that the guard uses netlink directly: it must not start a
 // program while a primary runs (invariant I21), and its child would be mistaken for one of PostgreSQL's.

@@ -111,7 +111,8 @@ func connectOrSpawnGuard(ctx context.Context, c Config) (_ *Guard, err error) {
 	return g, nil
 }
 
-// dialGuard connects through a descriptor of the directory, so that a long path does not exceed the socket address limit.
+// dialGuard connects through a descriptor of the directory, so that a long path does not exceed the socket address
+// limit.
 func dialGuard(dir string) (net.Conn, error) {
 	var conn net.Conn
 	err := withSocketPath(dir, func(path string) (err error) {

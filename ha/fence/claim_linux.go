@@ -19,9 +19,10 @@ const dataDirClaimTimeout = time.Second
 // statTimeout limits the stat call that identifies the data directory.
 const statTimeout = 200 * time.Millisecond
 
-// claimDataDir makes this agent the only one for a data directory until release is called. Two agents with separate guards
-// would keep killing each other's server. The claim is an abstract socket name, which the kernel frees when the process
-// exits, regardless of files and of PostgreSQL. Agents in different network namespaces do not see each other's claims.
+// claimDataDir makes this agent the only one for a data directory until release is called. Two agents with separate
+// guards would keep killing each other's server. The claim is an abstract socket name, which the kernel frees when the
+// process exits, regardless of files and of PostgreSQL. Agents in different network namespaces do not see each other's
+// claims.
 func claimDataDir(ctx context.Context, dataDir string) (release func(), err error) {
 	noop := func() {}
 	id := dataDirID(ctx, dataDir)
@@ -91,7 +92,8 @@ func acceptAndClose(l net.Listener) {
 	}
 }
 
-// claimHolderPID returns the ID of the process that holds the name, 0 if there is none, or -1 if it belongs to another user.
+// claimHolderPID returns the ID of the process that holds the name, 0 if there is none, or -1 if it belongs to another
+// user.
 func claimHolderPID(name *net.UnixAddr) int {
 	conn, err := net.DialUnix("unix", nil, name)
 	if err != nil {

@@ -145,7 +145,8 @@ func (g *guard) serverProcesses() []int {
 	self := os.Getpid()
 	switch p := g.rules.State().Postmaster; {
 	case g.adoptedPostmaster != nil:
-		return append(g.descendantsExceptReleaser(self, g.adoptedPostmaster.pid), findLeftoverProcesses(g.dataDir, g.adoptedPostmaster.executable)...)
+		return append(g.descendantsExceptReleaser(self, g.adoptedPostmaster.pid),
+			findLeftoverProcesses(g.dataDir, g.adoptedPostmaster.executable)...)
 	case !kernelListsChildren():
 		return g.descendantsExceptReleaser(self)
 	case p.Running:

@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// adoptedPostmaster is a postmaster that is not the guard's child: it was started manually, was left by a paused Patroni, or was
-// stopped by a signal when its guard was killed. A pidfd ensures that a reused process ID is never signaled.
+// adoptedPostmaster is a postmaster that is not the guard's child: it was started manually, was left by a paused
+// Patroni, or was stopped by a signal when its guard was killed. A pidfd ensures that a reused process ID is never
+// signaled.
 //
 // The staged shutdown works on it, but nothing stops it if the guard dies. State reports this weaker guarantee. An
 // adopted replica is soon restarted under the guard.

@@ -20,8 +20,8 @@ type sessionFreezer struct {
 	canceled              bool // send no more signals
 }
 
-// freezeSessions sends SIGSTOP to client backends (rules.Freeze). It runs in the background, because reading process titles may
-// block on swapped-out memory.
+// freezeSessions sends SIGSTOP to client backends (rules.Freeze). It runs in the background, because reading process
+// titles may block on swapped-out memory.
 //
 // Safety: if the guard dies from here on, the postmaster still receives SIGQUIT. It forwards the signal and kills the
 // remaining backends 5 s later; until then the stopped ones acknowledge nothing (hazards A2, A4). Other PostgreSQL
@@ -81,9 +81,9 @@ func (f *sessionFreezer) cancel() map[int]bool {
 	return f.frozenPIDs
 }
 
-// isClientBackend reports whether a PostgreSQL process is a client backend. Only the titles of client backends and walsenders
-// contain a client address, "[local] " or "host(port) ". A process with an unreadable or different title keeps running
-// until SIGKILL.
+// isClientBackend reports whether a PostgreSQL process is a client backend. Only the titles of client backends and
+// walsenders contain a client address, "[local] " or "host(port) ". A process with an unreadable or different title
+// keeps running until SIGKILL.
 func isClientBackend(pid int) bool {
 	title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
 	return (bytes.Contains(title, []byte("[local] ")) || bytes.Contains(title, []byte(") "))) &&

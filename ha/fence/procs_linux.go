@@ -39,8 +39,8 @@ func FindPostmaster(dataDir string) (pid int, ok bool) {
 	return pid, Alive(pid)
 }
 
-// isUninspectablePostgres reports whether a process looks like PostgreSQL but its working directory is unreadable, for example
-// because it has more capabilities. The lock file is trusted in that case.
+// isUninspectablePostgres reports whether a process looks like PostgreSQL but its working directory is unreadable, for
+// example because it has more capabilities. The lock file is trusted in that case.
 func isUninspectablePostgres(pid int) bool {
 	_, err := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))
 	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
@@ -63,8 +63,8 @@ func findInPIDNamespace(dataDir string) (int, bool) {
 	return 0, false
 }
 
-// findLeftoverProcesses returns the live processes that run the named executable in dataDir: the orphans of a postmaster, or all
-// processes of a server that is not the guard's child.
+// findLeftoverProcesses returns the live processes that run the named executable in dataDir: the orphans of a
+// postmaster, or all processes of a server that is not the guard's child.
 func findLeftoverProcesses(dataDir, name string) []int {
 	var out []int
 	self := os.Getpid()
@@ -147,8 +147,8 @@ func kernelListsChildren() bool {
 	return err == nil
 }
 
-// procStatFields returns the fields of /proc/PID/stat starting with the state, or nil if the process does not exist. The
-// command name before them may contain any character, so parsing starts after the last parenthesis.
+// procStatFields returns the fields of /proc/PID/stat starting with the state, or nil if the process does not exist.
+// The command name before them may contain any character, so parsing starts after the last parenthesis.
 func procStatFields(pid int) []string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
@@ -230,9 +230,9 @@ func KillAll(dataDir, program string) error {
 	return fmt.Errorf("%w: PostgreSQL processes in %s still exist after SIGKILL", ErrRunning, dataDir)
 }
 
-// killLeftoverProcesses kills the orphans of an earlier postmaster, which a killed guard could not do. An orphan in the middle
-// of a statement would still acknowledge it (hazard A4). If a postmaster is running, it returns ErrRunning and leaves
-// the decision to the agent.
+// killLeftoverProcesses kills the orphans of an earlier postmaster, which a killed guard could not do. An orphan in the
+// middle of a statement would still acknowledge it (hazard A4). If a postmaster is running, it returns ErrRunning and
+// leaves the decision to the agent.
 func killLeftoverProcesses(dataDir, name string) error {
 	if pid, ok := FindPostmaster(dataDir); ok {
 		return fmt.Errorf("%w: this guard did not start the postmaster with PID %d", ErrRunning, pid)

@@ -52,8 +52,8 @@ func setNice(nice int) {
 	}
 }
 
-// dropAmbientCapabilities prevents children from inheriting the capabilities that the guard needs for fencing. It affects only the
-// calling thread, which must be the one that forks.
+// dropAmbientCapabilities prevents children from inheriting the capabilities that the guard needs for fencing. It
+// affects only the calling thread, which must be the one that forks.
 func dropAmbientCapabilities() {
 	_ = unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 }
@@ -61,8 +61,8 @@ func dropAmbientCapabilities() {
 // closeInheritedOnExec prevents PostgreSQL from inheriting descriptors that the guard inherited from its agent.
 func closeInheritedOnExec() { _ = unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) }
 
-// resetPriorityAndOOMScore resets the priority and OOM score of a new postmaster: the OOM killer should pick a backend that exhausts
-// memory.
+// resetPriorityAndOOMScore resets the priority and OOM score of a new postmaster: the OOM killer should pick a backend
+// that exhausts memory.
 func resetPriorityAndOOMScore(pid int) {
 	_ = unix.Setpriority(unix.PRIO_PROCESS, pid, 0)
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("0"), 0)

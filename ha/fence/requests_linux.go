@@ -44,8 +44,8 @@ func (g *guard) handleRequest(in incomingRequest) {
 	}
 }
 
-// isDisconnected reports whether the peer has closed the connection, even if its last requests and the EOF have not been
-// read yet.
+// isDisconnected reports whether the peer has closed the connection, even if its last requests and the EOF have not
+// been read yet.
 func (c *agentConn) isDisconnected() bool {
 	raw, err := c.conn.SyscallConn()
 	if err != nil {
@@ -59,7 +59,8 @@ func (c *agentConn) isDisconnected() bool {
 	return err != nil || fds[0].Revents != 0
 }
 
-// handleHello starts serving an agent. The previous agent, if any, is gone; a killed process keeps its socket open briefly.
+// handleHello starts serving an agent. The previous agent, if any, is gone; a killed process keeps its socket open
+// briefly.
 func (g *guard) handleHello(c *agentConn, r request) reply {
 	if r.Version != protocolVersion {
 		return reply{ID: r.ID, Code: errorCode(ErrVersion), Error: fmt.Sprintf(
@@ -175,7 +176,8 @@ func (g *guard) stopServer(r request, requester deferredRequest) {
 	}
 }
 
-// feedWatchdog sends the watchdog a keepalive. While the cluster is paused there is no deadline, so it disarms the watchdog.
+// feedWatchdog sends the watchdog a keepalive. While the cluster is paused there is no deadline, so it disarms the
+// watchdog.
 func (g *guard) feedWatchdog(t Term) error {
 	if t.Paused(g.clock.Now()) {
 		g.watchdog.disarm()

@@ -22,8 +22,8 @@ const (
 	primaryUpPollInterval = 20 * time.Millisecond
 	shutdownPollInterval  = 5 * time.Millisecond
 	promotionPollInterval = 500 * time.Millisecond
-	// dbStateInProduction is DB_IN_PRODUCTION of enum DBState, at offset 16 of global/pg_control in every version since 9.x
-	// (src/include/catalog/pg_control.h).
+	// dbStateInProduction is DB_IN_PRODUCTION of enum DBState, at offset 16 of global/pg_control in every version since
+	// 9.x (src/include/catalog/pg_control.h).
 	dbStateInProduction = 6
 	dbStateShutDown     = 1 // DB_SHUTDOWNED
 	dbStateOffset       = 16
@@ -115,8 +115,8 @@ func readControlState(dir string) (state uint32, ok bool) {
 	return binary.NativeEndian.Uint32(control[dbStateOffset:]), true
 }
 
-// readFilePrefix reads up to limit bytes of a file with a single read. It avoids os.Open, whose attempt to register the file
-// with the poller costs six more system calls, several times a second.
+// readFilePrefix reads up to limit bytes of a file with a single read. It avoids os.Open, whose attempt to register the
+// file with the poller costs six more system calls, several times a second.
 func readFilePrefix(path string, limit int) ([]byte, bool) {
 	fd, err := retryOnEINTR(func() (int, error) { return unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0) })
 	if err != nil {
@@ -136,8 +136,8 @@ func retryOnEINTR(call func() (int, error)) (n int, err error) {
 	return n, err
 }
 
-// watchForPromotion detects a replica that becomes a primary without the guard's permission, through a manual promotion or a
-// recovery target.
+// watchForPromotion detects a replica that becomes a primary without the guard's permission, through a manual promotion
+// or a recovery target.
 func (g *guard) watchForPromotion() {
 	g.watchingForPromotion = true
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile

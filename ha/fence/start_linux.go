@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// startServer starts a postmaster. No process of another server may remain in the directory, regardless of who started it:
-// two postmasters are two writers, and an orphan can still acknowledge a write (hazards A4, A17).
+// startServer starts a postmaster. No process of another server may remain in the directory, regardless of who started
+// it: two postmasters are two writers, and an orphan can still acknowledge a write (hazards A4, A17).
 func (g *guard) startServer(req StartRequest) (int, error) {
 	if g.rules.HasLiveProcesses() {
 		return 0, ErrRunning
@@ -81,9 +81,9 @@ func (g *guard) prepareMechanisms() {
 	}
 }
 
-// forkPostmaster creates the postmaster, which inherits no descriptor except its log. It receives SIGQUIT when the guard dies,
-// and then terminates its sessions; SIGKILL would let busy ones finish (hazard A4). As the init process of a PID
-// namespace it receives SIGKILL, and the kernel kills the rest.
+// forkPostmaster creates the postmaster, which inherits no descriptor except its log. It receives SIGQUIT when the
+// guard dies, and then terminates its sessions; SIGKILL would let busy ones finish (hazard A4). As the init process of
+// a PID namespace it receives SIGKILL, and the kernel kills the rest.
 func (g *guard) forkPostmaster(req StartRequest) (int, error) {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {

@@ -48,9 +48,9 @@ func (c Watchdog) Usable(ttl, loopWait time.Duration) error {
 	return nil
 }
 
-// deviceTimeout returns the device timeout: ttl minus the safety margin, as in Patroni, but at least the time that fencing
-// needs, so that the machine is not reset when a demotion suffices or while the agent restarts. It fails if the timeout
-// would be shorter than one HA cycle.
+// deviceTimeout returns the device timeout: ttl minus the safety margin, as in Patroni, but at least the time that
+// fencing needs, so that the machine is not reset when a demotion suffices or while the agent restarts. It fails if the
+// timeout would be shorter than one HA cycle.
 func (c Watchdog) deviceTimeout(ttl, loopWait time.Duration) (time.Duration, error) {
 	timeout := ttl - c.Margin
 	if c.Margin < 0 {

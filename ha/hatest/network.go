@@ -42,8 +42,8 @@ func (c *Cluster) updateReplicationLinks() {
 	}
 }
 
-// inMemoryTransport passes one member's HTTP requests directly to the handlers of the others. A real connection would keep the
-// time in a synctest bubble from advancing.
+// inMemoryTransport passes one member's HTTP requests directly to the handlers of the others. A real connection would
+// keep the time in a synctest bubble from advancing.
 type inMemoryTransport struct {
 	from    *member
 	members []*member

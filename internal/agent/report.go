@@ -271,8 +271,8 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 	})
 }
 
-// View returns the input of the node's last decision, for use with functions such as policy.EvaluateCandidates. The result may
-// be retained but must not be modified.
+// View returns the input of the node's last decision, for use with functions such as policy.EvaluateCandidates. The
+// result may be retained but must not be modified.
 func (n *Node) View() policy.View {
 	all := n.report.all()
 	if len(all) == 0 {

@@ -101,8 +101,8 @@ type DecisionRecord struct {
 	Operation *Operation `json:"operation,omitempty"`
 }
 
-// TaskCounterPrefix returns the prefix of a task's counters. Append _total, _seconds_total or _failed_total to get a key of
-// Report.Counters.
+// TaskCounterPrefix returns the prefix of a task's counters. Append _total, _seconds_total or _failed_total to get a
+// key of Report.Counters.
 func TaskCounterPrefix(kind policy.TaskKind) string {
 	return "task_" + strings.ReplaceAll(string(kind), " ", "_")
 }

@@ -54,8 +54,8 @@ type ReinitializeRequest struct {
 	FromLeader bool // take a base backup from the leader
 }
 
-// ReinitDroppedPrefix begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted and then
-// could not be started.
+// ReinitDroppedPrefix begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted
+// and then could not be started.
 const ReinitDroppedPrefix = "the requested reinitialization was not carried out: "
 
 type authorKey struct{}

@@ -175,8 +175,8 @@ func (r *Runner) finishCall(w *worker, err error) {
 	}
 }
 
-// localAddressPattern matches the local address in an error from package net. The port differs on each attempt, which would
-// make every retry look like a new problem.
+// localAddressPattern matches the local address in an error from package net. The port differs on each attempt, which
+// would make every retry look like a new problem.
 var localAddressPattern = regexp.MustCompile(`\S+:[0-9]+->`)
 
 func (r *Runner) invokeCallback(ctx context.Context, w *worker, e callbacks.Event) error {

@@ -272,8 +272,8 @@ type LeaseMetadata struct {
 	Flushed FlushedWAL `json:"flushed,omitzero"`
 }
 
-// maxBeforeChainLength limits the length of the Before chain, that is, the number of consecutive announced promotions whose
-// outcome is unknown.
+// maxBeforeChainLength limits the length of the Before chain, that is, the number of consecutive announced promotions
+// whose outcome is unknown.
 const maxBeforeChainLength = 4
 
 // maxRemotePromotions limits the number of remote promotions in the lease metadata, and thus how many of them a member

@@ -136,8 +136,8 @@ func timelinesWithWAL(b Branch) []wal.Timeline {
 	return out
 }
 
-// forkPointBefore returns the last position that both histories share before timeline tl of local. It returns zero if tl is
-// the first timeline.
+// forkPointBefore returns the last position that both histories share before timeline tl of local. It returns zero if
+// tl is the first timeline.
 func forkPointBefore(local, remote wal.History, tl wal.Timeline) wal.Position {
 	i := slices.IndexFunc(local.Switches, func(s wal.Switch) bool { return s.Timeline >= tl })
 	if i < 0 {
@@ -255,12 +255,12 @@ func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 	return n
 }
 
-// unverifiedIDPrefix starts the ID of a timeline that exists in two versions, when the promoted member does not know which
-// one it has. No other member has that ID, so none streams or rewinds across that timeline by mistake.
+// unverifiedIDPrefix starts the ID of a timeline that exists in two versions, when the promoted member does not know
+// which one it has. No other member has that ID, so none streams or rewinds across that timeline by mistake.
 const unverifiedIDPrefix = "unverified:"
 
-// isTimelineAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and local does not show
-// which one it has. The ID RemotePrimary is given only to a timeline that both clusters have created.
+// isTimelineAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and local does not
+// show which one it has. The ID RemotePrimary is given only to a timeline that both clusters have created.
 func (n LeaseMetadata) isTimelineAmbiguous(old Promotion, local Branch) bool {
 	if old.ID != RemotePrimary && !strings.HasPrefix(old.ID, unverifiedIDPrefix) {
 		return false

@@ -15,8 +15,8 @@ func DefaultDynamic() map[string]any {
 }
 
 // Limits of the timing settings, in seconds. Patroni requires a ttl of at least 20 because nothing fences a primary
-// whose agent hangs; here the guard enforces the deadline (hazard A2). A ttl below minRecommendedTTL causes a warning about the
-// requirements on the DCS.
+// whose agent hangs; here the guard enforces the deadline (hazard A2). A ttl below minRecommendedTTL causes a warning
+// about the requirements on the DCS.
 const (
 	minTTL                  = 3
 	minLoopWait             = 1
@@ -127,9 +127,9 @@ func (p *dynamicParser) memberSlotsTTL() time.Duration {
 	return time.Duration(max(s, 0)) * time.Second
 }
 
-// clampTimeouts clamps ttl, loop_wait and retry_timeout so that loop_wait + 2*retry_timeout <= ttl. This is Patroni's rule
-// with two lower minimums: ttl may be 3, and retry_timeout may be 1 if ttl is below 7, where Patroni's minimum of 3
-// does not fit.
+// clampTimeouts clamps ttl, loop_wait and retry_timeout so that loop_wait + 2*retry_timeout <= ttl. This is Patroni's
+// rule with two lower minimums: ttl may be 3, and retry_timeout may be 1 if ttl is below 7, where Patroni's minimum of
+// 3 does not fit.
 func (p *dynamicParser) clampTimeouts(d *Dynamic) {
 	clamp := func(key string, v, minimum int64) int64 {
 		if v < minimum {
@@ -168,8 +168,8 @@ func (p *dynamicParser) clampTimeouts(d *Dynamic) {
 		time.Duration(retry)*time.Second
 }
 
-// unsupportedSettings lists settings that affect safety but are not implemented. A member that sees one runs as a replica but
-// does not acquire the lease, because a leader that ignored the setting would break its guarantee.
+// unsupportedSettings lists settings that affect safety but are not implemented. A member that sees one runs as a
+// replica but does not acquire the lease, because a leader that ignored the setting would break its guarantee.
 func unsupportedSettings(raw map[string]any, d Dynamic) []string {
 	var out []string
 	no := func(key, why string) {

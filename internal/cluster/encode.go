@@ -14,9 +14,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// encodePatroniJSON serializes v as Patroni does (compact, ASCII only, same key order), so that neither program detects a spurious
-// change. Keys are sorted where Patroni's order depends on its input (tags, slots, config); readers do not depend on
-// the order.
+// encodePatroniJSON serializes v as Patroni does (compact, ASCII only, same key order), so that neither program detects
+// a spurious change. Keys are sorted where Patroni's order depends on its input (tags, slots, config); readers do not
+// depend on the order.
 func encodePatroniJSON(v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -43,8 +43,9 @@ func encodePatroniJSON(v any) []byte {
 	return out
 }
 
-// normalizeForPython converts decoded YAML or JSON so that it encodes as in Python: map keys and timestamps become strings,
-// floats have a decimal point or an exponent, and values that JSON cannot represent, such as infinity, become null.
+// normalizeForPython converts decoded YAML or JSON so that it encodes as in Python: map keys and timestamps become
+// strings, floats have a decimal point or an exponent, and values that JSON cannot represent, such as infinity, become
+// null.
 func normalizeForPython(v any) any {
 	switch v := v.(type) {
 	case Tags:

@@ -58,8 +58,8 @@ func (f FlushedWAL) FilterMembers(keep func(member string) bool) FlushedWAL {
 	return f
 }
 
-// ClampToHistory returns the positions limited to WAL that has the given history and ends at end. WAL beyond a timeline switch
-// was abandoned by a promotion, so no member is expected to have it any longer.
+// ClampToHistory returns the positions limited to WAL that has the given history and ends at end. WAL beyond a timeline
+// switch was abandoned by a promotion, so no member is expected to have it any longer.
 func (f FlushedWAL) ClampToHistory(history wal.History, end wal.Position) FlushedWAL {
 	limits := map[wal.Timeline]wal.LSN{end.Timeline: end.LSN}
 	for _, s := range history.Switches {

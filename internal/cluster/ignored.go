@@ -121,8 +121,8 @@ func ParameterSections() []string {
 		"parameters_" + RoleStandbyLeader, "recovery_conf"}
 }
 
-// IgnoredParameterWarnings returns a warning for each parameter in a postgresql section, dynamic or local, that the agent sets
-// itself.
+// IgnoredParameterWarnings returns a warning for each parameter in a postgresql section, dynamic or local, that the
+// agent sets itself.
 func IgnoredParameterWarnings(pg map[string]any) (warnings []string) {
 	for _, section := range ParameterSections() {
 		parameters, _ := pg[section].(map[string]any)

@@ -26,8 +26,8 @@ func sameValue(a, b any) bool {
 
 func isList(v any) bool { _, ok := v.([]any); return ok }
 
-// samePythonRepr compares values like Python's repr, which Patroni applies to list elements. Types matter: [1] differs from
-// ["1"].
+// samePythonRepr compares values like Python's repr, which Patroni applies to list elements. Types matter: [1] differs
+// from ["1"].
 func samePythonRepr(a, b any) bool {
 	switch x := a.(type) {
 	case string:

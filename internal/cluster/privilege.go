@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// SettingRunsCode reports whether the setting at path in the dynamic configuration lets its author run code on a member.
-// That is the case if it names a command, a library or a file that PostgreSQL writes or reads as configuration, or if
-// it controls client authentication, because a superuser can run programs. For a mapping, the result covers only the
-// mapping itself; the caller checks its entries separately.
+// SettingRunsCode reports whether the setting at path in the dynamic configuration lets its author run code on a
+// member. That is the case if it names a command, a library or a file that PostgreSQL writes or reads as configuration,
+// or if it controls client authentication, because a superuser can run programs. For a mapping, the result covers only
+// the mapping itself; the caller checks its entries separately.
 func SettingRunsCode(path []string) bool {
 	if len(path) < 2 {
 		return false
@@ -56,8 +56,8 @@ func isReplicaMethodList(name string) bool {
 	return name == "create_replica_methods" || name == "create_replica_method"
 }
 
-// parameterRunsCode is SettingRunsCode for a PostgreSQL parameter. It matches suffixes so that it also covers extensions and
-// future PostgreSQL versions that follow the naming conventions.
+// parameterRunsCode is SettingRunsCode for a PostgreSQL parameter. It matches suffixes so that it also covers
+// extensions and future PostgreSQL versions that follow the naming conventions.
 func parameterRunsCode(name string) bool {
 	name = strings.ToLower(strings.TrimSpace(name))
 	suffixes := []string{"command", "library", "libraries", "_path", "_program", "_init", "start_proc", "conninfo"}
@@ -97,10 +97,10 @@ func hasAnySuffix(s string, suffixes []string) bool {
 // library, whereas a plain name can only refer to an installed plugin.
 func (s PermanentSlot) PluginIsPath() bool { return strings.Contains(s.Plugin, "/") }
 
-// WithoutExecutableSettings returns d without the settings that run code (see [SettingRunsCode]), and the sorted names of the settings it
-// removed. A list of replica creation methods is kept if it names only basebackup and localMethods. A standby cluster
-// remains one even if restore_command was its only source of WAL, because its leader would otherwise be promoted.
-// d is not modified.
+// WithoutExecutableSettings returns d without the settings that run code (see [SettingRunsCode]), and the sorted names
+// of the settings it removed. A list of replica creation methods is kept if it names only basebackup and localMethods.
+// A standby cluster remains one even if restore_command was its only source of WAL, because its leader would otherwise
+// be promoted. d is not modified.
 func (d Dynamic) WithoutExecutableSettings(localMethods []string) (_ Dynamic, removed []string) {
 	allLocal := func(methods []string) bool {
 		return !slices.ContainsFunc(methods, func(m string) bool {

@@ -64,9 +64,9 @@ type RemoteStatus struct {
 	UnreachableSince time.Time `json:"silent,omitzero"`
 }
 
-// UpstreamHostPort returns the standby_cluster host and port with which another cluster can follow this one across leader
-// changes. The host is a comma-separated list of all members. The result ok is false if the members use different
-// ports, because standby_cluster has only one.
+// UpstreamHostPort returns the standby_cluster host and port with which another cluster can follow this one across
+// leader changes. The host is a comma-separated list of all members. The result ok is false if the members use
+// different ports, because standby_cluster has only one.
 func (c Cluster) UpstreamHostPort() (host string, port int, ok bool) {
 	var hosts []string
 	ok = true

@@ -24,8 +24,8 @@ func ReplicaMethods(pg map[string]any) []string {
 	return nil
 }
 
-// ReplicaMethodSections returns the mappings in a `postgresql` section that define replica creation methods, that is, all that
-// are not known settings. It returns nil if there are none.
+// ReplicaMethodSections returns the mappings in a `postgresql` section that define replica creation methods, that is,
+// all that are not known settings. It returns nil if there are none.
 func ReplicaMethodSections(pg map[string]any) map[string]map[string]any {
 	var out map[string]map[string]any
 	for name, v := range pg {

@@ -2,8 +2,8 @@ package cluster
 
 import "strings"
 
-// SuggestName suggests a correction for a misspelled name. It returns the known name with the smallest edit distance, or ""
-// if no distance is small relative to the name's length.
+// SuggestName suggests a correction for a misspelled name. It returns the known name with the smallest edit distance,
+// or "" if no distance is small relative to the name's length.
 func SuggestName(name string, known []string) string {
 	name = strings.ToLower(name)
 	if len(name) > 200 {

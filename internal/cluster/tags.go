@@ -107,8 +107,8 @@ func SlotName(member string) string {
 	return b.String()[:min(b.Len(), 63)]
 }
 
-// isFinalSigmaPosition implements Unicode's Final_Sigma condition: a cased letter precedes position i and none follows it, skipping
-// case-ignorable characters.
+// isFinalSigmaPosition implements Unicode's Final_Sigma condition: a cased letter precedes position i and none follows
+// it, skipping case-ignorable characters.
 func isFinalSigmaPosition(name []rune, i int) bool {
 	isCased := func(r rune) bool {
 		return unicode.In(r, unicode.Lu, unicode.Ll, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)

@@ -68,7 +68,8 @@ func withValueAt(m map[string]any, path []string, v any, keep bool) map[string]a
 	return m
 }
 
-// validateConfig returns the invalid values in raw and warnings about unknown keys. A null is always valid and means unset.
+// validateConfig returns the invalid values in raw and warnings about unknown keys. A null is always valid and means
+// unset.
 func validateConfig(raw map[string]any) (faults []InvalidValue, warnings []string) {
 	for _, parent := range []string{"", "postgresql", "standby_cluster"} {
 		in, path := raw, []string{}
@@ -196,8 +197,8 @@ func (t SettingType) expectationIfInvalid(name string, v any) string {
 	return ""
 }
 
-// numberExpectationIfInvalid implements expectationIfInvalid for integers. Units are rejected because Patroni ignores a value with a unit and
-// uses the default.
+// numberExpectationIfInvalid implements expectationIfInvalid for integers. Units are rejected because Patroni ignores a
+// value with a unit and uses the default.
 func (t SettingType) numberExpectationIfInvalid(name string, v any) string {
 	minimum, maximum := intRange(name)
 	n, ok := parseInt(v)

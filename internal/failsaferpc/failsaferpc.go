@@ -67,7 +67,8 @@ type Poster interface {
 	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
 }
 
-// ErrVotingUnsupported indicates that a member does not support grant and vote requests because it does not run pgregent.
+// ErrVotingUnsupported indicates that a member does not support grant and vote requests because it does not run
+// pgregent.
 var ErrVotingUnsupported = errors.New("the member does not support failsafe grants and votes")
 
 // RequestGrant requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.

@@ -132,7 +132,8 @@ func (f *Fake) WriteWAL(n uint64) bool {
 	return true
 }
 
-// FailMethod makes all later calls of a method return err. For Observe, err becomes Status.Err. A nil err clears the fault.
+// FailMethod makes all later calls of a method return err. For Observe, err becomes Status.Err. A nil err clears the
+// fault.
 func (f *Fake) FailMethod(method string, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -271,8 +272,8 @@ func (f *Fake) timelineInfo() (postgres.TimelineInfo, error) {
 	}, nil
 }
 
-// catchUpWithUpstream advances a streaming replica to its upstream's position. The caller must hold the lock, which is released
-// while the upstream's is held.
+// catchUpWithUpstream advances a streaming replica to its upstream's position. The caller must hold the lock, which is
+// released while the upstream's is held.
 func (f *Fake) catchUpWithUpstream() (streaming bool) {
 	if !f.respondsToSQL() || f.state.Role != postgres.RoleReplica || f.state.Partitioned {
 		return false

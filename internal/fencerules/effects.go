@@ -9,18 +9,19 @@ type Effect interface{ effect() }
 type (
 	// SignalPostmaster requests a fast (ModeFast) or immediate (ModeImmediate) shutdown from the postmaster.
 	SignalPostmaster struct{ Mode Mode }
-	// KillProcesses is one round of SIGKILL: first to the postmaster, so that it stops forking, then to all its descendants.
-	// Because a fork can race with it, it is repeated until SetOrphanCount reports that no process remains. SIGKILL also
-	// terminates stopped processes, and a process blocked on disk I/O never returns to user space to respond to a
-	// client.
+	// KillProcesses is one round of SIGKILL: first to the postmaster, so that it stops forking, then to all its
+	// descendants. Because a fork can race with it, it is repeated until SetOrphanCount reports that no process
+	// remains. SIGKILL also terminates stopped processes, and a process blocked on disk I/O never returns to user space
+	// to respond to a client.
 	//
 	// The caller must call BeforeKill before sending the signal, and AfterKill once it is pending in every process.
 	KillProcesses struct {
 		First bool // first round: no process has been signaled yet
 	}
-	// FreezeSessions sends SIGSTOP to all client backends, including new ones, until StopFreezing or KillProcesses. It is a cheap
-	// substitute for a fast shutdown: the backends acknowledge nothing more, while walsenders still ship their WAL. The
-	// next step is SIGKILL. The caller must call SessionsFrozen once all backends that existed at the start are stopped.
+	// FreezeSessions sends SIGSTOP to all client backends, including new ones, until StopFreezing or KillProcesses. It
+	// is a cheap substitute for a fast shutdown: the backends acknowledge nothing more, while walsenders still ship
+	// their WAL. The next step is SIGKILL. The caller must call SessionsFrozen once all backends that existed at the
+	// start are stopped.
 	FreezeSessions struct{}
 	// StopFreezing cancels FreezeSessions, because the process IDs may soon be reused.
 	StopFreezing struct{}
@@ -42,8 +43,8 @@ type (
 	WatchControlFile struct{}
 	// ServerGone reports that all server processes have exited, so their resources can be released.
 	ServerGone struct{}
-	// EpochClosed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the watchdog
-	// can be disarmed.
+	// EpochClosed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the
+	// watchdog can be disarmed.
 	EpochClosed struct{ Proof Proof }
 	// Respond responds to the requester of StopServer, RetireEpoch or CloseEpoch, with the proof of completion.
 	Respond struct {

@@ -40,10 +40,10 @@ func (m *Machine) HasNoDeadline(now time.Duration) bool {
 	return m.state.Deadline-now > noDeadlineThreshold
 }
 
-// ArmKernelTimer sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was sent to all
-// its processes or they have exited, so a guard that freezes at any point in between cannot keep the primary alive. The
-// timer must be set before forking a primary and before responding to a request that creates one or moves the deadline.
-// Call ArmKernelTimer after every other input too.
+// ArmKernelTimer sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was
+// sent to all its processes or they have exited, so a guard that freezes at any point in between cannot keep the
+// primary alive. The timer must be set before forking a primary and before responding to a request that creates one or
+// moves the deadline. Call ArmKernelTimer after every other input too.
 func (m *Machine) ArmKernelTimer(now time.Duration) []Effect {
 	m.armKernelTimer(now)
 	return m.takeEffects()
@@ -180,8 +180,8 @@ func (m *Machine) BeforeKill(processes int) []Effect {
 	return m.takeEffects()
 }
 
-// AfterKill records that SIGKILL is pending in every process that could respond to a client. It clears the kernel timer,
-// which would now only kill a guard that is still needed.
+// AfterKill records that SIGKILL is pending in every process that could respond to a client. It clears the kernel
+// timer, which would now only kill a guard that is still needed.
 func (m *Machine) AfterKill() []Effect {
 	m.setKernelTimer(0)
 	return m.takeEffects()

@@ -46,8 +46,8 @@ func (m *Machine) State() State { return m.state }
 // HasLiveProcesses reports whether a postmaster or any of its orphans is running.
 func (m *Machine) HasLiveProcesses() bool { return m.state.Postmaster.Running || m.state.Orphans > 0 }
 
-// ServerPresent reports whether a postmaster was started or adopted and SetOrphanCount has not yet confirmed that all its processes
-// have exited.
+// ServerPresent reports whether a postmaster was started or adopted and SetOrphanCount has not yet confirmed that all
+// its processes have exited.
 func (m *Machine) ServerPresent() bool { return m.serverPresent }
 
 // hasPrimary reports whether any process remains of a primary that belongs to the last epoch or to no epoch.
@@ -65,8 +65,8 @@ func (m *Machine) takeEffects() []Effect {
 	return e
 }
 
-// CheckOpenEpoch returns the error that OpenEpoch would return: ErrRunning if a primary of an earlier epoch is still running, or
-// ErrNoEpoch if the epoch is not higher than all earlier ones. A closed epoch never reopens.
+// CheckOpenEpoch returns the error that OpenEpoch would return: ErrRunning if a primary of an earlier epoch is still
+// running, or ErrNoEpoch if the epoch is not higher than all earlier ones. A closed epoch never reopens.
 func (m *Machine) CheckOpenEpoch(t Term) error {
 	p := m.state.Postmaster
 	unclaimed := p.Epoch == 0 && m.escalation.stage == stageNone
@@ -79,8 +79,8 @@ func (m *Machine) CheckOpenEpoch(t Term) error {
 	return nil
 }
 
-// OpenEpoch opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See CheckOpenEpoch for the
-// errors.
+// OpenEpoch opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See
+// CheckOpenEpoch for the errors.
 func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
 	if err := m.CheckOpenEpoch(t); err != nil {
 		return nil, err
@@ -98,8 +98,8 @@ func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
 	return m.takeEffects(), nil
 }
 
-// ExtendDeadline moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if t.Epoch is not open or its
-// deadline has passed.
+// ExtendDeadline moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if t.Epoch is not open
+// or its deadline has passed.
 func (m *Machine) ExtendDeadline(now time.Duration, t Term) ([]Effect, error) {
 	if !m.state.Open || t.Epoch != m.state.Epoch {
 		return nil, fmt.Errorf("%w: epoch %d", ErrNoEpoch, t.Epoch)
@@ -160,8 +160,8 @@ func (m *Machine) CheckStart() error {
 	return nil
 }
 
-// BeforePrimaryStart must be called immediately before forking a primary. It checks the epoch again, because the preparations may
-// have been slow, and sets the kernel timer.
+// BeforePrimaryStart must be called immediately before forking a primary. It checks the epoch again, because the
+// preparations may have been slow, and sets the kernel timer.
 func (m *Machine) BeforePrimaryStart(now time.Duration, epoch uint64) ([]Effect, error) {
 	if err := m.CheckEpoch(now, epoch); err != nil {
 		return nil, err
@@ -219,8 +219,8 @@ func (m *Machine) admitClients() {
 	}
 }
 
-// requestStandbySignal requests standby.signal. It must not be written before the server is up as a primary, or the server would
-// read it (hazard A17).
+// requestStandbySignal requests standby.signal. It must not be written before the server is up as a primary, or the
+// server would read it (hazard A17).
 func (m *Machine) requestStandbySignal() {
 	if m.writingStandbySignal {
 		return

@@ -28,8 +28,8 @@ const (
 	noDeadlineThreshold     = 24 * time.Hour         // a more distant deadline means that the cluster is paused (hazard A20)
 )
 
-// maxProcessesForImmediateStop is the number of processes above which SIGQUIT is skipped at the deadline. Their signal handlers
-// would starve the guard of the CPU time that it needs to send SIGKILL, which runs no code in the target.
+// maxProcessesForImmediateStop is the number of processes above which SIGQUIT is skipped at the deadline. Their signal
+// handlers would starve the guard of the CPU time that it needs to send SIGKILL, which runs no code in the target.
 const maxProcessesForImmediateStop = 50
 
 // sessionExitCost is the CPU time that a session needs to exit gracefully. The slowest machine measured, with 10 µs

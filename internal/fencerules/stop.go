@@ -2,8 +2,8 @@ package fencerules
 
 import "time"
 
-// StopServer signals the server and emits Respond to requester once all its processes have exited. children is the number of
-// the postmaster's children; it is needed only if Counts returns true.
+// StopServer signals the server and emits Respond to requester once all its processes have exited. children is the
+// number of the postmaster's children; it is needed only if Counts returns true.
 func (m *Machine) StopServer(now time.Duration, children int, mode Mode, requester any) []Effect {
 	m.stopServer(now, children, mode, stopWaiter{requester: requester})
 	return m.takeEffects()
@@ -26,14 +26,15 @@ func (m *Machine) stopServer(now time.Duration, children int, mode Mode, w stopW
 	m.stopWaiters = append(m.stopWaiters, w)
 }
 
-// CloseEpoch kills the epoch's primary, if any, and then closes the epoch permanently. The arguments are as for StopServer.
+// CloseEpoch kills the epoch's primary, if any, and then closes the epoch permanently. The arguments are as for
+// StopServer.
 func (m *Machine) CloseEpoch(now time.Duration, children int, epoch uint64, requester any) []Effect {
 	m.stopAndCloseEpoch(now, children, ModeKill, stopWaiter{requester: requester, epochToClose: epoch})
 	return m.takeEffects()
 }
 
-// RetireEpoch performs a fast shutdown of the epoch's primary and closes the epoch permanently, as soon as the server has
-// exited or pg_control proves that it can no longer acknowledge writes. The arguments are as for StopServer.
+// RetireEpoch performs a fast shutdown of the epoch's primary and closes the epoch permanently, as soon as the server
+// has exited or pg_control proves that it can no longer acknowledge writes. The arguments are as for StopServer.
 func (m *Machine) RetireEpoch(now time.Duration, children int, epoch uint64, requester any) []Effect {
 	m.stopAndCloseEpoch(now, children, ModeFast, stopWaiter{requester: requester, epochToClose: epoch, acceptShutdownProof: true})
 	return m.takeEffects()
@@ -64,8 +65,8 @@ func (m *Machine) closeEpoch(by Proof) {
 	}
 }
 
-// watchForCleanShutdown starts watching pg_control of a primary that is shutting down. The server must have been seen "in
-// production", so that "shut down" cannot be left over from an earlier run.
+// watchForCleanShutdown starts watching pg_control of a primary that is shutting down. The server must have been seen
+// "in production", so that "shut down" cannot be left over from an earlier run.
 //
 // Safety (hazard A19): the postmaster rejects new connections once it is signaled, and starts the shutdown checkpoint
 // only after the last client backend has exited. The checkpointer writes "shut down" at the end of that checkpoint.
@@ -115,8 +116,8 @@ func (m *Machine) PostmasterExited(e Exit) []Effect {
 	return m.takeEffects()
 }
 
-// SetOrphanCount records how many processes have outlived the postmaster; pass 0 while it runs. Call it after every other input.
-// Orphans are killed, because they can still acknowledge a write.
+// SetOrphanCount records how many processes have outlived the postmaster; pass 0 while it runs. Call it after every
+// other input. Orphans are killed, because they can still acknowledge a write.
 func (m *Machine) SetOrphanCount(now time.Duration, orphans int) []Effect {
 	m.state.Orphans = orphans
 	if orphans > 0 && m.escalation.stage != stageKill {

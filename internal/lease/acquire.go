@@ -99,9 +99,10 @@ func (l *Lease) SetRevoked(on bool) {
 	}
 }
 
-// isNewCluster reports whether the cluster is really new. A DCS that has lost all keys also looks new. A process that has seen
-// a record knows that its holder may serve until its deadline, or longer on failsafe grants. Another member's knowledge
-// of a record is not evidence: its grants and data may be old or from another DCS, and there is no list to vote with.
+// isNewCluster reports whether the cluster is really new. A DCS that has lost all keys also looks new. A process that
+// has seen a record knows that its holder may serve until its deadline, or longer on failsafe grants. Another member's
+// knowledge of a record is not evidence: its grants and data may be old or from another DCS, and there is no list to
+// vote with.
 func (l *Lease) isNewCluster(fresh bool) bool { return fresh && !l.clusterExisted }
 
 func (l *Lease) checkTTLElapsed(now, ttl time.Duration, what string) AcquireCheck {
@@ -113,8 +114,8 @@ func (l *Lease) checkTTLElapsed(now, ttl time.Duration, what string) AcquireChec
 	return AcquireCheck{Allowed: true, Why: fmt.Sprintf("%s; waited the full %v ttl", what, ttl)}
 }
 
-// leaderKeyRemovable implements rule R5. It reports whether the leader key names the previous holder and is bound to the
-// session in that holder's record.
+// leaderKeyRemovable implements rule R5. It reports whether the leader key names the previous holder and is bound to
+// the session in that holder's record.
 func (l *Lease) leaderKeyRemovable() bool {
 	r := l.StoredRecord() // a restore brings back the key together with a stale record
 	return r.Epoch != 0 && l.leaderItem.Session != "" && string(l.leaderItem.Value) == r.Holder && l.leaderItem.Session == r.Session

@@ -38,7 +38,8 @@ func (r Record) FailsafeList() FailsafeList { return FailsafeList{r.Members, r.U
 
 // pendingRenewal is a renewal with an unknown outcome that may have changed the failsafe list or lowered the ttl.
 type pendingRenewal struct {
-	// replacedVersion is the version that the renewal replaces. Once that is gone, the renewal has been applied or never will be.
+	// replacedVersion is the version that the renewal replaces. Once that is gone, the renewal has been applied or
+	// never will be.
 	replacedVersion dcs.Version
 	list            FailsafeList
 	ttl             time.Duration
@@ -97,7 +98,8 @@ type VoteRequest struct {
 	Stamp     Stamp // the version of the record that will be replaced
 }
 
-// GrantRound is one round of grant requests. The caller owns it until FinishGrantRound. It is not safe for concurrent use.
+// GrantRound is one round of grant requests. The caller owns it until FinishGrantRound. It is not safe for concurrent
+// use.
 type GrantRound struct {
 	Sent    time.Duration // the time just before the first request
 	Epoch   uint64        // the open epoch
@@ -121,8 +123,8 @@ var ErrNoFailsafeList = errors.New("the lease record has no failsafe member list
 // holder last read it.
 const patroniMinTTL = 20 * time.Second
 
-// StartGrantRound starts a round of grant requests (R12). sent is the current time, before any request is sent, and ttl is the
-// maximum duration of a grant.
+// StartGrantRound starts a round of grant requests (R12). sent is the current time, before any request is sent, and ttl
+// is the maximum duration of a grant.
 //
 // The epoch must be open, and the last known record must be this node's. This process must also have acquired or
 // renewed the lease itself: an earlier process may have sent a renewal with another list that is still in flight, and
@@ -208,8 +210,8 @@ func (r *GrantRound) membersByConsent(yes bool) []string {
 	return out
 }
 
-// FinishGrantRound extends the deadline to Sent + Validity(ttl) if the round has a quorum. It never shortens the deadline.
-// It returns the deadline to pass to the guard, or 0 if there is no extension.
+// FinishGrantRound extends the deadline to Sent + Validity(ttl) if the round has a quorum. It never shortens the
+// deadline. It returns the deadline to pass to the guard, or 0 if there is no extension.
 //
 // Safety (R12): Sent precedes the first request, so every grant lasts longer on its member's clock than the deadline
 // does on this one. A candidate needs votes from members without an active grant (R13). The quorum is required in the

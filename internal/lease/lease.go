@@ -12,14 +12,15 @@ import (
 )
 
 // Lease is one node's state machine for rules R1 to R11 of the lease protocol. It performs no I/O and reads no clock.
-// The caller passes the result of each DCS read to Observe, obtains a Step from Renew, Acquire, Release or DropOrphanLeaderKey,
-// commits the step's transaction, and reports the outcome to RecordOutcome. The simulator runs the same code.
+// The caller passes the result of each DCS read to Observe, obtains a Step from Renew, Acquire, Release or
+// DropOrphanLeaderKey, commits the step's transaction, and reports the outcome to RecordOutcome. The simulator runs the
+// same code.
 //
 // All times are on one monotonic clock of this process. Lease is not safe for concurrent use: the HA loop owns it, so
 // that a stalled loop stops renewing.
 //
-// Lease does not fence. The deadline that RecordOutcome returns is effective only because the guard enforces it, so the caller
-// must pass it to the guard before relying on it.
+// Lease does not fence. The deadline that RecordOutcome returns is effective only because the guard enforces it, so the
+// caller must pass it to the guard before relying on it.
 type Lease struct {
 	id Identity
 
@@ -28,8 +29,8 @@ type Lease struct {
 	epochOpen     bool
 	deadline      time.Duration
 	lastRenewedAt time.Duration // start of the last successful renewal
-	// ownLeaderKeyVersion is the version of the leader key that this process wrote in this epoch, or Absent. Only that version
-	// counts as ours (R6).
+	// ownLeaderKeyVersion is the version of the leader key that this process wrote in this epoch, or Absent. Only that
+	// version counts as ours (R6).
 	ownLeaderKeyVersion dcs.Version
 	ownLeaderKeySession string
 
@@ -77,8 +78,8 @@ type Identity struct {
 // NewLease returns the state of a process that holds no lease.
 func NewLease(id Identity) *Lease { return &Lease{id: id} }
 
-// ResumeEpoch restores the state that the guard holds for a previous agent process (rule R11). epoch and deadline must come
-// from the guard, never from the record. open must be false if the deadline has passed.
+// ResumeEpoch restores the state that the guard holds for a previous agent process (rule R11). epoch and deadline must
+// come from the guard, never from the record. open must be false if the deadline has passed.
 func (l *Lease) ResumeEpoch(epoch uint64, open bool, deadline time.Duration) {
 	l.epoch, l.epochOpen, l.deadline = epoch, open, deadline
 	l.newestStamp.Epoch = max(l.newestStamp.Epoch, epoch)
@@ -263,8 +264,8 @@ func (s *Step) MarkBootstrapFailed() error {
 // MarkEpochClosed records that the guard has closed the epoch: none of its processes is running, and it never reopens.
 func (l *Lease) MarkEpochClosed() { l.epochOpen = false }
 
-// Release returns the step of rule R8. MarkEpochClosed must have been called. Once the step is sent the epoch is over, whatever
-// the outcome; the caller can only release again or acquire a new epoch.
+// Release returns the step of rule R8. MarkEpochClosed must have been called. Once the step is sent the epoch is over,
+// whatever the outcome; the caller can only release again or acquire a new epoch.
 func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	if l.epochOpen {
 		return Step{}, ErrEpochNotClosed
@@ -296,8 +297,8 @@ func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	return step, nil
 }
 
-// DropOrphanLeaderKey returns the step of rule R9, which deletes a leader key that is bound to this node's session although the
-// node does not hold the record.
+// DropOrphanLeaderKey returns the step of rule R9, which deletes a leader key that is bound to this node's session
+// although the node does not hold the record.
 func (l *Lease) DropOrphanLeaderKey(session string) (Step, error) {
 	if !l.HasOrphanLeaderKey(session) {
 		return Step{}, ErrForeignLeaderKey
@@ -308,8 +309,8 @@ func (l *Lease) DropOrphanLeaderKey(session string) (Step, error) {
 	}}, nil
 }
 
-// RecordOutcome records the outcome of a step; result and err are the return values of Commit. It returns the new deadline
-// until which the guard may run PostgreSQL as primary, or 0 if there is none to pass on.
+// RecordOutcome records the outcome of a step; result and err are the return values of Commit. It returns the new
+// deadline until which the guard may run PostgreSQL as primary, or 0 if there is none to pass on.
 //
 // After a rejected or unknown outcome the old deadline stands, and the caller must read before the next step (R2, R3).
 // A read never extends the deadline.

@@ -127,8 +127,8 @@ func FenceHeadStart(ttl time.Duration) time.Duration {
 	return min(time.Second, Validity(ttl)/5)
 }
 
-// RenewInterval returns the maximum interval between the starts of two renewals (rule R1). It allows two attempts before
-// fencing starts.
+// RenewInterval returns the maximum interval between the starts of two renewals (rule R1). It allows two attempts
+// before fencing starts.
 func RenewInterval(ttl, loopWait time.Duration) time.Duration {
 	return min(loopWait, (Validity(ttl)-FenceHeadStart(ttl))/2)
 }

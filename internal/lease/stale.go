@@ -64,9 +64,9 @@ func (l *Lease) RestoreMetadata(stamp Stamp, metadata string) {
 	}
 }
 
-// NewerKnownStamp returns the newest known stamp if the DCS has an older record, and the zero Stamp otherwise. The holder
-// raises its record's stamp when it learns of that. An absent record is not reported, because a failed bootstrap is
-// discarded and another member may retry at once.
+// NewerKnownStamp returns the newest known stamp if the DCS has an older record, and the zero Stamp otherwise. The
+// holder raises its record's stamp when it learns of that. An absent record is not reported, because a failed bootstrap
+// is discarded and another member may retry at once.
 func (l *Lease) NewerKnownStamp() Stamp {
 	if errors.Is(l.recordErr, errStaleRecord) {
 		return l.newestStamp

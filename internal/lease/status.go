@@ -59,7 +59,8 @@ func (l *Lease) NeedsRelease() bool {
 		l.record.State == StateHeld && l.record.Nonce == l.id.Nonce
 }
 
-// HasOrphanLeaderKey reports whether the leader key is bound to session although this node does not hold the record (R9).
+// HasOrphanLeaderKey reports whether the leader key is bound to session although this node does not hold the record
+// (R9).
 func (l *Lease) HasOrphanLeaderKey(session string) bool {
 	if !l.hasObserved || session == "" || l.leaderItem.Version == dcs.Absent || l.leaderItem.Session != session {
 		return false
@@ -77,9 +78,9 @@ func (l *Lease) Deadline() time.Duration { return l.deadline }
 // LastRenewedAt returns when the last successful renewal began. It is valid only while the epoch is open.
 func (l *Lease) LastRenewedAt() time.Duration { return l.lastRenewedAt }
 
-// RenewInterval returns the maximum interval between renewals (rule R1) for the configured ttl and loopWait. It uses the
-// shorter of that ttl and the record's. A longer ttl has no effect on the guard's deadline until a renewal has written
-// it, and a shorter one is about to be written.
+// RenewInterval returns the maximum interval between renewals (rule R1) for the configured ttl and loopWait. It uses
+// the shorter of that ttl and the record's. A longer ttl has no effect on the guard's deadline until a renewal has
+// written it, and a shorter one is about to be written.
 func (l *Lease) RenewInterval(ttl, loopWait time.Duration) time.Duration {
 	if l.epochOpen && l.holdsRecord() {
 		ttl = min(ttl, time.Duration(l.record.TTL))
@@ -96,8 +97,8 @@ func (l *Lease) Record() (r Record, since time.Duration, ok bool, err error) {
 	return l.record, l.versionFirstSeenAt, l.recordItem.Version != dcs.Absent && l.recordErr == nil, l.recordErr
 }
 
-// StoredRecord returns the record as last read, even if it is stale (R4d). It returns the zero Record if the record is absent
-// or unreadable.
+// StoredRecord returns the record as last read, even if it is stale (R4d). It returns the zero Record if the record is
+// absent or unreadable.
 func (l *Lease) StoredRecord() Record {
 	if errors.Is(l.recordErr, errStaleRecord) {
 		r, _ := ParseRecord(l.recordItem.Value)

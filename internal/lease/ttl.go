@@ -45,7 +45,8 @@ func (k *knownTTLs) markInUse(ttl time.Duration) {
 	}
 }
 
-// updateAfterRead records the result of a DCS read. record is the record's ttl, or 0 if the record is absent or unreadable.
+// updateAfterRead records the result of a DCS read. record is the record's ttl, or 0 if the record is absent or
+// unreadable.
 func (k *knownTTLs) updateAfterRead(record, now time.Duration) {
 	k.markInUse(record)
 	k.markInUse(k.configured)

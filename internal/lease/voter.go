@@ -189,9 +189,10 @@ func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterRespons
 	return VoterResponse{Yes: true, Known: v.state.Known}
 }
 
-// MarkDisconnected records that this member must not stream from the holder of the record with this stamp until the record changes
-// (R15). The caller must persist State and then stop the WAL receiver before reporting this to other members. The
-// holder gets no more grants either, because a candidate that relies on this member does not wait for its deadline.
+// MarkDisconnected records that this member must not stream from the holder of the record with this stamp until the
+// record changes (R15). The caller must persist State and then stop the WAL receiver before reporting this to other
+// members. The holder gets no more grants either, because a candidate that relies on this member does not wait for its
+// deadline.
 func (v *Voter) MarkDisconnected(stamp Stamp) {
 	v.state.Disconnected, v.state.Closed = stamp, maxStamp(v.state.Closed, stamp)
 }

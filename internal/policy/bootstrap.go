@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// decideBootstrap decides while the cluster has no system identifier. As in Patroni, one node creates the cluster and the
-// others wait for it.
+// decideBootstrap decides while the cluster has no system identifier. As in Patroni, one node creates the cluster and
+// the others wait for it.
 func decideBootstrap(v View, c Config) Decision {
 	key := v.Cluster.Initialize
 	switch {
@@ -26,8 +26,8 @@ func decideBootstrap(v View, c Config) Decision {
 			"cluster's system identifier to it or delete it", key.SystemID)}
 }
 
-// decideUninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the cluster. An
-// existing data directory of a primary is adopted instead.
+// decideUninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the
+// cluster. An existing data directory of a primary is adopted instead.
 func decideUninitialized(v View, c Config) Decision {
 	switch {
 	case v.Lease.Present && v.Lease.Held && !v.Lease.Acquirable:
@@ -129,8 +129,8 @@ func decideAsBootstrapper(v View, c Config) Decision {
 	return d
 }
 
-// adoptExistingData initializes an empty DCS from an existing data directory. The directory must have been last written by a
-// primary, and must be the most advanced among the reachable members.
+// adoptExistingData initializes an empty DCS from an existing data directory. The directory must have been last written
+// by a primary, and must be the most advanced among the reachable members.
 func adoptExistingData(v View, c Config) Decision {
 	if d, ok := prepareForLeaderRace(v, c); ok {
 		return d

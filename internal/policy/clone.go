@@ -53,9 +53,9 @@ func idleUnderLeaderFor(v View) time.Duration {
 	return min(v.Lease.EpochAge, v.LastTask.Ago)
 }
 
-// decideClone reinitializes the data directory from the leader or a clonefrom member. The existing data is preserved under
-// another name. Nothing starts before the leader has responded, because the local data may be the last copy (invariant
-// I16).
+// decideClone reinitializes the data directory from the leader or a clonefrom member. The existing data is preserved
+// under another name. Nothing starts before the leader has responded, because the local data may be the last copy
+// (invariant I16).
 func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: leaderlessCycleInterval}
 	if ok, reason := leaderTimelineKnown(v, name); !ok {

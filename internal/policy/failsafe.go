@@ -64,9 +64,9 @@ func (f Failsafe) whyNoVote(member string, lost bool) string {
 	return ""
 }
 
-// WhyNotInFailsafeList returns why the failsafe list excludes this node from an election without a usable lease record, or "" if
-// it does not. Each member then uses the last list that it has read, and the lists can differ. The node therefore
-// reports that it is ineligible, or the others could wait for it indefinitely.
+// WhyNotInFailsafeList returns why the failsafe list excludes this node from an election without a usable lease record,
+// or "" if it does not. Each member then uses the last list that it has read, and the lists can differ. The node
+// therefore reports that it is ineligible, or the others could wait for it indefinitely.
 func WhyNotInFailsafeList(v View) string {
 	if v.Lease.Present {
 		return ""

@@ -10,11 +10,12 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// decideAsFollower decides while another member is the leader. It starts, streams or rewinds only after that member has become
-// a primary and its WAL has been compared with the local WAL.
+// decideAsFollower decides while another member is the leader. It starts, streams or rewinds only after that member has
+// become a primary and its WAL has been compared with the local WAL.
 func decideAsFollower(v View, c Config) Decision { return followLeader(v, c, v.Cluster.Leader.Name) }
 
-// followLeader keeps the local server replicating from a leader, which is a member or the primary of the remote cluster.
+// followLeader keeps the local server replicating from a leader, which is a member or the primary of the remote
+// cluster.
 func followLeader(v View, c Config, name string) Decision {
 	switch v.Server.Data {
 	case DataEmpty, DataInterrupted:
@@ -45,8 +46,8 @@ func followLeader(v View, c Config, name string) Decision {
 	return keepStreaming(v, c, name)
 }
 
-// chooseUpstream returns the member to stream from: none with nostream, the replicatefrom member if it is a running replica,
-// and otherwise the leader.
+// chooseUpstream returns the member to stream from: none with nostream, the replicatefrom member if it is a running
+// replica, and otherwise the leader.
 func chooseUpstream(v View, leader string) string {
 	if v.Self.Tags.NoStream() {
 		return ""
@@ -182,8 +183,8 @@ func recloneForMissingWAL(v View, c Config, name string) Decision {
 // promotionGracePeriod is how long a new leader is given to finish its promotion before it is probed.
 const promotionGracePeriod = 3 * time.Second
 
-// leaderStillPromoting reports whether a new leader has not yet published that it is promoted. It does so with a renewal,
-// which wakes this node.
+// leaderStillPromoting reports whether a new leader has not yet published that it is promoted. It does so with a
+// renewal, which wakes this node.
 func leaderStillPromoting(v View, leader string) bool {
 	m, ok := v.Cluster.Member(leader)
 	return ok && m.Pgregent != "" && m.Role == cluster.RoleReplica && !v.Cluster.Config.StandbyCluster &&
@@ -205,8 +206,9 @@ func probeLeader(v View, d Decision, leader, why string) Decision {
 	return d
 }
 
-// detachFromUpstream removes the upstream of a replica that may not follow the leader yet. Otherwise the WAL receiver would keep
-// retrying the old upstream, and would stream from it if it returned with different WAL at the same positions.
+// detachFromUpstream removes the upstream of a replica that may not follow the leader yet. Otherwise the WAL receiver
+// would keep retrying the old upstream, and would stream from it if it returned with different WAL at the same
+// positions.
 func detachFromUpstream(v View, d Decision, want string) Decision {
 	other := v.Server.Upstream != want || upstreamWALMayChange(v, want) || v.Server.UpstreamLost || whyDiverged(v) != ""
 	if v.Server.Upstream != "" && other && !v.Server.Streaming {
@@ -215,8 +217,8 @@ func detachFromUpstream(v View, d Decision, want string) Decision {
 	return d
 }
 
-// upstreamWALMayChange reports whether an upstream may return with different WAL than it had. A primary's WAL only grows. A
-// standby leader may be rewound to or cloned from the remote cluster, and may be promoted right afterwards.
+// upstreamWALMayChange reports whether an upstream may return with different WAL than it had. A primary's WAL only
+// grows. A standby leader may be rewound to or cloned from the remote cluster, and may be promoted right afterwards.
 func upstreamWALMayChange(v View, upstream string) bool {
 	m, _ := v.Cluster.Member(upstream)
 	return v.Cluster.Config.StandbyCluster || m.Role != cluster.RolePrimary && m.Role != cluster.RoleDemoted
@@ -231,8 +233,8 @@ func oldUpstreamStopped(v View) bool {
 		v.Lease.Held && v.Lease.EpochAge < promotionGracePeriod
 }
 
-// awaitLeaderHistory waits until the leader's history can be compared. The response to a probe starts an HA cycle, so probes
-// are rate limited.
+// awaitLeaderHistory waits until the leader's history can be compared. The response to a probe starts an HA cycle, so
+// probes are rate limited.
 func awaitLeaderHistory(v View, d Decision, name string) Decision {
 	d.Detail += "; the timeline histories cannot be compared yet"
 	d.Wake = time.Second

@@ -10,8 +10,8 @@ func describeIncompleteData(v View) string {
 	return "the data directory is incomplete: " + v.Server.Incomplete
 }
 
-// stopIfDataIncomplete stops a standby that runs on an incomplete data directory. That also removes it from the synchronous
-// standbys.
+// stopIfDataIncomplete stops a standby that runs on an incomplete data directory. That also removes it from the
+// synchronous standbys.
 func stopIfDataIncomplete(v View, c Config) (Decision, bool) {
 	s := v.Server
 	runsAsStandby := s.Process == ProcessRunning && s.StartedAs == RoleReplica && s.Role != RolePrimary
@@ -28,8 +28,8 @@ func awaitCompleteData(v View) Decision {
 		Detail: describeIncompleteData(v) + "; PostgreSQL stays stopped until it is complete"}
 }
 
-// decideLeaderWithIncompleteData decides for a leader whose PostgreSQL is down and must not be started. It releases the lease if
-// another member can be promoted.
+// decideLeaderWithIncompleteData decides for a leader whose PostgreSQL is down and must not be started. It releases the
+// lease if another member can be promoted.
 func decideLeaderWithIncompleteData(v View, c Config) Decision {
 	d := awaitCompleteData(v)
 	if !peersFresh(v) {
@@ -44,8 +44,8 @@ func decideLeaderWithIncompleteData(v View, c Config) Decision {
 	return d
 }
 
-// awaitCompleteSource postpones a rewind or clone while its source reports an incomplete data directory. The local data may be
-// the only complete copy (invariant I16).
+// awaitCompleteSource postpones a rewind or clone while its source reports an incomplete data directory. The local data
+// may be the only complete copy (invariant I16).
 func awaitCompleteSource(v View, source, why string) (Decision, bool) {
 	if m, _ := v.Cluster.Member(source); !m.Incomplete {
 		return Decision{}, false

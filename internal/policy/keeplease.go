@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// addLeaseRenewal adds lease maintenance to any decision of the lease holder: the renewal and, while renewals fail, requests
-// for failsafe grants. Every decision passes through here, so individual rules need not handle either.
+// addLeaseRenewal adds lease maintenance to any decision of the lease holder: the renewal and, while renewals fail,
+// requests for failsafe grants. Every decision passes through here, so individual rules need not handle either.
 //
 // Safety: the renewal is the first action, and its failure ends the Decision, so nothing is done under a lease that
 // could not be renewed. Grants are safe whether or not the DCS is reachable (R12). Only lease.Lease extends the
@@ -41,10 +41,10 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 
 func isDemote(a Action) bool { _, is := a.(Demote); return is }
 
-// shouldSkipRenewal reports whether a decision is left unchanged because it gives up the lease, exits the agent, or already
-// renews. Renewals are also skipped while the guard is unresponsive, unless a task may be keeping it busy: they could
-// not extend its deadline and would only delay failover. That does not apply while the cluster is paused, when the
-// guard has no deadline.
+// shouldSkipRenewal reports whether a decision is left unchanged because it gives up the lease, exits the agent, or
+// already renews. Renewals are also skipped while the guard is unresponsive, unless a task may be keeping it busy: they
+// could not extend its deadline and would only delay failover. That does not apply while the cluster is paused, when
+// the guard has no deadline.
 func shouldSkipRenewal(v View, c Config, d Decision) bool {
 	guardUnresponsive := v.Server.Process == ProcessUnknown && v.Task.Kind == TaskNone && !v.Store.Failed && !c.Dynamic.Pause
 	if guardUnresponsive || v.Task.Kind == TaskFence || d.Reason == ReasonStopped {
@@ -98,8 +98,9 @@ func lineageUnpublished(v View) bool {
 		(!meta.StandbyLeader || !meta.SameLineage(now))
 }
 
-// primaryStartUnpublished reports whether the local server began to accept writes after the last renewal. An immediate renewal
-// wakes the members that are waiting to follow or clone it. Otherwise they would only notice at their next probe.
+// primaryStartUnpublished reports whether the local server began to accept writes after the last renewal. An immediate
+// renewal wakes the members that are waiting to follow or clone it. Otherwise they would only notice at their next
+// probe.
 func primaryStartUnpublished(v View) bool {
 	if !v.Server.Responsive || v.Server.Role != RolePrimary || v.LastTask.Failed != "" || v.Lease.SinceRenewal <= v.LastTask.Ago {
 		return false
@@ -107,8 +108,8 @@ func primaryStartUnpublished(v View) bool {
 	return v.LastTask.Kind == TaskPromote || v.LastTask.Kind == TaskStartPrimary || v.LastTask.Kind == TaskRestart
 }
 
-// lostSyncStandbySinceRenewal reports whether a synchronous standby has disconnected since the last renewal. It may consider this node
-// dead and wait for a renewal before it streams again (rule R15), which may be blocking all commits.
+// lostSyncStandbySinceRenewal reports whether a synchronous standby has disconnected since the last renewal. It may
+// consider this node dead and wait for a renewal before it streams again (rule R15), which may be blocking all commits.
 func lostSyncStandbySinceRenewal(v View) bool {
 	return v.Cluster.Sync.Leader != "" && v.Server.SinceStandbyLost > 0 && v.Server.SinceStandbyLost < v.Lease.SinceRenewal
 }

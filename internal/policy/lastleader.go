@@ -52,10 +52,10 @@ func releaseAction(v View) Release {
 	return Release{End: b.End}
 }
 
-// resumableLastLeader returns the previous leader if it is another member that can still resume with all of its WAL: its
-// member key exists and reports data. It returns "" if that member is gone, is this node, or has failed to resume for
-// so long that it is evidently unable to (it may be tagged nofailover, be ineligible, or have unusable data). While the
-// cluster is paused, that timeout does not apply.
+// resumableLastLeader returns the previous leader if it is another member that can still resume with all of its WAL:
+// its member key exists and reports data. It returns "" if that member is gone, is this node, or has failed to resume
+// for so long that it is evidently unable to (it may be tagged nofailover, be ineligible, or have unusable data). While
+// the cluster is paused, that timeout does not apply.
 func resumableLastLeader(v View, c Config) string {
 	m, ok := v.Cluster.Member(v.Lease.Holder)
 	if !ok || m.Name == v.Self.Name || m.Role == cluster.RoleUninitialized {
@@ -83,8 +83,8 @@ func (v View) timeSinceRelease() time.Duration {
 	return v.Lease.VersionAge
 }
 
-// mayResumeAsLeader reports whether this node released the lease to another member after a clean shutdown, and so may have to
-// resume as the leader.
+// mayResumeAsLeader reports whether this node released the lease to another member after a clean shutdown, and so may
+// have to resume as the leader.
 func mayResumeAsLeader(v View) bool {
 	n := v.Lease.Metadata
 	return v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && n.End.LSN != 0 && n.Target != "" &&

@@ -64,7 +64,8 @@ func decideHealthyPrimary(v View, c Config) Decision {
 	return handleScheduledRestart(v, c, d)
 }
 
-// decideIneligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than none.
+// decideIneligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than
+// none.
 func decideIneligibleLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not be the leader: " + v.Self.Ineligible, PollPeers: !peersFresh(v),
 		Wake: c.Dynamic.LoopWait}
@@ -159,9 +160,9 @@ func nextPromotion(v View) cluster.Promotion {
 	return cluster.Promotion{Timeline: end.Timeline + 1, LSN: end.LSN}
 }
 
-// handleRefusedPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may still
-// complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster is
-// paused.
+// handleRefusedPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may
+// still complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster
+// is paused.
 func handleRefusedPromotion(v View, c Config, d Decision) Decision {
 	d.Reason, d.Detail = ReasonNotEligible, "releasing the lease instead of promoting: "+v.LastTask.Failed
 	switch {
@@ -210,8 +211,8 @@ func decideUnresponsiveLeader(v View, c Config) Decision {
 	return d
 }
 
-// primaryStartTimeout returns how long a primary may take to start. As in Patroni, the timeout of a restart request overrides
-// primary_start_timeout.
+// primaryStartTimeout returns how long a primary may take to start. As in Patroni, the timeout of a restart request
+// overrides primary_start_timeout.
 func primaryStartTimeout(v View, c Config) time.Duration {
 	if v.Server.StartTimeout > 0 {
 		return v.Server.StartTimeout
@@ -267,9 +268,9 @@ func startLeader(v View, c Config) Decision {
 	return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 }
 
-// replacementLeader returns the member that should replace this leader, whose PostgreSQL is down or unresponsive. A member
-// whose server is also down qualifies, because it can be started. Until the start timeout has expired, such a member
-// must have all of the local WAL, so that no data is lost in a failover that waiting might have avoided.
+// replacementLeader returns the member that should replace this leader, whose PostgreSQL is down or unresponsive. A
+// member whose server is also down qualifies, because it can be started. Until the start timeout has expired, such a
+// member must have all of the local WAL, so that no data is lost in a failover that waiting might have avoided.
 func replacementLeader(v View, c Config, overdue bool) (name string, ok bool) {
 	local := v.Server.Branch.End.LSN
 	for _, p := range EvaluateCandidates(v, c) {

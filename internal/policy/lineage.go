@@ -130,8 +130,8 @@ func neverPromotedHere(v View, announced cluster.Promotion) bool {
 	return s.Branch.End.LSN != 0 && neverPrimary && !promotedHere
 }
 
-// peerHasNoData reports whether a reachable member has no data. Its member key must agree, because an agent that has just
-// started has not inspected its data directory yet.
+// peerHasNoData reports whether a reachable member has no data. Its member key must agree, because an agent that has
+// just started has not inspected its data directory yet.
 func peerHasNoData(v View, p Peer) bool {
 	m, _ := v.Cluster.Member(p.Name)
 	return !p.Patroni && !p.Running && p.End == wal.Position{} && !p.History.Known() &&

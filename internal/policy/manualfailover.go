@@ -15,7 +15,8 @@ const FailsafeRemedy = "start the missing members; or, only if you are certain t
 	"and repeat the failover if there is still no leader"
 
 // refuseFailover removes a request that names this member and that it cannot carry out, and leaves the reason for the
-// operator. While the cluster has a leader, the leader does that (see handleSwitchover). d is the decision without a refusal.
+// operator. While the cluster has a leader, the leader does that (see handleSwitchover). d is the decision without a
+// refusal.
 func refuseFailover(v View, c Config, d Decision) Decision {
 	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayAcquire()
 	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stopping

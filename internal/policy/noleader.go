@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// decideWithoutLeader decides while an initialized cluster has no leader. It prepares this node for the leader race and determines
-// whether it should acquire the lease.
+// decideWithoutLeader decides while an initialized cluster has no leader. It prepares this node for the leader race and
+// determines whether it should acquire the lease.
 func decideWithoutLeader(v View, c Config) Decision {
 	if d, ok := prepareForLeaderRace(v, c); ok {
 		return d
@@ -47,7 +47,8 @@ func decideWithoutLeader(v View, c Config) Decision {
 
 const textIneligible = "no leader, and this node cannot be promoted: "
 
-// IneligibilityDetail returns Detail without the introduction of an ineligible member, for use in a sentence about that member.
+// IneligibilityDetail returns Detail without the introduction of an ineligible member, for use in a sentence about that
+// member.
 func (d Decision) IneligibilityDetail() string { return strings.TrimPrefix(d.Detail, textIneligible) }
 
 // skipLeaderRace leaves the lease to other members. It still polls them, because their responses may show that the
@@ -56,8 +57,8 @@ func skipLeaderRace(v View, r Reason, why string) Decision {
 	return Decision{Reason: r, Detail: why, PollPeers: !peersFresh(v), Wake: time.Second}
 }
 
-// prepareForLeaderRace establishes the preconditions of the leader race: no server runs outside the guard, and the end of the
-// local WAL is known.
+// prepareForLeaderRace establishes the preconditions of the leader race: no server runs outside the guard, and the end
+// of the local WAL is known.
 func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 	d := Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval}
 	switch {
@@ -100,8 +101,8 @@ func waitForLease(v View) Decision {
 	return d
 }
 
-// waitForReleaseConditions waits if the release names another member or records a WAL position beyond the local one. A member with
-// less WAL does not acquire the lease while another, including the previous leader, may have all of it.
+// waitForReleaseConditions waits if the release names another member or records a WAL position beyond the local one. A
+// member with less WAL does not acquire the lease while another, including the previous leader, may have all of it.
 func waitForReleaseConditions(v View, c Config) (Decision, bool) {
 	if v.Lease.Held {
 		return Decision{}, false

@@ -36,8 +36,8 @@ func refuseRequest(r Request, why, detail string) Decision {
 		Wake: leaderlessCycleInterval}
 }
 
-// refuseRestartWhileBusy refuses a restart request while a task is running, and names the task. A forced reinitialization cancels
-// the task instead, if it can be interrupted safely.
+// refuseRestartWhileBusy refuses a restart request while a task is running, and names the task. A forced
+// reinitialization cancels the task instead, if it can be interrupted safely.
 func refuseRestartWhileBusy(v View, d Decision) Decision {
 	if v.Restart != nil {
 		d.Actions = append(d.Actions, Refuse{Request: RequestRestart, Why: string(v.Task.Kind) + textInProgress})
@@ -67,9 +67,9 @@ func handleRestartRequest(v View, c Config) (Decision, bool) {
 //
 // Safety: a primary is restarted under its epoch, and the lease is renewed throughout. The record excludes other
 // members just as it does while the primary runs, and fencing does not depend on the task. If the lease is lost or
-// expires, fenceIfLeaseUnsafe replaces the task. Independently, the guard starts no primary once the epoch is closed or its
-// deadline has passed (rule R7). The server continues the timeline that it wrote in the same epoch, so no comparison is
-// needed.
+// expires, fenceIfLeaseUnsafe replaces the task. Independently, the guard starts no primary once the epoch is closed or
+// its deadline has passed (rule R7). The server continues the timeline that it wrote in the same epoch, so no
+// comparison is needed.
 //
 // A streaming replica is restarted with the same upstream. Any other replica is restarted without one and then compares
 // its WAL with the leader's, because its upstream may have different WAL at the same positions by now.
@@ -152,8 +152,8 @@ func unmetRestartCondition(v View, r RestartRequest) string {
 	return ""
 }
 
-// handleScheduledRestart carries out a scheduled restart in a healthy cluster that is not paused. d is the decision that
-// applies otherwise.
+// handleScheduledRestart carries out a scheduled restart in a healthy cluster that is not paused. d is the decision
+// that applies otherwise.
 func handleScheduledRestart(v View, c Config, d Decision) Decision {
 	r := v.Scheduled
 	if r == nil || c.Dynamic.Pause {

@@ -2,9 +2,9 @@ package policy
 
 import "fmt"
 
-// decideDuringDCSOutage decides while the DCS is unreachable, which does not mean that the lease is lost. A leader serves until it
-// must be fenced, or continues on failsafe grants. A replica keeps running, and is not promoted. A fenced primary is
-// restarted read-only.
+// decideDuringDCSOutage decides while the DCS is unreachable, which does not mean that the lease is lost. A leader
+// serves until it must be fenced, or continues on failsafe grants. A replica keeps running, and is not promoted. A
+// fenced primary is restarted read-only.
 func decideDuringDCSOutage(v View, c Config) Decision {
 	d := Decision{Reason: ReasonDCSUnreachable, Wake: dcsRetryInterval}
 	switch {

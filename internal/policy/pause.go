@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// decideWhilePaused decides while the cluster is paused (Patroni's maintenance mode). The leader renews its lease, and a member
-// acquires the lease only if an unscheduled request names it. PostgreSQL is neither started nor stopped, except to
-// complete an operator's request. The guard has no deadline meanwhile.
+// decideWhilePaused decides while the cluster is paused (Patroni's maintenance mode). The leader renews its lease, and
+// a member acquires the lease only if an unscheduled request names it. PostgreSQL is neither started nor stopped,
+// except to complete an operator's request. The guard has no deadline meanwhile.
 func decideWhilePaused(v View, c Config) Decision {
 	otherLeader := v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name
 	demoted := v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone

@@ -20,8 +20,8 @@ type Candidate struct {
 	Transient bool
 }
 
-// EvaluateCandidates evaluates all members other than v.Self for promotion. It returns the eligible members first, best to
-// worst, followed by the others sorted by name. A request in the failover key is taken into account.
+// EvaluateCandidates evaluates all members other than v.Self for promotion. It returns the eligible members first, best
+// to worst, followed by the others sorted by name. A request in the failover key is taken into account.
 //
 // Elections, switchovers, the REST API and the command line all use it. A caller outside the cluster passes as much of
 // the leader's View as it knows.
@@ -253,10 +253,10 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 	return ""
 }
 
-// defersToHealthierMember reports whether this degraded node leaves the lease to a healthy member. It does so for a limited
-// time: that member may be blocked by something not visible here, and a primary with a nearly full disk is better than
-// none. Without a lease record it never yields, because the waiting time is unknown and a replica's data is not
-// adopted.
+// defersToHealthierMember reports whether this degraded node leaves the lease to a healthy member. It does so for a
+// limited time: that member may be blocked by something not visible here, and a primary with a nearly full disk is
+// better than none. Without a lease record it never yields, because the waiting time is unknown and a replica's data is
+// not adopted.
 func defersToHealthierMember(v View, c Config) bool {
 	better := func(p Candidate) bool { return p.Eligible && !p.Ineligible }
 	return v.Lease.Present && withinDeferralPeriod(v, c) && (!peersFresh(v) || slices.ContainsFunc(EvaluateCandidates(v, c), better))

@@ -9,7 +9,8 @@ import (
 const (
 	// minPromotionTimeout keeps a short ttl from aborting a promotion on a busy machine.
 	minPromotionTimeout = 10 * time.Second
-	// lastResortPromotionTimeout replaces a primary_start_timeout of 0 for a promotion that no other member can take over.
+	// lastResortPromotionTimeout replaces a primary_start_timeout of 0 for a promotion that no other member can take
+	// over.
 	lastResortPromotionTimeout = 5 * time.Minute
 )
 
@@ -20,9 +21,9 @@ func PromotionTimeout(c Config) time.Duration {
 	return min(timeout, cmp.Or(c.Dynamic.PrimaryStartTimeout, timeout))
 }
 
-// abortStalledPromotion aborts a promotion that makes no progress. Replay that advances is never interrupted, however long
-// it takes. If no other member can take over, aborting only restarts PostgreSQL, and a single slow WAL record would
-// then never finish. That case waits for primary_start_timeout.
+// abortStalledPromotion aborts a promotion that makes no progress. Replay that advances is never interrupted, however
+// long it takes. If no other member can take over, aborting only restarts PostgreSQL, and a single slow WAL record
+// would then never finish. That case waits for primary_start_timeout.
 //
 // Safety: the promotion may still complete at any moment, so the lease is not released here. Fence stops PostgreSQL
 // and closes the epoch, and a later decision releases the lease (rule R8).

@@ -19,7 +19,8 @@ import (
 // repeats it. Everything that a decision depends on survives the round trip. The keys are the Go field names, zero values
 // are omitted, durations use Go syntax, and lists of named entries are written as objects keyed by name.
 
-// isFieldOmitted reports whether a field is left out. Such fields affect no decision, and are large or may hold a password.
+// isFieldOmitted reports whether a field is left out. Such fields affect no decision, and are large or may hold a
+// password.
 func isFieldOmitted(of reflect.Type, field string) bool {
 	switch of {
 	case reflect.TypeFor[cluster.Config]():
@@ -103,7 +104,8 @@ func toCompactJSONOrZero(v reflect.Value) any {
 	return v.Interface()
 }
 
-// sliceToCompactJSON converts a slice to a JSON array, or to an object keyed by name if its entries are named and sorted.
+// sliceToCompactJSON converts a slice to a JSON array, or to an object keyed by name if its entries are named and
+// sorted.
 func sliceToCompactJSON(v reflect.Value) any {
 	list, entries, last := make([]any, v.Len()), map[string]any{}, ""
 	for i := range list {

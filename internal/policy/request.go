@@ -21,9 +21,9 @@ func failoverNamesThisNode(v View) bool {
 	return r.Err == nil && r.Candidate == v.Self.Name && r.ScheduledAt.IsZero()
 }
 
-// failoverOverridesChecks reports whether the operator requested a failover (a request that names no leader) knowing that the
-// cluster has no leader: the request is newer than the previous leader's last write. Such a request overrides WAL
-// positions. A request for which a leader was demoted does not.
+// failoverOverridesChecks reports whether the operator requested a failover (a request that names no leader) knowing
+// that the cluster has no leader: the request is newer than the previous leader's last write. Such a request overrides
+// WAL positions. A request for which a leader was demoted does not.
 func failoverOverridesChecks(v View, c Config) bool {
 	r := v.Cluster.Failover
 	if r.Err != nil || r.Candidate == "" || r.Leader != "" || !r.ScheduledAt.IsZero() {

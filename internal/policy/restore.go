@@ -45,8 +45,9 @@ func decideRestoredData(v View, c Config) Decision {
 	return runLeaderRace(v, c, failoverRequestedAfterRestore(v))
 }
 
-// failoverRequestedAfterRestore reports whether an operator requested a failover to this node after its data was restored. A request
-// that already existed when this node first saw the lease may be one for which an earlier leader was demoted.
+// failoverRequestedAfterRestore reports whether an operator requested a failover to this node after its data was
+// restored. A request that already existed when this node first saw the lease may be one for which an earlier leader
+// was demoted.
 func failoverRequestedAfterRestore(v View) bool {
 	return failoverNamesThisNode(v) && v.Cluster.Failover.Leader == "" &&
 		(!v.Lease.Present || v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge)
@@ -74,7 +75,8 @@ func whyRestoredDataWaits(v View) string {
 	return ""
 }
 
-// memberThatMayHaveData returns another member that has data of this cluster or whose state is unknown, or "" if there is none.
+// memberThatMayHaveData returns another member that has data of this cluster or whose state is unknown, or "" if there
+// is none.
 func memberThatMayHaveData(v View) string {
 	empty := []string{v.Self.Name, cluster.SlotName(v.Self.Name)}
 	for _, p := range v.Peers {
@@ -97,8 +99,8 @@ func memberThatMayHaveData(v View) string {
 	return ""
 }
 
-// holdRestoredData leaves a point-in-time restore untouched while another member is the leader. Following the leader would
-// undo the restore, and only the operator knows its purpose.
+// holdRestoredData leaves a point-in-time restore untouched while another member is the leader. Following the leader
+// would undo the restore, and only the operator knows its purpose.
 func holdRestoredData(v View, leader string) (Decision, bool) {
 	if v.Server.Restore.Target == "" {
 		return Decision{}, false

@@ -76,7 +76,8 @@ func (t Retries) ServerCrashed(why string, at time.Duration) Retries {
 	return t.withFailure(e, Outcome{Failed: "PostgreSQL exited right after starting: " + why}, at)
 }
 
-// ServerResponded records that the server responds. Its start may already have been counted as failed because it timed out.
+// ServerResponded records that the server responds. Its start may already have been counted as failed because it timed
+// out.
 func (t Retries) ServerResponded(at time.Duration) Retries {
 	e := t.lastAttempt(TaskStartReplica)
 	if e.Failed == "" || e.SucceededAt != 0 {
@@ -102,9 +103,10 @@ func backoff(times int) time.Duration {
 	return min(time.Duration(times*times)*500*time.Millisecond, maxBackoff)
 }
 
-// PersistentStartError returns the error if the node should leave the lease to others because its server persistently fails to
-// start, and "" otherwise. The condition expires, because the node may be the only candidate. The others get one ttl to
-// take over, and more after each failure, so that members that all fail do not pass the lease around rapidly.
+// PersistentStartError returns the error if the node should leave the lease to others because its server persistently
+// fails to start, and "" otherwise. The condition expires, because the node may be the only candidate. The others get
+// one ttl to take over, and more after each failure, so that members that all fail do not pass the lease around
+// rapidly.
 func (t Retries) PersistentStartError(now, ttl time.Duration) string {
 	e := t.lastAttempt(TaskStartReplica)
 	if !e.isPersistentFailure() || now-e.At >= min(2*backoff(e.Failures), maxBackoff)+ttl {
@@ -133,7 +135,8 @@ func timeUntilRetry(v View, kind TaskKind) time.Duration {
 	return max(backoff(e.Failures)-(v.Now-e.At), 0)
 }
 
-// startTaskUnlessBackingOff adds an action that starts a task to d, unless that kind of task is backing off after a failure.
+// startTaskUnlessBackingOff adds an action that starts a task to d, unless that kind of task is backing off after a
+// failure.
 func startTaskUnlessBackingOff(v View, kind TaskKind, d Decision, a Action) Decision {
 	if wait := timeUntilRetry(v, kind); wait > 0 {
 		d.Detail = fmt.Sprintf("%s; the last attempt failed (%s); retrying in %v", d.Detail,

@@ -29,9 +29,9 @@ func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
 	return ""
 }
 
-// mayJoinEarlyFailover reports whether this node may take part in an early failover. It may not while the leader's member key
-// reports asynchronous commits. Nor may it while that key still reports a replica: other members would later mistake
-// the old leader for one and might stream from it (see cluster.Cluster.Upstream).
+// mayJoinEarlyFailover reports whether this node may take part in an early failover. It may not while the leader's
+// member key reports asynchronous commits. Nor may it while that key still reports a replica: other members would later
+// mistake the old leader for one and might stream from it (see cluster.Cluster.Upstream).
 func mayJoinEarlyFailover(v View, c Config) bool {
 	s, holder := v.Cluster.Sync, v.Lease.Holder
 	m, _ := v.Cluster.Member(holder)
@@ -44,10 +44,11 @@ func MonitorsLeader(v View, c Config) bool {
 	return mayJoinEarlyFailover(v, c) && v.Server.Role == RoleReplica
 }
 
-// LeaseRevoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous standbys
-// has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
+// LeaseRevoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous
+// standbys has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
 func LeaseRevoked(v View, c Config) bool {
-	return mayJoinEarlyFailover(v, c) && v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0 && hasSyncQuorum(v.Cluster.Sync, v, isDisconnected)
+	return mayJoinEarlyFailover(v, c) && v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0 &&
+		hasSyncQuorum(v.Cluster.Sync, v, isDisconnected)
 }
 
 func isDisconnected(p Peer) bool { return p.Disconnected }
@@ -56,8 +57,8 @@ func cannotReachLeader(p Peer) bool {
 	return p.Disconnected || p.LeaderUnreachable && p.Age <= leaderlessCycleInterval
 }
 
-// hasSyncQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one of
-// themselves.
+// hasSyncQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one
+// of themselves.
 func hasSyncQuorum(s cluster.Sync, v View, pred func(Peer) bool) bool {
 	have := 1
 	for _, p := range v.Peers {
@@ -99,8 +100,8 @@ func revokeBackingOff(v View) bool {
 	return v.LastTask.Kind == TaskDisconnect && v.LastTask.Ago < v.Lease.HolderUnreachableFor/4 && !slices.ContainsFunc(v.Peers, isDisconnected)
 }
 
-// decideEarlyFailover decides while the leader's host is unreachable. A synchronous standby that can still reach it vetoes the early
-// failover, because then only the network path has failed.
+// decideEarlyFailover decides while the leader's host is unreachable. A synchronous standby that can still reach it
+// vetoes the early failover, because then only the network path has failed.
 func decideEarlyFailover(v View, c Config) (Decision, bool) {
 	if !mayJoinEarlyFailover(v, c) || v.Lease.mayAcquire() || !v.Server.Responsive || v.Server.Role != RoleReplica {
 		return Decision{}, false

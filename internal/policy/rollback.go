@@ -40,8 +40,8 @@ func endsBefore(end, at wal.Position) bool {
 	return end.LSN != 0 && end.Timeline <= at.Timeline && end.LSN < at.LSN
 }
 
-// lostWALBytes returns how much WAL this node is known to have lost. An asynchronous standby that has lost WAL is only a
-// lagging standby, so the result is 0 for it.
+// lostWALBytes returns how much WAL this node is known to have lost. An asynchronous standby that has lost WAL is only
+// a lagging standby, so the result is 0 for it.
 func lostWALBytes(v View) int64 {
 	s, flushed := v.Server, flushedWAL(v)
 	expected := []wal.Position{s.Rollback.Flushed}
@@ -126,8 +126,8 @@ func releaseIfRolledBack(v View, c Config) (Decision, bool) {
 	return d, true
 }
 
-// findOverwrittenWALEnd finds the end of the WAL that a fenced primary wrote on rolled-back data, so that the release can
-// record it. After a failure the release goes ahead and records the whole timeline.
+// findOverwrittenWALEnd finds the end of the WAL that a fenced primary wrote on rolled-back data, so that the release
+// can record it. After a failure the release goes ahead and records the whole timeline.
 func findOverwrittenWALEnd(v View) (Decision, bool) {
 	s := v.Server
 	measurable := s.Process == ProcessNone && s.Data == DataReady && v.Retries.lastAttempt(TaskFindWALEnd).Failed == ""
@@ -138,9 +138,9 @@ func findOverwrittenWALEnd(v View) (Decision, bool) {
 		Detail: "finding the end of the local WAL before releasing the lease"}, true
 }
 
-// decideRolledBack decides for a node that has lost WAL while the cluster has no leader. The data is treated like a restored
-// backup: it is started read-only, and it becomes the primary, on a new timeline, only if an operator asks for that or
-// no other member can have data.
+// decideRolledBack decides for a node that has lost WAL while the cluster has no leader. The data is treated like a
+// restored backup: it is started read-only, and it becomes the primary, on a new timeline, only if an operator asks for
+// that or no other member can have data.
 func decideRolledBack(v View, c Config) Decision {
 	why := whyRolledBack(v)
 	if v.Server.Process == ProcessNone {
@@ -181,16 +181,16 @@ func acquireToRelease(v View, why string) Decision {
 	return Decision{Reason: ReasonAcquiring, Detail: why, Wake: leaderlessCycleInterval, Actions: []Action{Acquire{}}}
 }
 
-// acceptsRolledBackData reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so that the
-// acquisition of the lease announces a promotion and thereby resets the recorded positions.
+// acceptsRolledBackData reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so
+// that the acquisition of the lease announces a promotion and thereby resets the recorded positions.
 func acceptsRolledBackData(v View) bool {
 	onlyCopy := memberThatMayHaveData(v) == "" && len(v.Peers) == 0
 	return v.Server.Role == RoleReplica && (failoverRequestedAfterRestore(v) || onlyCopy)
 }
 
-// holdIfAheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only what it
-// has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL as soon as
-// the primary wrote past its position, and its data is not touched. The leader's TimelineInfo must be known.
+// holdIfAheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only
+// what it has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL as
+// soon as the primary wrote past its position, and its data is not touched. The leader's TimelineInfo must be known.
 func holdIfAheadOfPrimary(v View, leader string) (Decision, bool) {
 	timeline := v.Timeline.Branch.History.Tip
 	ahead := v.Timeline.Ahead || v.Server.Rollback.AheadOn == timeline
@@ -213,8 +213,8 @@ func holdIfAheadOfPrimary(v View, leader string) (Decision, bool) {
 	return d, true
 }
 
-// mayHaveOtherTimelineVersion reports whether the local WAL may be another version of a timeline in the leader's history.
-// Neither streaming nor pg_rewind can detect that, so the member must be reinitialized.
+// mayHaveOtherTimelineVersion reports whether the local WAL may be another version of a timeline in the leader's
+// history. Neither streaming nor pg_rewind can detect that, so the member must be reinitialized.
 func mayHaveOtherTimelineVersion(v View) bool {
 	end, overwritten := v.Server.Branch.End, flushedWAL(v).Overwritten
 	for _, s := range v.Timeline.Branch.History.Switches {

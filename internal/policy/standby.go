@@ -54,8 +54,8 @@ func decideAsStandbyLeader(v View, c Config) Decision {
 	return d
 }
 
-// followRemoteCluster keeps the standby leader replicating from the remote cluster. The server stays readable while the remote
-// cluster is unreachable or behind, because the remote cluster may need to fetch the missing WAL from it.
+// followRemoteCluster keeps the standby leader replicating from the remote cluster. The server stays readable while the
+// remote cluster is unreachable or behind, because the remote cluster may need to fetch the missing WAL from it.
 func followRemoteCluster(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStandbyLeader, Wake: c.Dynamic.LoopWait}
 	known, why := leaderTimelineKnown(v, cluster.RemotePrimary)

@@ -1,7 +1,7 @@
 package policy
 
-// decideShutdown decides while the agent is shutting down: it hands leadership to the best member and stops PostgreSQL. While the
-// cluster is paused, it changes nothing.
+// decideShutdown decides while the agent is shutting down: it hands leadership to the best member and stops PostgreSQL.
+// While the cluster is paused, it changes nothing.
 func decideShutdown(v View, c Config) Decision {
 	done := Decision{Reason: ReasonStopped, Detail: "shutdown complete"}
 	if c.Dynamic.Pause {

@@ -50,8 +50,8 @@ func AssessLoss(v View, c Config) LossAssessment {
 	return i
 }
 
-// whyMayLackCommits returns why a member whose WAL ends at the given position may lack acknowledged commits. It returns "" if
-// the member has them all or replication is asynchronous.
+// whyMayLackCommits returns why a member whose WAL ends at the given position may lack acknowledged commits. It returns
+// "" if the member has them all or replication is asynchronous.
 func whyMayLackCommits(v View, c Config, name string, at wal.LSN) string {
 	s := v.Cluster.Sync
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.IsVoter(name) ||

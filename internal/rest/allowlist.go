@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// resolveAllowlist converts an allowlist to networks. Entries that are neither networks nor addresses are resolved as host
-// names.
+// resolveAllowlist converts an allowlist to networks. Entries that are neither networks nor addresses are resolved as
+// host names.
 func resolveAllowlist(ctx context.Context, entries []string, log *slog.Logger) []netip.Prefix {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

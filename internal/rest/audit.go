@@ -23,8 +23,8 @@ type auditLine struct {
 	Seconds   float64 `json:"seconds"`
 }
 
-// writeAuditLog writes the request to the audit log and to the regular log. Requests between members are recorded only if they
-// were not accepted: they are not operator actions, and a failsafe response must not wait for the disk.
+// writeAuditLog writes the request to the audit log and to the regular log. Requests between members are recorded only
+// if they were not accepted: they are not operator actions, and a failsafe response must not wait for the disk.
 func (x *exchange) writeAuditLog() {
 	outcome := auditOutcome(x.statusCode)
 	what := x.req.Method + " " + x.endpoint.Path

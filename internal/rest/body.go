@@ -17,8 +17,8 @@ func badRequest(format string, args ...any) *textResponse {
 	return &textResponse{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// readBody reads the request body, which must have a Content-Length of at most maxRequestSize. It returns nil for a missing
-// optional body.
+// readBody reads the request body, which must have a Content-Length of at most maxRequestSize. It returns nil for a
+// missing optional body.
 func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
 	switch n := x.req.ContentLength; {
 	case n < 0 || n == 0 && x.req.Header.Get("Content-Length") == "" && !optional:
@@ -38,8 +38,8 @@ func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
 	return b, nil
 }
 
-// readJSONObject reads the request body as a single JSON object, which must not be empty unless it is optional. Numbers keep
-// their original text.
+// readJSONObject reads the request body as a single JSON object, which must not be empty unless it is optional. Numbers
+// keep their original text.
 func (x *exchange) readJSONObject(optional bool) (map[string]any, *textResponse) {
 	b, rejection := x.readBody(optional)
 	if rejection != nil || b == nil {
@@ -81,8 +81,8 @@ func simplifyJSONError(err error) error {
 	return errors.New("unexpected end of input")
 }
 
-// rejectMisspelledField rejects a field whose name is close to a known one, because ignoring it would change the meaning of
-// the request. Other unknown fields are ignored, as in Patroni, because clients add their own.
+// rejectMisspelledField rejects a field whose name is close to a known one, because ignoring it would change the
+// meaning of the request. Other unknown fields are ignored, as in Patroni, because clients add their own.
 func rejectMisspelledField(m map[string]any, known ...string) *textResponse {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(known, k) {

@@ -159,8 +159,8 @@ func decodeConfig(stored json.RawMessage) (map[string]any, *textResponse) {
 	return m, nil
 }
 
-// authorizeConfigChange records a configuration change for the audit log, and rejects it if it needs a role that the caller
-// lacks.
+// authorizeConfigChange records a configuration change for the audit log, and rejects it if it needs a role that the
+// caller lacks.
 func (x *exchange) authorizeConfigChange(old, next map[string]any) *textResponse {
 	changes := diffConfigs(old, next)
 	x.auditDetails = configAuditDetails(changes)

@@ -156,8 +156,8 @@ func (a *API) serveRead(x *exchange) {
 	x.writeText(x.endpoint.serve(a, x))
 }
 
-// authorizeRead requires the role read, and responds itself if it returns false. Callers without a role get only the status
-// code of a health check.
+// authorizeRead requires the role read, and responds itself if it returns false. Callers without a role get only the
+// status code of a health check.
 func (a *API) authorizeRead(x *exchange, login loginResult) bool {
 	if x.caller.role >= RoleRead {
 		return true
@@ -173,8 +173,8 @@ func (a *API) authorizeRead(x *exchange, login loginResult) bool {
 	return false
 }
 
-// serveHead responds to HEAD and OPTIONS on a JSON endpoint with the status code that GET would return. Patroni returns 503
-// here, but probes use these methods (see docs/rest.md).
+// serveHead responds to HEAD and OPTIONS on a JSON endpoint with the status code that GET would return. Patroni returns
+// 503 here, but probes use these methods (see docs/rest.md).
 func (a *API) serveHead(x *exchange, first string) {
 	switch c := x.report.Cluster; {
 	case first == "config" && (!c.Config.Present || c.Config.Err != nil), first == "failsafe" && !c.Failsafe.Present:

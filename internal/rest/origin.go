@@ -22,8 +22,8 @@ func (s *settings) checkOrigin(req *http.Request) *textResponse {
 	return nil
 }
 
-// isDNSRebinding reports whether a browser reached a loopback address under a DNS name. A site can point its own name at
-// the loopback address (DNS rebinding), after which its requests count as same-origin.
+// isDNSRebinding reports whether a browser reached a loopback address under a DNS name. A site can point its own name
+// at the loopback address (DNS rebinding), after which its requests count as same-origin.
 func isDNSRebinding(req *http.Request) bool {
 	local, _ := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if req.Header.Get("Origin") == "" || local == nil || !local.IP.IsLoopback() {

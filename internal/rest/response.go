@@ -20,7 +20,8 @@ type cachedStatus struct {
 // statusCacheTTL limits how stale the ages in a cached status can be.
 const statusCacheTTL = 100 * time.Millisecond
 
-// encodedStatus returns the encoded status of r. It encodes it again if the report has changed or the cache has expired.
+// encodedStatus returns the encoded status of r. It encodes it again if the report has changed or the cache has
+// expired.
 func (a *API) encodedStatus(r *Report, now time.Time) (*cachedStatus, error) {
 	if e := a.statusCache.Load(); e != nil && e.report == r && now.Before(e.expiresAt) {
 		return e, nil

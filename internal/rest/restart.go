@@ -121,8 +121,8 @@ func (a *API) deleteRestart(*exchange) *textResponse {
 	return &textResponse{http.StatusOK, "scheduled restart deleted"}
 }
 
-// postReinitialize handles POST /reinitialize. It accepts both from-leader, which Patroni documents, and from_leader, which
-// Patroni's code reads.
+// postReinitialize handles POST /reinitialize. It accepts both from-leader, which Patroni documents, and from_leader,
+// which Patroni's code reads.
 func (a *API) postReinitialize(x *exchange) *textResponse {
 	m, rejection := x.readJSONObject(true)
 	if rejection != nil {

@@ -55,8 +55,8 @@ func (f *loginFailures) isThrottled(now time.Time) bool {
 	return f != nil && f.clearAt.Sub(now) > (loginBurst-1)*loginRefillInterval
 }
 
-// recordAttempt accounts for a login whose credentials were valid or not. It reports whether the client was throttled, in
-// which case the caller must not reveal the outcome, and whether this attempt used up its allowance.
+// recordAttempt accounts for a login whose credentials were valid or not. It reports whether the client was throttled,
+// in which case the caller must not reveal the outcome, and whether this attempt used up its allowance.
 func (t *loginThrottle) recordAttempt(addr netip.Addr, credentials string, valid bool, now time.Time) (throttled, exhausted bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -157,7 +157,8 @@ func (a *API) login(x *exchange) loginResult {
 	if throttled {
 		exempt := betweenMembers && (a.loginThrottle.isPeer(peer) || a.memberHosts.isMemberAddr(x.req.Context(), x.req.RemoteAddr, x.report))
 		if !exempt {
-			x.caller = caller{name: principal.certCommonName, certCommonName: principal.certCommonName, role: x.settings.certificateRole(principal.certCommonName)}
+			x.caller = caller{name: principal.certCommonName, certCommonName: principal.certCommonName,
+				role: x.settings.certificateRole(principal.certCommonName)}
 			return loginThrottled
 		}
 	}

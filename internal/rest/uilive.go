@@ -136,7 +136,8 @@ func (v *uiStreams) newSnapshot(o Overview) (*uiSnapshot, error) {
 		o.Members[i].LeaseLeft = 0
 	}
 	stable, err := marshalJSON(o)
-	return &uiSnapshot{overviewEvent: formatServerSentEvent("overview", now), history: v.history, fingerprint: contentHash(stable) + v.history.contentHash}, err
+	return &uiSnapshot{overviewEvent: formatServerSentEvent("overview", now), history: v.history,
+		fingerprint: contentHash(stable) + v.history.contentHash}, err
 }
 
 // equal reports whether p and next have the same content.
@@ -158,7 +159,8 @@ func contentHash(b []byte) string {
 	return hex.EncodeToString(s[:8])
 }
 
-// formatServerSentEvent formats a server-sent event. The data must not contain line breaks, which holds for compact JSON.
+// formatServerSentEvent formats a server-sent event. The data must not contain line breaks, which holds for compact
+// JSON.
 func formatServerSentEvent(name string, data []byte) []byte {
 	return bytes.Join([][]byte{[]byte("event: " + name + "\ndata: "), data, []byte("\n\n")}, nil)
 }

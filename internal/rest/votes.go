@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// WhyVotesMissing returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without a
-// leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. statuses must
+// WhyVotesMissing returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without
+// a leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. statuses must
 // include every member of c.Known(true) that responds.
 func WhyVotesMissing(c cluster.Cluster, candidate string, statuses []PollResult) string {
 	own := failsafeStatusOf(candidate, statuses)

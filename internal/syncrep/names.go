@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Names is a sorted set of member names. Names are case-insensitive, as in PostgreSQL and Patroni. Create one with NewNames.
-// Methods do not modify the receiver.
+// Names is a sorted set of member names. Names are case-insensitive, as in PostgreSQL and Patroni. Create one with
+// NewNames. Methods do not modify the receiver.
 type Names []string
 
 // NewNames returns the set of the given names.

@@ -7,8 +7,8 @@ import (
 )
 
 // Plan returns the steps that lead from s to w, or none if there is nothing to do. Execute only the first step and then
-// call Plan again, because later steps depend on the state observed after it. If the error wraps ErrNoSafeStep, the returned
-// steps are the safe prefix of the plan.
+// call Plan again, because later steps depend on the state observed after it. If the error wraps ErrNoSafeStep, the
+// returned steps are the safe prefix of the plan.
 func Plan(s State, w Target) ([]Step, error) {
 	s.Acks.Count = min(s.Acks.Count, len(s.Acks.Members))
 	p := &planner{State: s, Target: w, confirmedStandbys: len(w.Ready.intersect(s.Acks.Members))}
@@ -50,8 +50,8 @@ func (p *planner) fail(format string, args ...any) {
 	}
 }
 
-// planSyncKeyChange plans a change of the `sync` key. While fewer standbys are confirmed than a commit needs, an election must
-// involve more voters; if pending is true, the shortfall is added to quorum.
+// planSyncKeyChange plans a change of the `sync` key. While fewer standbys are confirmed than a commit needs, an
+// election must involve more voters; if pending is true, the shortfall is added to quorum.
 func (p *planner) planSyncKeyChange(quorum int, voters Names, pending bool) {
 	switch {
 	case quorum < 0 || quorum > 0 && quorum >= len(voters):
@@ -118,14 +118,16 @@ func (p *planner) run() {
 	if connected := p.Acks.Members.intersect(p.Active); p.confirmedStandbys == 0 && len(connected) > 0 {
 		p.confirmedStandbys = min(len(connected), len(p.Votes.Voters)-p.Votes.Quorum) // the number that the quorum already relies on
 	}
-	for _, phase := range []func(){p.finishInterruptedChange, p.finishCountChange, p.removeInactiveStandbys, p.addActiveStandbys, p.adjustAckCount} {
+	for _, phase := range []func(){p.finishInterruptedChange, p.finishCountChange,
+		p.removeInactiveStandbys, p.addActiveStandbys, p.adjustAckCount} {
 		if phase(); p.err != nil {
 			return
 		}
 	}
 }
 
-// makeOldLeaderVoter turns the former leader into a voter. If no synchronous standbys are set, commits first wait for the voters.
+// makeOldLeaderVoter turns the former leader into a voter. If no synchronous standbys are set, commits first wait for
+// the voters.
 func (p *planner) makeOldLeaderVoter() {
 	voters := p.Votes.Voters.without(Names{p.Leader}).with(p.Votes.Leader)
 	if len(p.Acks.Members) == 0 {
@@ -134,7 +136,8 @@ func (p *planner) makeOldLeaderVoter() {
 	p.setVotes(Votes{Leader: p.Leader, Quorum: p.Votes.Quorum, Voters: voters})
 }
 
-// finishInterruptedChange completes a change that was interrupted halfway, leaving Acks.Members and the voters different.
+// finishInterruptedChange completes a change that was interrupted halfway, leaving Acks.Members and the voters
+// different.
 func (p *planner) finishInterruptedChange() {
 	acks, voters := p.Acks.Members, p.Votes.Voters
 	switch {
@@ -184,8 +187,8 @@ func (p *planner) finishCountChange() {
 	}
 }
 
-// removeInactiveStandbys removes standbys that are no longer active: first as many as the quorum can spare, then the rest by
-// lowering Acks.Count.
+// removeInactiveStandbys removes standbys that are no longer active: first as many as the quorum can spare, then the
+// rest by lowering Acks.Count.
 func (p *planner) removeInactiveStandbys() {
 	inactive := p.Acks.Members.without(p.Active)
 	if len(inactive) == 0 {

@@ -14,8 +14,8 @@ var (
 	listElementPattern  = regexp.MustCompile(`\s*(?:"((?:[^"]|"")*)"|([^\s,"]+))\s*(,|$)`)
 )
 
-// FormatStandbyNames formats a as a value of synchronous_standby_names, as Patroni does. If all is true, every member must
-// acknowledge a commit; otherwise any Count of them.
+// FormatStandbyNames formats a as a value of synchronous_standby_names, as Patroni does. If all is true, every member
+// must acknowledge a commit; otherwise any Count of them.
 func (a Acks) FormatStandbyNames(all bool) string {
 	names := make([]string, len(a.Members))
 	for i, n := range a.Members {

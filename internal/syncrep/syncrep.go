@@ -3,8 +3,8 @@
 //
 // The state lives in two places that cannot be updated atomically: PostgreSQL's synchronous_standby_names ([Acks]) and
 // the `sync` key in the DCS ([Votes]). The leader may crash between any two steps, so every step preserves the
-// invariant that [State.CheckSafe] checks: each set of standbys that can acknowledge a commit intersects each set that can
-// elect a new leader.
+// invariant that [State.CheckSafe] checks: each set of standbys that can acknowledge a commit intersects each set that
+// can elect a new leader.
 package syncrep
 
 import (
@@ -84,8 +84,8 @@ func (s State) CheckSafe(leader string) error {
 	return nil
 }
 
-// NextStep returns the next step from s toward w. Its kind is StepNone if there is nothing to do, or if more standbys must
-// catch up first. Call NextStep again after the step has taken effect or failed.
+// NextStep returns the next step from s toward w. Its kind is StepNone if there is nothing to do, or if more standbys
+// must catch up first. Call NextStep again after the step has taken effect or failed.
 func NextStep(s State, w Target) Step {
 	switch {
 	case w.Strict && len(w.Active) == 0:
@@ -130,8 +130,8 @@ func (s State) blockCommitsStep(leader string) Step {
 	return Step{Kind: StepAcks, Acks: next}
 }
 
-// nextRequiringAll implements NextStep for the mode in which every synchronous standby acknowledges every commit, so that
-// any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
+// nextRequiringAll implements NextStep for the mode in which every synchronous standby acknowledges every commit, so
+// that any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
 func (s State) nextRequiringAll(w Target) Step {
 	keep, all := s.Votes.Voters.intersect(w.Active).without(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
 	if s.Votes.Leader != w.Leader || s.Votes.Quorum != 0 || !keep.Equal(s.Votes.Voters) {
@@ -221,9 +221,9 @@ func (v Votes) AfterTakeover(next, last string) Votes {
 	return v
 }
 
-// AfterPromotion returns the state in which next may start to accept writes after a failover. Its commits wait for enough of
-// the other members that any winner of an election under the current votes has them, and for at least count. If there
-// are no voters, only the leader itself or a candidate named by an operator may be promoted.
+// AfterPromotion returns the state in which next may start to accept writes after a failover. Its commits wait for
+// enough of the other members that any winner of an election under the current votes has them, and for at least count.
+// If there are no voters, only the leader itself or a candidate named by an operator may be promoted.
 func (s State) AfterPromotion(next string, count int) State {
 	s.Acks.Members = s.Votes.Voters.with(s.Votes.Leader).without(Names{next})
 	all := len(s.Acks.Members)

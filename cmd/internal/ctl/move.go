@@ -157,7 +157,8 @@ func (s *session) resolveLeaderAndCandidate(m *leaderChange) (err error) {
 			return fmt.Errorf("Member %s is not the leader of cluster %s", m.leader, s.config.Scope)
 		}
 	}
-	// Like patronictl, offer candidates based on the member keys alone. policy.EvaluateCandidates decides who is eligible.
+	// Like patronictl, offer candidates based on the member keys alone. policy.EvaluateCandidates decides who is
+	// eligible.
 	var names []string
 	for _, o := range s.clusterState.Members {
 		if o.Name != leaderName && !o.Tags.NoFailover() {
