@@ -209,7 +209,7 @@ func cutSite(t *testing.T, all clients, cut, left site, outage time.Duration) {
 	for _, d := range cut.Nodes {
 		log, err := os.ReadFile(d.LogPath())
 		require.NoError(t, err)
-		require.Contains(t, string(log), "rewound source=remote/primary", d.Name)
+		require.Contains(t, string(log), "pg_rewind completed source=remote/primary", d.Name)
 	}
 }
 
