@@ -42,6 +42,8 @@ type Node interface {
 }
 
 // Types that the handler serves and the client returns. Package api documents them.
+//
+//nolint:revive // The comment applies to the whole group.
 type (
 	Report              = api.Report
 	Histogram           = api.Histogram

@@ -111,7 +111,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	c, _, err := config.LoadForCLI(write("pg1.yml", strings.ReplaceAll(localConfig, "DIR", dir)), "", environ)
 	require.NoError(t, err)
 
-	sources := fmt.Sprint(localConfig, dcsKeys, environ, " canary-ops-file canary-etcd-file")
+	sources := localConfig + fmt.Sprint(dcsKeys, environ) + " canary-ops-file canary-etcd-file"
 	const superuser = `canary "quoted" <super>`
 	known := strings.Join(regexp.MustCompile(`canary[\w-]+`).FindAllString(sources, -1), " ")
 	leak := fmt.Sprintf("marker %s %s %q\n%s", known, superuser, superuser, foreignSecrets)

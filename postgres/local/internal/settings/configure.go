@@ -236,8 +236,8 @@ func (m *Manager) configAfterCrash(c *configChange, wanted configItems) configIt
 	return ran
 }
 
-// lastWorkingConfig returns the last working configuration with the current address, and the changed items that exist only in
-// files that it would overwrite.
+// lastWorkingConfig returns the last working configuration, with port, listen_addresses and cluster_name from wanted.
+// onlyCopies names the ALTER SYSTEM changes and manual edits that reverting to it would destroy.
 func (m *Manager) lastWorkingConfig(c *configChange, wanted configItems) (ran configItems, onlyCopies []string) {
 	ran = m.history.LastWorking.withValuesFrom(wanted, "port", "listen_addresses", "cluster_name")
 	if c.role == postgres.RolePrimary {

@@ -75,7 +75,7 @@ func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *
 	return nil
 }
 
-// expediter is the state of one call of Expedite.
+// expediter tracks the child processes that delay one PostgreSQL shutdown.
 type expediter struct {
 	dataDir            string
 	log                *slog.Logger
