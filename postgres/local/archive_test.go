@@ -37,6 +37,12 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	a.must(a.PrepareCluster(t.Context()))
 	b := newRig(t, "15", nil)
 	b.must(b.Clone(t.Context(), a.source(), nil))
+	cloned, _ := filepath.Glob(b.dir.WALFile("00000001*"))
+	require.NotEmpty(t, cloned)
+	for _, path := range cloned {
+		require.FileExists(t, b.dir.Join("pg_wal", "archive_status", filepath.Base(path)+".done"),
+			"the segment would be archived again after a promotion")
+	}
 	b.start(postgres.RoleReplica, settings(b), a.asUpstream())
 	b.must(b.slotsAt(map[string]wal.LSN{"lost": 1}))
 	segment := func() string { return a.sql("SELECT pg_walfile_name(pg_switch_wal())") }

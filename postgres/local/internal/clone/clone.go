@@ -249,10 +249,34 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	if err := cl.verifyBackup(ctx, dir); err != nil {
 		return external, err
 	}
+	if err := markSegmentsArchived(filepath.Join(dir, "pg_wal")); err != nil {
+		return external, err
+	}
 	if err := fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")); err != nil {
 		return external, err
 	}
 	return external, datadir.WriteStandbySignal(dir, datadir.CopiedSignalContent)
+}
+
+// markSegmentsArchived marks the WAL segments of a base backup as archived. pg_basebackup does so for all but the last
+// one. After a promotion, PostgreSQL would archive that segment again, and if archive_command rejects duplicates, no
+// later segment would ever be archived (hazard B12).
+func markSegmentsArchived(walDir string) error {
+	segments, err := filepath.Glob(filepath.Join(fsutil.GlobEscape(walDir), strings.Repeat("[0-9A-F]", 24)))
+	if err != nil {
+		return err
+	}
+	for _, path := range segments {
+		info, err := os.Stat(path)
+		if err != nil {
+			return err
+		}
+		status := filepath.Join(walDir, "archive_status", filepath.Base(path)+".done")
+		if _, err := fsutil.WriteFile(status, nil, info.Mode().Perm()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // explainNoSpace adds advice to a disk-full error.
