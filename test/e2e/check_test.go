@@ -203,12 +203,9 @@ func (c *checkedCluster) faults() []brokenCluster {
 		remedy: "compact and defragment etcd, then disarm its alarm",
 		code:   "dcs_write_failed", evidence: "database space exceeded",
 		inject: func() func() {
-			etcd := c.Store.(interface {
-				Fill(most int) error
-				Empty() error
-			})
-			require.NoError(t, etcd.Fill(16<<20))
-			return func() { require.NoError(t, etcd.Empty()) }
+			etcd := c.Etcd()
+			require.NoError(t, etcd.ExhaustQuota(16<<20))
+			return func() { require.NoError(t, etcd.RecoverQuota()) }
 		},
 	}, {
 		cause:  "etcd is down",

@@ -17,7 +17,7 @@ func TestDCSRestoredFromSnapshot(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()
 	c.AwaitReady()
-	restore := c.Store.(interface{ Snapshot(int) func() }).Snapshot(0)
+	restore := c.Etcd().Snapshot(0)
 
 	value := func(key string) string {
 		k, _ := c.Store.Get(key)

@@ -23,11 +23,8 @@ func TestStoreFull(t *testing.T) {
 	})
 	w := c.StartWriter()
 	began := time.Now()
-	etcd := c.Store.(interface {
-		Fill(most int) error
-		Empty() error
-	})
-	require.NoError(t, etcd.Fill(16<<20))
+	etcd := c.Etcd()
+	require.NoError(t, etcd.ExhaustQuota(16<<20))
 	rig.Eventually(t, 20*time.Second, "failsafe mode is active", func() bool {
 		_, body := leader.Get("/patroni")
 		return body["failsafe_mode_is_active"] == true
@@ -44,7 +41,7 @@ func TestStoreFull(t *testing.T) {
 	require.Less(t, w.AwaitLongestOutage(began, 20*time.Second), delayedSwitchover)
 	require.True(t, leader.IsPrimary())
 
-	require.NoError(t, etcd.Empty())
+	require.NoError(t, etcd.RecoverQuota())
 	rig.Eventually(t, 30*time.Second, "failsafe mode ends", func() bool {
 		_, body := leader.Get("/patroni")
 		return leader.IsPrimary() && body["failsafe_mode_is_active"] != true

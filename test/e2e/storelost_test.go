@@ -18,7 +18,7 @@ func TestStoreLosesItsKeys(t *testing.T) {
 	c.AwaitReady()
 	w := c.StartWriter()
 	leader := c.AwaitLeader()
-	c.Store.(interface{ Wipe(int) }).Wipe(0) // etcd
+	c.Etcd().Wipe(0)
 	rig.Eventually(t, 20*time.Second, "failsafe mode is active", func() bool {
 		_, body := leader.Get("/patroni")
 		return body["failsafe_mode_is_active"] == true

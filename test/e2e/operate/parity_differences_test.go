@@ -16,6 +16,8 @@ func differences() []difference {
 	return []difference{
 		{`.*`, "/pgregent", `\(absent\)`, `\{.*`,
 			"pgregent's status is an additional object next to Patroni's fields"},
+		{`.* GET /config.*`, "/postgresql/parameters/archive_command", `"/bin/true"`, `"<redacted>"`,
+			"commands often contain credentials, so only an authenticated administrator sees them"},
 		{`.*/metrics`, "metric patroni_version", `gauge\{.*\} 0401\d\d;`, `gauge\{.*\} 040100;`,
 			"the Patroni protocol version that pgregent implements; pgregent's version has its own metric"},
 		{`.*`, "Content-Type", `text/html(;charset=utf-8)?`, `text/plain; charset=utf-8`,
