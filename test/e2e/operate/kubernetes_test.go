@@ -33,7 +33,10 @@ func TestKubernetes(t *testing.T) {
 	for i, name := range []string{"theirs", "ours"} {
 		s := &side{name: name, Cluster: rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: idleTimes,
 			ExtraConfig: fastCopy,
-			StoreType:   "kubernetes", Scope: name, ProxyDCS: true,
+			// Autovacuum analyzes the catalogs a minute after the start. Every member would then publish a new WAL
+			// position, possibly within the measurement period in one cluster and outside it in the other.
+			Parameters: []string{`autovacuum: "off"`},
+			StoreType:  "kubernetes", Scope: name, ProxyDCS: true,
 			Kubernetes: &rig.Kubernetes{Cluster: servers, Server: i}})}
 		if i == 0 {
 			p.patroni = s
