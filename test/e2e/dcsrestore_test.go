@@ -31,9 +31,15 @@ func TestDCSRestoredFromSnapshot(t *testing.T) {
 	require.NoError(t, c.Store.Put("config", string(config)))
 	c.AwaitReady() // It now includes the synchronous standby.
 
-	// The lease record dates the other keys, so it has to advance beyond the snapshot.
-	record := value("lease")
-	rig.Eventually(t, 60*time.Second, "the lease is renewed", func() bool { return value("lease") != record })
+	// The lease record dates the other keys, so a member has to know a record that is newer than the snapshot. The
+	// second renewal shows that the leader has received the response to the first.
+	for range 2 {
+		record := value("lease")
+		rig.Eventually(t, 60*time.Second, "the lease is renewed", func() bool {
+			now := value("lease")
+			return now != "" && now != record
+		})
+	}
 
 	restore()
 	rig.Eventually(t, 60*time.Second, "the configuration is written back", func() bool {
