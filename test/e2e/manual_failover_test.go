@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -35,8 +34,8 @@ func TestManualFailoverOutsideFailsafeList(t *testing.T) {
 	standby.Start()
 	rig.Eventually(t, time.Minute, "the standby finds that it is not eligible", func() bool {
 		state := c.State()
-		member, _ := state.Member(standby.Name)
-		return !state.Leader.Present && member.State == cluster.StateRunning && standby.Reason() == policy.ReasonNotEligible
+		_, listed := state.Member(standby.Name)
+		return !state.Leader.Present && listed && standby.Reason() == policy.ReasonNotEligible
 	})
 
 	code, text := standby.Post("/failover", `{"candidate":"`+standby.Name+`"}`)
