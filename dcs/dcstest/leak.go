@@ -1,6 +1,7 @@
 package dcstest
 
 import (
+	"reflect"
 	"runtime/pprof"
 	"strings"
 )
@@ -21,14 +22,17 @@ func (e *env) storeGoroutines() map[string]string {
 
 // isHarnessGoroutine reports whether a goroutine belongs to the test runner, a Proxy or the server.
 func (e *env) isHarnessGoroutine(stack string) bool {
-	for _, mark := range append([]string{"testing.(*T).Run(", "testing.runTests", "dcstest.(*Proxy).",
-		"dcstest.(*link)."}, e.h.Ignore...) {
+	marks := []string{"testing.(*T).Run(", "testing.runTests", methodsOf[Proxy](), methodsOf[proxyConn]()}
+	for _, mark := range append(marks, e.h.Ignore...) {
 		if strings.Contains(stack, mark) {
 			return true
 		}
 	}
 	return false
 }
+
+// methodsOf returns the prefix that the methods of *T have in a stack trace.
+func methodsOf[T any]() string { return "dcstest.(*" + reflect.TypeFor[T]().Name() + ")." }
 
 // wantNoNewGoroutines asserts that all goroutines that are not in before exit soon.
 func (e *env) wantNoNewGoroutines(before map[string]string) {

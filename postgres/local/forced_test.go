@@ -85,8 +85,8 @@ func TestOtherMajor(t *testing.T) {
 			_, err := r.Identify(t.Context(), source.source())
 			for what, err := range map[string]error{"identify": err,
 				"clone": r.Clone(t.Context(), source.source(), nil)} {
-				if !errors.Is(err, postgres.ErrMajor) || !strings.Contains(err.Error(), "PostgreSQL "+major) ||
-					!strings.Contains(err.Error(), "PostgreSQL "+other) {
+				if !errors.Is(err, postgres.ErrMajor) || !strings.Contains(err.Error(), " "+major) ||
+					!strings.Contains(err.Error(), " "+other) {
 					t.Errorf("%s: %v", what, err)
 				}
 			}

@@ -66,7 +66,7 @@ func TestExternalDirectories(t *testing.T) {
 		!fsutil.Exists(filepath.Join(sourceDir, "PG_15_202209061")) {
 		t.Errorf("the rejected clone left %v", left)
 	}
-	mapped := "--tablespace-mapping=" + sourceDir + "=" + here
+	mapped := "--tablespace-mapping=" + strings.ReplaceAll(sourceDir, "=", `\=`) + "=" + here
 	b.reconfigure(func(c *Config) { c.BasebackupOptions = append(c.BasebackupOptions, mapped) })
 	b.follow(a)
 	if to, err := os.Readlink(b.dir.Join("pg_wal")); err != nil || to != filepath.Join(space, "wal") {

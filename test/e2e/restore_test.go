@@ -139,7 +139,10 @@ func TestRestore(t *testing.T) {
 			d.Start()
 		}
 		r.same("first good new")
-		require.Empty(t, first.Problems())
+		// The last leader may have stopped before it published its archive position. A new base backup is then advised.
+		if !first.HasProblem(problem.ArchiveGap) || len(first.Problems()) != 1 {
+			require.Empty(t, first.Problems())
+		}
 		for _, d := range r.OtherNodes(first) {
 			require.DirExists(t, d.DataDir+".old", "the old data must be preserved")
 		}

@@ -239,13 +239,16 @@ func TestPostInit(t *testing.T) {
 		_, err := os.Stat(filepath.Join(failed, "PG_VERSION"))
 		return err == nil
 	})
-	rig.Eventually(t, 10*time.Second, "the full disk is reported", func() bool {
+	rig.Eventually(t, 10*time.Second, "the script's error is reported", func() bool {
 		return strings.Contains(fmt.Sprint(fenceOf(t, bad)["detail"]), "no such schema")
 	})
-	for _, key := range []string{"initialize", "leader", "lease", "config"} {
+	for _, key := range []string{"initialize", "leader", "config"} {
 		_, err := c.Store.Get(key)
 		require.ErrorContains(t, err, "absent", key)
 	}
+	record, err := c.Store.Get("lease")
+	require.NoError(t, err)
+	require.Contains(t, record.Value, `"void":true`)
 	require.NoDirExists(t, bad.DataDir)
 	good.Start()
 	c.AwaitHealthy(40 * time.Second)

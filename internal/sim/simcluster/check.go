@@ -299,12 +299,12 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 	}
 	t.nonceByEpoch[rec.Epoch] = rec.Nonce
 	delete(t.releasedNonceByEpoch, rec.Epoch)
-	if known {
-		w.checkHandover(s.sender, before, old)
-	}
 	now := s.senderClock + w.now - s.simTime // its host may have rebooted since
 	waited := s.observation.wasObserved && s.observation.version == was.Version &&
 		now-s.observation.firstSeenAt >= time.Duration(old.TTL)
+	if known {
+		w.checkHandover(s.sender, before, old, waited && now-s.observation.firstSeenAt > 2*time.Duration(old.TTL))
+	}
 	switch {
 	case known && old.State == lease.StateReleased:
 	case known && old.Nonce == rec.Nonce && s.hadNoOpenEpoch:
@@ -332,8 +332,9 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 
 // checkHandover checks I15: after a clean shutdown that recorded the end of the WAL, no member with less WAL acquires
 // the lease while the previous leader could resume, unless an operator requested a failover or tagged that leader
-// nofailover. A release that was restored from a backup of the DCS does not count.
-func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
+// nofailover. A release that was restored from a backup of the DCS does not count. overdue reports whether n has seen
+// the release for more than twice the ttl.
+func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, overdue bool) {
 	metadata, _ := cluster.ParseLeaseMetadata(old.Metadata)
 	end := metadata.End
 	if old.State != lease.StateReleased || old.Epoch < w.oracle.highestEpoch || end.LSN == 0 || old.Holder == n.name ||
@@ -345,6 +346,9 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 	}
 	if last := w.nodeOf(old.Holder); last.rolledBackAt != 0 && last.disk.walTip != nil && last.disk.walTip.lsn < end.LSN {
 		return // The last leader was rolled back and cannot resume either.
+	}
+	if last := w.nodeOf(old.Holder); overdue && (last.agent == nil || last.agent.frozenUntil > w.now || !last.canReachDCS()) {
+		return // The last leader still has a member key, but cannot act, and the others have stopped waiting for it.
 	}
 	c := dcsstate.Decode(before)
 	last, exists := c.Member(old.Holder)
