@@ -192,6 +192,9 @@ func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	if _, isLeader := n.lease.LatestEpoch(); isLeader { // It is about to be promoted, so the cluster is waiting for it.
 		limit = n.config.StartTimeout()
 	}
+	if n.awaitsPromotion() { // A hot standby would show its unreplicated commits too (hazard B4).
+		settings.RejectClients = n.syncRep.HoldClients(n.wasLastPrimary())
+	}
 	n.server.ExpectExit(false)
 	n.tasks.start(ctx, policy.TaskStartReplica, a.Member, func(ctx context.Context, _ *task) error {
 		return n.startReplica(ctx, settings, up, limit)

@@ -155,8 +155,7 @@ func (n *Node) trackHungRestore() {
 // that the next leader has every commit. If there is no sync key yet, as in a former standby cluster, commits block
 // until a synchronous standby is chosen.
 func (n *Node) setSyncStandbysForPromotion(ctx context.Context) error {
-	key := n.store.Sync
-	if n.syncRep.HoldClients(strings.EqualFold(key.Leader, n.cfg.Name) || n.lineage.IsOwnTimeline()) {
+	if n.syncRep.HoldClients(n.wasLastPrimary()) {
 		s := n.config.Settings.For(n.roleName(postgres.RoleReplica))
 		s.RejectClients = true
 		if _, err := n.postgres.ApplySettings(ctx, s, postgres.RoleReplica, postgres.Upstream{Keep: true}); err != nil {
@@ -164,4 +163,15 @@ func (n *Node) setSyncStandbysForPromotion(ctx context.Context) error {
 		}
 	}
 	return n.syncRep.SetStandbyNamesToVoters(ctx)
+}
+
+// wasLastPrimary reports whether this node may have accepted the cluster's latest writes.
+func (n *Node) wasLastPrimary() bool {
+	return strings.EqualFold(n.store.Sync.Leader, n.cfg.Name) || n.lineage.IsOwnTimeline()
+}
+
+// awaitsPromotion reports whether a replica on this node is going to be promoted.
+func (n *Node) awaitsPromotion() bool {
+	_, isLeader := n.lease.LatestEpoch()
+	return isLeader && !n.config.StandbyCluster
 }

@@ -167,7 +167,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	n.slots.FinishMemberRemoval(ctx)
 	if role, up := n.runningRoleAndUpstream(); role != postgres.RoleUnknown {
 		settings := n.config.Settings.For(n.roleName(role))
-		settings.RejectClients = n.lineage.RejectClients && role == postgres.RolePrimary
+		settings.RejectClients = n.lineage.RejectClients && (role == postgres.RolePrimary || n.awaitsPromotion())
 		n.postgres.ReconcileSettings(ctx, settings, role, up, func() {
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
