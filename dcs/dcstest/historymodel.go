@@ -111,10 +111,31 @@ func (r *historyRecorder) record(client int, call time.Duration, in historyInput
 	r.ops = append(r.ops, porcupine.Operation{ClientId: client, Input: in, Call: int64(call), Output: out, Return: end})
 }
 
+// boundObservedWrites ends each call with an unknown outcome at the first read that returned one of its values. Values
+// are unique, so the call had taken effect by then. The search is exponential in the number of calls that never end.
+func (r *historyRecorder) boundObservedWrites() {
+	for i := range r.ops {
+		write := &r.ops[i]
+		if !write.Output.(historyOutput).unknown {
+			continue
+		}
+		for _, read := range r.ops {
+			seen := read.Output.(historyOutput).seen
+			for key, value := range write.Input.(historyInput).put {
+				if value != "" && seen[key] == value {
+					write.Return = min(write.Return, max(read.Return, write.Call))
+				}
+			}
+		}
+	}
+}
+
 // checkLinearizable fails the case unless the history is linearizable.
 func (e *env) checkLinearizable(rec *historyRecorder) {
 	e.Helper()
-	switch porcupine.CheckOperationsTimeout(historyModel(), rec.ops, 30*time.Second) {
+	rec.boundObservedWrites()
+	const timeout = 3 * time.Minute
+	switch porcupine.CheckOperationsTimeout(historyModel(), rec.ops, timeout) {
 	case porcupine.Ok:
 	case porcupine.Illegal:
 		for _, op := range rec.ops {
@@ -123,6 +144,6 @@ func (e *env) checkLinearizable(rec *historyRecorder) {
 		}
 		e.Errorf("the %d calls are not linearizable", len(rec.ops))
 	case porcupine.Unknown:
-		e.Errorf("the history of %d calls could not be checked in 30 s", len(rec.ops))
+		e.Errorf("the history of %d calls could not be checked in %v", len(rec.ops), timeout)
 	}
 }
