@@ -270,10 +270,12 @@ func historyGone(f *apiProxy) {
 	f.must(err)
 	<-wake
 	var gone atomic.Int32
+	reopened := make(chan struct{}, 2)
 	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if !r.URL.Query().Has("watch") || gone.Add(1) > 2 {
 			return false
 		}
+		reopened <- struct{}{}
 		_, _ = io.WriteString(w, `{"type":"ERROR","object":{"kind":"Status","code":410,"reason":"Expired"}}`)
 		return true
 	})
@@ -284,7 +286,9 @@ func historyGone(f *apiProxy) {
 	case <-time.After(10 * time.Second):
 		f.Error("the watch did not fire")
 	}
-	if gone.Load() == 0 {
+	select { // The store's own write can wake the watch first.
+	case <-reopened:
+	case <-time.After(time.Minute):
 		f.Error("the stream was not reopened")
 	}
 }
