@@ -13,22 +13,22 @@ import (
 	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
-// Etcd implements Store through etcd's HTTP gateway.
-type Etcd struct {
+// etcd implements Store through etcd's HTTP gateway.
+type etcd struct {
 	*etcdserver.Cluster
 	prefix string
 }
 
 // Etcd returns the DCS of a cluster that uses etcd.
-func (c *Cluster) Etcd() *Etcd { return c.Store.(*Etcd) }
+func (c *Cluster) Etcd() *etcd { return c.Store.(*etcd) }
 
-func newEtcd(t testing.TB, o Options, prefix string) *Etcd {
+func newEtcd(t testing.TB, o Options, prefix string) *etcd {
 	args := o.EtcdArgs
 	if args == nil {
 		args = []string{"--heartbeat-interval=50", "--election-timeout=500"}
 	}
 	if o.EtcdServers != nil {
-		return &Etcd{o.EtcdServers, prefix}
+		return &etcd{o.EtcdServers, prefix}
 	}
 	servers := etcdserver.Options{Members: o.DCSServers, Args: args}
 	if o.Namespace != nil {
@@ -37,10 +37,10 @@ func newEtcd(t testing.TB, o Options, prefix string) *Etcd {
 	if o.Machines != nil {
 		servers.Host = SwitchAddress
 	}
-	return &Etcd{etcdserver.StartWith(t, servers), prefix}
+	return &etcd{etcdserver.StartWith(t, servers), prefix}
 }
 
-func (e *Etcd) Section(addrs []string, only bool) string {
+func (e *etcd) Section(addrs []string, only bool) string {
 	s := "etcd3:\n  hosts: [" + strings.Join(addrs, ", ") + "]"
 	if only { // disable endpoint discovery
 		s += "\n  use_proxies: true"
@@ -48,7 +48,7 @@ func (e *Etcd) Section(addrs []string, only bool) string {
 	return s
 }
 
-func (e *Etcd) Addrs(int) []string {
+func (e *etcd) Addrs(int) []string {
 	out := make([]string, e.Servers())
 	for i := range out {
 		out[i] = e.Addr(i)
@@ -56,10 +56,10 @@ func (e *Etcd) Addrs(int) []string {
 	return out
 }
 
-func (e *Etcd) Get(key string) (Key, error) { return e.getAtRevision(key, 0) }
+func (e *etcd) Get(key string) (Key, error) { return e.getAtRevision(key, 0) }
 
 // getAtRevision reads a key at a revision, or its current value if revision is 0.
-func (e *Etcd) getAtRevision(key string, revision uint64) (Key, error) {
+func (e *etcd) getAtRevision(key string, revision uint64) (Key, error) {
 	var out struct {
 		Kvs []struct {
 			Value       []byte `json:"value"`
@@ -80,7 +80,7 @@ func (e *Etcd) getAtRevision(key string, revision uint64) (Key, error) {
 
 // KeyHistory returns all versions of a key since its creation, newest first. s must be an etcd store.
 func KeyHistory(s Store, key string) (all []Key, err error) {
-	e, revision := s.(*Etcd), uint64(0)
+	e, revision := s.(*etcd), uint64(0)
 	for {
 		k, err := e.getAtRevision(key, revision)
 		if errors.Is(err, errKeyNotFound) && len(all) > 0 {
@@ -92,19 +92,19 @@ func KeyHistory(s Store, key string) (all []Key, err error) {
 	}
 }
 
-func (e *Etcd) Put(key, value string) error {
+func (e *etcd) Put(key, value string) error {
 	return e.request("/v3/kv/put", map[string]any{"key": e.encodedKey(key), "value": []byte(value)}, nil)
 }
 
-func (e *Etcd) Delete(key string) error {
+func (e *etcd) Delete(key string) error {
 	return e.request("/v3/kv/deleterange", map[string]any{"key": e.encodedKey(key)}, nil)
 }
 
-func (e *Etcd) EndSession(k Key) error {
+func (e *etcd) EndSession(k Key) error {
 	return e.request("/v3/lease/revoke", map[string]any{"ID": k.Session}, nil)
 }
 
-func (e *Etcd) Requests() (total float64, err error) {
+func (e *etcd) Requests() (total float64, err error) {
 	for i := range e.Servers() {
 		text, err := requestText(http.MethodGet, e.MetricsURL(i)+"/metrics", nil)
 		if err != nil {
@@ -115,14 +115,14 @@ func (e *Etcd) Requests() (total float64, err error) {
 	return total, nil
 }
 
-func (e *Etcd) Servers() int  { return len(e.URLs()) }
-func (e *Etcd) Agent(int) int { return -1 }
-func (e *Etcd) encodedKey(name string) string {
+func (e *etcd) Servers() int  { return len(e.URLs()) }
+func (e *etcd) Agent(int) int { return -1 }
+func (e *etcd) encodedKey(name string) string {
 	return base64.StdEncoding.EncodeToString([]byte(e.prefix + name))
 }
 
 // Leader queries every member, because some may be down.
-func (e *Etcd) Leader() int {
+func (e *etcd) Leader() int {
 	for i, url := range e.URLs() {
 		var out struct {
 			Header struct {
@@ -139,7 +139,7 @@ func (e *Etcd) Leader() int {
 }
 
 // ExhaustQuota writes filler keys until etcd exceeds its space quota and rejects writes. It gives up after most bytes.
-func (e *Etcd) ExhaustQuota(most int) error {
+func (e *etcd) ExhaustQuota(most int) error {
 	const size = 256 << 10
 	for i := 0; i*size < most; i++ {
 		key := fmt.Appendf(nil, "filler/%d", i)
@@ -152,7 +152,7 @@ func (e *Etcd) ExhaustQuota(most int) error {
 }
 
 // RecoverQuota undoes ExhaustQuota as an operator would: delete, compact, defragment, and disarm the alarm.
-func (e *Etcd) RecoverQuota() error {
+func (e *etcd) RecoverQuota() error {
 	var out struct {
 		Header struct {
 			Revision string `json:"revision"`
@@ -190,7 +190,7 @@ func (e *Etcd) RecoverQuota() error {
 }
 
 // request sends a request to each member until one succeeds.
-func (e *Etcd) request(path string, request, reply any) (err error) {
+func (e *etcd) request(path string, request, reply any) (err error) {
 	for _, url := range e.URLs() {
 		if err = requestJSON(http.MethodPost, url+path, request, reply); err == nil {
 			return nil
