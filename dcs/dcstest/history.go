@@ -1,6 +1,7 @@
 package dcstest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +24,13 @@ type historyClient struct {
 	callCount    int // made so far
 	seenValues   historyState
 	seenVersions [len(historyKeys)]dcs.Version // versions of the values in seenValues
+
+	failingSince time.Duration // start of the current series of writes with unknown outcomes, or 0
 }
+
+// maxFailingWrites is how long a client keeps writing with unknown outcomes. It then only reads until the store
+// responds, because a long outage would otherwise produce a history that takes too long to check.
+const maxFailingWrites = time.Second
 
 // makeRandomCall makes one random call: a Read, or more often a transaction on one to three keys with conditions on the
 // last values seen. The changed keys may differ from the checked ones, and one in ten transactions has no condition.
@@ -37,10 +44,18 @@ func (c *historyClient) makeRandomCall() error {
 	if c.random.IntN(3) == 0 {
 		return c.read(ctx, call)
 	}
+	if c.failingSince != 0 && call-c.failingSince > maxFailingWrites {
+		err := c.read(ctx, call)
+		if err == nil {
+			c.failingSince = 0
+		}
+		return err
+	}
 	txn, in := c.randomTxn()
 	r, err := c.store.Commit(ctx, txn)
 	switch {
 	case err == nil:
+		c.failingSince = 0
 		c.rec.record(c.id, call, in, historyOutput{})
 		for i, key := range historyKeys {
 			if in.hasOperation[i] {
@@ -49,8 +64,10 @@ func (c *historyClient) makeRandomCall() error {
 		}
 		return nil
 	case errors.Is(err, dcs.ErrConflict):
+		c.failingSince = 0
 		c.rec.record(c.id, call, in, historyOutput{conflict: true})
 	case errors.Is(err, dcs.ErrUnknown):
+		c.failingSince = cmp.Or(c.failingSince, call)
 		c.rec.record(c.id, call, in, historyOutput{unknown: true})
 	default:
 		return err
