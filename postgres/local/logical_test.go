@@ -296,10 +296,21 @@ func TestSlotsDuringLongTransaction(t *testing.T) {
 	defer pgsql.Close(conn)
 	a.must(pgsql.Exec(t.Context(), conn, "BEGIN"))
 	a.must(pgsql.Exec(t.Context(), conn, "CREATE TABLE public.t ()"))
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	_, err = a.SyncSlots(ctx, postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{
-		"cdc": {Database: "postgres", Plugin: "test_decoding", Used: true}, "standby": {Used: true}}})
-	require.Error(t, err)
-	require.Equal(t, "standby", a.sql("SELECT string_agg(slot_name, ' ') FROM pg_replication_slots"))
+	done := make(chan error, 1)
+	go func() {
+		_, err := a.SyncSlots(ctx, postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{
+			"cdc": {Database: "postgres", Plugin: "test_decoding", Used: true}, "standby": {Used: true}}})
+		done <- err
+	}()
+	awaitSlots := func(want string) {
+		require.Eventually(t, func() bool {
+			return a.sql("SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots") == want
+		}, time.Minute, 10*time.Millisecond, "want the slots %s", want)
+	}
+	awaitSlots("cdc standby") // cdc is listed while its creation waits.
+	cancel()
+	require.Error(t, <-done)
+	awaitSlots("standby")
 }
