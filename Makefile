@@ -80,9 +80,10 @@ scale: ## measure how many clusters one etcd can serve
 	@eval "$$(.ci/env)"; go run ./test/scale $(SCALE)
 endif
 
+# Each checkout has its own lint cache: entries name files by absolute path, and //nolint is lost if another checkout's file is gone.
 .PHONY: lint
 lint: ## golangci-lint, go vet of the library for macOS and Windows, API compatibility, tidy go.mod files
-	.ci/tool golangci-lint run $$(go list -m -f '{{.Dir}}/...')
+	GOLANGCI_LINT_CACHE='$(CURDIR)/bin/lint-cache' .ci/tool golangci-lint run $$(go list -m -f '{{.Dir}}/...')
 	GOOS=darwin GOARCH=arm64 go vet ./... ./ha/metrics/...
 	GOOS=windows GOARCH=amd64 go vet ./... ./ha/metrics/...
 	.ci/api
