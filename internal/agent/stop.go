@@ -133,7 +133,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	n.tracer.StartPhase(journal.StepCheckpoint)
 	n.slots.AwaitCandidateSlots(ctx, d.targetMember, d.logicalSlotLSNs)
-	why := n.server.AwaitCandidateFlush(ctx, d.target) // Check before the checkpoint, which may be slow.
+	why := n.prepareCandidate(ctx, d.targetMember) // Check before the checkpoint, which may be slow.
 	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
 	if (why == nil || d.targetOptional) && d.unhealthyReason == "" {
 		if err := sched.WithTimeout(ctx, n.host, d.stepTimeout, n.postgres.Checkpoint); err != nil {
