@@ -56,6 +56,7 @@ type Control struct {
 	State          ControlState
 	SystemID       string       // decimal, as in the DCS key initialize
 	Checkpoint     wal.Position // latest checkpoint location, and its timeline
+	Redo           wal.LSN      // redo point of the latest checkpoint, where crash recovery starts; 0 if unknown
 	MinRecovery    wal.Position // minimum recovery ending location, and its timeline; zero on a primary
 	DataChecksums  bool
 	WALLogHints    bool

@@ -90,6 +90,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.DataFromRemoteCluster,
 	}
 	v.LockedOut = s.LockedOut
+	v.Redo = s.Control.Redo
 	v.ReplayingLocalWAL = s.Responding && s.Reading
 	v.Rollback = n.rollback.View()
 	if at := n.server.StandbyLostAt; at > 0 {

@@ -185,6 +185,8 @@ type Server struct {
 	// WasPrimary reports whether pg_control was last written by a primary, and CleanStop whether the server was shut
 	// down cleanly.
 	WasPrimary, CleanStop bool
+	// Redo is the redo point in pg_control, where crash recovery starts. It is 0 if unknown.
+	Redo wal.LSN
 
 	Upstream  string // the member it is configured to stream from; "" for none, "?" for a host that is not a member
 	Streaming bool

@@ -18,7 +18,6 @@ import (
 // Control extends postgres.Control with the pg_control fields that only this package needs.
 type Control struct {
 	postgres.Control
-	Redo           wal.LSN
 	SegmentSize    uint64
 	catalogVersion uint32
 }
@@ -103,11 +102,12 @@ func ParseControl(data []byte) (Control, error) {
 	if err != nil {
 		return Control{}, err
 	}
-	c := Control{Redo: wal.LSN(u64(offsetRedo)), SegmentSize: uint64(u32(at.segmentSizeOffset))}
+	c := Control{SegmentSize: uint64(u32(at.segmentSizeOffset))}
 	c.State, c.WALSegmentSize = state, c.SegmentSize
 	c.catalogVersion = u32(offsetCatalogVersion)
 	c.SystemID = strconv.FormatUint(u64(OffsetSystemID), 10)
 	c.Checkpoint = wal.Position{Timeline: wal.Timeline(u32(OffsetTimeline)), LSN: wal.LSN(u64(offsetCheckpoint))}
+	c.Redo = wal.LSN(u64(offsetRedo))
 	c.MinRecovery = wal.Position{Timeline: wal.Timeline(u32(at.minRecoveryOffset + 8)), LSN: wal.LSN(u64(at.minRecoveryOffset))}
 	c.WALLogHints = data[at.settingsOffset-4] != 0
 	c.DataChecksums = u32(at.checksumVersionOffset) == checksumsOn
