@@ -253,5 +253,8 @@ func TestRewindWithoutWAL(t *testing.T) {
 		st.Data != postgres.DataInterrupted {
 		t.Errorf("a rewind to a source without the WAL: %v, left %v", err, st.Data)
 	}
+	if !st.Control.BackupLabel || st.Control.Restore.Prepared {
+		t.Errorf("the backup_label of an unfinished rewind must not count as a restored backup: %+v", st.Control)
+	}
 	a.must(a.Clone(t.Context(), b.source(), nil))
 }

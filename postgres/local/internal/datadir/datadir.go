@@ -38,6 +38,8 @@ func (d *Dir) State() (postgres.DataState, string, Control) {
 		switch _, err := os.Lstat(filepath.Join(d.StateDir, name)); {
 		case err == nil:
 			c, _ := ReadFullControl(d.Path)
+			// pg_rewind and pg_basebackup write backup_label before pgregent can mark it as its own.
+			c.Restore = postgres.Restore{}
 			return postgres.DataInterrupted, what, c
 		case !errors.Is(err, fs.ErrNotExist):
 			return postgres.DataUnknown, fmt.Sprintf("the state directory cannot be read: %v", err), Control{}
