@@ -101,6 +101,8 @@ type Rewinder interface {
 
 	// Rewind runs pg_rewind against from. The server must be stopped. After ErrRewindImpossible the caller should clone
 	// instead. progress may be nil.
+	//
+	// Within Source.MaxBackupSize, Rewind may replace the data with a base backup, if the outcome is the same.
 	Rewind(ctx context.Context, from Source, progress func(Progress)) error
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 )
 
 // Method is a bootstrap or replica creation method, as in Patroni. The methods basebackup, initdb and pgbackrest are
@@ -104,6 +105,8 @@ func Options(v any) []string {
 type Progress struct {
 	DoneBytes  uint64 `json:"done"`
 	TotalBytes uint64 `json:"total,omitempty"`  // 0 when unknown
-	Method     string `json:"method,omitempty"` // the method that is running
+	Method     string `json:"method,omitempty"` // the method, or the step of a rewind, that is running
 	Failed     string `json:"failed,omitempty"` // why the preceding methods failed
+	// EstimatedEnd is when the operation is expected to finish, on the member's clock. It is zero if unknown.
+	EstimatedEnd time.Time `json:"estimated_end,omitzero"`
 }

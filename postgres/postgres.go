@@ -259,6 +259,9 @@ type Source struct {
 	Remote bool
 	// Compare requests TimelineInfo.MatchingTimeline.
 	Compare bool
+	// MaxBackupSize allows Rewinder.Rewind to take a base backup instead of running pg_rewind if the source has at most
+	// this many bytes of data. 0 forbids it.
+	MaxBackupSize uint64
 }
 
 // TimelineInfo describes a server's WAL as reported by the replication commands IDENTIFY_SYSTEM and TIMELINE_HISTORY.

@@ -14,6 +14,9 @@ type Settings struct {
 	UseRewind    bool
 	NoRewind     bool    // set in the local file: never rewind, regardless of the dynamic configuration
 	Methods      Methods // replica creation methods; see Source.Methods
+	// RewindInPlace forbids a base backup in place of pg_rewind. It is set if remove_data_directory_on_rewind_failure
+	// or remove_data_directory_on_diverged_timelines is explicitly false.
+	RewindInPlace bool
 	// RejectClients restricts pg_hba.conf to the cluster's own accounts, which authenticate as usual. Existing sessions
 	// are not affected.
 	RejectClients bool

@@ -178,9 +178,10 @@ func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Positio
 	if err != nil {
 		return err
 	}
+	src.MaxBackupSize = a.MaxBackupSize
 	metadata, _ := n.lease.Metadata()
 	n.tasks.start(ctx, policy.TaskRewind, a.Member, func(ctx context.Context, t *task) error {
-		return n.rewind(ctx, t, src, a.Fork, end, metadata)
+		return n.rewind(ctx, t, src, a, end, metadata)
 	})
 	return nil
 }

@@ -30,6 +30,7 @@ type report struct {
 	counters component.Counters
 
 	atomic.Pointer[api.Report]
+	task atomic.Pointer[task] // the task that the published status names, or nil
 	decisionRing
 	lastDecision     policy.Decision // the last one
 	decisionProblems decisionProblems
@@ -61,7 +62,16 @@ func (r *report) setLeaderUnreachable(unreachable bool) (changed bool) {
 }
 
 // Report returns the node's latest status and decision. It never blocks.
-func (n *Node) Report() *api.Report { return n.report.Load() }
+func (n *Node) Report() *api.Report {
+	r, t := n.report.Load(), n.report.task.Load()
+	if t == nil || r.Task == "" || t.progress.Load() == r.Progress {
+		return r
+	}
+	// A task advances between HA cycles, which may be loop_wait apart.
+	current := *r
+	current.Progress = t.progress.Load()
+	return &current
+}
 
 // Decisions returns the most recent decision records, oldest first.
 func (n *Node) Decisions() []api.DecisionRecord { return n.report.all() }
@@ -131,6 +141,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		}
 		r.Writable = s.RunsAsPrimary()
 	}
+	n.report.task.Store(n.tasks.Current)
 	n.report.Store(r)
 }
 

@@ -7,17 +7,18 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// rewind preserves the WAL that would be lost and then runs pg_rewind.
-func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork, end wal.Position,
+// rewind preserves the WAL that would be lost and then runs pg_rewind, or the base backup that takes its place.
+func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a policy.Rewind, end wal.Position,
 	metadata cluster.LeaseMetadata) error {
 	was := n.peers.LastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.Lock()()
 	n.tracer.StartPhase(journal.StepPreserveWAL)
-	loss, err := n.postgres.PreserveDivergedWAL(ctx, fork, end)
+	loss, err := n.postgres.PreserveDivergedWAL(ctx, a.Fork, end)
 	if err != nil {
 		return fmt.Errorf("pg_rewind was not run because the diverged WAL could not be preserved: %w", err)
 	}
@@ -26,7 +27,14 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork, e
 	n.eventLog.RecordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
 	n.tracer.StartPhase(journal.StepRewind)
-	if err := n.postgres.Rewind(ctx, src, func(p postgres.Progress) { t.progress.Store(&p) }); err != nil {
+	expectedEnd := n.host.Date().Add(a.Estimate)
+	err = n.postgres.Rewind(ctx, src, func(p postgres.Progress) {
+		if p.EstimatedEnd.IsZero() && a.Estimate > 0 { // Crash recovery and the scan of the WAL report no progress.
+			p.EstimatedEnd = expectedEnd
+		}
+		t.progress.Store(&p)
+	})
+	if err != nil {
 		return err
 	}
 	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and

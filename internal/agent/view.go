@@ -22,6 +22,7 @@ func (n *Node) buildPolicyView() policy.View {
 			Name: n.cfg.Name, Session: n.lease.SessionID(), Tags: n.config.Tags(),
 			Bootstrap: !n.cfg.NoBootstrap && n.config.BootstrapError == "", BootstrapFailed: n.bootstrap.FailureReason,
 			CanRewind:             n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
+			CanReplaceRewind:      n.config.CanReplaceRewind(),
 			CanCloneWithoutLeader: n.config.CanCloneWithoutLeader(),
 			Ineligible:            n.ineligibleReason(), StepDown: n.preferOtherLeaderReason(), Unfenced: n.guard.UnfencedReason(),
 			FenceHeadStart: lease.FenceHeadStart(n.lease.TTL()),

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -79,6 +80,9 @@ type MemberOverview struct {
 	Detail   string   `json:"detail,omitempty"`  // its last decision
 	Problems []string `json:"problems,omitempty"`
 	Due      []string `json:"pending,omitempty"` // pending actions, such as a restart that a setting requires
+	// Task is the member's running task, and Progress how far it is. Both are empty unless the task reports progress.
+	Task     string             `json:"task,omitempty"`
+	Progress *postgres.Progress `json:"task_progress,omitempty"`
 	// ProblemDetails holds the code, cause and remedy of the entries of Problems, if the member responded with them.
 	// Use problem.Merge to read both fields.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`

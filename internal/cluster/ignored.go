@@ -35,7 +35,7 @@ func (p *dynamicParser) warnUnimplemented(pg map[string]any) {
 		case name == "pg_ctl_timeout":
 			p.warn("postgresql.pg_ctl_timeout is ignored: pg_ctl is not used; see primary_start_timeout and primary_stop_timeout")
 		case name == "remove_data_directory_on_rewind_failure", name == "remove_data_directory_on_diverged_timelines":
-			p.warn("postgresql.%s is ignored: a data directory that cannot be rewound is always preserved and cloned again", name)
+			p.warn("postgresql.%s is ignored for a data directory that cannot be rewound: it is always preserved and cloned again", name)
 		}
 	}
 }

@@ -42,6 +42,8 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 		d.Detail += "; waiting for the leader's checkpoint before running pg_rewind"
 		return d
 	}
+	a, plan := planRewind(v, a)
+	d.Detail += plan
 	return startTaskUnlessBackingOff(v, TaskRewind, d, a)
 }
 

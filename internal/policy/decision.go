@@ -99,10 +99,13 @@ type (
 	}
 	// FindWALEnd finds the end of the WAL of a stopped server.
 	FindWALEnd struct{}
-	// Rewind saves the WAL after Fork and then runs pg_rewind against Member.
+	// Rewind saves the WAL after Fork and then runs pg_rewind against Member. If Member has at most MaxBackupSize
+	// bytes of data, a base backup may take the place of pg_rewind.
 	Rewind struct {
-		Member string
-		Fork   wal.Position
+		Member        string
+		Fork          wal.Position
+		MaxBackupSize uint64        // 0: always pg_rewind
+		Estimate      time.Duration // expected duration of the task with pg_rewind; 0: short or unknown
 	}
 	// StartPrimary starts PostgreSQL as primary on its current timeline, under the open epoch. After a bootstrap it
 	// also creates the users.
@@ -225,7 +228,6 @@ func (a Cancel) String() string          { return "cancel task" }
 func (Initdb) String() string            { return "initdb" }
 func (a Clone) String() string           { return "clone from " + cmp.Or(a.Member, "a backup") }
 func (FindWALEnd) String() string        { return "find WAL end" }
-func (a Rewind) String() string          { return fmt.Sprintf("rewind from %s, fork %v", a.Member, a.Fork) }
 func (StartPrimary) String() string      { return "start as primary" }
 func (a StartReplica) String() string    { return "start as replica " + upstreamPhrase(a.Member) }
 func (Promote) String() string           { return "promote" }
@@ -235,6 +237,14 @@ func (Stop) String() string              { return "stop" }
 func (Disconnect) String() string        { return "disconnect from leader" }
 func (StartWhilePaused) String() string  { return "start while paused" }
 func (a Refuse) String() string          { return "refuse " + string(a.Request) }
+
+func (a Rewind) String() string {
+	s := fmt.Sprintf("rewind from %s, fork %v", a.Member, a.Fork)
+	if a.MaxBackupSize > 0 {
+		s += fmt.Sprintf(", or base backup of up to %d MB", a.MaxBackupSize>>20)
+	}
+	return s
+}
 
 func (a Restart) String() string {
 	if a.Primary {

@@ -49,6 +49,7 @@ type Self struct {
 	BootstrapFailed       string
 	CanCloneWithoutLeader bool // a replica creation method works without a leader (no_leader)
 	CanRewind             bool // use_pg_rewind is set, and the data directory has checksums or wal_log_hints
+	CanReplaceRewind      bool // the settings allow a base backup in place of pg_rewind
 	// Ineligible, if set, is why this node must never be the leader, such as an unsupported safety setting.
 	Ineligible string
 	// StepDown, if set, is why another member should be the leader if possible, such as a full disk or a server that

@@ -67,9 +67,6 @@ func (s *Server) createComponents() {
 func (s *Server) createDataComponents() {
 	cfg := s.cfg
 	s.archiver = archive.New(s.dir, s.programs, s.client, s.conf, s.log)
-	s.rewinder = rewind.New(rewind.Config{
-		RewindOptions: cfg.RewindOptions,
-	}, s.dir, s.programs, s.client, s.conf, s.remote, s.wal, s.archiver, s.log)
 	s.cloner = clone.New(clone.Config{
 		Name:              cfg.Name,
 		Scope:             cfg.Scope,
@@ -77,6 +74,9 @@ func (s *Server) createDataComponents() {
 		VerifyBackup:      cfg.VerifyBackup,
 		CopyStallTimeout:  cfg.CopyIdle,
 	}, s.dir, s.programs, s.client, s.remote, s.wal, s.log)
+	s.rewinder = rewind.New(rewind.Config{
+		RewindOptions: cfg.RewindOptions,
+	}, s.dir, s.programs, s.client, s.conf, s.remote, s.wal, s.archiver, s.cloner, s.log)
 	s.bootstrapper = bootstrap.New(bootstrap.Config{
 		Scope:                cfg.Scope,
 		CustomConf:           cfg.CustomConf,

@@ -97,6 +97,10 @@ func (s *Server) PrepareCluster(ctx context.Context) error {
 // If the local WAL does not extend beyond the fork, Rewind does nothing and returns nil. A failure before pg_rewind
 // starts writing leaves the directory unchanged; a later one leaves it DataInterrupted.
 //
+// Within Source.MaxBackupSize, it takes a base backup instead of running pg_rewind, after the same checks, and deletes
+// the old data. That requires a data directory without links or tablespaces, free space for twice the source's data,
+// and no option that throttles pg_basebackup. A failed backup leaves the directory unchanged.
+//
 // Rewind cannot distinguish two promotions to the same timeline number. The caller must detect that and clone.
 func (s *Server) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	return s.rewinder.Rewind(ctx, from, progress)

@@ -272,6 +272,8 @@ func buildConfig(tree map[string]any, custom []CustomSection) (*Config, []error)
 		NoRewind:  r.IsFalse("postgresql.use_pg_rewind"),
 		Roles:     buildRoleSettings(r),
 		Methods:   replicaMethods(r),
+		RewindInPlace: r.IsFalse("postgresql.remove_data_directory_on_rewind_failure") ||
+			r.IsFalse("postgresql.remove_data_directory_on_diverged_timelines"),
 	}
 	r.checkAddress("restapi.listen", c.RestAPI.Listen)
 	r.checkAddress("restapi.connect_address", c.RestAPI.ConnectAddress)

@@ -148,8 +148,8 @@ postgresql.pg_ident_replica | a list | rd | - | Replaces pg_ident on replicas.
 postgresql.pg_ident_standby_leader | a list | rd | - | Replaces pg_ident on the leader of a standby cluster.
 postgresql.recovery_conf | a mapping | rd | - | Additional recovery settings, such as restore_command.
 postgresql.pg_ctl_timeout | an integer | id | - | pg_ctl is not used.
-postgresql.remove_data_directory_on_rewind_failure | true or false | i | - | The old data directory is always preserved when a member is reinitialized.
-postgresql.remove_data_directory_on_diverged_timelines | true or false | i | - | The old data directory is always preserved when a member is reinitialized.
+postgresql.remove_data_directory_on_rewind_failure | true or false | rd | - | If false, here or in the dynamic configuration, a base backup never takes the place of a slower pg_rewind. Unlike in Patroni, a member that cannot be rewound is always reinitialized, and its old data directory is preserved.
+postgresql.remove_data_directory_on_diverged_timelines | true or false | rd | - | If false, here or in the dynamic configuration, a base backup never takes the place of a slower pg_rewind. Unlike in Patroni, a member that cannot be rewound is always reinitialized, and its old data directory is preserved.
 postgresql.create_replica_methods | a string or a list | rd | basebackup | The methods for creating a replica, tried in order: basebackup, pgbackrest, or the name of a section under postgresql. Such a section has command, optionally no_params, no_leader and keep_data, and any other settings to pass as arguments.
 postgresql.create_replica_method | a string or a list | rd | basebackup | An alias for create_replica_methods.
 postgresql.pgbackrest | a mapping | rd | - | Creates replicas from a pgBackRest repository. Takes stanza, and optionally config (the configuration file), repo (the repository number), options (for restore) and no_leader (allows it while the cluster has no leader). If command is set, it is treated as an ordinary script.

@@ -34,6 +34,14 @@ func warnIgnored(r *reader) {
 			r.warnf("%s is ignored because %s is set", pair[1], pair[0])
 		}
 	}
+	for _, path := range []string{
+		"postgresql.remove_data_directory_on_diverged_timelines",
+		"postgresql.remove_data_directory_on_rewind_failure",
+	} {
+		if r.valueAt(path) != nil {
+			r.warnf("%s is ignored for a data directory that cannot be rewound: it is always preserved and cloned again", path)
+		}
+	}
 	if r.Text("ctl.authentication.password") != "" && r.Text("ctl.authentication.username") == "" {
 		r.warnf("ctl.authentication.password is ignored because ctl.authentication.username is not set")
 	}

@@ -143,6 +143,7 @@ func (a *app) printMember(m rest.MemberOverview) {
 	if m.Lag != nil {
 		a.printFact("Lag", fmt.Sprintf("%d bytes", *m.Lag))
 	}
+	a.printFact("Progress", memberTask{m.Name, m.Task, m.Progress}.describe(false))
 	for _, text := range m.Due {
 		a.printFact("Pending", text)
 	}

@@ -280,6 +280,24 @@ func TestListShowsRewindProgress(t *testing.T) {
 	require.Contains(t, out, " Progress on pg2: rewind, 1 of 2 MB (50%)\n")
 }
 
+func TestListAndExplainShowTimeLeft(t *testing.T) {
+	f := newFixture(t)
+	f.put("members/pg2", strings.Replace(f.get("members/pg2"), "running", "stopped", 1))
+	end := time.Now().Add(10*time.Hour + 20*time.Minute).Format(time.RFC3339)
+	f.respond = func(member, _ string) (int, string) {
+		if member == "pg2" {
+			return http.StatusOK, `{"state":"stopped","pgregent":{"task":"rewind",
+				"task_progress":{"method":"crash recovery","estimated_end":"` + end + `"}}}`
+		}
+		return 0, ""
+	}
+	for _, command := range []string{"list", "explain"} {
+		out, err := f.run(command)
+		require.NoError(t, err)
+		require.Contains(t, out, "crash recovery, about 10 hours left\n", command)
+	}
+}
+
 func TestReinitShowsProgress(t *testing.T) {
 	for terminal, want := range map[bool]string{
 		true:  "pg2: basebackup [#####               ] 1 of 4 MB (25%)\n\x1b[1A\r\x1b[J",

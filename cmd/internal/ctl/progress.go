@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -61,14 +62,26 @@ func (t memberTask) describe(bar bool) string {
 	}
 	percent, known := t.percent()
 	if !known {
-		return name
+		return name + t.timeLeft()
 	}
-	amount := fmt.Sprintf("%d of %d MB (%d%%)", t.progress.DoneBytes>>20, t.progress.TotalBytes>>20, percent)
+	amount := fmt.Sprintf("%d of %d MB (%d%%)", t.progress.DoneBytes>>20, t.progress.TotalBytes>>20, percent) + t.timeLeft()
 	if !bar {
 		return name + ", " + amount
 	}
 	const width = 20
 	return fmt.Sprintf("%s [%-*s] %s", name, width, strings.Repeat("#", percent*width/100), amount)
+}
+
+// timeLeft returns the estimated remaining time as a suffix, or "" if there is no estimate or it has passed.
+func (t memberTask) timeLeft() string {
+	if t.progress == nil {
+		return ""
+	}
+	left := time.Until(t.progress.EstimatedEnd)
+	if left <= 0 {
+		return ""
+	}
+	return ", about " + formatDuration(left) + " left"
 }
 
 // progressDisplay shows the tasks that a command waits for. On a terminal it redraws one bar per member. Otherwise it

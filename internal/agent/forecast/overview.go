@@ -146,6 +146,9 @@ func (s *clusterView) memberOverview(m cluster.Member) api.MemberOverview {
 		if p := st.Pgregent; p != nil {
 			o.Version, o.Detail, o.Problems = p.Version, p.Detail, p.Problems
 			o.ProblemDetails = p.ProblemDetails
+			if p.Progress != nil {
+				o.Task, o.Progress = p.Task, p.Progress
+			}
 			if p.DCSReadError != "" && !s.dcsDown {
 				unreachable := problem.Problem{
 					Code: problem.DCSUnreachable,

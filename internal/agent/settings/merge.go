@@ -46,6 +46,11 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 	if v, ok := dynamic["use_pg_rewind"]; ok && !local.UseRewind && !local.NoRewind {
 		s.UseRewind = cluster.ParseBool(v)
 	}
+	for _, name := range [...]string{"remove_data_directory_on_rewind_failure", "remove_data_directory_on_diverged_timelines"} {
+		if v := dynamic[name]; v != nil && !cluster.ParseBool(v) {
+			s.RewindInPlace = true
+		}
+	}
 	return s
 }
 

@@ -72,6 +72,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"fill-disk":         nodesCommand(func(n *Node) { n.postgresFault = faultDiskFull; n.wakeHALoop() }),
 		"unmount":           nodesCommand(func(n *Node) { n.tablespaceUnmounted = true; n.wakeHALoop() }),
 		"mount":             nodesCommand(func(n *Node) { n.tablespaceUnmounted = false; n.wakeHALoop() }),
+		"data-size":         dataSizeCommand,
 		"swap":              swapCommand,
 		"patroni":           func(a *arguments) { a.addNodes(true) },
 		"join":              func(a *arguments) { a.addNodes(false) },
@@ -204,6 +205,11 @@ func tagCommand(a *arguments) {
 // reloadTags makes the agent reload its tags.
 func (n *Node) reloadTags() {
 	n.runInAgent(func(ctx context.Context, m *ha.Node) { _, _ = m.Reload(ctx) })
+}
+
+func dataSizeCommand(a *arguments) {
+	n := a.nextNode()
+	n.dataSizeMB = must(strconv.ParseUint(a.next(), 10, 40))
 }
 
 func failCommand(a *arguments) {

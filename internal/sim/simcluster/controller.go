@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -115,6 +116,7 @@ func (n *Node) controlData() postgres.Control {
 	if d.hasBackupLabel {
 		c.Checkpoint = d.walTip.position()
 	}
+	c.Redo = c.Checkpoint.LSN
 	return c
 }
 
@@ -364,6 +366,9 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(po
 	}
 	w.checkDataReplacement(n, src)
 	c.a.checkDecidedTwice("rewinds")
+	if from.MaxBackupSize >= src.dataSize() {
+		return c.replaceWithBaseBackup(ctx, src)
+	}
 	w.checkRewind(n, src, safe)
 	old := n.disk
 	n.disk.dataState = postgres.DataInterrupted
@@ -374,6 +379,21 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(po
 		n.disk.hasUnsupervisedMixedWAL = n.disk.hasUnsupervisedMixedWAL || old.hasUnsupervisedMixedWAL
 	})
 }
+
+// replaceWithBaseBackup simulates a base backup in place of pg_rewind. The old data stays intact until it is complete.
+func (c *controller) replaceWithBaseBackup(ctx context.Context, src *Node) error {
+	n, w := c.n, c.n.w
+	w.logf(n, "  base backup instead of pg_rewind")
+	if n.consumeFailure("clone") {
+		return errInjected
+	}
+	return c.simulateCopy(ctx, src, w.randomDuration(500*time.Millisecond, time.Second, 4*time.Second), func() {
+		n.disk = src.disk.baseBackup()
+	})
+}
+
+// dataSize returns the size of the node's data in bytes.
+func (n *Node) dataSize() uint64 { return cmp.Or(n.dataSizeMB, 1500) << 20 }
 
 // ExpediteShutdown returns at once: the model has no processes that could delay a shutdown.
 func (c *controller) ExpediteShutdown(context.Context, postgres.Shutdown) []string {

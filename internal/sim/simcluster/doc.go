@@ -137,6 +137,7 @@
 //	                           start; repair a ends that
 //	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; repair a ends that
 //	fill-disk a                a's disk is nearly full; repair a makes room
+//	data-size a 4000           a has 4000 MB of data instead of 1500, which matters when a member is rewound to it
 //	unmount a                  a tablespace of a is unavailable until mount a
 //	write a 100                a client writes 100 bytes of WAL at a; prints "a acknowledges 1@0/30000C4", "a waits for a
 //	                           standby with 1@0/30000C4", or "a refuses the write"

@@ -41,7 +41,8 @@ type Node struct {
 
 	tags cluster.Tags
 
-	tablespaceUnmounted bool // the file system of a tablespace is not mounted
+	tablespaceUnmounted bool   // the file system of a tablespace is not mounted
+	dataSizeMB          uint64 // 0: the default of dataSize
 
 	isolated            bool   // cut off from everything
 	cutFromDCS          bool   // cut off from the DCS

@@ -46,7 +46,7 @@ type Cloner struct {
 	log      *slog.Logger
 
 	crashCleanup       sync.Once      // runs cleanUpAfterCrash
-	backgroundRemovals sync.WaitGroup // background deletions started by cleanUpAfterCrash
+	backgroundRemovals sync.WaitGroup // background deletions started by cleanUpAfterCrash and Replace
 }
 
 // New returns a Cloner. It does no I/O.

@@ -82,20 +82,28 @@ func (cl *Cloner) checkSpaceForSource(ctx context.Context, from postgres.Source)
 	if from.Host == "" {
 		return nil
 	}
-	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
-		Params: map[string]string{"statement_timeout": "2000"}})
+	need, err := cl.sourceSize(ctx, from)
 	if err != nil {
 		cl.log.DebugContext(ctx, "failed to query the size of the source", "source", from.Name, "error", err)
 		return nil
 	}
-	defer pgsql.Close(conn)
-	text, err := pgsql.QueryText(ctx, conn, "SELECT (pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global'))::text")
-	need, parseErr := strconv.ParseUint(text, 10, 63)
-	if err := errors.Join(err, parseErr); err != nil {
-		cl.log.DebugContext(ctx, "failed to query the size of the source", "source", from.Name, "error", err)
-		return nil
-	}
 	return cl.checkFreeSpace(need, "a copy of "+from.Name)
+}
+
+// sourceSize returns the size of the source's default tablespace in bytes. It omits pg_global, which is small and whose
+// size the rewind user may not query.
+func (cl *Cloner) sourceSize(ctx context.Context, from postgres.Source) (uint64, error) {
+	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
+		Params: map[string]string{"statement_timeout": "2000"}})
+	if err != nil {
+		return 0, err
+	}
+	defer pgsql.Close(conn)
+	text, err := pgsql.QueryText(ctx, conn, "SELECT pg_catalog.pg_tablespace_size('pg_default')::text")
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseUint(text, 10, 63)
 }
 
 // checkFreeSpace checks the free space for a new data directory. An earlier copy counts as free, since it is deleted first.

@@ -21,7 +21,7 @@ type stagingDir struct {
 // NewStagingDir creates the staging directory next to the data directory. If the parent is not writable or the data directory
 // is a mount point, it uses the data directory itself if empty, or else a subdirectory.
 func (cl *Cloner) NewStagingDir() (stagingDir, error) {
-	path := cl.dir.Path + ".new-" + rand.Text()[:12]
+	path := cl.newStagingPath()
 	err := os.MkdirAll(filepath.Dir(path), 0o700)
 	if err == nil {
 		err = os.Mkdir(path, 0o700)
@@ -40,6 +40,9 @@ func (cl *Cloner) NewStagingDir() (stagingDir, error) {
 	}
 	return stagingDir{Path: cl.dir.Path, inPlace: true}, os.Chmod(cl.dir.Path, 0o700)
 }
+
+// newStagingPath returns an unused path next to the data directory that leftoverStagingDirs recognizes.
+func (cl *Cloner) newStagingPath() string { return cl.dir.Path + ".new-" + rand.Text()[:12] }
 
 // Remove deletes the staged files.
 func (w stagingDir) Remove() error {

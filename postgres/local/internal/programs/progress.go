@@ -2,19 +2,32 @@ package programs
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// NewProgressParser parses the progress lines of pg_basebackup and pg_rewind, which begin with "12345/67890 kB".
+// NewProgressParser parses the progress lines of pg_basebackup and pg_rewind, which begin with "12345/67890 kB". It
+// estimates the end from the rate since the first line, which follows the checkpoint or the scan of the WAL.
 func NewProgressParser(progress func(postgres.Progress)) func(string) {
 	if progress == nil {
 		return nil
 	}
+	var firstAt time.Time
+	var firstDone uint64
 	return func(line string) {
 		var done, total uint64
-		if _, err := fmt.Sscanf(line, "%d/%d kB", &done, &total); err == nil {
-			progress(postgres.Progress{DoneBytes: done << 10, TotalBytes: total << 10})
+		if _, err := fmt.Sscanf(line, "%d/%d kB", &done, &total); err != nil {
+			return
 		}
+		p, now := postgres.Progress{DoneBytes: done << 10, TotalBytes: total << 10}, time.Now()
+		if firstAt.IsZero() {
+			firstAt, firstDone = now, done
+		}
+		if firstDone < done && done <= total {
+			remaining := float64(now.Sub(firstAt)) * float64(total-done) / float64(done-firstDone)
+			p.EstimatedEnd = now.Add(time.Duration(remaining))
+		}
+		progress(p)
 	}
 }

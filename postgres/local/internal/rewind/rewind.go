@@ -1,4 +1,5 @@
-// Package rewind runs pg_rewind, with the checks before and after it that pg_rewind lacks.
+// Package rewind runs pg_rewind, with the checks before and after it that pg_rewind lacks. Where the caller allows it,
+// a base backup takes the place of pg_rewind.
 package rewind
 
 import (
@@ -15,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/archive"
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -42,13 +44,14 @@ type Rewinder struct {
 	remote   *remote.Inspector
 	wal      *pgwal.Files
 	archiver *archive.Archiver
+	cloner   *clone.Cloner
 	log      *slog.Logger
 }
 
 // New returns a Rewinder. It does no I/O.
 func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client,
 	conf *settings.Manager, inspector *remote.Inspector, walFiles *pgwal.Files, archiver *archive.Archiver,
-	log *slog.Logger) *Rewinder {
+	cloner *clone.Cloner, log *slog.Logger) *Rewinder {
 	return &Rewinder{
 		cfg:      cfg,
 		dir:      dir,
@@ -58,6 +61,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 		remote:   inspector,
 		wal:      walFiles,
 		archiver: archiver,
+		cloner:   cloner,
 		log:      log,
 	}
 }
@@ -105,7 +109,35 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 		return err
 	}
 	r.archiver.ArchiveUpToFork(ctx, c, fork)
+	if r.prefersBaseBackup(ctx, from) {
+		return r.cloner.Replace(ctx, from, startStep("basebackup", progress))
+	}
 	return r.runRewind(ctx, from, c, progress)
+}
+
+// prefersBaseBackup reports whether a base backup is allowed and possible in place of pg_rewind, and logs the choice.
+func (r *Rewinder) prefersBaseBackup(ctx context.Context, from postgres.Source) bool {
+	if from.MaxBackupSize == 0 {
+		return false
+	}
+	if err := r.cloner.CheckReplace(ctx, from); err != nil {
+		r.log.InfoContext(ctx, "running pg_rewind instead of taking a base backup", "source", from.Name, "cause", err)
+		return false
+	}
+	r.log.InfoContext(ctx, "taking a base backup because it is faster than pg_rewind", "source", from.Name)
+	return true
+}
+
+// startStep reports that a step has started, and returns the function that reports its progress. progress may be nil.
+func startStep(name string, progress func(postgres.Progress)) func(postgres.Progress) {
+	if progress == nil {
+		return nil
+	}
+	progress(postgres.Progress{Method: name})
+	return func(p postgres.Progress) {
+		p.Method = name
+		progress(p)
+	}
 }
 
 // checkpointTimeout is how long a source may take to complete a checkpoint on its new timeline.
@@ -201,6 +233,7 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 		return err
 	}
 	if c.State != postgres.ControlShutDown && c.State != postgres.ControlShutDownInRecovery {
+		startStep("crash recovery", progress)
 		if err := r.recoverSingleUser(ctx); err != nil {
 			return errors.Join(err, r.dir.SetStandbySignal(true))
 		}
@@ -213,7 +246,7 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	args = append(args, r.restoreWALOptions(ctx)...)
 	args = append(args, r.cfg.RewindOptions...)
 	writing := false
-	readProgress := programs.NewProgressParser(progress)
+	readProgress := programs.NewProgressParser(startStep("pg_rewind", progress))
 	out, err := r.programs.Run(ctx, programs.Invocation{Program: "pg_rewind", Args: args, Env: env, OnStderrLine: func(line string) {
 		writing = writing || strings.Contains(line, "need to copy")
 		if readProgress != nil {

@@ -1,0 +1,28 @@
+package programs
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// The estimate follows from the rate of the copy, without the wait that precedes it.
+//
+//make:test
+func TestProgressEstimate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var got postgres.Progress
+		parse := NewProgressParser(func(p postgres.Progress) { got = p })
+		parse("waiting for checkpoint")
+		time.Sleep(time.Minute)
+		parse("100/1000 kB (10%), 0/1 tablespace")
+		require.Equal(t, postgres.Progress{DoneBytes: 100 << 10, TotalBytes: 1000 << 10}, got)
+		time.Sleep(2 * time.Second)
+		parse("300/1000 kB (30%), 0/1 tablespace")
+		require.Equal(t, 7*time.Second, time.Until(got.EstimatedEnd))
+	})
+}

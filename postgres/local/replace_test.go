@@ -1,0 +1,99 @@
+//go:build linux
+
+package local
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+)
+
+// TestBaseBackupInPlaceOfRewind checks when a base backup takes the place of pg_rewind, that a failed one changes
+// nothing, and that a successful one leaves what pg_rewind would.
+func TestBaseBackupInPlaceOfRewind(t *testing.T) {
+	archive := t.TempDir()
+	gate := filepath.Join(archive, "open")
+	rewindUser := func(c *Config) { c.Rewind.Username, c.Rewind.Password = "rewinder", "canary-4713" }
+	a := newRig(t, "15", rewindUser)
+	settings := a.settings()
+	settings.Parameters["archive_mode"] = "on"
+	settings.Parameters["archive_command"] = "test -f " + gate + " && cp %p " + archive + "/%f"
+	a.must(a.Initdb(t.Context(), nil))
+	a.start(postgres.RolePrimary, settings, postgres.Upstream{})
+	a.must(a.PrepareCluster(t.Context()))
+	b := newRig(t, "15", rewindUser).follow(a)
+	a.sql("CREATE TABLE public.t AS SELECT 1 AS i")
+	unarchived := a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+	a.sql("SELECT pg_switch_wal()")
+	a.sql("CREATE TABLE public.u AS SELECT 1 AS i")
+	b.waitRows(a)
+	b.proc.Stop(syscall.SIGINT)
+	a.sql("CREATE TABLE public.lost AS SELECT 1 AS i")
+	a.proc.Kill()
+	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
+	b.must(b.Promote(t.Context()))
+	b.must(b.Checkpoint(t.Context()))
+	a.must(os.WriteFile(gate, nil, 0o600))
+	from := b.source()
+	from.MaxBackupSize = 1 << 30
+
+	// method cancels a rewind at its first step, and returns that step.
+	method := func(from postgres.Source) (step string) {
+		t.Helper()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		err := a.Rewind(ctx, from, func(p postgres.Progress) { step = p.Method; cancel() })
+		require.ErrorIs(t, err, context.Canceled)
+		return step
+	}
+	require.Equal(t, "basebackup", method(from))
+	require.Equal(t, "crash recovery", method(b.source()), "not allowed")
+	small := from
+	small.MaxBackupSize = 1 << 20
+	require.Equal(t, "crash recovery", method(small), "too much data")
+	a.must(os.Symlink(archive, a.dir.Join("log")))
+	require.Equal(t, "crash recovery", method(from), "a link would be lost")
+	a.must(os.Remove(a.dir.Join("log")))
+	b.sql("CREATE TABLESPACE other LOCATION '" + t.TempDir() + "'")
+	require.Equal(t, "crash recovery", method(from), "a tablespace")
+	b.sql("DROP TABLESPACE other")
+	a.reconfigure(func(c *Config) { c.BasebackupOptions = []string{"--max-rate=10M"} })
+	require.Equal(t, "crash recovery", method(from), "throttled")
+
+	leftovers := func() []string {
+		paths, _ := filepath.Glob(fsutil.GlobEscape(a.cfg.DataDir) + ".new-*")
+		return paths
+	}
+	a.reconfigure(func(c *Config) { c.BasebackupOptions = []string{"--no-such-option"} })
+	before := a.Observe(t.Context())
+	err := a.Rewind(t.Context(), from, nil)
+	require.ErrorContains(t, err, "pg_basebackup")
+	require.NotErrorIs(t, err, postgres.ErrRewindImpossible, "pg_rewind can still be used")
+	after := a.Observe(t.Context())
+	require.Equal(t, postgres.DataReady, after.Data)
+	require.Equal(t, before.Control, after.Control)
+	require.Empty(t, leftovers())
+
+	a.reconfigure(func(c *Config) { c.BasebackupOptions = nil })
+	preserved := filepath.Join(a.cfg.DataDir+".old", "base")
+	a.must(os.MkdirAll(preserved, 0o700))
+	a.must(os.Chmod(a.cfg.DataDir, 0o750))
+	a.must(a.Rewind(t.Context(), from, nil))
+	require.FileExists(t, filepath.Join(archive, unarchived))
+	require.DirExists(t, preserved, "the copy that an earlier clone preserved")
+	require.NoFileExists(t, filepath.Join(a.cfg.DataDir+".old", "PG_VERSION"))
+	require.EqualValues(t, 0o640, a.dir.FileMode(), "group access")
+	require.False(t, a.Observe(t.Context()).Control.Restore.Prepared)
+	require.Eventually(t, func() bool { return len(leftovers()) == 0 }, time.Minute, 10*time.Millisecond)
+	a.start(postgres.RoleReplica, a.settings(), postgres.Upstream{Name: "b", Host: "127.0.0.1", Port: b.port})
+	a.waitRows(b)
+	require.Equal(t, "0", a.sql("SELECT count(*) FROM pg_class WHERE relname = 'lost'"))
+}
