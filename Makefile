@@ -69,10 +69,17 @@ endif
 
 ifneq ($(wildcard test/bench/*.go),)
 .PHONY: bench
-bench: build ## benchmark against plain PostgreSQL commands on the same machine
+bench: bench-build ## benchmark a production-sized database against Patroni and plain PostgreSQL
+	@eval "$$(.ci/env)"; bin/pgregent-bench -against "patroni=$$PGREGENT_CACHE/bin/patroni" $(BENCH)
+
+.PHONY: bench-empty
+bench-empty: bench-build ## benchmark an empty database, phase by phase
+	@eval "$$(.ci/env)"; bin/pgregent-bench -empty $(BENCH)
+
+.PHONY: bench-build
+bench-build: build
 	@.ci/deps all
 	@go build -o bin/pgregent-bench ./test/bench
-	@eval "$$(.ci/env)"; bin/pgregent-bench -bin bin $(BENCH)
 
 .PHONY: scale
 scale: ## measure how many clusters one etcd can serve

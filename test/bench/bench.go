@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -22,9 +21,12 @@ type bench struct {
 	reusableCluster   *cluster
 	failures          []string
 	traced            map[string][]logEvent
+	jsonOutput        *os.File // nil without -json
+	began             time.Time
+	loadBefore        float64 // load average at the start
 }
 
-// scenario is one benchmark.
+// scenario is one benchmark with an empty database.
 type scenario struct {
 	name        string
 	timings     haTimings
@@ -48,21 +50,38 @@ var errNotAvailable = errors.New("not available")
 // unknownValue returns NaN, which stands for a value that could not be measured.
 func unknownValue() float64 { return math.NaN() }
 
-// daemonCommand returns the command line that runs the daemon with a configuration file.
-func (b *bench) daemonCommand(file string) []string {
-	if b.otherDaemon == "" {
-		return []string{filepath.Join(b.binDir, "pgregent"), "run", file}
+// emptyDatabaseDaemon returns the daemon that -empty measures.
+func (b *bench) emptyDatabaseDaemon() contender {
+	if len(b.otherDaemons) > 0 {
+		return b.otherDaemons[0]
 	}
-	if !strings.Contains(b.otherDaemon, "{config}") {
-		return append(strings.Fields(b.otherDaemon), file)
+	return b.contenders()[0]
+}
+
+// runEmptyDatabase runs the scenarios of -empty and reports the results.
+func (b *bench) runEmptyDatabase(ctx context.Context) error {
+	defer b.closeReusableCluster()
+	b.runScenarios(ctx)
+	b.results.computeStatistics()
+	daemon := b.emptyDatabaseDaemon().Name
+	b.printHeading(fmt.Sprintf("%s, %d sessions of load", daemon, b.loadSessions))
+	fmt.Print(b.results.formatTable())
+	if overBudget := b.results.overBudget(); len(overBudget) > 0 {
+		fmt.Println("\nover budget:")
+		for _, f := range overBudget {
+			fmt.Printf("  %s, %s: %s, at most %s\n", f.Scenario, f.Name, formatValue(f.Median, f.Unit),
+				formatValue(f.Max, f.Unit))
+		}
 	}
-	return strings.Fields(strings.ReplaceAll(b.otherDaemon, "{config}", file))
+	return b.writeJSON(jsonReport{Daemon: daemon, results: b.results})
 }
 
 // runScenarios runs the scenarios in sequence. Failed repetitions are reported and excluded from the results.
-func (b *bench) runScenarios(ctx context.Context, chosen []scenario) {
-	b.traced = map[string][]logEvent{}
-	for _, s := range chosen {
+func (b *bench) runScenarios(ctx context.Context) {
+	for _, s := range scenarios(b.options) {
+		if !b.isSelected(s.name) {
+			continue
+		}
 		if b.timings != (haTimings{}) && s.timings != idleTimings {
 			s.timings = b.timings
 		}
@@ -103,7 +122,7 @@ func (b *bench) runRepetition(ctx context.Context, s scenario) error {
 	}
 	if s.needsUnstartedCluster {
 		b.closeReusableCluster()
-		c, err := b.newCluster(s.timings)
+		c, err := b.newCluster(b.emptyDatabaseDaemon(), s.timings, dataSet{})
 		if err != nil {
 			return err
 		}
@@ -121,15 +140,13 @@ func (b *bench) runRepetition(ctx context.Context, s scenario) error {
 // possible.
 func (b *bench) healthyCluster(ctx context.Context, t haTimings) (*cluster, error) {
 	if c := b.reusableCluster; c != nil && c.timings == t {
-		if c.writer != nil {
-			c.writer.Stop()
-		}
+		c.stopWriter()
 		if _, err := c.awaitHealthy(ctx, 30*time.Second); err == nil {
-			return c, errors.Join(c.startWriter(ctx), c.awaitFailsafeList(ctx))
+			return c, errors.Join(c.startWriter(ctx, b.loadSessions, writeInterval), c.awaitFailsafeList(ctx))
 		}
 	}
 	b.closeReusableCluster()
-	c, err := b.newCluster(t)
+	c, err := b.newCluster(b.emptyDatabaseDaemon(), t, dataSet{})
 	if err != nil {
 		return nil, err
 	}

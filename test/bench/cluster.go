@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/test/internal/lab"
@@ -14,31 +15,41 @@ import (
 // haTimings holds ttl, loop_wait and retry_timeout, in seconds.
 type haTimings struct{ ttl, loopWait, retryTimeout int }
 
-// cluster is three daemons with a writer and a probe per node.
+// cluster is three nodes with a writer and a probe per node.
 type cluster struct {
-	b       *bench
-	timings haTimings
-	dir     string
-	etcd    *lab.Etcd
-	nodes   []*node
-	writer  *writer
+	b         *bench
+	contender contender
+	manager   manager
+	timings   haTimings
+	data      dataSet
+	dir       string
+	etcd      *lab.Etcd // nil for plain PostgreSQL
+	nodes     []*node
+	writer    *writer
+	syncState string // of both standbys in pg_stat_replication, as selected by setReplicationMode
 }
 
-// newCluster starts etcd and writes the configuration of three nodes. It does not start the nodes.
-func (b *bench) newCluster(t haTimings) (*cluster, error) {
+// newCluster writes the configuration of three nodes, and starts etcd if the contender is a daemon. It does not start
+// the nodes.
+func (b *bench) newCluster(who contender, t haTimings, data dataSet) (*cluster, error) {
 	dir, err := os.MkdirTemp(b.dir, "c")
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{b: b, timings: t, dir: dir}
-	if c.etcd, err = lab.StartEtcd(dir); err != nil {
-		return nil, err
+	c := &cluster{b: b, contender: who, timings: t, data: data, dir: dir}
+	config := lab.Config{
+		Scope: scope, PGBinDir: b.pgBinDir, TTL: t.ttl, LoopWait: t.loopWait, RetryTimeout: t.retryTimeout,
+		Parameters: c.settings(), Command: who.commandLine,
 	}
-	nodes, err := lab.NewNodes(dir, lab.Config{
-		Scope: "bench", EtcdAddr: c.etcd.Addr, PGBinDir: b.pgBinDir, TTL: t.ttl, LoopWait: t.loopWait,
-		RetryTimeout: t.retryTimeout,
-		Parameters:   serverSettings, Command: b.daemonCommand,
-	})
+	c.manager = script{c}
+	if c.hasDaemons() {
+		c.manager = daemons{c}
+		if c.etcd, err = lab.StartEtcd(dir); err != nil {
+			return nil, err
+		}
+		config.EtcdAddr = c.etcd.Addr
+	}
+	nodes, err := lab.NewNodes(dir, config)
 	if err != nil {
 		c.close()
 		return nil, err
@@ -49,11 +60,38 @@ func (b *bench) newCluster(t haTimings) (*cluster, error) {
 	return c, nil
 }
 
-// start starts the daemons and returns the time until the cluster is healthy.
+const (
+	scope          = "bench" // the name of every cluster
+	maxConnections = "50"
+)
+
+func (c *cluster) hasDaemons() bool { return isDaemon(c.contender) }
+
+// settings returns the PostgreSQL parameters of the nodes, which are the same for all contenders.
+func (c *cluster) settings() [][2]string {
+	return append([][2]string{{"max_connections", maxConnections}, {"wal_log_hints", "on"}}, c.data.settings()...)
+}
+
+// timeout returns the time allowed for one step, such as a crash recovery or a clone.
+func (c *cluster) timeout() time.Duration {
+	return time.Minute + time.Duration(c.data.scale)*time.Second
+}
+
+func (c *cluster) startProbes() {
+	steadyInterval := probeInterval
+	if c.data.dir != "" {
+		steadyInterval = relaxedProbeInterval
+	}
+	for _, n := range c.nodes {
+		n.probe = startProbe(c.dir, n.DataDir, n.PGPort, steadyInterval)
+	}
+}
+
+// start starts the daemons with empty data directories and returns the time until the cluster is healthy.
 func (c *cluster) start(ctx context.Context) (time.Duration, error) {
 	began := time.Now()
+	c.startProbes()
 	for _, n := range c.nodes {
-		n.probe = startProbe(c.dir, n.DataDir, n.PGPort)
 		if err := n.Start(); err != nil {
 			return 0, err
 		}
@@ -62,14 +100,12 @@ func (c *cluster) start(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	return at.Sub(began), c.startWriter(ctx)
+	return at.Sub(began), c.startWriter(ctx, c.b.loadSessions, writeInterval)
 }
 
 // close stops all processes and removes the cluster's files.
 func (c *cluster) close() {
-	if c.writer != nil {
-		c.writer.Stop()
-	}
+	c.stopWriter()
 	for _, n := range c.nodes {
 		if n.probe != nil {
 			n.probe.stop()
@@ -152,6 +188,9 @@ func (b *bench) recordOverlap(name string, c *cluster, since time.Time) {
 
 // awaitFailsafeList waits until every standby can be a candidate.
 func (c *cluster) awaitFailsafeList(ctx context.Context) error {
+	if !c.hasDaemons() {
+		return nil
+	}
 	var nodes []*lab.Node
 	for _, n := range c.nodes {
 		nodes = append(nodes, n.Node)
@@ -169,6 +208,33 @@ func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) (at ti
 		err = errors.Join(err, errors.New(c.describe()))
 	}
 	return at, err
+}
+
+// awaitRole waits until a node has the given role.
+func (c *cluster) awaitRole(ctx context.Context, n *node, r role) error {
+	return lab.Await(ctx, c.timeout(), fmt.Sprintf("%s is %s", n.Name, r), func() bool { return n.probe.current().role == r })
+}
+
+// awaitReplay waits until both standbys have replayed the WAL that the primary has written so far.
+func (c *cluster) awaitReplay(ctx context.Context, primary *node) error {
+	written, err := primary.queryNumber(ctx, "select pg_current_wal_flush_lsn() - '0/0'")
+	if err != nil {
+		return err
+	}
+	return forEach(c.otherNodes(primary), func(n *node) error {
+		return n.awaitCondition(ctx, c.timeout(), fmt.Sprintf("pg_last_wal_replay_lsn() - '0/0' >= %.0f", written))
+	})
+}
+
+// forEach calls do concurrently for all items and waits for the calls to return.
+func forEach[T any](items []T, do func(T) error) error {
+	errs := make([]error, len(items))
+	var running sync.WaitGroup
+	for i, item := range items {
+		running.Go(func() { errs[i] = do(item) })
+	}
+	running.Wait()
+	return errors.Join(errs...)
 }
 
 func (c *cluster) describe() string {

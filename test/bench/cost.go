@@ -72,9 +72,7 @@ func (b *bench) measureUsage(ctx context.Context, name string, c *cluster, durin
 	for i := range c.nodes {
 		b.recordNodeUsage(name, before[i], after[i], took, rates)
 	}
-	for _, n := range c.nodes {
-		n.probe = startProbe(c.dir, n.DataDir, n.PGPort)
-	}
+	c.startProbes()
 	return nil
 }
 
@@ -195,6 +193,7 @@ func totalUsage(pids []int) (sum lab.Usage, err error) {
 			return sum, err
 		}
 		sum.CPU, sum.RSS, sum.PSS = sum.CPU+u.CPU, sum.RSS+u.RSS, sum.PSS+u.PSS
+		sum.ChildCPU += u.ChildCPU
 		sum.FDs += u.FDs
 	}
 	return sum, nil

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -55,7 +54,7 @@ func (b *bench) measureFailover(ctx context.Context, name string, c *cluster, l 
 	events := c.logEvents(began)
 	b.keepTrace(name, began, events, false)
 	f := b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
-	if b.otherDaemon == "" {
+	if c.contender.Name == thisBuild {
 		f.medianAtMost(float64(c.timings.ttl) + 0.5)
 		b.results.add(name, "write outage, maximum", kindResult, "s",
 			to.Sub(from).Seconds()).allAtMost(float64(c.timings.ttl + max(c.timings.loopWait, 1)))
@@ -73,7 +72,7 @@ func (b *bench) measureFailover(ctx context.Context, name string, c *cluster, l 
 // baselineRewind times pg_rewind on a copy of a failed node's data directory. Fresh servers would be an unfair baseline,
 // because pg_rewind copies all WAL that the new leader retains.
 func (b *bench) baselineRewind(ctx context.Context, c *cluster, lost *node) (float64, error) {
-	tools, data := &baseline{b: b, dir: c.dir}, lost.DataDir+".bare"
+	data := lost.DataDir + ".bare"
 	if err := os.CopyFS(data, os.DirFS(lost.DataDir)); err != nil {
 		return 0, err
 	}
@@ -82,8 +81,7 @@ func (b *bench) baselineRewind(ctx context.Context, c *cluster, lost *node) (flo
 	}
 	syscall.Sync() // keep the cost of the copy out of later fsyncs
 	began := time.Now()
-	err := tools.runPGProgram(ctx, "pg_rewind", "-D", data, "--source-server",
-		fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.dir, c.leader().PGPort))
+	err := c.rewind(ctx, data, c.leader())
 	took := time.Since(began).Seconds()
 	err = errors.Join(err, os.RemoveAll(data))
 	syscall.Sync()

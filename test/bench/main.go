@@ -1,21 +1,21 @@
-// Command pgregent-bench measures the speed and resource usage of a three-node cluster. It runs etcd, three daemons
-// with real PostgreSQL servers, a writer, and one probe per server. Each scenario is compared with the project's
-// performance budgets and with a baseline: the same steps performed by PostgreSQL's own tools in the same run. With
-// -against it measures another daemon that reads a Patroni configuration file.
+// Command pgregent-bench measures the speed and resource usage of a three-node cluster with real PostgreSQL servers.
+//
+// By default it measures the production shape: a database of the size that -scale selects, with dirty buffers, WAL to
+// replay and a write load. The contenders are this build, the daemons given with -against, and plain PostgreSQL driven
+// by a script. With -empty it measures one daemon with an empty database, phase by phase, against the project's budgets.
+// docs/performance.md defines the scenarios and figures.
 package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"regexp"
-	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -25,11 +25,13 @@ import (
 
 // options holds the command-line flags.
 type options struct {
-	binDir, pgBinDir, dir, otherDaemon, scenarioPattern, jsonFile, comparisonFile string
-	repetitions, loadSessions                                                     int
-	idleDuration                                                                  time.Duration
-	timings                                                                       haTimings // zero uses each scenario's default
-	traces, soak                                                                  bool
+	binDir, pgBinDir, dir, jsonFile, comparisonFile   string
+	otherDaemons                                      []contender
+	selected, slow                                    *regexp.Regexp // nil if the flag is absent
+	repetitions, slowRepetitions, loadSessions, scale int
+	idleDuration, stallDuration                       time.Duration
+	timings                                           haTimings // zero uses each scenario's default
+	empty, traces, soak                               bool
 }
 
 func main() {
@@ -43,21 +45,29 @@ func main() {
 
 func parseFlags() (o options) {
 	flag.StringVar(&o.binDir, "bin", "bin", "`directory` that contains pgregent and pgregent-guard")
-	flag.StringVar(&o.pgBinDir, "pg", "", "PostgreSQL's bin `directory` (default: the newest in /usr/lib/postgresql)")
+	flag.StringVar(&o.pgBinDir, "pg", os.Getenv("PGREGENT_PG18"),
+		"PostgreSQL's bin `directory`; if empty, the newest in /usr/lib/postgresql")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "`directory` for the data; its disk affects the results")
-	flag.StringVar(&o.otherDaemon, "against", "",
-		"measure another daemon: its `command`, with {config} for the path of its Patroni file")
-	flag.StringVar(&o.scenarioPattern, "run", "", "run only the scenarios that match this `expression`")
+	flag.BoolVar(&o.empty, "empty", false, "measure one daemon with an empty database instead of the production shape")
+	flag.IntVar(&o.scale, "scale", 100, "pgbench scale `factor`; each unit is 15 MB of data, 20 MB of shared_buffers and 13 MB of WAL")
+	flag.Func("against", "measure another daemon, given as `name=command`; the path of its Patroni file is appended. "+
+		"May be repeated. With -empty it replaces this build", o.addDaemon)
+	flag.Func("run", "run only what matches this `expression`: scenario/contender, or with -empty the scenario",
+		func(s string) (err error) { o.selected, err = regexp.Compile(s); return err })
+	flag.Func("slow", "repeat each scenario/contender that matches this `expression` only -slow-n times",
+		func(s string) (err error) { o.slow, err = regexp.Compile(s); return err })
 	flag.StringVar(&o.jsonFile, "json", "", "also write all values to this `file`")
-	flag.StringVar(&o.comparisonFile, "base", "", "compare with this `file`, written by -json in a run against another daemon")
+	flag.StringVar(&o.comparisonFile, "base", "", "with -empty: compare with this `file`, written by -json for another daemon")
 	flag.IntVar(&o.repetitions, "n", 5, "repetitions")
+	flag.IntVar(&o.slowRepetitions, "slow-n", 1, "repetitions of what matches -slow")
 	flag.IntVar(&o.loadSessions, "load", 0, "number of additional sessions, each writing every 5 ms")
-	flag.DurationVar(&o.idleDuration, "idle", time.Minute, "how long to observe an idle cluster")
+	flag.DurationVar(&o.idleDuration, "idle", time.Minute, "how long to observe an idle cluster, per repetition")
+	flag.DurationVar(&o.stallDuration, "stall", 75*time.Second, "how long the stalled checkpoint takes")
 	flag.IntVar(&o.timings.ttl, "ttl", 0, "ttl in seconds (requires -loop-wait and -retry-timeout); the idle scenarios "+
 		"always use 30, 10 and 10")
 	flag.IntVar(&o.timings.loopWait, "loop-wait", 0, "loop_wait in seconds")
 	flag.IntVar(&o.timings.retryTimeout, "retry-timeout", 0, "retry_timeout in seconds")
-	flag.BoolVar(&o.soak, "soak", false, "also run an hour's worth of HA cycles in six minutes, to detect leaks")
+	flag.BoolVar(&o.soak, "soak", false, "with -empty: also run an hour's worth of HA cycles in six minutes, to detect leaks")
 	flag.BoolVar(&o.traces, "traces", false, "print the daemons' logs of the first repetition of each scenario")
 	flag.Parse()
 	return o
@@ -74,8 +84,7 @@ func run() (int, error) {
 			return 1, err
 		}
 	}
-	chosen, err := selectScenarios(o)
-	if err != nil {
+	if err := o.validate(); err != nil {
 		return 2, err
 	}
 	if os.Geteuid() == 0 {
@@ -89,7 +98,7 @@ func run() (int, error) {
 	if err := os.Setenv("LC_ALL", "C.UTF-8"); err != nil { // inherited by all servers
 		return 1, err
 	}
-	b := &bench{options: o, results: &results{}}
+	b := &bench{options: o, results: &results{}, traced: map[string][]logEvent{}}
 	if b.binDir, err = filepath.Abs(o.binDir); err != nil {
 		return 1, err
 	}
@@ -100,11 +109,22 @@ func run() (int, error) {
 		return 1, err
 	}
 	defer os.RemoveAll(b.dir)
-	defer b.closeReusableCluster()
-	began, load := time.Now(), lab.LoadAverage()
-	b.runScenarios(ctx, chosen)
-	b.results.computeStatistics()
-	return b.printReport(began, load)
+	if o.jsonFile != "" {
+		if b.jsonOutput, err = openFile(o.jsonFile, os.O_CREATE|os.O_TRUNC|os.O_WRONLY); err != nil {
+			return 1, err
+		}
+		defer b.jsonOutput.Close()
+	}
+	b.began, b.loadBefore = time.Now(), lab.LoadAverage()
+	if o.empty {
+		err = b.runEmptyDatabase(ctx)
+	} else {
+		err = b.runProductionShape(ctx)
+	}
+	for _, f := range b.failures {
+		fmt.Println("failed:", f)
+	}
+	return min(len(b.failures), 1), err
 }
 
 // reexecUnprivileged re-executes the command as an unprivileged user. It opens the files first, with the caller's
@@ -129,7 +149,7 @@ func reexecUnprivileged(o options) (int, error) {
 		return 1, err
 	}
 	var programs map[string]string
-	if o.otherDaemon == "" {
+	if !o.empty || len(o.otherDaemons) == 0 {
 		programs = lab.ProgramPaths(o.binDir)
 	}
 	return lab.ReexecUnprivileged(programs, func(dir string) []string {
@@ -147,95 +167,43 @@ func openFile(name string, mode int) (*os.File, error) {
 	return os.OpenFile(name, mode, 0o644)
 }
 
-func readComparisonResults(name string) (*results, error) {
-	if name == "" {
-		return nil, nil
+// validate checks the flags, and that -run selects something.
+func (o *options) validate() error {
+	if min(o.repetitions, o.slowRepetitions, o.scale) < 1 || o.loadSessions < 0 {
+		return errors.New("-n, -slow-n and -scale must be at least 1, and -load must not be negative")
 	}
-	f, err := openFile(name, os.O_RDONLY)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	r := &results{}
-	if err := json.NewDecoder(f).Decode(&jsonReport{results: r}); err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	return r, nil
-}
-
-// jsonReport is the output of -json.
-type jsonReport struct {
-	Date    string   `json:"date"`
-	Machine string   `json:"machine"`
-	Load    float64  `json:"load_before"`
-	Writers int      `json:"sessions_of_load"`
-	Daemon  string   `json:"daemon"`
-	Command []string `json:"command"`
-	*results
-	Traces map[string][]logEvent `json:"traces,omitempty"`
-}
-
-// printReport prints the results and returns the exit code, which is 1 if a repetition failed.
-func (b *bench) printReport(began time.Time, load float64) (int, error) {
-	daemon := "pgregent"
-	if b.otherDaemon != "" {
-		daemon = b.otherDaemon
-	}
-	doc := jsonReport{Date: began.Format("2006-01-02"), Machine: lab.DescribeMachine(runtime.NumCPU()), Load: load,
-		Writers: b.loadSessions, Daemon: daemon,
-		Command: os.Args[1:], results: b.results, Traces: b.traced}
-	fmt.Printf("\n%s: %s, %s; load average before: %.2f, %d sessions of load, %d repetitions, took %v\n\n%s", daemon,
-		doc.Machine, doc.Date, load, b.loadSessions, b.repetitions,
-		time.Since(began).Round(time.Second), b.results.formatTable())
-	if overBudget := b.results.overBudget(); len(overBudget) > 0 {
-		fmt.Println("\nover budget:")
-		for _, f := range overBudget {
-			fmt.Printf("  %s, %s: %s, at most %s\n", f.Scenario, f.Name, formatValue(f.Median, f.Unit),
-				formatValue(f.Max, f.Unit))
-		}
-	}
-	for _, f := range b.failures {
-		fmt.Println("failed:", f)
-	}
-	code := 0
-	if len(b.failures) > 0 {
-		code = 1
-	}
-	if b.jsonFile == "" {
-		return code, nil
-	}
-	f, err := openFile(b.jsonFile, os.O_CREATE|os.O_TRUNC|os.O_WRONLY)
-	if err != nil {
-		return 1, err
-	}
-	e := json.NewEncoder(f)
-	e.SetIndent("", " ")
-	return code, errors.Join(e.Encode(doc), f.Close())
-}
-
-// selectScenarios validates the options and returns the scenarios that match -run.
-func selectScenarios(o options) ([]scenario, error) {
-	match, err := regexp.Compile(o.scenarioPattern)
-	if err != nil {
-		return nil, fmt.Errorf("-run: %w", err)
-	}
-	if o.repetitions < 1 || o.loadSessions < 0 {
-		return nil, errors.New("-n must be at least 1, and -load must not be negative")
+	if o.idleDuration <= 0 || o.stallDuration <= 0 {
+		return errors.New("-idle and -stall must be positive")
 	}
 	if t := o.timings; t != (haTimings{}) && (t.ttl <= 0 || t.loopWait <= 0 || t.retryTimeout <= 0) {
-		return nil, errors.New("-ttl, -loop-wait and -retry-timeout must be given together")
+		return errors.New("-ttl, -loop-wait and -retry-timeout must be given together")
+	}
+	if o.empty && len(o.otherDaemons) > 1 {
+		return errors.New("-empty measures one daemon; give -against at most once")
+	}
+	if !o.empty && (o.soak || o.comparisonFile != "") {
+		return errors.New("-soak and -base require -empty")
 	}
 	var names []string
-	var chosen []scenario
-	for _, s := range scenarios(o) {
-		names = append(names, s.name)
-		if match.MatchString(s.name) {
-			chosen = append(chosen, s)
+	if o.empty {
+		for _, s := range scenarios(*o) {
+			names = append(names, s.name)
+		}
+	} else {
+		for _, s := range productionScenarios() {
+			for _, who := range o.contenders() {
+				if s.appliesTo(who) {
+					names = append(names, s.name+"/"+who.Name)
+				}
+			}
 		}
 	}
-	if len(chosen) == 0 {
-		return nil, fmt.Errorf("-run: no scenario matches %q; the scenarios are: %s", o.scenarioPattern,
-			strings.Join(names, ", "))
+	if !slices.ContainsFunc(names, o.isSelected) {
+		return fmt.Errorf("-run: nothing matches %q; choose from:\n  %s", o.selected, strings.Join(names, "\n  "))
 	}
-	return chosen, nil
+	return nil
+}
+
+func (o *options) isSelected(name string) bool {
+	return o.selected == nil || o.selected.MatchString(name)
 }

@@ -1,18 +1,89 @@
 package main
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
-// serverSettings are the PostgreSQL parameters shared by the nodes and the baseline servers.
-var serverSettings = [][2]string{{"shared_buffers", "32MB"}, {"max_connections", "50"}, {"wal_log_hints", "on"}}
-
-// node is one daemon.
+// node is one PostgreSQL server and its daemon, if it has one.
 type node struct {
 	*lab.Node
-	probe *probe
+	probe      *probe
+	crashTimes []time.Time // when the benchmark killed the postmaster
+	// mayHaveDiverged is set on a primary that failed and was replaced, until it is started again.
+	mayHaveDiverged bool
+}
+
+// withSession calls do with a new session.
+func (n *node) withSession(ctx context.Context, do func(*pgx.Conn) error) error {
+	conn, err := pgx.Connect(ctx, n.probe.dsn)
+	if err == nil {
+		err = do(conn)
+		_ = conn.Close(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", n.Name, err)
+	}
+	return nil
+}
+
+// exec runs statements in one session, each in its own transaction.
+func (n *node) exec(ctx context.Context, statements ...string) error {
+	return n.withSession(ctx, func(conn *pgx.Conn) error {
+		for _, sql := range statements {
+			if _, err := conn.Exec(ctx, sql); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// queryNumber runs a query that returns one number.
+func (n *node) queryNumber(ctx context.Context, sql string) (v float64, err error) {
+	err = n.withSession(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, sql).Scan(&v) })
+	return v, err
+}
+
+// awaitCondition waits until an SQL expression is true.
+func (n *node) awaitCondition(ctx context.Context, within time.Duration, condition string) error {
+	return n.withSession(ctx, func(conn *pgx.Conn) (err error) {
+		timeout := lab.Await(ctx, within, condition, func() (ok bool) {
+			err = conn.QueryRow(ctx, "select coalesce("+condition+", false)").Scan(&ok)
+			return ok || err != nil
+		})
+		return errors.Join(timeout, err)
+	})
+}
+
+func (n *node) hasPIDFile() bool {
+	_, err := os.Stat(filepath.Join(n.DataDir, "postmaster.pid"))
+	return err == nil
+}
+
+func (n *node) markAsStandby() error {
+	return os.WriteFile(filepath.Join(n.DataDir, "standby.signal"), nil, 0o600)
+}
+
+// signalProcesses signals a server's processes of one type, such as "checkpointer", and returns their number.
+func signalProcesses(dataDir, processType string, s syscall.Signal) (count int) {
+	for _, pid := range lab.ServerPIDs(dataDir) {
+		// The process title is "postgres: TYPE ..." or, with cluster_name, "postgres: NAME: TYPE ...".
+		if strings.Contains(lab.CommandName(pid), ": "+processType) && syscall.Kill(pid, s) == nil {
+			count++
+		}
+	}
+	return count
 }
 
 // agentPIDs returns the PIDs of the daemon and its children, except PostgreSQL and the guard.

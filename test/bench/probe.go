@@ -37,8 +37,10 @@ type observation struct {
 type probe struct {
 	dsn     string
 	dataDir string // the server's data directory
-	cancel  context.CancelFunc
-	done    sync.WaitGroup
+	// steadyInterval is the polling interval while the server is a primary or streams.
+	steadyInterval time.Duration
+	cancel         context.CancelFunc
+	done           sync.WaitGroup
 
 	mu           sync.Mutex
 	stateChanges []observation
@@ -47,16 +49,20 @@ type probe struct {
 // probeInterval is the polling interval, and thus the resolution of the measurements.
 const probeInterval = 4 * time.Millisecond
 
+// relaxedProbeInterval leaves the CPU to the servers while nothing changes. It does not delay the detection of a
+// promotion, because a standby stops streaming for longer than this before it accepts writes.
+const relaxedProbeInterval = 25 * time.Millisecond
+
 const probeQuery = `select case when not pg_is_in_recovery() then 'primary'
   when exists (select from pg_stat_wal_receiver where status = 'streaming') then 'streaming' else 'replica' end,
   case when not pg_is_in_recovery() then ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int
   else coalesce((select received_tli from pg_stat_wal_receiver), 0) end`
 
 // startProbe starts a probe for the server with data directory data and socket directory dir.
-func startProbe(dir, data string, port int) *probe {
+func startProbe(dir, data string, port int, steadyInterval time.Duration) *probe {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &probe{dsn: fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", dir, port), dataDir: data,
-		cancel: cancel, stateChanges: []observation{{firstSeenAt: time.Now(), role: roleDown}}}
+		steadyInterval: steadyInterval, cancel: cancel, stateChanges: []observation{{firstSeenAt: time.Now(), role: roleDown}}}
 	p.done.Go(func() { p.run(ctx) })
 	return p
 }
@@ -76,7 +82,7 @@ func (p *probe) connect(ctx context.Context) (*pgx.Conn, error) {
 
 func (p *probe) run(ctx context.Context) {
 	var conn *pgx.Conn
-	for ; ctx.Err() == nil; lab.Sleep(ctx, probeInterval) {
+	for ; ctx.Err() == nil; lab.Sleep(ctx, p.interval()) {
 		call, cancel := context.WithTimeout(ctx, time.Second)
 		var err error
 		if conn == nil {
@@ -101,6 +107,13 @@ func (p *probe) run(ctx context.Context) {
 	if conn != nil {
 		_ = conn.Close(context.Background())
 	}
+}
+
+func (p *probe) interval() time.Duration {
+	if r := p.current().role; r == rolePrimary || r == roleStreaming {
+		return p.steadyInterval
+	}
+	return probeInterval
 }
 
 func (p *probe) record(s observation) {

@@ -19,7 +19,7 @@ var (
 	idleTimings    = haTimings{30, 10, 10}
 )
 
-// scenarios returns all scenarios in execution order.
+// scenarios returns the scenarios of -empty in execution order.
 func scenarios(o options) []scenario {
 	all := []scenario{
 		{name: "cold start", timings: defaultTimings, needsUnstartedCluster: true, runRepetition: measureColdStart,

@@ -30,10 +30,6 @@ func measureSynchronous(ctx context.Context, b *bench, name string, c *cluster) 
 	defer func() { // later scenarios use asynchronous replication
 		_ = c.patchConfig(context.WithoutCancel(ctx), `{"synchronous_mode":null,"synchronous_node_count":null}`, "")
 	}()
-	var servers []*probe
-	for _, n := range c.nodes {
-		servers = append(servers, n.probe)
-	}
 	var all []*lab.Writer
 	defer func() {
 		for _, w := range all {
@@ -41,7 +37,7 @@ func measureSynchronous(ctx context.Context, b *bench, name string, c *cluster) 
 		}
 	}()
 	for i := range busySessions {
-		w, err := lab.StartWriter(ctx, dialPrimary(servers), fmt.Sprintf("hurried%d", i+1), 0, retryDelay)
+		w, err := lab.StartWriter(ctx, c.dialPrimary, fmt.Sprintf("hurried%d", i+1), 0, retryDelay)
 		if err != nil {
 			return err
 		}
@@ -77,9 +73,8 @@ func (c *cluster) patchConfig(ctx context.Context, settings, names string) error
 	if l == nil {
 		return errors.New("the cluster has no leader")
 	}
-	code, body, err := l.Request(ctx, http.MethodPatch, "/config", settings)
-	if err != nil || code != http.StatusOK {
-		return errors.Join(err, fmt.Errorf("PATCH /config: %d %s", code, body))
+	if err := c.patch(ctx, settings); err != nil {
+		return err
 	}
 	conn, err := l.probe.connect(ctx)
 	if err != nil {
@@ -114,9 +109,8 @@ func (c *cluster) withDaemonsSuspended(ctx context.Context, do func()) error {
 
 // setPaused enters or leaves maintenance mode and waits until every member reports the change.
 func (c *cluster) setPaused(ctx context.Context, on bool) error {
-	code, body, err := c.nodes[0].Request(ctx, http.MethodPatch, "/config", fmt.Sprintf(`{"pause":%t}`, on))
-	if err != nil || code != http.StatusOK {
-		return errors.Join(err, fmt.Errorf("PATCH /config: %d %s", code, body))
+	if err := c.patch(ctx, fmt.Sprintf(`{"pause":%t}`, on)); err != nil {
+		return err
 	}
 	return lab.Await(ctx, 30*time.Second, "all members are paused", func() bool {
 		for _, n := range c.nodes {

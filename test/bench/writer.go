@@ -24,40 +24,44 @@ const (
 	loadWriteInterval, loadRetryDelay = 5 * time.Millisecond, 50 * time.Millisecond
 )
 
-// startWriter starts the measured session and load background sessions on the current primary. It returns once writes
-// succeed.
-func startWriter(ctx context.Context, load int, servers ...*probe) (*writer, error) {
+// startWriter starts the measured session, which waits for interval after each write, and load background sessions. It
+// returns once writes succeed.
+func (c *cluster) startWriter(ctx context.Context, load int, interval time.Duration) error {
 	w := &writer{}
 	for i := range load {
-		l, err := lab.StartWriter(ctx, dialPrimary(servers), fmt.Sprintf("load%d", i+1), loadWriteInterval, loadRetryDelay)
+		l, err := lab.StartWriter(ctx, c.dialPrimary, fmt.Sprintf("load%d", i+1), loadWriteInterval, loadRetryDelay)
 		if err != nil {
 			w.stopLoad()
-			return nil, err
+			return err
 		}
 		w.loadWriters = append(w.loadWriters, l)
 	}
-	l, err := lab.StartWriter(ctx, dialPrimary(servers), "bench", writeInterval, retryDelay)
+	l, err := lab.StartWriter(ctx, c.dialPrimary, "bench", interval, retryDelay)
 	if err != nil {
 		w.stopLoad()
-		return nil, err
+		return err
 	}
 	w.Writer = l
-	return w, lab.Await(ctx, 10*time.Second, "writes succeed", func() bool { return len(w.AckTimes()) > 50 })
+	c.writer = w
+	return lab.Await(ctx, 30*time.Second, "writes succeed", func() bool { return len(w.AckTimes()) > 50 })
+}
+
+func (c *cluster) stopWriter() {
+	if c.writer != nil {
+		c.writer.Stop()
+	}
 }
 
 var errNoPrimary = errors.New("no server accepts writes")
 
 // dialPrimary dials the server that the probes report as primary, like a proxy. Trying every server would repeatedly
 // fork backends on the replicas, which dominates the measurement where forking is expensive.
-func dialPrimary(servers []*probe) lab.Dial {
-	return func(ctx context.Context) (*pgx.Conn, error) {
-		for _, p := range servers {
-			if p.current().role == rolePrimary {
-				return pgx.Connect(ctx, p.dsn+" application_name=writer")
-			}
-		}
+func (c *cluster) dialPrimary(ctx context.Context) (*pgx.Conn, error) {
+	l := c.leader()
+	if l == nil {
 		return nil, errNoPrimary
 	}
+	return pgx.Connect(ctx, l.probe.dsn+" application_name=writer")
 }
 
 func (w *writer) stopLoad() {
@@ -86,13 +90,13 @@ func (w *writer) LostWrites(ctx context.Context) (int, error) {
 	return sum, err
 }
 
-func (c *cluster) startWriter(ctx context.Context) (err error) {
-	var servers []*probe
-	for _, n := range c.nodes {
-		servers = append(servers, n.probe)
+// acknowledged returns the number of acknowledged writes of all sessions.
+func (w *writer) acknowledged() int {
+	sum := len(w.AckTimes())
+	for _, l := range w.loadWriters {
+		sum += len(l.AckTimes())
 	}
-	c.writer, err = startWriter(ctx, c.b.loadSessions, servers...)
-	return err
+	return sum
 }
 
 // longestGap returns the longest interval between two acknowledgements that ended after since.

@@ -37,6 +37,9 @@ type Config struct {
 // Password returns the superuser password.
 func (c Config) Password() string { return c.Scope + "-superuser" }
 
+// ReplicationPassword returns the password of the role replicator.
+func (c Config) ReplicationPassword() string { return c.Scope + "-replicator" }
+
 // NewNodes writes the configuration files of three nodes under dir. It does not start them.
 func NewNodes(dir string, c Config) ([]*Node, error) {
 	var all []*Node
@@ -84,14 +87,14 @@ postgresql:
   pgpass: %s.pgpass
   authentication:
     superuser: {username: postgres, password: %s}
-    replication: {username: replicator, password: %s-replicator}
+    replication: {username: replicator, password: %s}
   parameters: {unix_socket_directories: %s}
   pg_hba:
   - local all all trust
   - host all all 127.0.0.1/32 scram-sha-256
   - host replication replicator 127.0.0.1/32 scram-sha-256
 `, c.Scope, n.Name, n.APIPort, n.APIPort, c.EtcdAddr, c.TTL, c.LoopWait, c.RetryTimeout, strings.Join(parameters, ", "),
-		n.PGPort, n.PGPort, n.DataDir, c.PGBinDir, n.DataDir, c.Password(), c.Scope, filepath.Dir(n.DataDir))
+		n.PGPort, n.PGPort, n.DataDir, c.PGBinDir, n.DataDir, c.Password(), c.ReplicationPassword(), filepath.Dir(n.DataDir))
 	return os.WriteFile(n.ConfigFile(), []byte(text), 0o600)
 }
 

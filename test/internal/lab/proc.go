@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // clockTick is the kernel's unit of CPU time. USER_HZ is 100 on every Linux platform that Go supports.
@@ -17,6 +19,7 @@ const clockTick = 10 * time.Millisecond
 // Usage is the resource usage of a process.
 type Usage struct {
 	CPU      time.Duration // user and system, since its start
+	ChildCPU time.Duration // the same for its children that have exited, in steps of 10 ms
 	RSS, PSS uint64        // bytes; a page that n processes share counts 1/n in PSS
 	FDs      int           // open descriptors
 }
@@ -99,7 +102,12 @@ func ProcessUsage(pid int) (Usage, error) {
 		return Usage{}, fmt.Errorf("process %d has exited", pid)
 	}
 	ticks := func(i int) int64 { n, _ := strconv.ParseInt(s[i], 10, 64); return n }
-	u := Usage{CPU: time.Duration(ticks(11)+ticks(12)) * clockTick}
+	// The process's CPU clock (see clock_getcpuclockid(3)) counts nanoseconds. An idle daemon uses only a few ticks.
+	var cpu unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|2), &cpu); err != nil {
+		return Usage{}, fmt.Errorf("CPU time of process %d: %w", pid, err)
+	}
+	u := Usage{CPU: time.Duration(cpu.Nano()), ChildCPU: time.Duration(ticks(13)+ticks(14)) * clockTick}
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
 	if err != nil {
 		return u, err
@@ -141,6 +149,19 @@ func DescribeMachine(cpus int) string {
 	}
 	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease")
 	return fmt.Sprintf("%d cores (%s), %.0f GB, Linux %s", cpus, model, kb/1e6, strings.TrimSpace(string(kernel)))
+}
+
+// BytesWritten flushes the page cache and returns the number of bytes that the machine has written to its disks.
+func BytesWritten() (uint64, error) {
+	syscall.Sync()
+	b, err := os.ReadFile("/proc/vmstat")
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := strings.Cut(string(b), "\npgpgout ")
+	value, _, _ := strings.Cut(rest, "\n")
+	kb, err := strconv.ParseUint(value, 10, 64)
+	return kb << 10, err
 }
 
 // LoadAverage returns the one-minute load average, which shows whether other work disturbs a measurement.

@@ -48,6 +48,9 @@ func (p *Program) PID() int {
 	}
 }
 
+// Signal sends a signal to the program.
+func (p *Program) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
+
 // Kill kills the program and waits for it to exit.
 func (p *Program) Kill() {
 	_ = p.cmd.Process.Kill()
