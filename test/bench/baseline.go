@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"syscall"
 	"time"
 
 	"github.com/pgregent/pgregent/test/internal/lab"
@@ -117,7 +116,7 @@ func setDivergence(ctx context.Context, data string, w *writer, diverged bool) e
 		lab.Sleep(ctx, 500*time.Millisecond) // let the last writes replicate
 		return ctx.Err()
 	}
-	signalProcesses(data, "walsender", syscall.SIGSTOP)
+	suspendWALSenders(data)
 	since := time.Now()
 	return w.awaitWrites(ctx, since, 5*time.Second)
 }

@@ -104,7 +104,11 @@ func (d daemons) setQuorumCommit(ctx context.Context, on bool) error {
 
 // patch changes the dynamic configuration.
 func (c *cluster) patch(ctx context.Context, settings string) error {
-	code, body, err := c.nodes[0].Request(ctx, http.MethodPatch, "/config", settings)
+	l := c.leader()
+	if l == nil {
+		return errNoPrimary
+	}
+	code, body, err := l.Request(ctx, http.MethodPatch, "/config", settings)
 	if err != nil || code != http.StatusOK {
 		return errors.Join(err, fmt.Errorf("PATCH /config: %d %s", code, body))
 	}

@@ -113,7 +113,7 @@ func (m *idleMeter) measure(ctx context.Context, r *repetition) error {
 		return err
 	}
 	lab.Sleep(ctx, m.b.idleDuration) // the measurement period
-	y, err := m.read(ctx)
+	y, err := m.read(ctx)            // fails if the period was interrupted
 	if err != nil {
 		return err
 	}

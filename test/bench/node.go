@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -75,15 +76,18 @@ func (n *node) markAsStandby() error {
 	return os.WriteFile(filepath.Join(n.DataDir, "standby.signal"), nil, 0o600)
 }
 
-// signalProcesses signals a server's processes of one type, such as "checkpointer", and returns their number.
-func signalProcesses(dataDir, processType string, s syscall.Signal) (count int) {
-	for _, pid := range lab.ServerPIDs(dataDir) {
+// processesOfType returns the PIDs of a server's processes of one type, such as "checkpointer".
+func processesOfType(dataDir, processType string) []int {
+	return slices.DeleteFunc(lab.ServerPIDs(dataDir), func(pid int) bool {
 		// The process title is "postgres: TYPE ..." or, with cluster_name, "postgres: NAME: TYPE ...".
-		if strings.Contains(lab.CommandName(pid), ": "+processType) && syscall.Kill(pid, s) == nil {
-			count++
-		}
+		return !strings.Contains(lab.CommandName(pid), ": "+processType)
+	})
+}
+
+func suspendWALSenders(dataDir string) {
+	for _, pid := range processesOfType(dataDir, "walsender") {
+		_ = syscall.Kill(pid, syscall.SIGSTOP)
 	}
-	return count
 }
 
 // agentPIDs returns the PIDs of the daemon and its children, except PostgreSQL and the guard.

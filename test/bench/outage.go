@@ -213,11 +213,13 @@ func measureStalledSwitchover(ctx context.Context, r *repetition) error {
 	if err := r.startWriter(ctx, 0, stallWriteInterval); err != nil {
 		return err
 	}
-	if n := signalProcesses(primary.DataDir, "checkpointer", syscall.SIGSTOP); n != 1 {
-		return fmt.Errorf("suspended %d checkpointers instead of one", n)
+	checkpointers := processesOfType(primary.DataDir, "checkpointer")
+	if len(checkpointers) != 1 {
+		return fmt.Errorf("the primary has %d checkpointers", len(checkpointers))
 	}
-	resume := time.AfterFunc(r.b.stallDuration, func() { signalProcesses(primary.DataDir, "checkpointer", syscall.SIGCONT) })
-	defer resume.Stop()
+	if err := lab.Hold(ctx, checkpointers[0], r.b.stallDuration); err != nil {
+		return fmt.Errorf("suspend the checkpointer: %w", err)
+	}
 	deadline := time.Now().Add(r.b.stallDuration + 20*time.Second)
 	next := r.otherNodes(primary)[0]
 	_, err = r.measureOutage(ctx, func() error {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -84,8 +83,8 @@ func measureDivergedRejoin(ctx context.Context, r *repetition) error {
 	if _, err := r.measureOutage(ctx, func() error {
 		// The session is opened first, so that the daemons have no time to react to the suspended WAL senders.
 		return old.withSession(ctx, func(conn *pgx.Conn) error {
-			signalProcesses(old.DataDir, "walsender", syscall.SIGSTOP)
-			if _, err := conn.Exec(ctx, "set synchronous_commit = local; insert into wide values (repeat('-', 1000))"); err != nil {
+			suspendWALSenders(old.DataDir)
+			if _, err := conn.Exec(ctx, "set synchronous_commit = local; insert into wide values (repeat('!', 1000))"); err != nil {
 				return err
 			}
 			return r.failPrimary(ctx, old, false, old.KillMachine)
@@ -99,6 +98,9 @@ func measureDivergedRejoin(ctx context.Context, r *repetition) error {
 	primary := r.leader()
 	if primary == nil {
 		return errNoPrimary
+	}
+	if rows, err := primary.queryNumber(ctx, "select count(*) from wide where payload like '!%'"); err != nil || rows > 0 {
+		return errors.Join(err, errors.New("the former primary has not diverged"))
 	}
 	old.mayHaveDiverged = false
 	return r.measureJoin(ctx, primary, old, func() error {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,15 +26,16 @@ const (
 const (
 	// readWindow is the period over which the read throughput must reach 90 %, and thus the lowest possible result.
 	readWindow = 500 * time.Millisecond
-	// warmingCostWindow is the length of each of the four periods in which the cost of warming is measured.
-	warmingCostWindow = 5 * time.Second
+	// warmingPeriod is the interval between two rounds of continuous warming. A shorter sample could miss the round.
+	warmingPeriod = time.Minute
 )
 
 // readers are two sessions that select random accounts on the primary as fast as they can, like pgbench -S.
 type readers struct {
-	count  atomic.Int64
-	cancel context.CancelFunc
-	done   sync.WaitGroup
+	count    atomic.Int64
+	backends []int // PIDs of the first sessions
+	cancel   context.CancelFunc
+	done     sync.WaitGroup
 }
 
 // startReaders returns once every session has read the whole hot set, so that the throughput is steady.
@@ -47,6 +50,9 @@ func (c *cluster) startReaders(ctx context.Context) (*readers, error) {
 	r := &readers{}
 	ctx, r.cancel = context.WithCancel(ctx)
 	for _, conn := range conns {
+		if conn != nil {
+			r.backends = append(r.backends, int(conn.PgConn().PID()))
+		}
 		r.done.Go(func() { r.run(ctx, c, conn) })
 	}
 	if err != nil {
@@ -176,25 +182,31 @@ func (c *cluster) setPrewarm(ctx context.Context, mode string) error {
 	return c.patch(ctx, fmt.Sprintf(`{"prewarm":%q}`, mode))
 }
 
-// warmContinuously enables continuous warming and waits until a standby has 95 % of the hot set.
+// warmContinuously enables continuous warming. It waits until both standbys have the hot set, or have loaded a part
+// of it and then nothing for five seconds.
 func (r *repetition) warmContinuously(ctx context.Context, primary *node, hotPages float64) error {
 	if err := r.setPrewarm(ctx, "continuous"); err != nil {
 		return err
 	}
 	began := time.Now()
-	for ; time.Since(began) < r.timeout(); lab.Sleep(ctx, time.Second) {
-		for _, n := range r.otherNodes(primary) {
+	err := forEach(r.otherNodes(primary), func(n *node) error {
+		most, grewAt := 0.0, began
+		for ; time.Since(began) < 2*r.timeout(); lab.Sleep(ctx, time.Second) {
 			pages, err := n.queryNumber(ctx, countHotBuffers)
-			if err != nil {
+			if pages > most {
+				most, grewAt = pages, time.Now()
+			}
+			hasStopped := pages > hotPages/10 && time.Since(grewAt) > 5*time.Second
+			if err != nil || pages >= 0.99*hotPages || hasStopped {
 				return err
 			}
-			if pages >= 0.95*hotPages {
-				r.recordDetail("until a standby is warm", "s", time.Since(began).Seconds())
-				return nil
-			}
 		}
+		return fmt.Errorf("%s has %.0f of %.0f hot pages after %v", n.Name, most, hotPages, 2*r.timeout())
+	})
+	if err == nil {
+		r.recordDetail("until the standbys are warm", "s", time.Since(began).Seconds())
 	}
-	return fmt.Errorf("no standby has 95 %% of the hot set after %v", r.timeout())
+	return err
 }
 
 // measureReadRecovery records the state of the new primary's cache after an action that replaces the primary.
@@ -239,8 +251,8 @@ func (r *repetition) measureReadRecovery(ctx context.Context, reads *readers, ho
 	return r.recordLostCommits(ctx)
 }
 
-// measureWarmingCost compares the primary's read throughput with continuous warming, once a standby is warm, and
-// without warming. The order on, off, off, on cancels a linear drift.
+// measureWarmingCost compares one period without warming with one period of continuous warming, once the standbys are
+// warm. In this order, a round of warming is due when the second period begins.
 func measureWarmingCost(ctx context.Context, r *repetition) error {
 	primary, err := r.awaitPrimary(ctx)
 	if err != nil {
@@ -258,14 +270,31 @@ func measureWarmingCost(ctx context.Context, r *repetition) error {
 	if err := r.warmContinuously(ctx, primary, hotPages); err != nil {
 		return err
 	}
-	rates := map[string]float64{}
-	for _, mode := range []string{"continuous", "off", "off", "continuous"} {
+	var rates, cpu [2]float64
+	for i, mode := range []string{"off", "continuous"} {
+		before := primary.cpuTimeExcept(reads.backends)
 		if err := r.setPrewarm(ctx, mode); err != nil {
 			return err
 		}
-		rates[mode] += measureRate(ctx, warmingCostWindow, reads.total) / 2
+		rates[i] = measureRate(ctx, warmingPeriod, reads.total)
+		cpu[i] = (primary.cpuTimeExcept(reads.backends) - before).Seconds()
 	}
-	r.record(warmingCost, "%", 100*(1-rates["continuous"]/rates["off"]))
-	r.recordDetail("reads without warming", "/s", rates["off"])
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	r.record(warmingCost, "%", 100*(1-rates[1]/rates[0]))
+	r.record("additional CPU on the primary, of all cores", "%",
+		100*(cpu[1]-cpu[0])/warmingPeriod.Seconds()/float64(runtime.NumCPU()))
+	r.recordDetail("reads without warming", "/s", rates[0])
 	return r.setPrewarm(ctx, "switchover")
+}
+
+// cpuTimeExcept returns the CPU time of a node's daemon and server, including exited backends, without the given PIDs.
+func (n *node) cpuTimeExcept(excluded []int) (sum time.Duration) {
+	for _, pid := range append(n.ServerPIDs(), n.PID()) {
+		if u, err := lab.ProcessUsage(pid); err == nil && !slices.Contains(excluded, pid) {
+			sum += u.CPU + u.ChildCPU
+		}
+	}
+	return sum
 }

@@ -2,9 +2,11 @@ package lab
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -93,6 +95,34 @@ func KillAll(find func() []int) {
 		}
 		time.Sleep(time.Millisecond)
 	}
+}
+
+// Hold suspends a descendant process as a debugger does, so that SIGCONT does not resume it. It returns once the
+// process is suspended. The process continues after d, or when ctx is done.
+func Hold(ctx context.Context, pid int, d time.Duration) error {
+	suspended := make(chan error)
+	go func() {
+		runtime.LockOSThread() // The tracer is a thread.
+		defer runtime.UnlockOSThread()
+		if err := unix.PtraceSeize(pid); err != nil {
+			suspended <- fmt.Errorf("ptrace: %w", err)
+			return
+		}
+		defer func() { _ = unix.PtraceDetach(pid) }()
+		err := unix.PtraceInterrupt(pid)
+		if err == nil {
+			_, err = unix.Wait4(pid, nil, unix.WALL, nil)
+		}
+		if suspended <- err; err != nil {
+			return
+		}
+		// If the process is killed, its parent learns of that only after the tracer has waited for it.
+		_ = Await(ctx, d, "the process exits", func() bool {
+			exited, _ := unix.Wait4(pid, nil, unix.WALL|unix.WNOHANG, nil)
+			return exited != 0
+		})
+	}()
+	return <-suspended
 }
 
 // ProcessUsage returns the resource usage of a process.
