@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -69,7 +70,8 @@ func (c *cluster) hasDaemons() bool { return isDaemon(c.contender) }
 
 // settings returns the PostgreSQL parameters of the nodes, which are the same for all contenders.
 func (c *cluster) settings() [][2]string {
-	return append([][2]string{{"max_connections", maxConnections}, {"wal_log_hints", "on"}}, c.data.settings()...)
+	return slices.Concat([][2]string{{"max_connections", maxConnections}, {"wal_log_hints", "on"}}, c.data.settings(),
+		c.data.parameters)
 }
 
 // timeout returns the time allowed for one step, such as a crash recovery or a clone.

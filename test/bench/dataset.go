@@ -18,8 +18,9 @@ import (
 // dataSet is a data directory that is generated once and copied to every node. The zero value stands for a cluster that
 // runs initdb itself.
 type dataSet struct {
-	dir   string
-	scale int // pgbench scale factor; 0 for a database without pgbench tables
+	dir        string
+	scale      int         // pgbench scale factor; 0 for a database without pgbench tables
+	parameters [][2]string // additional PostgreSQL parameters
 }
 
 // pgbench_accounts has this many rows per scale unit. The fill factor leaves room for one HOT update in each page, so
@@ -32,11 +33,8 @@ const (
 
 // settings returns the PostgreSQL parameters that depend on the size.
 func (d dataSet) settings() [][2]string {
-	switch {
-	case d.dir == "":
+	if d.scale == 0 {
 		return [][2]string{{"shared_buffers", "32MB"}}
-	case d.scale == 0:
-		return [][2]string{{"shared_buffers", "32MB"}, {"shared_preload_libraries", "pg_stat_statements"}}
 	}
 	return [][2]string{
 		{"shared_buffers", fmt.Sprintf("%dMB", max(32, d.scale*2048/100))},
@@ -85,7 +83,7 @@ func (c *cluster) createTables(ctx context.Context, n *node) error {
 	config := lab.Config{Scope: scope}
 	err := n.exec(ctx, fmt.Sprintf("alter role postgres password '%s'", config.Password()),
 		fmt.Sprintf("create role replicator login replication password '%s'", config.ReplicationPassword()),
-		"create extension pg_buffercache", "create extension pg_stat_statements",
+		"create extension pg_buffercache",
 		"create table wide (payload text) with (fillfactor = 10, autovacuum_enabled = off)",
 		"alter table wide alter payload set storage plain",
 		"insert into wide select repeat('-', 3000) from generate_series(1, 500)")

@@ -3,10 +3,11 @@ package main
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
@@ -18,11 +19,17 @@ const (
 	idleMemory  = "memory per daemon, PSS"
 )
 
+// Queries are counted in the server log, because Patroni hides its own from pg_stat_statements.
+var (
+	logStatements   = [][2]string{{"logging_collector", "on"}, {"log_filename", "server.log"}, {"log_statement", "all"}}
+	loggedStatement = regexp.MustCompile(`LOG:  (statement:|execute )`)
+)
+
 // measureIdleClusters observes one idle cluster per contender. The repetitions are consecutive periods of -idle.
 func measureIdleClusters(ctx context.Context, p *production, s productionScenario, all []contender) {
 	var ready []*cluster
 	for _, who := range all {
-		if c, err := p.startCluster(ctx, who, idleTimings, 0); err != nil {
+		if c, err := p.startCluster(ctx, who, idleTimings, 0, logStatements...); err != nil {
 			p.finish(ctx, p.newRepetition(s, who, 0, nil), err)
 		} else {
 			defer c.close()
@@ -30,12 +37,11 @@ func measureIdleClusters(ctx context.Context, p *production, s productionScenari
 		}
 	}
 	_ = forEach(ready, func(c *cluster) error {
-		meter, err := c.startIdleMeter(ctx, s)
-		defer meter.close()
+		err := c.becomeIdle(ctx, s)
 		for i := range p.repetitionsOf(s, c.contender) {
 			r := p.newRepetition(s, c.contender, i, c)
 			if err == nil {
-				err = meter.measure(ctx, r)
+				err = measureIdlePeriod(ctx, r)
 			}
 			if p.finish(ctx, r, err); err != nil {
 				break
@@ -45,35 +51,16 @@ func measureIdleClusters(ctx context.Context, p *production, s productionScenari
 	})
 }
 
-// idleMeter reads the counters of an idle cluster.
-type idleMeter struct {
-	*cluster
-	sessions []*pgx.Conn // one per node, kept open because a new backend costs more CPU than a minute of idling
-}
-
-// startIdleMeter stops the probes and waits until the cluster has settled. It returns a meter even with an error.
-func (c *cluster) startIdleMeter(ctx context.Context, s productionScenario) (*idleMeter, error) {
-	m := &idleMeter{cluster: c}
+// becomeIdle selects the replication mode, stops the probes and waits until the cluster has settled.
+func (c *cluster) becomeIdle(ctx context.Context, s productionScenario) error {
 	if err := c.setReplicationMode(ctx, s); err != nil {
-		return m, err
+		return err
 	}
 	for _, n := range c.nodes {
 		n.probe.stop()
-		conn, err := pgx.Connect(ctx, n.probe.dsn)
-		if err != nil {
-			return m, err
-		}
-		m.sessions = append(m.sessions, conn)
 	}
-	_, err := m.read(ctx)
 	lab.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2)
-	return m, err
-}
-
-func (m *idleMeter) close() {
-	for _, conn := range m.sessions {
-		_ = conn.Close(context.Background())
-	}
+	return nil
 }
 
 // idleCounters holds the totals of three nodes.
@@ -83,9 +70,9 @@ type idleCounters struct {
 	queries, dcsRequests float64
 }
 
-func (m *idleMeter) read(ctx context.Context) (v idleCounters, err error) {
+func (c *cluster) readIdleCounters(ctx context.Context) (v idleCounters, err error) {
 	var pids []int
-	for _, n := range m.nodes {
+	for _, n := range c.nodes {
 		if n.PID() == 0 {
 			return v, errors.New("the daemon of " + n.Name + " has exited")
 		}
@@ -95,25 +82,24 @@ func (m *idleMeter) read(ctx context.Context) (v idleCounters, err error) {
 	if v.daemons, err = totalUsage(pids); err != nil {
 		return v, err
 	}
-	for _, conn := range m.sessions {
-		var calls float64
-		if err := conn.QueryRow(ctx, "select coalesce(sum(calls), 0) from pg_stat_statements "+
-			"where query not like '%pg_stat_statements%'").Scan(&calls); err != nil {
+	for _, n := range c.nodes {
+		log, err := os.ReadFile(filepath.Join(n.DataDir, "log", "server.log"))
+		if err != nil {
 			return v, err
 		}
-		v.queries += calls
+		v.queries += float64(len(loggedStatement.FindAllIndex(log, -1)))
 	}
-	v.dcsRequests, _, err = m.etcd.RequestCounts(ctx)
+	v.dcsRequests, _, err = c.etcd.RequestCounts(ctx)
 	return v, err
 }
 
-func (m *idleMeter) measure(ctx context.Context, r *repetition) error {
-	x, err := m.read(ctx)
+func measureIdlePeriod(ctx context.Context, r *repetition) error {
+	x, err := r.readIdleCounters(ctx)
 	if err != nil {
 		return err
 	}
-	lab.Sleep(ctx, m.b.idleDuration) // the measurement period
-	y, err := m.read(ctx)            // fails if the period was interrupted
+	lab.Sleep(ctx, r.b.idleDuration)  // the measurement period
+	y, err := r.readIdleCounters(ctx) // fails if the period was interrupted
 	if err != nil {
 		return err
 	}
@@ -121,8 +107,8 @@ func (m *idleMeter) measure(ctx context.Context, r *repetition) error {
 	cpu := y.daemons.CPU + y.daemons.ChildCPU - x.daemons.CPU - x.daemons.ChildCPU
 	r.record(idleCPU, "s", cpu.Seconds()/took.Minutes())
 	r.record(idleQueries, "/s", (y.queries-x.queries)/took.Seconds())
-	r.record(idleMemory, "MB", mb(y.daemons.PSS)/float64(len(m.nodes)))
-	r.recordDetail("memory per daemon, RSS", "MB", mb(y.daemons.RSS)/float64(len(m.nodes)))
+	r.record(idleMemory, "MB", mb(y.daemons.PSS)/float64(len(r.nodes)))
+	r.recordDetail("memory per daemon, RSS", "MB", mb(y.daemons.RSS)/float64(len(r.nodes)))
 	r.recordDetail("DCS requests", "/s", (y.dcsRequests-x.dcsRequests)/took.Seconds())
 	return nil
 }
