@@ -25,7 +25,8 @@ type SwitchoverOptions struct {
 // has been promoted. This may be another member than the candidate, if the candidate failed meanwhile. A scheduled
 // switchover returns an empty name as soon as it is stored in the DCS.
 //
-// Switchover waits for at most 20 seconds or twice loop_wait, whichever is longer. After that, or when ctx is done, it
+// Switchover waits while the leader prepares the switchover, which takes at most five minutes, and while it shuts down.
+// It then waits for at most 20 seconds or twice loop_wait, whichever is longer. After that, or when ctx is done, it
 // returns [ErrOutcomeUnknown] and the switchover continues.
 func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader string, err error) {
 	if o.Leader == "" {

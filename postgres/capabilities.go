@@ -36,7 +36,7 @@ type Capabilities struct {
 	// removed, and a primary that crashed while it flushed a record may be replaced instead of restarted.
 	InspectWAL WALInspector
 	// Shutdown is not needed by any setting. Without it, a switchover waits for every process that delays the
-	// shutdown checkpoint.
+	// shutdown checkpoint, and a slow shutdown is forced even if it makes progress.
 	Shutdown ShutdownExpediter
 }
 

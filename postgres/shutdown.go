@@ -7,4 +7,8 @@ type Shutdown struct {
 	Expendable []Walsender
 	// Protected are never disconnected.
 	Protected []Walsender
+	// OnProgress, if not nil, is to be called whenever the shutdown is seen to advance, for example because its checkpoint
+	// writes buffers. Without such calls, a slow shutdown counts as stalled and is forced. It does not block, and may be
+	// called from any goroutine.
+	OnProgress func()
 }

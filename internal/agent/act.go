@@ -102,7 +102,16 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		return true, n.startForRestart()
 	case policy.Refuse:
 		n.requests.refuseRequest(a)
+		if a.Request == policy.RequestRestart && v.Preparation.Request == a.Request {
+			n.preparer.discard() // The next request may arrive before the next cycle.
+		}
 		return true, nil
+	case policy.Prepare:
+		n.beginPreparation(ctx, a)
+		return false, nil
+	case policy.EndPreparation:
+		n.preparer.discard()
+		return false, nil
 	case policy.Cancel:
 		if n.tasks.Current != nil {
 			n.log.Debug("canceling task", "task", string(n.tasks.Current.kind), "cause", a.Why)
@@ -110,6 +119,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		}
 		return false, nil
 	default:
+		n.settlePreparation(a)
 		return false, n.startTask(ctx, v, a)
 	}
 }

@@ -76,6 +76,7 @@ type Node struct {
 
 	// Work in progress and requests of operators.
 	tasks         *tasks
+	preparer      *preparer
 	requests      *requests
 	scripts       *scripts
 	overviewCache *overviewCache
@@ -139,6 +140,7 @@ func NewOn(c Config, deps Deps) *Node {
 		n.publisher.notifyLeaseDeadline)
 
 	n.tasks = newTasks(env, n.config, n.server, n.guard, n.tracer)
+	n.preparer = newPreparer(env)
 	n.requests = newRequests(env, n.config, n.server)
 	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
 	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.report)
@@ -323,7 +325,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.recordEvents(ctx, v, d, ended)
 	last := n.tasks.Current
 	outcome, again := n.executeDecision(ctx, v, d)
-	n.requests.expireRestart(d)
+	n.requests.expireRestart(d, v.Preparation.Request == policy.RequestRestart && v.Preparation.Running())
 	n.overviewCache.expireEventCache()
 	n.store.Tracker.Save(ctx)
 	// A promotion waits for this cycle to end, so publishing is left to the next one.

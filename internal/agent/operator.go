@@ -76,9 +76,20 @@ func (n *Node) ScheduleRestart(r api.RestartRequest) error {
 	})
 }
 
-// CancelRestart cancels the scheduled restart and reports whether there was one.
+// CancelRestart cancels the scheduled restart and one that is being prepared, and reports whether there was either.
 func (n *Node) CancelRestart() (existed bool) {
-	_ = n.inbox.RunInLoopExternal(func() error { existed = n.requests.setScheduledRestart(nil); return nil })
+	_ = n.inbox.RunInLoopExternal(func() error {
+		wasScheduled := n.requests.setScheduledRestart(nil)
+		existed = n.preparer.cancelRequest(policy.RequestRestart) || wasScheduled
+		return nil
+	})
+	return existed
+}
+
+// CancelSwitchover cancels the switchover that this node is preparing, and reports whether there was one. The loop then
+// refuses the request. Once the demotion has begun, it is too late.
+func (n *Node) CancelSwitchover() (existed bool) {
+	_ = n.inbox.RunInLoopExternal(func() error { existed = n.preparer.cancelRequest(policy.RequestSwitchover); return nil })
 	return existed
 }
 

@@ -253,6 +253,7 @@ func (n *Node) localMember() cluster.Member {
 	if role == cluster.RoleStandbyLeader {
 		m.Remote = n.peers.RemoteCluster
 	}
+	m.Preparing = n.preparer.progress()
 	m.ScheduledRestart = n.requests.scheduledRestartValue()
 	if !s.Responding {
 		return m

@@ -252,9 +252,9 @@ func (r *report) reportWaitingForDCS(err error) {
 	})
 }
 
-// traceDecision passes a decision to the tracer, unless a task is running, which reports its own steps.
+// traceDecision passes a decision to the tracer, unless a task or preparation is running, which reports its own steps.
 func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Operation {
-	if n.tasks.Current != nil && !n.tasks.Current.hasReturned {
+	if n.tasks.Current != nil && !n.tasks.Current.hasReturned || v.Preparation.Running() {
 		return nil
 	}
 	released := d.Reason == policy.ReasonAcquiring && v.Lease.Present && !v.Lease.Held

@@ -164,14 +164,17 @@ func (w *requests) refuseRequest(a policy.Refuse) {
 	}
 }
 
-// expireRestart fails a restart that has not started or completed in time, because its caller is waiting.
-func (w *requests) expireRestart(d policy.Decision) {
+// expireRestart fails a restart that has not started or completed in time, because its caller is waiting. The time of its
+// preparation, which has its own timeout, does not count.
+func (w *requests) expireRestart(d policy.Decision, preparing bool) {
 	if w.host.Now()-w.droppedAt > droppedRequestRetention {
 		w.clearDropped()
 	}
 	r := w.pendingRestart
 	switch {
 	case r == nil:
+	case preparing:
+		r.requestedAt = w.host.Now()
 	case r.serverWasDown && w.host.Now()-r.requestedAt > max(r.Timeout, w.config.StartTimeout()):
 		w.completeRestart(&api.Refusal{Text: msgStillStarting, Err: api.ErrOutcomeUnknown})
 	case !r.inProgress && w.host.Now()-r.requestedAt >= max(2*w.config.LoopWait, 10*time.Second):

@@ -199,7 +199,7 @@ type restartParams struct {
 	role                      postgres.Role
 	upstream                  postgres.Upstream
 	epoch                     uint64
-	startTimeout, stopTimeout time.Duration // timeouts; a stop of 0 means fencing.FastShutdownTimeout
+	startTimeout, stopTimeout time.Duration // stopTimeout limits before_stop; 0 means fencing.FastShutdownTimeout
 }
 
 // restartServer performs a fast shutdown and starts PostgreSQL again in the same role.
@@ -220,12 +220,6 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 		n.log.Warn("failed to apply settings before restart", "error", err)
 	}
 	cancel()
-	n.tracer.StartPhase(journal.StepCheckpoint)
-	if r.role == postgres.RolePrimary { // This shortens the shutdown checkpoint.
-		if err := sched.WithTimeout(ctx, n.host, r.stopTimeout, n.postgres.Checkpoint); err != nil {
-			n.log.Warn("checkpoint before restart failed", "error", err)
-		}
-	}
 	if r.role == postgres.RoleReplica {
 		n.syncRep.AwaitRemovalFromSyncSet(ctx)
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,9 @@ type demotionParams struct {
 	epoch          uint64
 	target         string        // cluster.RemotePrimary if this node becomes the standby leader
 	targetOptional bool          // proceed even without the target; any member with all WAL may take over
-	stepTimeout    time.Duration // timeout of each step
+	prepared       bool          // see policy.Demote
+	stepTimeout    time.Duration // timeout of the checkpoints and of before_stop
+	stopTimeout    time.Duration // primary_stop_timeout; 0 if it is not set
 	// patroniCandidate is a Patroni candidate, which must have all WAL before the release; see AwaitPatroniCandidate.
 	patroniCandidate cluster.Member
 	targetMember     cluster.Member
@@ -44,10 +47,9 @@ type demotionParams struct {
 
 func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 	n.server.ExpectExit(true)
-	d := demotionParams{epoch: n.lease.Epoch(), target: a.Target, targetOptional: a.Force, stepTimeout: n.config.PrimaryStopTimeout}
-	if d.stepTimeout <= 0 {
-		d.stepTimeout = 30 * time.Second
-	}
+	d := demotionParams{epoch: n.lease.Epoch(), target: a.Target, targetOptional: a.Force, prepared: a.Prepared,
+		stopTimeout: max(n.config.PrimaryStopTimeout, 0)}
+	d.stepTimeout = cmp.Or(d.stopTimeout, fencing.FastShutdownTimeout)
 	d.targetMember, _ = n.store.Member(a.Target)
 	if d.targetMember.Name != "" && d.targetMember.Pgregent == "" {
 		d.patroniCandidate = d.targetMember
@@ -59,9 +61,8 @@ func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 	})
 }
 
-// demote performs a planned demotion. A checkpoint runs while writes are still accepted, to shorten the shutdown
-// checkpoint. The lease is released as soon as the guard has proof of the shutdown, without waiting for the archiver or
-// slow replicas (hazard A19).
+// demote performs a planned demotion. The lease is released as soon as the guard has proof of the shutdown, without
+// waiting for the archiver, slow replicas or the release of shared memory (hazard A19).
 func (n *Node) demote(ctx context.Context, d demotionParams) error {
 	// prepareDemotion clears a target that is behind. It may be the only standby, so its WAL sender stays protected.
 	candidate := d.target
@@ -70,13 +71,15 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 	}
 	n.tracer.StartPhase(journal.StepStop)
 	plan := n.server.PlanShutdown(ctx, candidate)
-	stop, cancel := n.host.Within(ctx, d.stepTimeout)
-	n.server.ExpediteShutdown(stop, plan, func([]string) {}) // Retire returns at the checkpoint; see awaitArchiverAndSenders.
-	n.writeTracker.RecordStopRequest(n.host.Now())
+	// Retire returns at the checkpoint; see awaitArchiverAndSenders.
+	stop, cancel := n.server.SuperviseShutdown(ctx, plan, d.stopTimeout, func([]string) {})
+	stopBegan := n.host.Now()
+	n.writeTracker.RecordStopRequest(stopBegan)
 	proof, err := n.guard.Retire(stop, d.epoch)
 	cancel()
 	if err != nil {
-		n.log.Warn("fast shutdown did not complete; performing immediate shutdown", "timeout", d.stepTimeout, "error", err)
+		n.log.Warn("fast shutdown did not complete; performing immediate shutdown", "duration",
+			(n.host.Now() - stopBegan).Round(time.Millisecond), "error", err)
 		if err := n.guard.StopImmediate(ctx); err != nil {
 			return err
 		}
@@ -132,16 +135,21 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 // and this node remains the primary.
 func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	n.tracer.StartPhase(journal.StepCheckpoint)
+	began := n.host.Now()
 	n.slots.AwaitCandidateSlots(ctx, d.targetMember, d.logicalSlotLSNs)
-	why := n.prepareCandidate(ctx, d.targetMember) // Check before the checkpoint, which may be slow.
+	why := n.server.AwaitCandidateFlush(ctx, d.target) // Check before the checkpoint, which may be slow.
+	checkpointed := d.prepared && n.host.Now()-began <= maxCheckpointAge
 	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
-	if (why == nil || d.targetOptional) && d.unhealthyReason == "" {
-		if err := sched.WithTimeout(ctx, n.host, d.stepTimeout, n.postgres.Checkpoint); err != nil {
+	if (why == nil || d.targetOptional) && d.unhealthyReason == "" && !checkpointed {
+		err := sched.WithTimeout(ctx, n.host, d.stepTimeout, func(ctx context.Context) error {
+			return n.server.CheckpointUntilShort(ctx, d.stepTimeout, func(string) {})
+		})
+		if err != nil {
 			n.log.Warn("checkpoint before demotion failed", "error", err)
 		}
-	}
-	if why == nil {
-		why = n.server.AwaitCandidateFlush(ctx, d.target)
+		if why == nil {
+			why = n.server.AwaitCandidateFlush(ctx, d.target)
+		}
 	}
 	// A primary that must stop in any case does not wait: the promotion terminates whatever blocks replay.
 	if mustStop := d.targetOptional || d.unhealthyReason != ""; why == nil && !mustStop {
@@ -236,13 +244,14 @@ func (n *Node) stopReplica(ctx context.Context, _ *task) error {
 // Once the shutdown checkpoint is on disk, an immediate shutdown loses nothing and needs no crash recovery. WAL that
 // was not archived or sent stays in pg_wal.
 func (n *Node) stopPostgres(ctx context.Context, plan postgres.Shutdown) error {
-	fast, cancel := n.host.Within(ctx, sched.NoTimeout)
-	defer cancel()
-	n.server.ExpediteShutdown(fast, plan, func(lingering []string) {
+	untilDrained, drained := n.host.Within(ctx, sched.NoTimeout)
+	defer drained()
+	fast, cancel := n.server.SuperviseShutdown(untilDrained, plan, 0, func(lingering []string) {
 		n.log.Warn("terminating processes that delay the shutdown after its checkpoint", "processes", lingering)
-		cancel()
+		drained()
 	})
-	err := n.guard.StopWithTimeout(fast, fencing.FastShutdownTimeout, fence.ModeFast)
+	defer cancel()
+	err := n.guard.StopWithTimeout(fast, sched.NoTimeout, fence.ModeFast)
 	if err != nil && ctx.Err() == nil {
 		err = n.guard.StopImmediate(ctx)
 	}

@@ -149,6 +149,9 @@ type Member struct {
 	// while the DCS holds an older version. Patroni does not set it.
 	LeaseSeen string
 	Problems  []string // conditions that need an operator's attention, one sentence each; pgregent only
+	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not
+	// set it.
+	Preparing string
 	// Unreached maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
 	Unreached             map[string]string
 	Remote                RemoteStatus // the remote server that a standby leader follows; pgregent only
@@ -168,6 +171,12 @@ type Member struct {
 type PendingChange struct {
 	Old string `json:"old_value"`
 	New string `json:"new_value"`
+}
+
+// IsPreparingOrStopping reports whether a pgregent member is preparing or performing a planned shutdown. That may take
+// long but is limited, so a client should keep waiting for the outcome.
+func (m Member) IsPreparingOrStopping() bool {
+	return m.Preparing != "" || m.Pgregent != "" && m.State == StateStopping
 }
 
 // Failover is the `failover` key. An empty object means that there is no request.

@@ -117,6 +117,7 @@ type memberJSON struct {
 	AheadOfEpoch         uint64                   `json:"ahead_of_epoch,omitempty"`
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
+	Preparing            string                   `json:"preparing,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
 	Remote               RemoteStatus             `json:"outside,omitzero"`
 	ProxyURL             string                   `json:"proxy_url,omitempty"`
@@ -144,6 +145,7 @@ func EncodeMember(m Member) []byte {
 		DiskFull:       m.DiskFull,
 		DiskUnwritable: m.DiskUnwritable,
 		Stopping:       m.Stopping,
+		Preparing:      m.Preparing,
 		Problems:       m.Problems, Unreached: m.Unreached, Remote: m.Remote, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,
 		Tags:           normalizeForPython(m.Tags).(map[string]any),

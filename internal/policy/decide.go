@@ -29,6 +29,7 @@ func Decide(v View, c Config) Decision {
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
+	d = supervisePreparation(v, c, d)
 	if wakeIn := v.Lease.AcquirableIn - v.Lease.TTL/25; wakeIn > 0 && v.Cluster.Sync.Quorum > 0 {
 		d.Wake = min(d.Wake, wakeIn) // poll the peers once the old leader can no longer write
 	}

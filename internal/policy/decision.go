@@ -86,6 +86,18 @@ type (
 	Cancel struct{ Why string }
 )
 
+// Actions on the preparation of a request, which runs in the background but is not a task; see Preparation.
+type (
+	// Prepare starts the preparation of a switchover to Member, or of a restart while Member is the leader. It replaces
+	// an earlier preparation. The start of any task ends it.
+	Prepare struct {
+		Request Request // RequestSwitchover or RequestRestart
+		Member  string
+	}
+	// EndPreparation cancels the preparation and discards its result. It may follow a long-running action.
+	EndPreparation struct{}
+)
+
 // Long-running actions. Each starts a task.
 type (
 	// Initdb creates a new database cluster without starting it.
@@ -115,14 +127,16 @@ type (
 	// Promote durably records the intent to promote, and then promotes the running replica under the open epoch. The
 	// task ends when the server accepts writes.
 	Promote struct{ Promotion cluster.Promotion }
-	// Demote stops the primary gracefully. It runs a checkpoint while writes continue, and performs a fast shutdown.
-	// Once no process is left or pg_control says "shut down", the guard closes the epoch.
+	// Demote stops the primary gracefully. Unless it is Prepared, it first runs checkpoints for a limited time while
+	// writes continue. It performs a fast shutdown. Once no process is left or pg_control says "shut down", the guard
+	// closes the epoch.
 	//
 	// If Target is not receiving this node's WAL, the task fails without stopping anything. With Force it continues,
 	// and the lease goes to any member that has all of the WAL.
 	Demote struct {
-		Target string
-		Force  bool
+		Target   string
+		Force    bool
+		Prepared bool
 	}
 	// Fence stops the primary forcibly. The guard escalates from a fast shutdown to an immediate shutdown at the
 	// deadline and then to SIGKILL, and closes the epoch once no process is left. Fencing does not depend on the DCS,
@@ -155,9 +169,10 @@ type Request string
 
 // Operator requests.
 const (
-	RequestRestart   Request = "restart"
-	RequestScheduled Request = "scheduled restart"
-	RequestReinit    Request = "reinitialize"
+	RequestSwitchover Request = "switchover"
+	RequestRestart    Request = "restart"
+	RequestScheduled  Request = "scheduled restart"
+	RequestReinit     Request = "reinitialize"
 )
 
 // Refuse rejects an operator request. Why is reported to the operator.
@@ -178,6 +193,8 @@ func (WriteInitialize) action()  {}
 func (ClearFailover) action()    {}
 func (Follow) action()           {}
 func (Cancel) action()           {}
+func (Prepare) action()          {}
+func (EndPreparation) action()   {}
 func (Initdb) action()           {}
 func (Clone) action()            {}
 func (FindWALEnd) action()       {}
@@ -225,6 +242,7 @@ func (a WriteInitialize) String() string { return "write initialize key " + a.Sy
 func (a ClearFailover) String() string   { return "clear failover request" }
 func (a Follow) String() string          { return "set upstream to " + upstreamName(a.Member) }
 func (a Cancel) String() string          { return "cancel task" }
+func (EndPreparation) String() string    { return "end preparation" }
 func (Initdb) String() string            { return "initdb" }
 func (a Clone) String() string           { return "clone from " + cmp.Or(a.Member, "a backup") }
 func (FindWALEnd) String() string        { return "find WAL end" }
@@ -244,6 +262,21 @@ func (a Rewind) String() string {
 		s += fmt.Sprintf(", or base backup of up to %d MB", a.MaxBackupSize>>20)
 	}
 	return s
+}
+
+func (a Prepare) String() string {
+	if a.Request == RequestSwitchover {
+		return "prepare switchover to " + a.Member
+	}
+	return "prepare " + string(a.Request)
+}
+
+// request returns the kind of request that the restart carries out.
+func (a Restart) request() Request {
+	if a.Scheduled {
+		return RequestScheduled
+	}
+	return RequestRestart
 }
 
 func (a Restart) String() string {

@@ -18,7 +18,7 @@ const (
 )
 
 // handleOperatorRequest carries out or refuses a pending restart or reinitialize request. A request that first needs a
-// renewal or a response from the leader stays pending.
+// preparation, a renewal or a response from the leader stays pending.
 func handleOperatorRequest(v View, c Config) (Decision, bool) {
 	if v.Restart != nil {
 		if d, ok := handleRestartRequest(v, c); ok {
@@ -60,7 +60,7 @@ func handleRestartRequest(v View, c Config) (Decision, bool) {
 	case unmetRestartCondition(v, *v.Restart) != "":
 		return refuseRequest(RequestRestart, textRestartConditionsUnmet, "restart refused: "+unmetRestartCondition(v, *v.Restart)), true
 	}
-	return restartOrRefuse(v, c, Restart{}, "a restart was requested")
+	return restartWhenPrepared(v, c, Restart{}, "a restart was requested")
 }
 
 // restartOrRefuse starts a restart of PostgreSQL, or refuses it.
@@ -74,10 +74,7 @@ func handleRestartRequest(v View, c Config) (Decision, bool) {
 // A streaming replica is restarted with the same upstream. Any other replica is restarted without one and then compares
 // its WAL with the leader's, because its upstream may have different WAL at the same positions by now.
 func restartOrRefuse(v View, c Config, a Restart, why string) (Decision, bool) {
-	request := RequestRestart
-	if a.Scheduled {
-		request = RequestScheduled
-	}
+	request := a.request()
 	no := func(format string, args ...any) (Decision, bool) {
 		detail := why + ", but " + fmt.Sprintf(format, args...)
 		return refuseRequest(request, textRestartFailed+": "+fmt.Sprintf(format, args...), detail), true
@@ -165,19 +162,22 @@ func handleScheduledRestart(v View, c Config, d Decision) Decision {
 		return d
 	}
 	late := -r.In
+	_, begun := preparationFor(v, RequestRestart)
 	switch {
 	case r.AlreadyRestarted:
 		return forget("PostgreSQL has been restarted since the restart was scheduled")
 	case r.In > 0:
 		d.Wake = minWakeInterval(d.Wake, r.In)
 		return d
-	case late > time.Duration(maxRestartDelayLoops*float64(c.Dynamic.LoopWait)):
+	case !begun && late > time.Duration(maxRestartDelayLoops*float64(c.Dynamic.LoopWait)):
 		return forget(fmt.Sprintf("it is %v overdue", late.Round(time.Second)))
 	case unmetRestartCondition(v, *r) != "":
 		return forget(textRestartConditionsUnmet + ": " + unmetRestartCondition(v, *r))
 	}
-	now, _ := restartOrRefuse(v, c, Restart{Scheduled: true}, "a scheduled restart is due")
-	return now
+	if now, ok := restartWhenPrepared(v, c, Restart{Scheduled: true}, "a scheduled restart is due"); ok {
+		return now
+	}
+	return d
 }
 
 // handleReinitRequest reinitializes a replica. PostgreSQL is stopped once the leader has responded, and the old data is

@@ -102,7 +102,7 @@ func ReasonExplanations() []ReasonExplanation {
 		{ReasonIneligibleLeader, "This node should not be the leader, for example because its disk is full or it " +
 			"does not support a safety-related setting. It switches over as soon as another member can be promoted."},
 		{ReasonSwitchover, "The failover key holds a request, and this node is the leader. It polls the members, " +
-			"chooses the candidate, runs a checkpoint and shuts down PostgreSQL."},
+			"chooses the candidate, waits for its replay, repeats a checkpoint until it is short, and shuts down PostgreSQL."},
 		{ReasonScheduled, "A switchover is scheduled and is not due yet."},
 		{ReasonRequestRefused, "A switchover, failover, restart or reinitialize request cannot be carried out and is " +
 			"cleared. The detail gives the cause."},
@@ -146,7 +146,8 @@ func ReasonExplanations() []ReasonExplanation {
 		{ReasonCloning, "The data directory is being cloned, which starts once the leader responds. Existing data is " +
 			"preserved under another name."},
 		{ReasonRestartRequested, "An immediate or scheduled restart is due, and its conditions are satisfied. The " +
-			"agent performs a fast shutdown and starts PostgreSQL in the same role. A primary keeps its lease and its timeline."},
+			"agent repeats a checkpoint until it is short, performs a fast shutdown and starts PostgreSQL in the same role. " +
+			"A primary keeps its lease and its timeline."},
 		{ReasonReinit, "An operator requested reinitialization of this replica. Once the leader responds, the agent " +
 			"stops PostgreSQL and clones the data directory. The old one is preserved."},
 		{ReasonParameters, "PostgreSQL paused replay because a parameter is lower than on the primary. The agent " +

@@ -30,7 +30,8 @@ func isFieldOmitted(of reflect.Type, field string) bool {
 	case reflect.TypeFor[cluster.Remote]():
 		return field == "RestoreCommand" || field == "ArchiveCleanupCommand"
 	case reflect.TypeFor[cluster.Member]():
-		return field == "ConnURL" || field == "ProxyURL" || field == "PendingRestartReason" || field == "Problems"
+		return field == "ConnURL" || field == "ProxyURL" || field == "PendingRestartReason" || field == "Problems" ||
+			field == "Preparing"
 	}
 	return false
 }

@@ -18,6 +18,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 			Wake: leaderlessCycleInterval}, true
 	}
 	scheduled := !r.ScheduledAt.IsZero()
+	preparation, begun := preparationFor(v, RequestSwitchover)
 	switch {
 	case r.Leader != "" && r.Leader != v.Self.Name:
 		return drop("the request names %q as the leader, but the leader is %q", r.Leader, v.Self.Name)
@@ -29,12 +30,20 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 		return Decision{Reason: ReasonScheduled,
 			Detail: fmt.Sprintf("this node is the leader; a switchover is scheduled in %v", v.ScheduledIn.Round(time.Second)),
 			Wake:   min(v.ScheduledIn, c.Dynamic.LoopWait)}, true
-	case scheduled && v.ScheduledIn < -c.Dynamic.LoopWait*3/2:
+	case scheduled && !begun && v.ScheduledIn < -c.Dynamic.LoopWait*3/2:
 		return drop("the scheduled switchover is %v overdue", (-v.ScheduledIn).Round(time.Second))
 	case r.Candidate == "" && c.Dynamic.Pause:
 		return drop("a switchover needs a candidate while the cluster is paused")
 	case v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < failoverRequestDueFor(v):
 		return drop("the demotion failed: %s", v.LastTask.Failed)
+	case preparation.Failed != "":
+		return drop("%s", preparation.Failed)
+	case preparation.Running() && v.Self.StepDown == "":
+		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested"}, true
+	}
+	waited := failoverRequestDueFor(v)
+	if preparation.Done { // The preparation holds only for its candidate.
+		r.Candidate, waited = preparation.Member, preparation.Ago
 	}
 	if !peersFresh(v) {
 		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested; polling the other members", PollPeers: true,
@@ -47,9 +56,8 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	}
 	switch {
 	case mayHandOver(v, to):
-		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested; handing over to " + to.Name,
-			Actions: []Action{handOverAction(v, to)}}, true
-	case (to.Eligible || to.Transient && r.Candidate != "") && failoverRequestDueFor(v) <= targetConnectTimeout:
+		return handOverWhenPrepared(v, to), true
+	case (to.Eligible || to.Transient && r.Candidate != "") && waited <= targetConnectTimeout:
 		return awaitTargetStreaming(to.Name), true
 	case r.Candidate == "":
 		return drop("no other member can be promoted: %s", describeRejections(all))

@@ -34,7 +34,7 @@ func TestScheduledSwitchoverAfterAFailedDemotion(t *testing.T) {
 	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
 	d := policy.Decide(v, c)
 	require.Equal(t, policy.ReasonSwitchover, d.Reason, d.Detail)
-	require.Equal(t, []policy.Action{policy.Demote{Target: "b"}}, d.Actions)
+	require.Equal(t, []policy.Action{policy.Prepare{Request: policy.RequestSwitchover, Member: "b"}}, d.Actions)
 	v.LastTask.Ago = 500 * time.Millisecond
 	require.Equal(t, policy.ReasonRequestRefused, policy.Decide(v, c).Reason)
 }

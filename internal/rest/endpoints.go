@@ -133,7 +133,7 @@ func changeEndpoints() []Endpoint {
 			"leader, candidate, member, scheduled_at", "200 202 412 422 503", func(a *API, x *exchange) *textResponse {
 				return a.postFailover(x, "switchover")
 			}),
-		e("DELETE", "/switchover", "Cancels the scheduled switchover.", "", "200 404 409 503", (*API).deleteSwitchover),
+		e("DELETE", "/switchover", "Cancels the scheduled switchover or, on the leader, one that is being prepared.", "", "200 404 409 503", (*API).deleteSwitchover),
 		e("POST", "/failover", "Fails over to candidate, even if there is no leader, and returns when it accepts writes.",
 			"candidate, member, leader", "200 412 503", func(a *API, x *exchange) *textResponse {
 				return a.postFailover(x, "failover")
@@ -141,7 +141,7 @@ func changeEndpoints() []Endpoint {
 		e("POST", "/restart", "Performs or schedules a restart of PostgreSQL if the given conditions hold. An immediate one returns when it is complete.",
 			"schedule, role, postgres_version, timeout, restart_pending; optional", "200 202 409 422 500 503",
 			(*API).postRestart),
-		e("DELETE", "/restart", "Cancels the scheduled restart.", "", "200 404", (*API).deleteRestart),
+		e("DELETE", "/restart", "Cancels the scheduled restart, and one that is being prepared.", "", "200 404", (*API).deleteRestart),
 		e("POST", "/reinitialize", "Clones the replica again from another member and preserves its old data directory.",
 			"force, from_leader; optional", "200 503", (*API).postReinitialize),
 		cancel,

@@ -53,6 +53,7 @@ func (a *API) postFailover(x *exchange, action string) *textResponse {
 		action = "switchover" // even if the request was sent to /failover
 	}
 	x.auditDetails = failoverAuditDetails(f)
+	x.suspendWriteDeadline()
 	leader, err := moveLeader(x.req.Context(), a.node, f, action)
 	x.extendWriteDeadline()
 	done := map[string]string{"switchover": "switched over", "failover": "failed over"}[action]
@@ -227,15 +228,19 @@ func whyFailoverImpossible(ctx context.Context, n Node, c cluster.Cluster, f clu
 }
 
 // awaitFailover waits until the DCS shows a new leader that accepts writes (or a new standby leader), or until the
-// request is discarded. It returns the new leader.
+// request is discarded. It returns the new leader. Its timeout does not run while the old leader reports that it is
+// preparing or shutting down, both of which are limited.
 func awaitFailover(ctx context.Context, n Node, old, action string) (leader string, err error) {
 	r := n.Report()
 	limit := 2 * max(10*time.Second, r.LoopWait)
 	if old == "" { // The candidate may have to wait for the lease to expire.
 		limit = max(limit, min(r.TTL+10*time.Second, time.Minute))
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
+	began := time.Now()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(limit, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for lastState := ""; ; {
@@ -254,13 +259,17 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 				text += ": " + why
 			}
 			return "", &Refusal{Text: text, Err: ErrFailed}
+		default:
+			if m, _ := c.Member(old); m.IsPreparingOrStopping() {
+				timeout.Reset(limit)
+			}
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			text := fmt.Sprintf("%s status unknown after %d seconds; operation may still be in progress%s",
-				capitalize(action), int(limit.Seconds()), lastState)
-			return "", &Refusal{Text: text, Err: errors.Join(ErrOutcomeUnknown, ctx.Err())}
+				capitalize(action), int(time.Since(began).Seconds()), lastState)
+			return "", &Refusal{Text: text, Err: errors.Join(ErrOutcomeUnknown, context.Cause(ctx))}
 		}
 	}
 }
@@ -277,10 +286,16 @@ func (a *API) deleteSwitchover(x *exchange) *textResponse {
 	if rejection != nil {
 		return rejection
 	}
+	if c.Failover.Requested() {
+		x.auditDetails = failoverAuditDetails(c.Failover)
+	}
+	// Only the leader can tell whether it is still early enough.
+	if a.node.CancelSwitchover() {
+		return &textResponse{http.StatusOK, "switchover canceled"}
+	}
 	if !c.Failover.Requested() || c.Failover.ScheduledAt.IsZero() {
 		return &textResponse{http.StatusNotFound, "no switchover is scheduled"}
 	}
-	x.auditDetails = failoverAuditDetails(c.Failover)
 	if err := writeFailover(x.req.Context(), a.node, cluster.Failover{}, &c.Failover.Version); err != nil {
 		return failoverErrorResponse(err)
 	}

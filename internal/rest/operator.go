@@ -15,8 +15,10 @@ type Operator interface {
 	// key, so it does not survive an agent restart. The error is a *Refusal with Conflict set if a restart is already
 	// scheduled.
 	ScheduleRestart(r RestartRequest) error
-	// CancelRestart cancels the scheduled restart and reports whether there was one.
+	// CancelRestart cancels the scheduled restart and one that is being prepared, and reports whether there was either.
 	CancelRestart() bool
+	// CancelSwitchover cancels the switchover that this node is preparing, and reports whether there was one.
+	CancelSwitchover() bool
 	// Reinitialize moves the data directory aside and clones another member. It returns as soon as the request is
 	// accepted. The error is a *Refusal if it was rejected.
 	Reinitialize(r ReinitializeRequest) error

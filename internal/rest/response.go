@@ -106,6 +106,11 @@ func (x *exchange) writeResponse(code int, kind string, b []byte) *textResponse 
 	return nil
 }
 
+// suspendWriteDeadline removes the write deadline before a long wait. Under HTTP/2, its expiry would reset the stream.
+func (x *exchange) suspendWriteDeadline() {
+	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Time{})
+}
+
 // extendWriteDeadline resets the write deadline after a slow handler, which may have exceeded the WriteTimeout of
 // NewServer.
 func (x *exchange) extendWriteDeadline() {

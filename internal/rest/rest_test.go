@@ -65,6 +65,7 @@ func (n *fakeNode) ScheduleRestart(r RestartRequest) error {
 }
 func (n *fakeNode) Reinitialize(r ReinitializeRequest) error { return n.did("reinitialize %+v", r) }
 func (n *fakeNode) CancelRestart() bool                      { return n.had && n.did("cancel restart") == nil }
+func (n *fakeNode) CancelSwitchover() bool                   { return false }
 func (n *fakeNode) CancelReinitialize() bool                 { return n.had && n.did("cancel reinitialize") == nil }
 
 func (n *fakeNode) ChangeConfig(_ context.Context, _ bool,

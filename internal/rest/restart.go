@@ -40,6 +40,7 @@ func (a *API) postRestart(x *exchange) *textResponse {
 			return &textResponse{http.StatusServiceUnavailable, err.Error()}
 		}
 	}
+	x.suspendWriteDeadline()
 	err := a.node.Restart(x.req.Context(), r)
 	x.extendWriteDeadline()
 	switch {

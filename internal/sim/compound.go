@@ -15,6 +15,25 @@ func (g *generator) freezeReceiver(to string) {
 	}
 }
 
+// slowCheckpoint makes a planned stop meet a slow checkpoint. Later faults hit its preparation or its shutdown.
+func (g *generator) slowCheckpoint(host string) {
+	r := g.rng
+	if p := g.primaryHost(); p != "" && r.IntN(4) > 0 {
+		host = p
+	}
+	fault := pickRandom(r, "stall-checkpoint", "slow-checkpoints")
+	g.runCommand("%s %s %v", fault, host, randomDuration(r, time.Second, 15*time.Second))
+	g.runCommand("%s %s", pickRandom(r, "switchover", "switchover", "restart-postgres", "stop"), host)
+	g.runCommand("run %v", randomDuration(r, 0, 5*time.Second))
+	switch r.IntN(4) {
+	case 0:
+		g.runCommand("%s %s", pickRandom(r, "cancel-switchover", "cancel-restart"), host)
+	case 1:
+		g.runCommand("run %v", randomDuration(r, 0, 40*time.Second))
+	}
+	g.runCommand("slow-checkpoints %s 0s", host)
+}
+
 // restoreLease restores the lease record from a backup that may predate the current leader.
 func (g *generator) restoreLease(to string) {
 	r := g.rng

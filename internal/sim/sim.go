@@ -231,6 +231,8 @@ func (g *generator) runOperatorAction(kind, a, b string) {
 		g.runCommand("restart-postgres %s", a)
 	case "freeze-receiver":
 		g.freezeReceiver(b)
+	case "slow-checkpoint":
+		g.slowCheckpoint(a)
 	case "standby-cluster":
 		g.followRemoteCluster()
 	case "schedule-restart":

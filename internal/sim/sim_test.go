@@ -40,6 +40,11 @@ func TestHandovers(t *testing.T) {
 	holds(t, seeds, o)
 }
 
+// TestSlowCheckpoints runs switchovers, restarts and stops whose checkpoints are slow or stalled.
+func TestSlowCheckpoints(t *testing.T) {
+	holds(t, count(t, 100, 5000), sim.Options{Focus: []string{"slow-checkpoint"}})
+}
+
 // TestBrokenServers runs servers that fail to start or crash after each start, and are eventually fixed.
 func TestBrokenServers(t *testing.T) {
 	seeds := count(t, 200, 10_000)

@@ -119,7 +119,7 @@ func measureSwitchover(ctx context.Context, b *bench, name string, c *cluster) e
 	b.keepTrace(name, began, events, healthy.Sub(from) > time.Second || to.Sub(from) > 400*time.Millisecond)
 	b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.25).compareWith("pg_ctl stop, promote")
 	b.results.add(name, "write outage, maximum", kindResult, "s", to.Sub(from).Seconds()).allAtMost(0.5)
-	begun := firstEvent(events, old.Name, "task started", "task=demote")
+	begun := firstEvent(events, old.Name, "prepare switchover")
 	b.results.addPhases(name, from,
 		phaseEnd{"stop", firstEvent(events, old.Name, "released leader lease")},
 		phaseEnd{"acquire the lease", firstEvent(events, next.Name, "acquired leader lease")},

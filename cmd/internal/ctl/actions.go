@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -214,7 +215,8 @@ func (s *session) restartMember(ctx context.Context, m cluster.Member, body map[
 	}
 	// Allow for the member's own timeouts plus a margin. patronictl waits indefinitely.
 	timeout := s.clusterState.Config.PrimaryStartTimeout + s.clusterState.Config.PrimaryStopTimeout + leaderChangeTimeout
-	code, text, err := s.callMember(ctx, m, http.MethodPost, "/restart", body, timeout)
+	r := s.postAndShowPreparation(ctx, m, "/restart", body, timeout)
+	code, text, err := r.code, r.text, r.err
 	switch code {
 	case http.StatusOK:
 		a.printMemberOutcome(m, true, "Success: restart on member %s", m.Name)
@@ -255,7 +257,7 @@ func (a *app) parseOrAskTime(text string, ask bool, question string) (_ time.Tim
 func (a *app) flushCommand() *cobra.Command {
 	var o actionOptions
 	r := roleFlag("any")
-	c := &cobra.Command{Use: "flush [CLUSTER] [MEMBER...] {restart|switchover}", Short: "Cancel a scheduled restart or switchover",
+	c := &cobra.Command{Use: "flush [CLUSTER] [MEMBER...] {restart|switchover}", Short: "Cancel a restart or switchover that is scheduled or being prepared",
 		Args: cobra.MinimumNArgs(1)}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		target := args[len(args)-1]
@@ -286,8 +288,10 @@ func (s *session) flushRestarts(ctx context.Context, names []string, r roleFlag,
 	}
 	for _, m := range members {
 		switch {
-		case len(m.ScheduledRestart) == 0:
+		case len(m.ScheduledRestart) == 0 && !strings.HasPrefix(m.Preparing, string(policy.RequestRestart)):
 			a.printMemberOutcome(m, true, "No scheduled restart for member %s", m.Name)
+		case o.isDryRun && len(m.ScheduledRestart) == 0:
+			a.printDryRun("cancel the restart that %s is preparing", m.Name)
 		case o.isDryRun:
 			a.printDryRun("cancel the restart of %s scheduled for %v", m.Name, m.ScheduledRestart["schedule"])
 		default:
@@ -300,11 +304,15 @@ func (s *session) flushRestarts(ctx context.Context, names []string, r roleFlag,
 
 func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
 	a, f := s.app, s.clusterState.Failover
-	if f.ScheduledAt.IsZero() {
+	leader, _ := s.clusterState.Member(s.clusterState.Leader.Name)
+	switch {
+	case f.ScheduledAt.IsZero() && !strings.HasPrefix(leader.Preparing, string(policy.RequestSwitchover)):
 		a.printOutcome("No pending scheduled switchover")
 		return nil
-	}
-	if o.isDryRun {
+	case o.isDryRun && f.ScheduledAt.IsZero():
+		a.printDryRun("cancel the switchover that %s is preparing", leader.Name)
+		return nil
+	case o.isDryRun:
 		a.printDryRun("cancel the switchover scheduled for %s", cluster.ISOFormat(f.ScheduledAt))
 		return nil
 	}

@@ -72,16 +72,22 @@ func (s *session) leaderShutDownCleanly() bool {
 // awaitLeaderChange waits for the outcome of a request that was written directly into the DCS.
 func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange) error {
 	previous := s.clusterState.Leader.Name
-	timeout := time.After(s.clusterState.Config.TTL + leaderChangeTimeout)
+	limit := s.clusterState.Config.TTL + leaderChangeTimeout
+	timeout := time.NewTimer(limit)
+	defer timeout.Stop()
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
-	for {
+	for printed := ""; ; {
 		if err := s.readCluster(ctx); err != nil {
 			return fmt.Errorf("%s result unknown: %w", m.action, err)
 		}
 		leader, request := s.clusterState.Leader.Name, s.clusterState.Failover
 		switch {
 		case request.Requested():
+			if member, _ := s.clusterState.Member(previous); member.IsPreparingOrStopping() {
+				timeout.Reset(limit)
+				printed = s.app.printPreparation(member, printed)
+			}
 		case request.Refused != "":
 			return fmt.Errorf("%s failed: %s", m.action, request.Refused)
 		case leader == "":
@@ -94,7 +100,7 @@ func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange) error {
 		case <-tick.C:
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-timeout:
+		case <-timeout.C:
 			return fmt.Errorf("%s result unknown: the request is still pending; see `pgregent explain`", m.action)
 		}
 	}

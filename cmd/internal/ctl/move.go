@@ -105,12 +105,17 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 func (s *session) requestLeaderChange(ctx context.Context, by cluster.Member, m leaderChange, at time.Time, body map[string]any) (
 	moved bool, err error) {
 	a := s.app
-	code, text, err := s.callMember(ctx, by, http.MethodPost, "/"+m.action, body, leaderChangeTimeout)
+	r := s.postAndShowPreparation(ctx, by, "/"+m.action, body, leaderChangeTimeout)
+	code, text, err := r.code, r.text, r.err
 	if err == nil && code == http.StatusNotImplemented && m.action == "switchover" &&
 		strings.Contains(text, "Server does not support this operation") {
 		code, text, err = s.callMember(ctx, by, http.MethodPost, "/failover", body, leaderChangeTimeout)
 	}
 	switch {
+	case err != nil && r.accepted: // The request is in the DCS and may still succeed.
+		fmt.Fprintln(a.Err, err)
+		err := s.awaitLeaderChange(ctx, m)
+		return err == nil, err
 	case err != nil:
 		fmt.Fprintln(a.Err, err)
 		a.printLine("%s Could not %s using Patroni api, falling back to DCS", timestampNow(), m.action)

@@ -28,8 +28,14 @@ func (s *session) fetchTasks(ctx context.Context, members []cluster.Member) (tas
 	return tasks
 }
 
-// printProgress prints the progress of members that are being initialized, cloned or rewound.
+// printProgress prints the progress of members that prepare a switchover or restart, or are being initialized, cloned or
+// rewound.
 func (s *session) printProgress(ctx context.Context) {
+	for _, m := range s.clusterState.Members {
+		if m.Preparing != "" {
+			s.app.printNote(" Progress on "+m.Name+": ", "preparing the "+m.Preparing)
+		}
+	}
 	busy := slices.DeleteFunc(slices.Clone(s.clusterState.Members), func(m cluster.Member) bool {
 		return !slices.Contains([]string{cluster.StateCreatingReplica, cluster.StateInitializing, cluster.StateStopped,
 			cluster.StateCrashed}, m.State)

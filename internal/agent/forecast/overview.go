@@ -130,6 +130,9 @@ func (s *clusterView) memberOverview(m cluster.Member) api.MemberOverview {
 	a := s.statusOf(m.Name)
 	o := api.MemberOverview{Name: m.Name, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
 		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: describePendingRestarts(m)}
+	if m.Preparing != "" {
+		o.Due = append(o.Due, "preparing the "+m.Preparing)
+	}
 	if host, port := m.HostPort(); host != "" {
 		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}

@@ -1,10 +1,13 @@
 package pgserver
 
 import (
+	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -37,12 +40,44 @@ func (s *Server) PlanShutdown(ctx context.Context, candidate string) postgres.Sh
 	return plan
 }
 
-// ExpediteShutdown removes what delays a fast shutdown, in the background, until ctx ends. If only the archiver or WAL
-// senders remain after the shutdown checkpoint, it passes their names to drained.
-func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown, drained func(lingering []string)) {
+// Limits of a fast shutdown for which no timeout is configured.
+const (
+	shutdownStallTimeout = 30 * time.Second // without any progress
+	maxShutdownDuration  = time.Hour        // whatever its progress
+)
+
+// SuperviseShutdown removes what delays a fast shutdown, in the background, and returns a context that ends when the
+// shutdown should be forced: after timeout or, if that is 0, once it has stopped making progress. Forcing it earlier
+// would only add crash recovery to the outage. The caller must call cancel when the shutdown has ended. If only the
+// archiver or WAL senders remain after the shutdown checkpoint, their names are passed to drained.
+//
+// Safety: waiting does not extend the lease. The loop renews it meanwhile, and the guard stops a primary at its
+// deadline regardless of a shutdown in progress.
+func (s *Server) SuperviseShutdown(ctx context.Context, plan postgres.Shutdown, timeout time.Duration,
+	drained func(lingering []string)) (shutdown context.Context, cancel context.CancelFunc) {
+	shutdown, cancel = s.host.Within(ctx, cmp.Or(timeout, maxShutdownDuration))
+	var progressed atomic.Bool // The controller sets it outside the host.
+	plan.OnProgress = func() { progressed.Store(true) }
 	s.host.Go(func() {
-		if lingering := s.postgres.ExpediteShutdown(ctx, plan); len(lingering) > 0 && ctx.Err() == nil {
+		if lingering := s.postgres.ExpediteShutdown(shutdown, plan); len(lingering) > 0 && shutdown.Err() == nil {
 			drained(lingering)
 		}
 	})
+	if timeout == 0 {
+		s.host.Go(func() {
+			defer cancel()
+			s.awaitStall(shutdown, &progressed)
+		})
+	}
+	return shutdown, cancel
+}
+
+// awaitStall returns when progressed has not been set for shutdownStallTimeout, or when ctx ends.
+func (s *Server) awaitStall(ctx context.Context, progressed *atomic.Bool) {
+	progressAt := s.host.Now()
+	for s.host.Now()-progressAt < shutdownStallTimeout && sched.Sleep(ctx, s.host, time.Second) {
+		if progressed.Swap(false) {
+			progressAt = s.host.Now()
+		}
+	}
 }

@@ -1,8 +1,11 @@
 package pgserver
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -31,9 +34,10 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 		return nil
 	}
 	var (
-		sender postgres.Walsender
-		goal   wal.LSN
-		goalAt time.Duration
+		sender        postgres.Walsender
+		goal          wal.LSN
+		goalAt        time.Duration
+		firstReplayed wal.LSN
 	)
 	began := s.host.Now()
 	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
@@ -43,6 +47,7 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 		})
 		if i >= 0 {
 			sender = senders[i]
+			firstReplayed = cmp.Or(firstReplayed, sender.Replayed)
 			if goal == 0 || s.host.Now()-goalAt > maxReplayLag {
 				goal = sender.Flushed
 				goalAt = s.host.Now()
@@ -58,11 +63,45 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 		case i < 0:
 			return fmt.Errorf("%s stopped streaming from the primary, which keeps running", candidate)
 		default:
-			return fmt.Errorf("WAL replay on %s is behind (received %v, replayed %v), so the primary keeps running; "+
-				"terminate the queries that block replay there, resume replay if it is paused, "+
-				"check recovery_min_apply_delay, or choose another candidate",
-				candidate, sender.Flushed, sender.Replayed)
+			return &replayLagError{sender: sender, advancing: sender.Replayed > firstReplayed}
 		}
+	}
+}
+
+// replayLagError reports that the replay of a candidate is behind.
+type replayLagError struct {
+	sender    postgres.Walsender
+	advancing bool // replay advanced during the wait
+}
+
+func (e *replayLagError) Error() string {
+	return fmt.Sprintf("WAL replay on %s is behind (received %v, replayed %v), so the primary keeps running; "+
+		"terminate the queries that block replay there, resume replay if it is paused, "+
+		"check recovery_min_apply_delay, or choose another candidate",
+		e.sender.ApplicationName, e.sender.Flushed, e.sender.Replayed)
+}
+
+// maxWaitsWithoutGain is how often in a row the candidate's backlog may fail to shrink within candidateReplayTimeout.
+const maxWaitsWithoutGain = 3
+
+// AwaitCandidateCatchUp is like AwaitCandidateReplay but keeps waiting while replay advances and its backlog shrinks.
+// It passes a description of the backlog to report. The caller must set a deadline.
+func (s *Server) AwaitCandidateCatchUp(ctx context.Context, candidate string, report func(step string)) error {
+	report("waiting for the candidate's replay")
+	smallest := wal.LSN(math.MaxUint64)
+	for waitsWithoutGain := 0; ; {
+		err := s.AwaitCandidateReplay(ctx, candidate)
+		var lag *replayLagError
+		if !errors.As(err, &lag) || !lag.advancing {
+			return err
+		}
+		backlog := lag.sender.Flushed - min(lag.sender.Replayed, lag.sender.Flushed)
+		if backlog < smallest {
+			smallest, waitsWithoutGain = backlog, 0
+		} else if waitsWithoutGain++; waitsWithoutGain == maxWaitsWithoutGain {
+			return err
+		}
+		report(fmt.Sprintf("waiting for the candidate to replay %d kB of WAL", backlog>>10))
 	}
 }
 

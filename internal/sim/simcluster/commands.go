@@ -56,6 +56,8 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"slow-replay":       nodesCommand(func(n *Node) { n.holdReplay(replaySlow) }),
 		"hang-replay":       nodesCommand(func(n *Node) { n.holdReplay(replayHung) }),
 		"break-checkpoints": nodesCommand(func(n *Node) { n.checkpointPanics = true }),
+		"slow-checkpoints":  durationCommand(func(n *Node, d time.Duration) { n.checkpointSlowdown = d }),
+		"stall-checkpoint":  durationCommand(func(n *Node, d time.Duration) { n.checkpointerStalledUntil = n.w.now + d }),
 		"slow-dcs":          durationCommand(func(n *Node, d time.Duration) { n.dcsDelay = d }),
 		"slow-wal":          durationCommand(func(n *Node, d time.Duration) { n.walDelay = d }),
 		"lose-reply":        nodesCommand(func(n *Node) { n.repliesToLose++ }),
@@ -87,6 +89,12 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"reinit":            reinitCommand,
 		"cancel-reinit": nodesCommand(func(n *Node) {
 			n.runInAgent(func(_ context.Context, m *ha.Node) { m.CancelReinitialize() })
+		}),
+		"cancel-restart": nodesCommand(func(n *Node) {
+			n.runInAgent(func(_ context.Context, m *ha.Node) { m.CancelRestart() })
+		}),
+		"cancel-switchover": nodesCommand(func(n *Node) {
+			n.runInAgent(func(_ context.Context, m *ha.Node) { m.CancelSwitchover() })
 		}),
 		"pending-restart":   nodesCommand(func(n *Node) { n.pendingRestart = true }),
 		"wal-removed":       nodesCommand(func(n *Node) { n.walRemoved = true; n.wakeHALoop() }),

@@ -395,36 +395,12 @@ func (c *controller) replaceWithBaseBackup(ctx context.Context, src *Node) error
 // dataSize returns the size of the node's data in bytes.
 func (n *Node) dataSize() uint64 { return cmp.Or(n.dataSizeMB, 1500) << 20 }
 
-// ExpediteShutdown returns at once: the model has no processes that could delay a shutdown.
-func (c *controller) ExpediteShutdown(context.Context, postgres.Shutdown) []string {
-	c.a.checkYields("Controller.ExpediteShutdown")
-	return nil
-}
-
 func (c *controller) Promote(ctx context.Context) error {
 	c.a.checkYields("Controller.Promote")
 	if err := c.finishReplay(ctx); err != nil {
 		return err
 	}
 	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, false, done) })
-}
-
-func (c *controller) Checkpoint(ctx context.Context) error {
-	c.a.checkYields("Controller.Checkpoint")
-	n := c.n
-	gen := n.pg.generation
-	if err := c.sleepRandom(ctx, 20*time.Millisecond, 50*time.Millisecond, 500*time.Millisecond); err != nil {
-		return err
-	}
-	if n.pg.generation != gen || n.pg.state != pgRunning {
-		return postgres.ErrNotRunning
-	}
-	if n.checkpointPanics {
-		n.exitUnexpectedly(gen)
-		return errCannotStart
-	}
-	n.disk.checkpointTimeline = n.disk.walTip.branch.tli
-	return nil
 }
 
 func (c *controller) SyncSlots(context.Context, postgres.DesiredSlots) ([]string, error) {

@@ -136,6 +136,8 @@
 //	break a                    a's PostgreSQL cannot be started from now on; break a soon: it crashes now, and soon after each
 //	                           start; repair a ends that
 //	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; repair a ends that
+//	slow-checkpoints a 20s     every checkpoint at a, including the shutdown checkpoint, takes that much longer; 0s ends that
+//	stall-checkpoint a 75s     no checkpoint at a makes progress for that long
 //	fill-disk a                a's disk is nearly full; repair a makes room
 //	data-size a 4000           a has 4000 MB of data instead of 1500, which matters when a member is rewound to it
 //	unmount a                  a tablespace of a is unavailable until mount a
@@ -143,6 +145,8 @@
 //	                           standby with 1@0/30000C4", or "a refuses the write"
 //	restart-postgres a         an operator asks a's agent to restart PostgreSQL; further: role=primary, pending
 //	schedule-restart 30s a     the same in 30 s
+//	cancel-restart a           cancels a restart that is scheduled or being prepared
+//	cancel-switchover a        cancels the switchover that a is preparing
 //	reinit a                   an operator asks to reinitialize a; further: force, from-leader
 //	cancel-reinit a            cancels that request
 //	forge grant b x 2.1 8s     b receives a request for a failsafe grant in the name of x, with that stamp and ttl, and

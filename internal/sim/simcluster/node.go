@@ -61,6 +61,9 @@ type Node struct {
 	checkpointPanics bool // every checkpoint crashes the server
 	replayFault      replayFault
 
+	checkpointSlowdown       time.Duration // added to every checkpoint, including the shutdown checkpoint
+	checkpointerStalledUntil time.Duration // until then, no checkpoint makes progress
+
 	diskSnapshot            *diskSnapshot // nil: none was taken
 	rolledBackAt            time.Duration // 0: never
 	syncNamesBeforeRollback *syncNames    // nil once the agent has set synchronous_standby_names again

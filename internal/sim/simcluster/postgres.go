@@ -297,7 +297,8 @@ func (n *Node) performFastShutdown(gen int) {
 		w.onWALAdvanced(n)
 		w.sendNewWAL(n)
 	}
-	n.pg.postmaster.postAfter(w.randomDuration(20*time.Millisecond, 100*time.Millisecond, 900*time.Millisecond), func() {
+	checkpoint := n.checkpointDelay() + w.randomDuration(20*time.Millisecond, 100*time.Millisecond, 900*time.Millisecond)
+	n.pg.postmaster.postAfter(checkpoint, func() {
 		if n.pg.generation != gen || n.pg.state != pgStopping {
 			return
 		}

@@ -44,10 +44,14 @@ const (
 // Expedite implements postgres.ShutdownExpediter for the server in dataDir.
 func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *slog.Logger) []string {
 	e := expediter{dataDir: dataDir, log: log, plan: plan, loggedPIDs: map[int]bool{}}
-	phase := phaseRunning
+	phase, latest := phaseRunning, phaseRunning
 	since := time.Now()
 	for op.Sleep(ctx, pollInterval) == nil {
 		current, children := e.observePhase()
+		if worked := e.checkpointerWorked(children); (worked || current > latest) && plan.OnProgress != nil {
+			plan.OnProgress()
+		}
+		latest = max(latest, current)
 		if current != phase {
 			phase = current
 			since = time.Now().Add(-pollInterval)
@@ -82,7 +86,19 @@ type expediter struct {
 	plan               postgres.Shutdown
 	previousPIDs       map[int]bool   // the children at the previous poll
 	previousSendQueues map[int]uint64 // the send queues of physical WAL senders at the previous poll
+	previousIO         pgproc.IO      // of the checkpointer at the previous poll
 	loggedPIDs         map[int]bool
+}
+
+// checkpointerWorked reports whether the checkpointer has written or synchronized data since the previous poll.
+func (e *expediter) checkpointerWorked(children []pgproc.Child) bool {
+	i := slices.IndexFunc(children, func(c pgproc.Child) bool { return c.HasType("checkpointer") })
+	if i < 0 {
+		return false
+	}
+	previous := e.previousIO
+	e.previousIO = children[i].IO()
+	return e.previousIO.AdvancedSince(previous)
 }
 
 // observePhase returns the phase of the shutdown and the children that also existed at the previous poll. That leaves out

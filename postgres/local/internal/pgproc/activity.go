@@ -1,0 +1,37 @@
+package pgproc
+
+import (
+	"os"
+	"strings"
+)
+
+// IO is a sample of a process's I/O activity. The counters are only compared, so they are kept as text.
+type IO struct {
+	written  string // bytes passed to write calls
+	sleeps   string // voluntary context switches
+	diskWait bool   // in uninterruptible sleep
+}
+
+// IO samples the I/O activity of the process. Values that cannot be read are left empty.
+func (c Child) IO() IO {
+	counters, _ := os.ReadFile(ProcPath(c.PID, "io"))
+	status, _ := os.ReadFile(ProcPath(c.PID, "status"))
+	return IO{
+		written:  procField(counters, "wchar"),
+		sleeps:   procField(status, "voluntary_ctxt_switches"),
+		diskWait: strings.HasPrefix(procField(status, "State"), "D"),
+	}
+}
+
+// AdvancedSince reports whether the process has completed any I/O since an earlier sample. A long fsync writes nothing,
+// but the process wakes up whenever the storage completes a request. On hung storage it does not.
+func (s IO) AdvancedSince(earlier IO) bool {
+	return s.written != earlier.written || s.diskWait && s.sleeps != earlier.sleeps
+}
+
+// procField returns the value of a "name: value" line other than the first.
+func procField(text []byte, name string) string {
+	_, rest, _ := strings.Cut(string(text), "\n"+name+":")
+	value, _, _ := strings.Cut(rest, "\n")
+	return strings.TrimSpace(value)
+}
