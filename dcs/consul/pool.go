@@ -15,7 +15,7 @@ import (
 // pool holds a Store's endpoints, in order of preference, and their connections.
 type pool struct {
 	*hedged.EndpointOrder[*endpoint]
-	transport atomic.Pointer[http.Transport]
+	transport atomic.Pointer[hedged.Transport]
 }
 
 // endpoint is an agent or a server.
@@ -65,13 +65,13 @@ func (p *pool) applyCredentials(c Config) error {
 		e.client.Store(clients[i])
 	}
 	if old := p.transport.Swap(transport); old != nil {
-		old.CloseIdleConnections()
+		old.Close()
 	}
 	return nil
 }
 
 // close closes idle connections. The others close when their calls finish.
-func (p *pool) close() { p.transport.Load().CloseIdleConnections() }
+func (p *pool) close() { p.transport.Load().Close() }
 
 // requestTrace records whether a server may have received a request, and the response status.
 type requestTrace struct {

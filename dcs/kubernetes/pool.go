@@ -17,6 +17,7 @@ type pool struct {
 	*hedged.EndpointOrder[*endpoint]
 	client       *http.Client
 	streamClient *http.Client // for watches, which share a connection that is checked with pings
+	transports   []*hedged.Transport
 }
 
 // HTTP/2 pings on an idle stream connection.
@@ -94,11 +95,18 @@ func newPool(c Config) *pool {
 	streams.Proxy, streams.ForceAttemptHTTP2, streams.IdleConnTimeout = http.ProxyFromEnvironment, true, time.Second
 	streams.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingInterval, PingTimeout: pingTimeout}
 	return &pool{EndpointOrder: hedged.NewEndpointOrder(list), client: &http.Client{Transport: calls, CheckRedirect: noRedirect},
-		streamClient: &http.Client{Transport: streams, CheckRedirect: noRedirect}}
+		streamClient: &http.Client{Transport: streams, CheckRedirect: noRedirect}, transports: []*hedged.Transport{calls, streams}}
 }
 
 // idleConnTimeout is long because a new connection costs as much as several renewals.
 const idleConnTimeout = 10 * time.Minute
+
+// close closes every connection as soon as it is idle.
+func (p *pool) close() {
+	for _, t := range p.transports {
+		t.Close()
+	}
+}
 
 // closeIdleConnections closes idle connections. The others close when their calls finish.
 func (p *pool) closeIdleConnections() {

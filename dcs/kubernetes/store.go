@@ -89,7 +89,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 // Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
 	s.cancel()
-	s.pool.closeIdleConnections()
+	s.pool.close()
 	return nil
 }
 
