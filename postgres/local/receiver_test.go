@@ -70,12 +70,15 @@ func TestStopReceivingTimeout(t *testing.T) {
 	startup, err := strconv.Atoi(b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"))
 	b.must(err)
 	b.must(syscall.Kill(startup, syscall.SIGSTOP))
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	running := func() bool { return b.sql("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO %'") != "0" }
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	err = b.StopReceiving(ctx)
-	b.eventually("the statement has finished", func() bool {
-		return b.sql("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO %'") == "0"
-	})
+	result := make(chan error, 1)
+	go func() { result <- b.StopReceiving(ctx) }()
+	b.eventually("the statement has started", func() bool { return len(result) > 0 || running() })
+	cancel()
+	err = <-result
+	b.eventually("the statement has finished", func() bool { return !running() })
 	b.must(syscall.Kill(startup, syscall.SIGCONT))
 	require.ErrorContains(t, err, "the startup process has reloaded its settings")
 	require.False(t, b.Observe(t.Context()).ReplayPaused)
