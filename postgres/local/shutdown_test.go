@@ -108,7 +108,9 @@ func TestExpediteShutdown(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	lingering := <-a.fastShutdown(ctx, postgres.Shutdown{Expendable: senders})
+	progressed := false
+	lingering := <-a.fastShutdown(ctx, postgres.Shutdown{Expendable: senders, OnProgress: func() { progressed = true }})
+	require.True(t, progressed)
 	require.Equal(t, postgres.ControlShutDown, a.controlState())
 	require.Contains(t, strings.Join(lingering, "\n"), "archiver")
 	control, err := datadir.ReadControl(a.cfg.DataDir)
