@@ -35,6 +35,9 @@ type Capabilities struct {
 	// InspectWAL is not needed by any setting. Without it, a replica does not notice that the WAL it needs has been
 	// removed, and a primary that crashed while it flushed a record may be replaced instead of restarted.
 	InspectWAL WALInspector
+	// WALTail is not needed by any setting. Without it, a failover after a crash in asynchronous mode waits for WALEnd.
+	// AllCapabilities does not set it.
+	WALTail WALTailReader
 	// Shutdown is not needed by any setting. Without it, a switchover waits for every process that delays the
 	// shutdown checkpoint, and a slow shutdown is forced even if it makes progress.
 	Shutdown ShutdownExpediter
@@ -158,6 +161,13 @@ type WALInspector interface {
 	// CheckWAL checks that another server still has the WAL at the given position, which must precede its end of WAL.
 	// It returns ErrWALRemoved if not. It is safe for concurrent use.
 	CheckWAL(ctx context.Context, from Source, at wal.Position) error
+}
+
+// WALTailReader finds the end of the WAL in a time that does not depend on the distance from the last checkpoint.
+type WALTailReader interface {
+	// WALEndFromTail is like Controller.WALEnd for a crashed primary, but reads only the last part of the WAL. If an
+	// earlier part is damaged, the result lies beyond that of WALEnd. It never lies before it.
+	WALEndFromTail(ctx context.Context) (wal.Position, error)
 }
 
 // ShutdownExpediter shortens a fast shutdown.

@@ -152,6 +152,9 @@ func (h *history) assessLoss(last, next term) Loss {
 		from = rejoin.Divergence.Fork // the next leader did not record it; use the fork point that the last one found
 	}
 	switch {
+	case l.Complete && l.Crashed:
+		return Loss{Certain: true, Text: fmt.Sprintf("none; PostgreSQL crashed on %s, and %s had all of its WAL",
+			last.member, next.member)}
 	case l.Complete:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s shut down cleanly, and %s had all of its WAL",
 			last.member, next.member)}

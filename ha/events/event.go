@@ -86,9 +86,11 @@ type PreviousLeader struct {
 	AcquiredAt time.Time    `json:"taken,omitzero"`
 	From       wal.Position `json:"from,omitzero"`
 	// MissingBytes is the number of bytes of the leader's WAL that the successor is known to have lacked. Complete
-	// reports that none were missing, because the leader shut down cleanly and published its end of WAL.
+	// reports that none were missing, because the leader published its end of WAL when it released the lease.
 	MissingBytes int64 `json:"lacked,omitempty"`
 	Complete     bool  `json:"complete,omitempty"`
+	// Crashed reports that the leader released the lease after its PostgreSQL had crashed, instead of recovering.
+	Crashed bool `json:"crashed,omitempty"`
 	// RolledBack names a member whose data directory had been rolled back: the next leader, or else the last one.
 	RolledBack string `json:"rolled_back,omitempty"`
 	// Synchronous is the synchronous mode that was in effect, if any. Kept reports whether that mode guarantees that no

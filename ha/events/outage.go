@@ -73,7 +73,7 @@ func (h *history) classifyOutage(last, next term) string {
 		return KindRestart
 	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isObserved() || previous.Released):
 		return KindSwitchover
-	case e == nil && previous.Complete:
+	case e == nil && previous.Complete && !previous.Crashed:
 		return KindSwitchover // it shut down cleanly and published that
 	}
 	return KindFailover

@@ -140,7 +140,9 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 			return n.clone(ctx, t, src, metadata)
 		})
 	case policy.FindWALEnd:
-		n.tasks.start(ctx, policy.TaskFindWALEnd, "", n.measureWALEnd)
+		n.tasks.start(ctx, policy.TaskFindWALEnd, "", func(ctx context.Context, _ *task) error {
+			return n.measureWALEnd(ctx, a)
+		})
 	case policy.Rewind:
 		return n.beginRewind(ctx, a, v.Server.Branch.End)
 	case policy.StartPrimary:

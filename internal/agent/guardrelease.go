@@ -47,6 +47,7 @@ func Release(ctx context.Context, store interface {
 	var b json.RawMessage // nil keeps the metadata unchanged
 	if err == nil {
 		metadata.Target, metadata.End = "", wal.Position{}
+		metadata.Crashed = false
 		rolledBack := lineage.EndsBeforeFlushedWAL(control.Checkpoint, metadata.Flushed.ForSystemID(control.SystemID), record.Holder)
 		if control.State == postgres.ControlShutDown && !rolledBack {
 			metadata.End = control.Checkpoint

@@ -22,6 +22,7 @@ var decisionMessages = map[policy.Reason]string{
 	policy.ReasonPromoting:         "promoting PostgreSQL",
 	policy.ReasonPromoteTimeout:    "promotion timed out",
 	policy.ReasonRestarting:        "PostgreSQL is stopped on the leader; starting it",
+	policy.ReasonCrashFailover:     "PostgreSQL crashed on the leader; choosing between recovery and failover",
 	policy.ReasonStarting:          "PostgreSQL is starting",
 	policy.ReasonStartTimeout:      "PostgreSQL is unavailable for longer than primary_start_timeout",
 	policy.ReasonStartFailed:       "PostgreSQL failed to start",

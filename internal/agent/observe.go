@@ -37,6 +37,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	}
 	_, isLeader := n.lease.LatestEpoch()
 	n.server.TrackDowntime(isLeader, n.guard.Postmaster.Running)
+	n.server.TrackProcesses(n.guard.ProcessView())
 	n.server.TrackUpstreamLoss()
 	n.tasks.reportPostgresDown()
 	n.tasks.reportDataProblems()

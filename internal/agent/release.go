@@ -40,6 +40,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	}
 	metadata = n.standbyLeaderMetadata(metadata)
 	metadata.Target, metadata.End = a.Target, a.End
+	metadata.Crashed = a.Crashed
 	if n.server.Control.State == postgres.ControlShutDown && metadata.End.LSN == 0 && !a.Unable {
 		metadata.End = n.server.Control.Checkpoint
 	}

@@ -83,8 +83,9 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 	if !ok {
 		metadata = cluster.LeaseMetadata{}
 	}
-	changed := metadata.Target != "" || metadata.End.LSN != 0
+	changed := metadata.Target != "" || metadata.End.LSN != 0 || metadata.Crashed
 	metadata.Target, metadata.End = "", wal.Position{}
+	metadata.Crashed = false
 	last := metadata
 	metadata = n.standbyLeaderMetadata(metadata)
 	changed = changed || last.StandbyLeader != metadata.StandbyLeader || !last.SameLineage(metadata)

@@ -54,9 +54,13 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	})
 }
 
-func (n *Node) measureWALEnd(ctx context.Context, _ *task) error {
+func (n *Node) measureWALEnd(ctx context.Context, a policy.FindWALEnd) error {
 	defer n.postgres.Lock()()
-	end, err := n.postgres.WALEnd(ctx)
+	find := n.postgres.WALEnd
+	if a.TailOnly {
+		find = n.postgres.WALEndFromTail
+	}
+	end, err := find(ctx)
 	if err != nil {
 		return err
 	}

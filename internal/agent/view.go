@@ -95,6 +95,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	v.Redo = s.Control.Redo
 	v.ReplayingLocalWAL = s.Responding && s.Reading
 	v.Rollback = n.rollback.View()
+	v.Crash = n.server.CrashView(now)
 	if at := n.server.StandbyLostAt; at > 0 {
 		v.SinceStandbyLost = max(now-at, 1)
 	}

@@ -261,8 +261,10 @@ type LeaseMetadata struct {
 	Promotion Promotion `json:"promotion,omitzero"`
 	// Promotions holds at most MaxPromotions earlier promotions, oldest first.
 	Promotions []Promotion `json:"promotions,omitempty"`
-	// End is the end of WAL if the lease was released after a clean shutdown.
+	// End is the end of WAL if the holder knew it when it released the lease, usually after a clean shutdown.
 	End wal.Position `json:"end,omitzero"`
+	// Crashed reports whether the holder released the lease after its PostgreSQL had crashed, instead of recovering.
+	Crashed bool `json:"crashed,omitempty"`
 	// Target is the switchover candidate. For a limited time, only it may acquire the released lease.
 	Target string `json:"target,omitempty"`
 	// StandbyLeader reports whether the holder was a standby leader when it wrote the metadata. Its server made no promotion,
@@ -323,6 +325,7 @@ type Dynamic struct {
 	MaximumLagOnSyncNode        int64 // bytes; 0 or less means unlimited
 	FailsafeMode                bool
 	EarlyFailover               bool
+	CrashFailoverThreshold      int64 // bytes; negative means that a crashed primary always recovers in place
 	CheckTimeline               bool
 	Pause                       bool
 	MemberSlotsTTL              time.Duration

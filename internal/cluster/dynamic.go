@@ -49,6 +49,7 @@ func ParseDynamic(raw map[string]any) Dynamic {
 		Pause:                 p.boolSetting("pause"),
 		MemberSlotsTTL:        p.memberSlotsTTL(),
 	}
+	d.CrashFailoverThreshold = p.intSetting("crash_failover_threshold", 128<<20)
 	d.Slots, d.IgnoreSlots = p.permanentSlots()
 	d.IgnoreSlots = append(d.IgnoreSlots, p.ignoredSlots()...)
 	d.SynchronousMode = p.synchronousMode()

@@ -62,6 +62,9 @@ func Settings() []Setting {
 		{"early_failover", TypeBool, "on", false,
 			"With synchronous replication, fails over as soon as the leader's host is unreachable, without waiting " +
 				"for the lease to expire. Turn it off if clients must never read stale data from a partitioned former leader."},
+		{"crash_failover_threshold", TypeBytes, "134217728", false,
+			"When the primary crashes, a standby that has every acknowledged commit takes over if it has at least this " +
+				"much less WAL to replay than crash recovery. -1 always recovers in place."},
 		{"check_timeline", TypeBool, "off", false,
 			"Has no effect. Timelines are always compared, including the promotion that created each."},
 		{"pause", TypeBool, "off", false, "Maintenance mode. PostgreSQL is not promoted, fenced or started, except " +

@@ -231,7 +231,7 @@ func intRange(name string) (minimum, maximum int64) {
 	switch name {
 	case "ttl", "loop_wait", "retry_timeout":
 		return math.MinInt64, math.MaxInt64
-	case "maximum_lag_on_syncnode":
+	case "maximum_lag_on_syncnode", "crash_failover_threshold":
 		return -1, math.MaxInt64
 	case "maximum_lag_on_failover":
 		return 0, math.MaxInt64

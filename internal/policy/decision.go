@@ -65,6 +65,8 @@ type (
 		End    wal.Position // the end of the WAL, if known
 		// Unable indicates that this node cannot be the leader, so its successor does not need all of its WAL.
 		Unable bool
+		// Crashed indicates that PostgreSQL crashed, and that a failover is faster than its recovery.
+		Crashed bool
 	}
 	// DropOrphan deletes a leader key that is bound to this node's session although the node does not hold the lease.
 	DropOrphan struct{}
@@ -109,8 +111,9 @@ type (
 		Member     string
 		BaseBackup bool
 	}
-	// FindWALEnd finds the end of the WAL of a stopped server.
-	FindWALEnd struct{}
+	// FindWALEnd finds the end of the WAL of a stopped server. With TailOnly, it does not verify that the WAL before
+	// the last segments is intact.
+	FindWALEnd struct{ TailOnly bool }
 	// Rewind saves the WAL after Fork and then runs pg_rewind against Member. If Member has at most MaxBackupSize
 	// bytes of data, a base backup may take the place of pg_rewind.
 	Rewind struct {

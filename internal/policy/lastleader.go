@@ -8,8 +8,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// After a clean shutdown, the leader records the end of its WAL when it releases the lease. All of that WAL may have
-// been acknowledged and it still exists, so it is not given up merely because another member is ready first.
+// After a clean shutdown, the leader records the end of its WAL when it releases the lease. It does so too when it hands
+// over after a crash in asynchronous mode. All of that WAL may have been acknowledged and it still exists, so it is not
+// given up merely because another member is ready first.
 //
 // Safety (invariant I15): after such a release,
 //   - a member that has all of the WAL may acquire the lease, the switchover target first;
@@ -49,7 +50,7 @@ func releaseAction(v View) Release {
 	case v.Self.StepDown != "" || whyOffHistory(v.Cluster.History.Lines, b.History, b.End) != "" || whyDiverged(v) != "":
 		return Release{Unable: true}
 	}
-	return Release{End: b.End}
+	return Release{End: b.End, Crashed: b.End.LSN != 0 && hasCrashed(v)}
 }
 
 // resumableLastLeader returns the previous leader if it is another member that can still resume with all of its WAL:

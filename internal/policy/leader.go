@@ -250,6 +250,8 @@ func decideLeaderDown(v View, c Config) Decision {
 			d.Actions = []Action{FindWALEnd{}}
 			return d
 		}
+	} else if hasLongRecovery(v, c) {
+		return decideAfterCrash(v, c)
 	}
 	return startLeader(v, c)
 }

@@ -87,6 +87,8 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 		return "it is unreachable" + detail, false
 	case p.Tags.NoFailover():
 		return "it is tagged nofailover", false
+	case staysOutAfterCrash(v, p.Name):
+		return textStaysOutAfterCrash, false
 	// If this node is also degraded, WAL positions decide as usual.
 	case p.Ineligible && !(v.Self.StepDown != "" && !v.Lease.Open && withinDeferralPeriod(v, c)):
 		return "it reports itself as ineligible" + detail, false
@@ -218,6 +220,8 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 		return v.Self.StepDown
 	case v.Self.Tags.NoFailover() && !asked:
 		return "it is tagged nofailover"
+	case staysOutAfterCrash(v, v.Self.Name):
+		return textStaysOutAfterCrash
 	case s.Data != DataReady:
 		return "its data directory is empty or unusable"
 	case s.Process == ProcessRunning && !s.Responsive:

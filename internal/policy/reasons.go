@@ -12,6 +12,7 @@ const (
 	ReasonPromoting         Reason = "promoting"
 	ReasonPromoteTimeout    Reason = "promote-timeout"
 	ReasonRestarting        Reason = "restarting"
+	ReasonCrashFailover     Reason = "crash-failover"
 	ReasonStarting          Reason = "starting"
 	ReasonStartTimeout      Reason = "start-timeout"
 	ReasonStartFailed       Reason = "start-failed"
@@ -90,6 +91,9 @@ func ReasonExplanations() []ReasonExplanation {
 			"lease. Otherwise it waits for primary_start_timeout first."},
 		{ReasonRestarting, "This node is the leader, and PostgreSQL is down. The agent starts it as primary if the " +
 			"data directory is known to be that of the last primary. Otherwise it starts it as a replica and promotes it."},
+		{ReasonCrashFailover, "The primary has crashed, and its recovery would replay at least crash_failover_threshold " +
+			"of WAL. The leader releases the lease if a standby can take over faster and has every acknowledged commit. " +
+			"Otherwise it restarts PostgreSQL in place."},
 		{ReasonStarting, "PostgreSQL is starting up or recovering. The agent waits; on the leader, for at most " +
 			"primary_start_timeout."},
 		{ReasonStartTimeout, "The leader's PostgreSQL has been down or unresponsive for longer than " +

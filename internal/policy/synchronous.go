@@ -15,8 +15,8 @@ import (
 // key is read together with the lease record, and the acquisition is conditional on its version.
 
 // hasAllWAL reports whether a member whose WAL ends at the given position has every commit, because the previous leader
-// shut down cleanly and recorded the end of its WAL. A Patroni member that has been the leader since leaves the lease
-// record unchanged, but updates the status key.
+// recorded the end of its WAL when it released the lease. A Patroni member that has been the leader since leaves the
+// lease record unchanged, but updates the status key.
 func hasAllWAL(v View, at wal.LSN) bool {
 	l := v.Lease
 	return l.Present && !l.Held && l.Metadata.End.LSN != 0 && at >= l.Metadata.End.LSN && lagBehindLeader(v, l.Metadata.End.LSN) == 0
@@ -24,7 +24,7 @@ func hasAllWAL(v View, at wal.LSN) bool {
 
 // LossAssessment describes how much of the previous leader's data a member has when it acquires the lease.
 type LossAssessment struct {
-	// Complete indicates that the previous leader shut down cleanly and the member has all of its WAL.
+	// Complete indicates that the previous leader recorded the end of its WAL and the member has all of it.
 	Complete bool
 	// Synchronous indicates that synchronous replication guarantees that no acknowledged commit is missing.
 	Synchronous bool

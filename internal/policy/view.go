@@ -216,6 +216,7 @@ type Server struct {
 	// Branch.End.
 	ReplayingLocalWAL bool
 	Rollback          Rollback
+	Crash             Crash
 
 	Restore    Restore
 	RemoteData bool // the data comes from a remote cluster, and this cluster has had no promotion since

@@ -191,6 +191,14 @@ func (p *Postgres) Archive(ctx context.Context, from wal.LSN, history wal.Histor
 	return Call(p.host, func() ([]string, error) { return p.caps.Archive.Archive(ctx, from, history) })
 }
 
+// WALEndFromTail is the method of postgres.WALTailReader. It calls WALEnd if that capability is missing.
+func (p *Postgres) WALEndFromTail(ctx context.Context) (wal.Position, error) {
+	if p.caps.WALTail == nil {
+		return p.WALEnd(ctx)
+	}
+	return Call(p.host, func() (wal.Position, error) { return p.caps.WALTail.WALEndFromTail(ctx) })
+}
+
 // FlushEnd is the method of postgres.WALInspector. It returns end.LSN if that capability is missing.
 func (p *Postgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
 	if p.caps.InspectWAL == nil {

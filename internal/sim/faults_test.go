@@ -37,6 +37,10 @@ func codeBugs() []codeBug {
 	soon.Focus = []string{"brief-partition"}
 	rollback := sim.Options{Synchronous: "synchronous_mode=on synchronous_mode_strict=true", ReliableDCS: true, NoFailsafe: true,
 		Only: true, Focus: []string{"roll-back"}}
+	crash := func(mode string) sim.Options {
+		return sim.Options{Synchronous: "synchronous_mode=" + mode, ReliableDCS: true, NoFailsafe: true, Only: true,
+			Focus: []string{"crash-under-load", "slow-wal", "cut-pair"}}
+	}
 	return []codeBug{
 		{"the DCS is not read again before data is replaced", "internal/agent/node.go",
 			"(isDestructive(d) && !once ||", "(false && !once ||", reliableDCS("cut", "kill-new")},
@@ -82,6 +86,10 @@ func codeBugs() []codeBug {
 			"if proof == fence.ProofShutdown && clean && kept == nil &&", "if proof == fence.ProofShutdown && clean &&",
 			sim.Options{ReliableDCS: true, Patroni: true, Focus: []string{"switchover", "freeze-receiver", "slow-wal"},
 				Only: true}},
+		{"a crashed primary gives up its unsent WAL", "internal/policy/crash.go", "\tend := v.Server.Branch.End\n",
+			"\tend := eligible[0].End\n", crash("off")},
+		{"a crashed primary picks a synchronous standby itself", "internal/policy/crash.go",
+			"Release{Unable: true, Crashed: true}", "Release{Target: eligible[len(eligible)-1].Name, Crashed: true}", crash("quorum")},
 		{"a promotion bypasses the guard", "internal/agent/promote.go", "if err := n.guard.AllowPromote(ctx, epoch); err != nil {",
 			"if err := error(nil); err != nil {", sim.Options{}},
 		{"a promoted server has no deadline", "internal/fencerules/machine.go",

@@ -31,6 +31,20 @@ func (g *generator) injectProcessFault(kind string, n *simcluster.Node) {
 		if r.IntN(3) == 0 { // end the epoch immediately afterwards
 			g.runCommand("%s", pickRandom(r, "stop ", "switchover ", "kill-guard ")+a)
 		}
+	case "crash-under-load": // with enough WAL for a failover, of which a standby may lack the end
+		g.runCommand("write %s %d", a, pickRandom(r, 100<<20, 200<<20, 1<<30))
+		g.runCommand("run %v", randomDuration(r, 0, 4*time.Second))
+		if r.IntN(2) == 0 {
+			g.runCommand("write %s 100", a)
+			busy()
+		}
+		g.runCommand("%s %s", pickRandom(r, "kill-postmaster", "kill-postgres"), a)
+		if r.IntN(2) == 0 { // disturb the handover
+			g.runCommand("run %v", randomDuration(r, 0, 600*time.Millisecond))
+			nodes := g.scenario.World().Nodes()
+			g.injectFault(pickRandom(r, "kill", "kill-agent", "kill-postgres", "freeze", "cut", "lose-reply"),
+				pickRandom(r, nodes...), n)
+		}
 	case "kill-agent-and-guard": // agent and guard, and possibly the postmaster
 		busy()
 		if r.IntN(2) == 0 {

@@ -84,7 +84,8 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 // only through Options.Focus, so that they do not change the schedules of other runs.
 func operatorFaultKinds() []string {
 	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
-		"slow-checkpoint", "freeze-receiver", "break", "standby-cluster", "lose-events", "cut-members", "brief-partition", "restore-lease", "restore-dcs", "roll-back"}
+		"slow-checkpoint", "freeze-receiver", "break", "standby-cluster", "lose-events", "cut-members", "brief-partition",
+		"restore-lease", "restore-dcs", "roll-back", "crash-under-load"}
 }
 
 func drawFaultKinds(r *rand.Rand, o Options) []string {

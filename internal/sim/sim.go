@@ -174,7 +174,7 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 	case "freeze", "freeze-guard", "freeze-postmaster", "freeze-node":
 		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond,
 			time.Duration(g.profile.ttl)*2*time.Second))
-	case "kill-postmaster", "busy", "kill-agent-and-guard", "freeze-several", "start-manually", "lose-events":
+	case "kill-postmaster", "busy", "kill-agent-and-guard", "freeze-several", "start-manually", "lose-events", "crash-under-load":
 		g.injectProcessFault(kind, n)
 	case "cut":
 		g.runCommand("cut %s", a)

@@ -78,6 +78,16 @@ func TestEarlyFailover(t *testing.T) {
 	}
 }
 
+// TestCrashFailover crashes primaries that have much WAL to replay.
+func TestCrashFailover(t *testing.T) {
+	seeds := count(t, 50, 2500)
+	holds(t, seeds, sim.Options{Focus: []string{"crash-under-load"}})
+	for _, mode := range []string{"synchronous_mode=off", "synchronous_mode=quorum early=on", "synchronous_mode=on"} {
+		holds(t, seeds, sim.Options{Synchronous: mode, Only: true, ReliableDCS: true, NoFailsafe: true,
+			Focus: []string{"crash-under-load", "slow-wal", "cut-pair"}})
+	}
+}
+
 // TestStandbyClusters turns clusters into standby clusters for a while, planned and unplanned.
 func TestStandbyClusters(t *testing.T) {
 	seeds := count(t, 200, 10_000)

@@ -117,6 +117,12 @@ func (s *Server) WALEnd(ctx context.Context) (wal.Position, error) {
 	return s.wal.FindEnd(ctx)
 }
 
+// WALEndFromTail implements postgres.WALTailReader. It finds the last written segment from the page headers, and runs
+// pg_waldump from there.
+func (s *Server) WALEndFromTail(ctx context.Context) (wal.Position, error) {
+	return s.wal.FindEndFromTail(ctx)
+}
+
 // ExpediteShutdown implements postgres.ShutdownExpediter.
 func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) []string {
 	return shutdown.Expedite(ctx, s.cfg.DataDir, plan, s.log)

@@ -109,7 +109,11 @@ func (s *Server) Close() error {
 }
 
 // Capabilities implements postgres.Controller. A Server has all of them.
-func (s *Server) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(s) }
+func (s *Server) Capabilities() postgres.Capabilities {
+	all := postgres.AllCapabilities(s)
+	all.WALTail = s
+	return all
+}
 
 // Paths implements postgres.Controller.
 func (s *Server) Paths() postgres.Paths {

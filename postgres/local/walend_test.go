@@ -40,6 +40,9 @@ func TestWALEndMatchesFlushPosition(t *testing.T) {
 				"many segments": func() wal.LSN {
 					return r.flushed("CREATE TABLE public.u AS SELECT generate_series(1, 100000) AS i")
 				},
+				"a record that spans segments": func() wal.LSN {
+					return r.flushed("SELECT pg_logical_emit_message(true, 'x', repeat('x', 3 << 20))")
+				},
 			}
 			for name, write := range cases {
 				want := write()
@@ -48,9 +51,56 @@ func TestWALEndMatchesFlushPosition(t *testing.T) {
 				if err != nil || end != (wal.Position{Timeline: 1, LSN: want}) {
 					t.Errorf("after %s: the WAL ends at %v (%v), flushed was %v", name, end, err, want)
 				}
+				if tail, err := r.WALEndFromTail(t.Context()); err != nil || tail != end {
+					t.Errorf("after %s: the tail of the WAL ends at %v (%v), want %v", name, tail, err, end)
+				}
 				r.start(postgres.RolePrimary, r.settings(), postgres.Upstream{})
 			}
 		})
+	}
+}
+
+// TestWALEndFromTail checks that the segments before the tail are not read, and that the search goes back to the last
+// complete record if the WAL ends in an incomplete one.
+func TestWALEndFromTail(t *testing.T) {
+	const size = 1 << 20
+	r := newRig(t, postgrestest.Newest(), func(c *Config) {
+		c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1")
+	}).primary()
+	emit := func(bytes int) wal.LSN {
+		end, err := wal.ParseLSN(r.sql(fmt.Sprintf("SELECT pg_logical_emit_message(true, 'x', repeat('x', %d))", bytes)))
+		r.must(err)
+		return end
+	}
+	first := emit(3 * size)
+	emit(3 * size)
+	last := emit(4 * size)
+	r.proc.Kill()
+	ends := func() (all, tail wal.LSN) {
+		a, err := r.WALEnd(t.Context())
+		r.must(err)
+		b, err := r.WALEndFromTail(t.Context())
+		r.must(err)
+		return a.LSN, b.LSN
+	}
+	// overwrite damages the last page of the segment that contains at.
+	overwrite := func(at wal.LSN) {
+		f, err := os.OpenFile(r.dir.WALFile(wal.SegmentName(1, at, size)), os.O_WRONLY, 0)
+		r.must(err)
+		_, err = f.WriteAt([]byte("damaged"), size-100)
+		r.must(err)
+		r.must(f.Close())
+	}
+
+	overwrite(first - size)
+	if all, tail := ends(); all >= first || tail <= last {
+		t.Errorf("damage before %v: the WAL ends at %v, and its tail at %v; want the latter after %v", first, all, tail, last)
+	}
+	for _, at := range []wal.LSN{last + size, last} { // The commit record may be in the next segment.
+		r.must(os.RemoveAll(r.dir.WALFile(wal.SegmentName(1, at, size))))
+	}
+	if all, tail := ends(); tail != all {
+		t.Errorf("incomplete record: the WAL ends at %v, but its tail at %v", all, tail)
 	}
 }
 

@@ -21,6 +21,8 @@ func classifyTakeover(m Cycle, last events.PreviousLeader) takeover {
 	// A Patroni leader does not record the end of its WAL, so its missing key is the only sign of a handover.
 	handedOver := last.Complete || last.Epoch == 0 && requested && request.Leader == last.Member
 	switch {
+	case last.Crashed:
+		return takeover{cause: "PostgreSQL crashed on the old leader, which released the lease instead of recovering"}
 	case handedOver && requested:
 		return takeover{isSwitchover: true, cause: "requested by an operator"}
 	case handedOver:

@@ -212,6 +212,7 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 		last.Complete = has.Complete && last.Member == m.LeaseRecord.Holder && last.Epoch == m.LeaseRecord.Epoch
 		last.Kept, last.MissingBytes = has.Synchronous, has.MissingBytes
 		last.RolledBack = has.RolledBack
+		last.Crashed = last.Released && m.Lease.Metadata.Crashed
 		last.Synchronous = m.Dynamic.SynchronousMode
 		last.Patroni = m.wallTime.Sub(r.PatroniLastSeenAt) < time.Hour
 		order.Last, order.Other, order.Epoch = &last, last.Member, m.LeaseRecord.Epoch

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -54,6 +55,8 @@ type Server struct {
 	stoppingPID      int             // PID of the postmaster that a restart is stopping
 	RecentCrashTimes []time.Duration // times of the unexpected exits in the last five minutes
 	LastCrashSignal  int             // that caused the last crash, or 0
+	lastPrimary      policy.Crash    // see trackPrimary
+	noProcessSince   time.Duration   // see TrackProcesses; 0 while a process may be running
 	leaderSince      time.Duration   // when this node last acquired the lease
 	downSince        time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
 
@@ -277,6 +280,7 @@ func (s *Server) Run(ctx context.Context) {
 			return
 		}
 		s.writeTracker.RecordObservation(begun, seen)
+		s.trackPrimary(seen)
 		s.problems.ReplaceForSource(component.SourcePostgres, seen.Problems)
 		s.postgres.trackCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
@@ -349,7 +353,11 @@ func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
 func (s *Server) SetStatus(seen postgres.Status) { s.Status, s.observedAt = seen, s.host.Now() }
 
 // OnLeaseAcquired records that this node has just acquired the lease.
-func (s *Server) OnLeaseAcquired() { s.PromotionCheckpointDone, s.leaderSince = false, s.host.Now() }
+func (s *Server) OnLeaseAcquired() {
+	s.PromotionCheckpointDone = false
+	s.leaderSince = s.host.Now()
+	s.lastPrimary = policy.Crash{}
+}
 
 // CheckpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
 // (hazard B11).

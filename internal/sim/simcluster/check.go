@@ -59,6 +59,7 @@ type inFlightLeaseStep struct {
 	senderClock    time.Duration // the sender's clock at the simulated time at
 	simTime        time.Duration
 	observation    leaseObservation // what the sender knew about the record
+	crashedWALTip  *walRecord       // see agent.crashedWALTip
 }
 
 func (w *World) reportViolation(id, format string, args ...any) {
@@ -213,7 +214,7 @@ func (w *World) describeLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 		if op.Key == lease.KeyLease && !op.Delete {
 			r, _ := w.parseLeaseRecord(op.Value)
 			return &inFlightLeaseStep{sender: a.n, sentAt: a.store.lastRenewalSentAt, senderClock: a.n.clock(),
-				simTime: w.now, record: r, observation: a.store.leaseObservation,
+				simTime: w.now, record: r, observation: a.store.leaseObservation, crashedWALTip: a.crashedWALTip(),
 				hadNoOpenEpoch: a.n.guard == nil || !a.n.guard.hasOpenEpoch()}
 		}
 	}
@@ -258,6 +259,7 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	if rec.State == lease.StateReleased && (!known || old.State == lease.StateHeld) {
 		t.releasedNonceByEpoch[rec.Epoch] = rec.Nonce
 		w.checkPatroniTarget(s.sender, rec)
+		w.checkCrashFailover(s, rec)
 		for _, n := range w.nodes {
 			epoch, g := n.servingEpochAndGuard()
 			shutDown := n.pg.state == pgStopping && n.disk.cleanlyShutDown // the remaining processes acknowledge nothing

@@ -28,6 +28,7 @@ func (c *controller) Checkpoint(ctx context.Context) error {
 		return errCannotStart
 	}
 	n.disk.checkpointTimeline = n.disk.walTip.branch.tli
+	n.disk.checkpointLSN = n.disk.walTip.lsn
 	return nil
 }
 

@@ -23,7 +23,11 @@ var _ postgres.Controller = (*controller)(nil)
 
 func (c *controller) Paths() postgres.Paths { return postgres.Paths{DataDir: "/data"} }
 
-func (c *controller) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(c) }
+func (c *controller) Capabilities() postgres.Capabilities {
+	all := postgres.AllCapabilities(c)
+	all.WALTail = c
+	return all
+}
 
 func (c *controller) ObserveCached(ctx context.Context) postgres.Status {
 	c.a.checkYields("Controller.ObserveCached")
@@ -116,7 +120,7 @@ func (n *Node) controlData() postgres.Control {
 	if d.hasBackupLabel {
 		c.Checkpoint = d.walTip.position()
 	}
-	c.Redo = c.Checkpoint.LSN
+	c.Redo = max(c.Checkpoint.LSN, d.redo())
 	return c
 }
 

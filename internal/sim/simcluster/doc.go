@@ -30,7 +30,8 @@
 // The model omits the optional fencing mechanisms (cgroup, PID namespace, admission, watchdog device), the pidfd and
 // the socket, servers with more sessions than can be terminated in time, wall clock jumps, and WAL archives. It does
 // not test package fence, a DCS backend or real PostgreSQL. Replay lags behind the received WAL only if a scenario says
-// so. In the synchronous modes, commits wait for standbys as in PostgreSQL, and Patroni members maintain the sync key
+// so. Crash recovery of a primary takes 6 s per GB of WAL since its last start, promotion or requested checkpoint.
+// In the synchronous modes, commits wait for standbys as in PostgreSQL, and Patroni members maintain the sync key
 // and use it in elections.
 //
 // # Scenarios

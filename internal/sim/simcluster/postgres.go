@@ -60,6 +60,7 @@ type disk struct {
 	upstream                string // primary_conninfo in its configuration
 	newestTimeline          wal.Timeline
 	checkpointTimeline      wal.Timeline // timeline of the latest checkpoint in pg_control
+	checkpointLSN           wal.LSN      // the last checkpoint of a primary; see redo
 	upstreamHost            string       // the host in primary_conninfo
 	upstreamPort            int
 	hasBackupLabel          bool             // a base backup that has not been started yet
@@ -133,6 +134,7 @@ func (n *Node) pgStart(s startParams, done func(error)) {
 	d := w.randomDuration(100*time.Millisecond, 200*time.Millisecond, 600*time.Millisecond)
 	if !n.disk.cleanlyShutDown {
 		d += w.randomDuration(100*time.Millisecond, 300*time.Millisecond, 3*time.Second) // crash recovery
+		d += n.disk.replayTime()
 	}
 	// pg_control reflects the new role as soon as recovery begins.
 	n.disk.wasPrimary = n.disk.wasPrimary && !(n.disk.hasBackupLabel && !s.asPrimary)
@@ -154,6 +156,7 @@ func (n *Node) onServerStarted(gen int) {
 	n.pendingRestart, n.parameterTooLow = false, false
 	if n.pg.launchedAsPrimary {
 		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // recovery ends with a checkpoint
+		n.disk.checkpointLSN = n.disk.walTip.lsn
 		n.onServerWritable()
 		w.logf(n, "postgres: primary %s", formatPosition(n.disk.walTip))
 	} else {

@@ -43,7 +43,14 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, log *slog.Logger
 }
 
 // FindEnd implements local.Server.WALEnd, which documents it.
-func (w *Files) FindEnd(ctx context.Context) (_ wal.Position, err error) {
+func (w *Files) FindEnd(ctx context.Context) (wal.Position, error) {
+	return w.findEnd(ctx, w.scanToEnd)
+}
+
+// scanFunc finds the end of the WAL on timeline t, at or after start. have holds the numbers of t's segment files.
+type scanFunc func(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN, error)
+
+func (w *Files) findEnd(ctx context.Context, scan scanFunc) (_ wal.Position, err error) {
 	defer op.WrapError(&err, "find the end of WAL")
 	if err := w.dir.CheckStopped(); err != nil {
 		return wal.Position{}, err
@@ -55,11 +62,15 @@ func (w *Files) FindEnd(ctx context.Context) (_ wal.Position, err error) {
 	if missing := datadir.DescribeMissingWAL(w.dir.Path, c); missing != "" {
 		return wal.Position{}, fmt.Errorf("%w: %s", postgres.ErrIncomplete, missing)
 	}
-	return w.FindEndFromControl(ctx, c)
+	return w.scanNewestTimeline(ctx, c, scan)
 }
 
 // FindEndFromControl returns the end of the WAL of a stopped server whose pg_control is c.
 func (w *Files) FindEndFromControl(ctx context.Context, c datadir.Control) (wal.Position, error) {
+	return w.scanNewestTimeline(ctx, c, w.scanToEnd)
+}
+
+func (w *Files) scanNewestTimeline(ctx context.Context, c datadir.Control, scan scanFunc) (wal.Position, error) {
 	have, err := w.dir.ListWALSegments(c.SegmentSize)
 	if err != nil {
 		return wal.Position{}, err
@@ -73,10 +84,10 @@ func (w *Files) FindEndFromControl(ctx context.Context, c datadir.Control) (wal.
 		if !ok || !have[t][uint64(start)/c.SegmentSize] {
 			continue
 		}
-		lsn, err := w.scanToEnd(ctx, c, t, start, have[t])
+		lsn, err := scan(ctx, c, t, start, have[t])
 		return wal.Position{Timeline: t, LSN: lsn}, err
 	}
-	lsn, err := w.scanToEnd(ctx, c, c.Checkpoint.Timeline, c.Checkpoint.LSN, have[c.Checkpoint.Timeline])
+	lsn, err := scan(ctx, c, c.Checkpoint.Timeline, c.Checkpoint.LSN, have[c.Checkpoint.Timeline])
 	return wal.Position{Timeline: c.Checkpoint.Timeline, LSN: lsn}, err
 }
 

@@ -29,10 +29,7 @@ func (w *Files) FlushEnd(ctx context.Context, end wal.Position) (_ wal.LSN, err 
 
 // flushEnd follows the pages of the incomplete record that begins at end. read returns n bytes of WAL.
 func flushEnd(ctx context.Context, end wal.LSN, read func(at wal.LSN, n int) ([]byte, error)) (wal.LSN, error) {
-	const (
-		lengthSize     = 4 // XLogRecord.xl_tot_len
-		pageAddrOffset = 8 // XLogPageHeaderData.xlp_pageaddr
-	)
+	const lengthSize = 4 // XLogRecord.xl_tot_len
 	page := end
 	if end%datadir.PageSize != 0 {
 		length, err := read(end, lengthSize)
@@ -52,8 +49,7 @@ func flushEnd(ctx context.Context, end wal.LSN, read func(at wal.LSN, n int) ([]
 		if err != nil {
 			return 0, err
 		}
-		// A page that was not written holds zeros, or its address from before the segment was recycled.
-		if wal.LSN(binary.NativeEndian.Uint64(header[pageAddrOffset:])) != page {
+		if !isWrittenPage(header, page) {
 			return page, nil
 		}
 	}

@@ -1,0 +1,44 @@
+package pgserver
+
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// trackPrimary remembers what the policy needs to know about a primary once it has crashed.
+func (s *Server) trackPrimary(seen postgres.Status) {
+	switch {
+	case !seen.Responding:
+	case seen.Role == postgres.RolePrimary:
+		s.lastPrimary = policy.Crash{Flushed: seen.Current, CommitsWaited: cluster.WaitsForStandbys(seen.SyncCommit)}
+	default:
+		s.lastPrimary = policy.Crash{}
+	}
+}
+
+// TrackProcesses tracks since when no process of the server is left.
+func (s *Server) TrackProcesses(p policy.Process) {
+	switch {
+	case p != policy.ProcessNone:
+		s.noProcessSince = 0
+	case s.noProcessSince == 0:
+		s.noProcessSince = s.host.Now()
+	}
+}
+
+// CrashView returns the policy's view of a crashed primary. It is the zero value unless the server has responded as
+// primary since the lease was acquired. A leader that resumes after a failed handover therefore recovers in place.
+func (s *Server) CrashView(now time.Duration) policy.Crash {
+	unclean := s.Control.State == postgres.ControlInProduction || s.Control.State == postgres.ControlInCrashRecovery
+	crashed := s.noProcessSince != 0 && unclean && !s.exitExpected
+	if !crashed || s.lastPrimary.Flushed == 0 {
+		return policy.Crash{}
+	}
+	crash := s.lastPrimary
+	crash.Redo = s.Control.Redo
+	crash.Ago = now - s.noProcessSince
+	return crash
+}
