@@ -41,6 +41,9 @@ type Capabilities struct {
 	// Shutdown is not needed by any setting. Without it, a switchover waits for every process that delays the
 	// shutdown checkpoint, and a slow shutdown is forced even if it makes progress.
 	Shutdown ShutdownExpediter
+	// WatchExits is not needed by any setting. Without it, the node polls the server between HA cycles even while
+	// nothing changes. AllCapabilities leaves it nil.
+	WatchExits ExitWatcher
 }
 
 // AllCapabilities returns the Capabilities of a controller that supports everything. Such a controller implements its
@@ -177,4 +180,13 @@ type ShutdownExpediter interface {
 	// unclean. It returns nil when ctx ends. If processes linger after the checkpoint, such as the archiver, it leaves
 	// them running and returns their names. It may be called at any time from any goroutine.
 	ExpediteShutdown(ctx context.Context, plan Shutdown) (lingering []string)
+}
+
+// ExitWatcher lets a node notice the end of a connection without polling. A Controller that has it also reports
+// Status.BackendPID and Status.ReceiverPID.
+type ExitWatcher interface {
+	// AwaitExit blocks until one of the processes in seen has exited, and returns nil. These are BackendPID, ReceiverPID
+	// and the Walsenders. It returns an error immediately if it cannot watch all of them, which includes the case that
+	// one is already gone. It is safe for concurrent use.
+	AwaitExit(ctx context.Context, seen Status) error
 }

@@ -134,6 +134,8 @@ type Status struct {
 	Role            Role
 	Version         int // server_version_num, e.g. 150018
 	PostmasterStart time.Time
+	BackendPID      int // of the persistent session that ran the status query
+	ReceiverPID     int // of the WAL receiver; 0: there is none
 	SystemID        string
 	// primary: of the WAL file being written; replica: of the receiver, else of the control file
 	Timeline     wal.Timeline

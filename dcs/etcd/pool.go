@@ -167,6 +167,9 @@ func (e *endpoint) discardClient(cl *clientv3.Client) {
 	}
 }
 
+// flowControlWindow is the size of the HTTP/2 receive windows in bytes. It exceeds the size of a cluster's keys.
+const flowControlWindow = 1 << 20
+
 // newClient creates a client for the endpoint without connecting.
 //
 // PermitWithoutStream stays off: etcd treats pings on an idle connection as abuse and closes it after the third.
@@ -190,6 +193,9 @@ func (e *endpoint) newClient() (*clientv3.Client, error) {
 					MaxDelay: time.Second},
 				MinConnectTimeout: 5 * time.Second,
 			}),
+			// With a dynamic window, gRPC follows every response with a ping to estimate the bandwidth.
+			grpc.WithStaticStreamWindowSize(flowControlWindow),
+			grpc.WithStaticConnWindowSize(flowControlWindow),
 			grpc.WithChainUnaryInterceptor(e.interceptUnary),
 			grpc.WithChainStreamInterceptor(interceptStream),
 			grpc.WithStatsHandler(sentHandler{}),

@@ -254,13 +254,16 @@ func (g *guard) readRequests(c *agentConn) {
 
 func (g *guard) loop() {
 	// The runtime would let a megabyte of garbage accumulate, which is more than the live heap. A 1 ms collection every
-	// 30 seconds keeps the guard at its initial size.
-	const collectEvery = 6
+	// so many iterations keeps the guard at its initial size.
+	const collectEvery = 64
 	children := make(chan os.Signal, 16)
 	signal.Notify(children, syscall.SIGCHLD)
-	tick, ticks := time.NewTicker(5*time.Second), 0
-	for ended := false; !ended; {
+	var tick <-chan time.Time
+	for ended, iteration := false, 1; !ended; iteration++ {
 		g.armTimers()
+		if tick == nil && g.needsPeriodicChecks() {
+			tick = time.After(periodicCheckInterval)
+		}
 		var due <-chan struct{}
 		if g.timer != nil {
 			due = g.timer.C()
@@ -273,17 +276,28 @@ func (g *guard) loop() {
 			g.runDueStep()
 		case complete := <-g.completions:
 			complete()
-		case <-tick.C:
+		case <-tick:
+			tick = nil
 			g.exitIfIdle()
 			g.addressRemoval.checkedSinceLastAdd = false
-			if ticks++; ticks%collectEvery == 1 {
-				go runtime.GC()
-			}
+		}
+		if iteration%collectEvery == 0 && g.rules.State().Postmaster.Running && !g.rules.ShuttingDown() {
+			go runtime.GC()
 		}
 		g.reapServerProcesses()
 		g.reconcileAddresses()
 		ended = g.exiting && !g.writingStandbySignal && !g.rules.HasLiveProcesses() && g.addressRemoval.isDone()
 	}
+}
+
+// periodicCheckInterval is the time between the checks that no event triggers.
+const periodicCheckInterval = 5 * time.Second
+
+// needsPeriodicChecks reports whether the guard may have to exit, to count leftover processes, or to remove an address
+// that was added behind its back. Otherwise it sleeps until a request, an exit or a deadline.
+func (g *guard) needsPeriodicChecks() bool {
+	p := g.rules.State().Postmaster
+	return g.agent == nil || !p.Running || !p.Primary && len(g.options.Addresses) > 0
 }
 
 // exitIfIdle makes the guard exit after idleExitTimeout without a server or an agent.

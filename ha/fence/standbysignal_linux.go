@@ -142,7 +142,8 @@ func (g *guard) watchForPromotion() {
 	g.watchingForPromotion = true
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
 	go func() {
-		if pollUntil(serverCtx, promotionPollInterval, func() bool { return isPrimary(dir, pid, old) }) {
+		dirs := []string{dir, filepath.Join(dir, "global")} // of postmaster.pid and pg_control
+		if pollAfterWrites(serverCtx, dirs, promotionPollInterval, func() bool { return isPrimary(dir, pid, old) }) {
 			g.completions <- func() {
 				if serverCtx.Err() == nil && g.watchingForPromotion {
 					g.onBecamePrimary()

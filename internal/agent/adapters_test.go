@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 // recordingHost records that the node's lock was released, and skips the call.
@@ -17,6 +18,17 @@ type recordingHost struct {
 
 func (h *recordingHost) Call(func()) { h.released = true }
 
+// allCapabilities adds the capability that the fake lacks.
+type allCapabilities struct{ *fakepg.Fake }
+
+func (c allCapabilities) Capabilities() postgres.Capabilities {
+	caps := c.Fake.Capabilities()
+	caps.WatchExits = c
+	return caps
+}
+
+func (allCapabilities) AwaitExit(context.Context, postgres.Status) error { return nil }
+
 // TestAdaptersReleaseTheLock checks that no adapter embeds what it wraps, and that every method that takes a context
 // goes through Host.Call.
 //
@@ -24,7 +36,7 @@ func (h *recordingHost) Call(func()) { h.released = true }
 func TestAdaptersReleaseTheLock(t *testing.T) {
 	host := &recordingHost{}
 	adapters := []any{storeAdapter{host: host}, sessionAdapter{host: host}, guardAdapter{host: host},
-		sched.NewPostgres(host, fakepg.NewFake()), diskAdapter{host: host}}
+		sched.NewPostgres(host, allCapabilities{fakepg.NewFake()}), diskAdapter{host: host}}
 	for _, adapter := range adapters {
 		value := reflect.ValueOf(adapter)
 		typ := value.Type()

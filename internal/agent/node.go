@@ -325,6 +325,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.recordEvents(ctx, v, d, ended)
 	last := n.tasks.Current
 	outcome, again := n.executeDecision(ctx, v, d)
+	n.server.SetLoopIdle(isIdle(d) && outcome == "" && n.store.ReadErr == nil && n.tasks.Current == nil)
 	n.requests.expireRestart(d, v.Preparation.Request == policy.RequestRestart && v.Preparation.Running())
 	n.overviewCache.expireEventCache()
 	n.store.Tracker.Save(ctx)
@@ -355,6 +356,12 @@ func isPassive(d policy.Decision) bool {
 		r, renews := a.(policy.Renew)
 		return !renews || r.Announce.ID != ""
 	})
+}
+
+// isIdle reports whether a decision is that of a healthy member with nothing to do.
+func isIdle(d policy.Decision) bool {
+	healthy := d.Reason == policy.ReasonLeader || d.Reason == policy.ReasonStandbyLeader || d.Reason == policy.ReasonFollower
+	return healthy && isPassive(d)
 }
 
 // waitForEvent blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.

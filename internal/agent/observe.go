@@ -14,7 +14,11 @@ import (
 // observe builds the view for the policy. It reads the DCS and uses the latest results of all other observers.
 func (n *Node) observe(ctx context.Context) policy.View {
 	asked := n.host.Now()
-	n.server.RequestRefresh()
+	if n.store.OnlyOwnRenewalSeen() && n.server.IsWatched() && n.server.StatusAge() < time.Second {
+		asked -= n.server.StatusAge() // The cycle that renewed the lease has just observed the server.
+	} else {
+		n.server.RequestRefresh()
+	}
 	n.refreshGuardState(ctx) // First, so that a dead guard is replaced without waiting for the DCS.
 	if snap, sent, ok := n.store.Refresh(ctx, n.lease.DCSCallTimeout(), n.config.LoopWait*3/2); ok {
 		n.applySnapshot(snap, sent)
@@ -101,6 +105,7 @@ func (n *Node) handleGuardEvent(e fence.Event) {
 func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 	if n.store.ApplySnapshot(snap, sent) {
 		n.peers.DiscardResponses()
+		n.server.ResumePolling()
 	}
 	n.lease.ApplySnapshot(snap, sent, n.failsafe.Voter().SavedState().State().Known, n.lineage.Promotions)
 	me, _ := n.store.Member(n.cfg.Name)

@@ -223,3 +223,14 @@ func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown)
 	p.host.Call(func() { lingering = p.caps.Shutdown.ExpediteShutdown(ctx, plan) })
 	return lingering
 }
+
+// CanAwaitExit reports whether the controller has the WatchExits capability.
+func (p *Postgres) CanAwaitExit() bool { return p.caps.WatchExits != nil }
+
+// AwaitExit is the method of postgres.ExitWatcher.
+func (p *Postgres) AwaitExit(ctx context.Context, seen postgres.Status) error {
+	if p.caps.WatchExits == nil {
+		return unsupportedError("WatchExits")
+	}
+	return CallErr(p.host, func() error { return p.caps.WatchExits.AwaitExit(ctx, seen) })
+}

@@ -209,8 +209,8 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 		}
 		st.Archived = l.archivedLSN
 	}
-	s.client.PollPasswordChanges(ctx, l.conn)
-	s.certificates.Poll(ctx, l.conn)
+	s.client.PollPasswordChanges(ctx, l.conn, max(st.Current, st.Replayed))
+	s.certificates.Poll(row.TLS)
 	problems := append(row.durabilityProblems(), l.writeBlockers(ctx, s, row)...)
 	if p := l.suspendDetector.check(ctx, s); p.Code != "" {
 		problems = append(problems, p)

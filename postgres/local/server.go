@@ -110,9 +110,10 @@ func (s *Server) Close() error {
 
 // Capabilities implements postgres.Controller. A Server has all of them.
 func (s *Server) Capabilities() postgres.Capabilities {
-	all := postgres.AllCapabilities(s)
-	all.WALTail = s
-	return all
+	caps := postgres.AllCapabilities(s)
+	caps.WALTail = s
+	caps.WatchExits = s
+	return caps
 }
 
 // Paths implements postgres.Controller.

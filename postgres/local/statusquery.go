@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/certs"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -23,7 +24,7 @@ const statusSQL = `SELECT json_build_object(
 	'RestoreCommand', current_setting('restore_command') <> '',
 	'SyncNames', current_setting('synchronous_standby_names'), 'SyncCommit', current_setting('synchronous_commit'),
 	'Streaming', w.status = 'streaming', 'Timeline', w.received_tli, 'Written', w.written_lsn, 'LatestEnd', w.latest_end_lsn,
-	'UpstreamHost', w.sender_host, 'UpstreamPort', w.sender_port,
+	'UpstreamHost', w.sender_host, 'UpstreamPort', w.sender_port, 'ReceiverPID', w.pid, 'BackendPID', pg_backend_pid(),
 	'Walsenders', (SELECT json_agg(json_build_object('PID', pid, 'User', usename, 'ApplicationName', application_name,
 		'ClientAddr', host(client_addr), 'State', state, 'SyncState', sync_state, 'SyncPriority', sync_priority,
 		'Sent', sent_lsn, 'Written', write_lsn, 'Flushed', flush_lsn, 'Replayed', replay_lsn,
@@ -50,6 +51,7 @@ const statusSQL = `SELECT json_build_object(
 		'max_worker_processes', current_setting('max_worker_processes')::int, 'max_wal_senders', current_setting('max_wal_senders')::int,
 		'max_prepared_transactions', current_setting('max_prepared_transactions')::int,
 		'max_locks_per_transaction', current_setting('max_locks_per_transaction')::int),
+	'tls', ` + certs.SettingsSQL + `,
 	'pending', (SELECT json_object_agg(name, current_setting(name)) FROM pg_settings WHERE pending_restart)
 ) FROM (SELECT pg_is_in_recovery() AS rec OFFSET 0) r LEFT JOIN pg_stat_wal_receiver w ON r.rec`
 
@@ -64,6 +66,8 @@ type statusRow struct {
 	ConnInfo   string            `json:"conninfo"`
 	Standby    map[string]int    `json:"standby"` // effective values of pgconf.StandbyParameters
 	Pending    map[string]string `json:"pending"`
+
+	TLS certs.Settings `json:"tls"`
 
 	Segment uint64 `json:"segment"` // WAL segment size; set only on a primary that archives
 

@@ -179,6 +179,9 @@ func (s *Store) AllowCache(allowed bool) { s.cacheAllowed = allowed }
 // ExpectOwnRenewalEvent sets whether the next watch event is expected to be this node's own renewal.
 func (s *Store) ExpectOwnRenewalEvent(renewed bool) { s.renewedSinceWatchEvent = renewed }
 
+// OnlyOwnRenewalSeen reports whether the watch event for this node's renewal is the only event since the last cycle.
+func (s *Store) OnlyOwnRenewalSeen() bool { return s.onlyOwnRenewalSeen }
+
 // MarkAcquired records that this node has acquired the lease and knows the resulting DCS content.
 func (s *Store) MarkAcquired() { s.JustAcquired = true }
 

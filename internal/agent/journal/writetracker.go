@@ -15,6 +15,7 @@ type WriteTracker struct {
 	confirmedAt        time.Duration // when acceptsWrites was last confirmed
 	hasObservationGap  bool
 	stopRequestedAt    time.Duration     // time of a pending stop request, or 0
+	watchedUntil       time.Duration     // see BeginWatch; 0 if there is no watch
 	pendingTransitions []writeTransition // not yet drained, oldest first
 }
 
@@ -37,6 +38,8 @@ const (
 	// maxObservationGap is the gap between two observations in which a server could start to accept writes and exit
 	// again.
 	maxObservationGap = 5 * time.Second
+	// watchLatency is how long a watch may take to report the exit of a process.
+	watchLatency = 50 * time.Millisecond
 	// maxTransitions is more than can happen between two HA cycles.
 	maxTransitions = 20
 )
@@ -58,8 +61,22 @@ func (s *WriteTracker) RecordObservation(begun time.Duration, seen postgres.Stat
 	}
 }
 
+// BeginWatch records that the server is not polled, because the exit of its processes is reported immediately. The
+// last observation stays valid until EndWatch. If that is called after the given time, the agent was stalled and the
+// watch proves nothing.
+func (s *WriteTracker) BeginWatch(until time.Duration) { s.watchedUntil = until + watchLatency }
+
+// EndWatch ends what BeginWatch began. It does nothing if there is no watch.
+func (s *WriteTracker) EndWatch(now time.Duration) {
+	if now <= s.watchedUntil && s.stopRequestedAt == 0 {
+		s.confirmedAt = max(s.confirmedAt, now-watchLatency)
+	}
+	s.watchedUntil = 0
+}
+
 // RecordStopRequest records a stop request. If the server does stop, writes ended at this time.
 func (s *WriteTracker) RecordStopRequest(now time.Duration) {
+	s.EndWatch(now)
 	if s.stopRequestedAt == 0 {
 		s.stopRequestedAt = now
 	}
@@ -67,6 +84,7 @@ func (s *WriteTracker) RecordStopRequest(now time.Duration) {
 
 // RecordWritesStopped records that the server has exited or is a replica.
 func (s *WriteTracker) RecordWritesStopped(now time.Duration) {
+	s.EndWatch(now)
 	c := writeTransition{latestAt: now}
 	if s.stopRequestedAt != 0 {
 		// The shutdown takes time, but writes ended with the request.

@@ -97,6 +97,7 @@ func (r *Revocation) MonitorLeader(ctx context.Context) {
 		leader, ok := r.store.Member(r.store.Leader.Name)
 		if !r.monitoring || !ok || leader.Pgregent == "" {
 			r.monitoredLeader = ""
+			r.host.Await(ctx, sched.NoTimeout, func() bool { return r.monitoring })
 			continue
 		}
 		now := r.host.Now()

@@ -48,6 +48,7 @@ type Server struct {
 	UpstreamLostTimeline                wal.Timeline
 	loopStall                           loopStall
 	observer                            observer
+	watch                               exitWatch
 	ObservationCount                    uint64 // number of observations started
 	ObserverDone                        bool   // the observer has exited
 
@@ -239,16 +240,18 @@ type observer struct {
 	requestedAt     time.Duration
 	requestedSeq    uint64
 	inProgressSince time.Duration // start of the observation in progress, or 0
+	interval        time.Duration // the longest wait that was planned after lastStatus
 }
 
 // RequestRefresh requests a new observation. Requests are coalesced until it starts.
 func (s *Server) RequestRefresh() { s.observer.refreshRequested = true }
 
-// pollInterval returns the time between periodic observations, which are the main cost of an idle agent. A longer
-// interval is harmless with a long lease: the guard reports an exit immediately, and a manual promotion within half a
-// second.
+// pollInterval returns the time between periodic observations. A longer interval is harmless with a long lease: the
+// guard reports an exit immediately, and a manual promotion within half a second.
 func (s *Server) pollInterval() time.Duration {
 	switch {
+	case s.IsWatched():
+		return s.config.LoopWait + time.Second // The next HA cycle requests an observation before that.
 	case s.config.SynchronousMode != "" && s.Role == postgres.RolePrimary:
 		return observeInterval / 2 // Commits may be waiting for a failed standby.
 	case s.config.LoopWait > 5*time.Second:
@@ -257,15 +260,28 @@ func (s *Server) pollInterval() time.Duration {
 	return observeInterval
 }
 
-// Run polls PostgreSQL until ctx is done.
+// awaitNextObservation waits until an observation is requested or due.
+func (s *Server) awaitNextObservation(ctx context.Context) {
+	l := &s.observer
+	l.interval = s.pollInterval()
+	watched := s.IsWatched()
+	if watched {
+		s.writeTracker.BeginWatch(s.host.Now() + l.interval)
+	}
+	s.host.Await(ctx, l.interval, func() bool { return l.refreshRequested || watched && !s.IsWatched() })
+	s.writeTracker.EndWatch(s.host.Now())
+}
+
+// Run observes PostgreSQL until ctx is done.
 func (s *Server) Run(ctx context.Context) {
 	l := &s.observer
 	defer func() { s.ObserverDone = true }()
 	for {
-		observe, requested := s.postgres.Observe, s.host.Await(ctx, s.pollInterval(), func() bool { return l.refreshRequested })
+		s.awaitNextObservation(ctx)
 		if ctx.Err() != nil {
 			return
 		}
+		observe, requested := s.postgres.Observe, l.refreshRequested
 		if l.refreshRequested = false; !requested {
 			observe = s.postgres.ObserveCached
 		}
@@ -292,6 +308,7 @@ func (s *Server) Run(ctx context.Context) {
 		if countStreamingStandbys(seen) < countStreamingStandbys(l.lastStatus) {
 			s.StandbyLostAt = s.host.Now()
 		}
+		s.updateWatch(ctx, l.lastStatus, seen)
 		late := s.host.Now()-begun > cycleObservationWait
 		l.lastStatus, l.lastStartedAt, l.lastSeq, l.inProgressSince = seen, begun, nth, 0
 		if requested {
@@ -328,7 +345,7 @@ func (s *Server) Refresh(ctx context.Context, asked time.Duration, after uint64)
 	hung := l.inProgressSince != 0 && s.host.Now()-l.inProgressSince > cycleObservationWait
 	fresh := content() || !hung && s.host.Await(ctx, cycleObservationWait, content) || ctx.Err() != nil
 	s.Status, s.observedAt = l.lastStatus, l.lastStartedAt
-	if stale := s.pollInterval() + staleObservationAge; !fresh && s.host.Now()-l.lastStartedAt > stale {
+	if stale := l.interval + staleObservationAge; !fresh && s.host.Now()-l.lastStartedAt > stale {
 		s.Status = postgres.Status{Data: l.lastStatus.Data, Disks: l.lastStatus.Disks, DataErr: l.lastStatus.DataErr,
 			Control: l.lastStatus.Control, Incomplete: l.lastStatus.Incomplete,
 			Err: errors.New("PostgreSQL has not responded for " + stale.String())}
@@ -400,7 +417,9 @@ func (s *Server) TrackUpstreamLoss() {
 func (s *Server) MarkUpstreamVerified() { s.UpstreamLost, s.ReconnectedUnverified = false, false }
 
 // IsStreamingTo reports whether a member streams from the local server.
-func (s *Server) IsStreamingTo(member string) bool {
+func (s *Server) IsStreamingTo(member string) bool { return streamsTo(s.Status, member) }
+
+func streamsTo(s postgres.Status, member string) bool {
 	return slices.ContainsFunc(s.Walsenders, func(w postgres.Walsender) bool {
 		return w.ApplicationName == member && w.State == "streaming"
 	})

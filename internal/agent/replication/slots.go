@@ -42,6 +42,7 @@ type Slots struct {
 	lastDroppedSlot  string                   // DesiredSlots.Removed of the last successful SyncSlots
 
 	lastDesired    postgres.DesiredSlots // as passed to the last SyncSlots
+	lastObserved   []postgres.Slot       // the server's slots before that call
 	lastSyncAt     time.Duration         // time of that call
 	retryNeeded    bool                  // the call was skipped or canceled, so repeat it
 	failures       int                   // consecutive failures
@@ -194,13 +195,25 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 // last call failed.
 func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
 	since := s.host.Now() - s.lastSyncAt
-	if s.retryNeeded || since >= slotSyncInterval {
+	if s.retryNeeded || since >= slotSyncInterval && !s.isSettled(w) {
 		return true
 	}
 	if len(s.config.Slots) > 0 && since >= max(s.config.LoopWait, time.Second) {
 		return s.failures > 0 || !reflect.DeepEqual(w, s.lastDesired)
 	}
 	return !reflect.DeepEqual(withoutPositions(w), withoutPositions(s.lastDesired))
+}
+
+// isSettled reports whether another SyncSlots would do nothing: the last one had the same input and changed nothing.
+// Logical slots and slots that are to be dropped also depend on the time and on other servers, so they never settle.
+func (s *Slots) isSettled(w postgres.DesiredSlots) bool {
+	seen := s.server.Slots
+	needsChecks := func(slot postgres.Slot) bool {
+		_, wanted := w.Wanted[slot.Name]
+		return !wanted || slot.Type != "physical"
+	}
+	return s.failures == 0 && len(seen) == len(w.Wanted) && !slices.ContainsFunc(seen, needsChecks) &&
+		reflect.DeepEqual(seen, s.lastObserved) && reflect.DeepEqual(w, s.lastDesired)
 }
 
 // withoutPositions returns a copy of w with all positions cleared.
@@ -236,6 +249,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 		return
 	}
 	s.lastDesired, s.lastSyncAt, s.retryNeeded = w, s.host.Now(), false
+	s.lastObserved = s.server.Slots
 	limit := max(s.timeout, slotSyncTimeout)
 	begun := s.postgres.TryRunInBackground(ctx, "replication slots", limit, func(ctx context.Context) error {
 		if asks {

@@ -5,8 +5,12 @@ package simcluster
 
 // checkYields is called on entry to every method of a simulated dependency that blocks in production. It checks that
 // the agent has yielded its scheduler. The Patroni model and the program that releases a lease have no scheduler, and
-// neither has an HTTP handler, which the simulation runs outside a coroutine.
+// neither has an HTTP handler, which the simulation runs outside a coroutine. It also counts the call.
 func (a *agent) checkYields(method string) {
+	if a.w.callCounts == nil {
+		a.w.callCounts = map[string]int{}
+	}
+	a.w.callCounts[method]++
 	if k := a.host.current; a.node != nil && k != nil && !k.inCall {
 		a.w.reportViolation("S1", "%s calls %s outside Host.Call", a.n.host, method)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -24,9 +25,39 @@ var _ postgres.Controller = (*controller)(nil)
 func (c *controller) Paths() postgres.Paths { return postgres.Paths{DataDir: "/data"} }
 
 func (c *controller) Capabilities() postgres.Capabilities {
-	all := postgres.AllCapabilities(c)
-	all.WALTail = c
-	return all
+	caps := postgres.AllCapabilities(c)
+	caps.WALTail = c
+	caps.WatchExits = c
+	return caps
+}
+
+// exitCheckInterval is the longest time that AwaitExit takes to notice an exit.
+const exitCheckInterval = 50 * time.Millisecond
+
+// AwaitExit implements postgres.ExitWatcher. The simulated server has no processes, so it compares their effects.
+func (c *controller) AwaitExit(ctx context.Context, seen postgres.Status) error {
+	c.a.checkYields("Controller.AwaitExit")
+	n := c.n
+	isGone := func(w postgres.Walsender) bool {
+		return !slices.ContainsFunc(n.w.nodes, func(o *Node) bool {
+			return o.name == w.ApplicationName && o.pg.streaming && o.pg.streamSource == n
+		})
+	}
+	hasExited := func() bool {
+		sameServer := n.pg.state == pgRunning && wallClock(n.pg.startedAt).Equal(seen.PostmasterStart)
+		return !sameServer || seen.Streaming && !n.pg.streaming || slices.ContainsFunc(seen.Walsenders, isGone)
+	}
+	return c.a.host.awaitResponse(ctx, func(respond func()) {
+		var check func()
+		check = func() {
+			if hasExited() {
+				respond()
+			} else if ctx.Err() == nil {
+				c.a.postAfter(exitCheckInterval, check)
+			}
+		}
+		check()
+	})
 }
 
 func (c *controller) ObserveCached(ctx context.Context) postgres.Status {

@@ -64,6 +64,8 @@ type Net struct {
 // jumps from event to event. The same Options and calls always produce the same events. A World is not safe for
 // concurrent use.
 type World struct {
+	callCounts map[string]int // blocking calls of all agents, by method
+
 	opt        Options
 	now        time.Duration
 	seq        uint64

@@ -3,11 +3,9 @@ package certs
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"log/slog"
@@ -17,17 +15,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/problem"
 )
 
 const (
-	// certificatePollInterval is how often the server's TLS files are checked for changes.
-	certificatePollInterval = 10 * time.Second
+	// certificatePollInterval is the least time between two checks of the server's TLS files. It is a little below the
+	// default loop_wait, so that every HA cycle of an idle node checks them.
+	certificatePollInterval = 9 * time.Second
 	// maxTLSFileSize bounds how much of a TLS file is read.
 	maxTLSFileSize = 16 << 20
 )
@@ -37,12 +33,18 @@ type tlsFiles struct {
 	Cert, Key, CA, CRL, CRLDir, DHParams string
 }
 
-// tlsFilesSQL returns no row if ssl is off. Asking the server covers included files and ALTER SYSTEM.
-const tlsFilesSQL = `SELECT json_build_object('LoadedAt', extract(epoch FROM pg_conf_load_time()),
+// Settings is the decoded result of SettingsSQL. It is zero if ssl is off.
+type Settings struct {
+	tlsFiles
+	LoadedAt float64 // when the server last loaded its configuration, in seconds since 1970
+}
+
+// SettingsSQL is an expression for the Settings as JSON. Asking the server covers included files and ALTER SYSTEM.
+const SettingsSQL = `CASE WHEN current_setting('ssl')::bool THEN json_build_object(
+	'LoadedAt', extract(epoch FROM pg_conf_load_time()),
 	'Cert', current_setting('ssl_cert_file'), 'Key', current_setting('ssl_key_file'),
 	'CA', current_setting('ssl_ca_file'), 'CRL', current_setting('ssl_crl_file'),
-	'CRLDir', current_setting('ssl_crl_dir'), 'DHParams', current_setting('ssl_dh_params_file'))
-	WHERE current_setting('ssl')::bool`
+	'CRLDir', current_setting('ssl_crl_dir'), 'DHParams', current_setting('ssl_dh_params_file')) END`
 
 // Watcher detects changes of the server's TLS files, which PostgreSQL reads only at start and on reload.
 // It does not signal the server itself: it reports the change in postgres.Status, and the next Configure reloads.
@@ -69,38 +71,21 @@ func NewWatcher(dataDir string, now func() time.Duration, log *slog.Logger) *Wat
 	return &Watcher{dataDir: dataDir, now: now, log: log}
 }
 
-// Poll asks the server for its TLS files if a check is due, and examines them in the background, because they may be
-// on a file system that hangs.
-func (w *Watcher) Poll(ctx context.Context, conn *pgconn.PgConn) {
+// Poll examines the server's TLS files if a check is due. It does so in the background, because they may be on a file
+// system that hangs.
+func (w *Watcher) Poll(s Settings) {
 	now := w.now()
 	w.mu.Lock()
-	due := !w.polling && (w.polledAt == 0 || now-w.polledAt >= certificatePollInterval)
-	if due {
-		w.polledAt = now
-	}
-	w.mu.Unlock()
-	if !due {
+	defer w.mu.Unlock()
+	if w.polling || w.polledAt != 0 && now-w.polledAt < certificatePollInterval {
 		return
 	}
-	var row struct {
-		tlsFiles
-		LoadedAt float64
-	}
-	text, err := pgsql.QueryText(ctx, conn, tlsFilesSQL)
-	if err == nil && text != "" {
-		err = json.Unmarshal([]byte(text), &row)
-	}
-	if err != nil {
-		w.log.DebugContext(ctx, "failed to query TLS settings", "error", err)
-		return
-	}
-	w.mu.Lock()
+	w.polledAt = now
 	w.polling = true
-	w.mu.Unlock()
 	go func() {
-		loadedAt := time.UnixMicro(int64(row.LoadedAt * 1e6))
-		if w.update(row.tlsFiles, readTLSFiles(w.dataDir, row.tlsFiles), loadedAt) {
-			w.log.Info("TLS files changed; reloading PostgreSQL", "ssl_cert_file", row.Cert)
+		loadedAt := time.UnixMicro(int64(s.LoadedAt * 1e6))
+		if w.update(s.tlsFiles, readTLSFiles(w.dataDir, s.tlsFiles), loadedAt) {
+			w.log.Info("TLS files changed; reloading PostgreSQL", "ssl_cert_file", s.Cert)
 		}
 	}()
 }

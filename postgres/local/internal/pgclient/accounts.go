@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -60,6 +61,7 @@ type accountSet struct {
 	passwordChanges int           // number of password changes, in the configuration or on the server
 	serverDigest    string        // digest of these roles in pg_authid
 	digestCheckedAt time.Duration // when the digest was last queried
+	digestLSN       wal.LSN       // the server's WAL position when the digest was last read
 	disconnectedAt  time.Duration // when the replica stopped streaming; 0: it is streaming
 	nextCheckAt     time.Duration // time of the next verification; 0: none scheduled
 	backoff         time.Duration
@@ -321,11 +323,11 @@ func (a *accountSet) scheduleCheck(now time.Duration) {
 }
 
 // PollPasswordChanges periodically checks whether an account's password has changed on the server. Only a digest leaves the
-// server.
-func (cl *Client) PollPasswordChanges(ctx context.Context, conn *pgconn.PgConn) {
+// server. at is the server's WAL position: no role can change while that stays the same.
+func (cl *Client) PollPasswordChanges(ctx context.Context, conn *pgconn.PgConn, at wal.LSN) {
 	a, now := &cl.accounts, cl.cfg.Now()
 	a.mu.Lock()
-	due := a.digestCheckedAt == 0 || now-a.digestCheckedAt >= passwordPollInterval
+	due := a.digestCheckedAt == 0 || at != a.digestLSN && now-a.digestCheckedAt >= passwordPollInterval
 	if due {
 		a.digestCheckedAt = now
 	}
@@ -342,6 +344,7 @@ func (cl *Client) PollPasswordChanges(ctx context.Context, conn *pgconn.PgConn) 
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.digestLSN = at
 	if digest != a.serverDigest {
 		a.backoff, a.nextCheckAt = 0, now
 		if a.serverDigest == "" {

@@ -1,0 +1,102 @@
+package pgserver
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// While the cluster is steady, the changes that polling between two HA cycles would find all end a process: the agent's
+// session, the WAL receiver or a WAL sender. The observer then waits for such an exit instead of polling, which costs
+// nothing. The guard reports a manual promotion. A server that hangs is found by the next HA cycle.
+
+// steadyAfter is how long nothing must change before the watch replaces polling.
+const steadyAfter = 10 * time.Second
+
+// exitWatch is the state of the watch on the server's processes.
+type exitWatch struct {
+	loopIsIdle  bool               // see SetLoopIdle
+	steadySince time.Duration      // when polling last resumed, or had a reason to continue
+	cancel      context.CancelFunc // ends the watch; nil while the server is polled
+}
+
+// IsWatched reports whether the observer waits for a process to exit instead of polling.
+func (s *Server) IsWatched() bool { return s.watch.cancel != nil }
+
+// SetLoopIdle records whether the last HA cycle found nothing to do or to wait for.
+func (s *Server) SetLoopIdle(idle bool) {
+	s.watch.loopIsIdle = idle
+	if !s.isSteady(s.observer.lastStatus) {
+		s.ResumePolling()
+	}
+}
+
+// ResumePolling ends the watch, if any, and makes the observer poll for at least steadyAfter.
+func (s *Server) ResumePolling() {
+	s.watch.steadySince = s.host.Now()
+	if cancel := s.watch.cancel; cancel != nil {
+		s.watch.cancel = nil
+		cancel()
+	}
+}
+
+// updateWatch starts or ends the watch after an observation.
+func (s *Server) updateWatch(ctx context.Context, previous, seen postgres.Status) {
+	if affectsDecision(previous, seen) || !haveSameProcesses(previous, seen) || !s.isSteady(seen) {
+		s.ResumePolling()
+		return
+	}
+	if s.IsWatched() || !s.postgres.CanAwaitExit() || s.host.Now()-s.watch.steadySince < steadyAfter {
+		return
+	}
+	watch, cancel := s.host.Within(ctx, sched.NoTimeout)
+	s.watch.cancel = cancel
+	s.host.Go(func() {
+		err := s.postgres.AwaitExit(watch, seen)
+		if watch.Err() != nil {
+			return
+		}
+		if err != nil {
+			s.log.Debug("cannot watch PostgreSQL's processes; polling instead", "error", err)
+		}
+		s.ResumePolling()
+	})
+}
+
+// isSteady reports whether nothing is expected to connect. Only polling notices a new connection.
+func (s *Server) isSteady(seen postgres.Status) bool {
+	switch {
+	case !s.watch.loopIsIdle || !seen.Responding:
+		return false
+	case seen.Role == postgres.RoleReplica:
+		return seen.Streaming
+	}
+	return s.config.SynchronousMode == "" || s.allStandbysStream(seen)
+}
+
+// allStandbysStream reports whether every member that could be a synchronous standby streams from the primary, and
+// there are enough of them.
+func (s *Server) allStandbysStream(seen postgres.Status) bool {
+	count := 0
+	for _, m := range s.store.Members {
+		switch {
+		case m.Name == s.self.Name || m.Tags.NoSync():
+		case streamsTo(seen, m.Name):
+			count++
+		case !m.Tags.NoStream() && s.store.Upstream(m.Name, m.Tags) == "":
+			return false
+		}
+	}
+	return count >= max(s.config.SynchronousNodeCount, 1)
+}
+
+// haveSameProcesses reports whether a watch on the processes in a also covers those in b.
+func haveSameProcesses(a, b postgres.Status) bool {
+	return a.PostmasterStart.Equal(b.PostmasterStart) && a.BackendPID == b.BackendPID && a.ReceiverPID == b.ReceiverPID &&
+		slices.EqualFunc(a.Walsenders, b.Walsenders, func(x, y postgres.Walsender) bool {
+			return x.PID == y.PID && x.ApplicationName == y.ApplicationName
+		})
+}
