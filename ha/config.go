@@ -116,7 +116,8 @@ type Tags = cluster.Tags
 type Guard = fencing.Client
 
 // Peers sends requests to other members. [rest.Client] implements it. Methods are called concurrently and must
-// return when their context is done.
+// return when their context is done. If the value also has the WatchHeartbeats method of [rest.Client], a synchronous
+// standby monitors the leader with that instead of calling Status five times a second.
 type Peers interface {
 	// Post sends a request for a failsafe grant or a vote, and returns the body and status code of the response.
 	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)

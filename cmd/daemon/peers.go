@@ -51,6 +51,12 @@ func (p *peerCaller) Status(ctx context.Context, apiURL string) (rest.Status, er
 	return p.credentials.Load().client.Status(ctx, apiURL)
 }
 
+// WatchHeartbeats is the method of rest.Client.
+func (p *peerCaller) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+	notify func(onTime bool, silentFor time.Duration)) error {
+	return p.credentials.Load().client.WatchHeartbeats(ctx, apiURL, overdueAfter, notify)
+}
+
 // Events returns a member's recent events.
 func (p *peerCaller) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
 	return p.credentials.Load().client.Events(ctx, apiURL, since, newest)

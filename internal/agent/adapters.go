@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -110,6 +111,18 @@ func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time
 	return callOrAbandon(ctx, p.host, p.trusted, peerRequestGrace, func() (events.Lines, error) {
 		return p.peers.Events(ctx, apiURL, since, newest)
 	})
+}
+
+func (p peersAdapter) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+	notify func(onTime bool, silentFor time.Duration)) error {
+	watcher, ok := p.peers.(peers.HeartbeatWatcher)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	_, err := callOrAbandon(ctx, p.host, p.trusted, peerRequestGrace, func() (struct{}, error) {
+		return struct{}{}, watcher.WatchHeartbeats(ctx, apiURL, overdueAfter, notify)
+	})
+	return err
 }
 
 func (p peersAdapter) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {

@@ -201,3 +201,6 @@ func EndpointURL(apiURL, path string) (string, error) {
 	u.Path, u.RawPath, u.RawQuery, u.Fragment = path, "", "", ""
 	return u.String(), nil
 }
+
+// HeartbeatInterval is the time between two heartbeats of the leader, whether it sends them or a standby requests them.
+const HeartbeatInterval = 200 * time.Millisecond

@@ -158,18 +158,27 @@ func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text 
 	return c.do(ctx, method, url, body, maxResponseSize)
 }
 
-func (c *Client) do(ctx context.Context, method, url string, body []byte,
-	limit int64) (text string, code int, err error) {
-	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+// newRequest returns a request with the client's credentials. withheld reports that RequireTLS has kept them out.
+func (c *Client) newRequest(ctx context.Context, method, url string, body []byte) (req *http.Request, withheld bool, err error) {
+	req, err = http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
-		return "", 0, fmt.Errorf("rest: api_url %q: %w", url, err)
+		return nil, false, fmt.Errorf("rest: api_url %q: %w", url, err)
 	}
-	withheld := c.options.Username != "" && c.options.RequireTLS && req.URL.Scheme != "https"
+	withheld = c.options.Username != "" && c.options.RequireTLS && req.URL.Scheme != "https"
 	if c.options.Username != "" && !withheld {
 		req.SetBasicAuth(c.options.Username, c.options.Password)
 	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
+	}
+	return req, withheld, nil
+}
+
+func (c *Client) do(ctx context.Context, method, url string, body []byte,
+	limit int64) (text string, code int, err error) {
+	req, withheld, err := c.newRequest(ctx, method, url, body)
+	if err != nil {
+		return "", 0, err
 	}
 	res, err := c.http.Do(req)
 	if err != nil {

@@ -92,6 +92,9 @@ func readEndpoints() []Endpoint {
 	held.Extension = true
 	ui := e("/ui", "The status page, or its live data with Accept: "+eventStreamContentType+".", "200 503", (*API).getUI)
 	ui.Extension = true
+	heartbeat := e(heartbeatPath, "With Accept: "+eventStreamContentType+", five heartbeats per second for a minute. Used by synchronous standbys.",
+		"200 503", (*API).getHeartbeat)
+	heartbeat.Extension = true
 	diagnostics := e("/diagnostics", "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions.",
 		"200", (*API).getDiagnostics)
 	diagnostics.Extension = true
@@ -112,6 +115,7 @@ func readEndpoints() []Endpoint {
 		operations,
 		diagnostics,
 		ui,
+		heartbeat,
 	}
 }
 

@@ -36,17 +36,19 @@ func Handler(n Node) http.Handler { return NewHandler(n, Options{}) }
 // API is the http.Handler for a node's REST API. It serves status requests from the node's latest Report and shares the
 // encoded result among requests.
 type API struct {
-	node            Node
-	routes          map[string]map[string]*Endpoint // by method, then by first segment of the path
-	healthEndpoint  Endpoint                        // the fallback for unknown paths
-	settings        atomic.Pointer[settings]
-	statusCache     atomic.Pointer[cachedStatus]
-	memberHosts     memberHostCache
-	loginThrottle   loginThrottle
-	uiStreams       uiStreams
-	inspectionCache inspectionCache
-	eventsSem       chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
-	jsonContentType []string      // the Content-Type header
+	node             Node
+	routes           map[string]map[string]*Endpoint // by method, then by first segment of the path
+	healthEndpoint   Endpoint                        // the fallback for unknown paths
+	settings         atomic.Pointer[settings]
+	statusCache      atomic.Pointer[cachedStatus]
+	memberHosts      memberHostCache
+	loginThrottle    loginThrottle
+	uiStreams        uiStreams
+	heartbeatStreams atomic.Int32 // number of open streams
+	startedAt        time.Time
+	inspectionCache  inspectionCache
+	eventsSem        chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
+	jsonContentType  []string      // the Content-Type header
 }
 
 // settings holds the processed Options. Configure replaces it atomically.
@@ -62,7 +64,7 @@ type settings struct {
 // NewHandler returns the REST API of n, with the access control, audit log and headers that o specifies.
 func NewHandler(n Node, o Options) *API {
 	a := &API{node: n, routes: buildRoutes(), jsonContentType: []string{"application/json"},
-		eventsSem: make(chan struct{}, 1)}
+		eventsSem: make(chan struct{}, 1), startedAt: time.Now()}
 	a.uiStreams.ctx, a.uiStreams.cancel = context.WithCancel(context.Background())
 	a.healthEndpoint = Endpoint{Path: "/primary", isHealthCheck: true, serve: (*API).serveHealthCheck}
 	a.Configure(context.Background(), o)

@@ -94,7 +94,7 @@ func NewServer(h http.Handler, log *slog.Logger) *http.Server {
 		WriteTimeout: 10*time.Second + responseTimeout, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
 	}
 	if a, ok := h.(*API); ok {
-		s.RegisterOnShutdown(a.uiStreams.cancel) // open UI streams must not delay the shutdown
+		s.RegisterOnShutdown(a.uiStreams.cancel) // open UI and heartbeat streams must not delay the shutdown
 	}
 	s.ErrorLog = slog.NewLogLogger(logqueue.New(log).Handler(), slog.LevelDebug)
 	return s

@@ -147,6 +147,9 @@ func drawModel(r *rand.Rand, seed uint64, ttl int, earlyExpiry, late bool) strin
 	if seed%3 == 0 {
 		b.WriteString(" watch-cache")
 	}
+	if seed%4 == 1 {
+		b.WriteString(" heartbeat-stream")
+	}
 	return b.String()
 }
 

@@ -39,6 +39,7 @@ type Revocation struct {
 	slowestResponse   time.Duration // the longest recent response time
 	agentHeartbeat    heartbeat
 	postgresHeartbeat heartbeat
+	stream            heartbeatStream
 
 	DisconnectedFrom lease.Stamp   // the record whose holder it no longer streams from
 	disconnectedAt   time.Duration // streaming had stopped by this time
@@ -61,10 +62,11 @@ func NewRevocation(env component.Env, store *dcsstate.Store, config *settings.Co
 	}
 }
 
-// Heartbeat timing. A heartbeat costs the leader one status request.
+// Heartbeat timing.
 const (
-	heartbeatPollInterval = 200 * time.Millisecond // between two heartbeats
-	overdueCheckInterval  = 50 * time.Millisecond  // between two checks while a response is overdue
+	heartbeatPollInterval = api.HeartbeatInterval         // between two heartbeats
+	heartbeatOverdueAfter = heartbeatPollInterval * 3 / 2 // since the last one
+	overdueCheckInterval  = 50 * time.Millisecond         // between two checks while a response is overdue
 	heartbeatTimeout      = time.Second
 	// minUnreachableTime is the least time without a response after which the leader's machine counts as failed. It
 	// tolerates stalls of a few hundred milliseconds. A slow machine gets responseTimeMultiplier times its recent response
@@ -72,6 +74,7 @@ const (
 	minUnreachableTime     = 600 * time.Millisecond
 	responseTimeMultiplier = 3
 	minRefusedTime         = 300 * time.Millisecond
+	slowestResponseDecay   = 0.99 // with each response
 	// An agent that has not responded for agentDownAfter is down or serves no REST API. Its PostgreSQL is then polled only
 	// every postgresPollInterval, because each poll costs it a process.
 	agentDownAfter       = 3 * time.Second
@@ -94,23 +97,33 @@ type heartbeat struct {
 func (r *Revocation) MonitorLeader(ctx context.Context) {
 	for pause := heartbeatPollInterval; sched.Sleep(ctx, r.host, pause); {
 		pause = heartbeatPollInterval
+		streamed := r.stream.onTime
+		if r.awaitStreamInterruption(ctx); ctx.Err() != nil {
+			return
+		}
 		leader, ok := r.store.Member(r.store.Leader.Name)
 		if !r.monitoring || !ok || leader.Pgregent == "" {
 			r.monitoredLeader = ""
+			r.closeStream()
 			r.host.Await(ctx, sched.NoTimeout, func() bool { return r.monitoring })
 			continue
 		}
 		now := r.host.Now()
 		if r.monitoredLeader != leader.Name {
 			r.monitoredLeader, r.slowestResponse, r.agentHeartbeat, r.postgresHeartbeat = leader.Name, minUnreachableTime/2, heartbeat{lastAnsweredSentAt: now}, heartbeat{}
+			r.closeStream()
 		}
+		r.reconcileStream(ctx, leader)
 		if now-r.agentHeartbeat.lastSentAt >= heartbeatPollInterval {
 			r.sendHeartbeat(ctx, leader.Name, &r.agentHeartbeat, func(ctx context.Context) error {
 				_, err := r.peers.Status(ctx, leader.APIURL)
 				return err
 			})
 		}
-		if now-r.agentHeartbeat.lastAnsweredSentAt < heartbeatPollInterval*3/2 {
+		if untilOverdue := r.agentHeartbeat.lastAnsweredSentAt + heartbeatOverdueAfter - now; untilOverdue > 0 {
+			if streamed { // The stream has ended between two heartbeats.
+				pause = min(pause, untilOverdue)
+			}
 			continue
 		}
 		if r.postgresHeartbeatInterval() == heartbeatPollInterval {
@@ -139,7 +152,7 @@ func (r *Revocation) sendHeartbeat(ctx context.Context, leader string, of *heart
 			return
 		}
 		of.lastAnsweredSentAt = max(of.lastAnsweredSentAt, sent)
-		r.slowestResponse = max(r.slowestResponse*99/100, r.host.Now()-sent)
+		r.slowestResponse = max(time.Duration(float64(r.slowestResponse)*slowestResponseDecay), r.host.Now()-sent)
 		r.publishReachability()
 	})
 }
@@ -171,7 +184,7 @@ func (r *Revocation) publishReachability() {
 // leaderUnreachableFor returns how long the leader's machine has been unreachable, or 0 if that is within the
 // tolerance.
 func (r *Revocation) leaderUnreachableFor() time.Duration {
-	if r.monitoredLeader == "" || r.monitoredLeader != r.store.Leader.Name {
+	if r.monitoredLeader == "" || r.monitoredLeader != r.store.Leader.Name || r.stream.onTime {
 		return 0
 	}
 	limit := max(minUnreachableTime, responseTimeMultiplier*r.slowestResponse, r.postgresHeartbeatInterval()*5/2)

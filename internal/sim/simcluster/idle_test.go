@@ -52,7 +52,8 @@ func TestIdleCost(t *testing.T) {
 		limits   map[string]float64
 	}{
 		"asynchronous": {Options{WatchCache: true}, "", nil},
-		"quorum":       {Options{WatchCache: true}, "synchronous_mode=quorum", map[string]float64{"Peers.Status": 601}},
+		"quorum":       {Options{WatchCache: true, HeartbeatStream: true}, "synchronous_mode=quorum", nil},
+		"older leader": {Options{WatchCache: true}, "synchronous_mode=quorum", map[string]float64{"Peers.Status": 601}},
 		// This simulated DCS does not say which key has changed, so the leader reads again after its own renewal.
 		"no watch cache": {Options{}, "", map[string]float64{"Store.Read": cycles + 6, "Controller.Observe": cycles + 6}},
 	} {
@@ -109,4 +110,24 @@ func TestIdleCrashIsDatedPrecisely(t *testing.T) {
 	outage := overview(t, w).Outages[0]
 	require.InDelta(t, crashedAt.Seconds(), simTimeOf(outage.Began).Seconds(), 0.2)
 	require.False(t, outage.AtMost)
+}
+
+// TestHeartbeatStreamIsAsFastAsRequests fails the leader at different moments between two heartbeats.
+func TestHeartbeatStreamIsAsFastAsRequests(t *testing.T) {
+	for _, failure := range []string{"kill a", "cut a", "freeze-node a 20s"} {
+		slowest := map[bool]time.Duration{}
+		for _, streams := range []bool{false, true} {
+			for _, offset := range []string{"10ms", "60ms", "110ms", "160ms"} {
+				play := NewScenario(Options{HeartbeatStream: streams}, true)
+				situation{}.do(t, play, "cluster a b c synchronous_mode=quorum early=on;run 15s;run "+offset+";"+failure)
+				w := play.World()
+				failedAt := w.now
+				require.True(t, w.RunUntil(time.Minute, func() bool { return w.Node("b").Writable() || w.Node("c").Writable() }))
+				slowest[streams] = max(slowest[streams], w.now-failedAt)
+				w.Close()
+			}
+		}
+		require.Less(t, slowest[true], time.Second, failure)
+		require.LessOrEqual(t, slowest[true], slowest[false]+50*time.Millisecond, failure) // the distance between the offsets
+	}
 }

@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	"context"
+	"errors"
 	"io/fs"
 	"log/slog"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
@@ -275,6 +277,31 @@ func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error
 	p.a.checkYields("Peers.Status")
 	err = p.call(ctx, url, func(to *Node) { s = to.peerStatus() })
 	return s, err
+}
+
+// WatchHeartbeats implements peers.HeartbeatWatcher. A heartbeat is modeled as a round trip.
+func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter time.Duration,
+	notify func(onTime bool, silentFor time.Duration)) error {
+	if !p.a.w.opt.HeartbeatStream {
+		return errors.ErrUnsupported
+	}
+	p.a.checkYields("Peers.WatchHeartbeats")
+	host := p.a.host
+	onTime, receivedAt := false, time.Duration(0)
+	for ctx.Err() == nil {
+		call, cancel := host.Within(ctx, overdueAfter-api.HeartbeatInterval)
+		received := p.call(call, url, func(*Node) {}) == nil
+		cancel()
+		if received {
+			receivedAt = host.Now()
+		}
+		if received != onTime {
+			onTime = received
+			notify(onTime, host.Now()-receivedAt)
+		}
+		_ = host.sleep(ctx, api.HeartbeatInterval)
+	}
+	return ctx.Err()
 }
 
 // Events returns a member's event log.

@@ -164,6 +164,8 @@ func (s *Scenario) modelCommand(a *arguments) {
 			o.EarlyExpiry = true
 		case k == "watch-cache":
 			o.WatchCache = true
+		case k == "heartbeat-stream":
+			o.HeartbeatStream = true
 		case k == "bug":
 			o.Bug = Bug(strings.ReplaceAll(v, "_", " "))
 		case k == "seed":

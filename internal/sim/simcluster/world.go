@@ -45,6 +45,8 @@ type Options struct {
 	MaxExpiryDelay time.Duration
 	// WatchCache makes the DCS client serve a watch cache and prefer long sessions, like the Kubernetes backend.
 	WatchCache bool
+	// HeartbeatStream makes leaders send heartbeats. Without it, standbys request each one, as from an older leader.
+	HeartbeatStream bool
 	// Writes is the approximate interval between client writes to each primary. If it is 0, only the write command
 	// writes.
 	Writes time.Duration

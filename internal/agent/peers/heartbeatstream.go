@@ -1,0 +1,88 @@
+package peers
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// While the leader's own heartbeats arrive on time, a standby sends none. As soon as one is overdue, it sends requests
+// to the agent and to PostgreSQL as if there were no stream, counting from the last heartbeat. The stream therefore
+// changes what a healthy cluster costs, but not when its leader counts as failed.
+
+// HeartbeatWatcher is an optional part of a Client. *rest.Client implements it.
+type HeartbeatWatcher interface {
+	// WatchHeartbeats receives the heartbeats of the member at apiURL until ctx is done or the stream ends. It calls
+	// notify when they begin or resume, and when they are overdue or have ended.
+	WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+		notify func(onTime bool, silentFor time.Duration)) error
+}
+
+// streamRetryInterval is the least time between two attempts to open a stream. An older leader refuses all of them.
+const streamRetryInterval = 10 * time.Second
+
+// heartbeatStream is the state of the stream from the monitored leader.
+type heartbeatStream struct {
+	cancel        context.CancelFunc // nil if no stream is open
+	onTime        bool
+	changedAt     time.Duration // when the stream was opened, or onTime last changed
+	nextAttemptAt time.Duration
+}
+
+// reconcileStream opens a stream from the leader if there is none, and gives up one that has been silent for too long.
+func (r *Revocation) reconcileStream(ctx context.Context, leader cluster.Member) {
+	now := r.host.Now()
+	if r.stream.cancel != nil && now-r.stream.changedAt > heartbeatTimeout {
+		r.closeStream()
+	}
+	watcher, ok := r.peers.Client.(HeartbeatWatcher)
+	if !ok || r.stream.cancel != nil || now < r.stream.nextAttemptAt {
+		return
+	}
+	open, cancel := r.host.Within(ctx, sched.NoTimeout)
+	r.stream = heartbeatStream{cancel: cancel, changedAt: now, nextAttemptAt: now + streamRetryInterval}
+	r.host.Go(func() {
+		err := watcher.WatchHeartbeats(open, leader.APIURL, heartbeatOverdueAfter, func(onTime bool, silentFor time.Duration) {
+			r.host.Do(func() {
+				if open.Err() == nil {
+					r.recordStreamChange(onTime, silentFor)
+				}
+			})
+		})
+		if open.Err() == nil {
+			r.log.Debug("heartbeat stream from the leader ended", "leader", leader.Name, "cause", err)
+			r.closeStream()
+		}
+	})
+}
+
+func (r *Revocation) closeStream() {
+	if cancel := r.stream.cancel; cancel != nil {
+		r.stream.cancel, r.stream.onTime = nil, false
+		cancel()
+	}
+}
+
+func (r *Revocation) recordStreamChange(onTime bool, silentFor time.Duration) {
+	now := r.host.Now()
+	if r.stream.onTime { // Each heartbeat that was on time counts like a prompt response.
+		heartbeats := float64(now-r.stream.changedAt) / float64(heartbeatPollInterval)
+		r.slowestResponse = time.Duration(float64(r.slowestResponse) * math.Pow(slowestResponseDecay, heartbeats))
+	}
+	r.stream.onTime, r.stream.changedAt = onTime, now
+	r.agentHeartbeat.connectionRefused = false
+	r.agentHeartbeat.lastAnsweredSentAt = max(r.agentHeartbeat.lastAnsweredSentAt, now-silentFor)
+	if onTime {
+		r.publishReachability()
+	}
+}
+
+// awaitStreamInterruption waits for as long as the monitored leader's heartbeats are on time.
+func (r *Revocation) awaitStreamInterruption(ctx context.Context) {
+	r.host.Await(ctx, sched.NoTimeout, func() bool {
+		return !r.stream.onTime || !r.monitoring || r.monitoredLeader != r.store.Leader.Name
+	})
+}

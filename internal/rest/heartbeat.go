@@ -1,0 +1,129 @@
+package rest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+// A synchronous standby must notice within a fraction of a second that the leader has failed (lease rule R15). A stream
+// of heartbeats costs both members a fraction of what a request for each heartbeat does.
+
+const (
+	heartbeatPath       = "/heartbeat"
+	heartbeatEvent      = ":\n" // an empty comment in server-sent events
+	maxHeartbeatStreams = 64    // members that are refused send requests instead
+	// heartbeatStreamLifetime drops dead clients, and bounds the wait of a server that shuts down gracefully.
+	heartbeatStreamLifetime = time.Minute
+)
+
+// getHeartbeat handles GET /heartbeat.
+func (a *API) getHeartbeat(x *exchange) *textResponse {
+	if !strings.Contains(x.req.Header.Get("Accept"), eventStreamContentType) {
+		return x.writeStatusCode(http.StatusOK)
+	}
+	defer a.heartbeatStreams.Add(-1)
+	if a.heartbeatStreams.Add(1) > maxHeartbeatStreams {
+		return &textResponse{http.StatusServiceUnavailable, "too many heartbeat streams"}
+	}
+	h := x.w.Header()
+	h.Set("Content-Type", eventStreamContentType)
+	h.Set("Cache-Control", "no-store")
+	h.Set("X-Accel-Buffering", "no") // disable buffering in nginx
+	x.statusCode = http.StatusOK
+	c, end := http.NewResponseController(x.w), time.Now().Add(heartbeatStreamLifetime)
+	_ = c.SetWriteDeadline(end.Add(responseTimeout))
+	event, timer := []byte(heartbeatEvent), time.NewTimer(api.HeartbeatInterval)
+	defer timer.Stop()
+	for now := time.Now(); now.Before(end) && a.settings.Load() == x.settings; now = time.Now() {
+		if _, err := x.w.Write(event); err != nil || c.Flush() != nil {
+			return nil
+		}
+		// All streams use the same instants, so that the process wakes up once for all of them.
+		timer.Reset(api.HeartbeatInterval - now.Sub(a.startedAt)%api.HeartbeatInterval)
+		select {
+		case <-timer.C:
+		case <-x.req.Context().Done():
+			return nil
+		case <-a.uiStreams.ctx.Done():
+			return nil
+		}
+	}
+	return nil
+}
+
+// WatchHeartbeats receives a member's heartbeats until ctx is done or the stream ends, and returns the cause. That wraps
+// errors.ErrUnsupported if the member sends none, or if ClientOptions.Transport is set, which may not support streams.
+//
+// It calls notify, one call at a time, only when the state changes: with onTime set when heartbeats begin or resume,
+// and without it when none has arrived for overdueAfter or the stream has ended. silentFor is the time since the last
+// heartbeat.
+func (c *Client) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+	notify func(onTime bool, silentFor time.Duration)) error {
+	if c.options.Transport != nil {
+		return errors.ErrUnsupported
+	}
+	u, err := api.EndpointURL(apiURL, heartbeatPath)
+	if err != nil {
+		return err
+	}
+	req, _, err := c.newRequest(ctx, http.MethodGet, u, nil)
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Accept", eventStreamContentType)
+	res, err := c.http.Do(req)
+	if err != nil {
+		return fmt.Errorf("rest: %w", err)
+	}
+	defer func() { _ = res.Body.Close() }()
+	if res.StatusCode != http.StatusOK || res.Header.Get("Content-Type") != eventStreamContentType {
+		return fmt.Errorf("rest: %s: %w: the response is not a stream (%s)", u, errors.ErrUnsupported, res.Status)
+	}
+
+	state := heartbeatState{notify: notify}
+	overdue := time.AfterFunc(overdueAfter, func() { state.markOverdueAfter(overdueAfter) })
+	defer state.markOverdueAfter(0)
+	defer overdue.Stop()
+	for buffer := make([]byte, 256); ; {
+		if _, err := res.Body.Read(buffer); err != nil {
+			return fmt.Errorf("rest: %s: %w", u, err)
+		}
+		state.markOnTime()
+		overdue.Reset(overdueAfter)
+	}
+}
+
+// heartbeatState reports the changes between heartbeats that are on time and overdue.
+type heartbeatState struct {
+	notify func(onTime bool, silentFor time.Duration)
+
+	mu         sync.Mutex
+	onTime     bool
+	receivedAt time.Time
+}
+
+func (s *heartbeatState) markOnTime() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.receivedAt = time.Now()
+	if !s.onTime {
+		s.onTime = true
+		s.notify(true, 0)
+	}
+}
+
+func (s *heartbeatState) markOverdueAfter(limit time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if silentFor := time.Since(s.receivedAt); s.onTime && silentFor >= limit {
+		s.onTime = false
+		s.notify(false, silentFor)
+	}
+}

@@ -1,0 +1,80 @@
+package rest
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// watchHeartbeats returns the notifications of a watch, and its result.
+func watchHeartbeats(t *testing.T, url string, overdueAfter time.Duration) (onTime <-chan bool, result <-chan error) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	changes, done := make(chan bool, 1000), make(chan error, 1)
+	go func() {
+		defer cancel()
+		defer close(changes)
+		done <- NewClient(ClientOptions{}).WatchHeartbeats(ctx, url, overdueAfter, func(onTime bool, _ time.Duration) {
+			changes <- onTime
+		})
+	}()
+	return changes, done
+}
+
+// A stream does not delay the shutdown of the server, and its end is reported at once.
+func TestHeartbeatStreamEndsWithTheServer(t *testing.T) {
+	server := httptest.NewUnstartedServer(nil)
+	server.Config = NewServer(Handler(primaryNode()), nil)
+	server.Start()
+	defer server.Close()
+	onTime, result := watchHeartbeats(t, server.URL+"/patroni", time.Hour)
+	require.True(t, <-onTime)
+	ctx, cancel := context.WithTimeout(t.Context(), heartbeatStreamLifetime/2)
+	defer cancel()
+	require.NoError(t, server.Config.Shutdown(ctx))
+	require.ErrorIs(t, <-result, io.EOF)
+	last, notified := <-onTime
+	require.True(t, notified)
+	require.False(t, last)
+}
+
+func TestOverdueHeartbeat(t *testing.T) {
+	resume := make(chan struct{}, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		w.Header().Set("Content-Type", eventStreamContentType)
+		for req.Context().Err() == nil {
+			_, _ = io.WriteString(w, heartbeatEvent)
+			_ = http.NewResponseController(w).Flush()
+			select {
+			case <-resume:
+			case <-req.Context().Done():
+			}
+		}
+	}))
+	t.Cleanup(server.Close) // after the test's context has ended the stream
+	onTime, result := watchHeartbeats(t, server.URL, 10*time.Millisecond)
+	for range 2 {
+		require.True(t, <-onTime)
+		require.False(t, <-onTime)
+		require.Empty(t, result)
+		resume <- struct{}{}
+	}
+}
+
+// Earlier versions take the path for a health check. Their response must not count as a heartbeat.
+func TestMemberWithoutHeartbeats(t *testing.T) {
+	handler := Handler(primaryNode())
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		req.URL.Path = "/primary"
+		handler.ServeHTTP(w, req)
+	}))
+	defer server.Close()
+	onTime, result := watchHeartbeats(t, server.URL, time.Hour)
+	require.ErrorIs(t, <-result, errors.ErrUnsupported)
+	require.Empty(t, onTime)
+}
