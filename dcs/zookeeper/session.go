@@ -194,7 +194,9 @@ func (n *session) awaitConnection(ctx context.Context) error {
 	return err
 }
 
-// unknownOutcomeError returns the error of a call. It wraps dcs.ErrUnknown if an earlier attempt failed with last.
+// unknownOutcomeError returns the error for a request that is given up because of err. last is the error of its previous
+// attempt, or nil if none was sent. An attempt that was sent may have been applied, so the result then wraps
+// dcs.ErrUnknown. A lost session is reported as such, because it makes the outcome irrelevant.
 func unknownOutcomeError(err, last error) error {
 	switch {
 	case errors.Is(err, dcs.ErrSessionLost) || last == nil:

@@ -135,7 +135,7 @@ func (a *app) printClusterFacts(o rest.Overview) {
 }
 
 func (a *app) printMember(m rest.MemberOverview) {
-	state := strings.TrimSuffix(m.Role+", "+m.State, ", ")
+	state := strings.TrimSuffix(m.Role+", "+cmp.Or(m.ReplicationState, m.State), ", ")
 	if !m.LastContact.IsZero() {
 		state += " since " + formatTime(m.LastContact)
 	}

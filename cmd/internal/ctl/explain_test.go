@@ -45,3 +45,11 @@ func TestExplainWithoutMembers(t *testing.T) {
 	require.Contains(t, all, "\n  Candidate:      cannot be promoted: ")
 	require.Contains(t, all, "\n  If it fails:    the cluster is left without a leader: no other member is reachable")
 }
+
+// explain names the state of a standby as list does.
+func TestExplainShowsReplicationState(t *testing.T) {
+	responses := statuses()
+	responses["pg2 /patroni"] = `{"state":"running","role":"replica","replication_state":"streaming","timeline":1,` +
+		`"xlog":{"received_location":4000},"pgregent":{"version":"1"}}`
+	require.Contains(t, program(t, responses)("explain"), "\npg2 (replica, streaming)\n")
+}

@@ -98,3 +98,14 @@ func TestReinitWaitReportsDroppedRequest(t *testing.T) {
 	_, err := runAgainstMember(t, nil, api, nil, "reinit", "b", "--force", "--wait")
 	require.ErrorContains(t, err, "the reason")
 }
+
+func TestReinitWaitGivesUpOnLostMember(t *testing.T) {
+	api := func(_ http.ResponseWriter, req *http.Request) {
+		if req.Method != http.MethodPost {
+			panic(http.ErrAbortHandler)
+		}
+	}
+	keys := map[string]string{"config": `{"ttl":4,"loop_wait":1,"retry_timeout":1}`}
+	_, err := runAgainstMember(t, keys, api, nil, "reinit", "b", "--force", "--wait")
+	require.ErrorContains(t, err, "b has not reported its status for 8s")
+}

@@ -73,10 +73,16 @@ func (s *session) reinitMember(ctx context.Context, m cluster.Member, force, fro
 	}
 }
 
-// awaitReinit waits until all members have finished or abandoned their reinitialization.
+// awaitReinit waits until all members have finished or abandoned their reinitialization. It gives up on a member that
+// has not reported its status for twice the ttl.
 func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) error {
 	printed := 0
-	var dropped []error
+	var failures []error
+	unreachableTimeout := 2 * s.clusterState.Config.TTL
+	respondedAt := map[string]time.Time{}
+	for _, m := range members {
+		respondedAt[m.Name] = time.Now()
+	}
 	progress := newProgressDisplay(s.app)
 	defer progress.erase()
 	tick := time.NewTicker(2 * time.Second)
@@ -103,9 +109,20 @@ func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) err
 					Progress *postgres.Progress `json:"task_progress"`
 				} `json:"pgregent"`
 			}
-			if err != nil || json.Unmarshal([]byte(text), &body) != nil {
-				return false
+			if err == nil {
+				err = json.Unmarshal([]byte(text), &body)
 			}
+			if err != nil {
+				if time.Since(respondedAt[m.Name]) < unreachableTimeout {
+					return false
+				}
+				err = fmt.Errorf("%s has not reported its status for %v (%w); check its host and agent, then run pgregent list",
+					m.Name, unreachableTimeout, err)
+				s.app.outcome.setMemberOutcome(memberOutcome{Name: m.Name, Message: err.Error()})
+				failures = append(failures, err)
+				return true
+			}
+			respondedAt[m.Name] = time.Now()
 			if p := body.Pgregent; p != nil && p.Task != "" { // includes the stop before the clone and the start after it
 				tasks = append(tasks, memberTask{m.Name, p.Task, p.Progress})
 				return false
@@ -117,7 +134,7 @@ func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) err
 				for _, problem := range body.Pgregent.Problems {
 					if strings.HasPrefix(problem, api.ReinitDroppedPrefix) {
 						s.app.outcome.setMemberOutcome(memberOutcome{Name: m.Name, Message: problem})
-						dropped = append(dropped, fmt.Errorf("%s: %s", m.Name, problem))
+						failures = append(failures, fmt.Errorf("%s: %s", m.Name, problem))
 						return true
 					}
 				}
@@ -128,5 +145,5 @@ func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) err
 		})
 		progress.show(tasks)
 	}
-	return errors.Join(dropped...)
+	return errors.Join(failures...)
 }

@@ -121,7 +121,7 @@ func TestListPrintsCaveats(t *testing.T) {
 // The key of a lost member expires, which removes it from the table. It is then mentioned below the table.
 func TestListWithoutMember(t *testing.T) {
 	responses := statuses()
-	const line = " pg3 left the cluster less than 30m ago; check the host and agent, or run pgregent member remove if this is intended\n"
+	const line = " pg3 recently left the cluster; check the host and agent, or run pgregent member remove if this is intended\n"
 	require.NotContains(t, program(t, responses)("list"), "left the cluster")
 	responses["status"] = `{"optime":5000,"slots":{"pg2":5000},"retain_slots":["pg1","pg2","pg3"]}`
 	require.Contains(t, program(t, responses)("list"), line)

@@ -68,6 +68,8 @@ func (s *session) printForecast(f forecast.Forecast) {
 		a.printFact("Leader", cmp.Or(f.Leader, "none"))
 	case f.Leader != s.clusterState.Leader.Name:
 		a.printVerdict(yellow, "FAILOVER", condition+", "+f.Leader+" is promoted")
+	case f.Outage > 0:
+		a.printVerdict(yellow, "INTERRUPTION", condition+", "+f.Leader+" remains the leader, but writes stop for a while")
 	default:
 		a.printVerdict(green, "OK", condition+", "+f.Leader+" remains the leader")
 	}

@@ -143,6 +143,7 @@ func (s *clusterView) memberOverview(m cluster.Member) api.MemberOverview {
 	if a.Err == nil {
 		st := a.Status
 		o.State, o.Timeline, o.Version = st.State, st.Timeline, "Patroni "+st.Version
+		o.ReplicationState = st.ReplicationState
 		if at := a.Peer(m).End.LSN; at > 0 {
 			o.LSN = at
 		}
@@ -235,8 +236,7 @@ func (s *clusterView) describeDepartedMembers() string {
 	if len(names) == 0 {
 		return ""
 	}
-	ago := strings.Replace(s.Config.MemberSlotsTTL.String(), "m0s", "m", 1)
-	return fmt.Sprintf("%s left the cluster less than %s ago", strings.Join(names, ", "), ago)
+	return strings.Join(names, ", ") + " recently left the cluster"
 }
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.

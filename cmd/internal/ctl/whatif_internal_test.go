@@ -1,0 +1,22 @@
+package ctl
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/agent/forecast"
+)
+
+// The loss of a synchronous standby can stop writes although the leader stays the same.
+func TestForecastWithOutageIsNotOK(t *testing.T) {
+	for outage, verdict := range map[time.Duration]string{0: "^OK: ", 10 * time.Second: "^INTERRUPTION: "} {
+		var out strings.Builder
+		s := &session{app: &app{Env: Env{Out: &out}}}
+		s.clusterState.Leader.Name = "pg1"
+		s.printForecast(forecast.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Writes: true, Outage: outage})
+		require.Regexp(t, verdict, out.String())
+	}
+}
