@@ -18,6 +18,9 @@ func TestSettledSlots(t *testing.T) {
 	slot := func(name, kind string, at wal.LSN) []postgres.Slot {
 		return []postgres.Slot{{Name: name, Type: kind, RestartLSN: at}}
 	}
+	active := func(at wal.LSN) []postgres.Slot {
+		return []postgres.Slot{{Name: "b", Type: "physical", Active: true, RestartLSN: at}}
+	}
 	b := slot("b", "physical", 5)
 	for name, c := range map[string]struct {
 		before, now []postgres.Slot
@@ -27,6 +30,8 @@ func TestSettledSlots(t *testing.T) {
 	}{
 		"nothing has changed":        {b, b, 5, 0, true},
 		"the member has advanced":    {b, b, 6, 0, false},
+		"its consumer has advanced":  {active(4), active(5), 5, 0, true},
+		"its consumer has left":      {active(5), b, 5, 0, false},
 		"the last call failed":       {b, b, 5, 1, false},
 		"the last call had effect":   {slot("b", "physical", 4), b, 5, 0, false},
 		"the slot is missing":        {nil, nil, 5, 0, false},

@@ -212,8 +212,14 @@ func (s *Slots) isSettled(w postgres.DesiredSlots) bool {
 		_, wanted := w.Wanted[slot.Name]
 		return !wanted || slot.Type != "physical"
 	}
+	unchanged := func(now, before postgres.Slot) bool {
+		if now.Active {
+			before.RestartLSN = now.RestartLSN // Its consumer advances it.
+		}
+		return reflect.DeepEqual(now, before)
+	}
 	return s.failures == 0 && len(seen) == len(w.Wanted) && !slices.ContainsFunc(seen, needsChecks) &&
-		reflect.DeepEqual(seen, s.lastObserved) && reflect.DeepEqual(w, s.lastDesired)
+		slices.EqualFunc(seen, s.lastObserved, unchanged) && reflect.DeepEqual(w, s.lastDesired)
 }
 
 // withoutPositions returns a copy of w with all positions cleared.
