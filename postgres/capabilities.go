@@ -44,10 +44,13 @@ type Capabilities struct {
 	// WatchExits is not needed by any setting. Without it, the node polls the server between HA cycles even while
 	// nothing changes. AllCapabilities leaves it nil.
 	WatchExits ExitWatcher
+	// Prewarm is used by the setting prewarm, which has no effect without it. A new primary then starts with the
+	// shared buffers that it had as a standby.
+	Prewarm Prewarmer
 }
 
 // AllCapabilities returns the Capabilities of a controller that supports everything. Such a controller implements its
-// Capabilities method by passing itself.
+// Capabilities method by passing itself. Prewarm is set only if c also implements Prewarmer.
 func AllCapabilities(c interface {
 	Bootstrapper
 	Cloner
@@ -58,6 +61,7 @@ func AllCapabilities(c interface {
 	WALInspector
 	ShutdownExpediter
 }) Capabilities {
+	prewarmer, _ := c.(Prewarmer)
 	return Capabilities{
 		Bootstrap:       c,
 		Clone:           c,
@@ -68,6 +72,7 @@ func AllCapabilities(c interface {
 		StandbyCluster:  true,
 		InspectWAL:      c,
 		Shutdown:        c,
+		Prewarm:         prewarmer,
 	}
 }
 

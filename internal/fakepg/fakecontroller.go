@@ -272,6 +272,17 @@ func (f *Fake) UnblockReplay(context.Context) {}
 // ExpediteShutdown implements postgres.ShutdownExpediter: a Fake has no processes that could delay a shutdown.
 func (f *Fake) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
 
+// HotPages implements postgres.Prewarmer: a Fake has no shared buffers.
+func (f *Fake) HotPages(context.Context) ([]byte, error) { return nil, nil }
+
+// LoadPages implements postgres.Prewarmer.
+func (f *Fake) LoadPages(ctx context.Context, _ []byte, _ postgres.LoadOptions) (postgres.Warmth, error) {
+	return postgres.Warmth{}, f.beginCall(ctx, "LoadPages", "")
+}
+
+// CleanUpPrewarm implements postgres.Prewarmer.
+func (f *Fake) CleanUpPrewarm(context.Context) error { return nil }
+
 // CheckWAL implements postgres.WALInspector. It succeeds unless FailMethod has set an error.
 func (f *Fake) CheckWAL(ctx context.Context, from postgres.Source, _ wal.Position) error {
 	return f.beginCall(ctx, "CheckWAL", from.Name)

@@ -234,3 +234,27 @@ func (p *Postgres) AwaitExit(ctx context.Context, seen postgres.Status) error {
 	}
 	return CallErr(p.host, func() error { return p.caps.WatchExits.AwaitExit(ctx, seen) })
 }
+
+// HotPages is the method of postgres.Prewarmer.
+func (p *Postgres) HotPages(ctx context.Context) ([]byte, error) {
+	if p.caps.Prewarm == nil {
+		return nil, unsupportedError("Prewarm")
+	}
+	return Call(p.host, func() ([]byte, error) { return p.caps.Prewarm.HotPages(ctx) })
+}
+
+// LoadPages is the method of postgres.Prewarmer.
+func (p *Postgres) LoadPages(ctx context.Context, hotPages []byte, options postgres.LoadOptions) (postgres.Warmth, error) {
+	if p.caps.Prewarm == nil {
+		return postgres.Warmth{}, unsupportedError("Prewarm")
+	}
+	return Call(p.host, func() (postgres.Warmth, error) { return p.caps.Prewarm.LoadPages(ctx, hotPages, options) })
+}
+
+// CleanUpPrewarm is the method of postgres.Prewarmer. It does nothing if that capability is missing.
+func (p *Postgres) CleanUpPrewarm(ctx context.Context) error {
+	if p.caps.Prewarm == nil {
+		return nil
+	}
+	return CallErr(p.host, func() error { return p.caps.Prewarm.CleanUpPrewarm(ctx) })
+}

@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
+	"github.com/pgregent/pgregent/postgres/local/internal/prewarm"
 	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/postgres/local/internal/rewind"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
@@ -57,6 +58,7 @@ func (s *Server) createComponents() {
 		UseUnixSocketRepl: cfg.UseUnixSocketRepl,
 		Now:               cfg.Now,
 	}, s.dir, s.programs, s.client, s.log)
+	s.warmer = prewarm.New(s.client, cfg.Database)
 	s.createDataComponents()
 
 	s.observer.init()

@@ -127,3 +127,19 @@ func (s *Server) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) []string {
 	return shutdown.Expedite(ctx, s.cfg.DataDir, plan, s.log)
 }
+
+// HotPages implements postgres.Prewarmer. It needs the contrib libraries pg_buffercache and pg_prewarm, but no
+// extension. Until ctx ends it keeps up to nine sessions open, each with a temporary function for the standbys to call.
+func (s *Server) HotPages(ctx context.Context) ([]byte, error) {
+	return s.warmer.HotPages(ctx)
+}
+
+// LoadPages implements postgres.Prewarmer.
+func (s *Server) LoadPages(ctx context.Context, hotPages []byte, options postgres.LoadOptions) (postgres.Warmth, error) {
+	return s.warmer.LoadPages(ctx, hotPages, options)
+}
+
+// CleanUpPrewarm implements postgres.Prewarmer. It drops the temporary functions of HotPages.
+func (s *Server) CleanUpPrewarm(ctx context.Context) error {
+	return s.warmer.CleanUp(ctx)
+}

@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
+	"github.com/pgregent/pgregent/postgres/local/internal/prewarm"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/postgres/local/internal/rewind"
@@ -51,6 +52,7 @@ type Server struct {
 	remote       *remote.Inspector
 	wal          *pgwal.Files
 	slots        *slots.Manager
+	warmer       *prewarm.Warmer
 	archiver     *archive.Archiver
 	rewinder     *rewind.Rewinder
 	cloner       *clone.Cloner
@@ -72,7 +74,10 @@ type Server struct {
 	syncVerifiedPID int // PID of the postmaster under which a commit was seen waiting for a standby
 }
 
-var _ postgres.Controller = (*Server)(nil)
+var (
+	_ postgres.Controller = (*Server)(nil)
+	_ postgres.Prewarmer  = (*Server)(nil)
+)
 
 // Open validates the configuration and the PostgreSQL programs, and returns a Server. It changes nothing, and the data
 // directory may be missing. It runs "postgres --version" and returns within seconds. Errors name the Config field and

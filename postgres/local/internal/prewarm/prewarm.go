@@ -1,0 +1,69 @@
+// Package prewarm loads the primary's hot pages into the shared buffers of a standby, without installing an extension.
+//
+// It needs two C functions of the contrib libraries: pg_buffercache_pages to list pages, and pg_prewarm to load them. A
+// standby cannot create functions, so the primary creates them as temporary functions. Their catalog rows replicate, and
+// a superuser on the standby can call them by their qualified names. pg_dump ignores them, and they are dropped with
+// their session. Only a crash leaves them behind; see Warmer.CleanUp.
+package prewarm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+)
+
+// Warmer implements postgres.Prewarmer. It is safe for concurrent use.
+type Warmer struct {
+	client   *pgclient.Client
+	database string // the agent's database, which gets the listing function
+
+	// functionsSem is held while this Warmer has temporary functions, so that they are never taken for leftovers.
+	functionsSem chan struct{}
+}
+
+// New returns a Warmer. database is the one that the agent connects to. New does no I/O.
+func New(client *pgclient.Client, database string) *Warmer {
+	return &Warmer{client: client, database: database, functionsSem: make(chan struct{}, 1)}
+}
+
+// connect opens a superuser session in a database of the local server.
+func (w *Warmer) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	conn, err := w.client.ConnectLocalWithoutFallback(ctx, database, map[string]string{
+		// A promotion spares the sessions named pgregent when it terminates those that block replay.
+		"application_name": "pgregent prewarm",
+		// The temporary functions must not fire event triggers, which audit or replicate DDL.
+		"session_replication_role": "replica",
+		"lock_timeout":             "100",
+		"jit":                      "off",
+		"work_mem":                 "32MB",
+	})
+	if err != nil {
+		return nil, fmt.Errorf("connect to database %q: %w", database, err)
+	}
+	return conn, nil
+}
+
+// listDatabases returns the names of the databases that accept connections, by OID. It omits templates, because a
+// session in one makes CREATE DATABASE fail.
+func listDatabases(ctx context.Context, conn *pgconn.PgConn) (map[uint32]string, error) {
+	names := map[uint32]string{}
+	const sql = "SELECT oid, datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate"
+	result := conn.ExecParams(ctx, sql, nil, nil, nil, []int16{1, 0}).Read()
+	for _, row := range result.Rows {
+		names[byteOrder.Uint32(row[0])] = string(row[1])
+	}
+	return names, result.Err
+}
+
+// sqlState returns the SQLSTATE of err, or "" if it does not come from the server.
+func sqlState(err error) string {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) {
+		return pgErr.Code
+	}
+	return ""
+}

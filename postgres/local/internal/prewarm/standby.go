@@ -1,0 +1,224 @@
+package prewarm
+
+import (
+	"context"
+	"fmt"
+	"math/bits"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+const (
+	// usableBuffersPercent is the share of the shared buffers that loaded pages may occupy. Beyond it, the last pages
+	// would evict the first ones, which are the most used.
+	usableBuffersPercent = 98
+	// batchDuration is the target duration of one statement. Its snapshot and lock can delay replay that long.
+	batchDuration = 25 * time.Millisecond
+	minBatchPages = 64
+	maxBatchPages = 4096
+	// throttleFactor is the pause after a throttled statement, as a multiple of its duration.
+	throttleFactor = 4
+)
+
+// LoadPages implements postgres.Prewarmer.
+func (w *Warmer) LoadPages(ctx context.Context, data []byte, options postgres.LoadOptions) (postgres.Warmth, error) {
+	deadline := time.Now().Add(options.Duration)
+	set, err := decodeHotSet(data)
+	if err != nil {
+		return postgres.Warmth{}, err
+	}
+	conn, err := w.connect(ctx, w.database)
+	if err != nil {
+		return postgres.Warmth{}, err
+	}
+	defer pgsql.Close(conn)
+	if err := awaitReplay(ctx, conn, set.ReadyAt, deadline); err != nil {
+		return postgres.Warmth{}, err
+	}
+	if err := w.load(ctx, conn, set.extents, deadline, options.Throttled); err != nil {
+		return postgres.Warmth{}, err
+	}
+	resident, err := w.countResident(ctx, conn, set.extents)
+	if err != nil {
+		return postgres.Warmth{}, fmt.Errorf("count the loaded pages: %w", err)
+	}
+	return postgres.Warmth{HotPages: set.HotPages, ResidentPages: resident}, nil
+}
+
+// load loads as many of the extents as fit, until the deadline. conn is a session in the agent's database.
+func (w *Warmer) load(ctx context.Context, conn *pgconn.PgConn, extents []extent, deadline time.Time, throttled bool) error {
+	databases, err := listDatabases(ctx, conn)
+	if err != nil {
+		return err
+	}
+	buffers, err := queryInt(ctx, conn, "SELECT setting FROM pg_settings WHERE name = 'shared_buffers'")
+	if err != nil {
+		return err
+	}
+	extents = extents[:countFitting(extents, buffers*usableBuffersPercent/100)]
+
+	sessions := map[uint32]*pgconn.PgConn{} // by database
+	defer func() {
+		for _, session := range sessions {
+			pgsql.Close(session)
+		}
+	}()
+	for batchPages := int64(minBatchPages); len(extents) > 0 && time.Now().Before(deadline); {
+		batch := nextBatch(extents, batchPages)
+		oid := batch[0].Database
+		if databases[oid] == "" { // It has been dropped.
+			extents = extents[len(batch):]
+			continue
+		}
+		if sessions[oid] == nil {
+			if sessions[oid], err = w.connectForLoading(ctx, databases[oid]); err != nil {
+				return err
+			}
+		}
+		began := time.Now()
+		done, err := loadBatch(ctx, sessions[oid], batch)
+		if err != nil {
+			return err
+		}
+		if done {
+			extents = extents[len(batch):]
+		}
+		took := time.Since(began)
+		// The next batch may have to be read from disk although this one was cached, so the size grows gradually.
+		fitting := countPages(batch) * int64(batchDuration) / int64(took+1)
+		batchPages = max(minBatchPages, min(fitting, 2*batchPages, maxBatchPages))
+		if throttled {
+			if err := op.Sleep(ctx, throttleFactor*took); err != nil {
+				return err
+			}
+		}
+		if err := yieldToReplay(ctx, conn, deadline); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func countPages(extents []extent) (pages int64) {
+	for _, e := range extents {
+		pages += e.count()
+	}
+	return pages
+}
+
+// countFitting returns how many of the first extents have at most limit pages together.
+func countFitting(extents []extent, limit int64) int {
+	for i, e := range extents {
+		if limit -= e.count(); limit < 0 {
+			return i
+		}
+	}
+	return len(extents)
+}
+
+// nextBatch returns the first extents that are in the same fork and have at most limit pages, which is at least 64.
+func nextBatch(extents []extent, limit int64) []extent {
+	for i, e := range extents {
+		if limit -= e.count(); limit < 0 || e.relationFork != extents[0].relationFork {
+			return extents[:i]
+		}
+	}
+	return extents
+}
+
+// loadBatchSQL loads ranges of blocks of one fork. Pass 0 starts asynchronous reads of all ranges. Each range is then
+// loaded five times, which gives its buffers the highest usage count: with a lower one, they would be evicted before
+// the standby's old pages. Resident pages need that protection too.
+//
+// Unlogged relations are empty on a standby, and a fork may be shorter than it was on the primary.
+const loadBatchSQL = `WITH rel AS MATERIALIZED (
+	SELECT oid, pg_relation_size(oid, $3) / current_setting('block_size')::int AS blocks FROM pg_class
+	WHERE oid = pg_filenode_relation($1, $2) AND relpersistence = 'p' AND pg_is_in_recovery())
+SELECT count(%s(oid, CASE pass WHEN 0 THEN 'prefetch' ELSE 'buffer' END, $3, first, last)) FROM (
+	SELECT oid, pass, first, least(last, blocks - 1) AS last
+	FROM rel, unnest($4::int8[], $5::int8[]) AS r(first, last), generate_series(0, 5) AS pass
+	WHERE first < blocks ORDER BY pass > 0, first) steps`
+
+const loadStatement = "load"
+
+// connectForLoading opens a session in which loadBatch can run.
+func (w *Warmer) connectForLoading(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	conn, err := w.connect(ctx, database)
+	if err != nil {
+		return nil, err
+	}
+	name, err := loadFunction.require(ctx, conn)
+	if err == nil {
+		_, err = conn.Prepare(ctx, loadStatement, fmt.Sprintf(loadBatchSQL, name), nil)
+	}
+	if err == nil {
+		err = pgsql.Exec(ctx, conn, "SET statement_timeout = "+strconv.FormatInt(maxReplayDelay.Milliseconds(), 10))
+	}
+	if err != nil {
+		pgsql.Close(conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// loadBatch loads extents of one fork, or skips them if the relation is locked or has changed. done is false if the
+// statement was canceled in favor of replay. The pages that it has read stay, so a repetition gets further.
+func loadBatch(ctx context.Context, conn *pgconn.PgConn, batch []extent) (done bool, err error) {
+	var firsts, lasts []string
+	for _, e := range batch {
+		for first, last := range e.ranges() {
+			firsts = append(firsts, strconv.FormatInt(first, 10))
+			lasts = append(lasts, strconv.FormatInt(last, 10))
+		}
+	}
+	fork := batch[0].relationFork
+	err = conn.ExecPrepared(ctx, loadStatement, [][]byte{
+		fmt.Append(nil, fork.Tablespace),
+		fmt.Append(nil, fork.Filenode),
+		[]byte(forkNames[fork.Fork]),
+		[]byte("{" + strings.Join(firsts, ",") + "}"),
+		[]byte("{" + strings.Join(lasts, ",") + "}"),
+	}, nil, nil).Read().Err
+	switch sqlState(err) {
+	case "57014", "40001", "40P01": // statement_timeout, or a recovery conflict
+		return false, nil
+	case "55P03", "22023", "42P01", "XX000": // lock_timeout, or truncated or dropped
+		return true, nil
+	}
+	return true, loadFunction.explainMissingLibrary(err)
+}
+
+// countResident returns how many pages of the extents are in the shared buffers.
+func (w *Warmer) countResident(ctx context.Context, conn *pgconn.PgConn, extents []extent) (resident int64, err error) {
+	name, err := listFunction.require(ctx, conn)
+	if err != nil {
+		return 0, err
+	}
+	hot := make(map[extentID]uint64, len(extents))
+	for _, e := range extents {
+		hot[e.extentID] = e.Pages
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go w.cancelIfReplayWaits(ctx, cancel)
+	err = listBuffers(ctx, conn, name, func(e extent) { resident += int64(bits.OnesCount64(e.Pages & hot[e.extentID])) })
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return resident, err
+}
+
+func queryInt(ctx context.Context, conn *pgconn.PgConn, sql string) (int64, error) {
+	text, err := pgsql.QueryText(ctx, conn, sql)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(text, 10, 64)
+}
