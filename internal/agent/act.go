@@ -126,6 +126,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 
 // startTask starts the background task for a long-running action.
 func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) error {
+	n.cancelPrewarming()
 	switch a := a.(type) {
 	case policy.Initdb:
 		n.tasks.start(ctx, policy.TaskInitdb, "", n.initdb)

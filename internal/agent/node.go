@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/prewarm"
 	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/api"
@@ -73,6 +74,10 @@ type Node struct {
 	walAvailability *replication.WALAvailability
 	replay          *replication.Replay
 	failsafe        *failsafe.Mode
+
+	// Prewarming.
+	pageSender *prewarm.Sender
+	pageLoader *prewarm.Loader
 
 	// Work in progress and requests of operators.
 	tasks         *tasks
@@ -138,6 +143,9 @@ func NewOn(c Config, deps Deps) *Node {
 	n.replay = replication.NewReplay(env, n.store, n.config, n.postgres, n.server)
 	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, deps.Votes,
 		n.publisher.notifyLeaseDeadline)
+
+	n.pageSender = prewarm.NewSender(env, n.store, n.config, n.postgres, n.server, deps.Peers)
+	n.pageLoader = prewarm.NewLoader(env, n.store, n.config, n.postgres, n.server)
 
 	n.tasks = newTasks(env, n.config, n.server, n.guard, n.tracer)
 	n.preparer = newPreparer(env)

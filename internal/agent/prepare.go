@@ -62,6 +62,8 @@ func (n *Node) prepareCandidate(ctx context.Context, p *preparation, candidate c
 	if err := n.server.AwaitCandidateCatchUp(ctx, candidate.Name, p.setStep); err != nil {
 		return err
 	}
+	p.setStep("prewarming the candidate")
+	n.prewarmCandidate(ctx, candidate)
 	return ctx.Err()
 }
 

@@ -179,9 +179,11 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	if n.server.Data == postgres.DataReady { // Do not write into a directory that is about to be initialized.
 		n.config.SaveDynamicFile(ctx)
 	}
-	if _, isLeader := n.lease.LatestEpoch(); isLeader {
+	_, isLeader := n.lease.LatestEpoch()
+	if isLeader {
 		n.server.CheckpointAfterPromotion(ctx)
 	}
+	n.pageSender.Reconcile(ctx, isLeader)
 	n.replay.UnblockStreaming(ctx)
 	n.replay.ReportPausedReplay()
 	n.formerRemote.Reconcile(ctx)

@@ -62,6 +62,8 @@ type MemberOverview struct {
 	Lag      *int64       `json:"lag,omitempty"` // bytes not yet received; nil if unknown or for the leader
 	// ReplicationState is the state of a reachable standby, such as "streaming". It is empty if the member reports none.
 	ReplicationState string `json:"replication_state,omitempty"`
+	// Warmth describes a standby's shared buffers. It is nil if it is unknown.
+	Warmth *Warmth `json:"warmth,omitempty"`
 	// Upstream is the member that reports streaming WAL to this one. It is empty if no reachable member does.
 	Upstream string `json:"upstream,omitempty"`
 	// LeaseLeft is the number of seconds for which the leader may keep running without a renewal. It is 0 for other

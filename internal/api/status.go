@@ -76,6 +76,8 @@ type PgregentStatus struct {
 	Archived wal.LSN            `json:"archived,omitempty"` // the leader has archived all WAL before it; 0 without an archive
 	Fence    Fence              `json:"fence"`
 	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil if failsafe mode is off
+	// Warmth is nil unless this member is a standby that has recently loaded the primary's hot pages.
+	Warmth *Warmth `json:"warmth,omitempty"`
 	// LeaderLastSeen is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
 	// failsafe grant request. It is zero if there was none or this node is the leader.
 	LeaderLastSeen time.Time `json:"leader_last_seen,omitzero"`

@@ -326,6 +326,8 @@ type Dynamic struct {
 	FailsafeMode                bool
 	EarlyFailover               bool
 	CrashFailoverThreshold      int64 // bytes; negative means that a crashed primary always recovers in place
+	Prewarm                     PrewarmMode
+	PrewarmTimeout              time.Duration
 	CheckTimeline               bool
 	Pause                       bool
 	MemberSlotsTTL              time.Duration

@@ -45,6 +45,7 @@ func ParseDynamic(raw map[string]any) Dynamic {
 		SynchronousModeStrict: p.boolSetting("synchronous_mode_strict"),
 		FailsafeMode:          p.boolSetting("failsafe_mode"),
 		EarlyFailover:         raw["early_failover"] == nil || p.boolSetting("early_failover"),
+		PrewarmTimeout:        p.timeoutSetting(30, "prewarm_timeout"),
 		CheckTimeline:         p.boolSetting("check_timeline"),
 		Pause:                 p.boolSetting("pause"),
 		MemberSlotsTTL:        p.memberSlotsTTL(),
@@ -53,6 +54,7 @@ func ParseDynamic(raw map[string]any) Dynamic {
 	d.Slots, d.IgnoreSlots = p.permanentSlots()
 	d.IgnoreSlots = append(d.IgnoreSlots, p.ignoredSlots()...)
 	d.SynchronousMode = p.synchronousMode()
+	d.Prewarm, _ = parsePrewarmMode(raw["prewarm"])
 	section, _ := raw["standby_cluster"].(map[string]any)
 	if d.Remote, d.StandbyCluster = parseRemote(section); d.StandbyCluster {
 		d.SynchronousMode = ""

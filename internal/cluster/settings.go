@@ -13,6 +13,7 @@ const (
 	TypeDuration        SettingType = "duration" // seconds, or a number with a PostgreSQL unit
 	TypeBool            SettingType = "bool"     // on, true, yes, 1 or their opposites, ignoring case
 	TypeSynchronousMode SettingType = "bool or quorum"
+	TypePrewarmMode     SettingType = "off, switchover or continuous"
 	TypeText            SettingType = "text"
 	TypeMapping         SettingType = "mapping"    // a mapping with arbitrary values
 	TypeParameters      SettingType = "parameters" // a mapping of PostgreSQL parameters to scalars
@@ -65,6 +66,11 @@ func Settings() []Setting {
 		{"crash_failover_threshold", TypeBytes, "134217728", false,
 			"When the primary crashes, a standby that has every acknowledged commit takes over if it has at least this " +
 				"much less WAL to replay than crash recovery. -1 always recovers in place."},
+		{"prewarm", TypePrewarmMode, "switchover", false,
+			"When standbys load the primary's hot pages into their shared buffers. With switchover, the candidate does " +
+				"before a switchover. With continuous, the standbys that a failover can promote also do about once a minute."},
+		{"prewarm_timeout", TypeSeconds, "30", false,
+			"How long the candidate of a switchover may spend loading pages. The primary accepts writes meanwhile."},
 		{"check_timeline", TypeBool, "off", false,
 			"Has no effect. Timelines are always compared, including the promotion that created each."},
 		{"pause", TypeBool, "off", false, "Maintenance mode. PostgreSQL is not promoted, fenced or started, except " +

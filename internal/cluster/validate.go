@@ -169,6 +169,10 @@ func (t SettingType) expectationIfInvalid(name string, v any) string {
 		if _, ok := ParseBoolStrict(v); !ok && !strings.EqualFold(pythonStr(v), "quorum") {
 			return "on, off or quorum"
 		}
+	case TypePrewarmMode:
+		if _, ok := parsePrewarmMode(v); !ok {
+			return string(TypePrewarmMode)
+		}
 	case TypeText:
 		if !isText {
 			return "a string"

@@ -20,6 +20,11 @@ func badRequest(format string, args ...any) *textResponse {
 // readBody reads the request body, which must have a Content-Length of at most maxRequestSize. It returns nil for a
 // missing optional body.
 func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
+	return x.readBodyUpTo(maxRequestSize, optional)
+}
+
+// readBodyUpTo is like readBody with another size limit, in bytes.
+func (x *exchange) readBodyUpTo(limit int64, optional bool) ([]byte, *textResponse) {
 	switch n := x.req.ContentLength; {
 	case n < 0 || n == 0 && x.req.Header.Get("Content-Length") == "" && !optional:
 		return nil, &textResponse{http.StatusLengthRequired,
@@ -28,8 +33,8 @@ func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
 		return nil, nil
 	case n == 0:
 		return nil, badRequest("request body is missing; send a JSON object")
-	case n > maxRequestSize:
-		return nil, &textResponse{http.StatusRequestEntityTooLarge, "request body exceeds 64 kB"}
+	case n > limit:
+		return nil, &textResponse{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body exceeds %d kB", limit>>10)}
 	}
 	b, err := io.ReadAll(io.LimitReader(x.req.Body, x.req.ContentLength))
 	if err != nil {

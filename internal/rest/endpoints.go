@@ -3,6 +3,8 @@ package rest
 import (
 	"net/http"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/api"
 )
 
 // Endpoint describes one endpoint of the REST API. The same table drives request routing and the reference
@@ -176,6 +178,8 @@ func memberEndpoints() []Endpoint {
 			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).postGrantOrVote),
 		e("/pgregent/vote", "Used by a candidate to request a failsafe vote.", "version, scope, from, to, epoch, counter",
 			"200 409", true, (*API).postGrantOrVote),
+		e(api.PrewarmPath, "Used by the leader to have a standby load the primary's hot pages.",
+			"scope, leader, seconds, throttled, pages", "200 503", true, (*API).postPrewarm),
 	}
 }
 

@@ -35,6 +35,9 @@ func pgregentMetrics() []Metric {
 			func(r *Report) bool { return r.Ineligible != "" }),
 		gauge("pgregent_problems", "Number of problems that this member reports in pgregent list and GET /patroni.",
 			func(r *Report) float64 { return float64(len(r.Problems)) }),
+		gauge("pgregent_cache_warmth_ratio",
+			"Fraction of the primary's hot pages that were in this standby's shared buffers after it last loaded them. Absent if unknown.",
+			func(r *Report) float64 { return r.Warmth.Ratio() }).onlyWhen(func(r *Report) bool { return r.Warmth != nil }),
 		gauge("go_goroutines", "Number of goroutines in the process.",
 			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
 	}, fenceMetrics(), commitMetrics(), diskMetrics(), certificateMetrics(), counterMetrics(), histogramMetrics(), dcsMetrics())

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 // Node is the node that a handler serves. All methods are safe for concurrent use.
@@ -32,6 +33,8 @@ type Node interface {
 	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The messages
 	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
 	Reload(ctx context.Context) (messages []string, err error)
+	// Prewarm loads the leader's hot pages on a standby, and returns when they are loaded or ctx is done.
+	Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error)
 	// Overview returns a summary of the cluster. It is computed at most once per second.
 	Overview(ctx context.Context) (Overview, error)
 	// Decisions returns the latest decision records, oldest first.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
@@ -141,6 +142,13 @@ func (n *fakeNode) Grant(q lease.GrantRequest) lease.VoterResponse {
 func (n *fakeNode) Vote(q lease.VoteRequest) lease.VoterResponse {
 	n.votes = append(n.votes, q)
 	return n.voterResponse
+}
+
+func (n *fakeNode) Prewarm(_ context.Context, q api.PrewarmRequest) (postgres.Warmth, error) {
+	if q.Leader != "a" {
+		return postgres.Warmth{}, errors.New("not the leader")
+	}
+	return postgres.Warmth{HotPages: int64(len(q.Pages))}, nil
 }
 
 func (n *fakeNode) Accept(leader string) (wal.LSN, error) {

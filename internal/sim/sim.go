@@ -23,6 +23,8 @@ type Options struct {
 	// Failsafe enables failsafe mode and its faults in every seed, instead of in a third of them.
 	Failsafe   bool
 	NoFailsafe bool // disable failsafe mode in every seed
+	// Prewarm gives the servers hot pages, which take from milliseconds to an hour to load.
+	Prewarm bool
 	// Synchronous holds synchronous replication settings, in the syntax of the cluster command.
 	Synchronous string
 	// CheckReports compares the members' incident reports at the end of the run with what actually happened. Tamper, if not
@@ -61,6 +63,12 @@ func Run(seed uint64, o Options) Result {
 	g.runCommand("%s", strings.TrimSpace(p.clusterCommand+" "+o.Synchronous))
 	if o.Duplicate {
 		g.runCommand("duplicate z %s", pickRandom(r, p.nodeNames...))
+	}
+	if o.Prewarm {
+		g.runCommand("set prewarm=%s", pickRandom(r, "switchover", "continuous"))
+		for _, name := range p.nodeNames {
+			g.runCommand("prewarm-time %s %v", name, pickRandom(r, 50*time.Millisecond, 5*time.Second, time.Hour))
+		}
 	}
 	if g.err == nil {
 		g.runSchedule()

@@ -45,6 +45,12 @@ func TestSlowCheckpoints(t *testing.T) {
 	holds(t, count(t, 100, 5000), sim.Options{Focus: []string{"slow-checkpoint"}})
 }
 
+// TestPrewarm runs switchovers and failovers while standbys load pages slowly or hang.
+func TestPrewarm(t *testing.T) {
+	o := sim.Options{Prewarm: true, Focus: []string{"switchover", "failover", "kill", "kill-postgres", "stop"}}
+	holds(t, count(t, 100, 5000), o)
+}
+
 // TestBrokenServers runs servers that fail to start or crash after each start, and are eventually fixed.
 func TestBrokenServers(t *testing.T) {
 	seeds := count(t, 200, 10_000)

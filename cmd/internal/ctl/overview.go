@@ -80,6 +80,23 @@ func (a *app) printGuarantees(o rest.Overview) {
 	}
 	a.printHeading("Cluster")
 	a.printClusterFacts(o)
+	a.printFact("Cache warmth", describeWarmth(o))
+}
+
+// describeWarmth lists how much of the primary's hot set each standby has in its shared buffers.
+func describeWarmth(o rest.Overview) string {
+	var all []string
+	for _, m := range o.Members {
+		switch {
+		case m.Name == o.Leader:
+		case m.Warmth == nil:
+			all = append(all, m.Name+" unknown")
+		default:
+			age := max(o.At.Sub(m.Warmth.MeasuredAt), 0).Round(time.Second)
+			all = append(all, fmt.Sprintf("%s %d%% (%v ago)", m.Name, int(100*m.Warmth.Ratio()), age))
+		}
+	}
+	return strings.Join(all, ", ")
 }
 
 // buildOverview queries all members and summarizes the cluster. If withEvents is set, it also fetches their event logs.

@@ -153,6 +153,7 @@ func (s *clusterView) memberOverview(m cluster.Member) api.MemberOverview {
 			if p.Progress != nil {
 				o.Task, o.Progress = p.Task, p.Progress
 			}
+			o.Warmth = p.Warmth
 			if p.DCSReadError != "" && !s.dcsDown {
 				unreachable := problem.Problem{
 					Code: problem.DCSUnreachable,

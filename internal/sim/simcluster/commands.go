@@ -58,6 +58,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"break-checkpoints": nodesCommand(func(n *Node) { n.checkpointPanics = true }),
 		"slow-checkpoints":  durationCommand(func(n *Node, d time.Duration) { n.checkpointSlowdown = d }),
 		"stall-checkpoint":  durationCommand(func(n *Node, d time.Duration) { n.checkpointerStalledUntil = n.w.now + d }),
+		"prewarm-time":      durationCommand((*Node).setPrewarmTime),
 		"slow-dcs":          durationCommand(func(n *Node, d time.Duration) { n.dcsDelay = d }),
 		"slow-wal":          durationCommand(func(n *Node, d time.Duration) { n.walDelay = d }),
 		"lose-reply":        nodesCommand(func(n *Node) { n.repliesToLose++ }),

@@ -432,6 +432,9 @@ func (n *Node) dataSize() uint64 { return cmp.Or(n.dataSizeMB, 1500) << 20 }
 
 func (c *controller) Promote(ctx context.Context) error {
 	c.a.checkYields("Controller.Promote")
+	if err := c.awaitPageLoads(ctx); err != nil {
+		return err
+	}
 	if err := c.finishReplay(ctx); err != nil {
 		return err
 	}

@@ -119,6 +119,7 @@
 //	block-replay a             a query blocks a's WAL replay until a promotion terminates it
 //	slow-replay a              a's replay falls behind; a promotion then replays 100 bytes per second
 //	hang-replay a              a's replay hangs, and so does a promotion, until PostgreSQL is restarted
+//	prewarm-time a 5s          a has hot pages as a primary, and takes that long to load them as a standby
 //	freeze-node a 5s           agent, guard and the whole server are frozen; the kernel's timer works
 //	busy a 2s                  a client's statement is in flight at a, and acknowledged in two seconds
 //	wipe a                     the data directory is lost

@@ -32,6 +32,7 @@ type agent struct {
 	guard        *guard            // the connected guard
 	onGuardEvent func(fence.Event) // receives the guard's events
 	onDCSChange  func(record bool) // receives DCS change notifications
+	loadingPages []context.Context // of all calls of LoadPages
 
 	lastReason             policy.Reason
 	cyclesThisSecond       int // HA cycles in the current simulated second, to detect busy loops
@@ -318,6 +319,9 @@ func (p peers) Events(ctx context.Context, url string, since time.Time, newest i
 // Post implements peers.Client.
 func (p peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
 	p.a.checkYields("Peers.Post")
+	if strings.HasSuffix(url, api.PrewarmPath) {
+		return p.postPrewarm(ctx, url, body)
+	}
 	err = p.call(ctx, url, func(to *Node) {
 		switch isGrant := strings.HasSuffix(url, "/pgregent/promise"); {
 		case strings.HasSuffix(url, "/failsafe"):

@@ -60,6 +60,7 @@ type Node struct {
 	parameterTooLow  bool // replay is paused because a parameter is lower than on the primary
 	checkpointPanics bool // every checkpoint crashes the server
 	replayFault      replayFault
+	prewarmTime      time.Duration // time to load the primary's hot pages; 0: the server has none to send
 
 	checkpointSlowdown       time.Duration // added to every checkpoint, including the shutdown checkpoint
 	checkpointerStalledUntil time.Duration // until then, no checkpoint makes progress

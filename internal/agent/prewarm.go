@@ -1,0 +1,42 @@
+package agent
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Prewarm loads the leader's hot pages into this standby's shared buffers, and returns the resulting warmth. It stops
+// when ctx is done, the leader changes, or a task such as a promotion starts.
+func (n *Node) Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error) {
+	return sched.Do(n.host, func() (postgres.Warmth, error) {
+		if n.tasks.Current != nil {
+			return postgres.Warmth{}, errors.New(n.taskName() + msgAlreadyInProgress)
+		}
+		return n.pageLoader.Load(ctx, q)
+	})
+}
+
+// prewarmCandidate warms the candidate of a requested switchover. No other handover waits for that: not a manual
+// failover, whose request names no leader, nor the handover of an agent that stops or a primary that is unhealthy.
+func (n *Node) prewarmCandidate(ctx context.Context, candidate cluster.Member) {
+	// The preparation fails at its own timeout, so prewarming must leave time for the checkpoints.
+	timeout := min(n.config.PrewarmTimeout, policy.PreparationTimeout/2)
+	n.pageSender.WarmCandidate(ctx, candidate, timeout, func() bool {
+		request := n.store.Failover
+		isSwitchover := request.Leader == n.cfg.Name && (request.Candidate == "" || request.Candidate == candidate.Name)
+		urgent := n.stopping || n.detaching || n.preferOtherLeaderReason() != ""
+		return isSwitchover && !urgent
+	})
+}
+
+// cancelPrewarming cancels the queries of prewarming, so that they cannot delay a task.
+func (n *Node) cancelPrewarming() {
+	n.pageSender.Cancel()
+	n.pageLoader.Cancel()
+}

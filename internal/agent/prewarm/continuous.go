@@ -1,0 +1,132 @@
+package prewarm
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+const (
+	// startDelay leaves the first moments of a new primary to its clients.
+	startDelay     = 10 * time.Second
+	cleanupTimeout = time.Minute
+	// roundTimeout limits one round of continuous prewarming. The next one continues where it ended, because it passes
+	// quickly over the resident pages.
+	roundTimeout = 2 * time.Minute
+	// minRoundInterval is the least time between two rounds. The interval is also at least listingCostFactor times the
+	// time that the primary took to list its pages, which limits its cost to 1 % of one core.
+	minRoundInterval  = time.Minute
+	listingCostFactor = 100
+)
+
+// Reconcile starts the background work of a primary when it is due: once the cleanup after a crash, and with prewarm:
+// continuous a round of prewarming. The HA loop calls it in every cycle in which no task runs.
+func (s *Sender) Reconcile(ctx context.Context, isLeader bool) {
+	if !s.server.Responding {
+		return
+	}
+	if !isLeader || s.server.Role != postgres.RolePrimary {
+		s.primaryStart = time.Time{}
+		return
+	}
+	if !s.primaryStart.Equal(s.server.PostmasterStart) {
+		s.primaryStart = s.server.PostmasterStart
+		s.cleanedUp = false
+		s.nextRoundAt = s.host.Now() + startDelay
+	}
+	switch {
+	case s.running || s.warmingCandidates > 0 || s.host.Now() < s.nextRoundAt:
+	case !s.cleanedUp:
+		s.cleanedUp = true
+		s.startInBackground(ctx, cleanupTimeout, func() bool { return true }, s.cleanUp)
+	case s.isContinuous() && len(s.successors()) > 0:
+		s.startInBackground(ctx, roundTimeout, s.isContinuous, s.runRound)
+	}
+}
+
+// Cancel cancels the background work in progress, if any. It does not wait.
+func (s *Sender) Cancel() {
+	if s.cancel != nil {
+		s.cancel()
+	}
+}
+
+func (s *Sender) isContinuous() bool {
+	return s.isEnabled() && s.config.Prewarm == cluster.PrewarmContinuous && !s.config.Pause
+}
+
+func (s *Sender) startInBackground(ctx context.Context, timeout time.Duration, holds func() bool, work func(context.Context)) {
+	ctx, cancel := withinWhile(ctx, s.host, timeout, holds)
+	s.running, s.cancel = true, cancel
+	s.host.Go(func() {
+		work(ctx)
+		cancel()
+		s.running = false
+	})
+}
+
+func (s *Sender) cleanUp(ctx context.Context) {
+	err := s.postgres.CleanUpPrewarm(ctx)
+	switch {
+	case errors.Is(ctx.Err(), context.Canceled):
+		s.cleanedUp = false
+	case err != nil:
+		s.log.Warn("failed to check for temporary functions left by prewarming", "error", err)
+	}
+}
+
+// successors returns the streaming standbys that a failover can promote. Which of them has the most WAL at that moment
+// cannot be predicted, and the primary's cost does not depend on their number.
+func (s *Sender) successors() (members []cluster.Member) {
+	for _, m := range s.store.Members {
+		mayLackCommits := s.config.SynchronousMode != "" && !s.store.Sync.IsVoter(m.Name)
+		if s.server.IsStreamingTo(m.Name) && !m.Tags.NoFailover() && !mayLackCommits {
+			members = append(members, m)
+		}
+	}
+	return members
+}
+
+// runRound lists the hot pages once and has all successors load them concurrently.
+func (s *Sender) runRound(ctx context.Context) {
+	began := s.host.Now()
+	pages, listErr := s.postgres.HotPages(ctx)
+	interval := max(minRoundInterval, listingCostFactor*(s.host.Now()-began))
+	if listErr != nil {
+		interval = minRoundInterval
+	}
+	pending := 0
+	for _, m := range s.successors() {
+		switch {
+		case m.Pgregent == "":
+			s.logRoundResult(ctx, m.Name, errPatroni)
+		case listErr != nil || len(pages) == 0:
+			s.logRoundResult(ctx, m.Name, listErr)
+		default:
+			pending++
+			s.host.Go(func() {
+				_, err := s.send(ctx, m, api.PrewarmRequest{Pages: pages, Throttled: true}, began+roundTimeout)
+				s.logRoundResult(ctx, m.Name, err)
+				pending--
+			})
+		}
+	}
+	s.host.Await(ctx, sched.NoTimeout, func() bool { return pending == 0 })
+	s.nextRoundAt = s.host.Now() + interval
+}
+
+// logRoundResult logs a failure unless the previous round had the same one or this one was canceled.
+func (s *Sender) logRoundResult(ctx context.Context, member string, err error) {
+	switch {
+	case err == nil:
+		delete(s.lastErrors, member)
+	case !errors.Is(ctx.Err(), context.Canceled) && err.Error() != s.lastErrors[member]:
+		s.lastErrors[member] = err.Error()
+		s.log.Warn("failed to prewarm a standby; will retry", "standby", member, "error", err)
+	}
+}

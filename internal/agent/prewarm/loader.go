@@ -1,0 +1,130 @@
+package prewarm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+const (
+	// loadingShare is the part of a request's time that is spent on loading. The rest is for counting the pages.
+	loadingShare = 0.85
+	// maxRequestDuration limits a request whose sender has disappeared.
+	maxRequestDuration = time.Hour
+	// warmthLifetime is how long a measurement is reported.
+	warmthLifetime = 5 * time.Minute
+)
+
+// Loader loads the leader's hot pages on a standby.
+type Loader struct {
+	self     component.Identity
+	host     sched.Host
+	inbox    *component.Inbox
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+
+	cancel context.CancelFunc // cancels the latest request; nil before the first one
+	last   *measurement       // nil if there is none
+}
+
+// measurement is a warmth with the circumstances under which it is valid.
+type measurement struct {
+	api.Warmth
+	at              time.Duration
+	leader          string
+	postmasterStart time.Time
+}
+
+// NewLoader returns a Loader whose warmth is unknown.
+func NewLoader(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server) *Loader {
+	return &Loader{
+		self:     env.Self,
+		host:     env.Host,
+		inbox:    env.Inbox,
+		store:    store,
+		config:   config,
+		postgres: pg,
+		server:   server,
+	}
+}
+
+// Load serves a request of the leader, in place of any earlier one. It stops when this member is no longer a standby
+// of that leader.
+func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error) {
+	switch {
+	case l.config.Prewarm == cluster.PrewarmOff:
+		return postgres.Warmth{}, errors.New("prewarm is off")
+	case q.Scope != l.self.Scope || !l.isStandbyOf(q.Leader):
+		return postgres.Warmth{}, fmt.Errorf("%s is not a running standby of the sender", l.self.Name)
+	}
+	l.Cancel()
+	seconds := min(q.Seconds, maxRequestDuration.Seconds())
+	ctx, cancel := withinWhile(ctx, l.host, time.Duration(seconds*float64(time.Second)), func() bool {
+		return l.isStandbyOf(q.Leader) && !l.inbox.Closed()
+	})
+	defer cancel()
+	l.cancel = cancel
+	postmasterStart := l.server.PostmasterStart
+	warmth, err := l.postgres.LoadPages(ctx, q.Pages, postgres.LoadOptions{
+		Duration:  time.Duration(loadingShare * seconds * float64(time.Second)),
+		Throttled: q.Throttled,
+	})
+	if err != nil {
+		return postgres.Warmth{}, err
+	}
+	l.last = &measurement{
+		Warmth:          api.Warmth{Warmth: warmth, MeasuredAt: l.host.Date()},
+		at:              l.host.Now(),
+		leader:          q.Leader,
+		postmasterStart: postmasterStart,
+	}
+	return warmth, nil
+}
+
+func (l *Loader) isStandbyOf(leader string) bool {
+	return leader != "" && l.store.Leader.Name == leader && l.server.Role == postgres.RoleReplica
+}
+
+// Cancel cancels the request in progress, if any. It does not wait.
+func (l *Loader) Cancel() {
+	if l.cancel != nil {
+		l.cancel()
+	}
+}
+
+// Warmth returns the latest measurement. It returns nil if there is none, if it is too old, or if it was made for
+// another leader or before a restart of PostgreSQL.
+func (l *Loader) Warmth() *api.Warmth {
+	m := l.last
+	if m == nil || l.host.Now()-m.at > warmthLifetime {
+		return nil
+	}
+	if !l.isStandbyOf(m.leader) || !l.server.PostmasterStart.Equal(m.postmasterStart) {
+		return nil
+	}
+	return &m.Warmth
+}
+
+// withinWhile is like Host.Within, but the context also ends as soon as holds returns false.
+func withinWhile(ctx context.Context, host sched.Host, timeout time.Duration, holds func() bool) (context.Context, context.CancelFunc) {
+	ctx, cancel := host.Within(ctx, timeout)
+	host.Go(func() {
+		if host.Await(ctx, sched.NoTimeout, func() bool { return !holds() }) {
+			cancel()
+		}
+	})
+	return ctx, cancel
+}

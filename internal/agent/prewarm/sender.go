@@ -1,0 +1,144 @@
+package prewarm
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Sender sends the primary's hot pages to standbys.
+type Sender struct {
+	self     component.Identity
+	host     sched.Host
+	log      *slog.Logger
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	client   peers.Client
+
+	warmingCandidates int // calls of WarmCandidate in progress, which replace the background work
+
+	// The next fields belong to the background work; see Reconcile.
+	primaryStart time.Time          // of the primary that they refer to; zero on a standby
+	cleanedUp    bool               // CleanUpPrewarm has been called on that primary
+	nextRoundAt  time.Duration      // earliest start of the next round
+	running      bool               // a round or the cleanup is in progress
+	cancel       context.CancelFunc // cancels it; nil before the first one
+	lastErrors   map[string]string  // the logged error of the last round, by member
+}
+
+// NewSender returns an idle Sender.
+func NewSender(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, client peers.Client) *Sender {
+	return &Sender{
+		self:       env.Self,
+		host:       env.Host,
+		log:        env.Log,
+		store:      store,
+		config:     config,
+		postgres:   pg,
+		server:     server,
+		client:     client,
+		lastErrors: map[string]string{},
+	}
+}
+
+// WarmCandidate has the candidate of a switchover load the hot pages, and logs the result. It returns after
+// timeout at the latest, and as soon as wanted returns false, the primary fails or the candidate disconnects.
+func (s *Sender) WarmCandidate(ctx context.Context, candidate cluster.Member, timeout time.Duration, wanted func() bool) {
+	proceed := func() bool { return s.isEnabled() && s.server.IsStreamingTo(candidate.Name) && wanted() }
+	if timeout <= 0 || !proceed() {
+		return
+	}
+	s.Cancel()
+	s.warmingCandidates++
+	defer func() { s.warmingCandidates-- }()
+	began := s.host.Now()
+	ctx, cancel := withinWhile(ctx, s.host, timeout, proceed)
+	defer cancel()
+	warmth, err := s.warm(ctx, candidate, began+timeout)
+	took := (s.host.Now() - began).Round(time.Millisecond)
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
+		s.log.Info("switchover continues without prewarming", "candidate", candidate.Name, "cause", err)
+	case err != nil:
+		s.log.Warn("failed to prewarm the candidate; switchover continues", "candidate", candidate.Name,
+			"duration", took, "error", explainEnd(ctx, err))
+	case warmth.HotPages > 0:
+		s.log.Info("prewarmed the candidate", "candidate", candidate.Name, "hot_pages", warmth.HotPages,
+			"resident_pages", warmth.ResidentPages, "duration", took)
+	}
+}
+
+// explainEnd replaces an error that only repeats that the context of a switchover's prewarming has ended.
+func explainEnd(ctx context.Context, err error) error {
+	switch {
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return errors.New("prewarm_timeout expired")
+	case ctx.Err() != nil:
+		return errors.New("canceled because the request, the primary or the candidate has changed")
+	}
+	return err
+}
+
+// isEnabled reports whether prewarming is on and the local server is a primary that responds.
+func (s *Sender) isEnabled() bool {
+	return s.config.Prewarm != cluster.PrewarmOff && s.server.Responding && s.server.Role == postgres.RolePrimary
+}
+
+// warm lists the hot pages and has one member load them at full speed. The result is zero if there are none.
+func (s *Sender) warm(ctx context.Context, m cluster.Member, deadline time.Duration) (postgres.Warmth, error) {
+	if m.Pgregent == "" {
+		return postgres.Warmth{}, errPatroni
+	}
+	pages, err := s.postgres.HotPages(ctx)
+	if err != nil || len(pages) == 0 {
+		return postgres.Warmth{}, err
+	}
+	return s.send(ctx, m, api.PrewarmRequest{Pages: pages}, deadline)
+}
+
+var errPatroni = fmt.Errorf("%w: the member runs Patroni, which cannot load pages", errors.ErrUnsupported)
+
+// send posts a request to a member and waits for its response, which is due at the deadline.
+func (s *Sender) send(ctx context.Context, m cluster.Member, q api.PrewarmRequest, deadline time.Duration) (postgres.Warmth, error) {
+	url, err := api.EndpointURL(m.APIURL, api.PrewarmPath)
+	if err != nil {
+		return postgres.Warmth{}, err
+	}
+	q.Scope = s.self.Scope
+	q.Leader = s.self.Name
+	q.Seconds = (deadline - s.host.Now()).Seconds()
+	// Encoding several megabytes must not stall the other activities.
+	body, err := sched.Call(s.host, func() ([]byte, error) { return json.Marshal(q) })
+	if err != nil {
+		return postgres.Warmth{}, err
+	}
+	text, code, err := s.client.Post(ctx, url, body)
+	var warmth postgres.Warmth
+	switch {
+	case err != nil:
+	case code == http.StatusNotImplemented:
+		err = fmt.Errorf("%w: the member runs a version of pgregent that cannot load pages", errors.ErrUnsupported)
+	case code != http.StatusOK:
+		err = fmt.Errorf("%s responded with status %d: %.500s", m.Name, code, component.OneLine(text))
+	default:
+		err = json.Unmarshal([]byte(text), &warmth)
+	}
+	return warmth, err
+}

@@ -1,0 +1,86 @@
+package simcluster
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// modelHotPages is the size of a primary's hot set.
+const modelHotPages = 1000
+
+// setPrewarmTime gives the node's server a hot set, and sets how long it takes to load another server's.
+func (n *Node) setPrewarmTime(d time.Duration) { n.prewarmTime = d }
+
+// HotPages returns no pages unless the scenario has set a prewarm time.
+func (c *controller) HotPages(context.Context) ([]byte, error) {
+	c.a.checkYields("Controller.HotPages")
+	if c.n.prewarmTime == 0 {
+		return nil, nil
+	}
+	return []byte(c.n.name), nil
+}
+
+// LoadPages ignores its time limit, as a server whose storage hangs would.
+func (c *controller) LoadPages(ctx context.Context, _ []byte, _ postgres.LoadOptions) (postgres.Warmth, error) {
+	c.a.checkYields("Controller.LoadPages")
+	n := c.n
+	n.w.logf(n, "postgres: loading the hot pages")
+	c.a.loadingPages = append(c.a.loadingPages, ctx)
+	if err := c.a.host.sleep(ctx, n.prewarmTime); err != nil {
+		n.w.logf(n, "postgres: loading the hot pages is canceled")
+		return postgres.Warmth{}, err
+	}
+	n.w.logf(n, "postgres: the hot pages are loaded")
+	return postgres.Warmth{HotPages: modelHotPages, ResidentPages: modelHotPages}, nil
+}
+
+func (c *controller) CleanUpPrewarm(context.Context) error {
+	c.a.checkYields("Controller.CleanUpPrewarm")
+	return nil
+}
+
+// awaitPageLoads delays a promotion until every LoadPages has been canceled or has finished, as their queries would.
+func (c *controller) awaitPageLoads(ctx context.Context) error {
+	for _, load := range c.a.loadingPages {
+		if !c.a.host.block(ctx, sched.NoTimeout, func() bool { return load.Err() != nil }) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// postPrewarm simulates POST /prewarm. Unlike the other requests it blocks, so it runs as an activity of the receiver.
+// The receiver does not notice that the sender has given up.
+func (p peers) postPrewarm(ctx context.Context, url string, body []byte) (text string, code int, err error) {
+	var q api.PrewarmRequest
+	if err := json.Unmarshal(body, &q); err != nil {
+		return "", 0, err
+	}
+	w := p.a.w
+	err = p.a.host.awaitResponse(ctx, func(responded func()) {
+		p.a.sendToPeer(url, 0, func(to *Node) {
+			receiver := to.agent
+			if receiver.node == nil {
+				return
+			}
+			receiver.host.Go(func() {
+				warmth, err := receiver.node.Prewarm(context.Background(), q)
+				response, _ := json.Marshal(warmth)
+				text, code = string(response), http.StatusOK
+				if err != nil {
+					text, code = err.Error(), http.StatusServiceUnavailable
+				}
+				if w.canReach(p.a.n, to) {
+					p.a.postAfter(w.networkDelay(), responded)
+				}
+			})
+		}, func() {})
+	})
+	return text, code, err
+}
