@@ -64,5 +64,11 @@ func (n *Node) measureWALEnd(ctx context.Context, a policy.FindWALEnd) error {
 	if err != nil {
 		return err
 	}
-	return n.inbox.RunInLoop(ctx, func() error { n.lineage.SetWALEnd(end); return nil })
+	return n.inbox.RunInLoop(ctx, func() error {
+		n.lineage.SetWALEnd(end)
+		if a.TailOnly {
+			n.lineage.MarkWALEndFromTail()
+		}
+		return nil
+	})
 }

@@ -93,6 +93,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	}
 	v.LockedOut = s.LockedOut
 	v.Redo = s.Control.Redo
+	v.EndFromTail = n.lineage.WALEndIsFromTail()
 	v.ReplayingLocalWAL = s.Responding && s.Reading
 	v.Rollback = n.rollback.View()
 	v.Crash = n.server.CrashView(now)

@@ -351,7 +351,9 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 		if e := v.Retries.lastAttempt(TaskFindWALEnd); e.Failures >= 3 {
 			return decideClone(v, c, name, "cannot find the end of the local WAL: "+e.Failed, false)
 		}
-		return startTaskUnlessBackingOff(v, TaskFindWALEnd, probeLeader(v, d, name, ""), FindWALEnd{})
+		// A position that is too high causes at worst a needless rewind, and recovery reads all of the WAL anyway.
+		find := FindWALEnd{TailOnly: v.Server.WasPrimary && !v.Server.CleanStop}
+		return startTaskUnlessBackingOff(v, TaskFindWALEnd, probeLeader(v, d, name, ""), find)
 	}
 	if ok, why := leaderTimelineKnown(v, name); !ok {
 		return probeLeader(v, d, name, why)

@@ -61,6 +61,8 @@ func skipLeaderRace(v View, r Reason, why string) Decision {
 // of the local WAL is known.
 func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 	d := Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval}
+	// The position that sufficed to rejoin another leader may be too high, and must not win an election.
+	endUnknown := v.Server.Branch.End.LSN == 0 || v.Server.EndFromTail && v.Lease.Holder != v.Self.Name
 	switch {
 	case v.Server.Data == DataReady && v.Server.Process == ProcessForeign:
 		d.Detail = "no leader; stopping a PostgreSQL server that was started outside pgregent"
@@ -68,7 +70,7 @@ func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 		return d, true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Restore.Prepared:
 		return startBackupRecovery(v, d), true
-	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Branch.End.LSN == 0:
+	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && endUnknown:
 		d.Detail = "no leader; finding the end of the local WAL"
 		return startTaskUnlessBackingOff(v, TaskFindWALEnd, d, FindWALEnd{}), true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && historyIncomplete(v) && whyDiverged(v) != "":

@@ -185,6 +185,8 @@ type Server struct {
 	// Branch describes the local WAL: its timeline history, end position and promotions. End is 0 if unknown, for
 	// example after a crash until the WAL has been read.
 	Branch cluster.Branch
+	// EndFromTail indicates that Branch.End of a stopped server was found with FindWALEnd.TailOnly.
+	EndFromTail bool
 	// WasPrimary reports whether pg_control was last written by a primary, and CleanStop whether the server was shut
 	// down cleanly.
 	WasPrimary, CleanStop bool

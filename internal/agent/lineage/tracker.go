@@ -24,6 +24,7 @@ type Tracker struct {
 
 	*persistentState              // the persistent part
 	walEnd           wal.Position // end of the WAL, measured on the stopped server; zero if unknown
+	walEndFromTail   bool         // only the last part of the WAL was read to find walEnd
 }
 
 // NewTracker returns a Tracker. Call Open before any other method.
@@ -66,7 +67,16 @@ func (p *Tracker) setFollowedRemote(to remoteAddress) {
 }
 
 // SetWALEnd records the end of the WAL. The zero position invalidates it.
-func (p *Tracker) SetWALEnd(end wal.Position) { p.walEnd = end }
+func (p *Tracker) SetWALEnd(end wal.Position) {
+	p.walEnd = end
+	p.walEndFromTail = false
+}
+
+// MarkWALEndFromTail records that only the last part of the WAL was read for the preceding SetWALEnd.
+func (p *Tracker) MarkWALEndFromTail() { p.walEndFromTail = true }
+
+// WALEndIsFromTail reports whether the end of the WAL is known only from its last part.
+func (p *Tracker) WALEndIsFromTail() bool { return p.walEndFromTail && p.walEnd.LSN != 0 }
 
 // RecordDataReplaced records that the data now comes from a server with the given promotions.
 func (p *Tracker) RecordDataReplaced(info []cluster.Promotion) error {

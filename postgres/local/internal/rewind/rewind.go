@@ -84,7 +84,7 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 		return fmt.Errorf("%w: %s has system identifier %s, but %s has %s", postgres.ErrSystemID, r.dir.Path,
 			c.SystemID, from.Name, line.SystemID)
 	}
-	end, err := r.wal.FindEndFromControl(ctx, c)
+	end, err := r.findWALEnd(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -113,6 +113,15 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 		return r.cloner.Replace(ctx, from, startStep("basebackup", progress))
 	}
 	return r.runRewind(ctx, from, c, progress)
+}
+
+// findWALEnd finds the end of the local WAL. For a crashed primary it reads only the last part, because crash recovery
+// reads all of it again. The result is never too low, so no divergence is missed.
+func (r *Rewinder) findWALEnd(ctx context.Context, c datadir.Control) (wal.Position, error) {
+	if c.State == postgres.ControlInProduction {
+		return r.wal.FindEndFromTail(ctx)
+	}
+	return r.wal.FindEndFromControl(ctx, c)
 }
 
 // prefersBaseBackup reports whether a base backup is allowed and possible in place of pg_rewind, and logs the choice.
