@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres"
+
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
@@ -14,6 +17,8 @@ const (
 	shortCheckpoint = 500 * time.Millisecond
 	// maxSlowCheckpoints is how many checkpoints may exceed the limit without being faster than their predecessors.
 	maxSlowCheckpoints = 2
+	// firstStandbyTimeout is how long the checkpoint after a promotion waits for a synchronous standby to reconnect.
+	firstStandbyTimeout = 5 * time.Second
 )
 
 // ErrSlowCheckpoints reports that repeated checkpoints do not become short enough.
@@ -44,4 +49,41 @@ func (s *Server) CheckpointUntilShort(ctx context.Context, limit time.Duration, 
 		fastest = min(fastest, took)
 		report(fmt.Sprintf("checkpoint %d; the previous one took %v", round+1, took))
 	}
+}
+
+// CheckpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
+// (hazard B11).
+func (s *Server) CheckpointAfterPromotion(ctx context.Context) {
+	if s.PromotionCheckpointDone || s.checkpointing || !s.Responding || s.Role != postgres.RolePrimary {
+		return
+	}
+	if s.Control.Checkpoint.Timeline == s.Timeline {
+		s.PromotionCheckpointDone = true
+		return
+	}
+	s.checkpointing = true
+	s.host.Go(func() {
+		// The checkpoint writes every dirty buffer at full speed, which would delay the standby that ends the outage.
+		s.host.Await(ctx, firstStandbyTimeout, func() bool { return !s.awaitsFirstStandby() })
+		err := s.postgres.Checkpoint(ctx)
+		s.inbox.Post(func() {
+			s.checkpointing, s.PromotionCheckpointDone = false, err == nil
+			if err != nil {
+				s.log.Warn("checkpoint after promotion failed", "error", err)
+			}
+			s.RequestRefresh()
+		})
+	})
+}
+
+// awaitsFirstStandby reports whether commits wait for a running standby that does not stream from this primary yet.
+func (s *Server) awaitsFirstStandby() bool {
+	running := false
+	for _, m := range s.store.Members {
+		if s.IsStreamingTo(m.Name) {
+			return false
+		}
+		running = running || m.Name != s.self.Name && m.Role == cluster.RoleReplica && m.State == cluster.StateRunning
+	}
+	return running && s.SyncNames != ""
 }

@@ -376,29 +376,6 @@ func (s *Server) OnLeaseAcquired() {
 	s.lastPrimary = policy.Crash{}
 }
 
-// CheckpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
-// (hazard B11).
-func (s *Server) CheckpointAfterPromotion(ctx context.Context) {
-	if s.PromotionCheckpointDone || s.checkpointing || !s.Responding || s.Role != postgres.RolePrimary {
-		return
-	}
-	if s.Control.Checkpoint.Timeline == s.Timeline {
-		s.PromotionCheckpointDone = true
-		return
-	}
-	s.checkpointing = true
-	s.host.Go(func() {
-		err := s.postgres.Checkpoint(ctx)
-		s.inbox.Post(func() {
-			s.checkpointing, s.PromotionCheckpointDone = false, err == nil
-			if err != nil {
-				s.log.Warn("checkpoint after promotion failed", "error", err)
-			}
-			s.RequestRefresh()
-		})
-	})
-}
-
 // TrackUpstreamLoss updates UpstreamLost and ReconnectedUnverified. They stay set until the server is pointed at a
 // member again.
 func (s *Server) TrackUpstreamLoss() {
