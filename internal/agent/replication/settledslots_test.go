@@ -34,6 +34,7 @@ func TestSettledSlots(t *testing.T) {
 		"its consumer has left":      {active(5), b, 5, 0, false},
 		"the last call failed":       {b, b, 5, 1, false},
 		"the last call had effect":   {slot("b", "physical", 4), b, 5, 0, false},
+		"the slot waits for replay":  {slot("b", "physical", 4), slot("b", "physical", 4), 5, 0, false},
 		"the slot is missing":        {nil, nil, 5, 0, false},
 		"a slot waits to be dropped": {slot("x", "physical", 5), slot("x", "physical", 5), 5, 0, false},
 		"the slot is logical":        {slot("b", "logical", 5), slot("b", "logical", 5), 5, 0, false},

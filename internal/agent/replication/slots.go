@@ -206,11 +206,12 @@ func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
 
 // isSettled reports whether another SyncSlots would do nothing: the last one had the same input and changed nothing.
 // Logical slots and slots that are to be dropped also depend on the time and on other servers, so they never settle.
+// Neither does a slot that is behind its target, because a replica can advance it only as far as it has replayed.
 func (s *Slots) isSettled(w postgres.DesiredSlots) bool {
 	seen := s.server.Slots
 	needsChecks := func(slot postgres.Slot) bool {
-		_, wanted := w.Wanted[slot.Name]
-		return !wanted || slot.Type != "physical"
+		target, wanted := w.Wanted[slot.Name]
+		return !wanted || slot.Type != "physical" || !slot.Active && slot.RestartLSN < target.At
 	}
 	unchanged := func(now, before postgres.Slot) bool {
 		if now.Active {
