@@ -75,6 +75,9 @@ func NewHandler(n Node, o Options) http.Handler { return rest.NewHandler(n, rest
 // for the whole request, 20 s for the response and 2 min between requests. Handlers that wait for the cluster, such as
 // a switchover, extend their own deadline. Server errors such as failed TLS handshakes are logged at debug level; a nil
 // log discards them.
+//
+// If h is the result of NewHandler, Shutdown ends its open streams. If h wraps that handler, Shutdown can wait a minute
+// for the heartbeat streams of standbys, so give it a deadline and then call Close.
 func NewServer(h http.Handler, log *slog.Logger) *http.Server { return rest.NewServer(h, log) }
 
 // ClientOptions configures a Client. The zero value sends no credentials and does not verify certificates, like Patroni
