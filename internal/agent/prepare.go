@@ -74,7 +74,7 @@ func (n *Node) checkpointBeforeSwitchover(ctx context.Context, p *preparation) e
 		return fmt.Errorf("%w, so the primary keeps running; %s", err, slowCheckpointRemedy)
 	case err != nil:
 		return fmt.Errorf("the checkpoint failed (%w), so the primary was not stopped; check the PostgreSQL log, "+
-			"or use failover to move the leader in any case", err)
+			"or use failover, which does not depend on this checkpoint", err)
 	}
 	return nil
 }

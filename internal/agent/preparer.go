@@ -50,7 +50,8 @@ func (r *preparer) start(ctx context.Context, a policy.Prepare, f func(context.C
 		switch err := f(call, p); {
 		case call.Err() != nil:
 			failure = fmt.Sprintf("the preparation did not finish within %v (%s), so PostgreSQL keeps running; "+
-				"check the load and the storage, and repeat the request", policy.PreparationTimeout, p.step)
+				"check the load and the storage and repeat the request, or restart the agent to stop a server whose "+
+				"checkpoints hang", policy.PreparationTimeout, p.step)
 		case err != nil:
 			failure = err.Error()
 		}

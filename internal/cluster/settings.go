@@ -54,9 +54,9 @@ func Settings() []Setting {
 			"How long the leader's PostgreSQL may be down or starting before the cluster fails over. 0 fails over " +
 				"immediately. It also limits pre_promote. Alias: master_start_timeout."},
 		{"primary_stop_timeout", TypeSeconds, "0", false,
-			"How long a planned shutdown of the primary may take before it is forced. With 0, it is forced only after 30 " +
-				"seconds without progress. A switchover or restart is refused if its checkpoints stay slower than this, or " +
-				"than 10 seconds with 0. Alias: master_stop_timeout."},
+			"How long the shutdown of a primary that hands over may take before it is forced. With 0, and in a restart, it " +
+				"is forced after 30 seconds without progress or after an hour. A switchover or restart is refused if its " +
+				"checkpoints stay slower than this, or than 10 seconds with 0. Alias: master_stop_timeout."},
 		{"failsafe_mode", TypeBool, "off", false,
 			"Keeps the leader running during a DCS outage, as long as enough members give it a failsafe grant. New " +
 				"clusters start with it on."},

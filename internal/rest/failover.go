@@ -227,6 +227,12 @@ func whyFailoverImpossible(ctx context.Context, n Node, c cluster.Cluster, f clu
 	return action + " is not possible: no good candidates have been found (" + strings.Join(why, "; ") + ")"
 }
 
+// Times between reads of the DCS while a client waits for a new leader.
+const (
+	failoverPollInterval    = 50 * time.Millisecond
+	preparationPollInterval = 500 * time.Millisecond // a preparation can take minutes
+)
+
 // awaitFailover waits until the DCS shows a new leader that accepts writes (or a new standby leader), or until the
 // request is discarded. It returns the new leader. Its timeout does not run while the old leader reports that it is
 // preparing or shutting down, both of which are limited.
@@ -241,9 +247,8 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 	defer cancel(nil)
 	timeout := time.AfterFunc(limit, func() { cancel(context.DeadlineExceeded) })
 	defer timeout.Stop()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
 	for lastState := ""; ; {
+		interval := failoverPollInterval
 		c, err := n.ReadCluster(ctx)
 		now := c.Leader.Name
 		moved := err == nil && now != "" && now != old
@@ -260,12 +265,16 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 			}
 			return "", &Refusal{Text: text, Err: ErrFailed}
 		default:
-			if m, _ := c.Member(old); m.IsPreparingOrStopping() {
+			m, _ := c.Member(old)
+			if m.IsPreparingOrStopping() {
 				timeout.Reset(limit)
+			}
+			if m.Preparing != "" {
+				interval = preparationPollInterval
 			}
 		}
 		select {
-		case <-tick.C:
+		case <-time.After(interval):
 		case <-ctx.Done():
 			text := fmt.Sprintf("%s status unknown after %d seconds; operation may still be in progress%s",
 				capitalize(action), int(time.Since(began).Seconds()), lastState)
