@@ -62,6 +62,8 @@ func (n *Node) measureWALEnd(ctx context.Context, a policy.FindWALEnd) error {
 	}
 	end, err := find(ctx)
 	if err != nil {
+		// Withdraw an end that was read from the tail. Other members would keep deferring to it in the election.
+		n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}) })
 		return err
 	}
 	return n.inbox.RunInLoop(ctx, func() error {

@@ -351,7 +351,7 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 		if e := v.Retries.lastAttempt(TaskFindWALEnd); e.Failures >= 3 {
 			return decideClone(v, c, name, "cannot find the end of the local WAL: "+e.Failed, false)
 		}
-		// A position that is too high causes at worst a needless rewind, and recovery reads all of the WAL anyway.
+		// Damaged WAL can make the position too high. The rewind detects that, because its recovery reads all of the WAL.
 		find := FindWALEnd{TailOnly: v.Server.WasPrimary && !v.Server.CleanStop}
 		return startTaskUnlessBackingOff(v, TaskFindWALEnd, probeLeader(v, d, name, ""), find)
 	}

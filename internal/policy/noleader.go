@@ -61,8 +61,10 @@ func skipLeaderRace(v View, r Reason, why string) Decision {
 // of the local WAL is known.
 func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 	d := Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval}
-	// The position that sufficed to rejoin another leader may be too high, and must not win an election.
-	endUnknown := v.Server.Branch.End.LSN == 0 || v.Server.EndFromTail && v.Lease.Holder != v.Self.Name
+	// The position that sufficed to rejoin another leader may be too high, and must not win an election. The holder alone
+	// does not rule out another leader, because Patroni does not write the lease record.
+	releasedAfterCrash := v.Lease.Holder == v.Self.Name && v.Lease.Metadata.Crashed
+	endUnknown := v.Server.Branch.End.LSN == 0 || v.Server.EndFromTail && !releasedAfterCrash
 	switch {
 	case v.Server.Data == DataReady && v.Server.Process == ProcessForeign:
 		d.Detail = "no leader; stopping a PostgreSQL server that was started outside pgregent"

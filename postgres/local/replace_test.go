@@ -59,9 +59,12 @@ func TestBaseBackupInPlaceOfRewind(t *testing.T) {
 	small := from
 	small.MaxBackupSize = 1 << 20
 	require.Equal(t, "crash recovery", method(small), "too much data")
-	a.must(os.Symlink(archive, a.dir.Join("log")))
-	require.Equal(t, "crash recovery", method(from), "a link would be lost")
-	a.must(os.Remove(a.dir.Join("log")))
+	a.must(os.Mkdir(a.dir.Join("conf.d"), 0o700))
+	for _, link := range []string{a.dir.Join("log"), a.dir.Join("conf.d", "site")} {
+		a.must(os.Symlink(archive, link))
+		require.Equal(t, "crash recovery", method(from), "%s would be lost", link)
+		a.must(os.Remove(link))
+	}
 	b.sql("CREATE TABLESPACE other LOCATION '" + t.TempDir() + "'")
 	require.Equal(t, "crash recovery", method(from), "a tablespace")
 	b.sql("DROP TABLESPACE other")

@@ -258,3 +258,29 @@ func TestRewindWithoutWAL(t *testing.T) {
 	}
 	a.must(a.Clone(t.Context(), b.source(), nil))
 }
+
+// TestRewindWithDamagedWAL checks that a primary whose crash recovery stops before the fork is not left ready to start.
+// Its WAL then ends in a checkpoint that the source lacks, at a position that looks like an ancestor of the source.
+func TestRewindWithDamagedWAL(t *testing.T) {
+	const size = 1 << 20
+	a := newRig(t, "15", func(c *Config) { c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1") }).primary()
+	b := newRig(t, "15", nil).follow(a)
+	damaged := a.flushed("SELECT pg_logical_emit_message(true, 'x', repeat('x', 3 << 20))") - size
+	a.flushed("SELECT pg_logical_emit_message(true, 'x', repeat('x', 2 << 20))")
+	b.waitRows(a)
+	b.proc.Stop(syscall.SIGINT)
+	a.sql("CREATE TABLE public.lost ()")
+	a.proc.Kill()
+	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
+	b.must(b.Promote(t.Context()))
+	b.must(b.Checkpoint(t.Context()))
+	f, err := os.OpenFile(a.dir.WALFile(wal.SegmentName(1, damaged, size)), os.O_WRONLY, 0)
+	a.must(err)
+	_, err = f.WriteAt([]byte("damaged"), size-100)
+	a.must(errors.Join(err, f.Close()))
+
+	err = a.Rewind(t.Context(), b.source(), nil)
+	if left := a.Observe(t.Context()).Data; !errors.Is(err, postgres.ErrRewindImpossible) || left != postgres.DataInterrupted {
+		t.Errorf("a rewind with damaged WAL: %v, left %v", err, left)
+	}
+}

@@ -178,6 +178,9 @@ func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
 	if c.n.pg.state != pgStopped || c.n.disk.dataState != postgres.DataReady {
 		return wal.Position{}, errNoData
 	}
+	if c.n.consumeFailure("wal-end") {
+		return wal.Position{}, errInjected
+	}
 	return c.n.disk.walTip.position(), nil
 }
 

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
@@ -20,9 +20,8 @@ func (cl *Cloner) CheckReplace(ctx context.Context, from postgres.Source) error 
 	if programs.OptionValue(options, "max-rate") != "" || programs.OptionValue(options, "checkpoint") == "spread" {
 		return errors.New("the basebackup option max-rate or checkpoint slows a base backup down")
 	}
-	hasLinks := len(fsutil.SymlinksIn(cl.dir.Path)) > 0 || len(datadir.ExternalLinks(cl.dir.Path)) > 0
-	if hasLinks || len(cl.relocatedDirs()) > 0 || cl.walDir() != "" {
-		return errors.New("the data directory has links, mount points or a separate WAL directory")
+	if cl.walDir() != "" {
+		return errors.New("the data directory has a separate WAL directory")
 	}
 	if fsutil.IsUnmovable(cl.dir.Path) || fsutil.IsSymlink(cl.dir.Path) {
 		return errors.New("the data directory cannot be renamed")
@@ -46,7 +45,26 @@ func (cl *Cloner) CheckReplace(ctx context.Context, from postgres.Source) error 
 	if disks := cl.dir.Disks(0); len(disks) == 0 || disks[0].Free < 2*size {
 		return fmt.Errorf("the file system of the data directory has less than %d MB free", 2*size>>20)
 	}
+	if err := checkSelfContained(cl.dir.Path); err != nil {
+		return err
+	}
 	return cl.checkRenameExchange()
+}
+
+// checkSelfContained checks that dir has no symbolic link or mount point at any depth. The new data directory would
+// lack them, and deleting the old one would empty a mounted file system.
+func checkSelfContained(dir string) error {
+	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case e.Type()&fs.ModeSymlink != 0:
+			return fmt.Errorf("%s is a symbolic link", path)
+		case e.IsDir() && fsutil.IsMountPoint(path):
+			return fmt.Errorf("%s is a mount point", path)
+		}
+		return nil
+	})
 }
 
 // checkRenameExchange checks that the file system can swap two directories atomically. NFS, for example, cannot.

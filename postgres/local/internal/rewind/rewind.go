@@ -112,7 +112,7 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 	if r.prefersBaseBackup(ctx, from) {
 		return r.cloner.Replace(ctx, from, startStep("basebackup", progress))
 	}
-	return r.runRewind(ctx, from, c, progress)
+	return r.runRewind(ctx, from, c, end, progress)
 }
 
 // findWALEnd finds the end of the local WAL. For a crashed primary it reads only the last part, because crash recovery
@@ -229,8 +229,9 @@ func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo)
 	return fork, fork != end, nil
 }
 
-// runRewind brings the directory to a clean state and runs pg_rewind.
-func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadir.Control, progress func(postgres.Progress)) error {
+// runRewind brings the directory to a clean state and runs pg_rewind. end is the result of findWALEnd.
+func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadir.Control, end wal.Position,
+	progress func(postgres.Progress)) error {
 	env, remove, err := r.client.CreateToolPassFile(r.client.Credentials(pgclient.Rewind), from.Host, from.Port)
 	if err != nil {
 		return err
@@ -249,6 +250,11 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	}
 	if err := r.dir.WriteMarker(datadir.RewindMarker, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
 		return err
+	}
+	if c.State == postgres.ControlInProduction {
+		if err := r.checkRecoveredTo(end); err != nil {
+			return err // The marker stays, so that this data is never started.
+		}
 	}
 	args := []string{"--target-pgdata=" + r.dir.Path,
 		"--source-server=" + r.client.ConnInfo(r.client.Credentials(pgclient.Rewind), from.Host, from.Port, "").String(), "--progress"}
@@ -278,6 +284,20 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 		return err
 	}
 	return r.classifyRewindError(ctx, from, err)
+}
+
+// checkRecoveredTo verifies that crash recovery has reached end. Damaged WAL stops it earlier, and it then writes a
+// checkpoint that the source lacks. If that is before the fork, neither pg_rewind nor streaming detects the divergence.
+func (r *Rewinder) checkRecoveredTo(end wal.Position) error {
+	c, err := datadir.ReadFullControl(r.dir.Path)
+	if err != nil {
+		return err
+	}
+	if c.Checkpoint.LSN < end.LSN {
+		return fmt.Errorf("%w: the local WAL is damaged: it extends to %s, but crash recovery ended at %s",
+			postgres.ErrRewindImpossible, end.LSN, c.Checkpoint.LSN)
+	}
+	return nil
 }
 
 // checkRewound verifies that the rewound directory has all WAL since the last common checkpoint, unless an archive can
