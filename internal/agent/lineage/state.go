@@ -187,6 +187,16 @@ func (s *persistentState) hasPromotionID(tl wal.Timeline) bool {
 	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.Timeline == tl && p.ID != "" })
 }
 
+// promotionID returns the ID of the promotion that created a timeline, or "" if it is not among promotions.
+func promotionID(promotions []cluster.Promotion, tl wal.Timeline) string {
+	for _, p := range promotions {
+		if p.Timeline == tl {
+			return p.ID
+		}
+	}
+	return ""
+}
+
 // includesPromotion reports whether the local WAL is known to include a promotion.
 func (s *persistentState) includesPromotion(id string) bool {
 	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.ID == id })

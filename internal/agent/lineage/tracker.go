@@ -196,10 +196,9 @@ func (p *Tracker) UpdatePromotions(isLeader bool, metadata cluster.LeaseMetadata
 		// already known under another promotion: the member has then replaced its data to follow a remote cluster.
 		//
 		// Only the WAL itself is evidence for a replica that cascades, has no upstream, or lost its upstream during a
-		// DCS outage. If it was already on this timeline then and has reconnected by itself, not even the WAL is
-		// evidence, because what it had received may have been overwritten.
+		// DCS outage.
 		promotion := metadata.Promotion
-		compared := promotion.Member() == s.UpstreamMember() && !s.UpstreamLost || shares && (!s.ReconnectedUnverified || s.UpstreamLostTimeline < promotion.Timeline)
+		compared := promotion.Member() == s.UpstreamMember() && !s.UpstreamLost || shares && !p.mayHaveMixedWAL(metadata)
 		if promotion.Timeline == s.Timeline && promotion.Member() != "" && compared &&
 			(!p.hasPromotionID(s.Timeline) || p.includesPromotion(promotion.ID)) {
 			learned := p.addPromotion(promotion)
@@ -209,6 +208,18 @@ func (p *Tracker) UpdatePromotions(isLeader bool, metadata cluster.LeaseMetadata
 			}
 		}
 	}
+}
+
+// mayHaveMixedWAL reports whether the WAL receiver has reconnected by itself and may have continued its timeline with
+// another version of it. WAL that matches the leader's is then no evidence, even on a later timeline, because it does not
+// show what was replayed before. That is ruled out only if the receiver lost its upstream on an earlier timeline than
+// the leader's, and both attribute that timeline to the same promotion.
+func (p *Tracker) mayHaveMixedWAL(metadata cluster.LeaseMetadata) bool {
+	if !p.server.ReconnectedUnverified {
+		return false
+	}
+	lostOn := p.server.UpstreamLostTimeline
+	return lostOn >= metadata.Promotion.Timeline || promotionID(p.Promotions, lostOn) != promotionID(metadata.Lineage(), lostOn)
 }
 
 // endBootstrapIfPromoted ends an incomplete bootstrap if the cluster has been promoted since, and reports whether it
