@@ -80,19 +80,23 @@ func (n *Node) RollbackIsRecorded() bool {
 }
 
 // NeedsForcedFailover returns the most advanced node if the cluster has no leader and the key sync allows no election
-// without its rolled-back leader, as while standbys are being added to it. Otherwise it returns nil.
+// without its rolled-back leader: standbys are being added to it, or none of them knows the origin of its timeline.
+// Otherwise it returns nil. Both cases are among the known limitations in docs/safety.md.
 func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 	c := dcsstate.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
 	// The leader key is no evidence: it remains until its session expires, which can be long after the lease has ended.
 	leaderless := !slices.ContainsFunc(w.nodes, func(n *Node) bool {
 		return n.guard != nil && !n.guard.dead && n.guard.hasOpenEpoch()
 	})
-	if !leaderless || c.Sync.Leader != rolledBack.name || c.Sync.Quorum < len(c.Sync.Standbys) {
+	electable := c.Sync.Quorum < len(c.Sync.Standbys) && slices.ContainsFunc(w.nodes, func(n *Node) bool {
+		return c.Sync.IsVoter(n.name) && !n.stoppedOnUnknownTimeline()
+	})
+	if !leaderless || c.Sync.Leader != rolledBack.name || electable {
 		return nil
 	}
 	var best *Node
 	for _, n := range w.nodes {
-		if n == rolledBack || n.disk.dataState != postgres.DataReady {
+		if n == rolledBack || n.disk.dataState != postgres.DataReady || n.stoppedOnUnknownTimeline() {
 			continue
 		}
 		if best == nil || n.disk.walTip.position().Compare(best.disk.walTip.position()) > 0 {
@@ -100,6 +104,18 @@ func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 		}
 	}
 	return best
+}
+
+// stoppedOnUnknownTimeline reports whether the node's server is stopped on a timeline whose promotion its agent has not
+// recorded. Such a node is not promoted, even by a forced failover.
+func (n *Node) stoppedOnUnknownTimeline() bool {
+	tip := n.disk.walTip
+	if n.pg.state == pgRunning || tip == nil || tip.branch.parent == nil || n.agent == nil || n.agent.node == nil {
+		return false
+	}
+	return !slices.ContainsFunc(n.agent.node.Report().Promotions, func(p cluster.Promotion) bool {
+		return p.Timeline == tip.branch.tli
+	})
 }
 
 // IsFaultFree reports whether every node runs and no network fault is in effect.
