@@ -4,6 +4,7 @@ package local
 
 import (
 	"context"
+	"fmt"
 	"syscall"
 	"testing"
 	"time"
@@ -137,6 +138,35 @@ func testPrewarm(t *testing.T, major string) {
 		require.LessOrEqual(t, warmth.ResidentPages, int64(512))
 	})
 
+	// Replay is paused so that the load waits after its first statement, and then finds the functions replaced.
+	t.Run("ReplacedFunction", func(t *testing.T) {
+		b.sql("SELECT pg_wal_replay_pause()")
+		b.eventually("replay is paused", func() bool { return b.sql("SELECT pg_get_wal_replay_pause_state()") == "paused" })
+		for _, database := range []string{"one", "two"} {
+			schema := a.sqlIn(database, "SELECT pronamespace::regnamespace FROM pg_proc WHERE proname = 'pgregent_prewarm'")[0]
+			a.sqlIn(database, fmt.Sprintf(`SET session_replication_role = replica;
+				DROP FUNCTION %[1]s.pgregent_prewarm; DROP TYPE %[1]s.pgregent_guard;
+				CREATE FUNCTION %[1]s.pgregent_prewarm(regclass, text, text, int8, int8) RETURNS int8
+					LANGUAGE plpgsql AS 'BEGIN RAISE ''the replacement was called''; END'`, schema))
+		}
+		a.sql("SELECT pg_logical_emit_message(true, 'backlog', repeat('x', 200000))")
+		end := a.sql("SELECT pg_current_wal_flush_lsn()")
+		b.eventually("the WAL is received", func() bool { return b.sql("SELECT pg_last_wal_receive_lsn() >= '"+end+"'") == "t" })
+		result := make(chan error, 1)
+		go func() {
+			_, err := b.LoadPages(ctx, pages, options)
+			result <- err
+		}()
+		b.eventually("the load has begun", func() bool {
+			return len(result) > 0 || b.sql("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'WITH rel AS%'") != "0"
+		})
+		b.sql("SELECT pg_wal_replay_resume()")
+		err := <-result
+		t.Log(err)
+		require.Error(t, err)
+		require.NotContains(t, err.Error(), "the replacement was called")
+	})
+
 	t.Run("Release", func(t *testing.T) {
 		require.Len(t, a.prewarmFunctions(), 3)
 		release()
@@ -165,5 +195,17 @@ func testPrewarm(t *testing.T, major string) {
 		require.Len(t, b.prewarmFunctions(), 3)
 		require.NoError(t, b.CleanUpPrewarm(t.Context()))
 		require.Empty(t, b.prewarmFunctions())
+	})
+
+	t.Run("ReservedSlots", func(t *testing.T) {
+		full := b.settings()
+		full.Parameters["superuser_reserved_connections"] = b.sql("SELECT current_setting('max_connections')::int - 1")
+		b.proc.Stop(syscall.SIGINT)
+		b.start(postgres.RolePrimary, full, postgres.Upstream{})
+		client, err := b.client.ConnectLocal(t.Context(), nil)
+		require.NoError(t, err)
+		defer pgsql.Close(client)
+		_, err = b.HotPages(t.Context())
+		require.ErrorContains(t, err, "only reserved connection slots are free")
 	})
 }

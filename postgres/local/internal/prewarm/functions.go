@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -40,9 +41,31 @@ const (
 	dropTimeout   = 2 * time.Second
 )
 
+// guardType is the name of an empty type that is created and dropped together with each function; see instance.
+const guardType = "pgregent_guard"
+
+// instance is a function as one session has created it.
+//
+// Its name alone is not safe to call. When that session ends, any user's session can get the same temporary schema and
+// define the name, and PostgreSQL resolves the names in a prepared statement again after such a change. Every statement
+// that calls the function therefore has a parameter whose type is given by the OID guard. A schema is emptied before it
+// is reused, so the statement then fails before it is planned.
+type instance struct {
+	schema string // quoted
+	name   string // qualified
+	guard  uint32 // OID of the guardType in the schema
+}
+
+// isGuardMissing reports whether a statement failed because its instance has been dropped. The server does not
+// translate this message.
+func isGuardMissing(err error) bool {
+	return sqlState(err) == "XX000" && strings.Contains(err.Error(), "cache lookup failed for type")
+}
+
 // create creates the function for the lifetime of the session.
 func (f function) create(ctx context.Context, conn *pgconn.PgConn) error {
-	sql := fmt.Sprintf("CREATE FUNCTION pg_temp.%s%s LANGUAGE c AS '$libdir/%s', '%s'", f.name, f.signature, f.library, f.symbol)
+	sql := fmt.Sprintf("CREATE TYPE pg_temp.%s AS ENUM (); CREATE FUNCTION pg_temp.%s%s LANGUAGE c AS '$libdir/%s', '%s'",
+		guardType, f.name, f.signature, f.library, f.symbol)
 	return f.explainMissingLibrary(pgsql.Exec(ctx, conn, sql))
 }
 
@@ -54,33 +77,39 @@ func (f function) explainMissingLibrary(err error) error {
 		f.library, err)
 }
 
-// find returns the qualified name of the function in the session's database, whichever session has created it, or "" if
-// it does not exist. Only a superuser can create a C function, so the result is safe to call.
-func (f function) find(ctx context.Context, conn *pgconn.PgConn) (string, error) {
-	const sql = `SELECT format('%I.%I', n.nspname, p.proname)
+// find returns an instance of the function in the session's database, whichever session has created it. Only a
+// superuser can create a C function, so nobody else has objects in its schema.
+func (f function) find(ctx context.Context, conn *pgconn.PgConn) (in instance, found bool, err error) {
+	const sql = `SELECT quote_ident(n.nspname), t.oid
 		FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_language l ON l.oid = p.prolang
+			JOIN pg_type t ON t.typnamespace = n.oid AND t.typname = '` + guardType + `'
 		WHERE p.proname = $1 AND p.prosrc = $2 AND l.lanname = 'c' AND starts_with(n.nspname, 'pg_temp_') LIMIT 1`
-	return pgsql.QueryText(ctx, conn, sql, f.name, f.symbol)
+	result := conn.ExecParams(ctx, sql, [][]byte{[]byte(f.name), []byte(f.symbol)}, nil, nil, []int16{0, 1}).Read()
+	if result.Err != nil || len(result.Rows) == 0 {
+		return instance{}, false, result.Err
+	}
+	schema := string(result.Rows[0][0])
+	return instance{schema: schema, name: schema + "." + f.name, guard: byteOrder.Uint32(result.Rows[0][1])}, true, nil
 }
 
 // require is like find, but a missing function is an error.
-func (f function) require(ctx context.Context, conn *pgconn.PgConn) (string, error) {
-	name, err := f.find(ctx, conn)
-	if err == nil && name == "" {
+func (f function) require(ctx context.Context, conn *pgconn.PgConn) (instance, error) {
+	in, found, err := f.find(ctx, conn)
+	if err == nil && !found {
 		err = fmt.Errorf("the primary's temporary function %s does not exist here; "+
 			"check that postgresql.database is the same on all members", f.name)
 	}
-	return name, err
+	return in, err
 }
 
-// dropAll drops every copy of the function in the session's database.
+// dropAll drops every instance of the function in the session's database.
 func (f function) dropAll(ctx context.Context, conn *pgconn.PgConn) error {
 	for {
-		name, err := f.find(ctx, conn)
-		if err != nil || name == "" {
+		in, found, err := f.find(ctx, conn)
+		if !found {
 			return err
 		}
-		if err := pgsql.Exec(ctx, conn, "DROP FUNCTION "+name); err != nil {
+		if err := pgsql.Exec(ctx, conn, fmt.Sprintf("DROP FUNCTION %s; DROP TYPE %s.%s", in.name, in.schema, guardType)); err != nil {
 			return err
 		}
 	}
@@ -116,7 +145,7 @@ func (w *Warmer) CleanUp(ctx context.Context) error {
 // dropLeftovers implements CleanUp on a session in the agent's database. The listing function there is created first
 // and dropped last, so the other databases are visited only if it exists.
 func (w *Warmer) dropLeftovers(ctx context.Context, conn *pgconn.PgConn) error {
-	if name, err := listFunction.find(ctx, conn); err != nil || name == "" {
+	if _, found, err := listFunction.find(ctx, conn); !found {
 		return err
 	}
 	databases, err := listDatabases(ctx, conn)

@@ -116,15 +116,19 @@ func decodeHotSet(data []byte) (s hotSet, err error) {
 }
 
 // listBuffersSQL lists the shared buffers as extents, the most used first. In the select list the function returns its
-// rows one by one; in FROM they would be written to a temporary file.
+// rows one by one; in FROM they would be written to a temporary file. $1 is the guard; see instance.
 const listBuffersSQL = `SELECT (b).db, (b).spc, (b).filenode, (b).fork::int4, ((b).block / 64 * 64)::oid,
 		bit_or(1::int8 << ((b).block %% 64)::int4)
-	FROM (SELECT %s() AS b) buffers WHERE (b).db <> 0 AND (b).fork <= 2
+	FROM (SELECT %s() AS b) buffers WHERE (b).db <> 0 AND (b).fork <= 2 AND $1::text IS NULL
 	GROUP BY 1, 2, 3, 4, 5 ORDER BY round(avg((b).usage)) DESC, 1, 2, 3, 4, 5`
 
-// listBuffers calls visit for each extent in the shared buffers. name is the qualified name of listFunction.
-func listBuffers(ctx context.Context, conn *pgconn.PgConn, name string, visit func(extent)) error {
-	rows := conn.ExecParams(ctx, fmt.Sprintf(listBuffersSQL, name), nil, nil, nil, []int16{1})
+// listBuffers calls visit for each extent in the shared buffers.
+func listBuffers(ctx context.Context, conn *pgconn.PgConn, visit func(extent)) error {
+	list, err := listFunction.require(ctx, conn)
+	if err != nil {
+		return err
+	}
+	rows := conn.ExecParams(ctx, fmt.Sprintf(listBuffersSQL, list.name), [][]byte{nil}, []uint32{list.guard}, nil, []int16{1})
 	for rows.NextRow() {
 		v := rows.Values()
 		var e extent
@@ -136,6 +140,6 @@ func listBuffers(ctx context.Context, conn *pgconn.PgConn, name string, visit fu
 		e.Pages = byteOrder.Uint64(v[5])
 		visit(e)
 	}
-	_, err := rows.Close()
+	_, err = rows.Close()
 	return listFunction.explainMissingLibrary(err)
 }

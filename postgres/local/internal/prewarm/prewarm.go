@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // Warmer implements postgres.Prewarmer. It is safe for concurrent use.
@@ -30,19 +31,35 @@ func New(client *pgclient.Client, database string) *Warmer {
 	return &Warmer{client: client, database: database, functionsSem: make(chan struct{}, 1)}
 }
 
-// connect opens a superuser session in a database of the local server.
+// freeSlotsSQL counts the connection slots that are free and not reserved for superusers. The result is negative if
+// reserved ones are in use.
+const freeSlotsSQL = `SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+	- count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'`
+
+// connect opens a superuser session in a database of the local server. It does not keep a reserved connection slot,
+// because the agent needs those for checkpoints and promotions.
 func (w *Warmer) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
 	conn, err := w.client.ConnectLocalWithoutFallback(ctx, database, map[string]string{
 		// A promotion spares the sessions named pgregent when it terminates those that block replay.
 		"application_name": "pgregent prewarm",
 		// The temporary functions must not fire event triggers, which audit or replicate DDL.
 		"session_replication_role": "replica",
-		"lock_timeout":             "100",
-		"jit":                      "off",
-		"work_mem":                 "32MB",
+		// The owner of a database could otherwise choose libraries, or make the login fail.
+		"local_preload_libraries": "",
+		"lock_timeout":            "100",
+		"jit":                     "off",
+		"work_mem":                "32MB",
 	})
 	if err != nil {
 		return nil, fmt.Errorf("connect to database %q: %w", database, err)
+	}
+	free, err := queryInt(ctx, conn, freeSlotsSQL)
+	if err == nil && free < 0 {
+		err = errors.New("only reserved connection slots are free; raise max_connections")
+	}
+	if err != nil {
+		pgsql.Close(conn)
+		return nil, err
 	}
 	return conn, nil
 }

@@ -86,7 +86,7 @@ func readHotSet(ctx context.Context, conn *pgconn.PgConn) (set hotSet, databases
 		return hotSet{}, nil, err
 	}
 	pages, userPages := map[uint32]int64{}, map[uint32]int64{} // by database
-	err = listBuffers(ctx, conn, "pg_temp."+listFunction.name, func(e extent) {
+	err = listBuffers(ctx, conn, func(e extent) {
 		pages[e.Database] += e.count()
 		if e.Filenode >= firstNormalOID {
 			userPages[e.Database] += e.count()

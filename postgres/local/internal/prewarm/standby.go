@@ -2,6 +2,7 @@ package prewarm
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/bits"
 	"strconv"
@@ -137,14 +138,15 @@ func nextBatch(extents []extent, limit int64) []extent {
 // loaded five times, which gives its buffers the highest usage count: with a lower one, they would be evicted before
 // the standby's old pages. Resident pages need that protection too.
 //
-// Unlogged relations are empty on a standby, and a fork may be shorter than it was on the primary.
+// Unlogged relations are empty on a standby, and a fork may be shorter than it was on the primary. $6 is the guard; see
+// instance.
 const loadBatchSQL = `WITH rel AS MATERIALIZED (
 	SELECT oid, pg_relation_size(oid, $3) / current_setting('block_size')::int AS blocks FROM pg_class
 	WHERE oid = pg_filenode_relation($1, $2) AND relpersistence = 'p' AND pg_is_in_recovery())
 SELECT count(%s(oid, CASE pass WHEN 0 THEN 'prefetch' ELSE 'buffer' END, $3, first, last)) FROM (
 	SELECT oid, pass, first, least(last, blocks - 1) AS last
 	FROM rel, unnest($4::int8[], $5::int8[]) AS r(first, last), generate_series(0, 5) AS pass
-	WHERE first < blocks ORDER BY pass > 0, first) steps`
+	WHERE first < blocks ORDER BY pass > 0, first) steps WHERE $6::text IS NULL`
 
 const loadStatement = "load"
 
@@ -154,9 +156,9 @@ func (w *Warmer) connectForLoading(ctx context.Context, database string) (*pgcon
 	if err != nil {
 		return nil, err
 	}
-	name, err := loadFunction.require(ctx, conn)
+	load, err := loadFunction.require(ctx, conn)
 	if err == nil {
-		_, err = conn.Prepare(ctx, loadStatement, fmt.Sprintf(loadBatchSQL, name), nil)
+		_, err = conn.Prepare(ctx, loadStatement, fmt.Sprintf(loadBatchSQL, load.name), []uint32{5: load.guard})
 	}
 	if err == nil {
 		err = pgsql.Exec(ctx, conn, "SET statement_timeout = "+strconv.FormatInt(maxReplayDelay.Milliseconds(), 10))
@@ -185,7 +187,11 @@ func loadBatch(ctx context.Context, conn *pgconn.PgConn, batch []extent) (done b
 		[]byte(forkNames[fork.Fork]),
 		[]byte("{" + strings.Join(firsts, ",") + "}"),
 		[]byte("{" + strings.Join(lasts, ",") + "}"),
+		nil,
 	}, nil, nil).Read().Err
+	if isGuardMissing(err) {
+		return false, errors.New("the primary's prewarming session has ended")
+	}
 	switch sqlState(err) {
 	case "57014", "40001", "40P01": // statement_timeout, or a recovery conflict
 		return false, nil
@@ -197,10 +203,6 @@ func loadBatch(ctx context.Context, conn *pgconn.PgConn, batch []extent) (done b
 
 // countResident returns how many pages of the extents are in the shared buffers.
 func (w *Warmer) countResident(ctx context.Context, conn *pgconn.PgConn, extents []extent) (resident int64, err error) {
-	name, err := listFunction.require(ctx, conn)
-	if err != nil {
-		return 0, err
-	}
 	hot := make(map[extentID]uint64, len(extents))
 	for _, e := range extents {
 		hot[e.extentID] = e.Pages
@@ -208,7 +210,7 @@ func (w *Warmer) countResident(ctx context.Context, conn *pgconn.PgConn, extents
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go w.cancelIfReplayWaits(ctx, cancel)
-	err = listBuffers(ctx, conn, name, func(e extent) { resident += int64(bits.OnesCount64(e.Pages & hot[e.extentID])) })
+	err = listBuffers(ctx, conn, func(e extent) { resident += int64(bits.OnesCount64(e.Pages & hot[e.extentID])) })
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
