@@ -36,7 +36,9 @@ func (a *API) postPrewarm(x *exchange) *textResponse {
 	if q.Seconds <= 0 {
 		return badRequest("seconds: must be positive")
 	}
+	x.suspendWriteDeadline()
 	warmth, err := a.node.Prewarm(x.req.Context(), q)
+	x.extendWriteDeadline()
 	if err != nil {
 		return &textResponse{http.StatusServiceUnavailable, err.Error()}
 	}

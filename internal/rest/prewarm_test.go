@@ -1,8 +1,11 @@
 package rest
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -33,6 +36,28 @@ func TestPostPrewarm(t *testing.T) {
 		code, _, _ = call(primaryNode(), Options{}, "POST", api.PrewarmPath, body)
 		require.Equal(t, 400, code, body)
 	}
+}
+
+// slowLoader is a node that takes a given time to load pages.
+type slowLoader struct {
+	Node
+	duration time.Duration
+}
+
+func (n slowLoader) Prewarm(context.Context, api.PrewarmRequest) (postgres.Warmth, error) {
+	time.Sleep(n.duration)
+	return postgres.Warmth{}, nil
+}
+
+func TestPrewarmOutlivesWriteTimeout(t *testing.T) {
+	const writeTimeout = 50 * time.Millisecond
+	s := httptest.NewUnstartedServer(Handler(slowLoader{primaryNode(), 2 * writeTimeout}))
+	s.Config.WriteTimeout = writeTimeout
+	s.Start()
+	defer s.Close()
+	text, code, err := NewClient(ClientOptions{}).Post(t.Context(), s.URL+api.PrewarmPath, []byte(`{"seconds":60}`))
+	require.NoError(t, err)
+	require.Equal(t, http.StatusOK, code, text)
 }
 
 func TestWarmthMetricIsAbsentIfUnknown(t *testing.T) {
