@@ -63,7 +63,7 @@ func (n *Node) prepareCandidate(ctx context.Context, p *preparation, candidate c
 		return err
 	}
 	p.setStep("prewarming the candidate")
-	n.prewarmCandidate(ctx, candidate)
+	n.prewarmCandidate(ctx, p, candidate)
 	return ctx.Err()
 }
 

@@ -24,9 +24,9 @@ func (n *Node) Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warm
 
 // prewarmCandidate warms the candidate of a requested switchover. No other handover waits for that: not a manual
 // failover, whose request names no leader, nor the handover of an agent that stops or a primary that is unhealthy.
-func (n *Node) prewarmCandidate(ctx context.Context, candidate cluster.Member) {
-	// The preparation fails at its own timeout, so prewarming must leave time for the checkpoints.
-	timeout := min(n.config.PrewarmTimeout, policy.PreparationTimeout/2)
+func (n *Node) prewarmCandidate(ctx context.Context, p *preparation, candidate cluster.Member) {
+	// The preparation fails at its own timeout, so prewarming must leave its second half for the checkpoints.
+	timeout := min(n.config.PrewarmTimeout, p.startedAt+policy.PreparationTimeout/2-n.host.Now())
 	n.pageSender.WarmCandidate(ctx, candidate, timeout, func() bool {
 		request := n.store.Failover
 		isSwitchover := request.Leader == n.cfg.Name && (request.Candidate == "" || request.Candidate == candidate.Name)
