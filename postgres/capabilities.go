@@ -35,22 +35,26 @@ type Capabilities struct {
 	// InspectWAL is not needed by any setting. Without it, a replica does not notice that the WAL it needs has been
 	// removed, and a primary that crashed while it flushed a record may be replaced instead of restarted.
 	InspectWAL WALInspector
-	// WALTail is not needed by any setting. Without it, a failover after a crash in asynchronous mode waits for WALEnd.
-	// AllCapabilities does not set it.
-	WALTail WALTailReader
 	// Shutdown is not needed by any setting. Without it, a switchover waits for every process that delays the
 	// shutdown checkpoint, and a slow shutdown is forced even if it makes progress.
 	Shutdown ShutdownExpediter
+
+	// AllCapabilities does not set the remaining fields.
+
+	// WALTail is not needed by any setting. Without it, a failover after a crash in asynchronous mode, and the rejoin of
+	// the crashed primary, wait for WALEnd.
+	WALTail WALTailReader
 	// WatchExits is not needed by any setting. Without it, the node polls the server between HA cycles even while
-	// nothing changes. AllCapabilities leaves it nil.
+	// nothing changes.
 	WatchExits ExitWatcher
 	// Prewarm is used by the setting prewarm, which has no effect without it. A new primary then starts with the
 	// shared buffers that it had as a standby.
 	Prewarm Prewarmer
 }
 
-// AllCapabilities returns the Capabilities of a controller that supports everything. Such a controller implements its
-// Capabilities method by passing itself. Prewarm is set only if c also implements Prewarmer.
+// AllCapabilities returns the Capabilities of a controller that supports every setting. Such a controller implements its
+// Capabilities method by passing itself. WALTail, WatchExits and Prewarm are optimizations that remain nil; a controller
+// that has them sets them in the result.
 func AllCapabilities(c interface {
 	Bootstrapper
 	Cloner
@@ -61,7 +65,6 @@ func AllCapabilities(c interface {
 	WALInspector
 	ShutdownExpediter
 }) Capabilities {
-	prewarmer, _ := c.(Prewarmer)
 	return Capabilities{
 		Bootstrap:       c,
 		Clone:           c,
@@ -72,7 +75,6 @@ func AllCapabilities(c interface {
 		StandbyCluster:  true,
 		InspectWAL:      c,
 		Shutdown:        c,
-		Prewarm:         prewarmer,
 	}
 }
 

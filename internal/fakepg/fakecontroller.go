@@ -21,8 +21,12 @@ func (f *Fake) Paths() postgres.Paths {
 	return f.paths
 }
 
-// Capabilities implements postgres.Controller. A Fake has all of them.
-func (f *Fake) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(f) }
+// Capabilities implements postgres.Controller. A Fake has all of them except WALTail and WatchExits.
+func (f *Fake) Capabilities() postgres.Capabilities {
+	caps := postgres.AllCapabilities(f)
+	caps.Prewarm = f
+	return caps
+}
 
 // ObserveCached implements postgres.Controller.
 func (f *Fake) ObserveCached(ctx context.Context) postgres.Status { return f.Observe(ctx) }

@@ -74,10 +74,7 @@ type Server struct {
 	syncVerifiedPID int // PID of the postmaster under which a commit was seen waiting for a standby
 }
 
-var (
-	_ postgres.Controller = (*Server)(nil)
-	_ postgres.Prewarmer  = (*Server)(nil)
-)
+var _ postgres.Controller = (*Server)(nil)
 
 // Open validates the configuration and the PostgreSQL programs, and returns a Server. It changes nothing, and the data
 // directory may be missing. It runs "postgres --version" and returns within seconds. Errors name the Config field and
@@ -116,6 +113,7 @@ func (s *Server) Close() error {
 // Capabilities implements postgres.Controller. A Server has all of them.
 func (s *Server) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(s)
+	caps.Prewarm = s
 	caps.WALTail = s
 	caps.WatchExits = s
 	return caps

@@ -26,6 +26,7 @@ func (c *controller) Paths() postgres.Paths { return postgres.Paths{DataDir: "/d
 
 func (c *controller) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(c)
+	caps.Prewarm = c
 	caps.WALTail = c
 	caps.WatchExits = c
 	return caps
