@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // buildPolicyView assembles the policy's input from all components.
@@ -97,6 +98,10 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	v.ReplayingLocalWAL = s.Responding && s.Reading
 	v.Rollback = n.rollback.View()
 	v.Crash = n.server.CrashView(now)
+	if v.Crash.Redo != 0 && n.server.Responding {
+		// The position is from before the crash, so it may miss the last commits (invariant I23).
+		v.Branch.End = wal.Position{}
+	}
 	if at := n.server.StandbyLostAt; at > 0 {
 		v.SinceStandbyLost = max(now-at, 1)
 	}

@@ -21,6 +21,8 @@ type Crash struct {
 	Flushed wal.LSN // the flush position when the server last responded; a lower bound of the end of the WAL
 	// CommitsWaited reports whether the server's default of synchronous_commit made commits wait for standbys.
 	CommitsWaited bool
+	// LogicalSlot names one of the server's logical replication slots. It is empty if there was none.
+	LogicalSlot string
 	// Ago is the time since the last process exited. Releasing a large shared memory segment can delay that.
 	Ago time.Duration
 }
@@ -102,6 +104,9 @@ func whyNoCrashFailover(v View, c Config) string {
 		return "this node could not acquire the lease again if no standby took over"
 	case promotablePatroni >= 0:
 		return v.Peers[promotablePatroni].Name + " runs Patroni, which may take over regardless of the WAL that it lacks"
+	case v.Server.Crash.LogicalSlot != "":
+		// A standby may lack the slot, or WAL that the consumer has already read (hazard B16).
+		return "the consumer of the logical replication slot " + v.Server.Crash.LogicalSlot + " could miss changes"
 	case synchronous && !strings.EqualFold(v.Cluster.Sync.Leader, v.Self.Name):
 		return "this node has not published its synchronous standbys yet"
 	case synchronous && !v.Server.Crash.CommitsWaited:
@@ -142,7 +147,20 @@ func releaseToElection(v View, c Config, eligible []Candidate) (r Release, whyNo
 	if need := v.Cluster.Sync.Quorum + 1; voters < need {
 		return r, fmt.Sprintf("too few synchronous standbys are available (need %d, have %d)", need, voters)
 	}
+	for _, p := range eligible {
+		// Its commits would wait for this node to recover and rejoin: for one loop_wait, or without limit in strict mode.
+		if !hasStandbyBesides(v, p.Name) {
+			return r, p.Name + " would have no synchronous standby"
+		}
+	}
 	return Release{Unable: true, Crashed: true}, ""
+}
+
+// hasStandbyBesides reports whether another running peer could become a synchronous standby of the named one.
+func hasStandbyBesides(v View, name string) bool {
+	return slices.ContainsFunc(v.Peers, func(p Peer) bool {
+		return p.Name != name && p.Reachable && p.Running && !p.Tags.NoSync()
+	})
 }
 
 // releaseToCompleteStandby hands over to a standby that has all of the local WAL. The release records the end of that

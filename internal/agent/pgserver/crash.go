@@ -1,6 +1,7 @@
 package pgserver
 
 import (
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -14,6 +15,9 @@ func (s *Server) trackPrimary(seen postgres.Status) {
 	case !seen.Responding:
 	case seen.Role == postgres.RolePrimary:
 		s.lastPrimary = policy.Crash{Flushed: seen.Current, CommitsWaited: cluster.WaitsForStandbys(seen.SyncCommit)}
+		if i := slices.IndexFunc(seen.Slots, func(slot postgres.Slot) bool { return slot.Type == "logical" }); i >= 0 {
+			s.lastPrimary.LogicalSlot = seen.Slots[i].Name
+		}
 	default:
 		s.lastPrimary = policy.Crash{}
 	}

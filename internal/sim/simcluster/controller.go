@@ -68,6 +68,9 @@ func (c *controller) ObserveCached(ctx context.Context) postgres.Status {
 
 func (c *controller) Observe(ctx context.Context) postgres.Status {
 	c.a.checkYields("Controller.Observe")
+	if d := c.n.statusDelay; d > 0 {
+		_ = c.a.host.sleep(ctx, d)
+	}
 	// A frozen server accepts the query and responds when it resumes.
 	if n := c.n; n.pg.state == pgRunning && n.pg.frozenUntil > n.w.now {
 		_ = c.a.host.sleep(ctx, n.pg.frozenUntil-n.w.now)
@@ -111,6 +114,9 @@ func (n *Node) observe(connErr error) postgres.Status {
 	if n.pg.isPrimary {
 		s.Role, s.Current, s.Walsenders = postgres.RolePrimary, tip.lsn, n.walsenders()
 		s.SyncNames = n.pg.text
+		if n.hasLogicalSlot {
+			s.Slots = []postgres.Slot{{Name: "orders", Type: "logical"}}
+		}
 		return s
 	}
 	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayLSN(), n.pg.streaming, n.disk.upstreamHost

@@ -57,6 +57,7 @@ func situations() []situation {
 		{"synchronous, early, one of two", "cluster a b synchronous_mode=on early=on; run 10s", "a"},
 		{"pause", "cluster a b c; pause on; run 5s", "a"},
 		{"after a failover", "cluster a b c; kill a; run 20s; restart a; run 20s", "b"},
+		{"after a crash failover", "cluster a b c; write a 1400000000; run 4s; kill-postgres a; run 30s", "b"},
 		{"full disk", "cluster a b c; fill-disk b; run 5s", "a"},
 		{"all disks full", "cluster a b c; fill-disk b; fill-disk c; run 5s", "a"},
 		{"the DCS", "cluster a b c", "dcs"},
