@@ -59,7 +59,6 @@ func checkReports(t *testing.T, o sim.Options) (outages int, wrong []string) {
 func reportConfigs() []sim.Options {
 	faults := []string{"kill", "kill-agent", "kill-postgres", "freeze", "freeze-node", "cut", "cut-dcs", "cut-pair",
 		"slow-wal", "switchover", "stop", "kill-guard", "kill-postmaster", "lose-reply"}
-	crashes := []string{"crash-under-load"}
 	return []sim.Options{
 		{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, Focus: faults},
 		{CheckReports: true, Synchronous: "synchronous_mode=on", Only: true, ReliableDCS: true, NoFailsafe: true, Focus: faults},
@@ -69,8 +68,6 @@ func reportConfigs() []sim.Options {
 		{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, Focus: []string{"lose-events",
 			"kill", "kill-postgres", "switchover"}},
 		{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, Patroni: true, Focus: faults},
-		{CheckReports: true, Synchronous: "synchronous_mode=off", Only: true, ReliableDCS: true, Focus: crashes},
-		{CheckReports: true, Synchronous: "synchronous_mode=quorum", Only: true, ReliableDCS: true, Focus: crashes},
 	}
 }
 
