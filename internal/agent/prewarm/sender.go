@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -115,6 +114,12 @@ func (s *Sender) warm(ctx context.Context, m cluster.Member, deadline time.Durat
 
 var errPatroni = fmt.Errorf("%w: the member runs Patroni, which cannot load pages", errors.ErrUnsupported)
 
+// HTTP status codes of POST /prewarm.
+const (
+	statusOK             = 200
+	statusNotImplemented = 501
+)
+
 // send posts a request to a member and waits for its response, which is due at the deadline.
 func (s *Sender) send(ctx context.Context, m cluster.Member, q api.PrewarmRequest, deadline time.Duration) (postgres.Warmth, error) {
 	url, err := api.EndpointURL(m.APIURL, api.PrewarmPath)
@@ -133,9 +138,9 @@ func (s *Sender) send(ctx context.Context, m cluster.Member, q api.PrewarmReques
 	var warmth postgres.Warmth
 	switch {
 	case err != nil:
-	case code == http.StatusNotImplemented:
+	case code == statusNotImplemented:
 		err = fmt.Errorf("%w: the member runs a version of pgregent that cannot load pages", errors.ErrUnsupported)
-	case code != http.StatusOK:
+	case code != statusOK:
 		err = fmt.Errorf("%s responded with status %d: %.500s", m.Name, code, component.OneLine(text))
 	default:
 		err = json.Unmarshal([]byte(text), &warmth)

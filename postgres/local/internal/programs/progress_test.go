@@ -18,10 +18,10 @@ func TestProgressEstimate(t *testing.T) {
 		var got postgres.Progress
 		parse := NewProgressParser(func(p postgres.Progress) { got = p })
 		parse("waiting for checkpoint")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) //nolint:forbidigo // advances the fake clock
 		parse("100/1000 kB (10%), 0/1 tablespace")
 		require.Equal(t, postgres.Progress{DoneBytes: 100 << 10, TotalBytes: 1000 << 10}, got)
-		time.Sleep(2 * time.Second)
+		time.Sleep(2 * time.Second) //nolint:forbidigo // advances the fake clock
 		parse("300/1000 kB (30%), 0/1 tablespace")
 		require.Equal(t, 7*time.Second, time.Until(got.EstimatedEnd))
 	})
