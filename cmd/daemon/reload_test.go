@@ -125,6 +125,8 @@ func values(t *testing.T, s config.Setting) (before, after map[string]any) {
 		"dns.key_file":  "testdata/tsig.key",
 		"consul.verify": false, "bootstrap.method": "initdb",
 		"bootstrap.dcs": map[string]any{"ttl": 20},
+		"postgresql.remove_data_directory_on_diverged_timelines": false,
+		"postgresql.remove_data_directory_on_rewind_failure":     false,
 	} {
 		if s.Path == path {
 			v = value
