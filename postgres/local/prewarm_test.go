@@ -90,6 +90,11 @@ func testPrewarm(t *testing.T, major string) {
 		a.sqlIn(database, read("hot", "1, 1400, 2")+"; SELECT * FROM scratch;"+
 			"SELECT count(*) FROM hot WHERE repeat(md5(id::text), 20) < '1'")
 	}
+	// Those reads log hint bits, whose replay loads the hot pages. That must be over before the cold pages evict them.
+	logged := a.sql("SELECT pg_logical_emit_message(true, 'flush', '')")
+	b.eventually("the hint bits are replayed", func() bool {
+		return b.sql("SELECT pg_last_wal_replay_lsn() >= '"+logged+"'") == "t"
+	})
 	b.sqlIn("one", read("cold", "1, 2200"))
 	residentShare := func(hot map[string]bool) float64 {
 		resident := 0
