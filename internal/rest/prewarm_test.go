@@ -45,7 +45,7 @@ type slowLoader struct {
 }
 
 func (n slowLoader) Prewarm(context.Context, api.PrewarmRequest) (postgres.Warmth, error) {
-	time.Sleep(n.duration)
+	time.Sleep(n.duration) //nolint:forbidigo // a load that outlasts the write timeout
 	return postgres.Warmth{}, nil
 }
 
