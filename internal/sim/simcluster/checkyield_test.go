@@ -41,6 +41,7 @@ func TestBlockingCallWithoutYield(t *testing.T) {
 				continue
 			}
 			detected := violatesS1(t, func(a *agent) {
+				a.w.opt.HeartbeatStream = true // WatchHeartbeats does nothing otherwise.
 				args := []reflect.Value{reflect.ValueOf(dependencies(a)[i]), reflect.ValueOf(canceled)}
 				for j := len(args); j < method.Type.NumIn(); j++ {
 					args = append(args, reflect.Zero(method.Type.In(j)))

@@ -283,10 +283,10 @@ func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error
 // WatchHeartbeats implements peers.HeartbeatWatcher. A heartbeat is modeled as a round trip.
 func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
-	p.a.checkYields("Peers.WatchHeartbeats")
 	if !p.a.w.opt.HeartbeatStream {
 		return errors.ErrUnsupported
 	}
+	p.a.checkYields("Peers.WatchHeartbeats")
 	host := p.a.host
 	onTime, receivedAt := false, time.Duration(0)
 	for ctx.Err() == nil {
