@@ -119,8 +119,8 @@ type Guard = fencing.Client
 // return when their context is done. If the value also has the WatchHeartbeats method of [rest.Client], a synchronous
 // standby monitors the leader with that instead of calling Status five times a second.
 type Peers interface {
-	// Post sends a request for a failsafe grant, a vote or prewarming, and returns the body and status code of the
-	// response. Prewarming can take minutes, so only ctx should limit the time.
+	// Post sends a request for a failsafe grant, a vote, prewarming or a WAL transfer, and returns the body and status
+	// code of the response. Prewarming can take minutes, so only ctx should limit the time.
 	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
 	// Status fetches the status of the member whose REST API is at apiURL.
 	Status(ctx context.Context, apiURL string) (rest.Status, error)

@@ -44,6 +44,9 @@ type Capabilities struct {
 	// WALTail is not needed by any setting. Without it, a failover after a crash in asynchronous mode, and the rejoin of
 	// the crashed primary, wait for WALEnd.
 	WALTail WALTailReader
+	// TransferWAL is not needed by any setting. Without it, a primary that crashes in asynchronous mode recovers in
+	// place unless a standby has received all of its WAL.
+	TransferWAL WALTransferer
 	// WatchExits is not needed by any setting. Without it, the node polls the server between HA cycles even while
 	// nothing changes.
 	WatchExits ExitWatcher
@@ -53,8 +56,8 @@ type Capabilities struct {
 }
 
 // AllCapabilities returns the Capabilities of a controller that supports every setting. Such a controller implements its
-// Capabilities method by passing itself. WALTail, WatchExits and Prewarm are optimizations that remain nil; a controller
-// that has them sets them in the result.
+// Capabilities method by passing itself. WALTail, TransferWAL, WatchExits and Prewarm are optimizations that remain nil;
+// a controller that has them sets them in the result.
 func AllCapabilities(c interface {
 	Bootstrapper
 	Cloner
@@ -178,6 +181,18 @@ type WALTailReader interface {
 	// WALEndFromTail is like Controller.WALEnd for a crashed primary, but reads only the last part of the WAL. If an
 	// earlier part is damaged, the result lies beyond that of WALEnd. It never lies before it.
 	WALEndFromTail(ctx context.Context) (wal.Position, error)
+}
+
+// WALTransferer copies the WAL that a crashed primary has not sent to a standby, up to [wal.MaxTransfer] bytes.
+type WALTransferer interface {
+	// ReadWAL makes the WAL of a stopped server between from and to durable, and returns it in the form that AppendWAL
+	// takes. The result is at most 8 kB larger than the range. ReadWAL is safe for concurrent use.
+	ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error)
+
+	// AppendWAL durably adds the result of another server's ReadWAL to the WAL of a running standby, and returns when
+	// the standby has replayed it. It never changes WAL that the standby has. It fails without writing unless data
+	// continues that WAL. After another error, the standby may still replay the data.
+	AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, data []byte) error
 }
 
 // ShutdownExpediter shortens a fast shutdown.

@@ -144,6 +144,10 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		n.tasks.start(ctx, policy.TaskFindWALEnd, "", func(ctx context.Context, _ *task) error {
 			return n.measureWALEnd(ctx, a)
 		})
+	case policy.SendWAL:
+		n.tasks.start(ctx, policy.TaskSendWAL, a.Member, func(ctx context.Context, _ *task) error {
+			return n.sendWAL(ctx, a)
+		})
 	case policy.Rewind:
 		return n.beginRewind(ctx, a, v.Server.Branch.End)
 	case policy.StartPrimary:

@@ -61,8 +61,16 @@ func decideAfterCrash(v View, c Config) Decision {
 	crash := v.Server.Crash
 	d := Decision{Reason: ReasonCrashFailover, Wake: crashPollInterval / 2,
 		Detail: fmt.Sprintf("PostgreSQL crashed with at least %d MB of WAL to replay", (crash.Flushed-crash.Redo)>>20)}
-	collecting := crash.Ago < crashReportTimeout
-	if collecting && v.Lease.SinceRenewal >= min(crash.Ago, crashPollInterval) {
+	// FindWALEnd precedes SendWAL after every crash, so this cannot be the transfer of an earlier one.
+	sentWAL := v.LastTask.Kind == TaskSendWAL
+	positionsFinalFor, awaitsReceiver := crash.Ago, false
+	if sentWAL && v.LastTask.Failed == "" {
+		positionsFinalFor = min(crash.Ago, v.LastTask.Ago)
+		receiver, isMember := peerByName(v, v.LastTask.Member)
+		awaitsReceiver = isMember && receiver.Age > v.LastTask.Ago
+	}
+	collecting := positionsFinalFor < crashReportTimeout || awaitsReceiver
+	if collecting && v.Lease.SinceRenewal >= min(positionsFinalFor, crashPollInterval) {
 		d.Actions = []Action{Renew{}} // A renewal makes the other members observe their servers.
 	}
 	if c.Dynamic.SynchronousMode == "" && v.Server.Branch.End.LSN == 0 {
@@ -72,11 +80,18 @@ func decideAfterCrash(v View, c Config) Decision {
 	}
 	if peersFresh(v) {
 		release, why := losslessRelease(v, c)
+		transfer, canTransfer := unsentWAL(v, c)
 		switch {
 		case why == "":
 			d.Detail += "; releasing the lease to " + nameOrAnyMember(release.Target) + ", because a failover is faster"
 			d.Actions = []Action{release}
 			return d
+		case canTransfer && !sentWAL:
+			d.Detail += fmt.Sprintf("; sending the last %d bytes to %s", transfer.To-transfer.From.LSN, transfer.Member)
+			d.Actions = append(d.Actions, transfer)
+			return d
+		case !collecting && sentWAL && v.LastTask.Failed != "":
+			return recoverInPlace(v, c, "the last WAL could not be sent to "+v.LastTask.Member+": "+v.LastTask.Failed)
 		case !collecting:
 			return recoverInPlace(v, c, why)
 		}
@@ -184,6 +199,24 @@ func releaseToCompleteStandby(v View, c Config, eligible []Candidate) (r Release
 		}
 	}
 	return r, whyNot
+}
+
+// unsentWAL returns the transfer after which a standby has all of the local WAL, in asynchronous mode. The WAL senders
+// exit with the postmaster, so a busy primary usually leaves its last commits unsent.
+func unsentWAL(v View, c Config) (SendWAL, bool) {
+	end := v.Server.Branch.End
+	if c.Dynamic.SynchronousMode != "" || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.End.Compare(end) > 0 }) {
+		return SendWAL{}, false
+	}
+	for _, p := range EvaluateCandidates(v, c) {
+		peer, _ := peerByName(v, p.Name)
+		polledAfterCrash := peer.Age < v.Server.Crash.Ago
+		lacksLittle := p.End.Timeline == end.Timeline && p.End.LSN < end.LSN && end.LSN-p.End.LSN <= wal.MaxTransfer
+		if p.Eligible && polledAfterCrash && lacksLittle && savesEnoughReplay(v, c, p.Replayed) {
+			return SendWAL{Member: p.Name, From: p.End, To: end.LSN}, true
+		}
+	}
+	return SendWAL{}, false
 }
 
 func describeSlowReplay(p Candidate) string {

@@ -114,6 +114,12 @@ type (
 	// FindWALEnd finds the end of the WAL of a stopped server. With TailOnly, it does not verify that the WAL before
 	// the last segments is intact.
 	FindWALEnd struct{ TailOnly bool }
+	// SendWAL gives the standby Member the WAL of the stopped server between From and To.
+	SendWAL struct {
+		Member string
+		From   wal.Position
+		To     wal.LSN
+	}
 	// Rewind saves the WAL after Fork and then runs pg_rewind against Member. If Member has at most MaxBackupSize
 	// bytes of data, a base backup may take the place of pg_rewind.
 	Rewind struct {
@@ -201,6 +207,7 @@ func (EndPreparation) action()   {}
 func (Initdb) action()           {}
 func (Clone) action()            {}
 func (FindWALEnd) action()       {}
+func (SendWAL) action()          {}
 func (Rewind) action()           {}
 func (StartPrimary) action()     {}
 func (StartReplica) action()     {}
@@ -249,6 +256,7 @@ func (EndPreparation) String() string    { return "end preparation" }
 func (Initdb) String() string            { return "initdb" }
 func (a Clone) String() string           { return "clone from " + cmp.Or(a.Member, "a backup") }
 func (FindWALEnd) String() string        { return "find WAL end" }
+func (a SendWAL) String() string         { return "send WAL to " + a.Member }
 func (StartPrimary) String() string      { return "start as primary" }
 func (a StartReplica) String() string    { return "start as replica " + upstreamPhrase(a.Member) }
 func (Promote) String() string           { return "promote" }

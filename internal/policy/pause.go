@@ -98,7 +98,7 @@ func decidePausedLeader(v View, c Config) Decision {
 // stopped it.
 func stoppedBySwitchover(v View) bool {
 	switch v.LastTask.Kind {
-	case TaskDemote, TaskFindWALEnd:
+	case TaskDemote, TaskFindWALEnd, TaskSendWAL:
 		return v.LastTask.Ago < time.Minute
 	case TaskStartPrimary:
 		return v.LastTask.Failed != ""

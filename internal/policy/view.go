@@ -314,6 +314,7 @@ const (
 	TaskFence        TaskKind = "fence"
 	TaskStop         TaskKind = "stop"
 	TaskFindWALEnd   TaskKind = "find WAL end"
+	TaskSendWAL      TaskKind = "send WAL"
 	TaskRestart      TaskKind = "restart"
 	TaskDisconnect   TaskKind = "disconnect"
 )

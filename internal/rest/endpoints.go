@@ -171,6 +171,9 @@ func memberEndpoints() []Endpoint {
 		return Endpoint{Method: "POST", Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
 			Extension: isExtension, memberToMember: true, serve: serve}
 	}
+	transfer := e(api.WALPath, "Used by the leader to give a standby the WAL that the crashed primary has not sent.",
+		"scope, leader, timeline, from, to, data", "200 503", true, (*API).postWAL)
+	transfer.Role = RoleAdmin // WAL can change any data.
 	return []Endpoint{
 		e("/failsafe", "Used by a Patroni leader to remain the primary during a DCS outage.", "name, conn_url, api_url, slots",
 			"200 500 502", false, (*API).postFailsafe),
@@ -180,6 +183,7 @@ func memberEndpoints() []Endpoint {
 			"200 409", true, (*API).postGrantOrVote),
 		e(api.PrewarmPath, "Used by the leader to have a standby load the primary's hot pages.",
 			"scope, leader, seconds, throttled, pages", "200 503", true, (*API).postPrewarm),
+		transfer,
 	}
 }
 

@@ -48,7 +48,7 @@ type API struct {
 	startedAt        time.Time
 	inspectionCache  inspectionCache
 	eventsSem        chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
-	prewarmSem       chan struct{} // limits the memory of POST /prewarm to one request and the one that replaces it
+	bulkSem          chan struct{} // limits the memory of large requests to one and the one that replaces it
 	jsonContentType  []string      // the Content-Type header
 }
 
@@ -65,7 +65,7 @@ type settings struct {
 // NewHandler returns the REST API of n, with the access control, audit log and headers that o specifies.
 func NewHandler(n Node, o Options) *API {
 	a := &API{node: n, routes: buildRoutes(), jsonContentType: []string{"application/json"},
-		eventsSem: make(chan struct{}, 1), prewarmSem: make(chan struct{}, 2), startedAt: time.Now()}
+		eventsSem: make(chan struct{}, 1), bulkSem: make(chan struct{}, 2), startedAt: time.Now()}
 	a.uiStreams.ctx, a.uiStreams.cancel = context.WithCancel(context.Background())
 	a.healthEndpoint = Endpoint{Path: "/primary", isHealthCheck: true, serve: (*API).serveHealthCheck}
 	a.Configure(context.Background(), o)

@@ -199,6 +199,22 @@ func (p *Postgres) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 	return Call(p.host, func() (wal.Position, error) { return p.caps.WALTail.WALEndFromTail(ctx) })
 }
 
+// ReadWAL is the method of postgres.WALTransferer.
+func (p *Postgres) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error) {
+	if p.caps.TransferWAL == nil {
+		return nil, unsupportedError("TransferWAL")
+	}
+	return Call(p.host, func() ([]byte, error) { return p.caps.TransferWAL.ReadWAL(ctx, from, to) })
+}
+
+// AppendWAL is the method of postgres.WALTransferer.
+func (p *Postgres) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, data []byte) error {
+	if p.caps.TransferWAL == nil {
+		return unsupportedError("TransferWAL")
+	}
+	return CallErr(p.host, func() error { return p.caps.TransferWAL.AppendWAL(ctx, from, to, data) })
+}
+
 // FlushEnd is the method of postgres.WALInspector. It returns end.LSN if that capability is missing.
 func (p *Postgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
 	if p.caps.InspectWAL == nil {

@@ -115,6 +115,7 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(s)
 	caps.Prewarm = s
 	caps.WALTail = s
+	caps.TransferWAL = s
 	caps.WatchExits = s
 	return caps
 }

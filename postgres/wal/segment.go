@@ -48,3 +48,6 @@ func ParseHistoryName(name string) (tl Timeline, ok bool) {
 	_, err := fmt.Sscanf(name, "%8X", &tl)
 	return tl, err == nil && tl != 0 && HistoryName(tl) == name
 }
+
+// MaxTransfer is the most WAL, in bytes, that the agent of a crashed primary sends to a standby.
+const MaxTransfer = 16 << 20

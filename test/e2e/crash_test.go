@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"syscall"
 	"testing"
@@ -36,6 +38,49 @@ func TestCrashFailover(t *testing.T) {
 	}
 	w.Stop()
 	require.Zero(t, w.LostWrites())
+}
+
+// TestCrashFailoverWithUnsentWAL kills an asynchronous primary whose last commit no standby has received. A standby
+// takes over with that commit.
+//
+//make:ci
+func TestCrashFailoverWithUnsentWAL(t *testing.T) {
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, Parameters: []string{"checkpoint_timeout: 1h"},
+		BootstrapDCS: "\n    ttl: 30\n    loop_wait: 2\n    crash_failover_threshold: 1048576"})
+	c.StartAll()
+	connect := func() (conn *pgx.Conn) {
+		rig.Eventually(t, time.Minute, "the primary accepts a connection", func() bool {
+			var err error
+			conn, err = pgx.Connect(t.Context(), c.DSN())
+			return err == nil
+		})
+		t.Cleanup(func() { _ = conn.Close(context.Background()) })
+		return conn
+	}
+	const maxCrashes = 4 // as in TestCrashFailover
+	for n := 1; ; n++ {
+		old, conn := c.AwaitReady(), connect()
+		writeWALAfterCheckpoint(t, c, conn, 2<<20)
+		var sender int
+		require.NoError(t, conn.QueryRow(t.Context(), "SELECT pid FROM pg_stat_replication").Scan(&sender))
+		require.True(t, old.IsServerPID(sender))
+		require.NoError(t, syscall.Kill(sender, syscall.SIGSTOP))
+		table := fmt.Sprintf("unsent%d", n)
+		_, err := conn.Exec(t.Context(), "CREATE TABLE "+table+" AS SELECT generate_series(1, 1000)")
+		require.NoError(t, err)
+
+		postmaster := old.PostmasterPID()
+		require.NoError(t, syscall.Kill(postmaster, syscall.SIGKILL))
+		_ = syscall.Kill(sender, syscall.SIGKILL) // The guard may have been first.
+		rig.Eventually(t, time.Minute, "the postmaster exits", func() bool { return !old.IsServerPID(postmaster) })
+		var rows int
+		require.NoError(t, connect().QueryRow(t.Context(), "SELECT count(*) FROM "+table).Scan(&rows))
+		require.Equal(t, 1000, rows)
+		if c.AwaitReady() != old {
+			return
+		}
+		require.Less(t, n, maxCrashes, "the primary always recovered in place")
+	}
 }
 
 // crashPrimary kills the primary's "postmaster" or a "backend", waits until the cluster has recovered, and reports whether

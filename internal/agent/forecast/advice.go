@@ -146,6 +146,8 @@ func describePhase(phase string, o events.Outage) string {
 		return "releasing the lease"
 	case policy.Reason(policy.TaskFindWALEnd):
 		return "finding the end of the WAL"
+	case policy.Reason(policy.TaskSendWAL):
+		return "sending the last WAL to a standby"
 	case policy.ReasonNotEligible:
 		return fmt.Sprintf("until %s became eligible for promotion", o.To)
 	case journal.StepObserve:

@@ -28,6 +28,7 @@ func (c *controller) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(c)
 	caps.Prewarm = c
 	caps.WALTail = c
+	caps.TransferWAL = c
 	caps.WatchExits = c
 	return caps
 }

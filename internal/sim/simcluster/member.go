@@ -2,9 +2,11 @@ package simcluster
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -316,11 +318,49 @@ func (p peers) Events(ctx context.Context, url string, since time.Time, newest i
 	return all, err
 }
 
+// postBlocking simulates a request whose handler blocks, and therefore runs as an activity of the receiver. The receiver
+// does not notice that the sender has given up.
+func postBlocking[Request any](ctx context.Context, p peers, url string, body []byte,
+	serve func(to *agent, q Request) (any, error)) (text string, code int, err error) {
+	var q Request
+	if err := json.Unmarshal(body, &q); err != nil {
+		return "", 0, err
+	}
+	w := p.a.w
+	err = p.a.host.awaitResponse(ctx, func(responded func()) {
+		p.a.sendToPeer(url, 0, func(to *Node) {
+			receiver := to.agent
+			if receiver.node == nil {
+				return
+			}
+			receiver.host.Go(func() {
+				result, err := serve(receiver, q)
+				response, _ := json.Marshal(result)
+				text, code = string(response), http.StatusOK
+				if err != nil {
+					text, code = err.Error(), http.StatusServiceUnavailable
+				}
+				if w.canReach(p.a.n, to) {
+					p.a.postAfter(w.networkDelay(), responded)
+				}
+			})
+		}, func() {})
+	})
+	return text, code, err
+}
+
 // Post implements peers.Client.
 func (p peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
 	p.a.checkYields("Peers.Post")
 	if strings.HasSuffix(url, api.PrewarmPath) {
-		return p.postPrewarm(ctx, url, body)
+		return postBlocking(ctx, p, url, body, func(to *agent, q api.PrewarmRequest) (any, error) {
+			return to.node.Prewarm(context.Background(), q)
+		})
+	}
+	if strings.HasSuffix(url, api.WALPath) {
+		return postBlocking(ctx, p, url, body, func(to *agent, q api.WALTransfer) (any, error) {
+			return nil, to.node.AppendWAL(context.Background(), q)
+		})
 	}
 	err = p.call(ctx, url, func(to *Node) {
 		switch isGrant := strings.HasSuffix(url, "/pgregent/promise"); {

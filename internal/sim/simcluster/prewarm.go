@@ -2,11 +2,8 @@ package simcluster
 
 import (
 	"context"
-	"encoding/json"
-	"net/http"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -53,34 +50,4 @@ func (c *controller) awaitPageLoads(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// postPrewarm simulates POST /prewarm. Unlike the other requests it blocks, so it runs as an activity of the receiver.
-// The receiver does not notice that the sender has given up.
-func (p peers) postPrewarm(ctx context.Context, url string, body []byte) (text string, code int, err error) {
-	var q api.PrewarmRequest
-	if err := json.Unmarshal(body, &q); err != nil {
-		return "", 0, err
-	}
-	w := p.a.w
-	err = p.a.host.awaitResponse(ctx, func(responded func()) {
-		p.a.sendToPeer(url, 0, func(to *Node) {
-			receiver := to.agent
-			if receiver.node == nil {
-				return
-			}
-			receiver.host.Go(func() {
-				warmth, err := receiver.node.Prewarm(context.Background(), q)
-				response, _ := json.Marshal(warmth)
-				text, code = string(response), http.StatusOK
-				if err != nil {
-					text, code = err.Error(), http.StatusServiceUnavailable
-				}
-				if w.canReach(p.a.n, to) {
-					p.a.postAfter(w.networkDelay(), responded)
-				}
-			})
-		}, func() {})
-	})
-	return text, code, err
 }

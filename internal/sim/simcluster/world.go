@@ -91,6 +91,7 @@ type World struct {
 	outputTimeOrigin    time.Duration   // the origin of printed times
 	lastOutputAt        time.Duration   // time of the last output
 	leaseBackup         []byte          // of the lease record
+	transferredWAL      []*walRecord    // the results of ReadWAL
 	dcsBackup           []dcs.Item      // of all permanent keys
 }
 

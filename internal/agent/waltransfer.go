@@ -1,0 +1,81 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// walTransferTimeout limits each side of a WAL transfer. A transfer that fails delays crash recovery by this much.
+const walTransferTimeout = 2 * time.Second
+
+// sendWAL sends the last WAL of the crashed primary to a standby, and waits until the standby has replayed it.
+func (n *Node) sendWAL(ctx context.Context, a policy.SendWAL) error {
+	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
+	defer cancel()
+	standby, _ := n.store.Member(a.Member)
+	url, err := api.EndpointURL(standby.APIURL, api.WALPath)
+	if err != nil {
+		return err
+	}
+	q := api.WALTransfer{Scope: n.cfg.Scope, Leader: n.cfg.Name, Timeline: a.From.Timeline, From: a.From.LSN, To: a.To}
+	if q.Data, err = n.postgres.ReadWAL(ctx, a.From, a.To); err != nil {
+		return err
+	}
+	// Encoding several megabytes must not stall the other activities.
+	body, err := sched.Call(n.host, func() ([]byte, error) { return json.Marshal(q) })
+	if err != nil {
+		return err
+	}
+	const statusOK = 200
+	text, code, err := n.deps.Peers.Post(ctx, url, body)
+	if err == nil && code != statusOK {
+		err = fmt.Errorf("%s responded with status %d: %.500s", a.Member, code, component.OneLine(text))
+	}
+	return err
+}
+
+// AppendWAL gives the local standby the last WAL of the leader's crashed primary, and returns when it is replayed.
+func (n *Node) AppendWAL(ctx context.Context, q api.WALTransfer) error {
+	_, err := sched.Do(n.host, func() (struct{}, error) { return struct{}{}, n.appendWAL(ctx, q) })
+	return err
+}
+
+func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
+	if err := n.checkWALSender(q); err != nil {
+		return err
+	}
+	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
+	defer cancel()
+	// The lock keeps a promotion or a change of the upstream from overlapping with the write. One may have come first.
+	defer n.postgres.Lock()()
+	if err := n.checkWALSender(q); err != nil {
+		return err
+	}
+	defer n.server.RequestRefresh()
+	if err := n.postgres.AppendWAL(ctx, wal.Position{Timeline: q.Timeline, LSN: q.From}, q.To, q.Data); err != nil {
+		return err
+	}
+	n.log.Info("replayed the last WAL of the crashed primary", "leader", q.Leader, "from", q.From, "to", q.To)
+	return nil
+}
+
+// checkWALSender accepts WAL only from the leader, and only while the local server is set up to stream from it.
+func (n *Node) checkWALSender(q api.WALTransfer) error {
+	isLeader := q.Scope == n.cfg.Scope && q.Leader != "" && q.Leader == n.store.Leader.Name
+	switch {
+	case n.tasks.Current != nil:
+		return errors.New(n.taskName() + msgAlreadyInProgress)
+	case !isLeader || n.server.UpstreamMember() != q.Leader:
+		return fmt.Errorf("%s does not follow the sender", n.cfg.Name)
+	}
+	return nil
+}

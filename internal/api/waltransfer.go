@@ -1,0 +1,16 @@
+package api
+
+import "github.com/pgregent/pgregent/postgres/wal"
+
+// WALPath is the endpoint that takes a WALTransfer.
+const WALPath = "/wal"
+
+// WALTransfer carries the last WAL of a crashed primary to a standby that has not received it.
+type WALTransfer struct {
+	Scope    string       `json:"scope"`
+	Leader   string       `json:"leader"` // the sender
+	Timeline wal.Timeline `json:"timeline"`
+	From     wal.LSN      `json:"from"`
+	To       wal.LSN      `json:"to"`
+	Data     []byte       `json:"data"` // the result of postgres.WALTransferer.ReadWAL
+}

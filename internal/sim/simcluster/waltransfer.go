@@ -1,0 +1,45 @@
+package simcluster
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// ReadWAL returns the index of the last record in World.transferredWAL.
+func (c *controller) ReadWAL(_ context.Context, _ wal.Position, to wal.LSN) ([]byte, error) {
+	c.a.checkYields("Controller.ReadWAL")
+	n, w := c.n, c.n.w
+	if n.pg.state != pgStopped || n.disk.walTip == nil || n.disk.walTip.lsn != to {
+		return nil, errNoData
+	}
+	w.transferredWAL = append(w.transferredWAL, n.disk.walTip)
+	return binary.AppendUvarint(nil, uint64(len(w.transferredWAL)-1)), nil
+}
+
+// AppendWAL refuses WAL of another lineage, as the comparison of the overlapping bytes does.
+func (c *controller) AppendWAL(ctx context.Context, from wal.Position, _ wal.LSN, data []byte) error {
+	c.a.checkYields("Controller.AppendWAL")
+	if err := c.sleepRandom(ctx, 10*time.Millisecond, 30*time.Millisecond, 300*time.Millisecond); err != nil {
+		return err
+	}
+	n, w := c.n, c.n.w
+	index, _ := binary.Uvarint(data)
+	tip := w.transferredWAL[index]
+	switch {
+	case !n.acceptsConnections() || n.pg.isPrimary || n.disk.walTip.branch.tli != from.Timeline:
+		return errors.New("not a running standby on that timeline")
+	case n.consumeFailure("append-wal"):
+		return errInjected
+	case n.disk.walTip.contains(tip):
+		return nil
+	case !tip.contains(n.disk.walTip):
+		return errors.New("the local WAL differs from the sender's")
+	}
+	n.disk.walTip = tip
+	w.sendNewWAL(n) // cascading replicas
+	return nil
+}

@@ -1,0 +1,69 @@
+//go:build linux
+
+package local
+
+import (
+	"bytes"
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// TestWALTransfer gives a standby the commits that its crashed primary never sent, and promotes it.
+func TestWALTransfer(t *testing.T) {
+	for _, major := range postgrestest.Versions() {
+		t.Run(major, func(t *testing.T) { testWALTransfer(t, major) })
+	}
+}
+
+func testWALTransfer(t *testing.T, major string) {
+	ctx := t.Context()
+	a := newRig(t, major, nil).primary()
+	b := newRig(t, major, nil).follow(a)
+	a.sql("CREATE TABLE public.unsent (filler text)")
+	b.waitRows(a)
+
+	// The standby retries a port on which nothing listens, and would wait for an hour between attempts.
+	settings, unreachable := b.settings(), a.asUpstream()
+	settings.Parameters["wal_retrieve_retry_interval"] = "1h"
+	unreachable.Port = 1
+	_, err := b.Configure(ctx, settings, postgres.RoleReplica, unreachable)
+	b.must(err)
+	b.must(b.Reload(ctx))
+	b.eventually("streaming stops", func() bool { return a.sql("SELECT count(*) FROM pg_stat_replication") == "0" })
+	a.sql("WITH i AS (INSERT INTO public.unsent SELECT repeat('x', 100) FROM generate_series(1, 1000)) SELECT 1")
+	a.proc.Kill()
+
+	end, err := a.WALEndFromTail(ctx)
+	require.NoError(t, err)
+	from := b.Observe(ctx).Position()
+	require.Less(t, from.LSN, end.LSN)
+	data, err := a.ReadWAL(ctx, from, end.LSN)
+	require.NoError(t, err)
+
+	otherLineage := bytes.Clone(data)
+	otherLineage[0]++
+	require.ErrorContains(t, b.AppendWAL(ctx, from, end.LSN, otherLineage), "differs")
+	require.Error(t, b.AppendWAL(ctx, from, end.LSN, data[1:]))
+	later := from
+	later.LSN += 8
+	withGap, err := a.ReadWAL(ctx, later, end.LSN)
+	require.NoError(t, err)
+	require.ErrorContains(t, b.AppendWAL(ctx, later, end.LSN, withGap), "before")
+	require.Equal(t, from, b.Observe(ctx).Position())
+
+	bounded, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for range 2 { // A repeated request changes nothing.
+		require.NoError(t, b.AppendWAL(bounded, from, end.LSN, data))
+		require.Equal(t, end, b.Observe(ctx).Position())
+	}
+	b.must(b.Promote(ctx))
+	require.Equal(t, "1000", b.sql("SELECT count(*) FROM public.unsent"))
+	require.ErrorContains(t, b.AppendWAL(ctx, from, end.LSN, data), "not a running standby")
+}
