@@ -190,8 +190,8 @@ type WALTransferer interface {
 	ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error)
 
 	// AppendWAL durably adds the result of another server's ReadWAL to the WAL of a running standby, and returns when
-	// the standby has replayed it. It never changes WAL that the standby has. It fails without writing unless data
-	// continues that WAL. After another error, the standby may still replay the data.
+	// Status.Position includes it. It never changes WAL that the standby has. It fails without writing unless data
+	// continues that WAL and streaming has stopped. After another error, the standby may still replay the data.
 	AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, data []byte) error
 }
 

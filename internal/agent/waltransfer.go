@@ -17,7 +17,7 @@ import (
 // walTransferTimeout limits each side of a WAL transfer. A transfer that fails delays crash recovery by this much.
 const walTransferTimeout = 2 * time.Second
 
-// sendWAL sends the last WAL of the crashed primary to a standby, and waits until the standby has replayed it.
+// sendWAL sends the last WAL of the crashed primary to a standby, and waits until the standby's position includes it.
 func (n *Node) sendWAL(ctx context.Context, a policy.SendWAL) error {
 	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
 	defer cancel()
@@ -43,7 +43,7 @@ func (n *Node) sendWAL(ctx context.Context, a policy.SendWAL) error {
 	return err
 }
 
-// AppendWAL gives the local standby the last WAL of the leader's crashed primary, and returns when it is replayed.
+// AppendWAL gives the local standby the last WAL of the leader's crashed primary.
 func (n *Node) AppendWAL(ctx context.Context, q api.WALTransfer) error {
 	_, err := sched.Do(n.host, func() (struct{}, error) { return struct{}{}, n.appendWAL(ctx, q) })
 	return err
@@ -56,7 +56,7 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
 	defer cancel()
 	// The lock keeps a promotion or a change of the upstream from overlapping with the write. One may have come first.
-	defer n.postgres.Lock()()
+	defer n.postgres.LockUntilCanceled(cancel)()
 	if err := n.checkWALSender(q); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 	if err := n.postgres.AppendWAL(ctx, wal.Position{Timeline: q.Timeline, LSN: q.From}, q.To, q.Data); err != nil {
 		return err
 	}
-	n.log.Info("replayed the last WAL of the crashed primary", "leader", q.Leader, "from", q.From, "to", q.To)
+	n.log.Info("received the last WAL of the crashed primary", "leader", q.Leader, "from", q.From, "to", q.To)
 	return nil
 }
 
@@ -74,7 +74,7 @@ func (n *Node) checkWALSender(q api.WALTransfer) error {
 	switch {
 	case n.tasks.Current != nil:
 		return errors.New(n.taskName() + msgAlreadyInProgress)
-	case !isLeader || n.server.UpstreamMember() != q.Leader:
+	case !isLeader || n.postgres.ExpectedUpstream(n.server.UpstreamMember()) != q.Leader:
 		return fmt.Errorf("%s does not follow the sender", n.cfg.Name)
 	}
 	return nil

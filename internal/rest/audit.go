@@ -24,11 +24,12 @@ type auditLine struct {
 }
 
 // writeAuditLog writes the request to the audit log and to the regular log. Requests between members are recorded only
-// if they were not accepted: they are not operator actions, and a failsafe response must not wait for the disk.
+// if they were not accepted: they are not operator actions, and a failsafe response must not wait for the disk. The
+// exception is one that needs the admin role.
 func (x *exchange) writeAuditLog() {
 	outcome := auditOutcome(x.statusCode)
 	what := x.req.Method + " " + x.endpoint.Path
-	if x.endpoint.memberToMember && outcome == "accepted" {
+	if x.endpoint.memberToMember && x.endpoint.Role != RoleAdmin && outcome == "accepted" {
 		return
 	}
 	level := slog.LevelInfo

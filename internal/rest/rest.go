@@ -35,7 +35,7 @@ type Node interface {
 	Reload(ctx context.Context) (messages []string, err error)
 	// Prewarm loads the leader's hot pages on a standby, and returns when they are loaded or ctx is done.
 	Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error)
-	// AppendWAL gives a standby the last WAL of the leader's crashed primary, and returns when it is replayed.
+	// AppendWAL gives a standby the last WAL of the leader's crashed primary.
 	AppendWAL(ctx context.Context, q api.WALTransfer) error
 	// Overview returns a summary of the cluster. It is computed at most once per second.
 	Overview(ctx context.Context) (Overview, error)

@@ -10,30 +10,49 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// ReadWAL implements postgres.WALTransferer.
-func (s *Server) ReadWAL(_ context.Context, from wal.Position, to wal.LSN) (_ []byte, err error) {
+const walTransferPollInterval = 20 * time.Millisecond
+
+// ReadWAL implements postgres.WALTransferer. It fails unless the range lies inside one segment.
+func (s *Server) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (_ []byte, err error) {
 	defer op.WrapError(&err, "read WAL")
-	return s.wal.ReadRange(from, to)
+	type result struct {
+		data []byte
+		err  error
+	}
+	read, finished := op.RunCancellable(ctx, func() (r result) {
+		r.data, r.err = s.wal.ReadRange(from, to)
+		return r
+	})
+	if !finished {
+		return nil, context.Cause(ctx)
+	}
+	return read.data, read.err
 }
 
-// AppendWAL implements postgres.WALTransferer. It writes to the segment files in pg_wal, where a standby looks for WAL
-// after streaming has failed. It fails if one of the files does not exist yet.
+// AppendWAL implements postgres.WALTransferer. It writes to the segment file in pg_wal, where a standby looks for WAL
+// after streaming has failed.
 func (s *Server) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, data []byte) (err error) {
 	defer op.WrapError(&err, "append WAL")
 	st := s.Observe(ctx)
+	for st.Streaming { // The WAL receiver may not have noticed the crash yet, and may still write.
+		if err := op.Sleep(ctx, walTransferPollInterval); err != nil {
+			return fmt.Errorf("the server is still streaming: %w", err)
+		}
+		st = s.Observe(ctx)
+	}
 	if !st.Responding || st.Role != postgres.RoleReplica || st.Timeline != from.Timeline {
 		return fmt.Errorf("the server is not a running standby on timeline %d", from.Timeline)
 	}
 	if err := s.wal.AppendRange(from, to, st.Position().LSN, data); err != nil {
 		return err
 	}
-	for st.Replayed < to {
+	for st.Position().LSN < to { // Only replay makes the appended WAL count toward the position.
 		// A reload ends the startup process's wait of wal_retrieve_retry_interval. It has no effect if it arrives during
 		// an attempt to connect, so it is repeated.
 		if err := s.Reload(ctx); err != nil {
 			return err
 		}
-		if err := op.Sleep(ctx, 20*time.Millisecond); err != nil {
+		if err := op.Sleep(ctx, walTransferPollInterval); err != nil {
 			return fmt.Errorf("replay has not reached %v: %w", to, err)
 		}
 		st = s.Observe(ctx)

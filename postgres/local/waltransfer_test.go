@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // TestWALTransfer gives a standby the commits that its crashed primary never sent, and promotes it.
@@ -45,6 +46,9 @@ func testWALTransfer(t *testing.T, major string) {
 	require.Less(t, from.LSN, end.LSN)
 	data, err := a.ReadWAL(ctx, from, end.LSN)
 	require.NoError(t, err)
+
+	_, err = a.ReadWAL(ctx, from, from.LSN+wal.MaxTransfer)
+	require.ErrorContains(t, err, "one segment")
 
 	otherLineage := bytes.Clone(data)
 	otherLineage[0]++

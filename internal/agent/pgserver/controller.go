@@ -214,6 +214,13 @@ func (p *Controller) Lock() (done func()) {
 	return func() { p.busy = false }
 }
 
+// LockUntilCanceled is like Lock for an operation that must give way to the next call of Lock, which calls cancel.
+func (p *Controller) LockUntilCanceled(cancel context.CancelFunc) (done func()) {
+	done = p.Lock()
+	p.cancelBackground = cancel
+	return done
+}
+
 const (
 	// ApplyTimeout leaves time to find the invalid setting among many. Lock cancels the call earlier.
 	ApplyTimeout = 30 * time.Second

@@ -12,29 +12,28 @@ import (
 )
 
 // ReadRange returns the WAL between from and to, preceded by up to one page that the standby must already have. It
-// syncs the files, because WAL that a power loss could still remove must not reach a standby.
-func (w *Files) ReadRange(from wal.Position, to wal.LSN) ([]byte, error) {
+// syncs the file, because WAL that a power loss could still remove must not reach a standby.
+func (w *Files) ReadRange(from wal.Position, to wal.LSN) (_ []byte, err error) {
 	if err := w.dir.CheckStopped(); err != nil {
 		return nil, err
 	}
-	r, err := w.rangeWithOverlap(from, to)
+	r, err := w.openRange(from, to)
 	if err != nil {
 		return nil, err
 	}
 	data := make([]byte, to-r.start)
-	return data, w.syncedIO(r, data, (*os.File).ReadAt)
+	_, err = r.file.ReadAt(data, r.offset)
+	return data, errors.Join(err, r.file.Sync(), r.file.Close())
 }
 
-// AppendRange writes the result of ReadRange to the segment files of a standby whose WAL ends at have. The part before
+// AppendRange writes the result of ReadRange to the segment file of a standby whose WAL ends at have. The part before
 // have is compared and not written, so existing WAL never changes and WAL of another lineage is refused.
-//
-// It creates no segment files, because that could race with the server recycling one to the same name. A standby
-// normally has recycled segments ahead of its position.
-func (w *Files) AppendRange(from wal.Position, to, have wal.LSN, data []byte) error {
-	r, err := w.rangeWithOverlap(from, to)
+func (w *Files) AppendRange(from wal.Position, to, have wal.LSN, data []byte) (err error) {
+	r, err := w.openRange(from, to)
 	if err != nil {
 		return err
 	}
+	defer func() { err = errors.Join(err, r.file.Close()) }()
 	if len(data) != int(to-r.start) {
 		return fmt.Errorf("got %d bytes for the WAL from %v to %v", len(data), r.start, to)
 	}
@@ -42,51 +41,41 @@ func (w *Files) AppendRange(from wal.Position, to, have wal.LSN, data []byte) er
 		return fmt.Errorf("the local WAL ends at %v, before %v", have, from.LSN)
 	}
 	existing := make([]byte, min(have, to)-r.start)
-	if err := w.syncedIO(r, existing, (*os.File).ReadAt); err != nil {
+	if _, err := r.file.ReadAt(existing, r.offset); err != nil {
 		return err
 	}
-	if !bytes.HasPrefix(data, existing) {
+	rest, continues := bytes.CutPrefix(data, existing)
+	if !continues {
 		return fmt.Errorf("the local WAL differs from the sender's between %v and %v", r.start, min(have, to))
 	}
-	r.start += wal.LSN(len(existing))
-	return w.syncedIO(r, data[len(existing):], (*os.File).WriteAt)
-}
-
-// walRange is the beginning of a range of bytes in the segment files of one timeline.
-type walRange struct {
-	timeline    wal.Timeline
-	start       wal.LSN
-	segmentSize uint64
-}
-
-// rangeWithOverlap returns the range that ReadRange reads. The overlap stays within one segment, because the previous
-// one may belong to another timeline.
-func (w *Files) rangeWithOverlap(from wal.Position, to wal.LSN) (walRange, error) {
-	if from.LSN == 0 || to < from.LSN || to-from.LSN > wal.MaxTransfer {
-		return walRange{}, fmt.Errorf("cannot transfer the WAL from %v to %v", from.LSN, to)
+	if _, err := r.file.WriteAt(rest, r.offset+int64(len(existing))); err != nil {
+		return err
 	}
+	return r.file.Sync()
+}
+
+// segmentRange is the beginning of a range of WAL in an open segment file.
+type segmentRange struct {
+	file   *os.File
+	start  wal.LSN
+	offset int64 // of start in file
+}
+
+// openRange opens the range that ReadRange reads. A range must not begin or complete a segment, because only the WAL
+// receiver can safely create segment files and their archive status.
+func (w *Files) openRange(from wal.Position, to wal.LSN) (segmentRange, error) {
 	c, err := datadir.ReadFullControl(w.dir.Path)
 	if err != nil {
-		return walRange{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
+		return segmentRange{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
-	overlap := min(datadir.PageSize, (from.LSN-1)%wal.LSN(c.SegmentSize)+1)
-	return walRange{timeline: from.Timeline, start: from.LSN - overlap, segmentSize: c.SegmentSize}, nil
-}
-
-// syncedIO reads or writes data at r, one segment file at a time, and syncs each file.
-func (w *Files) syncedIO(r walRange, data []byte, readOrWrite func(*os.File, []byte, int64) (int, error)) error {
-	for at := r.start; len(data) > 0; {
-		f, err := os.OpenFile(w.dir.WALFile(wal.SegmentName(r.timeline, at, r.segmentSize)), os.O_RDWR, 0)
-		if err != nil {
-			return err
-		}
-		offset := uint64(at) % r.segmentSize
-		n, err := readOrWrite(f, data[:min(uint64(len(data)), r.segmentSize-offset)], int64(offset))
-		if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-			return err
-		}
-		at += wal.LSN(n)
-		data = data[n:]
+	size := wal.LSN(c.SegmentSize)
+	if to < from.LSN || to-from.LSN > wal.MaxTransfer {
+		return segmentRange{}, fmt.Errorf("cannot transfer the WAL from %v to %v", from.LSN, to)
 	}
-	return nil
+	if from.LSN%size == 0 || from.LSN/size != to/size {
+		return segmentRange{}, fmt.Errorf("the WAL from %v to %v is not inside one segment", from.LSN, to)
+	}
+	start := from.LSN - min(datadir.PageSize, from.LSN%size)
+	file, err := os.OpenFile(w.dir.WALFile(wal.SegmentName(from.Timeline, start, c.SegmentSize)), os.O_RDWR, 0)
+	return segmentRange{file: file, start: start, offset: int64(start % size)}, err
 }
