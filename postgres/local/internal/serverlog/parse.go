@@ -25,7 +25,8 @@ func parseText(text string) []logEntry {
 		if line[0] == '\t' && len(all) > 0 {
 			continue // continuation of a message or statement
 		}
-		line = strings.TrimSpace(line)
+		// A backend that has lost its client can print the prompt of single-user mode.
+		line = strings.TrimSpace(strings.TrimPrefix(line, "backend> "))
 		at := severityPattern.FindStringSubmatchIndex(line)
 		if at == nil {
 			if line != "" && !strings.Contains(line, startMark) {
