@@ -57,7 +57,7 @@ func TestRolesOverAllEndpoints(t *testing.T) {
 						require.Zero(t, n.changes(), what)
 					default:
 						require.Equal(t, 403, code, what)
-						require.Contains(t, text, "this request requires role operator; you have role read", what)
+						require.Contains(t, text, "this request requires role "+need.String()+"; you have role "+role.String(), what)
 						require.Zero(t, n.changes(), what)
 					}
 				}
