@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // recordingHost records that the node's lock was released, and skips the call.
@@ -18,16 +19,23 @@ type recordingHost struct {
 
 func (h *recordingHost) Call(func()) { h.released = true }
 
-// allCapabilities adds the capability that the fake lacks.
+// allCapabilities adds the capabilities that the fake lacks.
 type allCapabilities struct{ *fakepg.Fake }
 
 func (c allCapabilities) Capabilities() postgres.Capabilities {
 	caps := c.Fake.Capabilities()
+	caps.TransferWAL = c
 	caps.WatchExits = c
 	return caps
 }
 
 func (allCapabilities) AwaitExit(context.Context, postgres.Status) error { return nil }
+
+func (allCapabilities) ReadWAL(context.Context, wal.Position, wal.LSN) ([]byte, error) {
+	return nil, nil
+}
+
+func (allCapabilities) AppendWAL(context.Context, wal.Position, wal.LSN, []byte) error { return nil }
 
 // TestAdaptersReleaseTheLock checks that no adapter embeds what it wraps, and that every method that takes a context
 // goes through Host.Call.

@@ -21,7 +21,7 @@ func (f *Fake) Paths() postgres.Paths {
 	return f.paths
 }
 
-// Capabilities implements postgres.Controller. A Fake has all of them except WALTail and WatchExits.
+// Capabilities implements postgres.Controller. A Fake has all of them except WALTail, TransferWAL and WatchExits.
 func (f *Fake) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(f)
 	caps.Prewarm = f
