@@ -24,8 +24,13 @@ const (
 	listingCostFactor = 100
 )
 
-// Reconcile starts the background work of a primary when it is due: once the cleanup after a crash, and with prewarm:
-// continuous a round of prewarming. The HA loop calls it in every cycle in which no task runs.
+// Reconcile starts the primary's background work if any is due, and does not wait for it. There are two kinds:
+//
+//   - Once after the server becomes the primary or restarts, it drops the temporary functions that an interrupted
+//     prewarm may have left in the database.
+//   - If the setting prewarm is continuous, it periodically sends the primary's hot pages to the standbys.
+//
+// It does nothing on other members. The HA loop calls it in every cycle in which no task runs.
 func (s *Sender) Reconcile(ctx context.Context, isLeader bool) {
 	if !s.server.Responding {
 		return
