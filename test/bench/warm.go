@@ -138,8 +138,8 @@ func (r *repetition) coolStandbys(ctx context.Context) (primary *node, hotPages 
 	return primary, hotPages, r.awaitReplicationMode(ctx, primary)
 }
 
-// measureWarmSwitchover measures how reads recover after a switchover to a standby that has served none.
-func measureWarmSwitchover(ctx context.Context, r *repetition) error {
+// withColdStandbys calls measure while readers use the hot set on the primary, and the standbys have none of it.
+func (r *repetition) withColdStandbys(ctx context.Context, measure func(primary *node, reads *readers, hotPages float64) error) error {
 	primary, hotPages, err := r.coolStandbys(ctx)
 	if err != nil {
 		return err
@@ -149,33 +149,33 @@ func measureWarmSwitchover(ctx context.Context, r *repetition) error {
 		return err
 	}
 	defer reads.stop()
-	return r.measureReadRecovery(ctx, reads, hotPages, func() error {
-		return r.switchover(ctx, primary, r.otherNodes(primary)[0])
+	return measure(primary, reads, hotPages)
+}
+
+// measureWarmSwitchover measures how reads recover after a switchover to a standby that has served none.
+func measureWarmSwitchover(ctx context.Context, r *repetition) error {
+	return r.withColdStandbys(ctx, func(primary *node, reads *readers, hotPages float64) error {
+		return r.measureReadRecovery(ctx, reads, hotPages, func() error {
+			return r.switchover(ctx, primary, r.otherNodes(primary)[0])
+		})
 	})
 }
 
 // measureWarmFailover measures how reads recover after the primary's machine is lost. This build warms continuously.
 func measureWarmFailover(ctx context.Context, r *repetition) error {
-	primary, hotPages, err := r.coolStandbys(ctx)
-	if err != nil {
-		return err
-	}
-	reads, err := r.startReaders(ctx)
-	if err != nil {
-		return err
-	}
-	defer reads.stop()
-	if r.who.Name == thisBuild {
-		if err := r.warmContinuously(ctx, primary, hotPages); err != nil {
+	return r.withColdStandbys(ctx, func(primary *node, reads *readers, hotPages float64) error {
+		if r.who.Name == thisBuild {
+			if err := r.warmContinuously(ctx, primary, hotPages); err != nil {
+				return err
+			}
+		}
+		if err := r.measureReadRecovery(ctx, reads, hotPages, func() error {
+			return r.failPrimary(ctx, primary, false, primary.KillMachine)
+		}); err != nil || r.who.Name != thisBuild {
 			return err
 		}
-	}
-	if err := r.measureReadRecovery(ctx, reads, hotPages, func() error {
-		return r.failPrimary(ctx, primary, false, primary.KillMachine)
-	}); err != nil || r.who.Name != thisBuild {
-		return err
-	}
-	return r.setPrewarm(ctx, "switchover")
+		return r.setPrewarm(ctx, "switchover")
+	})
 }
 
 func (c *cluster) setPrewarm(ctx context.Context, mode string) error {
