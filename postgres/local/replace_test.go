@@ -6,7 +6,6 @@ import (
 	"context"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
@@ -19,29 +18,9 @@ import (
 // TestBaseBackupInPlaceOfRewind checks when a base backup takes the place of pg_rewind, that a failed one changes
 // nothing, and that a successful one leaves what pg_rewind would.
 func TestBaseBackupInPlaceOfRewind(t *testing.T) {
-	archive := t.TempDir()
-	gate := filepath.Join(archive, "open")
-	rewindUser := func(c *Config) { c.Rewind.Username, c.Rewind.Password = "rewinder", "canary-4713" }
-	a := newRig(t, "15", rewindUser)
-	settings := a.settings()
-	settings.Parameters["archive_mode"] = "on"
-	settings.Parameters["archive_command"] = "test -f " + gate + " && cp %p " + archive + "/%f"
-	a.must(a.Initdb(t.Context(), nil))
-	a.start(postgres.RolePrimary, settings, postgres.Upstream{})
-	a.must(a.PrepareCluster(t.Context()))
-	b := newRig(t, "15", rewindUser).follow(a)
-	a.sql("CREATE TABLE public.t AS SELECT 1 AS i")
-	unarchived := a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
-	a.sql("SELECT pg_switch_wal()")
-	a.sql("CREATE TABLE public.u AS SELECT 1 AS i")
-	b.waitRows(a)
-	b.proc.Stop(syscall.SIGINT)
-	a.sql("CREATE TABLE public.lost AS SELECT 1 AS i")
-	a.proc.Kill()
-	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context()))
-	b.must(b.Checkpoint(t.Context()))
-	a.must(os.WriteFile(gate, nil, 0o600))
+	a, b, unarchived, _ := divergeWithUnarchivedWAL(t, func(c *Config) {
+		c.Rewind.Username, c.Rewind.Password = "rewinder", "canary-4713"
+	})
 	from := b.source()
 	from.MaxBackupSize = 1 << 30
 
@@ -61,7 +40,7 @@ func TestBaseBackupInPlaceOfRewind(t *testing.T) {
 	require.Equal(t, "crash recovery", method(small), "too much data")
 	a.must(os.Mkdir(a.dir.Join("conf.d"), 0o700))
 	for _, link := range []string{a.dir.Join("log"), a.dir.Join("conf.d", "site")} {
-		a.must(os.Symlink(archive, link))
+		a.must(os.Symlink(t.TempDir(), link))
 		require.Equal(t, "crash recovery", method(from), "%s would be lost", link)
 		a.must(os.Remove(link))
 	}
@@ -90,7 +69,7 @@ func TestBaseBackupInPlaceOfRewind(t *testing.T) {
 	a.must(os.MkdirAll(preserved, 0o700))
 	a.must(os.Chmod(a.cfg.DataDir, 0o750))
 	a.must(a.Rewind(t.Context(), from, nil))
-	require.FileExists(t, filepath.Join(archive, unarchived))
+	require.FileExists(t, unarchived)
 	require.DirExists(t, preserved, "the copy that an earlier clone preserved")
 	require.NoFileExists(t, filepath.Join(a.cfg.DataDir+".old", "PG_VERSION"))
 	require.EqualValues(t, 0o640, a.dir.FileMode(), "group access")

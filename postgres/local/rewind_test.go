@@ -22,40 +22,44 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestArchiveBeforeRewind checks that pending WAL files are archived before a rewind removes them (hazard B12).
-func TestArchiveBeforeRewind(t *testing.T) {
+// divergeWithUnarchivedWAL returns a crashed primary a and its promoted standby b, which lacks the table "lost". The
+// first and last WAL segments that a has not archived are returned as paths in the archive, which now accepts them.
+func divergeWithUnarchivedWAL(t *testing.T, change func(*Config)) (a, b *rig, first, last string) {
 	archive := t.TempDir()
 	gate := filepath.Join(archive, "open")
-	settings := func(r *rig) postgres.Settings {
-		s := r.settings()
-		s.Parameters["archive_mode"] = "on"
-		s.Parameters["archive_command"] = "test -f " + gate + " && cp %p " + archive + "/%f"
-		return s
-	}
-	a := newRig(t, "15", nil)
+	a = newRig(t, "15", change)
+	settings := a.settings()
+	settings.Parameters["archive_mode"] = "on"
+	settings.Parameters["archive_command"] = "test -f " + gate + " && cp %p " + archive + "/%f"
 	a.must(a.Initdb(t.Context(), nil))
-	a.start(postgres.RolePrimary, settings(a), postgres.Upstream{})
+	a.start(postgres.RolePrimary, settings, postgres.Upstream{})
 	a.must(a.PrepareCluster(t.Context()))
-	b := newRig(t, "15", nil).follow(a)
+	b = newRig(t, "15", change).follow(a)
 	a.sql("CREATE TABLE public.t AS SELECT 1 AS i")
-	first := a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+	first = a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
 	a.sql("SELECT pg_switch_wal()")
 	a.sql("CREATE TABLE public.u AS SELECT 1 AS i")
 	b.waitRows(a)
 	b.proc.Stop(syscall.SIGINT)
 	a.sql("CREATE TABLE public.lost AS SELECT 1 AS i")
-	last := a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+	last = a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
 	a.sql("SELECT pg_switch_wal()")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
 	b.must(b.Promote(t.Context()))
 	b.must(b.Checkpoint(t.Context()))
 	a.must(os.WriteFile(gate, nil, 0o600))
+	return a, b, filepath.Join(archive, first), filepath.Join(archive, last)
+}
+
+// TestArchiveBeforeRewind checks that pending WAL files are archived before a rewind removes them (hazard B12).
+func TestArchiveBeforeRewind(t *testing.T) {
+	a, b, first, last := divergeWithUnarchivedWAL(t, nil)
 	a.must(a.Rewind(t.Context(), b.source(), nil))
-	if !fsutil.Exists(filepath.Join(archive, first)) {
+	if !fsutil.Exists(first) {
 		t.Errorf("%s is not in the archive", first)
 	}
-	if fsutil.Exists(filepath.Join(archive, last)) {
+	if fsutil.Exists(last) {
 		t.Errorf("%s is in the archive although it holds WAL after the fork", last)
 	}
 }
