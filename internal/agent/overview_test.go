@@ -53,7 +53,7 @@ func TestOverview(t *testing.T) {
 		require.True(t, again().At.After(o.At))
 		require.True(t, node.HasCachedEvents())
 		<-time.After(2 * time.Minute)
-		require.False(t, node.HasCachedEvents(), "nobody looks any more")
+		require.False(t, node.HasCachedEvents(), "no client requests the overview anymore")
 		require.Equal(t, o.Leaderships, again().Leaderships)
 	})
 }
@@ -87,7 +87,7 @@ func TestOverviewOfLostMember(t *testing.T) {
 		<-time.After(10 * time.Second)
 		old, next := b.leader(), b.others()[0]
 		b.ask(old.name, next.name)
-		b.until("it leads", 10*time.Second, func() bool { return b.leader() == next })
+		b.until("it is the leader", 10*time.Second, func() bool { return b.leader() == next })
 		b.until("healthy", 20*time.Second, b.healthy)
 		fetchOverview := func() rest.Overview {
 			<-time.After(2 * time.Second)

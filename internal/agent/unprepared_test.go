@@ -25,7 +25,7 @@ func withStateFile(t *testing.T, n *bubbleNode, text string) {
 	}
 }
 
-// A node with an unfinished bootstrap joins another cluster and later leads it. The old bootstrap must not resume: its
+// A node with an unfinished bootstrap joins another cluster and later becomes its leader. The old bootstrap must not resume: its
 // scripts would run in production, and a failure would discard the cluster.
 func TestUnpreparedIsOfOneCluster(t *testing.T) {
 	for what, text := range map[string]string{

@@ -8,7 +8,7 @@ import (
 )
 
 // maySeeSecrets reports whether the caller has authenticated as an administrator. An API without access control treats
-// everybody as one, but shows secrets to nobody.
+// everybody as one, but shows no secrets.
 func (x *exchange) maySeeSecrets() bool { return x.caller.role >= RoleAdmin && x.caller.name != "" }
 
 // visibleConfig encodes the dynamic configuration as the caller may see it.

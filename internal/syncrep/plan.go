@@ -30,7 +30,7 @@ type planner struct {
 	err               error // the first error; it stops planning
 }
 
-// mergedSteps collapses consecutive steps of the same kind, whose intermediate states nobody would observe.
+// mergedSteps collapses consecutive steps of the same kind, whose intermediate states are never observed.
 func (p *planner) mergedSteps() (out []Step) {
 	for i, s := range p.steps {
 		if i+1 < len(p.steps) && p.steps[i+1].Kind == s.Kind {

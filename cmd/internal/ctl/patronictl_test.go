@@ -154,7 +154,7 @@ func serveRecorded(w http.ResponseWriter, q *http.Request, statuses map[string]s
 	r.Requests = append(r.Requests, fmt.Sprintf("%s %s by %s:%s", question, sorted(string(body)), user, password))
 	text, ok := statuses[question]
 	if !ok {
-		text = "404 not told"
+		text = "404 not recorded"
 	}
 	var code int
 	_, _ = fmt.Sscan(text, &code)

@@ -130,9 +130,9 @@ func (s *persistentState) SetSystemID(systemID string) bool {
 }
 
 // PromotionIntent is a started promotion whose timeline is not known yet (hazards B10, D4). It answers one question: is
-// the newest local timeline this node's own promotion? Dropping it too early leaves a timeline that cannot be told from
-// another promotion to the same number. Keeping it too long attributes another member's promotion to this node, so that
-// a healthy replica is cloned again and the last copy of the data may be ineligible as leader.
+// the newest local timeline this node's own promotion? Dropping it too early leaves a timeline that cannot be
+// distinguished from another promotion to the same number. Keeping it too long attributes another member's promotion to
+// this node, so that a healthy replica is cloned again and the last copy of the data may be ineligible as leader.
 //
 // The order of steps is pre_promote, saving the intent, the guard's AllowPromote, and the promotion. Nothing is
 // promoted before the third step, so a crash at any point leaves either no promotion or an intent for it. If

@@ -127,7 +127,7 @@ func (p *patroni) failsafeKeyOps() []dcs.Op {
 }
 
 // patroniDeadlocked reports whether every node runs Patroni and the members in the failsafe key defer to an unlisted
-// member that has more WAL. Patroni stays in that state indefinitely, whoever wrote the key.
+// member that has more WAL. Patroni stays in that state indefinitely, regardless of which member wrote the key.
 func (w *World) patroniDeadlocked() bool {
 	var listed, others wal.LSN
 	for _, n := range w.nodes {

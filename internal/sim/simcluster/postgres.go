@@ -32,7 +32,7 @@ type postgresServer struct {
 	promoting            bool
 	writingStandbySignal bool // standby.signal is about to be written
 	ignoresFastShutdown  bool // it ignores a fast shutdown
-	stoppingForHandover  bool // it was told to stop for a handover
+	stoppingForHandover  bool // a stop for a handover was requested
 	startedWithoutSignal bool // started manually without standby.signal; see disk.missedStandbySignal
 
 	upstream              string // the primary_conninfo in effect

@@ -266,7 +266,7 @@ func (a *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, ok := a.responses[question]
 	a.mu.Unlock()
 	if !ok {
-		text = "404 not told"
+		text = "404 not recorded"
 	}
 	var code int
 	_, _ = fmt.Sscan(text, &code)

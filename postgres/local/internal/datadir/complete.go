@@ -65,7 +65,7 @@ func missingTablespaces(dir string, c Control) []string {
 	return missing
 }
 
-// DescribeMissingWAL describes a pg_wal link that leads to no WAL. The pg_wal of a backup may be empty before its
+// DescribeMissingWAL describes a pg_wal link whose target has no WAL. The pg_wal of a backup may be empty before its
 // recovery.
 func DescribeMissingWAL(dir string, c Control) string {
 	isBackup := c.BackupLabel || c.Restore.Prepared

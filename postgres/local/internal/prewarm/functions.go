@@ -78,7 +78,7 @@ func (f function) explainMissingLibrary(err error) error {
 }
 
 // find returns an instance of the function in the session's database, whichever session has created it. Only a
-// superuser can create a C function, so nobody else has objects in its schema.
+// superuser can create a C function, so no other user has objects in its schema.
 func (f function) find(ctx context.Context, conn *pgconn.PgConn) (in instance, found bool, err error) {
 	const sql = `SELECT quote_ident(n.nspname), t.oid
 		FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_language l ON l.oid = p.prolang
