@@ -181,5 +181,26 @@ func unsupportedSettings(raw map[string]any, d Dynamic) []string {
 	if truthy(raw["citus"]) {
 		no("citus", "pgregent does not update Citus metadata after a failover")
 	}
+	if needsRemoteStandby(raw, d) {
+		no("synchronous_cross_site", "pgregent does not know sites, so a commit might not reach another one; remove the "+
+			"setting, or keep this cluster on Patroni")
+	}
 	return out
+}
+
+// crossSiteMode returns the value of synchronous_cross_site, a setting of Patroni's development branch, or "" if it does
+// not restrict the synchronous standbys.
+func crossSiteMode(raw map[string]any) string {
+	value := raw["synchronous_cross_site"]
+	if mode := strings.ToLower(pythonStr(value)); truthy(value) && mode != "any" {
+		return mode
+	}
+	return ""
+}
+
+// needsRemoteStandby reports whether the operator may rely on commits being acknowledged in another site. An unknown
+// mode counts as such.
+func needsRemoteStandby(raw map[string]any, d Dynamic) bool {
+	mode := crossSiteMode(raw)
+	return d.SynchronousMode != "" && mode != "" && mode != "local_only" && mode != "prefer_local"
 }

@@ -9,7 +9,7 @@ import (
 
 // warnIgnored warns about settings that are valid, but have no effect or another one than they suggest.
 func (p *dynamicParser) warnIgnored(d Dynamic) {
-	p.warnUnimplemented(d.PostgreSQL)
+	p.warnUnimplemented(d)
 	p.warnShadowed("", p.raw, "primary_start_timeout", "master_start_timeout")
 	p.warnShadowed("", p.raw, "primary_stop_timeout", "master_stop_timeout")
 	p.warnShadowed("", p.raw, "permanent_replication_slots", "permanent_slots", "slots")
@@ -20,9 +20,14 @@ func (p *dynamicParser) warnIgnored(d Dynamic) {
 }
 
 // warnUnimplemented warns about settings that Patroni takes from the dynamic configuration and pgregent does not.
-func (p *dynamicParser) warnUnimplemented(pg map[string]any) {
+func (p *dynamicParser) warnUnimplemented(d Dynamic) {
+	pg := d.PostgreSQL
 	if p.intSetting("primary_race_backoff", 0) != 0 {
-		p.warn("primary_race_backoff is ignored: a failover is not delayed; raise ttl to wait longer for a leader")
+		p.warn("primary_race_backoff is ignored: the guard stops a primary whose lease has expired, so a delay would only " +
+			"lengthen the outage; raise ttl to tolerate a longer stall of the leader")
+	}
+	if crossSiteMode(p.raw) != "" && !needsRemoteStandby(p.raw, d) {
+		p.warn("synchronous_cross_site is ignored: sites are not supported, so synchronous standbys are chosen from all members")
 	}
 	if value, ok := ParseBoolStrict(p.raw["check_timeline"]); ok && !value {
 		p.warn("check_timeline is ignored: timelines are always compared")

@@ -132,7 +132,8 @@ func Settings() []Setting {
 var settingTypes = func() map[string]SettingType {
 	m := map[string]SettingType{
 		"master_start_timeout": TypeSeconds, "master_stop_timeout": TypeSeconds, "primary_race_backoff": TypeSeconds,
-		"permanent_slots": TypeMapping, "permanent_replication_slots": TypeMapping,
+		"synchronous_cross_site": TypeText,
+		"permanent_slots":        TypeMapping, "permanent_replication_slots": TypeMapping,
 		"postgresql.create_replica_method": TypeReplicaMethods, "postgresql.pg_ctl_timeout": TypeSeconds,
 		"postgresql.remove_data_directory_on_rewind_failure":     TypeBool,
 		"postgresql.remove_data_directory_on_diverged_timelines": TypeBool,

@@ -70,6 +70,8 @@ func TestUnusableSettings(t *testing.T) {
 		{`ttl is "30s", expected a whole number of seconds without a unit: 30`,
 			[]string{"edit-config", "--force", "-s", "ttl=30s"}},
 		{"postgresql.parameters.work_mem is a list", []string{"edit-config", "--force", "-p", "work_mem=[1]"}},
+		{"synchronous_cross_site = remote_only is not supported",
+			[]string{"edit-config", "--force", "-s", "synchronous_mode=on", "-s", "synchronous_cross_site=remote_only"}},
 	} {
 		for _, classic := range []bool{false, true} {
 			value, _, err := call(classic, stored, c.args...)
@@ -78,7 +80,7 @@ func TestUnusableSettings(t *testing.T) {
 			if kept := regexp.MustCompile(`kept in (\S+);`).FindStringSubmatch(err.Error()); len(c.args) == 2 {
 				b, err := os.ReadFile(kept[1])
 				require.NoError(t, err)
-				require.Contains(t, string(b), "- max_connections", "nobody has to write it again")
+				require.Contains(t, string(b), "- max_connections", "the edit is preserved")
 				require.NoError(t, os.Remove(kept[1]))
 			}
 		}
