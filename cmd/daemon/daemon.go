@@ -46,6 +46,9 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(25) // keeps the heap small; an idle member collects about twice a minute
 	}
+	if o.asPatroni {
+		c.Log.FileName = logging.PatroniFileName
+	}
 	logs, err := logging.Open(c.Log, errOut)
 	if err != nil {
 		return err
@@ -59,7 +62,11 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	defer stop()
 	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs,
 		scripts: newScripts(c.Scripts)}
-	return d.logFatal(d.run(ctx))
+	err = d.logFatal(d.run(ctx))
+	if err == nil && o.asPatroni && d.detached.Load() {
+		return ctl.ExitStatus(detachedExitStatus)
+	}
+	return err
 }
 
 // logFatal logs the error that stops the daemon and returns the error for Main. It does nothing if err is nil.
@@ -94,6 +101,7 @@ type daemon struct {
 	configPath string
 	environ    []string
 	log        *slog.Logger
+	detached   atomic.Bool
 
 	// Components that a reload reconfigures.
 	logOutput     *logging.Log
@@ -165,7 +173,7 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	go d.reloadOnSIGHUP(ctx, node, hup)
-	go detachOnSignal(ctx, node)
+	go d.detachOnSignal(ctx, node)
 	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",

@@ -10,7 +10,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
-	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -30,6 +29,8 @@ type Options struct {
 	Version string
 	// Extensions are additional callbacks and DCS backends.
 	Extensions []Extension
+
+	asPatroni bool // the binary was invoked as patroni
 }
 
 // Main runs the command in os.Args. It returns if the command succeeds. Otherwise it prints the error and exits the
@@ -38,18 +39,15 @@ type Options struct {
 // Call Main once, as the first thing in func main: it handles signals, and it executes the binary again to start helper
 // processes such as the fencing guard, so any code before the call also runs in those.
 //
-// If the binary is invoked as patroni or patronictl, Main accepts the arguments of that program.
+// If the binary is invoked as patroni, patronictl or patroni_barman, Main accepts the arguments of that program.
 func Main(o Options) {
 	fence.Main() // does not return if this process was started as a guard
 	if err := o.checkExtensions(); err != nil {
 		panic("daemon: " + err.Error())
 	}
 	name := filepath.Base(os.Args[0])
-	root := o.rootCommand(name == "patronictl", os.Stdin, os.Stdout, os.Stderr)
 	args := os.Args[1:]
-	if name == "patroni" {
-		args = translatePatroniArgs(args)
-	}
+	root := o.commandFor(name, args)
 	root.SetArgs(args)
 	err := root.ExecuteContext(context.Background())
 	var code ctl.ExitStatus
@@ -64,17 +62,6 @@ func Main(o Options) {
 		fmt.Fprintln(os.Stderr, "pgregent:", err)
 		os.Exit(ctl.ExitCode(err))
 	}
-}
-
-// translatePatroniArgs converts the arguments of Patroni's daemon to pgregent's.
-func translatePatroniArgs(args []string) []string {
-	switch {
-	case len(args) == 0 || !strings.HasPrefix(args[0], "-"):
-		return append([]string{"run"}, args...)
-	case args[0] == "--validate-config":
-		return append([]string{"validate"}, args[1:]...)
-	}
-	return args
 }
 
 // rootCommand returns the root command: patronictl's if patronictl is set, otherwise pgregent's.

@@ -42,19 +42,6 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// TestAsPatroni checks the translation of the arguments that images and unit files pass to Patroni.
-func TestAsPatroni(t *testing.T) {
-	for given, want := range map[string]string{
-		"":                               "run",
-		"/home/postgres/postgres.yml":    "run /home/postgres/postgres.yml",
-		"--validate-config postgres.yml": "validate postgres.yml",
-		"--version":                      "--version",
-		"-h":                             "-h",
-	} {
-		require.Equal(t, strings.Fields(want), translatePatroniArgs(strings.Fields(given)), given)
-	}
-}
-
 // TestCommandLines checks the errors for unknown commands and invalid options, and that patronictl has no daemon
 // commands.
 func TestCommandLines(t *testing.T) {

@@ -1,7 +1,8 @@
 // Command pgregent keeps a PostgreSQL cluster highly available. It reads Patroni's configuration file.
 //
 // Invoked through a link named patronictl, it accepts that program's commands, options and configuration. Invoked
-// through a link named patroni, it runs the member, so a Patroni image needs no other start script.
+// through a link named patroni, it runs the member, so a Patroni image needs no other start script. A link named
+// patroni_barman replaces Patroni's Barman client.
 //
 // The implementation is in package [github.com/pgregent/pgregent/cmd/daemon].
 package main

@@ -16,6 +16,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"os"
 	"path"
 	"path/filepath"
 	"runtime"
@@ -25,6 +26,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/check"
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -241,7 +243,7 @@ func (b *bundle) addLogs(in Input) {
 	}
 	whole := func(text string) string { return text }
 	if dir := in.Config.Log.Dir; dir != "" {
-		add("logs/pgregent.log", filepath.Join(dir, "pgregent.log"), whole)
+		add("logs/pgregent.log", agentLogPath(dir), whole)
 	} else if len(in.ExtraLogFiles) == 0 {
 		b.recordOmission("logs/pgregent.log", errors.New("log.dir is not set; save the journal to a file and pass it with --log"))
 	}
@@ -253,6 +255,20 @@ func (b *bundle) addLogs(in Input) {
 	for i, path := range in.ExtraLogFiles {
 		add(fmt.Sprintf("logs/%d-%s", i+1, filepath.Base(path)), path, whole)
 	}
+}
+
+// agentLogPath returns the agent's log file in dir, whose name depends on how the agent was invoked. If both exist, it
+// returns the one that was written last.
+func agentLogPath(dir string) string {
+	path, other := filepath.Join(dir, logging.DefaultFileName), filepath.Join(dir, logging.PatroniFileName)
+	otherInfo, err := os.Stat(other)
+	if err != nil {
+		return path
+	}
+	if info, err := os.Stat(path); err == nil && info.ModTime().After(otherInfo.ModTime()) {
+		return path
+	}
+	return other
 }
 
 func (b *bundle) writeArchive(w io.Writer, dir string, at time.Time) error {

@@ -92,6 +92,9 @@ func (c *Config) configuredDCSSections() []string {
 func (c *Config) checkOneDCS() error {
 	switch found := c.configuredDCSSections(); len(found) {
 	case 0:
+		if c.tree["etcd"] != nil {
+			return errEtcdV2Section
+		}
 		names := append(DCSSectionNames(), customDCSSectionNames(c.customSections)...)
 		return fmt.Errorf("no DCS is configured: add one of the sections %s", strings.Join(names, ", "))
 	case 1:
@@ -115,12 +118,24 @@ func Validate(path string, text []byte, environ []string, custom ...CustomSectio
 	return readFile(path, text, environ, true, custom)
 }
 
+// ReadTree returns the file merged with the environment. It checks only types, and does not read secrets from files such
+// as password_file. The arguments are those of Validate.
+func ReadTree(path string, text []byte, environ []string, custom ...CustomSection) (map[string]any, error) {
+	tree, _, errs := loadTree(path, text, environ, custom)
+	return tree, errors.Join(errs...)
+}
+
 func readFile(path string, text []byte, environ []string, all bool, custom []CustomSection) (c *Config, warnings []string, err error) {
 	tree, warnings, errs := loadTree(path, text, environ, custom)
 	errs = append(errs, readSecretFiles(tree, false)...)
 	if len(errs) == 0 {
 		c, errs = buildConfig(tree, custom)
 		errs = append(errs, rejectUnsupported(tree)...)
+		if c.DCSSectionName() == "" {
+			errs = append(errs, checkEtcdV2Variables(environ))
+		} else if tree["etcd"] != nil { // without another DCS, checkOneDCS has reported it
+			errs = append(errs, errEtcdV2Section)
+		}
 		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Warnings(), c.warnings)
 		c.insecureSettings = c.findInsecureSettings(path)
 	}
@@ -312,10 +327,8 @@ func rejectUnsupported(tree map[string]any) []error {
 	if r.valueAt("citus") != nil {
 		no("citus", "pgregent cannot manage Citus clusters; remove the section, or keep this cluster on Patroni")
 	}
-	for _, s := range []string{"raft", "etcd"} {
-		if r.valueAt(s) != nil {
-			no(s, "use one of "+strings.Join(DCSSectionNames(), ", "))
-		}
+	if r.valueAt("raft") != nil {
+		no("raft", "use one of "+strings.Join(DCSSectionNames(), ", "))
 	}
 	for _, w := range cluster.ParseDynamic(r.mapping("bootstrap.dcs")).Unsupported {
 		r.errorf("bootstrap.dcs: %s", w)

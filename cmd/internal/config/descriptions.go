@@ -7,10 +7,10 @@ scope | a string | aq | - | The cluster name. It is also used as PostgreSQL's cl
 namespace | a string | a | service | The first component of the key prefix in the DCS: /namespace/scope/.
 thread_pool_size | an integer | i | - | It applies only to Patroni's threads.
 thread_stack_size | anything | i | - | It applies only to Patroni's threads.
-log | a mapping | r | - | Logging, as in Patroni: type (plain or json), level (DEBUG, INFO, WARNING or ERROR), format, dateformat and static_fields. With dir, the log goes to pgregent.log in that directory instead of standard error. The file has the permissions mode (0640) and is rotated at file_size bytes (25000000), keeping file_num previous files (4). loggers and max_queue_size are ignored with a warning. traceback_level and deduplicate_heartbeat_logs have no effect, because neither tracebacks nor heartbeats are logged.
+log | a mapping | r | - | Logging, as in Patroni: type (plain or json), level (DEBUG, INFO, WARNING or ERROR), format, dateformat and static_fields. With dir, the log goes to pgregent.log in that directory (patroni.log if pgregent is invoked as patroni) instead of standard error. The file has the permissions mode (0640) and is rotated at file_size bytes (25000000), keeping file_num previous files (4). loggers and max_queue_size are ignored with a warning. traceback_level and deduplicate_heartbeat_logs have no effect, because neither tracebacks nor heartbeats are logged.
 tags | a mapping | r | - | Member tags: nofailover, failover_priority, noloadbalance, clonefrom, replicatefrom, nosync, sync_priority, nostream, and any custom tags.
 bootstrap.dcs | a mapping | b | ttl 8, loop_wait 2, retry_timeout 3, failsafe_mode on | The initial dynamic configuration of a new cluster.
-bootstrap.method | a string | b | initdb | How a new cluster is created: initdb, pgbackrest, or the name of a section under bootstrap whose command restores a backup into the data directory. See docs/operating.md.
+bootstrap.method | a string | b | initdb | How a new cluster is created: initdb, pgbackrest, or the name of a section under bootstrap whose command restores a backup into the data directory. See docs/tasks/restore.md.
 bootstrap.pgbackrest | a mapping | b | - | Creates the cluster from a pgBackRest repository. Takes stanza, and optionally config, repo and options. target_time, target_lsn, target_name, target_timeline and target_inclusive set the recovery target. The cluster gets a new system identifier unless same_cluster is on.
 bootstrap.initdb | a list of options | b | - | Options for initdb. Not allowed: pgdata, nosync, no-sync, pwfile, pwprompt, username, sync-only, version, help.
 bootstrap.pg_hba | a list | b | - | Lines appended to pg_hba.conf of a new cluster.
@@ -20,7 +20,7 @@ bootstrap.users | a mapping | i | - | Patroni 4 also removed it; use post_bootst
 citus | a mapping | x | - | Citus clusters are not supported.
 kubernetes | a mapping | a | - | Uses the Kubernetes API server as the DCS. See the settings below.
 raft | a mapping | x | - | Patroni's built-in Raft is not supported.
-etcd | a mapping | x | - | The etcd v2 API is not supported; use etcd3.
+etcd | a mapping | x | - | The etcd v2 API is not supported. Rename the section to etcd3, on all members at once; see docs/etcd.md.
 consul | a mapping | a | - | Uses Consul as the DCS. See the settings below.
 zookeeper | a mapping | a | - | Uses ZooKeeper as the DCS. See the settings below.
 exhibitor | a mapping | a | - | Uses ZooKeeper as the DCS, with servers discovered through Exhibitor.

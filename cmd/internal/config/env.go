@@ -58,7 +58,7 @@ func settingPathsByEnvName() map[string]string {
 		add("postgresql.bin_name."+b, "postgresql_bin_"+b)
 	}
 	for _, l := range []string{"type", "level", "traceback_level", "format", "dateformat", "dir", "mode", "file_size",
-		"file_num", "max_queue_size"} {
+		"file_num", "max_queue_size", "static_fields", "loggers", "deduplicate_heartbeat_logs"} {
 		add("log."+l, "log_"+l)
 	}
 	add("log.level", "loglevel")
@@ -68,6 +68,9 @@ func settingPathsByEnvName() map[string]string {
 // parseEnvValue parses a value according to the setting's type. Lists and mappings are YAML, with optional brackets.
 func parseEnvValue(path, value string) (any, error) {
 	k := schema()[path].Type
+	if path == "log.static_fields" || path == "log.loggers" { // the schema does not describe the keys of log
+		k = kindMap
+	}
 	switch k {
 	case kindList, kindTextOrList, kindMap, kindOptions:
 		text := strings.TrimSpace(value)

@@ -31,7 +31,7 @@ func (a *app) showConfigCommand() *cobra.Command {
 	c := a.newReadOnlyCommand("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
 		a.jsonResult = cloneConfig(s.clusterState.Config.Raw)
 		if c := s.clusterState.Config; c.Present { // as in Patroni, an unparsable value counts as empty
-			a.printLine("%s", yamlText(cloneConfig(c.Raw)))
+			a.printLine("%s", FormatYAML(cloneConfig(c.Raw)))
 		}
 		return nil
 	})
@@ -192,7 +192,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 	switch {
 	case err != nil:
 	case ch.hasChanges():
-		text = yamlText(after)
+		text = FormatYAML(after)
 	default:
 		text, after, err = a.runEditor(ctx, before, s.config.Scope)
 	}
@@ -210,7 +210,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 		return nil
 	}
 	if !quiet {
-		a.showDiff(yamlText(before), text)
+		a.showDiff(FormatYAML(before), text)
 	}
 	if err := validateChange(before, after); err != nil {
 		return err
@@ -256,21 +256,26 @@ func (a *app) changeAuthor() string {
 	return fmt.Sprintf("%s on %s (edit-config)", name, host)
 }
 
-// validateChange returns an error if the change introduces invalid values.
+// validateChange returns an error if the change introduces invalid values, or an unsupported setting, with which
+// no member could be the leader.
 func validateChange(before, after map[string]any) error {
 	var errs []error
 	for _, f := range cluster.ValidateChange(before, after) {
 		errs = append(errs, errors.New(f.Text))
 	}
+	old := cluster.ParseDynamic(before).Unsupported
+	for _, text := range cluster.ParseDynamic(after).Unsupported {
+		if !slices.Contains(old, text) {
+			errs = append(errs, errors.New(text))
+		}
+	}
 	return errors.Join(errs...)
 }
 
-// printConfigWarnings prints a warning for each newly introduced setting that is clamped, has no effect, or is
-// unsupported.
+// printConfigWarnings prints a warning for each newly introduced setting that is clamped or has no effect.
 func (a *app) printConfigWarnings(before, after map[string]any) {
-	was, next := cluster.ParseDynamic(before), cluster.ParseDynamic(after)
-	old := slices.Concat(was.Warnings, was.Unsupported)
-	for _, w := range slices.Concat(next.Warnings, next.Unsupported) {
+	old := cluster.ParseDynamic(before).Warnings
+	for _, w := range cluster.ParseDynamic(after).Warnings {
 		if !slices.Contains(old, w) {
 			fmt.Fprintln(a.Err, "warning:", w)
 		}
@@ -299,7 +304,7 @@ func (a *app) runEditor(ctx context.Context, before map[string]any, name string)
 			_ = os.Remove(f.Name())
 		}
 	}()
-	_, err = io.WriteString(f, yamlText(before))
+	_, err = io.WriteString(f, FormatYAML(before))
 	if err = errors.Join(err, f.Close()); err != nil {
 		return "", nil, err
 	}

@@ -118,6 +118,9 @@ func (a *app) addGlobalFlags(c *cobra.Command) {
 		"configuration `file` of a member or of patronictl (default: the only local member's)")
 	f.StringVarP(&a.dcsURL, "dcs-url", url, a.getenv("DCS_URL"),
 		"DCS `URL` (scheme://host:port/namespace); overrides the configuration file")
+	if a.patronictlMode {
+		f.StringVar(&a.dcsURL, "dcs", a.getenv("DCS_URL"), "same as --dcs-url `URL`")
+	}
 	f.BoolVarP(&a.insecure, "insecure", "k", false, "do not verify the TLS certificates of members")
 }
 

@@ -54,7 +54,7 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 	if err != nil {
 		return err
 	}
-	a.showDiff(yamlText(before), yamlText(after))
+	a.showDiff(FormatYAML(before), FormatYAML(after))
 	if err := validateChange(before, after); err != nil {
 		return err
 	}

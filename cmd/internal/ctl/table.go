@@ -50,7 +50,7 @@ func (t table) print(out io.Writer, format, delimiter string) error {
 		for _, r := range t.rows {
 			all = append(all, t.rowAsMap(r))
 		}
-		fmt.Fprintln(out, yamlText(all))
+		fmt.Fprintln(out, FormatYAML(all))
 	default:
 		return usageError{fmt.Errorf("unknown format %q; expected one of %s", format, outputFormats)}
 	}
@@ -108,7 +108,7 @@ func cellText(c any, flow bool) string {
 		if flow {
 			return yamlFlow(v)
 		}
-		return strings.TrimSpace(yamlText(v))
+		return strings.TrimSpace(FormatYAML(v))
 	}
 	return fmt.Sprint(c)
 }

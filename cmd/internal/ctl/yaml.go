@@ -38,8 +38,8 @@ var (
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-// yamlText formats a mapping or list as a block-style document.
-func yamlText(v any) string {
+// FormatYAML formats a mapping or list as a block-style document.
+func FormatYAML(v any) string {
 	var w yamlWriter
 	w.writeBlock(v, "", 0)
 	return w.String() + "\n"

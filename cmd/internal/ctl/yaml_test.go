@@ -25,7 +25,7 @@ func TestYAML(t *testing.T) {
 		d := json.NewDecoder(bytes.NewReader(line))
 		d.UseNumber()
 		require.NoError(t, d.Decode(&c))
-		require.Equal(t, c.Block, yamlText(c.Value), "%d: %q", n, c.Value)
+		require.Equal(t, c.Block, FormatYAML(c.Value), "%d: %q", n, c.Value)
 		require.Equal(t, c.Flow, yamlFlow(c.Value), "%d: %q", n, c.Value)
 		require.Equal(t, c.JSON, pythonJSON(c.Value), "%d: %q", n, c.Value)
 		n++

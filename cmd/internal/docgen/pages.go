@@ -96,8 +96,8 @@ func writePatroniDifferences(p *page) {
 		{"ttl", "The minimum is 3; Patroni's is 20."},
 		{"failsafe_mode", "During a DCS outage the leader needs a majority of the members; Patroni needs all of them."},
 		{"watchdog", "Optional: the guard stops PostgreSQL at the lease deadline, and the device is an additional fencing mechanism."},
-		{"log", "The file in `dir` is named `pgregent.log`. `loggers`, `max_queue_size`, `traceback_level` and " +
-			"`deduplicate_heartbeat_logs` have no effect."},
+		{"log", "The file in `dir` is named `pgregent.log`, unless pgregent is invoked as `patroni`. `loggers`, " +
+			"`max_queue_size`, `traceback_level` and `deduplicate_heartbeat_logs` have no effect."},
 	} {
 		p.writeRow(inlineCode(d[0]), d[1])
 	}

@@ -3,6 +3,7 @@
 package logging
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"io/fs"
@@ -16,6 +17,12 @@ import (
 // LevelCritical is Patroni's CRITICAL level, for fatal errors.
 const LevelCritical = slog.LevelError + 4
 
+// Names of the log file. Log shippers and logrotate rules that were written for Patroni expect PatroniFileName.
+const (
+	DefaultFileName = "pgregent.log"
+	PatroniFileName = "patroni.log"
+)
+
 // Config holds the settings of the log section. The zero value writes plain text at level INFO.
 type Config struct {
 	Level        slog.Level
@@ -24,7 +31,8 @@ type Config struct {
 	DateFormat   string         // strftime format of asctime; the default is "2006-01-02 15:04:05,000"
 	StaticFields map[string]any // added to every JSON record
 
-	Dir      string      // directory of pgregent.log; empty selects the writer passed to Open
+	Dir      string      // directory of the log file; empty selects the writer passed to Open
+	FileName string      // empty means DefaultFileName; a reload does not change it
 	Mode     fs.FileMode // permissions of the file; 0 means 0640, subject to the umask
 	FileSize int64       // size in bytes at which the file is rotated; 0 disables rotation
 	FileNum  int         // number of rotated files to keep; 0 disables rotation
@@ -34,12 +42,13 @@ type Config struct {
 type Log struct {
 	*slog.Logger
 	fallbackWriter io.Writer
+	fileName       string
 	out            *sharedOutput
 }
 
 // Open opens the log. fallback receives it while Config.Dir is empty.
 func Open(c Config, fallback io.Writer) (*Log, error) {
-	l := &Log{fallbackWriter: fallback, out: new(sharedOutput)}
+	l := &Log{fallbackWriter: fallback, fileName: cmp.Or(c.FileName, DefaultFileName), out: new(sharedOutput)}
 	apply, err := l.PrepareReload(c)
 	if err != nil {
 		return nil, err
@@ -54,7 +63,7 @@ func Open(c Config, fallback io.Writer) (*Log, error) {
 func (l *Log) PrepareReload(c Config) (apply func(), err error) {
 	to := l.fallbackWriter
 	if c.Dir != "" {
-		to, err = openFile(filepath.Join(c.Dir, "pgregent.log"), c)
+		to, err = openFile(filepath.Join(c.Dir, l.fileName), c)
 		if err != nil {
 			return nil, fmt.Errorf("log.dir: %w", err)
 		}

@@ -1,0 +1,188 @@
+package configgen
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// serverTimeout limits a connection attempt, and all queries together.
+const serverTimeout = 30 * time.Second
+
+// parametersQuery returns the parameters that were configured, and those named in $1. A disabled archive_command shows
+// a placeholder instead of its value.
+const parametersQuery = `
+SELECT name, pg_catalog.current_setting(name) FROM pg_catalog.pg_settings
+WHERE name = ANY($1)
+   OR source IN ('configuration file', 'command line', 'environment variable')
+      AND context <> 'internal' AND name NOT LIKE 'recovery\_target%' AND setting <> '(disabled)'`
+
+// FromServer returns the configuration of a member that takes over a running server on this machine. dsn is a
+// connection string of a superuser, which the PG* variables of this process complete. If the server rejects the
+// connection and no password was given, askPassword is called once.
+func FromServer(ctx context.Context, dsn string, environ []string, askPassword func() (string, error)) (File, error) {
+	f, err := template(ctx, environ)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := connect(ctx, dsn, askPassword)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+	defer cancel()
+	defer func() { _ = conn.Close(ctx) }()
+	if conn.PgConn().ParameterStatus("is_superuser") != "on" {
+		return nil, fmt.Errorf("user %s is not a superuser; name one in --dsn or PGUSER", conn.Config().User)
+	}
+	parameters, err := readParameters(ctx, conn)
+	if err != nil {
+		return nil, fmt.Errorf("read the server's parameters: %w", err)
+	}
+	var binDir string
+	if err := conn.QueryRow(ctx, "SELECT setting FROM pg_catalog.pg_config WHERE name = 'BINDIR'").Scan(&binDir); err != nil {
+		return nil, fmt.Errorf("find the server's binaries: %w", err)
+	}
+	f.section("postgresql")["bin_dir"] = binDir
+	f.setAccounts(conn.Config(), dsn, environ)
+	f.setLocation(parameters, conn.Config().Port)
+	f.setParameters(parameters)
+	for setting, parameter := range map[string]string{"pg_hba": "hba_file", "pg_ident": "ident_file"} {
+		path := parameters[parameter]
+		if path != filepath.Join(parameters["data_directory"], setting+".conf") {
+			f.section("postgresql.parameters")[parameter] = path // the file stays where it is, and is not managed
+			continue
+		}
+		lines, err := readRules(ctx, conn, path)
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", path, err)
+		}
+		if len(lines) > 0 {
+			f.section("postgresql")[setting] = lines
+		}
+	}
+	return f, nil
+}
+
+func connect(ctx context.Context, dsn string, askPassword func() (string, error)) (*pgx.Conn, error) {
+	c, err := pgx.ParseConfig(dsn)
+	if err != nil {
+		return nil, fmt.Errorf("--dsn: %w", err)
+	}
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, serverTimeout)
+	// The server would reject these libpq options, which pgx takes for parameters.
+	for _, name := range []string{"gssencmode", "sslcrl", "sslcrldir"} {
+		delete(c.RuntimeParams, name)
+	}
+	conn, err := pgx.ConnectConfig(ctx, c)
+	const invalidPassword = "28P01"
+	if rejection, ok := errors.AsType[*pgconn.PgError](err); ok && rejection.Code == invalidPassword && c.Password == "" {
+		if c.Password, err = askPassword(); err != nil {
+			return nil, err
+		}
+		return pgx.ConnectConfig(ctx, c)
+	}
+	return conn, err
+}
+
+func readParameters(ctx context.Context, conn *pgx.Conn) (map[string]string, error) {
+	always := []string{"listen_addresses", "port", "cluster_name", "data_directory", "config_file", "hba_file", "ident_file"}
+	for _, p := range postgres.ProtectedParameters() {
+		always = append(always, p.Name)
+	}
+	rows, err := conn.Query(ctx, parametersQuery, always)
+	if err != nil {
+		return nil, err
+	}
+	parameters := map[string]string{}
+	var name, value string
+	_, err = pgx.ForEachRow(rows, []any{&name, &value}, func() error {
+		parameters[name] = value
+		return nil
+	})
+	return parameters, err
+}
+
+// readRules returns the lines of pg_hba.conf or pg_ident.conf, without comments and empty lines.
+func readRules(ctx context.Context, conn *pgx.Conn, path string) (lines []any, err error) {
+	var text string
+	if err := conn.QueryRow(ctx, "SELECT pg_catalog.pg_read_file($1)", path).Scan(&text); err != nil {
+		return nil, err
+	}
+	continuations := strings.NewReplacer("\\\r\n", "", "\\\n", "")
+	for line := range strings.Lines(continuations.Replace(text)) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			lines = append(lines, line)
+		}
+	}
+	return lines, nil
+}
+
+// setAccounts makes the user of the connection the superuser. The server does not know which user is for replication.
+func (f File) setAccounts(c *pgx.ConnConfig, dsn string, environ []string) {
+	superuser := map[string]any{"username": c.User}
+	if c.Password != "" {
+		superuser["password"] = c.Password
+	}
+	for name, value := range securityOptions(dsn, environ) {
+		superuser[name] = value
+	}
+	f.section("postgresql.authentication")["superuser"] = superuser
+	if config.LookupEnv(environ, "PATRONI_REPLICATION_USERNAME") == "" {
+		f.section("postgresql.authentication.replication")["username"] = placeholder
+	}
+}
+
+// setLocation sets the cluster name, the directories and the addresses.
+func (f File) setLocation(parameters map[string]string, connectedPort uint16) {
+	if name := parameters["cluster_name"]; name != "" {
+		f["scope"] = name
+	}
+	pg := f.section("postgresql")
+	pg["data_dir"] = parameters["data_directory"]
+	if dir := filepath.Dir(parameters["config_file"]); dir != parameters["data_directory"] {
+		pg["config_dir"] = dir
+	}
+	if name := strings.TrimSuffix(filepath.Base(parameters["config_file"]), ".conf"); name != "postgresql" {
+		pg["config_base_name"] = name
+	}
+	pg["listen"] = strings.ReplaceAll(cmp.Or(parameters["listen_addresses"], placeholder), " ", "") + ":" + parameters["port"]
+	host, _, err := net.SplitHostPort(config.Section(pg).Text("connect_address"))
+	if err != nil {
+		host = placeholder
+	}
+	pg["connect_address"] = net.JoinHostPort(host, strconv.Itoa(int(connectedPort)))
+}
+
+// setParameters copies the parameters that the agent does not set itself. Commands go into the local section, because
+// they often contain credentials.
+func (f File) setParameters(parameters map[string]string) {
+	paths := []string{"data_directory", "config_file", "hba_file", "ident_file"}
+	for name, value := range parameters {
+		_, isForced := postgres.ForcedParameter(name)
+		isManaged := len(cluster.IgnoredParameterWarnings(map[string]any{"parameters": map[string]any{name: value}})) > 0
+		protected, isProtected := postgres.ProtectedParameter(name)
+		switch {
+		case isForced, isManaged, slices.Contains(paths, name):
+		case isProtected && !protected.Accept(value): // the default of the template stays
+		case strings.HasSuffix(name, "_command"):
+			f.section("postgresql.parameters")[name] = value
+		default:
+			f.section(dynamicParameters)[name] = value
+		}
+	}
+}
