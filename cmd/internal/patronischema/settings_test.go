@@ -36,17 +36,26 @@ def walk(v, path):
 walk(schema, [])
 `
 
-// TestEverySettingIsKnown checks that pgregent knows every Patroni setting, as docs/reference/settings.md claims.
-func TestEverySettingIsKnown(t *testing.T) {
+// askPatroni runs a Python script that imports Patroni, and returns the lines that it prints. There must be more than
+// atLeast of them.
+func askPatroni(t *testing.T, script string, atLeast int) []string {
 	patroni := os.Getenv("PGREGENT_PATRONI")
 	if patroni == "" {
-		postgrestest.Require(t, "Patroni is missing: PGREGENT_PATRONI names no folder; run make deps")
+		postgrestest.Require(t, "Patroni is missing: PGREGENT_PATRONI is not set; run make deps")
 	}
-	cmd := exec.CommandContext(t.Context(), "/usr/bin/python3", "-c", schema)
+	cmd := exec.CommandContext(t.Context(), "/usr/bin/python3", "-c", script)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1",
 		"PYTHONPATH="+filepath.Join(patroni, "usr/lib/python3/dist-packages"))
+	cmd.Stderr = t.Output()
 	out, err := cmd.Output()
 	require.NoError(t, err)
+	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
+	require.Greater(t, len(lines), atLeast)
+	return lines
+}
+
+// TestEverySettingIsKnown checks that pgregent knows every Patroni setting, as docs/reference/settings.md claims.
+func TestEverySettingIsKnown(t *testing.T) {
 	// A documented mapping covers all its keys, unless some of them are documented individually.
 	known, apart := map[string]bool{}, map[string]bool{}
 	know := func(path string) {
@@ -69,9 +78,7 @@ func TestEverySettingIsKnown(t *testing.T) {
 		return known[path] || i > 0 && known[path[:i]] && !apart[path[:i]]
 	}
 	require.False(t, isKnown("restapi.new") || isKnown("bootstrap.dcs.new"))
-	patroniSettings := strings.Fields(string(out))
-	require.Greater(t, len(patroniSettings), 150)
-	for _, path := range patroniSettings {
+	for _, path := range askPatroni(t, schema, 150) {
 		require.True(t, isKnown(path), "%s is not known", path)
 	}
 }
