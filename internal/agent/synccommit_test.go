@@ -70,3 +70,27 @@ func TestNoSyncTagIsReported(t *testing.T) {
 		b.until("the tag is reported in strict mode", time.Minute, func() bool { return l.reports(problem.CommitsBlocked, excluded) })
 	})
 }
+
+// A former synchronous primary drops its synchronous_standby_names when the mode is turned off, before a promotion could
+// make commits wait for them.
+func TestReplicaResetsStandbyNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timing = `{"ttl":8,"loop_wait":2,"retry_timeout":3`
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		old := b.leader()
+		b.writeConfig(timing + `,"synchronous_mode":true}`)
+		b.until("commits wait", time.Minute, func() bool { return old.fake.State().SyncStandbyNames != "" })
+		<-time.After(10 * time.Second)
+		old.cancel()
+		require.NoError(t, <-old.done)
+		b.until("the other member is the leader", time.Minute, func() bool { l := b.leader(); return l != nil && l != old })
+		b.start(old.name)
+		b.until("healthy", time.Minute, b.healthy)
+		require.NotEmpty(t, old.fake.State().SyncStandbyNames)
+
+		b.writeConfig(timing + `}`)
+		b.until("the names are reset", time.Minute, func() bool { return old.fake.State().SyncStandbyNames == "" })
+	})
+}

@@ -105,10 +105,11 @@ func (f *Fake) observe(err error) postgres.Status {
 // fillQueryStatus sets the fields that come from the status query.
 func (f *Fake) fillQueryStatus(st *postgres.Status, streaming bool) {
 	s := &f.state
+	st.SyncNames = s.SyncStandbyNames
 	st.Responding, st.Role, st.Version, st.PostmasterStart = true, s.Role, s.Version, f.process.startedAt
 	st.SystemID, st.Timeline, st.History = s.SystemID, s.Timeline, s.History
 	if s.Role == postgres.RolePrimary {
-		st.Current, st.SyncNames, st.SyncCommit, st.Archived = s.LSN, s.SyncStandbyNames, s.SyncCommit, s.ArchivedLSN
+		st.Current, st.SyncCommit, st.Archived = s.LSN, s.SyncCommit, s.ArchivedLSN
 	} else {
 		st.Received, st.Written, st.Replayed, st.LatestEnd = s.LSN, s.LSN, s.LSN, s.LSN
 		st.Replayed -= s.ReplayLag

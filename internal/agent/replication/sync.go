@@ -38,6 +38,8 @@ type Sync struct {
 	lease    *leaseholder.Holder
 	lineage  *lineage.Tracker
 
+	namesResetFor time.Time // the postmaster for which resetStandbyNamesOnReplica has run
+
 	syncState
 }
 
@@ -122,6 +124,9 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	}
 	if !isLeader || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
+		if !isLeader && !on && key.Leader == "" {
+			c.resetStandbyNamesOnReplica(ctx)
+		}
 		return nil
 	}
 	if !c.postmasterStart.Equal(s.PostmasterStart) {
@@ -150,6 +155,22 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 		return c.reconcileStep(ctx, syncrep.State{Acks: c.acks, Votes: VotesFromSyncKey(key)})
 	}
 	return nil
+}
+
+// resetStandbyNamesOnReplica removes the synchronous_standby_names that this server had as a synchronous primary.
+// Removing it only after the next promotion would block commits until the checkpointer has reloaded it (hazard B2).
+func (c *Sync) resetStandbyNamesOnReplica(ctx context.Context) {
+	s := c.server.Status
+	if !s.Responding || s.Role != postgres.RoleReplica || s.SyncNames == "" || c.namesResetFor.Equal(s.PostmasterStart) {
+		return
+	}
+	started := c.postgres.TryRunInBackground(ctx, "synchronous_standby_names", pgserver.ApplyTimeout, func(ctx context.Context) error {
+		_, err := c.postgres.SetSyncStandbys(ctx, "")
+		return err
+	})
+	if started { // One attempt suffices, because the leader also removes it. A remaining value is the configured one.
+		c.namesResetFor = s.PostmasterStart
+	}
 }
 
 // RecordSyncKeyWrite records the result of the write that Reconcile returned.
