@@ -73,7 +73,12 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	b.must(b.Checkpoint(t.Context()))
 	b.eventually("the new timeline's history is known", func() bool { return b.Observe(t.Context()).History.Tip == 2 })
 	history := b.Observe(t.Context()).History
+	// A standby that passed a timeline switch through the archive keeps the incomplete segment of the old timeline.
+	incomplete := wal.SegmentName(1, history.Switches[0].LSN, 16<<20)
+	b.must(os.WriteFile(b.dir.WALFile(incomplete), nil, 0o600))
 	_, err := b.Archive(t.Context(), signaledAt, history)
+	require.FileExists(t, b.dir.Join("pg_wal", "archive_status", incomplete+".done"))
+	b.must(os.Remove(b.dir.WALFile(incomplete)))
 	require.ErrorContains(t, err, waits, "the archive is still unavailable")
 	b.must(os.WriteFile(gate, nil, 0o600))
 	var missing []string

@@ -147,6 +147,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	if always || command+library == "" {
 		return nil, nil // standbys archive their own WAL, or archiving is off
 	}
+	err = a.skipForkSegments(history, c.SegmentSize)
 	var refused []string
 	var why error
 	done := func(file string) { // record progress immediately, so that the next call resumes here
@@ -189,6 +190,18 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		done(file)
 	}
 	return missing, err
+}
+
+// skipForkSegments marks the segments in which earlier timelines end as archived. A standby's copy is incomplete and
+// may have no status file. PostgreSQL would try to archive it, forever if the archive has a different copy. Recovery
+// reads that WAL from the segment of the next timeline.
+func (a *Archiver) skipForkSegments(history wal.History, size uint64) (err error) {
+	for _, ended := range history.Switches {
+		if file := wal.SegmentName(ended.Timeline, ended.LSN, size); fsutil.Exists(a.dir.WALFile(file)) {
+			err = errors.Join(err, a.setArchiveStatus(file, readySuffix, doneSuffix))
+		}
+	}
+	return err
 }
 
 // archivedFiles tracks the files of earlier timelines that ArchiveInheritedWAL has handled, so that none is uploaded
