@@ -58,6 +58,9 @@ func TestArchiveAfterFailover(t *testing.T) {
 		l := b.leader()
 		b.until("the archive failure is reported", time.Minute, func() bool { return l.reports(problem.ArchiveFailing, "no space left") })
 		require.Equal(t, archived, reported().Until)
+		const slot = "pgregent_archive"
+		require.Contains(t, l.fake.State().Slots, slot, "the new primary must keep the backlog")
+		require.LessOrEqual(t, l.fake.State().Slots[slot], archived)
 		calls := l.fake.Calls()
 		i := slices.IndexFunc(calls, func(c fakepg.Call) bool { return c.Method == "Archive" })
 		require.Equal(t, archived.String(), calls[i].Detail)
@@ -66,6 +69,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.until("the gap is reported", time.Minute, func() bool {
 			return l.reports(problem.ArchiveGap, "000000010000000000000002", "000000010000000000000005")
 		})
+		b.until("the backlog is released", time.Minute, func() bool { _, exists := l.fake.State().Slots[slot]; return !exists })
 		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(reported().Missing) == 2 })
 		require.Equal(t, cluster.Archive{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
 			reported())

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -203,4 +204,23 @@ func (a *Archive) slotAdvanceLimit() wal.LSN {
 		until += wal.LSN(size) - 1
 	}
 	return until
+}
+
+// archiveSlotName is the physical slot that retains unarchived WAL across a promotion. The members' slots cannot do
+// that, because the standbys advance them as soon as they stream from the new primary.
+const archiveSlotName = "pgregent_archive"
+
+// desiredSlot reports whether the server should have the slot archiveSlotName, and its position. A replica has it while
+// the cluster archives. A new primary keeps it until it has archived the backlog.
+func (a *Archive) desiredSlot() (slot postgres.DesiredSlot, wanted bool) {
+	seen, limit := a.server.Status, a.slotAdvanceLimit()
+	if limit == 0 {
+		return slot, false
+	}
+	if seen.Role == postgres.RoleReplica {
+		segmentSize := max(wal.LSN(seen.Control.WALSegmentSize), 1)
+		return postgres.DesiredSlot{At: limit - limit%segmentSize}, true
+	}
+	exists := slices.ContainsFunc(seen.Slots, func(s postgres.Slot) bool { return s.Name == archiveSlotName })
+	return slot, exists && (a.timeline != seen.Timeline || !a.backlogDone)
 }

@@ -179,6 +179,9 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 		}
 		w.Wanted[name] = slot
 	}
+	if slot, wanted := s.archive.desiredSlot(); wanted {
+		w.Wanted[archiveSlotName] = slot
+	}
 	for _, m := range s.config.IgnoreSlots {
 		w.Ignored = append(w.Ignored, postgres.SlotMatch(m))
 	}
