@@ -110,6 +110,10 @@ type Status struct {
 	// Rewind return ErrIncomplete for such a directory; Rewind and Clone also do so for such a source.
 	Incomplete string
 
+	// InstalledVersion is the server_version_num of the binaries that the next start would run, or 0 if it is unknown.
+	// It is higher than Version after a minor upgrade of the packages.
+	InstalledVersion int
+
 	// Responding reports whether the status query succeeded. If not, the SQL fields are zero and Err holds the cause:
 	// ErrNotRunning, ErrStarting, or another error.
 	Responding bool

@@ -105,7 +105,9 @@ pgregent failover --candidate pg3`,
 	"pgregent restart": `
 pgregent restart pg2
 # Restart the replicas on which a changed parameter requires it, without prompts.
-pgregent restart --role replica --pending --force`,
+pgregent restart --role replica --pending --force
+# Restart all members that need it, one at a time, with a single switchover.
+pgregent restart --rolling --pending`,
 
 	"pgregent reload": `
 # Reload all members.
@@ -126,7 +128,8 @@ pgregent resume --wait`,
 
 	"pgregent flush": `
 pgregent flush switchover
-pgregent flush pg2 restart`,
+pgregent flush pg2 restart
+pgregent flush rolling-restart`,
 
 	"pgregent show-config": `
 pgregent show-config`,

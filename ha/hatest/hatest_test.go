@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -63,6 +64,39 @@ func TestKill(t *testing.T) {
 		c.Revive("pg1")
 		c.WaitForReplicas()
 		require.Equal(t, ha.RoleReplica, c.Node("pg1").Status().Role)
+	})
+}
+
+func TestRollingRestart(t *testing.T) {
+	inEachMode(t, func(t *testing.T, c *hatest.Cluster, _ *recorder) {
+		c.WaitForReplicas()
+		ctx, node := t.Context(), c.Node("pg2")
+		require.ErrorIs(t, node.CancelRollingRestart(ctx), ha.ErrRejected)
+		_, err := node.StartRollingRestart(ctx, ha.RollingRestartOptions{At: time.Now().Add(-time.Second)})
+		require.ErrorIs(t, err, ha.ErrInvalid)
+
+		r, err := node.StartRollingRestart(ctx, ha.RollingRestartOptions{At: time.Now().Add(time.Hour)})
+		require.NoError(t, err)
+		require.Equal(t, ha.RollingRestartScheduled, r.State)
+		_, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{})
+		require.ErrorIs(t, err, ha.ErrRejected)
+		require.NoError(t, node.CancelRollingRestart(ctx))
+
+		time.Sleep(time.Minute) // The member keys catch up.
+		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{DryRun: true})
+		require.NoError(t, err)
+		require.Equal(t, []ha.RestartStep{{Member: "pg2", Method: ha.RestartStandby}, {Member: "pg3", Method: ha.RestartStandby},
+			{Member: "pg1", Method: ha.RestartBySwitchover}}, r.Remaining)
+
+		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{})
+		for err == nil && r.State == ha.RollingRestartRunning {
+			time.Sleep(time.Second)
+			r, err = node.RollingRestart(ctx)
+		}
+		require.NoError(t, err)
+		require.Equal(t, ha.RollingRestartDone, r.State, r.Error)
+		require.Equal(t, []string{"pg2", "pg3", "pg1"}, r.Restarted)
+		require.NotEqual(t, "pg1", c.WaitForLeader())
 	})
 }
 

@@ -100,7 +100,12 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		return false, err
 	case policy.StartWhilePaused:
 		return true, n.startForRestart()
+	case policy.UpdateRollingRestart:
+		return true, n.updateRollingRestart(ctx, a.Record)
 	case policy.Refuse:
+		if a.Request == policy.RequestRolling {
+			return true, n.refuseRestartStep(ctx, a.Why)
+		}
 		n.requests.refuseRequest(a)
 		if a.Request == policy.RequestRestart && v.Preparation.Request == a.Request {
 			n.preparer.discard() // The next request may arrive before the next cycle.

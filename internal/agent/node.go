@@ -325,7 +325,8 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 		rules.Dynamic = n.config.Dynamic
 		d = n.deps.Decide(v, rules)
 	}
-	n.store.AllowCache(isPassive(d)) // A failed write disallows it again.
+	// A failed write disallows the cache again. A rolling restart waits for member keys, which are not watched.
+	n.store.AllowCache(isPassive(d) && !n.store.RollingRestart.InProgress())
 	n.report.logDecision(v, d)
 	n.rollback.RecordDecision(v, d)
 	n.report.decisionProblems.update(n.problems, v, rules, d)

@@ -261,6 +261,10 @@ func (n *Node) localMember() cluster.Member {
 		return m
 	}
 	m.Location, m.Timeline = s.Position().LSN, s.Timeline
+	m.PostmasterStart = n.publishedPostmasterStart()
+	if change := (cluster.VersionChange{Running: s.Version, Installed: s.InstalledVersion}); change.Pending() {
+		m.NewBinaries = change
+	}
 	if s.Role == postgres.RoleReplica {
 		m.ReplayLSN, m.ReceiveLSN = s.Replayed, max(s.Received, s.Replayed)
 		m.ReplicationState = n.walAvailability.ReplicationState()

@@ -42,6 +42,7 @@ func (n *Node) buildPolicyView() policy.View {
 		Preparation: n.preparer.view(),
 	}
 	n.requests.addToView(&v)
+	v.RollingRestart = n.rollingRestartView()
 	if n.store.Tracker.MatchesSystemID(v.Server.SystemID) {
 		v.Store.LastHolder = n.store.Tracker.LeaseHolder
 	}

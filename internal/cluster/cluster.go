@@ -54,6 +54,8 @@ type Cluster struct {
 	History    History
 	Failsafe   Failsafe
 	Members    []Member // sorted by name
+
+	RollingRestart RollingRestart
 }
 
 // Member returns the member with the given name and reports whether it exists.
@@ -165,6 +167,13 @@ type Member struct {
 	Timeline              wal.Timeline
 	ScheduledRestart      map[string]any
 	Pause                 bool
+	// PendingLimits is derived from PendingRestartReason when the key is decoded.
+	PendingLimits LimitChanges
+	// NewBinaries is set while the installed binaries are newer than the running server. Patroni does not set it.
+	NewBinaries VersionChange
+	// PostmasterStart is the start time of the running server, in microseconds since the Unix epoch. It is set only
+	// during a rolling restart.
+	PostmasterStart int64
 }
 
 // PendingChange is one entry of pending_restart_reason.

@@ -303,6 +303,13 @@ func decodeMember(k Key, name string, value []byte) Member {
 	}
 	m.ScheduledRestart, _ = o["scheduled_restart"].(map[string]any)
 	m.Pause, _ = o["pause"].(bool)
+	m.PendingLimits = limitChanges(m.PendingRestartReason)
+	if versions, ok := o["new_binaries"].(map[string]any); ok {
+		running, _ := asInt(versions["running"])
+		installed, _ := asInt(versions["installed"])
+		m.NewBinaries = VersionChange{Running: int(running), Installed: int(installed)}
+	}
+	m.PostmasterStart, _ = asInt(o["postmaster_start"])
 	return m
 }
 

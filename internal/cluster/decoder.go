@@ -75,6 +75,9 @@ func decodeItem(it Item) func(*Cluster) {
 				c.Status = v
 			}
 		}
+	case KeyRollingRestart:
+		v := decodeRollingRestart(k, it.Value)
+		return func(c *Cluster) { c.RollingRestart = v }
 	case KeyHistory:
 		v := decodeHistory(k, it.Value)
 		return func(c *Cluster) { c.History = v }

@@ -118,6 +118,8 @@ type memberJSON struct {
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Preparing            string                   `json:"preparing,omitempty"`
+	NewBinaries          VersionChange            `json:"new_binaries,omitzero"`
+	PostmasterStart      int64                    `json:"postmaster_start,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
 	Remote               RemoteStatus             `json:"outside,omitzero"`
 	ProxyURL             string                   `json:"proxy_url,omitempty"`
@@ -153,6 +155,7 @@ func EncodeMember(m Member) []byte {
 		ReplayLSN: uint64(m.ReplayLSN), ReceiveLSN: uint64(m.ReceiveLSN), ReplicationState: m.ReplicationState,
 		Timeline:         m.Timeline,
 		ScheduledRestart: m.ScheduledRestart, Pause: m.Pause,
+		NewBinaries: m.NewBinaries, PostmasterStart: m.PostmasterStart,
 	}
 	if !m.CheckpointAfterPromo {
 		j.CheckpointAfterPromo = new(bool)

@@ -25,7 +25,8 @@ const (
 // Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
 // decision depends on the state of the cluster.
 func Decide(v View, c Config) Decision {
-	d := backOffAcquire(v, awaitNoHiddenLeader(v, addLeaseRenewal(v, c, refuseFailover(v, c, decideByState(v, c)))))
+	d := addRollingRestart(v, c, decideByState(v, c))
+	d = backOffAcquire(v, awaitNoHiddenLeader(v, addLeaseRenewal(v, c, refuseFailover(v, c, d))))
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}

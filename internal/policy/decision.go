@@ -166,6 +166,7 @@ type (
 		Primary   bool
 		Member    string
 		Scheduled bool // carries out View.Scheduled instead of View.Restart
+		Rolling   bool // carries out a step of the rolling restart instead of View.Restart
 	}
 )
 
@@ -286,6 +287,9 @@ func (a Prepare) String() string {
 func (a Restart) request() Request {
 	if a.Scheduled {
 		return RequestScheduled
+	}
+	if a.Rolling {
+		return RequestRolling
 	}
 	return RequestRestart
 }

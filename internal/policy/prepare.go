@@ -65,7 +65,7 @@ func preparationNeeded(v View, c Config) bool {
 		suspended := c.Dynamic.Pause && !r.ScheduledAt.IsZero()
 		return v.Lease.Open && r.Requested() && !suspended
 	}
-	return v.Restart != nil || v.Scheduled != nil && v.Scheduled.In <= 0 && !c.Dynamic.Pause
+	return v.Restart != nil || rollingRestartDue(v, c) || v.Scheduled != nil && v.Scheduled.In <= 0 && !c.Dynamic.Pause
 }
 
 // supervisePreparation adds the progress of a preparation to any decision, and ends a preparation that is no longer

@@ -36,6 +36,8 @@ type View struct {
 	// Pending operator requests, or nil. Restart is immediate, and Scheduled is due at a later time.
 	Restart, Scheduled *RestartRequest
 	Reinit             *ReinitRequest
+	// RollingRestart complements Cluster.RollingRestart.
+	RollingRestart RollingRestart
 
 	Stopping    bool          // the agent is shutting down: hand over leadership and stop PostgreSQL
 	StoppingFor time.Duration // time since the shutdown was requested

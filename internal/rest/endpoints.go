@@ -33,6 +33,7 @@ type Endpoint struct {
 func Endpoints() []Endpoint {
 	list := append(healthEndpoints(), readEndpoints()...)
 	list = append(list, changeEndpoints()...)
+	list = append(list, rollingRestartEndpoints()...)
 	return append(list, memberEndpoints()...)
 }
 

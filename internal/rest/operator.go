@@ -3,6 +3,8 @@ package rest
 import (
 	"context"
 	"encoding/json"
+
+	"github.com/pgregent/pgregent/internal/api"
 )
 
 // Operator is the set of administrative actions on a node. All methods are safe for concurrent use. Long-running work
@@ -17,6 +19,12 @@ type Operator interface {
 	ScheduleRestart(r RestartRequest) error
 	// CancelRestart cancels the scheduled restart and one that is being prepared, and reports whether there was either.
 	CancelRestart() bool
+	// StartRollingRestart stores a request for a rolling restart in the DCS, unless it is a dry run, and returns its
+	// steps. The error is a *Refusal.
+	StartRollingRestart(ctx context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error)
+	// CancelRollingRestart cancels the active rolling restart, or dismisses a failed one, and reports whether there was
+	// either. The error is a *Refusal.
+	CancelRollingRestart(ctx context.Context) (existed bool, err error)
 	// CancelSwitchover cancels the switchover that this node is preparing, and reports whether there was one.
 	CancelSwitchover() bool
 	// Reinitialize moves the data directory aside and clones another member. It returns as soon as the request is

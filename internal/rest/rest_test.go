@@ -69,6 +69,15 @@ func (n *fakeNode) CancelRestart() bool                      { return n.had && n
 func (n *fakeNode) CancelSwitchover() bool                   { return false }
 func (n *fakeNode) CancelReinitialize() bool                 { return n.had && n.did("cancel reinitialize") == nil }
 
+func (n *fakeNode) StartRollingRestart(_ context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error) {
+	return api.RollingRestartStatus{State: cluster.RollingRunning}, n.did("rolling restart pending=%v degraded=%v timeout=%v dry=%v",
+		q.Pending, q.AllowDegraded, q.Timeout, q.DryRun)
+}
+
+func (n *fakeNode) CancelRollingRestart(context.Context) (bool, error) {
+	return n.had, n.did("cancel rolling restart")
+}
+
 func (n *fakeNode) ChangeConfig(_ context.Context, _ bool,
 	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
 	if n.failWith != nil {

@@ -85,7 +85,7 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 func operatorFaultKinds() []string {
 	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
 		"slow-checkpoint", "freeze-receiver", "break", "standby-cluster", "lose-events", "cut-members", "brief-partition",
-		"restore-lease", "restore-dcs", "roll-back", "crash-under-load"}
+		"restore-lease", "restore-dcs", "roll-back", "crash-under-load", "rolling-restart"}
 }
 
 func drawFaultKinds(r *rand.Rand, o Options) []string {

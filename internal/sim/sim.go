@@ -153,6 +153,19 @@ func (g *generator) runSchedule() {
 	if !g.hasFailed() {
 		g.runCommand("run 5s")
 	}
+	g.awaitRollingRestart()
+}
+
+// awaitRollingRestart fails the run unless a rolling restart ends, in whatever state, once the faults have.
+func (g *generator) awaitRollingRestart() {
+	w := g.scenario.World()
+	for deadline := w.Now() + 3*time.Minute; !g.hasFailed() && w.RollingRestart().Active(); {
+		if w.Now() > deadline {
+			g.err = fmt.Errorf("the rolling restart has not ended: %+v", w.RollingRestart())
+			return
+		}
+		g.runCommand("run 5s")
+	}
 }
 
 // injectRandomFault injects one random fault. It also occasionally restarts nodes and heals the network.
@@ -237,6 +250,14 @@ func (g *generator) runOperatorAction(kind, a, b string) {
 			a = p
 		}
 		g.runCommand("restart-postgres %s", a)
+	case "rolling-restart":
+		if r.IntN(4) == 0 {
+			g.runCommand("lower-limit")
+		}
+		g.runCommand(pickRandom(r, "rolling-restart %s timeout=20s allow-degraded", "rolling-restart %s timeout=20s allow-degraded",
+			"rolling-restart %s timeout=20s pending", "rolling-restart %s timeout=20s in=3s", "cancel-rolling %s"), a)
+		g.runCommand("run %v", randomDuration(r, 0, 4*time.Second))
+		g.injectRandomFault() // The steps take seconds, so the next regular fault would usually miss them.
 	case "freeze-receiver":
 		g.freezeReceiver(b)
 	case "slow-checkpoint":

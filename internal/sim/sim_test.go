@@ -32,6 +32,15 @@ func TestOperators(t *testing.T) {
 	holds(t, seeds, o)
 }
 
+// TestRollingRestarts injects faults into rolling restarts.
+func TestRollingRestarts(t *testing.T) {
+	o := sim.Options{Focus: []string{"rolling-restart"}}
+	holds(t, count(t, 40, 3000), o)
+	o = sim.Options{Synchronous: "synchronous_mode=quorum", Only: true, ReliableDCS: true,
+		Focus: []string{"rolling-restart", "kill", "kill-agent", "cut-dcs", "lose-reply"}}
+	holds(t, count(t, 20, 2000), o)
+}
+
 // TestHandovers runs switchovers whose targets stop receiving WAL before or during the handover.
 func TestHandovers(t *testing.T) {
 	seeds := count(t, 200, 10_000)

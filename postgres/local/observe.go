@@ -145,6 +145,7 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	}
 	st.Data, st.DataErr, st.Control, st.Disks = seen.data, seen.dataProblem, seen.control.Control, seen.disks
 	st.Incomplete = seen.missingParts
+	st.InstalledVersion = seen.installedVersion
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
 			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts}

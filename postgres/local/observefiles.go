@@ -14,13 +14,14 @@ import (
 
 // dataDirState is one observation of the data directory and the marker files.
 type dataDirState struct {
-	data         postgres.DataState
-	dataProblem  string // why data is unknown, invalid or interrupted
-	control      datadir.Control
-	pidFile      pgproc.PIDFile
-	exitReason   string // why the server last exited
-	disks        []postgres.Disk
-	missingParts string // see postgres.Status.Incomplete
+	data             postgres.DataState
+	dataProblem      string // why data is unknown, invalid or interrupted
+	control          datadir.Control
+	pidFile          pgproc.PIDFile
+	exitReason       string // why the server last exited
+	disks            []postgres.Disk
+	missingParts     string // see postgres.Status.Incomplete
+	installedVersion int    // see postgres.Status.InstalledVersion
 }
 
 // dataDirObserver reads the files in a separate goroutine, because a read from hung storage cannot be cancelled. The
@@ -29,6 +30,7 @@ type dataDirObserver struct {
 	s             *Server
 	sem           chan struct{}     // semaphore, held during a read
 	externalLinks map[string]string // the content of datadir.LinksFile; nil until it is read
+	installed     installedVersion
 }
 
 // observe returns an observation that started after the call, or one with DataUnknown if ctx ends first.
@@ -62,6 +64,7 @@ func (s *Server) observeDataDir() dataDirState {
 	seen.pidFile, _ = pgproc.ReadPIDFile(s.cfg.DataDir)
 	seen.control.PostmasterPIDNow = seen.pidFile.PID
 	seen.disks = s.dir.Disks(seen.control.SegmentSize)
+	seen.installedVersion = s.dataDirObserver.installed.get(s.programs, s.cfg.Now())
 	s.serverLog.ScanAndRotate()
 	if !pgproc.IsPostmaster(seen.pidFile.PID, s.cfg.DataDir) {
 		seen.exitReason = s.serverLog.ExitReason()

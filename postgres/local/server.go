@@ -101,6 +101,7 @@ func Open(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("local: %w", err)
 	}
 	s.createComponents()
+	s.dataDirObserver.installed = newInstalledVersion(s.programs)
 	return s, nil
 }
 

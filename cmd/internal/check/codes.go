@@ -22,6 +22,8 @@ const (
 	codePostgresUnavailable    problem.Code = "postgres_unavailable"
 	codeReplicaLagging         problem.Code = "replica_lagging"
 	codeRestartPending         problem.Code = "restart_pending"
+	codeNewBinaries            problem.Code = "new_binaries_installed"
+	codeRollingRestartFailed   problem.Code = "rolling_restart_failed"
 
 	codeSlotRetainsWAL      problem.Code = "slot_retains_wal"
 	codeSlotInvalidated     problem.Code = "slot_invalidated"

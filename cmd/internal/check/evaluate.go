@@ -61,6 +61,7 @@ func Evaluate(facts Facts, options Options) Result {
 	if len(facts.Snapshot.Items) > 0 {
 		e.checkMissingMembers()
 		e.checkPause()
+		e.checkRollingRestart()
 		e.checkSyncStandbys()
 		e.checkDifferences()
 		result.Failover = e.checkAvailability() // last, so that its causes are listed before it

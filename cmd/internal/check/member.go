@@ -141,6 +141,10 @@ func (e *evaluation) checkLag(m Member) {
 
 func (e *evaluation) checkPendingRestart(m Member) {
 	key, _ := e.clusterState.Member(m.Name)
+	remedy := "run `pgregent restart " + e.Cluster + " --rolling --pending`"
+	if key.NewBinaries.Pending() {
+		e.addFinding(Warning, codeNewBinaries, m.Name, key.NewBinaries.String(), remedy)
+	}
 	if !key.PendingRestart {
 		return
 	}
@@ -148,7 +152,14 @@ func (e *evaluation) checkPendingRestart(m Member) {
 	if len(key.PendingRestartReason) > 0 {
 		cause += ": " + abbreviateList(slices.Sorted(maps.Keys(key.PendingRestartReason)))
 	}
-	e.addFinding(Warning, codeRestartPending, m.Name, cause, "run `pgregent restart "+e.Cluster+" --pending`, or revert the change")
+	e.addFinding(Warning, codeRestartPending, m.Name, cause, remedy+", or revert the change")
+}
+
+func (e *evaluation) checkRollingRestart() {
+	if r := e.clusterState.RollingRestart; r.State == cluster.RollingFailed {
+		e.addFinding(Warning, codeRollingRestartFailed, "", "the last rolling restart failed: "+r.Error,
+			"correct the cause and repeat it, or dismiss it with `pgregent flush "+e.Cluster+" rolling-restart`")
+	}
 }
 
 // maxListedItems is the number of items that a cause lists.

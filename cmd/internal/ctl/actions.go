@@ -90,9 +90,16 @@ func (a *app) reloadCommand() *cobra.Command {
 func (a *app) restartCommand() *cobra.Command {
 	var o actionOptions
 	var q restartOptions
+	var rolling rollingOptions
 	r := roleFlag("any")
 	c := a.newMembersCommand("restart", "Restart PostgreSQL on members",
 		func(ctx context.Context, s *session, names []string) error {
+			if err := rolling.validate(q, names, r); err != nil {
+				return err
+			}
+			if rolling.enabled {
+				return s.rollingRestart(ctx, q, rolling, o)
+			}
 			members, err := s.selectMembers(names, r, o.force || o.isDryRun, "restart")
 			if err != nil {
 				return err
@@ -106,6 +113,7 @@ func (a *app) restartCommand() *cobra.Command {
 	f.StringVar(&q.belowPGVersion, "pg-version", "", "restart only if PostgreSQL is older than this `version`, such as 15.4")
 	f.BoolVar(&q.onlyIfPending, "pending", false, "restart only if a changed parameter requires it")
 	f.StringVar(&q.timeout, "timeout", "", "fail over if the primary takes more than this many `seconds` to restart")
+	rolling.addFlags(a, c)
 	o.addFlags(a, c)
 	return c
 }
@@ -259,8 +267,18 @@ func (a *app) flushCommand() *cobra.Command {
 	r := roleFlag("any")
 	c := &cobra.Command{Use: "flush [CLUSTER] [MEMBER...] {restart|switchover}", Short: "Cancel a restart or switchover that is scheduled or being prepared",
 		Args: cobra.MinimumNArgs(1)}
+	if !a.patronictlMode {
+		c.Use = "flush [CLUSTER] [MEMBER...] {restart|switchover|" + flushRollingRestart + "}"
+	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		target := args[len(args)-1]
+		if target == flushRollingRestart && !a.patronictlMode {
+			name, names := a.splitClusterArg(args[:len(args)-1])
+			if len(names) > 0 {
+				return usageError{fmt.Errorf("flush %s applies to the whole cluster and takes no member names", target)}
+			}
+			return a.forEachCluster(c.Context(), []string{name}, func(s *session) error { return s.cancelRollingRestart(c.Context(), o) })
+		}
 		if target != "restart" && target != "switchover" {
 			return usageError{fmt.Errorf("the last argument of flush must be restart or switchover, not %q", target)}
 		}

@@ -183,6 +183,7 @@ func (s *session) printMembers(extended bool, format string) error {
 	if pretty {
 		printFooter(s.app.Out, v)
 		if !s.app.patronictlMode {
+			s.printRestartNotes()
 			if text := describePromotionLoss(s.clusterState); text != "" {
 				s.app.printNote(" ", text)
 			}

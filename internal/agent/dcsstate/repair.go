@@ -130,6 +130,9 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot, plan *repairPlan) (dcs.Txn, error
 	if keyValue(snap, cluster.KeyRemoveMember) != "" { // The member may have rejoined since the backup.
 		txn.Then = append(txn.Then, dcs.Delete(cluster.KeyRemoveMember))
 	}
+	if Decode(snap).RollingRestart.Active() { // It may have been completed or canceled since the backup.
+		txn.Then = append(txn.Then, dcs.Delete(cluster.KeyRollingRestart))
+	}
 	for _, key := range plan.keysToRestore {
 		var op dcs.Op
 		switch known := t.Keys[key]; {

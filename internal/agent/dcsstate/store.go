@@ -34,6 +34,7 @@ type Store struct {
 	ReachableSince        time.Duration // start of the current series of successful reads
 	LeaseChangedAt        time.Duration // when a change of the lease record was last observed
 	FailoverRequestSeenAt time.Duration // when the current failover request was first observed
+	RollingRestartSeenAt  time.Duration // when the current version of the rolling restart was first observed
 	// MemberPresentSince holds since when each member has been continuously present.
 	MemberPresentSince map[string]time.Duration
 	// PreviousLeaderStatusVersion is the version of the status key when the current leader was first observed, which a
@@ -144,6 +145,9 @@ func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool
 	s.Snapshot, s.Cluster = snap, s.decode(snap)
 	if request != s.Failover.Version {
 		s.FailoverRequestSeenAt = s.host.Now()
+	}
+	if last.RollingRestart.Version != s.RollingRestart.Version {
+		s.RollingRestartSeenAt = s.host.Now()
 	}
 	previous := s.MemberPresentSince
 	s.MemberPresentSince = make(map[string]time.Duration, len(s.Members))

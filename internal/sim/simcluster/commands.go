@@ -99,6 +99,9 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"cancel-switchover": nodesCommand(func(n *Node) {
 			n.runInAgent(func(_ context.Context, m *ha.Node) { m.CancelSwitchover() })
 		}),
+		"rolling-restart":   rollingRestartCommand,
+		"cancel-rolling":    nodesCommand(cancelRollingRestart),
+		"lower-limit":       func(a *arguments) { a.w.lowerLimit() },
 		"pending-restart":   nodesCommand(func(n *Node) { n.pendingRestart = true }),
 		"wal-removed":       nodesCommand(func(n *Node) { n.walRemoved = true; n.wakeHALoop() }),
 		"parameter-too-low": nodesCommand(func(n *Node) { n.parameterTooLow = true; n.wakeHALoop() }),

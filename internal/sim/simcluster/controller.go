@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -111,6 +112,11 @@ func (n *Node) observe(connErr error) postgres.Status {
 	s.PostmasterStart, s.Timeline, s.History = wallClock(n.pg.startedAt), tip.branch.tli, tip.branch.history
 	if n.pendingRestart {
 		s.PendingRestart = map[string]postgres.Change{"max_connections": {Old: "100", New: "200"}}
+	}
+	if n.pendingLowerLimit {
+		changes := map[string]postgres.Change{"max_wal_senders": {Old: "10", New: "5"}}
+		maps.Copy(changes, s.PendingRestart)
+		s.PendingRestart = changes
 	}
 	if n.pg.isPrimary {
 		s.Role, s.Current, s.Walsenders = postgres.RolePrimary, tip.lsn, n.walsenders()

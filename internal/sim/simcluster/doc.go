@@ -158,6 +158,10 @@
 //	                           prints its response; also "forge vote b x 2.1", and "forge failsafe b x" for Patroni's request
 //	problems a                 prints the codes of the problems that a reports
 //	pending-restart a          a parameter change requires a restart
+//	lower-limit                max_wal_senders is lowered on all nodes, which a standby can apply only after the primary
+//	rolling-restart a          an operator asks a's agent for a rolling restart; further: pending, allow-degraded, timeout=30s,
+//	                           in=10s
+//	cancel-rolling a           cancels it
 //	wal-removed a              the WAL that this replica needs next is gone everywhere, until it is reinitialized
 //	parameter-too-low a        a parameter is lower than on the primary: the replay is paused until a restart
 //	status                     a line per node, "NODE STATE TIMELINE@LSN <- UPSTREAM epoch N for LEFT (TASK)", and the

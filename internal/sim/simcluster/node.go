@@ -55,14 +55,15 @@ type Node struct {
 	pendingFailures     []string
 	postgresFault       postgresFault
 
-	pendingRestart   bool // a parameter change requires a restart
-	walRemoved       bool // the next WAL that it needs is no longer available
-	parameterTooLow  bool // replay is paused because a parameter is lower than on the primary
-	checkpointPanics bool // every checkpoint crashes the server
-	hasLogicalSlot   bool // the primary reports a logical replication slot
-	replayFault      replayFault
-	statusDelay      time.Duration // added to every observation of the server
-	prewarmTime      time.Duration // time to load the primary's hot pages; 0: the server has none to send
+	pendingRestart    bool // a parameter change requires a restart
+	pendingLowerLimit bool // max_wal_senders was lowered, which requires a restart after that of the primary
+	walRemoved        bool // the next WAL that it needs is no longer available
+	parameterTooLow   bool // replay is paused because a parameter is lower than on the primary
+	checkpointPanics  bool // every checkpoint crashes the server
+	hasLogicalSlot    bool // the primary reports a logical replication slot
+	replayFault       replayFault
+	statusDelay       time.Duration // added to every observation of the server
+	prewarmTime       time.Duration // time to load the primary's hot pages; 0: the server has none to send
 
 	checkpointSlowdown       time.Duration // added to every checkpoint, including the shutdown checkpoint
 	checkpointerStalledUntil time.Duration // until then, no checkpoint makes progress
@@ -206,6 +207,7 @@ func (n *Node) watchedKeyChanged(before []dcs.Item) bool {
 	old := dcs.Snapshot{Items: before}
 	for _, key := range [...]string{
 		lease.KeyLease, lease.KeyLeader, cluster.KeyFailover, cluster.KeyConfig, cluster.KeySync, cluster.KeyInitialize,
+		cluster.KeyRollingRestart,
 	} {
 		if n.isPatroni && key == lease.KeyLease {
 			continue

@@ -154,6 +154,7 @@ func (n *Node) onServerStarted(gen int) {
 	}
 	n.pg.state = pgRunning
 	n.pendingRestart, n.parameterTooLow = false, false
+	n.applyLowerLimit()
 	if n.pg.launchedAsPrimary {
 		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // recovery ends with a checkpoint
 		n.disk.checkpointLSN = n.disk.walTip.lsn

@@ -47,6 +47,7 @@ func (r *Runner) LocatePrograms(binDir string, binNames map[string]string) error
 	if err != nil {
 		return fmt.Errorf("determine the PostgreSQL version: %w", err)
 	}
+	r.VersionText = out.Stdout
 	r.Major, err = ParseMajor(out.Stdout)
 	if err != nil {
 		return fmt.Errorf("%s: %w", r.Paths["postgres"], err)

@@ -26,6 +26,8 @@ import (
 type Runner struct {
 	Paths map[string]string // the PostgreSQL programs by name
 	Major int               // their major version
+	// VersionText is the output of `postgres --version` when the programs were located.
+	VersionText string
 
 	log *slog.Logger
 }

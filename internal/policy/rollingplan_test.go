@@ -1,0 +1,74 @@
+package policy
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// clusterOf returns a cluster with the leader a and the given additional JSON fields in the keys of a, b and c. A
+// member is left out if its fields are "-".
+func clusterOf(config string, fields ...string) cluster.Cluster {
+	items := []cluster.Item{{Key: cluster.KeyLeader, Value: []byte("a")}, {Key: cluster.KeyConfig, Value: []byte(config)}}
+	for i, name := range []string{"a", "b", "c"} {
+		if fields[i] != "-" {
+			items = append(items, cluster.Item{Key: cluster.MembersPrefix + name, Value: []byte(`{` + fields[i] + `"pgregent":"1"}`)})
+		}
+	}
+	return cluster.Decode(items)
+}
+
+func TestPlanRollingRestart(t *testing.T) {
+	const (
+		lowered    = `"pending_restart":true,"pending_restart_reason":{"max_connections":{"old_value":"100","new_value":"90"}},`
+		raised     = `"pending_restart":true,"pending_restart_reason":{"max_connections":{"old_value":"90","new_value":"100"}},`
+		unrelated  = `"pending_restart":true,"pending_restart_reason":{"shared_buffers":{"old_value":"200","new_value":"100"}},`
+		binaries   = `"new_binaries":{"running":170004,"installed":170005},`
+		nofailover = `"tags":{"nofailover":true},`
+		nosync     = `"tags":{"nosync":true},`
+	)
+	pending := cluster.RollingRestart{IfPending: true}
+	for name, tc := range map[string]struct {
+		cluster cluster.Cluster
+		record  cluster.RollingRestart
+		want    string
+	}{
+		"all":                 {clusterOf("{}", "", "", ""), cluster.RollingRestart{}, "b c a:switchover"},
+		"nothing pending":     {clusterOf("{}", "", "", ""), pending, ""},
+		"raised":              {clusterOf("{}", raised, raised, raised), pending, "b c a:switchover"},
+		"another one lowered": {clusterOf("{}", unrelated, "", unrelated), pending, "c a:switchover"},
+		"new binaries":        {clusterOf("{}", "", binaries, ""), pending, "b"},
+		"lowered":             {clusterOf("{}", lowered, lowered, lowered), pending, "a:in_place b c"},
+		"lowered, with new binaries": {clusterOf("{}", lowered+binaries, lowered+binaries, lowered+binaries), pending,
+			"b c a:in_place b c"},
+		"a restart that did not lower is not repeated": {clusterOf("{}", lowered, "", ""),
+			cluster.RollingRestart{IfPending: true, Restarted: []string{"a"}, RestartedInPlace: "a"}, ""},
+		"alone":           {clusterOf("{}", "", "-", "-"), cluster.RollingRestart{}, "a:in_place"},
+		"no candidate":    {clusterOf(`{"synchronous_mode":true}`, "", nofailover, nosync), cluster.RollingRestart{}, "b c a:in_place"},
+		"standby cluster": {clusterOf(`{"standby_cluster":{"host":"h"}}`, lowered, "", ""), cluster.RollingRestart{}, "b c a:in_place"},
+		"expired key": {clusterOf("{}", "", "", "-"),
+			cluster.RollingRestart{Members: []string{"a", "b", "c"}, Restarted: []string{"b"}}, "c a:switchover"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var steps []string
+			for _, s := range PlanRollingRestart(tc.cluster, tc.record) {
+				steps = append(steps, strings.TrimSuffix(s.Member+":"+s.Method, ":"+cluster.RestartStandby))
+			}
+			require.Equal(t, tc.want, strings.Join(steps, " "))
+		})
+	}
+}
+
+// A standby that cannot be synchronous is no replacement for the one that is.
+func TestOnlySynchronousStandby(t *testing.T) {
+	const quorum = `{"synchronous_mode":"quorum"}`
+	require.Empty(t, WhyNoRollingRestart(clusterOf(quorum, "", "", ""), cluster.RollingRestart{}))
+	for _, tags := range []string{`"nosync":true`, `"nostream":true`, `"replicatefrom":"b"`} {
+		c := clusterOf(quorum, "", "", `"tags":{`+tags+`},`)
+		require.NotEmpty(t, WhyNoRollingRestart(c, cluster.RollingRestart{}), tags)
+		require.Empty(t, WhyNoRollingRestart(c, cluster.RollingRestart{AllowDegraded: true}), tags)
+	}
+}
