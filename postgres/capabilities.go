@@ -53,11 +53,14 @@ type Capabilities struct {
 	// Prewarm is used by the setting prewarm, which has no effect without it. A new primary then starts with the
 	// shared buffers that it had as a standby.
 	Prewarm Prewarmer
+	// StandbySignal is not needed by any setting. Without it, the primary's data directory keeps standby.signal while the
+	// cluster is paused, and an operator has to remove it before pg_upgrade.
+	StandbySignal StandbySignaler
 }
 
 // AllCapabilities returns the Capabilities of a controller that supports every setting. Such a controller implements its
-// Capabilities method by passing itself. WALTail, TransferWAL, WatchExits and Prewarm are optimizations that remain nil;
-// a controller that has them sets them in the result.
+// Capabilities method by passing itself. The fields from WALTail on remain nil; a controller
+// that has them sets them in the result.
 func AllCapabilities(c interface {
 	Bootstrapper
 	Cloner
@@ -79,6 +82,13 @@ func AllCapabilities(c interface {
 		InspectWAL:      c,
 		Shutdown:        c,
 	}
+}
+
+// StandbySignaler creates and removes standby.signal without starting the server.
+type StandbySignaler interface {
+	// SetStandbySignal durably creates or removes standby.signal. The server is stopped, or is running as a primary and
+	// no longer reads the file.
+	SetStandbySignal(ctx context.Context, present bool) error
 }
 
 // Bootstrapper creates a new cluster.

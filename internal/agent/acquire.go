@@ -75,7 +75,11 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.MembersPrefix + a.IfAbsent, Version: dcs.Absent})
 	}
 	step.Txn.Then = append(step.Txn.Then, n.dropSyncKeyOps()...)
-	if n.config.SynchronousMode != "" { // Eligibility was decided from the sync key.
+	if a.NewSystem {
+		if err := forgetPreviousSystem(step); err != nil {
+			return err
+		}
+	} else if n.config.SynchronousMode != "" { // Eligibility was decided from the sync key.
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
 		now := replication.VotesFromSyncKey(n.store.Sync)
 		if next := now.AfterTakeover(n.cfg.Name, n.cleanPredecessor()); !reflect.DeepEqual(next, now) {

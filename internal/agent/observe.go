@@ -36,7 +36,9 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	if n.store.HasRead {
 		n.config.SetSlotSettings(n.slots.RequiredSettings())
 	}
-	if n.guard.AdoptForeignPostmaster(ctx, n.server.Status) {
+	// The servers that pg_upgrade starts listen elsewhere. The guard would write standby.signal for them.
+	mayBePgUpgrade := !n.server.Responding && n.server.LockedOut == "" && n.isOpenForMaintenance()
+	if !mayBePgUpgrade && n.guard.AdoptForeignPostmaster(ctx, n.server.Status) {
 		n.refreshGuardState(ctx)
 	}
 	_, isLeader := n.lease.LatestEpoch()

@@ -161,6 +161,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	if op := n.syncRep.Reconcile(ctx); op != nil { // First, because clients may be waiting for it.
 		n.writeSyncKey(ctx, *op)
 	}
+	n.reconcileStandbySignal(ctx)
 	n.walAvailability.Reconcile(ctx, n.peers.RemoteCluster.End)
 	n.archive.Reconcile(ctx)
 	n.slots.Reconcile(ctx)
@@ -255,6 +256,8 @@ func (n *Node) localMember() cluster.Member {
 	if role == cluster.RoleStandbyLeader {
 		m.Remote = n.peers.RemoteCluster
 	}
+	m.Pause = m.Pause && !n.mustRemoveStandbySignal() // Tools wait for this before they stop the agent.
+	m.DataMajor = n.unconfirmedDataMajor()
 	m.Preparing = n.preparer.progress()
 	m.ScheduledRestart = n.requests.scheduledRestartValue()
 	if !s.Responding {

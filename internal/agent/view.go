@@ -95,6 +95,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	}
 	v.LockedOut = s.LockedOut
 	v.Redo = s.Control.Redo
+	v.Major = s.Control.CatalogMajor
 	v.EndFromTail = n.lineage.WALEndIsFromTail()
 	v.ReplayingLocalWAL = s.Responding && s.Reading
 	v.Rollback = n.rollback.View()

@@ -174,6 +174,9 @@ type Member struct {
 	// PostmasterStart is the start time of the running server, in microseconds since the Unix epoch. It is set only
 	// during a rolling restart.
 	PostmasterStart int64
+	// DataMajor is the major version of the data directory. It is set only while the initialize key does not hold that
+	// directory's system identifier, as after pg_upgrade. Patroni does not set it.
+	DataMajor int
 }
 
 // PendingChange is one entry of pending_restart_reason.

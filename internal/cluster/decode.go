@@ -310,6 +310,8 @@ func decodeMember(k Key, name string, value []byte) Member {
 		m.NewBinaries = VersionChange{Running: int(running), Installed: int(installed)}
 	}
 	m.PostmasterStart, _ = asInt(o["postmaster_start"])
+	major, _ := asInt(o["data_major"])
+	m.DataMajor = int(major)
 	return m
 }
 

@@ -120,6 +120,7 @@ type memberJSON struct {
 	Preparing            string                   `json:"preparing,omitempty"`
 	NewBinaries          VersionChange            `json:"new_binaries,omitzero"`
 	PostmasterStart      int64                    `json:"postmaster_start,omitempty"`
+	DataMajor            int                      `json:"data_major,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
 	Remote               RemoteStatus             `json:"outside,omitzero"`
 	ProxyURL             string                   `json:"proxy_url,omitempty"`
@@ -155,7 +156,7 @@ func EncodeMember(m Member) []byte {
 		ReplayLSN: uint64(m.ReplayLSN), ReceiveLSN: uint64(m.ReceiveLSN), ReplicationState: m.ReplicationState,
 		Timeline:         m.Timeline,
 		ScheduledRestart: m.ScheduledRestart, Pause: m.Pause,
-		NewBinaries: m.NewBinaries, PostmasterStart: m.PostmasterStart,
+		NewBinaries: m.NewBinaries, PostmasterStart: m.PostmasterStart, DataMajor: m.DataMajor,
 	}
 	if !m.CheckpointAfterPromo {
 		j.CheckpointAfterPromo = new(bool)

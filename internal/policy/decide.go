@@ -25,7 +25,7 @@ const (
 // Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
 // decision depends on the state of the cluster.
 func Decide(v View, c Config) Decision {
-	d := addRollingRestart(v, c, decideByState(v, c))
+	d := addRollingRestart(v, c, excludeOldVersion(v, decideByState(v, c)))
 	d = backOffAcquire(v, awaitNoHiddenLeader(v, addLeaseRenewal(v, c, refuseFailover(v, c, d))))
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
@@ -75,6 +75,9 @@ func decideByState(v View, c Config) Decision {
 		return d
 	}
 	if d, ok := handleOperatorRequest(v, c); ok {
+		return d
+	}
+	if d, ok := decideAfterMajorUpgrade(v, c); ok {
 		return d
 	}
 	if d, ok := decideEarlyFailover(v, c); ok {
@@ -217,9 +220,8 @@ func refuseForeignData(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	d := Decision{Reason: ReasonForeignData, Detail: fmt.Sprintf(
-		"the data directory belongs to another cluster (system identifier %s, expected %s); move the directory away "+
-			"or correct the scope setting",
-		v.Server.SystemID, id.SystemID)}
+		"the data directory belongs to another cluster (system identifier %s, expected %s); %s",
+		v.Server.SystemID, id.SystemID, foreignDataRemedy(v))}
 	switch {
 	case c.Dynamic.Pause && v.Server.Process != ProcessNone:
 		d.Detail = "the cluster is paused; " + d.Detail

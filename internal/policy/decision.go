@@ -43,6 +43,8 @@ type (
 	// Acquire acquires the lease and writes the leader key. Its fields extend the transaction:
 	//   - Bootstrap writes the system identifier to this node's initialize key, and the dynamic configuration if there
 	//     is none.
+	//   - NewSystem, together with Bootstrap, removes the lineage, history, status and synchronous standbys of the
+	//     database system that a major upgrade has replaced.
 	//   - ClearFailover clears the failover key. Why, if set, is the reason that the request was not carried out.
 	//   - Announce, if it has a timeline, is recorded in the lease metadata as the upcoming promotion, as with Renew.
 	//     The caller derives its ID from the new epoch.
@@ -50,6 +52,7 @@ type (
 	//     succeeds only while it has no member key.
 	Acquire struct {
 		Bootstrap     bool
+		NewSystem     bool
 		ClearFailover bool
 		Why           string
 		Announce      cluster.Promotion

@@ -112,13 +112,14 @@ func restartOrRefuse(v View, c Config, a Restart, why string) (Decision, bool) {
 
 // startWhilePaused handles a restart request for a server that is down while the cluster is paused. The server rejoins
 // as a replica by the usual rules. That requires a leader: without one there is nothing to compare the WAL with, and no
-// member is promoted while the cluster is paused.
+// member is promoted while the cluster is paused. The exception is a primary that has been upgraded.
 func startWhilePaused(v View, why string) (Decision, bool) {
 	if v.Server.Incomplete != "" {
 		return refuseRequest(RequestRestart, textRestartFailed+": "+describeIncompleteData(v), why+", but "+describeIncompleteData(v)), true
 	}
 	leader := v.Cluster.Leader.Name
-	if v.Server.Data != DataReady || leader == "" || leader == v.Self.Name || v.Lease.Open {
+	canFollow := v.Server.Data == DataReady && leader != "" && leader != v.Self.Name && !v.Lease.Open
+	if !canFollow && !mayInitializeWhilePaused(v) {
 		detail := "PostgreSQL is not running, and there is no leader for it to follow"
 		return refuseRequest(RequestRestart, textRestartFailed+": "+detail, why+", but "+detail), true
 	}

@@ -6,7 +6,8 @@ import (
 )
 
 // decideWhilePaused decides while the cluster is paused (Patroni's maintenance mode). The leader renews its lease, and
-// a member acquires the lease only if an unscheduled request names it. PostgreSQL is neither started nor stopped,
+// a member acquires the lease only if an unscheduled request names it, or an operator has started the last leader's
+// primary again. PostgreSQL is neither started nor stopped,
 // except to complete an operator's request. The guard has no deadline meanwhile.
 func decideWhilePaused(v View, c Config) Decision {
 	otherLeader := v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name
@@ -51,6 +52,9 @@ func decideWhilePaused(v View, c Config) Decision {
 		if d.Reason == ReasonDiverged {
 			d.Actions = nil
 		}
+		return d
+	}
+	if d, ok := reacquireForManualStart(v, c); ok {
 		return d
 	}
 	what := "replica"

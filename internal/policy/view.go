@@ -179,6 +179,7 @@ type Server struct {
 	Data       Data
 	Problem    string // why Data is unknown or invalid
 	SystemID   string // from pg_control; empty when unknown
+	Major      int    // major version of the data directory; 0 if unknown
 	// Incomplete describes the unavailable parts of a data directory that is DataReady; empty: there are none.
 	Incomplete string
 	// LockedOut is the error with which the running server rejects the agent's login; empty: it does not.

@@ -251,6 +251,17 @@ func (p *Postgres) AwaitExit(ctx context.Context, seen postgres.Status) error {
 	return CallErr(p.host, func() error { return p.caps.WatchExits.AwaitExit(ctx, seen) })
 }
 
+// CanSetStandbySignal reports whether the controller has the StandbySignal capability.
+func (p *Postgres) CanSetStandbySignal() bool { return p.caps.StandbySignal != nil }
+
+// SetStandbySignal is the method of postgres.StandbySignaler.
+func (p *Postgres) SetStandbySignal(ctx context.Context, present bool) error {
+	if p.caps.StandbySignal == nil {
+		return unsupportedError("StandbySignal")
+	}
+	return CallErr(p.host, func() error { return p.caps.StandbySignal.SetStandbySignal(ctx, present) })
+}
+
 // HotPages is the method of postgres.Prewarmer.
 func (p *Postgres) HotPages(ctx context.Context) ([]byte, error) {
 	if p.caps.Prewarm == nil {

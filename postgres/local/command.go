@@ -74,6 +74,14 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 		Log: s.cfg.ServerLog}, nil
 }
 
+// SetStandbySignal implements postgres.StandbySignaler.
+func (s *Server) SetStandbySignal(ctx context.Context, present bool) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return s.dir.SetStandbySignal(present)
+}
+
 // commandEnv returns the postmaster's environment. If postmaster.pid names an unrelated process, PG_GRANDPARENT_PID
 // tells PostgreSQL to ignore it. PostgreSQL would otherwise refuse to start because of a reused PID or a zombie, which
 // a container's init process may be slow to reap.

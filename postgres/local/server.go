@@ -118,6 +118,7 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps.WALTail = s
 	caps.TransferWAL = s
 	caps.WatchExits = s
+	caps.StandbySignal = s
 	return caps
 }
 

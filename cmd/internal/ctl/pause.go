@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 func (a *app) pauseCommand(on bool) *cobra.Command {
@@ -39,6 +41,10 @@ func (s *session) setPaused(ctx context.Context, on, wait, dry bool) error {
 		}
 		return errors.New("Cluster is not paused")
 	}
+	if name := upgradedPrimary(s.clusterState); name != "" && !on {
+		return fmt.Errorf("the primary on %s has another system identifier than the cluster, so resuming would stop it; if it "+
+			"is the result of pg_upgrade, delete the initialize key from the DCS first, and otherwise stop it", name)
+	}
 	if dry {
 		if on {
 			a.printDryRun("pause the cluster: no member is promoted, started or stopped automatically, and fencing is off")
@@ -67,6 +73,17 @@ func (s *session) setPaused(ctx context.Context, on, wait, dry bool) error {
 		return nil
 	}
 	return errors.New("Can not find accessible cluster member")
+}
+
+// upgradedPrimary returns a member that runs a primary which the initialize key does not describe, or "".
+func upgradedPrimary(c cluster.Cluster) string {
+	for _, m := range c.Members {
+		isForeign := c.Initialize.Valid() && m.DataMajor != 0
+		if isForeign && m.Role == cluster.RolePrimary && (c.Leader.Name == "" || c.Leader.Name == m.Name) {
+			return m.Name
+		}
+	}
+	return ""
 }
 
 // awaitPause waits for every member to publish the requested pause state. patronictl waits for loop_wait. pgregent

@@ -28,7 +28,8 @@
 //     a primary.
 //
 // The model omits the optional fencing mechanisms (cgroup, PID namespace, admission, watchdog device), the pidfd and
-// the socket, servers with more sessions than can be terminated in time, wall clock jumps, and WAL archives. It does
+// the socket, servers with more sessions than can be terminated in time, wall clock jumps, WAL archives, major
+// versions, and the removal of standby.signal during a pause. It does
 // not test package fence, a DCS backend or real PostgreSQL. Replay lags behind the received WAL only if a scenario says
 // so. Crash recovery of a primary takes 6 s per GB of WAL since its last start, promotion or requested checkpoint.
 // In the synchronous modes, commits wait for standbys as in PostgreSQL, and Patroni members maintain the sync key

@@ -1,0 +1,130 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// Tools that upgrade a Patroni cluster pause it, stop the primary, run pg_upgrade, and delete the initialize key or all
+// keys. pg_upgrade creates a new database system, with another system identifier, on timeline 1. Without any keys, the
+// upgraded data is adopted like any other (see adoptExistingData). The rules here cover the keys that remain, and the
+// members that still have the old version. docs/decisions/2026-12-26-upgrades-by-other-tools.md has the reasons.
+
+// hasReplacedData reports whether the initialize key was deleted, and the remaining keys describe another database
+// system than the local one.
+func hasReplacedData(v View) bool {
+	previous := v.Lease.Metadata.Flushed.SystemID
+	differs := v.Server.Data == DataReady && previous != "" && previous != v.Server.SystemID
+	return differs && v.Lease.Present && !v.Cluster.Initialize.Present && !v.Server.Restore.Present
+}
+
+// mayInitializeWhilePaused reports whether a restart request may start the stopped server as the primary of a new
+// database system. Tools start the upgraded primary that way before they resume the cluster.
+func mayInitializeWhilePaused(v View) bool {
+	dcsIsEmpty := !v.Cluster.Initialize.Present && !v.Lease.Present
+	return hasReplacedData(v) && v.Lease.Holder == v.Self.Name || dcsIsEmpty && v.Server.Data == DataReady && v.Server.WasPrimary
+}
+
+// decideAfterMajorUpgrade makes the upgraded primary the leader of a new database system.
+//
+// Safety: the lease is acquired by the usual rules, so no earlier primary still accepts writes. Only the last holder
+// does so unasked: the other members have at most a copy of its upgraded data, which may be incomplete.
+func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
+	s := v.Server
+	started := s.StartPending && s.Process == ProcessNone || s.Role == RolePrimary
+	switch {
+	case c.Dynamic.StandbyCluster:
+		return Decision{}, false
+	case !hasReplacedData(v):
+		if c.Dynamic.Pause && s.StartPending && s.Process == ProcessNone && mayInitializeWhilePaused(v) {
+			return decideBootstrap(v, c), true
+		}
+		return Decision{}, false
+	case v.Lease.Open:
+		return Decision{Reason: ReasonReleasing, Actions: []Action{Release{Unable: true}}, Wake: leaderlessCycleInterval,
+			Detail: "releasing the lease, which belongs to the database system before the upgrade"}, s.Process == ProcessNone
+	case c.Dynamic.Pause && !started && !failoverNamesThisNode(v):
+		return Decision{Reason: ReasonPaused,
+			Detail: "the cluster is paused; the data directory holds a new database system, as after a major upgrade"}, true
+	case v.Lease.Holder != v.Self.Name && !failoverRequestedAfterRestore(v):
+		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
+			"the data directory holds a new database system, as after a major upgrade; start the previous leader, %s, first",
+			v.Lease.Holder)}, true
+	case v.Self.Ineligible != "":
+		return skipLeaderRace(v, ReasonNotEligible, textIneligible+v.Self.Ineligible), true
+	case s.Process == ProcessUnknown || s.Process == ProcessOrphans:
+		return Decision{}, false
+	case !v.Lease.mayAcquire():
+		return waitForLease(v), true
+	case v.Lease.NeedVotes:
+		return requestVotes(v), true
+	}
+	acquire := Acquire{Bootstrap: true, NewSystem: true, ClearFailover: v.Cluster.Failover.Requested()}
+	return Decision{Reason: ReasonAcquiring, Actions: []Action{acquire}, Wake: leaderlessCycleInterval,
+		Detail: "the initialize key was deleted, and this node has a new database system, as after a major upgrade; " +
+			"initializing the DCS from it"}, true
+}
+
+// excludeOldVersion removes the acquisition from a decision if the cluster may have been upgraded without this node. As
+// the leader, it would bring back the old version, and the commits since the upgrade would be lost. An operator can
+// request exactly that with a failover.
+func excludeOldVersion(v View, d Decision) Decision {
+	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, isAcquire := a.(Acquire); return isAcquire })
+	if i < 0 || failoverRequestedAfterRestore(v) {
+		return d
+	}
+	why := whyVersionMayBeOld(v)
+	if why == "" {
+		return d
+	}
+	return Decision{Reason: ReasonNotEligible, Actions: d.Actions[:i], Wake: time.Second, Detail: textIneligible + why}
+}
+
+// whyVersionMayBeOld returns why the local data may predate a major upgrade, or "".
+func whyVersionMayBeOld(v View) string {
+	own, holder, deleted := v.Server.Major, v.Lease.Holder, !v.Cluster.Initialize.Present
+	if own == 0 {
+		return "" // The controller does not report it.
+	}
+	for _, m := range v.Cluster.Members {
+		// While the key exists, a stray data directory on some other member must not prevent a failover.
+		if m.DataMajor > own && m.Name != v.Self.Name && (deleted || m.Name == holder) {
+			return fmt.Sprintf("it has data of PostgreSQL %d, and %s has been upgraded to %d", own, m.Name, m.DataMajor)
+		}
+	}
+	// The upgraded member may be down. It was the last leader, and stopped without naming a successor.
+	meta := v.Lease.Metadata
+	stoppedAlone := v.Lease.Present && !v.Lease.Held && meta.Target == "" && !meta.Crashed
+	last, _ := v.Cluster.Member(holder)
+	notUpgraded := holder == v.Self.Name || last.DataMajor != 0 || last.Role == cluster.RoleUninitialized
+	if deleted && stoppedAlone && !notUpgraded {
+		return fmt.Sprintf("the initialize key was deleted after the previous leader, %s, had stopped, so that member may "+
+			"have been upgraded to another major version", holder)
+	}
+	return ""
+}
+
+// foreignDataRemedy returns the remedy for a data directory that does not match the initialize key.
+func foreignDataRemedy(v View) string {
+	const remedy = "move the directory away or correct the scope setting"
+	if v.Lease.Holder == v.Self.Name && v.Server.WasPrimary {
+		return "if it is the result of pg_upgrade, delete the initialize key from the DCS or run pgregent remove, and " +
+			"otherwise " + remedy
+	}
+	return remedy
+}
+
+// reacquireForManualStart decides for a primary that an operator has started again while the cluster is paused. The
+// member takes back the lease that it released when the server stopped, so that the end of the pause does not fence it.
+func reacquireForManualStart(v View, c Config) (Decision, bool) {
+	releasedHere := v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && v.Lease.Metadata.Target == ""
+	isFree := v.Cluster.Leader.Name == "" && v.Lease.Acquirable && !v.Cluster.Failover.Requested()
+	if !releasedHere || !isFree || v.Server.Role != RolePrimary || !mayContinueTimeline(v) || c.Dynamic.StandbyCluster ||
+		whySelfIneligible(v, c, false) != "" {
+		return Decision{}, false
+	}
+	return acquireLease(v, "the cluster is paused, and the previous leader's PostgreSQL was started manually as primary"), true
+}
