@@ -88,6 +88,8 @@ type Node struct {
 
 	bootstrap bootstrap
 
+	fellBackAt time.Duration // when a start last fell back to the last working settings; 0 if none has
+
 	stopping        bool
 	stopRequestedAt time.Duration // when the stop was requested
 	storeClosed     bool          // the node is stopping because its store was closed

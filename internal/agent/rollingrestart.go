@@ -190,6 +190,7 @@ func (n *Node) rollingRestartView() policy.RollingRestart {
 		return policy.RollingRestart{}
 	}
 	v := policy.RollingRestart{VersionAge: n.host.Now() - n.store.RollingRestartSeenAt, PostmasterStart: n.publishedPostmasterStart()}
+	v.FellBack = n.fellBackAt > n.store.RollingRestartSeenAt
 	if !r.ScheduledAt.IsZero() {
 		v.ScheduledIn = r.ScheduledAt.Sub(n.host.Date())
 	}

@@ -41,6 +41,8 @@ type RollingRestart struct {
 	Restarted []string    `json:"restarted,omitempty"`
 	// RestartedInPlace is the last member that was restarted as the leader.
 	RestartedInPlace string `json:"restarted_in_place,omitempty"`
+	// Withdrawals counts the steps that were taken back before their member had stopped.
+	Withdrawals int `json:"withdrawals,omitempty"`
 	// CatchUpLSN is the leader's position after the last step. The standbys reach it before the next one.
 	CatchUpLSN wal.LSN `json:"catch_up_lsn,omitempty"`
 }

@@ -84,22 +84,23 @@ func syncCandidates(c cluster.Cluster) []cluster.Member {
 	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return m.Tags.NoSync() })
 }
 
-// DescribeDegradation returns the consequence of a plan that restarts the only synchronous standby, or "" if it does
-// not.
+// DescribeDegradation returns the consequence of a plan that restarts or promotes the only synchronous standby, or ""
+// if it does neither.
 func DescribeDegradation(c cluster.Cluster, plan []cluster.RestartStep) string {
 	candidates := syncCandidates(c)
 	if len(candidates) != 1 {
 		return ""
 	}
 	only := candidates[0].Name
-	if !slices.ContainsFunc(plan, func(s cluster.RestartStep) bool { return s.Member == only }) {
+	removesIt := func(s cluster.RestartStep) bool { return s.Member == only || s.Method == cluster.RestartBySwitchover }
+	if !slices.ContainsFunc(plan, removesIt) {
 		return ""
 	}
 	consequence := "commits are not replicated"
 	if c.Config.SynchronousModeStrict {
 		consequence = "commits are blocked"
 	}
-	return fmt.Sprintf("%s is the only synchronous standby, so %s while it restarts", only, consequence)
+	return fmt.Sprintf("%s is the only synchronous standby, so %s while it restarts or takes over", only, consequence)
 }
 
 // WhyNoRollingRestart returns why r cannot be carried out in this cluster, with a remedy, or "" if it can. It covers

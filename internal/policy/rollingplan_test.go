@@ -72,3 +72,32 @@ func TestOnlySynchronousStandby(t *testing.T) {
 		require.Empty(t, WhyNoRollingRestart(c, cluster.RollingRestart{AllowDegraded: true}), tags)
 	}
 }
+
+// A switchover leaves the only synchronous standby without one of its own.
+func TestSwitchoverToOnlySynchronousStandby(t *testing.T) {
+	c := clusterOf(`{"synchronous_mode":true}`, `"pending_restart":true,`, "", "-")
+	require.NotEmpty(t, WhyNoRollingRestart(c, cluster.RollingRestart{IfPending: true}))
+}
+
+func TestMemberInItsRestartStep(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*View)
+		want   Action
+	}{
+		"healthy":              {func(*View) {}, Prepare{}},
+		"new settings failed":  {func(v *View) { v.RollingRestart.FellBack = true }, Refuse{}},
+		"switchover requested": {func(v *View) { v.Cluster.Failover.Leader = "a" }, nil},
+		"upstream lost":        {func(v *View) { v.Server.Streaming = false }, nil},
+	} {
+		v := View{Self: Self{Name: "b"}, Cluster: clusterOf("{}", "", "", ""),
+			Server: Server{Process: ProcessRunning, Role: RoleReplica, Responsive: true, Streaming: true}}
+		v.Cluster.RollingRestart = cluster.RollingRestart{State: cluster.RollingRunning, Members: []string{"a", "b", "c"},
+			Step: cluster.RestartStep{Member: "b", Method: cluster.RestartStandby, Leader: "a"}}
+		tc.change(&v)
+		var got Action
+		if d := addRollingRestart(v, Config{}, Decision{Reason: ReasonFollower}); len(d.Actions) > 0 {
+			got = d.Actions[0]
+		}
+		require.IsType(t, tc.want, got, name)
+	}
+}

@@ -22,6 +22,9 @@ const (
 	rollingLeaderInterval = 250 * time.Millisecond
 	// rollingMemberInterval is the same for the other members, which publish their position in each cycle.
 	rollingMemberInterval = time.Second
+	// maxWithdrawals bounds a rolling restart in a cluster whose members keep failing, because each withdrawal of a
+	// step restarts the timeout.
+	maxWithdrawals = 3
 )
 
 // RollingRestart is what a node adds to the record of an active rolling restart. It is zero if there is none.
@@ -29,6 +32,8 @@ type RollingRestart struct {
 	ScheduledIn     time.Duration // wall clock time until it is due; 0 if it is not scheduled
 	VersionAge      time.Duration // time since this node first saw this version of the record
 	PostmasterStart int64         // of the local server; see cluster.Member.PostmasterStart
+	// FellBack indicates that PostgreSQL has failed to start with the current settings since this version of the record.
+	FellBack bool
 }
 
 // RequestRolling is the request that a step of a rolling restart makes. Refusing it stops the rolling restart.
@@ -59,8 +64,8 @@ func addRollingRestart(v View, c Config, d Decision) Decision {
 	if r.InProgress() {
 		d.Wake = minWakeInterval(d.Wake, rollingMemberInterval)
 	}
-	if restartStepFailed(v) && !slices.ContainsFunc(d.Actions, isFence) { // Fencing never waits for the DCS.
-		refusal := Refuse{Request: RequestRolling, Why: textRestartFailed + ": " + v.LastTask.Failed}
+	if why := whyRestartStepFailed(v); why != "" && !slices.ContainsFunc(d.Actions, isFence) { // Fencing never waits for the DCS.
+		refusal := Refuse{Request: RequestRolling, Why: textRestartFailed + ": " + why}
 		d.Actions = append([]Action{refusal}, d.Actions...)
 		return d
 	}
@@ -84,11 +89,16 @@ func addRollingRestart(v View, c Config, d Decision) Decision {
 
 func isFence(a Action) bool { _, is := a.(Fence); return is }
 
-// restartStepFailed reports whether this node has just failed to carry out the current step.
-func restartStepFailed(v View) bool {
-	last := v.LastTask
-	failed := last.Kind == TaskRestart && last.Failed != "" && last.Ago < v.RollingRestart.VersionAge
-	return failed && v.Cluster.RollingRestart.Step.Member == v.Self.Name
+// whyRestartStepFailed returns why this node has just failed to carry out the current step, or "".
+func whyRestartStepFailed(v View) string {
+	switch last := v.LastTask; {
+	case v.Cluster.RollingRestart.Step.Member != v.Self.Name:
+	case v.RollingRestart.FellBack:
+		return "PostgreSQL does not start with the new settings, so the last working ones are used"
+	case last.Kind == TaskRestart && last.Ago < v.RollingRestart.VersionAge:
+		return last.Failed
+	}
+	return ""
 }
 
 // rollingRestartDue reports whether the current step asks this node to restart the server that it is running.
@@ -96,7 +106,9 @@ func rollingRestartDue(v View, c Config) bool {
 	r := v.Cluster.RollingRestart
 	isOwnStep := r.Active() && r.Step.Member == v.Self.Name && r.Step.Method != cluster.RestartBySwitchover
 	isCurrent := r.Step.Leader == v.Cluster.Leader.Name && r.Step.PostmasterStart == v.RollingRestart.PostmasterStart
-	return isOwnStep && isCurrent && !c.Dynamic.Pause
+	lostUpstream := r.Step.Method == cluster.RestartStandby && !v.Server.Streaming && !v.Self.Tags.NoStream()
+	mayBePromoted := lostUpstream || v.Cluster.Failover.Requested() && failoverRequestDue(v)
+	return isOwnStep && isCurrent && !mayBePromoted && !c.Dynamic.Pause
 }
 
 // coordinateRollingRestart is the leader's part. It adds a write of the record to d, or says what it is waiting for.
@@ -169,6 +181,9 @@ func superviseRestartStep(v View) (next cluster.RollingRestart, waiting string) 
 		step.Method == cluster.RestartStandby && peersFresh(v) && whyMemberUnavailable(v, step.Member) != "":
 		// The member has not stopped yet, and the cluster now needs it. The step begins again when all are up.
 		r.Step = cluster.RestartStep{}
+		if r.Withdrawals++; r.Withdrawals > maxWithdrawals {
+			return r.Failed("its steps were repeatedly interrupted by failures of other members"), ""
+		}
 		return r, ""
 	case step.Method == cluster.RestartBySwitchover && !v.Cluster.Failover.Requested() &&
 		v.RollingRestart.PostmasterStart == step.PostmasterStart:

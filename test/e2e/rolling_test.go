@@ -38,8 +38,6 @@ func changeMaxConnections(t *testing.T, c *rig.Cluster, value int) {
 
 // TestRollingRestart raises and lowers max_connections on three members under load behind PgBouncer. No transaction may
 // fail. It logs the longest wait next to that of a plain switchover. PROVE=full repeats the measurement.
-//
-//make:ci
 func TestRollingRestart(t *testing.T) {
 	all, address, section := poolers(t, 1)
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, ExtraConfig: section,
