@@ -22,7 +22,10 @@ func (n *Node) isOpenForMaintenance() bool {
 	record, _, valid, _ := n.lease.Record()
 	leader := n.store.Leader.Name // A Patroni member does not write the lease record.
 	isLastLeader := valid && record.Holder == n.cfg.Name && (leader == "" || leader == n.cfg.Name)
-	return n.config.Pause && !n.config.StandbyCluster && isLastLeader && n.hasPrimaryData() && n.postgres.CanSetStandbySignal()
+	if !n.config.Pause || n.config.StandbyCluster || !n.postgres.CanSetStandbySignal() {
+		return false
+	}
+	return isLastLeader && n.hasPrimaryData() && !n.store.HasOtherPrimary(n.cfg.Name) // An operator may promote another one.
 }
 
 // hasPrimaryData reports whether a primary has last written the data directory, and it is not a restored backup.
@@ -34,30 +37,49 @@ func (n *Node) hasPrimaryData() bool {
 }
 
 // mustRemoveStandbySignal reports whether standby.signal exists although the data directory is open for maintenance.
+// The guard writes the file once for each primary, and it is removed once. An operator who creates it again wants a standby.
 func (n *Node) mustRemoveStandbySignal() bool {
-	return n.server.Control.SignalStandby && n.isOpenForMaintenance()
+	alreadyRemoved := n.signalRemovedFor != nil && *n.signalRemovedFor == n.lastPrimaryRun()
+	return n.server.Control.SignalStandby && !alreadyRemoved && n.isOpenForMaintenance()
+}
+
+// primaryRun identifies one occasion on which the guard writes standby.signal.
+type primaryRun struct {
+	guardNonce string
+	epoch      uint64
+	pid        int
+}
+
+func (n *Node) lastPrimaryRun() primaryRun {
+	return primaryRun{guardNonce: n.guard.Nonce, epoch: n.guard.Epoch, pid: n.guard.Postmaster.PID}
 }
 
 // reconcileStandbySignal removes standby.signal while the data directory is open for maintenance, and creates it again
 // afterwards (hazard A17). It runs at the end of an HA cycle in which no task is running.
 func (n *Node) reconcileStandbySignal(ctx context.Context) {
+	if !n.config.Pause {
+		n.signalRemovedFor = nil
+	}
 	if !n.postgres.CanSetStandbySignal() || n.guard.Err != nil {
 		return
 	}
 	if n.guard.Postmaster.Running && !n.server.RunsAsPrimary() {
 		return // A starting server may be about to read the file.
 	}
-	// In a pause, a directory of another database system may be the target of a running pg_upgrade.
-	isManaged := !n.config.Pause || n.server.Control.SystemID == n.store.Initialize.SystemID
+	// A directory of another database system is left alone. It may be the target of a running pg_upgrade.
+	isManaged := n.server.Control.SystemID == n.store.Initialize.SystemID
 	missing := !n.server.Control.SignalStandby && n.hasPrimaryData() && isManaged && !n.isOpenForMaintenance()
 	if !missing && !n.mustRemoveStandbySignal() {
 		return
 	}
+	run := n.lastPrimaryRun()
 	n.postgres.TryRunInBackground(ctx, "standby.signal", standbySignalTimeout, func(ctx context.Context) error {
 		if err := n.postgres.SetStandbySignal(ctx, missing); err != nil {
 			return err
 		}
+		n.signalRemovedFor = nil
 		if !missing {
+			n.signalRemovedFor = &run
 			n.log.Info("removed standby.signal for the duration of the pause; a manual start yields a primary")
 		}
 		n.inbox.WakeLoop()
@@ -71,6 +93,14 @@ func (n *Node) unconfirmedDataMajor() int {
 		return 0
 	}
 	return n.server.Control.CatalogMajor
+}
+
+// runsNewSystem reports whether the primary was upgraded and started manually within the epoch that metadata describes,
+// and the operator has confirmed that by deleting the initialize key.
+func (n *Node) runsNewSystem(metadata cluster.LeaseMetadata) bool {
+	previous := metadata.Flushed.SystemID
+	differs := n.server.Data == postgres.DataReady && previous != "" && previous != n.server.Control.SystemID
+	return differs && n.server.RunsAsPrimary() && !n.store.Initialize.Present
 }
 
 // forgetPreviousSystem extends an acquisition so that it removes what the DCS holds about the WAL of the database

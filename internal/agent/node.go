@@ -88,7 +88,8 @@ type Node struct {
 
 	bootstrap bootstrap
 
-	fellBackAt time.Duration // when a start last fell back to the last working settings; 0 if none has
+	fellBackAt       time.Duration // when a start last fell back to the last working settings; 0 if none has
+	signalRemovedFor *primaryRun   // whose standby.signal was removed in this pause, if any
 
 	stopping        bool
 	stopRequestedAt time.Duration // when the stop was requested

@@ -84,8 +84,7 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 		metadata = cluster.LeaseMetadata{}
 	}
 	changed := metadata.Target != "" || metadata.End.LSN != 0 || metadata.Crashed
-	if previous := metadata.Flushed.SystemID; previous != "" && n.server.RunsAsPrimary() && n.server.Data == postgres.DataReady &&
-		previous != n.server.Control.SystemID { // It was upgraded and started manually within this epoch.
+	if n.runsNewSystem(metadata) {
 		metadata, changed = cluster.LeaseMetadata{}, true
 	}
 	metadata.Target, metadata.End = "", wal.Position{}

@@ -14,6 +14,8 @@ import (
 type FlushedWAL struct {
 	// SystemID is the database system that the positions belong to.
 	SystemID string `json:"system_id,omitempty"`
+	// Major is its major version, or 0 if that is unknown.
+	Major int `json:"major,omitempty"`
 	// Primary is the member that recorded the positions.
 	Primary string `json:"primary,omitempty"`
 	// Members holds a position for the primary and for each of its standbys.
@@ -33,7 +35,8 @@ func (f FlushedWAL) ForSystemID(systemID string) FlushedWAL {
 
 // Equal reports whether f and other hold the same information.
 func (f FlushedWAL) Equal(other FlushedWAL) bool {
-	return f.SystemID == other.SystemID && f.Primary == other.Primary && f.Overwritten == other.Overwritten &&
+	return f.SystemID == other.SystemID && f.Major == other.Major && f.Primary == other.Primary &&
+		f.Overwritten == other.Overwritten &&
 		maps.Equal(f.Members, other.Members)
 }
 

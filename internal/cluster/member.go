@@ -52,6 +52,11 @@ func (c *Cluster) Upstream(name string, tags Tags) string {
 	return from
 }
 
+// HasOtherPrimary reports whether a member other than the named one publishes that it runs a primary.
+func (c *Cluster) HasOtherPrimary(name string) bool {
+	return slices.ContainsFunc(c.Members, func(m Member) bool { return m.Name != name && m.Role == RolePrimary })
+}
+
 // IsVoter reports whether name is one of the synchronous standbys in the key. The comparison is case-insensitive.
 func (s Sync) IsVoter(name string) bool {
 	return slices.ContainsFunc(s.Standbys, func(n string) bool { return strings.EqualFold(n, name) })

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // Tools that upgrade a Patroni cluster pause it, stop the primary, run pg_upgrade, and delete the initialize key or all
@@ -21,11 +19,17 @@ func hasReplacedData(v View) bool {
 	return differs && v.Lease.Present && !v.Cluster.Initialize.Present && !v.Server.Restore.Present
 }
 
+// isUpgradedPrimary reports whether this node was the last leader and now has a primary's data of a newer major version.
+// Other replaced data, such as a package's default cluster or a wrong mount, must not become the cluster unasked.
+func isUpgradedPrimary(v View) bool {
+	return v.Lease.Holder == v.Self.Name && v.Server.WasPrimary && v.Server.Major > v.Lease.Metadata.Flushed.Major
+}
+
 // mayInitializeWhilePaused reports whether a restart request may start the stopped server as the primary of a new
 // database system. Tools start the upgraded primary that way before they resume the cluster.
 func mayInitializeWhilePaused(v View) bool {
 	dcsIsEmpty := !v.Cluster.Initialize.Present && !v.Lease.Present
-	return hasReplacedData(v) && v.Lease.Holder == v.Self.Name || dcsIsEmpty && v.Server.Data == DataReady && v.Server.WasPrimary
+	return hasReplacedData(v) && isUpgradedPrimary(v) || dcsIsEmpty && v.Server.Data == DataReady && v.Server.WasPrimary
 }
 
 // decideAfterMajorUpgrade makes the upgraded primary the leader of a new database system.
@@ -49,10 +53,11 @@ func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
 	case c.Dynamic.Pause && !started && !failoverNamesThisNode(v):
 		return Decision{Reason: ReasonPaused,
 			Detail: "the cluster is paused; the data directory holds a new database system, as after a major upgrade"}, true
-	case v.Lease.Holder != v.Self.Name && !failoverRequestedAfterRestore(v):
+	case !isUpgradedPrimary(v) && !failoverRequestedAfterRestore(v):
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
-			"the data directory holds a new database system, as after a major upgrade; start the previous leader, %s, first",
-			v.Lease.Holder)}, true
+			"the data directory holds another database system, and is not the upgraded primary of the previous leader, %s; "+
+				"start that primary, or continue from this data with pgregent failover --candidate %s --force",
+			v.Lease.Holder, v.Self.Name)}, true
 	case v.Self.Ineligible != "":
 		return skipLeaderRace(v, ReasonNotEligible, textIneligible+v.Self.Ineligible), true
 	case s.Process == ProcessUnknown || s.Process == ProcessOrphans:
@@ -95,12 +100,10 @@ func whyVersionMayBeOld(v View) string {
 			return fmt.Sprintf("it has data of PostgreSQL %d, and %s has been upgraded to %d", own, m.Name, m.DataMajor)
 		}
 	}
-	// The upgraded member may be down. It was the last leader, and stopped without naming a successor.
-	meta := v.Lease.Metadata
-	stoppedAlone := v.Lease.Present && !v.Lease.Held && meta.Target == "" && !meta.Crashed
+	// The upgraded member may be down. It was the last leader, and released the lease when its primary stopped.
 	last, _ := v.Cluster.Member(holder)
-	notUpgraded := holder == v.Self.Name || last.DataMajor != 0 || last.Role == cluster.RoleUninitialized
-	if deleted && stoppedAlone && !notUpgraded {
+	notUpgraded := holder == v.Self.Name || last.DataMajor != 0
+	if deleted && v.Lease.Present && !v.Lease.Held && !notUpgraded {
 		return fmt.Sprintf("the initialize key was deleted after the previous leader, %s, had stopped, so that member may "+
 			"have been upgraded to another major version", holder)
 	}
@@ -122,7 +125,8 @@ func foreignDataRemedy(v View) string {
 func reacquireForManualStart(v View, c Config) (Decision, bool) {
 	releasedHere := v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && v.Lease.Metadata.Target == ""
 	isFree := v.Cluster.Leader.Name == "" && v.Lease.Acquirable && !v.Cluster.Failover.Requested()
-	if !releasedHere || !isFree || v.Server.Role != RolePrimary || !mayContinueTimeline(v) || c.Dynamic.StandbyCluster ||
+	if !releasedHere || !isFree || v.Cluster.HasOtherPrimary(v.Self.Name) ||
+		v.Server.Role != RolePrimary || !mayContinueTimeline(v) || c.Dynamic.StandbyCluster ||
 		whySelfIneligible(v, c, false) != "" {
 		return Decision{}, false
 	}

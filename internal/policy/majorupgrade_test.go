@@ -19,7 +19,7 @@ func afterUpgrade(name string, major int) View {
 		Self:  Self{Name: name},
 		Store: Store{Known: true},
 		Lease: Lease{Present: true, Holder: "a", Acquirable: true, TTL: 8 * time.Second, VersionAge: time.Hour,
-			Metadata: cluster.LeaseMetadata{End: end, Flushed: cluster.FlushedWAL{SystemID: oldID}}},
+			Metadata: cluster.LeaseMetadata{End: end, Flushed: cluster.FlushedWAL{SystemID: oldID, Major: 15}}},
 		Server: Server{Process: ProcessNone, Data: DataReady, Major: major, WasPrimary: major == 18, CleanStop: true,
 			SystemID: map[int]string{15: oldID, 18: newID}[major], Branch: cluster.Branch{End: end, History: wal.History{Tip: 1}}},
 	}
@@ -48,6 +48,8 @@ func TestWhoLeadsAfterMajorUpgrade(t *testing.T) {
 		"an upgraded standby":               {"b", 18, nil, false},
 		"an upgraded standby, on request":   {"b", 18, []func(*View){failover}, true},
 
+		"another system of the same version":  {"a", 18, []func(*View){func(v *View) { v.Server.Major = 15 }}, false},
+		"old, and named as the successor":     {"b", 15, []func(*View){func(v *View) { v.Lease.Metadata.Target = "b" }}, false},
 		"old, and the leader is down":         {"b", 15, nil, false},
 		"old, and the leader is upgraded":     {"b", 15, []func(*View){upgradedLeader}, false},
 		"old, with the key":                   {"b", 15, []func(*View){upgradedLeader, keepKey}, false},

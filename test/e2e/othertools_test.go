@@ -246,11 +246,11 @@ func TestStandbySignalDuringPause(t *testing.T) {
 	require.Equal(t, old.Name, u.AwaitReady().Name)
 	require.Equal(t, server, old.PostmasterPID())
 
-	// After a failover during the pause, a manual start of the old primary yields a standby.
+	// After a manual promotion during the pause, a manual start of the old primary yields a standby.
 	runPgregent(t, old, "pause", "--wait")
 	u.stopServer(old)
 	u.awaitReason(old, policy.ReasonPaused)
-	runPgregent(t, other, "failover", "--candidate", other.Name, "--force")
+	u.run(u.PGBinDir, "pg_ctl", "promote", "-w", "-D", other.DataDir)
 	awaitSignal(old)
 	u.startServer(u.PGBinDir, old)
 	require.Equal(t, "t\n", u.sql(old, "SELECT pg_is_in_recovery()"))

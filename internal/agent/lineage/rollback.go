@@ -185,7 +185,11 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	if !s.Responding || s.Role != postgres.RolePrimary || !s.History.Known() || s.Control.SystemID == "" {
 		return metadata.Flushed
 	}
+	if id := r.store.Initialize; id.Valid() && id.SystemID != s.Control.SystemID {
+		return metadata.Flushed // Another database system was started during a pause.
+	}
 	f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
+	f.Major = s.Control.CatalogMajor
 	f.Primary = r.self.Name
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
