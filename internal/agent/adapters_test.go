@@ -26,8 +26,11 @@ func (c allCapabilities) Capabilities() postgres.Capabilities {
 	caps := c.Fake.Capabilities()
 	caps.TransferWAL = c
 	caps.WatchExits = c
+	caps.StandbySignal = c
 	return caps
 }
+
+func (allCapabilities) SetStandbySignal(context.Context, bool) error { return nil }
 
 func (allCapabilities) AwaitExit(context.Context, postgres.Status) error { return nil }
 

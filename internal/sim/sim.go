@@ -159,6 +159,9 @@ func (g *generator) runSchedule() {
 // awaitRollingRestart fails the run unless a rolling restart ends, in whatever state, once the faults have.
 func (g *generator) awaitRollingRestart() {
 	w := g.scenario.World()
+	if slices.ContainsFunc(w.Nodes(), (*simcluster.Node).RunsPatroni) {
+		return // A Patroni leader ignores the record.
+	}
 	for deadline := w.Now() + 3*time.Minute; !g.hasFailed() && w.RollingRestart().Active(); {
 		if w.Now() > deadline {
 			g.err = fmt.Errorf("the rolling restart has not ended: %+v", w.RollingRestart())
