@@ -230,6 +230,12 @@ var evaluateTests = []struct {
 	{"pending restart", func(f *fixture) {
 		f.keys["members/pg2"] = strings.Replace(f.keys["members/pg2"], "{", `{"pending_restart":true,`, 1)
 	}, Warning, "restart_pending:pg2"},
+	{"new binaries", func(f *fixture) {
+		f.keys["members/pg2"] = strings.Replace(f.keys["members/pg2"], "{", `{"new_binaries":{"running":170004,"installed":170005},`, 1)
+	}, Warning, "new_binaries_installed:pg2"},
+	{"failed rolling restart", func(f *fixture) {
+		f.keys["rolling_restart"] = `{"state":"failed","error":"pg2 has not caught up"}`
+	}, Warning, "rolling_restart_failed"},
 
 	{"slots", func(f *fixture) {
 		f.pg1.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", RetainedBytes: 2 << 30}, {Name: "pg2", RetainedBytes: 1 << 30}}

@@ -35,7 +35,7 @@ func (r *rollingOptions) addFlags(a *app, c *cobra.Command) {
 	f.BoolVar(&r.allowDegraded, "allow-degraded", false, "with --rolling, allow the restart of the only synchronous standby")
 	f.BoolVar(&r.noWait, "no-wait", false, "with --rolling, return as soon as the request is stored")
 	f.Lookup("pending").Usage += ", or with --rolling, newer binaries"
-	f.Lookup("timeout").Usage += "; with --rolling, stop if a member takes longer (default 600)"
+	f.Lookup("timeout").Usage += ";\nwith --rolling, stop if a member takes longer (default 600)"
 }
 
 // validate rejects the options that do not apply to the chosen kind of restart.
