@@ -82,7 +82,7 @@ func TestRollingRestart(t *testing.T) {
 		require.ErrorIs(t, err, ha.ErrRejected)
 		require.NoError(t, node.CancelRollingRestart(ctx))
 
-		time.Sleep(time.Minute) // The member keys catch up.
+		time.Sleep(time.Minute) //nolint:forbidigo // Simulated time, in which the member keys catch up.
 		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{DryRun: true})
 		require.NoError(t, err)
 		require.Equal(t, []ha.RestartStep{{Member: "pg2", Method: ha.RestartStandby}, {Member: "pg3", Method: ha.RestartStandby},
@@ -90,7 +90,7 @@ func TestRollingRestart(t *testing.T) {
 
 		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{})
 		for err == nil && r.State == ha.RollingRestartRunning {
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) //nolint:forbidigo // Simulated time.
 			r, err = node.RollingRestart(ctx)
 		}
 		require.NoError(t, err)
