@@ -56,6 +56,8 @@ type Capabilities struct {
 	// StandbySignal is not needed by any setting. Without it, the primary's data directory keeps standby.signal while the
 	// cluster is paused, and an operator has to remove it before pg_upgrade.
 	StandbySignal StandbySignaler
+	// Upgrade is not needed by any setting. Without it, the node refuses major upgrades.
+	Upgrade Upgrader
 }
 
 // AllCapabilities returns the Capabilities of a controller that supports every setting. Such a controller implements its

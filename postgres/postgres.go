@@ -109,6 +109,8 @@ type Status struct {
 	// of the pg_wal link on a file system that is not mounted. It is empty if there are none. Command, Promote and
 	// Rewind return ErrIncomplete for such a directory; Rewind and Clone also do so for such a source.
 	Incomplete string
+	// Upgrade is the state of a major upgrade. It is valid whatever Data is.
+	Upgrade UpgradeState
 
 	// InstalledVersion is the server_version_num of the binaries that the next start would run, or 0 if it is unknown.
 	// It is higher than Version after a minor upgrade of the packages.
