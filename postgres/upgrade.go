@@ -27,7 +27,7 @@ import (
 // may run concurrently with the other methods of the Controller.
 type Upgrader interface {
 	// CheckUpgrade runs the preflight checks on a running primary or standby, and leaves nothing behind. On a primary
-	// it also restores the schema into a scratch cluster of the new version, which takes about as long as the outage.
+	// it also upgrades a scratch cluster that has the same schema, which takes about three times as long as the outage.
 	// Reasons against the upgrade are reported in UpgradeCheck.Blockers. An error means that the checks could not run.
 	CheckUpgrade(ctx context.Context, target UpgradeTarget) (UpgradeCheck, error)
 
@@ -37,7 +37,8 @@ type Upgrader interface {
 	PrepareUpgrade(ctx context.Context, id string, target UpgradeTarget) error
 
 	// DrainSlots waits until the connected consumers of logical slots have confirmed all WAL written so far. Call it on
-	// the running primary after writes have been paused. It returns at once if there are no such consumers.
+	// the running primary after writes have been paused. It returns at once if there are no such consumers. Some
+	// consumers never confirm WAL that holds no changes for them, so the upgrade may proceed after ctx has ended.
 	DrainSlots(ctx context.Context) error
 
 	// UpgradePrimary runs pg_upgrade with hard links on a primary that was prepared for id and shut down cleanly. It
@@ -75,9 +76,9 @@ type Upgrader interface {
 	CommitUpgrade(ctx context.Context, id string) error
 
 	// UpgradeByClone is the alternative for a stopped member that cannot be relinked, in any phase before
-	// UpgradeCommitting. It preserves the old data, leaves the data directory empty for Cloner.Clone, and switches to the
-	// new programs. The phase is UpgradeCommitted afterwards. If it is interrupted, the phase may be UpgradeCommitting,
-	// which CommitUpgrade completes.
+	// UpgradeCommitting. It switches to the new programs and leaves the old data as DataInterrupted, for Cloner.Clone to
+	// replace and preserve. The phase is UpgradeCommitted afterwards. If it is interrupted, the phase may be
+	// UpgradeCommitting, which CommitUpgrade completes.
 	UpgradeByClone(ctx context.Context, id string, target UpgradeTarget) error
 
 	// RollBackUpgrade discards the current attempt, whatever its id, and terminates the processes that it left. In
@@ -93,7 +94,8 @@ type Upgrader interface {
 	FinishUpgrade(ctx context.Context) (warnings []string, err error)
 
 	// RemoveOldVersion deletes the files of the old version and the stream for the standbys. The server may be running.
-	// It does nothing in UpgradeNone, and fails in the other phases before UpgradeCommitted.
+	// In UpgradeNone it removes the leftovers of an interrupted check. It fails in the other phases before
+	// UpgradeCommitted.
 	RemoveOldVersion(ctx context.Context) error
 }
 
@@ -109,6 +111,9 @@ type UpgradeTarget struct {
 type UpgradeCheck struct {
 	FromMajor int    `json:"from_major"`
 	BinDir    string `json:"bin_dir,omitempty"` // of the new programs; empty if they were not found
+	// DataChecksums reports whether the member has data checksums. A standby can be relinked only if it has the same
+	// value as the primary.
+	DataChecksums bool `json:"data_checksums,omitempty"`
 	// Blockers are the reasons against the upgrade, and Warnings the consequences that the operator should know. Each is
 	// a sentence that includes the remedy.
 	Blockers []string `json:"blockers,omitempty"`

@@ -40,10 +40,10 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err := datadir.CheckComplete(s.cfg.DataDir, control); err != nil {
 		return postgres.Command{}, err
 	}
-	if control.CatalogMajor != s.programs.Major {
+	if control.CatalogMajor != s.programs.Major() {
 		return postgres.Command{}, fmt.Errorf(
 			"%w: it was initialized by PostgreSQL %d, but the binaries are version %d", postgres.ErrDataDir,
-			control.CatalogMajor, s.programs.Major)
+			control.CatalogMajor, s.programs.Major())
 	}
 	if role == postgres.RolePrimary && (control.State == postgres.ControlInArchiveRecovery ||
 		control.State == postgres.ControlShutDownInRecovery) {
@@ -69,7 +69,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 		return postgres.Command{}, err
 	}
 	s.serverLog.MarkServerStart(role)
-	return postgres.Command{Path: s.programs.Paths["postgres"],
+	return postgres.Command{Path: s.programs.Paths()["postgres"],
 		Args: s.conf.PostmasterArgs(s.cfg.DataDir, s.dir.ConfigFile(), parameters), Env: env, Dir: s.cfg.DataDir,
 		Log: s.cfg.ServerLog}, nil
 }

@@ -131,7 +131,7 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 
 	script := a.source()
 	script.Methods = []postgres.Method{{Name: "script", Section: map[string]any{"no_params": true,
-		"command": "sh -c '" + b.programs.Paths["pg_basebackup"] + " -c fast -D " + b.cfg.DataDir + " -d \"" +
+		"command": "sh -c '" + b.programs.Paths()["pg_basebackup"] + " -c fast -D " + b.cfg.DataDir + " -d \"" +
 			b.client.ScriptConnInfo(b.client.Credentials(pgclient.Replication), script.Host, script.Port) + "\"'"}}}
 	b.must(b.Clone(ctx, script, nil))
 	target, _ = fsutil.LinkTarget(b.dir.Join("pg_wal"))

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
+	"github.com/pgregent/pgregent/postgres/local/internal/upgrade"
 )
 
 // createComponents creates the components, each from those before it. s.programs must be set.
@@ -59,6 +60,7 @@ func (s *Server) createComponents() {
 		Now:               cfg.Now,
 	}, s.dir, s.programs, s.client, s.log)
 	s.warmer = prewarm.New(s.client, cfg.Database)
+	s.upgrader = upgrade.New(s.dir, s.programs, s.client, cfg.UseUnixSocket, s.log)
 	s.createDataComponents()
 
 	s.observer.init()

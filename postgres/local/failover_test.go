@@ -26,8 +26,8 @@ func TestFailoverStartsNothing(t *testing.T) {
 	runs := filepath.Join(t.TempDir(), "runs")
 	script := filepath.Join(t.TempDir(), "postgres")
 	b.must(os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\nexec %s \"$@\"\n", runs,
-		b.programs.Paths["postgres"]), 0o755))
-	b.programs.Paths["postgres"] = script
+		b.programs.Paths()["postgres"]), 0o755))
+	b.programs.Paths()["postgres"] = script
 
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {
 		t.Fatalf("status of a replica: %+v", st)

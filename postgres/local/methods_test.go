@@ -169,7 +169,7 @@ func TestMethodFallback(t *testing.T) {
 	outputFile := filepath.Join(dir, "said")
 	copies := script("copies", `printf '%s\n' "$@" > `+outputFile+`
 for i; do case $i in --datadir=*) d=${i#*=};; --connstring=*) c=${i#*=};; esac; done
-test ! -e "$d/PG_VERSION" && exec `+b.programs.Paths["pg_basebackup"]+` -c fast -X stream -D "$d" -d "$c"`)
+test ! -e "$d/PG_VERSION" && exec `+b.programs.Paths()["pg_basebackup"]+` -c fast -X stream -D "$d" -d "$c"`)
 	copies["retries"], copies["fast"] = 3, true
 	hangs := script("hangs", `for i; do case $i in --datadir=*) d=${i#*=};; esac; done
 mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)

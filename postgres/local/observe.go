@@ -104,6 +104,7 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 	s.certificates.FillStatus(&st, time.Now())
 	st.RecoveryCommandIdle = s.recoveryCommandIdle.Load()
 	st.CancelledWaits = s.serverLog.CancelledWaits()
+	st.Upgrade = s.upgrader.State()
 	return st
 }
 

@@ -29,6 +29,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
+	"github.com/pgregent/pgregent/postgres/local/internal/upgrade"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -57,6 +58,7 @@ type Server struct {
 	rewinder     *rewind.Rewinder
 	cloner       *clone.Cloner
 	bootstrapper *bootstrap.Bootstrapper
+	upgrader     *upgrade.Upgrader
 
 	// The state of observations.
 	observer            sqlObserver     // persistent connections and cached state
@@ -94,13 +96,13 @@ func Open(cfg Config) (*Server, error) {
 	s.streamGrace = streamGrace
 	s.listenHosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has validated both
 	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
-	if err := s.programs.LocatePrograms(cfg.BinDir, cfg.BinNames); err != nil {
+	s.createComponents()
+	if err := s.upgrader.Load(cfg.BinDir, cfg.BinNames); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
 	if err := s.checkDataDir(); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
-	s.createComponents()
 	s.dataDirObserver.installed = newInstalledVersion(s.programs)
 	return s, nil
 }
@@ -118,6 +120,7 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps.WALTail = s
 	caps.TransferWAL = s
 	caps.WatchExits = s
+	caps.Upgrade = s
 	caps.StandbySignal = s
 	return caps
 }
@@ -152,9 +155,9 @@ func (s *Server) checkDataDir() error {
 	if err != nil {
 		return fmt.Errorf("DataDir: %w", err)
 	}
-	if major != s.programs.Major {
+	if major != s.programs.Major() && !s.upgrader.ExpectsOldData() {
 		return fmt.Errorf("DataDir %s was initialized by PostgreSQL %d, but BinDir has PostgreSQL %d: "+
-			"set BinDir to the binaries of version %d", s.cfg.DataDir, major, s.programs.Major, major)
+			"set BinDir to the binaries of version %d", s.cfg.DataDir, major, s.programs.Major(), major)
 	}
 	return nil
 }

@@ -74,10 +74,10 @@ func TestCheckClone(t *testing.T) {
 	restore := b.client.OverrideCredentials(pgclient.Replication, pgclient.Credentials{Username: b.cfg.Replication.Username, Password: "wrong"})
 	refused("a wrong password", "password authentication failed", a)
 	restore()
-	program := b.programs.Paths["pg_basebackup"]
-	b.programs.Paths["pg_basebackup"] = "/nonexistent/pg_basebackup"
+	program := b.programs.Paths()["pg_basebackup"]
+	b.programs.Paths()["pg_basebackup"] = "/nonexistent/pg_basebackup"
 	refused("no program", "cannot run pg_basebackup", a)
-	b.programs.Paths["pg_basebackup"] = program
+	b.programs.Paths()["pg_basebackup"] = program
 	space := t.TempDir()
 	at := filepath.Join(space, "ts")
 	b.must(os.Mkdir(at, 0o700))

@@ -79,9 +79,9 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 	if err != nil {
 		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
 	}
-	if c.CatalogMajor != b.programs.Major {
+	if c.CatalogMajor != b.programs.Major() {
 		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
-			c.CatalogMajor, b.programs.Major)
+			c.CatalogMajor, b.programs.Major())
 	}
 	other := b.needsNewIdentity(m)
 	if err := errors.Join(datadir.RestrictPermissions(b.dir.Path), b.dir.RestoreConfigFiles()); err != nil {
@@ -239,7 +239,7 @@ func (b *Bootstrapper) resetClusterIdentity(ctx context.Context, ownConfig bool)
 		return err
 	}
 	// WAL pages contain the system identifier too.
-	reset := filepath.Join(filepath.Dir(b.programs.Paths["postgres"]), "pg_resetwal")
+	reset := filepath.Join(filepath.Dir(b.programs.Paths()["postgres"]), "pg_resetwal")
 	if _, err := b.programs.Run(ctx, programs.Invocation{Program: reset, Args: []string{"-D", b.dir.Path}}); err != nil {
 		return fmt.Errorf("assign a new system identifier: %w", err)
 	}

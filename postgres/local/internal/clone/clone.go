@@ -84,7 +84,7 @@ func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func
 		return err
 	}
 	cl.warnOfLostLinks(relocated)
-	for _, name := range []string{datadir.CloneMarker, datadir.RewindMarker, datadir.InitdbMarker} {
+	for _, name := range []string{datadir.CloneMarker, datadir.RewindMarker, datadir.InitdbMarker, datadir.OutdatedMarker} {
 		err = errors.Join(err, cl.dir.RemoveMarker(name))
 	}
 	return errors.Join(err, cl.dir.SaveSystemID())
@@ -179,6 +179,9 @@ func (cl *Cloner) checkSource(ctx context.Context, from postgres.Source) error {
 	if from.SystemID != "" && from.SystemID != line.SystemID {
 		return fmt.Errorf("%w: %s has system identifier %s, but the cluster has %s", postgres.ErrSystemID, from.Name, line.SystemID,
 			from.SystemID)
+	}
+	if _, outdated := cl.dir.ReadMarker(datadir.OutdatedMarker); outdated {
+		return nil // the upgrade has changed the system identifier
 	}
 	if here, err := datadir.ReadControl(cl.dir.Path); err == nil && here.SystemID != line.SystemID {
 		return fmt.Errorf("%w: %s has system identifier %s, but %s has %s", postgres.ErrSystemID, cl.dir.Path,
@@ -292,7 +295,7 @@ func explainNoSpace(err error, dir string) error {
 
 // verifyBackup checks the copy against its backup manifest (hazard D3).
 func (cl *Cloner) verifyBackup(ctx context.Context, dir string) error {
-	program, found := cl.programs.Paths["pg_verifybackup"]
+	program, found := cl.programs.Paths()["pg_verifybackup"]
 	if !found || cl.cfg.VerifyBackup == "off" || slices.Contains(cl.cfg.BasebackupOptions, "--no-manifest") {
 		return nil
 	}

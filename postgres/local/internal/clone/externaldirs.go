@@ -123,7 +123,7 @@ func (cl *Cloner) checkTablespaceLocation(location string) error {
 	dataMajor, _ := datadir.ReadMajor(cl.dir.Path) // After an upgrade, it differs from the version of the programs.
 	for _, e := range entries {
 		name := e.Name()
-		isVersionDir := strings.HasPrefix(name, fmt.Sprintf("PG_%d_", cl.programs.Major)) ||
+		isVersionDir := strings.HasPrefix(name, fmt.Sprintf("PG_%d_", cl.programs.Major())) ||
 			strings.HasPrefix(name, fmt.Sprintf("PG_%d_", dataMajor))
 		if !isVersionDir && !isReservedName(name) {
 			return fmt.Errorf("a clone replaces the whole tablespace location %s, but %s in it is not part of this member's tablespace: move it elsewhere",

@@ -34,6 +34,9 @@ func (cl *Cloner) CheckClone(ctx context.Context, from postgres.Source) error {
 
 // checkClonePreconditions checks what every method needs: a matching source and writable directories.
 func (cl *Cloner) checkClonePreconditions(ctx context.Context, from postgres.Source) error {
+	if err := cl.dir.CheckNotUpgrading(); err != nil {
+		return fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
+	}
 	if from.Host != "" {
 		if err := cl.checkSource(ctx, from); err != nil {
 			return err
@@ -67,7 +70,7 @@ func (cl *Cloner) checkMethod(ctx context.Context, m postgres.Method, from postg
 	default:
 		return fmt.Errorf("unknown replica creation method %s", m.Name)
 	}
-	if _, err := exec.LookPath(cmp.Or(cl.programs.Paths["pg_basebackup"], "pg_basebackup")); err != nil {
+	if _, err := exec.LookPath(cmp.Or(cl.programs.Paths()["pg_basebackup"], "pg_basebackup")); err != nil {
 		return fmt.Errorf("cannot run pg_basebackup: %w", err)
 	}
 	if _, err := cl.externalDirsOf(ctx, from); err != nil {

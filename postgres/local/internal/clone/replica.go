@@ -27,9 +27,9 @@ func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgre
 		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
 	}
 	switch {
-	case c.CatalogMajor != cl.programs.Major:
+	case c.CatalogMajor != cl.programs.Major():
 		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
-			c.CatalogMajor, cl.programs.Major)
+			c.CatalogMajor, cl.programs.Major())
 	case from.SystemID != "" && c.SystemID != from.SystemID:
 		return fmt.Errorf("%w: the backup has system identifier %s, but the cluster has %s", postgres.ErrSystemID, c.SystemID,
 			from.SystemID)

@@ -28,6 +28,23 @@ type Dir struct {
 
 // State returns the state of the data directory, the reason if it is unusable, and its pg_control.
 func (d *Dir) State() (postgres.DataState, string, Control) {
+	if err := d.CheckNotUpgrading(); err != nil {
+		return postgres.DataUnknown, err.Error(), Control{}
+	}
+	if fsutil.Exists(filepath.Join(d.StateDir, OutdatedMarker)) {
+		return postgres.DataInterrupted, "the cluster was upgraded without this data directory, which must be reinitialized", Control{}
+	}
+	state, problem, control := d.stateOfFiles()
+	if state != postgres.DataReady { // an upgrade may have moved the directory away meanwhile
+		if err := d.CheckNotUpgrading(); err != nil {
+			return postgres.DataUnknown, err.Error(), Control{}
+		}
+	}
+	return state, problem, control
+}
+
+// stateOfFiles is State without regard to a major upgrade.
+func (d *Dir) stateOfFiles() (postgres.DataState, string, Control) {
 	for name, what := range map[string]string{
 		RewindMarker: "pg_rewind was interrupted; the data directory must be reinitialized",
 		CloneMarker:  "a base backup was interrupted; the data directory must be reinitialized",

@@ -17,6 +17,8 @@ const (
 	RewindMarker = "rewinding"
 	CloneMarker  = "cloning" // the data directory itself is being replaced or filled
 	InitdbMarker = "initializing"
+	// OutdatedMarker indicates data of the version before a major upgrade, which a clone is to replace.
+	OutdatedMarker = "outdated"
 )
 
 // WriteMarker durably writes a marker file before an operation whose interruption must be detectable.

@@ -49,3 +49,26 @@ func OwnerOf(info os.FileInfo) int {
 func RenameExchange(a, b string) error {
 	return unix.Renameat2(unix.AT_FDCWD, a, unix.AT_FDCWD, b, unix.RENAME_EXCHANGE)
 }
+
+// SyncFileSystem flushes the whole file system of dir. For thousands of small files, that is much faster than a sync of
+// each.
+func SyncFileSystem(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return fmt.Errorf("sync: %w", err)
+	}
+	defer func() { _ = d.Close() }()
+	if err := unix.Syncfs(int(d.Fd())); err != nil {
+		return fmt.Errorf("sync the file system of %s: %w", dir, err)
+	}
+	return nil
+}
+
+// FileID identifies a file regardless of its name.
+type FileID struct{ device, inode uint64 }
+
+// Identify returns the identity of a file and its number of hard links.
+func Identify(info os.FileInfo) (id FileID, links uint64) {
+	stat := info.Sys().(*syscall.Stat_t)
+	return FileID{uint64(stat.Dev), stat.Ino}, uint64(stat.Nlink)
+}

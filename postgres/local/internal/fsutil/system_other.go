@@ -24,3 +24,12 @@ func OwnerOf(os.FileInfo) int { return -1 }
 
 // RenameExchange is not supported.
 func RenameExchange(_, _ string) error { return osproc.ErrUnsupported }
+
+// SyncFileSystem is not supported.
+func SyncFileSystem(string) error { return osproc.ErrUnsupported }
+
+// FileID identifies a file regardless of its name.
+type FileID struct{}
+
+// Identify returns zero values.
+func Identify(os.FileInfo) (id FileID, links uint64) { return FileID{}, 0 }

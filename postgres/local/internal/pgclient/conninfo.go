@@ -44,7 +44,7 @@ func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string
 		{"application_name", postgres.ApplicationName(cl.cfg.Name)}, {"krbsrvname", cl.cfg.KerberosService},
 		{"gssencmode", cmp.Or(a.GSSEncMode, "prefer")}, {"channel_binding", cmp.Or(a.ChannelBinding, "prefer")},
 	}
-	if cl.programs.Major >= 17 { // libpq has the same version as the server
+	if cl.programs.Major() >= 17 { // libpq has the same version as the server
 		c = append(c, connParam{"sslnegotiation", cmp.Or(a.SSLNegotiation, "postgres")})
 	}
 	if strings.Contains(host, ",") {

@@ -27,7 +27,7 @@ func (cl *Client) agentSessionSettings() map[string]string {
 		"default_transaction_isolation": "read committed", // a standby rejects serializable transactions
 		"role":                          "none",
 	}
-	if cl.programs.Major >= 17 {
+	if cl.programs.Major() >= 17 {
 		session["transaction_timeout"] = "0"
 		session["event_triggers"] = "off" // a login trigger can block all sessions
 	}

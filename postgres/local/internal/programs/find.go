@@ -14,7 +14,9 @@ import (
 )
 
 // LocatePrograms locates all programs, so that a missing one is reported at startup and not during a failover.
+// After an error, the Runner keeps the programs that it had.
 func (r *Runner) LocatePrograms(binDir string, binNames map[string]string) error {
+	paths := map[string]string{}
 	names := []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump", "pg_verifybackup"}
 	for _, name := range names {
 		file := cmp.Or(binNames[name], name)
@@ -24,7 +26,7 @@ func (r *Runner) LocatePrograms(binDir string, binNames map[string]string) error
 		path, err := exec.LookPath(file)
 		switch {
 		case err == nil:
-			r.Paths[name] = path
+			paths[name] = path
 		case name == "pg_verifybackup":
 			r.log.Warn("pg_verifybackup not found; base backups will not be verified", "bin_dir",
 				binDir)
@@ -43,19 +45,19 @@ func (r *Runner) LocatePrograms(binDir string, binNames map[string]string) error
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	out, err := r.Run(ctx, Invocation{Program: "postgres", Args: []string{"--version"}})
+	out, err := r.Run(ctx, Invocation{Program: paths["postgres"], Args: []string{"--version"}})
 	if err != nil {
 		return fmt.Errorf("determine the PostgreSQL version: %w", err)
 	}
-	r.VersionText = out.Stdout
-	r.Major, err = ParseMajor(out.Stdout)
+	major, err := ParseMajor(out.Stdout)
 	if err != nil {
-		return fmt.Errorf("%s: %w", r.Paths["postgres"], err)
+		return fmt.Errorf("%s: %w", paths["postgres"], err)
 	}
-	if r.Major < datadir.MinMajor || r.Major > datadir.MaxMajor {
-		return fmt.Errorf("%s is PostgreSQL %d: versions %d to %d are supported", r.Paths["postgres"], r.Major,
+	if major < datadir.MinMajor || major > datadir.MaxMajor {
+		return fmt.Errorf("%s is PostgreSQL %d: versions %d to %d are supported", paths["postgres"], major,
 			datadir.MinMajor, datadir.MaxMajor)
 	}
+	r.installed.Store(&installation{paths: paths, major: major, versionText: out.Stdout})
 	return nil
 }
 

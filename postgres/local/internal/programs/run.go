@@ -16,26 +16,41 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/osproc"
 )
 
-// Runner runs programs. After LocatePrograms has returned, it is safe for concurrent use.
+// Runner runs programs. It is safe for concurrent use.
 type Runner struct {
-	Paths map[string]string // the PostgreSQL programs by name
-	Major int               // their major version
-	// VersionText is the output of `postgres --version` when the programs were located.
-	VersionText string
+	installed atomic.Pointer[installation] // a major upgrade replaces it
+	log       *slog.Logger
+}
 
-	log *slog.Logger
+// installation holds the PostgreSQL programs of one version.
+type installation struct {
+	paths       map[string]string
+	major       int
+	versionText string
 }
 
 // New returns a Runner that has not located the PostgreSQL programs yet; see LocatePrograms.
 func New(log *slog.Logger) *Runner {
-	return &Runner{Paths: map[string]string{}, log: log}
+	r := &Runner{log: log}
+	r.installed.Store(&installation{paths: map[string]string{}})
+	return r
 }
+
+// Paths returns the paths of the PostgreSQL programs by name. The caller must not modify the map.
+func (r *Runner) Paths() map[string]string { return r.installed.Load().paths }
+
+// Major returns the major version of the PostgreSQL programs.
+func (r *Runner) Major() int { return r.installed.Load().major }
+
+// VersionText returns the output of `postgres --version` when the programs were located.
+func (r *Runner) VersionText() string { return r.installed.Load().versionText }
 
 // Invocation describes one run of an external program. Arguments and environment must not contain passwords, which are
 // passed in a password file (hazard E2).
@@ -62,7 +77,7 @@ type Output struct {
 // Run runs the tool to completion in its own process group. It is killed when ctx ends or the agent dies. The error
 // includes the last lines of its standard error.
 func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
-	path := cmp.Or(r.Paths[t.Program], t.Program)
+	path := cmp.Or(r.Paths()[t.Program], t.Program)
 	var stdout, stderr tailBuffer
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

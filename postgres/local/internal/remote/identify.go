@@ -117,9 +117,9 @@ func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info p
 // copy anyway. version has the form "19.1 (Debian 19.1-1)". An unparsable version is left for PostgreSQL to reject.
 func (in *Inspector) checkSameMajor(name, version string) error {
 	major, err := programs.ParseMajor("postgres (PostgreSQL) " + version)
-	if err != nil || major == in.programs.Major {
+	if err != nil || major == in.programs.Major() {
 		return nil
 	}
 	return fmt.Errorf("%w: %s runs PostgreSQL %d, but this member's binaries are version %d", postgres.ErrMajor,
-		name, major, in.programs.Major)
+		name, major, in.programs.Major())
 }

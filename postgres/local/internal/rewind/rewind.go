@@ -371,11 +371,11 @@ func (r *Rewinder) recoverSingleUser(ctx context.Context) error {
 
 // restoreWALOptions lets pg_rewind fetch WAL from the archive when there is a restore_command that it can find.
 func (r *Rewinder) restoreWALOptions(ctx context.Context) []string {
-	if r.dir.ConfigDir != r.dir.Path && r.programs.Major < 15 || !fsutil.Exists(r.dir.ConfigFile()) {
+	if r.dir.ConfigDir != r.dir.Path && r.programs.Major() < 15 || !fsutil.Exists(r.dir.ConfigFile()) {
 		return nil
 	}
 	var args []string
-	if r.programs.Major >= 15 {
+	if r.programs.Major() >= 15 {
 		args = append(args, "--config-file="+r.dir.ConfigFile())
 	}
 	if command, err := r.conf.ReadParameter(ctx, r.dir.ConfigFile(), "restore_command"); err == nil && command != "" {

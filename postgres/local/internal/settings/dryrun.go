@@ -116,7 +116,7 @@ func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err err
 		return "", err
 	}
 	variable := "shared_memory_size"
-	if r.m.programs.Major < 15 {
+	if r.m.programs.Major() < 15 {
 		variable = "config_file"
 	}
 	out, reason, err := r.runPostgres(ctx, parameters, "-C", variable)
@@ -181,10 +181,10 @@ func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters
 		"--superuser_reserved_connections=0",
 		"--dynamic_shared_memory_type=mmap", // /dev/shm is not writable everywhere
 		"--archive_mode=off"}
-	if r.m.programs.Major >= 15 { // on older versions, only this invocation loads them
+	if r.m.programs.Major() >= 15 { // on older versions, only this invocation loads them
 		args = append(args, "--shared_preload_libraries=")
 	}
-	if r.m.programs.Major >= 16 {
+	if r.m.programs.Major() >= 16 {
 		args = append(args, "--reserved_connections=0")
 	}
 	out, reason, err := r.runPostgres(ctx, small, args...)

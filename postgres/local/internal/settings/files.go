@@ -52,7 +52,7 @@ func (m *Manager) addSlotParameters(parameters map[string]string, slots postgres
 	if slots.Feedback {
 		parameters["hot_standby_feedback"] = "on"
 	}
-	if m.programs.Major < 17 {
+	if m.programs.Major() < 17 {
 		return parameters
 	}
 	if slots.Synced {
@@ -85,7 +85,7 @@ func (m *Manager) prepareRecoveryParameters(user map[string]string, settings pos
 	for _, name := range pgconf.RecoveryTargetParameters() {
 		out[name] = ""
 	}
-	if m.programs.Major < 16 { // also overrides the base file
+	if m.programs.Major() < 16 { // also overrides the base file
 		out["promote_trigger_file"] = ""
 	}
 	maps.Copy(out, user)

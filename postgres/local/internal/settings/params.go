@@ -102,7 +102,7 @@ func (m *Manager) PostmasterArgs(dataDir, configFile string, parameters map[stri
 		}
 	}
 	for _, h := range postgres.ForcedParameters() {
-		if m.programs.Major >= h.Since {
+		if m.programs.Major() >= h.Since {
 			args = append(args, "--"+h.Name+"="+h.Value)
 		}
 	}

@@ -154,7 +154,7 @@ func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w po
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
 		return nil, fmt.Errorf("parse the list of slots: %w", err)
 	}
-	v := &slotPlanner{DesiredSlots: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: m.programs.Major}
+	v := &slotPlanner{DesiredSlots: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: m.programs.Major()}
 	now, unused := m.cfg.Now(), map[string]slotIdleState{}
 	for _, slot := range answer.Slots {
 		v.existing[slot.Name] = slot

@@ -1,0 +1,159 @@
+package upgrade
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// Check implements postgres.Upgrader.CheckUpgrade.
+func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (result postgres.UpgradeCheck, err error) {
+	defer op.WrapError(&err, "check upgrade")
+	result.FromMajor = u.programs.Major()
+	earlier := u.current()
+	if earlier.Phase != postgres.UpgradeNone && earlier.Phase != postgres.UpgradePrepared {
+		result.Blockers = []string{errEarlierUpgrade(earlier).Error()}
+		return result, nil
+	}
+	record, err := u.newRecord(ctx, "check", target)
+	if err != nil {
+		result.Blockers = []string{err.Error()}
+		return result, ctx.Err()
+	}
+	result.BinDir = record.BinDir
+	p, err := u.queryPlan(ctx)
+	if err != nil {
+		return result, err
+	}
+	result.DataChecksums = p.Checksums
+	inv, err := u.takeInventory(ctx)
+	if err != nil {
+		return result, err
+	}
+	if err := u.removeLeftovers(ctx); err != nil {
+		return result, err
+	}
+	l := layoutOf(record)
+	result.Blockers = slices.Concat(checkLayout(l), checkSpace(l, p, inv))
+	if !p.InRecovery {
+		blockers, warnings, err := u.checkPrimary(ctx, p, inv)
+		if err != nil {
+			return result, err
+		}
+		result.Blockers = append(result.Blockers, blockers...)
+		result.Warnings = warnings
+	}
+	if len(result.Blockers) > 0 {
+		return result, nil
+	}
+	result.Outage, result.Blockers, err = u.dryRun(ctx, l, p, inv)
+	return result, cmp.Or(ctx.Err(), err)
+}
+
+// checkLayout returns the reasons why the directories do not allow an upgrade with hard links.
+func checkLayout(l layout) (blockers []string) {
+	add := func(format string, args ...any) { blockers = append(blockers, fmt.Sprintf(format, args...)) }
+	if fsutil.IsUnmovable(l.data) {
+		add("the data directory %s cannot be renamed: make it a subdirectory of its mount point, with a writable parent", l.data)
+	}
+	preserved := []string{l.old}
+	for _, name := range clusterEntries() {
+		path := filepath.Join(l.data, name)
+		if name == "pg_wal" && fsutil.IsSymlink(path) {
+			inPlace := l
+			inPlace.old = l.data
+			dir, oldWAL := externalWALDir(inPlace)
+			preserved = append(preserved, oldWAL)
+			if isInside(dir, l.data) {
+				add("%s links to a directory in the data directory: make it a plain directory", path)
+			}
+		} else if fsutil.IsSymlink(path) || fsutil.IsMountPoint(path) {
+			add("%s is a link or a mount point, which the new data directory cannot take over: move it into the data directory", path)
+		}
+	}
+	for _, dir := range append(preserved, versionDirs(l.data, l.to)...) {
+		if fsutil.Exists(dir) {
+			add("%s is in the way of the upgrade: remove it if no server uses it", dir)
+		}
+	}
+	tablespaces, _ := os.ReadDir(filepath.Join(l.data, "pg_tblspc"))
+	for _, e := range tablespaces {
+		location, isLink := fsutil.LinkTarget(filepath.Join(l.data, "pg_tblspc", e.Name()))
+		if !isLink || isInside(location, l.data) {
+			add("tablespace %s is in the data directory: move it elsewhere", e.Name())
+		} else if !fsutil.IsWritable(location) {
+			add("the tablespace location %s is not writable: make the user that runs PostgreSQL its owner", location)
+		}
+	}
+	return blockers
+}
+
+func isInside(path, dir string) bool {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		path = resolved
+	}
+	return strings.HasPrefix(path, dir+"/")
+}
+
+// checkSpace checks the free space next to the data directory. At its peak, in the dry run, the upgrade holds the
+// catalogs four times: in two clusters, their WAL and the stream.
+func checkSpace(l layout, p plan, inv inventory) (blockers []string) {
+	transactions := fsutil.TreeSize(filepath.Join(l.data, "pg_xact")) + fsutil.TreeSize(filepath.Join(l.data, "pg_multixact"))
+	need := 4*inv.catalogSize + 2*transactions + 8*p.SegmentSize
+	if free, err := fsutil.FreeSpace(filepath.Dir(l.data)); err == nil && free < need {
+		return []string{fmt.Sprintf("the upgrade needs %d MB in %s, but %d MB are free: free some space", need>>20,
+			filepath.Dir(l.data), free>>20)}
+	}
+	return nil
+}
+
+// checkPrimary checks the state of a primary that its schema does not show.
+func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blockers, warnings []string, err error) {
+	if len(inv.Prepared) > 0 {
+		blockers = append(blockers, fmt.Sprintf("pg_upgrade refuses prepared transactions: commit or roll back %s",
+			strings.Join(inv.Prepared, ", ")))
+	}
+	for _, name := range inv.Closed {
+		blockers = append(blockers, fmt.Sprintf("database %s does not allow connections: allow them, or drop it", name))
+	}
+	for _, slot := range inv.slots {
+		if slot.WALStatus == "lost" {
+			blockers = append(blockers, fmt.Sprintf("logical slot %s has been invalidated: drop it", slot.Name))
+		} else if !slot.Active {
+			warnings = append(warnings, fmt.Sprintf("logical slot %s has no consumer, and the upgrade is rolled back if "+
+				"it has unconfirmed changes: start the consumer, or drop the slot", slot.Name))
+		}
+	}
+	if len(inv.slots) > 0 { // see advanceIfIdle
+		if err := connector(u.connectLive).exec(ctx, "", "LOAD 'test_decoding'"); isStatementError(err) {
+			blockers = append(blockers, fmt.Sprintf("draining logical slots needs test_decoding (%v): install the contrib "+
+				"modules of the current version", err))
+		}
+	}
+	if _, err := querySubscriptions(ctx, u.connectLive); errors.Is(err, errSynchronizing) {
+		blockers = append(blockers, err.Error())
+	} else if err != nil {
+		return nil, nil, err
+	}
+	if len(inv.Origins) > 0 {
+		warnings = append(warnings, fmt.Sprintf("the replication origins %s belong to no subscription and are not carried "+
+			"over: create them again afterwards", strings.Join(inv.Origins, ", ")))
+	}
+	if inv.Archiving {
+		warnings = append(warnings, "existing backups cannot recover the upgraded cluster: take a full backup afterwards")
+		if stanzaUpgradeArgs(p.FileSettings["archive_command"]) == nil {
+			warnings = append(warnings, "the upgraded cluster starts on timeline 1 and reuses the names of WAL and history "+
+				"files: make archive_command and restore_command use a separate location for each major version")
+		}
+	}
+	return blockers, warnings, nil
+}

@@ -1,0 +1,219 @@
+package upgrade
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// Commit implements postgres.Upgrader.CommitUpgrade.
+func (u *Upgrader) Commit(ctx context.Context, id string) (err error) {
+	defer op.WrapError(&err, "commit upgrade")
+	record, err := u.attempt(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
+	if err != nil || record.Phase == postgres.UpgradeCommitted {
+		return err
+	}
+	if err := cmp.Or(ctx.Err(), u.dir.CheckStopped()); err != nil {
+		return err
+	}
+	return u.commit(record)
+}
+
+// CommitForClone implements postgres.Upgrader.UpgradeByClone.
+func (u *Upgrader) CommitForClone(ctx context.Context, id string, target postgres.UpgradeTarget) (err error) {
+	defer op.WrapError(&err, "upgrade by clone")
+	switch earlier := u.current(); {
+	case earlier.Phase != postgres.UpgradeCommitting && earlier.Phase != postgres.UpgradeCommitted:
+	case earlier.ID == id:
+		return u.Commit(ctx, id)
+	default:
+		// This member has missed the removal of the old files, and then a whole upgrade.
+		if err := u.RemoveOld(ctx); err != nil {
+			return err
+		}
+	}
+	if err := u.RollBack(ctx); err != nil {
+		return err
+	}
+	if err := u.dir.CheckStopped(); err != nil {
+		return err
+	}
+	record, err := u.newRecord(ctx, id, target)
+	if err != nil {
+		return err
+	}
+	record.ByClone = true
+	return u.commit(record)
+}
+
+func (u *Upgrader) commit(record datadir.UpgradeRecord) error {
+	if err := u.enter(record, postgres.UpgradeCommitting); err != nil {
+		return err
+	}
+	if record.ByClone {
+		if err := u.dir.WriteMarker(datadir.OutdatedMarker, record.ID); err != nil {
+			return err
+		}
+	} else {
+		if err := install(layoutOf(record)); err != nil {
+			return err
+		}
+		if err := u.dir.SaveSystemID(); err != nil {
+			return err
+		}
+	}
+	if err := u.switchPrograms(record); err != nil {
+		return err
+	}
+	return u.enter(record, postgres.UpgradeCommitted)
+}
+
+// install puts the new data directory in place. Each step can be repeated, and the last one is atomic.
+func install(l layout) error {
+	if !fsutil.Exists(l.newDir()) {
+		return nil
+	}
+	for _, step := range installSteps() {
+		if err := step(l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func installSteps() []func(layout) error {
+	return []func(layout) error{
+		retireOldCluster,
+		carryOverFiles,
+		vacateWALDir,
+		fillWALDir,
+		// These directories hold hard links to the files in use. pg_rewind copies everything in a tablespace location,
+		// and would overwrite the files through them.
+		func(l layout) error { return removeVersionDirs(l.old, l.from) },
+		func(l layout) error { return datadir.WriteStandbySignal(l.newDir(), "") },
+		func(l layout) error { return rename(l.newDir(), l.data) },
+	}
+}
+
+// retireOldCluster moves a standby's old data directory away and prevents its start, as UpgradePrimary and pg_upgrade
+// have done on the primary. Two servers must never share the linked files.
+func retireOldCluster(l layout) error {
+	if !fsutil.Exists(l.old) {
+		if err := rename(l.data, l.old); err != nil {
+			return err
+		}
+	}
+	if fsutil.Exists(controlFile(l.old)) {
+		return rename(controlFile(l.old), disabledControlFile(l.old))
+	}
+	return nil
+}
+
+// carryOverFiles moves everything that is not part of the cluster, such as configuration files, certificates and logs,
+// from the old data directory to the new one.
+func carryOverFiles(l layout) error {
+	stays := append(clusterEntries(), "postmaster.pid", "postmaster.opts", "current_logfiles", "standby.signal",
+		"recovery.signal", "backup_label", "backup_label.old", "backup_manifest", "tablespace_map", "tablespace_map.old")
+	return moveEntries(l.old, l.newDir(), stays...)
+}
+
+// moveEntries durably moves the content of a directory, except the given names, to another one on the same file system.
+func moveEntries(from, to string, except ...string) error {
+	entries, err := os.ReadDir(from)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if slices.Contains(except, e.Name()) {
+			continue
+		}
+		if err := os.RemoveAll(filepath.Join(to, e.Name())); err != nil {
+			return err
+		}
+		if err := os.Rename(filepath.Join(from, e.Name()), filepath.Join(to, e.Name())); err != nil {
+			return err
+		}
+	}
+	return errors.Join(fsutil.Sync(to), fsutil.Sync(from))
+}
+
+// externalWALDir returns the separate WAL directory of the old cluster, and the directory in which its content is
+// preserved. The old pg_wal link is never changed. Both are empty if there is no separate directory.
+func externalWALDir(l layout) (dir, preserved string) {
+	link := filepath.Join(l.old, "pg_wal")
+	if !fsutil.IsSymlink(link) {
+		return "", ""
+	}
+	dir, _ = fsutil.LinkTarget(link)
+	resolved, err := filepath.EvalSymlinks(dir)
+	if err != nil || fsutil.IsUnmovable(resolved) {
+		return dir, filepath.Join(dir, oldSuffix(l.from))
+	}
+	return dir, resolved + oldSuffix(l.from)
+}
+
+// vacateWALDir moves the old WAL out of a separate WAL directory, so that the new cluster can have the same path.
+func vacateWALDir(l layout) error {
+	dir, preserved := externalWALDir(l)
+	done := filepath.Join(l.work, "wal-vacated")
+	if dir == "" || fsutil.Exists(done) {
+		return nil
+	}
+	if err := os.MkdirAll(preserved, 0o700); err != nil {
+		return err
+	}
+	if err := moveEntries(dir, preserved, "lost+found", oldSuffix(l.from)); err != nil {
+		return err
+	}
+	if err := fsutil.Sync(filepath.Dir(preserved)); err != nil {
+		return err
+	}
+	_, err := fsutil.WriteFile(done, nil, 0o600)
+	return err
+}
+
+// fillWALDir copies the new WAL to the separate WAL directory, and replaces pg_wal by a link to that.
+func fillWALDir(l layout) error {
+	dir, _ := externalWALDir(l)
+	link := filepath.Join(l.newDir(), "pg_wal")
+	if dir == "" || fsutil.IsSymlink(link) {
+		return nil
+	}
+	if fsutil.Exists(link) {
+		if err := copyTree(link, dir); err != nil {
+			return err
+		}
+		if err := rename(link, filepath.Join(l.work, "wal-copied")); err != nil {
+			return err
+		}
+	}
+	return errors.Join(os.Symlink(dir, link), fsutil.Sync(l.newDir()))
+}
+
+// copyTree durably copies the content of a directory to another one, with its permissions. It replaces existing files.
+func copyTree(from, to string) error {
+	err := filepath.Walk(from, func(path string, info fs.FileInfo, err error) error {
+		if err != nil {
+			return err
+		}
+		target := filepath.Join(to, strings.TrimPrefix(path, from))
+		if info.IsDir() {
+			return os.MkdirAll(target, info.Mode().Perm())
+		}
+		return errors.Join(fsutil.CopyFile(target, path), os.Chmod(target, info.Mode().Perm()))
+	})
+	if err != nil {
+		return err
+	}
+	return fsutil.SyncFileSystem(to)
+}

@@ -1,0 +1,134 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// dryRun tries the new version with the member's configuration, extensions and libraries. On a primary, it then
+// upgrades a copy of the schema and predicts the outage from the time that takes.
+//
+// pg_upgrade --check is not enough, because it does not restore the schema, and some pairs of minor versions fail only
+// there. It also needs a Unix socket of the running server, which may have none.
+func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventory) (outage time.Duration, blockers []string, err error) {
+	work := real.data + checkSuffix
+	l := layout{from: real.from, to: real.to, newBin: real.newBin, work: work, old: filepath.Join(work, "old")}
+	if err := os.Mkdir(work, 0o700); err != nil {
+		return 0, nil, err
+	}
+	defer func() { err = errors.Join(err, removeDir(work)) }()
+	s, err := u.newSandbox(p, work)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer s.close()
+	if err := u.initdb(ctx, p, l.newCluster()); err != nil {
+		return 0, []string{fmt.Sprintf("PostgreSQL %d cannot create a cluster like this one: %v", l.to, err)}, nil
+	}
+	began := time.Now()
+	err = s.withServer(ctx, l.newCluster(), func(connector) error { return nil }, "-c", "hba_file="+inv.HBAFile)
+	if err != nil {
+		return 0, []string{fmt.Sprintf("the configuration must suit both versions: %v", err)}, nil
+	}
+	restart := time.Since(began)
+	err = s.withServer(ctx, l.newCluster(), func(connect connector) error {
+		blockers, err = checkModules(ctx, connect, inv, l)
+		return err
+	})
+	if err != nil || len(blockers) > 0 || p.InRecovery {
+		return 0, blockers, err
+	}
+
+	old := cluster{dataDir: l.old, binDir: u.oldBinDir(), major: l.from}
+	if err := u.copySchema(ctx, s, old, filepath.Join(work, "schema.sql")); err != nil {
+		return 0, []string{fmt.Sprintf("the schema cannot be copied for a dry run: %v", err)}, nil
+	}
+	// The real upgrade does not have to write these clusters to disk during the outage.
+	if err := fsutil.SyncFileSystem(work); err != nil {
+		return 0, nil, err
+	}
+	began = time.Now()
+	if _, err := u.link(ctx, "check", l, p, old); err != nil {
+		return 0, []string{fmt.Sprintf("a dry run with a copy of the schema failed: %v", err)}, nil
+	}
+	return predictOutage(time.Since(began), restart, len(inv.slots) > 0), nil, nil
+}
+
+// predictOutage adds to the duration of the dry run what that lacks: the primary's own shutdown and start, and the
+// private servers for logical slots. restart is the time to start and stop a server.
+func predictOutage(dryRun, restart time.Duration, hasSlots bool) time.Duration {
+	restarts := time.Duration(2)
+	if hasSlots {
+		restarts += 2
+	}
+	return (dryRun + restarts*restart).Round(10 * time.Millisecond)
+}
+
+// checkModules returns the extensions and libraries that a private server of the new version lacks.
+func checkModules(ctx context.Context, connect connector, inv inventory, l layout) (blockers []string, err error) {
+	var available []string
+	if err := connect.queryJSON(ctx, "", "SELECT json_agg(name) FROM pg_available_extensions", &available); err != nil {
+		return nil, err
+	}
+	for _, name := range inv.extensions {
+		if !slices.Contains(available, name) {
+			blockers = append(blockers, fmt.Sprintf("extension %s is not available for PostgreSQL %d: install it, or drop it", name, l.to))
+		}
+	}
+	// One session loads them in the order of their names, like pg_upgrade, because some need an earlier one.
+	err = connect.session(ctx, "", func(conn *pgconn.PgConn) error {
+		for _, name := range inv.libraries {
+			var refused *pgconn.PgError
+			if err := pgsql.Exec(ctx, conn, "LOAD "+pgsql.QuoteLiteral(name)); errors.As(err, &refused) {
+				blockers = append(blockers, fmt.Sprintf("PostgreSQL %d cannot load library %s (%s): install it", l.to, name, refused.Message))
+			} else if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return blockers, err
+}
+
+// copySchema creates the cluster c with the schema of the running server, in the way that pg_upgrade copies a schema.
+// It omits tablespaces, whose directories it would otherwise share with the server, and passwords of roles.
+func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFile string) error {
+	if err := u.initdb(ctx, s.plan, c); err != nil {
+		return err
+	}
+	account := u.client.Credentials(pgclient.Superuser)
+	host, port := u.client.LocalAddress(u.useUnixSocket)
+	env, remove, err := u.client.CreateToolPassFile(account, host, port)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	_, err = u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "pg_dumpall"), Env: env, Args: []string{
+		"--binary-upgrade", "--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-sync", "--no-password",
+		"--lock-wait-timeout=30000", "--role=" + s.plan.InstallUser, "--file=" + dumpFile,
+		"--dbname=" + u.client.ConnInfo(account, host, port, "").With("application_name", "pg_dumpall").String(),
+	}})
+	if err != nil {
+		return err
+	}
+	return s.withServer(ctx, c, func(connector) error {
+		_, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Args: []string{
+			"--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=terse", "--output=" + os.DevNull,
+			"--host=" + s.dir, "--port=" + privatePort, "--username=" + s.plan.InstallUser, "--dbname=template1",
+			"--file=" + dumpFile,
+		}})
+		return err
+	})
+}

@@ -1,0 +1,120 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// Finish implements postgres.Upgrader.FinishUpgrade. The steps are in the order of their urgency.
+func (u *Upgrader) Finish(ctx context.Context) (warnings []string, err error) {
+	defer op.WrapError(&err, "finish upgrade")
+	connect := connector(u.connectLive)
+	var server struct {
+		InRecovery bool     `json:"in_recovery"`
+		Archive    string   `json:"archive"`
+		Databases  []string `json:"databases"`
+	}
+	err = connect.queryJSON(ctx, "", `SELECT json_build_object('in_recovery', pg_is_in_recovery(),
+		'archive', current_setting('archive_command'), 'databases', (`+databasesSQL+"))", &server)
+	if err != nil {
+		return nil, err
+	}
+	if server.InRecovery {
+		return nil, errors.New("the server is a standby")
+	}
+	if args := stanzaUpgradeArgs(server.Archive); args != nil {
+		_, err := u.programs.Run(ctx, programs.Invocation{Program: args[0], Args: args[1:], Dir: u.dir.Path, IsUserProgram: true})
+		if err != nil {
+			warnings = append(warnings, fmt.Sprintf("WAL is not archived until you run pgbackrest stanza-upgrade: %v", err))
+		}
+	}
+	statements, err := finishingStatements(ctx, connect, server.Databases, u.programs.Major())
+	if err != nil {
+		return warnings, err
+	}
+	for _, s := range statements {
+		err := connect.session(ctx, s.database, func(conn *pgconn.PgConn) error {
+			if err := pgsql.Exec(ctx, conn, s.settings); err != nil {
+				return err
+			}
+			return pgsql.Exec(ctx, conn, s.sql) // on its own, so that ANALYZE commits after each table
+		})
+		if isStatementError(err) {
+			warnings = append(warnings, fmt.Sprintf("%s failed in database %s and must be run again: %v", s.sql, s.database, err))
+		} else if err != nil {
+			return warnings, fmt.Errorf("%s in database %s: %w", s.sql, s.database, err)
+		}
+	}
+	return warnings, nil
+}
+
+// statement is a statement that runs in a session of its own.
+type statement struct {
+	database string
+	settings string // SET commands
+	sql      string
+}
+
+// finishingStatements returns the statements that collect statistics and update extensions.
+func finishingStatements(ctx context.Context, connect connector, databases []string, major int) ([]statement, error) {
+	var rough, updates, full []statement
+	for _, database := range databases {
+		// From version 18, pg_upgrade carries over all but the extended statistics.
+		if major < 18 {
+			rough = append(rough, statement{database, "SET default_statistics_target = 1; SET vacuum_cost_delay = 0", "ANALYZE"})
+		}
+		var outdated []string
+		err := connect.queryJSON(ctx, database, `SELECT json_agg(name ORDER BY e.oid)
+			FROM pg_available_extensions JOIN pg_extension e ON extname = name WHERE installed_version <> default_version`, &outdated)
+		if err != nil {
+			return nil, fmt.Errorf("list the extensions of database %s: %w", database, err)
+		}
+		for _, name := range outdated {
+			// While it waits for a lock, clients wait behind it.
+			updates = append(updates, statement{database, "SET lock_timeout = '2s'", "ALTER EXTENSION " + pgsql.QuoteIdent(name) + " UPDATE"})
+		}
+		full = append(full, statement{database, "", "ANALYZE"})
+	}
+	return slices.Concat(rough, updates, full), nil
+}
+
+// isStatementError reports whether a statement failed although the server is still usable.
+func isStatementError(err error) bool {
+	var pgErr *pgconn.PgError
+	return errors.As(err, &pgErr) && pgErr.SeverityUnlocalized == "ERROR"
+}
+
+// stanzaOptionPattern matches the options of archive-push that select the stanza, its cluster and its repositories.
+var stanzaOptionPattern = regexp.MustCompile(`^--(stanza|config|config-path|config-include-path|lock-path|log-path|(repo|pg)\d*-[a-z0-9-]+)(=|$)`)
+
+// stanzaUpgradeArgs returns the command line that upgrades the stanza of an archive_command, or nil if that is not a plain
+// call of pgBackRest.
+func stanzaUpgradeArgs(archiveCommand string) []string {
+	words, err := exec.Split(archiveCommand)
+	if err != nil || len(words) == 0 || filepath.Base(words[0]) != "pgbackrest" || !slices.Contains(words, "archive-push") {
+		return nil
+	}
+	args := []string{words[0]}
+	for i, word := range words {
+		if !stanzaOptionPattern.MatchString(word) {
+			continue
+		}
+		args = append(args, word)
+		if !strings.Contains(word, "=") && i+1 < len(words) && !strings.HasPrefix(words[i+1], "--") && words[i+1] != "archive-push" {
+			args = append(args, words[i+1])
+		}
+	}
+	return append(args, "--no-online", "stanza-upgrade") // it reads pg_control, and needs no login
+}

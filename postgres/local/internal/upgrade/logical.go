@@ -1,0 +1,57 @@
+package upgrade
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+)
+
+// migratesLogicalState is the first old version whose logical slots and subscription state pg_upgrade carries over.
+const migratesLogicalState = 17
+
+// logicalState is the state of logical replication that pg_upgrade would lose.
+type logicalState struct {
+	slots         []logicalSlot
+	subscriptions []subscription
+}
+
+// saveLogicalState drains the logical slots of the stopped old cluster and returns what must be restored in the new
+// one. It starts a server only if the files show that there is something to do.
+func (u *Upgrader) saveLogicalState(ctx context.Context, s *sandbox, old cluster) (logicalState, error) {
+	var state logicalState
+	lost := old.major < migratesLogicalState
+	if !mayHaveLogicalSlots(old.dataDir) && !(lost && mayHaveSubscriptions(old.dataDir)) {
+		return state, nil
+	}
+	maxSlots, _ := strconv.Atoi(s.plan.ProtectedSettings["max_replication_slots"])
+	err := s.withServer(ctx, old, func(connect connector) error {
+		slots, err := u.advanceIdleSlots(ctx, connect)
+		if err != nil || !lost {
+			return err
+		}
+		state.slots = slots
+		state.subscriptions, err = querySubscriptions(ctx, connect)
+		return err
+	}, "-c", "max_replication_slots="+strconv.Itoa(maxSlots+1)) // for the copy of a slot
+	return state, err
+}
+
+// restore recreates the state in the stopped new cluster. No client has written to it, so a new slot misses nothing.
+func (state logicalState) restore(ctx context.Context, s *sandbox, c cluster) error {
+	if len(state.slots)+len(state.subscriptions) == 0 {
+		return nil
+	}
+	return s.withServer(ctx, c, func(connect connector) error {
+		for _, sub := range state.subscriptions {
+			if err := sub.restore(ctx, connect); err != nil {
+				return fmt.Errorf("restore the state of subscription %s: %w", sub.Name, err)
+			}
+		}
+		for _, slot := range state.slots {
+			if err := slot.create(ctx, connect); err != nil {
+				return fmt.Errorf("create logical slot %s: %w", slot.Name, err)
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,71 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// maxJobs limits the parallelism of pg_upgrade. Each job needs a connection, and the lowest max_connections is 25.
+const maxJobs = 8
+
+// runPgUpgrade runs pg_upgrade --link. Its result is not synced to disk.
+func (s *sandbox) runPgUpgrade(ctx context.Context, l layout, old cluster) error {
+	out, err := s.u.run(ctx, programs.Invocation{Program: filepath.Join(l.newBin, "pg_upgrade"), Dir: l.work, Args: []string{
+		"--link", "--no-sync", "--jobs=" + strconv.Itoa(min(runtime.GOMAXPROCS(0), maxJobs)),
+		"--username=" + s.plan.InstallUser, "--socketdir=" + s.dir,
+		"--old-bindir=" + old.binDir, "--old-datadir=" + old.dataDir, "--old-port=" + privatePort,
+		"--old-options=" + strings.Join(s.options(old), " "),
+		"--new-bindir=" + l.newBin, "--new-datadir=" + l.newDir(), "--new-port=" + privatePort,
+		"--new-options=" + strings.Join(s.options(l.newCluster()), " "),
+	}})
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() == nil && out.Stdout != "" {
+		err = fmt.Errorf("pg_upgrade failed: %s", explainFailure(out.Stdout, l.newDir()))
+	}
+	return errors.Join(err, s.u.stopLeftoverProcesses(context.WithoutCancel(ctx)))
+}
+
+// logErrorPattern matches an error of a server in a log file of pg_upgrade, without the statement, which may contain a
+// password.
+var logErrorPattern = regexp.MustCompile(`\b(?:ERROR|FATAL|PANIC): .*`)
+
+// explainFailure summarizes why pg_upgrade failed. It prints the reason on its standard output and refers to files in the
+// new data directory for details, which are about to be deleted.
+func explainFailure(stdout, newDir string) string {
+	lines := strings.Split(strings.TrimSpace(stdout), "\n")
+	start := 0
+	for i, line := range lines {
+		if strings.HasSuffix(line, " ok") || strings.HasPrefix(line, "---") {
+			start = i + 1
+		}
+	}
+	details := []string{strings.Join(lines[start:], " ")}
+	output := filepath.Join(fsutil.GlobEscape(newDir), "pg_upgrade_output.d", "*")
+	reports, _ := filepath.Glob(filepath.Join(output, "*.txt"))
+	for _, path := range reports {
+		content, _ := fsutil.ReadHead(path, 1<<10)
+		details = append(details, filepath.Base(path)+": "+string(content))
+	}
+	logs, _ := filepath.Glob(filepath.Join(output, "log", "*.log"))
+	for _, path := range logs {
+		content, _ := os.ReadFile(path)
+		if found := string(logErrorPattern.Find(content)); found != "" && !slices.Contains(details, found) {
+			details = append(details, found)
+		}
+	}
+	const maxDetails = 5
+	return strings.Join(strings.Fields(strings.Join(details[:min(len(details), maxDetails)], "; ")), " ")
+}

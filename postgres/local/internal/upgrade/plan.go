@@ -1,0 +1,105 @@
+package upgrade
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// plan holds what the upgrade must know about the old cluster to create and run servers for it. It is read from the
+// running server.
+type plan struct {
+	InRecovery bool `json:"in_recovery"`
+	// InstallUser is the bootstrap superuser. pg_upgrade accepts no other, and it need not be the agent's account.
+	InstallUser string `json:"install_user"`
+	// The options of initdb.
+	Encoding    string `json:"encoding"`
+	Collate     string `json:"collate"`
+	CType       string `json:"ctype"`
+	Checksums   bool   `json:"checksums"`
+	SegmentSize uint64 `json:"segment_size"` // in bytes
+	// FileSettings holds the parameters of all configuration files, including postgresql.auto.conf.
+	FileSettings map[string]string `json:"file_settings"`
+	// ProtectedSettings holds the values in effect of the parameters that the agent passes on the command line.
+	ProtectedSettings map[string]string `json:"protected_settings"`
+}
+
+const planSQL = `SELECT json_build_object(
+	'in_recovery', pg_is_in_recovery(),
+	'install_user', (SELECT rolname FROM pg_roles WHERE oid = 10),
+	'encoding', pg_encoding_to_char(encoding), 'collate', datcollate, 'ctype', datctype,
+	'checksums', current_setting('data_checksums') = 'on',
+	'segment_size', pg_size_bytes(current_setting('wal_segment_size')),
+	'file_settings', (SELECT json_object_agg(lower(name), setting ORDER BY seqno) FROM pg_file_settings
+		WHERE name IS NOT NULL AND setting IS NOT NULL),
+	'protected_settings', (SELECT json_object_agg(name, setting) FROM pg_settings WHERE name IN (%s)))
+FROM pg_database WHERE datname = 'template0'`
+
+// queryPlan reads the plan from the running server.
+func (u *Upgrader) queryPlan(ctx context.Context) (plan, error) {
+	var names []string
+	for _, p := range postgres.ProtectedParameters() {
+		names = append(names, pgsql.QuoteLiteral(p.Name))
+	}
+	var p plan
+	if err := connector(u.connectLive).queryJSON(ctx, "", fmt.Sprintf(planSQL, strings.Join(names, ",")), &p); err != nil {
+		return p, fmt.Errorf("query the settings: %w", err)
+	}
+	if p.InstallUser == "" {
+		return p, errors.New("the database template0 is missing")
+	}
+	maps.DeleteFunc(p.FileSettings, func(name, _ string) bool { return pgconf.IsRecoveryParameter(name) })
+	return p, nil
+}
+
+func (p plan) save(path string) error {
+	content, _ := json.Marshal(p) // it has only strings and numbers
+	_, err := fsutil.WriteFile(path, content, 0o600)
+	return err
+}
+
+func loadPlan(path string) (plan, error) {
+	var p plan
+	content, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(content, &p)
+	}
+	return p, err
+}
+
+// initdb creates a cluster that pg_upgrade accepts as the counterpart of the old one. It has no configuration files,
+// and is not synced to disk.
+func (u *Upgrader) initdb(ctx context.Context, p plan, c cluster) error {
+	args := []string{"--pgdata=" + c.dataDir, "--username=" + p.InstallUser, "--encoding=" + p.Encoding,
+		"--lc-collate=" + p.Collate, "--lc-ctype=" + p.CType, "--wal-segsize=" + strconv.FormatUint(p.SegmentSize>>20, 10),
+		"--auth=trust", "--no-sync"}
+	if p.Checksums {
+		args = append(args, "--data-checksums")
+	} else if c.major >= 18 {
+		args = append(args, "--no-data-checksums")
+	}
+	if u.dir.FileMode()&0o040 != 0 {
+		args = append(args, "--allow-group-access")
+	}
+	if _, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "initdb"), Args: args}); err != nil {
+		return err
+	}
+	for _, name := range []string{"postgresql.conf", "postgresql.auto.conf", "pg_hba.conf", "pg_ident.conf"} {
+		if err := os.Remove(filepath.Join(c.dataDir, name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,75 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// Prepare implements postgres.Upgrader.PrepareUpgrade.
+func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.UpgradeTarget) (err error) {
+	defer op.WrapError(&err, "prepare upgrade")
+	switch earlier := u.current(); earlier.Phase {
+	case postgres.UpgradeNone, postgres.UpgradePrepared:
+		if earlier.ID == id && earlier.ToMajor == target.Major && fsutil.Exists(layoutOf(earlier).planFile()) {
+			return nil
+		}
+	default:
+		if earlier.ID == id && earlier.Phase != postgres.UpgradeLinking {
+			return nil
+		}
+		return errEarlierUpgrade(earlier)
+	}
+	if err := u.RollBack(ctx); err != nil {
+		return err
+	}
+	record, err := u.newRecord(ctx, id, target)
+	if err != nil {
+		return err
+	}
+	l := layoutOf(record)
+	// A rollback relies on these checks when it renames and deletes directories.
+	if blockers := checkLayout(l); len(blockers) > 0 {
+		return errors.New(strings.Join(blockers, "; "))
+	}
+	p, err := u.queryPlan(ctx)
+	if err != nil {
+		return err
+	}
+	if err := u.createWorkDir(ctx, l, p); err != nil {
+		return errors.Join(err, os.RemoveAll(l.work))
+	}
+	return u.enter(record, postgres.UpgradePrepared)
+}
+
+// createWorkDir creates the work directory with the plan and, on a primary, the empty new cluster. The plan is written
+// last, so it exists only if the rest is complete.
+func (u *Upgrader) createWorkDir(ctx context.Context, l layout, p plan) error {
+	if err := os.Mkdir(l.work, 0o700); err != nil {
+		return err
+	}
+	if !p.InRecovery {
+		if err := u.initdb(ctx, p, l.newCluster()); err != nil {
+			return err
+		}
+	}
+	// This also leaves less for the sync during the outage.
+	if err := fsutil.SyncFileSystem(l.work); err != nil {
+		return err
+	}
+	return p.save(l.planFile())
+}
+
+func errEarlierUpgrade(record datadir.UpgradeRecord) error {
+	if record.Phase == postgres.UpgradeCommitted {
+		return fmt.Errorf("the files of PostgreSQL %d from the last upgrade still exist: remove them first", record.FromMajor)
+	}
+	return fmt.Errorf("the upgrade %s is in the phase %s: complete it or roll it back first", record.ID, record.Phase)
+}

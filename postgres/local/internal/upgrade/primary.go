@@ -1,0 +1,106 @@
+package upgrade
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// UpgradePrimary implements postgres.Upgrader.
+func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.UpgradeResult, err error) {
+	defer op.WrapError(&err, "upgrade primary")
+	record, err := u.attempt(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
+		postgres.UpgradeCommitted)
+	if err != nil || record.Phase != postgres.UpgradePrepared {
+		return record.Result, err
+	}
+	l := layoutOf(record)
+	p, err := loadPlan(l.planFile())
+	if err != nil {
+		return record.Result, fmt.Errorf("the preparation is incomplete: %w", err)
+	}
+	if p.InRecovery {
+		return record.Result, errors.New("this member was prepared as a standby")
+	}
+	control, err := u.stoppedControl()
+	if err != nil {
+		return record.Result, err
+	}
+	if control.State != postgres.ControlShutDown {
+		return record.Result, fmt.Errorf("the primary was not shut down cleanly: its state is %q", control.State)
+	}
+
+	if err := u.enter(record, postgres.UpgradeLinking); err != nil {
+		return record.Result, err
+	}
+	if err := rename(l.data, l.old); err != nil {
+		return record.Result, err
+	}
+	// With the guard's standby.signal, pg_upgrade's start of the old server would turn it into a standby.
+	if err := fsutil.RemoveFile(filepath.Join(l.old, "standby.signal")); err != nil {
+		return record.Result, err
+	}
+	old := cluster{dataDir: l.old, binDir: u.oldBinDir(), major: l.from, original: true}
+	record.Result, err = u.link(ctx, id, l, p, old)
+	if err != nil {
+		return postgres.UpgradeResult{}, err
+	}
+	return record.Result, u.enter(record, postgres.UpgradeLinked)
+}
+
+// stoppedControl returns the pg_control of the data directory, which must be complete and not in use.
+func (u *Upgrader) stoppedControl() (datadir.Control, error) {
+	if err := u.dir.CheckStopped(); err != nil {
+		return datadir.Control{}, err
+	}
+	state, problem, control := u.dir.State()
+	if state != postgres.DataReady {
+		return control, fmt.Errorf("%w: %s", postgres.ErrDataDir, cmp.Or(problem, "it is empty"))
+	}
+	return control, datadir.CheckComplete(u.dir.Path, control)
+}
+
+// link upgrades the stopped cluster old into the new directory of l, and saves the stream for the standbys. The result
+// is on disk when it returns. A dry run takes the same path.
+func (u *Upgrader) link(ctx context.Context, id string, l layout, p plan, old cluster) (postgres.UpgradeResult, error) {
+	var none postgres.UpgradeResult
+	before, err := datadir.ReadControl(old.dataDir) // every start of the old server adds a checkpoint
+	if err != nil {
+		return none, err
+	}
+	s, err := u.newSandbox(p, l.work)
+	if err != nil {
+		return none, err
+	}
+	defer s.close()
+	logical, err := u.saveLogicalState(ctx, s, old)
+	if err != nil {
+		return none, err
+	}
+	if err := s.runPgUpgrade(ctx, l, old); err != nil {
+		return none, err
+	}
+	if err := logical.restore(ctx, s, l.newCluster()); err != nil {
+		return none, err
+	}
+	after, err := datadir.ReadControl(l.newDir())
+	if err != nil {
+		return none, err
+	}
+	if after.State != postgres.ControlShutDown {
+		return none, fmt.Errorf("the new cluster was not shut down cleanly: its state is %q", after.State)
+	}
+	m := manifest{ID: id, OldSystemID: before.SystemID, Checksums: before.DataChecksums,
+		Result: postgres.UpgradeResult{SystemID: after.SystemID, Checkpoint: before.Checkpoint}}
+	if err := saveStream(ctx, l, m, after); err != nil {
+		return none, fmt.Errorf("save the files for the standbys: %w", err)
+	}
+	return m.Result, syncCluster(l.newDir())
+}

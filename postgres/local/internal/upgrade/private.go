@@ -1,0 +1,200 @@
+package upgrade
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
+)
+
+// privatePort only names the socket of a private server, which does not listen on TCP.
+const privatePort = "50432"
+
+// cluster is a data directory with the programs that run it.
+type cluster struct {
+	dataDir string
+	binDir  string
+	major   int
+	// original marks the member's own old cluster, which must survive a rollback. The others are disposable until they
+	// are complete.
+	original bool
+}
+
+func (l layout) newCluster() cluster {
+	return cluster{dataDir: l.newDir(), binDir: l.newBin, major: l.to}
+}
+
+// sandbox configures private servers: those that pg_upgrade or this package starts, one at a time. They have the
+// member's settings, but listen only on a socket in a directory that no other user can enter, and neither archive nor
+// replicate.
+type sandbox struct {
+	u    *Upgrader
+	plan plan
+	dir  string // holds the socket and the configuration files
+}
+
+// safePathPattern matches a path that is short enough for a socket, and that survives the two shells through which
+// pg_upgrade passes server options.
+var safePathPattern = regexp.MustCompile(`^[\w/.+-]{1,60}$`)
+
+// newSandbox creates the directory of a sandbox, in work if possible. close removes it.
+func (u *Upgrader) newSandbox(p plan, work string) (*sandbox, error) {
+	parent := work
+	if !safePathPattern.MatchString(parent) {
+		parent = os.TempDir()
+	}
+	if !safePathPattern.MatchString(parent) {
+		parent = "/tmp"
+	}
+	dir, err := os.MkdirTemp(parent, "pgregent")
+	if err != nil {
+		return nil, fmt.Errorf("create a socket directory: %w", err)
+	}
+	s := &sandbox{u: u, plan: p, dir: dir}
+	settings := maps.Clone(p.FileSettings)
+	delete(settings, "data_directory")
+	delete(settings, "max_slot_wal_keep_size") // early releases of 17 reject it in binary upgrade mode
+	for name, content := range map[string]string{
+		"postgresql.conf": pgconf.FormatAutoConf(settings),
+		"pg_hba.conf":     "local all all trust\n",
+		"pg_ident.conf":   "",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
+			s.close()
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+func (s *sandbox) close() { _ = os.RemoveAll(s.dir) }
+
+// options returns the command line options for a private server of c. They take precedence over
+// postgresql.auto.conf. No value needs quoting.
+func (s *sandbox) options(c cluster) []string {
+	settings := map[string]string{
+		"config_file": filepath.Join(s.dir, "postgresql.conf"),
+		"hba_file":    filepath.Join(s.dir, "pg_hba.conf"),
+		"ident_file":  filepath.Join(s.dir, "pg_ident.conf"),
+		"port":        privatePort, "listen_addresses": "", "unix_socket_directories": s.dir, "unix_socket_group": "",
+		"ssl": "off", "external_pid_file": "",
+		"logging_collector": "off", "log_destination": "stderr", "lc_messages": "C",
+		"shared_buffers": "128MB", "huge_pages": "off", "min_dynamic_shared_memory": "0",
+		"autovacuum": "off", "pg_prewarm.autoprewarm": "off",
+		"statement_timeout": "0", "lock_timeout": "0", "idle_session_timeout": "0",
+		"idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
+		"synchronous_standby_names": "", "max_slot_wal_keep_size": "-1",
+		// Before version 17, an apply worker commits even in binary upgrade mode. The new cluster would reuse its
+		// transaction IDs, and its rows would vanish.
+		"max_logical_replication_workers": "0",
+	}
+	maps.Copy(settings, s.plan.ProtectedSettings)
+	if c.major >= 17 {
+		settings["transaction_timeout"] = "0"
+		settings["synchronized_standby_slots"] = ""
+	}
+	if c.original {
+		// With archive_mode off, a checkpoint would remove the segments that are still to be archived.
+		settings["archive_command"] = ""
+		if c.major >= 15 {
+			settings["archive_library"] = ""
+		}
+	} else {
+		// WAL of a cluster that is rolled back would occupy file names in the archive that the old cluster needs.
+		settings["archive_mode"] = "off"
+		settings["fsync"] = "off" // see syncCluster
+	}
+	var options []string
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		options = append(options, "-c", name+"="+settings[name])
+	}
+	return options
+}
+
+// connect is the connector for the private server.
+func (s *sandbox) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	config, err := pgconn.ParseConfig("host=" + s.dir + " port=" + privatePort + " sslmode=disable target_session_attrs=any")
+	if err != nil {
+		return nil, err
+	}
+	config.User = s.plan.InstallUser
+	config.Database = cmp.Or(database, "template1")
+	config.RuntimeParams = map[string]string{"search_path": "pg_catalog", "client_encoding": "UTF8", "role": "none",
+		"statement_timeout": "0", "default_transaction_read_only": "off"}
+	return pgconn.ConnectConfig(ctx, config)
+}
+
+// withServer runs a private server of c in binary upgrade mode while it calls f. options are added to its command line.
+func (s *sandbox) withServer(ctx context.Context, c cluster, f func(connector) error, options ...string) error {
+	args := slices.Concat([]string{"-D", c.dataDir, "-b"}, s.options(c), options)
+	return s.u.withServer(ctx, c, args, func() error { return f(s.connect) })
+}
+
+// withServer starts a server of c with the arguments args, calls f when it is up, and shuts it down cleanly, even if
+// ctx has ended.
+func (u *Upgrader) withServer(ctx context.Context, c cluster, args []string, f func() error) error {
+	// The file of a killed server would pass for that of this one.
+	if err := fsutil.RemoveFile(filepath.Join(c.dataDir, "postmaster.pid")); err != nil {
+		return err
+	}
+	serverCtx, kill := context.WithCancel(context.WithoutCancel(ctx))
+	defer kill()
+	var out programs.Output
+	var exitErr error
+	exited := make(chan struct{})
+	go func() {
+		defer close(exited)
+		out, exitErr = u.run(serverCtx, programs.Invocation{Program: filepath.Join(c.binDir, "postgres"), Args: args,
+			IsPostmaster: true})
+	}()
+	pid, err := awaitServer(ctx, c.dataDir, exited)
+	if err == nil {
+		err = f()
+	}
+	if pid == 0 {
+		kill()
+	} else {
+		_ = osproc.Kill(pid, syscall.SIGINT) // it may have exited
+	}
+	timeout := time.AfterFunc(stopTimeout, kill)
+	defer timeout.Stop()
+	<-exited
+	if errors.Is(err, postgres.ErrNotRunning) || err == nil && exitErr != nil {
+		return fmt.Errorf("PostgreSQL %d failed: %s", c.major, serverlog.StartupError(out.Stderr))
+	}
+	return err
+}
+
+// awaitServer waits until the server in dataDir has started, and returns its process ID as far as it is known.
+func awaitServer(ctx context.Context, dataDir string, exited <-chan struct{}) (pid int, err error) {
+	for {
+		file, _ := pgproc.ReadRawPIDFile(dataDir) // it may be incomplete
+		if file.Status == "ready" || file.Status == "standby" {
+			return file.PID, nil
+		}
+		select {
+		case <-exited:
+			return 0, postgres.ErrNotRunning
+		case <-ctx.Done():
+			return file.PID, context.Cause(ctx)
+		case <-time.After(pollInterval):
+		}
+	}
+}

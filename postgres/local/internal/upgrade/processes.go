@@ -1,0 +1,69 @@
+package upgrade
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// stopTimeout bounds the wait for a private server or another leftover process to exit.
+const stopTimeout = time.Minute
+
+// pollInterval is short, because most waits are part of the outage.
+const pollInterval = 5 * time.Millisecond
+
+// processTag returns the environment variable that marks the processes of this member's upgrades. The servers that
+// pg_upgrade starts leave its process group, and its other children outlive it if the agent is killed.
+func (u *Upgrader) processTag() string { return "PGREGENT_UPGRADE=" + u.dir.Path }
+
+// run runs a program with the processTag.
+func (u *Upgrader) run(ctx context.Context, invocation programs.Invocation) (programs.Output, error) {
+	invocation.Env = append(slices.Clone(invocation.Env), u.processTag())
+	return u.programs.Run(ctx, invocation)
+}
+
+// stopLeftoverProcesses ends the processes that have the processTag. Servers get a fast shutdown, which spares the old
+// cluster a crash recovery.
+func (u *Upgrader) stopLeftoverProcesses(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	for {
+		left := u.taggedProcesses()
+		if len(left) == 0 {
+			return nil
+		}
+		for _, pid := range left {
+			signal := syscall.SIGKILL
+			if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); string(name) == "postgres\n" {
+				signal = syscall.SIGINT
+			}
+			_ = osproc.Kill(pid, signal) // it may have exited
+		}
+		if err := op.Sleep(ctx, 10*pollInterval); err != nil {
+			return fmt.Errorf("the processes %v of the upgrade have not exited: %w", left, err)
+		}
+	}
+}
+
+func (u *Upgrader) taggedProcesses() []int {
+	var pids []int
+	files, _ := filepath.Glob("/proc/[0-9]*/environ")
+	for _, file := range files {
+		environ, _ := os.ReadFile(file) // unreadable for other users' processes
+		if slices.Contains(strings.Split(string(environ), "\x00"), u.processTag()) {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}

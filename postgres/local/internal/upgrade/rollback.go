@@ -1,0 +1,104 @@
+package upgrade
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// RollBack implements postgres.Upgrader.RollBackUpgrade.
+//
+// The private servers of the new version write only to the new cluster's own catalogs, never to a linked file, so the
+// old cluster is intact until the commit.
+func (u *Upgrader) RollBack(ctx context.Context) (err error) {
+	defer op.WrapError(&err, "roll back upgrade")
+	record := u.current()
+	l := layoutOf(record)
+	switch record.Phase {
+	case postgres.UpgradeNone:
+		return u.removeLeftovers(ctx)
+	case postgres.UpgradeCommitting, postgres.UpgradeCommitted:
+		return postgres.ErrUpgradeCommitted
+	case postgres.UpgradeLinked: // from here on, the new cluster must not be committed
+		if err := u.enter(record, postgres.UpgradeLinking); err != nil {
+			return err
+		}
+	}
+	if err := fsutil.RemoveFile(l.planFile()); err != nil {
+		return err
+	}
+	if err := u.stopLeftoverProcesses(ctx); err != nil {
+		return err
+	}
+	if record.Phase != postgres.UpgradePrepared && fsutil.Exists(l.old) {
+		if err := restoreOldCluster(l); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(discardNewCluster(l), removeDir(l.work)); err != nil {
+		return err
+	}
+	u.mu.Lock()
+	u.confirmed = nil
+	u.mu.Unlock()
+	return u.enter(record, postgres.UpgradeNone)
+}
+
+// restoreOldCluster moves the old data directory back to its place.
+func restoreOldCluster(l layout) error {
+	if !fsutil.Exists(controlFile(l.old)) {
+		if err := rename(disabledControlFile(l.old), controlFile(l.old)); err != nil {
+			return err
+		}
+	}
+	if err := datadir.WriteStandbySignal(l.old, ""); err != nil {
+		return err
+	}
+	return rename(l.old, l.data)
+}
+
+// removeLeftovers removes what an interrupted check or preparation has left.
+func (u *Upgrader) removeLeftovers(ctx context.Context) error {
+	data := u.realDataDir()
+	// Without a data directory, the work directory may hold the only cluster, whose record was lost with StateDir.
+	abandoned := fsutil.Exists(data+workSuffix) && fsutil.Exists(controlFile(data)) && u.State().Phase == postgres.UpgradeNone
+	if !abandoned && !fsutil.Exists(data+checkSuffix) {
+		return nil
+	}
+	if err := u.stopLeftoverProcesses(ctx); err != nil {
+		return err
+	}
+	if abandoned {
+		if err := removeDir(data + workSuffix); err != nil {
+			return err
+		}
+	}
+	return removeDir(data + checkSuffix)
+}
+
+// RemoveOld implements postgres.Upgrader.RemoveOldVersion.
+func (u *Upgrader) RemoveOld(ctx context.Context) (err error) {
+	defer op.WrapError(&err, "remove old version")
+	record := u.current()
+	if record.Phase == postgres.UpgradeNone {
+		return u.removeLeftovers(ctx)
+	}
+	if record.Phase != postgres.UpgradeCommitted {
+		return errEarlierUpgrade(record)
+	}
+	if !record.ByClone { // otherwise the clone manages the old data
+		l := layoutOf(record)
+		_, oldWAL := externalWALDir(l)
+		for _, dir := range []string{oldWAL, l.old, l.work} { // l.old leads to oldWAL
+			if err := cmp.Or(ctx.Err(), removeDir(dir)); err != nil {
+				return err
+			}
+		}
+	}
+	return u.enter(record, postgres.UpgradeNone)
+}

@@ -1,0 +1,140 @@
+package upgrade
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+// logicalSlot is a row of pg_replication_slots.
+type logicalSlot struct {
+	Name      string `json:"slot_name"`
+	Database  string `json:"database"`
+	Plugin    string `json:"plugin"`
+	TwoPhase  bool   `json:"two_phase"`
+	Active    bool   `json:"active"`
+	Confirmed string `json:"confirmed_flush_lsn"`
+	WALStatus string `json:"wal_status"`
+}
+
+func queryLogicalSlots(ctx context.Context, connect connector) ([]logicalSlot, error) {
+	var slots []logicalSlot
+	err := connect.queryJSON(ctx, "", `SELECT json_agg(s ORDER BY slot_name) FROM pg_replication_slots s
+		WHERE slot_type = 'logical' AND NOT temporary`, &slots)
+	if err != nil {
+		return nil, fmt.Errorf("query the logical slots: %w", err)
+	}
+	return slots, nil
+}
+
+// mayHaveLogicalSlots reports whether a stopped cluster has a slot that is not known to be physical.
+func mayHaveLogicalSlots(dataDir string) bool {
+	const databaseOffset = 80 // after the header and the name (ReplicationSlotOnDisk in the PostgreSQL source)
+	entries, err := os.ReadDir(filepath.Join(dataDir, "pg_replslot"))
+	return err != nil || slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		oid, err := fsutil.ReadAt(filepath.Join(dataDir, "pg_replslot", e.Name(), "state"), databaseOffset, 4)
+		return err != nil || binary.NativeEndian.Uint32(oid) != 0
+	})
+}
+
+// DrainSlots implements postgres.Upgrader. It also remembers the confirmed positions, which a server before version 17
+// does not save when it shuts down.
+func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
+	defer op.WrapError(&err, "drain logical slots")
+	return connector(u.connectLive).session(ctx, "", func(conn *pgconn.PgConn) error {
+		end, err := pgsql.QueryText(ctx, conn, "SELECT pg_current_wal_flush_lsn()")
+		if err != nil {
+			return err
+		}
+		for {
+			text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object(
+					'confirmed', json_object_agg(slot_name, confirmed_flush_lsn),
+					'behind', string_agg(slot_name, ', ') FILTER (WHERE active AND confirmed_flush_lsn < $1))
+				FROM pg_replication_slots WHERE confirmed_flush_lsn IS NOT NULL AND NOT temporary`, end)
+			var seen struct {
+				Confirmed map[string]string
+				Behind    string
+			}
+			if err == nil {
+				err = json.Unmarshal([]byte(text), &seen)
+			}
+			if err != nil {
+				return err
+			}
+			u.mu.Lock()
+			u.confirmed = seen.Confirmed
+			u.mu.Unlock()
+			if seen.Behind == "" {
+				return nil
+			}
+			if err := op.Sleep(ctx, 4*pollInterval); err != nil {
+				return fmt.Errorf("the consumers of %s have not confirmed %s: %w", seen.Behind, end, err)
+			}
+		}
+	})
+}
+
+// advanceIdleSlots moves every logical slot of a private server to the end of the WAL, and returns the slots. It fails
+// if that would skip a change. pg_upgrade refuses a slot for any record that it has to decode, even that of an ANALYZE
+// or of a rollback in another database.
+func (u *Upgrader) advanceIdleSlots(ctx context.Context, connect connector) ([]logicalSlot, error) {
+	slots, err := queryLogicalSlots(ctx, connect)
+	if err != nil {
+		return nil, err
+	}
+	u.mu.Lock()
+	confirmed := u.confirmed
+	u.mu.Unlock()
+	for _, slot := range slots {
+		err := connect.session(ctx, slot.Database, func(conn *pgconn.PgConn) error {
+			return slot.advanceIfIdle(ctx, conn, cmp.Or(confirmed[slot.Name], "0/0"))
+		})
+		if err != nil {
+			return nil, fmt.Errorf("logical slot %s: %w", slot.Name, err)
+		}
+	}
+	return slots, nil
+}
+
+// advanceIfIdle advances the slot to the end of the WAL, unless there is a change after both its saved position and
+// confirmed. The slot's own plugin needs options that only its consumer knows, so a copy decodes with test_decoding.
+func (slot logicalSlot) advanceIfIdle(ctx context.Context, conn *pgconn.PgConn, confirmed string) error {
+	const probe = "pgregent_upgrade_probe"
+	_, err := pgsql.QueryText(ctx, conn, `SELECT pg_replication_slot_advance(slot_name, $2) FROM pg_replication_slots
+		WHERE slot_name = $1 AND confirmed_flush_lsn < $2`, slot.Name, confirmed)
+	if err != nil {
+		return err
+	}
+	_, err = pgsql.QueryText(ctx, conn, "SELECT pg_copy_logical_replication_slot($1, $2, true, 'test_decoding')", slot.Name, probe)
+	if err != nil {
+		return err
+	}
+	change, err := pgsql.QueryText(ctx, conn, `SELECT lsn
+		FROM pg_logical_slot_peek_binary_changes($1, NULL, 1, 'skip-empty-xacts', 'on') LIMIT 1`, probe)
+	if err != nil {
+		return err
+	}
+	if change != "" {
+		return fmt.Errorf("its consumer has not confirmed the change at %s: let it catch up, or drop the slot", change)
+	}
+	_, err = pgsql.QueryText(ctx, conn, `SELECT pg_drop_replication_slot($2),
+		pg_replication_slot_advance($1, pg_current_wal_flush_lsn())`, slot.Name, probe)
+	return err
+}
+
+// create creates the slot at the end of the WAL.
+func (slot logicalSlot) create(ctx context.Context, connect connector) error {
+	return connect.exec(ctx, slot.Database, fmt.Sprintf("SELECT pg_create_logical_replication_slot(%s, %s, false, %t)",
+		pgsql.QuoteLiteral(slot.Name), pgsql.QuoteLiteral(slot.Plugin), slot.TwoPhase))
+}

@@ -1,0 +1,136 @@
+// Package upgrade upgrades a data directory to a later major version: a primary with pg_upgrade --link, and a standby
+// with hard links to its own files. postgres.Upgrader documents the operations and their phases.
+//
+// For the data directory DATA of version 15, it uses these directories:
+//
+//	DATA.upgrade-check  the scratch clusters of a preflight check
+//	DATA.upgrade        the new data directory until the commit, and the stream for the standbys
+//	DATA.pg15           the old data directory
+//
+// Each operation records its phase before it changes the old data directory. The commit and the rollback derive their
+// remaining steps from the files that exist, so they can be repeated after a crash.
+package upgrade
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// Upgrader implements postgres.Upgrader for one data directory.
+type Upgrader struct {
+	dir           *datadir.Dir
+	programs      *programs.Runner
+	client        *pgclient.Client
+	useUnixSocket bool
+	log           *slog.Logger
+
+	mu     sync.Mutex
+	record datadir.UpgradeRecord // the content of datadir.UpgradeFile
+	// confirmed holds the positions of the logical slots as DrainSlots last saw them.
+	confirmed map[string]string
+}
+
+// New returns an Upgrader. It does no I/O. Load must be called next.
+func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, useUnixSocket bool, log *slog.Logger) *Upgrader {
+	return &Upgrader{dir: dir, programs: runner, client: client, useUnixSocket: useUnixSocket, log: log}
+}
+
+// Load reads the state of an upgrade and locates the programs: the configured ones, unless an upgrade has replaced
+// them.
+func (u *Upgrader) Load(binDir string, binNames map[string]string) error {
+	record, err := u.dir.ReadUpgrade()
+	if err != nil {
+		return err
+	}
+	u.setRecord(record)
+	return u.locateCurrentPrograms(binDir, binNames)
+}
+
+// State returns the state of the upgrade. It does no I/O and is safe for concurrent use.
+func (u *Upgrader) State() postgres.UpgradeState { return u.current().UpgradeState }
+
+// ExpectsOldData reports whether the data directory may still be of the old version although the new programs are in
+// use.
+func (u *Upgrader) ExpectsOldData() bool {
+	_, outdated := u.dir.ReadMarker(datadir.OutdatedMarker)
+	return outdated || u.State().Phase == postgres.UpgradeCommitting
+}
+
+func (u *Upgrader) current() datadir.UpgradeRecord {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.record
+}
+
+func (u *Upgrader) setRecord(record datadir.UpgradeRecord) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.record = record
+}
+
+// enter durably records a phase.
+func (u *Upgrader) enter(record datadir.UpgradeRecord, phase postgres.UpgradePhase) error {
+	record.Phase = phase
+	var err error
+	if phase == postgres.UpgradeNone {
+		record = datadir.UpgradeRecord{}
+		err = u.dir.RemoveMarker(datadir.UpgradeFile)
+	} else {
+		content, _ := json.Marshal(record) // it has only strings and numbers
+		err = u.dir.WriteMarker(datadir.UpgradeFile, string(content))
+	}
+	if err != nil {
+		// The file may have been replaced before a sync failed.
+		if onDisk, readErr := u.dir.ReadUpgrade(); readErr == nil {
+			u.setRecord(onDisk)
+		}
+		return err
+	}
+	u.setRecord(record)
+	u.log.Info("major upgrade changed phase", "phase", cmp.Or(string(phase), "none"), "id", record.ID)
+	return nil
+}
+
+// attempt returns the record if it belongs to the attempt id and is in one of the phases.
+func (u *Upgrader) attempt(id string, phases ...postgres.UpgradePhase) (datadir.UpgradeRecord, error) {
+	record := u.current()
+	if record.Phase == postgres.UpgradeNone || record.ID != id {
+		return record, fmt.Errorf("this member was not prepared for the upgrade %s", id)
+	}
+	if !slices.Contains(phases, record.Phase) {
+		return record, fmt.Errorf("the upgrade %s is in the phase %s, expected %s", id, record.Phase, phases[0])
+	}
+	return record, nil
+}
+
+// newRecord returns the record for an upgrade of the data directory to target, without a phase.
+func (u *Upgrader) newRecord(ctx context.Context, id string, target postgres.UpgradeTarget) (datadir.UpgradeRecord, error) {
+	binDir, err := u.findNewPrograms(ctx, target)
+	if err != nil {
+		return datadir.UpgradeRecord{}, err
+	}
+	return datadir.UpgradeRecord{
+		UpgradeState: postgres.UpgradeState{ID: id, FromMajor: u.programs.Major(), ToMajor: target.Major},
+		DataDir:      u.realDataDir(),
+		BinDir:       binDir,
+	}, nil
+}
+
+// realDataDir returns the path of the data directory without symbolic links, if it exists.
+func (u *Upgrader) realDataDir() string {
+	if path, err := filepath.EvalSymlinks(u.dir.Path); err == nil {
+		return path
+	}
+	return u.dir.Path
+}
