@@ -1,0 +1,20 @@
+package upgrade
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestStanzaUpgradeArgs(t *testing.T) {
+	for command, want := range map[string]string{
+		"pgbackrest --stanza=a archive-push %p": "pgbackrest --stanza=a --no-online stanza-upgrade",
+		`/bin/pgbackrest --config /c --archive-async --repo1-path=/r --stanza a archive-push "%p"`: "/bin/pgbackrest " +
+			"--config /c --repo1-path=/r --stanza a --no-online stanza-upgrade",
+		"cp %p /archive/%f": "",
+		"":                  "",
+	} {
+		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(command), " "))
+	}
+}

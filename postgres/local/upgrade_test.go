@@ -1,0 +1,480 @@
+//go:build linux
+
+package local
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// upgradeID is the attempt that the tests complete.
+const upgradeID = "attempt-2"
+
+// TestUpgrade upgrades real servers. All but the first two cases take minutes together, and run only with PROVE=full.
+func TestUpgrade(t *testing.T) {
+	cases := []struct {
+		name     string
+		from, to string
+		long     bool
+		run      func(t *testing.T, from string, target postgres.UpgradeTarget)
+	}{
+		{"cluster", "15", "17", false, testUpgradeCluster},
+		{"logical", "15", "17", false, testUpgradeLogicalReplication},
+		{"cluster", "15", "18", true, testUpgradeCluster},
+		{"cluster", "18", "19", true, testUpgradeCluster},
+		{"logical", "18", "19", true, testUpgradeLogicalReplication},
+		{"prediction", "17", "18", true, testUpgradeOutcomeIsPredicted},
+		{"prediction", "17", "19", true, testUpgradeOutcomeIsPredicted},
+		{"blockers", "15", "17", true, testUpgradeBlockers},
+		{"interrupted", "15", "17", true, testUpgradeInterrupted},
+		{"pending-changes", "15", "17", true, testUpgradeRefusesPendingChanges},
+		{"pending-changes", "18", "19", true, testUpgradeRefusesPendingChanges},
+		{"behind", "15", "17", true, testUpgradeStandbyBehind},
+		{"pgbackrest", "15", "17", true, testUpgradeWithBackRest},
+	}
+	for _, c := range cases {
+		installed := slices.Contains(postgrestest.Versions(), c.from) && slices.Contains(postgrestest.Versions(), c.to)
+		if !installed || c.long && os.Getenv("PROVE") != "full" {
+			continue
+		}
+		t.Run(c.name+"-"+c.from+"-"+c.to, func(t *testing.T) {
+			major, _ := strconv.Atoi(c.to)
+			c.run(t, c.from, postgres.UpgradeTarget{Major: major, BinDir: postgrestest.Binaries(t, c.to)})
+		})
+	}
+}
+
+// upgradeSchema has the kinds of relations whose files a standby does not have in the same way as the primary.
+const upgradeSchema = `
+	CREATE EXTENSION amcheck; CREATE EXTENSION pg_buffercache;
+	CREATE TABLE loaded (n int PRIMARY KEY, fill text);
+	COPY loaded FROM PROGRAM 'seq 1 30000 | sed "s/$/,0123456789012345678901234567890123456789/"' (FORMAT csv);
+	CREATE TABLE spaced (n serial PRIMARY KEY USING INDEX TABLESPACE space, toasted text) TABLESPACE space;
+	INSERT INTO spaced (toasted) SELECT string_agg(md5(g::text || h), '') FROM generate_series(1, 200) g, generate_series(1, 20) h GROUP BY h;
+	CREATE UNLOGGED TABLE transient (n int PRIMARY KEY);
+	INSERT INTO transient SELECT generate_series(1, 1000);
+	SELECT lo_from_bytea(4711, 'large');
+	DELETE FROM loaded WHERE n % 7 = 0`
+
+// upgradeDigest returns a digest of the logged data of upgradeSchema.
+func (r *rig) upgradeDigest() string {
+	r.t.Helper()
+	return r.sqlIn("postgres", `SELECT md5(concat((SELECT string_agg(l::text, '' ORDER BY n) FROM loaded l),
+		(SELECT string_agg(s::text, '' ORDER BY n) FROM spaced s), lo_get(4711)))`)[0]
+}
+
+// amcheck checks all tables and indexes of the database postgres, including the catalogs.
+func (r *rig) amcheck() {
+	r.t.Helper()
+	cmd := exec.Command(filepath.Join(filepath.Dir(r.programs.Paths()["postgres"]), "pg_amcheck"), "--heapallindexed",
+		"--exclude-table=transient", "--host=127.0.0.1", "--port="+strconv.Itoa(r.port), "--username=admin", "postgres")
+	cmd.Env = append(os.Environ(), "PGPASSWORD="+r.cfg.Superuser.Password)
+	out, err := cmd.CombinedOutput()
+	require.NoError(r.t, err, "%s", out)
+}
+
+// reopen replaces the Server, like a restart of the agent with an unchanged configuration.
+func (r *rig) reopen() {
+	r.t.Helper()
+	r.must(r.Close())
+	s, err := Open(r.cfg)
+	r.must(err)
+	r.t.Cleanup(func() { s.Close() })
+	r.Server = s
+}
+
+// stopLikeGuard shuts the server down cleanly and leaves standby.signal.
+func (r *rig) stopLikeGuard() {
+	r.t.Helper()
+	r.proc.Stop(syscall.SIGINT)
+	r.must(r.dir.SetStandbySignal(true))
+}
+
+func (r *rig) upgradePhase() postgres.UpgradePhase { return r.Observe(r.t.Context()).Upgrade.Phase }
+
+// upgradeAlone upgrades a primary that has no standbys, and starts it again.
+func (r *rig) upgradeAlone(target postgres.UpgradeTarget, s postgres.Settings) {
+	r.t.Helper()
+	r.must(r.PrepareUpgrade(r.t.Context(), upgradeID, target))
+	r.stopLikeGuard()
+	r.commitAndStart(s)
+}
+
+// commitAndStart upgrades a stopped primary that is prepared, and starts it.
+func (r *rig) commitAndStart(s postgres.Settings) {
+	r.t.Helper()
+	_, err := r.UpgradePrimary(r.t.Context(), upgradeID)
+	r.must(err)
+	r.must(r.CommitUpgrade(r.t.Context(), upgradeID))
+	r.start(postgres.RolePrimary, s, postgres.Upstream{})
+}
+
+func (r *rig) upgradeStream() []byte {
+	r.t.Helper()
+	stream, err := r.OpenUpgradeStream(r.t.Context(), upgradeID)
+	r.must(err)
+	defer stream.Close()
+	content, err := io.ReadAll(stream)
+	r.must(err)
+	return content
+}
+
+// upgradeLeftovers returns the files that an upgrade has left next to the data directory.
+func (r *rig) upgradeLeftovers() []string {
+	all, _ := filepath.Glob(r.cfg.DataDir + ".*")
+	return slices.DeleteFunc(all, func(path string) bool { return path == r.cfg.StateDir })
+}
+
+func namesIn(t *testing.T, dir string) (names []string) {
+	t.Helper()
+	entries, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names
+}
+
+// testUpgradeCluster upgrades a primary and a standby that have a tablespace and separate WAL directories, after a
+// first attempt that is rolled back at the last moment.
+func testUpgradeCluster(t *testing.T, from string, target postgres.UpgradeTarget) {
+	ctx := t.Context()
+	walA, walB := filepath.Join(t.TempDir(), "wal"), filepath.Join(t.TempDir(), "wal")
+	spaceA, spaceB := t.TempDir(), filepath.Join(t.TempDir(), "space")
+	a := newRig(t, from, func(c *Config) { c.InitdbOptions = append(c.InitdbOptions, "waldir="+walA) }).primary()
+	a.sql("CREATE TABLESPACE space LOCATION '" + spaceA + "'")
+	b := newRig(t, from, func(c *Config) {
+		c.BasebackupOptions = []string{"waldir=" + walB, "tablespace-mapping=" + spaceA + "=" + spaceB}
+	}).follow(a)
+	a.sqlIn("postgres", upgradeSchema)
+	a.sql("VACUUM public.loaded")
+	a.sql("ALTER SYSTEM SET work_mem = '7MB'")
+	b.waitRows(a)
+	oldID := a.Observe(ctx).SystemID
+
+	for _, r := range []*rig{a, b} {
+		check, err := r.CheckUpgrade(ctx, target)
+		require.NoError(t, err)
+		require.Empty(t, check.Blockers)
+		require.Equal(t, r == a, check.Outage > 0)
+		require.Empty(t, r.upgradeLeftovers())
+	}
+
+	a.must(a.PrepareUpgrade(ctx, "attempt-1", target))
+	a.stopLikeGuard()
+	_, err := a.UpgradePrimary(ctx, "attempt-1")
+	require.NoError(t, err)
+	a.reopen()
+	require.Equal(t, postgres.DataUnknown, a.Observe(ctx).Data)
+	require.ErrorIs(t, a.Clone(ctx, b.source(), nil), postgres.ErrDataDir)
+	a.must(a.RollBackUpgrade(ctx))
+	require.True(t, a.Observe(ctx).Control.SignalStandby)
+	require.Empty(t, a.upgradeLeftovers())
+	require.Len(t, namesIn(t, spaceA), 1)
+	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
+	a.sql("UPDATE public.loaded SET fill = 'after the rollback' WHERE n < 100")
+	b.waitRows(a)
+	want := a.upgradeDigest()
+
+	a.must(a.PrepareUpgrade(ctx, upgradeID, target))
+	b.must(b.PrepareUpgrade(ctx, upgradeID, target))
+	a.stopLikeGuard()
+	result, err := a.UpgradePrimary(ctx, upgradeID)
+	require.NoError(t, err)
+	require.NotEqual(t, oldID, result.SystemID)
+	a.must(a.CommitUpgrade(ctx, upgradeID))
+	require.ErrorIs(t, a.RollBackUpgrade(ctx), postgres.ErrUpgradeCommitted)
+	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
+	require.Equal(t, want, a.upgradeDigest())
+	require.Equal(t, "7MB", a.sql("SHOW work_mem"))
+	require.Equal(t, "1000", a.sql("SELECT count(*) FROM public.transient"))
+	a.sql("INSERT INTO public.spaced (toasted) VALUES ('before the standby is relinked')")
+
+	b.until("the shutdown checkpoint is replayed", func(st postgres.Status) bool { return st.Replayed > result.Checkpoint.LSN })
+	oldFile, err := os.Stat(b.dir.Join(b.sql("SELECT pg_relation_filepath('public.loaded')")))
+	require.NoError(t, err)
+	b.stopLikeGuard()
+	stream := a.upgradeStream()
+	require.Error(t, b.RelinkStandby(ctx, upgradeID, bytes.NewReader(stream[:len(stream)-1])))
+	require.Equal(t, postgres.UpgradePrepared, b.upgradePhase())
+	b.must(b.RelinkStandby(ctx, upgradeID, bytes.NewReader(stream)))
+	b.must(b.CommitUpgrade(ctx, upgradeID))
+	b.reopen()
+	control := b.Observe(ctx).Control
+	require.Equal(t, postgres.ControlShutDownInRecovery, control.State)
+	require.Equal(t, result.SystemID, control.SystemID)
+	b.streamsFrom(a)
+	newFile, err := os.Stat(b.dir.Join(b.sql("SELECT pg_relation_filepath('public.loaded')")))
+	require.NoError(t, err)
+	require.True(t, os.SameFile(oldFile, newFile))
+
+	warnings, err := a.FinishUpgrade(ctx)
+	require.NoError(t, err)
+	require.Empty(t, warnings)
+	require.Equal(t, "2", a.sql("SELECT count(*) FROM pg_stats WHERE tablename = 'loaded'"))
+	require.Equal(t, "0", a.sql("SELECT count(*) FROM pg_available_extensions WHERE installed_version <> default_version"))
+	for r, dirs := range map[*rig][2]string{a: {walA, spaceA}, b: {walB, spaceB}} {
+		require.Len(t, namesIn(t, dirs[1]), 1, "pg_rewind would write through the old links")
+		r.must(r.RemoveOldVersion(ctx))
+		require.Equal(t, postgres.UpgradeNone, r.upgradePhase())
+		require.Empty(t, r.upgradeLeftovers())
+		require.True(t, fsutil.SameFile(r.dir.Join("pg_wal"), dirs[0]))
+		require.Equal(t, []string{"wal"}, namesIn(t, filepath.Dir(dirs[0])))
+	}
+	a.reopen()
+	require.Equal(t, target.Major, a.programs.Major())
+
+	a.sql("UPDATE public.loaded SET fill = 'on the new version' WHERE n % 100 = 0")
+	b.waitRows(a)
+	want = a.upgradeDigest()
+	a.proc.Kill()
+	b.must(b.Promote(ctx))
+	require.Equal(t, want, b.upgradeDigest())
+	require.Equal(t, "0", b.sql("SELECT count(*) FROM public.transient"))
+	b.sqlIn("postgres", "INSERT INTO transient VALUES (1); INSERT INTO spaced (toasted) VALUES ('after the failover')")
+	b.amcheck()
+}
+
+func (r *rig) logicalWAL() postgres.Settings {
+	s := r.settings()
+	s.Parameters["wal_level"] = "logical"
+	return s
+}
+
+func newLogicalPrimary(t *testing.T, major string) *rig {
+	t.Helper()
+	r := newRig(t, major, nil)
+	r.must(r.Initdb(t.Context(), nil))
+	r.start(postgres.RolePrimary, r.logicalWAL(), postgres.Upstream{})
+	r.must(r.PrepareCluster(t.Context()))
+	return r
+}
+
+// testUpgradeLogicalReplication upgrades a server that subscribes to another, publishes to it, and has an idle slot.
+// The tables have no keys, so a change that is applied twice shows.
+func testUpgradeLogicalReplication(t *testing.T, from string, target postgres.UpgradeTarget) {
+	ctx := t.Context()
+	a, peer := newLogicalPrimary(t, from), newLogicalPrimary(t, from)
+	for _, r := range []*rig{a, peer} {
+		r.sqlIn("postgres", `CREATE TABLE inbound (n int); CREATE TABLE outbound (n int);
+			CREATE PUBLICATION inbound FOR TABLE inbound; CREATE PUBLICATION outbound FOR TABLE outbound`)
+	}
+	for _, s := range []struct {
+		table                 string
+		subscriber, publisher *rig
+	}{{"inbound", a, peer}, {"outbound", peer, a}} {
+		s.subscriber.sql(fmt.Sprintf("CREATE SUBSCRIPTION %[1]s CONNECTION 'host=127.0.0.1 port=%d dbname=postgres user=admin "+
+			"password=canary-4711' PUBLICATION %[1]s", s.table, s.publisher.port))
+		s.subscriber.eventually("the table is synchronized", func() bool {
+			return s.subscriber.sql("SELECT srsubstate FROM pg_subscription_rel") == "r"
+		})
+	}
+	awaitRows := func(n int) {
+		for table, r := range map[string]*rig{"inbound": a, "outbound": peer} {
+			r.eventually("the last row of "+table+" arrives", func() bool {
+				return r.sql("SELECT max(n) FROM public."+table) == strconv.Itoa(n)
+			})
+			require.Equal(t, strconv.Itoa(n), r.sql("SELECT count(*) FROM public."+table), table)
+		}
+	}
+	peer.sql("INSERT INTO public.inbound SELECT generate_series(1, 100)")
+	a.sql("INSERT INTO public.outbound SELECT generate_series(1, 100)")
+	awaitRows(100)
+	a.sql("SELECT pg_create_logical_replication_slot('idle', 'test_decoding')")
+	a.sql("ANALYZE") // pg_upgrade alone refuses the idle slot after this
+
+	a.must(a.PrepareUpgrade(ctx, upgradeID, target))
+	draining, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	a.must(a.DrainSlots(draining))
+	a.stopLikeGuard()
+	for n := 101; n <= 110; n++ { // an apply worker in one of pg_upgrade's servers would consume and lose these
+		peer.sql(fmt.Sprintf("INSERT INTO public.inbound VALUES (%d)", n))
+	}
+	a.commitAndStart(a.logicalWAL())
+	a.sql("INSERT INTO public.outbound SELECT generate_series(101, 111)")
+	peer.sql("INSERT INTO public.inbound VALUES (111)")
+	awaitRows(111)
+	require.Equal(t, "11", a.sql("SELECT count(*) FROM pg_logical_slot_get_changes('idle', NULL, NULL) WHERE data LIKE '%outbound%'"))
+}
+
+// testUpgradeRefusesPendingChanges checks that a consumer that is away during the upgrade loses nothing.
+func testUpgradeRefusesPendingChanges(t *testing.T, from string, target postgres.UpgradeTarget) {
+	ctx := t.Context()
+	a := newLogicalPrimary(t, from)
+	a.sql("CREATE TABLE public.t (n int)")
+	a.sql("SELECT pg_create_logical_replication_slot('away', 'test_decoding')")
+	a.sql("ANALYZE")
+	a.sql("INSERT INTO public.t VALUES (1)")
+	check, err := a.CheckUpgrade(ctx, target)
+	require.NoError(t, err)
+	require.Empty(t, check.Blockers)
+	require.Len(t, check.Warnings, 1)
+	a.must(a.PrepareUpgrade(ctx, upgradeID, target))
+	a.must(a.DrainSlots(ctx))
+	a.stopLikeGuard()
+	_, err = a.UpgradePrimary(ctx, upgradeID)
+	require.ErrorContains(t, err, "logical slot away: its consumer has not confirmed")
+	a.must(a.RollBackUpgrade(ctx))
+	a.start(postgres.RolePrimary, a.logicalWAL(), postgres.Upstream{})
+	require.Equal(t, "1", a.sql("SELECT count(*) FROM pg_logical_slot_get_changes('away', NULL, NULL) WHERE data LIKE '%INSERT%'"))
+}
+
+// testUpgradeOutcomeIsPredicted checks that the preflight check agrees with the real run. Between some minor releases
+// of these versions, pg_upgrade passes its own checks and then fails to restore the schema.
+func testUpgradeOutcomeIsPredicted(t *testing.T, from string, target postgres.UpgradeTarget) {
+	ctx := t.Context()
+	a := newRig(t, from, nil).primary()
+	a.sql("CREATE TABLE public.t AS SELECT 1 AS n")
+	check, err := a.CheckUpgrade(ctx, target)
+	require.NoError(t, err)
+	a.must(a.PrepareUpgrade(ctx, upgradeID, target))
+	a.stopLikeGuard()
+	_, err = a.UpgradePrimary(ctx, upgradeID)
+	t.Logf("blockers: %q; result: %v", check.Blockers, err)
+	require.Equal(t, len(check.Blockers) > 0, err != nil)
+	a.must(a.RollBackUpgrade(ctx))
+	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
+	require.Equal(t, "1", a.sql("SELECT n FROM public.t"))
+}
+
+func testUpgradeBlockers(t *testing.T, from string, target postgres.UpgradeTarget) {
+	a := newRig(t, from, nil).primary()
+	s := a.settings()
+	s.Parameters["max_prepared_transactions"] = "2"
+	a.restart(s)
+	blockers := func(target postgres.UpgradeTarget) string {
+		check, err := a.CheckUpgrade(t.Context(), target)
+		require.NoError(t, err)
+		require.Empty(t, a.upgradeLeftovers())
+		t.Log(check.Blockers)
+		return strings.Join(check.Blockers, "\n")
+	}
+	require.Contains(t, blockers(postgres.UpgradeTarget{Major: a.programs.Major()}), "already runs")
+	require.Contains(t, blockers(postgres.UpgradeTarget{Major: target.Major, BinDir: a.cfg.BinDir}), "contains PostgreSQL "+from)
+	for _, c := range []struct{ cause, remedy, want string }{
+		{"CREATE DATABASE closed ALLOW_CONNECTIONS false", "DROP DATABASE closed", "database closed"},
+		{"ALTER SYSTEM SET old_snapshot_threshold = 60", "ALTER SYSTEM RESET ALL", "old_snapshot_threshold"},
+		{"CREATE EXTENSION adminpack", "DROP EXTENSION adminpack", "extension adminpack"},
+		{"CREATE TABLE unsupported (f regproc)", "DROP TABLE unsupported", "public.unsupported"},
+		{"BEGIN; PREPARE TRANSACTION 'forgotten'", "ROLLBACK PREPARED 'forgotten'", "'forgotten'"},
+	} {
+		a.sqlIn("postgres", c.cause)
+		a.eventually("no prepared transaction is recent", func() bool {
+			return a.sql("SELECT count(*) FROM pg_prepared_xacts WHERE prepared >= now() - interval '1 second'") == "0"
+		})
+		require.Contains(t, blockers(target), c.want)
+		a.sqlIn("postgres", c.remedy)
+	}
+}
+
+// testUpgradeInterrupted kills pg_upgrade at several points, as the death of the agent does, and rolls back in a new
+// agent. pg_upgrade's servers survive such a kill.
+func testUpgradeInterrupted(t *testing.T, from string, target postgres.UpgradeTarget) {
+	a := newRig(t, from, nil).primary()
+	a.sql("CREATE TABLE public.t AS SELECT generate_series(1, 1000) AS n")
+	old, staged := a.cfg.DataDir+".pg"+from, a.cfg.DataDir+".upgrade/new"
+	for _, sign := range []string{old, old + "/postmaster.pid", staged + "/postmaster.pid", old + "/global/pg_control.old"} {
+		a.must(a.PrepareUpgrade(t.Context(), upgradeID, target))
+		a.stopLikeGuard()
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() {
+			for !fsutil.Exists(sign) && op.Sleep(ctx, time.Millisecond) == nil {
+			}
+			cancel()
+		}()
+		_, err := a.UpgradePrimary(ctx, upgradeID)
+		cancel()
+		t.Logf("after %s: %v", sign, err)
+		a.reopen()
+		if err != nil {
+			_, err = a.UpgradePrimary(t.Context(), upgradeID)
+			require.Error(t, err)
+			require.Error(t, a.CommitUpgrade(t.Context(), upgradeID))
+		}
+		a.must(a.RollBackUpgrade(t.Context()))
+		require.Empty(t, a.upgradeLeftovers())
+		a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
+		require.Equal(t, "1000", a.sql("SELECT count(*) FROM public.t"))
+	}
+	a.upgradeAlone(target, a.settings())
+	require.Equal(t, "1000", a.sql("SELECT count(*) FROM public.t"))
+}
+
+// testUpgradeStandbyBehind checks that a standby that has missed a commit is not relinked, and can be cloned instead.
+func testUpgradeStandbyBehind(t *testing.T, from string, target postgres.UpgradeTarget) {
+	ctx := t.Context()
+	a := newRig(t, from, nil).primary()
+	spaceA, spaceB := t.TempDir(), filepath.Join(t.TempDir(), "space")
+	a.sql("CREATE TABLESPACE space LOCATION '" + spaceA + "'")
+	a.sql("CREATE TABLE public.t (n int) TABLESPACE space")
+	b := newRig(t, from, func(c *Config) { c.BasebackupOptions = []string{"tablespace-mapping=" + spaceA + "=" + spaceB} }).follow(a)
+	b.must(b.PrepareUpgrade(ctx, upgradeID, target))
+	b.stopLikeGuard()
+	a.sql("INSERT INTO public.t VALUES (1)")
+	a.upgradeAlone(target, a.settings())
+	require.ErrorIs(t, b.RelinkStandby(ctx, upgradeID, bytes.NewReader(a.upgradeStream())), postgres.ErrNotAtCheckpoint)
+
+	b.must(b.UpgradeByClone(ctx, upgradeID, target))
+	b.reopen()
+	require.Equal(t, postgres.DataInterrupted, b.Observe(ctx).Data)
+	b.follow(a)
+	require.Equal(t, "1", b.sql("SELECT count(*) FROM public.t"))
+	b.must(b.RemoveOldVersion(ctx))
+	require.FileExists(t, b.cfg.DataDir+".old/PG_VERSION")
+}
+
+// testUpgradeWithBackRest checks archiving after a rollback, and a backup and restore after the upgrade. A release of
+// pgBackRest that predates the new version must cause a warning instead.
+func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarget) {
+	ctx := t.Context()
+	a, repo := archived(t)
+	settings := repo.settings(a.settings())
+	a.must(a.PrepareUpgrade(ctx, "attempt-1", target))
+	a.stopLikeGuard()
+	_, err := a.UpgradePrimary(ctx, "attempt-1")
+	require.NoError(t, err)
+	a.must(a.RollBackUpgrade(ctx))
+	a.start(postgres.RolePrimary, settings, postgres.Upstream{})
+	a.sql("INSERT INTO public.t VALUES ('after the rollback')")
+	a.archives()
+	repo.run("verify")
+
+	a.upgradeAlone(target, settings)
+	warnings, err := a.FinishUpgrade(ctx)
+	require.NoError(t, err)
+	version, err := exec.Command("pgbackrest", "version").Output()
+	require.NoError(t, err)
+	if string(version) < "pgBackRest 2.53" {
+		require.Len(t, warnings, 1)
+		require.Contains(t, warnings[0], "stanza-upgrade")
+		return
+	}
+	require.Empty(t, warnings)
+	repo.run("backup", "--type=full")
+	a.sql("INSERT INTO public.t VALUES ('after the backup')")
+	a.archives()
+	b := newRig(t, strconv.Itoa(target.Major), func(c *Config) {
+		c.Scope = "other"
+		c.Bootstrap = postgres.Method{Name: "pgbackrest", Section: repo.section()}
+	}).primary()
+	require.Equal(t, "20002", b.sql("SELECT count(*) FROM public.t"))
+}
