@@ -64,7 +64,8 @@ prove: ## run the simulation, then the single-writer, durability and settings te
 	export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose; $(PROVE_CMD)
 ifeq ($(PROVE),full)
 	@.ci/deps all
-	@eval "$$(.ci/env)"; export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose PGREGENT_REQUIRE=1; $(PROVE_REAL)
+	@eval "$$(.ci/env)"; export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose PGREGENT_REQUIRE=1; $(PROVE_REAL) && \
+		.ci/gotest -timeout 30m -run '^TestUpgrade$$' ./postgres/local
 endif
 
 ifneq ($(wildcard test/bench/*.go),)

@@ -27,7 +27,7 @@ import (
 // may run concurrently with the other methods of the Controller.
 type Upgrader interface {
 	// CheckUpgrade runs the preflight checks on a running primary or standby, and leaves nothing behind. On a primary
-	// it also upgrades a scratch cluster that has the same schema, which takes about three times as long as the outage.
+	// it also upgrades a scratch cluster that has the same schema, which takes a few times as long as the outage.
 	// Reasons against the upgrade are reported in UpgradeCheck.Blockers. An error means that the checks could not run.
 	CheckUpgrade(ctx context.Context, target UpgradeTarget) (UpgradeCheck, error)
 
@@ -51,8 +51,9 @@ type Upgrader interface {
 	UpgradePrimary(ctx context.Context, id string) (UpgradeResult, error)
 
 	// OpenUpgradeStream returns the input of RelinkStandby. It is available on the member that ran UpgradePrimary, from
-	// UpgradeLinked until RollBackUpgrade or RemoveOldVersion, also while the new version runs. The stream contains the
-	// system catalogs, including password hashes. It is safe for concurrent use.
+	// UpgradeLinked until RollBackUpgrade or RemoveOldVersion, also while the new version runs. Otherwise the error
+	// matches fs.ErrNotExist. The stream contains the system catalogs, including password hashes. It is safe for
+	// concurrent use.
 	OpenUpgradeStream(ctx context.Context, id string) (io.ReadCloser, error)
 
 	// RelinkStandby builds the new data directory of a stopped standby that was prepared for id, from the primary's

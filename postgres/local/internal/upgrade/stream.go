@@ -197,7 +197,7 @@ func (u *Upgrader) OpenStream(id string) (_ io.ReadCloser, err error) {
 	defer op.WrapError(&err, "open upgrade stream")
 	record, err := u.attempt(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
 	}
 	file, err := os.Open(layoutOf(record).streamFile())
 	if err != nil {
