@@ -24,6 +24,7 @@ type cluster struct {
 	timings   haTimings
 	data      dataSet
 	dir       string
+	pgBinDir  string    // the programs that a script uses
 	etcd      *lab.Etcd // nil for plain PostgreSQL
 	nodes     []*node
 	writer    *writer
@@ -37,7 +38,7 @@ func (b *bench) newCluster(who contender, t haTimings, data dataSet) (*cluster, 
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{b: b, contender: who, timings: t, data: data, dir: dir}
+	c := &cluster{b: b, contender: who, timings: t, data: data, dir: dir, pgBinDir: b.pgBinDir}
 	config := lab.Config{
 		Scope: scope, PGBinDir: b.pgBinDir, TTL: t.ttl, LoopWait: t.loopWait, RetryTimeout: t.retryTimeout,
 		Parameters: c.settings(), Command: who.commandLine,

@@ -100,6 +100,9 @@ func targets() []target {
 			relativeTo: []reference{{"rejoin", plain}, {"new-replica", plain}}},
 		ratio("new-replica", untilStreaming, 1.1, plain),
 		ratio("new-replica", bytesWritten, 1.1, plain),
+		{scenario: "upgrade", figure: writeOutage, limit: 1.3, relativeTo: []reference{{"upgrade-single", plain}}},
+		{scenario: "upgrade", figure: writeOutage, limit: 0.5, relativeTo: []reference{{"upgrade-rsync", plain}}},
+		{scenario: "upgrade", figure: predictionError, limit: 50},
 	}
 	for _, s := range []string{"idle-quorum", "idle-async"} {
 		all = append(all, ratio(s, idleCPU, 1, patroni), ratio(s, idleQueries, 1, patroni), ratio(s, idleMemory, 0.5, patroni))

@@ -26,6 +26,7 @@ import (
 // options holds the command-line flags.
 type options struct {
 	binDir, pgBinDir, dir, jsonFile, comparisonFile   string
+	upgradeBinDir                                     string
 	otherDaemons                                      []contender
 	selected, slow                                    *regexp.Regexp // nil if the flag is absent
 	repetitions, slowRepetitions, loadSessions, scale int
@@ -47,6 +48,8 @@ func parseFlags() (o options) {
 	flag.StringVar(&o.binDir, "bin", "bin", "`directory` that contains pgregent and pgregent-guard")
 	flag.StringVar(&o.pgBinDir, "pg", os.Getenv("PGREGENT_PG18"),
 		"PostgreSQL's bin `directory`; if empty, the newest in /usr/lib/postgresql")
+	flag.StringVar(&o.upgradeBinDir, "upgrade-to", "", "bin `directory` of a later major version than -pg; enables the "+
+		"upgrade scenarios")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "`directory` for the data; its disk affects the results")
 	flag.BoolVar(&o.empty, "empty", false, "measure one daemon with an empty database instead of the production shape")
 	flag.IntVar(&o.scale, "scale", 100, "pgbench scale `factor`; each unit is 15 MB of data, 20 MB of shared_buffers and 13 MB of WAL")

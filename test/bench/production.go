@@ -15,10 +15,12 @@ type productionScenario struct {
 	name         string
 	asynchronous bool // otherwise quorum commit
 	only         func(contender) bool
+	// needsUpgradeTarget omits the scenario unless -upgrade-to is given.
+	needsUpgradeTarget bool
 	// measure runs one repetition on the contender's cluster, which is healthy and has no writer.
 	measure func(ctx context.Context, r *repetition) error
-	// measureTogether is for scenarios that mostly wait. It runs all repetitions of all contenders at the same time, on
-	// clusters of their own with a small database.
+	// measureTogether runs all repetitions of all contenders, on clusters of their own. Scenarios that mostly wait run
+	// them at the same time, with a small database.
 	measureTogether func(ctx context.Context, p *production, s productionScenario, all []contender)
 }
 
@@ -28,7 +30,7 @@ func productionScenarios() []productionScenario {
 	return []productionScenario{
 		{name: "warm-switchover", measure: measureWarmSwitchover},
 		{name: "warm-failover", measure: measureWarmFailover},
-		{name: "warming-cost", measure: measureWarmingCost, only: func(c contender) bool { return c.Name == thisBuild }},
+		{name: "warming-cost", measure: measureWarmingCost, only: isThisBuild},
 		{name: "new-replica", measure: measureNewReplica},
 		{name: "switchover-dirty", measure: measureDirtySwitchover},
 		{name: "rejoin", measure: measureDivergedRejoin},
@@ -37,12 +39,17 @@ func productionScenarios() []productionScenario {
 		{name: "crash-idle", measure: measureCrash(0)},
 		{name: "crash-3x", measure: measureCrash(3)},
 		{name: "switchover-stalled", measureTogether: measureStalledSwitchovers},
+		{name: "upgrade", measureTogether: measureUpgrades(measureUpgrade), only: isThisBuild, needsUpgradeTarget: true},
+		{name: "upgrade-single", measureTogether: measureUpgrades(measureSingleUpgrade), only: isPlain, needsUpgradeTarget: true},
+		{name: "upgrade-rsync", measureTogether: measureUpgrades(measureRsyncUpgrade), only: isPlain, needsUpgradeTarget: true},
 		{name: "idle-quorum", measureTogether: measureIdleClusters, only: isDaemon},
 		{name: "idle-async", measureTogether: measureIdleClusters, only: isDaemon, asynchronous: true},
 	}
 }
 
-func isDaemon(c contender) bool { return c.Name != plain }
+func isDaemon(c contender) bool    { return c.Name != plain }
+func isPlain(c contender) bool     { return c.Name == plain }
+func isThisBuild(c contender) bool { return c.Name == thisBuild }
 
 func (s productionScenario) appliesTo(who contender) bool { return s.only == nil || s.only(who) }
 
@@ -82,7 +89,7 @@ func (b *bench) runProductionShape(ctx context.Context) error {
 // repetitionsOf returns how often a contender runs a scenario, which may be never.
 func (p *production) repetitionsOf(s productionScenario, who contender) int {
 	switch name := s.name + "/" + who.Name; {
-	case !s.appliesTo(who) || !p.isSelected(name):
+	case !s.appliesTo(who) || !p.isSelected(name) || s.needsUpgradeTarget && p.upgradeBinDir == "":
 		return 0
 	case p.slow != nil && p.slow.MatchString(name):
 		return p.slowRepetitions

@@ -52,7 +52,7 @@ func (s script) startNode(ctx context.Context, n *node) error {
 }
 
 func (s script) startServer(n *node, options ...string) (err error) {
-	n.Program, err = lab.Start(n.LogFile(), n.DataDir, filepath.Join(s.b.pgBinDir, "postgres"),
+	n.Program, err = lab.Start(n.LogFile(), n.DataDir, filepath.Join(s.pgBinDir, "postgres"),
 		append([]string{"-D", n.DataDir, "-p", fmt.Sprint(n.PGPort)}, options...)...)
 	return err
 }
@@ -163,10 +163,16 @@ func appendTo(file, text string) error {
 
 // runPGProgram runs a PostgreSQL program.
 func (c *cluster) runPGProgram(ctx context.Context, name string, args ...string) error {
-	cmd := exec.CommandContext(ctx, filepath.Join(c.b.pgBinDir, name), args...)
+	return c.runProgram(ctx, filepath.Join(c.pgBinDir, name), args...)
+}
+
+// runProgram runs a program in the cluster's directory.
+func (c *cluster) runProgram(ctx context.Context, program string, args ...string) error {
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir = c.dir
 	cmd.WaitDelay = time.Second // a child of a canceled program may keep the pipe open
 	if output, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", name, err, output[max(0, len(output)-1000):])
+		return fmt.Errorf("%s: %w: %s", filepath.Base(program), err, output[max(0, len(output)-1000):])
 	}
 	return nil
 }

@@ -44,7 +44,9 @@ func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (re
 	}
 	l := layoutOf(record)
 	result.Blockers = slices.Concat(checkLayout(l), checkSpace(l, p, inv))
-	if !p.InRecovery {
+	if p.InRecovery {
+		result.Warnings = checkStandbySlots(inv)
+	} else {
 		blockers, warnings, err := u.checkPrimary(ctx, p, inv)
 		if err != nil {
 			return result, err
@@ -114,6 +116,17 @@ func checkSpace(l layout, p plan, inv inventory) (blockers []string) {
 			filepath.Dir(l.data), free>>20)}
 	}
 	return nil
+}
+
+// checkStandbySlots returns a warning for each logical slot from which a consumer decodes on a standby.
+func checkStandbySlots(inv inventory) (warnings []string) {
+	for _, slot := range inv.slots {
+		if slot.Active && !slot.Synced {
+			warnings = append(warnings, fmt.Sprintf("logical slot %s is in use on a standby, whose slots are not carried over: "+
+				"move its consumer to the primary", slot.Name))
+		}
+	}
+	return warnings
 }
 
 // checkPrimary checks the state of a primary that its schema does not show.

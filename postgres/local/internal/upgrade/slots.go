@@ -24,7 +24,7 @@ type logicalSlot struct {
 	Plugin    string `json:"plugin"`
 	TwoPhase  bool   `json:"two_phase"`
 	Active    bool   `json:"active"`
-	Confirmed string `json:"confirmed_flush_lsn"`
+	Synced    bool   `json:"synced"` // from version 17
 	WALStatus string `json:"wal_status"`
 }
 
