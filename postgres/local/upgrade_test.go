@@ -28,7 +28,7 @@ import (
 // upgradeID is the attempt that the tests complete.
 const upgradeID = "attempt-2"
 
-// TestUpgrade upgrades real servers. All but the first two cases take minutes together, and run only with PROVE=full.
+// TestUpgrade upgrades real servers. The long cases take minutes together, and run only with PROVE=full.
 func TestUpgrade(t *testing.T) {
 	cases := []struct {
 		name     string
@@ -37,7 +37,7 @@ func TestUpgrade(t *testing.T) {
 		run      func(t *testing.T, from string, target postgres.UpgradeTarget)
 	}{
 		{"cluster", "15", "17", false, testUpgradeCluster},
-		{"logical", "15", "17", false, testUpgradeLogicalReplication},
+		{"logical", "15", "17", true, testUpgradeLogicalReplication},
 		{"cluster", "15", "18", true, testUpgradeCluster},
 		{"cluster", "18", "19", true, testUpgradeCluster},
 		{"logical", "18", "19", true, testUpgradeLogicalReplication},
