@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -40,7 +41,8 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 	began := time.Now()
 	err = s.withServer(ctx, l.newCluster(), func(connector) error { return nil }, "-c", "hba_file="+inv.HBAFile)
 	if err != nil {
-		return 0, []string{fmt.Sprintf("the configuration must suit both versions: %v", err)}, nil
+		why := strings.ReplaceAll(err.Error(), s.dir+"/", "a copy of ")
+		return 0, []string{why + ": change the configuration so that it suits both versions"}, nil
 	}
 	restart := time.Since(began)
 	err = s.withServer(ctx, l.newCluster(), func(connect connector) error {

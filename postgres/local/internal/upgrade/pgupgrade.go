@@ -42,6 +42,9 @@ func (s *sandbox) runPgUpgrade(ctx context.Context, l layout, old cluster) error
 // password.
 var logErrorPattern = regexp.MustCompile(`\b(?:ERROR|FATAL|PANIC): .*`)
 
+// boilerplatePattern matches the parts of pg_upgrade's output that only refer to its files.
+var boilerplatePattern = regexp.MustCompile(`(Consult the last few lines|A list of .* is in the file|Failure, exiting).*`)
+
 // explainFailure summarizes why pg_upgrade failed. It prints the reason on its standard output and refers to files in the
 // new data directory for details, which are about to be deleted.
 func explainFailure(stdout, newDir string) string {
@@ -52,7 +55,7 @@ func explainFailure(stdout, newDir string) string {
 			start = i + 1
 		}
 	}
-	details := []string{strings.Join(lines[start:], " ")}
+	details := []string{boilerplatePattern.ReplaceAllString(strings.Join(lines[start:], " "), "")}
 	output := filepath.Join(fsutil.GlobEscape(newDir), "pg_upgrade_output.d", "*")
 	reports, _ := filepath.Glob(filepath.Join(output, "*.txt"))
 	for _, path := range reports {

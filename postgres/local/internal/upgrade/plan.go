@@ -79,8 +79,8 @@ func loadPlan(path string) (plan, error) {
 	return p, err
 }
 
-// initdb creates a cluster that pg_upgrade accepts as the counterpart of the old one. It has no configuration files,
-// and is not synced to disk.
+// initdb creates a cluster that pg_upgrade accepts as the counterpart of the old one. It is not synced to disk.
+// initdb's configuration files are removed, so that they can never stand in for the member's own.
 func (u *Upgrader) initdb(ctx context.Context, p plan, c cluster) error {
 	args := []string{"--pgdata=" + c.dataDir, "--username=" + p.InstallUser, "--encoding=" + p.Encoding,
 		"--lc-collate=" + p.Collate, "--lc-ctype=" + p.CType, "--wal-segsize=" + strconv.FormatUint(p.SegmentSize>>20, 10),
@@ -96,7 +96,7 @@ func (u *Upgrader) initdb(ctx context.Context, p plan, c cluster) error {
 	if _, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "initdb"), Args: args}); err != nil {
 		return err
 	}
-	for _, name := range []string{"postgresql.conf", "postgresql.auto.conf", "pg_hba.conf", "pg_ident.conf"} {
+	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf"} {
 		if err := os.Remove(filepath.Join(c.dataDir, name)); err != nil {
 			return err
 		}
