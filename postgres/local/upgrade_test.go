@@ -5,8 +5,11 @@ package local
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -44,6 +47,7 @@ func TestUpgrade(t *testing.T) {
 		{"prediction", "17", "18", true, testUpgradeOutcomeIsPredicted},
 		{"prediction", "17", "19", true, testUpgradeOutcomeIsPredicted},
 		{"blockers", "15", "17", true, testUpgradeBlockers},
+		{"unusual", "15", "18", true, testUpgradeUnusualCluster},
 		{"interrupted", "15", "17", true, testUpgradeInterrupted},
 		{"pending-changes", "15", "17", true, testUpgradeRefusesPendingChanges},
 		{"pending-changes", "18", "19", true, testUpgradeRefusesPendingChanges},
@@ -301,6 +305,9 @@ func testUpgradeLogicalReplication(t *testing.T, from string, target postgres.Up
 	a.sql("SELECT pg_create_logical_replication_slot('idle', 'test_decoding')")
 	a.sql("ANALYZE") // pg_upgrade alone refuses the idle slot after this
 
+	check, err := a.CheckUpgrade(ctx, target)
+	require.NoError(t, err)
+	require.Empty(t, check.Blockers)
 	a.must(a.PrepareUpgrade(ctx, upgradeID, target))
 	draining, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -360,7 +367,8 @@ func testUpgradeBlockers(t *testing.T, from string, target postgres.UpgradeTarge
 	a := newRig(t, from, nil).primary()
 	s := a.settings()
 	s.Parameters["max_prepared_transactions"] = "2"
-	a.restart(s)
+	a.stopLikeGuard()
+	a.start(postgres.RolePrimary, s, postgres.Upstream{})
 	blockers := func(target postgres.UpgradeTarget) string {
 		check, err := a.CheckUpgrade(t.Context(), target)
 		require.NoError(t, err)
@@ -384,6 +392,53 @@ func testUpgradeBlockers(t *testing.T, from string, target postgres.UpgradeTarge
 		require.Contains(t, blockers(target), c.want)
 		a.sqlIn("postgres", c.remedy)
 	}
+}
+
+// testUpgradeUnusualCluster checks that neither the dry run nor the upgrade trips over a valid but unusual cluster.
+func testUpgradeUnusualCluster(t *testing.T, from string, target postgres.UpgradeTarget) {
+	ctx := t.Context()
+	a := newRig(t, from, func(c *Config) {
+		parent := t.TempDir()
+		c.ConfigDir = filepath.Join(parent, "config")
+		c.DataDir = filepath.Join(parent, "with space")
+		c.InitdbOptions = append(c.InitdbOptions, "allow-group-access", "wal-segsize=4", "data-checksums", "encoding=UTF8")
+	}).primary()
+	a.sql("CREATE ROLE agent SUPERUSER LOGIN PASSWORD 'canary-4711'") // not the bootstrap superuser
+	a.sql(`CREATE DATABASE "odd 'name'" TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de'`)
+	a.sqlIn("odd 'name'", `CREATE EXTENSION pg_stat_statements; CREATE EXTENSION postgres_fdw; CREATE EXTENSION hstore;
+		CREATE TABLE parted (n int PRIMARY KEY, h hstore) PARTITION BY RANGE (n); CREATE TABLE part PARTITION OF parted DEFAULT;
+		INSERT INTO parted VALUES (1, 'a=>b'); CREATE MATERIALIZED VIEW summary AS SELECT count(*) FROM parted;
+		CREATE STATISTICS extended ON n, (n + 1) FROM part; CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw;
+		ALTER DATABASE "odd 'name'" SET default_transaction_read_only = on; ALTER ROLE admin SET statement_timeout = '1h'`)
+	a.stopLikeGuard()
+	a.cfg.Superuser.Username = "agent"
+	moved := a.cfg.DataDir + " moved"
+	a.must(errors.Join(os.Rename(a.cfg.DataDir, moved), os.Symlink(moved, a.cfg.DataDir)))
+	a.reopen()
+	s := a.settings()
+	maps.Copy(s.Parameters, map[string]string{"shared_preload_libraries": "pg_stat_statements,pg_prewarm",
+		"track_commit_timestamp": "on", "max_connections": "150", "logging_collector": "on"})
+	a.start(postgres.RolePrimary, s, postgres.Upstream{})
+	b := newRig(t, from, nil).follow(a)
+
+	check, err := a.CheckUpgrade(ctx, target)
+	require.NoError(t, err)
+	require.Empty(t, check.Blockers)
+	b.must(b.PrepareUpgrade(ctx, upgradeID, target))
+	a.upgradeAlone(target, s)
+	warnings, err := a.FinishUpgrade(ctx)
+	require.NoError(t, err)
+	require.Empty(t, warnings)
+	require.True(t, fsutil.SameFile(moved, a.cfg.DataDir))
+	require.Equal(t, fs.FileMode(0o640), a.dir.FileMode())
+
+	checkpoint := a.Observe(ctx).Upgrade.Result.Checkpoint
+	b.until("the shutdown checkpoint is replayed", func(st postgres.Status) bool { return st.Replayed > checkpoint.LSN })
+	b.stopLikeGuard()
+	b.must(b.RelinkStandby(ctx, upgradeID, bytes.NewReader(a.upgradeStream())))
+	b.must(b.CommitUpgrade(ctx, upgradeID))
+	b.streamsFrom(a)
+	require.Equal(t, []string{"b"}, b.sqlIn("odd 'name'", "SELECT h -> 'a' FROM parted, summary, pg_stats_ext"))
 }
 
 // testUpgradeInterrupted kills pg_upgrade at several points, as the death of the agent does, and rolls back in a new

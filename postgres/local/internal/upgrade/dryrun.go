@@ -126,7 +126,8 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 		return err
 	}
 	return s.withServer(ctx, c, func(connector) error {
-		_, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Args: []string{
+		env := []string{"PGOPTIONS=-c default_transaction_read_only=off"} // the dump restores the settings of databases
+		_, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Env: env, Args: []string{
 			"--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=terse", "--output=" + os.DevNull,
 			"--host=" + s.dir, "--port=" + privatePort, "--username=" + s.plan.InstallUser, "--dbname=template1",
 			"--file=" + dumpFile,

@@ -65,7 +65,9 @@ func explainFailure(stdout, newDir string) string {
 	logs, _ := filepath.Glob(filepath.Join(output, "log", "*.log"))
 	for _, path := range logs {
 		content, _ := os.ReadFile(path)
-		if found := string(logErrorPattern.Find(content)); found != "" && !slices.Contains(details, found) {
+		found := string(logErrorPattern.Find(content))
+		fromShutdown := strings.Contains(found, "due to administrator command")
+		if found != "" && !fromShutdown && !slices.Contains(details, found) {
 			details = append(details, found)
 		}
 	}
