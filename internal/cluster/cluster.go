@@ -53,6 +53,7 @@ type Cluster struct {
 	Status     LeaderStatus
 	History    History
 	Failsafe   Failsafe
+	Upgrade    Upgrade
 	Members    []Member // sorted by name
 
 	RollingRestart RollingRestart
@@ -154,6 +155,8 @@ type Member struct {
 	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not
 	// set it.
 	Preparing string
+	// Upgrade is the member's part in a major upgrade. Patroni does not set it.
+	Upgrade MemberUpgrade
 	// Unreached maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
 	Unreached             map[string]string
 	Remote                RemoteStatus // the remote server that a standby leader follows; pgregent only

@@ -81,6 +81,9 @@ func decodeItem(it Item) func(*Cluster) {
 	case KeyHistory:
 		v := decodeHistory(k, it.Value)
 		return func(c *Cluster) { c.History = v }
+	case KeyUpgrade:
+		v := decodeUpgrade(k, it.Value)
+		return func(c *Cluster) { c.Upgrade = v }
 	case KeyFailsafe:
 		v := decodeFailsafe(k, it.Value)
 		return func(c *Cluster) { c.Failsafe = v }

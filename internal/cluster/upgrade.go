@@ -1,0 +1,136 @@
+package cluster
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// KeyUpgrade holds the latest major upgrade. Patroni ignores it.
+const KeyUpgrade = "upgrade"
+
+// UpgradeState is the progress of a major upgrade in the whole cluster.
+type UpgradeState string
+
+// An upgrade goes through the first four states in order. The write of UpgradeCommitted is its commit point.
+const (
+	UpgradePreflight UpgradeState = "preflight" // the members check and prepare while the primary serves
+	UpgradeCutover   UpgradeState = "cutover"   // the leader stops PostgreSQL and runs pg_upgrade
+	UpgradeCommitted UpgradeState = "committed" // the cluster is on the new version, and the members follow
+	UpgradeDone      UpgradeState = "done"
+
+	UpgradeChecked  UpgradeState = "checked"  // a dry run has passed
+	UpgradeFailed   UpgradeState = "failed"   // it failed or was canceled before the commit point
+	UpgradeReverted UpgradeState = "reverted" // an operator returned to the old version after the commit point
+)
+
+// Upgrade is the `upgrade` key. It is only written by compare-and-swap. It outlives the operation, because it tells a
+// member that was down what to do with its data directory.
+type Upgrade struct {
+	Key   `json:"-"`
+	ID    string       `json:"id"`
+	State UpgradeState `json:"state"`
+
+	// The request.
+	To     int    `json:"to"`                // major version
+	BinDir string `json:"bin_dir,omitempty"` // of that version; empty: each member looks for it
+	DryRun bool   `json:"dry_run,omitempty"`
+	Keep   string `json:"keep,omitempty"` // the standby that stays on the old version
+
+	// The cluster at the time of the request. Only Leader can commit the upgrade, and only in Epoch.
+	Leader      string   `json:"leader"`
+	Epoch       uint64   `json:"epoch"`
+	Members     []string `json:"members"`
+	OldSystemID string   `json:"old_system_id"`
+
+	// From UpgradeCommitted on.
+	NewSystemID string       `json:"new_system_id,omitempty"`
+	Checkpoint  wal.Position `json:"checkpoint,omitzero"` // the old primary's shutdown checkpoint
+
+	PredictedOutage time.Duration `json:"predicted_outage_ns,omitempty"`
+	Warnings        []string      `json:"warnings,omitempty"`
+	Errors          []string      `json:"errors,omitempty"` // why it failed
+
+	// Later requests.
+	Cleanup  bool   `json:"cleanup,omitempty"`   // the members are to remove the files of the old version
+	RevertTo string `json:"revert_to,omitempty"` // the member of the old version that is to become the leader
+}
+
+// Active reports whether the upgrade is in progress.
+func (u Upgrade) Active() bool { return u.Cancelable() || u.State == UpgradeCommitted }
+
+// Cancelable reports whether the upgrade is in progress and has not reached its commit point.
+func (u Upgrade) Cancelable() bool { return u.State == UpgradePreflight || u.State == UpgradeCutover }
+
+// Committed reports whether the upgrade has passed its commit point and was not reverted.
+func (u Upgrade) Committed() bool { return u.State == UpgradeCommitted || u.State == UpgradeDone }
+
+// Supersedes reports whether the data with the given system identifier is of the version that the cluster has left.
+func (u Upgrade) Supersedes(systemID string) bool {
+	return u.Committed() && systemID != "" && systemID == u.OldSystemID
+}
+
+// FormerSystemID returns the system identifier that the commit or the revert of u replaced with the given one, or "".
+func (u Upgrade) FormerSystemID(systemID string) string {
+	switch systemID {
+	case u.NewSystemID:
+		return u.OldSystemID
+	case u.OldSystemID:
+		return u.NewSystemID
+	}
+	return ""
+}
+
+// Keeps reports whether a member is to stay on the old version.
+func (u Upgrade) Keeps(member string) bool { return u.Keep == member && !u.Cleanup }
+
+// Fail returns u in the state UpgradeFailed.
+func (u Upgrade) Fail(why ...string) Upgrade {
+	u.State, u.Errors = UpgradeFailed, why
+	return u
+}
+
+// EncodeUpgrade returns the value of the `upgrade` key.
+func EncodeUpgrade(u Upgrade) []byte { return encodePatroniJSON(u) }
+
+func decodeUpgrade(k Key, value []byte) Upgrade {
+	var u Upgrade
+	if err := json.Unmarshal(value, &u); err != nil {
+		return Upgrade{Key: k.withParseError(KeyUpgrade, err)}
+	}
+	u.Key = k
+	return u
+}
+
+// MemberUpgradeState is the progress of a major upgrade on one member.
+type MemberUpgradeState string
+
+// Values of MemberUpgrade.State.
+const (
+	MemberChecking MemberUpgradeState = "checking"
+	MemberReady    MemberUpgradeState = "ready"
+	MemberBlocked  MemberUpgradeState = "blocked"
+	MemberOld      MemberUpgradeState = "old"      // the upgrade is committed, and the member has yet to follow
+	MemberKept     MemberUpgradeState = "kept"     // it stays on the old version
+	MemberUpgraded MemberUpgradeState = "upgraded" // it uses the new version, and still has the old files
+)
+
+// MemberUpgrade is a member's part in the upgrade with the given ID. It is zero if the member has none.
+type MemberUpgrade struct {
+	ID    string             `json:"id"`
+	State MemberUpgradeState `json:"state"`
+	// The remaining fields are the result of the preflight checks.
+	DataChecksums   bool          `json:"data_checksums,omitempty"`
+	Blockers        []string      `json:"blockers,omitempty"`
+	Warnings        []string      `json:"warnings,omitempty"`
+	PredictedOutage time.Duration `json:"predicted_outage_ns,omitempty"`
+}
+
+// decodeMemberUpgrade converts the decoded field of a member key. It returns the zero value if that is malformed.
+func decodeMemberUpgrade(field any) (u MemberUpgrade) {
+	if field == nil || json.Unmarshal(encodePatroniJSON(field), &u) != nil {
+		return MemberUpgrade{}
+	}
+	return u
+}
