@@ -26,7 +26,8 @@ const (
 // decision depends on the state of the cluster.
 func Decide(v View, c Config) Decision {
 	d := addRollingRestart(v, c, excludeOldVersion(v, decideByState(v, c)))
-	d = backOffAcquire(v, awaitNoHiddenLeader(v, addLeaseRenewal(v, c, refuseFailover(v, c, d))))
+	d = superviseUpgrade(v, c, refuseFailover(v, c, d))
+	d = backOffAcquire(v, awaitNoHiddenLeader(v, addLeaseRenewal(v, c, d)))
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
@@ -61,6 +62,9 @@ func decideByState(v View, c Config) Decision {
 	}
 	if v.Task.Kind != TaskNone {
 		return decideWhileTaskRuns(v)
+	}
+	if d, ok := decideUpgrade(v, c); ok {
+		return d
 	}
 	if v.Stopping {
 		return decideShutdown(v, c)

@@ -50,6 +50,7 @@ type (
 	//     The caller derives its ID from the new epoch.
 	//   - IfAbsent names the previous leader, whose WAL is given up because that member is gone. The transaction
 	//     succeeds only while it has no member key.
+	//   - RevertUpgrade returns the cluster to the system identifier from before its major upgrade.
 	Acquire struct {
 		Bootstrap     bool
 		NewSystem     bool
@@ -57,6 +58,7 @@ type (
 		Why           string
 		Announce      cluster.Promotion
 		IfAbsent      string
+		RevertUpgrade bool
 	}
 	// Renew renews the lease, and writes the leader key again if it is absent. The caller maintains the lease metadata,
 	// which records the primary's promotion. Announce, if it has an ID, is recorded before that promotion happens.
@@ -228,6 +230,9 @@ func (a Acquire) String() string {
 	s := "acquire lease"
 	if a.Bootstrap {
 		s += " (bootstrap)"
+	}
+	if a.RevertUpgrade {
+		s += " (revert upgrade)"
 	}
 	if a.ClearFailover {
 		s += " (clear failover request)"

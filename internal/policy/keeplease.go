@@ -52,7 +52,7 @@ func shouldSkipRenewal(v View, c Config, d Decision) bool {
 	}
 	return slices.ContainsFunc(d.Actions, func(a Action) bool {
 		switch a.(type) {
-		case Release, Fence, Renew:
+		case Release, Fence, Renew, CommitUpgrade:
 			return true
 		}
 		return false

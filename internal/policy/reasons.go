@@ -46,6 +46,8 @@ const (
 	ReasonReinit            Reason = "reinitialize"
 	ReasonParameters        Reason = "parameters"
 	ReasonSlots             Reason = "slots"
+	ReasonUpgrading         Reason = "upgrading"
+	ReasonOldVersion        Reason = "old-version"
 	ReasonNoLeader          Reason = "no-leader"
 	ReasonWaitLease         Reason = "wait-lease"
 	ReasonWaitTarget        Reason = "wait-target"
@@ -158,6 +160,10 @@ func ReasonExplanations() []ReasonExplanation {
 			"restarts it with the value from pg_control."},
 		{ReasonSlots, "This replica lacks logical replication slots that the leader has. Before PostgreSQL 17, " +
 			"copying them requires a restart. Replicas restart one at a time, and not while the cluster is paused."},
+		{ReasonUpgrading, "A major upgrade is moving this node's data directory to the new version, or back to the old " +
+			"one if the upgrade failed before its commit point. The detail gives the step."},
+		{ReasonOldVersion, "The cluster has committed a major upgrade, and this node still has the old version. It was " +
+			"kept on request, or waits for a member of the new version. PostgreSQL stays stopped and is never promoted automatically."},
 		{ReasonNoLeader, "The cluster has no leader. The agent determines the local WAL position and polls the other members."},
 		{ReasonWaitLease, "The cluster has no leader, but this node cannot acquire the lease yet. Usually it has not " +
 			"expired, so the previous leader may still accept writes."},
