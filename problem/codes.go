@@ -37,6 +37,7 @@ const (
 	CloneFailed          Code = "clone_failed"
 	CloneFallback        Code = "clone_fallback"
 	RewindFailed         Code = "rewind_failed"
+	UpgradeStepFailed    Code = "upgrade_step_failed"
 	ArchiveFailing       Code = "archive_failing"
 	ArchiveStalled       Code = "archive_stalled"
 	ArchiveGap           Code = "archive_gap"

@@ -71,6 +71,13 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 			}
 		}
 	}
+	if a.RevertUpgrade {
+		u := n.store.Upgrade
+		u.State = cluster.UpgradeReverted
+		if err := n.changeSystemID(step, u, u.OldSystemID); err != nil {
+			return err
+		}
+	}
 	if a.IfAbsent != "" {
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.MembersPrefix + a.IfAbsent, Version: dcs.Absent})
 	}

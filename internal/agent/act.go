@@ -117,6 +117,16 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.EndPreparation:
 		n.preparer.discard()
 		return false, nil
+	case policy.WriteUpgrade:
+		return true, n.writeUpgrade(ctx, a.Record)
+	case policy.CommitUpgrade:
+		return true, n.commitUpgrade(ctx, a.Record)
+	case policy.StartUpgradeJob:
+		n.upgrade.StartJob(ctx, a.Kind, n.checkpointLimit())
+		return false, nil
+	case policy.CancelUpgradeJob:
+		n.upgrade.CancelJob()
+		return false, nil
 	case policy.Cancel:
 		if n.tasks.Current != nil {
 			n.log.Debug("canceling task", "task", string(n.tasks.Current.kind), "cause", a.Why)
@@ -179,6 +189,14 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		})
 	case policy.Restart:
 		return n.beginRestart(ctx, a)
+	case policy.UpgradePrimary:
+		return n.beginUpgradePrimary(ctx)
+	case policy.Relink:
+		n.beginRelink(ctx, a)
+	case policy.SwitchVersion:
+		return n.beginSwitchVersion(ctx, a)
+	case policy.RollBackUpgrade:
+		n.beginRollBackUpgrade(ctx)
 	case policy.Disconnect:
 		n.beginStopStreaming(ctx)
 	case policy.Stop:

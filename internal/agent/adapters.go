@@ -3,6 +3,8 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -26,6 +28,12 @@ import (
 // sched.Postgres has a type of its own.
 func (d Deps) withAdapters() Deps {
 	d.Store = storeAdapter{d.Store, d.Host}
+	d.openUpgradeStream = func(context.Context, string, string) (io.ReadCloser, error) {
+		return nil, fmt.Errorf("%w: Config.Peers has no method OpenUpgradeStream", errors.ErrUnsupported)
+	}
+	if p, ok := d.Peers.(peers.UpgradeStreamer); ok {
+		d.openUpgradeStream = p.OpenUpgradeStream
+	}
 	d.Peers = peersAdapter{d.Peers, d.Host, d.Trusted}
 	d.Machine = machineAdapter{d.Machine, d.Host}
 	d.Disk = &diskAdapter{d.Disk, d.Host, d.Trusted}

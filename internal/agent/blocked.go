@@ -69,6 +69,7 @@ var noLeaderRemedies = map[policy.Reason]string{
 	policy.ReasonForeignData:       remedyOtherMembers,
 	policy.ReasonRestored:          remedyOtherMembers,
 	policy.ReasonRolledBack:        remedyOtherMembers,
+	policy.ReasonOldVersion:        remedyOtherMembers,
 }
 
 // joinRemedies holds the remedy for each reason that can keep a member from following the leader.
@@ -127,7 +128,7 @@ func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, 
 		if i := strings.LastIndex(d.Detail, "; "); i >= 0 {
 			cause, remedy = d.Detail[:i], d.Detail[i+2:]
 		}
-	case policy.ReasonForeignData, policy.ReasonRestored, policy.ReasonRolledBack:
+	case policy.ReasonForeignData, policy.ReasonRestored, policy.ReasonRolledBack, policy.ReasonOldVersion:
 		var specific string
 		cause, specific = component.SplitRemedy(d.Detail)
 		remedy = cmp.Or(specific, remedy)

@@ -18,6 +18,12 @@ var dataTaskProblems = map[policy.TaskKind]problem.Problem{
 			"replication credentials and free disk space; pgregent keeps retrying"},
 	policy.TaskRewind: {Code: problem.RewindFailed, Cause: "rewind",
 		Remedy: "correct the error, or run `pgregent reinit` for this member; pgregent keeps retrying"},
+	policy.TaskRelink: {Code: problem.UpgradeStepFailed, Cause: "relinking",
+		Remedy: "correct the error; pgregent retries, and clones the member once a primary of the new version runs"},
+	policy.TaskSwitchVersion: {Code: problem.UpgradeStepFailed, Cause: "switching to the new version",
+		Remedy: "correct the error; pgregent keeps retrying"},
+	policy.TaskRollBackUpgrade: {Code: problem.UpgradeStepFailed, Cause: "rolling back the upgrade",
+		Remedy: "correct the error; pgregent keeps retrying"},
 	policy.TaskInitdb: {Code: problem.InitdbFailed, Cause: "bootstrap",
 		Remedy: "check the bootstrap section of the configuration file and the data directory; pgregent keeps retrying"},
 }

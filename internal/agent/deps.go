@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"io"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -39,4 +40,7 @@ type Deps struct {
 	// Decode is the Decode method of a Decoder that nodes can share if they never run concurrently, as in a simulation.
 	// If nil, the node uses its own.
 	Decode func(dcs.Snapshot) cluster.Cluster
+
+	// openUpgradeStream is the method of Peers, which withAdapters sets. Neither it nor its stream yields.
+	openUpgradeStream func(ctx context.Context, apiURL, id string) (io.ReadCloser, error)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/prewarm"
 	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/agent/upgrade"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/callbackrunner"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -82,6 +83,7 @@ type Node struct {
 	// Work in progress and requests of operators.
 	tasks         *tasks
 	preparer      *preparer
+	upgrade       *upgrade.Member
 	requests      *requests
 	scripts       *scripts
 	overviewCache *overviewCache
@@ -152,6 +154,7 @@ func NewOn(c Config, deps Deps) *Node {
 
 	n.tasks = newTasks(env, n.config, n.server, n.guard, n.tracer)
 	n.preparer = newPreparer(env)
+	n.upgrade = upgrade.New(env, n.store, n.postgres, n.server, n.lineage, deps.Peers)
 	n.requests = newRequests(env, n.config, n.server)
 	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
 	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.report)

@@ -37,7 +37,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 		n.config.SetSlotSettings(n.slots.RequiredSettings())
 	}
 	// The servers that pg_upgrade starts listen elsewhere. The guard would write standby.signal for them.
-	mayBePgUpgrade := !n.server.Responding && n.server.LockedOut == "" && n.isOpenForMaintenance()
+	mayBePgUpgrade := n.upgrade.OwnsDataDirectory() || !n.server.Responding && n.server.LockedOut == "" && n.isOpenForMaintenance()
 	if !mayBePgUpgrade && n.guard.AdoptForeignPostmaster(ctx, n.server.Status) {
 		n.refreshGuardState(ctx)
 	}
@@ -61,6 +61,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	}
 	n.lineage.UpdatePromotions(isLeader, metadata, n.peers.IncludesPromotion(metadata.Promotion))
 	n.rollback.Observe()
+	n.upgrade.Observe()
 	n.lease.CheckSavedFailsafeList(n.server.Control.SystemID, n.lineage.RestoreView().Present)
 	return n.buildPolicyView()
 }

@@ -144,6 +144,8 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}
 	case n.store.ReadErr != nil:
 		return &api.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.ReadErrorText()}
+	case n.lineage.Superseded && n.server.Data == postgres.DataReady:
+		return &api.Refusal{Text: "can not reinitialize a member of the old version; `pgregent upgrade --cleanup` clones it"}
 	case n.Report().Reason == string(policy.ReasonForeignData):
 		return &api.Refusal{Text: "can not reinitialize: " + n.Report().Detail}
 	case n.requests.PendingReinit != nil && !r.Force:

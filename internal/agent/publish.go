@@ -259,6 +259,7 @@ func (n *Node) localMember() cluster.Member {
 	m.Pause = m.Pause && !n.mustRemoveStandbySignal() // Tools wait for this before they stop the agent.
 	m.DataMajor = n.unconfirmedDataMajor()
 	m.Preparing = n.preparer.progress()
+	m.Upgrade = n.upgrade.Progress()
 	m.ScheduledRestart = n.requests.scheduledRestartValue()
 	if !s.Responding {
 		return m
@@ -305,6 +306,10 @@ func (n *Node) stateAndRole() (state, role string) {
 			role = cluster.RolePrimary
 		}
 		return cluster.StateRestarting, role
+	case policy.TaskUpgradePrimary:
+		if !s.Responding {
+			return cluster.StateRestarting, cluster.RolePrimary
+		}
 	case policy.TaskDemote, policy.TaskFence, policy.TaskStop:
 		return cluster.StateStopping, role
 	}

@@ -15,6 +15,11 @@ import (
 
 // renewLease renews the lease (rule R1). The same transaction writes the leader's other keys if they have changed.
 func (n *Node) renewLease(ctx context.Context, a policy.Renew) error {
+	return n.renewLeaseWith(ctx, a, nil)
+}
+
+// renewLeaseWith is like renewLease, and lets extend add to the transaction unless it is nil.
+func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*lease.Step) error) error {
 	sent := n.host.Now()
 	if !n.lease.SessionOutlivesLease() {
 		if err := n.lease.RenewSession(ctx); err != nil {
@@ -32,6 +37,11 @@ func (n *Node) renewLease(ctx context.Context, a policy.Renew) error {
 	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.leaderMetadata(a.Announce))
 	if err != nil {
 		return err
+	}
+	if extend != nil {
+		if err := extend(&step); err != nil {
+			return err
+		}
 	}
 	if step.Shorten != 0 {
 		// R10: the guard's deadline is shortened before the write is sent.

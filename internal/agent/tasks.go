@@ -148,7 +148,7 @@ func (t *tasks) collectFinishedTask(observation uint64) *task {
 			next.Failures += t.LastOutcome.Failures
 		}
 		next.Permanent = errors.Is(err, postgres.ErrRewindImpossible) || errors.Is(err, postgres.ErrSystemID) ||
-			errors.Is(err, errPrePromoteRefused) ||
+			errors.Is(err, errPrePromoteRefused) || errors.Is(err, postgres.ErrNotAtCheckpoint) ||
 			// Another member should take over if it can.
 			old.kind == policy.TaskStartReplica && errors.Is(err, errStillStarting)
 		if start := (*postgres.StartError)(nil); errors.As(err, &start) {

@@ -40,6 +40,7 @@ func (n *Node) buildPolicyView() policy.View {
 		Retries:     n.tasks.LastOutcome.retries,
 		Stopping:    n.stopping,
 		Preparation: n.preparer.view(),
+		Upgrade:     n.upgrade.View(now),
 	}
 	n.requests.addToView(&v)
 	v.RollingRestart = n.rollingRestartView()
@@ -138,7 +139,7 @@ const (
 func (n *Node) ineligibleReason() string {
 	why := slices.Clone(n.config.Unsupported)
 	for _, w := range []string{n.guard.UnfencedReason(), n.prePromoteRefusal(), n.missingScriptsMessage(), n.server.IncompleteDataReason(),
-		n.config.MissingCapability} {
+		n.config.MissingCapability, n.upgrade.IneligibleReason()} {
 		if w != "" {
 			why = append(why, w)
 		}

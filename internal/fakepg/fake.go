@@ -68,6 +68,7 @@ type FakeState struct {
 	StartupDelay time.Duration // time from Launch until the server responds
 	NextSystemID string        // the system identifier that Initdb assigns
 	Version      int
+	Upgrade      postgres.UpgradeState
 }
 
 // Call records one call of a Fake's method.

@@ -25,6 +25,7 @@ func (f *Fake) Paths() postgres.Paths {
 func (f *Fake) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(f)
 	caps.Prewarm = f
+	caps.Upgrade = f
 	return caps
 }
 
@@ -73,6 +74,7 @@ func (f *Fake) observe(err error) postgres.Status {
 	streaming := f.catchUpWithUpstream()
 	s := &f.state
 	st.Data, st.DataErr, st.Disks = s.Data, s.DataErr, s.Disks
+	st.Upgrade = s.Upgrade
 	if s.Data == postgres.DataReady || s.Data == postgres.DataInterrupted {
 		at := wal.Position{Timeline: s.Timeline, LSN: s.LSN}
 		st.Control = postgres.Control{

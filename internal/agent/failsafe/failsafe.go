@@ -159,7 +159,7 @@ func (f *Mode) UpdateFromDCS() {
 		if !id.Valid() {
 			id.SystemID = ""
 		}
-		v.observeLeaseRecord(id.SystemID, r.Stamp(), r.FailsafeList().Has(f.self.Name))
+		v.observeLeaseRecord(id.SystemID, f.store.Upgrade.FormerSystemID(id.SystemID), r.Stamp(), r.FailsafeList().Has(f.self.Name))
 	}
 	if _, open := f.lease.LatestEpoch(); open && (on || len(r.Members) > 0) {
 		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.FailsafeListLeader{

@@ -211,8 +211,9 @@ func (v *Voter) MarkEpochOpening() { v.epochClosed.Store(false) }
 func (v *Voter) SavedState() *lease.Voter { return v.savedState.Load() }
 
 // observeLeaseRecord processes a lease record that was read. listed reports whether its failsafe list includes this
-// member. State that belongs to another cluster is discarded. Any write runs in the background.
-func (v *Voter) observeLeaseRecord(systemID string, stamp lease.Stamp, listed bool) {
+// member. State that belongs to another cluster is discarded. A major upgrade changes the system identifier but continues
+// the lease, so state that belongs to formerSystemID is kept. Any write runs in the background.
+func (v *Voter) observeLeaseRecord(systemID, formerSystemID string, stamp lease.Stamp, listed bool) {
 	other := systemID != "" && *v.observedSystemID.Load() != systemID
 	if (!other && (listed || v.savedState.Load().HasJoined())) || !v.joining.CompareAndSwap(false, true) {
 		return
@@ -222,7 +223,7 @@ func (v *Voter) observeLeaseRecord(systemID string, stamp lease.Stamp, listed bo
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		if other {
-			if v.systemID != "" {
+			if v.systemID != "" && v.systemID != formerSystemID {
 				v.voter = lease.NewVoter(v.voter.State().Boot)
 			}
 			v.systemID = systemID

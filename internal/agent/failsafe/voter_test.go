@@ -25,7 +25,7 @@ func openTestVoter(dir, boot string, clock dcs.Clock) *Voter {
 
 func joinedVoter(t *testing.T, dir string, clock dcs.Clock) *Voter {
 	v := openTestVoter(dir, "boot", clock)
-	v.observeLeaseRecord("7000000000000000001", lease.Stamp{Epoch: 1, Counter: 1}, false)
+	v.observeLeaseRecord("7000000000000000001", "", lease.Stamp{Epoch: 1, Counter: 1}, false)
 	require.Eventually(t, func() bool {
 		return v.savedState.Load().HasJoined() && !v.joining.Load()
 	}, 5*time.Second, time.Millisecond)
@@ -102,10 +102,10 @@ func TestVoterFlags(t *testing.T) {
 func TestVoterOfAnotherCluster(t *testing.T) {
 	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
 	require.True(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
-	v.observeLeaseRecord("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, true)
+	v.observeLeaseRecord("7000000000000000002", "", lease.Stamp{Epoch: 1, Counter: 1}, true)
 	require.Eventually(t, func() bool { return !v.joining.Load() }, time.Minute, time.Millisecond)
 	require.False(t, v.savedState.Load().HasJoined(), "a listed member must be added to the failsafe list again")
-	v.observeLeaseRecord("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, false)
+	v.observeLeaseRecord("7000000000000000002", "", lease.Stamp{Epoch: 1, Counter: 1}, false)
 	require.Eventually(t, func() bool { return v.savedState.Load().HasJoined() }, time.Minute, time.Millisecond)
 	require.True(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
 }

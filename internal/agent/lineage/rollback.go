@@ -104,6 +104,9 @@ func (r *Rollback) Observe() {
 	r.lineage.clearRollbackMarks(s.Timeline)
 }
 
+// ForgetFlushedPosition is called when a major upgrade has replaced the WAL within an epoch.
+func (r *Rollback) ForgetFlushedPosition() { r.knownFlushedPosition = wal.Position{} }
+
 // overwrittenWALEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible
 // LSN if that is unknown. It returns the zero Position if the server wrote none.
 func (r *Rollback) overwrittenWALEnd() wal.Position {

@@ -49,6 +49,8 @@ type persistentState struct {
 	RestartDue bool `json:"due,omitempty"`
 	// RejectClients reports whether the primary rejects clients until its standbys have caught up.
 	RejectClients bool `json:"clients_out,omitempty"`
+	// Superseded reports whether the cluster has committed a major upgrade since this data was current.
+	Superseded bool `json:"superseded,omitempty"`
 }
 
 // remoteAddress is the address of a remote cluster. Until is when its monitoring ends after a promotion. It is zero
@@ -126,6 +128,7 @@ func (s *persistentState) SetSystemID(systemID string) bool {
 	s.SystemID, s.Promotions, s.Intent, s.BootstrapIncomplete, s.DataFromRemoteCluster = systemID, nil, nil, false, false
 	s.AheadOfPrimaryTimeline = 0
 	s.OverwrittenTimeline = 0
+	s.Superseded = false
 	return true
 }
 

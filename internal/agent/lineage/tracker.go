@@ -155,6 +155,14 @@ func (p *Tracker) SetRejectClients(yes bool) {
 	}
 }
 
+// SetSuperseded durably records whether the cluster has left this data behind in a major upgrade.
+func (p *Tracker) SetSuperseded(yes bool) {
+	if p.Superseded != yes {
+		p.Superseded = yes
+		p.persist()
+	}
+}
+
 // ClearRestartDue records that PostgreSQL is running again.
 func (p *Tracker) ClearRestartDue() {
 	if p.RestartDue {

@@ -3,6 +3,7 @@ package peers
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
@@ -202,6 +203,13 @@ type Client interface {
 	Status(ctx context.Context, apiURL string) (api.Status, error)
 	// Events fetches the newest events of the member at apiURL since the given time, for the cluster overview.
 	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
+}
+
+// UpgradeStreamer is an optional part of a Client. Without it, a major upgrade clones this member instead of relinking it.
+type UpgradeStreamer interface {
+	// OpenUpgradeStream fetches the catalogs of the upgrade with the given ID from the member at apiURL. Reads fail once
+	// ctx is done.
+	OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error)
 }
 
 // AwaitPatroniCandidate waits up to timeout until a Patroni candidate has received all WAL. Patroni acquires the leader

@@ -150,6 +150,9 @@ func (s *Server) TrackDowntime(isLeader, running bool) {
 	s.RecentCrashTimes = slices.DeleteFunc(s.RecentCrashTimes, func(at time.Duration) bool { return at < now-5*time.Minute })
 }
 
+// ResetDowntime makes DownFor count from the next HA cycle.
+func (s *Server) ResetDowntime() { s.downSince = 0 }
+
 // DownFor returns how long the leader's PostgreSQL has been unavailable, or 0.
 func (s *Server) DownFor(now time.Duration) time.Duration {
 	if s.downSince == 0 {
@@ -347,7 +350,7 @@ func (s *Server) Refresh(ctx context.Context, asked time.Duration, after uint64)
 	s.Status, s.observedAt = l.lastStatus, l.lastStartedAt
 	if stale := l.interval + staleObservationAge; !fresh && s.host.Now()-l.lastStartedAt > stale {
 		s.Status = postgres.Status{Data: l.lastStatus.Data, Disks: l.lastStatus.Disks, DataErr: l.lastStatus.DataErr,
-			Control: l.lastStatus.Control, Incomplete: l.lastStatus.Incomplete,
+			Control: l.lastStatus.Control, Incomplete: l.lastStatus.Incomplete, Upgrade: l.lastStatus.Upgrade,
 			Err: errors.New("PostgreSQL has not responded for " + stale.String())}
 	}
 	return l.lastSeq

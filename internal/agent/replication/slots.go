@@ -88,11 +88,21 @@ func (s *Slots) localOwner() slotOwner {
 	o := newSlotOwner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
 		isLeader || s.server.Role == postgres.RolePrimary)
 	o.reportedLSNs = s.reportedLSNs
+	if slices.ContainsFunc(o.members, isKeptOnOldVersion) {
+		o.members = slices.DeleteFunc(slices.Clone(o.members), isKeptOnOldVersion)
+	}
 	if s.leaderSlotLSNs != nil {
 		o.leaderStatus.Slots = s.leaderSlotLSNs
 	}
 	return o
 }
+
+// isKeptOnOldVersion reports whether a member never streams from the new version, so that its slot would only fill the
+// disk.
+func isKeptOnOldVersion(m cluster.Member) bool { return m.Upgrade.State == cluster.MemberKept }
+
+// MarkSyncDue makes the next Reconcile synchronize the slots, because the server has lost them.
+func (s *Slots) MarkSyncDue() { s.retryNeeded = true }
 
 // LeaderStatus returns the content of the status key: the leader's position and the position of each slot.
 func (s *Slots) LeaderStatus() cluster.LeaderStatus {
@@ -133,6 +143,9 @@ func (s *Slots) retainedMemberSlots() []string {
 	for _, m := range s.store.Members {
 		if !m.Tags.NoStream() {
 			s.memberLastSeenAt[cluster.SlotName(m.Name)] = now
+		}
+		if isKeptOnOldVersion(m) {
+			delete(s.memberLastSeenAt, cluster.SlotName(m.Name))
 		}
 	}
 	delete(s.memberLastSeenAt, s.slotToRemove())

@@ -38,6 +38,7 @@ type Sync struct {
 	lease    *leaseholder.Holder
 	lineage  *lineage.Tracker
 
+	justUpgraded  bool      // see MarkUpgraded
 	namesResetFor time.Time // the postmaster for which resetStandbyNamesOnReplica has run
 
 	syncState
@@ -70,6 +71,7 @@ type syncState struct {
 	catchUpLSN           wal.LSN       // a standby that has flushed this has every commit acknowledged before acks
 	pendingAcks          *syncrep.Acks // the change in progress; until it completes, either value may apply
 	standbyLastSeenAt    time.Duration // when an eligible standby was last connected
+	hadStandby           bool          // one has been connected at all
 	refreshPending       bool          // scheduleEarlyObservation has scheduled an observation
 	standbyNamesMismatch bool          // the server reports a value other than standbyNames
 	// syncKeyWriteInDoubt reports whether a write to the sync key with an unknown outcome may still be applied. Until that
@@ -90,8 +92,26 @@ type syncState struct {
 func (c *Sync) HoldClients(again bool) bool {
 	key := c.store.Sync
 	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
+	again, c.justUpgraded = again && !c.justUpgraded, false
 	c.lineage.SetRejectClients(again && c.config.SynchronousMode != "" && !noSyncStandbys)
 	return c.lineage.RejectClients
+}
+
+// MarkUpgraded sets whether the next start is the first of a primary that pg_upgrade has just created. It need not reject
+// clients: every member that can replace it begins with the same data.
+func (c *Sync) MarkUpgraded(yes bool) { c.justUpgraded = yes }
+
+// relinkGracePeriod is how long commits wait for a standby to follow a major upgrade, unless the mode is strict.
+const relinkGracePeriod = 30 * time.Second
+
+// standbyGracePeriod returns how long commits wait for an absent synchronous standby, unless the mode is strict.
+func (c *Sync) standbyGracePeriod() time.Duration {
+	u := c.store.Upgrade
+	follows := func(m cluster.Member) bool { return m.Name != c.self.Name && m.Name != u.Keep && !m.Tags.NoSync() }
+	if u.State == cluster.UpgradeCommitted && !c.hadStandby && slices.ContainsFunc(c.store.Members, follows) {
+		return max(c.config.LoopWait, relinkGracePeriod)
+	}
+	return c.config.LoopWait
 }
 
 // admitClients admits clients once enough synchronous standbys have the WAL that predates their becoming synchronous.
@@ -190,14 +210,14 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	wanted := c.targetState()
 	c.admitClients(wanted.Ready)
 	if len(wanted.Active) > 0 {
-		c.standbyLastSeenAt = c.host.Now()
+		c.standbyLastSeenAt, c.hadStandby = c.host.Now(), true
 	}
 	c.reportProblems(wanted)
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Strict mode would keep waiting for the voters, and so keep accepting the suspect's acknowledgements.
 		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	}
-	if len(wanted.Active) == 0 && !wanted.Strict && c.host.Now()-c.standbyLastSeenAt < c.config.LoopWait {
+	if len(wanted.Active) == 0 && !wanted.Strict && c.host.Now()-c.standbyLastSeenAt < c.standbyGracePeriod() {
 		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
 		return nil
 	}
@@ -239,7 +259,7 @@ func (c *Sync) ReportBlockedCommits() {
 // absence of standbys.
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
-	standbysAbsent := len(w.Active) == 0 && c.host.Now()-c.standbyLastSeenAt >= c.config.LoopWait
+	standbysAbsent := len(w.Active) == 0 && c.host.Now()-c.standbyLastSeenAt >= c.standbyGracePeriod()
 	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):

@@ -1,0 +1,189 @@
+package upgrade
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// job is one run of a policy.StartUpgradeJob action.
+type job struct {
+	policy.UpgradeJob
+	cancel  context.CancelFunc
+	endedAt time.Duration
+}
+
+// jobTimeout limits the jobs whose duration depends on the schema or the amount of data.
+const jobTimeout = 12 * time.Hour
+
+// StartJob runs a job in the background, after the one that is running has been canceled. checkpointLimit is the longest
+// final checkpoint that JobCheckpoint accepts.
+func (m *Member) StartJob(ctx context.Context, kind policy.UpgradeJobKind, checkpointLimit time.Duration) {
+	m.CancelJob()
+	u, timeout := m.store.Upgrade, jobTimeout
+	switch kind {
+	case policy.JobPreflight:
+		m.preflight = cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberChecking}
+	case policy.JobCheckpoint:
+		timeout = policy.PreparationTimeout
+	}
+	ctx, cancel := m.host.Within(ctx, timeout)
+	j := &job{UpgradeJob: policy.UpgradeJob{Kind: kind, ID: u.ID, Running: true}, cancel: cancel}
+	if last := m.job; last != nil && last.Kind == kind && last.ID == u.ID && last.Failed != "" {
+		j.Failures = last.Failures
+	}
+	m.job = j
+	m.host.Go(func() {
+		defer cancel()
+		defer m.lock()()
+		var check postgres.UpgradeCheck
+		var err error
+		switch kind {
+		case policy.JobPreflight:
+			check, err = m.runPreflight(ctx, u)
+		case policy.JobCheckpoint:
+			err = m.shortenShutdown(ctx, u, checkpointLimit)
+		case policy.JobFinish:
+			check.Warnings, err = m.postgres.FinishUpgrade(ctx)
+		case policy.JobDiscard:
+			err = m.postgres.RollBackUpgrade(ctx)
+		case policy.JobCleanup:
+			err = m.postgres.RemoveOldVersion(ctx)
+		}
+		m.inbox.Post(func() { m.endJob(j, check, err) })
+	})
+}
+
+// CancelJob cancels the running job, if any.
+func (m *Member) CancelJob() {
+	if m.job != nil {
+		m.job.cancel()
+	}
+}
+
+func (m *Member) endJob(j *job, check postgres.UpgradeCheck, err error) {
+	j.Running, j.endedAt, j.Warnings = false, m.host.Now(), abridge(check.Warnings)
+	if err != nil {
+		j.Failed = shorten(err.Error())
+		j.Failures++
+		check.Blockers = append(check.Blockers, j.Failed)
+		m.log.Warn("step of the major upgrade failed", "job", string(j.Kind), "error", err)
+	}
+	if j.Kind == policy.JobPreflight && j.ID == m.preflight.ID {
+		m.preflight = cluster.MemberUpgrade{ID: j.ID, State: cluster.MemberReady, Blockers: abridge(check.Blockers),
+			Warnings: j.Warnings, PredictedOutage: check.Outage, DataChecksums: check.DataChecksums}
+		if len(check.Blockers) > 0 {
+			m.preflight.State = cluster.MemberBlocked
+		}
+		for _, blocker := range check.Blockers {
+			m.log.Warn("preflight check blocks the major upgrade", "cause", blocker)
+		}
+	}
+	m.server.RequestRefresh()
+}
+
+// Limits of the texts that a member writes to the DCS. Its log has the blockers in full.
+const (
+	maxSentences      = 10
+	maxSentenceLength = 1000
+)
+
+func shorten(sentence string) string {
+	return fmt.Sprintf("%.*s", maxSentenceLength, component.OneLine(sentence))
+}
+
+func abridge(sentences []string) (short []string) {
+	for i, s := range sentences {
+		if i == maxSentences {
+			return append(short, fmt.Sprintf("%d more are not shown", len(sentences)-i))
+		}
+		short = append(short, shorten(s))
+	}
+	return short
+}
+
+// Target returns the version that u upgrades to.
+func Target(u cluster.Upgrade) postgres.UpgradeTarget {
+	return postgres.UpgradeTarget{Major: u.To, BinDir: u.BinDir}
+}
+
+// runPreflight checks this member and, unless u is a dry run, prepares it. A member that is kept needs neither.
+func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check postgres.UpgradeCheck, err error) {
+	if u.Keep == m.self.Name {
+		return check, nil
+	}
+	if u.Leader != m.self.Name {
+		if err := m.checkStreamAccess(ctx, u); err != nil {
+			return check, err
+		}
+	}
+	check, err = m.postgres.CheckUpgrade(ctx, Target(u))
+	if err != nil || len(check.Blockers) > 0 || u.DryRun {
+		return check, err
+	}
+	return check, m.postgres.PrepareUpgrade(ctx, u.ID, Target(u))
+}
+
+// streamAccessTimeout limits the request of checkStreamAccess.
+const streamAccessTimeout = 10 * time.Second
+
+// statusNotFound is the leader's response to an authorized request for a stream that does not exist yet.
+const statusNotFound = 404
+
+// checkStreamAccess verifies that the leader would send its catalogs to this member, which would otherwise be cloned.
+func (m *Member) checkStreamAccess(ctx context.Context, u cluster.Upgrade) error {
+	leader, _ := m.store.Member(u.Leader)
+	url, err := api.EndpointURL(leader.APIURL, api.UpgradeStreamPath)
+	if err != nil {
+		return err
+	}
+	body, err := json.Marshal(api.UpgradeStreamRequest{ID: u.ID})
+	if err != nil {
+		return err
+	}
+	return sched.WithTimeout(ctx, m.host, streamAccessTimeout, func(ctx context.Context) error {
+		text, code, err := m.client.Post(ctx, url, body)
+		switch {
+		case err != nil:
+			return fmt.Errorf("cannot reach the REST API of %s, which sends the new catalogs: %w", u.Leader, err)
+		case code != statusNotFound:
+			return fmt.Errorf("%s would not send the new catalogs (status %d: %.200s); members need the admin role in "+
+				"each other's REST API", u.Leader, code, text)
+		}
+		return nil
+	})
+}
+
+// shortenShutdown runs a restartpoint on a standby. On the primary it waits for the replay of the standbys, which can be
+// relinked only at the shutdown checkpoint, and repeats a checkpoint until it is short.
+func (m *Member) shortenShutdown(ctx context.Context, u cluster.Upgrade, limit time.Duration) error {
+	if u.Leader != m.self.Name {
+		return m.postgres.Checkpoint(ctx)
+	}
+	ignoreStep := func(string) {}
+	for _, name := range u.Members {
+		standby, _ := m.store.Member(name)
+		cascades := m.store.Upstream(name, standby.Tags) != ""
+		if name == u.Leader || name == u.Keep || cascades {
+			continue
+		}
+		if err := m.server.AwaitCandidateFlush(ctx, name); err != nil {
+			return err
+		}
+		if err := m.server.AwaitCandidateCatchUp(ctx, name, ignoreStep); err != nil {
+			return err
+		}
+	}
+	if err := m.server.CheckpointUntilShort(ctx, limit, ignoreStep); err != nil {
+		return fmt.Errorf("the checkpoint before the cutover failed, so the primary keeps running: %w", err)
+	}
+	return nil
+}

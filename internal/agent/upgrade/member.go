@@ -1,0 +1,141 @@
+package upgrade
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/lineage"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Member is this member's part in a major upgrade. It does nothing while there is none.
+type Member struct {
+	self     component.Identity
+	host     sched.Host
+	log      *slog.Logger
+	inbox    *component.Inbox
+	store    *dcsstate.Store
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	lineage  *lineage.Tracker
+	client   peers.Client
+
+	job       *job                  // the latest one; nil if there was none
+	preflight cluster.MemberUpgrade // the state of the latest preflight checks
+	inUse     bool                  // a job or task is calling the postgres.Upgrader
+	tasks     int                   // tasks of the upgrade that have not returned
+
+	seenID      string // of the upgrade record as last observed
+	seenState   cluster.UpgradeState
+	stateSeenAt time.Duration
+}
+
+// New returns a Member without any job.
+func New(env component.Env, store *dcsstate.Store, pg *pgserver.Controller, server *pgserver.Server,
+	lineage *lineage.Tracker, client peers.Client) *Member {
+	return &Member{
+		self:     env.Self,
+		host:     env.Host,
+		log:      env.Log,
+		inbox:    env.Inbox,
+		store:    store,
+		postgres: pg,
+		server:   server,
+		lineage:  lineage,
+		client:   client,
+	}
+}
+
+// Observe takes in the upgrade record and the latest observation of PostgreSQL.
+func (m *Member) Observe() {
+	u := m.store.Upgrade
+	if u.ID != m.seenID || u.State != m.seenState {
+		m.seenID, m.seenState, m.stateSeenAt = u.ID, u.State, m.host.Now()
+		if u.Active() || u.ID == m.preflight.ID && u.Present {
+			m.log.Info("major upgrade changed state", "state", string(u.State), "to", u.To, "errors", u.Errors)
+		}
+	}
+	backOnThisVersion := m.lineage.SystemID == m.store.Initialize.SystemID &&
+		(u.State == cluster.UpgradeReverted || m.server.Streaming && m.store.Leader.Name != "")
+	switch {
+	case u.Supersedes(m.lineage.SystemID):
+		m.lineage.SetSuperseded(true)
+	case backOnThisVersion:
+		m.lineage.SetSuperseded(false)
+	}
+}
+
+// IneligibleReason returns why this member must not be the leader, or "". The reason outlasts the keys in the DCS.
+func (m *Member) IneligibleReason() string {
+	if !m.lineage.Superseded {
+		return ""
+	}
+	return "its data is from before the cluster's major upgrade"
+}
+
+// OwnsDataDirectory reports whether a postmaster in the data directory can be one of pg_upgrade.
+func (m *Member) OwnsDataDirectory() bool {
+	return m.tasks > 0 || m.server.Upgrade.Phase == postgres.UpgradeLinking
+}
+
+// View returns the policy's view of m.
+func (m *Member) View(now time.Duration) policy.Upgrade {
+	local := m.server.Upgrade
+	v := policy.Upgrade{Phase: policy.UpgradePhase(local.Phase), ID: local.ID, NewSystemID: local.Result.SystemID,
+		Checkpoint: local.Result.Checkpoint, Busy: m.tasks > 0, Checked: m.preflight.ID}
+	if m.store.Upgrade.Present {
+		v.StateFor = now - m.stateSeenAt
+	}
+	if m.job != nil {
+		v.Job = m.job.UpgradeJob
+		if !v.Job.Running {
+			v.Job.Ago = now - m.job.endedAt
+		}
+	}
+	return v
+}
+
+// Progress returns this member's part in the upgrade, for its member key.
+func (m *Member) Progress() cluster.MemberUpgrade {
+	u, local := m.store.Upgrade, m.server.Upgrade
+	old := u.Supersedes(m.lineage.SystemID)
+	switch {
+	case u.Cancelable() && m.preflight.ID == u.ID:
+		return m.preflight
+	case local.Phase == postgres.UpgradeCommitted:
+		return cluster.MemberUpgrade{ID: local.ID, State: cluster.MemberUpgraded}
+	case old && u.Keeps(m.self.Name):
+		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberKept}
+	case old:
+		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberOld}
+	}
+	return cluster.MemberUpgrade{}
+}
+
+// BeginTask cancels the running job, and returns the function that the task must call exactly once. That function runs
+// f with exclusive use of the postgres.Upgrader and the Controller.
+func (m *Member) BeginTask() (run func(f func() error) error) {
+	m.tasks++
+	m.CancelJob()
+	return func(f func() error) error {
+		defer func() { m.tasks-- }()
+		defer m.lock()()
+		defer m.postgres.Lock()()
+		return f()
+	}
+}
+
+// lock waits for the previous job or task, which has been canceled, and returns the function that releases the lock.
+func (m *Member) lock() (unlock func()) {
+	m.host.Await(context.Background(), sched.NoTimeout, func() bool { return !m.inUse })
+	m.inUse = true
+	return func() { m.inUse = false }
+}

@@ -1,0 +1,167 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/upgrade"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+const (
+	// pg_upgrade is abandoned after upgradeTimeoutFactor times the predicted outage, but not before minUpgradeTimeout.
+	upgradeTimeoutFactor = 10
+	minUpgradeTimeout    = 5 * time.Minute
+	// slotDrainTimeout is how long the consumers of logical slots have to catch up while clients are paused.
+	slotDrainTimeout = 2 * time.Second
+	// pauseRefreshInterval is the time between the calls of Config.BeforeDemotion during a cutover.
+	pauseRefreshInterval = 3 * time.Second
+	// relinkTimeout limits the transfer of the catalogs and the linking of a standby's files.
+	relinkTimeout = time.Hour
+)
+
+// startUpgradeTask starts f as a task that has the data directory to itself.
+func (n *Node) startUpgradeTask(ctx context.Context, kind policy.TaskKind, member string, f func(context.Context) error) {
+	run := n.upgrade.BeginTask()
+	n.tasks.start(ctx, kind, member, func(ctx context.Context, _ *task) error {
+		return run(func() error { return f(ctx) })
+	})
+}
+
+func (n *Node) beginUpgradePrimary(ctx context.Context) error {
+	if err := n.lineage.MarkRestartDue(); err != nil { // The cluster may be paused before the server runs again.
+		return err
+	}
+	u, epoch := n.store.Upgrade, n.lease.Epoch()
+	n.server.ExpectExitOf(n.guard.Postmaster.PID)
+	n.startUpgradeTask(ctx, policy.TaskUpgradePrimary, "", func(ctx context.Context) error { return n.upgradePrimary(ctx, u, epoch) })
+	return nil
+}
+
+// upgradePrimary shuts the primary down and runs pg_upgrade. The policy then commits or rolls back.
+//
+// Safety: as in a restart, the epoch stays open and the loop renews the lease. The guard does not supervise the servers
+// that pg_upgrade starts. It need not, because no client or standby can connect to them.
+func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint64) error {
+	n.tracer.StartPhase(journal.StepBeforeStop)
+	n.scripts.runBeforeStop(ctx, fencing.FastShutdownTimeout)
+	stopRefreshing := n.keepClientsPaused(ctx)
+	defer stopRefreshing()
+	drainErr := sched.WithTimeout(ctx, n.host, slotDrainTimeout, n.postgres.DrainSlots)
+	if ctx.Err() != nil {
+		stopRefreshing()
+		if t := n.tasks.Current; t != nil && t.kind == policy.TaskUpgradePrimary { // No fence has replaced this task.
+			n.publisher.notifyCallbacks(callbacks.OnRestart, cluster.RolePrimary, epoch) // Callbacks resume the clients.
+		}
+		return ctx.Err()
+	}
+	plan := n.server.PlanShutdown(ctx, "")
+	if drainErr == nil { // Consumers that keep up are given the time to confirm the rest.
+		plan.Expendable = slices.DeleteFunc(plan.Expendable, func(w postgres.Walsender) bool { return w.Logical })
+	} else { // UpgradePrimary fails if a change is missing.
+		n.log.Warn("consumers of logical slots did not confirm all WAL; continuing the upgrade", "error", drainErr)
+	}
+	n.tracer.StartPhase(journal.StepStop)
+	if err := n.stopPostgres(ctx, plan); err != nil {
+		return err
+	}
+	if state := n.server.ObserveNow(ctx).Control.State; state != postgres.ControlShutDown {
+		return fmt.Errorf("PostgreSQL was not shut down cleanly (%s)", state)
+	}
+	n.tracer.StartPhase(string(policy.TaskUpgradePrimary))
+	timeout := max(upgradeTimeoutFactor*u.PredictedOutage, minUpgradeTimeout)
+	return sched.WithTimeout(ctx, n.host, timeout, func(ctx context.Context) error {
+		return n.postgres.UpgradePrimary(ctx, u.ID)
+	})
+}
+
+// keepClientsPaused calls Config.BeforeDemotion, and repeats that until stop is called, because poolers are resumed if
+// a pause outlasts an ordinary demotion. Unlike pauseClients, it does not shorten the lease, which has to survive the
+// I/O load of pg_upgrade.
+func (n *Node) keepClientsPaused(ctx context.Context) (stop func()) {
+	n.scripts.runDemotionHook(ctx)
+	stopped, returned := false, false
+	n.host.Go(func() {
+		for !n.host.Await(ctx, pauseRefreshInterval, func() bool { return stopped }) && ctx.Err() == nil {
+			n.scripts.runDemotionHook(ctx)
+		}
+		returned = true
+	})
+	return func() { // A pause that is still in flight could otherwise arrive after the resume.
+		stopped = true
+		n.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return returned })
+	}
+}
+
+func (n *Node) beginRelink(ctx context.Context, a policy.Relink) {
+	id := n.store.Upgrade.ID
+	source, _ := n.store.Member(a.Member)
+	n.startUpgradeTask(ctx, policy.TaskRelink, a.Member, func(ctx context.Context) error {
+		if source.APIURL == "" {
+			return fmt.Errorf("%s, which has the new catalogs, is not in the DCS", a.Member)
+		}
+		ctx, cancel := n.host.Within(ctx, relinkTimeout)
+		defer cancel()
+		stream, err := sched.Call(n.host, func() (io.ReadCloser, error) { return n.deps.openUpgradeStream(ctx, source.APIURL, id) })
+		if err != nil {
+			return fmt.Errorf("fetch the new catalogs from %s: %w", a.Member, err)
+		}
+		defer n.host.Call(func() { _ = stream.Close() })
+		return n.postgres.RelinkStandby(ctx, id, stream)
+	})
+}
+
+func (n *Node) beginSwitchVersion(ctx context.Context, a policy.SwitchVersion) error {
+	if err := n.lineage.MarkRestartDue(); err != nil { // A pause does not leave the upgrade half done.
+		return err
+	}
+	u, id := n.store.Upgrade, n.server.Upgrade.ID
+	n.startUpgradeTask(ctx, policy.TaskSwitchVersion, "", func(ctx context.Context) (err error) {
+		if a.ForClone {
+			err = n.postgres.UpgradeByClone(ctx, u.ID, upgrade.Target(u))
+		} else {
+			err = n.postgres.CommitUpgrade(ctx, id)
+		}
+		// Even a call that fails may have replaced the data.
+		return errors.Join(err, n.inbox.RunInLoop(context.WithoutCancel(ctx), func() error {
+			n.forgetStoppedServer()
+			n.rollback.ForgetFlushedPosition()
+			n.slots.MarkSyncDue()
+			n.walAvailability.ResetAfterClone()
+			n.peers.ResetProbe()
+			if err == nil {
+				n.tasks.LastOutcome.retries = nil // Earlier failures do not apply to the new data.
+			}
+			n.syncRep.MarkUpgraded(err == nil && !a.ForClone && u.Leader == n.cfg.Name)
+			return nil
+		}))
+	})
+	return nil
+}
+
+func (n *Node) beginRollBackUpgrade(ctx context.Context) {
+	n.startUpgradeTask(ctx, policy.TaskRollBackUpgrade, "", func(ctx context.Context) error {
+		if err := n.postgres.RollBackUpgrade(ctx); err != nil {
+			return err
+		}
+		return n.inbox.RunInLoop(ctx, func() error { n.forgetStoppedServer(); return nil })
+	})
+}
+
+// forgetStoppedServer discards the end of the WAL, which pg_upgrade has changed. It also keeps the time of pg_upgrade
+// from counting toward primary_start_timeout.
+func (n *Node) forgetStoppedServer() {
+	n.lineage.SetWALEnd(wal.Position{})
+	n.server.ResetDowntime()
+}

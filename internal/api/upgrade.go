@@ -1,0 +1,47 @@
+package api
+
+import "path"
+
+// UpgradeStreamPath is the endpoint from which a standby fetches the catalogs of the upgraded primary.
+const UpgradeStreamPath = "/upgrade_stream"
+
+// UpgradeStreamRequest is the body of a request to UpgradeStreamPath.
+type UpgradeStreamRequest struct {
+	ID string `json:"id"` // of the upgrade
+}
+
+// UpgradeRequest is an operator's request about a major upgrade. Exactly one of To, Cancel, Cleanup and RevertTo is set.
+type UpgradeRequest struct {
+	To     int    `json:"to,omitempty"`      // begin an upgrade to this major version
+	BinDir string `json:"bin_dir,omitempty"` // the programs of that version; empty: each member looks for them
+	DryRun bool   `json:"dry_run,omitempty"` // stop after the preflight checks
+	Keep   string `json:"keep,omitempty"`    // leave this standby on the old version
+
+	Cancel   bool   `json:"cancel,omitempty"`    // abandon an upgrade that has not been committed
+	Cleanup  bool   `json:"cleanup,omitempty"`   // remove the files of the old version
+	RevertTo string `json:"revert_to,omitempty"` // make this member of the old version the leader
+}
+
+// Validate returns a *Refusal that wraps ErrInvalid if the request is malformed.
+func (r UpgradeRequest) Validate() error {
+	kinds := 0
+	for _, set := range []bool{r.To != 0, r.Cancel, r.Cleanup, r.RevertTo != ""} {
+		if set {
+			kinds++
+		}
+	}
+	text := ""
+	switch {
+	case kinds != 1:
+		text = "specify exactly one of to, cancel, cleanup and revert_to"
+	case r.To == 0 && (r.BinDir != "" || r.DryRun || r.Keep != ""):
+		text = "bin_dir, dry_run and keep require to"
+	case r.To != 0 && (r.To < 10 || r.To > 99):
+		text = "to: must be a major version of PostgreSQL, such as 18"
+	case r.BinDir != "" && !path.IsAbs(r.BinDir):
+		text = "bin_dir: must be an absolute path"
+	default:
+		return nil
+	}
+	return &Refusal{Text: text, Err: ErrInvalid}
+}
