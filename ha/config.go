@@ -76,7 +76,8 @@ type Config struct {
 	Callbacks []callbacks.Callback
 	// BeforeDemotion, if not nil, is called before a primary is stopped gracefully: for a switchover, for a restart,
 	// and at the end of Run. Use it to pause clients, and a callback to resume them. Its context is canceled after 10
-	// seconds, or earlier if the primary must be fenced. An error is only logged.
+	// seconds, or earlier if the primary must be fenced. An error is only logged. A major upgrade calls it before the
+	// primary stops, and again every three seconds while pg_upgrade runs.
 	BeforeDemotion func(context.Context) error
 	// Scripts runs the pre_promote and before_stop hooks. If it is nil and the dynamic configuration names such a
 	// script, the node does not become the leader.
@@ -117,7 +118,8 @@ type Guard = fencing.Client
 
 // Peers sends requests to other members. [rest.Client] implements it. Methods are called concurrently and must
 // return when their context is done. If the value also has the WatchHeartbeats method of [rest.Client], a synchronous
-// standby monitors the leader with that instead of calling Status five times a second.
+// standby monitors the leader with that instead of calling Status five times a second. Without the OpenUpgradeStream
+// method, a major upgrade clones this member instead of relinking it.
 type Peers interface {
 	// Post sends a request for a failsafe grant, a vote, prewarming or a WAL transfer, and returns the body and status
 	// code of the response. Prewarming can take minutes, so only ctx should limit the time.

@@ -102,6 +102,8 @@ func readEndpoints() []Endpoint {
 		"200", (*API).getDiagnostics)
 	diagnostics.Extension = true
 	diagnostics.Role = RoleRead
+	upgrade := e("/upgrade", "The latest major upgrade, and each member's progress in it.", "200 404 502", (*API).getUpgrade)
+	upgrade.Extension, upgrade.Role = true, RoleRead
 	return []Endpoint{
 		e("/patroni", "This member's status. Health checks return the same body.", "200", func(a *API, x *exchange) *textResponse {
 			return a.writeStatus(x, http.StatusOK)
@@ -117,6 +119,7 @@ func readEndpoints() []Endpoint {
 		decisions,
 		operations,
 		diagnostics,
+		upgrade,
 		ui,
 		heartbeat,
 	}
@@ -131,6 +134,11 @@ func changeEndpoints() []Endpoint {
 	cancel := e("DELETE", "/reinitialize", "Cancels a running or pending reinitialization.", "", "200 404",
 		(*API).cancelReinitialize)
 	cancel.Extension = true
+	upgrade := e("POST", "/upgrade", "Begins a major upgrade of the cluster, removes the old version's files, or returns to the old version. "+
+		"It returns when the request is in the DCS.", "to, bin_dir, dry_run, keep; or cleanup; or revert_to", "202 412 503", (*API).postUpgrade)
+	upgrade.Extension, upgrade.Role = true, RoleAdmin // It runs the programs in bin_dir, and cannot be undone.
+	cancelUpgrade := e("DELETE", "/upgrade", "Cancels a major upgrade that has not been committed.", "", "202 412 503", (*API).deleteUpgrade)
+	cancelUpgrade.Extension = true
 	return []Endpoint{
 		e("PATCH", "/config", "Updates the dynamic configuration. Objects are merged, other values are replaced, and null deletes a setting."+commands,
 			"the settings", "200 409 422 503", (*API).patchConfig),
@@ -152,6 +160,8 @@ func changeEndpoints() []Endpoint {
 		e("POST", "/reinitialize", "Clones the replica again from another member and preserves its old data directory.",
 			"force, from_leader; optional", "200 503", (*API).postReinitialize),
 		cancel,
+		upgrade,
+		cancelUpgrade,
 		e("POST", "/reload", "Reloads the local configuration, like SIGHUP, and lists the changes that have not taken effect. "+
 			"An invalid configuration returns 422 and is not applied.", "", "202 422", (*API).postReload),
 		e("POST", "/sigterm", "Returns Patroni's response but has no effect.", "", "202", func(*API, *exchange) *textResponse {
@@ -185,6 +195,9 @@ func memberEndpoints() []Endpoint {
 		e(api.PrewarmPath, "Used by the leader to have a standby load the primary's hot pages.",
 			"scope, leader, seconds, throttled, pages", "200 503", true, (*API).postPrewarm),
 		transfer,
+		// The catalogs include password hashes, so all of access control applies, and every transfer is audited.
+		{Method: "POST", Path: api.UpgradeStreamPath, Role: RoleAdmin, Body: "id", Codes: "200 404 503", Extension: true,
+			Description: "Used by a standby to fetch the catalogs of the upgraded primary.", serve: (*API).postUpgradeStream},
 	}
 }
 

@@ -8,6 +8,7 @@ package rest
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
@@ -37,6 +38,12 @@ type Node interface {
 	Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error)
 	// AppendWAL gives a standby the last WAL of the leader's crashed primary.
 	AppendWAL(ctx context.Context, q api.WALTransfer) error
+	// Upgrade writes a request about a major upgrade to the DCS, and returns the resulting record. The error is a
+	// *Refusal.
+	Upgrade(ctx context.Context, r api.UpgradeRequest) (cluster.Upgrade, error)
+	// OpenUpgradeStream returns the catalogs from which a standby is relinked. The error wraps fs.ErrNotExist if this
+	// node does not have them.
+	OpenUpgradeStream(ctx context.Context, id string) (io.ReadCloser, error)
 	// Overview returns a summary of the cluster. It is computed at most once per second.
 	Overview(ctx context.Context) (Overview, error)
 	// Decisions returns the latest decision records, oldest first.

@@ -1,0 +1,163 @@
+package rest
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// upgradeView is the body of GET /upgrade.
+type upgradeView struct {
+	cluster.Upgrade
+	Progress map[string]cluster.MemberUpgradeState `json:"progress,omitempty"` // by member
+}
+
+// getUpgrade handles GET /upgrade. It always reads the DCS.
+func (a *API) getUpgrade(x *exchange) *textResponse {
+	c, rejection := a.readCluster(x, http.StatusBadGateway)
+	if rejection != nil {
+		return rejection
+	}
+	if c.Upgrade.State == "" {
+		return &textResponse{http.StatusNotFound, "no upgrade has been requested"}
+	}
+	v := upgradeView{Upgrade: c.Upgrade, Progress: map[string]cluster.MemberUpgradeState{}}
+	for _, m := range c.Members {
+		if m.Upgrade.ID == c.Upgrade.ID {
+			v.Progress[m.Name] = m.Upgrade.State
+		}
+	}
+	return x.writeJSON(v)
+}
+
+// postUpgrade handles POST /upgrade. It responds with the upgrade record as soon as the request is in the DCS.
+func (a *API) postUpgrade(x *exchange) *textResponse {
+	var r api.UpgradeRequest
+	if rejection := x.readStrictJSON(&r); rejection != nil {
+		return rejection
+	}
+	x.auditDetails = r
+	return a.requestUpgrade(x, r)
+}
+
+func (a *API) deleteUpgrade(x *exchange) *textResponse {
+	return a.requestUpgrade(x, api.UpgradeRequest{Cancel: true})
+}
+
+func (a *API) requestUpgrade(x *exchange, r api.UpgradeRequest) *textResponse {
+	ctx, cancel := context.WithTimeout(x.req.Context(), dcsTimeout)
+	defer cancel()
+	u, err := a.node.Upgrade(ctx, r)
+	if err != nil {
+		return failoverErrorResponse(err)
+	}
+	return x.writeResponse(http.StatusAccepted, "application/json", cluster.EncodeUpgrade(u))
+}
+
+// readStrictJSON decodes the request body into v. It rejects unknown fields, so that a misspelled dry_run cannot start
+// an upgrade.
+func (x *exchange) readStrictJSON(v any) *textResponse {
+	body, rejection := x.readBody(false)
+	if rejection != nil {
+		return rejection
+	}
+	d := json.NewDecoder(bytes.NewReader(body))
+	d.DisallowUnknownFields()
+	if err := d.Decode(v); err != nil {
+		return badRequest("invalid request body: %s", truncate(err.Error()))
+	}
+	return nil
+}
+
+// postUpgradeStream sends the catalogs of the upgraded primary to a standby.
+func (a *API) postUpgradeStream(x *exchange) *textResponse {
+	var q api.UpgradeStreamRequest
+	if rejection := x.readStrictJSON(&q); rejection != nil {
+		return rejection
+	}
+	x.auditDetails = q
+	stream, err := a.node.OpenUpgradeStream(x.req.Context(), q.ID)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &textResponse{http.StatusNotFound, err.Error()}
+	}
+	if err != nil {
+		return &textResponse{http.StatusServiceUnavailable, err.Error()}
+	}
+	defer func() { _ = stream.Close() }()
+	x.w.Header().Set("Content-Type", "application/octet-stream")
+	x.statusCode = http.StatusOK
+	for err == nil {
+		x.extendWriteDeadline()
+		_, err = io.CopyN(x.w, stream, 256<<10)
+	}
+	if !errors.Is(err, io.EOF) {
+		x.statusCode, x.responseText = http.StatusServiceUnavailable, err.Error()
+		panic(http.ErrAbortHandler) // The standby must not take the truncated response for a complete one.
+	}
+	return nil
+}
+
+// upgradeStreamStallTimeout is how long a client waits for the response, and for each further part of the stream.
+const upgradeStreamStallTimeout = 20 * time.Second
+
+// OpenUpgradeStream fetches the catalogs of the upgrade with the given ID from the member at apiURL, which has run
+// pg_upgrade. A read fails if ctx is done or the member has sent nothing for 20 seconds. The caller must close the stream.
+func (c *Client) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error) {
+	url, err := api.EndpointURL(apiURL, api.UpgradeStreamPath)
+	if err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(api.UpgradeStreamRequest{ID: id})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	req, _, err := c.newRequest(ctx, http.MethodPost, url, body)
+	if err != nil {
+		cancel(nil)
+		return nil, err
+	}
+	stalled := time.AfterFunc(upgradeStreamStallTimeout, func() {
+		cancel(fmt.Errorf("the member sent nothing for %v", upgradeStreamStallTimeout))
+	})
+	defer stalled.Stop()
+	res, err := c.http.Do(req)
+	if err != nil {
+		cancel(nil)
+		return nil, fmt.Errorf("rest: %w", err)
+	}
+	stream := &watchedStream{body: res.Body, stalled: stalled, cancel: cancel}
+	if res.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(stream, maxRequestSize))
+		_ = stream.Close()
+		return nil, fmt.Errorf("rest: %s: %d %s", url, res.StatusCode, truncate(string(text)))
+	}
+	return stream, nil
+}
+
+// watchedStream is a response body whose request is canceled if a read stalls.
+type watchedStream struct {
+	body    io.ReadCloser
+	stalled *time.Timer
+	cancel  context.CancelCauseFunc
+}
+
+func (s *watchedStream) Read(p []byte) (int, error) {
+	s.stalled.Reset(upgradeStreamStallTimeout)
+	defer s.stalled.Stop()
+	return s.body.Read(p)
+}
+
+func (s *watchedStream) Close() error {
+	defer s.cancel(nil)
+	return s.body.Close()
+}

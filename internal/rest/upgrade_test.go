@@ -1,0 +1,95 @@
+package rest
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+func (n *fakeNode) Upgrade(_ context.Context, r api.UpgradeRequest) (cluster.Upgrade, error) {
+	if err := r.Validate(); err != nil {
+		return cluster.Upgrade{}, err
+	}
+	return cluster.Upgrade{ID: "1", To: r.To}, n.did("upgrade %+v", r)
+}
+
+var testCatalogs = strings.Repeat("catalogs", 100_000)
+
+func (n *fakeNode) OpenUpgradeStream(_ context.Context, id string) (io.ReadCloser, error) {
+	switch id {
+	case "complete":
+		return io.NopCloser(strings.NewReader(testCatalogs)), nil
+	case "unreadable":
+		return io.NopCloser(io.MultiReader(strings.NewReader(testCatalogs), iotest.ErrReader(errors.New("I/O error")))), nil
+	}
+	return nil, fs.ErrNotExist
+}
+
+// upgradeServer serves a node with the users admin and operator, and returns a client for each user.
+func upgradeServer(t *testing.T) (node *fakeNode, url string, as func(user string) *Client) {
+	node = &fakeNode{}
+	server := httptest.NewServer(NewHandler(node, Options{Username: "admin", Password: "secret",
+		Credentials: []Credential{{"operator", "secret", RoleOperator}}}))
+	t.Cleanup(server.Close)
+	return node, server.URL, func(user string) *Client { return NewClient(ClientOptions{Username: user, Password: "secret"}) }
+}
+
+func TestUpgradeStream(t *testing.T) {
+	_, url, as := upgradeServer(t)
+	fetch := func(user, id string) (string, error) {
+		stream, err := as(user).OpenUpgradeStream(t.Context(), url+"/patroni", id)
+		if err != nil {
+			return "", err
+		}
+		defer func() { _ = stream.Close() }()
+		b, err := io.ReadAll(stream)
+		return string(b), err
+	}
+	got, err := fetch("admin", "complete")
+	require.NoError(t, err)
+	require.True(t, got == testCatalogs)
+
+	_, err = fetch("admin", "unreadable")
+	require.ErrorIs(t, err, io.ErrUnexpectedEOF)
+	_, err = fetch("admin", "other")
+	require.ErrorContains(t, err, ": 404 ")
+	_, err = fetch("operator", "complete")
+	require.ErrorContains(t, err, ": 403 ")
+	_, err = fetch("", "complete")
+	require.ErrorContains(t, err, ": 401 ")
+}
+
+func TestUpgradeRequests(t *testing.T) {
+	node, url, as := upgradeServer(t)
+	for _, c := range []struct {
+		user, method, body string
+		code               int
+	}{
+		{"admin", "POST", `{"to": 18, "dry_run": true}`, http.StatusAccepted},
+		{"operator", "DELETE", ``, http.StatusAccepted},
+		{"operator", "POST", `{"to": 18}`, http.StatusForbidden},
+		{"admin", "POST", `{"to": 18, "dryrun": true}`, http.StatusBadRequest},
+		{"admin", "POST", `{"to": 180004}`, http.StatusBadRequest},
+		{"admin", "POST", `{"to": 18, "bin_dir": "bin"}`, http.StatusBadRequest},
+		{"admin", "POST", `{"to": 18, "cleanup": true}`, http.StatusBadRequest},
+		{"admin", "POST", `{"cleanup": true, "dry_run": true}`, http.StatusBadRequest},
+		{"admin", "POST", `{}`, http.StatusBadRequest},
+		{"admin", "GET", ``, http.StatusNotFound},
+	} {
+		text, code, err := as(c.user).Do(t.Context(), c.method, url+"/upgrade", []byte(c.body))
+		require.NoError(t, err)
+		require.Equal(t, c.code, code, "%+v: %s", c, text)
+	}
+	require.Len(t, node.operated, 2)
+}
