@@ -19,7 +19,7 @@ var helpGroups = []struct {
 	{"Maintain members:", []string{"restart", "reload", "reinit", "member", "pause", "resume", "flush"}},
 	{"Configure:", []string{"show-config", "edit-config", "config"}},
 	{"Connect to PostgreSQL:", []string{"dsn", "query"}},
-	{"Manage whole clusters:", []string{"demote-cluster", "promote-cluster", "remove"}},
+	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "remove"}},
 }
 
 // helpExamples holds the examples of each command. A line that begins with # is a comment.
@@ -160,6 +160,13 @@ pgregent dsn --role replica`,
 pgregent query -U postgres -c "SELECT count(*) FROM pg_stat_activity"
 # Query the leader every second, following it through a switchover.
 pgregent query -U postgres --watch 1 -c "SELECT inet_server_addr()"`,
+
+	"pgregent upgrade": `
+# Check all members and predict the outage.
+pgregent upgrade --to 18 --dry-run
+pgregent upgrade --to 18
+# Later, remove the files of the old version.
+pgregent upgrade --cleanup`,
 
 	"pgregent demote-cluster": `
 # Swap the roles of two sites.

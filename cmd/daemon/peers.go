@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -55,6 +56,11 @@ func (p *peerCaller) Status(ctx context.Context, apiURL string) (rest.Status, er
 func (p *peerCaller) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
 	return p.credentials.Load().client.WatchHeartbeats(ctx, apiURL, overdueAfter, notify)
+}
+
+// OpenUpgradeStream is the method of rest.Client.
+func (p *peerCaller) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error) {
+	return p.credentials.Load().client.OpenUpgradeStream(ctx, apiURL, id)
 }
 
 // Events returns a member's recent events.

@@ -74,7 +74,10 @@ func Commands(env Env, classic bool) []*cobra.Command {
 		a.addGlobalFlags(c)
 		c.SetFlagErrorFunc(FlagError)
 	}
-	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand()} { // patronictl has neither
+	upgrade := a.withOutcome(a.upgradeCommand())
+	upgrade.SetFlagErrorFunc(FlagError)
+	markUsageErrors([]*cobra.Command{upgrade})
+	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand(), upgrade} { // patronictl has none of them
 		a.addGlobalFlags(c)
 		cmds = append(cmds, c)
 	}

@@ -31,6 +31,9 @@ func (s *session) fetchTasks(ctx context.Context, members []cluster.Member) (tas
 // printProgress prints the progress of members that prepare a switchover or restart, or are being initialized, cloned or
 // rewound.
 func (s *session) printProgress(ctx context.Context) {
+	if text := describeUpgrade(s.clusterState); text != "" {
+		s.app.printNote(" Major upgrade: ", text)
+	}
 	for _, m := range s.clusterState.Members {
 		if m.Preparing != "" {
 			s.app.printNote(" Progress on "+m.Name+": ", "preparing the "+m.Preparing)
