@@ -46,6 +46,9 @@ type oracle struct {
 
 	lastDurableCommit *walRecord // the last commit that is guaranteed by synchronous replication
 
+	supersededSystemID string // the system identifier from before a committed upgrade
+	revertAccepted     bool   // an operator has asked to return to it
+
 	highestWritableEpoch uint64 // the highest epoch in which a server accepted writes
 	highestAckedEpoch    uint64 // the highest epoch in which a write was acknowledged
 }
@@ -228,6 +231,11 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 	is := w.store.item(lease.KeyLease)
 	if was.Version != is.Version && is.Version != dcs.Absent {
 		w.checkLeaseRecord(old, was, is)
+	}
+	if w.store.item(cluster.KeyUpgrade).Version == w.store.revision {
+		if u := dcsstate.Decode(w.store.snapshot()).Upgrade; u.Committed() {
+			w.oracle.supersededSystemID = u.OldSystemID
+		}
 	}
 	key, _ := old.Item(lease.KeyLeader)
 	if key.Version != w.store.item(lease.KeyLeader).Version && by != nil && !by.isPatroni {

@@ -20,6 +20,7 @@ func (w *World) onPrimaryWritable(n *Node) {
 		return // it has no standbys, so it acknowledges no commit
 	}
 	w.checkDurability(n)
+	w.checkVersion(n)
 	t.highestWritableEpoch = max(t.highestWritableEpoch, n.pg.epoch)
 	t.lineageTip, t.lineageTipAtOpen, t.lineageNode, t.lineageIsPatroni = n.disk.walTip, n.disk.walTip, n, n.isPatroni
 	if n.disk.hasMixedWAL && !n.isPatroni {

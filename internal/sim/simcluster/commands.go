@@ -89,6 +89,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"schedule-restart":  scheduleRestart,
 		"forge":             s.forgeFailsafeRequest,
 		"problems":          nodesCommand(s.showProblems),
+		"upgrade":           s.upgradeCommand,
 		"reinit":            reinitCommand,
 		"cancel-reinit": nodesCommand(func(n *Node) {
 			n.runInAgent(func(_ context.Context, m *ha.Node) { m.CancelReinitialize() })

@@ -30,6 +30,7 @@ func (c *controller) Capabilities() postgres.Capabilities {
 	caps.Prewarm = c
 	caps.WALTail = c
 	caps.TransferWAL = c
+	caps.Upgrade = c
 	caps.WatchExits = c
 	return caps
 }
@@ -82,7 +83,7 @@ func (c *controller) Observe(ctx context.Context) postgres.Status {
 
 // observe returns the current status of the server and its data directory.
 func (n *Node) observe(connErr error) postgres.Status {
-	s := postgres.Status{At: n.clock(), Data: n.disk.dataState, Err: postgres.ErrNotRunning,
+	s := postgres.Status{At: n.clock(), Data: n.disk.dataState, Err: postgres.ErrNotRunning, Upgrade: n.upgrade.UpgradeState,
 		Disks: []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
 	if n.postgresFault == faultDiskFull {
 		s.Disks[0].Free = 0

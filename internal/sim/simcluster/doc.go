@@ -137,6 +137,8 @@
 //	tag a nofailover=true      sets tags
 //	fail a promote             the next operation of this kind fails: initdb, start, promote, stop (in a demotion), clone, rewind,
 //	                           wal-end, append-wal
+//	                           wal-end, upgrade-check, upgrade-prepare, drain-slots, pg_upgrade, relink, upgrade-commit,
+//	                           upgrade-rollback, upgrade-finish
 //	break a                    a's PostgreSQL cannot be started from now on; break a soon: it crashes now, and soon after each
 //	                           start; repair a ends that
 //	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; repair a ends that
@@ -155,6 +157,8 @@
 //	cancel-switchover a        cancels the switchover that a is preparing
 //	reinit a                   an operator asks to reinitialize a; further: force, from-leader
 //	cancel-reinit a            cancels that request
+//	upgrade a                  an operator asks a's agent for a major upgrade; further: dry-run, keep=c; or one of cancel,
+//	                           cleanup, revert-to=c
 //	forge grant b x 2.1 8s     b receives a request for a failsafe grant in the name of x, with that stamp and ttl, and
 //	                           prints its response; also "forge vote b x 2.1", and "forge failsafe b x" for Patroni's request
 //	problems a                 prints the codes of the problems that a reports

@@ -28,6 +28,7 @@ type Node struct {
 	poweredOff       bool // the host lost power and has not rebooted
 	agentCount       int
 	disk             disk
+	upgrade          localUpgrade
 	stateFiles       map[string][]byte // the agent's state directory
 	lastExitErr      error             // why the last server failed to start or exited unexpectedly
 	pg               postgresServer
@@ -207,7 +208,7 @@ func (n *Node) watchedKeyChanged(before []dcs.Item) bool {
 	old := dcs.Snapshot{Items: before}
 	for _, key := range [...]string{
 		lease.KeyLease, lease.KeyLeader, cluster.KeyFailover, cluster.KeyConfig, cluster.KeySync, cluster.KeyInitialize,
-		cluster.KeyRollingRestart,
+		cluster.KeyRollingRestart, cluster.KeyUpgrade,
 	} {
 		if n.isPatroni && key == lease.KeyLease {
 			continue
