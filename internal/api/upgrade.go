@@ -7,7 +7,7 @@ const UpgradeStreamPath = "/upgrade_stream"
 
 // UpgradeStreamRequest is the body of a request to UpgradeStreamPath.
 type UpgradeStreamRequest struct {
-	ID string `json:"id"` // of the upgrade
+	ID string `json:"id"` // of the upgrade; empty: only check that the request is authorized
 }
 
 // UpgradeRequest is an operator's request about a major upgrade. Exactly one of To, Cancel, Cleanup and RevertTo is set.

@@ -223,9 +223,9 @@ func decideOnOldVersion(v View) Decision {
 		d := upgradeDecision("starting the old version once more, because relinking needs a clean shutdown")
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
-	d := holdOldVersion(v, "relinking to the new version, with the catalogs of "+u.Leader)
+	d := holdOldVersion(v, "relinking failed and is retried: "+last.Failed)
 	if last.Failed == "" {
-		d.Reason = ReasonUpgrading
+		d = upgradeDecision("relinking to the new version, with the catalogs of %s", u.Leader)
 	}
 	if wait := timeUntilRetry(v, TaskRelink); wait == 0 || v.Lease.EpochAge < v.Now-last.At { // A new leader ends the backoff.
 		d.Actions = []Action{Relink{Member: u.Leader}}

@@ -84,6 +84,9 @@ func (a *API) postUpgradeStream(x *exchange) *textResponse {
 	if rejection := x.readStrictJSON(&q); rejection != nil {
 		return rejection
 	}
+	if q.ID == "" {
+		return x.writeJSON(struct{}{})
+	}
 	x.auditDetails = q
 	stream, err := a.node.OpenUpgradeStream(x.req.Context(), q.ID)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -228,6 +228,7 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 	for _, fault := range faults {
 		for _, step := range steps {
 			t.Run(fault.name+"/"+step.name, func(t *testing.T) {
+				t.Parallel()
 				c := newUpgradeCluster(t, "15", "17", "")
 				leader := c.AwaitReady()
 				checksum := c.queryText(leader, payloadChecksumSQL)

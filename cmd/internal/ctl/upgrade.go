@@ -30,7 +30,7 @@ func (a *app) upgradeCommand() *cobra.Command {
 	}
 	f := c.Flags()
 	f.IntVar(&r.To, "to", 0, "the major `version` to upgrade to")
-	f.StringVar(&r.BinDir, "bin-dir", "", "`directory` of that version's programs on all members (default: found next to the current ones)")
+	f.StringVar(&r.BinDir, "bin-dir", "", "`directory` of that version's programs on all members (default: search)")
 	f.BoolVar(&r.DryRun, "dry-run", false, "only run the preflight checks and predict the outage")
 	f.StringVar(&r.Keep, "keep", "", "leave this `member` stopped on the old version, as a last resort")
 	f.BoolVar(&r.Cancel, "cancel", false, "abandon the upgrade in progress, unless it has been committed")

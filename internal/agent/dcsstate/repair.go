@@ -130,6 +130,10 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot, plan *repairPlan) (dcs.Txn, error
 	if keyValue(snap, cluster.KeyRemoveMember) != "" { // The member may have rejoined since the backup.
 		txn.Then = append(txn.Then, dcs.Delete(cluster.KeyRemoveMember))
 	}
+	if u := Decode(snap).Upgrade; u.Cancelable() { // It may have been canceled since the backup.
+		txn.If = append(txn.If, unchanged(cluster.KeyUpgrade))
+		txn.Then = append(txn.Then, dcs.Put(cluster.KeyUpgrade, cluster.EncodeUpgrade(u.Fail("the DCS was restored from a backup"))))
+	}
 	if Decode(snap).RollingRestart.Active() { // It may have been completed or canceled since the backup.
 		txn.Then = append(txn.Then, dcs.Delete(cluster.KeyRollingRestart))
 	}

@@ -135,8 +135,8 @@ func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check pos
 // streamAccessTimeout limits the request of checkStreamAccess.
 const streamAccessTimeout = 10 * time.Second
 
-// statusNotFound is the leader's response to an authorized request for a stream that does not exist yet.
-const statusNotFound = 404
+// statusOK is the HTTP status code of an authorized request.
+const statusOK = 200
 
 // checkStreamAccess verifies that the leader would send its catalogs to this member, which would otherwise be cloned.
 func (m *Member) checkStreamAccess(ctx context.Context, u cluster.Upgrade) error {
@@ -145,7 +145,7 @@ func (m *Member) checkStreamAccess(ctx context.Context, u cluster.Upgrade) error
 	if err != nil {
 		return err
 	}
-	body, err := json.Marshal(api.UpgradeStreamRequest{ID: u.ID})
+	body, err := json.Marshal(api.UpgradeStreamRequest{})
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func (m *Member) checkStreamAccess(ctx context.Context, u cluster.Upgrade) error
 		switch {
 		case err != nil:
 			return fmt.Errorf("cannot reach the REST API of %s, which sends the new catalogs: %w", u.Leader, err)
-		case code != statusNotFound:
+		case code != statusOK:
 			return fmt.Errorf("%s would not send the new catalogs (status %d: %.200s); members need the admin role in "+
 				"each other's REST API", u.Leader, code, text)
 		}

@@ -369,8 +369,10 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 			if to.agent.acceptFailsafe(p.a.n.name) {
 				text, code = "Accepted", 200
 			}
-		case to.agent.node == nil, strings.HasSuffix(url, api.UpgradeStreamPath): // Only the preflight check posts there.
+		case to.agent.node == nil:
 			text, code = "", 404
+		case strings.HasSuffix(url, api.UpgradeStreamPath): // Only the preflight check posts there.
+			text, code = "{}", 200
 		default:
 			text, code = rest.HandleFailsafeRequest(to.agent.node, to.agent.node.Report(), isGrant, body)
 		}
