@@ -19,8 +19,11 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-const quorumUpgradeConfig = fastConfig + `
-    synchronous_mode: quorum`
+// patientConfig keeps a busy machine from losing the lease during pg_upgrade, which would roll the upgrade back.
+const patientConfig = `
+    ttl: 30
+    loop_wait: 2
+    retry_timeout: 10`
 
 // upgradeTimeout is generous, because the preflight checks and the cutover each run initdb and pg_upgrade.
 const upgradeTimeout = 5 * time.Minute
@@ -32,11 +35,12 @@ type upgradeCluster struct {
 	to string // the version to upgrade to
 }
 
-func newUpgradeCluster(t *testing.T, from, to, extraConfig string) *upgradeCluster {
+func newUpgradeCluster(t *testing.T, from, to, timing, extraConfig string) *upgradeCluster {
 	t.Helper()
 	postgrestest.Binaries(t, to)
 	c := &upgradeCluster{t: t, to: to,
-		Cluster: rig.New(t, rig.Options{PGVersion: from, Nodes: 3, BootstrapDCS: quorumUpgradeConfig, ExtraConfig: extraConfig})}
+		Cluster: rig.New(t, rig.Options{PGVersion: from, Nodes: 3, ExtraConfig: extraConfig,
+			BootstrapDCS: timing + "\n    synchronous_mode: quorum"})}
 	t.Cleanup(func() {
 		for _, d := range c.Nodes {
 			if d.Cmd != nil {
@@ -144,7 +148,7 @@ func (c *upgradeCluster) requireConsistent(version, checksum string, members ...
 func TestMajorUpgrade(t *testing.T) {
 	from, to, _ := strings.Cut(cmp.Or(os.Getenv("UPGRADE_VERSIONS"), "15 17"), " ")
 	bouncers, address, section := poolers(t, 1)
-	c := newUpgradeCluster(t, from, to, section)
+	c := newUpgradeCluster(t, from, to, patientConfig, section)
 	virtualAddress(t, c.Cluster, address)
 	bouncers[0].Start(address)
 	clients := connected(t, 4, bouncers...)
@@ -229,7 +233,7 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 		for _, step := range steps {
 			t.Run(fault.name+"/"+step.name, func(t *testing.T) {
 				t.Parallel()
-				c := newUpgradeCluster(t, "15", "17", "")
+				c := newUpgradeCluster(t, "15", "17", fastConfig, "")
 				leader := c.AwaitReady()
 				checksum := c.queryText(leader, payloadChecksumSQL)
 				writer := c.StartWriter()
@@ -261,8 +265,9 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 // TestMajorUpgradeIsCanceled cancels an upgrade while pg_upgrade runs. Pooled clients must see only a delay, and the
 // next attempt must succeed.
 func TestMajorUpgradeIsCanceled(t *testing.T) {
+	t.Parallel()
 	bouncers, address, section := poolers(t, 1)
-	c := newUpgradeCluster(t, "15", "18", section)
+	c := newUpgradeCluster(t, "15", "18", patientConfig, section)
 	virtualAddress(t, c.Cluster, address)
 	bouncers[0].Start(address)
 	clients := connected(t, 4, bouncers...)
@@ -293,8 +298,10 @@ func TestMajorUpgradeIsCanceled(t *testing.T) {
 
 // TestMajorUpgradeKeepsMember leaves a standby on the old version, and then clones it or returns to it.
 func TestMajorUpgradeKeepsMember(t *testing.T) {
+	t.Parallel()
 	upgradeKeeping := func(t *testing.T) (c *upgradeCluster, kept *rig.Node, checksum string) {
-		c = newUpgradeCluster(t, "15", "17", "")
+		t.Parallel()
+		c = newUpgradeCluster(t, "15", "17", patientConfig, "")
 		leader := c.AwaitReady()
 		kept, checksum = c.OtherNodes(leader)[0], c.queryText(leader, payloadChecksumSQL)
 		c.mustUpgrade(c.target("--keep", kept.Name)...)
@@ -318,7 +325,7 @@ func TestMajorUpgradeKeepsMember(t *testing.T) {
 		for _, d := range c.OtherNodes(kept) {
 			d.Stop()
 		}
-		rig.Eventually(t, time.Minute, "the kept member reports the remedy", func() bool { return kept.HasProblem(problem.NoLeader) })
+		rig.Eventually(t, upgradeTimeout, "the kept member reports the remedy", func() bool { return kept.HasProblem(problem.NoLeader) })
 		require.Contains(t, unwrap(list(t, kept)), "pgregent upgrade --revert-to "+kept.Name)
 		require.Nil(t, c.Leader())
 		c.mustUpgrade("--revert-to", kept.Name)

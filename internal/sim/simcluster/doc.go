@@ -136,9 +136,8 @@
 //	drift a 1.1                the node's clock runs at this rate from now on
 //	tag a nofailover=true      sets tags
 //	fail a promote             the next operation of this kind fails: initdb, start, promote, stop (in a demotion), clone, rewind,
-//	                           wal-end, append-wal
-//	                           wal-end, upgrade-check, upgrade-prepare, drain-slots, pg_upgrade, relink, upgrade-commit,
-//	                           upgrade-rollback, upgrade-finish
+//	                           wal-end, append-wal, upgrade-check, upgrade-prepare, drain-slots, pg_upgrade, relink,
+//	                           upgrade-commit, upgrade-rollback, upgrade-finish
 //	break a                    a's PostgreSQL cannot be started from now on; break a soon: it crashes now, and soon after each
 //	                           start; repair a ends that
 //	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; repair a ends that
