@@ -85,7 +85,8 @@ func (n *Node) CleanUpUpgrade(ctx context.Context) error {
 }
 
 // RevertUpgrade makes a member that still has the old version the leader. Every commit since the upgrade is lost. It
-// returns when the request is stored in the DCS, or [ErrRejected] while the cluster has a leader.
+// returns when the request is stored in the DCS, or [ErrRejected] while the cluster has a leader or if the member also
+// lacks commits from before the upgrade.
 func (n *Node) RevertUpgrade(ctx context.Context, member string) error {
 	_, err := n.agent.Upgrade(ctx, api.UpgradeRequest{RevertTo: member})
 	return wrapError("revert upgrade", err)

@@ -48,6 +48,8 @@ import (
 
 const (
 	scope = "test"
+	// apiUser is the name and password with which members call each other. They have no addresses that would identify them.
+	apiUser = "member"
 	// stableCycles is the number of HA cycles without a change after which the cluster counts as stable.
 	stableCycles = 3
 
@@ -138,7 +140,7 @@ func (c *Cluster) startMember(m *member) {
 		Postgres:  m.postgres,
 		APIURL:    "http://" + m.name + "/patroni",
 		ConnURL:   "postgres://" + m.name + ":5432/postgres",
-		Peers:     rest.NewClient(rest.ClientOptions{Transport: inMemoryTransport{from: m, members: c.members}}),
+		Peers:     rest.NewClient(rest.ClientOptions{Username: apiUser, Password: apiUser, Transport: inMemoryTransport{from: m, members: c.members}}),
 		StateDir:  m.stateDir,
 		Callbacks: append([]callbacks.Callback(nil), c.options.Callbacks...),
 		Guard:     m.guard,
@@ -154,7 +156,7 @@ func (c *Cluster) startMember(m *member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	m.node, m.cancel, m.done = node, cancel, done
-	handler := rest.NewHandler(node.API(), rest.Options{})
+	handler := rest.NewHandler(node.API(), rest.Options{Username: apiUser, Password: apiUser})
 	m.handler.Store(&handler)
 	go func() {
 		defer close(done)

@@ -56,6 +56,8 @@ var decisionMessages = map[policy.Reason]string{
 	policy.ReasonReinit:            "reinitializing replica on request",
 	policy.ReasonParameters:        "restarting replica to raise parameters to the primary's values",
 	policy.ReasonSlots:             "restarting replica to copy logical slots",
+	policy.ReasonUpgrading:         "major upgrade in progress",
+	policy.ReasonOldVersion:        "keeping PostgreSQL of the old version stopped",
 	policy.ReasonNoLeader:          "no leader: evaluating candidates",
 	policy.ReasonWaitLease:         "no leader: waiting for lease to expire",
 	policy.ReasonWaitTarget:        "no leader: waiting for the designated candidate or a member with all WAL",

@@ -114,6 +114,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.lease.FillDCSWriteStatus(r)
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
 	r.RolledBack = policy.IsRolledBack(v)
+	r.Superseded = n.lineage.Superseded
 	r.Warmth = n.pageLoader.Warmth()
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom

@@ -100,7 +100,7 @@ func (n *Node) requestUpgrade(ctx context.Context, r api.UpgradeRequest) (u clus
 	case r.Cleanup:
 		u, err = policy.CleanUpUpgrade(c)
 	case r.RevertTo != "":
-		u, err = policy.RevertUpgrade(c, r.RevertTo)
+		u, err = policy.RevertUpgrade(c, r.RevertTo, r.AllowLag)
 	case bytes.Contains(rolling.Value, []byte(`"state":"running"`)):
 		err = errors.New("a rolling restart is in progress or scheduled")
 	default:

@@ -63,6 +63,8 @@ type PgregentStatus struct {
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
 	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.IsRolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
+	// Superseded reports whether the member's data is from before the cluster's major upgrade.
+	Superseded bool `json:"superseded,omitempty"`
 	// DisconnectedFrom is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
 	// an early failover. LeaderUnreachable reports that the holder's host is unreachable from this node.
 	DisconnectedFrom  lease.Stamp         `json:"disconnected_from,omitzero"`
@@ -187,6 +189,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	p.LeaderUnreachable = g.LeaderUnreachable
 	p.Replayed = g.Replayed
 	p.RolledBack = g.RolledBack
+	p.Superseded = g.Superseded
 	p.HoldsLease = g.LeaseLeft > 0
 	if g.End.LSN > p.End.LSN {
 		p.End = g.End

@@ -20,6 +20,7 @@ type UpgradeRequest struct {
 	Cancel   bool   `json:"cancel,omitempty"`    // abandon an upgrade that has not been committed
 	Cleanup  bool   `json:"cleanup,omitempty"`   // remove the files of the old version
 	RevertTo string `json:"revert_to,omitempty"` // make this member of the old version the leader
+	AllowLag bool   `json:"allow_lag,omitempty"` // even if it lacks commits from before the upgrade
 }
 
 // Validate returns a *Refusal that wraps ErrInvalid if the request is malformed.
@@ -36,6 +37,8 @@ func (r UpgradeRequest) Validate() error {
 		text = "specify exactly one of to, cancel, cleanup and revert_to"
 	case r.To == 0 && (r.BinDir != "" || r.DryRun || r.Keep != ""):
 		text = "bin_dir, dry_run and keep require to"
+	case r.AllowLag && r.RevertTo == "":
+		text = "allow_lag requires revert_to"
 	case r.To != 0 && (r.To < 10 || r.To > 99):
 		text = "to: must be a major version of PostgreSQL, such as 18"
 	case r.BinDir != "" && !path.IsAbs(r.BinDir):

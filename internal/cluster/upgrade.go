@@ -120,6 +120,9 @@ const (
 type MemberUpgrade struct {
 	ID    string             `json:"id"`
 	State MemberUpgradeState `json:"state"`
+	// Complete reports whether a member of the old version has replayed the old primary's shutdown checkpoint, and so has
+	// every commit from before the upgrade.
+	Complete bool `json:"complete,omitempty"`
 	// The remaining fields are the result of the preflight checks.
 	DataChecksums   bool          `json:"data_checksums,omitempty"`
 	Blockers        []string      `json:"blockers,omitempty"`

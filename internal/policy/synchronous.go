@@ -81,7 +81,9 @@ func whyNoQuorum(v View, c Config) string {
 		if p.RolledBack {
 			continue // It may have acknowledged commits beyond the position that it reports.
 		}
-		if p.Reachable && p.End.LSN != 0 && no && (s.IsVoter(p.Name) || strings.EqualFold(s.Leader, p.Name)) {
+		// A member of the old version has acknowledged no commit of the new one.
+		notAhead := p.End.LSN != 0 && no || p.Superseded && positionIsFinal(v, p)
+		if p.Reachable && notAhead && (s.IsVoter(p.Name) || strings.EqualFold(s.Leader, p.Name)) {
 			have++
 		}
 	}

@@ -109,6 +109,10 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 	switch {
 	case local.Busy:
 		return upgradeDecision("waiting for an interrupted step of the upgrade to end"), true
+	case (between || local.Phase == UpgradeCommitting) && isStuckAsLeader(v):
+		d := upgradeDecision("releasing the lease because the data directory is stuck between two versions: %s", v.LastTask.Failed)
+		d.Actions = []Action{Release{Unable: true}}
+		return d, true
 	case local.Phase == UpgradeCommitting && !v.Stopping:
 		return switchVersion(v), true
 	case v.Store.Failed || !v.Store.Known:
@@ -121,6 +125,14 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 		return decideOnOldVersion(v), true
 	}
 	return Decision{}, false
+}
+
+// isStuckAsLeader reports whether the leader keeps failing to complete or roll back its data directory, for example
+// because its disk is full. Another member can then take over, on the version that the DCS names.
+func isStuckAsLeader(v View) bool {
+	last := v.LastTask
+	failing := (last.Kind == TaskSwitchVersion || last.Kind == TaskRollBackUpgrade) && last.Failures >= 3
+	return failing && (v.Lease.Open || v.Lease.Unreleased) && v.Server.Process == ProcessNone && !v.Store.Failed
 }
 
 func upgradeDecision(format string, args ...any) Decision {
@@ -172,10 +184,12 @@ func whyUpgradeCannotCommit(v View, c Config) string {
 // resolveDataDirectory completes or rolls back a data directory that is between two versions.
 //
 // Safety: the upgrade record is not in the cutover of this node, so a commit that is still in flight fails. The
-// initialize key therefore has the final outcome.
+// DCS therefore has the final outcome.
 func resolveDataDirectory(v View) (Decision, bool) {
 	local := v.Upgrade
-	committed := local.Phase == UpgradeLinked && local.NewSystemID == v.Cluster.Initialize.SystemID
+	u := v.Cluster.Upgrade
+	current := local.NewSystemID == v.Cluster.Initialize.SystemID || u.Committed() && local.NewSystemID == u.NewSystemID
+	committed := local.Phase == UpgradeLinked && current
 	switch {
 	case v.Stopping && (timeUntilRetry(v, TaskSwitchVersion) > 0 || timeUntilRetry(v, TaskRollBackUpgrade) > 0):
 		return Decision{}, false // The next agent tries again.
@@ -204,24 +218,27 @@ func decideOnOldVersion(v View) Decision {
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
 	case s.Process != ProcessNone:
 		return stopOldVersion(v)
+	case needsCleanShutdown(v):
+		d := upgradeDecision("starting the old version once more, to replay its WAL and shut it down cleanly")
+		d.Actions = []Action{StartReplica{}}
+		return d
 	case u.Keeps(v.Self.Name) || u.RevertTo != "":
 		return holdOldVersion(v, "this node stays on the old version, with PostgreSQL stopped")
 	}
 	last := v.Retries.lastAttempt(TaskRelink)
 	prepared := v.Upgrade.Phase == UpgradePrepared && v.Upgrade.ID == u.ID && s.Data == DataReady && !u.Cleanup
 	hopeless := !prepared || last.Permanent
-	if hopeless || last.Failures >= maxRelinkFailures {
-		if d, ok := cloneNewVersion(v, last.Failed); ok {
+	// Failures count only if the leader is found healthy right after one. Otherwise they may stem from its absence.
+	if sinceFailure := v.Now - last.At; hopeless || last.Failures >= maxRelinkFailures && sinceFailure < maxPeerAge {
+		if hopeless {
+			sinceFailure = maxPeerAge
+		}
+		if d, ok := cloneNewVersion(v, last.Failed, sinceFailure); ok {
 			return d
 		}
 	}
-	justRan := v.LastTask.Kind == TaskStartReplica || v.LastTask.Kind == TaskStop
-	switch {
-	case hopeless:
+	if hopeless {
 		return holdOldVersion(v, "this node cannot be relinked, and waits for a primary of the new version to clone")
-	case !s.CleanStop && !justRan && last.Failed == "":
-		d := upgradeDecision("starting the old version once more, because relinking needs a clean shutdown")
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
 	d := holdOldVersion(v, "relinking failed and is retried: "+last.Failed)
 	if last.Failed == "" {
@@ -231,6 +248,15 @@ func decideOnOldVersion(v View) Decision {
 		d.Actions = []Action{Relink{Member: u.Leader}}
 	}
 	return d
+}
+
+// needsCleanShutdown reports whether a stopped standby has crashed, and this agent has not tried to recover it yet. Only
+// pg_control of a clean shutdown shows whether it has the old primary's shutdown checkpoint.
+func needsCleanShutdown(v View) bool {
+	s := v.Server
+	tried := v.LastTask.Kind != TaskNone && v.LastTask.Ago <= v.Upgrade.StateFor || v.Retries.lastAttempt(TaskRelink).Failed != ""
+	involved := v.Upgrade.Phase == UpgradePrepared || v.Cluster.Upgrade.Keeps(v.Self.Name)
+	return s.Data == DataReady && !s.CleanStop && !s.WasPrimary && involved && !tried
 }
 
 // stopOldVersion stops a running standby once it has replayed the WAL that it has.
@@ -249,21 +275,31 @@ func stopOldVersion(v View) Decision {
 func holdOldVersion(v View, detail string) Decision {
 	if v.Cluster.Leader.Name == "" {
 		detail = "the cluster has been upgraded, and this node cannot be promoted because it has the old version; " +
-			UpgradeOutageRemedy(v.Cluster.Upgrade, v.Self.Name)
+			UpgradeOutageRemedy(v.Cluster)
 	}
 	return Decision{Reason: ReasonOldVersion, Detail: detail, Wake: 2 * leaderlessCycleInterval}
 }
 
-// UpgradeOutageRemedy says what to do if a cluster has no leader after the commit point of an upgrade. old names a
-// member that still has the old version.
-func UpgradeOutageRemedy(u cluster.Upgrade, old string) string {
-	return fmt.Sprintf("start %s or another upgraded member, or if all of them are lost, run `pgregent upgrade --revert-to %s`, "+
-		"which loses every commit since the upgrade", u.Leader, old)
+// UpgradeOutageRemedy says what to do if a cluster has no leader after the commit point of an upgrade.
+func UpgradeOutageRemedy(c cluster.Cluster) string {
+	remedy := "start " + c.Upgrade.Leader + " or another upgraded member"
+	for _, m := range c.Members {
+		if m.Upgrade.State == cluster.MemberUpgraded {
+			return fmt.Sprintf("%s, or see in `pgregent explain` why %s, which is upgraded, does not take over", remedy, m.Name)
+		}
+	}
+	for _, m := range c.Members {
+		if m.Upgrade.Complete {
+			return fmt.Sprintf("%s, or if all of them are lost, run `pgregent upgrade --revert-to %s`, which loses every "+
+				"commit since the upgrade", remedy, m.Name)
+		}
+	}
+	return remedy + ", or a standby that was running at the cutover, to which `pgregent upgrade --revert-to` can return"
 }
 
 // cloneNewVersion gives up the old data directory, but only while a primary of the new version responds. Until then, the
 // old data may be the last copy (invariant I16).
-func cloneNewVersion(v View, relinkError string) (Decision, bool) {
+func cloneNewVersion(v View, relinkError string, maxPollAge time.Duration) (Decision, bool) {
 	leader, ok := peerByName(v, v.Cluster.Leader.Name)
 	d := upgradeDecision("this node cannot be relinked and will be cloned")
 	if relinkError != "" {
@@ -272,7 +308,7 @@ func cloneNewVersion(v View, relinkError string) (Decision, bool) {
 	switch {
 	case !ok:
 		return d, false
-	case !peersFresh(v):
+	case !leader.Polled || leader.Age > maxPollAge:
 		d.PollPeers = true
 		return d, true
 	case !leader.Reachable || !leader.Running || leader.InRecovery:

@@ -31,10 +31,10 @@ func BeginUpgrade(c cluster.Cluster, u cluster.Upgrade) (cluster.Upgrade, error)
 		switch {
 		case m.Upgrade.State == cluster.MemberUpgraded || m.Upgrade.State == cluster.MemberKept || m.Upgrade.State == cluster.MemberOld:
 			return u, fmt.Errorf("%s still has the old files of the previous upgrade; run `pgregent upgrade --cleanup` first", m.Name)
-		case m.Name == leader.Name || m.Name == u.Keep:
+		case m.Name == leader.Name:
 		case m.ReplicationState != cluster.ReplicationStreaming:
 			return u, fmt.Errorf("%s is not streaming; wait until it is, or stop its agent, and it is cloned when it returns", m.Name)
-		case !m.Tags.NoSync():
+		case !m.Tags.NoSync() && m.Name != u.Keep:
 			syncCandidates++
 		}
 	}
@@ -56,7 +56,7 @@ func whyNotUpgradable(c cluster.Cluster, d cluster.Dynamic) string {
 		return "the cluster is paused; run `pgregent resume` first"
 	case d.StandbyCluster:
 		return "a standby cluster cannot be upgraded; upgrade the cluster that it follows, and create it again"
-	case c.Failover.Requested():
+	case c.Failover.Requested() && c.Upgrade.State != cluster.UpgradeCutover: // A later request waits for the primary's start.
 		return "a switchover or failover is pending; wait for it, or run `pgregent flush switchover`"
 	}
 	return ""
@@ -86,8 +86,9 @@ func CleanUpUpgrade(c cluster.Cluster) (cluster.Upgrade, error) {
 	return u, nil
 }
 
-// RevertUpgrade tells a member that still has the old version to become the leader, once the lease has expired.
-func RevertUpgrade(c cluster.Cluster, member string) (cluster.Upgrade, error) {
+// RevertUpgrade tells a member that still has the old version to become the leader, once the lease has expired. With
+// allowLag, the member may also lack commits from before the upgrade.
+func RevertUpgrade(c cluster.Cluster, member string, allowLag bool) (cluster.Upgrade, error) {
 	u := c.Upgrade
 	m, _ := c.Member(member)
 	switch {
@@ -97,6 +98,9 @@ func RevertUpgrade(c cluster.Cluster, member string) (cluster.Upgrade, error) {
 		return u, fmt.Errorf("%s is the leader on the new version; stop the agents of all upgraded members first", c.Leader.Name)
 	case m.Upgrade.State != cluster.MemberOld && m.Upgrade.State != cluster.MemberKept:
 		return u, fmt.Errorf("%q is not a running member that still has the old version", member)
+	case !m.Upgrade.Complete && !allowLag:
+		return u, fmt.Errorf("%s lacks commits from before the upgrade; choose another member, or accept that loss too with "+
+			"--allow-lag (allow_lag in the REST API)", member)
 	}
 	u.RevertTo = member
 	return u, nil

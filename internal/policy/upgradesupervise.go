@@ -49,6 +49,8 @@ const (
 	preflightStartTimeout = time.Minute
 	// maxFinishFailures is the number of failures after which JobFinish is left to the operator.
 	maxFinishFailures = 3
+	// followTimeout is how long an upgrade stays in progress for members that have not followed, after JobFinish.
+	followTimeout = 10 * time.Minute
 	// jobRepeatInterval keeps a job from being repeated before its effect has been observed.
 	jobRepeatInterval = 10 * time.Second
 )
@@ -182,7 +184,7 @@ func withMemberName(name string, sentences []string) (named []string) {
 	return named
 }
 
-// finishUpgrade runs JobFinish, and ends the upgrade once every member that is present has followed.
+// finishUpgrade runs JobFinish, and ends the upgrade once every member that is present has followed or has had ample time.
 func finishUpgrade(v View) []Action {
 	u := v.Cluster.Upgrade
 	job, ran := latestJob(v, JobFinish)
@@ -194,10 +196,15 @@ func finishUpgrade(v View) []Action {
 	switch {
 	case !ran || retry && !job.Running && job.Ago >= backoff(job.Failures+1):
 		return []Action{StartUpgradeJob{JobFinish}}
-	case job.Running || retry || slices.ContainsFunc(v.Cluster.Members, pending):
+	case job.Running || retry || slices.ContainsFunc(v.Cluster.Members, pending) && job.Ago < followTimeout:
 		return nil
 	}
 	u.State, u.Warnings = cluster.UpgradeDone, slices.Concat(u.Warnings, job.Warnings)
+	for _, m := range v.Cluster.Members {
+		if pending(m) {
+			u.Warnings = append(u.Warnings, m.Name+": it does not run the new version yet and keeps trying; see `pgregent list`")
+		}
+	}
 	if job.Failed != "" {
 		u.Warnings = append(u.Warnings, fmt.Sprintf("the steps after the upgrade failed (%s); run vacuumdb --all "+
 			"--analyze-in-stages, update the extensions and upgrade the backup configuration manually", job.Failed))

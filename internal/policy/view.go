@@ -295,6 +295,7 @@ type Peer struct {
 	HoldsLease        bool          // it reports an open epoch; false for Patroni members
 	VoterStateLost    bool          // it lost its failsafe voter state
 	RolledBack        bool          // it reports that it has lost WAL; see IsRolledBack
+	Superseded        bool          // it reports that its data is from before the cluster's major upgrade
 	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
 	Disconnected      bool
 	LeaderUnreachable bool

@@ -135,7 +135,7 @@ func changeEndpoints() []Endpoint {
 		(*API).cancelReinitialize)
 	cancel.Extension = true
 	upgrade := e("POST", "/upgrade", "Begins a major upgrade of the cluster, removes the old version's files, or returns to the old version. "+
-		"It returns when the request is in the DCS.", "to, bin_dir, dry_run, keep; or cleanup; or revert_to", "202 412 503", (*API).postUpgrade)
+		"It returns when the request is in the DCS.", "to, bin_dir, dry_run, keep; or cleanup; or revert_to, allow_lag", "202 412 503", (*API).postUpgrade)
 	upgrade.Extension, upgrade.Role = true, RoleAdmin // It runs the programs in bin_dir, and cannot be undone.
 	cancelUpgrade := e("DELETE", "/upgrade", "Cancels a major upgrade that has not been committed.", "", "202 412 503", (*API).deleteUpgrade)
 	cancelUpgrade.Extension = true

@@ -80,6 +80,9 @@ func (x *exchange) readStrictJSON(v any) *textResponse {
 
 // postUpgradeStream sends the catalogs of the upgraded primary to a standby.
 func (a *API) postUpgradeStream(x *exchange) *textResponse {
+	if !x.maySeeSecrets() && !a.memberHosts.isMemberAddr(x.req.Context(), x.req.RemoteAddr, x.report) {
+		return &textResponse{http.StatusForbidden, "without restapi.authentication, the catalogs are sent only to the addresses of members"}
+	}
 	var q api.UpgradeStreamRequest
 	if rejection := x.readStrictJSON(&q); rejection != nil {
 		return rejection

@@ -68,6 +68,9 @@ func TestUpgradeStream(t *testing.T) {
 	require.ErrorContains(t, err, ": 403 ")
 	_, err = fetch("", "complete")
 	require.ErrorContains(t, err, ": 401 ")
+
+	code, _, _ := call(primaryNode(), Options{}, "POST", api.UpgradeStreamPath, `{"id": "complete"}`)
+	require.Equal(t, http.StatusForbidden, code, "without authentication, the client must be a member")
 }
 
 func TestUpgradeRequests(t *testing.T) {

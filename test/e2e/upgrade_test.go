@@ -19,11 +19,12 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// patientConfig keeps a busy machine from losing the lease during pg_upgrade, which would roll the upgrade back.
-const patientConfig = `
+// upgradeConfig has a lease that a busy machine does not lose during pg_upgrade, which would roll the upgrade back.
+const upgradeConfig = `
     ttl: 30
     loop_wait: 2
-    retry_timeout: 10`
+    retry_timeout: 10
+    synchronous_mode: quorum`
 
 // upgradeTimeout is generous, because the preflight checks and the cutover each run initdb and pg_upgrade.
 const upgradeTimeout = 5 * time.Minute
@@ -35,12 +36,12 @@ type upgradeCluster struct {
 	to string // the version to upgrade to
 }
 
-func newUpgradeCluster(t *testing.T, from, to, timing, extraConfig string) *upgradeCluster {
+func newUpgradeCluster(t *testing.T, from, to, extraConfig string) *upgradeCluster {
 	t.Helper()
 	postgrestest.Binaries(t, to)
 	c := &upgradeCluster{t: t, to: to,
 		Cluster: rig.New(t, rig.Options{PGVersion: from, Nodes: 3, ExtraConfig: extraConfig,
-			BootstrapDCS: timing + "\n    synchronous_mode: quorum"})}
+			BootstrapDCS: upgradeConfig})}
 	t.Cleanup(func() {
 		for _, d := range c.Nodes {
 			if d.Cmd != nil {
@@ -148,7 +149,7 @@ func (c *upgradeCluster) requireConsistent(version, checksum string, members ...
 func TestMajorUpgrade(t *testing.T) {
 	from, to, _ := strings.Cut(cmp.Or(os.Getenv("UPGRADE_VERSIONS"), "15 17"), " ")
 	bouncers, address, section := poolers(t, 1)
-	c := newUpgradeCluster(t, from, to, patientConfig, section)
+	c := newUpgradeCluster(t, from, to, section)
 	virtualAddress(t, c.Cluster, address)
 	bouncers[0].Start(address)
 	clients := connected(t, 4, bouncers...)
@@ -207,7 +208,7 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 	}{
 		{"Primary", func(c *upgradeCluster, leader *rig.Node) {
 			killUpgradingMachine(leader)
-			rig.Eventually(c.t, time.Minute, "the lease has expired", func() bool { return c.State().Leader.Name != leader.Name })
+			rig.Eventually(c.t, upgradeTimeout, "the lease has expired", func() bool { return c.State().Leader.Name != leader.Name })
 			if !c.record().Committed() {
 				c.AwaitLeader()
 			}
@@ -225,7 +226,7 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 		}},
 		{"DCS", func(c *upgradeCluster, _ *rig.Node) {
 			c.Store.Kill(0)
-			rig.Sleep(c.t.Context(), 10*time.Second) // The outage outlasts the lease.
+			rig.Sleep(c.t.Context(), 31*time.Second) // The outage outlasts the lease.
 			c.Store.Restart(0)
 		}},
 	}
@@ -233,13 +234,16 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 		for _, step := range steps {
 			t.Run(fault.name+"/"+step.name, func(t *testing.T) {
 				t.Parallel()
-				c := newUpgradeCluster(t, "15", "17", fastConfig, "")
+				c := newUpgradeCluster(t, "15", "17", "")
 				leader := c.AwaitReady()
 				checksum := c.queryText(leader, payloadChecksumSQL)
 				writer := c.StartWriter()
 				rig.Eventually(t, time.Minute, "the writer commits", func() bool { return writer.AckedCount() > 0 })
 				c.begin(leader)
-				rig.Eventually(t, upgradeTimeout, "the upgrade reaches the step", func() bool { return step.reached(c, leader) })
+				rig.Eventually(t, upgradeTimeout, "the upgrade reaches the step", func() bool {
+					return step.reached(c, leader) || c.record().State == cluster.UpgradeFailed
+				})
+				require.Empty(t, c.record().Errors)
 				committed := c.record().Committed()
 				fault.inject(c, leader)
 
@@ -267,7 +271,7 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 func TestMajorUpgradeIsCanceled(t *testing.T) {
 	t.Parallel()
 	bouncers, address, section := poolers(t, 1)
-	c := newUpgradeCluster(t, "15", "18", patientConfig, section)
+	c := newUpgradeCluster(t, "15", "18", section)
 	virtualAddress(t, c.Cluster, address)
 	bouncers[0].Start(address)
 	clients := connected(t, 4, bouncers...)
@@ -301,7 +305,7 @@ func TestMajorUpgradeKeepsMember(t *testing.T) {
 	t.Parallel()
 	upgradeKeeping := func(t *testing.T) (c *upgradeCluster, kept *rig.Node, checksum string) {
 		t.Parallel()
-		c = newUpgradeCluster(t, "15", "17", patientConfig, "")
+		c = newUpgradeCluster(t, "15", "17", "")
 		leader := c.AwaitReady()
 		kept, checksum = c.OtherNodes(leader)[0], c.queryText(leader, payloadChecksumSQL)
 		c.mustUpgrade(c.target("--keep", kept.Name)...)

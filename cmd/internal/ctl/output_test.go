@@ -151,6 +151,7 @@ func TestJSONOutput(t *testing.T) {
 		"show-config":      {"", `"ttl": 8`},
 		"switchover":       {"--force", `"cluster": "demo"`},
 		"topology":         {"", `"upstream": "pg1"`},
+		"upgrade":          {"--cancel", `"command": "upgrade"`},
 		"version":          {"demo", `"name": "pg2"`},
 		"whatif":           {"", `"Lost": ["pg2"]`},
 	}

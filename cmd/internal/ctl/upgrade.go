@@ -36,12 +36,13 @@ func (a *app) upgradeCommand() *cobra.Command {
 	f.BoolVar(&r.Cancel, "cancel", false, "abandon the upgrade in progress, unless it has been committed")
 	f.BoolVar(&r.Cleanup, "cleanup", false, "remove the files of the old version, and clone a member that was kept")
 	f.StringVar(&r.RevertTo, "revert-to", "", "make this `member` of the old version the leader; loses every commit since the upgrade")
+	f.BoolVar(&r.AllowLag, "allow-lag", false, "with --revert-to, accept a member that also lacks commits from before the upgrade")
 	f.BoolVar(&force, "force", false, "do not ask for confirmation")
 	return c
 }
 
 // upgradeFlagNames translates the fields in a message of api.UpgradeRequest.Validate to flags.
-var upgradeFlagNames = strings.NewReplacer("bin_dir", "--bin-dir", "dry_run", "--dry-run", "revert_to", "--revert-to",
+var upgradeFlagNames = strings.NewReplacer("allow_lag", "--allow-lag", "bin_dir", "--bin-dir", "dry_run", "--dry-run", "revert_to", "--revert-to",
 	"keep", "--keep", "cancel", "--cancel", "cleanup", "--cleanup", "to:", "--to:", "to,", "--to,", "require to", "require --to")
 
 func (s *session) upgrade(ctx context.Context, r api.UpgradeRequest, force bool) error {
@@ -71,6 +72,8 @@ func upgradeQuestion(r api.UpgradeRequest, scope string) string {
 	switch {
 	case r.Cleanup:
 		return "Remove the files of the old version on all members? A member that was kept on it is cloned."
+	case r.AllowLag:
+		return fmt.Sprintf("Return to the old version on %s? Every commit that it lacks is lost, even from before the upgrade.", r.RevertTo)
 	case r.RevertTo != "":
 		return fmt.Sprintf("Return to the old version on %s? Every commit since the upgrade is lost.", r.RevertTo)
 	case r.Cancel || r.DryRun:
@@ -210,7 +213,7 @@ func describeUpgrade(c cluster.Cluster) string {
 		return "returning to the old version on " + u.RevertTo + " once the lease has expired"
 	case u.Committed() && c.Leader.Name == "" && len(old) > 0:
 		return fmt.Sprintf("the upgrade to PostgreSQL %d is committed, so members of the old version (%s) cannot be promoted; %s",
-			u.To, strings.Join(old, ", "), policy.UpgradeOutageRemedy(u, old[0]))
+			u.To, strings.Join(old, ", "), policy.UpgradeOutageRemedy(c))
 	case u.State == cluster.UpgradeCommitted:
 		parts = []string{fmt.Sprintf("PostgreSQL %d is committed; starting the members and updating extensions and statistics", u.To)}
 		add("still on the old version: %s", cluster.MemberOld)

@@ -172,7 +172,7 @@ func (m *Member) shortenShutdown(ctx context.Context, u cluster.Upgrade, limit t
 	for _, name := range u.Members {
 		standby, _ := m.store.Member(name)
 		cascades := m.store.Upstream(name, standby.Tags) != ""
-		if name == u.Leader || name == u.Keep || cascades {
+		if name == u.Leader || cascades {
 			continue
 		}
 		if err := m.server.AwaitCandidateFlush(ctx, name); err != nil {

@@ -106,16 +106,17 @@ func (m *Member) View(now time.Duration) policy.Upgrade {
 // Progress returns this member's part in the upgrade, for its member key.
 func (m *Member) Progress() cluster.MemberUpgrade {
 	u, local := m.store.Upgrade, m.server.Upgrade
-	old := u.Supersedes(m.lineage.SystemID)
+	old, at := u.Supersedes(m.lineage.SystemID), m.server.Control.Checkpoint
+	complete := at.Timeline == u.Checkpoint.Timeline && at.LSN >= u.Checkpoint.LSN
 	switch {
 	case u.Cancelable() && m.preflight.ID == u.ID:
 		return m.preflight
 	case local.Phase == postgres.UpgradeCommitted:
 		return cluster.MemberUpgrade{ID: local.ID, State: cluster.MemberUpgraded}
 	case old && u.Keeps(m.self.Name):
-		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberKept}
+		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberKept, Complete: complete}
 	case old:
-		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberOld}
+		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberOld, Complete: complete}
 	}
 	return cluster.MemberUpgrade{}
 }

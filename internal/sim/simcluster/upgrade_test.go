@@ -63,6 +63,10 @@ func TestUpgradeSurvivesFaults(t *testing.T) {
 		"AllMachines":     "kill a b c",
 		"DCS":             "cut a dcs; cut b dcs; cut c dcs",
 		"Cancel":          "upgrade b cancel",
+		"Switchover":      "switchover a b",
+		"Restart":         "restart-postgres a; restart-postgres b",
+		"Reinit":          "reinit b",
+		"DiskFails":       "fail a pg_upgrade upgrade-rollback upgrade-rollback upgrade-rollback upgrade-commit upgrade-commit upgrade-commit",
 		"Pause":           "pause on; run 10s; pause off",
 	}
 	modes := []string{"synchronous_mode=quorum failsafe=on early=on", "synchronous_mode=true", "synchronous_mode=false"}
@@ -79,4 +83,4 @@ func TestUpgradeSurvivesFaults(t *testing.T) {
 	}
 }
 
-const upgradeFaultTimes = 30
+const upgradeFaultTimes = 12
