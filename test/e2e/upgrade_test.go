@@ -233,7 +233,6 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 	for _, fault := range faults {
 		for _, step := range steps {
 			t.Run(fault.name+"/"+step.name, func(t *testing.T) {
-				t.Parallel()
 				c := newUpgradeCluster(t, "15", "17", "")
 				leader := c.AwaitReady()
 				checksum := c.queryText(leader, payloadChecksumSQL)
@@ -269,7 +268,6 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 // TestMajorUpgradeIsCanceled cancels an upgrade while pg_upgrade runs. Pooled clients must see only a delay, and the
 // next attempt must succeed.
 func TestMajorUpgradeIsCanceled(t *testing.T) {
-	t.Parallel()
 	bouncers, address, section := poolers(t, 1)
 	c := newUpgradeCluster(t, "15", "18", section)
 	virtualAddress(t, c.Cluster, address)
@@ -302,9 +300,7 @@ func TestMajorUpgradeIsCanceled(t *testing.T) {
 
 // TestMajorUpgradeKeepsMember leaves a standby on the old version, and then clones it or returns to it.
 func TestMajorUpgradeKeepsMember(t *testing.T) {
-	t.Parallel()
 	upgradeKeeping := func(t *testing.T) (c *upgradeCluster, kept *rig.Node, checksum string) {
-		t.Parallel()
 		c = newUpgradeCluster(t, "15", "17", "")
 		leader := c.AwaitReady()
 		kept, checksum = c.OtherNodes(leader)[0], c.queryText(leader, payloadChecksumSQL)
