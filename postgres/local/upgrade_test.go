@@ -48,6 +48,7 @@ func TestUpgrade(t *testing.T) {
 		{"prediction", "17", "19", true, testUpgradeOutcomeIsPredicted},
 		{"blockers", "15", "17", true, testUpgradeBlockers},
 		{"unusual", "15", "18", true, testUpgradeUnusualCluster},
+		{"login-trigger", "18", "19", true, testUpgradeWithLoginTrigger},
 		{"interrupted", "15", "17", true, testUpgradeInterrupted},
 		{"pending-changes", "15", "17", true, testUpgradeRefusesPendingChanges},
 		{"pending-changes", "18", "19", true, testUpgradeRefusesPendingChanges},
@@ -439,6 +440,23 @@ func testUpgradeUnusualCluster(t *testing.T, from string, target postgres.Upgrad
 	b.must(b.CommitUpgrade(ctx, upgradeID))
 	b.streamsFrom(a)
 	require.Equal(t, []string{"b"}, b.sqlIn("odd 'name'", "SELECT h -> 'a' FROM parted, summary, pg_stats_ext"))
+}
+
+// testUpgradeWithLoginTrigger checks that the sessions of pg_upgrade write no rows, which relinked standbys would lack.
+func testUpgradeWithLoginTrigger(t *testing.T, from string, target postgres.UpgradeTarget) {
+	a := newRig(t, from, nil).primary()
+	a.sqlIn("postgres", `CREATE TABLE logins (n int);
+		CREATE FUNCTION count_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.logins VALUES (1); END';
+		CREATE EVENT TRIGGER count_login ON login EXECUTE FUNCTION count_login();
+		ALTER ROLE admin SET event_triggers = on`) // this overrides the command line
+	check, err := a.CheckUpgrade(t.Context(), target)
+	require.NoError(t, err)
+	require.Len(t, check.Blockers, 1)
+	require.Contains(t, check.Blockers[0], "a transaction wrote to the old cluster")
+
+	a.sqlIn("postgres", "ALTER ROLE admin RESET ALL; TRUNCATE logins")
+	a.upgradeAlone(target, a.settings())
+	require.Equal(t, "0", a.sql("SELECT count(*) FROM public.logins"))
 }
 
 // testUpgradeInterrupted kills pg_upgrade at several points, as the death of the agent does, and rolls back in a new

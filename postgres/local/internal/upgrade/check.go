@@ -43,7 +43,7 @@ func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (re
 		return result, err
 	}
 	l := layoutOf(record)
-	result.Blockers = slices.Concat(checkLayout(l), checkSpace(l, p, inv))
+	result.Blockers = slices.Concat(checkLayout(l), checkSpace(l, p, inv), checkArchive(inv))
 	if p.InRecovery {
 		result.Warnings = checkStandbySlots(inv)
 	} else {
@@ -163,10 +163,28 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blo
 	}
 	if inv.Archiving {
 		warnings = append(warnings, "existing backups cannot recover the upgraded cluster: take a full backup afterwards")
-		if stanzaUpgradeArgs(p.FileSettings["archive_command"]) == nil {
-			warnings = append(warnings, "the upgraded cluster starts on timeline 1 and reuses the names of WAL and history "+
-				"files: make archive_command and restore_command use a separate location for each major version")
+		if strings.Contains(inv.ArchiveCommand, "pgbackrest") && stanzaUpgradeArgs(inv.ArchiveCommand) == nil {
+			warnings = append(warnings, "archive_command is not a plain call of pgBackRest: run its stanza-upgrade afterwards")
+		}
+		if p.FileSettings["archive_library"] != "" {
+			warnings = append(warnings, "the new version reuses the names of WAL files: give archive_library another location")
 		}
 	}
 	return blockers, warnings, nil
+}
+
+// checkArchive refuses an archive that both versions would share. The new cluster starts on timeline 1 again. Its standbys
+// would fetch the history files of the old cluster and fail to start, and its own files would collide with those that
+// old backups need. pgBackRest separates versions itself.
+func checkArchive(inv inventory) (blockers []string) {
+	for _, setting := range [][2]string{{"archive_command", inv.ArchiveCommand}, {"restore_command", inv.RestoreCommand}} {
+		name, command := setting[0], setting[1]
+		transfersFiles := strings.Contains(command, "%p") || strings.Contains(command, "%f")
+		separatesVersions := strings.Contains(command, "pgbackrest") || strings.Contains(command, "PG_VERSION")
+		if transfersFiles && !separatesVersions {
+			blockers = append(blockers, name+" would mix the WAL of both versions: put $(cat PG_VERSION) in the location, "+
+				"or append the comment # PG_VERSION if the command already has one location for each version")
+		}
+	}
+	return blockers
 }

@@ -8,12 +8,14 @@ import (
 
 // inventory lists what a running server contains and needs.
 type inventory struct {
-	Databases []string `json:"databases"` // those that allow connections
-	Closed    []string `json:"closed"`    // the other databases, except template0
-	Prepared  []string `json:"prepared"`  // prepared transactions that are not about to end
-	Origins   []string `json:"origins"`   // replication origins without a subscription
-	Archiving bool     `json:"archiving"`
-	HBAFile   string   `json:"hba_file"`
+	Databases      []string `json:"databases"` // those that allow connections
+	Closed         []string `json:"closed"`    // the other databases, except template0
+	Prepared       []string `json:"prepared"`  // prepared transactions that are not about to end
+	Origins        []string `json:"origins"`   // replication origins without a subscription
+	Archiving      bool     `json:"archiving"`
+	ArchiveCommand string   `json:"archive_command"`
+	RestoreCommand string   `json:"restore_command"`
+	HBAFile        string   `json:"hba_file"`
 
 	slots       []logicalSlot
 	extensions  []string
@@ -30,6 +32,7 @@ const inventorySQL = `SELECT json_build_object(
 	'prepared', (SELECT json_agg(quote_literal(gid)) FROM pg_prepared_xacts WHERE prepared < now() - interval '1 second'),
 	'origins', (SELECT json_agg(roname) FROM pg_replication_origin WHERE roname !~ '^pg_[0-9]'),
 	'archiving', current_setting('archive_mode') <> 'off',
+	'archive_command', current_setting('archive_command'), 'restore_command', current_setting('restore_command'),
 	'hba_file', current_setting('hba_file'))`
 
 // databaseInventorySQL omits the size of large objects, which are linked like user tables.

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -67,11 +68,28 @@ func (u *Upgrader) stoppedControl() (datadir.Control, error) {
 	return control, datadir.CheckComplete(u.dir.Path, control)
 }
 
+// readNextXID returns the next transaction ID in the pg_control file of an old cluster.
+func readNextXID(path string) (uint64, error) {
+	const offset = 64 // from version 14 to 18 (CheckPoint in the PostgreSQL source)
+	field, err := fsutil.ReadAt(path, offset, 8)
+	if err != nil {
+		return 0, err
+	}
+	return binary.NativeEndian.Uint64(field), nil
+}
+
+// The offset in readNextXID must be checked before a cluster of version 19 can be upgraded.
+const _ = uint(19 - datadir.MaxMajor)
+
 // link upgrades the stopped cluster old into the new directory of l, and saves the stream for the standbys. The result
 // is on disk when it returns. A dry run takes the same path.
 func (u *Upgrader) link(ctx context.Context, id string, l layout, p plan, old cluster) (postgres.UpgradeResult, error) {
 	var none postgres.UpgradeResult
 	before, err := datadir.ReadControl(old.dataDir) // every start of the old server adds a checkpoint
+	if err != nil {
+		return none, err
+	}
+	nextXID, err := readNextXID(controlFile(old.dataDir))
 	if err != nil {
 		return none, err
 	}
@@ -86,6 +104,12 @@ func (u *Upgrader) link(ctx context.Context, id string, l layout, p plan, old cl
 	}
 	if err := s.runPgUpgrade(ctx, l, old); err != nil {
 		return none, err
+	}
+	if now, err := readNextXID(disabledControlFile(old.dataDir)); err != nil {
+		return none, err
+	} else if now != nextXID {
+		return none, errors.New("a transaction wrote to the old cluster during pg_upgrade, and the standbys would lack " +
+			"its changes: disable the login triggers and extensions that write when a session starts")
 	}
 	if err := logical.restore(ctx, s, l.newCluster()); err != nil {
 		return none, err

@@ -101,12 +101,14 @@ func (s *sandbox) options(c cluster) []string {
 		"statement_timeout": "0", "lock_timeout": "0", "idle_session_timeout": "0",
 		"idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
 		"synchronous_standby_names": "", "max_slot_wal_keep_size": "-1",
-		// Before version 17, an apply worker commits even in binary upgrade mode. The new cluster would reuse its
-		// transaction IDs, and its rows would vanish.
-		"max_logical_replication_workers": "0",
 	}
 	maps.Copy(settings, s.plan.ProtectedSettings)
+	// Nothing may write to a table. Before version 17, an apply worker commits even in binary upgrade mode, and so can the
+	// worker of an extension. The standbys would lack its rows, and the new cluster would reuse its transaction IDs.
+	settings["max_logical_replication_workers"] = "0"
+	settings["max_worker_processes"] = "0"
 	if c.major >= 17 {
+		settings["event_triggers"] = "off" // login triggers
 		settings["transaction_timeout"] = "0"
 		settings["synchronized_standby_slots"] = ""
 	}
