@@ -92,6 +92,9 @@ func (n *Node) unconfirmedDataMajor() int {
 	if n.server.Data != postgres.DataReady || n.server.Control.SystemID == n.store.Initialize.SystemID {
 		return 0
 	}
+	if phase := n.server.Upgrade.Phase; phase == postgres.UpgradeLinking || phase == postgres.UpgradeLinked {
+		return 0 // The upgrade record decides, and may require a failover on the old version.
+	}
 	return n.server.Control.CatalogMajor
 }
 

@@ -3,11 +3,9 @@ package agent
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -18,25 +16,15 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// keyUpgrade holds the record of a major upgrade, which excludes a rolling restart.
-const keyUpgrade = "upgrade"
-
-// upgradeInProgress reports whether the DCS holds a major upgrade that has not ended.
-func upgradeInProgress(snap dcs.Snapshot) bool {
-	item, _ := snap.Item(keyUpgrade)
-	var record struct{ State string }
-	return json.Unmarshal(item.Value, &record) == nil && slices.Contains([]string{"preflight", "cutover", "committed"}, record.State)
-}
-
 // StartRollingRestart checks a request and stores it in the DCS, from where the members carry it out. The error is a
 // *api.Refusal.
 func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error) {
 	var status api.RollingRestartStatus
-	err := n.changeRollingRestart(ctx, func(snap dcs.Snapshot, c cluster.Cluster) (dcs.Txn, error) {
+	err := n.changeRollingRestart(ctx, func(c cluster.Cluster) (dcs.Txn, error) {
 		r := cluster.RollingRestart{State: cluster.RollingRunning, RequestedAt: n.host.Date().UTC(), ScheduledAt: q.At,
 			IfPending: q.Pending, AllowDegraded: q.AllowDegraded,
 			TimeoutSec: int(math.Ceil(cmp.Or(q.Timeout, api.DefaultRollingRestartTimeout).Seconds()))}
-		if err := checkRollingRestart(snap, c, r); err != nil {
+		if err := checkRollingRestart(c, r); err != nil {
 			return dcs.Txn{}, err
 		}
 		if q.At.IsZero() {
@@ -50,9 +38,8 @@ func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequ
 			return dcs.Txn{}, nil
 		}
 		r.Key = c.RollingRestart.Key
-		upgrade, _ := snap.Item(keyUpgrade)
 		txn := rollingRestartTxn(r)
-		txn.If = append(txn.If, dcs.Cond{Key: keyUpgrade, Version: upgrade.Version})
+		txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyUpgrade, Version: dcs.Version(c.Upgrade.Version)})
 		return txn, nil
 	})
 	return status, err
@@ -60,12 +47,12 @@ func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequ
 
 // checkRollingRestart returns a *api.Refusal if the new rolling restart r cannot be accepted. A scheduled one needs a
 // healthy cluster only when it is due.
-func checkRollingRestart(snap dcs.Snapshot, c cluster.Cluster, r cluster.RollingRestart) error {
+func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
 	switch {
 	case c.RollingRestart.Active():
 		return &api.Refusal{Conflict: true,
 			Text: "another rolling restart is scheduled or in progress; wait for it, or cancel it with `pgregent flush rolling-restart`"}
-	case upgradeInProgress(snap):
+	case c.Upgrade.Active():
 		return &api.Refusal{Conflict: true, Text: "a major upgrade is in progress; wait until it has ended"}
 	}
 	if why := policy.WhyNoRollingRestart(c, r); why != "" {
@@ -89,7 +76,7 @@ func checkRollingRestart(snap dcs.Snapshot, c cluster.Cluster, r cluster.Rolling
 // CancelRollingRestart cancels the active rolling restart, or dismisses a failed one, and reports whether there was
 // either. A member that has begun to shut down completes its restart or switchover. The error is a *api.Refusal.
 func (n *Node) CancelRollingRestart(ctx context.Context) (existed bool, err error) {
-	err = n.changeRollingRestart(ctx, func(_ dcs.Snapshot, c cluster.Cluster) (dcs.Txn, error) {
+	err = n.changeRollingRestart(ctx, func(c cluster.Cluster) (dcs.Txn, error) {
 		r := c.RollingRestart
 		if existed = r.Active() || r.State == cluster.RollingFailed; !existed {
 			return dcs.Txn{}, nil
@@ -103,14 +90,14 @@ func (n *Node) CancelRollingRestart(ctx context.Context) (existed bool, err erro
 
 // changeRollingRestart commits the transaction that change derives from the DCS, unless it is empty. It starts over
 // after a concurrent write.
-func (n *Node) changeRollingRestart(ctx context.Context, change func(dcs.Snapshot, cluster.Cluster) (dcs.Txn, error)) error {
+func (n *Node) changeRollingRestart(ctx context.Context, change func(cluster.Cluster) (dcs.Txn, error)) error {
 	_, err := sched.Do(n.host, func() (struct{}, error) {
 		for {
 			snap, err := n.store.Read(ctx)
 			if err != nil {
 				return struct{}{}, &api.Refusal{Text: "failed to read from DCS: " + err.Error(), Err: errors.Join(api.ErrUnavailable, err)}
 			}
-			txn, err := change(snap, dcsstate.Decode(snap))
+			txn, err := change(dcsstate.Decode(snap))
 			if err != nil || len(txn.Then) == 0 {
 				return struct{}{}, err
 			}

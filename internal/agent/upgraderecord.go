@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -93,7 +92,6 @@ func (n *Node) requestUpgrade(ctx context.Context, r api.UpgradeRequest) (u clus
 		return u, err
 	}
 	c := dcsstate.Decode(snap)
-	rolling, _ := snap.Item("rolling_restart")
 	switch {
 	case r.Cancel:
 		u, err = policy.CancelUpgrade(c)
@@ -101,7 +99,7 @@ func (n *Node) requestUpgrade(ctx context.Context, r api.UpgradeRequest) (u clus
 		u, err = policy.CleanUpUpgrade(c)
 	case r.RevertTo != "":
 		u, err = policy.RevertUpgrade(c, r.RevertTo, r.AllowLag)
-	case bytes.Contains(rolling.Value, []byte(`"state":"running"`)):
+	case c.RollingRestart.Active():
 		err = errors.New("a rolling restart is in progress or scheduled")
 	default:
 		item, _ := snap.Item(lease.KeyLease)
@@ -114,7 +112,7 @@ func (n *Node) requestUpgrade(ctx context.Context, r api.UpgradeRequest) (u clus
 		return cluster.Upgrade{}, &api.Refusal{Text: err.Error()}
 	}
 	txn := upgradeTxn(u)
-	txn.If = append(txn.If, dcs.Cond{Key: "rolling_restart", Version: rolling.Version})
+	txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyRollingRestart, Version: dcs.Version(c.RollingRestart.Version)})
 	_, err = n.store.Commit(ctx, txn)
 	n.inbox.WakeLoop()
 	return u, err

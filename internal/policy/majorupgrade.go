@@ -75,9 +75,9 @@ func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
 
 // excludeOldVersion removes the acquisition from a decision if the cluster may have been upgraded without this node. As
 // the leader, it would bring back the old version, and the commits since the upgrade would be lost. An operator can
-// request exactly that with a failover.
+// request exactly that with a failover, or by reverting an upgrade.
 func excludeOldVersion(v View, d Decision) Decision {
-	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, isAcquire := a.(Acquire); return isAcquire })
+	i := slices.IndexFunc(d.Actions, func(a Action) bool { q, ok := a.(Acquire); return ok && !q.RevertUpgrade })
 	if i < 0 || failoverRequestedAfterRestore(v) {
 		return d
 	}

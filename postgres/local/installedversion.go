@@ -28,16 +28,16 @@ type installedVersion struct {
 // newInstalledVersion starts from the version that runner has just determined, so that the first observation of a new
 // agent runs no program.
 func newInstalledVersion(runner *programs.Runner) installedVersion {
-	file, err := os.Stat(runner.Paths["postgres"])
+	file, err := os.Stat(runner.Paths()["postgres"])
 	if err != nil {
 		return installedVersion{}
 	}
-	return installedVersion{file: file, version: parseVersionNumber(runner.VersionText)}
+	return installedVersion{file: file, version: parseVersionNumber(runner.VersionText())}
 }
 
 // get returns the server_version_num of the executable that the next start would run, or 0 if it is unknown.
 func (v *installedVersion) get(runner *programs.Runner, now time.Duration) int {
-	file, err := os.Stat(runner.Paths["postgres"])
+	file, err := os.Stat(runner.Paths()["postgres"])
 	if err != nil {
 		return 0
 	}

@@ -30,12 +30,12 @@ func TestParseVersionNumber(t *testing.T) {
 func TestInstalledVersionFollowsTheFile(t *testing.T) {
 	dir := t.TempDir()
 	runner := programs.New(slog.New(slog.DiscardHandler))
-	runner.Paths["postgres"] = filepath.Join(dir, "postgres")
+	runner.Paths()["postgres"] = filepath.Join(dir, "postgres")
 	runs := filepath.Join(dir, "runs")
 	install := func(version string) {
 		script := "#!/bin/sh\necho >>" + runs + "\necho 'postgres (PostgreSQL) " + version + "'\n"
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "new"), []byte(script), 0o700))
-		require.NoError(t, os.Rename(filepath.Join(dir, "new"), runner.Paths["postgres"]))
+		require.NoError(t, os.Rename(filepath.Join(dir, "new"), runner.Paths()["postgres"]))
 	}
 	var v installedVersion
 	now := versionRetryInterval
