@@ -196,7 +196,7 @@ func memberEndpoints() []Endpoint {
 			"scope, leader, seconds, throttled, pages", "200 503", true, (*API).postPrewarm),
 		transfer,
 		// The catalogs include password hashes, so all of access control applies, and every transfer is audited.
-		{Method: "POST", Path: api.UpgradeStreamPath, Role: RoleAdmin, Body: "id", Codes: "200 404 503", Extension: true,
+		{Method: "POST", Path: api.UpgradeStreamPath, Role: RoleAdmin, Body: "id", Codes: "200 403 404 503", Extension: true,
 			Description: "Used by a standby to fetch the catalogs of the upgraded primary.", serve: (*API).postUpgradeStream},
 	}
 }
