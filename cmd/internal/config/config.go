@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/dns"
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
 	"github.com/pgregent/pgregent/callbacks/vip"
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -45,6 +46,7 @@ type Config struct {
 	DNS                    []dns.Options
 	Log                    logging.Config
 	ForbidDCSCommands      bool
+	Embedded               *embedded.Config // nil with an external DCS
 
 	tree           Section
 	customSections []CustomSection
@@ -71,7 +73,7 @@ func (c *Config) Section(name string) map[string]any {
 
 // DCSSectionNames returns the names of the sections that configure a DCS.
 func DCSSectionNames() []string {
-	return []string{"etcd3", "consul", "zookeeper", "exhibitor", "kubernetes"}
+	return []string{"etcd3", "consul", "zookeeper", "exhibitor", "kubernetes", EmbeddedSection}
 }
 
 // DCSSectionName returns the name of the configured DCS section, or "" if there is none.
@@ -264,6 +266,7 @@ func buildConfig(tree map[string]any, custom []CustomSection) (*Config, []error)
 	default:
 		c.Namespace = "service"
 	}
+	c.Embedded = buildEmbedded(r, c)
 	c.RestAPI = buildRestAPI(r)
 	if c.Ctl.Username == "" {
 		c.Ctl.Username, c.Ctl.Password = c.RestAPI.Username, c.RestAPI.Password

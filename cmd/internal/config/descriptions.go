@@ -71,6 +71,17 @@ etcd3.password_file | a string | ro | - | A file that contains the value of pass
 etcd3.cacert | a string | r | - | CA certificates for verifying the server certificates.
 etcd3.cert | a string | r | - | The client certificate.
 etcd3.key | a string | r | - | The private key for cert.
+embedded_etcd.data_dir | a string | ao | - | The data directory of the embedded etcd. The member list, snapshots and etcd's log are kept next to it, in a directory with the suffix .pgregent. Required in this section, as are listen, cacert, cert and key.
+embedded_etcd.listen | a string | ao | - | The IP address and port on which etcd listens for clients.
+embedded_etcd.connect_address | a string | ao | same as listen | The host:port at which agents and other clients reach etcd.
+embedded_etcd.peer_listen | a string | ao | the address of listen, port 2380 | The IP address and port on which etcd listens for the other etcd members.
+embedded_etcd.peer_connect_address | a string | ao | the host of connect_address, the port of peer_listen | The host:port at which the other etcd members reach this one.
+embedded_etcd.hosts | a list | ao | - | The client addresses of other members, as host:port. They are used only if the saved member list is lost.
+embedded_etcd.cacert | a string | ao | - | The CA certificate. Clients and other members must present a certificate that it signed.
+embedded_etcd.cert | a string | ao | - | The member's certificate, for use as both server and client. The file is read again for each new connection.
+embedded_etcd.key | a string | ao | - | The private key for cert.
+embedded_etcd.witness | true or false | ao | off | Runs only etcd: the member has a vote, but no PostgreSQL and no REST API.
+embedded_etcd.program | a string | ao | pgregent-etcd next to pgregent | The program that runs etcd.
 consul.host | a string | a | 127.0.0.1:8500 | The host:port of the Consul agent.
 consul.url | a string | a | - | The URL of the Consul agent.
 consul.port | an integer | a | 8500 | The port to use if host does not include one.

@@ -25,11 +25,11 @@ func buildRoleSettings(r *reader) map[string]postgres.RoleSettings {
 
 func buildPostgreSQL(r *reader) local.Config {
 	p := local.Config{
-		DataDir: r.requiredString("postgresql.data_dir"), BinDir: r.Text("postgresql.bin_dir"),
+		DataDir: r.requiredUnlessWitness("postgresql.data_dir"), BinDir: r.Text("postgresql.bin_dir"),
 		BinNames:  r.stringMap("postgresql.bin_name"),
 		ConfigDir: r.Text("postgresql.config_dir"), ConfigBaseName: r.Text("postgresql.config_base_name"),
 		CustomConf: r.Text("postgresql.custom_conf"),
-		StateDir:   r.Text("pgregent.state_dir"), Listen: r.requiredString("postgresql.listen"),
+		StateDir:   r.Text("pgregent.state_dir"), Listen: r.requiredUnlessWitness("postgresql.listen"),
 		Connect:           r.Text("postgresql.connect_address"),
 		UseUnixSocket:     r.Bool("postgresql.use_unix_socket"),
 		UseUnixSocketRepl: r.Bool("postgresql.use_unix_socket_repl"),

@@ -36,6 +36,14 @@ func (r *reader) requiredString(path string) string {
 	return v
 }
 
+// requiredUnlessWitness is like requiredString for a setting that a witness does not need.
+func (r *reader) requiredUnlessWitness(path string) string {
+	if r.Bool(EmbeddedSection + ".witness") {
+		return r.Text(path)
+	}
+	return r.requiredString(path)
+}
+
 func (s Section) valueAt(path string) any {
 	v := any(map[string]any(s))
 	for p := range strings.SplitSeq(path, ".") {

@@ -44,7 +44,7 @@ func (r RestAPI) ServerOptions() rest.Options {
 // buildRestAPI reads the restapi section. Its errors never include a value that could be a password.
 func buildRestAPI(r *reader) RestAPI {
 	c := RestAPI{
-		Listen: r.requiredString("restapi.listen"), ConnectAddress: r.Text("restapi.connect_address"),
+		Listen: r.requiredUnlessWitness("restapi.listen"), ConnectAddress: r.Text("restapi.connect_address"),
 		Options: rest.Options{
 			Username: r.Text("restapi.authentication.username"), Password: r.Text("restapi.authentication.password"),
 			ProtectReads: r.Bool("restapi.access.protect_reads"),

@@ -1,0 +1,201 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+)
+
+const (
+	// dialTimeout limits Dial.
+	dialTimeout = 5 * time.Second
+	// changeTimeout limits a membership change. etcd refuses changes for 5 s after a member has connected.
+	changeTimeout = 20 * time.Second
+	changeBackoff = 200 * time.Millisecond
+)
+
+// ErrNoQuorum reports that no member could serve a linearizable read.
+var ErrNoQuorum = errors.New("no member of the embedded etcd is reachable and has a quorum")
+
+// ErrNoSuchMember reports that the etcd cluster has no member with a name.
+var ErrNoSuchMember = errors.New("the embedded etcd has no such member")
+
+// Client is a connection to one voter, for administration. It does not fail over to another. It is safe for concurrent
+// use, and must be closed.
+type Client struct {
+	*clientv3.Client
+	config Config
+}
+
+// Dial connects to the first of Endpoints(c) that serves a linearizable read. It makes one attempt of at most 5 s; the
+// error then matches ErrNoQuorum.
+func Dial(ctx context.Context, c Config) (*Client, error) { return DialURLs(ctx, c, Endpoints(c)) }
+
+// DialURLs is like Dial for the given client URLs. It uses only the certificates of c.
+func DialURLs(ctx context.Context, c Config, urls []string) (*Client, error) {
+	if _, err := c.tlsConfig(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	type result struct {
+		client *Client
+		err    error
+	}
+	results := make(chan result)
+	for _, url := range urls {
+		go func() {
+			client, err := dialVoter(ctx, c, url)
+			results <- result{client, err}
+		}()
+	}
+	var first *Client
+	errs := []error{ErrNoQuorum}
+	for range urls {
+		switch r := <-results; {
+		case r.err != nil:
+			errs = append(errs, r.err)
+		case first == nil:
+			first = r.client
+			cancel()
+		default:
+			_ = r.client.Close()
+		}
+	}
+	if first == nil {
+		return nil, errors.Join(errs...)
+	}
+	return first, nil
+}
+
+func dialVoter(ctx context.Context, c Config, url string) (*Client, error) {
+	client, err := newClient(c, url)
+	if err != nil {
+		return nil, err
+	}
+	// Unlike client.Get, this fails immediately if the connection is refused.
+	_, err = pb.NewKVClient(client.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+	if err != nil {
+		_ = client.Close()
+		return nil, fmt.Errorf("%s: %w", url, err)
+	}
+	return client, nil
+}
+
+// newClient creates a client without connecting.
+func newClient(c Config, url string) (*Client, error) {
+	tlsConfig, err := c.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, TLS: tlsConfig, Logger: zap.NewNop(),
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy()}})
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", url, err)
+	}
+	return &Client{Client: client, config: c}, nil
+}
+
+// Remove removes a member, which may be running. A running member then stops for good; see Removed. etcd refuses the
+// change if the remaining members would have no quorum; Remove retries for up to 20 s.
+//
+// A learner that has never started has no name. It is identified by its peer URL instead.
+func (c *Client) Remove(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	members, err := c.Members(ctx)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(members, func(m Member) bool { return m.Name == name || slices.Contains(m.PeerURLs, name) })
+	if i < 0 || name == "" {
+		return fmt.Errorf("%w: %s", ErrNoSuchMember, name)
+	}
+	target := members[i]
+	remaining := slices.Delete(members, i, i+1).Voters()
+	if len(remaining) == 0 {
+		return fmt.Errorf("%s is the only voter of the embedded etcd and cannot be removed", name)
+	}
+	// A member that removes itself stops before it responds.
+	other, err := DialURLs(ctx, c.config, remaining.ClientURLs())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = other.Close() }()
+	if err := other.handOverLeadership(ctx, target); err != nil {
+		return err
+	}
+	for {
+		_, err := other.MemberRemove(ctx, target.ID)
+		if err == nil || errors.Is(err, rpctypes.ErrMemberNotFound) {
+			break
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("remove %s from the embedded etcd: %w", name, err)
+		case <-time.After(changeBackoff):
+		}
+	}
+	_, _ = other.Delete(ctx, WitnessPrefix+target.Name) // a later member of that name corrects the key itself
+	return nil
+}
+
+// handOverLeadership makes the client's member the raft leader if from is the leader now. That saves an election.
+func (c *Client) handOverLeadership(ctx context.Context, from Member) error {
+	status, err := pb.NewMaintenanceClient(c.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	if err != nil {
+		return fmt.Errorf("query the status of %s: %w", c.Endpoints()[0], err)
+	}
+	if status.Leader != from.ID || len(from.ClientURLs) == 0 {
+		return nil
+	}
+	leader, err := newClient(c.config, from.ClientURLs[0])
+	if err != nil {
+		return err
+	}
+	defer func() { _ = leader.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	_, _ = leader.MoveLeader(ctx, status.Header.MemberId) // if it fails, the others elect a leader
+	return nil
+}
+
+// UpdateAddress changes the address at which the other members reach a member. A member that starts with a changed
+// Config.PeerConnectAddress does this itself, provided that it can reach a quorum.
+func (c *Client) UpdateAddress(ctx context.Context, name, peerAddress string) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	members, err := c.Members(ctx)
+	if err != nil {
+		return err
+	}
+	m, ok := members.Find(name)
+	if !ok {
+		return fmt.Errorf("%w: %s", ErrNoSuchMember, name)
+	}
+	if _, err := c.MemberUpdate(ctx, m.ID, []string{URL(peerAddress)}); err != nil {
+		return fmt.Errorf("change the peer address of %s: %w", name, err)
+	}
+	return nil
+}
+
+// SaveSnapshot writes a snapshot of all keys to a file, atomically and with mode 0600. Restore accepts it.
+func (c *Client) SaveSnapshot(ctx context.Context, path string) error {
+	r, err := c.Snapshot(ctx)
+	if err != nil {
+		return fmt.Errorf("take a snapshot of the embedded etcd: %w", err)
+	}
+	defer func() { _ = r.Close() }()
+	if err := writeFile(path, r); err != nil {
+		return fmt.Errorf("save a snapshot of the embedded etcd: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,185 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// WitnessPrefix is the prefix of the keys that mark witnesses. It is followed by the member's name, and lies outside
+// the cluster's prefix.
+const WitnessPrefix = "/pgregent-etcd/witnesses/"
+
+// statusTimeout is how long ListMembers waits for a member before it reports it as unreachable.
+const statusTimeout = 2 * time.Second
+
+// Member is a member of the etcd cluster.
+type Member struct {
+	ID uint64 `json:"id,omitempty"`
+	// Name and ClientURLs are empty until the member has started for the first time.
+	Name       string   `json:"name,omitempty"`
+	ClientURLs []string `json:"client_urls,omitempty"`
+	PeerURLs   []string `json:"peer_urls,omitempty"`
+	// Learner is set for a member that has no vote yet.
+	Learner bool `json:"learner,omitempty"`
+	Witness bool `json:"witness,omitempty"`
+
+	// Only ListMembers sets the remaining fields.
+
+	// Reachable reports whether the member responded. One that was started without a quorum does not.
+	Reachable bool `json:"-"`
+	// Healthy reports whether the member responded, knows a raft leader and has no alarm.
+	Healthy    bool `json:"-"`
+	RaftLeader bool `json:"-"`
+	// RaftIndex is the index of the last entry that the member knows to be committed.
+	RaftIndex uint64 `json:"-"`
+}
+
+// Members is a list of members, sorted by name.
+type Members []Member
+
+// Find returns the member with the name.
+func (ms Members) Find(name string) (Member, bool) {
+	i := slices.IndexFunc(ms, func(m Member) bool { return m.Name == name })
+	if i < 0 || name == "" {
+		return Member{}, false
+	}
+	return ms[i], true
+}
+
+// Voters returns the members that are not learners.
+func (ms Members) Voters() Members {
+	return slices.DeleteFunc(slices.Clone(ms), func(m Member) bool { return m.Learner })
+}
+
+// ClientURLs returns the client URLs of all members in the list.
+func (ms Members) ClientURLs() []string {
+	var urls []string
+	for _, m := range ms {
+		urls = append(urls, m.ClientURLs...)
+	}
+	return urls
+}
+
+// Sort sorts the members by name.
+func (ms Members) Sort() {
+	slices.SortFunc(ms, func(a, b Member) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+}
+
+func (c Config) membersFile() string { return filepath.Join(c.StateDir(), "members.json") }
+
+// KnownMembers returns the members as the local server last saw them. It contacts no server. Before the first start
+// after Join, the list has one entry with nothing but client URLs.
+func KnownMembers(c Config) (ms Members, err error) {
+	err = readJSON(c.membersFile(), &ms)
+	return ms, err
+}
+
+// SaveMembers records the result of KnownMembers.
+func SaveMembers(c Config, ms Members) error { return writeJSON(c.membersFile(), ms) }
+
+// Endpoints returns the client URLs at which the cluster may be reached: those of the known voters with the local one
+// first, or Config.Hosts and the local one if no member is known. The list is never empty.
+func Endpoints(c Config) []string {
+	members, _ := KnownMembers(c) // an unreadable file is like a missing one
+	var urls []string
+	for _, m := range members.Voters() {
+		if m.Name == c.Name {
+			urls = slices.Insert(urls, 0, c.ClientURL())
+		} else {
+			urls = append(urls, m.ClientURLs...)
+		}
+	}
+	if len(urls) > 0 {
+		return urls
+	}
+	for _, host := range c.Hosts {
+		if host != c.ConnectAddress {
+			urls = append(urls, URL(host))
+		}
+	}
+	return append(urls, c.ClientURL())
+}
+
+// ListMembers returns the members and their health. It needs no quorum: without one, the list comes from KnownMembers.
+// It takes at most 4 s.
+func ListMembers(ctx context.Context, c Config) (Members, error) {
+	members, err := currentMembers(ctx, c)
+	if err != nil {
+		known, readErr := KnownMembers(c)
+		members = slices.DeleteFunc(known, func(m Member) bool { return m.ID == 0 })
+		if len(members) == 0 {
+			return nil, errors.Join(err, readErr)
+		}
+	}
+	var wg sync.WaitGroup
+	for i := range members {
+		wg.Go(func() { members[i].queryStatus(ctx, c) })
+	}
+	wg.Wait()
+	return members, nil
+}
+
+func currentMembers(ctx context.Context, c Config) (Members, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	client, err := Dial(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = client.Close() }()
+	return client.Members(ctx)
+}
+
+// queryStatus sets the fields that describe the member's health.
+func (m *Member) queryStatus(ctx context.Context, c Config) {
+	if len(m.ClientURLs) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	client, err := newClient(c, m.ClientURLs[0])
+	if err != nil {
+		return
+	}
+	defer func() { _ = client.Close() }()
+	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	if err != nil || status.Header.MemberId != m.ID {
+		return
+	}
+	m.Reachable = true
+	m.Healthy = status.Leader != 0 && len(status.Errors) == 0
+	m.RaftLeader = status.Leader == m.ID
+	m.RaftIndex = status.RaftIndex
+}
+
+// Members returns the current members, without their health.
+func (c *Client) Members(ctx context.Context) (Members, error) {
+	list, err := c.MemberList(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list the etcd members: %w", err)
+	}
+	witnesses, err := c.Get(ctx, WitnessPrefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	if err != nil {
+		return nil, fmt.Errorf("list the witnesses: %w", err)
+	}
+	isWitness := map[string]bool{}
+	for _, kv := range witnesses.Kvs {
+		isWitness[string(kv.Key)] = true
+	}
+	var members Members
+	for _, m := range list.Members {
+		members = append(members, Member{ID: m.ID, Name: m.Name, ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs,
+			Learner: m.IsLearner, Witness: isWitness[WitnessPrefix+m.Name]})
+	}
+	members.Sort()
+	return members, nil
+}

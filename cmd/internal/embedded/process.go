@@ -1,0 +1,137 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// stopTimeout is how long etcd may take to hand over the raft leadership and exit, before it is killed.
+const stopTimeout = 5 * time.Second
+
+// The server holds a POSIX lock on this file. The kernel reports the holder's PID and releases the lock when it exits,
+// so unlike a PID file it is never stale.
+func (c Config) lockFile() string { return filepath.Join(c.StateDir(), "etcd.lock") }
+
+// Lock marks the calling process as the member's server until it closes the file or exits. It returns ErrRunning if
+// there is another. The process must not call PID, Running or Stop, because closing the file anywhere releases the lock.
+func Lock(c Config) (*os.File, error) {
+	f, err := os.OpenFile(c.lockFile(), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	err = unix.FcntlFlock(f.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
+	if err == nil {
+		return f, nil
+	}
+	_ = f.Close()
+	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EACCES) {
+		return nil, ErrRunning
+	}
+	return nil, fmt.Errorf("lock %s: %w", c.lockFile(), err)
+}
+
+// PID returns the process ID of the member's server, or 0 if it is not running.
+func PID(c Config) int {
+	f, err := os.Open(c.lockFile())
+	if err != nil {
+		return 0
+	}
+	defer func() { _ = f.Close() }()
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	if err := unix.FcntlFlock(f.Fd(), unix.F_GETLK, &lock); err != nil || lock.Type == unix.F_UNLCK {
+		return 0
+	}
+	return int(lock.Pid)
+}
+
+// Running reports whether the member's server is running.
+func Running(c Config) bool { return PID(c) != 0 }
+
+// Stop stops the member's server, if it is running, and waits until it has exited. A running agent starts it again.
+func Stop(ctx context.Context, c Config) error {
+	p := findProcess(c)
+	if p == nil {
+		return nil
+	}
+	defer p.close()
+	return p.stop(ctx)
+}
+
+// process is a handle to a server, which need not be a child of this process.
+type process struct {
+	pid    int
+	pidfd  *os.File
+	exited chan struct{} // closed when the process has exited or the handle is closed
+}
+
+// findProcess returns the running server, or nil.
+func findProcess(c Config) *process {
+	pid := PID(c)
+	if pid == 0 {
+		return nil
+	}
+	p, err := openProcess(pid)
+	if err != nil {
+		return nil
+	}
+	if PID(c) != pid { // it exited meanwhile, and the PID may have been reused
+		p.close()
+		return nil
+	}
+	return p
+}
+
+func openProcess(pid int) (*process, error) {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open process %d: %w", pid, err)
+	}
+	_ = unix.SetNonblock(fd, true) // makes the runtime poll the descriptor
+	p := &process{pid: pid, pidfd: os.NewFile(uintptr(fd), "pidfd"), exited: make(chan struct{})}
+	conn, err := p.pidfd.SyscallConn()
+	if err != nil {
+		p.close()
+		return nil, err
+	}
+	go func() {
+		defer close(p.exited)
+		_ = conn.Read(func(fd uintptr) bool { // fails only when the handle is closed
+			for {
+				n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+				if !errors.Is(err, unix.EINTR) {
+					return n > 0
+				}
+			}
+		})
+	}()
+	return p, nil
+}
+
+func (p *process) close() { _ = p.pidfd.Close() }
+
+func (p *process) signal(sig unix.Signal) {
+	if conn, err := p.pidfd.SyscallConn(); err == nil {
+		_ = conn.Control(func(fd uintptr) { _ = unix.PidfdSendSignal(int(fd), sig, nil, 0) }) // it may have exited
+	}
+}
+
+// stop terminates the process, and kills it after stopTimeout.
+func (p *process) stop(ctx context.Context) error {
+	for _, sig := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
+		p.signal(sig)
+		select {
+		case <-p.exited:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(stopTimeout):
+		}
+	}
+	return fmt.Errorf("the embedded etcd (PID %d) did not exit after SIGKILL; its disk may be stalled", p.pid)
+}

@@ -1,0 +1,168 @@
+package embedded
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// Action is what a Request asks for.
+type Action string
+
+// Values of Action.
+const (
+	ActionBootstrap       Action = "bootstrap"
+	ActionJoin            Action = "join"
+	ActionForceNewCluster Action = "force-new-cluster"
+	ActionRestore         Action = "restore"
+)
+
+// Request tells the next start of a member to do something other than restart from its data. It is stored in the data
+// directory, so a wiped directory has none.
+type Request struct {
+	Action Action `json:"action"`
+	// Token makes the ID of a new cluster unique. etcd derives it from nothing but the token and the peer URLs.
+	Token string `json:"token,omitempty"`
+}
+
+// ErrHasData is returned by Bootstrap and Join if the data directory already belongs to a member.
+var ErrHasData = errors.New("the data directory of the embedded etcd is not empty")
+
+// ErrRunning is returned by the functions that need a stopped member.
+var ErrRunning = errors.New("the embedded etcd is running; stop pgregent on this machine first")
+
+// ErrRemoved reports that the member was removed from the etcd cluster.
+var ErrRemoved = errors.New("this member was removed from the cluster")
+
+func (c Config) requestFile() string { return filepath.Join(c.DataDir, "request.json") }
+func (c Config) removedFile() string { return filepath.Join(c.StateDir(), "removed") }
+
+// MemberDir returns the directory in which etcd keeps all of its data.
+func (c Config) MemberDir() string { return filepath.Join(c.DataDir, "member") }
+
+// RestoreFile returns the path of the snapshot of an ActionRestore.
+func (c Config) RestoreFile() string { return filepath.Join(c.DataDir, "restore.db") }
+
+// HasData reports whether the data directory contains a write-ahead log, from which etcd would restart.
+func HasData(c Config) bool {
+	entries, _ := os.ReadDir(filepath.Join(c.MemberDir(), "wal"))
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), ".wal") {
+			return true
+		}
+	}
+	return false
+}
+
+// Bootstrap makes the next start create a new cluster with this member as its only voter. It may be repeated until
+// then.
+func Bootstrap(c Config) error {
+	if HasData(c) {
+		return fmt.Errorf("%w: %s", ErrHasData, c.DataDir)
+	}
+	return submit(c, Request{Action: ActionBootstrap, Token: rand.Text()}, nil)
+}
+
+// Join makes the next start join the cluster that serves clients at one of the URLs. The member adds itself as a
+// learner, retries until that succeeds, and promotes itself. It replaces a member that has its name and peer address.
+// Join may be repeated until the member has started.
+func Join(c Config, clientURLs []string) error {
+	if HasData(c) {
+		return fmt.Errorf("%w: %s", ErrHasData, c.DataDir)
+	}
+	if len(clientURLs) == 0 {
+		return errors.New("no address of a member to join")
+	}
+	return submit(c, Request{Action: ActionJoin}, []Member{{ClientURLs: clientURLs}})
+}
+
+// ForceNewCluster makes the next start remove all other members and keep the data. It applies to one start. A removed
+// member that reaches this one later stops for good; see Removed.
+//
+// The caller must ensure that the other members are not running, or else there will be two clusters.
+func ForceNewCluster(c Config) error {
+	if !HasData(c) {
+		return fmt.Errorf("%s contains no etcd data; use another member, or restore a snapshot", c.DataDir)
+	}
+	members, err := KnownMembers(c)
+	if err != nil {
+		return err
+	}
+	if self, ok := members.Find(c.Name); ok && self.Learner {
+		return fmt.Errorf("%s is a learner, whose data may be incomplete; use a voter, or restore a snapshot", c.Name)
+	}
+	return submit(c, Request{Action: ActionForceNewCluster}, nil)
+}
+
+// Restore makes the next start create a new cluster from a snapshot, with this member as its only voter. Existing data
+// is then moved to the directory "replaced" in the data directory. The snapshot may come from Client.SaveSnapshot, from
+// Config.SnapshotDir or from "etcdctl snapshot save".
+//
+// The caller must ensure that the other members are not running, or else there will be two clusters.
+func Restore(c Config, snapshot string) error {
+	data, err := os.ReadFile(snapshot)
+	if err != nil {
+		return err
+	}
+	if !hasValidChecksum(data) {
+		return fmt.Errorf("%s is not an etcd snapshot, or is damaged: its checksum does not match", snapshot)
+	}
+	if Running(c) {
+		return ErrRunning
+	}
+	if err := writeFile(c.RestoreFile(), bytes.NewReader(data)); err != nil {
+		return err
+	}
+	return submit(c, Request{Action: ActionRestore, Token: rand.Text()}, nil)
+}
+
+// hasValidChecksum reports whether a snapshot ends with the SHA-256 of what precedes it.
+func hasValidChecksum(snapshot []byte) bool {
+	n := len(snapshot) - sha256.Size
+	if n <= 0 {
+		return false
+	}
+	sum := sha256.Sum256(snapshot[:n])
+	return bytes.Equal(sum[:], snapshot[n:])
+}
+
+// submit records an operator's request, together with the members through which to reach the cluster.
+func submit(c Config, r Request, members Members) error {
+	if Running(c) {
+		return ErrRunning
+	}
+	if err := SaveMembers(c, members); err != nil {
+		return err
+	}
+	if err := WriteRequest(c, r); err != nil {
+		return err
+	}
+	return removeFile(c.removedFile())
+}
+
+// WriteRequest records a request without any checks. It is for the server.
+func WriteRequest(c Config, r Request) error { return writeJSON(c.requestFile(), r) }
+
+// PendingRequest returns the request that has not been carried out yet. Its Action is empty if there is none.
+func PendingRequest(c Config) (r Request, err error) {
+	err = readJSON(c.requestFile(), &r)
+	return r, err
+}
+
+// ClearRequest removes the pending request.
+func ClearRequest(c Config) error { return removeFile(c.requestFile()) }
+
+// Removed reports whether the member has learned that it was removed from the cluster. It does not start again until
+// Bootstrap, Join, ForceNewCluster or Restore is called.
+func Removed(c Config) bool {
+	_, err := os.Stat(c.removedFile())
+	return err == nil
+}
+
+// MarkRemoved makes Removed return true.
+func MarkRemoved(c Config) error { return writeFile(c.removedFile(), strings.NewReader("")) }
