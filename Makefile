@@ -48,8 +48,8 @@ test-all: ## install missing dependencies and run every test against every serve
 	@.ci/test $(ALL)
 
 .PHONY: build
-build: ## bin/pgregent and bin/pgregent-guard
-	$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard
+build: ## bin/pgregent, bin/pgregent-guard and bin/pgregent-etcd
+	$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard ./cmd/pgregent-etcd
 
 .PHONY: man
 man: ## generate man pages in bin/man; for shell completion, see "pgregent completion"

@@ -76,6 +76,7 @@ const (
 	DCSUnreachable      Code = "dcs_unreachable"
 	DCSWriteFailed      Code = "dcs_write_failed"
 	DCSPasswordRejected Code = "dcs_password_rejected"
+	EmbeddedEtcdDown    Code = "embedded_etcd_down"
 	PodLabelsMissing    Code = "pod_labels_missing"
 	ServiceNotUpdated   Code = "service_not_updated"
 	TTLTooLong          Code = "ttl_too_long"

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -27,7 +28,13 @@ type machineCheck struct {
 // the calling user, such as permissions and PATH, is only a warning: the daemon often runs as another one.
 func checkMachine(ctx context.Context, c *config.Config) (warnings []string, err error) {
 	m := &machineCheck{config: c}
-	m.checkPrograms(ctx)
+	if c.Embedded != nil {
+		_, err := embedded.FindProgram(*c.Embedded)
+		m.addError(config.EmbeddedSection, err)
+	}
+	if !c.IsWitness() {
+		m.checkPrograms(ctx)
+	}
 	m.checkFiles()
 	m.checkServerCertificates()
 	if len(m.errs) == 0 { // otherwise the same files would be reported twice

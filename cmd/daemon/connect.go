@@ -32,6 +32,9 @@ type connectingStore struct {
 	// configErrors receives the first error that is caused by the configuration.
 	configErrors chan error
 
+	// serverProblems, if set before the store is used, returns the problems of a server that the daemon runs itself.
+	serverProblems func() []problem.Problem
+
 	cancel context.CancelFunc
 	done   chan struct{} // closed when no more attempts are made
 
@@ -206,10 +209,14 @@ func (s *connectingStore) Cached() (snap dcs.Snapshot, age time.Duration, ok boo
 
 // Problems implements dcs.Store.
 func (s *connectingStore) Problems() []problem.Problem {
-	if client := s.currentClient(); client != nil {
-		return client.Problems()
+	var all []problem.Problem
+	if s.serverProblems != nil {
+		all = s.serverProblems()
 	}
-	return nil
+	if client := s.currentClient(); client != nil {
+		all = append(all, client.Problems()...)
+	}
+	return all
 }
 
 // Close implements dcs.Store.

@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/cmd/internal/spans"
 	"github.com/pgregent/pgregent/dcs"
@@ -62,7 +63,11 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	defer stop()
 	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs,
 		scripts: newScripts(c.Scripts)}
-	err = d.logFatal(d.run(ctx))
+	run := d.run
+	if c.Embedded != nil {
+		run = d.runWithEmbeddedEtcd
+	}
+	err = d.logFatal(run(ctx))
 	if err == nil && o.asPatroni && d.detached.Load() {
 		return ctl.ExitStatus(detachedExitStatus)
 	}
@@ -102,6 +107,7 @@ type daemon struct {
 	environ    []string
 	log        *slog.Logger
 	detached   atomic.Bool
+	etcd       *embedded.Supervisor // nil with an external DCS
 
 	// Components that a reload reconfigures.
 	logOutput     *logging.Log
@@ -129,6 +135,12 @@ func (d *daemon) run(ctx context.Context) error {
 		return d.options.openStore(ctx, c, true, d.log)
 	}, d.log)
 	defer func() { _ = d.store.Close() }()
+	if d.etcd != nil {
+		d.store.serverProblems = d.etcd.Problems
+		followCtx, stopFollowing := context.WithCancel(ctx)
+		defer stopFollowing()
+		go followEmbeddedMembers(followCtx, *c.Embedded, d.store, d.log)
+	}
 	if err := d.store.checkConfiguration(); err != nil {
 		return err
 	}

@@ -42,6 +42,9 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
+	if c.IsWitness() {
+		return errors.New("detach: a witness has no PostgreSQL; restart it, or send its agent SIGUSR2 to leave etcd running")
+	}
 	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
 	defer cancel()
 	pid, err := fence.AgentPID(ctx, stateDir(c))

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/dcs/etcd"
@@ -23,6 +24,8 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 	switch name := c.DCSSectionName(); name {
 	case "etcd3":
 		store, err = openEtcd(ctx, c.Section(name), prefix, log)
+	case config.EmbeddedSection:
+		store, err = embedded.OpenStore(ctx, *c.Embedded, log)
 	case "consul":
 		store, err = openConsul(ctx, c, prefix, log)
 	case "zookeeper", "exhibitor":

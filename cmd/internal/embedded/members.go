@@ -76,8 +76,8 @@ func (ms Members) Sort() {
 
 func (c Config) membersFile() string { return filepath.Join(c.StateDir(), "members.json") }
 
-// KnownMembers returns the members as the local server last saw them. It contacts no server. Before the first start
-// after Join, the list has one entry with nothing but client URLs.
+// KnownMembers returns the members as the local server last saw them. It contacts no server. While a Request is
+// pending, the list has one entry without an ID, which only says where to connect.
 func KnownMembers(c Config) (ms Members, err error) {
 	err = readJSON(c.membersFile(), &ms)
 	return ms, err
@@ -92,7 +92,7 @@ func Endpoints(c Config) []string {
 	members, _ := KnownMembers(c) // an unreadable file is like a missing one
 	var urls []string
 	for _, m := range members.Voters() {
-		if m.Name == c.Name {
+		if m.Name == c.Name && c.Name != "" {
 			urls = slices.Insert(urls, 0, c.ClientURL())
 		} else {
 			urls = append(urls, m.ClientURLs...)
@@ -144,14 +144,7 @@ func (m *Member) queryStatus(ctx context.Context, c Config) {
 	if len(m.ClientURLs) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	client, err := newClient(c, m.ClientURLs[0])
-	if err != nil {
-		return
-	}
-	defer func() { _ = client.Close() }()
-	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	status, err := statusAt(ctx, c, m.ClientURLs[0])
 	if err != nil || status.Header.MemberId != m.ID {
 		return
 	}
@@ -159,6 +152,18 @@ func (m *Member) queryStatus(ctx context.Context, c Config) {
 	m.Healthy = status.Leader != 0 && len(status.Errors) == 0
 	m.RaftLeader = status.Leader == m.ID
 	m.RaftIndex = status.RaftIndex
+}
+
+// statusAt returns the status of the member at a client URL. It waits for at most statusTimeout.
+func statusAt(ctx context.Context, c Config, url string) (*pb.StatusResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	client, err := newClient(c, url)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = client.Close() }()
+	return pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 }
 
 // Members returns the current members, without their health.

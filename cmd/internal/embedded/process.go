@@ -36,6 +36,14 @@ func Lock(c Config) (*os.File, error) {
 	return nil, fmt.Errorf("lock %s: %w", c.lockFile(), err)
 }
 
+// HoldsLock reports whether f, the result of Lock, is still the lock file. It is not after the state directory was
+// deleted.
+func HoldsLock(c Config, f *os.File) bool {
+	held, heldErr := f.Stat()
+	current, err := os.Stat(c.lockFile())
+	return heldErr == nil && err == nil && os.SameFile(held, current)
+}
+
 // PID returns the process ID of the member's server, or 0 if it is not running.
 func PID(c Config) int {
 	f, err := os.Open(c.lockFile())

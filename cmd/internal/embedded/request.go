@@ -2,7 +2,6 @@ package embedded
 
 import (
 	"bytes"
-	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -26,8 +25,6 @@ const (
 // directory, so a wiped directory has none.
 type Request struct {
 	Action Action `json:"action"`
-	// Token makes the ID of a new cluster unique. etcd derives it from nothing but the token and the peer URLs.
-	Token string `json:"token,omitempty"`
 }
 
 // ErrHasData is returned by Bootstrap and Join if the data directory already belongs to a member.
@@ -65,7 +62,7 @@ func Bootstrap(c Config) error {
 	if HasData(c) {
 		return fmt.Errorf("%w: %s", ErrHasData, c.DataDir)
 	}
-	return submit(c, Request{Action: ActionBootstrap, Token: rand.Text()}, nil)
+	return submit(c, Request{Action: ActionBootstrap}, Members{{Name: c.Name}})
 }
 
 // Join makes the next start join the cluster that serves clients at one of the URLs. The member adds itself as a
@@ -78,7 +75,7 @@ func Join(c Config, clientURLs []string) error {
 	if len(clientURLs) == 0 {
 		return errors.New("no address of a member to join")
 	}
-	return submit(c, Request{Action: ActionJoin}, []Member{{ClientURLs: clientURLs}})
+	return submit(c, Request{Action: ActionJoin}, Members{{ClientURLs: clientURLs}})
 }
 
 // ForceNewCluster makes the next start remove all other members and keep the data. It applies to one start. A removed
@@ -96,12 +93,12 @@ func ForceNewCluster(c Config) error {
 	if self, ok := members.Find(c.Name); ok && self.Learner {
 		return fmt.Errorf("%s is a learner, whose data may be incomplete; use a voter, or restore a snapshot", c.Name)
 	}
-	return submit(c, Request{Action: ActionForceNewCluster}, nil)
+	return submit(c, Request{Action: ActionForceNewCluster}, Members{{Name: c.Name}})
 }
 
 // Restore makes the next start create a new cluster from a snapshot, with this member as its only voter. Existing data
-// is then moved to the directory "replaced" in the data directory. The snapshot may come from Client.SaveSnapshot, from
-// Config.SnapshotDir or from "etcdctl snapshot save".
+// is then moved to a directory "replaced-TIME" in the data directory. The snapshot may come from Client.SaveSnapshot,
+// from Config.SnapshotDir or from "etcdctl snapshot save".
 //
 // The caller must ensure that the other members are not running, or else there will be two clusters.
 func Restore(c Config, snapshot string) error {
@@ -118,7 +115,7 @@ func Restore(c Config, snapshot string) error {
 	if err := writeFile(c.RestoreFile(), bytes.NewReader(data)); err != nil {
 		return err
 	}
-	return submit(c, Request{Action: ActionRestore, Token: rand.Text()}, nil)
+	return submit(c, Request{Action: ActionRestore}, Members{{Name: c.Name}})
 }
 
 // hasValidChecksum reports whether a snapshot ends with the SHA-256 of what precedes it.

@@ -1,0 +1,71 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os/signal"
+	"syscall"
+
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/dcs/etcd"
+)
+
+// runWithEmbeddedEtcd runs the member while it supervises the embedded etcd. If the member is removed from the etcd
+// cluster, the agent shuts down and the error matches embedded.ErrRemoved.
+func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
+	c := *d.config.Embedded
+	if d.etcd, err = embedded.NewSupervisor(c, d.log); err != nil {
+		return err
+	}
+	memberCtx, stopMember := context.WithCancel(ctx)
+	defer stopMember()
+	// The agent needs etcd during its shutdown, to release the lease.
+	superviseCtx, stopSupervising := context.WithCancel(context.WithoutCancel(ctx))
+	supervised := make(chan error, 1)
+	go func() {
+		defer stopMember()
+		supervised <- d.etcd.Run(superviseCtx)
+	}()
+
+	if c.Witness {
+		d.runWitness(memberCtx)
+	} else {
+		err = d.run(memberCtx)
+	}
+	stopSupervising()
+	err = errors.Join(<-supervised, err)
+
+	// After a failure, an adopted etcd may belong to another agent that is still running.
+	detached := err == nil && ctx.Err() == nil
+	failedWithAdopted := err != nil && ctx.Err() == nil && d.etcd.Adopted()
+	if detached || failedWithAdopted {
+		d.log.Info("leaving the embedded etcd running", "pid", embedded.PID(c))
+		return err
+	}
+	return errors.Join(err, embedded.Stop(context.WithoutCancel(ctx), c))
+}
+
+// runWitness waits until ctx is canceled or SIGUSR2 detaches the daemon. A witness has no work besides its etcd.
+func (d *daemon) runWitness(ctx context.Context) {
+	signal.Ignore(syscall.SIGHUP) // nothing of a witness can be reloaded
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGUSR2)
+	defer stop()
+	d.log.Info("starting pgregent as a witness", "version", d.options.version(), "member", d.config.Name, "cluster",
+		d.config.Scope)
+	notifySystemd("READY=1")
+	<-ctx.Done()
+	notifySystemd("STOPPING=1")
+}
+
+// followEmbeddedMembers keeps the endpoints of the store up to date, once it is open, until ctx is canceled.
+func followEmbeddedMembers(ctx context.Context, c embedded.Config, store *connectingStore, log *slog.Logger) {
+	select {
+	case <-ctx.Done():
+		return
+	case <-store.done:
+	}
+	if client := store.currentClient(); client != nil {
+		embedded.FollowMembers(ctx, c, client.Backend().(*etcd.Store), log)
+	}
+}

@@ -1,0 +1,209 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.uber.org/zap"
+
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+const (
+	// joinTimeout limits one attempt to be added. The supervisor starts the next.
+	joinTimeout = 30 * time.Second
+	joinBackoff = 100 * time.Millisecond
+	// joinLock lets one member join at a time. etcd refuses to start if the membership changes meanwhile, and two
+	// starting members wait for each other's version until a timeout.
+	joinLock           = "/pgregent-etcd/join"
+	joinLockTTLSeconds = 5
+)
+
+// dialOthers connects to a voter other than this member.
+func dialOthers(ctx context.Context, c embedded.Config) (*embedded.Client, error) {
+	others := otherClientURLs(c)
+	if len(others) == 0 {
+		return nil, errors.New("no other member is known; restore a snapshot with pgregent dcs restore, or list the " +
+			"other members in embedded_etcd.hosts")
+	}
+	return embedded.DialURLs(ctx, c, others)
+}
+
+// otherClientURLs includes learners, which may have been promoted since the list was saved.
+func otherClientURLs(c embedded.Config) []string {
+	known, _ := embedded.KnownMembers(c) // Endpoints falls back to the configuration
+	all := slices.Concat(known.ClientURLs(), embedded.Endpoints(c))
+	slices.Sort(all)
+	return slices.DeleteFunc(slices.Compact(all), func(url string) bool { return url == c.ClientURL() })
+}
+
+// requestRejoin records a request to join, if the cluster lists this member although it has no data. The member must
+// not start under its old ID: it has forgotten its votes and the entries that it acknowledged.
+func requestRejoin(ctx context.Context, c embedded.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	client, err := dialOthers(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = client.Close() }()
+	members, err := client.Members(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(members, func(m embedded.Member) bool { return slices.Contains(m.PeerURLs, c.PeerURL()) }) {
+		return fmt.Errorf("the cluster has no member at %s; run pgregent member reset and pgregent join", c.PeerURL())
+	}
+	return embedded.WriteRequest(c, embedded.Request{Action: embedded.ActionJoin})
+}
+
+// join adds this member as a learner, in place of an earlier member at its address. It returns etcd's initial-cluster
+// setting, and a function to call when the member has started. After an error, the process must exit.
+func join(ctx context.Context, c embedded.Config, log *zap.Logger) (initialCluster string, release func(), err error) {
+	// Data can only be from an interrupted join. That member was never promoted.
+	if err := os.RemoveAll(c.MemberDir()); err != nil {
+		return "", nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	client, err := dialOthers(ctx, c)
+	if err != nil {
+		return "", nil, err
+	}
+	lease, err := client.Grant(ctx, joinLockTTLSeconds)
+	if err != nil {
+		return "", nil, err
+	}
+	session, err := concurrency.NewSession(client.Client, concurrency.WithLease(lease.ID),
+		concurrency.WithTTL(joinLockTTLSeconds))
+	if err != nil {
+		return "", nil, err
+	}
+	// The timeout also bounds a member that was added but never becomes ready, and would keep the lock forever.
+	timeout := time.AfterFunc(2*joinTimeout, func() { log.Fatal("join: the member did not become ready in time") })
+	release = func() {
+		timeout.Stop()
+		_ = session.Close() // the lock also expires
+		_ = client.Close()
+	}
+	if err = concurrency.NewMutex(session, joinLock).Lock(ctx); err == nil {
+		initialCluster, err = replaceWithLearner(ctx, c, client, log)
+	}
+	if err != nil {
+		release()
+		return "", nil, err
+	}
+	return initialCluster, release, nil
+}
+
+func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded.Client, log *zap.Logger) (string, error) {
+	members, err := client.Members(ctx)
+	if err != nil {
+		return "", err
+	}
+	for _, m := range members {
+		sameAddress := slices.Contains(m.PeerURLs, c.PeerURL())
+		switch {
+		case sameAddress && (m.Name == c.Name || m.Name == ""):
+			// Removal comes first: etcd refuses to add a member while one of three voters is down.
+			if err := client.Remove(ctx, c.PeerURL()); err != nil {
+				return "", err
+			}
+			log.Info("removed the previous member at this address", zap.String("member_id", fmt.Sprintf("%x", m.ID)))
+		case sameAddress || m.Name == c.Name:
+			return "", fmt.Errorf("the cluster already has the member %s at %s; remove it with pgregent member remove",
+				m.Name, strings.Join(m.PeerURLs, ", "))
+		}
+	}
+	for {
+		added, err := client.MemberAddAsLearner(ctx, []string{c.PeerURL()})
+		if err == nil {
+			return formatInitialCluster(c.Name, added.Member.ID, added.Members), nil
+		}
+		if errors.Is(err, rpctypes.ErrPeerURLExist) { // an earlier attempt succeeded after all; start over
+			return "", fmt.Errorf("add a learner: %w", err)
+		}
+		// etcd reports "unhealthy cluster" for 5 s after a voter has connected.
+		select {
+		case <-ctx.Done():
+			return "", fmt.Errorf("add a learner: %w", err)
+		case <-time.After(joinBackoff):
+		}
+	}
+}
+
+// formatInitialCluster lists the members. etcd matches them by URL, so the names of the others need only be unique.
+func formatInitialCluster(name string, self uint64, members []*pb.Member) string {
+	var entries []string
+	for _, m := range members {
+		label := fmt.Sprintf("%x", m.ID)
+		if m.ID == self {
+			label = name
+		}
+		for _, url := range m.PeerURLs {
+			entries = append(entries, label+"="+url)
+		}
+	}
+	return strings.Join(entries, ",")
+}
+
+// isLearner is like EtcdServer.IsLearner, which panics if the member has been removed.
+func (m *member) isLearner() bool {
+	self := m.etcd.Cluster().Member(m.etcd.MemberID())
+	return self != nil && self.IsLearner
+}
+
+// promoteSelf makes this learner a voter. A member asks for its own promotion because etcd also promotes a dead
+// learner, if its log is nearly complete.
+func (m *member) promoteSelf(ctx context.Context) error {
+	if !m.isLearner() {
+		return nil
+	}
+	if useful, err := m.voteIsUseful(ctx); err != nil || !useful {
+		return err
+	}
+	_, err := m.etcd.PromoteMember(ctx, uint64(m.etcd.MemberID()))
+	if errors.Is(err, servererrors.ErrLearnerNotReady) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	m.log.Info("promoted this member to a voter")
+	return nil
+}
+
+// voteIsUseful reports whether this learner should vote. Two voters are less available than one, because the quorum
+// needs both. The second member therefore waits until a third has started, or until it has a standby, with which an
+// operator could recover the cluster. A join that is abandoned during a long clone then costs the primary nothing.
+func (m *member) voteIsUseful(ctx context.Context) (bool, error) {
+	started := 0
+	for _, other := range m.etcd.Cluster().Members() {
+		if other.IsStarted() {
+			started++
+		}
+	}
+	if started > 2 {
+		return true, nil
+	}
+	value, err := m.readLocal(ctx, cluster.MembersPrefix+m.config.Name)
+	if err != nil || value == nil {
+		return false, err
+	}
+	var status struct{ State string }
+	if err := json.Unmarshal(value, &status); err != nil {
+		return false, err
+	}
+	return status.State == cluster.StateRunning, nil
+}

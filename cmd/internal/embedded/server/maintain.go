@@ -1,0 +1,131 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+)
+
+const (
+	maintenanceInterval = time.Second
+	// learnerInterval is shorter, so that a join completes quickly.
+	learnerInterval = 200 * time.Millisecond
+	taskTimeout     = 10 * time.Second
+)
+
+// maintain runs the maintenance tasks until ctx is done. Each compares the local state with the desired one, and sends
+// nothing to other members unless they differ.
+func (m *member) maintain(ctx context.Context) {
+	tasks := []struct {
+		name string
+		run  func(context.Context) error
+	}{
+		{"publish this member", m.publishSelf},
+		{"promote this member", m.promoteSelf},
+		{"save the member list", m.saveMembers},
+		{"move the raft leader", m.moveLeaderOffPrimary},
+		{"compact", m.compact},
+		{"defragment", m.defragment},
+		{"disarm the space alarm", m.disarmSpaceAlarm},
+		{"save a snapshot", m.saveSnapshot},
+	}
+	failing := map[string]bool{}
+	for {
+		for _, task := range tasks {
+			call, cancel := context.WithTimeout(ctx, taskTimeout)
+			err := task.run(call)
+			cancel()
+			if ctx.Err() != nil {
+				return
+			}
+			if err != nil && !failing[task.name] {
+				m.log.Warn("maintenance task failed; retrying", zap.String("task", task.name), zap.Error(err))
+			}
+			failing[task.name] = err != nil
+		}
+		interval := maintenanceInterval
+		if m.isLearner() || time.Since(m.servingSince) < maintenanceInterval {
+			interval = learnerInterval
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(interval):
+		}
+	}
+}
+
+func (m *member) isRaftLeader() bool { return m.etcd.Leader() == m.etcd.MemberID() }
+
+// readLocal returns the value of one of the cluster's keys from the local copy, which may be stale. It returns nil if
+// the key does not exist.
+func (m *member) readLocal(ctx context.Context, key string) ([]byte, error) {
+	r, err := m.etcd.Range(ctx, &pb.RangeRequest{Key: []byte(m.config.Prefix + "/" + key), Serializable: true})
+	if err != nil || len(r.Kvs) == 0 {
+		return nil, err
+	}
+	return r.Kvs[0].Value, nil
+}
+
+// members returns the members according to the local copy.
+func (m *member) members(ctx context.Context) (embedded.Members, error) {
+	witnesses, err := m.etcd.Range(ctx, &pb.RangeRequest{Key: []byte(embedded.WitnessPrefix),
+		RangeEnd: []byte(clientv3.GetPrefixRangeEnd(embedded.WitnessPrefix)), Serializable: true, KeysOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	isWitness := map[string]bool{}
+	for _, kv := range witnesses.Kvs {
+		isWitness[string(kv.Key)] = true
+	}
+	var members embedded.Members
+	for _, o := range m.etcd.Cluster().Members() {
+		members = append(members, embedded.Member{ID: uint64(o.ID), Name: o.Name, ClientURLs: o.ClientURLs,
+			PeerURLs: o.PeerURLs, Learner: o.IsLearner, Witness: isWitness[embedded.WitnessPrefix+o.Name]})
+	}
+	members.Sort()
+	return members, nil
+}
+
+func (m *member) saveMembers(ctx context.Context) error {
+	members, err := m.members(ctx)
+	if err != nil {
+		return err
+	}
+	return embedded.SaveMembers(m.config, members)
+}
+
+// publishSelf updates what the cluster knows about this member's configuration. etcd itself publishes only the name and
+// the client URL.
+func (m *member) publishSelf(ctx context.Context) error {
+	members, err := m.members(ctx)
+	if err != nil {
+		return err
+	}
+	key := []byte(embedded.WitnessPrefix + m.config.Name)
+	if self, ok := members.Find(m.config.Name); ok && self.Witness != m.config.Witness {
+		if m.config.Witness {
+			_, err = m.etcd.Put(ctx, &pb.PutRequest{Key: key})
+		} else {
+			_, err = m.etcd.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	self := m.etcd.Cluster().Member(m.etcd.MemberID()) // a copy
+	peerURLs := []string{m.config.PeerURL()}
+	if self == nil || slices.Equal(self.PeerURLs, peerURLs) {
+		return nil
+	}
+	m.log.Info("changing the peer address", zap.Strings("old", self.PeerURLs), zap.Strings("new", peerURLs))
+	self.PeerURLs = peerURLs
+	_, err = m.etcd.UpdateMember(ctx, *self)
+	return err
+}

@@ -1,0 +1,106 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"go.etcd.io/etcd/etcdutl/v3/snapshot"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.uber.org/zap"
+
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+)
+
+// restoreRevisionBump is added to the revision of a restored snapshot, so that no version of a key is used twice.
+const restoreRevisionBump = 1 << 30
+
+// prepareStart adapts the data directory and the settings to the pending request. finish must be called when the member
+// is ready. Until then the request stays pending, and an interrupted start is repeated from the beginning.
+func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *zap.Logger) (finish func() error, err error) {
+	request, err := embedded.PendingRequest(c)
+	if err != nil {
+		return nil, err
+	}
+	if request.Action == "" {
+		if embedded.HasData(c) {
+			return func() error { return nil }, nil
+		}
+		if err := requestRejoin(ctx, c); err != nil {
+			return nil, fmt.Errorf("%s is empty: %w", c.DataDir, err)
+		}
+		log.Warn("the data directory was lost; replacing this member")
+		request.Action = embedded.ActionJoin
+	}
+	log.Info("carrying out a request", zap.String("action", string(request.Action)))
+	release := func() {}
+	switch request.Action {
+	case embedded.ActionBootstrap:
+		s.ClusterState = embed.ClusterStateFlagNew
+		s.InitialClusterToken = newClusterToken()
+		err = setDataAside(c)
+	case embedded.ActionJoin:
+		s.InitialCluster, release, err = join(ctx, c, log)
+	case embedded.ActionForceNewCluster:
+		s.ForceNewCluster = true
+	case embedded.ActionRestore:
+		err = restore(c, s, log)
+	default:
+		err = errors.New("unknown request")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", request.Action, err)
+	}
+	return func() error {
+		defer release()
+		if err := embedded.ClearRequest(c); err != nil {
+			return err
+		}
+		_ = os.Remove(c.RestoreFile()) // exists only after a restore
+		return nil
+	}, nil
+}
+
+// newClusterToken returns a token that was never used. etcd derives the IDs of a new cluster from nothing but the token
+// and the peer URLs, so with a repeated token it would accept members of an earlier cluster and their data.
+func newClusterToken() string { return rand.Text() }
+
+// setDataAside moves the member's data, if any, to another directory in the data directory.
+func setDataAside(c embedded.Config) error {
+	if !embedded.HasData(c) {
+		return os.RemoveAll(c.MemberDir())
+	}
+	return os.Rename(c.MemberDir(), filepath.Join(c.DataDir, "replaced-"+time.Now().UTC().Format("20060102T150405.000")))
+}
+
+// restore replaces the member's data with a new cluster that has the keys of the requested snapshot.
+func restore(c embedded.Config, s *embed.Config, log *zap.Logger) error {
+	staging := filepath.Join(c.DataDir, "restoring")
+	if err := os.RemoveAll(staging); err != nil {
+		return err
+	}
+	err := snapshot.NewV3(log).Restore(snapshot.RestoreConfig{
+		SnapshotPath:        c.RestoreFile(),
+		Name:                c.Name,
+		OutputDataDir:       staging,
+		PeerURLs:            []string{c.PeerURL()},
+		InitialCluster:      s.InitialCluster,
+		InitialClusterToken: newClusterToken(),
+		RevisionBump:        restoreRevisionBump,
+		MarkCompacted:       true,
+	})
+	if err != nil {
+		return err
+	}
+	if err := setDataAside(c); err != nil {
+		return err
+	}
+	if err := os.Rename(filepath.Join(staging, "member"), c.MemberDir()); err != nil {
+		return err
+	}
+	return errors.Join(os.Remove(staging), embedded.SyncDir(c.DataDir))
+}

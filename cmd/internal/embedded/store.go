@@ -1,0 +1,71 @@
+package embedded
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs/etcd"
+)
+
+const (
+	followInterval = 500 * time.Millisecond
+	// preferLocalBackoff keeps a local member that serves reads but is slow at writes from being tried all the time.
+	preferLocalBackoff = 5 * time.Second
+)
+
+// OpenStore opens the cluster's keys through Endpoints(c). A long-lived store needs FollowMembers.
+func OpenStore(ctx context.Context, c Config, log *slog.Logger) (*etcd.Store, error) {
+	return etcd.Open(ctx, storeConfig(c, Endpoints(c), log))
+}
+
+func storeConfig(c Config, endpoints []string, log *slog.Logger) etcd.Config {
+	// The backend's own discovery runs every five minutes, which is too slow for a growing cluster.
+	return etcd.Config{Prefix: c.Prefix, Endpoints: endpoints, UseProxies: true, CACert: c.CACert, Cert: c.Cert,
+		Key: c.Key, Logger: log}
+}
+
+// FollowMembers keeps the endpoints of a store equal to Endpoints(c) until ctx is done.
+//
+// It also returns the store to the local member once that has recovered. The store would otherwise stay with the
+// member that it switched to. If that is on the primary's machine, its requests would time out during a failover.
+func FollowMembers(ctx context.Context, c Config, store *etcd.Store, log *slog.Logger) {
+	tick := time.NewTicker(followInterval)
+	defer tick.Stop()
+	var lastChange time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if known, _ := KnownMembers(c); len(known) == 0 {
+			continue // the state directory was lost; the store knows more than Config.Hosts
+		}
+		want, have := Endpoints(c), store.Endpoints()
+		membersChanged := !slices.Equal(slices.Sorted(slices.Values(want)), slices.Sorted(slices.Values(have)))
+		leftLocal := want[0] == c.ClientURL() && have[0] != want[0] && time.Since(lastChange) > preferLocalBackoff
+		if !membersChanged && (!leftLocal || !servesLocally(ctx, c)) {
+			continue
+		}
+		if err := store.Reconfigure(ctx, storeConfig(c, want, log)); err != nil {
+			log.Debug("failed to update the endpoints of the embedded etcd", "error", err)
+			continue
+		}
+		lastChange = time.Now()
+		log.Info("updated the endpoints of the embedded etcd", "endpoints", want)
+	}
+}
+
+// servesLocally reports whether the local member serves linearizable reads.
+func servesLocally(ctx context.Context, c Config) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	client, err := dialVoter(ctx, c, c.ClientURL())
+	if err != nil {
+		return false
+	}
+	_ = client.Close()
+	return true
+}

@@ -1,0 +1,231 @@
+package embedded
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/problem"
+)
+
+// ProgramName is the name of the program that runs etcd.
+const ProgramName = "pgregent-etcd"
+
+// ConfigEnv is the environment variable in which the server receives its Config, as JSON. A file could not be written
+// on a full disk.
+const ConfigEnv = "PGREGENT_ETCD_CONFIG"
+
+const (
+	superviseInterval = time.Second
+	minRestartBackoff = 100 * time.Millisecond
+	maxRestartBackoff = 3 * time.Second
+	// stableAfter is how long a server must have run for its exit to count as a first failure.
+	stableAfter = 30 * time.Second
+)
+
+// Supervisor keeps the local etcd member running. The server does not depend on it: it keeps running when the agent
+// exits, and the next Supervisor adopts it.
+type Supervisor struct {
+	config  Config
+	program string
+	env     string // ConfigEnv with its value
+	log     *slog.Logger
+
+	adopted atomic.Bool
+	problem atomic.Pointer[problem.Problem] // nil unless the server has failed and is not serving again yet
+}
+
+// NewSupervisor checks the configuration and returns a Supervisor. The error matches ErrRemoved if the member must not
+// start.
+func NewSupervisor(c Config, log *slog.Logger) (*Supervisor, error) {
+	if Removed(c) {
+		return nil, removedError(c)
+	}
+	program, err := FindProgram(c)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.tlsConfig(); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(c.StateDir(), 0o700); err != nil {
+		return nil, fmt.Errorf("embedded_etcd.data_dir: %w", err)
+	}
+	text, err := json.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	return &Supervisor{config: c, program: program, env: ConfigEnv + "=" + string(text), log: log}, nil
+}
+
+func removedError(c Config) error {
+	return fmt.Errorf("%w, so %s does not start; to use this machine again, run pgregent member reset and pgregent join",
+		ErrRemoved, c.Name)
+}
+
+// FindProgram returns the path of pgregent-etcd: Config.Program, or else the one in this executable's directory.
+func FindProgram(c Config) (string, error) {
+	program := c.Program
+	if program == "" {
+		self, err := os.Executable()
+		if err != nil {
+			return "", fmt.Errorf("find %s: %w; set embedded_etcd.program", ProgramName, err)
+		}
+		program = filepath.Join(filepath.Dir(self), ProgramName)
+	}
+	path, err := exec.LookPath(program)
+	if err != nil {
+		return "", fmt.Errorf("the embedded DCS needs the program %s: %w; install it next to pgregent, or set "+
+			"embedded_etcd.program", ProgramName, err)
+	}
+	return filepath.Abs(path)
+}
+
+// Run adopts or starts the server, and restarts it whenever it exits. It returns nil when ctx is done, and leaves the
+// server running; see Stop. It returns an error that matches ErrRemoved if the member is removed from the cluster.
+func (s *Supervisor) Run(ctx context.Context) error {
+	backoff := minRestartBackoff
+	for {
+		started := time.Now()
+		err := s.runOnce(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if Removed(s.config) {
+			return removedError(s.config)
+		}
+		if time.Since(started) > stableAfter {
+			backoff = minRestartBackoff
+		}
+		s.reportFailure(err)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(backoff):
+		}
+		backoff = min(2*backoff, maxRestartBackoff)
+	}
+}
+
+// runOnce adopts or starts a server, and returns why it exited.
+func (s *Supervisor) runOnce(ctx context.Context) error {
+	logStart := logSize(s.config)
+	p, err := s.adopt(ctx)
+	if err != nil {
+		return err
+	}
+	s.adopted.Store(p != nil)
+	if p == nil {
+		if p, err = s.start(); err != nil {
+			return err
+		}
+	}
+	defer p.close()
+	tick := time.NewTicker(superviseInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-p.exited:
+			return errors.New(lastFatalLogEntry(s.config, logStart))
+		case <-tick.C:
+			if rotateLog(s.config) {
+				logStart = 0
+			}
+			s.clearFailureIfServing(ctx)
+		}
+	}
+}
+
+// adopt returns the server that an earlier agent started, or nil. It stops one whose configuration is outdated.
+func (s *Supervisor) adopt(ctx context.Context) (*process, error) {
+	p := findProcess(s.config)
+	if p == nil {
+		return nil, nil
+	}
+	environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.pid))
+	if len(environ) == 0 || bytes.Contains(environ, []byte(s.env+"\x00")) {
+		s.log.Info("adopted the running embedded etcd", "pid", p.pid)
+		return p, nil
+	}
+	defer p.close()
+	s.log.Info("restarting the embedded etcd because its configuration has changed", "pid", p.pid)
+	return nil, p.stop(ctx)
+}
+
+func (s *Supervisor) start() (*process, error) {
+	cmd := exec.Command(s.program)
+	cmd.Dir = "/"
+	cmd.Env = append(os.Environ(), s.env)
+	// In a session of its own, etcd does not get the terminal's SIGINT, which would stop it before the agent has
+	// released its lease.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if out, err := openLog(s.config); err == nil { // etcd is more important than its log
+		defer func() { _ = out.Close() }()
+		cmd.Stdout = out
+		cmd.Stderr = out
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	p, err := openProcess(cmd.Process.Pid) // before Wait, after which the PID may be reused
+	go func() { _ = cmd.Wait() }()
+	if err != nil {
+		_ = cmd.Process.Kill()
+		return nil, err
+	}
+	if s.problem.Load() == nil {
+		s.log.Info("started the embedded etcd", "pid", p.pid, "log", s.config.LogFile())
+	}
+	// Until the server has taken its lock, Stop would not find it.
+	for deadline := time.Now().Add(stopTimeout); PID(s.config) == 0 && time.Now().Before(deadline); {
+		select {
+		case <-p.exited:
+			return p, nil
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+	return p, nil
+}
+
+func (s *Supervisor) reportFailure(err error) {
+	p := &problem.Problem{
+		Code:   problem.EmbeddedEtcdDown,
+		Cause:  "the embedded etcd is not running: " + err.Error(),
+		Remedy: "it is restarted automatically; if that keeps failing, see " + s.config.LogFile(),
+	}
+	if old := s.problem.Swap(p); old == nil || *old != *p {
+		s.log.Error("the embedded etcd has exited; restarting it", "error", err, "log", s.config.LogFile())
+	}
+}
+
+func (s *Supervisor) clearFailureIfServing(ctx context.Context) {
+	if s.problem.Load() == nil {
+		return
+	}
+	if _, err := statusAt(ctx, s.config, s.config.ClientURL()); err == nil {
+		s.problem.Store(nil)
+		s.log.Info("the embedded etcd is serving again")
+	}
+}
+
+// Adopted reports whether the current server was started by an earlier agent. It is safe for concurrent use.
+func (s *Supervisor) Adopted() bool { return s.adopted.Load() }
+
+// Problems reports a server that has exited and is not serving again yet. It is safe for concurrent use.
+func (s *Supervisor) Problems() []problem.Problem {
+	if p := s.problem.Load(); p != nil {
+		return []problem.Problem{*p}
+	}
+	return nil
+}
