@@ -1,0 +1,178 @@
+package join
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+)
+
+// registryKey is the DCS key that holds the registry.
+const registryKey = "join"
+
+// DefaultTokenTTL is the default lifetime of a token.
+const DefaultTokenTTL = time.Hour
+
+// expiredTokenRetention is how long an expired token is remembered, so that its user learns why it is refused.
+const expiredTokenRetention = 7 * 24 * time.Hour
+
+// registry holds the tokens and the joins in progress.
+type registry struct {
+	Tokens       []TokenRecord `json:"tokens,omitempty"`
+	Reservations []reservation `json:"reservations,omitempty"`
+}
+
+// TokenRecord is the stored form of a token.
+type TokenRecord struct {
+	ID      string    `json:"id"`
+	Expires time.Time `json:"expires"`
+	// Digest is an HMAC of the ID, the expiry and the secret, with a key derived from the CA's. Write access to the DCS,
+	// which a witness has, is therefore not enough to create a token or to extend one.
+	Digest []byte `json:"digest"`
+}
+
+// reservation keeps a name for a member between its admission and its start, when it has no other trace in the cluster.
+type reservation struct {
+	Name    string    `json:"name"`
+	Address string    `json:"address"`
+	Expires time.Time `json:"expires"`
+}
+
+func digest(ca *pki.Authority, id string, expires time.Time, secret []byte) ([]byte, error) {
+	key, err := ca.DeriveKey("join token")
+	if err != nil {
+		return nil, err
+	}
+	mac := hmac.New(sha256.New, key)
+	fmt.Fprintf(mac, "%q %d %x", id, expires.Unix(), secret)
+	return mac.Sum(nil), nil
+}
+
+// authenticate returns a refusal unless id and secret are those of a valid token.
+func (r *registry) authenticate(ca *pki.Authority, id string, secret []byte) error {
+	var record TokenRecord
+	if i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == id }); i >= 0 {
+		record = r.Tokens[i]
+	}
+	want, err := digest(ca, id, record.Expires, secret)
+	switch {
+	case err != nil:
+		return err
+	case !hmac.Equal(want, record.Digest):
+		return refusef("the join token is wrong or was revoked; run pgregent token create on a member")
+	case !time.Now().Before(record.Expires):
+		return refusef("the join token expired at %s; run pgregent token create on a member",
+			record.Expires.Format(time.RFC3339))
+	}
+	return nil
+}
+
+// decodeRegistry returns the registry in snap. A damaged one counts as empty, which revokes all tokens and lets the next
+// update repair it.
+func decodeRegistry(snap dcs.Snapshot) *registry {
+	item, _ := snap.Item(registryKey)
+	r := &registry{}
+	if json.Unmarshal(item.Value, r) != nil {
+		return &registry{}
+	}
+	return r
+}
+
+// updateRegistry applies change to the registry atomically. change runs again if the registry changed meanwhile.
+func updateRegistry(ctx context.Context, store dcs.Store, change func(*registry, dcs.Snapshot) error) error {
+	for {
+		snap, err := store.Read(ctx)
+		if err != nil {
+			return fmt.Errorf("read the DCS: %w", err)
+		}
+		r, now := decodeRegistry(snap), time.Now()
+		r.Tokens = slices.DeleteFunc(r.Tokens, func(t TokenRecord) bool { return now.Sub(t.Expires) > expiredTokenRetention })
+		r.Reservations = slices.DeleteFunc(r.Reservations, func(r reservation) bool { return now.After(r.Expires) })
+		if err := change(r, snap); err != nil {
+			return err
+		}
+		value, err := json.Marshal(r)
+		if err != nil {
+			return err
+		}
+		item, _ := snap.Item(registryKey)
+		_, err = store.Commit(ctx, dcs.Txn{
+			If:   []dcs.Cond{{Key: registryKey, Version: item.Version}},
+			Then: []dcs.Op{dcs.Put(registryKey, value)},
+		})
+		if !errors.Is(err, dcs.ErrConflict) {
+			return err
+		}
+	}
+}
+
+// CreateToken creates a token that is valid for ttl. It names the REST API at the host:port address self first, and then
+// those of the other members.
+func CreateToken(ctx context.Context, store dcs.Store, ca *pki.Authority, self string, ttl time.Duration) (Token, error) {
+	var id [4]byte
+	_, _ = rand.Read(id[:]) // never fails
+	t := Token{ID: hex.EncodeToString(id[:]), caHash: sha256.Sum256(ca.Certificate().Raw)}
+	_, _ = rand.Read(t.secret[:])
+	record := TokenRecord{ID: t.ID, Expires: time.Now().Add(ttl).UTC().Truncate(time.Second)}
+	var err error
+	if record.Digest, err = digest(ca, t.ID, record.Expires, t.secret[:]); err != nil {
+		return Token{}, err
+	}
+	err = updateRegistry(ctx, store, func(r *registry, snap dcs.Snapshot) error {
+		others := slices.DeleteFunc(apiAddresses(snap), func(address string) bool { return address == self })
+		t.Servers = append([]string{self}, others...)
+		r.Tokens = append(r.Tokens, record)
+		return nil
+	})
+	if err != nil {
+		return Token{}, fmt.Errorf("store the token: %w", err)
+	}
+	return t, nil
+}
+
+// apiAddresses returns the host:port addresses of the running data members.
+func apiAddresses(snap dcs.Snapshot) (addresses []string) {
+	for _, m := range dcsstate.Decode(snap).Members {
+		if u, err := url.Parse(m.APIURL); err == nil && u.Host != "" {
+			addresses = append(addresses, u.Host)
+		}
+	}
+	return addresses
+}
+
+// Tokens returns the tokens in snap that have not expired, oldest first.
+func Tokens(snap dcs.Snapshot) []TokenRecord {
+	return slices.DeleteFunc(decodeRegistry(snap).Tokens, func(t TokenRecord) bool { return !time.Now().Before(t.Expires) })
+}
+
+// RevokeToken deletes the token with the given ID. Members that have joined with it are not affected.
+func RevokeToken(ctx context.Context, store dcs.Store, id string) error {
+	return updateRegistry(ctx, store, func(r *registry, _ dcs.Snapshot) error {
+		i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == id })
+		if i < 0 {
+			return errors.New("no token has this ID; see pgregent token list")
+		}
+		r.Tokens = slices.Delete(r.Tokens, i, i+1)
+		return nil
+	})
+}
+
+// ReleaseName deletes the reservation of a member that has started. Otherwise the name would stay reserved for a few
+// minutes, even if the member were removed.
+func ReleaseName(ctx context.Context, store dcs.Store, name string) error {
+	return updateRegistry(ctx, store, func(r *registry, _ dcs.Snapshot) error {
+		r.Reservations = slices.DeleteFunc(r.Reservations, func(r reservation) bool { return r.Name == name })
+		return nil
+	})
+}

@@ -1,0 +1,163 @@
+// Package pki implements the certificate authority (CA) of a cluster that pgregent init created, and stores a member's
+// certificate and the cluster's secrets.
+//
+// Each member has one certificate, which it uses as a server and as a client of etcd, the REST API and PostgreSQL. Every
+// data member holds the CA's key, so any of them can issue certificates. A witness holds only its own key. See
+// docs/decisions/2026-12-26-cluster-ca.md.
+package pki
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/hkdf"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+)
+
+// Lifetimes of member certificates.
+const (
+	DefaultLifetime = 90 * 24 * time.Hour
+	// MinLifetime leaves PostgreSQL, whose files the agent checks every ten seconds, time to load a renewed certificate.
+	MinLifetime = 30 * time.Second
+)
+
+const (
+	authorityLifetime = 30 * 365 * 24 * time.Hour
+	// clockSkew is how far certificates are backdated, so that a member with a slower clock accepts them.
+	clockSkew = 24 * time.Hour
+)
+
+// Common names of member certificates. The REST API assigns roles by common name, so it identifies the kind of member;
+// the member's name is in the organizational unit.
+const (
+	MemberCommonName  = "pgregent-member"
+	WitnessCommonName = "pgregent-witness"
+)
+
+// Identity is the subject of a member's certificate.
+type Identity struct {
+	Name    string
+	Witness bool
+	// Hosts are the member's IP addresses and DNS names. Certificates are also valid for the loopback addresses.
+	Hosts []string
+}
+
+// loopbackHosts are in every certificate, for connections within a machine.
+var loopbackHosts = []string{"localhost", "127.0.0.1", "::1"}
+
+// IdentityOf returns the subject of a member's certificate. It does not verify the certificate.
+func IdentityOf(cert *x509.Certificate) (Identity, error) {
+	kind := cert.Subject.CommonName
+	if kind != MemberCommonName && kind != WitnessCommonName || len(cert.Subject.OrganizationalUnit) != 1 {
+		return Identity{}, fmt.Errorf("the certificate of %q was not issued to a member", cert.Subject)
+	}
+	hosts := slices.Clone(cert.DNSNames)
+	for _, ip := range cert.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	hosts = slices.DeleteFunc(hosts, func(host string) bool { return slices.Contains(loopbackHosts, host) })
+	return Identity{Name: cert.Subject.OrganizationalUnit[0], Witness: kind == WitnessCommonName, Hosts: hosts}, nil
+}
+
+// Authority is a cluster's CA. It is safe for concurrent use.
+type Authority struct {
+	cert *x509.Certificate
+	key  *ecdsa.PrivateKey
+}
+
+// newAuthority creates a CA and returns its certificate and key in PEM format.
+func newAuthority(cluster string) (certPEM, keyPEM []byte, err error) {
+	key, keyPEM, err := newKey()
+	if err != nil {
+		return nil, nil, err
+	}
+	now := time.Now()
+	template := &x509.Certificate{
+		Subject:               pkix.Name{CommonName: "pgregent CA", Organization: []string{cluster}},
+		NotBefore:             now.Add(-clockSkew),
+		NotAfter:              now.Add(authorityLifetime),
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		BasicConstraintsValid: true,
+		IsCA:                  true,
+		MaxPathLenZero:        true,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		return nil, nil, err
+	}
+	return encodeCertificate(der), keyPEM, nil
+}
+
+// ParseAuthority returns the CA with the given certificate and key in PEM format.
+func ParseAuthority(certPEM, keyPEM []byte) (*Authority, error) {
+	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	if err != nil {
+		return nil, fmt.Errorf("invalid certificate authority: %w", err)
+	}
+	key, ok := pair.PrivateKey.(*ecdsa.PrivateKey)
+	if !ok || !pair.Leaf.IsCA {
+		return nil, errors.New("invalid certificate authority: expected a CA certificate with an ECDSA key")
+	}
+	return &Authority{cert: pair.Leaf, key: key}, nil
+}
+
+// Certificate returns the CA's certificate, which the caller must not modify.
+func (a *Authority) Certificate() *x509.Certificate { return a.cert }
+
+// Issue returns a certificate in PEM format for a member's public key. It is valid from now for lifetime.
+func (a *Authority) Issue(id Identity, key crypto.PublicKey, lifetime time.Duration) ([]byte, error) {
+	now := time.Now()
+	template := &x509.Certificate{
+		Subject:               pkix.Name{CommonName: MemberCommonName, OrganizationalUnit: []string{id.Name}},
+		NotBefore:             now.Add(-clockSkew),
+		NotAfter:              now.Add(lifetime),
+		KeyUsage:              x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		BasicConstraintsValid: true,
+	}
+	if id.Witness {
+		template.Subject.CommonName = WitnessCommonName
+	}
+	hosts := slices.Concat(id.Hosts, loopbackHosts)
+	slices.Sort(hosts)
+	for _, host := range slices.Compact(hosts) {
+		if ip := net.ParseIP(host); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, host)
+		}
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key, a.key)
+	if err != nil {
+		return nil, fmt.Errorf("issue a certificate for %s: %w", id.Name, err)
+	}
+	return encodeCertificate(der), nil
+}
+
+// DeriveKey returns a 256-bit key for the given purpose that only holders of the CA's key can compute.
+func (a *Authority) DeriveKey(purpose string) ([]byte, error) {
+	secret, err := a.key.Bytes()
+	if err != nil {
+		return nil, err
+	}
+	return hkdf.Key(sha256.New, secret, nil, purpose, sha256.Size)
+}
+
+// newKey generates a private key and also returns it in PEM format.
+func newKey() (*ecdsa.PrivateKey, []byte, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	keyPEM, err := encodeKey(key)
+	return key, keyPEM, err
+}

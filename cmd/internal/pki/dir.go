@@ -1,0 +1,164 @@
+package pki
+
+import (
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/atomicfile"
+)
+
+// Dir is the directory that holds a member's certificates and secrets (pki.dir). Its methods create it with mode 0700
+// and replace files atomically, with mode 0600. They must run as the directory's owner if they write.
+type Dir string
+
+// CACert returns the path of the CA's certificate.
+func (d Dir) CACert() string { return filepath.Join(string(d), "ca.crt") }
+
+// CAKey returns the path of the CA's private key, which a witness does not have.
+func (d Dir) CAKey() string { return filepath.Join(string(d), "ca.key") }
+
+// Cert returns the path of the member's certificate.
+func (d Dir) Cert() string { return filepath.Join(string(d), "member.crt") }
+
+// Key returns the path of the member's private key.
+func (d Dir) Key() string { return filepath.Join(string(d), "member.key") }
+
+// Password returns the path of an account's password, which a witness does not have.
+func (d Dir) Password(account string) string { return filepath.Join(string(d), account+".password") }
+
+func (d Dir) write(name string, data []byte) error {
+	if err := os.MkdirAll(string(d), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Write(name, data, 0o600)
+}
+
+func (d Dir) readAuthority() (cert, key []byte, err error) {
+	if cert, err = os.ReadFile(d.CACert()); err != nil {
+		return nil, nil, err
+	}
+	key, err = os.ReadFile(d.CAKey())
+	return cert, key, err
+}
+
+// LoadAuthority reads the CA. The error matches fs.ErrNotExist on a witness.
+func (d Dir) LoadAuthority() (*Authority, error) {
+	cert, key, err := d.readAuthority()
+	if err != nil {
+		return nil, err
+	}
+	return ParseAuthority(cert, key)
+}
+
+// LoadCertificate reads the member's certificate.
+func (d Dir) LoadCertificate() (*x509.Certificate, error) { return readCertificate(d.Cert()) }
+
+// LoadCACertificate reads the CA's certificate.
+func (d Dir) LoadCACertificate() (*x509.Certificate, error) { return readCertificate(d.CACert()) }
+
+func readCertificate(name string) (*x509.Certificate, error) {
+	data, err := os.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	cert, err := ParseCertificate(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return cert, nil
+}
+
+// Identity returns the subject of the member's certificate.
+func (d Dir) Identity() (Identity, error) {
+	cert, err := d.LoadCertificate()
+	if err != nil {
+		return Identity{}, err
+	}
+	return IdentityOf(cert)
+}
+
+// Pool returns a pool that contains only ca.
+func Pool(ca *x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	pool.AddCert(ca)
+	return pool
+}
+
+// Reissue replaces the member's certificate with one for id. It keeps the member's key, or creates it if it is missing.
+// Only one file changes, so a server never reads a certificate together with the wrong key.
+func (d Dir) Reissue(ca *Authority, id Identity, lifetime time.Duration) error {
+	key, err := d.loadOrCreateKey()
+	if err != nil {
+		return err
+	}
+	cert, err := ca.Issue(id, key.Public(), lifetime)
+	if err != nil {
+		return err
+	}
+	return d.write(d.Cert(), cert)
+}
+
+func (d Dir) loadOrCreateKey() (crypto.Signer, error) {
+	data, err := os.ReadFile(d.Key())
+	if errors.Is(err, fs.ErrNotExist) {
+		key, err := GenerateKey()
+		if err != nil {
+			return nil, err
+		}
+		return key, d.SaveKey(key)
+	}
+	if err != nil {
+		return nil, err
+	}
+	key, err := parseKey(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", d.Key(), err)
+	}
+	return key, nil
+}
+
+// GenerateKey returns a new private key for a member.
+func GenerateKey() (crypto.Signer, error) {
+	key, _, err := newKey()
+	return key, err
+}
+
+// SaveKey replaces the member's private key.
+func (d Dir) SaveKey(key crypto.Signer) error {
+	data, err := encodeKey(key)
+	if err != nil {
+		return err
+	}
+	return d.write(d.Key(), data)
+}
+
+// SaveCACert replaces the CA's certificate, which is in PEM format.
+func (d Dir) SaveCACert(certPEM []byte) error { return d.write(d.CACert(), certPEM) }
+
+// SaveCertificate replaces the member's certificate with one that another member issued. It changes nothing unless the
+// certificate is valid now, was signed by the CA in d and matches the member's key.
+func (d Dir) SaveCertificate(certPEM []byte) error {
+	ca, err := d.LoadCACertificate()
+	if err != nil {
+		return err
+	}
+	key, err := os.ReadFile(d.Key())
+	if err != nil {
+		return err
+	}
+	pair, err := tls.X509KeyPair(certPEM, key)
+	if err == nil {
+		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: Pool(ca)})
+	}
+	if err != nil {
+		return fmt.Errorf("the issued certificate is unusable: %w", err)
+	}
+	return d.write(d.Cert(), certPEM)
+}
