@@ -1,0 +1,333 @@
+package setup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/cmd/internal/atomicfile"
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/local"
+)
+
+// An adopted server gets roles of its own for pgregent, so that no existing password changes.
+const (
+	adoptedSuperuser  = "pgregent"
+	adoptedReplicator = "pgregent_replicator"
+	// roleComment marks these roles, so that a rerun can tell them from unrelated ones of the same name.
+	roleComment = "created by pgregent init"
+)
+
+// flattenedHeader begins a postgresql.conf that init wrote into an adopted data directory.
+const flattenedHeader = "# Written by pgregent init --adopt from "
+
+const (
+	queryTimeout = 30 * time.Second
+	// stopTimeout leaves time for the shutdown checkpoint of a large server.
+	stopTimeout = 10 * time.Minute
+)
+
+// standaloneServer is a running server that init adopts.
+type standaloneServer struct {
+	conn        *pgconn.PgConn
+	dataDir     string
+	major, port int
+	listen      []string
+	hba         []string
+	// parameters holds the values that differ from the defaults and that only the dynamic configuration can set.
+	parameters map[string]any
+	slots      []string
+	// files holds the contents, by name, of the configuration files that must be copied into the data directory.
+	files map[string][]byte
+}
+
+// inspectStandaloneServer connects to the server in the data directory and reads what must be carried over. It changes
+// nothing. The caller must close the result.
+func (m *machine) inspectStandaloneServer(ctx context.Context) (*standaloneServer, error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	s := &standaloneServer{dataDir: m.dataDir, parameters: map[string]any{}, files: map[string][]byte{}}
+	err := m.account.do(func() error { // peer authentication checks the effective user
+		control, err := local.ReadControl(s.dataDir)
+		if err != nil {
+			return err
+		}
+		s.major = control.CatalogMajor
+		if err := s.connect(ctx, m.account.name); err != nil {
+			return err
+		}
+		return s.inspect(ctx, control.SystemID)
+	})
+	if err != nil {
+		s.close(ctx)
+		return nil, fmt.Errorf("cannot adopt %s: %w", m.dataDir, err)
+	}
+	return s, nil
+}
+
+// connect connects to the address in postmaster.pid. libpq's environment variables can supply a user and a password.
+func (s *standaloneServer) connect(ctx context.Context, osUser string) error {
+	const portLine, socketLine, hostLine = 3, 4, 5
+	text, _ := os.ReadFile(filepath.Join(s.dataDir, "postmaster.pid"))
+	lines := strings.Split(string(text), "\n")
+	if len(lines) <= hostLine {
+		return errors.New("its server is not running; start it, so that its settings can be read")
+	}
+	quote := strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace
+	host := cmp.Or(lines[socketLine], strings.Replace(lines[hostLine], "*", "localhost", 1))
+	info := fmt.Sprintf("host='%s' port='%s' dbname=postgres", quote(host), quote(lines[portLine]))
+	if osUser != "" && os.Getenv("PGUSER") == "" {
+		info += fmt.Sprintf(" user='%s'", quote(osUser))
+	}
+	var err error
+	if s.conn, err = pgconn.Connect(ctx, info+" search_path=pg_catalog synchronous_commit=local"); err != nil {
+		return fmt.Errorf("%w; start the server if it is stopped, and set PGUSER and PGPASSWORD if a superuser needs them", err)
+	}
+	return nil
+}
+
+func (s *standaloneServer) close(ctx context.Context) {
+	if s.conn != nil {
+		_ = s.conn.Close(ctx)
+	}
+}
+
+// query returns the rows of a statement as text.
+func (s *standaloneServer) query(ctx context.Context, sql string) (rows [][]string, err error) {
+	result := s.conn.ExecParams(ctx, sql, nil, nil, nil, nil).Read()
+	for _, values := range result.Rows {
+		var row []string
+		for _, value := range values {
+			row = append(row, string(value))
+		}
+		rows = append(rows, row)
+	}
+	return rows, result.Err
+}
+
+func (s *standaloneServer) inspect(ctx context.Context, systemID string) error {
+	if s.conn.ParameterStatus("is_superuser") != "on" {
+		return errors.New("the connection is not a superuser's; set PGUSER")
+	}
+	rows, err := s.query(ctx, `SELECT system_identifier, pg_is_in_recovery(), (SELECT string_agg(rolname, ', ') FROM pg_roles
+		WHERE rolname IN ('`+adoptedSuperuser+`', '`+adoptedReplicator+`')
+		AND shobj_description(oid, 'pg_authid') IS DISTINCT FROM '`+roleComment+`') FROM pg_control_system()`)
+	switch {
+	case err != nil:
+		return err
+	case rows[0][0] != systemID:
+		return errors.New("another server responds at the address in its postmaster.pid")
+	case rows[0][1] == "t":
+		return errors.New("its server is a standby; adopt the primary")
+	case rows[0][2] != "":
+		return fmt.Errorf("pgregent needs to create the role %s, which exists; rename it", rows[0][2])
+	}
+	if rows, err = s.query(ctx, "SELECT slot_name FROM pg_replication_slots WHERE NOT temporary ORDER BY 1"); err != nil {
+		return err
+	}
+	s.slots = slices.Concat(rows...)
+	settings, err := s.readSettings(ctx)
+	if err != nil {
+		return err
+	}
+	return s.readFiles(ctx, settings)
+}
+
+// readSettings returns all settings by name, and records those that pgregent would otherwise reset.
+func (s *standaloneServer) readSettings(ctx context.Context) (map[string]string, error) {
+	rows, err := s.query(ctx, "SELECT name, setting, boot_val FROM pg_settings")
+	if err != nil {
+		return nil, err
+	}
+	settings := map[string]string{}
+	for _, row := range rows {
+		name, value, byDefault := row[0], row[1], row[2]
+		settings[name] = value
+		switch name {
+		case "max_connections", "max_wal_senders", "max_replication_slots", "max_worker_processes",
+			"max_prepared_transactions", "max_locks_per_transaction", "wal_keep_size":
+			// A lower value than the default may not be enough for replication.
+			n, _ := strconv.Atoi(value)
+			if least, _ := strconv.Atoi(byDefault); n > least {
+				s.parameters[name] = n
+			}
+		case "wal_level", "track_commit_timestamp":
+			if value == "logical" || value == "on" {
+				s.parameters[name] = value
+			}
+		}
+	}
+	s.listen = strings.FieldsFunc(settings["listen_addresses"], func(r rune) bool { return r == ',' || r == ' ' })
+	s.port, err = strconv.Atoi(settings["port"])
+	return settings, err
+}
+
+// readFiles reads the access rules, and the configuration if it is outside the data directory, as on Debian. Replicas
+// get their configuration with the base backup, so it must be inside.
+func (s *standaloneServer) readFiles(ctx context.Context, settings map[string]string) error {
+	hba, err := os.ReadFile(settings["hba_file"])
+	if err != nil {
+		return err
+	}
+	if s.hba, err = parseHBA(string(hba)); err != nil {
+		return fmt.Errorf("%s: %w", settings["hba_file"], err)
+	}
+	inside := filepath.Join(settings["data_directory"], "postgresql.conf")
+	if settings["config_file"] == inside {
+		return nil
+	}
+	if old, err := os.ReadFile(inside); err == nil && !bytes.HasPrefix(old, []byte(flattenedHeader)) {
+		return fmt.Errorf("the server uses %s, which must be copied to %s, but that file exists; move it away",
+			settings["config_file"], inside)
+	}
+	rows, err := s.query(ctx, `SELECT name, setting FROM pg_file_settings WHERE sourcefile NOT LIKE '%/postgresql.auto.conf'
+		AND name IS NOT NULL AND lower(name) NOT IN ('data_directory', 'hba_file', 'ident_file', 'external_pid_file',
+		'stats_temp_directory') ORDER BY seqno`)
+	if err != nil {
+		return err
+	}
+	conf := []byte(flattenedHeader + settings["config_file"] + " and the files that it includes.\n")
+	escape := strings.NewReplacer(`\`, `\\`, `'`, `''`, "\n", `\n`)
+	for _, row := range rows {
+		conf = fmt.Appendf(conf, "%s = '%s'\n", row[0], escape.Replace(row[1]))
+	}
+	ident, err := os.ReadFile(settings["ident_file"])
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	s.files = map[string][]byte{"postgresql.conf": conf, "pg_hba.conf": hba, "pg_ident.conf": ident}
+	return nil
+}
+
+// hbaFileReference matches a rule that refers to another file, which the other members would lack.
+var hbaFileReference = regexp.MustCompile(`^include|^[^#"]*[\s,]@`)
+
+// parseHBA returns the rules in the contents of pg_hba.conf.
+func parseHBA(text string) (rules []string, err error) {
+	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
+		line = strings.TrimSpace(strings.ReplaceAll(line, "\t", " "))
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		if hbaFileReference.MatchString(line) {
+			return nil, errors.New("a rule refers to another file with include or @; put its contents into this file")
+		}
+		rules = append(rules, line)
+	}
+	return rules, nil
+}
+
+// adjust changes the configuration of a new member so that the server keeps its settings, addresses and access rules.
+// port is the value of --pg-port.
+func (s *standaloneServer) adjust(f *configFile, port int) {
+	f.Ports[join.PostgreSQL] = cmp.Or(port, s.port)
+	hosts := []string{f.Listen}
+	for _, host := range s.listen {
+		isOurs := host == f.Listen || host == f.Advertise || host == "localhost" && f.Listen == "127.0.0.1"
+		if !isOurs {
+			hosts = append(hosts, host)
+		}
+	}
+	if slices.Contains(hosts, "*") || slices.Contains(hosts, "0.0.0.0") {
+		hosts = []string{"*"}
+	}
+	f.PostgreSQLListen = strings.Join(hosts, ",") + ":" + strconv.Itoa(f.Ports[join.PostgreSQL])
+	if len(hosts) == 1 {
+		f.PostgreSQLListen = net.JoinHostPort(hosts[0], strconv.Itoa(f.Ports[join.PostgreSQL]))
+	}
+	f.Parameters = nil
+	f.Cluster.Users = map[string]string{pki.Superuser: adoptedSuperuser, pki.Replication: adoptedReplicator}
+	f.Cluster.HBA = append([]string{
+		"hostssl all " + adoptedSuperuser + " all scram-sha-256",
+		"hostssl replication " + adoptedReplicator + " all scram-sha-256",
+	}, s.hba...)
+	if len(s.parameters) > 0 {
+		cluster.ApplyPatch(f.Bootstrap, map[string]any{"postgresql": map[string]any{"parameters": s.parameters}})
+	}
+	var ignored []any
+	for _, name := range s.slots { // the agent drops slots that it does not know
+		ignored = append(ignored, map[string]any{"name": name})
+	}
+	if ignored != nil {
+		f.Bootstrap["ignore_slots"] = ignored
+	}
+}
+
+// prepare creates pgregent's roles and copies the configuration into the data directory. Neither affects the server's
+// clients, and both can be repeated.
+func (s *standaloneServer) prepare(ctx context.Context, secrets pki.Secrets) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	for _, role := range []struct{ name, attribute, account string }{
+		{adoptedSuperuser, "SUPERUSER", pki.Superuser},
+		{adoptedReplicator, "REPLICATION", pki.Replication},
+	} {
+		verifier, err := scramVerifier(secrets.Passwords[role.account])
+		if err != nil {
+			return err
+		}
+		sql := fmt.Sprintf(`DO $$BEGIN CREATE ROLE %[1]s; EXCEPTION WHEN duplicate_object THEN END$$;
+			ALTER ROLE %[1]s LOGIN %s PASSWORD '%s'; COMMENT ON ROLE %[1]s IS '%[4]s'`,
+			role.name, role.attribute, verifier, roleComment)
+		if err := s.conn.Exec(ctx, sql).Close(); err != nil {
+			return fmt.Errorf("create the role %s: %w", role.name, err)
+		}
+	}
+	for name, contents := range s.files {
+		if err := atomicfile.Write(filepath.Join(s.dataDir, name), contents, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// distributionUnit matches the systemd unit of a distribution's PostgreSQL in /proc/PID/cgroup.
+var distributionUnit = regexp.MustCompile(`(?m)/(postgresql[^/]*\.service)$`)
+
+// stopStandaloneServer stops the adopted server, unless the agent has taken it over already.
+func (m *machine) stopStandaloneServer(ctx context.Context, c *config.Config) error {
+	if _, err := os.Stat(c.PostgreSQL.StateDir); err == nil {
+		return nil
+	}
+	pgCtl := func(args ...string) ([]byte, error) {
+		args = append(args, "--pgdata", c.PostgreSQL.DataDir)
+		return m.account.adapt(exec.CommandContext(ctx, filepath.Join(c.PostgreSQL.BinDir, "pg_ctl"), args...)).CombinedOutput()
+	}
+	const notRunning = 3 // exit status of pg_ctl status
+	var exit *exec.ExitError
+	if _, err := pgCtl("status"); errors.As(err, &exit) && exit.ExitCode() == notRunning {
+		return nil
+	}
+	pidFile, _ := os.ReadFile(filepath.Join(c.PostgreSQL.DataDir, "postmaster.pid"))
+	pid, _, _ := strings.Cut(string(pidFile), "\n")
+	groups, _ := os.ReadFile(filepath.Join("/proc", filepath.Base(pid), "cgroup"))
+	if match := distributionUnit.FindSubmatch(groups); match != nil && systemdRuns() {
+		m.printf("Stopping and masking %s. Clients are disconnected until pgregent has started PostgreSQL.", match[1])
+		if err := systemctl(ctx, "mask", "--now", string(match[1])); err != nil {
+			return fmt.Errorf("%w; stop and disable the unit, then repeat this command", err)
+		}
+		return nil
+	}
+	m.printf("Stopping the server to restart it under pgregent. Make sure that nothing else starts it again.")
+	if out, err := pgCtl("stop", "--mode", "fast", "--timeout", strconv.Itoa(int(stopTimeout.Seconds()))); err != nil {
+		return fmt.Errorf("pg_ctl stop: %w: %s; stop the server, then repeat this command", err, bytes.TrimSpace(out))
+	}
+	return nil
+}

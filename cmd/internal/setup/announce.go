@@ -1,0 +1,146 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// Announcement selects what Announce prints.
+type Announcement string
+
+// The announcements of the two commands.
+const (
+	AnnounceInit Announcement = "init"
+	AnnounceJoin Announcement = "join"
+)
+
+const (
+	// AnnounceEnv is the environment variable in which init and join pass an Announcement to a daemon in the foreground.
+	AnnounceEnv = "PGREGENT_ANNOUNCE"
+	// TokenEnv is the environment variable from which join takes the token if it has no argument.
+	TokenEnv = "PGREGENT_TOKEN"
+)
+
+// Polling starts fast for a small database and slows down for a long clone.
+const (
+	minPollInterval = 100 * time.Millisecond
+	maxPollInterval = 5 * time.Second
+)
+
+var errCloning = errors.New("it is copying the data from the leader")
+
+// Announce waits until the local member is ready and prints that. After init, it also creates a token and prints the
+// join command. If ctx is done first, it returns the last reason why the member was not ready.
+func Announce(ctx context.Context, env Env, c *config.Config, a Announcement) error {
+	var store dcs.Store
+	defer func() {
+		if store != nil {
+			_ = store.Close()
+		}
+	}()
+	attempt := func() error {
+		ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
+		defer cancel()
+		if store == nil {
+			opened, err := env.OpenDCS(ctx, c)
+			if err != nil {
+				return err
+			}
+			store = opened
+		}
+		return announceIfReady(ctx, env, store, c, a)
+	}
+	started := time.Now()
+	var reason error
+	for {
+		err := attempt()
+		if err == nil {
+			return nil
+		}
+		if reason == nil || ctx.Err() == nil {
+			reason = err
+		}
+		select {
+		case <-ctx.Done():
+			return reason
+		case <-time.After(min(max(time.Since(started)/50, minPollInterval), maxPollInterval)):
+		}
+	}
+}
+
+func announceIfReady(ctx context.Context, env Env, store dcs.Store, c *config.Config, a Announcement) error {
+	role, err := readyRole(ctx, store, c)
+	if err != nil {
+		return err
+	}
+	ready := fmt.Sprintf("%s is ready as %s of cluster %s.\n", c.Name, role, c.Scope)
+	if a != AnnounceInit {
+		if err := join.ReleaseName(ctx, store, c.Name); err != nil {
+			return err
+		}
+		fmt.Fprint(env.Out, ready)
+		return nil
+	}
+	dir := pki.Dir(c.PKI.Dir)
+	ca, err := dir.LoadAuthority()
+	if err != nil {
+		return err
+	}
+	token, err := join.CreateToken(ctx, store, ca, c.RestAPI.ConnectAddress, join.DefaultTokenTTL)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(env.Out, `%sThe password of the superuser %s is in %s.
+To add a member, run this on its machine within an hour. The token gives full access to the cluster; keep it secret.
+
+    pgregent join %s
+
+`, ready, c.PostgreSQL.Superuser.Username, dir.Password(pki.Superuser), token.Encode())
+	return nil
+}
+
+// readyRole returns the member's role, or an error that says why it is not ready.
+func readyRole(ctx context.Context, store dcs.Store, c *config.Config) (string, error) {
+	snap, err := store.Read(ctx)
+	if err != nil {
+		return "", err
+	}
+	state := dcsstate.Decode(snap)
+	self, registered := state.Member(c.Name)
+	var role string
+	switch {
+	case c.IsWitness():
+		role = "a witness"
+	case !registered || !state.Initialize.Valid():
+		return "", errors.New("it has not registered in the DCS")
+	case state.Leader.Name == c.Name && self.State == cluster.StateRunning && self.Role == cluster.RolePrimary:
+		role = "the leader"
+	case self.ReplicationState == "streaming":
+		role = "a replica"
+	case self.State == cluster.StateCreatingReplica:
+		return "", errCloning
+	default:
+		return "", fmt.Errorf("its state is %q", self.State)
+	}
+	if c.Embedded == nil {
+		return role, nil
+	}
+	members, err := embedded.KnownMembers(*c.Embedded)
+	if err != nil {
+		return "", err
+	}
+	if voter, ok := members.Find(c.Name); !ok || voter.Learner {
+		return "", errors.New("it has no vote in the embedded DCS yet")
+	}
+	return role, nil
+}

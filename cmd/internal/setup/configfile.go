@@ -1,0 +1,94 @@
+package setup
+
+import (
+	"bytes"
+	_ "embed" // for the template
+	"fmt"
+	"strings"
+	"text/template"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+)
+
+//go:embed member.yml.tmpl
+var configTemplate string
+
+// configFile holds the values of a member's configuration file.
+type configFile struct {
+	join.Candidate
+	Cluster join.Cluster
+
+	PKI                        pki.Dir
+	EtcdDir, StateDir, DataDir string
+	BinDir                     string
+	PostgreSQLListen           string
+	Parameters                 map[string]string
+	// Bootstrap is bootstrap.dcs. It is nil for a member that joins, which therefore never creates an empty cluster.
+	Bootstrap map[string]any
+}
+
+// newConfigFile returns the configuration of a member with a new data directory.
+func (m *machine) newConfigFile(c join.Candidate, cluster join.Cluster, pg installation) (configFile, error) {
+	memory, err := availableMemory(m.options.Memory)
+	if err != nil {
+		return configFile{}, err
+	}
+	parameters := memoryParameters(memory)
+	if dir, ok := m.socketDir(); ok {
+		parameters["unix_socket_directories"] = dir
+	}
+	return configFile{
+		Candidate:        c,
+		Cluster:          cluster,
+		PKI:              m.pkiDir(),
+		EtcdDir:          m.etcdDir(),
+		StateDir:         m.stateDir(),
+		DataDir:          m.dataDir,
+		BinDir:           pg.binDir,
+		PostgreSQLListen: c.ListenAddress(join.PostgreSQL),
+		Parameters:       parameters,
+	}, nil
+}
+
+// LifetimeSeconds returns the value of pki.certificate_lifetime.
+func (f configFile) LifetimeSeconds() int64 { return int64(f.Cluster.CertificateLifetime.Seconds()) }
+
+// EtcdHosts returns the client addresses of the voters of the embedded DCS.
+func (f configFile) EtcdHosts() (hosts []string) {
+	for _, m := range f.Cluster.Etcd {
+		if m.Client != "" && !m.Learner {
+			hosts = append(hosts, m.Client)
+		}
+	}
+	return hosts
+}
+
+func (f configFile) render() ([]byte, error) {
+	t, err := template.New("configuration").Funcs(template.FuncMap{
+		"yaml":  toYAML,
+		"quote": func(v any) (string, error) { return toYAML(0, v) },
+	}).Parse(configTemplate)
+	if err != nil {
+		return nil, err
+	}
+	var text bytes.Buffer
+	if err := t.Execute(&text, f); err != nil {
+		return nil, fmt.Errorf("format the configuration: %w", err)
+	}
+	return text.Bytes(), nil
+}
+
+// toYAML formats v in block style, indented by the given number of spaces and without a final newline.
+func toYAML(indent int, v any) (string, error) {
+	var text strings.Builder
+	encoder := yaml.NewEncoder(&text)
+	encoder.SetIndent(2)
+	if err := encoder.Encode(v); err != nil {
+		return "", err
+	}
+	margin := strings.Repeat(" ", indent)
+	return margin + strings.ReplaceAll(strings.TrimSuffix(text.String(), "\n"), "\n", "\n"+margin), nil
+}

@@ -1,0 +1,277 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/cmd/internal/yaml11"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// DefaultClusterName is the name of a cluster unless --cluster is given.
+const DefaultClusterName = "main"
+
+// InitOptions are the command-line options of init.
+type InitOptions struct {
+	Options
+	Cluster string
+	// Adopt is the data directory of a running standalone server that becomes the first member.
+	Adopt string
+	// DCSURL, of the form scheme://host:port,host:port, or DCSFile, a YAML file with one section, selects an external
+	// DCS.
+	DCSURL, DCSFile string
+	// Set holds changes to the initial dynamic configuration, each of the form "dotted.path=YAML value".
+	Set                 []string
+	CertificateLifetime time.Duration
+}
+
+// Init creates the first member of a new cluster and starts it. If the member runs in the foreground, Init replaces the
+// process and returns only on error.
+func Init(ctx context.Context, env Env, o InitOptions) error {
+	if o.Adopt != "" && o.DataDir != "" {
+		return errors.New("--adopt and --data-dir are both set; the adopted data directory stays where it is")
+	}
+	o.DataDir = cmp.Or(o.Adopt, o.DataDir)
+	m, err := newMachine(env, o.Options)
+	if err != nil {
+		return err
+	}
+	configured, err := m.isConfigured()
+	if err != nil {
+		return err
+	}
+	if configured {
+		m.printf("%s exists and is used as it is.", m.configFile)
+	} else if err := m.configureFirstMember(ctx, o); err != nil {
+		return err
+	}
+	c, err := m.loadConfig()
+	if err != nil {
+		return err
+	}
+	if !c.HasBootstrap {
+		return fmt.Errorf("%s belongs to a member that joined cluster %s; for a new cluster, choose another --name",
+			m.configFile, c.Scope)
+	}
+	if o.Adopt != "" {
+		if o.NoStart {
+			m.printf("The server keeps running. To restart it under pgregent, repeat this command without --no-start.")
+			return nil
+		}
+		if err := m.stopStandaloneServer(ctx, c); err != nil {
+			return err
+		}
+	}
+	return m.start(ctx, c, AnnounceInit)
+}
+
+func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error {
+	if o.Advertise == "" {
+		return errors.New("--advertise is missing; set it to the IP address or host name at which the other machines " +
+			"reach this one")
+	}
+	self, err := m.candidate(ctx, o.Advertise, false)
+	if err != nil {
+		return err
+	}
+	cl, err := newCluster(o)
+	if err != nil {
+		return err
+	}
+	var server *standaloneServer
+	if o.Adopt != "" {
+		if server, err = m.inspectStandaloneServer(ctx); err != nil {
+			return err
+		}
+		defer server.close(ctx)
+		cl.Major = server.major
+	} else if empty, err := isEmptyDir(m.dataDir); err != nil {
+		return err
+	} else if !empty {
+		return fmt.Errorf("the data directory %s is not empty; use --adopt to take over its server, or move it away", m.dataDir)
+	}
+	pg, err := m.findPostgreSQL(ctx, cl.Major)
+	if err != nil {
+		return err
+	}
+	file, err := m.newConfigFile(self, cl, pg)
+	if err != nil {
+		return err
+	}
+	file.Bootstrap = defaultDynamicConfig()
+	services := self.Services(cl.HasEmbeddedDCS())
+	if server != nil {
+		server.adjust(&file, o.PostgreSQLPort)
+		if file.Ports[join.PostgreSQL] == server.port {
+			services = slices.DeleteFunc(services, func(s join.Service) bool { return s == join.PostgreSQL })
+		}
+	}
+	if err := applySettings(file.Bootstrap, o.Set); err != nil {
+		return err
+	}
+	if err := join.CheckPorts(self, services); err != nil {
+		return err
+	}
+	if err := m.checkDCSUnused(ctx, cl); err != nil {
+		return err
+	}
+
+	m.printf("Creating cluster %s with PostgreSQL %d.", cl.Scope, pg.major)
+	if err := m.account.createDir(m.options.DataDir); m.options.DataDir != "" && err != nil {
+		return err
+	}
+	return m.install(file, func(dir pki.Dir) error {
+		secrets, err := createSecrets(dir, self.Identity(), cl)
+		if err != nil || server == nil {
+			return err
+		}
+		return server.prepare(ctx, secrets)
+	}, embedded.Bootstrap)
+}
+
+// newCluster returns the properties of a new cluster.
+func newCluster(o InitOptions) (c join.Cluster, err error) {
+	c = join.Cluster{
+		Scope:     cmp.Or(o.Cluster, DefaultClusterName),
+		Namespace: "service",
+		Users:     map[string]string{pki.Superuser: "postgres", pki.Replication: "replicator", pki.Rewind: "rewinder"},
+		HBA: []string{
+			"local all all peer",
+			"hostssl all all all scram-sha-256",
+			"hostssl replication replicator all scram-sha-256",
+		},
+		CertificateLifetime: cmp.Or(o.CertificateLifetime, pki.DefaultLifetime),
+	}
+	if err := join.CheckName("--cluster", c.Scope); err != nil {
+		return c, err
+	}
+	if c.CertificateLifetime < pki.MinLifetime || c.CertificateLifetime > pki.MaxLifetime {
+		return c, fmt.Errorf("--certificate-lifetime is %v, expected %v to %v", c.CertificateLifetime, pki.MinLifetime,
+			pki.MaxLifetime)
+	}
+	switch {
+	case o.DCSURL != "" && o.DCSFile != "":
+		err = errors.New("--dcs and --dcs-file are both set; remove one")
+	case o.DCSURL != "":
+		c.ExternalDCS, err = parseDCSURL(o.DCSURL)
+	case o.DCSFile != "":
+		c.ExternalDCS, err = readDCSFile(o.DCSFile)
+	}
+	return c, err
+}
+
+// parseDCSURL returns the configuration section for the value of --dcs.
+func parseDCSURL(text string) (map[string]any, error) {
+	scheme, addresses, _ := strings.Cut(text, "://")
+	hosts := strings.Split(addresses, ",")
+	switch {
+	case slices.Contains(hosts, "") || strings.ContainsAny(addresses, "/@"):
+	case scheme == "etcd3" || scheme == "zookeeper":
+		return map[string]any{scheme: map[string]any{"hosts": hosts}}, nil
+	case scheme == "consul" && len(hosts) == 1:
+		return map[string]any{scheme: map[string]any{"host": hosts[0]}}, nil
+	}
+	return nil, errors.New("--dcs is invalid, expected etcd3://HOST:PORT,..., zookeeper://HOST:PORT,... or " +
+		"consul://HOST:PORT; for TLS or authentication, use --dcs-file")
+}
+
+// readDCSFile returns the configuration section in the file that --dcs-file names.
+func readDCSFile(name string) (map[string]any, error) {
+	text, err := os.ReadFile(name)
+	if err != nil {
+		return nil, fmt.Errorf("--dcs-file: %w", err)
+	}
+	document, _, err := yaml11.Read(text, false)
+	if err != nil {
+		return nil, fmt.Errorf("--dcs-file: %s: %w", name, err)
+	}
+	sections, _ := document.(map[string]any)
+	if len(sections) != 1 || sections[config.EmbeddedSection] != nil || sections["kubernetes"] != nil {
+		return nil, fmt.Errorf("--dcs-file: %s must contain exactly one section, such as etcd3, consul or zookeeper", name)
+	}
+	return sections, nil
+}
+
+// checkDCSUnused returns an error unless the DCS can hold the new cluster.
+func (m *machine) checkDCSUnused(ctx context.Context, cl join.Cluster) error {
+	if cl.HasEmbeddedDCS() {
+		return m.checkEmbeddedDCS()
+	}
+	snap, err := m.readExternalDCS(ctx, cl)
+	if err != nil {
+		return err
+	}
+	if _, initialized := snap.Item(cluster.KeyInitialize); initialized || len(dcsstate.Decode(snap).Members) > 0 {
+		return fmt.Errorf("the DCS already has a cluster named %s; use pgregent join, or choose another name with --cluster",
+			cl.Scope)
+	}
+	return nil
+}
+
+// defaultDynamicConfig returns the initial dynamic configuration. Quorum commit is not strict, so the first member accepts
+// writes until it has a standby.
+func defaultDynamicConfig() map[string]any {
+	c := cluster.DefaultDynamic()
+	maps.Copy(c, map[string]any{
+		"synchronous_mode": "quorum",
+		"early_failover":   true,
+		"postgresql":       map[string]any{"use_pg_rewind": true},
+	})
+	return c
+}
+
+// applySettings applies the values of --set to a dynamic configuration and validates the result.
+func applySettings(dynamic map[string]any, settings []string) error {
+	for _, setting := range settings {
+		path, text, ok := strings.Cut(setting, "=")
+		value, _, err := yaml11.Read([]byte(text), false)
+		if !ok || err != nil {
+			return fmt.Errorf("--set is %q, expected NAME=VALUE, such as synchronous_mode_strict=true", setting)
+		}
+		keys := strings.SplitN(path, ".", 3) // the name of a PostgreSQL parameter may contain a dot
+		for _, key := range slices.Backward(keys[1:]) {
+			value = map[string]any{key: value}
+		}
+		cluster.ApplyPatch(dynamic, map[string]any{keys[0]: value})
+	}
+	parsed := cluster.ParseDynamic(dynamic)
+	problems := slices.Clone(parsed.Unsupported)
+	for _, invalid := range cluster.ValidateChange(defaultDynamicConfig(), dynamic) {
+		problems = append(problems, invalid.Text)
+	}
+	if _, ignored := parsed.WithoutExecutableSettings(nil); len(ignored) > 0 {
+		problems = append(problems, strings.Join(ignored, ", ")+" can be set only in the member's configuration file")
+	}
+	if len(problems) > 0 {
+		return fmt.Errorf("--set: %s", strings.Join(problems, "; "))
+	}
+	return nil
+}
+
+// createSecrets creates the cluster's secrets and the first member's certificate.
+func createSecrets(dir pki.Dir, id pki.Identity, cl join.Cluster) (pki.Secrets, error) {
+	secrets, err := pki.NewSecrets(cl.Scope)
+	if err != nil {
+		return secrets, err
+	}
+	ca, err := secrets.Authority()
+	if err != nil {
+		return secrets, err
+	}
+	if err := dir.SaveSecrets(secrets); err != nil {
+		return secrets, err
+	}
+	return secrets, dir.Reissue(ca, id, cl.CertificateLifetime)
+}

@@ -1,0 +1,134 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"crypto"
+	"fmt"
+
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/postgres/local"
+)
+
+// JoinOptions are the command-line options of join.
+type JoinOptions struct {
+	Options
+	Token   join.Token
+	Witness bool
+}
+
+// Join adds a member to the cluster that the token names and starts it. If the member runs in the foreground, Join
+// replaces the process and returns only on error.
+func Join(ctx context.Context, env Env, o JoinOptions) error {
+	m, err := newMachine(env, o.Options)
+	if err != nil {
+		return err
+	}
+	configured, err := m.isConfigured()
+	if err != nil {
+		return err
+	}
+	if configured {
+		m.printf("%s exists and is used as it is.", m.configFile)
+	} else if err := m.configureNewMember(ctx, o); err != nil {
+		return err
+	}
+	c, err := m.loadConfig()
+	if err != nil {
+		return err
+	}
+	ca, err := pki.Dir(c.PKI.Dir).LoadCACertificate()
+	if err != nil {
+		return err
+	}
+	if !o.Token.Pins(ca) {
+		return fmt.Errorf("%s belongs to a member of another cluster than the token; choose another --name", m.configFile)
+	}
+	if c.IsWitness() != o.Witness {
+		return fmt.Errorf("%s does not agree with --witness; to change the kind of a member, remove it and join again",
+			m.configFile)
+	}
+	return m.start(ctx, c, AnnounceJoin)
+}
+
+func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
+	client, err := join.Connect(ctx, o.Token)
+	if err != nil {
+		return err
+	}
+	self, err := m.candidate(ctx, cmp.Or(o.Advertise, client.LocalHost), o.Witness)
+	if err != nil {
+		return err
+	}
+	cl, err := client.Check(ctx, self)
+	if err != nil {
+		return err
+	}
+	var pg installation
+	if !o.Witness {
+		if pg, err = m.findPostgreSQL(ctx, cl.Major); err != nil {
+			return err
+		}
+		if err := m.checkDataDir(cl); err != nil {
+			return err
+		}
+	}
+	if cl.HasEmbeddedDCS() {
+		err = m.checkEmbeddedDCS()
+	} else {
+		_, err = m.readExternalDCS(ctx, cl)
+	}
+	if err != nil {
+		return err
+	}
+	file, err := m.newConfigFile(self, cl, pg)
+	if err != nil {
+		return err
+	}
+	key, err := pki.GenerateKey()
+	if err != nil {
+		return err
+	}
+	credentials, err := client.Admit(ctx, self, cl, key.Public())
+	if err != nil {
+		return err
+	}
+
+	m.printf("Joining cluster %s as %s at %s.", cl.Scope, self.Name, self.Advertise)
+	var seeds []string
+	for _, host := range file.EtcdHosts() {
+		seeds = append(seeds, embedded.URL(host))
+	}
+	return m.install(file,
+		func(dir pki.Dir) error { return saveCredentials(dir, key, credentials, o.Witness) },
+		func(e embedded.Config) error { return embedded.Join(e, seeds) })
+}
+
+// checkDataDir accepts an empty data directory, or one of the same cluster, which the agent rewinds if necessary.
+func (m *machine) checkDataDir(cl join.Cluster) error {
+	if empty, err := isEmptyDir(m.dataDir); err != nil || empty {
+		return err
+	}
+	if control, err := local.ReadControl(m.dataDir); err != nil || control.SystemID != cl.SystemID {
+		return fmt.Errorf("the data directory %s is not empty and does not belong to cluster %s; move it away, or choose "+
+			"another with --data-dir", m.dataDir, cl.Scope)
+	}
+	return nil
+}
+
+func saveCredentials(dir pki.Dir, key crypto.Signer, c join.Credentials, witness bool) (err error) {
+	if witness {
+		err = dir.SaveCACert([]byte(c.Secrets.CACert))
+	} else {
+		err = dir.SaveSecrets(c.Secrets)
+	}
+	if err != nil {
+		return err
+	}
+	if err := dir.SaveKey(key); err != nil {
+		return err
+	}
+	return dir.SaveCertificate([]byte(c.Certificate))
+}

@@ -1,0 +1,89 @@
+package setup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+)
+
+const (
+	// systemctlTimeout exceeds the timeouts of the units, so that systemd reports why one failed.
+	systemctlTimeout = 15 * time.Minute
+	// readyTimeout is how long init and join wait for a member that systemd runs.
+	readyTimeout = 2 * time.Minute
+)
+
+// start starts the member through systemd and waits for it, or replaces this process by the daemon.
+func (m *machine) start(ctx context.Context, c *config.Config, announcement Announcement) error {
+	unit := "pgregent@" + m.options.Name
+	useSystemd := m.system && m.account.name == defaultUser && !m.options.Foreground && m.hasUnit(ctx, unit)
+	switch {
+	case m.options.NoStart && useSystemd:
+		m.printf("To start the member, run: systemctl enable --now %s", unit)
+		return nil
+	case m.options.NoStart:
+		m.printf("To start the member, repeat this command without --no-start, or run: pgregent run %s", m.configFile)
+		return nil
+	case !useSystemd:
+		return m.execDaemon(announcement)
+	}
+	m.printf("Starting %s.", unit)
+	if err := systemctl(ctx, "enable", "--now", unit); err != nil {
+		return fmt.Errorf("%w; see journalctl -u %s, then repeat this command", err, unit)
+	}
+	wait, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	err := Announce(wait, m.Env, c, announcement)
+	if errors.Is(err, errCloning) && ctx.Err() == nil {
+		m.printf("%s is copying the data from the leader. Follow its progress with: pgregent list", c.Name)
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("%s was started but is not ready: %w; see pgregent list and journalctl -u %s", c.Name, err, unit)
+	}
+	return nil
+}
+
+// execDaemon replaces this process by pgregent run, under the member's account. That also removes the token from the
+// process list.
+func (m *machine) execDaemon(announcement Announcement) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	m.printf("Running %s in the foreground. To start it again later, run: pgregent run %s", m.options.Name, m.configFile)
+	if err := m.account.become(); err != nil {
+		return err
+	}
+	if err := errors.Join(os.Chdir(m.dir), os.Unsetenv(TokenEnv), os.Setenv(AnnounceEnv, string(announcement))); err != nil {
+		return err
+	}
+	return fmt.Errorf("run %s: %w", self, syscall.Exec(self, []string{self, "run", m.configFile}, os.Environ()))
+}
+
+func systemdRuns() bool {
+	_, err := os.Stat("/run/systemd/system")
+	return err == nil
+}
+
+// hasUnit reports whether systemd runs and knows the unit.
+func (m *machine) hasUnit(ctx context.Context, unit string) bool {
+	return systemdRuns() && systemctl(ctx, "cat", unit) == nil
+}
+
+func systemctl(ctx context.Context, args ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, systemctlTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "systemctl", args...)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", cmd, err, bytes.TrimSpace(out))
+	}
+	return nil
+}
