@@ -10,10 +10,12 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/join"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -28,8 +30,9 @@ type apiServer struct {
 	appliedConfig config.RestAPI
 }
 
-// serveAPI listens on restapi.listen and serves in the background until stop is called.
-func serveAPI(c *config.Config, node rest.Node, server *local.Server, log *slog.Logger) (*apiServer, error) {
+// serveAPI listens on restapi.listen and serves in the background until stop is called. If joins is not nil, it
+// handles the paths under join.PathPrefix, which have their own authentication.
+func serveAPI(c *config.Config, node rest.Node, server *local.Server, joins http.Handler, log *slog.Logger) (*apiServer, error) {
 	r := c.RestAPI
 	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), postgres: server, log: log, appliedConfig: r}
 	apply, err := a.prepareReload(r)
@@ -50,6 +53,15 @@ func serveAPI(c *config.Config, node rest.Node, server *local.Server, log *slog.
 		l = tls.NewListener(l, rest.ReloadableTLSConfig(&a.tlsConfig))
 	}
 	a.server = rest.NewServer(a.api, log)
+	if joins != nil {
+		a.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, join.PathPrefix) {
+				joins.ServeHTTP(w, r)
+			} else {
+				a.api.ServeHTTP(w, r)
+			}
+		})
+	}
 	go func() {
 		if err := a.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {
 			log.Error("REST API server failed", "error", err)

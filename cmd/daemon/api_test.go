@@ -32,7 +32,7 @@ func TestReloadOfTheAPI(t *testing.T) {
 	require.NoError(t, l.Close())
 	audit := filepath.Join(t.TempDir(), "audit.log")
 	c := &config.Config{RestAPI: config.RestAPI{Listen: address, AuditLog: audit}}
-	a, err := serveAPI(c, apiNode{}, nil, slog.New(slog.DiscardHandler))
+	a, err := serveAPI(c, apiNode{}, nil, nil, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer a.stop()
 	post := func(user string) int {

@@ -31,7 +31,7 @@ import (
 )
 
 // runDaemon implements `pgregent run FILE.yml`.
-func (o Options) runDaemon(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
+func (o Options) runDaemon(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
 	if os.Geteuid() == 0 {
 		return errors.New("PostgreSQL cannot run as root: run pgregent as the user that owns the data directory, such as postgres")
 	}
@@ -63,6 +63,8 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	defer stop()
 	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs,
 		scripts: newScripts(c.Scripts)}
+	d.renewBeforeStart(ctx)
+	d.announce(ctx, out)
 	run := d.run
 	if c.Embedded != nil {
 		run = d.runWithEmbeddedEtcd
@@ -108,6 +110,8 @@ type daemon struct {
 	log        *slog.Logger
 	detached   atomic.Bool
 	etcd       *embedded.Supervisor // nil with an external DCS
+
+	reloaded atomic.Pointer[config.Config] // as of the last successful reload; nil before the first
 
 	// Components that a reload reconfigures.
 	logOutput     *logging.Log
@@ -186,6 +190,7 @@ func (d *daemon) run(ctx context.Context) error {
 	}
 	go d.reloadOnSIGHUP(ctx, node, hup)
 	go d.detachOnSignal(ctx, node)
+	go d.renewCertificate(ctx, node)
 	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",

@@ -54,6 +54,7 @@ func (d *daemon) runWitness(ctx context.Context) {
 	d.log.Info("starting pgregent as a witness", "version", d.options.version(), "member", d.config.Name, "cluster",
 		d.config.Scope)
 	notifySystemd("READY=1")
+	go d.renewCertificate(ctx, nil)
 	<-ctx.Done()
 	notifySystemd("STOPPING=1")
 }

@@ -12,6 +12,7 @@ var helpGroups = []struct {
 	title    string
 	commands []string
 }{
+	{"Create a cluster:", []string{"init", "join", "token"}},
 	{"Run a member:", []string{"run", "validate", "detach"}},
 	{"Monitor and diagnose:",
 		[]string{"list", "check", "explain", "whatif", "topology", "history", "report", "replay", "version"}},
@@ -25,13 +26,34 @@ var helpGroups = []struct {
 // helpExamples holds the examples of each command. A line that begins with # is a comment.
 var helpExamples = map[string]string{
 	"pgregent": `
-# Start a member.
-pgregent run /etc/pgregent/pg1.yml
+# Create a cluster. The output has the command for the other machines.
+pgregent init --advertise 10.0.0.1
 # Show the members, and explain the state of the cluster.
-pgregent list -c /etc/pgregent/pg1.yml
+pgregent list
 pgregent explain
 # Make pg2 the leader.
 pgregent switchover --candidate pg2`,
+
+	"pgregent init": `
+pgregent init --advertise 10.0.0.1
+# Make an existing server the first member.
+pgregent init --advertise 10.0.0.1 --adopt /var/lib/postgresql/15/main
+# Use an existing etcd, and never acknowledge a commit that is on only one machine.
+pgregent init --advertise 10.0.0.1 --dcs etcd3://etcd1:2379,etcd2:2379 --set synchronous_mode_strict=true`,
+
+	"pgregent join": `
+pgregent join TOKEN
+# Add the third vote to a cluster of two.
+pgregent join TOKEN --witness`,
+
+	"pgregent token create": `
+pgregent token create --ttl 10m`,
+
+	"pgregent token list": `
+pgregent token list`,
+
+	"pgregent token revoke": `
+pgregent token revoke 3fa85f64`,
 
 	"pgregent run": `
 pgregent run /etc/pgregent/pg1.yml`,

@@ -3,6 +3,7 @@ package daemon
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 
@@ -51,7 +52,7 @@ func TestHelp(t *testing.T) {
 func TestEveryCommandHasJSONFormat(t *testing.T) {
 	root := Options{}.rootCommand(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 	for _, c := range visibleCommands(root) {
-		if noResult := c.Name() == "run" || c.Name() == "report"; !noResult && !c.HasSubCommands() {
+		if noResult := slices.Contains([]string{"run", "init", "join", "report"}, c.Name()); !noResult && !c.HasSubCommands() {
 			assert.NoError(t, c.ParseFlags([]string{"--format", "json"}), c.CommandPath())
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -69,6 +70,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 	env := ctl.Env{
 		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: o.version(), CustomSections: o.extensionSections(),
 		MemberConfigGlob: "/etc/pgregent/*.yml",
+		UserConfigGlob:   setup.UserConfigGlob(),
 		NewClient:        func(c *config.Config) (*rest.Client, error) { return newPeerClient(c.Ctl) },
 		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
 			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
@@ -89,6 +91,8 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 		}
 		root.AddCommand(
 			daemonCommand("run", "Run the agent for this member", o.runDaemon),
+			o.initCommand(),
+			o.joinCommand(),
 			o.validateCommand(in),
 			o.detachCommand(),
 			hideCommand(daemonCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runRelease)),

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -42,10 +43,21 @@ func reloadableSettingsOf(started, c *config.Config) (reloadableSettings, error)
 // reload reads the configuration file again. It validates everything before it applies anything, so an invalid file
 // changes nothing. Settings that need a restart of the agent keep their values and are listed in the result.
 func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
+	if ctx.Value(certificatesOnlyKey{}) != nil {
+		return d.applyConfig(ctx, d.latestConfig(), nil)
+	}
 	c, warnings, err := config.Load(d.configPath, d.environ, d.options.extensionSections()...)
 	if err != nil {
 		return ha.Reloaded{}, fmt.Errorf("%s: %w", d.configPath, err)
 	}
+	return d.applyConfig(ctx, c, warnings)
+}
+
+// latestConfig returns the configuration of the last successful reload, or else the one loaded at startup.
+func (d *daemon) latestConfig() *config.Config { return cmp.Or(d.reloaded.Load(), d.config) }
+
+// applyConfig puts the reloadable settings of c into effect, and rereads the certificates that they name.
+func (d *daemon) applyConfig(ctx context.Context, c *config.Config, warnings []string) (ha.Reloaded, error) {
 	for _, w := range slices.Concat(warnings, c.SecurityWarnings()) {
 		d.log.Warn("questionable setting in local configuration", "warning", w)
 	}
@@ -73,6 +85,7 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 			return ha.Reloaded{}, fmt.Errorf("postgresql.authentication: %w", err)
 		}
 	}
+	d.reloaded.Store(c)
 	logs()
 	applyPeers()
 	applyAPI(ctx)

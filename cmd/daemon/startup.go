@@ -45,7 +45,7 @@ func (d *daemon) startAPI(node *ha.Node) error {
 	if d.api.Load() != nil {
 		return nil
 	}
-	api, err := serveAPI(d.config, node.API(), d.postgres, d.log)
+	api, err := serveAPI(d.config, node.API(), d.postgres, d.joinHandler(), d.log)
 	if err != nil {
 		return err
 	}

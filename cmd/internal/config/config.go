@@ -47,6 +47,7 @@ type Config struct {
 	Log                    logging.Config
 	ForbidDCSCommands      bool
 	Embedded               *embedded.Config // nil with an external DCS
+	PKI                    PKI
 
 	tree           Section
 	customSections []CustomSection
@@ -295,6 +296,7 @@ func buildConfig(tree map[string]any, custom []CustomSection) (*Config, []error)
 	}
 	r.checkAddress("restapi.listen", c.RestAPI.Listen)
 	r.checkAddress("restapi.connect_address", c.RestAPI.ConnectAddress)
+	c.PKI = buildPKI(r)
 	c.Fence = buildFence(r)
 	c.VIP = buildVIPs(r)
 	c.Poolers = buildPoolers(r)

@@ -25,7 +25,10 @@ func (a *app) configFile() string {
 	if _, _, err := config.LoadForCLI("", a.dcsURL, a.Environ, a.CustomSections...); err == nil {
 		return ""
 	}
-	members, _ := filepath.Glob(a.MemberConfigGlob) // unreadable directories are skipped
+	members, _ := filepath.Glob(a.UserConfigGlob)
+	if len(members) == 0 {
+		members, _ = filepath.Glob(a.MemberConfigGlob) // unreadable directories are skipped
+	}
 	members = slices.DeleteFunc(members, func(f string) bool { return filepath.Base(f) == "example.yml" })
 	if len(members) != 1 {
 		return ""

@@ -36,6 +36,8 @@ type Env struct {
 	Version  string
 	// MemberConfigGlob is a glob pattern that matches the configuration files of the members on this machine.
 	MemberConfigGlob string
+	// UserConfigGlob does the same for the members that the calling user has created, which take precedence.
+	UserConfigGlob string
 	// IsTerminal reports whether Out is a terminal, which enables colors and clearing the screen.
 	IsTerminal bool
 	OpenDCS    func(ctx context.Context, c *config.Config) (dcs.Store, error)
@@ -77,7 +79,7 @@ func Commands(env Env, classic bool) []*cobra.Command {
 	upgrade := a.withOutcome(a.upgradeCommand())
 	upgrade.SetFlagErrorFunc(FlagError)
 	markUsageErrors([]*cobra.Command{upgrade})
-	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand(), upgrade} { // patronictl has none of them
+	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand(), a.tokenCommand(), upgrade} { // not in patronictl
 		a.addGlobalFlags(c)
 		cmds = append(cmds, c)
 	}

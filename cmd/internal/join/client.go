@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -54,7 +53,7 @@ func Connect(ctx context.Context, token Token) (*Client, error) {
 			return err
 		}
 		ca, err := pki.ParseCertificate(body)
-		if err != nil || sha256.Sum256(ca.Raw) != token.caHash {
+		if err != nil || !token.Pins(ca) {
 			return errors.New("its certificate authority does not match the token, which is for another cluster")
 		}
 		c.http = newHTTPClient(dataMemberTLS(ca))

@@ -9,6 +9,7 @@ package join
 
 import (
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -35,6 +36,9 @@ type Token struct {
 
 // String returns the token's ID.
 func (t Token) String() string { return t.ID }
+
+// Pins reports whether ca is the certificate authority of the cluster that issued the token.
+func (t Token) Pins(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.caHash }
 
 // Encode returns the token in the form that the operator passes to pgregent join.
 func (t Token) Encode() string {

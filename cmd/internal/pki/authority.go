@@ -28,6 +28,7 @@ const (
 	DefaultLifetime = 90 * 24 * time.Hour
 	// MinLifetime leaves PostgreSQL, whose files the agent checks every ten seconds, time to load a renewed certificate.
 	MinLifetime = 30 * time.Second
+	MaxLifetime = 10 * 365 * 24 * time.Hour
 )
 
 const (

@@ -248,10 +248,9 @@ func (s *standaloneServer) adjust(f *configFile, port int) {
 	if slices.Contains(hosts, "*") || slices.Contains(hosts, "0.0.0.0") {
 		hosts = []string{"*"}
 	}
-	f.PostgreSQLListen = strings.Join(hosts, ",") + ":" + strconv.Itoa(f.Ports[join.PostgreSQL])
-	if len(hosts) == 1 {
-		f.PostgreSQLListen = net.JoinHostPort(hosts[0], strconv.Itoa(f.Ports[join.PostgreSQL]))
-	}
+	last := len(hosts) - 1
+	hosts[last] = net.JoinHostPort(hosts[last], strconv.Itoa(f.Ports[join.PostgreSQL]))
+	f.PostgreSQLListen = strings.Join(hosts, ",")
 	f.Parameters = nil
 	f.Cluster.Users = map[string]string{pki.Superuser: adoptedSuperuser, pki.Replication: adoptedReplicator}
 	f.Cluster.HBA = append([]string{

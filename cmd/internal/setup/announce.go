@@ -139,7 +139,9 @@ func readyRole(ctx context.Context, store dcs.Store, c *config.Config) (string, 
 	if err != nil {
 		return "", err
 	}
-	if voter, ok := members.Find(c.Name); !ok || voter.Learner {
+	own, listed := members.Find(c.Name)
+	waitsForThirdMember := c.IsWitness() && len(members) == 2 // its vote would only make the cluster less available
+	if !listed || own.Learner && !waitsForThirdMember {
 		return "", errors.New("it has no vote in the embedded DCS yet")
 	}
 	return role, nil

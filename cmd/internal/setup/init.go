@@ -129,9 +129,6 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	}
 
 	m.printf("Creating cluster %s with PostgreSQL %d.", cl.Scope, pg.major)
-	if err := m.account.createDir(m.options.DataDir); m.options.DataDir != "" && err != nil {
-		return err
-	}
 	return m.install(file, func(dir pki.Dir) error {
 		secrets, err := createSecrets(dir, self.Identity(), cl)
 		if err != nil || server == nil {

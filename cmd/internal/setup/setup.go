@@ -199,6 +199,11 @@ func (m *machine) install(file configFile, populate func(pki.Dir) error, prepare
 	if err := m.account.createDir(m.dir); err != nil {
 		return err
 	}
+	if m.options.DataDir != "" && !file.Witness { // the account may be unable to create it
+		if err := m.account.createDir(m.dataDir); err != nil {
+			return err
+		}
+	}
 	unlock, err := m.lock()
 	if err != nil {
 		return err

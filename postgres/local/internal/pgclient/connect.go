@@ -198,7 +198,9 @@ func (cl *Client) connectWithSocketFallback(ctx context.Context, t Target) (*pgc
 	}
 	socket := t
 	socket.Host, socket.Port = cl.LocalAddress(true)
-	if conn, err := cl.connectAs(ctx, socket, cl.accounts.get(t.Account).current); err == nil {
+	account := cl.accounts.get(t.Account).current
+	account.ChannelBinding = "" // it needs TLS, which PostgreSQL does not use on a Unix socket
+	if conn, err := cl.connectAs(ctx, socket, account); err == nil {
 		return conn, nil
 	}
 	return cl.Connect(ctx, t)

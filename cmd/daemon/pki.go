@@ -1,0 +1,122 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/postgres/local"
+)
+
+// certificatesOnlyKey marks the context of a reload that rereads the certificates but not the configuration file. A
+// renewal happens at an arbitrary time, and must neither apply an unfinished edit nor fail because of one.
+type certificatesOnlyKey struct{}
+
+// newRenewer returns the renewer of the member's certificate, or nil if pgregent does not manage it.
+func (d *daemon) newRenewer() *pki.Renewer {
+	c := d.config
+	if c.PKI.Dir == "" {
+		return nil
+	}
+	dir := pki.Dir(c.PKI.Dir)
+	request := func(ctx context.Context) ([]byte, error) {
+		store, err := d.options.openStore(ctx, c, false, d.log)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = store.Close() }()
+		return join.Renew(ctx, dir, store)
+	}
+	return &pki.Renewer{Dir: dir, Lifetime: c.PKI.CertificateLifetime, Request: request, Log: d.log}
+}
+
+// renewBeforeStart lets a data member start even if its certificate expired while it was stopped.
+func (d *daemon) renewBeforeStart(ctx context.Context) {
+	if r := d.newRenewer(); r != nil && !d.config.IsWitness() {
+		if err := r.RenewIfDue(ctx); err != nil {
+			d.log.Error("failed to renew the member's certificate; will retry", "file", r.Dir.Cert(), "error", err)
+		}
+	}
+}
+
+// renewCertificate keeps the member's certificate valid until ctx is canceled. node is nil for a witness.
+//
+// etcd and its clients read the certificate for each connection, and the agent reloads PostgreSQL when the file changes.
+// Only the server and the client of the REST API need a reload.
+func (d *daemon) renewCertificate(ctx context.Context, node *ha.Node) {
+	r := d.newRenewer()
+	if r == nil {
+		return
+	}
+	r.Run(ctx, func(ctx context.Context) (err error) {
+		if node != nil {
+			_, err = node.Reload(context.WithValue(ctx, certificatesOnlyKey{}, true))
+		}
+		return err
+	})
+}
+
+// joinHandler returns the endpoints through which new members join, or nil if this member does not have the CA's key.
+func (d *daemon) joinHandler() http.Handler {
+	dir := pki.Dir(d.config.PKI.Dir)
+	if _, err := os.Stat(dir.CAKey()); dir == "" || err != nil {
+		return nil
+	}
+	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.describeCluster, Log: d.log})
+}
+
+// describeCluster returns what a new member copies from this one.
+func (d *daemon) describeCluster(ctx context.Context) (join.Cluster, error) {
+	c := d.latestConfig()
+	control, err := local.ReadControl(c.PostgreSQL.DataDir)
+	if err != nil {
+		return join.Cluster{}, fmt.Errorf("%s has no usable data directory yet: %w", c.Name, err)
+	}
+	cluster := join.Cluster{
+		Scope:               c.Scope,
+		Namespace:           c.Namespace,
+		Major:               control.CatalogMajor,
+		Users:               map[string]string{},
+		HBA:                 c.LocalSettings.HBA,
+		CertificateLifetime: d.config.PKI.CertificateLifetime,
+	}
+	for account, credentials := range map[string]local.Credentials{
+		pki.Superuser: c.PostgreSQL.Superuser, pki.Replication: c.PostgreSQL.Replication, pki.Rewind: c.PostgreSQL.Rewind,
+	} {
+		if credentials.Username != "" {
+			cluster.Users[account] = credentials.Username
+		}
+	}
+	if c.Embedded == nil {
+		cluster.ExternalDCS = c.ExportDCSSection()
+		return cluster, nil
+	}
+	cluster.Etcd, err = describeEtcd(ctx, *c.Embedded)
+	return cluster, err
+}
+
+func describeEtcd(ctx context.Context, c embedded.Config) (described []join.EtcdMember, err error) {
+	client, err := embedded.Dial(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = client.Close() }()
+	members, err := client.Members(ctx)
+	address := func(urls []string) string {
+		if len(urls) == 0 {
+			return ""
+		}
+		return strings.TrimPrefix(urls[0], embedded.URL(""))
+	}
+	for _, m := range members {
+		described = append(described,
+			join.EtcdMember{Name: m.Name, Peer: address(m.PeerURLs), Client: address(m.ClientURLs), Learner: m.Learner})
+	}
+	return described, err
+}

@@ -1,0 +1,134 @@
+package daemon
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/cmd/internal/setup"
+	"github.com/pgregent/pgregent/dcs"
+)
+
+func (o Options) setupEnv(out io.Writer) setup.Env {
+	return setup.Env{
+		Out: out,
+		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
+			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
+		},
+		CustomSections: o.extensionSections(),
+	}
+}
+
+func (o Options) initCommand() *cobra.Command {
+	var options setup.InitOptions
+	c := &cobra.Command{
+		Use:   "init --advertise HOST",
+		Short: "Create a cluster with this machine as its first member",
+		Long: `Create a cluster with this machine as its first member, and print the command that adds the others.
+
+init creates a certificate authority and passwords, writes the configuration file, and starts the member: through
+systemd if root runs it without --dir, and otherwise in the foreground. If the configuration file exists, init only
+starts the member and prints a new token.`,
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			return setup.Init(c.Context(), o.setupEnv(c.OutOrStdout()), options)
+		},
+	}
+	c.SetFlagErrorFunc(ctl.FlagError)
+	f := c.Flags()
+	f.StringVar(&options.Advertise, "advertise", "", "`host` (IP address or name) at which the other machines reach this one")
+	f.StringVar(&options.Cluster, "cluster", setup.DefaultClusterName, "`name` of the cluster")
+	f.StringVar(&options.Adopt, "adopt", "", "take over the running server in this data `directory`, which restarts it")
+	f.StringVar(&options.DCSURL, "dcs", "", "use the external DCS at this `URL`, such as etcd3://host1:2379,host2:2379")
+	f.StringVar(&options.DCSFile, "dcs-file", "", "use the external DCS whose configuration section is in this `file`")
+	f.StringArrayVarP(&options.Set, "set", "s", nil, "set `name=value` in the initial dynamic configuration; repeatable")
+	f.DurationVar(&options.CertificateLifetime, "certificate-lifetime", pki.DefaultLifetime,
+		"lifetime of the members' certificates")
+	addMemberFlags(f, &options.Options)
+	return c
+}
+
+func (o Options) joinCommand() *cobra.Command {
+	var options setup.JoinOptions
+	var server string
+	c := &cobra.Command{
+		Use:   "join TOKEN",
+		Short: "Add this machine to a cluster",
+		Long: `Add this machine to the cluster that issued TOKEN, and start the member as init does. If a check fails, nothing is
+changed. An interrupted join can be repeated.
+
+Other users of the machine can see command-line arguments. To hide the token, pass - and write it to standard input,
+or omit the argument and set ` + setup.TokenEnv + `.`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(c *cobra.Command, args []string) (err error) {
+			if options.Token, err = readToken(args, c.InOrStdin()); err != nil {
+				return err
+			}
+			if server != "" {
+				options.Token.Servers = []string{server}
+			}
+			return setup.Join(c.Context(), o.setupEnv(c.OutOrStdout()), options)
+		},
+	}
+	c.SetFlagErrorFunc(ctl.FlagError)
+	f := c.Flags()
+	f.BoolVar(&options.Witness, "witness", false, "join with a vote in the DCS but without PostgreSQL")
+	f.StringVar(&options.Advertise, "advertise", "",
+		"`host` at which the others reach this machine (default: its address toward them)")
+	f.StringVar(&server, "server", "", "`host:port` of a data member's REST API (default: those in the token)")
+	addMemberFlags(f, &options.Options)
+	return c
+}
+
+func readToken(args []string, in io.Reader) (join.Token, error) {
+	text := cmp.Or(strings.Join(args, ""), os.Getenv(setup.TokenEnv))
+	switch text {
+	case "":
+		return join.Token{}, errors.New("join needs a token; run pgregent token create on a member")
+	case "-":
+		text, _ = bufio.NewReader(in).ReadString('\n') // ParseToken rejects what a failed read returns
+	}
+	return join.ParseToken(text)
+}
+
+func addMemberFlags(f *pflag.FlagSet, o *setup.Options) {
+	f.SortFlags = false
+	f.StringVar(&o.Name, "name", "", "`name` of the member (default: the host name)")
+	f.StringVar(&o.Listen, "listen", "", "IP `address` on which all servers listen, or 0.0.0.0 (default: the advertised one)")
+	f.IntVar(&o.PostgreSQLPort, "pg-port", 0, "`port` of PostgreSQL (default 5432, or that of an adopted server)")
+	f.IntVar(&o.APIPort, "api-port", setup.DefaultAPIPort, "`port` of the REST API")
+	f.IntVar(&o.EtcdClientPort, "etcd-client-port", embedded.DefaultClientPort, "`port` of the embedded DCS for clients")
+	f.IntVar(&o.EtcdPeerPort, "etcd-peer-port", embedded.DefaultPeerPort, "`port` of the embedded DCS for its members")
+	f.StringVar(&o.Dir, "dir", "", "keep all of the member's files, including pgregent.yml, in this `directory`")
+	f.StringVar(&o.DataDir, "data-dir", "", "PostgreSQL's data `directory` (default: data in the member's directory)")
+	f.StringVar(&o.BinDir, "bin-dir", "", "`directory` of PostgreSQL's programs (default: searched)")
+	f.StringVar(&o.Memory, "memory", "", "`size` of the memory that PostgreSQL is configured for (default: the machine's)")
+	f.StringVar(&o.User, "user", "", "`account` that runs the member if root runs this command (default postgres)")
+	f.BoolVar(&o.Foreground, "foreground", false, "run the member in the foreground even if systemd is available")
+	f.BoolVar(&o.NoStart, "no-start", false, "write the files but do not start the member")
+}
+
+// announce prints the result of the init or join command that this daemon has replaced, once the member is ready.
+func (d *daemon) announce(ctx context.Context, out io.Writer) {
+	announcement := setup.Announcement(os.Getenv(setup.AnnounceEnv))
+	if announcement == "" {
+		return
+	}
+	_ = os.Unsetenv(setup.AnnounceEnv)
+	go func() {
+		_ = setup.Announce(ctx, d.options.setupEnv(out), d.config, announcement) // it fails only when the daemon stops
+	}()
+}
