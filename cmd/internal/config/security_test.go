@@ -99,11 +99,11 @@ func TestSamplesAreSecure(t *testing.T) {
 		require.NoError(t, err)
 		return string(text)
 	}
-	_, page, _ := strings.Cut(read("docs/tasks/first-cluster.md"), "\n    scope:")
+	_, page, _ := strings.Cut(read("docs/tasks/external-dcs.md"), "\n    scope:")
 	page, _, _ = strings.Cut("scope:"+page, "\n\n")
 	for name, text := range map[string]string{
-		"example.yml":      read("docs/systemd/example.yml"),
-		"first-cluster.md": strings.ReplaceAll(page, "\n    ", "\n"),
+		"example.yml":     read("docs/systemd/example.yml"),
+		"external-dcs.md": strings.ReplaceAll(page, "\n    ", "\n"),
 	} {
 		c, _, err := Load(writeWithMode(t, text, 0o640), nil)
 		require.NoError(t, err, name)
