@@ -15,6 +15,11 @@ linters:
           files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "**/internal/api/**", "**/internal/callbackrunner/**", "**/internal/cluster/**", "**/internal/policy/**", "**/internal/rest/**", "!**/test/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/cmd, desc: "the library does not import programs" }
+        etcdserver:
+          files: ["$all", "!**/cmd/internal/embedded/server/*.go", "!**/cmd/pgregent-etcd/*.go"]
+          deny:
+            - { pkg: go.etcd.io/etcd/server, desc: "only pgregent-etcd links the etcd server" }
+            - { pkg: github.com/pgregent/pgregent/cmd/internal/embedded/server, desc: "only pgregent-etcd links the etcd server" }
         dcs:
           files: ["**/dcs/**", "**/internal/lease/*.go", "!$test"]
           deny:

@@ -68,7 +68,7 @@ func NewSupervisor(c Config, log *slog.Logger) (*Supervisor, error) {
 }
 
 func removedError(c Config) error {
-	return fmt.Errorf("%w, so %s does not start; to use this machine again, run pgregent member reset and pgregent join",
+	return fmt.Errorf("%w, so %s does not start; to use this machine again, run pgregent member rejoin",
 		ErrRemoved, c.Name)
 }
 

@@ -1,5 +1,5 @@
 // Package certs generates a CA and certificates for TLS tests, as PEM files in a temporary directory. They are valid
-// for one hour.
+// for one day.
 package certs
 
 import (
@@ -34,10 +34,10 @@ func New(t testing.TB) *Authority {
 	return a
 }
 
-// IssueServerCert writes a certificate for 127.0.0.1, in the same files as IssueClientCert.
-func (a *Authority) IssueServerCert(name string) {
+// IssueServerCert writes a certificate for 127.0.0.1 and the given addresses, in the same files as IssueClientCert.
+func (a *Authority) IssueServerCert(name string, addresses ...net.IP) {
 	a.t.Helper()
-	a.sign(name, &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+	a.sign(name, &x509.Certificate{IPAddresses: append([]net.IP{net.IPv4(127, 0, 0, 1)}, addresses...),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
 }
 
@@ -62,7 +62,7 @@ func (a *Authority) sign(name string, c *x509.Certificate) (*x509.Certificate, *
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(err)
 	c.SerialNumber, c.Subject = big.NewInt(time.Now().UnixNano()), pkix.Name{CommonName: name}
-	c.NotBefore, c.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	c.NotBefore, c.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
 	parent, signer := a.cert, a.key
 	if parent == nil {
 		parent, signer = c, key

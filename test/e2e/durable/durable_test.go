@@ -23,6 +23,7 @@ type testbed struct {
 	c       *rig.Cluster
 	load    *load
 	patroni bool
+	faults  []fault // to choose from
 	ttl     time.Duration
 	added   int      // number of members added later
 	notes   []string // details of the current fault
@@ -74,18 +75,24 @@ func (f *testbed) finish() {
 	f.control()
 }
 
-func newTestbed(t *testing.T, patroni bool, mode string) *testbed {
+// newTestbed starts a cluster and its load. changes modify the cluster's options.
+func newTestbed(t *testing.T, patroni bool, mode string, changes ...func(*rig.Options)) *testbed {
 	f := &testbed{t: t, patroni: patroni, ttl: 8 * time.Second, counts: map[string]int{}, absent: map[int]absent{}}
+	f.faults = slices.DeleteFunc(faults(), func(one fault) bool { return one.own && patroni })
 	times := "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3"
 	if f.patroni {
 		f.ttl = 20 * time.Second // Patroni's minimum
 		times = "\n    ttl: 20\n    loop_wait: 2\n    retry_timeout: 5"
 	}
-	f.c = rig.New(t, rig.Options{PGVersion: cmp.Or(os.Getenv("PG"), "15"), Nodes: number(t, "MEMBERS", 3),
+	o := rig.Options{PGVersion: cmp.Or(os.Getenv("PG"), "15"), Nodes: number(t, "MEMBERS", 3),
 		BootstrapDCS: times + "\n    member_slots_ttl: 1min" + mode,
 		// Short timeouts let the primary drop an unresponsive standby.
 		Parameters: []string{"wal_sender_timeout: 4s", "wal_receiver_timeout: 4s", "max_wal_size: 128MB",
-			"min_wal_size: 32MB", "log_line_prefix: '%m [%p] %u '"}})
+			"min_wal_size: 32MB", "log_line_prefix: '%m [%p] %u '"}}
+	for _, change := range changes {
+		change(&o)
+	}
+	f.c = rig.New(t, o)
 	for _, n := range f.c.Nodes {
 		f.program(n)
 	}
@@ -137,8 +144,7 @@ func (f *testbed) synchronous() bool {
 // round injects one fault, possibly kills the leader, and waits for recovery.
 func (f *testbed) round(number int, rng *rand.Rand) {
 	f.t.Helper()
-	all := slices.DeleteFunc(faults(), func(one fault) bool { return one.own && f.patroni })
-	what, leader, from := pick(rng, all), f.c.AwaitLeader(), f.load.next()
+	what, leader, from := pick(rng, f.faults), f.c.AwaitLeader(), f.load.next()
 	n := leader
 	if what.lasts && rng.IntN(2) == 0 || what.own {
 		n = pick(rng, f.c.Nodes)

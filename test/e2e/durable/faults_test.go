@@ -112,7 +112,7 @@ func (f *testbed) change(_ *rig.Node, rng *rand.Rand) {
 	f.notes = append(f.notes, body)
 	rig.Await(20*time.Second, func() bool {
 		return slices.ContainsFunc(f.c.Nodes, func(n *rig.Node) bool {
-			req, err := http.NewRequest(http.MethodPatch, fmt.Sprintf("http://127.0.0.1:%d/config", n.APIPort),
+			req, err := http.NewRequest(http.MethodPatch, fmt.Sprintf("http://%s:%d/config", n.Host, n.APIPort),
 				strings.NewReader(body))
 			if err != nil {
 				return false
@@ -130,6 +130,10 @@ func (f *testbed) change(_ *rig.Node, rng *rand.Rand) {
 // heal undoes every fault: it resumes frozen processes and restarts dead ones.
 func (f *testbed) heal() {
 	rig.ThawAll(f.c.Store)
+	f.c.HealPartitions()
+	if e, ok := f.c.Store.(*rig.Embedded); ok {
+		e.FreeDisks()
+	}
 	for _, n := range f.c.Nodes {
 		signal(syscall.SIGCONT, n.GuardAndServerPIDs()...)
 		if n.Running() {

@@ -281,5 +281,5 @@ func superuser(ctx context.Context, n *rig.Node) (*pgconn.PgConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	return pgconn.Connect(ctx, fmt.Sprintf(
-		"host=127.0.0.1 port=%d user=postgres password=super-secret dbname=postgres sslmode=disable", n.PGPort))
+		"host=%s port=%d user=postgres password=super-secret dbname=postgres sslmode=disable", n.Host, n.PGPort))
 }

@@ -7,6 +7,7 @@
 // earlier random choices. ONLY=quorum or ONLY=strict runs only that mode's half of the faults. MEMBERS=5 sets the
 // cluster size, PG=18 the PostgreSQL version, and DAEMON=patroni runs Patroni instead of pgregent. TestTakeOver covers
 // the modes on, strict and quorum with PROVE=full, and otherwise only the first.
+// TestPrivilegedEmbedded is TestNothingIsLost on the embedded DCS, with faults of its own.
 package durable
 
 import (
@@ -23,7 +24,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(rig.WithPrograms(func() int { return postgrestest.Main(m) }))
+	os.Exit(rig.WithEmbeddedEtcd(func() int {
+		if code := rig.MainWithMachines(m); code != 0 {
+			return code
+		}
+		return postgrestest.Main(m)
+	}))
 }
 
 // number returns an integer environment variable, or otherwise if it is unset.

@@ -127,9 +127,9 @@ type session struct {
 
 // address returns the DSN of the session's node. Inserters use TCP, copiers the Unix socket.
 func (s *session) address() string {
-	host := "127.0.0.1"
+	host := s.node.Host
 	if s.copier >= 0 {
-		host = s.node.Cluster.RootDir
+		host = s.node.SocketDir()
 	}
 	return dsn(host, s.node.PGPort)
 }

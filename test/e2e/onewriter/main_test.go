@@ -5,7 +5,7 @@
 //
 // PROVE=full performs 20 valid runs per scenario and PROVE=short (the default) one. RUNS=n overrides the number,
 // ONLY=regexp selects scenarios, SEED=n repeats earlier random choices, and STORE=consul or STORE=zookeeper replaces
-// etcd.
+// etcd. TestPrivilegedEmbedded covers the embedded DCS.
 package onewriter
 
 import (
@@ -18,7 +18,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(rig.WithPrograms(func() int {
+	os.Exit(rig.WithEmbeddedEtcd(func() int {
+		if code := rig.MainWithMachines(m); code != 0 {
+			return code
+		}
 		remove, err := rig.BuildNonFencingGuard()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "onewriter:", err)

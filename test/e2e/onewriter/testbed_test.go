@@ -40,6 +40,7 @@ type variant struct {
 	extra  string   // appended to the node's configuration
 	group  bool     // run in a cgroup delegated to the user
 	store  string   // empty: etcd
+	strict bool     // strict quorum commit, so no acknowledged write may be lost
 }
 
 // unprivileged returns the variant without any capabilities.
@@ -107,6 +108,14 @@ func (f variant) options(t *testing.T) rig.Options {
 		MaxConnections: 300, ExtraConfig: f.extra, CommandPrefix: f.prefix,
 		Parameters: []string{"log_min_messages: log", "max_wal_size: 128MB", "min_wal_size: 32MB"},
 	}
+	if f.store == rig.EmbeddedStore {
+		o.ProxyDCS = false
+		o.Machines = rig.NewSwitch(t, o.Nodes)
+		o.SmallEtcdDisks = true
+	}
+	if f.strict {
+		o.BootstrapDCS += "\n    synchronous_mode: quorum\n    synchronous_mode_strict: true"
+	}
 	if !f.group {
 		return o
 	}
@@ -127,9 +136,9 @@ func newTestbed(t *testing.T, o rig.Options, f variant) *testbed {
 	c := rig.New(t, o)
 	c.StartAll()
 	leader := c.AwaitReady()
-	conn, _, err := connect(t.Context(), dsn(c.RootDir, leader.PGPort), leader)
+	conn, _, err := connect(t.Context(), dsn(leader.SocketDir(), leader.PGPort), leader)
 	for attempt := 0; err != nil && attempt < 30; attempt++ { // A busy server may miss the 1 s connect timeout.
-		conn, _, err = connect(t.Context(), dsn(c.RootDir, leader.PGPort), leader)
+		conn, _, err = connect(t.Context(), dsn(leader.SocketDir(), leader.PGPort), leader)
 	}
 	require.NoError(t, err)
 	_, err = conn.Exec(t.Context(), "create table acked(id bigint primary key)").ReadAll()
@@ -166,9 +175,12 @@ func (f *testbed) flowing(n *rig.Node) bool {
 // heal undoes every fault: it resumes frozen processes, restarts dead ones, and restores the links.
 func (f *testbed) heal() {
 	f.c.T.Helper()
+	f.c.HealPartitions()
 	for _, n := range f.c.Nodes {
-		n.DCSProxy.SetFaults(dcstest.Faults{})
-		n.DCSProxy.SetMode(dcstest.Pass)
+		if n.DCSProxy != nil {
+			n.DCSProxy.SetFaults(dcstest.Faults{})
+			n.DCSProxy.SetMode(dcstest.Pass)
+		}
 		for _, pid := range n.GuardAndServerPIDs() {
 			_ = syscall.Kill(pid, syscall.SIGCONT)
 		}
@@ -184,10 +196,10 @@ func (f *testbed) heal() {
 func (f *testbed) lost(leader *rig.Node, acks []ack, from int64) (int, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statementTimeout)
 	defer cancel()
-	conn, _, err := connect(ctx, dsn(f.c.RootDir, leader.PGPort), leader)
+	conn, _, err := connect(ctx, dsn(leader.SocketDir(), leader.PGPort), leader)
 	for err != nil && ctx.Err() == nil { // a busy server may miss the 1 s connect timeout
 		rig.Sleep(ctx, retryDelay)
-		conn, _, err = connect(ctx, dsn(f.c.RootDir, leader.PGPort), leader)
+		conn, _, err = connect(ctx, dsn(leader.SocketDir(), leader.PGPort), leader)
 	}
 	if err != nil {
 		return 0, err

@@ -24,6 +24,7 @@ type Cluster struct {
 	BootstrapDCS string // bootstrap.dcs, indented YAML
 	Store        Store
 	Nodes        []*Node
+	Witness      *Node // nil without Options.Witness
 
 	options   Options
 	nodeCount int
@@ -35,7 +36,9 @@ type Options struct {
 	Nodes           int                 // named pg1, pg2, ...
 	BootstrapDCS    string              // bootstrap.dcs, indented YAML
 	Scope           string              // default: demo
-	StoreType       string              // one of StoreTypes; default: etcd
+	StoreType       string              // one of StoreTypes, or EmbeddedStore; default: etcd
+	Witness         bool                // with EmbeddedStore: add a witness, on the last of Machines
+	SmallEtcdDisks  bool                // with EmbeddedStore: give each etcd its own file system; needs MainWithMachines
 	DCSServers      int                 // number of DCS servers; default: 1
 	EtcdArgs        []string            // etcd arguments; default: short timeouts
 	EtcdServers     *etcdserver.Cluster // shared etcd; nil starts a private one
@@ -66,6 +69,9 @@ func New(t testing.TB, o Options) *Cluster {
 	for i := range o.Nodes {
 		c.Nodes = append(c.Nodes, c.NewNode(fmt.Sprintf("pg%d", i+1)))
 	}
+	if o.Witness {
+		c.Witness = c.NewNode(witnessName)
+	}
 	return c
 }
 
@@ -94,6 +100,9 @@ func (c *Cluster) NewNode(name string) *Node {
 		p := all[c.nodeCount-1]
 		d.netns, d.Host, d.PGPort, d.APIPort = p, p.Address(1), 5432, 8008
 	}
+	if e, ok := c.Store.(*Embedded); ok {
+		e.add(d)
+	}
 	if c.options.ProxyDCS {
 		d.DCSProxy = dcstest.NewProxy(c.T, d.dcsAddrs[0])
 	}
@@ -102,7 +111,8 @@ func (c *Cluster) NewNode(name string) *Node {
 	return d
 }
 
-// Healthy reports whether there is one primary and all other nodes are streaming.
+// Healthy reports whether there is one primary and all other nodes are streaming. With the embedded DCS, every
+// member must also have a vote.
 func (c *Cluster) Healthy() bool {
 	primaries, replicas := 0, 0
 	for _, d := range c.Nodes {
@@ -113,7 +123,11 @@ func (c *Cluster) Healthy() bool {
 			replicas++
 		}
 	}
-	return primaries == 1 && replicas == len(c.Nodes)-1
+	if primaries != 1 || replicas != len(c.Nodes)-1 {
+		return false
+	}
+	e, isEmbedded := c.Store.(*Embedded)
+	return !isEmbedded || e.allVote()
 }
 
 // Leader returns the node that reports being the primary, or nil. On a busy machine the result can be nil even in a
@@ -132,6 +146,9 @@ func (c *Cluster) StartAll() time.Duration {
 	c.T.Helper()
 	for _, d := range c.Nodes {
 		d.Start()
+	}
+	if c.Witness != nil {
+		c.Witness.Start()
 	}
 	return c.AwaitHealthy(settleTimeout)
 }

@@ -35,7 +35,8 @@ type Namespace struct {
 	number            int
 	namespace, device *os.File
 	disconnected      atomic.Bool
-	bridgePort        string // bridge port, for a machine on a switch
+	bridgePort        string       // bridge port, for a machine on a switch
+	cutFrom           []*Namespace // machines that Partition has made unreachable
 }
 
 type packet struct {

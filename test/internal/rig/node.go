@@ -44,6 +44,11 @@ type Node struct {
 // killed server leaks inside the node's directory.
 func (d *Node) WriteConfig(extra string) {
 	c := d.Cluster
+	if d.Name == witnessName {
+		text := fmt.Sprintf("scope: %s\nname: %s\n%s\n", c.Scope, d.Name, d.dcsSection())
+		require.NoError(c.T, os.WriteFile(d.ConfigFile, []byte(text), 0o600))
+		return
+	}
 	require.NoError(c.T, os.WriteFile(d.ConfigFile, []byte(fmt.Sprintf(`scope: %s
 name: %s
 restapi:
@@ -77,9 +82,17 @@ postgresql:
   - local all all trust
   - host all all %s scram-sha-256
   - host replication replicator %s scram-sha-256
-%s`, c.Scope, d.Name, d.apiAddr(), d.apiAddr(), c.options.ExtraRESTConfig, c.Store.Section(d.dcsEndpoints(), d.DCSProxy != nil), c.BootstrapDCS, c.options.MaxConnections, d.listenAddr(), d.pgAddr(), d.DataDir, c.PGBinDir,
-		filepath.Join(c.RootDir, d.id+".pgpass"), d.socketDir(), formatParameters(c.options.Parameters), d.clientCIDR(),
+%s`, c.Scope, d.Name, d.apiAddr(), d.apiAddr(), c.options.ExtraRESTConfig, d.dcsSection(), c.BootstrapDCS, c.options.MaxConnections, d.listenAddr(), d.pgAddr(), d.DataDir, c.PGBinDir,
+		filepath.Join(c.RootDir, d.id+".pgpass"), d.SocketDir(), formatParameters(c.options.Parameters), d.clientCIDR(),
 		d.clientCIDR(), extra)), 0o600))
+}
+
+// dcsSection returns the section of the configuration file that selects the DCS.
+func (d *Node) dcsSection() string {
+	if e, ok := d.Cluster.Store.(*Embedded); ok {
+		return e.sectionFor(d)
+	}
+	return d.Cluster.Store.Section(d.dcsEndpoints(), d.DCSProxy != nil)
 }
 
 func (d *Node) apiAddr() string { return fmt.Sprintf("%s:%d", d.Host, d.APIPort) }
@@ -101,8 +114,8 @@ func (d *Node) clientCIDR() string {
 	return "127.0.0.1/32"
 }
 
-// socketDir returns the Unix socket directory. In a Namespace all servers use the same port, so each needs its own.
-func (d *Node) socketDir() string {
+// SocketDir returns the Unix socket directory. In a Namespace all servers use the same port, so each needs its own.
+func (d *Node) SocketDir() string {
 	if d.netns == nil {
 		return d.Cluster.RootDir
 	}
@@ -210,12 +223,12 @@ func (d *Node) Kill() {
 	<-d.Done
 }
 
-// KillMachine simulates a machine failure by killing the agent, the guard and PostgreSQL.
+// KillMachine simulates a machine failure by killing the agent, the guard, PostgreSQL and the embedded etcd.
 func (d *Node) KillMachine() {
 	_ = d.Cmd.Process.Kill()
 	var all []int
 	for { // repeat to catch processes forked in the meantime
-		pids := d.GuardAndServerPIDs()
+		pids := append(d.GuardAndServerPIDs(), d.EtcdPIDs()...)
 		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
@@ -283,6 +296,9 @@ func (d *Node) Destroy() {
 	}
 	if d.Cluster.T.Failed() {
 		d.Cluster.T.Logf("log of %s:\n%s", d.Name, d.LogTail())
+		if log := d.etcdLogTail(); log != "" {
+			d.Cluster.T.Logf("etcd log of %s:\n%s", d.Name, log)
+		}
 	}
 }
 

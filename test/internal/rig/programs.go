@@ -2,6 +2,7 @@ package rig
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -84,6 +85,23 @@ func WithPrograms(run func() int) int {
 	return run()
 }
 
+// WithEmbeddedEtcd is like WithPrograms and also builds pgregent-etcd, which is slow to link. It omits that if -run
+// selects only tests without "Embedded" in their names.
+func WithEmbeddedEtcd(run func() int) int {
+	prebuilt := os.Getenv(ProgramsEnv) != ""
+	flag.Parse()
+	selected := flag.Lookup("test.run").Value.String()
+	return WithPrograms(func() int {
+		if !prebuilt && (selected == "" || strings.Contains(selected, "Embedded")) {
+			if err := Build(os.Getenv(ProgramsEnv), "pgregent-etcd"); err != nil {
+				fmt.Fprintln(os.Stderr, "e2e:", err)
+				return 2
+			}
+		}
+		return run()
+	})
+}
+
 // ReapOrphans reaps orphaned servers and guards and never returns. The test process is a subreaper, and a zombie server
 // would appear to be alive. Children in this process's own session get a grace period, because an exec.Cmd may be about
 // to wait for them (such as "postgres --version" run by an in-process node).
@@ -128,7 +146,7 @@ func sessionIDOf(stat string) string {
 
 // isReapable reports whether the process is a zombie of a kind that no exec.Cmd in a test waits for.
 func isReapable(stat string) bool {
-	for _, name := range []string{"postgres", "pgregent-guard", "sh", "sleep"} {
+	for _, name := range []string{"postgres", "pgregent-guard", "pgregent-etcd", "sh", "sleep"} {
 		if strings.Contains(stat, " ("+name+") Z ") {
 			return true
 		}

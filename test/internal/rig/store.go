@@ -68,6 +68,8 @@ func newStore(t testing.TB, o Options, scope string) Store {
 	switch o.StoreType {
 	case "", "etcd":
 		return newEtcd(t, o, prefix)
+	case EmbeddedStore:
+		return newEmbedded(t, o, prefix)
 	case "consul":
 		return newConsul(t, o, prefix)
 	case "zookeeper":
@@ -99,7 +101,11 @@ var client = http.Client{Timeout: 5 * time.Second}
 
 // requestJSON sends an HTTP request to a DCS and decodes the JSON response into reply, unless reply is nil.
 func requestJSON(method, url string, request, reply any) error {
-	text, err := requestText(method, url, request)
+	return requestJSONWith(&client, method, url, request, reply)
+}
+
+func requestJSONWith(client *http.Client, method, url string, request, reply any) error {
+	text, err := requestTextWith(client, method, url, request)
 	if err != nil || reply == nil {
 		return err
 	}
@@ -107,6 +113,10 @@ func requestJSON(method, url string, request, reply any) error {
 }
 
 func requestText(method, url string, request any) ([]byte, error) {
+	return requestTextWith(&client, method, url, request)
+}
+
+func requestTextWith(client *http.Client, method, url string, request any) ([]byte, error) {
 	var body io.Reader
 	switch r := request.(type) {
 	case nil:

@@ -16,7 +16,14 @@ import (
 // etcd implements Store through etcd's HTTP gateway.
 type etcd struct {
 	*etcdserver.Cluster
+	etcdGateway
+}
+
+// etcdGateway accesses a cluster's keys through etcd's HTTP gateway.
+type etcdGateway struct {
 	prefix string
+	urls   func() []string
+	client *http.Client
 }
 
 // Etcd returns the DCS of a cluster that uses etcd.
@@ -28,7 +35,7 @@ func newEtcd(t testing.TB, o Options, prefix string) *etcd {
 		args = []string{"--heartbeat-interval=50", "--election-timeout=500"}
 	}
 	if o.EtcdServers != nil {
-		return &etcd{o.EtcdServers, prefix}
+		return &etcd{o.EtcdServers, etcdGateway{prefix, o.EtcdServers.URLs, &client}}
 	}
 	servers := etcdserver.Options{Members: o.DCSServers, Args: args}
 	if o.Namespace != nil {
@@ -37,7 +44,8 @@ func newEtcd(t testing.TB, o Options, prefix string) *etcd {
 	if o.Machines != nil {
 		servers.Host = SwitchAddress
 	}
-	return &etcd{etcdserver.StartWith(t, servers), prefix}
+	started := etcdserver.StartWith(t, servers)
+	return &etcd{started, etcdGateway{prefix, started.URLs, &client}}
 }
 
 func (e *etcd) Section(addrs []string, only bool) string {
@@ -56,10 +64,10 @@ func (e *etcd) Addrs(int) []string {
 	return out
 }
 
-func (e *etcd) Get(key string) (Key, error) { return e.getAtRevision(key, 0) }
+func (e *etcdGateway) Get(key string) (Key, error) { return e.getAtRevision(key, 0) }
 
 // getAtRevision reads a key at a revision, or its current value if revision is 0.
-func (e *etcd) getAtRevision(key string, revision uint64) (Key, error) {
+func (e *etcdGateway) getAtRevision(key string, revision uint64) (Key, error) {
 	var out struct {
 		Kvs []struct {
 			Value       []byte `json:"value"`
@@ -92,15 +100,15 @@ func KeyHistory(s Store, key string) (all []Key, err error) {
 	}
 }
 
-func (e *etcd) Put(key, value string) error {
+func (e *etcdGateway) Put(key, value string) error {
 	return e.request("/v3/kv/put", map[string]any{"key": e.encodedKey(key), "value": []byte(value)}, nil)
 }
 
-func (e *etcd) Delete(key string) error {
+func (e *etcdGateway) Delete(key string) error {
 	return e.request("/v3/kv/deleterange", map[string]any{"key": e.encodedKey(key)}, nil)
 }
 
-func (e *etcd) EndSession(k Key) error {
+func (e *etcdGateway) EndSession(k Key) error {
 	return e.request("/v3/lease/revoke", map[string]any{"ID": k.Session}, nil)
 }
 
@@ -115,22 +123,22 @@ func (e *etcd) Requests() (total float64, err error) {
 	return total, nil
 }
 
-func (e *etcd) Servers() int  { return len(e.URLs()) }
-func (e *etcd) Agent(int) int { return -1 }
-func (e *etcd) encodedKey(name string) string {
+func (e *etcdGateway) Servers() int  { return len(e.urls()) }
+func (e *etcdGateway) Agent(int) int { return -1 }
+func (e *etcdGateway) encodedKey(name string) string {
 	return base64.StdEncoding.EncodeToString([]byte(e.prefix + name))
 }
 
 // Leader queries every member, because some may be down.
-func (e *etcd) Leader() int {
-	for i, url := range e.URLs() {
+func (e *etcdGateway) Leader() int {
+	for i, url := range e.urls() {
 		var out struct {
 			Header struct {
 				MemberID string `json:"member_id"`
 			} `json:"header"`
 			Leader string `json:"leader"`
 		}
-		err := requestJSON(http.MethodPost, url+"/v3/maintenance/status", map[string]any{}, &out)
+		err := requestJSONWith(e.client, http.MethodPost, url+"/v3/maintenance/status", map[string]any{}, &out)
 		if err == nil && out.Leader != "" && out.Leader == out.Header.MemberID {
 			return i
 		}
@@ -190,9 +198,9 @@ func (e *etcd) RecoverQuota() error {
 }
 
 // request sends a request to each member until one succeeds.
-func (e *etcd) request(path string, request, reply any) (err error) {
-	for _, url := range e.URLs() {
-		if err = requestJSON(http.MethodPost, url+path, request, reply); err == nil {
+func (e *etcdGateway) request(path string, request, reply any) (err error) {
+	for _, url := range e.urls() {
+		if err = requestJSONWith(e.client, http.MethodPost, url+path, request, reply); err == nil {
 			return nil
 		}
 	}

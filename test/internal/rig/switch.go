@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -52,6 +53,66 @@ func NewSwitch(t testing.TB, machines int) []*Namespace {
 func (p *Namespace) SetPlugged(t testing.TB, in bool) {
 	t.Helper()
 	mustRunIP(t, "link set "+p.bridgePort+" "+map[bool]string{true: "up", false: "down"}[in])
+}
+
+// Partition silently drops all packets between two machines on a switch. The test process still reaches both.
+func Partition(t testing.TB, a, b *Namespace) {
+	t.Helper()
+	for from, to := range map[*Namespace]*Namespace{a: b, b: a} {
+		if slices.Contains(from.cutFrom, to) {
+			continue
+		}
+		from.cutFrom = append(from.cutFrom, to)
+		require.NoError(t, from.Do(func() error { // no machine has this hardware address
+			return runIP("neighbor replace " + to.Address(1) + " lladdr 02:00:00:00:00:00 nud permanent dev eth0")
+		}))
+	}
+}
+
+// Isolate partitions the node's machine from all others.
+func (d *Node) Isolate() {
+	d.Cluster.T.Helper()
+	for _, other := range d.Cluster.options.Machines {
+		if other != d.netns {
+			Partition(d.Cluster.T, d.netns, other)
+		}
+	}
+}
+
+// Machine returns the node's network namespace, or nil.
+func (d *Node) Machine() *Namespace { return d.netns }
+
+// HealPartitions undoes Partition for all machines of the cluster.
+func (c *Cluster) HealPartitions() {
+	c.T.Helper()
+	for _, from := range c.options.Machines {
+		for _, to := range from.cutFrom {
+			require.NoError(c.T, from.Do(func() error { return runIP("neighbor delete " + to.Address(1) + " dev eth0") }))
+		}
+		from.cutFrom = nil
+	}
+}
+
+// MainWithMachines runs the tests named TestPrivileged*, which may call NewSwitch and mount file systems. It does
+// nothing unless it is run as root. Call it before postgrestest.Main.
+func MainWithMachines(m *testing.M) int {
+	if os.Geteuid() != 0 {
+		return 0
+	}
+	code := 0
+	onDedicatedThread(func() { // the tests inherit this thread's mount namespace, so no mount outlives them
+		err := unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWNS)
+		if err == nil {
+			err = unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")
+		}
+		if err != nil {
+			fmt.Fprintln(os.Stderr, "e2e: no mount namespace; skipping the privileged tests:", err)
+			return
+		}
+		code = postgrestest.MainPrivileged(m, postgrestest.Privileges{Network: true,
+			Caps: []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_DAC_OVERRIDE, unix.CAP_SYS_NICE}})
+	})
+	return code
 }
 
 func mustRunIP(t testing.TB, lines ...string) {

@@ -63,7 +63,7 @@ func requestRejoin(ctx context.Context, c embedded.Config) error {
 		return err
 	}
 	if !slices.ContainsFunc(members, func(m embedded.Member) bool { return slices.Contains(m.PeerURLs, c.PeerURL()) }) {
-		return fmt.Errorf("the cluster has no member at %s; run pgregent member reset and pgregent join", c.PeerURL())
+		return fmt.Errorf("the cluster has no member at %s; run pgregent member rejoin", c.PeerURL())
 	}
 	return embedded.WriteRequest(c, embedded.Request{Action: embedded.ActionJoin})
 }
