@@ -110,7 +110,11 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 		case err := <-failed:
 			return err
 		case err := <-e.Err():
-			return fmt.Errorf("serve: %w", err)
+			select {
+			case <-e.Server.StoppingNotify(): // the cause, which the next iteration handles
+			default:
+				return fmt.Errorf("serve: %w", err)
+			}
 		case <-e.Server.StoppingNotify(): // e.Err stays silent when the member is removed
 			cancel()
 			return m.explainStop(context.WithoutCancel(ctx))
