@@ -36,6 +36,8 @@ type Overview struct {
 	Archive    string `json:"archive"`
 	Failsafe   string `json:"failsafe"`
 	Scheduled  string `json:"scheduled,omitempty"` // the scheduled switchover
+	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
+	Survival string `json:"survival,omitempty"`
 
 	Members []MemberOverview `json:"members"`
 	// Gone describes members that recently left the cluster, if any.

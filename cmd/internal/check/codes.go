@@ -9,6 +9,8 @@ const (
 	codeClusterNotFound      problem.Code = "cluster_not_found"
 	codeDCSSlow              problem.Code = "dcs_slow"
 	codeDCSReadFailed        problem.Code = "dcs_read_failed"
+	codeDCSVoterUnreachable  problem.Code = "dcs_voter_unreachable"
+	codeDCSTooFewVoters      problem.Code = "dcs_too_few_voters"
 	codeClusterPaused        problem.Code = "cluster_paused"
 	codeLeaderNotWritable    problem.Code = "leader_not_writable"
 	codeFailoverImpossible   problem.Code = "failover_impossible"

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -60,11 +61,15 @@ func Evaluate(facts Facts, options Options) Result {
 	}
 	if len(facts.Snapshot.Items) > 0 {
 		e.checkMissingMembers()
+		e.checkVoters()
 		e.checkPause()
 		e.checkRollingRestart()
 		e.checkSyncStandbys()
 		e.checkDifferences()
 		result.Failover = e.checkAvailability() // last, so that its causes are listed before it
+		if result.Failover != nil && !e.isDCSOutage() {
+			result.Survival = forecast.DescribeSurvival(e.Snapshot, e.statuses())
+		}
 	}
 
 	for _, f := range e.findings {
@@ -136,6 +141,26 @@ func (e *evaluation) checkMissingMembers() {
 	}
 }
 
+// checkVoters reports an embedded DCS that has lost a vote, or that has none to spare.
+func (e *evaluation) checkVoters() {
+	voters := forecast.Voters(e.Snapshot)
+	for _, name := range voters.Unreachable {
+		e.addFinding(Warning, codeDCSVoterUnreachable, name, "the embedded DCS on this machine is unreachable, so its vote is missing",
+			"start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove`")
+	}
+	if e.hasTooFewVoters() {
+		e.addFinding(Warning, codeDCSTooFewVoters, "",
+			"the embedded DCS stops if "+strings.Join(voters.Names, " or ")+" fails, and writes then need an operator",
+			"add a member or a witness with `pgregent join`, until three machines vote")
+	}
+}
+
+// hasTooFewVoters reports whether a cluster of several machines has an embedded DCS that needs all its votes.
+func (e *evaluation) hasTooFewVoters() bool {
+	voters := forecast.Voters(e.Snapshot)
+	return voters.Embedded() && len(voters.Names) < 3 && len(forecast.Machines(e.Snapshot)) > 1
+}
+
 func (e *evaluation) checkPause() {
 	if e.clusterState.Config.Pause {
 		e.addFinding(Warning, codeClusterPaused, "", "the cluster is paused (maintenance mode): automatic failover and fencing are off",
@@ -198,6 +223,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:
 		failover = &Failover{Obstacle: "the cluster has only one member"}
 		e.addFinding(Warning, codeFailoverImpossible, "", failover.Obstacle, "add a replica")
+	case !failover.Possible && e.hasTooFewVoters(): // checkVoters has reported it.
 	case !failover.Possible:
 		remedy := addReplica
 		if len(e.findings) > 0 {
@@ -222,12 +248,17 @@ func (e *evaluation) forecast(failed string) ha.Forecast {
 	if e.isDCSOutage() {
 		lost = append(lost, ha.LostDCS)
 	}
+	forecast, _ := ha.WhatIf(e.Snapshot, e.statuses(), lost...) // it fails only for a name that is not a member
+	return forecast
+}
+
+// statuses returns the members' statuses as input to a forecast.
+func (e *evaluation) statuses() []rest.PollResult {
 	var statuses []rest.PollResult
 	for _, m := range e.Members {
 		statuses = append(statuses, rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err})
 	}
-	forecast, _ := ha.WhatIf(e.Snapshot, statuses, lost...) // it fails only for a name that is not a member
-	return forecast
+	return statuses
 }
 
 // statusWithConfirmedLSN returns a member's status with its position advanced to the one that the leader has seen it

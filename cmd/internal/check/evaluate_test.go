@@ -126,6 +126,16 @@ var evaluateTests = []struct {
 		f.pg1.Status = f.pg2.Status
 	}, OK, ""},
 
+	{"embedded DCS", func(f *fixture) { f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}` }, OK, ""},
+	{"embedded DCS on two machines", func(f *fixture) {
+		f.shrink(2)
+		f.keys["dcs_voters"] = `{"voters":["pg1","pg2"]}`
+	}, Warning, "dcs_too_few_voters"},
+	{"embedded DCS without its witness", func(f *fixture) {
+		f.shrink(2)
+		f.keys["dcs_voters"] = `{"voters":["pg1","pg2","w"],"unreachable":["w"]}`
+	}, Critical, "failover_impossible dcs_voter_unreachable:w"},
+
 	{"nothing responds", func(f *fixture) {
 		f.DCSErr, f.keys, f.Members = errRefused, nil, nil
 	}, Unknown, "dcs_unreachable"},

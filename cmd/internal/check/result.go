@@ -64,6 +64,8 @@ type Result struct {
 	Members []string `json:"members"`
 	// Failover is nil if the facts do not allow a forecast.
 	Failover *Failover `json:"failover"`
+	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
+	Survival string    `json:"survival,omitempty"`
 	Findings []Finding `json:"findings"` // by descending severity
 }
 
@@ -84,6 +86,9 @@ func (r Result) Text() string {
 	groups := groupFindings(r.Findings)
 	line("%s: %s", strings.ToUpper(string(r.Verdict)), r.summary(groups))
 	line("Failover: %s", r.describeFailover())
+	if r.Survival != "" {
+		line("Survival: %s", r.Survival)
+	}
 	if len(r.Members) > 0 {
 		members := slices.Clone(r.Members)
 		if i := slices.Index(members, r.Leader); i >= 0 {

@@ -129,6 +129,7 @@ func (a *app) printLeader(o rest.Overview) {
 func (a *app) printClusterFacts(o rest.Overview) {
 	a.printFact("Commits", o.Commits)
 	a.printFact("Leader failure", o.LostLeader)
+	a.printFact("Machine loss", o.Survival)
 	a.printFact("Failsafe mode", o.Failsafe)
 	a.printFact("WAL archive", o.Archive)
 	a.printFact("Scheduled", o.Scheduled)

@@ -98,8 +98,12 @@ func (a *app) listCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if s.printMemberWarnings(o); verbose {
+				s.printMemberWarnings(o)
+				s.printRedundancyWarnings(o)
+				if verbose {
 					a.printGuarantees(o)
+				} else if o.Survival != "" {
+					a.printNote(" ", o.Survival)
 				}
 				return nil
 			})

@@ -54,6 +54,22 @@ func (s *session) printMemberWarnings(o rest.Overview) {
 	}
 }
 
+// printRedundancyWarnings warns about missing synchronous standbys and missing votes of an embedded DCS.
+func (s *session) printRedundancyWarnings(o rest.Overview) {
+	a, config := s.app, s.clusterState.Config
+	prefix := " " + a.colorize(yellow, "Warning:") + " "
+	// The leader reports a problem of its own if it has no synchronous standby at all.
+	standbys := len(s.clusterState.Sync.Standbys)
+	synchronous := config.SynchronousMode != "" && !config.StandbyCluster
+	if synchronous && o.Leader != "" && standbys > 0 && standbys < config.SynchronousNodeCount {
+		a.printNote(prefix, fmt.Sprintf("synchronous_node_count is %d, but the number of synchronous standbys is %d; "+
+			"repair or add replicas", config.SynchronousNodeCount, standbys))
+	}
+	if down := forecast.Voters(s.snap).Unreachable; len(down) > 0 {
+		a.printNote(prefix, "the embedded DCS is unreachable on "+strings.Join(down, ", ")+"; see pgregent member list")
+	}
+}
+
 // printGuarantees prints how each member is fenced, followed by the guarantees of the cluster's configuration.
 func (a *app) printGuarantees(o rest.Overview) {
 	t := table{title: " Fencing ", columns: []string{"Member", "Version", "Time-bounded", "Mechanisms"}}

@@ -31,7 +31,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 		return fmt.Errorf("cluster %s has no members; check its name", s.config.Scope)
 	}
 	if len(cases) == 0 {
-		cases = namesOf(s.clusterState.Members)
+		cases = forecast.Machines(s.snap)
 	}
 	statuses := s.fetchStatuses(ctx, s.clusterState.Members)
 	for _, a := range statuses {

@@ -33,6 +33,9 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 		"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":` + cmp.Or(statuses["failsafe_mode"], "false") + `}`,
 		"lease": fmt.Sprintf(`{"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":%q,"state":"held"}`,
 			session.ID()), "status": cmp.Or(statuses["status"], "{}")}
+	if voters := statuses["dcs_voters"]; voters != "" {
+		keys["dcs_voters"] = voters
+	}
 	for _, name := range []string{"pg1", "pg2"} {
 		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if body, ok := statuses[name+" "+r.URL.Path]; ok {
@@ -102,4 +105,28 @@ OK: if pg2 fails, pg1 remains the leader.
 	require.Regexp(t, `^OUTAGE: if pg1 and pg2 fail, (?s:.*)Remedy: .*pg1.*\n  Alternative: .*pg2`, runCommand("--lost", "pg1,pg2"))
 	require.Regexp(t, "^OUTAGE: if the DCS fails, ", runCommand("--lost", "dcs"))
 	require.Contains(t, runCommand("--lost", "pg3"), `"pg3" is not a member`)
+}
+
+// TestEmbeddedDCSForecast checks that a failed machine takes its vote with it, and that list says what follows from that.
+func TestEmbeddedDCSForecast(t *testing.T) {
+	withVoters := func(voters string) func(args ...string) string {
+		s := statuses()
+		s["dcs_voters"] = voters
+		return program(t, s)
+	}
+
+	run := withVoters(`{"voters":["pg1","pg2"]}`)
+	require.Regexp(t, `^OUTAGE: if pg1 fails, (?s:.*)needs 2 of its 2 votes(?s:.*)dcs\s+recover`, run("whatif", "--lost", "pg1"))
+	require.Regexp(t, `^OUTAGE: if pg2 fails, `, run("whatif", "--lost", "pg2"))
+	require.Contains(t, run("list"), "does not survive the loss of either machine")
+
+	run = withVoters(`{"voters":["pg1","pg2","w"]}`)
+	require.Regexp(t, `^FAILOVER: if pg1 fails(?s:.*)OK: if pg2 fails(?s:.*)OK: if w fails`, run("whatif"))
+	require.Regexp(t, `^OUTAGE: if pg1 and w fail, `, run("whatif", "--lost", "pg1,w"))
+	require.Contains(t, run("list"), "survives the loss of any one machine, but a failover can lose")
+
+	run = withVoters(`{"voters":["pg1","pg2","w"],"unreachable":["w"]}`)
+	require.Regexp(t, `unreachable on w(?s:.*)does not survive the loss of pg1 or pg2`, run("list"))
+
+	require.NotContains(t, program(t, statuses())("list"), "survive", "an external DCS may depend on any machine")
 }

@@ -82,6 +82,9 @@ func (s *clusterView) buildOverview(scope string, history journal.Report, now ti
 	if o.Since, o.Why = history.LeaderSince(o.Leader); o.Since.IsZero() {
 		o.Since = s.leaderPromotedAt()
 	}
+	if !s.dcsDown {
+		o.Survival = DescribeSurvival(s.snap, s.statuses)
+	}
 	o.AcceptsWrites = acceptsWrites(s.statusOf(o.Leader))
 	o.Summary, o.Healthy = s.summary(o)
 	return o
@@ -262,6 +265,9 @@ func (s *clusterView) problems(o api.Overview) (issues []string, eligibleCount i
 	}
 	if len(unreachable) > 0 {
 		issues = append(issues, "no response from "+strings.Join(unreachable, ", "))
+	}
+	if down := Voters(s.snap).Unreachable; len(down) > 0 && !s.dcsDown {
+		issues = append(issues, "the embedded DCS is unreachable on "+strings.Join(down, ", "))
 	}
 	if o.Gone != "" {
 		issues = append(issues, o.Gone)

@@ -32,6 +32,11 @@ type simulation struct {
 
 	// dcsFailureReason explains why dcsDown is set although the DCS was not named as failed. See recordDCSFailures.
 	dcsFailureReason string
+
+	// The next fields describe an embedded DCS. See recordLostVotes.
+	lostVoters         []string
+	missingVotes       int    // to a majority
+	lostMajorityReason string // empty while there is a majority
 }
 
 // simMember is a remaining member, with its own view of the lease.
@@ -67,6 +72,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 	slices.SortFunc(w.survivors, func(a, b *simMember) int { // Patroni members wait slightly longer.
 		return cmp.Or(compareFalseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
+	w.recordLostVotes(Voters(snap))
 	w.recordDCSFailures()
 	return w
 }
@@ -252,6 +258,10 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 	switch {
 	case len(w.survivors) == 0:
 		return "no other member is reachable"
+	case w.lostMajorityReason != "":
+		outage := *w
+		outage.lostMajorityReason = ""
+		return w.lostMajorityReason + "; " + outage.whyNoLeader(nil)
 	case w.dcsFailureReason != "":
 		outage := *w
 		outage.dcsFailureReason = ""
@@ -274,6 +284,9 @@ func restoreMemberRemedy(member string) string { return "bring " + member + " ba
 
 // remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation.
 func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult) (all []string) {
+	if w.lostMajorityReason != "" {
+		return w.lostMajorityRemedies()
+	}
 	try := func(text string, lost []string, change func(*simulation)) {
 		other := newSimulationWithDCS(snap, statuses, lost)
 		change(other)

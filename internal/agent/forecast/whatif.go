@@ -32,7 +32,8 @@ type Forecast struct {
 const LostDCS = "dcs"
 
 // WhatIf forecasts what happens if the machines of the named members fail now. snap is the DCS content, and statuses
-// holds the members' status. A member that is missing from statuses or unreachable also counts as failed.
+// holds the members' status. A member that is missing from statuses or unreachable also counts as failed. If the DCS
+// is embedded, a failed machine takes its vote with it, and lost may name a witness.
 //
 // WhatIf has no rules of its own. It runs the real policy and lease logic for each remaining member, advancing time
 // until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like
@@ -41,7 +42,7 @@ func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (Forec
 	now := dcsstate.Decode(snap)
 	for _, name := range lost {
 		known := func(m cluster.Member) bool { return m.Name == name }
-		if name != LostDCS && !slices.ContainsFunc(now.KnownMembers(true), known) {
+		if name != LostDCS && !Voters(snap).Has(name) && !slices.ContainsFunc(now.KnownMembers(true), known) {
 			return Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
 		}
 	}

@@ -1,0 +1,56 @@
+package forecast
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+// Machines returns the names of the members and of the voters of an embedded DCS, in ascending order.
+func Machines(snap dcs.Snapshot) []string {
+	names := Voters(snap).Names
+	for _, m := range dcsstate.Decode(snap).Members {
+		names = append(names, m.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// DescribeSurvival returns a sentence that says whose loss the cluster survives without an operator. It runs WhatIf for
+// each machine. The result is empty if the cluster has no leader, or if the DCS is external, because it is then unknown
+// which machines the DCS depends on.
+func DescribeSurvival(snap dcs.Snapshot, statuses []api.PollResult) string {
+	voters, c := Voters(snap), dcsstate.Decode(snap)
+	if !voters.Embedded() || c.Leader.Name == "" {
+		return ""
+	}
+	machines := Machines(snap)
+	var fatal []string
+	var why string
+	losesCommits := false
+	for _, name := range machines {
+		f, _, _ := simulateFailure(snap, statuses, []string{name})
+		losesCommits = losesCommits || f.Loses
+		if survives := f.Writes || f.Leader != "" && c.Config.StandbyCluster; !survives {
+			fatal = append(fatal, name)
+			if why == "" || name == c.Leader.Name {
+				why = "if " + name + " fails, " + f.Why
+			}
+		}
+	}
+	switch {
+	case len(machines) == 1:
+		return "The cluster does not survive the loss of its only machine; add two more with `pgregent join`"
+	case len(machines) == 2 && len(voters.Names) == 2:
+		return "The cluster does not survive the loss of either machine automatically, because the DCS needs both " +
+			"votes; add a third member or a witness with `pgregent join`"
+	case len(fatal) > 0:
+		return "The cluster does not survive the loss of " + strings.Join(fatal, " or ") + " automatically: " + why
+	case losesCommits:
+		return "The cluster survives the loss of any one machine, but a failover can lose the latest commits"
+	}
+	return "The cluster survives the loss of any one machine without losing an acknowledged commit"
+}
