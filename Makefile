@@ -1,5 +1,5 @@
 # On a fresh Debian machine with Go, these targets need no other setup:
-#   make demo      start an interactive three-node cluster on etcd
+#   make demo      start an interactive three-node cluster
 #   make test      install missing dependencies and run the most important tests, in minutes
 #   make test-all  run every test against every supported server version
 # "make help" lists the other targets.
@@ -31,8 +31,8 @@ help: ## list the targets
 .PHONY: demo
 demo: ## start a three-node cluster; without a terminal, run a self-checking tour
 	@.ci/deps demo
-	@$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard ./test/demo
-	@eval "$$(.ci/env)"; bin/demo -bin bin
+	@$(MAKE) -s build
+	@bin/pgregent demo
 
 .PHONY: test
 test: ## install missing dependencies and run the most important tests, in minutes

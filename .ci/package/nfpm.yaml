@@ -8,15 +8,16 @@ maintainer: The pgregent authors <pgregent@users.noreply.github.com>
 homepage: https://github.com/pgregent/pgregent
 license: MIT
 description: |-
-  PostgreSQL high availability with etcd, Consul, ZooKeeper or Kubernetes
+  PostgreSQL high availability with automatic failover
   An agent on every database machine keeps one primary and its replicas
-  running. It reads Patroni's configuration and can take over its clusters.
+  running. It has an embedded etcd, and also works with etcd, Consul, ZooKeeper
+  or Kubernetes. It reads Patroni's configuration and can take over its clusters.
 
 # These dependencies create the postgres user without starting a server.
 overrides:
   deb:
     depends: [postgresql-common]
-    suggests: [postgresql, etcd-server | consul | zookeeperd, haproxy, pgbouncer]
+    suggests: [postgresql, haproxy, pgbouncer]
   rpm:
     depends: [postgresql-server]
 rpm:
@@ -30,6 +31,7 @@ scripts:
 contents:
 - {src: bin/pgregent, dst: /usr/bin/pgregent, file_info: {mode: 0755}}
 - {src: bin/pgregent-guard, dst: /usr/bin/pgregent-guard, file_info: {mode: 0755}}
+- {src: bin/pgregent-etcd, dst: /usr/bin/pgregent-etcd, file_info: {mode: 0755}}
 - {src: docs/systemd/pgregent@.service, dst: /usr/lib/systemd/system/pgregent@.service, file_info: {mode: 0644}}
 # Configuration files contain passwords.
 - {dst: /etc/pgregent, type: dir, file_info: {mode: 0750, group: postgres}}
@@ -42,3 +44,4 @@ contents:
 - {dst: /usr/share/doc/pgregent, type: dir, file_info: {mode: 0755}}
 - {src: LICENSE, dst: /usr/share/doc/pgregent/copyright, file_info: {mode: 0644}}
 - {src: bin/package/sbom.cdx.json, dst: /usr/share/doc/pgregent/sbom.cdx.json, file_info: {mode: 0644}}
+- {src: bin/package/sbom-etcd.cdx.json, dst: /usr/share/doc/pgregent/sbom-etcd.cdx.json, file_info: {mode: 0644}}

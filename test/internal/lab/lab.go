@@ -1,4 +1,4 @@
-// Package lab provides helpers for the demo and the benchmarks: a private etcd server, an unprivileged user for
+// Package lab provides helpers for the benchmarks: a private etcd server, an unprivileged user for
 // PostgreSQL, and process statistics from /proc. It requires Linux.
 package lab
 

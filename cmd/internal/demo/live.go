@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"context"
@@ -12,19 +12,10 @@ import (
 
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
 // runInteractive displays the cluster's state and handles key presses.
 func (c *cluster) runInteractive(ctx context.Context) error {
-	fmt.Println("starting three nodes ...")
-	began := time.Now()
-	if err := c.awaitHealthy(ctx, 60*time.Second); err != nil {
-		return err
-	}
-	if err := c.startWriter(ctx); err != nil {
-		return err
-	}
 	old, err := term.MakeRaw(int(os.Stdin.Fd()))
 	if err != nil {
 		return err
@@ -41,7 +32,7 @@ func (c *cluster) runInteractive(ctx context.Context) error {
 			keys <- b[0]
 		}
 	}()
-	message, last := fmt.Sprintf("bootstrapped in %v", roundDuration(time.Since(began))), time.Now()
+	message, last := "the cluster is ready", time.Now()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -61,7 +52,7 @@ func (c *cluster) runInteractive(ctx context.Context) error {
 	}
 }
 
-// handleKey runs the command for a key press, concurrently with drawing, and returns a status message.
+// handleKey runs the command for a key press and returns a status message.
 func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	l := c.leader(ctx)
 	if l == nil && strings.ContainsRune("kpfs", rune(k)) {
@@ -69,47 +60,50 @@ func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	}
 	switch k {
 	case 'k':
-		l.KillMachine()
-		return "killed the machine of " + l.Name + " (r restarts it)"
+		return describe(l.killMachine(ctx), "killed the machine of "+l.name+" (r restarts it)")
 	case 'p':
-		_ = syscall.Kill(lab.PostmasterPID(l.DataDir), syscall.SIGKILL)
-		return "killed PostgreSQL on " + l.Name
+		return describe(l.killPostgres(ctx), "killed PostgreSQL on "+l.name)
 	case 'f':
-		signalNode(l, syscall.SIGSTOP)
-		time.AfterFunc(16*time.Second, func() { signalNode(l, syscall.SIGCONT) })
-		return "froze " + l.Name + " for 16 s, twice its ttl"
+		signalAll(processesIn(l.dir), syscall.SIGSTOP)
+		time.AfterFunc(16*time.Second, func() { signalAll(processesIn(l.dir), syscall.SIGCONT) })
+		return "froze " + l.name + " for 16 s, twice its ttl"
 	case 's':
-		go func() { _ = requestSwitchover(ctx, l) }()
-		return "switching over from " + l.Name
+		go func() { _ = c.switchOver(l) }()
+		return "switching over from " + l.name
 	case 'r':
-		for _, n := range c.nodes {
-			if n.PID() == 0 {
-				if err := n.Start(); err != nil {
-					return err.Error()
-				}
-				return "restarted " + n.Name
+		for _, m := range c.members {
+			if !m.isRunning() {
+				return describe(c.restart(m), "restarted "+m.name)
 			}
 		}
-		return "all nodes are running"
+		return "all members are running"
 	}
 	return ""
 }
 
+// describe returns the text of err, or success if err is nil.
+func describe(err error, success string) string {
+	if err != nil {
+		return err.Error()
+	}
+	return success
+}
+
 func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 	var b strings.Builder
-	b.WriteString("\x1b[H\x1b[2J\x1b[1mpgregent\x1b[0m: three nodes, one etcd server, one writing client\r\n\r\n")
+	b.WriteString("\x1b[H\x1b[2J\x1b[1mpgregent\x1b[0m: three members, one writing client\r\n\r\n")
 	fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4s %-10s %s\r\n", "member", "role", "state", "TL", "lag", "reason")
 	var end wal.LSN
-	states := make([]rest.Status, len(c.nodes))
-	up := make([]bool, len(c.nodes))
-	for i, n := range c.nodes {
+	states := make([]rest.Status, len(c.members))
+	up := make([]bool, len(c.members))
+	for i, n := range c.members {
 		states[i], up[i] = c.status(ctx, n)
 		end = max(end, states[i].Location)
 	}
-	for i, n := range c.nodes {
+	for i, n := range c.members {
 		s := states[i]
 		if !up[i] {
-			fmt.Fprintf(&b, "  %-8s \x1b[31munreachable\x1b[0m\r\n", n.Name)
+			fmt.Fprintf(&b, "  %-8s \x1b[31munreachable\x1b[0m\r\n", n.name)
 			continue
 		}
 		role, lag := s.Role, ""
@@ -122,12 +116,16 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 		if s.ReplicationState != "" {
 			state = s.ReplicationState
 		}
-		fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4d %-10s %s\r\n", n.Name, role, state, s.Timeline, lag, s.Pgregent.Reason)
+		fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4d %-10s %s\r\n", n.name, role, state, s.Timeline, lag, s.Pgregent.Reason)
 	}
-	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n", c.writer.writesPerSecond(),
+	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n",
+		len(c.writer.acksSince(time.Now().Add(-time.Second))),
 		roundDuration(c.writer.longestOutage(since)), message)
-	fmt.Fprintf(&b, "  status page: http://127.0.0.1:%d/ui (every member serves it)\r\n", c.nodes[0].APIPort)
+	first := c.members[0]
+	password, _ := first.password("monitor")
+	fmt.Fprintf(&b, "  status page: %s/ui (signed by the demo's CA; user monitor, password %s)\r\n", first.url(), password)
+	fmt.Fprintf(&b, "  commands:    pgregent explain -c %s\r\n", first.configFile())
 	b.WriteString("\r\n  k kill the leader's machine   p kill its PostgreSQL   f freeze it   r restart a stopped " +
-		"node   s switch over   q quit\r\n")
-	_, _ = os.Stdout.WriteString(b.String())
+		"member   s switch over   q quit\r\n")
+	_, _ = fmt.Fprint(c.out, b.String())
 }

@@ -1,0 +1,217 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// cluster is the demo's three members and its writing client.
+type cluster struct {
+	out       io.Writer
+	binDir    string // of PostgreSQL; empty to let init find it
+	newClient func(*config.Config) (*rest.Client, error)
+
+	dir     string              // temporary
+	program string              // the pgregent executable
+	user    *syscall.Credential // nil for the current user
+	members []*member
+	client  *rest.Client
+	writer  *writer
+}
+
+// command returns a pgregent command. Its environment has nothing that could point to a real cluster or to systemd.
+func (c *cluster) command(args ...string) *exec.Cmd {
+	cmd := exec.Command(c.program, args...)
+	cmd.Dir = "/"
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + c.dir}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: c.user}
+	return cmd
+}
+
+// output runs a pgregent command with a member's configuration file and returns its output.
+func (c *cluster) output(m *member, args ...string) (string, error) {
+	out, err := c.command(append(args, "-c", m.configFile())...).Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = fmt.Errorf("pgregent %s: %w: %s%s", args[0], err, out, exit.Stderr)
+	}
+	return strings.TrimSpace(string(out)), err
+}
+
+// create creates the cluster as a user would, and starts the writer.
+func (c *cluster) create(ctx context.Context) error {
+	began := time.Now()
+	if err := c.chooseUser(); err != nil {
+		return err
+	}
+	ports, err := freePorts(12)
+	if err != nil {
+		return err
+	}
+	c.printStep("pg1", "pgregent init --advertise 127.0.0.1")
+	if err := c.addMember(ctx, "pg1", ports[:4], "", "init", "--cluster", "demo"); err != nil {
+		return err
+	}
+	token, err := c.output(c.members[0], "token", "create")
+	if err != nil {
+		return err
+	}
+	for i, name := range []string{"pg2", "pg3"} {
+		c.printStep(name, "pgregent join TOKEN")
+		if err := c.addMember(ctx, name, ports[4+4*i:], token, "join", "-"); err != nil {
+			return err
+		}
+	}
+	if err := c.awaitHealthy(ctx); err != nil {
+		return err
+	}
+	c.printStep("ready", "three members with TLS, quorum commit and an embedded etcd after %v", roundDuration(time.Since(began)))
+	c.writer, err = startWriter(ctx, c.members)
+	return err
+}
+
+// addMember runs init or join with the given standard input, and waits until the member's PostgreSQL runs.
+func (c *cluster) addMember(ctx context.Context, name string, ports []int, input string, args ...string) error {
+	m := &member{name: name, dir: filepath.Join(c.dir, name), pgPort: ports[0], apiPort: ports[1]}
+	c.members = append(c.members, m)
+	args = append(args, "--name", name, "--dir", m.dir, "--advertise", "127.0.0.1", "--memory", "128MB")
+	for i, flag := range []string{"--pg-port", "--api-port", "--etcd-client-port", "--etcd-peer-port"} {
+		args = append(args, flag, strconv.Itoa(ports[i]))
+	}
+	if c.binDir != "" {
+		args = append(args, "--bin-dir", c.binDir)
+	}
+	cmd := c.command(args...)
+	cmd.Stdin = strings.NewReader(input)
+	if err := m.start(cmd); err != nil {
+		return err
+	}
+	return await(ctx, name+" to start", func() (bool, error) {
+		if !m.isRunning() {
+			return false, fmt.Errorf("pgregent %s failed for %s", args[0], name)
+		}
+		if c.client == nil {
+			conf, _, err := config.LoadForCLI(m.configFile(), "", nil)
+			if err != nil {
+				return false, nil // init has not written it yet
+			}
+			if c.client, err = c.newClient(conf); err != nil {
+				return false, err
+			}
+		}
+		s, ok := c.status(ctx, m)
+		return ok && (s.Pgregent.Writable || s.ReplicationState == "streaming"), nil
+	})
+}
+
+// restart starts a member that is not running.
+func (c *cluster) restart(m *member) error { return m.start(c.command("run", m.configFile())) }
+
+// close stops all processes and removes the directory.
+func (c *cluster) close() error {
+	if c.writer != nil {
+		c.writer.stop()
+	}
+	// A postmaster that is killed leaves its shared memory behind, so it first gets a moment for an immediate shutdown.
+	var postmasters []int
+	for _, m := range c.members {
+		postmasters = append(postmasters, m.postmaster()...)
+		signalAll(processesIn(m.dir), syscall.SIGCONT)
+		if m.isRunning() {
+			_ = syscall.Kill(m.pid, syscall.SIGKILL)
+		}
+	}
+	signalAll(postmasters, syscall.SIGQUIT)
+	grace, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = await(grace, "PostgreSQL to exit", func() (bool, error) { return !isAnyRunning(postmasters), nil })
+	err := await(context.Background(), "the members to exit", func() (bool, error) {
+		pids := descendants()
+		signalAll(pids, syscall.SIGKILL)
+		return len(pids) == 0, nil
+	})
+	return errors.Join(err, os.RemoveAll(c.dir))
+}
+
+// status returns a member's response to GET /patroni.
+func (c *cluster) status(ctx context.Context, m *member) (s rest.Status, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+	s, err := c.client.Status(ctx, m.url()+"/patroni")
+	return s, err == nil && s.Pgregent != nil
+}
+
+// leader returns the member that accepts writes, or nil.
+func (c *cluster) leader(ctx context.Context) *member {
+	for _, m := range c.members {
+		if s, ok := c.status(ctx, m); ok && s.Pgregent.Writable {
+			return m
+		}
+	}
+	return nil
+}
+
+// awaitHealthy waits until the cluster would survive the loss of any member.
+func (c *cluster) awaitHealthy(ctx context.Context) error {
+	return await(ctx, "a leader with two synchronous standbys", func() (bool, error) {
+		if i := slices.IndexFunc(c.members, func(m *member) bool { return !m.isRunning() }); i >= 0 {
+			return false, fmt.Errorf("%s has exited", c.members[i].name)
+		}
+		for _, m := range c.members {
+			s, ok := c.status(ctx, m)
+			if !ok || s.Pgregent.Failsafe == nil || len(s.Pgregent.Failsafe.List) != len(c.members) {
+				return false, nil
+			}
+			if !s.Pgregent.Writable && s.ReplicationState != "streaming" {
+				return false, nil
+			}
+			cached, err := c.dcsSnapshot(ctx, m)
+			voters := forecast.Voters(cached.Snapshot())
+			state := dcsstate.Decode(cached.Snapshot())
+			allVote := len(voters.Names) == len(c.members) && len(voters.Unreachable) == 0
+			if err != nil || !allVote || state.Sync.Leader != state.Leader.Name || len(state.Sync.Standbys) != len(c.members)-1 {
+				return false, nil
+			}
+		}
+		return true, nil
+	})
+}
+
+func (c *cluster) dcsSnapshot(ctx context.Context, m *member) (rest.DCSSnapshot, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return c.client.DCSSnapshot(ctx, m.url()+"/patroni")
+}
+
+// switchOver hands the leadership to the best candidate.
+func (c *cluster) switchOver(leader *member) error {
+	_, err := c.output(leader, "switchover", "--leader", leader.name, "--force")
+	return err
+}
+
+func (c *cluster) printStep(step, format string, args ...any) {
+	fmt.Fprintf(c.out, "%-18s %s\n", step, fmt.Sprintf(format, args...))
+}
+
+// printLogTails prints the last lines of each member's log.
+func (c *cluster) printLogTails(w io.Writer) {
+	for _, m := range c.members {
+		text, _ := os.ReadFile(m.logFile())
+		lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+		fmt.Fprintf(w, "--- log of %s\n%s\n", m.name, strings.Join(lines[max(0, len(lines)-25):], "\n"))
+	}
+}

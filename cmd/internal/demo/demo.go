@@ -1,0 +1,93 @@
+// Package demo implements `pgregent demo`. It creates a cluster of three members in a temporary directory with
+// `pgregent init` and `pgregent join`, and runs a client that writes continuously. On a terminal, keys cause failures.
+// Otherwise it runs a scripted tour and prints the write outage of each step.
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// Command returns the demo command. newClient returns a client for the REST API of a cluster's members.
+func Command(newClient func(*config.Config) (*rest.Client, error)) *cobra.Command {
+	var binDir string
+	var tour bool
+	c := &cobra.Command{
+		Use:   "demo",
+		Short: "Try failover on a temporary cluster of three members",
+		Long: `Create a cluster of three members on this machine, and kill, freeze and switch over its leader while a client writes.
+
+The demo needs only PostgreSQL. It uses a temporary directory and free ports on 127.0.0.1, and removes everything when
+it exits. If root runs it, the members run as the user postgres. Without a terminal, it runs a scripted tour and fails
+if an acknowledged write is lost.`,
+		Args: cobra.NoArgs,
+	}
+	c.Flags().StringVar(&binDir, "bin-dir", "", "`directory` of PostgreSQL's programs (default: found as by init)")
+	c.Flags().BoolVar(&tour, "tour", false, "run the scripted tour, even on a terminal")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		ctx, stop := signal.NotifyContext(c.Context(), syscall.SIGHUP, syscall.SIGPIPE)
+		defer stop()
+		onTerminal := term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd()))
+		return run(ctx, &cluster{out: c.OutOrStdout(), binDir: binDir, newClient: newClient}, onTerminal && !tour, c.ErrOrStderr())
+	}
+	return c
+}
+
+func run(ctx context.Context, c *cluster, interactive bool, errOut io.Writer) (err error) {
+	stopReaping, err := reapOrphans()
+	if err != nil {
+		return err
+	}
+	defer stopReaping()
+	if c.dir, err = os.MkdirTemp("", "pgregent-demo"); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.close()) }()
+
+	err = c.create(ctx)
+	switch {
+	case err != nil:
+	case interactive:
+		err = c.runInteractive(ctx)
+	default:
+		err = c.runTour(ctx)
+	}
+	if err != nil && ctx.Err() == nil {
+		c.printLogTails(errOut)
+	}
+	return err
+}
+
+// stepTimeout limits every wait. It is generous, because the demo reports outages and does not judge them.
+const stepTimeout = 2 * time.Minute
+
+// await polls done until it returns true or an error. what describes the awaited state.
+func await(ctx context.Context, what string, done func() (bool, error)) error {
+	timeout := time.After(stepTimeout)
+	for {
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return errors.New("interrupted")
+		case <-timeout:
+			return fmt.Errorf("timed out after %v waiting for %s", stepTimeout, what)
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
+func roundDuration(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }

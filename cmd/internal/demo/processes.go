@@ -1,0 +1,89 @@
+package demo
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// reapOrphans makes this process adopt and reap the processes that outlive an agent. They thus remain its descendants,
+// and leave no zombies that would look like running servers. It reaps only children in other sessions; package exec
+// waits for the rest.
+func reapOrphans() (stop func(), err error) {
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+		return nil, fmt.Errorf("become a subreaper: %w", err)
+	}
+	own, _ := unix.Getsid(0)
+	exited := make(chan os.Signal, 1)
+	signal.Notify(exited, syscall.SIGCHLD)
+	go func() {
+		for range exited {
+			for _, pid := range children(os.Getpid()) {
+				if session, err := unix.Getsid(pid); err == nil && session != own {
+					_, _ = syscall.Wait4(pid, nil, syscall.WNOHANG, nil)
+				}
+			}
+		}
+	}()
+	return func() {
+		signal.Stop(exited)
+		close(exited)
+	}, nil
+}
+
+func children(pid int) []int {
+	var pids []int
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
+	for _, file := range files {
+		text, _ := os.ReadFile(file)
+		for word := range strings.FieldsSeq(string(text)) {
+			if child, err := strconv.Atoi(word); err == nil {
+				pids = append(pids, child)
+			}
+		}
+	}
+	return pids
+}
+
+// descendants returns the descendants of this process, parents first.
+func descendants() []int {
+	pids := children(os.Getpid())
+	for i := 0; i < len(pids); i++ {
+		pids = append(pids, children(pids[i])...)
+	}
+	return pids
+}
+
+// processesIn returns the descendants of this process that belong to the member in dir: its agent, guard, etcd and
+// PostgreSQL. Each has the directory as its working directory, in its arguments or in its environment.
+func processesIn(dir string) []int {
+	var pids []int
+	for _, pid := range descendants() {
+		cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))
+		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+		environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
+		if strings.HasPrefix(cwd, dir) || bytes.Contains(args, []byte(dir)) || bytes.Contains(environ, []byte(dir)) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// isAnyRunning reports whether one of the given descendants of this process still exists.
+func isAnyRunning(pids []int) bool {
+	return slices.ContainsFunc(descendants(), func(pid int) bool { return slices.Contains(pids, pid) })
+}
+
+func signalAll(pids []int, s syscall.Signal) {
+	for _, pid := range pids {
+		_ = syscall.Kill(pid, s)
+	}
+}
