@@ -76,6 +76,10 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	return err
 }
 
+// exitRemoved is the exit status of a member that was removed from the embedded DCS. The systemd unit does not restart
+// after it. The value is EX_CONFIG of sysexits.h.
+const exitRemoved = ctl.ExitStatus(78)
+
 // logFatal logs the error that stops the daemon and returns the error for Main. It does nothing if err is nil.
 func (d *daemon) logFatal(err error) error {
 	if err == nil {
@@ -86,6 +90,9 @@ func (d *daemon) logFatal(err error) error {
 		message = fmt.Sprintf("Can't start; there is already a node named '%s' running", d.config.Name)
 	}
 	d.log.Log(context.Background(), logging.LevelCritical, message, "error", err)
+	if errors.Is(err, embedded.ErrRemoved) {
+		return exitRemoved
+	}
 	if d.config.Log.Dir == "" {
 		return ctl.ExitStatus(1) // the log is standard error, so do not print it twice
 	}

@@ -1,14 +1,12 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
@@ -45,17 +43,12 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 	if c.IsWitness() {
 		return errors.New("detach: a witness has no PostgreSQL; restart it, or send its agent SIGUSR2 to leave etcd running")
 	}
-	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
-	defer cancel()
-	pid, err := fence.AgentPID(ctx, stateDir(c))
+	pid, err := detachAgent(ctx, c)
 	if err != nil {
 		return err
 	}
 	if pid == 0 {
 		return fmt.Errorf("detach: no agent is running for the data directory %s", c.PostgreSQL.DataDir)
-	}
-	if err := signalAndWait(ctx, pid, syscall.SIGUSR2); err != nil {
-		return fmt.Errorf("detach: process %d: %w", pid, err)
 	}
 	if asJSON {
 		return ctl.WriteJSON(out, map[string]any{"member": c.Name, "pid": pid})
@@ -65,9 +58,18 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 	return nil
 }
 
-// stateDir returns the member's state directory, where its guard can be reached.
-func stateDir(c *config.Config) string {
-	return cmp.Or(c.PostgreSQL.StateDir, strings.TrimRight(c.PostgreSQL.DataDir, "/")+".pgregent")
+// detachAgent makes the member's agent exit and returns its process ID, or 0 if it was not running.
+func detachAgent(ctx context.Context, c *config.Config) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
+	defer cancel()
+	pid, err := fence.AgentPID(ctx, c.StateDir())
+	if err != nil || pid == 0 {
+		return 0, err
+	}
+	if err := signalAndWait(ctx, pid, syscall.SIGUSR2); err != nil {
+		return 0, fmt.Errorf("detach: process %d: %w", pid, err)
+	}
+	return pid, nil
 }
 
 // signalAndWait signals a process, which need not be a child, and waits for it to exit.

@@ -20,7 +20,7 @@ var helpGroups = []struct {
 	{"Maintain members:", []string{"restart", "reload", "reinit", "member", "pause", "resume", "flush"}},
 	{"Configure:", []string{"show-config", "edit-config", "config"}},
 	{"Connect to PostgreSQL:", []string{"dsn", "query"}},
-	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "remove"}},
+	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "dcs", "demo", "remove"}},
 }
 
 // helpExamples holds the examples of each command. A line that begins with # is a comment.
@@ -141,6 +141,34 @@ pgregent reinit pg3 --wait`,
 
 	"pgregent member remove": `
 pgregent member remove pg3`,
+
+	"pgregent member list": `
+pgregent member list`,
+
+	"pgregent member rejoin": `
+pgregent member rejoin --server 10.0.0.1:2379`,
+
+	"pgregent member set-address": `
+pgregent member set-address 10.0.1.3`,
+
+	"pgregent dcs backup": `
+pgregent dcs backup /backup/main.dcs`,
+
+	"pgregent dcs restore": `
+pgregent dcs restore /backup/main.dcs`,
+
+	"pgregent dcs recover": `
+# On pg3, after you have made sure that pg1 and pg2 are off.
+pgregent dcs recover --lost pg1,pg2`,
+
+	"pgregent dcs move": `
+# On the leader, then on each other member.
+pgregent dcs move --to /root/new.yml`,
+
+	"pgregent demo": `
+pgregent demo
+# Run the scripted tour with a particular PostgreSQL.
+pgregent demo --tour --bin-dir /usr/pgsql-17/bin`,
 
 	"pgregent pause": `
 pgregent pause --wait`,

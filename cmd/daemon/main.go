@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/cmd/internal/demo"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
@@ -72,6 +73,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 		MemberConfigGlob: "/etc/pgregent/*.yml",
 		UserConfigGlob:   setup.UserConfigGlob(),
 		NewClient:        func(c *config.Config) (*rest.Client, error) { return newPeerClient(c.Ctl) },
+		DetachAgent:      detachAgent,
 		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
 			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
 		},
@@ -95,6 +97,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			o.joinCommand(),
 			o.validateCommand(in),
 			o.detachCommand(),
+			demo.Command(env.NewClient),
 			hideCommand(daemonCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)

@@ -72,6 +72,11 @@ func (c *Config) Section(name string) map[string]any {
 	return m
 }
 
+// StateDir returns the member's state directory, where its guard can be reached.
+func (c *Config) StateDir() string {
+	return cmp.Or(c.PostgreSQL.StateDir, strings.TrimRight(c.PostgreSQL.DataDir, "/")+".pgregent")
+}
+
 // DCSSectionNames returns the names of the sections that configure a DCS.
 func DCSSectionNames() []string {
 	return []string{"etcd3", "consul", "zookeeper", "exhibitor", "kubernetes", EmbeddedSection}

@@ -37,6 +37,16 @@ func LoadForCLI(path, storeURL string, environ []string, custom ...CustomSection
 	return c, warnings, nil
 }
 
+// LoadWithoutSecrets is like LoadForCLI, but does not read the files that hold passwords, which may be lost.
+func LoadWithoutSecrets(path string, environ []string, custom ...CustomSection) (*Config, error) {
+	tree, _, errs := loadTree(path, nil, environ, custom)
+	if len(errs) > 0 {
+		return nil, errors.Join(errs...)
+	}
+	c, _ := buildConfig(tree, custom)
+	return c, c.checkOneDCS()
+}
+
 // defaultDCSPorts returns the default port of each DCS.
 func defaultDCSPorts() map[string]int {
 	return map[string]int{"etcd3": 2379, "consul": 8500, "zookeeper": 2181, "exhibitor": 8181}

@@ -144,7 +144,7 @@ func (s *session) printVersions(ctx context.Context, names []string) error {
 func (a *app) removeCommand() *cobra.Command {
 	var o actionOptions
 	format := "pretty"
-	c := a.newClusterCommand("remove", "Delete all keys of a cluster from the DCS",
+	c := newPerClusterCommand("remove", "Delete all keys of a cluster from the DCS", a.forEachClusterOrMoved,
 		func(ctx context.Context, s *session) error {
 			if err := s.printMembers(false, format); err != nil {
 				return err

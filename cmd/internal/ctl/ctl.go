@@ -42,6 +42,8 @@ type Env struct {
 	IsTerminal bool
 	OpenDCS    func(ctx context.Context, c *config.Config) (dcs.Store, error)
 	NewClient  func(c *config.Config) (*rest.Client, error)
+	// DetachAgent makes the agent of the local member exit as `pgregent detach` does, if it is running.
+	DetachAgent func(ctx context.Context, c *config.Config) (pid int, err error)
 	// CustomSections are the configuration sections that a custom build adds.
 	CustomSections []config.CustomSection
 }
@@ -158,7 +160,7 @@ func (a *app) commands() []*cobra.Command {
 	cmds := []*cobra.Command{
 		a.listCommand(), a.topologyCommand(), a.historyCommand(), a.explainCommand(), a.whatIfCommand(),
 		a.replayCommand(), a.versionCommand(),
-		a.queryCommand(), a.dsnCommand(), a.showConfigCommand(), a.configCommand(), a.memberCommand(),
+		a.queryCommand(), a.dsnCommand(), a.showConfigCommand(), a.configCommand(), a.memberCommand(), a.dcsCommand(),
 	}
 	for _, c := range []*cobra.Command{
 		a.switchoverCommand(), a.failoverCommand(), a.restartCommand(), a.reloadCommand(), a.reinitCommand(),
@@ -215,7 +217,7 @@ func (a *app) openSession(ctx context.Context, name string) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s, s.open(ctx)
+	return s, s.openForChange(ctx)
 }
 
 // newSession loads the configuration and returns a session that has not yet connected to the DCS.
@@ -243,12 +245,26 @@ func (a *app) newSession(name string) (*session, error) {
 	return s, nil
 }
 
-func (s *session) open(ctx context.Context) (err error) {
-	call, cancel := context.WithTimeout(ctx, dcsTimeout)
-	defer cancel()
-	if s.store, err = s.app.OpenDCS(call, s.config); err != nil {
+// openForChange is like open, but refuses a DCS that the cluster has left.
+func (s *session) openForChange(ctx context.Context) error {
+	if err := s.open(ctx); err != nil {
 		return err
 	}
+	if s.hasMoved() {
+		s.close()
+		return errMoved
+	}
+	return nil
+}
+
+func (s *session) open(ctx context.Context) error {
+	call, cancel := context.WithTimeout(ctx, dcsTimeout)
+	defer cancel()
+	store, err := s.app.OpenDCS(call, s.config)
+	if err != nil {
+		return err
+	}
+	s.store = store
 	if err := s.readCluster(ctx); err != nil {
 		s.close()
 		return err

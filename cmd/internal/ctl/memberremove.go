@@ -14,28 +14,33 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// memberCommand returns the command that groups the operations on a cluster's membership. patronictl has no equivalent.
-func (a *app) memberCommand() *cobra.Command {
+func (a *app) memberRemoveCommand() *cobra.Command {
 	var o actionOptions
 	remove := &cobra.Command{
 		Use:   "remove [CLUSTER] NAME",
-		Short: "Drop the replication slot of a decommissioned member and stop reporting it",
+		Short: "Drop the replication slot and the vote of a decommissioned member",
 		Long: `Drop the replication slot of a decommissioned member on all other members, and stop reporting it as missing.
 Without this command, the cluster retains WAL for an absent member for member_slots_ttl.
 
-Stop the member first. Its data directory is not touched. If it is started again, it rejoins the cluster.`,
+With an external DCS, stop the member first. If it is started again, it rejoins the cluster.
+
+With the embedded DCS, the member or witness also loses its vote. If it is running, it stops. It does not start again
+until it has run pgregent member rejoin.
+
+The member's data directory is not touched.`,
 		Args: cobra.RangeArgs(1, 2),
 	}
 	remove.RunE = func(c *cobra.Command, args []string) error {
 		last := len(args) - 1
 		return a.forEachCluster(c.Context(), args[:last], func(s *session) error {
+			if s.config.Embedded != nil {
+				return s.removeEmbeddedMember(c.Context(), args[last], o)
+			}
 			return s.removeMember(c.Context(), args[last], o)
 		})
 	}
 	o.addFlags(a, remove)
-	c := commandGroup("member", "Remove a member from the cluster", a.withOutcome(remove))
-	c.Hidden = a.patronictlMode
-	return c
+	return remove
 }
 
 // removeMember asks the leader to stop retaining the slot of an absent member, and waits until it has done so.
@@ -96,7 +101,11 @@ func (s *session) checkRemovable(ctx context.Context, name string) error {
 	case other == "" && !s.retainsMember(name):
 		return errors.New("the cluster has no record of it; check the name with pgregent list")
 	}
-	for _, r := range s.fetchStatuses(ctx, c.Members) {
+	return s.checkNotStreaming(ctx, name)
+}
+
+func (s *session) checkNotStreaming(ctx context.Context, name string) error {
+	for _, r := range s.fetchStatuses(ctx, s.clusterState.Members) {
 		if slices.Contains(r.Status.Streams, postgres.ApplicationName(name)) {
 			return fmt.Errorf("its PostgreSQL is still streaming from %s; stop it first", r.Member)
 		}

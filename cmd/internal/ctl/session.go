@@ -31,7 +31,17 @@ func newPerClusterCommand(use, short string, each func(context.Context, []string
 
 // forEachCluster calls f with a session for each named cluster, or for the configured cluster if names is empty.
 func (a *app) forEachCluster(ctx context.Context, names []string, f func(*session) error) error {
-	return a.forEachSession(names, func(s *session) error { return s.open(ctx) }, f)
+	return a.forEachSession(names, func(s *session) error { return s.openForChange(ctx) }, f)
+}
+
+// forEachClusterOrMoved is like forEachCluster, but accepts a DCS that the cluster has left once no member uses it.
+func (a *app) forEachClusterOrMoved(ctx context.Context, names []string, f func(*session) error) error {
+	return a.forEachSession(names, func(s *session) error { return s.open(ctx) }, func(s *session) error {
+		if s.hasMoved() && len(s.clusterState.Members) > 0 {
+			return errMoved
+		}
+		return f(s)
+	})
 }
 
 // forEachClusterReadOnly is like forEachCluster for a read-only command. See openReadOnly.

@@ -2,12 +2,14 @@ package embedded
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 )
 
 // Action is what a Request asks for.
@@ -25,6 +27,8 @@ const (
 // directory, so a wiped directory has none.
 type Request struct {
 	Action Action `json:"action"`
+	// Expires, if not zero, is when the request lapses.
+	Expires time.Time `json:"expires,omitzero"`
 }
 
 // ErrHasData is returned by Bootstrap and Join if the data directory already belongs to a member.
@@ -83,6 +87,25 @@ func Join(c Config, clientURLs []string) error {
 //
 // The caller must ensure that the other members are not running, or else there will be two clusters.
 func ForceNewCluster(c Config) error {
+	if err := checkCanForceNewCluster(c); err != nil {
+		return err
+	}
+	return submit(c, Request{Action: ActionForceNewCluster}, Members{{Name: c.Name}})
+}
+
+// RestartAsNewCluster is like ForceNewCluster for a member whose agent is running. It stops the server, which the agent
+// then restarts. The request lapses after validity, so that it cannot take effect long after the caller has failed.
+func RestartAsNewCluster(ctx context.Context, c Config, validity time.Duration) error {
+	if err := checkCanForceNewCluster(c); err != nil {
+		return err
+	}
+	if err := WriteRequest(c, Request{Action: ActionForceNewCluster, Expires: time.Now().Add(validity)}); err != nil {
+		return err
+	}
+	return Stop(ctx, c)
+}
+
+func checkCanForceNewCluster(c Config) error {
 	if !HasData(c) {
 		return fmt.Errorf("%s contains no etcd data; use another member, or restore a snapshot", c.DataDir)
 	}
@@ -93,7 +116,7 @@ func ForceNewCluster(c Config) error {
 	if self, ok := members.Find(c.Name); ok && self.Learner {
 		return fmt.Errorf("%s is a learner, whose data may be incomplete; use a voter, or restore a snapshot", c.Name)
 	}
-	return submit(c, Request{Action: ActionForceNewCluster}, Members{{Name: c.Name}})
+	return nil
 }
 
 // Restore makes the next start create a new cluster from a snapshot, with this member as its only voter. Existing data
@@ -106,9 +129,14 @@ func Restore(c Config, snapshot string) error {
 	if err != nil {
 		return err
 	}
-	if !hasValidChecksum(data) {
+	if !IsSnapshot(data) {
 		return fmt.Errorf("%s is not an etcd snapshot, or is damaged: its checksum does not match", snapshot)
 	}
+	return RestoreData(c, data)
+}
+
+// RestoreData is like Restore for a snapshot in memory, which the caller has verified.
+func RestoreData(c Config, data []byte) error {
 	if Running(c) {
 		return ErrRunning
 	}
@@ -118,14 +146,14 @@ func Restore(c Config, snapshot string) error {
 	return submit(c, Request{Action: ActionRestore}, Members{{Name: c.Name}})
 }
 
-// hasValidChecksum reports whether a snapshot ends with the SHA-256 of what precedes it.
-func hasValidChecksum(snapshot []byte) bool {
-	n := len(snapshot) - sha256.Size
+// IsSnapshot reports whether data is an intact etcd snapshot, which ends with the SHA-256 of what precedes it.
+func IsSnapshot(data []byte) bool {
+	n := len(data) - sha256.Size
 	if n <= 0 {
 		return false
 	}
-	sum := sha256.Sum256(snapshot[:n])
-	return bytes.Equal(sum[:], snapshot[n:])
+	sum := sha256.Sum256(data[:n])
+	return bytes.Equal(sum[:], data[n:])
 }
 
 // submit records an operator's request, together with the members through which to reach the cluster.
@@ -148,6 +176,9 @@ func WriteRequest(c Config, r Request) error { return writeJSON(c.requestFile(),
 // PendingRequest returns the request that has not been carried out yet. Its Action is empty if there is none.
 func PendingRequest(c Config) (r Request, err error) {
 	err = readJSON(c.requestFile(), &r)
+	if !r.Expires.IsZero() && time.Now().After(r.Expires) {
+		return Request{}, err
+	}
 	return r, err
 }
 

@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// knownStateFile holds a knownState in the state directory.
-const knownStateFile = "dcs-state.json"
+// KnownStateFile holds a knownState in the state directory.
+const KnownStateFile = "dcs-state.json"
 
 // memberRetention is how long a member's key must be absent before the member is dropped from knownState.Members.
 const memberRetention = time.Hour
@@ -76,7 +76,7 @@ func newTracker(env component.Env) *Tracker {
 
 // Load reads the state that an earlier process saved. Without a usable file the member starts with no state.
 func (t *Tracker) Load() {
-	b, err := t.disk.Load(knownStateFile)
+	b, err := t.disk.Load(KnownStateFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -85,7 +85,7 @@ func (t *Tracker) Load() {
 		err = json.Unmarshal(b, &state)
 	}
 	if err != nil {
-		t.log.Warn("ignoring unreadable copy of the DCS state", "file", knownStateFile, "error", err)
+		t.log.Warn("ignoring unreadable copy of the DCS state", "file", KnownStateFile, "error", err)
 		return
 	}
 	t.knownState = state
@@ -233,12 +233,12 @@ func (t *Tracker) Save(ctx context.Context) {
 			t.dirty = false
 			b, err := json.Marshal(t.knownState)
 			if err == nil {
-				err = t.disk.Save(ctx, knownStateFile, b)
+				err = t.disk.Save(ctx, KnownStateFile, b)
 			}
 			if err != nil {
 				t.dirty = true
-				t.log.Log(ctx, t.logLimiter.Level(knownStateFile, t.host.Now()), "failed to save the copy of the DCS state",
-					"file", knownStateFile, "error", err)
+				t.log.Log(ctx, t.logLimiter.Level(KnownStateFile, t.host.Now()), "failed to save the copy of the DCS state",
+					"file", KnownStateFile, "error", err)
 				return
 			}
 		}

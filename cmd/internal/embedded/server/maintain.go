@@ -29,6 +29,7 @@ func (m *member) maintain(ctx context.Context) {
 		{"publish this member", m.publishSelf},
 		{"promote this member", m.promoteSelf},
 		{"save the member list", m.saveMembers},
+		{"publish the voters", m.publishVoters},
 		{"move the raft leader", m.moveLeaderOffPrimary},
 		{"compact", m.compact},
 		{"defragment", m.defragment},

@@ -65,6 +65,7 @@ type member struct {
 	// State of the maintenance tasks.
 	servingSince      time.Time
 	colocatedSince    time.Time // when this member became both raft leader and primary; zero if it is not
+	lastCommit        commitSample
 	nextLeaderMove    time.Time
 	nextDefragment    time.Time
 	nextSnapshotCheck time.Time

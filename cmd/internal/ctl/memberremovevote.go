@@ -1,0 +1,102 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+)
+
+// removeEmbeddedMember removes a member from the embedded DCS, and then drops its slot. Each of the two steps is atomic,
+// so after an interruption the command continues with the second.
+func (s *session) removeEmbeddedMember(ctx context.Context, name string, o actionOptions) error {
+	a := s.app
+	members, err := embedded.ListMembers(ctx, *s.config.Embedded)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(members, func(m embedded.Member) bool { return etcdMemberName(m) == name })
+	if i < 0 {
+		s.awaitDeparture(ctx, name)
+		return s.removeMember(ctx, name, o)
+	}
+	remaining := slices.Delete(slices.Clone(members), i, i+1).Voters()
+	if err := s.checkVoteRemovable(name, remaining); err != nil {
+		return fmt.Errorf("cannot remove member %s: %w", name, err)
+	}
+	if o.isDryRun {
+		a.printDryRun("remove %s from the embedded DCS, which stops it if it is running, and drop its replication slot", name)
+		return nil
+	}
+	if !o.force {
+		question := fmt.Sprintf("Are you sure you want to remove member %s from cluster %s? It loses its vote and its "+
+			"replication slot, and stops if it is running.", name, s.config.Scope)
+		if err := a.confirmOrAbort(question, "Aborted member removal"); err != nil {
+			return err
+		}
+	}
+	client, err := embedded.Dial(ctx, *s.config.Embedded)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = client.Close() }()
+	if err := client.Remove(ctx, name); err != nil {
+		return err
+	}
+	a.printLine("Removed %s from the embedded DCS, which now has %d voters", name, len(remaining))
+	if len(remaining) < 3 {
+		a.printLine("With fewer than 3 voters, the cluster does not survive the loss of a machine. Add a member or a witness.")
+	}
+
+	s.awaitDeparture(ctx, name)
+	if _, present := s.clusterState.Member(name); !present && !s.retainsMember(name) {
+		a.printOutcome("Success: member %s removed from cluster %s", name, s.config.Scope)
+		return nil
+	}
+	o.force = true
+	if err := s.removeMember(ctx, name, o); err != nil {
+		return fmt.Errorf("%w; its vote is removed, so run the command again to drop its slot", err)
+	}
+	return nil
+}
+
+// checkVoteRemovable returns the reason why a member cannot leave the embedded DCS now, or nil. remaining holds the
+// other voters.
+func (s *session) checkVoteRemovable(name string, remaining embedded.Members) error {
+	c := s.clusterState
+	_, running := c.Member(name)
+	hasData := running || s.retainsMember(name) || c.Sync.IsVoter(name)
+	healthy := len(slices.DeleteFunc(slices.Clone(remaining), func(m embedded.Member) bool { return !m.Healthy }))
+	switch {
+	case c.Leader.Name == name:
+		return errors.New("it is the leader; run pgregent switchover first")
+	case healthy <= len(remaining)/2:
+		return fmt.Errorf("only %d of the other %d voters are healthy, so the DCS would lose its quorum; "+
+			"repair or remove the unhealthy ones first (see pgregent member list)", healthy, len(remaining))
+	case hasData && c.Leader.Name == "":
+		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
+	case hasData && c.Config.Pause:
+		return errors.New("the cluster is paused; run pgregent resume first")
+	}
+	return nil
+}
+
+// awaitDeparture gives a member that has lost its vote the time to stop, or its key the time to expire. If it does
+// not, removeMember reports that.
+func (s *session) awaitDeparture(ctx context.Context, name string) {
+	_ = retry(ctx, 2*s.clusterState.Config.TTL+dcsTimeout, func() error {
+		if err := s.readCluster(ctx); err != nil {
+			return err
+		}
+		return s.checkDeparted(ctx, name)
+	})
+}
+
+func (s *session) checkDeparted(ctx context.Context, name string) error {
+	if _, present := s.clusterState.Member(name); present {
+		return errors.New("its member key still exists")
+	}
+	return s.checkNotStreaming(ctx, name)
+}

@@ -1,0 +1,49 @@
+package lifecycle
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+)
+
+// Rejoin makes the next start of a stopped member join the DCS at the client URLs as a new voter. It returns the
+// directory in which the member's previous etcd data is preserved, or "" if there was none.
+func Rejoin(c *config.Config, clientURLs []string) (preserved string, err error) {
+	e := *c.Embedded
+	err = AsOwner(e.DataDir, func() error {
+		if !c.IsWitness() {
+			// The member may have been part of a majority that was given up. Rule R16 would write that state back.
+			err := os.Remove(filepath.Join(c.StateDir(), dcsstate.KnownStateFile))
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+		if preserved, err = PreserveEtcdData(e); err != nil {
+			return err
+		}
+		return embedded.Join(e, clientURLs)
+	})
+	return preserved, err
+}
+
+// PreserveEtcdData moves the data of a stopped etcd member out of the way and returns its new path, or "" if there is
+// none. The caller must be the owner of the data; see AsOwner.
+func PreserveEtcdData(e embedded.Config) (string, error) {
+	if embedded.Running(e) {
+		return "", embedded.ErrRunning
+	}
+	// The data directory itself stays, because it may be a mount point.
+	preserved := e.MemberDir() + ".old-" + time.Now().UTC().Format("20060102T150405.000")
+	if err := os.Rename(e.MemberDir(), preserved); errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	} else if err != nil {
+		return "", err
+	}
+	return preserved, embedded.SyncDir(e.DataDir)
+}

@@ -1,0 +1,83 @@
+package lifecycle
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/internal/initrig"
+	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+// writeNewConfig writes a copy of a member's configuration file with another DCS section.
+func writeNewConfig(t *testing.T, m *initrig.Member, section string) {
+	text, err := os.ReadFile(m.Config)
+	require.NoError(t, err)
+	current := regexp.MustCompile(`(?m)^(etcd3|embedded_etcd):.*\n( .*\n)*`)
+	require.Regexp(t, current, string(text))
+	require.NoError(t, os.WriteFile(m.Dir+"/new.yml", current.ReplaceAllLiteral(text, []byte(section)), 0o600))
+}
+
+// TestMove moves a cluster from an external etcd to the embedded DCS and back. PostgreSQL must keep running, and a
+// member that is left behind must not become a second leader.
+func TestMove(t *testing.T) {
+	external, err := lab.StartEtcd(t.TempDir())
+	require.NoError(t, err)
+	t.Cleanup(external.Kill)
+	g := newGuide(t, 2, "--dcs", "etcd3://"+external.Addr)
+	pg1, pg2 := g.Members[0], g.Members[1]
+	session, err := pg1.Connect(t.Context())
+	require.NoError(t, err)
+	defer func() { _ = session.Close(t.Context()) }()
+	write := func(note string) {
+		_, err := session.Exec(t.Context(), "INSERT INTO t VALUES ($1)", note)
+		require.NoError(t, err, "the session was interrupted")
+	}
+
+	for _, m := range g.Members {
+		writeNewConfig(t, m, fmt.Sprintf(`embedded_etcd:
+  data_dir: %s/etcd
+  listen: %s
+  peer_listen: 127.0.0.1:%d
+  hosts: [%s]
+  cacert: %s
+  cert: %s
+  key: %s
+`, m.Dir, etcdAddress(m), m.EtcdPeerPort, etcdAddress(pg1), m.PKIFile("ca.crt"), m.PKIFile("member.crt"), m.PKIFile("member.key")))
+	}
+	g.requireRefused(pg2, "move the leader first", "dcs", "move", "--to", pg2.Dir+"/new.yml", "--force")
+	steps := g.steps("Move to another DCS")
+	g.run(steps[0])
+	write("a")
+
+	// The operator resumes too early. pg2 sees the leader's key expire in the old DCS.
+	pg1.Run("resume")
+	g.awaitOutput(pg2, `has moved to another DCS`, "list")
+	g.awaitOutput(pg2, `^\[\{[^}]*"pg2"[^}]*\}\]`, "list", "--format", "json")
+	g.requireRefused(pg2, "has moved", "resume")
+	g.requireRefused(pg2, "has moved", "failover", "--candidate", "pg2", "--force")
+	// Elapsed time is the subject: an ordinary lease would expire within this.
+	require.False(t, rig.Await(12*time.Second, func() bool { return isPrimary(t, pg2) }), "pg2 is a second primary")
+	pg1.Run("pause")
+
+	g.run(steps[1])
+	g.run(steps[2])
+	g.awaitWhole(2)
+	write("b")
+
+	for _, m := range g.Members {
+		writeNewConfig(t, m, "etcd3:\n  host: "+external.Addr+"\n")
+	}
+	g.follow("Move to another DCS")
+	require.Equal(t, pg1, g.AwaitHealthy())
+	write("c")
+	g.awaitNotes(pg2, "a b c")
+
+	pg1.Kill()
+	g.Exec("INSERT INTO t VALUES ('failover')")
+}

@@ -1,0 +1,32 @@
+package lifecycle
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestRestore loses the etcd data of all members, and the CA and the passwords of the one that restores the backup.
+func TestRestore(t *testing.T) {
+	g := newGuide(t, 2)
+	pg1, pg2 := g.Members[0], g.Members[1]
+	g.awaitWhole(2)
+	g.follow("Back up the DCS and the CA")
+	g.Exec("INSERT INTO t VALUES ('after')")
+	g.requireRefused(pg1, "is running", "dcs", "restore", filepath.Join(g.RootDir, "main.dcs"), "--force")
+
+	for i, s := range g.steps("Restore a backup") {
+		if i == 2 { // both are stopped
+			for _, dir := range []string{pg1.Dir + "/etcd", pg1.Dir + "/etcd.pgregent", pg1.Dir + "/pki", pg2.Dir + "/etcd"} {
+				require.DirExists(t, dir)
+				require.NoError(t, os.RemoveAll(dir))
+			}
+		}
+		g.run(s)
+	}
+	g.awaitWhole(2)
+	g.Exec("INSERT INTO t VALUES ('restored')")
+	g.awaitNotes(pg2, "after restored")
+}
