@@ -138,9 +138,7 @@ postgresql.config_base_name | a string | a | postgresql | The name of the main c
 postgresql.custom_conf | a string | a | - | A file that postgresql.conf includes instead of postgresql.base.conf.
 postgresql.bin_dir | a string | a | from PATH | The directory of the PostgreSQL binaries.
 postgresql.bin_name | a mapping | a | - | Overrides the file names of individual PostgreSQL binaries.
-postgresql.pgpass | a string | a | pgpass in pki.dir | a string | ao | - | The directory with the cluster's certificate authority, the member's certificate and the generated passwords, as created by pgregent init or join. If it is set, the agent renews member.crt in it. If it contains ca.key, the member also admits new members.
-pki.certificate_lifetime | an integer | ao | 7776000 (90 days) | The lifetime, in seconds, of the certificates that this member issues. A certificate is renewed when less than half of this time remains. Use the same value on all members.
-pgregent.state_dir | The password file that pgregent writes for the WAL receiver.
+postgresql.pgpass | a string | a | pgpass in pgregent.state_dir | The password file that pgregent writes for the WAL receiver.
 postgresql.database | a string | a | postgres | The database that the agent connects to.
 postgresql.krbsrvname | a string | a | - | libpq's krbsrvname.
 postgresql.use_unix_socket | true or false | a | off | Makes the agent connect to the local server through a Unix socket.
@@ -193,6 +191,8 @@ watchdog.mode | anything | a | automatic | Whether to use a watchdog device as a
 watchdog.device | a string | a | /dev/watchdog | The path of the watchdog device.
 watchdog.safety_margin | an integer | a | 5 | Seconds by which the watchdog timeout is shorter than ttl. -1 means half of ttl.
 watchdog.driver | a string | a | default | default, or testing to use a FIFO instead of a device.
+pki.dir | a string | ao | - | The directory with the cluster's certificate authority, the member's certificate and the generated passwords, as created by pgregent init or join. If it is set, the agent renews member.crt in it. If it contains ca.key, the member also admits new members.
+pki.certificate_lifetime | an integer | ao | 7776000 (90 days) | The lifetime, in seconds, of the certificates that this member issues. A certificate is renewed when less than half of this time remains. Use the same value on all members.
 pgregent.state_dir | a string | ao | data_dir + .pgregent | The directory for the agent's state and the guard's socket.
 pgregent.guard | a string | ao | pgregent-guard in the directory of pgregent | The path of the guard executable.
 pgregent.forbid_dcs_commands | true or false | ao | off | Ignores the settings of the dynamic configuration that can run commands: callbacks, scripts, replica creation methods, parameters that name commands, libraries or log files, pg_hba and pg_ident. They can still be set in this file.
