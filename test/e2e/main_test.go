@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) {
 	fence.Main() // the library's nodes re-execute this binary as their guards
-	os.Exit(rig.WithPrograms(func() int {
+	os.Exit(rig.WithEmbeddedEtcd("Init|Join|CertificateRenewal", func() int {
 		remove, err := rig.BuildNonFencingGuard()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "e2e:", err)

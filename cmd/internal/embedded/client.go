@@ -22,6 +22,10 @@ const (
 	changeBackoff = 200 * time.Millisecond
 )
 
+// ProposalTimeout limits one attempt at a membership change. raft silently drops the change if another is in progress
+// or the leader changes, and etcd then waits for as long as the caller does.
+const ProposalTimeout = 2 * time.Second
+
 // ErrNoQuorum reports that no member could serve a linearizable read.
 var ErrNoQuorum = errors.New("no member of the embedded etcd is reachable and has a quorum")
 
@@ -134,7 +138,9 @@ func (c *Client) Remove(ctx context.Context, name string) error {
 		return err
 	}
 	for {
-		_, err := other.MemberRemove(ctx, target.ID)
+		attempt, cancel := context.WithTimeout(ctx, ProposalTimeout)
+		_, err := other.MemberRemove(attempt, target.ID)
+		cancel()
 		if err == nil || errors.Is(err, rpctypes.ErrMemberNotFound) {
 			break
 		}

@@ -19,7 +19,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(rig.WithEmbeddedEtcd(func() int {
+	os.Exit(rig.WithEmbeddedEtcd(".", func() int {
 		if code := rig.MainWithMachines(m); code != 0 {
 			return code
 		}

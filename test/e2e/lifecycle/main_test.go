@@ -10,5 +10,5 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(rig.WithPrograms(func() int { return postgrestest.Main(m) }))
+	os.Exit(rig.WithEmbeddedEtcd(".", func() int { return postgrestest.Main(m) }))
 }

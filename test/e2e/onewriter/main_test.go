@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(rig.WithEmbeddedEtcd(func() int {
+	os.Exit(rig.WithEmbeddedEtcd("Embedded|Privileged", func() int {
 		if code := rig.MainWithMachines(m); code != 0 {
 			return code
 		}

@@ -1,5 +1,5 @@
 // Package initrig creates clusters for end-to-end tests the way an operator does, with pgregent init and pgregent join.
-// The test binary must run under rig.WithPrograms. Functions that return no error fail the test instead.
+// The test binary must run under rig.WithEmbeddedEtcd. Functions that return no error fail the test instead.
 package initrig
 
 import (

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -85,14 +86,14 @@ func WithPrograms(run func() int) int {
 	return run()
 }
 
-// WithEmbeddedEtcd is like WithPrograms and also builds pgregent-etcd, which is slow to link. It omits that if -run
-// selects only tests without "Embedded" in their names.
-func WithEmbeddedEtcd(run func() int) int {
+// WithEmbeddedEtcd is like WithPrograms and also builds pgregent-etcd, which is slow to link. It omits that if -run is
+// set and does not match needs, a regular expression for the names of the tests that use the program.
+func WithEmbeddedEtcd(needs string, run func() int) int {
 	prebuilt := os.Getenv(ProgramsEnv) != ""
 	flag.Parse()
 	selected := flag.Lookup("test.run").Value.String()
 	return WithPrograms(func() int {
-		if !prebuilt && (selected == "" || strings.Contains(selected, "Embedded")) {
+		if !prebuilt && (selected == "" || regexp.MustCompile(needs).MatchString(selected)) {
 			if err := Build(os.Getenv(ProgramsEnv), "pgregent-etcd"); err != nil {
 				fmt.Fprintln(os.Stderr, "e2e:", err)
 				return 2

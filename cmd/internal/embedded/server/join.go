@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
@@ -23,7 +22,7 @@ import (
 const (
 	// joinTimeout limits one attempt to be added. The supervisor starts the next.
 	joinTimeout = 30 * time.Second
-	joinBackoff = 100 * time.Millisecond
+	joinBackoff = 200 * time.Millisecond
 	// joinLock lets one member join at a time. etcd refuses to start if the membership changes meanwhile, and two
 	// starting members wait for each other's version until a timeout.
 	joinLock           = "/pgregent-etcd/join"
@@ -126,32 +125,41 @@ func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded
 				m.Name, strings.Join(m.PeerURLs, ", "))
 		}
 	}
+	if err := addLearner(ctx, client, c.PeerURL()); err != nil {
+		return "", fmt.Errorf("add a learner: %w", err)
+	}
+	if members, err = client.Members(ctx); err != nil {
+		return "", err
+	}
+	return formatInitialCluster(c, members), nil
+}
+
+// addLearner retries until ctx is done, because etcd reports "unhealthy cluster" for 5 s after a voter has connected.
+func addLearner(ctx context.Context, client *embedded.Client, peerURL string) error {
 	for {
-		added, err := client.MemberAddAsLearner(ctx, []string{c.PeerURL()})
-		if err == nil {
-			return formatInitialCluster(c.Name, added.Member.ID, added.Members), nil
+		attempt, cancel := context.WithTimeout(ctx, embedded.ProposalTimeout)
+		_, err := client.MemberAddAsLearner(attempt, []string{peerURL})
+		cancel()
+		if err == nil || errors.Is(err, rpctypes.ErrPeerURLExist) { // an earlier attempt may have succeeded late
+			return nil
 		}
-		if errors.Is(err, rpctypes.ErrPeerURLExist) { // an earlier attempt succeeded after all; start over
-			return "", fmt.Errorf("add a learner: %w", err)
-		}
-		// etcd reports "unhealthy cluster" for 5 s after a voter has connected.
 		select {
 		case <-ctx.Done():
-			return "", fmt.Errorf("add a learner: %w", err)
+			return err
 		case <-time.After(joinBackoff):
 		}
 	}
 }
 
 // formatInitialCluster lists the members. etcd matches them by URL, so the names of the others need only be unique.
-func formatInitialCluster(name string, self uint64, members []*pb.Member) string {
+func formatInitialCluster(c embedded.Config, members embedded.Members) string {
 	var entries []string
 	for _, m := range members {
-		label := fmt.Sprintf("%x", m.ID)
-		if m.ID == self {
-			label = name
-		}
 		for _, url := range m.PeerURLs {
+			label := fmt.Sprintf("%x", m.ID)
+			if url == c.PeerURL() && m.Learner && m.Name == "" { // never take over an identity that was used
+				label = c.Name
+			}
 			entries = append(entries, label+"="+url)
 		}
 	}
@@ -173,6 +181,8 @@ func (m *member) promoteSelf(ctx context.Context) error {
 	if useful, err := m.voteIsUseful(ctx); err != nil || !useful {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, embedded.ProposalTimeout)
+	defer cancel()
 	_, err := m.etcd.PromoteMember(ctx, uint64(m.etcd.MemberID()))
 	if errors.Is(err, servererrors.ErrLearnerNotReady) {
 		return nil

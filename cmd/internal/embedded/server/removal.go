@@ -15,8 +15,8 @@ const confirmRemovalTimeout = 3 * time.Second
 
 // explainStop returns the error for a server that has stopped by itself, and records it if the member was removed.
 //
-// etcd also stops as "permanently removed" when it sends a message to a peer that was replaced at the same address
-// while this member was down. The removal must therefore be confirmed.
+// etcd stops as "permanently removed" on any response 403 or 410 from a peer's address. A removal stops PostgreSQL for
+// good, so it must be confirmed.
 func (m *member) explainStop(ctx context.Context) error {
 	if m.etcd.IsIDRemoved(uint64(m.etcd.MemberID())) || m.othersConfirmRemoval(ctx) {
 		return errors.Join(embedded.ErrRemoved, embedded.MarkRemoved(m.config))
