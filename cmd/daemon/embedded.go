@@ -3,18 +3,26 @@ package daemon
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/ha/fence"
 )
 
 // runWithEmbeddedEtcd runs the member while it supervises the embedded etcd. If the member is removed from the etcd
 // cluster, the agent shuts down and the error matches embedded.ErrRemoved.
 func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
 	c := *d.config.Embedded
+	defer func() {
+		if errors.Is(err, embedded.ErrRemoved) {
+			err = errors.Join(err, d.stopRemovedMember(context.WithoutCancel(ctx)))
+		}
+	}()
 	if d.etcd, err = embedded.NewSupervisor(c, d.log); err != nil {
 		return err
 	}
@@ -44,6 +52,23 @@ func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
 		return err
 	}
 	return errors.Join(err, embedded.Stop(context.WithoutCancel(ctx), c))
+}
+
+// removedStopTimeout limits the shutdown of a removed member's PostgreSQL.
+const removedStopTimeout = time.Minute
+
+// stopRemovedMember stops what is still running of a removed member: the agent leaves PostgreSQL running in a paused
+// cluster, and does not manage it at all if the removal is known at startup.
+func (d *daemon) stopRemovedMember(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, removedStopTimeout)
+	defer cancel()
+	if pid, ok := fence.FindPostmaster(d.config.PostgreSQL.DataDir); ok && !d.config.IsWitness() {
+		d.log.Warn("stopping PostgreSQL because this member was removed from the cluster", "pid", pid)
+		if err := signalAndWait(ctx, pid, syscall.SIGINT); err != nil { // a fast shutdown
+			return fmt.Errorf("stop PostgreSQL (PID %d): %w", pid, err)
+		}
+	}
+	return embedded.Stop(ctx, *d.config.Embedded)
 }
 
 // runWitness waits until ctx is canceled or SIGUSR2 detaches the daemon. A witness has no work besides its etcd.

@@ -25,7 +25,12 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 	case "etcd3":
 		store, err = openEtcd(ctx, c.Section(name), prefix, log)
 	case config.EmbeddedSection:
-		store, err = embedded.OpenStore(ctx, *c.Embedded, log)
+		if member {
+			err = embedded.CheckMembership(ctx, *c.Embedded)
+		}
+		if err == nil {
+			store, err = embedded.OpenStore(ctx, *c.Embedded, log)
+		}
 	case "consul":
 		store, err = openConsul(ctx, c, prefix, log)
 	case "zookeeper", "exhibitor":

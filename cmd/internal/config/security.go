@@ -60,7 +60,7 @@ func (c *Config) SecurityProblems() (problems []string) {
 func (c *Config) findInsecureSettings(path string) (found []insecureSetting) {
 	api := c.RestAPI
 	authenticated := api.Username != "" || len(api.Credentials) > 0 || api.ClientCert
-	if !authenticated && !isLoopbackOnly(api.Listen) {
+	if !authenticated && !c.IsWitness() && !isLoopbackOnly(api.Listen) {
 		text := fmt.Sprintf("the REST API listens on %s without authentication, so anyone who can reach it controls "+
 			"the cluster; set restapi.authentication on all members", api.Listen)
 		found = append(found, insecureSetting{warning: text, problem: text})

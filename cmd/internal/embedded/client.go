@@ -174,26 +174,7 @@ func (c *Client) handOverLeadership(ctx context.Context, from Member) error {
 	return nil
 }
 
-// UpdateAddress changes the address at which the other members reach a member. A member that starts with a changed
-// Config.PeerConnectAddress does this itself, provided that it can reach a quorum.
-func (c *Client) UpdateAddress(ctx context.Context, name, peerAddress string) error {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	members, err := c.Members(ctx)
-	if err != nil {
-		return err
-	}
-	m, ok := members.Find(name)
-	if !ok {
-		return fmt.Errorf("%w: %s", ErrNoSuchMember, name)
-	}
-	if _, err := c.MemberUpdate(ctx, m.ID, []string{URL(peerAddress)}); err != nil {
-		return fmt.Errorf("change the peer address of %s: %w", name, err)
-	}
-	return nil
-}
-
-// SaveSnapshot writes a snapshot of all keys to a file, atomically and with mode 0600. Restore accepts it.
+// SaveSnapshot writes a snapshot of all keys to a file, atomically and with mode 0600. RestoreData accepts it.
 func (c *Client) SaveSnapshot(ctx context.Context, path string) error {
 	r, err := c.Snapshot(ctx)
 	if err != nil {

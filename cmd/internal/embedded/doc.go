@@ -5,8 +5,8 @@
 //
 // # Starting a member
 //
-// Files determine how a member starts. [Bootstrap], [Join], [ForceNewCluster] and [Restore] record a [Request] in the
-// data directory of a stopped member, and the next start carries it out once. Without a request, a member that has
+// Files determine how a member starts. [Bootstrap], [Join], [RestartAsNewCluster] and [RestoreData] record a [Request]
+// in the data directory, and the next start carries it out once. Without a request, a member that has
 // data restarts from it. A member that has neither never creates a cluster: it rejoins if the cluster still lists it.
 //
 // The functions that write files must run as the user who runs the agent.

@@ -24,6 +24,8 @@ const statusTimeout = 2 * time.Second
 // Member is a member of the etcd cluster.
 type Member struct {
 	ID uint64 `json:"id,omitempty"`
+	// ClusterID is the ID of the etcd cluster. A forced recovery keeps it, and a restore does not.
+	ClusterID uint64 `json:"cluster_id,omitempty"`
 	// Name and ClientURLs are empty until the member has started for the first time.
 	Name       string   `json:"name,omitempty"`
 	ClientURLs []string `json:"client_urls,omitempty"`
@@ -109,6 +111,15 @@ func Endpoints(c Config) []string {
 	return append(urls, c.ClientURL())
 }
 
+// OtherClientURLs returns the client URLs of all other members that are known. It includes learners, which may have been
+// promoted since the list was saved.
+func OtherClientURLs(c Config) []string {
+	known, _ := KnownMembers(c) // Endpoints falls back to the configuration
+	all := slices.Concat(known.ClientURLs(), Endpoints(c))
+	slices.Sort(all)
+	return slices.DeleteFunc(slices.Compact(all), func(url string) bool { return url == c.ClientURL() })
+}
+
 // ListMembers returns the members and their health. It needs no quorum: without one, the list comes from KnownMembers.
 // It takes at most 4 s.
 func ListMembers(ctx context.Context, c Config) (Members, error) {
@@ -182,8 +193,8 @@ func (c *Client) Members(ctx context.Context) (Members, error) {
 	}
 	var members Members
 	for _, m := range list.Members {
-		members = append(members, Member{ID: m.ID, Name: m.Name, ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs,
-			Learner: m.IsLearner, Witness: isWitness[WitnessPrefix+m.Name]})
+		members = append(members, Member{ID: m.ID, ClusterID: list.Header.ClusterId, Name: m.Name,
+			ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs, Learner: m.IsLearner, Witness: isWitness[WitnessPrefix+m.Name]})
 	}
 	members.Sort()
 	return members, nil

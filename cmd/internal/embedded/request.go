@@ -29,6 +29,8 @@ type Request struct {
 	Action Action `json:"action"`
 	// Expires, if not zero, is when the request lapses.
 	Expires time.Time `json:"expires,omitzero"`
+	// BootID identifies the boot during which Expires was set. After a reboot, the clock may be behind.
+	BootID string `json:"boot_id,omitempty"`
 }
 
 // ErrHasData is returned by Bootstrap and Join if the data directory already belongs to a member.
@@ -37,11 +39,7 @@ var ErrHasData = errors.New("the data directory of the embedded etcd is not empt
 // ErrRunning is returned by the functions that need a stopped member.
 var ErrRunning = errors.New("the embedded etcd is running; stop pgregent on this machine first")
 
-// ErrRemoved reports that the member was removed from the etcd cluster.
-var ErrRemoved = errors.New("this member was removed from the cluster")
-
 func (c Config) requestFile() string { return filepath.Join(c.DataDir, "request.json") }
-func (c Config) removedFile() string { return filepath.Join(c.StateDir(), "removed") }
 
 // MemberDir returns the directory in which etcd keeps all of its data.
 func (c Config) MemberDir() string { return filepath.Join(c.DataDir, "member") }
@@ -82,27 +80,25 @@ func Join(c Config, clientURLs []string) error {
 	return submit(c, Request{Action: ActionJoin}, Members{{ClientURLs: clientURLs}})
 }
 
-// ForceNewCluster makes the next start remove all other members and keep the data. It applies to one start. A removed
-// member that reaches this one later stops for good; see Removed.
+// RestartAsNewCluster makes a member whose agent is running remove all other members and keep its data. It stops the
+// server, which the agent then restarts. The request lapses after validity and at a reboot, so that it cannot take effect
+// long after the caller has failed. A removed member that reaches this one later stops for good; see Removed.
 //
 // The caller must ensure that the other members are not running, or else there will be two clusters.
-func ForceNewCluster(c Config) error {
-	if err := checkCanForceNewCluster(c); err != nil {
-		return err
-	}
-	return submit(c, Request{Action: ActionForceNewCluster}, Members{{Name: c.Name}})
-}
-
-// RestartAsNewCluster is like ForceNewCluster for a member whose agent is running. It stops the server, which the agent
-// then restarts. The request lapses after validity, so that it cannot take effect long after the caller has failed.
 func RestartAsNewCluster(ctx context.Context, c Config, validity time.Duration) error {
 	if err := checkCanForceNewCluster(c); err != nil {
 		return err
 	}
-	if err := WriteRequest(c, Request{Action: ActionForceNewCluster, Expires: time.Now().Add(validity)}); err != nil {
+	request := Request{Action: ActionForceNewCluster, Expires: time.Now().Add(validity), BootID: bootID()}
+	if err := WriteRequest(c, request); err != nil {
 		return err
 	}
 	return Stop(ctx, c)
+}
+
+func bootID() string {
+	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, only the expiry applies
+	return strings.TrimSpace(string(id))
 }
 
 func checkCanForceNewCluster(c Config) error {
@@ -119,23 +115,11 @@ func checkCanForceNewCluster(c Config) error {
 	return nil
 }
 
-// Restore makes the next start create a new cluster from a snapshot, with this member as its only voter. Existing data
-// is then moved to a directory "replaced-TIME" in the data directory. The snapshot may come from Client.SaveSnapshot,
-// from Config.SnapshotDir or from "etcdctl snapshot save".
+// RestoreData makes the next start create a new cluster from a snapshot, with this member as its only voter. Existing
+// data is then moved to a directory "replaced-TIME" in the data directory. The snapshot may come from
+// Client.SaveSnapshot, from Config.SnapshotDir or from "etcdctl snapshot save"; verify it with IsSnapshot.
 //
 // The caller must ensure that the other members are not running, or else there will be two clusters.
-func Restore(c Config, snapshot string) error {
-	data, err := os.ReadFile(snapshot)
-	if err != nil {
-		return err
-	}
-	if !IsSnapshot(data) {
-		return fmt.Errorf("%s is not an etcd snapshot, or is damaged: its checksum does not match", snapshot)
-	}
-	return RestoreData(c, data)
-}
-
-// RestoreData is like Restore for a snapshot in memory, which the caller has verified.
 func RestoreData(c Config, data []byte) error {
 	if Running(c) {
 		return ErrRunning
@@ -176,7 +160,7 @@ func WriteRequest(c Config, r Request) error { return writeJSON(c.requestFile(),
 // PendingRequest returns the request that has not been carried out yet. Its Action is empty if there is none.
 func PendingRequest(c Config) (r Request, err error) {
 	err = readJSON(c.requestFile(), &r)
-	if !r.Expires.IsZero() && time.Now().After(r.Expires) {
+	if !r.Expires.IsZero() && (time.Now().After(r.Expires) || r.BootID != bootID()) {
 		return Request{}, err
 	}
 	return r, err
@@ -184,13 +168,3 @@ func PendingRequest(c Config) (r Request, err error) {
 
 // ClearRequest removes the pending request.
 func ClearRequest(c Config) error { return removeFile(c.requestFile()) }
-
-// Removed reports whether the member has learned that it was removed from the cluster. It does not start again until
-// Bootstrap, Join, ForceNewCluster or Restore is called.
-func Removed(c Config) bool {
-	_, err := os.Stat(c.removedFile())
-	return err == nil
-}
-
-// MarkRemoved makes Removed return true.
-func MarkRemoved(c Config) error { return writeFile(c.removedFile(), strings.NewReader("")) }

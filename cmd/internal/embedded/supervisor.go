@@ -67,11 +67,6 @@ func NewSupervisor(c Config, log *slog.Logger) (*Supervisor, error) {
 	return &Supervisor{config: c, program: program, env: ConfigEnv + "=" + string(text), log: log}, nil
 }
 
-func removedError(c Config) error {
-	return fmt.Errorf("%w, so %s does not start; to use this machine again, run pgregent member rejoin",
-		ErrRemoved, c.Name)
-}
-
 // FindProgram returns the path of pgregent-etcd: Config.Program, or else the one in this executable's directory.
 func FindProgram(c Config) (string, error) {
 	program := c.Program
@@ -107,6 +102,10 @@ func (s *Supervisor) Run(ctx context.Context) error {
 			backoff = minRestartBackoff
 		}
 		s.reportFailure(err)
+		// A server that cannot start does not learn of its removal.
+		if err := ConfirmRemoval(ctx, s.config); err != nil {
+			return err
+		}
 		select {
 		case <-ctx.Done():
 			return nil

@@ -56,13 +56,16 @@ func TestEmbeddedDaemons(t *testing.T) {
 	require.Zero(t, w.LostWrites())
 
 	t.Log("a removed member stops PostgreSQL and does not start again")
+	require.NoError(t, standby.Cmd.Process.Signal(syscall.SIGUSR2)) // the harder case: no agent sees the removal
+	standby.Wait(timeout)
 	e.Remove(standby)
+	require.NotEmpty(t, standby.ServerPIDs())
 	for range 2 {
+		standby.Start()
 		standby.Wait(timeout)
-		require.Equal(t, 1, standby.Cmd.ProcessState.ExitCode())
+		require.Equal(t, 78, standby.Cmd.ProcessState.ExitCode())
 		require.Empty(t, standby.ServerPIDs())
 		require.Empty(t, standby.EtcdPIDs())
-		standby.Start()
 	}
 }
 

@@ -31,20 +31,12 @@ const (
 
 // dialOthers connects to a voter other than this member.
 func dialOthers(ctx context.Context, c embedded.Config) (*embedded.Client, error) {
-	others := otherClientURLs(c)
+	others := embedded.OtherClientURLs(c)
 	if len(others) == 0 {
 		return nil, errors.New("no other member is known; restore a snapshot with pgregent dcs restore, or list the " +
 			"other members in embedded_etcd.hosts")
 	}
 	return embedded.DialURLs(ctx, c, others)
-}
-
-// otherClientURLs includes learners, which may have been promoted since the list was saved.
-func otherClientURLs(c embedded.Config) []string {
-	known, _ := embedded.KnownMembers(c) // Endpoints falls back to the configuration
-	all := slices.Concat(known.ClientURLs(), embedded.Endpoints(c))
-	slices.Sort(all)
-	return slices.DeleteFunc(slices.Compact(all), func(url string) bool { return url == c.ClientURL() })
 }
 
 // requestRejoin records a request to join, if the cluster lists this member although it has no data. The member must
@@ -115,6 +107,9 @@ func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded
 		sameAddress := slices.Contains(m.PeerURLs, c.PeerURL())
 		switch {
 		case sameAddress && (m.Name == c.Name || m.Name == ""):
+			if err := embedded.ForgetOwnID(c); err != nil {
+				return "", err
+			}
 			// Removal comes first: etcd refuses to add a member while one of three voters is down.
 			if err := client.Remove(ctx, c.PeerURL()); err != nil {
 				return "", err
@@ -195,16 +190,14 @@ func (m *member) promoteSelf(ctx context.Context) error {
 }
 
 // voteIsUseful reports whether this learner should vote. Two voters are less available than one, because the quorum
-// needs both. The second member therefore waits until a third has started, or until it has a standby, with which an
+// needs both. The second member therefore waits until a third is running, or until it has a standby, with which an
 // operator could recover the cluster. A join that is abandoned during a long clone then costs the primary nothing.
 func (m *member) voteIsUseful(ctx context.Context) (bool, error) {
-	started := 0
-	for _, other := range m.etcd.Cluster().Members() {
-		if other.IsStarted() {
-			started++
-		}
+	members, err := m.members(ctx)
+	if err != nil {
+		return false, err
 	}
-	if started > 2 {
+	if len(members.Voters()) > 1 || len(members) > 2 && m.reachableMembers(ctx) > 2 {
 		return true, nil
 	}
 	value, err := m.readLocal(ctx, cluster.MembersPrefix+m.config.Name)
@@ -216,4 +209,9 @@ func (m *member) voteIsUseful(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	return status.State == cluster.StateRunning, nil
+}
+
+func (m *member) reachableMembers(ctx context.Context) int {
+	members, _ := embedded.ListMembers(ctx, m.config) // none on an error
+	return len(slices.DeleteFunc(members, func(o embedded.Member) bool { return !o.Reachable }))
 }

@@ -27,8 +27,8 @@ func (m *member) maintain(ctx context.Context) {
 		run  func(context.Context) error
 	}{
 		{"publish this member", m.publishSelf},
-		{"promote this member", m.promoteSelf},
 		{"save the member list", m.saveMembers},
+		{"promote this member", m.promoteSelf},
 		{"publish the voters", m.publishVoters},
 		{"move the raft leader", m.moveLeaderOffPrimary},
 		{"compact", m.compact},
@@ -87,8 +87,9 @@ func (m *member) members(ctx context.Context) (embedded.Members, error) {
 	}
 	var members embedded.Members
 	for _, o := range m.etcd.Cluster().Members() {
-		members = append(members, embedded.Member{ID: uint64(o.ID), Name: o.Name, ClientURLs: o.ClientURLs,
-			PeerURLs: o.PeerURLs, Learner: o.IsLearner, Witness: isWitness[embedded.WitnessPrefix+o.Name]})
+		members = append(members, embedded.Member{ID: uint64(o.ID), ClusterID: uint64(m.etcd.Cluster().ID()),
+			Name: o.Name, ClientURLs: o.ClientURLs, PeerURLs: o.PeerURLs, Learner: o.IsLearner,
+			Witness: isWitness[embedded.WitnessPrefix+o.Name]})
 	}
 	members.Sort()
 	return members, nil
@@ -98,6 +99,9 @@ func (m *member) saveMembers(ctx context.Context) error {
 	members, err := m.members(ctx)
 	if err != nil {
 		return err
+	}
+	if _, ok := members.Find(m.config.Name); !ok {
+		return nil // it was removed; the saved ID lets the agent confirm that
 	}
 	return embedded.SaveMembers(m.config, members)
 }

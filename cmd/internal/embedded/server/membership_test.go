@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -106,9 +107,12 @@ func TestSecondMemberVotesWhenItHasAStandby(t *testing.T) {
 	eventually(t, "the second member has joined", func() bool { return first.member(second.Name).Healthy })
 	require.Never(t, func() bool { return !first.member(second.Name).Learner }, 2*time.Second, 100*time.Millisecond)
 	second.kill()
-	first.put("members/second", `{"state":"running"}`) // the first member still has a quorum
-	second.start()
-	awaitVoters(t, first, second)
+
+	third := first.admit("third") // the abandoned learner does not count
+	eventually(t, "the third member has joined", func() bool { return first.member(third.Name).Healthy })
+	require.Never(t, func() bool { return !first.member(third.Name).Learner }, 2*time.Second, 100*time.Millisecond)
+	first.put("members/third", `{"state":"running"}`)
+	third.put("k", "v") // only a voter serves this
 }
 
 func TestTakenNameChangesNothing(t *testing.T) {
@@ -140,17 +144,17 @@ func TestForceNewCluster(t *testing.T) {
 	all := newCluster(t, 3)
 	survivor := all[1]
 	survivor.put("k", "v")
-	require.ErrorIs(t, embedded.ForceNewCluster(survivor.Config), embedded.ErrRunning)
 	survivor.put("later", "v") // makes the commit of the previous write durable
-	for _, n := range all {
-		n.kill()
-	}
-	require.NoError(t, embedded.ForceNewCluster(survivor.Config))
-	survivor.start()
+	all[0].kill()
+	all[2].kill()
+	require.NoError(t, embedded.RestartAsNewCluster(t.Context(), survivor.Config, timeout))
 	awaitVoters(t, survivor)
 	survivor.requireValue("k", "v")
 
-	// The lost members are a majority of the old cluster.
+	// The lost members are a majority of the old cluster. One of them cannot even start its server.
+	require.NoError(t, os.RemoveAll(all[0].DataDir))
+	require.ErrorIs(t, embedded.CheckMembership(t.Context(), all[0].Config), embedded.ErrRemoved)
+	require.NoError(t, os.Remove(filepath.Join(all[0].StateDir(), "removed")))
 	all[0].start()
 	all[2].start()
 	all[0].awaitRemoved()
@@ -163,6 +167,19 @@ func TestForceNewCluster(t *testing.T) {
 	survivor.start()
 	survivor.put("k", "w")
 	awaitVoters(t, grown...)
+}
+
+func TestLapsedRecoveryIsDiscarded(t *testing.T) {
+	t.Parallel()
+	all := newCluster(t, 3)
+	n := all[0]
+	beforeReboot := embedded.Request{Action: embedded.ActionForceNewCluster, Expires: time.Now().Add(time.Hour), BootID: "x"}
+	require.NoError(t, embedded.WriteRequest(n.Config, beforeReboot))
+	require.NoError(t, embedded.Stop(t.Context(), n.Config))
+	awaitVoters(t, all...)
+	require.NoError(t, embedded.RestartAsNewCluster(t.Context(), n.Config, -time.Second))
+	awaitVoters(t, all...)
+	require.NoFileExists(t, filepath.Join(n.DataDir, "request.json"))
 }
 
 func TestPeerAddressChange(t *testing.T) {

@@ -117,8 +117,7 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 				return fmt.Errorf("serve: %w", err)
 			}
 		case <-e.Server.StoppingNotify(): // e.Err stays silent when the member is removed
-			cancel()
-			return m.explainStop(context.WithoutCancel(ctx))
+			return m.explainStop()
 		case <-tick.C:
 			// etcd would continue on the deleted files, and acknowledge writes that a restart loses.
 			if !embedded.HasData(c) || !embedded.HoldsLock(c, lock) {
@@ -144,4 +143,14 @@ func (m *member) serve(ctx context.Context, finishStart func() error) error {
 	debug.FreeOSMemory() // of replaying the log
 	m.maintain(ctx)
 	return nil
+}
+
+// explainStop returns the error for a server that has stopped by itself, and records it if the member has applied its own
+// removal. etcd also stops on a response 403 or 410 from a peer's address. The supervisor confirms such a removal,
+// because it stops PostgreSQL for good.
+func (m *member) explainStop() error {
+	if m.etcd.IsIDRemoved(uint64(m.etcd.MemberID())) {
+		return errors.Join(embedded.ErrRemoved, embedded.MarkRemoved(m.config))
+	}
+	return errors.New("etcd stopped because another member rejected it")
 }

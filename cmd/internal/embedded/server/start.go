@@ -28,7 +28,7 @@ func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *
 	}
 	if request.Action == "" {
 		if embedded.HasData(c) {
-			return func() error { return nil }, nil
+			return func() error { return nil }, embedded.ClearRequest(c) // there may be one that has lapsed
 		}
 		if err := requestRejoin(ctx, c); err != nil {
 			return nil, fmt.Errorf("%s is empty: %w", c.DataDir, err)

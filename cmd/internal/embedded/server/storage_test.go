@@ -27,8 +27,11 @@ func TestRestore(t *testing.T) {
 	_, oldCluster := n.get("k")
 	n.kill()
 
-	require.ErrorContains(t, embedded.Restore(n.Config, n.CACert), "not an etcd snapshot")
-	require.NoError(t, embedded.Restore(n.Config, file))
+	data, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.True(t, embedded.IsSnapshot(data))
+	require.False(t, embedded.IsSnapshot(data[1:]))
+	require.NoError(t, embedded.RestoreData(n.Config, data))
 	n.start()
 	value, newCluster := n.get("k")
 	require.Equal(t, "saved", value)

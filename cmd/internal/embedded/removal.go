@@ -1,0 +1,113 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+)
+
+// ErrRemoved reports that the member was removed from the etcd cluster.
+var ErrRemoved = errors.New("this member was removed from the cluster")
+
+// confirmRemovalTimeout limits ConfirmRemoval, which delays the restart of the server.
+const confirmRemovalTimeout = time.Second
+
+func removedError(c Config) error {
+	return fmt.Errorf("%w, so %s does not start; to use this machine again, run pgregent member rejoin", ErrRemoved, c.Name)
+}
+
+func (c Config) removedFile() string { return filepath.Join(c.StateDir(), "removed") }
+
+// Removed reports whether the member has learned that it was removed from the cluster. It does not start again until
+// Bootstrap, Join or RestoreData is called.
+func Removed(c Config) bool {
+	_, err := os.Stat(c.removedFile())
+	return err == nil
+}
+
+// MarkRemoved makes Removed return true.
+func MarkRemoved(c Config) error { return writeFile(c.removedFile(), strings.NewReader("")) }
+
+// ForgetOwnID removes this member's ID from KnownMembers. A member that replaces itself calls it first, so that the
+// removal of its old identity is not mistaken for its own.
+func ForgetOwnID(c Config) error {
+	known, err := KnownMembers(c)
+	if err != nil {
+		return err
+	}
+	return SaveMembers(c, slices.DeleteFunc(known, func(m Member) bool { return m.Name == c.Name }))
+}
+
+// savedIdentity returns this member as it was last saved. Its ID is 0 while it joins.
+func savedIdentity(c Config) Member {
+	known, _ := KnownMembers(c) // an unreadable file is like a missing one
+	self, _ := known.Find(c.Name)
+	return self
+}
+
+// CheckMembership asks the first voter that responds whether this member still belongs to the cluster. An agent calls
+// it before it uses the DCS: only raft rejects a removed member, and its agent could write outdated state to the others.
+// The error matches ErrRemoved, or dcs.ErrUnavailable if no voter has a quorum.
+func CheckMembership(ctx context.Context, c Config) error {
+	others := OtherClientURLs(c)
+	if savedIdentity(c).ID == 0 || len(others) == 0 {
+		return nil
+	}
+	removed, err := isRemovedAccordingTo(ctx, c, append(others, c.ClientURL()))
+	if err != nil {
+		return fmt.Errorf("%w: %s", dcs.ErrUnavailable, strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+	if removed {
+		return errors.Join(removedError(c), MarkRemoved(c))
+	}
+	return nil
+}
+
+// ConfirmRemoval returns an error that matches ErrRemoved if any other voter says that this member was removed, and
+// nil otherwise. It asks all of them, because after a forced recovery the lost members may still list each other.
+func ConfirmRemoval(ctx context.Context, c Config) error {
+	if savedIdentity(c).ID == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, confirmRemovalTimeout)
+	defer cancel()
+	others := OtherClientURLs(c)
+	results := make(chan bool, len(others))
+	for _, url := range others {
+		go func() {
+			removed, _ := isRemovedAccordingTo(ctx, c, []string{url}) // the server's next exit repeats the question
+			results <- removed
+		}()
+	}
+	for range others {
+		if <-results {
+			return errors.Join(removedError(c), MarkRemoved(c))
+		}
+	}
+	return nil
+}
+
+// isRemovedAccordingTo reports whether a voter at one of the URLs is in this member's cluster and does not list it.
+func isRemovedAccordingTo(ctx context.Context, c Config, urls []string) (bool, error) {
+	self := savedIdentity(c)
+	client, err := DialURLs(ctx, c, urls)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = client.Close() }()
+	members, err := client.Members(ctx)
+	if err != nil {
+		return false, err
+	}
+	sameCluster := len(members) > 0 && members[0].ClusterID == self.ClusterID
+	listed := slices.ContainsFunc(members, func(m Member) bool { return m.ID == self.ID })
+	replacedMeanwhile := savedIdentity(c).ID != self.ID
+	return sameCluster && !listed && !replacedMeanwhile, nil
+}
