@@ -11,6 +11,9 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
+// slowFailover is the write outage above which the new primary's log is printed.
+const slowFailover = 2500 * time.Millisecond
+
 // layout is an arrangement of the DCS under which machines are lost.
 type layout struct {
 	name    string
@@ -76,6 +79,9 @@ func loseMachines(t *testing.T, l layout, runs int) (outages []time.Duration) {
 		w := c.StartWriterOn(c.OtherNodes(old)) // connections to the old primary hang
 		outages = append(outages, w.FirstAckAt().Sub(began).Round(time.Millisecond))
 		w.Stop()
+		if outages[len(outages)-1] > slowFailover {
+			t.Logf("slow failover after the loss at %v:\n%s", began.Format(time.StampMilli), c.AwaitLeader().LogTail())
+		}
 		old.Machine().SetPlugged(t, true)
 		old.Start()
 		c.AwaitHealthy(timeout)

@@ -29,6 +29,10 @@ func etcdConfig(c embedded.Config, log *zap.Logger) *embed.Config {
 	s.ClusterState = embed.ClusterStateFlagExisting
 	s.MaxLearners = 8 // so that an abandoned join does not block the next one
 
+	// With the default of 1 s, the election after the loss of the raft leader's machine would outlast the standbys' own
+	// detection of that loss, and delay the failover. This still allows round trips of 70 ms.
+	s.ElectionMs = 700
+
 	// etcd reads the certificate and the key for each handshake.
 	s.ClientTLSInfo = transport.TLSInfo{CertFile: c.Cert, KeyFile: c.Key, TrustedCAFile: c.CACert, ClientCertAuth: true}
 	s.PeerTLSInfo = s.ClientTLSInfo
