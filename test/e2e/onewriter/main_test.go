@@ -19,15 +19,15 @@ import (
 
 func TestMain(m *testing.M) {
 	os.Exit(rig.WithEmbeddedEtcd("Embedded|Privileged", func() int {
-		if code := rig.MainWithMachines(m); code != 0 {
-			return code
-		}
 		remove, err := rig.BuildNonFencingGuard()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "onewriter:", err)
 			return 2
 		}
 		defer remove()
+		if code := rig.MainWithMachines(m); code != 0 {
+			return code
+		}
 		p, err := prepare()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "onewriter:", err)
