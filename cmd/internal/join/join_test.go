@@ -49,7 +49,7 @@ func newTestCluster(t *testing.T) *testCluster {
 			return Cluster{Scope: "demo", Major: 15, Etcd: *c.etcd.Load(), CertificateLifetime: time.Hour}, nil
 		},
 	}))
-	c.put(cluster.KeyInitialize, []byte("7000"))
+	c.put(cluster.KeyInitialize, []byte("7712020754714095450"))
 	c.put(cluster.MembersPrefix+"pg1", cluster.EncodeMember(cluster.Member{APIURL: "https://" + c.address + "/patroni"}))
 	return c
 }
