@@ -189,6 +189,7 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	defer d.stopAPI()
+	go d.renewCertificate(ctx, node) // the DCS may be unreachable until the certificate is renewed
 	if err := d.awaitDCS(ctx, node); err != nil || ctx.Err() != nil {
 		return err
 	}
@@ -197,7 +198,6 @@ func (d *daemon) run(ctx context.Context) error {
 	}
 	go d.reloadOnSIGHUP(ctx, node, hup)
 	go d.detachOnSignal(ctx, node)
-	go d.renewCertificate(ctx, node)
 	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",

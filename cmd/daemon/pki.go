@@ -2,10 +2,12 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/join"
@@ -26,6 +28,10 @@ func (d *daemon) newRenewer() *pki.Renewer {
 	}
 	dir := pki.Dir(c.PKI.Dir)
 	request := func(ctx context.Context) ([]byte, error) {
+		if cert, err := dir.LoadCertificate(); err == nil && time.Now().After(cert.NotAfter) {
+			return nil, errors.New("the certificate of this witness has expired; check the clock, or remove the witness " +
+				"with pgregent member remove and let it join again")
+		}
 		store, err := d.options.openStore(ctx, c, false, d.log)
 		if err != nil {
 			return nil, err

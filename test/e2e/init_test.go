@@ -36,7 +36,7 @@ func TestInitAndJoin(t *testing.T) {
 
 	pg2 := c.Join("pg2")
 	initToken := c.Token
-	c.Token = strings.TrimSpace(pg2.Run("token", "create"))
+	c.Token = strings.TrimSpace(pg2.Run("token", "create", "--witness"))
 	witness := c.Join("witness", "--witness")
 	require.Equal(t, pg1, c.AwaitHealthy())
 	pg1.AwaitValue("SELECT sync_state || ' ' || ssl FROM pg_stat_replication JOIN pg_stat_ssl USING (pid)", "quorum true")
@@ -262,6 +262,14 @@ func TestInitAdopt(t *testing.T) {
 	run("psql", "-h", pg1.Dir, "-p", strconv.Itoa(pg1.PGPort), "postgres", "-c", "CREATE ROLE app LOGIN PASSWORD 'shop'",
 		"-c", "CREATE TABLE orders AS SELECT 1 AS id", "-c", "SELECT pg_create_physical_replication_slot('backup')")
 
+	psql := func(sql string) {
+		run("psql", "-h", pg1.Dir, "-p", strconv.Itoa(pg1.PGPort), "postgres", "-c", sql)
+	}
+	psql("ALTER SYSTEM SET ssl_cert_file = 'old.crt'")
+	_, err = pg1.Command(adopt...)
+	require.ErrorContains(t, err, "ssl_cert_file is set with ALTER SYSTEM")
+	psql("ALTER SYSTEM RESET ssl_cert_file")
+
 	// The first run is interrupted before its commit point, and the second one after it.
 	pg1.Run(adopt...)
 	require.NoError(t, os.Remove(pg1.Config))
@@ -271,6 +279,9 @@ func TestInitAdopt(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(logged), "ALTER ROLE")
 	require.NotContains(t, string(logged), pg1.Password("superuser"))
+
+	_, err = pg1.Command(append([]string{"init", "--adopt", dataDir}, c.NewMember("again").Options()...)...)
+	require.ErrorContains(t, err, "pgregent manages it")
 
 	pg2 := c.Join("pg2")
 	c.AwaitHealthy()

@@ -33,3 +33,9 @@ func WriteOwned(name string, data []byte, mode os.FileMode, uid, gid int) error 
 	}
 	return errors.Join(dir.Sync(), dir.Close())
 }
+
+// IsTemporary reports whether name is that of a temporary file, which an interrupted Write leaves behind.
+func IsTemporary(name string) bool {
+	matched, _ := filepath.Match(".*.*.tmp", filepath.Base(name))
+	return matched
+}

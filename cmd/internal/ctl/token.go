@@ -33,13 +33,15 @@ func (a *app) tokenCommand() *cobra.Command {
 			}})
 	}
 	var ttl time.Duration
+	var witnessOnly bool
 	create := subcommand("create", "Print a new token for pgregent join", 0,
-		func(ctx context.Context, s *session, _ []string) error { return s.createToken(ctx, ttl) })
+		func(ctx context.Context, s *session, _ []string) error { return s.createToken(ctx, ttl, witnessOnly) })
 	create.Long = `Print a new token for pgregent join. Run this command on a data member.
 
 Any number of machines can join with the token until it expires or is revoked. Whoever joins gets full access to the
 cluster and its data, so keep the token secret. It cannot be shown again.`
 	create.Flags().DurationVar(&ttl, "ttl", join.DefaultTokenTTL, "time until the token expires, such as 10m or 24h")
+	create.Flags().BoolVar(&witnessOnly, "witness", false, "admit only witnesses, which get neither the data nor any password")
 	list := subcommand("list", "List the tokens that are valid", 0,
 		func(_ context.Context, s *session, _ []string) error { return s.listTokens() })
 	revoke := subcommand("revoke ID", "Make a token invalid; members that joined with it are not affected", 1,
@@ -50,7 +52,7 @@ cluster and its data, so keep the token secret. It cannot be shown again.`
 	return c
 }
 
-func (s *session) createToken(ctx context.Context, ttl time.Duration) error {
+func (s *session) createToken(ctx context.Context, ttl time.Duration, witnessOnly bool) error {
 	if ttl < time.Second {
 		return usageError{fmt.Errorf("--ttl is %v, expected at least 1s", ttl)}
 	}
@@ -65,7 +67,7 @@ func (s *session) createToken(ctx context.Context, ttl time.Duration) error {
 	if err != nil {
 		return err
 	}
-	token, err := join.CreateToken(ctx, s.store, ca, s.config.RestAPI.ConnectAddress, ttl)
+	token, err := join.CreateToken(ctx, s.store, ca, s.config.RestAPI.ConnectAddress, ttl, witnessOnly)
 	if err != nil {
 		return err
 	}

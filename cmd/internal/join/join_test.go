@@ -78,7 +78,7 @@ func (c *testCluster) snapshot() dcs.Snapshot {
 }
 
 func (c *testCluster) token(ttl time.Duration) Token {
-	token, err := CreateToken(c.t.Context(), c.store, c.ca, c.address, ttl)
+	token, err := CreateToken(c.t.Context(), c.store, c.ca, c.address, ttl, false)
 	require.NoError(c.t, err)
 	return token
 }
@@ -189,10 +189,27 @@ func TestWriteAccessToTheDCSYieldsNoToken(t *testing.T) {
 	}))
 	c.requireRefused(expired, newCandidate(t, "pg2"), "wrong or was revoked")
 
-	forged, err := CreateToken(t.Context(), c.store, newTestCluster(t).ca, c.address, time.Hour)
+	forged, err := CreateToken(t.Context(), c.store, newTestCluster(t).ca, c.address, time.Hour, false)
 	require.NoError(t, err)
 	forged.caHash = expired.caHash
 	c.requireRefused(forged, newCandidate(t, "pg2"), "wrong or was revoked")
+}
+
+func TestWitnessToken(t *testing.T) {
+	c := newTestCluster(t)
+	token, err := CreateToken(t.Context(), c.store, c.ca, c.address, time.Hour, true)
+	require.NoError(t, err)
+	witness := newCandidate(t, "witness")
+	witness.Witness = true
+	_, _, err = joinWith(t, token, witness)
+	require.NoError(t, err)
+	c.requireRefused(token, newCandidate(t, "pg2"), "only witnesses")
+
+	require.NoError(t, updateRegistry(t.Context(), c.store, func(r *registry, _ dcs.Snapshot) error {
+		r.Tokens[0].WitnessOnly = false
+		return nil
+	}))
+	c.requireRefused(token, newCandidate(t, "pg2"), "wrong or was revoked")
 }
 
 // Anyone can serve the CA's certificate. The token must still go only to a data member.

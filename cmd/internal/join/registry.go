@@ -37,8 +37,10 @@ type registry struct {
 type TokenRecord struct {
 	ID      string    `json:"id"`
 	Expires time.Time `json:"expires"`
-	// Digest is an HMAC of the ID, the expiry and the secret, with a key derived from the CA's. Write access to the DCS,
-	// which a witness has, is therefore not enough to create a token or to extend one.
+	// WitnessOnly is set for a token that admits no data member.
+	WitnessOnly bool `json:"witness_only,omitempty"`
+	// Digest is an HMAC of the other fields and the secret, with a key derived from the CA's. Write access to the DCS,
+	// which a witness has, is therefore not enough to create a token or to change one.
 	Digest []byte `json:"digest"`
 }
 
@@ -49,23 +51,23 @@ type reservation struct {
 	Expires time.Time `json:"expires"`
 }
 
-func digest(ca *pki.Authority, id string, expires time.Time, secret []byte) ([]byte, error) {
+func (t TokenRecord) digest(ca *pki.Authority, secret []byte) ([]byte, error) {
 	key, err := ca.DeriveKey("join token")
 	if err != nil {
 		return nil, err
 	}
 	mac := hmac.New(sha256.New, key)
-	fmt.Fprintf(mac, "%q %d %x", id, expires.Unix(), secret)
+	fmt.Fprintf(mac, "%q %d %t %x", t.ID, t.Expires.Unix(), t.WitnessOnly, secret)
 	return mac.Sum(nil), nil
 }
 
-// authenticate returns a refusal unless id and secret are those of a valid token.
-func (r *registry) authenticate(ca *pki.Authority, id string, secret []byte) error {
+// authenticate returns a refusal unless the request has a valid token for its kind of member.
+func (r *registry) authenticate(ca *pki.Authority, req request) error {
 	var record TokenRecord
-	if i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == id }); i >= 0 {
+	if i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == req.TokenID }); i >= 0 {
 		record = r.Tokens[i]
 	}
-	want, err := digest(ca, id, record.Expires, secret)
+	want, err := record.digest(ca, req.TokenSecret)
 	switch {
 	case err != nil:
 		return err
@@ -74,6 +76,8 @@ func (r *registry) authenticate(ca *pki.Authority, id string, secret []byte) err
 	case !time.Now().Before(record.Expires):
 		return refusef("the join token expired at %s; run pgregent token create on a member",
 			record.Expires.Format(time.RFC3339))
+	case record.WitnessOnly && !req.Candidate.Witness:
+		return refusef("the join token admits only witnesses; add --witness, or run pgregent token create on a member")
 	}
 	return nil
 }
@@ -119,14 +123,15 @@ func updateRegistry(ctx context.Context, store dcs.Store, change func(*registry,
 
 // CreateToken creates a token that is valid for ttl. It names the REST API at the host:port address self first, and then
 // those of the other members.
-func CreateToken(ctx context.Context, store dcs.Store, ca *pki.Authority, self string, ttl time.Duration) (Token, error) {
+func CreateToken(ctx context.Context, store dcs.Store, ca *pki.Authority, self string, ttl time.Duration,
+	witnessOnly bool) (Token, error) {
 	var id [4]byte
 	_, _ = rand.Read(id[:]) // never fails
 	t := Token{ID: hex.EncodeToString(id[:]), caHash: sha256.Sum256(ca.Certificate().Raw)}
 	_, _ = rand.Read(t.secret[:])
-	record := TokenRecord{ID: t.ID, Expires: time.Now().Add(ttl).UTC().Truncate(time.Second)}
+	record := TokenRecord{ID: t.ID, Expires: time.Now().Add(ttl).UTC().Truncate(time.Second), WitnessOnly: witnessOnly}
 	var err error
-	if record.Digest, err = digest(ca, t.ID, record.Expires, t.secret[:]); err != nil {
+	if record.Digest, err = record.digest(ca, t.secret[:]); err != nil {
 		return Token{}, err
 	}
 	err = updateRegistry(ctx, store, func(r *registry, snap dcs.Snapshot) error {

@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/pki"
@@ -42,6 +43,8 @@ type server struct {
 	ServerConfig
 	// reading admits one request at a time to the DCS, which limits the load that unauthenticated clients can cause.
 	reading chan struct{}
+	// lastWarning is the second, in Unix time, of the last refusal. Only one refusal per second is logged.
+	lastWarning atomic.Int64
 }
 
 // NewHandler returns the handler for the paths under PathPrefix. It must be served over TLS with the member's
@@ -75,7 +78,9 @@ func (s *server) endpoint(f func(context.Context, *http.Request, *pki.Authority)
 		var refused *RefusedError
 		switch {
 		case errors.As(err, &refused):
-			s.Log.Warn("refused a join request", "path", r.URL.Path, "client", r.RemoteAddr, "reason", err)
+			if now := time.Now().Unix(); s.lastWarning.Swap(now) != now {
+				s.Log.Warn("refused a join request", "path", r.URL.Path, "client", r.RemoteAddr, "reason", err)
+			}
 			http.Error(w, err.Error(), http.StatusForbidden)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -105,7 +110,7 @@ func (s *server) review(ctx context.Context, r *http.Request, ca *pki.Authority)
 		return nil, errors.New("the DCS is unavailable; see pgregent list on a member") // the client is not authenticated
 	}
 	reg := decodeRegistry(snap)
-	if err := reg.authenticate(ca, a.TokenID, a.TokenSecret); err != nil {
+	if err := reg.authenticate(ca, a.request); err != nil {
 		return nil, err
 	}
 	if err := a.Candidate.Validate(); err != nil {
@@ -236,7 +241,7 @@ func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) 
 	}
 	// The checks are repeated in the transaction, against a concurrent revocation or a join through another member.
 	err = updateRegistry(ctx, s.Store, func(reg *registry, snap dcs.Snapshot) error {
-		if err := reg.authenticate(ca, a.TokenID, a.TokenSecret); err != nil {
+		if err := reg.authenticate(ca, a.request); err != nil {
 			return err
 		}
 		a.state = dcsstate.Decode(snap)

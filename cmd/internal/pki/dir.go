@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/atomicfile"
@@ -38,6 +39,33 @@ func (d Dir) write(name string, data []byte) error {
 		return err
 	}
 	return atomicfile.Write(name, data, 0o600)
+}
+
+// Clear deletes the files that the methods of Dir write. If d contains any other file, it is not pgregent's directory,
+// and Clear deletes nothing.
+func (d Dir) Clear() error {
+	entries, err := os.ReadDir(string(d))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	own := []string{d.CAKey(), d.CACert(), d.Key(), d.Cert()}
+	for _, account := range accounts {
+		own = append(own, d.Password(account))
+	}
+	var found []string
+	for _, e := range entries {
+		name := filepath.Join(string(d), e.Name())
+		if !slices.Contains(own, name) && !atomicfile.IsTemporary(name) {
+			return fmt.Errorf("%s was not written by pgregent; move %s away, or choose another directory", name, d)
+		}
+		found = append(found, name)
+	}
+	for _, name := range found {
+		if err := os.Remove(name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d Dir) readAuthority() (cert, key []byte, err error) {

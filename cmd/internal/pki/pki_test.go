@@ -122,6 +122,25 @@ func TestRenewAfterLongShutdown(t *testing.T) {
 	})
 }
 
+func TestRenewReplacesDeletedKey(t *testing.T) {
+	d, _ := newMember(t)
+	require.NoError(t, os.Remove(d.Key()))
+	r := Renewer{Dir: d, Lifetime: DefaultLifetime, Log: slog.New(slog.DiscardHandler)}
+	require.NoError(t, r.RenewIfDue(t.Context()))
+	require.NoError(t, verify(t, d, "10.0.0.1"))
+}
+
+func TestClearSparesForeignDirectory(t *testing.T) {
+	d, _ := newMember(t)
+	foreign := filepath.Join(string(d), "index.txt")
+	require.NoError(t, os.WriteFile(foreign, nil, 0o600))
+	require.Error(t, d.Clear())
+	require.FileExists(t, d.CAKey())
+	require.NoError(t, os.Remove(foreign))
+	require.NoError(t, d.Clear())
+	require.NoFileExists(t, d.CAKey())
+}
+
 // A witness depends on another member for its certificate. Both that request and the reload are retried.
 func TestRunRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

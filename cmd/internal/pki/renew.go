@@ -2,6 +2,7 @@ package pki
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io/fs"
@@ -22,14 +23,15 @@ type Renewer struct {
 // renewalTimeout limits one attempt to renew or to reload.
 const renewalTimeout = 30 * time.Second
 
-// RenewIfDue renews the certificate if it is due, including when it has expired.
+// RenewIfDue renews the certificate if it is due, including when it has expired or its key was deleted.
 func (r *Renewer) RenewIfDue(ctx context.Context) error {
 	cert, err := r.Dir.LoadCertificate()
 	if err != nil {
 		return err
 	}
+	_, keyErr := tls.LoadX509KeyPair(r.Dir.Cert(), r.Dir.Key())
 	// A certificate from the future was issued while the clock was wrong.
-	if now := time.Now(); cert.NotAfter.Sub(now) > r.Lifetime/2 && cert.NotBefore.Before(now) {
+	if now := time.Now(); cert.NotAfter.Sub(now) > r.Lifetime/2 && cert.NotBefore.Before(now) && keyErr == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
@@ -64,7 +66,7 @@ func (r *Renewer) renew(ctx context.Context, current *x509.Certificate) error {
 // one that Run found at its start or last reloaded, it calls reload, which must put the files into effect.
 func (r *Renewer) Run(ctx context.Context, reload func(context.Context) error) {
 	// Polling follows the wall clock through suspensions and corrections, which a timer for the due date would not.
-	tick := time.NewTicker(min(r.Lifetime/30, 10*time.Minute))
+	tick := time.NewTicker(min(r.Lifetime/30, time.Minute))
 	defer tick.Stop()
 	loaded, _ := r.Dir.LoadCertificate() // if it is unreadable, RenewIfDue reports that
 	for {

@@ -8,7 +8,9 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 )
 
@@ -74,8 +76,7 @@ func (a account) become() error {
 	if !a.switches {
 		return nil
 	}
-	err := errors.Join(syscall.Setgroups(a.groups), syscall.Setgid(a.gid), syscall.Setuid(a.uid),
-		os.Setenv("HOME", a.home), os.Setenv("USER", a.name), os.Setenv("LOGNAME", a.name))
+	err := errors.Join(syscall.Setgroups(a.groups), syscall.Setgid(a.gid), syscall.Setuid(a.uid))
 	if err != nil {
 		return fmt.Errorf("switch to the account %s: %w", a.name, err)
 	}
@@ -95,6 +96,41 @@ func (a account) adapt(cmd *exec.Cmd) *exec.Cmd {
 	return cmd
 }
 
+func ownerOf(info os.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
+
+// checkDir returns an error if dir has contents that another user controls, which could make the account run programs.
+func (a account) checkDir(dir string) error {
+	if empty, err := isEmptyDir(dir); err != nil || empty {
+		return err
+	}
+	uid := os.Geteuid()
+	if a.switches {
+		uid = a.uid
+	}
+	info, err := os.Stat(dir)
+	if err == nil && (ownerOf(info) != uid || info.Mode()&0o002 != 0) {
+		err = fmt.Errorf("%s belongs to another user than the member's, or everyone can write to it; correct that, or "+
+			"choose another directory with --dir", dir)
+	}
+	return err
+}
+
+// environ returns the environment of the daemon. PATRONI_* variables would override the configuration file, and root's
+// variables may hold secrets that the account must not read.
+func (a account) environ() []string {
+	env := slices.DeleteFunc(os.Environ(), func(entry string) bool {
+		name, _, _ := strings.Cut(entry, "=")
+		if a.switches {
+			return !slices.Contains([]string{"PATH", "LANG", "TZ", "NOTIFY_SOCKET"}, name) && !strings.HasPrefix(name, "LC_")
+		}
+		return name == TokenEnv || name == AnnounceEnv || strings.HasPrefix(name, "PATRONI_")
+	})
+	if a.switches {
+		env = append(env, "HOME="+a.home, "USER="+a.name, "LOGNAME="+a.name)
+	}
+	return env
+}
+
 // createDir creates a private directory for the account, or gives it an empty one. It leaves any other as it is.
 func (a account) createDir(dir string) error {
 	if !a.switches {
@@ -102,6 +138,16 @@ func (a account) createDir(dir string) error {
 	}
 	if empty, err := isEmptyDir(dir); err != nil || !empty {
 		return err
+	}
+	if a.do(func() error { return errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o700)) }) == nil {
+		return nil
+	}
+	// Another user who owns a parent could replace it with a symbolic link, and so take over any directory.
+	for parent := filepath.Dir(dir); parent != "/"; parent = filepath.Dir(parent) {
+		if info, err := os.Lstat(parent); err == nil && ownerOf(info) != 0 {
+			return fmt.Errorf("%s cannot create %s, and root does not own %s; create the directory for that account", a.name,
+				dir, parent)
+		}
 	}
 	umask := syscall.Umask(0o022) // the account must be able to traverse new parents
 	defer syscall.Umask(umask)

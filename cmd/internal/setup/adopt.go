@@ -70,6 +70,12 @@ func (m *machine) inspectStandaloneServer(ctx context.Context) (*standaloneServe
 			return err
 		}
 		s.major = control.CatalogMajor
+		// Its manager would restart the server or promote a replica, which leads to two primaries.
+		for _, name := range []string{"patroni.dynamic.json", "postgresql.base.conf"} {
+			if _, err := os.Stat(filepath.Join(s.dataDir, name)); err == nil {
+				return fmt.Errorf("it contains %s, so Patroni or pgregent manages it; see docs/tasks/replace-patroni.md", name)
+			}
+		}
 		if err := s.connect(ctx, m.account.name); err != nil {
 			return err
 		}
@@ -147,7 +153,43 @@ func (s *standaloneServer) inspect(ctx context.Context, systemID string) error {
 	if err != nil {
 		return err
 	}
+	if err := s.checkSettings(ctx); err != nil {
+		return err
+	}
 	return s.readFiles(ctx, settings)
+}
+
+// unadoptableSettings are queries for settings that would be lost or would break the cluster, each with its remedy.
+var unadoptableSettings = []struct{ query, problem string }{
+	{`SELECT name FROM pg_settings WHERE name = 'synchronous_standby_names' AND setting <> ''`,
+		"%s is set, but pgregent would replace it with the cluster's members; clear it, and add the standbys with pgregent join"},
+	{`SELECT name FROM pg_settings WHERE source = 'command line' AND name NOT IN ('port', 'listen_addresses', 'config_file')`,
+		"%s is set on the server's command line and would be lost; move it to postgresql.conf and restart the server"},
+	{`SELECT name FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'
+		AND lower(name) IN ('ssl', 'ssl_cert_file', 'ssl_key_file')`,
+		"%s is set with ALTER SYSTEM and would override the cluster's certificate; reset it"},
+	{`SELECT name FROM pg_settings WHERE name = 'ssl_library' AND setting = ''`,
+		"%s is empty; install a PostgreSQL that supports TLS"},
+	{`SELECT sourcefile || ':' || sourceline FROM pg_file_settings WHERE error IS NOT NULL`,
+		"the setting at %s is invalid or needs a restart; correct it, or restart the server"},
+	// A configuration inside the data directory is copied to the replicas as it is.
+	{`SELECT name || ' in ' || sourcefile FROM pg_file_settings, current_setting('data_directory') dir
+		WHERE current_setting('config_file') = dir || '/postgresql.conf' AND (NOT starts_with(sourcefile, dir || '/')
+		OR lower(name) IN ('data_directory', 'hba_file', 'ident_file'))`,
+		"%s depends on a path of this machine; remove it, or move the included file into the data directory"},
+}
+
+func (s *standaloneServer) checkSettings(ctx context.Context) error {
+	for _, check := range unadoptableSettings {
+		rows, err := s.query(ctx, check.query)
+		if err != nil {
+			return err
+		}
+		if len(rows) > 0 {
+			return fmt.Errorf(check.problem, rows[0][0])
+		}
+	}
+	return nil
 }
 
 // readSettings returns all settings by name, and records those that pgregent would otherwise reset.
@@ -309,19 +351,25 @@ func (m *machine) stopStandaloneServer(ctx context.Context, c *config.Config) er
 		args = append(args, "--pgdata", c.PostgreSQL.DataDir)
 		return m.account.adapt(exec.CommandContext(ctx, filepath.Join(c.PostgreSQL.BinDir, "pg_ctl"), args...)).CombinedOutput()
 	}
-	const notRunning = 3 // exit status of pg_ctl status
-	var exit *exec.ExitError
-	if _, err := pgCtl("status"); errors.As(err, &exit) && exit.ExitCode() == notRunning {
-		return nil
+	isStopped := func() bool {
+		const notRunning = 3 // exit status of pg_ctl status
+		var exit *exec.ExitError
+		_, err := pgCtl("status")
+		return errors.As(err, &exit) && exit.ExitCode() == notRunning
 	}
 	pidFile, _ := os.ReadFile(filepath.Join(c.PostgreSQL.DataDir, "postmaster.pid"))
 	pid, _, _ := strings.Cut(string(pidFile), "\n")
 	groups, _ := os.ReadFile(filepath.Join("/proc", filepath.Base(pid), "cgroup"))
 	if match := distributionUnit.FindSubmatch(groups); match != nil && systemdRuns() {
 		m.printf("Stopping and masking %s. Clients are disconnected until pgregent has started PostgreSQL.", match[1])
-		if err := systemctl(ctx, "mask", "--now", string(match[1])); err != nil {
-			return fmt.Errorf("%w; stop and disable the unit, then repeat this command", err)
+		// A masked unit has lost its ExecStop, so it is stopped first.
+		for _, verb := range []string{"stop", "mask"} {
+			if err := systemctl(ctx, verb, string(match[1])); err != nil {
+				return fmt.Errorf("%w; stop and mask the unit, then repeat this command", err)
+			}
 		}
+	}
+	if isStopped() {
 		return nil
 	}
 	m.printf("Stopping the server to restart it under pgregent. Make sure that nothing else starts it again.")

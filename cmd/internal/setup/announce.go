@@ -96,7 +96,7 @@ func announceIfReady(ctx context.Context, env Env, store dcs.Store, c *config.Co
 	if err != nil {
 		return err
 	}
-	token, err := join.CreateToken(ctx, store, ca, c.RestAPI.ConnectAddress, join.DefaultTokenTTL)
+	token, err := join.CreateToken(ctx, store, ca, c.RestAPI.ConnectAddress, join.DefaultTokenTTL, false)
 	if err != nil {
 		return err
 	}

@@ -92,6 +92,9 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	}
 	var server *standaloneServer
 	if o.Adopt != "" {
+		if _, err := os.Stat(m.stateDir()); err == nil {
+			return fmt.Errorf("%s was left by an earlier member; move it away", m.stateDir())
+		}
 		if server, err = m.inspectStandaloneServer(ctx); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/pki"
 )
@@ -51,6 +52,10 @@ func newLayout(o Options, isRoot bool) (l layout, err error) {
 		l.configFile = filepath.Join(systemConfigDir, o.Name+".yml")
 	}
 	l.dataDir, err = filepath.Abs(cmp.Or(o.DataDir, filepath.Join(l.dir, "data")))
+	if err == nil && strings.HasPrefix(l.dir+"/", l.dataDir+"/") {
+		err = fmt.Errorf("the member's directory %s is inside the data directory, which is copied to other members and "+
+			"may be replaced; choose another with --dir", l.dir)
+	}
 	return l, err
 }
 

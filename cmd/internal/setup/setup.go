@@ -84,8 +84,10 @@ func newMachine(env Env, o Options) (*machine, error) {
 	if m.account, err = findAccount(o.User); err != nil {
 		return nil, err
 	}
-	m.layout, err = newLayout(o, m.account.switches)
-	return m, err
+	if m.layout, err = newLayout(o, m.account.switches); err != nil {
+		return nil, err
+	}
+	return m, m.account.checkDir(m.dir)
 }
 
 func (m *machine) printf(format string, args ...any) { fmt.Fprintf(m.Out, format+"\n", args...) }
@@ -211,7 +213,7 @@ func (m *machine) install(file configFile, populate func(pki.Dir) error, prepare
 	defer unlock()
 	err = m.account.do(func() error {
 		// An interrupted run may have left secrets that this member must not have.
-		if err := os.RemoveAll(string(m.pkiDir())); err != nil {
+		if err := m.pkiDir().Clear(); err != nil {
 			return err
 		}
 		if err := populate(m.pkiDir()); err != nil {

@@ -62,10 +62,11 @@ func (m *machine) execDaemon(announcement Announcement) error {
 	if err := m.account.become(); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Chdir(m.dir), os.Unsetenv(TokenEnv), os.Setenv(AnnounceEnv, string(announcement))); err != nil {
+	if err := os.Chdir(m.dir); err != nil {
 		return err
 	}
-	return fmt.Errorf("run %s: %w", self, syscall.Exec(self, []string{self, "run", m.configFile}, os.Environ()))
+	env := append(m.account.environ(), AnnounceEnv+"="+string(announcement))
+	return fmt.Errorf("run %s: %w", self, syscall.Exec(self, []string{self, "run", m.configFile}, env))
 }
 
 func systemdRuns() bool {
