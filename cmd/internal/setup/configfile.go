@@ -3,6 +3,7 @@ package setup
 import (
 	"bytes"
 	_ "embed" // for the template
+	"encoding/json"
 	"fmt"
 	"strings"
 	"text/template"
@@ -83,10 +84,19 @@ func (f configFile) render() ([]byte, error) {
 
 // toYAML formats v in block style, indented by the given number of spaces and without a final newline.
 func toYAML(indent int, v any) (string, error) {
+	// The encoder would quote a json.Number as a string.
+	asJSON, err := json.Marshal(v)
+	if err != nil {
+		return "", err
+	}
+	var plain any
+	if err := yaml.Unmarshal(asJSON, &plain); err != nil {
+		return "", err
+	}
 	var text strings.Builder
 	encoder := yaml.NewEncoder(&text)
 	encoder.SetIndent(2)
-	if err := encoder.Encode(v); err != nil {
+	if err := encoder.Encode(plain); err != nil {
 		return "", err
 	}
 	margin := strings.Repeat(" ", indent)
