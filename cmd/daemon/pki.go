@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/join"
 	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -80,14 +81,14 @@ func (d *daemon) joinHandler() http.Handler {
 // describeCluster returns what a new member copies from this one.
 func (d *daemon) describeCluster(ctx context.Context) (join.Cluster, error) {
 	c := d.latestConfig()
-	control, err := local.ReadControl(c.PostgreSQL.DataDir)
+	major, err := setup.DataDirMajor(c.PostgreSQL.DataDir)
 	if err != nil {
 		return join.Cluster{}, fmt.Errorf("%s has no usable data directory yet: %w", c.Name, err)
 	}
 	cluster := join.Cluster{
 		Scope:               c.Scope,
 		Namespace:           c.Namespace,
-		Major:               control.CatalogMajor,
+		Major:               major,
 		Users:               map[string]string{},
 		HBA:                 c.LocalSettings.HBA,
 		CertificateLifetime: d.config.PKI.CertificateLifetime,

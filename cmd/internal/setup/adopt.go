@@ -69,7 +69,9 @@ func (m *machine) inspectStandaloneServer(ctx context.Context) (*standaloneServe
 		if err != nil {
 			return err
 		}
-		s.major = control.CatalogMajor
+		if s.major, err = DataDirMajor(s.dataDir); err != nil {
+			return err
+		}
 		// Its manager would restart the server or promote a replica, which leads to two primaries.
 		for _, name := range []string{"patroni.dynamic.json", "postgresql.base.conf"} {
 			if _, err := os.Stat(filepath.Join(s.dataDir, name)); err == nil {

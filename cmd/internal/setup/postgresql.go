@@ -102,6 +102,20 @@ func (m *machine) majorVersion(ctx context.Context, binDir string) int {
 	return major
 }
 
+// DataDirMajor returns the major version of PostgreSQL to which a data directory belongs.
+func DataDirMajor(dataDir string) (int, error) {
+	name := filepath.Join(dataDir, "PG_VERSION")
+	text, err := os.ReadFile(name)
+	if err != nil {
+		return 0, err
+	}
+	major, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil || major < oldestMajor {
+		return 0, fmt.Errorf("%s is %q, expected version %d or later", name, strings.TrimSpace(string(text)), oldestMajor)
+	}
+	return major, nil
+}
+
 // maxSocketDirLength is the longest directory in which the path of PostgreSQL's socket fits into a socket address.
 const maxSocketDirLength = 107 - len("/.s.PGSQL.65535")
 
