@@ -47,6 +47,7 @@ func limitMemory() {
 		debug.SetGCPercent(25)
 	}
 	runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), 4)) // each processor has its own allocation caches
+	runtime.MemProfileRate = 0
 }
 
 func newLogger() *zap.Logger {
