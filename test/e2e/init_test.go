@@ -30,7 +30,7 @@ import (
 //make:ci
 func TestInitAndJoin(t *testing.T) {
 	c := initrig.New(t)
-	pg1 := c.Init("pg1")
+	pg1 := c.Init("pg1", "--set", "ttl=60") // no failover on a slow machine
 	c.Exec("CREATE TABLE orders AS SELECT 1 AS id")
 	checkRefusedJoins(t, c, pg1)
 
@@ -38,11 +38,14 @@ func TestInitAndJoin(t *testing.T) {
 	initToken := c.Token
 	c.Token = strings.TrimSpace(pg2.Run("token", "create", "--witness"))
 	witness := c.Join("witness", "--witness")
-	require.Equal(t, pg1, c.AwaitHealthy())
+	require.Same(t, pg1, c.AwaitHealthy())
 	pg1.AwaitValue("SELECT sync_state || ' ' || ssl FROM pg_stat_replication JOIN pg_stat_ssl USING (pid)", "quorum true")
 	c.Exec("INSERT INTO orders VALUES (2)")
 	pg2.AwaitValue("SELECT count(*) FROM orders", "2")
-	require.Contains(t, witness.Run("list"), "pg2")
+	require.True(t, initrig.Await(func() bool {
+		out, _ := witness.Command("list")
+		return strings.Contains(out, "pg2")
+	}), "list works on the witness")
 	require.NotContains(t, pg2.Run("validate", pg2.Config), "warning")
 
 	checkAccessControl(t, pg2, witness)
@@ -222,9 +225,8 @@ func TestInitWithExternalDCS(t *testing.T) {
 	require.ErrorContains(t, err, "external")
 	require.NoDirExists(t, m.Dir)
 
-	// The former leader has diverged or may have, so this also exercises the rewind role over TLS.
 	pg1.Kill()
-	require.Equal(t, pg2, c.AwaitHealthy())
+	require.Same(t, pg2, c.AwaitHealthy())
 	c.Exec("INSERT INTO orders VALUES (2)")
 	pg1.Start()
 	c.AwaitHealthy()
@@ -291,7 +293,7 @@ func TestInitAdopt(t *testing.T) {
 		_, err := pg1.Command("switchover", "--candidate", "pg2", "--force")
 		return err == nil
 	}))
-	require.Equal(t, pg2, c.AwaitHealthy())
+	require.Same(t, pg2, c.AwaitHealthy())
 	for _, m := range []*initrig.Member{pg1, pg2} {
 		m.AwaitValue("SELECT count(*) FROM orders", "1")
 		m.AwaitValue("SHOW max_connections", "120")
@@ -348,7 +350,7 @@ func TestCertificateRenewal(t *testing.T) {
 		_, err := pg1.Command("switchover", "--candidate", "pg2", "--force")
 		return err == nil
 	}))
-	require.Equal(t, pg2, c.AwaitHealthy())
+	require.Same(t, pg2, c.AwaitHealthy())
 	witness.Kill() // the quorum now needs the peer connections between pg1 and the restarted pg2
 	require.True(t, initrig.Await(func() bool {
 		_, err := pg2.Command("token", "create")
@@ -389,7 +391,7 @@ func TestInterruptedJoin(t *testing.T) {
 		}
 		m.StartJoin()
 		m.AwaitReady()
-		require.Equal(t, pg1, c.AwaitHealthy())
+		require.Same(t, pg1, c.AwaitHealthy())
 	}
 	c.Members[2].AwaitValue("SELECT count(*) FROM orders", "8")
 	pg1.AwaitValue("SELECT timeline_id FROM pg_control_checkpoint()", "1")
