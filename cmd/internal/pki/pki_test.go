@@ -114,7 +114,7 @@ func TestSaveCertificateRejectsUnusable(t *testing.T) {
 func TestRenewAfterLongShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, _ := newMember(t)
-		time.Sleep(2 * DefaultLifetime)
+		time.Sleep(2 * DefaultLifetime) //nolint:forbidigo // in a synctest bubble
 		require.Error(t, verify(t, d, "10.0.0.1"))
 		r := Renewer{Dir: d, Lifetime: DefaultLifetime, Log: slog.New(slog.DiscardHandler)}
 		require.NoError(t, r.RenewIfDue(t.Context()))
@@ -165,9 +165,9 @@ func TestRunRetries(t *testing.T) {
 			return nil
 		})
 
-		time.Sleep(lifetime/2 - time.Second)
+		time.Sleep(lifetime/2 - time.Second) //nolint:forbidigo // in a synctest bubble
 		require.Zero(t, requests.Load())
-		time.Sleep(lifetime/2 + time.Minute)
+		time.Sleep(lifetime/2 + time.Minute) //nolint:forbidigo // in a synctest bubble
 		require.EqualValues(t, 2, requests.Load())
 		require.EqualValues(t, 2, reloads.Load())
 		require.NoError(t, verify(t, d, "10.0.0.1"))
