@@ -117,7 +117,7 @@ func checkSameMember(from, to *config.Config) error {
 func (s *session) prepareMove(ctx context.Context, to *session, force bool) error {
 	// A replica depends only on the new DCS, because an embedded one loses its quorum as its members leave.
 	e := to.config.Embedded
-	toErr := to.open(ctx)
+	toErr := to.openDestination(ctx)
 	if toErr == nil && !to.hasMoved() && to.clusterState.Leader.Name != "" {
 		return to.prepareReplicaMove(ctx)
 	}
@@ -145,11 +145,23 @@ func (s *session) prepareMove(ctx context.Context, to *session, force bool) erro
 		return s.moveKeys(ctx, to)
 	}
 	return lifecycle.WithNewEtcd(ctx, *e, func() error {
-		if err := retry(ctx, etcdRestartTimeout, func() error { return to.open(ctx) }); err != nil {
+		if err := retry(ctx, etcdRestartTimeout, func() error { return to.openDestination(ctx) }); err != nil {
 			return fmt.Errorf("start the embedded etcd: %w; see %s", err, e.LogFile())
 		}
 		return s.moveKeys(ctx, to)
 	})
+}
+
+// openDestination is like open, but fails immediately if the DCS is embedded and has not been created yet.
+func (s *session) openDestination(ctx context.Context) error {
+	if e := s.config.Embedded; e != nil {
+		client, err := embedded.Dial(ctx, *e)
+		if err != nil {
+			return err
+		}
+		_ = client.Close()
+	}
+	return s.open(ctx)
 }
 
 // prepareReplicaMove checks that the leader in this session's DCS is the local member's, and prepares the local member
@@ -182,7 +194,7 @@ func (s *session) prepareReplicaMove(ctx context.Context) error {
 // moveKeys pauses the cluster, copies its permanent keys to the DCS of to, and marks the originals as moved.
 func (s *session) moveKeys(ctx context.Context, to *session) error {
 	if len(to.clusterState.Members) > 0 {
-		return errors.New("the new DCS has running members of a cluster with this name")
+		return errors.New("the new DCS has members of a cluster with this name; if they have just left it, wait ttl seconds")
 	}
 	if other := to.clusterState.Initialize; other.Present && other.SystemID != s.clusterState.Initialize.SystemID {
 		return errors.New("the new DCS holds another cluster with this name; delete it with pgregent remove")

@@ -37,8 +37,9 @@ if an acknowledged write is lost.`,
 	c.Flags().StringVar(&binDir, "bin-dir", "", "`directory` of PostgreSQL's programs (default: found as by init)")
 	c.Flags().BoolVar(&tour, "tour", false, "run the scripted tour, even on a terminal")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		ctx, stop := signal.NotifyContext(c.Context(), syscall.SIGHUP, syscall.SIGPIPE)
+		ctx, stop := signal.NotifyContext(c.Context(), syscall.SIGHUP)
 		defer stop()
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed standard output must not prevent the cleanup
 		onTerminal := term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd()))
 		return run(ctx, &cluster{out: c.OutOrStdout(), binDir: binDir, newClient: newClient}, onTerminal && !tour, c.ErrOrStderr())
 	}

@@ -73,6 +73,7 @@ func TestMove(t *testing.T) {
 	for _, m := range g.Members {
 		writeNewConfig(t, m, "etcd3:\n  host: "+external.Addr+"\n")
 	}
+	g.awaitOutput(pg1, `^\[\]`, "list", "--format", "json", "-c", pg1.Dir+"/new.yml") // the old member keys expire
 	g.follow("Move to another DCS")
 	require.Equal(t, pg1, g.AwaitHealthy())
 	write("c")

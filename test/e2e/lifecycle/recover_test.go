@@ -2,7 +2,6 @@ package lifecycle
 
 import (
 	"context"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -22,12 +21,6 @@ func loseMajority(t *testing.T) (g *guide, lost []*initrig.Member, survivor *ini
 	g.Exec("INSERT INTO t VALUES ('before')")
 	g.awaitNotes(survivor, "before")
 
-	for _, m := range lost {
-		for _, pid := range m.PIDs() {
-			_ = syscall.Kill(pid, syscall.SIGSTOP)
-		}
-	}
-	g.requireRefused(survivor, "pg1 is not off", "dcs", "recover", "--lost", "pg1,pg2", "--force")
 	for _, m := range lost {
 		m.Kill()
 	}
@@ -103,7 +96,7 @@ func TestSecondPrimaryStopsOnContact(t *testing.T) {
 	for _, m := range g.Members {
 		g.awaitNotes(m, "before recovered unaffected")
 	}
-	require.False(t, strings.Contains(survivor.Run("show-config"), "max_timelines_history"))
+	require.NotContains(t, survivor.Run("show-config"), "max_timelines_history")
 }
 
 // TestRecoverLeaderOfTwo loses the standby of a cluster of two machines, which stops writes as list has predicted.
@@ -113,8 +106,12 @@ func TestRecoverLeaderOfTwo(t *testing.T) {
 	g.awaitWhole(2)
 	g.awaitOutput(pg1, "^OUTAGE", "whatif", "--lost", "pg2")
 	g.Exec("INSERT INTO t VALUES ('before')")
-	pg2.Kill()
+	for _, pid := range pg2.PIDs() {
+		_ = syscall.Kill(pid, syscall.SIGSTOP)
+	}
 	pg1.AwaitValue("SELECT pg_is_in_recovery()::text", "true")
+	g.requireRefused(pg1, "pg2 is not off", "dcs", "recover", "--lost", "pg2", "--force")
+	pg2.Kill()
 
 	g.requireRefused(pg1, "must name all other members (pg2)", "dcs", "recover", "--force")
 	g.requireRefused(pg1, "no input for the prompt", "dcs", "recover", "--lost", "pg2")
