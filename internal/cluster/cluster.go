@@ -35,6 +35,10 @@ const (
 // has passed. An operator writes it, and the leader deletes it when it has acted on it. Patroni ignores it.
 const KeyRemoveMember = "remove_member"
 
+// KeyMoved marks the keys that a cluster has left behind in its previous DCS. No member acquires the lease there.
+// Patroni ignores it.
+const KeyMoved = "moved"
+
 // Key holds the metadata of the DCS key that a record was decoded from.
 type Key struct {
 	Present bool
@@ -55,6 +59,7 @@ type Cluster struct {
 	Failsafe   Failsafe
 	Upgrade    Upgrade
 	Members    []Member // sorted by name
+	Moved      bool     `json:",omitempty"` // KeyMoved exists
 
 	RollingRestart RollingRestart
 }

@@ -54,6 +54,8 @@ func decodeItem(it Item) func(*Cluster) {
 	switch it.Key {
 	case KeyLeader:
 		return func(c *Cluster) { c.Leader = Leader{Key: k, Name: string(it.Value)} }
+	case KeyMoved:
+		return func(c *Cluster) { c.Moved = true }
 	case KeyInitialize:
 		return func(c *Cluster) { c.Initialize = Initialize{Key: k, SystemID: string(it.Value)} }
 	case KeyConfig:

@@ -214,6 +214,8 @@ func lagBehindLeader(v View, at wal.LSN) int64 {
 func whySelfIneligible(v View, c Config, asked bool) string {
 	s := v.Server
 	switch {
+	case v.Cluster.Moved:
+		return "the cluster has moved to another DCS"
 	case v.Self.Ineligible != "":
 		return v.Self.Ineligible
 	case v.Self.StepDown != "" && !asked && defersToHealthierMember(v, c):

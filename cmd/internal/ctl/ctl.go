@@ -250,7 +250,7 @@ func (s *session) openForChange(ctx context.Context) error {
 	if err := s.open(ctx); err != nil {
 		return err
 	}
-	if s.hasMoved() {
+	if s.clusterState.Moved {
 		s.close()
 		return errMoved
 	}

@@ -18,26 +18,16 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// keyMoved marks the keys that a cluster has left behind in its previous DCS. They stay paused, and the commands refuse
-// to change them.
-const keyMoved = "moved"
-
 // errMoved is the error of a command that would change a cluster in its previous DCS.
 var errMoved = errors.New("the cluster has moved to another DCS; use the configuration file of a member that has " +
 	"moved, or run pgregent dcs move on this one")
-
-// hasMoved reports whether the cluster has left the session's DCS.
-func (s *session) hasMoved() bool {
-	_, moved := s.snap.Item(keyMoved)
-	return moved
-}
 
 // previousConfigSuffix is appended to the name of the configuration file that a move replaces.
 const previousConfigSuffix = ".before-move"
 
 func (a *app) dcsMoveCommand() *cobra.Command {
 	var next string
-	var force bool
+	var force, abort bool
 	c := &cobra.Command{
 		Use:   "move --to FILE.yml",
 		Short: "Move the member on this machine to another DCS while PostgreSQL keeps running",
@@ -50,7 +40,12 @@ and finish with pgregent resume. The agent exits as with pgregent detach, and sy
 	}
 	c.Flags().StringVar(&next, "to", "", "the member's new configuration `file`")
 	c.Flags().BoolVar(&force, "force", false, "do not ask for confirmation")
+	c.Flags().BoolVar(&abort, "abort", false, "continue in the previous DCS, because the members that have moved are lost")
+	c.MarkFlagsMutuallyExclusive("to", "abort")
 	c.RunE = func(c *cobra.Command, _ []string) error {
+		if abort {
+			return a.abortMove(c.Context(), force)
+		}
 		if next == "" {
 			return usageError{errors.New("--to is required: a copy of the member's configuration file with the new DCS")}
 		}
@@ -101,6 +96,40 @@ func (a *app) moveDCS(ctx context.Context, nextFile string, force bool) error {
 	return a.leaveDCS(ctx, from.config)
 }
 
+// abortMove makes the previous DCS usable again. The cluster stays paused there.
+func (a *app) abortMove(ctx context.Context, force bool) error {
+	s, err := a.localSession()
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	if err := s.open(ctx); err != nil {
+		return err
+	}
+	if !s.clusterState.Moved {
+		return errors.New("the cluster has not left this DCS; run the command on a member that has not moved")
+	}
+	if !force {
+		const question = "If a member runs on the new DCS, there can be two primaries.\n" +
+			"Have you made sure that all members that have moved are off, and stay off?"
+		if err := a.confirmOrAbort(question, "Nothing was changed"); err != nil {
+			return err
+		}
+	}
+	for _, m := range s.clusterState.KnownMembers(true) {
+		if _, stayed := s.clusterState.Member(m.Name); !stayed && isListening(ctx, m.APIURL) {
+			return fmt.Errorf("%s has moved and is running; finish the move, or stop it first", m.Name)
+		}
+	}
+	call, cancel := context.WithTimeout(ctx, dcsTimeout)
+	defer cancel()
+	if _, err := s.store.Commit(call, dcs.Txn{Then: []dcs.Op{dcs.Delete(cluster.KeyMoved)}}); err != nil {
+		return err
+	}
+	a.printOutcome("Success: the cluster is paused in this DCS; choose a leader with pgregent failover, then run pgregent resume")
+	return nil
+}
+
 func checkSameMember(from, to *config.Config) error {
 	switch {
 	case from.IsWitness() || to.IsWitness():
@@ -118,7 +147,7 @@ func (s *session) prepareMove(ctx context.Context, to *session, force bool) erro
 	// A replica depends only on the new DCS, because an embedded one loses its quorum as its members leave.
 	e := to.config.Embedded
 	toErr := to.openDestination(ctx)
-	if toErr == nil && !to.hasMoved() && to.clusterState.Leader.Name != "" {
+	if toErr == nil && !to.clusterState.Moved && to.clusterState.Leader.Name != "" {
 		return to.prepareReplicaMove(ctx)
 	}
 	if toErr != nil && e == nil {
@@ -187,7 +216,7 @@ func (s *session) prepareReplicaMove(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = lifecycle.Rejoin(s.config, members.Voters().ClientURLs())
+	_, err = lifecycle.Rejoin(*e, members.Voters().ClientURLs())
 	return err
 }
 
@@ -223,7 +252,7 @@ func (s *session) moveKeys(ctx context.Context, to *session) error {
 			{Key: cluster.KeyConfig, Version: dcs.Version(s.clusterState.Config.Version)},
 			{Key: cluster.KeyFailover, Version: failover.Version},
 		},
-		Then: []dcs.Op{dcs.Put(keyMoved, []byte(to.config.DCSSectionName()))},
+		Then: []dcs.Op{dcs.Put(cluster.KeyMoved, []byte(to.config.DCSSectionName()))},
 	})
 	if errors.Is(err, dcs.ErrConflict) {
 		return errors.New("the cluster was changed during the copy; nothing has moved, so repeat the command")
@@ -254,7 +283,7 @@ func (s *session) checkFrozen(ctx context.Context) error {
 // copyOps returns the operations that replace the keys in to with the permanent keys in from.
 func copyOps(from, to dcs.Snapshot) []dcs.Op {
 	isCopied := func(item dcs.Item) bool {
-		return item.Session == "" && item.Key != keyMoved && item.Key != cluster.KeyDCSVoters
+		return item.Session == "" && item.Key != cluster.KeyMoved && item.Key != cluster.KeyDCSVoters
 	}
 	var ops []dcs.Op
 	for _, item := range from.Items {
@@ -263,7 +292,7 @@ func copyOps(from, to dcs.Snapshot) []dcs.Op {
 		}
 	}
 	for _, item := range to.Items {
-		if _, replaced := from.Item(item.Key); item.Key == keyMoved || !replaced && item.Key != cluster.KeyDCSVoters {
+		if _, replaced := from.Item(item.Key); item.Key == cluster.KeyMoved || !replaced && item.Key != cluster.KeyDCSVoters {
 			ops = append(ops, dcs.Delete(item.Key))
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // keyFailsafeSuspended exists while a recovery has turned failsafe_mode off, so that it is turned on again even if the
@@ -80,12 +83,16 @@ func (s *session) recoverMajority(ctx context.Context, lost []string, o actionOp
 			return fmt.Errorf("restart the embedded etcd as the only voter: %w; see %s", err, s.config.Embedded.LogFile())
 		}
 	}
+	forkedAt := time.Now()
 	a.printLine("%s is the only voter of the embedded DCS; waiting for it to become the leader", name)
 	if err := retry(ctx, dcsTimeout, func() error { return s.open(ctx) }); err != nil {
 		return err
 	}
 	timeout := 3*s.clusterState.Config.TTL + leaderChangeTimeout
-	err = retry(ctx, timeout, func() error { return s.advanceToLeader(ctx, lost) })
+	err = retry(ctx, timeout, func() error { return s.supersedeLostMembers(ctx, forkedAt) })
+	if err == nil {
+		err = retry(ctx, timeout, func() error { return s.advanceToLeader(ctx, lost) })
+	}
 	cleanup := context.WithoutCancel(ctx)
 	if err = errors.Join(err, retry(cleanup, dcsTimeout, func() error { return s.resumeFailsafe(cleanup) })); err != nil {
 		return fmt.Errorf("the DCS works again, but the recovery is incomplete; see pgregent explain, and repeat the command: %w", err)
@@ -125,32 +132,66 @@ func (s *session) checkRecoverable(ctx context.Context, lost []string) (others e
 			return nil, errors.New("the DCS has a quorum; remove a lost member with pgregent member remove")
 		}
 	}
-	var expected []string
+	peers := s.lastKnownPeers(ctx)
+	expected := namesOf(peers)
 	for _, m := range others {
 		expected = append(expected, etcdMemberName(m))
 	}
+	expected = slices.Compact(slices.Sorted(slices.Values(expected)))
 	if len(lost) == 0 || slices.ContainsFunc(expected, func(name string) bool { return !slices.Contains(lost, name) }) {
 		return nil, usageError{fmt.Errorf("--lost must name all other members (%s), to confirm that they are off",
 			strings.Join(expected, ","))}
 	}
-	return others, errors.Join(checkEtcdOff(ctx, others), s.checkPostgresOff(ctx, lost))
-}
-
-// checkPostgresOff returns an error if the agent or the PostgreSQL of another member is running. Either can outlive its
-// etcd. It takes the addresses from the local agent's copy of the DCS, if there is one.
-func (s *session) checkPostgresOff(ctx context.Context, lost []string) error {
-	call, cancel := context.WithTimeout(ctx, memberTimeout)
-	defer cancel()
-	cached, _ := s.client.DCSSnapshot(call, s.config.RestAPI.URL())
-	state := dcsstate.Decode(cached.Snapshot())
-	for _, m := range state.KnownMembers(true) {
-		for _, url := range []string{m.APIURL, m.ConnURL} {
-			if slices.Contains(lost, m.Name) && isListening(ctx, url) {
-				return fmt.Errorf("%s is not off: its REST API or its PostgreSQL accepts connections; stop it first", m.Name)
-			}
+	if err := checkEtcdOff(ctx, others); err != nil {
+		return nil, err
+	}
+	for _, m := range peers { // An agent or a PostgreSQL can outlive its etcd.
+		if isListening(ctx, m.APIURL) || isListening(ctx, m.ConnURL) {
+			return nil, fmt.Errorf("%s is not off: its REST API or its PostgreSQL accepts connections; stop it first", m.Name)
 		}
 	}
-	return nil
+	for _, name := range lost {
+		if m, _ := others.Find(name); !m.Witness && !slices.Contains(namesOf(peers), name) {
+			s.app.printLine("The address of the agent of %s is unknown, so it was not checked", name)
+		}
+	}
+	return others, nil
+}
+
+// lastKnownPeers returns the other data members according to the local agent's copy of the DCS or, if it has not read
+// the DCS since it started, the keys that it has saved.
+func (s *session) lastKnownPeers(ctx context.Context) []cluster.Member {
+	cached, _ := s.agentSnapshot(ctx)
+	snap := cached.Snapshot()
+	if len(snap.Items) == 0 {
+		saved, _ := os.ReadFile(filepath.Join(s.config.StateDir(), dcsstate.KnownStateFile))
+		snap = dcsstate.SavedSnapshot(saved)
+	}
+	state := dcsstate.Decode(snap)
+	return slices.DeleteFunc(state.KnownMembers(true), func(m cluster.Member) bool { return m.Name == s.config.Name })
+}
+
+// agentSnapshot returns the local agent's copy of the DCS.
+func (s *session) agentSnapshot(ctx context.Context) (rest.DCSSnapshot, error) {
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	return s.client.DCSSnapshot(ctx, s.config.RestAPI.URL())
+}
+
+// supersedeLostMembers keeps a returning member from overwriting the DCS with what it remembers (rule R16). It fails
+// until the local agent has read the DCS since the given time, because that agent may have newer keys to write back.
+func (s *session) supersedeLostMembers(ctx context.Context, since time.Time) error {
+	cached, err := s.agentSnapshot(ctx)
+	if err != nil || cached.Stale || cached.At.Before(since) {
+		return errors.Join(errors.New("the agent has not read the DCS"), err)
+	}
+	if err := s.readCluster(ctx); err != nil {
+		return err
+	}
+	call, cancel := context.WithTimeout(ctx, dcsTimeout)
+	defer cancel()
+	_, err = s.store.Commit(call, dcs.Txn{Then: []dcs.Op{dcsstate.SupersedeOp(s.snap, s.config.Name)}})
+	return err
 }
 
 // becomeOnlyVoter makes the agent restart its etcd without the other members, and waits until that serves requests.

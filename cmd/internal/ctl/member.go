@@ -130,7 +130,7 @@ func (s *session) rejoin(ctx context.Context, server string) error {
 	if !slices.Contains(urls, embedded.URL(server)) {
 		urls = append(urls, embedded.URL(server))
 	}
-	preserved, err := lifecycle.Rejoin(c, urls)
+	preserved, err := lifecycle.Rejoin(*c.Embedded, urls)
 	if err != nil {
 		return err
 	}

@@ -36,6 +36,11 @@ func (s *session) removeEmbeddedMember(ctx context.Context, name string, o actio
 		if err := a.confirmOrAbort(question, "Aborted member removal"); err != nil {
 			return err
 		}
+		if err := s.readCluster(ctx); err != nil {
+			return err
+		}
+		o.force = true
+		return s.removeEmbeddedMember(ctx, name, o) // The prompt may have waited for long, so check again.
 	}
 	client, err := embedded.Dial(ctx, *s.config.Embedded)
 	if err != nil {
@@ -55,7 +60,6 @@ func (s *session) removeEmbeddedMember(ctx context.Context, name string, o actio
 		a.printOutcome("Success: member %s removed from cluster %s", name, s.config.Scope)
 		return nil
 	}
-	o.force = true
 	if err := s.removeMember(ctx, name, o); err != nil {
 		return fmt.Errorf("%w; its vote is removed, so run the command again to drop its slot", err)
 	}

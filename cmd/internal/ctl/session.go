@@ -37,7 +37,7 @@ func (a *app) forEachCluster(ctx context.Context, names []string, f func(*sessio
 // forEachClusterOrMoved is like forEachCluster, but accepts a DCS that the cluster has left once no member uses it.
 func (a *app) forEachClusterOrMoved(ctx context.Context, names []string, f func(*session) error) error {
 	return a.forEachSession(names, func(s *session) error { return s.open(ctx) }, func(s *session) error {
-		if s.hasMoved() && len(s.clusterState.Members) > 0 {
+		if s.clusterState.Moved && len(s.clusterState.Members) > 0 {
 			return errMoved
 		}
 		return f(s)

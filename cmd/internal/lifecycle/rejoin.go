@@ -4,26 +4,15 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 )
 
 // Rejoin makes the next start of a stopped member join the DCS at the client URLs as a new voter. It returns the
 // directory in which the member's previous etcd data is preserved, or "" if there was none.
-func Rejoin(c *config.Config, clientURLs []string) (preserved string, err error) {
-	e := *c.Embedded
+func Rejoin(e embedded.Config, clientURLs []string) (preserved string, err error) {
 	err = AsOwner(e.DataDir, func() error {
-		if !c.IsWitness() {
-			// The member may have been part of a majority that was given up. Rule R16 would write that state back.
-			err := os.Remove(filepath.Join(c.StateDir(), dcsstate.KnownStateFile))
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return err
-			}
-		}
 		if preserved, err = PreserveEtcdData(e); err != nil {
 			return err
 		}

@@ -45,6 +45,16 @@ type knownState struct {
 	MembersComplete bool `json:"complete,omitempty"`
 }
 
+// SavedSnapshot returns the keys in the contents of a KnownStateFile. It is empty if they are unreadable.
+func SavedSnapshot(contents []byte) (snap dcs.Snapshot) {
+	var state knownState
+	_ = json.Unmarshal(contents, &state)
+	for _, key := range slices.Sorted(maps.Keys(state.Keys)) {
+		snap.Items = append(snap.Items, dcs.Item{Key: key, Value: []byte(state.Keys[key]), Version: 1})
+	}
+	return snap
+}
+
 // Tracker maintains the knownState and saves it in the background.
 //
 // It does not save every renewal. It saves a change of content, and again at the next stamp, so that the saved stamp

@@ -47,6 +47,19 @@ func RepairedStamp(snap dcs.Snapshot) lease.Stamp {
 	return parseRestoreMarker(keyValue(snap, cluster.KeyRestored)).Stamp
 }
 
+// forkEpochLead is more than the number of leader changes that an abandoned majority can plausibly make.
+const forkEpochLead = 10000
+
+// SupersedeOp returns the operation that declares snap newer than anything that members of an abandoned majority know
+// or will know. They would otherwise mistake it for a restored DCS and write their own keys back. Like a repair, it
+// makes the lease record count as absent (rule R4d).
+func SupersedeOp(snap dcs.Snapshot, by string) dcs.Op {
+	record, _ := lease.ParseRecord([]byte(keyValue(snap, lease.KeyLease))) // zero if there is none
+	stamp := lease.Stamp{Epoch: max(record.Stamp().Epoch, RepairedStamp(snap).Epoch) + forkEpochLead}
+	marker, _ := json.Marshal(restoreMarker{Stamp: stamp, FirstRepairStamp: stamp, RepairedBy: by}) // cannot fail
+	return dcs.Put(cluster.KeyRestored, marker)
+}
+
 // HasNewerRepair reports whether snap shows a repair after a restore that the known state does not include.
 func (t *Tracker) HasNewerRepair(snap dcs.Snapshot) bool {
 	return keyValue(snap, cluster.KeyRestored) != t.Keys[cluster.KeyRestored]

@@ -1,7 +1,10 @@
 package lifecycle
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"regexp"
 	"testing"
@@ -21,6 +24,16 @@ func writeNewConfig(t *testing.T, m *initrig.Member, section string) {
 	current := regexp.MustCompile(`(?m)^(etcd3|embedded_etcd):.*\n( .*\n)*`)
 	require.Regexp(t, current, string(text))
 	require.NoError(t, os.WriteFile(m.Dir+"/new.yml", current.ReplaceAllLiteral(text, []byte(section)), 0o600))
+}
+
+// putKey writes one of the cluster's keys, as another tool would.
+func putKey(t *testing.T, etcd *lab.Etcd, key, value string) {
+	body, err := json.Marshal(map[string][]byte{"key": []byte("/service/main/" + key), "value": []byte(value)})
+	require.NoError(t, err)
+	response, err := http.Post("http://"+etcd.Addr+"/v3/kv/put", "application/json", bytes.NewReader(body))
+	require.NoError(t, err)
+	require.NoError(t, response.Body.Close())
+	require.Equal(t, http.StatusOK, response.StatusCode)
 }
 
 // TestMove moves a cluster from an external etcd to the embedded DCS and back. PostgreSQL must keep running, and a
@@ -61,7 +74,9 @@ func TestMove(t *testing.T) {
 	g.awaitOutput(pg2, `^\[\{[^}]*"pg2"[^}]*\}\]`, "list", "--format", "json")
 	g.requireRefused(pg2, "has moved", "resume")
 	g.requireRefused(pg2, "has moved", "failover", "--candidate", "pg2", "--force")
-	// Elapsed time is the subject: an ordinary lease would expire within this.
+	g.requireRefused(pg2, "pg1 has moved and is running", "dcs", "move", "--abort", "--force")
+	putKey(t, external, "failover", `{"member":"pg2"}`)
+	// Elapsed time is the subject: the lease would expire, and the request be carried out, within this.
 	require.False(t, rig.Await(12*time.Second, func() bool { return isPrimary(t, pg2) }), "pg2 is a second primary")
 	pg1.Run("pause")
 
@@ -81,4 +96,26 @@ func TestMove(t *testing.T) {
 
 	pg1.Kill()
 	g.Exec("INSERT INTO t VALUES ('failover')")
+}
+
+// TestAbortMove loses the leader after it has moved, and continues in the previous DCS.
+func TestAbortMove(t *testing.T) {
+	var etcds [2]*lab.Etcd
+	for i := range etcds {
+		var err error
+		etcds[i], err = lab.StartEtcd(t.TempDir())
+		require.NoError(t, err)
+		t.Cleanup(etcds[i].Kill)
+	}
+	g := newGuide(t, 2, "--dcs", "etcd3://"+etcds[0].Addr)
+	pg1, pg2 := g.Members[0], g.Members[1]
+	writeNewConfig(t, pg1, "etcd3:\n  host: "+etcds[1].Addr+"\n")
+	g.run(g.steps("Move to another DCS")[0])
+	pg1.Kill()
+	g.awaitOutput(pg2, `^\[\{[^}]*"pg2"[^}]*\}\]`, "list", "--format", "json")
+
+	pg2.Run("dcs", "move", "--abort", "--force")
+	pg2.Run("failover", "--candidate", "pg2", "--force")
+	pg2.Run("resume")
+	g.Exec("INSERT INTO t VALUES ('aborted')")
 }
