@@ -77,6 +77,20 @@ func values(t *testing.T, s config.Setting) (before, after map[string]any) {
 			delete(after, "consul.hosts")
 			before["consul.host"], after["consul.host"] = "a", "a"
 		}
+	case store == config.EmbeddedSection:
+		before["etcd3.host"] = nil
+		before[store+".listen"] = "127.0.0.1:2379"
+		for _, file := range []string{"data_dir", "cacert", "cert", "key"} {
+			before[store+"."+file] = "/a"
+		}
+		maps.Copy(after, before)
+		if strings.HasSuffix(s.Path, "listen") || strings.HasSuffix(s.Path, "connect_address") {
+			v = "127.0.0.2:2381"
+		} else if s.Path == store+".hosts" {
+			v = []any{"127.0.0.2:2379"}
+		}
+	case s.Path == "pki.certificate_lifetime":
+		v = 3600
 	case store == "kubernetes":
 		before["etcd3.host"], after["etcd3.host"] = nil, nil
 		before["kubernetes.scope_label"], after["kubernetes.scope_label"] = "a", "a"

@@ -13,6 +13,7 @@ func TestRestore(t *testing.T) {
 	g := newGuide(t, 2)
 	pg1, pg2 := g.Members[0], g.Members[1]
 	g.awaitWhole(2)
+	require.Contains(t, pg1.Run("member", "list", "--format", "json"), `{"Member": "pg2", `)
 	g.follow("Back up the DCS and the CA")
 	g.Exec("INSERT INTO t VALUES ('after')")
 	g.requireRefused(pg1, "is running", "dcs", "restore", filepath.Join(g.RootDir, "main.dcs"), "--force")
