@@ -156,12 +156,14 @@ func TestJSONOutput(t *testing.T) {
 		"resume":             {"", `"ok": false`},
 		"show-config":        {"", `"ttl": 8`},
 		"switchover":         {"--force", `"cluster": "demo"`},
+		"token list":         {"", "[]"},
 		"topology":           {"", `"upstream": "pg1"`},
 		"upgrade":            {"--cancel", `"command": "upgrade"`},
 		"version":            {"demo", `"name": "pg2"`},
 		"whatif":             {"", `"Lost": ["pg2"]`},
 	}
-	testedElsewhere := map[string]bool{"query": true, "member list": true, "check": true, "report": true}
+	testedElsewhere := map[string]bool{"query": true, "check": true, "report": true,
+		"member list": true, "token create": true, "token revoke": true} // These need a cluster from init.
 	var walk func(c *cobra.Command)
 	walk = func(c *cobra.Command) {
 		for _, sub := range c.Commands() {
