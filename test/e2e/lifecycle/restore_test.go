@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"testing"
@@ -30,4 +31,8 @@ func TestRestore(t *testing.T) {
 	g.awaitWhole(2)
 	g.Exec("INSERT INTO t VALUES ('restored')")
 	g.awaitNotes(pg2, "after restored")
+
+	var token struct{ ID string } // Only the restored CA can create one.
+	require.NoError(t, json.Unmarshal([]byte(pg1.Run("token", "create", "--format", "json")), &token))
+	require.Contains(t, pg1.Run("token", "revoke", token.ID, "--format", "json"), `"id": "`+token.ID)
 }
