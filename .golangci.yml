@@ -15,6 +15,10 @@ linters:
           files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "**/internal/api/**", "**/internal/callbackrunner/**", "**/internal/cluster/**", "**/internal/policy/**", "**/internal/rest/**", "!**/test/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/cmd, desc: "the library does not import programs" }
+        deadcode:
+          files: ["**/cmd/daemon/*.go", "**/cmd/internal/setup/*.go", "!$test"]
+          deny:
+            - { pkg: text/template, desc: "it keeps the linker from removing unused methods, which costs the daemon 4 MB of memory" }
         etcdserver:
           files: ["$all", "!**/cmd/internal/embedded/server/*.go", "!**/cmd/pgregent-etcd/*.go"]
           deny:

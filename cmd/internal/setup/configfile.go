@@ -1,21 +1,14 @@
 package setup
 
 import (
-	"bytes"
-	_ "embed" // for the template
 	"encoding/json"
-	"fmt"
 	"strings"
-	"text/template"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/pgregent/pgregent/cmd/internal/join"
 	"github.com/pgregent/pgregent/cmd/internal/pki"
 )
-
-//go:embed member.yml.tmpl
-var configTemplate string
 
 // configFile holds the values of a member's configuration file.
 type configFile struct {
@@ -54,32 +47,14 @@ func (m *machine) newConfigFile(c join.Candidate, cluster join.Cluster, pg insta
 	}, nil
 }
 
-// LifetimeSeconds returns the value of pki.certificate_lifetime.
-func (f configFile) LifetimeSeconds() int64 { return int64(f.Cluster.CertificateLifetime.Seconds()) }
-
-// EtcdHosts returns the client addresses of the voters of the embedded DCS.
-func (f configFile) EtcdHosts() (hosts []string) {
+// etcdHosts returns the client addresses of the voters of the embedded DCS.
+func (f configFile) etcdHosts() (hosts []string) {
 	for _, m := range f.Cluster.Etcd {
 		if m.Client != "" && !m.Learner {
 			hosts = append(hosts, m.Client)
 		}
 	}
 	return hosts
-}
-
-func (f configFile) render() ([]byte, error) {
-	t, err := template.New("configuration").Funcs(template.FuncMap{
-		"yaml":  toYAML,
-		"quote": func(v any) (string, error) { return toYAML(0, v) },
-	}).Parse(configTemplate)
-	if err != nil {
-		return nil, err
-	}
-	var text bytes.Buffer
-	if err := t.Execute(&text, f); err != nil {
-		return nil, fmt.Errorf("format the configuration: %w", err)
-	}
-	return text.Bytes(), nil
 }
 
 // toYAML formats v in block style, indented by the given number of spaces and without a final newline.

@@ -98,7 +98,7 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 
 	m.printf("Joining cluster %s as %s at %s.", cl.Scope, self.Name, self.Advertise)
 	var seeds []string
-	for _, host := range file.EtcdHosts() {
+	for _, host := range file.etcdHosts() {
 		seeds = append(seeds, embedded.URL(host))
 	}
 	return m.install(file,
