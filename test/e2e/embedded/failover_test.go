@@ -12,12 +12,14 @@ import (
 )
 
 // slowFailover is the write outage above which the new primary's log is printed.
-const slowFailover = 2500 * time.Millisecond
+const slowFailover = 5 * time.Second
 
 // layout is an arrangement of the DCS under which machines are lost.
 type layout struct {
 	name    string
 	options rig.Options
+	// baseline names the layout with an external etcd and as many data members. It is empty for those layouts.
+	baseline string
 	// before runs when the cluster is ready, just before the primary's machine is lost.
 	before func(t *testing.T, c *rig.Cluster, primary *rig.Node)
 }
@@ -28,12 +30,15 @@ type layout struct {
 func TestPrivilegedEmbeddedMachineLoss(t *testing.T) {
 	runs := number(t, "RUNS", 1)
 	three := rig.Options{Nodes: 3, StoreType: rig.EmbeddedStore}
+	nothing := func(*testing.T, *rig.Cluster, *rig.Node) {}
 	layouts := []layout{
-		{"External", rig.Options{Nodes: 3, DCSServers: 3, EtcdArgs: defaultEtcd()}, func(*testing.T, *rig.Cluster, *rig.Node) {}},
-		{"Embedded", three, awaitRaftLeaderAway},
-		{"RaftLeader", three, moveRaftLeaderTo},
-		{"Witness", rig.Options{Nodes: 2, Witness: true, StoreType: rig.EmbeddedStore}, awaitRaftLeaderAway},
-		{"Restarted", three, restartStandbys},
+		{"External", rig.Options{Nodes: 3, DCSServers: 3, EtcdArgs: defaultEtcd()}, "", nothing},
+		{"Embedded", three, "External", awaitRaftLeaderAway},
+		{"RaftLeader", three, "External", moveRaftLeaderTo},
+		{"Restarted", three, "External", restartStandbys},
+		// A new primary without a standby waits for one before it commits alone, whatever the DCS.
+		{"ExternalPair", rig.Options{Nodes: 2, DCSServers: 3, EtcdArgs: defaultEtcd()}, "", nothing},
+		{"Witness", rig.Options{Nodes: 2, Witness: true, StoreType: rig.EmbeddedStore}, "ExternalPair", awaitRaftLeaderAway},
 	}
 	medians := map[string]time.Duration{}
 	for _, l := range layouts {
@@ -42,11 +47,12 @@ func TestPrivilegedEmbeddedMachineLoss(t *testing.T) {
 			t.Logf("write outages: %v", outages)
 			slices.Sort(outages)
 			medians[l.name] = outages[len(outages)/2]
+			t.Logf("median %v", medians[l.name])
 		})
 	}
 	for _, l := range layouts {
-		median, external := medians[l.name], medians["External"]
-		if median == 0 || external == 0 { // not selected, or failed
+		median, external := medians[l.name], medians[l.baseline]
+		if median == 0 || external == 0 { // a baseline, not selected, or failed
 			continue
 		}
 		ratio := median.Seconds() / external.Seconds()

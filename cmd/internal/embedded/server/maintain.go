@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -17,6 +18,7 @@ const (
 	// learnerInterval is shorter, so that a join completes quickly.
 	learnerInterval = 200 * time.Millisecond
 	taskTimeout     = 10 * time.Second
+	releaseInterval = 20 * time.Second
 )
 
 // maintain runs the maintenance tasks until ctx is done. Each compares the local state with the desired one, and sends
@@ -35,6 +37,7 @@ func (m *member) maintain(ctx context.Context) {
 		{"defragment", m.defragment},
 		{"disarm the space alarm", m.disarmSpaceAlarm},
 		{"save a snapshot", m.saveSnapshot},
+		{"release memory", m.releaseMemory},
 	}
 	failing := map[string]bool{}
 	for {
@@ -60,6 +63,15 @@ func (m *member) maintain(ctx context.Context) {
 		case <-time.After(interval):
 		}
 	}
+}
+
+// releaseMemory returns free memory to the operating system, which the runtime does only slowly in an idle process.
+func (m *member) releaseMemory(context.Context) error {
+	if time.Since(m.lastRelease) > releaseInterval {
+		m.lastRelease = time.Now()
+		debug.FreeOSMemory()
+	}
+	return nil
 }
 
 func (m *member) isRaftLeader() bool { return m.etcd.Leader() == m.etcd.MemberID() }

@@ -68,6 +68,7 @@ type member struct {
 	colocatedSince    time.Time // when this member became both raft leader and primary; zero if it is not
 	lastCommit        commitSample
 	nextLeaderMove    time.Time
+	lastRelease       time.Time
 	nextDefragment    time.Time
 	nextSnapshotCheck time.Time
 }
@@ -141,7 +142,6 @@ func (m *member) serve(ctx context.Context, finishStart func() error) error {
 	m.servingSince = time.Now()
 	m.log.Info("serving", zap.Stringer("member_id", m.etcd.MemberID()), zap.Stringer("cluster_id", m.etcd.Cluster().ID()),
 		zap.Bool("learner", m.isLearner()))
-	debug.FreeOSMemory() // of replaying the log
 	m.maintain(ctx)
 	return nil
 }

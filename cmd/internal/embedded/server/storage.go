@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"strings"
 	"time"
 
@@ -59,7 +58,6 @@ func (m *member) defragment(context.Context) error {
 	if err := m.etcd.Defragment(); err != nil {
 		return err
 	}
-	debug.FreeOSMemory()
 	m.log.Info("defragmented the database", zap.Int64("old_bytes", size), zap.Int64("new_bytes", m.etcd.Backend().Size()))
 	return nil
 }
