@@ -16,7 +16,7 @@ const slowFailover = 5 * time.Second
 
 // layout is an arrangement of the DCS under which machines are lost.
 type layout struct {
-	name    string
+	name    string // must be short: it becomes part of a socket path
 	options rig.Options
 	// baseline names the layout with an external etcd and as many data members. It is empty for those layouts.
 	baseline string
@@ -37,8 +37,8 @@ func TestPrivilegedEmbeddedMachineLoss(t *testing.T) {
 		{"RaftLeader", three, "External", moveRaftLeaderTo},
 		{"Restarted", three, "External", restartStandbys},
 		// A new primary without a standby waits for one before it commits alone, whatever the DCS.
-		{"ExternalPair", rig.Options{Nodes: 2, DCSServers: 3, EtcdArgs: defaultEtcd()}, "", nothing},
-		{"Witness", rig.Options{Nodes: 2, Witness: true, StoreType: rig.EmbeddedStore}, "ExternalPair", awaitRaftLeaderAway},
+		{"Pair", rig.Options{Nodes: 2, DCSServers: 3, EtcdArgs: defaultEtcd()}, "", nothing},
+		{"Witness", rig.Options{Nodes: 2, Witness: true, StoreType: rig.EmbeddedStore}, "Pair", awaitRaftLeaderAway},
 	}
 	medians := map[string]time.Duration{}
 	for _, l := range layouts {
