@@ -83,15 +83,14 @@ func (s *session) recoverMajority(ctx context.Context, lost []string, o actionOp
 			return fmt.Errorf("restart the embedded etcd as the only voter: %w; see %s", err, s.config.Embedded.LogFile())
 		}
 	}
-	forkedAt := time.Now()
 	a.printLine("%s is the only voter of the embedded DCS; waiting for it to become the leader", name)
 	if err := retry(ctx, dcsTimeout, func() error { return s.open(ctx) }); err != nil {
 		return err
 	}
 	timeout := 3*s.clusterState.Config.TTL + leaderChangeTimeout
-	err = retry(ctx, timeout, func() error { return s.supersedeLostMembers(ctx, forkedAt) })
+	err = retry(ctx, timeout, func() error { return s.advanceToLeader(ctx, lost) })
 	if err == nil {
-		err = retry(ctx, timeout, func() error { return s.advanceToLeader(ctx, lost) })
+		err = retry(ctx, dcsTimeout, func() error { return s.supersedeLostMembers(ctx) })
 	}
 	cleanup := context.WithoutCancel(ctx)
 	if err = errors.Join(err, retry(cleanup, dcsTimeout, func() error { return s.resumeFailsafe(cleanup) })); err != nil {
@@ -178,19 +177,15 @@ func (s *session) agentSnapshot(ctx context.Context) (rest.DCSSnapshot, error) {
 	return s.client.DCSSnapshot(ctx, s.config.RestAPI.URL())
 }
 
-// supersedeLostMembers keeps a returning member from overwriting the DCS with what it remembers (rule R16). It fails
-// until the local agent has read the DCS since the given time, because that agent may have newer keys to write back.
-func (s *session) supersedeLostMembers(ctx context.Context, since time.Time) error {
-	cached, err := s.agentSnapshot(ctx)
-	if err != nil || cached.Stale || cached.At.Before(since) {
-		return errors.Join(errors.New("the agent has not read the DCS"), err)
-	}
+// supersedeLostMembers keeps a returning member from overwriting the DCS with what it remembers (rule R16). It comes
+// after the failover, because a member accepts no forced failover while the lease record looks outdated.
+func (s *session) supersedeLostMembers(ctx context.Context) error {
 	if err := s.readCluster(ctx); err != nil {
 		return err
 	}
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
-	_, err = s.store.Commit(call, dcs.Txn{Then: []dcs.Op{dcsstate.SupersedeOp(s.snap, s.config.Name)}})
+	_, err := s.store.Commit(call, dcs.Txn{Then: []dcs.Op{dcsstate.SupersedeOp(s.snap, s.config.Name)}})
 	return err
 }
 

@@ -51,8 +51,8 @@ func RepairedStamp(snap dcs.Snapshot) lease.Stamp {
 const forkEpochLead = 10000
 
 // SupersedeOp returns the operation that declares snap newer than anything that members of an abandoned majority know
-// or will know. They would otherwise mistake it for a restored DCS and write their own keys back. Like a repair, it
-// makes the lease record count as absent (rule R4d).
+// or will know. They would otherwise mistake it for a restored DCS and write their own keys back. The holder of the
+// lease keeps it, and raises the rank of its record (rule R4d).
 func SupersedeOp(snap dcs.Snapshot, by string) dcs.Op {
 	record, _ := lease.ParseRecord([]byte(keyValue(snap, lease.KeyLease))) // zero if there is none
 	stamp := lease.Stamp{Epoch: max(record.Stamp().Epoch, RepairedStamp(snap).Epoch) + forkEpochLead}
