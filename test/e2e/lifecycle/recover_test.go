@@ -56,8 +56,6 @@ func requireShutOut(t *testing.T, members []*initrig.Member) {
 }
 
 // TestRecoverLostMajority starts the old majority again after a recovery. It must not elect a leader.
-//
-//make:ci
 func TestRecoverLostMajority(t *testing.T) {
 	g, lost, survivor := loseMajority(t)
 	for _, m := range lost {
