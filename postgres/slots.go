@@ -23,6 +23,10 @@ type Slot struct {
 	Unready string
 }
 
+// ArchiveSlot is the name of the physical slot that retains unarchived WAL across a promotion. It has no consumer, so
+// SyncSlots drops it whenever it is not desired, regardless of DesiredSlots.Keep and DesiredSlots.Ignored.
+const ArchiveSlot = "pgregent_archive"
+
 // DesiredSlot describes a replication slot that a server should have.
 type DesiredSlot struct {
 	Database, Plugin string // set for a logical slot, empty for a physical one

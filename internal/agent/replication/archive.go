@@ -206,12 +206,9 @@ func (a *Archive) slotAdvanceLimit() wal.LSN {
 	return until
 }
 
-// archiveSlotName is the physical slot that retains unarchived WAL across a promotion. The members' slots cannot do
-// that, because the standbys advance them as soon as they stream from the new primary.
-const archiveSlotName = "pgregent_archive"
-
-// desiredSlot reports whether the server should have the slot archiveSlotName, and its position. A replica has it while
-// the cluster archives. A new primary keeps it until it has archived the backlog.
+// desiredSlot reports whether the server should have the slot postgres.ArchiveSlot, and its position. A replica has it while
+// the cluster archives. A new primary keeps it until it has archived the backlog. The members' slots cannot retain the
+// backlog, because the standbys advance them as soon as they stream from the new primary.
 func (a *Archive) desiredSlot() (slot postgres.DesiredSlot, wanted bool) {
 	seen, limit := a.server.Status, a.slotAdvanceLimit()
 	if limit == 0 {
@@ -221,6 +218,6 @@ func (a *Archive) desiredSlot() (slot postgres.DesiredSlot, wanted bool) {
 		segmentSize := max(wal.LSN(seen.Control.WALSegmentSize), 1)
 		return postgres.DesiredSlot{At: limit - limit%segmentSize}, true
 	}
-	exists := slices.ContainsFunc(seen.Slots, func(s postgres.Slot) bool { return s.Name == archiveSlotName })
+	exists := slices.ContainsFunc(seen.Slots, func(s postgres.Slot) bool { return s.Name == postgres.ArchiveSlot })
 	return slot, exists && (a.timeline != seen.Timeline || !a.backlogDone)
 }

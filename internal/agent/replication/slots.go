@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -192,8 +193,8 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 		}
 		w.Wanted[name] = slot
 	}
-	if slot, wanted := s.archive.desiredSlot(); wanted {
-		w.Wanted[archiveSlotName] = slot
+	if slot, wanted := s.archive.desiredSlot(); wanted && s.hasRoomForArchiveSlot(w) {
+		w.Wanted[postgres.ArchiveSlot] = slot
 	}
 	for _, m := range s.config.IgnoreSlots {
 		w.Ignored = append(w.Ignored, postgres.SlotMatch(m))
@@ -204,6 +205,21 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 	}
 	s.problems.Set(problem.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
 	return w
+}
+
+// hasRoomForArchiveSlot reports whether max_replication_slots allows one more slot than all that exist or are desired.
+func (s *Slots) hasRoomForArchiveSlot(w postgres.DesiredSlots) bool {
+	limit, err := strconv.Atoi(s.config.Settings.Parameters["max_replication_slots"])
+	if err != nil {
+		limit = 10 // the default
+	}
+	used := len(w.Wanted)
+	for _, slot := range s.server.Slots {
+		if _, wanted := w.Wanted[slot.Name]; !wanted && slot.Name != postgres.ArchiveSlot {
+			used++
+		}
+	}
+	return used < limit
 }
 
 // isSyncDue reports whether the slots should be synchronized now. A changed set of slots is due immediately, because

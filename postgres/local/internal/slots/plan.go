@@ -138,6 +138,8 @@ func (v *slotPlanner) planMismatched(slot *slotRow, why string) (slotAction, str
 // planUnwanted chooses the action for a slot that is not desired.
 func (v *slotPlanner) planUnwanted(slot *slotRow) (slotAction, string) {
 	switch {
+	case slot.Name == postgres.ArchiveSlot && !slot.Active:
+		return slotDrop, "the WAL that it retained for the archive is no longer needed"
 	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.matches):
 	case slot.Failover && (v.inRecovery || !v.owned[slot.Name]):
 		switch {

@@ -37,6 +37,17 @@ func TestAbandonedSlotWithXmin(t *testing.T) {
 	}
 }
 
+// Nothing advances the archive slot once it is not desired, so it would retain all WAL.
+func TestArchiveSlotIsAlwaysDropped(t *testing.T) {
+	v := slotPlanner{
+		DesiredSlots: postgres.DesiredSlots{Keep: true, Ignored: []postgres.SlotMatch{{Type: "physical"}}},
+		existing:     map[string]*slotRow{postgres.ArchiveSlot: {Slot: postgres.Slot{Name: postgres.ArchiveSlot, Type: "physical"}}},
+	}
+	steps := v.plan()
+	require.Len(t, steps, 1)
+	require.Equal(t, slotDrop, steps[0].action)
+}
+
 // The slot of a removed member is dropped immediately even if Patroni created it, but never while it is in use.
 func TestSlotOfRemovedMember(t *testing.T) {
 	for name, c := range map[string]struct {
