@@ -74,7 +74,7 @@ func (f configFile) writeIdentity(w *fileWriter) {
 	if len(f.Bootstrap) > 0 {
 		command = "init"
 	}
-	w.write(`# The configuration of one %s, written by pgregent %s. pgregent does not change this file again.
+	w.write(`# The configuration of one %s, written by pgregent %s. Only "member set-address" and "dcs move" change it.
 # After editing it, run "pgregent validate" and "pgregent reload". docs/reference/settings.md explains every setting.
 # Settings that apply to all members are in the DCS: see "pgregent show-config" and "pgregent edit-config".
 `, kind, command)
