@@ -2,9 +2,11 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
@@ -25,7 +27,8 @@ func (n *Node) isOpenForMaintenance() bool {
 	if !n.config.Pause || n.config.StandbyCluster || !n.postgres.CanSetStandbySignal() {
 		return false
 	}
-	return isLastLeader && n.hasPrimaryData() && !n.store.HasOtherPrimary(n.cfg.Name) // An operator may promote another one.
+	isReplaced := n.lineage.Maintenance.Replaced || n.store.HasOtherPrimary(n.cfg.Name) // by a manual promotion
+	return isLastLeader && n.hasPrimaryData() && !isReplaced
 }
 
 // hasPrimaryData reports whether a primary has last written the data directory, and it is not a restored backup.
@@ -39,30 +42,37 @@ func (n *Node) hasPrimaryData() bool {
 // mustRemoveStandbySignal reports whether standby.signal exists although the data directory is open for maintenance.
 // The guard writes the file once for each primary, and it is removed once. An operator who creates it again wants a standby.
 func (n *Node) mustRemoveStandbySignal() bool {
-	alreadyRemoved := n.signalRemovedFor != nil && *n.signalRemovedFor == n.lastPrimaryRun()
+	alreadyRemoved := n.lineage.Maintenance.SignalRemovedFor == n.lastPrimaryRun()
 	return n.server.Control.SignalStandby && !alreadyRemoved && n.isOpenForMaintenance()
 }
 
-// primaryRun identifies one occasion on which the guard writes standby.signal.
-type primaryRun struct {
-	guardNonce string
-	epoch      uint64
-	pid        int
+// lastPrimaryRun identifies the last occasion on which the guard wrote standby.signal.
+func (n *Node) lastPrimaryRun() string {
+	return fmt.Sprintf("%s/%d/%d", n.guard.Nonce, n.guard.Epoch, n.guard.Postmaster.PID)
 }
 
-func (n *Node) lastPrimaryRun() primaryRun {
-	return primaryRun{guardNonce: n.guard.Nonce, epoch: n.guard.Epoch, pid: n.guard.Postmaster.PID}
+// trackManualPromotion remembers that another member has been a primary while the local one was stopped. That member may
+// have commits that this one lacks, even after it has stopped too.
+func (n *Node) trackManualPromotion() {
+	m := n.lineage.Maintenance
+	switch {
+	case !n.config.Pause:
+		m = lineage.Maintenance{}
+	case n.lease.HoldsLease() && n.server.RunsAsPrimary():
+		m.Replaced = false
+	case n.store.HasOtherPrimary(n.cfg.Name) && !n.server.RunsAsPrimary() && n.hasPrimaryData():
+		m.Replaced = true
+	}
+	n.lineage.SetMaintenance(m)
 }
 
 // reconcileStandbySignal removes standby.signal while the data directory is open for maintenance, and creates it again
 // afterwards (hazard A17). It runs at the end of an HA cycle in which no task is running.
 func (n *Node) reconcileStandbySignal(ctx context.Context) {
-	if !n.config.Pause {
-		n.signalRemovedFor = nil
-	}
 	if !n.postgres.CanSetStandbySignal() || n.guard.Err != nil {
 		return
 	}
+	n.trackManualPromotion()
 	if n.guard.Postmaster.Running && !n.server.RunsAsPrimary() {
 		return // A starting server may be about to read the file.
 	}
@@ -77,11 +87,13 @@ func (n *Node) reconcileStandbySignal(ctx context.Context) {
 		if err := n.postgres.SetStandbySignal(ctx, missing); err != nil {
 			return err
 		}
-		n.signalRemovedFor = nil
+		m := n.lineage.Maintenance
+		m.SignalRemovedFor = ""
 		if !missing {
-			n.signalRemovedFor = &run
+			m.SignalRemovedFor = run
 			n.log.Info("removed standby.signal for the duration of the pause; a manual start yields a primary")
 		}
+		n.lineage.SetMaintenance(m)
 		n.inbox.WakeLoop()
 		return nil
 	})

@@ -90,8 +90,7 @@ type Node struct {
 
 	bootstrap bootstrap
 
-	fellBackAt       time.Duration // when a start last fell back to the last working settings; 0 if none has
-	signalRemovedFor *primaryRun   // whose standby.signal was removed in this pause, if any
+	fellBackAt time.Duration // when a start last fell back to the last working settings; 0 if none has
 
 	stopping        bool
 	stopRequestedAt time.Duration // when the stop was requested

@@ -22,7 +22,8 @@ func hasReplacedData(v View) bool {
 // isUpgradedPrimary reports whether this node was the last leader and now has a primary's data of a newer major version.
 // Other replaced data, such as a package's default cluster or a wrong mount, must not become the cluster unasked.
 func isUpgradedPrimary(v View) bool {
-	return v.Lease.Holder == v.Self.Name && v.Server.WasPrimary && v.Server.Major > v.Lease.Metadata.Flushed.Major
+	previous := v.Lease.Metadata.Flushed.Major // 0 if an earlier build wrote the record
+	return v.Lease.Holder == v.Self.Name && v.Server.WasPrimary && previous != 0 && v.Server.Major > previous
 }
 
 // mayInitializeWhilePaused reports whether a restart request may start the stopped server as the primary of a new

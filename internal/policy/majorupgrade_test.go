@@ -49,6 +49,7 @@ func TestWhoLeadsAfterMajorUpgrade(t *testing.T) {
 		"an upgraded standby, on request":   {"b", 18, []func(*View){failover}, true},
 
 		"another system of the same version":  {"a", 18, []func(*View){func(v *View) { v.Server.Major = 15 }}, false},
+		"a record without the version":        {"a", 18, []func(*View){func(v *View) { v.Lease.Metadata.Flushed.Major = 0 }}, false},
 		"old, and named as the successor":     {"b", 15, []func(*View){func(v *View) { v.Lease.Metadata.Target = "b" }}, false},
 		"old, and the leader is down":         {"b", 15, nil, false},
 		"old, and the leader is upgraded":     {"b", 15, []func(*View){upgradedLeader}, false},

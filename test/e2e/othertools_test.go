@@ -252,6 +252,17 @@ func TestStandbySignalDuringPause(t *testing.T) {
 	u.awaitReason(old, policy.ReasonPaused)
 	u.run(u.PGBinDir, "pg_ctl", "promote", "-w", "-D", other.DataDir)
 	awaitSignal(old)
+
+	// That remains so after the promoted member has stopped, because it may have commits that the old primary lacks.
+	u.stopServer(other)
+	rig.Eventually(t, 60*time.Second, "no member is a primary", func() bool {
+		state := u.State()
+		return !state.HasOtherPrimary(old.Name)
+	})
+	require.Never(t, func() bool {
+		_, err := os.Stat(signal(old))
+		return err != nil
+	}, 5*time.Second, 100*time.Millisecond)
 	u.startServer(u.PGBinDir, old)
 	require.Equal(t, "t\n", u.sql(old, "SELECT pg_is_in_recovery()"))
 }

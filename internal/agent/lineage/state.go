@@ -51,6 +51,16 @@ type persistentState struct {
 	RejectClients bool `json:"clients_out,omitempty"`
 	// Superseded reports whether the cluster has committed a major upgrade since this data was current.
 	Superseded bool `json:"superseded,omitempty"`
+	// Maintenance is zero unless the cluster is paused and this node was its last leader.
+	Maintenance Maintenance `json:"maintenance,omitzero"`
+}
+
+// Maintenance determines whether the last leader's agent may remove standby.signal during the current pause.
+type Maintenance struct {
+	// SignalRemovedFor identifies the run of the primary after which the file was removed.
+	SignalRemovedFor string `json:"signal_removed_for,omitempty"`
+	// Replaced reports whether another member has run as primary since the server here stopped.
+	Replaced bool `json:"replaced,omitempty"`
 }
 
 // remoteAddress is the address of a remote cluster. Until is when its monitoring ends after a promotion. It is zero

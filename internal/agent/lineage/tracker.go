@@ -163,6 +163,14 @@ func (p *Tracker) SetSuperseded(yes bool) {
 	}
 }
 
+// SetMaintenance records m, so that it survives a restart of the agent.
+func (p *Tracker) SetMaintenance(m Maintenance) {
+	if p.Maintenance != m {
+		p.Maintenance = m
+		p.persist()
+	}
+}
+
 // ClearRestartDue records that PostgreSQL is running again.
 func (p *Tracker) ClearRestartDue() {
 	if p.RestartDue {
