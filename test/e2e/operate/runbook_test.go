@@ -40,7 +40,8 @@ func TestRunbook(t *testing.T) {
 		require.NoError(t, err)
 		for _, m := range typed.FindAllSubmatch(text, -1) {
 			line := string(m[1])
-			if !sites.MatchString(line) {
+			isUpgrade := strings.HasPrefix(line, "pgregent upgrade") // covered by TestMajorUpgrade
+			if !sites.MatchString(line) && !isUpgrade {
 				done++
 				t.Run(filepath.Base(page)+" "+line, func(t *testing.T) { runDocumented(t, c, line) })
 				c.T = t
