@@ -13,7 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -261,4 +263,73 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestMajorUpgradeIsCanceled cancels an upgrade while pg_upgrade runs. Pooled clients must see only a delay, and the
+// next attempt must succeed.
+func TestMajorUpgradeIsCanceled(t *testing.T) {
+	bouncers, address, section := poolers(t, 1)
+	c := newUpgradeCluster(t, "15", "18", section)
+	virtualAddress(t, c.Cluster, address)
+	bouncers[0].Start(address)
+	clients := connected(t, 4, bouncers...)
+	leader := c.AwaitReady()
+	checksum := c.queryText(leader, payloadChecksumSQL)
+
+	out, err := c.upgrade("--to", "18", "--bin-dir", c.RootDir)
+	require.Error(t, err, "the directory has no programs")
+	require.Contains(t, out, "pg3: ")
+	require.Contains(t, c.mustUpgrade(c.target("--dry-run")...), "Predicted write outage")
+
+	c.begin(c.OtherNodes(leader)[0])
+	rig.Eventually(t, upgradeTimeout, "the primary has stopped", func() bool {
+		return c.record().State == cluster.UpgradeCutover && leader.PostmasterPID() == 0
+	})
+	c.mustUpgrade("--cancel")
+	failed, _ := clients.round(t)
+	require.Empty(t, failed)
+	require.Equal(t, leader, c.AwaitReady())
+	c.requireConsistent("15", checksum, c.Nodes...)
+
+	c.mustUpgrade(c.target()...)
+	failed, _ = clients.round(t)
+	require.Empty(t, failed)
+	c.AwaitReady()
+	c.requireConsistent("18", checksum, c.Nodes...)
+}
+
+// TestMajorUpgradeKeepsMember leaves a standby on the old version, and then clones it or returns to it.
+func TestMajorUpgradeKeepsMember(t *testing.T) {
+	upgradeKeeping := func(t *testing.T) (c *upgradeCluster, kept *rig.Node, checksum string) {
+		c = newUpgradeCluster(t, "15", "17", "")
+		leader := c.AwaitReady()
+		kept, checksum = c.OtherNodes(leader)[0], c.queryText(leader, payloadChecksumSQL)
+		c.mustUpgrade(c.target("--keep", kept.Name)...)
+		rig.Eventually(t, time.Minute, "the kept member has stopped", func() bool { return kept.Reason() == policy.ReasonOldVersion })
+		require.Zero(t, kept.PostmasterPID())
+		awaitSQL(t, openSession(t, leader, ""), fmt.Sprintf("NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '%s')", kept.Name))
+		return c, kept, checksum
+	}
+	t.Run("Cleanup", func(t *testing.T) {
+		c, _, checksum := upgradeKeeping(t)
+		c.mustUpgrade("--cleanup")
+		c.AwaitReady()
+		c.requireConsistent("17", checksum, c.Nodes...)
+	})
+	t.Run("Revert", func(t *testing.T) {
+		c, kept, checksum := upgradeKeeping(t)
+		runSQL(t, openSession(t, c.AwaitLeader(), ""), "DELETE FROM payload")
+		out, err := c.upgrade("--revert-to", kept.Name)
+		require.Error(t, err, "the new version has a leader: %s", out)
+
+		for _, d := range c.OtherNodes(kept) {
+			d.Stop()
+		}
+		rig.Eventually(t, upgradeTimeout, "the kept member reports the remedy", func() bool { return kept.HasProblem(problem.NoLeader) })
+		require.Contains(t, unwrap(list(t, kept)), "pgregent upgrade --revert-to "+kept.Name)
+		require.Nil(t, c.Leader())
+		c.mustUpgrade("--revert-to", kept.Name)
+		require.Equal(t, kept, c.AwaitLeader())
+		c.requireConsistent("15", checksum, kept)
+	})
 }
