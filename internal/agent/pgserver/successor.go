@@ -52,7 +52,7 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 				goal = sender.Flushed
 				goalAt = s.host.Now()
 			}
-			if goal != 0 && sender.Replayed >= goal {
+			if goal != 0 && hasReplayed(sender.Replayed, goal) {
 				return nil
 			}
 		}
@@ -66,6 +66,13 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 			return &replayLagError{sender: sender, advancing: sender.Replayed > firstReplayed}
 		}
 	}
+}
+
+// hasReplayed reports whether replay has reached a receive position, as far as it can. An idle primary can flush and send
+// the first pages of a record long before the rest.
+func hasReplayed(replayed, received wal.LSN) bool {
+	const maxPartialRecord = 32 << 10
+	return replayed >= received || !received.IsRecordEnd() && received-replayed <= maxPartialRecord
 }
 
 // replayLagError reports that the replay of a candidate is behind.
