@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"syscall"
 	"time"
@@ -119,7 +120,9 @@ func (f *Fake) UpdateState(change func(*FakeState)) {
 func (f *Fake) State() FakeState {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.state
+	s := f.state
+	s.Slots, s.LogicalSlots = maps.Clone(s.Slots), maps.Clone(s.LogicalSlots)
+	return s
 }
 
 // WriteWAL advances a running primary's position by n bytes. It returns false if the server is not a running primary.
