@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,6 +35,19 @@ func putKey(t *testing.T, etcd *lab.Etcd, key, value string) {
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())
 	require.Equal(t, http.StatusOK, response.StatusCode)
+}
+
+// getKey reads one of the cluster's keys, which must exist.
+func getKey(t *testing.T, etcd *lab.Etcd, key string) string {
+	body, err := json.Marshal(map[string][]byte{"key": []byte("/service/main/" + key)})
+	require.NoError(t, err)
+	response, err := http.Post("http://"+etcd.Addr+"/v3/kv/range", "application/json", bytes.NewReader(body))
+	require.NoError(t, err)
+	defer func() { _ = response.Body.Close() }()
+	var result struct{ KVs []struct{ Value []byte } }
+	require.NoError(t, json.NewDecoder(response.Body).Decode(&result))
+	require.Len(t, result.KVs, 1)
+	return string(result.KVs[0].Value)
 }
 
 // TestMove moves a cluster from an external etcd to the embedded DCS and back. PostgreSQL must keep running, and a
@@ -94,6 +108,8 @@ func TestMove(t *testing.T) {
 	write("c")
 	g.awaitNotes(pg2, "a b c")
 
+	// A lease that was last renewed during the pause does not expire.
+	require.True(t, initrig.Await(func() bool { return !strings.Contains(getKey(t, external, "lease"), `"endless"`) }))
 	pg1.Kill()
 	g.Exec("INSERT INTO t VALUES ('failover')")
 }
