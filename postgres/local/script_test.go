@@ -22,6 +22,7 @@ import (
 // scriptServer returns a server for running scripts that fill dir.
 func scriptServer(dir string, idle time.Duration) *Server {
 	s := &Server{cfg: Config{DataDir: filepath.Join(dir, "data"), StateDir: dir, CopyIdle: idle}, log: slog.New(slog.DiscardHandler)}
+	s.cfg.Now = func() time.Duration { return 0 }
 	s.programs = programs.New(s.log)
 	s.createComponents()
 	return s
