@@ -41,6 +41,8 @@ func differences() []difference {
 		{`failover slots`, `slot changes`, `.* failover false`, `.* failover true`,
 			"from PostgreSQL 17 on, the server synchronizes the slot itself, without the restart that copying it requires"},
 		{`failover slots`, `setting sync_replication_slots`, `\(absent\)`, `on`, "as above"},
+		{`.*`, `slot pgregent_archive`, `\(absent\)`, `physical .*`,
+			"a replica retains the WAL that the leader has not archived yet (hazard B12)"},
 		{`new`, `slot made_by_hand`, `\(absent\)`, `physical .*`,
 			"a primary drops a slot only after it was unused for member_slots_ttl, because its consumer may return"},
 	}
