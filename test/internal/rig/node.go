@@ -339,12 +339,13 @@ func parentPID(pid int) int {
 
 // Get sends a GET request to the REST API and decodes the JSON response. code is 0 if the request failed.
 func (d *Node) Get(path string) (code int, body map[string]any) {
-	code, text := d.get(path)
+	code, text := d.GetRaw(path)
 	_ = json.Unmarshal(text, &body)
 	return code, body
 }
 
-func (d *Node) get(path string) (code int, body []byte) {
+// GetRaw is like Get, but does not decode the body.
+func (d *Node) GetRaw(path string) (code int, body []byte) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.apiAddr()+path, nil)

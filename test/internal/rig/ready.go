@@ -185,6 +185,6 @@ func (s status) sender(member string) walSender {
 
 // status requests GET /patroni and reports whether the node responded.
 func (d *Node) status() (s status, ok bool) {
-	code, body := d.get("/patroni")
+	code, body := d.GetRaw("/patroni")
 	return s, code != 0 && json.Unmarshal(body, &s) == nil
 }
