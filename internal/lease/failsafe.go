@@ -54,6 +54,11 @@ func (l *Lease) SetDesiredList(want FailsafeList) {
 	l.desiredList = &want
 }
 
+// SetMayRunPatroni sets the members that may run Patroni and may acquire the leader key. A Patroni member asks for no
+// votes, so the grants of other members do not stop it. The holder therefore needs the consent of each of these members
+// in addition to a quorum of grants, whatever the record says (R12).
+func (l *Lease) SetMayRunPatroni(members []string) { l.mayRunPatroni = members }
+
 // ListSettled reports whether the record has the desired list and no change has an unknown outcome.
 func (l *Lease) ListSettled() bool {
 	return len(l.pendingRenewals) == 0 && (l.desiredList == nil || l.record.FailsafeList().Equal(*l.desiredList))
@@ -104,10 +109,12 @@ type GrantRound struct {
 	Sent    time.Duration // the time just before the first request
 	Epoch   uint64        // the open epoch
 	Request GrantRequest
-	// Members are the members to ask: those of every list that may be in effect, except the holder.
+	// Members are the members to ask: those of every list that may be in effect and those that may run Patroni, except
+	// the holder.
 	Members []string
 
 	lists           []FailsafeList
+	mayRunPatroni   []string
 	grants          map[string]bool
 	patroniConsents map[string]bool
 }
@@ -140,37 +147,66 @@ func (l *Lease) StartGrantRound(sent, ttl time.Duration) (*GrantRound, error) {
 		return nil, ErrNotRenewed
 	}
 	lists, least := l.possibleLists()
-	if slices.ContainsFunc(lists, func(list FailsafeList) bool { return list.Unanimous }) {
+	if len(l.mayRunPatroni) > 0 || slices.ContainsFunc(lists, func(list FailsafeList) bool { return list.Unanimous }) {
 		least = min(least, patroniMinTTL)
 	}
 	r := &GrantRound{
-		Sent: sent, Epoch: l.epoch, lists: lists,
+		Sent: sent, Epoch: l.epoch, lists: lists, mayRunPatroni: l.mayRunPatroni,
 		grants: map[string]bool{l.id.Name: true}, patroniConsents: map[string]bool{},
 		Request: GrantRequest{Holder: l.id.Name, Nonce: l.id.Nonce, Stamp: l.record.Stamp(),
 			TTL: Seconds(min(ttl, least))},
 	}
-	for _, list := range lists {
-		if len(list.Members) == 0 {
-			return nil, ErrNoFailsafeList
-		}
-		for _, m := range list.Members {
-			if m != l.id.Name && !slices.Contains(r.Members, m) {
-				r.Members = append(r.Members, m)
-			}
-		}
+	if slices.ContainsFunc(lists, func(list FailsafeList) bool { return len(list.Members) == 0 }) {
+		return nil, ErrNoFailsafeList
 	}
-	slices.Sort(r.Members)
+	r.Members = slices.DeleteFunc(r.participants(), func(m string) bool { return m == l.id.Name })
 	return r, nil
+}
+
+// participants returns the members whose consent matters in this round, in ascending order.
+func (r *GrantRound) participants() []string {
+	all := slices.Clone(r.mayRunPatroni)
+	for _, list := range r.lists {
+		all = append(all, list.Members...)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // AddGrant records a member's durable grant (R14).
 func (r *GrantRound) AddGrant(member string) { r.grants[member] = true }
 
-// AddPatroniConsent records the consent of a Patroni member, which gives no durable grants. It counts only in unanimous lists.
+// AddPatroniConsent records the consent of a Patroni member, which gives no durable grants. It counts toward the quorum
+// only in unanimous lists.
 func (r *GrantRound) AddPatroniConsent(member string) { r.patroniConsents[member] = true }
 
-// HasQuorum reports whether the round has a quorum of grants in every list that may be in effect.
-func (r *GrantRound) HasQuorum() bool { return r.hasQuorumIn(r.lists) }
+// HasQuorum reports whether the round has a quorum of grants in every list that may be in effect, and the consent of
+// every member that may run Patroni.
+func (r *GrantRound) HasQuorum() bool { return r.Shortfall() == 0 }
+
+// Shortfall returns the least number of further members that must consent.
+func (r *GrantRound) Shortfall() int {
+	n := r.countMissing(r.mayRunPatroni)
+	for _, list := range r.lists {
+		n = max(n, list.GrantQuorum()-r.countGrants(list))
+	}
+	return n
+}
+
+func (r *GrantRound) hasConsent(member string) bool {
+	return r.grants[member] || r.patroniConsents[member]
+}
+
+// countMissing returns how many of the members have not consented.
+func (r *GrantRound) countMissing(members []string) int {
+	n := 0
+	for _, m := range members {
+		if !r.hasConsent(m) {
+			n++
+		}
+	}
+	return n
+}
 
 func (r *GrantRound) hasQuorumIn(lists []FailsafeList) bool {
 	for _, list := range lists {
@@ -198,16 +234,7 @@ func (r *GrantRound) GrantedMembers() []string { return r.membersByConsent(true)
 func (r *GrantRound) NotGrantedMembers() []string { return r.membersByConsent(false) }
 
 func (r *GrantRound) membersByConsent(yes bool) []string {
-	var out []string
-	for _, list := range r.lists {
-		for _, m := range list.Members {
-			if (r.grants[m] || r.patroniConsents[m]) == yes && !slices.Contains(out, m) {
-				out = append(out, m)
-			}
-		}
-	}
-	slices.Sort(out)
-	return out
+	return slices.DeleteFunc(r.participants(), func(m string) bool { return r.hasConsent(m) != yes })
 }
 
 // FinishGrantRound extends the deadline to Sent + Validity(ttl) if the round has a quorum. It never shortens the
@@ -222,7 +249,7 @@ func (l *Lease) FinishGrantRound(r *GrantRound) (deadline time.Duration) {
 		return 0
 	}
 	lists, ttl := l.possibleLists()
-	if !r.hasQuorumIn(r.lists) || !r.hasQuorumIn(lists) {
+	if !r.HasQuorum() || !r.hasQuorumIn(lists) || r.countMissing(l.mayRunPatroni) > 0 {
 		return 0
 	}
 	until := r.Sent + Validity(min(ttl, time.Duration(r.Request.TTL)))

@@ -310,3 +310,25 @@ func TestPatroniGrantUsesItsOwnTTL(t *testing.T) {
 		require.Equal(t, lease.Seconds(want), r.Request.TTL)
 	}
 }
+
+// A Patroni member asks for no votes, so a quorum without it does not suffice. p is in the failsafe key only.
+func TestPossiblePatroniMembersMustConsent(t *testing.T) {
+	clock, h, _ := holding(t, "h", "k", "x")
+	h.lease.SetMayRunPatroni([]string{"p", "x"})
+	clock.Advance(time.Second)
+	r, err := h.lease.StartGrantRound(clock.Now(), ttl)
+	require.NoError(t, err)
+	require.Equal(t, []string{"k", "p", "x"}, r.Members)
+
+	r.AddGrant("k")
+	require.Equal(t, 2, r.Shortfall())
+	r.AddPatroniConsent("x")
+	require.Equal(t, []string{"p"}, r.NotGrantedMembers())
+	require.Zero(t, h.lease.FinishGrantRound(r))
+
+	r.AddPatroniConsent("p")
+	h.lease.SetMayRunPatroni([]string{"p", "q", "x"})
+	require.Zero(t, h.lease.FinishGrantRound(r), "q appeared during the round")
+	h.lease.SetMayRunPatroni([]string{"p", "x"})
+	require.Equal(t, r.Sent+lease.Validity(ttl), h.lease.FinishGrantRound(r))
+}

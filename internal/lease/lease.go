@@ -64,6 +64,7 @@ type Lease struct {
 	listKnown       bool
 	listCopy        []string        // the copy of the list in the failsafe key
 	votes           map[string]bool // for the version last read
+	mayRunPatroni   []string        // see SetMayRunPatroni
 }
 
 // Identity identifies the node that a Lease acts for.

@@ -51,12 +51,15 @@ type Mode struct {
 
 	filter atomic.Pointer[requestFilter] // set before voter
 
+	software memberSoftware
+
 	grantRound     *lease.GrantRound // the last round of grant requests
 	roundStartedAt time.Duration     // when it began
 	roundActive    bool
 	hadQuorum      bool // the last round that ended or extended the deadline had a quorum
 	grantedBy      []string
 	notGrantedBy   []string
+	grantsNeeded   int
 
 	voteInProgress   bool
 	votesRequestedAt time.Duration
@@ -166,6 +169,8 @@ func (f *Mode) UpdateFromDCS() {
 			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, Unanimous: r.Unanimous, ReachableFor: now - f.store.ReachableSince,
 		})
 		f.lease.SetDesiredList(lease.FailsafeList{Members: members, Unanimous: unanimous})
+		f.software.observe(f.store.Members, f.lease.LastRenewedAt())
+		f.lease.SetMayRunPatroni(f.software.mayRunPatroni(f.self.Name, r.Members, f.store.Failsafe.Members))
 	}
 }
 
@@ -201,7 +206,7 @@ func (f *Mode) View(now time.Duration) policy.Failsafe {
 	_, open := f.lease.LatestEpoch()
 	v.ListPending = open && !f.lease.ListSettled()
 	if f.grantRound != nil && f.grantRound.Epoch == f.lease.Epoch() && f.grantRound.Sent > f.lease.LastRenewedAt() {
-		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.grantedBy, f.notGrantedBy, r.FailsafeList().GrantQuorum(), f.hadQuorum
+		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.grantedBy, f.notGrantedBy, f.grantsNeeded, f.hadQuorum
 	}
 	if b, needed := f.lease.Ballot(f.lease.IsNewCluster()); needed {
 		v.Voters = b.Members
@@ -323,7 +328,8 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 	if deadline == 0 {
 		return
 	}
-	f.hadQuorum, f.grantedBy, f.notGrantedBy = true, r.GrantedMembers(), r.NotGrantedMembers()
+	f.hadQuorum = true
+	f.recordResponses(r)
 	if err := f.lease.ExtendGuardDeadline(ctx, deadline, r.Sent); err != nil {
 		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
 	} else {
@@ -332,11 +338,19 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 	f.counters["failsafe_rounds_total"]++
 }
 
+// recordResponses saves the state of a round for View.
+func (f *Mode) recordResponses(r *lease.GrantRound) {
+	f.grantedBy = r.GrantedMembers()
+	f.notGrantedBy = r.NotGrantedMembers()
+	f.grantsNeeded = len(f.grantedBy) + r.Shortfall()
+}
+
 func (f *Mode) endRound(r *lease.GrantRound) {
 	if f.grantRound != r {
 		return
 	}
-	f.roundActive, f.grantedBy, f.notGrantedBy = false, r.GrantedMembers(), r.NotGrantedMembers()
+	f.roundActive = false
+	f.recordResponses(r)
 	if !r.HasQuorum() {
 		f.hadQuorum = false
 		f.counters["failsafe_rounds_failed_total"]++
