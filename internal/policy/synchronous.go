@@ -69,30 +69,59 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) string {
 // The leader named in the sync key needs no quorum if it was also the last lease holder, because no member has written
 // since. The key alone does not prove that: another member may have become the leader and failed before updating it,
 // and its commits are then on the other standbys.
+//
+// A member without data does not count toward the quorum, because it may have acknowledged commits that this node lacks.
+// That is not so if this node was the last lease holder: it had every commit when it acquired the lease, and later ones
+// are its own. It would otherwise wait forever for standbys that it had begun to reinitialize. As a Patroni leader or a
+// restore of the DCS can hide a later leader, all members in the sync key must then respond, and none may be ahead.
 func whyNoQuorum(v View, c Config) string {
 	s, local := v.Cluster.Sync, v.Server.Branch.End
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, local.LSN) ||
 		strings.EqualFold(s.Leader, v.Self.Name) && v.Lease.Holder == v.Self.Name {
 		return ""
 	}
-	have := 0
+	have, withoutData := 0, 0
 	for _, p := range v.Peers {
+		if !p.Reachable || !s.IsVoter(p.Name) && !strings.EqualFold(s.Leader, p.Name) {
+			continue
+		}
 		no := p.End.LSN <= local.LSN && p.End.Timeline <= local.Timeline && positionIsFinal(v, p) || onAbandonedBranch(v, p)
 		if p.RolledBack {
 			continue // It may have acknowledged commits beyond the position that it reports.
 		}
 		// A member of the old version has acknowledged no commit of the new one.
-		notAhead := p.End.LSN != 0 && no || p.Superseded && positionIsFinal(v, p)
-		if p.Reachable && notAhead && (s.IsVoter(p.Name) || strings.EqualFold(s.Leader, p.Name)) {
+		if p.End.LSN != 0 && no || p.Superseded && positionIsFinal(v, p) {
 			have++
+		} else if peerHasNoData(v, p) {
+			withoutData++
 		}
 	}
-	if have >= s.Quorum {
+	if have >= s.Quorum || wasLastHolder(v, v.Self.Name) && have+withoutData >= countOtherSyncMembers(s, v.Self.Name) {
 		return ""
 	}
 	return fmt.Sprintf("it may lack acknowledged commits; too few other synchronous standbys are reachable and not "+
 		"ahead of it (need %d, have %d)",
 		s.Quorum, have)
+}
+
+// wasLastHolder reports whether a member holds the lease record or has released it. If the DCS has lost the record, the
+// newest one that this node has read applies.
+func wasLastHolder(v View, name string) bool {
+	if v.Lease.Present {
+		return v.Lease.Holder == name
+	}
+	return v.Store.LastHolder == name
+}
+
+// countOtherSyncMembers returns the number of members in the sync key, including its leader, other than name.
+func countOtherSyncMembers(s cluster.Sync, name string) int {
+	n := 0
+	for _, member := range append([]string{s.Leader}, s.Standbys...) {
+		if !strings.EqualFold(member, name) {
+			n++
+		}
+	}
+	return n
 }
 
 // lacksQuorum reports whether, as far as this node can tell, a member has no quorum to acquire the lease. Such a member
@@ -104,7 +133,8 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 	}
 	for _, o := range append(slices.Clip(v.Peers), Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End}) {
 		votes := s.IsVoter(o.Name) || strings.EqualFold(s.Leader, o.Name)
-		if o.Name != p.Name && o.Reachable && !o.RolledBack && votes && o.End.LSN <= p.End.LSN {
+		counts := !o.RolledBack && (!peerHasNoData(v, o) || wasLastHolder(v, p.Name))
+		if o.Name != p.Name && o.Reachable && counts && votes && o.End.LSN <= p.End.LSN {
 			have++
 		}
 	}

@@ -117,8 +117,10 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 		changed = true
 	}
 	if marker := parseRestoreMarker(t.Keys[cluster.KeyRestored]); marker.Stamp.Compare(t.Stamp) > 0 {
+		if marker.Stamp.Epoch != t.Stamp.Epoch { // An epoch has only one holder.
+			t.LeaseHolder = ""
+		}
 		t.Stamp = marker.Stamp
-		t.LeaseHolder = ""
 	}
 	if stamp := record.Stamp(); stamp.Compare(t.Stamp) > 0 {
 		changed = changed || t.lineageChanged(record)
