@@ -74,8 +74,8 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 	if err := b.checkInitdb(); err != nil {
 		return err
 	}
-	if m := b.cfg.Bootstrap; m.Name != "" && m.Name != "initdb" {
-		return b.bootstrapFromBackup(ctx, m, progress)
+	if b.restoresBackup() {
+		return b.bootstrapFromBackup(ctx, b.cfg.Bootstrap, progress)
 	}
 	if err := b.cloner.RemoveStagingLeftovers(); err != nil {
 		return err
@@ -100,6 +100,10 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 	return b.dir.RemoveMarker(datadir.InitdbMarker)
 }
 
+func (b *Bootstrapper) restoresBackup() bool {
+	return b.cfg.Bootstrap.Name != "" && b.cfg.Bootstrap.Name != "initdb"
+}
+
 // checkInitdb returns an error if initdb could endanger existing data.
 func (b *Bootstrapper) checkInitdb() error {
 	if err := b.dir.CheckStopped(); err != nil {
@@ -111,6 +115,9 @@ func (b *Bootstrapper) checkInitdb() error {
 	}
 	if !empty {
 		return fmt.Errorf("%w: %s is not empty", postgres.ErrDataDir, b.dir.Path)
+	}
+	if _, found := b.dir.ReadMarker(datadir.SameFileSystemFile); found && b.restoresBackup() {
+		return nil // The file system is mounted, so the data was removed to make room for the backup.
 	}
 	if id, found := b.dir.ReadMarker(datadir.SystemIDFile); found {
 		return fmt.Errorf("%w: this member previously held the data of cluster %s, but %s is now empty; "+

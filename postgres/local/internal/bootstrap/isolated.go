@@ -141,8 +141,9 @@ func (b *Bootstrapper) resetSuperuserPassword(ctx context.Context, other bool) e
 	if other {
 		sql += "UPDATE pg_catalog.pg_subscription SET subenabled = false WHERE subenabled;\n"
 	}
+	// Single-user mode has no archiver. With archive_mode off, its checkpoint would remove WAL that is not archived yet.
 	args, remove, err := b.isolatedArgs(map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic",
-		"log_statement": "none", "allow_system_table_mods": "on", "archive_mode": "off"})
+		"log_statement": "none", "allow_system_table_mods": "on", "archive_mode": "on"})
 	if err != nil {
 		return err
 	}

@@ -167,6 +167,13 @@ func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method)
 	if err := b.cloner.RunUserCommand(ctx, m.Command(), args, nil); err != nil {
 		return nil, err
 	}
+	wasRunning, err := b.cloner.StopScriptServer(ctx)
+	if err := errors.Join(err, b.cloner.KillScripts()); err != nil {
+		return nil, err
+	}
+	if c, err := datadir.ReadControl(b.dir.Path); wasRunning && err == nil && c.State == postgres.ControlShutDown {
+		return nil, nil // The script has completed the recovery, so the configured target is in the past.
+	}
 	prepared := fsutil.Exists(b.dir.Join("recovery.signal")) || fsutil.Exists(b.dir.Join("standby.signal"))
 	switch conf, given := m.Section["recovery_conf"].(map[string]any); {
 	case given:

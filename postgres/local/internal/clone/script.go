@@ -10,20 +10,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
-	"syscall"
-	"time"
 
 	"github.com/pgregent/pgregent/callbacks/exec"
-	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgbackrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
-	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // Replica creation scripts often ignore --datadir and write where their own configuration says. They therefore get the
@@ -75,6 +70,9 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 	}
 	if err == nil {
 		err = cl.restoreWALLink(walLocation)
+	}
+	if err != nil {
+		err = errors.Join(err, cl.KillScripts())
 	}
 	switch {
 	case over: // after a failure, the marker stays on the partial data
@@ -294,7 +292,11 @@ func (cl *Cloner) runMethodScript(ctx context.Context, m postgres.Method, from p
 		if err != nil {
 			return err
 		}
-		defer remove()
+		defer func() {
+			if len(cl.scriptProcesses()) == 0 { // Otherwise they may need it, and the next start of the agent removes it.
+				remove()
+			}
+		}()
 		env, connection = pass, cl.client.ScriptConnInfo(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
 	}
 	if !m.Has("no_params") {
@@ -304,49 +306,11 @@ func (cl *Cloner) runMethodScript(ctx context.Context, m postgres.Method, from p
 			delete(given, name)
 		}
 	}
-	return cl.RunUserCommand(ctx, m.Command(), append(ScriptArgs(given), always...), env)
-}
-
-// scriptTagEnv returns the environment variable that tags every process started by a script. It includes the member's name,
-// because a member in another container on this machine may have the same data directory path.
-func (cl *Cloner) scriptTagEnv() string {
-	return "PGREGENT_FILLS=" + cl.dir.Path + " of " + cl.cfg.Name + " in " + cl.cfg.Scope
-}
-
-// RunUserCommand runs a user's clone or bootstrap command. None of its processes survive the call.
-func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []string) error {
-	words, err := exec.Split(line)
-	if err != nil || len(words) == 0 {
-		return fmt.Errorf("invalid command line: %w", err)
+	if err := cl.RunUserCommand(ctx, m.Command(), append(ScriptArgs(given), always...), env); err != nil {
+		return err
 	}
-	_, err = cl.programs.Run(ctx, programs.Invocation{Program: words[0], Args: append(words[1:], args...), Dir: ".", IsUserProgram: true, EchoOutput: true,
-		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.cfg.CopyStallTimeout, ProgressDir: cl.dir.Path})
-	return errors.Join(err, cl.KillScripts())
-}
-
-// KillScripts kills the processes left by scripts: background children, or all descendants if the agent was killed. They
-// would keep writing to the data directory.
-func (cl *Cloner) KillScripts() error {
-	const timeout = 10 * time.Second
-	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		left := 0
-		files, _ := filepath.Glob("/proc/[0-9]*/environ")
-		for _, file := range files {
-			environ, _ := os.ReadFile(file) // unreadable for other users' processes
-			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-			if slices.Contains(strings.Split(string(environ), "\x00"), cl.scriptTagEnv()) {
-				left = pid
-				_ = osproc.Kill(pid, syscall.SIGKILL) // it may have exited
-			}
-		}
-		if left == 0 {
-			return nil
-		}
-		if time.Since(began) > timeout {
-			return fmt.Errorf("cannot kill process %d, which a script left running and which may still write to %s",
-				left, cl.dir.Path)
-		}
-	}
+	_, err := cl.StopScriptServer(ctx)
+	return err
 }
 
 // ScriptArgs converts settings to command line arguments, formatting values as Python does.

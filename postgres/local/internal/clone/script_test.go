@@ -37,12 +37,14 @@ func gone(t *testing.T, file string) bool {
 	return syscall.Kill(pid, 0) != nil || strings.Contains(string(stat), ") Z ")
 }
 
-// TestScriptLeavesNothing checks that a script's background processes, such as those of ssh, do not fail it and are
-// killed when it exits for any reason.
-func TestScriptLeavesNothing(t *testing.T) {
+// TestScriptBackgroundProcesses checks that a script's background processes, such as those of ssh, do not fail it, and
+// that they are killed if it fails.
+func TestScriptBackgroundProcesses(t *testing.T) {
 	dir := t.TempDir()
 	cl, left := scriptCloner(dir, 0), filepath.Join(dir, "left")
 	require.NoError(t, cl.RunUserCommand(t.Context(), "sh -c 'setsid sleep 600 & echo $! >"+left+"'", nil, nil))
+	require.False(t, gone(t, left))
+	require.NoError(t, cl.KillScripts())
 	require.True(t, gone(t, left))
 	err := cl.RunUserCommand(t.Context(), "sh -c 'sleep 600 & echo $! >"+left+"; exit 3'", nil, nil)
 	require.ErrorContains(t, err, "status 3")

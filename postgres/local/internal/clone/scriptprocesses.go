@@ -1,0 +1,100 @@
+package clone
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// scriptServerStopTimeout limits the shutdown of a script's server if Config.CopyStallTimeout does not.
+const scriptServerStopTimeout = 30 * time.Minute
+
+// RunUserCommand runs a user's clone or bootstrap command. If it fails, none of its processes survive the call. If it
+// succeeds, its background processes keep running until KillScripts is called: a script may leave pg_receivewal behind to
+// collect WAL until the replica streams.
+func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []string) error {
+	words, err := exec.Split(line)
+	if err != nil || len(words) == 0 {
+		return fmt.Errorf("invalid command line: %w", err)
+	}
+	_, err = cl.programs.Run(ctx, programs.Invocation{Program: words[0], Args: append(words[1:], args...), Dir: ".", IsUserProgram: true, EchoOutput: true,
+		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.cfg.CopyStallTimeout, ProgressDir: cl.dir.Path})
+	if err != nil {
+		return errors.Join(err, cl.KillScripts())
+	}
+	return nil
+}
+
+// StopScriptServer performs a fast shutdown of a server that a script left running in the data directory, and reports
+// whether there was one. Only a server that the guard has started can be fenced.
+func (cl *Cloner) StopScriptServer(ctx context.Context) (wasRunning bool, err error) {
+	pid, err := cl.dir.PostmasterPID()
+	if errors.Is(err, postgres.ErrNotRunning) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	cl.log.InfoContext(ctx, "stopping the PostgreSQL server that the script left running", "pid", pid)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(cl.cfg.CopyStallTimeout, scriptServerStopTimeout))
+	defer cancel()
+	_ = osproc.Kill(pid, syscall.SIGINT) // it may have exited
+	for cl.dir.IsRunning() {
+		if err := op.Sleep(ctx, 50*time.Millisecond); err != nil {
+			return true, fmt.Errorf("stop the server that the script left running (PID %d): %w", pid, err)
+		}
+	}
+	return true, nil
+}
+
+// KillScripts kills the processes left by scripts: background children, or all descendants if the agent was killed. They
+// could write to a data directory that is about to be replaced.
+func (cl *Cloner) KillScripts() error {
+	const timeout = 10 * time.Second
+	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		left := cl.scriptProcesses()
+		if len(left) == 0 {
+			return nil
+		}
+		for _, pid := range left {
+			_ = osproc.Kill(pid, syscall.SIGKILL) // it may have exited
+		}
+		if time.Since(began) > timeout {
+			return fmt.Errorf("cannot kill process %d, which a script left running and which may still write to %s",
+				left[0], cl.dir.Path)
+		}
+	}
+}
+
+// scriptProcesses returns the IDs of the running processes that scripts have started.
+func (cl *Cloner) scriptProcesses() (pids []int) {
+	files, _ := filepath.Glob("/proc/[0-9]*/environ")
+	for _, file := range files {
+		environ, _ := os.ReadFile(file) // unreadable for other users' processes
+		if slices.Contains(strings.Split(string(environ), "\x00"), cl.scriptTagEnv()) {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// scriptTagEnv returns the environment variable that tags every process started by a script. It includes the member's name,
+// because a member in another container on this machine may have the same data directory path.
+func (cl *Cloner) scriptTagEnv() string {
+	return "PGREGENT_FILLS=" + cl.dir.Path + " of " + cl.cfg.Name + " in " + cl.cfg.Scope
+}
