@@ -68,6 +68,15 @@ func TestNameBelowPostgreSQL(t *testing.T) {
 	}
 }
 
+// TestDefaultSuperuser covers a file without a superuser, as Percona's operator writes it.
+func TestDefaultSuperuser(t *testing.T) {
+	without := regexp.MustCompile(`(?m)^    superuser:.*\n(      .*\n)*`).ReplaceAllString(full, "")
+	c, _, err := load(t, without)
+	require.NoError(t, err)
+	require.Equal(t, defaultSuperuser(), c.PostgreSQL.Superuser.Username)
+	require.True(t, c.PostgreSQL.Superuser.NoPassword)
+}
+
 // TestAddressesWithoutBrackets covers IPv6 addresses without brackets. Patroni accepts them, and '$(POD_IP):5432'
 // expands to one on an IPv6 Pod.
 func TestAddressesWithoutBrackets(t *testing.T) {

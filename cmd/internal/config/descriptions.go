@@ -173,7 +173,7 @@ postgresql.callbacks.on_reload | a string | rd | - | A command that runs after P
 postgresql.callbacks.on_role_change | a string | rd | - | A command that runs after the role changes.
 postgresql.pre_promote | a string | rd | - | A command that runs after the member acquires the lease and before it is promoted. If it fails, the member releases the lease and leaves it to other members for one ttl.
 postgresql.before_stop | a string | rd | - | A command that runs before PostgreSQL is stopped gracefully. Its exit status is ignored. It does not run when PostgreSQL is fenced.
-postgresql.authentication.*.username | a string | r | - | The user name.
+postgresql.authentication.*.username | a string | r | - | The user name. That of the superuser defaults to the name of the operating system user.
 postgresql.authentication.*.password | a string | r | - | The password. It can be omitted if pg_hba.conf allows the user to authenticate without one, for example with a certificate.
 postgresql.authentication.*.password_file | a string | ro | - | A file that contains the value of password.
 postgresql.authentication.*.sslmode | a string | r | prefer | libpq's sslmode.

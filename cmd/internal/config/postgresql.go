@@ -1,6 +1,7 @@
 package config
 
 import (
+	"os/user"
 	"path/filepath"
 
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -45,6 +46,9 @@ func buildPostgreSQL(r *reader) local.Config {
 		Superuser: buildCredentials(r, "superuser"), Replication: buildCredentials(r, "replication"),
 		Rewind: buildCredentials(r, "rewind"),
 	}
+	if p.DataDir != "" && p.Superuser.Username == "" {
+		p.Superuser.Username, p.Superuser.NoPassword = defaultSuperuser(), p.Superuser.Password == ""
+	}
 	if p.Connect == "" {
 		p.Connect = local.PatroniConnect(p.Listen)
 	}
@@ -62,6 +66,14 @@ func buildPostgreSQL(r *reader) local.Config {
 		}
 	}
 	return p
+}
+
+// defaultSuperuser returns the name that initdb and libpq use if none is given: that of the operating system user.
+func defaultSuperuser() string {
+	if u, err := user.Current(); err == nil {
+		return u.Username
+	}
+	return "postgres" // a container's user ID may be missing from /etc/passwd
 }
 
 func buildCredentials(r *reader, user string) local.Credentials {
