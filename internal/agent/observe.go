@@ -61,6 +61,9 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	if n.lease.MissingStamp() != "" { // The DCS was restored. As during an outage, the last record that was read counts.
 		metadata, _ = cluster.ParseLeaseMetadata([]byte(n.store.Tracker.LeaseMetadata))
 	}
+	if n.store.HasRead {
+		n.lineage.ObserveEpoch(max(n.lease.StoredRecord().Epoch, n.store.Tracker.Stamp.Epoch))
+	}
 	n.lineage.UpdatePromotions(isLeader, metadata, n.peers.IncludesPromotion(metadata.Promotion))
 	n.rollback.Observe()
 	n.upgrade.Observe()

@@ -115,6 +115,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
 	r.RolledBack = policy.IsRolledBack(v)
 	r.Superseded = n.lineage.Superseded
+	r.AbandonedPromotions = v.Server.AbandonedPromotions
 	r.Warmth = n.pageLoader.Warmth()
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom

@@ -72,6 +72,8 @@ type PgregentStatus struct {
 	HistoryTip        wal.Timeline        `json:"history_tip,omitempty"`
 	History           [][2]string         `json:"history,omitempty"` // [timeline, lsn] of each switch
 	Promotions        []cluster.Promotion `json:"promotions,omitempty"`
+	// AbandonedPromotions holds the IDs of promotions in the lease record that the member announced and will never start.
+	AbandonedPromotions []string `json:"abandoned_promotions,omitempty"`
 	// Slots holds the positions of replication slots. On a replica it includes only logical slots from which a consumer
 	// could resume there.
 	Slots    map[string]wal.LSN `json:"slots,omitempty"`
@@ -190,6 +192,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	p.Replayed = g.Replayed
 	p.RolledBack = g.RolledBack
 	p.Superseded = g.Superseded
+	p.AbandonedPromotions = g.AbandonedPromotions
 	p.HoldsLease = g.LeaseLeft > 0
 	if g.End.LSN > p.End.LSN {
 		p.End = g.End

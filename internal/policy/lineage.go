@@ -88,7 +88,7 @@ func whyOffHistory(entries []cluster.HistoryEntry, h wal.History, end wal.Positi
 // lineage that such an announcement replaced applies again.
 func effectiveMetadata(v View) cluster.LeaseMetadata {
 	n := v.Lease.Metadata
-	for n.Promotion.ID != "" && (neverPromoted(v, n.Promotion) || neverPromotedHere(v, n.Promotion)) {
+	for n.Promotion.ID != "" && neverPromoted(v, n.Promotion) {
 		if n.Before == nil { // the earlier promotions did happen: the announcement continued their lineage
 			return n.WithoutPromotion()
 		}
@@ -98,36 +98,26 @@ func effectiveMetadata(v View) cluster.LeaseMetadata {
 }
 
 // neverPromoted reports whether an announced promotion certainly never happened: the announcing member responds, and is
-// on an earlier timeline or has no data. Once another member may acquire the lease, the promotion can no longer happen.
+// on an earlier timeline, has no data, or states that it has abandoned the promotion. The statement is needed if it has
+// since received another promotion's timeline. Once another member may acquire the lease, the promotion can no longer
+// happen.
 func neverPromoted(v View, announced cluster.Promotion) bool {
 	announcer := announced.Member()
 	if announcer == "" || !v.Lease.mayAcquire() && !v.Lease.Open || promotionWitnessed(v, announced) {
 		return false
 	}
 	end, primary, none := v.Server.Branch.End, v.Server.Role == RolePrimary, v.Server.Data == DataEmpty
+	abandoned := v.Server.AbandonedPromotions
 	if announcer != v.Self.Name {
 		p, ok := peerByName(v, announcer)
 		if !ok || !p.Reachable || p.Age > maxPeerAge {
 			return false
 		}
 		end, primary, none = p.End, p.Running && !p.InRecovery, peerHasNoData(v, p)
+		abandoned = p.AbandonedPromotions
 	}
-	return none || end.LSN != 0 && end.Timeline != 0 && end.Timeline < announced.Timeline && !primary
-}
-
-// neverPromotedHere reports whether this member announced a promotion and did not perform it, although its WAL may be
-// on that timeline: the leader of a standby cluster that is stalled after the announcement can receive the timeline
-// from the remote cluster. A member records a promotion before it performs it, so one that has kept its state knows.
-func neverPromotedHere(v View, announced cluster.Promotion) bool {
-	s := v.Server
-	keptState := v.Store.LastHolder == v.Self.Name && !s.Restore.Present
-	leaseFree := v.Lease.mayAcquire() || v.Lease.Open
-	if announced.Member() != v.Self.Name || !keptState || !leaseFree || promotionWitnessed(v, announced) {
-		return false
-	}
-	promotedHere := slices.ContainsFunc(s.Branch.Promotions, func(p cluster.Promotion) bool { return p.ID == announced.ID })
-	neverPrimary := !s.WasPrimary && s.StartedAs != RolePrimary && s.Role != RolePrimary
-	return s.Branch.End.LSN != 0 && neverPrimary && !promotedHere
+	onEarlierTimeline := end.LSN != 0 && end.Timeline != 0 && end.Timeline < announced.Timeline && !primary
+	return none || onEarlierTimeline || slices.Contains(abandoned, announced.ID)
 }
 
 // peerHasNoData reports whether a reachable member has no data. Its member key must agree, because an agent that has

@@ -190,6 +190,8 @@ type Server struct {
 	// Branch describes the local WAL: its timeline history, end position and promotions. End is 0 if unknown, for
 	// example after a crash until the WAL has been read.
 	Branch cluster.Branch
+	// AbandonedPromotions holds the IDs of promotions in the lease record that this node announced and will never start.
+	AbandonedPromotions []string
 	// EndFromTail indicates that Branch.End of a stopped server was found with FindWALEnd.TailOnly.
 	EndFromTail bool
 	// WasPrimary reports whether pg_control was last written by a primary, and CleanStop whether the server was shut
@@ -302,6 +304,8 @@ type Peer struct {
 	Connected         bool // it is currently streaming from the local server
 	Promotions        []cluster.Promotion
 	History           wal.History
+	// AbandonedPromotions is the member's Server.AbandonedPromotions.
+	AbandonedPromotions []string
 }
 
 // TaskKind identifies a long-running action.

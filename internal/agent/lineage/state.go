@@ -26,6 +26,9 @@ type persistentState struct {
 	Promotions []cluster.Promotion `json:"promotions,omitempty"` // ascending by timeline
 	// Intent is a started promotion whose timeline is not known yet.
 	Intent *PromotionIntent `json:"intent,omitempty"`
+	// NoPromotionSince is a lease epoch in and after which this node has started no promotion; 0 if unknown. It describes
+	// the node and not its data, so it is kept when the data is replaced.
+	NoPromotionSince uint64 `json:"no_promotion_since,omitempty"`
 	// BootstrapIncomplete reports whether this node created the cluster and has not created all its users yet. It is
 	// cleared by a clone, a rewind, a promotion or another system identifier, which show that the data was replaced or is
 	// in use.

@@ -334,6 +334,7 @@ func (p *Tracker) RecordIntent(in PromotionIntent) error {
 	in.PostmasterID = p.postmasterID()
 	before, promotions := p.Intent, p.Promotions
 	p.Intent = &in
+	p.NoPromotionSince = in.Epoch + 1
 	p.Promotions = slices.DeleteFunc(slices.Clone(promotions), func(other cluster.Promotion) bool {
 		return other.Timeline > in.From.Timeline
 	})
