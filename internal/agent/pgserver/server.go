@@ -300,6 +300,7 @@ func (s *Server) Run(ctx context.Context) {
 		}
 		s.writeTracker.RecordObservation(begun, seen)
 		s.trackPrimary(seen)
+		s.loopStall.recordObservation(s.host.Now(), seen)
 		s.problems.ReplaceForSource(component.SourcePostgres, seen.Problems)
 		s.postgres.trackCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {

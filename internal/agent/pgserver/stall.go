@@ -3,27 +3,44 @@ package pgserver
 import (
 	"time"
 
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// loopStall records that the HA loop did not run for a while, because the agent was stalled or not running.
+// loopStall records that the HA loop did not run for a while, because the agent was stalled or not running, or
+// because the loop was waiting for the DCS.
 //
 // A WAL receiver reconnects by itself. Meanwhile its upstream may have replaced its WAL under the same timeline number,
 // as the leader of a standby cluster does when it is rewound to the remote cluster and promoted again.
 type loopStall struct {
 	loopHasRun  bool
 	lastCycleAt time.Duration // when the loop last ran
+	// receiverDownAt is when the WAL receiver was first observed to be disconnected after lastCycleAt, or 0.
+	receiverDownAt time.Duration
 
 	awaitingDCSRead bool          // no read of the DCS has been sent since the stall ended
 	endedAt         time.Duration // when it ended
 	timelineBefore  wal.Timeline  // of the server before the stall; 0 if unknown
 }
 
+// maxReactionTime is how long the loop may take to notice a disconnected WAL receiver. A later cycle may find that it has
+// already reconnected.
+const maxReactionTime = time.Second
+
+// recordObservation takes in a status that the observer has obtained, whether or not an HA cycle will see it.
+func (st *loopStall) recordObservation(now time.Duration, seen postgres.Status) {
+	disconnected := seen.Responding && seen.Role == postgres.RoleReplica && seen.FollowsHost != "" && !seen.Streaming
+	if disconnected && st.receiverDownAt == 0 {
+		st.receiverDownAt = now
+	}
+}
+
 // TrackLoopStall is called in every HA cycle, before the server's status is refreshed.
 func (s *Server) TrackLoopStall() {
 	now := s.host.Now()
 	st := &s.loopStall
-	if !st.loopHasRun || now-st.lastCycleAt > s.config.LoopWait+time.Second {
+	missedDisconnect := st.receiverDownAt != 0 && now-st.receiverDownAt > maxReactionTime
+	if !st.loopHasRun || now-st.lastCycleAt > s.config.LoopWait+time.Second || missedDisconnect {
 		if !st.awaitingDCSRead {
 			st.timelineBefore = s.Timeline
 		}
@@ -32,6 +49,7 @@ func (s *Server) TrackLoopStall() {
 	}
 	st.loopHasRun = true
 	st.lastCycleAt = now
+	st.receiverDownAt = 0
 }
 
 // CheckLineageAfterStall takes in a read of the DCS that was sent at the given time. If the upstream may have
