@@ -221,13 +221,25 @@ func detachFromUpstream(v View, d Decision, want string) Decision {
 // grows. A standby leader may be rewound to or cloned from the remote cluster, and may be promoted right afterwards.
 func upstreamWALMayChange(v View, upstream string) bool {
 	m, _ := v.Cluster.Member(upstream)
-	return v.Cluster.Config.StandbyCluster || m.Role != cluster.RolePrimary && m.Role != cluster.RoleDemoted
+	return leaderMayReplaceWAL(v) || m.Role != cluster.RolePrimary && m.Role != cluster.RoleDemoted
+}
+
+// leaderMayReplaceWAL reports whether the leader may take its WAL from a remote cluster. A rewind that has begun continues
+// after the standby_cluster section is removed; the leader marks the lease record before it begins.
+func leaderMayReplaceWAL(v View) bool {
+	return v.Cluster.Config.StandbyCluster || v.Lease.Metadata.StandbyLeader
 }
 
 // oldUpstreamStopped reports whether the leader has just taken over and the old upstream reports that it is stopping or
 // stopped. That member restarts only after comparing its WAL with the new leader's, as this node does meanwhile. There
 // is then no need to detach first.
+//
+// That does not hold if the leader replaces its own WAL. A rewind to the remote cluster removes the history files of the
+// abandoned timelines, so the next promotion uses their IDs again, and the WAL receiver would accept it (invariant I10).
 func oldUpstreamStopped(v View) bool {
+	if leaderMayReplaceWAL(v) {
+		return false
+	}
 	m, ok := v.Cluster.Member(v.Server.Upstream)
 	return ok && m.Pgregent != "" && (m.State == cluster.StateStopping || m.State == cluster.StateStopped) &&
 		v.Lease.Held && v.Lease.EpochAge < promotionGracePeriod
