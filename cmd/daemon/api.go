@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -53,21 +55,36 @@ func serveAPI(c *config.Config, node rest.Node, server *local.Server, joins http
 		l = tls.NewListener(l, rest.ReloadableTLSConfig(&a.tlsConfig))
 	}
 	a.server = rest.NewServer(a.api, log)
-	if joins != nil {
-		a.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if strings.HasPrefix(r.URL.Path, join.PathPrefix) {
-				joins.ServeHTTP(w, r)
-			} else {
-				a.api.ServeHTTP(w, r)
-			}
-		})
-	}
+	a.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case a.isClientCARemoved(r):
+			w.Header().Set("Connection", "close")
+			http.Error(w, "the CA of the client certificate is no longer trusted", http.StatusForbidden)
+		case joins != nil && strings.HasPrefix(r.URL.Path, join.PathPrefix):
+			joins.ServeHTTP(w, r)
+		default:
+			a.api.ServeHTTP(w, r)
+		}
+	})
 	go func() {
 		if err := a.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {
 			log.Error("REST API server failed", "error", err)
 		}
 	}()
 	return a, nil
+}
+
+// isClientCARemoved reports whether a reload has removed the CA that verified the request's connection. A client can keep
+// a connection open indefinitely.
+func (a *apiServer) isClientCARemoved(r *http.Request) bool {
+	if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
+		return false
+	}
+	options := x509.VerifyOptions{Roots: a.tlsConfig.Load().ClientCAs, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+	return !slices.ContainsFunc(r.TLS.VerifiedChains, func(chain []*x509.Certificate) bool {
+		_, err := chain[len(chain)-1].Verify(options) // checks no signature if the CA is in the pool
+		return err == nil
+	})
 }
 
 // prepareReload loads the certificates, whose contents may have changed, and opens the audit log. Calling apply puts

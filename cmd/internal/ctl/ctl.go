@@ -161,6 +161,7 @@ func (a *app) commands() []*cobra.Command {
 		a.listCommand(), a.topologyCommand(), a.historyCommand(), a.explainCommand(), a.whatIfCommand(),
 		a.replayCommand(), a.versionCommand(),
 		a.queryCommand(), a.dsnCommand(), a.showConfigCommand(), a.configCommand(), a.memberCommand(), a.dcsCommand(),
+		a.caCommand(),
 	}
 	for _, c := range []*cobra.Command{
 		a.switchoverCommand(), a.failoverCommand(), a.restartCommand(), a.reloadCommand(), a.reinitCommand(),

@@ -57,7 +57,7 @@ func (s *session) createToken(ctx context.Context, ttl time.Duration, witnessOnl
 		return usageError{fmt.Errorf("--ttl is %v, expected at least 1s", ttl)}
 	}
 	if s.config.PKI.Dir == "" {
-		return errors.New("the configuration has no pki section; tokens exist only in a cluster that pgregent init created")
+		return errNoPKI
 	}
 	ca, err := pki.Dir(s.config.PKI.Dir).LoadAuthority()
 	if errors.Is(err, fs.ErrNotExist) {

@@ -52,11 +52,15 @@ func Connect(ctx context.Context, token Token) (*Client, error) {
 		if err != nil {
 			return err
 		}
-		ca, err := pki.ParseCertificate(body)
-		if err != nil || !token.Pins(ca) {
-			return errors.New("its certificate authority does not match the token, which is for another cluster")
+		cas, err := pki.ParseCertificates(body)
+		switch {
+		case len(cas) > 1:
+			return pki.ErrReplacing
+		case err != nil || !token.Pins(cas[0]):
+			return errors.New("its certificate authority does not match the token, which is for another cluster or " +
+				"for an authority that was replaced")
 		}
-		c.http = newHTTPClient(dataMemberTLS(ca))
+		c.http = newHTTPClient(dataMemberTLS(cas[0]))
 		return nil
 	})
 	return c, err
@@ -64,12 +68,12 @@ func Connect(ctx context.Context, token Token) (*Client, error) {
 
 // dataMemberTLS returns a TLS configuration that accepts any data member as the server, under any address. It does not
 // accept a witness, which could otherwise collect a token and exchange it for the cluster's secrets.
-func dataMemberTLS(ca *x509.Certificate) *tls.Config {
+func dataMemberTLS(cas ...*x509.Certificate) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true, //nolint:gosec // replaced by VerifyConnection
 		VerifyConnection: func(state tls.ConnectionState) error {
-			id, err := verifyMember(state.PeerCertificates[0], ca)
+			id, err := verifyMember(state.PeerCertificates[0], cas...)
 			if err == nil && id.Witness {
 				err = fmt.Errorf("the server is the witness %s", id.Name)
 			}
@@ -118,7 +122,7 @@ func (c *Client) newRequest(candidate Candidate) request {
 // Renew obtains a new certificate in PEM format for the witness whose files are in dir, from any data member that is
 // registered in store. The current certificate must still be valid.
 func Renew(ctx context.Context, dir pki.Dir, store dcs.Store) ([]byte, error) {
-	ca, err := dir.LoadCACertificate()
+	cas, err := dir.LoadCACertificates()
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +138,7 @@ func Renew(ctx context.Context, dir pki.Dir, store dcs.Store) ([]byte, error) {
 	if len(servers) == 0 {
 		return nil, errors.New("no data member is running")
 	}
-	config := dataMemberTLS(ca)
+	config := dataMemberTLS(cas...)
 	config.Certificates = []tls.Certificate{pair}
 	var credentials Credentials
 	err = post(ctx, newHTTPClient(config), servers, renewPath, nil, &credentials)

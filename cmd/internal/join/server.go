@@ -104,6 +104,10 @@ func (s *server) review(ctx context.Context, r *http.Request, ca *pki.Authority)
 	if json.NewDecoder(r.Body).Decode(&a.request) != nil {
 		return nil, refusef("the request is malformed; use the same version of pgregent on all machines")
 	}
+	// A new member would have no pki.Replacement.
+	if cas, _ := s.Dir.LoadCACertificates(); len(cas) > 1 {
+		return nil, refusef("%v", pki.ErrReplacing)
+	}
 	snap, err := s.readDCS(ctx)
 	if err != nil {
 		s.Log.Debug("failed to read the DCS for a join request", "error", err)
@@ -282,7 +286,8 @@ func (s *server) renew(ctx context.Context, r *http.Request, ca *pki.Authority) 
 	if len(r.TLS.PeerCertificates) == 0 {
 		return nil, refusef("client certificate required")
 	}
-	// restapi.cafile may list other authorities too, so the listener's verification is not enough.
+	// The listener's verification is not enough. It also accepts a CA that is being replaced, whose certificates must not
+	// be exchanged for new ones.
 	current := r.TLS.PeerCertificates[0]
 	id, err := verifyMember(current, ca.Certificate())
 	if err != nil {
@@ -299,9 +304,9 @@ func (s *server) renew(ctx context.Context, r *http.Request, ca *pki.Authority) 
 	return Credentials{Certificate: string(cert)}, err
 }
 
-// verifyMember checks that cert is valid and was issued by ca, and returns its subject.
-func verifyMember(cert, ca *x509.Certificate) (pki.Identity, error) {
-	if _, err := cert.Verify(x509.VerifyOptions{Roots: pki.Pool(ca)}); err != nil {
+// verifyMember checks that cert is valid and was issued by one of the CAs, and returns its subject.
+func verifyMember(cert *x509.Certificate, cas ...*x509.Certificate) (pki.Identity, error) {
+	if _, err := cert.Verify(x509.VerifyOptions{Roots: pki.Pool(cas...)}); err != nil {
 		return pki.Identity{}, fmt.Errorf("invalid member certificate: %w", err)
 	}
 	return pki.IdentityOf(cert)

@@ -115,7 +115,8 @@ func (b Backup) CheckRestore(c *config.Config) error {
 	}
 	ca, err := os.ReadFile(pki.Dir(c.PKI.Dir).CACert())
 	if err == nil && string(ca) != b.Secrets.CACert {
-		return fmt.Errorf("the backup has another CA than %s; it is of another cluster with the same name", c.PKI.Dir)
+		return fmt.Errorf("the backup has another CA than %s; it is of another cluster with the same name, or older "+
+			"than a replacement of the CA", c.PKI.Dir)
 	}
 	return nil
 }

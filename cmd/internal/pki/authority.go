@@ -13,7 +13,6 @@ import (
 	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
@@ -43,6 +42,9 @@ const (
 	MemberCommonName  = "pgregent-member"
 	WitnessCommonName = "pgregent-witness"
 )
+
+// AuthorityCommonName begins the common name of every CA that this package creates.
+const AuthorityCommonName = "pgregent CA"
 
 // Identity is the subject of a member's certificate.
 type Identity struct {
@@ -83,7 +85,8 @@ func newAuthority(cluster string) (certPEM, keyPEM []byte, err error) {
 	}
 	now := time.Now()
 	template := &x509.Certificate{
-		Subject:               pkix.Name{CommonName: "pgregent CA", Organization: []string{cluster}},
+		// A TLS handshake identifies a CA by its subject, which must therefore differ from that of its replacement.
+		Subject:               pkix.Name{CommonName: AuthorityCommonName + " " + rand.Text()[:8], Organization: []string{cluster}},
 		NotBefore:             now.Add(-clockSkew),
 		NotAfter:              now.Add(authorityLifetime),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
@@ -98,17 +101,20 @@ func newAuthority(cluster string) (certPEM, keyPEM []byte, err error) {
 	return encodeCertificate(der), keyPEM, nil
 }
 
-// ParseAuthority returns the CA with the given certificate and key in PEM format.
+// ParseAuthority returns the CA with the given key. certPEM may also contain the certificates of other CAs.
 func ParseAuthority(certPEM, keyPEM []byte) (*Authority, error) {
-	pair, err := tls.X509KeyPair(certPEM, keyPEM)
-	if err != nil {
+	certs, certErr := ParseCertificates(certPEM)
+	signer, keyErr := parseKey(keyPEM)
+	if err := errors.Join(certErr, keyErr); err != nil {
 		return nil, fmt.Errorf("invalid certificate authority: %w", err)
 	}
-	key, ok := pair.PrivateKey.(*ecdsa.PrivateKey)
-	if !ok || !pair.Leaf.IsCA {
-		return nil, errors.New("invalid certificate authority: expected a CA certificate with an ECDSA key")
+	key, isECDSA := signer.(*ecdsa.PrivateKey)
+	for _, cert := range certs {
+		if isECDSA && cert.IsCA && key.PublicKey.Equal(cert.PublicKey) {
+			return &Authority{cert: cert, key: key}, nil
+		}
 	}
-	return &Authority{cert: pair.Leaf, key: key}, nil
+	return nil, errors.New("invalid certificate authority: expected a CA certificate and its ECDSA key")
 }
 
 // Certificate returns the CA's certificate, which the caller must not modify.

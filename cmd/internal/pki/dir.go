@@ -86,21 +86,28 @@ func (d Dir) LoadAuthority() (*Authority, error) {
 }
 
 // LoadCertificate reads the member's certificate.
-func (d Dir) LoadCertificate() (*x509.Certificate, error) { return readCertificate(d.Cert()) }
+func (d Dir) LoadCertificate() (*x509.Certificate, error) {
+	certs, err := readCertificates(d.Cert())
+	if err != nil {
+		return nil, err
+	}
+	return certs[0], nil
+}
 
-// LoadCACertificate reads the CA's certificate.
-func (d Dir) LoadCACertificate() (*x509.Certificate, error) { return readCertificate(d.CACert()) }
+// LoadCACertificates reads the certificates of the CAs that the member trusts. There is one, except during a
+// [Replacement].
+func (d Dir) LoadCACertificates() ([]*x509.Certificate, error) { return readCertificates(d.CACert()) }
 
-func readCertificate(name string) (*x509.Certificate, error) {
+func readCertificates(name string) ([]*x509.Certificate, error) {
 	data, err := os.ReadFile(name)
 	if err != nil {
 		return nil, err
 	}
-	cert, err := ParseCertificate(data)
+	certs, err := ParseCertificates(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	return cert, nil
+	return certs, nil
 }
 
 // Identity returns the subject of the member's certificate.
@@ -112,10 +119,12 @@ func (d Dir) Identity() (Identity, error) {
 	return IdentityOf(cert)
 }
 
-// Pool returns a pool that contains only ca.
-func Pool(ca *x509.Certificate) *x509.CertPool {
+// Pool returns a pool that contains only the given CAs.
+func Pool(cas ...*x509.Certificate) *x509.CertPool {
 	pool := x509.NewCertPool()
-	pool.AddCert(ca)
+	for _, ca := range cas {
+		pool.AddCert(ca)
+	}
 	return pool
 }
 
@@ -173,20 +182,25 @@ func (d Dir) SaveCACert(certPEM []byte) error { return d.write(d.CACert(), certP
 // SaveCertificate replaces the member's certificate with one that another member issued. It changes nothing unless the
 // certificate is valid now, was signed by the CA in d and matches the member's key.
 func (d Dir) SaveCertificate(certPEM []byte) error {
-	ca, err := d.LoadCACertificate()
-	if err != nil {
-		return err
-	}
 	key, err := os.ReadFile(d.Key())
 	if err != nil {
 		return err
 	}
-	pair, err := tls.X509KeyPair(certPEM, key)
-	if err == nil {
-		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: Pool(ca)})
-	}
-	if err != nil {
+	if err := d.verifyPair(certPEM, key); err != nil {
 		return fmt.Errorf("the issued certificate is unusable: %w", err)
 	}
 	return d.write(d.Cert(), certPEM)
+}
+
+// verifyPair checks that a certificate matches a key, is valid now, and was signed by a CA in d.
+func (d Dir) verifyPair(certPEM, keyPEM []byte) error {
+	cas, err := d.LoadCACertificates()
+	if err != nil {
+		return err
+	}
+	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	if err == nil {
+		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: Pool(cas...)})
+	}
+	return err
 }

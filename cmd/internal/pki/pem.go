@@ -11,13 +11,19 @@ func encodeCertificate(der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
-// ParseCertificate parses the first certificate in PEM data.
-func ParseCertificate(data []byte) (*x509.Certificate, error) {
-	block, _ := pem.Decode(data)
-	if block == nil || block.Type != "CERTIFICATE" {
+// ParseCertificates parses PEM data that consists of one or more certificates.
+func ParseCertificates(data []byte) (certs []*x509.Certificate, err error) {
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, err
+		}
+		certs = append(certs, cert)
+	}
+	if len(certs) == 0 {
 		return nil, errors.New("expected a certificate in PEM format")
 	}
-	return x509.ParseCertificate(block.Bytes)
+	return certs, nil
 }
 
 func encodeKey(key crypto.Signer) ([]byte, error) {

@@ -32,11 +32,11 @@ func newMember(t *testing.T) (Dir, *Authority) {
 }
 
 func verify(t *testing.T, d Dir, host string) error {
-	ca, err := d.LoadCACertificate()
+	cas, err := d.LoadCACertificates()
 	require.NoError(t, err)
 	pair, err := tls.LoadX509KeyPair(d.Cert(), d.Key())
 	require.NoError(t, err)
-	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: Pool(ca), DNSName: host})
+	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: Pool(cas...), DNSName: host})
 	return err
 }
 
@@ -172,4 +172,39 @@ func TestRunRetries(t *testing.T) {
 		require.EqualValues(t, 2, reloads.Load())
 		require.NoError(t, verify(t, d, "10.0.0.1"))
 	})
+}
+
+// A replacement can follow one that was abandoned halfway, and leaves none of the earlier keys in use.
+func TestReplacement(t *testing.T) {
+	d, oldCA := newMember(t)
+	oldCert, err := d.LoadCertificate()
+	require.NoError(t, err)
+	var r Replacement
+	for range 2 {
+		all, err := NewReplacements("demo", []Identity{pg1, {Name: "w", Witness: true}}, time.Hour)
+		require.NoError(t, err)
+		require.Empty(t, all["w"].CAKey)
+		_, err = d.CheckReplacement(all["w"])
+		require.Error(t, err)
+		r = all["pg1"]
+		require.Error(t, d.Switch(r), "the member does not trust the CA yet")
+		for _, step := range []func(Replacement) error{d.Trust, d.Trust, d.Switch, d.Switch} {
+			require.NoError(t, step(r))
+			require.NoError(t, verify(t, d, "10.0.0.1"))
+		}
+	}
+	cas, err := d.LoadCACertificates()
+	require.NoError(t, err)
+	require.Len(t, cas, 3)
+	ca, err := d.LoadAuthority()
+	require.NoError(t, err)
+	require.Equal(t, cas[2], ca.Certificate(), "renewals use the new CA")
+
+	require.NoError(t, d.Retire(r))
+	require.NoError(t, verify(t, d, "10.0.0.1"))
+	cert, err := d.LoadCertificate()
+	require.NoError(t, err)
+	require.NotEqual(t, oldCert.PublicKey, cert.PublicKey)
+	require.NoError(t, d.Reissue(oldCA, pg1, time.Hour))
+	require.Error(t, verify(t, d, "10.0.0.1"))
 }

@@ -48,16 +48,7 @@ func Init(ctx context.Context, env Env, o InitOptions) error {
 	if err != nil {
 		return err
 	}
-	configured, err := m.isConfigured()
-	if err != nil {
-		return err
-	}
-	if configured {
-		m.printf("%s exists and is used as it is.", m.configFile)
-	} else if err := m.configureFirstMember(ctx, o); err != nil {
-		return err
-	}
-	c, err := m.loadConfig()
+	c, err := m.configureOnce(func() error { return m.configureFirstMember(ctx, o) })
 	if err != nil {
 		return err
 	}

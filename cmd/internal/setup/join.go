@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto"
 	"fmt"
+	"slices"
 
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/join"
@@ -26,25 +27,17 @@ func Join(ctx context.Context, env Env, o JoinOptions) error {
 	if err != nil {
 		return err
 	}
-	configured, err := m.isConfigured()
+	c, err := m.configureOnce(func() error { return m.configureNewMember(ctx, o) })
 	if err != nil {
 		return err
 	}
-	if configured {
-		m.printf("%s exists and is used as it is.", m.configFile)
-	} else if err := m.configureNewMember(ctx, o); err != nil {
-		return err
-	}
-	c, err := m.loadConfig()
+	cas, err := pki.Dir(c.PKI.Dir).LoadCACertificates()
 	if err != nil {
 		return err
 	}
-	ca, err := pki.Dir(c.PKI.Dir).LoadCACertificate()
-	if err != nil {
-		return err
-	}
-	if !o.Token.Pins(ca) {
-		return fmt.Errorf("%s belongs to a member of another cluster than the token; choose another --name", m.configFile)
+	if !slices.ContainsFunc(cas, o.Token.Pins) {
+		return fmt.Errorf("%s belongs to a member with another certificate authority than the token; for another "+
+			"cluster, choose another --name; after pgregent ca retire, create a new token", m.configFile)
 	}
 	if c.IsWitness() != o.Witness {
 		return fmt.Errorf("%s does not agree with --witness; to change the kind of a member, remove it and join again",

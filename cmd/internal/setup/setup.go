@@ -134,8 +134,18 @@ func (m *machine) isConfigured() (bool, error) {
 	return err == nil, err
 }
 
-// loadConfig reads the member's configuration file, which must be one that init or join wrote.
-func (m *machine) loadConfig() (c *config.Config, err error) {
+// configureOnce calls configure unless the member has a configuration file. It then reads that file, which must be one
+// that init or join wrote.
+func (m *machine) configureOnce(configure func() error) (c *config.Config, err error) {
+	configured, err := m.isConfigured()
+	if err != nil {
+		return nil, err
+	}
+	if configured {
+		m.printf("%s exists and is used as it is.", m.configFile)
+	} else if err := configure(); err != nil {
+		return nil, err
+	}
 	err = m.account.do(func() error {
 		c, _, err = config.Load(m.configFile, nil, m.CustomSections...)
 		return err

@@ -1,0 +1,119 @@
+package ctl
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
+)
+
+// tlsServer is a server of a member, and what a TLS handshake reveals about it.
+type tlsServer struct {
+	member  string
+	service join.Service
+	url     string
+
+	certificate *x509.Certificate
+	// clientCAs are the subjects of the CAs whose certificates the server accepts. It is empty if it asks for none.
+	clientCAs [][]byte
+}
+
+func (t tlsServer) String() string { return fmt.Sprintf("the %s port of %s", t.service, t.member) }
+
+func (t tlsServer) isCertifiedBy(ca *x509.Certificate) bool {
+	return t.certificate.CheckSignatureFrom(ca) == nil
+}
+
+func (t tlsServer) accepts(ca *x509.Certificate) bool {
+	return len(t.clientCAs) == 0 || slices.ContainsFunc(t.clientCAs, func(s []byte) bool { return bytes.Equal(s, ca.RawSubject) })
+}
+
+// acceptsOnly reports whether the server accepts ca and no other CA that pgregent has created. The operator may have
+// configured others.
+func (t tlsServer) acceptsOnly(ca *x509.Certificate) bool {
+	return t.accepts(ca) && !slices.ContainsFunc(t.clientCAs, func(s []byte) bool {
+		return bytes.Contains(s, []byte(pki.AuthorityCommonName)) && !bytes.Equal(s, ca.RawSubject)
+	})
+}
+
+// inspectServers returns the servers of all members, sorted by member. It fails unless every member of the embedded DCS
+// is healthy, and every server has a certificate from a CA that this member trusts.
+func (s *session) inspectServers(ctx context.Context) (servers []tlsServer, err error) {
+	if s.config.Embedded != nil {
+		members, err := embedded.ListMembers(ctx, *s.config.Embedded)
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range members {
+			if !m.Healthy {
+				return nil, fmt.Errorf("%s is not healthy; start it or remove it (see pgregent member list)", etcdMemberName(m))
+			}
+			servers = append(servers, tlsServer{member: m.Name, service: join.EtcdClient, url: m.ClientURLs[0]})
+		}
+	}
+	for _, m := range s.clusterState.Members {
+		servers = append(servers, tlsServer{member: m.Name, service: join.RestAPI, url: m.APIURL},
+			tlsServer{member: m.Name, service: join.PostgreSQL, url: m.ConnURL})
+	}
+	cas, err := pki.Dir(s.config.PKI.Dir).LoadCACertificates()
+	if err != nil {
+		return nil, err
+	}
+	for i := range servers {
+		err := servers[i].handshake(ctx, pki.Pool(cas...))
+		// A stopped PostgreSQL reads the files when it starts.
+		if stopped := servers[i].service == join.PostgreSQL && errors.Is(err, syscall.ECONNREFUSED); err != nil && !stopped {
+			return nil, fmt.Errorf("%v: %w", servers[i], err)
+		}
+	}
+	servers = slices.DeleteFunc(servers, func(t tlsServer) bool { return t.certificate == nil })
+	slices.SortStableFunc(servers, func(a, b tlsServer) int { return strings.Compare(a.member, b.member) })
+	return servers, nil
+}
+
+// sslRequest is the message with which a client asks PostgreSQL to start TLS.
+const sslRequest = "\x00\x00\x00\x08\x04\xd2\x16\x2f"
+
+// handshake sets the server's certificate and clientCAs. It presents no certificate; in TLS 1.3, the client's handshake
+// completes before the server can reject that.
+func (t *tlsServer) handshake(ctx context.Context, roots *x509.CertPool) error {
+	u, err := url.Parse(t.url)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", u.Host)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	deadline, _ := ctx.Deadline()
+	_ = conn.SetDeadline(deadline)
+	if t.service == join.PostgreSQL {
+		_, _ = io.WriteString(conn, sslRequest)
+		_, _ = conn.Read(make([]byte, 1)) // after an error or a refusal, the handshake fails
+	}
+	client := tls.Client(conn, &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: roots, ServerName: u.Hostname(),
+		GetClientCertificate: func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			t.clientCAs = request.AcceptableCAs
+			return &tls.Certificate{}, nil
+		}})
+	if err := client.HandshakeContext(ctx); err != nil {
+		return err
+	}
+	t.certificate = client.ConnectionState().PeerCertificates[0]
+	return nil
+}
