@@ -46,6 +46,11 @@ The member's data directory is not touched.`,
 // removeMember asks the leader to stop retaining the slot of an absent member, and waits until it has done so.
 func (s *session) removeMember(ctx context.Context, name string, o actionOptions) error {
 	a, slot := s.app, cluster.SlotName(name)
+	// The key of a member outlives its agent by up to ttl, even after a graceful stop.
+	if m, present := s.clusterState.Member(name); present && name != s.clusterState.Leader.Name && !isListening(ctx, m.APIURL) {
+		a.printLine("Waiting for the DCS key of %s to expire", name)
+		s.awaitDeparture(ctx, name)
+	}
 	if err := s.checkRemovable(ctx, name); err != nil {
 		return fmt.Errorf("cannot remove member %s: %w", name, err)
 	}
@@ -88,8 +93,7 @@ func (s *session) checkRemovable(ctx context.Context, name string) error {
 	case owner >= 0 && c.Members[owner].Name != name:
 		return fmt.Errorf("its replication slot %s is also that of member %s", slot, c.Members[owner].Name)
 	case owner >= 0:
-		return fmt.Errorf("it is running; stop its agent first (after a crash, wait %v for its DCS key to expire)",
-			c.Config.TTL)
+		return errors.New("it is running; stop its agent first")
 	case c.Leader.Name == "":
 		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
 	case c.Config.Pause:

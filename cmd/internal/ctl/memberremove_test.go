@@ -25,6 +25,15 @@ func TestMemberRemove(t *testing.T) {
 	require.NotContains(t, f.get("status"), "pg3")
 }
 
+func TestMemberRemoveWaitsForKeyOfStoppedMember(t *testing.T) {
+	f := newFixture(t)
+	f.put("members/pg3", `{"state":"stopped","api_url":"http://127.0.0.1:1/patroni"}`)
+	f.afterRead = func() { f.commit(dcs.Delete("members/pg3")) }
+	out, err := f.run("member remove pg3 --dry-run")
+	require.NoError(t, err)
+	require.Contains(t, out, "Waiting for")
+}
+
 func TestMemberRemoveRefusals(t *testing.T) {
 	for _, c := range []struct {
 		args, want string
