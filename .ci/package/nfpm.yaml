@@ -33,6 +33,7 @@ contents:
 - {src: bin/pgregent-guard, dst: /usr/bin/pgregent-guard, file_info: {mode: 0755}}
 - {src: bin/pgregent-etcd, dst: /usr/bin/pgregent-etcd, file_info: {mode: 0755}}
 - {src: docs/systemd/pgregent@.service, dst: /usr/lib/systemd/system/pgregent@.service, file_info: {mode: 0644}}
+- {src: docs/systemd/pgregent-dcs@.service, dst: /usr/lib/systemd/system/pgregent-dcs@.service, file_info: {mode: 0644}}
 # Configuration files contain passwords.
 - {dst: /etc/pgregent, type: dir, file_info: {mode: 0750, group: postgres}}
 - {src: docs/systemd/example.yml, dst: /etc/pgregent/example.yml, type: config, file_info: {mode: 0644}}

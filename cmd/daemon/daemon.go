@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/dns"
 	"github.com/pgregent/pgregent/callbacks/vip"
@@ -30,6 +32,15 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
+func (o Options) runCommand() *cobra.Command {
+	c := daemonCommand("run", "Run the agent for this member",
+		func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
+			return o.runDaemon(ctx, path, environ, out, errOut) // a method value would copy o before the flags are parsed
+		})
+	c.Flags().BoolVar(&o.dcsOnly, "dcs-only", false, "run only the member's embedded DCS, and leave PostgreSQL alone")
+	return c
+}
+
 // runDaemon implements `pgregent run FILE.yml`.
 func (o Options) runDaemon(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
 	if os.Geteuid() == 0 {
@@ -41,6 +52,10 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	c, warnings, err := config.Load(path, environ, o.extensionSections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
+	}
+	if o.dcsOnly && c.Embedded == nil {
+		return fmt.Errorf("--dcs-only: %s has no %s section; an external DCS runs without the agents", path,
+			config.EmbeddedSection)
 	}
 	unsetPatroniEnv(environ)
 	fence.Prioritize()

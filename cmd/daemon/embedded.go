@@ -36,7 +36,7 @@ func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
 		supervised <- d.etcd.Run(superviseCtx)
 	}()
 
-	if c.Witness {
+	if c.Witness || d.options.dcsOnly {
 		d.runWitness(memberCtx)
 	} else {
 		err = d.run(memberCtx)
@@ -72,6 +72,7 @@ func (d *daemon) stopRemovedMember(ctx context.Context) error {
 }
 
 // runWitness waits until ctx is canceled or SIGUSR2 detaches the daemon. A witness has no work besides its etcd.
+// With --dcs-only, a data member runs as one.
 func (d *daemon) runWitness(ctx context.Context) {
 	signal.Ignore(syscall.SIGHUP) // nothing of a witness can be reloaded
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGUSR2)

@@ -20,7 +20,7 @@ var helpGroups = []struct {
 	{"Maintain members:", []string{"restart", "reload", "reinit", "member", "pause", "resume", "flush"}},
 	{"Configure:", []string{"show-config", "edit-config", "config"}},
 	{"Connect to PostgreSQL:", []string{"dsn", "query"}},
-	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "dcs", "demo", "remove"}},
+	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "dcs", "ca", "demo", "remove"}},
 }
 
 // helpExamples holds the examples of each command. A line that begins with # is a comment.
@@ -56,7 +56,9 @@ pgregent token list`,
 pgregent token revoke 3fa85f64`,
 
 	"pgregent run": `
-pgregent run /etc/pgregent/pg1.yml`,
+pgregent run /etc/pgregent/pg1.yml
+# Keep the member's vote while its agent is stopped, for example during a point-in-time recovery.
+pgregent run --dcs-only /etc/pgregent/pg1.yml`,
 
 	"pgregent validate": `
 pgregent validate /etc/pgregent/pg1.yml
@@ -164,6 +166,18 @@ pgregent dcs recover --lost pg1,pg2`,
 	"pgregent dcs move": `
 # On the leader, then on each other member.
 pgregent dcs move --to /root/new.yml`,
+
+	"pgregent ca create": `
+pgregent ca create /root/new-ca`,
+
+	"pgregent ca trust": `
+pgregent ca trust /root/new-ca/pg1.json`,
+
+	"pgregent ca switch": `
+pgregent ca switch /root/new-ca/pg1.json`,
+
+	"pgregent ca retire": `
+pgregent ca retire /root/new-ca/pg1.json`,
 
 	"pgregent demo": `
 pgregent demo

@@ -33,6 +33,7 @@ type Options struct {
 	Extensions []Extension
 
 	asPatroni bool // the binary was invoked as patroni
+	dcsOnly   bool // run --dcs-only
 }
 
 // Main runs the command in os.Args. It returns if the command succeeds. Otherwise it prints the error and exits the
@@ -92,7 +93,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 				"\nIt reads Patroni's configuration files; PATRONI_* environment variables override them.",
 		}
 		root.AddCommand(
-			daemonCommand("run", "Run the agent for this member", o.runDaemon),
+			o.runCommand(),
 			o.initCommand(),
 			o.joinCommand(),
 			o.validateCommand(in),

@@ -149,7 +149,7 @@ func TestWatchdogRequired(t *testing.T) {
 	require.Equal(t, byte('V'), output[n-1], "%q", output[:n])
 }
 
-// TestSystemdUnit checks that systemd accepts the shipped unit file, and the drop-in of docs/tasks/replace-patroni.md.
+// TestSystemdUnit checks that systemd accepts the shipped unit files, and the drop-in of docs/tasks/replace-patroni.md.
 func TestSystemdUnit(t *testing.T) {
 	text, err := os.ReadFile("../../docs/systemd/pgregent@.service")
 	require.NoError(t, err)
@@ -169,7 +169,11 @@ func TestSystemdUnit(t *testing.T) {
 	dropIns := filepath.Join(filepath.Dir(unit), "pgregent@.service.d")
 	require.NoError(t, os.Mkdir(dropIns, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(dropIns, "patroni.conf"), []byte(dropIn), 0o600))
-	verify := exec.Command("systemd-analyze", "verify", "--man=no", unit)
+	text, err = os.ReadFile("../../docs/systemd/pgregent-dcs@.service")
+	require.NoError(t, err)
+	dcsUnit := filepath.Join(filepath.Dir(unit), "pgregent-dcs@pg1.service")
+	require.NoError(t, os.WriteFile(dcsUnit, []byte(strings.ReplaceAll(string(text), "/usr/bin/pgregent", program)), 0o600))
+	verify := exec.Command("systemd-analyze", "verify", "--man=no", unit, dcsUnit)
 	out, err := verify.CombinedOutput()
 	require.NoError(t, err, string(out))
 	require.Empty(t, string(out))
