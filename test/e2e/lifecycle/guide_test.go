@@ -18,12 +18,13 @@ import (
 type guide struct {
 	*initrig.Cluster
 	t        *testing.T
+	page     string                     // in docs/tasks
 	machines map[string]*initrig.Member // by the name in the prompt
 }
 
 // newGuide creates a healthy cluster with the members pg1, which is the leader, to pgN. options are passed to init.
 func newGuide(t *testing.T, members int, options ...string) *guide {
-	g := &guide{Cluster: initrig.New(t), t: t, machines: map[string]*initrig.Member{}}
+	g := &guide{Cluster: initrig.New(t), t: t, page: "embedded-dcs.md", machines: map[string]*initrig.Member{}}
 	g.machines["pg1"] = g.Init("pg1", slices.Concat([]string{"--set", "loop_wait=1"}, options)...)
 	for i := 2; i <= members; i++ {
 		name := fmt.Sprintf("pg%d", i)
@@ -46,7 +47,7 @@ type step struct {
 
 // steps returns the commands under a heading.
 func (g *guide) steps(heading string) (steps []step) {
-	text, err := os.ReadFile("../../../docs/tasks/embedded-dcs.md")
+	text, err := os.ReadFile("../../../docs/tasks/" + g.page)
 	require.NoError(g.t, err)
 	_, section, _ := strings.Cut(string(text), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -71,10 +72,14 @@ func (g *guide) run(s step) {
 	m, args := g.machines[s.machine], slices.Clone(s.words[1:])
 	g.t.Logf("%s# %s", s.machine, strings.Join(s.words, " "))
 	if s.words[0] == "systemctl" {
-		if args[0] == "start" || args[0] == "enable" {
-			m.Start()
-		} else {
+		if m.Running() { // the units pgregent and pgregent-dcs conflict
 			m.Stop()
+		}
+		if strings.HasPrefix(args[1], "pgregent-dcs@") {
+			m.Launch("run", "--dcs-only", m.Config)
+			g.awaitOutput(m, m.Name+" .* voter .* healthy", "member", "list")
+		} else if args[0] == "start" || args[0] == "enable" {
+			m.Start()
 		}
 		return
 	}
@@ -90,6 +95,8 @@ func (g *guide) run(s step) {
 			args[i] = filepath.Join(g.RootDir, "main.dcs")
 		case "/root/new.yml":
 			args[i] = m.Dir + "/new.yml"
+		default:
+			args[i] = strings.Replace(arg, "/root/", g.RootDir+"/", 1)
 		}
 	}
 	switch command := strings.Join(args[:min(2, len(args))], " "); command {

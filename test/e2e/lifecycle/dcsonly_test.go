@@ -1,0 +1,80 @@
+package lifecycle
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/test/internal/initrig"
+)
+
+// keepVote stops a member's agent as the guide says, and resume starts it again.
+func (g *guide) keepVote(m *initrig.Member) { g.runOn(m, "Stop a member but keep its vote", 0) }
+func (g *guide) resume(m *initrig.Member)   { g.runOn(m, "Stop a member but keep its vote", 1) }
+
+func (g *guide) runOn(m *initrig.Member, heading string, index int) {
+	g.run(step{m.Name, g.steps(heading)[index].words})
+}
+
+// TestRestoreWithEmbeddedDCS follows the point-in-time recovery of docs/tasks/restore.md, which stops all agents.
+func TestRestoreWithEmbeddedDCS(t *testing.T) {
+	g := newGuide(t, 3)
+	pg1, pg2, pg3 := g.Members[0], g.Members[1], g.Members[2]
+	g.awaitWhole(3)
+	g.Exec("INSERT INTO t VALUES ('kept')")
+	backup := filepath.Join(g.RootDir, "backup")
+	cmd := exec.Command(g.BinDir+"/pg_basebackup", "-D", backup, "-c", "fast", "-h", pg1.Host, "-p", strconv.Itoa(pg1.PGPort),
+		"-U", "replicator")
+	cmd.Env = append(os.Environ(), "PGPASSWORD="+pg1.Password("replication"))
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, string(out))
+	g.Exec("INSERT INTO t VALUES ('mistake')")
+
+	for _, m := range []*initrig.Member{pg3, pg2, pg1} {
+		g.keepVote(m)
+	}
+	require.NoError(t, os.WriteFile(backup+"/recovery.signal", nil, 0o600))
+	require.NoError(t, os.WriteFile(backup+"/postgresql.auto.conf",
+		[]byte("restore_command = 'false'\nrecovery_target = 'immediate'\nrecovery_target_action = 'promote'\n"), 0o600))
+	require.NoError(t, os.RemoveAll(pg1.Dir+"/data"))
+	require.NoError(t, os.Rename(backup, pg1.Dir+"/data"))
+	g.resume(pg1)
+	g.awaitOutput(pg1, `failover\s+--candidate\s+pg1`, "list")
+	g.awaitNotes(pg1, "kept")
+	pg1.Run("failover", "--candidate", "pg1", "--force")
+	g.resume(pg2)
+	g.resume(pg3)
+	g.awaitWhole(3)
+	g.Exec("INSERT INTO t VALUES ('restored')")
+	g.awaitNotes(pg3, "kept restored")
+}
+
+// TestRevertUpgradeWithEmbeddedDCS returns to the old version as docs/tasks/upgrade.md says, which stops two of three agents.
+func TestRevertUpgradeWithEmbeddedDCS(t *testing.T) {
+	g := newGuide(t, 3)
+	pg1, pg2, pg3 := g.Members[0], g.Members[1], g.Members[2]
+	g.awaitWhole(3)
+	g.Exec("INSERT INTO t VALUES ('old')")
+	pg1.Run("upgrade", "--to", "17", "--bin-dir", postgrestest.Binaries(t, "17"), "--keep", "pg3", "--force")
+	g.Exec("INSERT INTO t VALUES ('new')")
+
+	g.keepVote(pg2)
+	g.keepVote(pg1)
+	g.awaitOutput(pg3, `--revert-to\s+pg3`, "list")
+	pg3.Run("upgrade", "--revert-to", "pg3", "--force")
+	for _, m := range []*initrig.Member{pg1, pg2} {
+		for _, dir := range []string{"data", "data.pgregent"} {
+			require.NoError(t, os.Rename(filepath.Join(m.Dir, dir), fmt.Sprintf("%s/upgraded-%s", m.Dir, dir)))
+		}
+		g.resume(m)
+	}
+	g.awaitWhole(3)
+	g.Exec("INSERT INTO t VALUES ('reverted')")
+	g.awaitNotes(pg1, "old reverted")
+}
