@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -72,7 +73,11 @@ func (u *Upgrader) findNewPrograms(ctx context.Context, target postgres.UpgradeT
 	case target.BinDir != "" && !filepath.IsAbs(target.BinDir):
 		return "", fmt.Errorf("the bin directory %s is not an absolute path", target.BinDir)
 	case target.BinDir != "":
-		return target.BinDir, u.checkInstallation(ctx, target.BinDir, target.Major)
+		dir := filepath.Clean(target.BinDir)
+		if err := checkNotControlledByOthers(dir); err != nil {
+			return "", err
+		}
+		return dir, u.checkInstallation(ctx, dir, target.Major)
 	}
 	candidates := binDirCandidates(u.oldBinDir(), from, target.Major)
 	for _, dir := range candidates {
@@ -82,6 +87,24 @@ func (u *Upgrader) findNewPrograms(ctx context.Context, target postgres.UpgradeT
 	}
 	return "", fmt.Errorf("PostgreSQL %d was not found in %s: install it, or name its bin directory", target.Major,
 		strings.Join(candidates, " or "))
+}
+
+// checkNotControlledByOthers returns an error if another user of this machine could have put programs into dir. The name
+// of the directory comes from the DCS, and write access to that must not be enough to run code.
+func checkNotControlledByOthers(dir string) error {
+	if info, err := os.Stat(dir); err == nil && info.Mode().Perm()&0o002 != 0 {
+		return fmt.Errorf("the bin directory %s is writable by all users: remove that permission", dir)
+	}
+	for path := dir; path != filepath.Dir(path); path = filepath.Dir(path) {
+		info, err := os.Lstat(path)
+		if err != nil {
+			return fmt.Errorf("the bin directory is unusable: %w: install PostgreSQL there", err)
+		}
+		if owner := fsutil.OwnerOf(info); owner > 0 && owner != os.Geteuid() {
+			return fmt.Errorf("%s belongs to another user: use a bin directory of root or of the agent's user", path)
+		}
+	}
+	return nil
 }
 
 var numberPattern = regexp.MustCompile(`\d+`)
