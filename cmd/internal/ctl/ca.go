@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/join"
 	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
 	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // caStepTimeout is how long the member's servers may take to put changed files into effect.
@@ -89,7 +90,7 @@ func (s *session) createCA(ctx context.Context, dir string) error {
 	if s.config.IsWitness() {
 		return errors.New("a witness must not have the CA's key; run this command on a data member")
 	}
-	servers, err := s.inspectServers(ctx)
+	servers, err := s.awaitServers(ctx)
 	if err != nil {
 		return err
 	}
@@ -173,7 +174,7 @@ func readReplacement(dir pki.Dir, file string) (r pki.Replacement, ca *x509.Cert
 
 // checkCASteps returns an error unless all members are running and have completed the steps.
 func (s *session) checkCASteps(ctx context.Context, steps []caStep, ca *x509.Certificate) error {
-	servers, err := s.inspectServers(ctx)
+	servers, err := s.awaitServers(ctx)
 	if err != nil {
 		return err
 	}
@@ -191,7 +192,7 @@ func (s *session) checkCASteps(ctx context.Context, steps []caStep, ca *x509.Cer
 // activateCAStep makes the servers of the member on this machine load the files, and waits until they have.
 func (s *session) activateCAStep(ctx context.Context, step caStep, ca *x509.Certificate) error {
 	c := s.config
-	if self, running := s.clusterState.Member(c.Name); running {
+	if self := (cluster.Member{Name: c.Name, APIURL: c.RestAPI.URL()}); !c.IsWitness() && isListening(ctx, self.APIURL) {
 		code, text, err := s.callMember(ctx, self, http.MethodPost, "/reload", nil, memberTimeout)
 		if err != nil {
 			return err

@@ -83,6 +83,15 @@ func (s *session) inspectServers(ctx context.Context) (servers []tlsServer, err 
 	return servers, nil
 }
 
+// awaitServers is like inspectServers, but outlasts an election in the embedded DCS.
+func (s *session) awaitServers(ctx context.Context) (servers []tlsServer, err error) {
+	err = retry(ctx, dcsTimeout, func() (err error) {
+		servers, err = s.inspectServers(ctx)
+		return err
+	})
+	return servers, err
+}
+
 // sslRequest is the message with which a client asks PostgreSQL to start TLS.
 const sslRequest = "\x00\x00\x00\x08\x04\xd2\x16\x2f"
 

@@ -64,6 +64,7 @@ func TestReplaceSecrets(t *testing.T) {
 	require.NoFileExists(t, witness.PKIFile("ca.key"))
 
 	g.Exec("INSERT INTO t VALUES ('before')")
+	g.awaitWhole(3)
 	g.AwaitHealthy().Kill()
 	g.Exec("INSERT INTO t VALUES ('failover')")
 	g.awaitNotes(g.AwaitHealthy(), "before failover")
