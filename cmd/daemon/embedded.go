@@ -18,6 +18,9 @@ import (
 // cluster, the agent shuts down and the error matches embedded.ErrRemoved.
 func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
 	c := *d.config.Embedded
+	if d.options.dcsOnly && embedded.Supervised(c) {
+		return fmt.Errorf("--dcs-only: the agent of %s is running; stop it first", c.Name)
+	}
 	defer func() {
 		if errors.Is(err, embedded.ErrRemoved) {
 			err = errors.Join(err, d.stopRemovedMember(context.WithoutCancel(ctx)))
@@ -71,14 +74,25 @@ func (d *daemon) stopRemovedMember(ctx context.Context) error {
 	return embedded.Stop(ctx, *d.config.Embedded)
 }
 
+// voteTimeout limits how long --dcs-only waits for its etcd before it reports readiness. There may be no quorum yet.
+const voteTimeout = 15 * time.Second
+
 // runWitness waits until ctx is canceled or SIGUSR2 detaches the daemon. A witness has no work besides its etcd.
 // With --dcs-only, a data member runs as one.
 func (d *daemon) runWitness(ctx context.Context) {
 	signal.Ignore(syscall.SIGHUP) // nothing of a witness can be reloaded
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGUSR2)
 	defer stop()
-	d.log.Info("starting pgregent as a witness", "version", d.options.version(), "member", d.config.Name, "cluster",
-		d.config.Scope)
+	message := "starting pgregent as a witness"
+	if d.options.dcsOnly {
+		message = "starting only the embedded DCS"
+	}
+	d.log.Info(message, "version", d.options.version(), "member", d.config.Name, "cluster", d.config.Scope)
+	if d.options.dcsOnly { // The operator stops the next member when this one is ready.
+		wait, cancel := context.WithTimeout(ctx, voteTimeout)
+		embedded.AwaitServing(wait, *d.config.Embedded)
+		cancel()
+	}
 	notifySystemd("READY=1")
 	go d.renewCertificate(ctx, nil)
 	<-ctx.Done()

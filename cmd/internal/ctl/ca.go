@@ -87,6 +87,9 @@ func (s *session) createCA(ctx context.Context, dir string) error {
 	if s.config.PKI.Dir == "" {
 		return errNoPKI
 	}
+	if s.app.dcsURL != "" {
+		return errNotLocal
+	}
 	if s.config.IsWitness() {
 		return errors.New("a witness must not have the CA's key; run this command on a data member")
 	}
@@ -126,8 +129,8 @@ func (s *session) createCA(ctx context.Context, dir string) error {
 
 // runCAStep applies a step to the member on this machine, if all members have completed the earlier ones.
 func (a *app) runCAStep(ctx context.Context, step caStep, earlier []caStep, file string) error {
-	if a.configFile() == "" {
-		return errors.New("name the configuration file of the member on this machine with -c")
+	if a.configFile() == "" || a.dcsURL != "" {
+		return errNotLocal
 	}
 	c, err := config.LoadWithoutSecrets(a.configFile(), a.Environ, a.CustomSections...)
 	if err != nil {
@@ -146,9 +149,15 @@ func (a *app) runCAStep(ctx context.Context, step caStep, earlier []caStep, file
 			return err
 		}
 	}
-	err = a.forEachCluster(ctx, nil, func(s *session) error { return s.checkCASteps(ctx, earlier, ca) })
-	if err != nil {
-		return fmt.Errorf("cannot run ca %s: %w", step.name, err)
+	if c.Embedded != nil && !embedded.Supervised(*c.Embedded) { // nothing would restart its etcd
+		return fmt.Errorf("the agent of %s is not running; start it first", c.Name)
+	}
+	// The first step needs no check. A member that has missed it could not even verify those that have switched.
+	if len(earlier) > 0 {
+		err := a.forEachCluster(ctx, nil, func(s *session) error { return s.checkCASteps(ctx, earlier, ca) })
+		if err != nil {
+			return fmt.Errorf("cannot run ca %s: %w", step.name, err)
+		}
 	}
 	if err := lifecycle.AsOwner(c.PKI.Dir, func() error { return step.apply(dir, r) }); err != nil {
 		return err

@@ -17,11 +17,13 @@ import (
 // errExternalDCS is the error of a command that needs the embedded DCS.
 var errExternalDCS = errors.New("the configuration file has no " + config.EmbeddedSection + " section; this command is for the embedded DCS")
 
+var errNotLocal = errors.New("this command acts on the member on this machine; name its configuration file with -c, and do not use --dcs-url")
+
 // localSession returns a session for the member on this machine. It does not connect to the DCS.
 func (a *app) localSession() (*session, error) {
 	s, err := a.newSession("")
 	if err == nil && (s.config.Name == "" || a.configFile() == "" || a.dcsURL != "") {
-		err = errors.New("this command acts on the member on this machine; name its configuration file with -c, and do not use --dcs-url")
+		err = errNotLocal
 	}
 	return s, err
 }
@@ -29,7 +31,8 @@ func (a *app) localSession() (*session, error) {
 // checkStopped returns an error if the agent or the etcd of the member that c describes is running.
 func checkStopped(ctx context.Context, c *config.Config) error {
 	if c.Embedded != nil && embedded.Running(*c.Embedded) || !c.IsWitness() && isListening(ctx, c.RestAPI.URL()) {
-		return fmt.Errorf("%s is running; stop it first, for example with systemctl stop pgregent@%s", c.Name, c.Name)
+		return fmt.Errorf("%s is running; stop it first, for example with systemctl stop pgregent@%[1]s pgregent-dcs@%[1]s",
+			c.Name)
 	}
 	return nil
 }

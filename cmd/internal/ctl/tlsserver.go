@@ -67,6 +67,11 @@ func (s *session) inspectServers(ctx context.Context) (servers []tlsServer, err 
 		servers = append(servers, tlsServer{member: m.Name, service: join.RestAPI, url: m.APIURL},
 			tlsServer{member: m.Name, service: join.PostgreSQL, url: m.ConnURL})
 	}
+	for _, m := range s.clusterState.KnownMembers(s.clusterState.Config.FailsafeMode) {
+		if !slices.ContainsFunc(servers, func(t tlsServer) bool { return t.member == m.Name }) {
+			return nil, fmt.Errorf("%s is not running; start it or remove it", m.Name)
+		}
+	}
 	cas, err := pki.Dir(s.config.PKI.Dir).LoadCACertificates()
 	if err != nil {
 		return nil, err

@@ -1,8 +1,10 @@
 package embedded
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
+	"os"
 	"slices"
 	"time"
 
@@ -30,10 +32,13 @@ func storeConfig(c Config, endpoints []string, log *slog.Logger) etcd.Config {
 //
 // It also returns the store to the local member once that has recovered. The store would otherwise stay with the
 // member that it switched to. If that is on the primary's machine, its requests would time out during a failover.
+//
+// After a change of Config.CACert, it replaces the store's clients, which would keep trusting the previous CAs.
 func FollowMembers(ctx context.Context, c Config, store *etcd.Store, log *slog.Logger) {
 	tick := time.NewTicker(followInterval)
 	defer tick.Stop()
 	var lastChange time.Time
+	trusted, _ := os.ReadFile(c.CACert)
 	for {
 		select {
 		case <-ctx.Done():
@@ -46,7 +51,8 @@ func FollowMembers(ctx context.Context, c Config, store *etcd.Store, log *slog.L
 		want, have := Endpoints(c), store.Endpoints()
 		membersChanged := !slices.Equal(slices.Sorted(slices.Values(want)), slices.Sorted(slices.Values(have)))
 		leftLocal := want[0] == c.ClientURL() && have[0] != want[0] && time.Since(lastChange) > preferLocalBackoff
-		if !membersChanged && (!leftLocal || !servesLocally(ctx, c)) {
+		cas, _ := os.ReadFile(c.CACert) // Reconfigure reports an unreadable file
+		if !membersChanged && bytes.Equal(cas, trusted) && (!leftLocal || !servesLocally(ctx, c)) {
 			continue
 		}
 		if err := store.Reconfigure(ctx, storeConfig(c, want, log)); err != nil {
@@ -54,7 +60,18 @@ func FollowMembers(ctx context.Context, c Config, store *etcd.Store, log *slog.L
 			continue
 		}
 		lastChange = time.Now()
+		trusted = cas
 		log.Info("updated the endpoints of the embedded etcd", "endpoints", want)
+	}
+}
+
+// AwaitServing waits until the local member serves linearizable reads, or ctx is done.
+func AwaitServing(ctx context.Context, c Config) {
+	for ctx.Err() == nil && !servesLocally(ctx, c) {
+		select {
+		case <-ctx.Done():
+		case <-time.After(changeBackoff):
+		}
 	}
 }
 

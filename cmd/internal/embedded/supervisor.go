@@ -88,6 +88,10 @@ func FindProgram(c Config) (string, error) {
 // Run adopts or starts the server, and restarts it whenever it exits. It returns nil when ctx is done, and leaves the
 // server running; see Stop. It returns an error that matches ErrRemoved if the member is removed from the cluster.
 func (s *Supervisor) Run(ctx context.Context) error {
+	if dir, err := os.Open(s.config.StateDir()); err == nil { // see Supervised
+		defer func() { _ = dir.Close() }()
+		_ = syscall.Flock(int(dir.Fd()), syscall.LOCK_SH)
+	}
 	backoff := minRestartBackoff
 	for {
 		started := time.Now()
@@ -113,6 +117,16 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		}
 		backoff = min(2*backoff, maxRestartBackoff)
 	}
+}
+
+// Supervised reports whether a Supervisor of any process is running for the member, and would restart its server.
+func Supervised(c Config) bool {
+	dir, err := os.Open(c.StateDir())
+	if err != nil {
+		return false
+	}
+	defer func() { _ = dir.Close() }()
+	return errors.Is(syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
 // runOnce adopts or starts a server, and returns why it exited.

@@ -37,7 +37,8 @@ func Join(ctx context.Context, env Env, o JoinOptions) error {
 	}
 	if !slices.ContainsFunc(cas, o.Token.Pins) {
 		return fmt.Errorf("%s belongs to a member with another certificate authority than the token; for another "+
-			"cluster, choose another --name; after pgregent ca retire, create a new token", m.configFile)
+			"cluster, choose another --name; if the member has missed a replacement of the authority, move that file and "+
+			"the directories %s* away", m.configFile, m.etcdDir())
 	}
 	if c.IsWitness() != o.Witness {
 		return fmt.Errorf("%s does not agree with --witness; to change the kind of a member, remove it and join again",

@@ -19,8 +19,8 @@ const dayOfWrites = 43200
 
 // TestEmbeddedMemory compares the memory of agent, guard and embedded etcd with that of Patroni and an etcd with default
 // settings, in two clusters of three members that run side by side. After WRITES=43200, a day's worth, pgregent must use
-// at most two thirds. That figure applies to the release build: set PGREGENT_BIN to the output of "make build". The ratio
-// of idle clusters is only reported; see docs/embedded-dcs.md.
+// at most two thirds. That figure applies to the release build: set PGREGENT_BIN to the output of "make build". An idle
+// cluster misses that target (see docs/embedded-dcs.md), so its bound only detects growth.
 func TestEmbeddedMemory(t *testing.T) {
 	writes := number(t, "WRITES", 3000)
 	settle := 5 * time.Second
@@ -51,11 +51,12 @@ func TestEmbeddedMemory(t *testing.T) {
 		t.Logf("%s: %.1f MB PSS per member against %.1f MB: %.2f", when, own, other, own/other)
 		return own / other
 	}
-	compare("idle")
+	idle := compare("idle")
 	rewriteKey(t, ours.Store, writes)
 	rewriteKey(t, theirs.Store, writes)
 	if ratio := compare(fmt.Sprintf("after %d writes", writes)); writes >= dayOfWrites {
 		require.LessOrEqual(t, ratio, 2.0/3)
+		require.LessOrEqual(t, idle, 0.85)
 	}
 }
 

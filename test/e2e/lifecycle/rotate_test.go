@@ -52,9 +52,14 @@ func TestReplaceSecrets(t *testing.T) {
 			require.Equal(t, http.StatusOK, get(kept, "/config"))
 		}
 		g.run(s)
+		if kept != nil {
+			require.Equal(t, http.StatusForbidden, get(kept, "/config"), "a connection from before ca retire")
+			kept = nil
+		}
+		g.Exec("INSERT INTO t VALUES (''); DELETE FROM t")
 	}
 
-	require.NotEqual(t, http.StatusOK, get(kept, "/config"), "a connection from before the replacement")
+	require.Same(t, pg1, g.AwaitHealthy(), "there was no failover")
 	for _, m := range g.Members {
 		require.Zero(t, get(dialWith(t, old, m, m.EtcdClientPort), "/version"), m.Name)
 		require.Zero(t, get(dialWith(t, old, m, m.EtcdPeerPort), "/version"), m.Name)

@@ -73,8 +73,8 @@ func (u *Upgrader) findNewPrograms(ctx context.Context, target postgres.UpgradeT
 	case target.BinDir != "" && !filepath.IsAbs(target.BinDir):
 		return "", fmt.Errorf("the bin directory %s is not an absolute path", target.BinDir)
 	case target.BinDir != "":
-		dir := filepath.Clean(target.BinDir)
-		if err := checkNotControlledByOthers(dir); err != nil {
+		dir, err := resolveTrustedDir(target.BinDir)
+		if err != nil {
 			return "", err
 		}
 		return dir, u.checkInstallation(ctx, dir, target.Major)
@@ -89,22 +89,27 @@ func (u *Upgrader) findNewPrograms(ctx context.Context, target postgres.UpgradeT
 		strings.Join(candidates, " or "))
 }
 
-// checkNotControlledByOthers returns an error if another user of this machine could have put programs into dir. The name
-// of the directory comes from the DCS, and write access to that must not be enough to run code.
-func checkNotControlledByOthers(dir string) error {
-	if info, err := os.Stat(dir); err == nil && info.Mode().Perm()&0o002 != 0 {
-		return fmt.Errorf("the bin directory %s is writable by all users: remove that permission", dir)
+// resolveTrustedDir returns a bin directory without symbolic links, or an error if another user of this machine could put
+// programs there. The name comes from the DCS, and write access to that must not be enough to run code.
+func resolveTrustedDir(name string) (string, error) {
+	dir, err := filepath.EvalSymlinks(name)
+	if err != nil {
+		return "", fmt.Errorf("the bin directory is unusable: %w: install PostgreSQL there", err)
 	}
 	for path := dir; path != filepath.Dir(path); path = filepath.Dir(path) {
 		info, err := os.Lstat(path)
 		if err != nil {
-			return fmt.Errorf("the bin directory is unusable: %w: install PostgreSQL there", err)
+			return "", err
+		}
+		isStickyParent := path != dir && info.Mode()&os.ModeSticky != 0 // others cannot replace its entries
+		if info.Mode().Perm()&0o022 != 0 && !isStickyParent {
+			return "", fmt.Errorf("%s is writable by other users: remove that permission to use it for programs", path)
 		}
 		if owner := fsutil.OwnerOf(info); owner > 0 && owner != os.Geteuid() {
-			return fmt.Errorf("%s belongs to another user: use a bin directory of root or of the agent's user", path)
+			return "", fmt.Errorf("%s belongs to another user: use a bin directory of root or of the agent's user", path)
 		}
 	}
-	return nil
+	return dir, nil
 }
 
 var numberPattern = regexp.MustCompile(`\d+`)

@@ -16,14 +16,22 @@ func TestBinDirCandidates(t *testing.T) {
 }
 
 func TestBinDirOfAnotherUser(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "bin")
+	parent, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
+	dir := filepath.Join(parent, "bin")
 	require.NoError(t, os.Mkdir(dir, 0o755))
-	require.NoError(t, checkNotControlledByOthers(dir))
-	require.NoError(t, os.Chmod(dir, 0o777))
-	require.ErrorContains(t, checkNotControlledByOthers(dir), "writable by all")
-	require.NoError(t, os.Chmod(dir, 0o755))
+	require.NoError(t, os.Symlink(dir, link))
+	resolve := func() error {
+		_, err := resolveTrustedDir(link)
+		return err
+	}
+	for _, path := range []string{parent, dir} {
+		require.NoError(t, os.Chmod(path, 0o775))
+		require.ErrorContains(t, resolve(), "writable by other users")
+		require.NoError(t, os.Chmod(path, 0o755))
+		require.NoError(t, resolve())
+	}
 	if os.Geteuid() == 0 { // only root can give a directory away
-		require.NoError(t, os.Chown(filepath.Dir(dir), 1, 1))
-		require.ErrorContains(t, checkNotControlledByOthers(dir), "belongs to another user")
+		require.NoError(t, os.Chown(parent, 1, 1))
+		require.ErrorContains(t, resolve(), "belongs to another user")
 	}
 }
