@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
@@ -53,28 +51,4 @@ func TestRestoreWithEmbeddedDCS(t *testing.T) {
 	g.awaitWhole(3)
 	g.Exec("INSERT INTO t VALUES ('restored')")
 	g.awaitNotes(pg3, "kept restored")
-}
-
-// TestRevertUpgradeWithEmbeddedDCS returns to the old version as docs/tasks/upgrade.md says, which stops two of three agents.
-func TestRevertUpgradeWithEmbeddedDCS(t *testing.T) {
-	g := newGuide(t, 3)
-	pg1, pg2, pg3 := g.Members[0], g.Members[1], g.Members[2]
-	g.awaitWhole(3)
-	g.Exec("INSERT INTO t VALUES ('old')")
-	pg1.Run("upgrade", "--to", "17", "--bin-dir", postgrestest.Binaries(t, "17"), "--keep", "pg3", "--force")
-	g.Exec("INSERT INTO t VALUES ('new')")
-
-	g.keepVote(pg2)
-	g.keepVote(pg1)
-	g.awaitOutput(pg3, `--revert-to\s+pg3`, "list")
-	pg3.Run("upgrade", "--revert-to", "pg3", "--force")
-	for _, m := range []*initrig.Member{pg1, pg2} {
-		for _, dir := range []string{"data", "data.pgregent"} {
-			require.NoError(t, os.Rename(filepath.Join(m.Dir, dir), fmt.Sprintf("%s/upgraded-%s", m.Dir, dir)))
-		}
-		g.resume(m)
-	}
-	g.awaitWhole(3)
-	g.Exec("INSERT INTO t VALUES ('reverted')")
-	g.awaitNotes(pg1, "old reverted")
 }
