@@ -97,6 +97,10 @@ include_dir = 'conf.d'
 			require.Equal(t, want, value(pg2, state))
 		case "systemctl disable --now pgregent@pg2":
 			pg2.Stop()
+			rig.Eventually(t, stateTimeout, "pg2 can be removed", func() bool {
+				_, err := shell("pgregent member remove pg2 --dry-run")
+				return err == nil
+			})
 		case "systemctl disable --now pgregent@pg1":
 			pg1.Stop()
 		default:
