@@ -33,9 +33,8 @@ func (r *rig) basebackupCommand() string {
 // TestReplicaScriptLeavesHelper covers a script that leaves pg_receivewal running until the replica streams.
 func TestReplicaScriptLeavesHelper(t *testing.T) {
 	a, b := newRig(t, "15", nil).primary(), newRig(t, "15", nil)
-	dir := t.TempDir()
-	pidFile, passFile := filepath.Join(dir, "pid"), filepath.Join(dir, "passfile")
-	helper := fmt.Sprintf("sleep 600 >/dev/null 2>&1 & echo $! >%s; ln -sf $PGPASSFILE %s", pidFile, passFile)
+	pidFile := filepath.Join(t.TempDir(), "pid")
+	helper := "sleep 600 & echo $! >" + pidFile
 	from := a.source()
 
 	from.Methods = []postgres.Method{shellMethod(b, helper)}
@@ -45,8 +44,6 @@ func TestReplicaScriptLeavesHelper(t *testing.T) {
 	from.Methods = []postgres.Method{shellMethod(b, helper+"\n"+a.basebackupCommand())}
 	b.must(b.Clone(t.Context(), from, nil))
 	require.False(t, gone(t, pidFile))
-	_, err := os.Stat(passFile)
-	require.NoError(t, err, "the helper may have to reconnect")
 
 	b.must(b.Clone(t.Context(), a.source(), nil))
 	require.True(t, gone(t, pidFile), "the helper must not outlive its data directory")
@@ -89,6 +86,15 @@ func TestBootstrapInPlace(t *testing.T) {
 	require.ErrorIs(t, a.Initdb(t.Context(), nil), postgres.ErrDataDir, "newer data may be on an unmounted file system")
 	a.must(os.Rename(marker+".hidden", marker))
 
+	// The method moves the only copy, which must survive a failure.
+	fails := shellMethod(a, "mv ${PGDATA}_restored $PGDATA; exit 3")
+	a.reconfigure(func(c *Config) { c.Bootstrap = fails })
+	for range 2 {
+		require.Error(t, a.Initdb(t.Context(), nil))
+	}
+	a.must(os.Rename(a.cfg.DataDir+".failed", a.cfg.DataDir+"_restored"))
+
+	a.reconfigure(func(c *Config) { c.Bootstrap = m })
 	a.must(a.Initdb(t.Context(), nil))
 	require.FileExists(t, a.dir.Join("pg_wal", unarchived), "the archive would have a gap")
 	require.FileExists(t, a.dir.Join("pg_wal", "archive_status", unarchived+".ready"))

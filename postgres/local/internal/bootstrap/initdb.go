@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"time"
@@ -67,7 +66,7 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 		return err
 	}
 	if text, found := b.dir.ReadMarker(datadir.InitdbMarker); found && text == markerFromBackup && b.dir.CheckStopped() == nil {
-		if err := fsutil.RemoveContent(b.dir.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := b.clearFailedRestore(ctx); err != nil {
 			return err
 		}
 	}

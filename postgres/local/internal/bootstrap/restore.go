@@ -48,11 +48,24 @@ func (b *Bootstrapper) bootstrapFromBackup(ctx context.Context, m postgres.Metho
 	}
 	if err != nil {
 		err = errors.Join(err, external.RemoveStaging())
-		if empty := fsutil.RemoveContent(b.dir.Path); !errors.Is(empty, fs.ErrNotExist) {
-			err = errors.Join(err, empty)
+		if clearErr := b.clearFailedRestore(ctx); clearErr != nil {
+			return errors.Join(err, clearErr) // The marker stays, so that the data is never started.
 		}
 	}
 	return errors.Join(err, b.dir.RemoveMarker(datadir.InitdbMarker))
+}
+
+// clearFailedRestore empties the data directory after a bootstrap from a backup has failed or was interrupted. It
+// preserves a cluster that a script has put there: the script may have moved the only copy.
+func (b *Bootstrapper) clearFailedRestore(ctx context.Context) error {
+	if b.restoresBackup() && b.cfg.Bootstrap.Command() == "" || !fsutil.Exists(b.dir.Join("global", "pg_control")) {
+		if err := fsutil.RemoveContent(b.dir.Path); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	_, err := b.AbandonCluster(ctx)
+	return err
 }
 
 // restoreAndRecover restores and recovers the backup. A built-in method stages tablespaces in the returned directories.
@@ -172,6 +185,10 @@ func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method)
 		return nil, err
 	}
 	if c, err := datadir.ReadControl(b.dir.Path); wasRunning && err == nil && c.State == postgres.ControlShutDown {
+		if conf, given := m.Section["recovery_conf"].(map[string]any); given {
+			b.log.WarnContext(ctx, "ignoring recovery_conf because the bootstrap script left a primary running",
+				"parameters", slices.Sorted(maps.Keys(conf)))
+		}
 		return nil, nil // The script has completed the recovery, so the configured target is in the past.
 	}
 	prepared := fsutil.Exists(b.dir.Join("recovery.signal")) || fsutil.Exists(b.dir.Join("standby.signal"))

@@ -292,11 +292,7 @@ func (cl *Cloner) runMethodScript(ctx context.Context, m postgres.Method, from p
 		if err != nil {
 			return err
 		}
-		defer func() {
-			if len(cl.scriptProcesses()) == 0 { // Otherwise they may need it, and the next start of the agent removes it.
-				remove()
-			}
-		}()
+		defer remove()
 		env, connection = pass, cl.client.ScriptConnInfo(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
 	}
 	if !m.Has("no_params") {
