@@ -100,7 +100,7 @@ func (n *Node) requestUpgrade(ctx context.Context, r api.UpgradeRequest) (u clus
 	case r.RevertTo != "":
 		u, err = policy.RevertUpgrade(c, r.RevertTo, r.AllowLag)
 	case c.RollingRestart.Active():
-		err = errors.New("a rolling restart is in progress or scheduled")
+		err = errors.New("a rolling restart is in progress or scheduled; wait for it, or run `pgregent flush rolling-restart`")
 	default:
 		item, _ := snap.Item(lease.KeyLease)
 		record, _ := lease.ParseRecord(item.Value) // Without an epoch, the leader fails the upgrade.

@@ -110,7 +110,9 @@ func restartWhenPrepared(v View, c Config, a Restart, why string) (Decision, boo
 		return refuseRequest(a.request(), text, why+", but it was refused: "+text), true
 	}
 	p, begun := preparationFor(v, RequestRestart)
-	switch {
+	switch reserved := WhyMembersAreReserved(v.Cluster); {
+	case reserved != "" && !a.Rolling:
+		return refuse(textRestartFailed + ": " + reserved)
 	case v.Preparation.Request == RequestSwitchover && preparationNeeded(v, c):
 		return refuse(string(RequestSwitchover) + textInProgress)
 	case p.Failed != "":

@@ -78,7 +78,7 @@ func addRollingRestart(v View, c Config, d Decision) Decision {
 			return d
 		}
 	}
-	if !rollingRestartDue(v, c) || v.Restart != nil {
+	if !rollingRestartDue(v, c) {
 		return d
 	}
 	if restart, ok := restartWhenPrepared(v, c, Restart{Rolling: true}, "a rolling restart has reached this node"); ok {
