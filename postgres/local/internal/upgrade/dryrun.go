@@ -49,6 +49,7 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 		blockers, err = checkModules(ctx, connect, inv, l)
 		return err
 	})
+	blockers = append(blockers, u.checkBackRest(ctx, l, inv.ArchiveCommand)...)
 	if err != nil || len(blockers) > 0 || p.InRecovery {
 		return 0, blockers, err
 	}
@@ -63,7 +64,8 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 	}
 	began = time.Now()
 	if _, err := u.link(ctx, "check", l, p, old); err != nil {
-		return 0, []string{fmt.Sprintf("a dry run with a copy of the schema failed: %v", err)}, nil
+		return 0, []string{fmt.Sprintf("a dry run with a copy of the schema failed (%v): change what it names; if PostgreSQL "+
+			"itself has created that, install the latest minor release of version %d", err, l.to)}, nil
 	}
 	return predictOutage(time.Since(began), restart, len(inv.slots) > 0), nil, nil
 }
@@ -102,6 +104,24 @@ func checkModules(ctx context.Context, connect connector, inv inventory, l layou
 		return nil
 	})
 	return blockers, err
+}
+
+// checkBackRest creates a scratch stanza for the new cluster of a dry run, if pgBackRest is the archiver. A release that
+// predates the new version could neither archive its WAL nor back it up.
+func (u *Upgrader) checkBackRest(ctx context.Context, l layout, archiveCommand string) (blockers []string) {
+	args := stanzaUpgradeArgs(archiveCommand)
+	if args == nil {
+		return nil
+	}
+	_, err := u.programs.Run(ctx, programs.Invocation{Program: args[0], Dir: u.dir.Path, Args: []string{
+		"--no-config", "--no-online", "--log-level-file=off", "--log-level-stderr=error", "--stanza=check",
+		"--pg1-path=" + l.newDir(), "--repo1-path=" + filepath.Join(l.work, "repo"),
+		"--lock-path=" + filepath.Join(l.work, "lock"), "stanza-create",
+	}})
+	if err != nil {
+		return []string{fmt.Sprintf("pgBackRest cannot read a cluster of PostgreSQL %d (%v): install a later release of it", l.to, err)}
+	}
+	return nil
 }
 
 // copySchema creates the cluster c with the schema of the running server, in the way that pg_upgrade copies a schema.
