@@ -60,7 +60,7 @@ func (s *Server) createComponents() {
 		Now:               cfg.Now,
 	}, s.dir, s.programs, s.client, s.log)
 	s.warmer = prewarm.New(s.client, cfg.Database)
-	s.upgrader = upgrade.New(s.dir, s.programs, s.client, cfg.UseUnixSocket, s.log)
+	s.upgrader = upgrade.New(s.dir, s.programs, s.client, s.slots, cfg.UseUnixSocket, s.log)
 	s.createDataComponents()
 
 	s.observer.init()

@@ -303,7 +303,9 @@ func testUpgradeLogicalReplication(t *testing.T, from string, target postgres.Up
 	peer.sql("INSERT INTO public.inbound SELECT generate_series(1, 100)")
 	a.sql("INSERT INTO public.outbound SELECT generate_series(1, 100)")
 	awaitRows(100)
-	a.sql("SELECT pg_create_logical_replication_slot('idle', 'test_decoding')")
+	_, err := a.SyncSlots(ctx, postgres.DesiredSlots{UnusedTimeout: time.Hour,
+		Wanted: map[string]postgres.DesiredSlot{"idle": {Database: "postgres", Plugin: "test_decoding"}}})
+	require.NoError(t, err)
 	a.sql("ANALYZE") // pg_upgrade alone refuses the idle slot after this
 
 	check, err := a.CheckUpgrade(ctx, target)
@@ -321,6 +323,7 @@ func testUpgradeLogicalReplication(t *testing.T, from string, target postgres.Up
 	a.sql("INSERT INTO public.outbound SELECT generate_series(101, 111)")
 	peer.sql("INSERT INTO public.inbound VALUES (111)")
 	awaitRows(111)
+	require.Equal(t, "idle", a.sql("SELECT string_agg(slot_name, ',') FROM pg_replication_slots WHERE failover"))
 	require.Equal(t, "11", a.sql("SELECT count(*) FROM pg_logical_slot_get_changes('idle', NULL, NULL) WHERE data LIKE '%outbound%'"))
 }
 
@@ -516,7 +519,7 @@ func testUpgradeStandbyBehind(t *testing.T, from string, target postgres.Upgrade
 }
 
 // testUpgradeWithBackRest checks archiving after a rollback, and a backup and restore after the upgrade. A release of
-// pgBackRest that predates the new version must cause a warning instead.
+// pgBackRest that predates the new version must block the upgrade instead.
 func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarget) {
 	ctx := t.Context()
 	a, repo := archived(t)
@@ -531,16 +534,19 @@ func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarg
 	a.archives()
 	repo.run("verify")
 
-	a.upgradeAlone(target, settings)
-	warnings, err := a.FinishUpgrade(ctx)
+	check, err := a.CheckUpgrade(ctx, target)
 	require.NoError(t, err)
 	version, err := exec.Command("pgbackrest", "version").Output()
 	require.NoError(t, err)
 	if string(version) < "pgBackRest 2.53" {
-		require.Len(t, warnings, 1)
-		require.Contains(t, warnings[0], "stanza-upgrade")
+		require.Len(t, check.Blockers, 1)
+		require.Contains(t, check.Blockers[0], "pgBackRest")
 		return
 	}
+	require.Empty(t, check.Blockers)
+	a.upgradeAlone(target, settings)
+	warnings, err := a.FinishUpgrade(ctx)
+	require.NoError(t, err)
 	require.Empty(t, warnings)
 	repo.run("backup", "--type=full")
 	a.sql("INSERT INTO public.t VALUES ('after the backup')")

@@ -32,7 +32,7 @@ type Config struct {
 }
 
 // Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical and CopyFromLeader must be
-// serialized; UnreadyReason may run concurrently with them.
+// serialized; UnreadyReason and IsPermanent may run concurrently with them.
 type Manager struct {
 	cfg      Config
 	dir      *datadir.Dir
@@ -40,8 +40,9 @@ type Manager struct {
 	client   *pgclient.Client
 	log      *slog.Logger
 
-	mu    sync.Mutex // guards state.readiness against UnreadyReason
-	state syncState
+	mu     sync.Mutex // guards state.readiness and wanted
+	state  syncState
+	wanted map[string]postgres.DesiredSlot // as of the last Sync or AdvancePhysical
 }
 
 // New returns a Manager. It does no I/O.
@@ -138,8 +139,18 @@ func (m *Manager) AdvancePhysical(ctx context.Context, conn *pgconn.PgConn, w po
 	return true
 }
 
+// IsPermanent reports whether the logical slot with the given name was last desired.
+func (m *Manager) IsPermanent(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.wanted[name].Logical()
+}
+
 // loadSlotPlanner queries the existing slots.
 func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (*slotPlanner, error) {
+	m.mu.Lock()
+	m.wanted = maps.Clone(w.Wanted)
+	m.mu.Unlock()
 	text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
 		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL, 'WALStatus', wal_status,
 		'Database', database, 'Plugin', plugin, 'Confirmed', confirmed_flush_lsn, 'temporary', temporary, 'catalog_xmin', catalog_xmin::text::bigint,

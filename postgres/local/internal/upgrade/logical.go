@@ -48,7 +48,9 @@ func (state logicalState) restore(ctx context.Context, s *sandbox, c cluster) er
 			}
 		}
 		for _, slot := range state.slots {
-			if err := slot.create(ctx, connect); err != nil {
+			// The property cannot be set while the slot is in use, and its consumer may connect before the agent does.
+			failover := c.major >= 17 && s.u.slots.IsPermanent(slot.Name)
+			if err := slot.create(ctx, connect, failover); err != nil {
 				return fmt.Errorf("create logical slot %s: %w", slot.Name, err)
 			}
 		}

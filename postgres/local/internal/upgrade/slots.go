@@ -133,8 +133,11 @@ func (slot logicalSlot) advanceIfIdle(ctx context.Context, conn *pgconn.PgConn, 
 	return err
 }
 
-// create creates the slot at the end of the WAL.
-func (slot logicalSlot) create(ctx context.Context, connect connector) error {
-	return connect.exec(ctx, slot.Database, fmt.Sprintf("SELECT pg_create_logical_replication_slot(%s, %s, false, %t)",
-		pgsql.QuoteLiteral(slot.Name), pgsql.QuoteLiteral(slot.Plugin), slot.TwoPhase))
+// create creates the slot at the end of the WAL. failover requires version 17.
+func (slot logicalSlot) create(ctx context.Context, connect connector, failover bool) error {
+	args := fmt.Sprintf("%s, %s, twophase => %t", pgsql.QuoteLiteral(slot.Name), pgsql.QuoteLiteral(slot.Plugin), slot.TwoPhase)
+	if failover {
+		args += ", failover => true"
+	}
+	return connect.exec(ctx, slot.Database, "SELECT pg_create_logical_replication_slot("+args+")")
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 )
 
 // Upgrader implements postgres.Upgrader for one data directory.
@@ -32,6 +33,7 @@ type Upgrader struct {
 	dir           *datadir.Dir
 	programs      *programs.Runner
 	client        *pgclient.Client
+	slots         *slots.Manager
 	useUnixSocket bool
 	log           *slog.Logger
 
@@ -42,8 +44,9 @@ type Upgrader struct {
 }
 
 // New returns an Upgrader. It does no I/O. Load must be called next.
-func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, useUnixSocket bool, log *slog.Logger) *Upgrader {
-	return &Upgrader{dir: dir, programs: runner, client: client, useUnixSocket: useUnixSocket, log: log}
+func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, slotManager *slots.Manager, useUnixSocket bool,
+	log *slog.Logger) *Upgrader {
+	return &Upgrader{dir: dir, programs: runner, client: client, slots: slotManager, useUnixSocket: useUnixSocket, log: log}
 }
 
 // Load reads the state of an upgrade and locates the programs: the configured ones, unless an upgrade has replaced
