@@ -69,7 +69,7 @@ func (n *Node) trackManualPromotion() {
 // reconcileStandbySignal removes standby.signal while the data directory is open for maintenance, and creates it again
 // afterwards (hazard A17). It runs at the end of an HA cycle in which no task is running.
 func (n *Node) reconcileStandbySignal(ctx context.Context) {
-	if !n.postgres.CanSetStandbySignal() || n.guard.Err != nil {
+	if !n.postgres.CanSetStandbySignal() || n.guard.Err != nil || !n.store.HasRead {
 		return
 	}
 	n.trackManualPromotion()

@@ -46,6 +46,7 @@ func (n *Node) buildPolicyView() policy.View {
 	v.RollingRestart = n.rollingRestartView()
 	if n.store.Tracker.MatchesSystemID(v.Server.SystemID) {
 		v.Store.LastHolder = n.store.Tracker.LeaseHolder
+		v.Store.PossibleSuccessors = n.store.Tracker.PossibleSuccessors()
 	}
 	if v.LastTask.Kind != policy.TaskNone {
 		v.LastTask.Ago = now - n.tasks.LastOutcome.finishedAt

@@ -108,6 +108,18 @@ func whyVersionMayBeOld(v View) string {
 		return fmt.Sprintf("the initialize key was deleted after the previous leader, %s, had stopped, so that member may "+
 			"have been upgraded to another major version", holder)
 	}
+	if !deleted || v.Lease.Present || v.Server.Restore.Present {
+		return ""
+	}
+	// All keys were deleted, so any member may have been the last leader.
+	for _, name := range v.Store.PossibleSuccessors {
+		m, present := v.Cluster.Member(name)
+		p, _ := peerByName(v, name)
+		if isKnown := m.DataMajor != 0 || present && (m.Pgregent == "" || p.Reachable && peerHasNoData(v, p)); !isKnown {
+			return fmt.Sprintf("the DCS is empty, and %s may have been promoted and upgraded while this node was down; "+
+				"start that member, or continue from this data with pgregent failover --candidate %s --force", name, v.Self.Name)
+		}
+	}
 	return ""
 }
 

@@ -75,6 +75,9 @@ type Store struct {
 	// LastHolder is the holder in the newest lease record that this member has read for the cluster of the local data,
 	// even if the DCS has lost that record since. It is empty if unknown.
 	LastHolder string
+	// PossibleSuccessors lists the members that may have been the leader while this agent was down. It is set only if the
+	// agent has not seen the cluster in the DCS since it started.
+	PossibleSuccessors []string
 }
 
 // Verdict is the state of this node's open epoch according to the lease record.

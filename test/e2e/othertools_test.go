@@ -95,6 +95,12 @@ func (u *externalUpgrade) useNewBinaries(d *rig.Node) {
 	d.ReplaceInConfig("bin_dir: "+u.PGBinDir, "bin_dir: "+u.newBin)
 }
 
+func (u *externalUpgrade) removeKeys() {
+	answers := "demo\nYes I am aware\n" + u.primary.Name + "\n"
+	_, errOut, err := tool(answers, rig.ProgramPath("pgregent"), "remove", "demo", "-c", u.primary.ConfigFile)
+	require.NoError(u.t, err, errOut)
+}
+
 func (u *externalUpgrade) awaitReason(d *rig.Node, reason policy.Reason) {
 	u.t.Helper()
 	rig.Eventually(u.t, 60*time.Second, d.Name+" decides "+string(reason), func() bool { return d.Reason() == reason })
@@ -125,9 +131,7 @@ func TestUpgradeByOtherTools(t *testing.T) {
 			d.DataDir = dir
 			u.useNewBinaries(d)
 		}
-		answers := "demo\nYes I am aware\n" + u.primary.Name + "\n"
-		_, errOut, err := tool(answers, rig.ProgramPath("pgregent"), "remove", "demo", "-c", u.primary.ConfigFile)
-		require.NoError(t, err, errOut)
+		u.removeKeys()
 		u.primary.Start()
 		rig.Eventually(t, 60*time.Second, "the upgraded primary is the leader", u.primary.IsPrimary)
 		standby.Start()
@@ -217,6 +221,40 @@ func TestUpgradeByOtherTools(t *testing.T) {
 		standby.Start()
 		u.verify()
 	})
+
+	// A leader fails, and returns with a primary's data of the old version after all keys have been removed.
+	t.Run("OldPrimary", func(t *testing.T) {
+		u := newExternalUpgrade(t, 2)
+		runPgregent(t, u.primary, "resume", "--wait")
+		old := u.AwaitReady()
+		old.KillMachine()
+		u.primary = u.AwaitLeader()
+		runPgregent(t, u.primary, "pause")
+		rig.Eventually(t, 60*time.Second, "the leader publishes the pause", func() bool {
+			m, _ := u.State().Member(u.primary.Name)
+			return m.Pause
+		})
+		u.primary.Stop()
+		u.stopServer(u.primary)
+		u.replaceData(u.primary, u.upgradePrimary())
+		u.useNewBinaries(u.primary)
+		u.removeKeys()
+
+		old.Start()
+		rig.Eventually(t, 60*time.Second, "the old primary waits for its successor", func() bool {
+			return old.Reason() == policy.ReasonNotEligible && old.HasProblem(problem.NoLeader, "--candidate "+old.Name)
+		})
+		u.primary.Start()
+		rig.Eventually(t, 60*time.Second, "the old primary stays out", func() bool { return old.HasProblem(problem.SystemIDMismatch) })
+		require.Equal(t, u.primary, u.AwaitLeader())
+
+		// The last member to stop has no successor, and does not wait.
+		old.Stop()
+		u.primary.Stop()
+		u.removeKeys()
+		u.primary.Start()
+		require.Equal(t, u.primary, u.AwaitLeader())
+	})
 }
 
 // TestStandbySignalDuringPause checks that only the last leader lacks standby.signal, and only during the pause (hazard
@@ -259,6 +297,10 @@ func TestStandbySignalDuringPause(t *testing.T) {
 		state := u.State()
 		return !state.HasOtherPrimary(old.Name)
 	})
+	// A new agent knows that too, although the DCS no longer shows it.
+	old.Kill()
+	old.Start()
+	u.awaitReason(old, policy.ReasonPaused)
 	require.Never(t, func() bool {
 		_, err := os.Stat(signal(old))
 		return err != nil

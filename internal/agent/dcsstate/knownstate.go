@@ -70,6 +70,7 @@ type Tracker struct {
 	memberLastSeenAt map[string]time.Duration // by member: when its key was last present
 	lastChangeStamp  lease.Stamp              // the stamp of the last change, until a greater one has been saved
 	logLimiter       component.LogLimiter
+	observed         bool // this process has seen the cluster in the DCS
 	dirty            bool
 	saving           bool
 }
@@ -107,6 +108,7 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	if !c.Initialize.Valid() {
 		return // The DCS is empty or the cluster is being created. The last state remains the newest.
 	}
+	t.observed = true
 	if c.Initialize.SystemID != t.SystemID {
 		t.knownState = knownState{SystemID: c.Initialize.SystemID}
 	}
@@ -225,6 +227,19 @@ func (t *Tracker) observeMembers(members []cluster.Member) (changed bool) {
 // FailsafeMembers returns the last known failsafe list in ascending order.
 func (t *Tracker) FailsafeMembers() []string {
 	return slices.Sorted(maps.Keys(jsonObject(t.Keys[cluster.KeyFailsafe])))
+}
+
+// PossibleSuccessors returns the members that may have been the leader while this agent was down, if the DCS has been
+// empty since it started. There are none if this member was the last to stop: it released the lease without a successor.
+func (t *Tracker) PossibleSuccessors() []string {
+	if t.observed {
+		return nil
+	}
+	release, _ := cluster.ParseLeaseMetadata([]byte(t.LeaseMetadata))
+	if t.LeaseHolder == t.self.Name && release.End.LSN != 0 && release.Target == "" {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(t.Members), func(name string) bool { return name == t.self.Name })
 }
 
 // MatchesSystemID reports whether the state is that of the cluster with the given system identifier.
