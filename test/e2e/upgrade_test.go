@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -36,7 +35,8 @@ type upgradeCluster struct {
 	to string // the version to upgrade to
 }
 
-func newUpgradeCluster(t *testing.T, from, to, extraConfig string) *upgradeCluster {
+// newUpgradeCluster starts the cluster. UPGRADE_MB is the size of the table, by default 2.
+func newUpgradeCluster(t *testing.T, from, to, extraConfig string, configure ...func(*rig.Node)) *upgradeCluster {
 	t.Helper()
 	postgrestest.Binaries(t, to)
 	c := &upgradeCluster{t: t, to: to,
@@ -49,11 +49,16 @@ func newUpgradeCluster(t *testing.T, from, to, extraConfig string) *upgradeClust
 			}
 		}
 	})
+	for _, d := range c.Nodes {
+		for _, change := range configure {
+			change(d)
+		}
+	}
 	c.StartAll()
 	runSQL(t, openSession(t, c.AwaitReady(), ""), fmt.Sprintf(`
 		CREATE EXTENSION amcheck;
-		CREATE TABLE payload AS SELECT id, md5(id::text) AS body FROM generate_series(1, %s) id;
-		ALTER TABLE payload ADD PRIMARY KEY (id)`, cmp.Or(os.Getenv("UPGRADE_ROWS"), "20000")))
+		CREATE TABLE payload AS SELECT id, repeat(md5(id::text), 30) AS body FROM generate_series(1, %d) id;
+		ALTER TABLE payload ADD PRIMARY KEY (id)`, 1024*number(t, "UPGRADE_MB", 2)))
 	return c
 }
 
@@ -142,14 +147,12 @@ func (c *upgradeCluster) requireConsistent(version, checksum string, members ...
 }
 
 // TestMajorUpgrade upgrades three members in quorum mode under load behind PgBouncer. No transaction may fail or be
-// lost, the standbys must keep their files, and the new version must survive a failover. UPGRADE_VERSIONS, such as
-// "18 19", and UPGRADE_ROWS select other versions and more data.
+// lost, the standbys must keep their files, and the new version must survive a failover.
 //
 //make:ci
 func TestMajorUpgrade(t *testing.T) {
-	from, to, _ := strings.Cut(cmp.Or(os.Getenv("UPGRADE_VERSIONS"), "15 17"), " ")
 	bouncers, address, section := poolers(t, 1)
-	c := newUpgradeCluster(t, from, to, section)
+	c := newUpgradeCluster(t, "15", "17", section)
 	virtualAddress(t, c.Cluster, address)
 	bouncers[0].Start(address)
 	clients := connected(t, 4, bouncers...)
@@ -179,7 +182,7 @@ func TestMajorUpgrade(t *testing.T) {
 	leader.KillMachine()
 	next := c.AwaitLeader()
 	require.Equal(t, fmt.Sprint(clients.made), c.queryText(next, `SELECT sum(n)::text FROM pooled`))
-	c.requireConsistent(to, checksum, c.OtherNodes(leader)...)
+	c.requireConsistent(c.to, checksum, c.OtherNodes(leader)...)
 }
 
 // TestMajorUpgradeSurvivesKills kills the primary's machine, a standby's, the primary's agent or the DCS at each step.
@@ -236,8 +239,7 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 				c := newUpgradeCluster(t, "15", "17", "")
 				leader := c.AwaitReady()
 				checksum := c.queryText(leader, payloadChecksumSQL)
-				writer := c.StartWriter()
-				rig.Eventually(t, time.Minute, "the writer commits", func() bool { return writer.AckedCount() > 0 })
+				writer := c.StartWriter().Slowly()
 				c.begin(leader)
 				rig.Eventually(t, upgradeTimeout, "the upgrade reaches the step", func() bool {
 					return step.reached(c, leader) || c.record().State == cluster.UpgradeFailed

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +23,7 @@ type Writer struct {
 	connectTimeout time.Duration // connect timeout; allows for unreachable nodes
 	cancel         context.CancelFunc
 	done           sync.WaitGroup
+	slow           atomic.Bool
 
 	mu          sync.Mutex
 	ackTimes    []time.Time
@@ -64,6 +66,20 @@ func (c *Cluster) StartWriterOn(nodes []*Node) *Writer {
 	return w
 }
 
+// Slowly reduces the writer to at most ten writes per second, and returns it. It leaves the CPU to a long operation.
+func (w *Writer) Slowly() *Writer {
+	w.slow.Store(true)
+	return w
+}
+
+// interval returns the time between two writes.
+func (w *Writer) interval() time.Duration {
+	if w.slow.Load() {
+		return 100 * time.Millisecond
+	}
+	return time.Millisecond
+}
+
 func (w *Writer) run(ctx context.Context) {
 	var conn *pgx.Conn
 	for id := int(time.Now().UnixNano()); ctx.Err() == nil; id++ { // distinct from the IDs of earlier writers
@@ -72,7 +88,7 @@ func (w *Writer) run(ctx context.Context) {
 			c, err := pgx.Connect(call, w.dsn)
 			cancel()
 			if err != nil {
-				Sleep(ctx, 5*time.Millisecond)
+				Sleep(ctx, 5*w.interval())
 				continue
 			}
 			conn = c
@@ -92,7 +108,7 @@ func (w *Writer) run(ctx context.Context) {
 		w.mu.Lock()
 		w.ackTimes, w.ackedIDs = append(w.ackTimes, time.Now()), append(w.ackedIDs, id)
 		w.mu.Unlock()
-		Sleep(ctx, time.Millisecond)
+		Sleep(ctx, w.interval())
 	}
 	if conn != nil {
 		_ = conn.Close(context.Background())
