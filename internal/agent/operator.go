@@ -134,7 +134,7 @@ const checkCloneTimeout = 10 * time.Second
 // checkReinitialize returns a *api.Refusal if the member cannot be reinitialized now.
 func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	_, open := n.lease.LatestEpoch()
-	leader, reserved := n.store.Leader.Name, policy.WhyMembersAreReserved(n.store.Cluster)
+	leader, blocked := n.store.Leader.Name, policy.WhyNoMemberRestart(n.store.Cluster)
 	switch {
 	case leader == "" && !open:
 		return &api.Refusal{Text: msgReinitWithoutLeader}
@@ -144,8 +144,8 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}
 	case n.store.ReadErr != nil:
 		return &api.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.ReadErrorText()}
-	case reserved != "":
-		return &api.Refusal{Text: "can not reinitialize: " + reserved}
+	case blocked != "":
+		return &api.Refusal{Text: "can not reinitialize: " + blocked}
 	case n.lineage.Superseded && n.server.Data == postgres.DataReady:
 		return &api.Refusal{Text: "can not reinitialize a member of the old version; `pgregent upgrade --cleanup` clones it"}
 	case n.Report().Reason == string(policy.ReasonForeignData):

@@ -116,8 +116,8 @@ func whyVersionMayBeOld(v View) string {
 		m, present := v.Cluster.Member(name)
 		p, _ := peerByName(v, name)
 		if isKnown := m.DataMajor != 0 || present && (m.Pgregent == "" || p.Reachable && peerHasNoData(v, p)); !isKnown {
-			return fmt.Sprintf("the DCS is empty, and %s may have been promoted and upgraded while this node was down; "+
-				"start that member, or continue from this data with pgregent failover --candidate %s --force", name, v.Self.Name)
+			return fmt.Sprintf("the DCS is empty, and %s may have newer data or a newer version; start that member, or "+
+				"accept the loss of its commits with pgregent failover --candidate %s --force", name, v.Self.Name)
 		}
 	}
 	return ""

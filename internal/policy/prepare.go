@@ -110,9 +110,9 @@ func restartWhenPrepared(v View, c Config, a Restart, why string) (Decision, boo
 		return refuseRequest(a.request(), text, why+", but it was refused: "+text), true
 	}
 	p, begun := preparationFor(v, RequestRestart)
-	switch reserved := WhyMembersAreReserved(v.Cluster); {
-	case reserved != "" && !a.Rolling:
-		return refuse(textRestartFailed + ": " + reserved)
+	switch blocked := WhyNoMemberRestart(v.Cluster); {
+	case blocked != "" && !a.Rolling:
+		return refuse(textRestartFailed + ": " + blocked)
 	case v.Preparation.Request == RequestSwitchover && preparationNeeded(v, c):
 		return refuse(string(RequestSwitchover) + textInProgress)
 	case p.Failed != "":

@@ -540,7 +540,7 @@ func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarg
 	require.NoError(t, err)
 	if string(version) < "pgBackRest 2.53" {
 		require.Len(t, check.Blockers, 1)
-		require.Contains(t, check.Blockers[0], "pgBackRest")
+		require.Contains(t, check.Blockers[0], "unexpected control version")
 		return
 	}
 	require.Empty(t, check.Blockers)

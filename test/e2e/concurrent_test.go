@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -30,7 +31,7 @@ func TestOperationsDuringMajorUpgrade(t *testing.T) {
 		rig.Eventually(t, upgradeTimeout, "the primary has stopped", func() bool {
 			return c.record().State == cluster.UpgradeCutover && leader.PostmasterPID() == 0 || !c.record().Active()
 		})
-		require.Empty(t, c.record().Errors)
+		require.Equal(t, cluster.UpgradeCutover, c.record().State, c.record().Errors)
 	}
 	requireEnd := func(want cluster.UpgradeState) {
 		t.Helper()
@@ -55,7 +56,7 @@ func TestOperationsDuringMajorUpgrade(t *testing.T) {
 
 	c.begin(leader)
 	awaitCutover()
-	runPgregent(t, leader, "pause")
+	patch(t, leader, `{"pause":true}`)
 	requireEnd(cluster.UpgradeFailed)
 	rig.Eventually(t, upgradeTimeout, "the old primary runs again despite the pause", leader.IsPrimary)
 	runPgregent(t, leader, "resume", "--wait")
@@ -65,11 +66,11 @@ func TestOperationsDuringMajorUpgrade(t *testing.T) {
 	awaitCutover()
 	standby = c.OtherNodes(leader)[0]
 	patch(t, standby, `{"postgresql":{"parameters":{"max_connections":70,"work_mem":"7MB"}}}`)
-	runPgregent(t, leader, "reload", "--force")
+	leader.Post("/reload", "")
 	code, text := standby.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, standby.Name))
 	t.Logf("switchover during the cutover: %d %s", code, text)
 	requireEnd(cluster.UpgradeDone)
-	c.AwaitReady()
+	require.Equal(t, "70", show(t, c.AwaitReady(), "max_connections"))
 	for _, d := range c.Nodes {
 		awaitSQL(t, openSession(t, d, ""), "current_setting('work_mem') = '7MB'")
 	}
@@ -101,7 +102,7 @@ func TestOperationsDuringRollingRestart(t *testing.T) {
 	runPgregent(t, leader, "restart", "--rolling", "--force", "--no-wait")
 	awaitProgress("the first standby has restarted", func(status map[string]any) bool {
 		restarted, _ := status["restarted"].([]any)
-		return len(restarted) > 0
+		return slices.Equal(restarted, []any{first.Name})
 	})
 	requireRefused(t, leader, "rolling restart is in progress", append([]string{"upgrade"}, c.target()...)...)
 	requireRefused(t, leader, "another rolling restart", "restart", "--rolling")
@@ -109,7 +110,7 @@ func TestOperationsDuringRollingRestart(t *testing.T) {
 	requireRefused(t, leader, "flush rolling-restart", "reinit", c.Scope, first.Name)
 	runPgregent(t, leader, "switchover", "--candidate", first.Name, "--force")
 	rig.Eventually(t, time.Minute, "the former leader streams", leader.IsStreaming)
-	_ = replay.PgConn().Exec(t.Context(), "SELECT pg_wal_replay_resume()").Close() // The agent may have resumed it.
+	runSQL(t, replay, "SELECT pg_wal_replay_resume()")
 	awaitProgress("the rolling restart completes", func(status map[string]any) bool { return status["state"] == cluster.RollingDone })
 
 	leader = c.AwaitReady()

@@ -248,7 +248,7 @@ func TestUpgradeByOtherTools(t *testing.T) {
 		rig.Eventually(t, 60*time.Second, "the old primary stays out", func() bool { return old.HasProblem(problem.SystemIDMismatch) })
 		require.Equal(t, u.primary, u.AwaitLeader())
 
-		// The last member to stop has no successor, and does not wait.
+		// A leader that was stopped without a successor does not wait.
 		old.Stop()
 		u.primary.Stop()
 		u.removeKeys()

@@ -47,6 +47,10 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 	peer := c.startLogicalPeer(from)
 	c.awaitReplicated(peer)
 	outbound, inbound := c.StartWriter().Slowly(), peer.StartWriter().Slowly()
+	if from < "17" { // With a logical slot, only pooled clients may write during the cutover.
+		outbound.Stop()
+		runSQL(t, openSession(t, leader, ""), "ALTER SUBSCRIPTION inbound DISABLE")
+	}
 	virtualAddress(t, c.Cluster, address)
 	bouncers[0].Start(address)
 	clients := connected(t, 4, bouncers...)
@@ -63,6 +67,10 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 		clients.made, longest, c.record().PredictedOutage)
 	require.Empty(t, failed)
 	require.Equal(t, leader, c.AwaitReady())
+	if from < "17" {
+		runSQL(t, openSession(t, leader, ""), "ALTER SUBSCRIPTION inbound ENABLE")
+		outbound = c.StartWriter().Slowly()
+	}
 	for _, d := range c.Nodes {
 		require.True(t, os.SameFile(files[d], c.payloadFile(d)), "%s was cloned", d.Name)
 	}
@@ -91,9 +99,11 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 		awaitSQL(t, openSession(t, d, ""), fmt.Sprintf("(%s) = '%s'", rowsSQL, rows))
 		require.Equal(t, fmt.Sprint(clients.made), c.queryText(d, `SELECT sum(n)::text FROM pooled`), d.Name)
 	}
-	t.Logf("the peer has all %d rows of the cluster, and the cluster all %d of the peer", outbound.AckedCount(), inbound.AckedCount())
+	t.Logf("both clusters have the same replicated rows (count/checksum): %s", rows)
 
-	if archives {
+	if !archives {
+		t.Log("UPGRADE_BACKREST is not set, so no backup was taken")
+	} else {
 		runSQL(t, openSession(t, third, ""), "DROP SUBSCRIPTION inbound") // The copy would compete for the peer's slot.
 		restored := repo.backUpAndRestore(third)
 		require.Equal(t, rows, c.queryText(restored, rowsSQL))

@@ -230,13 +230,14 @@ func (t *Tracker) FailsafeMembers() []string {
 }
 
 // PossibleSuccessors returns the members that may have been the leader while this agent was down, if the DCS has been
-// empty since it started. There are none if this member was the last to stop: it released the lease without a successor.
-func (t *Tracker) PossibleSuccessors() []string {
+// empty since it started. That needs a sign that the cluster went on: the local server has crashed, or this member has
+// handed the lease to another. Tools that restore a backup stop the cluster cleanly, and then start only its primary.
+func (t *Tracker) PossibleSuccessors(crashed bool) []string {
 	if t.observed {
 		return nil
 	}
 	release, _ := cluster.ParseLeaseMetadata([]byte(t.LeaseMetadata))
-	if t.LeaseHolder == t.self.Name && release.End.LSN != 0 && release.Target == "" {
+	if handedOver := t.LeaseHolder == t.self.Name && release.Target != ""; !handedOver && !crashed {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(t.Members), func(name string) bool { return name == t.self.Name })

@@ -144,6 +144,14 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blo
 		} else if !slot.Active {
 			warnings = append(warnings, fmt.Sprintf("logical slot %s has no consumer, and the upgrade is rolled back if "+
 				"it has unconfirmed changes: start the consumer, or drop the slot", slot.Name))
+		} else if u.programs.Major() < migratesLogicalState { // see DrainSlots
+			warnings = append(warnings, fmt.Sprintf("this version does not save the position of logical slot %s when it stops, so "+
+				"the upgrade is rolled back if database %s is written to during the cutover: stop the clients that bypass the "+
+				"poolers, and disable its subscriptions", slot.Name, slot.Database))
+		}
+		if u.slots.IsPermanent(slot.Name) {
+			warnings = append(warnings, fmt.Sprintf("the standbys get logical slot %s only after the upgrade, and an earlier "+
+				"failover loses changes for its consumer: wait until pg_replication_slots shows it there", slot.Name))
 		}
 	}
 	if len(inv.slots) > 0 { // see advanceIfIdle

@@ -49,7 +49,9 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 		blockers, err = checkModules(ctx, connect, inv, l)
 		return err
 	})
-	blockers = append(blockers, u.checkBackRest(ctx, l, inv.ArchiveCommand)...)
+	if err == nil {
+		blockers = append(blockers, u.checkBackRest(ctx, l, inv.ArchiveCommand)...)
+	}
 	if err != nil || len(blockers) > 0 || p.InRecovery {
 		return 0, blockers, err
 	}
@@ -64,8 +66,8 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 	}
 	began = time.Now()
 	if _, err := u.link(ctx, "check", l, p, old); err != nil {
-		return 0, []string{fmt.Sprintf("a dry run with a copy of the schema failed (%v): change what it names; if PostgreSQL "+
-			"itself has created that, install the latest minor release of version %d", err, l.to)}, nil
+		return 0, []string{fmt.Sprintf("a dry run with a copy of the schema failed (%v): correct the object in the "+
+			"error, or install a later minor release of PostgreSQL %d", err, l.to)}, nil
 	}
 	return predictOutage(time.Since(began), restart, len(inv.slots) > 0), nil, nil
 }
@@ -119,7 +121,8 @@ func (u *Upgrader) checkBackRest(ctx context.Context, l layout, archiveCommand s
 		"--lock-path=" + filepath.Join(l.work, "lock"), "stanza-create",
 	}})
 	if err != nil {
-		return []string{fmt.Sprintf("pgBackRest cannot read a cluster of PostgreSQL %d (%v): install a later release of it", l.to, err)}
+		return []string{fmt.Sprintf("pgBackRest cannot create a scratch stanza (%v): make sure that its release supports "+
+			"PostgreSQL %d", err, l.to)}
 	}
 	return nil
 }
