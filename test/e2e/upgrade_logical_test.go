@@ -3,6 +3,7 @@ package e2e
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -51,7 +52,10 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 		outbound.Stop()
 		runSQL(t, openSession(t, leader, ""), "ALTER SUBSCRIPTION inbound DISABLE")
 	}
-	virtualAddress(t, c.Cluster, address)
+	proxy, err := net.Listen("tcp", address) // The leader does not change while the clients run.
+	require.NoError(t, err)
+	defer proxy.Close()
+	go forward(proxy, fmt.Sprintf("127.0.0.1:%d", leader.PGPort))
 	bouncers[0].Start(address)
 	clients := connected(t, 4, bouncers...)
 	files := map[*rig.Node]os.FileInfo{}
@@ -65,7 +69,9 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 	clients.stop()
 	t.Logf("%s: %d of %d transactions failed, and the longest took %v; the predicted outage was %v", size, len(failed),
 		clients.made, longest, c.record().PredictedOutage)
-	require.Empty(t, failed)
+	if len(failed) > 0 { // The remaining checks take minutes to reach, and do not depend on this one.
+		t.Errorf("transactions failed: %v", failed)
+	}
 	require.Equal(t, leader, c.AwaitReady())
 	if from < "17" {
 		runSQL(t, openSession(t, leader, ""), "ALTER SUBSCRIPTION inbound ENABLE")
@@ -77,12 +83,15 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 	c.awaitReplicated(peer)
 	c.requireConsistent(to, checksum, c.Nodes...)
 
+	t.Log("all members are consistent, and both subscriptions continue")
+
 	// The first failover chooses its standby, and the second one names the other.
 	leader.KillMachine()
 	second := c.AwaitLeader()
 	leader.Start()
 	c.awaitReplicated(peer)
 	c.requireConsistent(to, checksum, second)
+	t.Log("the same holds after the first failover")
 	third := slices.DeleteFunc(c.OtherNodes(leader), func(d *rig.Node) bool { return d == second })[0]
 	runPgregent(t, third, "failover", "--candidate", third.Name, "--force")
 	require.Equal(t, third, c.AwaitReady())
