@@ -224,8 +224,9 @@ func TestUpgradeByOtherTools(t *testing.T) {
 
 	// A leader fails, and returns with a primary's data of the old version after all keys have been removed.
 	t.Run("OldPrimary", func(t *testing.T) {
-		u := newExternalUpgrade(t, 2)
-		runPgregent(t, u.primary, "resume", "--wait")
+		c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
+		c.StartAll()
+		u := &externalUpgrade{Cluster: c, t: t, newBin: postgrestest.Binaries(t, "17")}
 		old := u.AwaitReady()
 		old.KillMachine()
 		u.primary = u.AwaitLeader()
