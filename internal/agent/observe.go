@@ -67,7 +67,11 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	n.lineage.UpdatePromotions(isLeader, metadata, n.peers.IncludesPromotion(metadata.Promotion))
 	n.rollback.Observe()
 	n.upgrade.Observe()
-	n.lease.CheckSavedFailsafeList(n.server.Control.SystemID, n.lineage.RestoreView().Present)
+	// A replica that was promoted by hand looks like a recovered backup, but its leader may still be running.
+	known := n.store.Tracker
+	restored := n.lineage.RestoreView().Present ||
+		known.LeaseHolder == n.cfg.Name && n.lineage.RecoveredManually(known.LeaseMetadata)
+	n.lease.CheckSavedFailsafeList(n.server.Control.SystemID, restored)
 	return n.buildPolicyView()
 }
 

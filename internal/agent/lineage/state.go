@@ -38,6 +38,8 @@ type persistentState struct {
 	// RestoredFromBackup reports whether the data was restored from a backup and has been neither the leader nor its
 	// replica since.
 	RestoredFromBackup bool `json:"restored,omitempty"`
+	// ManualTimeline is the timeline that an operator created by recovering a backup outside the agent; 0 if there is none.
+	ManualTimeline wal.Timeline `json:"manual_timeline,omitempty"`
 	// AheadOfPrimaryTimeline is the timeline on which the data here was found ahead of its primary; 0 if it was not. It is
 	// kept because positions no longer show that once the primary has written more.
 	AheadOfPrimaryTimeline wal.Timeline `json:"ahead_on,omitempty"`
@@ -129,6 +131,7 @@ func (s *persistentState) addPromotion(p cluster.Promotion) bool {
 // replacePromotions adopts the promotions of the server that the data directory was cloned from or rewound to.
 func (s *persistentState) replacePromotions(all []cluster.Promotion) {
 	s.Promotions, s.Intent, s.BootstrapIncomplete, s.RestoredFromBackup, s.DataFromRemoteCluster = all, nil, false, false, false
+	s.ManualTimeline = 0
 	s.AheadOfPrimaryTimeline = 0
 	s.OverwrittenTimeline = 0
 }
@@ -139,6 +142,7 @@ func (s *persistentState) SetSystemID(systemID string) bool {
 		return false
 	}
 	s.SystemID, s.Promotions, s.Intent, s.BootstrapIncomplete, s.DataFromRemoteCluster = systemID, nil, nil, false, false
+	s.ManualTimeline = 0
 	s.AheadOfPrimaryTimeline = 0
 	s.OverwrittenTimeline = 0
 	s.Superseded = false

@@ -286,6 +286,30 @@ func (p *Tracker) detectRestoredBackup(isLeader bool) {
 	p.persist()
 }
 
+// RecoveredManually reports whether an operator has recovered a backup in the data directory, promoted it and shut it
+// down, all while the agent was not running. The evidence is a timeline that this node did not create and that is later
+// than any in the last known lease metadata, which is given in its stored form.
+func (p *Tracker) RecoveredManually(lastMetadata string) bool {
+	c := p.server.Control
+	ownPromotion := p.Intent != nil || p.hasPromotionID(c.TimelineHistory.Tip) && c.TimelineHistory.Tip != p.ManualTimeline
+	if c.State != postgres.ControlShutDown || ownPromotion {
+		return false
+	}
+	metadata, _ := cluster.ParseLeaseMetadata([]byte(lastMetadata))
+	known := max(metadata.Promotion.Timeline, metadata.Flushed.Members[metadata.Flushed.Primary].Timeline)
+	return known != 0 && c.TimelineHistory.Tip > known
+}
+
+// RecordManualPromotion gives the timeline of data that was RecoveredManually an identity. Other members may have been
+// recovered to the same point, and then have other WAL under the same timeline number (hazard B10).
+func (p *Tracker) RecordManualPromotion(id string) error {
+	h := p.server.Control.TimelineHistory
+	begin, _ := h.Begin(h.Tip)
+	p.replacePromotions([]cluster.Promotion{{Timeline: h.Tip, LSN: begin, ID: id}})
+	p.ManualTimeline = h.Tip
+	return p.save()
+}
+
 // RestoreView returns the policy's view of restored data.
 func (p *Tracker) RestoreView() policy.Restore {
 	c := p.server.Control

@@ -138,3 +138,27 @@ func TestLearnOwnPromotion(t *testing.T) {
 	require.Nil(t, p.Intent)
 	require.Equal(t, []cluster.Promotion{{Timeline: 3, LSN: 90, ID: "5-b/s"}}, p.Promotions)
 }
+
+// Data that counts as recovered manually needs no failsafe votes in an empty DCS, so a former leader must never count.
+func TestRecoveredManually(t *testing.T) {
+	const onTimeline2 = `{"flushed":{"primary":"a","members":{"a":{"timeline":2,"lsn":"0/64"}}}}`
+	stopped := func(state postgres.ControlState, tip wal.Timeline) *Tracker {
+		return trackerOf(t, postgres.Status{Control: postgres.Control{State: state, TimelineHistory: wal.History{Tip: tip}}})
+	}
+	require.True(t, stopped(postgres.ControlShutDown, 3).RecoveredManually(onTimeline2))
+	require.False(t, stopped(postgres.ControlShutDown, 2).RecoveredManually(onTimeline2), "a former leader")
+	require.False(t, stopped(postgres.ControlShutDown, 3).RecoveredManually(""), "the last timeline is unknown")
+	require.False(t, stopped(postgres.ControlShutDownInRecovery, 3).RecoveredManually(onTimeline2), "a later leader's replica")
+
+	recorded := stopped(postgres.ControlShutDown, 3)
+	require.NoError(t, recorded.RecordManualPromotion("manual"))
+	require.True(t, recorded.RecoveredManually(onTimeline2), "the acquisition failed and is repeated")
+	require.False(t, recorded.RecoveredManually(`{"promotion":{"timeline":3,"id":"manual"}}`), "it has been the leader since")
+
+	promoted := stopped(postgres.ControlShutDown, 3)
+	promoted.Intent = &PromotionIntent{ID: "own"}
+	require.False(t, promoted.RecoveredManually(onTimeline2), "a promotion that the agent did not see complete")
+	promoted.Intent = nil
+	promoted.addPromotion(cluster.Promotion{Timeline: 3, ID: "own"})
+	require.False(t, promoted.RecoveredManually(onTimeline2), "a promotion that is missing from the saved metadata")
+}
