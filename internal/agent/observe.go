@@ -39,7 +39,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	// The servers that pg_upgrade starts listen elsewhere. The guard would write standby.signal for them.
 	mayBePgUpgrade := n.upgrade.OwnsDataDirectory() || !n.server.Responding && n.server.LockedOut == "" && n.isOpenForMaintenance()
 	// A bootstrap from a backup runs servers of its own, which end recovery before they are shut down.
-	bootstrapping := n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskInitdb
+	bootstrapping := n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskInitdb && !n.store.Initialize.Valid()
 	if !mayBePgUpgrade && !bootstrapping && n.guard.AdoptForeignPostmaster(ctx, n.server.Status) {
 		n.refreshGuardState(ctx)
 	}

@@ -121,8 +121,8 @@ func decideByState(v View, c Config) Decision {
 //
 // Safety: this runs before any other rule, and covers every case in which a primary may be running without a lease that
 // outlasts the time needed for fencing (invariants I1, I2, I14). The guard enforces the same deadline independently;
-// this is the graceful path. A server that runs during TaskInitdb is exempt: the task started with no data, so the server
-// belongs to the bootstrap method, and the cluster that it creates does not exist yet.
+// this is the graceful path. A server that runs during TaskInitdb is exempt until another member creates the cluster:
+// the task started with no data, so the server belongs to the bootstrap method.
 func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 	if v.Task.Kind == TaskFence {
 		return Decision{Reason: ReasonFencing, Detail: fmt.Sprintf("fencing of PostgreSQL has been in progress for %v",
@@ -137,7 +137,8 @@ func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 		}
 		return d, true
 	}
-	primary := v.Server.Role == RolePrimary && v.Task.Kind != TaskInitdb ||
+	bootstrapping := v.Task.Kind == TaskInitdb && !v.Cluster.Initialize.Valid()
+	primary := v.Server.Role == RolePrimary && !bootstrapping ||
 		v.Server.Process == ProcessRunning && v.Server.StartedAs == RolePrimary
 	pause := c.Dynamic.Pause
 	switch {
