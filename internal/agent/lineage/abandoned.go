@@ -12,9 +12,9 @@ import "github.com/pgregent/pgregent/internal/cluster"
 // never will. A node that has lost its state makes no statement about the epochs before the loss.
 
 // ObserveEpoch takes in the epoch of the lease record, or 0 if there is none. A node without saved state may have been
-// promoted in any epoch up to the first one that it reads.
+// promoted in any epoch up to the first one that it reads. A missing record proves nothing, because it may be restored.
 func (p *Tracker) ObserveEpoch(epoch uint64) {
-	if p.NoPromotionSince == 0 {
+	if p.NoPromotionSince == 0 && epoch != 0 {
 		p.NoPromotionSince = epoch + 1
 		p.persist()
 	}

@@ -38,4 +38,5 @@ func TestAbandonedPromotions(t *testing.T) {
 	require.Empty(t, p.AbandonedPromotions(own, 0), "it was started, and the data was replaced")
 
 	require.Empty(t, since(3).AbandonedPromotions(own, 0), "the state was lost after the announcement")
+	require.Empty(t, since(0).AbandonedPromotions(own, 0), "the state and the DCS were lost, and the DCS was restored")
 }

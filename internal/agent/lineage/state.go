@@ -143,6 +143,7 @@ func (s *persistentState) SetSystemID(systemID string) bool {
 	}
 	s.SystemID, s.Promotions, s.Intent, s.BootstrapIncomplete, s.DataFromRemoteCluster = systemID, nil, nil, false, false
 	s.ManualTimeline = 0
+	s.NoPromotionSince = 0 // Another cluster has other epochs.
 	s.AheadOfPrimaryTimeline = 0
 	s.OverwrittenTimeline = 0
 	s.Superseded = false
