@@ -67,10 +67,11 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	n.lineage.UpdatePromotions(isLeader, metadata, n.peers.IncludesPromotion(metadata.Promotion))
 	n.rollback.Observe()
 	n.upgrade.Observe()
-	// A replica that was promoted by hand looks like a recovered backup, but its leader may still be running.
+	// A replica or a crashed leader that was promoted by hand looks like a recovered backup, but another member may be
+	// running as the leader.
 	known := n.store.Tracker
 	restored := n.lineage.RestoreView().Present ||
-		known.LeaseHolder == n.cfg.Name && n.lineage.RecoveredManually(known.LeaseMetadata)
+		known.StoppedAsLastLeader() && n.lineage.RecoveredManually(known.LeaseMetadata)
 	n.lease.CheckSavedFailsafeList(n.server.Control.SystemID, restored)
 	return n.buildPolicyView()
 }

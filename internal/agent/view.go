@@ -46,7 +46,8 @@ func (n *Node) buildPolicyView() policy.View {
 	v.RollingRestart = n.rollingRestartView()
 	if n.store.Tracker.MatchesSystemID(v.Server.SystemID) {
 		v.Store.LastHolder = n.store.Tracker.LeaseHolder
-		v.Store.PossibleSuccessors = n.store.Tracker.PossibleSuccessors(v.Server.Process == policy.ProcessNone && !v.Server.CleanStop)
+		crashed := v.Server.Process == policy.ProcessNone && !v.Server.CleanStop
+		v.Store.PossibleSuccessors = n.store.Tracker.PossibleSuccessors(v.Server.WasPrimary, crashed)
 	}
 	if v.LastTask.Kind != policy.TaskNone {
 		v.LastTask.Ago = now - n.tasks.LastOutcome.finishedAt

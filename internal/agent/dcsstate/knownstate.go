@@ -230,17 +230,27 @@ func (t *Tracker) FailsafeMembers() []string {
 }
 
 // PossibleSuccessors returns the members that may have been the leader while this agent was down, if the DCS has been
-// empty since it started. That needs a sign that the cluster went on: the local server has crashed, or this member has
-// handed the lease to another. Tools that restore a backup stop the cluster cleanly, and then start only its primary.
-func (t *Tracker) PossibleSuccessors(crashed bool) []string {
+// empty since it started. That needs a sign that the cluster went on: the local server has crashed, or it was a primary
+// and has handed the lease to another. Tools that restore a backup stop the cluster cleanly, and then start only its
+// primary.
+func (t *Tracker) PossibleSuccessors(wasPrimary, crashed bool) []string {
 	if t.observed {
 		return nil
 	}
 	release, _ := cluster.ParseLeaseMetadata([]byte(t.LeaseMetadata))
-	if handedOver := t.LeaseHolder == t.self.Name && release.Target != ""; !handedOver && !crashed {
+	sawSuccessor := wasPrimary && t.LeaseHolder != "" && t.LeaseHolder != t.self.Name
+	namedSuccessor := t.LeaseHolder == t.self.Name && release.Target != ""
+	if !sawSuccessor && !namedSuccessor && !crashed {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(t.Members), func(name string) bool { return name == t.self.Name })
+}
+
+// StoppedAsLastLeader reports whether the last known lease record is this member's release after a clean shutdown, with
+// no successor named.
+func (t *Tracker) StoppedAsLastLeader() bool {
+	release, _ := cluster.ParseLeaseMetadata([]byte(t.LeaseMetadata))
+	return t.LeaseHolder == t.self.Name && release.End.LSN != 0 && release.Target == "" && !release.Crashed
 }
 
 // MatchesSystemID reports whether the state is that of the cluster with the given system identifier.

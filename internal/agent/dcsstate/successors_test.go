@@ -8,25 +8,33 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-func TestPossibleSuccessors(t *testing.T) {
+func TestLastKnownRelease(t *testing.T) {
+	others := []string{"b", "c"}
+	end := wal.Position{Timeline: 1, LSN: 100}
 	for name, tc := range map[string]struct {
-		target            string
-		crashed, observed bool
-		want              []string
+		holder                     string
+		release                    cluster.LeaseMetadata
+		replica, crashed, observed bool
+		wantSuccessors             []string
+		wantLastLeader             bool
 	}{
-		"crashed":                     {crashed: true, want: []string{"b", "c"}},
-		"handed over":                 {target: "b", want: []string{"b", "c"}},
-		"stopped without a successor": {},
-		"the agent saw the cluster":   {crashed: true, observed: true},
+		"crashed":                     {holder: "a", crashed: true, wantSuccessors: others},
+		"named a successor":           {holder: "a", release: cluster.LeaseMetadata{End: end, Target: "b"}, wantSuccessors: others},
+		"saw its successor":           {holder: "b", wantSuccessors: others},
+		"was a replica":               {holder: "b", release: cluster.LeaseMetadata{End: end}, replica: true},
+		"stopped without a successor": {holder: "a", release: cluster.LeaseMetadata{End: end}, wantLastLeader: true},
+		"the agent saw the cluster":   {holder: "a", crashed: true, observed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			metadata, err := json.Marshal(cluster.LeaseMetadata{Target: tc.target})
+			metadata, err := json.Marshal(tc.release)
 			require.NoError(t, err)
 			tracker := Tracker{self: component.Identity{Name: "a"}, observed: tc.observed,
-				knownState: knownState{LeaseHolder: "a", LeaseMetadata: string(metadata), Members: []string{"a", "b", "c"}}}
-			require.Equal(t, tc.want, tracker.PossibleSuccessors(tc.crashed))
+				knownState: knownState{LeaseHolder: tc.holder, LeaseMetadata: string(metadata), Members: []string{"a", "b", "c"}}}
+			require.Equal(t, tc.wantSuccessors, tracker.PossibleSuccessors(!tc.replica, tc.crashed))
+			require.Equal(t, tc.wantLastLeader, tracker.StoppedAsLastLeader())
 		})
 	}
 }
