@@ -92,6 +92,10 @@ func TestBootstrapInPlace(t *testing.T) {
 	for range 2 {
 		require.Error(t, a.Initdb(t.Context(), nil))
 	}
+	partial := shellMethod(a, "mkdir -p $PGDATA/base; exit 3")
+	a.reconfigure(func(c *Config) { c.Bootstrap = partial })
+	require.ErrorContains(t, a.Initdb(t.Context(), nil), "move or delete them", "the first copy would be replaced")
+	a.must(os.Remove(a.dir.Join("base")))
 	a.must(os.Rename(a.cfg.DataDir+".failed", a.cfg.DataDir+"_restored"))
 
 	a.reconfigure(func(c *Config) { c.Bootstrap = m })

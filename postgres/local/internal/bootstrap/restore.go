@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -56,13 +55,17 @@ func (b *Bootstrapper) bootstrapFromBackup(ctx context.Context, m postgres.Metho
 }
 
 // clearFailedRestore empties the data directory after a bootstrap from a backup has failed or was interrupted. It
-// preserves a cluster that a script has put there: the script may have moved the only copy.
+// never deletes what a script has put there, because the script may have moved the only copy.
 func (b *Bootstrapper) clearFailedRestore(ctx context.Context) error {
-	if b.restoresBackup() && b.cfg.Bootstrap.Command() == "" || !fsutil.Exists(b.dir.Join("global", "pg_control")) {
-		if err := fsutil.RemoveContent(b.dir.Path); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+	if empty, err := fsutil.IsEmptyDir(b.dir.Path); empty || err != nil {
+		return err
+	}
+	if b.restoresBackup() && b.cfg.Bootstrap.Command() == "" {
+		return fsutil.RemoveContent(b.dir.Path)
+	}
+	if fsutil.IsUnmovable(b.dir.Path) || fsutil.Exists(b.dir.Path+".failed") {
+		return fmt.Errorf("%w: %[2]s holds the files of a failed bootstrap script and cannot be renamed to %[2]s.failed; "+
+			"move or delete them to try again", postgres.ErrDataDir, b.dir.Path)
 	}
 	_, err := b.AbandonCluster(ctx)
 	return err
