@@ -16,6 +16,8 @@ import (
 func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a policy.Rewind, end wal.Position,
 	metadata cluster.LeaseMetadata) error {
 	was := n.peers.LastTimelineInfo() // It was compared with the data that is about to be replaced.
+	source, isMember := n.store.Member(src.Name)
+	fromPatroni := isMember && source.Pgregent == ""
 	defer n.postgres.Lock()()
 	n.tracer.StartPhase(journal.StepPreserveWAL)
 	loss, err := n.postgres.PreserveDivergedWAL(ctx, a.Fork, end)
@@ -39,8 +41,8 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	}
 	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and
 	// reports success. Trusting that would mistake the local WAL for the leader's (hazards B10, B11).
-	if tip := n.server.ObserveNow(ctx).Control.TimelineHistory.Tip; !src.Remote && tip != 0 &&
-		tip < metadata.Promotion.Timeline {
+	history := n.server.ObserveNow(ctx).Control.TimelineHistory
+	if tip := history.Tip; !src.Remote && tip != 0 && tip < metadata.Promotion.Timeline {
 		return fmt.Errorf("pg_rewind had no effect: the local WAL is still on timeline %d, and %s is on timeline %d",
 			tip, src.Name, metadata.Promotion.Timeline)
 	}
@@ -49,6 +51,9 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 		if src.Remote {
 			n.peers.ResetProbe()
 			return n.lineage.RecordDataFromRemote(metadata, was)
+		}
+		if fromPatroni {
+			return n.lineage.RecordDataReplaced(withoutContradicted(metadata.Lineage(), history))
 		}
 		return n.lineage.RecordDataReplaced(metadata.Lineage())
 	})
