@@ -16,7 +16,8 @@ func TestAwaitExit(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
 	a.eventually("b streams", func() bool {
-		return b.Observe(t.Context()).Streaming && len(a.Observe(t.Context()).Walsenders) == 1
+		senders := a.Observe(t.Context()).Walsenders // A sender in another state may be about to exit.
+		return b.Observe(t.Context()).Streaming && len(senders) == 1 && senders[0].State == "streaming"
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

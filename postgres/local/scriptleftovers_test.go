@@ -95,7 +95,7 @@ func TestBootstrapInPlace(t *testing.T) {
 	partial := shellMethod(a, "mkdir -p $PGDATA/base; exit 3")
 	a.reconfigure(func(c *Config) { c.Bootstrap = partial })
 	require.ErrorContains(t, a.Initdb(t.Context(), nil), "move or delete them", "the first copy would be replaced")
-	a.must(os.Remove(a.dir.Join("base")))
+	a.must(os.RemoveAll(a.cfg.DataDir))
 	a.must(os.Rename(a.cfg.DataDir+".failed", a.cfg.DataDir+"_restored"))
 
 	a.reconfigure(func(c *Config) { c.Bootstrap = m })

@@ -27,8 +27,6 @@ func differences() []difference {
 			"the database is specified as for any other server"},
 		{`post_init that fails|backup that fails`, `status`, `ended`, `uninitialized stopped <nil>`,
 			"the node keeps running, reports the cause, and joins if another member bootstraps the cluster"},
-		{`backup that fails`, `directory <DATA>.failed`, `exists`, `\(absent\)`,
-			"a partial backup is useless, and the next attempt needs the space"},
 		{`own methods there`, `call 1.*`, `\(absent\)`, `.*`,
 			"the methods of standby_cluster apply to its first member, as Patroni's manual says; Patroni applies them to all members"},
 		{`with data`, `directory <DATA>.old`, `\(absent\)`, `exists`, "a replica's old data is preserved until its next reinitialization"},
