@@ -18,9 +18,8 @@ import (
 const dayOfWrites = 43200
 
 // TestEmbeddedMemory compares the memory of agent, guard and embedded etcd with that of Patroni and an etcd with default
-// settings, in two clusters of three members that run side by side. After WRITES=43200, a day's worth, pgregent must use
-// at most two thirds. That figure applies to the release build: set PGREGENT_BIN to the output of "make build". An idle
-// cluster misses that target (see docs/embedded-dcs.md), so its bound only detects growth.
+// settings, in two clusters of three members that run side by side. With WRITES=43200, a day's worth, pgregent must use
+// at most two thirds. That figure applies to the release build: set PGREGENT_BIN to the output of "make build".
 func TestEmbeddedMemory(t *testing.T) {
 	writes := number(t, "WRITES", 3000)
 	settle := 5 * time.Second
@@ -36,7 +35,7 @@ func TestEmbeddedMemory(t *testing.T) {
 	ours.StartAll()
 	theirs.StartAll()
 
-	compare := func(when string) (ratio float64) {
+	compare := func(when string) {
 		rig.Sleep(t.Context(), settle) // the measurement period
 		var agents, guards, etcds, patronis, defaults []int
 		for i, n := range ours.Nodes {
@@ -49,15 +48,14 @@ func TestEmbeddedMemory(t *testing.T) {
 		own := usage(t, "agent", agents) + usage(t, "guard", guards) + usage(t, "pgregent-etcd", etcds)
 		other := usage(t, "Patroni", patronis) + usage(t, "etcd", defaults)
 		t.Logf("%s: %.1f MB PSS per member against %.1f MB: %.2f", when, own, other, own/other)
-		return own / other
+		if writes >= dayOfWrites && own > other*2/3 {
+			t.Errorf("%s: pgregent uses more than two thirds of the memory", when)
+		}
 	}
-	idle := compare("idle")
+	compare("idle")
 	rewriteKey(t, ours.Store, writes)
 	rewriteKey(t, theirs.Store, writes)
-	if ratio := compare(fmt.Sprintf("after %d writes", writes)); writes >= dayOfWrites {
-		require.LessOrEqual(t, ratio, 2.0/3)
-		require.LessOrEqual(t, idle, 0.85)
-	}
+	compare(fmt.Sprintf("after %d writes", writes))
 }
 
 // usage logs the mean memory of three processes, and returns their mean PSS in MB.
