@@ -109,12 +109,17 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 
 // resumeCheckpointer resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
 func (s *Server) resumeCheckpointer(ctx context.Context) {
+	var checkpointers []pgproc.Child
 	for op.Sleep(ctx, shutdown.PhaseGrace) == nil {
-		postmaster, err := s.dir.PostmasterPID()
-		if err != nil {
-			return
+		// Listing the children reads every process of the machine, which is too costly to repeat during a long
+		// checkpoint. If the checkpointer exits, the checkpoint fails and ctx ends.
+		if len(checkpointers) == 0 {
+			postmaster, err := s.dir.PostmasterPID()
+			if err != nil {
+				return
+			}
+			checkpointers = slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.HasType("checkpointer") })
 		}
-		checkpointers := slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.HasType("checkpointer") })
 		for _, c := range pgproc.ResumeStopped(checkpointers) {
 			s.log.WarnContext(ctx, "resumed the stopped checkpointer", "pid", c.InnerPID)
 		}

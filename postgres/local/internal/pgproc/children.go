@@ -18,14 +18,12 @@ type Child struct {
 	PID            int
 	InnerPID       int    // the process ID that PostgreSQL reports; differs from pid in a PID namespace
 	Title          string // as shown by ps
-	Stopped        bool   // by SIGSTOP
 	descendantPIDs []int  // descendants, such as the command of COPY ... PROGRAM
 }
 
 // Children lists the live children of a postmaster.
 func Children(postmaster int) []Child {
 	byParent := map[int][]int{}
-	stopped := map[int]bool{}
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		pid, err := strconv.Atoi(entry.Name())
@@ -39,7 +37,6 @@ func Children(postmaster int) []Child {
 		}
 		parent, _ := strconv.Atoi(fields[1])
 		byParent[parent] = append(byParent[parent], pid)
-		stopped[pid] = fields[0] == "T"
 	}
 	var children []Child
 	for _, pid := range byParent[postmaster] {
@@ -52,8 +49,7 @@ func Children(postmaster int) []Child {
 		for i := 0; i < len(programs) && len(programs) <= len(entries); i++ {
 			programs = append(programs, byParent[programs[i]]...)
 		}
-		children = append(children, Child{PID: pid, InnerPID: innerPID(pid), Title: title,
-			Stopped: stopped[pid], descendantPIDs: programs})
+		children = append(children, Child{PID: pid, InnerPID: innerPID(pid), Title: title, descendantPIDs: programs})
 	}
 	return children
 }
@@ -79,6 +75,12 @@ func (c Child) HasType(types ...string) bool {
 	return slices.ContainsFunc(types, func(name string) bool { return strings.Contains(c.Title+" ", ": "+name+" ") })
 }
 
+// Stopped reports whether the process is currently stopped by a signal.
+func (c Child) Stopped() bool {
+	status, _ := os.ReadFile(ProcPath(c.PID, "status"))
+	return strings.HasPrefix(procField(status, "State"), "T")
+}
+
 // Terminate does what pg_terminate_backend does, and also kills the programs that the process may be waiting for.
 // It never sends SIGKILL to a server process: the postmaster would treat that as a crash.
 func (c Child) Terminate() {
@@ -94,7 +96,7 @@ const maxResumedProcesses = 16
 
 // ResumeStopped sends SIGCONT to the stopped processes, which cannot act on any other signal, and returns them.
 func ResumeStopped(children []Child) []Child {
-	stopped := slices.DeleteFunc(slices.Clone(children), func(c Child) bool { return !c.Stopped })
+	stopped := slices.DeleteFunc(slices.Clone(children), func(c Child) bool { return !c.Stopped() })
 	if len(stopped) > maxResumedProcesses {
 		return nil
 	}

@@ -69,7 +69,7 @@ func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *
 			if archiving && time.Since(since) < archiverGrace {
 				break
 			}
-			idle := func(c pgproc.Child) bool { return c.HasType("logger", "checkpointer", "io worker") && !c.Stopped }
+			idle := func(c pgproc.Child) bool { return c.HasType("logger", "checkpointer", "io worker") && !c.Stopped() }
 			if lingering := slices.DeleteFunc(children, idle); len(lingering) > 0 {
 				return e.describeProcesses(lingering)
 			}
