@@ -118,6 +118,9 @@ type FailsafeStatus struct {
 	GrantedTo string   `json:"granted_to,omitempty"` // the member that holds this node's grant
 	NoVote    bool     `json:"no_vote,omitempty"`    // this node lost its record of grants
 
+	// Required lists the members that may run Patroni. The leader needs the consent of each, whatever the quorum of
+	// List. Only the leader reports them, and includes them in Grants.
+	Required []string `json:"required,omitempty"`
 	// GrantLeft is the number of seconds until the grant to GrantedTo expires. The member does not vote until then.
 	GrantLeft float64 `json:"grant_left,omitempty"`
 	// GrantedToPatroni reports whether that grant was requested with POST /failsafe.

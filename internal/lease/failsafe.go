@@ -59,6 +59,26 @@ func (l *Lease) SetDesiredList(want FailsafeList) {
 // in addition to a quorum of grants, whatever the record says (R12).
 func (l *Lease) SetMayRunPatroni(members []string) { l.mayRunPatroni = members }
 
+// MayRunPatroni returns the members whose consent the holder needs in addition to a quorum; see SetMayRunPatroni. It
+// returns nil if the epoch is closed.
+func (l *Lease) MayRunPatroni() []string {
+	if !l.epochOpen {
+		return nil
+	}
+	return l.mayRunPatroni
+}
+
+// GrantsNeeded returns the least number of members, including the holder, that must consent for it to continue without
+// the DCS. Only the holder knows who may run Patroni, so other members get the quorum of the list.
+func (l *Lease) GrantsNeeded() int {
+	list := l.record.FailsafeList()
+	if !l.epochOpen || len(list.Members) == 0 {
+		return list.GrantQuorum()
+	}
+	r := GrantRound{lists: []FailsafeList{list}, mayRunPatroni: l.mayRunPatroni, grants: map[string]bool{l.id.Name: true}}
+	return 1 + r.Shortfall()
+}
+
 // ListSettled reports whether the record has the desired list and no change has an unknown outcome.
 func (l *Lease) ListSettled() bool {
 	return len(l.pendingRenewals) == 0 && (l.desiredList == nil || l.record.FailsafeList().Equal(*l.desiredList))
@@ -188,7 +208,9 @@ func (r *GrantRound) HasQuorum() bool { return r.Shortfall() == 0 }
 func (r *GrantRound) Shortfall() int {
 	n := r.countMissing(r.mayRunPatroni)
 	for _, list := range r.lists {
-		n = max(n, list.GrantQuorum()-r.countGrants(list))
+		// A member that is not in the list does not count toward its quorum.
+		unlisted := slices.DeleteFunc(slices.Clone(r.mayRunPatroni), list.Has)
+		n = max(n, list.GrantQuorum()-r.countGrants(list)+r.countMissing(unlisted))
 	}
 	return n
 }

@@ -319,6 +319,7 @@ func TestPossiblePatroniMembersMustConsent(t *testing.T) {
 	r, err := h.lease.StartGrantRound(clock.Now(), ttl)
 	require.NoError(t, err)
 	require.Equal(t, []string{"k", "p", "x"}, r.Members)
+	require.Equal(t, 3, h.lease.GrantsNeeded())
 
 	r.AddGrant("k")
 	require.Equal(t, 2, r.Shortfall())
@@ -331,4 +332,12 @@ func TestPossiblePatroniMembersMustConsent(t *testing.T) {
 	require.Zero(t, h.lease.FinishGrantRound(r), "q appeared during the round")
 	h.lease.SetMayRunPatroni([]string{"p", "x"})
 	require.Equal(t, r.Sent+lease.Validity(ttl), h.lease.FinishGrantRound(r))
+}
+
+// The consent of a member that is not in the list is needed in addition to the quorum.
+func TestUnlistedPatroniMemberAddsToQuorum(t *testing.T) {
+	_, h, _ := holding(t, "h", "k", "x")
+	require.Equal(t, 2, h.lease.GrantsNeeded())
+	h.lease.SetMayRunPatroni([]string{"p"})
+	require.Equal(t, 3, h.lease.GrantsNeeded())
 }

@@ -19,7 +19,8 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 	}
 	list := record.FailsafeList()
 	status := &api.FailsafeStatus{
-		List: list.Members, All: list.Unanimous, Grants: list.GrantQuorum(), Votes: list.VoteQuorum(),
+		List: list.Members, All: list.Unanimous, Votes: list.VoteQuorum(),
+		Grants: f.lease.GrantsNeeded(), Required: f.lease.MayRunPatroni(),
 		GrantedTo: v.GrantedTo, GrantLeft: v.GrantRemaining.Seconds(), GrantedToPatroni: v.GrantedToPatroni,
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
 	}

@@ -3,6 +3,7 @@ package forecast
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -122,9 +123,15 @@ func describeFailsafe(leader string, statuses []api.PollResult) string {
 	if f.All {
 		grantors = "(all members, because one runs Patroni) from "
 	}
-	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s%s. Automatic failover needs %s unless the "+
+	members := slices.Concat(f.List, f.Required)
+	slices.Sort(members)
+	grantors += strings.Join(slices.Compact(members), ", ")
+	if !f.All && len(f.Required) > 0 {
+		grantors += fmt.Sprintf(", including %s, which may run Patroni", strings.Join(f.Required, " and "))
+	}
+	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s. Automatic failover needs %s unless the "+
 		"leader releases its lease (see docs/safety.md)", formatCount(f.Grants, "failsafe grant"),
-		grantors, strings.Join(f.List, ", "), formatCount(f.Votes, "vote"))
+		grantors, formatCount(f.Votes, "vote"))
 }
 
 // formatCount formats a count with its noun.

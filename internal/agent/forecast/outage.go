@@ -77,6 +77,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	item, _ := w.snap.Item(lease.KeyLease)
 	s.lease.RecordOutcome(step, dcs.Result{Versions: map[string]dcs.Version{lease.KeyLease: item.Version + 1,
 		lease.KeyLeader: item.Version + 1}}, nil)
+	s.lease.SetMayRunPatroni(s.failsafeStatus().Required)
 	round, err := s.lease.StartGrantRound(0, w.policyConfig.Dynamic.TTL)
 	if err != nil || !w.policyConfig.Dynamic.FailsafeMode {
 		return false
@@ -103,11 +104,19 @@ func (w *simulation) describeMissingGrants() string {
 		})
 	}
 	missing := slices.DeleteFunc(slices.Clone(l.Members), isPresent)
+	var required []string
+	for _, s := range w.survivors {
+		required = append(required, s.failsafeStatus().Required...)
+	}
+	required = slices.DeleteFunc(required, isPresent)
 	switch {
 	case !isPresent(w.beforeFailure.Leader.Name):
 		return "failover is impossible without a working DCS"
 	case len(l.Members) == 0:
 		return "the failsafe member list is still empty, so the leader cannot continue without the DCS"
+	case len(required) > 0 && len(l.Members)-len(missing) >= l.GrantQuorum():
+		return "without the DCS, the leader needs the consent of every member that may run Patroni; missing: " +
+			strings.Join(required, ", ")
 	case len(missing) == 0:
 		return "the leader cannot continue without the DCS"
 	}
