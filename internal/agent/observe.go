@@ -32,7 +32,8 @@ func (n *Node) observe(ctx context.Context) policy.View {
 		t.err == nil {
 		n.requests.setPendingReinit(nil)
 	}
-	n.failsafe.UpdateVoter()
+	restore := n.lineage.RestoreView()
+	n.failsafe.UpdateVoter(restore.Present || restore.Prepared)
 	if n.store.HasRead {
 		n.config.SetSlotSettings(n.slots.RequiredSettings())
 	}

@@ -118,6 +118,8 @@ type FailsafeStatus struct {
 	GrantedTo string   `json:"granted_to,omitempty"` // the member that holds this node's grant
 	NoVote    bool     `json:"no_vote,omitempty"`    // this node lost its record of grants
 
+	// VotesWithoutState reports whether the member votes despite NoVote, once its agent has run for a ttl (rule R14).
+	VotesWithoutState bool `json:"votes_without_state,omitempty"`
 	// Required lists the members that may run Patroni. The leader needs the consent of each, whatever the quorum of
 	// List. Only the leader reports them, and includes them in Grants.
 	Required []string `json:"required,omitempty"`
@@ -132,6 +134,9 @@ type FailsafeStatus struct {
 	Ballot      []string `json:"ballot,omitempty"`
 	BallotVotes int      `json:"ballot_votes,omitempty"`
 }
+
+// GivesVotes reports whether the member votes once its grants have expired.
+func (f FailsafeStatus) GivesVotes() bool { return !f.NoVote || f.VotesWithoutState }
 
 // Fence is the guard's report of the active fencing mechanisms and their guarantee.
 type Fence struct {
@@ -154,7 +159,7 @@ type PollResult struct {
 
 // Peer converts a fresh status response to the policy's view of the member. The caller must set Age and Connected.
 func (a PollResult) Peer(m cluster.Member) policy.Peer {
-	p := policy.Peer{Name: a.Member, Polled: true, Tags: m.Tags, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote}
+	p := policy.Peer{Name: a.Member, Polled: true, Tags: m.Tags, Patroni: m.Pgregent == ""}
 	if a.Err != nil {
 		p.Detail = a.Err.Error()
 		return p

@@ -29,7 +29,7 @@ type Request struct {
 	Epoch   uint64  `json:"epoch"`
 	Counter uint64  `json:"counter"`
 	Nonce   string  `json:"nonce,omitempty"` // grant requests only
-	TTL     float64 `json:"ttl,omitempty"`   // grant requests only; in seconds
+	TTL     float64 `json:"ttl,omitempty"`   // in seconds; optional in vote requests
 }
 
 // Response is the response to a grant or vote request.
@@ -79,7 +79,7 @@ func RequestGrant(ctx context.Context, p Poster, apiURL string, q Request, r lea
 
 // RequestVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.
 func RequestVote(ctx context.Context, p Poster, apiURL string, q Request, r lease.VoteRequest) (lease.VoterResponse, error) {
-	q.Epoch, q.Counter = r.Stamp.Epoch, r.Stamp.Counter
+	q.Epoch, q.Counter, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, time.Duration(r.TTL).Seconds()
 	a, err := sendRequest(ctx, p, apiURL, "/pgregent/vote", q)
 	return a.VoterResponse, err
 }

@@ -120,7 +120,8 @@ type GrantRequest struct {
 // VoteRequest asks a member for a vote (R13).
 type VoteRequest struct {
 	Candidate string
-	Stamp     Stamp // the version of the record that will be replaced
+	Stamp     Stamp   // the version of the record that will be replaced
+	TTL       Seconds // how long the candidate has to wait under R4b or R4d; 0 if unknown
 }
 
 // GrantRound is one round of grant requests. The caller owns it until FinishGrantRound. It is not safe for concurrent
@@ -312,7 +313,8 @@ type Ballot struct {
 // under this node's guard, the cluster is new, there is no list, or failsafe mode is off.
 func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 	fresh = l.isNewCluster(fresh)
-	b := Ballot{Version: l.recordItem.Version, Request: VoteRequest{Candidate: l.id.Name, Stamp: l.record.Stamp()}}
+	b := Ballot{Version: l.recordItem.Version,
+		Request: VoteRequest{Candidate: l.id.Name, Stamp: l.record.Stamp(), TTL: l.record.TTL}}
 	lists := []FailsafeList{l.record.FailsafeList()}
 	switch {
 	case !l.failsafeEnabled || !l.hasObserved || fresh && l.recordItem.Version == dcs.Absent:
@@ -322,6 +324,7 @@ func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 		// is used, because it is the larger one. The stamp closes every known epoch; a member that knows a later one
 		// refuses.
 		b.Request.Stamp = Stamp{l.newestStamp.Epoch, math.MaxUint64}
+		b.Request.TTL = Seconds(l.ttls.longest())
 		lists = nil
 		for _, members := range [][]string{l.listCopy, l.lastList.Members} {
 			if len(members) > 0 {

@@ -9,14 +9,17 @@ import (
 // Voter is one member's failsafe state: the grants that it gives to a holder that cannot reach the DCS (R12), and the
 // votes that it gives to candidates (R13). It performs no I/O and reads no clock. The caller must persist State before
 // sending a positive response (R14). Voter is not safe for concurrent use.
-type Voter struct{ state VoterState }
+type Voter struct {
+	state     VoterState
+	startedAt time.Duration // any grant that state does not show was given before this time
+}
 
 // VoterState is the state that a Voter must keep across restarts (R14). Times are on the monotonic clock of the boot
 // that Boot identifies. The JSON names must not change, or an upgrade or downgrade would forget a grant.
 type VoterState struct {
 	Boot string `json:"boot"`
 	// Joined indicates that the state is complete since the member was last outside every list, so that earlier grants
-	// no longer matter. Until it is set, the member gives neither votes nor grants.
+	// no longer matter. Until it is set, the member gives no grants, and votes only after a delay.
 	Joined bool  `json:"joined"`
 	Closed Stamp `json:"closed,omitzero"` // holders whose newest write is not above this stamp get no grant
 	Known  Stamp `json:"known,omitzero"`  // the newest stamp for which a grant was given
@@ -43,14 +46,16 @@ type VoterResponse struct {
 }
 
 // NewVoter returns a voter without state, for a new member or one that lost its state; the two are indistinguishable.
-// It gives neither votes nor grants before Join.
-func NewVoter(boot string) *Voter { return &Voter{VoterState{Boot: boot}} }
+// It gives no grants before Join, and no votes until any grant from before now has expired.
+func NewVoter(boot string, now time.Duration) *Voter {
+	return &Voter{state: VoterState{Boot: boot}, startedAt: now}
+}
 
 // LoadVoter returns a voter with saved state. After a reboot the clock on which a grant was given is gone, so the grant
 // restarts in full at bootAt, the time of the boot on the current clock (R14). If the clock has gone backwards, the
 // grant restarts at now.
 func LoadVoter(s VoterState, boot string, bootAt, now time.Duration) *Voter {
-	v := &Voter{s}
+	v := &Voter{state: s, startedAt: now}
 	switch {
 	case s.Boot != boot:
 		v.restartGrant(bootAt)
@@ -70,7 +75,7 @@ func (v *Voter) restartGrant(from time.Duration) {
 // State returns the state to persist.
 func (v *Voter) State() VoterState { return v.state }
 
-// HasJoined reports whether this voter may give votes and grants.
+// HasJoined reports whether this voter may give grants, and votes without a delay.
 func (v *Voter) HasJoined() bool { return v.state.Joined }
 
 // Join activates a voter without state, after a record was read whose list does not contain this member (R14). It
@@ -172,10 +177,15 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 // Vote handles a candidate's request for a vote (R13). A vote is binding: afterwards, a holder whose newest write is
 // not above the stamp gets no grant. A stamp below VoterState.Known is refused, because that version of the record is
 // gone.
+//
+// Safety (R14): a voter without state votes once it has run for the candidate's waiting time. A forgotten grant is older
+// than that, and lets the holder serve no longer than a renewal of the same age (R4b, R4d). A forgotten vote cannot be
+// broken, because this voter gives no grants.
 func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterResponse {
+	forgottenGrantLeft := v.startedAt + time.Duration(q.TTL) - now
 	switch to, left := v.ActiveGrant(now); {
-	case !v.state.Joined:
-		return v.refusal(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
+	case !v.state.Joined && (q.TTL <= 0 || forgottenGrantLeft > 0):
+		return v.refusal(max(forgottenGrantLeft, 0), "this member has no failsafe voter state, and an earlier grant may not have expired")
 	case !closed:
 		return v.refusal(0, "this member is the leader")
 	case left > 0:

@@ -13,7 +13,7 @@ import (
 )
 
 func joined() *lease.Voter {
-	v := lease.NewVoter("boot 1")
+	v := lease.NewVoter("boot 1", 0)
 	v.Join(lease.Stamp{})
 	return v
 }
@@ -117,9 +117,23 @@ func TestVoter(t *testing.T) {
 	}
 }
 
-// A voter without state gives neither votes nor grants until it has read a list that does not contain it (R14).
+// A voter without state votes once a forgotten grant has expired, but still gives no grants (R14).
+func TestVoteWithLostState(t *testing.T) {
+	const s = time.Second
+	q := ballot(1, 1)
+	v := lease.NewVoter("boot 1", 100*s)
+	require.False(t, v.Vote(200*s, true, q).Yes, "the request has no ttl")
+	q.TTL = lease.Seconds(8 * s)
+	require.Equal(t, s, v.Vote(107*s, true, q).Left)
+	require.True(t, v.Vote(108*s, true, q).Yes)
+	require.False(t, v.Grant(108*s, true, ask("a", 1, 2)).Yes)
+	v = lease.LoadVoter(v.State(), "boot 1", 0, 110*s)
+	require.False(t, v.Vote(117*s, true, q).Yes, "the time of the loss is not saved")
+}
+
+// A voter without state gives no grants until it has read a list that does not contain it (R14).
 func TestVoterWithLostState(t *testing.T) {
-	v := lease.NewVoter("boot 1")
+	v := lease.NewVoter("boot 1", 0)
 	require.False(t, v.Grant(0, true, ask("a", 1, 1)).Yes)
 	require.False(t, v.Vote(0, true, ballot(1, 1)).Yes)
 	v = lease.LoadVoter(v.State(), "boot 1", 0, time.Second)

@@ -153,7 +153,7 @@ func adoptExistingData(v View, c Config) Decision {
 			v.Store.LastHolder, v.Self.Name)}
 	}
 	if why := whySelfIneligible(v, c, false); why != "" {
-		if why == v.Failsafe.whyNoVote(v.Self.Name, v.Failsafe.VoterStateLost) {
+		if why == v.Failsafe.whyNoVote(v.Self.Name) {
 			why += "; " + emptyDCSRemedy
 		}
 		return Decision{Reason: ReasonNotEligible,

@@ -27,7 +27,7 @@ type Failsafe struct {
 	GrantedTo        string // the leader that holds this node's grant, if any
 	GrantRemaining   time.Duration
 	GrantedToPatroni bool // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
-	VoterStateLost   bool // this member lost its voter state, so it gives neither votes nor grants
+	VoterStateLost   bool // this member lost its voter state, so it gives no grants
 
 	// State of a candidate. Lease.AcquireDetail describes missing votes.
 	Voters           []string      // the members that vote on an acquisition; empty if no votes are needed
@@ -50,18 +50,12 @@ const voteInterval = 500 * time.Millisecond
 
 // whyNoVote returns why a member cannot acquire the lease while votes are required (R13), or "" if it can. A candidate
 // needs its own vote. Other members do not wait for one that cannot vote.
-func (f Failsafe) whyNoVote(member string, lost bool) string {
-	switch {
-	case len(f.Voters) == 0:
+func (f Failsafe) whyNoVote(member string) string {
+	if len(f.Voters) == 0 || slices.Contains(f.Voters, member) {
 		return ""
-	case !slices.Contains(f.Voters, member):
-		return fmt.Sprintf("it is not in the failsafe member list (%s), and the previous leader may still be running "+
-			"in failsafe mode",
-			strings.Join(f.Voters, ", "))
-	case lost:
-		return "it lost its failsafe voter state, and a leader must add it to the failsafe member list again"
 	}
-	return ""
+	return fmt.Sprintf("it is not in the failsafe member list (%s), and the previous leader may still be running "+
+		"in failsafe mode", strings.Join(f.Voters, ", "))
 }
 
 // WhyNotInFailsafeList returns why the failsafe list excludes this node from an election without a usable lease record,
@@ -71,7 +65,7 @@ func WhyNotInFailsafeList(v View) string {
 	if v.Lease.Present {
 		return ""
 	}
-	return v.Failsafe.whyNoVote(v.Self.Name, false)
+	return v.Failsafe.whyNoVote(v.Self.Name)
 }
 
 // FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a member key
@@ -89,7 +83,7 @@ type FailsafeListLeader struct {
 }
 
 // FailsafeList returns the failsafe list that the leader should publish: itself and every member that has a member key
-// and can vote. The list is empty if failsafe mode is off. It is unanimous, which means that all of its members must
+// and can give grants. The list is empty if failsafe mode is off. It is unanimous, which means that all of its members must
 // give a grant, if it contains a Patroni member.
 //
 // A member that stops gracefully leaves the list at once, although its key remains until its session expires.
@@ -110,8 +104,8 @@ func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h FailsafeListLeader) (m
 	self := h.Self
 	for i := range c.Members {
 		m := &c.Members[i]
-		canVote := m.APIURL != "" && !m.NoVote && !m.Stopping
-		if m.Name == self || !canVote {
+		canGrant := m.APIURL != "" && !m.NoVote && !m.Stopping
+		if m.Name == self || !canGrant {
 			continue
 		}
 		members = append(members, m.Name)

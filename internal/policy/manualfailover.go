@@ -35,7 +35,7 @@ func refuseFailover(v View, c Config, d Decision) Decision {
 // whyFailoverRefused returns why the request has to be refused, or "" if it may still succeed.
 func whyFailoverRefused(v View, c Config, d Decision) string {
 	f := v.Failsafe
-	if why := f.whyNoVote(v.Self.Name, f.VoterStateLost); why != "" {
+	if why := f.whyNoVote(v.Self.Name); why != "" {
 		return why + "; " + FailsafeRemedy
 	}
 	polledSinceRequest := f.Polled && !f.Voting && f.SinceVoteRequest <= v.RequestedFor

@@ -105,7 +105,7 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 	if v.Server.Role == RolePrimary && p.End.Timeline != 0 && local != 0 && p.End.Timeline != local {
 		return fmt.Sprintf("it is on timeline %d, but the leader is on timeline %d", p.End.Timeline, local), true
 	}
-	if why := v.Failsafe.whyNoVote(p.Name, p.VoterStateLost); why != "" {
+	if why := v.Failsafe.whyNoVote(p.Name); why != "" {
 		return why, false
 	}
 	if !planned && !p.Patroni {
@@ -233,7 +233,7 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 	case s.Branch.End.LSN == 0:
 		return "its WAL position is unknown"
 	}
-	if why := v.Failsafe.whyNoVote(v.Self.Name, v.Failsafe.VoterStateLost); why != "" {
+	if why := v.Failsafe.whyNoVote(v.Self.Name); why != "" {
 		return why
 	}
 	if s.Restore.Present {

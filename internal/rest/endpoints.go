@@ -190,7 +190,7 @@ func memberEndpoints() []Endpoint {
 			"200 500 502", false, (*API).postFailsafe),
 		e("/pgregent/promise", "Used by the leader to request a failsafe grant during a DCS outage.",
 			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).postGrantOrVote),
-		e("/pgregent/vote", "Used by a candidate to request a failsafe vote.", "version, scope, from, to, epoch, counter",
+		e("/pgregent/vote", "Used by a candidate to request a failsafe vote.", "version, scope, from, to, epoch, counter, ttl",
 			"200 409", true, (*API).postGrantOrVote),
 		e(api.PrewarmPath, "Used by the leader to have a standby load the primary's hot pages.",
 			"scope, leader, seconds, throttled, pages", "200 503", true, (*API).postPrewarm),

@@ -54,7 +54,7 @@ func parseFailsafeRequest(b []byte, isGrant bool) (failsaferpc.Request, error) {
 		return q, errors.New("epoch: required")
 	case isGrant && q.Nonce == "":
 		return q, errors.New("nonce: required")
-	case isGrant && !(q.TTL > 0 && q.TTL <= lease.MaxTTL.Seconds()):
+	case (isGrant || q.TTL != 0) && !(q.TTL > 0 && q.TTL <= lease.MaxTTL.Seconds()):
 		return q, fmt.Errorf("ttl: %v is not between 0 and %v seconds", q.TTL, lease.MaxTTL.Seconds())
 	}
 	return q, nil
@@ -91,12 +91,12 @@ func evaluateFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (fai
 			fmt.Sprintf("request reached member %q of cluster %q; correct restapi.connect_address of %q", r.Name, r.Scope, q.To)}
 	}
 	stamp := lease.Stamp{Epoch: q.Epoch, Counter: q.Counter}
+	ttl := lease.Seconds(math.Ceil(q.TTL * float64(time.Second)))
 	var v lease.VoterResponse
 	if isGrant {
-		ttl := time.Duration(math.Ceil(q.TTL * float64(time.Second)))
-		v = n.Grant(lease.GrantRequest{Holder: q.From, Nonce: q.Nonce, Stamp: stamp, TTL: lease.Seconds(ttl)})
+		v = n.Grant(lease.GrantRequest{Holder: q.From, Nonce: q.Nonce, Stamp: stamp, TTL: ttl})
 	} else {
-		v = n.Vote(lease.VoteRequest{Candidate: q.From, Stamp: stamp})
+		v = n.Vote(lease.VoteRequest{Candidate: q.From, Stamp: stamp, TTL: ttl})
 	}
 	return failsaferpc.Response{Version: failsaferpc.Version, From: r.Name, Yes: v.Yes, Why: v.Why, Left: v.Left.Seconds(),
 		Known: v.Known, LSN: r.Server.Position().LSN}, nil

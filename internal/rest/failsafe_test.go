@@ -40,10 +40,10 @@ func TestGrantAndVote(t *testing.T) {
 
 	n.voterResponse = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second,
 		Known: lease.Stamp{Epoch: 9, Counter: 1}}
-	a, err := failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Candidate: "b", Stamp: grant.Stamp})
+	a, err := failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Candidate: "b", Stamp: grant.Stamp, TTL: grant.TTL})
 	require.NoError(t, err)
 	require.Equal(t, n.voterResponse, a)
-	require.Equal(t, []lease.VoteRequest{{Candidate: "b", Stamp: grant.Stamp}}, n.votes)
+	require.Equal(t, []lease.VoteRequest{{Candidate: "b", Stamp: grant.Stamp, TTL: grant.TTL}}, n.votes)
 
 	q.To = "c"
 	_, err = failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: grant.Stamp})

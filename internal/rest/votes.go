@@ -51,7 +51,7 @@ func whyNoVote(member string, statuses []PollResult, ttl time.Duration) string {
 	switch f := statuses[i].Status.Pgregent.Failsafe; {
 	case f == nil:
 		return ""
-	case f.NoVote:
+	case !f.GivesVotes():
 		return "has lost its record of grants"
 	case f.GrantLeft > ttl.Seconds():
 		return fmt.Sprintf("has a grant to %q outstanding for another %.0fs", f.GrantedTo, f.GrantLeft)

@@ -28,6 +28,8 @@ func TestMissingVotes(t *testing.T) {
 		"long grant":        {[]PollResult{candidate, member("c", FailsafeStatus{GrantLeft: 3600})}, true},
 		"voter unreachable": {[]PollResult{candidate, {Member: "c", Err: errors.New("timeout")}}, true},
 		"voter lost state":  {[]PollResult{candidate, member("c", FailsafeStatus{NoVote: true})}, true},
+		"voter has only its data": {[]PollResult{candidate,
+			member("c", FailsafeStatus{NoVote: true, VotesWithoutState: true})}, false},
 		"not in the list": {[]PollResult{member("b", FailsafeStatus{Ballot: []string{"a", "c"}, BallotVotes: 1}),
 			member("c", FailsafeStatus{})}, true},
 		"own vote missing": {[]PollResult{member("a", FailsafeStatus{}), member("b", ballot),

@@ -175,13 +175,14 @@ func (f *Mode) UpdateFromDCS() {
 }
 
 // UpdateVoter passes the state of the guard and of PostgreSQL to the voter. The epoch counts as closed only while the
-// guard responds.
-func (f *Mode) UpdateVoter() {
+// guard responds. restored reports whether the data directory is a restored backup.
+func (f *Mode) UpdateVoter(restored bool) {
 	v := f.Voter()
 	st := f.guard.State
 	v.epochClosed.Store(f.guard.Err == nil && !st.Open)
 	v.isPrimary.Store(f.server.Responding && f.server.Role == postgres.RolePrimary ||
 		st.Postmaster.Running && st.Postmaster.Primary)
+	v.hasOwnData.Store(f.server.Data == postgres.DataReady && !restored)
 	v.lsn.Store(uint64(f.server.Position().LSN))
 }
 

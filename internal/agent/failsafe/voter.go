@@ -43,6 +43,7 @@ type Voter struct {
 	patroniLeaderTTL atomic.Int64 // how long an accepted Patroni leader is not challenged
 	epochClosed      atomic.Bool  // the guard's epoch is certainly closed
 	isPrimary        atomic.Bool  // PostgreSQL runs as primary here
+	hasOwnData       atomic.Bool  // the data directory has data that was not restored from a backup
 	lsn              atomic.Uint64
 	acquiring        atomic.Bool // an acquisition is in progress
 	joining          atomic.Bool
@@ -62,10 +63,10 @@ const voterFileName = "voter.json"
 
 var errSaveVoter = errors.New("failed to save failsafe state")
 
-// openVoter loads the voter's state. If it is missing or corrupt, the member gives no grants or votes until the leader
+// openVoter loads the voter's state. If it is missing or corrupt, the member gives no grants until the leader
 // has added it to the failsafe list again (R14).
 func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *Voter {
-	v := &Voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot), runInBackground: func(write func()) {
+	v := &Voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot, host.Now()), runInBackground: func(write func()) {
 		host.Go(func() { host.Call(write) })
 	}}
 	v.patroniLeaderTTL.Store(int64(ttl))
@@ -83,7 +84,7 @@ func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger,
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Error("failed to load failsafe state; no grants or votes until the leader adds this member to the failsafe list again",
+		log.Error("failed to load failsafe state; no grants until the leader adds this member to the failsafe list again",
 			"file", voterFileName, "error", err)
 	}
 	v.publishSavedState()
@@ -146,9 +147,18 @@ func (v *Voter) HandleGrantRequest(q lease.GrantRequest) lease.VoterResponse {
 	})
 }
 
-// HandleVoteRequest implements rule R13.
+var errMayBeReplacement = errors.New("this member has neither failsafe voter state nor data of its own, and must be added " +
+	"to the failsafe member list again")
+
+// HandleVoteRequest implements rule R13. A member without state and data may be the replacement of a machine that is
+// only partitioned, and that still gives grants under the same name. It does not vote (R14).
 func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
-	return v.respond(func(now time.Duration) lease.VoterResponse { return v.voter.Vote(now, v.epochClosed.Load(), q) })
+	return v.respond(func(now time.Duration) lease.VoterResponse {
+		if !v.voter.HasJoined() && !v.hasOwnData.Load() {
+			return v.refuse(errMayBeReplacement)
+		}
+		return v.voter.Vote(now, v.epochClosed.Load(), q)
+	})
 }
 
 // HandlePatroniRequest agrees not to challenge a Patroni leader for one ttl. It and BeginAcquire exclude each other
@@ -224,7 +234,7 @@ func (v *Voter) observeLeaseRecord(systemID, formerSystemID string, stamp lease.
 		defer v.mu.Unlock()
 		if other {
 			if v.systemID != "" && v.systemID != formerSystemID {
-				v.voter = lease.NewVoter(v.voter.State().Boot)
+				v.voter = lease.NewVoter(v.voter.State().Boot, v.clock.Now())
 			}
 			v.systemID = systemID
 		}

@@ -178,7 +178,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 		}
 	}
 	for _, m := range c.KnownMembers(w.policyConfig.Dynamic.FailsafeMode) {
-		p := policy.Peer{Name: m.Name, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote}
+		p := policy.Peer{Name: m.Name, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == ""}
 		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 {
 			p = w.survivors[i].peer
 			p.Connected = slices.Contains(s.Status.Streams, m.Name)
@@ -194,7 +194,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 // failsafeView returns a member's failsafe view. If it needs votes, every remaining member that is able to vote does.
 func (w *simulation) failsafeView(s *simMember, at time.Duration) policy.Failsafe {
 	r, _, _, _ := s.lease.Record()
-	f := policy.Failsafe{List: r.Members, VoterStateLost: w.policyConfig.Dynamic.FailsafeMode && s.peer.VoterStateLost}
+	f := policy.Failsafe{List: r.Members}
 	if left := s.grantRemaining(at); left > 0 {
 		f.GrantedTo = s.failsafeStatus().GrantedTo
 		f.GrantRemaining = left
@@ -207,7 +207,7 @@ func (w *simulation) failsafeView(s *simMember, at time.Duration) policy.Failsaf
 	f.Voters, f.Polled, f.SinceVoteRequest = b.Members, true, time.Hour
 	for _, m := range b.Members {
 		if slices.Contains(w.voteOnlyMembers, m) || slices.ContainsFunc(w.survivors, func(o *simMember) bool {
-			votes := !o.peer.Patroni && !o.peer.VoterStateLost && o.grantRemaining(at) == 0
+			votes := !o.peer.Patroni && o.failsafeStatus().GivesVotes() && o.grantRemaining(at) == 0
 			return o.Member == m && votes
 		}) {
 			s.lease.AddVotes(b.Version, m)
@@ -357,7 +357,7 @@ func (s *simMember) failsafeStatus() api.FailsafeStatus {
 
 // grantsToHolder reports whether a pgregent member would give the current lease holder a grant.
 func (s *simMember) grantsToHolder() bool {
-	return !s.peer.VoterStateLost && !s.failsafeStatus().RefusesHolder
+	return !s.failsafeStatus().NoVote && !s.failsafeStatus().RefusesHolder
 }
 
 // compareFalseFirst is a comparison function that sorts false before true.

@@ -180,7 +180,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 		if m.Name == p.self.Name {
 			continue
 		}
-		one := policy.Peer{Name: m.Name, Tags: m.Tags, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote,
+		one := policy.Peer{Name: m.Name, Tags: m.Tags, Patroni: m.Pgregent == "",
 			Connected: p.server.IsStreamingTo(m.Name)}
 		if m.APIURL == "" {
 			one.Polled = true // It cannot be polled, so the election does not wait for it.
