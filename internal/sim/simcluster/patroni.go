@@ -87,6 +87,9 @@ func (p *patroni) runCycle() {
 	key, held := snap.Item(lease.KeyLeader)
 	leader := string(key.Value)
 	isHolder := held && leader == p.n.name && p.session != nil && key.Session == p.session.ID()
+	if held && leader == p.n.name && !isHolder && p.n.disk.dataState == postgres.DataReady {
+		isHolder = p.adoptLeaderKey(key)
+	}
 	switch {
 	case p.actionInProgress:
 	case p.n.disk.dataState != postgres.DataReady:
@@ -107,6 +110,18 @@ func (p *patroni) runCycle() {
 		p.logStatus("demoted self because failed to update leader lock")
 		p.demote("")
 	}
+}
+
+// adoptLeaderKey binds a leader key that has this member's name to the current session, and reports whether that
+// succeeded. Patroni recognizes its key by the name alone, whichever process wrote it.
+func (p *patroni) adoptLeaderKey(key dcs.Item) bool {
+	if p.session == nil {
+		return false
+	}
+	_, err := p.store.Commit(p.requestContext(), dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader, Version: key.Version}},
+		Then: []dcs.Op{dcs.PutSession(lease.KeyLeader, key.Value, p.session.ID())}})
+	p.dropExpiredSession(err)
+	return err == nil
 }
 
 // renewSession renews the session and reports whether the DCS confirmed it.
@@ -185,7 +200,7 @@ func (p *patroni) follow(leader string) {
 	n := p.n
 	switch {
 	case leader == n.name:
-		p.logStatus("waiting for the key under the own name to vanish")
+		p.logStatus("failed to update leader lock")
 	case n.pg.state == pgRunning && n.pg.isPrimary:
 		p.logStatus("demoting self because I do not have the lock and I was a leader")
 		p.demote(leader)
