@@ -10,13 +10,21 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/internal/sim"
+	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
 // codeBug is a bug to inject into a production file by replacing old with new. The simulation must detect it.
 type codeBug struct {
 	what, file, old, new string
-	play                 sim.Options // the options that are needed to trigger it
+	play                 trigger
 }
+
+// trigger is what exposes a bug: the sim.Options of random schedules, or a scenario.
+type trigger any
+
+// scenario names a file in simcluster/testdata. It triggers a bug that needs a longer sequence of faults than random
+// schedules produce.
+type scenario string
 
 // root is the module's directory.
 const root = "../.."
@@ -116,6 +124,16 @@ func codeBugs() []codeBug {
 			"", early},
 		{"a deposed leader updates the sync key", "internal/agent/publish.go", "res, err := n.lease.CommitWithResult(ctx, txn)\n",
 			"txn.If = txn.If[1:]\n\t_ = record\n\tres, err := n.lease.CommitWithResult(ctx, txn)\n", early},
+		{"a member that may run Patroni need not consent", "internal/lease/failsafe.go", "{ l.mayRunPatroni = members }", "{}",
+			scenario("failsafe_listed_member_runs_patroni.txt")},
+		{"a member without voter state votes at once", "internal/lease/voter.go", "(q.TTL <= 0 || forgottenGrantLeft > 0)", "false",
+			scenario("failsafe_voter_state_lost_after_grant.txt")},
+		{"a member without voter state never votes", "internal/lease/voter.go", "(q.TTL <= 0 || forgottenGrantLeft > 0)", "true",
+			scenario("failsafe_migration_leader_lost.txt")},
+		{"a crashed leader that was promoted by hand needs no votes", "internal/agent/observe.go", "known.StoppedAsLastLeader() &&",
+			"known.LeaseHolder == n.cfg.Name &&", scenario("dcs_emptied_promoted_manually.txt")},
+		{"a crashed leader does not wait for its possible successors", "internal/policy/majorupgrade.go",
+			"range v.Store.PossibleSuccessors {", "range v.Store.PossibleSuccessors[:0] {", scenario("dcs_emptied_successor_down.txt")},
 	}
 }
 
@@ -166,11 +184,12 @@ func TestWithoutCodeBugs(t *testing.T) {
 	played := map[string]bool{}
 	for _, f := range codeBugs() {
 		name := fmt.Sprintf("%+v", f.play)
-		if played[name] {
+		o, isRandom := f.play.(sim.Options) // TestFound in simcluster runs the scenarios.
+		if played[name] || !isRandom {
 			continue
 		}
 		played[name] = true
-		holds(t, seeds, f.play)
+		holds(t, seeds, o)
 	}
 }
 
@@ -215,23 +234,53 @@ func (f codeBug) detect(dir string) (string, error) {
 		return "-", fmt.Errorf("the bug was not detected: %w: %s", err, out)
 	}
 	found := strings.TrimSpace(string(out))
+	o, isRandom := f.play.(sim.Options)
+	if !isRandom {
+		return found, nil
+	}
 	var id string
 	var seed uint64
 	if _, err := fmt.Sscanf(found, "%s by seed %d", &id, &seed); err != nil {
 		return found, err
 	}
-	if control := sim.Run(seed, f.play); len(control.Violations) > 0 {
+	if control := sim.Run(seed, o); len(control.Violations) > 0 {
 		return found, fmt.Errorf("the seed violates %v even without the bug", control.Violations)
 	}
 	return found, nil
 }
 
-// searchSeeds runs up to 2,000 seeds until an invariant is violated, and prints the invariant and the seed.
-func searchSeeds(options string) error {
+// findViolation runs a trigger, given as JSON, and prints the first violation. It returns an error if there is none.
+func findViolation(play string) error {
+	var name scenario
+	if json.Unmarshal([]byte(play), &name) == nil {
+		return playScenario(name)
+	}
 	var o sim.Options
-	if err := json.Unmarshal([]byte(options), &o); err != nil {
+	if err := json.Unmarshal([]byte(play), &o); err != nil {
 		return err
 	}
+	return searchSeeds(o)
+}
+
+// playScenario prints the first invariant that a scenario violates.
+func playScenario(name scenario) error {
+	text, err := os.ReadFile(filepath.Join("simcluster", "testdata", string(name)))
+	if err != nil {
+		return err
+	}
+	_, violations, err := simcluster.Play(string(text), simcluster.Options{})
+	if err != nil {
+		return err
+	}
+	if len(violations) == 0 {
+		return fmt.Errorf("no violation in %s", name)
+	}
+	fmt.Printf("%-4s by %s\n", violations[0].ID, name)
+	return nil
+}
+
+// searchSeeds runs up to 2,000 seeds until an invariant is violated, and prints the invariant and the seed.
+func searchSeeds(o sim.Options) error {
 	found := make(chan string, 1)
 	each(2000, func(seed uint64) bool {
 		r := sim.Run(seed, o)

@@ -235,7 +235,7 @@ func find(row sim.BugCase, limit uint64) (id string, seed uint64) {
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800)
 	if play := os.Getenv("HUNT"); play != "" { // see TestCodeBugs
-		if err := searchSeeds(play); err != nil {
+		if err := findViolation(play); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

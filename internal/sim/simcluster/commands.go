@@ -44,6 +44,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"snapshot":          nodesCommand((*Node).takeSnapshot),
 		"roll-back":         rollBackCommand,
 		"restore-backup":    restoreBackup,
+		"promote-manually":  nodesCommand(promoteManually),
 		"lose-state":        nodesCommand(func(n *Node) { clear(n.stateFiles) }),
 		"lose-voter-state":  nodesCommand(func(n *Node) { delete(n.stateFiles, "voter.json") }),
 		"lose-events":       nodesCommand((*Node).DeleteEventLog),

@@ -148,7 +148,7 @@ func (n *Node) controlData() postgres.Control {
 	}
 	c := postgres.Control{
 		SystemID: b.sysid, Checkpoint: wal.Position{Timeline: b.tli, LSN: b.startLSN},
-		TimelineHistory: d.walTip.branch.history, DataChecksums: true,
+		TimelineHistory: d.walTip.branch.history, DataChecksums: true, CatalogMajor: n.w.opt.MajorVersion,
 		SignalStandby: d.standbySignal, BackupLabel: d.hasBackupLabel, Restore: d.restore,
 		State: postgres.ControlInArchiveRecovery,
 	}

@@ -89,7 +89,7 @@
 //	                           latency, late, late-by, lose-request, fence-lag (at most 100ms), writes, expiry-delay,
 //	                           early-expiry, watch-cache, heartbeat-stream, bug;
 //	                           drain: how long clients take to drain before a demotion; agent-grace: how long a guard
-//	                           waits for a new agent after one was killed
+//	                           waits for a new agent after one was killed; major: the major version that servers report
 //
 // Commands that advance time
 //
@@ -127,6 +127,7 @@
 //	restore-backup a 0/3000064 pause
 //	                           after kill or stop: a backup is restored at a, to a position and with an action, or whole when
 //	                           both are left out
+//	promote-manually a         after kill or stop: an operator promotes a's data and shuts it down cleanly
 //	snapshot a                 an atomic snapshot of a's data directory and state directory is taken
 //	roll-back a                the data directory returns to the snapshot, and PostgreSQL crashes; roll-back a state: the machine
 //	                           is lost and both directories return; roll-back a running: the WAL returns and the primary keeps running

@@ -27,6 +27,19 @@ func restoreBackup(a *arguments) {
 		restore: r}
 }
 
+// promoteManually recovers a stopped node's data directory, promotes it and shuts it down cleanly, as an operator would
+// without the agent.
+func promoteManually(n *Node) {
+	d := &n.disk
+	if n.pg.state != pgStopped || d.walTip == nil || n.agent != nil {
+		panic(commandError{fmt.Errorf("%s must be stopped and have data", n.host)})
+	}
+	d.newestTimeline = max(d.newestTimeline, d.walTip.branch.tli) + 1
+	d.walTip = d.walTip.fork(d.newestTimeline, false)
+	d.checkpointTimeline = d.newestTimeline
+	d.wasPrimary, d.cleanlyShutDown, d.standbySignal = true, true, false
+}
+
 // finishRecovery ends the recovery with a promotion. If there was a recovery target, the history records it.
 func (d *disk) finishRecovery() {
 	if d.restore.Prepared && d.restore.Target != "" {

@@ -166,6 +166,8 @@ func (s *Scenario) modelCommand(a *arguments) {
 			o.WatchCache = true
 		case k == "heartbeat-stream":
 			o.HeartbeatStream = true
+		case k == "major":
+			o.MajorVersion = must(strconv.Atoi(v))
 		case k == "bug":
 			o.Bug = Bug(strings.ReplaceAll(v, "_", " "))
 		case k == "seed":

@@ -47,6 +47,8 @@ type Options struct {
 	WatchCache bool
 	// HeartbeatStream makes leaders send heartbeats. Without it, standbys request each one, as from an older leader.
 	HeartbeatStream bool
+	// MajorVersion is the major version that servers report. If it is 0, the rules that compare versions do not apply.
+	MajorVersion int
 	// Writes is the approximate interval between client writes to each primary. If it is 0, only the write command
 	// writes.
 	Writes time.Duration
