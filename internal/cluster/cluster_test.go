@@ -162,6 +162,16 @@ func TestLineage(t *testing.T) {
 			"precedes all others")
 }
 
+// A member announces timeline 2, replays another member's timeline 2, and is promoted to timeline 3.
+func TestCorrectionKeepsReplayedTimelines(t *testing.T) {
+	behind := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 10}}
+	announced := LeaseMetadata{Promotion: Promotion{2, 10, "2-b/s"}}.WithPromotion(Promotion{2, 10, "3-c/s"}, behind)
+	promoted := Branch{History: wal.History{Tip: 3, Switches: []wal.Switch{{Timeline: 1, LSN: 10}, {Timeline: 2, LSN: 50}}}}
+	corrected := announced.WithPromotion(Promotion{3, 50, "3-c/s"}, promoted)
+	require.Equal(t, []Promotion{{3, 50, "3-c/s"}}, corrected.Lineage(), "timeline 2 may come from any promotion")
+	require.Equal(t, []Promotion{{Timeline: 2, LSN: 10}}, corrected.RemotePromotions)
+}
+
 // The lease metadata keeps the lineage that an announcement replaced until the promotion is known to have happened.
 func TestReplacedLineageIsKept(t *testing.T) {
 	old := LeaseMetadata{Promotions: []Promotion{{2, 10, "1-a/s"}}, Promotion: Promotion{3, 50, "2-b/s"}}

@@ -248,7 +248,10 @@ func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
 		n.Before = &LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
 			Before: before}
 	}
-	if n.StandbyLeader || len(n.RemotePromotions) > 0 {
+	// A promotion can end on a later timeline than announced, after replaying others from the archive or the old upstream.
+	// Their IDs are unknown, but members must not be promoted past their switch points (invariant I12).
+	skippedTimelines := n.Promotion.ID == p.ID && n.Promotion.Timeline < p.Timeline
+	if n.StandbyLeader || len(n.RemotePromotions) > 0 || skippedTimelines {
 		n.RemotePromotions = remotePromotions(local.History, append(slices.Clip(line), p))
 	}
 	n.Promotions, n.Promotion, n.StandbyLeader = line, p, false

@@ -112,7 +112,9 @@ func decidePromotion(v View, c Config) Decision {
 	}) {
 		p.ID += fmt.Sprintf("+%d", p.Timeline) // A further promotion in the same epoch needs its own identity.
 	}
-	announced := v.Lease.Metadata.Promotion.ID == p.ID
+	// The WAL receiver may have delivered another timeline since the announcement. That WAL was never compared with the
+	// cluster's lineage, so the announcement does not cover it.
+	announced := v.Lease.Metadata.Promotion.ID == p.ID && v.Lease.Metadata.Promotion.Timeline == p.Timeline
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
 		return handleRefusedPromotion(v, c, d)
 	}

@@ -173,8 +173,8 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 		begin, on := h.Begin(p.Timeline)
 		if p.Timeline > confirmed && (end.Timeline < p.Timeline && end.LSN > p.LSN ||
 			end.Timeline >= p.Timeline && h.Known() && (!on || begin != p.LSN)) {
-			return fmt.Sprintf("its WAL diverged from the remote cluster's history at %v, before this became a standby cluster",
-				p.LSN)
+			return fmt.Sprintf("its WAL has diverged: it did not follow the cluster's switch to timeline %d at %v",
+				p.Timeline, p.LSN)
 		}
 	}
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
