@@ -96,6 +96,9 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		DownFor: n.server.DownFor(now), StartPending: n.lineage.RestartDue, StartTimeout: n.requests.StartTimeout,
 		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.DataFromRemoteCluster,
 	}
+	if n.guard.Postmaster.Running && !s.Responding {
+		v.LastUpstream = n.postgres.LastUpstream()
+	}
 	v.LockedOut = s.LockedOut
 	v.Redo = s.Control.Redo
 	v.Major = s.Control.CatalogMajor

@@ -37,6 +37,8 @@ func followLeader(v View, c Config, name string) Decision {
 		d := Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
 		if v.Server.Responsive && v.Server.Role == RoleReplica { // detaching does not need the guard
 			d = detachFromUpstream(v, d, chooseUpstream(v, name))
+		} else if v.Server.StartedAs == RoleReplica && !v.Server.Starting {
+			d = detachUnresponsiveReplica(v, d, chooseUpstream(v, name))
 		}
 		return d
 	}
@@ -217,6 +219,20 @@ func detachFromUpstream(v View, d Decision, want string) Decision {
 	return d
 }
 
+// detachUnresponsiveReplica is like detachFromUpstream for a replica that the agent cannot query. Its WAL receiver may
+// still work, or will when the server resumes, and changing the configuration needs no connection. The replica is not
+// attached again until it responds, so it keeps an upstream whose WAL can only grow.
+func detachUnresponsiveReplica(v View, d Decision, want string) Decision {
+	last := v.Server.LastUpstream
+	m, _ := v.Cluster.Member(last)
+	mayBeRewinding := leaderMayReplaceWAL(v) && last != cluster.RemotePrimary && m.State != cluster.StateRunning
+	unsafe := v.Server.UpstreamLost || last != "?" && (last != want || mayBeRewinding)
+	if last != "" && unsafe {
+		d.Actions = append(d.Actions, Follow{})
+	}
+	return d
+}
+
 // upstreamWALMayChange reports whether an upstream may return with different WAL than it had. A primary's WAL only
 // grows. A standby leader may be rewound to or cloned from the remote cluster, and may be promoted right afterwards.
 func upstreamWALMayChange(v View, upstream string) bool {
@@ -309,14 +325,14 @@ func upstreamName(name string) string {
 // alone, unless it is waiting for WAL from a former leader.
 func decideUnresponsiveFollower(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonStarting, Detail: "PostgreSQL is starting up", Wake: time.Second}
+	want := chooseUpstream(v, name)
 	if !v.Server.Starting {
 		d.Reason, d.Detail = ReasonUnresponsive, "PostgreSQL is running but not responding"
 		if v.Server.LockedOut != "" {
 			d.Detail = "PostgreSQL rejects the agent's login: " + v.Server.LockedOut
 		}
-		return d
+		return detachUnresponsiveReplica(v, d, want)
 	}
-	want := chooseUpstream(v, name)
 	if v.LastTask.Kind == TaskStartReplica && v.LastTask.Member != want && v.LastTask.Ago > 5*time.Second {
 		d.Detail = fmt.Sprintf("restarting PostgreSQL because it is waiting for WAL from an old upstream (%s); the leader is %s",
 			upstreamName(v.LastTask.Member), name)

@@ -205,6 +205,9 @@ type Server struct {
 
 	Upstream  string // the member it is configured to stream from; "" for none, "?" for a host that is not a member
 	Streaming bool
+	// LastUpstream stands in for Upstream while the server is not responsive. It is the member that the server was last
+	// configured or seen to stream from, "" for none, and "?" if that is unknown.
+	LastUpstream string
 	// UpstreamLost indicates that the WAL receiver lost its upstream during a DCS outage, so the upstream's current WAL is
 	// unknown. Reconnected indicates that the receiver has since reconnected without the agent's check.
 	UpstreamLost bool

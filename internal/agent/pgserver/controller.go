@@ -39,6 +39,7 @@ type Controller struct {
 
 	// pendingUpstream is the upstream that was last configured, until an observation shows it; see ExpectedUpstream.
 	pendingUpstream *string
+	lastUpstream    string // see LastUpstream
 
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 
@@ -50,11 +51,12 @@ type Controller struct {
 // NewController returns an idle Controller for pg.
 func NewController(env component.Env, pg postgres.Controller) *Controller {
 	return &Controller{
-		host:     env.Host,
-		log:      env.Log,
-		inbox:    env.Inbox,
-		problems: env.Problems,
-		Postgres: sched.NewPostgres(env.Host, pg),
+		host:         env.Host,
+		log:          env.Log,
+		inbox:        env.Inbox,
+		problems:     env.Problems,
+		Postgres:     sched.NewPostgres(env.Host, pg),
+		lastUpstream: "?",
 	}
 }
 
@@ -71,6 +73,9 @@ func (p *Controller) ApplySettings(ctx context.Context, s postgres.Settings, rol
 	}
 	if err != nil {
 		return done, err
+	}
+	if role == postgres.RoleReplica && !up.Keep {
+		p.lastUpstream = up.Name
 	}
 	refused := p.warnUnknownParameters(done.Rejected)
 	p.hasRejectedSettings = len(refused) > 0
@@ -143,8 +148,13 @@ func (p *Controller) ExpectedUpstream(observed string) string {
 		return *p.pendingUpstream
 	}
 	p.pendingUpstream = nil
+	p.lastUpstream = observed
 	return observed
 }
+
+// LastUpstream returns the upstream that was last configured or observed, "" if there was none, or "?" if this agent has
+// done neither. It is all that is known about a replica that does not respond.
+func (p *Controller) LastUpstream() string { return p.lastUpstream }
 
 // ForgetUpstream discards the last configured upstream, once the server is no longer the replica it was meant for.
 func (p *Controller) ForgetUpstream() { p.pendingUpstream = nil }
