@@ -69,10 +69,16 @@ func (w *World) checkLineage(n *Node) {
 	if n.disk.hasExcusedMixedWAL || w.patroniForked(n.disk.walTip, t.lineageTip) {
 		return
 	}
-	if !t.lineageTip.contains(n.disk.walTip) && !n.disk.walTip.contains(t.lineageTip) {
+	if w.hasDiverged(n) {
 		w.reportViolation("I12", "%s promotes at %s, which has diverged from the last primary's WAL at %s",
 			n.host, formatPosition(n.disk.walTip), formatPosition(t.lineageTip))
 	}
+}
+
+// hasDiverged reports whether the node's WAL and the last primary's each have records that the other lacks.
+func (w *World) hasDiverged(n *Node) bool {
+	last, tip := w.oracle.lineageTip, n.disk.walTip
+	return last != nil && tip != nil && !last.contains(tip) && !tip.contains(last)
 }
 
 // checkStartPrimary checks I12 and I14 for a start as primary. There is one unavoidable exception: after a crash

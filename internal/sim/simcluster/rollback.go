@@ -79,31 +79,30 @@ func (n *Node) RollbackIsRecorded() bool {
 	return end.Timeline <= flushed.Timeline && end.LSN < flushed.LSN
 }
 
-// NeedsForcedFailover returns the most advanced node if the cluster has no leader and the key sync allows no election
-// without its rolled-back leader: standbys are being added to it, or none of them knows the origin of its timeline.
-// Otherwise it returns nil. Both cases are among the known limitations in docs/safety.md.
+// NeedsForcedFailover returns the node that an operator has to promote after a rollback, or nil if the cluster must
+// recover by itself. The cases are among the known limitations in docs/safety.md:
+//   - Every other node has diverged from the last primary's WAL or has no data, so only the rolled-back node is left.
+//   - The key sync allows no election without its rolled-back leader: standbys are being added to it, or none of them
+//     knows the origin of its timeline. The most advanced node is promoted.
 func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
-	c := dcsstate.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
 	// The leader key is no evidence: it remains until its session expires, which can be long after the lease has ended.
-	leaderless := !slices.ContainsFunc(w.nodes, func(n *Node) bool {
-		return n.guard != nil && !n.guard.dead && n.guard.hasOpenEpoch()
-	})
-	electable := c.Sync.Quorum < len(c.Sync.Standbys) && slices.ContainsFunc(w.nodes, func(n *Node) bool {
-		return c.Sync.IsVoter(n.name) && !n.stoppedOnUnknownTimeline()
-	})
-	if !leaderless || c.Sync.Leader != rolledBack.name || electable {
+	if slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.guard != nil && !n.guard.dead && n.guard.hasOpenEpoch() }) {
 		return nil
 	}
-	var best *Node
-	for _, n := range w.nodes {
-		if n == rolledBack || n.disk.dataState != postgres.DataReady || n.stoppedOnUnknownTimeline() {
-			continue
-		}
-		if best == nil || n.disk.walTip.position().Compare(best.disk.walTip.position()) > 0 {
-			best = n
-		}
+	others := slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool {
+		return n == rolledBack || n.disk.dataState != postgres.DataReady || w.hasDiverged(n)
+	})
+	if len(others) == 0 {
+		return rolledBack
 	}
-	return best
+	c := dcsstate.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
+	others = slices.DeleteFunc(others, (*Node).stoppedOnUnknownTimeline)
+	electable := c.Sync.Quorum < len(c.Sync.Standbys) &&
+		slices.ContainsFunc(others, func(n *Node) bool { return c.Sync.IsVoter(n.name) })
+	if c.Sync.Leader != rolledBack.name || electable || len(others) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(others, func(a, b *Node) int { return a.disk.walTip.position().Compare(b.disk.walTip.position()) })
 }
 
 // stoppedOnUnknownTimeline reports whether the node's server is stopped on a timeline whose promotion its agent has not
