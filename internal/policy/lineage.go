@@ -130,8 +130,15 @@ func peerHasNoData(v View, p Peer) bool {
 
 // promotionWitnessed reports whether a member other than the announcing one has the promotion in its history. The
 // announcing member is no witness: it only knows its announcement, it may have lost its data since, and another machine
-// may respond under its name.
+// may respond under its name. The recorded positions speak for members that are down.
 func promotionWitnessed(v View, promotion cluster.Promotion) bool {
+	if promotion == v.Lease.Metadata.Promotion { // Each announcement removes the positions on its timeline ID.
+		for member, at := range flushedWAL(v).Members {
+			if member != promotion.Member() && at.Timeline == promotion.Timeline && at.LSN > promotion.LSN {
+				return true
+			}
+		}
+	}
 	is := func(p cluster.Promotion) bool { return p.ID == promotion.ID }
 	return v.Self.Name != promotion.Member() && slices.ContainsFunc(v.Server.Branch.Promotions, is) ||
 		slices.ContainsFunc(v.Peers, func(p Peer) bool {

@@ -69,7 +69,7 @@ func (w *World) checkLineage(n *Node) {
 	if n.disk.hasExcusedMixedWAL || w.patroniForked(n.disk.walTip, t.lineageTip) {
 		return
 	}
-	if w.hasDiverged(n) {
+	if w.hasDiverged(n) && !w.continuesErasedPromotion(n) {
 		w.reportViolation("I12", "%s promotes at %s, which has diverged from the last primary's WAL at %s",
 			n.host, formatPosition(n.disk.walTip), formatPosition(t.lineageTip))
 	}

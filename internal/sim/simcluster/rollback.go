@@ -105,6 +105,21 @@ func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 	return slices.MaxFunc(others, func(a, b *Node) int { return a.disk.walTip.position().Compare(b.disk.walTip.position()) })
 }
 
+// continuesErasedPromotion reports whether a rollback has erased the only copy of the last primary's timeline, and the
+// node has the WAL from which that timeline began. The promotion then counts as one that never happened.
+func (w *World) continuesErasedPromotion(n *Node) bool {
+	t := &w.oracle
+	if t.lineageNode == nil || t.lineageNode.rolledBackAt == 0 {
+		return false
+	}
+	first := t.lineageTip
+	for first.parent != nil && first.parent.branch == first.branch {
+		first = first.parent
+	}
+	survives := slices.ContainsFunc(w.nodes, func(o *Node) bool { return o.disk.walTip.contains(first) })
+	return !survives && first.parent != nil && n.disk.walTip.contains(first.parent)
+}
+
 // stoppedOnUnknownTimeline reports whether the node's server is stopped on a timeline whose promotion its agent has not
 // recorded. Such a node is not promoted, even by a forced failover.
 func (n *Node) stoppedOnUnknownTimeline() bool {
