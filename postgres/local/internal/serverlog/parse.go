@@ -25,8 +25,9 @@ func parseText(text string) []logEntry {
 		if line[0] == '\t' && len(all) > 0 {
 			continue // continuation of a message or statement
 		}
-		// A backend that has lost its client can print the prompt of single-user mode.
-		line = strings.TrimSpace(strings.TrimPrefix(line, "backend> "))
+		// Each backend that is terminated while it waits for a synchronous standby prints the prompt of single-user mode,
+		// without a newline.
+		line = strings.TrimSpace(strings.ReplaceAll(line, "backend> ", ""))
 		at := severityPattern.FindStringSubmatchIndex(line)
 		if at == nil {
 			if line != "" && !strings.Contains(line, startMark) {

@@ -48,7 +48,7 @@ LOG:  terminating any other active server processes`,
 			want: `server process was terminated by signal 9: Killed`},
 		"killed":          {text: "LOG:  starting PostgreSQL 15.18\nLOG:  redo starts at 0/1"},
 		"stopped":         {text: "LOG:  received fast shutdown request\nFATAL:  the database system is shutting down"},
-		"stray prompt":    {text: "backend> ", served: true},
+		"stray prompts":   {text: "backend> backend> ", served: true},
 		"missing library": {text: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file", want: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file"},
 	} {
 		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, findExitReason(parseText(c.text), c.served)) })
