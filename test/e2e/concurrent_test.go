@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -17,6 +18,67 @@ func requireRefused(t *testing.T, d *rig.Node, want string, args ...string) {
 	out, errOut, err := tool("", rig.ProgramPath("pgregent"), append(args, "--force", "-c", d.ConfigFile)...)
 	require.Error(t, err, "%v: %s", args, out)
 	require.Contains(t, unwrap(out+errOut), want, args)
+}
+
+// TestOperationsDuringMajorUpgrade requests other operations during an upgrade. Each must be refused, end the upgrade
+// cleanly, or take effect after it.
+func TestOperationsDuringMajorUpgrade(t *testing.T) {
+	c := newUpgradeCluster(t, "15", "17", "")
+	leader := c.AwaitReady()
+	checksum := c.queryText(leader, payloadChecksumSQL)
+	writer := c.StartWriter().Slowly()
+	awaitCutover := func() {
+		rig.Eventually(t, upgradeTimeout, "the primary has stopped", func() bool {
+			return c.record().State == cluster.UpgradeCutover && leader.PostmasterPID() == 0 || !c.record().Active()
+		})
+		require.Equal(t, cluster.UpgradeCutover, c.record().State, c.record().Errors)
+	}
+	requireEnd := func(want cluster.UpgradeState) {
+		t.Helper()
+		rig.Eventually(t, upgradeTimeout, "the upgrade ends", func() bool { return !c.record().Active() })
+		t.Logf("the upgrade ended as %s %s", c.record().State, c.record().Errors)
+		require.Equal(t, want, c.record().State)
+	}
+
+	lock := openSession(t, leader, "")
+	runSQL(t, lock, "BEGIN; LOCK payload") // The preflight checks wait for it.
+	c.begin(leader)
+	standby := c.OtherNodes(leader)[0]
+	requireRefused(t, leader, "major upgrade is in progress", "restart", "--rolling")
+	requireRefused(t, leader, "upgrade --cancel", "restart", c.Scope, standby.Name)
+	requireRefused(t, leader, "upgrade --cancel", "reinit", c.Scope, standby.Name)
+	requireRefused(t, leader, "already in progress", append([]string{"upgrade"}, c.target()...)...)
+	requireRefused(t, leader, "still in progress", "upgrade", "--cleanup")
+	runPgregent(t, leader, "switchover", "--candidate", standby.Name, "--force")
+	requireEnd(cluster.UpgradeFailed)
+	leader = c.AwaitReady()
+	require.Equal(t, standby, leader)
+
+	c.begin(leader)
+	awaitCutover()
+	patch(t, leader, `{"pause":true}`)
+	requireEnd(cluster.UpgradeFailed)
+	rig.Eventually(t, upgradeTimeout, "the old primary runs again despite the pause", leader.IsPrimary)
+	runPgregent(t, leader, "resume", "--wait")
+
+	// The new version starts with a higher limit than its standbys had, and a switchover waits for it.
+	c.begin(leader)
+	awaitCutover()
+	standby = c.OtherNodes(leader)[0]
+	patch(t, standby, `{"postgresql":{"parameters":{"max_connections":70,"work_mem":"7MB"}}}`)
+	leader.Post("/reload", "")
+	code, text := standby.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, standby.Name))
+	t.Logf("switchover during the cutover: %d %s", code, text)
+	requireEnd(cluster.UpgradeDone)
+	require.Equal(t, "70", show(t, c.AwaitReady(), "max_connections"))
+	for _, d := range c.Nodes {
+		awaitSQL(t, openSession(t, d, ""), "current_setting('work_mem') = '7MB'")
+	}
+	t.Logf("write outages: %v", writer.Gaps(time.Second))
+	writer.AwaitLongestOutage(time.Now(), time.Minute)
+	writer.Stop()
+	require.Zero(t, writer.LostWrites())
+	c.requireConsistent("17", checksum, c.Nodes...)
 }
 
 // TestOperationsDuringRollingRestart requests other operations between two steps of a rolling restart, and then kills
