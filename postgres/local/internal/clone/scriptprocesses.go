@@ -5,11 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -17,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
@@ -66,7 +62,7 @@ func (cl *Cloner) StopScriptServer(ctx context.Context) (wasRunning bool, err er
 func (cl *Cloner) KillScripts() error {
 	const timeout = 10 * time.Second
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		left := cl.scriptProcesses()
+		left := pgproc.FindByEnv(cl.scriptTagEnv())
 		if len(left) == 0 {
 			return nil
 		}
@@ -78,19 +74,6 @@ func (cl *Cloner) KillScripts() error {
 				left[0], cl.dir.Path)
 		}
 	}
-}
-
-// scriptProcesses returns the IDs of the running processes that scripts have started.
-func (cl *Cloner) scriptProcesses() (pids []int) {
-	files, _ := filepath.Glob("/proc/[0-9]*/environ")
-	for _, file := range files {
-		environ, _ := os.ReadFile(file) // unreadable for other users' processes
-		if slices.Contains(strings.Split(string(environ), "\x00"), cl.scriptTagEnv()) {
-			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-			pids = append(pids, pid)
-		}
-	}
-	return pids
 }
 
 // scriptTagEnv returns the environment variable that tags every process started by a script. It includes the member's name,

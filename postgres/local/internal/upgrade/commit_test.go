@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
@@ -77,10 +78,10 @@ func TestRollBackStopsLeftoverProcesses(t *testing.T) {
 	orphan := exec.CommandContext(t.Context(), "sleep", "600")
 	orphan.Env = []string{u.processTag()}
 	require.NoError(t, orphan.Start())
-	require.Eventually(t, func() bool { return len(u.taggedProcesses()) == 1 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return len(pgproc.FindByEnv(u.processTag())) == 1 }, time.Minute, time.Millisecond)
 
 	require.NoError(t, u.RollBack(t.Context()))
-	require.Empty(t, u.taggedProcesses())
+	require.Empty(t, pgproc.FindByEnv(u.processTag()))
 	require.Error(t, orphan.Wait())
 	require.FileExists(t, controlFile(l.data))
 	require.FileExists(t, filepath.Join(l.data, "standby.signal"))

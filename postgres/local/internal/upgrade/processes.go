@@ -4,15 +4,13 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
@@ -38,13 +36,13 @@ func (u *Upgrader) stopLeftoverProcesses(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	for {
-		left := u.taggedProcesses()
+		left := pgproc.FindByEnv(u.processTag())
 		if len(left) == 0 {
 			return nil
 		}
 		for _, pid := range left {
 			signal := syscall.SIGKILL
-			if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); string(name) == "postgres\n" {
+			if name, _ := os.ReadFile(pgproc.ProcPath(pid, "comm")); string(name) == "postgres\n" {
 				signal = syscall.SIGINT
 			}
 			_ = osproc.Kill(pid, signal) // it may have exited
@@ -53,17 +51,4 @@ func (u *Upgrader) stopLeftoverProcesses(ctx context.Context) error {
 			return fmt.Errorf("the processes %v of the upgrade have not exited: %w", left, err)
 		}
 	}
-}
-
-func (u *Upgrader) taggedProcesses() []int {
-	var pids []int
-	files, _ := filepath.Glob("/proc/[0-9]*/environ")
-	for _, file := range files {
-		environ, _ := os.ReadFile(file) // unreadable for other users' processes
-		if slices.Contains(strings.Split(string(environ), "\x00"), u.processTag()) {
-			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-			pids = append(pids, pid)
-		}
-	}
-	return pids
 }
