@@ -57,7 +57,8 @@ type Upgrader interface {
 	OpenUpgradeStream(ctx context.Context, id string) (io.ReadCloser, error)
 
 	// RelinkStandby builds the new data directory of a stopped standby that was prepared for id, from the primary's
-	// stream and hard links to the standby's own files. The stream comes from the network and may be malformed.
+	// stream and hard links to the standby's own files. The stream comes from the network and may be malformed. A standby
+	// to which the new version would synchronize logical slots has them from its first start.
 	//
 	// The standby must have replayed the primary's shutdown checkpoint (UpgradeResult.Checkpoint) and nothing after it,
 	// and must have been shut down cleanly: Control.State is ControlShutDownInRecovery, and Control.Checkpoint is that

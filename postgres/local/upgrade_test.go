@@ -44,6 +44,7 @@ func TestUpgrade(t *testing.T) {
 		{"cluster", "15", "18", true, testUpgradeCluster},
 		{"cluster", "18", "19", true, testUpgradeCluster},
 		{"logical", "18", "19", true, testUpgradeLogicalReplication},
+		{"failover-slot", "15", "17", true, testUpgradeKeepsFailoverSlot},
 		{"prediction", "17", "18", true, testUpgradeOutcomeIsPredicted},
 		{"prediction", "17", "19", true, testUpgradeOutcomeIsPredicted},
 		{"blockers", "15", "17", true, testUpgradeBlockers},
@@ -325,6 +326,41 @@ func testUpgradeLogicalReplication(t *testing.T, from string, target postgres.Up
 	awaitRows(111)
 	require.Equal(t, "idle", a.sql("SELECT string_agg(slot_name, ',') FROM pg_replication_slots WHERE failover"))
 	require.Equal(t, "11", a.sql("SELECT count(*) FROM pg_logical_slot_get_changes('idle', NULL, NULL) WHERE data LIKE '%outbound%'"))
+}
+
+// testUpgradeKeepsFailoverSlot promotes a standby right after the upgrade. Slot synchronization is off, so the standby can
+// have the slot only from the stream.
+func testUpgradeKeepsFailoverSlot(t *testing.T, from string, target postgres.UpgradeTarget) {
+	ctx := t.Context()
+	a, b := newLogicalPrimary(t, from), newRig(t, from, nil)
+	b.must(b.Clone(ctx, a.source(), nil))
+	b.start(postgres.RoleReplica, b.logicalWAL(), a.asUpstream())
+	a.sql("CREATE TABLE public.t (n int)")
+	b.waitRows(a)
+	for _, r := range []*rig{a, b} {
+		_, err := r.SyncSlots(ctx, postgres.DesiredSlots{Direct: r == b,
+			Wanted: map[string]postgres.DesiredSlot{"kept": {Database: "postgres", Plugin: "test_decoding"}}})
+		require.NoError(t, err)
+		r.must(r.PrepareUpgrade(ctx, upgradeID, target))
+	}
+	a.stopLikeGuard()
+	result, err := a.UpgradePrimary(ctx, upgradeID)
+	require.NoError(t, err)
+	a.must(a.CommitUpgrade(ctx, upgradeID))
+	a.start(postgres.RolePrimary, a.logicalWAL(), postgres.Upstream{})
+	a.sql("INSERT INTO public.t VALUES (1)")
+
+	b.until("the shutdown checkpoint is replayed", func(st postgres.Status) bool { return st.Replayed > result.Checkpoint.LSN })
+	b.stopLikeGuard()
+	b.must(b.RelinkStandby(ctx, upgradeID, bytes.NewReader(a.upgradeStream())))
+	b.must(b.CommitUpgrade(ctx, upgradeID))
+	b.start(postgres.RoleReplica, b.logicalWAL(), a.asUpstream())
+	require.Equal(t, "kept", b.sql("SELECT string_agg(slot_name, ',') FROM pg_replication_slots WHERE synced AND NOT temporary"))
+	b.waitRows(a)
+	a.proc.Kill()
+	b.must(b.Promote(ctx))
+	b.sql("INSERT INTO public.t VALUES (2)")
+	require.Equal(t, "2", b.sql("SELECT count(*) FROM pg_logical_slot_get_changes('kept', NULL, NULL) WHERE data LIKE '%INSERT%'"))
 }
 
 // testUpgradeRefusesPendingChanges checks that a consumer that is away during the upgrade loses nothing.

@@ -73,6 +73,10 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 		t.Errorf("transactions failed: %v", failed)
 	}
 	require.Equal(t, leader, c.AwaitReady())
+	upgraded := c.queryText(leader, "SELECT pg_current_wal_lsn()::text")
+	for _, d := range c.OtherNodes(leader) { // A failover could come at any time.
+		require.Equal(t, "1", c.queryText(d, "SELECT count(*)::text FROM pg_replication_slots WHERE synced AND NOT temporary"), d.Name)
+	}
 	if from < "17" {
 		runSQL(t, openSession(t, leader, ""), "ALTER SUBSCRIPTION inbound ENABLE")
 		outbound = c.StartWriter().Slowly()
@@ -83,6 +87,14 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 	c.awaitReplicated(peer)
 	c.requireConsistent(to, checksum, c.Nodes...)
 
+	for _, d := range c.OtherNodes(leader) { // PostgreSQL synchronizes the slot that it has not created.
+		session := openSession(t, d, "")
+		rig.Eventually(t, upgradeTimeout, "the slot advances on "+d.Name, func() (advanced bool) {
+			require.NoError(t, session.QueryRow(t.Context(), "SELECT count(*) = 1 FROM pg_replication_slots WHERE synced AND "+
+				"confirmed_flush_lsn > $1::text::pg_lsn", upgraded).Scan(&advanced))
+			return advanced
+		})
+	}
 	t.Log("all members are consistent, and both subscriptions continue")
 
 	// The first failover chooses its standby, and the second one names the other.

@@ -2,11 +2,9 @@ package slots
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"maps"
 	"os"
 	"path/filepath"
@@ -257,33 +255,6 @@ func (m *Manager) installSlotState(name string, state []byte) error {
 		return err
 	}
 	return fsutil.Sync(all)
-}
-
-// Offsets in a slot's state file (ReplicationSlotOnDisk in the PostgreSQL source).
-const (
-	stateChecksumOffset  = 4   // CRC-32C of everything from stateVersionOffset on
-	stateVersionOffset   = 8   // format version, in native byte order
-	stateSyncedOffset    = 193 // from version 5 on, PostgreSQL 17
-	stateSyncedEndOffset = 200
-)
-
-// ClearSyncedFlag clears the synced flag in a slot's state file. A leader that used to be a replica still has it set, and a
-// synced slot can be neither advanced nor dropped on a replica.
-func ClearSyncedFlag(state []byte) ([]byte, error) {
-	if len(state) < stateVersionOffset+4 {
-		return nil, errors.New("the slot's state file on the leader is truncated")
-	}
-	if binary.NativeEndian.Uint32(state[stateVersionOffset:]) < 5 {
-		return state, nil
-	}
-	if len(state) != stateSyncedEndOffset {
-		return nil, errors.New("the slot's state file on the leader has an unsupported format")
-	}
-	out := slices.Clone(state)
-	out[stateSyncedOffset] = 0
-	binary.NativeEndian.PutUint32(out[stateChecksumOffset:],
-		crc32.Checksum(out[stateVersionOffset:], crc32.MakeTable(crc32.Castagnoli)))
-	return out, nil
 }
 
 // enableFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do

@@ -32,7 +32,7 @@ type Config struct {
 }
 
 // Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical and CopyFromLeader must be
-// serialized; UnreadyReason and IsPermanent may run concurrently with them.
+// serialized; UnreadyReason, IsPermanent and Synchronizable may run concurrently with them.
 type Manager struct {
 	cfg      Config
 	dir      *datadir.Dir
@@ -40,9 +40,10 @@ type Manager struct {
 	client   *pgclient.Client
 	log      *slog.Logger
 
-	mu     sync.Mutex // guards state.readiness and wanted
+	mu     sync.Mutex // guards state.readiness, wanted and direct
 	state  syncState
 	wanted map[string]postgres.DesiredSlot // as of the last Sync or AdvancePhysical
+	direct bool                            // DesiredSlots.Direct of the same call
 }
 
 // New returns a Manager. It does no I/O.
@@ -146,10 +147,24 @@ func (m *Manager) IsPermanent(name string) bool {
 	return m.wanted[name].Logical()
 }
 
+// Synchronizable returns the desired slots that PostgreSQL 17 and later can synchronize to this server: the logical ones,
+// if it is a replica that streams directly from the leader.
+func (m *Manager) Synchronizable() (names []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name, slot := range m.wanted {
+		if m.direct && slot.Logical() && IsValidName(name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // loadSlotPlanner queries the existing slots.
 func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (*slotPlanner, error) {
 	m.mu.Lock()
 	m.wanted = maps.Clone(w.Wanted)
+	m.direct = w.Direct
 	m.mu.Unlock()
 	text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
 		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL, 'WALStatus', wal_status,

@@ -45,7 +45,7 @@ func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (re
 	l := layoutOf(record)
 	result.Blockers = slices.Concat(checkLayout(l), checkSpace(l, p, inv), checkArchive(inv))
 	if p.InRecovery {
-		result.Warnings = checkStandbySlots(inv)
+		result.Warnings = u.checkStandbySlots(l, p, inv)
 	} else {
 		blockers, warnings, err := u.checkPrimary(ctx, p, inv)
 		if err != nil {
@@ -118,9 +118,15 @@ func checkSpace(l layout, p plan, inv inventory) (blockers []string) {
 	return nil
 }
 
-// checkStandbySlots returns a warning for each logical slot from which a consumer decodes on a standby.
-func checkStandbySlots(inv inventory) (warnings []string) {
+// checkStandbySlots returns a warning for each logical slot that is needed on a standby and is not carried over.
+func (u *Upgrader) checkStandbySlots(l layout, p plan, inv inventory) (warnings []string) {
 	for _, slot := range inv.slots {
+		isFailoverSlot := slot.Synced || l.from < 17 && l.to >= 17 // see logicalState.restore
+		isInstalled := isFailoverSlot && slices.Contains(p.SyncedSlots, slot.Name)
+		if u.slots.IsPermanent(slot.Name) && !isInstalled {
+			warnings = append(warnings, fmt.Sprintf("this standby gets logical slot %s only after the upgrade, and an earlier "+
+				"failover loses changes for its consumer: wait until pg_replication_slots shows it there", slot.Name))
+		}
 		if slot.Active && !slot.Synced {
 			warnings = append(warnings, fmt.Sprintf("logical slot %s is in use on a standby, whose slots are not carried over: "+
 				"move its consumer to the primary", slot.Name))
@@ -148,10 +154,6 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blo
 			warnings = append(warnings, fmt.Sprintf("this version does not save the position of logical slot %s when it stops, so "+
 				"the upgrade is rolled back if database %s is written to during the cutover: stop the clients that bypass the "+
 				"poolers, and disable its subscriptions", slot.Name, slot.Database))
-		}
-		if u.slots.IsPermanent(slot.Name) {
-			warnings = append(warnings, fmt.Sprintf("the standbys get logical slot %s only after the upgrade, and an earlier "+
-				"failover loses changes for its consumer: wait until pg_replication_slots shows it there", slot.Name))
 		}
 	}
 	if len(inv.slots) > 0 { // see advanceIfIdle

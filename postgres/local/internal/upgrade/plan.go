@@ -34,6 +34,8 @@ type plan struct {
 	FileSettings map[string]string `json:"file_settings"`
 	// ProtectedSettings holds the values in effect of the parameters that the agent passes on the command line.
 	ProtectedSettings map[string]string `json:"protected_settings"`
+	// SyncedSlots names the logical slots that a standby takes from the stream. See installSyncedSlots.
+	SyncedSlots []string `json:"synced_slots,omitempty"`
 }
 
 const planSQL = `SELECT json_build_object(
@@ -61,6 +63,9 @@ func (u *Upgrader) queryPlan(ctx context.Context) (plan, error) {
 		return p, errors.New("the database template0 is missing")
 	}
 	maps.DeleteFunc(p.FileSettings, func(name, _ string) bool { return pgconf.IsRecoveryParameter(name) })
+	if p.ProtectedSettings["wal_level"] == "logical" { // Otherwise a logical slot prevents the start.
+		p.SyncedSlots = u.slots.Synchronizable()
+	}
 	return p, nil
 }
 

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"archive/tar"
 	"bufio"
+	"bytes"
 	"cmp"
 	"compress/gzip"
 	"context"
@@ -64,7 +65,14 @@ func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err
 	if err := linkRelations(ctx, l, m.Relations); err != nil {
 		return err
 	}
-	if err := u.makeStandby(ctx, l, m); err != nil {
+	p, err := loadPlan(l.planFile())
+	if err != nil {
+		return fmt.Errorf("the preparation is incomplete: %w", err)
+	}
+	if err := u.makeStandby(ctx, l, p, m); err != nil {
+		return err
+	}
+	if err := installSyncedSlots(l, p, m, u.dir.FileMode()); err != nil {
 		return err
 	}
 	if err := syncCluster(l.newDir()); err != nil {
@@ -124,7 +132,7 @@ func discardNewCluster(l layout) error {
 // The archive can create only directories and new regular files, and checkEntryName confines their names. The only
 // symbolic links on their paths are the tablespace links.
 func extract(ctx context.Context, archive *tar.Reader, l layout, fileMode fs.FileMode) error {
-	dirMode := fileMode | fileMode>>2&0o111
+	dirMode := dirModeFor(fileMode)
 	if err := os.MkdirAll(filepath.Join(l.newDir(), "pg_tblspc"), dirMode); err != nil {
 		return err
 	}
@@ -160,6 +168,9 @@ func extract(ctx context.Context, archive *tar.Reader, l layout, fileMode fs.Fil
 	}
 	return context.Cause(ctx)
 }
+
+// dirModeFor returns the mode of the directories in a cluster whose files have the given mode.
+func dirModeFor(fileMode fs.FileMode) fs.FileMode { return fileMode | fileMode>>2&0o111 }
 
 // checkEntryName checks that a path from the stream names a part of a cluster of the version major that has the given
 // tablespaces.
@@ -227,13 +238,9 @@ func linkRelations(ctx context.Context, l layout, relations map[string]string) e
 
 // makeStandby runs the new cluster as a standby for a moment, without an upstream. Its pg_control is that of a stopped
 // primary until then, and a start as a primary would fork the history without a new timeline.
-func (u *Upgrader) makeStandby(ctx context.Context, l layout, m manifest) error {
+func (u *Upgrader) makeStandby(ctx context.Context, l layout, p plan, m manifest) error {
 	if err := datadir.WriteStandbySignal(l.newDir(), ""); err != nil {
 		return err
-	}
-	p, err := loadPlan(l.planFile())
-	if err != nil {
-		return fmt.Errorf("the preparation is incomplete: %w", err)
 	}
 	s, err := u.newSandbox(p, l.work)
 	if err != nil {
@@ -249,4 +256,26 @@ func (u *Upgrader) makeStandby(ctx context.Context, l layout, m manifest) error 
 			control.SystemID, control.State, m.Result.SystemID)
 	}
 	return err
+}
+
+// installSyncedSlots gives the new cluster its permanent logical slots, so that it can be promoted at once. PostgreSQL
+// would create them only after their consumers have advanced, which takes 30 s or more. It keeps these up to date like
+// its own, and invalidates one if the primary has removed catalog rows that it needs.
+//
+// It must follow makeStandby, because a server without hot_standby refuses to start with a logical slot.
+func installSyncedSlots(l layout, p plan, m manifest, fileMode fs.FileMode) error {
+	for _, name := range p.SyncedSlots {
+		state, ok := m.Slots[name]
+		if !ok {
+			continue
+		}
+		dir := filepath.Join(l.newDir(), "pg_replslot", name)
+		if err := os.Mkdir(dir, dirModeFor(fileMode)); err != nil {
+			return err
+		}
+		if err := createFile(filepath.Join(dir, "state"), fileMode, bytes.NewReader(state)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

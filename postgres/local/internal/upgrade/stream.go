@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -44,6 +45,8 @@ type manifest struct {
 	// the main fork, relative to the data directory. The list does not name the other files, because a standby need not
 	// have the same: it builds its own free space map, and lacks the empty pages by which a bulk load extends a table.
 	Relations map[string]string `json:"relations"`
+	// Slots holds the state files of the failover slots by name, marked as synchronized.
+	Slots map[string][]byte `json:"slots,omitempty"`
 }
 
 // relationFilePattern matches the name of a relation's file, and captures its number and fork.
@@ -121,6 +124,9 @@ func saveStream(ctx context.Context, l layout, m manifest, control datadir.Contr
 	if err != nil {
 		return err
 	}
+	if m.Slots, err = slots.SyncedCopies(l.newDir()); err != nil {
+		return err
+	}
 	m.Relations = maps.Clone(linked)
 	for _, e := range entries {
 		if relation, fork := relationOf(e.path); fork == "init" {
@@ -143,19 +149,19 @@ func saveStream(ctx context.Context, l layout, m manifest, control datadir.Contr
 
 // neededByStandby reports whether a standby needs an entry that is not linked.
 func neededByStandby(e entry, control datadir.Control) bool {
-	// Copies of slots would be ordinary slots on the standby. They would prevent slot synchronization, and deliver
-	// changes again after a promotion.
+	// Plain copies would be ordinary slots on the standby. They would prevent slot synchronization, and deliver changes
+	// again after a promotion. The manifest has the slots instead.
 	if strings.HasPrefix(e.path, "pg_replslot/") {
 		return false
 	}
 	if !strings.HasPrefix(e.path, "pg_wal/") || e.info.IsDir() {
 		return true
 	}
-	// The checkpoint record may continue in the next segment.
+	// The checkpoint record may continue in the next segment, and a slot may start in an earlier one. pg_upgrade has
+	// reset the WAL, so there is rarely more than one.
 	at := control.Checkpoint
 	name := strings.TrimPrefix(e.path, "pg_wal/")
-	return name == wal.SegmentName(at.Timeline, at.LSN, control.SegmentSize) ||
-		name == wal.SegmentName(at.Timeline, at.LSN+datadir.PageSize, control.SegmentSize)
+	return name <= wal.SegmentName(at.Timeline, at.LSN+datadir.PageSize, control.SegmentSize)
 }
 
 func writeStream(ctx context.Context, w io.Writer, dataDir string, m manifest, entries []entry) error {

@@ -1,0 +1,75 @@
+package slots
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// Offsets in a slot's state file (ReplicationSlotOnDisk in the PostgreSQL source).
+const (
+	stateChecksumOffset = 4 // CRC-32C of everything from stateVersionOffset on
+	stateVersionOffset  = 8 // format version, in native byte order
+	// From format version 5 on, which is that of PostgreSQL 17:
+	stateSyncedOffset   = 193
+	stateFailoverOffset = 194
+	stateSize           = 200
+)
+
+// hasSyncFlags reports whether a state file has the synced and failover flags.
+func hasSyncFlags(state []byte) (bool, error) {
+	switch {
+	case len(state) < stateVersionOffset+4:
+		return false, errors.New("the slot's state file on the leader is truncated")
+	case binary.NativeEndian.Uint32(state[stateVersionOffset:]) < 5:
+		return false, nil
+	case len(state) != stateSize:
+		return false, errors.New("the slot's state file on the leader has an unsupported format")
+	}
+	return true, nil
+}
+
+// withSyncedFlag returns a copy of a state file with another value of the synced flag.
+func withSyncedFlag(state []byte, value byte) []byte {
+	out := slices.Clone(state)
+	out[stateSyncedOffset] = value
+	binary.NativeEndian.PutUint32(out[stateChecksumOffset:],
+		crc32.Checksum(out[stateVersionOffset:], crc32.MakeTable(crc32.Castagnoli)))
+	return out
+}
+
+// ClearSyncedFlag clears the synced flag in a slot's state file. A leader that used to be a replica still has it set, and a
+// synced slot can be neither advanced nor dropped on a replica.
+func ClearSyncedFlag(state []byte) ([]byte, error) {
+	if ok, err := hasSyncFlags(state); !ok {
+		return state, err
+	}
+	return withSyncedFlag(state, 0), nil
+}
+
+// SyncedCopies returns, by name, the state files that slot synchronization would give a standby for the failover slots
+// of the stopped primary in dataDir. They are valid for a standby that starts at the primary's shutdown checkpoint and
+// has the slots' WAL.
+func SyncedCopies(dataDir string) (map[string][]byte, error) {
+	entries, err := os.ReadDir(filepath.Join(dataDir, "pg_replslot"))
+	if err != nil {
+		return nil, err
+	}
+	copies := map[string][]byte{}
+	for _, e := range entries {
+		state, err := os.ReadFile(filepath.Join(dataDir, "pg_replslot", e.Name(), "state"))
+		if err != nil {
+			return nil, err
+		}
+		if ok, err := hasSyncFlags(state); err != nil {
+			return nil, fmt.Errorf("slot %s: %w", e.Name(), err)
+		} else if ok && state[stateFailoverOffset] != 0 {
+			copies[e.Name()] = withSyncedFlag(state, 1)
+		}
+	}
+	return copies, nil
+}
