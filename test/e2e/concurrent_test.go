@@ -61,7 +61,8 @@ func TestOperationsDuringMajorUpgrade(t *testing.T) {
 	rig.Eventually(t, upgradeTimeout, "the old primary runs again despite the pause", leader.IsPrimary)
 	runPgregent(t, leader, "resume", "--wait")
 
-	// The new version starts with a higher limit than its standbys had, and a switchover waits for it.
+	// The new version starts with a higher limit than its standbys had. A switchover must not disturb the upgrade.
+	// It is refused if the candidate has not been relinked by the time it is decided.
 	c.begin(leader)
 	awaitCutover()
 	standby = c.OtherNodes(leader)[0]
