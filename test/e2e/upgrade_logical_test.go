@@ -75,7 +75,8 @@ func testUpgradeWithReplicationAndBackups(t *testing.T, from, to string) {
 	require.Equal(t, leader, c.AwaitReady())
 	upgraded := c.queryText(leader, "SELECT pg_current_wal_lsn()::text")
 	for _, d := range c.OtherNodes(leader) { // A failover could come at any time.
-		require.Equal(t, "1", c.queryText(d, "SELECT count(*)::text FROM pg_replication_slots WHERE synced AND NOT temporary"), d.Name)
+		synced := c.queryText(d, "SELECT count(*)::text FROM pg_replication_slots WHERE synced AND NOT temporary")
+		require.Equal(t, "1", synced, d.Name)
 	}
 	if from < "17" {
 		runSQL(t, openSession(t, leader, ""), "ALTER SUBSCRIPTION inbound ENABLE")
