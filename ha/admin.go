@@ -15,6 +15,8 @@ type SwitchoverOptions struct {
 	// Candidate is the member to promote. If it is empty, the cluster chooses. It is required while the cluster is
 	// paused.
 	Candidate string
+	// Site, if not empty, makes the cluster choose a member of this site. It is ignored if Candidate is set.
+	Site string
 	// Leader, if not empty, rejects the switchover unless this member is the leader. Set it to make a retry safe.
 	Leader string
 	// At, if not zero, schedules the switchover. It must be in the future.
@@ -39,7 +41,11 @@ func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader stri
 		}
 		o.Leader = c.Leader.Name
 	}
-	leader, err = rest.Switchover(ctx, n.agent, cluster.Failover{Leader: o.Leader, Candidate: o.Candidate, ScheduledAt: o.At})
+	request := cluster.Failover{Leader: o.Leader, Candidate: o.Candidate, ScheduledAt: o.At}
+	if o.Candidate == "" {
+		request.Site = o.Site
+	}
+	leader, err = rest.Switchover(ctx, n.agent, request)
 	return leader, wrapError("switchover", err)
 }
 

@@ -45,6 +45,9 @@ type Config struct {
 	// StateDir is an absolute path outside the data directory for the guard's socket, the event log and other state
 	// that must survive a restart. It defaults to the controller's state directory.
 	StateDir string
+	// Site is the member's failure domain, such as an availability zone. It is optional. It affects the choice of
+	// synchronous standbys, clone sources and new leaders; see docs/tasks/sites.md.
+	Site string
 	// Tags are the member's Patroni tags, such as nofailover.
 	Tags Tags
 	// Local holds this member's PostgreSQL settings. They override the dynamic configuration.
@@ -169,6 +172,7 @@ func (c Config) agentConfig() agent.Config {
 		ProxyURL:              c.ProxyURL,
 		Peers:                 c.Peers,
 		StateDir:              c.StateDir,
+		Site:                  c.Site,
 		Tags:                  c.Tags,
 		Local:                 c.Local,
 		ForbidDCSCommands:     c.ForbidDCSCommands,

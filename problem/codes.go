@@ -58,6 +58,7 @@ const (
 	SyncStandbyStalled          Code = "sync_standby_stalled"
 	SyncStandbyUnverified       Code = "sync_standby_unverified"
 	SyncStandbyNameInvalid      Code = "sync_standby_name_invalid"
+	SiteMissing                 Code = "site_missing"
 	SynchronousCommitOff        Code = "synchronous_commit_off"
 	SynchronousCommitOverridden Code = "synchronous_commit_overridden"
 	SyncStandbyNamesUnmet       Code = "sync_standby_names_unmet"

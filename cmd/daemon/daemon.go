@@ -189,7 +189,7 @@ func (d *daemon) run(ctx context.Context) error {
 		pause = c.Poolers.Pause
 	}
 	node, err := ha.New(ha.Config{
-		Name: c.Name, Scope: c.Scope, APIURL: c.RestAPI.URL(), ProxyURL: proxyURL(c), Store: d.store,
+		Name: c.Name, Scope: c.Scope, Site: c.Site, APIURL: c.RestAPI.URL(), ProxyURL: proxyURL(c), Store: d.store,
 		Postgres:     d.postgres,
 		GuardProgram: guardCommand(c), Fence: d.withReleaseCommand(c.Fence.Options), FenceRequired: c.Fence.Required,
 		Peers:   &d.peers,

@@ -97,7 +97,9 @@ pgregent explain --outage 2`,
 # Predict the failure of each member in turn.
 pgregent whatif
 # Predict that pg1 fails during a DCS outage.
-pgregent whatif --lost pg1,dcs`,
+pgregent whatif --lost pg1,dcs
+# Predict the loss of all members in a site.
+pgregent whatif --lost-site east`,
 
 	"pgregent topology": `
 pgregent topology`,

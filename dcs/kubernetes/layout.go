@@ -68,11 +68,11 @@ func keyLocations() map[string]keyLocation {
 		"leader":     one(rootSuffix, annotationLeader, annotationAcquireTime, annotationRenewTime, annotationTTL, annotationTransitions),
 		"lease":      one(rootSuffix, "lease"),
 		"failsafe":   one(rootSuffix, "failsafe"),
-		"status":     {objectSuffix: rootSuffix, fields: []annotationField{{"optime", false}, {"slots", false}, {"retain_slots", false}}},
+		"status":     {objectSuffix: rootSuffix, fields: []annotationField{{"optime", false}, {"slots", false}, {"retain_slots", false}, {"current_site", true}}},
 		"config":     one(configSuffix, "config"),
 		"initialize": one(configSuffix, "initialize"),
 		"history":    one(configSuffix, "history"),
-		"failover":   {objectSuffix: failoverSuffix, fields: []annotationField{{"leader", true}, {"member", true}, {"scheduled_at", true}}},
+		"failover":   {objectSuffix: failoverSuffix, fields: []annotationField{{"leader", true}, {"member", true}, {"scheduled_at", true}, {"site", true}}},
 		"sync":       {objectSuffix: syncSuffix, fields: []annotationField{{"leader", true}, {"quorum", false}, {"sync_standby", true}}},
 	}
 }

@@ -91,6 +91,8 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.ClearFailover:
 		n.log.Info("removing failover request from DCS", component.OmitEmptyAttrs("cause", a.Why)...)
 		return true, n.lease.Commit(ctx, n.store.ClearFailoverTxn(a.Why))
+	case policy.SwitchToSite:
+		return true, n.requestSwitchover(ctx, a)
 	case policy.Follow:
 		n.lineage.ResolveIntent()
 		err := n.followMember(ctx, a.Member)

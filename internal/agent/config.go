@@ -90,6 +90,8 @@ type Config struct {
 	// Scripts run before a promotion and before a graceful stop. If nil, a dynamic configuration that names a script
 	// makes this node ineligible as leader.
 	Scripts Scripts
+	// Site is this member's failure domain. It may be empty.
+	Site string
 	// Tags are this member's tags, as in Patroni.
 	Tags cluster.Tags
 

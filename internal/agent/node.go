@@ -61,12 +61,13 @@ type Node struct {
 	eventLog  *journal.Log
 
 	// The other members and the history of the WAL.
-	peers        *peers.Poller
-	reachability *peers.Reachability
-	revocation   *peers.Revocation
-	lineage      *lineage.Tracker
-	rollback     *lineage.Rollback
-	formerRemote *lineage.FormerRemote
+	peers         *peers.Poller
+	reachability  *peers.Reachability
+	preferredSite preferredSiteTimer
+	revocation    *peers.Revocation
+	lineage       *lineage.Tracker
+	rollback      *lineage.Rollback
+	formerRemote  *lineage.FormerRemote
 
 	// Replication and failsafe mode.
 	syncRep         *replication.Sync
@@ -105,7 +106,7 @@ func NewOn(c Config, deps Deps) *Node {
 	if deps.Decide == nil {
 		deps.Decide = policy.Decide
 	}
-	self := component.Identity{Name: c.Name, Scope: c.Scope, APIURL: c.APIURL, ConnURL: c.ConnURL,
+	self := component.Identity{Name: c.Name, Scope: c.Scope, Site: c.Site, APIURL: c.APIURL, ConnURL: c.ConnURL,
 		Instance: deps.Instance, PID: deps.PID}
 	env := component.NewEnv(self, deps.Host, c.Log.With("member", c.Name), deps.Disk)
 	n := &Node{
@@ -161,7 +162,7 @@ func NewOn(c Config, deps Deps) *Node {
 	n.report.Store(&api.Report{
 		PgregentStatus: api.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,
 			Reason: api.ReasonStarting},
-		Name: c.Name, Scope: c.Scope, Tags: c.Tags, State: cluster.StateStopped, Role: cluster.RoleUninitialized,
+		Name: c.Name, Scope: c.Scope, Site: c.Site, Tags: c.Tags, State: cluster.StateStopped, Role: cluster.RoleUninitialized,
 		LoopAt: n.host.Date()})
 	return n
 }

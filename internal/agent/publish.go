@@ -234,6 +234,7 @@ func (n *Node) localMember() cluster.Member {
 	m := cluster.Member{
 		Name: n.cfg.Name, ConnURL: n.cfg.ConnURL, APIURL: n.cfg.APIURL, ProxyURL: n.cfg.ProxyURL,
 		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
+		Site:                 n.cfg.Site,
 		NoVote:               n.failsafe.VoterStateLost(),
 		Incomplete:           s.Incomplete != "",
 		DiskFull:             n.server.DiskProblem != "",

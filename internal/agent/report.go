@@ -99,7 +99,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
 			Replayed: s.Replayed, ReplayingLocalWAL: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.FenceStatus(),
 		},
-		Name: n.cfg.Name, Scope: n.cfg.Scope, Tags: n.config.Tags(),
+		Name: n.cfg.Name, Scope: n.cfg.Scope, Site: n.cfg.Site, Tags: n.config.Tags(),
 		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.StatusAge()),
 		SystemID: n.store.Initialize.SystemID,
 		Cluster:  n.store.Cluster, Snapshot: n.store.Snapshot, ClusterAt: n.store.ReadWallTime,

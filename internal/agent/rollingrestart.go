@@ -138,7 +138,7 @@ func withFailoverKey(txn dcs.Txn, c cluster.Cluster, f cluster.Failover) dcs.Txn
 // withdrawSwitchover adds the removal of the switchover request to txn, if the current step in c has made one.
 func withdrawSwitchover(txn dcs.Txn, c cluster.Cluster) dcs.Txn {
 	step, f := c.RollingRestart.Step, c.Failover
-	isOwnRequest := f.Leader == step.Member && f.Candidate == "" && f.ScheduledAt.IsZero()
+	isOwnRequest := f.Leader == step.Member && f.Candidate == "" && f.Site == "" && f.ScheduledAt.IsZero()
 	if step.Method != cluster.RestartBySwitchover || !isOwnRequest {
 		return txn
 	}

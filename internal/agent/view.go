@@ -20,7 +20,7 @@ func (n *Node) buildPolicyView() policy.View {
 	v := policy.View{
 		Now: now,
 		Self: policy.Self{
-			Name: n.cfg.Name, Session: n.lease.SessionID(), Tags: n.config.Tags(),
+			Name: n.cfg.Name, Site: n.cfg.Site, Session: n.lease.SessionID(), Tags: n.config.Tags(),
 			Bootstrap: !n.cfg.NoBootstrap && n.config.BootstrapError == "", BootstrapFailed: n.bootstrap.FailureReason,
 			CanRewind:             n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
 			CanReplaceRewind:      n.config.CanReplaceRewind(),
@@ -70,6 +70,7 @@ func (n *Node) buildPolicyView() policy.View {
 		v.ScheduledIn = at.Sub(n.host.Date())
 	}
 	n.revocation.ApplyToView(&v, policy.Config{Dynamic: n.config.Dynamic})
+	n.preferredSite.addToView(&v, policy.Config{Dynamic: n.config.Dynamic})
 	v.Lease.Unconfirmed = n.lease.UnconfirmedView(now, v.Server.SystemID)
 	return v
 }

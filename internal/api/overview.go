@@ -38,6 +38,8 @@ type Overview struct {
 	Scheduled  string `json:"scheduled,omitempty"` // the scheduled switchover
 	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
 	Survival string `json:"survival,omitempty"`
+	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
+	Sites []SiteOverview `json:"sites,omitempty"`
 
 	Members []MemberOverview `json:"members"`
 	// Gone describes members that recently left the cluster, if any.
@@ -52,9 +54,19 @@ type Overview struct {
 	Incidents []events.Incident `json:"remarks,omitempty"`
 }
 
+// SiteOverview describes what would happen if all members of a site failed now.
+type SiteOverview struct {
+	Name           string `json:"name"`
+	IfLost         string `json:"if_lost"`
+	CommitsSurvive bool   `json:"commits_survive"`  // every acknowledged commit exists outside the site
+	Writes         bool   `json:"writes"`           // writes would continue without an operator
+	Advice         string `json:"advice,omitempty"` // what to change beforehand; empty if nothing has to
+}
+
 // MemberOverview is one member of an Overview.
 type MemberOverview struct {
 	Name     string       `json:"name"`
+	Site     string       `json:"site,omitempty"`
 	Host     string       `json:"host,omitempty"` // host and port
 	Page     string       `json:"page,omitempty"` // URL of the member's web UI, if any
 	Role     string       `json:"role"`

@@ -18,6 +18,7 @@ type Report struct {
 	// history are unset, and Writable does not yet account for LeaderUntil.
 	PgregentStatus
 	Name, Scope string
+	Site        string
 	Tags        cluster.Tags
 
 	State string // a member state such as cluster.StateRunning

@@ -159,7 +159,7 @@ type PollResult struct {
 
 // Peer converts a fresh status response to the policy's view of the member. The caller must set Age and Connected.
 func (a PollResult) Peer(m cluster.Member) policy.Peer {
-	p := policy.Peer{Name: a.Member, Polled: true, Tags: m.Tags, Patroni: m.Pgregent == ""}
+	p := policy.Peer{Name: a.Member, Site: m.Site, Polled: true, Tags: m.Tags, Patroni: m.Pgregent == ""}
 	if a.Err != nil {
 		p.Detail = a.Err.Error()
 		return p

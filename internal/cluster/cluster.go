@@ -135,6 +135,7 @@ type Member struct {
 	State, Role     string
 	Version         string // Patroni protocol version
 	Pgregent        string // pgregent version; empty for a Patroni member
+	Site            string // the failure domain, such as a zone; empty if none is configured
 	// NoVote reports that the member lost its record of failsafe grants and must be added to the failsafe list again.
 	NoVote bool
 	// Stopping reports, in failsafe mode, that the agent is shutting down gracefully. The leader then removes the
@@ -204,6 +205,7 @@ type Failover struct {
 	Key
 	Leader      string    // if set, the request is a switchover from this leader
 	Candidate   string    // JSON field `member`
+	Site        string    // if set, the leader chooses the candidate from this site; empty if Candidate is set
 	ScheduledAt time.Time // zero means immediately
 	// Refused tells the requester why the last request was rejected. It replaces the request; Patroni treats such a
 	// value as no request.
@@ -212,6 +214,14 @@ type Failover struct {
 
 // Requested reports whether f is a request, that is, whether it names a leader or a candidate.
 func (f Failover) Requested() bool { return f.Leader != "" || f.Candidate != "" }
+
+// Target describes where the request moves the leader: a member's name, "site" and a site's name, or "" for any member.
+func (f Failover) Target() string {
+	if f.Site != "" {
+		return "site " + f.Site
+	}
+	return f.Candidate
+}
 
 // Sync is the `sync` key, which holds the state of synchronous replication.
 type Sync struct {
@@ -227,6 +237,7 @@ type LeaderStatus struct {
 	Optime      wal.LSN
 	Slots       map[string]wal.LSN
 	RetainSlots []string
+	CurrentSite string  // the site of the leader that wrote the key
 	Archive     Archive // pgregent only
 }
 
@@ -343,10 +354,14 @@ type Dynamic struct {
 	SynchronousMode             string // "", "on", "quorum"
 	SynchronousModeStrict       bool
 	SynchronousNodeCount        int
+	SynchronousCrossSite        CrossSiteMode
 	MaximumLagOnSyncNode        int64 // bytes; 0 or less means unlimited
 	FailsafeMode                bool
 	EarlyFailover               bool
-	CrashFailoverThreshold      int64 // bytes; negative means that a crashed primary always recovers in place
+	ManualFailover              bool // failover is manual: the leader changes only on request
+	PreferredSite               string
+	PreferredSiteDelay          time.Duration // 0 without PreferredSite
+	CrashFailoverThreshold      int64         // bytes; negative means that a crashed primary always recovers in place
 	Prewarm                     PrewarmMode
 	PrewarmTimeout              time.Duration
 	CheckTimeline               bool

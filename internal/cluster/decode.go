@@ -113,6 +113,9 @@ func decodeFailover(k Key, value []byte) Failover {
 		return Failover{Key: k, Leader: strings.TrimSpace(parts[0]), Candidate: strings.TrimSpace(parts[1])}
 	}
 	f := Failover{Key: k, Leader: asString(m["leader"]), Candidate: asString(m["member"]), Refused: asString(m["refused"])}
+	if f.Candidate == "" {
+		f.Site = asString(m["site"])
+	}
 	if at := asString(m["scheduled_at"]); at != "" {
 		if f.ScheduledAt, err = ParseTime(at); err != nil {
 			f = Failover{Key: k.withParseError(KeyFailover, err)}
@@ -168,7 +171,7 @@ func decodeStatus(k Key, value []byte) LeaderStatus {
 		return LeaderStatus{Key: k, Optime: asLSN(string(value))}
 	}
 	m := k.decodeObject(KeyStatus, value)
-	s := LeaderStatus{Key: k, Optime: asLSN(m["optime"])}
+	s := LeaderStatus{Key: k, Optime: asLSN(m["optime"]), CurrentSite: asString(m["current_site"])}
 	if slots, ok := decodeEmbeddedJSON(m["slots"]).(map[string]any); ok {
 		s.Slots = map[string]wal.LSN{}
 		for name, v := range slots {
@@ -257,6 +260,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.ConnURL, m.APIURL, m.ProxyURL = asString(o["conn_url"]), asString(o["api_url"]), asString(o["proxy_url"])
 	m.State, m.Role, m.Version, m.Pgregent = asString(o["state"]), asString(o["role"]), asString(o["version"]), asString(o["pgregent"])
 	m.NoVote, m.AsyncCommit, m.LeaseSeen = o["no_vote"] == true, o["unwaited"] == true, asString(o["lease_seen"])
+	m.Site = asString(o["site"])
 	m.Incomplete = o["incomplete"] == true
 	m.DiskFull = o["disk_full"] == true
 	m.DiskUnwritable = o["disk_unwritable"] == true

@@ -54,6 +54,11 @@ func ParseDynamic(raw map[string]any) Dynamic {
 	d.Slots, d.IgnoreSlots = p.permanentSlots()
 	d.IgnoreSlots = append(d.IgnoreSlots, p.ignoredSlots()...)
 	d.SynchronousMode = p.synchronousMode()
+	d.SynchronousCrossSite, _ = parseCrossSiteMode(raw["synchronous_cross_site"])
+	d.ManualFailover, _ = parseFailoverMode(raw["failover"])
+	if d.PreferredSite, _ = raw["preferred_site"].(string); d.PreferredSite != "" {
+		d.PreferredSiteDelay = p.timeoutSetting(60, "preferred_site_delay")
+	}
 	d.Prewarm, _ = parsePrewarmMode(raw["prewarm"])
 	section, _ := raw["standby_cluster"].(map[string]any)
 	if d.Remote, d.StandbyCluster = parseRemote(section); d.StandbyCluster {
@@ -67,7 +72,7 @@ func ParseDynamic(raw map[string]any) Dynamic {
 	p.clampTimeouts(&d)
 	p.warnIgnored(d)
 	d.Unusable = faults
-	d.Unsupported = unsupportedSettings(raw, d)
+	d.Unsupported = unsupportedSettings(raw)
 	d.Warnings = p.warnings
 	return d
 }
@@ -173,7 +178,7 @@ func (p *dynamicParser) clampTimeouts(d *Dynamic) {
 
 // unsupportedSettings lists settings that affect safety but are not implemented. A member that sees one runs as a
 // replica but does not acquire the lease, because a leader that ignored the setting would break its guarantee.
-func unsupportedSettings(raw map[string]any, d Dynamic) []string {
+func unsupportedSettings(raw map[string]any) []string {
 	var out []string
 	no := func(key, why string) {
 		out = append(out, fmt.Sprintf("%s = %v is not supported yet: %s", key, redact([]string{key}, raw[key]), why))
@@ -181,26 +186,5 @@ func unsupportedSettings(raw map[string]any, d Dynamic) []string {
 	if truthy(raw["citus"]) {
 		no("citus", "pgregent does not update Citus metadata after a failover")
 	}
-	if needsRemoteStandby(raw, d) {
-		no("synchronous_cross_site", "pgregent does not know sites, so a commit might not reach another one; remove the "+
-			"setting, or keep this cluster on Patroni")
-	}
 	return out
-}
-
-// crossSiteMode returns the value of synchronous_cross_site, a setting of Patroni's development branch, or "" if it does
-// not restrict the synchronous standbys.
-func crossSiteMode(raw map[string]any) string {
-	value := raw["synchronous_cross_site"]
-	if mode := strings.ToLower(pythonStr(value)); truthy(value) && mode != "any" {
-		return mode
-	}
-	return ""
-}
-
-// needsRemoteStandby reports whether the operator may rely on commits being acknowledged in another site. An unknown
-// mode counts as such.
-func needsRemoteStandby(raw map[string]any, d Dynamic) bool {
-	mode := crossSiteMode(raw)
-	return d.SynchronousMode != "" && mode != "" && mode != "local_only" && mode != "prefer_local"
 }

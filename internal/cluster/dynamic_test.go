@@ -65,12 +65,6 @@ func TestUnsupported(t *testing.T) {
 	pg := func(key string, v any) map[string]any { return map[string]any{"postgresql": map[string]any{key: v}} }
 	for key, raws := range map[string][]map[string]any{
 		"citus": {{"citus": map[string]any{"group": 0}}},
-		"synchronous_cross_site": {
-			{"synchronous_mode": true, "synchronous_cross_site": "remote_only"},
-			{"synchronous_mode": "quorum", "synchronous_cross_site": "prefer_remote"},
-			{"synchronous_mode": true, "synchronous_cross_site": "balanced"},
-			{"synchronous_mode": true, "synchronous_cross_site": "a_future_mode"},
-		},
 	} {
 		for _, raw := range raws {
 			got := ParseDynamic(raw).Unsupported

@@ -124,6 +124,7 @@ type memberJSON struct {
 	DataMajor            int                      `json:"data_major,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
 	Remote               RemoteStatus             `json:"outside,omitzero"`
+	Site                 string                   `json:"site,omitempty"`
 	ProxyURL             string                   `json:"proxy_url,omitempty"`
 	CheckpointAfterPromo *bool                    `json:"checkpoint_after_promote,omitempty"`
 	Tags                 map[string]any           `json:"tags,omitempty"`
@@ -145,6 +146,7 @@ func EncodeMember(m Member) []byte {
 	j := memberJSON{
 		ConnURL: m.ConnURL, APIURL: m.APIURL, State: m.State, Role: m.Role, Version: m.Version, Pgregent: m.Pgregent,
 		NoVote: m.NoVote, AsyncCommit: m.AsyncCommit, LeaseSeen: m.LeaseSeen,
+		Site:           m.Site,
 		Incomplete:     m.Incomplete,
 		DiskFull:       m.DiskFull,
 		DiskUnwritable: m.DiskUnwritable,
@@ -193,6 +195,7 @@ func EncodeFailover(f Failover) []byte {
 		Leader      string `json:"leader,omitempty"`
 		Candidate   string `json:"member,omitempty"`
 		ScheduledAt string `json:"scheduled_at,omitempty"`
+		Site        string `json:"site,omitempty"`
 		Refused     string `json:"refused,omitempty"`
 	}
 	if !f.Requested() {
@@ -200,6 +203,9 @@ func EncodeFailover(f Failover) []byte {
 		return encodePatroniJSON(j)
 	}
 	j.Leader, j.Candidate = f.Leader, f.Candidate
+	if f.Candidate == "" {
+		j.Site = f.Site
+	}
 	if !f.ScheduledAt.IsZero() {
 		j.ScheduledAt = ISOFormat(f.ScheduledAt)
 	}
@@ -237,8 +243,9 @@ func EncodeStatus(s LeaderStatus) []byte {
 		Optime      uint64            `json:"optime"`
 		Slots       map[string]uint64 `json:"slots,omitempty"`
 		RetainSlots []string          `json:"retain_slots,omitempty"`
+		CurrentSite string            `json:"current_site,omitempty"`
 		Archive     archiveJSON       `json:"archive,omitzero"`
-	}{uint64(s.Optime), slots, slices.Sorted(slices.Values(s.RetainSlots)), archiveJSON{
+	}{uint64(s.Optime), slots, slices.Sorted(slices.Values(s.RetainSlots)), s.CurrentSite, archiveJSON{
 		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}})
 }
 

@@ -26,8 +26,11 @@ func (p *dynamicParser) warnUnimplemented(d Dynamic) {
 		p.warn("primary_race_backoff is ignored: the guard stops a primary whose lease has expired, so a delay would only " +
 			"lengthen the outage; raise ttl to tolerate a longer stall of the leader")
 	}
-	if crossSiteMode(p.raw) != "" && !needsRemoteStandby(p.raw, d) {
-		p.warn("synchronous_cross_site is ignored: sites are not supported, so synchronous standbys are chosen from all members")
+	if d.SynchronousCrossSite != CrossSiteAny && d.SynchronousMode == "" {
+		p.warn("synchronous_cross_site is ignored without synchronous_mode")
+	}
+	if d.PreferredSite != "" && (d.ManualFailover || d.StandbyCluster) {
+		p.warn("preferred_site is ignored if failover is manual, and in a standby cluster")
 	}
 	if value, ok := ParseBoolStrict(p.raw["check_timeline"]); ok && !value {
 		p.warn("check_timeline is ignored: timelines are always compared")

@@ -10,8 +10,9 @@ func TestIgnoredSettingsAreNamed(t *testing.T) {
 	for text, setting := range map[string]string{
 		`{"primary_race_backoff": 10}`:                                                                               "primary_race_backoff",
 		`{"synchronous_cross_site": "remote_only"}`:                                                                  "synchronous_cross_site",
-		`{"synchronous_mode": true, "synchronous_cross_site": "local_only"}`:                                         "synchronous_cross_site",
+		`{"synchronous_mode": true, "synchronous_cross_site": "local_only"}`:                                         "",
 		`{"synchronous_mode": true, "synchronous_cross_site": "any"}`:                                                "",
+		`{"failover": "manual", "preferred_site": "east"}`:                                                           "preferred_site",
 		`{"check_timeline": false}`:                                                                                  "check_timeline",
 		`{"primary_start_timeout": 0, "master_start_timeout": 20}`:                                                   "master_start_timeout",
 		`{"permanent_slots": {"a": null}, "slots": {"b": null}}`:                                                     "slots is ignored",

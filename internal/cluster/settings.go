@@ -14,6 +14,8 @@ const (
 	TypeBool            SettingType = "bool"     // on, true, yes, 1 or their opposites, ignoring case
 	TypeSynchronousMode SettingType = "bool or quorum"
 	TypePrewarmMode     SettingType = "off, switchover or continuous"
+	TypeCrossSiteMode   SettingType = "any, local_only, remote_only, prefer_local, prefer_remote or balanced"
+	TypeFailoverMode    SettingType = "automatic or manual"
 	TypeText            SettingType = "text"
 	TypeMapping         SettingType = "mapping"    // a mapping with arbitrary values
 	TypeParameters      SettingType = "parameters" // a mapping of PostgreSQL parameters to scalars
@@ -60,6 +62,13 @@ func Settings() []Setting {
 		{"failsafe_mode", TypeBool, "off", false,
 			"Keeps the leader running during a DCS outage, as long as enough members give it a failsafe grant. New " +
 				"clusters start with it on."},
+		{"failover", TypeFailoverMode, "automatic", false,
+			"With manual, the leader changes only by a switchover or failover request. Unlike with pause, PostgreSQL is " +
+				"still managed and fenced. Patroni members ignore it."},
+		{"preferred_site", TypeText, "", false,
+			"A leader in another site switches over to this one once a standby there has been healthy for preferred_site_delay."},
+		{"preferred_site_delay", TypeSeconds, "60", false,
+			"How long a standby in preferred_site must be healthy before the switchover. Each failed attempt doubles it."},
 		{"early_failover", TypeBool, "on", false,
 			"With synchronous replication, fails over as soon as the leader's host is unreachable, without waiting " +
 				"for the lease to expire. Turn it off if clients must never read stale data from a partitioned former leader."},
@@ -102,6 +111,8 @@ func Settings() []Setting {
 		{"synchronous_mode_strict", TypeBool, "off", false,
 			"Blocks commits if no synchronous standby is available, instead of falling back to asynchronous replication."},
 		{"synchronous_node_count", TypeNumber, "1", false, "Number of standbys that must acknowledge each commit."},
+		{"synchronous_cross_site", TypeCrossSiteMode, "any", false,
+			"Which sites provide the synchronous standbys, relative to the leader's site. See docs/tasks/sites.md."},
 		{"standby_cluster", TypeMapping, "", false, "Makes this a standby cluster, whose leader replicates from a " +
 			"remote cluster. It takes effect if host, port or restore_command is set; a running primary is then " +
 			"demoted. Removing the section promotes the leader."},
@@ -132,8 +143,7 @@ func Settings() []Setting {
 var settingTypes = func() map[string]SettingType {
 	m := map[string]SettingType{
 		"master_start_timeout": TypeSeconds, "master_stop_timeout": TypeSeconds, "primary_race_backoff": TypeSeconds,
-		"synchronous_cross_site": TypeText,
-		"permanent_slots":        TypeMapping, "permanent_replication_slots": TypeMapping,
+		"permanent_slots": TypeMapping, "permanent_replication_slots": TypeMapping,
 		"postgresql.create_replica_method": TypeReplicaMethods, "postgresql.pg_ctl_timeout": TypeSeconds,
 		"postgresql.remove_data_directory_on_rewind_failure":     TypeBool,
 		"postgresql.remove_data_directory_on_diverged_timelines": TypeBool,
@@ -164,7 +174,7 @@ func isLocalOnly(parent, name string) bool {
 		return slices.Contains([]string{"listen", "connect_address", "proxy_address", "config_dir", "data_dir",
 			"pgpass", "authentication"}, name)
 	}
-	return parent == "" && slices.Contains([]string{"scope", "name", "namespace", "log", "ctl", "restapi", "tags",
+	return parent == "" && slices.Contains([]string{"scope", "name", "site", "namespace", "log", "ctl", "restapi", "tags",
 		"watchdog", "bootstrap", "etcd", "etcd3",
 		"consul", "zookeeper", "exhibitor", "kubernetes", "raft", "fence", "pgregent"}, name)
 }

@@ -173,6 +173,14 @@ func (t SettingType) expectationIfInvalid(name string, v any) string {
 		if _, ok := parsePrewarmMode(v); !ok {
 			return string(TypePrewarmMode)
 		}
+	case TypeCrossSiteMode:
+		if _, ok := parseCrossSiteMode(v); !ok {
+			return string(TypeCrossSiteMode)
+		}
+	case TypeFailoverMode:
+		if _, ok := parseFailoverMode(v); !ok {
+			return string(TypeFailoverMode)
+		}
 	case TypeText:
 		if !isText {
 			return "a string"

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -70,13 +71,8 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	source := name
 	// While the sync key claims that this member has every commit, it must not be cloned from a replica, which may lag.
 	fromLeader = fromLeader || v.Cluster.Sync.IsVoter(v.Self.Name)
-	for _, m := range v.Cluster.Members {
-		if !fromLeader && name != cluster.RemotePrimary && m.Tags.CloneFrom() && !m.Incomplete &&
-			m.Name != v.Self.Name && m.Name != name &&
-			m.State == cluster.StateRunning && m.ReplicationState == cluster.ReplicationStreaming {
-			source = m.Name
-			break
-		}
+	if !fromLeader && name != cluster.RemotePrimary {
+		source = chooseCloneSource(v, name)
 	}
 	if v.LastTask.Kind == TaskClone && v.LastTask.Failed != "" && v.LastTask.Member != name {
 		source = name // cloning from the clonefrom member failed
@@ -89,4 +85,24 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	// again.
 	plain := fromLeader || v.Server.MissingWAL != "" || v.Retries.lastAttempt(TaskStartReplica).Damaged
 	return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: source, BaseBackup: plain})
+}
+
+// chooseCloneSource returns the first of these that exists: a clonefrom member in this node's site, the leader if it is
+// in that site, any clonefrom member, the leader.
+func chooseCloneSource(v View, leader string) string {
+	elsewhere := ""
+	for _, m := range v.Cluster.Members {
+		streams := m.State == cluster.StateRunning && m.ReplicationState == cluster.ReplicationStreaming
+		switch {
+		case !m.Tags.CloneFrom() || !streams || m.Incomplete || m.Name == v.Self.Name || m.Name == leader:
+		case cluster.SameSite(m.Site, v.Self.Site):
+			return m.Name
+		case elsewhere == "":
+			elsewhere = m.Name
+		}
+	}
+	if m, _ := v.Cluster.Member(leader); cluster.SameSite(m.Site, v.Self.Site) {
+		return leader
+	}
+	return cmp.Or(elsewhere, leader)
 }

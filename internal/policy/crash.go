@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -164,7 +165,7 @@ func releaseToElection(v View, c Config, eligible []Candidate) (r Release, whyNo
 	}
 	for _, p := range eligible {
 		// Its commits would wait for this node to recover and rejoin: for one loop_wait, or without limit in strict mode.
-		if !hasStandbyBesides(v, p.Name) {
+		if !hasStandbyBesides(v, c, p.Peer) {
 			return r, p.Name + " would have no synchronous standby"
 		}
 	}
@@ -172,9 +173,10 @@ func releaseToElection(v View, c Config, eligible []Candidate) (r Release, whyNo
 }
 
 // hasStandbyBesides reports whether another running peer could become a synchronous standby of the named one.
-func hasStandbyBesides(v View, name string) bool {
+func hasStandbyBesides(v View, c Config, next Peer) bool {
+	placement := syncrep.Placement{Mode: c.Dynamic.SynchronousCrossSite, LeaderSite: next.Site}
 	return slices.ContainsFunc(v.Peers, func(p Peer) bool {
-		return p.Name != name && p.Reachable && p.Running && !p.Tags.NoSync()
+		return p.Name != next.Name && p.Reachable && p.Running && !p.Tags.NoSync() && placement.Allows(p.Site)
 	})
 }
 

@@ -83,6 +83,8 @@ type (
 	WriteInitialize struct{ SystemID string }
 	// ClearFailover clears the failover key if it has not changed since it was read.
 	ClearFailover struct{ Why string }
+	// SwitchToSite writes a request for a switchover to Site, if the failover key has not changed since it was read.
+	SwitchToSite struct{ Site string }
 )
 
 // Short actions on PostgreSQL.
@@ -206,6 +208,7 @@ func (RaceInitialize) action()   {}
 func (DropInitialize) action()   {}
 func (WriteInitialize) action()  {}
 func (ClearFailover) action()    {}
+func (SwitchToSite) action()     {}
 func (Follow) action()           {}
 func (Cancel) action()           {}
 func (Prepare) action()          {}
@@ -259,6 +262,7 @@ func (RaceInitialize) String() string    { return "claim initialize key" }
 func (DropInitialize) String() string    { return "release initialize key" }
 func (a WriteInitialize) String() string { return "write initialize key " + a.SystemID }
 func (a ClearFailover) String() string   { return "clear failover request" }
+func (a SwitchToSite) String() string    { return "request switchover to site " + a.Site }
 func (a Follow) String() string          { return "set upstream to " + upstreamName(a.Member) }
 func (a Cancel) String() string          { return "cancel task" }
 func (EndPreparation) String() string    { return "end preparation" }

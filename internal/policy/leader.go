@@ -61,6 +61,9 @@ func decideHealthyPrimary(v View, c Config) Decision {
 		d.Actions = append(d.Actions, WriteInitialize{SystemID: v.Server.SystemID})
 		return d
 	}
+	if back, ok := returnToPreferredSite(v, c); ok {
+		return back
+	}
 	return handleScheduledRestart(v, c, d)
 }
 

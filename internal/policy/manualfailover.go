@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -13,6 +14,31 @@ const ineligibleCandidateTimeout = 5 * time.Second
 const FailsafeRemedy = "start the missing members; or, only if you are certain that the previous leader is down " +
 	"(otherwise both accept writes), run `pgregent edit-config --force -s failsafe_mode=false`, wait one ttl, " +
 	"and repeat the failover if there is still no leader"
+
+const textFailoverIsManual = "failover is manual, and no request names it"
+
+// needsFailoverRequest reports whether the setting failover: manual keeps a member from becoming the leader. The last
+// leader may resume, and a running leader may carry out a switchover to a member of its choice.
+func needsFailoverRequest(v View, c Config, name string) bool {
+	r := v.Cluster.Failover
+	leaderChooses := r.Candidate == "" && (v.Lease.Open || runsPrimary(v))
+	requested := r.Requested() && failoverRequestDue(v) && (r.Candidate == name || leaderChooses)
+	return c.Dynamic.ManualFailover && name != lastLeader(v) && !requested
+}
+
+// lastLeader returns the member that was the leader most recently, or "" if that is unknown. A Patroni member does not
+// write the lease record, but leaves a promotion in the history key that the record does not know.
+func lastLeader(v View) string {
+	h := v.Cluster.History
+	if len(h.Lines) > 0 && h.Timeline() > v.Lease.Metadata.Promotion.Timeline && !v.Cluster.Config.StandbyCluster {
+		return h.Lines[len(h.Lines)-1].NewLeader
+	}
+	last := cmp.Or(v.Lease.Holder, v.Store.LastHolder)
+	if last == "" && v.Server.WasPrimary {
+		return v.Self.Name
+	}
+	return last
+}
 
 // refuseFailover removes a request that names this member and that it cannot carry out, and leaves the reason for the
 // operator. While the cluster has a leader, the leader does that (see handleSwitchover). d is the decision without a

@@ -166,19 +166,19 @@ func runLeaderRace(v View, c Config, overrule bool) Decision {
 		(failoverOverridesChecks(v, c) || p.End.LSN >= local.LSN) {
 		return lost(p, fmt.Sprintf("%s is the requested candidate and is healthy", p.Name))
 	}
-	me := selfAsPeer(v)
+	me, site := selfAsPeer(v), favoredSite(v)
 	for _, p := range all {
 		switch {
 		case p.Patroni && p.Reachable && p.Running && !p.InRecovery:
 			// As in Patroni, do not promote while a Patroni primary has not yet noticed that it lost the leader key.
 			return lost(p, fmt.Sprintf("not promoting because %s (a Patroni member) is still running as primary",
 				p.Name))
-		case !p.Eligible, overrule, compareCandidates(p.Peer, me) > 0, failoverNamesThisNode(v) && p.End.LSN <= local.LSN,
+		case !p.Eligible, overrule, compareCandidates(p.Peer, me, site) > 0, failoverNamesThisNode(v) && p.End.LSN <= local.LSN,
 			lacksQuorum(v, c, p.Peer):
 		case p.Patroni && (p.End == local || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
 			// A Patroni member defers to any member with more WAL, on any branch, so do not wait for it indefinitely.
 		default:
-			return lost(p, "another member is a better candidate: "+describePreference(p.Peer, me, "this node"))
+			return lost(p, "another member is a better candidate: "+describePreference(p.Peer, me, site, "this node"))
 		}
 	}
 	if why := whyNoQuorum(v, c); why != "" && !overrule {
@@ -209,7 +209,7 @@ const walEndTimeout = 4 * time.Second
 // selfAsPeer returns this node as a Peer, for comparison with other candidates.
 func selfAsPeer(v View) Peer {
 	s := v.Server
-	return Peer{Name: v.Self.Name, End: s.Branch.End, Tags: v.Self.Tags, Running: s.Process == ProcessRunning,
+	return Peer{Name: v.Self.Name, Site: v.Self.Site, End: s.Branch.End, Tags: v.Self.Tags, Running: s.Process == ProcessRunning,
 		Replayed: s.Replayed, InRecovery: s.Process == ProcessRunning || !s.WasPrimary}
 }
 

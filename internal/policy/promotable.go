@@ -26,7 +26,7 @@ type Candidate struct {
 // Elections, switchovers, the REST API and the command line all use it. A caller outside the cluster passes as much of
 // the leader's View as it knows.
 func EvaluateCandidates(v View, c Config) []Candidate {
-	all := make([]Candidate, len(v.Peers))
+	all, site := make([]Candidate, len(v.Peers)), favoredSite(v)
 	for i, p := range v.Peers {
 		p.Connected = p.Connected && runsPrimary(v) // only a running primary sends its remaining WAL
 		why, transient := whyIneligible(v, c, p)
@@ -36,7 +36,7 @@ func EvaluateCandidates(v View, c Config) []Candidate {
 		if !a.Eligible || !b.Eligible {
 			return compareTrueFirst(a.Eligible, b.Eligible)
 		}
-		return compareCandidates(a.Peer, b.Peer)
+		return compareCandidates(a.Peer, b.Peer, site)
 	})
 	for i := range all {
 		switch p := &all[i]; {
@@ -44,7 +44,7 @@ func EvaluateCandidates(v View, c Config) []Candidate {
 		case runsPrimary(v) && !p.Connected:
 			p.Why = "it is not streaming from the leader"
 		case i > 0:
-			p.Why = describePreference(all[0].Peer, p.Peer, "it")
+			p.Why = describePreference(all[0].Peer, p.Peer, site, "it")
 		}
 	}
 	return all
@@ -87,6 +87,8 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 		return "it is unreachable" + detail, false
 	case p.Tags.NoFailover():
 		return "it is tagged nofailover", false
+	case needsFailoverRequest(v, c, p.Name):
+		return textFailoverIsManual, false
 	case staysOutAfterCrash(v, p.Name):
 		return textStaysOutAfterCrash, false
 	// If this node is also degraded, WAL positions decide as usual.
@@ -138,15 +140,17 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 //   - connected to the running primary;
 //   - a later timeline, then more WAL (the lineage has been checked already);
 //   - PostgreSQL is running;
+//   - in the given site (see favoredSite);
 //   - a higher failover priority;
 //   - not in recovery;
 //   - more WAL replayed, because a promotion must replay the rest;
 //   - the name.
 //
-// Among members that stream from the primary that is about to stop, priority and replay come before received WAL. The
-// primary sends them the rest, and their positions were read while it was still writing.
-func compareCandidates(a, b Peer) int {
-	byWAL, byPriority := b.End.Compare(a.End), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority())
+// Among members that stream from the primary that is about to stop, site, priority and replay come before received WAL.
+// The primary sends them the rest, and their positions were read while it was still writing.
+func compareCandidates(a, b Peer, site string) int {
+	byWAL := b.End.Compare(a.End)
+	byPriority := cmp.Or(compareSites(a, b, site), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority()))
 	replayed := cmp.Compare(b.Replayed, a.Replayed)
 	if a.Connected && b.Connected {
 		byWAL, byPriority = cmp.Or(byPriority, replayed), byWAL
@@ -166,13 +170,15 @@ func compareTrueFirst(a, b bool) int {
 }
 
 // describePreference explains why a is preferred to b. The text refers to b as called.
-func describePreference(a, b Peer, called string) string {
+func describePreference(a, b Peer, site, called string) string {
 	samePriority := a.Tags.FailoverPriority() == b.Tags.FailoverPriority()
 	switch {
 	case a.Connected && !b.Connected:
 		return fmt.Sprintf("%s is streaming from the leader, and %s is not", a.Name, called)
 	case a.End == b.End && a.Running && !b.Running:
 		return fmt.Sprintf("%s has the same WAL position (%v), and its PostgreSQL is running", a.Name, a.End)
+	case (a.End == b.End || b.Connected) && compareSites(a, b, site) < 0:
+		return fmt.Sprintf("%s is in site %s, and %s is not", a.Name, site, called)
 	case (a.End == b.End || b.Connected) && samePriority && a.Replayed > b.Replayed:
 		return fmt.Sprintf("%s has replayed more WAL (%v) than %s (%v)", a.Name, a.Replayed, called, b.Replayed)
 	case a.End == b.End && samePriority && a.InRecovery == b.InRecovery:
@@ -222,6 +228,8 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 		return v.Self.StepDown
 	case v.Self.Tags.NoFailover() && !asked:
 		return "it is tagged nofailover"
+	case needsFailoverRequest(v, c, v.Self.Name) && (!asked || mayResumeAsLeader(v)): // a Patroni leader may have followed
+		return textFailoverIsManual
 	case staysOutAfterCrash(v, v.Self.Name):
 		return textStaysOutAfterCrash
 	case s.Data != DataReady:

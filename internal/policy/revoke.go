@@ -19,6 +19,8 @@ func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
 	switch {
 	case c.Dynamic.Pause:
 		return "the cluster is paused"
+	case c.Dynamic.ManualFailover:
+		return "failover is manual"
 	case c.Dynamic.SynchronousMode == "":
 		return "synchronous_mode is off"
 	case !c.Dynamic.EarlyFailover:
@@ -69,10 +71,14 @@ func hasSyncQuorum(s cluster.Sync, v View, pred func(Peer) bool) bool {
 	return have > s.Quorum
 }
 
-// isIsolated reports whether the DCS lists members other than this node and the leader, and none of them responds. This
+// IsIsolated reports whether the DCS lists members other than this node and the leader, and none of them responds. This
 // node is then the partitioned one. If every standby has every commit, it needs no agreement, and would otherwise
 // replace a leader that all other members can reach.
-func isIsolated(v View) bool {
+//
+// With remote_only, unreachable members of the leader's site do not count: they may have been lost with the leader, and
+// it could not make them synchronous. In the other modes it could, so it is not replaced merely because a link failed.
+func IsIsolated(v View, c Config) bool {
+	leader, _ := v.Cluster.Member(v.Lease.Holder)
 	others := false
 	for _, m := range v.Cluster.Members {
 		if m.Name == v.Self.Name || m.Name == v.Lease.Holder || m.APIURL == "" {
@@ -81,7 +87,8 @@ func isIsolated(v View) bool {
 		if p, _ := peerByName(v, m.Name); p.Reachable {
 			return false
 		}
-		others = true
+		ignored := c.Dynamic.SynchronousCrossSite == cluster.CrossSiteRemoteOnly && cluster.SameSite(m.Site, leader.Site)
+		others = others || !ignored
 	}
 	return others
 }
@@ -129,7 +136,7 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 		d.Detail += ", but disconnecting from it failed (" + v.LastTask.Failed + "); retrying later"
 	case revokeBackingOff(v):
 		d.Detail += ", but it is still renewing its lease; retrying later"
-	case !isIsolated(v) && hasSyncQuorum(v.Cluster.Sync, v, cannotReachLeader):
+	case !IsIsolated(v, c) && hasSyncQuorum(v.Cluster.Sync, v, cannotReachLeader):
 		d.Detail += "; disconnecting from it to start an early failover"
 		d = startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{})
 	default:

@@ -45,6 +45,9 @@ func decideLeaderShutdown(v View, c Config) Decision {
 		target = best.Name
 	}
 	d.Detail = "shutting down; switching over to " + nameOrAnyMember(target)
+	if c.Dynamic.ManualFailover && target == "" {
+		d.Detail = "shutting down; no member takes over, because failover is manual"
+	}
 	d.Actions = []Action{Demote{Target: target, Force: true}}
 	return d
 }

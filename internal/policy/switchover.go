@@ -2,6 +2,7 @@ package policy
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -50,6 +51,9 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 			Wake: time.Second}, true
 	}
 	all := EvaluateCandidates(v, c)
+	if r.Site != "" {
+		all = slices.DeleteFunc(all, func(p Candidate) bool { return p.Site != r.Site })
+	}
 	to := bestCandidate(all)
 	if r.Candidate != "" {
 		to = candidateByName(all, r.Candidate)
@@ -57,8 +61,10 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	switch {
 	case mayHandOver(v, to):
 		return handOverWhenPrepared(v, to), true
-	case (to.Eligible || to.Transient && r.Candidate != "") && waited <= targetConnectTimeout:
+	case (to.Eligible || to.Transient && (r.Candidate != "" || r.Site != "")) && waited <= targetConnectTimeout:
 		return awaitTargetStreaming(to.Name), true
+	case r.Candidate == "" && r.Site != "":
+		return drop("no member of site %s can be promoted: %s", r.Site, describeRejections(all))
 	case r.Candidate == "":
 		return drop("no other member can be promoted: %s", describeRejections(all))
 	case to.Name == "":

@@ -35,6 +35,10 @@ type View struct {
 	ScheduledIn time.Duration
 	// RequestedFor is the time since this node first saw the request in the failover key.
 	RequestedFor time.Duration
+	// PreferredSiteReadyFor is how long PreferredSiteIsReady has held without interruption.
+	PreferredSiteReadyFor time.Duration
+	// PreferredSiteAttempts counts this node's SwitchToSite actions since a primary last ran in the preferred site.
+	PreferredSiteAttempts int
 	// Pending operator requests, or nil. Restart is immediate, and Scheduled is due at a later time.
 	Restart, Scheduled *RestartRequest
 	Reinit             *ReinitRequest
@@ -48,6 +52,7 @@ type View struct {
 // Self is a node's identity, configuration and local health.
 type Self struct {
 	Name      string
+	Site      string
 	Session   string // ID of the DCS session that this node's keys are bound to, if any
 	Tags      cluster.Tags
 	Bootstrap bool // the local configuration allows this node to create a new cluster
@@ -286,6 +291,7 @@ type TimelineInfo struct {
 // Peer is the status of another member, from a GET request to its api_url.
 type Peer struct {
 	Name              string
+	Site              string
 	Polled            bool          // the member was polled
 	Reachable         bool          // false if it was polled but is unreachable
 	Age               time.Duration // time since the request was sent

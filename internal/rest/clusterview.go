@@ -21,6 +21,7 @@ type MemberView struct {
 	PendingRestartReason map[string]cluster.PendingChange `json:"pending_restart_reason,omitempty"`
 	ScheduledRestart     map[string]any                   `json:"scheduled_restart,omitempty"`
 	Tags                 cluster.Tags                     `json:"tags,omitempty"`
+	Site                 string                           `json:"site,omitempty"`
 	// Lags are in bytes, or "unknown". They are omitted for leaders.
 	ReceiveLag any    `json:"receive_lag,omitempty"`
 	ReceiveLSN string `json:"receive_lsn,omitempty"`
@@ -49,7 +50,7 @@ type ClusterView struct {
 func NewClusterView(c cluster.Cluster, scope string) ClusterView {
 	v := ClusterView{Members: []MemberView{}, Scope: scope, Pause: c.Config.Pause}
 	if at := c.Failover.ScheduledAt; !at.IsZero() && c.Failover.Requested() {
-		v.ScheduledSwitchover = &ScheduledSwitchoverView{At: cluster.ISOFormat(at), From: c.Failover.Leader, To: c.Failover.Candidate}
+		v.ScheduledSwitchover = &ScheduledSwitchoverView{At: cluster.ISOFormat(at), From: c.Failover.Leader, To: c.Failover.Target()}
 	}
 	for _, m := range c.Members {
 		v.Members = append(v.Members, newMemberView(m, c))
@@ -63,7 +64,7 @@ func newMemberView(m cluster.Member, c cluster.Cluster) MemberView {
 	v := MemberView{
 		Name: m.Name, Role: c.ListedRole(m.Name), State: m.State, APIURL: m.APIURL, Host: host, Port: port,
 		Timeline: m.Timeline, PendingRestart: m.PendingRestart, PendingRestartReason: m.PendingRestartReason,
-		ScheduledRestart: m.ScheduledRestart, Tags: m.Tags,
+		ScheduledRestart: m.ScheduledRestart, Tags: m.Tags, Site: m.Site,
 	}
 	if m.Name == c.Leader.Name {
 		if c.Config.StandbyCluster && m.ReplicationState != "" {

@@ -75,6 +75,9 @@ func moveLeader(ctx context.Context, n Node, f cluster.Failover, action string) 
 	if err != nil {
 		return "", err
 	}
+	if f.Site != "" && len(c.MembersInSite(f.Site)) == 0 {
+		return "", &Refusal{Text: action + " is not possible: can not find members in site " + f.Site}
+	}
 	scheduled := !f.ScheduledAt.IsZero()
 	if !scheduled {
 		if text := whyFailoverImpossible(ctx, n, c, f, action); text != "" {
@@ -122,7 +125,7 @@ func writeFailover(ctx context.Context, n Node, f cluster.Failover, version *uin
 }
 
 func failoverAuditDetails(f cluster.Failover) map[string]string {
-	m := map[string]string{"leader": f.Leader, "candidate": f.Candidate}
+	m := map[string]string{"leader": f.Leader, "candidate": f.Candidate, "site": f.Site}
 	if !f.ScheduledAt.IsZero() {
 		m["scheduled_at"] = cluster.ISOFormat(f.ScheduledAt)
 	}
@@ -136,6 +139,9 @@ func capitalize(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f cluster.Failover, rejection *textResponse) {
 	in := fieldReader{values: m}
 	f.Leader, f.Candidate = in.firstString("leader"), in.firstString("candidate", "member")
+	if f.Candidate == "" {
+		f.Site = in.firstString("site")
+	}
 	at := in.firstString("scheduled_at")
 	if in.rejection != nil {
 		return f, in.rejection
@@ -151,7 +157,7 @@ func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f
 	if err := validateCandidate(f, r.Paused); err != nil {
 		return f, failoverErrorResponse(err)
 	}
-	return f, rejectMisspelledField(m, "leader", "candidate", "member", "scheduled_at")
+	return f, rejectMisspelledField(m, "leader", "candidate", "member", "site", "scheduled_at")
 }
 
 // validateFailoverAction checks that f names the member that the action needs, and that the action can be scheduled.
@@ -196,7 +202,7 @@ func whyFailoverImpossible(ctx context.Context, n Node, c cluster.Cluster, f clu
 		} else if priority {
 			asked = c.Sync.IsVoter(m.Name)
 		}
-		if asked {
+		if asked && (f.Site == "" || m.Site == f.Site) {
 			ask = append(ask, m)
 		}
 	}
@@ -206,6 +212,8 @@ func whyFailoverImpossible(ctx context.Context, n Node, c cluster.Cluster, f clu
 		return "candidate does not exists"
 	case priority:
 		return action + " is not possible: can not find sync_standby"
+	case f.Site != "":
+		return action + " is not possible: site " + f.Site + " does not have members except leader"
 	default:
 		return action + " is not possible: cluster does not have members except leader"
 	}

@@ -33,6 +33,7 @@ type statusJSON struct {
 	PendingRestart       bool                       `json:"pending_restart,omitempty"`
 	PendingRestartReason map[string]postgres.Change `json:"pending_restart_reason,omitempty"`
 	Patroni              patroniJSON                `json:"patroni"`
+	Site                 string                     `json:"site,omitempty"`
 	ScheduledRestart     map[string]any             `json:"scheduled_restart,omitempty"`
 	WatchdogFailed       bool                       `json:"watchdog_failed,omitempty"`
 	Pgregent             *pgregentJSON              `json:"pgregent,omitempty"`
@@ -76,6 +77,7 @@ func newStatusJSON(r *Report, now time.Time) statusJSON {
 		Pause: r.Paused, ClusterUnlocked: r.Unlocked || !r.ClusterFresh, FailsafeActive: r.FailsafeActive,
 		PendingRestart: len(r.PendingRestart) > 0, PendingRestartReason: r.PendingRestart,
 		ServerVersion: p.ServerVersion, Timeline: p.Timeline, ReplicationState: p.ReplicationState,
+		Site:           r.Site,
 		WatchdogFailed: p.WatchdogFailed,
 		Patroni:        patroniJSON{p.Version, p.Scope, p.Name},
 		Pgregent:       newPgregentJSON(p.Pgregent),

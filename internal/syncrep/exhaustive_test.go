@@ -13,7 +13,8 @@ import (
 // TestEveryStateAndInterruption explores every state that is reachable from a cluster without synchronous standbys
 // through observations, commits and standbys catching up, with a leader failure after any step. It checks that every
 // eligible candidate has all acknowledged commits, and that the leader reaches its target from each state. States that
-// differ only in member names count as one.
+// differ only in member names count as one. The standbys that are active or excluded are arbitrary, which covers every
+// assignment of sites and every change of synchronous_cross_site.
 func TestEveryStateAndInterruption(t *testing.T) {
 	names, modes := Names{"a", "b", "c", "d", "e"}, []Target{{}, {Strict: true}, {All: true}, {All: true, Strict: true}}
 	most := 4
@@ -127,19 +128,33 @@ func (w *walk) observe(v *visit) {
 			wanted := Target{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count, Active: active}
 			w.converge(v, wanted)
 			for _, wanted.Ready = range subsets(active.intersect(v.Acks.Members).intersect(v.old)) {
-				w.steps++
-				next := v.world
-				next.State = v.apply(NextStep(v.State, wanted))
-				if w.mode.Strict && v.Acks.Count > 0 && next.Acks.Count == 0 {
-					w.t.Fatalf("commits wait for no standby: %+v%v", next, v)
+				for _, wanted.Excluded = range w.exclusions(active) {
+					w.step(v, wanted)
 				}
-				if fmt.Sprint(next.Acks) != fmt.Sprint(v.Acks) {
-					next = next.settled()
-				}
-				w.add(next, "a", v, fmt.Sprintf("%+v", wanted))
 			}
 		}
 	}
+}
+
+// exclusions returns the values of Target.Excluded to try. It is read only in strict mode while no standby is active.
+func (w *walk) exclusions(active Names) []Names {
+	if !w.mode.Strict || len(active) > 0 {
+		return []Names{nil}
+	}
+	return subsets(w.members[1:])
+}
+
+func (w *walk) step(v *visit, wanted Target) {
+	w.steps++
+	next := v.world
+	next.State = v.apply(NextStep(v.State, wanted))
+	if w.mode.Strict && v.Acks.Count > 0 && next.Acks.Count == 0 {
+		w.t.Fatalf("commits wait for no standby: %+v%v", next, v)
+	}
+	if fmt.Sprint(next.Acks) != fmt.Sprint(v.Acks) {
+		next = next.settled()
+	}
+	w.add(next, "a", v, fmt.Sprintf("%+v", wanted))
 }
 
 // settled marks all commits as old.
@@ -199,7 +214,11 @@ func (w *walk) elect(v *visit) {
 			s := v.State
 			s.Votes = s.Votes.AfterTakeover(next, "a")
 			for count := 1; count < len(w.members) && (count == 1 || !w.mode.All); count++ {
-				w.add(world{State: s.AfterPromotion(next, count), old: Names{"a"}.with(next)}, next, v, next+" is promoted")
+				for _, excluded := range subsets(w.members.without(Names{next})) {
+					promoted := s.AfterPromotion(next, count)
+					promoted.Acks = promoted.Acks.Without(excluded)
+					w.add(world{State: promoted, old: Names{"a"}.with(next)}, next, v, next+" is promoted")
+				}
 			}
 		}
 	}
@@ -215,10 +234,12 @@ func (w *walk) revoke(v *visit) {
 	for _, active := range subsets(w.members[1:]) {
 		for _, ready := range subsets(active) {
 			for count := 1; count <= len(w.members)-1; count++ {
-				step := NextStep(v.State, Target{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count,
-					Active: active, Ready: ready})
-				if step.Kind == StepAcks {
-					acks = append(acks, step.Acks)
+				for _, excluded := range w.exclusions(active) {
+					step := NextStep(v.State, Target{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count,
+						Active: active, Ready: ready, Excluded: excluded})
+					if step.Kind == StepAcks {
+						acks = append(acks, step.Acks)
+					}
 				}
 			}
 		}

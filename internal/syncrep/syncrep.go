@@ -44,6 +44,9 @@ type Target struct {
 	Count  int    // synchronous_node_count
 	Active Names  // streaming standbys that are eligible to be synchronous
 	Ready  Names  // standbys that have every commit acknowledged before the current Acks took effect
+	// Excluded lists the members whose acknowledgments must not suffice for a commit because of their site. None of
+	// them is in Active.
+	Excluded Names
 }
 
 // StepKind identifies what a Step changes.
@@ -89,7 +92,7 @@ func (s State) CheckSafe(leader string) error {
 func NextStep(s State, w Target) Step {
 	switch {
 	case w.Strict && len(w.Active) == 0:
-		return s.blockCommitsStep(w.Leader)
+		return s.blockCommitsStep(w.Leader, w.Excluded)
 	case w.All:
 		return s.nextRequiringAll(w)
 	}
@@ -114,13 +117,17 @@ func NextStep(s State, w Target) Step {
 const StrictPlaceholder = "__patroni_strict_sync_replica_placeholder__"
 
 // blockCommitsStep returns the step that makes commits wait for the voters, or indefinitely if there are none. After a
-// leader change, the former leader becomes a voter.
-func (s State) blockCommitsStep(leader string) Step {
+// leader change, the former leader becomes a voter. Voters that are all excluded are removed, because they would keep
+// acknowledging commits.
+func (s State) blockCommitsStep(leader string, excluded Names) Step {
 	members := s.Votes.Voters.with(s.Votes.Leader).without(Names{leader})
 	if s.Votes.Leader != leader && len(s.Votes.Voters) > 0 {
 		return Step{Kind: StepVotes, Votes: Votes{Leader: leader, Quorum: s.Votes.Quorum, Voters: members}}
 	}
-	next := Acks{Count: max(len(members)-s.Votes.Quorum, 1), Members: members}
+	if len(s.Votes.Voters) > 0 && len(excluded) > 0 && members.SubsetOf(excluded) {
+		return Step{Kind: StepVotes, Votes: Votes{Leader: leader}}
+	}
+	next := Acks{Count: max(len(members)-s.Votes.Quorum, 1), Members: members}.Without(excluded)
 	if len(s.Votes.Voters) == 0 {
 		next = Acks{Count: 1, Members: Names{StrictPlaceholder}}
 	}

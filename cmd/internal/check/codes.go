@@ -15,6 +15,9 @@ const (
 	codeLeaderNotWritable    problem.Code = "leader_not_writable"
 	codeFailoverImpossible   problem.Code = "failover_impossible"
 	codeFailoverBlocksWrites problem.Code = "failover_blocks_writes"
+	codeFailoverManual       problem.Code = "failover_manual"
+	codeSiteLossLosesCommits problem.Code = "site_loss_loses_commits"
+	codeSiteLossStopsWrites  problem.Code = "site_loss_stops_writes"
 	codeTooFewSyncStandbys   problem.Code = "too_few_sync_standbys"
 
 	codeMemberUnreachable      problem.Code = "member_unreachable"

@@ -69,6 +69,7 @@ func Evaluate(facts Facts, options Options) Result {
 		result.Failover = e.checkAvailability() // last, so that its causes are listed before it
 		if result.Failover != nil && !e.isDCSOutage() {
 			result.Survival = forecast.DescribeSurvival(e.Snapshot, e.statuses())
+			result.Sites = e.checkSites()
 		}
 	}
 
@@ -218,6 +219,10 @@ func (e *evaluation) checkAvailability() *Failover {
 	switch {
 	case e.clusterState.Config.Pause:
 		failover = &Failover{Obstacle: "the cluster is paused"}
+	case e.clusterState.Config.ManualFailover:
+		failover = &Failover{Obstacle: "failover is manual"}
+		e.addFinding(Warning, codeFailoverManual, "", "automatic failover is off because failover is manual",
+			"set failover to automatic; if this is intended, pass --ignore "+string(codeFailoverManual))
 	case e.isDCSOutage():
 		failover = &Failover{Obstacle: "the DCS is unreachable"}
 	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:

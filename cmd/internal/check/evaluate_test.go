@@ -75,6 +75,14 @@ func (f *fixture) synchronous(settings string) {
 	f.keys["sync"] = `{"leader":"pg1","sync_standby":"pg2"}`
 }
 
+// inSites puts pg1, pg2 and pg3 in the given sites.
+func (f *fixture) inSites(sites ...string) {
+	for i, site := range sites {
+		key := "members/" + f.Members[i].Name
+		f.keys[key] = fmt.Sprintf(`{"site":%q,%s`, site, f.keys[key][1:])
+	}
+}
+
 // burst puts the leader 10 MB ahead of the replicas' own observations.
 func (f *fixture) burst() {
 	f.pg1.Status.Location = 10 << 20
@@ -183,6 +191,20 @@ var evaluateTests = []struct {
 		fail(f.pg2, errRefused)
 		fail(f.pg3, errRefused)
 	}, Critical, "commits_blocked:pg1 failover_impossible member_unreachable:pg2 member_unreachable:pg3"},
+	{"synchronous standby in another site", func(f *fixture) {
+		f.synchronous("")
+		f.inSites("east", "west", "east")
+	}, OK, ""},
+	{"synchronous standby in the leader's site", func(f *fixture) {
+		f.synchronous("")
+		f.inSites("east", "east", "west")
+	}, Warning, "site_loss_loses_commits site_loss_stops_writes"},
+	{"most votes in one site", func(f *fixture) {
+		f.synchronous("")
+		f.inSites("east", "west", "west")
+		f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}`
+	}, Warning, "site_loss_stops_writes"},
+	{"manual failover", func(f *fixture) { f.configure(`,"failover":"manual"`) }, Warning, "failover_manual"},
 	{"too few synchronous standbys", func(f *fixture) {
 		f.synchronous(`,"synchronous_node_count":2`)
 	}, Warning, "too_few_sync_standbys:pg1"},

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -65,8 +66,10 @@ type Result struct {
 	// Failover is nil if the facts do not allow a forecast.
 	Failover *Failover `json:"failover"`
 	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
-	Survival string    `json:"survival,omitempty"`
-	Findings []Finding `json:"findings"` // by descending severity
+	Survival string `json:"survival,omitempty"`
+	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
+	Sites    []api.SiteOverview `json:"sites,omitempty"`
+	Findings []Finding          `json:"findings"` // by descending severity
 }
 
 // FailedResult returns the result of a check that could not be run, for example because of an invalid option.
@@ -88,6 +91,9 @@ func (r Result) Text() string {
 	line("Failover: %s", r.describeFailover())
 	if r.Survival != "" {
 		line("Survival: %s", r.Survival)
+	}
+	for _, site := range r.Sites {
+		line("Site:     if %s is lost, %s", site.Name, site.IfLost)
 	}
 	if len(r.Members) > 0 {
 		members := slices.Clone(r.Members)

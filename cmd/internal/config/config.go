@@ -30,6 +30,7 @@ import (
 // Config is the local configuration of a member.
 type Config struct {
 	Name, Scope, Namespace string
+	Site                   string
 	RestAPI                RestAPI
 	Ctl                    Ctl
 	PostgreSQL             local.Config
@@ -254,6 +255,7 @@ func buildConfig(tree map[string]any, custom []CustomSection) (*Config, []error)
 	r := &reader{Section: tree}
 	c := &Config{
 		Name: r.requiredString("name"), Scope: r.requiredString("scope"), Namespace: r.Text("namespace"), tree: tree,
+		Site:           r.Text("site"),
 		customSections: custom,
 		Ctl: Ctl{
 			Insecure: r.Bool("ctl.insecure"), CACert: r.Text("ctl.cacert"), CertFile: r.Text("ctl.certfile"),

@@ -5,6 +5,7 @@ const descriptions = `
 name | a string | aq | - | The member name, which must be unique in the cluster, ignoring case. In application_name, a name that is longer than 63 bytes or not printable ASCII is shortened to a prefix and a hash.
 scope | a string | aq | - | The cluster name. It is also used as PostgreSQL's cluster_name.
 namespace | a string | a | service | The first component of the key prefix in the DCS: /namespace/scope/.
+site | a string | a | - | The member's failure domain, such as an availability zone or a data center. See docs/tasks/sites.md.
 thread_pool_size | an integer | i | - | It applies only to Patroni's threads.
 thread_stack_size | anything | i | - | It applies only to Patroni's threads.
 log | a mapping | r | - | Logging, as in Patroni: type (plain or json), level (DEBUG, INFO, WARNING or ERROR), format, dateformat and static_fields. With dir, the log goes to pgregent.log in that directory (patroni.log if pgregent is invoked as patroni) instead of standard error. The file has the permissions mode (0640) and is rotated at file_size bytes (25000000), keeping file_num previous files (4). loggers and max_queue_size are ignored with a warning. traceback_level and deduplicate_heartbeat_logs have no effect, because neither tracebacks nor heartbeats are logged.

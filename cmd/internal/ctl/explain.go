@@ -130,6 +130,9 @@ func (a *app) printClusterFacts(o rest.Overview) {
 	a.printFact("Commits", o.Commits)
 	a.printFact("Leader failure", o.LostLeader)
 	a.printFact("Machine loss", o.Survival)
+	for _, site := range o.Sites {
+		a.printFact("Site loss", site.Name+": "+site.IfLost)
+	}
 	a.printFact("Failsafe mode", o.Failsafe)
 	a.printFact("WAL archive", o.Archive)
 	a.printFact("Scheduled", o.Scheduled)

@@ -174,6 +174,7 @@ func (s *session) printMembers(extended bool, format string) error {
 	if !extended {
 		t.dropEmptyColumns(10)
 	}
+	t.addSites(members)
 	if pretty {
 		for i, c := range t.columns {
 			if strings.HasSuffix(c, " Lag") {
@@ -222,6 +223,20 @@ func (t *table) dropEmptyColumns(first int) {
 		for j, r := range t.rows {
 			t.rows[j] = slices.Delete(r, i, i+1)
 		}
+	}
+}
+
+// addSites shows the sites of the members, which correspond to the rows. As in patronictl, a site that all members
+// share appears in the title instead of a column.
+func (t *table) addSites(members []rest.MemberView) {
+	switch {
+	case slices.ContainsFunc(members, func(m rest.MemberView) bool { return m.Site != members[0].Site }):
+		t.columns = slices.Insert(t.columns, 1, "Site")
+		for i, m := range members {
+			t.rows[i] = slices.Insert(t.rows[i], 1, any(m.Site))
+		}
+	case len(members) > 0 && members[0].Site != "":
+		t.title = " Site: " + members[0].Site + "," + t.title
 	}
 }
 

@@ -20,6 +20,7 @@ type leaderChange struct {
 	actionOptions
 	action                         string
 	leader, candidate, scheduledAt string
+	site                           string // restricts the candidates; only a switchover without a candidate sends it
 }
 
 func (a *app) switchoverCommand() *cobra.Command {
@@ -40,12 +41,16 @@ func (a *app) failoverCommand() *cobra.Command {
 func (a *app) leaderChangeCommand(m *leaderChange, short string) *cobra.Command {
 	c := a.newClusterCommand(m.action, short, func(ctx context.Context, s *session) error { return s.changeLeader(ctx, *m) })
 	c.Flags().StringVar(&m.candidate, "candidate", "", "`name` of the member to promote")
+	c.Flags().StringVar(&m.site, "site", "", "choose the candidate from this `site`")
 	m.addFlags(a, c)
 	return c
 }
 
 func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 	a := s.app
+	if m.candidate != "" && m.site != "" {
+		return errors.New("--candidate and --site are mutually exclusive options")
+	}
 	a.printLine("Current cluster topology")
 	if err := s.printMembers(false, "pretty"); err != nil {
 		return err
@@ -59,7 +64,10 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 	}
 	body := map[string]any{"candidate": nil}
 	if m.candidate != "" {
-		body["candidate"] = m.candidate
+		body["candidate"], m.site = m.candidate, ""
+	}
+	if m.site != "" {
+		body["site"] = m.site
 	}
 	if m.action == "switchover" {
 		body["leader"] = m.leader
@@ -119,7 +127,7 @@ func (s *session) requestLeaderChange(ctx context.Context, by cluster.Member, m 
 	case err != nil:
 		fmt.Fprintln(a.Err, err)
 		a.printLine("%s Could not %s using Patroni api, falling back to DCS", timestampNow(), m.action)
-		err := s.writeFailover(ctx, cluster.Failover{Leader: m.leader, Candidate: m.candidate, ScheduledAt: at},
+		err := s.writeFailover(ctx, cluster.Failover{Leader: m.leader, Candidate: m.candidate, Site: m.site, ScheduledAt: at},
 			s.clusterState.Failover.Version)
 		if err == nil && at.IsZero() && !a.patronictlMode {
 			err = s.awaitLeaderChange(ctx, m)
@@ -162,11 +170,14 @@ func (s *session) resolveLeaderAndCandidate(m *leaderChange) (err error) {
 			return fmt.Errorf("Member %s is not the leader of cluster %s", m.leader, s.config.Scope)
 		}
 	}
+	if m.site != "" && len(s.clusterState.MembersInSite(m.site)) == 0 {
+		return fmt.Errorf("Site %s does not exist in cluster %s", m.site, s.config.Scope)
+	}
 	// Like patronictl, offer candidates based on the member keys alone. policy.EvaluateCandidates decides who is
 	// eligible.
 	var names []string
 	for _, o := range s.clusterState.Members {
-		if o.Name != leaderName && !o.Tags.NoFailover() {
+		if o.Name != leaderName && !o.Tags.NoFailover() && (m.site == "" || o.Site == m.site) {
 			names = append(names, o.Name)
 		}
 	}
@@ -217,6 +228,9 @@ func (s *session) confirmLeaderChange(m leaderChange, when string) error {
 	if leaderName := s.clusterState.Leader.Name; leaderName != "" {
 		demoting = ", demoting current leader " + leaderName
 	}
+	if m.site != "" {
+		demoting += " and switching to site " + m.site
+	}
 	question, what := fmt.Sprintf("Are you sure you want to %s cluster %s%s?", m.action, s.config.Scope, demoting),
 		m.action
 	if when != "" {
@@ -231,11 +245,13 @@ func (s *session) confirmLeaderChange(m leaderChange, when string) error {
 func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, when string) {
 	a, leaderName := s.app, s.clusterState.Leader.Name
 	to := ""
-	for _, p := range rest.EvaluateCandidates(s.clusterState, cluster.Failover{Leader: m.leader, Candidate: m.candidate},
+	for _, p := range rest.EvaluateCandidates(s.clusterState, cluster.Failover{Leader: m.leader, Candidate: m.candidate, Site: m.site},
 		s.fetchStatuses(ctx, s.clusterState.Members)) {
 		switch {
 		case m.candidate != "" && p.Name != m.candidate:
 			a.printLine("  %s: not the requested candidate", p.Name)
+		case m.site != "" && p.Site != m.site:
+			a.printLine("  %s: not in the requested site", p.Name)
 		case !p.Eligible || leaderName != "" && !p.Connected:
 			a.printLine("  %s: not eligible: %s", p.Name, p.Why)
 		case to != "":

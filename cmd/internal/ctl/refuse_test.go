@@ -70,8 +70,8 @@ func TestUnusableSettings(t *testing.T) {
 		{`ttl is "30s", expected a whole number of seconds without a unit: 30`,
 			[]string{"edit-config", "--force", "-s", "ttl=30s"}},
 		{"postgresql.parameters.work_mem is a list", []string{"edit-config", "--force", "-p", "work_mem=[1]"}},
-		{"synchronous_cross_site = remote_only is not supported",
-			[]string{"edit-config", "--force", "-s", "synchronous_mode=on", "-s", "synchronous_cross_site=remote_only"}},
+		{`synchronous_cross_site is "remote", expected any, local_only`,
+			[]string{"edit-config", "--force", "-s", "synchronous_mode=on", "-s", "synchronous_cross_site=remote"}},
 	} {
 		for _, classic := range []bool{false, true} {
 			value, _, err := call(classic, stored, c.args...)

@@ -15,29 +15,48 @@ import (
 
 // whatIfCommand returns the command that forecasts the effect of losing members.
 func (a *app) whatIfCommand() *cobra.Command {
-	var lost []string
+	var lost, lostSites []string
 	var format string
 	c := a.newReadOnlyCommand("whatif", "Predict the new leader, the outage and the data loss if members fail",
-		func(ctx context.Context, s *session) error { return s.whatIf(ctx, lost, format) })
+		func(ctx context.Context, s *session) error {
+			switch {
+			case len(lostSites) == 0:
+				return s.whatIf(ctx, lost, format)
+			case len(lost) > 0:
+				return usageError{errors.New("--lost and --lost-site cannot be combined")}
+			}
+			return s.whatIfSitesLost(ctx, lostSites, format)
+		})
 	c.Hidden = a.patronictlMode
 	c.Flags().StringArrayVar(&lost, "lost", nil,
 		"comma-separated `members` that fail together, or dcs; repeatable (default: each member)")
+	c.Flags().StringArrayVar(&lostSites, "lost-site", nil,
+		"comma-separated `sites` that are lost together, optionally with dcs; repeatable")
 	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+outputFormats)
 	return c
 }
 
-func (s *session) whatIf(ctx context.Context, cases []string, format string) error {
+// statusesForForecast polls the members. It fails if one withholds its status, which would make it count as lost.
+func (s *session) statusesForForecast(ctx context.Context) ([]rest.PollResult, error) {
 	if len(s.clusterState.Members) == 0 {
-		return fmt.Errorf("cluster %s has no members; check its name", s.config.Scope)
-	}
-	if len(cases) == 0 {
-		cases = forecast.Machines(s.snap)
+		return nil, fmt.Errorf("cluster %s has no members; check its name", s.config.Scope)
 	}
 	statuses := s.fetchStatuses(ctx, s.clusterState.Members)
 	for _, a := range statuses {
 		if errors.Is(a.Err, rest.ErrNoStatus) {
-			return fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
+			return nil, fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
 		}
+	}
+	return statuses, nil
+}
+
+func (s *session) whatIf(ctx context.Context, cases []string, format string) error {
+	statuses, err := s.statusesForForecast(ctx)
+	if err != nil {
+		return err
+	}
+	if len(cases) == 0 {
+		cases = forecast.Machines(s.snap)
 	}
 	var forecasts []forecast.Forecast
 	for _, lost := range cases {
@@ -54,13 +73,13 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 		if i > 0 {
 			s.app.printLine("")
 		}
-		s.printForecast(f)
+		s.printForecast(f, describeDataLoss(f))
 	}
 	return nil
 }
 
 // printForecast prints the verdict for one case, followed by the details.
-func (s *session) printForecast(f forecast.Forecast) {
+func (s *session) printForecast(f forecast.Forecast, dataLoss string) {
 	a, condition := s.app, s.describeFailure(f.Lost)
 	switch {
 	case !f.Writes:
@@ -79,7 +98,7 @@ func (s *session) printForecast(f forecast.Forecast) {
 	case f.Writes:
 		a.printFact("Write outage", "none")
 	}
-	a.printFact("Data loss", describeDataLoss(f))
+	a.printFact("Data loss", dataLoss)
 	a.printFact("Cause", f.Why)
 	label := "Remedy"
 	for _, remedy := range f.Remedies {

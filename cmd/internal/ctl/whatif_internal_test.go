@@ -16,7 +16,7 @@ func TestForecastWithOutageIsNotOK(t *testing.T) {
 		var out strings.Builder
 		s := &session{app: &app{Env: Env{Out: &out}}}
 		s.clusterState.Leader.Name = "pg1"
-		s.printForecast(forecast.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Writes: true, Outage: outage})
+		s.printForecast(forecast.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Writes: true, Outage: outage}, "none")
 		require.Regexp(t, verdict, out.String())
 	}
 }

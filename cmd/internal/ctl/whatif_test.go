@@ -45,8 +45,8 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 			}
 		}))
 		t.Cleanup(api.Close)
-		keys["members/"+name] = fmt.Sprintf(`{"api_url":%q,"conn_url":"postgres://h:5432/","version":"4.1.0","pgregent":"1"}`,
-			api.URL+"/patroni")
+		keys["members/"+name] = fmt.Sprintf(`{"api_url":%q,"conn_url":"postgres://h:5432/","version":"4.1.0","pgregent":"1","site":%q}`,
+			api.URL+"/patroni", statuses[name+" site"])
 	}
 	for key, value := range keys {
 		_, err := open().Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}})
@@ -129,4 +129,22 @@ func TestEmbeddedDCSForecast(t *testing.T) {
 	require.Regexp(t, `unreachable on w(?s:.*)does not survive the loss of pg1 or pg2`, run("list"))
 
 	require.NotContains(t, program(t, statuses())("list"), "survive", "an external DCS may depend on any machine")
+}
+
+func TestSites(t *testing.T) {
+	s := statuses()
+	s["pg1 site"], s["pg2 site"], s["dcs_voters"] = "east", "west", `{"voters":["pg1","pg2","w"]}`
+	run := program(t, s)
+	require.Regexp(t, `\| Site +\| Member (?s:.*)\| east +\| pg1 `, run("list"))
+	require.Regexp(t, `^FAILOVER: if pg1 fails(?s:.*)witness(?s:.*)remote_only`, run("whatif", "--lost-site", "east"))
+	require.Contains(t, run("whatif", "--lost-site", "north"), "east, west")
+	var rows []map[string]any
+	require.NoError(t, json.Unmarshal([]byte(run("whatif", "-f", "json", "--lost-site", "west", "--lost-site", "east,west")), &rows))
+	require.Subset(t, rows[0], map[string]any{"Site": "west", "Writes": true, "Commits survive": true, "Prevention": ""})
+	require.Subset(t, rows[1], map[string]any{"Writes": false, "Commits survive": false, "DCS majority": "lost"})
+	require.Contains(t, run("switchover", "--site", "north", "--force"), "Site north does not exist")
+	require.Contains(t, run("switchover", "--site", "west", "--candidate", "pg2"), "mutually exclusive")
+
+	s["pg2 site"] = "east"
+	require.Contains(t, program(t, s)("list"), " Site: east, Cluster: demo ")
 }

@@ -12,6 +12,7 @@ import (
 type Identity struct {
 	Name    string
 	Scope   string
+	Site    string
 	APIURL  string
 	ConnURL string
 	// Instance uniquely identifies this run of the agent. PID is the ID of its process.

@@ -37,6 +37,8 @@ type Store struct {
 	RollingRestartSeenAt  time.Duration // when the current version of the rolling restart was first observed
 	// MemberPresentSince holds since when each member has been continuously present.
 	MemberPresentSince map[string]time.Duration
+	// LastSites holds the site that each member last published, even if its key has expired since.
+	LastSites map[string]string
 	// PreviousLeaderStatusVersion is the version of the status key when the current leader was first observed, which a
 	// previous leader wrote.
 	PreviousLeaderStatusVersion uint64
@@ -68,6 +70,8 @@ func New(env component.Env, client Client, decode func(dcs.Snapshot) cluster.Clu
 		Client:  client,
 		decode:  decode,
 		Tracker: newTracker(env),
+
+		LastSites: map[string]string{},
 	}
 }
 
@@ -158,6 +162,7 @@ func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool
 			since = s.host.Now()
 		}
 		s.MemberPresentSince[m.Name] = since
+		s.LastSites[m.Name] = m.Site
 	}
 	if leader != s.Leader.Version {
 		s.PreviousLeaderStatusVersion = s.Status.Version

@@ -67,6 +67,8 @@ func (s *clusterView) describeLeaderReplacement() string {
 		return fmt.Sprintf("the cluster has no leader; %s will be promoted within %v", f.Leader, f.Outage)
 	case s.Config.Pause:
 		return "no automatic failover, because the cluster is paused"
+	case s.Config.ManualFailover:
+		return "no automatic failover, because failover is manual"
 	case f.Leader == "":
 		return "no member can be promoted: " + f.Why
 	case s.successor.canSkipLeaseExpiry:

@@ -24,6 +24,11 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 		slices.ContainsFunc(w.survivors, lost) {
 		return
 	}
+	before := *v
+	before.Cluster = w.beforeFailure
+	if policy.IsIsolated(before, w.policyConfig) {
+		return
+	}
 	v.Lease.HolderUnreachableFor, v.Server.Disconnected = v.Now, v.Server.Responsive
 	for i := range v.Peers {
 		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni

@@ -84,6 +84,9 @@ func (s *clusterView) buildOverview(scope string, history journal.Report, now ti
 	}
 	if !s.dcsDown {
 		o.Survival = DescribeSurvival(s.snap, s.statuses)
+		for _, f := range ForecastEachSite(s.snap, s.statuses) {
+			o.Sites = append(o.Sites, f.Overview(o.Leader))
+		}
 	}
 	o.AcceptsWrites = acceptsWrites(s.statusOf(o.Leader))
 	o.Summary, o.Healthy = s.summary(o)
@@ -131,7 +134,7 @@ func (s *clusterView) leaderWALEnd() wal.LSN {
 
 func (s *clusterView) memberOverview(m cluster.Member) api.MemberOverview {
 	a := s.statusOf(m.Name)
-	o := api.MemberOverview{Name: m.Name, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
+	o := api.MemberOverview{Name: m.Name, Site: m.Site, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
 		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: describePendingRestarts(m)}
 	if m.Preparing != "" {
 		o.Due = append(o.Due, "preparing the "+m.Preparing)
@@ -311,6 +314,8 @@ func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 	switch {
 	case s.Config.Pause:
 		issues = append(issues, "automatic failover is off because the cluster is paused")
+	case s.Config.ManualFailover:
+		issues = append(issues, "automatic failover is off because failover is manual")
 	case len(o.Members) == 1:
 		text += "; it is the only member"
 	case eligibleCount == 0:

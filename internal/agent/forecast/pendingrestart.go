@@ -38,8 +38,8 @@ func describeScheduledSwitchover(f cluster.Failover) string {
 	if f.Leader != "" {
 		text += " from " + f.Leader
 	}
-	if f.Candidate != "" {
-		text += " to " + f.Candidate
+	if to := f.Target(); to != "" {
+		text += " to " + to
 	}
 	return text + " at " + cluster.ISOFormat(f.ScheduledAt)
 }

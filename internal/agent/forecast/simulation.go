@@ -158,7 +158,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	s.lease.AllowAcquirePaused(w.failoverRequest.Candidate == s.Member)
 	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
 		Lease: leaseholder.PolicyView(s.lease, s.session, at, !c.Initialize.Present), Server: s.serverView(w.beforeFailure.Leader.Name),
-		Self: policy.Self{Name: s.Member, Session: s.session, Tags: s.peer.Tags,
+		Self: policy.Self{Name: s.Member, Site: s.peer.Site, Session: s.session, Tags: s.peer.Tags,
 			FenceHeadStart: lease.FenceHeadStart(w.policyConfig.Dynamic.TTL)}}
 	if own := s.Status.Pgregent; own != nil && own.LastResort {
 		v.Self.StepDown = own.Ineligible
@@ -178,7 +178,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 		}
 	}
 	for _, m := range c.KnownMembers(w.policyConfig.Dynamic.FailsafeMode) {
-		p := policy.Peer{Name: m.Name, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == ""}
+		p := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == ""}
 		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 {
 			p = w.survivors[i].peer
 			p.Connected = slices.Contains(s.Status.Streams, m.Name)

@@ -52,19 +52,19 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		return commitStall{}
 	}
 	key := replication.VotesFromSyncKey(w.beforeFailure.Sync)
-	state := syncrep.State{Votes: key}
+	state, wanted := syncrep.State{Votes: key}, w.syncTarget(leader)
 	if leader == w.beforeFailure.Leader.Name {
 		state.Acks = syncrep.Acks{Count: len(key.Voters) - key.Quorum, Members: key.Voters}
 	} else if key.Leader != "" {
 		state = state.AfterPromotion(leader, d.SynchronousNodeCount)
+		state.Acks = state.Acks.Without(wanted.Excluded)
 	}
-	wanted := w.syncTarget(leader)
 	switch now := state.BlocksCommits(wanted.Active); {
 	case state.ConvergedState(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{blockedReason: fmt.Sprintf(
 			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
 		for _, name := range w.failedMembers {
-			if m, ok := w.beforeFailure.Member(name); ok && !m.Tags.NoSync() {
+			if m, ok := w.beforeFailure.Member(name); ok && !m.Tags.NoSync() && !wanted.Excluded.Has(name) {
 				h.remedies = append(h.remedies, restoreMemberRemedy(name))
 			}
 		}
@@ -88,20 +88,19 @@ func (w *simulation) syncTarget(leader string) syncrep.Target {
 	d := w.policyConfig.Dynamic
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
-	var names []string
+	var standbys []syncrep.Standby
 	for _, s := range w.survivors {
 		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
-			names = append(names, s.Member)
+			standbys = append(standbys, syncrep.Standby{Name: s.Member, Site: s.peer.Site})
 		}
 	}
 	voters := w.beforeFailure.Sync.Standbys
-	slices.SortStableFunc(names, func(a, b string) int { // Current synchronous standbys are preferred.
-		return compareFalseFirst(!slices.Contains(voters, a), !slices.Contains(voters, b))
+	slices.SortStableFunc(standbys, func(a, b syncrep.Standby) int { // Current synchronous standbys are preferred.
+		return compareFalseFirst(!slices.Contains(voters, a.Name), !slices.Contains(voters, b.Name))
 	})
-	if v.All {
-		names = names[:min(len(names), v.Count)]
-	}
-	v.Active = syncrep.NewNames(names...)
+	primary, _ := w.beforeFailure.Member(leader)
+	placement := syncrep.Placement{Mode: d.SynchronousCrossSite, LeaderSite: primary.Site}
+	v.Active, v.Excluded = placement.Select(standbys, v.Count, v.All), placement.Excluded(w.beforeFailure.Members)
 	v.Ready = v.Active
 	return v
 }

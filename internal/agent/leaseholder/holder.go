@@ -171,7 +171,7 @@ func (l *Holder) GuardTerm(deadline, sent time.Duration) fence.Term {
 	head := lease.FenceHeadStart(min(l.config.TTL, l.TTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.self.Name && !m.Tags.NoFailover() }
 	return fence.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL,
-		LoopWait: l.config.LoopWait, NoCandidates: !slices.ContainsFunc(l.store.Members, other)}
+		LoopWait: l.config.LoopWait, NoCandidates: l.config.ManualFailover || !slices.ContainsFunc(l.store.Members, other)}
 }
 
 // ExtendGuardDeadline passes a deadline to the guard; only then is it in effect. While the record marks the cluster as

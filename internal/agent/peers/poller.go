@@ -84,7 +84,8 @@ func (p *Poller) DiscardResponses() {
 
 // PollInBackground polls all other members concurrently, except the unreachable leader named by suspect, and wakes the
 // loop when all have responded or timed out. The timeout is short, so that a dead host does not prolong an election.
-// While the leader is unreachable even that is too long, so members that failed last time are polled separately.
+// While the leader is unreachable even that is too long, so members that failed last time are polled separately, and
+// so are those that may have been lost with the leader's site and whose agreement is not needed.
 func (p *Poller) PollInBackground(ctx context.Context, suspect string) {
 	pause := minPollInterval
 	if suspect != "" {
@@ -96,13 +97,15 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string) {
 	p.lastPollAt = p.host.Now()
 	p.hasPolled = true
 	var members, unreachable []cluster.Member
+	leader, _ := p.store.Member(suspect)
 	for _, m := range p.store.KnownMembers(p.config.FailsafeMode) {
 		switch {
 		case m.Name == p.self.Name:
 		case m.Name == suspect: // Its heartbeat has just failed, so do not wait for it.
 			p.responses[m.Name] = response{requestedAt: p.lastPollAt, err: errLeaderUnreachable}
 		case m.APIURL == "":
-		case suspect != "" && p.responses[m.Name].err != nil:
+		case suspect != "" && p.responses[m.Name].err != nil,
+			cluster.SameSite(m.Site, leader.Site) && !p.store.Sync.IsVoter(m.Name):
 			unreachable = append(unreachable, m)
 		default:
 			members = append(members, m)
@@ -180,7 +183,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 		if m.Name == p.self.Name {
 			continue
 		}
-		one := policy.Peer{Name: m.Name, Tags: m.Tags, Patroni: m.Pgregent == "",
+		one := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Patroni: m.Pgregent == "",
 			Connected: p.server.IsStreamingTo(m.Name)}
 		if m.APIURL == "" {
 			one.Polled = true // It cannot be polled, so the election does not wait for it.

@@ -109,7 +109,7 @@ func (s *Slots) MarkSyncDue() { s.retryNeeded = true }
 func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 	seen := s.server.Status
 	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retainedMemberSlots(),
-		Archive: s.archive.status()}
+		CurrentSite: s.self.Site, Archive: s.archive.status()}
 	wanted, _ := s.localOwner().desiredSlots()
 	add := func(name string, at wal.LSN) {
 		if _, permanent := s.config.Slots[name]; at != 0 && (permanent || s.config.MemberSlotsTTL > 0) {

@@ -140,7 +140,7 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	on := c.config.SynchronousMode != ""
 	if !isLeader || !on {
 		c.problems.Clear(problem.SynchronousCommitOff, problem.CommitsBlocked, problem.NoSyncStandby,
-			problem.SyncStandbyUnverified, problem.SyncStandbyStalled, problem.SyncStandbyNameInvalid)
+			problem.SyncStandbyUnverified, problem.SyncStandbyStalled, problem.SyncStandbyNameInvalid, problem.SiteMissing)
 	}
 	if !isLeader || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
@@ -206,6 +206,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		c.scheduleEarlyObservation(ctx)
 	}
 	c.problems.Set(problem.SyncStandbyNameInvalid, c.describeUnusableNames(), "rename the member")
+	c.problems.Set(problem.SiteMissing, c.describeMissingSite(), "set site in the configuration of every member and restart the agents")
 	c.trackStalledStandbys()
 	wanted := c.targetState()
 	c.admitClients(wanted.Ready)
@@ -286,14 +287,30 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 	c.problems.ReplaceForSource(component.SourceCommits, []problem.Problem{p})
 }
 
-// explainAbsentStandbys returns a suffix for the cause of a problem that names the members tagged nosync, if there are
-// any, and the way to get a synchronous standby.
+// explainAbsentStandbys returns a suffix for the cause of a problem that names what excludes members, if anything
+// does, and the way to get a synchronous standby.
 func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
-	var excluded []string
+	var excluded, withoutSite []string
+	p := c.placement(c.self.Site)
 	for _, m := range c.store.Members {
-		if m.Name != c.self.Name && m.Tags.NoSync() {
+		switch {
+		case m.Name == c.self.Name:
+		case m.Site == "" && !p.Allows(m.Site):
+			withoutSite = append(withoutSite, m.Name)
+		case m.Tags.NoSync() && p.Allows(m.Site):
 			excluded = append(excluded, m.Name)
 		}
+	}
+	if len(withoutSite) > 0 {
+		return " (synchronous_cross_site excludes members without a site: " + strings.Join(withoutSite, ", ") + ")",
+			"set site in their configuration and restart their agents"
+	}
+	if restricted := !p.Allows(""); restricted && len(excluded) == 0 {
+		where := "outside"
+		if p.Allows(p.LeaderSite) {
+			where = "in"
+		}
+		return " (synchronous_cross_site is " + string(p.Mode) + ")", "start or repair a replica " + where + " site " + p.LeaderSite
 	}
 	if len(excluded) == 0 {
 		return "", "start or repair a replica"
@@ -378,23 +395,47 @@ func (c *Sync) targetState() syncrep.Target {
 	d := c.config.Dynamic
 	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.self.Name,
 		Count: max(d.SynchronousNodeCount, 1)}
-	all := c.eligibleStandbys()
-	for i, s := range all {
-		if i >= w.Count && (w.All || s.tags.NoFailover()) {
-			break
-		}
-		w.Active = append(w.Active, s.name)
+	var standbys []syncrep.Standby
+	var caughtUp []string
+	for _, s := range c.eligibleStandbys() {
+		standbys = append(standbys, syncrep.Standby{Name: s.name, Site: s.site, NoFailover: s.tags.NoFailover(), Stalled: s.stalled})
 		if s.Flushed >= c.catchUpLSN {
-			w.Ready = append(w.Ready, s.name)
+			caughtUp = append(caughtUp, s.name)
 		}
 	}
-	w.Active, w.Ready = syncrep.NewNames(w.Active...), syncrep.NewNames(w.Ready...)
+	w.Active, w.Excluded = c.placement(c.self.Site).Select(standbys, w.Count, w.All), c.excludedMembers()
+	w.Ready = syncrep.NewNames(slices.DeleteFunc(caughtUp, func(name string) bool { return !w.Active.Has(name) })...)
 	return w
+}
+
+// placement returns the rule of synchronous_cross_site for a leader in the given site.
+func (c *Sync) placement(leaderSite string) syncrep.Placement {
+	return syncrep.Placement{Mode: c.config.SynchronousCrossSite, LeaderSite: leaderSite}
+}
+
+// excludedMembers returns the members, present or not, whose site rules them out as synchronous standbys of this node.
+// A standby can keep streaming after its key has expired.
+func (c *Sync) excludedMembers() syncrep.Names {
+	var members []cluster.Member
+	for name, site := range c.store.LastSites {
+		members = append(members, cluster.Member{Name: name, Site: site})
+	}
+	return c.placement(c.self.Site).Excluded(members)
+}
+
+// describeMissingSite returns the cause of problem.SiteMissing for this leader, or "".
+func (c *Sync) describeMissingSite() string {
+	if c.config.SynchronousCrossSite == cluster.CrossSiteAny || c.self.Site != "" {
+		return ""
+	}
+	return "synchronous_cross_site is " + string(c.config.SynchronousCrossSite) + ", but the leader has no site, so its " +
+		"synchronous standbys are chosen from all members"
 }
 
 // standby is a member that streams from this server and is eligible to be synchronous.
 type standby struct {
 	name     string
+	site     string
 	tags     cluster.Tags
 	diskFull bool
 	stalled  bool // it is connected but confirms no WAL
@@ -410,7 +451,7 @@ func (c *Sync) eligibleStandbys() []standby {
 		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.self.Name
 		identified := ok && !c.isSuspectedImpostor(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
-			all = append(all, standby{name: m.Name, tags: m.Tags, diskFull: m.DiskFull,
+			all = append(all, standby{name: m.Name, site: m.Site, tags: m.Tags, diskFull: m.DiskFull,
 				stalled: c.senderProgress[idOfSender(s)].stalled, Walsender: s})
 			most = max(most, at(s))
 		}
@@ -479,6 +520,7 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 	var acks syncrep.Acks
 	if key.Leader != "" {
 		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.AfterPromotion(c.self.Name, d.SynchronousNodeCount).Acks
+		acks = acks.Without(c.excludedMembers())
 	}
 	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.self.Name)) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
@@ -511,7 +553,9 @@ func (c *Sync) blocksCommitsNeedlessly() bool {
 
 // hasOtherSyncCandidate reports whether a member other than this one and the leader can be a synchronous standby.
 func (c *Sync) hasOtherSyncCandidate(leader string) bool {
+	primary, _ := c.store.Member(leader)
 	return slices.ContainsFunc(c.store.Members, func(m cluster.Member) bool {
-		return m.Name != c.self.Name && m.Name != leader && m.State == cluster.StateRunning && !m.Tags.NoSync()
+		allowed := !m.Tags.NoSync() && c.placement(primary.Site).Allows(m.Site)
+		return m.Name != c.self.Name && m.Name != leader && m.State == cluster.StateRunning && allowed
 	})
 }

@@ -51,14 +51,22 @@ const decodeCluster = raw => ({
 	archive: raw.archive,
 	failsafe: raw.failsafe,
 	scheduled: raw.scheduled,
+	sites: (raw.sites ?? []).map(decodeSite),
 	members: (raw.members ?? []).map(decodeMember),
 	outages: (raw.outages ?? []).map(decodeOutage),
 	missingEvents: raw.missing_events ?? [],
 	remarks: (raw.remarks ?? []).map(decodeRemark),
 })
 
+const decodeSite = raw => ({
+	name: raw.name,
+	failureForecast: raw.if_lost,
+	advice: raw.advice,
+})
+
 const decodeMember = raw => ({
 	name: raw.name,
+	site: raw.site,
 	host: raw.host,
 	pageURL: raw.page,
 	role: raw.role,
@@ -320,7 +328,7 @@ function renderMembers() {
 			h('span', { class: classes('badge', isLeader(member) ? 'accent' : 'muted') }, role),
 			[h('span', { class: 'state' }, h('span', { class: classes('dot', memberTone(member)) }), capitalize(memberState(member))),
 				member.pending.length && h('span', { class: 'badge warning' }, 'Restart pending')],
-			h('span', { class: 'host muted' }, member.host),
+			h('span', { class: 'host muted' }, member.site ? `${member.host ?? ''} (${member.site})` : member.host),
 			member.timeline ?? '–',
 			member.lsn ? h('code', null, member.lsn) : '–',
 			member.lag === undefined ? '–' : formatBytes(member.lag),
@@ -349,6 +357,7 @@ function memberDetails(member) {
 		['Fencing', member.reachable && member.fencing, !member.fencingGuaranteed && 'warning'],
 		['Streaming from', member.upstream],
 		['WAL position', member.lsn && `${member.lsn}${member.timeline ? ` on timeline ${member.timeline}` : ''}`],
+		['Site', member.site],
 		['Address', member.host],
 		['Agent version', member.version],
 		['Status page', hasOwnPage && h('a', { href: member.pageURL }, member.pageURL)],
@@ -783,6 +792,8 @@ function renderSafety() {
 	update('safety', facts([
 		['Commits', cluster.durability],
 		[cluster.leader ? 'If the leader fails' : 'Next leader', cluster.failoverForecast],
+		...cluster.sites.map(site => [`If site ${site.name} is lost`,
+			site.advice ? `${site.failureForecast}. To prevent this, ${site.advice}` : site.failureForecast, site.advice && 'warning']),
 		['Scheduled', cluster.scheduled],
 		['WAL archive', cluster.archive],
 		['Failsafe mode', cluster.failsafe],

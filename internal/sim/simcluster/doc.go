@@ -78,6 +78,7 @@
 //	cluster a b c              three nodes; runs silently until a is the leader and the others stream, and starts the clock
 //	cluster empty a b c        three nodes with empty data directories, programs started, nothing happened yet
 //	cluster a p:patroni        p runs Patroni
+//	cluster a@east b@west      a and b are in these sites
 //	cluster a b ttl=30 ...     settings of the dynamic configuration (default ttl 8, loop_wait 2, retry_timeout 3, and
 //	                           failsafe=off and early=off, unlike the product)
 //	join d                     adds a node with an empty data directory and starts it
@@ -192,6 +193,7 @@
 // Commands that affect the DCS
 //
 //	switchover a b             writes the key failover: from a to b, or to anybody when b is left out
+//	switchover a @west         the same to a member of this site
 //	failover b                 the same without a leader
 //	schedule 30s a b           a switchover that is due in 30 s
 //	pause on, pause off        maintenance mode, in the dynamic configuration

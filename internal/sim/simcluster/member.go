@@ -64,7 +64,7 @@ func (n *Node) startAgent() {
 		}
 	}
 	a.node = ha.NewOn(ha.Config{
-		Name: n.name, Scope: "demo", APIURL: n.apiURL(), ConnURL: n.connURL(),
+		Name: n.name, Scope: "demo", Site: n.site, APIURL: n.apiURL(), ConnURL: n.connURL(),
 		Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), Local: local,
 		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: agentVersion,
 		OnReload: func(context.Context) (settings.Reloaded, error) {

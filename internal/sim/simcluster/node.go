@@ -40,6 +40,7 @@ type Node struct {
 	isRemote         bool          // the node belongs to a remote cluster and has no agent
 	patroniStartedAt time.Duration // when Patroni was last started
 
+	site string
 	tags cluster.Tags
 
 	tablespaceUnmounted bool   // the file system of a tablespace is not mounted

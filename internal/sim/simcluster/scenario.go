@@ -104,8 +104,8 @@ func (s *Scenario) lookupCommand(name string) func(*arguments) {
 }
 
 // clusterCommand creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a
-// b c` only starts them. The suffix :patroni makes a Patroni member. Arguments such as ttl=30 set the dynamic
-// configuration.
+// b c` only starts them. The suffix :patroni makes a Patroni member, and @east puts a member in a site.
+// Arguments such as ttl=30 set the dynamic configuration.
 func (s *Scenario) clusterCommand(a *arguments) {
 	opt := s.opt
 	if !s.outputDisabled {
@@ -125,8 +125,9 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		case strings.Contains(next, "="):
 			settings.remaining = append(settings.remaining, next)
 		default:
-			name, program, _ := strings.Cut(next, ":")
-			s.w.AddNode(name, name, program == "patroni")
+			member, site, _ := strings.Cut(next, "@")
+			name, program, _ := strings.Cut(member, ":")
+			s.w.AddNode(name, name, program == "patroni").site = site
 		}
 	}
 	requireUsage(len(s.w.nodes) > 0)

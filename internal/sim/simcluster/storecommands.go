@@ -56,6 +56,9 @@ func (s *Scenario) storeCommands() map[string]func(*arguments) {
 // otherwise.
 func (w *World) writeFailoverKey(leader, candidate string, in time.Duration) {
 	f := cluster.Failover{Leader: leader, Candidate: candidate}
+	if site, ok := strings.CutPrefix(candidate, "@"); ok {
+		f.Candidate, f.Site = "", site
+	}
 	if in > 0 {
 		f.ScheduledAt = wallClock(w.now + in)
 	}

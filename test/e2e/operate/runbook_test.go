@@ -33,6 +33,9 @@ func TestRunbook(t *testing.T) {
 		if name := filepath.Base(page); name == "members.md" || name == "standalone.md" {
 			continue // covered by TestMembersGuide and TestStandaloneGuide
 		}
+		if filepath.Base(page) == "sites.md" {
+			continue // covered by TestPrivilegedThreeSites
+		}
 		if filepath.Base(page) == "first-cluster.md" {
 			continue // its commands create a cluster; see TestInitAndJoin
 		}

@@ -1,0 +1,24 @@
+package check
+
+import (
+	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+// checkSites reports the sites whose loss the cluster does not survive, and returns the forecast for each site.
+func (e *evaluation) checkSites() (sites []api.SiteOverview) {
+	config := e.clusterState.Config
+	for _, f := range forecast.ForecastEachSite(e.Snapshot, e.statuses()) {
+		site := f.Overview(e.clusterState.Leader.Name)
+		sites = append(sites, site)
+		if !f.CommitsSurvive {
+			e.addFinding(Warning, codeSiteLossLosesCommits, "",
+				"the latest acknowledged commits may exist only in site "+site.Name, f.CommitsAdvice)
+		}
+		reported := f.Leader == "" && !f.DCSMajorityLost && (config.Pause || config.ManualFailover)
+		if f.WritesAdvice != "" && !reported {
+			e.addFinding(Warning, codeSiteLossStopsWrites, "", "if site "+site.Name+" is lost, "+site.IfLost, f.WritesAdvice)
+		}
+	}
+	return sites
+}

@@ -1,0 +1,75 @@
+package ctl
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/agent/forecast"
+)
+
+// whatIfSitesLost prints a forecast for each case, which is a comma-separated list of sites.
+func (s *session) whatIfSitesLost(ctx context.Context, cases []string, format string) error {
+	statuses, err := s.statusesForForecast(ctx)
+	if err != nil {
+		return err
+	}
+	var forecasts []forecast.SiteForecast
+	for _, lost := range cases {
+		f, err := forecast.WhatIfSitesLost(s.snap, statuses, s.lostMembers(lost)...)
+		if err != nil {
+			return err
+		}
+		forecasts = append(forecasts, f)
+	}
+	if format != "pretty" {
+		return siteForecastTable(forecasts, format).print(s.app.Out, format, "\t")
+	}
+	for i, f := range forecasts {
+		if i > 0 {
+			s.app.printLine("")
+		}
+		s.printForecast(f.Forecast, describeSiteDataLoss(f))
+		s.app.printFact("Lost site", strings.Join(f.Sites, ", "))
+		s.app.printFact("DCS majority", describeDCSMajority(f))
+		s.app.printFact("Prevention", f.Advice())
+	}
+	return nil
+}
+
+// siteForecastTable adds the columns for sites to forecastTable.
+func siteForecastTable(forecasts []forecast.SiteForecast, format string) table {
+	plain := make([]forecast.Forecast, len(forecasts))
+	for i, f := range forecasts {
+		plain[i] = f.Forecast
+	}
+	t := forecastTable(plain, format)
+	commits := slices.Index(t.columns, "Commits")
+	t.columns = append(t.columns, "Site", "Commits survive", "DCS majority", "Prevention")
+	for i, f := range forecasts {
+		t.rows[i][commits] = describeSiteDataLoss(f)
+		t.rows[i] = append(t.rows[i], strings.Join(f.Sites, ","), f.CommitsSurvive, describeDCSMajority(f), f.Advice())
+	}
+	return t
+}
+
+// describeSiteDataLoss is like describeDataLoss, but also covers a cluster that is left without a leader.
+func describeSiteDataLoss(f forecast.SiteForecast) string {
+	switch {
+	case f.Loses:
+		return describeDataLoss(f.Forecast)
+	case f.CommitsSurvive:
+		return "none"
+	}
+	return "the latest acknowledged commits may exist only in the lost site"
+}
+
+func describeDCSMajority(f forecast.SiteForecast) string {
+	switch {
+	case f.DCSMajorityLost || slices.Contains(f.Lost, forecast.LostDCS):
+		return "lost"
+	case f.DCSAssumption != "":
+		return "unknown; the forecast assumes that " + f.DCSAssumption
+	}
+	return "survives"
+}

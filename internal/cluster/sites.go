@@ -1,0 +1,63 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+)
+
+// CrossSiteMode is the value of synchronous_cross_site: which sites provide the synchronous standbys. Local and remote
+// are relative to the leader's site.
+type CrossSiteMode string
+
+// Cross-site modes.
+const (
+	CrossSiteAny          CrossSiteMode = "" // the default, spelled any
+	CrossSiteLocalOnly    CrossSiteMode = "local_only"
+	CrossSiteRemoteOnly   CrossSiteMode = "remote_only"
+	CrossSitePreferLocal  CrossSiteMode = "prefer_local"
+	CrossSitePreferRemote CrossSiteMode = "prefer_remote"
+	CrossSiteBalanced     CrossSiteMode = "balanced"
+)
+
+// parseCrossSiteMode returns the default and false if v is not a mode.
+func parseCrossSiteMode(v any) (mode CrossSiteMode, ok bool) {
+	text, _ := v.(string)
+	switch mode = CrossSiteMode(strings.ToLower(text)); mode {
+	case CrossSiteLocalOnly, CrossSiteRemoteOnly, CrossSitePreferLocal, CrossSitePreferRemote, CrossSiteBalanced:
+		return mode, true
+	}
+	return CrossSiteAny, mode == "any"
+}
+
+// parseFailoverMode parses the failover setting. It returns false twice if v is neither automatic nor manual.
+func parseFailoverMode(v any) (manual, ok bool) {
+	text, _ := v.(string)
+	manual = strings.EqualFold(text, "manual")
+	return manual, manual || strings.EqualFold(text, "automatic")
+}
+
+// Sites returns the sites that the members publish, in ascending order.
+func (c *Cluster) Sites() []string {
+	var sites []string
+	for _, m := range c.Members {
+		if m.Site != "" {
+			sites = append(sites, m.Site)
+		}
+	}
+	slices.Sort(sites)
+	return slices.Compact(sites)
+}
+
+// MembersInSite returns the names of the members that publish the given site, in ascending order.
+func (c *Cluster) MembersInSite(site string) []string {
+	var names []string
+	for _, m := range c.Members {
+		if SameSite(m.Site, site) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// SameSite reports whether a and b name the same site. Members without a site do not share one.
+func SameSite(a, b string) bool { return a != "" && a == b }
