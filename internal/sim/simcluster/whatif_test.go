@@ -125,6 +125,11 @@ func forecastOf(t *testing.T, w *World, lost []string) (f forecast.Forecast) {
 // writes lets clients write to any primary. It returns the final leader, the time of the first acknowledged commit, and
 // whether commits were acknowledged near the end.
 func (w *World) writes(within time.Duration) (leader string, first time.Duration, last bool) {
+	return w.writesAt(within, func(*Node) bool { return true })
+}
+
+// writesAt is like writes, but its results describe only the nodes that count.
+func (w *World) writesAt(within time.Duration, counts func(*Node) bool) (leader string, first time.Duration, last bool) {
 	began, first, lastWrite := w.now, time.Duration(-1), time.Duration(0)
 	for w.now-began < within {
 		for _, n := range w.nodes {
@@ -135,6 +140,9 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 		w.Run(50 * time.Millisecond)
 		leader = ""
 		for _, n := range w.nodes {
+			if !counts(n) {
+				continue
+			}
 			if n.isActiveLeader() {
 				leader = n.name
 			}
