@@ -36,6 +36,9 @@ type Options struct {
 	Host           string
 	EnterNamespace func() error
 
+	// Place, if not nil, returns the Host and EnterNamespace of member i.
+	Place func(i int) (host string, enterNamespace func() error)
+
 	// Args are added to the command line of every member, such as "--election-timeout=300" (with
 	// "--heartbeat-interval=50"), or "--auth-token-ttl=2".
 	Args []string
@@ -71,7 +74,7 @@ func StartWith(t testing.TB, o Options) *Cluster {
 	c := &Cluster{options: o, binary: binary}
 	c.Cluster.Start(t, process.ServerSpec{Name: "etcdserver", PortCount: portCount, Command: c.command,
 		CheckReady: checkHealth,
-		Host:       o.Host, EnterNamespace: o.EnterNamespace},
+		Host:       o.Host, EnterNamespace: o.EnterNamespace, Place: o.Place},
 		max(o.Members, 1))
 	return c
 }

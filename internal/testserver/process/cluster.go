@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -30,6 +31,9 @@ type ServerSpec struct {
 	// EnterNamespace is passed on as Member.EnterNamespace.
 	EnterNamespace func() error
 
+	// Place, if not nil, returns the Host and EnterNamespace of server i.
+	Place func(i int) (host string, enterNamespace func() error)
+
 	// CheckReady returns nil once the server is ready.
 	CheckReady func(ctx context.Context, m *Member) error
 }
@@ -54,15 +58,17 @@ func (c *Cluster) start(dir string, servers int) error {
 	if err != nil {
 		return err
 	}
-	if c.spec.Host != "" {
-		for i, a := range addrs {
-			addrs[i] = strings.Replace(a, "127.0.0.1", c.spec.Host, 1)
-		}
-	}
 	c.Members = nil
 	for i := range servers {
+		host, enter := c.spec.Host, c.spec.EnterNamespace
+		if c.spec.Place != nil {
+			host, enter = c.spec.Place(i)
+		}
 		m := &Member{Name: fmt.Sprintf("m%d", i), Addrs: addrs[i*c.spec.PortCount : (i+1)*c.spec.PortCount],
-			EnterNamespace: c.spec.EnterNamespace}
+			EnterNamespace: enter}
+		for j, a := range m.Addrs {
+			m.Addrs[j] = strings.Replace(a, "127.0.0.1", cmp.Or(host, "127.0.0.1"), 1)
+		}
 		m.Dir = filepath.Join(dir, m.Name)
 		c.Members = append(c.Members, m)
 	}

@@ -34,7 +34,7 @@ func TestRunbook(t *testing.T) {
 			continue // covered by TestMembersGuide and TestStandaloneGuide
 		}
 		if filepath.Base(page) == "sites.md" {
-			continue // covered by TestPrivilegedThreeSites
+			continue // its commands need sites; see TestPrivilegedThreeSites
 		}
 		if filepath.Base(page) == "first-cluster.md" {
 			continue // its commands create a cluster; see TestInitAndJoin

@@ -26,6 +26,7 @@ type Net struct {
 	namespaces   []*Namespace
 	delay        func(a, b int) time.Duration
 	lossPerMille atomic.Int32 // packet loss per thousand
+	isCut        atomic.Pointer[func(a, b int) bool]
 	done         chan struct{}
 	workers      sync.WaitGroup
 }
@@ -173,12 +174,23 @@ func (n *Net) deliverPackets(line chan packet, from, to *Namespace) {
 				case <-time.After(wait):
 				}
 			}
-			if !from.disconnected.Load() && !to.disconnected.Load() && rand.Int32N(1000) >= n.lossPerMille.Load() {
+			if n.connects(from, to) && rand.Int32N(1000) >= n.lossPerMille.Load() {
 				_, _ = to.device.Write(p.data)
 			}
 		}
 	}
 }
+
+func (n *Net) connects(from, to *Namespace) bool {
+	if isCut := n.isCut.Load(); isCut != nil && *isCut != nil && (*isCut)(from.number, to.number) {
+		return false
+	}
+	return !from.disconnected.Load() && !to.disconnected.Load()
+}
+
+// CutLinks drops the packets from place a to place b if isCut returns true. It replaces the previous function; nil
+// restores all links.
+func (n *Net) CutLinks(isCut func(a, b int) bool) { n.isCut.Store(&isCut) }
 
 // Namespace returns place i.
 func (n *Net) Namespace(i int) *Namespace { return n.namespaces[i] }

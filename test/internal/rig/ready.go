@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -113,7 +114,14 @@ func checkSyncStandbys(state *cluster.Cluster, statuses map[string]status) error
 	if mode == "" {
 		return nil
 	}
-	standbys := len(statuses) - 1
+	leader, _ := state.Member(state.Leader.Name)
+	placement := syncrep.Placement{Mode: state.Config.SynchronousCrossSite, LeaderSite: leader.Site}
+	standbys := 0
+	for name := range statuses {
+		if m, _ := state.Member(name); name != leader.Name && placement.Allows(m.Site) {
+			standbys++
+		}
+	}
 	voters, quorum := min(max(state.Config.SynchronousNodeCount, 1), standbys), 0
 	if mode == "quorum" {
 		voters, quorum = standbys, standbys-voters
