@@ -77,6 +77,9 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 	}
 	p.drawNodes(r, o)
 	p.drawFailsafe(seed, o)
+	if o.CrossSite != "" {
+		p.drawSites(r, o)
+	}
 	return p
 }
 
@@ -85,7 +88,7 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 func operatorFaultKinds() []string {
 	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
 		"slow-checkpoint", "freeze-receiver", "break", "standby-cluster", "lose-events", "cut-members", "brief-partition",
-		"restore-lease", "restore-dcs", "roll-back", "crash-under-load", "rolling-restart"}
+		"restore-lease", "restore-dcs", "roll-back", "crash-under-load", "rolling-restart", "lose-site"}
 }
 
 func drawFaultKinds(r *rand.Rand, o Options) []string {

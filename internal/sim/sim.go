@@ -27,6 +27,8 @@ type Options struct {
 	Prewarm bool
 	// Synchronous holds synchronous replication settings, in the syntax of the cluster command.
 	Synchronous string
+	// CrossSite, if not empty, spreads the members over sites and is the value of synchronous_cross_site.
+	CrossSite string
 	// CheckReports compares the members' incident reports at the end of the run with what actually happened. Tamper, if not
 	// nil, modifies the reports first.
 	CheckReports bool
@@ -210,6 +212,8 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 		}
 	case "cut-members", "brief-partition":
 		g.isolatePrimary(kind)
+	case "lose-site":
+		g.loseSite(n.Site(), m.Site())
 	case "slow-dcs", "slow-wal":
 		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, 4*time.Second))
 	case "drift":

@@ -93,6 +93,25 @@ func TestEarlyFailover(t *testing.T) {
 	}
 }
 
+// TestSites loses sites and the links between them in each cross-site mode. No acknowledged commit may be lost, and with
+// remote_only in strict mode each must be in two sites.
+func TestSites(t *testing.T) {
+	seeds := count(t, 10, 500)
+	for _, c := range []struct{ crossSite, mode string }{
+		{"remote_only", "quorum synchronous_mode_strict=true"},
+		{"remote_only", "on synchronous_mode_strict=true"},
+		{"remote_only", "quorum synchronous_node_count=2"},
+		{"local_only", "quorum synchronous_mode_strict=true"},
+		{"prefer_local", "on"},
+		{"prefer_remote", "quorum"},
+		{"balanced", "on synchronous_node_count=2"},
+	} {
+		holds(t, seeds, sim.Options{CrossSite: c.crossSite, Synchronous: "early=on synchronous_mode=" + c.mode, Only: true,
+			ReliableDCS: true, Focus: []string{"lose-site", "kill", "kill-agent", "kill-postgres", "freeze", "cut-pair",
+				"slow-wal", "switchover", "stop", "lose-reply"}})
+	}
+}
+
 // TestCrashFailover crashes primaries that have much WAL to replay.
 func TestCrashFailover(t *testing.T) {
 	seeds := count(t, 50, 2500)

@@ -35,6 +35,7 @@ type agent struct {
 	onGuardEvent func(fence.Event) // receives the guard's events
 	onDCSChange  func(record bool) // receives DCS change notifications
 	loadingPages []context.Context // of all calls of LoadPages
+	seenMembers  map[string]bool   // whose keys it has read; only with Options.TwoSiteCommits
 
 	lastReason             policy.Reason
 	cyclesThisSecond       int // HA cycles in the current simulated second, to detect busy loops
@@ -133,6 +134,7 @@ func (n *Node) connURL() string { return "postgres://" + n.host + ":5432/postgre
 // decide calls the policy, and logs and checks its decision.
 func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 	a.checkBusyLoop()
+	a.recordSeenMembers(v)
 	d := a.w.opt.Decide(v, c)
 	a.decisionCount++
 	switch replaces := slices.ContainsFunc(d.Actions, replacesData); {

@@ -165,6 +165,8 @@ func (s *Scenario) modelCommand(a *arguments) {
 			o.EarlyExpiry = true
 		case k == "watch-cache":
 			o.WatchCache = true
+		case k == "two-site-commits":
+			o.TwoSiteCommits = true
 		case k == "heartbeat-stream":
 			o.HeartbeatStream = true
 		case k == "major":

@@ -163,6 +163,7 @@ func TestLeaderMoves(t *testing.T) {
 		{"manual: a failover", manual + "; kill a; run 20s; failover d", "d"},
 		{"manual: the old leader returns", manual + "; kill a; run 20s; failover d; run 20s; kill d; restart a", ""},
 		{"manual: after a Patroni leader", "cluster a p:patroni failover=manual; switchover a p; run 60s; kill p; run 30s", ""},
+		{"manual: only Patroni has been the leader", "cluster p:patroni a failover=manual; run 10s; kill p; run 30s", ""},
 		{"manual: a switchover", manual + "; switchover a", "c"},
 		{"manual: back to automatic", manual + "; kill a; run 20s; set failover=automatic", "c"},
 	} {

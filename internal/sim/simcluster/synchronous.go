@@ -15,6 +15,8 @@ import (
 type syncNames struct {
 	acks syncrep.Acks
 	text string
+	// siteUnknown is set if the agent that wrote the value had never seen the key of one of the members in it.
+	siteUnknown bool
 }
 
 // waitingCommit is a commit that is waiting for synchronous standbys.
@@ -32,7 +34,8 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	if err != nil || n.disk.dataState == 0 {
 		return 0, postgres.ErrDataDir
 	}
-	n.disk.syncNames = syncNames{acks, names}
+	value := syncNames{acks: acks, text: names, siteUnknown: !c.a.hasSeenAll(acks.Members)}
+	n.disk.syncNames = value
 	n.syncNamesBeforeRollback = nil
 	gen := n.pg.generation
 	if err := c.sleepRandom(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
@@ -41,7 +44,7 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	if n.pg.state != pgRunning || n.pg.generation != gen {
 		return 0, nil
 	}
-	n.pg.syncNames = syncNames{acks, names}
+	n.pg.syncNames = value
 	n.ackReplicatedCommits()
 	if !n.pg.isPrimary {
 		return 0, nil
@@ -82,6 +85,7 @@ func (n *Node) acknowledgeNext() {
 	c := n.pg.waitingCommits[0]
 	n.pg.waitingCommits = n.pg.waitingCommits[1:]
 	n.w.onWriteAcknowledged(n, c.epoch)
+	n.w.checkTwoSites(n, c.record)
 	n.w.writeHistory.recordAck(n, c.record)
 	n.w.recordDurable(n, c.record)
 }

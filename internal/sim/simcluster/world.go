@@ -49,6 +49,8 @@ type Options struct {
 	HeartbeatStream bool
 	// MajorVersion is the major version that servers report. If it is 0, the rules that compare versions do not apply.
 	MajorVersion int
+	// TwoSiteCommits makes it a violation to acknowledge a commit that exists in only one site.
+	TwoSiteCommits bool
 	// Writes is the approximate interval between client writes to each primary. If it is 0, only the write command
 	// writes.
 	Writes time.Duration
