@@ -55,8 +55,14 @@ func LeaseRevoked(v View, c Config) bool {
 
 func isDisconnected(p Peer) bool { return p.Disconnected }
 
-func cannotReachLeader(p Peer) bool {
-	return p.Disconnected || p.LeaderUnreachable && p.Age <= leaderlessCycleInterval
+// maxReachabilityAge returns how long a peer's report on the leader's reachability counts. The age includes the request
+// and up to two DCS reads, which between sites can exceed a cycle's interval every time. There, a report counts if it was
+// requested after the leader's last response. Reports only start the procedure; LeaseRevoked does not rely on them.
+func maxReachabilityAge(v View) time.Duration {
+	if v.Self.Site == "" {
+		return leaderlessCycleInterval
+	}
+	return min(v.Lease.HolderUnreachableFor, maxPeerAge)
 }
 
 // hasSyncQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one
@@ -123,8 +129,10 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	d.Detail = fmt.Sprintf("the leader %s has been unreachable for %v", holder, roundForDisplay(unreachable))
+	maxAge := maxReachabilityAge(v)
+	cannotReachLeader := func(p Peer) bool { return p.Disconnected || p.LeaderUnreachable && p.Age <= maxAge }
 	for _, p := range v.Peers {
-		if p.Reachable && p.Age <= leaderlessCycleInterval && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
+		if p.Reachable && p.Age <= maxAge && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
 			d.Detail += fmt.Sprintf(", but %s can still reach it", p.Name)
 			return d, true
 		}

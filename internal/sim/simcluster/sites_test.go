@@ -163,7 +163,8 @@ func TestLeaderMoves(t *testing.T) {
 		{"manual: a failover", manual + "; kill a; run 20s; failover d", "d"},
 		{"manual: the old leader returns", manual + "; kill a; run 20s; failover d; run 20s; kill d; restart a", ""},
 		{"manual: after a Patroni leader", "cluster a p:patroni failover=manual; switchover a p; run 60s; kill p; run 30s", ""},
-		{"manual: only Patroni has been the leader", "cluster p:patroni a failover=manual; run 10s; kill p; run 30s", ""},
+		{"manual: a Patroni leader without a lease record", "cluster a p:patroni failover=manual; switchover a p; run 60s; " +
+			"kill a; delete lease; join d; run 30s; kill p; run 30s", ""},
 		{"manual: a switchover", manual + "; switchover a", "c"},
 		{"manual: back to automatic", manual + "; kill a; run 20s; set failover=automatic", "c"},
 	} {
@@ -191,6 +192,9 @@ func TestEarlyFailoverAcrossSites(t *testing.T) {
 
 	w = situation{setup: "cluster a@east b@east c@west" + settings + "cut a; cut b; run 3s"}.begin(t).World()
 	require.True(t, w.Node("c").Writable(), "the only member outside the lost site is not promoted:\n%s", w.Status())
+
+	w = situation{setup: five + "slow-dcs c 300ms; slow-dcs d 300ms; slow-dcs e 300ms; run 5s; cut a; cut b; run 5500ms"}.begin(t).World()
+	require.True(t, w.Node("c").Writable(), "a distant DCS prevents the early failover:\n%s", w.Status())
 
 	w = situation{setup: five + "cut e c d"}.begin(t).World()
 	leader, first, writes := w.writes(60 * time.Second)
