@@ -59,5 +59,11 @@ func (c *Cluster) MembersInSite(site string) []string {
 	return names
 }
 
+// LeaderIgnoresSites reports whether the leader is a Patroni member without a site, such as any of version 4.1.
+func (c *Cluster) LeaderIgnoresSites() bool {
+	leader, ok := c.Member(c.Leader.Name)
+	return ok && leader.Pgregent == "" && leader.Site == ""
+}
+
 // SameSite reports whether a and b name the same site. Members without a site do not share one.
 func SameSite(a, b string) bool { return a != "" && a == b }

@@ -21,8 +21,11 @@ const textFailoverIsManual = "failover is manual, and no request names it"
 // leader may resume, and a running leader may carry out a switchover to a member of its choice.
 func needsFailoverRequest(v View, c Config, name string) bool {
 	r := v.Cluster.Failover
-	leaderChooses := r.Candidate == "" && (v.Lease.Open || runsPrimary(v))
-	requested := r.Requested() && failoverRequestDue(v) && (r.Candidate == name || leaderChooses)
+	isLeader := v.Lease.Open || runsPrimary(v)
+	// A switchover promises to lose nothing, so it does not authorize the replacement of a leader that has failed.
+	valid := r.Leader == "" || isLeader || !v.Lease.Held && v.Lease.Metadata.End.LSN != 0
+	named := r.Candidate == name || r.Candidate == "" && isLeader
+	requested := r.Requested() && failoverRequestDue(v) && valid && named
 	return c.Dynamic.ManualFailover && name != lastLeader(v) && !requested
 }
 

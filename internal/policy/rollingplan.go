@@ -68,20 +68,19 @@ func directStandbys(c cluster.Cluster) []cluster.Member {
 	})
 }
 
-// hasSwitchoverCandidate reports whether the tags allow any member to take over from the leader.
+// hasSwitchoverCandidate reports whether the tags and sites allow any member to take over from the leader.
 func hasSwitchoverCandidate(c cluster.Cluster) bool {
 	return slices.ContainsFunc(directStandbys(c), func(m cluster.Member) bool {
-		return !m.Tags.NoFailover() && (c.Config.SynchronousMode == "" || !m.Tags.NoSync())
+		return !m.Tags.NoFailover() && (c.Config.SynchronousMode == "" || maySynchronize(c, m))
 	})
 }
 
-// syncCandidates returns the members whose tags allow them to be synchronous standbys. There are none in asynchronous
-// mode.
+// syncCandidates returns the members that may be synchronous standbys. There are none in asynchronous mode.
 func syncCandidates(c cluster.Cluster) []cluster.Member {
 	if c.Config.SynchronousMode == "" || c.Config.StandbyCluster {
 		return nil
 	}
-	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return m.Tags.NoSync() })
+	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return !maySynchronize(c, m) })
 }
 
 // DescribeDegradation returns the consequence of a plan that restarts or promotes the only synchronous standby, or ""

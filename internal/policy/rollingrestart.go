@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
 // A rolling restart is a record in the DCS. Whichever member is the leader writes one step at a time to it. The member
@@ -253,10 +254,11 @@ func whyNotInSync(v View, c Config) string {
 	candidates, sync := syncCandidates(v.Cluster), v.Cluster.Sync
 	voters := 0
 	for _, m := range candidates {
+		fallback := leaderPlacement(v.Cluster).IsFallback(syncrep.Standby{Site: m.Site})
 		switch {
 		case sync.IsVoter(m.Name) && strings.EqualFold(sync.Leader, v.Self.Name):
 			voters++
-		case c.Dynamic.SynchronousMode == "quorum" && !m.Tags.NoFailover():
+		case c.Dynamic.SynchronousMode == "quorum" && !m.Tags.NoFailover() && !fallback:
 			return m.Name + " is not a synchronous standby yet"
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
 // Sites only rank members that are equally safe to promote. No rule here makes a member eligible.
@@ -21,6 +22,17 @@ func favoredSite(v View) string {
 // compareSites sorts members of the given site first.
 func compareSites(a, b Peer, site string) int {
 	return compareTrueFirst(cluster.SameSite(a.Site, site), cluster.SameSite(b.Site, site))
+}
+
+// leaderPlacement returns the rule of synchronous_cross_site for the current leader.
+func leaderPlacement(c cluster.Cluster) syncrep.Placement {
+	leader, _ := c.Member(c.Leader.Name)
+	return syncrep.Placement{Mode: c.Config.SynchronousCrossSite, LeaderSite: leader.Site}
+}
+
+// maySynchronize reports whether a member's tags and site allow it to be a synchronous standby of the current leader.
+func maySynchronize(c cluster.Cluster, m cluster.Member) bool {
+	return !m.Tags.NoSync() && leaderPlacement(c).Allows(m.Site)
 }
 
 // PreferredSiteIsReady reports whether this node is the leader outside preferred_site, and a healthy standby there

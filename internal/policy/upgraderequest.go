@@ -34,7 +34,7 @@ func BeginUpgrade(c cluster.Cluster, u cluster.Upgrade) (cluster.Upgrade, error)
 		case m.Name == leader.Name:
 		case m.ReplicationState != cluster.ReplicationStreaming:
 			return u, fmt.Errorf("%s is not streaming; wait until it is, or stop its agent, and it is cloned when it returns", m.Name)
-		case !m.Tags.NoSync() && m.Name != u.Keep:
+		case maySynchronize(c, m) && m.Name != u.Keep:
 			syncCandidates++
 		}
 	}

@@ -78,6 +78,9 @@ func moveLeader(ctx context.Context, n Node, f cluster.Failover, action string) 
 	if f.Site != "" && len(c.MembersInSite(f.Site)) == 0 {
 		return "", &Refusal{Text: action + " is not possible: can not find members in site " + f.Site}
 	}
+	if f.Site != "" && c.LeaderIgnoresSites() {
+		return "", &Refusal{Text: action + " is not possible: the leader runs Patroni without a site; name a candidate"}
+	}
 	scheduled := !f.ScheduledAt.IsZero()
 	if !scheduled {
 		if text := whyFailoverImpossible(ctx, n, c, f, action); text != "" {

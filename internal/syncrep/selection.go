@@ -45,7 +45,7 @@ func (p Placement) Excluded(members []cluster.Member) Names {
 func (p Placement) Select(standbys []Standby, count int, all bool) Names {
 	var names []string
 	for _, s := range p.order(standbys) {
-		if len(names) < count || !all && !s.NoFailover && !p.isFallback(s) {
+		if len(names) < count || !all && !s.NoFailover && !p.IsFallback(s) {
 			names = append(names, s.Name)
 		}
 	}
@@ -65,9 +65,9 @@ func (p Placement) prefers(site string) bool {
 	return site != ""
 }
 
-// isFallback reports whether a standby is chosen only if there are too few preferred ones. A stalled standby is not
+// IsFallback reports whether a standby is chosen only if there are too few preferred ones. A stalled standby is not
 // preferred, or it would block commits that a standby in another site could acknowledge.
-func (p Placement) isFallback(s Standby) bool {
+func (p Placement) IsFallback(s Standby) bool {
 	hasFallback := p.Mode == cluster.CrossSitePreferLocal || p.Mode == cluster.CrossSitePreferRemote
 	return hasFallback && p.applies() && (s.Stalled || !p.prefers(s.Site))
 }

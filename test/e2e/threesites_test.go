@@ -111,7 +111,8 @@ func (c threeSites) awaitReady(t *testing.T) string {
 }
 
 // TestPrivilegedThreeSites loses and isolates each of three sites under load while it has the leader. SITE_LOSSES is
-// the number of times per site. PROVE=full makes that 10, and compares with Patroni at its shortest timings.
+// the number of times per site. PROVE=full makes that 10, and checks the outage against its target and
+// against Patroni at its shortest timings, which needs an idle machine.
 func TestPrivilegedThreeSites(t *testing.T) {
 	full := os.Getenv("PROVE") == "full"
 	losses, err := strconv.Atoi(cmp.Or(os.Getenv("SITE_LOSSES"), map[bool]string{true: "10", false: "2"}[full]))
@@ -120,13 +121,16 @@ func TestPrivilegedThreeSites(t *testing.T) {
 		from, to := siteOfPlace[a], siteOfPlace[b]
 		return (siteDistance[[2]string{from, to}] + siteDistance[[2]string{to, from}]) / 2
 	})
-	t.Run("pgregent", func(t *testing.T) { loseEachSite(t, network, losses) })
+	var ours, theirs time.Duration
+	t.Run("pgregent", func(t *testing.T) { ours = loseEachSite(t, network, losses) })
 	if full {
-		t.Run("Patroni", func(t *testing.T) { loseSitesWithPatroni(t, network) })
+		t.Run("Patroni", func(t *testing.T) { theirs = loseSitesWithPatroni(t, network) })
+		require.LessOrEqual(t, ours, 2500*time.Millisecond, "the median write outage")
+		require.LessOrEqual(t, 8*ours, theirs, "the median write outage, compared with Patroni's")
 	}
 }
 
-func loseEachSite(t *testing.T, network *rig.Net, losses int) {
+func loseEachSite(t *testing.T, network *rig.Net, losses int) (medianOutage time.Duration) {
 	c := newThreeSites(t, network, fastConfig+"\n    synchronous_cross_site: remote_only")
 	c.start()
 	command := func(args ...string) string {
@@ -180,11 +184,12 @@ func loseEachSite(t *testing.T, network *rig.Net, losses int) {
 	}
 	t.Logf("%d losses of the leader's site: write outage median %v, maximum %v; none of %d acknowledged commits lost",
 		len(outages), middle(outages), slices.Max(outages), acknowledged)
+	return middle(outages)
 }
 
 // loseSitesWithPatroni measures the same with Patroni 4.1, which knows no sites. With two acknowledgments, every commit
 // reaches a second site too.
-func loseSitesWithPatroni(t *testing.T, network *rig.Net) {
+func loseSitesWithPatroni(t *testing.T, network *rig.Net) (medianOutage time.Duration) {
 	c := newThreeSites(t, network, "\n    ttl: 20\n    loop_wait: 1\n    retry_timeout: 3\n    synchronous_node_count: 2")
 	for _, d := range c.Nodes {
 		d.UsePatroni()
@@ -201,4 +206,5 @@ func loseSitesWithPatroni(t *testing.T, network *rig.Net) {
 		outages = append(outages, c.lose(t, c.siteOf(c.AwaitLeader()), round%2 == 1))
 	}
 	t.Logf("write outage: median %v, maximum %v", middle(outages), slices.Max(outages))
+	return middle(outages)
 }

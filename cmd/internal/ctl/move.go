@@ -173,6 +173,9 @@ func (s *session) resolveLeaderAndCandidate(m *leaderChange) (err error) {
 	if m.site != "" && len(s.clusterState.MembersInSite(m.site)) == 0 {
 		return fmt.Errorf("Site %s does not exist in cluster %s", m.site, s.config.Scope)
 	}
+	if m.site != "" && m.action == "switchover" && s.clusterState.LeaderIgnoresSites() {
+		return errors.New("the leader runs Patroni without a site and would ignore --site; use --candidate")
+	}
 	// Like patronictl, offer candidates based on the member keys alone. policy.EvaluateCandidates decides who is
 	// eligible.
 	var names []string

@@ -107,7 +107,9 @@ const relinkGracePeriod = 30 * time.Second
 // standbyGracePeriod returns how long commits wait for an absent synchronous standby, unless the mode is strict.
 func (c *Sync) standbyGracePeriod() time.Duration {
 	u := c.store.Upgrade
-	follows := func(m cluster.Member) bool { return m.Name != c.self.Name && m.Name != u.Keep && !m.Tags.NoSync() }
+	follows := func(m cluster.Member) bool {
+		return m.Name != c.self.Name && m.Name != u.Keep && !m.Tags.NoSync() && c.placement(c.self.Site).Allows(m.Site)
+	}
 	if u.State == cluster.UpgradeCommitted && !c.hadStandby && slices.ContainsFunc(c.store.Members, follows) {
 		return max(c.config.LoopWait, relinkGracePeriod)
 	}

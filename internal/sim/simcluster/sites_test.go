@@ -165,6 +165,8 @@ func TestLeaderMoves(t *testing.T) {
 		{"manual: after a Patroni leader", "cluster a p:patroni failover=manual; switchover a p; run 60s; kill p; run 30s", ""},
 		{"manual: a Patroni leader without a lease record", "cluster a p:patroni failover=manual; switchover a p; run 60s; " +
 			"kill a; delete lease; join d; run 30s; kill p; run 30s", ""},
+		{"manual: a switchover is due after the leader has failed", manual + "; schedule 20s a b; kill a", ""},
+		{"manual: a switchover to a member", manual + "; switchover a b", "b"},
 		{"manual: a switchover", manual + "; switchover a", "c"},
 		{"manual: back to automatic", manual + "; kill a; run 20s; set failover=automatic", "c"},
 	} {
@@ -201,6 +203,21 @@ func TestEarlyFailoverAcrossSites(t *testing.T) {
 	require.Equal(t, "a", leader)
 	require.True(t, writes)
 	require.Less(t, first, 100*time.Millisecond)
+}
+
+// A rolling restart does not wait for standbys that the mode leaves out to become synchronous.
+func TestRollingRestartAcrossSites(t *testing.T) {
+	for _, mode := range crossSiteModes {
+		t.Run(mode, func(t *testing.T) {
+			w := situation{setup: "cluster a@east b@east c@west d@west synchronous_mode=quorum synchronous_cross_site=" + mode +
+				"; run 10s; rolling-restart a allow-degraded; run 60s"}.begin(t).World()
+			require.False(t, w.RollingRestart().Active(), "%+v", w.RollingRestart())
+			leader, _, writes := w.writes(time.Second)
+			require.True(t, writes, w.Status())
+			require.NotEqual(t, "a", leader, "the final switchover did not happen")
+			require.Empty(t, w.Violations())
+		})
+	}
 }
 
 // A standby whose agent is gone keeps streaming, and must not be taken for one in another site.
