@@ -115,8 +115,6 @@ func decidePromotion(v View, c Config) Decision {
 	}) {
 		p.ID += fmt.Sprintf("+%d", p.Timeline) // A further promotion in the same epoch needs its own identity.
 	}
-	// The WAL receiver may have delivered another timeline since the announcement. That WAL was never compared with the
-	// cluster's lineage, so the announcement does not cover it.
 	announced := v.Lease.Metadata.Promotion.ID == p.ID && v.Lease.Metadata.Promotion.Timeline == p.Timeline
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
 		return handleRefusedPromotion(v, c, d)
@@ -127,13 +125,16 @@ func decidePromotion(v View, c Config) Decision {
 		d.Actions = []Action{Release{}}
 		return d
 	}
-	if why := whyDiverged(v); why != "" && !announced && !v.Server.Restore.Present {
+	if why := whyPromotionDiverges(v, p, announced); why != "" && !v.Server.Restore.Present {
 		if (v.Lease.Metadata.Promotion.ID != "" || v.Lease.Metadata.StandbyLeader) && !peersFresh(v) {
 			d.PollPeers, d.Wake = true, leaderlessCycleInterval // see effectiveMetadata
 			return d
 		}
 		d.Reason, d.Detail = ReasonNotEligible, "releasing the lease because this node cannot be promoted: "+why
 		d.Actions = []Action{Release{}}
+		if v.Server.StartedAs == RolePrimary { // An earlier promotion may still complete.
+			d.Actions = []Action{Fence{Why: d.Detail}}
+		}
 		return d
 	}
 	if v.Lease.Remaining <= 2*v.Self.FenceHeadStart {
@@ -157,6 +158,19 @@ func decidePromotion(v View, c Config) Decision {
 		return d
 	}
 	return d
+}
+
+// whyPromotionDiverges is like whyDiverged for the lease holder that is about to make promotion p. An announcement covers
+// only the WAL that the server had at the time. What its WAL receiver has delivered since is compared with the lineage
+// that the announcement replaced (invariant I12).
+func whyPromotionDiverges(v View, p cluster.Promotion, announced bool) string {
+	if announced {
+		if p.LSN <= v.Lease.Metadata.Promotion.LSN {
+			return ""
+		}
+		v.Lease.Metadata = v.Lease.Metadata.WithoutPromotion()
+	}
+	return whyDiverged(v)
 }
 
 // nextPromotion returns the timeline and LSN at which this replica would be promoted. The ID is not set.

@@ -54,3 +54,21 @@ func TestDivergedHolderIsNotWaitedFor(t *testing.T) {
 	v.Lease.Metadata.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x2000000, ID: "2-a/s1"}
 	require.Equal(t, []policy.Action{policy.Release{Unable: true}}, policy.Decide(v, c).Actions)
 }
+
+// Rule R8: a holder that has received diverged WAL since its announcement releases the lease. If the guard has already
+// allowed a promotion, which may still complete, PostgreSQL has to stop first.
+func TestDivergedAfterAnnouncement(t *testing.T) {
+	for startedAs, want := range map[policy.Role]policy.Action{policy.RoleReplica: policy.Release{}, policy.RolePrimary: policy.Fence{}} {
+		v, c := leaderView()
+		v.Peers = nil
+		v.Lease.SinceRenewal = 0
+		v.Server.Role, v.Server.StartedAs = policy.RoleReplica, startedAs
+		v.Server.Branch = cluster.Branch{End: wal.Position{Timeline: 1, LSN: 0x3000100}, History: wal.History{Tip: 1}}
+		last := cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: "1-x/s1"}}
+		id := cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
+		v.Lease.Metadata = last.WithPromotion(cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: id}, v.Server.Branch)
+		d := policy.Decide(v, c)
+		require.Len(t, d.Actions, 1, d.Detail)
+		require.IsType(t, want, d.Actions[0], d.Detail)
+	}
+}

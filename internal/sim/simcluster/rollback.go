@@ -81,7 +81,7 @@ func (n *Node) RollbackIsRecorded() bool {
 
 // NeedsForcedFailover returns the node that an operator has to promote after a rollback, or nil if the cluster must
 // recover by itself. The cases are among the known limitations in docs/safety.md:
-//   - Every other node has diverged from the last primary's WAL or has no data, so only the rolled-back node is left.
+//   - The last primary has lost WAL, and the other nodes that have data have all diverged from it. It is promoted.
 //   - The key sync allows no election without its rolled-back leader: standbys are being added to it, or none of them
 //     knows the origin of its timeline. The most advanced node is promoted.
 func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
@@ -92,7 +92,8 @@ func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 	others := slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool {
 		return n == rolledBack || n.disk.dataState != postgres.DataReady || w.hasDiverged(n)
 	})
-	if len(others) == 0 {
+	lostOwnWAL := w.oracle.lineageNode == rolledBack && !rolledBack.disk.walTip.contains(w.oracle.lineageTip)
+	if len(others) == 0 && lostOwnWAL && slices.ContainsFunc(w.nodes, func(n *Node) bool { return n != rolledBack && w.hasDiverged(n) }) {
 		return rolledBack
 	}
 	c := dcsstate.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
