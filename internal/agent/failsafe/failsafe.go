@@ -183,6 +183,12 @@ func (f *Mode) UpdateVoter(restored bool) {
 	v.isPrimary.Store(f.server.Responding && f.server.Role == postgres.RolePrimary ||
 		st.Postmaster.Running && st.Postmaster.Primary)
 	v.hasOwnData.Store(f.server.Data == postgres.DataReady && !restored)
+	record, _, _, _ := f.lease.Record()
+	_, inKey := f.store.Failsafe.Members[f.self.Name]
+	isListed := inKey || record.FailsafeList().Has(f.self.Name)
+	if isListed && (restored || f.server.Data == postgres.DataEmpty || f.server.Data == postgres.DataInterrupted) {
+		v.markPossibleReplacement()
+	}
 	v.lsn.Store(uint64(f.server.Position().LSN))
 }
 

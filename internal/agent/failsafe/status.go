@@ -23,7 +23,7 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 		Grants: f.lease.GrantsNeeded(), Required: f.lease.MayRunPatroni(),
 		GrantedTo: v.GrantedTo, GrantLeft: v.GrantRemaining.Seconds(), GrantedToPatroni: v.GrantedToPatroni,
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
-		VotesWithoutState: v.VoterStateLost && f.Voter().hasOwnData.Load(),
+		VotesWithoutState: v.VoterStateLost && f.Voter().votesWithoutState(),
 	}
 	if stored := f.lease.StoredRecord(); len(stored.Members) > 0 {
 		voter := f.Voter().savedState.Load().State()

@@ -44,6 +44,8 @@ type Voter struct {
 	epochClosed      atomic.Bool  // the guard's epoch is certainly closed
 	isPrimary        atomic.Bool  // PostgreSQL runs as primary here
 	hasOwnData       atomic.Bool  // the data directory has data that was not restored from a backup
+	mayBeReplacement atomic.Bool  // see voterFile
+	replacementSaved atomic.Bool  // mayBeReplacement is on disk, or is being written
 	lsn              atomic.Uint64
 	acquiring        atomic.Bool // an acquisition is in progress
 	joining          atomic.Bool
@@ -56,6 +58,9 @@ type voterFile struct {
 	Version  int              `json:"version"`
 	SystemID string           `json:"system_id,omitempty"`
 	State    lease.VoterState `json:"state"`
+	// MayBeReplacement indicates that the member was listed while it had neither voter state nor data of its own. It
+	// matters until the member has joined.
+	MayBeReplacement bool `json:"may_be_replacement,omitempty"`
 }
 
 // voterFileName holds the voterFile in the state directory.
@@ -81,6 +86,7 @@ func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger,
 		}
 		if err == nil {
 			v.voter, v.systemID = lease.LoadVoter(f.State, boot, 0, host.Now()), f.SystemID
+			v.mayBeReplacement.Store(f.MayBeReplacement)
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -99,7 +105,8 @@ func (v *Voter) publishSavedState() {
 
 // save writes the state durably and then publishes it. The caller holds mu.
 func (v *Voter) save() error {
-	b, err := json.Marshal(voterFile{Version: 1, SystemID: v.systemID, State: v.voter.State()})
+	b, err := json.Marshal(voterFile{Version: 1, SystemID: v.systemID, State: v.voter.State(),
+		MayBeReplacement: v.mayBeReplacement.Load() && !v.voter.HasJoined()})
 	if err == nil {
 		err = v.disk.Save(context.Background(), voterFileName, append(b, '\n'))
 	}
@@ -154,10 +161,33 @@ var errMayBeReplacement = errors.New("this member has neither failsafe voter sta
 // only partitioned, and that still gives grants under the same name. It does not vote (R14).
 func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
-		if !v.voter.HasJoined() && !v.hasOwnData.Load() {
+		if !v.voter.HasJoined() && !v.votesWithoutState() {
 			return v.refuse(errMayBeReplacement)
 		}
+		if q.TTL > 0 { // A forgotten consent to a Patroni leader lasts for the configured ttl.
+			q.TTL = max(q.TTL, lease.Seconds(v.patroniLeaderTTL.Load()))
+		}
 		return v.voter.Vote(now, v.epochClosed.Load(), q)
+	})
+}
+
+// votesWithoutState reports whether this member may vote before it has joined.
+func (v *Voter) votesWithoutState() bool { return v.hasOwnData.Load() && !v.mayBeReplacement.Load() }
+
+// markPossibleReplacement keeps this member from voting until it has joined, even after it has been cloned. The write runs
+// in the background, and the next call repeats it if it fails.
+func (v *Voter) markPossibleReplacement() {
+	if v.savedState.Load().HasJoined() {
+		return
+	}
+	v.mayBeReplacement.Store(true)
+	if !v.replacementSaved.CompareAndSwap(false, true) {
+		return
+	}
+	v.runInBackground(func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.replacementSaved.Store(v.save() == nil)
 	})
 }
 

@@ -133,3 +133,33 @@ func (d testDisk) Load(name string) ([]byte, error) {
 func (d testDisk) Save(_ context.Context, name string, b []byte) error {
 	return os.WriteFile(filepath.Join(string(d), name), b, 0o600)
 }
+
+// A member without state waits for the configured ttl, even if the candidate's is shorter (R14).
+func TestVoteWithoutState(t *testing.T) {
+	clock := memory.NewManualClock()
+	v := openTestVoter(t.TempDir(), "boot", clock)
+	q := lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}, TTL: lease.Seconds(4 * time.Second)}
+	v.hasOwnData.Store(true)
+	clock.Advance(7 * time.Second)
+	require.False(t, v.HandleVoteRequest(q).Yes)
+	clock.Advance(time.Second)
+	require.True(t, v.HandleVoteRequest(q).Yes)
+	v.hasOwnData.Store(false)
+	require.False(t, v.HandleVoteRequest(q).Yes)
+}
+
+// A member that started without data does not vote before it has joined, even after a clone and a restart (R14).
+func TestClonedReplacementDoesNotVote(t *testing.T) {
+	dir, clock := t.TempDir(), memory.NewManualClock()
+	q := lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}, TTL: lease.Seconds(8 * time.Second)}
+	v := openTestVoter(dir, "boot", clock)
+	v.runInBackground = func(write func()) { write() }
+	v.markPossibleReplacement()
+	for range 2 {
+		v.hasOwnData.Store(true)
+		clock.Advance(time.Minute)
+		require.False(t, v.HandleVoteRequest(q).Yes)
+		v = openTestVoter(dir, "boot", clock)
+	}
+	require.True(t, joinedVoter(t, dir, clock).HandleVoteRequest(q).Yes)
+}

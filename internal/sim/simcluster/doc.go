@@ -12,7 +12,8 @@
 // A server's WAL is a list of records with identities, so the model knows whether two servers agree regardless of their
 // timeline IDs. A promotion picks the ID as PostgreSQL does: one more than the highest history file on the node.
 // Patroni members are reduced to the behavior that other members can observe. They know the leader key but not the
-// lease.
+// lease. They adopt a leader key with their name atomically, as with etcd but not with Consul or ZooKeeper, and then start
+// a former primary on its old timeline, where a newly started Patroni would promote it.
 //
 // The agent, the guard and PostgreSQL are processes that crash, freeze and resume independently. The guard is the
 // postmaster's parent and runs the same rules as the real one. Its signals, its kernel timer and the parent death
