@@ -71,6 +71,26 @@ func TestNoSyncTagIsReported(t *testing.T) {
 	})
 }
 
+// A standby that has connected does not end the warning. Commits must also wait for it.
+func TestNoSyncStandbyIsReportedUntilCommitsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l, replica := b.leader(), b.others()[0]
+		replica.cancel()
+		require.NoError(t, <-replica.done)
+		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"synchronous_mode":true}`)
+		reported := func() bool { return l.reports(problem.NoSyncStandby, "") }
+		b.until("the problem is reported", time.Minute, reported)
+
+		l.fake.DelayMethod("SetSyncStandbys", 3*time.Second)
+		b.start(replica.name)
+		b.until("the problem clears", time.Minute, func() bool { return !reported() })
+		require.NotEmpty(t, l.fake.State().SyncStandbyNames)
+	})
+}
+
 // A former synchronous primary drops its synchronous_standby_names when the mode is turned off, before a promotion could
 // make commits wait for them.
 func TestReplicaResetsStandbyNames(t *testing.T) {

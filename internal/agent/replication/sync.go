@@ -285,6 +285,8 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 		detail, remedy := c.explainAbsentStandbys()
 		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member" + detail
 		p.Remedy = remedy
+	case c.acks.Count == 0 && c.problems.Has(problem.NoSyncStandby):
+		return // A standby has connected, but commits do not wait for it yet.
 	}
 	c.problems.ReplaceForSource(component.SourceCommits, []problem.Problem{p})
 }
