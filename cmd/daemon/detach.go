@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
 )
@@ -59,17 +60,23 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 }
 
 // detachAgent makes the member's agent exit and returns its process ID, or 0 if it was not running.
-func detachAgent(ctx context.Context, c *config.Config) (int, error) {
+func detachAgent(ctx context.Context, c *config.Config) (pid int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
 	defer cancel()
-	pid, err := fence.AgentPID(ctx, c.StateDir())
-	if err != nil || pid == 0 {
-		return 0, err
+	if _, err := os.Stat(c.StateDir()); errors.Is(err, os.ErrNotExist) {
+		return 0, nil
 	}
-	if err := signalAndWait(ctx, pid, syscall.SIGUSR2); err != nil {
-		return 0, fmt.Errorf("detach: process %d: %w", pid, err)
-	}
-	return pid, nil
+	// The guard accepts only its own user. The signal is sent as that user too, because the guard chooses the process.
+	err = lifecycle.AsOwner(c.StateDir(), func() (err error) {
+		if pid, err = fence.AgentPID(ctx, c.StateDir()); err != nil || pid == 0 {
+			return err
+		}
+		if err := signalAndWait(ctx, pid, syscall.SIGUSR2); err != nil {
+			return fmt.Errorf("detach: process %d: %w", pid, err)
+		}
+		return nil
+	})
+	return pid, err
 }
 
 // signalAndWait signals a process, which need not be a child, and waits for it to exit.
