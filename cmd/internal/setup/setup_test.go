@@ -136,3 +136,11 @@ func TestParseHBA(t *testing.T) {
 		require.Error(t, err, text)
 	}
 }
+
+func TestRunCommand(t *testing.T) {
+	var m machine
+	m.configFile = "/etc/pgregent/pg3.yml"
+	require.Equal(t, "pgregent run /etc/pgregent/pg3.yml", m.runCommand())
+	m.account = account{switches: true, name: "postgres"}
+	require.Equal(t, "runuser -u postgres -- pgregent run /etc/pgregent/pg3.yml", m.runCommand())
+}

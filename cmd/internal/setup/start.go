@@ -29,7 +29,7 @@ func (m *machine) start(ctx context.Context, c *config.Config, announcement Anno
 		m.printf("To start the member, run: systemctl enable --now %s", unit)
 		return nil
 	case m.options.NoStart:
-		m.printf("To start the member, repeat this command without --no-start, or run: pgregent run %s", m.configFile)
+		m.printf("To start the member, repeat this command without --no-start, or run: %s", m.runCommand())
 		return nil
 	case !useSystemd:
 		return m.execDaemon(announcement)
@@ -58,7 +58,7 @@ func (m *machine) execDaemon(announcement Announcement) error {
 	if err != nil {
 		return err
 	}
-	m.printf("Running %s in the foreground. To start it again later, run: pgregent run %s", m.options.Name, m.configFile)
+	m.printf("Running %s in the foreground. To start it again later, run: %s", m.options.Name, m.runCommand())
 	if err := m.account.become(); err != nil {
 		return err
 	}
@@ -67,6 +67,15 @@ func (m *machine) execDaemon(announcement Announcement) error {
 	}
 	env := append(m.account.environ(), AnnounceEnv+"="+string(announcement))
 	return fmt.Errorf("run %s: %w", self, syscall.Exec(self, []string{self, "run", m.configFile}, env))
+}
+
+// runCommand returns the command with which the caller can run the member in the foreground. The daemon refuses root.
+func (m *machine) runCommand() string {
+	command := "pgregent run " + m.configFile
+	if m.account.switches {
+		return "runuser -u " + m.account.name + " -- " + command
+	}
+	return command
 }
 
 func systemdRuns() bool {
