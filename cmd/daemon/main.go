@@ -96,8 +96,8 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			o.runCommand(),
 			o.initCommand(),
 			o.joinCommand(),
-			o.validateCommand(in),
-			o.detachCommand(),
+			withDefaultFile(o.validateCommand(in), env),
+			withDefaultFile(o.detachCommand(), env),
 			demo.Command(env.NewClient),
 			hideCommand(daemonCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runRelease)),
 		)
@@ -137,10 +137,27 @@ func daemonCommand(name, short string, f func(ctx context.Context, path string, 
 			path = args[0]
 		case len(args) > 1:
 			return fmt.Errorf("%s takes one configuration file, not %d", name, len(args))
-		case os.Getenv("PATRONI_CONFIGURATION") == "" && os.Getenv("PATRONI_NAME") == "":
+		case !isConfiguredByEnv():
 			return fmt.Errorf("%s needs the path of a configuration file", name)
 		}
 		return f(c.Context(), path, os.Environ(), c.OutOrStdout(), c.ErrOrStderr())
+	}
+	return c
+}
+
+func isConfiguredByEnv() bool {
+	return os.Getenv("PATRONI_CONFIGURATION") != "" || os.Getenv("PATRONI_NAME") != ""
+}
+
+// withDefaultFile makes the argument of a daemonCommand default to the file of the only member on this machine.
+func withDefaultFile(c *cobra.Command, env ctl.Env) *cobra.Command {
+	c.Use = c.Name() + " [FILE.yml]"
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if file := env.OnlyMemberFile(); file != "" && len(args) == 0 && !isConfiguredByEnv() {
+			args = []string{file}
+		}
+		return run(c, args)
 	}
 	return c
 }

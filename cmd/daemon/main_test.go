@@ -2,7 +2,9 @@ package daemon
 
 import (
 	"bytes"
+	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
 )
 
 // TestMan checks that every visible command has a man page with its options.
@@ -100,4 +104,27 @@ func TestValidatePipes(t *testing.T) {
 	root := Options{}.rootCommand(false, strings.NewReader("{name: pg1}"), &bytes.Buffer{}, &bytes.Buffer{})
 	root.SetArgs([]string{"validate", "-"})
 	require.ErrorContains(t, root.Execute(), "scope is missing")
+}
+
+// TestDefaultFile checks that the file of the only member is used unless an argument or the environment names another.
+func TestDefaultFile(t *testing.T) {
+	dir := t.TempDir()
+	chosen := func(args ...string) (file string) {
+		c := withDefaultFile(daemonCommand("detach", "", func(_ context.Context, path string, _ []string, _, _ io.Writer) error {
+			file = path
+			return nil
+		}), ctl.Env{MemberConfigGlob: dir + "/*.yml"})
+		if err := c.RunE(c, args); err != nil {
+			return err.Error()
+		}
+		return file
+	}
+	require.NoError(t, os.WriteFile(dir+"/pg1.yml", nil, 0o600))
+	require.Equal(t, dir+"/pg1.yml", chosen())
+	require.Equal(t, "other.yml", chosen("other.yml"))
+	t.Setenv("PATRONI_NAME", "pg3")
+	require.Empty(t, chosen())
+	t.Setenv("PATRONI_NAME", "")
+	require.NoError(t, os.WriteFile(dir+"/pg2.yml", nil, 0o600))
+	require.Equal(t, "detach needs the path of a configuration file", chosen())
 }

@@ -25,9 +25,14 @@ func (a *app) configFile() string {
 	if _, _, err := config.LoadForCLI("", a.dcsURL, a.Environ, a.CustomSections...); err == nil {
 		return ""
 	}
-	members, _ := filepath.Glob(a.UserConfigGlob)
+	return a.OnlyMemberFile()
+}
+
+// OnlyMemberFile returns the configuration file of the only member on this machine, or "" if there is none or several.
+func (e Env) OnlyMemberFile() string {
+	members, _ := filepath.Glob(e.UserConfigGlob)
 	if len(members) == 0 {
-		members, _ = filepath.Glob(a.MemberConfigGlob) // unreadable directories are skipped
+		members, _ = filepath.Glob(e.MemberConfigGlob) // unreadable directories are skipped
 	}
 	members = slices.DeleteFunc(members, func(f string) bool { return filepath.Base(f) == "example.yml" })
 	if len(members) != 1 {
