@@ -91,6 +91,11 @@ func (u Upgrade) Fail(why ...string) Upgrade {
 	return u
 }
 
+// InCutover reports whether the leader is in the cutover of a major upgrade, for which it stops PostgreSQL.
+func (c Cluster) InCutover() bool {
+	return c.Upgrade.State == UpgradeCutover && c.Leader.Name == c.Upgrade.Leader
+}
+
 // EncodeUpgrade returns the value of the `upgrade` key.
 func EncodeUpgrade(u Upgrade) []byte { return encodePatroniJSON(u) }
 

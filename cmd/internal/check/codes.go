@@ -13,6 +13,7 @@ const (
 	codeDCSTooFewVoters      problem.Code = "dcs_too_few_voters"
 	codeClusterPaused        problem.Code = "cluster_paused"
 	codeLeaderNotWritable    problem.Code = "leader_not_writable"
+	codeUpgradeCutover       problem.Code = "upgrade_cutover"
 	codeFailoverImpossible   problem.Code = "failover_impossible"
 	codeFailoverBlocksWrites problem.Code = "failover_blocks_writes"
 	codeFailoverManual       problem.Code = "failover_manual"

@@ -66,7 +66,9 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkRollingRestart()
 		e.checkSyncStandbys()
 		e.checkDifferences()
-		result.Failover = e.checkAvailability() // last, so that its causes are listed before it
+		if !e.checkCutover() {
+			result.Failover = e.checkAvailability() // last, so that its causes are listed before it
+		}
 		if result.Failover != nil && !e.isDCSOutage() {
 			result.Survival = forecast.DescribeSurvival(e.Snapshot, e.statuses())
 			result.Sites = e.checkSites()
@@ -193,6 +195,21 @@ func (e *evaluation) checkSyncStandbys() {
 		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name, cause,
 			"repair or add replicas, or lower synchronous_node_count")
 	}
+}
+
+// checkCutover reports the cutover of a major upgrade in place of its symptoms, and returns whether there is one. The
+// finding is critical, because a cutover that hangs is an outage like any other.
+func (e *evaluation) checkCutover() bool {
+	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
+	if !ok || !e.clusterState.InCutover() {
+		return false
+	}
+	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NotStreaming })
+	e.addFinding(Critical, codeUpgradeCutover, leader.Name,
+		fmt.Sprintf("the upgrade to PostgreSQL %d is in its cutover, so writes wait and the replicas do not stream",
+			e.clusterState.Upgrade.To),
+		"wait; `pgregent list` shows the predicted outage, and `pgregent upgrade --cancel` returns to the old version")
+	return true
 }
 
 // checkAvailability reports whether the cluster accepts writes now and whether it would after a failure of the leader.

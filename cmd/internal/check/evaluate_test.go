@@ -89,6 +89,14 @@ func (f *fixture) burst() {
 	f.keys["status"] = fmt.Sprintf(`{"optime":%d}`, 10<<20)
 }
 
+// cutover stops the primary for a major upgrade.
+func (f *fixture) cutover() {
+	f.keys["upgrade"] = `{"id":"u","state":"cutover","to":18,"leader":"pg1","epoch":1}`
+	f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
+	f.pg2.Status.ReplicationState, f.pg3.Status.ReplicationState = "", ""
+	report(f.pg2, problem.NotStreaming)
+}
+
 // shrink removes all but the first n members.
 func (f *fixture) shrink(n int) {
 	for _, m := range f.Members[n:] {
@@ -179,6 +187,11 @@ var evaluateTests = []struct {
 	{"leader stopped", func(f *fixture) {
 		f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
 	}, Critical, "leader_not_writable:pg1"},
+	{"cutover of a major upgrade", (*fixture).cutover, Critical, "upgrade_cutover:pg1"},
+	{"leader lost during a cutover", func(f *fixture) {
+		f.cutover()
+		fail(f.pg1, errRefused)
+	}, Critical, "member_unreachable:pg1 not_streaming:pg2 not_streaming:pg3"},
 	{"all replicas tagged nofailover", func(f *fixture) { noFailover(f.pg2, f.pg3) }, Critical, "failover_impossible"},
 	{"one replica tagged nofailover", func(f *fixture) { noFailover(f.pg2) }, OK, ""},
 	{"single member", func(f *fixture) { f.shrink(1) }, Warning, "failover_impossible"},

@@ -194,7 +194,7 @@ func (s *session) printMembers(extended bool, format string) error {
 			}
 			if format == "topology" { // list prints problems after querying the members
 				for _, m := range s.clusterState.Members {
-					s.app.printProblems(m.Name, problem.Merge(nil, m.Problems))
+					s.printProblems(m.Name, problem.Merge(nil, m.Problems))
 				}
 			}
 		}

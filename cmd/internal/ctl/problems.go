@@ -21,7 +21,7 @@ func (s *session) printCurrentProblems(ctx context.Context, o rest.Overview) {
 		}
 	}
 	for _, m := range members {
-		s.app.printProblems(m.Name, problem.Merge(m.ProblemDetails, m.Problems))
+		s.printProblems(m.Name, problem.Merge(m.ProblemDetails, m.Problems))
 	}
 	if !includes(s.config.Name) {
 		s.printUnlistedProblems(ctx)
@@ -40,12 +40,16 @@ func (s *session) printUnlistedProblems(ctx context.Context) {
 	if err != nil || status.Pgregent == nil || status.Scope != s.config.Scope {
 		return
 	}
-	s.app.printProblems(status.Name, problem.Merge(status.Pgregent.ProblemDetails, status.Pgregent.Problems))
+	s.printProblems(status.Name, problem.Merge(status.Pgregent.ProblemDetails, status.Pgregent.Problems))
 }
 
 // printProblems prints a member's problems below the member table.
-func (a *app) printProblems(member string, problems []problem.Problem) {
+func (s *session) printProblems(member string, problems []problem.Problem) {
+	a := s.app
 	for _, p := range problems {
+		if p.Code == problem.NotStreaming && s.clusterState.InCutover() {
+			continue // The primary is stopped on purpose.
+		}
 		a.printNote(" "+a.colorize(red, "Problem on "+member+":")+" ", causeAndCode(p))
 		if p.Remedy != "" {
 			a.printNote("   Remedy: ", p.Remedy)

@@ -21,10 +21,10 @@ func Machines(snap dcs.Snapshot) []string {
 
 // DescribeSurvival returns a sentence that says whose loss the cluster survives without an operator. It runs WhatIf for
 // each machine. The result is empty if the cluster has no leader, or if the DCS is external, because it is then unknown
-// which machines the DCS depends on.
+// which machines the DCS depends on. It is also empty during the cutover of a major upgrade, which WhatIf does not model.
 func DescribeSurvival(snap dcs.Snapshot, statuses []api.PollResult) string {
 	voters, c := Voters(snap), dcsstate.Decode(snap)
-	if !voters.Embedded() || c.Leader.Name == "" {
+	if !voters.Embedded() || c.Leader.Name == "" || c.InCutover() {
 		return ""
 	}
 	machines := Machines(snap)
