@@ -85,8 +85,8 @@ func (u *Upgrader) findNewPrograms(ctx context.Context, target postgres.UpgradeT
 			return dir, u.checkInstallation(ctx, dir, target.Major)
 		}
 	}
-	return "", fmt.Errorf("PostgreSQL %d was not found in %s: install it, or name its bin directory", target.Major,
-		strings.Join(candidates, " or "))
+	return "", fmt.Errorf("PostgreSQL %d was not found in %s: install it, or name its bin directory with --bin-dir",
+		target.Major, strings.Join(candidates, " or "))
 }
 
 // resolveTrustedDir returns a bin directory without symbolic links, or an error if another user of this machine could put
