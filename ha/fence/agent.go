@@ -260,6 +260,9 @@ func (g *Guard) call(ctx context.Context, r request) (reply, error) {
 		}
 		if got.Error != "" {
 			if e := errorCodes()[got.Code]; e != nil {
+				if detail, repeats := strings.CutPrefix(got.Error, e.Error()); repeats {
+					return got, fmt.Errorf("fence: %w%s", e, detail)
+				}
 				return got, fmt.Errorf("fence: %w: %s", e, got.Error)
 			}
 			return got, fmt.Errorf("fence: %s", got.Error)

@@ -150,6 +150,7 @@ func TestEpochRules(t *testing.T) {
 	primary.Primary, primary.Epoch = true, 1
 	_, err := g.Start(ctx(t), primary)
 	require.ErrorIs(t, err, fence.ErrNoEpoch)
+	require.EqualError(t, err, "fence: the epoch is not open, or its deadline has passed: epoch 1 is not open")
 	require.ErrorIs(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
 		fence.ErrNoEpoch)
 
