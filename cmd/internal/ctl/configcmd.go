@@ -19,6 +19,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -216,6 +217,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 		return err
 	}
 	a.printConfigWarnings(before, after)
+	s.printOverrideWarnings(before, after)
 	switch {
 	case o.isDryRun:
 		a.printDryRun("write this configuration to the DCS; pgregent config diff shows the effect on each member")
@@ -278,6 +280,16 @@ func (a *app) printConfigWarnings(before, after map[string]any) {
 	for _, w := range cluster.ParseDynamic(after).Warnings {
 		if !slices.Contains(old, w) {
 			fmt.Fprintln(a.Err, "warning:", w)
+		}
+	}
+}
+
+// printOverrideWarnings prints a warning for each changed parameter that the local member's file overrides.
+func (s *session) printOverrideWarnings(before, after map[string]any) {
+	local := s.config.LocalSettings
+	for _, c := range settings.PlanChange(local, before, after, cluster.RolePrimary, nil).Changes {
+		if _, isLocal := local.Parameters[c.Name]; isLocal && c.Effect == settings.EffectNone {
+			fmt.Fprintf(s.app.Err, "warning: the change of %s has no effect on %s: %s\n", c.Name, s.config.Name, c.Explanation)
 		}
 	}
 }
