@@ -117,7 +117,8 @@ func decidePromotion(v View, c Config) Decision {
 	}
 	announced := v.Lease.Metadata.Promotion.ID == p.ID && v.Lease.Metadata.Promotion.Timeline == p.Timeline
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
-		return handleRefusedPromotion(v, c, d)
+		d.Detail = "releasing the lease instead of promoting: " + v.LastTask.Failed
+		return abandonPromotion(v, c, d, v.LastTask.Failed)
 	}
 	if v.Server.Incomplete != "" && v.Server.StartedAs != RolePrimary {
 		d.Reason = ReasonDataIncomplete
@@ -130,12 +131,8 @@ func decidePromotion(v View, c Config) Decision {
 			d.PollPeers, d.Wake = true, leaderlessCycleInterval // see effectiveMetadata
 			return d
 		}
-		d.Reason, d.Detail = ReasonNotEligible, "releasing the lease because this node cannot be promoted: "+why
-		d.Actions = []Action{Release{}}
-		if v.Server.StartedAs == RolePrimary { // An earlier promotion may still complete.
-			d.Actions = []Action{Fence{Why: d.Detail}}
-		}
-		return d
+		d.Detail = "releasing the lease because this node cannot be promoted: " + why
+		return abandonPromotion(v, c, d, why)
 	}
 	if v.Lease.Remaining <= 2*v.Self.FenceHeadStart {
 		d.Detail = "waiting for a lease renewal before promoting, because the lease expires too soon"
@@ -179,11 +176,11 @@ func nextPromotion(v View) cluster.Promotion {
 	return cluster.Promotion{Timeline: end.Timeline + 1, LSN: end.LSN}
 }
 
-// handleRefusedPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may
+// abandonPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may
 // still complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster
 // is paused.
-func handleRefusedPromotion(v View, c Config, d Decision) Decision {
-	d.Reason, d.Detail = ReasonNotEligible, "releasing the lease instead of promoting: "+v.LastTask.Failed
+func abandonPromotion(v View, c Config, d Decision, why string) Decision {
+	d.Reason = ReasonNotEligible
 	switch {
 	case v.Server.StartedAs != RolePrimary:
 		d.Actions = []Action{Release{}}
@@ -192,7 +189,7 @@ func handleRefusedPromotion(v View, c Config, d Decision) Decision {
 		d.Actions = []Action{Fence{Why: d.Detail}}
 		return d
 	}
-	d.Detail = "keeping the lease while the cluster is paused, because an earlier promotion may still complete: " + v.LastTask.Failed
+	d.Detail = "keeping the lease while the cluster is paused, because an earlier promotion may still complete: " + why
 	return d
 }
 

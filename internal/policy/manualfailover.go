@@ -23,10 +23,22 @@ func needsFailoverRequest(v View, c Config, name string) bool {
 	r := v.Cluster.Failover
 	isLeader := v.Lease.Open || runsPrimary(v)
 	// A switchover promises to lose nothing, so it does not authorize the replacement of a leader that has failed.
-	valid := r.Leader == "" || isLeader || !v.Lease.Held && v.Lease.Metadata.End.LSN != 0
+	valid := r.Leader == "" || isLeader || hasHandedOver(v, r.Leader, name)
 	named := r.Candidate == name || r.Candidate == "" && isLeader
 	requested := r.Requested() && failoverRequestDue(v) && valid && named
 	return c.Dynamic.ManualFailover && name != lastLeader(v) && !requested
+}
+
+// hasHandedOver reports whether the leader of a switchover request has stopped in order, so that the candidate can take
+// over without loss. Only the candidate itself checks its WAL.
+func hasHandedOver(v View, leader, candidate string) bool {
+	if p, ok := peerByName(v, leader); ok && p.Patroni {
+		// Patroni does not write the lease record, so only its response shows that it has not failed. The leader race
+		// polls it before it acquires the lease, and waits while it still runs a primary.
+		return p.Reachable || !peersFresh(v)
+	}
+	released := !v.Lease.Held && v.Lease.Holder == leader && v.Lease.Metadata.End.LSN != 0
+	return released && (candidate != v.Self.Name || missingWALBytes(v) == 0)
 }
 
 // lastLeader returns the member that was the leader most recently, or "" if that is unknown. A Patroni member does not

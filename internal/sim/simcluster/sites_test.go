@@ -166,6 +166,12 @@ func TestLeaderMoves(t *testing.T) {
 		{"manual: a Patroni leader without a lease record", "cluster a p:patroni failover=manual; switchover a p; run 60s; " +
 			"kill a; delete lease; join d; run 30s; kill p; run 30s", ""},
 		{"manual: a switchover is due after the leader has failed", manual + "; schedule 20s a b; kill a", ""},
+		{"manual: a switchover is due after a Patroni leader has failed", "cluster a p:patroni failover=manual; " +
+			"switchover a p; run 60s; schedule 20s p a; kill p; run 30s", ""},
+		{"manual: a switchover is due after the leader's agent has stopped", manual + "; schedule 30s a b; cut b a c d; " +
+			"write a; run 1s; stop a", ""},
+		{"manual: a switchover from a Patroni leader", "cluster a p:patroni failover=manual; switchover a p; run 60s; " +
+			"kill a; delete lease; restart a; run 30s; switchover p a", "a"},
 		{"manual: a switchover to a member", manual + "; switchover a b", "b"},
 		{"manual: a switchover", manual + "; switchover a", "c"},
 		{"manual: back to automatic", manual + "; kill a; run 20s; set failover=automatic", "c"},
