@@ -106,7 +106,11 @@ func keepStreaming(v View, c Config, name string) Decision {
 			name, time.Second
 		return detachFromUpstream(v, d, want)
 	}
-	switch rel, fork := compareWithLeader(v); rel {
+	rel, fork := compareWithLeader(v)
+	if rel == cluster.RelationDiverged && mayEndAtFork(v.Server, fork) {
+		rel = cluster.RelationBehind
+	}
+	switch rel {
 	case cluster.RelationBehind:
 		if v.Server.Upstream == want && v.Timeline.Age > d.Wake/2 {
 			d.Probe = name // it may have advanced; the age check prevents a loop, as the response starts a cycle
@@ -119,6 +123,17 @@ func keepStreaming(v View, c Config, name string) Decision {
 		return detachFromUpstream(v, awaitLeaderHistory(v, d, name), want)
 	}
 	return d
+}
+
+// mayEndAtFork reports whether all that a running replica has received after the fork may be the first pages of a record.
+// That is usual if the primary fails during a bulk load, and PostgreSQL then follows the new timeline without a restart.
+//
+// Following is safe even if the replica does have a complete record after the fork. PostgreSQL replays its local WAL before
+// it streams, and does not switch to a timeline that forked before its replay position. The next HA cycle then sees that
+// position, and stops the server.
+func mayEndAtFork(s Server, fork wal.Position) bool {
+	end := s.Branch.End
+	return end.Timeline == fork.Timeline && !end.LSN.IsRecordEnd() && s.Replayed != 0 && s.Replayed <= fork.LSN && !s.ReplayPaused
 }
 
 // pendingWALComparison returns the initial decision for a running replica whose WAL must be compared with the leader's.
