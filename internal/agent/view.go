@@ -100,6 +100,10 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	if n.guard.Postmaster.Running && !s.Responding {
 		v.LastUpstream = n.postgres.LastUpstream()
 	}
+	if s.Role == postgres.RoleReplica {
+		ready, _ := n.slots.Positions()
+		v.ReadySlots = len(ready)
+	}
 	v.LockedOut = s.LockedOut
 	v.Redo = s.Control.Redo
 	v.Major = s.Control.CatalogMajor

@@ -58,6 +58,9 @@ type PgregentStatus struct {
 	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
 	// elections: a member that deferred to one that does not could wait forever.
 	Replayed wal.LSN `json:"replayed,omitempty"`
+	// ReadySlots is the number of a standby's logical slots that are ready for a failover. It is separate from Slots for
+	// the same reason.
+	ReadySlots int `json:"ready_slots,omitempty"`
 	// ProblemDetails holds the code, cause and remedy of each entry of Problems. Earlier versions omit it; use
 	// problem.Merge to read both fields.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
@@ -197,7 +200,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	}
 	p.EndAge, p.ReplayingLocalWAL = time.Duration(g.EndAge*float64(time.Second)), g.ReplayingLocalWAL
 	p.LeaderUnreachable = g.LeaderUnreachable
-	p.Replayed = g.Replayed
+	p.Replayed, p.ReadySlots = g.Replayed, g.ReadySlots
 	p.RolledBack = g.RolledBack
 	p.Superseded = g.Superseded
 	p.AbandonedPromotions = g.AbandonedPromotions

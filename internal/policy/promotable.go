@@ -142,15 +142,17 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 //   - PostgreSQL is running;
 //   - in the given site (see favoredSite);
 //   - a higher failover priority;
+//   - more logical slots that are ready, because the consumers of the others would miss changes;
 //   - not in recovery;
 //   - more WAL replayed, because a promotion must replay the rest;
 //   - the name.
 //
-// Among members that stream from the primary that is about to stop, site, priority and replay come before received WAL.
+// Among members that stream from the primary that is about to stop, site, priority, slots and replay come before received WAL.
 // The primary sends them the rest, and their positions were read while it was still writing.
 func compareCandidates(a, b Peer, site string) int {
 	byWAL := b.End.Compare(a.End)
-	byPriority := cmp.Or(compareSites(a, b, site), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority()))
+	byPriority := cmp.Or(compareSites(a, b, site), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority()),
+		cmp.Compare(b.ReadySlots, a.ReadySlots))
 	replayed := cmp.Compare(b.Replayed, a.Replayed)
 	if a.Connected && b.Connected {
 		byWAL, byPriority = cmp.Or(byPriority, replayed), byWAL
@@ -179,6 +181,8 @@ func describePreference(a, b Peer, site, called string) string {
 		return fmt.Sprintf("%s has the same WAL position (%v), and its PostgreSQL is running", a.Name, a.End)
 	case (a.End == b.End || b.Connected) && compareSites(a, b, site) < 0:
 		return fmt.Sprintf("%s is in site %s, and %s is not", a.Name, site, called)
+	case (a.End == b.End || b.Connected) && samePriority && a.ReadySlots > b.ReadySlots:
+		return fmt.Sprintf("%s has more logical slots that are ready (%d) than %s (%d)", a.Name, a.ReadySlots, called, b.ReadySlots)
 	case (a.End == b.End || b.Connected) && samePriority && a.Replayed > b.Replayed:
 		return fmt.Sprintf("%s has replayed more WAL (%v) than %s (%v)", a.Name, a.Replayed, called, b.Replayed)
 	case a.End == b.End && samePriority && a.InRecovery == b.InRecovery:

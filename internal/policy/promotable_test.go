@@ -29,6 +29,18 @@ func TestHandoverFollowsPriority(t *testing.T) {
 	require.Equal(t, "b", EvaluateCandidates(v, c)[0].Name, "a member that is not streaming receives no more WAL")
 }
 
+// A logical slot that is ready decides between standbys with the same WAL, and never against one with more WAL.
+func TestReadySlotsBreakTies(t *testing.T) {
+	a := Peer{Name: "a", Running: true, InRecovery: true, End: wal.Position{Timeline: 1, LSN: 0x3000100}, Replayed: 0x3000100}
+	b := a
+	b.Name, b.ReadySlots, b.Replayed = "b", 1, 0x3000000
+	require.Positive(t, compareCandidates(a, b, ""))
+	require.Contains(t, describePreference(b, a, "", "a"), "logical slots")
+
+	a.End.LSN += 8
+	require.Negative(t, compareCandidates(a, b, ""))
+}
+
 // EvaluateCandidates orders the members by preference, and gives a reason for all but the best.
 func TestPromotableGivesReasons(t *testing.T) {
 	peer := func(name string, change func(*Peer)) Peer {

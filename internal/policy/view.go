@@ -223,6 +223,7 @@ type Server struct {
 	CloneBlocked string
 	ReplayPaused bool
 	Replayed     wal.LSN // replay position of a running standby; otherwise 0
+	ReadySlots   int     // number of a running standby's logical slots that are ready for a failover
 	// Disconnected indicates that this replica has not streamed from the lease holder since Branch.End was read, and will not
 	// until the lease record changes.
 	Disconnected bool
@@ -299,6 +300,7 @@ type Peer struct {
 	Running           bool // its PostgreSQL responds
 	End               wal.Position
 	Replayed          wal.LSN // replay position of a running standby; 0 if unknown
+	ReadySlots        int     // its Server.ReadySlots; 0 if unknown
 	Tags              cluster.Tags
 	Ineligible        bool          // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
 	EndAge            time.Duration // age of End at the time of the response; 0 for Patroni members
