@@ -361,6 +361,9 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 		return // The last leader still has a member key, but cannot act, and the others have stopped waiting for it.
 	}
 	c := dcsstate.Decode(before)
+	if tl := c.History.Timeline(); tl > end.Timeline && n.disk.walTip.position().Timeline == tl && !c.Config.StandbyCluster {
+		return // A Patroni member was promoted after the release, so the holder in the record is not the last leader.
+	}
 	last, exists := c.Member(old.Holder)
 	if a := w.nodeOf(old.Holder).agent; w.opt.WatchCache && (a == nil || last.Session != a.store.sessionID) {
 		return // its stale key may live on for long, and no member has seen its new agent
