@@ -89,6 +89,9 @@ func whyNoQuorum(v View, c Config) string {
 		if p.RolledBack {
 			continue // It may have acknowledged commits beyond the position that it reports.
 		}
+		if mayHaveNewerBranch(v, p, v.Server.Branch) {
+			continue
+		}
 		// A member of the old version has acknowledged no commit of the new one.
 		if p.End.LSN != 0 && no || p.Superseded && positionIsFinal(v, p) {
 			have++
@@ -128,17 +131,32 @@ func countOtherSyncMembers(s cluster.Sync, name string) int {
 // is not waited for. This node may be the previous leader, which needs no quorum.
 func lacksQuorum(v View, c Config, p Peer) bool {
 	s, have := v.Cluster.Sync, 0
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, p.End.LSN) || strings.EqualFold(s.Leader, p.Name) {
+	needsNone := strings.EqualFold(s.Leader, p.Name) && (v.Lease.Present || p.Patroni)
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, p.End.LSN) || needsNone {
 		return false
 	}
-	for _, o := range append(slices.Clip(v.Peers), Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End}) {
+	branch := cluster.Branch{History: p.History, End: p.End, Promotions: p.Promotions}
+	self := Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End, Promotions: v.Server.Branch.Promotions}
+	for _, o := range append(slices.Clip(v.Peers), self) {
 		votes := s.IsVoter(o.Name) || strings.EqualFold(s.Leader, o.Name)
-		counts := !o.RolledBack && (!peerHasNoData(v, o) || wasLastHolder(v, p.Name))
+		counts := !o.RolledBack && (!peerHasNoData(v, o) || wasLastHolder(v, p.Name)) && !mayHaveNewerBranch(v, o, branch)
 		if o.Name != p.Name && o.Reachable && counts && votes && o.End.LSN <= p.End.LSN {
 			have++
 		}
 	}
 	return have < s.Quorum
+}
+
+// mayHaveNewerBranch reports whether a voter has left a candidate's branch and may have acknowledged commits since. The
+// lease record shows which of two branches was abandoned. Once the DCS has lost it, timeline IDs and LSNs prove nothing,
+// because a later leader may have continued the earlier timeline. Both members may also remember being the last leader.
+func mayHaveNewerBranch(v View, voter Peer, candidate cluster.Branch) bool {
+	if v.Lease.Present || voter.Superseded || voter.End.LSN == 0 || voter.End.Timeline == 0 || !candidate.History.Known() {
+		return false
+	}
+	ours, theirs := promotionID(candidate.Promotions, voter.End.Timeline), promotionID(voter.Promotions, voter.End.Timeline)
+	otherPromotion := ours != "" && theirs != "" && ours != theirs
+	return otherPromotion || !candidate.History.Contains(voter.End)
 }
 
 // positionIsFinal reports whether a member's WAL certainly ends at the position that it reported: it had read all of

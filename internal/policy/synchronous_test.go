@@ -62,6 +62,37 @@ func TestVotesOfStandbys(t *testing.T) {
 	}))
 }
 
+// Member a was promoted and stopped, and the DCS has forgotten that b then resumed on the old timeline. Only the lease
+// record can show which of the two branches was abandoned.
+func TestVoteOfDivergedMember(t *testing.T) {
+	const systemID = "7000000000000000001"
+	promoted := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 0x3000000}}}
+	elect := func(lease policy.Lease, lastHolder string, otherEnd wal.LSN) policy.Reason {
+		lease.Acquirable = true
+		v := policy.View{
+			Self:  policy.Self{Name: "a", Session: "s"},
+			Store: policy.Store{Known: true, LastHolder: lastHolder},
+			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: systemID},
+				Sync: cluster.Sync{Leader: "b", Quorum: 1, Standbys: []string{"a", "c"}}},
+			Lease: lease,
+			Server: policy.Server{Data: policy.DataReady, SystemID: systemID, Process: policy.ProcessRunning, Responsive: true,
+				Role: policy.RoleReplica, StartedAs: policy.RoleReplica,
+				Branch: cluster.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000200}, History: promoted}},
+			Peers: []policy.Peer{{Name: "c", Polled: true}, {Name: "b", Polled: true, Reachable: true,
+				End: wal.Position{Timeline: 1, LSN: otherEnd}, History: wal.History{Tip: 1}}},
+		}
+		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
+			SynchronousMode: "quorum", MaximumLagOnFailover: 1 << 20}}).Reason
+	}
+	lost, current := policy.Lease{}, policy.Lease{Present: true, Holder: "a", VersionAge: time.Minute}
+	require.Equal(t, policy.ReasonAcquiring, elect(lost, "", 0x3000000), "b has not diverged")
+	for _, diverged := range []wal.LSN{0x3000100, 0x3000300} { // before and after the end of a's WAL
+		require.Equal(t, policy.ReasonNotEligible, elect(lost, "", diverged))
+		require.Equal(t, policy.ReasonNotEligible, elect(lost, "a", diverged), "b may have acquired the same epoch as a")
+		require.Equal(t, policy.ReasonAcquiring, elect(current, "a", diverged))
+	}
+}
+
 // A synchronous standby is assumed to have every acknowledged commit. If it loses its data, it is not cloned from a
 // replica, which may have less.
 func TestVoterIsCopiedFromTheLeader(t *testing.T) {
