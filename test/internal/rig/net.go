@@ -153,9 +153,12 @@ func (n *Net) collectPackets(from int, lines map[int]chan packet) {
 			continue
 		}
 		to := int(data[destination+1])
+		if lines[to] == nil {
+			continue
+		}
 		select {
 		case lines[to] <- packet{time.Now().Add(n.delay(from, to)), data[:size]}:
-		default: // unknown destination or full queue
+		default: // the queue is full
 		}
 	}
 }
