@@ -93,6 +93,9 @@ func (s *session) printForecast(f forecast.Forecast, dataLoss string) {
 		a.printVerdict(green, "OK", condition+", "+f.Leader+" remains the leader")
 	}
 	switch {
+	case f.Writes && f.Leader != s.clusterState.Leader.Name && len(s.clusterState.Sites()) > 1:
+		a.printFact("Write outage", fmt.Sprintf("%v s, plus the round trips between sites and any election in the DCS",
+			f.Outage.Seconds()))
 	case f.Writes && f.Outage > 0:
 		a.printFact("Write outage", fmt.Sprintf("up to %v s", f.Outage.Seconds()))
 	case f.Writes:

@@ -41,7 +41,7 @@ func sitesAtRandom(r *rand.Rand) situation {
 var crossSiteModes = strings.Fields("any local_only remote_only prefer_local prefer_remote balanced")
 
 // TestLostSiteAtRandom loses or isolates a site of random clusters, and compares the result with the earlier forecast.
-// Just before, the other sites stop receiving WAL, so that a commit stays in the site unless something prevents that.
+// Just before, the other sites stop receiving WAL, so that a commit that does not wait for them exists only in that site.
 func TestLostSiteAtRandom(t *testing.T) {
 	seeds := uint64(40)
 	if os.Getenv("PROVE") == "full" {
