@@ -46,7 +46,7 @@ type VoterResponse struct {
 }
 
 // NewVoter returns a voter without state, for a new member or one that lost its state; the two are indistinguishable.
-// It gives no grants before Join, and no votes until any grant from before now has expired.
+// It gives no grants before Join. It may have forgotten a grant, so it gives no votes until such a grant would have expired.
 func NewVoter(boot string, now time.Duration) *Voter {
 	return &Voter{state: VoterState{Boot: boot}, startedAt: now}
 }
