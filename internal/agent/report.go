@@ -117,6 +117,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.RolledBack = policy.IsRolledBack(v)
 	r.Superseded = n.lineage.Superseded
 	r.AbandonedPromotions = v.Server.AbandonedPromotions
+	r.ReceiveRate = n.server.ReceiveRate()
 	r.Warmth = n.pageLoader.Warmth()
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom

@@ -58,6 +58,8 @@ type PgregentStatus struct {
 	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
 	// elections: a member that deferred to one that does not could wait forever.
 	Replayed wal.LSN `json:"replayed,omitempty"`
+	// ReceiveRate is how many bytes of WAL per second a streaming standby has recently received. Only forecasts use it.
+	ReceiveRate int64 `json:"receive_rate,omitempty"`
 	// ReadySlots is the number of a standby's logical slots that are ready for a failover. It is separate from Slots for
 	// the same reason.
 	ReadySlots int `json:"ready_slots,omitempty"`

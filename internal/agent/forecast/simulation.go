@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // simulation models a cluster from the moment at which some members fail.
@@ -80,6 +81,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 // newMember returns a member's state at the moment of the failure, which is time 0. The leader's epoch is open.
 func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snapshot) *simMember {
 	s := &simMember{PollResult: a, peer: a.Peer(m)}
+	s.peer.End.LSN = w.expectedWALEnd(s)
 	s.peer.EndAge, s.peer.StoreAge = 0, 0
 	it, _ := snap.Item(lease.KeyLease)
 	r, err := lease.ParseRecord(it.Value)
@@ -98,6 +100,24 @@ func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snap
 	}
 	s.lease.Observe(snap, 0)
 	return s
+}
+
+// transitTime is how long WAL may be in transit to a standby that counts as keeping up.
+const transitTime = time.Second
+
+// expectedWALEnd returns the position with which a member would enter an election.
+//
+// The position in its status is up to a loop_wait old. Under a heavy load, that alone exceeds maximum_lag_on_failover.
+// A streaming standby is therefore assumed to have continued at its recent rate. The estimate only decides whether it is
+// within that limit, so that it does not outrank a standby that is known to be.
+func (w *simulation) expectedWALEnd(s *simMember) wal.LSN {
+	end, own := s.peer.End.LSN, s.Status.Pgregent
+	required := int64(w.beforeFailure.Status.Optime) - w.policyConfig.Dynamic.MaximumLagOnFailover
+	if own == nil || int64(end) >= required || !slices.ContainsFunc(w.statuses, acceptsWrites) {
+		return end
+	}
+	received := float64(own.ReceiveRate) * (s.peer.EndAge + transitTime).Seconds()
+	return min(end+wal.LSN(max(received, 0)), wal.LSN(required))
 }
 
 // run advances time in steps and runs the policy for every remaining member, until one is the leader or none can become

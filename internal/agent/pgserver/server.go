@@ -47,6 +47,7 @@ type Server struct {
 	UpstreamLost, ReconnectedUnverified bool
 	UpstreamLostTimeline                wal.Timeline
 	loopStall                           loopStall
+	receiveRate                         receiveRate
 	observer                            observer
 	watch                               exitWatch
 	ObservationCount                    uint64 // number of observations started
@@ -300,6 +301,7 @@ func (s *Server) Run(ctx context.Context) {
 		}
 		s.writeTracker.RecordObservation(begun, seen)
 		s.trackPrimary(seen)
+		s.receiveRate.recordObservation(begun, seen)
 		s.loopStall.recordObservation(s.host.Now(), seen)
 		s.problems.ReplaceForSource(component.SourcePostgres, seen.Problems)
 		s.postgres.trackCertificateChanges(seen.CertificateChanges)
