@@ -2,7 +2,9 @@ package api
 
 import (
 	"fmt"
+	"maps"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -203,6 +205,9 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	p.EndAge, p.ReplayingLocalWAL = time.Duration(g.EndAge*float64(time.Second)), g.ReplayingLocalWAL
 	p.LeaderUnreachable = g.LeaderUnreachable
 	p.Replayed, p.ReadySlots = g.Replayed, g.ReadySlots
+	if s.InRecovery {
+		p.ReadySlotNames = slices.Sorted(maps.Keys(g.Slots))
+	}
 	p.RolledBack = g.RolledBack
 	p.Superseded = g.Superseded
 	p.AbandonedPromotions = g.AbandonedPromotions

@@ -22,8 +22,8 @@ type Crash struct {
 	Flushed wal.LSN // the flush position when the server last responded; a lower bound of the end of the WAL
 	// CommitsWaited reports whether the server's default of synchronous_commit made commits wait for standbys.
 	CommitsWaited bool
-	// LogicalSlot names one of the server's logical replication slots. It is empty if there was none.
-	LogicalSlot string
+	// LogicalSlots names the server's logical replication slots.
+	LogicalSlots []string
 	// Ago is the time since the last process exited. Releasing a large shared memory segment can delay that.
 	Ago time.Duration
 }
@@ -74,7 +74,7 @@ func decideAfterCrash(v View, c Config) Decision {
 	if collecting && v.Lease.SinceRenewal >= min(positionsFinalFor, crashPollInterval) {
 		d.Actions = []Action{Renew{}} // A renewal makes the other members observe their servers.
 	}
-	if c.Dynamic.SynchronousMode == "" && v.Server.Branch.End.LSN == 0 {
+	if needsAllWAL(v, c) && v.Server.Branch.End.LSN == 0 {
 		d.Detail += "; finding the end of the local WAL"
 		d.Actions = append(d.Actions, FindWALEnd{TailOnly: true})
 		return d
@@ -120,30 +120,51 @@ func whyNoCrashFailover(v View, c Config) string {
 		return "this node could not acquire the lease again if no standby took over"
 	case promotablePatroni >= 0:
 		return v.Peers[promotablePatroni].Name + " runs Patroni, which may take over regardless of the WAL that it lacks"
-	case v.Server.Crash.LogicalSlot != "":
-		// A standby may lack the slot, or WAL that the consumer has already read (hazard B16).
-		return "the consumer of the logical replication slot " + v.Server.Crash.LogicalSlot + " could miss changes"
 	case synchronous && !strings.EqualFold(v.Cluster.Sync.Leader, v.Self.Name):
 		return "this node has not published its synchronous standbys yet"
 	case synchronous && !v.Server.Crash.CommitsWaited:
 		return "the synchronous_commit setting does not wait for standbys"
 	case v.LastTask.Kind == TaskFindWALEnd && v.LastTask.Failed != "":
 		return "the end of the local WAL is unknown: " + v.LastTask.Failed
+	case peersFresh(v): // The lease is not released before that.
+		return whyConsumerMayMissChanges(v)
 	}
 	return ""
+}
+
+// whyConsumerMayMissChanges names a member that could take over without one of the crashed primary's logical slots, or
+// returns "". The target of the release is not the only one: if it fails, any member with all of the WAL may take over.
+func whyConsumerMayMissChanges(v View) string {
+	for _, p := range v.Peers {
+		for _, slot := range v.Server.Crash.LogicalSlots {
+			if !p.Tags.NoFailover() && !slices.Contains(p.ReadySlotNames, slot) {
+				return fmt.Sprintf("%s is not known to have a ready copy of the logical replication slot %s", p.Name, slot)
+			}
+		}
+	}
+	return ""
+}
+
+// needsAllWAL reports whether the next leader must have all of the local WAL. In the synchronous modes, the acknowledged
+// commits suffice for clients, but the consumer of a logical slot may have read further (hazard B16).
+func needsAllWAL(v View, c Config) bool {
+	return c.Dynamic.SynchronousMode == "" || len(v.Server.Crash.LogicalSlots) > 0
 }
 
 // losslessRelease returns the release that starts a failover, or why a failover would lose commits or be no faster.
 func losslessRelease(v View, c Config) (r Release, whyNot string) {
 	all := EvaluateCandidates(v, c)
 	eligible := slices.DeleteFunc(slices.Clone(all), func(p Candidate) bool { return !p.Eligible })
-	switch {
-	case len(eligible) == 0:
+	if len(eligible) == 0 {
 		return r, "no standby can be promoted (" + describeRejections(all) + ")"
-	case c.Dynamic.SynchronousMode != "":
-		return releaseToElection(v, c, eligible)
 	}
-	return releaseToCompleteStandby(v, c, eligible)
+	if why := whyTooFewSyncStandbys(v, c, all); why != "" {
+		return r, why
+	}
+	if needsAllWAL(v, c) {
+		return releaseToCompleteStandby(v, c, eligible)
+	}
+	return releaseToElection(v, c, eligible)
 }
 
 // releaseToElection leaves the choice to the synchronous standbys. The release names no target and no end of WAL, so
@@ -154,6 +175,15 @@ func releaseToElection(v View, c Config, eligible []Candidate) (r Release, whyNo
 			return r, describeSlowReplay(p)
 		}
 	}
+	return Release{Unable: true, Crashed: true}, ""
+}
+
+// whyTooFewSyncStandbys returns why the synchronous standbys cannot support a failover, or "". A standby with all of the
+// local WAL needs no quorum, but only a quorum can show that this WAL has every acknowledged commit.
+func whyTooFewSyncStandbys(v View, c Config, candidates []Candidate) string {
+	if c.Dynamic.SynchronousMode == "" {
+		return ""
+	}
 	voters := 0
 	for _, p := range v.Peers {
 		if p.Reachable && p.Running && !p.RolledBack && v.Cluster.Sync.IsVoter(p.Name) {
@@ -161,15 +191,15 @@ func releaseToElection(v View, c Config, eligible []Candidate) (r Release, whyNo
 		}
 	}
 	if need := v.Cluster.Sync.Quorum + 1; voters < need {
-		return r, fmt.Sprintf("too few synchronous standbys are available (need %d, have %d)", need, voters)
+		return fmt.Sprintf("too few synchronous standbys are available (need %d, have %d)", need, voters)
 	}
-	for _, p := range eligible {
+	for _, p := range candidates {
 		// Its commits would wait for this node to recover and rejoin: for one loop_wait, or without limit in strict mode.
-		if !hasStandbyBesides(v, c, p.Peer) {
-			return r, p.Name + " would have no synchronous standby"
+		if p.Eligible && !hasStandbyBesides(v, c, p.Peer) {
+			return p.Name + " would have no synchronous standby"
 		}
 	}
-	return Release{Unable: true, Crashed: true}, ""
+	return ""
 }
 
 // hasStandbyBesides reports whether another running peer could become a synchronous standby of the named one.
@@ -203,14 +233,18 @@ func releaseToCompleteStandby(v View, c Config, eligible []Candidate) (r Release
 	return r, whyNot
 }
 
-// unsentWAL returns the transfer after which a standby has all of the local WAL, in asynchronous mode. The WAL senders
+// unsentWAL returns the transfer after which a standby has all of the local WAL, if that is needed. The WAL senders
 // exit with the postmaster, so a busy primary usually leaves its last commits unsent.
 func unsentWAL(v View, c Config) (SendWAL, bool) {
 	end := v.Server.Branch.End
-	if c.Dynamic.SynchronousMode != "" || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.End.Compare(end) > 0 }) {
+	if !needsAllWAL(v, c) || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.End.Compare(end) > 0 }) {
 		return SendWAL{}, false
 	}
-	for _, p := range EvaluateCandidates(v, c) {
+	all := EvaluateCandidates(v, c)
+	if whyTooFewSyncStandbys(v, c, all) != "" {
+		return SendWAL{}, false
+	}
+	for _, p := range all {
 		peer, _ := peerByName(v, p.Name)
 		polledAfterCrash := peer.Age < v.Server.Crash.Ago
 		lacksLittle := p.End.Timeline == end.Timeline && p.End.LSN < end.LSN && end.LSN-p.End.LSN <= wal.MaxTransfer

@@ -9,7 +9,7 @@ import (
 )
 
 // After a clean shutdown, the leader records the end of its WAL when it releases the lease. It does so too when it hands
-// over after a crash in asynchronous mode. All of that WAL may have been acknowledged and it still exists, so it is not
+// over after a crash (see needsAllWAL). All of that WAL may have been acknowledged and it still exists, so it is not
 // given up merely because another member is ready first.
 //
 // Safety (invariant I15): after such a release,

@@ -317,6 +317,8 @@ type Peer struct {
 	Connected         bool // it is currently streaming from the local server
 	Promotions        []cluster.Promotion
 	History           wal.History
+	// ReadySlotNames names the logical slots of a running standby that are ready for a failover.
+	ReadySlotNames []string
 	// AbandonedPromotions is the member's Server.AbandonedPromotions.
 	AbandonedPromotions []string
 }

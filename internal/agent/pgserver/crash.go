@@ -1,7 +1,6 @@
 package pgserver
 
 import (
-	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -15,8 +14,10 @@ func (s *Server) trackPrimary(seen postgres.Status) {
 	case !seen.Responding:
 	case seen.Role == postgres.RolePrimary:
 		s.lastPrimary = policy.Crash{Flushed: seen.Current, CommitsWaited: cluster.WaitsForStandbys(seen.SyncCommit)}
-		if i := slices.IndexFunc(seen.Slots, func(slot postgres.Slot) bool { return slot.Type == "logical" }); i >= 0 {
-			s.lastPrimary.LogicalSlot = seen.Slots[i].Name
+		for _, slot := range seen.Slots {
+			if slot.Type == "logical" {
+				s.lastPrimary.LogicalSlots = append(s.lastPrimary.LogicalSlots, slot.Name)
+			}
 		}
 	default:
 		s.lastPrimary = policy.Crash{}

@@ -119,12 +119,12 @@ func (n *Node) observe(connErr error) postgres.Status {
 		maps.Copy(changes, s.PendingRestart)
 		s.PendingRestart = changes
 	}
+	if n.hasLogicalSlot {
+		s.Slots = []postgres.Slot{{Name: "orders", Type: "logical"}}
+	}
 	if n.pg.isPrimary {
 		s.Role, s.Current, s.Walsenders = postgres.RolePrimary, tip.lsn, n.walsenders()
 		s.SyncNames = n.pg.text
-		if n.hasLogicalSlot {
-			s.Slots = []postgres.Slot{{Name: "orders", Type: "logical"}}
-		}
 		return s
 	}
 	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayLSN(), n.pg.streaming, n.disk.upstreamHost

@@ -147,7 +147,7 @@
 //	slow-checkpoints a 20s     every checkpoint at a, including the shutdown checkpoint, takes that much longer; 0s ends that
 //	stall-checkpoint a 75s     no checkpoint at a makes progress for that long
 //	slow-status a 1s           every observation of a's server takes that long; 0s ends that
-//	logical-slot a             a reports a logical replication slot while it is the primary
+//	logical-slot a             a has a logical replication slot; on a standby, it is ready for a failover
 //	fill-disk a                a's disk is nearly full; repair a makes room
 //	data-size a 4000           a has 4000 MB of data instead of 1500, which matters when a member is rewound to it
 //	unmount a                  a tablespace of a is unavailable until mount a

@@ -62,7 +62,7 @@ type Node struct {
 	walRemoved        bool // the next WAL that it needs is no longer available
 	parameterTooLow   bool // replay is paused because a parameter is lower than on the primary
 	checkpointPanics  bool // every checkpoint crashes the server
-	hasLogicalSlot    bool // the primary reports a logical replication slot
+	hasLogicalSlot    bool // the server reports a logical replication slot
 	replayFault       replayFault
 	statusDelay       time.Duration // added to every observation of the server
 	prewarmTime       time.Duration // time to load the primary's hot pages; 0: the server has none to send

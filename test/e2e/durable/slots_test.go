@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -30,7 +32,7 @@ func TestConsumer(t *testing.T) {
 			continue
 		}
 		t.Run(major, func(t *testing.T) {
-			f := newReading(t, major)
+			f := newReading(t, major, "")
 			for i := range number(t, "CHANGES", map[bool]int{true: 15, false: few}[full]) {
 				f.change(i)
 			}
@@ -42,6 +44,55 @@ func TestConsumer(t *testing.T) {
 	}
 }
 
+// TestConsumerAfterCrash kills a postmaster in quorum mode while it has commits that no standby has received. Before
+// PostgreSQL 17, the consumer has already read them. A standby takes over with those commits (hazard B16).
+func TestConsumerAfterCrash(t *testing.T) {
+	for _, major := range []string{"15", "18"} {
+		t.Run(major, func(t *testing.T) {
+			f := newReading(t, major, "\n    synchronous_mode: quorum\n    crash_failover_threshold: 0")
+			// The leader rightly recovers in place if a busy machine delays the standbys' responses.
+			const maxCrashes = 4
+			for n := 1; !f.crash(); n++ {
+				require.Less(t, n, maxCrashes, "the primary always recovered in place")
+			}
+			ahead, _ := f.consumer.lag()
+			require.Zero(t, ahead, "the consumer has commits that the new leader lacks")
+			f.compare()
+		})
+	}
+}
+
+// crash kills the leader's postmaster after stopping its physical WAL senders, and reports whether a standby took over.
+func (f *reading) crash() (failedOver bool) {
+	f.t.Helper()
+	f.awaitCopies()
+	old := f.c.AwaitReady()
+	checkpointed := f.end()
+	rig.Eventually(f.t, time.Minute, "the members publish positions beyond the checkpoint", func() bool {
+		return !slices.ContainsFunc(f.c.State().Members, func(m cluster.Member) bool { return m.Location < checkpointed })
+	})
+	var senders []int
+	for text := range strings.FieldsSeq(ask(f.t, old, "select string_agg(active_pid::text, ' ') from pg_replication_slots "+
+		"where slot_type = 'physical'")) {
+		pid, err := strconv.Atoi(text)
+		require.NoError(f.t, err)
+		require.True(f.t, old.IsServerPID(pid))
+		senders = append(senders, pid)
+	}
+	signal(syscall.SIGSTOP, senders...)
+	ask(f.t, old, "select pg_logical_emit_message(true, 'test', set_config('synchronous_commit', 'local', true))")
+	if end := f.end(); !f.native {
+		rig.Eventually(f.t, time.Minute, "the consumer is ahead of the standbys", func() bool { return f.consumer.reached(end) })
+	}
+	postmaster, began := old.PostmasterPID(), time.Now()
+	signal(syscall.SIGKILL, append([]int{postmaster}, senders...)...)
+	rig.Eventually(f.t, time.Minute, "the postmaster exits", func() bool { return !old.IsServerPID(postmaster) })
+	outage := f.writers[0].AwaitLongestOutage(began, time.Minute)
+	failedOver = f.c.AwaitReady() != old
+	f.t.Logf("failed over: %v, write outage: %v", failedOver, outage)
+	return failedOver
+}
+
 // reading is a cluster with writers and a consumer.
 type reading struct {
 	t        *testing.T
@@ -51,11 +102,11 @@ type reading struct {
 	native   bool // PostgreSQL has failover slots
 }
 
-func newReading(t *testing.T, major string) *reading {
+func newReading(t *testing.T, major, extraDCS string) *reading {
 	f := &reading{t: t, native: major != "15"}
 	f.c = rig.New(t, rig.Options{PGVersion: major, Nodes: 3,
 		BootstrapDCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3" +
-			"\n    slots: {ledger: {type: logical, database: postgres, plugin: test_decoding}}",
+			"\n    slots: {ledger: {type: logical, database: postgres, plugin: test_decoding}}" + extraDCS,
 		Parameters: []string{"wal_receiver_status_interval: 1s"}}) // a slot copy is usable once the leader has received feedback
 	for _, n := range f.c.Nodes {
 		n.ReplaceInConfig("{max_connections: 50}", "{max_connections: 50, wal_level: logical}")
@@ -95,16 +146,22 @@ func (f *reading) ready(n *rig.Node) bool {
 	return slots["ledger"] != nil
 }
 
-// change changes the leader and brings the previous one back.
-func (f *reading) change(i int) {
+// awaitCopies waits until every member has the slot, and returns how long that took.
+func (f *reading) awaitCopies() time.Duration {
 	f.t.Helper()
-	protected := rig.Eventually(f.t, 2*time.Minute, "every member has the slot", func() bool {
+	return rig.Eventually(f.t, 2*time.Minute, "every member has the slot", func() bool {
 		if f.c.Healthy() && !slices.ContainsFunc(f.c.Nodes, func(n *rig.Node) bool { return !f.ready(n) }) {
 			return true
 		}
 		f.snapshot()
 		return false
 	})
+}
+
+// change changes the leader and brings the previous one back.
+func (f *reading) change(i int) {
+	f.t.Helper()
+	protected := f.awaitCopies()
 	old, began := f.c.AwaitLeader(), time.Now()
 	aheadBefore, againBefore := f.consumer.lag()
 	what := []string{"machine lost", "switchover", "agent killed"}[i%3]
