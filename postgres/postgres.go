@@ -127,6 +127,8 @@ type Status struct {
 	// ExitReason is the human-readable reason for the server's last exit, taken from its log. It is empty while the server
 	// runs, after a requested shutdown, and if no reason was logged.
 	ExitReason string
+	// Recovering is the start of the WAL segment that a server in crash recovery is replaying, or 0 if that is unknown.
+	Recovering wal.LSN
 
 	// Problems lists the conditions that need an operator's attention but do not stop the server.
 	Problems []problem.Problem

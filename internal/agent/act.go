@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -168,11 +169,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	case policy.Rewind:
 		return n.beginRewind(ctx, a, v.Server.Branch.End)
 	case policy.StartPrimary:
-		epoch, limit := n.lease.Epoch(), n.config.StartTimeout()
-		n.server.ExpectExit(false)
-		n.tasks.start(ctx, policy.TaskStartPrimary, "", func(ctx context.Context, _ *task) error {
-			return n.startPrimary(ctx, epoch, limit)
-		})
+		n.beginStartPrimary(ctx, v.Server.Crash)
 	case policy.StartReplica:
 		n.beginStartReplica(ctx, a)
 	case policy.Promote:
@@ -226,6 +223,19 @@ func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Positio
 		return n.rewind(ctx, t, src, a, end, metadata)
 	})
 	return nil
+}
+
+// longRecoveryBytes is the amount of WAL from which crash recovery takes about a second or more.
+const longRecoveryBytes = 128 << 20
+
+func (n *Node) beginStartPrimary(ctx context.Context, crash policy.Crash) {
+	epoch, limit := n.lease.Epoch(), n.config.StartTimeout()
+	n.server.ExpectExit(false)
+	started := n.tasks.start(ctx, policy.TaskStartPrimary, "", func(ctx context.Context, t *task) error {
+		defer n.server.TrackRecovery(crash, func(p postgres.Progress) { t.progress.Store(&p) })()
+		return n.startPrimary(ctx, epoch, limit)
+	})
+	started.longRecovery = crash.Flushed >= crash.Redo+longRecoveryBytes
 }
 
 func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {

@@ -140,7 +140,7 @@ func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, 
 func (b *decisionProblems) reportCannotJoin(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
 	leader := v.Cluster.Leader.Name
 	remedy, stuck := joinRemedies[d.Reason]
-	shouldFollow := leader != "" && leader != v.Self.Name
+	shouldFollow := leader != "" && leader != v.Self.Name && !v.Cluster.LeaderIsStarting()
 	if !stuck || !shouldFollow || v.Server.Streaming || slices.ContainsFunc(problemsExplainingJoinFailure, p.Has) {
 		b.cannotJoin = stuckState{}
 		p.Clear(problem.CannotJoin, problem.DataDirUnusable)

@@ -340,6 +340,9 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.recordEvents(ctx, v, d, ended)
 	last := n.tasks.Current
 	outcome, again := n.executeDecision(ctx, v, d)
+	if t := n.tasks.Current; t != nil && t != last {
+		t.cause = d.Detail
+	}
 	n.server.SetLoopIdle(isIdle(d) && outcome == "" && n.store.ReadErr == nil && n.tasks.Current == nil)
 	n.requests.expireRestart(d, v.Preparation.Request == policy.RequestRestart && v.Preparation.Running())
 	n.overviewCache.expireEventCache()

@@ -260,6 +260,7 @@ func (n *Node) localMember() cluster.Member {
 	m.Pause = m.Pause && !n.mustRemoveStandbySignal() // Tools wait for this before they stop the agent.
 	m.DataMajor = n.unconfirmedDataMajor()
 	m.Preparing = n.preparer.progress()
+	m.Recovering = n.tasks.Current != nil && n.tasks.Current.longRecovery && !s.Responding
 	m.Upgrade = n.upgrade.Progress()
 	m.ScheduledRestart = n.requests.scheduledRestartValue()
 	if !s.Responding {

@@ -135,8 +135,11 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		r.Task = string(policy.RequestReinit)
 	}
 	r.Store = new(n.store.Stats())
-	if n.tasks.Current != nil {
-		r.Task, r.Progress = n.taskName(), n.tasks.Current.progress.Load()
+	if t := n.tasks.Current; t != nil {
+		r.Task, r.Progress = n.taskName(), t.progress.Load()
+		if t.kind == policy.TaskStartPrimary && d.Reason == policy.ReasonBusy {
+			r.Detail = cmp.Or(t.cause, r.Detail) // It says why the leader recovers instead of failing over.
+		}
 	}
 	// The lease may have been released during this cycle.
 	if _, open := n.lease.LatestEpoch(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictHeld && v.Lease.Remaining > 0 {

@@ -60,10 +60,12 @@ func newTasks(env component.Env, config *settings.Config, server *pgserver.Serve
 type task struct {
 	kind              policy.TaskKind
 	member            string
+	cause             string // the Detail of the decision that started it
 	startedAt         time.Duration
 	cancel            context.CancelFunc
 	hasReturned       bool // it has returned; see finishedAt and err
 	intentSubmitted   bool // a promotion has submitted its intent
+	longRecovery      bool // it starts a crashed primary with at least longRecoveryBytes to replay
 	clientsPaused     bool // clients are paused until it ends
 	finishedAt        time.Duration
 	observationsAtEnd uint64 // the server's observation count when it returned

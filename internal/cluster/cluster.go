@@ -161,6 +161,8 @@ type Member struct {
 	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not
 	// set it.
 	Preparing string
+	// Recovering indicates that the leader is starting its crashed primary with much WAL to replay. Patroni does not publish it.
+	Recovering bool
 	// Upgrade is the member's part in a major upgrade. Patroni does not set it.
 	Upgrade MemberUpgrade
 	// Unreached maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
@@ -379,4 +381,11 @@ type Dynamic struct {
 	// Unsupported describes settings that affect safety but are not implemented, one sentence each, naming the key. A
 	// member does not acquire the lease while there are any.
 	Unsupported []string
+}
+
+// LeaderIsStarting reports whether the leader's member key says that its PostgreSQL is starting, which includes crash
+// recovery. No member can stream from it yet.
+func (c Cluster) LeaderIsStarting() bool {
+	leader, _ := c.Member(c.Leader.Name)
+	return leader.State == StateStarting
 }

@@ -265,6 +265,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.DiskFull = o["disk_full"] == true
 	m.DiskUnwritable = o["disk_unwritable"] == true
 	m.Preparing = asString(o["preparing"])
+	m.Recovering = o["recovering"] == true
 	m.Upgrade = decodeMemberUpgrade(o["upgrade"])
 	m.Stopping = o["stopping"] == true
 	m.AheadOfEpoch = uint64(asLSN(o["ahead_of_epoch"]))

@@ -118,6 +118,7 @@ type memberJSON struct {
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Preparing            string                   `json:"preparing,omitempty"`
+	Recovering           bool                     `json:"recovering,omitempty"`
 	Upgrade              MemberUpgrade            `json:"upgrade,omitzero"`
 	NewBinaries          VersionChange            `json:"new_binaries,omitzero"`
 	PostmasterStart      int64                    `json:"postmaster_start,omitempty"`
@@ -152,6 +153,7 @@ func EncodeMember(m Member) []byte {
 		DiskUnwritable: m.DiskUnwritable,
 		Stopping:       m.Stopping,
 		Preparing:      m.Preparing,
+		Recovering:     m.Recovering,
 		Upgrade:        m.Upgrade,
 		Problems:       m.Problems, Unreached: m.Unreached, Remote: m.Remote, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,

@@ -209,12 +209,22 @@ func leaderStillPromoting(v View, leader string) bool {
 		v.Lease.EpochAge < promotionGracePeriod
 }
 
-// probeLeader requests the leader's TimelineInfo, unless the leader is still being promoted. Each probe starts a
-// backend there just when all clients are waiting, and would only show that the promotion is unfinished.
+// leaderRecovering reports whether the leader has begun a long crash recovery. It renews its lease as soon as it accepts
+// writes, which wakes this node.
+func leaderRecovering(v View, leader string) bool {
+	m, _ := v.Cluster.Member(leader)
+	return m.Recovering && !v.Store.Failed && v.Lease.Held && v.Lease.Holder == leader
+}
+
+// probeLeader requests the leader's TimelineInfo, unless the leader is still being promoted or recovering. Each probe
+// starts a backend there just when all clients are waiting, and its result starts a cycle that reads the DCS.
 func probeLeader(v View, d Decision, leader, why string) Decision {
-	if leaderStillPromoting(v, leader) {
+	switch {
+	case leaderStillPromoting(v, leader):
 		why, d.Wake = "waiting for "+leader+" to be promoted", time.Second
-	} else {
+	case leaderRecovering(v, leader):
+		why, d.Wake = "waiting for the crash recovery of "+leader, v.Cluster.Config.LoopWait+500*time.Millisecond
+	default:
 		d.Probe = leader
 	}
 	if why != "" {

@@ -150,6 +150,7 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
 			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts}
+		st.Recovering = s.crashRecoveryPosition(ctx, st)
 		s.trackLockout(&st, s.isReady(context.WithoutCancel(ctx)))
 		s.trackStreaming(ctx, st)
 		return st

@@ -287,6 +287,12 @@ var evaluateTests = []struct {
 		f.pg2.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", RetainedBytes: 2 << 30}}
 		f.pg3.Diagnostics.Slots = []rest.SlotUsage{{Name: "own", WALStatus: "lost"}}
 	}, Warning, "slot_retains_wal:pg1 slot_invalidated:pg3"},
+	{"the leader is in crash recovery", func(f *fixture) {
+		f.configure(`,"slots":{"cdc":{"type":"logical","database":"d","plugin":"p"}}`)
+		f.pg1.Status = rest.Status{State: cluster.StateStarting, Pgregent: &rest.PgregentStatus{Version: "1"}}
+		f.pg2.Status.ReplicationState, f.pg3.Status.ReplicationState = "", ""
+		f.pg2.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", RetainedBytes: 2 << 30}}
+	}, Critical, "leader_not_writable:pg1"},
 	{"archiving fails", func(f *fixture) {
 		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At, FailedFile: "1"}
 	}, Warning, "archive_failing:pg1"},

@@ -119,7 +119,8 @@ func (e *evaluation) shouldStream(m Member) bool {
 	case m.Name:
 		return e.clusterState.Config.Remote.Host != "" // a standby leader may use only an archive
 	}
-	return !m.Status.Tags.NoStream()
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	return !m.Status.Tags.NoStream() && leader.Status.State != cluster.StateStarting
 }
 
 // checkLag compares a replica with the member that it streams from.

@@ -46,6 +46,9 @@ func (e *evaluation) checkSlots(m Member) {
 		reportedOnLeader := m.Name != leader.Name && slices.ContainsFunc(leader.Diagnostics.Slots, func(s rest.SlotUsage) bool {
 			return s.Name == slot.Name && (s.WALStatus == "lost" || s.RetainedBytes > e.options.MaxRetainedWAL)
 		})
+		// A replica's copy has no consumer of its own. Without the leader's slot, nothing is known about the real one.
+		_, permanent := e.clusterState.Config.Slots[slot.Name]
+		isCopy := m.Name != e.clusterState.Leader.Name && permanent && !slot.Active
 		switch {
 		case reportedOnLeader:
 		case slot.WALStatus == "lost":
@@ -53,6 +56,12 @@ func (e *evaluation) checkSlots(m Member) {
 				fmt.Sprintf("replication slot %q is invalidated, so its consumer cannot resume", slot.Name),
 				"drop the slot and initialize its consumer again; consider raising max_slot_wal_keep_size")
 		case slot.RetainedBytes <= e.options.MaxRetainedWAL:
+		case isCopy && !leader.Status.HasPosition:
+		case isCopy:
+			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
+				fmt.Sprintf("the copy of replication slot %q is behind the leader's and retains %s of WAL", slot.Name,
+					formatBytes(slot.RetainedBytes)),
+				"if this persists, look for errors about the slot in the logs of the agent and of PostgreSQL")
 		case slot.Active:
 			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
 				fmt.Sprintf("replication slot %q retains %s of WAL because its consumer is behind", slot.Name, formatBytes(slot.RetainedBytes)),

@@ -29,7 +29,7 @@ func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) [
 }
 
 // printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members
-// that recently left the DCS, and the reason why there is no leader.
+// that recently left the DCS, and the reason why there is no primary.
 func (s *session) printMemberWarnings(o rest.Overview) {
 	a := s.app
 	if s.clusterState.Moved {
@@ -52,7 +52,7 @@ func (s *session) printMemberWarnings(o rest.Overview) {
 	if o.Gone != "" {
 		a.printNote(" ", o.Gone+"; check the host and agent, or run pgregent member remove if this is intended")
 	}
-	if o.Leader == "" {
+	if o.Leader == "" || s.clusterState.LeaderIsStarting() {
 		a.printNote(" ", o.Summary)
 	}
 }

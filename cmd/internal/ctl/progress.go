@@ -28,8 +28,8 @@ func (s *session) fetchTasks(ctx context.Context, members []cluster.Member) (tas
 	return tasks
 }
 
-// printProgress prints the progress of members that prepare a switchover or restart, or are being initialized, cloned or
-// rewound.
+// printProgress prints the progress of members that prepare a switchover or restart, or are being initialized, cloned,
+// rewound or recovered.
 func (s *session) printProgress(ctx context.Context) {
 	if text := describeUpgrade(s.clusterState); text != "" {
 		s.app.printNote(" Major upgrade: ", text)
@@ -41,7 +41,7 @@ func (s *session) printProgress(ctx context.Context) {
 	}
 	busy := slices.DeleteFunc(slices.Clone(s.clusterState.Members), func(m cluster.Member) bool {
 		return !slices.Contains([]string{cluster.StateCreatingReplica, cluster.StateInitializing, cluster.StateStopped,
-			cluster.StateCrashed}, m.State)
+			cluster.StateCrashed, cluster.StateStarting}, m.State)
 	})
 	for _, t := range s.fetchTasks(ctx, busy) {
 		if t.progress == nil {

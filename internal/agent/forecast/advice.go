@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
@@ -35,6 +36,13 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 		return fmt.Sprintf("Restore the DCS first, because failover is impossible without it. Then check %s.", o.From)
 	case o.Kind == events.KindVacancy && s.Config.StandbyCluster:
 		return "No action is needed. This is a standby cluster, which does not accept writes."
+	case o.Kind == events.KindVacancy && s.statusOf(s.Leader.Name).Status.State == cluster.StateStarting:
+		return fmt.Sprintf("%s is still the leader, and writes resume when its PostgreSQL has started. "+
+			"primary_start_timeout (%v) limits the wait if another member can take over.", s.Leader.Name, s.Config.PrimaryStartTimeout)
+	case o.Kind == events.KindVacancy && s.statusOf(s.Leader.Name).Err == nil:
+		// The forecast assumes that the leader's machine has failed.
+		return fmt.Sprintf("%s holds the lease and its agent is running, so no other member takes over until it "+
+			"releases the lease or fails to renew it.", s.Leader.Name)
 	case o.Kind == events.KindVacancy && s.leaderLossForecast.Leader != "":
 		return fmt.Sprintf("No action is needed. %s will be promoted within %v.", s.leaderLossForecast.Leader, s.leaderLossForecast.Outage)
 	case o.Kind == events.KindVacancy:

@@ -306,6 +306,8 @@ func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 			o.Leader, s.leaderLossForecast.Why, describeRemedies(s.leaderLossForecast)), false
 	case !o.AcceptsWrites && s.dcsDown:
 		return o.Leader + " is the leader but does not accept writes; failover is impossible while the DCS is unreachable", false
+	case !o.AcceptsWrites && a.Status.Pgregent != nil && a.Status.Pgregent.Detail != "":
+		return o.Leader + " is the leader but does not accept writes: " + a.Status.Pgregent.Detail, false
 	case !o.AcceptsWrites:
 		return o.Leader + " is the leader but does not accept writes", false
 	default:

@@ -6,6 +6,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // trackPrimary remembers what the policy needs to know about a primary once it has crashed.
@@ -46,4 +47,38 @@ func (s *Server) CrashView(now time.Duration) policy.Crash {
 	crash.Redo = s.Control.Redo
 	crash.Ago = now - s.noProcessSince
 	return crash
+}
+
+// recovery is a crash recovery whose progress is reported.
+type recovery struct {
+	crash  policy.Crash
+	report func(postgres.Progress)
+}
+
+// TrackRecovery calls report with the progress of the recovery from a crash, now and after each observation, until
+// stop is called. It does nothing for the zero Crash.
+func (s *Server) TrackRecovery(crash policy.Crash, report func(postgres.Progress)) (stop func()) {
+	if crash.Flushed <= crash.Redo {
+		return func() {}
+	}
+	r := &recovery{crash: crash, report: report}
+	s.recovery = r
+	report(r.progressAt(crash.Redo))
+	return func() {
+		if s.recovery == r {
+			s.recovery = nil
+		}
+	}
+}
+
+func (s *Server) reportRecoveryProgress(seen postgres.Status) {
+	if r := s.recovery; r != nil && seen.Recovering > r.crash.Redo {
+		r.report(r.progressAt(seen.Recovering))
+	}
+}
+
+func (r *recovery) progressAt(replayed wal.LSN) postgres.Progress {
+	end := max(r.crash.Flushed, replayed) // The WAL may have grown after the last observation.
+	return postgres.Progress{Method: "crash recovery", DoneBytes: uint64(replayed - r.crash.Redo),
+		TotalBytes: uint64(end - r.crash.Redo)}
 }

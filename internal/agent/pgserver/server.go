@@ -58,6 +58,7 @@ type Server struct {
 	RecentCrashTimes []time.Duration // times of the unexpected exits in the last five minutes
 	LastCrashSignal  int             // that caused the last crash, or 0
 	lastPrimary      policy.Crash    // see trackPrimary
+	recovery         *recovery       // see TrackRecovery; nil if none is tracked
 	noProcessSince   time.Duration   // see TrackProcesses; 0 while a process may be running
 	leaderSince      time.Duration   // when this node last acquired the lease
 	downSince        time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
@@ -303,7 +304,8 @@ func (s *Server) Run(ctx context.Context) {
 		s.trackPrimary(seen)
 		s.receiveRate.recordObservation(begun, seen)
 		s.loopStall.recordObservation(s.host.Now(), seen)
-		s.problems.ReplaceForSource(component.SourcePostgres, seen.Problems)
+		s.reportRecoveryProgress(seen)
+		s.problems.ReplaceForSource(component.SourcePostgres, s.localProblems(seen))
 		s.postgres.trackCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
 			s.counters["commit_waits_cancelled_total"] = float64(n)
@@ -324,6 +326,14 @@ func (s *Server) Run(ctx context.Context) {
 			s.inbox.WakeLoop() // No cycle is waiting for this result, so start one.
 		}
 	}
+}
+
+// localProblems returns the problems of an observation, except those that only follow from the state of the leader.
+func (s *Server) localProblems(seen postgres.Status) []problem.Problem {
+	if !s.store.LeaderIsStarting() {
+		return seen.Problems
+	}
+	return slices.DeleteFunc(slices.Clone(seen.Problems), func(p problem.Problem) bool { return p.Code == problem.NotStreaming })
 }
 
 // affectsDecision reports whether the difference between a and b can change a decision.

@@ -2,7 +2,9 @@ package simcluster
 
 import (
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
@@ -37,4 +39,35 @@ func TestOutageDelayCauses(t *testing.T) {
 	require.Empty(t, o.Outages)
 	require.Equal(t, []string{"a", "b", "c"}, o.Incidents[0].Members)
 	require.Contains(t, o.Incidents[0].Text, "a, b, c could not reach the DCS from ")
+}
+
+// While a crashed primary recovers in place, the overview says so and why, and the replicas wait quietly.
+func TestReportDuringCrashRecovery(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=quorum; run 10s; logical-slot a; write a 6000000000; run 4s"}
+	play := s.begin(t)
+	w := play.World()
+	readsDuring := func(d time.Duration) (reads int) {
+		for _, n := range w.nodes {
+			reads -= n.agent.store.readCount
+		}
+		w.Run(d)
+		for _, n := range w.nodes {
+			reads += n.agent.store.readCount
+		}
+		return reads
+	}
+	idle := readsDuring(20 * time.Second)
+	s.do(t, play, "kill-postgres a; run 5s")
+	assert.LessOrEqual(t, readsDuring(20*time.Second), idle*3/2)
+
+	o := overviewBy(t, w.Node("b"))
+	require.False(t, o.AcceptsWrites)
+	assert.Regexp(t, "not failing over, because .* slot orders", o.Summary)
+	assert.Contains(t, o.Outages[0].Advice, "a is still the leader")
+	require.NotNil(t, o.Members[0].Progress)
+	require.InEpsilon(t, 6e9, o.Members[0].Progress.TotalBytes, 0.01)
+
+	require.True(t, w.RunUntil(time.Minute, w.Node("a").Writable))
+	w.Run(500 * time.Millisecond)
+	require.True(t, w.Node("b").pg.streaming && w.Node("c").pg.streaming, w.Status())
 }

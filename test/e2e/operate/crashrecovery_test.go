@@ -1,0 +1,72 @@
+package operate
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"regexp"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+// TestCrashRecoveryIsShown suspends the crash recovery of a leader that cannot fail over, and checks that list and
+// explain show its cause and progress.
+func TestCrashRecoveryIsShown(t *testing.T) {
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, Parameters: []string{"checkpoint_timeout: 1h"},
+		BootstrapDCS: fastTimes + "\n    synchronous_mode: quorum\n    crash_failover_threshold: 1048576"})
+	c.StartAll()
+	leader := c.AwaitReady()
+	conn, err := pgx.Connect(t.Context(), c.DSN())
+	require.NoError(t, err)
+	defer func() { _ = conn.Close(t.Context()) }()
+	position := func() wal.LSN {
+		var text string
+		require.NoError(t, conn.QueryRow(t.Context(), "SELECT pg_current_wal_flush_lsn()::text").Scan(&text))
+		lsn, err := wal.ParseLSN(text)
+		require.NoError(t, err)
+		return lsn
+	}
+	const segmentSize = 16 << 20
+	stopAt := wal.SegmentName(1, position()+segmentSize, segmentSize)
+	_, err = conn.Exec(t.Context(), "CREATE TABLE t AS SELECT generate_series(1, 2000000)")
+	require.NoError(t, err)
+	end := position()
+	rig.Eventually(t, time.Minute, "the leader publishes its position", func() bool {
+		key, _ := c.State().Member(leader.Name)
+		return key.Location >= end
+	})
+
+	require.NoError(t, syscall.Kill(leader.PostmasterPID(), syscall.SIGKILL))
+	var startup int
+	rig.Eventually(t, time.Minute, "recovery is under way", func() bool {
+		for _, pid := range leader.ServerPIDs() {
+			title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+			if _, segment, ok := bytes.Cut(title, []byte("startup recovering ")); ok && string(segment) >= stopAt {
+				startup = pid
+			}
+		}
+		return startup != 0
+	})
+	require.NoError(t, syscall.Kill(startup, syscall.SIGSTOP))
+	progress := regexp.MustCompile(`crash recovery, [1-9]\d* of \d+ MB`)
+	var list string
+	rig.Eventually(t, time.Minute, "list shows the progress", func() bool {
+		list = pgregent(t, leader, "list")
+		return progress.MatchString(list)
+	})
+	explain := pgregent(t, leader, "explain")
+	t.Logf("%s\n%s", list, explain)
+	require.Regexp(t, progress, explain)
+	for _, text := range []string{list, explain} {
+		require.Regexp(t, `not\s+failing\s+over`, text)
+	}
+	require.NoError(t, syscall.Kill(startup, syscall.SIGCONT))
+	require.Same(t, leader, c.AwaitReady())
+}
