@@ -26,6 +26,8 @@ type Forecast struct {
 	// received at this moment.
 	Loses bool
 	Lacks int64
+	// UnreadySlots names the permanent logical slots of which Leader has no ready copy. Their consumers could miss changes.
+	UnreadySlots []string
 	// Why explains why the cluster would not accept writes. Each of Remedies would be enough to change that.
 	Why      string
 	Remedies []string

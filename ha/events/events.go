@@ -81,6 +81,8 @@ type Loss struct {
 	Certain bool   `json:"certain"`
 	Bytes   int64  `json:"bytes,omitempty"`
 	Text    string `json:"text"` // the loss as a sentence, including where the WAL was saved
+	// Slots names the logical slots whose consumers may have missed changes, even if no WAL was lost.
+	Slots []string `json:"slots,omitempty"`
 }
 
 // Phase is a part of an outage. Name is a task, a step of a task, or the reason code of a decision

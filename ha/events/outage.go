@@ -2,6 +2,7 @@ package events
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -32,6 +33,11 @@ func (h *history) outageBetween(last term, next *term) Outage {
 	if why := h.whyLeaderUnknown(last, *next, o); why != "" {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
 		o.Loss = Loss{Text: "unknown; " + why}
+	}
+	if e := next.startEvent; e != nil && e.Last != nil && len(e.Last.UnreadySlots) > 0 {
+		o.Loss.Slots = e.Last.UnreadySlots
+		o.Loss.Text += fmt.Sprintf("; consumers of logical slots may have missed changes, because %s had no ready copy of %s",
+			o.To, strings.Join(o.Loss.Slots, ", "))
 	}
 	o.Notes = h.decisionsAround(o.Began, o.Ended)
 	if next.startEvent == nil && o.Kind != KindRestart {

@@ -1,6 +1,7 @@
 package agent_test
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/fakepg"
 )
 
 // remembered returns the events of all members.
@@ -77,5 +79,36 @@ func TestEventsOnHungDisk(t *testing.T) {
 		began := time.Now()
 		b.stop()
 		require.Less(t, time.Since(began), 20*time.Second)
+	})
+}
+
+// The promotion of a standby without a logical slot is forecast, and reported afterwards.
+func TestPromotionWithoutLogicalSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
+		old, next := b.leader(), b.replica()
+		b.until("the slot is ready", time.Minute, func() bool { return next.node.Report().ReadySlots == 1 && b.healthy() })
+		f, err := old.node.WhatIf(t.Context(), old.name)
+		require.NoError(t, err)
+		require.Equal(t, next.name, f.Leader)
+		require.Empty(t, f.UnreadySlots)
+
+		next.fake.FailMethod("SyncSlots", errors.New("failed"))
+		next.fake.UpdateState(func(s *fakepg.FakeState) { clear(s.LogicalSlots) })
+		b.until("the slot is missing", time.Minute, func() bool { return next.node.Report().ReadySlots == 0 })
+		f, err = old.node.WhatIf(t.Context(), old.name)
+		require.NoError(t, err)
+		require.Equal(t, []string{"l"}, f.UnreadySlots)
+
+		b.ask(old.name, next.name)
+		b.until("the member is the leader", time.Minute, func() bool { return b.leader() == next && b.healthy() })
+		o, err := next.node.Overview(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, []string{"l"}, o.Outages[0].Loss.Slots)
+		require.Contains(t, o.Outages[0].Loss.Text, next.name+" had no ready copy of l")
+		require.NotContains(t, o.Outages[0].Advice, "No action")
 	})
 }

@@ -287,6 +287,7 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 		PostmasterStart:      n.server.PostmasterStart,
 		ObservedAt:           n.host.Now() - n.server.StatusAge(),
 		GrantedAt:            n.failsafe.Voter().SavedState().LastGrantedAt(),
+		UnreadySlots:         n.slots.UnreadySlots(),
 	})
 }
 

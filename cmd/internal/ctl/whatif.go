@@ -159,13 +159,16 @@ func (s *session) lostMembers(lost string) []string {
 	return all
 }
 
-// describeDataLoss describes which commits may be lost.
+// describeDataLoss describes which commits may be lost, for clients or for the consumers of logical slots.
 func describeDataLoss(f forecast.Forecast) string {
-	switch {
+	commits := fmt.Sprintf("commits that %s has not received (currently %d bytes of WAL)", f.Leader, f.Lacks)
+	switch slots := f.DescribeUnreadySlots(); {
 	case f.Leader == "":
 		return ""
 	case !f.Loses:
-		return "none"
+		return cmp.Or(slots, "none")
+	case slots != "":
+		return commits + "; " + slots
 	}
-	return fmt.Sprintf("commits that %s has not received (currently %d bytes of WAL)", f.Leader, f.Lacks)
+	return commits
 }

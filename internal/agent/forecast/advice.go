@@ -21,12 +21,18 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 		if o.Loss.Certain && o.Loss.Bytes > 0 {
 			o.Advice += " To inspect the lost transactions, see docs/tasks/repair.md."
 		}
+		if len(o.Loss.Slots) > 0 {
+			o.Advice = strings.TrimPrefix(o.Advice, adviceNoAction)
+			o.Advice += " Resynchronize the consumers of " + strings.Join(o.Loss.Slots, ", ") + "."
+		}
 		if i == 0 && o.Kind == events.KindFailover && s.Leader.Name != "" && s.leaderLossForecast.Leader != "" {
 			o.Advice += " If the current leader fails: " + s.describeLeaderReplacement() + "."
 		}
 	}
 	return outages
 }
+
+const adviceNoAction = "No action is needed. "
 
 // outageAdvice explains when such an outage recurs and what to do about it.
 func (s *clusterView) outageAdvice(o events.Outage) string {
@@ -50,7 +56,7 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 	}
 	switch policy.Reason(o.Reason) {
 	case policy.ReasonSwitchover, policy.ReasonRestartRequested:
-		return "No action is needed. An operator requested this."
+		return adviceNoAction + "An operator requested this."
 	case policy.ReasonStopping:
 		return "The leader's agent was stopped. To stop the agent and leave PostgreSQL running, use `pgregent detach`."
 	case policy.ReasonDeadline, policy.ReasonLeaseLost, policy.ReasonDCSUnreachable, policy.ReasonNoLease:

@@ -169,6 +169,9 @@ func describeForecast(f Forecast, leader string) string {
 	if f.Loses {
 		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", formatCount(f.Lacks, "byte"))
 	}
+	if slots := f.DescribeUnreadySlots(); slots != "" {
+		lost += "; " + slots
+	}
 	help := describeRemedies(f)
 	switch {
 	case f.Leader == "":

@@ -3,6 +3,7 @@ package forecast
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -23,6 +24,8 @@ type Forecast struct {
 	// bytes that Leader currently lacks.
 	Loses bool
 	Lacks int64
+	// UnreadySlots names the permanent logical slots of which Leader has no ready copy. Their consumers may miss changes.
+	UnreadySlots []string
 	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
 	Why      string
 	Remedies []string
@@ -70,6 +73,7 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
+		f.UnreadySlots = w.unreadySlots(next)
 	}
 	wait := w.predictCommitStall(next.Member)
 	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.blockedReason, wait.blockedReason == ""
@@ -77,6 +81,29 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		f.Remedies = wait.remedies
 	}
 	return f, w, next
+}
+
+// unreadySlots returns the value of Forecast.UnreadySlots. A Patroni member does not report its slots.
+func (w *simulation) unreadySlots(next *simMember) (names []string) {
+	if next.peer.Patroni || !next.peer.InRecovery || next.Status.Pgregent.WasPrimary {
+		return nil
+	}
+	for name, slot := range w.policyConfig.Dynamic.Slots {
+		if slot.Logical() && w.beforeFailure.Status.Slots[name] != 0 && !slices.Contains(next.peer.ReadySlotNames, name) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// DescribeUnreadySlots returns a clause about UnreadySlots, or "" if there are none.
+func (f Forecast) DescribeUnreadySlots() string {
+	if len(f.UnreadySlots) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("consumers of logical slots may miss changes, because %s has no ready copy of %s", f.Leader,
+		strings.Join(f.UnreadySlots, ", "))
 }
 
 // dependsOnFullDisk reports whether next would have to be promoted with an unwritable disk, and no member with room would take

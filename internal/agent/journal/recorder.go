@@ -59,6 +59,8 @@ type Cycle struct {
 	PostmasterStart      time.Time     // start time of the postmaster
 	ObservedAt           time.Duration // start of the PostgreSQL observation in View
 	GrantedAt            time.Duration // when this node last gave a failsafe grant
+	// UnreadySlots names the logical slots whose consumers would miss changes if this node were promoted now.
+	UnreadySlots []string
 
 	// Log.RecordCycle fills in the remaining fields.
 	wallTime            time.Time // at View.Now
@@ -220,7 +222,11 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 		r.takeover = classifyTakeover(m, last)
 	case policy.Promote:
 		if r.acquisitionEvent != nil {
-			r.acquisitionEvent.Last.From = m.Server.Branch.End
+			last := r.acquisitionEvent.Last
+			last.From = m.Server.Branch.End
+			if last.Member != r.memberName { // Otherwise the slots are not copies.
+				last.UnreadySlots = m.UnreadySlots
+			}
 		}
 	case policy.Demote:
 		order.Other, order.Planned = a.Target, true

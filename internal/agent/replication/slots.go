@@ -422,15 +422,22 @@ func (s *Slots) Positions() (out map[string]wal.LSN, archived wal.LSN) {
 	return out, 0
 }
 
-// describeUnreadySlots describes the logical slots whose consumers would lose changes if this replica were promoted
-// now.
+// UnreadySlots names the permanent logical slots whose consumers would lose changes if this replica were promoted now.
+func (s *Slots) UnreadySlots() []string {
+	if s.server.Role != postgres.RoleReplica || len(s.config.Slots) == 0 {
+		return nil
+	}
+	ready, _ := s.Positions()
+	return slices.DeleteFunc(s.localOwner().logicalSlotNames(), func(name string) bool {
+		_, isReady := ready[name]
+		return isReady || s.store.Status.Slots[name] == 0 // If the leader has no such slot either, nothing is lost.
+	})
+}
+
+// describeUnreadySlots describes UnreadySlots with the cause for each.
 func (s *Slots) describeUnreadySlots() string {
 	var out []string
-	ready, _ := s.Positions()
-	for _, name := range s.localOwner().logicalSlotNames() {
-		if _, ok := ready[name]; ok || s.store.Status.Slots[name] == 0 {
-			continue // If the leader has no such slot either, nothing is lost.
-		}
+	for _, name := range s.UnreadySlots() {
 		why := "not created yet; it is created when its consumer advances"
 		for _, slot := range s.server.Slots {
 			if slot.Name == name && slot.Type == "logical" {
@@ -450,10 +457,7 @@ const slotReadyTimeout = 2 * time.Minute
 
 // reportUnreadySlots reports logical slots that have not been ready for a failover for slotReadyTimeout.
 func (s *Slots) reportUnreadySlots() {
-	text := ""
-	if s.server.Role == postgres.RoleReplica {
-		text = s.describeUnreadySlots()
-	}
+	text := s.describeUnreadySlots()
 	switch now := s.host.Now(); {
 	case text == "":
 		s.unreadySince = 0
