@@ -10,20 +10,21 @@ import (
 // Values of Event.What. Members of different builds exchange events and keep them on disk, so these values and the JSON
 // names in this file must not change.
 const (
-	Started          = "started"   // the member's agent started
-	AgentStopped     = "ended"     // the agent shut down gracefully
-	BecamePrimary    = "leads"     // the member began to accept writes
-	StoppedWrites    = "stops"     // the member stopped accepting writes
-	ContinuedPrimary = "goes-on"   // it kept accepting writes while its agent was down, or into a new epoch
-	Follows          = "follows"   // it follows Other, which accepts writes
-	NoLeader         = "vacant"    // it sees no leader
-	Promoted         = "promoted"  // the `history` key shows that Other, a failed or Patroni member, created Timeline
-	Operation        = "operation" // a state transition completed; see rest.Operation
-	Decided          = "decided"   // a decision during a state transition
-	DCSUnreachable   = "silent"    // the member could not reach the DCS from Since to At
-	Paused           = "paused"    // the cluster is paused as of At, or was paused from Since to At
-	MemberAbsent     = "missed"    // Other was absent from the cluster from Since to At
-	LogGap           = "forgot"    // the member's events from Since (zero: the beginning) to At are lost or corrupt
+	Started          = "started"         // the member's agent started
+	AgentStopped     = "ended"           // the agent shut down gracefully
+	BecamePrimary    = "leads"           // the member began to accept writes
+	StoppedWrites    = "stops"           // the member stopped accepting writes
+	ContinuedPrimary = "goes-on"         // it kept accepting writes while its agent was down, or into a new epoch
+	CommitsResumed   = "commits-resumed" // commits stopped waiting for a synchronous standby after BecamePrimary
+	Follows          = "follows"         // it follows Other, which accepts writes
+	NoLeader         = "vacant"          // it sees no leader
+	Promoted         = "promoted"        // the `history` key shows that Other, a failed or Patroni member, created Timeline
+	Operation        = "operation"       // a state transition completed; see rest.Operation
+	Decided          = "decided"         // a decision during a state transition
+	DCSUnreachable   = "silent"          // the member could not reach the DCS from Since to At
+	Paused           = "paused"          // the cluster is paused as of At, or was paused from Since to At
+	MemberAbsent     = "missed"          // Other was absent from the cluster from Since to At
+	LogGap           = "forgot"          // the member's events from Since (zero: the beginning) to At are lost or corrupt
 )
 
 // Reasons for a stop that no decision caused.

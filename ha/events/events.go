@@ -38,11 +38,16 @@ const (
 	KindVacancy    = "vacancy"    // the outage is ongoing
 )
 
-// Outage is an interval during which no member accepted writes. A switchover also causes a short one.
+// Outage is an interval during which no member could commit. A switchover also causes a short one.
 type Outage struct {
 	Kind  string    `json:"kind"`
 	Began time.Time `json:"began"`
 	Ended time.Time `json:"ended,omitzero"` // zero if ongoing
+	// StandbyWait is the last part of the outage, in which To was the primary but had no synchronous standby for its
+	// commits. It is 0 until that wait has ended.
+	StandbyWait Seconds `json:"standby_wait,omitempty"`
+	// Released reports that From released the lease, so that To did not wait for it to expire.
+	Released bool `json:"released,omitempty"`
 	// AtMost reports that the duration is an upper bound, for example because Began is only the previous leader's last
 	// sign of activity.
 	AtMost bool `json:"at_most,omitempty"`

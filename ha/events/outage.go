@@ -55,7 +55,27 @@ func (h *history) outageBetween(last term, next *term) Outage {
 			break // later operations began after the outage
 		}
 	}
+	o.Released = previousLeaderInfo(last, *next).Released
+	h.addStandbyWait(&o, *next)
 	return o
+}
+
+// addStandbyWait extends an outage by the time for which the next leader's commits waited for a synchronous standby.
+func (h *history) addStandbyWait(o *Outage, next term) {
+	for e := range h.eventsSince(o.Ended, CommitsResumed, BecamePrimary, StoppedWrites) {
+		if e.Member != next.member || e == next.startEvent {
+			continue
+		}
+		withinTerm := next.until.at.IsZero() || e.At.Before(next.until.earliest())
+		if e.What == CommitsResumed && withinTerm && next.hasEpoch(e.Member, e.Epoch) {
+			o.StandbyWait, o.Ended = Seconds(e.At.Sub(o.Ended)), e.At
+			o.AtMost = o.AtMost || !uncertainTimeOf(e).isObserved()
+			if len(o.Phases) > 0 {
+				o.Phases = append(o.Phases, Phase{Name: PhaseStandby, Took: o.StandbyWait})
+			}
+		}
+		return
+	}
 }
 
 // whyLeaderUnknown returns why the leader before an outage cannot be determined, or "" if it can. If either term has no

@@ -6,9 +6,10 @@ import (
 
 // Phases in which no member acts.
 const (
-	PhaseNotice = "notice"          // the time until the next leader begins to act
-	PhasePaused = "paused"          // the part of that time in which the cluster was paused
-	PhaseStore  = "dcs-unreachable" // the part in which the next leader could not reach the DCS
+	PhaseNotice  = "notice"          // the time until the next leader begins to act
+	PhasePaused  = "paused"          // the part of that time in which the cluster was paused
+	PhaseStore   = "dcs-unreachable" // the part in which the next leader could not reach the DCS
+	PhaseStandby = "standby-wait"    // see Outage.StandbyWait
 )
 
 // clipPhasesToOutage clips the phases of the next leader's operation to the outage that it ended, so that they add up

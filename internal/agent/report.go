@@ -288,6 +288,7 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 		ObservedAt:           n.host.Now() - n.server.StatusAge(),
 		GrantedAt:            n.failsafe.Voter().SavedState().LastGrantedAt(),
 		UnreadySlots:         n.slots.UnreadySlots(),
+		CommitsWait:          n.syncRep.CommitsWait(),
 	})
 }
 

@@ -105,29 +105,41 @@ func describeRemedies(f Forecast) string {
 	return "; to fix: " + strings.Join(f.Remedies, "; or ")
 }
 
-// describePhases lists the phases of an outage that took noticeable time, in order.
+// describePhases lists the activities of an outage that took noticeable time, in the order in which they began. An
+// activity that was interrupted by another is listed once.
 func describePhases(o events.Outage) string {
-	var parts []string
-	took, activity := time.Duration(0), ""
-	flush := func() {
-		if took >= 50*time.Millisecond {
-			parts = append(parts, fmt.Sprintf("%.1f s %s", took.Seconds(), activity))
-		}
-	}
+	var activities, parts []string
+	took := map[string]time.Duration{}
 	for _, p := range o.Phases {
-		if what := describePhase(p.Name, o); what != activity {
-			flush()
-			took, activity = 0, what
+		activity := describePhase(p.Name, o)
+		if !slices.Contains(activities, activity) {
+			activities = append(activities, activity)
 		}
-		took += time.Duration(p.Took)
+		took[activity] += time.Duration(p.Took)
 	}
-	flush()
+	for _, activity := range activities {
+		if took[activity] >= 50*time.Millisecond {
+			parts = append(parts, fmt.Sprintf("%.1f s %s", took[activity].Seconds(), activity))
+		}
+	}
 	return strings.Join(parts, ", ")
 }
 
 // describePhase describes what happens during a phase.
 func describePhase(phase string, o events.Outage) string {
+	if o.Released || o.Kind == events.KindSwitchover {
+		switch policy.Reason(phase) {
+		case events.PhaseNotice, policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonRepointing:
+			return fmt.Sprintf("waiting for %s to stop and release the lease", o.From)
+		case policy.ReasonNotBest:
+			phase = string(policy.ReasonNoLeader)
+		case policy.ReasonWaitTarget:
+			return "waiting for the last WAL or the designated candidate"
+		}
+	}
 	switch policy.Reason(phase) {
+	case events.PhaseStandby:
+		return "waiting for a synchronous standby"
 	case events.PhaseNotice:
 		return fmt.Sprintf("until %s detected the failure", o.To)
 	case events.PhasePaused:

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// Consecutive phases with the same description are merged.
+// Phases with the same description are merged.
 func TestDescribePhases(t *testing.T) {
 	phase := func(name string, s float64) events.Phase {
 		return events.Phase{Name: name, Took: lease.Seconds(s * float64(time.Second))}
@@ -21,6 +21,13 @@ func TestDescribePhases(t *testing.T) {
 	require.Equal(t, "1.8 s until b detected the failure, 5.5 s waiting for the lease of a to expire, 0.5 s promoting PostgreSQL", describePhases(o))
 	o.Phases = []events.Phase{phase("revoking", .2), phase("disconnect", .1)}
 	require.Equal(t, "0.3 s revoking the lease of a", describePhases(o))
+	o.Phases = append(o.Phases, phase("observe", .01), phase("revoking", .2))
+	require.Equal(t, "0.5 s revoking the lease of a", describePhases(o))
+
+	o.Kind, o.Phases = events.KindSwitchover, []events.Phase{phase(events.PhaseNotice, .4), phase("not-streaming", .2)}
+	require.Equal(t, "0.6 s waiting for a to stop and release the lease", describePhases(o))
+	o.Kind, o.Released, o.Phases = events.KindFailover, true, []events.Phase{phase("no-leader", .1), phase("not-best", .2)}
+	require.Equal(t, "0.3 s comparing WAL positions", describePhases(o))
 }
 
 // The advice for a failover names the avoidable delays.

@@ -81,7 +81,7 @@ func (a Report) LeaderSince(leader string) (since time.Time, why string) {
 		since = l.From
 	}
 	for _, o := range a.Outages {
-		if o.To == leader && o.Ended.Equal(since) {
+		if o.To == leader && o.Ended.Add(-time.Duration(o.StandbyWait)).Equal(since) {
 			why = o.Why
 		}
 	}

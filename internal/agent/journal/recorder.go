@@ -26,6 +26,7 @@ type recorder struct {
 	stopCause          *events.Event     // why the local server is about to be stopped
 	lastFollowsEvent   events.Event      // the last Follows event
 	pendingTransitions []writeTransition // not yet recorded
+	commitsWaitedAt    time.Time         // see recordCommitsResumed
 	noLeaderRecorded   bool              // the absence of a leader has been recorded
 	lastReason         policy.Reason     // of the last decision
 	startupEpoch       uint64            // the epoch found in the DCS at startup
@@ -59,6 +60,8 @@ type Cycle struct {
 	PostmasterStart      time.Time     // start time of the postmaster
 	ObservedAt           time.Duration // start of the PostgreSQL observation in View
 	GrantedAt            time.Duration // when this node last gave a failsafe grant
+	// CommitsWait reports whether the local primary lacks the synchronous standbys that its commits need.
+	CommitsWait bool
 	// UnreadySlots names the logical slots whose consumers would miss changes if this node were promoted now.
 	UnreadySlots []string
 
@@ -98,6 +101,7 @@ func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 	if r.startupEpoch == 0 {
 		r.startupEpoch = m.LeaseRecord.Epoch
 	}
+	r.recordCommitsResumed(m)
 	r.recordPromotions(m)
 	if r.WritableEpoch != 0 && m.Server.Role == policy.RolePrimary {
 		r.WritableWALEnd = m.Server.Branch.End
@@ -177,7 +181,26 @@ func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
 	}
 	r.WritableEpoch, r.WasLeader, r.noLeaderRecorded, r.stopCause, r.acquisitionEvent, r.Divergence = m.Lease.Epoch, true, false, nil, nil, nil
 	r.lastLeader = observedLeader{name: r.memberName, epoch: m.Lease.Epoch}
+	r.commitsWaitedAt = time.Time{}
+	if m.CommitsWait && c.earliestAt != 0 {
+		r.commitsWaitedAt = e.At
+	}
 	r.emit(e)
+}
+
+// recordCommitsResumed records the end of a new primary's wait for its first synchronous standbys. During that wait,
+// commitsWaitedAt is when it was last observed.
+func (r *recorder) recordCommitsResumed(m Cycle) {
+	observedAt := m.wallTimeOf(m.ObservedAt)
+	switch {
+	case r.commitsWaitedAt.IsZero() || r.WritableEpoch == 0 || m.Server.Role != policy.RolePrimary:
+	case !observedAt.After(r.commitsWaitedAt):
+	case m.CommitsWait:
+		r.commitsWaitedAt = observedAt
+	default:
+		r.emit(events.Event{What: events.CommitsResumed, Since: r.commitsWaitedAt, At: observedAt, Epoch: r.WritableEpoch})
+		r.commitsWaitedAt = time.Time{}
+	}
 }
 
 // recordWritesStopped records that this node has stopped accepting writes, and why.

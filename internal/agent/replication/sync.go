@@ -258,6 +258,24 @@ func (c *Sync) ReportBlockedCommits() {
 	c.problems.Set(problem.SyncStandbyIrreplaceable, text, "repair the DCS, or bring the standby back")
 }
 
+// CommitsWait reports whether, at the last observation, the local primary rejected clients or had too few streaming
+// standbys to complete a commit.
+func (c *Sync) CommitsWait() bool {
+	s := c.server.Status
+	if s.Role != postgres.RolePrimary || s.SyncNames == "" || !cluster.WaitsForStandbys(s.SyncCommit) {
+		return false
+	}
+	var streaming []string
+	for _, sender := range s.Walsenders {
+		if sender.State == "streaming" {
+			streaming = append(streaming, c.store.MemberName(sender.ApplicationName))
+		}
+	}
+	acks, err := parseSyncStandbyNames(s.SyncNames, c.store)
+	managed := err == nil && c.config.SynchronousMode != ""
+	return managed && (c.lineage.RejectClients || syncrep.State{Acks: acks}.BlocksCommits(syncrep.NewNames(streaming...)))
+}
+
 // reportProblems reports a problem while commits are less durable than synchronous_mode implies. It ignores a brief
 // absence of standbys.
 func (c *Sync) reportProblems(w syncrep.Target) {

@@ -214,7 +214,7 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o events.Outage) 
 func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any)) {
 	from, until := simTimeOf(o.Began), time.Duration(1<<62)
 	if !o.Ended.IsZero() {
-		until = simTimeOf(o.Ended)
+		until = simTimeOf(o.Ended) - time.Duration(o.StandbyWait) // when the next primary began to accept writes
 	}
 	of := fmt.Sprintf("%s from %.3fs to %.3fs, %s to %s:", o.Kind, from.Seconds(), until.Seconds(), o.From, o.To)
 	for _, a := range p.acks {

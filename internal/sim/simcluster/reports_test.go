@@ -71,3 +71,21 @@ func TestReportDuringCrashRecovery(t *testing.T) {
 	w.Run(500 * time.Millisecond)
 	require.True(t, w.Node("b").pg.streaming && w.Node("c").pg.streaming, w.Status())
 }
+
+// An outage lasts until commits complete, which needs a synchronous standby of the new leader.
+func TestOutageIncludesWaitForStandby(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=quorum synchronous_mode_strict=true; run 10s"}
+	play := s.begin(t)
+	w := play.World()
+	s.do(t, play, "tag c nofailover=true; run 4s; kill a")
+	require.True(t, w.RunUntil(time.Minute, w.Node("b").isActiveLeader))
+	s.do(t, play, "freeze c 3s")
+	began := w.now
+	_, first, _ := w.writes(10 * time.Second)
+	require.Greater(t, first, 2*time.Second)
+
+	o := overview(t, w)
+	assert.InDelta(t, (began + first).Seconds(), simTimeOf(o.Outages[0].Ended).Seconds(), 0.6)
+	assert.Regexp(t, `, [23]\.\d s waiting for a synchronous standby$`, o.Outages[0].PhaseSummary)
+	require.NotEmpty(t, o.Why)
+}
