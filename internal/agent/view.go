@@ -77,7 +77,8 @@ func (n *Node) buildPolicyView() policy.View {
 
 func (n *Node) serverView(now time.Duration) policy.Server {
 	s := n.server.Status
-	if s.Data == postgres.DataUnknown && s.DataErr == "" {
+	uninspected := s.Data == postgres.DataUnknown && s.DataErr == ""
+	if uninspected {
 		s.DataErr = "it has not been inspected yet"
 	}
 	if n.guard.Err == nil && !n.guard.Postmaster.Running {
@@ -104,6 +105,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		ready, _ := n.slots.Positions()
 		v.ReadySlots = len(ready)
 	}
+	v.Uninspected = uninspected
 	v.LockedOut = s.LockedOut
 	v.Redo = s.Control.Redo
 	v.Major = s.Control.CatalogMajor

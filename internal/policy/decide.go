@@ -25,7 +25,7 @@ const (
 // Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
 // decision depends on the state of the cluster.
 func Decide(v View, c Config) Decision {
-	d := addRollingRestart(v, c, excludeOldVersion(v, decideByState(v, c)))
+	d := addRollingRestart(v, c, excludeOldVersion(v, awaitInspection(v, decideByState(v, c))))
 	d = superviseUpgrade(v, c, refuseFailover(v, c, d))
 	d = backOffAcquire(v, awaitNoHiddenLeader(v, addLeaseRenewal(v, c, d)))
 	if d.Wake <= 0 {
@@ -37,6 +37,14 @@ func Decide(v View, c Config) Decision {
 	}
 	if v.Lease.Open && !c.Dynamic.Pause {
 		d.Wake = min(d.Wake, max(v.Lease.Remaining-v.Self.FenceHeadStart, 5*time.Millisecond))
+	}
+	return d
+}
+
+// awaitInspection withholds a verdict on a data directory that has not been inspected yet.
+func awaitInspection(v View, d Decision) Decision {
+	if v.Server.Uninspected && (d.Reason == ReasonDataProblem || d.Reason == ReasonNotEligible) {
+		d.Reason, d.Detail = ReasonBusy, "inspecting the data directory"
 	}
 	return d
 }

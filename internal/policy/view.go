@@ -190,6 +190,8 @@ type Server struct {
 	Problem    string // why Data is unknown or invalid
 	SystemID   string // from pg_control; empty when unknown
 	Major      int    // major version of the data directory; 0 if unknown
+	// Uninspected indicates that Data is unknown only because the first observation has not finished.
+	Uninspected bool
 	// Incomplete describes the unavailable parts of a data directory that is DataReady; empty: there are none.
 	Incomplete string
 	// LockedOut is the error with which the running server rejects the agent's login; empty: it does not.

@@ -89,3 +89,9 @@ func TestOutageIncludesWaitForStandby(t *testing.T) {
 	assert.Regexp(t, `, [23]\.\d s waiting for a synchronous standby$`, o.Outages[0].PhaseSummary)
 	require.NotEmpty(t, o.Why)
 }
+
+// An agent whose first observation is slow does not conclude that its data directory is unusable.
+func TestSlowFirstObservation(t *testing.T) {
+	w := situation{setup: "cluster a b; kill-agent b; slow-status b 1s; restart b; run 500ms"}.begin(t).World()
+	require.Equal(t, "inspecting the data directory", overviewBy(t, w.Node("a")).Members[1].Detail)
+}
