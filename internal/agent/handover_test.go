@@ -72,3 +72,49 @@ func TestLostReleaseIsSentAgain(t *testing.T) {
 		})
 	}
 }
+
+// slowRetire is a guard whose response to Retire arrives late, after the epoch has been closed. A cycle that began
+// earlier still finds the epoch open.
+type slowRetire struct {
+	*fencetest.Guard
+	stateBefore atomic.Pointer[fence.State]
+}
+
+func (g *slowRetire) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
+	before, err := g.Guard.State(ctx)
+	if err != nil {
+		return "", err
+	}
+	g.stateBefore.Store(&before)
+	defer g.stateBefore.Store(nil)
+	proof, err := g.Guard.Retire(ctx, epoch)
+	<-time.After(2500 * time.Millisecond)
+	return proof, err
+}
+
+func (g *slowRetire) State(ctx context.Context) (fence.State, error) {
+	if s := g.stateBefore.Load(); s != nil {
+		return *s, nil
+	}
+	return g.Guard.State(ctx)
+}
+
+// A renewal that coincides with the end of a planned shutdown is not a failure.
+func TestRenewalDuringDemotion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"ttl": 8, "loop_wait": 2, "retry_timeout": 3})
+		defer b.stop()
+		b.join("a", "b")
+		for name, n := range b.nodes {
+			n.guarded = &slowRetire{Guard: n.guard}
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		old, next := b.leader(), b.replica()
+		before := len(old.logged.String())
+		b.ask(old.name, next.name)
+		b.until("the switchover is complete", time.Minute, func() bool { return b.leader() == next && b.healthy() })
+		require.NotContains(t, old.logged.String()[before:], "level=WARN")
+		require.Zero(t, old.node.Report().Counters["action_failures_total"])
+	})
+}

@@ -3,8 +3,10 @@ package agent
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 
+	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -52,6 +54,7 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	ops := append(n.leaderKeyOps(), n.failsafe.FailsafeKeyOps(step.FailsafeMembers())...)
 	step.Txn.Then = append(step.Txn.Then, ops...)
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
+	previousDeadline := n.lease.Deadline()
 	deadline := n.lease.RecordOutcome(step, res, err)
 	n.counters.RecordOperation("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
 	if err != nil {
@@ -61,6 +64,10 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	n.applySnapshot(n.store.Snapshot.Apply(step.Txn, res), sent)
 	n.store.ExpectOwnRenewalEvent(true)
 	if err := n.lease.ExtendGuardDeadline(ctx, deadline, sent); err != nil {
+		demoting := n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskDemote
+		if demoting && errors.Is(err, fence.ErrNoEpoch) && n.host.Now() < previousDeadline {
+			return nil // The shutdown has completed during the renewal, and the guard has closed the epoch as requested.
+		}
 		return err
 	}
 	n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
