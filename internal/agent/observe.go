@@ -68,13 +68,22 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	n.lineage.UpdatePromotions(isLeader, metadata, n.peers.IncludesPromotion(metadata.Promotion))
 	n.rollback.Observe()
 	n.upgrade.Observe()
-	// A replica or a crashed leader that was promoted by hand looks like a recovered backup, but another member may be
-	// running as the leader.
-	known := n.store.Tracker
-	restored := n.lineage.RestoreView().Present ||
-		known.StoppedAsLastLeader() && n.lineage.RecoveredManually(known.LeaseMetadata)
-	n.lease.CheckSavedFailsafeList(n.server.Control.SystemID, restored)
+	n.observeRestoredData()
 	return n.buildPolicyView()
+}
+
+// observeRestoredData determines whether the local data is a restored backup, which may initialize an empty DCS without
+// failsafe votes (rule R4d).
+//
+// A replica or a crashed leader that was promoted by hand looks like a recovered backup, but another member may be
+// running as the leader. Such data counts only if this member's last lease was released or could not expire.
+func (n *Node) observeRestoredData() {
+	known := n.store.Tracker
+	backup, recovered := n.lineage.RestoreView().Present, n.lineage.RecoveredManually(known.LeaseMetadata)
+	duringPause := n.lease.ResumedPausedEpoch() && (backup || recovered)
+	afterStop := known.StoppedAsLastLeader() && recovered
+	n.lease.SetRestoredDuringPause(duringPause)
+	n.lease.CheckSavedFailsafeList(n.server.Control.SystemID, backup || duringPause || afterStop)
 }
 
 // refreshGuardState refreshes the guard's state. A new guard gives this node a new lease identity.

@@ -102,8 +102,10 @@ func (l *Lease) SetRevoked(on bool) {
 // isNewCluster reports whether the cluster is really new. A DCS that has lost all keys also looks new. A process that
 // has seen a record knows that its holder may serve until its deadline, or longer on failsafe grants. Another member's
 // knowledge of a record is not evidence: its grants and data may be old or from another DCS, and there is no list to
-// vote with.
-func (l *Lease) isNewCluster(fresh bool) bool { return fresh && !l.clusterExisted }
+// vote with. An epoch in a surviving guard counts like a record, except as SetRestoredDuringPause describes.
+func (l *Lease) isNewCluster(fresh bool) bool {
+	return fresh && !l.recordSeen && (!l.resumedEpoch || l.pausedRestore)
+}
 
 func (l *Lease) checkTTLElapsed(now, ttl time.Duration, what string) AcquireCheck {
 	left := l.versionFirstSeenAt + ttl - now

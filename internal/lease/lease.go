@@ -54,7 +54,9 @@ type Lease struct {
 	newestStamp     Stamp     // the newest write that this process has seen or has accepted from a report (R4d)
 	reportedStamp   Stamp     // the newest write that another member has reported; see ReportStamp
 	stampReportedAt time.Duration
-	clusterExisted  bool // a record was seen or the guard had an epoch, so the cluster is not new (R4d)
+	recordSeen      bool // this process has read or written a record, so the cluster is not new (R4d)
+	resumedEpoch    bool // the guard had an epoch when this process connected, which shows the same
+	pausedRestore   bool // see SetRestoredDuringPause
 
 	// Failsafe mode (R12, R13); see failsafe.go.
 	desiredList     *FailsafeList    // the desired list; nil leaves the list unchanged
@@ -84,7 +86,7 @@ func NewLease(id Identity) *Lease { return &Lease{id: id} }
 func (l *Lease) ResumeEpoch(epoch uint64, open bool, deadline time.Duration) {
 	l.epoch, l.epochOpen, l.deadline = epoch, open, deadline
 	l.newestStamp.Epoch = max(l.newestStamp.Epoch, epoch)
-	l.clusterExisted = l.clusterExisted || epoch != 0
+	l.resumedEpoch = l.resumedEpoch || epoch != 0
 	l.ownLeaderKeyVersion, l.ownLeaderKeySession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
 }
 
@@ -106,10 +108,15 @@ func (l *Lease) SetPaused(on bool) { l.paused = on }
 // that the holder is gone, has named this node.
 func (l *Lease) AllowAcquirePaused(on bool) { l.mayAcquirePaused = on }
 
+// SetRestoredDuringPause sets whether the local data was replaced by a backup after this node's last record,
+// which was paused. The guard outlives a pause, so its epoch is then no sign of a holder that is still serving (R4d).
+func (l *Lease) SetRestoredDuringPause(on bool) { l.pausedRestore = on }
+
 // InheritFrom copies what R4d requires from the Lease of this process's previous guard: the newest stamp and the known
 // ttls. A new guard is a new identity (R11), but that knowledge remains valid.
 func (l *Lease) InheritFrom(last *Lease) {
-	l.newestStamp, l.clusterExisted = maxStamp(l.newestStamp, last.newestStamp), last.clusterExisted
+	l.newestStamp = maxStamp(l.newestStamp, last.newestStamp)
+	l.recordSeen, l.resumedEpoch = last.recordSeen, last.resumedEpoch
 	l.ttls.merge(last.ttls)
 }
 
@@ -332,7 +339,7 @@ func (l *Lease) RecordOutcome(step Step, result dcs.Result, err error) (deadline
 	value, _ := step.record.Encode()
 	l.recordItem = dcs.Item{Key: KeyLease, Value: value, Version: result.Versions[KeyLease]}
 	l.record, l.recordErr = step.record, nil
-	l.newestStamp, l.clusterExisted = maxStamp(l.newestStamp, step.record.Stamp()), true
+	l.newestStamp, l.recordSeen = maxStamp(l.newestStamp, step.record.Stamp()), true
 	l.ttls.markInUse(time.Duration(step.record.TTL))
 	l.lastList, l.listKnown = step.record.FailsafeList(), true
 	l.pendingRenewals, l.votes = nil, nil // both refer to the version that was just replaced

@@ -83,7 +83,7 @@ func (l *Lease) evaluateRecord() {
 	if l.recordErr != nil {
 		return
 	}
-	l.clusterExisted = true
+	l.recordSeen = true
 	if s := l.record.Stamp(); s.Compare(l.newestStamp) < 0 && !l.isOwnRecord(l.record) {
 		l.recordErr = fmt.Errorf("%w (it has epoch %d, but epoch %d was already seen)", errStaleRecord, s.Epoch, l.newestStamp.Epoch)
 		if s.Epoch == l.newestStamp.Epoch {

@@ -102,6 +102,24 @@ func TestEmptyStoreIsNewAfterRestart(t *testing.T) {
 	require.Equal(t, "3.1", a.stamp().String())
 }
 
+// A guard that outlived its agent shows that the cluster existed, unless the data was restored during a pause. A record
+// that this process has read always does.
+func TestEmptyStoreWithSurvivingGuard(t *testing.T) {
+	clock, _, a, b := pair(t)
+	a.lease.ResumeEpoch(2, false, 0)
+	a.observe()
+	require.False(t, a.lease.CheckAcquire(clock.Now(), true).Allowed)
+	a.lease.SetRestoredDuringPause(true)
+	require.True(t, a.lease.CheckAcquire(clock.Now(), true).Allowed)
+
+	require.NoError(t, b.take(true))
+	a.observe()
+	b.delete(lease.KeyLeader)
+	b.delete(lease.KeyLease)
+	a.observe()
+	require.False(t, a.lease.CheckAcquire(clock.Now(), true).Allowed)
+}
+
 // The last holder finds an older record of its own. Another member may have acquired the lease in between.
 func TestOwnRecordFromABackup(t *testing.T) {
 	clock, _, a, b := pair(t)

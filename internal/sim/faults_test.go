@@ -132,6 +132,11 @@ func codeBugs() []codeBug {
 			scenario("failsafe_migration_leader_lost.txt")},
 		{"a crashed leader that was promoted by hand needs no votes", "internal/agent/observe.go", "known.StoppedAsLastLeader() &&",
 			"known.LeaseHolder == n.cfg.Name &&", scenario("dcs_emptied_promoted_manually.txt")},
+		{"any surviving guard counts as a pause", "internal/agent/leaseholder/holder.go",
+			"l.resumedWithoutDeadline = l.guardHasNoDeadline()", "l.resumedWithoutDeadline = st.Epoch != 0",
+			scenario("dcs_emptied_promoted_after_pause.txt")},
+		{"a pause counts as a restore", "internal/agent/observe.go", " && (backup || recovered)", "",
+			scenario("dcs_emptied_pause_without_restore.txt")},
 		{"a crashed leader does not wait for its possible successors", "internal/policy/majorupgrade.go",
 			"range v.Store.PossibleSuccessors {", "range v.Store.PossibleSuccessors[:0] {", scenario("dcs_emptied_successor_down.txt")},
 	}

@@ -45,6 +45,7 @@ type Holder struct {
 
 	confirmation              confirmation
 	savedFailsafeListMustVote bool // see CheckSavedFailsafeList
+	resumedWithoutDeadline    bool // see ResumedPausedEpoch
 }
 
 // New returns a Holder without a session. Call Reset once the guard is connected.
@@ -76,6 +77,16 @@ func (l *Holder) Reset() {
 		l.InheritFrom(last)
 	}
 	l.ResumeEpoch(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
+	l.resumedWithoutDeadline = l.guardHasNoDeadline()
+}
+
+// ResumedPausedEpoch reports whether the guard had an open epoch without a deadline when this agent connected. This
+// member's last record was then paused and could not expire. A saved file would not prove that, because it can miss the
+// end of a pause; the guard receives a deadline before the record does (R10).
+func (l *Holder) ResumedPausedEpoch() bool { return l.resumedWithoutDeadline }
+
+func (l *Holder) guardHasNoDeadline() bool {
+	return l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
 }
 
 // ApplySnapshot processes a DCS read that was sent at the given time. It also passes on every other known stamp: from
@@ -162,7 +173,7 @@ func (l *Holder) CheckSavedFailsafeList(systemID string, restored bool) {
 // outage at that moment does not stop the primary.
 func (l *Holder) HasNoDeadline() bool {
 	r, _, ok, _ := l.Record()
-	return ok && r.Paused && l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
+	return ok && r.Paused && l.guardHasNoDeadline()
 }
 
 // GuardTerm describes the open epoch to the guard, with a deadline that counts from sent.

@@ -47,6 +47,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"promote-manually":  nodesCommand(promoteManually),
 		"lose-state":        nodesCommand(func(n *Node) { clear(n.stateFiles) }),
 		"lose-voter-state":  nodesCommand(func(n *Node) { delete(n.stateFiles, "voter.json") }),
+		"lose-config-copy":  nodesCommand(func(n *Node) { delete(n.stateFiles, "patroni.dynamic.json") }),
 		"lose-events":       nodesCommand((*Node).DeleteEventLog),
 		"freeze":            durationCommand((*Node).FreezeAgent),
 		"freeze-guard":      durationCommand((*Node).FreezeGuard),

@@ -134,6 +134,7 @@
 //	roll-back a                the data directory returns to the snapshot, and PostgreSQL crashes; roll-back a state: the machine
 //	                           is lost and both directories return; roll-back a running: the WAL returns and the primary keeps running
 //	lose-voter-state a         after kill: the failsafe voter state is lost
+//	lose-config-copy a         after kill or stop: the copy of the dynamic configuration is lost
 //	lose-state a               after kill or stop: all files that the agent keeps are lost
 //	swap a patroni             the other program is started on the node's data directory, under its name (or pgregent)
 //	drift a 1.1                the node's clock runs at this rate from now on
