@@ -38,6 +38,21 @@ func TestDamagedDataUsesBaseBackup(t *testing.T) {
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b", BaseBackup: true}}, policy.Decide(v, c).Actions)
 }
 
+// After a point-in-time recovery, the newest backup may be one that cannot follow the leader. It is restored only once.
+func TestBackupFromBeforeRestoreUsesBaseBackup(t *testing.T) {
+	v, c := leaderView()
+	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, EpochAge: time.Minute}
+	v.Cluster.Leader.Name = "b"
+	v.Server = policy.Server{Data: policy.DataReady, Process: policy.ProcessNone, SystemID: v.Cluster.Initialize.SystemID,
+		Branch: cluster.Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 100}}}
+	restored := wal.History{Tip: 2, Restored: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 200}}}
+	v.Timeline = policy.TimelineInfo{Member: "b", Known: true, SystemID: v.Cluster.Initialize.SystemID,
+		Branch: cluster.Branch{History: restored, End: wal.Position{Timeline: 2, LSN: 300}}}
+	require.Equal(t, []policy.Action{policy.Clone{Member: "b"}}, policy.Decide(v, c).Actions)
+	v.Server.Restore.Prepared = true
+	require.Equal(t, []policy.Action{policy.Clone{Member: "b", BaseBackup: true}}, policy.Decide(v, c).Actions)
+}
+
 // A standby cluster that is fed only by an archive starts from a backup. Without a method to get one, the initialize
 // key is not claimed, because that would loop between claiming and releasing it.
 func TestStandbyClusterFromAnArchive(t *testing.T) {
