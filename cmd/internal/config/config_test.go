@@ -91,6 +91,26 @@ func TestEnvironmentOverrides(t *testing.T) {
 	require.Contains(t, warnings[0], "PATRONI_NONSENSE")
 }
 
+func TestCitusVariablesAreRefused(t *testing.T) {
+	for _, variable := range []string{"PATRONI_CITUS_GROUP=1", "PATRONI_CITUS_DATABASE=citus"} {
+		_, _, err := load(t, full, variable)
+		require.ErrorContains(t, err, "citus is not supported")
+	}
+}
+
+func TestLogVariables(t *testing.T) {
+	for variables, want := range map[string]map[string]any{
+		"PATRONI_LOGFORMAT=%(message)s PATRONI_LOG_DATEFMT=%H": {"format": "%(message)s", "dateformat": "%H"},
+		"PATRONI_LOG_DATEFORMAT=%M PATRONI_LOG_DATEFMT=%H":     {"dateformat": "%M"},
+		"PATRONI_LOG_FORMAT=levelname,message":                 {"format": []any{"levelname", "message"}},
+	} {
+		tree, warnings, errs := treeFromEnv(strings.Fields(variables))
+		require.Empty(t, warnings)
+		require.Empty(t, errs)
+		require.Equal(t, want, tree["log"], variables)
+	}
+}
+
 func TestWholeDocumentInTheEnvironment(t *testing.T) {
 	c, _, err := Load("", []string{"PATRONI_CONFIGURATION=" + full, "PATRONI_NAME=ignored"})
 	require.NoError(t, err)

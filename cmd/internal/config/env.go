@@ -61,7 +61,13 @@ func settingPathsByEnvName() map[string]string {
 		"file_num", "max_queue_size", "static_fields", "loggers", "deduplicate_heartbeat_logs"} {
 		add("log."+l, "log_"+l)
 	}
+	// Former names. They sort before the current ones, which therefore take precedence.
 	add("log.level", "loglevel")
+	add("log.format", "logformat")
+	add("log.dateformat", "log_datefmt")
+	// These are known so that they are refused: a Citus member that ignored them would use other keys in the DCS.
+	add("citus.group", "citus_group")
+	add("citus.database", "citus_database")
 	return m
 }
 
@@ -70,6 +76,9 @@ func parseEnvValue(path, value string) (any, error) {
 	k := schema()[path].Type
 	if path == "log.static_fields" || path == "log.loggers" { // the schema does not describe the keys of log
 		k = kindMap
+	}
+	if path == "log.format" && !strings.Contains(value, "%(") { // the fields of a JSON log
+		k = kindList
 	}
 	switch k {
 	case kindList, kindTextOrList, kindMap, kindOptions:
