@@ -61,6 +61,16 @@ for name in dir(RestApiHandler):
         print('%s /%s' % tuple(name.split('_')[1:]))
 `
 
+// variables is a Python script that prints each environment variable that Patroni looks up by name. It finds those of
+// a DCS by their suffix instead.
+const variables = `
+import os
+from patroni.config import Config
+
+os.environ.pop = lambda name, default: print(name)
+Config._build_environment_configuration()
+`
+
 // inventory maps the items of a table in docs/patroni.md to their status.
 type inventory map[string]string
 
@@ -126,6 +136,17 @@ func TestInventory(t *testing.T) {
 		for item, status := range dynamic {
 			isRead := func(s cluster.Setting) bool { return s.Name == strings.TrimSuffix(item, ".*") }
 			assert.True(t, status != "Supported" || slices.ContainsFunc(cluster.Settings(), isRead), item)
+		}
+	})
+
+	t.Run("variables", func(t *testing.T) {
+		items := readInventory(t, "Environment variables", "_")
+		for _, name := range askPatroni(t, variables, 80) {
+			status := items.status(name)
+			assert.NotEmpty(t, status, name)
+			_, warnings, _ := config.Load("", []string{name + "=1"})
+			isUnknown := slices.ContainsFunc(warnings, func(w string) bool { return strings.Contains(w, name) })
+			assert.Equal(t, status == "Missing", isUnknown, name)
 		}
 	})
 
