@@ -83,8 +83,7 @@ type autobase struct{ *cluster }
 func TestAutobase(t *testing.T) {
 	c := newCluster(t, rig.Options{})
 	c.hasAPIPassword = true
-	a := autobase{c}
-	c.runLifecycle(a, a.restore)
+	c.runLifecycle(autobase{c})
 }
 
 // provision leaves what pg_createcluster and the playbook leave: configuration files and an empty data directory.

@@ -110,6 +110,7 @@ func (c *cluster) expand(d *rig.Node, text string) string {
 		"Config": d.ConfigFile, "Home": c.home(d), "Root": c.RootDir, "PGBin": c.PGBinDir, "TLS": c.ca.File(""),
 		"DCS": c.Store.Addrs(0)[0], "Superuser": c.superuser, "Replicator": replicator,
 		"APIUser": apiUser, "APIPassword": apiPassword, "RestorePoint": restorePoint,
+		"PodIP": "10.0.0." + strings.TrimPrefix(d.Name, "pg"), // Endpoints reject loopback addresses
 	})
 	require.NoError(c.T, err)
 	return out.String()

@@ -28,13 +28,14 @@ type automation interface {
 	switchOver(leader *rig.Node)
 	// reloadCertificates is called after the TLS files have been replaced.
 	reloadCertificates(d *rig.Node)
+	// restore returns the whole cluster to restorePoint.
+	restore(leader *rig.Node)
 }
 
 // runLifecycle takes a cluster through every operation of a stack. It writes a row after each one, and checks that all
-// members have all rows. restore returns the whole cluster to restorePoint; it is nil if the stack's procedure is not
-// supported.
-func (c *cluster) runLifecycle(a automation, restore func(leader *rig.Node)) {
-	first, rows, began := c.Nodes[0], 0, time.Now()
+// members have all rows.
+func (c *cluster) runLifecycle(a automation) {
+	rows, began := 0, time.Now()
 	done := func(step string) (leader *rig.Node) {
 		leader = c.awaitReplication()
 		rows++
@@ -44,12 +45,7 @@ func (c *cluster) runLifecycle(a automation, restore func(leader *rig.Node)) {
 		return leader
 	}
 
-	a.deploy(first)
-	c.sql(first, "CREATE TABLE steps (name text)")
-	a.backUp(first)
-	for _, d := range c.OtherNodes(first) {
-		a.addMember(d)
-	}
+	c.deployAndScaleOut(a)
 	leader := done("deploy and scale out")
 
 	a.configure(leader)
@@ -85,16 +81,29 @@ func (c *cluster) runLifecycle(a automation, restore func(leader *rig.Node)) {
 	}
 	leader = done("switch a replica to Patroni and back")
 
-	if restore == nil {
-		return
-	}
-	c.sql(leader, "SELECT pg_create_restore_point('"+restorePoint+"')")
-	c.sql(leader, "DELETE FROM steps")
-	c.awaitArchived(leader)
-	restore(leader)
+	c.deleteStepsAfterRestorePoint(leader)
+	a.restore(leader)
 	leader = done("restore")
 
 	a.switchOver(leader)
 	require.NotEqual(c.T, leader.Name, c.awaitReplication().Name)
 	c.awaitArchived(done("switch over after the restore"))
+}
+
+// deployAndScaleOut creates the cluster on the first member, with the table steps and a backup, and adds the others.
+func (c *cluster) deployAndScaleOut(a automation) {
+	first := c.Nodes[0]
+	a.deploy(first)
+	c.sql(first, "CREATE TABLE steps (name text)")
+	a.backUp(first)
+	for _, d := range c.OtherNodes(first) {
+		a.addMember(d)
+	}
+}
+
+// deleteStepsAfterRestorePoint makes the mistake that a restore has to undo.
+func (c *cluster) deleteStepsAfterRestorePoint(leader *rig.Node) {
+	c.sql(leader, "SELECT pg_create_restore_point('"+restorePoint+"')")
+	c.sql(leader, "DELETE FROM steps")
+	c.awaitArchived(leader)
 }

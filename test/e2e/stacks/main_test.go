@@ -1,6 +1,6 @@
-// Package stacks replays what the automation of Patroni distributions does to a cluster, with pgregent installed
-// under Patroni's names. The configuration files and scripts have the same shape as theirs. Ansible and systemd
-// do not run; the tests perform their steps. See docs/stacks.
+// Package stacks replays what the automation of four Patroni distributions does to a cluster, with pgregent installed
+// under Patroni's names. The configuration files and scripts have the same shape as theirs. Ansible, systemd, the
+// operators and a kubelet do not run; the tests perform their steps. See docs/stacks.
 package stacks
 
 import (

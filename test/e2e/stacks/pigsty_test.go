@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -93,7 +94,7 @@ postgresql:
 // pigsty performs the steps of Pigsty's playbooks.
 type pigsty struct{ *cluster }
 
-func TestPigsty(t *testing.T) {
+func newPigsty(t *testing.T) pigsty {
 	c := newCluster(t, rig.Options{})
 	t.Cleanup(func() {
 		for _, d := range c.Nodes {
@@ -102,7 +103,37 @@ func TestPigsty(t *testing.T) {
 			}
 		}
 	})
-	c.runLifecycle(pigsty{c}, nil)
+	return pigsty{c}
+}
+
+func TestPigsty(t *testing.T) {
+	p := newPigsty(t)
+	p.runLifecycle(p)
+}
+
+// TestPigstyRestorePausesAtTarget restores with the playbook's default action, and continues as the guide says.
+func TestPigstyRestorePausesAtTarget(t *testing.T) {
+	p := newPigsty(t)
+	leader := p.Nodes[0]
+	p.deployAndScaleOut(p)
+	p.awaitReplication()
+	p.sql(leader, "INSERT INTO steps VALUES ('deploy')")
+	p.deleteStepsAfterRestorePoint(leader)
+
+	p.recoverAll(leader, "")
+	p.awaitOnAll("SELECT pg_get_wal_replay_pause_state()", "paused")
+	p.launchRecovered(leader)
+	p.await("the primary waits for an operator", func() bool { return leader.Reason() == policy.ReasonRestored })
+	p.awaitValue(leader, "SELECT pg_get_wal_replay_pause_state()", "paused")
+
+	p.shell(leader, "patronictl -c {{.Config}} failover {{.Scope}} --candidate {{.Name}} --force")
+	p.awaitOK(leader, "/primary")
+	for _, d := range p.OtherNodes(leader) {
+		p.shell(d, "patronictl -c {{.Config}} reinit {{.Scope}} {{.Name}} --force")
+	}
+	require.Equal(t, leader.Name, p.awaitReplication().Name)
+	p.sql(leader, "INSERT INTO steps VALUES ('restore')")
+	p.awaitOnAll("SELECT count(*) FROM steps", "2")
 }
 
 func (p pigsty) launch(d *rig.Node) {
@@ -152,3 +183,51 @@ func (p pigsty) switchOver(leader *rig.Node) {
 }
 
 func (p pigsty) reloadCertificates(d *rig.Node) { p.shell(d, "pg_ctl reload") }
+
+// restore promotes every member on its own.
+func (p pigsty) restore(leader *rig.Node) {
+	p.recoverAll(leader, "--target-action=promote")
+	for _, d := range p.Nodes {
+		p.awaitValue(d, "SELECT pg_is_in_recovery()", "f")
+		p.sql(d, "CREATE TABLE promoted AS SELECT '"+d.Name+"' AS member")
+	}
+	p.launchRecovered(leader)
+	p.awaitOnAll("TABLE promoted", leader.Name) // No replica may keep its own version of the new timeline.
+}
+
+// recoverAll pauses the cluster, so the servers outlive their agents. It then restores the backup on every member, and
+// starts the recovery.
+func (p pigsty) recoverAll(leader *rig.Node, options string) {
+	const pause = "patronictl -c {{.Config}} pause {{.Scope}}"
+	p.shell(leader, pause)
+	_, stderr, err := p.tryShell(p.OtherNodes(leader)[0], pause)
+	require.Error(p.T, err)
+	require.Contains(p.T, stderr, "already paused")
+	p.stopReplicasThenLeader(leader)
+	for _, d := range p.Nodes {
+		p.shell(d, "test ! -f $PGDATA/postmaster.pid || pg_ctl stop -m immediate")
+	}
+	for _, d := range p.Nodes {
+		// The members recover concurrently in the playbook, so none follows the new timeline of another. Here they do not
+		// archive instead. The backup predates the change of max_connections.
+		p.shell(d, "pgbackrest --stanza=db --delta --force --type=name --target={{.RestorePoint}} "+options+` restore
+pg_ctl start -w -t 100 -l {{.Home}}/recovery.log -o '-p {{.PGPort}} -k {{.Root}} -c max_connections=60 -c archive_command='`)
+	}
+}
+
+// launchRecovered deletes the keys directly in etcd, and starts the agents one at a time, the primary's first.
+func (p pigsty) launchRecovered(leader *rig.Node) {
+	require.NoError(p.T, p.Etcd().DeleteAll())
+	const stop = "rm -f $PGDATA/patroni.dynamic.json; pg_ctl stop"
+	p.shell(leader, stop)
+	leader.Start()
+	p.awaitShell(leader, "pg_isready")
+	_, stderr, _ := p.tryShell(leader, "patronictl -c {{.Config}} resume {{.Scope}}")
+	require.Contains(p.T, stderr, "is not paused")
+	for _, d := range p.OtherNodes(leader) {
+		p.shell(d, stop)
+		d.ReplaceInConfig("clonefrom: true", "clonefrom: false")
+		d.Start()
+		p.awaitShell(d, "pg_isready")
+	}
+}

@@ -108,6 +108,11 @@ func (e *etcdGateway) Delete(key string) error {
 	return e.request("/v3/kv/deleterange", map[string]any{"key": e.encodedKey(key)}, nil)
 }
 
+// DeleteAll deletes every key of the cluster.
+func (e *etcdGateway) DeleteAll() error {
+	return e.request("/v3/kv/deleterange", map[string]any{"key": e.encodedKey(""), "range_end": e.encodedKey("\xff")}, nil)
+}
+
 func (e *etcdGateway) EndSession(k Key) error {
 	return e.request("/v3/lease/revoke", map[string]any{"ID": k.Session}, nil)
 }
