@@ -200,6 +200,9 @@ func (b backRest) losesLeader() {
 		l := b.Leader()
 		return l != nil && l != lost && d.IsStreaming()
 	}))
+	rig.Eventually(t, time.Minute, "the replica has replayed the table", func() bool {
+		return b.sql(d, "SELECT (to_regclass('m') IS NOT NULL)::text") == "true"
+	})
 	require.Equal(t, "first", b.sql(d, "SELECT what FROM m"))
 	log, err := os.ReadFile(d.LogPath())
 	require.NoError(t, err)
