@@ -186,7 +186,9 @@ func whyTooFewSyncStandbys(v View, c Config, candidates []Candidate) string {
 	}
 	voters := 0
 	for _, p := range v.Peers {
-		if p.Reachable && p.Running && !p.RolledBack && v.Cluster.Sync.IsVoter(p.Name) {
+		// A release with the end of the WAL skips the election, which would otherwise wait for final positions.
+		final := !needsAllWAL(v, c) || !p.ReplayingLocalWAL && p.Age+p.EndAge <= v.Server.Crash.Ago
+		if p.Reachable && p.Running && !p.RolledBack && final && v.Cluster.Sync.IsVoter(p.Name) {
 			voters++
 		}
 	}
