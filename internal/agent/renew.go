@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -54,7 +55,7 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	ops := append(n.leaderKeyOps(), n.failsafe.FailsafeKeyOps(step.FailsafeMembers())...)
 	step.Txn.Then = append(step.Txn.Then, ops...)
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
-	previousDeadline := n.lease.Deadline()
+	previousDeadline := cmp.Or(step.Shorten, n.lease.Deadline())
 	deadline := n.lease.RecordOutcome(step, res, err)
 	n.counters.RecordOperation("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
 	if err != nil {
