@@ -13,7 +13,7 @@ func (h *history) outageBetween(last term, next *term) Outage {
 	if next == nil {
 		o.Patroni = last.mayIncludePatroni
 		o.AtMost, o.Between = o.AtMost || o.Patroni, describeUnrecordedLeaders(o)
-		o.Loss = Loss{Text: "unknown until a member is promoted"}
+		o.Loss = Loss{Text: "unknown until writes resume"}
 		o.Notes = h.decisionsAround(o.Began, h.now)
 		o.Cause += h.describeObstacles(o, h.now)
 		return o
