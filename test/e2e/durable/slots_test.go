@@ -55,9 +55,9 @@ func TestConsumerAfterCrash(t *testing.T) {
 			for n := 1; !f.crash(); n++ {
 				require.Less(t, n, maxCrashes, "the primary always recovered in place")
 			}
+			f.compare() // The consumer has then reconnected and read the new timeline's history.
 			ahead, _ := f.consumer.lag()
 			require.Zero(t, ahead, "the consumer has commits that the new leader lacks")
-			f.compare()
 		})
 	}
 }
