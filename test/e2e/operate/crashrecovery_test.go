@@ -78,7 +78,8 @@ func suspendCrashRecovery(t *testing.T, c *rig.Cluster, leader *rig.Node) (start
 				startup = pid
 			}
 		}
-		return startup != 0 || leader.PostmasterPID() != crashed && leader.IsPrimary()
+		postmaster := leader.PostmasterPID()
+		return startup != 0 || postmaster != 0 && postmaster != crashed && leader.IsPrimary()
 	})
 	if startup == 0 || syscall.Kill(startup, syscall.SIGSTOP) != nil {
 		return 0
