@@ -354,8 +354,9 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 	if n.rolledBackAt != 0 && w.now-n.rolledBackAt < time.Second {
 		return // It decided before the rollback. It must release the lease again, which checkDurability verifies.
 	}
-	if last := w.nodeOf(old.Holder); last.rolledBackAt != 0 && last.disk.walTip != nil && last.disk.walTip.lsn < end.LSN {
-		return // The last leader was rolled back and cannot resume either.
+	if last := w.nodeOf(old.Holder); last.disk.walTip != nil && last.disk.walTip.lsn < end.LSN &&
+		(last.rolledBackAt != 0 || last.disk.walTip.position().Timeline > end.Timeline) {
+		return // The last leader no longer has that WAL: it was rolled back, or has followed a Patroni leader since.
 	}
 	if last := w.nodeOf(old.Holder); overdue && (last.agent == nil || last.agent.frozenUntil > w.now || !last.canReachDCS()) {
 		return // The last leader still has a member key, but cannot act, and the others have stopped waiting for it.
