@@ -82,8 +82,8 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	}
 	d.Detail = fmt.Sprintf("%s; cloning from %s", why, source)
 	// Data that does not start, or whose next WAL is unavailable, may have come from a backup. Do not use backups
-	// again. The same applies to a backup that has to be replaced before its first start, for example because it predates a
-	// point-in-time recovery of the leader: the method would restore it again, forever.
+	// again. The same applies to a backup that has to be replaced before its first start: the method would restore
+	// it again, forever.
 	unusedBackup := v.Server.Data == DataReady && v.Server.Restore.Prepared && v.Server.Restore.Target == ""
 	plain := fromLeader || unusedBackup || v.Server.MissingWAL != "" || v.Retries.lastAttempt(TaskStartReplica).Damaged
 	return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: source, BaseBackup: plain})

@@ -38,8 +38,9 @@ func TestDamagedDataUsesBaseBackup(t *testing.T) {
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b", BaseBackup: true}}, policy.Decide(v, c).Actions)
 }
 
-// After a point-in-time recovery, the newest backup may be one that cannot follow the leader. It is restored only once.
-func TestBackupFromBeforeRestoreUsesBaseBackup(t *testing.T) {
+// After a point-in-time recovery, the newest backup may be one that cannot follow the leader. Restoring it would take a
+// second clone, which deletes the preserved data.
+func TestDataFromBeforeRestoreUsesBaseBackup(t *testing.T) {
 	v, c := leaderView()
 	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, EpochAge: time.Minute}
 	v.Cluster.Leader.Name = "b"
@@ -48,8 +49,6 @@ func TestBackupFromBeforeRestoreUsesBaseBackup(t *testing.T) {
 	restored := wal.History{Tip: 2, Restored: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 200}}}
 	v.Timeline = policy.TimelineInfo{Member: "b", Known: true, SystemID: v.Cluster.Initialize.SystemID,
 		Branch: cluster.Branch{History: restored, End: wal.Position{Timeline: 2, LSN: 300}}}
-	require.Equal(t, []policy.Action{policy.Clone{Member: "b"}}, policy.Decide(v, c).Actions)
-	v.Server.Restore.Prepared = true
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b", BaseBackup: true}}, policy.Decide(v, c).Actions)
 }
 

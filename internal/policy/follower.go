@@ -431,7 +431,9 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 	case cluster.RelationOtherPromotion:
 		return decideClone(v, c, name, describeDivergence(v, name, rel, fork)+", which pg_rewind cannot repair", false)
 	case cluster.RelationRestored:
-		return decideClone(v, c, name, describeDivergence(v, name, rel, fork), mayHaveOtherTimelineVersion(v))
+		// The newest backup may predate the restore too. Replacing it would take a second clone, which deletes the data that
+		// the first one has preserved.
+		return decideClone(v, c, name, describeDivergence(v, name, rel, fork), true)
 	}
 	return awaitLeaderHistory(v, d, name)
 }
