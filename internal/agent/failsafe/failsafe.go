@@ -337,12 +337,17 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 	}
 	f.hadQuorum = true
 	f.recordResponses(r)
-	if err := f.lease.ExtendGuardDeadline(ctx, deadline, r.Sent); err != nil {
-		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
-	} else {
-		f.onDeadlineExtended(f.lease.EpochExpiresAt())
-	}
 	f.counters["failsafe_rounds_total"]++
+	if f.lease.HasNoDeadline() {
+		return
+	}
+	// The last record that was read may still be paused although a renewal with an unknown outcome has ended the pause. Grants
+	// must therefore never remove the deadline (R10).
+	if err := f.lease.SetGuardDeadline(ctx, deadline, r.Sent); err != nil {
+		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
+		return
+	}
+	f.onDeadlineExtended(f.host.Date().Add(deadline - f.host.Now()))
 }
 
 // recordResponses saves the state of a round for View.

@@ -185,12 +185,17 @@ func (l *Holder) GuardTerm(deadline, sent time.Duration) fence.Term {
 		LoopWait: l.config.LoopWait, NoCandidates: l.config.ManualFailover || !slices.ContainsFunc(l.store.Members, other)}
 }
 
-// ExtendGuardDeadline passes a deadline to the guard; only then is it in effect. While the record marks the cluster as
-// paused (lease.Record.Paused), the guard has no deadline (hazard A20).
+// ExtendGuardDeadline passes the deadline of a confirmed renewal to the guard; only then is it in effect. If the renewal
+// has marked the cluster as paused (lease.Record.Paused), the guard has no deadline (hazard A20).
 func (l *Holder) ExtendGuardDeadline(ctx context.Context, deadline, sent time.Duration) error {
 	if r, _, ok, _ := l.Record(); ok && r.Paused {
 		deadline = l.host.Now() + 100*365*24*time.Hour
 	}
+	return l.SetGuardDeadline(ctx, deadline, sent)
+}
+
+// SetGuardDeadline passes a deadline to the guard, whatever the record says.
+func (l *Holder) SetGuardDeadline(ctx context.Context, deadline, sent time.Duration) error {
 	if err := l.guard.SetDeadline(ctx, l.GuardTerm(deadline, sent)); err != nil {
 		return fmt.Errorf("extend the guard's deadline: %w", err)
 	}
