@@ -1,10 +1,16 @@
 package policy
 
 // decideShutdown decides while the agent is shutting down: it hands leadership to the best member and stops PostgreSQL.
-// While the cluster is paused, it changes nothing.
+// While the cluster is paused, it leaves PostgreSQL running and keeps the lease.
 func decideShutdown(v View, c Config) Decision {
 	done := Decision{Reason: ReasonStopped, Detail: "shutdown complete"}
 	if c.Dynamic.Pause {
+		// Until the lease is renewed as paused, the guard still has a deadline and would stop the primary.
+		holds := v.Lease.Open && v.Lease.Verdict == VerdictHeld
+		if holds && !v.Lease.NoDeadline && !v.Store.Failed && v.StoppingFor < c.Dynamic.RetryTimeout {
+			return Decision{Reason: ReasonStopping, Detail: "shutting down; renewing the lease as paused",
+				Actions: []Action{Renew{}}, Wake: leaderlessCycleInterval}
+		}
 		done.Detail = "shutting down; PostgreSQL and the lease are left unchanged because the cluster is paused"
 		return done
 	}

@@ -143,6 +143,8 @@ type Lease struct {
 	NeedVotes bool
 	// Unconfirmed is what an acquisition has to wait for because the record may come from a backup (R17).
 	Unconfirmed Unconfirmed
+	// NoDeadline reports whether the open epoch was renewed during a pause, so that the guard has no deadline.
+	NoDeadline bool
 }
 
 // Role is the observed or requested role of a PostgreSQL server.

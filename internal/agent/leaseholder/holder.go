@@ -389,7 +389,7 @@ func (l *Holder) View(now time.Duration) policy.Lease {
 	if v.Open {
 		// The guard shortens the deadline by itself when the wall clock jumps.
 		v.Remaining, v.SinceRenewal = min(l.Deadline(), l.guard.Deadline)-now, now-l.LastRenewedAt()
-		if l.HasNoDeadline() {
+		if v.NoDeadline = l.HasNoDeadline(); v.NoDeadline {
 			v.Remaining = max(v.Remaining, lease.Validity(l.TTL()))
 		}
 		v.RenewEvery = l.RenewInterval(l.config.TTL, l.config.LoopWait)
