@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // candidate is a remaining member's eligibility as leader, seen by a neutral observer. requiredFixes lists the changes
@@ -23,7 +24,7 @@ func (w *simulation) evaluateCandidates() map[string]candidate {
 	for _, s := range w.survivors {
 		v := w.observerView(s)
 		p := candidate{Candidate: evaluateCandidate(v, w.policyConfig, s.Member)}
-		if !p.Eligible {
+		if !p.Eligible && !s.isRejoining() {
 			p.requiredFixes = w.minimalFixes(v, s)
 		}
 		if s.dcsFailureReason != "" {
@@ -32,6 +33,13 @@ func (w *simulation) evaluateCandidates() map[string]candidate {
 		all[s.Member] = p
 	}
 	return all
+}
+
+// isRejoining reports whether the member's agent is preparing its data directory to run as a replica.
+func (s *simMember) isRejoining() bool {
+	own := s.Status.Pgregent
+	return own != nil && slices.Contains([]policy.TaskKind{policy.TaskFindWALEnd, policy.TaskRewind, policy.TaskClone},
+		policy.TaskKind(own.Task))
 }
 
 // observerView returns a member's view as seen by a non-candidate, with the member itself among the peers.
@@ -52,9 +60,10 @@ type eligibilityFix struct {
 	apply       func(*policy.View, *policy.Peer)
 }
 
-// possibleFixes returns the fixes that an operator can make, least invasive first.
+// possibleFixes returns the fixes that an operator can make, least invasive first. Reinitialization is not among
+// them: a member whose WAL has diverged rewinds or clones by itself, and reports a problem if it cannot.
 func (w *simulation) possibleFixes(s *simMember) []eligibilityFix {
-	name, line, voter := s.Member, w.mostAdvancedBranch(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
+	name, end, voter := s.Member, w.mostAdvancedEnd(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
 	if s.peer.Tags.NoSync() {
 		voter = "make it a synchronous standby (remove its nosync tag)"
 	}
@@ -79,25 +88,22 @@ func (w *simulation) possibleFixes(s *simMember) []eligibilityFix {
 			}
 		}},
 		{"wait for it to catch up with the leader", func(_ *policy.View, p *policy.Peer) {
-			if p.End.LSN > 0 && p.End.Timeline <= line.End.Timeline {
-				p.End.LSN = max(p.End.LSN, line.End.LSN)
+			if p.End.LSN > 0 && p.End.Timeline <= end.Timeline {
+				p.End.LSN = max(p.End.LSN, end.LSN)
 			}
 		}},
 		{voter, func(v *policy.View, _ *policy.Peer) {
 			v.Cluster.Sync.Standbys = append(slices.Clone(v.Cluster.Sync.Standbys), name)
 		}},
-		{"reinitialize it (pgregent reinit " + name + ")", func(_ *policy.View, p *policy.Peer) {
-			p.End, p.History, p.Promotions = line.End, line.History, line.Promotions
-		}},
 	}...)
 }
 
-// mostAdvancedBranch returns the WAL of the failed leader, or else of the most advanced member other than name.
-func (w *simulation) mostAdvancedBranch(name string) (best cluster.Branch) {
+// mostAdvancedEnd returns the end of the WAL of the failed leader, or else of the most advanced member other than name.
+func (w *simulation) mostAdvancedEnd(name string) (best wal.Position) {
 	for _, a := range w.statuses {
 		p := a.Peer(cluster.Member{})
-		if a.Err == nil && a.Member != name && (a.Member == w.beforeFailure.Leader.Name || best.End.Compare(p.End) < 0) {
-			best = cluster.Branch{End: p.End, History: p.History, Promotions: p.Promotions}
+		if a.Err == nil && a.Member != name && (a.Member == w.beforeFailure.Leader.Name || best.Compare(p.End) < 0) {
+			best = p.End
 			if a.Member == w.beforeFailure.Leader.Name {
 				break
 			}

@@ -71,6 +71,9 @@ func (s *clusterView) describeLeaderReplacement() string {
 		return "no automatic failover, because failover is manual"
 	case f.Leader == "":
 		return "no member can be promoted: " + f.Why
+	case s.successor.canSkipLeaseExpiry && s.simulation.endedAt >= s.Config.TTL:
+		return fmt.Sprintf("failover to %s takes up to %v (it waits for the keys of unreachable members to expire)",
+			f.Leader, f.Outage)
 	case s.successor.canSkipLeaseExpiry:
 		return fmt.Sprintf("failover to %s takes about %v (synchronous standbys do not wait for the lease to expire)",
 			f.Leader, f.Outage)
@@ -131,8 +134,8 @@ func describeFailsafe(leader string, statuses []api.PollResult) string {
 	if !f.All && len(f.Required) > 0 {
 		grantors += fmt.Sprintf(", including %s, which may run Patroni", strings.Join(f.Required, " and "))
 	}
-	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s. Automatic failover needs %s unless the "+
-		"leader releases its lease (see docs/safety.md)", formatCount(f.Grants, "failsafe grant"),
+	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s. Automatic failover needs %s, unless it "+
+		"is an early failover or the leader releases its lease (see docs/safety.md)", formatCount(f.Grants, "failsafe grant"),
 		grantors, formatCount(f.Votes, "vote"))
 }
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 )
@@ -24,9 +26,7 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 		slices.ContainsFunc(w.survivors, lost) {
 		return
 	}
-	before := *v
-	before.Cluster = w.beforeFailure
-	if policy.IsIsolated(before, w.policyConfig) {
+	if w.isIsolated(*v) {
 		return
 	}
 	v.Lease.HolderUnreachableFor, v.Server.Disconnected = v.Now, v.Server.Responsive
@@ -38,6 +38,19 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 		t := s.lease.CheckAcquire(v.Now, false)
 		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
 	}
+}
+
+// isIsolated evaluates policy.IsIsolated for the member keys that exist as long as the leader key does, because an early
+// failover cannot begin later. The key of a member that has failed before the leader expires first, within a ttl.
+func (w *simulation) isIsolated(v policy.View) bool {
+	responds := func(name string) bool {
+		return slices.ContainsFunc(w.statuses, func(a api.PollResult) bool { return a.Member == name && a.Err == nil })
+	}
+	v.Cluster = w.beforeFailure
+	if v.Now >= w.policyConfig.Dynamic.TTL && responds(w.beforeFailure.Leader.Name) {
+		v.Cluster.Members = slices.DeleteFunc(slices.Clone(v.Cluster.Members), func(m cluster.Member) bool { return !responds(m.Name) })
+	}
+	return policy.IsIsolated(v, w.policyConfig)
 }
 
 // whyWaitsForLease explains why a failed leader is replaced only after its lease has expired.

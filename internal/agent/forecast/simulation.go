@@ -271,6 +271,11 @@ func (s *simMember) serverView(leader string) policy.Server {
 // has a fault.
 func (s *simMember) isRunning() bool { return s.peer.Running || acceptsWrites(s.PollResult) }
 
+// isStarting reports whether the member's PostgreSQL is starting up, which includes crash recovery.
+func (s *simMember) isStarting() bool {
+	return !s.isRunning() && s.Status.State == cluster.StateStarting
+}
+
 // whyNoLeader explains why the cluster has no leader, using the remaining members' decisions.
 func (w *simulation) whyNoLeader(next *simMember) string {
 	if next != nil {

@@ -21,7 +21,8 @@ func Machines(snap dcs.Snapshot) []string {
 
 // DescribeSurvival returns a sentence that says whose loss the cluster survives without an operator. It runs WhatIf for
 // each machine. The result is empty if the cluster has no leader, or if the DCS is external, because it is then unknown
-// which machines the DCS depends on. It is also empty during the cutover of a major upgrade, which WhatIf does not model.
+// which machines the DCS depends on. It is also empty during the cutover of a major upgrade, which WhatIf does not model,
+// and while the leader's PostgreSQL is starting.
 func DescribeSurvival(snap dcs.Snapshot, statuses []api.PollResult) string {
 	voters, c := Voters(snap), dcsstate.Decode(snap)
 	if !voters.Embedded() || c.Leader.Name == "" || c.InCutover() {
@@ -32,7 +33,10 @@ func DescribeSurvival(snap dcs.Snapshot, statuses []api.PollResult) string {
 	var why string
 	losesCommits := false
 	for _, name := range machines {
-		f, _, _ := simulateFailure(snap, statuses, []string{name})
+		f, _, next := simulateFailure(snap, statuses, []string{name})
+		if next != nil && next.isStarting() {
+			return ""
+		}
 		losesCommits = losesCommits || f.Loses
 		if survives := f.Writes || f.Leader != "" && c.Config.StandbyCluster; !survives {
 			fatal = append(fatal, name)

@@ -59,6 +59,13 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	w = newSimulationWithDCS(snap, statuses, f.Lost)
 	now := w.beforeFailure
 	next, after := w.run()
+	if next != nil && next.Member == now.Leader.Name && next.isStarting() {
+		f.Leader, f.Why = next.Member, "its PostgreSQL is starting, and writes resume when it has started"
+		if wait := w.predictCommitStall(next.Member); wait.blockedReason != "" {
+			f.Why, f.Remedies = wait.blockedReason, wait.remedies
+		}
+		return f, w, next
+	}
 	if next == nil || !next.isRunning() {
 		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses)
 		return f, w, nil
@@ -73,7 +80,7 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
-		f.UnreadySlots = w.unreadySlots(next)
+		f.UnreadySlots = UnreadySlots(now, next.PollResult)
 	}
 	wait := w.predictCommitStall(next.Member)
 	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.blockedReason, wait.blockedReason == ""
@@ -83,13 +90,15 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	return f, w, next
 }
 
-// unreadySlots returns the value of Forecast.UnreadySlots. A Patroni member does not report its slots.
-func (w *simulation) unreadySlots(next *simMember) (names []string) {
-	if next.peer.Patroni || !next.peer.InRecovery || next.Status.Pgregent.WasPrimary {
+// UnreadySlots returns the sorted names of the permanent logical slots of which a standby has no ready copy. It returns
+// nil if that is unknown, as for a Patroni member, which does not report its slots.
+func UnreadySlots(c cluster.Cluster, standby api.PollResult) (names []string) {
+	peer, own := standby.Peer(cluster.Member{}), standby.Status.Pgregent
+	if own == nil || !peer.InRecovery || own.WasPrimary {
 		return nil
 	}
-	for name, slot := range w.policyConfig.Dynamic.Slots {
-		if slot.Logical() && w.beforeFailure.Status.Slots[name] != 0 && !slices.Contains(next.peer.ReadySlotNames, name) {
+	for name, slot := range c.Config.Slots {
+		if slot.Logical() && c.Status.Slots[name] != 0 && !slices.Contains(peer.ReadySlotNames, name) {
 			names = append(names, name)
 		}
 	}

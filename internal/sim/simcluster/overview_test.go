@@ -55,7 +55,6 @@ func follow(t *testing.T, name, next string) (commands []string, ok bool) {
 			"start its PostgreSQL":                                         "repair " + name,
 			"make it a synchronous standby (remove its nosync tag)":        "set synchronous_node_count=9;tag " + name + " nosync=false",
 			"make it a synchronous standby (raise synchronous_node_count)": "set synchronous_node_count=9",
-			"reinitialize it (pgregent reinit " + name + ")":               "reinit " + name,
 			"wait for it to catch up with the leader":                      "run 1s",
 			"restore its connection to the DCS":                            "heal",
 		}[change]
@@ -173,4 +172,23 @@ func TestOverviewOfRebootedHolderWithoutVotes(t *testing.T) {
 	o := overview(t, w)
 	require.Empty(t, o.Leader)
 	require.Contains(t, o.Summary, "failsafe votes")
+}
+
+// A former leader rejoins without an operator.
+func TestOverviewDuringRejoin(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=quorum; run 10s; slow-wal b 5s; slow-wal c 5s; write a 5000; " +
+		"kill a; slow-wal b 0s; slow-wal c 0s; run 30s; restart a"}
+	w := s.begin(t).World()
+	diverged := false
+	for range 100 {
+		w.Run(100 * time.Millisecond)
+		for _, m := range overviewBy(t, w.Node("b")).Members {
+			require.NotContains(t, m.Next, "reinit")
+			if m.Name == "a" && strings.Contains(m.Next, "diverged") {
+				diverged = true
+				require.NotContains(t, m.Next, "to fix")
+			}
+		}
+	}
+	require.True(t, diverged)
 }

@@ -214,6 +214,34 @@ func TestWhatIf(t *testing.T) {
 	}
 }
 
+// A standby that has lost both other members waits for the key of the first to expire, and then needs no votes.
+func TestWhatIfSoonAfterLossOfStandby(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=quorum failsafe=on early=on; run 10s; kill c; run 3s", lost: "a"}
+	play := s.begin(t)
+	f := forecastOf(t, play.World(), []string{"a"})
+	require.Equal(t, "b", f.Leader, f.Why)
+	s.lose(t, play)
+	leader, first, _ := play.World().writes(20 * time.Second)
+	require.Equal(t, "b", leader)
+	require.LessOrEqual(t, first, f.Outage)
+}
+
+// A leader that recovers in place keeps the lease, whichever standby fails.
+func TestWhatIfDuringCrashRecovery(t *testing.T) {
+	s := situation{setup: "cluster a b c crash_failover_threshold=-1; write a 1400000000; run 4s; kill-postgres a; run 2s", lost: "b"}
+	play := s.begin(t)
+	w := play.World()
+	f := forecastOf(t, w, []string{"b"})
+	require.False(t, w.Node("a").Writable())
+	require.Equal(t, "a", f.Leader, f.Why)
+	require.Contains(t, f.Why, "writes resume when it has started")
+	require.Empty(t, f.Remedies)
+	s.lose(t, play)
+	leader, _, writes := w.writes(60 * time.Second)
+	require.Equal(t, "a", leader)
+	require.True(t, writes)
+}
+
 // atRandom generates a cluster, its history, and the members that fail.
 func atRandom(seed uint64) (s situation) {
 	r := rand.New(rand.NewPCG(seed, 1))
