@@ -221,7 +221,8 @@ func (e *evaluation) checkAvailability() *Failover {
 	leader := e.clusterState.Leader.Name
 	forecast := e.forecast(leader)
 	failover := &Failover{Possible: forecast.Leader != "", Candidate: forecast.Leader, Obstacle: oneLine(forecast.Why),
-		OutageSeconds: forecast.Outage.Seconds(), MayLoseCommits: forecast.Loses, LagBytes: forecast.Lacks}
+		OutageSeconds: forecast.Outage.Seconds(), MayLoseCommits: forecast.Loses, LagBytes: forecast.Lacks,
+		UnreadySlots: forecast.UnreadySlots}
 	if failover.Possible && e.clusterState.Config.StandbyCluster {
 		failover.Obstacle = "" // a standby cluster never accepts writes
 	}

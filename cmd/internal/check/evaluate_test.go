@@ -415,3 +415,19 @@ func TestCodes(t *testing.T) {
 		require.Contains(t, tested, code[1])
 	}
 }
+
+// Healthy standbys do not stream either just after the leader has crashed.
+func TestNotStreamingDoesNotSuggestReinit(t *testing.T) {
+	f := healthy()
+	f.pg2.Status.ReplicationState = ""
+	text := f.evaluate().Text()
+	require.Contains(t, text, "not streaming")
+	require.NotContains(t, text, "reinit")
+}
+
+func TestFailoverNamesUnreadySlots(t *testing.T) {
+	f := healthy()
+	f.configure(`,"slots":{"orders":{"type":"logical","database":"shop","plugin":"pgoutput"}}`)
+	f.keys["status"] = `{"optime":5000,"slots":{"orders":3000}}`
+	require.Contains(t, f.evaluate().Text(), "may miss changes, because pg2 has no ready copy of orders\n")
+}

@@ -104,8 +104,7 @@ func (e *evaluation) checkReplication(m Member) {
 			"wait if it is starting or being cloned; otherwise read the logs of the agent and of PostgreSQL")
 	case e.shouldStream(m) && m.Status.ReplicationState != cluster.ReplicationStreaming:
 		e.addFinding(Warning, problem.NotStreaming, m.Name, "the replica is not streaming WAL: "+m.describeState(),
-			"look for the WAL receiver's error in its PostgreSQL log; if its data is unusable, run "+
-				"`pgregent reinit "+e.Cluster+" "+m.Name+"`")
+			"wait if the leader has just failed or changed; otherwise look for the WAL receiver's error in its PostgreSQL log")
 	default:
 		e.checkLag(m)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -51,6 +52,8 @@ type Failover struct {
 	// MayLoseCommits reports whether acknowledged commits can be lost. LagBytes is the WAL that Candidate lacks now.
 	MayLoseCommits bool  `json:"may_lose_commits"`
 	LagBytes       int64 `json:"lag_bytes"`
+	// UnreadySlots names the permanent logical slots of which Candidate has no ready copy.
+	UnreadySlots []string `json:"unready_slots,omitempty"`
 	// Obstacle explains why there would be no leader, or why Candidate would not accept writes.
 	Obstacle string `json:"obstacle,omitempty"`
 }
@@ -178,6 +181,9 @@ func (r Result) describeFailover() string {
 	loss := "no acknowledged commit would be lost"
 	if f.MayLoseCommits {
 		loss = fmt.Sprintf("commits that have not reached it would be lost (now %s of WAL)", formatBytes(uint64(f.LagBytes)))
+	}
+	if slots := (forecast.Forecast{Leader: f.Candidate, UnreadySlots: f.UnreadySlots}).DescribeUnreadySlots(); slots != "" {
+		loss += "; " + slots
 	}
 	return fmt.Sprintf("%s would take over within %.1f s; %s", f.Candidate, f.OutageSeconds, loss)
 }

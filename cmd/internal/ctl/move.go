@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -88,6 +89,7 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 			return nil
 		}
 	}
+	s.warnOfUnreadySlots(ctx, m)
 	if m.isDryRun {
 		s.printLeaderChangeDryRun(ctx, m, when)
 		return nil
@@ -106,6 +108,27 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 		return err
 	}
 	return s.printMembers(false, "pretty")
+}
+
+// warnOfUnreadySlots warns if the requested candidate, or else the best one, lacks a permanent logical slot.
+func (s *session) warnOfUnreadySlots(ctx context.Context, m leaderChange) {
+	a, c := s.app, s.clusterState
+	if a.patronictlMode || len(c.Config.Slots) == 0 {
+		return
+	}
+	statuses := s.fetchStatuses(ctx, c.Members)
+	f := forecast.Forecast{Leader: m.candidate}
+	for _, p := range rest.EvaluateCandidates(c, cluster.Failover{Leader: m.leader, Site: m.site}, statuses) {
+		if f.Leader == "" && p.Eligible && p.Connected && (m.site == "" || p.Site == m.site) {
+			f.Leader = p.Name
+		}
+	}
+	if i := slices.IndexFunc(statuses, func(r rest.PollResult) bool { return r.Member == f.Leader }); i >= 0 {
+		f.UnreadySlots = forecast.UnreadySlots(c, statuses[i])
+	}
+	if text := f.DescribeUnreadySlots(); text != "" {
+		a.printNote(a.colorize(yellow, "Warning:")+" ", text)
+	}
 }
 
 // requestLeaderChange sends the request to a member, or writes it to the DCS if that member is unreachable. patronictl

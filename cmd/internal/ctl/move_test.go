@@ -82,3 +82,17 @@ Would shut down a, promote c, and restart a as a replica
 		"Would refuse the switchover: no candidate is eligible")
 	require.Contains(t, call("", "failover", "--candidate", "e"), "Would promote e ")
 }
+
+func TestSwitchoverWarnsOfUnreadySlots(t *testing.T) {
+	const warning = "has no ready copy of orders"
+	s := statuses()
+	s["slots"] = `{"orders":{"type":"logical","database":"shop","plugin":"pgoutput"}}`
+	s["status"] = `{"optime":5000,"slots":{"orders":3000}}`
+	s["pg1 /patroni"] = strings.Replace(s["pg1 /patroni"], "{", `{"replication":[{"application_name":"pg2","state":"streaming"}],`, 1)
+	s["pg1 /switchover"] = "Successfully switched over"
+	for _, args := range [][]string{{"--dry-run"}, {"--force"}, {"--force", "--candidate", "pg2"}} {
+		require.Contains(t, program(t, s)(append([]string{"switchover"}, args...)...), warning, args)
+	}
+	s["pg2 /patroni"] = strings.Replace(s["pg2 /patroni"], `"version"`, `"slots":{"orders":3000},"version"`, 1)
+	require.NotContains(t, program(t, s)("switchover", "--dry-run"), "Warning: consumers")
+}
