@@ -542,7 +542,12 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 	var acks syncrep.Acks
 	if key.Leader != "" {
 		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.AfterPromotion(c.self.Name, d.SynchronousNodeCount).Acks
-		acks = acks.Without(c.excludedMembers())
+		excluded := c.excludedMembers()
+		acks = acks.Without(excluded)
+		// After a clean handover within a site, only the former leader remains. Commits must block until another site streams.
+		if d.SynchronousModeStrict && acks.Members.SubsetOf(excluded) {
+			acks = syncrep.Acks{}
+		}
 	}
 	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.self.Name)) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
