@@ -19,6 +19,11 @@ const reexecutedEnv = "PGREGENT_TEST_REEXECUTED"
 // process. The test process becomes a child subreaper, so that Server can wait for the backends of a killed postmaster.
 // On systems other than Linux, Main only runs the tests.
 //
+// When run as root with CAP_SYS_ADMIN, Main also gives the tests a private IPC namespace and a private /dev/shm, so that
+// the shared memory of a killed postmaster is freed when the tests exit. To inspect the files of a running test, use
+// /proc/PID/root/dev/shm or set TMPDIR. /dev/shm is not replaced if the working directory, an argument or an environment
+// variable refers to it.
+//
 // A coverage profile is copied back to the requested path. Other profiles are written only if the unprivileged user has
 // permission.
 func Main(m *testing.M) int {

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/testserver/shm"
 )
 
 func mainPrivileged(m *testing.M, p Privileges) int {
@@ -84,6 +86,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	shm.Isolate() // first, because the directory may be in /dev/shm
 	dir, err := os.MkdirTemp(fastTempDir(), "pgtest")
 	if err != nil {
 		return 0, fmt.Errorf("create a directory for the unprivileged user: %w", err)

@@ -10,7 +10,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-func TestMain(m *testing.M) { os.Exit(postgrestest.Main(m)) }
+func TestMain(m *testing.M) {
+	recordSharedMemory()
+	os.Exit(postgrestest.Main(m))
+}
 
 // TestMainLeavesRoot checks that the tests run unprivileged and own their temporary directories.
 func TestMainLeavesRoot(t *testing.T) {

@@ -82,8 +82,7 @@ func (p *privileges) passCapabilities(cmd *exec.Cmd) {
 	for _, c := range held("sys_admin", "net_admin", "sys_resource", "setpcap") {
 		cmd.SysProcAttr.AmbientCaps = append(cmd.SysProcAttr.AmbientCaps, capabilities()[c])
 	}
-	// The IPC namespace cleans up the System V shared memory that a killed PostgreSQL leaks.
-	cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC
+	cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWNET
 	if p.test != nil {
 		cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(p.test.Fd())
 	}
