@@ -19,6 +19,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/testserver/shm"
 )
 
 // FreePort returns an unused TCP port on 127.0.0.1. The port is below the ephemeral range
@@ -60,7 +62,8 @@ func ProgramPaths(bin string) map[string]string {
 // ReexecUnprivileged re-executes the current program as the user postgres, because PostgreSQL refuses to run as root,
 // and returns its exit code. It copies programs to a directory that this user can read and passes that directory to
 // args to build the arguments. The child inherits files as descriptors 3 and up, and uses the directory as its home and
-// temporary directory. The directory is removed afterwards, even if the child is killed.
+// temporary directory. The directory is removed afterwards, even if the child is killed. The child's shared memory is
+// isolated from the host; see shm.Isolate.
 func ReexecUnprivileged(programs map[string]string, args func(dir string) []string, files ...*os.File) (int, error) {
 	u, err := user.Lookup("postgres")
 	if err != nil {
@@ -96,6 +99,7 @@ func ReexecUnprivileged(programs map[string]string, args func(dir string) []stri
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
+	shm.Isolate()
 	if err := cmd.Start(); err != nil {
 		return 0, err
 	}
