@@ -57,7 +57,8 @@ func (c podCluster) deletePods(pods ...*rig.Node) {
 	}
 }
 
-// deleteObjects deletes those of the cluster's Endpoints or ConfigMaps that have one of the suffixes and exist.
+// deleteObjects deletes the object named c.Scope+suffix for each suffix, skipping objects that do not exist. resource is
+// "endpoints" or "configmaps".
 func (c podCluster) deleteObjects(resource string, suffixes ...string) {
 	for _, suffix := range suffixes {
 		if path := c.path(resource + "/" + c.Scope + suffix); c.api.Request(http.MethodGet, path, nil, nil) == nil {
