@@ -73,14 +73,15 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) string {
 // A member without data does not count toward the quorum, because it may have acknowledged commits that this node lacks.
 // That is not so if this node was the last lease holder: it had every commit when it acquired the lease, and later ones
 // are its own. It would otherwise wait forever for standbys that it had begun to reinitialize. As a Patroni leader or a
-// restore of the DCS can hide a later leader, all members in the sync key must then respond, and none may be ahead.
+// restore of the DCS can hide a later leader, all members in the sync key must then respond, and none may be ahead. The
+// same applies to a member whose timeline this node has replaced with its own promotion.
 func whyNoQuorum(v View, c Config) string {
 	s, local := v.Cluster.Sync, v.Server.Branch.End
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, local.LSN) ||
 		strings.EqualFold(s.Leader, v.Self.Name) && v.Lease.Holder == v.Self.Name {
 		return ""
 	}
-	have, withoutData := 0, 0
+	have, unusable := 0, 0
 	for _, p := range v.Peers {
 		if !p.Reachable || !s.IsVoter(p.Name) && !strings.EqualFold(s.Leader, p.Name) {
 			continue
@@ -95,11 +96,11 @@ func whyNoQuorum(v View, c Config) string {
 		// A member of the old version has acknowledged no commit of the new one.
 		if p.End.LSN != 0 && no || p.Superseded && positionIsFinal(v, p) {
 			have++
-		} else if peerHasNoData(v, p) {
-			withoutData++
+		} else if peerHasNoData(v, p) || onReplacedTimeline(v, p) {
+			unusable++
 		}
 	}
-	if have >= s.Quorum || wasLastHolder(v, v.Self.Name) && have+withoutData >= countOtherSyncMembers(s, v.Self.Name) {
+	if have >= s.Quorum || wasLastHolder(v, v.Self.Name) && have+unusable >= countOtherSyncMembers(s, v.Self.Name) {
 		return ""
 	}
 	return fmt.Sprintf("it may lack acknowledged commits; too few other synchronous standbys are reachable and not "+
@@ -183,6 +184,14 @@ func onAbandonedBranch(v View, p Peer) bool {
 	}) && slices.ContainsFunc(b.History.Switches, func(s wal.Switch) bool {
 		return s.Timeline == p.End.Timeline && s.LSN < p.End.LSN
 	})
+}
+
+// onReplacedTimeline reports whether a member's WAL ends on a timeline whose ID this node has used again, for a
+// promotion in a later epoch. This node had every acknowledged commit at that time.
+func onReplacedTimeline(v View, p Peer) bool {
+	ours := cluster.Promotion{ID: promotionID(v.Server.Branch.Promotions, p.End.Timeline)}
+	theirs := cluster.Promotion{ID: promotionID(p.Promotions, p.End.Timeline)}
+	return ours.Member() == v.Self.Name && theirs.Epoch() != 0 && theirs.Epoch() < ours.Epoch()
 }
 
 // writesEndAfter returns the time after which a leader that has not renewed a lease with this ttl acknowledges no

@@ -152,3 +152,36 @@ func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
 	role, unwaited = cluster.RolePrimary, true
 	require.NotContains(t, decide(c, "a", "b", "c"), policy.Disconnect{})
 }
+
+// The last leader c resumes although a has more WAL under the same timeline ID, if that comes from an earlier promotion.
+func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
+	history := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 0x3000000}}}
+	ours := cluster.Promotion{ID: "7-c/s", Timeline: 2, LSN: 0x3000000}
+	elect := func(holder, theirs string, thirdResponds bool) policy.Reason {
+		v := policy.View{
+			Self:  policy.Self{Name: "c", Session: "s"},
+			Store: policy.Store{Known: true},
+			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"},
+				Members: []cluster.Member{{Name: "b", Role: cluster.RoleUninitialized}},
+				Sync:    cluster.Sync{Leader: "a", Quorum: 1, Standbys: []string{"b", "c"}}},
+			Lease: policy.Lease{Present: true, Held: true, Holder: holder, Acquirable: true, TTL: 10 * time.Second,
+				VersionAge: time.Minute, Metadata: cluster.LeaseMetadata{Promotion: ours}},
+			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
+				Role: policy.RoleReplica, StartedAs: policy.RoleReplica,
+				Branch: cluster.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000100}, History: history,
+					Promotions: []cluster.Promotion{ours}}},
+			Peers: []policy.Peer{
+				{Name: "a", Polled: true, Reachable: true, End: wal.Position{Timeline: 2, LSN: 0x3000200}, History: history,
+					Promotions: []cluster.Promotion{{ID: theirs, Timeline: 2, LSN: 0x3000000}}},
+				{Name: "b", Polled: true, Reachable: thirdResponds},
+			},
+		}
+		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
+			SynchronousMode: "quorum", MaximumLagOnFailover: 1 << 20}}).Reason
+	}
+	require.Equal(t, policy.ReasonAcquiring, elect("c", "6-a/s", true))
+	require.Equal(t, policy.ReasonNotEligible, elect("c", "6-a/s", false), "b may know of a later leader")
+	require.Equal(t, policy.ReasonNotEligible, elect("b", "6-a/s", true), "b was the last leader")
+	require.Equal(t, policy.ReasonNotEligible, elect("c", "8-a/s", true), "the DCS has forgotten a later promotion of a")
+	require.Equal(t, policy.ReasonNotBest, elect("c", ours.ID, true), "a has more of the same WAL")
+}
