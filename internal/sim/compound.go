@@ -58,7 +58,17 @@ func (g *generator) restoreDCS(down, to string) {
 		g.runCommand("switchover %s %s", p, to)
 	}
 	g.runCommand("run %v", randomDuration(r, time.Second, 20*time.Second))
-	g.runCommand("restore-dcs")
+	if w := g.scenario.World(); w.RestoreIsUndetectable() {
+		// Only an outage of one ttl makes such a restore safe; see "Known limitations" in docs/safety.md.
+		for _, n := range w.Nodes() {
+			g.runCommand("cut %s dcs", n.Host())
+		}
+		g.runCommand("run %ds", g.profile.ttl)
+		g.runCommand("restore-dcs")
+		g.runCommand("heal")
+	} else {
+		g.runCommand("restore-dcs")
+	}
 	if action != "" {
 		g.runCommand("restart %s", down)
 	}

@@ -11,6 +11,7 @@
 //	PROVE=full go test ./internal/sim    20,000 seeds; SEEDS=n sets the number
 //	SEED_BASE=n go test ./internal/sim   the seeds after n; CI derives n from the commit
 //	SEED=n go test -v -run TestSeeds ./internal/sim
+//	MINIMIZE=0                           prints a failing schedule in full
 //
 // The agent, the guard, the postmaster and busy backends crash and freeze, individually and together. The checks are
 // those of docs/protocol.md: I1 and I2 for every process that may acknowledge a write, including orphaned backends; I3,

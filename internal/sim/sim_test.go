@@ -154,10 +154,11 @@ func each(n uint64, do func(seed uint64) bool) {
 // show prints a seed as a minimized scenario with its output.
 func show(t *testing.T, r sim.Result, always bool) {
 	t.Helper()
-	if len(r.Violations) > 0 {
-		r.Commands = sim.MinimizeSchedule(r.Commands, r.Violations[0].ID)
-	} else if !always {
+	if len(r.Violations) == 0 && !always {
 		return
+	}
+	if len(r.Violations) > 0 && os.Getenv("MINIMIZE") != "0" {
+		r.Commands = sim.MinimizeSchedule(r.Commands, r.Violations[0].ID)
 	}
 	text, violations, err := simcluster.Play(sim.FormatScenario(r), simcluster.Options{Details: true})
 	if err != nil {

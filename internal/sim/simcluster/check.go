@@ -96,7 +96,11 @@ func (w *World) checkInvariants() {
 			w.reportTwoWriters(first, n)
 		}
 		first = n
-		if !n.isPatroni && !n.isGuardInPauseMode() {
+		switch {
+		case n.isPatroni:
+		case n.isGuardInPauseMode():
+			w.checkPauseIsRecorded(n)
+		default:
 			w.checkRenewalCovers(n)
 			w.checkPatroniLeader(n)
 		}
@@ -146,6 +150,16 @@ func (n *Node) isExemptFromFencing() bool {
 	left := slices.ContainsFunc(n.orphanedBackends, func(s *statement) bool { return s.startedWithoutSignal })
 	return n.pg.startedWithoutSignal || left || n.wasUnfenceable || n.unfenceableUntil > 0 &&
 		n.w.now-n.unfenceableUntil <= lease.FenceBound
+}
+
+// checkPauseIsRecorded checks the part of I2 that applies to a pause: while a guard has no deadline, the record of its
+// epoch cannot expire.
+func (w *World) checkPauseIsRecorded(n *Node) {
+	rec, err := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
+	ownRecord := err == nil && rec.Nonce == n.guard.nonce && rec.Epoch == n.guard.epoch()
+	if ownRecord && !rec.Paused && !w.oracle.leaseRecordTampered {
+		w.reportViolation("I2", "the guard of %s has no deadline, although the record of epoch %d can expire", n.host, rec.Epoch)
+	}
 }
 
 // isGuardInPauseMode reports whether the node's guard has no deadline because the cluster was paused at its last

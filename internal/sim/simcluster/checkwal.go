@@ -69,6 +69,9 @@ func (w *World) checkLineage(n *Node) {
 	if n.disk.hasExcusedMixedWAL || w.patroniForked(n.disk.walTip, t.lineageTip) {
 		return
 	}
+	if n.guard != nil && t.revokedEpochs[n.guard.epoch()] {
+		return // It cannot know that it was replaced (rule R15). The check of I1 shows that it acknowledges nothing.
+	}
 	if w.hasDiverged(n) && !w.continuesErasedPromotion(n) {
 		w.reportViolation("I12", "%s promotes at %s, which has diverged from the last primary's WAL at %s",
 			n.host, formatPosition(n.disk.walTip), formatPosition(t.lineageTip))
