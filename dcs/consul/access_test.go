@@ -1,6 +1,7 @@
 package consul_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -129,17 +130,25 @@ func TestTokens(t *testing.T) {
 		if _, err := admin.Catalog().Deregister(&api.CatalogDeregistration{Node: name}, nil); err != nil {
 			t.Fatal(err)
 		}
-		brief, cancel3 := within(300 * time.Millisecond)
-		_, err := unprivileged.OpenSession(brief, 10*time.Second)
-		cancel3()
-		if err != nil && !strings.Contains(err.Error(), "node_prefix") {
+		if err := openSessionBriefly(t, unprivileged); err != nil && !strings.Contains(err.Error(), "node_prefix") {
 			t.Errorf("a token that may not look up another node gets %v", err)
 		}
-		brief, cancel3 = within(300 * time.Millisecond)
-		if _, err := s.OpenSession(brief, 10*time.Second); err != nil {
+		if err := openSessionBriefly(t, s); err != nil {
 			t.Errorf("a session while the agent's node is not in the catalog: %v", err)
 		}
-		cancel3()
+	}
+}
+
+// openSessionBriefly opens a session with the shortest deadline within which Consul responds. With a long deadline, the
+// store would retry until the agent has registered its node again.
+func openSessionBriefly(t *testing.T, s dcs.Store) error {
+	for timeout := 300 * time.Millisecond; ; timeout *= 2 {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		_, err := s.OpenSession(ctx, 10*time.Second)
+		cancel()
+		if err == nil || !strings.HasSuffix(err.Error(), "no response") || timeout > callTimeout {
+			return err
+		}
 	}
 }
 

@@ -253,7 +253,9 @@ func (c *call[E, R]) onContextDone() (R, error) {
 				return r.result, nil // just in time
 			case r.verdict == Unknown:
 				c.unknownCause = cause
-				c.lastErrors[e] = fmt.Errorf("%s: no response", e)
+				if c.lastErrors[e] == nil { // an earlier failure says more than an interrupted retry
+					c.lastErrors[e] = fmt.Errorf("%s: no response", e)
+				}
 			case r.verdict == Refused && c.rejectionIsFinal():
 				return none, fmt.Errorf("%s: %w", e, r.err)
 			case r.verdict == Refused:

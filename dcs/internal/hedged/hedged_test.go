@@ -167,6 +167,8 @@ func TestDo(t *testing.T) {
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:2: no response", after: limit, within: limit + 50*time.Millisecond,
 			calls: []int64{-1, -1}},
+		{name: "the deadline interrupts a retry", retryPolicy: hedged.Idempotent, behaviors: []behavior{sequence(breaks(errGone), hangs)},
+			kind: dcs.ErrUnknown, words: "the connection broke", after: limit, within: limit + 50*time.Millisecond},
 		{name: "reading, the second attempt succeeds", retryPolicy: hedged.ReadOnly,
 			behaviors: []behavior{sequence(hangs, responds("a")), hangs}, want: "a",
 			after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{2, 1}},
