@@ -99,7 +99,7 @@ func (m *member) start() {
 	client := rest.NewClient(rest.ClientOptions{})
 	program.WaitUntil(m.t, m.name+" runs", func() bool {
 		status, err := client.Status(m.t.Context(), m.APIURL+"/patroni")
-		return err == nil && status.Pgregent != nil && status.Pgregent.Reason != "agent-starting"
+		return err == nil && status.Pgregent != nil && status.Pgregent.Reason != "starting"
 	})
 }
 

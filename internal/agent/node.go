@@ -161,7 +161,7 @@ func NewOn(c Config, deps Deps) *Node {
 
 	n.report.Store(&api.Report{
 		PgregentStatus: api.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,
-			Reason: api.ReasonAgentStarting},
+			Reason: api.ReasonStarting},
 		Name: c.Name, Scope: c.Scope, Site: c.Site, Tags: c.Tags, State: cluster.StateStopped, Role: cluster.RoleUninitialized,
 		LoopAt: n.host.Date()})
 	return n

@@ -76,8 +76,8 @@ type Report struct {
 	CertificateExpiry map[string]time.Time
 }
 
-// ReasonAgentStarting is the Reason of a Report made before the node's first observation.
-const ReasonAgentStarting = "agent-starting"
+// ReasonStarting is the Reason of a Report made before the node's first observation.
+const ReasonStarting = "starting"
 
 // Histogram is a distribution of durations.
 type Histogram struct {

@@ -172,7 +172,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 		return p
 	}
 	s := a.Status
-	if s.Pgregent != nil && s.Pgregent.Reason == ReasonAgentStarting {
+	if s.Pgregent != nil && s.Pgregent.Reason == ReasonStarting {
 		p.Detail = "it has just started and has not inspected its data directory yet" // which does not mean that it has no data
 		return p
 	}

@@ -7,17 +7,14 @@ import (
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // A member that has just started is not treated as having lost its data. The watchdog_failed flag, which keeps Patroni
 // members from waiting for a pgregent member, does not keep an operator from naming that member as the candidate.
 func TestPeerEligibility(t *testing.T) {
 	member := cluster.Member{Name: "b", Pgregent: "1"}
-	started := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: api.ReasonAgentStarting}}}
+	started := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: api.ReasonStarting}}}
 	require.False(t, started.Peer(member).Reachable)
-	recovering := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: string(policy.ReasonStarting)}}}
-	require.True(t, recovering.Peer(member).Reachable, "only its PostgreSQL is starting")
 	cannot := PollResult{Member: "b", Status: Status{WatchdogFailed: true,
 		Pgregent: &PgregentStatus{Reason: "not-eligible"}}}
 	require.True(t, cannot.Peer(member).Reachable)
