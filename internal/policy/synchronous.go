@@ -178,10 +178,7 @@ func positionIsFinal(v View, p Peer) bool {
 // onAbandonedBranch reports whether a member is a former leader that is ahead of this node only beyond the point where
 // the cluster's lineage left its timeline. That WAL was never acknowledged.
 func onAbandonedBranch(v View, p Peer) bool {
-	b := v.Server.Branch
-	return !p.Patroni && !slices.ContainsFunc(p.Promotions, func(promotion cluster.Promotion) bool {
-		return promotion.Timeline > p.End.Timeline
-	}) && slices.ContainsFunc(b.History.Switches, func(s wal.Switch) bool {
+	return !p.Patroni && !knowsLaterTimeline(p) && slices.ContainsFunc(v.Server.Branch.History.Switches, func(s wal.Switch) bool {
 		return s.Timeline == p.End.Timeline && s.LSN < p.End.LSN
 	})
 }
@@ -191,7 +188,14 @@ func onAbandonedBranch(v View, p Peer) bool {
 func onReplacedTimeline(v View, p Peer) bool {
 	ours := cluster.Promotion{ID: promotionID(v.Server.Branch.Promotions, p.End.Timeline)}
 	theirs := cluster.Promotion{ID: promotionID(p.Promotions, p.End.Timeline)}
-	return ours.Member() == v.Self.Name && theirs.Epoch() != 0 && theirs.Epoch() < ours.Epoch()
+	return ours.Member() == v.Self.Name && theirs.Epoch() != 0 && theirs.Epoch() < ours.Epoch() &&
+		positionIsFinal(v, p) && !knowsLaterTimeline(p)
+}
+
+// knowsLaterTimeline reports whether a member has recorded a promotion beyond the timeline that it reports. It may have
+// WAL of that timeline which it has not replayed.
+func knowsLaterTimeline(p Peer) bool {
+	return slices.ContainsFunc(p.Promotions, func(promotion cluster.Promotion) bool { return promotion.Timeline > p.End.Timeline })
 }
 
 // writesEndAfter returns the time after which a leader that has not renewed a lease with this ttl acknowledges no

@@ -157,6 +157,7 @@ func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
 func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
 	history := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 0x3000000}}}
 	ours := cluster.Promotion{ID: "7-c/s", Timeline: 2, LSN: 0x3000000}
+	replaying := false
 	elect := func(holder, theirs string, thirdResponds bool) policy.Reason {
 		v := policy.View{
 			Self:  policy.Self{Name: "c", Session: "s"},
@@ -172,7 +173,7 @@ func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
 					Promotions: []cluster.Promotion{ours}}},
 			Peers: []policy.Peer{
 				{Name: "a", Polled: true, Reachable: true, End: wal.Position{Timeline: 2, LSN: 0x3000200}, History: history,
-					Promotions: []cluster.Promotion{{ID: theirs, Timeline: 2, LSN: 0x3000000}}},
+					Promotions: []cluster.Promotion{{ID: theirs, Timeline: 2, LSN: 0x3000000}}, ReplayingLocalWAL: replaying},
 				{Name: "b", Polled: true, Reachable: thirdResponds},
 			},
 		}
@@ -184,4 +185,6 @@ func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
 	require.Equal(t, policy.ReasonNotEligible, elect("b", "6-a/s", true), "b was the last leader")
 	require.Equal(t, policy.ReasonNotEligible, elect("c", "8-a/s", true), "the DCS has forgotten a later promotion of a")
 	require.Equal(t, policy.ReasonNotBest, elect("c", ours.ID, true), "a has more of the same WAL")
+	replaying = true
+	require.Equal(t, policy.ReasonNotEligible, elect("c", "6-a/s", true), "a may have WAL of a later timeline")
 }
