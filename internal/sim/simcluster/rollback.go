@@ -82,8 +82,9 @@ func (n *Node) RollbackIsRecorded() bool {
 // NeedsForcedFailover returns the node that an operator has to promote after a rollback, or nil if the cluster must
 // recover by itself. The cases are among the known limitations in docs/safety.md:
 //   - The last primary has lost WAL, and the other nodes that have data have all diverged from it. It is promoted.
-//   - The key sync allows no election without its rolled-back leader: standbys are being added to it, or none of them
-//     knows the origin of its timeline. The most advanced node is promoted.
+//   - The rolled-back node was the last leader, and the other members of the key sync are too few for an election:
+//     standbys are being added to the key, it is still that of the previous leader, or they do not know the origin of
+//     their timeline. The most advanced node is promoted.
 func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 	// The leader key is no evidence: it remains until its session expires, which can be long after the lease has ended.
 	if slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.guard != nil && !n.guard.dead && n.guard.hasOpenEpoch() }) {
@@ -98,9 +99,10 @@ func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 	}
 	c := dcsstate.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
 	others = slices.DeleteFunc(others, (*Node).stoppedOnUnknownTimeline)
-	electable := c.Sync.Quorum < len(c.Sync.Standbys) &&
-		slices.ContainsFunc(others, func(n *Node) bool { return c.Sync.IsVoter(n.name) })
-	if c.Sync.Leader != rolledBack.name || electable || len(others) == 0 {
+	record, _ := lease.ParseRecord(w.store.item(lease.KeyLease).Value)
+	wasLeader := c.Sync.Leader == rolledBack.name || record.Holder == rolledBack.name && c.Sync.IsVoter(rolledBack.name)
+	inSync := slices.DeleteFunc(slices.Clone(others), func(n *Node) bool { return n.name != c.Sync.Leader && !c.Sync.IsVoter(n.name) })
+	if !wasLeader || len(inSync) > c.Sync.Quorum || len(others) == 0 {
 		return nil
 	}
 	return slices.MaxFunc(others, func(a, b *Node) int { return a.disk.walTip.position().Compare(b.disk.walTip.position()) })
