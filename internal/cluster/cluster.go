@@ -350,6 +350,7 @@ type Config struct {
 type Dynamic struct {
 	TTL, LoopWait, RetryTimeout time.Duration
 	MaximumLagOnFailover        int64 // bytes
+	MaximumLagIsDefault         bool  // maximum_lag_on_failover is not set
 	MaxTimelinesHistory         int   // 0 means unlimited
 	PrimaryStartTimeout         time.Duration
 	PrimaryStopTimeout          time.Duration

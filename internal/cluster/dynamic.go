@@ -38,6 +38,7 @@ func ParseDynamic(raw map[string]any) Dynamic {
 	p.warnings = warnings
 	d := Dynamic{
 		MaximumLagOnFailover:  p.intSetting("maximum_lag_on_failover", 1<<20),
+		MaximumLagIsDefault:   raw["maximum_lag_on_failover"] == nil,
 		MaximumLagOnSyncNode:  p.intSetting("maximum_lag_on_syncnode", -1),
 		MaxTimelinesHistory:   int(max(0, min(p.intSetting("max_timelines_history", 0), math.MaxInt32))),
 		PrimaryStartTimeout:   p.timeoutSetting(300, "primary_start_timeout", "master_start_timeout"),

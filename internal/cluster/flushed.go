@@ -18,6 +18,9 @@ type FlushedWAL struct {
 	Major int `json:"major,omitempty"`
 	// Primary is the member that recorded the positions.
 	Primary string `json:"primary,omitempty"`
+	// CommitsWait reports whether the primary ran in a synchronous mode, with a default of synchronous_commit that waits
+	// for standbys.
+	CommitsWait bool `json:"commits_wait,omitempty"`
 	// Members holds a position for the primary and for each of its standbys.
 	Members map[string]wal.Position `json:"members,omitempty"`
 	// Overwritten is set when a primary ran on rolled-back data. It is where the WAL of that primary ended: up to this
@@ -36,8 +39,7 @@ func (f FlushedWAL) ForSystemID(systemID string) FlushedWAL {
 // Equal reports whether f and other hold the same information.
 func (f FlushedWAL) Equal(other FlushedWAL) bool {
 	return f.SystemID == other.SystemID && f.Major == other.Major && f.Primary == other.Primary &&
-		f.Overwritten == other.Overwritten &&
-		maps.Equal(f.Members, other.Members)
+		f.CommitsWait == other.CommitsWait && f.Overwritten == other.Overwritten && maps.Equal(f.Members, other.Members)
 }
 
 // AdvanceMember returns the positions with that of member raised to at. It never lowers an LSN or a timeline.

@@ -34,6 +34,8 @@ func TestSettings(t *testing.T) {
 		require.Equal(t, s.Unsupported, len(set.Unsupported) > 0, s.Name)
 		if value == any(s.Default) && set.PostgreSQL == nil {
 			set.Warnings, set.Unsupported = d.Warnings, d.Unsupported
+			require.Equal(t, s.Name != "maximum_lag_on_failover", set.MaximumLagIsDefault)
+			set.MaximumLagIsDefault = true
 			require.Equal(t, d, set, "%s = %s is the default", s.Name, s.Default)
 		}
 	}

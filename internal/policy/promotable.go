@@ -128,9 +128,9 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 		// This holds on any timeline, and that member waits as well.
 		return fmt.Sprintf("it lacks %d bytes of the previous leader's WAL, which this node has", missing), false
 	}
-	if lag := lagBehindLeader(v, p.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
-		return fmt.Sprintf("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag,
-			c.Dynamic.MaximumLagOnFailover), true
+	// A Patroni member applies the limit to itself, and a switchover can wait for a standby that keeps up.
+	if why := whyLagging(v, c, p.End.LSN); why != "" && !asked && (planned || p.Patroni || !lagIsHarmless(v, c, p.Name, p.End)) {
+		return why, true
 	}
 	return "", false
 }
@@ -219,6 +219,26 @@ func lagBehindLeader(v View, at wal.LSN) int64 {
 	return int64(end - at)
 }
 
+// whyLagging returns an explanation if a position is more than maximum_lag_on_failover behind the leader's, and ""
+// otherwise.
+func whyLagging(v View, c Config, at wal.LSN) string {
+	lag, limit := lagBehindLeader(v, at), c.Dynamic.MaximumLagOnFailover
+	if lag <= limit {
+		return ""
+	}
+	return fmt.Sprintf("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag, limit)
+}
+
+// lagIsHarmless reports whether a member is exempt from the default of maximum_lag_on_failover, because it is a
+// synchronous standby and still has the WAL that the last primary saw it flush. Otherwise a large transaction would
+// prevent a failover that loses no acknowledged commit. See "Lagging synchronous standbys" in docs/safety.md.
+func lagIsHarmless(v View, c Config, name string, end wal.Position) bool {
+	sync, flushed := v.Cluster.Sync, flushedWAL(v)
+	recorded, isRecorded := flushed.Members[name]
+	return c.Dynamic.MaximumLagIsDefault && c.Dynamic.SynchronousMode != "" && flushed.CommitsWait &&
+		strings.EqualFold(sync.Leader, flushed.Primary) && sync.IsVoter(name) && isRecorded && !endsBefore(end, recorded)
+}
+
 // whySelfIneligible is like whyIneligible for this node, about which more is known. It returns "" if the node may
 // acquire the lease. asked is true if a request or the previous leader named this node.
 func whySelfIneligible(v View, c Config, asked bool) string {
@@ -264,9 +284,8 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 	if why := whyMayLackCommits(v, c, v.Self.Name, s.Branch.End.LSN); why != "" && !isForcedTakeover(v, c) {
 		return why
 	}
-	if lag := lagBehindLeader(v, s.Branch.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
-		return fmt.Sprintf("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag,
-			c.Dynamic.MaximumLagOnFailover)
+	if why := whyLagging(v, c, s.Branch.End.LSN); why != "" && !asked && !lagIsHarmless(v, c, v.Self.Name, s.Branch.End) {
+		return why
 	}
 	return ""
 }

@@ -158,3 +158,32 @@ func TestLostLineageIsIgnored(t *testing.T) {
 	require.NotEmpty(t, without(func(v *View) { v.Peers[1].End.LSN = 0x2000000 }), "a member has the recorded WAL")
 	require.NotEmpty(t, without(func(v *View) { v.Peers = v.Peers[1:] }), "the record's writer may have the recorded WAL")
 }
+
+// The default lag limit is waived only while synchronous replication and the recorded positions make it unnecessary.
+func TestLagOfSynchronousStandby(t *testing.T) {
+	flushed := wal.Position{Timeline: 1, LSN: 0x3000100}
+	for name, change := range map[string]func(v *View, c *Config){
+		"":                            func(*View, *Config) {},
+		"the limit is explicit":       func(_ *View, c *Config) { c.Dynamic.MaximumLagIsDefault = false },
+		"the mode was turned off":     func(_ *View, c *Config) { c.Dynamic.SynchronousMode = "" },
+		"commits did not wait":        func(v *View, _ *Config) { v.Lease.Metadata.Flushed.CommitsWait = false },
+		"the sync key is lost":        func(v *View, _ *Config) { v.Cluster.Sync = cluster.Sync{} },
+		"a Patroni member has led":    func(v *View, _ *Config) { v.Cluster.Sync.Leader = "p" },
+		"no position is recorded":     func(v *View, _ *Config) { v.Lease.Metadata.Flushed.Members = nil },
+		"the standby was rolled back": func(v *View, _ *Config) { v.Peers[0].End.LSN -= 8 },
+		"the standby runs Patroni":    func(v *View, _ *Config) { v.Peers[0].Patroni = true },
+		"it is a switchover":          func(v *View, _ *Config) { v.Server = Server{Process: ProcessRunning, Role: RolePrimary} },
+	} {
+		v := View{Peers: []Peer{{Name: "b", Polled: true, Reachable: true, Running: true, InRecovery: true, End: flushed}}}
+		v.Cluster.Sync = cluster.Sync{Leader: "a", Standbys: []string{"b"}}
+		v.Cluster.Status.Optime = flushed.LSN + 100<<20
+		v.Lease.Metadata.Flushed = cluster.FlushedWAL{Primary: "a", CommitsWait: true, Members: map[string]wal.Position{"b": flushed}}
+		c := Config{Dynamic: cluster.Dynamic{SynchronousMode: "on", MaximumLagOnFailover: 1 << 20, MaximumLagIsDefault: true}}
+		change(&v, &c)
+		if b := EvaluateCandidates(v, c)[0]; name == "" {
+			require.True(t, b.Eligible, b.Why)
+		} else {
+			require.Contains(t, b.Why, "maximum_lag_on_failover", name)
+		}
+	}
+}

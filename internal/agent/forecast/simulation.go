@@ -80,11 +80,12 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 
 // newMember returns a member's state at the moment of the failure, which is time 0. The leader's epoch is open.
 func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snapshot) *simMember {
-	s := &simMember{PollResult: a, peer: a.Peer(m)}
-	s.peer.End.LSN = w.expectedWALEnd(s)
-	s.peer.EndAge, s.peer.StoreAge = 0, 0
 	it, _ := snap.Item(lease.KeyLease)
 	r, err := lease.ParseRecord(it.Value)
+	metadata, _ := cluster.ParseLeaseMetadata(r.Metadata)
+	s := &simMember{PollResult: a, peer: a.Peer(m)}
+	s.peer.End.LSN = w.expectedWALEnd(s, metadata.Flushed)
+	s.peer.EndAge, s.peer.StoreAge = 0, 0
 	id := lease.Identity{Name: a.Member}
 	// A holder that has lost the leader key counts as an ordinary candidate. If it could release the lease, it would have
 	// done so already; usually it has rebooted and has another nonce.
@@ -110,14 +111,18 @@ const transitTime = time.Second
 // The position in its status is up to a loop_wait old. Under a heavy load, that alone exceeds maximum_lag_on_failover.
 // A streaming standby is therefore assumed to have continued at its recent rate. The estimate only decides whether it is
 // within that limit, so that it does not outrank a standby that is known to be.
-func (w *simulation) expectedWALEnd(s *simMember) wal.LSN {
+func (w *simulation) expectedWALEnd(s *simMember, flushed cluster.FlushedWAL) wal.LSN {
 	end, own := s.peer.End.LSN, s.Status.Pgregent
 	required := int64(w.beforeFailure.Status.Optime) - w.policyConfig.Dynamic.MaximumLagOnFailover
 	if own == nil || int64(end) >= required || !slices.ContainsFunc(w.statuses, acceptsWrites) {
 		return end
 	}
 	received := float64(own.ReceiveRate) * (s.peer.EndAge + transitTime).Seconds()
-	return min(end+wal.LSN(max(received, 0)), wal.LSN(required))
+	end += wal.LSN(max(received, 0))
+	if recorded := flushed.Members[s.Member]; flushed.CommitsWait && recorded.Timeline == s.peer.End.Timeline && !s.peer.RolledBack {
+		end = max(end, recorded.LSN) // the leader has seen it flush this much
+	}
+	return min(end, wal.LSN(required))
 }
 
 // run advances time in steps and runs the policy for every remaining member, until one is the leader or none can become

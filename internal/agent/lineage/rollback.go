@@ -173,7 +173,7 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 		// The promotion abandons whatever this node lacks, whether an election or an operator chose it.
 		branch := r.lineage.LocalBranch()
 		f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(branch.History, branch.End)
-		f.Primary = r.self.Name
+		f.Primary, f.CommitsWait = r.self.Name, false
 		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
 			f = f.AdvanceMember(r.self.Name, branch.End)
 		}
@@ -194,6 +194,7 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
 	f.Major = s.Control.CatalogMajor
 	f.Primary = r.self.Name
+	f.CommitsWait = r.store.Config.SynchronousMode != "" && cluster.WaitsForStandbys(s.SyncCommit)
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
 			f = f.AdvanceMember(member, wal.Position{Timeline: s.Timeline, LSN: lsn})

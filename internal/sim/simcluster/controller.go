@@ -124,7 +124,7 @@ func (n *Node) observe(connErr error) postgres.Status {
 	}
 	if n.pg.isPrimary {
 		s.Role, s.Current, s.Walsenders = postgres.RolePrimary, tip.lsn, n.walsenders()
-		s.SyncNames = n.pg.text
+		s.SyncNames, s.SyncCommit = n.pg.text, n.disk.syncCommit
 		return s
 	}
 	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayLSN(), n.pg.streaming, n.disk.upstreamHost
@@ -261,6 +261,7 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	c.a.checkYields("Controller.Configure")
 	n := c.n
+	n.disk.syncCommit = s.Parameters["synchronous_commit"]
 	if n.disk.rejectsClients = s.RejectClients; !s.RejectClients {
 		n.admitClients()
 	}

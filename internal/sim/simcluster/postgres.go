@@ -55,6 +55,7 @@ type disk struct {
 	cleanlyShutDown bool       // shut down cleanly
 	syncNames
 	rejectsClients          bool   // pg_hba.conf rejects clients
+	syncCommit              string // synchronous_commit; it is only reported, and commits wait regardless
 	standbySignal           bool   // standby.signal exists, so any start yields a replica
 	missedStandbySignal     bool   // it crashed after becoming a primary and before standby.signal was written
 	upstream                string // primary_conninfo in its configuration

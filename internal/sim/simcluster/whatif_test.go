@@ -302,7 +302,8 @@ func TestWhatIfAtRandom(t *testing.T) {
 // Under a heavy load, more than maximum_lag_on_failover is in transit whenever the members observe their positions. A
 // standby that keeps up has that WAL a moment later.
 func TestWhatIfUnderLoad(t *testing.T) {
-	s := situation{setup: "cluster a b c synchronous_mode=quorum; run 10s; slow-wal b 50ms; slow-wal c 50ms", lost: "a"}
+	s := situation{setup: "cluster a b c synchronous_mode=quorum maximum_lag_on_failover=1048576; run 10s; " +
+		"slow-wal b 50ms; slow-wal c 50ms", lost: "a"}
 	play := s.begin(t)
 	w := play.World()
 	load := func(d time.Duration) {
@@ -326,4 +327,18 @@ func TestWhatIfUnderLoad(t *testing.T) {
 	s.do(t, play, "freeze-receiver b 60s; freeze-receiver c 60s")
 	load(5 * time.Second)
 	require.False(t, forecastOf(t, w, []string{"a"}).Writes, "standbys that receive nothing do lag")
+
+	// Without an explicit limit, synchronous standbys may lag by any amount.
+	s.setup = "cluster a b c synchronous_mode=quorum; run 10s; slow-wal b 3s; slow-wal c 3s"
+	play = s.begin(t)
+	w = play.World()
+	load(5 * time.Second)
+	for range 7 {
+		load(300 * time.Millisecond)
+		f := forecastOf(t, w, []string{"a"})
+		require.True(t, f.Writes, f.Why)
+	}
+	s.lose(t, play)
+	_, _, writes = w.writes(30 * time.Second)
+	require.True(t, writes)
 }
