@@ -75,8 +75,8 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.name }} is {{ $value | humanize1024 }}B behind the leader"
           description: >-
-            A replica whose lag exceeds maximum_lag_on_failover is not promoted. Either it is not streaming, or its
-            network or disk cannot keep up with the primary. Check its state with "pgregent list {{ $labels.scope }}",
+            A replica whose lag exceeds maximum_lag_on_failover may be ineligible for promotion. Either it is not streaming,
+            or its network or disk cannot keep up with the primary. Check its state with "pgregent list {{ $labels.scope }}",
             and its PostgreSQL log.
 
       - alert: PgregentNoSynchronousStandby

@@ -47,7 +47,7 @@ func Settings() []Setting {
 				"loop_wait + 2 * retry_timeout exceeds ttl. New clusters start with 3."},
 		{"maximum_lag_on_failover", TypeBytes, "1048576", false,
 			"A replica that lags by more than this is not promoted, unless a failover request names it. " +
-				"The default applies to synchronous standbys only if it is set explicitly."},
+				"Unless it is set, synchronous standbys are exempt."},
 		{"maximum_lag_on_syncnode", TypeBytes, "-1", false,
 			"A standby that lags behind the most advanced one by more than this does not become synchronous. -1 " +
 				"disables the limit."},

@@ -72,7 +72,7 @@ func commitMetrics() []Metric {
 				return valueIf(!r.IsLeader, float64(max(bytesBehind(r.Cluster.Status.Optime, r.End.LSN), 0)))
 			}).onlyWhen(func(r *Report) bool { return r.IsLeader || r.End.LSN != 0 }),
 		gauge("pgregent_maximum_lag_bytes",
-			"Lag above which a replica is not promoted (the maximum_lag_on_failover setting).",
+			"Lag above which a replica may be ineligible for promotion (the maximum_lag_on_failover setting).",
 			func(r *Report) float64 { return float64(r.MaxLag) }),
 		boolGauge("pgregent_synchronous_mode", "Whether synchronous_mode is enabled.",
 			func(r *Report) bool { return r.Cluster.Config.SynchronousMode != "" }),

@@ -45,7 +45,7 @@ func (s *simMember) isRejoining() bool {
 // observerView returns a member's view as seen by a non-candidate, with the member itself among the peers.
 func (w *simulation) observerView(s *simMember) policy.View {
 	v := w.memberView(s, w.endedAt)
-	v.Self, v.Server, v.Peers = policy.Self{}, policy.Server{}, append(slices.Clone(v.Peers), s.peer)
+	v.Self, v.Server, v.Peers = policy.Self{}, policy.Server{SystemID: v.Server.SystemID}, append(slices.Clone(v.Peers), s.peer)
 	return v
 }
 

@@ -193,8 +193,10 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	}
 	f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
 	f.Major = s.Control.CatalogMajor
+	// Commits that did not wait must have reached the standbys before their lag stops mattering.
+	f.CommitsWait = r.store.Config.SynchronousMode != "" && s.SyncNames != "" && cluster.WaitsForStandbys(s.SyncCommit) &&
+		(f.CommitsWait && f.Primary == r.self.Name || r.votersAreCurrent())
 	f.Primary = r.self.Name
-	f.CommitsWait = r.store.Config.SynchronousMode != "" && cluster.WaitsForStandbys(s.SyncCommit)
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
 			f = f.AdvanceMember(member, wal.Position{Timeline: s.Timeline, LSN: lsn})
@@ -215,6 +217,19 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 		voter := r.store.Sync.IsVoter(name) || strings.EqualFold(r.store.Sync.Leader, name)
 		return name == r.self.Name || present || voter || r.server.IsStreamingTo(name)
 	})
+}
+
+// votersAreCurrent reports whether every standby in the key sync is within maximum_lag_on_failover of this primary.
+func (r *Rollback) votersAreCurrent() bool {
+	s := r.server.Status
+	for _, name := range r.store.Sync.Standbys {
+		if !slices.ContainsFunc(s.Walsenders, func(w postgres.Walsender) bool {
+			return strings.EqualFold(w.ApplicationName, name) && int64(s.Current-w.Flushed) <= r.store.Config.MaximumLagOnFailover
+		}) {
+			return false
+		}
+	}
+	return true
 }
 
 // ReleaseMetadata adds to the metadata of a release what this epoch found out about lost WAL. If WAL is lost, the
