@@ -338,6 +338,9 @@ func TestWhatIfUnderLoad(t *testing.T) {
 		f := forecastOf(t, w, []string{"a"})
 		require.True(t, f.Writes, f.Why)
 	}
+	for _, m := range overview(t, w).Members[1:] {
+		require.True(t, m.Eligible, m.Next)
+	}
 	s.lose(t, play)
 	_, _, writes = w.writes(30 * time.Second)
 	require.True(t, writes)
