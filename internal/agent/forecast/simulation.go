@@ -364,7 +364,9 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult) (all
 				}
 			})
 	}
-	for _, s := range w.survivors {
+	mostWALFirst := slices.Clone(w.survivors)
+	slices.SortStableFunc(mostWALFirst, func(a, b *simMember) int { return b.peer.End.Compare(a.peer.End) })
+	for _, s := range mostWALFirst {
 		try("force a failover to "+s.Member+", which discards any WAL that it has not received", w.failedMembers, func(o *simulation) {
 			o.failoverRequest = cluster.Failover{Candidate: s.Member}
 		})
