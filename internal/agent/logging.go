@@ -117,7 +117,7 @@ func (n *Node) logActionError(ctx context.Context, a policy.Action, err error) {
 var taskMessages = map[policy.TaskKind]string{
 	policy.TaskInitdb:       "initialized data directory",
 	policy.TaskClone:        "cloned data directory",
-	policy.TaskRewind:       "rewound data directory",
+	policy.TaskRewind:       "data directory is ready to rejoin", // see successMessage
 	policy.TaskStartPrimary: "started PostgreSQL as primary",
 	policy.TaskStartReplica: "started PostgreSQL as standby",
 	policy.TaskPromote:      "promoted PostgreSQL",
@@ -125,6 +125,26 @@ var taskMessages = map[policy.TaskKind]string{
 	policy.TaskFence:        "fenced PostgreSQL",
 	policy.TaskStop:         "stopped PostgreSQL",
 	policy.TaskRestart:      "restarted PostgreSQL",
+}
+
+// The steps with which the Controller of package local ends a rewind, as values of postgres.Progress.Method.
+const (
+	stepPgRewind   = "pg_rewind"
+	stepBaseBackup = "basebackup"
+)
+
+// successMessage returns the log message for a task that has succeeded, or "". A rewind may have run pg_rewind, taken
+// a base backup, or found nothing to do, so its message depends on the last step that it reported.
+func successMessage(t *task) string {
+	if p := t.progress.Load(); p != nil && t.kind == policy.TaskRewind {
+		switch p.Method {
+		case stepPgRewind:
+			return "rewound data directory"
+		case stepBaseBackup:
+			return "replaced data directory with a base backup"
+		}
+	}
+	return taskMessages[t.kind]
 }
 
 // taskAttrs returns the log attributes of a task, beginning with its kind.
@@ -149,7 +169,7 @@ func (t *tasks) logTaskStart(started *task) {
 
 func (t *tasks) logTaskResult(ended *task, took time.Duration, err error) {
 	args := append(taskAttrs(ended), "duration", took.Round(time.Millisecond))
-	switch message := taskMessages[ended.kind]; {
+	switch message := successMessage(ended); {
 	case errors.Is(err, context.Canceled):
 		t.log.Info("task canceled", append(args, "error", err)...)
 	case err != nil:

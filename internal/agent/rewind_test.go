@@ -55,3 +55,38 @@ func TestRewindWithoutEffect(t *testing.T) {
 		require.Equal(t, other.fake.State().LSN, old.fake.State().LSN)
 	})
 }
+
+// backupRewind takes a base backup in place of pg_rewind.
+type backupRewind struct{ *fakepg.Fake }
+
+func (r backupRewind) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(r) }
+
+func (r backupRewind) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
+	progress(postgres.Progress{Method: "basebackup"})
+	return r.Fake.Rewind(ctx, from, progress)
+}
+
+func TestBaseBackupIsNotLoggedAsRewind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"failsafe_mode": false,
+			"postgresql": map[string]any{"use_pg_rewind": true}})
+		defer b.stop()
+		fakes := map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")}
+		fakepg.Connect(fakes)
+		for name, f := range fakes {
+			b.nodes[name].control = backupRewind{f}
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		old, other := b.leader(), b.replica()
+		other.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = true })
+		require.True(t, old.fake.WriteWAL(1000))
+		old.store.Inject(memory.Hang, 0)
+		b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == other })
+		other.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
+		old.store.Clear()
+		b.until("the old leader follows", time.Minute, b.healthy)
+		require.NotContains(t, old.logged.String(), "rewound data directory")
+		require.Contains(t, old.logged.String(), "replaced data directory with a base backup")
+	})
+}

@@ -209,8 +209,11 @@ func (b *bench) restartNode(ctx context.Context, name string, c *cluster, n *nod
 	rewound := firstEvent(events, n.Name, "task started", "task=rewind")
 	marks := []phaseEnd{{"until the first task begins", firstEvent(events, n.Name, "task started")}}
 	if !rewound.IsZero() {
-		marks = append(marks, phaseEnd{"before the rewind", rewound},
-			phaseEnd{"preserve WAL and rewind", firstEvent(events, n.Name, "rewound data directory")})
+		ended := firstEvent(events, n.Name, "rewound data directory")
+		if ended.IsZero() {
+			ended = firstEvent(events, n.Name, "replaced data directory with a base backup")
+		}
+		marks = append(marks, phaseEnd{"before the rewind", rewound}, phaseEnd{"preserve WAL and rewind", ended})
 	}
 	marks = append(marks, phaseEnd{"until the start", firstEvent(events, n.Name, "task started", `task="start replica"`)},
 		phaseEnd{"start, streaming", at})

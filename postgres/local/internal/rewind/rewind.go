@@ -133,7 +133,7 @@ func (r *Rewinder) prefersBaseBackup(ctx context.Context, from postgres.Source) 
 		r.log.InfoContext(ctx, "running pg_rewind instead of taking a base backup", "source", from.Name, "cause", err)
 		return false
 	}
-	r.log.InfoContext(ctx, "taking a base backup because it is faster than pg_rewind", "source", from.Name)
+	r.log.InfoContext(ctx, "taking a base backup because it is expected to be faster than pg_rewind", "source", from.Name)
 	return true
 }
 
