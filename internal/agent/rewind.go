@@ -31,7 +31,7 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	n.tracer.StartPhase(journal.StepRewind)
 	expectedEnd := n.host.Date().Add(a.Estimate)
 	err = n.postgres.Rewind(ctx, src, func(p postgres.Progress) {
-		if p.EstimatedEnd.IsZero() && a.Estimate > 0 { // Crash recovery and the scan of the WAL report no progress.
+		if a.Estimate > 0 && usesPlannedEnd(p) {
 			p.EstimatedEnd = expectedEnd
 		}
 		t.progress.Store(&p)
@@ -57,6 +57,12 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 		}
 		return n.lineage.RecordDataReplaced(metadata.Lineage())
 	})
+}
+
+// usesPlannedEnd reports whether the planned duration of pg_rewind is the estimate for a step of a rewind. That applies
+// to crash recovery and the scan of the WAL, which report no progress. A copy is estimated only from its own rate.
+func usesPlannedEnd(p postgres.Progress) bool {
+	return p.EstimatedEnd.IsZero() && p.TotalBytes == 0 && p.Method != stepBaseBackup
 }
 
 func (n *Node) measureWALEnd(ctx context.Context, a policy.FindWALEnd) error {

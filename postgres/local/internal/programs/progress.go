@@ -7,6 +7,12 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
+// A copy must have run for minSampleTime and advanced by minSamplePercent before its end is estimated.
+const (
+	minSampleTime    = 2 * time.Second
+	minSamplePercent = 1
+)
+
 // NewProgressParser parses the progress lines of pg_basebackup and pg_rewind, which begin with "12345/67890 kB". It
 // estimates the end from the rate since the first line, which follows the checkpoint or the scan of the WAL.
 func NewProgressParser(progress func(postgres.Progress)) func(string) {
@@ -24,7 +30,8 @@ func NewProgressParser(progress func(postgres.Progress)) func(string) {
 		if firstAt.IsZero() {
 			firstAt, firstDone = now, done
 		}
-		if firstDone < done && done <= total {
+		advanced := firstDone < done && 100*(done-firstDone) >= minSamplePercent*total
+		if advanced && done <= total && now.Sub(firstAt) >= minSampleTime {
 			remaining := float64(now.Sub(firstAt)) * float64(total-done) / float64(done-firstDone)
 			p.EstimatedEnd = now.Add(time.Duration(remaining))
 		}

@@ -26,3 +26,17 @@ func TestProgressEstimate(t *testing.T) {
 		require.Equal(t, 7*time.Second, time.Until(got.EstimatedEnd))
 	})
 }
+
+// The first lines of a copy say little about its rate.
+func TestNoEarlyEstimate(t *testing.T) {
+	for line, after := range map[string]time.Duration{"4/1040 kB": 5 * time.Second, "100/1040 kB": time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			var got postgres.Progress
+			parse := NewProgressParser(func(p postgres.Progress) { got = p })
+			parse("0/1040 kB")
+			time.Sleep(after) //nolint:forbidigo // advances the fake clock
+			parse(line)
+			require.Zero(t, got.EstimatedEnd, line)
+		})
+	}
+}

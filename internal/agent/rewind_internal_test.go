@@ -1,0 +1,16 @@
+package agent
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+func TestUsesPlannedEnd(t *testing.T) {
+	require.True(t, usesPlannedEnd(postgres.Progress{Method: "crash recovery"}))
+	require.True(t, usesPlannedEnd(postgres.Progress{Method: "pg_rewind"}))
+	require.False(t, usesPlannedEnd(postgres.Progress{Method: "pg_rewind", TotalBytes: 1 << 30}))
+	require.False(t, usesPlannedEnd(postgres.Progress{Method: "basebackup"}))
+}
