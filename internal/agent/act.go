@@ -249,7 +249,9 @@ func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 		settings.RejectClients = n.syncRep.HoldClients(n.wasLastPrimary())
 	}
 	n.server.ExpectExit(false)
-	n.tasks.start(ctx, policy.TaskStartReplica, a.Member, func(ctx context.Context, _ *task) error {
+	n.tasks.start(ctx, policy.TaskStartReplica, a.Member, func(ctx context.Context, t *task) error {
+		// A standby accepts connections only when it is consistent. After a crash, that can take minutes.
+		t.progress.Store(&postgres.Progress{Method: "starting up and replaying WAL"})
 		return n.startReplica(ctx, settings, up, limit)
 	})
 }

@@ -248,7 +248,7 @@ func (s *clusterView) describeDepartedMembers() string {
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
 func (s *clusterView) problems(o api.Overview) (issues []string, eligibleCount int) {
-	var unreachable, unhealthy []string
+	var unreachable, unhealthy, notRunning []string
 	for _, m := range o.Members {
 		if m.Eligible {
 			eligibleCount++
@@ -258,6 +258,8 @@ func (s *clusterView) problems(o api.Overview) (issues []string, eligibleCount i
 			unreachable = append(unreachable, m.Name)
 		case len(m.Problems) > 0:
 			unhealthy = append(unhealthy, m.Name)
+		case m.Name != o.Leader && m.State != cluster.StateRunning:
+			notRunning = append(notRunning, m.Name+" ("+m.State+")")
 		}
 	}
 	if s.dcsDown {
@@ -277,6 +279,9 @@ func (s *clusterView) problems(o api.Overview) (issues []string, eligibleCount i
 	}
 	if len(unhealthy) > 0 {
 		issues = append(issues, "there are problems on "+strings.Join(unhealthy, ", "))
+	}
+	if len(notRunning) > 0 {
+		issues = append(issues, "PostgreSQL is not available on "+strings.Join(notRunning, ", "))
 	}
 	return issues, eligibleCount
 }
