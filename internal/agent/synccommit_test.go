@@ -86,6 +86,7 @@ func TestNoSyncStandbyIsReportedUntilCommitsWait(t *testing.T) {
 
 		l.fake.DelayMethod("SetSyncStandbys", 3*time.Second)
 		b.start(replica.name)
+		b.until("the cause changes", time.Minute, func() bool { return l.reports(problem.NoSyncStandby, "synchronous_standby_names") })
 		b.until("the problem clears", time.Minute, func() bool { return !reported() })
 		require.NotEmpty(t, l.fake.State().SyncStandbyNames)
 	})

@@ -30,6 +30,7 @@ func describeDurability(c cluster.Cluster) string {
 	if key.Quorum > 0 {
 		by = fmt.Sprintf("%d of %s", needed, by)
 	}
+	isStreaming := func(m cluster.Member) bool { return m.ReplicationState == cluster.ReplicationStreaming }
 	switch {
 	case leader == "":
 		return "none, because the cluster has no leader"
@@ -43,6 +44,8 @@ func describeDurability(c cluster.Cluster) string {
 		return "durability unknown, because " + leader + " has not published its synchronous standbys yet"
 	case len(key.Standbys) == 0 && d.SynchronousModeStrict:
 		return "blocked, because " + none + " and synchronous_mode_strict is on"
+	case len(key.Standbys) == 0 && slices.ContainsFunc(c.Members, isStreaming):
+		return async + "no streaming standby is confirmed as synchronous"
 	case len(key.Standbys) == 0:
 		return async + none
 	case present < needed:

@@ -17,6 +17,17 @@ func TestSummaryDuringBootstrap(t *testing.T) {
 	require.False(t, healthy)
 }
 
+// A standby that streams is available, even if commits do not wait for it yet.
+func TestDurabilityWithStreamingStandby(t *testing.T) {
+	c := cluster.Decode([]cluster.Item{
+		{Key: cluster.KeyConfig, Value: []byte(`{"synchronous_mode":true}`)},
+		{Key: cluster.KeyLeader, Value: []byte("pg1")},
+		{Key: cluster.KeySync, Value: []byte(`{"leader":"pg1"}`)},
+		{Key: "members/pg2", Value: []byte(`{"state":"running","replication_state":"streaming"}`)},
+	})
+	require.Contains(t, describeDurability(c), "no streaming standby is confirmed as synchronous")
+}
+
 // TestWhatCommitsSurvive covers the keys as both pgregent and Patroni write them.
 func TestWhatCommitsSurvive(t *testing.T) {
 	const async = "asynchronous; the latest commits can be lost if pg1 fails, because "

@@ -304,7 +304,12 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member" + detail
 		p.Remedy = remedy
 	case c.acks.Count == 0 && c.problems.Has(problem.NoSyncStandby):
-		return // A standby has connected, but commits do not wait for it yet.
+		// This text remains until setStandbyNames succeeds. The checkpointer makes commits wait, and it does not reload
+		// its configuration while a checkpoint writes at full speed (CheckpointWriteDelay in checkpointer.c).
+		p.Code = problem.NoSyncStandby
+		p.Cause = "a standby has connected, but synchronous_standby_names is not confirmed to be in effect yet, " +
+			"so commits may exist only on this member"
+		p.Remedy = "wait for a running checkpoint to end, such as the one after a promotion; if this persists, read the agent's log"
 	}
 	c.problems.ReplaceForSource(component.SourceCommits, []problem.Problem{p})
 }
