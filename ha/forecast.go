@@ -26,6 +26,12 @@ type Forecast struct {
 	// received at this moment.
 	Loses bool
 	Lacks int64
+	// OtherCandidates names the standbys that may be promoted instead of Leader. Under a write load, it is unknown which
+	// one will have the most WAL.
+	OtherCandidates []string
+	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
+	// promotion, or 0 if that is negligible. Outage does not include the time for it.
+	ReplayBacklog int64
 	// UnreadySlots names the permanent logical slots of which Leader has no ready copy. Their consumers could miss changes.
 	UnreadySlots []string
 	// Why explains why the cluster would not accept writes. Each of Remedies would be enough to change that.

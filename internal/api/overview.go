@@ -74,6 +74,8 @@ type MemberOverview struct {
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	LSN      wal.LSN      `json:"lsn,omitempty"`
 	Lag      *int64       `json:"lag,omitempty"` // bytes not yet received; nil if unknown or for the leader
+	// ReplayBacklog is the number of bytes received but not yet replayed. It is 0 if that is negligible or unknown.
+	ReplayBacklog int64 `json:"replay_backlog,omitempty"`
 	// ReplicationState is the state of a reachable standby, such as "streaming". It is empty if the member reports none.
 	ReplicationState string `json:"replication_state,omitempty"`
 	// Warmth describes a standby's shared buffers. It is nil if it is unknown.

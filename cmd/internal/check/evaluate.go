@@ -222,7 +222,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	forecast := e.forecast(leader)
 	failover := &Failover{Possible: forecast.Leader != "", Candidate: forecast.Leader, Obstacle: oneLine(forecast.Why),
 		OutageSeconds: forecast.Outage.Seconds(), MayLoseCommits: forecast.Loses, LagBytes: forecast.Lacks,
-		UnreadySlots: forecast.UnreadySlots}
+		UnreadySlots: forecast.UnreadySlots, OtherCandidates: forecast.OtherCandidates, ReplayBacklogBytes: forecast.ReplayBacklog}
 	if failover.Possible && e.clusterState.Config.StandbyCluster {
 		failover.Obstacle = "" // a standby cluster never accepts writes
 	}
@@ -293,20 +293,25 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 	lag, streams := leader.lagOf(m)
 	if end := leader.Status.Location; streams && status.HasPosition && uint64(end) >= lag.FlushBytes {
 		status.Received = max(status.Received, end-wal.LSN(lag.FlushBytes))
+		// Otherwise the WAL since the member's observation would count as a replay backlog.
+		if behind := wal.LSN(max(lag.FlushBytes, lag.ReplayBytes)); status.Replayed != 0 && end >= behind {
+			status.Replayed = max(status.Replayed, end-behind)
+		}
 	}
 	return status
 }
 
-func (e *evaluation) reportNoLeader(forecast ha.Forecast) {
-	if forecast.Leader != "" {
+func (e *evaluation) reportNoLeader(f ha.Forecast) {
+	if predicted := forecast.Forecast(f); f.Leader != "" {
 		e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader: an election is in progress",
-			fmt.Sprintf("wait up to %v for %s to take over; if it does not, run `pgregent explain`", forecast.Outage, forecast.Leader))
+			fmt.Sprintf("wait up to %s for %s to take over; if it does not, run `pgregent explain`",
+				predicted.DescribeOutage(), predicted.DescribeLeader()))
 		return
 	}
 	// The forecast includes each member's reason.
 	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NoLeader })
-	e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader and cannot elect one: "+forecast.Why,
-		remedyOf(forecast, "start the members that are down; `pgregent explain` shows what each one needs"))
+	e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
+		remedyOf(f, "start the members that are down; `pgregent explain` shows what each one needs"))
 }
 
 // checkWrites reports a leader that responds but cannot commit.

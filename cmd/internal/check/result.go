@@ -49,6 +49,10 @@ type Failover struct {
 	Candidate string `json:"candidate,omitempty"`
 	// OutageSeconds is the approximate longest interruption of writes.
 	OutageSeconds float64 `json:"outage_seconds,omitempty"`
+	// OtherCandidates names the standbys that may be promoted instead of Candidate under a write load.
+	OtherCandidates []string `json:"other_candidates,omitempty"`
+	// ReplayBacklogBytes is the most WAL that one of the candidates must replay. OutageSeconds excludes the time for it.
+	ReplayBacklogBytes int64 `json:"replay_backlog_bytes,omitempty"`
 	// MayLoseCommits reports whether acknowledged commits can be lost. LagBytes is the WAL that Candidate lacks now.
 	MayLoseCommits bool  `json:"may_lose_commits"`
 	LagBytes       int64 `json:"lag_bytes"`
@@ -182,10 +186,13 @@ func (r Result) describeFailover() string {
 	if f.MayLoseCommits {
 		loss = fmt.Sprintf("commits that have not reached it would be lost (now %s of WAL)", formatBytes(uint64(f.LagBytes)))
 	}
-	if slots := (forecast.Forecast{Leader: f.Candidate, UnreadySlots: f.UnreadySlots}).DescribeUnreadySlots(); slots != "" {
+	predicted := forecast.Forecast{Leader: f.Candidate, OtherCandidates: f.OtherCandidates, ReplayBacklog: f.ReplayBacklogBytes,
+		UnreadySlots: f.UnreadySlots}
+	if slots := predicted.DescribeUnreadySlots(); slots != "" {
 		loss += "; " + slots
 	}
-	return fmt.Sprintf("%s would take over within %.1f s; %s", f.Candidate, f.OutageSeconds, loss)
+	return fmt.Sprintf("%s would take over within %.1f s%s; %s", predicted.DescribeLeader(), f.OutageSeconds,
+		predicted.DescribeReplay(), loss)
 }
 
 // formatBytes formats a size in PostgreSQL's units, which are powers of 1024.

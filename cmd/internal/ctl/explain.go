@@ -147,6 +147,9 @@ func (a *app) printMember(m rest.MemberOverview) {
 	if m.Lag != nil {
 		a.printFact("Lag", fmt.Sprintf("%d bytes", *m.Lag))
 	}
+	if m.ReplayBacklog > 0 {
+		a.printFact("Replay backlog", fmt.Sprintf("%d MB, which must be replayed before a promotion", m.ReplayBacklog>>20))
+	}
 	a.printFact("Progress", memberTask{m.Name, m.Task, m.Progress}.describe(false))
 	for _, text := range m.Due {
 		a.printFact("Pending", text)

@@ -86,7 +86,7 @@ func (s *session) printForecast(f forecast.Forecast, dataLoss string) {
 		a.printVerdict(red, "OUTAGE", condition+", the cluster accepts no writes")
 		a.printFact("Leader", cmp.Or(f.Leader, "none"))
 	case f.Leader != s.clusterState.Leader.Name:
-		a.printVerdict(yellow, "FAILOVER", condition+", "+f.Leader+" is promoted")
+		a.printVerdict(yellow, "FAILOVER", condition+", "+f.DescribeLeader()+" is promoted")
 	case f.Outage > 0:
 		a.printVerdict(yellow, "INTERRUPTION", condition+", "+f.Leader+" remains the leader, but writes stop for a while")
 	default:
@@ -94,10 +94,10 @@ func (s *session) printForecast(f forecast.Forecast, dataLoss string) {
 	}
 	switch {
 	case f.Writes && f.Leader != s.clusterState.Leader.Name && len(s.clusterState.Sites()) > 1:
-		a.printFact("Write outage", fmt.Sprintf("%v s, plus the round trips between sites and any election in the DCS",
-			f.Outage.Seconds()))
+		a.printFact("Write outage", fmt.Sprintf("%v s%s, plus the round trips between sites and any election in the DCS",
+			f.Outage.Seconds(), f.DescribeReplay()))
 	case f.Writes && f.Outage > 0:
-		a.printFact("Write outage", fmt.Sprintf("up to %v s", f.Outage.Seconds()))
+		a.printFact("Write outage", fmt.Sprintf("up to %v s%s", f.Outage.Seconds(), f.DescribeReplay()))
 	case f.Writes:
 		a.printFact("Write outage", "none")
 	}
@@ -138,14 +138,16 @@ func forecastTable(forecasts []forecast.Forecast, format string) table {
 		}
 		return each
 	}
-	t := table{columns: []string{"Lost", "Leader", "Outage", "Writes", "Commits", "Why", "Remedies"}}
+	t := table{columns: []string{"Lost", "Leader", "Outage", "Writes", "Commits", "Why", "Remedies",
+		"Other candidates", "Replay backlog"}}
 	for _, f := range forecasts {
 		var outage any
 		if f.Writes {
 			outage = f.Outage.Seconds()
 		}
 		t.rows = append(t.rows,
-			[]any{list(f.Lost, ", "), f.Leader, outage, f.Writes, describeDataLoss(f), f.Why, list(f.Remedies, "; ")})
+			[]any{list(f.Lost, ", "), f.Leader, outage, f.Writes, describeDataLoss(f), f.Why, list(f.Remedies, "; "),
+				list(f.OtherCandidates, ", "), f.ReplayBacklog})
 	}
 	return t
 }

@@ -91,9 +91,11 @@ func TestWhatIf(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(runCommand("-f", "json", "--lost", "pg1", "--lost", "pg2,pg1")), &rows))
 	require.Equal(t, []map[string]any{
 		{"Lost": []any{"pg1"}, "Leader": "pg2", "Outage": 8.5, "Writes": true, "Why": "", "Remedies": []any{},
-			"Commits": "commits that pg2 has not received (currently 1000 bytes of WAL)"},
+			"Commits":          "commits that pg2 has not received (currently 1000 bytes of WAL)",
+			"Other candidates": []any{}, "Replay backlog": 0.0},
 		{"Lost": []any{"pg1", "pg2"}, "Leader": "", "Outage": nil, "Writes": false, "Commits": "",
-			"Why": "no other member is reachable", "Remedies": []any{"bring pg1 back online", "bring pg2 back online"}},
+			"Why": "no other member is reachable", "Remedies": []any{"bring pg1 back online", "bring pg2 back online"},
+			"Other candidates": []any{}, "Replay backlog": 0.0},
 	}, rows)
 	require.Equal(t, `FAILOVER: if pg1 fails, pg2 is promoted.
   Write outage:   up to 8.5 s

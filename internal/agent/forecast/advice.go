@@ -50,7 +50,8 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 		return fmt.Sprintf("%s holds the lease and its agent is running, so no other member takes over until it "+
 			"releases the lease or fails to renew it.", s.Leader.Name)
 	case o.Kind == events.KindVacancy && s.leaderLossForecast.Leader != "":
-		return fmt.Sprintf("No action is needed. %s will be promoted within %v.", s.leaderLossForecast.Leader, s.leaderLossForecast.Outage)
+		return fmt.Sprintf("No action is needed. %s will be promoted within %s.",
+			s.leaderLossForecast.DescribeLeader(), s.leaderLossForecast.DescribeOutage())
 	case o.Kind == events.KindVacancy:
 		return "No member can be promoted: " + s.leaderLossForecast.Why + describeRemedies(s.leaderLossForecast) + "."
 	}

@@ -35,6 +35,22 @@ func (w *simulation) evaluateCandidates() map[string]candidate {
 	return all
 }
 
+// otherCandidates returns the eligible streaming standbys other than next, if WAL is being written. Their positions were
+// observed at different times and keep advancing, so any of them may win the election.
+func (w *simulation) otherCandidates(next *simMember) (others []*simMember) {
+	receivesWAL := func(s *simMember) bool { return s.Status.Pgregent != nil && s.Status.Pgregent.ReceiveRate > 0 }
+	if !slices.ContainsFunc(w.survivors, receivesWAL) {
+		return nil
+	}
+	for _, s := range w.survivors {
+		competes := s != next && s.Status.ReplicationState == cluster.ReplicationStreaming && s.dcsFailureReason == ""
+		if competes && evaluateCandidate(w.observerView(s), w.policyConfig, s.Member).Eligible {
+			others = append(others, s)
+		}
+	}
+	return others
+}
+
 // isRejoining reports whether the member's agent is preparing its data directory to run as a replica.
 func (s *simMember) isRejoining() bool {
 	own := s.Status.Pgregent
@@ -141,9 +157,16 @@ func (w *simulation) minimalFixes(v policy.View, s *simMember) (texts []string) 
 // describeCandidate describes whether a member could take over if the leader failed now.
 func (s *clusterView) describeCandidate(name string) (text string, eligible bool) {
 	p, ok := s.candidates[name]
+	others := s.leaderLossForecast.OtherCandidates
 	switch {
 	case s.successor != nil && s.successor.Member == name:
-		return "would be promoted if the leader failed now", true
+		text = "would be promoted if the leader failed now"
+		if len(others) > 0 {
+			text += ", unless " + strings.Join(others, " or ") + " has more WAL"
+		}
+		return text, true
+	case slices.Contains(others, name):
+		return "is eligible, and may be promoted instead of " + s.successor.Member + " if it has more WAL", true
 	case !ok:
 		return "cannot be promoted: it is unreachable", false
 	case !p.Eligible:

@@ -67,7 +67,7 @@ func (s *clusterView) describeLeaderReplacement() string {
 	case s.Leader.Name == "" && f.Leader == "":
 		return "the cluster has no leader, and no member can be promoted: " + f.Why + describeRemedies(f)
 	case s.Leader.Name == "":
-		return fmt.Sprintf("the cluster has no leader; %s will be promoted within %v", f.Leader, f.Outage)
+		return fmt.Sprintf("the cluster has no leader; %s will be promoted within %s", f.DescribeLeader(), f.DescribeOutage())
 	case s.Config.Pause:
 		return "no automatic failover, because the cluster is paused"
 	case s.Config.ManualFailover:
@@ -75,14 +75,14 @@ func (s *clusterView) describeLeaderReplacement() string {
 	case f.Leader == "":
 		return "no member can be promoted: " + f.Why
 	case s.successor.canSkipLeaseExpiry && s.simulation.endedAt >= s.Config.TTL:
-		return fmt.Sprintf("failover to %s takes up to %v (it waits for the keys of unreachable members to expire)",
-			f.Leader, f.Outage)
+		return fmt.Sprintf("failover to %s takes up to %s (it waits for the keys of unreachable members to expire)",
+			f.DescribeLeader(), f.DescribeOutage())
 	case s.successor.canSkipLeaseExpiry:
-		return fmt.Sprintf("failover to %s takes about %v (synchronous standbys do not wait for the lease to expire)",
-			f.Leader, f.Outage)
+		return fmt.Sprintf("failover to %s takes about %s (synchronous standbys do not wait for the lease to expire)",
+			f.DescribeLeader(), f.DescribeOutage())
 	}
-	return fmt.Sprintf("failover to %s takes up to %v (it waits for the lease to expire, because %s)", f.Leader,
-		f.Outage, s.simulation.whyWaitsForLease())
+	return fmt.Sprintf("failover to %s takes up to %s (it waits for the lease to expire, because %s)", f.DescribeLeader(),
+		f.DescribeOutage(), s.simulation.whyWaitsForLease())
 }
 
 // describeDCSOutage describes what happens to the leader during a DCS outage.
@@ -170,7 +170,7 @@ func describeFence(a api.PollResult, paused bool) string {
 func describeForecast(f Forecast, leader string) string {
 	after, lost := "", "no acknowledged commits are lost"
 	if f.Outage > 0 {
-		after = fmt.Sprintf(" within %v", f.Outage)
+		after = " within " + f.DescribeOutage()
 	}
 	if f.Loses {
 		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", formatCount(f.Lacks, "byte"))
@@ -183,9 +183,9 @@ func describeForecast(f Forecast, leader string) string {
 	case f.Leader == "":
 		return "the cluster is left without a leader: " + f.Why + help
 	case f.Leader != leader && !f.Writes:
-		return fmt.Sprintf("%s is promoted, but %s%s", f.Leader, f.Why, help)
+		return fmt.Sprintf("%s is promoted, but %s%s", f.DescribeLeader(), f.Why, help)
 	case f.Leader != leader:
-		return fmt.Sprintf("%s is promoted%s, and %s", f.Leader, after, lost)
+		return fmt.Sprintf("%s is promoted%s, and %s", f.DescribeLeader(), after, lost)
 	case !f.Writes:
 		return fmt.Sprintf("%s remains the leader, but %s%s", leader, f.Why, help)
 	case f.Outage > 0:

@@ -185,6 +185,7 @@ func (s *clusterView) memberOverview(m cluster.Member) api.MemberOverview {
 	if end := s.leaderWALEnd(); o.LSN > 0 && end > 0 {
 		o.Lag = new(int64(max(end, o.LSN) - o.LSN))
 	}
+	o.ReplayBacklog = replayBacklog(a)
 	o.Next, o.Eligible = s.describeCandidate(m.Name)
 	if a.Err == nil {
 		f, _, _ := s.forecastWithout(m.Name)
@@ -292,8 +293,8 @@ func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 	a := s.statusOf(o.Leader)
 	switch {
 	case o.Leader == "" && s.leaderLossForecast.Leader != "":
-		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %v",
-			s.leaderLossForecast.Leader, s.leaderLossForecast.Outage), false
+		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %s",
+			s.leaderLossForecast.DescribeLeader(), s.leaderLossForecast.DescribeOutage()), false
 	case o.Leader == "" && s.Initialize.Present && s.Initialize.SystemID == "" && !s.dcsDown:
 		return "The cluster has no leader and accepts no writes until a member has finished bootstrapping it", false
 	case o.Leader == "":
@@ -304,7 +305,7 @@ func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 		return o.Leader + " is the leader, but its status is unavailable: " + a.Err.Error(), false
 	case a.Err != nil && s.leaderLossForecast.Leader != "":
 		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable; if it has failed, %s will be "+
-			"promoted within %v", o.Leader, s.leaderLossForecast.Leader, s.leaderLossForecast.Outage), false
+			"promoted within %s", o.Leader, s.leaderLossForecast.DescribeLeader(), s.leaderLossForecast.DescribeOutage()), false
 	case a.Err != nil:
 		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable. If it has failed, no member "+
 			"can be promoted: %s%s",

@@ -24,6 +24,12 @@ type Forecast struct {
 	// bytes that Leader currently lacks.
 	Loses bool
 	Lacks int64
+	// OtherCandidates names the standbys that may be promoted instead of Leader. Under a write load, it is unknown which
+	// one will have the most WAL.
+	OtherCandidates []string
+	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
+	// promotion, or 0 if that is negligible. Outage does not include the time for it.
+	ReplayBacklog int64
 	// UnreadySlots names the permanent logical slots of which Leader has no ready copy. Their consumers may miss changes.
 	UnreadySlots []string
 	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
@@ -81,6 +87,11 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
 		f.UnreadySlots = UnreadySlots(now, next.PollResult)
+		f.ReplayBacklog = replayBacklog(next.PollResult)
+		for _, s := range w.otherCandidates(next) {
+			f.OtherCandidates = append(f.OtherCandidates, s.Member)
+			f.ReplayBacklog = max(f.ReplayBacklog, replayBacklog(s.PollResult))
+		}
 	}
 	wait := w.predictCommitStall(next.Member)
 	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.blockedReason, wait.blockedReason == ""
@@ -114,6 +125,42 @@ func (f Forecast) DescribeUnreadySlots() string {
 	return fmt.Sprintf("consumers of logical slots may miss changes, because %s has no ready copy of %s", f.Leader,
 		strings.Join(f.UnreadySlots, ", "))
 }
+
+// minReplayBacklog is the smallest backlog that is reported, in bytes. Replaying less takes about 0.1 s at most.
+const minReplayBacklog = 16 << 20
+
+// replayBacklog returns the bytes of WAL that a standby has received but not replayed. It returns 0 if that is unknown
+// or less than minReplayBacklog.
+func replayBacklog(a api.PollResult) int64 {
+	s := a.Status
+	known := a.Err == nil && s.InRecovery && s.Replayed != 0
+	if !known || s.Received < s.Replayed+minReplayBacklog {
+		return 0
+	}
+	return int64(s.Received - s.Replayed)
+}
+
+// DescribeLeader returns the name of Leader, followed by OtherCandidates if there are any.
+func (f Forecast) DescribeLeader() string {
+	if len(f.OtherCandidates) == 0 {
+		return f.Leader
+	}
+	return fmt.Sprintf("%s (or %s, whichever has the most WAL)", f.Leader, strings.Join(f.OtherCandidates, " or "))
+}
+
+// DescribeReplay returns a phrase about ReplayBacklog to append to the length of the outage, or "" if there is none.
+func (f Forecast) DescribeReplay() string {
+	switch {
+	case f.ReplayBacklog == 0:
+		return ""
+	case len(f.OtherCandidates) > 0:
+		return fmt.Sprintf(" plus the time to replay up to %d MB of WAL", f.ReplayBacklog>>20)
+	}
+	return fmt.Sprintf(" plus the time to replay %d MB of WAL", f.ReplayBacklog>>20)
+}
+
+// DescribeOutage returns Outage, followed by DescribeReplay.
+func (f Forecast) DescribeOutage() string { return f.Outage.String() + f.DescribeReplay() }
 
 // dependsOnFullDisk reports whether next would have to be promoted with an unwritable disk, and no member with room would take
 // over if that failed.

@@ -1,0 +1,20 @@
+package ctl_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestReplayBacklogIsShown(t *testing.T) {
+	responses := statuses()
+	responses["pg2 /patroni"] = `{"state":"running","role":"replica","timeline":1,` +
+		`"xlog":{"received_location":734003200,"replayed_location":76546048},"pgregent":{"version":"1"}}`
+	run := program(t, responses)
+	require.Contains(t, run("whatif"), "up to 8.5 s plus the time to replay 627 MB of WAL\n")
+	require.Contains(t, run("whatif", "-f", "json"), "657457152")
+	all := run("explain")
+	require.Contains(t, all, "Replay backlog: 627 MB")
+	require.Contains(t, all, "takes up to 8.5s plus the time to replay 627 MB")
+	require.Contains(t, all, "within 8.5s plus the time to replay 627 MB")
+}
