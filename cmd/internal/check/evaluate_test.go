@@ -431,3 +431,17 @@ func TestFailoverNamesUnreadySlots(t *testing.T) {
 	f.keys["status"] = `{"optime":5000,"slots":{"orders":3000}}`
 	require.Contains(t, f.evaluate().Text(), "may miss changes, because pg2 has no ready copy of orders\n")
 }
+
+// A forecast that finds no leader must not run the policy at every step. Allocations stand in for CPU time.
+func TestForecastWithoutLeaderIsCheap(t *testing.T) {
+	for _, settings := range []string{`,"failover":"manual"`, `,"pause":true`} {
+		f := healthy()
+		f.configure(settings)
+		if strings.Contains(settings, "pause") {
+			f.keys["lease"] = `{"endless":true,` + f.keys["lease"][1:]
+		}
+		f.inSites("east", "west", "north")
+		f.evaluate()
+		require.Less(t, testing.AllocsPerRun(1, func() { Evaluate(f.Facts, f.options) }), 20000.0, settings)
+	}
+}

@@ -47,6 +47,7 @@ type simMember struct {
 	lease              *lease.Lease
 	session            string
 	lastDecision       policy.Decision // its latest decision
+	lastLease          policy.Lease    // the lease as seen in that decision
 	canSkipLeaseExpiry bool            // it need not wait for the failed leader's lease to expire
 
 	dcsFailureReason string // why it can neither renew nor acquire the lease; empty: it can
@@ -139,13 +140,16 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 		longestGrant = max(longestGrant, s.grantRemaining(0))
 	}
 	end += longestGrant * 101 / 100 // The steps below grow with end.
-	for ; at <= end; at += max(end/500, 50*time.Millisecond) {
+	step := max(end/500, 50*time.Millisecond)
+	for ; at <= end; at += step {
 		for _, s := range w.survivors {
 			if w.becomesLeader(s, at) {
 				w.endedAt = at
 				return s, at
 			}
 		}
+		// Skip the steps in which nothing can happen. The last one always runs, because its decisions are reported.
+		at = max(at, w.idleUntil(at, end).Truncate(step)-step)
 	}
 	w.endedAt = end
 	return nil, 0
@@ -161,6 +165,7 @@ func (w *simulation) becomesLeader(s *simMember, at time.Duration) bool {
 	}
 	v := w.memberView(s, at)
 	s.lastDecision = policy.Decide(v, w.policyConfig)
+	s.lastLease = v.Lease
 	gone := func(a policy.Action) bool {
 		switch a.(type) {
 		case policy.Release, policy.Demote, policy.Fence:
