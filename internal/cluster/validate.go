@@ -141,12 +141,19 @@ func (t SettingType) validate(path []string, v any) []InvalidValue {
 		case isMap || isList(m[p]):
 			out = append(out, InvalidValue{at, fmt.Sprintf("%s is %s, expected a string, a number or a boolean", full,
 				t.describeValue(m[p]))})
-		case strings.EqualFold(p, "promote_trigger_file") && m[p] != nil:
-			out = append(out, InvalidValue{at, full + " is not allowed because it would promote every replica; use a " +
-				"switchover instead"})
+		case WhyParameterForbidden(p) != "" && m[p] != nil:
+			out = append(out, InvalidValue{at, full + " is not allowed because " + WhyParameterForbidden(p)})
 		}
 	}
 	return out
+}
+
+// WhyParameterForbidden returns why the dynamic configuration must not set a PostgreSQL parameter, or "" if it may.
+func WhyParameterForbidden(name string) string {
+	if strings.EqualFold(name, "promote_trigger_file") {
+		return "it would promote every replica; use a switchover instead"
+	}
+	return ""
 }
 
 // expectationIfInvalid describes the expected value if v is invalid, and returns "" otherwise.

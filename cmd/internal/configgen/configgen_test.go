@@ -32,3 +32,19 @@ func TestSecurityOptions(t *testing.T) {
 		require.Equal(t, want, securityOptions(dsn, environ), dsn)
 	}
 }
+
+// TestManagedParametersAreOmitted uses the parameters of a server that pgregent runs as a standby.
+func TestManagedParametersAreOmitted(t *testing.T) {
+	f, err := Sample(t.Context(), []string{"PATRONI_SCOPE=demo"})
+	require.NoError(t, err)
+	managed := map[string]string{"promote_trigger_file": "", "primary_conninfo": "host=pg1", "restart_after_crash": "off",
+		"synchronous_standby_names": "ANY 1 (pg2)", "synchronized_standby_slots": "pg2"}
+	f.setParameters(managed)
+	f.setParameters(map[string]string{"work_mem": "5MB"})
+	_, _, err = config.Validate("generated", []byte(f.String()), []string{"PATRONI_ETCD3_HOST=etcd"})
+	require.NoError(t, err)
+	for name := range managed {
+		require.NotContains(t, f.String(), name)
+	}
+	require.Contains(t, f.String(), "work_mem")
+}

@@ -172,12 +172,15 @@ func (f File) setLocation(parameters map[string]string, connectedPort uint16) {
 // they often contain credentials.
 func (f File) setParameters(parameters map[string]string) {
 	paths := []string{"data_directory", "config_file", "hba_file", "ident_file"}
+	// A user may set these, but the agent also derives them from the current standbys, so a copy would become stale.
+	standbyLists := []string{"synchronous_standby_names", "synchronized_standby_slots"}
 	for name, value := range parameters {
 		_, isForced := postgres.ForcedParameter(name)
 		isManaged := len(cluster.IgnoredParameterWarnings(map[string]any{"parameters": map[string]any{name: value}})) > 0
+		isForbidden := cluster.WhyParameterForbidden(name) != ""
 		protected, isProtected := postgres.ProtectedParameter(name)
 		switch {
-		case isForced, isManaged, slices.Contains(paths, name):
+		case isForced, isManaged, isForbidden, slices.Contains(paths, name), slices.Contains(standbyLists, name):
 		case isProtected && !protected.Accept(value): // the default of the template stays
 		case strings.HasSuffix(name, "_command"):
 			f.section("postgresql.parameters")[name] = value
