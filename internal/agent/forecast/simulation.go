@@ -318,7 +318,8 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 // restoreMemberRemedy is the remedy for a failed member.
 func restoreMemberRemedy(member string) string { return "bring " + member + " back online" }
 
-// remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation.
+// remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation,
+// except for the return of members that are already unreachable, whose state is unknown.
 func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult) (all []string) {
 	if w.lostMajorityReason != "" {
 		return w.lostMajorityRemedies()
@@ -359,6 +360,9 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult) (all
 		if _, known := w.beforeFailure.Member(name); !known {
 			try(restoreMemberRemedy(name)+andResume, w.failedMembers, func(o *simulation) { resumed(o); o.voteOnlyMembers = append(o.voteOnlyMembers, name) })
 		}
+	}
+	if missing := w.missingDataHolders(last.Holder); len(all) == 0 && len(missing) > 0 {
+		all = append(all, restoreMemberRemedy(strings.Join(missing, " and "))+andResume)
 	}
 	if w.policyConfig.Dynamic.FailsafeMode {
 		try("make sure that PostgreSQL is not running on "+last.Holder+", then set failsafe_mode to false",

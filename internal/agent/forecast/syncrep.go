@@ -3,9 +3,11 @@ package forecast
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/replication"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/syncrep"
 )
@@ -23,6 +25,19 @@ func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes
 		missingBytes = int64(end - have)
 	}
 	return !w.policyConfig.Dynamic.StandbyCluster && (w.beforeFailure.Sync.Leader == "" || !w.commitsWaitForStandbys()), missingBytes
+}
+
+// missingDataHolders returns the sorted names of the members that may have the latest commits and are already
+// unreachable. These are the last lease holder and the members of the sync key.
+func (w *simulation) missingDataHolders(lastHolder string) []string {
+	key := w.beforeFailure.Sync
+	names := append([]string{lastHolder, key.Leader}, key.Standbys...)
+	names = slices.DeleteFunc(names, func(name string) bool {
+		responds := func(a api.PollResult) bool { return a.Err == nil && strings.EqualFold(a.Member, name) }
+		return name == "" || name == "*" || slices.ContainsFunc(w.statuses, responds)
+	})
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // commitsWaitForStandbys reports whether commits wait for synchronous standbys.
