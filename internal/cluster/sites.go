@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -57,6 +59,16 @@ func (c *Cluster) MembersInSite(site string) []string {
 		}
 	}
 	return names
+}
+
+// PreferredSiteWarning returns a warning if preferred_site names a site that no member publishes, and "" otherwise.
+func (c *Cluster) PreferredSiteWarning() string {
+	site := c.Config.PreferredSite
+	if site == "" || len(c.MembersInSite(site)) > 0 {
+		return ""
+	}
+	return fmt.Sprintf("no member is in preferred_site %q (the members' sites are: %s)", site,
+		cmp.Or(strings.Join(c.Sites(), ", "), "none"))
 }
 
 // LeaderIgnoresSites reports whether the leader is a Patroni member without a site, such as any of version 4.1.

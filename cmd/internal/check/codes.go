@@ -19,6 +19,7 @@ const (
 	codeFailoverManual       problem.Code = "failover_manual"
 	codeSiteLossLosesCommits problem.Code = "site_loss_loses_commits"
 	codeSiteLossStopsWrites  problem.Code = "site_loss_stops_writes"
+	codePreferredSiteEmpty   problem.Code = "preferred_site_empty"
 	codeTooFewSyncStandbys   problem.Code = "too_few_sync_standbys"
 
 	codeMemberUnreachable      problem.Code = "member_unreachable"

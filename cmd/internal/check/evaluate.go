@@ -65,6 +65,7 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkPause()
 		e.checkRollingRestart()
 		e.checkSyncStandbys()
+		e.checkPreferredSite()
 		e.checkDifferences()
 		if !e.checkCutover() {
 			result.Failover = e.checkAvailability() // last, so that its causes are listed before it

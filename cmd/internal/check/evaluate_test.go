@@ -217,6 +217,14 @@ var evaluateTests = []struct {
 		f.inSites("east", "west", "west")
 		f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}`
 	}, Warning, "site_loss_stops_writes"},
+	{"preferred site", func(f *fixture) {
+		f.configure(`,"preferred_site":"east"`)
+		f.inSites("east", "east", "east")
+	}, OK, ""},
+	{"misspelled preferred site", func(f *fixture) {
+		f.configure(`,"preferred_site":"eats"`)
+		f.inSites("east", "east", "east")
+	}, Warning, "preferred_site_empty"},
 	{"manual failover", func(f *fixture) { f.configure(`,"failover":"manual"`) }, Warning, "failover_manual"},
 	{"too few synchronous standbys", func(f *fixture) {
 		f.synchronous(`,"synchronous_node_count":2`)

@@ -22,3 +22,10 @@ func (e *evaluation) checkSites() (sites []api.SiteOverview) {
 	}
 	return sites
 }
+
+func (e *evaluation) checkPreferredSite() {
+	if cause := e.clusterState.PreferredSiteWarning(); cause != "" {
+		e.addFinding(Warning, codePreferredSiteEmpty, "", cause,
+			"correct preferred_site with `pgregent edit-config`, or start the members of that site")
+	}
+}

@@ -57,7 +57,8 @@ func (s *session) printMemberWarnings(o rest.Overview) {
 	}
 }
 
-// printRedundancyWarnings warns about missing synchronous standbys and missing votes of an embedded DCS.
+// printRedundancyWarnings warns about missing synchronous standbys, an empty preferred site, and missing votes of an
+// embedded DCS.
 func (s *session) printRedundancyWarnings(o rest.Overview) {
 	a, config := s.app, s.clusterState.Config
 	prefix := " " + a.colorize(yellow, "Warning:") + " "
@@ -67,6 +68,9 @@ func (s *session) printRedundancyWarnings(o rest.Overview) {
 	if synchronous && o.Leader != "" && standbys > 0 && standbys < config.SynchronousNodeCount {
 		a.printNote(prefix, fmt.Sprintf("synchronous_node_count is %d, but the number of synchronous standbys is %d; "+
 			"repair or add replicas", config.SynchronousNodeCount, standbys))
+	}
+	if cause := s.clusterState.PreferredSiteWarning(); cause != "" {
+		a.printNote(prefix, cause+"; correct the setting or start the members of that site")
 	}
 	if down := forecast.Voters(s.snap).Unreachable; len(down) > 0 {
 		a.printNote(prefix, "the embedded DCS is unreachable on "+strings.Join(down, ", ")+"; see pgregent member list")

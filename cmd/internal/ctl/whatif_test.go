@@ -134,6 +134,16 @@ func TestEmbeddedDCSForecast(t *testing.T) {
 	require.NotContains(t, program(t, statuses())("list"), "survive", "an external DCS may depend on any machine")
 }
 
+func TestListWarnsOfEmptyPreferredSite(t *testing.T) {
+	s := statuses()
+	s["pg1 site"], s["pg2 site"] = "east", "west"
+	run := program(t, s)
+	run("edit-config", "--force", "-s", "preferred_site=eats")
+	require.Contains(t, run("list"), `no member is in preferred_site "eats"`)
+	run("edit-config", "--force", "-s", "preferred_site=east")
+	require.NotContains(t, run("list"), "preferred_site")
+}
+
 func TestSites(t *testing.T) {
 	s := statuses()
 	s["pg1 site"], s["pg2 site"], s["dcs_voters"] = "east", "west", `{"voters":["pg1","pg2","w"]}`
