@@ -21,6 +21,19 @@ const (
 	CrossSiteBalanced     CrossSiteMode = "balanced"
 )
 
+// Relaxed returns the mode that has the same preference as m but falls back to the other sites. It returns m if that
+// excludes no site.
+func (m CrossSiteMode) Relaxed() CrossSiteMode {
+	switch m {
+	case CrossSiteLocalOnly:
+		return CrossSitePreferLocal
+	case CrossSiteRemoteOnly:
+		return CrossSitePreferRemote
+	default:
+		return m
+	}
+}
+
 // parseCrossSiteMode returns the default and false if v is not a mode.
 func parseCrossSiteMode(v any) (mode CrossSiteMode, ok bool) {
 	text, _ := v.(string)

@@ -256,9 +256,13 @@ func (e *evaluation) checkAvailability() *Failover {
 		e.addFinding(Critical, codeFailoverImpossible, "",
 			fmt.Sprintf("no member would take over if %s failed: %s", leader, forecast.Why), remedy)
 	case failover.Obstacle != "":
+		remedy := "add a replica that can be a synchronous standby"
+		if mode := e.clusterState.Config.SynchronousCrossSite; mode.Relaxed() != mode {
+			remedy += ", or set synchronous_cross_site to " + string(mode.Relaxed())
+		}
 		e.addFinding(Warning, codeFailoverBlocksWrites, "",
 			fmt.Sprintf("%s would take over if %s failed, but: %s", forecast.Leader, leader, forecast.Why),
-			"add a replica that can be a synchronous standby, or turn off synchronous_mode_strict")
+			remedy+", or turn off synchronous_mode_strict")
 	}
 	return failover
 }

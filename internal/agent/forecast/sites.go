@@ -122,11 +122,18 @@ func (w *simulation) adviseOnCommits() string {
 
 func (w *simulation) adviseOnWrites(f SiteForecast) string {
 	d := w.policyConfig.Dynamic
+	alreadyDown := slices.DeleteFunc(slices.Clone(w.lostVoters), func(name string) bool { return slices.Contains(w.failedMembers, name) })
+	relaxed := d.SynchronousCrossSite.Relaxed()
 	switch {
+	case f.DCSMajorityLost && len(alreadyDown) >= w.missingVotes:
+		return restoreMemberRemedy(strings.Join(alreadyDown, " and "))
 	case f.DCSMajorityLost:
 		return "spread the votes of the DCS over three sites, so that no site has half of them; a witness suffices for the third"
 	case w.dcsDown:
 		return "spread the DCS servers over three sites"
+	case f.Leader != "" && relaxed != d.SynchronousCrossSite && len(w.syncTarget(f.Leader, relaxed).Active) > 0:
+		return "add a replica that synchronous_cross_site allows as a standby of " + f.Leader +
+			", or set synchronous_cross_site to " + string(relaxed)
 	case f.Leader != "":
 		return "add a replica that synchronous_cross_site allows as a standby of " + f.Leader + ", or turn off synchronous_mode_strict"
 	case d.Pause:

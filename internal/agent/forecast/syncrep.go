@@ -67,7 +67,7 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		return commitStall{}
 	}
 	key := replication.VotesFromSyncKey(w.beforeFailure.Sync)
-	state, wanted := syncrep.State{Votes: key}, w.syncTarget(leader)
+	state, wanted := syncrep.State{Votes: key}, w.syncTarget(leader, d.SynchronousCrossSite)
 	if leader == w.beforeFailure.Leader.Name {
 		state.Acks = syncrep.Acks{Count: len(key.Voters) - key.Quorum, Members: key.Voters}
 	} else if key.Leader != "" {
@@ -82,6 +82,9 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 			if m, ok := w.beforeFailure.Member(name); ok && !m.Tags.NoSync() && !wanted.Excluded.Has(name) {
 				h.remedies = append(h.remedies, restoreMemberRemedy(name))
 			}
+		}
+		if mode := d.SynchronousCrossSite.Relaxed(); !w.dcsDown && len(w.syncTarget(leader, mode).Active) > len(wanted.Active) {
+			h.remedies = append(h.remedies, "set synchronous_cross_site to "+string(mode))
 		}
 		h.remedies = append(h.remedies, "set synchronous_mode_strict to false, which allows commits that exist only "+
 			"on the primary")
@@ -99,7 +102,7 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 }
 
 // syncTarget is the simulated counterpart of replication.Sync.targetState.
-func (w *simulation) syncTarget(leader string) syncrep.Target {
+func (w *simulation) syncTarget(leader string, mode cluster.CrossSiteMode) syncrep.Target {
 	d := w.policyConfig.Dynamic
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
@@ -114,7 +117,7 @@ func (w *simulation) syncTarget(leader string) syncrep.Target {
 		return compareFalseFirst(!slices.Contains(voters, a.Name), !slices.Contains(voters, b.Name))
 	})
 	primary, _ := w.beforeFailure.Member(leader)
-	placement := syncrep.Placement{Mode: d.SynchronousCrossSite, LeaderSite: primary.Site}
+	placement := syncrep.Placement{Mode: mode, LeaderSite: primary.Site}
 	v.Active, v.Excluded = placement.Select(standbys, v.Count, v.All), placement.Excluded(w.beforeFailure.Members)
 	v.Ready = v.Active
 	return v

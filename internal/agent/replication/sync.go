@@ -337,7 +337,8 @@ func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 		if p.Allows(p.LeaderSite) {
 			where = "in"
 		}
-		return " (synchronous_cross_site is " + string(p.Mode) + ")", "start or repair a replica " + where + " site " + p.LeaderSite
+		return " (synchronous_cross_site is " + string(p.Mode) + ")", "start or repair a replica " + where + " site " + p.LeaderSite +
+			", or set synchronous_cross_site to " + string(p.Mode.Relaxed())
 	}
 	if len(excluded) == 0 {
 		return "", "start or repair a replica"

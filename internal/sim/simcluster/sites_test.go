@@ -235,3 +235,9 @@ func TestLocalStandbyWithoutKey(t *testing.T) {
 	require.True(t, w.Node("c").pg.streaming)
 	require.False(t, writes, w.Status())
 }
+
+func TestLeaderAloneInSiteSuggestsAnotherMode(t *testing.T) {
+	w := situation{setup: "cluster a@east b@west synchronous_mode=quorum synchronous_mode_strict=true " +
+		"synchronous_cross_site=local_only; run 40s"}.begin(t).World()
+	require.Contains(t, fmt.Sprint(w.Node("a").peerStatus().Pgregent.Problems), "prefer_local")
+}

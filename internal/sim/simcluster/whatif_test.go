@@ -46,6 +46,8 @@ func situations() []situation {
 		{"strict", "cluster a b c synchronous_mode=on synchronous_mode_strict=true; run 10s", "a"},
 		{"strict, all standbys", "cluster a b c synchronous_mode=on synchronous_mode_strict=true; run 10s", "b c"},
 		{"strict, one of two", "cluster a b synchronous_mode=on synchronous_mode_strict=true; run 10s", "a"},
+		{"strict, the only local standby", "cluster a@east b@east c@west synchronous_mode=quorum synchronous_mode_strict=true " +
+			"synchronous_cross_site=local_only; run 10s", "b"},
 		{"quorum", "cluster a b c synchronous_mode=quorum; run 10s", "a"},
 		{"quorum, two", "cluster a b c synchronous_mode=quorum; run 10s", "a b"},
 		{"quorum, two of five", "cluster a b c d e synchronous_mode=quorum synchronous_node_count=2; run 10s", "a b"},
@@ -173,6 +175,8 @@ func remedy(advice string) string {
 		return "failsafe off"
 	case strings.HasPrefix(advice, "set synchronous_mode_strict to false"):
 		return "set synchronous_mode_strict=false"
+	case strings.HasPrefix(advice, "set synchronous_cross_site to "):
+		return strings.Replace(advice, " to ", "=", 1)
 	case strings.HasPrefix(advice, "resume the cluster"):
 		return "pause off"
 	}

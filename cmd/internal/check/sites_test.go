@@ -1,0 +1,26 @@
+package check
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/problem"
+)
+
+func TestRemedyForLeaderAloneInSite(t *testing.T) {
+	f := healthy()
+	f.synchronous(`,"synchronous_mode_strict":true,"synchronous_cross_site":"local_only"`)
+	f.keys["sync"] = `{"leader":"pg1"}`
+	f.inSites("east", "west", "west")
+	require.Regexp(t, "^set synchronous_cross_site to prefer_local", f.remedy(t, problem.CommitsBlocked))
+}
+
+func TestRemedyForVotesWhileSiteIsDown(t *testing.T) {
+	f := healthy()
+	f.synchronous("")
+	f.inSites("east", "west", "north")
+	f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"],"unreachable":["pg3"]}`
+	fail(f.pg3, errRefused)
+	require.Equal(t, "bring pg3 back online", f.remedy(t, codeSiteLossStopsWrites))
+}
