@@ -55,7 +55,20 @@ func warnIgnored(r *reader) {
 			}
 		}
 	}
+	checkSiteName(r)
 	checkParameters(r)
+}
+
+// checkSiteName warns about a name that is ambiguous on the command line. It is no error, because Patroni accepts it.
+func checkSiteName(r *reader) {
+	switch site := r.Text("site"); {
+	case site == "dcs":
+		r.warnf("site is %q, which whatif --lost-site also uses for an outage of the DCS; choose another name", site)
+	case strings.Contains(site, ","):
+		r.warnf("site %q contains a comma, which separates sites in whatif --lost-site; choose another name", site)
+	case site != strings.TrimSpace(site):
+		r.warnf("site %q begins or ends with white space, which is part of the name; remove it", site)
+	}
 }
 
 // checkParameters checks the PostgreSQL parameters of the local file.

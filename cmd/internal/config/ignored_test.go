@@ -63,3 +63,13 @@ func TestRewindCanBeDisabledLocally(t *testing.T) {
 		require.Equal(t, want, c.LocalSettings.NoRewind, lines)
 	}
 }
+
+func TestAwkwardSiteNames(t *testing.T) {
+	_, baseline, err := load(t, minimalFile)
+	require.NoError(t, err)
+	for site, want := range map[string]int{"dcs": 1, "a,b": 1, "east ": 1, "east": 0, "us east": 0} {
+		_, warnings, err := load(t, minimalFile+"site: '"+site+"'")
+		require.NoError(t, err, site)
+		require.Len(t, warnings, len(baseline)+want, site)
+	}
+}
