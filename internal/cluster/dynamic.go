@@ -57,7 +57,7 @@ func ParseDynamic(raw map[string]any) Dynamic {
 	d.SynchronousMode = p.synchronousMode()
 	d.SynchronousCrossSite, _ = parseCrossSiteMode(raw["synchronous_cross_site"])
 	d.ManualFailover, _ = parseFailoverMode(raw["failover"])
-	if d.PreferredSite, _ = raw["preferred_site"].(string); d.PreferredSite != "" {
+	if d.PreferredSite, _ = parseSiteName(raw["preferred_site"]); d.PreferredSite != "" {
 		d.PreferredSiteDelay = p.timeoutSetting(60, "preferred_site_delay")
 	}
 	d.Prewarm, _ = parsePrewarmMode(raw["prewarm"])

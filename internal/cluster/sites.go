@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -42,6 +43,17 @@ func parseCrossSiteMode(v any) (mode CrossSiteMode, ok bool) {
 		return mode, true
 	}
 	return CrossSiteAny, mode == "any"
+}
+
+// parseSiteName parses a string or, as in a member's configuration file, a whole number.
+func parseSiteName(v any) (site string, ok bool) {
+	if text, isText := v.(string); isText {
+		return text, true
+	}
+	if _, err := strconv.ParseInt(pythonStr(v), 10, 64); err != nil {
+		return "", false
+	}
+	return pythonStr(v), true
 }
 
 // parseFailoverMode parses the failover setting. It returns false twice if v is neither automatic nor manual.

@@ -189,6 +189,9 @@ func (t SettingType) expectationIfInvalid(name string, v any) string {
 			return string(TypeFailoverMode)
 		}
 	case TypeText:
+		if name == "preferred_site" {
+			_, isText = parseSiteName(v)
+		}
 		if !isText {
 			return "a string"
 		}
