@@ -44,6 +44,13 @@ func (a *app) leaderChangeCommand(m *leaderChange, short string) *cobra.Command 
 	c.Flags().StringVar(&m.candidate, "candidate", "", "`name` of the member to promote")
 	c.Flags().StringVar(&m.site, "site", "", "choose the candidate from this `site`")
 	m.addFlags(a, c)
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if c.Flags().Changed("site") && m.site == "" { // An unset shell variable must not select any site.
+			return usageError{errors.New("--site is empty; name a site or omit the option")}
+		}
+		return run(c, args)
+	}
 	return c
 }
 

@@ -157,6 +157,7 @@ func TestSites(t *testing.T) {
 	require.Subset(t, rows[1], map[string]any{"Writes": false, "Commits survive": false, "DCS majority": "lost"})
 	require.Contains(t, run("switchover", "--site", "north", "--force"), "Site north does not exist")
 	require.Contains(t, run("switchover", "--site", "west", "--candidate", "pg2"), "mutually exclusive")
+	require.Contains(t, run("switchover", "--site", "", "--force"), "--site is empty")
 
 	s["pg2 site"] = "east"
 	require.Contains(t, program(t, s)("list"), " Site: east, Cluster: demo ")
