@@ -2,9 +2,11 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -20,6 +22,11 @@ func hedgedCall[R any](ctx context.Context, s *Store, m hedged.RetryPolicy,
 	r, err := hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (R, hedged.Verdict,
 		error) {
 		result, fresh, err := attemptAt(ctx, e, sent, do)
+		if m == hedged.ReadOnly && errors.Is(rpctypes.Error(err), rpctypes.ErrLeaderChanged) {
+			// etcd aborts pending reads after an election. This endpoint knows the new leader, whereas the next one may be
+			// the failed leader, which would delay the read until the hedge timeout.
+			result, fresh, err = attemptAt(ctx, e, sent, do)
+		}
 		v, why := classifyError(err, sent.Load())
 		if v == hedged.Misconfigured && !fresh && !sent.Load() {
 			v = hedged.Failed // an older connection may have used certificates that were replaced since

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -47,6 +48,17 @@ func hangs(ctx context.Context) (string, error) { markSent(ctx); <-ctx.Done(); r
 
 // blackHole never receives the request.
 func blackHole(ctx context.Context) (string, error) { <-ctx.Done(); return "", ctx.Err() }
+
+// breaksOnce fails the first call after it was sent, and handles later ones with then.
+func breaksOnce(err error, then behavior) behavior {
+	var called atomic.Bool
+	return func(ctx context.Context) (string, error) {
+		if called.Swap(true) {
+			return then(ctx)
+		}
+		return breaks(err)(ctx)
+	}
+}
 
 // fake returns a Store whose endpoints have the given behaviors. No server is involved.
 func fake(t *testing.T, behave ...behavior) (s *Store,
@@ -105,6 +117,13 @@ func TestRun(t *testing.T) {
 		{name: "fenced, the first breaks, the second conflicts with it", retryPolicy: hedged.Conditional,
 			behaviors: []behavior{breaks(gone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown,
 			not: dcs.ErrConflict, words: "possibly because the first attempt was applied", calls: []int64{1, 1}},
+		{name: "a read is repeated at the same endpoint after an election", retryPolicy: hedged.ReadOnly,
+			behaviors: []behavior{breaksOnce(rpctypes.ErrLeaderChanged, responds("a")), blackHole}, want: "a", calls: []int64{2, 0}},
+		{name: "a read moves on after a second election", retryPolicy: hedged.ReadOnly,
+			behaviors: []behavior{breaks(rpctypes.ErrGRPCLeaderChanged), responds("b")}, want: "b", calls: []int64{2, 1}},
+		{name: "a write is not repeated after an election", retryPolicy: hedged.AtMostOnce,
+			behaviors: []behavior{breaksOnce(rpctypes.ErrLeaderChanged, responds("a")), responds("b")}, kind: dcs.ErrUnknown,
+			calls: []int64{1, 0}},
 		{name: "all endpoints are misconfigured", retryPolicy: hedged.ReadOnly, behaviors: []behavior{breaks(http), breaks(http)},
 			words: "does not implement the etcd v3 API", calls: []int64{1, 1}},
 		{name: "one endpoint is misconfigured", retryPolicy: hedged.ReadOnly, behaviors: []behavior{breaks(http), responds("b")}, want: "b"},
