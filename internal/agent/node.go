@@ -320,14 +320,16 @@ func (n *Node) storeClosedError() error {
 func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	began, date := n.host.Now(), n.host.Date()
 	n.awaitPromotionIntent(ctx)
-	v := n.observe(ctx)
+	// Most cycles of an early failover only wait for a poll or a task, and a DCS read in each would prolong the outage.
+	// Any action is still decided again on a new read.
+	v := n.observe(ctx, n.revocation.LeaderUnreachable())
 	rules := policy.Config{Dynamic: n.config.Dynamic}
 	d = n.deps.Decide(v, rules)
 	for once := false; n.store.ReadErr == nil && (isDestructive(d) && !once || n.store.FromCache && !isPassive(d)); {
 		once = isDestructive(d)
 		n.store.ForceRead()
 		n.store.AllowCache(false)
-		v = n.observe(ctx)
+		v = n.observe(ctx, false)
 		rules.Dynamic = n.config.Dynamic
 		d = n.deps.Decide(v, rules)
 	}

@@ -11,8 +11,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// observe builds the view for the policy. It reads the DCS and uses the latest results of all other observers.
-func (n *Node) observe(ctx context.Context) policy.View {
+// observe builds the view for the policy. It reads the DCS and uses the latest results of all other observers. If
+// mayReuseRead is set, a recent DCS read is not repeated.
+func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	asked := n.host.Now()
 	if n.store.OnlyOwnRenewalSeen() && n.server.IsWatched() && n.server.StatusAge() < time.Second {
 		asked -= n.server.StatusAge() // The cycle that renewed the lease has just observed the server.
@@ -20,8 +21,10 @@ func (n *Node) observe(ctx context.Context) policy.View {
 		n.server.RequestRefresh()
 	}
 	n.refreshGuardState(ctx) // First, so that a dead guard is replaced without waiting for the DCS.
-	if snap, sent, ok := n.store.Refresh(ctx, n.lease.DCSCallTimeout(), n.config.LoopWait*3/2); ok {
-		n.applySnapshot(snap, sent)
+	if reused := mayReuseRead && n.store.ReuseLastRead(); !reused {
+		if snap, sent, ok := n.store.Refresh(ctx, n.lease.DCSCallTimeout(), n.config.LoopWait*3/2); ok {
+			n.applySnapshot(snap, sent)
+		}
 	}
 	n.server.TrackLoopStall()
 	after := uint64(0)

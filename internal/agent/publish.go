@@ -141,7 +141,9 @@ func (n *Node) publishMemberState(ctx context.Context) {
 		}
 		return
 	}
-	if n.lease.SessionID() != "" {
+	// During an early failover, the write would delay the status that the other standbys are polling for. It is left to
+	// the next cycle that reads the DCS.
+	if n.lease.SessionID() != "" && !n.store.ReadReused {
 		if ops := n.memberKeyOps(); ops != nil {
 			if err := n.lease.Commit(ctx, dcs.Txn{Then: ops}); err == nil {
 				n.publisher.recordWrites(ops)

@@ -53,8 +53,12 @@ type Store struct {
 	// DCS content is already known.
 	renewedSinceWatchEvent, onlyOwnRenewalSeen bool
 	// cacheAllowed reports whether the next cycle may use the watch cache, because the last one only renewed the lease
-	// and no other key has changed since. FromCache reports whether the current cycle did.
+	// and no other key has changed since. FromCache reports whether the current cycle did, or has reused the last read.
 	cacheAllowed, FromCache bool
+	// ReadReused reports whether the current cycle has reused the last read; see ReuseLastRead.
+	ReadReused bool
+	// outdated reports whether a watch event or a failed write has followed the last read.
+	outdated bool
 }
 
 // New returns a Store that has not read the DCS yet. decode may be nil; see Decoder.
@@ -79,11 +83,30 @@ func New(env component.Env, client Client, decode func(dcs.Snapshot) cluster.Clu
 // for a write that would time out too.
 const fastRefusalThreshold = 100 * time.Millisecond
 
+// maxReuseAge is how long after it was sent a read may be reused. It limits the effect of a watch that has stalled.
+const maxReuseAge = 500 * time.Millisecond
+
+// ReuseLastRead reports whether the last read may take the place of Refresh in this cycle: it succeeded, it is recent,
+// and no change is known. If so, it sets FromCache, so that only a passive decision is based on it.
+func (s *Store) ReuseLastRead() bool {
+	recent := s.HasRead && s.ReadErr == nil && s.host.Now()-s.ReadSentAt < maxReuseAge
+	if !recent || s.outdated || s.JustAcquired {
+		return false
+	}
+	s.FromCache = true
+	s.ReadReused = true
+	return true
+}
+
+// MarkOutdated records that the DCS may have changed since the last read, which must therefore not be reused.
+func (s *Store) MarkOutdated() { s.outdated = true }
+
 // Refresh reads all keys of the cluster and reports whether it returns a snapshot. A failure is recorded in ReadErr and
 // leaves the last content in place. fresh is the maximum age of the watch cache.
 func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap dcs.Snapshot, sent time.Duration,
 	ok bool) {
 	s.FromCache = false
+	s.ReadReused = false
 	if s.JustAcquired {
 		// Clients are waiting for this cycle. The next one starts immediately and reads the other members' changes.
 		s.JustAcquired = false
@@ -109,6 +132,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		}
 	}
 	sent = s.host.Now()
+	s.outdated = false
 	call, cancel := s.host.Within(ctx, timeout)
 	defer cancel()
 	snap, err := s.readAndRepair(call)
@@ -174,6 +198,7 @@ func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool
 // The member and status keys are not watched, because every write would wake every node.
 func (s *Store) NotifyKeyChanged(record bool) {
 	s.inbox.PostExternal(func() {
+		s.MarkOutdated()
 		if record {
 			s.onlyOwnRenewalSeen, s.renewedSinceWatchEvent = s.renewedSinceWatchEvent, false
 		} else {

@@ -251,6 +251,7 @@ func (l *Holder) CommitWithResult(ctx context.Context, txn dcs.Txn) (dcs.Result,
 	l.dcsWrites.recordCommit(txn, err, l.host.Now())
 	if err != nil {
 		l.store.AllowCache(false)
+		l.store.MarkOutdated()
 	}
 	if errors.Is(err, dcs.ErrSessionLost) {
 		l.sessionRenewedAt = -time.Hour // Force a new session, whatever the old one's ttl.

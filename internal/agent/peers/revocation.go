@@ -181,6 +181,9 @@ func (r *Revocation) publishReachability() {
 	}
 }
 
+// LeaderUnreachable reports whether this replica monitors the leader's machine and considers it failed.
+func (r *Revocation) LeaderUnreachable() bool { return r.monitoring && r.leaderUnreachableFor() > 0 }
+
 // leaderUnreachableFor returns how long the leader's machine has been unreachable, or 0 if that is within the
 // tolerance.
 func (r *Revocation) leaderUnreachableFor() time.Duration {

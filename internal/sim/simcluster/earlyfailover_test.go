@@ -1,0 +1,64 @@
+package simcluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+// decisionRecord is one call of the policy.
+type decisionRecord struct {
+	at       time.Duration // since the fault
+	reads    int           // DCS reads that the member had completed
+	view     policy.View
+	decision policy.Decision
+}
+
+// recordFault runs setup on five members in three sites, led by a. It then runs fault and returns the decisions of
+// member c from then on.
+func recordFault(t *testing.T, setup, fault string) (all []decisionRecord) {
+	t.Helper()
+	var w *World
+	var began time.Duration
+	play := NewScenario(Options{HeartbeatStream: true, Decide: func(v policy.View, c policy.Config) policy.Decision {
+		d := policy.Decide(v, c)
+		if w != nil && v.Self.Name == "c" {
+			all = append(all, decisionRecord{at: w.Now() - began, reads: w.Node("c").agent.store.readCount, view: v, decision: d})
+		}
+		return d
+	}}, true)
+	t.Cleanup(func() { play.World().Close() })
+	situation{}.do(t, play, "cluster a@east b@east c@west d@west e@north early=on synchronous_mode=quorum "+
+		"synchronous_mode_strict=true synchronous_cross_site=remote_only; "+setup)
+	w = play.World()
+	began = w.Now()
+	situation{}.do(t, play, fault)
+	require.Empty(t, w.Violations())
+	return all
+}
+
+// While the leader is unreachable, a standby reads the DCS before each action, but not for each poll.
+func TestEarlyFailoverReusesReads(t *testing.T) {
+	all := recordFault(t, "slow-dcs c 100ms; run 31s", "cut a; cut b; run 2s")
+	var actions []policy.Action
+	reused := 0
+	for i := 1; i < len(all)-1; i++ {
+		previous, r, next := all[i-1], all[i], all[i+1]
+		switch {
+		case r.view.Lease.HolderUnreachableFor == 0:
+		case r.reads > previous.reads:
+			actions = append(actions, r.decision.Actions...)
+		case len(r.decision.Actions) > 0:
+			require.Greater(t, next.reads, r.reads, "%v was not decided again on a new read", r.decision.Actions)
+		default:
+			reused++
+		}
+	}
+	require.Len(t, actions, 2)
+	require.IsType(t, policy.Disconnect{}, actions[0])
+	require.IsType(t, policy.Acquire{}, actions[1])
+	require.GreaterOrEqual(t, reused, 3)
+}
