@@ -40,8 +40,8 @@ type Poller struct {
 	polling       bool
 	lastPollAt    time.Duration // time of the last poll
 	hasPolled     bool          // lastPollAt is valid; zero is a valid time
-	// pollingUnreachable is set while previously unreachable members are polled separately.
-	pollingUnreachable bool
+	// pollingUnreachable holds the members that are being polled separately because they are likely to time out.
+	pollingUnreachable map[string]bool
 	activeProbe        probeID // the probe in progress; zero if there is none
 
 	nameChecked bool // CheckName has already run
@@ -62,6 +62,8 @@ func NewPoller(env component.Env, store *dcsstate.Store, config *settings.Config
 		lease:     lease,
 		Client:    client,
 		responses: map[string]response{},
+
+		pollingUnreachable: map[string]bool{},
 	}
 }
 
@@ -104,27 +106,53 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string) {
 		case m.Name == suspect: // Its heartbeat has just failed, so do not wait for it.
 			p.responses[m.Name] = response{requestedAt: p.lastPollAt, err: errLeaderUnreachable}
 		case m.APIURL == "":
-		case suspect != "" && p.responses[m.Name].err != nil,
-			cluster.SameSite(m.Site, leader.Site) && !p.store.Sync.IsVoter(m.Name):
+		case suspect != "" && p.responses[m.Name].err != nil, p.isNonVoterInSite(m, leader.Site):
 			unreachable = append(unreachable, m)
 		default:
 			members = append(members, m)
 		}
 	}
-	p.pollRound(ctx, members, &p.polling)
-	if len(unreachable) > 0 && !p.pollingUnreachable {
-		p.pollRound(ctx, unreachable, &p.pollingUnreachable)
+	p.polling = true
+	p.pollRound(ctx, members, func() { p.polling = false })
+	p.pollUnreachable(ctx, unreachable)
+}
+
+// pollLeaderSite polls the members that may have been lost with an unreachable leader's site. The election waits until
+// they have responded or timed out, so the earlier this starts, the better. It may be called during an HA cycle.
+func (p *Poller) pollLeaderSite(ctx context.Context, leader cluster.Member) {
+	var members []cluster.Member
+	for _, m := range p.store.KnownMembers(p.config.FailsafeMode) {
+		isPeer := m.Name != p.self.Name && m.Name != leader.Name && m.APIURL != ""
+		if isPeer && p.isNonVoterInSite(m, leader.Site) {
+			members = append(members, m)
+		}
+	}
+	p.pollUnreachable(ctx, members)
+}
+
+// isNonVoterInSite reports whether m is in the site and is not listed in the sync key.
+func (p *Poller) isNonVoterInSite(m cluster.Member, site string) bool {
+	return cluster.SameSite(m.Site, site) && !p.store.Sync.IsVoter(m.Name)
+}
+
+// pollUnreachable polls members that are likely to time out, except those that it is already polling. Each has its own
+// round, so that one that has returned is not delayed by one that is still down.
+func (p *Poller) pollUnreachable(ctx context.Context, members []cluster.Member) {
+	for _, m := range members {
+		if !p.pollingUnreachable[m.Name] {
+			p.pollingUnreachable[m.Name] = true
+			p.pollRound(ctx, []cluster.Member{m}, func() { delete(p.pollingUnreachable, m.Name) })
+		}
 	}
 }
 
-// pollRound polls members in the background. *asking is true until the results are applied.
-func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, inProgress *bool) {
-	*inProgress = true
+// pollRound polls members in the background. The loop calls done when it applies the results.
+func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, done func()) {
 	sent := p.host.Now()
 	p.host.Go(func() {
 		got := p.Poll(ctx, members)
 		p.inbox.Post(func() {
-			*inProgress = false
+			done()
 			for _, a := range got {
 				p.responses[a.Member] = response{requestedAt: sent, status: a.Status, err: a.Err}
 				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // It is the leader.

@@ -40,6 +40,7 @@ type Revocation struct {
 	agentHeartbeat    heartbeat
 	postgresHeartbeat heartbeat
 	stream            heartbeatStream
+	nextEarlyCycleAt  time.Duration // see requestEarlyCycle
 
 	DisconnectedFrom lease.Stamp   // the record whose holder it no longer streams from
 	disconnectedAt   time.Duration // streaming had stopped by this time
@@ -126,6 +127,7 @@ func (r *Revocation) MonitorLeader(ctx context.Context) {
 			}
 			continue
 		}
+		r.requestEarlyCycle()
 		if r.postgresHeartbeatInterval() == heartbeatPollInterval {
 			pause = overdueCheckInterval
 		}
@@ -135,7 +137,19 @@ func (r *Revocation) MonitorLeader(ctx context.Context) {
 				return err
 			})
 		}
-		r.publishReachability()
+		if r.publishReachability() && r.LeaderUnreachable() {
+			r.peers.pollLeaderSite(ctx, leader) // The loop may be waiting for the DCS.
+		}
+	}
+}
+
+// requestEarlyCycle starts an HA cycle when a heartbeat is overdue. The preferred DCS endpoint may have been lost with
+// the leader, and the cycle's read then moves to another one while the leader's tolerance is still running. It does so
+// once per interruption, and at most once per loop_wait.
+func (r *Revocation) requestEarlyCycle() {
+	if r.agentHeartbeat.lastAnsweredSentAt >= r.nextEarlyCycleAt {
+		r.nextEarlyCycleAt = r.host.Now() + r.config.LoopWait
+		r.inbox.WakeLoop()
 	}
 }
 
@@ -174,11 +188,13 @@ func (r *Revocation) postgresHeartbeatInterval() time.Duration {
 }
 
 // publishReachability updates the report as soon as the leader's reachability changes, because the other members wait
-// for that.
-func (r *Revocation) publishReachability() {
-	if r.reportUnreachable(r.leaderUnreachableFor() > 0) {
+// for that. It reports whether there was a change.
+func (r *Revocation) publishReachability() (changed bool) {
+	changed = r.reportUnreachable(r.leaderUnreachableFor() > 0)
+	if changed {
 		r.inbox.WakeLoop()
 	}
+	return changed
 }
 
 // LeaderUnreachable reports whether this replica monitors the leader's machine and considers it failed.

@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -40,6 +41,19 @@ func recordFault(t *testing.T, setup, fault string) (all []decisionRecord) {
 	return all
 }
 
+// firstRecord returns the first record that satisfies match.
+func firstRecord(t *testing.T, all []decisionRecord, match func(decisionRecord) bool) decisionRecord {
+	t.Helper()
+	i := slices.IndexFunc(all, match)
+	require.GreaterOrEqual(t, i, 0, "no such decision")
+	return all[i]
+}
+
+// peer returns the view of the named member.
+func (r decisionRecord) peer(name string) policy.Peer {
+	return r.view.Peers[slices.IndexFunc(r.view.Peers, func(p policy.Peer) bool { return p.Name == name })]
+}
+
 // While the leader is unreachable, a standby reads the DCS before each action, but not for each poll.
 func TestEarlyFailoverReusesReads(t *testing.T) {
 	all := recordFault(t, "slow-dcs c 100ms; run 31s", "cut a; cut b; run 2s")
@@ -61,4 +75,28 @@ func TestEarlyFailoverReusesReads(t *testing.T) {
 	require.IsType(t, policy.Disconnect{}, actions[0])
 	require.IsType(t, policy.Acquire{}, actions[1])
 	require.GreaterOrEqual(t, reused, 3)
+}
+
+// An overdue heartbeat causes one DCS read before the leader counts as unreachable.
+func TestOverdueHeartbeatReadsDCS(t *testing.T) {
+	all := recordFault(t, "run 31s", "kill-agent a; run 2s")
+	require.Len(t, all, 1)
+	require.Less(t, all[0].at, 400*time.Millisecond)
+	require.Zero(t, all[0].view.Lease.HolderUnreachableFor)
+	require.Empty(t, all[0].decision.Actions)
+}
+
+// The poll of the leader's site runs while the loop waits for the DCS.
+func TestLeaderSiteIsPolledDuringRead(t *testing.T) {
+	all := recordFault(t, "slow-dcs c 800ms; run 31s", "cut a; cut b; run 4s")
+	r := firstRecord(t, all, func(r decisionRecord) bool { return r.view.Lease.HolderUnreachableFor > 0 })
+	require.True(t, r.peer("b").Polled)
+	require.False(t, r.peer("b").Reachable)
+}
+
+// The response of a member whose last poll failed does not wait for the timeout of a member that is still down.
+func TestReturningMemberIsNotDelayed(t *testing.T) {
+	all := recordFault(t, "run 31s", "cut e c; cut a; cut b; run 1500ms; heal e; run 2s")
+	r := firstRecord(t, all, func(r decisionRecord) bool { return r.peer("e").Reachable })
+	require.Less(t, r.peer("e").Age, 100*time.Millisecond)
 }
