@@ -321,8 +321,8 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	began, date := n.host.Now(), n.host.Date()
 	n.awaitPromotionIntent(ctx)
 	// Most cycles of an early failover only wait for a poll or a task, and a DCS read in each would prolong the outage.
-	// Any action is still decided again on a new read.
-	v := n.observe(ctx, n.revocation.LeaderUnreachable())
+	// Any action is still decided again on a new read. The last cycle before an exit must write the member key.
+	v := n.observe(ctx, n.revocation.LeaderUnreachable() && !n.stopping && !n.detaching)
 	rules := policy.Config{Dynamic: n.config.Dynamic}
 	d = n.deps.Decide(v, rules)
 	for once := false; n.store.ReadErr == nil && (isDestructive(d) && !once || n.store.FromCache && !isPassive(d)); {
@@ -372,7 +372,7 @@ func isDestructive(d policy.Decision) bool {
 
 // isPassive reports whether a decision does nothing except possibly renew the lease at its known version.
 func isPassive(d policy.Decision) bool {
-	return !slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
+	return !d.RequestVotes && !slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
 		r, renews := a.(policy.Renew)
 		return !renews || r.Announce.ID != ""
 	})

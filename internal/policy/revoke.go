@@ -99,8 +99,8 @@ func IsIsolated(v View, c Config) bool {
 	return others
 }
 
-// Bounds of the interval between peer polls. It grows while the leader is unreachable, because each poll also causes a
-// DCS request.
+// Bounds of the interval between peer polls. It grows while the leader is unreachable, because polls also cause DCS
+// requests.
 const (
 	minRevokeInterval = 50 * time.Millisecond
 	maxRevokeInterval = time.Second

@@ -154,7 +154,9 @@ func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, done f
 		p.inbox.Post(func() {
 			done()
 			for _, a := range got {
-				p.responses[a.Member] = response{requestedAt: sent, status: a.Status, err: a.Err}
+				if p.responses[a.Member].requestedAt <= sent { // A later round may have finished first.
+					p.responses[a.Member] = response{requestedAt: sent, status: a.Status, err: a.Err}
+				}
 				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // It is the leader.
 					p.lease.ReportStamp(lease.Stamp{Epoch: g.Epoch}, p.host.Now())
 				}
