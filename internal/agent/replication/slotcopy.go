@@ -24,8 +24,9 @@ type slotCopies struct {
 type slotCopyBackoff struct{ nextAttemptAt, backoff time.Duration }
 
 const (
-	// slotCopyRestartSpacing separates the restarts of different replicas.
+	// slotCopyRestartSpacing separates the restarts of different replicas, so that each can see the previous one's.
 	slotCopyRestartSpacing = 2 * time.Second
+	slotCopyMaxWait        = 5 * time.Minute // for another replica to finish its restart
 	slotCopyMinBackoff     = time.Minute // between copies of one slot; doubles each time
 	slotCopyMaxBackoff     = 4 * time.Hour
 	slotsCatchUpTimeout    = 5 * time.Second
@@ -71,7 +72,15 @@ func (s *Slots) otherReplicaNeedsCopy(m cluster.Member) bool {
 }
 
 // DescribeSlotsAwaitingRestart lists the slots for which this replica needs a restart, or returns "".
-func (s *Slots) DescribeSlotsAwaitingRestart() string { return strings.Join(s.slotsDueForCopy(), ", ") }
+// The restart waits for that of another replica, because the leader could be left without a synchronous standby.
+func (s *Slots) DescribeSlotsAwaitingRestart() string {
+	if s.host.Now()-s.missingSince < slotCopyMaxWait && slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool {
+		return m.Name != s.self.Name && (m.State == cluster.StateRestarting || m.State == cluster.StateStarting)
+	}) {
+		return ""
+	}
+	return strings.Join(s.slotsDueForCopy(), ", ")
+}
 
 // CopyMissingSlots copies the missing slots while the replica is stopped for a restart, whatever the reason for the
 // restart.

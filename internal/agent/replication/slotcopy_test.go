@@ -1,0 +1,35 @@
+package replication
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// fixedTimeHost is a Host whose clock stands still.
+type fixedTimeHost struct {
+	sched.Host
+	now time.Duration
+}
+
+func (h fixedTimeHost) Now() time.Duration { return h.now }
+
+// A replica does not restart for slots while another one is restarting, unless that takes too long.
+func TestSlotCopyWaitsForOtherRestart(t *testing.T) {
+	awaitingRestart := func(otherState string, missingFor time.Duration) string {
+		s := &Slots{self: component.Identity{Name: "b"}, host: fixedTimeHost{now: time.Second + missingFor}, store: &dcsstate.Store{}}
+		s.store.Members = []cluster.Member{{Name: "b", State: cluster.StateRunning}, {Name: "c", State: otherState}}
+		s.missingSlots, s.missingSince = []string{"orders"}, time.Second
+		return s.DescribeSlotsAwaitingRestart()
+	}
+	require.Equal(t, "orders", awaitingRestart(cluster.StateRunning, time.Minute))
+	require.Empty(t, awaitingRestart(cluster.StateRestarting, time.Minute))
+	require.Empty(t, awaitingRestart(cluster.StateStarting, time.Minute))
+	require.Equal(t, "orders", awaitingRestart(cluster.StateStarting, slotCopyMaxWait))
+}
