@@ -58,7 +58,7 @@ func (f *Mode) ReportUnexpectedGrant(v policy.Failsafe) {
 	f.problems.Set(problem.UnexpectedFailsafeGrant,
 		fmt.Sprintf("a failsafe grant of %v to %q %s, and this member does not vote in a failover until it expires",
 			time.Duration(grant.TTL), v.GrantedTo, strings.Join(faults, " and ")),
-		"if no former leader requested it, restrict access to the REST API")
+		"wait; this is normal after a change of leader; at other times, restrict access to the REST API")
 }
 
 // notifyHolderOfLaterVote tells the lease holder about a vote for a later stamp than the record's, which would make
