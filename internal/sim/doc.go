@@ -24,7 +24,8 @@
 //   - WAL that is mixed because a Patroni member's promotion has no ID;
 //   - the choice of branch after an operator deleted the lease record;
 //   - WAL that PostgreSQL streams on its own while its agent is dead, frozen or cut off from the DCS;
-//   - a second writer while a guard has no deadline because the cluster is paused;
+//   - a second writer while a guard has no deadline because the cluster is paused, or after an operator has overridden
+//     its paused lease record;
 //   - failure to recover in a cluster with Patroni members, which is only counted.
 //
 // The package has no rules or model of its own. It samples schedules, and does not replace the exhaustive check of the

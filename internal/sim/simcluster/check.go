@@ -28,6 +28,8 @@ const maxViolations = 20
 
 // oracle is global knowledge of the simulator that no node has.
 type oracle struct {
+	overriddenPause lease.Record // the last paused record that a forced failover replaced
+
 	applyingStep *inFlightLeaseStep // the lease step that the DCS is applying right now
 
 	// The lineage is the authoritative WAL: that of the server that most recently began to accept writes.
@@ -164,8 +166,10 @@ func (w *World) checkPauseIsRecorded(n *Node) {
 
 // isGuardInPauseMode reports whether the node's guard has no deadline because the cluster was paused at its last
 // renewal. Until it learns that the pause has ended, the operator is responsible for there being only one writer.
+// That remains so for an epoch whose paused record an operator has overridden (rule R4b).
 func (n *Node) isGuardInPauseMode() bool {
-	return n.guard != nil && n.guard.hasOpenEpoch() && n.guard.isInPauseMode()
+	return n.guard != nil && n.guard.hasOpenEpoch() && (n.guard.isInPauseMode() || n.guard.nonce == n.w.oracle.overriddenPause.Nonce &&
+		n.guard.epoch() == n.w.oracle.overriddenPause.Epoch)
 }
 
 // checkRenewalCovers checks I2 and the second half of I13: a writer has an open epoch that a confirmed renewal covers.
@@ -344,6 +348,9 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 		now-s.observation.firstSeenAt >= s.observation.missingRecordWait():
 	default:
 		w.reportViolation("I3", "%s replaced a missing or unreadable lease record without waiting", s.sender.host)
+	}
+	if known && old.Paused && dcsstate.Decode(before).Failover.Candidate == s.sender.name {
+		t.overriddenPause = old
 	}
 	t.highestEpoch = max(t.highestEpoch, rec.Epoch)
 	for _, n := range w.nodes {
