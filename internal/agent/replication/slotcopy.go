@@ -27,7 +27,7 @@ const (
 	// slotCopyRestartSpacing separates the restarts of different replicas, so that each can see the previous one's.
 	slotCopyRestartSpacing = 2 * time.Second
 	slotCopyMaxWait        = 5 * time.Minute // for another replica to finish its restart
-	slotCopyMinBackoff     = time.Minute // between copies of one slot; doubles each time
+	slotCopyMinBackoff     = time.Minute     // between copies of one slot; doubles each time
 	slotCopyMaxBackoff     = 4 * time.Hour
 	slotsCatchUpTimeout    = 5 * time.Second
 	slotsCatchUpInterval   = 200 * time.Millisecond // between polls of the candidate's slots
