@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // Violation is a violation of an invariant.
@@ -379,7 +380,8 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 		(last.rolledBackAt != 0 || last.disk.walTip.position().Timeline > end.Timeline) {
 		return // The last leader no longer has that WAL: it was rolled back, or has followed a Patroni leader since.
 	}
-	if last := w.nodeOf(old.Holder); overdue && (last.agent == nil || last.agent.frozenUntil > w.now || !last.canReachDCS()) {
+	if last := w.nodeOf(old.Holder); overdue &&
+		(last.agent == nil || last.agent.frozenUntil > w.now || !last.canReachDCS() || last.timesOutOnSlowDCS()) {
 		return // The last leader still has a member key, but cannot act, and the others have stopped waiting for it.
 	}
 	c := dcsstate.Decode(before)
@@ -396,6 +398,11 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 	}
 	w.reportViolation("I15", "%s takes over at %s although %s is available and its WAL ends at %v", n.host,
 		formatPosition(n.disk.walTip), old.Holder, end)
+}
+
+// timesOutOnSlowDCS reports whether the node's agent cannot read the DCS because of an injected delay.
+func (n *Node) timesOutOnSlowDCS() bool {
+	return n.dcsDelay > 0 && n.agent.node != nil && n.agent.node.Report().Reason == string(policy.ReasonDCSUnreachable)
 }
 
 // isNewCluster reports whether the cluster is new in the sense of rule R4d: no node other than n has claimed the
