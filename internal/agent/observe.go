@@ -133,6 +133,7 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 		n.peers.DiscardResponses()
 		n.server.ResumePolling()
 	}
+	n.store.Tracker.DiscardFormerScope(&n.store.Cluster, n.config.Dynamic)
 	n.lease.ApplySnapshot(snap, sent, n.failsafe.Voter().SavedState().State().Known, n.lineage.Promotions)
 	me, _ := n.store.Member(n.cfg.Name)
 	n.publisher.detectDuplicate(me, n.lease.SessionID())

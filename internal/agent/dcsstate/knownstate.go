@@ -29,6 +29,7 @@ var trackedKeys = append([]string{cluster.KeyRestored}, keysToRepair...)
 // knownState is the newest DCS content that this member has read. The stamp of the lease record dates it: a DCS with
 // an older record was restored from a backup.
 type knownState struct {
+	Scope         string            `json:"scope,omitempty"` // earlier versions left it empty
 	SystemID      string            `json:"system_id"`
 	Stamp         lease.Stamp       `json:"stamp"`
 	LeaseHolder   string            `json:"holder,omitempty"`  // of the record with that stamp
@@ -100,6 +101,9 @@ func (t *Tracker) Load() {
 		return
 	}
 	t.knownState = state
+	if t.isFromAnotherScope() {
+		t.log.Warn("scope has changed since the agent last ran", "scope", t.self.Scope, "saved_scope", t.Scope)
+	}
 }
 
 // Observe records what the DCS holds. c is the decoded snap, and record is its lease record, or zero if there is none.
@@ -112,7 +116,9 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	if c.Initialize.SystemID != t.SystemID {
 		t.knownState = knownState{SystemID: c.Initialize.SystemID}
 	}
-	changed := t.observeKeys(snap, c)
+	changed := t.Scope != t.self.Scope
+	t.Scope = t.self.Scope
+	changed = t.observeKeys(snap, c) || changed
 	changed = t.observeMembers(c.Members) || changed
 	if confirmed && !t.MembersComplete {
 		t.MembersComplete = true

@@ -84,7 +84,9 @@ type repairPlan struct {
 
 // planRepair compares snap with the known state. It returns nil if the DCS is up to date.
 func (t *Tracker) planRepair(snap dcs.Snapshot) *repairPlan {
-	if !t.MatchesSystemID(keyValue(snap, cluster.KeyInitialize)) {
+	// A standby cluster has the system identifier of its remote cluster, and usually a lower epoch. Writing the remote
+	// cluster's configuration into it would promote it.
+	if t.isFromAnotherScope() || !t.MatchesSystemID(keyValue(snap, cluster.KeyInitialize)) {
 		return nil
 	}
 	item, _ := snap.Item(lease.KeyLease)

@@ -130,7 +130,7 @@ func (f *Mode) HandlePatroniRequest(leader string) (wal.LSN, error) {
 // Open loads the request filter and the voter's state.
 func (f *Mode) Open() {
 	f.filter.Store(openRequestFilter(f.voterDisk, f.host, f.log, f.config.TTL))
-	f.voter.Store(openVoter(f.voterDisk, f.guard.BootID, f.host, f.log, f.config.TTL))
+	f.voter.Store(openVoter(f.voterDisk, f.self.Scope, f.guard.BootID, f.host, f.log, f.config.TTL))
 }
 
 // Voter returns the voter, or nil before open.

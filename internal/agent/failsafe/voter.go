@@ -26,6 +26,7 @@ import (
 // writes run in the background.
 type Voter struct {
 	disk  component.Disk
+	scope string
 	clock interface{ Now() time.Duration }
 	// runInBackground runs a write on behalf of the loop without blocking it.
 	runInBackground func(func())
@@ -56,6 +57,7 @@ type Voter struct {
 // voterFile is the voter's persistent state.
 type voterFile struct {
 	Version  int              `json:"version"`
+	Scope    string           `json:"scope,omitempty"` // earlier versions left it empty
 	SystemID string           `json:"system_id,omitempty"`
 	State    lease.VoterState `json:"state"`
 	// MayBeReplacement indicates that the member was listed while it had neither voter state nor data of its own. It
@@ -68,12 +70,11 @@ const voterFileName = "voter.json"
 
 var errSaveVoter = errors.New("failed to save failsafe state")
 
-// openVoter loads the voter's state. If it is missing or corrupt, the member gives no grants until the leader
-// has added it to the failsafe list again (R14).
-func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *Voter {
-	v := &Voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot, host.Now()), runInBackground: func(write func()) {
-		host.Go(func() { host.Call(write) })
-	}}
+// openVoter loads the voter's state. If it is missing, corrupt or from another scope, the member gives no grants until
+// the leader has added it to the failsafe list again (R14).
+func openVoter(d component.Disk, scope, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *Voter {
+	v := &Voter{disk: d, scope: scope, clock: host, log: log, voter: lease.NewVoter(boot, host.Now())}
+	v.runInBackground = func(write func()) { host.Go(func() { host.Call(write) }) }
 	v.patroniLeaderTTL.Store(int64(ttl))
 	v.failsafeEnabled.Store(true) // Until the configuration is known, an unneeded grant is harmless.
 	b, err := d.Load(voterFileName)
@@ -85,8 +86,11 @@ func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger,
 			err = fmt.Errorf("unknown file version %d", f.Version)
 		}
 		if err == nil {
-			v.voter, v.systemID = lease.LoadVoter(f.State, boot, 0, host.Now()), f.SystemID
 			v.mayBeReplacement.Store(f.MayBeReplacement)
+		}
+		// The stamps of another scope belong to another lease, and say nothing about the grants given in this one.
+		if sameScope := f.Scope == "" || f.Scope == scope; err == nil && sameScope {
+			v.voter, v.systemID = lease.LoadVoter(f.State, boot, 0, host.Now()), f.SystemID
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -98,14 +102,14 @@ func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger,
 }
 
 func (v *Voter) publishSavedState() {
-	c, scope := *v.voter, v.systemID
+	c, systemID := *v.voter, v.systemID
 	v.savedState.Store(&c)
-	v.observedSystemID.Store(&scope)
+	v.observedSystemID.Store(&systemID)
 }
 
 // save writes the state durably and then publishes it. The caller holds mu.
 func (v *Voter) save() error {
-	b, err := json.Marshal(voterFile{Version: 1, SystemID: v.systemID, State: v.voter.State(),
+	b, err := json.Marshal(voterFile{Version: 1, Scope: v.scope, SystemID: v.systemID, State: v.voter.State(),
 		MayBeReplacement: v.mayBeReplacement.Load() && !v.voter.HasJoined()})
 	if err == nil {
 		err = v.disk.Save(context.Background(), voterFileName, append(b, '\n'))

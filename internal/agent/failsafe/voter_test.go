@@ -18,7 +18,7 @@ import (
 )
 
 func openTestVoter(dir, boot string, clock dcs.Clock) *Voter {
-	v := openVoter(testDisk(dir), boot, sched.New(clock), slog.New(slog.DiscardHandler), 8*time.Second)
+	v := openVoter(testDisk(dir), "demo", boot, sched.New(clock), slog.New(slog.DiscardHandler), 8*time.Second)
 	v.epochClosed.Store(true)
 	return v
 }
@@ -162,4 +162,14 @@ func TestClonedReplacementDoesNotVote(t *testing.T) {
 		v = openTestVoter(dir, "boot", clock)
 	}
 	require.True(t, joinedVoter(t, dir, clock).HandleVoteRequest(q).Yes)
+}
+
+// State from another scope does not show which grants this member has given in the current one, so it counts as lost.
+func TestVoterIgnoresAnotherScope(t *testing.T) {
+	dir, clock := t.TempDir(), memory.NewManualClock()
+	require.True(t, joinedVoter(t, dir, clock).HandleGrantRequest(grantRequest("n", 2)).Yes)
+	v := openVoter(testDisk(dir), "other", "boot", sched.New(clock), slog.New(slog.DiscardHandler), 8*time.Second)
+	v.epochClosed.Store(true)
+	require.Zero(t, v.SavedState().State().Known)
+	require.False(t, v.HandleGrantRequest(grantRequest("n", 3)).Yes)
 }

@@ -21,6 +21,8 @@ type persistentState struct {
 	disk       component.Disk
 	saveFailed bool // the last save failed
 
+	// Scope is the scope that NoPromotionSince and FollowedRemote belong to. Earlier versions left it empty.
+	Scope string `json:"scope,omitempty"`
 	// SystemID identifies the cluster that the other fields belong to. A different one resets them.
 	SystemID   string              `json:"system_id,omitempty"`
 	Promotions []cluster.Promotion `json:"promotions,omitempty"` // ascending by timeline
@@ -148,6 +150,16 @@ func (s *persistentState) SetSystemID(systemID string) bool {
 	s.OverwrittenTimeline = 0
 	s.Superseded = false
 	return true
+}
+
+// setScope resets the fields that describe the cluster of another scope. The others describe the data directory and its
+// server, so they remain true.
+func (s *persistentState) setScope(scope string) {
+	if s.Scope != "" && s.Scope != scope {
+		s.NoPromotionSince = 0 // Another scope has other epochs.
+		s.FollowedRemote = remoteAddress{}
+	}
+	s.Scope = scope
 }
 
 // PromotionIntent is a started promotion whose timeline is not known yet (hazards B10, D4). It answers one question: is

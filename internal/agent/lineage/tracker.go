@@ -40,8 +40,11 @@ func NewTracker(env component.Env, server *pgserver.Server, guard *fencing.Guard
 
 // Open loads the persistent state.
 func (p *Tracker) Open() (err error) {
-	p.persistentState, err = loadState(p.disk)
-	return err
+	if p.persistentState, err = loadState(p.disk); err != nil {
+		return err
+	}
+	p.setScope(p.self.Scope)
+	return nil
 }
 
 // persist saves the state and logs a failure. reconcile retries it.

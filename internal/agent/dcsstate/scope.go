@@ -1,0 +1,34 @@
+package dcsstate
+
+import "github.com/pgregent/pgregent/internal/cluster"
+
+// A member can be restarted under another scope. Its saved state then describes other keys than the ones that it reads.
+// docs/safety.md explains what happens to each saved file, and why.
+
+// isFromAnotherScope reports whether the known state was read under a scope other than this member's.
+func (t *Tracker) isFromAnotherScope() bool { return t.Scope != "" && t.Scope != t.self.Scope }
+
+// DiscardFormerScope forgets state from another scope as soon as that cannot make this member a second primary. c is the
+// content of the DCS, and local is the configuration that applies while the DCS has none. Call it before the state is
+// used for that content.
+//
+// The state is kept while this member could initialize the new scope from its own data and accept writes. The scope may
+// be mistyped, or the members may be moving one at a time, so the old cluster may have another leader or newer commits.
+// The state then causes the same checks as after the DCS has lost its keys.
+func (t *Tracker) DiscardFormerScope(c *cluster.Cluster, local cluster.Dynamic) {
+	if !t.isFromAnotherScope() {
+		return
+	}
+	config := local
+	if c.Config.Present && c.Config.Err == nil {
+		config = c.Config.Dynamic
+	}
+	// A standby_cluster section that the old cluster had too is no sign of an operator's intent. That cluster may have been
+	// promoted while this member was down, and its primary would be demoted when it joins the new scope.
+	wasStandbyCluster := cluster.ParseDynamic(jsonObject(t.Keys[cluster.KeyConfig])).StandbyCluster
+	startsStandbyCluster := config.StandbyCluster && !wasStandbyCluster
+	if c.Initialize.Valid() || startsStandbyCluster {
+		t.log.Info("discarded the saved DCS state of another scope", "saved_scope", t.Scope)
+		t.knownState = knownState{}
+	}
+}
