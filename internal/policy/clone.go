@@ -68,14 +68,20 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 		}
 		return d
 	}
-	source := name
+	source, expected := name, name
 	// While the sync key claims that this member has every commit, it must not be cloned from a replica, which may lag.
 	fromLeader = fromLeader || v.Cluster.Sync.IsVoter(v.Self.Name)
 	if !fromLeader && name != cluster.RemotePrimary {
-		source = chooseCloneSource(v, name)
+		source = chooseCloneSource(v, name, isStreaming)
+		expected = chooseCloneSource(v, name, isExpectedToStream)
 	}
 	if v.LastTask.Kind == TaskClone && v.LastTask.Failed != "" && v.LastTask.Member != name {
-		source = name // cloning from the clonefrom member failed
+		source, expected = name, name // cloning from the clonefrom member failed
+	}
+	if source == name && expected != name && idleUnderLeaderFor(v) < cloneSourceTimeout {
+		d.Detail = fmt.Sprintf("%s; waiting for %s, which is tagged clonefrom, to stream", why, expected)
+		d.Wake = cloneSourcePollInterval
+		return d
 	}
 	if wait, ok := awaitCompleteSource(v, source, why); ok {
 		return wait
@@ -89,14 +95,29 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: source, BaseBackup: plain})
 }
 
+// A clonefrom member is cloned only while it streams, because otherwise its WAL may have diverged from the leader's. One
+// that has just started is running for a moment before it reports that it streams. Without a wait, members that are
+// started in quick succession would all clone the leader, which the tag is meant to spare.
+const (
+	cloneSourceTimeout      = 10 * time.Second
+	cloneSourcePollInterval = 250 * time.Millisecond // member keys are not watched
+)
+
+func isStreaming(m cluster.Member) bool {
+	return m.State == cluster.StateRunning && m.ReplicationState == cluster.ReplicationStreaming
+}
+
+func isExpectedToStream(m cluster.Member) bool {
+	return m.State == cluster.StateRunning && !m.Tags.NoStream()
+}
+
 // chooseCloneSource returns the first of these that exists: a clonefrom member in this node's site, the leader if it is
-// in that site, any clonefrom member, the leader.
-func chooseCloneSource(v View, leader string) string {
+// in that site, any clonefrom member, the leader. It considers only the clonefrom members that usable accepts.
+func chooseCloneSource(v View, leader string, usable func(cluster.Member) bool) string {
 	elsewhere := ""
 	for _, m := range v.Cluster.Members {
-		streams := m.State == cluster.StateRunning && m.ReplicationState == cluster.ReplicationStreaming
 		switch {
-		case !m.Tags.CloneFrom() || !streams || m.Incomplete || m.Name == v.Self.Name || m.Name == leader:
+		case !m.Tags.CloneFrom() || !usable(m) || m.Incomplete || m.Name == v.Self.Name || m.Name == leader:
 		case cluster.SameSite(m.Site, v.Self.Site):
 			return m.Name
 		case elsewhere == "":

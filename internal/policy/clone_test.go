@@ -95,3 +95,33 @@ func TestRewindBehindAStandbyLeader(t *testing.T) {
 	require.Equal(t, []policy.Action{policy.Rewind{Member: cluster.RemotePrimary,
 		Fork: wal.Position{Timeline: 1, LSN: 0x3001000}}}, policy.Decide(v, c).Actions)
 }
+
+// A clonefrom member that has just started reports that it is running before it reports that it streams. A new member
+// waits for it for a limited time.
+func TestCloneSourceThatDoesNotStreamYet(t *testing.T) {
+	v, c := leaderView()
+	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, EpochAge: time.Second}
+	v.Cluster.Leader.Name = "b"
+	v.Cluster.Members = []cluster.Member{
+		{Name: "b", State: cluster.StateRunning},
+		{Name: "c", State: cluster.StateRunning, Tags: cluster.Tags{"clonefrom": true}},
+	}
+	v.Server = policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone}
+	v.Timeline = policy.TimelineInfo{Member: "b", Known: true, SystemID: v.Cluster.Initialize.SystemID}
+	fromLeader, source := []policy.Action{policy.Clone{Member: "b"}}, &v.Cluster.Members[1]
+
+	d := policy.Decide(v, c)
+	require.Equal(t, policy.ReasonCloning, d.Reason, d.Detail)
+	require.Empty(t, d.Actions, d.Detail)
+
+	source.ReplicationState = cluster.ReplicationStreaming
+	require.Equal(t, []policy.Action{policy.Clone{Member: "c"}}, policy.Decide(v, c).Actions)
+
+	source.ReplicationState = cluster.ReplicationFromArchive
+	source.Tags["nostream"] = true
+	require.Equal(t, fromLeader, policy.Decide(v, c).Actions, "a nostream member will never stream")
+
+	delete(source.Tags, "nostream")
+	v.Lease.EpochAge = time.Minute
+	require.Equal(t, fromLeader, policy.Decide(v, c).Actions, "the wait must end")
+}
