@@ -163,6 +163,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	if op := n.syncRep.Reconcile(ctx); op != nil { // First, because clients may be waiting for it.
 		n.writeSyncKey(ctx, *op)
 	}
+	n.publishNewSlots(ctx)
 	n.reconcileStandbySignal(ctx)
 	n.walAvailability.Reconcile(ctx, n.peers.RemoteCluster.End)
 	n.archive.Reconcile(ctx)
@@ -216,7 +217,7 @@ func (n *Node) dropSyncKeyOps() []dcs.Op {
 // leaderKeyOps returns the writes of the leader's changed keys, which are sent with a renewal.
 func (n *Node) leaderKeyOps() []dcs.Op {
 	ops := append(n.memberKeyOps(), n.dropSyncKeyOps()...)
-	if !n.server.Responding || n.server.Role != postgres.RolePrimary && !n.config.StandbyCluster {
+	if !n.runsInLeaderRole() {
 		return ops
 	}
 	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.LeaderStatus())); n.publisher.differsFromLastWrite(op) {
@@ -226,6 +227,46 @@ func (n *Node) leaderKeyOps() []dcs.Op {
 		ops = append(ops, dcs.Put(cluster.KeyHistory, h))
 	}
 	return ops
+}
+
+// runsInLeaderRole reports whether PostgreSQL responds and has the role that the leader's server should have.
+func (n *Node) runsInLeaderRole() bool {
+	return n.server.Responding && (n.server.Role == postgres.RolePrimary || n.config.StandbyCluster)
+}
+
+// publishNewSlots writes the status key if the leader has a physical slot that the key does not list. The replicas take
+// the slot's position from that key, and the next renewal can be a whole loop_wait away.
+func (n *Node) publishNewSlots(ctx context.Context) {
+	if !n.slots.PublishesNewSlots() || !n.runsInLeaderRole() {
+		return
+	}
+	status, hasNewSlot := n.slots.LeaderStatus(), false
+	for _, slot := range n.server.Slots {
+		switch _, published := n.store.Status.Slots[slot.Name]; {
+		case published || status.Slots[slot.Name] == 0:
+		case slot.Type == "logical":
+			// Replicas may restart to copy it. That can wait for the renewal, so that they first reconnect to a leader
+			// that has just started.
+			delete(status.Slots, slot.Name)
+		default:
+			hasNewSlot = true
+		}
+	}
+	if !hasNewSlot {
+		return
+	}
+	record, _ := n.store.Snapshot.Item(lease.KeyLease)
+	txn := dcs.Txn{
+		If:   []dcs.Cond{{Key: lease.KeyLease, Version: record.Version}},
+		Then: []dcs.Op{dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(status))},
+	}
+	sent := n.host.Now()
+	res, err := n.lease.CommitWithResult(ctx, txn)
+	if err != nil {
+		return // The next renewal writes the key too, and reports a failure.
+	}
+	n.publisher.recordWrites(txn.Then)
+	n.applySnapshot(n.store.Snapshot.Apply(txn, res), sent)
 }
 
 // localMember returns the content of this member's key.

@@ -280,3 +280,21 @@ func TestSlotThatFillsTheDisk(t *testing.T) {
 		require.Empty(t, leader.node.Report().Ineligible)
 	})
 }
+
+// In a cluster with permanent slots, the leader publishes the position of a slot once it has created it, and not only
+// with its next renewal.
+func TestNewSlotIsPublishedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10,
+			"slots": map[string]any{"backup": map[string]any{"type": "physical"}}}, "a")
+		defer b.stop()
+		b.until("healthy", time.Minute, b.healthy)
+		<-time.After(time.Minute) // Let the new cluster settle.
+		// If no time passed, the observation from before the slot was created would count as current.
+		b.nodes["a"].fake.DelayMethod("SyncSlots", 10*time.Millisecond)
+		fakepg.Connect(map[string]*fakepg.Fake{"a": b.nodes["a"].fake, "b": b.make("b")})
+		b.start("b")
+		b.until("the slot exists", time.Minute, func() bool { _, ok := b.nodes["a"].fake.State().Slots["b"]; return ok })
+		b.until("the slot is published", time.Second, func() bool { return b.readScope("demo").Status.Slots["b"] != 0 })
+	})
+}

@@ -20,6 +20,8 @@ func (f *Fake) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing 
 			desired := w.Wanted[name]
 			at, ok := s.LogicalSlots[name]
 			switch {
+			case !desired.Logical() && s.Role == postgres.RolePrimary && s.Slots[name] == 0:
+				physical[name] = s.LSN // A new slot reserves WAL immediately.
 			case !desired.Logical():
 				physical[name] = max(desired.At, s.Slots[name])
 			case ok && s.Role == postgres.RoleReplica:

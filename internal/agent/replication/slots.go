@@ -290,6 +290,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	s.lastDesired, s.lastSyncAt, s.retryNeeded = w, s.host.Now(), false
 	s.lastObserved = s.server.Slots
 	limit := max(s.timeout, slotSyncTimeout)
+	mustPublish := s.PublishesNewSlots() && s.lacksPhysicalSlot(w)
 	begun := s.postgres.TryRunInBackground(ctx, "replication slots", limit, func(ctx context.Context) error {
 		if asks {
 			s.pollLeader(ctx)
@@ -305,12 +306,28 @@ func (s *Slots) Reconcile(ctx context.Context) {
 			s.inbox.WakeLoop() // Poll again.
 		} else if len(missing) > 0 {
 			s.inbox.WakeLoop() // The next cycle handles them.
+		} else if mustPublish && err == nil {
+			s.inbox.WakeLoop() // The next cycle publishes the new slot's position.
 		}
 		return s.recordSyncResult(ctx, err)
 	})
 	if !begun { // The Controller is busy. Standbys wait for their slots, so retry in the next cycle.
 		s.retryNeeded = true
 	}
+}
+
+// PublishesNewSlots reports whether this member publishes the position of a physical slot as soon as it has created it.
+// Only the leader does, and only with permanent slots: without them, replicas apply positions once per slotSyncInterval.
+func (s *Slots) PublishesNewSlots() bool { return len(s.config.Slots) > 0 && s.lease.HoldsLease() }
+
+// lacksPhysicalSlot reports whether a physical slot of w does not exist on the server.
+func (s *Slots) lacksPhysicalSlot(w postgres.DesiredSlots) bool {
+	for name, wanted := range w.Wanted {
+		if !wanted.Logical() && !slices.ContainsFunc(s.server.Slots, func(slot postgres.Slot) bool { return slot.Name == name }) {
+			return true
+		}
+	}
+	return false
 }
 
 // RecordReceivedLSN records how far a member has received WAL. That is the only way to advance the slot of a cascading
