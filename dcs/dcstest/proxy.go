@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -47,6 +48,7 @@ type Proxy struct {
 	addr       string
 	mode       Mode
 	faults     Faults
+	losses     rand.PCG     // selects the replies that Faults.ReplyLoss loses, with the same seed in every run
 	listener   net.Listener // nil while refusing or closed
 	conns      map[*proxyConn]struct{}
 	closed     bool

@@ -34,12 +34,14 @@ var errReplyLost = errors.New("the proxy lost a reply")
 func (l *proxyConn) forward(to net.Conn, b []byte, direction int, delayed *delayQueue) error {
 	l.proxy.mu.Lock()
 	f := l.proxy.faults
+	lost := direction == toClient && f.ReplyLoss > 0 && rand.New(&l.proxy.losses).Float64() < f.ReplyLoss
 	l.proxy.mu.Unlock()
+	if lost {
+		return errReplyLost
+	}
 	delay := f.RequestDelay
 	if direction == toClient {
-		if delay = f.ReplyDelay; f.ReplyLoss > 0 && rand.Float64() < f.ReplyLoss {
-			return errReplyLost
-		}
+		delay = f.ReplyDelay
 	}
 	if delay > 0 || f.Rate > 0 || delayed.queue != nil {
 		delayed.write(b, delay, f.Rate)

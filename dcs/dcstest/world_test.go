@@ -21,7 +21,8 @@ type world struct {
 	stores map[*memory.Store]bool // opened by Open and not yet closed
 	fault  func(*memory.Store)    // applied to newly opened Stores; may be nil
 	slow   time.Duration
-	lossy  bool // one in five Commit responses is lost
+	lossy  bool     // one in five Commit responses is lost
+	losses rand.PCG // selects those responses, with the same seed in every run
 }
 
 func newWorld() *world {
@@ -154,7 +155,7 @@ func (w *world) setLossy(on bool) {
 func (w *world) loses() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.lossy && rand.IntN(5) == 0
+	return w.lossy && rand.New(&w.losses).IntN(5) == 0
 }
 
 func unknown() error { return dcs.ErrUnknown }
