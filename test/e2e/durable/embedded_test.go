@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -28,6 +30,30 @@ func TestPrivilegedEmbedded(t *testing.T) {
 	})
 	// The faults come in turn, so that a short run has one of each that is specific to the embedded DCS.
 	for round := range number(t, "FAULTS", map[bool]int{true: 200, false: len(own)}[os.Getenv("PROVE") == "full"]) {
+		f.faults = all[round%len(all):][:1]
+		f.round(round, rand.New(rand.NewPCG(seed, uint64(round))))
+	}
+	f.finish()
+}
+
+// TestPrivilegedDefaultCluster is TestNothingIsLost on the cluster that pgregent init creates: the embedded DCS with
+// quorum commit, early failover and failsafe mode. The faults come in turn, so that a short run has one of each.
+//
+//make:ci
+func TestPrivilegedDefaultCluster(t *testing.T) {
+	seed := uint64(number(t, "SEED", int(rand.Uint64()%1e9)))
+	t.Logf("SEED=%d", seed)
+	f := newTestbed(t, false, "", func(o *rig.Options) {
+		o.BootstrapDCS = rig.InitDCS
+		o.StoreType = rig.EmbeddedStore
+		o.Machines = rig.NewSwitch(t, o.Nodes)
+	})
+	names := []string{"machine lost", "replication interrupted", "machine partitioned", "link cut", "all machines lost"}
+	all := slices.DeleteFunc(slices.Concat(f.faults, embeddedFaults()), func(one fault) bool {
+		return !slices.Contains(names, one.name)
+	})
+	require.Len(t, all, len(names))
+	for round := range number(t, "FAULTS", map[bool]int{true: 30, false: len(all)}[os.Getenv("PROVE") == "full"]) {
 		f.faults = all[round%len(all):][:1]
 		f.round(round, rand.New(rand.NewPCG(seed, uint64(round))))
 	}

@@ -8,6 +8,7 @@
 // cluster size, PG=18 the PostgreSQL version, and DAEMON=patroni runs Patroni instead of pgregent. TestTakeOver covers
 // the modes on, strict and quorum with PROVE=full, and otherwise only the first.
 // TestPrivilegedEmbedded is TestNothingIsLost on the embedded DCS, with faults of its own.
+// TestPrivilegedDefaultCluster is the same on the cluster that pgregent init creates.
 package durable
 
 import (

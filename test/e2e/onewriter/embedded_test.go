@@ -33,6 +33,22 @@ func TestPrivilegedEmbedded(t *testing.T) {
 	}
 }
 
+// TestPrivilegedDefaultCluster repeats the test on the cluster that pgregent init creates: the embedded DCS with quorum
+// commit, early failover and failsafe mode. No acknowledged write may be lost.
+//
+//make:ci
+func TestPrivilegedDefaultCluster(t *testing.T) {
+	all := []scenario{
+		{name: "A1-agent-killed", inject: agentKilled},
+		{name: "A4-postmaster-killed", inject: postmasterKilled},
+		{name: "E1-partitioned", inject: partitioned},
+		{name: "E2-partitioned-as-raft-leader", inject: partitionedAsRaftLeader},
+		{name: "E3-revoked-and-partitioned", inject: revokedAndPartitioned},
+	}
+	f := variant{name: "init", store: rig.EmbeddedStore, defaults: true}
+	prove(t, f, 1, selectedScenarios(t, all), requiredRuns(t, 5, 1))
+}
+
 func partitioned(r *run) error {
 	r.markFault()
 	r.old.Isolate()

@@ -5,7 +5,8 @@
 //
 // PROVE=full performs 20 valid runs per scenario and PROVE=short (the default) one. RUNS=n overrides the number,
 // ONLY=regexp selects scenarios, SEED=n repeats earlier random choices, and STORE=consul or STORE=zookeeper replaces
-// etcd. TestPrivilegedEmbedded covers the embedded DCS.
+// etcd. TestPrivilegedEmbedded covers the embedded DCS, and TestPrivilegedDefaultCluster the cluster that pgregent init
+// creates.
 package onewriter
 
 import (

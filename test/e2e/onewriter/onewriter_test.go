@@ -93,8 +93,9 @@ func prove(t *testing.T, f variant, clusters int, all []scenario, runs int) {
 			require.Zero(t, r.overlap(), "two nodes acknowledged at the same time")
 			require.Empty(t, r.errors)
 			require.Len(t, r.outcomes, runs, "valid runs")
+			durable := f.strict || f.defaults
 			for _, out := range r.outcomes {
-				require.False(t, f.strict && out.lost > 0, "%d acknowledged writes were lost", out.lost)
+				require.False(t, durable && out.lost > 0, "%d acknowledged writes were lost", out.lost)
 			}
 		})
 	}

@@ -41,6 +41,8 @@ type variant struct {
 	group  bool     // run in a cgroup delegated to the user
 	store  string   // empty: etcd
 	strict bool     // strict quorum commit, so no acknowledged write may be lost
+	// defaults selects the dynamic configuration that pgregent init creates. No acknowledged write may be lost.
+	defaults bool
 }
 
 // unprivileged returns the variant without any capabilities.
@@ -112,6 +114,9 @@ func (f variant) options(t *testing.T) rig.Options {
 		o.ProxyDCS = false
 		o.Machines = rig.NewSwitch(t, o.Nodes)
 		o.SmallEtcdDisks = true
+	}
+	if f.defaults {
+		o.BootstrapDCS = rig.InitDCS
 	}
 	if f.strict {
 		o.BootstrapDCS += "\n    synchronous_mode: quorum\n    synchronous_mode_strict: true"

@@ -26,6 +26,17 @@ import (
 // not supported; use Partition.
 const EmbeddedStore = "embedded"
 
+// InitDCS is the dynamic configuration that pgregent init creates, as a value for Options.BootstrapDCS. TestInitAndJoin
+// fails if the two differ.
+const InitDCS = `
+    ttl: 8
+    loop_wait: 2
+    retry_timeout: 3
+    failsafe_mode: true
+    synchronous_mode: quorum
+    early_failover: true
+    postgresql: {use_pg_rewind: true}`
+
 const witnessName = "witness"
 
 // Embedded implements Store for the etcd members that the daemons run themselves. Server i belongs to the i-th node that
