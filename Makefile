@@ -39,13 +39,10 @@ test: ## install missing dependencies and run the most important tests, in minut
 	@.ci/deps test
 	@.ci/test quick
 
-# all runs everything; rest runs what CI runs after "make test". See .ci/test.
-ALL ?= all
-
 .PHONY: test-all
 test-all: ## install missing dependencies and run every test against every server version
 	@.ci/deps all
-	@.ci/test $(ALL)
+	@.ci/test all
 
 .PHONY: build
 build: ## bin/pgregent, bin/pgregent-guard and bin/pgregent-etcd
@@ -88,14 +85,9 @@ scale: ## measure how many clusters one etcd can serve
 	@eval "$$(.ci/env)"; go run ./test/scale $(SCALE)
 endif
 
-# Each checkout has its own lint cache: entries name files by absolute path, and //nolint is lost if another checkout's file is gone.
 .PHONY: lint
-lint: ## golangci-lint, go vet of the library for macOS and Windows, API compatibility, tidy go.mod files
-	GOLANGCI_LINT_CACHE='$(CURDIR)/bin/lint-cache' .ci/tool golangci-lint run $$(go list -m -f '{{.Dir}}/...')
-	GOOS=darwin GOARCH=arm64 go vet ./... ./ha/metrics/...
-	GOOS=windows GOARCH=amd64 go vet ./... ./ha/metrics/...
-	.ci/api
-	.ci/tidy -check
+lint: ## golangci-lint, go vet for macOS and Windows, API compatibility, tidy go.mod files, actionlint
+	@.ci/lint
 
 .PHONY: tidy
 tidy: ## go mod tidy for every module of the workspace

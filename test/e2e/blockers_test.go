@@ -57,8 +57,6 @@ func requireLogged(t *testing.T, node *rig.Node, pattern string) {
 
 // TestReportBlocksReplay blocks replay on the only standby with a query. A switchover is refused while the primary
 // keeps running. An early failover terminates the query and loses no commit.
-//
-//make:ci
 func TestReportBlocksReplay(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    synchronous_mode: on",
 		Parameters: []string{"max_standby_streaming_delay: -1"}})
@@ -91,8 +89,6 @@ func TestReportBlocksReplay(t *testing.T) {
 
 // TestLeaderWithoutInodes uses up the inodes of the leader's file system. The standby takes over, and the former leader
 // keeps reporting the cause although PostgreSQL frees a few inodes when it exits.
-//
-//make:ci
 func TestLeaderWithoutInodes(t *testing.T) {
 	disk := os.Getenv(smallDisk)
 	if disk == "" {
@@ -127,8 +123,6 @@ func TestLeaderWithoutInodes(t *testing.T) {
 
 // TestHungClientsDoNotBlockPlannedOperations restarts the primary and then switches over, each time with a logical
 // consumer that confirms nothing. The switchover also has a stopped backend.
-//
-//make:ci
 func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig,
 		Parameters: []string{"wal_sender_timeout: 0"}})

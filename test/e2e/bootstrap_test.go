@@ -17,8 +17,6 @@ import (
 
 // TestSlowBootstrapMethod checks that the agent leaves alone the servers that run while a backup is restored: a primary
 // that the method starts, and the isolated server that recovers the backup.
-//
-//make:ci
 func TestSlowBootstrapMethod(t *testing.T) {
 	const wait = time.Minute
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})

@@ -46,8 +46,6 @@ type checkedCluster struct {
 
 // TestCheckBrokenClusters breaks one cluster in ten ways. Each time `pgregent check` must exit with a non-zero status
 // and name the cause and a remedy, and after the repair it must exit with 0.
-//
-//make:ci
 func TestCheckBrokenClusters(t *testing.T) {
 	c := newCheckedCluster(t)
 	for i, fault := range c.faults() {

@@ -20,8 +20,6 @@ import (
 // TestCrashFailover kills a postmaster, and then a backend, with more WAL to replay than crash_failover_threshold. Each
 // time a synchronous standby takes over with every acknowledged commit, the incident report says so, and the old primary
 // rejoins.
-//
-//make:ci
 func TestCrashFailover(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, Parameters: []string{"checkpoint_timeout: 1h"},
 		BootstrapDCS: "\n    ttl: 30\n    loop_wait: 2\n    synchronous_mode: quorum\n    crash_failover_threshold: 1048576"})

@@ -82,8 +82,6 @@ func TestStandbyIdentity(t *testing.T) {
 
 // TestStandbyWithoutTablespace checks that a failing clone and a missing tablespace are reported, that the standby is
 // out of service meanwhile, and that both clear by themselves.
-//
-//make:ci
 func TestStandbyWithoutTablespace(t *testing.T) {
 	const wait = 2 * time.Minute
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    synchronous_mode: true"})

@@ -16,8 +16,6 @@ import (
 
 // TestManualFailoverOutsideFailsafeList stops a standby for maintenance and then loses the leader. A failover to that
 // standby is refused, and the command that the refusal names makes it the leader.
-//
-//make:ci
 func TestManualFailoverOutsideFailsafeList(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()

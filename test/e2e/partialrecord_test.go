@@ -13,8 +13,6 @@ import (
 // TestFailoverWithinRecord loses the primary when its standbys have only the first pages of a WAL record, as is usual
 // during a bulk load. The new timeline then begins before their receive position. The remaining standby has not diverged,
 // and must follow without a restart, because commits wait for it.
-//
-//make:ci
 func TestFailoverWithinRecord(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, BootstrapDCS: fastConfig + "\n    synchronous_mode: quorum"})
 	c.StartAll()

@@ -64,8 +64,6 @@ func startPreparedCommand(t *testing.T, args ...string) (wait func() (output str
 
 // TestStalledCheckpoint requests a restart and a switchover while no checkpoint can complete. The primary keeps
 // accepting writes and shows the progress. The restart is canceled, and the switchover succeeds after the checkpoint.
-//
-//make:ci
 func TestStalledCheckpoint(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
 	c.StartAll()

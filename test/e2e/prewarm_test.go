@@ -15,8 +15,6 @@ import (
 
 // TestPrewarm checks with pg_buffercache that a switchover under a write load lands on a warm cache, and that
 // continuous prewarming then warms the former primary and reports its warmth.
-//
-//make:ci
 func TestPrewarm(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig, Parameters: []string{`autovacuum: "off"`}})
 	old, candidate := c.Nodes[0], c.Nodes[1]

@@ -15,8 +15,6 @@ import (
 // TestRejoinWithBaseBackup loses a primary that has little data, much WAL since its checkpoint, and one commit that its
 // standby lacks. It rejoins with a base backup, and only its diverged WAL is kept. A member that joins after the
 // promotion is cloned once.
-//
-//make:ci
 func TestRejoinWithBaseBackup(t *testing.T) {
 	const wait = 2 * time.Minute
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    failsafe_mode: false",

@@ -15,8 +15,6 @@ import (
 
 // TestRollback rolls the primary back to a disk snapshot: first under its running agent, where a standby must take over
 // with every commit, then with all agents stopped, as docs/tasks/restore.md describes.
-//
-//make:ci
 func TestRollback(t *testing.T) {
 	const wait = 2 * time.Minute
 	r := restorer{t: t}

@@ -27,8 +27,6 @@ func suspendProcess(t *testing.T, node *rig.Node, backendType string) (resume fu
 
 // TestHungRestoreCommand loses the leader while restore_command hangs on every standby. One of them is promoted without
 // the command, and the problem clears on both.
-//
-//make:ci
 func TestHungRestoreCommand(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig,
 		ExtraConfig: "  recovery_conf: {restore_command: 'test -e ../hang && sleep 600; exit 1'}\n"})
@@ -55,8 +53,6 @@ func TestHungRestoreCommand(t *testing.T) {
 
 // TestStoppedProcesses stops the WAL receiver of the synchronous standby, which is replaced, and then the checkpointer
 // of the primary, which does not delay a switchover.
-//
-//make:ci
 func TestStoppedProcesses(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    synchronous_mode: on",
 		Parameters: []string{"wal_sender_timeout: 0"}})

@@ -16,8 +16,6 @@ import (
 )
 
 // TestDaemonWaitsForDCS starts the daemon while the DCS is down, as after a power failure.
-//
-//make:ci
 func TestDaemonWaitsForDCS(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})
 	node := c.Nodes[0]
@@ -55,8 +53,6 @@ func TestDaemonWaitsForDCS(t *testing.T) {
 
 // TestLockedOutAgent locks the agent out of its server twice: by TLS settings during bootstrap, and by a manual edit of
 // pg_hba.conf. Each time, list shows the error and a reload is enough to recover.
-//
-//make:ci
 func TestLockedOutAgent(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: fastConfig})
 	node := c.Nodes[0]

@@ -22,8 +22,6 @@ import (
 // TestTLSGuide runs the commands of docs/tasks/tls.md, with the paths and addresses of a test cluster. On the resulting
 // cluster it checks the reload of a renewed certificate, the expiry metric, the record of a change by edit-config, and
 // that a command from the DCS does not reach PostgreSQL.
-//
-//make:ci
 func TestTLSGuide(t *testing.T) {
 	guide, err := os.ReadFile("../../docs/tasks/tls.md")
 	require.NoError(t, err)

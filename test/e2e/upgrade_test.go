@@ -148,8 +148,6 @@ func (c *upgradeCluster) requireConsistent(version, checksum string, members ...
 
 // TestMajorUpgrade upgrades three members in quorum mode under load behind PgBouncer. No transaction may fail or be
 // lost, the standbys must keep their files, and the new version must survive a failover.
-//
-//make:ci
 func TestMajorUpgrade(t *testing.T) {
 	bouncers, address, section := poolers(t, 1)
 	c := newUpgradeCluster(t, "15", "17", section)

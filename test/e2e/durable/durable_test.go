@@ -39,8 +39,6 @@ type testbed struct {
 // TestNothingIsLost injects a sequence of faults under load, half of them combined with the failure of the leader's
 // machine. The cluster must recover by itself from each, and at the end every server must have every row that was
 // acknowledged to a writer or returned to a reader.
-//
-//make:ci
 func TestNothingIsLost(t *testing.T) {
 	seed := uint64(number(t, "SEED", int(rand.Uint64()%1e9)))
 	rounds := number(t, "FAULTS", map[bool]int{true: 200, false: 6}[os.Getenv("PROVE") == "full"])

@@ -20,8 +20,6 @@ import (
 
 // TestReplaceSecrets follows docs/tasks/rotate.md on two data members and a witness. Afterward the old certificates must be
 // useless, and the cluster must work with connections that are all new.
-//
-//make:ci
 func TestReplaceSecrets(t *testing.T) {
 	g := newGuide(t, 2)
 	g.page = "rotate.md"

@@ -25,8 +25,6 @@ const maxRepeats = 10
 const maxErrors = 3
 
 // TestOneWriter checks that no scenario has an overlap, apart from the in-flight exception.
-//
-//make:ci
 func TestOneWriter(t *testing.T) {
 	prove(t, variantByName(t, os.Getenv("FENCE_MECHANISMS")), clusters, selectedScenarios(t, scenarios()), requiredRuns(t, 20, 1))
 }

@@ -17,8 +17,6 @@ import (
 
 // TestMembersGuide runs the commands of docs/tasks/members.md in order. They add a third member, remove it, and let it
 // rejoin.
-//
-//make:ci
 func TestMembersGuide(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/tasks/members.md")
 	require.NoError(t, err)
