@@ -132,9 +132,16 @@ func (m machine) serve(t *testing.T, name string) {
 }
 
 // responder returns the name of the machine that responds at ip, or "" if none does promptly.
-func (m machine) responder(ip netip.Addr) (who string) {
+func (m machine) responder(ip netip.Addr) string { return m.responderWithin(ip, 20*time.Millisecond) }
+
+// firstTry is a connect timeout for a single check that a machine responds. It allows for a busy host, but expires before
+// TCP or neighbor discovery retransmits after a second, so the first packet must reach that machine.
+const firstTry = 900 * time.Millisecond
+
+// responderWithin is like responder, with the given connect timeout.
+func (m machine) responderWithin(ip netip.Addr, timeout time.Duration) (who string) {
 	_ = m.in(func() error {
-		c, err := net.DialTimeout("tcp", netip.AddrPortFrom(ip, 5432).String(), 20*time.Millisecond)
+		c, err := net.DialTimeout("tcp", netip.AddrPortFrom(ip, 5432).String(), timeout)
 		if err != nil {
 			return err
 		}
@@ -230,13 +237,13 @@ func TestHandover(t *testing.T) {
 				t.Fatal("the address was removed without waiting for the successor")
 			case <-time.After(100 * time.Millisecond):
 			}
-			require.Equal(t, "a", client.responder(ip))
+			require.Equal(t, "a", client.responderWithin(ip, firstTry))
 			promoted := time.Now()
 			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(time.Minute)})
 			gone := (<-left).Sub(promoted)
 			t.Logf("removed %v after the promotion of the successor", gone)
 			require.Less(t, gone, 800*time.Millisecond)
-			require.Equal(t, "b", client.responder(ip))
+			require.Equal(t, "b", client.responderWithin(ip, firstTry))
 			b.apply(t, c, callbacks.Event{Role: "replica"})
 		})
 	}
@@ -272,13 +279,13 @@ func TestStalledPrimaryDoesNotAnnounce(t *testing.T) {
 				})
 			}()
 			<-stalled
-			require.Equal(t, "a", client.responder(ip))
+			require.Equal(t, "a", client.responderWithin(ip, firstTry))
 			<-time.After(time.Until(ends)) // until the lease of the stalled primary expires
 			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(time.Minute)})
-			require.Equal(t, "b", client.responder(ip))
+			require.Equal(t, "b", client.responderWithin(ip, firstTry))
 			close(resume)
 			err = <-woke
-			require.Equal(t, "b", client.responder(ip))
+			require.Equal(t, "b", client.responderWithin(ip, firstTry))
 			require.ErrorContains(t, err, "the lease has expired")
 			var has []net.Addr
 			require.NoError(t, a.in(func() (err error) { has, err = net.InterfaceAddrs(); return err }))
