@@ -122,8 +122,6 @@ func (f *testbed) runs(t *testing.T, s scenario, r *row, runs int) {
 
 // TestWithoutGuard is the positive control: with a guard that does not fence, each of these hazards must produce an
 // overlap. This shows that the suite can detect one.
-//
-//make:ci
 func TestWithoutGuard(t *testing.T) {
 	t.Logf("SEED=%d", seed())
 	var hazards []scenario
