@@ -12,7 +12,8 @@ import (
 )
 
 // ReadyTimeout is the timeout for servers to become ready after a start or restart.
-const ReadyTimeout = 60 * time.Second
+// The Kubernetes API server can need more than a minute on a busy machine.
+const ReadyTimeout = 3 * time.Minute
 
 // ServerSpec describes the servers of one DCS.
 type ServerSpec struct {
